@@ -10,7 +10,7 @@ use std::task::{Context, Poll, ready};
 
 use bytes::{Buf as _, Bytes, BytesMut};
 use h2::client::{Connection, SendRequest};
-use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::io::{AsyncRead, AsyncWrite, BufReader, ReadBuf};
 use tokio::net::TcpStream;
 
 use super::Error;
@@ -21,6 +21,8 @@ use crate::store::CONNECT_MAX;
 const WINDOW: u32 = (1 << 31) - 1;
 /// Bytes that are gathered at most.
 const GATHERED_MAX: usize = 1 << 20;
+/// Bytes that are read at once: the HTTP/2 library by itself asks for a frame at a time.
+const READ_BYTES: usize = 256 << 10;
 
 /// Connects, and speaks HTTP/2 until the connection ends or nobody holds it any more.
 pub(super) async fn open(target: &Target) -> Result<SendRequest<Bytes>, Error> {
@@ -54,7 +56,7 @@ where
     let gathered = Gathered::default();
     let mut builder = h2::client::Builder::new();
     builder.initial_window_size(WINDOW).initial_connection_window_size(WINDOW).enable_push(false);
-    let io = Gathering { reader, gathered: gathered.clone() };
+    let io = Gathering { reader: BufReader::with_capacity(READ_BYTES, reader), gathered: gathered.clone() };
     let (requests, connection) = builder.handshake(io).await.map_err(io::Error::other)?;
     // Callers hear of an end by their requests.
     tokio::spawn(Task { connection, gathered, writer, yielded: false, is_flushed: true });
