@@ -93,7 +93,7 @@ mod tests {
             let pod = json!({"metadata": {"name": "p", "namespace": "default", "uid": "p", "labels": labels},
                 "spec": {"schedulerName": "licensed", "containers": [{"name": "c"}]}});
             let decided = cluster.schedule(&objects::pod(pod).expect("a pod"), &SpreadDefaults::default());
-            decided.map(|decision| decision.node).map_err(|failure| failure.to_string())
+            decided.map(|decision| decision.node.to_string()).map_err(|failure| failure.to_string())
         };
         assert_eq!(node_of(json!({(LABEL): "yes"})).as_deref(), Ok("many"));
         assert_eq!(node_of(json!({})).as_deref(), Ok("none"));

@@ -13,7 +13,7 @@
 //!   F1  Decisions, scores and reasons are those of [`crate::oracle`].
 //!   F2  A pod costs what has changed since the last one of its class, and the nodes that are looked at.
 //! Absences: nothing here says what the rules are; they are the oracle's, and its functions' where one node is concerned.
-//! Checked by: fast/tests.rs.
+//! Checked by: fast/tests.rs; and each decision in a small cluster first counts anew all that it rests on.
 
 #[cfg(test)]
 mod allocations;
@@ -24,6 +24,7 @@ mod interner;
 mod journal;
 mod ledger;
 mod mounting;
+mod opinions;
 mod order;
 mod search;
 mod show;
@@ -62,6 +63,10 @@ use crate::volumes::{Mounts, News, Plan, Storage, Stored, StoredError};
 /// Classes that are remembered, and verdicts of all of them together: two bytes each, three times.
 const CLASSES_MAX: usize = 4096;
 const VERDICTS_MAX: usize = 1 << 25;
+/// Up to so many nodes and pods, every decision is audited: it takes microseconds there, and tests, models and simulations are
+/// of this size.
+const AUDITED_NODES_MAX: usize = 64;
+const AUDITED_PODS_MAX: usize = 512;
 
 /// Its keys are names that only the cluster's users choose, who could as well create more pods: hashes are quick, not strong.
 type Map<K, V> = HashMap<K, V, foldhash::fast::RandomState>;
@@ -168,7 +173,7 @@ impl Cluster {
     /// How many pods are on nodes.
     #[must_use]
     pub fn pod_count(&self) -> usize {
-        self.ledger.pods().count()
+        self.ledger.pod_count()
     }
 
     /// All nodes, each with what its pods ask for.
@@ -290,11 +295,8 @@ impl Cluster {
     /// What a pod wants; `None` if that can't be read.
     pub fn wishes(&mut self, pod: &wire::Pod, defaults: &SpreadDefaults) -> Option<Arc<Wishes>> {
         self.latest = Latest::default();
-        let class = match self.known_class(pod, defaults) {
-            Some(class) => class,
-            None => self.read(pod, defaults).ok()?,
-        };
-        Some(self.classes[class].wishes.clone())
+        let known = self.known_class(pod, defaults).or_else(|| self.read(pod, defaults).ok());
+        known.map(|(_, wishes)| wishes)
     }
 
     /// A disruption budget, by `namespace/name`, is as it is now, or gone.
@@ -389,12 +391,12 @@ impl Cluster {
         &mut self,
         pod: &wire::Pod,
         defaults: &SpreadDefaults,
-        scored: impl Fn(&Search<'_>) -> Vec<Scored>,
+        scored: impl Fn(&mut Search<'_>) -> Vec<Scored>,
     ) -> Result<Decision, Failure> {
         self.latest.uid.clear();
         self.latest.kind = None;
-        let class = match self.known_class(pod, defaults) {
-            Some(class) => class,
+        let (class, _) = match self.known_class(pod, defaults) {
+            Some(known) => known,
             None => self.read(pod, defaults).map_err(Failure::Refused)?,
         };
         if self.ledger.node_count() == 0 {
@@ -406,6 +408,11 @@ impl Cluster {
         self.ledger.recycle();
         let class = &mut self.classes[class];
         class.catch_up(&mut self.ledger);
+        let is_small = self.ledger.node_count() <= AUDITED_NODES_MAX && self.ledger.pod_count() <= AUDITED_PODS_MAX;
+        if is_small {
+            self.ledger.audit();
+            class.audit(&mut self.ledger);
+        }
         let nominated = nominated.and_then(|name| self.ledger.slot(name));
         let (wanted, devices, before) = match (self.ledger.want(pod, self.profiles.of(pod).filters), devices) {
             (Ok(wanted), Ok(devices)) => (wanted, devices, None),
@@ -416,12 +423,13 @@ impl Cluster {
         let (ledger, budgets, found) = (&mut self.ledger, &self.budgets, &mut self.found);
         let mut search = Search { ledger, class, budgets, found, own, nominated, out: 0 };
         let node = search.find(start, before)?;
+        search.assert_room(node);
         let (node, evaluated) = (search.name(node), search.evaluated());
-        Ok(Decision { node, evaluated, scored: scored(&search) })
+        Ok(Decision { node, evaluated, scored: scored(&mut search) })
     }
 
-    /// The number of a pod's class, if one like it was read.
-    fn known_class(&mut self, pod: &wire::Pod, defaults: &SpreadDefaults) -> Option<usize> {
+    /// The number of a pod's class and all that it wants, if one like it was read.
+    fn known_class(&mut self, pod: &wire::Pod, defaults: &SpreadDefaults) -> Option<(usize, Arc<Wishes>)> {
         let (uid, node) = (pod.metadata.uid.as_ref()?, pod.spec.as_ref()?.node_name.as_ref());
         if uid.is_empty() || node.is_some_and(|node| !node.is_empty()) {
             return None;
@@ -435,26 +443,27 @@ impl Cluster {
         self.latest.kind = Some((template.group, template.shape));
         self.latest.uid.push_str(uid);
         let (wishes, class) = (known.wishes.clone(), known.class);
-        if Arc::ptr_eq(&self.classes[class].wishes, &wishes) {
+        if Arc::ptr_eq(&self.classes[class].wishes, &known.essence) {
             self.decisions += 1;
             self.used[class] = self.decisions;
-            return Some(class);
+            return Some((class, wishes));
         }
-        Some(self.class(wishes))
+        let essence = known.essence.clone();
+        Some((self.class(essence), wishes))
     }
 
-    /// Reads a pod, and keeps it as an example. Returns its class.
-    fn read(&mut self, pod: &wire::Pod, defaults: &SpreadDefaults) -> Result<usize, Refusal> {
+    /// The same by reading the pod, which is kept as an example.
+    fn read(&mut self, pod: &wire::Pod, defaults: &SpreadDefaults) -> Result<(usize, Arc<Wishes>), Refusal> {
         let mut read = Incoming::read(pod, self.profiles.of(pod), defaults)?;
         read.forget_itself();
         let is_example = read.node_name.is_none() && pod.metadata.deletion_timestamp.is_none();
         let wishes = Arc::new(Wishes::new(read));
-        let class = self.class(wishes);
+        let class = self.class(Arc::new(self.ledger.opinions.essence(&wishes)));
         if is_example {
-            let wishes = self.classes[class].wishes.clone();
-            self.ledger.keep(pod, Known { defaults: defaults.clone(), wishes, class });
+            let essence = self.classes[class].wishes.clone();
+            self.ledger.keep(pod, Known { defaults: defaults.clone(), wishes: wishes.clone(), essence, class });
         }
-        Ok(class)
+        Ok((class, wishes))
     }
 
     /// The number of the class of pods that want this.

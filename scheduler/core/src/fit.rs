@@ -16,33 +16,67 @@ pub struct Lack {
     pub hopeless: bool,
 }
 
+/// One thing that a node lacks.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Shortage<'a> {
+    /// The reason, in two parts.
+    words: (&'static str, &'a str),
+    hopeless: bool,
+}
+
+impl Lack {
+    pub(crate) fn of<'a>(mut shortages: impl Iterator<Item = Shortage<'a>> + Clone) -> Self {
+        let reason = |Shortage { words: (what, name), .. }| match name {
+            "" => Cow::Borrowed(what),
+            _ => Cow::Owned(format!("{what}{name}")),
+        };
+        Self { reasons: shortages.clone().map(reason).collect(), hopeless: shortages.any(|one| one.hopeless) }
+    }
+
+    /// Whether [`Lack::of`] these would be the same.
+    pub(crate) fn is_of<'a>(&self, mut shortages: impl Iterator<Item = Shortage<'a>>) -> bool {
+        let (mut reasons, mut hopeless) = (self.reasons.iter(), false);
+        let are_same = shortages.all(|one| {
+            hopeless |= one.hopeless;
+            reasons.next().and_then(|reason| reason.strip_prefix(one.words.0)) == Some(one.words.1)
+        });
+        are_same && reasons.next().is_none() && hopeless == self.hopeless
+    }
+}
+
 /// NodeResourcesFit's filter.
 ///
 /// # Errors
 /// [`Lack`] says what is missing.
 pub fn fits(requests: &Requests, offered: &Allocatable, load: &Load, ignored: &Ignored) -> Result<(), Lack> {
+    let shortages = shortages(requests, offered, load, ignored);
+    if shortages.clone().next().is_none() { Ok(()) } else { Err(Lack::of(shortages)) }
+}
+
+/// What the filter finds, without an allocation.
+pub(crate) fn shortages<'a>(
+    requests: &'a Requests,
+    offered: &'a Allocatable,
+    load: &'a Load,
+    ignored: &'a Ignored,
+) -> impl Iterator<Item = Shortage<'a>> + Clone {
     let (has, used, wants) = (&offered.resources, &load.exact, &requests.exact);
-    let mut lack = Lack { reasons: Vec::new(), hopeless: false };
-    if load.pods.saturating_add(1) > offered.pods {
-        lack.reasons.push("Too many pods".into());
-    }
+    let short = |wants: i64, has: i64, used: i64, words| {
+        (wants > 0 && wants > has.saturating_sub(used)).then_some(Shortage { words, hopeless: wants > has })
+    };
+    let is_crowded = load.pods.saturating_add(1) > offered.pods;
+    let disk = ("Insufficient ephemeral-storage", "");
     let known = [
-        (wants.cpu_milli, has.cpu_milli, used.cpu_milli, "Insufficient cpu"),
-        (wants.memory, has.memory, used.memory, "Insufficient memory"),
-        (wants.ephemeral_storage, has.ephemeral_storage, used.ephemeral_storage, "Insufficient ephemeral-storage"),
+        is_crowded.then_some(Shortage { words: ("Too many pods", ""), hopeless: false }),
+        short(wants.cpu_milli, has.cpu_milli, used.cpu_milli, ("Insufficient cpu", "")),
+        short(wants.memory, has.memory, used.memory, ("Insufficient memory", "")),
+        short(wants.ephemeral_storage, has.ephemeral_storage, used.ephemeral_storage, disk),
     ];
-    let known = known.into_iter().map(|(wants, has, used, reason)| (wants, has, used, Cow::Borrowed(reason)));
     let scalars =
         wants.scalars.iter().filter(|(name, _)| !ignored.has(name) && !ignored.leaves(name, has.scalar(name)));
     let scalars = scalars
-        .map(|(name, wants)| (*wants, has.scalar(name), used.scalar(name), Cow::Owned(format!("Insufficient {name}"))));
-    for (wants, has, used, reason) in known.chain(scalars) {
-        if wants > 0 && wants > has.saturating_sub(used) {
-            lack.reasons.push(reason);
-            lack.hopeless |= wants > has;
-        }
-    }
-    if lack.reasons.is_empty() { Ok(()) } else { Err(lack) }
+        .filter_map(move |(name, wants)| short(*wants, has.scalar(name), used.scalar(name), ("Insufficient ", name)));
+    known.into_iter().flatten().chain(scalars)
 }
 
 /// Whether a node could have a pod if it had no other.

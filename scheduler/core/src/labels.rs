@@ -129,6 +129,15 @@ impl Selector {
         Ok(Self::All(all))
     }
 
+    /// The keys of the labels that it looks at.
+    pub(crate) fn keys(&self) -> impl Iterator<Item = &str> {
+        let all = match self {
+            Self::Nothing => &[][..],
+            Self::All(all) => all,
+        };
+        all.iter().map(|requirement| requirement.key.as_str())
+    }
+
     /// Selects what has all of these labels.
     #[must_use]
     pub fn from_labels(labels: &Labels) -> Self {

@@ -35,7 +35,7 @@ use crate::{balanced, plugin, pod_affinity, preemption, taints};
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Decision {
     /// The node.
-    pub node: String,
+    pub node: Arc<str>,
     /// How many nodes were looked at.
     pub evaluated: usize,
     /// Feasible nodes in the order found, with their scores; none if only one was feasible.
@@ -116,13 +116,13 @@ pub fn schedule(cluster: &mut Cluster, pod: &Pod, defaults: &SpreadDefaults) -> 
             rejections.into_values().for_each(|why| *diagnosis.rejections.entry(why).or_default() += 1);
             Err(Failure::Unfit(Box::new(diagnosis)))
         }
-        [only] => Ok(Decision { node: only.node().name.clone(), evaluated, scored: Vec::new() }),
+        [only] => Ok(Decision { node: only.node().name.as_str().into(), evaluated, scored: Vec::new() }),
         _ => {
             let scored = scores(cluster, &pod, around.devices(), &feasible);
             let totals: Vec<i64> = scored.iter().map(|node| node.total).collect();
             let best = winner(&totals).and_then(|at| scored.get(at)).map(|node| node.node.clone());
             // There are at least two nodes, so there is a best one.
-            Ok(Decision { node: best.unwrap_or_default(), evaluated, scored })
+            Ok(Decision { node: best.unwrap_or_default().into(), evaluated, scored })
         }
     }
 }
@@ -172,23 +172,22 @@ fn find(
     found
 }
 
-/// Scaled so that the highest is 100.
-pub(crate) fn normalized(raw: &[i64]) -> Vec<i64> {
-    let most = raw.iter().copied().max().unwrap_or(0);
-    of_few(raw.iter().copied(), |score| (100 * score).checked_div(most).unwrap_or(0))
+/// Scales scores so that the highest is 100.
+pub(crate) fn normalize(scores: &mut [i64]) {
+    let most = scores.iter().copied().max().unwrap_or(0);
+    map_few(scores, |score| (100 * score).checked_div(most).unwrap_or(0));
 }
 
-/// A function of many values of which few differ: what was found is remembered for a while, for divisions take longer.
-pub(crate) fn of_few(values: impl Iterator<Item = i64>, function: impl Fn(i64) -> i64) -> Vec<i64> {
+/// Applies a function to many values of which few differ: results are remembered for a while, for divisions take longer.
+pub(crate) fn map_few(values: &mut [i64], function: impl Fn(i64) -> i64) {
     let mut known = [(0, function(0)); 64];
-    let find = |value: i64| {
-        let place = &mut known[(value & 63) as usize];
-        if place.0 != value {
-            *place = (value, function(value));
+    for value in values {
+        let place = &mut known[(*value & 63) as usize];
+        if place.0 != *value {
+            *place = (*value, function(*value));
         }
-        place.1
-    };
-    values.map(find).collect()
+        *value = place.1;
+    }
 }
 
 /// The scores of feasible nodes.
@@ -198,14 +197,18 @@ pub(crate) fn scores(
     devices: Option<&Wanted>,
     feasible: &[&NodeInfo],
 ) -> Vec<Scored> {
-    let raw = |score: &dyn Fn(&NodeInfo) -> i64| feasible.iter().map(|node| score(node)).collect::<Vec<i64>>();
+    let normalized = |score: &dyn Fn(&NodeInfo) -> i64| {
+        let mut scores: Vec<i64> = feasible.iter().map(|node| score(node)).collect();
+        normalize(&mut scores);
+        scores
+    };
     // The fewer unwelcome, the better; if all are welcome everywhere, this is 100 for each.
-    let taint = normalized(&raw(&|node| taints::unwelcome(&node.node().taints, &pod.tolerations)));
-    let affinity = normalized(&raw(&|node| pod.preferred.score(&node.node().name, &node.node().labels)));
+    let taint = normalized(&|node| taints::unwelcome(&node.node().taints, &pod.tolerations));
+    let affinity = normalized(&|node| pod.preferred.score(&node.node().name, &node.node().labels));
     let spread = spread::scores(cluster, pod, feasible);
     let company = pod_affinity::scores(cluster, pod, feasible);
     let devices = devices.filter(|wanted| wanted.prefers());
-    let devices = devices.map(|wanted| normalized(&raw(&|node| wanted.score(cluster.devices(), node.node()))));
+    let devices = devices.map(|wanted| normalized(&|node| wanted.score(cluster.devices(), node.node())));
     let profile = &pod.profile;
     let balanced =
         |node: &NodeInfo| balanced::score(&profile.balanced, &pod.pod.requests, &node.node().allocatable, node.load());

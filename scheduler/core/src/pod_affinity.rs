@@ -12,7 +12,7 @@ use k8s_openapi::api::core::v1 as wire;
 use crate::cluster::{Cluster, NodeInfo};
 use crate::labels::{Labels, Selector, SelectorError};
 use crate::node::Node;
-use crate::oracle::of_few;
+use crate::oracle::map_few;
 use crate::pod::{Incoming, Placed};
 use crate::profile::Company;
 
@@ -93,6 +93,12 @@ impl PodAffinity {
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.near.is_empty() && self.far.is_empty() && self.preferred.is_empty()
+    }
+
+    /// The keys of pods' labels that its terms look at.
+    pub(crate) fn label_keys(&self) -> impl Iterator<Item = &str> {
+        let terms = self.near.iter().chain(&self.far).chain(self.preferred.iter().map(|(term, _)| term));
+        terms.flat_map(|term| term.selector.keys())
     }
 
     /// Whether a pod of a namespace, with these labels, is what this one must be near: all terms are about it, and there
@@ -236,7 +242,9 @@ pub fn scores(cluster: &Cluster, pod: &Incoming, feasible: &[&NodeInfo]) -> Vec<
         let labels = &info.node().labels;
         domains.iter().filter(|((key, value), _)| labels.get(key) == Some(value)).map(|(_, weight)| weight).sum()
     };
-    normalized(&feasible.iter().map(raw).collect::<Vec<i64>>())
+    let mut scores: Vec<i64> = feasible.iter().map(raw).collect();
+    normalize(&mut scores);
+    scores
 }
 
 /// Whether a pod's scores depend on the company at all.
@@ -245,8 +253,8 @@ pub(crate) fn cares(pod: &Incoming) -> bool {
 }
 
 /// The least becomes 0 and the most 100.
-pub(crate) fn normalized(raw: &[i64]) -> Vec<i64> {
-    let (least, most) = (raw.iter().min().copied().unwrap_or(0), raw.iter().max().copied().unwrap_or(0));
+pub(crate) fn normalize(raw: &mut [i64]) {
+    let (least, most) = raw.iter().fold((i64::MAX, i64::MIN), |(least, most), raw| (least.min(*raw), most.max(*raw)));
     let normal = |raw: i64| (100.0 * ((raw - least) as f64 / (most - least) as f64)) as i64;
-    if most > least { of_few(raw.iter().copied(), normal) } else { vec![0; raw.len()] }
+    if most > least { map_few(raw, normal) } else { raw.fill(0) }
 }

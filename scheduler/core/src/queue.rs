@@ -41,6 +41,8 @@ use crate::pod_affinity::Namespaces;
 const WINDOW_MS: u64 = 1000;
 /// A parked pod that nothing seems to help is tried again after this.
 const PARKED_MAX_MS: u64 = 300_000;
+/// Up to so many pods, Q1 is asserted whenever one is taken.
+const AUDITED_MAX: usize = 64;
 
 /// How long pods wait that were tried in vain.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -299,7 +301,24 @@ impl Queue {
             }
         };
         self.entries.get_mut(&uid)?.place = Place::InFlight { since: self.happenings, changed: false };
+        if self.len() <= AUDITED_MAX {
+            self.audit();
+        }
         Some(uid)
+    }
+
+    /// Asserts Q1: the lists have as many pods as say that they are there.
+    fn audit(&self) {
+        let mut counts = (0, 0, 0);
+        for entry in self.entries.values() {
+            match entry.place {
+                Place::Active => counts.0 += 1,
+                Place::Backoff { .. } => counts.1 += 1,
+                Place::Parked(_) | Place::Held(_) => counts.2 += 1,
+                Place::InFlight { .. } => {}
+            }
+        }
+        assert_eq!(counts, self.counts(), "Q1");
     }
 
     /// A pod's place in line with others, wherever they are: the most important and the oldest first.

@@ -45,8 +45,10 @@ impl Resources {
         self.memory = self.memory.saturating_add(other.memory);
         self.ephemeral_storage = self.ephemeral_storage.saturating_add(other.ephemeral_storage);
         for (name, amount) in &other.scalars {
-            let sum = self.scalars.entry(name.clone()).or_default();
-            *sum = sum.saturating_add(*amount);
+            match self.scalars.get_mut(name) {
+                Some(sum) => *sum = sum.saturating_add(*amount),
+                None => drop(self.scalars.insert(name.clone(), *amount)),
+            }
         }
     }
 

@@ -13,7 +13,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelector;
 use crate::cluster::{Cluster, NodeInfo};
 use crate::labels::{Labels, Requirement, Selector, SelectorError};
 use crate::node::Node;
-use crate::oracle::of_few;
+use crate::oracle::map_few;
 use crate::pod::{Incoming, Placed};
 use crate::taints;
 
@@ -91,6 +91,11 @@ impl Constraint {
     /// Whether nodes with taints that a pod doesn't tolerate don't count for it.
     pub(crate) fn honors_taints(&self) -> bool {
         self.honors_taints
+    }
+
+    /// The keys of pods' labels that it looks at.
+    pub(crate) fn label_keys(&self) -> impl Iterator<Item = &str> {
+        self.selector.keys()
     }
 
     /// 1 if a pod with these labels adds to what it counts, else 0.
@@ -253,22 +258,25 @@ pub fn scores(cluster: &Cluster, pod: &Incoming, feasible: &[&NodeInfo]) -> Opti
     let raw = |node: &&NodeInfo| {
         if has_keys(node) { raw_score(pod, node, &soft, &domains, scored) } else { NO_SCORE }
     };
-    let raw: Vec<i64> = feasible.iter().map(raw).collect();
-    Some(normalized(&raw))
+    let mut scores: Vec<i64> = feasible.iter().map(raw).collect();
+    normalize(&mut scores);
+    Some(scores)
 }
 
 /// The raw score of a node that has none: real ones aren't negative.
 pub(crate) const NO_SCORE: i64 = i64::MIN;
 
 /// The lower the better, as 0..=100; 0 for nodes that have no raw score.
-pub(crate) fn normalized(raw: &[i64]) -> Vec<i64> {
-    let most = raw.iter().fold(0, |most, raw| most.max(*raw));
-    let least = raw.iter().fold(i64::MAX, |least, raw| least.min(if *raw == NO_SCORE { i64::MAX } else { *raw }));
-    of_few(raw.iter().copied(), |raw| match raw {
+pub(crate) fn normalize(raw: &mut [i64]) {
+    // Without a sign, `NO_SCORE` is above all scores.
+    let ends = |(least, most): (u64, i64), raw: &i64| (least.min(raw.cast_unsigned()), most.max(*raw));
+    let (least, most) = raw.iter().fold((u64::MAX, 0), ends);
+    let least = least.cast_signed();
+    map_few(raw, |raw| match raw {
         NO_SCORE => 0,
         _ if most == 0 => 100,
         raw => 100 * (most + least - raw) / most,
-    })
+    });
 }
 
 /// Pods in each domain that a feasible node is in, over all nodes; for each constraint but by hostname.

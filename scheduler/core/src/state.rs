@@ -395,7 +395,7 @@ impl State {
         };
         let failure = match decided {
             Err(failure) => failure,
-            Ok(decision) if is_advised && first != Some(&decision.node) => {
+            Ok(decision) if is_advised && first != Some(&*decision.node) => {
                 // Where it was to go it can't any more: what others say of the rest isn't known.
                 return if first.is_some() { self.find_node(pod, None, now) } else { Some(self.ask(pod, decision)) };
             }
@@ -404,7 +404,7 @@ impl State {
                     self.leave_room(id, now);
                     self.pod_came(id, &change, now);
                     if let Some(plan) = self.cluster.reserve(pod, &decision.node) {
-                        return Some(self.promise(pod, decision.node, plan, now));
+                        return Some(self.promise(pod, decision.node.to_string(), plan, now));
                     }
                     // S1. Only the API's showing the pod ends this, or the binding's failing.
                     self.bindings.assume(id, &decision.node, self.reached);

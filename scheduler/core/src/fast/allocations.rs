@@ -1,4 +1,4 @@
-//! How much memory a decision asks for, once its class is known.
+//! That a pod asks for no memory, once its class is known.
 
 use std::alloc::{GlobalAlloc, Layout, System};
 use std::cell::Cell;
@@ -44,29 +44,37 @@ fn count(what: impl FnOnce()) -> usize {
     ASKED.get() - before
 }
 
-/// A decision asks for its node's name, which it returns; a pod that comes, for its own names, which are kept.
+/// Pods come until some nodes are full, and go again. Once tables have grown to that, nothing is allocated.
 #[test]
-fn nothing_is_asked_for_but_what_is_kept_or_returned() {
-    let mut cluster = Cluster::new();
-    for number in 0..500 {
-        cluster.upsert_node(&node(&[&format!("n{number}"), "cpu=64", "pods=1000"])).unwrap();
+fn pods_come_and_go_without_an_allocation() {
+    let kinds = [
+        "cpu=1",
+        "cpu=1 resource.example.com/gpu=1 like=zone:z1:5",
+        "cpu=1 label.app=a spread=zone:5:hard:app=a spread=host:1:soft:app=a",
+        "cpu=1 label.app=a near=zone:app=a prefer=host:-3:app=a far=host:app=b",
+    ];
+    for kind in kinds {
+        let mut cluster = Cluster::new();
+        for number in 0..240 {
+            let line =
+                format!("n{number} cpu=2 resource.example.com/gpu=2 label.zone=z{} label.host=h{number}", number % 2);
+            cluster.upsert_node(&node(&line.split(' ').collect::<Vec<_>>())).unwrap();
+        }
+        let pods: Vec<_> = (0..230).map(|number| format!("{number:036} {kind}")).collect();
+        let pods: Vec<_> = pods.iter().map(|line| pod(&line.split(' ').collect::<Vec<_>>())).collect();
+        let defaults = SpreadDefaults::default();
+        let mut round = || {
+            for pod in &pods {
+                let decision = cluster.schedule(pod, &defaults).unwrap();
+                cluster.assume(pod, &decision.node).unwrap();
+            }
+            for pod in &pods {
+                cluster.remove_pod(pod.metadata.uid.as_deref().unwrap()).unwrap();
+            }
+        };
+        assert!(count(&mut round) > 0, "the first pod is read");
+        // Until the journal is as long as it gets.
+        (0..150).for_each(|_| round());
+        assert_eq!(count(round), 0, "{kind}");
     }
-    let pods: Vec<_> = (0..400).map(|number| pod(&[&format!("p{number}"), "cpu=100m"])).collect();
-    let defaults = SpreadDefaults::default();
-    let mut counts = Vec::new();
-    for pod in &pods {
-        let mut decision = None;
-        let decided = count(|| decision = cluster.schedule(pod, &defaults).ok());
-        let chosen = decision.unwrap().node;
-        let placed = count(|| drop(cluster.assume(pod, &chosen)));
-        counts.push((decided, placed));
-    }
-    // Tables grow now and then.
-    let steady = &counts[200..];
-    let usual = |of: fn(&(usize, usize)) -> usize| {
-        let mut all: Vec<usize> = steady.iter().map(of).collect();
-        all.sort_unstable();
-        all[all.len() / 2]
-    };
-    assert_eq!((usual(|(decided, _)| *decided), usual(|(_, placed)| *placed)), (1, 2));
 }

@@ -9,17 +9,22 @@
 //!   A1  Each sum is what the oracle counts.
 //! Checked by: fast/tests.rs.
 
+mod scores;
+
+use std::collections::BTreeMap;
+
+pub(super) use self::scores::Scratch;
 use super::ledger::Ledger;
 use super::topology::{Domain, EMPTY, NONE};
 use super::{Group, Slot, Verdict, Wishes};
 use crate::filter::Plugin;
 use crate::pod::Placed;
 use crate::pod_affinity::{Term, cares};
-use crate::spread::{self, HOSTNAME};
+use crate::spread::HOSTNAME;
 
 /// What a sum is for.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Role {
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Role {
     /// The hard spread constraint of this number.
     Hard(usize),
     /// The soft one of this number.
@@ -108,8 +113,8 @@ impl Around {
             all.far = affinity.far.iter().map(|term| all.sum(ledger, Role::Far, &term.key)).collect();
         }
         all.find_reach(ledger, wishes);
-        let matter = !is_indifferent(wishes) || ledger.groups.values().any(|group| !group.affinity.is_empty());
-        let nodes: Vec<Slot> = ledger.nodes().filter(|_| matter).map(|(node, _)| node).collect();
+        let matter = !is_indifferent(wishes) || ledger.opinions.are_any();
+        let nodes: Vec<Slot> = if matter { ledger.nodes().map(|(node, _)| node).collect() } else { Vec::new() };
         for node in nodes {
             for at in 0..ledger.site(node).pods.len() {
                 let group = ledger.pod(ledger.site(node).pods[at]).group;
@@ -292,13 +297,12 @@ impl Around {
         !(self.hard.is_empty() && self.near.is_empty() && self.far.is_empty() && self.repels.is_empty())
     }
 
-    /// Whether scores depend on it.
-    pub(super) fn scores(&self) -> bool {
-        !(self.soft.is_empty() && self.company.is_empty())
-    }
-
-    fn is_beside(&self, sum: usize) -> bool {
-        matches!(self.sums[sum].role, Role::Beside(_))
+    /// All sums that aren't 0, by role, topology and domain.
+    pub(super) fn counted(&self) -> BTreeMap<(Role, usize, usize), i64> {
+        let all = self.sums.iter().flat_map(|sum| {
+            sum.by_domain.iter().enumerate().map(|(domain, here)| ((sum.role, sum.topology, domain), *here))
+        });
+        all.filter(|(_, here)| *here != 0).collect()
     }
 
     fn at(&self, sum: usize, domain: Domain) -> i64 {
@@ -385,65 +389,6 @@ impl Around {
             return Verdict::TOO_NEAR;
         }
         if self.repels.iter().any(any) { Verdict::UNWANTED } else { Verdict::FITS }
-    }
-
-    /// PodTopologySpread's scores; `None` if nothing asks for any.
-    pub(super) fn spread_scores(&self, ledger: &Ledger, wishes: &Wishes, found: &[Slot]) -> Option<Vec<i64>> {
-        if self.soft.is_empty() {
-            return None;
-        }
-        let domain = |sum: usize, node: Slot| ledger.topologies.domain(self.sums[sum].topology, node);
-        let has_keys = |node: Slot| !wishes.pod.needs_keys || self.soft.iter().all(|sum| domain(*sum, node) != NONE);
-        let scored: Vec<bool> = found.iter().map(|node| has_keys(*node)).collect();
-        let count = scored.iter().filter(|scored| **scored).count();
-        let domains = |sum: &usize| {
-            if self.is_beside(*sum) {
-                return count;
-            }
-            let of = ledger.topologies.domains(self.sums[*sum].topology);
-            let mut reached = vec![false; self.sums[*sum].by_domain.len().max(2)];
-            let mut domains = 0;
-            for (node, _) in found.iter().zip(&scored).filter(|(_, scored)| **scored) {
-                let domain = of.get(*node as usize).copied().unwrap_or(NONE).max(EMPTY) as usize;
-                if reached.len() <= domain {
-                    reached.resize(domain + 1, false);
-                }
-                domains += usize::from(!std::mem::replace(&mut reached[domain], true));
-            }
-            domains
-        };
-        let weights: Vec<f64> = self.soft.iter().map(|sum| spread::ln((domains(sum) + 2) as f64)).collect();
-        let mut sums = vec![0.0_f64; found.len()];
-        for ((constraint, sum), weight) in wishes.soft.iter().zip(&self.soft).zip(&weights) {
-            let (domains, skew) =
-                (ledger.topologies.domains(self.sums[*sum].topology), (constraint.max_skew - 1) as f64);
-            let is_beside = self.is_beside(*sum);
-            for (score, node) in sums.iter_mut().zip(found) {
-                let domain = domains.get(*node as usize).copied().unwrap_or(NONE);
-                if domain != NONE {
-                    *score += self.at(*sum, if is_beside { *node } else { domain }) as f64 * weight + skew;
-                }
-            }
-        }
-        let raw = |(sum, scored): (&f64, &bool)| if *scored { spread::rounded(*sum) } else { spread::NO_SCORE };
-        let raw: Vec<i64> = sums.iter().zip(&scored).map(raw).collect();
-        Some(spread::normalized(&raw))
-    }
-
-    /// InterPodAffinity's scores before they are normalised; `None` if all are 0.
-    pub(super) fn company_scores(&self, ledger: &Ledger, found: &[Slot]) -> Option<Vec<i64>> {
-        if self.company.is_empty() {
-            return None;
-        }
-        let mut scores = vec![0; found.len()];
-        for sum in &self.company {
-            let domains = ledger.topologies.domains(self.sums[*sum].topology);
-            for (score, node) in scores.iter_mut().zip(found) {
-                let domain = domains.get(*node as usize).copied().unwrap_or(NONE);
-                *score += if domain == NONE { 0 } else { self.at(*sum, domain) };
-            }
-        }
-        Some(scores)
     }
 }
 

@@ -212,10 +212,14 @@ impl Class {
             }
         }
         let offered = &ledger.node(node).allocatable;
-        if profile.filters.ask(Plugin::NodeResourcesFit)
-            && let Err(lack) = fit::fits(&own.requests, offered, load, &profile.ignored)
-        {
-            return self.lacking(lack);
+        let shortages = || fit::shortages(&own.requests, offered, load, &profile.ignored);
+        if profile.filters.ask(Plugin::NodeResourcesFit) && shortages().next().is_some() {
+            // There are as many as ways in which nodes lack something of what one pod asks for: few.
+            let known = self.lacks.iter().position(|known| known.is_of(shortages()));
+            return Verdict::lacks(known.unwrap_or_else(|| {
+                self.lacks.push(Lack::of(shortages()));
+                self.lacks.len() - 1
+            }));
         }
         let fit = profile.weights.resources_fit * profile.scoring.score(&own.requests, offered, load);
         let balance = balanced::score(&profile.balanced, &own.requests, offered, load).unwrap_or(0);
@@ -242,13 +246,20 @@ impl Class {
         self.fixed[position]
     }
 
-    /// There are as many as ways in which nodes lack something of what one pod asks for: few.
-    fn lacking(&mut self, lack: Lack) -> Verdict {
-        let known = self.lacks.iter().position(|known| *known == lack);
-        Verdict::lacks(known.unwrap_or_else(|| {
-            self.lacks.push(lack);
-            self.lacks.len() - 1
-        }))
+    /// Asserts C1 and [`Around`]'s A1, by finding out anew all that it knows. It must have caught up.
+    pub(super) fn audit(&mut self, ledger: &mut Ledger) {
+        for (position, node) in ledger.order().iter().enumerate() {
+            let known = std::mem::take(&mut self.verdicts[position]);
+            if known == Verdict::UNKNOWN {
+                continue;
+            }
+            // Other authors' plugins may change their minds, which is no fault of ours.
+            if self.wishes.pod.profile.plugins.is_empty() {
+                self.fixed[position] = Verdict::UNKNOWN;
+            }
+            assert_eq!(known, self.alone(ledger, position, *node), "C1: of {}", ledger.site(*node).name);
+        }
+        assert_eq!(self.around.counted(), Around::count(ledger, &self.wishes).counted(), "A1");
     }
 
     /// A node as it is.

@@ -74,6 +74,8 @@ impl Preemptor<'_> {
             }
         }
         if let Some(best) = best {
+            let own = self.class.wishes.pod.pod.priority;
+            assert!(best.victims.iter().all(|victim| self.priority(*victim) < own), "only the less important go");
             let victims = best.victims.iter().map(|victim| self.ledger.pod(*victim).uid.to_string()).collect();
             return Preemption::Evicts(Eviction { node: self.ledger.site(best.node).name.to_string(), victims });
         }

@@ -5,15 +5,19 @@
 //!   L2  The journal has every pod that came to a node or went, as a member of its group.
 //!   L3  What classes remember of nodes holds as long as the epochs do; of pods, as far as they have read the journal.
 
+mod pods;
+
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use k8s_openapi::api::core::v1 as wire;
+use smallstr::SmallString;
 
 use super::interner::Interner;
-use super::journal::{self, Journal};
+use super::journal::Journal;
+use super::opinions::Opinions;
 use super::order::{Place, Zones};
-use super::templates::{Known, Templates};
+use super::templates::Templates;
 use super::topology::Topologies;
 use super::{Group, Map, Shape, Slot};
 use crate::devices::Devices;
@@ -21,10 +25,13 @@ use crate::images::Images;
 use crate::labels::Labels;
 use crate::node::{Node, NodeError};
 use crate::order::zone;
-use crate::pod::{self, Placed, PodError};
 use crate::pod_affinity::Namespaces;
 use crate::resources::Load;
 use crate::volumes::{Mounts, Storage};
+
+/// A pod's uid and its name. Those of a usual length lie within the record, so that a pod comes without an allocation.
+type Uid = SmallString<[u8; 36]>;
+type Name = SmallString<[u8; 64]>;
 
 /// What is known of a node's name: the node, and pods that are on it whether it is there or not.
 #[derive(Debug, Clone)]
@@ -40,8 +47,8 @@ pub(super) struct Site {
 /// A pod that has a node, or is to have room on one.
 #[derive(Debug, Clone)]
 pub(super) struct Record {
-    pub(super) uid: Arc<str>,
-    pub(super) name: Box<str>,
+    pub(super) uid: Uid,
+    pub(super) name: Name,
     pub(super) node: Slot,
     pub(super) group: u32,
     pub(super) shape: u32,
@@ -87,9 +94,10 @@ pub(super) struct Ledger {
     by_name: Map<Arc<str>, Slot>,
     free: Vec<Slot>,
     pods: Vec<Option<Record>>,
-    by_uid: Map<Arc<str>, u32>,
+    by_uid: Map<Uid, u32>,
     free_pods: Vec<u32>,
     pub(super) groups: Interner<Group>,
+    pub(super) opinions: Opinions,
     pub(super) shapes: Interner<Shape>,
     pub(super) journal: Journal,
     pub(super) epochs: Epochs,
@@ -112,7 +120,7 @@ pub(super) struct Ledger {
     pub(super) soft_taints: usize,
     nominated: BTreeMap<Slot, Vec<Record>>,
     /// Which node that is, by the pod's uid.
-    nominations: Map<Arc<str>, Slot>,
+    nominations: Map<Uid, Slot>,
 }
 
 fn soft_taints(node: &Node) -> usize {
@@ -139,6 +147,10 @@ impl Ledger {
 
     pub(super) fn node_count(&self) -> usize {
         self.nodes
+    }
+
+    pub(super) fn pod_count(&self) -> usize {
+        self.by_uid.len()
     }
 
     pub(super) fn pod(&self, number: u32) -> &Record {
@@ -273,236 +285,6 @@ impl Ledger {
         self.clear(slot);
     }
 
-    /// What others see of a pod whose group and shape are known.
-    fn record_like(&mut self, wire: &wire::Pod, node: &str, uid: Arc<str>, (group, shape): (u32, u32)) -> Record {
-        self.groups.again(group);
-        self.shapes.again(shape);
-        Record {
-            uid,
-            name: wire.metadata.name.as_deref().unwrap_or_default().into(),
-            node: self.site_of(node),
-            group,
-            shape,
-            started: pod::started(wire),
-            preempted: false,
-            mounts: Mounts::read(wire),
-        }
-    }
-
-    /// Reads what others see of a pod on a node.
-    fn record(&mut self, wire: &wire::Pod, node: &str) -> Result<Record, PodError> {
-        let uid = wire.metadata.uid.as_deref().filter(|uid| !uid.is_empty()).ok_or(PodError::Unstored)?;
-        if let Some(template) = self.templates.find(wire) {
-            let kind = (template.group, template.shape);
-            return Ok(self.record_like(wire, node, uid.into(), kind));
-        }
-        let Placed {
-            uid,
-            name,
-            namespace,
-            labels,
-            terminating,
-            preempted,
-            started,
-            priority,
-            requests,
-            ports,
-            affinity,
-            mounts,
-        } = Placed::read(wire)?;
-        let node = self.site_of(node);
-        Ok(Record {
-            uid: uid.into(),
-            name: name.into(),
-            node,
-            group: self.groups.take(Group { namespace, labels, affinity, terminating }),
-            shape: self.shapes.take(Shape { priority, requests, ports }),
-            started,
-            preempted,
-            mounts,
-        })
-    }
-
-    /// Keeps a pod that can be scheduled as an example of others.
-    pub(super) fn keep(&mut self, example: &wire::Pod, wishes: Known) {
-        let Placed { namespace, labels, affinity, priority, requests, ports, .. } = wishes.wishes.pod.pod.clone();
-        let group = self.groups.take(Group { namespace, labels, affinity, terminating: false });
-        let shape = self.shapes.take(Shape { priority, requests, ports });
-        for forgotten in self.templates.keep(example, (group, shape), wishes) {
-            self.groups.release(forgotten.group);
-            self.shapes.release(forgotten.shape);
-        }
-    }
-
-    fn store(&mut self, record: Record) -> u32 {
-        match self.free_pods.pop() {
-            Some(number) => {
-                self.pods[number as usize] = Some(record);
-                number
-            }
-            None => {
-                self.pods.push(Some(record));
-                u32::try_from(self.pods.len() - 1).unwrap_or(u32::MAX)
-            }
-        }
-    }
-
-    /// A pod is on a node; one that was known before is replaced.
-    ///
-    /// # Errors
-    /// [`PodError`] if it can't be read; what was known of it stays.
-    pub(super) fn add_pod(&mut self, wire: &wire::Pod, node: &str) -> Result<Change, PodError> {
-        let record = self.record(wire, node)?;
-        Ok(self.add(record))
-    }
-
-    /// The same of a pod whose group and shape are known.
-    pub(super) fn add_like(&mut self, wire: &wire::Pod, node: &str, kind: (u32, u32)) -> Change {
-        let uid = wire.metadata.uid.as_deref().unwrap_or_default().into();
-        let record = self.record_like(wire, node, uid, kind);
-        self.add(record)
-    }
-
-    fn add(&mut self, record: Record) -> Change {
-        let slot = record.node;
-        let Some(number) = self.by_uid.get(&record.uid).copied() else {
-            let after = Some(self.resident(&record));
-            self.put(record);
-            return Change { after, ..Change::default() };
-        };
-        let known = self.pod(number);
-        let is_same = (known.node, known.group, known.shape) == (slot, record.group, record.shape);
-        if is_same && known.mounts == record.mounts {
-            // Most often nothing of it matters to anybody.
-            if known.started != record.started {
-                // It is more or less of a loss now.
-                self.journal.write(journal::Change { node: slot, group: record.group, sign: 0 });
-            }
-            self.let_go(&record);
-            self.pods[number as usize] = Some(record);
-            return Change::default();
-        }
-        let (before, after) = (Some(self.resident(known)), Some(self.resident(&record)));
-        let change = Change { before, after, moved: known.node != slot };
-        let uid = record.uid.clone();
-        let known = self.take_out(&uid);
-        self.put(record);
-        known.iter().for_each(|known| self.forget(known));
-        change
-    }
-
-    /// What others see of a pod.
-    pub(super) fn resident(&self, record: &Record) -> Resident {
-        let (group, shape) = (self.groups.get(record.group).clone(), self.shapes.get(record.shape).clone());
-        Resident { group, shape, mounts: record.mounts.clone() }
-    }
-
-    /// A pod comes to its node that wasn't there.
-    pub(super) fn put(&mut self, record: Record) {
-        let (slot, group, uid) = (record.node, record.group, record.uid.clone());
-        self.use_claims(&record);
-        self.sites[slot as usize].load.add(&self.shapes.get(record.shape).requests);
-        let number = self.store(record);
-        self.sites[slot as usize].pods.push(number);
-        self.by_uid.insert(uid, number);
-        self.journal.write(journal::Change { node: slot, group, sign: 1 });
-    }
-
-    /// A pod leaves its node.
-    fn take_out(&mut self, uid: &str) -> Option<Record> {
-        let number = self.by_uid.remove(uid)?;
-        let record = self.pods[number as usize].take()?;
-        self.free_pods.push(number);
-        let site = &mut self.sites[record.node as usize];
-        site.pods.retain(|other| *other != number);
-        if !site.load.subtract(&self.shapes.get(record.shape).requests) {
-            self.recount(record.node);
-        }
-        self.leave_claims(&record);
-        self.journal.write(journal::Change { node: record.node, group: record.group, sign: -1 });
-        Some(record)
-    }
-
-    fn let_go(&mut self, record: &Record) {
-        self.groups.release(record.group);
-        self.shapes.release(record.shape);
-    }
-
-    fn forget(&mut self, record: &Record) {
-        self.let_go(record);
-        self.clear(record.node);
-    }
-
-    /// A pod went: what it was, if it was known.
-    pub(super) fn remove_pod(&mut self, uid: &str) -> Option<Resident> {
-        let record = self.take_out(uid)?;
-        let resident = self.resident(&record);
-        self.forget(&record);
-        Some(resident)
-    }
-
-    /// A pod that has no node yet is to have room on this one, or on none.
-    ///
-    /// # Errors
-    /// [`PodError`] if it can't be read; it is to have room nowhere then.
-    pub(super) fn nominate(&mut self, wire: &wire::Pod, node: Option<&str>) -> Result<(), PodError> {
-        self.remove_nomination(wire.metadata.uid.as_deref().unwrap_or_default());
-        if let Some(node) = node {
-            let record = self.record(wire, node)?;
-            let slot = record.node;
-            self.journal.write(journal::Change { node: slot, group: record.group, sign: 0 });
-            self.nominations.insert(record.uid.clone(), slot);
-            self.nominated.entry(slot).or_default().push(record);
-        }
-        Ok(())
-    }
-
-    /// A pod isn't to have room anywhere. What it was to those that it kept away, if there was room for it that it doesn't
-    /// take itself.
-    pub(super) fn remove_nomination(&mut self, uid: &str) -> Option<Resident> {
-        let slot = self.nominations.remove(uid)?;
-        let records = self.nominated.get_mut(&slot)?;
-        let gone: Vec<Record> = records.extract_if(.., |record| *record.uid == *uid).collect();
-        if records.is_empty() {
-            self.nominated.remove(&slot);
-        }
-        let is_there = self.pod_of(uid).is_some_and(|pod| pod.node == slot);
-        let resident = gone.first().filter(|_| !is_there).map(|record| self.resident(record));
-        for record in &gone {
-            self.journal.write(journal::Change { node: slot, group: record.group, sign: 0 });
-            self.forget(record);
-        }
-        resident
-    }
-
-    /// Pods that are to have room on a node once others went.
-    pub(super) fn nominated(&self, node: Slot) -> &[Record] {
-        if self.nominated.is_empty() { &[] } else { self.nominated.get(&node).map_or(&[], Vec::as_slice) }
-    }
-
-    /// Whether there are any.
-    pub(super) fn has_nominated(&self) -> bool {
-        !self.nominated.is_empty()
-    }
-
-    /// The node on which a pod that has none yet is to have room.
-    pub(super) fn room(&self, uid: &str) -> Option<Slot> {
-        self.nominations.get(uid).copied()
-    }
-
-    /// Its name.
-    pub(super) fn nomination(&self, uid: &str) -> Option<&Arc<str>> {
-        self.room(uid).map(|slot| &self.site(slot).name)
-    }
-
-    /// A sum that hit the limit can't be subtracted from.
-    fn recount(&mut self, slot: Slot) {
-        let mut load = Load::default();
-        let shapes = self.site(slot).pods.iter().map(|number| self.shapes.get(self.pod(*number).shape));
-        shapes.for_each(|shape| load.add(&shape.requests));
-        self.sites[slot as usize].load = load;
-    }
-
     /// A namespace has these labels now, or is gone. Whether that is new.
     pub(super) fn set_namespace(&mut self, name: &str, labels: Option<Labels>) -> bool {
         let is_new = self.namespaces.set(name, labels);
@@ -533,6 +315,7 @@ impl Ledger {
     pub(super) fn recycle(&mut self) {
         self.shapes.recycle();
         if self.groups.recycle() | self.topologies.recycle(self.nodes) {
+            self.opinions = Opinions::of(self.groups.values());
             self.epochs.places += 1;
         }
     }

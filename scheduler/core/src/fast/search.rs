@@ -2,17 +2,21 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
+use std::sync::Arc;
 
+use super::around::Scratch;
 use super::class::{Class, Own};
 use super::evict::Preemptor;
 use super::ledger::Ledger;
 use super::{Slot, Verdict};
 use crate::choose::winner;
 use crate::failure::{Diagnosis, Failure, Objection};
-use crate::oracle::{Scored, normalized};
+use crate::filter::Plugin;
+use crate::node::Node;
+use crate::oracle::{Scored, normalize};
 use crate::preemption::Budget;
 use crate::profile::Weights;
-use crate::{balanced, devices, plugin, pod_affinity, taints};
+use crate::{balanced, fit, plugin, taints};
 
 /// Nodes that are looked at together: as many as a number has bits.
 const CHUNK: usize = 64;
@@ -22,6 +26,10 @@ const CHUNK: usize = 64;
 pub(super) struct Found {
     nodes: Vec<Slot>,
     scores: Vec<Verdict>,
+    /// The scores of one plugin that compares them, and the sums of all.
+    relative: Vec<i64>,
+    totals: Vec<i64>,
+    scratch: Scratch,
 }
 
 impl Found {
@@ -44,8 +52,8 @@ pub(super) struct Search<'a> {
 }
 
 impl Search<'_> {
-    pub(super) fn name(&self, node: Slot) -> String {
-        self.ledger.site(node).name.to_string()
+    pub(super) fn name(&self, node: Slot) -> Arc<str> {
+        self.ledger.site(node).name.clone()
     }
 
     /// How many nodes were looked at.
@@ -89,15 +97,27 @@ impl Search<'_> {
         let most = wishes.pod.profile.feasible_to_find(nodes.len());
         if is_narrowed {
             self.scan_named(&nodes, begin, most);
-        } else if !self.scan(&nodes, begin..nodes.len(), most) {
-            self.scan(&nodes, 0..begin, most);
         }
+        let has_more =
+            !is_narrowed && (self.scan(&nodes, begin..nodes.len(), most) || self.scan(&nodes, 0..begin, most));
         *start = (*start + self.evaluated()) % self.ledger.node_count();
+        if has_more && self.nominated.is_none() {
+            assert!(!self.verdict(nodes[*start]).is_out(), "the next scan begins with the node that was left over");
+        }
         match self.found.nodes[..] {
             [] => Err(self.failure(&nodes, None, is_narrowed)),
             [only] => Ok(only),
             _ => Ok(self.choose()),
         }
+    }
+
+    /// Asserts, by nothing that was remembered, that the node has what the pod asks for.
+    pub(super) fn assert_room(&self, node: Slot) {
+        let (pod, site) = (&self.class.wishes.pod, self.ledger.site(node));
+        let offered = &self.ledger.node(node).allocatable;
+        let mut shortages = fit::shortages(&pod.pod.requests, offered, &site.load, &pod.profile.ignored);
+        let is_asked = pod.profile.filters.ask(Plugin::NodeResourcesFit);
+        assert!(!is_asked || shortages.next().is_none(), "{} would be overcommitted", site.name);
     }
 
     /// Looks at nodes until one more than wanted was found, which is left for the next scan. Whether it was.
@@ -172,71 +192,77 @@ impl Search<'_> {
         }
     }
 
-    fn choose(&self) -> Slot {
-        let is_relative = self.ledger.soft_taints > 0 || !self.class.wishes.pod.preferred.is_empty();
-        let prefers = self.own.devices.is_some_and(devices::Wanted::prefers);
-        let best = if is_relative || prefers || self.class.around.scores() {
-            let mut totals: Vec<i64> = self.found.scores.iter().map(|verdict| verdict.score()).collect();
-            self.relative().add_to(&mut totals, &self.class.wishes.pod.profile.weights);
-            winner(&totals)
-        } else {
-            winner(&self.found.scores)
-        };
+    fn choose(&mut self) -> Slot {
+        self.found.totals.clear();
+        for plugin in Relative::ALL {
+            if !self.compare(plugin) {
+                continue;
+            }
+            let weight = plugin.weight(&self.class.wishes.pod.profile.weights);
+            let Found { scores, relative, totals, .. } = &mut *self.found;
+            if totals.is_empty() {
+                totals.extend(scores.iter().map(|verdict| verdict.score()));
+            }
+            totals.iter_mut().zip(relative).for_each(|(total, score)| *total += weight * *score);
+        }
+        let best = if self.found.totals.is_empty() { winner(&self.found.scores) } else { winner(&self.found.totals) };
         // There are at least two nodes, so there is a best one.
         best.map_or(0, |at| self.found.nodes[at])
     }
 
-    /// The scores that depend on all nodes found.
-    fn relative(&self) -> Relative {
-        let pod = &self.class.wishes.pod;
-        let nodes = || self.found.nodes.iter().map(|node| self.ledger.node(*node));
-        let unwelcome = || nodes().map(|node| taints::unwelcome(&node.taints, &pod.tolerations)).collect::<Vec<_>>();
-        let liked = || nodes().map(|node| pod.preferred.score(&node.name, &node.labels)).collect::<Vec<_>>();
-        let company = self.class.around.company_scores(self.ledger, &self.found.nodes);
-        let devices = |wanted: &devices::Wanted| {
-            normalized(&nodes().map(|node| wanted.score(&self.ledger.devices, node)).collect::<Vec<_>>())
+    /// Leaves a plugin's scores, 0..=100, in [`Found::relative`]; `false` if they would be 0 for all.
+    fn compare(&mut self, plugin: Relative) -> bool {
+        let (ledger, Class { wishes, around, .. }) = (&*self.ledger, &*self.class);
+        let Found { nodes, relative, scratch, .. } = &mut *self.found;
+        relative.resize(nodes.len(), 0);
+        let mut by = |raw: &dyn Fn(&Node) -> i64| {
+            relative.iter_mut().zip(&*nodes).for_each(|(score, node)| *score = raw(ledger.node(*node)));
+            normalize(relative);
+            true
         };
-        Relative {
-            unwelcome: (self.ledger.soft_taints > 0).then(|| normalized(&unwelcome())),
-            liked: (!pod.preferred.is_empty()).then(|| normalized(&liked())),
-            spread: self.class.around.spread_scores(self.ledger, &self.class.wishes, &self.found.nodes),
-            company: company.map(|raw| pod_affinity::normalized(&raw)),
-            devices: self.own.devices.filter(|wanted| wanted.prefers()).map(devices),
+        let pod = &wishes.pod;
+        match plugin {
+            Relative::Unwelcome => {
+                ledger.soft_taints > 0 && by(&|node| taints::unwelcome(&node.taints, &pod.tolerations))
+            }
+            Relative::Liked => !pod.preferred.is_empty() && by(&|node| pod.preferred.score(&node.name, &node.labels)),
+            Relative::Devices => {
+                let wanted = self.own.devices.filter(|wanted| wanted.prefers());
+                wanted.is_some_and(|wanted| by(&|node| wanted.score(&ledger.devices, node)))
+            }
+            Relative::Spread => around.spread_scores(ledger, wishes, nodes, scratch, relative),
+            Relative::Company => around.company_scores(ledger, nodes, relative),
         }
     }
 
     /// All scores of the nodes found; none if only one was.
-    pub(super) fn scored(&self) -> Vec<Scored> {
+    pub(super) fn scored(&mut self) -> Vec<Scored> {
         if self.found.nodes.len() < 2 {
             return Vec::new();
         }
-        let (pod, relative) = (&self.class.wishes.pod, self.relative());
-        let of = |all: &Option<Vec<i64>>, at: usize| all.as_ref().and_then(|all| all.get(at)).copied().unwrap_or(0);
-        let scored = |(at, node): (usize, &Slot)| {
-            let (load, facts) = (&self.ledger.site(*node).load, self.ledger.node(*node));
-            let mut scored = Scored {
-                node: facts.name.clone(),
-                total: 0,
-                taint_toleration: 100 - of(&relative.unwelcome, at),
-                node_affinity: of(&relative.liked, at),
-                resources_fit: pod.profile.scoring.score(&pod.pod.requests, &facts.allocatable, load),
-                topology_spread: of(&relative.spread, at),
-                pod_affinity: of(&relative.company, at),
-                balanced_allocation: balanced::score(
-                    &pod.profile.balanced,
-                    &pod.pod.requests,
-                    &facts.allocatable,
-                    load,
-                )
-                .unwrap_or(0),
-                image_locality: self.ledger.images.score(&facts.name, &pod.images, self.ledger.node_count()),
-                dynamic_resources: of(&relative.devices, at),
-                others: plugin::score(pod, facts),
-            };
-            scored.total = scored.weighted(&pod.profile.weights);
-            scored
-        };
-        self.found.nodes.iter().enumerate().map(scored).collect()
+        let mut all: Vec<Scored> = self.found.nodes.iter().map(|node| self.scored_alone(*node)).collect();
+        for plugin in Relative::ALL {
+            if self.compare(plugin) {
+                all.iter_mut().zip(&self.found.relative).for_each(|(scored, score)| plugin.note(*score, scored));
+            }
+        }
+        all.iter_mut().for_each(|scored| scored.total = scored.weighted(&self.class.wishes.pod.profile.weights));
+        all
+    }
+
+    /// The scores that no other node matters to.
+    fn scored_alone(&self, node: Slot) -> Scored {
+        let (pod, load, facts) = (&self.class.wishes.pod, &self.ledger.site(node).load, self.ledger.node(node));
+        let (requests, offered) = (&pod.pod.requests, &facts.allocatable);
+        Scored {
+            node: facts.name.clone(),
+            taint_toleration: 100,
+            resources_fit: pod.profile.scoring.score(requests, offered, load),
+            balanced_allocation: balanced::score(&pod.profile.balanced, requests, offered, load).unwrap_or(0),
+            image_locality: self.ledger.images.score(&facts.name, &pod.images, self.ledger.node_count()),
+            others: plugin::score(pod, facts),
+            ..Scored::default()
+        }
     }
 
     fn failure(&mut self, nodes: &[Slot], before: Option<Objection>, is_narrowed: bool) -> Failure {
@@ -283,27 +309,37 @@ fn count(rejected: &[(Slot, Verdict)]) -> BTreeMap<Verdict, usize> {
     counts
 }
 
-/// Scores in the order of the nodes found, 0..=100; `None` where all have 0.
-struct Relative {
+/// Scores that depend on all nodes found.
+#[derive(Debug, Clone, Copy)]
+enum Relative {
     /// By TaintToleration: 100 for those that are the least welcome.
-    unwelcome: Option<Vec<i64>>,
-    liked: Option<Vec<i64>>,
-    spread: Option<Vec<i64>>,
-    company: Option<Vec<i64>>,
-    devices: Option<Vec<i64>>,
+    Unwelcome,
+    Liked,
+    Spread,
+    Company,
+    Devices,
 }
 
 impl Relative {
-    fn add_to(&self, totals: &mut [i64], weights: &Weights) {
-        let weighted = [
-            (-weights.taint_toleration, &self.unwelcome),
-            (weights.node_affinity, &self.liked),
-            (weights.topology_spread, &self.spread),
-            (weights.pod_affinity, &self.company),
-            (weights.dynamic_resources, &self.devices),
-        ];
-        for (weight, scores) in weighted {
-            totals.iter_mut().zip(scores.iter().flatten()).for_each(|(total, score)| *total += weight * score);
+    const ALL: [Self; 5] = [Self::Unwelcome, Self::Liked, Self::Spread, Self::Company, Self::Devices];
+
+    fn weight(self, weights: &Weights) -> i64 {
+        match self {
+            Self::Unwelcome => -weights.taint_toleration,
+            Self::Liked => weights.node_affinity,
+            Self::Spread => weights.topology_spread,
+            Self::Company => weights.pod_affinity,
+            Self::Devices => weights.dynamic_resources,
+        }
+    }
+
+    fn note(self, score: i64, scored: &mut Scored) {
+        match self {
+            Self::Unwelcome => scored.taint_toleration = 100 - score,
+            Self::Liked => scored.node_affinity = score,
+            Self::Spread => scored.topology_spread = score,
+            Self::Company => scored.pod_affinity = score,
+            Self::Devices => scored.dynamic_resources = score,
         }
     }
 }

@@ -20,11 +20,13 @@ use crate::spread::SpreadDefaults;
 /// Examples that are kept.
 const EXAMPLES_MAX: usize = 1024;
 
-/// What a pod wants if it is spread by these defaults, and the number of the class that had the same wishes last.
+/// What a pod wants if it is spread by these defaults.
 #[derive(Debug, Clone)]
 pub(super) struct Known {
     pub(super) defaults: SpreadDefaults,
     pub(super) wishes: Arc<Wishes>,
+    /// What of them makes its class, and the number which that had last.
+    pub(super) essence: Arc<Wishes>,
     pub(super) class: usize,
 }
 
@@ -95,12 +97,14 @@ impl Templates {
     /// Keeps an example that can be scheduled, with what was read of it. Returns those that are forgotten: whoever stored
     /// that has to let it go.
     pub(super) fn keep(&mut self, example: &Pod, (group, shape): (u32, u32), wishes: Known) -> Vec<Template> {
-        let mut forgotten = Vec::new();
-        if self.0.len() >= EXAMPLES_MAX {
-            forgotten.extend(self.0.drain().map(|(_, template)| template));
-        }
+        let mut forgotten = if self.0.len() >= EXAMPLES_MAX { self.clear() } else { Vec::new() };
         let template = Template { example: example.clone(), group, shape, wishes };
         forgotten.extend(self.0.insert(key(example), template));
         forgotten
+    }
+
+    /// Forgets and returns all.
+    pub(super) fn clear(&mut self) -> Vec<Template> {
+        self.0.drain().map(|(_, template)| template).collect()
     }
 }

@@ -455,6 +455,30 @@ fn decides_as_the_oracle_on_many_nodes() {
     compare(1, 12_000, 160, 400);
 }
 
+/// O1: labels part pods into classes only once somebody selects by them.
+#[test]
+fn pods_that_differ_in_a_label_that_nobody_heeds_are_one_class() {
+    let mut both = Both::default();
+    let mut classes_after = |lines: &[&str]| {
+        lines.iter().for_each(|line| both.take(line).expect("the same decision"));
+        both.fast.classes.len()
+    };
+    classes_after(&["node a label.host=a", "node b label.host=b"]);
+    assert_eq!(classes_after(&["schedule p label.index=0", "schedule q label.index=1"]), 1);
+    classes_after(&["pod shy a far=host:index=1"]);
+    assert_eq!(classes_after(&["schedule r label.index=1", "schedule s label.index=0"]), 3);
+}
+
+/// A class that missed a pod decides nothing.
+#[test]
+#[should_panic(expected = "C1: of a")]
+fn an_audit_notices_a_stale_verdict() {
+    let mut both = Both::default();
+    ["node a", "node b", "schedule p cpu=1"].iter().for_each(|line| both.take(line).expect("the same decision"));
+    both.fast.ledger.journal = super::journal::Journal::default();
+    let _ = both.take("schedule q cpu=1");
+}
+
 /// One that misses some kind of change decides otherwise before long.
 #[test]
 fn a_deaf_one_is_noticed() {

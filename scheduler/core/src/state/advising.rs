@@ -51,7 +51,7 @@ impl State {
     pub(super) fn ask(&mut self, pod: &Arc<Pod>, decision: Decision) -> Act {
         let mut nodes: Vec<(String, i64)> = decision.scored.into_iter().map(|node| (node.node, node.total)).collect();
         if nodes.is_empty() {
-            nodes.push((decision.node, 0));
+            nodes.push((decision.node.to_string(), 0));
         }
         let names = nodes.iter().map(|(name, _)| name.clone()).collect();
         self.advising.asked = Some((uid(pod).to_owned(), nodes));

@@ -82,6 +82,7 @@ impl State {
             }
         };
         let settled = self.gangs.members(group).filter(|member| self.cluster.pod(member).is_some()).count();
+        let before = self.cluster.pod_count();
         let found: Vec<_> =
             self.take_gang(pod, group).into_iter().map(|pod| (self.try_member(&pod, now), pod)).collect();
         let fitting = found.iter().filter(|(found, _)| !matches!(found, Found::Nothing(_))).count();
@@ -121,6 +122,8 @@ impl State {
                 }
             }
         }
+        assert!(placed.is_empty() || settled + placed.len() >= least, "G1: enough of {group} have nodes, or none");
+        assert_eq!(self.cluster.pod_count(), before + placed.len(), "G2: the others of {group} were taken back");
         // Those of the gang that found no node wait by now, and these may be what they wait for.
         placed.iter().for_each(|resident| self.happened(&Event::PodPlaced(resident), now));
         self.tell_of_gang(group, verdict, settled + fitting, least);
@@ -141,7 +144,7 @@ impl State {
             Ok(decision) => match self.cluster.assume(pod, &decision.node) {
                 Ok(_) => {
                     let plan = self.cluster.reserve(pod, &decision.node);
-                    Found::Node(decision.node, plan)
+                    Found::Node(decision.node.to_string(), plan)
                 }
                 Err(error) => Found::Nothing(Failure::Refused(Refusal::Unreadable(error))),
             },
