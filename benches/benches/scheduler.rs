@@ -4,96 +4,61 @@
 //! next begins with the cluster as it was.
 //!
 //! Limit: at 5,000 nodes a decision looks at 500, of each at a verdict of two bytes: 1 KB, ≈ 0.1 µs. Reading the pod
-//! object, finding its class and noting the pod are ≈ 1 µs of hashing and allocation.
+//! object, finding its class and noting the pod are ≈ 1 µs of hashing.
 
 #[path = "scheduler/placing.rs"]
 mod placing;
+#[path = "scheduler/queued.rs"]
+mod queued;
+#[path = "scheduler/scenes.rs"]
+mod scenes;
 
-use std::collections::BTreeMap;
-use std::time::{Duration, Instant};
+use std::cell::LazyCell;
+use std::time::Duration;
 
-use benches::schedule::{WORKLOADS, node, scaled};
 use criterion::{Criterion, Throughput, criterion_group, criterion_main};
-use k8s_openapi::api::core::v1::{Pod, PodSchedulingGroup};
-use placing::{begin, place, pods};
-use scheduler_core::SpreadDefaults;
-use scheduler_core::fast::Cluster;
-use scheduler_core::gangs::Policy;
-use scheduler_core::state::{Act, Seen, State};
+use scenes::{Scene, Variant};
+
+/// The first is the smoke size.
+const SIZES: [u32; 5] = [100, 1000, 5000, 15_000, 100_000];
 
 /// The time that so many decisions take.
-fn measure(start: &Cluster, pods: &[Pod], iterations: u64) -> Duration {
-    let defaults = SpreadDefaults::default();
-    let (mut left, mut spent) = (usize::try_from(iterations).expect("few"), Duration::ZERO);
-    while left > 0 {
-        let mut cluster = start.clone();
-        let turn = left.min(pods.len());
-        let begun = Instant::now();
-        for pod in &pods[..turn] {
-            assert!(place(&mut cluster, pod, &defaults), "there is room for all");
-        }
-        spent += begun.elapsed();
-        left -= turn;
-    }
-    spent
+fn measure(scene: &Scene, iterations: u64) -> Duration {
+    let (all, each) = (usize::try_from(iterations).expect("few"), scene.pods.len());
+    (0..all).step_by(each).map(|done| scene.play(each.min(all - done))).sum()
 }
 
-fn scheduler(criterion: &mut Criterion) {
+fn workloads(criterion: &mut Criterion) {
     let mut group = criterion.benchmark_group("scheduler");
     group.sample_size(10).throughput(Throughput::Elements(1));
-    let mut starts: BTreeMap<(&str, u32), (Cluster, Vec<Pod>)> = BTreeMap::new();
-    // The first is the smoke size.
-    for nodes in [100, 1000, 5000, 15_000, 100_000] {
-        for workload in &WORKLOADS {
-            group.bench_function(format!("{}/{nodes}", workload.name), |bencher| {
-                let (kind, count) = workload.measured;
-                let made = || (begin(workload, nodes), pods(kind, scaled(count, nodes)));
-                let (start, pods) = starts.entry((workload.name, nodes)).or_insert_with(made);
-                bencher.iter_custom(|iterations| measure(start, pods, iterations));
+    for nodes in SIZES {
+        for ((name, _), variant) in scenes::all().flat_map(|one| Variant::ALL.map(|variant| (one, variant))) {
+            // Made only if it is asked for.
+            let scene = LazyCell::new(|| Scene::named(name, nodes, variant));
+            group.bench_function(format!("{name}/{variant:?}/{nodes}"), |bencher| {
+                LazyCell::force(&scene);
+                bencher.iter_custom(|iterations| measure(&scene, iterations));
             });
-            starts.clear();
         }
     }
     group.finish();
 }
 
-/// A gang of a thousand pods that needs all of them, one of which fits nowhere: all are placed and taken back.
-fn gang(criterion: &mut Criterion) {
-    const PODS: u32 = 1000;
+fn queue(criterion: &mut Criterion) {
     let mut group = criterion.benchmark_group("scheduler");
     group.sample_size(10);
-    for nodes in [100, 5000] {
-        let mut state = State::new("default-scheduler".to_owned());
-        for number in 0..nodes {
-            let node = serde_json::from_value(node(number, 1)).expect("a node");
-            state.see(Seen::Node(Box::new(node)), 0);
-        }
-        let least = usize::try_from(PODS).expect("few");
-        state.see(Seen::Gang("default/gang".to_owned(), Some(Policy::Gang { least })), 0);
-        for (number, mut pod) in pods(WORKLOADS[0].measured.0, PODS).into_iter().enumerate() {
-            let spec = pod.spec.as_mut().expect("a pod with a spec");
-            spec.scheduling_group = Some(PodSchedulingGroup { pod_group_name: Some("gang".to_owned()) });
-            if number + 1 == least {
-                spec.node_selector = Some([("no".to_owned(), "where".to_owned())].into());
-            }
-            state.see(Seen::Pod(Box::new(pod)), 0);
-        }
-        group.bench_function(format!("gang/{nodes}"), |bencher| {
-            bencher.iter_custom(|iterations| {
-                let mut spent = Duration::ZERO;
-                for _ in 0..iterations {
-                    let mut state = state.clone();
-                    let begun = Instant::now();
-                    let act = state.decide(0);
-                    spent += begun.elapsed();
-                    assert!(matches!(act, Some(Act::Tell(_))), "no pod is bound");
-                }
-                spent
-            });
+    for nodes in SIZES {
+        let (gang, gated) = (LazyCell::new(|| queued::gang(nodes)), LazyCell::new(|| queued::while_gated(nodes)));
+        group.throughput(Throughput::Elements(1)).bench_function(format!("gang/{nodes}"), |bencher| {
+            bencher.iter_custom(|iterations| (0..iterations).map(|_| gang()).sum());
+        });
+        let pods = Throughput::Elements(queued::WHILE_GATED_PODS.into());
+        group.throughput(pods).bench_function(format!("WhileGated/{nodes}"), |bencher| {
+            bencher.iter_custom(|iterations| (0..iterations).map(|_| gated()).sum());
         });
     }
     group.finish();
 }
 
-criterion_group!(benches, scheduler, gang);
+criterion_group!(benches, workloads, queue);
 criterion_main!(benches);

@@ -115,9 +115,7 @@ async fn measure(cluster: &Arc<Cluster>, args: &Args) -> Result<Outcome> {
         let pods = Arc::new(cluster.pods(kind, "initial"));
         let bound = cluster.watch(pods.prefix(), count, Instant::now()).await?;
         create(cluster, args, &pods, count, None).await?;
-        if *kind != workloads::NOWHERE {
-            bound.wait(deadline, |_| {}).await?;
-        }
+        bound.wait(deadline, |_| {}).await?;
     }
     let (kind, count) = workload.measured;
     let count = args.pods.unwrap_or_else(|| scaled(count, nodes));
@@ -127,8 +125,22 @@ async fn measure(cluster: &Arc<Cluster>, args: &Args) -> Result<Outcome> {
     let creating = create(cluster, args, &pods, count, Some(begun));
     let watching =
         bound.wait(deadline, |bound| println!("{:>4} s  {bound} of {count} pods", begun.elapsed().as_secs()));
-    let (created, bound) = tokio::join!(creating, watching);
+    let (created, bound) = tokio::select! {
+        both = futures::future::join(creating, watching) => both,
+        Err(error) = churn(cluster, workload) => return Err(error),
+    };
     Ok(Outcome::new(args, count, &created?, &bound?))
+}
+
+/// Creates the pods that come beside the measured ones, for as long as it is awaited.
+async fn churn(cluster: &Cluster, workload: &Workload) -> Result<()> {
+    let Some(kind) = workload.churn else { return Ok(()) };
+    let (pods, mut turns) = (cluster.pods(kind, "churn"), tokio::time::interval(workloads::CHURN_EVERY));
+    for number in 0..u32::MAX {
+        turns.tick().await;
+        cluster.create_pod(&pods, number).await?;
+    }
+    Ok(())
 }
 
 /// Creates pods; when each was, since `begun`.

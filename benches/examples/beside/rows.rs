@@ -43,7 +43,7 @@ const fn workload(name: &'static str, load: &'static str, theirs: &'static str, 
     Row { name, load, theirs, members: 3, figures }
 }
 
-pub(crate) const ROWS: [Row; 11] = [
+pub(crate) const ROWS: [Row; 12] = [
     row("create pods, 32 clients", "api create --clients 32 --seconds 10", 1, &[rate(4.0)]),
     row("create pods, our store three members", "api create --clients 32 --seconds 10", 3, &[rate(2.5)]),
     row("read a pod, 32 clients", "api get --clients 32 --seconds 10", 1, &[rate(6.0)]),
@@ -62,8 +62,9 @@ pub(crate) const ROWS: [Row; 11] = [
     workload("PodAffinity", "schedule --workload PodAffinity", "--pods 1000", &[pods(50.0)]),
     workload("TopologySpreading", "schedule --workload TopologySpreading", "--pods 2000", &[pods(20.0)]),
     workload("MixedSchedulingBasePod", "schedule --workload MixedSchedulingBasePod", "--pods 1000", &[pods(15.0)]),
+    workload("PreemptionAsync", "schedule --workload PreemptionAsync", "--pods 2000", &[pods(8.0)]),
     // With 5,000 nodes kube-scheduler doesn't come to an end within ten minutes.
-    workload("PreemptionAsync, 500 nodes", "schedule --workload PreemptionAsync --nodes 500", "", &[pods(8.0)]),
+    workload("PreemptionBasic, 500 nodes", "schedule --workload PreemptionBasic --nodes 500", "", &[pods(1.0)]),
 ];
 
 impl Row {

@@ -1,21 +1,26 @@
 //! How the scheduler's decisions grow with the cluster, and how they compare with kube-scheduler's.
 //!
-//! One core decides, without an API; each figure is the best of five turns, for others share the machine. Writes a table and
+//! One core decides, without an API; each figure is the median of five turns. Writes a table and
 //! a plot. `--end-to-end DIR` has files of `keelson bench schedule --json` to show beside.
 
 mod chart;
 #[path = "../../benches/scheduler/placing.rs"]
 mod placing;
+#[path = "../../benches/scheduler/queued.rs"]
+mod queued;
+#[path = "../../benches/scheduler/scenes.rs"]
+mod scenes;
 
 use std::fmt::Write as _;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result};
-use benches::schedule::{WORKLOADS, Workload, node, scaled};
+use benches::schedule::{WORKLOADS, Workload, node};
 use clap::Parser;
 use k8s_openapi::api::core::v1::{Node, Pod};
-use placing::{begin, place, pods};
+use placing::{begin, place, pods_with, typed};
+use scenes::{Scene, Variant};
 use scheduler_core::SpreadDefaults;
 use scheduler_core::fast::Cluster;
 use serde_json::{Value, json};
@@ -35,9 +40,18 @@ const UPSTREAM: [(&str, f64); 10] = [
     ("MixedSchedulingBasePod", 179.0),
     ("PreemptionAsync", 280.0),
 ];
+const HEAD: &str = "# The scheduler
+
+Made by `cargo run -p benches --release --example growth`. Pods a second; kube-scheduler's on another machine of this kind. Decisions alone
+are medians of five on one core: of the workload as it is, with 19 of 20 nodes full, with a label of its own on each pod, and with no two
+pods that ask for the same.
+
+| Workload | nodes | kube-scheduler 1.36, through its API | this one, through its API | decisions alone | nearly full | labelled | distinct |
+|---|---|---|---|---|---|---|---|
+";
 const TURNS: usize = 5;
 /// Pods that are placed in one turn, so that the cluster stays about as full.
-const TURN: usize = 500;
+const TURN: u32 = 500;
 
 #[derive(Debug, Parser)]
 struct Args {
@@ -50,87 +64,78 @@ struct Args {
     /// Leaves out a million nodes, and a million pods
     #[arg(long)]
     quick: bool,
+    /// Measures only the workloads whose names match, and writes no files
+    #[arg(long)]
+    only: Option<regex::Regex>,
 }
 
 fn workload(name: &str) -> Result<&'static Workload> {
     WORKLOADS.iter().find(|workload| workload.name == name).context("no such workload")
 }
 
-/// Microseconds for each of some pods, the best of a few turns.
-fn time_per_pod(start: &Cluster, pods: &[Pod]) -> f64 {
-    let defaults = SpreadDefaults::default();
-    let turn = || {
-        let mut cluster = start.clone();
-        let begun = Instant::now();
-        for pod in pods {
-            assert!(place(&mut cluster, pod, &defaults), "there is room for all");
-        }
-        begun.elapsed()
-    };
-    let best = (0..TURNS).map(|_| turn()).min().unwrap_or(Duration::MAX);
-    best.as_secs_f64() * 1e6 / pods.len() as f64
+/// The median of a few turns, in seconds.
+fn median(mut turn: impl FnMut() -> Duration) -> f64 {
+    let mut times: [Duration; TURNS] = std::array::from_fn(|_| turn());
+    times.sort();
+    times[TURNS / 2].as_secs_f64()
+}
+
+fn pods_per_second(scene: &Scene) -> f64 {
+    scene.pods.len() as f64 / median(|| scene.play(scene.pods.len()))
+}
+
+/// Microseconds for each of some pods.
+fn time_per_pod(start: Cluster, pods: Vec<Pod>) -> f64 {
+    1e6 / pods_per_second(&Scene::new(start, pods))
 }
 
 /// Pods that take hardly anything, so that there is room for any number.
-fn small(pods: Vec<Pod>, change: impl Fn(usize, &mut Value)) -> Result<Vec<Pod>> {
-    let changed = pods.into_iter().enumerate().map(|(number, pod)| {
-        let mut pod = serde_json::to_value(pod)?;
+fn small(prefix: &str, count: u32, change: impl Fn(u32, &mut Value)) -> Vec<Pod> {
+    pods_with("plain", prefix, count, |number, pod| {
         pod["spec"]["containers"][0]["resources"] = json!({"requests": {"cpu": "1m", "memory": "1Mi"}});
-        change(number, &mut pod);
-        Ok(serde_json::from_value(pod)?)
-    });
-    changed.collect()
+        change(number, pod);
+    })
+}
+
+/// The same cluster once these pods have come.
+fn with(mut cluster: Cluster, pods: &[Pod]) -> Cluster {
+    assert!(pods.iter().all(|pod| place(&mut cluster, pod, &SpreadDefaults::default())), "there is room for all");
+    cluster
 }
 
 fn over_nodes(args: &Args) -> Result<Curve> {
-    let basic = workload("SchedulingBasic")?;
     let sizes = [100, 1000, 10_000, 100_000, 1_000_000];
     let mut curve = Curve::new("nodes");
     for nodes in sizes.into_iter().filter(|nodes| !args.quick || *nodes < 1_000_000) {
         println!("{nodes} nodes");
-        let pods = small(pods("plain", TURN as u32), |_, _| {})?;
-        curve.points.push((f64::from(nodes), time_per_pod(&begin(basic, nodes), &pods)));
+        let cluster = with(placing::cluster(nodes, 1, |_, _| {}), &small("first", TURN, |_, _| {}));
+        curve.points.push((f64::from(nodes), time_per_pod(cluster, small("measured", TURN, |_, _| {}))));
     }
     Ok(curve)
 }
 
 /// The same pods with more and more others there.
 fn over_pods() -> Result<Curve> {
-    let (basic, defaults) = (workload("SchedulingBasic")?, SpreadDefaults::default());
     let mut curve = Curve::new("pods on 1,000 nodes");
-    let mut cluster = begin(basic, 1000);
-    let mut others = small(pods("plain", 100_000), |number, pod| {
-        let name = format!("other-{number}");
-        pod["metadata"]["uid"] = json!(name);
-        pod["metadata"]["name"] = json!(name);
-    })?
-    .into_iter();
-    let measured = small(pods("plain", TURN as u32), |_, _| {})?;
-    for count in [1000_usize, 3000, 10_000, 30_000, 100_000] {
+    for count in [1000, 3000, 10_000, 30_000, 100_000] {
         println!("{count} pods");
-        while cluster.pod_count() < count {
-            let Some(other) = others.next() else { break };
-            place(&mut cluster, &other, &defaults);
-        }
-        curve.points.push((count as f64, time_per_pod(&cluster, &measured)));
+        let cluster = with(begin(workload("SchedulingBasic")?, 1000), &small("other", count, |_, _| {}));
+        curve.points.push((f64::from(count), time_per_pod(cluster, small("measured", 10 * TURN, |_, _| {}))));
     }
     Ok(curve)
 }
 
-/// Pods of so many kinds by turns, each met before.
+/// Pods of so many classes by turns, each met before.
 fn over_kinds() -> Result<Curve> {
-    let (basic, defaults) = (workload("SchedulingBasic")?, SpreadDefaults::default());
-    let mut curve = Curve::new("kinds of pods, 5,000 nodes");
+    let mut curve = Curve::new("classes of pods, 5,000 nodes");
     for kinds in [1, 10, 100, 1000, 3000] {
-        println!("{kinds} kinds");
-        let kind =
-            |number: usize, pod: &mut Value| pod["metadata"]["labels"]["kind"] = json!((number % kinds).to_string());
-        let mut cluster = begin(basic, 5000);
-        for mut pod in small(pods("plain", kinds as u32), kind)? {
-            pod.metadata.uid = pod.metadata.uid.map(|uid| format!("first-{uid}"));
-            place(&mut cluster, &pod, &defaults);
-        }
-        curve.points.push((kinds as f64, time_per_pod(&cluster, &small(pods("plain", TURN as u32), kind)?)));
+        println!("{kinds} classes");
+        let kind = |number: u32, pod: &mut Value| {
+            pod["metadata"]["labels"]["kind"] = json!((number % kinds).to_string());
+            pod["spec"]["overhead"] = json!({"memory": format!("{}Ki", number % kinds)});
+        };
+        let cluster = with(begin(workload("SchedulingBasic")?, 5000), &small("first", 10 * kinds, kind));
+        curve.points.push((f64::from(kinds), time_per_pod(cluster, small("measured", TURN, kind))));
     }
     Ok(curve)
 }
@@ -147,11 +152,11 @@ fn over_terms() -> Result<Curve> {
                 "labelSelector": {"matchExpressions": [{"key": "color", "operator": "In", "values": ["red", term.to_string()]}]}}})
         });
         let wishes: Vec<Value> = wishes.collect();
-        let pods = small(pods("plain", TURN as u32), |_, pod| {
+        let pods = small("measured", TURN, |_, pod| {
             pod["spec"]["affinity"] =
                 json!({"podAffinity": {"preferredDuringSchedulingIgnoredDuringExecution": wishes}});
-        })?;
-        curve.points.push((f64::from(terms), time_per_pod(&cluster, &pods)));
+        });
+        curve.points.push((f64::from(terms), time_per_pod(cluster.clone(), pods)));
     }
     Ok(curve)
 }
@@ -162,34 +167,42 @@ fn nodes_change() -> Result<[f64; 3]> {
     const SOME: u32 = 2000;
     println!("nodes that come, change and go");
     let mut cluster = begin(workload("SchedulingBasic")?, MANY);
-    let made = |zones| (MANY..MANY + SOME).map(move |number| serde_json::from_value::<Node>(node(number, zones)));
-    let (new, changed) = (made(1).collect::<Result<Vec<_>, _>>()?, made(7).collect::<Result<Vec<_>, _>>()?);
-    let each = |begun: Instant| begun.elapsed().as_secs_f64() * 1e6 / f64::from(SOME);
-    let begun = Instant::now();
-    new.iter().try_for_each(|node| cluster.upsert_node(node))?;
-    let came = each(begun);
-    let begun = Instant::now();
-    changed.iter().try_for_each(|node| cluster.upsert_node(node))?;
-    let changed_in = each(begun);
-    let begun = Instant::now();
-    new.iter().for_each(|node| cluster.remove_node(node.metadata.name.as_deref().unwrap_or_default()));
-    Ok([came, changed_in, each(begun)])
+    let made = |zones| (MANY..MANY + SOME).map(|number| typed(&node(number, zones))).collect::<Vec<Node>>();
+    let (new, changed) = (made(1), made(7));
+    let mut turns = Vec::new();
+    for _ in 0..TURNS {
+        let begun = Instant::now();
+        new.iter().try_for_each(|node| cluster.upsert_node(node))?;
+        let came = Instant::now();
+        changed.iter().try_for_each(|node| cluster.upsert_node(node))?;
+        let moved = Instant::now();
+        new.iter().for_each(|node| cluster.remove_node(node.metadata.name.as_deref().unwrap_or_default()));
+        turns.push([came - begun, moved - came, moved.elapsed()]);
+    }
+    Ok([0, 1, 2].map(|step| {
+        let mut times = turns.iter().map(|turn| turn[step]);
+        median(|| times.next().unwrap_or_default()) * 1e6 / f64::from(SOME)
+    }))
 }
 
-/// How many a second of a million pods find one of 100,000 nodes.
-fn a_million_pods() -> Result<f64> {
+/// A million pods find one of 100,000 nodes. To be called first: it tells the most memory that the process has had.
+fn a_million_pods() -> Result<String> {
     const PODS: u32 = 1_000_000;
     println!("a million pods");
     let (mut cluster, defaults) = (begin(workload("SchedulingBasic")?, 100_000), SpreadDefaults::default());
-    let template = small(pods("plain", 1), |_, _| {})?.remove(0);
+    let mut pod = placing::pods("plain", "", 1).remove(0);
     let begun = Instant::now();
     for number in 0..PODS {
-        let mut pod = template.clone();
-        let id = format!("million-{number:07}");
+        let id = format!("{number:036}");
         (pod.metadata.name, pod.metadata.uid) = (Some(id.clone()), Some(id));
         assert!(place(&mut cluster, &pod, &defaults), "there is room for all");
     }
-    Ok(f64::from(PODS) / begun.elapsed().as_secs_f64())
+    let rate = f64::from(PODS) / begun.elapsed().as_secs_f64();
+    let status = std::fs::read_to_string("/proc/self/status")?;
+    let most =
+        status.lines().find_map(|line| line.strip_prefix("VmHWM:")?.split_whitespace().next()?.parse::<u64>().ok());
+    let mib = most.context("the kernel doesn't tell this process's memory")? / 1024;
+    Ok(format!("- A million pods on 100,000 nodes, once: {rate:.0} a second, in {mib} MiB.\n"))
 }
 
 /// What was measured through an API.
@@ -203,22 +216,30 @@ fn end_to_end(args: &Args, workload: &str) -> Result<Option<f64>> {
     Ok(serde_json::from_str::<Value>(&text)?["pods_per_second"].as_f64())
 }
 
+/// Adds a row for each workload to the text.
+fn workloads(args: &Args, text: &mut String) -> Result<Vec<Bars>> {
+    let mut bars = Vec::new();
+    for (name, nodes) in scenes::all().filter(|(name, _)| args.only.as_ref().is_none_or(|only| only.is_match(name))) {
+        let upstream = UPSTREAM.iter().find(|(known, _)| *known == name).map(|(_, rate)| *rate);
+        let alone = Variant::ALL.map(|variant| Some(pods_per_second(&Scene::named(name, nodes, variant))));
+        let whole = end_to_end(args, name)?;
+        let cells = [upstream, whole].into_iter().chain(alone);
+        let cells: Vec<String> = cells.map(|rate| rate.map_or("-".to_owned(), |rate| format!("{rate:.0}"))).collect();
+        let row = format!("| {name} | {nodes} | {} |", cells.join(" | "));
+        println!("{row}");
+        writeln!(text, "{row}")?;
+        bars.extend(upstream.map(|_| Bars { name, values: [upstream, whole, alone[0]] }));
+    }
+    Ok(bars)
+}
+
 fn main() -> Result<()> {
     let args = Args::parse();
-    let mut text = "# The scheduler\n\nMade by `cargo run -p benches --release --example growth`. Pods a second at 5,000 nodes; the first \
-        column on another machine of this kind.\n\n| Workload | kube-scheduler 1.36, through its API | this one, through its API | decisions alone |\n\
-        |---|---|---|---|\n"
-        .to_owned();
-    let mut bars = Vec::new();
-    for (name, upstream) in UPSTREAM {
-        println!("{name}");
-        let workload = workload(name)?;
-        let (kind, count) = workload.measured;
-        let alone = 1e6 / time_per_pod(&begin(workload, 5000), &pods(kind, scaled(count, 5000)));
-        let whole = end_to_end(&args, name)?;
-        let shown = whole.map_or("-".to_owned(), |whole| format!("{whole:.0}"));
-        writeln!(text, "| {name} | {upstream} | {shown} | {alone:.0} |")?;
-        bars.push(Bars { name, values: [Some(upstream), whole, Some(alone)] });
+    let million = if args.quick || args.only.is_some() { String::new() } else { a_million_pods()? };
+    let mut text = HEAD.to_owned();
+    let bars = workloads(&args, &mut text)?;
+    if args.only.is_some() {
+        return Ok(());
     }
     let curves = [over_nodes(&args)?, over_pods()?, over_kinds()?, over_terms()?];
     writeln!(text, "\nMicroseconds a pod:\n")?;
@@ -227,10 +248,14 @@ fn main() -> Result<()> {
         writeln!(text, "- {over}: {}", points.collect::<Vec<_>>().join(", "))?;
     }
     let [came, changed, went] = nodes_change()?;
-    writeln!(text, "\nAmong 100,000 nodes one comes in {came:.1} µs, changes in {changed:.1} and goes in {went:.1}.")?;
-    if !args.quick {
-        writeln!(text, "A million pods on 100,000 nodes: {:.0} a second.", a_million_pods()?)?;
-    }
+    let gang = median(queued::gang(5000)) * 1e3;
+    let gated = f64::from(queued::WHILE_GATED_PODS) / median(queued::while_gated(1));
+    writeln!(
+        text,
+        "\nBesides:\n\n{million}- Among 100,000 nodes one comes in {came:.1} µs, changes in {changed:.1} and goes in {went:.1}."
+    )?;
+    writeln!(text, "- A gang of 1,000 on 5,000 nodes is placed and taken back in {gang:.1} ms.")?;
+    writeln!(text, "- WhileGated, through the queue, one node: {gated:.0} a second.")?;
     std::fs::write(args.out.join("scheduler.md"), &text)?;
     chart::draw(&bars, &curves, &args.out.join("scheduler.svg"))?;
     println!("\n{text}");

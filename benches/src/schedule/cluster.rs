@@ -13,7 +13,7 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 use tokio::sync::watch;
 
-use super::workloads::{URGENT, Workload, pod};
+use super::workloads::{Workload, is_urgent, pod};
 use super::{Args, all};
 use crate::api::connection::{Connection, Place};
 use crate::api::objects::Request;
@@ -132,7 +132,7 @@ impl Cluster {
         // Where no controller makes it.
         let account = json!({"apiVersion": "v1", "kind": "ServiceAccount", "metadata": {"name": "default"}});
         self.ensure(&format!("/api/v1/namespaces/{}/serviceaccounts", self.namespace), &account).await?;
-        if workload.measured.0 == URGENT {
+        if is_urgent(workload.measured.0) || workload.churn.is_some_and(is_urgent) {
             let class = json!({"apiVersion": "scheduling.k8s.io/v1", "kind": "PriorityClass", "value": 10,
                 "metadata": {"name": PRIORITY_CLASS}});
             self.ensure("/apis/scheduling.k8s.io/v1/priorityclasses", &class).await?;
@@ -153,7 +153,7 @@ impl Cluster {
         let mut object = pod(kind, &self.namespace);
         object["metadata"]["name"] = json!(NAME);
         object["spec"]["schedulerName"] = json!(self.scheduler_name);
-        if kind == URGENT {
+        if is_urgent(kind) {
             object["spec"]["priorityClassName"] = json!(PRIORITY_CLASS);
         }
         let whole = object.to_string();

@@ -2,6 +2,8 @@
 //!
 //! Source: kubernetes `test/integration/scheduler_perf`, their sizes for 5,000 nodes.
 
+use std::time::Duration;
+
 use serde_json::{Value, json};
 
 const ZONE: &str = "topology.kubernetes.io/zone";
@@ -9,10 +11,12 @@ const HOSTNAME: &str = "kubernetes.io/hostname";
 const REQUIRED: &str = "requiredDuringSchedulingIgnoredDuringExecution";
 const PREFERRED: &str = "preferredDuringSchedulingIgnoredDuringExecution";
 
-/// Pods of this kind fit nowhere.
-pub(super) const NOWHERE: &str = "too large";
+/// Pods of this kind go before others, and fit nowhere.
+const NOWHERE: &str = "too large";
 /// Pods of this kind go before others.
-pub(super) const URGENT: &str = "urgent";
+const URGENT: &str = "urgent";
+/// The time between two pods of a workload's churn.
+pub(super) const CHURN_EVERY: Duration = Duration::from_millis(200);
 
 /// Kinds of pods and how many there are of each before the measured ones.
 #[derive(Debug)]
@@ -25,36 +29,38 @@ pub struct Workload {
     pub initial: &'static [(&'static str, u32)],
     /// What is measured.
     pub measured: (&'static str, u32),
+    /// The kind of which five a second come meanwhile, and aren't measured.
+    pub churn: Option<&'static str>,
+}
+
+const fn workload(name: &'static str, initial: &'static [(&str, u32)], measured: (&'static str, u32)) -> Workload {
+    Workload { name, zones: 1, initial, measured, churn: None }
 }
 
 /// For 5,000 nodes; others have as many a node.
-pub const WORKLOADS: [Workload; 10] = [
-    Workload { name: "SchedulingBasic", zones: 1, initial: &[("plain", 1000)], measured: ("plain", 10_000) },
-    Workload { name: "PodAntiAffinity", zones: 1, initial: &[("far", 1000)], measured: ("far", 2000) },
-    Workload { name: "PodAffinity", zones: 1, initial: &[("near", 5000)], measured: ("near", 5000) },
-    Workload {
-        name: "PreferredPodAffinity",
-        zones: 1,
-        initial: &[("rather near", 5000)],
-        measured: ("rather near", 5000),
-    },
-    Workload { name: "NodeAffinity", zones: 1, initial: &[("by zone", 5000)], measured: ("by zone", 10_000) },
-    Workload { name: "TopologySpreading", zones: 3, initial: &[("plain", 5000)], measured: ("spread", 5000) },
-    Workload {
-        name: "PreferredTopologySpreading",
-        zones: 3,
-        initial: &[("plain", 5000)],
-        measured: ("rather spread", 5000),
-    },
-    Workload { name: "Unschedulable", zones: 1, initial: &[(NOWHERE, 100)], measured: ("plain", 10_000) },
-    Workload {
-        name: "MixedSchedulingBasePod",
-        zones: 1,
-        initial: &[("plain", 2000), ("near", 2000), ("far", 2000), ("rather near", 2000), ("rather far", 2000)],
-        measured: ("plain", 5000),
-    },
-    Workload { name: "PreemptionAsync", zones: 1, initial: &[("small", 20_000)], measured: (URGENT, 5000) },
+pub const WORKLOADS: [Workload; 12] = [
+    workload("SchedulingBasic", &[("plain", 1000)], ("plain", 10_000)),
+    workload("PodAntiAffinity", &[("far", 1000)], ("far", 2000)),
+    workload("PodMatchingAntiAffinity", &[("far", 1000)], ("shunned", 5000)),
+    workload("PodAffinity", &[("near", 5000)], ("near", 5000)),
+    workload("PreferredPodAffinity", &[("rather near", 5000)], ("rather near", 5000)),
+    workload("NodeAffinity", &[("by zone", 5000)], ("by zone", 10_000)),
+    Workload { zones: 3, ..workload("TopologySpreading", &[("plain", 5000)], ("spread", 5000)) },
+    Workload { zones: 3, ..workload("PreferredTopologySpreading", &[("plain", 5000)], ("rather spread", 5000)) },
+    Workload { churn: Some(NOWHERE), ..workload("Unschedulable", &[("plain", 100)], ("plain", 10_000)) },
+    workload(
+        "MixedSchedulingBasePod",
+        &[("plain", 2000), ("near", 2000), ("far", 2000), ("rather near", 2000), ("rather far", 2000)],
+        ("plain", 5000),
+    ),
+    Workload { churn: Some(URGENT), ..workload("PreemptionAsync", &[("small", 20_000)], ("plain", 5000)) },
+    workload("PreemptionBasic", &[("small", 20_000)], (URGENT, 5000)),
 ];
+
+/// Whether pods of a kind go before others.
+pub(super) fn is_urgent(kind: &str) -> bool {
+    matches!(kind, URGENT | NOWHERE)
+}
 
 /// As many for so many nodes as there are for 5,000.
 #[must_use]
@@ -100,7 +106,8 @@ fn kind(name: &str) -> (Value, &'static str) {
         "by zone" => (json!({"affinity": {"nodeAffinity": {REQUIRED: {"nodeSelectorTerms": by_zone}}}}), ""),
         "spread" => (json!({"topologySpreadConstraints": spread("DoNotSchedule")}), "blue"),
         "rather spread" => (json!({"topologySpreadConstraints": spread("ScheduleAnyway")}), "blue"),
-        URGENT => (json!({"priority": 10}), ""),
+        "shunned" => (json!({}), "green"),
+        URGENT | NOWHERE => (json!({"priority": 10}), ""),
         _ => (json!({}), ""),
     }
 }
