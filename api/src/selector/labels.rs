@@ -151,7 +151,7 @@ pub fn parse(text: &str) -> Result<Selector, SelectorError> {
 pub fn from_label_selector(selector: &Value) -> Result<Selector, SelectorError> {
     let mut requirements = Vec::new();
     for (key, value) in selector.get("matchLabels").and_then(Value::as_object).into_iter().flatten() {
-        requirements.push(Requirement::new(key, Operator::In, vec![value.as_str().unwrap_or("").to_owned()])?);
+        requirements.push(Requirement::new(key, Operator::Equals, vec![value.as_str().unwrap_or("").to_owned()])?);
     }
     for expression in selector.get("matchExpressions").and_then(Value::as_array).into_iter().flatten() {
         let key = expression.get("key").and_then(Value::as_str).unwrap_or("");
