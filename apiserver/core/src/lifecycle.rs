@@ -154,7 +154,7 @@ pub fn prepare_update(resource: &Resource, part: Part, old: &Value, new: &mut Va
     keep_identity(resource, old, new);
     drop_empty_lists(new);
     match part {
-        Part::Status | Part::Approval => take_only_status(old, new),
+        Part::Status | Part::Approval => take_only_status(resource, old, new),
         Part::EphemeralContainers | Part::Resize => kinds::take_part(part, old, new),
         Part::Main if kinds::has_status(resource) => keep_field(old, new, "status"),
         Part::Main => {}
@@ -202,23 +202,25 @@ fn keep_field(old: &Value, new: &mut Value, field: &str) {
     }
 }
 
-/// A status write changes status, and nothing else but labels and annotations would be kept by
-/// Kubernetes' own strategies; it resets all of them, and so does this.
-fn take_only_status(old: &Value, new: &mut Value) {
-    let status = new.get("status").cloned();
-    let mut taken = old.clone();
-    meta::unset(&mut taken, "resourceVersion");
-    if let Some(map) = taken.as_object_mut() {
-        match status {
-            Some(status) => {
-                map.insert("status".to_owned(), status);
-            }
-            None => {
-                map.remove("status");
-            }
+/// A status write changes status, and of the metadata what [`kinds::written_with_status`] says.
+fn take_only_status(resource: &Resource, old: &Value, new: &mut Value) {
+    let written = kinds::written_with_status(resource);
+    if let Some(before) = meta::metadata(old) {
+        reset(before, meta::metadata_mut(new), |field| field != "resourceVersion" && !written.contains(&field));
+    }
+    if let (Some(before), Some(after)) = (old.as_object(), new.as_object_mut()) {
+        reset(before, after, |field| !matches!(field, "metadata" | "status"));
+    }
+}
+
+/// Makes some fields what they were. Usually they are, and nothing is copied.
+fn reset(old: &Map<String, Value>, new: &mut Map<String, Value>, is_reset: impl Fn(&str) -> bool) {
+    new.retain(|field, _| !is_reset(field) || old.contains_key(field));
+    for (field, value) in old {
+        if is_reset(field) && new.get(field) != Some(value) {
+            new.insert(field.clone(), value.clone());
         }
     }
-    *new = taken;
 }
 
 /// L3: everything but metadata, and status if that is written apart, is desired state.

@@ -54,6 +54,9 @@ pub fn create(node: &str, resource: &Resource, object: &Value) -> Result<(), Sta
 pub fn update(node: &str, resource: &Resource, old: &Value, new: &Value) -> Result<(), Status> {
     let name = meta::name(old);
     match (resource.group, resource.name) {
+        ("", "pods") if is_on(node, old) && changed_labels(old, new).next().is_some() => {
+            refuse(resource, name, &format!("node {node:?} cannot update labels through pod status"))
+        }
         ("", "pods") => own_pod(node, resource, old, "update pod status for"),
         ("", "nodes") if name != node => {
             refuse(resource, name, &format!("node {node:?} is not allowed to modify node {name:?}"))
@@ -87,12 +90,14 @@ fn own_pod(node: &str, resource: &Resource, pod: &Value, what: &str) -> Result<(
     refuse(resource, meta::name(pod), &why)
 }
 
+/// The keys of labels that were added, changed or removed.
+fn changed_labels<'a>(old: &'a Value, new: &'a Value) -> impl Iterator<Item = &'a str> {
+    let keys = [old, new].into_iter().flat_map(|object| meta::string_map(object, "/metadata/labels"));
+    keys.map(|(key, _)| key).filter(|key| old["metadata"]["labels"][key] != new["metadata"]["labels"][key])
+}
+
 fn labels(node: &str, resource: &Resource, old: &Value, new: &Value) -> Result<(), Status> {
-    let before = |key: &str| meta::string_map(old, "/metadata/labels").find(|(known, _)| *known == key).map(|(_, v)| v);
-    let mut changed = meta::string_map(new, "/metadata/labels")
-        .filter(|(key, value)| key.contains(RESTRICTED) && before(key) != Some(*value))
-        .map(|(key, _)| key);
-    match changed.next() {
+    match changed_labels(old, new).find(|key| key.contains(RESTRICTED)) {
         None => Ok(()),
         Some(key) => refuse(resource, node, &format!("node {node:?} is not allowed to modify labels: {key}")),
     }
@@ -113,6 +118,9 @@ mod tests {
         assert!(update("n1", pods, &mine, &mine).is_ok() && delete("n1", pods, &mine).is_ok());
         assert!(update("n2", pods, &mine, &mine).is_err() && delete("n2", pods, &mine).is_err());
         assert!(create("n1", pods, &mine).is_err(), "it isn't the copy of a static pod");
+        let mut relabelled = mine.clone();
+        relabelled["metadata"]["labels"]["app"] = "bank".into();
+        assert!(update("n1", pods, &mine, &relabelled).is_err(), "it would be sent another Service's requests");
         let mut mirror = mine;
         mirror["metadata"]["annotations"] = json!({"kubernetes.io/config.mirror": "x"});
         assert!(create("n1", pods, &mirror).is_ok() && create("n2", pods, &mirror).is_err());
@@ -129,5 +137,6 @@ mod tests {
         let mut labelled = me.clone();
         labelled["metadata"]["labels"]["node-restriction.kubernetes.io/secret"] = "yes".into();
         assert!(update("n1", nodes, &me, &labelled).is_err() && create("n1", nodes, &labelled).is_err());
+        assert!(update("n1", nodes, &labelled, &me).is_err(), "nor is such a label its to take off");
     }
 }
