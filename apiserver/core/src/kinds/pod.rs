@@ -139,7 +139,7 @@ pub(super) fn grace(asked: Option<i64>, pod: &Value) -> i64 {
 /// Binds a pod to a node, as the `binding` subresource does.
 ///
 /// # Errors
-/// 409 if the pod is bound or being deleted, 400 for a binding without a node.
+/// 409 if the pod is bound, gated or being deleted, 400 for a binding without a node.
 pub fn bind(pod: &Value, binding: &Value, now: &str) -> Result<Value, Status> {
     let name = meta::name(pod);
     let conflict = |why: &str| Err(Status::conflict("", "pods/binding", name, why));
@@ -170,6 +170,9 @@ pub fn bind(pod: &Value, binding: &Value, now: &str) -> Result<Value, Status> {
     let node = meta::text(pod, "/spec/nodeName");
     if !node.is_empty() {
         return conflict(&format!("pod {name} is already assigned to node {node:?}"));
+    }
+    if !meta::items(pod, "/spec/schedulingGates").is_empty() {
+        return conflict(&format!("pod {name} has non-empty .spec.schedulingGates"));
     }
     let mut bound = pod.clone();
     meta::unset(&mut bound, "resourceVersion");
