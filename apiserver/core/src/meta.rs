@@ -78,7 +78,8 @@ pub fn unset(object: &mut Value, name: &str) {
 /// The value behind fields' names, such as `/spec/containers`. A JSON pointer without escapes and numbers of elements, for
 /// which [`Value::pointer`] copies each name twice.
 pub fn at<'a>(object: &'a Value, path: &str) -> Option<&'a Value> {
-    path.split('/').skip(1).try_fold(object, |value, name| value.as_object()?.get(name))
+    // Split by a set of one: for a single `char` a search is set up that only pays for long texts.
+    path.split(['/']).skip(1).try_fold(object, |value, name| value.as_object()?.get(name))
 }
 
 /// A string at a path of [`at`]; empty if absent.

@@ -1,9 +1,10 @@
-//! Decoding little of a JSON document: the values at a few paths, without building the rest.
+//! Decoding part of a JSON document: the values at a few paths without building the rest, or all but one.
 
 use std::borrow::Cow;
 use std::fmt;
 
 use serde::de::{DeserializeSeed, Deserializer, IgnoredAny, MapAccess, Visitor};
+use serde_json::value::RawValue;
 use serde_json::{Map, Value};
 
 /// The fields that are kept of an object, each with those that are kept of it; none: all of it.
@@ -36,7 +37,7 @@ impl Fields {
     /// What isn't there, or is behind something else than an object, is left out.
     #[must_use]
     pub fn decode(&self, json: &[u8]) -> Option<Value> {
-        let mut decoder = serde_json::Deserializer::from_slice(json);
+        let mut decoder = serde_json::Deserializer::from_str(str::from_utf8(json).ok()?);
         let value = self.deserialize(&mut decoder).ok()?;
         decoder.end().ok()?;
         value.is_object().then_some(value)
@@ -83,6 +84,51 @@ impl<'de> Visitor<'de> for &Fields {
     }
 }
 
+/// A document without what is behind fields' names, and that as the text that it is, if it is there.
+/// `None` if the document, or anything on the way, is no JSON object.
+#[must_use]
+pub fn decode_but<'a>(json: &'a [u8], path: &[&str]) -> Option<(Value, Option<&'a str>)> {
+    let mut decoder = serde_json::Deserializer::from_str(str::from_utf8(json).ok()?);
+    let parts = But(path).deserialize(&mut decoder).ok()?;
+    decoder.end().ok().map(|()| parts)
+}
+
+struct But<'a>(&'a [&'a str]);
+
+impl<'de> DeserializeSeed<'de> for But<'_> {
+    type Value = (Value, Option<&'de str>);
+
+    fn deserialize<D: Deserializer<'de>>(self, deserializer: D) -> Result<Self::Value, D::Error> {
+        deserializer.deserialize_map(self)
+    }
+}
+
+impl<'de> Visitor<'de> for But<'_> {
+    type Value = (Value, Option<&'de str>);
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("an object")
+    }
+
+    fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Self::Value, A::Error> {
+        let (mut kept, mut apart) = (Map::new(), None);
+        while let Some(name) = map.next_key::<String>()? {
+            match self.0 {
+                [last] if *last == name => apart = Some(map.next_value::<&RawValue>()?.get()),
+                [first, rest @ ..] if *first == name => {
+                    let (value, below) = map.next_value_seed(But(rest))?;
+                    kept.insert(name, value);
+                    apart = below;
+                }
+                _ => {
+                    kept.insert(name, map.next_value()?);
+                }
+            }
+        }
+        Ok((Value::Object(kept), apart))
+    }
+}
+
 /// A field's name, borrowed where it has no escapes.
 #[derive(serde::Deserialize)]
 struct Name<'a>(#[serde(borrow)] Cow<'a, str>);
@@ -91,6 +137,15 @@ struct Name<'a>(#[serde(borrow)] Cow<'a, str>);
 mod tests {
     use super::*;
     use serde_json::json;
+
+    #[test]
+    fn what_is_left_out_is_at_its_path_and_nowhere_else() {
+        let json = br#"{"b":1,"a":{"b":[ 2 ],"c":{"b":3}},"d":{"a":{"b":4}}}"#;
+        let rest = json!({"b": 1, "a": {"c": {"b": 3}}, "d": {"a": {"b": 4}}});
+        assert_eq!(decode_but(json, &["a", "b"]), Some((rest.clone(), Some("[ 2 ]"))));
+        assert_eq!(decode_but(rest.to_string().as_bytes(), &["a", "b"]), Some((rest.clone(), None)));
+        assert_eq!(decode_but(json, &["b", "a"]), None);
+    }
 
     #[test]
     fn only_what_is_asked_for_is_there() {

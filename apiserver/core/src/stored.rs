@@ -8,7 +8,7 @@
 //!   S1  `metadata` is the third key and is never empty (it has a name).
 //!   S2  No `metadata.resourceVersion` in stored bytes.
 
-use crate::meta;
+use crate::{meta, sparse};
 use bytes::{BufMut, Bytes, BytesMut};
 use memchr::memmem;
 use serde::Deserialize;
@@ -82,6 +82,14 @@ pub fn decode(stored: &[u8], revision: i64) -> Result<Value, serde_json::Error> 
     let mut object: Value = serde_json::from_slice(stored)?;
     meta::set(&mut object, "resourceVersion", revision.to_string());
     Ok(object)
+}
+
+/// As [`decode`], with `managedFields` apart, as JSON: they have more maps than all else, and most writes only hand them on.
+/// `None` if the bytes are no object's.
+pub fn decode_apart(stored: &[u8], revision: i64) -> Option<(Value, Option<&str>)> {
+    let (mut object, owned) = sparse::decode_but(stored, &["metadata", "managedFields"])?;
+    meta::set(&mut object, "resourceVersion", revision.to_string());
+    Some((object, owned))
 }
 
 /// Whether stored bytes are those of an object that is being deleted. `None` if they are no object's.

@@ -18,6 +18,7 @@ use serde_json::{Value, json};
 use crate::admission;
 use crate::app::{App, moment};
 use crate::http::{Body, Call, reply};
+use crate::managed::Owners;
 use crate::router::{Target, unknown_path};
 use crate::write::{Terms, modify_with, receive};
 
@@ -56,7 +57,8 @@ pub(crate) async fn bind_named(app: &Arc<App>, call: &Call, target: &Target) -> 
         made.unwrap_or_else(|status| status.to_json())
     });
     let items = join_all(outcomes).await;
-    let answer = json!({"kind": "List", "apiVersion": "v1", "metadata": {}, "items": items});
+    let mut answer = json!({"kind": "List", "apiVersion": "v1", "metadata": {}});
+    answer["items"] = items.into();
     Ok(reply(StatusCode::OK, "application/json", answer.to_string()))
 }
 
@@ -101,7 +103,8 @@ async fn carry_out(app: &Arc<App>, pod: &Target, binding: &mut Value, dry_run: b
     let now = moment().now;
     let known = fence::known(binding)?;
     let change = |pod: &Value| kinds::bind(pod, binding, &now);
-    let bound = modify_with(app, pod, Terms { dry_run, known, judges: None }, change, |_, _| Ok(())).await?;
+    let terms = Terms { dry_run, known, judges: None, owners: Owners::Kept };
+    let bound = modify_with(app, pod, terms, change, |_, _| Ok(())).await?;
     // Whoever tells what he knows learns that this is known as well.
     let metadata = if dry_run { json!({}) } else { json!({"resourceVersion": bound.version()}) };
     Ok(json!({"kind": "Status", "apiVersion": "v1", "metadata": metadata, "status": "Success", "code": 201}))

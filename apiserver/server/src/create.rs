@@ -60,7 +60,8 @@ pub(crate) async fn create(app: &Arc<App>, call: &Call, target: &Target) -> Resu
     }
     // A generated name that is taken is generated anew.
     let is_generated = !meta::field(&object, "generateName").is_empty() && meta::name(&object).is_empty();
-    let unnamed = is_generated.then(|| object.clone());
+    // Kept as text, which takes one allocation where a tree takes a hundred: it is seldom needed.
+    let unnamed = is_generated.then(|| serde_json::to_vec(&object).unwrap_or_default());
     for _ in 0..CONFLICTS_MAX {
         lifecycle::prepare_create(resource, &target.namespace, &moment(), &mut object)?;
         target.complete(None, &mut object)?;
@@ -69,7 +70,9 @@ pub(crate) async fn create(app: &Arc<App>, call: &Call, target: &Target) -> Resu
         }
         let owned = managed::of_created(target, &manager, &object);
         match (store(app, target, object, owned.as_deref(), dry_run).await, &unnamed) {
-            (Err(status), Some(unnamed)) if status.is_already_exists() => object = unnamed.clone(),
+            (Err(status), Some(unnamed)) if status.is_already_exists() => {
+                object = serde_json::from_slice(unnamed).map_err(|_| status)?;
+            }
             (created, _) => {
                 warnings.extend(judges.iter().flat_map(Judges::warnings));
                 return Ok(with_warnings(created?.answer(resource, view, StatusCode::CREATED)?, &warnings));
@@ -94,10 +97,7 @@ pub(crate) async fn store(
     for field in ["uid", "resourceVersion"] {
         meta::set(&mut object, field, meta::field(&created, field));
     }
-    if let Some(owned) = owned.and_then(|owned| serde_json::from_str::<Value>(owned).ok()) {
-        meta::set(&mut object, "managedFields", owned);
-    }
-    Ok(Written::Tree(object))
+    Ok(Written::Tree(managed::with_owners(object, owned)))
 }
 
 /// Stores a prepared object; `owned` are its `managedFields`, if it has none itself.

@@ -8,6 +8,7 @@ use api::decode;
 use api::status::{Cause, Status};
 use apiserver_core::authorization::Attributes;
 use apiserver_core::lifecycle::{self, Part};
+use apiserver_core::ownership::compare::Difference;
 use apiserver_core::ownership::last_applied::apply_with_annotation;
 use apiserver_core::ownership::{self, Manager, Operation, Writer, changed, compare, created, managers, twice};
 use apiserver_core::{meta, options};
@@ -104,17 +105,61 @@ pub(crate) fn prepare_update(
 
 /// Notes whose fields an update changed.
 fn note_changed(target: &Target, writer: Writer<'_>, old: &Value, new: &mut Value) {
-    let list = meta::metadata_mut(new).get_mut("managedFields").map(Value::take);
     // Of an object whose fields were never noted none are, until it is applied.
-    let Some(Value::Array(mut list)) = list else { return };
-    let difference = compare::objects(target.schema(), old, new);
-    let is_all = changed::note(&mut list, &difference, writer);
-    meta::set(new, "managedFields", list);
-    if !is_all {
+    if meta::at(new, "/metadata/managedFields").is_some() {
+        let difference = compare::objects(target.schema(), old, new);
+        note(&difference, writer, new);
+    }
+}
+
+fn note(difference: &Difference, writer: Writer<'_>, new: &mut Value) {
+    let Some(Value::Array(list)) = meta::metadata_mut(new).get_mut("managedFields") else { return };
+    if !changed::note(list, difference, writer) {
         let mut owners = managers::read(new);
         ownership::keep_few(&mut owners);
         managers::write(new, &owners);
     }
+}
+
+/// Whether a change needs an object's `managedFields` in its tree, where they are copied and compared with each step.
+#[derive(Clone, Copy, Default)]
+pub(crate) enum Owners<'a> {
+    /// It may read or write them.
+    #[default]
+    Within,
+    /// It doesn't; afterwards, what it changed is noted as this manager's.
+    Noted(&'a Manager),
+    /// They stay as they are.
+    Kept,
+}
+
+impl<'a> Owners<'a> {
+    /// What a request needs: only who names them can mean them.
+    pub(crate) fn of(call: &Call, manager: &'a Manager) -> Self {
+        let is_named = memchr::memmem::find(&call.body, b"managedFields").is_some();
+        if is_named { Self::Within } else { Self::Noted(manager) }
+    }
+
+    /// Brings what was left out of `old` up to date for `new`. Returns it if it is still to be put in, as it is.
+    pub(crate) fn carry<'t>(self, target: &Target, apart: &'t str, old: &Value, new: &mut Value) -> Option<&'t str> {
+        // They were named after all, in a way that only a decoder sees.
+        if meta::at(new, "/metadata/managedFields").is_some() {
+            return None;
+        }
+        let Self::Noted(manager) = self else { return Some(apart) };
+        let difference = compare::objects(target.schema(), old, new);
+        *new = with_owners(new.take(), Some(apart));
+        note(&difference, Writer { manager, now: &moment().now }, new);
+        None
+    }
+}
+
+/// An object with the `managedFields` that were kept apart from it.
+pub(crate) fn with_owners(mut object: Value, apart: Option<&str>) -> Value {
+    if let Some(owners) = apart.and_then(|json| serde_json::from_str::<Value>(json).ok()) {
+        meta::set(&mut object, "managedFields", owners);
+    }
+    object
 }
 
 /// What is applied, without what the request may not say.

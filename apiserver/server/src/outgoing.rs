@@ -65,7 +65,7 @@ pub(crate) async fn connect(to: &Destination) -> Result<Sender, String> {
         let stream = TlsConnector::from(tls.clone()).connect(name, stream).await;
         begin(stream.map_err(|error| at("tls to", &error))?).await.map_err(|error| at("http to", &error))
     };
-    let opened = tokio::time::timeout(CONNECT_MAX, open).await;
+    let opened = tokio::time::timeout(CONNECT_MAX, Box::pin(open)).await;
     opened.map_err(|_| format!("dial tcp {}: no answer within {CONNECT_MAX:?}", to.address))?
 }
 

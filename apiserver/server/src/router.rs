@@ -148,7 +148,7 @@ async fn dispatch(app: &Arc<App>, call: Call, target: Target, verb: &'static str
         "get" | "list" if target.resource.name == "componentstatuses" => components::answer(app, &call, &target).await,
         "get" => read::get(app, &call, &target).await,
         "list" => read::list(app, &call, &target).await,
-        "watch" => watch::watch(app, &call, &target).await,
+        "watch" => Box::pin(watch::watch(app, &call, &target)).await,
         "create" if review::is_review(target.resource) => review::answer(app, &call, &target).await,
         "create" if target.resource.name == "bindings" => binding::bind_named(app, &call, &target).await,
         "create" if target.name.is_none() => create::create(app, &call, &target).await,

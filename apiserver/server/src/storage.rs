@@ -359,7 +359,7 @@ impl Storage {
             async move {
                 match client {
                     Ok(member) => ask_member(member, txn).await,
-                    Err(mut kv) => kv.txn(txn).await,
+                    Err(mut kv) => Box::pin(kv.txn(txn)).await,
                 }
             }
         };
@@ -431,7 +431,7 @@ impl Storage {
         let deadline = Instant::now() + RETRY_FOR;
         let mut pause = RETRY_FIRST;
         loop {
-            match self.members.ask(&call).await {
+            match Box::pin(self.members.ask(&call)).await {
                 Err(StorageError::Unavailable(_)) if Instant::now() + pause <= deadline => {}
                 answered => return answered,
             }

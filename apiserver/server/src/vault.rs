@@ -81,7 +81,7 @@ impl Vault {
                 continue;
             };
             let failed = |why| StorageError::Unavailable(format!("key management service {name:?}: {why}"));
-            let seed = service.open(&sealed).await.map_err(failed)?;
+            let seed = Box::pin(service.open(&sealed)).await.map_err(failed)?;
             keys.encryption.take(&name, seed, &sealed, false);
         }
         Ok(())

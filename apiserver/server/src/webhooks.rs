@@ -24,7 +24,7 @@ const PORT: u64 = 443;
 /// Sends a review; the answer, or why there is none.
 pub(crate) async fn ask(app: &App, hook: &Value, review: &Value) -> Result<Value, String> {
     let most = Duration::from_secs(webhook::seconds(hook));
-    match tokio::time::timeout(most, send(app, &hook["clientConfig"], review)).await {
+    match tokio::time::timeout(most, Box::pin(send(app, &hook["clientConfig"], review))).await {
         Ok(answered) => answered,
         Err(_) => Err(format!("no answer within {most:?}")),
     }

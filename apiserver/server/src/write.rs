@@ -23,7 +23,8 @@ use serde_json::Value;
 use crate::app::App;
 use crate::http::{Body, Call};
 use crate::judges::Judges;
-use crate::read::storage_status;
+use crate::managed::{Owners, with_owners};
+use crate::read::{is_native, storage_status};
 use crate::router::{Target, view};
 use crate::storage::{Change, StorageError, Stored, Together, Write};
 use crate::written::Written;
@@ -197,7 +198,7 @@ pub(crate) async fn update(app: &Arc<App>, call: &Call, target: &Target) -> Resu
     }
     let manager = managed::manager(call, target, Operation::Update)?;
     let judges = Judges::of(app, &call.user, target, "UPDATE", dry_run);
-    let terms = Terms { dry_run, judges: judges.as_ref(), ..Terms::default() };
+    let terms = Terms { dry_run, known: None, judges: judges.as_ref(), owners: Owners::of(call, &manager) };
     let is_blind = meta::resource_version(&received.object).is_empty();
     let updated = modify(app, target, terms, Some(&manager), |old| {
         if is_blind && !kinds::may_be_replaced_unseen(resource) {
@@ -217,7 +218,7 @@ pub(crate) async fn update(app: &Arc<App>, call: &Call, target: &Target) -> Resu
 /// `PATCH` of an object or its status.
 pub(crate) async fn patch(app: &Arc<App>, call: &Call, target: &Target) -> Result<Response<Body>, Status> {
     if patch_type(call) == "application/apply-patch+yaml" {
-        return managed::apply(app, call, target).await;
+        return Box::pin(managed::apply(app, call, target)).await;
     }
     if call.query.get("force").is_some() {
         let why = "force: Forbidden: may not be specified for non-apply patch";
@@ -228,7 +229,7 @@ pub(crate) async fn patch(app: &Arc<App>, call: &Call, target: &Target) -> Resul
     let manager = managed::manager(call, target, Operation::Update)?;
     let mut warnings = Vec::new();
     let judges = Judges::of(app, &call.user, target, "UPDATE", dry_run);
-    let terms = Terms { dry_run, judges: judges.as_ref(), ..Terms::default() };
+    let terms = Terms { dry_run, known: None, judges: judges.as_ref(), owners: Owners::of(call, &manager) };
     let updated = modify(app, target, terms, Some(&manager), |old| {
         let (mut patched, mut told) = apply_patch(call, target.resource, old)?;
         told.extend(prune(call, target, &mut patched)?);
@@ -299,6 +300,7 @@ pub(crate) struct Terms<'a> {
     pub(crate) known: Option<i64>,
     /// Who else has a say in it.
     pub(crate) judges: Option<&'a Judges<'a>>,
+    pub(crate) owners: Owners<'a>,
 }
 
 /// Reads an object, changes it and commits; again if another writer came between. What changed is `manager`'s from then on.
@@ -322,9 +324,19 @@ pub(crate) async fn modify_with(
     prepare: impl Fn(&Value, &mut Value) -> Result<(), Status>,
 ) -> Result<Written, Status> {
     let (resource, key) = (target.resource, target.key());
+    // Webhooks and conversions are shown all of an object; what the server claims for it is nobody's.
+    let is_whole = matches!(terms.owners, Owners::Within)
+        || terms.judges.is_some()
+        || target.custom.is_some()
+        || claims::may_claim(resource)
+        || !is_native(resource);
     let mut turn = async |current: Option<Stored>| -> Result<Turn, Status> {
         let current = current.ok_or_else(|| target.not_found())?;
-        let old = conversion::decode(app, target, &current).await?;
+        let parts = if is_whole { None } else { stored::decode_apart(&current.value, current.revision) };
+        let (old, apart) = match parts {
+            Some(parts) => parts,
+            None => (conversion::decode(app, target, &current).await?, None),
+        };
         let mut new = change(&old)?;
         prepare(&old, &mut new)?;
         if let Some(judges) = terms.judges {
@@ -334,19 +346,20 @@ pub(crate) async fn modify_with(
         }
         claims::settle(app, resource, Some(&old), &mut new)?;
         if !lifecycle::differs(&old, &new) && !current.is_stale {
-            return Ok(Turn::Unwritten(old));
+            return Ok(Turn::Unwritten(with_owners(old, apart)));
         }
+        let apart = apart.and_then(|json| terms.owners.carry(target, json, &old, &mut new));
         if terms.dry_run {
-            return Ok(Turn::Unwritten(new));
+            return Ok(Turn::Unwritten(with_owners(new, apart)));
         }
         let fence = fence::of_write(resource, Some(&old), &new, terms.known);
         let left = (!lifecycle::is_finished(resource, &new)).then_some(&new);
         let quotas = quotas::adjust(app, resource, Some(&old), left).await?;
         let (fenced, together) = (fence.clone(), quotas.writes.clone());
         let committed = match conversion::to_store(app, target, &new).await? {
-            None => commit(app, resource, &current, old, new, fenced, together).await,
+            None => commit(app, resource, &current, old, (new, apart), fenced, together).await,
             Some((native, stored)) => {
-                let committed = commit(app, native, &current, old, stored, fenced, together).await;
+                let committed = commit(app, native, &current, old, (stored, apart), fenced, together).await;
                 committed.map(|written| {
                     meta::set(&mut new, "resourceVersion", written.version());
                     Written::Tree(new)
@@ -397,13 +410,13 @@ enum Turn {
     Failed(Status),
 }
 
-/// Writes a new version, or removes the object if that version lets it go.
+/// Writes a new version with the `managedFields` that are apart from it, or removes the object if that version lets it go.
 async fn commit(
     app: &App,
     resource: &'static Resource,
     current: &Stored,
     old: Value,
-    mut new: Value,
+    (mut new, apart): (Value, Option<&str>),
     fence: Option<Fence>,
     together: Vec<Together>,
 ) -> Result<Written, StorageError> {
@@ -411,7 +424,7 @@ async fn commit(
     let (held, kept) = (claims::held(resource, &old), claims::held(resource, &new));
     let finished = lifecycle::is_finished(resource, &new);
     let lease = if resource.name == "events" && !finished { app.event_lease().await? } else { 0 };
-    let value = if finished { Bytes::new() } else { encode(resource, &new) };
+    let value = if finished { Bytes::new() } else { encode_managed(resource, &new, apart) };
     let write = Write {
         key: current.key.clone(),
         expected: current.revision,
@@ -423,7 +436,7 @@ async fn commit(
         together,
     };
     // What is gone isn't stored any more: it is shown as it was at last.
-    let last = finished.then_some(new);
+    let last = finished.then(|| with_owners(new, apart));
     drop(old);
     let revision = app.storage.write(write).await?;
     Ok(match last {

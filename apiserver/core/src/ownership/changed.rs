@@ -59,7 +59,8 @@ fn is_of(entry: &Value, manager: &Manager) -> bool {
 fn entry(writer: Writer<'_>, fields: &Set) -> Value {
     let Writer { manager, now } = writer;
     let mut entry = json!({"manager": manager.name, "operation": operation(manager), "apiVersion": manager.api_version,
-        "time": now, "fieldsType": "FieldsV1", "fieldsV1": fields.to_json()});
+        "time": now, "fieldsType": "FieldsV1"});
+    entry["fieldsV1"] = fields.to_json();
     if !manager.subresource.is_empty() {
         entry["subresource"] = manager.subresource.as_str().into();
     }
@@ -68,10 +69,10 @@ fn entry(writer: Writer<'_>, fields: &Set) -> Value {
 
 /// As [`super::managers::write`] has them.
 fn in_order(one: &Value, other: &Value) -> Ordering {
-    let key = |entry: &Value| {
+    fn key(entry: &Value) -> [&str; 5] {
         ["operation", "time", "manager", "apiVersion", "subresource"]
-            .map(|field| entry.get(field).and_then(Value::as_str).unwrap_or("").to_owned())
-    };
+            .map(|field| entry.get(field).and_then(Value::as_str).unwrap_or(""))
+    }
     key(one).cmp(&key(other))
 }
 

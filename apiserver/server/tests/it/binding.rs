@@ -55,6 +55,31 @@ fn many_bindings_are_carried_out_together_and_answered_each() {
 }
 
 #[test]
+fn owners_are_kept_through_a_binding_and_noted_by_a_status_that_annotates() {
+    let cluster = Cluster::start();
+    let spec = json!({"containers": [{"name": "c", "image": "i"}], "schedulingGates": [{"name": "wait"}]});
+    post(&cluster, &format!("{PODS}?fieldManager=maker"), &json!({"metadata": {"name": "one"}, "spec": spec}));
+    let patch = |path: &str, body: Value| {
+        let merge = [("content-type", "application/merge-patch+json")];
+        call(&cluster, Method::PATCH, &format!("{PODS}/one{path}"), &merge, body.to_string().as_bytes()).1
+    };
+    assert_eq!(post(&cluster, BINDINGS, &binding("one", json!(null))).0, StatusCode::CONFLICT, "it is gated");
+    let free = patch("", json!({"spec": {"schedulingGates": null}}));
+    assert_eq!(post(&cluster, BINDINGS, &binding("one", json!(null))).0, StatusCode::CREATED);
+    let bound = patch("", json!({}));
+    assert_eq!(bound["metadata"]["managedFields"], free["metadata"]["managedFields"]);
+    assert_eq!(bound["metadata"]["managedFields"][0]["manager"], "maker");
+
+    // As Calico notes a pod's address.
+    let body = json!({"metadata": {"annotations": {"address": "10.0.0.1"}}, "spec": {"activeDeadlineSeconds": 1}});
+    let annotated = patch("/status?fieldManager=network", body);
+    assert_eq!(annotated["metadata"]["annotations"], json!({"address": "10.0.0.1"}));
+    assert_eq!(annotated["spec"], bound["spec"]);
+    let owned = json!({"f:metadata": {"f:annotations": {".": {}, "f:address": {}}}});
+    assert_eq!(annotated["metadata"]["managedFields"][1]["fieldsV1"], owned);
+}
+
+#[test]
 fn a_bound_pod_says_in_which_zone_it_is() {
     let cluster = Cluster::start();
     let zone = "topology.kubernetes.io/zone";
