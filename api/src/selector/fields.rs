@@ -33,6 +33,11 @@ impl Selector {
         self.0.iter().map(|term| term.field.as_str())
     }
 
+    /// Of each term: the field, a value, and whether the field must have it or must not.
+    pub fn terms(&self) -> impl Iterator<Item = (&str, &str, bool)> {
+        self.0.iter().map(|term| (term.field.as_str(), term.value.as_str(), term.equal))
+    }
+
     /// The value that a field must have, if the selector says.
     #[must_use]
     pub fn required(&self, field: &str) -> Option<&str> {

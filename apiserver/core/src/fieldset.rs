@@ -9,6 +9,7 @@ use api::resources::Resource;
 use serde_json::Value;
 
 use crate::meta;
+use crate::options::ListOptions;
 use crate::sparse::Fields;
 
 /// The selectable fields of a resource besides name and namespace, as (selector, pointer).
@@ -120,11 +121,71 @@ fn absent(field: &str) -> &'static str {
 }
 
 /// Whether an object's labels and fields match the selectors of a list.
-pub fn matches(resource: &Resource, options: &crate::options::ListOptions, object: &Value) -> bool {
+pub fn matches(resource: &Resource, options: &ListOptions, object: &Value) -> bool {
     let labels_match = options.labels.is_everything() || {
         let labels: std::collections::BTreeMap<String, String> =
             meta::string_map(object, "/metadata/labels").map(|(k, v)| (k.to_owned(), v.to_owned())).collect();
         options.labels.matches(&labels)
     };
     labels_match && options.fields.matches(|field| value(resource, object, field))
+}
+
+/// What [`matches`] says, if that follows from what an object's JSON doesn't contain: a pod without the word `Failed` hasn't
+/// failed, and one without `nodeName` has no node. Searching takes a fraction of what a [`glance`] does.
+pub fn evident(resource: &Resource, options: &ListOptions, json: &[u8]) -> Option<bool> {
+    // Of other characters JSON has several spellings.
+    let is_plain = |text: &str| text.bytes().all(|byte| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'.'));
+    let lacks = |text: &str| is_plain(text) && memchr::memmem::find(json, text.as_bytes()).is_none();
+    let mut all_hold = options.labels.is_everything();
+    for (field, value, must_have) in options.fields.terms() {
+        let has = if value == absent(field) {
+            lacks(pointer(resource, field)?.rsplit('/').next()?).then_some(true)
+        } else {
+            lacks(value).then_some(false)
+        };
+        match has {
+            Some(has) if has != must_have => return Some(false),
+            Some(_) => {}
+            None => all_hold = false,
+        }
+    }
+    all_hold.then_some(true)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::options::Query;
+    use serde_json::json;
+
+    #[test]
+    fn what_is_evident_is_what_decoding_finds() {
+        let pods = api::resources::find("", "v1", "pods").expect("pods");
+        let objects = [
+            json!({"metadata": {"name": "p"}, "status": {"phase": "Pending"}}),
+            json!({"metadata": {"name": "Failed", "labels": {"nodeName": "n1"}}, "spec": {"hostNetwork": false}}),
+            json!({"metadata": {"name": "a\"b"}, "spec": {"nodeName": "n1", "hostNetwork": true}, "status": {"phase": "Failed"}}),
+        ];
+        let terms = [
+            "spec.nodeName=",
+            "spec.nodeName=n1",
+            "status.phase=Failed",
+            "spec.hostNetwork=false",
+            "metadata.name=a\"b",
+        ];
+        let terms: Vec<String> = terms.iter().flat_map(|term| [term.to_string(), term.replace('=', "!=")]).collect();
+        let mut told = [0, 0];
+        for both in terms.iter().flat_map(|one| terms.iter().map(move |other| format!("{one},{other}"))) {
+            for labels in ["", "nodeName"] {
+                let query = Query::parse(&format!("labelSelector={labels}&fieldSelector={}", both.replace('=', "%3D")));
+                let options = ListOptions::parse(&query, false).expect("selectors");
+                for object in &objects {
+                    let Some(evident) = evident(pods, &options, object.to_string().as_bytes()) else { continue };
+                    assert_eq!(evident, matches(pods, &options, object), "{both} of {object}");
+                    told[usize::from(evident)] += 1;
+                }
+            }
+        }
+        assert!(told.iter().all(|times| *times > 10), "{told:?}");
+    }
 }

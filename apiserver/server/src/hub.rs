@@ -44,11 +44,18 @@ pub(crate) const ROOT: &str = "/registry/";
 pub(crate) struct State {
     pub(crate) bytes: Bytes,
     glance: OnceLock<Option<Value>>,
+    looks: AtomicUsize,
 }
 
 impl State {
     fn new(bytes: Bytes) -> Self {
-        Self { bytes, glance: OnceLock::new() }
+        Self { bytes, glance: OnceLock::new(), looks: AtomicUsize::new(0) }
+    }
+
+    /// Counts a watcher's look. For a few it is cheaper that each searches the bytes, for many that these are decoded once.
+    pub(crate) fn has_had_few_looks(&self) -> bool {
+        const FEW: usize = 8;
+        self.glance.get().is_none() && self.looks.fetch_add(1, Ordering::Relaxed) < FEW
     }
 
     /// What selectors look at, decoded at most once for all watchers; `None` if it isn't JSON. `resource` is the one that
@@ -59,7 +66,7 @@ impl State {
 }
 
 /// One change of one object.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct Change {
     pub(crate) key: String,
     pub(crate) revision: i64,
@@ -71,6 +78,8 @@ pub(crate) struct Change {
     pub(crate) frame: OnceLock<Bytes>,
     /// The same without who owns what, for informers in this process.
     pub(crate) lean: OnceLock<Bytes>,
+    /// The frame in protobuf.
+    pub(crate) protobuf: OnceLock<Bytes>,
 }
 
 impl Change {
@@ -117,7 +126,7 @@ fn change(event: &etcd_client::Event, vault: &Vault) -> Result<Option<Change>, S
         }
     };
     let key = String::from_utf8_lossy(kv.key()).into_owned();
-    Ok(Some(Change { key, revision: kv.mod_revision(), now, before, frame: OnceLock::new(), lean: OnceLock::new() }))
+    Ok(Some(Change { key, revision: kv.mod_revision(), now, before, ..Change::default() }))
 }
 
 /// A change in a topic's tail.
@@ -400,8 +409,7 @@ mod tests {
             revision,
             now: Some(State::new(Bytes::from_static(b"{}"))),
             before: None,
-            frame: OnceLock::new(),
-            lean: OnceLock::new(),
+            ..Change::default()
         }
     }
 

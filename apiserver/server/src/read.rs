@@ -160,7 +160,10 @@ pub(crate) fn splice(resource: &Resource, metadata: &Value, items: &[Stored]) ->
 /// Reads a collection: pages from the store until the limit is reached or all is seen.
 pub(crate) async fn collect(app: &App, target: &Target, options: &ListOptions) -> Result<Listed, Status> {
     let prefix = collection_prefix(target);
-    let end = prefix_end(&prefix);
+    // Nodes, and `kubectl wait`, ask for single objects this way: the others aren't read.
+    let is_in_one_place = !target.resource.namespaced || !target.namespace.is_empty();
+    let name = options.fields.required("metadata.name").filter(|_| is_in_one_place);
+    let end = name.map_or_else(|| prefix_end(&prefix), |name| format!("{prefix}{name}\0"));
     let token = options.continue_token.as_deref().map(Continue::decode).transpose()?;
     let mut revision = match (&token, options.version_match, options.resource_version) {
         (Some(token), _, _) => token.revision.max(0),
@@ -171,7 +174,7 @@ pub(crate) async fn collect(app: &App, target: &Target, options: &ListOptions) -
     };
     let mut start = match &token {
         Some(token) => format!("{prefix}{}", token.start),
-        None => prefix.clone(),
+        None => format!("{prefix}{}", name.unwrap_or("")),
     };
     let mut listed = Listed { items: Vec::new(), revision: 0, next: None, remaining: None };
     let selects = !options.labels.is_everything() || !options.fields.is_everything();
@@ -190,7 +193,7 @@ pub(crate) async fn collect(app: &App, target: &Target, options: &ListOptions) -
             return Err(Status::too_large_version(least, revision));
         }
         let (more, count, read) = (page.more, page.count, page.items.len());
-        if listed.items.is_empty() && token.is_none() {
+        if listed.items.is_empty() && token.is_none() && name.is_none() {
             app.seats.note_size(target.resource.group, target.resource.name, &target.namespace, count);
         }
         let looked = take(target.resource, options, page, &mut listed)?;
@@ -224,9 +227,20 @@ fn take(resource: &'static Resource, options: &ListOptions, page: Page, listed: 
         }
         looked.count += 1;
         looked.last = Some(item.key.clone());
-        if !selects || fieldset::matches(resource, options, &decode(resource, &item)?) {
+        if !selects || is_selected(resource, options, &item)? {
             listed.items.push(item);
         }
     }
     Ok(looked)
+}
+
+/// Decodes as little of an object as it takes to tell.
+fn is_selected(resource: &'static Resource, options: &ListOptions, item: &Stored) -> Result<bool, Status> {
+    if is_native(resource) {
+        let glanced = || Some(fieldset::matches(resource, options, &fieldset::glance(resource, &item.value)?));
+        if let Some(is_selected) = fieldset::evident(resource, options, &item.value).or_else(glanced) {
+            return Ok(is_selected);
+        }
+    }
+    Ok(fieldset::matches(resource, options, &decode(resource, item)?))
 }

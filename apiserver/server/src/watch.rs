@@ -7,8 +7,8 @@
 //!   W4  Whoever doesn't read holds a page of what was there, and a place among what happens since.
 
 use std::collections::VecDeque;
-use std::pin::Pin;
 use std::sync::Arc;
+use std::task::{Poll, ready};
 use std::time::Duration;
 
 use api::resources::Resource;
@@ -18,7 +18,8 @@ use apiserver_core::options::ListOptions;
 use apiserver_core::render::{self, View};
 use apiserver_core::{fieldset, storage_form, stored};
 use bytes::{BufMut, Bytes, BytesMut};
-use futures::Stream;
+use futures::stream::BoxStream;
+use futures::{Stream, StreamExt as _};
 use http::{Response, StatusCode, header};
 use http_body::Frame;
 use http_body_util::{BodyExt, StreamBody};
@@ -42,6 +43,8 @@ const WATCH_SECONDS_MIN: u64 = 1800;
 const FIRST_OBJECTS: i64 = 100;
 const PAGE_BYTES: i64 = 1 << 20;
 const PAGE_OBJECTS_MAX: i64 = 1000;
+/// No more events are added to a piece of so many bytes: a record of TLS is full then.
+const GATHERED_BYTES: usize = 16 << 10;
 
 /// Where changes come from.
 enum Source {
@@ -81,11 +84,8 @@ pub(crate) async fn watch(app: &Arc<App>, call: &Call, target: &Target) -> Resul
     read::check_fields(target.resource, &options)?;
     let mut watch = open(app.clone(), target, options, view).await?;
     watch.is_near = call.extensions.get::<Near>().is_some();
-    let frames = futures::stream::unfold(watch, |mut watch| async move {
-        let bytes = watch.next().await?;
-        Some((Ok::<_, BoxError>(Frame::data(bytes)), watch))
-    });
-    let frames: Pin<Box<dyn Stream<Item = Result<Frame<Bytes>, BoxError>> + Send>> = Box::pin(frames);
+    let frames = futures::stream::unfold(Box::new(watch), async |mut watch| Some((watch.next().await?, watch)));
+    let frames = gathered(frames.boxed()).map(|bytes| Ok::<_, BoxError>(Frame::data(bytes)));
     let mut response = Response::new(StreamBody::new(frames).boxed_unsync());
     let content_type = match view.form.encoding {
         Encoding::Protobuf => "application/vnd.kubernetes.protobuf;stream=watch",
@@ -94,6 +94,26 @@ pub(crate) async fn watch(app: &Arc<App>, call: &Call, target: &Target) -> Resul
     response.headers_mut().insert(header::CONTENT_TYPE, http::HeaderValue::from_static(content_type));
     *response.status_mut() = StatusCode::OK;
     Ok(response)
+}
+
+/// Events that are there together leave together: each piece of a body costs both ends more than copying an event does.
+fn gathered(frames: BoxStream<'static, Bytes>) -> impl Stream<Item = Bytes> {
+    let mut frames = frames.fuse();
+    futures::stream::poll_fn(move |context| {
+        let Some(first) = ready!(frames.poll_next_unpin(context)) else { return Poll::Ready(None) };
+        let (mut bytes, mut more) = (first.len(), Vec::new());
+        while bytes < GATHERED_BYTES
+            && let Poll::Ready(Some(frame)) = frames.poll_next_unpin(context)
+        {
+            bytes += frame.len();
+            more.push(frame);
+        }
+        if more.is_empty() {
+            return Poll::Ready(Some(first));
+        }
+        more.insert(0, first);
+        Poll::Ready(Some(more.concat().into()))
+    })
 }
 
 async fn open(app: Arc<App>, target: &Target, options: ListOptions, view: View) -> Result<Watch, Status> {
@@ -299,10 +319,19 @@ impl Watch {
         {
             return Some(frame);
         }
+        // What client-go asks for is encoded once for all as well.
+        let is_shared = matches!(self.view.form, Form { encoding: Encoding::Protobuf, shape: Shape::Object })
+            && read::is_native(self.target.resource)
+            && kind == usual_kind(change);
+        if let Some(known) = change.protobuf.get().filter(|_| is_shared) {
+            return Some(known.clone());
+        }
         let found =
             Stored { key: change.key.clone(), value: state.bytes.clone(), revision: change.revision, is_stale: false };
-        match conversion::decode(&self.app, &self.target, &found).await {
-            Ok(object) => frame(self.target.resource, self.view, kind, object).ok(),
+        let object = conversion::decode(&self.app, &self.target, &found).await;
+        match object.and_then(|object| frame(self.target.resource, self.view, kind, object)) {
+            Ok(frame) if is_shared => Some(change.protobuf.get_or_init(|| frame).clone()),
+            Ok(frame) => Some(frame),
             // What can't be shown isn't left out.
             Err(status) => self.fail(&status),
         }
@@ -319,6 +348,10 @@ impl Watch {
         }
         let stored_as = storage_form::storage_resource(self.target.resource);
         if std::ptr::eq(stored_as, self.target.resource) {
+            let evident = || fieldset::evident(self.target.resource, &self.options, &state.bytes);
+            if let Some(matches) = state.has_had_few_looks().then(evident).flatten() {
+                return matches;
+            }
             let glance = state.glance(self.target.resource);
             return glance.is_some_and(|object| fieldset::matches(self.target.resource, &self.options, object));
         }
