@@ -222,6 +222,12 @@ fn run(cli: Cli, mut words: Vec<String>) -> Result<ExitCode> {
         }
         _ => {}
     }
+    // As Go's programs do: the usual 1,024 are there for `select`, and would be all the connections that a server can have.
+    let serves =
+        matches!(cli.command, Command::Store(_) | Command::Server(_) | Command::Agent(_) | Command::Ingress(_));
+    if serves && let Err(error) = rlimit::increase_nofile_limit(u64::MAX) {
+        words.push(format!("the limit of open files can't be raised: {error}"));
+    }
     match cli.command {
         Command::Store(args) if args.tool.is_none() => member(*args, &words),
         command => {

@@ -16,6 +16,7 @@ use crate::audit::Audit;
 use crate::config::Config;
 use crate::definitions::Definitions;
 use crate::front_proxy::FrontProxies;
+use crate::held::Accounts;
 use crate::hub::Hub;
 use crate::metrics::Metrics;
 use crate::quotas::Turns;
@@ -23,7 +24,6 @@ use crate::seats::Seats;
 use crate::storage::{Storage, StorageError};
 use crate::tokens::Tokens;
 use crate::top::Looks;
-use crate::unread::Unread;
 
 /// The apiserver's shared state: settings, the store, the watch hub.
 pub(crate) struct App {
@@ -48,8 +48,8 @@ pub(crate) struct App {
     pub(crate) looks: Looks,
     /// For requests.
     pub(crate) seats: Seats,
-    /// Answers that wait for their clients.
-    pub(crate) unread: Unread,
+    /// What waits for clients.
+    pub(crate) accounts: Accounts,
     /// Where requests are noted.
     pub(crate) audit: Option<Audit>,
     /// Of those who write what quotas count.
@@ -91,6 +91,7 @@ impl App {
         shutdown: CancellationToken,
     ) -> Self {
         let metrics = Metrics::new();
+        let accounts = Accounts::new(config.user_bytes_max);
         let Gate { tokens, front_proxy, access, known, definitions, aggregation, seats, audit } = gate;
         Self {
             config,
@@ -107,7 +108,7 @@ impl App {
             metrics,
             looks: Looks::default(),
             seats,
-            unread: Unread::default(),
+            accounts,
             audit,
             turns: Turns::default(),
             shutdown,

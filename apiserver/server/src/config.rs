@@ -50,6 +50,8 @@ pub struct Config {
     pub event_ttl: i64,
     /// Requests that are answered at once; more wait, or are told to come back.
     pub requests_max: u32,
+    /// Bytes that one user may hold by unread answers, unfinished requests and open watches.
+    pub user_bytes_max: usize,
     /// An `EncryptionConfiguration`, which says what lies encrypted in the store. `None`: nothing.
     pub encryption: Option<PathBuf>,
     /// Where requests are noted; `None`: nowhere.

@@ -17,7 +17,7 @@ use futures::FutureExt as _;
 use http::request::Parts;
 use http::{HeaderMap, HeaderValue, Method, Request, Response, StatusCode, header};
 use http_body_util::combinators::UnsyncBoxBody;
-use http_body_util::{BodyExt, Full, LengthLimitError, Limited};
+use http_body_util::{BodyExt, Full};
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use hyper_util::server::conn::auto;
 use rustls::ServerConfig;
@@ -29,11 +29,12 @@ use tokio_util::sync::CancellationToken;
 use crate::app::App;
 use crate::audit::Peer;
 use crate::front_proxy::Vouches;
+use crate::held::{self, Account};
 use crate::seats::Seat;
-use crate::{access, authn, unread};
+use crate::{access, authn};
 
 /// Connections served at once; further ones wait in the kernel's backlog.
-const CONNECTIONS_MAX: usize = 8192;
+const CONNECTIONS_MAX: usize = 1 << 16;
 const HANDSHAKE_MAX: Duration = Duration::from_secs(10);
 /// Largest request body, as in Kubernetes.
 pub(crate) const BODY_BYTES_MAX: usize = 3 * 1024 * 1024;
@@ -51,6 +52,7 @@ pub(crate) type Body = UnsyncBoxBody<Bytes, BoxError>;
 /// A request, read and authenticated.
 pub(crate) struct Call {
     pub(crate) user: User,
+    pub(crate) account: Account,
     pub(crate) method: Method,
     pub(crate) path: String,
     /// What the path names, if that is a resource.
@@ -107,8 +109,8 @@ where
         Err(status) => reply_status(&status),
     };
     let mut response = if gzip { compress(response).await } else { response };
-    match response.extensions_mut().remove::<unread::Count>() {
-        Some(count) => unread::counted(response, count),
+    match response.extensions_mut().remove::<Account>() {
+        Some(account) => held::counted(response, &account),
         None => response,
     }
 }
@@ -136,7 +138,7 @@ where
         Ok(acted) => (acted.unwrap_or(user), None),
         Err(status) => (user, Some(status)),
     };
-    let unread = app.unread.of(&user.name)?;
+    let account = app.accounts.of(&user.name)?;
     let raw_query = parts.uri.query().unwrap_or("").to_owned();
     let (query, place) = (Query::parse(&raw_query), request::parse(&path));
     let of_path = parts.method.as_str().to_lowercase();
@@ -148,14 +150,15 @@ where
     let note = audited.and_then(|(audit, own)| audit.begin((own, &user), &wanted, &parts, place.as_ref()));
     let entered = match refused {
         Some(status) => Err(status),
-        None => enter(&app, &user, &wanted, &query, body).await,
+        None => enter(&app, &user, &account, &wanted, &query, body).await,
     };
     let (sent, answered) = match entered {
         Err(status) => (Bytes::new(), Err(status)),
         Ok((body, seat)) => {
             let is_long = place.as_ref().is_some_and(|place| is_long(place, &query));
             let (method, headers, extensions, sent) = (parts.method, parts.headers, parts.extensions, body.clone());
-            let call = Call { user, method, path, place, query, raw_query, headers, extensions, body };
+            let account = account.clone();
+            let call = Call { user, account, method, path, place, query, raw_query, headers, extensions, body };
             // Boxed: futures lie within each other, and each that is begun is copied with all the room that it may need.
             let answered = guarded((!is_long).then_some(REQUEST_MAX), Box::pin(crate::router::route(app, call))).await;
             // What is on its way to the client waits for nobody else.
@@ -168,7 +171,7 @@ where
         None => answered,
     };
     answered.map(|mut response| {
-        response.extensions_mut().insert(unread);
+        response.extensions_mut().insert(account);
         response
     })
 }
@@ -177,6 +180,7 @@ where
 async fn enter<B>(
     app: &App,
     user: &User,
+    account: &Account,
     wanted: &Attributes<'_>,
     query: &Query,
     body: B,
@@ -186,13 +190,16 @@ where
     B::Error: Into<BoxError>,
 {
     access::authorize(app, user, wanted).await?;
-    let reading = tokio::time::timeout(REQUEST_MAX, read_body(body)).await;
+    let reading = tokio::time::timeout(REQUEST_MAX, read_body(body, account)).await;
     let body = reading.map_err(|_| Status::timeout("the body took too long to come", 0))??;
     if !wanted.path.is_empty() {
         return Ok((body, None));
     }
     let limit = query.filled("limit").and_then(|limit| limit.parse().ok()).unwrap_or(0);
-    Ok((body, app.seats.take(user, wanted, limit).await?))
+    let seat = app.seats.take(user, wanted, limit).await?;
+    // While it waited, those before it may have been answered and not read.
+    account.check()?;
+    Ok((body, seat))
 }
 
 /// Whether a request may go on for as long as its client likes.
@@ -221,18 +228,22 @@ async fn user_of_token(app: &App, headers: &HeaderMap) -> Option<User> {
     Box::pin(app.tokens.user(&app.storage, token)).await
 }
 
-async fn read_body<B>(body: B) -> Result<Bytes, Status>
+async fn read_body<B>(body: B, account: &Account) -> Result<Bytes, Status>
 where
     B: http_body::Body<Data = Bytes> + Send,
     B::Error: Into<BoxError>,
 {
-    match Limited::new(body, BODY_BYTES_MAX).collect().await {
-        Ok(collected) => Ok(collected.to_bytes()),
-        Err(error) if error.is::<LengthLimitError>() => {
-            Err(Status::request_entity_too_large(format!("limit is {BODY_BYTES_MAX}")))
+    let (mut body, mut held, mut all) = (std::pin::pin!(body), account.hold(0), Vec::new());
+    while let Some(frame) = body.frame().await.map(|frame| frame.map_err(Into::<BoxError>::into)) {
+        let frame = frame.map_err(|error| Status::bad_request(format!("reading the body: {error}")))?;
+        let Some(data) = frame.data_ref() else { continue };
+        if all.len() + data.len() > BODY_BYTES_MAX {
+            return Err(Status::request_entity_too_large(format!("limit is {BODY_BYTES_MAX}")));
         }
-        Err(error) => Err(Status::bad_request(format!("reading the body: {error}"))),
+        held.grow(data.len())?;
+        all.extend_from_slice(data);
     }
+    Ok(held.along_with(all.into()))
 }
 
 pub(crate) fn accepts_gzip(headers: &HeaderMap) -> bool {

@@ -17,6 +17,7 @@ use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 
 use crate::app::App;
+use crate::held::Held;
 use crate::http::{Body, BoxError, Call, accepts_gzip, reply};
 use crate::read::{begin_list, collection_prefix, prefix_end, splice, storage_status};
 use crate::router::Target;
@@ -31,10 +32,13 @@ const OBJECTS_MAX: usize = 5000;
 struct Reader {
     sender: mpsc::Sender<Result<Frame<Bytes>, BoxError>>,
     zipped: Option<GzEncoder<Vec<u8>>>,
+    /// The page that the connection hasn't taken yet counts from the beginning: by the time that he stops reading, many
+    /// more of his lists could have been let in.
+    _held: Held,
 }
 
 impl Reader {
-    /// Sends bytes; whether anybody still reads.
+    /// Sends bytes, and waits until the connection has taken them; whether anybody still reads.
     async fn send(&mut self, bytes: Bytes, is_last: bool) -> bool {
         let bytes = match &mut self.zipped {
             None => bytes,
@@ -45,7 +49,8 @@ impl Reader {
                 std::mem::take(zipped.get_mut()).into()
             }
         };
-        bytes.is_empty() || self.sender.send(Ok(Frame::data(bytes))).await.is_ok()
+        bytes.is_empty()
+            || (self.sender.send(Ok(Frame::data(bytes))).await.is_ok() && self.sender.reserve().await.is_ok())
     }
 }
 
@@ -58,11 +63,13 @@ pub(crate) async fn list(app: &Arc<App>, call: &Call, target: &Target) -> Result
     if !first.more {
         return Ok(splice(target.resource, &metadata, &first.items));
     }
+    let mut held = call.account.hold(0);
+    held.grow(PAGE_BYTES)?;
     let head = begin_list(target.resource, &metadata, 0);
     let (sender, receiver) = mpsc::channel(1);
     let is_zipped = accepts_gzip(&call.headers);
     let zipped = is_zipped.then(|| GzEncoder::new(Vec::new(), flate2::Compression::fast()));
-    tokio::spawn(send(app.clone(), prefix, first, head, Reader { sender, zipped }));
+    tokio::spawn(send(app.clone(), prefix, first, head, Reader { sender, zipped, _held: held }));
     let mut response = reply(http::StatusCode::OK, "application/json", Bytes::new());
     *response.body_mut() = StreamBody::new(ReceiverStream::new(receiver)).boxed_unsync();
     if is_zipped {
@@ -87,6 +94,7 @@ async fn send(app: Arc<App>, prefix: String, first: Page, head: BytesMut, mut re
         let Some(last) = page.items.last().filter(|_| page.more) else { break };
         let next = (PAGE_BYTES * page.items.len() / size.max(1)).clamp(1, OBJECTS_MAX);
         let start = format!("{}\0", last.key);
+        drop(page);
         if !reader.send(chunk.split().freeze(), false).await {
             return;
         }
@@ -99,6 +107,7 @@ async fn send(app: Arc<App>, prefix: String, first: Page, head: BytesMut, mut re
             }
         };
     }
+    drop(page);
     chunk.put_slice(b"]}");
     reader.send(chunk.freeze(), true).await;
 }

@@ -94,6 +94,16 @@ impl Cluster {
         String::from_utf8_lossy(&output.stdout).into_owned()
     }
 
+    /// A client that acts as a user, or as the administrator.
+    pub(crate) async fn client(&self, user: Option<&str>) -> kube::Client {
+        let kubeconfig = kube::config::Kubeconfig::read_from(self.data().join("kubeconfig")).expect("a kubeconfig");
+        let mut config =
+            kube::Config::from_custom_kubeconfig(kubeconfig, &Default::default()).await.expect("a cluster");
+        config.auth_info.impersonate = user.map(str::to_owned);
+        config.default_retry = false;
+        kube::Client::try_from(config).expect("a client")
+    }
+
     pub(crate) fn state(&self) -> Value {
         let text = std::fs::read_to_string(self.data().join("state.json")).expect("a state file");
         serde_json::from_str(&text).expect("JSON")

@@ -1,7 +1,6 @@
 //! The apiserver killed under many writers: what it acknowledged is there, and who watches misses nothing.
 
 use std::collections::BTreeMap;
-use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
@@ -9,7 +8,6 @@ use std::time::{Duration, Instant};
 use futures::StreamExt as _;
 use k8s_openapi::api::core::v1::ConfigMap;
 use kube::api::{Api, PostParams};
-use kube::config::{KubeConfigOptions, Kubeconfig};
 use kube::runtime::watcher::{Config, Event, watcher};
 use parking_lot::Mutex;
 use tokio::task::JoinSet;
@@ -20,13 +18,6 @@ const WRITERS: usize = 200;
 /// Acknowledged writes before, between and after the deaths.
 const WRITES: usize = 1000;
 const DEADLINE: Duration = Duration::from_secs(120);
-
-async fn maps(kubeconfig: &Path) -> Api<ConfigMap> {
-    let kubeconfig = Kubeconfig::read_from(kubeconfig).expect("a kubeconfig");
-    let config = kube::Config::from_custom_kubeconfig(kubeconfig, &KubeConfigOptions::default()).await;
-    let client = kube::Client::try_from(config.expect("a cluster")).expect("a client");
-    Api::namespaced(client, "default")
-}
 
 /// What a watcher was told: how often of each map, and how often it had to begin anew.
 #[derive(Default)]
@@ -84,7 +75,7 @@ fn nothing_acknowledged_is_lost_and_watches_go_on() {
     cluster.up("none");
     let runtime = tokio::runtime::Runtime::new().expect("a runtime");
     runtime.block_on(async {
-        let maps = maps(&cluster.data().join("kubeconfig")).await;
+        let maps = Api::<ConfigMap>::namespaced(cluster.client(None).await, "default");
         let (seen, stop, written) =
             (Arc::new(Mutex::new(Seen::default())), Arc::default(), Arc::<AtomicUsize>::default());
         tokio::spawn(watch(maps.clone(), seen.clone()));

@@ -15,6 +15,7 @@ mod flags;
 mod guestbook;
 mod hollow;
 mod hops;
+mod hostile;
 mod import;
 mod killed;
 mod leader;

@@ -153,6 +153,7 @@ impl Cluster {
             node_ports: (30000, 32767),
             event_ttl: 3600,
             requests_max: 600,
+            user_bytes_max: 256 << 20,
             encryption: None,
             audit: None,
         };

@@ -1,0 +1,194 @@
+//! Memory that clients hold: each user may keep so many bytes of this server's waiting for him.
+//!
+//! Problem. Seats bound the work that is done at once, not what waits for a client: bodies that he sends slowly, answers that
+//!          he doesn't read, watches that he leaves open. Over many connections or streams he would fill the memory.
+//! Idea.    All three are counted for their user while they are here. Whoever holds too much is refused until he has let go
+//!          of some; others don't notice.
+
+use std::collections::HashMap;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::task::{Context, Poll, ready};
+
+use api::status::Status;
+use bytes::Bytes;
+use http::Response;
+use http_body::{Frame, SizeHint};
+use http_body_util::BodyExt as _;
+use parking_lot::Mutex;
+
+use crate::http::{Body, BoxError};
+
+/// What an answer that goes on is counted as, such as a watch: its task and its stream.
+const OPEN_BYTES: usize = 8 << 10;
+/// Smaller pieces aren't counted: connections don't take many of them before they are read.
+const COUNTED_BYTES_MIN: usize = 64 << 10;
+/// Users remembered though they hold nothing.
+const USERS_KEPT_MAX: usize = 1024;
+
+/// What one user holds, and may hold. Answers that were being made when that was reached come on top.
+#[derive(Debug, Clone)]
+pub(crate) struct Account {
+    bytes: Arc<AtomicUsize>,
+    bytes_max: usize,
+}
+
+/// Who holds how much.
+pub(crate) struct Accounts {
+    users: Mutex<HashMap<String, Account>>,
+    bytes_max: usize,
+}
+
+/// Bytes that are counted until this is dropped.
+pub(crate) struct Held {
+    account: Account,
+    bytes: usize,
+}
+
+impl Accounts {
+    /// Each user may hold `bytes_max`.
+    pub(crate) fn new(bytes_max: usize) -> Self {
+        Self { users: Mutex::default(), bytes_max }
+    }
+
+    /// The user's account.
+    ///
+    /// # Errors
+    /// 429 if he holds too much.
+    pub(crate) fn of(&self, user: &str) -> Result<Account, Status> {
+        let mut users = self.users.lock();
+        if let Some(account) = users.get(user) {
+            return account.check().map(|()| account.clone());
+        }
+        if users.len() >= USERS_KEPT_MAX {
+            users.retain(|_, account| Arc::strong_count(&account.bytes) > 1);
+        }
+        let account = Account { bytes: Arc::default(), bytes_max: self.bytes_max };
+        users.insert(user.to_owned(), account.clone());
+        Ok(account)
+    }
+}
+
+impl Account {
+    /// # Errors
+    /// 429 if it holds too much.
+    pub(crate) fn check(&self) -> Result<(), Status> {
+        if self.bytes.load(Ordering::Relaxed) < self.bytes_max {
+            return Ok(());
+        }
+        let why = "this user has too many unread answers, unfinished requests or open watches; finish or close some";
+        Err(Status::too_many_requests(why, 1))
+    }
+
+    pub(crate) fn hold(&self, bytes: usize) -> Held {
+        self.bytes.fetch_add(bytes, Ordering::Relaxed);
+        Held { account: self.clone(), bytes }
+    }
+}
+
+impl Held {
+    /// Counts more.
+    ///
+    /// # Errors
+    /// 429 if that is too much.
+    pub(crate) fn grow(&mut self, bytes: usize) -> Result<(), Status> {
+        self.bytes += bytes;
+        self.account.bytes.fetch_add(bytes, Ordering::Relaxed);
+        self.account.check()
+    }
+
+    /// Makes it last for as long as anybody has a part of `bytes`.
+    pub(crate) fn along_with(self, bytes: Bytes) -> Bytes {
+        Bytes::from_owner(Lying { bytes, _held: self })
+    }
+}
+
+impl Drop for Held {
+    fn drop(&mut self) {
+        self.account.bytes.fetch_sub(self.bytes, Ordering::Relaxed);
+    }
+}
+
+struct Lying {
+    bytes: Bytes,
+    _held: Held,
+}
+
+impl AsRef<[u8]> for Lying {
+    fn as_ref(&self) -> &[u8] {
+        &self.bytes
+    }
+}
+
+/// The answer, counted.
+pub(crate) fn counted(response: Response<Body>, account: &Account) -> Response<Body> {
+    response.map(|body| Counted { body, open: account.hold(OPEN_BYTES) }.boxed_unsync())
+}
+
+struct Counted {
+    body: Body,
+    open: Held,
+}
+
+impl http_body::Body for Counted {
+    type Data = Bytes;
+    type Error = BoxError;
+
+    fn poll_frame(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, BoxError>>> {
+        let frame = ready!(Pin::new(&mut self.body).poll_frame(context));
+        let lie = |bytes: Bytes| {
+            if bytes.len() < COUNTED_BYTES_MIN {
+                return bytes;
+            }
+            self.open.account.hold(bytes.len()).along_with(bytes)
+        };
+        Poll::Ready(frame.map(|frame| frame.map(|frame| frame.map_data(lie))))
+    }
+
+    fn is_end_stream(&self) -> bool {
+        self.body.is_end_stream()
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        self.body.size_hint()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::http::full;
+
+    async fn hand_over(accounts: &Accounts, user: &str, size: usize) -> Result<Bytes, u16> {
+        let account = accounts.of(user).map_err(|status| status.code())?;
+        let mut body = counted(Response::new(full(vec![0; size])), &account).into_body();
+        let frame = body.frame().await.expect("a frame").expect("no error");
+        Ok(frame.into_data().expect("data"))
+    }
+
+    #[tokio::test]
+    async fn whoever_does_not_read_is_refused_until_he_does() {
+        let (accounts, half) = (Accounts::new(2 << 20), 1 << 20);
+        let first = hand_over(&accounts, "slow", half).await.expect("room");
+        let second = hand_over(&accounts, "slow", half).await.expect("room");
+        assert_eq!(hand_over(&accounts, "slow", 1).await, Err(429));
+        assert!(hand_over(&accounts, "other", 1).await.is_ok(), "others don't notice");
+        // A connection keeps a part as long as it must.
+        let rest = first.slice(half - 1..);
+        drop(first);
+        assert_eq!(hand_over(&accounts, "slow", 1).await, Err(429));
+        drop(rest);
+        assert!(hand_over(&accounts, "slow", 1).await.is_ok());
+        drop(second);
+    }
+
+    #[tokio::test]
+    async fn users_with_nothing_lying_are_forgotten() {
+        let accounts = Accounts::new(1);
+        for user in 0..3 * USERS_KEPT_MAX {
+            accounts.of(&user.to_string()).expect("room");
+        }
+        assert!(accounts.users.lock().len() <= USERS_KEPT_MAX);
+    }
+}

@@ -1,0 +1,106 @@
+//! One client who takes all that he can get: others are served, he is told to come back, and memory has its bounds.
+
+use futures::{AsyncBufReadExt as _, StreamExt as _, stream};
+use http::{Request, Response, StatusCode};
+use kube::Client;
+use kube::client::Body;
+use serde_json::json;
+
+use crate::cluster::Cluster;
+
+const MAPS: &str = "/api/v1/namespaces/default/configmaps";
+const WATCH: &str = "/api/v1/namespaces/default/configmaps?watch=1&fieldSelector=metadata.name%3Dnews";
+/// What he may hold by default, his connections, the lists that have seats and what the allocator hasn't given back yet
+/// come to between 800 and 900.
+const RESIDENT_MIB_MAX: u64 = 1536;
+/// Each counts a page of 4 MiB at least, of 256.
+const UNREAD_LISTS_MAX: usize = 64;
+
+fn start() -> (Cluster, tokio::runtime::Runtime) {
+    let files = rlimit::increase_nofile_limit(u64::MAX).expect("a limit");
+    assert!(files > 16_000, "this test needs more open files than {files}: see `ulimit -H -n`");
+    let cluster = Cluster::new();
+    cluster.up("none");
+    cluster.ok(&[
+        "create",
+        "clusterrolebinding",
+        "both",
+        "--clusterrole=cluster-admin",
+        "--user=mallory",
+        "--user=alice",
+    ]);
+    (cluster, tokio::runtime::Runtime::new().expect("a runtime"))
+}
+
+/// The head of an answer; its body isn't read.
+async fn get(client: &Client, path: &str) -> Response<Body> {
+    client.send(Request::get(path).body(Body::empty()).expect("a request")).await.expect("an answer")
+}
+
+async fn post(client: &Client, body: Vec<u8>) -> kube::Result<StatusCode> {
+    let request = Request::post(MAPS).header("content-type", "application/json").body(body.into());
+    Ok(client.send(request.expect("a request")).await?.status())
+}
+
+async fn create(client: &Client, name: &str, bytes: usize) {
+    let map = json!({"metadata": {"name": name}, "data": {"text": "x".repeat(bytes)}});
+    assert_eq!(post(client, map.to_string().into()).await.expect("an answer"), StatusCode::CREATED);
+}
+
+/// The most that the control plane has had in memory.
+fn peak_mib(cluster: &Cluster) -> u64 {
+    let status = std::fs::read_to_string(format!("/proc/{}/status", cluster.pid("control-plane"))).expect("it runs");
+    let kib = status.split_whitespace().skip_while(|word| *word != "VmHWM:").nth(1);
+    kib.and_then(|kib| kib.parse::<u64>().ok()).expect("a number") >> 10
+}
+
+#[test]
+fn ten_thousand_watchers_are_all_told() {
+    let (cluster, runtime) = start();
+    runtime.block_on(async {
+        let alice = cluster.client(Some("alice")).await;
+        let open = |_| alice.request_stream(Request::get(WATCH).body(Vec::new()).expect("a request"));
+        let watches: Vec<_> = stream::iter(0..10_000).map(open).buffer_unordered(64).collect().await;
+        create(&alice, "news", 10).await;
+        for watch in watches {
+            let line = Box::pin(watch.expect("a watch")).lines().next().await.expect("an event").expect("a line");
+            assert!(line.starts_with(r#"{"type":"ADDED""#) && line.contains(r#""name":"news""#), "{line}");
+        }
+    });
+    println!("{} MiB at most", peak_mib(&cluster));
+}
+
+#[test]
+fn who_takes_all_starves_nobody_and_fills_no_memory() {
+    let (cluster, runtime) = start();
+    runtime.block_on(async {
+        let (mallory, alice) = (cluster.client(Some("mallory")).await, cluster.client(Some("alice")).await);
+        for number in 0..1000 {
+            create(&alice, &format!("large-{number}"), 10_000).await;
+        }
+        let refused = post(&mallory, vec![b' '; 100_000_000]).await;
+        // The connection may be closed before he has sent it all and looks for an answer.
+        assert!(refused.is_err() || refused.is_ok_and(|status| status == StatusCode::PAYLOAD_TOO_LARGE));
+        let watches: Vec<_> = stream::iter(0..5000).map(|_| get(&mallory, WATCH)).buffer_unordered(64).collect().await;
+        assert!(watches.iter().all(|watch| watch.status() == StatusCode::OK));
+
+        // Five gigabytes of lists, of which he reads nothing.
+        let storm = futures::future::join_all((0..500).map(|_| get(&mallory, MAPS)));
+        let work = async {
+            for number in 0..100 {
+                create(&alice, &format!("work-{number}"), 10).await;
+            }
+        };
+        let (lists, ()) = tokio::join!(storm, work);
+        let refused: Vec<_> = lists.iter().filter(|list| list.status() == StatusCode::TOO_MANY_REQUESTS).collect();
+        let peak = peak_mib(&cluster);
+        println!("{} of {} lists were refused; {peak} MiB at most", refused.len(), lists.len());
+        assert!(peak < RESIDENT_MIB_MAX, "{peak} MiB");
+        assert!(lists.len() - refused.len() <= UNREAD_LISTS_MAX);
+        assert!(refused.iter().all(|list| list.headers().contains_key("retry-after")));
+        assert_eq!(get(&alice, MAPS).await.status(), StatusCode::OK);
+    });
+    // His connections are gone with their runtime.
+    drop(runtime);
+    cluster.until(&["--as=mallory", "get", "configmap", "work-0", "-o", "name"], |name| name.contains("work-0"));
+}
