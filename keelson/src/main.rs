@@ -3,6 +3,7 @@
 //! Run under the name `etcd` it is the store, so that it can stand where etcd stood.
 
 mod agent;
+mod controllers;
 mod explain;
 mod image;
 mod ingress;
@@ -69,6 +70,8 @@ enum Command {
     Server(Box<server::ServerArgs>),
     /// The scheduler alone, over any Kubernetes API
     Scheduler(scheduler::SchedulerArgs),
+    /// Run the controllers alone, beside `keelson server --api-only`
+    Controllers(controllers::ControllersArgs),
     /// Say why a pod is pending, or why it is where it is
     Explain {
         #[command(subcommand)]
@@ -212,6 +215,7 @@ fn run(cli: Cli, mut words: Vec<String>) -> Result<ExitCode> {
         | Command::Store(_)
         | Command::Server(_)
         | Command::Scheduler(_)
+        | Command::Controllers(_)
         | Command::Agent(_)
         | Command::Ingress(_)
         | Command::Bench { .. }
@@ -266,6 +270,7 @@ fn runtime(command: &Command) -> Result<tokio::runtime::Runtime> {
     match command {
         Command::Server(_)
         | Command::Scheduler(_)
+        | Command::Controllers(_)
         | Command::Store(_)
         | Command::Agent(_)
         | Command::Ingress(_)
@@ -298,6 +303,7 @@ async fn dispatch(command: Command) -> Result<()> {
         },
         Command::Server(args) => server::run(*args, until_signal()?).await,
         Command::Scheduler(args) => scheduler::run(args, until_signal()?).await,
+        Command::Controllers(args) => controllers::run(args, until_signal()?).await,
         Command::Explain { command } => explain::run(command).await,
         Command::Simulate(args) => simulate::run(args).await,
         Command::Agent(args) => agent::run(*args, until_signal()?).await,

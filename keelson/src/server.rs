@@ -8,15 +8,13 @@ mod authentication;
 
 use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 
-use anyhow::{Context, Result, anyhow};
+use anyhow::{Context, Result};
 use apiserver_server::{
     AuditLog, Authorization, Cidr, Config, KubeletClient, MemberCalls, MemberTxn, Plugin, StoreConfig, StoreTls,
 };
 use authentication::{AuthenticationArgs, webhook};
 use clap::Args;
-use controllers_server::{Authority, PodNetwork};
 use tokio_util::sync::CancellationToken;
 
 /// Arguments of `keelson server`.
@@ -102,35 +100,14 @@ pub(crate) struct ServerArgs {
     /// Its key
     #[arg(long, value_name = "FILE", requires = "proxy_client_cert_file")]
     proxy_client_key_file: Option<PathBuf>,
-    /// Certificate of the authority that signs certificates which were approved; without it nobody does here
-    #[arg(long, requires = "cluster_signing_key_file")]
-    cluster_signing_cert_file: Option<PathBuf>,
-    /// Its key
-    #[arg(long, requires = "cluster_signing_cert_file")]
-    cluster_signing_key_file: Option<PathBuf>,
     /// Range of cluster IPs, or one of IPv4 and one of IPv6, separated by a comma; Services that don't ask get one of the first
     #[arg(long, alias = "service-network", default_value = "10.96.0.0/16", value_delimiter = ',')]
     service_cluster_ip_range: Vec<Cidr>,
-    /// Range of pods' addresses, or one of IPv4 and one of IPv6, separated by a comma; each node gets a part
-    #[arg(long, default_value = "10.244.0.0/16", value_delimiter = ',')]
-    cluster_cidr: Vec<Cidr>,
-    /// Prefix of a node's part of the IPv4 range
-    #[arg(long, default_value_t = 24)]
-    node_cidr_mask_size_ipv4: u8,
-    /// Prefix of a node's part of the IPv6 range
-    #[arg(long, default_value_t = 64)]
-    node_cidr_mask_size_ipv6: u8,
-    /// Give Services of the type LoadBalancer the nodes' own addresses, but not these ports, which nodes serve themselves,
-    /// separated by commas; without it, a cloud's controller manager sees to load balancers, or nobody
-    #[arg(long, value_name = "PORTS", value_delimiter = ',')]
-    balance_by_nodes: Option<Vec<u16>>,
+    #[command(flatten)]
+    controllers: crate::controllers::Settings,
     /// Serve the API alone, without scheduler and controllers
     #[arg(long)]
     api_only: bool,
-    /// Of several control planes over one store, only one that holds the lease kube-system/kube-controller-manager runs
-    /// its controllers. A lone one needs no lease: without it, it also goes on at once after it was killed
-    #[arg(long, default_value_t = true, num_args = 0..=1, default_missing_value = "true", action = clap::ArgAction::Set)]
-    leader_elect: bool,
 }
 
 fn authorization(text: &str) -> Result<Authorization, String> {
@@ -141,15 +118,7 @@ fn authorization(text: &str) -> Result<Authorization, String> {
     }
 }
 
-fn pod_networks(args: &ServerArgs) -> Result<Vec<PodNetwork>> {
-    let network = |range: &Cidr| {
-        let part = if range.first().is_ipv4() { args.node_cidr_mask_size_ipv4 } else { args.node_cidr_mask_size_ipv6 };
-        PodNetwork::new(*range, part).map_err(|why| anyhow!("--cluster-cidr: {why}"))
-    };
-    args.cluster_cidr.iter().map(network).collect()
-}
-
-fn read(path: &Path) -> Result<String> {
+pub(crate) fn read(path: &Path) -> Result<String> {
     std::fs::read_to_string(path).with_context(|| format!("reading {}", path.display()))
 }
 
@@ -250,17 +219,7 @@ async fn serve(args: ServerArgs, store: StoreConfig, shutdown: CancellationToken
     };
     tracing::info!(address = %apiserver.address(), "serving the API");
     if !args.api_only {
-        let signing = args.cluster_signing_cert_file.as_ref().zip(args.cluster_signing_key_file.as_ref());
-        let authority = signing
-            .map(|(cert, key)| anyhow::Ok(Arc::new(Authority { certificate: read(cert)?, key: read(key)? })))
-            .transpose()?;
-        let config = controllers_server::Config {
-            root_ca,
-            authority,
-            pod_networks: pod_networks(&args)?,
-            balanced_by_nodes: args.balance_by_nodes,
-            leader_elect: args.leader_elect,
-        };
+        let config = args.controllers.config(root_ca)?;
         let controllers = apiserver.client("system:kube-controller-manager");
         let controllers = controllers_server::run(controllers, config, shutdown.clone());
         let scheduler = apiserver.client("system:kube-scheduler");

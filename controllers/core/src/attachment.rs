@@ -14,12 +14,11 @@ use serde_json::json;
 use sha2::{Digest as _, Sha256};
 
 use crate::event::{Said, event};
+use crate::node::OUT_OF_SERVICE;
 use crate::pods::has_ended;
 use crate::write::{Propagation, Target, Write};
 
 const NAME: &str = "attachdetach-controller";
-/// A node with this taint is down for good: what it had is free.
-const OUT_OF_SERVICE: &str = "node.kubernetes.io/out-of-service";
 
 /// What the controller sees of a node's volumes.
 #[derive(Debug, Clone)]
@@ -32,7 +31,7 @@ pub struct Observed {
     pub pods: Vec<(Arc<Pod>, Vec<Arc<PersistentVolume>>)>,
     /// Every driver.
     pub drivers: Vec<Arc<CSIDriver>>,
-    /// Every attachment.
+    /// The node's attachments, and those of these volumes elsewhere.
     pub attachments: Vec<Arc<VolumeAttachment>>,
     /// Now, RFC 3339.
     pub now: String,

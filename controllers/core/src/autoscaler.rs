@@ -7,6 +7,7 @@
 //! Source: `pkg/controller/podautoscaler` (horizontal.go, replica_calculator.go).
 
 mod behavior;
+mod custom;
 mod status;
 mod usage;
 
@@ -20,6 +21,7 @@ use serde_json::{Value, json};
 use crate::event::{Said, happened};
 use crate::write::{Target, Write};
 pub use behavior::Memory;
+pub use custom::selector_text;
 use status::Report;
 use usage::{Sample, Use};
 
@@ -46,8 +48,9 @@ pub struct Observed {
     pub scale: Result<Scale, String>,
     /// The target's pods.
     pub pods: Vec<Arc<Pod>>,
-    /// What they use, as `metrics.k8s.io` says, or why that isn't known.
-    pub metrics: Result<Vec<Value>, String>,
+    /// For each of the autoscaler's metrics, the items that its API lists, or why it doesn't: `metrics.k8s.io` of resources,
+    /// `custom.metrics.k8s.io` of pods and objects, `external.metrics.k8s.io` of the rest.
+    pub metrics: Vec<Result<Vec<Value>, String>>,
     /// Now, in seconds since the epoch.
     pub now: i64,
 }
@@ -145,15 +148,17 @@ fn measured(observed: &Observed, scale: &Scale, report: &mut Report) -> Option<i
     }
     let metrics = observed.autoscaler.spec.metrics.as_deref().unwrap_or_default();
     let (mut best, mut unknown): (Option<Proposal>, Option<Unknown>) = (None, None);
-    for metric in metrics {
-        match propose(observed, metric, scale.replicas) {
+    for (metric, items) in metrics.iter().zip(&observed.metrics) {
+        match propose(observed, metric, items.as_deref().map_err(String::as_str), scale.replicas) {
             Ok(proposal) => {
                 report.metrics.push(proposal.status.clone());
                 if best.as_ref().is_none_or(|best| proposal.replicas > best.replicas) {
                     best = Some(proposal);
                 }
             }
-            Err(why) => unknown = unknown.or(Some(why)),
+            Err(message) => {
+                unknown.get_or_insert(Unknown { reason: format!("FailedGet{}Metric", metric.type_), message });
+            }
         }
     }
     report.highest = best.as_ref().map(|best| best.name.clone()).unwrap_or_default();
@@ -174,41 +179,38 @@ fn measured(observed: &Observed, scale: &Scale, report: &mut Report) -> Option<i
     }
 }
 
-fn propose(observed: &Observed, metric: &MetricSpec, current: i32) -> Result<Proposal, Unknown> {
+fn propose(
+    observed: &Observed,
+    metric: &MetricSpec,
+    items: Result<&[Value], &str>,
+    current: i32,
+) -> Result<Proposal, String> {
     let (name, container, target) = match (&metric.resource, &metric.container_resource) {
         (Some(source), _) => (&source.name, None, &source.target),
         (None, Some(source)) => (&source.name, Some(source.container.as_str()), &source.target),
-        (None, None) => {
-            let kind = &metric.type_;
-            let message = format!("unable to get metrics of type {kind}: no API serves them");
-            return Err(Unknown { reason: format!("FailedGet{kind}Metric"), message });
-        }
+        (None, None) => return custom::propose(observed, metric, items, current),
     };
-    let kind = if container.is_some() { "ContainerResource" } else { "Resource" };
-    let unknown = |message: String| Unknown { reason: format!("FailedGet{kind}Metric"), message };
-    let all = observed.metrics.as_ref();
-    let all = all.map_err(|why| unknown(format!("unable to get metrics for resource {name}: {why}")))?;
+    let all = items.map_err(|why| format!("unable to get metrics for resource {name}: {why}"))?;
     let samples: BTreeMap<&str, Sample> = all
         .iter()
         .filter_map(|one| Some((one.pointer("/metadata/name")?.as_str()?, Sample::read(one, name, container)?)))
         .collect();
     let asked = Use { observed, resource: name, container, samples, current };
-    let (replicas, now, name) =
-        match (target.average_utilization, &target.average_value) {
-            (_, Some(value)) => {
-                let (replicas, now) = asked.by_value(&value.0).map_err(unknown)?;
-                (replicas, now, format!("{name} resource"))
-            }
-            (Some(percent), None) => {
-                let (replicas, now) = asked.by_utilization(percent).map_err(unknown)?;
-                let of = if container.is_some() { "container resource" } else { "resource" };
-                (replicas, now, format!("{name} {of} utilization (percentage of request)"))
-            }
-            (None, None) => return Err(unknown(
-                "invalid resource metric source: neither an average utilization nor an average value target was set"
-                    .to_owned(),
-            )),
-        };
+    let (replicas, now, name) = match (target.average_utilization, &target.average_value) {
+        (_, Some(value)) => {
+            let (replicas, now) = asked.by_value(&value.0)?;
+            (replicas, now, format!("{name} resource"))
+        }
+        (Some(percent), None) => {
+            let (replicas, now) = asked.by_utilization(percent)?;
+            let of = if container.is_some() { "container resource" } else { "resource" };
+            (replicas, now, format!("{name} {of} utilization (percentage of request)"))
+        }
+        (None, None) => {
+            let why = "neither an average utilization nor an average value target was set";
+            return Err(format!("invalid resource metric source: {why}"));
+        }
+    };
     Ok(Proposal { replicas, name, status: status::of_metric(metric, now) })
 }
 

@@ -7,15 +7,18 @@
 //! Who keeps a Service's addresses himself writes Endpoints, which are copied into slices.
 //! Source: KEP-752; `staging/src/k8s.io/endpointslice/reconciler.go`, `pkg/controller/endpointslicemirroring`.
 
+mod hints;
+
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use api::cidr::Family;
-use k8s_openapi::api::core::v1::{EndpointAddress, Endpoints, Pod, Service, ServicePort};
+use k8s_openapi::api::core::v1::{EndpointAddress, Endpoints, Node, Pod, Service, ServicePort};
 use k8s_openapi::api::discovery::v1::EndpointSlice;
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 use serde_json::{Value, json};
 
+pub use self::hints::weighs_zones;
 use crate::endpoints;
 use crate::families::{address_of, of_service};
 use crate::owner::{controlled_by, is_deleting};
@@ -34,7 +37,7 @@ const MIRROR: &str = "endpointslicemirroring-controller.k8s.io";
 const SKIP_MIRROR: &str = "endpointslice.kubernetes.io/skip-mirror";
 
 /// What the controller sees of a Service.
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, Default)]
 pub struct Observed {
     /// The Service itself.
     pub service: Arc<Service>,
@@ -44,6 +47,8 @@ pub struct Observed {
     pub slices: Vec<Arc<EndpointSlice>>,
     /// The Endpoints of its name.
     pub endpoints: Option<Arc<Endpoints>>,
+    /// The nodes of these pods by name, or all if it [`weighs_zones`].
+    pub nodes: BTreeMap<String, Arc<Node>>,
 }
 
 /// A family of addresses, and ports as resolved for one pod, in JSON: the key by which pods share slices.
@@ -88,6 +93,8 @@ fn of_pods(observed: &Observed, selector: &BTreeMap<String, String>) -> Wanted {
                 wanted.entry((family, ports(service, pod).to_string())).or_default().insert(address, endpoint);
             }
         }
+        let groups = wanted.iter_mut().filter(|((of, _), _)| *of == family);
+        hints::add(observed, groups.flat_map(|(_, group)| group.values_mut()).collect());
         if !wanted.keys().any(|(of, _)| *of == family) {
             // An empty slice tells that the Service is known and has nobody.
             wanted.entry((family, ports_without_pods(service).to_string())).or_default();
@@ -236,20 +243,28 @@ fn place(service: (&Service, &str), mut wanted: Wanted, existing: &[&Arc<Endpoin
             old.iter().filter_map(|e| group.remove(e.pointer("/addresses/0")?.as_str()?)).take(ENDPOINTS_MAX).collect();
         kept.push((slice, key, stay));
     }
+    // The fullest first, so that the others run empty.
+    kept.sort_by_key(|(.., endpoints)| std::cmp::Reverse(endpoints.len()));
     for (slice, key, mut endpoints) in kept {
-        if let Some(group) = wanted.get_mut(&key) {
-            while endpoints.len() < ENDPOINTS_MAX {
-                let Some((_, endpoint)) = group.pop_first() else { break };
-                endpoints.push(endpoint);
+        match wanted.get_mut(&key) {
+            Some(group) => {
+                let room = ENDPOINTS_MAX - endpoints.len();
+                endpoints.extend(std::iter::from_fn(|| group.pop_first()).take(room).map(|(_, endpoint)| endpoint));
+                if group.is_empty() {
+                    wanted.remove(&key);
+                }
             }
-            // Only the last empty slice of a mapping is worth keeping, and only if nothing else is.
-            if group.is_empty() {
-                wanted.remove(&key);
+            // An empty slice is worth keeping only if its mapping has no other.
+            None if endpoints.is_empty() => {
+                writes.push(delete(slice));
+                continue;
             }
+            None => {}
         }
-        let mut tree = json(&**slice);
-        if tree.get("endpoints").and_then(Value::as_array) != Some(&endpoints) {
-            tree["endpoints"] = endpoints.into();
+        let (mut tree, labels) = (json(&**slice), json(&labels(service)));
+        let old = tree.get("endpoints").and_then(Value::as_array).map_or(&[][..], Vec::as_slice);
+        if old != endpoints || tree["metadata"]["labels"] != labels {
+            (tree["endpoints"], tree["metadata"]["labels"]) = (endpoints.into(), labels);
             writes.push(Write::Update(tree));
         }
     }
@@ -263,7 +278,8 @@ fn place(service: (&Service, &str), mut wanted: Wanted, existing: &[&Arc<Endpoin
     writes
 }
 
-fn new_slice((service, manager): (&Service, &str), (family, ports): &Group, endpoints: &[Value]) -> Value {
+/// What a Service's slices are labelled with.
+fn labels((service, manager): (&Service, &str)) -> BTreeMap<String, String> {
     let name = service.metadata.name.as_deref().unwrap_or("");
     let mut labels = service.metadata.labels.clone().unwrap_or_default();
     labels.insert(SERVICE_NAME.to_owned(), name.to_owned());
@@ -271,6 +287,11 @@ fn new_slice((service, manager): (&Service, &str), (family, ports): &Group, endp
     if service.spec.as_ref().is_some_and(|s| s.cluster_ip.as_deref() == Some("None")) {
         labels.insert("service.kubernetes.io/headless".to_owned(), String::new());
     }
+    labels
+}
+
+fn new_slice((service, manager): (&Service, &str), (family, ports): &Group, endpoints: &[Value]) -> Value {
+    let (name, labels) = (service.metadata.name.as_deref().unwrap_or(""), labels((service, manager)));
     json!({"apiVersion": "discovery.k8s.io/v1", "kind": "EndpointSlice",
         "metadata": {"generateName": format!("{name}-"), "namespace": service.metadata.namespace, "labels": labels,
             "ownerReferences": [controlled_by::<Service>(&service.metadata)]},
@@ -318,13 +339,29 @@ mod tests {
         }
     }
 
+    #[test]
+    fn slices_that_run_empty_go_but_for_one() {
+        let mut seen = Observed { service: service(), ..Observed::default() };
+        for (pods, slices) in [(250, 3), (1, 1), (0, 1)] {
+            seen.pods = (0..pods).map(|index| pod(index, true)).collect();
+            let writes = reconcile(&seen);
+            apply(&mut seen.slices, writes);
+            assert_eq!((seen.slices.len(), reconcile(&seen)), (slices, Vec::new()));
+        }
+    }
+
     /// E1, E2, E3, and rest.
     #[test]
     fn many_pods_share_slices() {
         let mut pods: Vec<_> = (0..250).map(|i| pod(i, true)).collect();
         let mut slices = Vec::new();
         let look = |pods: &[Arc<Pod>], slices: &[Arc<EndpointSlice>]| {
-            reconcile(&Observed { service: service(), pods: pods.to_vec(), slices: slices.to_vec(), endpoints: None })
+            reconcile(&Observed {
+                service: service(),
+                pods: pods.to_vec(),
+                slices: slices.to_vec(),
+                ..Observed::default()
+            })
         };
         let writes = look(&pods, &slices);
         apply(&mut slices, writes);
@@ -355,7 +392,7 @@ mod tests {
         let mut slices = Vec::new();
         let look = |service: &Service, slices: &[Arc<EndpointSlice>]| {
             let service = Arc::new(service.clone());
-            reconcile(&Observed { service, pods: pods.clone(), slices: slices.to_vec(), endpoints: None })
+            reconcile(&Observed { service, pods: pods.clone(), slices: slices.to_vec(), ..Observed::default() })
         };
         let writes = look(&service, &slices);
         apply(&mut slices, writes);
@@ -379,8 +416,12 @@ mod tests {
 
     #[test]
     fn a_named_port_is_looked_up_in_the_pod() {
-        let writes =
-            reconcile(&Observed { service: service(), pods: vec![pod(0, true)], slices: vec![], endpoints: None });
+        let writes = reconcile(&Observed {
+            service: service(),
+            pods: vec![pod(0, true)],
+            slices: vec![],
+            ..Observed::default()
+        });
         let [Write::Create(slice)] = writes.as_slice() else { panic!("{writes:?}") };
         assert_eq!(slice["ports"], json!([{"name": "", "protocol": "TCP", "port": 8080}]));
         assert_eq!(slice["endpoints"][0]["conditions"]["ready"], true);
@@ -394,7 +435,13 @@ mod tests {
             "addresses": [{"ip": "192.0.2.1"}], "notReadyAddresses": [{"ip": "192.0.2.2", "hostname": "b"}]}]});
         let look = |endpoints: &Value, slices: Vec<Arc<EndpointSlice>>| {
             let endpoints = Some(Arc::new(from_value(endpoints.clone()).expect("endpoints")));
-            reconcile(&Observed { service: Arc::new(service.clone()), pods: Vec::new(), slices, endpoints })
+            reconcile(&Observed {
+                service: Arc::new(service.clone()),
+                pods: Vec::new(),
+                slices,
+                endpoints,
+                ..Observed::default()
+            })
         };
         let mut slices = Vec::new();
         apply(&mut slices, look(&endpoints, Vec::new()));

@@ -133,6 +133,7 @@ mod tests {
             pods: pods.as_array().expect("pods").iter().map(pod).collect(),
             slices: Vec::new(),
             endpoints: endpoints.map(|endpoints| Arc::new(from_value(endpoints).expect("endpoints"))),
+            ..Observed::default()
         }
     }
 

@@ -5,18 +5,21 @@
 //!       or waits in the foreground for this object's end.
 //!   G2  "Gone" is confirmed with the API before anything is deleted: informers
 //!       may lag behind a creation.
-//!   G3  An owner that is deleted in the foreground goes after the dependents that block it, as far as they were shown.
+//!   G3  An owner that is deleted in the foreground goes after the dependents that block it, as far as they were shown,
+//!       unless they wait for it in turn: then nobody would ever go.
 //!   G4  What is written counts only for the version of the object that was decided upon: who was adopted, or changed
 //!       otherwise, in between isn't deleted, and nobody's change is undone.
 //!   G5  Who is looked at once is looked at again when that may lead to something else.
+//!   G6  What is in a namespace owns nothing outside it.
 //! Checked by: models/src/collection (G1–G5), graph/tests.rs.
 //! Source: `pkg/controller/garbagecollector` (graph.go, attemptToDeleteItem).
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference};
 use serde_json::{Value, json};
 
+use crate::event::{self, Said};
 use crate::write::{Propagation, Target, Write};
 
 const FOREGROUND: &str = "foregroundDeletion";
@@ -71,6 +74,12 @@ pub struct Graph {
     dependents: BTreeMap<String, BTreeSet<String>>,
 }
 
+fn unlink(dependents: &mut BTreeMap<String, BTreeSet<String>>, owner: &str, uid: &str) {
+    if dependents.get_mut(owner).is_some_and(|set| set.remove(uid) && set.is_empty()) {
+        dependents.remove(owner);
+    }
+}
+
 /// What to do about an object.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Verdict {
@@ -89,9 +98,7 @@ impl Graph {
         let mut look = Vec::new();
         if let Some(old) = self.objects.get(&uid) {
             for owner in &old.owners {
-                if let Some(set) = self.dependents.get_mut(&owner.uid) {
-                    set.remove(&uid);
-                }
+                unlink(&mut self.dependents, &owner.uid, &uid);
                 // An owner in the foreground may have waited for this one (G5).
                 if !object.owners.contains(owner) {
                     look.push(owner.uid.clone());
@@ -117,16 +124,7 @@ impl Graph {
         let mut look = self.dependents_of(uid);
         if let Some(old) = self.objects.remove(uid) {
             for owner in &old.owners {
-                let empty = match self.dependents.get_mut(&owner.uid) {
-                    Some(set) => {
-                        set.remove(uid);
-                        set.is_empty()
-                    }
-                    None => false,
-                };
-                if empty {
-                    self.dependents.remove(&owner.uid);
-                }
+                unlink(&mut self.dependents, &owner.uid, uid);
                 // An owner in the foreground may have waited for this one.
                 look.push(owner.uid.clone());
             }
@@ -179,15 +177,35 @@ impl Graph {
             return Verdict::Keep;
         }
         let unknown: Vec<OwnerReference> =
-            object.owners.iter().filter(|o| !self.objects.contains_key(&o.uid)).cloned().collect();
+            object.owners.iter().filter(|o| self.owner(object, o).is_none()).cloned().collect();
         if !unknown.is_empty() {
             return Verdict::Check(unknown);
         }
         self.after_check(uid, &BTreeSet::new())
     }
 
-    fn waits(&self, owner: &OwnerReference) -> bool {
-        self.objects.get(&owner.uid).is_some_and(|object| object.waits(FOREGROUND))
+    /// Whom an object's reference means, if that is known and can be its owner (G6).
+    fn owner(&self, object: &Object, reference: &OwnerReference) -> Option<&Object> {
+        let is_near = |owner: &&Object| ["", &object.target.namespace].contains(&owner.target.namespace.as_str());
+        self.objects.get(&reference.uid).filter(is_near)
+    }
+
+    /// The event that tells of an owner in another namespace (G6), if the object names one. `now` is RFC 3339.
+    pub fn misplaced(&self, uid: &str, now: &str) -> Option<Write> {
+        let object = self.objects.get(uid)?;
+        let is_far = |one: &&OwnerReference| self.objects.contains_key(&one.uid) && self.owner(object, one).is_none();
+        let (owner, Target { api_version, kind, namespace, name }) =
+            (object.owners.iter().find(is_far)?, &object.target);
+        let message = format!(
+            "ownerRef [{}/{}, namespace: {namespace}, name: {}, uid: {}] does not exist in namespace {namespace:?}",
+            owner.api_version, owner.kind, owner.name, owner.uid
+        );
+        let (by, reason) = ("garbage-collector-controller", "OwnerRefInvalidNamespace");
+        let namespace = Some(namespace.clone()).filter(|namespace| !namespace.is_empty());
+        let metadata =
+            ObjectMeta { name: Some(name.clone()), namespace, uid: Some(uid.to_owned()), ..ObjectMeta::default() };
+        let said = Said { by, is_warning: true, reason, message: &message, now };
+        Some(Write::Create(event::object((api_version, kind), &metadata, said, "")))
     }
 
     /// G1: decides once the API has said which owners are gone.
@@ -197,14 +215,15 @@ impl Graph {
             return Verdict::Keep;
         }
         let lost = |owner: &OwnerReference| gone.contains(&owner.uid);
-        let waiting = object.owners.iter().filter(|owner| !lost(owner) && self.waits(owner)).count();
-        let living = object.owners.iter().filter(|owner| !lost(owner) && !self.waits(owner)).count();
+        let waits = |owner: &OwnerReference| self.owner(object, owner).is_some_and(|owner| owner.waits(FOREGROUND));
+        let waiting = object.owners.iter().filter(|owner| !lost(owner) && waits(owner)).count();
+        let living = object.owners.iter().filter(|owner| !lost(owner) && !waits(owner)).count();
         if living == object.owners.len() {
             return Verdict::Keep;
         }
         // Another owner lives: those that are gone, or wait for this object's end, are only taken off the list.
         if living > 0 {
-            return Verdict::Act(vec![object.without_owners(|owner| lost(owner) || self.waits(owner))]);
+            return Verdict::Act(vec![object.without_owners(|owner| lost(owner) || waits(owner))]);
         }
         // Who waits in the foreground waits for this object's own dependents too.
         let propagation = if waiting > 0 { Propagation::Foreground } else { Propagation::Background };
@@ -236,16 +255,29 @@ impl Graph {
 
     /// G3: deletes the dependents, or lets the owner go if none blocks it any more.
     fn foreground(&self, owner: &Object) -> Verdict {
-        let dependents = self.dependents_of(&owner.uid);
-        let blocks = |uid: &String| {
-            let object = self.objects.get(uid)?;
-            let reference = object.owners.iter().find(|o| o.uid == owner.uid)?;
-            (reference.block_owner_deletion == Some(true)).then_some(object)
-        };
-        if dependents.iter().filter_map(blocks).next().is_none() {
-            return Verdict::Act(vec![owner.without_finalizer(FOREGROUND)]);
+        let above = self.waiting_for(owner);
+        let dependents =
+            self.dependents.get(&owner.uid).into_iter().flatten().filter(|uid| !above.contains(uid.as_str()));
+        let mut dependents = dependents.filter_map(|uid| self.objects.get(uid));
+        if dependents.any(|dependent| self.blocked_by(dependent).any(|blocked| blocked.uid == owner.uid)) {
+            return Verdict::Keep;
         }
-        Verdict::Keep
+        Verdict::Act(vec![owner.without_finalizer(FOREGROUND)])
+    }
+
+    /// The owners that wait in the foreground for an object's end.
+    fn blocked_by<'a>(&'a self, object: &'a Object) -> impl Iterator<Item = &'a Object> {
+        let blocked = object.owners.iter().filter(|owner| owner.block_owner_deletion == Some(true));
+        blocked.filter_map(|owner| self.owner(object, owner)).filter(|owner| owner.waits(FOREGROUND))
+    }
+
+    /// Those, and all that wait for them.
+    fn waiting_for<'a>(&'a self, object: &'a Object) -> BTreeSet<&'a str> {
+        let (mut found, mut next) = (BTreeSet::new(), vec![object]);
+        while let Some(object) = next.pop() {
+            next.extend(self.blocked_by(object).filter(|owner| found.insert(owner.uid.as_str())));
+        }
+        found
     }
 }
 

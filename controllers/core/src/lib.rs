@@ -8,6 +8,7 @@
 //! Absences: no clock, no network, no order of events. A controller looks at
 //! levels, never at edges.
 
+pub mod account_token;
 pub mod attachment;
 pub mod autoscaler;
 pub mod bootstrap_token;
@@ -33,6 +34,7 @@ pub mod load_balancer;
 pub mod namespace;
 pub mod node;
 pub mod owner;
+pub mod pod_gc;
 pub mod pods;
 pub mod protection;
 pub mod queue;

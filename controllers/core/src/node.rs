@@ -1,7 +1,10 @@
 //! Node lifecycle: a node that no longer renews its lease is marked, then its
-//! pods are replaced elsewhere.
+//! pods are replaced elsewhere. So are pods that don't tolerate any other `NoExecute` taint.
 //!
-//! Source: `pkg/controller/nodelifecycle`; periods are upstream's defaults.
+//! Source: `pkg/controller/nodelifecycle`, `tainteviction`; periods are upstream's defaults.
+
+pub mod ttl;
+pub mod zones;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -11,7 +14,9 @@ use k8s_openapi::api::coordination::v1::Lease;
 use k8s_openapi::api::core::v1::{Node, Pod, Taint};
 use serde_json::{Value, json};
 
-use crate::write::{Propagation, Target, Write, json};
+use crate::owner::is_deleting;
+use crate::pods;
+use crate::write::{Target, Write, json};
 
 /// Seconds without a renewal after which a node counts as unreachable.
 pub const GRACE_SECONDS: i64 = 50;
@@ -19,8 +24,12 @@ pub const GRACE_SECONDS: i64 = 50;
 pub const EVICT_AFTER_SECONDS: i64 = 300;
 const NOT_READY: &str = "node.kubernetes.io/not-ready";
 const UNREACHABLE: &str = "node.kubernetes.io/unreachable";
+const CORDONED: &str = "node.kubernetes.io/unschedulable";
+/// Somebody vouches that a node with this taint is down for good: what it had is free.
+pub(crate) const OUT_OF_SERVICE: &str = "node.kubernetes.io/out-of-service";
 /// What a node may be short of, and how pods are kept away from it then.
-const PRESSURES: [(&str, &str); 3] = [
+const PRESSURES: [(&str, &str); 4] = [
+    ("NetworkUnavailable", "node.kubernetes.io/network-unavailable"),
     ("MemoryPressure", "node.kubernetes.io/memory-pressure"),
     ("DiskPressure", "node.kubernetes.io/disk-pressure"),
     ("PIDPressure", "node.kubernetes.io/pid-pressure"),
@@ -33,19 +42,45 @@ const CONDITIONS: [&str; 4] = ["Ready", "MemoryPressure", "DiskPressure", "PIDPr
 pub struct Observed {
     /// The node itself.
     pub node: Arc<Node>,
-    /// The pods bound to it.
+    /// The pods bound to it, if [`concerns_pods`].
     pub pods: Vec<Arc<Pod>>,
     /// Seconds since its lease was last seen to change; see [`Renewals`].
     pub silent_for: i64,
+    /// Whether its pods are to leave if it isn't ready; see [`zones`].
+    pub is_given_up: bool,
     /// Now, RFC 3339 in whole seconds, UTC.
     pub now: String,
     /// Now, in seconds since the epoch.
     pub unix: i64,
 }
 
-fn ready_status(node: &Node) -> Option<&str> {
+pub(crate) fn ready_status(node: &Node) -> Option<&str> {
     let conditions = node.status.as_ref()?.conditions.as_ref()?;
     conditions.iter().find(|c| c.type_ == "Ready").map(|c| c.status.as_str())
+}
+
+fn taints_of(node: &Node) -> &[Taint] {
+    node.spec.as_ref().and_then(|spec| spec.taints.as_deref()).unwrap_or_default()
+}
+
+/// The taints that send pods away.
+fn evicting(node: &Node) -> impl Iterator<Item = &Taint> {
+    taints_of(node).iter().filter(|taint| taint.effect == "NoExecute")
+}
+
+/// Whether a taint says that its node isn't ready.
+fn is_of_health(taint: &Taint) -> bool {
+    taint.key == NOT_READY || taint.key == UNREACHABLE
+}
+
+/// The zone that a node says it is in.
+pub fn zone_of(node: &Node) -> Option<&str> {
+    node.metadata.labels.as_ref()?.get("topology.kubernetes.io/zone").map(String::as_str)
+}
+
+/// Whether [`reconcile`] looks at the node's pods: of nearly all nodes it doesn't.
+pub fn concerns_pods(node: &Node, silent_for: i64) -> bool {
+    silent_for >= GRACE_SECONDS || ready_status(node) != Some("True") || evicting(node).next().is_some()
 }
 
 /// When each node was last heard of, by the clock of who listens. What a lease says is the time of its node, whose clock may be
@@ -80,10 +115,7 @@ pub fn reconcile(observed: &Observed) -> Vec<Write> {
     }
     let status = if silent { "Unknown" } else { ready.unwrap_or("False") };
     writes.extend(taints(observed, status));
-    if status != "True" {
-        writes.extend(observed.pods.iter().filter_map(|pod| unready(observed, pod)));
-        writes.extend(evict(observed));
-    }
+    writes.extend(observed.pods.iter().flat_map(|pod| of_pod(observed, pod, status == "True")));
     writes
 }
 
@@ -106,20 +138,25 @@ fn mark_unknown(observed: &Observed) -> Write {
 
 /// The taints that keep pods away, and send them away, from a node in this state.
 fn taints(observed: &Observed, status: &str) -> Option<Write> {
-    let both = |key| vec![(key, "NoSchedule"), (key, "NoExecute")];
-    let mut wanted: Vec<(&str, &str)> = match status {
-        "True" => Vec::new(),
-        "Unknown" => both(UNREACHABLE),
-        _ => both(NOT_READY),
+    let health = match status {
+        "True" => None,
+        "Unknown" => Some(UNREACHABLE),
+        _ => Some(NOT_READY),
     };
+    let is_cordoned = observed.node.spec.as_ref().is_some_and(|spec| spec.unschedulable == Some(true));
+    let keeping_away = health.into_iter().chain(is_cordoned.then_some(CORDONED));
+    let mut wanted: Vec<(&str, &str)> = keeping_away.map(|key| (key, "NoSchedule")).collect();
+    wanted.extend(health.filter(|_| observed.is_given_up).map(|key| (key, "NoExecute")));
     let conditions = observed.node.status.iter().flat_map(|s| s.conditions.iter().flatten());
     let low = conditions.filter(|condition| condition.status == "True").map(|condition| condition.type_.as_str());
     let low: Vec<&str> = low.collect();
     wanted.extend(PRESSURES.iter().filter(|(kind, _)| low.contains(kind)).map(|(_, key)| (*key, "NoSchedule")));
-    let old: Vec<Taint> = observed.node.spec.as_ref().and_then(|s| s.taints.clone()).unwrap_or_default();
-    let ours = |key: &str| [NOT_READY, UNREACHABLE].contains(&key) || PRESSURES.iter().any(|(_, known)| *known == key);
-    let is_wanted = |taint: &&Taint| !ours(&taint.key) || wanted.iter().any(|(key, _)| *key == taint.key);
-    let mut new: Vec<Value> = old.iter().filter(is_wanted).map(json).collect();
+    let old = taints_of(&observed.node);
+    let ours = |key: &str| {
+        [NOT_READY, UNREACHABLE, CORDONED].contains(&key) || PRESSURES.iter().any(|(_, known)| *known == key)
+    };
+    let is_wanted = |taint: &&Taint| !ours(&taint.key) || wanted.contains(&(&taint.key, &taint.effect));
+    let mut new: Vec<Value> = old.iter().filter(is_wanted).map(|taint| dated(observed, taint)).collect();
     for (key, effect) in wanted {
         if !old.iter().any(|t| t.key == key && t.effect == effect) {
             new.push(json!({"key": key, "effect": effect, "timeAdded": observed.now}));
@@ -134,14 +171,44 @@ fn taints(observed: &Observed, status: &str) -> Option<Write> {
     Some(Write::Patch(Target::of::<Node>(&observed.node.metadata), patch))
 }
 
-/// Pods of a node that isn't ready are not ready either: services stop sending to them.
-fn unready(observed: &Observed, pod: &Pod) -> Option<Write> {
-    let conditions = pod.status.as_ref()?.conditions.as_ref()?;
-    if !conditions.iter().any(|c| c.type_ == "Ready" && c.status == "True") {
-        return None;
+/// A taint that says since when it is there, if some pod's time runs from then: `kubectl taint` leaves that out.
+fn dated(observed: &Observed, taint: &Taint) -> Value {
+    let mut dated = json(taint);
+    let is_timed = |pod: &Arc<Pod>| tolerated(pod, taint).is_some_and(|seconds| seconds > 0);
+    if taint.effect == "NoExecute" && taint.time_added.is_none() && observed.pods.iter().any(is_timed) {
+        dated["timeAdded"] = json!(observed.now);
     }
-    let mut list: Vec<Value> = conditions.iter().filter(|c| c.type_ != "Ready").map(json).collect();
-    list.push(json!({"type": "Ready", "status": "False", "lastTransitionTime": observed.now}));
+    dated
+}
+
+/// What becomes of one of the node's pods.
+fn of_pod(observed: &Observed, pod: &Pod, is_ready: bool) -> Vec<Write> {
+    let is_dead = !is_ready && taints_of(&observed.node).iter().any(|taint| taint.key == OUT_OF_SERVICE);
+    if is_dead && is_deleting(&pod.metadata) {
+        return vec![end(pod)];
+    }
+    // Taints of ill health may be on their way out.
+    let mut taints = evicting(&observed.node).filter(|taint| !is_of_health(taint) || !is_ready && observed.is_given_up);
+    let goes = !is_deleting(&pod.metadata) && taints.any(|taint| is_over(observed, pod, taint));
+    let mut conditions = Vec::new();
+    if !is_ready && pods::ready_since(pod).is_some() {
+        // Services stop sending to it.
+        conditions.push(json!({"type": "Ready", "status": "False", "lastTransitionTime": observed.now}));
+    }
+    if goes {
+        // Jobs needn't count it as a failure.
+        conditions.push(json!({"type": "DisruptionTarget", "status": "True", "reason": "DeletionByTaintManager",
+            "message": "Taint manager: deleting due to NoExecute taint", "lastTransitionTime": observed.now}));
+    }
+    with_conditions(pod, conditions).into_iter().chain(goes.then(|| pods::delete(pod))).collect()
+}
+
+/// Puts conditions in place of those of their types.
+fn with_conditions(pod: &Pod, new: Vec<Value>) -> Option<Write> {
+    new.first()?;
+    let old = pod.status.iter().flat_map(|status| status.conditions.iter().flatten());
+    let mut list: Vec<Value> = old.filter(|old| !new.iter().any(|new| new["type"] == old.type_)).map(json).collect();
+    list.extend(new);
     let patch = json!({"metadata": {"uid": pod.metadata.uid}, "status": {"conditions": list}});
     Some(Write::PatchStatus(Target::of::<Pod>(&pod.metadata), patch))
 }
@@ -160,32 +227,22 @@ fn tolerated(pod: &Pod, taint: &Taint) -> Option<i64> {
         })
         .peekable();
     if matching.peek().is_none() {
-        // Upstream's admission adds this toleration to every pod that names none.
-        return Some(EVICT_AFTER_SECONDS);
+        // Upstream's admission has every pod that doesn't say otherwise tolerate ill health for a while.
+        return Some(if is_of_health(taint) { EVICT_AFTER_SECONDS } else { 0 });
     }
     matching.map(|t| t.toleration_seconds).min_by_key(|s| s.unwrap_or(i64::MAX)).flatten()
 }
 
-fn evict(observed: &Observed) -> Vec<Write> {
-    let taints = observed.node.spec.iter().flat_map(|s| s.taints.iter().flatten());
-    let Some(taint) = taints.clone().find(|t| t.effect == "NoExecute" && (t.key == NOT_READY || t.key == UNREACHABLE))
-    else {
-        return Vec::new();
-    };
-    let since = taint.time_added.as_ref().map_or(observed.unix, |t| t.0.as_second());
-    let late = |pod: &&Arc<Pod>| {
-        pod.metadata.deletion_timestamp.is_none()
-            && tolerated(pod, taint).is_some_and(|limit| observed.unix - since >= limit)
-    };
-    observed.pods.iter().filter(late).map(|pod| delete(pod)).collect()
+/// Whether a pod has been under a NoExecute taint for as long as it tolerates it.
+fn is_over(observed: &Observed, pod: &Pod, taint: &Taint) -> bool {
+    let tainted = taint.time_added.as_ref().map_or(observed.unix, |time| time.0.as_second());
+    let since = pod.metadata.creation_timestamp.as_ref().map_or(tainted, |made| made.0.as_second().max(tainted));
+    tolerated(pod, taint).is_some_and(|limit| limit <= 0 || observed.unix - since >= limit)
 }
 
-fn delete(pod: &Pod) -> Write {
-    Write::Delete(
-        Target::of::<Pod>(&pod.metadata),
-        pod.metadata.uid.clone().unwrap_or_default(),
-        Propagation::Background,
-    )
+/// Ends a pod without waiting for its node's agent.
+fn end(pod: &Pod) -> Write {
+    Write::DeleteAtOnce(Target::of::<Pod>(&pod.metadata), pod.metadata.uid.clone().unwrap_or_default())
 }
 
 /// The node that a pod is on.
@@ -193,17 +250,14 @@ pub fn node_of(pod: &Pod) -> Option<&str> {
     pod.spec.as_ref().and_then(|s| s.node_name.as_deref()).filter(|node| !node.is_empty())
 }
 
-/// Nodes that have pods and aren't known. They may be new: whoever finds one asks the API whether it is there.
-pub fn lost<'a>(pods: impl Iterator<Item = &'a Arc<Pod>>, exists: impl Fn(&str) -> bool) -> BTreeSet<String> {
-    pods.filter_map(|pod| node_of(pod)).filter(|node| !exists(node)).map(str::to_owned).collect()
+/// Of the nodes that pods name, those that aren't known. They may be new: whoever finds one asks the API whether it is there.
+pub fn lost<'a>(named: impl Iterator<Item = &'a str>, exists: impl Fn(&str) -> bool) -> BTreeSet<String> {
+    named.filter(|node| !exists(node)).map(str::to_owned).collect()
 }
 
 /// Ends the pods of a node that is gone: nobody is left to do it, whatever grace they have.
 pub fn orphans<'a>(node: &str, pods: impl Iterator<Item = &'a Arc<Pod>>) -> Vec<Write> {
-    let end = |pod: &Arc<Pod>| {
-        Write::DeleteAtOnce(Target::of::<Pod>(&pod.metadata), pod.metadata.uid.clone().unwrap_or_default())
-    };
-    pods.filter(|pod| node_of(pod) == Some(node)).map(end).collect()
+    pods.filter(|pod| node_of(pod) == Some(node)).map(|pod| end(pod)).collect()
 }
 
 #[cfg(test)]
@@ -228,6 +282,7 @@ mod tests {
             node: Arc::new(from_value(node).expect("a Node")),
             pods: vec![Arc::new(from_value(pod).expect("a Pod"))],
             silent_for,
+            is_given_up: true,
             now: at(NOW),
             unix: NOW,
         }
@@ -293,6 +348,45 @@ mod tests {
         assert_eq!(tainted("False", added), Some(Value::Null));
     }
 
+    /// A node of this spec, whose pod tolerates these.
+    fn with(spec: &Value, tolerations: &Value, mut seen: Observed) -> Observed {
+        Arc::make_mut(&mut seen.node).spec = from_value(spec.clone()).expect("a spec");
+        let pod = Arc::make_mut(&mut seen.pods[0]).spec.get_or_insert_default();
+        pod.tolerations = from_value(tolerations.clone()).expect("tolerations");
+        seen
+    }
+
+    #[test]
+    fn anybodys_taint_sends_away_who_does_not_tolerate_it() {
+        let spec = json!({"taints": [{"key": "repair", "effect": "NoExecute"}]});
+        let look = |spec: &Value, tolerations: Value, later: i64| {
+            reconcile(&with(spec, &tolerations, Observed { unix: NOW + later, ..observed(1, None, "True") }))
+        };
+        let [Write::PatchStatus(_, why), Write::Delete(..)] = &look(&spec, json!([]), 0)[..] else { panic!("it goes") };
+        assert_eq!(why["status"]["conditions"][1]["reason"], "DeletionByTaintManager");
+        assert_eq!(look(&spec, json!([{"key": "repair"}]), 0), []);
+        let a_while = || json!([{"key": "repair", "tolerationSeconds": 60}]);
+        let [Write::Patch(_, dated)] = &look(&spec, a_while(), 0)[..] else { panic!("its time begins") };
+        assert_eq!([59, 60].map(|later| look(&dated["spec"], a_while(), later).len()), [0, 2]);
+    }
+
+    #[test]
+    fn pods_stay_on_a_node_that_is_not_given_up() {
+        let writes = reconcile(&Observed { is_given_up: false, ..observed(900, Some(900), "Unknown") });
+        let [Write::Patch(_, node), Write::PatchStatus(..)] = &writes[..] else { panic!("{writes:?}") };
+        assert_eq!(node["spec"]["taints"], json!([{"key": UNREACHABLE, "effect": "NoSchedule"}]));
+    }
+
+    #[test]
+    fn nobody_waits_for_a_node_that_is_out_of_service() {
+        let spec = json!({"taints": [{"key": OUT_OF_SERVICE, "effect": "NoExecute"}]});
+        for (silent_for, ready, ends) in [(900, "Unknown", true), (1, "True", false)] {
+            let mut seen = with(&spec, &json!([]), observed(silent_for, None, ready));
+            Arc::make_mut(&mut seen.pods[0]).metadata.deletion_timestamp = from_value(json!(seen.now)).expect("a time");
+            assert_eq!(reconcile(&seen).contains(&end(&seen.pods[0])), ends, "{ready}");
+        }
+    }
+
     #[test]
     fn a_node_that_returns_loses_its_taints() {
         let writes = reconcile(&observed(1, Some(100), "True"));
@@ -303,8 +397,8 @@ mod tests {
     #[test]
     fn pods_of_a_node_that_is_gone_end_at_once() {
         let pod = observed(1, None, "True").pods;
-        assert_eq!(lost(pod.iter(), |_| false), BTreeSet::from(["n".to_owned()]));
-        assert_eq!(lost(pod.iter(), |node| node == "n"), BTreeSet::new());
+        assert_eq!(lost(["n"].into_iter(), |_| false), BTreeSet::from(["n".to_owned()]));
+        assert_eq!(lost(["n"].into_iter(), |node| node == "n"), BTreeSet::new());
         assert!(
             matches!(orphans("n", pod.iter()).as_slice(), [Write::DeleteAtOnce(t, uid)] if t.name == "p" && uid == "p")
         );

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use k8s_openapi::api::core::v1::{Pod, PodTemplateSpec};
+use k8s_openapi::api::core::v1::{Container, ContainerStatus, Pod, PodTemplateSpec, ResourceRequirements};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use serde_json::{Value, json};
 
@@ -11,6 +11,32 @@ use crate::write::{Propagation, Target, Write, json};
 
 /// Pods created or deleted by one reconcile.
 pub const BURST_MAX: usize = 500;
+
+/// Takes out of a pod what no controller looks at, which is most of it. What is left is never written back as a whole.
+pub fn trim(pod: &mut Pod) {
+    if let Some(spec) = &mut pod.spec {
+        for container in spec.containers.iter_mut().chain(spec.init_containers.iter_mut().flatten()) {
+            let Container { name, ports, resources, restart_policy, .. } = std::mem::take(container);
+            let resources = resources.map(|all| ResourceRequirements { requests: all.requests, ..Default::default() });
+            *container = Container { name, ports, resources, restart_policy, ..Container::default() };
+        }
+        spec.containers.shrink_to_fit();
+        if let Some(volumes) = &mut spec.volumes {
+            volumes.retain(|volume| volume.persistent_volume_claim.is_some() || volume.ephemeral.is_some());
+            volumes.shrink_to_fit();
+        }
+        (spec.topology_spread_constraints, spec.security_context, spec.ephemeral_containers) = (None, None, None);
+    }
+    let Some(status) = &mut pod.status else { return };
+    for list in status.container_statuses.iter_mut().chain(&mut status.init_container_statuses) {
+        for container in list.iter_mut() {
+            let ContainerStatus { name, restart_count, state, .. } = std::mem::take(container);
+            let state = state.filter(|state| state.terminated.is_some());
+            *container = ContainerStatus { name, restart_count, state, ..ContainerStatus::default() };
+        }
+        list.shrink_to_fit();
+    }
+}
 
 /// Where a pod is in its life; empty if nobody has said so yet.
 pub fn phase(pod: &Pod) -> &str {

@@ -5,6 +5,7 @@
 //! Invariants
 //!   Q1  A key is in the queue at most once, and never taken while it is worked on.
 //!   Q2  A key that is added while it is worked on is due again afterwards.
+//!   Q3  A key that rests isn't taken, however often it is added: what changes all the time is looked at now and then.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
@@ -76,6 +77,10 @@ pub enum Key {
     Certificate(String),
     /// A token by which nodes join, by its Secret's name.
     BootstrapToken(String),
+    /// A Secret that holds a service account's token, by namespace and name.
+    AccountToken(String, String),
+    /// All pods that have ended.
+    EndedPods,
     /// What machines may know before they trust the cluster.
     ClusterInfo,
     /// All ClusterRoles that are aggregated from others.
@@ -103,6 +108,8 @@ pub struct Queue {
     by_time: BTreeSet<(u64, Key)>,
     working: HashMap<Key, Option<u64>>,
     failures: HashMap<Key, u32>,
+    /// Keys that count as worked on until a time.
+    resting: BTreeSet<(u64, Key)>,
 }
 
 impl Queue {
@@ -125,6 +132,10 @@ impl Queue {
 
     /// Takes a key that is due; it counts as worked on until [`Queue::done`].
     pub fn take(&mut self, now: u64) -> Option<Key> {
+        while self.resting.first().is_some_and(|(until, _)| *until <= now) {
+            let (_, key) = self.resting.pop_first()?;
+            self.done(key, now, false);
+        }
         if self.by_time.first().is_none_or(|(due, _)| *due > now) {
             return None;
         }
@@ -136,7 +147,12 @@ impl Queue {
 
     /// When the next key is due.
     pub fn next_due(&self) -> Option<u64> {
-        self.by_time.first().map(|(due, _)| *due)
+        self.by_time.first().into_iter().chain(self.resting.first()).map(|(due, _)| *due).min()
+    }
+
+    /// Work on a key ended well, and there is to be no more before a time (Q3).
+    pub fn rest(&mut self, key: Key, until: u64) {
+        self.resting.insert((until, key));
     }
 
     /// Work on a key ended; after a failure it is due again, later each time.
@@ -194,5 +210,19 @@ mod tests {
             pauses.push(queue.next_due().expect("due again") - now);
         }
         assert_eq!((pauses[0], pauses[1], pauses[19]), (5, 10, 60_000));
+    }
+
+    /// Q3.
+    #[test]
+    fn what_rests_is_taken_afterwards_if_it_was_added() {
+        let mut queue = Queue::default();
+        queue.add(Key::ClusterInfo, 0);
+        let key = queue.take(0).expect("it is due");
+        queue.rest(key.clone(), 100);
+        queue.add(key.clone(), 1);
+        assert_eq!((queue.take(99), queue.next_due()), (None, Some(100)));
+        assert_eq!(queue.take(100), Some(key.clone()));
+        queue.rest(key, 200);
+        assert_eq!((queue.take(200), queue.next_due()), (None, None));
     }
 }

@@ -64,6 +64,11 @@ struct Work<'a> {
     update: Arc<ControllerRevision>,
 }
 
+/// What the names of a set's claims begin with; a hyphen and a pod's ordinal follow.
+pub fn claim_stems(set: &StatefulSet) -> impl Iterator<Item = String> {
+    claims::templates(set).iter().map(|template| claims::stem(set, template))
+}
+
 /// Decides what to write for a StatefulSet.
 pub fn reconcile(observed: &Observed) -> Vec<Write> {
     let set = &observed.set;

@@ -5,13 +5,13 @@ use std::sync::Arc;
 
 use controllers_core::namespace::{self, Remaining};
 use controllers_core::queue::Key;
-use controllers_core::{node, protection};
+use controllers_core::{account_token, node, protection};
 use http::Request;
-use k8s_openapi::api::core::v1::{Namespace, Node, PersistentVolumeClaim, Pod};
+use k8s_openapi::api::core::v1::{Namespace, Node, PersistentVolumeClaim, Pod, Secret, ServiceAccount};
 use kube::{Api, Client};
 use serde_json::Value;
 
-use crate::execute::{ExecuteError, Made, Writer, execute};
+use crate::execute::{ExecuteError, JSON, Made, Writer, execute, send};
 use crate::informers::owners;
 use crate::owner::Worked;
 
@@ -30,6 +30,24 @@ pub(crate) async fn release(writer: Writer, key: Key, claim: Arc<PersistentVolum
         Err(error) => (Made::default(), Err(error.into())),
     };
     Worked { key, made, result, again: None }
+}
+
+/// Keeps the Secret of a service account's token. The API is asked for the account: both are often made together.
+pub(crate) async fn keep_token(writer: &Writer, secret: &Secret, root_ca: &str) -> Result<(), ExecuteError> {
+    let Some(name) = account_token::account(secret) else { return Ok(()) };
+    let namespace = secret.metadata.namespace.as_deref().unwrap_or("");
+    // Anybody's text, which is to be part of a path.
+    let is_name = api::names::dns1123_subdomain(name).is_empty();
+    let accounts = Api::<ServiceAccount>::namespaced(writer.client.clone(), namespace);
+    let account = if is_name { accounts.get_opt(name).await? } else { None };
+    let seen = account_token::Observed { secret, account: account.as_ref(), root_ca };
+    let mut answer = Value::Null;
+    if let Some(request) = account_token::request(&seen) {
+        let path = format!("/api/v1/namespaces/{namespace}/serviceaccounts/{name}/token");
+        let text = send(&writer.client, http::Method::POST, &path, JSON, &request).await?;
+        answer = serde_json::from_str(&text).map_err(kube::Error::SerdeError)?;
+    }
+    execute(writer, account_token::reconcile(&seen, answer["status"]["token"].as_str()).as_slice()).await.1
 }
 
 /// Asks the API which of a workload's pods are there, and which are gone, to another owner or for good.
@@ -80,6 +98,10 @@ pub(crate) async fn check_owners(
     for owner in owners {
         // An owner of an unknown kind can't be looked at: it counts as there.
         let Some(is_namespaced) = writer.kinds.is_namespaced(&owner.api_version, &owner.kind) else { continue };
+        if is_namespaced && namespace.is_empty() {
+            // Nobody can say in which namespace it would be.
+            continue;
+        }
         let scope = if is_namespaced { namespace } else { "" };
         let path = format!("{}/{}", writer.kinds.collection(&owner.api_version, &owner.kind, scope)?, owner.name);
         match writer.client.request::<Value>(Request::get(path).body(Vec::new())?).await {

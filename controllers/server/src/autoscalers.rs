@@ -3,17 +3,19 @@
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
-use controllers_core::autoscaler::{self, EVERY, Memory, Observed, Scale};
+use controllers_core::autoscaler::{self, EVERY, Memory, Observed, Scale, selector_text};
 use controllers_core::queue::Key;
 use http::Request;
-use k8s_openapi::api::autoscaling::v2::HorizontalPodAutoscaler;
+use k8s_openapi::api::autoscaling::v2::{HorizontalPodAutoscaler, MetricSpec};
 use k8s_openapi::api::core::v1::Pod;
 use parking_lot::Mutex;
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::Value;
 
-use crate::execute::{ExecuteError, Writer, execute};
-use crate::index::Index;
-use crate::owner::{Worked, of_namespace};
+use crate::cache::Cache;
+use crate::execute::{ExecuteError, Writer, execute, has_code};
+use crate::kinds::Kinds;
+use crate::owner::Worked;
 
 /// What each autoscaler remembers, by its UID. One is looked at once at a time.
 #[derive(Clone, Default)]
@@ -39,7 +41,7 @@ pub(crate) async fn keep(
     writer: Writer,
     key: Key,
     autoscaler: Arc<HorizontalPodAutoscaler>,
-    pods: Index<Pod>,
+    pods: Cache<Pod>,
     memories: Memories,
 ) -> Worked {
     let namespace = autoscaler.metadata.namespace.clone().unwrap_or_default();
@@ -47,11 +49,14 @@ pub(crate) async fn keep(
     let selector = scale.as_ref().map_or("", |(_, selector)| selector.as_str());
     let selects = api::selector::labels::parse(selector).ok().filter(|selector| !selector.is_everything());
     let exact = labels(selector);
-    let mut pods =
-        if exact.is_empty() { of_namespace(pods.store(), &namespace) } else { pods.selected(&namespace, &exact) };
+    let mut pods = if exact.is_empty() { pods.of_namespace(&namespace) } else { pods.selected(&namespace, &exact) };
     let of = |pod: &Pod| pod.metadata.labels.clone().unwrap_or_default();
     pods.retain(|pod| selects.as_ref().is_some_and(|selector| selector.matches(&of(pod))));
-    let metrics = metrics(&writer, &namespace).await.map_err(|error| error.to_string());
+    let asked = autoscaler.spec.metrics.iter().flatten().map(async |metric| {
+        let path = path(&writer.kinds, metric, &namespace, selector)?;
+        items(&writer, &path).await.map_err(|error| error.for_people())
+    });
+    let metrics = futures::future::join_all(asked).await;
     let now = jiff::Timestamp::now().as_second();
     let uid = autoscaler.metadata.uid.clone().unwrap_or_default();
     let observed = Observed { autoscaler, scale: scale.map(|(scale, _)| scale), pods, metrics, now };
@@ -82,10 +87,43 @@ async fn scale(
     Ok((scale, selector))
 }
 
-/// What the pods of a namespace use.
-async fn metrics(writer: &Writer, namespace: &str) -> Result<Vec<Value>, ExecuteError> {
-    let path = format!("/apis/metrics.k8s.io/v1beta1/namespaces/{namespace}/pods");
-    let mut list: Value = writer.client.request(Request::get(path).body(Vec::new())?).await?;
+/// Where a metric's values are; `pods` selects the target's.
+fn path(kinds: &Kinds, metric: &MetricSpec, namespace: &str, pods: &str) -> Result<String, String> {
+    const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.');
+    let escaped = |text: &str| utf8_percent_encode(text, ESCAPED).to_string();
+    let (custom, pods) = (format!("/apis/custom.metrics.k8s.io/v1beta2/namespaces/{namespace}"), escaped(pods));
+    let (place, named, query) = match (&metric.pods, &metric.object, &metric.external) {
+        (Some(source), ..) => {
+            (format!("{custom}/pods/*"), &source.metric, format!("labelSelector={pods}&metricLabelSelector"))
+        }
+        (_, Some(source), _) => {
+            let object = &source.described_object;
+            let resource = kinds.qualified(object.api_version.as_deref().unwrap_or("v1"), &object.kind);
+            let place = match resource.map_err(|error| error.to_string())?.as_str() {
+                "namespaces" => format!("{custom}/metrics"),
+                resource => format!("{custom}/{resource}/{}", escaped(&object.name)),
+            };
+            (place, &source.metric, "metricLabelSelector".to_owned())
+        }
+        (.., Some(source)) => (
+            format!("/apis/external.metrics.k8s.io/v1beta1/namespaces/{namespace}"),
+            &source.metric,
+            "labelSelector".to_owned(),
+        ),
+        _ => return Ok(format!("/apis/metrics.k8s.io/v1beta1/namespaces/{namespace}/pods?labelSelector={pods}")),
+    };
+    Ok(format!("{place}/{}?{query}={}", escaped(&named.name), escaped(&selector_text(named)?)))
+}
+
+async fn items(writer: &Writer, path: &str) -> Result<Vec<Value>, ExecuteError> {
+    let ask = async |path: &str| Ok(writer.client.request::<Value>(Request::get(path).body(Vec::new())?).await?);
+    let mut list = match ask(path).await {
+        // Many adapters serve only the older version, whose values read the same.
+        Err(error) if has_code(&error, 404) && path.contains("/v1beta2/") => {
+            ask(&path.replacen("/v1beta2/", "/v1beta1/", 1)).await
+        }
+        answer => answer,
+    }?;
     Ok(list["items"].as_array_mut().map(std::mem::take).unwrap_or_default())
 }
 
@@ -100,5 +138,22 @@ mod tests {
         };
         assert_eq!(labels("app=web,tier==front,zone!=a,size in (big,huge),!old"), "app:web tier:front");
         assert_eq!(labels(""), "");
+    }
+
+    #[test]
+    fn adapters_are_asked_where_they_answer() {
+        let ingress = serde_json::json!({"apiVersion": "networking.k8s.io/v1", "kind": "Ingress", "name": "front"});
+        let source = serde_json::json!({"metric": {"name": "hits", "selector": {"matchLabels": {"verb": "GET"}}},
+            "target": {"type": "Value"}, "describedObject": ingress});
+        let paths = ["pods", "object", "external"].map(|kind| {
+            let metric = serde_json::from_value(serde_json::json!({"type": kind, kind: source})).expect("a metric");
+            path(&Kinds::default(), &metric, "a", "app=web").expect("a path")
+        });
+        let expected = [
+            "/apis/custom.metrics.k8s.io/v1beta2/namespaces/a/pods/*/hits?labelSelector=app%3Dweb&metricLabelSelector=verb%3DGET",
+            "/apis/custom.metrics.k8s.io/v1beta2/namespaces/a/ingresses.networking.k8s.io/front/hits?metricLabelSelector=verb%3DGET",
+            "/apis/external.metrics.k8s.io/v1beta1/namespaces/a/hits?labelSelector=verb%3DGET",
+        ];
+        assert_eq!(paths, expected);
     }
 }

@@ -10,7 +10,7 @@ use crate::informers::{Caches, place};
 
 /// All of them.
 pub(crate) fn all(caches: &Caches) -> Vec<Arc<Service>> {
-    caches.services.state().into_iter().filter(|service| load_balancer::wants(service)).collect()
+    caches.services.all().into_iter().filter(|service| load_balancer::wants(service)).collect()
 }
 
 pub(crate) fn key(service: &Service) -> Key {
@@ -23,6 +23,6 @@ pub(crate) fn keep(caches: &Caches, seen: &endpoint_slice::Observed, kept: Optio
     let service = &*seen.service;
     let has_one = service.status.as_ref().and_then(|status| status.load_balancer.as_ref()?.ingress.as_ref()).is_some();
     let Some(kept) = kept.filter(|_| has_one || load_balancer::wants(service)) else { return Vec::new() };
-    let (others, nodes) = (all(caches), caches.nodes.state());
+    let (others, nodes) = (all(caches), caches.nodes.all());
     load_balancer::reconcile(&load_balancer::Observed { service, others, slices: &seen.slices, nodes, kept, now })
 }

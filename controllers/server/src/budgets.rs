@@ -10,7 +10,7 @@ use serde_json::Value;
 
 use crate::execute::{ExecuteError, Made, Writer, execute};
 use crate::informers::Caches;
-use crate::owner::{Worked, get};
+use crate::owner::Worked;
 
 /// Brings the status of a budget up to date. `seen` has no scales yet.
 pub(crate) async fn keep(
@@ -40,7 +40,7 @@ async fn scale(
     namespace: &str,
     owner: &OwnerReference,
 ) -> Result<BTreeMap<String, i32>, ExecuteError> {
-    let set = get(&caches.replica_sets, namespace, &owner.name).filter(|_| owner.kind == "ReplicaSet");
+    let set = caches.replica_sets.get(namespace, &owner.name).filter(|_| owner.kind == "ReplicaSet");
     let above = set.as_ref().and_then(|set| owner::controller(&set.metadata));
     let owner = above.unwrap_or(owner);
     if !writer.kinds.is_namespaced(&owner.api_version, &owner.kind).unwrap_or(false) {

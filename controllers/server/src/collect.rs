@@ -86,7 +86,8 @@ fn object(description: &ApiResource, seen: Metadata) -> Option<Object> {
         },
         uid: metadata.uid?,
         version: metadata.resource_version.unwrap_or_default(),
-        owners: metadata.owner_references.unwrap_or_default(),
+        // Without the room for more that reading left.
+        owners: metadata.owner_references.unwrap_or_default().as_slice().to_vec(),
         finalizers: metadata.finalizers.unwrap_or_default(),
         deleting: metadata.deletion_timestamp.is_some(),
     })
@@ -124,8 +125,9 @@ async fn watch(api: Api<Metadata>, description: ApiResource, place: Place) {
     let mut customs = Customs::new();
     let mut stream = watcher::watcher(api, watcher::Config::default()).boxed();
     // What was known before a new listing and isn't in it has gone unseen.
-    let (mut known, mut listed) = (HashSet::new(), HashSet::new());
-    let mut is_first = true;
+    let (mut known, mut missed) = (HashSet::new(), HashSet::new());
+    // Custom kinds aren't among those that were counted.
+    let mut is_first = api::resources::find(&description.group, &description.version, &description.plural).is_some();
     loop {
         let event = tokio::select! {
             () = shutdown.cancelled() => return,
@@ -138,10 +140,9 @@ async fn watch(api: Api<Metadata>, description: ApiResource, place: Place) {
                 tracing::debug!(%error, kind = description.kind, "a watch was interrupted");
                 tokio::time::sleep(std::time::Duration::from_millis(200)).await;
             }
-            Some(Ok(Event::Init)) => listed.clear(),
+            Some(Ok(Event::Init)) => missed.extend(known.drain()),
             Some(Ok(Event::InitDone)) => {
-                changes.extend(known.difference(&listed).cloned().map(Change::Gone));
-                known.retain(|uid: &String| listed.contains(uid));
+                changes.extend(std::mem::take(&mut missed).into_iter().map(Change::Gone));
                 if std::mem::take(&mut is_first) {
                     changes.push(Change::Listed);
                 }
@@ -152,7 +153,7 @@ async fn watch(api: Api<Metadata>, description: ApiResource, place: Place) {
                 }
                 if let Some(object) = object(&description, seen) {
                     known.insert(object.uid.clone());
-                    listed.insert(object.uid.clone());
+                    missed.remove(&object.uid);
                     changes.push(Change::Seen(Box::new(object)));
                 }
             }

@@ -10,13 +10,13 @@ use kube::Api;
 
 use crate::execute::{ExecuteError, Made, Writer, execute};
 use crate::informers::Caches;
-use crate::owner::{Worked, get, of_namespace};
+use crate::owner::Worked;
 
 /// What informers show around a pod's claims.
 pub(crate) fn seen(caches: &Caches, pod: Arc<Pod>, namespace: &str, now: String) -> Observed {
     let claims = device_claim::claims_of(&pod);
-    let claims = claims.into_iter().filter_map(|name| get(&caches.device_claims, namespace, name)).collect();
-    Observed { claims, templates: of_namespace(&caches.claim_templates, namespace), pod, now }
+    let claims = claims.into_iter().filter_map(|name| caches.device_claims.get(namespace, name)).collect();
+    Observed { claims, templates: caches.claim_templates.of_namespace(namespace), pod, now }
 }
 
 /// Gives a claim's devices back if nobody uses them any more.

@@ -92,15 +92,30 @@ fn object_path(kinds: &Kinds, object: &Value) -> Result<String, ExecuteError> {
     Ok(format!("{collection}/{}", text(object, "/metadata/name")))
 }
 
+/// Returns the answer as it came: few look at it.
 pub(crate) async fn send(
     client: &Client,
     method: Method,
     path: &str,
     media: &str,
     body: &Value,
-) -> Result<Value, ExecuteError> {
+) -> Result<String, ExecuteError> {
     let request = Request::builder().method(method).uri(path).header(http::header::CONTENT_TYPE, media);
-    Ok(client.request(request.body(body.to_string().into_bytes())?).await?)
+    let body = serde_json::to_vec(body).map_err(kube::Error::SerdeError)?;
+    Ok(client.request_text(request.body(body)?).await?)
+}
+
+/// The name of the object in an answer.
+fn name_in(answer: &str) -> Result<String, kube::Error> {
+    #[derive(serde::Deserialize)]
+    struct Object {
+        metadata: Metadata,
+    }
+    #[derive(serde::Deserialize)]
+    struct Metadata {
+        name: String,
+    }
+    serde_json::from_str(answer).map(|object: Object| object.metadata.name).map_err(kube::Error::SerdeError)
 }
 
 pub(crate) fn has_code(error: &ExecuteError, code: u16) -> bool {
@@ -171,7 +186,7 @@ async fn make(writer: &Writer, write: &Write, made: &mut Made) -> Result<bool, E
             )?;
             match send(client, Method::POST, &path, JSON, object).await {
                 Ok(created) if text(object, "/kind") == "Pod" => {
-                    made.created.push(text(&created, "/metadata/name").to_owned());
+                    made.created.push(name_in(&created)?);
                 }
                 Ok(_) => {}
                 Err(error) if has_code(&error, 409) && !text(object, "/metadata/name").is_empty() => return Ok(false),

@@ -80,17 +80,28 @@ impl Kinds {
     /// The path of a kind's collection.
     pub(crate) fn collection(&self, api_version: &str, kind: &str, namespace: &str) -> Result<String, ExecuteError> {
         let (group, version) = split_api_version(api_version);
-        let plural = match api::resources::by_kind(group, version, kind) {
+        let plural = self.plural(api_version, kind)?;
+        let root = if group.is_empty() { format!("/api/{version}") } else { format!("/apis/{api_version}") };
+        let scope = if namespace.is_empty() { String::new() } else { format!("/namespaces/{namespace}") };
+        Ok(format!("{root}{scope}/{plural}"))
+    }
+
+    /// A kind's resource with its group, such as `deployments.apps`.
+    pub(crate) fn qualified(&self, api_version: &str, kind: &str) -> Result<String, ExecuteError> {
+        let (plural, (group, _)) = (self.plural(api_version, kind)?, split_api_version(api_version));
+        Ok(if group.is_empty() { plural } else { format!("{plural}.{group}") })
+    }
+
+    fn plural(&self, api_version: &str, kind: &str) -> Result<String, ExecuteError> {
+        let (group, version) = split_api_version(api_version);
+        Ok(match api::resources::by_kind(group, version, kind) {
             Some(resource) => resource.name.to_owned(),
             None => {
                 let known = self.0.read();
                 let custom = known.get(&(api_version.to_owned(), kind.to_owned()));
                 custom.ok_or_else(|| ExecuteError::Kind(format!("{api_version} {kind}")))?.resource.plural.clone()
             }
-        };
-        let root = if group.is_empty() { format!("/api/{version}") } else { format!("/apis/{api_version}") };
-        let scope = if namespace.is_empty() { String::new() } else { format!("/namespaces/{namespace}") };
-        Ok(format!("{root}{scope}/{plural}"))
+        })
     }
 }
 

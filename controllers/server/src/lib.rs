@@ -11,11 +11,11 @@ mod ask;
 mod autoscalers;
 mod balancers;
 mod budgets;
+mod cache;
 mod collect;
 mod device_claims;
 pub mod elect;
 mod execute;
-mod index;
 mod informers;
 mod kinds;
 mod metadata;
@@ -34,10 +34,12 @@ pub use controllers_core::ipam::Network as PodNetwork;
 pub use controllers_core::volume::local::PROVISIONER as LOCAL_VOLUMES;
 use elect::{LeaseName, Timing};
 use futures::future::BoxFuture;
+use informers::Informers;
 use kube::Client;
 pub use sign::Authority;
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
+use tokio_util::task::TaskTracker;
 
 /// What the controllers are told.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -102,10 +104,15 @@ async fn control(client: Client, config: Config, shutdown: CancellationToken) ->
 
 /// Watches and writes until `stop`. When it returns, nothing of it is on its way any more but what has left the process.
 async fn act(client: Client, config: Config, reign: elect::Reign, stop: CancellationToken) {
-    let (sender, inbox) = mpsc::channel(INBOX_MAX);
-    let caches = informers::start(&client, &sender, &stop);
+    let (told, inbox) = mpsc::channel(INBOX_MAX);
+    let informers = Informers { client: client.clone(), told, shutdown: stop.clone(), unlisted: TaskTracker::new() };
+    let caches = informers::start(&informers);
     let writer = execute::Writer { client, reign, kinds: kinds::Kinds::default(), subject: None };
-    let count = collect::start(&writer, &sender, &stop);
-    drop(sender);
-    owner::Owner::new(writer, config, caches, count).run(inbox, stop).await;
+    let count = collect::start(&writer, &informers.told, &stop);
+    // Deciding before everything was listed would make what is there already. Watches that are stopped give up as well.
+    informers.unlisted.close();
+    informers.unlisted.wait().await;
+    if !stop.is_cancelled() {
+        owner::Owner::new(writer, config, caches, count).run(inbox, stop).await;
+    }
 }

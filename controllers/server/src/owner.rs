@@ -4,40 +4,41 @@
 //!   O1  Who makes pods isn't shown them as if its own creations and deletions had not
 //!       been made, whether or not the informer shows them yet.
 //!   O2  At most [`WORKING_MAX`] keys are worked on at once.
-//!   O4  Nothing is collected or let go before all kinds were listed: who depends on an object may not have been shown yet.
 //!   O3  When it has ended, it asks for nothing more.
+//!   O4  Nothing is collected or let go before all kinds were listed: who depends on an object may not have been shown yet.
+//!   O5  A look costs what its own objects do, and the more they are, the less often it is taken.
+
+mod decide;
+#[cfg(test)]
+mod tests;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::time::{Duration, Instant};
 
 use controllers_core::graph::{Graph, Verdict};
+use controllers_core::node::zones::Zones;
 use controllers_core::queue::{Key, Queue, Workload};
 use controllers_core::unseen::Unseen;
-use controllers_core::{
-    Write, bootstrap_token, certificate, cluster_info, deployment, device_claim, disruption, endpoint_slice, endpoints,
-    ipam, namespace, node, protection, replica_set, role_aggregation, volume,
-};
+use controllers_core::{Write, certificate, device_claim, disruption, ipam, node, pod_gc, protection, volume};
 use jiff::Timestamp;
-use k8s_openapi::api::core::v1::{Namespace, Pod};
-use kube::runtime::reflector::{ObjectRef, Store};
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
 use crate::Config;
-use crate::ask::{Owners, ask_for, check_owners, empty_namespace, end_orphans, release};
+use crate::ask::{Owners, ask_for, check_owners, empty_namespace, end_orphans, keep_token, release};
 use crate::autoscalers::{self, Memories};
 use crate::balancers;
 use crate::budgets;
+use crate::cache::Place;
 use crate::device_claims;
 use crate::execute::{ExecuteError, Made, Writer, execute};
-use crate::index::Place;
 use crate::informers::{Caches, Told};
 use crate::quotas;
 use crate::service_ranges;
 use crate::sign;
 use crate::volumes;
-use crate::workloads::{self, Faces, Unshown};
+use crate::workloads::{self, Faces};
 
 /// Keys worked on at once.
 const WORKING_MAX: usize = 16;
@@ -45,6 +46,11 @@ const WORKING_MAX: usize = 16;
 const NODES_EVERY: Duration = Duration::from_secs(5);
 /// Quotas are counted anew this often, as upstream's are.
 const QUOTAS_EVERY: Duration = Duration::from_secs(300);
+/// O5: a key rests for a millisecond for each so many objects that it was shown, but no longer than this.
+const SHOWN_PER_MS: usize = 2;
+const REST_MAX_MS: usize = 500;
+/// Pods that nobody looked at for so long are packed.
+const PACK_EVERY: Duration = Duration::from_secs(1);
 /// An object whose owner is there and wasn't shown yet is looked at again after this.
 const UNSHOWN_PAUSE_MS: u64 = 5_000;
 
@@ -70,25 +76,13 @@ pub(crate) struct Owner {
     /// Why the last pods weren't made.
     failures: HashMap<Key, String>,
     renewals: node::Renewals,
+    zones: Zones,
+    /// O5: for how many milliseconds those that are worked on are to rest then.
+    rests: HashMap<Key, u64>,
     faces: Faces,
     parts: ipam::Parts,
     memories: Memories,
     begun: Instant,
-}
-
-pub(crate) fn get<K>(store: &Store<K>, namespace: &str, name: &str) -> Option<std::sync::Arc<K>>
-where
-    K: kube::Resource<DynamicType = ()> + Clone + 'static,
-{
-    let reference = ObjectRef::new(name);
-    store.get(&if namespace.is_empty() { reference } else { reference.within(namespace) })
-}
-
-pub(crate) fn of_namespace<K>(store: &Store<K>, namespace: &str) -> Vec<std::sync::Arc<K>>
-where
-    K: kube::Resource<DynamicType = ()> + Clone + 'static,
-{
-    store.state().into_iter().filter(|object| object.meta().namespace.as_deref() == Some(namespace)).collect()
 }
 
 impl Owner {
@@ -105,6 +99,8 @@ impl Owner {
             unseen: HashMap::new(),
             failures: HashMap::new(),
             renewals: node::Renewals::default(),
+            zones: Zones::default(),
+            rests: HashMap::new(),
             faces: Faces::default(),
             memories: Memories::default(),
             begun: Instant::now(),
@@ -123,34 +119,39 @@ impl Owner {
 
     /// Works until shutdown.
     pub(crate) async fn run(mut self, mut inbox: mpsc::Receiver<Told>, shutdown: CancellationToken) {
-        self.wait_for_caches(&shutdown).await;
+        // Before a node is looked at, it must be known whether it was given up.
+        self.look_at_nodes();
         // Before the first node is given a part, all that are taken must be known.
-        for node in self.caches.nodes.state() {
+        for node in self.caches.nodes.all() {
             self.parts.see(node.metadata.name.as_deref().unwrap_or_default(), Some(&node));
         }
         let mut working: JoinSet<Worked> = JoinSet::new();
         let mut nodes = tokio::time::interval(NODES_EVERY);
         nodes.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         let mut quotas = tokio::time::interval(QUOTAS_EVERY);
+        let mut packing = tokio::time::interval(PACK_EVERY);
+        packing.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+        let mut news = Vec::new();
         loop {
             while working.len() < WORKING_MAX {
                 let now = self.now_ms();
                 let Some(key) = self.queue.take(now) else { break };
-                self.work(key, &mut working);
+                self.begin(key, &mut working);
             }
             let due = if working.len() < WORKING_MAX { self.queue.next_due() } else { None };
             let wait =
                 due.map_or(Duration::from_secs(3600), |due| Duration::from_millis(due.saturating_sub(self.now_ms())));
             tokio::select! {
                 () = shutdown.cancelled() => break,
-                told = inbox.recv() => match told {
-                    Some(told) => self.hear(told),
-                    None => break,
+                heard = inbox.recv_many(&mut news, crate::INBOX_MAX) => match heard {
+                    0 => break,
+                    _ => news.drain(..).for_each(|told| self.hear(told)),
                 },
                 Some(worked) = working.join_next() => if let Ok(worked) = worked {
                     self.finish(worked);
                 },
                 _ = nodes.tick() => self.look_at_nodes(),
+                _ = packing.tick() => self.caches.pods.pack(),
                 _ = quotas.tick() => self.look_at_uses(),
                 () = tokio::time::sleep(wait) => {}
             }
@@ -159,56 +160,18 @@ impl Owner {
         working.shutdown().await;
     }
 
-    /// Deciding before everything was listed would make what is there already.
-    async fn wait_for_caches(&self, shutdown: &CancellationToken) {
-        let caches = &self.caches;
-        let all = async {
-            let _ = tokio::join!(
-                caches.deployments.wait_until_ready(),
-                caches.replica_sets.wait_until_ready(),
-                caches.pods.wait_until_ready(),
-                caches.services.wait_until_ready(),
-                caches.slices.store().wait_until_ready(),
-                caches.namespaces.wait_until_ready(),
-                caches.accounts.wait_until_ready(),
-                caches.root_cas.wait_until_ready(),
-                caches.nodes.wait_until_ready(),
-                caches.leases.wait_until_ready(),
-                caches.cluster_roles.wait_until_ready(),
-                caches.budgets.wait_until_ready(),
-                caches.quotas.wait_until_ready(),
-                caches.certificates.wait_until_ready(),
-                caches.claims.wait_until_ready(),
-                caches.volumes.wait_until_ready(),
-                caches.workloads.wait_until_ready(),
-                caches.classes.wait_until_ready(),
-                caches.tokens.wait_until_ready(),
-                caches.cluster_info.wait_until_ready(),
-                caches.endpoints.wait_until_ready(),
-                caches.drivers.wait_until_ready(),
-                caches.attachments.wait_until_ready(),
-                caches.service_ranges.wait_until_ready(),
-                caches.device_claims.wait_until_ready(),
-                caches.claim_templates.wait_until_ready(),
-            );
-        };
-        tokio::select! {
-            () = shutdown.cancelled() => {}
-            () = all => {}
-        }
-    }
-
     fn hear(&mut self, told: Told) {
         let now = self.now_ms();
         match told {
             Told::Keys(keys) => {
                 for key in keys {
                     if let Key::Node(name) = &key {
-                        let node = get(&self.caches.nodes, "", name);
+                        let node = self.caches.nodes.get("", name);
                         self.parts.see(name, node.as_deref());
                         if self.faces.has_changed(name, node.as_ref()) {
                             self.caches.workloads.of_nodes().into_iter().for_each(|key| self.queue.add(key, now));
                             self.look_at_balancers();
+                            self.caches.services_on(name).into_iter().for_each(|key| self.queue.add(key, now));
                         }
                     }
                     self.queue.add(key, now);
@@ -225,7 +188,8 @@ impl Owner {
                 };
                 self.held_back.extend(look);
                 if self.unlisted == 0 {
-                    let look = std::mem::take(&mut self.held_back);
+                    let mut look = std::mem::take(&mut self.held_back);
+                    look.retain(|uid| self.graph.look(uid) != Verdict::Keep);
                     look.into_iter().for_each(|uid| self.queue.add(Key::Object(uid), now));
                 }
             }
@@ -242,24 +206,23 @@ impl Owner {
     fn look_at_nodes(&mut self) {
         let now = self.now_ms();
         // Levels, not edges: nobody may have seen the node go, or its last pod was bound later.
-        let pods = self.caches.pods.state();
-        let nodes = self.caches.nodes.clone();
-        for name in node::lost(pods.iter(), |name| get(&nodes, "", name).is_some()) {
+        let (named, nodes) = (self.caches.pods.nodes(), self.caches.nodes.all());
+        let lost = node::lost(named.iter().map(String::as_str), |name| self.caches.nodes.get("", name).is_some());
+        self.zones.survey(&nodes, now);
+        for name in nodes.iter().filter_map(|node| node.metadata.name.clone()).chain(lost) {
             self.queue.add(Key::Node(name), now);
         }
-        for node in self.caches.nodes.state() {
-            if let Some(name) = &node.metadata.name {
-                self.queue.add(Key::Node(name.clone()), now);
-            }
+        if self.caches.pods.count(&Place::Ended) > pod_gc::ENDED_MAX {
+            self.queue.add(Key::EndedPods, now);
         }
     }
 
     /// Looks at what nobody tells of. Autoscalers go on at their own pace from their first look.
     fn look_at_uses(&mut self) {
         let now = self.now_ms();
-        self.memories.keep(&self.caches.workloads.autoscalers.state());
+        self.memories.keep(&self.caches.workloads.autoscalers.all());
         self.caches.workloads.of_uses().into_iter().for_each(|key| self.queue.add(key, now));
-        for quota in self.caches.quotas.state() {
+        for quota in self.caches.quotas.all() {
             let metadata = &quota.metadata;
             let (namespace, name) = (metadata.namespace.clone(), metadata.name.clone());
             self.queue.add(Key::Quota(namespace.unwrap_or_default(), name.unwrap_or_default()), now);
@@ -268,6 +231,9 @@ impl Owner {
 
     fn finish(&mut self, worked: Worked) {
         let now = self.now_ms();
+        // Who has made or ended pods may have more to do.
+        let is_idle = worked.result.is_ok() && worked.made.created.is_empty() && worked.made.deleted.is_empty();
+        let rest = self.rests.remove(&worked.key).filter(|_| is_idle);
         if worked.key.makes_pods() {
             self.note(&worked.key, worked.made, now);
         }
@@ -277,7 +243,10 @@ impl Owner {
         if let Some(pause) = worked.again {
             self.queue.add(worked.key.clone(), now + pause);
         }
-        self.queue.done(worked.key, now, worked.result.is_err());
+        match rest {
+            Some(rest) => self.queue.rest(worked.key, now + rest),
+            None => self.queue.done(worked.key, now, worked.result.is_err()),
+        }
     }
 
     /// O1. Looks again at the set though nothing may be shown of it.
@@ -300,6 +269,15 @@ impl Owner {
         }
     }
 
+    /// Begins to work on a key; returns how many objects it was shown.
+    fn begin(&mut self, key: Key, working: &mut JoinSet<Worked>) -> usize {
+        let before = self.caches.shown();
+        self.work(key.clone(), working);
+        let shown = self.caches.shown() - before;
+        self.rests.insert(key, (shown / SHOWN_PER_MS).min(REST_MAX_MS) as u64);
+        shown
+    }
+
     fn work(&mut self, key: Key, working: &mut JoinSet<Worked>) {
         let writer = self.writer.clone();
         match &key {
@@ -312,8 +290,10 @@ impl Owner {
                         // G2: the API says who is gone; the graph may have changed by then, so it decides again here.
                         let object_namespace = self.graph.namespace_of(uid).unwrap_or_default();
                         let decide = self.graph.around(uid);
-                        let uid = uid.clone();
+                        let (warning, uid) = (self.graph.misplaced(uid, &self.clock().0), uid.clone());
                         working.spawn(async move {
+                            // Nothing depends on an event.
+                            let _ = execute(&writer, warning.as_slice()).await;
                             let checked = check_owners(&writer, &owners, &object_namespace).await;
                             let (made, result, again) = match checked {
                                 Err(error) => (Made::default(), Err(error), None),
@@ -332,7 +312,7 @@ impl Owner {
                 }
             }
             Key::Namespace(name) => {
-                let Some(namespace) = get(&self.caches.namespaces, "", name) else {
+                let Some(namespace) = self.caches.namespaces.get("", name) else {
                     return self.spawn(key, Vec::new(), None, working);
                 };
                 if namespace.metadata.deletion_timestamp.is_some() {
@@ -343,10 +323,10 @@ impl Owner {
                 self.spawn(key, writes, None, working);
             }
             Key::Workload(Workload::Autoscaler, namespace, name) => {
-                let Some(autoscaler) = get(&self.caches.workloads.autoscalers, namespace, name) else {
+                let Some(autoscaler) = self.caches.workloads.autoscalers.get(namespace, name) else {
                     return self.spawn(key, Vec::new(), None, working);
                 };
-                let pods = self.caches.sorted_pods.clone();
+                let pods = self.caches.pods.clone();
                 working.spawn(autoscalers::keep(writer, key, autoscaler, pods, self.memories.clone()));
             }
             Key::ReplicaSet(namespace, _) | Key::Workload(_, namespace, _) => {
@@ -362,7 +342,7 @@ impl Owner {
                 });
             }
             Key::Certificate(name) => {
-                let request = get(&self.caches.certificates, "", name);
+                let request = self.caches.certificates.get("", name);
                 if let Some(request) = request.clone().filter(|request| certificate::is_undecided(request)) {
                     let nodes = self.caches.nodes.clone();
                     working.spawn(sign::approve(writer, key, request, nodes, self.clock()));
@@ -375,13 +355,27 @@ impl Owner {
                     None => self.spawn(key, Vec::new(), None, working),
                 }
             }
+            Key::AccountToken(namespace, name) => {
+                let Some(secret) = self.caches.account_tokens.get(namespace, name) else {
+                    return self.spawn(key, Vec::new(), None, working);
+                };
+                let root_ca = self.config.root_ca.clone();
+                working.spawn(async move {
+                    Worked {
+                        key,
+                        made: Made::default(),
+                        result: keep_token(&writer, &secret, &root_ca).await,
+                        again: None,
+                    }
+                });
+            }
             Key::Quota(namespace, name) => {
                 let (namespace, name) = (namespace.clone(), name.clone());
                 working.spawn(quotas::keep(writer, key, namespace, name));
             }
             Key::Claim(namespace, name) => {
-                let pods = self.caches.sorted_pods.at(&[Place::Claim(namespace.clone(), name.clone())]);
-                let claim = get(&self.caches.claims, namespace, name);
+                let pods = self.caches.pods.at(&[Place::Claim(namespace.clone(), name.clone())]);
+                let claim = self.caches.claims.get(namespace, name);
                 match claim {
                     Some(claim) if protection::claim(&claim, &pods).is_some() => {
                         working.spawn(release(writer, key, claim));
@@ -400,45 +394,45 @@ impl Owner {
                     }
                 }
             }
-            Key::DeviceClaim(namespace, name) => match get(&self.caches.device_claims, namespace, name) {
+            Key::DeviceClaim(namespace, name) => match self.caches.device_claims.get(namespace, name) {
                 Some(claim) => {
                     let pods = device_claim::users(&claim).into_iter();
-                    let pods = pods.filter_map(|(pod, _)| get(&self.caches.pods, namespace, pod)).collect();
+                    let pods = pods.filter_map(|(pod, _)| self.caches.pods.get(namespace, pod)).collect();
                     working.spawn(device_claims::free(writer, key, claim, pods));
                 }
                 None => self.spawn(key, Vec::new(), None, working),
             },
-            Key::ServiceRange(name) => match get(&self.caches.service_ranges, "", name) {
+            Key::ServiceRange(name) => match self.caches.service_ranges.get("", name) {
                 Some(range) => {
-                    let all = self.caches.service_ranges.state();
+                    let all = self.caches.service_ranges.all();
                     working.spawn(service_ranges::keep(writer, key, range, all, self.clock()));
                 }
                 None => self.spawn(key, Vec::new(), None, working),
             },
             Key::Volume(name) => {
-                let Some(volume) = get(&self.caches.volumes, "", name) else {
+                let Some(volume) = self.caches.volumes.get("", name) else {
                     return self.spawn(key, Vec::new(), None, working);
                 };
-                let claim = volume::claimant(&volume).and_then(|(ns, name, _)| get(&self.caches.claims, ns, name));
+                let claim = volume::claimant(&volume).and_then(|(ns, name, _)| self.caches.claims.get(ns, name));
                 working.spawn(volumes::keep_volume(writer, key, volume, claim, self.clock().0));
             }
             Key::Budget(namespace, name) => {
-                let Some(budget) = get(&self.caches.budgets, namespace, name) else {
+                let Some(budget) = self.caches.budgets.get(namespace, name) else {
                     return self.spawn(key, Vec::new(), None, working);
                 };
                 let (now, unix) = self.clock();
                 let selector = budget.spec.as_ref().and_then(|spec| spec.selector.as_ref()?.match_labels.clone());
                 let pods = match selector.filter(|labels| !labels.is_empty()) {
-                    Some(labels) => self.caches.sorted_pods.selected(namespace, &labels),
-                    None => of_namespace(&self.caches.pods, namespace),
+                    Some(labels) => self.caches.pods.selected(namespace, &labels),
+                    None => self.caches.pods.of_namespace(namespace),
                 };
                 let seen = disruption::Observed { budget, pods, scales: BTreeMap::new(), now, unix };
                 working.spawn(budgets::keep(writer, self.caches.clone(), key, seen));
             }
-            Key::Node(name) if get(&self.caches.nodes, "", name).is_none() => {
+            Key::Node(name) if self.caches.nodes.get("", name).is_none() => {
                 self.renewals.forget(name);
-                let pods = self.caches.sorted_pods.at(&[Place::Node(name.clone())]);
-                let (name, free) = (name.clone(), volumes::attachments(&self.caches, name, &pods, self.clock().0));
+                let pods = self.caches.pods.at(&[Place::Node(name.clone())]);
+                let (name, free) = (name.clone(), volumes::attachments(&self.caches, name, self.clock().0));
                 working.spawn(async move {
                     let (made, mut result) = end_orphans(&writer, &name, &pods).await;
                     if result.is_ok() {
@@ -466,123 +460,6 @@ impl Owner {
     /// Pods that a ReplicaSet made and that aren't shown though they should be.
     fn doubted(&self, key: &Key, namespace: &str) -> Vec<String> {
         let now = self.now_ms();
-        self.unseen.get(key).map_or_else(Vec::new, |u| u.doubted(&self.caches.sorted_pods.of(namespace, key), now))
-    }
-
-    /// O1.
-    fn unshown(&mut self, key: &Key, pods: &[std::sync::Arc<Pod>]) -> Unshown {
-        let now = self.now_ms();
-        self.unseen.get_mut(key).map_or_else(Default::default, |unseen| unseen.not_seen_yet(pods, now))
-    }
-
-    fn furnish(&self, object: &std::sync::Arc<Namespace>, name: &str) -> Vec<Write> {
-        namespace::reconcile(&namespace::Observed {
-            namespace: object.clone(),
-            service_account: get(&self.caches.accounts, name, "default"),
-            root_ca: get(&self.caches.root_cas, name, namespace::ROOT_CA),
-            root_ca_pem: self.config.root_ca.clone(),
-        })
-    }
-
-    /// The writes that a key's controller asks for, and after how long to look again.
-    fn decide(&mut self, key: &Key) -> (Vec<Write>, Option<u64>) {
-        let (now, unix) = self.clock();
-        let seconds = |left: Option<i64>| left.and_then(|s| u64::try_from(s.max(1)).ok()).map(|s| s * 1000);
-        match key {
-            Key::Deployment(ns, name) => {
-                let Some(deployment) = get(&self.caches.deployments, ns, name) else { return (Vec::new(), None) };
-                let sets = self.caches.sorted_sets.of(ns, key);
-                let remains = |set: &&std::sync::Arc<k8s_openapi::api::apps::v1::ReplicaSet>| {
-                    let uid = set.metadata.uid.as_deref().unwrap_or("");
-                    let set = Key::ReplicaSet(ns.clone(), set.metadata.name.clone().unwrap_or_default());
-                    let pods = self.caches.sorted_pods.of(ns, &set);
-                    pods.iter().any(|pod| controllers_core::owner::is_controlled_by(&pod.metadata, uid))
-                };
-                let pods_remain = sets.iter().filter(remains).filter_map(|set| set.metadata.name.clone()).collect();
-                let observed = deployment::Observed { deployment, sets, pods_remain, now, unix };
-                (deployment::reconcile(&observed), seconds(deployment::next_look(&observed)))
-            }
-            Key::ReplicaSet(ns, name) => {
-                let Some(set) = get(&self.caches.replica_sets, ns, name) else {
-                    self.unseen.remove(key);
-                    self.failures.remove(key);
-                    return (Vec::new(), None);
-                };
-                let pods = self.caches.sorted_pods.of(ns, key);
-                let (creating, deleting) = self.unshown(key, &pods);
-                let failure = self.failures.get(key).cloned();
-                let observed = replica_set::Observed { set, pods, creating, deleting, failure, now: unix };
-                (replica_set::reconcile(&observed), seconds(replica_set::next_look(&observed)))
-            }
-            Key::Service(ns, name) => {
-                let endpoints = get(&self.caches.endpoints, ns, name);
-                let Some(service) = get(&self.caches.services, ns, name) else {
-                    // Another may have waited for its ports.
-                    self.look_at_balancers();
-                    // Nobody owns them, but they are a Service's.
-                    return (endpoints.and_then(|left| endpoints::left(&left)).into_iter().collect(), None);
-                };
-                let selector = service.spec.as_ref().and_then(|spec| spec.selector.clone()).unwrap_or_default();
-                let pods = self.caches.sorted_pods.selected(ns, &selector);
-                let own = Place::Label(ns.clone(), endpoint_slice::SERVICE_NAME.to_owned(), name.clone());
-                let slices = self.caches.slices.at(&[own]);
-                let observed = endpoint_slice::Observed { service, pods, slices, endpoints };
-                let mut writes = endpoint_slice::reconcile(&observed);
-                writes.extend(endpoints::reconcile(&observed));
-                writes.extend(balancers::keep(&self.caches, &observed, self.config.balanced_by_nodes.as_deref(), &now));
-                (writes, None)
-            }
-            Key::Node(name) => {
-                let Some(object) = get(&self.caches.nodes, "", name) else { return (Vec::new(), None) };
-                let pods = self.caches.sorted_pods.at(&[Place::Node(name.clone())]);
-                let lease = get(&self.caches.leases, "kube-node-lease", name);
-                let at = self.now_ms();
-                let silent_for = self.renewals.silence(name, lease.as_deref(), at);
-                let attachments = volumes::attachments(&self.caches, name, &pods, now.clone());
-                let mut writes = node::reconcile(&node::Observed { node: object.clone(), pods, silent_for, now, unix });
-                writes.extend(attachments);
-                writes.extend(self.parts.reconcile(&object));
-                (writes, None)
-            }
-            Key::BootstrapToken(name) => {
-                let Some(token) = get(&self.caches.tokens, "kube-system", name) else { return (Vec::new(), None) };
-                let (write, again) = bootstrap_token::reconcile(&token, unix);
-                if write.is_some() {
-                    self.queue.add(Key::ClusterInfo, self.now_ms());
-                }
-                (write.into_iter().collect(), seconds(again))
-            }
-            Key::Workload(kind, ns, name) => {
-                let pods = self.caches.sorted_pods.of(ns, key);
-                let unshown = self.unshown(key, &pods);
-                let (writes, again) = workloads::decide(&self.caches, (*kind, ns, name), pods, unshown, unix);
-                (writes, seconds(again))
-            }
-            Key::PodDevices(ns, name) => {
-                let pod = get(&self.caches.pods, ns, name);
-                let seen = pod.map(|pod| device_claims::seen(&self.caches, pod, ns, now));
-                (seen.as_ref().map(device_claim::reconcile).unwrap_or_default(), None)
-            }
-            Key::ClusterInfo => {
-                let map = get(&self.caches.cluster_info, cluster_info::NAMESPACE, cluster_info::NAME);
-                let write = map.and_then(|map| cluster_info::reconcile(&map, &self.caches.tokens.state(), unix));
-                (write.into_iter().collect(), None)
-            }
-            Key::AttributesClass(name) => {
-                let class = get(&self.caches.attributes, "", name);
-                let (claims, volumes) = (self.caches.claims.state(), self.caches.volumes.state());
-                (class.and_then(|class| protection::attributes(&class, &claims, &volumes)).into_iter().collect(), None)
-            }
-            Key::ClusterRoles => (role_aggregation::reconcile(&self.caches.cluster_roles.state()), None),
-            Key::Budget(..)
-            | Key::Claim(..)
-            | Key::Volume(_)
-            | Key::ServiceRange(_)
-            | Key::DeviceClaim(..)
-            | Key::Quota(..)
-            | Key::Certificate(_)
-            | Key::Namespace(_)
-            | Key::Object(_) => (Vec::new(), None),
-        }
+        self.unseen.get(key).map_or_else(Vec::new, |u| u.doubted(&self.caches.pods.of(namespace, key), now))
     }
 }

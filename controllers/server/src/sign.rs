@@ -10,7 +10,6 @@ use k8s_openapi::api::authorization::v1::SubjectAccessReview;
 use k8s_openapi::api::certificates::v1::CertificateSigningRequest;
 use k8s_openapi::api::core::v1::Node;
 use kube::api::PostParams;
-use kube::runtime::reflector::{ObjectRef, Store};
 use kube::{Api, Client};
 use rcgen::{
     CertificateSigningRequestParams, DnType, DnValue, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair, KeyUsagePurpose,
@@ -19,6 +18,7 @@ use rcgen::{
 use serde_json::json;
 use time::{Duration, OffsetDateTime};
 
+use crate::cache::Cache;
 use crate::execute::{Made, Writer, execute};
 use crate::owner::Worked;
 
@@ -55,12 +55,12 @@ pub(crate) async fn approve(
     writer: Writer,
     key: Key,
     request: Arc<CertificateSigningRequest>,
-    nodes: Store<Node>,
+    nodes: Cache<Node>,
     (now, unix): (String, i64),
 ) -> Worked {
     let asked = CertificateSigningRequestParams::from_pem(&String::from_utf8_lossy(&request.spec.request.0));
     let subject = asked.as_ref().map(subject).unwrap_or_default();
-    let node = certificate::node_of(&subject).and_then(|name| nodes.get(&ObjectRef::new(name)));
+    let node = certificate::node_of(&subject).and_then(|name| nodes.get("", name));
     let Some(what) = certificate::recognise(&request, &subject, node.as_deref()) else {
         let made = request.metadata.creation_timestamp.as_ref().map_or(0, |time| time.0.as_second());
         let waits = certificate::node_of(&subject).is_some() && unix - made < NODE_COMES_IN;

@@ -8,9 +8,10 @@ use controllers_core::{Write, attachment, protection};
 use k8s_openapi::api::core::v1::{Node, PersistentVolume, PersistentVolumeClaim, Pod};
 use kube::{Api, Client};
 
+use crate::cache::Place;
 use crate::execute::{ExecuteError, Made, Writer, execute};
-use crate::informers::Caches;
-use crate::owner::{Worked, get};
+use crate::informers::{Caches, place};
+use crate::owner::Worked;
 
 /// What informers show around a claim.
 pub(crate) fn seen(
@@ -19,24 +20,36 @@ pub(crate) fn seen(
     pods: Vec<Arc<Pod>>,
     now: String,
 ) -> volume::Observed {
-    volume::Observed { claim, volumes: caches.volumes.state(), classes: caches.classes.state(), pods, node: None, now }
+    let (namespace, name) = place(&claim.metadata);
+    let volumes = match claim.spec.as_ref().and_then(|spec| spec.volume_name.as_deref()).filter(|name| !name.is_empty())
+    {
+        Some(volume) => caches.volumes.get("", volume).into_iter().collect(),
+        None => caches.volumes.at(&[Place::Claim(namespace, name), Place::Unclaimed]),
+    };
+    volume::Observed { claim, volumes, classes: caches.classes.all(), pods, node: None, now }
 }
 
-/// What is to be attached to a node and what no longer; `pods` are the node's.
-pub(crate) fn attachments(caches: &Caches, name: &str, pods: &[Arc<Pod>], now: String) -> Vec<Write> {
-    let volume = |name: &str| get(&caches.volumes, "", name);
+/// What is to be attached to a node and what no longer.
+pub(crate) fn attachments(caches: &Caches, name: &str, now: String) -> Vec<Write> {
+    let volume = |name: &str| caches.volumes.get("", name);
     let volumes_of = |pod: &Arc<Pod>| -> Vec<Arc<PersistentVolume>> {
         let namespace = pod.metadata.namespace.as_deref().unwrap_or_default();
-        let claims = protection::claims_of(pod).filter_map(|claim| get(&caches.claims, namespace, &claim));
+        let claims = protection::claims_of(pod).filter_map(|claim| caches.claims.get(namespace, &claim));
         claims.filter_map(|claim| volume(claim.spec.as_ref()?.volume_name.as_deref()?)).collect()
     };
-    let pods = pods.iter().map(|pod| (pod.clone(), volumes_of(pod))).filter(|(_, volumes)| !volumes.is_empty());
+    let pods = caches.pods.at(&[Place::Mounting(name.to_owned())]);
+    let pods: Vec<_> =
+        pods.iter().map(|pod| (pod.clone(), volumes_of(pod))).filter(|(_, volumes)| !volumes.is_empty()).collect();
+    let wanted = pods.iter().flat_map(|(_, volumes)| volumes).map(|volume| Place::Volume(place(&volume.metadata).1));
+    let mut attachments = caches.attachments.at(&wanted.collect::<Vec<_>>());
+    attachments.retain(|attachment| attachment.spec.node_name != name);
+    attachments.extend(caches.attachments.at(&[Place::Node(name.to_owned())]));
     let observed = attachment::Observed {
         name: name.to_owned(),
-        node: get(&caches.nodes, "", name),
-        pods: pods.collect(),
-        drivers: caches.drivers.state(),
-        attachments: caches.attachments.state(),
+        node: caches.nodes.get("", name),
+        pods,
+        drivers: caches.drivers.all(),
+        attachments,
         now,
     };
     attachment::reconcile(&observed, volume)
@@ -44,10 +57,7 @@ pub(crate) fn attachments(caches: &Caches, name: &str, pods: &[Arc<Pod>], now: S
 
 /// The volumes that a claim has left which is gone.
 pub(crate) fn left_by(caches: &Caches, namespace: &str, name: &str) -> Vec<Key> {
-    let is_left = |volume: &Arc<PersistentVolume>| {
-        volume::claimant(volume).is_some_and(|(of, claim, _)| (of, claim) == (namespace, name))
-    };
-    let left = caches.volumes.state().into_iter().filter(is_left);
+    let left = caches.volumes.at(&[Place::Claim(namespace.to_owned(), name.to_owned())]).into_iter();
     left.filter_map(|volume| volume.metadata.name.clone()).map(Key::Volume).collect()
 }
 

@@ -11,26 +11,21 @@ use k8s_openapi::api::autoscaling::v2::HorizontalPodAutoscaler;
 use k8s_openapi::api::batch::v1::{CronJob, Job};
 use k8s_openapi::api::core::v1::{Node, Pod, ReplicationController};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
-use kube::runtime::reflector::Store;
-use kube::runtime::watcher;
-use kube::{Api, Client};
 use serde_json::Value;
-use tokio::sync::mpsc;
-use tokio_util::sync::CancellationToken;
 
-use crate::informers::{Caches, Told, owners, place, watch};
-use crate::owner::{get, of_namespace};
+use crate::cache::{Cache, Place};
+use crate::informers::{Caches, Informers, Watched, owners, place};
 
 /// What is observed of them.
 #[derive(Clone)]
 pub(crate) struct Workloads {
-    stateful_sets: Store<StatefulSet>,
-    daemon_sets: Store<DaemonSet>,
-    revisions: Store<ControllerRevision>,
-    jobs: Store<Job>,
-    cron_jobs: Store<CronJob>,
-    controllers: Store<ReplicationController>,
-    pub(crate) autoscalers: Store<HorizontalPodAutoscaler>,
+    stateful_sets: Cache<StatefulSet>,
+    daemon_sets: Cache<DaemonSet>,
+    revisions: Cache<ControllerRevision>,
+    jobs: Cache<Job>,
+    cron_jobs: Cache<CronJob>,
+    controllers: Cache<ReplicationController>,
+    pub(crate) autoscalers: Cache<HorizontalPodAutoscaler>,
 }
 
 fn key(kind: Workload, metadata: &ObjectMeta) -> Key {
@@ -38,32 +33,30 @@ fn key(kind: Workload, metadata: &ObjectMeta) -> Key {
     Key::Workload(kind, namespace, name)
 }
 
+fn by_owner(object: &impl kube::Resource) -> Vec<Place> {
+    vec![Place::of_owner(object.meta())]
+}
+
 impl Workloads {
     /// Starts the informers.
-    pub(crate) fn start(client: &Client, told: &mpsc::Sender<Told>, shutdown: &CancellationToken) -> Self {
-        let all = watcher::Config::default;
+    pub(crate) fn start(informers: &Informers) -> Self {
         Self {
-            stateful_sets: watch(Api::<StatefulSet>::all(client.clone()), all(), told, shutdown, |set| {
-                vec![key(Workload::StatefulSet, &set.metadata)]
-            }),
-            daemon_sets: watch(Api::<DaemonSet>::all(client.clone()), all(), told, shutdown, |set| {
-                vec![key(Workload::DaemonSet, &set.metadata)]
-            }),
-            revisions: watch(Api::<ControllerRevision>::all(client.clone()), all(), told, shutdown, |revision| {
-                owners(&revision.metadata)
-            }),
-            jobs: watch(Api::<Job>::all(client.clone()), all(), told, shutdown, |job| {
+            stateful_sets: informers
+                .watch::<StatefulSet>(Watched::all(), |set| vec![key(Workload::StatefulSet, &set.metadata)]),
+            daemon_sets: informers
+                .watch::<DaemonSet>(Watched::all(), |set| vec![key(Workload::DaemonSet, &set.metadata)]),
+            revisions: informers
+                .watch::<ControllerRevision>(Watched::at(by_owner), |revision| owners(&revision.metadata)),
+            jobs: informers.watch::<Job>(Watched::at(by_owner), |job| {
                 let mut keys = owners(&job.metadata);
                 keys.push(key(Workload::Job, &job.metadata));
                 keys
             }),
-            cron_jobs: watch(Api::<CronJob>::all(client.clone()), all(), told, shutdown, |cron| {
-                vec![key(Workload::CronJob, &cron.metadata)]
-            }),
-            controllers: watch(Api::<ReplicationController>::all(client.clone()), all(), told, shutdown, |one| {
+            cron_jobs: informers.watch::<CronJob>(Watched::all(), |cron| vec![key(Workload::CronJob, &cron.metadata)]),
+            controllers: informers.watch::<ReplicationController>(Watched::all(), |one| {
                 vec![key(Workload::ReplicationController, &one.metadata)]
             }),
-            autoscalers: watch(Api::<HorizontalPodAutoscaler>::all(client.clone()), all(), told, shutdown, |one| {
+            autoscalers: informers.watch::<HorizontalPodAutoscaler>(Watched::all(), |one| {
                 // What is measured changes all the time, and one that was looked at is looked at again every while: only a
                 // new one calls for a look out of turn.
                 let is_new = one.status.as_ref().is_none_or(|status| status.conditions.is_none());
@@ -72,23 +65,15 @@ impl Workloads {
         }
     }
 
-    /// Waits until everything was listed.
-    pub(crate) async fn wait_until_ready(&self) {
-        let _ = tokio::join!(
-            self.stateful_sets.wait_until_ready(),
-            self.daemon_sets.wait_until_ready(),
-            self.revisions.wait_until_ready(),
-            self.jobs.wait_until_ready(),
-            self.cron_jobs.wait_until_ready(),
-            self.controllers.wait_until_ready(),
-            self.autoscalers.wait_until_ready(),
-        );
+    /// See [`Caches::shown`].
+    pub(crate) fn shown(&self) -> usize {
+        self.revisions.shown() + self.jobs.shown()
     }
 
     /// Those whom a pod concerns though it isn't theirs: they may adopt it, let it go, or wait for its name.
     pub(crate) fn others(&self, pod: &Pod) -> Vec<Key> {
         let (namespace, name) = place(&pod.metadata);
-        let set = name.rsplit_once('-').and_then(|(set, _)| get(&self.stateful_sets, &namespace, set));
+        let set = name.rsplit_once('-').and_then(|(set, _)| self.stateful_sets.get(&namespace, set));
         let mut keys: Vec<Key> = set.iter().map(|set| key(Workload::StatefulSet, &set.metadata)).collect();
         if owner::controller(&pod.metadata).is_some() {
             return keys;
@@ -97,15 +82,15 @@ impl Workloads {
             keys.push(Key::Workload(Workload::Job, namespace.clone(), String::new()));
         }
         let labels = pod.metadata.labels.as_ref();
-        let daemons = of_namespace(&self.daemon_sets, &namespace).into_iter();
+        let daemons = self.daemon_sets.of_namespace(&namespace).into_iter();
         let daemons =
             daemons.filter(|set| set.spec.as_ref().is_some_and(|spec| owner::selects(&spec.selector, labels)));
         keys.extend(daemons.map(|set| key(Workload::DaemonSet, &set.metadata)));
         let selector = |job: &Job| job.spec.as_ref().and_then(|spec| spec.selector.clone());
-        let jobs = of_namespace(&self.jobs, &namespace).into_iter();
+        let jobs = self.jobs.of_namespace(&namespace).into_iter();
         let jobs = jobs.filter(|job| selector(job).is_some_and(|selector| owner::selects(&selector, labels)));
         keys.extend(jobs.map(|job| key(Workload::Job, &job.metadata)));
-        let controllers = of_namespace(&self.controllers, &namespace).into_iter();
+        let controllers = self.controllers.of_namespace(&namespace).into_iter();
         let controllers = controllers.filter(|one| replication_controller::would_adopt(one, pod));
         keys.extend(controllers.map(|one| key(Workload::ReplicationController, &one.metadata)));
         keys
@@ -113,12 +98,12 @@ impl Workloads {
 
     /// All that have a pod on each node.
     pub(crate) fn of_nodes(&self) -> Vec<Key> {
-        self.daemon_sets.state().iter().map(|set| key(Workload::DaemonSet, &set.metadata)).collect()
+        self.daemon_sets.all().iter().map(|set| key(Workload::DaemonSet, &set.metadata)).collect()
     }
 
     /// All that look at what pods use.
     pub(crate) fn of_uses(&self) -> Vec<Key> {
-        self.autoscalers.state().iter().map(|one| key(Workload::Autoscaler, &one.metadata)).collect()
+        self.autoscalers.all().iter().map(|one| key(Workload::Autoscaler, &one.metadata)).collect()
     }
 }
 
@@ -143,25 +128,25 @@ pub(crate) fn subject(caches: &Caches, key: &Key) -> Option<Subject> {
     let workloads = &caches.workloads;
     Some(match key {
         Key::Deployment(ns, name) => {
-            Subject::of::<Deployment>("deployment-controller", &get(&caches.deployments, ns, name)?.metadata)
+            Subject::of::<Deployment>("deployment-controller", &caches.deployments.get(ns, name)?.metadata)
         }
         Key::ReplicaSet(ns, name) => {
-            Subject::of::<ReplicaSet>("replicaset-controller", &get(&caches.replica_sets, ns, name)?.metadata)
+            Subject::of::<ReplicaSet>("replicaset-controller", &caches.replica_sets.get(ns, name)?.metadata)
         }
         Key::Workload(kind, ns, name) => match kind {
             Workload::StatefulSet => {
-                Subject::of::<StatefulSet>("statefulset-controller", &get(&workloads.stateful_sets, ns, name)?.metadata)
+                Subject::of::<StatefulSet>("statefulset-controller", &workloads.stateful_sets.get(ns, name)?.metadata)
             }
             Workload::DaemonSet => {
-                Subject::of::<DaemonSet>("daemonset-controller", &get(&workloads.daemon_sets, ns, name)?.metadata)
+                Subject::of::<DaemonSet>("daemonset-controller", &workloads.daemon_sets.get(ns, name)?.metadata)
             }
-            Workload::Job => Subject::of::<Job>("job-controller", &get(&workloads.jobs, ns, name)?.metadata),
+            Workload::Job => Subject::of::<Job>("job-controller", &workloads.jobs.get(ns, name)?.metadata),
             Workload::CronJob => {
-                Subject::of::<CronJob>("cronjob-controller", &get(&workloads.cron_jobs, ns, name)?.metadata)
+                Subject::of::<CronJob>("cronjob-controller", &workloads.cron_jobs.get(ns, name)?.metadata)
             }
             Workload::ReplicationController => Subject::of::<ReplicationController>(
                 "replication-controller",
-                &get(&workloads.controllers, ns, name)?.metadata,
+                &workloads.controllers.get(ns, name)?.metadata,
             ),
             Workload::Autoscaler => return None,
         },
@@ -183,22 +168,24 @@ pub(crate) fn decide(
     let (kind, namespace, name) = of;
     let (workloads, nothing) = (&caches.workloads, (Vec::new(), None));
     let is_behind = creating > 0 || !deleting.is_empty();
-    let revisions = || of_namespace(&workloads.revisions, namespace);
+    let key = Key::Workload(kind, namespace.to_owned(), name.to_owned());
+    let revisions = || workloads.revisions.of(namespace, &key);
     match kind {
         Workload::StatefulSet => {
-            let Some(set) = get(&workloads.stateful_sets, namespace, name) else { return nothing };
-            let claims = of_namespace(&caches.claims, namespace);
+            let Some(set) = workloads.stateful_sets.get(namespace, name) else { return nothing };
+            let stems = stateful_set::claim_stems(&set).map(|stem| Place::Numbered(namespace.to_owned(), stem));
+            let claims = caches.claims.at(&stems.collect::<Vec<_>>());
             let observed = stateful_set::Observed { set, pods, revisions: revisions(), claims, now };
             (stateful_set::reconcile(&observed), stateful_set::next_look(&observed))
         }
         Workload::DaemonSet => {
-            let Some(set) = get(&workloads.daemon_sets, namespace, name) else { return nothing };
-            let nodes = caches.nodes.state();
+            let Some(set) = workloads.daemon_sets.get(namespace, name) else { return nothing };
+            let nodes = caches.nodes.all();
             let observed = daemon_set::Observed { set, nodes, pods, revisions: revisions(), is_behind, now };
             (daemon_set::reconcile(&observed), daemon_set::next_look(&observed))
         }
         Workload::Job => {
-            let job = get(&workloads.jobs, namespace, name);
+            let job = workloads.jobs.get(namespace, name);
             let mut writes = job::abandoned(job.as_deref(), name, &pods);
             let Some(job) = job else { return (writes, None) };
             let (more, again) = job::reconcile(&job::Observed { job, pods, is_behind, now });
@@ -206,11 +193,11 @@ pub(crate) fn decide(
             (writes, again)
         }
         Workload::CronJob => {
-            let Some(cron) = get(&workloads.cron_jobs, namespace, name) else { return nothing };
-            cron_job::reconcile(&cron_job::Observed { cron, jobs: of_namespace(&workloads.jobs, namespace), now })
+            let Some(cron) = workloads.cron_jobs.get(namespace, name) else { return nothing };
+            cron_job::reconcile(&cron_job::Observed { cron, jobs: workloads.jobs.of(namespace, &key), now })
         }
         Workload::ReplicationController => {
-            let Some(controller) = get(&workloads.controllers, namespace, name) else { return nothing };
+            let Some(controller) = workloads.controllers.get(namespace, name) else { return nothing };
             let observed = replication_controller::Observed { controller, pods, creating, deleting, now };
             replication_controller::reconcile(&observed)
         }

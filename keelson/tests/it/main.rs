@@ -13,6 +13,7 @@ mod durability;
 mod failover;
 mod flags;
 mod guestbook;
+mod healing;
 mod hollow;
 mod hops;
 mod hostile;

@@ -292,7 +292,9 @@ impl Owner {
     fn look_at_nodes(&mut self) {
         let now = self.now_ms();
         let pods: Vec<_> = self.all(Kind::Pod).iter().map(|pod| pod.pod()).collect();
-        for name in node::lost(pods.iter(), |name| self.get(Kind::Node, "", name).is_some()) {
+        for name in node::lost(pods.iter().filter_map(|pod| node::node_of(pod)), |name| {
+            self.get(Kind::Node, "", name).is_some()
+        }) {
             self.queue.add(Key::Node(name), now);
         }
         for node in self.all(Kind::Node) {
@@ -456,7 +458,17 @@ impl Owner {
                 let at = self.now_ms();
                 let silent_for = self.renewals.silence(name, lease.as_deref(), at);
                 let pods = pods.into_iter().filter(bound).collect();
-                (node::reconcile(&node::Observed { node: object.node(), pods, silent_for, now, unix }), None)
+                (
+                    node::reconcile(&node::Observed {
+                        node: object.node(),
+                        pods,
+                        silent_for,
+                        is_given_up: true,
+                        now,
+                        unix,
+                    }),
+                    None,
+                )
             }
             // Not simulated.
             Key::Workload(..)
@@ -472,6 +484,8 @@ impl Owner {
             | Key::Certificate(_)
             | Key::BootstrapToken(_)
             | Key::ClusterInfo
+            | Key::AccountToken(..)
+            | Key::EndedPods
             | Key::Namespace(_)
             | Key::Object(_)
             | Key::ClusterRoles => (Vec::new(), None),

@@ -1,8 +1,9 @@
 //! An autoscaler's status: what it measured, and whether it could do anything about it.
 
 use k8s_openapi::api::autoscaling::v2::{
-    ContainerResourceMetricStatus, HorizontalPodAutoscaler, HorizontalPodAutoscalerCondition,
-    HorizontalPodAutoscalerStatus, MetricSpec, MetricStatus, MetricValueStatus, ResourceMetricStatus,
+    ContainerResourceMetricStatus, ExternalMetricStatus, HorizontalPodAutoscaler, HorizontalPodAutoscalerCondition,
+    HorizontalPodAutoscalerStatus, MetricSpec, MetricStatus, MetricValueStatus, ObjectMetricStatus, PodsMetricStatus,
+    ResourceMetricStatus,
 };
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 
@@ -27,6 +28,13 @@ pub(super) fn of_metric(spec: &MetricSpec, current: MetricValueStatus) -> Metric
     } else if let Some(source) = &spec.container_resource {
         let (name, container) = (source.name.clone(), source.container.clone());
         status.container_resource = Some(ContainerResourceMetricStatus { name, container, current });
+    } else if let Some(source) = &spec.pods {
+        status.pods = Some(PodsMetricStatus { metric: source.metric.clone(), current });
+    } else if let Some(source) = &spec.object {
+        let (metric, described_object) = (source.metric.clone(), source.described_object.clone());
+        status.object = Some(ObjectMetricStatus { metric, described_object, current });
+    } else if let Some(source) = &spec.external {
+        status.external = Some(ExternalMetricStatus { metric: source.metric.clone(), current });
     }
     status
 }

@@ -45,7 +45,14 @@ impl World {
             autoscaler: self.autoscaler.clone(),
             scale: Ok(Scale { replicas: self.replicas, version: "7".to_owned(), has_selector: true }),
             pods: (0..self.uses.len()).map(|number| pod(number, 3600)).collect(),
-            metrics: Ok(self.uses.iter().enumerate().filter_map(sample).collect()),
+            metrics: self
+                .autoscaler
+                .spec
+                .metrics
+                .iter()
+                .flatten()
+                .map(|_| Ok(self.uses.iter().enumerate().filter_map(sample).collect()))
+                .collect(),
             now: self.now,
         }
     }
@@ -169,4 +176,22 @@ fn without_a_scale_it_says_so() {
     let observed = Observed { scale: Err("not found".to_owned()), ..world.observed() };
     world.see(&observed);
     assert_eq!(world.reason("AbleToScale"), "False FailedGetScale");
+}
+
+#[test]
+fn what_adapters_measure_counts_as_well() {
+    let replicas = |kind: &str, target: Value, values: &[&str]| {
+        let source =
+            json!({"metric": {"name": "m"}, "target": target, "describedObject": {"kind": "Ingress", "name": "i"}});
+        let mut world = World::new(&json!({"metrics": [{"type": kind, kind.to_lowercase(): source}]}), &[None; 2]);
+        let item = |(at, value)| json!({"describedObject": {"name": format!("p{at}")}, "value": value});
+        world.see(&Observed { metrics: vec![Ok(values.iter().enumerate().map(item).collect())], ..world.observed() })
+    };
+    let (each, all) =
+        (|| json!({"type": "AverageValue", "averageValue": "10"}), || json!({"type": "Value", "value": "10"}));
+    assert_eq!(replicas("External", each(), &["25", "10"]), 4, "a pod for each ten of all series");
+    assert_eq!(replicas("External", each(), &["21"]), 2, "near enough");
+    assert_eq!(replicas("External", each(), &[]), 2, "A2");
+    assert_eq!(replicas("Object", all(), &["15"]), 3);
+    assert_eq!(replicas("Pods", each(), &["30", "10"]), 4);
 }

@@ -31,11 +31,16 @@ pub(super) struct Sample {
     window: i64,
 }
 
-fn milli(text: &str) -> Option<i64> {
+pub(super) fn milli(text: &str) -> Option<i64> {
     text.parse::<Quantity>().ok().map(|amount| amount.milli_value())
 }
 
 impl Sample {
+    /// A pod's value of a metric that isn't about resources.
+    pub(super) fn of(milli: i64) -> Self {
+        Self { milli, at: 0, window: 0 }
+    }
+
     /// Reads a pod's use of a resource: one container's, or all of theirs.
     pub(super) fn read(metrics: &Value, resource: &str, container: Option<&str>) -> Option<Self> {
         let containers = metrics["containers"].as_array()?;
@@ -131,7 +136,7 @@ impl<'a> Use<'a> {
         said.map_or(TOLERANCE, |milli| milli as f64 / 1000.0)
     }
 
-    fn is_near(&self, ratio: f64) -> bool {
+    pub(super) fn is_near(&self, ratio: f64) -> bool {
         1.0 - self.tolerance(false) <= ratio && ratio <= 1.0 + self.tolerance(true)
     }
 

@@ -128,3 +128,26 @@ fn who_loses_an_owner_lets_it_go() {
     assert_eq!(graph.observe(object("x", &[], &[], false)), ["d"]);
     assert!(patched(&graph.look("d"), "finalizers").is_null());
 }
+
+/// G3.
+#[test]
+fn owners_in_a_circle_do_not_wait_for_ever() {
+    let going = |name, owner| object(name, &[owner], &[FOREGROUND], true);
+    let mut graph = graph(&[going("a", "c"), going("b", "a"), object("c", &["b"], &[], false)]);
+    assert_eq!([graph.look("a"), graph.look("b")], [Verdict::Keep, Verdict::Keep]);
+    assert!(graph.observe(going("c", "b")).contains(&"c".to_owned()));
+    assert_eq!(graph.look("c"), Verdict::Act(vec![going("c", "b").without_finalizer(FOREGROUND)]));
+    graph.observe(object("beside", &["c"], &[], false));
+    assert_eq!(graph.look("c"), Verdict::Keep, "who isn't of the circle is waited for");
+}
+
+/// G6.
+#[test]
+fn an_owner_in_another_namespace_is_none() {
+    for (namespace, counts) in [("a", true), ("", true), ("b", false)] {
+        let mut owner = object("owner", &[], &[], false);
+        owner.target.namespace = namespace.to_owned();
+        let graph = graph(&[owner, object("pod", &["owner"], &[], false)]);
+        assert_eq!((graph.look("pod") == Verdict::Keep, graph.misplaced("pod", "").is_none()), (counts, counts));
+    }
+}

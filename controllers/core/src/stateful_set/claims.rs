@@ -16,13 +16,16 @@ use crate::dependents;
 use crate::owner::{controlled_by, is_deleting};
 use crate::write::{Write, json};
 
-fn templates(set: &StatefulSet) -> &[PersistentVolumeClaim] {
+pub(super) fn templates(set: &StatefulSet) -> &[PersistentVolumeClaim] {
     set.spec.as_ref().and_then(|spec| spec.volume_claim_templates.as_deref()).unwrap_or_default()
 }
 
+pub(super) fn stem(set: &StatefulSet, template: &PersistentVolumeClaim) -> String {
+    format!("{}-{}", template.metadata.name.as_deref().unwrap_or(""), set.metadata.name.as_deref().unwrap_or(""))
+}
+
 fn name(set: &StatefulSet, template: &PersistentVolumeClaim, ordinal: i64) -> String {
-    let template = template.metadata.name.as_deref().unwrap_or("");
-    format!("{template}-{}-{ordinal}", set.metadata.name.as_deref().unwrap_or(""))
+    format!("{}-{ordinal}", stem(set, template))
 }
 
 /// The claims that a pod has, as far as they are there.

@@ -28,7 +28,7 @@ const PROVISIONERS: [&str; 2] =
 pub struct Observed {
     /// The claim itself.
     pub claim: Arc<PersistentVolumeClaim>,
-    /// All volumes.
+    /// The volume that it names; if it names none, those that are free or meant for it.
     pub volumes: Vec<Arc<PersistentVolume>>,
     /// All classes.
     pub classes: Vec<Arc<StorageClass>>,

@@ -1,0 +1,81 @@
+use std::convert::Infallible;
+
+use kube::client::Body;
+use serde_json::{Value, json};
+use tokio_util::task::TaskTracker;
+
+use super::*;
+use crate::elect::Reign;
+use crate::informers::{self, Informers};
+
+/// The objects of a resource that one application has; it has a node to itself, and shares its namespace with all.
+fn application(resource: &str, name: &str) -> Vec<Value> {
+    let labels = json!({"app": name, "kubernetes.io/service-name": name});
+    let object = |own: String, owner: Option<&str>, spec: Value| {
+        let owners =
+            owner.map(|kind| json!([{"apiVersion": "", "kind": kind, "name": name, "uid": name, "controller": true}]));
+        let namespace = (!matches!(resource, "nodes" | "persistentvolumes" | "volumeattachments")).then_some("a");
+        let metadata =
+            json!({"namespace": namespace, "name": own, "uid": own, "labels": labels, "ownerReferences": owners});
+        json!({"metadata": metadata, "spec": spec})
+    };
+    let one = |owner, spec| vec![object(name.to_owned(), owner, spec)];
+    let workload =
+        json!({"selector": {"matchLabels": labels}, "volumeClaimTemplates": [{"metadata": {"name": "data"}}]});
+    match resource {
+        "deployments" | "statefulsets" | "poddisruptionbudgets" => one(None, workload),
+        "replicasets" => one(Some("Deployment"), workload),
+        "jobs" => one(Some("CronJob"), workload),
+        "cronjobs" => one(None, json!({"schedule": "@daily"})),
+        "controllerrevisions" => one(Some("StatefulSet"), json!({})),
+        "services" => one(None, json!({"selector": labels})),
+        "nodes" | "endpointslices" | "persistentvolumes" => one(None, json!({})),
+        "volumeattachments" => one(None, json!({"nodeName": name})),
+        "persistentvolumeclaims" => vec![object(format!("data-{name}-0"), None, json!({"volumeName": name}))],
+        "pods" => {
+            let spec = json!({"nodeName": name, "volumes": [{"persistentVolumeClaim": {"claimName": format!("data-{name}-0")}}]});
+            ["ReplicaSet", "StatefulSet", "Job"]
+                .map(|kind| object(format!("{name}-{kind}"), Some(kind), spec.clone()))
+                .into()
+        }
+        _ => Vec::new(),
+    }
+}
+
+/// How many objects each controller is shown for the first of so many applications.
+async fn costs(applications: usize) -> Vec<(Key, usize)> {
+    // An API in which nothing ever happens.
+    let api = tower::service_fn(move |request: http::Request<Body>| async move {
+        if request.method() != http::Method::GET || request.uri().query().is_some_and(|query| query.contains("watch")) {
+            std::future::pending::<()>().await;
+        }
+        let resource = request.uri().path().rsplit('/').next().unwrap_or_default();
+        let items: Vec<Value> = (0..applications).flat_map(|at| application(resource, &format!("app{at}"))).collect();
+        let list = json!({"metadata": {"resourceVersion": "1"}, "items": items});
+        Ok::<_, Infallible>(http::Response::new(Body::from(list.to_string().into_bytes())))
+    });
+    let (client, (told, _inbox)) = (kube::Client::new(api, "a"), mpsc::channel(crate::INBOX_MAX));
+    let informers =
+        Informers { client: client.clone(), told, shutdown: CancellationToken::new(), unlisted: TaskTracker::new() };
+    let caches = informers::start(&informers);
+    informers.unlisted.close();
+    tokio::time::timeout(Duration::from_secs(60), informers.unlisted.wait()).await.expect("all lists can be read");
+    let writer = Writer { client, reign: Reign::without_end(), kinds: Default::default(), subject: None };
+    let mut owner = Owner::new(writer, Config::default(), caches, 0);
+    let own = [Key::Deployment, Key::ReplicaSet, Key::Service, Key::Budget].map(|key| key("a".into(), "app0".into()));
+    let workloads = [Workload::StatefulSet, Workload::Job, Workload::CronJob];
+    let workloads = workloads.map(|kind| Key::Workload(kind, "a".into(), "app0".into()));
+    let keys = own
+        .into_iter()
+        .chain(workloads)
+        .chain([Key::Node("app0".into()), Key::Claim("a".into(), "data-app0-0".into())]);
+    keys.map(|key| (key.clone(), owner.begin(key, &mut JoinSet::new()))).collect()
+}
+
+/// O5.
+#[tokio::test]
+async fn a_look_costs_the_same_however_large_the_cluster() {
+    let alone = costs(1).await;
+    assert!(alone.iter().all(|(_, shown)| *shown > 0), "{alone:?}");
+    assert_eq!(costs(500).await, alone);
+}

@@ -1,0 +1,101 @@
+//! What controllers do about taints, labels, zones, owners and accounts, on hollow nodes.
+
+use serde_json::json;
+
+use crate::cluster::{Cluster, text};
+
+fn with_web() -> Cluster {
+    let cluster = Cluster::new();
+    cluster.up_with("hollow", &["--nodes", "2"]);
+    cluster.ok(&["create", "deployment", "web", "--image=web:1", "--replicas=2"]);
+    cluster.ok(&["rollout", "status", "deployment/web", "--timeout=60s"]);
+    cluster
+}
+
+#[test]
+fn a_taint_sends_pods_elsewhere() {
+    let cluster = with_web();
+    let nodes = ["get", "pods", "-o", "jsonpath={.items[*].spec.nodeName}"];
+    assert!(cluster.ok(&nodes).contains("hollow-0"));
+    cluster.ok(&["taint", "node", "hollow-0", "repair:NoExecute"]);
+    cluster.until(&nodes, |nodes| nodes == "hollow-1 hollow-1");
+    cluster.ok(&["cordon", "hollow-1"]);
+    let said = r"jsonpath={.spec.taints[*].key} {.metadata.annotations.node\.alpha\.kubernetes\.io/ttl}";
+    cluster.until(&["get", "node", "hollow-1", "-o", said], |said| said == "node.kubernetes.io/unschedulable 0");
+}
+
+#[test]
+fn endpoints_follow_labels_of_pods_and_zones_of_nodes() {
+    let cluster = with_web();
+    cluster.ok(&["run", "lone", "--image=web:1", "--labels=app=web"]);
+    cluster.ok(&[
+        "expose",
+        "deployment/web",
+        "--port=80",
+        r#"--overrides={"spec":{"trafficDistribution":"PreferSameZone"}}"#,
+    ]);
+    let endpoints = |field: &str, expected: &str| {
+        let path = format!("jsonpath={{.items[*].endpoints[*].{field}}}");
+        cluster
+            .until(&["get", "endpointslices", "-lkubernetes.io/service-name=web", "-o", &path], |all| all == expected)
+    };
+    endpoints("conditions.ready", "true true true");
+    cluster.ok(&["label", "pod", "lone", "app-"]);
+    endpoints("conditions.ready", "true true");
+    cluster.ok(&["label", "nodes", "--all", "topology.kubernetes.io/zone=a"]);
+    endpoints("hints.forZones[0].name", "a a");
+}
+
+#[test]
+fn owners_in_a_circle_or_elsewhere_keep_nothing() {
+    let cluster = with_web();
+    let own = |namespace: &str, name: &str, owner: &str| {
+        let uid = cluster.ok(&["get", "cm", owner, "-o", "jsonpath={.metadata.uid}"]);
+        let owner =
+            json!({"apiVersion": "v1", "kind": "ConfigMap", "name": owner, "uid": uid, "blockOwnerDeletion": true});
+        cluster.ok(&[
+            "patch",
+            "-n",
+            namespace,
+            "cm",
+            name,
+            "-p",
+            &json!({"metadata": {"ownerReferences": [owner]}}).to_string(),
+        ]);
+    };
+    for (namespace, name) in [("default", "hen"), ("default", "egg"), ("kube-public", "stray")] {
+        cluster.ok(&["create", "-n", namespace, "cm", name]);
+    }
+    own("kube-public", "stray", "hen");
+    cluster.until(&["get", "-n", "kube-public", "cm", "stray"], |said| said.contains("NotFound"));
+    cluster.until(&["get", "-n", "kube-public", "events"], |said| said.contains("OwnerRefInvalidNamespace"));
+    own("default", "hen", "egg");
+    own("default", "egg", "hen");
+    cluster.ok(&["delete", "cm", "hen", "--cascade=foreground", "--timeout=30s"]);
+    assert_eq!(cluster.maps(), ["kube-root-ca.crt"]);
+}
+
+#[test]
+fn a_secret_has_its_accounts_token_for_as_long_as_that_is_there() {
+    let cluster = with_web();
+    cluster.ok(&["create", "serviceaccount", "robot"]);
+    let metadata = json!({"name": "robot", "annotations": {"kubernetes.io/service-account.name": "robot"}});
+    let secret = json!({"apiVersion": "v1", "kind": "Secret", "type": "kubernetes.io/service-account-token", "metadata": metadata});
+    cluster.feed(&["create", "-f", "-"], &secret.to_string());
+    let token = cluster.until(&["get", "secret", "robot", "-o", "go-template={{base64decode .data.token}}"], |said| {
+        said.starts_with("ey")
+    });
+    let server = format!("--server=https://127.0.0.1:{}", cluster.port);
+    let said = text(&cluster.kubectl(&[
+        "--kubeconfig=/dev/null",
+        &server,
+        "--insecure-skip-tls-verify",
+        "--token",
+        &token,
+        "get",
+        "pods",
+    ]));
+    assert!(said.contains(r#"User "system:serviceaccount:default:robot" cannot list"#), "{said}");
+    cluster.ok(&["delete", "serviceaccount", "robot"]);
+    cluster.until(&["get", "secret", "robot"], |said| said.contains("NotFound"));
+}
