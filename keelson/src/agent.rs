@@ -3,7 +3,7 @@
 use std::net::IpAddr;
 use std::path::PathBuf;
 
-use agent_node::{Runtime, Serving};
+use agent_node::{GroupDriver, Runtime, Serving};
 use anyhow::{Context, Result, anyhow};
 use clap::Args;
 use jiff::SignedDuration;
@@ -115,6 +115,15 @@ pub(crate) struct AgentArgs {
     /// `external`: no pod comes before a cloud's controller manager has seen the node, which says its addresses
     #[arg(long, value_parser = ["external"])]
     cloud_provider: Option<String>,
+    /// Settings of the kernel that pods may change beside the safe ones, separated by commas; each may end in `*`
+    #[arg(long, value_delimiter = ',')]
+    allowed_unsafe_sysctls: Vec<String>,
+    /// Who makes the runtime's cgroups, if it is too old to say
+    #[arg(long, default_value = "cgroupfs", value_parser = ["cgroupfs", "systemd"])]
+    cgroup_driver: String,
+    /// Leave routes, tunnels and masquerading of pods to the runtime's CNI plugin
+    #[arg(long)]
+    foreign_cni: bool,
     /// Leave services to another proxy
     #[arg(long)]
     no_proxy: bool,
@@ -165,6 +174,9 @@ pub(crate) async fn run(args: AgentArgs, shutdown: CancellationToken) -> Result<
         },
         shutdown_grace: shutdown_grace(&args)?,
         registration: registration(&args)?,
+        unsafe_sysctls: args.allowed_unsafe_sysctls.clone(),
+        group_driver: if args.cgroup_driver == "systemd" { GroupDriver::Systemd } else { GroupDriver::Cgroupfs },
+        owns_network: !args.foreign_cni,
     };
     let node = agent_node::run(client.clone(), config, shutdown.clone());
     if hollow || args.no_proxy {

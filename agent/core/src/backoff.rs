@@ -57,6 +57,11 @@ impl Retry {
         self.not_before.filter(|at| *at > now)
     }
 
+    /// The clock was set back by so much.
+    pub fn set_back(&mut self, by: SignedDuration) {
+        self.not_before = self.not_before.and_then(|at| at.checked_sub(by).ok());
+    }
+
     /// Failures so far.
     pub fn failures(&self) -> u32 {
         self.failures

@@ -6,7 +6,9 @@
 use k8s_openapi::api::core::v1::{Container, PodSpec};
 
 use crate::amounts::Amounts;
-use crate::resources::{CPU_PERIOD_MICROSECONDS, cpu_quota, cpu_shares, limit, pod_level, qos_class, request};
+use crate::resources::{
+    CPU_PERIOD_MICROSECONDS, cpu_quota, cpu_shares, limit, overhead, pod_level, qos_class, request,
+};
 use crate::restart::is_sidecar;
 
 /// What a group may have of the machine.
@@ -33,6 +35,12 @@ fn together(spec: &PodSpec, amount: impl Fn(&Container) -> i64) -> i64 {
     spec.containers.iter().map(amount).fold(sidecars, i64::saturating_add).max(first)
 }
 
+/// What a pod asks for as a whole.
+pub(crate) fn request_of(spec: &PodSpec, name: &str) -> i64 {
+    let whole = pod_level(spec).and_then(|whole| request(&whole, name));
+    whole.unwrap_or_else(|| together(spec, |one| request(one, name).unwrap_or(0))).saturating_add(overhead(spec, name))
+}
+
 /// The limit of a pod; `None` if one of its containers has none.
 fn limit_of(spec: &PodSpec, name: &str) -> Option<i64> {
     if let Some(whole) = pod_level(spec) {
@@ -46,10 +54,9 @@ fn limit_of(spec: &PodSpec, name: &str) -> Option<i64> {
 impl Share {
     /// A pod's, which may have so many processes.
     pub fn of_pod(spec: &PodSpec, processes: Option<i64>) -> Self {
-        let whole = pod_level(spec).and_then(|whole| request(&whole, "cpu"));
-        let asked = whole.unwrap_or_else(|| together(spec, |one| request(one, "cpu").unwrap_or(0)));
-        let asked = if qos_class(spec) == "BestEffort" { 0 } else { asked };
-        let (cpu, memory) = (limit_of(spec, "cpu"), limit_of(spec, "memory"));
+        let asked = if qos_class(spec) == "BestEffort" { 0 } else { request_of(spec, "cpu") };
+        let [cpu, memory] =
+            ["cpu", "memory"].map(|name| Some(limit_of(spec, name)?.saturating_add(overhead(spec, name))));
         Self { cpu_shares: cpu_shares(asked), cpu_quota: cpu.map(cpu_quota), memory, processes }
     }
 
@@ -71,13 +78,29 @@ impl Share {
         ]
     }
 
+    /// 2 to 262144 become 1 to 10000, as runc translates them.
+    fn weight(&self) -> i64 {
+        1 + (self.cpu_shares.clamp(2, 262_144) - 2) * 9999 / 262_142
+    }
+
+    /// The same as properties of a slice. Source: systemd.resource-control(5).
+    pub fn of_slice(&self) -> [String; 4] {
+        let or = |value: Option<i64>| value.map_or_else(|| "infinity".to_owned(), |value| value.to_string());
+        let percent =
+            |quota: i64| format!("{}%", quota.unsigned_abs().div_ceil(CPU_PERIOD_MICROSECONDS.unsigned_abs() / 100));
+        [
+            format!("CPUWeight={}", self.weight()),
+            format!("CPUQuota={}", self.cpu_quota.map(percent).unwrap_or_default()),
+            format!("MemoryMax={}", or(self.memory)),
+            format!("TasksMax={}", or(self.processes)),
+        ]
+    }
+
     /// The same where all have one tree (version 2).
     pub fn unified(&self) -> Vec<(&'static str, &'static str, String)> {
         let or = |value: Option<i64>| value.map_or_else(|| "max".to_owned(), |value| value.to_string());
-        // 2 to 262144 become 1 to 10000, as runc translates them.
-        let weight = 1 + (self.cpu_shares.clamp(2, 262_144) - 2) * 9999 / 262_142;
         vec![
-            ("cpu", "cpu.weight", weight.to_string()),
+            ("cpu", "cpu.weight", self.weight().to_string()),
             ("cpu", "cpu.max", format!("{} {CPU_PERIOD_MICROSECONDS}", or(self.cpu_quota))),
             ("memory", "memory.max", or(self.memory)),
             ("pids", "pids.max", or(self.processes)),
@@ -124,5 +147,13 @@ mod tests {
             "cpu.shares=1024 cpu.cfs_period_us=100000 cpu.cfs_quota_us=50000 memory.limit_in_bytes=-1 pids.max=100"
         );
         assert_eq!(words(share.unified()), "cpu.weight=39 cpu.max=50000 100000 memory.max=max pids.max=100");
+    }
+
+    #[test]
+    fn a_runtimes_overhead_is_the_pods_too() {
+        let limits = serde_json::json!({"resources": {"limits": {"cpu": "255m", "memory": "1000"}}});
+        let spec = serde_json::json!({"overhead": {"cpu": "250m", "memory": "24"}, "containers": [limits]});
+        let share = Share::of_pod(&serde_json::from_value(spec).expect("a spec"), None);
+        assert_eq!(share.of_slice(), ["CPUWeight=20", "CPUQuota=51%", "MemoryMax=1024", "TasksMax=infinity"]);
     }
 }

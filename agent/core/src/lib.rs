@@ -34,6 +34,7 @@
 //! - [`registry`]: whose an image is, and who one is there.
 //! - [`archive`]: whether an image archive is whole, and what is in it.
 
+pub mod admission;
 pub mod amounts;
 pub mod archive;
 pub mod backoff;

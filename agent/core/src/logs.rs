@@ -26,6 +26,17 @@ pub fn parse(line: &[u8]) -> Option<Line<'_>> {
     Some(Line { time, text: fields.next().unwrap_or_default(), partial: tag == b"P" })
 }
 
+/// What stands for the termination message of a container that failed and left none: of these lines of its log the last 80, and
+/// of those the last 2 KiB. Source: kubelet `MaxContainerTerminationMessageLogLines`, `…LogLength`.
+#[must_use]
+pub fn last_words<'a>(lines: impl Iterator<Item = &'a [u8]>) -> String {
+    let (lines, mut words): (Vec<Line<'_>>, _) = (lines.filter_map(parse).collect(), Vec::new());
+    for line in lines.iter().skip(lines.len().saturating_sub(80)) {
+        words.extend(line.text.iter().copied().chain((!line.partial).then_some(b'\n')));
+    }
+    String::from_utf8_lossy(&words.split_off(words.len().saturating_sub(2048))).into_owned()
+}
+
 /// The last lines that a container wrote, each with all its parts.
 ///
 /// `push` takes the log file's lines in order, `into_lines` gives those that are left.

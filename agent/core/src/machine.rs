@@ -129,7 +129,8 @@ pub struct PodMachine {
     resizing: Option<Resizing>,
     room: Option<Room>,
     /// Why a running container is to be stopped, by id.
-    doomed: BTreeMap<String, String>,
+    /// A probe may give another grace than the pod does.
+    doomed: BTreeMap<String, (String, Option<i64>)>,
     ended: Option<Ended>,
     /// Seconds that containers have to end if the node needs what they hold.
     hurry: Option<i64>,
@@ -184,6 +185,22 @@ impl PodMachine {
             self.ended = Some(why);
             self.hurry = Some(grace_seconds);
         }
+    }
+
+    /// The clock was set back by so much: nothing is to wait the longer for that.
+    pub fn set_back(&mut self, by: SignedDuration) {
+        self.probes.values_mut().for_each(|(_, probe)| probe.set_back(by));
+        let of_images = self.images.values_mut().map(|image| &mut image.retry);
+        let retries = self.starts.values_mut().chain(self.resizes.values_mut()).chain(of_images);
+        retries.chain([&mut self.volumes, &mut self.sandbox]).for_each(|retry| retry.set_back(by));
+        for at in self.volumes_ready_at.iter_mut().chain(self.stop_deadlines.values_mut()) {
+            *at = at.checked_sub(by).unwrap_or(Timestamp::MIN);
+        }
+    }
+
+    /// Whether the pod was ended for good.
+    pub fn is_ended(&self) -> bool {
+        self.ended.is_some()
     }
 
     /// Whether anything is in flight.

@@ -91,6 +91,11 @@ impl ProbeState {
         self.settle(ok)
     }
 
+    /// The clock was set back by so much.
+    pub fn set_back(&mut self, by: SignedDuration) {
+        self.next = self.next.checked_sub(by).unwrap_or(Timestamp::MIN);
+    }
+
     fn settle(&mut self, ok: bool) -> Verdict {
         if self.kind == ProbeKind::Startup && ok {
             self.settled = true;

@@ -90,6 +90,11 @@ pub fn request(container: &Container, name: &str) -> Option<i64> {
     find(resources.requests.as_ref(), name).or_else(|| find(resources.limits.as_ref(), name))
 }
 
+/// What a pod's class of runtime takes of a resource, beside its containers.
+pub fn overhead(spec: &PodSpec, name: &str) -> i64 {
+    find(spec.overhead.as_ref(), name).unwrap_or(0)
+}
+
 /// A container's limit of `cpu` (millicores) or another resource (units).
 pub fn limit(container: &Container, name: &str) -> Option<i64> {
     find(container.resources.as_ref()?.limits.as_ref(), name)

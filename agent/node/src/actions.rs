@@ -5,8 +5,7 @@
 mod images;
 mod sandbox;
 
-use std::collections::BTreeMap;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -28,7 +27,8 @@ use crate::events::Recorder;
 use crate::features::{self, Users};
 use crate::groups::Groups;
 use crate::probes::{self, Probed};
-use crate::spec::{self, Made, NodeFacts};
+use crate::spec::{self, ImageUser, Made, NodeFacts};
+use crate::volumes::sub_paths;
 use crate::{rotation, volumes};
 
 /// What actions are carried out with; shared by all.
@@ -196,7 +196,8 @@ impl Hands {
         let mut env = env.map_err(|e| failure(CONFIG, &e))?;
         env.extend(equipment.env.clone());
         let paths = volumes::paths(&self.node.data_dir, pod);
-        let sub_paths = sub_paths(container, &paths, &env).map_err(|e| failure(CONFIG, &e))?;
+        let folder = sub_paths::folder(&self.node.data_dir, uid(pod));
+        let sub_paths = sub_paths::mount(&folder, container, &paths, &env).map_err(|e| failure(CONFIG, &e))?;
         let hosts_file = self.write_files(pod, &container.name, attempt, observed).map_err(|e| failure(CONFIG, &e))?;
         let image_id = self.image_for(container).await?;
         let refuse = |message| Failure { reason: CONFIG, message };
@@ -207,6 +208,7 @@ impl Hands {
         let made = Made {
             attempt,
             image_id: &image_id.id,
+            image_user: &image_id.user,
             env: &env,
             volumes: &paths,
             sub_paths: &sub_paths,
@@ -323,7 +325,7 @@ impl Hands {
         let request = cri::StopContainerRequest { container_id: id.to_owned(), timeout };
         let mut call = tonic::Request::new(request);
         call.set_timeout(Duration::from_secs(timeout.unsigned_abs()) + Duration::from_secs(60));
-        gone(self.cri.runtime().stop_container(call).await)
+        gone(self.cri.patient().runtime().stop_container(call).await)
     }
 
     /// Forgets a container that ended, and what it said: nobody can ask for it any more.
@@ -377,9 +379,18 @@ impl Hands {
         volumes::Mounter { client: &self.client, node, data_dir, drivers: &self.drivers, cri: &self.cri }
     }
 
+    /// Has drivers take back a pod's volumes, which they can't while parts of them are mounted.
+    async fn release_volumes(&self, uid: &str) -> Result<(), String> {
+        let folder = sub_paths::folder(&self.node.data_dir, uid);
+        if folder.exists() {
+            volumes::unmount_below(&folder).map_err(|error| error.to_string())?;
+        }
+        self.mounter().release(uid).await
+    }
+
     /// Removes what is left of a pod that went while no agent ran, once storage drivers have let go.
     pub(crate) async fn let_go(self: Arc<Self>, uid: String) {
-        while let Err(error) = self.mounter().release(&uid).await {
+        while let Err(error) = self.release_volumes(&uid).await {
             tracing::debug!(error, uid, "a storage driver hasn't let go of a volume yet");
             tokio::time::sleep(LET_GO_AGAIN).await;
         }
@@ -401,7 +412,7 @@ impl Hands {
 
     async fn clean_up(&self, pod: &Pod) -> Result<(), Failure> {
         let refuse = |message| Failure { reason: "CleanUp", message };
-        self.mounter().release(uid(pod)).await.map_err(refuse)?;
+        self.release_volumes(uid(pod)).await.map_err(refuse)?;
         self.claims.release(uid(pod)).await.map_err(refuse)?;
         self.devices.release(uid(pod));
         self.probed.forget(uid(pod));
@@ -445,26 +456,6 @@ fn gone<T>(result: Result<T, tonic::Status>) -> Result<(), Failure> {
     }
 }
 
-fn sub_paths(
-    container: &Container,
-    paths: &volumes::VolumePaths,
-    env: &BTreeMap<String, String>,
-) -> std::io::Result<BTreeMap<usize, PathBuf>> {
-    let mut found = BTreeMap::new();
-    for (index, mount) in container.volume_mounts.iter().flatten().enumerate() {
-        let Some(volume) = paths.get(&mount.name) else {
-            return Err(std::io::Error::other(format!("volume {:?} of a mount is not there", mount.name)));
-        };
-        let by_env = mount.sub_path_expr.as_deref().filter(|s| !s.is_empty());
-        let by_env = by_env.map(|text| agent_core::env::expand(text, |name| env.get(name).map(String::as_str)));
-        let sub = by_env.or_else(|| mount.sub_path.clone().filter(|s| !s.is_empty()));
-        if let Some(sub) = sub {
-            found.insert(index, volumes::sub_path(Path::new(volume), &sub)?);
-        }
-    }
-    Ok(found)
-}
-
 /// `runAsNonRoot`. Source: kubelet `verifyRunAsNonRoot`.
 fn refuse_root(pod: &Pod, container: &Container, image: &images::Image) -> Result<(), String> {
     let whole = pod.spec.as_ref().and_then(|s| s.security_context.as_ref());
@@ -476,7 +467,12 @@ fn refuse_root(pod: &Pod, container: &Container, image: &images::Image) -> Resul
     match own.and_then(|c| c.run_as_user).or(whole.and_then(|c| c.run_as_user)) {
         Some(0) => Err("container's runAsUser breaks non-root policy".to_owned()),
         Some(_) => Ok(()),
-        None if image.runs_as_root => Err("container has runAsNonRoot and image will run as root".to_owned()),
-        None => Ok(()),
+        None => match &image.user {
+            ImageUser::Number(0) => Err("container has runAsNonRoot and image will run as root".to_owned()),
+            ImageUser::Number(_) => Ok(()),
+            ImageUser::Name(name) => Err(format!(
+                "container has runAsNonRoot and image has non-numeric user ({name}), cannot verify user is non-root"
+            )),
+        },
     }
 }

@@ -46,6 +46,12 @@ pub struct Config {
     pub shutdown_grace: Option<Grace>,
     /// What the node is given when it registers.
     pub registration: Registration,
+    /// Settings of the kernel that pods may change beside the safe ones; each may end in `*`.
+    pub unsafe_sysctls: Vec<String>,
+    /// Who makes the runtime's groups, unless it says so itself.
+    pub group_driver: crate::groups::Driver,
+    /// Whether the pod network is this agent's to set up; not beside a CNI plugin that sees to all of it.
+    pub owns_network: bool,
 }
 
 /// How much of a container's log is kept. Source: kubelet `containerLogMaxSize`, `containerLogMaxFiles`.

@@ -7,6 +7,7 @@
 //! Source: `k8s.io/cri-api` `api.proto`; label names as kubelet's.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
+use std::io::{Read as _, Seek as _, SeekFrom};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -21,6 +22,8 @@ use tokio::net::UnixStream;
 use tokio::sync::Mutex;
 use tonic::transport::{Channel, Endpoint, Uri};
 
+use crate::groups::Driver;
+
 pub(crate) const POD_NAME: &str = "io.kubernetes.pod.name";
 pub(crate) const POD_NAMESPACE: &str = "io.kubernetes.pod.namespace";
 pub(crate) const POD_UID: &str = "io.kubernetes.pod.uid";
@@ -31,11 +34,15 @@ pub(crate) const IMAGE: &str = "io.keelson.container.image";
 pub(crate) const RESOURCES: &str = "io.keelson.container.resources";
 /// Where a container's termination message is, on the node.
 pub(crate) const MESSAGE_FILE: &str = "io.keelson.container.message-file";
+/// The container's `terminationMessagePolicy`.
+pub(crate) const MESSAGE_POLICY: &str = "io.kubernetes.container.terminationMessagePolicy";
 
 /// Calls that wait for the runtime alone; pulls and stops take their own time.
-const CALL_MAX: Duration = Duration::from_secs(120);
+pub(crate) const CALL_MAX: Duration = Duration::from_secs(120);
 /// Bytes of a termination message that are shown.
 const MESSAGE_BYTES_MAX: u64 = 4096;
+/// Bytes at a log's end in which its last words are looked for: more than two of its longest lines.
+const LOG_END_BYTES: u64 = 64 << 10;
 /// Bytes of one answer: a list of all containers of a large node.
 const ANSWER_BYTES_MAX: usize = 64 << 20;
 
@@ -88,6 +95,8 @@ struct Details {
 pub(crate) struct Cri {
     socket: Arc<Path>,
     channel: Channel,
+    /// For calls that say themselves how long they may take.
+    patient: Channel,
     details: Arc<Mutex<Details>>,
 }
 
@@ -108,7 +117,35 @@ impl Cri {
     pub(crate) async fn connect(socket: &Path) -> Result<Self, CriError> {
         let unreachable = |source| CriError::Unreachable { socket: socket.to_path_buf(), source };
         UnixStream::connect(socket).await.map_err(unreachable)?;
-        Ok(Self { socket: socket.into(), channel: channel(socket, Some(CALL_MAX)), details: Arc::default() })
+        Ok(Self {
+            socket: socket.into(),
+            channel: channel(socket, Some(CALL_MAX)),
+            patient: channel(socket, None),
+            details: Arc::default(),
+        })
+    }
+
+    /// The same for pulls, stops and commands, which may take longer than other calls.
+    pub(crate) fn patient(&self) -> Self {
+        Self { channel: self.patient.clone(), ..self.clone() }
+    }
+
+    /// Who makes the runtime's groups, if it says. Source: KEP-4033.
+    pub(crate) async fn group_driver(&self) -> Result<Option<Driver>, CriError> {
+        let said = match self.runtime().runtime_config(cri::RuntimeConfigRequest {}).await {
+            Err(status) if status.code() == tonic::Code::Unimplemented => return Ok(None),
+            answer => answer?.into_inner().linux,
+        };
+        Ok(said.map(|linux| match linux.cgroup_driver() {
+            cri::CgroupDriver::Systemd => Driver::Systemd,
+            cri::CgroupDriver::Cgroupfs => Driver::Cgroupfs,
+        }))
+    }
+
+    /// Whether it can leave out the groups that an image gives its user.
+    pub(crate) async fn has_strict_groups(&self) -> Result<bool, CriError> {
+        let status = self.runtime().status(cri::StatusRequest { verbose: false }).await?.into_inner();
+        Ok(status.features.is_some_and(|features| features.supplemental_groups_policy))
     }
 
     /// Where the runtime listens.
@@ -264,7 +301,11 @@ fn describe(listed: &cri::Container, status: &cri::ContainerStatus) -> Container
     let image = named.or_else(|| status.image.as_ref().map(|i| i.image.clone())).unwrap_or_default();
     let ended = state == ContainerState::Exited;
     let written = status.annotations.get(MESSAGE_FILE).filter(|_| ended).map(|f| termination_message(Path::new(f)));
-    let message = written.filter(|m| !m.is_empty()).unwrap_or_else(|| status.message.clone());
+    let falls_back = status.annotations.get(MESSAGE_POLICY).is_some_and(|policy| policy == "FallbackToLogsOnError");
+    let logged =
+        || (falls_back && ended && status.exit_code != 0).then(|| last_words(Path::new(&status.log_path)).ok())?;
+    let said = |message: &String| !message.is_empty();
+    let message = written.filter(said).or_else(logged).filter(said).unwrap_or_else(|| status.message.clone());
     Container {
         id: listed.id.clone(),
         sandbox_id: listed.pod_sandbox_id.clone(),
@@ -284,13 +325,20 @@ fn describe(listed: &cri::Container, status: &cri::ContainerStatus) -> Container
 }
 
 fn termination_message(file: &Path) -> String {
-    use std::io::Read as _;
     let mut bytes = Vec::new();
     // A container that wrote nothing has no message.
     if let Ok(file) = std::fs::File::open(file) {
         let _ = file.take(MESSAGE_BYTES_MAX).read_to_end(&mut bytes);
     }
     String::from_utf8_lossy(&bytes).into_owned()
+}
+
+fn last_words(log: &Path) -> std::io::Result<String> {
+    let (mut file, mut end) = (std::fs::File::open(log)?, Vec::new());
+    let from = file.seek(SeekFrom::Start(file.metadata()?.len().saturating_sub(LOG_END_BYTES)))?;
+    file.take(LOG_END_BYTES).read_to_end(&mut end)?;
+    // The first line may lack its beginning.
+    Ok(agent_core::logs::last_words(end.split(|byte| *byte == b'\n').skip(usize::from(from > 0))))
 }
 
 /// CRI counts nanoseconds; 0 is "not yet".

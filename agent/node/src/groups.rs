@@ -16,20 +16,44 @@ const ALL: &str = "keelson";
 /// How long the kernel may take to end processes that were killed.
 const END_MAX: Duration = Duration::from_secs(2);
 
-/// The groups below a folder, which is another in tests.
-#[derive(Debug, Clone)]
-pub(crate) struct Groups(PathBuf);
+/// Who makes groups: the agent must do as its runtime does.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub enum Driver {
+    /// Whoever needs one, by the kernel's files.
+    #[default]
+    Cgroupfs,
+    /// systemd, which would undo what others write there. It is CRI-O's usual one.
+    Systemd,
+}
 
-impl Default for Groups {
-    fn default() -> Self {
-        Self(ROOT.into())
+impl Driver {
+    /// A pod's group, as the runtime is told it.
+    pub(crate) fn of_pod(self, uid: &str) -> String {
+        match self {
+            Self::Cgroupfs => format!("/{ALL}/pod{uid}"),
+            Self::Systemd => format!("/{ALL}.slice/{}", slice(uid)),
+        }
     }
 }
 
-/// A pod's group, as the runtime is told it.
-pub(crate) fn of_pod(uid: &str) -> String {
-    format!("/{ALL}/pod{uid}")
+/// In a slice's name each hyphen is a step down.
+fn slice(uid: &str) -> String {
+    format!("{ALL}-pod{}.slice", uid.replace('-', "_"))
 }
+
+fn systemctl(verb: &str, slice: &str, properties: &[String]) -> io::Result<()> {
+    let told = std::process::Command::new("systemctl").args([verb, "--runtime", slice]).args(properties).output()?;
+    let why = String::from_utf8_lossy(&told.stderr);
+    if told.status.success() {
+        Ok(())
+    } else {
+        Err(io::Error::other(format!("systemctl {verb} {slice}: {}", why.trim())))
+    }
+}
+
+/// The groups below a folder, which is another in tests.
+#[derive(Debug, Clone)]
+pub(crate) struct Groups(PathBuf, Driver);
 
 fn write(path: &Path, text: &str) -> io::Result<()> {
     std::fs::write(path, text)
@@ -49,6 +73,10 @@ fn remove(group: &Path) -> io::Result<()> {
 }
 
 impl Groups {
+    pub(crate) fn new(driver: Driver) -> Self {
+        Self(ROOT.into(), driver)
+    }
+
     /// Whether all controllers have one tree (version 2).
     fn is_unified(&self) -> bool {
         self.0.join("cgroup.controllers").exists()
@@ -92,7 +120,10 @@ impl Groups {
     /// # Errors
     /// What the kernel refuses, such as less memory than they have.
     pub(crate) fn set_all(&self, share: &Share) -> io::Result<()> {
-        self.set(ALL, share)
+        match self.1 {
+            Driver::Cgroupfs => self.set(ALL, share),
+            Driver::Systemd => systemctl("set-property", &format!("{ALL}.slice"), &share.of_slice()),
+        }
     }
 
     /// What a pod may have.
@@ -100,7 +131,10 @@ impl Groups {
     /// # Errors
     /// What the kernel refuses.
     pub(crate) fn set_pod(&self, uid: &str, share: &Share) -> io::Result<()> {
-        self.set(of_pod(uid).trim_start_matches('/'), share)
+        match self.1 {
+            Driver::Cgroupfs => self.set(self.1.of_pod(uid).trim_start_matches('/'), share),
+            Driver::Systemd => systemctl("set-property", &slice(uid), &share.of_slice()),
+        }
     }
 
     /// Removes a pod's group. Processes in it that were killed a moment ago are waited for.
@@ -108,9 +142,12 @@ impl Groups {
     /// # Errors
     /// That a process is still in it.
     pub(crate) fn remove_pod(&self, uid: &str) -> io::Result<()> {
+        if self.1 == Driver::Systemd {
+            return systemctl("stop", &slice(uid), &[]).and_then(|()| systemctl("revert", &slice(uid), &[]));
+        }
         let begun = Instant::now();
         for tree in self.trees() {
-            let group = tree.join(of_pod(uid).trim_start_matches('/'));
+            let group = tree.join(self.1.of_pod(uid).trim_start_matches('/'));
             while let Err(error) = remove(&group) {
                 if begun.elapsed() > END_MAX {
                     return Err(io::Error::new(error.kind(), format!("removing {}: {error}", group.display())));
@@ -150,7 +187,7 @@ mod tests {
     #[test]
     fn either_version_is_told_what_pods_may_have() {
         let dir = tempfile::tempdir().expect("a folder");
-        let (groups, at) = (Groups(dir.path().into()), |path: &str| dir.path().join(path));
+        let (groups, at) = (Groups(dir.path().into(), Driver::Cgroupfs), |path: &str| dir.path().join(path));
         let read = |path: &str| std::fs::read_to_string(at(path)).expect(path);
         for tree in ["cpu", "memory", "systemd"] {
             std::fs::create_dir(at(tree)).expect("made");
@@ -171,7 +208,7 @@ mod tests {
     #[test]
     fn a_pods_group_goes_with_all_in_it() {
         let dir = tempfile::tempdir().expect("a folder");
-        let groups = Groups(dir.path().into());
+        let groups = Groups(dir.path().into(), Driver::Cgroupfs);
         for group in ["cpu/keelson/podu/container", "cpu/keelson/podw", "pids/keelson/podu", "pids/keelson/podv/c"] {
             std::fs::create_dir_all(dir.path().join(group)).expect("made");
         }

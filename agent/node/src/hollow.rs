@@ -14,9 +14,10 @@ use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Pod, PodStatus};
 use kube::api::{Patch, PatchParams};
 use kube::runtime::watcher::{self, Event, watcher};
-use kube::{Api, Client};
+use kube::{Api, Client, Resource as _};
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
+use tokio::time::MissedTickBehavior;
 use tokio_util::sync::CancellationToken;
 
 use crate::actions;
@@ -26,6 +27,9 @@ use crate::node::{self, Described, Health, Kept};
 
 /// Writes on their way at once.
 const WRITES_MAX: usize = 64;
+/// Attempts at a write, and by how much the pause between them grows: a quarter of an hour in all.
+const ATTEMPTS_MAX: u32 = 60;
+const AGAIN: Duration = Duration::from_millis(500);
 /// Addresses of hollow pods: shared address space (RFC 6598), which nothing routes.
 const POD_ADDRESSES: (Ipv4Addr, u32) = (Ipv4Addr::new(100, 64, 0, 1), (1 << 22) - 2);
 
@@ -54,34 +58,43 @@ pub(crate) async fn run(client: Client, count: u32, config: &Config, machine: Ma
     tokio::join!(keep_nodes(client.clone(), nodes, shutdown.clone()), keep_pods(client, names, address, shutdown),);
 }
 
-/// Registers the nodes, then keeps their leases and statuses, spread over the interval.
+/// Keeps each node by itself, as its own agent would: none waits for its heartbeat until the others have had theirs.
 async fn keep_nodes(client: Client, nodes: Vec<Described>, shutdown: CancellationToken) {
-    let mut kept = Vec::with_capacity(nodes.len());
-    for described in nodes {
-        let Some(node) = Kept::register(&client, described, Health::default(), &shutdown).await else { return };
+    let apart = node::RENEW_EVERY / u32::try_from(nodes.len().max(1)).unwrap_or(u32::MAX);
+    let register = |described| async {
+        let node = Kept::register(&client, described, Health::default(), &shutdown).await?;
         node.renew(&client).await;
-        kept.push(node);
+        Some(node)
+    };
+    let mut registered = futures::stream::iter(nodes).map(register).buffer_unordered(WRITES_MAX);
+    let (mut heartbeats, mut turn) = (JoinSet::new(), tokio::time::Instant::now());
+    while let Some(node) = registered.next().await {
+        let Some(node) = node else { return };
+        turn += apart;
+        heartbeats.spawn(beat(client.clone(), node, turn));
     }
-    if kept.is_empty() {
-        return;
+    if !heartbeats.is_empty() {
+        tracing::info!(nodes = heartbeats.len(), "hollow nodes are registered");
+        shutdown.cancelled().await;
     }
-    tracing::info!(nodes = kept.len(), "hollow nodes are registered");
-    let mut turns = tokio::time::interval(node::RENEW_EVERY / u32::try_from(kept.len()).unwrap_or(u32::MAX));
+}
+
+/// Keeps the node's lease and status, from `first` on.
+async fn beat(client: Client, mut node: Kept, first: tokio::time::Instant) {
+    let mut turns = tokio::time::interval_at(first, node::RENEW_EVERY);
+    // So the nodes stay spread over the interval when the API has been away.
+    turns.set_missed_tick_behavior(MissedTickBehavior::Skip);
     loop {
-        for node in &mut kept {
-            tokio::select! {
-                () = shutdown.cancelled() => return,
-                _ = turns.tick() => {}
-            }
-            node.renew(&client).await;
-            node.report(&client, Health::default()).await;
-        }
+        turns.tick().await;
+        node.renew(&client).await;
+        node.report(&client, Health::default()).await;
     }
 }
 
 struct Pods {
     names: BTreeSet<String>,
     address: IpAddr,
+    /// The pods whose moment is waited for, by uid.
     known: BTreeMap<String, Pod>,
     /// When to look at a pod again.
     due: BTreeSet<(Timestamp, String)>,
@@ -151,20 +164,17 @@ impl Pods {
         let uid = pod.metadata.uid.clone().unwrap_or_default();
         let ip = self.pod_ip(&pod);
         let step = hollow::step(&pod, Timestamp::now(), &self.address.to_string(), &ip);
-        let write = match step {
-            Step::Publish(status) => Some(Write::Status(Box::new(pod.clone()), status)),
-            Step::Delete => Some(Write::Delete(Box::new(pod.clone()))),
+        self.known.remove(&uid);
+        match step {
+            Step::Publish(status) => Some(Write::Status(Box::new(pod), status)),
+            Step::Delete => Some(Write::Delete(Box::new(pod))),
             Step::WaitUntil(at) => {
                 self.due.insert((at, uid.clone()));
+                self.known.insert(uid, pod);
                 None
             }
             Step::Rest => None,
-        };
-        // Only what is waited for needs to be known later.
-        if matches!(write, None | Some(Write::Status(..))) && self.due.iter().any(|(_, u)| *u == uid) {
-            self.known.insert(uid, pod);
         }
-        write
     }
 
     fn pod_ip(&mut self, pod: &Pod) -> String {
@@ -194,20 +204,30 @@ impl Pods {
     }
 }
 
+/// Tries [`ATTEMPTS_MAX`] times: a pod that isn't written doesn't change, so the watch won't bring it up again.
 async fn carry_out(client: &Client, write: Write) {
-    let result = match &write {
-        Write::Delete(pod) => actions::delete(client, pod).await,
-        Write::Status(pod, status) => {
-            let api = Api::<Pod>::namespaced(client.clone(), pod.metadata.namespace.as_deref().unwrap_or_default());
-            let patch = serde_json::json!({"metadata": {"uid": pod.metadata.uid}, "status": status});
-            let name = pod.metadata.name.as_deref().unwrap_or_default();
-            match api.patch_status(name, &PatchParams::default(), &Patch::Merge(patch)).await {
-                Err(kube::Error::Api(status)) if status.code == 404 || status.code == 409 => Ok(()),
-                result => result.map(|_| ()),
-            }
+    for attempt in 1..=ATTEMPTS_MAX {
+        let written = match &write {
+            Write::Delete(pod) => actions::delete(client, pod).await,
+            Write::Status(pod, status) => publish(client, pod, status).await,
+        };
+        let Err(error) = written else { return };
+        tracing::warn!(%error, attempt, "a hollow pod was not written");
+        if matches!(&error, kube::Error::Api(status) if status.code < 500 && status.code != 429) {
+            return;
         }
-    };
-    if let Err(error) = result {
-        tracing::warn!(%error, "a hollow pod was not written");
+        tokio::time::sleep(AGAIN * attempt).await;
+    }
+}
+
+async fn publish(client: &Client, pod: &Pod, status: &PodStatus) -> Result<(), kube::Error> {
+    let pods = kube::core::Request::new(Pod::url_path(&(), pod.metadata.namespace.as_deref()));
+    let patch = Patch::Merge(serde_json::json!({"metadata": {"uid": pod.metadata.uid}, "status": status}));
+    let name = pod.metadata.name.as_deref().unwrap_or_default();
+    let request = pods.patch_subresource("status", name, &PatchParams::default(), &patch);
+    // The answer isn't decoded: the watch brings the same.
+    match client.request_text(request.map_err(kube::Error::BuildRequest)?).await {
+        Err(kube::Error::Api(status)) if status.code == 404 || status.code == 409 => Ok(()),
+        result => result.map(drop),
     }
 }

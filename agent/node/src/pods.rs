@@ -15,6 +15,7 @@
 
 mod files;
 mod perform;
+mod publish;
 mod sources;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -23,14 +24,12 @@ use std::time::{Duration, Instant};
 
 use agent_core::eviction::{Pressure, admit};
 use agent_core::machine::{PodMachine, Room, Share, asked_for, is_asked, skeleton};
-use agent_core::manifest;
 use agent_core::node_shutdown::{self, Grace};
 use agent_core::runtime::{Action, Container, ContainerState, ObservedPod, Outcome};
-use agent_core::status::{Ended, newest_version};
-use jiff::Timestamp;
+use agent_core::status::Ended;
+use agent_core::{admission, manifest};
+use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::{Pod, PodStatus};
-use kube::api::{Patch, PatchParams};
-use kube::{Api, Client};
 use tokio::sync::{Semaphore, mpsc, oneshot, watch};
 use tokio_util::sync::CancellationToken;
 
@@ -48,10 +47,6 @@ const ACTIONS_MAX: usize = 256;
 /// Seconds for containers to end if the node can wait a little, and if it can't. Source: kubelet `immediateEvictionGracePeriodSeconds`.
 const SOFT_GRACE_SECONDS: i64 = 30;
 const HARD_GRACE_SECONDS: i64 = 1;
-/// Pause before a status that could not be written is tried again.
-const PUBLISH_AGAIN: Duration = Duration::from_secs(1);
-/// Pause after a status was written, for each container that it tells of: everybody who watches pods reads all of them.
-const PUBLISH_PAUSE: Duration = Duration::from_millis(1);
 /// A pod whose step took some time waits for as many times that before the next, so that most of the owner's are others'.
 const STEP_PAUSE: u32 = 4;
 /// What a step may take without one: of most pods it takes a tenth of it.
@@ -133,6 +128,8 @@ struct Owner {
     files: Vec<Pod>,
     /// What is left of pods that neither the API nor the runtime has was removed, once: later there is none (O3).
     swept: bool,
+    /// When it last looked at the clocks: by the one that nobody sets, and by the other.
+    clocks: (Instant, Timestamp),
 }
 
 /// Looks after the node's pods until `shutdown`; what runs goes on running.
@@ -162,6 +159,7 @@ pub(crate) async fn run(
         listed: false,
         files: Vec::new(),
         swept: false,
+        clocks: (Instant::now(), Timestamp::now()),
     };
     let (folder, node) = (owner.hands.node.manifests.clone(), owner.hands.node.name.clone());
     if let Some(folder) = folder {
@@ -177,6 +175,7 @@ pub(crate) async fn run(
             _ = inbox.recv_many(&mut news, INBOX_MAX) => news.drain(..).for_each(|told| owner.handle(told)),
             () = tokio::time::sleep(wake) => {}
         }
+        owner.follow_clock();
         owner.step_due();
     }
 }
@@ -218,7 +217,9 @@ impl Owner {
         }
     }
 
-    fn handle_wanted(&mut self, pod: Pod) {
+    fn handle_wanted(&mut self, mut pod: Pod) {
+        // Decoded, they take more memory than all the rest.
+        pod.metadata.managed_fields = None;
         let Some(uid) = pod.metadata.uid.clone() else { return };
         if let Some(of) = manifest::mirrored(&pod).map(str::to_owned) {
             return self.handle_mirror(&of, pod);
@@ -246,7 +247,19 @@ impl Owner {
         if *self.going.borrow() {
             return Some(node_shutdown::refused());
         }
-        admit(pod, &self.lacking.borrow()).err().map(|why| Ended::evicted(format!("Pod was rejected: {why}")))
+        if let Err(why) = admit(pod, &self.lacking.borrow()) {
+            return Some(Ended::evicted(format!("Pod was rejected: {why}")));
+        }
+        // One that an agent has begun with has its room.
+        let spec =
+            pod.spec.as_ref().filter(|_| pod.status.as_ref().is_none_or(|status| status.start_time.is_none()))?;
+        let staying =
+            self.pods.values().filter(|entry| !entry.removed && !is_over(&entry.pod) && !entry.machine.is_ended());
+        let others: Vec<_> = staying.filter_map(|entry| entry.pod.spec.as_ref()).collect();
+        let node = &self.hands.node;
+        admission::allows(spec, &node.unsafe_sysctls)
+            .and_then(|()| admission::fits(spec, &others, node.allocatable))
+            .err()
     }
 
     fn insert(&mut self, uid: &str, pod: Arc<Pod>, removed: bool) {
@@ -423,28 +436,6 @@ impl Owner {
         Room { cpu: share("cpu", node.allocatable.milli_cpus), memory: share("memory", node.allocatable.memory) }
     }
 
-    /// O2.
-    fn publish(&mut self, uid: &str) {
-        let Some(entry) = self.pods.get_mut(uid) else { return };
-        if entry.publishing || entry.removed || entry.status.is_none() || entry.status == entry.published {
-            return;
-        }
-        let shown = entry.mirror.as_ref().map_or(Some(&entry.pod), |mirror| mirror.object.as_ref());
-        let (Some(pod), Some(status)) = (shown.cloned(), entry.status.clone()) else { return };
-        entry.publishing = true;
-        entry.published.clone_from(&entry.status);
-        let (client, inbox) = (self.hands.client.clone(), self.inbox.clone());
-        let (uid, known) = (uid.to_owned(), newest_version(&pod, entry.version.as_deref()));
-        tokio::spawn(async move {
-            let written = write_status(&client, &pod, known.as_deref(), &status).await;
-            let told_of = status.container_statuses.map_or(0, |all| u32::try_from(all.len()).unwrap_or(u32::MAX));
-            tokio::time::sleep(if written.is_some() { PUBLISH_PAUSE * told_of } else { PUBLISH_AGAIN }).await;
-            let (written, version) = (written.is_some(), written.flatten());
-            // The owner only goes at shutdown.
-            let _ = inbox.send(Told::Published { uid, written, version }).await;
-        });
-    }
-
     fn next_wake(&self) -> Duration {
         let soonest = self.pods.values().filter_map(|e| e.wake_at).min();
         let wait = soonest.map(|at| at.duration_since(Timestamp::now()));
@@ -457,6 +448,16 @@ impl Owner {
             .iter()
             .map(|uid| rest(uid).map_or(Duration::ZERO, |at| at.saturating_duration_since(Instant::now())));
         rest.fold(wait, Duration::min)
+    }
+
+    /// Tells the pods if the clock was set back: their probes would wait for it to catch up.
+    fn follow_clock(&mut self) {
+        let (steady, settable) = std::mem::replace(&mut self.clocks, (Instant::now(), Timestamp::now()));
+        let lost = settable.checked_add(self.clocks.0 - steady).map(|expected| expected.duration_since(self.clocks.1));
+        if let Some(by) = lost.ok().filter(|by| *by > SignedDuration::from_secs(1)) {
+            self.pods.values_mut().for_each(|entry| entry.machine.set_back(by));
+            self.changed.extend(self.pods.keys().cloned());
+        }
     }
 
     /// Steps the pods about which there is news, and those whose time has come.
@@ -482,22 +483,4 @@ fn is_over(pod: &Pod) -> bool {
 
 fn is_running(container: &Container) -> bool {
     container.state == ContainerState::Running
-}
-
-/// Writes a pod's status over the version that is known; returns the one that it makes, if any. `None`: it should be tried
-/// again, once more is known.
-async fn write_status(client: &Client, pod: &Pod, known: Option<&str>, status: &PodStatus) -> Option<Option<String>> {
-    let meta = &pod.metadata;
-    let api = Api::<Pod>::namespaced(client.clone(), meta.namespace.as_deref().unwrap_or_default());
-    // The UID keeps it from going to a later pod of the same name.
-    let patch = serde_json::json!({"metadata": {"uid": meta.uid, "resourceVersion": known}, "status": status});
-    let name = meta.name.as_deref().unwrap_or_default();
-    match api.patch_status(name, &PatchParams::default(), &Patch::Merge(patch)).await {
-        Ok(written) => Some(written.metadata.resource_version),
-        Err(kube::Error::Api(status)) if status.code == 404 => Some(None),
-        Err(error) => {
-            tracing::debug!(%error, pod = name, "a status was not written");
-            None
-        }
-    }
 }

@@ -79,8 +79,12 @@ pub(crate) async fn run(cri: &Cri, container: &Container, id: &str, kind: ProbeK
 /// Runs a command in the container; its exit code 0 is success.
 pub(crate) async fn exec(cri: &Cri, id: &str, command: &[String], most: Duration) -> Result<(), String> {
     let timeout = i64::try_from(most.as_secs()).unwrap_or(i64::MAX);
-    let request = cri::ExecSyncRequest { container_id: id.to_owned(), cmd: command.to_vec(), timeout };
-    let answer = cri.runtime().exec_sync(request).await.map_err(|status| status.message().to_owned())?.into_inner();
+    let mut request =
+        tonic::Request::new(cri::ExecSyncRequest { container_id: id.to_owned(), cmd: command.to_vec(), timeout });
+    // The runtime ends the command in time, unless it hangs itself.
+    request.set_timeout(most.min(Duration::from_secs(u32::MAX.into())) + crate::cri::CALL_MAX);
+    let answer =
+        cri.patient().runtime().exec_sync(request).await.map_err(|status| status.message().to_owned())?.into_inner();
     if answer.exit_code == 0 {
         return Ok(());
     }

@@ -118,7 +118,9 @@ async fn run_node(
     machine: machine::Machine,
     shutdown: CancellationToken,
 ) -> Result<(), RunError> {
-    network::set_up(&config.pod_networks, &config.cluster_networks).await?;
+    if config.owns_network {
+        network::set_up(&config.pod_networks, &config.cluster_networks).await?;
+    }
     let addresses: Vec<IpAddr> = [config.address].into_iter().chain(config.second_address).collect();
     let (probed, drivers) = (Probed::default(), Arc::new(Drivers::default()));
     let shared = Shared {
@@ -132,7 +134,9 @@ async fn run_node(
     };
     server::start(serving, addresses.iter().any(IpAddr::is_ipv6), shared).await?;
     let (runtime, version) = cri.version().await.map_err(|e| RunError::Runtime(e.to_string()))?;
-    tracing::info!(runtime, version, node = name, "the container runtime answers");
+    let said = cri.group_driver().await.map_err(|e| RunError::Runtime(e.to_string()))?;
+    let group_driver = said.unwrap_or(config.group_driver);
+    tracing::info!(runtime, version, ?group_driver, node = name, "the container runtime answers");
     let capacity = machine.amounts();
     let kept_free = eviction::kept_free(&config.evictions.thresholds, capacity);
     let allocatable = capacity.without(&[config.reserved, kept_free, machine.set_apart()]);
@@ -148,8 +152,10 @@ async fn run_node(
         allocatable,
         huge_pages: machine.huge_pages.clone(),
         processes_max: config.sharing.processes_max,
+        unsafe_sysctls: config.unsafe_sysctls.clone(),
+        group_driver,
     };
-    let groups = Groups::default();
+    let groups = Groups::new(group_driver);
     if let Err(error) = groups.set_all(&Share::of_all(capacity.without(&[config.reserved]))) {
         tracing::warn!(%error, "pods can take what is reserved for others");
     }

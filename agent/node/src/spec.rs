@@ -5,6 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::path::{Path, PathBuf};
 
+use agent_core::admission::{host_ports, sysctl_name};
 use agent_core::amounts::Amounts;
 use agent_core::dns::Resolver;
 use agent_core::env::expand;
@@ -13,19 +14,21 @@ use agent_core::resources;
 use agent_core::users::Range;
 use k8s_cri::v1 as cri;
 use k8s_openapi::api::core::v1::{
-    AppArmorProfile, Capabilities, Container, ContainerPort, Pod, PodSecurityContext, PodSpec, SeccompProfile,
-    SecurityContext, VolumeDevice,
+    AppArmorProfile, Capabilities, Container, ContainerPort, Pod, PodSecurityContext, PodSpec, SELinuxOptions,
+    SeccompProfile, SecurityContext, VolumeDevice,
 };
 
-use crate::cri::{CONTAINER_NAME, IMAGE, MESSAGE_FILE, POD_NAME, POD_NAMESPACE, POD_UID, RESOURCES};
+use crate::cri::{CONTAINER_NAME, IMAGE, MESSAGE_FILE, MESSAGE_POLICY, POD_NAME, POD_NAMESPACE, POD_UID, RESOURCES};
 use crate::devices::Equipment;
 use crate::features::mapping;
-use crate::groups;
+use crate::groups::Driver;
 use crate::volumes::{VolumePaths, is_read_only};
 
 /// Paths of `/proc` and `/sys` that containers don't see, and see read-only.
 /// Source: kubelet's `defaultMaskedPaths`, `defaultReadonlyPaths`.
-const MASKED: [&str; 10] = [
+const MASKED: [&str; 12] = [
+    "/proc/interrupts",
+    "/sys/devices/virtual/powercap",
     "/proc/asound",
     "/proc/acpi",
     "/proc/kcore",
@@ -59,6 +62,8 @@ pub(crate) struct NodeFacts {
     pub(crate) huge_pages: Vec<HugePages>,
     /// Processes and threads that one may have; `None`: as many as the machine can.
     pub(crate) processes_max: Option<i64>,
+    pub(crate) unsafe_sysctls: Vec<String>,
+    pub(crate) group_driver: Driver,
 }
 
 /// Folder of a pod's logs.
@@ -128,8 +133,8 @@ pub(crate) fn sandbox(pod: &Pod, place: Place, node: &NodeFacts) -> cri::PodSand
         labels,
         annotations: pod.metadata.annotations.clone().unwrap_or_default().into_iter().collect(),
         linux: Some(cri::LinuxPodSandboxConfig {
-            cgroup_parent: groups::of_pod(uid),
-            security_context: Some(sandbox_security(spec, place.users)),
+            cgroup_parent: node.group_driver.of_pod(uid),
+            security_context: Some(sandbox_security(spec, place.users, node)),
             sysctls: sysctls(spec),
             ..Default::default()
         }),
@@ -139,13 +144,11 @@ pub(crate) fn sandbox(pod: &Pod, place: Place, node: &NodeFacts) -> cri::PodSand
 
 fn sysctls(spec: &PodSpec) -> HashMap<String, String> {
     let asked = spec.security_context.iter().flat_map(|c| c.sysctls.iter().flatten());
-    asked.map(|s| (s.name.clone(), s.value.clone())).collect()
+    asked.map(|s| (sysctl_name(&s.name), s.value.clone())).collect()
 }
 
 /// The ports of the node that lead to the pod's.
 fn ports(spec: &PodSpec) -> Vec<cri::PortMapping> {
-    let sidecars = spec.init_containers.iter().flatten().filter(|one| one.restart_policy.as_deref() == Some("Always"));
-    let ports = spec.containers.iter().chain(sidecars).flat_map(|one| one.ports.iter().flatten());
     let mapping = |port: &ContainerPort| cri::PortMapping {
         protocol: match port.protocol.as_deref() {
             Some("UDP") => cri::Protocol::Udp as i32,
@@ -157,7 +160,7 @@ fn ports(spec: &PodSpec) -> Vec<cri::PortMapping> {
         host_ip: port.host_ip.clone().unwrap_or_default(),
     };
     // On the node's own network they are the same.
-    ports.filter(|port| port.host_port.is_some() && !host_network(spec)).map(mapping).collect()
+    host_ports(spec).filter(|_| !host_network(spec)).map(mapping).collect()
 }
 
 fn namespaces(spec: &PodSpec, users: Option<Range>) -> cri::NamespaceOption {
@@ -192,7 +195,7 @@ fn int(value: Option<i64>) -> Option<cri::Int64Value> {
     value.map(|value| cri::Int64Value { value })
 }
 
-fn sandbox_security(spec: &PodSpec, users: Option<Range>) -> cri::LinuxSandboxSecurityContext {
+fn sandbox_security(spec: &PodSpec, users: Option<Range>, node: &NodeFacts) -> cri::LinuxSandboxSecurityContext {
     let context = spec.security_context.clone().unwrap_or_default();
     let containers = spec.containers.iter().chain(spec.init_containers.iter().flatten());
     let privileged = containers.filter_map(|c| c.security_context.as_ref()).any(|c| c.privileged == Some(true));
@@ -202,7 +205,8 @@ fn sandbox_security(spec: &PodSpec, users: Option<Range>) -> cri::LinuxSandboxSe
         run_as_group: int(context.run_as_group.filter(|_| context.run_as_user.is_some())),
         supplemental_groups: groups(&context),
         privileged,
-        seccomp: Some(profile(context.seccomp_profile.as_ref())),
+        seccomp: Some(profile(context.seccomp_profile.as_ref(), node)),
+        selinux_options: context.se_linux_options.clone().map(label),
         ..Default::default()
     }
 }
@@ -211,14 +215,35 @@ fn groups(context: &PodSecurityContext) -> Vec<i64> {
     context.fs_group.into_iter().chain(context.supplemental_groups.clone().unwrap_or_default()).collect()
 }
 
-fn profile(asked: Option<&SeccompProfile>) -> cri::SecurityProfile {
+/// Whether a pod's users are in no groups but those that it names.
+pub(crate) fn has_strict_groups(spec: &PodSpec) -> bool {
+    spec.security_context.as_ref().is_some_and(|whole| whole.supplemental_groups_policy.as_deref() == Some("Strict"))
+}
+
+fn label(SELinuxOptions { user, role, type_, level }: SELinuxOptions) -> cri::SeLinuxOption {
+    let [user, role, r#type, level] = [user, role, type_, level].map(Option::unwrap_or_default);
+    cri::SeLinuxOption { user, role, r#type, level }
+}
+
+/// A node's own profiles lie in `seccomp` in its data folder.
+fn profile(asked: Option<&SeccompProfile>, node: &NodeFacts) -> cri::SecurityProfile {
     use cri::security_profile::ProfileType;
     let (kind, localhost_ref) = match asked {
         Some(p) if p.type_ == "RuntimeDefault" => (ProfileType::RuntimeDefault, String::new()),
-        Some(p) if p.type_ == "Localhost" => (ProfileType::Localhost, p.localhost_profile.clone().unwrap_or_default()),
+        Some(p) if p.type_ == "Localhost" => {
+            let file = node.data_dir.join("seccomp").join(p.localhost_profile.as_deref().unwrap_or_default());
+            (ProfileType::Localhost, file.display().to_string())
+        }
         _ => (ProfileType::Unconfined, String::new()),
     };
     cri::SecurityProfile { profile_type: kind as i32, localhost_ref }
+}
+
+/// Who an image runs as, unless its container says.
+pub(crate) enum ImageUser {
+    Number(i64),
+    /// Only the image's own files tell which number that is.
+    Name(String),
 }
 
 /// What a container is made with beyond its spec.
@@ -226,6 +251,7 @@ pub(crate) struct Made<'a> {
     pub(crate) attempt: u32,
     /// The image's id in the runtime.
     pub(crate) image_id: &'a str,
+    pub(crate) image_user: &'a ImageUser,
     pub(crate) env: &'a BTreeMap<String, String>,
     pub(crate) volumes: &'a VolumePaths,
     /// Sources of mounts with a `subPath`, by index in `volumeMounts`.
@@ -251,13 +277,23 @@ pub(crate) fn container(pod: &Pod, spec: &Container, node: &NodeFacts, made: &Ma
     let labels = [(POD_NAME, name), (POD_NAMESPACE, namespace), (POD_UID, uid), (CONTAINER_NAME, spec.name.as_str())];
     let message = message_file(&node.data_dir, uid, &spec.name, made.attempt);
     let image = spec.image.clone().unwrap_or_default();
-    let notes = [(IMAGE, image), (MESSAGE_FILE, message.display().to_string()), (RESOURCES, resources::as_text(spec))];
+    let notes = [
+        (IMAGE, image),
+        (MESSAGE_FILE, message.display().to_string()),
+        (RESOURCES, resources::as_text(spec)),
+        (MESSAGE_POLICY, spec.termination_message_policy.clone().unwrap_or_default()),
+    ];
     let given = made.equipment.annotations.clone();
     let resources =
         cri::LinuxContainerResources { cpuset_cpus: made.equipment.cpus.clone(), ..limits(pod, spec, node) };
     cri::ContainerConfig {
         metadata: Some(cri::ContainerMetadata { name: spec.name.clone(), attempt: made.attempt }),
-        image: Some(cri::ImageSpec { image: made.image_id.to_owned(), ..Default::default() }),
+        image: Some(cri::ImageSpec {
+            image: made.image_id.to_owned(),
+            // CRI-O checks signatures by this name.
+            user_specified_image: spec.image.clone().unwrap_or_default(),
+            ..Default::default()
+        }),
         command: expanded(spec.command.as_ref()),
         args: expanded(spec.args.as_ref()),
         working_dir: spec.working_dir.clone().unwrap_or_default(),
@@ -273,7 +309,7 @@ pub(crate) fn container(pod: &Pod, spec: &Container, node: &NodeFacts, made: &Ma
         tty: spec.tty == Some(true),
         linux: Some(cri::LinuxContainerConfig {
             resources: Some(resources),
-            security_context: Some(container_security(pod, spec, made)),
+            security_context: Some(container_security(pod, spec, node, made)),
         }),
         ..Default::default()
     }
@@ -352,13 +388,29 @@ fn devices(pod: &Pod, spec: &Container, made: &Made<'_>) -> Vec<cri::Device> {
     asked.filter_map(device).collect()
 }
 
-fn container_security(pod: &Pod, container: &Container, made: &Made<'_>) -> cri::LinuxContainerSecurityContext {
+fn container_security(
+    pod: &Pod,
+    container: &Container,
+    node: &NodeFacts,
+    made: &Made<'_>,
+) -> cri::LinuxContainerSecurityContext {
     let default_spec = PodSpec::default();
     let spec = pod.spec.as_ref().unwrap_or(&default_spec);
     let whole = spec.security_context.clone().unwrap_or_default();
     let own: SecurityContext = container.security_context.clone().unwrap_or_default();
     let privileged = own.privileged == Some(true);
-    let user = own.run_as_user.or(whole.run_as_user);
+    let group = own.run_as_group.or(whole.run_as_group);
+    // CRI takes no group without a user.
+    let (user, run_as_username) = match (own.run_as_user.or(whole.run_as_user), group, made.image_user) {
+        (None, Some(_), ImageUser::Number(number)) => (Some(*number), String::new()),
+        (None, Some(_), ImageUser::Name(name)) => (None, name.clone()),
+        (user, ..) => (user, String::new()),
+    };
+    let policy = if has_strict_groups(spec) {
+        cri::SupplementalGroupsPolicy::Strict
+    } else {
+        cri::SupplementalGroupsPolicy::Merge
+    };
     let paths = |list: &[&str]| -> Vec<String> {
         let open = privileged || own.proc_mount.as_deref() == Some("Unmasked");
         if open { Vec::new() } else { list.iter().map(|p| (*p).to_owned()).collect() }
@@ -368,13 +420,16 @@ fn container_security(pod: &Pod, container: &Container, made: &Made<'_>) -> cri:
         privileged,
         namespace_options: Some(beside(namespaces(spec, made.users), made.target)),
         run_as_user: int(user),
-        run_as_group: int(own.run_as_group.or(whole.run_as_group).filter(|_| user.is_some())),
+        run_as_username,
+        run_as_group: int(group),
+        supplemental_groups_policy: policy as i32,
+        selinux_options: own.se_linux_options.clone().or(whole.se_linux_options.clone()).map(label),
         readonly_rootfs: own.read_only_root_filesystem == Some(true),
         supplemental_groups: groups(&whole),
         no_new_privs: own.allow_privilege_escalation == Some(false) && !privileged,
         masked_paths: paths(&MASKED),
         readonly_paths: paths(&READ_ONLY),
-        seccomp: Some(profile(own.seccomp_profile.as_ref().or(whole.seccomp_profile.as_ref()))),
+        seccomp: Some(profile(own.seccomp_profile.as_ref().or(whole.seccomp_profile.as_ref()), node)),
         apparmor: own.app_armor_profile.as_ref().or(whole.app_armor_profile.as_ref()).map(confinement),
         ..Default::default()
     }

@@ -14,7 +14,7 @@ use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
 use crate::cri::{Cri, CriError};
-use crate::groups::{Groups, pod_of};
+use crate::groups::{Driver, Groups, pod_of};
 
 /// Why not everything was stopped.
 #[derive(Debug, thiserror::Error)]
@@ -61,7 +61,7 @@ async fn stop_pods(socket: &Path, grace: Duration) -> Result<(), StopError> {
 
 /// Removes the groups of pods that nobody looks after any more.
 fn remove_groups(mut uids: impl Iterator<Item = String>) -> Result<(), StopError> {
-    let groups = Groups::default();
+    let groups = Groups::new(Driver::Cgroupfs);
     let removed = uids.try_for_each(|uid| groups.remove_pod(&uid)).map_err(StopError::Groups);
     groups.tidy();
     removed

@@ -10,6 +10,7 @@ mod claims;
 mod csi;
 mod files;
 mod images;
+pub(crate) mod sub_paths;
 pub(crate) mod usage;
 
 use std::collections::BTreeMap;
@@ -223,25 +224,6 @@ fn check_host_path(volume: &str, source: &HostPathVolumeSource) -> Result<(), Vo
     }
 }
 
-/// Where a container's `subPath` is, made if missing; it may not lead out of the volume.
-pub(crate) fn sub_path(volume: &Path, sub: &str) -> std::io::Result<PathBuf> {
-    let refuse = |what: &str| std::io::Error::new(std::io::ErrorKind::InvalidInput, format!("subPath {sub:?} {what}"));
-    let relative = Path::new(sub);
-    if !relative.components().all(|c| matches!(c, Component::Normal(_) | Component::CurDir)) {
-        return Err(refuse("must be a relative path without .."));
-    }
-    let path = volume.join(relative);
-    if !path.exists() {
-        std::fs::create_dir_all(&path)?;
-    }
-    // Symbolic links of the volume's content are followed here, once, and the end is what is mounted.
-    let (real, root) = (path.canonicalize()?, volume.canonicalize()?);
-    if !real.starts_with(&root) {
-        return Err(refuse("leads out of its volume"));
-    }
-    Ok(real)
-}
-
 /// Removes everything of a pod. What is mounted is unmounted first: nothing is removed through a mount.
 pub(crate) fn remove(data_dir: &Path, uid: &str) -> std::io::Result<()> {
     remove_tree(&pod_dir(data_dir, uid))
@@ -319,17 +301,5 @@ mod tests {
         let left = |folder: &str| names(&dir.path().join(folder)).expect("read");
         assert_eq!((left("pods"), left("logs").len()), (vec!["u2".to_owned()], 2), "a name of another form stays");
         assert_eq!(sweep(&dir.path().join("nothing"), |_| false).expect("nothing there"), (vec![], vec![]));
-    }
-
-    #[test]
-    fn a_sub_path_stays_in_its_volume() {
-        let dir = tempfile::tempdir().expect("a folder");
-        let volume = dir.path().join("v");
-        std::fs::create_dir_all(&volume).expect("made");
-        assert!(sub_path(&volume, "a/b").expect("inside").ends_with("v/a/b"));
-        assert!(sub_path(&volume, "../x").is_err());
-        std::os::unix::fs::symlink("/etc", volume.join("link")).expect("linked");
-        let error = sub_path(&volume, "link").expect_err("it leads to /etc");
-        assert!(error.to_string().contains("leads out"), "{error}");
     }
 }

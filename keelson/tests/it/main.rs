@@ -28,6 +28,7 @@ mod ports;
 #[path = "../../../apiserver/server/tests/it/programs.rs"]
 mod programs;
 mod registry;
+mod rights;
 mod shares;
 mod snapshot;
 mod specs;

@@ -144,10 +144,10 @@ impl PodMachine {
         let wanted = spec.image.as_deref().unwrap_or_default();
         if container.image != wanted && !container.image.is_empty() {
             let why = format!("Container {} definition changed, will be restarted", spec.name);
-            self.doomed.insert(container.id.clone(), why);
+            self.doomed.insert(container.id.clone(), (why, None));
         }
-        if let Some(why) = self.doomed.get(&container.id) {
-            plan.actions.push(removal::stop(view, container, self.grace(view), why));
+        if let Some((why, grace)) = self.doomed.get(&container.id) {
+            plan.actions.push(removal::stop(view, container, grace.unwrap_or_else(|| self.grace(view)), why));
         }
     }
 
@@ -232,7 +232,8 @@ impl PodMachine {
         }
         let delay = crash_delay(crash.exits - 1);
         let due = finished.checked_add(delay).unwrap_or(Timestamp::MAX);
-        if due <= view.now {
+        // What ends in the future ended before the clock was set back.
+        if due <= view.now || finished > view.now {
             return true;
         }
         let pod = view.pod.metadata.name.as_deref().unwrap_or_default();

@@ -37,7 +37,7 @@ impl PodMachine {
             return;
         };
         let key = (spec.name.clone(), kind);
-        let started_at = container.started_at.unwrap_or(now);
+        let started_at = container.started_at.map_or(now, |at| at.min(now));
         let fresh = || (container.id.clone(), ProbeState::new(kind, probe, started_at));
         let entry = self.probes.entry(key).or_insert_with(fresh);
         if entry.0 != container.id {
@@ -104,7 +104,7 @@ impl PodMachine {
         if verdict == Verdict::Fails && kind != ProbeKind::Readiness {
             let kind = kind.as_str().to_lowercase();
             let why = format!("Container {name} failed {kind} probe, will be restarted");
-            self.doomed.insert(id.to_owned(), why);
+            self.doomed.insert(id.to_owned(), (why, probe.termination_grace_period_seconds));
         }
         notes
     }

@@ -13,6 +13,7 @@ use agent_core::machine::find;
 use super::{Failure, Hands, failure, uid};
 use crate::cri::CriError;
 use crate::env;
+use crate::spec::ImageUser;
 use crate::volumes::is_there;
 
 /// How long a pull may take before it counts as failed.
@@ -21,7 +22,7 @@ const PULL_MAX: Duration = Duration::from_secs(1800);
 /// An image in the runtime.
 pub(super) struct Image {
     pub(super) id: String,
-    pub(super) runs_as_root: bool,
+    pub(super) user: ImageUser,
 }
 
 impl Hands {
@@ -95,9 +96,11 @@ impl Hands {
         let request = cri::ImageStatusRequest { image: Some(image), verbose: false };
         let answer = self.cri.images().image_status(request).await?.into_inner();
         Ok(answer.image.map(|image| {
-            // A user that is no number is looked up in the image: it is taken for another than root.
-            let runs_as_root = image.uid.as_ref().map_or(image.username.is_empty(), |uid| uid.value == 0);
-            Image { id: image.id, runs_as_root }
+            let user = match image.uid {
+                None if !image.username.is_empty() => ImageUser::Name(image.username),
+                uid => ImageUser::Number(uid.map_or(0, |uid| uid.value)),
+            };
+            Image { id: image.id, user }
         }))
     }
 
@@ -114,7 +117,7 @@ impl Hands {
             let mut request =
                 tonic::Request::new(cri::PullImageRequest { image: Some(image), auth, sandbox_config: None });
             request.set_timeout(PULL_MAX);
-            match self.cri.images().pull_image(request).await {
+            match self.cri.patient().images().pull_image(request).await {
                 Ok(_) => return Ok(()),
                 Err(status) => last = Some(status),
             }
@@ -131,8 +134,10 @@ impl Hands {
             let secret = env::secret(&self.client, namespace, &reference.name, Some(true)).await;
             let secret = secret.map_err(|e| failure("ErrImagePull", &e))?;
             let data = secret.and_then(|s| s.data).unwrap_or_default();
-            if let Some(bytes) = data.get(".dockerconfigjson") {
-                found.extend(matching(&bytes.0, image).into_iter().map(shown));
+            // The older form is what the newer one has under `auths`.
+            let older = || data.get(".dockercfg").map(|auths| [br#"{"auths":"#, &auths.0[..], b"}"].concat());
+            if let Some(config) = data.get(".dockerconfigjson").map(|bytes| bytes.0.clone()).or_else(older) {
+                found.extend(matching(&config, image).into_iter().map(shown));
             }
         }
         Ok(found)

@@ -2,7 +2,7 @@
 
 use agent_core::dns::{self, Resolver};
 use agent_core::groups::Share;
-use agent_core::hosts;
+use agent_core::{admission, hosts};
 use k8s_cri::v1 as cri;
 use k8s_openapi::api::core::v1::{Container, Pod};
 use k8s_openapi::api::node::v1::RuntimeClass;
@@ -18,6 +18,7 @@ const REASON: &str = "FailedCreatePodSandBox";
 impl Hands {
     pub(super) async fn run_sandbox(&self, pod: &Pod, attempt: u32) -> Result<(), Failure> {
         let made = async {
+            self.may_run(pod).await?;
             let config = spec::sandbox(pod, self.place(pod, attempt)?, &self.node);
             std::fs::create_dir_all(&config.log_directory).map_err(|e| failure(REASON, &e))?;
             self.bound(pod).map_err(|e| failure(REASON, &e))?;
@@ -35,6 +36,18 @@ impl Hands {
             let text = format!("Failed to create pod sandbox: {}", failure.message);
             self.events.pod(pod, None, true, REASON, &text);
         })
+    }
+
+    /// What would leave a pod with more rights than it asks for, or than it may have, keeps it from running. Pods of files, and those
+    /// that came while no agent ran, weren't asked before.
+    async fn may_run(&self, pod: &Pod) -> Result<(), Failure> {
+        let Some(spec) = &pod.spec else { return Ok(()) };
+        let refuse = |message| Failure { reason: REASON, message };
+        admission::allows(spec, &self.node.unsafe_sysctls).map_err(|why| refuse(why.message))?;
+        if spec::has_strict_groups(spec) && !self.cri.has_strict_groups().await.map_err(|e| failure(REASON, &e))? {
+            return Err(refuse("SupplementalGroupsPolicy=Strict is not supported in this node".to_owned()));
+        }
+        Ok(())
     }
 
     /// Tells the kernel what the pod may have as a whole.

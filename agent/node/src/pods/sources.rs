@@ -5,19 +5,45 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use futures::StreamExt as _;
+use k8s_cri::v1 as cri;
 use k8s_openapi::api::core::v1::Pod;
 use kube::runtime::watcher::{self, Event, watcher};
 use kube::{Api, Client};
-use tokio::sync::mpsc;
+use tokio::sync::{Notify, mpsc};
 use tokio_util::sync::CancellationToken;
 
 use super::Told;
 use crate::actions::Hands;
+use crate::cri::Cri;
 
 /// How often the runtime is asked for everything; what actions change is seen at once.
 const OBSERVE_EVERY: Duration = Duration::from_secs(1);
+/// However many containers end, it isn't asked again before this.
+const OBSERVE_PAUSE: Duration = Duration::from_millis(100);
+
+/// Rings whenever a container ends, if the runtime tells of that. Events may be lost, so they only say when to look (KEP-3386).
+async fn listen(runtime: Cri, bell: Arc<Notify>) {
+    loop {
+        let heard = async {
+            let mut events = runtime.runtime().get_container_events(cri::GetEventsRequest {}).await?.into_inner();
+            while let Some(event) = events.message().await? {
+                if event.container_event_type() == cri::ContainerEventType::ContainerStoppedEvent {
+                    bell.notify_one();
+                }
+            }
+            Ok::<_, tonic::Status>(())
+        };
+        match heard.await {
+            Err(status) if status.code() != tonic::Code::Unimplemented => tokio::time::sleep(OBSERVE_EVERY).await,
+            // CRI-O ends the stream at once if its events are switched off.
+            _ => return tracing::debug!("the runtime tells no events"),
+        }
+    }
+}
 
 pub(super) async fn observe(hands: Arc<Hands>, inbox: mpsc::Sender<Told>, shutdown: CancellationToken) {
+    let bell = Arc::new(Notify::new());
+    tokio::spawn(shutdown.clone().run_until_cancelled_owned(listen(hands.cri.patient(), bell.clone())));
     loop {
         let at = Instant::now();
         match hands.cri.observe_all().await {
@@ -31,6 +57,7 @@ pub(super) async fn observe(hands: Arc<Hands>, inbox: mpsc::Sender<Told>, shutdo
         tokio::select! {
             () = shutdown.cancelled() => return,
             () = tokio::time::sleep(OBSERVE_EVERY) => {}
+            () = bell.notified() => tokio::time::sleep_until((at + OBSERVE_PAUSE).into()).await,
         }
     }
 }

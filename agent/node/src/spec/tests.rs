@@ -7,6 +7,8 @@ use serde_json::json;
 fn node() -> NodeFacts {
     NodeFacts {
         name: "n1".to_owned(),
+        unsafe_sysctls: Vec::new(),
+        group_driver: Driver::Cgroupfs,
         host_ips: vec!["192.0.2.1".to_owned()],
         data_dir: PathBuf::from("/data"),
         dns_servers: Vec::new(),
@@ -32,6 +34,7 @@ fn build(pod: &Pod, env: &[(&str, &str)]) -> cri::ContainerConfig {
         equipment: &equipment,
         attempt: 2,
         image_id: "sha256:1",
+        image_user: &ImageUser::Number(0),
         env: &env,
         volumes: &[("v".to_owned(), PathBuf::from("/data/v"))].into(),
         sub_paths: &BTreeMap::new(),

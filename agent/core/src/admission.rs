@@ -1,0 +1,134 @@
+//! Which pods a node refuses. A scheduler sends none that don't fit, but anybody may name a node himself.
+//!
+//! Source: kubelet `lifecycle/predicate.go`, `sysctl/allowlist.go`, `sysctl/safe_sysctls.go`.
+
+use k8s_openapi::api::core::v1::{ContainerPort, PodSpec};
+
+use crate::amounts::Amounts;
+use crate::groups::request_of;
+use crate::restart::is_sidecar;
+use crate::status::Ended;
+
+/// Settings of the kernel by which a pod harms nobody else.
+const SAFE_SYSCTLS: [&str; 12] = [
+    "kernel.shm_rmid_forced",
+    "net.ipv4.ip_local_port_range",
+    "net.ipv4.ip_local_reserved_ports",
+    "net.ipv4.ip_unprivileged_port_start",
+    "net.ipv4.ping_group_range",
+    "net.ipv4.tcp_fin_timeout",
+    "net.ipv4.tcp_keepalive_intvl",
+    "net.ipv4.tcp_keepalive_probes",
+    "net.ipv4.tcp_keepalive_time",
+    "net.ipv4.tcp_rmem",
+    "net.ipv4.tcp_syncookies",
+    "net.ipv4.tcp_wmem",
+];
+
+fn rejected(reason: &str, why: &str) -> Result<(), Ended> {
+    Err(Ended { reason: reason.to_owned(), message: format!("Pod was rejected: {why}") })
+}
+
+/// A sysctl's name with dots between its parts: it may be written with slashes, and then has dots within them.
+pub fn sysctl_name(name: &str) -> String {
+    let swap = |c| match c {
+        '.' => '/',
+        '/' => '.',
+        other => other,
+    };
+    let has_slashes = name.chars().find(|c| matches!(c, '.' | '/')) == Some('/');
+    if has_slashes { name.chars().map(swap).collect() } else { name.to_owned() }
+}
+
+/// Whether a pod may run here at all. `unsafe_sysctls` are allowed beside the safe ones; each may end in `*`.
+///
+/// # Errors
+/// Why not.
+pub fn allows(spec: &PodSpec, unsafe_sysctls: &[String]) -> Result<(), Ended> {
+    if spec.os.as_ref().is_some_and(|os| os.name != "linux") {
+        return rejected("PodOSNotSupported", "Failed to admit pod as the OS field doesn't match node OS");
+    }
+    for sysctl in spec.security_context.iter().flat_map(|context| context.sysctls.iter().flatten()) {
+        let name = sysctl_name(&sysctl.name);
+        let covers = |pattern: &str| pattern.strip_suffix('*').map_or(pattern == name, |stem| name.starts_with(stem));
+        let (namespace, is_hosts) =
+            if name.starts_with("net.") { ("net", spec.host_network) } else { ("ipc", spec.host_ipc) };
+        if !SAFE_SYSCTLS.into_iter().chain(unsafe_sysctls.iter().map(String::as_str)).any(covers) {
+            return rejected("SysctlForbidden", &format!("forbidden sysctl: {name:?} not allowlisted"));
+        }
+        if is_hosts == Some(true) {
+            return rejected(
+                "SysctlForbidden",
+                &format!("forbidden sysctl: {name:?} not allowed with host {namespace} enabled"),
+            );
+        }
+    }
+    Ok(())
+}
+
+/// Whether a pod has room beside those that are there.
+///
+/// # Errors
+/// What it lacks.
+pub fn fits(spec: &PodSpec, others: &[&PodSpec], allocatable: Amounts) -> Result<(), Ended> {
+    for (name, capacity) in [("cpu", allocatable.milli_cpus), ("memory", allocatable.memory)] {
+        let asked = request_of(spec, name);
+        let used = others.iter().map(|other| request_of(other, name)).fold(0, i64::saturating_add);
+        if asked > 0 && asked > capacity.saturating_sub(used) {
+            let why = format!(
+                "Node didn't have enough resource: {name}, requested: {asked}, used: {used}, capacity: {capacity}"
+            );
+            return rejected(&format!("OutOf{name}"), &why);
+        }
+    }
+    let is_taken = |port| others.iter().flat_map(|other| host_ports(other)).any(|taken| collide(port, taken));
+    if host_ports(spec).any(is_taken) {
+        return rejected(
+            "NodePorts",
+            "Predicate NodePorts failed: node(s) didn't have free ports for the requested pod ports",
+        );
+    }
+    Ok(())
+}
+
+/// The ports of a pod that are the node's as well.
+pub fn host_ports(spec: &PodSpec) -> impl Iterator<Item = &ContainerPort> {
+    let running = spec.containers.iter().chain(spec.init_containers.iter().flatten().filter(|one| is_sidecar(one)));
+    running.flat_map(|one| one.ports.iter().flatten()).filter(|port| port.host_port.is_some_and(|number| number > 0))
+}
+
+fn collide(a: &ContainerPort, b: &ContainerPort) -> bool {
+    let is_everywhere = |port: &ContainerPort| matches!(port.host_ip.as_deref(), None | Some("" | "0.0.0.0"));
+    let [of_a, of_b] = [a, b].map(|port| (port.host_port, port.protocol.as_deref().unwrap_or("TCP")));
+    of_a == of_b && (is_everywhere(a) || is_everywhere(b) || a.host_ip == b.host_ip)
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{Value, from_value, json};
+
+    use super::*;
+
+    #[test]
+    fn only_listed_sysctls_are_set_and_never_the_nodes() {
+        let is_allowed = |name: &str, on_host: bool| {
+            let spec = json!({"hostNetwork": on_host, "securityContext": {"sysctls": [{"name": name, "value": "1"}]}});
+            allows(&from_value(spec).expect("a spec"), &["kernel.msg*".to_owned()]).is_ok()
+        };
+        assert!(is_allowed("net/ipv4/tcp_syncookies", false) && is_allowed("kernel.msgmax", true));
+        assert!(!is_allowed("net.core.somaxconn", false) && !is_allowed("net.ipv4.tcp_syncookies", true));
+    }
+
+    #[test]
+    fn what_another_has_taken_is_not_given_again() {
+        let spec = |cpu: &str, port: Value| -> PodSpec {
+            from_value(json!({"containers": [{"resources": {"requests": {"cpu": cpu}}, "ports": [port]}]}))
+                .expect("a spec")
+        };
+        let (there, node) = (spec("1", json!({"hostPort": 80})), Amounts::parse("cpu=2").expect("amounts"));
+        let reason = |spec| fits(&spec, &[&there], node).err().map(|ended| ended.reason);
+        assert_eq!(reason(spec("1", json!({"hostPort": 80, "protocol": "UDP"}))), None);
+        assert_eq!(reason(spec("1001m", json!({}))).as_deref(), Some("OutOfcpu"));
+        assert_eq!(reason(spec("1", json!({"hostPort": 80, "hostIP": "192.0.2.1"}))).as_deref(), Some("NodePorts"));
+    }
+}

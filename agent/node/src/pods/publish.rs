@@ -1,0 +1,57 @@
+//! Telling the API what became of pods.
+
+use std::time::Duration;
+
+use agent_core::status::newest_version;
+use k8s_openapi::api::core::v1::{Pod, PodStatus};
+use kube::api::{Patch, PatchParams};
+use kube::{Api, Client};
+
+use super::{Owner, Told};
+
+/// Pause before a status that could not be written is tried again.
+const PUBLISH_AGAIN: Duration = Duration::from_secs(1);
+/// Pause after a status was written, for each container that it tells of: everybody who watches pods reads all of them.
+const PUBLISH_PAUSE: Duration = Duration::from_millis(1);
+
+impl Owner {
+    /// O2.
+    pub(super) fn publish(&mut self, uid: &str) {
+        let Some(entry) = self.pods.get_mut(uid) else { return };
+        if entry.publishing || entry.removed || entry.status.is_none() || entry.status == entry.published {
+            return;
+        }
+        let shown = entry.mirror.as_ref().map_or(Some(&entry.pod), |mirror| mirror.object.as_ref());
+        let (Some(pod), Some(status)) = (shown.cloned(), entry.status.clone()) else { return };
+        entry.publishing = true;
+        entry.published.clone_from(&entry.status);
+        let (client, inbox) = (self.hands.client.clone(), self.inbox.clone());
+        let (uid, known) = (uid.to_owned(), newest_version(&pod, entry.version.as_deref()));
+        tokio::spawn(async move {
+            let written = write_status(&client, &pod, known.as_deref(), &status).await;
+            let told_of = status.container_statuses.map_or(0, |all| u32::try_from(all.len()).unwrap_or(u32::MAX));
+            tokio::time::sleep(if written.is_some() { PUBLISH_PAUSE * told_of } else { PUBLISH_AGAIN }).await;
+            let (written, version) = (written.is_some(), written.flatten());
+            // The owner only goes at shutdown.
+            let _ = inbox.send(Told::Published { uid, written, version }).await;
+        });
+    }
+}
+
+/// Writes a pod's status over the version that is known; returns the one that it makes, if any. `None`: it should be tried
+/// again, once more is known.
+async fn write_status(client: &Client, pod: &Pod, known: Option<&str>, status: &PodStatus) -> Option<Option<String>> {
+    let meta = &pod.metadata;
+    let api = Api::<Pod>::namespaced(client.clone(), meta.namespace.as_deref().unwrap_or_default());
+    // The UID keeps it from going to a later pod of the same name.
+    let patch = serde_json::json!({"metadata": {"uid": meta.uid, "resourceVersion": known}, "status": status});
+    let name = meta.name.as_deref().unwrap_or_default();
+    match api.patch_status(name, &PatchParams::default(), &Patch::Merge(patch)).await {
+        Ok(written) => Some(written.metadata.resource_version),
+        Err(kube::Error::Api(status)) if status.code == 404 => Some(None),
+        Err(error) => {
+            tracing::debug!(%error, pod = name, "a status was not written");
+            None
+        }
+    }
+}
