@@ -186,6 +186,7 @@ pub(crate) async fn run(args: AgentArgs, shutdown: CancellationToken) -> Result<
         node_name: args.node_name.clone().unwrap_or_default(),
         node_ips: args.node_ip.clone(),
         pod_cidrs: args.pod_network.clone(),
+        keeps_routes: !args.foreign_cni,
         ..proxy_node::Config::default()
     };
     let client = match &args.proxy_kubeconfig {

@@ -6,7 +6,8 @@
 //!
 //! What a packet meets (table `ip keelson`, or `ip6 keelson`, and nothing outside it):
 //! ```text
-//! prerouting, output ─► services ─┬─ clusterIP . protocol . port ──► cluster/… or local/… ─► endpoint/… ─► dnat
+//! prerouting, output ─► services ─┬─ clusterIP . protocol . port ──► pick/… ─► dnat by the map of all endpoints
+//!                                 ├─ the same, if more is asked ───► cluster/… or local/… ─► endpoint/… ─► dnat
 //!                                 └─ node's address, node port ────► external/… ─┘
 //! input, forward, output: whatever still has a clusterIP as its destination is refused
 //! postrouting: what carries the mark 0x4000 is masqueraded
@@ -25,6 +26,7 @@ pub mod dns;
 pub mod ingress;
 pub mod node;
 pub mod observed;
+pub mod pick;
 pub mod policy;
 pub mod routes;
 pub mod rule;

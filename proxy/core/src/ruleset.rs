@@ -15,6 +15,7 @@ use k8s_openapi::api::discovery::v1::EndpointSlice;
 
 use crate::node::{Cidr, Node};
 use crate::observed::{self, Endpoint, Endpoints, Port, Protocol, Reason, ServiceName};
+use crate::pick::Pick;
 use crate::rule::{Action, Name, PortPath, Rule, Source};
 
 #[cfg(test)]
@@ -33,6 +34,10 @@ pub enum Key {
     RefusedNodePort(Protocol, u16),
     /// An address from outside, and a port, whose Service has no endpoints.
     RefusedService(IpAddr, Protocol, u16),
+    /// A Service's address and port, and the number of one of its endpoints.
+    Endpoint(IpAddr, Protocol, u16, u32),
+    /// A Service's address, and a pod here that is among those endpoints: it may be sent to itself.
+    Hairpin(IpAddr, IpAddr),
 }
 
 impl Key {
@@ -44,6 +49,8 @@ impl Key {
             Self::NodePort(..) => "node-ports",
             Self::RefusedNodePort(..) => "refused-node-ports",
             Self::RefusedService(..) => "refused-services",
+            Self::Endpoint(..) => "endpoints",
+            Self::Hairpin(..) => "hairpins",
         }
     }
 }
@@ -56,6 +63,8 @@ impl fmt::Display for Key {
                 write!(f, "{address} . {protocol} . {port}")
             }
             Self::NodePort(protocol, port) | Self::RefusedNodePort(protocol, port) => write!(f, "{protocol} . {port}"),
+            Self::Endpoint(address, protocol, port, number) => write!(f, "{address} . {protocol} . {port} . {number}"),
+            Self::Hairpin(address, pod) => write!(f, "{address} . {pod} . {pod}"),
         }
     }
 }
@@ -73,6 +82,10 @@ pub enum Verdict {
     Member,
     /// To a chain.
     Goto(Name),
+    /// To one of the fixed chains that draw an endpoint.
+    Pick(Pick),
+    /// To an endpoint.
+    Dnat(IpAddr, u16),
     /// Lost: the Service is for local endpoints only and has none here.
     Drop,
 }
@@ -88,6 +101,20 @@ pub struct Ruleset {
     pub clients: BTreeMap<Name, u32>,
     /// The elements of the fixed sets and maps.
     pub elements: BTreeMap<Key, Verdict>,
+}
+
+impl Ruleset {
+    /// Puts what was built for some Services in place of what was built for them before. O(these).
+    pub fn replace(&mut self, old: &Self, new: Self) {
+        old.chains.keys().for_each(|name| drop(self.chains.remove(name)));
+        old.elements.keys().for_each(|key| drop(self.elements.remove(key)));
+        for name in old.clients.keys() {
+            self.clients.remove(name);
+        }
+        self.chains.extend(new.chains);
+        self.elements.extend(new.elements);
+        self.clients.extend(new.clients);
+    }
 }
 
 /// A ruleset and what isn't in it.
@@ -214,6 +241,11 @@ impl<'a> Builder<'a> {
         let has = Has { any: !all.is_empty(), local: !local.is_empty() };
         let by_address = self.cluster_ip(port, &path, has);
         let from_outside = self.outside(port, &path, has);
+        let places = if port.internal_local { &local } else { &all };
+        let is_plain = by_address && !from_outside && port.affinity.is_none();
+        if let Some(pick) = Pick::among(places.len()).filter(|_| is_plain) {
+            return self.pick(port, pick, places);
+        }
         // Even with the policy Local, what comes from pods and the node itself goes to all endpoints.
         let cluster_used = (by_address && !port.internal_local) || from_outside;
         let local_used = (by_address && port.internal_local) || (from_outside && port.external_local);
@@ -222,6 +254,22 @@ impl<'a> Builder<'a> {
         }
         if local_used && has.local {
             self.spread(port, &path, path.local(), &local, endpoints);
+        }
+    }
+
+    /// Leads a port to its endpoints by elements alone.
+    fn pick(&mut self, port: &Port, pick: Pick, places: &[(IpAddr, u16)]) {
+        let Ruleset { node, elements, .. } = &mut self.ruleset;
+        elements.insert(Key::Service(port.address, port.protocol, port.port), Verdict::Pick(pick));
+        for (number, (address, target)) in (0..).zip(places) {
+            elements.insert(
+                Key::Endpoint(port.address, port.protocol, port.port, number),
+                Verdict::Dnat(*address, *target),
+            );
+            // Whoever else calls appears as the node anyway.
+            if node.pods.contains(*address) {
+                elements.insert(Key::Hairpin(port.address, *address), Verdict::Member);
+            }
         }
     }
 
@@ -288,7 +336,7 @@ impl<'a> Builder<'a> {
             Key::NodePort(protocol, number) | Key::RefusedNodePort(protocol, number) => {
                 format!("node port {number}/{protocol}")
             }
-            Key::ClusterIp(address) => address.to_string(),
+            Key::ClusterIp(_) | Key::Endpoint(..) | Key::Hairpin(..) => key.to_string(),
         };
         let owner = format!("{}/{}", owner.0, owner.1);
         self.skipped.insert((port.service.clone(), Reason::Taken { what, owner }));

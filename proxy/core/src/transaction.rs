@@ -63,6 +63,20 @@ impl Transaction {
     pub fn commands(&self) -> &[Command] {
         &self.commands
     }
+
+    /// Whose table it is for.
+    pub fn family(&self) -> Family {
+        self.family
+    }
+
+    /// Takes out what only adds or deletes elements. Of one that begins [`afresh`], that may follow the rest.
+    #[must_use]
+    pub fn split_off_elements(&mut self) -> Self {
+        Self {
+            family: self.family,
+            commands: self.commands.extract_if(.., |command| command.element().is_some()).collect(),
+        }
+    }
 }
 
 /// What makes the table `new`, whatever it holds, or if there is none.
@@ -121,7 +135,16 @@ pub fn left_behind(old: &Ruleset, new: &Ruleset) -> BTreeSet<(IpAddr, u16)> {
         Action::Dnat(Protocol::Udp, address, port) => Some((address, port)),
         _ => None,
     });
-    places.collect()
+    let picked = |ruleset: &Ruleset| -> BTreeSet<_> {
+        let all = ruleset.elements.iter().filter_map(|element| match element {
+            (Key::Endpoint(service, Protocol::Udp, number, _), Verdict::Dnat(address, port)) => {
+                Some(((*service, *number), (*address, *port)))
+            }
+            _ => None,
+        });
+        all.collect()
+    };
+    places.chain(picked(old).difference(&picked(new)).map(|(_, place)| *place)).collect()
 }
 
 impl fmt::Display for Transaction {
@@ -135,6 +158,15 @@ impl fmt::Display for Transaction {
 }
 
 impl Command {
+    /// The element that it is about, with where that leads unless it is deleted.
+    pub fn element(&self) -> Option<(&Key, Option<&Verdict>)> {
+        match self {
+            Self::AddElement(key, verdict) => Some((key, Some(verdict))),
+            Self::DeleteElement(key) => Some((key, None)),
+            _ => None,
+        }
+    }
+
     fn write(&self, f: &mut fmt::Formatter<'_>, family: Family) -> fmt::Result {
         let table = table(family);
         match self {
@@ -153,6 +185,10 @@ impl Command {
                 match verdict {
                     Verdict::Member => write!(f, "add element {table} {set} {{ {key} }}"),
                     Verdict::Goto(chain) => write!(f, "add element {table} {set} {{ {key} : goto {chain} }}"),
+                    Verdict::Pick(chain) => write!(f, "add element {table} {set} {{ {key} : goto {chain} }}"),
+                    Verdict::Dnat(address, port) => {
+                        write!(f, "add element {table} {set} {{ {key} : {address} . {port} }}")
+                    }
                     Verdict::Drop => write!(f, "add element {table} {set} {{ {key} : drop }}"),
                 }
             }
@@ -187,6 +223,11 @@ fn reset(f: &mut fmt::Formatter<'_>, node: &Node) -> fmt::Result {
         format!("\n\t\tct state new {to_it} ct status & dnat == 0 reject")
     });
     let dns = dns.unwrap_or_default();
+    let neighbours = format!(
+        "\n\t\t{ip} saddr {pods} {ip} daddr {pods} ct original {ip} daddr @cluster-ips masquerade fully-random"
+    );
+    let neighbours = if node.masquerade_neighbours { neighbours } else { String::new() };
+    let picks = crate::pick::chains(family);
     write!(
         f,
         "{removal}table {table} {{
@@ -196,7 +237,9 @@ fn reset(f: &mut fmt::Formatter<'_>, node: &Node) -> fmt::Result {
 	map node-ports {{ type inet_proto . inet_service : verdict; }}
 	set refused-node-ports {{ type inet_proto . inet_service; }}
 	set refused-services {{ type {kind} . inet_proto . inet_service; }}
-	chain services {{
+	map endpoints {{ typeof {ip} daddr . meta l4proto . th dport . numgen random mod 1 : {ip} daddr . th dport; }}
+	set hairpins {{ type {kind} . {kind} . {kind}; }}
+{picks}	chain services {{
 		{ip} daddr @cluster-ips {ip} saddr != {pods} meta mark set meta mark or {mark}
 		{ip} daddr . meta l4proto . th dport vmap @services
 		{ip} daddr @node-ips meta l4proto . th dport vmap @node-ports
@@ -212,6 +255,7 @@ fn reset(f: &mut fmt::Formatter<'_>, node: &Node) -> fmt::Result {
 	chain nat-postrouting {{
 		type nat hook postrouting priority 100;
 		meta mark and {mark} != 0 meta mark set meta mark xor {mark} masquerade fully-random
+		ct original {ip} daddr . {ip} saddr . {ip} daddr @hairpins masquerade fully-random{neighbours}
 	}}
 	chain refusals {{
 		{ip} daddr @cluster-ips reject

@@ -12,10 +12,12 @@
 
 mod conntrack;
 mod dns;
+mod elements;
 mod health;
 pub mod ingress;
 mod kernel;
 mod mirror;
+mod netlink;
 mod nft;
 mod owner;
 mod policies;
@@ -51,6 +53,8 @@ pub struct Config {
     pub cluster_domain: String,
     /// The file that names this node's own name servers, which are asked for all other names.
     pub resolv_conf: PathBuf,
+    /// Whether it keeps the ways to other nodes' pods; not beside a CNI plugin that does.
+    pub keeps_routes: bool,
     /// How long the first of several changes waits for the others.
     pub coalesce: Duration,
     /// How often to look whether the table is still there: `nft flush ruleset` takes everybody's.
@@ -66,7 +70,8 @@ impl Default for Config {
             nft_command: Vec::new(),
             cluster_domain: "cluster.local".to_owned(),
             resolv_conf: PathBuf::from("/etc/resolv.conf"),
-            coalesce: Duration::from_millis(5),
+            keeps_routes: true,
+            coalesce: Duration::from_millis(1),
             check_every: Duration::from_secs(30),
         }
     }
@@ -186,8 +191,15 @@ async fn keep_rules(client: Client, config: Config, shutdown: CancellationToken)
     }
     let addresses = nodes.iter().flat_map(|node| node.addresses.iter().copied()).collect();
     let policies = policies::Policies::new(nft.clone(), &nodes, &config).run(client.clone(), shutdown.clone());
-    let ways = routes::run(client.clone(), addresses, &config.nft_command, &shutdown);
-    let services = owner::Owner::new(nodes, nft, dns, &config).run(client, shutdown.clone());
+    let pods = nodes.iter().map(|node| node.pods).collect();
+    let ways = async {
+        if config.keeps_routes {
+            routes::run(client.clone(), addresses, pods, &config.nft_command, &shutdown).await
+        } else {
+            Ok(())
+        }
+    };
+    let services = owner::Owner::new(nodes, nft, dns, &config).run(client.clone(), shutdown.clone());
     tokio::try_join!(services, policies, ways).map(drop)
 }
 

@@ -9,7 +9,8 @@ use std::collections::BTreeMap;
 use kube::Resource;
 use kube::runtime::watcher::Event;
 
-type Place = (String, String);
+/// Namespace and name.
+pub(crate) type Place = (String, String);
 
 /// The objects of one kind, by namespace and name.
 pub(crate) struct Mirror<K> {
@@ -46,13 +47,17 @@ impl<K: Resource> Mirror<K> {
         false
     }
 
+    pub(crate) fn get(&self, place: &Place) -> Option<&K> {
+        self.current.as_ref()?.get(place)
+    }
+
     /// All objects; `None` until they are known.
     pub(crate) fn all(&self) -> Option<impl Iterator<Item = &K>> {
         self.current.as_ref().map(BTreeMap::values)
     }
 }
 
-fn place<K: Resource>(object: &K) -> Place {
+pub(crate) fn place<K: Resource>(object: &K) -> Place {
     (object.meta().namespace.clone().unwrap_or_default(), object.meta().name.clone().unwrap_or_default())
 }
 

@@ -36,6 +36,9 @@ pub enum NftError {
         /// What nft wrote.
         complaint: String,
     },
+    /// None of the elements that went past nft has taken effect.
+    #[error("the kernel refused elements: {0}")]
+    Elements(io::Error),
     /// It was killed; whether the script has taken effect isn't known.
     #[error("nft took longer than {} s", NFT_MAX.as_secs())]
     TooSlow,

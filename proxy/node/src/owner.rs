@@ -3,6 +3,7 @@
 //! Invariants
 //!   O1  `held` is what the kernel's tables hold, one of each family, or `None` if that isn't known.
 //!   O2  A change reaches the kernel `coalesce` after it is heard, unless the last try failed: then after a pause.
+//!   O3  A change of endpoints costs what its own Service does, however many others there are.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
@@ -24,15 +25,16 @@ use tokio_util::sync::CancellationToken;
 
 use crate::conntrack;
 use crate::dns::Server;
+use crate::elements::Elements;
 use crate::health::Ports;
-use crate::mirror::Mirror;
-use crate::nft::Nft;
+use crate::mirror::{Mirror, Place, place};
+use crate::nft::{Nft, NftError};
 use crate::{Config, RunError};
 
 pub(crate) const FIRST_PAUSE: Duration = Duration::from_millis(100);
 pub(crate) const LONGEST_PAUSE: Duration = Duration::from_secs(30);
 
-/// What all that is observed comes to.
+/// What some or all Services come to.
 #[derive(Default)]
 struct Wanted {
     /// In the order of the nodes.
@@ -41,19 +43,42 @@ struct Wanted {
     health: BTreeMap<u16, Health>,
 }
 
+/// What the kernel is to be told, and the UDP endpoints that get nothing any more then.
+#[derive(Default)]
+struct Plan {
+    transactions: Vec<Transaction>,
+    gone: BTreeSet<(IpAddr, u16)>,
+}
+
+impl Plan {
+    fn add(&mut self, old: &Ruleset, new: &Ruleset) {
+        self.transactions.push(between(old, new));
+        self.gone.extend(left_behind(old, new));
+    }
+}
+
 pub(crate) struct Owner {
     name: String,
     /// This node, as each family sees it.
     nodes: Vec<Node>,
     nft: Nft,
+    /// `None` if nft is run by a command of its own, which may speak to another kernel than ours.
+    elements: Option<Elements>,
     coalesce: Duration,
     check_every: Duration,
     services: Mirror<Service>,
     slices: Mirror<EndpointSlice>,
+    /// O3: the slices of each Service.
+    slices_of: BTreeSet<(ServiceName, Place)>,
+    /// O3: Services whose endpoints have changed, with what the tables hold of them; `None`: anything may have changed.
+    changed: Option<BTreeMap<ServiceName, Vec<Ruleset>>>,
+    /// How long it took to go through all of them; it isn't done more than half of the time.
+    took: Duration,
     /// Knows the names of all that the mirrors hold.
     dns: Server,
     /// Where load balancers ask.
     health: Ports,
+    healthy: BTreeMap<u16, Health>,
     /// O1.
     held: Option<Vec<Ruleset>>,
     /// What was said to be left out already.
@@ -71,12 +96,17 @@ impl Owner {
             name: config.node_name.clone(),
             nodes,
             nft,
+            elements: config.nft_command.is_empty().then(Elements::default),
             coalesce: config.coalesce,
             check_every: config.check_every,
             services: Mirror::new(),
             slices: Mirror::new(),
+            slices_of: BTreeSet::new(),
+            changed: None,
+            took: Duration::ZERO,
             dns,
             health: Ports::new(any),
+            healthy: BTreeMap::new(),
             held: None,
             skipped: BTreeSet::new(),
             pause: FIRST_PAUSE,
@@ -116,7 +146,8 @@ impl Owner {
                 _ = checks.tick() => self.check().await,
             };
             if changed && due.is_none() {
-                due = Some(Instant::now() + self.coalesce);
+                let wait = if self.changed.is_some() { self.coalesce } else { self.coalesce.max(self.took) };
+                due = Some(Instant::now() + wait);
             }
         }
     }
@@ -128,6 +159,8 @@ impl Owner {
             Event::Init | Event::InitApply(_) | Event::InitDone => {}
         }
         let is_list = matches!(event, Event::InitDone);
+        // It may take an address from another, or leave one to it.
+        self.changed = None;
         let changed = self.services.hear(event);
         self.name_all(is_list);
         changed
@@ -140,9 +173,32 @@ impl Owner {
             Event::Init | Event::InitApply(_) | Event::InitDone => {}
         }
         let is_list = matches!(event, Event::InitDone);
+        if let Event::Apply(slice) | Event::Delete(slice) = &event {
+            let before = self.slices.get(&place(slice)).and_then(filed);
+            let after = filed(slice).filter(|_| matches!(event, Event::Apply(_)));
+            before.iter().chain(&after).for_each(|(service, _)| self.will_change(service));
+            if let Some(before) = &before {
+                self.slices_of.remove(before);
+            }
+            self.slices_of.extend(after);
+        }
         let changed = self.slices.hear(event);
+        if is_list {
+            self.slices_of = self.slices.all().into_iter().flatten().filter_map(filed).collect();
+            self.changed = None;
+        }
         self.name_all(is_list);
         changed
+    }
+
+    /// Notes what the tables hold of a Service, before its endpoints change.
+    fn will_change(&mut self, service: &ServiceName) {
+        // Alone, one that lost an address to another would have it.
+        let is_skipped = self.skipped.iter().any(|(skipped, _)| skipped == service);
+        self.changed = self.changed.take().filter(|_| !is_skipped).map(|mut changed| {
+            changed.entry(service.clone()).or_insert_with(|| self.wanted_of(service).rulesets);
+            changed
+        });
     }
 
     /// Whether this node is in another zone than was known.
@@ -151,6 +207,7 @@ impl Owner {
         let zone = node.metadata.labels.and_then(|mut labels| labels.remove("topology.kubernetes.io/zone"));
         let changed = self.nodes.iter().any(|node| node.zone != zone);
         self.nodes.iter_mut().for_each(|node| node.zone.clone_from(&zone));
+        self.changed.take_if(|_| changed);
         changed
     }
 
@@ -161,11 +218,16 @@ impl Owner {
         }
     }
 
-    /// The rules of each family; `None` as long as not all is known.
-    fn wanted(&self) -> Option<Wanted> {
+    fn wanted_of(&self, service: &ServiceName) -> Wanted {
+        let own = self.slices_of.range((service.clone(), Place::default())..).take_while(|(of, _)| of == service);
+        let slices: Vec<_> = own.filter_map(|(_, slice)| self.slices.get(slice)).collect();
+        self.wanted(self.services.get(service).as_slice(), &slices)
+    }
+
+    fn wanted(&self, services: &[&Service], slices: &[&EndpointSlice]) -> Wanted {
         let mut wanted = Wanted::default();
         for node in &self.nodes {
-            let built = proxy_core::build(node, self.services.all()?, self.slices.all()?);
+            let built = proxy_core::build(node, services.iter().copied(), slices.iter().copied());
             wanted.rulesets.push(built.ruleset);
             wanted.skipped.extend(built.skipped);
             for (port, health) in built.health {
@@ -174,43 +236,81 @@ impl Owner {
                 known.local = known.local.max(health.local);
             }
         }
-        Some(wanted)
+        wanted
+    }
+
+    /// What is to be done for all Services; `None` as long as not all is known.
+    fn plan_all(&mut self) -> Option<Plan> {
+        let begun = Instant::now();
+        let (services, slices): (Vec<_>, Vec<_>) = (self.services.all()?.collect(), self.slices.all()?.collect());
+        let Wanted { rulesets, skipped, health } = self.wanted(&services, &slices);
+        for ((namespace, name), reason) in skipped.difference(&self.skipped) {
+            tracing::warn!(%namespace, %name, %reason, "not all of this service is served");
+        }
+        let mut plan = Plan::default();
+        match &self.held {
+            Some(held) => held.iter().zip(&rulesets).for_each(|(held, wanted)| plan.add(held, wanted)),
+            None => plan.transactions = rulesets.iter().map(afresh).collect(),
+        }
+        (self.skipped, self.healthy, self.held, self.took) = (skipped, health, Some(rulesets), begun.elapsed());
+        Some(plan)
+    }
+
+    /// O3: the same for some.
+    fn plan(&mut self, changed: BTreeMap<ServiceName, Vec<Ruleset>>) -> Plan {
+        let mut plan = Plan::default();
+        for (service, before) in changed {
+            let Wanted { rulesets, health, .. } = self.wanted_of(&service);
+            self.healthy.extend(health);
+            for ((held, old), new) in self.held.iter_mut().flatten().zip(&before).zip(rulesets) {
+                plan.add(old, &new);
+                held.replace(old, new);
+            }
+        }
+        plan
+    }
+
+    /// Hands transactions to the kernel, past nft where that can be done at once, or where there is no table that serves meanwhile.
+    async fn apply(&mut self, mut transactions: Vec<Transaction>, is_first: bool) -> Result<(), NftError> {
+        let script = |transactions: &[Transaction]| transactions.iter().map(ToString::to_string).collect();
+        let has_rules = transactions.iter().flat_map(Transaction::commands).any(|command| command.element().is_none());
+        let goes_past = self.elements.is_some() && (!has_rules || is_first && self.tables().await? == 0);
+        let Some(elements) = self.elements.as_mut().filter(|_| goes_past) else {
+            return self.nft.apply(script(&transactions)).await;
+        };
+        let of_elements: Vec<Transaction> = transactions.iter_mut().map(Transaction::split_off_elements).collect();
+        if has_rules {
+            self.nft.apply(script(&transactions)).await?;
+        }
+        elements.apply(&of_elements).map_err(NftError::Elements)
     }
 
     /// Brings the tables in step, all at once; when to try again, if that fails.
     async fn reconcile(&mut self) -> Option<Instant> {
-        let Wanted { rulesets, skipped, health } = self.wanted()?;
-        for ((namespace, name), reason) in skipped.difference(&self.skipped) {
-            tracing::warn!(%namespace, %name, %reason, "not all of this service is served");
-        }
-        self.skipped = skipped;
-        self.health.set(health);
-        let is_first = self.held.is_none();
-        let transactions: Vec<Transaction> = match &self.held {
-            Some(held) => held.iter().zip(&rulesets).map(|(held, wanted)| between(held, wanted)).collect(),
-            None => rulesets.iter().map(afresh).collect(),
+        let (begun, is_first) = (Instant::now(), self.held.is_none());
+        let Plan { transactions, gone } = match self.changed.take().filter(|_| !is_first) {
+            Some(changed) => self.plan(changed),
+            None => self.plan_all()?,
         };
-        if transactions.iter().all(Transaction::is_empty) {
+        self.changed = Some(BTreeMap::new());
+        self.health.set(self.healthy.clone());
+        let commands: usize = transactions.iter().map(|transaction| transaction.commands().len()).sum();
+        if commands == 0 {
             return None;
         }
-        let begun = Instant::now();
-        match self.nft.apply(transactions.iter().map(ToString::to_string).collect()).await {
+        match self.apply(transactions, is_first).await {
             Ok(()) => {
-                let commands: usize = transactions.iter().map(|transaction| transaction.commands().len()).sum();
                 let elapsed = begun.elapsed();
                 if is_first {
                     tracing::info!(commands, ?elapsed, "the table is made");
                 } else {
                     tracing::debug!(commands, ?elapsed, "the table is in step");
                 }
-                let both = self.held.iter().flatten().zip(&rulesets);
-                let gone: BTreeSet<_> = both.flat_map(|(held, wanted)| left_behind(held, wanted)).collect();
                 if !gone.is_empty()
                     && let Err(error) = conntrack::forget(gone)
                 {
                     tracing::warn!(%error, "clients by UDP may go on sending to endpoints that are gone");
                 }
-                self.held = Some(rulesets);
                 self.pause = FIRST_PAUSE;
                 None
             }
@@ -229,19 +329,31 @@ impl Owner {
         if self.held.is_none() {
             return false;
         }
-        for node in &self.nodes {
-            match self.nft.has(["set", word(node.family()), "keelson", "node-ips"]).await {
-                Ok(true) => {}
-                Ok(false) => {
-                    tracing::warn!("somebody removed the table");
-                    self.held = None;
-                    return true;
-                }
-                Err(error) => tracing::warn!(%error, "the table can't be looked at"),
+        match self.tables().await {
+            Ok(tables) if tables < self.nodes.len() => {
+                tracing::warn!("somebody removed the table");
+                self.held = None;
             }
+            Ok(_) => {}
+            Err(error) => tracing::warn!(%error, "the table can't be looked at"),
         }
-        false
+        self.held.is_none()
     }
+
+    /// How many families have their table.
+    async fn tables(&self) -> Result<usize, NftError> {
+        let mut tables = 0;
+        for node in &self.nodes {
+            tables += usize::from(self.nft.has(["set", word(node.family()), "keelson", "node-ips"]).await?);
+        }
+        Ok(tables)
+    }
+}
+
+/// A slice under the name of its Service.
+fn filed(slice: &EndpointSlice) -> Option<(ServiceName, Place)> {
+    let service = slice.metadata.labels.as_ref()?.get("kubernetes.io/service-name")?;
+    Some(((place(slice).0, service.clone()), place(slice)))
 }
 
 /// How nft calls the tables of a family.

@@ -10,7 +10,8 @@ use k8s_openapi::api::core::v1::Node;
 use kube::runtime::WatchStreamExt as _;
 use kube::runtime::watcher::{self, watcher};
 use kube::{Api, Client};
-use proxy_core::routes::{self, Routes};
+use proxy_core::node::Cidr;
+use proxy_core::routes::{self, Routes, TUNNEL};
 use tokio::io::AsyncWriteExt as _;
 use tokio::process::Command;
 use tokio::time::Instant;
@@ -39,13 +40,14 @@ fn ip(nft_command: &[String]) -> Command {
     command
 }
 
-async fn held(nft_command: &[String]) -> std::io::Result<Routes> {
-    let mut held = Routes::new();
+/// The kernel's routes of both families that are so.
+async fn show(nft_command: &[String], which: &[&str]) -> std::io::Result<String> {
+    let mut shown = String::new();
     for family in ["-4", "-6"] {
-        let output = ip(nft_command).args([family, "route", "show", "proto", &PROTOCOL.to_string()]).output().await?;
-        held.extend(routes::read(&String::from_utf8_lossy(&output.stdout)));
+        let output = ip(nft_command).args([family, "route", "show"]).args(which).output().await?;
+        shown.push_str(&String::from_utf8_lossy(&output.stdout));
     }
-    Ok(held)
+    Ok(shown)
 }
 
 /// Has the kernel carry all commands out, whatever becomes of each; what it said of those that failed.
@@ -67,6 +69,7 @@ async fn tell(nft_command: &[String], commands: &[String]) -> std::io::Result<St
 pub(crate) async fn run(
     client: Client,
     own: Vec<IpAddr>,
+    pods: Vec<Cidr>,
     nft_command: &[String],
     shutdown: &CancellationToken,
 ) -> Result<(), RunError> {
@@ -80,27 +83,36 @@ pub(crate) async fn run(
                 Err(error) => interrupted("nodes", &error),
             },
             () = at(due) => {
-                let wanted = nodes.all().map(|nodes| routes::wanted(&own, nodes)).unwrap_or_default();
-                due = keep(&wanted, nft_command).await.then(|| Instant::now() + AGAIN);
+                let wanted = |links: &[Cidr]| routes::wanted(&own, links, nodes.all().into_iter().flatten());
+                due = keep(wanted, &pods, nft_command).await.then(|| Instant::now() + AGAIN);
                 false
             }
         };
         if changed {
-            due = Some(Instant::now() + COALESCE);
+            // Never later than it was: among many nodes some change all the time.
+            due = due.into_iter().chain([Instant::now() + COALESCE]).min();
         }
     }
 }
 
 /// Brings the kernel's ways in step; whether to try again.
-async fn keep(wanted: &Routes, nft_command: &[String]) -> bool {
+async fn keep(wanted: impl FnOnce(&[Cidr]) -> Routes, pods: &[Cidr], nft_command: &[String]) -> bool {
     let told = async {
-        let commands = routes::commands(&held(nft_command).await?, wanted, PROTOCOL);
+        let wanted = wanted(&routes::links(&show(nft_command, &[]).await?));
+        let held = routes::read(&show(nft_command, &["proto", &PROTOCOL.to_string()]).await?);
+        let mut commands = routes::commands(&held, &wanted, PROTOCOL);
+        let has_tunnel = ip(nft_command).args(["link", "show", TUNNEL]).output().await?.status.success();
+        match (has_tunnel, routes::need_tunnel(&wanted)) {
+            (false, true) => commands = [routes::open_tunnel(pods), commands].concat(),
+            (true, false) => commands.push(format!("link del {TUNNEL}")),
+            _ => {}
+        }
         if commands.is_empty() { Ok(String::new()) } else { tell(nft_command, &commands).await }
     };
     match told.await {
         Ok(complaint) if complaint.is_empty() => false,
         Ok(complaint) => {
-            tracing::warn!(complaint, "pods of some nodes can't be reached: nodes must be on one network");
+            tracing::warn!(complaint, "pods of some nodes can't be reached");
             true
         }
         Err(error) => {
@@ -113,5 +125,5 @@ async fn keep(wanted: &Routes, nft_command: &[String]) -> bool {
 /// Removes all of our ways.
 pub(crate) async fn cleanup(nft_command: &[String]) {
     // Where nobody can run `ip` there is none.
-    let _ = keep(&Routes::new(), nft_command).await;
+    let _ = keep(|_| Routes::new(), &[], nft_command).await;
 }

@@ -90,11 +90,29 @@ fn endpoints_share_the_connections() {
     );
 }
 
+#[test]
+fn a_plain_service_has_no_chain() {
+    check(
+        json!({"type": "ClusterIP"}),
+        "2:here 3:there 4:there",
+        expect![[r#"
+        add element cluster-ips { 10.96.0.1 }
+        add element services { 10.96.0.1 . tcp . 80 : goto pick/4 }
+        add element endpoints { 10.96.0.1 . tcp . 80 . 0 : 10.244.0.2 . 8080 }
+        add element endpoints { 10.96.0.1 . tcp . 80 . 1 : 10.244.0.3 . 8080 }
+        add element endpoints { 10.96.0.1 . tcp . 80 . 2 : 10.244.0.4 . 8080 }
+        add element hairpins { 10.96.0.1 . 10.244.0.2 . 10.244.0.2 }
+        add element hairpins { 10.96.0.1 . 10.244.0.3 . 10.244.0.3 }
+        add element hairpins { 10.96.0.1 . 10.244.0.4 . 10.244.0.4 }
+    "#]],
+    );
+}
+
 /// Beyond some endpoints a map is quicker than a rule each.
 #[test]
 fn many_endpoints_share_by_a_map() {
     let words: Vec<String> = (2..12).map(|number| format!("{number}:here")).collect();
-    let built = build(&node(false), &[service(json!({"type": "ClusterIP"}))], &[slice(&words.join(" "))]);
+    let built = build(&node(false), &[service(json!({}))], &[slice(&words.join(" "))]);
     let path = PortPath::new(&("default".to_owned(), "web".to_owned()), Protocol::Tcp, 80);
     let rules: Vec<String> = built.ruleset.chains[&path.cluster()].iter().map(ToString::to_string).collect();
     expect!["numgen random mod 10 vmap { 0 : goto endpoint/default/web/tcp/80/10.244.0.2/8080, 1 : goto endpoint/default/web/tcp/80/10.244.0.3/8080, 2 : goto endpoint/default/web/tcp/80/10.244.0.4/8080, 3 : goto endpoint/default/web/tcp/80/10.244.0.5/8080, 4 : goto endpoint/default/web/tcp/80/10.244.0.6/8080, 5 : goto endpoint/default/web/tcp/80/10.244.0.7/8080, 6 : goto endpoint/default/web/tcp/80/10.244.0.8/8080, 7 : goto endpoint/default/web/tcp/80/10.244.0.9/8080, 8 : goto endpoint/default/web/tcp/80/10.244.0.10/8080, 9 : goto endpoint/default/web/tcp/80/10.244.0.11/8080 }"].assert_eq(&rules.join("\n"));
@@ -126,27 +144,21 @@ fn ending_endpoints_serve_only_without_ready_ones() {
         json!({"type": "ClusterIP"}),
         "2:here:ending 3:here:unready",
         expect![[r#"
-        add chain cluster/default/web/tcp/80
-        add chain endpoint/default/web/tcp/80/10.244.0.2/8080
-        add rule cluster/default/web/tcp/80 goto endpoint/default/web/tcp/80/10.244.0.2/8080
-        add rule endpoint/default/web/tcp/80/10.244.0.2/8080 ip saddr 10.244.0.2 meta mark set meta mark or 0x4000
-        add rule endpoint/default/web/tcp/80/10.244.0.2/8080 meta l4proto tcp dnat to 10.244.0.2:8080
-        add element cluster-ips { 10.96.0.1 }
-        add element services { 10.96.0.1 . tcp . 80 : goto cluster/default/web/tcp/80 }
-    "#]],
+            add element cluster-ips { 10.96.0.1 }
+            add element services { 10.96.0.1 . tcp . 80 : goto pick/1 }
+            add element endpoints { 10.96.0.1 . tcp . 80 . 0 : 10.244.0.2 . 8080 }
+            add element hairpins { 10.96.0.1 . 10.244.0.2 . 10.244.0.2 }
+        "#]],
     );
     check(
         json!({"type": "ClusterIP"}),
         "2:here:ending 3:here",
         expect![[r#"
-        add chain cluster/default/web/tcp/80
-        add chain endpoint/default/web/tcp/80/10.244.0.3/8080
-        add rule cluster/default/web/tcp/80 goto endpoint/default/web/tcp/80/10.244.0.3/8080
-        add rule endpoint/default/web/tcp/80/10.244.0.3/8080 ip saddr 10.244.0.3 meta mark set meta mark or 0x4000
-        add rule endpoint/default/web/tcp/80/10.244.0.3/8080 meta l4proto tcp dnat to 10.244.0.3:8080
-        add element cluster-ips { 10.96.0.1 }
-        add element services { 10.96.0.1 . tcp . 80 : goto cluster/default/web/tcp/80 }
-    "#]],
+            add element cluster-ips { 10.96.0.1 }
+            add element services { 10.96.0.1 . tcp . 80 : goto pick/1 }
+            add element endpoints { 10.96.0.1 . tcp . 80 . 0 : 10.244.0.3 . 8080 }
+            add element hairpins { 10.96.0.1 . 10.244.0.3 . 10.244.0.3 }
+        "#]],
     );
 }
 
@@ -206,14 +218,11 @@ fn internal_policy_local_keeps_to_this_node() {
         local(),
         "2:here 3:there",
         expect![[r#"
-        add chain endpoint/default/web/tcp/80/10.244.0.2/8080
-        add chain local/default/web/tcp/80
-        add rule endpoint/default/web/tcp/80/10.244.0.2/8080 ip saddr 10.244.0.2 meta mark set meta mark or 0x4000
-        add rule endpoint/default/web/tcp/80/10.244.0.2/8080 meta l4proto tcp dnat to 10.244.0.2:8080
-        add rule local/default/web/tcp/80 goto endpoint/default/web/tcp/80/10.244.0.2/8080
-        add element cluster-ips { 10.96.0.1 }
-        add element services { 10.96.0.1 . tcp . 80 : goto local/default/web/tcp/80 }
-    "#]],
+            add element cluster-ips { 10.96.0.1 }
+            add element services { 10.96.0.1 . tcp . 80 : goto pick/1 }
+            add element endpoints { 10.96.0.1 . tcp . 80 . 0 : 10.244.0.2 . 8080 }
+            add element hairpins { 10.96.0.1 . 10.244.0.2 . 10.244.0.2 }
+        "#]],
     );
     check(
         local(),
@@ -263,22 +272,13 @@ fn clients_stay_with_their_endpoint() {
 /// Without the bridge's help a neighbour's answer must come back through the node.
 #[test]
 fn neighbours_are_masqueraded_if_asked_for() {
-    let services = [service(json!({"type": "ClusterIP"}))];
-    expect![[r#"
-        add chain cluster/default/web/tcp/80
-        add chain endpoint/default/web/tcp/80/10.244.0.2/8080
-        add chain endpoint/default/web/tcp/80/10.244.0.3/8080
-        add rule cluster/default/web/tcp/80 numgen random mod 2 == 0 goto endpoint/default/web/tcp/80/10.244.0.2/8080
-        add rule cluster/default/web/tcp/80 goto endpoint/default/web/tcp/80/10.244.0.3/8080
-        add rule endpoint/default/web/tcp/80/10.244.0.2/8080 ip saddr 10.244.0.2 meta mark set meta mark or 0x4000
-        add rule endpoint/default/web/tcp/80/10.244.0.2/8080 ip saddr 10.244.0.0/16 meta mark set meta mark or 0x4000
-        add rule endpoint/default/web/tcp/80/10.244.0.2/8080 meta l4proto tcp dnat to 10.244.0.2:8080
-        add rule endpoint/default/web/tcp/80/10.244.0.3/8080 ip saddr 10.244.0.3 meta mark set meta mark or 0x4000
-        add rule endpoint/default/web/tcp/80/10.244.0.3/8080 meta l4proto tcp dnat to 10.244.0.3:8080
-        add element cluster-ips { 10.96.0.1 }
-        add element services { 10.96.0.1 . tcp . 80 : goto cluster/default/web/tcp/80 }
-    "#]]
-    .assert_eq(&script(&node(true), &services, &[slice("2:here 3:there")]));
+    let rules = |is_asked_for| script(&node(is_asked_for), &[service(json!({}))], &[slice("2:here 3:there")]);
+    let (usual, asked_for) = (rules(false), rules(true));
+    let more: Vec<&str> = asked_for.lines().filter(|line| !usual.contains(line)).collect();
+    expect![
+        "add rule endpoint/default/web/tcp/80/10.244.0.2/8080 ip saddr 10.244.0.0/16 meta mark set meta mark or 0x4000"
+    ]
+    .assert_eq(&more.join("\n"));
 }
 
 /// An endpoint that two slices have counts once; it is ready if either says so.
@@ -286,13 +286,10 @@ fn neighbours_are_masqueraded_if_asked_for() {
 fn slices_may_overlap() {
     let slices = [slice("2:here:unready"), slice("2:here"), slice("2:here:ending")];
     expect![[r#"
-        add chain cluster/default/web/tcp/80
-        add chain endpoint/default/web/tcp/80/10.244.0.2/8080
-        add rule cluster/default/web/tcp/80 goto endpoint/default/web/tcp/80/10.244.0.2/8080
-        add rule endpoint/default/web/tcp/80/10.244.0.2/8080 ip saddr 10.244.0.2 meta mark set meta mark or 0x4000
-        add rule endpoint/default/web/tcp/80/10.244.0.2/8080 meta l4proto tcp dnat to 10.244.0.2:8080
         add element cluster-ips { 10.96.0.1 }
-        add element services { 10.96.0.1 . tcp . 80 : goto cluster/default/web/tcp/80 }
+        add element services { 10.96.0.1 . tcp . 80 : goto pick/1 }
+        add element endpoints { 10.96.0.1 . tcp . 80 . 0 : 10.244.0.2 . 8080 }
+        add element hairpins { 10.96.0.1 . 10.244.0.2 . 10.244.0.2 }
     "#]]
     .assert_eq(&script(&node(false), &[service(json!({"type": "ClusterIP"}))], &slices));
 }
@@ -305,14 +302,11 @@ fn protocols_are_kept_apart() {
         json!({"type": "ClusterIP", "ports": ports}),
         "2:here",
         expect![[r#"
-        add chain cluster/default/web/tcp/53
-        add chain endpoint/default/web/tcp/53/10.244.0.2/8080
-        add rule cluster/default/web/tcp/53 goto endpoint/default/web/tcp/53/10.244.0.2/8080
-        add rule endpoint/default/web/tcp/53/10.244.0.2/8080 ip saddr 10.244.0.2 meta mark set meta mark or 0x4000
-        add rule endpoint/default/web/tcp/53/10.244.0.2/8080 meta l4proto tcp dnat to 10.244.0.2:8080
-        add element cluster-ips { 10.96.0.1 }
-        add element services { 10.96.0.1 . tcp . 53 : goto cluster/default/web/tcp/53 }
-    "#]],
+            add element cluster-ips { 10.96.0.1 }
+            add element services { 10.96.0.1 . tcp . 53 : goto pick/1 }
+            add element endpoints { 10.96.0.1 . tcp . 53 . 0 : 10.244.0.2 . 8080 }
+            add element hairpins { 10.96.0.1 . 10.244.0.2 . 10.244.0.2 }
+        "#]],
     );
 }
 

@@ -171,7 +171,7 @@ fn check_reachable(ruleset: &Ruleset) {
     let mut reached: BTreeSet<Name> = BTreeSet::new();
     let first = ruleset.elements.values().filter_map(|v| match v {
         Verdict::Goto(chain) => Some(chain.clone()),
-        Verdict::Member | Verdict::Drop => None,
+        _ => None,
     });
     let mut waiting: Vec<Name> = first.collect();
     while let Some(name) = waiting.pop() {
@@ -256,6 +256,12 @@ fn one(affinity: Option<u8>, endpoints: &[u8]) -> Ruleset {
     ruleset(&([(1, drawn)].into(), false))
 }
 
+/// The script for a new table, with two of the chains that draw.
+fn fixed(ruleset: &Ruleset) -> String {
+    let is_shown = |line: &&str| !line.contains("pick/") || line.contains("pick/1 ") || line.contains("pick/2 ");
+    afresh(ruleset).to_string().split_inclusive('\n').filter(is_shown).collect()
+}
+
 #[test]
 fn the_fixed_parts() {
     expect![[r#"
@@ -268,6 +274,10 @@ fn the_fixed_parts() {
         	map node-ports { type inet_proto . inet_service : verdict; }
         	set refused-node-ports { type inet_proto . inet_service; }
         	set refused-services { type ipv4_addr . inet_proto . inet_service; }
+        	map endpoints { typeof ip daddr . meta l4proto . th dport . numgen random mod 1 : ip daddr . th dport; }
+        	set hairpins { type ipv4_addr . ipv4_addr . ipv4_addr; }
+        	chain pick/1 { dnat ip to ip daddr . meta l4proto . th dport . numgen random mod 1 map @endpoints; }
+        	chain pick/2 { dnat ip to ip daddr . meta l4proto . th dport . numgen random mod 2 map @endpoints; dnat ip to ip daddr . meta l4proto . th dport . numgen random mod 1 map @endpoints; }
         	chain services {
         		ip daddr @cluster-ips ip saddr != 10.244.0.0/16 meta mark set meta mark or 0x4000
         		ip daddr . meta l4proto . th dport vmap @services
@@ -284,6 +294,7 @@ fn the_fixed_parts() {
         	chain nat-postrouting {
         		type nat hook postrouting priority 100;
         		meta mark and 0x4000 != 0 meta mark set meta mark xor 0x4000 masquerade fully-random
+        		ct original ip daddr . ip saddr . ip daddr @hairpins masquerade fully-random
         	}
         	chain refusals {
         		ip daddr @cluster-ips reject
@@ -304,20 +315,18 @@ fn the_fixed_parts() {
         	}
         }
     "#]]
-    .assert_eq(&afresh(&ruleset(&(BTreeMap::new(), false))).to_string());
+    .assert_eq(&fixed(&ruleset(&(BTreeMap::new(), false))));
 }
 
 #[test]
 fn an_endpoint_comes_and_another_goes() {
     expect![[r#"
-        add chain ip keelson endpoint/n/s1/tcp/80/10.244.0.4/8080
-        flush chain ip keelson cluster/n/s1/tcp/80
-        add rule ip keelson cluster/n/s1/tcp/80 numgen random mod 2 == 0 goto endpoint/n/s1/tcp/80/10.244.0.3/8080
-        add rule ip keelson cluster/n/s1/tcp/80 goto endpoint/n/s1/tcp/80/10.244.0.4/8080
-        add rule ip keelson endpoint/n/s1/tcp/80/10.244.0.4/8080 ip saddr 10.244.0.4 meta mark set meta mark or 0x4000
-        add rule ip keelson endpoint/n/s1/tcp/80/10.244.0.4/8080 meta l4proto tcp dnat to 10.244.0.4:8080
-        flush chain ip keelson endpoint/n/s1/tcp/80/10.244.0.2/8080
-        delete chain ip keelson endpoint/n/s1/tcp/80/10.244.0.2/8080
+        delete element ip keelson endpoints { 10.96.0.1 . tcp . 80 . 0 }
+        delete element ip keelson endpoints { 10.96.0.1 . tcp . 80 . 1 }
+        delete element ip keelson hairpins { 10.96.0.1 . 10.244.0.2 . 10.244.0.2 }
+        add element ip keelson endpoints { 10.96.0.1 . tcp . 80 . 0 : 10.244.0.3 . 8080 }
+        add element ip keelson endpoints { 10.96.0.1 . tcp . 80 . 1 : 10.244.0.4 . 8080 }
+        add element ip keelson hairpins { 10.96.0.1 . 10.244.0.4 . 10.244.0.4 }
     "#]]
     .assert_eq(&between(&one(None, &[2, 3]), &one(None, &[3, 4])).to_string());
 }
@@ -339,10 +348,8 @@ fn clients_outlive_their_neighbours() {
 fn the_last_endpoint_goes() {
     expect![[r#"
         delete element ip keelson services { 10.96.0.1 . tcp . 80 }
-        flush chain ip keelson cluster/n/s1/tcp/80
-        flush chain ip keelson endpoint/n/s1/tcp/80/10.244.0.2/8080
-        delete chain ip keelson cluster/n/s1/tcp/80
-        delete chain ip keelson endpoint/n/s1/tcp/80/10.244.0.2/8080
+        delete element ip keelson endpoints { 10.96.0.1 . tcp . 80 . 0 }
+        delete element ip keelson hairpins { 10.96.0.1 . 10.244.0.2 . 10.244.0.2 }
     "#]]
     .assert_eq(&between(&one(None, &[2]), &one(None, &[])).to_string());
 }
@@ -368,6 +375,10 @@ fn the_fixed_parts_of_ipv6() {
         	map node-ports { type inet_proto . inet_service : verdict; }
         	set refused-node-ports { type inet_proto . inet_service; }
         	set refused-services { type ipv6_addr . inet_proto . inet_service; }
+        	map endpoints { typeof ip6 daddr . meta l4proto . th dport . numgen random mod 1 : ip6 daddr . th dport; }
+        	set hairpins { type ipv6_addr . ipv6_addr . ipv6_addr; }
+        	chain pick/1 { dnat ip6 to ip6 daddr . meta l4proto . th dport . numgen random mod 1 map @endpoints; }
+        	chain pick/2 { dnat ip6 to ip6 daddr . meta l4proto . th dport . numgen random mod 2 map @endpoints; dnat ip6 to ip6 daddr . meta l4proto . th dport . numgen random mod 1 map @endpoints; }
         	chain services {
         		ip6 daddr @cluster-ips ip6 saddr != fd00:10:244::/64 meta mark set meta mark or 0x4000
         		ip6 daddr . meta l4proto . th dport vmap @services
@@ -384,6 +395,7 @@ fn the_fixed_parts_of_ipv6() {
         	chain nat-postrouting {
         		type nat hook postrouting priority 100;
         		meta mark and 0x4000 != 0 meta mark set meta mark xor 0x4000 masquerade fully-random
+        		ct original ip6 daddr . ip6 saddr . ip6 daddr @hairpins masquerade fully-random
         	}
         	chain refusals {
         		ip6 daddr @cluster-ips reject
@@ -405,5 +417,5 @@ fn the_fixed_parts_of_ipv6() {
         	}
         }
     "#]]
-    .assert_eq(&afresh(&build(&node, [], []).ruleset).to_string());
+    .assert_eq(&fixed(&build(&node, [], []).ruleset));
 }

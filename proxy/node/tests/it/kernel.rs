@@ -3,7 +3,6 @@
 use std::collections::BTreeSet;
 use std::io::Write as _;
 use std::process::{Command, Stdio};
-use std::time::{Duration, Instant};
 
 use k8s_openapi::api::core::v1::Service;
 use k8s_openapi::api::discovery::v1::EndpointSlice;
@@ -76,8 +75,7 @@ fn cluster(dice: &mut Dice) -> [Ruleset; 2] {
     Family::ALL.map(|family| proxy_core::build(&node(family), &services, &slices).ruleset)
 }
 
-fn apply(namespace: &str, script: &str) -> Duration {
-    let begun = Instant::now();
+fn apply(namespace: &str, script: &str) {
     let mut child = Command::new("ip")
         .args(["netns", "exec", namespace, "nft", "-f", "-"])
         .stdin(Stdio::piped())
@@ -87,7 +85,6 @@ fn apply(namespace: &str, script: &str) -> Duration {
     child.stdin.take().expect("a pipe").write_all(script.as_bytes()).expect("a reading nft");
     let output = child.wait_with_output().expect("nft's end");
     assert!(output.status.success(), "{}\nfor the script\n{script}", String::from_utf8_lossy(&output.stderr));
-    begun.elapsed()
 }
 
 /// All that the kernel has, without its own numbers and in no order but that of rules in a chain.
@@ -131,47 +128,4 @@ fn the_kernel_takes_every_step() {
         assert_eq!(listing(&stepwise), listing(&fresh), "after step {step}");
         held = Some(wanted);
     }
-}
-
-/// A thousand Services of two endpoints each: the whole table, then one endpoint more.
-#[test]
-fn one_change_among_many_services_is_a_small_script() {
-    let network = Network::new();
-    let namespace = network.name("node");
-    let many = |extra: bool| {
-        let services: Vec<Service> = (0..1000)
-            .map(|n| {
-                from_value(json!({"metadata": {"namespace": "default", "name": format!("s{n}")}, "spec": {
-                "clusterIP": format!("10.96.{}.{}", n / 250, n % 250 + 1), "ports": [{"port": 80}]}}))
-                .expect("a Service")
-            })
-            .collect();
-        let slices: Vec<EndpointSlice> = (0..1000)
-            .map(|n| {
-                let mut endpoints = vec![
-                    json!({"addresses": [format!("10.244.{}.{}", n / 250, n % 250 + 1)]}),
-                    json!({"addresses": [format!("10.245.{}.{}", n / 250, n % 250 + 1)]}),
-                ];
-                if extra && n == 500 {
-                    endpoints.push(json!({"addresses": ["10.246.0.1"]}));
-                }
-                from_value(json!({"addressType": "IPv4", "endpoints": endpoints, "ports": [{"port": 8080}],
-                "metadata": {"namespace": "default", "name": format!("s{n}"),
-                    "labels": {"kubernetes.io/service-name": format!("s{n}")}}}))
-                .expect("a slice")
-            })
-            .collect();
-        let begun = Instant::now();
-        let built = proxy_core::build(&node(Family::V4), &services, &slices).ruleset;
-        (built, begun.elapsed())
-    };
-    let ((first, _), (second, built)) = (many(false), many(true));
-    let whole = afresh(&first);
-    let begun = Instant::now();
-    let change = between(&first, &second);
-    let compared = begun.elapsed();
-    // A chain of two rules, and the three that spread.
-    assert_eq!(change.commands().len(), 7);
-    let (all, one) = (apply(&namespace, &whole.to_string()), apply(&namespace, &change.to_string()));
-    println!("1000 services: built in {built:?}, compared in {compared:?}; nft: all in {all:?}, one change in {one:?}");
 }

@@ -6,6 +6,7 @@ mod api;
 mod dual;
 mod ingress;
 mod kernel;
+mod many;
 mod names;
 mod network;
 mod policies;
@@ -115,7 +116,11 @@ fn eventually(what: &str, mut holds: impl FnMut() -> bool) {
 }
 
 fn is_up(network: &Network) {
-    eventually("the table", || network.nft(&["list", "tables"]).contains("table ip keelson"));
+    // Not all sets: nft would take long to list large ones.
+    let node = network.name("node");
+    let mut list = std::process::Command::new("ip");
+    list.args(["netns", "exec", &node, "nft", "list", "set", "ip", "keelson", "cluster-ips"]);
+    eventually("the table", || String::from_utf8_lossy(&list.output().expect("nft").stdout).contains("elements"));
 }
 
 #[test]
@@ -160,7 +165,7 @@ fn a_service_without_endpoints_refuses() {
 fn changes_reach_the_kernel() {
     let (network, api) = (Network::new(), FakeApi::default());
     let proxy = Proxy::start(&network, &api, config(), || {});
-    is_up(&network);
+    eventually("an empty table", || network.nft(&["list", "tables"]).contains("keelson"));
     web(&api, &[0], json!({}));
     eventually("the first endpoint", || network.call("node", (WEB, 80)) == Answer::From("pod1".to_owned(), BRIDGE));
     api.put(Kind::EndpointSlice, slice("web", &[1, 2]));

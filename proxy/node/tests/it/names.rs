@@ -131,9 +131,9 @@ fn pods_and_the_node_find_services_and_the_world() {
 fn the_port_itself_answers_nobody() {
     let (network, api) = (Network::new(), FakeApi::default());
     let (proxy, _file) = start(&network, &api);
-    let rules = network.nft(&["list", "table", "ip", "keelson"]);
-    let port = rules.split(&format!("dnat to {NODE}:")).nth(1).expect("a rule").lines().next().expect("a port");
-    let port = port.trim().parse().expect("a number");
+    let endpoints = network.nft(&["list", "map", "ip", "keelson", "endpoints"]);
+    let (_, port) = endpoints.split_once(&format!(": {NODE} . ")).expect("an endpoint");
+    let port = port.split([',', ' ']).next().and_then(|port| port.parse().ok()).expect("a port");
     for host in ["outside", "pod1", "node"] {
         assert_eq!(network.call(host, (NODE, port)), Answer::Refused, "{host}");
         assert_eq!(network.call_udp(host, (NODE, port)), Answer::Refused, "{host}");

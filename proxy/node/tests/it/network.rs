@@ -232,7 +232,7 @@ impl Network {
     }
 }
 
-fn call(to: SocketAddr) -> Answer {
+pub(crate) fn call(to: SocketAddr) -> Answer {
     let called = connect(to).and_then(|mut stream| {
         stream.set_read_timeout(Some(PATIENCE))?;
         let mut text = Vec::new();

@@ -1,0 +1,65 @@
+//! Plain Services, which are elements alone, and ten thousand of them. `--nocapture` shows the times.
+
+use std::sync::mpsc;
+
+use super::*;
+
+fn plain(api: &FakeApi, pods: &[usize]) {
+    api.put(Kind::Service, service("web", WEB, None, json!({})));
+    api.put(Kind::EndpointSlice, slice("web", pods));
+}
+
+#[test]
+fn elements_mean_the_same_whether_nft_writes_them_or_not() {
+    for nft_command in [Vec::new(), vec!["/usr/sbin/nft".to_owned()]] {
+        let (network, api) = (Network::new(), FakeApi::default());
+        plain(&api, &[0, 1, 2]);
+        let proxy = Proxy::start(&network, &api, Config { nft_command, ..config() }, || {});
+        let mut expected = [answers(&[0], BRIDGE), answers(&[1, 2], pod_address(0))].concat();
+        expected.sort();
+        eventually("that a pod reaches the others, and itself", || network.callees(PODS[0], (WEB, 80)) == expected);
+        api.put(Kind::EndpointSlice, slice("web", &[2]));
+        eventually("that one is left", || network.callees(PODS[0], (WEB, 80)) == answers(&[2], pod_address(0)));
+        proxy.stop();
+    }
+}
+
+#[test]
+fn among_ten_thousand_services_endpoints_change_and_no_call_fails() {
+    let (network, api) = (Network::new(), FakeApi::default());
+    for number in 0..10_000 {
+        let (name, [high, low]) = (format!("s{number}"), u16::to_be_bytes(number));
+        let ports = json!({"ports": [{"name": "tcp", "port": 80}]});
+        api.put(Kind::Service, service(&name, [10, 97, high, low].into(), None, ports));
+        let mut slice = slice(&name, &[]);
+        slice["endpoints"] = (0..5).map(|at| json!({"addresses": [format!("10.{at}.{high}.{low}")]})).collect();
+        api.put(Kind::EndpointSlice, slice);
+    }
+    plain(&api, &[0]);
+    let begun = Instant::now();
+    let proxy = Proxy::start(&network, &api, Config { check_every: PATIENCE, ..config() }, || {});
+    is_up(&network);
+    println!("10,000 Services of 5 endpoints are listed and served after {:?}", begun.elapsed());
+
+    let (heard, calls) = mpsc::sync_channel(0);
+    let load = network.inside(PODS[2], move || while heard.send(network::call((WEB, 80).into())).is_ok() {});
+    let mut times = Vec::new();
+    for turn in 1..=101 {
+        let begun = Instant::now();
+        // Now and then their number changes as well.
+        api.put(Kind::EndpointSlice, slice("web", &[turn % 2, 2][..if turn % 5 == 0 { 2 } else { 1 }]));
+        loop {
+            let answer = calls.recv().expect("a caller");
+            let Answer::From(pod, _) = answer else { panic!("{answer:?} in turn {turn}") };
+            assert!(begun.elapsed() < PATIENCE, "the new endpoint gets no call");
+            if pod == PODS[turn % 2] {
+                break times.push(begun.elapsed());
+            }
+        }
+    }
+    drop(calls);
+    load.join().expect("a caller");
+    times.sort();
+    println!("from a change in the API to the new endpoint's answer: median {:?}, longest {:?}", times[50], times[100]);
+    proxy.stop();
+}
