@@ -1,15 +1,22 @@
 //! Clocks that are set anew: by hand, by a time server, or because the machine slept.
 
+use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
 use crate::cluster::{Cluster, text};
 
-/// What makes programs see another time; `faketime` tells it to those that it starts.
-fn library() -> String {
+/// Variables under which programs see the time that a file says; `faketime` tells its library to those that it starts.
+pub(crate) fn variables(clock: &Path) -> [(&'static str, String); 4] {
     let shown =
         Command::new("faketime").args(["-m", "-f", "+0s", "printenv", "LD_PRELOAD"]).output().expect("faketime");
-    text(&shown).trim().to_owned()
+    [
+        ("LD_PRELOAD", text(&shown).trim().to_owned()),
+        ("FAKETIME_TIMESTAMP_FILE", clock.display().to_string()),
+        ("FAKETIME_CACHE_DURATION", "1".to_owned()),
+        // Only the clock that can be set; the others measure time.
+        ("FAKETIME_DONT_FAKE_MONOTONIC", "1".to_owned()),
+    ]
 }
 
 #[test]
@@ -20,11 +27,7 @@ fn clocks_that_jump_cost_neither_nodes_nor_pods() {
     set("+0");
     let mut up = cluster.keelson_command("up");
     up.args(["--detach", "--runtime", "hollow", "--nodes", "3", "--port", &cluster.port.to_string()]);
-    up.env("LD_PRELOAD", library());
-    // Only the clock that can be set; the others measure time.
-    up.env("FAKETIME_TIMESTAMP_FILE", &clock)
-        .env("FAKETIME_CACHE_DURATION", "1")
-        .env("FAKETIME_DONT_FAKE_MONOTONIC", "1");
+    up.envs(variables(&clock));
     let shown = up.output().expect("keelson");
     assert!(shown.status.success(), "{}", text(&shown));
     cluster.ok(&["create", "deployment", "web", "--image=web:1", "--replicas=6"]);

@@ -105,14 +105,11 @@ impl Cluster {
     }
 
     pub(crate) fn state(&self) -> Value {
-        let text = std::fs::read_to_string(self.data().join("state.json")).expect("a state file");
-        serde_json::from_str(&text).expect("JSON")
+        state(&self.data())
     }
 
     pub(crate) fn pid(&self, component: &str) -> i64 {
-        let state = self.state();
-        let all = state["components"].as_array().expect("components").iter();
-        all.filter(|c| c["name"] == component).find_map(|c| c["pid"].as_i64()).unwrap_or(0)
+        pid(&self.data(), component)
     }
 
     /// The component that leads the store, as `keelson status` says.
@@ -147,6 +144,17 @@ impl Drop for Cluster {
         }
         self.keelson("down", &[]);
     }
+}
+
+fn state(data: &Path) -> Value {
+    serde_json::from_str(&std::fs::read_to_string(data.join("state.json")).expect("a state file")).expect("JSON")
+}
+
+/// The process of a component that has its data in this folder; 0 if it has none.
+pub(crate) fn pid(data: &Path, component: &str) -> i64 {
+    let state = state(data);
+    let all = state["components"].as_array().expect("components").iter();
+    all.filter(|c| c["name"] == component).find_map(|c| c["pid"].as_i64()).unwrap_or(0)
 }
 
 /// Ends a process of this test's own cluster, as a crash would.

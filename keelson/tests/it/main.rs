@@ -11,6 +11,7 @@ mod drivers;
 mod dual_stack;
 mod durability;
 mod failover;
+mod failures;
 mod flags;
 mod guestbook;
 mod healing;

@@ -1,4 +1,4 @@
-//! A second machine: a network of its own on this one, joined by the command that `keelson token` shows, then cut off.
+//! Other machines, each a network of its own on this one: joined by the command that `keelson token` shows, then cut off.
 
 use std::process::{Command, Output};
 use std::time::Duration;
@@ -6,12 +6,14 @@ use std::time::Duration;
 use crate::cluster::{Cluster, text};
 use crate::containers::{Machine, cluster_with_image, demo_archive};
 
-/// Another machine as far as networks go. Its addresses are the second ones of its link.
+/// Another machine as far as networks go. All are on one link, which this machine's node address isn't on.
 pub(crate) struct Elsewhere {
     dir: tempfile::TempDir,
     name: String,
+    is_first: bool,
 }
 
+const SWITCH: &str = "keelson-switch";
 const LINK: &str = "172.31.77";
 const LINK6: &str = "fd00:172:31:77:";
 
@@ -26,32 +28,42 @@ fn ip(arguments: &str) {
     run("ip", &arguments.split(' ').collect::<Vec<_>>());
 }
 
+fn remove_switch() {
+    // There may be none.
+    let _ = Command::new("ip").args(["link", "delete", SWITCH]).output();
+}
+
 impl Elsewhere {
-    fn new() -> Self {
-        let name = format!("keelson{}", std::process::id());
+    /// `host` ends its addresses; the first has 2, and lays the link.
+    fn new(host: u8) -> Self {
+        let name = format!("keelson{host}{}", std::process::id());
         ip(&format!("netns add {name}"));
-        let own = Self { dir: tempfile::tempdir().expect("a folder"), name: name.clone() };
+        let own = Self { dir: tempfile::tempdir().expect("a folder"), name: name.clone(), is_first: host == 2 };
+        if own.is_first {
+            remove_switch();
+            ip(&format!("link add {SWITCH} address 02:00:ac:1f:4d:01 up type bridge"));
+            ip(&format!("addr add {LINK}.1/24 dev {SWITCH}"));
+            // Nobody else is on the link: addresses needn't be tried first.
+            ip(&format!("addr add {LINK6}:1/64 dev {SWITCH} nodad"));
+        }
         ip(&format!("link add {name} type veth peer name eth0 netns {name}"));
-        ip(&format!("addr add {LINK}.1/24 dev {name}"));
-        // Nobody else is on the link: addresses needn't be tried first.
-        ip(&format!("addr add {LINK6}:1/64 dev {name} nodad"));
-        ip(&format!("link set {name} up"));
+        ip(&format!("link set {name} master {SWITCH} up"));
         for inside in ["link set lo up", "link set eth0 up"] {
             ip(&format!("-n {name} {inside}"));
         }
-        ip(&format!("-n {name} addr add {LINK}.2/24 dev eth0"));
-        ip(&format!("-n {name} addr add {LINK6}:2/64 dev eth0 nodad"));
+        ip(&format!("-n {name} addr add {LINK}.{host}/24 dev eth0"));
+        ip(&format!("-n {name} addr add {LINK6}:{host}/64 dev eth0 nodad"));
         ip(&format!("-n {name} route add default via {LINK}.1"));
         ip(&format!("-n {name} -6 route add default via {LINK6}:1"));
         own
     }
 
-    fn data(&self) -> String {
+    pub(crate) fn data(&self) -> String {
         self.dir.path().join("data").display().to_string()
     }
 
     /// A program that runs there.
-    fn run(&self, program: &str, arguments: &[&str]) -> Output {
+    pub(crate) fn run(&self, program: &str, arguments: &[&str]) -> Output {
         let network = format!("--net=/var/run/netns/{}", self.name);
         run("nsenter", &[&[network.as_str(), program], arguments].concat())
     }
@@ -69,12 +81,16 @@ impl Drop for Elsewhere {
             }
         }
         let _ = Command::new(env!("CARGO_BIN_EXE_keelson")).args(["down", "--data-dir", &self.data()]).output();
+        let _ = Command::new("ip").args(["link", "delete", &self.name]).output();
         let _ = Command::new("ip").args(["netns", "delete", &self.name]).output();
+        if self.is_first {
+            remove_switch();
+        }
     }
 }
 
 /// A server on a node, which tells in its log who has asked.
-fn server(name: &str, node: &str) -> String {
+pub(crate) fn server(name: &str, node: &str) -> String {
     format!(
         r#"
 apiVersion: v1
@@ -124,7 +140,12 @@ spec:
 "#;
 
 pub(crate) fn joined(cluster: &Cluster) -> Elsewhere {
-    let far = Elsewhere::new();
+    joined_as(cluster, "far", 2, &[])
+}
+
+/// A machine whose programs have these variables.
+pub(crate) fn joined_as(cluster: &Cluster, node: &str, host: u8, variables: &[String]) -> Elsewhere {
+    let far = Elsewhere::new(host);
     let archive = demo_archive(cluster);
     let imported = cluster.keelson_plain(&["image", "import", &archive, "--data-dir", &far.data()]);
     assert!(imported.status.success(), "{}", text(&imported));
@@ -132,9 +153,10 @@ pub(crate) fn joined(cluster: &Cluster) -> Elsewhere {
     let words: Vec<&str> = shown.split_whitespace().skip(1).collect();
     assert_eq!(words.first(), Some(&"join"), "{shown}");
     let data = far.data();
-    let others = ["--data-dir", &data, "--node-name", "far", "--detach"];
-    let said = text(&far.run(env!("CARGO_BIN_EXE_keelson"), &[&words[..], &others].concat()));
-    assert!(said.contains("node far of https://") && said.contains("ready in"), "{said}");
+    let others = ["--data-dir", &data, "--node-name", node, "--detach"];
+    let variables: Vec<&str> = variables.iter().map(String::as_str).collect();
+    let said = text(&far.run("env", &[&variables[..], &[env!("CARGO_BIN_EXE_keelson")], &words, &others].concat()));
+    assert!(said.contains(&format!("node {node} of https://")) && said.contains("ready in"), "{said}");
     far
 }
 
@@ -187,9 +209,13 @@ fn a_second_machine_joins_serves_and_may_be_lost() {
     assert!(places("free").starts_with("far=") && only.starts_with("far="), "{only}");
     far.connect(false);
     cluster.ok(&["wait", "--for=condition=Ready=Unknown", "node/far", "--timeout=120s"]);
+    let noticed = std::time::Instant::now();
     // Nobody there to be asked: its endpoint is no longer used.
     let ready = "jsonpath={.items[0].endpoints[?(@.conditions.ready==true)].targetRef.name}";
     cluster.until(&["get", "endpointslices", "-lkubernetes.io/service-name=web", "-o", ready], |names| names == "here");
+    let ask = "for i in $(seq 20); do timeout 1 wget -q -O - http://web/ || echo lost; done | sort -u";
+    cluster.until(&["exec", "here", "--", "sh", "-c", ask], |said| said == "here");
+    println!("twenty calls went around the lost node within {:?} of its being marked", noticed.elapsed());
     let until_moved = std::time::Instant::now() + Duration::from_secs(60);
     while !places("free").contains(&format!("{near}=")) {
         assert!(std::time::Instant::now() < until_moved, "{}", places("free"));

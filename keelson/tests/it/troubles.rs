@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
 
-use crate::cluster::{Cluster, kill, signal, text};
+use crate::cluster::{Cluster, signal, text};
 use crate::containers::{Machine, cluster_with_flags, cluster_with_image, curl, start_with_image};
 
 /// Serves since when it runs, and `well` for so many seconds.
@@ -78,35 +78,6 @@ fn pods_outlast_a_runtime_that_hangs_and_an_api_that_is_away() {
     let count = ["get", "pod", "ill", "-o", "jsonpath={.status.containerStatuses[0].restartCount}"];
     cluster.until(&count, |count| count.parse().is_ok_and(|count: usize| count + 1 >= before as usize + lives));
     assert_eq!(calmly.len(), 1);
-    assert_eq!(restarts(&cluster, "calm"), 0);
-}
-
-/// Seconds without a control plane: longer than a node may be silent. `KEELSON_AWAY_SECONDS` sets others.
-const AWAY: u64 = 60;
-
-#[test]
-fn nobody_misses_a_control_plane_that_was_killed() {
-    let _machine = Machine::take();
-    let cluster = cluster_with_image();
-    let calm = start(&cluster, "calm", &server("calm", 1_000_000));
-    let pod = ["get", "pod", "calm", "-o", "jsonpath={.metadata.uid} {.metadata.deletionTimestamp}"];
-    let before = cluster.ok(&pod);
-
-    let state = cluster.state();
-    let supervisor = state["pid"].as_i64().expect("a process");
-    signal("-STOP", supervisor);
-    let mut away = state["components"].as_array().cloned().expect("components");
-    away.retain(|one| one["name"].as_str().is_some_and(|name| name == "control-plane" || name.starts_with("store")));
-    assert_eq!(away.len(), 4, "{state}");
-    away.iter().for_each(|one| kill(one["pid"].as_i64().expect("a process")));
-    let seconds = std::env::var("KEELSON_AWAY_SECONDS").map_or(AWAY, |told| told.parse().expect("a number"));
-    assert_eq!(answers(&calm, Duration::from_secs(seconds)).len(), 1, "it answers all the time, and is the same");
-    signal("-CONT", supervisor);
-
-    let ready = "jsonpath={.items[*].status.conditions[?(@.type=='Ready')].status}";
-    cluster.until(&["get", "nodes", "-o", ready], |status| status == "True");
-    assert_eq!(answers(&calm, Duration::from_secs(15)).len(), 1);
-    assert_eq!(cluster.ok(&pod), before, "it isn't sent away for what its node couldn't say");
     assert_eq!(restarts(&cluster, "calm"), 0);
 }
 
