@@ -6,6 +6,7 @@
 
 pub mod api;
 pub mod node;
+pub mod rollout;
 pub mod schedule;
 pub mod store;
 

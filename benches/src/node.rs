@@ -54,6 +54,8 @@ pub struct Args {
 
 /// Pods that can't run by then won't.
 const PATIENCE: Duration = Duration::from_secs(300);
+/// So many are started at once as well, to show how the time grows.
+const FEWER: [u32; 3] = [3, 10, 30];
 const LABEL: &str = "bench=node";
 
 /// Starts pods and prints what was measured.
@@ -82,6 +84,12 @@ async fn measure(args: &Args) -> Result<()> {
             singly.push(start(&pods, args, &format!("bench-single-{number}"), 1).await?);
         }
         clear(&pods).await?;
+        let mut fewer = Vec::new();
+        for count in FEWER.into_iter().filter(|count| *count < args.pods) {
+            println!("{count} pods at once");
+            fewer.push((count, start(&pods, args, &format!("bench-{count}"), count).await?.as_secs_f64()));
+            clear(&pods).await?;
+        }
         println!("{} pods at once", args.pods);
         let together = start(&pods, args, "bench-together", args.pods).await?;
         let idle = args.agent_pid.map(|pid| idle(pid, args.idle));
@@ -89,11 +97,11 @@ async fn measure(args: &Args) -> Result<()> {
             Some(looked) => Some(looked.await?),
             None => None,
         };
-        anyhow::Ok((singly, together, idle))
+        anyhow::Ok((singly, fewer, together, idle))
     };
     let measured = measured.await;
     let cleared = clear(&pods).await;
-    let (mut singly, together, idle) = measured?;
+    let (mut singly, fewer, together, idle) = measured?;
     cleared?;
     let (alone, one) = (median(&mut alone), median(&mut singly));
     let loop_alone = alone * f64::from(args.pods) / 1e3;
@@ -110,7 +118,7 @@ async fn measure(args: &Args) -> Result<()> {
     if let Some(path) = &args.json {
         let (memory, cpu) = idle.unzip();
         let outcome = json!({"runtime_ms": alone, "pod_ms": one, "pods": args.pods, "together_seconds": together,
-            "plain_loop_seconds": loop_alone, "agent_megabytes": memory, "agent_cores": cpu});
+            "fewer_seconds": fewer, "plain_loop_seconds": loop_alone, "agent_megabytes": memory, "agent_cores": cpu});
         std::fs::write(path, format!("{outcome}\n")).with_context(|| path.display().to_string())?;
     }
     Ok(())

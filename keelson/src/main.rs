@@ -110,6 +110,8 @@ enum Bench {
     Api(benches::api::Args),
     /// Any Kubernetes API and scheduler: pods created, until the last has a node
     Schedule(benches::schedule::Args),
+    /// Deployments through a whole cluster, until their pods are available
+    Rollout(benches::rollout::Args),
     /// Any node's agent: pods started, beside what its container runtime takes alone
     Node(benches::node::Args),
 }
@@ -312,6 +314,7 @@ async fn dispatch(command: Command) -> Result<()> {
         Command::Bench { command: Bench::Store(args) } => benches::store::run(&args).await,
         Command::Bench { command: Bench::Api(args) } => benches::api::run(&args).await,
         Command::Bench { command: Bench::Schedule(args) } => benches::schedule::run(&args).await,
+        Command::Bench { command: Bench::Rollout(args) } => benches::rollout::run(&args).await,
         Command::Bench { command: Bench::Node(args) } => benches::node::run(&args).await,
         Command::Supervised { .. } => bail!("handled before the runtime was started"),
     }
