@@ -274,16 +274,21 @@ fn runtime(command: &Command) -> Result<tokio::runtime::Runtime> {
         | Command::Scheduler(_)
         | Command::Controllers(_)
         | Command::Store(_)
-        | Command::Agent(_)
         | Command::Ingress(_)
         | Command::Bench { .. } => many_threads(),
+        // However large its machine, that is the pods'.
+        Command::Agent(_) => tokio::runtime::Builder::new_multi_thread()
+            .worker_threads(2)
+            .enable_all()
+            .build()
+            .context("starting the runtime"),
         _ => tokio::runtime::Builder::new_current_thread().enable_all().build().context("starting the runtime"),
     }
 }
 
+/// A thread for each core, or as many as `TOKIO_WORKER_THREADS` says.
 fn many_threads() -> Result<tokio::runtime::Runtime> {
-    let mut builder = tokio::runtime::Builder::new_multi_thread();
-    builder.worker_threads(2).enable_all().build().context("starting the runtime")
+    tokio::runtime::Runtime::new().context("starting the runtime")
 }
 
 async fn dispatch(command: Command) -> Result<()> {
