@@ -19,6 +19,9 @@ use serde::de::DeserializeOwned;
 
 use crate::informers::{owners, place};
 
+/// Looks that a pod gets because controllers begin: for its workload, node, Services and budgets.
+const FIRST_LOOKS: u8 = 8;
+
 /// Where objects are found. The first text is the namespace, where there is one.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub(crate) enum Place {
@@ -75,8 +78,15 @@ impl Place {
 pub(crate) type Name = (String, String);
 
 enum Form<K> {
-    Decoded { object: Arc<K>, is_used: bool },
-    Packed(Box<str>),
+    Decoded {
+        object: Arc<K>,
+        is_used: bool,
+    },
+    /// It stays so for `looks` more.
+    Packed {
+        json: Box<str>,
+        looks: u8,
+    },
 }
 
 struct Entry<K> {
@@ -89,10 +99,24 @@ impl<K: DeserializeOwned> Entry<K> {
         let object = match &self.form {
             Form::Decoded { object, .. } => object.clone(),
             // It came as JSON, and was written from this very type.
-            Form::Packed(json) => Arc::new(serde_json::from_str(json).expect("what was packed can be read")),
+            Form::Packed { json, .. } => Arc::new(serde_json::from_str(json).expect("what was packed can be read")),
         };
-        self.form = Form::Decoded { object: object.clone(), is_used: true };
+        match &mut self.form {
+            Form::Packed { looks, .. } if *looks > 0 => *looks -= 1,
+            form => *form = Form::Decoded { object: object.clone(), is_used: true },
+        }
         object
+    }
+}
+
+impl<K: Serialize> Entry<K> {
+    fn pack(&mut self, looks: u8) {
+        if let Form::Decoded { object, .. } = &self.form
+            && let Ok(json) = serde_json::to_string(object)
+        {
+            // Copied, to take no more room than it needs.
+            self.form = Form::Packed { json: json.as_str().into(), looks };
+        }
     }
 }
 
@@ -230,12 +254,19 @@ impl<K: Serialize> Cache<K> {
     /// Packs what was neither changed nor looked at since the last call.
     pub(crate) fn pack(&self) {
         for entry in self.kept.lock().entries.values_mut() {
-            if let Form::Decoded { object, is_used } = &mut entry.form
+            if let Form::Decoded { is_used, .. } = &mut entry.form
                 && !std::mem::take(is_used)
-                && let Ok(json) = serde_json::to_string(object)
             {
-                entry.form = Form::Packed(json.as_str().into());
+                entry.pack(0);
             }
+        }
+    }
+
+    /// Packs an object that came with a listing. Each controller will look at all of those once, which says nothing of
+    /// their being in use, and mustn't leave them all decoded at the same time.
+    pub(crate) fn pack_listed(&self, name: &Name) {
+        if let Some(entry) = self.kept.lock().entries.get_mut(name) {
+            entry.pack(FIRST_LOOKS);
         }
     }
 }

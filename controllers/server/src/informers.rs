@@ -138,7 +138,8 @@ pub(crate) fn start(informers: &Informers) -> Caches {
     let workloads = Workloads::start(informers);
     let others = workloads.clone();
     let (selected_by, adopters, counted_by) = (services.clone(), replica_sets.clone(), budgets.clone());
-    let pods = informers.watch::<Pod>(Watched { trim: pods::trim, ..Watched::at(places_of) }, move |pod| {
+    let lean = Watched { trim: pods::trim, listed: Cache::pack_listed, ..Watched::at(places_of) };
+    let pods = informers.watch::<Pod>(lean, move |pod| {
         let mut keys = owners(&pod.metadata);
         // Nobody's pod concerns who would adopt it.
         let is_free = controllers_core::owner::controller(&pod.metadata).is_none();

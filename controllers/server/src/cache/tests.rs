@@ -52,3 +52,13 @@ fn what_nobody_looks_at_is_packed_and_comes_back_the_same() {
     assert_eq!([&busy, &idle].map(Arc::strong_count), [2, 1]);
     assert_eq!(cache.get("a", "idle"), Some(idle));
 }
+
+#[test]
+fn what_was_listed_stays_packed_through_the_first_looks() {
+    let cache = cache();
+    see(&cache, "old", Some("w"));
+    cache.pack_listed(&("a".to_owned(), "old".to_owned()));
+    let is_kept = || Arc::strong_count(&cache.get("a", "old").expect("it was shown")) > 1;
+    assert!((0..FIRST_LOOKS).all(|_| !is_kept()));
+    assert!(is_kept());
+}

@@ -15,7 +15,7 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use super::{Told, place};
-use crate::cache::{Cache, Place};
+use crate::cache::{Cache, Name, Place};
 
 /// Pause after a watch was interrupted.
 const PAUSE: Duration = Duration::from_millis(200);
@@ -43,6 +43,8 @@ pub(crate) struct Watched<K> {
     pub(crate) fields: String,
     pub(crate) places: fn(&K) -> Vec<Place>,
     pub(crate) trim: fn(&mut K),
+    /// What is done with an object of a listing once it is in the cache.
+    pub(crate) listed: fn(&Cache<K>, &Name),
 }
 
 impl<K> Watched<K> {
@@ -51,7 +53,7 @@ impl<K> Watched<K> {
     }
 
     pub(crate) fn at(places: fn(&K) -> Vec<Place>) -> Self {
-        Self { fields: String::new(), places, trim: |_| {} }
+        Self { fields: String::new(), places, trim: |_| {}, listed: |_, _| {} }
     }
 
     pub(crate) fn with(fields: &str) -> Self {
@@ -97,7 +99,10 @@ impl Informers {
                         (watched.trim)(&mut object);
                         let name = place(object.meta());
                         missed.remove(&name);
-                        set(name, Some(Arc::new(object)));
+                        set(name.clone(), Some(Arc::new(object)));
+                        if is_listing {
+                            (watched.listed)(&cache, &name);
+                        }
                     }
                     Ok(Event::Delete(object)) => set(place(object.meta()), None),
                     Ok(Event::InitDone) => {
