@@ -17,7 +17,7 @@ use kube::runtime::watcher::{self, Event, watcher};
 use kube::{Api, Client, Resource as _};
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
-use tokio::time::MissedTickBehavior;
+use tokio::time::{Instant, MissedTickBehavior};
 use tokio_util::sync::CancellationToken;
 
 use crate::actions;
@@ -27,6 +27,9 @@ use crate::node::{self, Described, Health, Kept};
 
 /// Writes on their way at once.
 const WRITES_MAX: usize = 64;
+/// A hollow node's status never changes by itself: of many only so many look at their objects with each round of heartbeats,
+/// and those that may have been taken for silent.
+const LOOKS_MAX: usize = 100;
 /// Attempts at a write, and by how much the pause between them grows: a quarter of an hour in all.
 const ATTEMPTS_MAX: u32 = 60;
 const AGAIN: Duration = Duration::from_millis(500);
@@ -61,17 +64,19 @@ pub(crate) async fn run(client: Client, count: u32, config: &Config, machine: Ma
 /// Keeps each node by itself, as its own agent would: none waits for its heartbeat until the others have had theirs.
 async fn keep_nodes(client: Client, nodes: Vec<Described>, shutdown: CancellationToken) {
     let apart = node::RENEW_EVERY / u32::try_from(nodes.len().max(1)).unwrap_or(u32::MAX);
+    let rounds = nodes.len().div_ceil(LOOKS_MAX);
     let register = |described| async {
         let node = Kept::register(&client, described, Health::default(), &shutdown).await?;
         node.renew(&client).await;
         Some(node)
     };
     let mut registered = futures::stream::iter(nodes).map(register).buffer_unordered(WRITES_MAX);
-    let (mut heartbeats, mut turn) = (JoinSet::new(), tokio::time::Instant::now());
+    let (mut heartbeats, mut turn) = (JoinSet::new(), Instant::now());
     while let Some(node) = registered.next().await {
         let Some(node) = node else { return };
         turn += apart;
-        heartbeats.spawn(beat(client.clone(), node, turn));
+        let looks = (0..rounds).cycle().skip(heartbeats.len() % rounds).map(|round| round == 0);
+        heartbeats.spawn(beat(client.clone(), node, turn, looks));
     }
     if !heartbeats.is_empty() {
         tracing::info!(nodes = heartbeats.len(), "hollow nodes are registered");
@@ -79,15 +84,20 @@ async fn keep_nodes(client: Client, nodes: Vec<Described>, shutdown: Cancellatio
     }
 }
 
-/// Keeps the node's lease and status, from `first` on.
-async fn beat(client: Client, mut node: Kept, first: tokio::time::Instant) {
+/// Keeps the node's lease and status, from `first` on. `looks`: of each heartbeat, whether it is this node's turn.
+async fn beat(client: Client, mut node: Kept, first: Instant, looks: impl Iterator<Item = bool>) {
     let mut turns = tokio::time::interval_at(first, node::RENEW_EVERY);
     // So the nodes stay spread over the interval when the API has been away.
     turns.set_missed_tick_behavior(MissedTickBehavior::Skip);
-    loop {
+    let mut heard = Instant::now();
+    for is_its_turn in looks {
         turns.tick().await;
-        node.renew(&client).await;
-        node.report(&client, Health::default()).await;
+        if node.renew(&client).await {
+            let was_silent = std::mem::replace(&mut heard, Instant::now()).elapsed() > 2 * node::RENEW_EVERY;
+            if was_silent || is_its_turn {
+                node.report(&client, Health::default()).await;
+            }
+        }
     }
 }
 

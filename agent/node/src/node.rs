@@ -295,11 +295,12 @@ impl Kept {
         }
     }
 
-    /// Renews the node's lease.
-    pub(crate) async fn renew(&self, client: &Client) {
-        if let Err(error) = renew(client, &self.node.name).await {
-            tracing::warn!(%error, node = self.node.name, "the node's lease was not renewed");
-        }
+    /// Renews the node's lease; whether that worked.
+    pub(crate) async fn renew(&self, client: &Client) -> bool {
+        let renewed = renew(client, &self.node.name).await;
+        renewed
+            .inspect_err(|error| tracing::warn!(%error, node = self.node.name, "the node's lease was not renewed"))
+            .is_ok()
     }
 
     /// Writes what the node object doesn't say as it is; makes the object again if it is gone.
