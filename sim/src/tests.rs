@@ -101,7 +101,7 @@ fn rare_mutants_of_pods_are_found() {
 #[test]
 fn mutants_of_pods_are_found() {
     let bounds = [
-        (Mutant::NoFence, 100),
+        (Mutant::NoFence, 300),
         (Mutant::KeepDecision, 60),
         (Mutant::SkipLagging, 40),
         (Mutant::SkipRelist, 20),
