@@ -82,6 +82,8 @@ pub(crate) async fn run(command: ExplainCommand) -> Result<()> {
     }
     // A reader that has seen enough, such as head, is no fault.
     let _ = std::io::stdout().write_all(text.as_bytes());
+    // The process ends here; to take a large cluster apart first would keep its user waiting.
+    std::mem::forget(snapshot);
     Ok(())
 }
 

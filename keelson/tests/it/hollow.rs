@@ -436,6 +436,30 @@ impl Drop for Program {
     }
 }
 
+/// How long that takes depends on the machine, and is printed.
+#[test]
+fn five_thousand_nodes_are_explained_and_simulated() {
+    let cluster = crate::cluster::Cluster::new();
+    cluster.up("none");
+    let (kubeconfig, pods) = (cluster.data().join("kubeconfig").display().to_string(), cluster.dir.path().join("pods"));
+    let ask = |arguments: &[&str]| {
+        let begun = std::time::Instant::now();
+        let answer = cluster.keelson_plain(&[arguments, &["--kubeconfig", &kubeconfig]].concat());
+        println!("{}: {:?}", arguments[0], begun.elapsed());
+        assert!(answer.status.success(), "{arguments:?}: {}", text(&answer));
+        text(&answer)
+    };
+    ask(&["bench", "schedule", "--workload=SchedulingBasic", "--pods=10", "--keep"]);
+    let why = ask(&["explain", "pod", "measured-plain-5", "--all"]);
+    assert_eq!(why.lines().filter(|line| line.starts_with("bench-")).count(), 5000);
+    // Nobody speaks for these nodes: on a slow machine they are tainted by now.
+    let more = "apiVersion: apps/v1\nkind: Deployment\nmetadata: {name: more}\nspec: {replicas: 100, template: {spec: \
+                {tolerations: [{operator: Exists}], containers: [{name: main, image: a, resources: {requests: {cpu: '3'}}}]}}}\n";
+    std::fs::write(&pods, more).expect("a file");
+    let would = ask(&["simulate", "-f", &pods.display().to_string()]);
+    assert!(would.starts_with("100 of 100 pods would have a node, on 100 of 5000 nodes"), "{would}");
+}
+
 #[test]
 fn another_scheduler_has_its_own_pods() {
     let user = Unprivileged::with_nodes(1);

@@ -21,11 +21,10 @@ pub(crate) fn zone(labels: &Labels) -> Zone {
 pub struct ZoneTree(Vec<(Zone, Vec<String>)>);
 
 impl ZoneTree {
-    /// A node came.
+    /// A node came that isn't there yet.
     pub fn add(&mut self, name: &str, labels: &Labels) {
         let key = zone(labels);
         match self.0.iter_mut().find(|(known, _)| *known == key) {
-            Some((_, nodes)) if nodes.iter().any(|node| node == name) => {}
             Some((_, nodes)) => nodes.push(name.to_owned()),
             None => self.0.push((key, vec![name.to_owned()])),
         }

@@ -3,8 +3,9 @@
 //! What was known before a new listing and isn't in it went unseen: the task says so.
 
 use std::borrow::Cow;
-use std::collections::HashSet;
+use std::collections::{HashSet, VecDeque};
 use std::convert::Infallible;
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::{Stream, StreamExt as _};
@@ -33,6 +34,8 @@ const PAUSE: Duration = Duration::from_millis(200);
 const FORBIDDEN_PAUSE: Duration = Duration::from_secs(60);
 /// Objects listed at once.
 const PAGE: u32 = 500;
+/// Pages of one kind that are decoded at once.
+const DECODING_MAX: usize = 4;
 
 /// What the owner is told.
 #[derive(Debug)]
@@ -84,6 +87,17 @@ impl Kind {
         };
         let (name, path) = (K::kind(&()), K::url_path(&(), None));
         Self { name, path, key, read: Box::new(read), gone: Box::new(gone), reached: None, is_optional: false }
+    }
+
+    /// An object that can't be read keeps nobody else from being seen, and its end is seen as well.
+    fn object(&self, json: &RawValue) -> Option<Object> {
+        let error = match (self.read)(json.get()) {
+            Ok(object) => return Some(object),
+            Err(error) => error,
+        };
+        tracing::warn!(%error, kind = %self.name, "an object can't be read; what was known of it stays");
+        let Named { metadata } = serde_json::from_str(json.get()).ok()?;
+        Some(Object { key: (self.key)(&metadata), version: metadata.resource_version, seen: None })
     }
 }
 
@@ -198,7 +212,7 @@ fn kinds() -> [Kind; KINDS] {
 /// Watches one kind until shutdown, or until nobody listens.
 async fn watch(client: Client, kind: Kind, told: mpsc::Sender<Told>, shutdown: CancellationToken) {
     let requests = Request::new(kind.path.as_str());
-    let mut watch = Watch { client, requests, kind, told, known: HashSet::new(), first: true };
+    let mut watch = Watch { client, requests, kind: Arc::new(kind), told, known: HashSet::new(), first: true };
     tokio::select! {
         () = shutdown.cancelled() => {}
         Err(Deaf) = watch.run() => {}
@@ -225,7 +239,7 @@ struct Deaf;
 struct Watch {
     client: Client,
     requests: Request,
-    kind: Kind,
+    kind: Arc<Kind>,
     told: mpsc::Sender<Told>,
     /// What was told and isn't gone.
     known: HashSet<String>,
@@ -260,27 +274,26 @@ impl Watch {
     /// All objects, and the version as of which they are.
     async fn list(&self) -> kube::Result<(Vec<Object>, String)> {
         let mut params = ListParams::default().limit(PAGE);
-        let mut objects = Vec::new();
+        // Pages are decoded on other threads while the next one comes.
+        let (mut objects, mut decoding) = (Vec::new(), VecDeque::new());
         loop {
             let request = self.requests.list(&params).map_err(kube::Error::BuildRequest)?;
-            let page: Page = self.client.request(request).await?;
-            objects.extend(page.items.iter().flatten().filter_map(|item| self.read(item)));
-            match page.metadata.continue_.filter(|token| !token.is_empty()) {
+            let Page { metadata, items } = self.client.request(request).await?;
+            if let Some(items) = items.filter(|items| !items.is_empty()) {
+                let kind = self.kind.clone();
+                let decode = move || items.iter().filter_map(|item| kind.object(item)).collect::<Vec<_>>();
+                decoding.push_back(tokio::task::spawn_blocking(decode));
+            }
+            let next = metadata.continue_.filter(|token| !token.is_empty());
+            let left = if next.is_some() { DECODING_MAX } else { 0 };
+            for page in decoding.drain(..decoding.len().saturating_sub(left)) {
+                objects.extend(page.await.map_err(|error| kube::Error::Service(error.into()))?);
+            }
+            match next {
                 Some(token) => params = ListParams::default().limit(PAGE).continue_token(&token),
-                None => return Ok((objects, page.metadata.resource_version.unwrap_or_default())),
+                None => return Ok((objects, metadata.resource_version.unwrap_or_default())),
             }
         }
-    }
-
-    /// An object that can't be read keeps nobody else from being seen, and its end is seen as well.
-    fn read(&self, json: &RawValue) -> Option<Object> {
-        let error = match (self.kind.read)(json.get()) {
-            Ok(object) => return Some(object),
-            Err(error) => error,
-        };
-        tracing::warn!(%error, kind = %self.kind.name, "an object can't be read; what was known of it stays");
-        let Named { metadata } = serde_json::from_str(json.get()).ok()?;
-        Some(Object { key: (self.kind.key)(&metadata), version: metadata.resource_version, seen: None })
     }
 
     async fn listed(&mut self, objects: Vec<Object>, version: &str) -> Result<(), Deaf> {
@@ -340,7 +353,7 @@ impl Watch {
         let is_gone = matches!(event, WatchEvent::Deleted(_));
         let reached = match event {
             WatchEvent::Added(json) | WatchEvent::Modified(json) | WatchEvent::Deleted(json) => {
-                let Some(Object { key, version, seen }) = self.read(&json) else { return Ok(()) };
+                let Some(Object { key, version, seen }) = self.kind.object(&json) else { return Ok(()) };
                 if is_gone {
                     self.known.remove(&key);
                     self.tell(Told::Seen((self.kind.gone)(key))).await?;
@@ -440,14 +453,14 @@ mod tests {
         let client = Client::new(tower::service_fn(|request| answer(request, "")), "default");
         let kind = kinds().into_iter().find(|kind| kind.name == "Node").expect("nodes are watched");
         let requests = kube::api::Request::new(kind.path.as_str());
-        let mut watch = Watch { client, requests, kind, told, known: HashSet::new(), first: true };
+        let mut watch = Watch { client, requests, kind: Arc::new(kind), told, known: HashSet::new(), first: true };
         let node = |spec: Value| {
             let node = json!({"metadata": {"name": "n", "resourceVersion": "7"}, "spec": spec});
             serde_json::value::to_raw_value(&node).expect("JSON")
         };
         let (good, bad) = (node(json!({})), node(json!({"unschedulable": "maybe"})));
         for json in [&good, &bad] {
-            let object = watch.read(json).expect("it has a name");
+            let object = watch.kind.object(json).expect("it has a name");
             assert!(watch.listed(vec![object], "1").await.is_ok());
         }
         let mut version = "1".to_owned();
