@@ -42,10 +42,7 @@ fn slice6(service: &str, pods: &[usize]) -> Value {
 
 fn start(network: &Network, api: &FakeApi) -> Proxy {
     let proxy = Proxy::start(network, api, both(), || {});
-    eventually("both tables", || {
-        let tables = network.nft(&["list", "tables"]);
-        tables.contains("table ip keelson") && tables.contains("table ip6 keelson")
-    });
+    ["ip", "ip6"].into_iter().for_each(|family| crate::has_services(network, family));
     proxy
 }
 

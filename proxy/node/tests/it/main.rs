@@ -116,10 +116,15 @@ fn eventually(what: &str, mut holds: impl FnMut() -> bool) {
 }
 
 fn is_up(network: &Network) {
+    has_services(network, "ip");
+}
+
+/// Waits until the table of a family has its elements, which follow it.
+fn has_services(network: &Network, family: &str) {
     // Not all sets: nft would take long to list large ones.
     let node = network.name("node");
     let mut list = std::process::Command::new("ip");
-    list.args(["netns", "exec", &node, "nft", "list", "set", "ip", "keelson", "cluster-ips"]);
+    list.args(["netns", "exec", &node, "nft", "list", "set", family, "keelson", "cluster-ips"]);
     eventually("the table", || String::from_utf8_lossy(&list.output().expect("nft").stdout).contains("elements"));
 }
 
