@@ -36,8 +36,6 @@ pub enum Key {
     RefusedService(IpAddr, Protocol, u16),
     /// A Service's address and port, and the number of one of its endpoints.
     Endpoint(IpAddr, Protocol, u16, u32),
-    /// A Service's address, and a pod here that is among those endpoints: it may be sent to itself.
-    Hairpin(IpAddr, IpAddr),
 }
 
 impl Key {
@@ -50,7 +48,6 @@ impl Key {
             Self::RefusedNodePort(..) => "refused-node-ports",
             Self::RefusedService(..) => "refused-services",
             Self::Endpoint(..) => "endpoints",
-            Self::Hairpin(..) => "hairpins",
         }
     }
 }
@@ -64,7 +61,6 @@ impl fmt::Display for Key {
             }
             Self::NodePort(protocol, port) | Self::RefusedNodePort(protocol, port) => write!(f, "{protocol} . {port}"),
             Self::Endpoint(address, protocol, port, number) => write!(f, "{address} . {protocol} . {port} . {number}"),
-            Self::Hairpin(address, pod) => write!(f, "{address} . {pod} . {pod}"),
         }
     }
 }
@@ -259,17 +255,13 @@ impl<'a> Builder<'a> {
 
     /// Leads a port to its endpoints by elements alone.
     fn pick(&mut self, port: &Port, pick: Pick, places: &[(IpAddr, u16)]) {
-        let Ruleset { node, elements, .. } = &mut self.ruleset;
+        let elements = &mut self.ruleset.elements;
         elements.insert(Key::Service(port.address, port.protocol, port.port), Verdict::Pick(pick));
         for (number, (address, target)) in (0..).zip(places) {
             elements.insert(
                 Key::Endpoint(port.address, port.protocol, port.port, number),
                 Verdict::Dnat(*address, *target),
             );
-            // Whoever else calls appears as the node anyway.
-            if node.pods.contains(*address) {
-                elements.insert(Key::Hairpin(port.address, *address), Verdict::Member);
-            }
         }
     }
 
@@ -336,7 +328,7 @@ impl<'a> Builder<'a> {
             Key::NodePort(protocol, number) | Key::RefusedNodePort(protocol, number) => {
                 format!("node port {number}/{protocol}")
             }
-            Key::ClusterIp(_) | Key::Endpoint(..) | Key::Hairpin(..) => key.to_string(),
+            Key::ClusterIp(_) | Key::Endpoint(..) => key.to_string(),
         };
         let owner = format!("{}/{}", owner.0, owner.1);
         self.skipped.insert((port.service.clone(), Reason::Taken { what, owner }));

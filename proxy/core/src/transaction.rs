@@ -228,6 +228,8 @@ fn reset(f: &mut fmt::Formatter<'_>, node: &Node) -> fmt::Result {
     );
     let neighbours = if node.masquerade_neighbours { neighbours } else { String::new() };
     let picks = crate::pick::chains(family);
+    // nftables can't compare two fields, so a pod that calls notes its address twice in `hairpins`, and is found there if it
+    // was sent to itself. A list of endpoints wouldn't do: one may leave it while a packet is between the two hooks.
     write!(
         f,
         "{removal}table {table} {{
@@ -238,7 +240,7 @@ fn reset(f: &mut fmt::Formatter<'_>, node: &Node) -> fmt::Result {
 	set refused-node-ports {{ type inet_proto . inet_service; }}
 	set refused-services {{ type {kind} . inet_proto . inet_service; }}
 	map endpoints {{ typeof {ip} daddr . meta l4proto . th dport . numgen random mod 1 : {ip} daddr . th dport; }}
-	set hairpins {{ type {kind} . {kind} . {kind}; }}
+	set hairpins {{ type {kind} . {kind}; size 65536; flags dynamic, timeout; timeout 1m; }}
 {picks}	chain services {{
 		{ip} daddr @cluster-ips {ip} saddr != {pods} meta mark set meta mark or {mark}
 		{ip} daddr . meta l4proto . th dport vmap @services
@@ -255,7 +257,8 @@ fn reset(f: &mut fmt::Formatter<'_>, node: &Node) -> fmt::Result {
 	chain nat-postrouting {{
 		type nat hook postrouting priority 100;
 		meta mark and {mark} != 0 meta mark set meta mark xor {mark} masquerade fully-random
-		ct original {ip} daddr . {ip} saddr . {ip} daddr @hairpins masquerade fully-random{neighbours}
+		{ip} saddr {pods} ct original {ip} daddr @cluster-ips update @hairpins {{ {ip} saddr . {ip} saddr }}
+		ct status dnat {ip} saddr . {ip} daddr @hairpins masquerade fully-random{neighbours}
 	}}
 	chain refusals {{
 		{ip} daddr @cluster-ips reject

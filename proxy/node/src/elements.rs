@@ -84,7 +84,6 @@ fn element(key: &Key, verdict: Option<&Verdict>) -> Vec<u8> {
         Key::Endpoint(address, protocol, port, number) => {
             fields.address(address).protocol(protocol).port(port).and(&number.to_ne_bytes())
         }
-        Key::Hairpin(address, pod) => fields.address(address).address(pod).address(pod),
     };
     let go_to =
         |chain: String| attribute(VERDICT, &[attribute(CODE, &GOTO.to_be_bytes()), text(CHAIN, &chain)].concat());

@@ -96,15 +96,12 @@ fn a_plain_service_has_no_chain() {
         json!({"type": "ClusterIP"}),
         "2:here 3:there 4:there",
         expect![[r#"
-        add element cluster-ips { 10.96.0.1 }
-        add element services { 10.96.0.1 . tcp . 80 : goto pick/4 }
-        add element endpoints { 10.96.0.1 . tcp . 80 . 0 : 10.244.0.2 . 8080 }
-        add element endpoints { 10.96.0.1 . tcp . 80 . 1 : 10.244.0.3 . 8080 }
-        add element endpoints { 10.96.0.1 . tcp . 80 . 2 : 10.244.0.4 . 8080 }
-        add element hairpins { 10.96.0.1 . 10.244.0.2 . 10.244.0.2 }
-        add element hairpins { 10.96.0.1 . 10.244.0.3 . 10.244.0.3 }
-        add element hairpins { 10.96.0.1 . 10.244.0.4 . 10.244.0.4 }
-    "#]],
+            add element cluster-ips { 10.96.0.1 }
+            add element services { 10.96.0.1 . tcp . 80 : goto pick/4 }
+            add element endpoints { 10.96.0.1 . tcp . 80 . 0 : 10.244.0.2 . 8080 }
+            add element endpoints { 10.96.0.1 . tcp . 80 . 1 : 10.244.0.3 . 8080 }
+            add element endpoints { 10.96.0.1 . tcp . 80 . 2 : 10.244.0.4 . 8080 }
+        "#]],
     );
 }
 
@@ -147,7 +144,6 @@ fn ending_endpoints_serve_only_without_ready_ones() {
             add element cluster-ips { 10.96.0.1 }
             add element services { 10.96.0.1 . tcp . 80 : goto pick/1 }
             add element endpoints { 10.96.0.1 . tcp . 80 . 0 : 10.244.0.2 . 8080 }
-            add element hairpins { 10.96.0.1 . 10.244.0.2 . 10.244.0.2 }
         "#]],
     );
     check(
@@ -157,7 +153,6 @@ fn ending_endpoints_serve_only_without_ready_ones() {
             add element cluster-ips { 10.96.0.1 }
             add element services { 10.96.0.1 . tcp . 80 : goto pick/1 }
             add element endpoints { 10.96.0.1 . tcp . 80 . 0 : 10.244.0.3 . 8080 }
-            add element hairpins { 10.96.0.1 . 10.244.0.3 . 10.244.0.3 }
         "#]],
     );
 }
@@ -221,7 +216,6 @@ fn internal_policy_local_keeps_to_this_node() {
             add element cluster-ips { 10.96.0.1 }
             add element services { 10.96.0.1 . tcp . 80 : goto pick/1 }
             add element endpoints { 10.96.0.1 . tcp . 80 . 0 : 10.244.0.2 . 8080 }
-            add element hairpins { 10.96.0.1 . 10.244.0.2 . 10.244.0.2 }
         "#]],
     );
     check(
@@ -289,7 +283,6 @@ fn slices_may_overlap() {
         add element cluster-ips { 10.96.0.1 }
         add element services { 10.96.0.1 . tcp . 80 : goto pick/1 }
         add element endpoints { 10.96.0.1 . tcp . 80 . 0 : 10.244.0.2 . 8080 }
-        add element hairpins { 10.96.0.1 . 10.244.0.2 . 10.244.0.2 }
     "#]]
     .assert_eq(&script(&node(false), &[service(json!({"type": "ClusterIP"}))], &slices));
 }
@@ -305,7 +298,6 @@ fn protocols_are_kept_apart() {
             add element cluster-ips { 10.96.0.1 }
             add element services { 10.96.0.1 . tcp . 53 : goto pick/1 }
             add element endpoints { 10.96.0.1 . tcp . 53 . 0 : 10.244.0.2 . 8080 }
-            add element hairpins { 10.96.0.1 . 10.244.0.2 . 10.244.0.2 }
         "#]],
     );
 }

@@ -275,7 +275,7 @@ fn the_fixed_parts() {
         	set refused-node-ports { type inet_proto . inet_service; }
         	set refused-services { type ipv4_addr . inet_proto . inet_service; }
         	map endpoints { typeof ip daddr . meta l4proto . th dport . numgen random mod 1 : ip daddr . th dport; }
-        	set hairpins { type ipv4_addr . ipv4_addr . ipv4_addr; }
+        	set hairpins { type ipv4_addr . ipv4_addr; size 65536; flags dynamic, timeout; timeout 1m; }
         	chain pick/1 { dnat ip to ip daddr . meta l4proto . th dport . numgen random mod 1 map @endpoints; }
         	chain pick/2 { dnat ip to ip daddr . meta l4proto . th dport . numgen random mod 2 map @endpoints; dnat ip to ip daddr . meta l4proto . th dport . numgen random mod 1 map @endpoints; }
         	chain services {
@@ -294,7 +294,8 @@ fn the_fixed_parts() {
         	chain nat-postrouting {
         		type nat hook postrouting priority 100;
         		meta mark and 0x4000 != 0 meta mark set meta mark xor 0x4000 masquerade fully-random
-        		ct original ip daddr . ip saddr . ip daddr @hairpins masquerade fully-random
+        		ip saddr 10.244.0.0/16 ct original ip daddr @cluster-ips update @hairpins { ip saddr . ip saddr }
+        		ct status dnat ip saddr . ip daddr @hairpins masquerade fully-random
         	}
         	chain refusals {
         		ip daddr @cluster-ips reject
@@ -323,10 +324,8 @@ fn an_endpoint_comes_and_another_goes() {
     expect![[r#"
         delete element ip keelson endpoints { 10.96.0.1 . tcp . 80 . 0 }
         delete element ip keelson endpoints { 10.96.0.1 . tcp . 80 . 1 }
-        delete element ip keelson hairpins { 10.96.0.1 . 10.244.0.2 . 10.244.0.2 }
         add element ip keelson endpoints { 10.96.0.1 . tcp . 80 . 0 : 10.244.0.3 . 8080 }
         add element ip keelson endpoints { 10.96.0.1 . tcp . 80 . 1 : 10.244.0.4 . 8080 }
-        add element ip keelson hairpins { 10.96.0.1 . 10.244.0.4 . 10.244.0.4 }
     "#]]
     .assert_eq(&between(&one(None, &[2, 3]), &one(None, &[3, 4])).to_string());
 }
@@ -349,7 +348,6 @@ fn the_last_endpoint_goes() {
     expect![[r#"
         delete element ip keelson services { 10.96.0.1 . tcp . 80 }
         delete element ip keelson endpoints { 10.96.0.1 . tcp . 80 . 0 }
-        delete element ip keelson hairpins { 10.96.0.1 . 10.244.0.2 . 10.244.0.2 }
     "#]]
     .assert_eq(&between(&one(None, &[2]), &one(None, &[])).to_string());
 }
@@ -376,7 +374,7 @@ fn the_fixed_parts_of_ipv6() {
         	set refused-node-ports { type inet_proto . inet_service; }
         	set refused-services { type ipv6_addr . inet_proto . inet_service; }
         	map endpoints { typeof ip6 daddr . meta l4proto . th dport . numgen random mod 1 : ip6 daddr . th dport; }
-        	set hairpins { type ipv6_addr . ipv6_addr . ipv6_addr; }
+        	set hairpins { type ipv6_addr . ipv6_addr; size 65536; flags dynamic, timeout; timeout 1m; }
         	chain pick/1 { dnat ip6 to ip6 daddr . meta l4proto . th dport . numgen random mod 1 map @endpoints; }
         	chain pick/2 { dnat ip6 to ip6 daddr . meta l4proto . th dport . numgen random mod 2 map @endpoints; dnat ip6 to ip6 daddr . meta l4proto . th dport . numgen random mod 1 map @endpoints; }
         	chain services {
@@ -395,7 +393,8 @@ fn the_fixed_parts_of_ipv6() {
         	chain nat-postrouting {
         		type nat hook postrouting priority 100;
         		meta mark and 0x4000 != 0 meta mark set meta mark xor 0x4000 masquerade fully-random
-        		ct original ip6 daddr . ip6 saddr . ip6 daddr @hairpins masquerade fully-random
+        		ip6 saddr fd00:10:244::/64 ct original ip6 daddr @cluster-ips update @hairpins { ip6 saddr . ip6 saddr }
+        		ct status dnat ip6 saddr . ip6 daddr @hairpins masquerade fully-random
         	}
         	chain refusals {
         		ip6 daddr @cluster-ips reject
