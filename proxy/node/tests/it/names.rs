@@ -61,11 +61,17 @@ fn by_tcp(to: (IpAddr, u16), name: &str) -> std::io::Result<(u8, Option<IpAddr>)
     Ok(read(&reply))
 }
 
+/// The answers by UDP and by TCP.
+fn ask_twice(network: &Network, host: &str, name: &'static str) -> [(u8, Option<IpAddr>); 2] {
+    let asked = network.inside(host, move || [("UDP", by_udp((DNS, 53), name)), ("TCP", by_tcp((DNS, 53), name))]);
+    let answers = asked.join().expect("a caller");
+    answers.map(|(way, answer)| answer.unwrap_or_else(|error| panic!("{name} from {host} by {way}: {error}")))
+}
+
+/// The answer for a name that isn't changing.
 fn ask(network: &Network, host: &str, name: &'static str) -> (u8, Option<IpAddr>) {
-    let asked = network.inside(host, move || (by_udp((DNS, 53), name), by_tcp((DNS, 53), name)));
-    let (udp, tcp) = asked.join().expect("a caller");
-    let udp = udp.unwrap_or_else(|error| panic!("{name} from {host} by UDP: {error}"));
-    assert_eq!(tcp.unwrap_or_else(|error| panic!("{name} from {host} by TCP: {error}")), udp);
+    let [udp, tcp] = ask_twice(network, host, name);
+    assert_eq!(udp, tcp);
     udp
 }
 
@@ -119,10 +125,10 @@ fn pods_and_the_node_find_services_and_the_world() {
     api.put(Kind::Service, json!({"metadata": {"namespace": "default", "name": "db"}, "spec": {"clusterIP": "None"}}));
     api.put(Kind::EndpointSlice, headless);
     eventually("an endpoint's address", || {
-        ask(&network, "pod1", "db.default.svc.cluster.local") == (0, Some(pod_address(2)))
+        ask_twice(&network, "pod1", "db.default.svc.cluster.local") == [(0, Some(pod_address(2))); 2]
     });
     api.delete(Kind::Service, "db");
-    eventually("no such name", || ask(&network, "pod1", "db.default.svc.cluster.local") == (3, None));
+    eventually("no such name", || ask_twice(&network, "pod1", "db.default.svc.cluster.local") == [(3, None); 2]);
     proxy.stop();
 }
 
