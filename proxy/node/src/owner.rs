@@ -20,6 +20,7 @@ use proxy_core::node::{Family, Node};
 use proxy_core::observed::{Reason, ServiceName};
 use proxy_core::ruleset::{Health, Ruleset};
 use proxy_core::transaction::{Transaction, afresh, between, left_behind};
+use tokio::task::JoinSet;
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep_until};
 use tokio_util::sync::CancellationToken;
 
@@ -85,6 +86,8 @@ pub(crate) struct Owner {
     skipped: BTreeSet<(ServiceName, Reason)>,
     /// The pause after the next failure.
     pause: Duration,
+    /// UDP endpoints whose connections the kernel is still to forget.
+    gone: BTreeSet<(IpAddr, u16)>,
 }
 
 impl Owner {
@@ -110,6 +113,7 @@ impl Owner {
             held: None,
             skipped: BTreeSet::new(),
             pause: FIRST_PAUSE,
+            gone: BTreeSet::new(),
         }
     }
 
@@ -124,8 +128,20 @@ impl Owner {
         checks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         // When to look at what differs; `None` while nothing does.
         let mut due: Option<Instant> = None;
+        let mut forgetting = JoinSet::new();
         loop {
+            // The kernel walks its whole table for each endpoint, 15 ms and more: the next change doesn't wait for that.
+            if forgetting.is_empty() && !self.gone.is_empty() {
+                let gone = std::mem::take(&mut self.gone);
+                forgetting.spawn_blocking(|| conntrack::forget(gone));
+            }
             let changed = tokio::select! {
+                Some(forgotten) = forgetting.join_next() => {
+                    if let Err(error) = forgotten.unwrap_or_else(|panic| Err(panic.into())) {
+                        tracing::warn!(%error, "clients by UDP may go on sending to endpoints that are gone");
+                    }
+                    false
+                }
                 () = shutdown.cancelled() => return Ok(()),
                 event = services.next() => match event.ok_or(RunError::WatchEnded("services"))? {
                     Ok(event) => self.hear_service(event),
@@ -306,11 +322,7 @@ impl Owner {
                 } else {
                     tracing::debug!(commands, ?elapsed, "the table is in step");
                 }
-                if !gone.is_empty()
-                    && let Err(error) = conntrack::forget(gone)
-                {
-                    tracing::warn!(%error, "clients by UDP may go on sending to endpoints that are gone");
-                }
+                self.gone.extend(gone);
                 self.pause = FIRST_PAUSE;
                 None
             }
