@@ -80,15 +80,16 @@ const WATCHERS_MAX: usize = 100_000;
 /// What the owner is told.
 pub(crate) enum Input {
     /// From outside the engine, and counted.
-    Queued(Box<Input>),
+    Queued(Vec<Input>),
     Message(Box<Message>),
     Propose {
         command: Bytes,
-        dropped: oneshot::Sender<()>,
+        /// Who waits for it.
+        request_id: Option<u64>,
     },
     ProposeMembers {
         change: Box<ConfChange>,
-        dropped: oneshot::Sender<()>,
+        request_id: u64,
     },
     /// A change of members was applied, the one in the entry of this index; without one a snapshot brought them.
     Members {
@@ -193,6 +194,8 @@ pub(crate) struct Engine {
     inputs: UnboundedSender<Input>,
     /// Of them, requests and messages.
     queued: Bound,
+    /// Requests that go to the owner together, in a moment.
+    gathered: Arc<Mutex<Vec<Input>>>,
     /// Each is told its outcome, and how long the state took for it.
     waiting: Waiting<Answering>,
     questions: Mutex<HashMap<u64, oneshot::Sender<Option<peer_answer::Answer>>>>,
@@ -321,6 +324,7 @@ impl Engine {
             state,
             inputs,
             queued: Bound::new(INPUTS_MAX),
+            gathered: Arc::default(),
             questions: Mutex::new(HashMap::new()),
             waiting: Waiting::new(WAITING_MAX),
             // Numbers of one member never meet those of another, nor those of its earlier runs.
@@ -366,7 +370,7 @@ impl Engine {
         if !self.queued.enter() {
             return false;
         }
-        self.inputs.send(Input::Queued(Box::new(input))).is_ok()
+        self.inputs.send(Input::Queued(vec![input])).is_ok()
     }
 
     /// Tells the owner what one of the engine's threads did.

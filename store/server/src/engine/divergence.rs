@@ -5,7 +5,6 @@ use prost::Message as _;
 use store_core::divergence::{CHECK_ENTRIES, Hash, NOBODY_KNOWS};
 use store_core::wire::command::Request;
 use store_core::wire::{Command, HashVote};
-use tokio::sync::oneshot;
 
 use super::{Engine, Input};
 use crate::state::{Kept, Slice, StateError};
@@ -36,8 +35,7 @@ impl Engine {
         let vote = HashVote { index, member: self.id, hash: hash.to_vec().into(), at_rest };
         let command = Command { request: Some(Request::Vote(vote)), by_member: true, ..Command::default() };
         // One that is dropped is made up for by the next.
-        let (dropped, _) = oneshot::channel();
-        self.send(Input::Propose { command: command.encode_to_vec().into(), dropped });
+        self.send(Input::Propose { command: command.encode_to_vec().into(), request_id: None });
     }
 
     /// Members were found to be wrong.

@@ -169,7 +169,7 @@ impl Engine {
         let member = Some(MemberChange { change: Some(change) });
         conf_change.context =
             Command { request_id, member, by_member: true, ..Command::default() }.encode_to_vec().into();
-        let input = |dropped| Input::ProposeMembers { change: Box::new(conf_change.clone()), dropped };
+        let input = || Input::ProposeMembers { change: Box::new(conf_change.clone()), request_id };
         match self.until_applied(request_id, input).await.0? {
             (Answer::Members(_), _) => Ok(()),
             _ => Err(RequestError::Stopped),

@@ -60,7 +60,7 @@ pub(super) struct Owner {
     begun: Instant,
     reads: Reads<Reader>,
     /// What has come since effects were carried out last; each is told if it is dropped.
-    proposals: Proposals<oneshot::Sender<()>>,
+    proposals: Proposals<Option<u64>>,
     lessor: Lessor,
     disk: Watchdog,
     /// What leases are given when another leads: nobody could renew meanwhile.
@@ -157,9 +157,9 @@ impl Owner {
     /// Takes an input; `false` ends the member.
     fn take(&mut self, input: Input) -> bool {
         match input {
-            Input::Queued(inner) => {
-                self.engine.queued.leave();
-                return self.take(*inner);
+            Input::Queued(mut inputs) => {
+                inputs.iter().for_each(|_| self.engine.queued.leave());
+                return self.take_all(&mut inputs);
             }
             Input::Message(message) => {
                 let message = self.proposals.take(&self.replica, *message);
@@ -168,13 +168,13 @@ impl Owner {
                 }
                 self.propose_if_full();
             }
-            Input::Propose { command, dropped } => {
-                self.proposals.add(command, dropped);
+            Input::Propose { command, request_id } => {
+                self.proposals.add(command, request_id);
                 self.propose_if_full();
             }
-            Input::ProposeMembers { change, dropped } => {
+            Input::ProposeMembers { change, request_id } => {
                 if self.replica.propose_members(&change).is_err() {
-                    let _ = dropped.send(());
+                    self.engine.dropped(request_id);
                 }
             }
             Input::Members { change, members } => self.members_changed(change, *members),

@@ -12,7 +12,6 @@ use store_core::errors::RequestError;
 use store_core::wire::alarm_request::AlarmAction;
 use store_core::wire::command::Request;
 use store_core::wire::{AlarmRequest, AlarmType, Command};
-use tokio::sync::oneshot;
 
 use super::{Engine, Input};
 
@@ -53,8 +52,7 @@ impl Engine {
         let is_over = self.room().is_some_and(|(quota, live)| live >= quota);
         if is_over && !self.state.alarms().is_raised_for(self.id, AlarmType::Nospace) {
             // Whether it went into the log is seen after the next entries.
-            let (dropped, _) = oneshot::channel();
-            self.send(Input::Propose { command: self.no_space().encode_to_vec().into(), dropped });
+            self.send(Input::Propose { command: self.no_space().encode_to_vec().into(), request_id: None });
         }
     }
 }

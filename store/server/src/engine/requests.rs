@@ -17,6 +17,8 @@ use crate::slow::Phases;
 /// Requests that wait for their command to be applied, and their bytes.
 pub(super) const WAITING_MAX: usize = 20_000;
 pub(super) const WAITING_BYTES_MAX: usize = 256 << 20;
+/// So few requests under way go to the owner one by one.
+const FEW: usize = 4;
 /// Pause before a dropped proposal is made again.
 const PROPOSE_PAUSE: Duration = Duration::from_millis(20);
 
@@ -26,8 +28,9 @@ pub(super) fn patience(election_timeout: Duration) -> Duration {
     Duration::from_secs(5) + 2 * election_timeout
 }
 
-/// How somebody who waits for a command is told its outcome, and how long the state took for it.
-pub(super) type Answering = oneshot::Sender<(Outcome, Duration)>;
+/// How somebody who waits for a command is told its outcome, and how long the state took for it; `None` if it was
+/// dropped. One channel for both: a second would wake him once more, when it is closed.
+pub(super) type Answering = oneshot::Sender<Option<(Outcome, Duration)>>;
 
 impl Engine {
     /// Commits somebody's request and returns its answer (E1).
@@ -50,30 +53,21 @@ impl Engine {
         let bytes = u32::try_from(encoded.len()).map_err(|_| RequestError::TooLarge)?;
         // Who would have to wait is told at once: proposals wait for disks, and more of them help nobody.
         let _bytes = self.waiting_bytes.try_acquire_many(bytes).map_err(|_| RequestError::Busy)?;
-        let input = |dropped| Input::Propose { command: encoded.clone(), dropped };
+        let input = || Input::Propose { command: encoded.clone(), request_id: Some(request_id) };
         let (outcome, phases) = self.until_applied(request_id, input).await;
         self.slow.command(&command, &phases);
         outcome
     }
 
     /// Proposes until it isn't dropped, and waits until it is applied; says what was waited for.
-    pub(super) async fn until_applied(
-        &self,
-        request_id: u64,
-        input: impl Fn(oneshot::Sender<()>) -> Input,
-    ) -> (Outcome, Phases) {
+    pub(super) async fn until_applied(&self, request_id: u64, input: impl Fn() -> Input) -> (Outcome, Phases) {
         let (begun, mut phases) = (Instant::now(), Phases::default());
         let outcome = self.until_told(request_id, input, &mut phases).await;
         phases.consensus = begun.elapsed().saturating_sub(phases.leader + phases.apply);
         (outcome, phases)
     }
 
-    async fn until_told(
-        &self,
-        request_id: u64,
-        input: impl Fn(oneshot::Sender<()>) -> Input,
-        phases: &mut Phases,
-    ) -> Outcome {
+    async fn until_told(&self, request_id: u64, input: impl Fn() -> Input, phases: &mut Phases) -> Outcome {
         let deadline = tokio::time::Instant::now() + self.patience;
         loop {
             let leaderless = Instant::now();
@@ -83,18 +77,18 @@ impl Engine {
             let (told, answer) = oneshot::channel();
             let leaders = self.waiting.begin(request_id, told).map_err(refusal)?;
             let _forget = Forget { engine: self, request_id };
-            let (dropped, was_dropped) = oneshot::channel();
-            if !self.send(input(dropped)) {
+            let is_sent = if self.waiting.len() <= FEW { self.send(input()) } else { self.gather(input()) };
+            if !is_sent {
                 return Err(RequestError::Busy);
             }
-            tokio::select! {
-                answer = answer => {
-                    let (outcome, applying) = answer.unwrap_or((Err(RequestError::Stopped), Duration::ZERO));
+            match tokio::time::timeout_at(deadline, answer).await {
+                Ok(Ok(Some((outcome, applying)))) => {
                     phases.apply = applying;
                     return outcome;
                 }
-                Ok(()) = was_dropped => {}
-                () = tokio::time::sleep_until(deadline) => {
+                Ok(Ok(None)) => {}
+                Ok(Err(_)) => return Err(RequestError::Stopped),
+                Err(_) => {
                     self.metrics.failed_proposals.inc();
                     let is_same = self.waiting.leaders() == leaders;
                     return Err(if is_same { RequestError::Timeout } else { RequestError::LeaderFailed });
@@ -103,6 +97,28 @@ impl Engine {
             // Dropped for want of a leader: certainly not made, so it may be tried again.
             tokio::time::sleep(PROPOSE_PAUSE).await;
         }
+    }
+
+    /// [`Engine::send`], once this thread has served the other requests that are ready. Sent one by one, each would wake the
+    /// owner, which takes the core from the thread that prepares the next; and the first would have a sync to itself.
+    fn gather(&self, input: Input) -> bool {
+        if !self.queued.enter() {
+            return false;
+        }
+        let mut gathered = self.gathered.lock();
+        gathered.push(input);
+        if gathered.len() == 1 {
+            drop(gathered);
+            let (gathered, inputs) = (self.gathered.clone(), self.inputs.clone());
+            // A task of its own: the request that came first may be given up.
+            self.runtime.spawn(async move {
+                tokio::task::yield_now().await;
+                let all = std::mem::take(&mut *gathered.lock());
+                // An owner that ends fails all who wait.
+                let _ = inputs.send(Input::Queued(all));
+            });
+        }
+        true
     }
 
     pub(super) async fn wait_for_leader(&self, deadline: tokio::time::Instant) -> Result<(), RequestError> {
@@ -144,7 +160,15 @@ impl Engine {
     pub(super) fn answer(&self, request_id: u64, outcome: Outcome, applying: Duration) {
         if let Some(told) = self.waiting.take(request_id) {
             // The client may have gone.
-            let _ = told.send((outcome, applying));
+            let _ = told.send(Some((outcome, applying)));
+        }
+    }
+
+    /// A request's command didn't get into the log.
+    pub(super) fn dropped(&self, request_id: u64) {
+        if let Some(told) = self.waiting.take(request_id) {
+            // The client may have gone.
+            let _ = told.send(None);
         }
     }
 
@@ -158,7 +182,7 @@ impl Engine {
     pub(super) fn fail_older(&self) {
         for told in self.waiting.take_older() {
             self.metrics.failed_proposals.inc();
-            let _ = told.send((Err(RequestError::LeaderFailed), Duration::ZERO));
+            let _ = told.send(Some((Err(RequestError::LeaderFailed), Duration::ZERO)));
         }
     }
 
@@ -166,7 +190,7 @@ impl Engine {
     pub(super) fn fail_waiting(&self, error: RequestError) {
         for told in self.waiting.close() {
             self.metrics.failed_proposals.inc();
-            let _ = told.send((Err(error), Duration::ZERO));
+            let _ = told.send(Some((Err(error), Duration::ZERO)));
         }
     }
 }

@@ -24,10 +24,8 @@ impl Owner {
     }
 
     pub(super) fn propose_gathered(&mut self) {
-        for dropped in self.proposals.propose(&mut self.replica, self.begun.elapsed()) {
-            // The client may have gone.
-            let _ = dropped.send(());
-        }
+        let dropped = self.proposals.propose(&mut self.replica, self.begun.elapsed());
+        dropped.into_iter().flatten().for_each(|request_id| self.engine.dropped(request_id));
     }
 
     /// Proposes what the leader decides by itself; `false` if it can't be made now.
