@@ -75,6 +75,11 @@ fn names_a_node(pod: &[u8]) -> bool {
     memchr::memmem::find(pod, b"\"nodeName\"").is_some()
 }
 
+/// Whether a pod has a field that names what it needs and that can change once it has a node.
+fn may_need_more(pod: &[u8]) -> bool {
+    ["ephemeralContainers", "ClaimStatus"].iter().any(|word| memchr::memmem::find(pod, word.as_bytes()).is_some())
+}
+
 fn node_of(pod: &[u8]) -> Option<String> {
     if !names_a_node(pod) {
         return None;
@@ -94,8 +99,7 @@ impl Relations {
             return;
         }
         let (was_on, is_on) = (before.and_then(node_of), now.and_then(node_of));
-        // What a pod needs doesn't change while it is on its node.
-        if was_on == is_on {
+        if was_on == is_on && !before.into_iter().chain(now).any(may_need_more) {
             return;
         }
         let read = |pod: Option<&[u8]>| NEEDS.decode(pod?);
@@ -298,6 +302,19 @@ mod tests {
         assert!(relations.allows("n1", &wants("update", "secrets", "tls")).is_err());
         relations.change_pod(Some(&pod("n1")), None);
         assert!(needed.iter().all(|wanted| relations.allows("n1", wanted).is_err()));
+        assert!(relations.needed.is_empty());
+    }
+
+    /// N2, when somebody debugs a pod.
+    #[test]
+    fn an_ephemeral_container_needs_more() {
+        let mut debugged: Value = serde_json::from_slice(&pod("n1")).unwrap();
+        debugged["spec"]["ephemeralContainers"] = json!([{"name": "e", "envFrom": [{"secretRef": {"name": "late"}}]}]);
+        let (mut relations, debugged) = (Relations::default(), debugged.to_string().into_bytes());
+        relations.change_pod(None, Some(&pod("n1")));
+        relations.change_pod(Some(&pod("n1")), Some(&debugged));
+        assert_eq!(relations.allows("n1", &wants("get", "secrets", "late")), Ok(()));
+        relations.change_pod(Some(&debugged), None);
         assert!(relations.needed.is_empty());
     }
 
