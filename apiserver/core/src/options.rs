@@ -2,9 +2,10 @@
 //!
 //! Source: `meta/v1` ListOptions, DeleteOptions, CreateOptions.
 
+use api::resources::Resource;
 use api::selector::{fields, labels};
 use api::status::Status;
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use crate::meta;
 
@@ -264,4 +265,27 @@ impl DeleteOptions {
             dry_run: body_dry || dry_run(query)?,
         })
     }
+}
+
+/// What admission is shown of a request that connects to a pod, node or Service; `None` of other subresources. `path` is
+/// what stands behind `proxy/`. Source: `PodExecOptions` and its like.
+#[must_use]
+pub fn connect(sub: &Resource, query: &Query, path: &str) -> Option<Value> {
+    let mut options = match sub.subresource? {
+        "exec" | "attach" => {
+            let streams = ["stdin", "stdout", "stderr", "tty"].into_iter().filter(|name| query.flag(name));
+            let container = query.filled("container").map(|name| ("container", Value::from(name)));
+            let command = query.get("command").map(|_| ("command", query.all("command").collect()));
+            streams.map(|name| (name, Value::Bool(true))).chain(container).chain(command).collect()
+        }
+        "portforward" => {
+            let ports =
+                query.all("ports").flat_map(|ports| ports.split(',')).filter_map(|port| port.parse::<u16>().ok());
+            json!({"ports": ports.collect::<Value>()})
+        }
+        "proxy" => json!({"path": format!("/{}", path.trim_start_matches('/'))}),
+        _ => return None,
+    };
+    (options["apiVersion"], options["kind"]) = ("v1".into(), sub.kind.into());
+    Some(options)
 }

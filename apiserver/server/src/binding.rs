@@ -18,6 +18,7 @@ use serde_json::{Value, json};
 use crate::admission;
 use crate::app::{App, moment};
 use crate::http::{Body, Call, reply};
+use crate::judges::judge_sent;
 use crate::managed::Owners;
 use crate::router::{Target, unknown_path};
 use crate::write::{Terms, modify_with, receive};
@@ -27,11 +28,11 @@ const TOGETHER_MAX: usize = 256;
 
 /// `POST …/pods/NAME/binding`: gives a pod a node.
 pub(crate) async fn bind(app: &Arc<App>, call: &Call, target: &Target) -> Result<Response<Body>, Status> {
-    let mut binding = receive(call, target.sub.unwrap_or(target.resource))?.object;
+    let binding = receive(call, target.sub.unwrap_or(target.resource))?.object;
     if meta::name(&binding) != target.name() {
         return Err(Status::bad_request("name in URL does not match name in Binding object"));
     }
-    let made = carry_out(app, target, &mut binding, options::dry_run(&call.query)?).await?;
+    let made = carry_out(app, call, target, binding, options::dry_run(&call.query)?).await?;
     Ok(reply(StatusCode::CREATED, "application/json", made.to_string()))
 }
 
@@ -42,16 +43,19 @@ pub(crate) async fn bind_named(app: &Arc<App>, call: &Call, target: &Target) -> 
     }
     let dry_run = options::dry_run(&call.query)?;
     let Some(mut bindings) = list(call) else {
-        let mut binding = receive(call, target.resource)?.object;
-        let made = carry_out(app, &pod_of(target, &binding)?, &mut binding, dry_run).await?;
+        let binding = receive(call, target.resource)?.object;
+        let made = carry_out(app, call, target, binding, dry_run).await?;
         return Ok(reply(StatusCode::CREATED, "application/json", made.to_string()));
     };
     if bindings.len() > TOGETHER_MAX {
         return Err(Status::request_entity_too_large(format!("{TOGETHER_MAX} bindings are taken at once")));
     }
+    // They stand for what kube-scheduler sends one by one, and that is what webhooks are written for.
+    let sub = resources::find_subresource("", "v1", "pods", "binding");
+    let judged_as = Target { sub, ..Target::of(pods()?, &target.namespace, "") };
     let outcomes = bindings.iter_mut().map(async |binding| {
-        let made = match check(target.resource, binding).and_then(|()| pod_of(target, binding)) {
-            Ok(pod) => carry_out(app, &pod, binding, dry_run).await,
+        let made = match check(target.resource, binding) {
+            Ok(()) => carry_out(app, call, &judged_as, binding.take(), dry_run).await,
             Err(status) => Err(status),
         };
         made.unwrap_or_else(|status| status.to_json())
@@ -91,15 +95,26 @@ fn pod_of(target: &Target, binding: &Value) -> Result<Target, Status> {
             target.namespace
         )));
     }
-    let resource = resources::find("", "v1", "pods").ok_or_else(unknown_path)?;
-    Ok(Target::of(resource, &target.namespace, name))
+    Ok(Target::of(pods()?, &target.namespace, name))
 }
 
-async fn carry_out(app: &Arc<App>, pod: &Target, binding: &mut Value, dry_run: bool) -> Result<Value, Status> {
-    if meta::text(binding, "/target/kind") == "Node" {
-        let node = meta::text(binding, "/target/name").to_owned();
-        admission::label(app, binding, &node);
+fn pods() -> Result<&'static Resource, Status> {
+    resources::find("", "v1", "pods").ok_or_else(unknown_path)
+}
+
+async fn carry_out(
+    app: &Arc<App>,
+    call: &Call,
+    target: &Target,
+    mut binding: Value,
+    dry_run: bool,
+) -> Result<Value, Status> {
+    let pod = &pod_of(target, &binding)?;
+    if meta::text(&binding, "/target/kind") == "Node" {
+        let node = meta::text(&binding, "/target/name").to_owned();
+        admission::label(app, &mut binding, &node);
     }
+    let binding = &judge_sent(app, &call.user, target, "CREATE", dry_run, binding).await?;
     let now = moment().now;
     let known = fence::known(binding)?;
     let change = |pod: &Value| kinds::bind(pod, binding, &now);

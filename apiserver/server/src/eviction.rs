@@ -14,7 +14,7 @@ use crate::admission;
 use crate::app::{App, moment};
 use crate::delete::remove;
 use crate::http::{Body, Call, reply};
-use crate::judges::Judges;
+use crate::judges::judge_sent;
 use crate::read::{self, storage_status};
 use crate::router::Target;
 use crate::write::{CONFLICTS_MAX, Terms, modify_with, receive};
@@ -27,10 +27,7 @@ pub(crate) async fn evict(app: &Arc<App>, call: &Call, target: &Target) -> Resul
     }
     let options = DeleteOptions::parse(&call.query, eviction.get("deleteOptions"))?;
     admission::check_delete(app, &call.user, target).await?;
-    if let Some(judges) = Judges::of(app, &call.user, target, "CREATE", options.dry_run) {
-        let eviction = judges.mutate(&Value::Null, eviction).await?;
-        judges.validate(&Value::Null, &eviction).await?;
-    }
+    judge_sent(app, &call.user, target, "CREATE", options.dry_run, eviction).await?;
     // What is deleted is the pod itself.
     let pod = Target::of(target.resource, &target.namespace, target.name());
     for _ in 0..CONFLICTS_MAX {

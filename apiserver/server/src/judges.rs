@@ -39,6 +39,24 @@ pub(crate) struct Judges<'a> {
     warnings: Mutex<Vec<String>>,
 }
 
+/// Has what is sent to a subresource judged, though it isn't stored; returns what the judges made of it.
+pub(crate) async fn judge_sent(
+    app: &Arc<App>,
+    user: &User,
+    target: &Target,
+    operation: &'static str,
+    dry_run: bool,
+    sent: Value,
+) -> Result<Value, Status> {
+    let Some(judges) = Judges::of(app, user, target, operation, dry_run) else { return Ok(sent) };
+    // Boxed: it is large and seldom needed, and a request may have hundreds of bindings.
+    Box::pin(async move {
+        let sent = judges.mutate(&Value::Null, sent).await?;
+        judges.validate(&Value::Null, &sent).await.map(|()| sent)
+    })
+    .await
+}
+
 impl<'a> Judges<'a> {
     /// `None` if nobody has a say: then the write costs nothing more.
     pub(crate) fn of(

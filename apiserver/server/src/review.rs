@@ -17,6 +17,7 @@ use serde_json::{Value, json};
 use crate::access;
 use crate::app::{App, fresh_uid, moment, unix_now};
 use crate::http::{Body, Call};
+use crate::judges::judge_sent;
 use crate::read::{self, answer_object, storage_status};
 use crate::router::{Target, view};
 use crate::write::receive;
@@ -135,7 +136,7 @@ pub(crate) async fn make_token(app: &Arc<App>, call: &Call, target: &Target) -> 
     let Some(issuer) = &app.tokens.issuer else {
         return Err(Status::service_unavailable("this server was given no key to sign tokens with"));
     };
-    let mut request = receive(call, sub)?.object;
+    let mut request = judge_sent(app, &call.user, target, "CREATE", false, receive(call, sub)?.object).await?;
     let wanted = Wanted::of(&request, &issuer.audiences)?;
     let account = find(app, "serviceaccounts", &target.namespace, target.name()).await?;
     let account = account.ok_or_else(|| target.not_found())?;

@@ -7,12 +7,13 @@ use api::status::Status;
 use apiserver_core::custom::Version;
 use apiserver_core::ownership::schema::Schema;
 use apiserver_core::request::ResourcePath;
-use apiserver_core::{authorization, discovery, meta, negotiate, usage};
+use apiserver_core::{authorization, discovery, meta, negotiate, options, usage};
 use http::Response;
 use serde_json::Value;
 
 use crate::app::App;
 use crate::http::{Body, Call};
+use crate::judges::judge_sent;
 use crate::{
     aggregation, binding, components, create, definitions, delete, docs, eviction, kubelet, proxy, read, review, scale,
     subresource, top, watch, write,
@@ -167,6 +168,9 @@ async fn dispatch_sub(
     sub: &'static Resource,
     verb: &'static str,
 ) -> Result<Response<Body>, Status> {
+    if let Some(options) = options::connect(sub, &call.query, &target.rest) {
+        judge_sent(app, &call.user, &target, "CONNECT", false, options).await?;
+    }
     match (sub.subresource.unwrap_or(""), verb) {
         // Parts of the object that are written apart.
         ("status" | "approval" | "ephemeralcontainers" | "resize", _) => match verb {

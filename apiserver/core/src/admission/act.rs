@@ -13,7 +13,7 @@ use crate::user::User;
 /// A write that is to be judged.
 #[derive(Debug, Clone, Copy)]
 pub struct Act<'a> {
-    /// `CREATE`, `UPDATE` or `DELETE`.
+    /// `CREATE`, `UPDATE`, `DELETE` or `CONNECT`.
     pub operation: &'static str,
     /// What is written.
     pub resource: &'static Resource,
@@ -98,7 +98,15 @@ impl Act<'_> {
 
     /// What is said of the write itself, for `resource` as the version that is shown. Source: `admission/v1` AdmissionRequest.
     pub fn to_json(&self, shown: &Resource) -> Value {
-        let kind = |r: &Resource| json!({"group": r.group, "version": r.version, "kind": r.kind});
+        // What is sent to a subresource is of a kind of its own.
+        let is_sent = !self.subresource.is_empty() && self.operation != "UPDATE";
+        let kind = |r: &Resource| {
+            let sub = resources::find_subresource(r.group, r.version, r.name, self.subresource).filter(|_| is_sent);
+            let [group, version, kind] = sub.map_or([r.group, r.version, r.kind], |sub| {
+                sub.ty.and_then(|ty| ty.gvks().first().copied()).unwrap_or([sub.group, sub.version, sub.kind])
+            });
+            json!({"group": group, "version": version, "kind": kind})
+        };
         let place = |r: &Resource| json!({"group": r.group, "version": r.version, "resource": r.name});
         let options = match self.operation {
             "CREATE" => "CreateOptions",
@@ -109,6 +117,9 @@ impl Act<'_> {
             "requestResource": place(self.resource), "name": self.name, "operation": self.operation,
             "userInfo": self.user.to_json(), "dryRun": self.dry_run,
             "options": {"kind": options, "apiVersion": "meta.k8s.io/v1"}});
+        if self.operation == "CONNECT" {
+            request["options"] = Value::Null;
+        }
         if !self.namespace.is_empty() {
             request["namespace"] = self.namespace.into();
         }

@@ -135,3 +135,35 @@ fn policies_change_what_is_written() {
         made["metadata"]["labels"]["by"] == "test" && made["data"]["a"] == "1"
     });
 }
+
+#[test]
+fn bindings_evictions_and_connections_are_judged() {
+    let cluster = Cluster::start();
+    let rules = json!([{"operations": ["*"], "apiGroups": [""], "apiVersions": ["v1"], "resources": ["pods/*"]}]);
+    let validations = json!([
+        {"expression": "request.kind.kind != 'Binding' || object.target.name != 'closed'"},
+        {"expression": "request.kind.kind != 'PodExecOptions' || object.command != ['rm', '-r']"},
+        {"expression": "request.kind.group != 'policy'"},
+    ]);
+    let policy = json!({"matchConstraints": {"resourceRules": rules}, "validations": validations});
+    let pods = "/api/v1/namespaces/default/pods";
+    for (path, spec) in [
+        (pods.to_owned(), json!({"containers": [{"name": "c", "image": "i"}]})),
+        (format!("{GROUP}/validatingadmissionpolicies"), policy),
+        (
+            format!("{GROUP}/validatingadmissionpolicybindings"),
+            json!({"policyName": "p", "validationActions": ["Deny"]}),
+        ),
+    ] {
+        assert_eq!(post(&cluster, &path, &json!({"metadata": {"name": "p"}, "spec": spec})).0, StatusCode::CREATED);
+    }
+    let exec = |query: &str| call(&cluster, Method::GET, &format!("{pods}/p/exec?{query}"), &[], b"").0;
+    until("the policy doesn't count", || exec("command=rm&command=-r") == 422);
+    assert_eq!(exec("command=ls"), 400, "it is let through, and asks for no upgrade");
+    assert_eq!(post(&cluster, &format!("{pods}/p/eviction"), &json!({"metadata": {"name": "p"}})).0, 422);
+    let binding = |node: &str| json!({"metadata": {"name": "p"}, "target": {"kind": "Node", "name": node}});
+    assert_eq!(post(&cluster, &format!("{pods}/p/binding"), &binding("closed")).0, 422);
+    let both = json!({"kind": "List", "items": [binding("closed"), binding("open")]});
+    let (_, answer) = post(&cluster, "/api/v1/namespaces/default/bindings", &both);
+    assert_eq!([&answer["items"][0]["code"], &answer["items"][1]["code"]], [422, 201], "{answer}");
+}
