@@ -274,7 +274,7 @@ impl Place {
 }
 
 fn failed(name: &LeaseName, error: &kube::Error) -> (Input, Option<Lease>) {
-    tracing::debug!(%error, "asking for the lease {name} failed");
+    tracing::warn!(%error, "asking for the lease {name} failed");
     (Input::Failed, None)
 }
 
