@@ -3,16 +3,18 @@
 //! Problem. A controller looks at its objects whenever one of them changes. To search all objects for them costs as much as
 //!          there are others. And a decoded pod takes five times the memory of its JSON, though most are at rest for days.
 //! Idea.    The informer puts each object into its places as it is shown, so a look costs what is found there. Those that
-//!          nobody has looked at for a while are packed, and decoded again when somebody does.
+//!          nobody has looked at for a while are packed, and decoded again when somebody does. Most of
+//!          one object's JSON is in any other's, so it is compressed with the first as a dictionary.
 
 #[cfg(test)]
 mod tests;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use controllers_core::queue::Key;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
+use lz4_flex::block::{compress_prepend_size_with_dict, decompress_size_prepended_with_dict};
 use parking_lot::Mutex;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -21,6 +23,8 @@ use crate::informers::{owners, place};
 
 /// Looks that a pod gets because controllers begin: for its workload, node, Services and budgets.
 const FIRST_LOOKS: u8 = 8;
+/// Bytes of the dictionary, which is hashed for each object that is packed.
+const DICTIONARY_MAX: usize = 4096;
 
 /// Where objects are found. The first text is the namespace, where there is one.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
@@ -84,7 +88,8 @@ enum Form<K> {
     },
     /// It stays so for `looks` more.
     Packed {
-        json: Box<str>,
+        compressed: Box<[u8]>,
+        dictionary: Arc<[u8]>,
         looks: u8,
     },
 }
@@ -99,7 +104,12 @@ impl<K: DeserializeOwned> Entry<K> {
         let object = match &self.form {
             Form::Decoded { object, .. } => object.clone(),
             // It came as JSON, and was written from this very type.
-            Form::Packed { json, .. } => Arc::new(serde_json::from_str(json).expect("what was packed can be read")),
+            Form::Packed { compressed, dictionary, .. } => {
+                let json =
+                    decompress_size_prepended_with_dict(compressed, dictionary).expect("what was compressed here");
+                let json = str::from_utf8(&json).expect("JSON is text");
+                Arc::new(serde_json::from_str(json).expect("what was packed can be read"))
+            }
         };
         match &mut self.form {
             Form::Packed { looks, .. } if *looks > 0 => *looks -= 1,
@@ -110,12 +120,14 @@ impl<K: DeserializeOwned> Entry<K> {
 }
 
 impl<K: Serialize> Entry<K> {
-    fn pack(&mut self, looks: u8) {
+    fn pack(&mut self, looks: u8, dictionary: &OnceLock<Arc<[u8]>>) {
         if let Form::Decoded { object, .. } = &self.form
-            && let Ok(json) = serde_json::to_string(object)
+            && let Ok(json) = serde_json::to_vec(object)
         {
+            let dictionary = dictionary.get_or_init(|| json[..json.len().min(DICTIONARY_MAX)].into()).clone();
             // Copied, to take no more room than it needs.
-            self.form = Form::Packed { json: json.as_str().into(), looks };
+            let compressed = compress_prepend_size_with_dict(&json, &dictionary).as_slice().into();
+            self.form = Form::Packed { compressed, dictionary, looks };
         }
     }
 }
@@ -157,6 +169,7 @@ struct Kept<K> {
 pub(crate) struct Cache<K> {
     places_of: fn(&K) -> Vec<Place>,
     kept: Arc<Mutex<Kept<K>>>,
+    dictionary: Arc<OnceLock<Arc<[u8]>>>,
 }
 
 impl<K: DeserializeOwned> Cache<K> {
@@ -164,6 +177,7 @@ impl<K: DeserializeOwned> Cache<K> {
     pub(crate) fn new(places_of: fn(&K) -> Vec<Place>) -> Self {
         Self {
             places_of,
+            dictionary: Arc::default(),
             kept: Arc::new(Mutex::new(Kept { entries: HashMap::new(), places: Places::default(), shown: 0 })),
         }
     }
@@ -257,7 +271,7 @@ impl<K: Serialize> Cache<K> {
             if let Form::Decoded { is_used, .. } = &mut entry.form
                 && !std::mem::take(is_used)
             {
-                entry.pack(0);
+                entry.pack(0, &self.dictionary);
             }
         }
     }
@@ -266,7 +280,7 @@ impl<K: Serialize> Cache<K> {
     /// their being in use, and mustn't leave them all decoded at the same time.
     pub(crate) fn pack_listed(&self, name: &Name) {
         if let Some(entry) = self.kept.lock().entries.get_mut(name) {
-            entry.pack(FIRST_LOOKS);
+            entry.pack(FIRST_LOOKS, &self.dictionary);
         }
     }
 }
