@@ -4,14 +4,17 @@ use std::sync::Arc;
 
 use anyhow::{Context as _, Result, ensure};
 use bytes::Bytes;
-use http::{Request, StatusCode, Uri, header};
+use futures::FutureExt as _;
+use http::{HeaderMap, Request, Response, StatusCode, Uri, header};
 use http_body_util::{BodyExt as _, Full};
 use hyper::body::Incoming;
 use hyper::client::conn::http1::{self, SendRequest};
 use hyper_util::rt::TokioIo;
 use kube::client::ConfigExt as _;
+use kube::client::middleware::AuthLayer;
 use rustls::pki_types::ServerName;
 use tokio::net::TcpStream;
+use tower::{BoxError, Layer as _, ServiceExt as _};
 
 use super::objects;
 
@@ -23,6 +26,8 @@ pub(crate) struct Place {
     authority: String,
     host: ServerName<'static>,
     tls: tokio_rustls::TlsConnector,
+    /// For users who have a token, not a certificate.
+    auth: Option<AuthLayer>,
 }
 
 impl Place {
@@ -31,7 +36,23 @@ impl Place {
         let host = uri.host().context("the kubeconfig's server has no host")?.trim_matches(['[', ']']).to_owned();
         let port = uri.port_u16().unwrap_or(443);
         let tls = Arc::new(config.rustls_client_config()?);
-        Ok(Self { authority: format!("{host}:{port}"), host: ServerName::try_from(host)?, tls: tls.into() })
+        Ok(Self {
+            authority: format!("{host}:{port}"),
+            host: ServerName::try_from(host)?,
+            tls: tls.into(),
+            auth: config.auth_layer()?,
+        })
+    }
+
+    /// What every request of a new connection says.
+    async fn headers(&self) -> Result<HeaderMap> {
+        let request = Request::builder().header(header::HOST, &self.authority).body(String::new())?;
+        let Some(auth) = &self.auth else { return Ok(request.headers().clone()) };
+        // kube knows every way to a token, but only puts it into requests.
+        let echo =
+            |request: Request<String>| std::future::ready(Ok::<_, BoxError>(Response::new(request.headers().clone())));
+        let echoed = auth.layer(tower::service_fn(echo)).oneshot(request).boxed();
+        Ok(echoed.await.map_err(anyhow::Error::from_boxed).context("getting the user's token")?.into_body())
     }
 }
 
@@ -45,7 +66,7 @@ pub(crate) struct Answer {
 
 pub(crate) struct Connection {
     sender: SendRequest<Full<Bytes>>,
-    authority: String,
+    headers: HeaderMap,
 }
 
 impl Connection {
@@ -55,13 +76,17 @@ impl Connection {
         let stream = place.tls.connect(place.host.clone(), stream).await?;
         let (sender, connection) = http1::handshake(TokioIo::new(stream)).await?;
         tokio::spawn(connection);
-        Ok(Self { sender, authority: place.authority.clone() })
+        Ok(Self { sender, headers: place.headers().await? })
+    }
+
+    fn request(&self, path: &str) -> http::request::Builder {
+        self.headers.iter().fold(Request::get(path), |request, (name, value)| request.header(name, value))
     }
 
     /// The body of what is at a path, as it comes.
     pub(crate) async fn read(&mut self, path: &str) -> Result<Incoming> {
         self.sender.ready().await?;
-        let request = Request::get(path).header(header::HOST, &self.authority).body(Full::default())?;
+        let request = self.request(path).body(Full::default())?;
         let answer = self.sender.send_request(request).await?;
         ensure!(answer.status().is_success(), "the API answered {}", answer.status());
         Ok(answer.into_body())
@@ -76,8 +101,7 @@ impl Connection {
 
     pub(crate) async fn ask(&mut self, asked: &objects::Request) -> Result<Answer> {
         self.sender.ready().await?;
-        let mut request = Request::builder().method(asked.method.clone()).uri(&asked.path);
-        request = request.header(header::HOST, &self.authority);
+        let mut request = self.request(&asked.path).method(asked.method.clone());
         if !asked.media.is_empty() {
             request = request.header(header::CONTENT_TYPE, asked.media);
         }
