@@ -59,7 +59,8 @@ pub(crate) const ROWS: [Row; 12] = [
     ),
     row("apply a Deployment, 32 clients", "api apply --clients 32 --seconds 10", 1, &[rate(1.0)]),
     workload("SchedulingBasic", "schedule --workload SchedulingBasic", "--pods 3000", &[pods(10.0)]),
-    workload("PodAffinity", "schedule --workload PodAffinity", "--pods 1000", &[pods(50.0)]),
+    // Each pod makes the next one dearer for kube-scheduler: fewer wouldn't tell the same.
+    workload("PodAffinity", "schedule --workload PodAffinity", "", &[pods(50.0)]),
     workload("TopologySpreading", "schedule --workload TopologySpreading", "--pods 2000", &[pods(20.0)]),
     workload("MixedSchedulingBasePod", "schedule --workload MixedSchedulingBasePod", "--pods 1000", &[pods(15.0)]),
     workload("PreemptionAsync", "schedule --workload PreemptionAsync", "--pods 2000", &[pods(8.0)]),
