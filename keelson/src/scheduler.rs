@@ -15,8 +15,8 @@ const METRICS_ADDRESS: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHO
 /// Arguments of `keelson scheduler`; those that kube-scheduler has too mean the same.
 #[derive(Debug, Clone, Args)]
 pub(crate) struct SchedulerArgs {
-    /// Kubeconfig of the scheduler's user; what --config says if it isn't given
-    #[arg(long, required_unless_present = "config")]
+    /// Kubeconfig of the scheduler's user [default: what --config says; else, in a pod, its service account]
+    #[arg(long)]
     kubeconfig: Option<PathBuf>,
     /// File with a KubeSchedulerConfiguration; what other flags say counts for more
     #[arg(long)]
@@ -33,6 +33,15 @@ pub(crate) struct SchedulerArgs {
     /// Name of the lease: another for each --scheduler-name [default: kube-scheduler]
     #[arg(long)]
     leader_elect_resource_name: Option<String>,
+    /// How long the lease lasts without renewal [default: 15s]
+    #[arg(long)]
+    leader_elect_lease_duration: Option<String>,
+    /// How long its holder schedules without renewing it [default: 10s]
+    #[arg(long)]
+    leader_elect_renew_deadline: Option<String>,
+    /// The pause between two attempts to get or renew it [default: 2s]
+    #[arg(long)]
+    leader_elect_retry_period: Option<String>,
     /// Serve /metrics and /healthz here, over plain HTTP [default: 127.0.0.1:10259, unless another program has it]
     #[arg(long)]
     metrics_address: Option<SocketAddr>,
@@ -56,13 +65,16 @@ impl SchedulerArgs {
         };
         let election = &mut settings.leader_election;
         election.leader_elect = self.leader_elect.unwrap_or(election.leader_elect);
-        let names = [
+        let flags = [
             (&self.leader_elect_resource_namespace, &mut election.resource_namespace),
             (&self.leader_elect_resource_name, &mut election.resource_name),
+            (&self.leader_elect_lease_duration, &mut election.lease_duration),
+            (&self.leader_elect_renew_deadline, &mut election.renew_deadline),
+            (&self.leader_elect_retry_period, &mut election.retry_period),
         ];
-        for (flag, name) in names {
+        for (flag, setting) in flags {
             if let Some(flag) = flag {
-                name.clone_from(flag);
+                setting.clone_from(flag);
             }
         }
         settings.config.validate()?;
@@ -73,10 +85,12 @@ impl SchedulerArgs {
 /// Schedules until `shutdown`, whenever this process leads.
 pub(crate) async fn run(args: SchedulerArgs, shutdown: CancellationToken) -> Result<()> {
     let Settings { config, leader_election: election, kubeconfig } = args.settings()?;
-    let kubeconfig = args.kubeconfig.or(kubeconfig.map(PathBuf::from));
-    let kubeconfig =
-        kubeconfig.context("no kubeconfig: give --kubeconfig, or clientConnection.kubeconfig in the file")?;
-    let client = crate::kubeconfig::client(&kubeconfig).await?;
+    let client = match args.kubeconfig.or(kubeconfig.map(PathBuf::from)) {
+        Some(path) => crate::kubeconfig::client(&path).await?,
+        None => kube::Config::incluster()
+            .context("outside a pod, give --kubeconfig, or clientConnection.kubeconfig in the file")?
+            .try_into()?,
+    };
     let metrics = Metrics::default();
     let served = serve(args.metrics_address, metrics.clone(), shutdown.clone());
     let scheduled = schedule(client, config, election, metrics, shutdown.clone());
