@@ -8,7 +8,7 @@ mod tests;
 
 use std::collections::BTreeMap;
 
-use api::quantity::{Format, Quantity, QuantityError};
+use api::quantity::{Format, Quantity};
 use k8s_openapi::api::core::v1::{Container, PodSpec};
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity as WireQuantity;
 
@@ -17,12 +17,12 @@ const DEFAULT_CPU_MILLI: i64 = 100;
 /// What a container without a memory request counts as in scores.
 const DEFAULT_MEMORY_BYTES: i64 = 200 * 1024 * 1024;
 
-/// A resource's quantity can't be read.
+/// A resource's quantity can't be read, or is negative.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("resource {resource}: {source}")]
+#[error("resource {resource}: {why}")]
 pub struct ResourceError {
     resource: String,
-    source: QuantityError,
+    why: String,
 }
 
 /// Amounts of each resource.
@@ -215,9 +215,12 @@ fn amount(list: &List, name: &str) -> Quantity {
 }
 
 fn read_list(wire: Option<&BTreeMap<String, WireQuantity>>) -> Result<List, ResourceError> {
-    let read = |(name, quantity): (&String, &WireQuantity)| match quantity.0.parse() {
+    let read = |(name, quantity): (&String, &WireQuantity)| match quantity.0.parse::<Quantity>() {
+        Ok(quantity) if quantity.sign() < 0 => {
+            Err(ResourceError { resource: name.clone(), why: format!("{quantity} is negative") })
+        }
         Ok(quantity) => Ok((name.clone(), quantity)),
-        Err(source) => Err(ResourceError { resource: name.clone(), source }),
+        Err(error) => Err(ResourceError { resource: name.clone(), why: error.to_string() }),
     };
     wire.into_iter().flatten().map(read).collect()
 }

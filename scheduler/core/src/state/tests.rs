@@ -1,6 +1,7 @@
 //! Text cases: what is seen and answered, and the acts that follow.
 
 mod advising;
+mod bad_input;
 mod devices;
 mod gangs;
 mod volumes;
@@ -16,6 +17,14 @@ use crate::extension::{Advice, Managed};
 use crate::gangs::Policy;
 use crate::scenario::{devices, show_plan, stored};
 
+/// `OPERATOR:VALUE`, of the label `v` of pods that must be on the same node.
+fn near(wish: &str) -> Value {
+    let (operator, value) = wish.split_once(':').unwrap();
+    let selector = json!({"matchExpressions": [{"key": "v", "operator": operator, "values": [value]}]});
+    let term = json!({"topologyKey": "host", "labelSelector": selector});
+    json!({"podAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": [term]}})
+}
+
 fn pod(name: &str, options: &[&str]) -> Pod {
     let option = |key: &str| options.iter().filter_map(|o| o.split_once('=')).find(|(k, _)| *k == key).map(|(_, v)| v);
     let gates: Vec<Value> = option("gate").iter().map(|gate| json!({"name": gate})).collect();
@@ -26,6 +35,7 @@ fn pod(name: &str, options: &[&str]) -> Pod {
             "nodeName": option("node"), "schedulingGates": gates,
             "volumes": option("claim").map(|name| json!([{"name": "v", "persistentVolumeClaim": {"claimName": name}}])),
             "resourceClaims": option("device").map(|name| json!([{"name": "d", "resourceClaimName": name}])),
+            "affinity": option("near").map(near),
             "schedulingGroup": option("group").map(|name| json!({"podGroupName": name})),
             "priority": option("priority").unwrap_or("0").parse::<i32>().unwrap(),
             "schedulerName": option("by").unwrap_or("default-scheduler")},
@@ -35,7 +45,7 @@ fn pod(name: &str, options: &[&str]) -> Pod {
 }
 
 fn node(name: &str, cpu: &str) -> Node {
-    serde_json::from_value(json!({"metadata": {"name": name},
+    serde_json::from_value(json!({"metadata": {"name": name, "labels": {"host": name}},
         "status": {"allocatable": {"cpu": cpu, "memory": "8Gi", "pods": "10"}}}))
     .unwrap()
 }
