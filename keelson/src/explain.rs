@@ -3,19 +3,19 @@
 use std::fmt::Write as _;
 use std::io::Write as _;
 use std::path::PathBuf;
-use std::time::Duration;
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result, anyhow, bail};
 use clap::{Args, Subcommand};
-use k8s_openapi::api::core::v1::Pod;
-use scheduler_core::cluster::Cluster;
-use scheduler_core::explain::{Explanation, Rejected, Shortage, Snapshot};
+use scheduler_core::Failure;
+use scheduler_core::explain::{Explanation, Rejected, Shortage};
 use scheduler_core::oracle::Scored;
-use scheduler_core::profile::{Profiles, Weights};
-use scheduler_core::state::Seen;
+use scheduler_core::profile::Weights;
+use scheduler_core::state::{State, place};
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
 
-/// The longest that listing the cluster may take.
-pub(crate) const LISTED_MAX: Duration = Duration::from_secs(60);
+use crate::questions::{self, Answer};
+
 /// Nodes that are shown of each kind, unless all are asked for.
 const SHOWN: usize = 20;
 
@@ -31,7 +31,7 @@ pub(crate) enum ExplainCommand {
 pub(crate) struct PodArgs {
     /// NAMESPACE/NAME, or NAME in `default`
     pod: String,
-    /// Kubeconfig of somebody who may read what schedulers read
+    /// Kubeconfig of somebody who may post to /scheduler/questions, or read what schedulers read
     #[arg(long, env = "KUBECONFIG")]
     kubeconfig: PathBuf,
     /// The scheduler's KubeSchedulerConfiguration
@@ -42,48 +42,41 @@ pub(crate) struct PodArgs {
     all: bool,
 }
 
-/// How pods are scheduled, by a scheduler's file or by default.
-pub(crate) fn profiles(config: Option<&PathBuf>) -> Result<Profiles> {
-    let settings = config.map(|path| crate::scheduler::read(path)).transpose()?;
-    Ok(settings.map(|settings| settings.config.profiles()).unwrap_or_default())
+/// Why is this pod where it is?
+#[derive(Serialize, Deserialize)]
+pub(crate) struct Question {
+    pod: Value,
+    /// Whether all nodes are shown.
+    all: bool,
+}
+
+impl Question {
+    pub(crate) fn answer(self, state: &mut State) -> Result<Answer> {
+        let pod = scheduler_server::objects::pod(self.pod).context("reading the pod")?;
+        let (place, gang) = (place(&pod), state.explain_gang(&pod));
+        let (explanation, weights) =
+            state.explain(&pod).map_err(|why| anyhow!("{place}: {}", Failure::Refused(why)))?;
+        let node = pod.spec.as_ref().and_then(|spec| spec.node_name.as_deref());
+        let mut text = show(&place, node, &explanation, &weights, if self.all { usize::MAX } else { SHOWN });
+        text.extend(gang.map(|gang| gang + "\n"));
+        Ok(Answer { text, ..Answer::default() })
+    }
 }
 
 /// Explains, as text.
 pub(crate) async fn run(command: ExplainCommand) -> Result<()> {
     let ExplainCommand::Pod(args) = command;
     let (namespace, name) = args.pod.split_once('/').unwrap_or(("default", &args.pod));
-    let place = format!("{namespace}/{name}");
     let client = crate::kubeconfig::client(&args.kubeconfig).await?;
-    let listed = scheduler_server::list(&client, LISTED_MAX).await;
-    let listed = listed.with_context(|| format!("the cluster wasn't listed within {} s", LISTED_MAX.as_secs()))?;
-    let pod = listed.iter().find_map(|seen| match seen {
-        Seen::Pod(pod) if scheduler_core::state::place(pod) == place => Some(Pod::clone(pod)),
-        _ => None,
-    });
-    let pod = pod.with_context(|| format!("there is no pod {place}"))?;
-    let profiles = profiles(args.config.as_ref())?;
-    let weights = profiles.of(&pod).weights;
-    let mut snapshot = Snapshot::new(Cluster::with_profiles(profiles));
-    for seen in listed {
-        if let Err(error) = snapshot.see(seen) {
-            tracing::warn!("{error}");
-        }
-    }
-    let gang = snapshot.gang(&pod);
-    let explanation = match snapshot.explain(&pod) {
-        Ok(explanation) => explanation,
-        Err(refusal) => bail!("{place}: {}", scheduler_core::Failure::Refused(refusal)),
+    let request = http::Request::get(format!("/api/v1/namespaces/{namespace}/pods/{name}")).body(Vec::new());
+    let pod = match client.request(request.with_context(|| format!("{:?} is no pod's name", args.pod))?).await {
+        Err(kube::Error::Api(status)) if status.code == 404 => bail!("there is no pod {namespace}/{name}"),
+        read => read.with_context(|| format!("reading pod {namespace}/{name}"))?,
     };
-    let node = pod.spec.as_ref().and_then(|spec| spec.node_name.as_deref());
-    let mut text = show(&place, node, &explanation, &weights, if args.all { usize::MAX } else { SHOWN });
-    if let Some(gang) = gang {
-        text.push_str(&gang);
-        text.push('\n');
-    }
+    let question = questions::Question::Explain(Question { pod, all: args.all });
+    let answer = question.ask(Some(&client), args.config.as_deref()).await?;
     // A reader that has seen enough, such as head, is no fault.
-    let _ = std::io::stdout().write_all(text.as_bytes());
-    // The process ends here; to take a large cluster apart first would keep its user waiting.
-    std::mem::forget(snapshot);
+    let _ = std::io::stdout().write_all(answer.text.as_bytes());
     Ok(())
 }
 
@@ -135,7 +128,7 @@ fn amount(Shortage { resource, missing }: &Shortage) -> String {
     match resource.as_str() {
         "cpu" if missing % 1000 == 0 => format!("{} cpu", missing / 1000),
         "cpu" => format!("{missing}m cpu"),
-        "memory" | "ephemeral-storage" => format!("{}Mi {resource}", (missing + (1 << 20) - 1) >> 20),
+        "memory" | "ephemeral-storage" => format!("{}Mi {resource}", missing.unsigned_abs().div_ceil(1 << 20)),
         _ => format!("{missing} {resource}"),
     }
 }

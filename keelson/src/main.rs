@@ -11,6 +11,7 @@ mod join;
 mod kubeconfig;
 mod logging;
 mod pki;
+mod questions;
 mod scheduler;
 mod server;
 mod simulate;

@@ -15,8 +15,10 @@ use apiserver_server::{
 };
 use authentication::{AuthenticationArgs, webhook};
 use clap::Args;
+use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 
+use crate::questions;
 /// Arguments of `keelson server`.
 #[derive(Debug, Clone, Args)]
 pub(crate) struct ServerArgs {
@@ -165,7 +167,7 @@ fn config(args: &ServerArgs, store: StoreConfig) -> Result<Config> {
         kubelet,
         proxy_client: args.proxy_client_cert_file.clone().zip(args.proxy_client_key_file.clone()),
         store,
-        has_all: !args.api_only,
+        scheduler: None,
         service_networks: args.service_cluster_ip_range.clone(),
         node_ports: (30000, 32767),
         event_ttl: 3600,
@@ -212,8 +214,10 @@ pub(crate) async fn run(args: ServerArgs, shutdown: CancellationToken) -> Result
 
 async fn serve(args: ServerArgs, store: StoreConfig, shutdown: CancellationToken) -> Result<()> {
     let root_ca = read(&args.client_ca_file)?;
+    let (scheduler, asked) = mpsc::channel(questions::WAITING_MAX);
+    let config = Config { scheduler: (!args.api_only).then_some(scheduler), ..config(&args, store)? };
     let apiserver = tokio::select! {
-        started = apiserver_server::start(config(&args, store)?, shutdown.clone()) => started.context("starting the apiserver")?,
+        started = apiserver_server::start(config, shutdown.clone()) => started.context("starting the apiserver")?,
         // It may wait long for a store that has no leader.
         () = shutdown.cancelled() => return Ok(()),
     };
@@ -223,9 +227,10 @@ async fn serve(args: ServerArgs, store: StoreConfig, shutdown: CancellationToken
         let controllers = apiserver.client("system:kube-controller-manager");
         let controllers = controllers_server::run(controllers, config, shutdown.clone());
         let scheduler = apiserver.client("system:kube-scheduler");
-        let config = scheduler_server::Config::default();
-        let scheduler =
-            scheduler_server::run(scheduler, config, scheduler_server::Metrics::default(), shutdown.clone());
+        let (config, metrics) = Default::default();
+        let (wanted, forks) = mpsc::channel(1);
+        tokio::spawn(questions::serve(asked, wanted));
+        let scheduler = scheduler_server::run_forking(scheduler, config, metrics, forks, shutdown.clone());
         // They end only at shutdown, or by a fault that the supervisor answers with a restart.
         tokio::try_join!(async { controllers.await.context("controllers") }, async {
             scheduler.await.context("scheduler")

@@ -10,13 +10,22 @@ use k8s_openapi::api::core::v1::{Node, Pod};
 use plotters::prelude::*;
 use scheduler_core::gangs::Policy;
 use scheduler_core::simulate::{Outcome, simulate};
-use scheduler_core::state::{Seen, State};
+use scheduler_core::state::{Act, Seen, State};
 use scheduler_server::objects;
-use serde::Deserialize as _;
+use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
+
+use crate::questions::{self, Answer};
 
 /// Pods that one object may stand for.
 const PODS_MAX: u64 = 1_000_000;
+/// What a pod or node takes in memory beyond its text, about.
+const OBJECT_BYTES: u64 = 4096;
+/// The same for each object within it; a container takes so much however little it says.
+const PART_BYTES: u64 = 1024;
+
+/// How much of each node is taken, in hundredths of its CPU and memory, the fullest first.
+pub(crate) type Fill = [Vec<f64>; 2];
 
 /// Arguments of `keelson simulate`.
 #[derive(Debug, Clone, Args)]
@@ -52,46 +61,48 @@ fn documents(path: &Path) -> Result<Vec<Value>> {
     Ok(read.into_iter().filter(|object| !object.is_null()).flat_map(items).collect())
 }
 
+/// How many pods an object stands for, and what they are like.
+fn template(object: &Value) -> Option<(u64, &Value)> {
+    let spec = &object["spec"];
+    let count = match object["kind"].as_str()? {
+        "Pod" => return Some((1, object)),
+        "Deployment" | "ReplicaSet" | "StatefulSet" | "ReplicationController" => "replicas",
+        "Job" => "parallelism",
+        _ => return None,
+    };
+    Some((spec[count].as_u64().unwrap_or(1), &spec["template"]))
+}
+
 /// The pods that an object stands for.
 fn pods_of(object: &Value, at: usize) -> Result<Vec<Pod>> {
-    let (kind, spec) = (object["kind"].as_str().unwrap_or_default(), &object["spec"]);
-    let count = |field: &str| spec[field].as_u64().unwrap_or(1);
-    let (count, template) = match kind {
-        "Pod" => (1, object),
-        "Deployment" | "ReplicaSet" | "StatefulSet" | "ReplicationController" => (count("replicas"), &spec["template"]),
-        "Job" => (count("parallelism"), &spec["template"]),
-        _ => bail!("object {}: {kind:?} makes no pods that could be counted", at + 1),
-    };
-    ensure!(count <= PODS_MAX, "object {}: more than {PODS_MAX} pods", at + 1);
+    let kind = &object["kind"];
+    let (count, template) = template(object).with_context(|| format!("{kind} makes no pods that could be counted"))?;
+    ensure!(count <= PODS_MAX, "more than {PODS_MAX} pods");
     let name = object["metadata"]["name"].as_str().unwrap_or("pod");
-    let namespace = object["metadata"]["namespace"].as_str().unwrap_or("default");
-    let pod = |number: u64| -> Result<Pod> {
-        let mut pod = json!({"metadata": template["metadata"], "spec": template["spec"]});
-        let full = if kind == "Pod" { name.to_owned() } else { format!("{name}-{number}") };
-        pod["metadata"]["uid"] = json!(format!("simulated-{at}-{number}"));
-        (pod["metadata"]["name"], pod["metadata"]["namespace"]) = (json!(full), json!(namespace));
-        objects::pod(pod).with_context(|| format!("object {}", at + 1))
+    let mut like = objects::pod(json!({"metadata": template["metadata"], "spec": template["spec"]}))?;
+    like.metadata.namespace = Some(object["metadata"]["namespace"].as_str().unwrap_or("default").to_owned());
+    let pod = |number: u64| {
+        let mut pod = like.clone();
+        pod.metadata.name = Some(if kind == "Pod" { name.to_owned() } else { format!("{name}-{number}") });
+        pod.metadata.uid = Some(format!("simulated-{at}-{number}"));
+        pod
     };
-    (0..count).map(pod).collect()
+    Ok((0..count).map(pod).collect())
 }
 
 /// So many nodes like one, each with its own name.
-fn nodes_like(path: &Path, count: u32) -> Result<Vec<Node>> {
-    let [node] = &documents(path)?[..] else { bail!("{}: one node is needed", path.display()) };
-    let node = |number: u32| -> Result<Node> {
-        let (mut node, name) = (node.clone(), format!("simulated-{number}"));
-        node["metadata"]["name"] = json!(name);
-        node["metadata"]["labels"]["kubernetes.io/hostname"] = json!(name);
-        if node["status"]["allocatable"].is_null() {
-            node["status"]["allocatable"] = node["status"]["capacity"].clone();
-        }
-        objects::node(node).with_context(|| format!("what {} says", path.display()))
-    };
-    (0..count).map(node).collect()
+fn nodes_like(mut like: Node, count: u32) -> impl Iterator<Item = Node> {
+    let status = like.status.get_or_insert_default();
+    status.allocatable = status.allocatable.take().or(status.capacity.take());
+    (0..count).map(move |number| {
+        let (mut node, name) = (like.clone(), format!("simulated-{number}"));
+        node.metadata.labels.get_or_insert_default().insert("kubernetes.io/hostname".to_owned(), name.clone());
+        node.metadata.name = Some(name);
+        node
+    })
 }
 
-/// How much of each node is taken, in hundredths of its CPU and memory, the fullest first.
-fn fill(state: &State) -> [Vec<f64>; 2] {
+fn fill(state: &State) -> Fill {
     let share = |(used, has): (i64, i64)| if has > 0 { 100.0 * used as f64 / has as f64 } else { 0.0 };
     let of = |which: fn(&scheduler_core::resources::Resources) -> i64| {
         let loads = state.cluster().loads();
@@ -103,40 +114,80 @@ fn fill(state: &State) -> [Vec<f64>; 2] {
     [of(|resources| resources.cpu_milli), of(|resources| resources.memory)]
 }
 
+/// Where would these pods go, with so many more nodes like that one?
+#[derive(Serialize, Deserialize)]
+pub(crate) struct Question {
+    objects: Vec<Value>,
+    like: Option<Value>,
+    nodes: u32,
+}
+
+/// About what a part of an object takes in memory.
+fn bytes(part: &Value) -> u64 {
+    let text = |text: &str| (size_of::<String>() + text.len()) as u64;
+    match part {
+        Value::Object(fields) => PART_BYTES + fields.iter().map(|(name, value)| text(name) + bytes(value)).sum::<u64>(),
+        Value::Array(items) => items.iter().map(bytes).sum(),
+        other => text(other.as_str().unwrap_or_default()),
+    }
+}
+
+impl Question {
+    /// About what its pods and nodes take in memory.
+    pub(crate) fn bytes(&self) -> u64 {
+        let pods = self.objects.iter().filter_map(|object| Some((template(object)?.0, object)));
+        let all = pods.chain(self.like.iter().map(|like| (u64::from(self.nodes), like)));
+        all.map(|(count, object)| count.saturating_mul(OBJECT_BYTES + bytes(object))).fold(0, u64::saturating_add)
+    }
+
+    pub(crate) fn answer(self, state: &mut State) -> Result<Answer> {
+        let like = self.like.map(objects::node).transpose().context("the node")?;
+        for node in like.into_iter().flat_map(|like| nodes_like(like, self.nodes)) {
+            if let Some(Act::Warn(why)) = state.see(Seen::Node(Box::new(node)), 0) {
+                bail!(why);
+            }
+        }
+        let mut pods = Vec::new();
+        for (at, object) in self.objects.into_iter().enumerate() {
+            let which = || format!("object {}", at + 1);
+            if object["kind"] != "PodGroup" {
+                pods.extend(pods_of(&object, at).with_context(which)?);
+                continue;
+            }
+            let group = objects::group(object).with_context(which)?;
+            let namespace = group.metadata.namespace.as_deref().unwrap_or("default");
+            let place = format!("{namespace}/{}", group.metadata.name.as_deref().unwrap_or_default());
+            state.see(Seen::Gang(place, Some(Policy::read(&group))), 0);
+        }
+        let before = fill(state);
+        let outcome = simulate(state, pods);
+        let after = fill(state);
+        Ok(Answer { text: show(&outcome, &after), fill: [before, after] })
+    }
+}
+
 /// Simulates, as text and perhaps a plot.
 pub(crate) async fn run(args: SimulateArgs) -> Result<()> {
-    let mut state = State::with_profiles(match &args.config {
-        Some(path) => crate::scheduler::read(path)?.config.profiles(),
-        None => scheduler_server::Config::default().profiles(),
-    });
-    if let Some(kubeconfig) = &args.kubeconfig {
-        let client = crate::kubeconfig::client(kubeconfig).await?;
-        let listed = scheduler_server::list(&client, crate::explain::LISTED_MAX).await;
-        listed.context("the cluster wasn't listed in time")?.into_iter().for_each(|seen| drop(state.see(seen, 0)));
-    }
-    let more = args.like.as_ref().map(|like| nodes_like(like, args.nodes)).transpose()?;
-    more.into_iter().flatten().for_each(|node| drop(state.see(Seen::Node(Box::new(node)), 0)));
-    let (groups, makers): (Vec<_>, Vec<_>) =
-        documents(&args.filename)?.into_iter().partition(|object| object["kind"] == "PodGroup");
-    for group in groups {
-        let group = objects::group(group).context("a PodGroup")?;
-        let namespace = group.metadata.namespace.as_deref().unwrap_or("default");
-        let place = format!("{namespace}/{}", group.metadata.name.as_deref().unwrap_or_default());
-        state.see(Seen::Gang(place, Some(Policy::read(&group))), 0);
-    }
-    let pods = makers.iter().enumerate().map(|(at, object)| pods_of(object, at)).collect::<Result<Vec<_>>>()?;
-    let before = fill(&state);
-    let outcome = simulate(&mut state, pods.into_iter().flatten().collect());
-    let after = fill(&state);
+    let one = |path: &Path| match &documents(path)?[..] {
+        [node] => Ok(node.clone()),
+        _ => bail!("{}: one node is needed", path.display()),
+    };
+    let like = args.like.as_deref().map(one).transpose()?;
+    let question = Question { objects: documents(&args.filename)?, like, nodes: args.nodes };
+    let client = match &args.kubeconfig {
+        Some(path) => Some(crate::kubeconfig::client(path).await?),
+        None => None,
+    };
+    let answer = questions::Question::Simulate(question).ask(client.as_ref(), args.config.as_deref()).await?;
     if let Some(path) = &args.svg {
-        draw(path, &before, &after).with_context(|| format!("drawing {}", path.display()))?;
+        draw(path, &answer.fill).with_context(|| format!("drawing {}", path.display()))?;
     }
     // A reader that has seen enough, such as head, is no fault.
-    let _ = std::io::stdout().write_all(show(&outcome, &after).as_bytes());
+    let _ = std::io::stdout().write_all(answer.text.as_bytes());
     Ok(())
 }
 
-fn show(outcome: &Outcome, [cpu, memory]: &[Vec<f64>; 2]) -> String {
+fn show(outcome: &Outcome, [cpu, memory]: &Fill) -> String {
     let Outcome { placed, failed, evicted } = outcome;
     let nodes = placed.values().collect::<std::collections::BTreeSet<_>>().len();
     let mean = |shares: &[f64]| shares.iter().sum::<f64>() / shares.len().max(1) as f64;
@@ -163,7 +214,7 @@ fn show(outcome: &Outcome, [cpu, memory]: &[Vec<f64>; 2]) -> String {
 }
 
 /// Nodes from the fullest to the emptiest.
-fn draw(path: &Path, before: &[Vec<f64>; 2], after: &[Vec<f64>; 2]) -> Result<()> {
+fn draw(path: &Path, [before, after]: &[Fill; 2]) -> Result<()> {
     let fault = |error: DrawingAreaErrorKind<std::io::Error>| anyhow::anyhow!("{error}");
     let root = SVGBackend::new(path, (800, 400)).into_drawing_area();
     root.fill(&WHITE).map_err(fault)?;

@@ -25,7 +25,7 @@ pub(crate) async fn answer(app: &Arc<App>, call: &Call, target: &Target) -> Resu
     let (view, resource) = (view(call)?, target.resource);
     let mut all = Vec::new();
     for (name, lease) in LED {
-        let state = if app.config.has_all { Ok(()) } else { leads(app, lease).await };
+        let state = if app.config.scheduler.is_some() { Ok(()) } else { leads(app, lease).await };
         all.push(shown(name, state));
     }
     all.push(shown(STORE, app.storage.revision().await.map(drop).map_err(|error| error.to_string())));

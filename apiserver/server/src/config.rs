@@ -40,8 +40,8 @@ pub struct Config {
     pub proxy_client: Option<(PathBuf, PathBuf)>,
     /// The etcd v3 store.
     pub store: StoreConfig,
-    /// Whether scheduler and controllers run in this process too.
-    pub has_all: bool,
+    /// Where questions for the scheduler go, if it and the controllers run in this process too.
+    pub scheduler: Option<tokio::sync::mpsc::Sender<crate::Asked>>,
     /// The ranges that cluster IPs are taken from: one, or one of each family. The first is that of Services that don't ask.
     pub service_networks: Vec<Cidr>,
     /// First and last port given to NodePort services.

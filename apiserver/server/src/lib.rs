@@ -49,6 +49,7 @@ mod review;
 mod roles;
 mod router;
 mod scale;
+mod scheduler;
 mod seats;
 mod shared;
 mod storage;
@@ -67,4 +68,5 @@ pub use config::{
     AccountTokens, AuditLog, Authentication, Authorization, Cidr, Claims, Config, ConfigError, FrontProxy,
     KubeletClient, MemberCalls, MemberTxn, OidcProvider, Plugin, StoreConfig, StoreTls, Webhook,
 };
+pub use scheduler::{Asked, QUESTIONS_PATH};
 pub use tls::TlsError;

@@ -16,7 +16,7 @@ use crate::http::{Body, Call};
 use crate::judges::judge_sent;
 use crate::{
     aggregation, binding, components, create, definitions, delete, docs, eviction, kubelet, proxy, read, review, scale,
-    subresource, top, watch, write,
+    scheduler, subresource, top, watch, write,
 };
 
 /// A request for a resource, resolved.
@@ -78,6 +78,7 @@ pub(crate) async fn route(app: Arc<App>, mut call: Call) -> Result<Response<Body
     let Some(path) = call.place.take() else {
         return match docs::elsewhere(&app, &call.path) {
             Some(service) => aggregation::pass(&app, call, &service).await,
+            None if call.path == scheduler::QUESTIONS_PATH => scheduler::ask(&app, &call).await,
             None => docs::answer(&app, &call).await,
         };
     };

@@ -416,6 +416,10 @@ fn it_says_why_a_pod_is_where_it_is_and_where_others_would_go() {
     user.kubectl(&["apply", "-f", &pods.display().to_string()]);
     let large = ask(&["explain", "pod", "large"]);
     assert!(large.contains("default/large fits none of 3 nodes. It would fit hollow-"), "{large}");
+    // With settings of its own the command lists the cluster, and says what the running scheduler said.
+    std::fs::write(&pods, "{apiVersion: kubescheduler.config.k8s.io/v1, kind: KubeSchedulerConfiguration}")
+        .expect("a file");
+    assert_eq!(ask(&["explain", "pod", "large", "--config", &pods.display().to_string()]), large);
     let more = "apiVersion: apps/v1\nkind: Deployment\nmetadata: {name: more}\nspec: {replicas: 7, template: {spec: \
                 {containers: [{name: main, image: a, resources: {requests: {cpu: 10m}}}]}}}\n";
     std::fs::write(&pods, more).expect("a file");
@@ -452,6 +456,9 @@ fn five_thousand_nodes_are_explained_and_simulated() {
     ask(&["bench", "schedule", "--workload=SchedulingBasic", "--pods=10", "--keep"]);
     let why = ask(&["explain", "pod", "measured-plain-5", "--all"]);
     assert_eq!(why.lines().filter(|line| line.starts_with("bench-")).count(), 5000);
+    assert!(!why.contains("listing the cluster"), "the running scheduler answers");
+    let stranger = cluster.kubectl(&["--as=stranger", "create", "--raw=/scheduler/questions", "-f", "/dev/null"]);
+    assert!(text(&stranger).contains("Forbidden"), "{}", text(&stranger));
     // Nobody speaks for these nodes: on a slow machine they are tainted by now.
     let more = "apiVersion: apps/v1\nkind: Deployment\nmetadata: {name: more}\nspec: {replicas: 100, template: {spec: \
                 {tolerations: [{operator: Exists}], containers: [{name: main, image: a, resources: {requests: {cpu: '3'}}}]}}}\n";
@@ -480,10 +487,39 @@ fn another_scheduler_has_its_own_pods() {
         Command::new("curl").args(["-s", &format!("http://127.0.0.1:{port}/metrics")]).output().expect("curl");
     let counted = "scheduler_schedule_attempts_total{profile=\"mine\",result=\"scheduled\"} 1";
     assert!(text(&metrics).contains(counted), "{}", text(&metrics));
+    assert!(text(&metrics).contains("scheduler_pod_scheduling_sli_duration_seconds_count"), "{}", text(&metrics));
     // Who ends in order leaves the lease to the next.
     signal("-TERM", scheduler.0.id().into());
     assert!(scheduler.0.wait().expect("its end").success());
     assert_eq!(user.kubectl(&holder), "");
+}
+
+/// There are as many pods as there is room for: one that was lost, or counted twice, or a node that got one too many, shows.
+#[test]
+fn nodes_are_filled_exactly_while_two_schedulers_and_the_stores_leader_are_killed() {
+    let cluster = crate::cluster::Cluster::new();
+    cluster.up("none");
+    let start = |arguments: &str| {
+        let mut keelson = Command::new(env!("CARGO_BIN_EXE_keelson"));
+        keelson.args(arguments.split(' ')).args(["--scheduler-name=mine", "--kubeconfig"]);
+        Program(keelson.arg(cluster.data().join("kubeconfig")).spawn().expect("keelson"))
+    };
+    let scheduler = || start("scheduler --leader-elect=false --metrics-address=127.0.0.1:0");
+    let mut schedulers = [scheduler(), scheduler()];
+    let mut load =
+        start("bench schedule --workload=SchedulingBasic --nodes=10 --pods=398 --rate=100 --seconds=90 --keep");
+    let nodes = ["get", "pods", "-o", "jsonpath={.items[*].spec.nodeName}"];
+    for turn in 1..=6 {
+        cluster.until(&nodes, |nodes| nodes.split_whitespace().count() >= 50 * turn);
+        schedulers[turn % 2] = scheduler();
+        if turn == 2 {
+            crate::cluster::kill(cluster.pid(&cluster.leader()));
+        }
+    }
+    assert!(load.0.wait().expect("its end").success(), "all pods have nodes");
+    let nodes = cluster.ok(&nodes);
+    let loads: Vec<usize> = (0..10).map(|number| nodes.matches(&format!("bench-{number:06}")).count()).collect();
+    assert_eq!(loads, [40; 10]);
 }
 
 #[test]

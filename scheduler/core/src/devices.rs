@@ -97,6 +97,8 @@ pub struct Devices {
     overdue: BTreeSet<String>,
     /// What expressions say of the devices of each slice.
     verdicts: BTreeMap<String, BTreeMap<String, Arc<[bool]>>>,
+    /// Where devices were taken, given back or changed, by the names that `near` has.
+    touched: BTreeSet<String>,
 }
 
 impl Devices {
@@ -156,6 +158,7 @@ impl Devices {
 
     fn take(&mut self, all: &[Held]) {
         for Held { id, share } in all {
+            self.touch(id);
             match share {
                 Some(share) => self.shared.entry(id.clone()).or_default().push(share.clone()),
                 None => *self.taken.entry(id.clone()).or_default() += 1,
@@ -165,6 +168,7 @@ impl Devices {
 
     fn give_back(&mut self, all: &[Held]) {
         for Held { id, share } in all {
+            self.touch(id);
             if let Some(share) = share {
                 let Some(shares) = self.shared.get_mut(id) else { continue };
                 if let Some(at) = shares.iter().position(|one| one == share) {
@@ -182,6 +186,21 @@ impl Devices {
         }
     }
 
+    /// The devices of a pool may share counters: one concerns whoever reaches any of them.
+    fn touch(&mut self, device: &Id) {
+        if self.touched.contains("") {
+            return;
+        }
+        let names = self.pools.get(&(device.driver.clone(), device.pool.clone())).into_iter().flatten();
+        let slices = names.filter_map(|name| self.slices.get(name));
+        self.touched.extend(slices.map(|slice| slice.reach.place().to_owned()));
+    }
+
+    /// The nodes that have other devices left than when this was last asked; `None` if any node may.
+    pub(crate) fn take_touched(&mut self) -> Option<BTreeSet<String>> {
+        Some(std::mem::take(&mut self.touched)).filter(|touched| !touched.contains(""))
+    }
+
     /// Whether a claim has a device, or a share of it.
     fn is_in_use(&self, id: &Id) -> bool {
         self.taken.contains_key(id) || self.shared.contains_key(id)
@@ -193,6 +212,7 @@ impl Devices {
     }
 
     fn set_slice(&mut self, name: String, slice: Option<Slice>) {
+        self.touched = BTreeSet::from([String::new()]);
         for verdicts in self.verdicts.values_mut() {
             verdicts.remove(&name);
         }
@@ -237,9 +257,6 @@ impl Devices {
         let known = self.verdicts.get(expression);
         if known.is_some_and(|known| known.len() == self.slices.len()) {
             return Ok(());
-        }
-        if known.is_none() && self.verdicts.len() >= EXPRESSIONS_MAX {
-            self.verdicts.clear();
         }
         let known = self.verdicts.entry(expression.to_owned()).or_default();
         let selector = selector::Selector::read(expression)?;

@@ -1,18 +1,19 @@
 //! Explanations: what is to be said of every node for one pod, and what would make it fit.
 //!
 //! The scheduler looks at as many nodes as it needs; here all are looked at, and scored with all that are feasible.
+//! [`explain`] does it the oracle's way; [`crate::fast::Cluster::explain`] says the same, and is what users get.
 
 use k8s_openapi::api::core::v1::Pod;
 
-use crate::cluster::{Cluster, NodeInfo};
+use crate::cluster::Cluster;
 use crate::failure::Objection;
 use crate::filter::{Plugin, Rejection, Surroundings, filter_beside_nominated};
-use crate::gangs::{self, Gangs, Policy};
-use crate::groups::Groups;
+use crate::node::Node;
 use crate::oracle::{Scored, scores};
 use crate::pod::{Incoming, Refusal};
+use crate::resources::Load;
 use crate::spread::SpreadDefaults;
-use crate::state::{Seen, is_over};
+use crate::state::uid;
 
 /// A resource of which a node has too little left for a pod.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -35,7 +36,7 @@ pub struct Rejected {
 }
 
 /// What is to be said about a pod.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Explanation {
     /// What keeps it from all nodes.
     pub before: Option<Objection>,
@@ -45,9 +46,37 @@ pub struct Explanation {
     pub rejected: Vec<Rejected>,
 }
 
-fn shortages(pod: &Incoming, info: &NodeInfo) -> Vec<Shortage> {
-    let (wants, has, used) = (&pod.pod.requests.exact, &info.node().allocatable, &info.load().exact);
-    let missing = |wants: i64, has: i64, used: i64| if wants > 0 { used.saturating_add(wants) - has } else { 0 };
+impl Explanation {
+    pub(crate) fn new(mut feasible: Vec<Scored>, mut rejected: Vec<Rejected>) -> Self {
+        feasible.sort_by(|a, b| b.total.cmp(&a.total).then_with(|| a.node.cmp(&b.node)));
+        rejected.sort_by(|a, b| a.node.cmp(&b.node));
+        Self { before: None, feasible, rejected }
+    }
+}
+
+impl Rejected {
+    pub(crate) fn new(pod: &Incoming, node: &Node, load: &Load, why: Rejection) -> Self {
+        let shortages = if why.plugin == Plugin::NodeResourcesFit { shortages(pod, node, load) } else { Vec::new() };
+        Self { node: node.name.clone(), why, shortages }
+    }
+}
+
+/// A pod as it was before it had a node. `take` takes it from there by its uid, and says whether it had one.
+pub(crate) fn unbound(pod: &Pod, take: impl FnOnce(&str) -> bool) -> Pod {
+    let mut pod = pod.clone();
+    if take(uid(&pod))
+        && let Some(spec) = &mut pod.spec
+    {
+        // Then its node's name is what came of scheduling, not a wish.
+        spec.node_name = None;
+    }
+    pod
+}
+
+fn shortages(pod: &Incoming, node: &Node, load: &Load) -> Vec<Shortage> {
+    let (wants, has, used) = (&pod.pod.requests.exact, &node.allocatable, &load.exact);
+    let missing =
+        |wants: i64, has: i64, used: i64| if wants > 0 { used.saturating_add(wants).saturating_sub(has) } else { 0 };
     let named = [
         ("cpu", missing(wants.cpu_milli, has.resources.cpu_milli, used.cpu_milli)),
         ("memory", missing(wants.memory, has.resources.memory, used.memory)),
@@ -55,7 +84,7 @@ fn shortages(pod: &Incoming, info: &NodeInfo) -> Vec<Shortage> {
             "ephemeral-storage",
             missing(wants.ephemeral_storage, has.resources.ephemeral_storage, used.ephemeral_storage),
         ),
-        ("pods", info.load().pods + 1 - has.pods),
+        ("pods", missing(1, has.pods, load.pods)),
     ];
     let scalars = wants.scalars.iter();
     let scalars =
@@ -69,19 +98,13 @@ fn shortages(pod: &Incoming, info: &NodeInfo) -> Vec<Shortage> {
 /// # Errors
 /// [`Refusal`] if it isn't scheduled at all.
 pub fn explain(cluster: &mut Cluster, pod: &Pod, defaults: &SpreadDefaults) -> Result<Explanation, Refusal> {
-    let mut pod = pod.clone();
-    if let Some(spec) = &mut pod.spec
-        && cluster.remove_pod(pod.metadata.uid.as_deref().unwrap_or_default())
-    {
-        // Then its node's name is what came of scheduling, not a wish.
-        spec.node_name = None;
-    }
+    let pod = unbound(pod, |uid| cluster.remove_pod(uid));
     let devices = cluster.want_devices(&pod);
     let pod = Incoming::read(&pod, &cluster.profile(&pod), defaults)?;
     let (volumes, devices) = match (cluster.want(&pod.pod, pod.profile.filters), devices) {
         (Ok(volumes), Ok(devices)) => (volumes, devices),
         (Err(objection), _) | (_, Err(objection)) => {
-            return Ok(Explanation { before: Some(objection), feasible: Vec::new(), rejected: Vec::new() });
+            return Ok(Explanation { before: Some(objection), ..Explanation::default() });
         }
     };
     let around = Surroundings::count(cluster, &pod).with_volumes(volumes).with_devices(devices);
@@ -89,92 +112,10 @@ pub fn explain(cluster: &mut Cluster, pod: &Pod, defaults: &SpreadDefaults) -> R
     for info in cluster.nodes() {
         match filter_beside_nominated(cluster, &pod, info, &around) {
             Ok(()) => feasible.push(info),
-            Err(why) => {
-                let lacks = why.plugin == Plugin::NodeResourcesFit;
-                let shortages = if lacks { shortages(&pod, info) } else { Vec::new() };
-                rejected.push(Rejected { node: info.node().name.clone(), why, shortages });
-            }
+            Err(why) => rejected.push(Rejected::new(&pod, info.node(), info.load(), why)),
         }
     }
-    let mut feasible = scores(cluster, &pod, around.devices(), &feasible);
-    feasible.sort_by(|a, b| b.total.cmp(&a.total).then_with(|| a.node.cmp(&b.node)));
-    Ok(Explanation { before: None, feasible, rejected })
-}
-
-/// What the API shows, all of it once, to ask about.
-#[derive(Debug, Clone, Default)]
-pub struct Snapshot {
-    cluster: Cluster,
-    groups: Groups,
-    gangs: Gangs,
-}
-
-impl Snapshot {
-    /// One whose pods are scheduled as in this cluster, which is empty.
-    #[must_use]
-    pub fn new(cluster: Cluster) -> Self {
-        Self { cluster, ..Self::default() }
-    }
-
-    /// Takes in what the API shows. What can't be read counts for nothing, as for the scheduler.
-    ///
-    /// # Errors
-    /// What can't be read.
-    pub fn see(&mut self, seen: Seen) -> Result<(), String> {
-        match seen {
-            Seen::Pod(pod) if is_over(&pod) => {}
-            Seen::Pod(pod) => {
-                self.gangs.join(crate::state::uid(&pod), &pod);
-                let node = pod.spec.as_ref().and_then(|spec| spec.node_name.as_deref()).filter(|node| !node.is_empty());
-                let nominated = pod.status.as_ref().and_then(|status| status.nominated_node_name.as_deref());
-                let result = match node {
-                    Some(node) => self.cluster.add_pod(&pod, node),
-                    None => self.cluster.nominate(&pod, nominated.filter(|node| !node.is_empty())),
-                };
-                return result.map_err(|error| format!("pod {}: {error}", crate::state::place(&pod)));
-            }
-            Seen::Node(node) => return self.cluster.upsert_node(&node).map_err(|error| format!("a node: {error}")),
-            Seen::Group(group, selector) => self.groups.set(group, selector),
-            Seen::Namespace(name, labels) => self.cluster.set_namespace(&name, labels),
-            Seen::Budget(place, budget) => self.cluster.set_budget(&place, budget),
-            Seen::Storage(stored) => {
-                return self.cluster.set_storage(stored).map(drop).map_err(|error| format!("storage: {error}"));
-            }
-            Seen::Devices(stored) => {
-                return self.cluster.set_devices(stored).map(drop).map_err(|error| format!("devices: {error}"));
-            }
-            Seen::Gang(group, policy) => {
-                self.gangs.set(&group, policy);
-            }
-            // Whatever went isn't shown once.
-            Seen::PodGone(_) | Seen::NodeGone(_) | Seen::PodsUpTo(_) => {}
-        }
-        Ok(())
-    }
-
-    /// What a pod's group asks for beyond the pod's own wishes, in a sentence.
-    #[must_use]
-    pub fn gang(&self, pod: &Pod) -> Option<String> {
-        let group = gangs::of(pod)?;
-        let there = self.gangs.members(&group).count();
-        let placed = self.gangs.members(&group).filter(|uid| self.cluster.place_of(uid).is_some()).count();
-        match self.gangs.policy(&group) {
-            None => Some(format!("It waits for its group {group}, which isn't there.")),
-            Some(Policy::Basic) => None,
-            Some(Policy::Unsupported(what)) => Some(format!("Its group {group} isn't scheduled: {what}.")),
-            Some(Policy::Gang { least }) => Some(format!(
-                "Its group {group} has nodes for {least} pods at once or for none; {there} are there, {placed} have one."
-            )),
-        }
-    }
-
-    /// Explains where a pod would go.
-    ///
-    /// # Errors
-    /// [`Refusal`] if it isn't scheduled at all.
-    pub fn explain(&mut self, pod: &Pod) -> Result<Explanation, Refusal> {
-        explain(&mut self.cluster, pod, &self.groups.defaults(pod))
-    }
+    Ok(Explanation::new(scores(cluster, &pod, around.devices(), &feasible), rejected))
 }
 
 #[cfg(test)]

@@ -95,7 +95,7 @@ impl fmt::Display for Diagnosis {
             None => {
                 let explicit =
                     self.rejections.iter().flat_map(|(why, times)| why.reasons.iter().map(|r| (&**r, *times)));
-                let unvisited = self.nodes - self.rejections.values().sum::<usize>();
+                let unvisited = self.nodes.saturating_sub(self.rejections.values().sum());
                 let unvisited = self.unvisited.filter(|_| unvisited > 0).map(|reason| (reason, unvisited));
                 let all = histogram(explicit.chain(unvisited));
                 if !all.is_empty() {

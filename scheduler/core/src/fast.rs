@@ -12,13 +12,16 @@
 //! Invariants
 //!   F1  Decisions, scores and reasons are those of [`crate::oracle`].
 //!   F2  A pod costs what has changed since the last one of its class, and the nodes that are looked at.
-//! Absences: nothing here says what the rules are; they are the oracle's, and its functions' where one node is concerned.
+//! Absences: nothing here says what the rules are; they are the oracle's, and its functions' where one node is concerned
+//!           (but for [`usual`]).
 //! Checked by: fast/tests.rs; and each decision in a small cluster first counts anew all that it rests on.
 
 #[cfg(test)]
 mod allocations;
 mod around;
 mod class;
+mod classes;
+mod deciding;
 mod evict;
 mod interner;
 mod journal;
@@ -28,10 +31,12 @@ mod opinions;
 mod order;
 mod search;
 mod show;
+mod stock;
 mod templates;
 #[cfg(test)]
 pub(crate) mod tests;
 mod topology;
+mod usual;
 mod verdict;
 
 use std::collections::{BTreeMap, HashMap};
@@ -39,34 +44,24 @@ use std::sync::Arc;
 
 use k8s_openapi::api::core::v1 as wire;
 
-use self::class::{Class, Own};
+use self::classes::Classes;
 pub use self::ledger::{Change, Resident};
 use self::ledger::{Ledger, Record};
-use self::search::{Found, Search};
-use self::templates::Known;
+use self::search::Found;
 use self::verdict::Verdict;
 use crate::devices::{self, Devices};
-use crate::failure::{Failure, Objection};
+use crate::failure::Objection;
 use crate::filter::Plugin;
 use crate::labels::Labels;
 use crate::node::{Node, NodeError};
-use crate::oracle::{Decision, Scored};
-use crate::pod::{Incoming, PodError, Refusal};
+use crate::pod::{Incoming, PodError};
 use crate::pod_affinity::{Namespaces, PodAffinity, Term};
 use crate::ports::HostPort;
 use crate::preemption::Budget;
 use crate::profile::Profiles;
 use crate::resources::{Load, Requests};
-use crate::spread::{Constraint, SpreadDefaults};
+use crate::spread::Constraint;
 use crate::volumes::{Mounts, News, Plan, Storage, Stored, StoredError};
-
-/// Classes that are remembered, and verdicts of all of them together: two bytes each, three times.
-const CLASSES_MAX: usize = 4096;
-const VERDICTS_MAX: usize = 1 << 25;
-/// Up to so many nodes and pods, every decision is audited: it takes microseconds there, and tests, models and simulations are
-/// of this size.
-const AUDITED_NODES_MAX: usize = 64;
-const AUDITED_PODS_MAX: usize = 512;
 
 /// Its keys are names that only the cluster's users choose, who could as well create more pods: hashes are quick, not strong.
 type Map<K, V> = HashMap<K, V, foldhash::fast::RandomState>;
@@ -126,11 +121,7 @@ pub struct Seat<'a> {
 pub struct Cluster {
     ledger: Ledger,
     budgets: BTreeMap<String, Budget>,
-    classes: Vec<Class>,
-    numbers: Map<Arc<Wishes>, usize>,
-    /// When each class was last asked for.
-    used: Vec<u64>,
-    decisions: u64,
+    classes: Classes,
     next_start: usize,
     found: Found,
     profiles: Profiles,
@@ -292,13 +283,6 @@ impl Cluster {
         self.ledger.groups.in_use().flat_map(|group| &group.affinity.far).collect()
     }
 
-    /// What a pod wants; `None` if that can't be read.
-    pub fn wishes(&mut self, pod: &wire::Pod, defaults: &SpreadDefaults) -> Option<Arc<Wishes>> {
-        self.latest = Latest::default();
-        let known = self.known_class(pod, defaults).or_else(|| self.read(pod, defaults).ok());
-        known.map(|(_, wishes)| wishes)
-    }
-
     /// A disruption budget, by `namespace/name`, is as it is now, or gone.
     pub fn set_budget(&mut self, place: &str, budget: Option<Budget>) {
         self.ledger.epochs.budgets += 1;
@@ -344,7 +328,7 @@ impl Cluster {
     /// # Errors
     /// [`StoredError`] if it can't be read; what was known of it stays.
     pub fn set_storage(&mut self, stored: Stored) -> Result<Option<News>, StoredError> {
-        self.ledger.storage.set(stored)
+        self.ledger.set_storage(stored)
     }
 
     /// Promises a pod's claims what they need on its node; `None` if they have it.
@@ -371,124 +355,10 @@ impl Cluster {
         self.ledger.devices.give_up(&plan.devices);
     }
 
-    /// Decides where a pod goes, as [`crate::oracle::schedule`] does, but keeps no scores.
-    ///
-    /// # Errors
-    /// [`Failure`] says why there is no node for it.
-    pub fn schedule(&mut self, pod: &wire::Pod, defaults: &SpreadDefaults) -> Result<Decision, Failure> {
-        self.decide(pod, defaults, |_| Vec::new())
-    }
-
-    /// The same, and why: with the scores of all feasible nodes.
-    ///
-    /// # Errors
-    /// [`Failure`] says why there is no node for it.
-    pub fn explain(&mut self, pod: &wire::Pod, defaults: &SpreadDefaults) -> Result<Decision, Failure> {
-        self.decide(pod, defaults, |search| search.scored())
-    }
-
-    fn decide(
-        &mut self,
-        pod: &wire::Pod,
-        defaults: &SpreadDefaults,
-        scored: impl Fn(&mut Search<'_>) -> Vec<Scored>,
-    ) -> Result<Decision, Failure> {
-        self.latest.uid.clear();
-        self.latest.kind = None;
-        let (class, _) = match self.known_class(pod, defaults) {
-            Some(known) => known,
-            None => self.read(pod, defaults).map_err(Failure::Refused)?,
-        };
-        if self.ledger.node_count() == 0 {
-            return Err(Failure::NoNodes);
-        }
-        let devices = self.want_devices(pod);
-        let uid = pod.metadata.uid.as_deref().unwrap_or_default();
-        let nominated = pod.status.as_ref().and_then(|status| status.nominated_node_name.as_deref());
-        self.ledger.recycle();
-        let class = &mut self.classes[class];
-        class.catch_up(&mut self.ledger);
-        let is_small = self.ledger.node_count() <= AUDITED_NODES_MAX && self.ledger.pod_count() <= AUDITED_PODS_MAX;
-        if is_small {
-            self.ledger.audit();
-            class.audit(&mut self.ledger);
-        }
-        let nominated = nominated.and_then(|name| self.ledger.slot(name));
-        let (wanted, devices, before) = match (self.ledger.want(pod, self.profiles.of(pod).filters), devices) {
-            (Ok(wanted), Ok(devices)) => (wanted, devices, None),
-            (Err(objection), _) | (_, Err(objection)) => (None, None, Some(objection)),
-        };
-        let own = Own { uid, room: self.ledger.room(uid), wanted: wanted.as_ref(), devices: devices.as_ref() };
-        let start = &mut self.next_start;
-        let (ledger, budgets, found) = (&mut self.ledger, &self.budgets, &mut self.found);
-        let mut search = Search { ledger, class, budgets, found, own, nominated, out: 0 };
-        let node = search.find(start, before)?;
-        search.assert_room(node);
-        let (node, evaluated) = (search.name(node), search.evaluated());
-        Ok(Decision { node, evaluated, scored: scored(&mut search) })
-    }
-
-    /// The number of a pod's class and all that it wants, if one like it was read.
-    fn known_class(&mut self, pod: &wire::Pod, defaults: &SpreadDefaults) -> Option<(usize, Arc<Wishes>)> {
-        let (uid, node) = (pod.metadata.uid.as_ref()?, pod.spec.as_ref()?.node_name.as_ref());
-        if uid.is_empty() || node.is_some_and(|node| !node.is_empty()) {
-            return None;
-        }
-        let template = self.ledger.templates.find(pod)?;
-        let known = &template.wishes;
-        // Which resources are devices may be known better by now.
-        if known.defaults != *defaults || !Arc::ptr_eq(&known.wishes.pod.profile, self.profiles.of(pod)) {
-            return None;
-        }
-        self.latest.kind = Some((template.group, template.shape));
-        self.latest.uid.push_str(uid);
-        let (wishes, class) = (known.wishes.clone(), known.class);
-        if Arc::ptr_eq(&self.classes[class].wishes, &known.essence) {
-            self.decisions += 1;
-            self.used[class] = self.decisions;
-            return Some((class, wishes));
-        }
-        let essence = known.essence.clone();
-        Some((self.class(essence), wishes))
-    }
-
-    /// The same by reading the pod, which is kept as an example.
-    fn read(&mut self, pod: &wire::Pod, defaults: &SpreadDefaults) -> Result<(usize, Arc<Wishes>), Refusal> {
-        let mut read = Incoming::read(pod, self.profiles.of(pod), defaults)?;
-        read.forget_itself();
-        let is_example = read.node_name.is_none() && pod.metadata.deletion_timestamp.is_none();
-        let wishes = Arc::new(Wishes::new(read));
-        let class = self.class(Arc::new(self.ledger.opinions.essence(&wishes)));
-        if is_example {
-            let essence = self.classes[class].wishes.clone();
-            self.ledger.keep(pod, Known { defaults: defaults.clone(), wishes: wishes.clone(), essence, class });
-        }
-        Ok((class, wishes))
-    }
-
-    /// The number of the class of pods that want this.
-    fn class(&mut self, wishes: Arc<Wishes>) -> usize {
-        self.decisions += 1;
-        if let Some(known) = self.numbers.get(&wishes).copied() {
-            self.used[known] = self.decisions;
-            return known;
-        }
-        let most = (VERDICTS_MAX / (self.ledger.node_count() + 1)).clamp(1, CLASSES_MAX);
-        let oldest = self.used.iter().enumerate().min_by_key(|(_, used)| **used).map(|(number, _)| number);
-        let number = match oldest {
-            Some(oldest) if self.classes.len() >= most => {
-                let old = self.classes[oldest].replace(wishes.clone());
-                self.numbers.remove(&old);
-                self.used[oldest] = self.decisions;
-                oldest
-            }
-            _ => {
-                self.classes.push(Class::new(wishes.clone()));
-                self.used.push(self.decisions);
-                self.classes.len() - 1
-            }
-        };
-        self.numbers.insert(wishes, number);
-        number
+    /// A copy without what is only remembered, which may be most of it.
+    #[must_use]
+    pub fn fork(&self) -> Self {
+        let (ledger, budgets, profiles) = (self.ledger.clone(), self.budgets.clone(), self.profiles.clone());
+        Self { ledger, budgets, profiles, next_start: self.next_start, ..Self::default() }
     }
 }

@@ -242,7 +242,7 @@ fn removed(plugin: Plugin, wishes: &Wishes, other: &Resident, namespaces: &Names
     let pod = &wishes.pod.pod;
     match plugin {
         Plugin::NodePorts => other.shape.ports.iter().any(|taken| pod.ports.iter().any(|port| port.conflicts(taken))),
-        Plugin::NodeVolumeLimits => other.mounts.as_ref().is_some_and(|mounts| mounts.claims().next().is_some()),
+        Plugin::NodeVolumeLimits => other.mounts.as_ref().is_some_and(|mounts| mounts.attachable() > 0),
         Plugin::PodTopologySpread => is_counted(wishes, other),
         Plugin::InterPodAffinity => {
             let repels = |term: &Term| term.matches(&pod.namespace, namespaces, &pod.labels);

@@ -106,7 +106,7 @@ impl Preemption {
 /// What is lost if pods are evicted, the less the better, in the order in which it counts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Loss {
-    violations: usize,
+    pub(crate) violations: usize,
     highest: i32,
     sum: i64,
     victims: usize,

@@ -34,7 +34,9 @@ pub fn simulate(state: &mut State, pods: Vec<Pod>) -> Outcome {
     }
     // Pods that others' coming may help are tried again; once nobody came or went since, that is in vain.
     let mut tried_in_vain = std::collections::BTreeSet::new();
-    while let Some(act) = state.decide(0) {
+    while state.ready(0) {
+        // A pod that waits for its group is put aside without a word.
+        let Some(act) = state.decide(0) else { continue };
         match act {
             Act::Bind { pod, node, .. } => {
                 state.bound(&pod, &node, Ok(None), 0);

@@ -13,6 +13,7 @@
 
 mod acts;
 mod advising;
+mod forking;
 mod ganging;
 mod preempting;
 #[cfg(test)]
@@ -120,7 +121,7 @@ fn is_gated(pod: &Pod) -> bool {
 }
 
 /// Whether a pod has run and takes no room any more.
-pub(crate) fn is_over(pod: &Pod) -> bool {
+fn is_over(pod: &Pod) -> bool {
     matches!(pod.status.as_ref().and_then(|s| s.phase.as_deref()), Some("Succeeded" | "Failed"))
 }
 
@@ -389,7 +390,7 @@ impl State {
         let asking = first.map(|node| preempting::with_nomination(pod, node));
         let is_advised = self.advising.concerns(pod);
         let decided = if is_advised && first.is_none() {
-            self.cluster.explain(pod, &defaults)
+            self.cluster.score(pod, &defaults)
         } else {
             self.cluster.schedule(asking.as_ref().unwrap_or(pod), &defaults)
         };
@@ -397,7 +398,11 @@ impl State {
             Err(failure) => failure,
             Ok(decision) if is_advised && first != Some(&*decision.node) => {
                 // Where it was to go it can't any more: what others say of the rest isn't known.
-                return if first.is_some() { self.find_node(pod, None, now) } else { Some(self.ask(pod, decision)) };
+                return if first.is_some() {
+                    self.find_node(pod, None, now)
+                } else {
+                    Some(self.ask(pod, pod, decision))
+                };
             }
             Ok(decision) => match self.cluster.assume(pod, &decision.node) {
                 Ok(change) => {
@@ -414,8 +419,7 @@ impl State {
             },
         };
         self.free_devices(pod, &failure);
-        self.rejected(pod, &failure, now);
-        self.tell(pod, &failure, true)
+        self.found_none(pod, failure, now)
     }
 
     /// Whether a pod counts on a node where the API doesn't show it yet.

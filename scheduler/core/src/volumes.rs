@@ -12,11 +12,11 @@
 //! ```
 //! Invariants
 //!   V1  A volume is promised to one claim at most.
-//! Not covered: volumes of the kinds that drivers took over count as what they are, not as their driver's.
 //! Checked by: volumes/tests.rs, fast/tests.rs.
 //! Source: scheduler plugins `volumerestrictions`, `nodevolumelimits`, `volumebinding`, `volumezone`; component-helpers
 //! `storage/volume`.
 
+mod migrated;
 mod storage;
 mod stored;
 #[cfg(test)]
@@ -36,6 +36,8 @@ pub use self::wanted::{Lacks, Owner, Unfit, Wanted};
 pub struct Mounts {
     claims: Vec<Mounted>,
     disks: Vec<Disk>,
+    /// Disks that drivers attach though no claim names them.
+    migrated: Vec<storage::Handle>,
 }
 
 /// A claim of the pod's namespace.
@@ -75,10 +77,10 @@ impl Mounts {
                 mounts.claims.push(Mounted { name: format!("{pod}-{}", volume.name), is_ephemeral: true });
             } else {
                 mounts.disks.extend(Disk::read(volume));
+                mounts.migrated.extend(migrated::of_pod(volume));
             }
         }
-        let matters = !(mounts.claims.is_empty() && mounts.disks.is_empty());
-        matters.then(|| Arc::new(mounts))
+        (mounts != Self::default()).then(|| Arc::new(mounts))
     }
 
     /// The names of its claims.
@@ -90,9 +92,12 @@ impl Mounts {
     pub(crate) fn lasting(&self) -> impl Iterator<Item = &str> {
         self.claims.iter().filter(|claim| !claim.is_ephemeral).map(|claim| claim.name.as_str())
     }
-}
 
-impl Mounts {
+    /// How many volumes drivers attach for it, at most.
+    pub(crate) fn attachable(&self) -> usize {
+        self.claims.len() + self.migrated.len()
+    }
+
     /// Whether there are disks that not all pods can have at once.
     pub(crate) fn has_disks(&self) -> bool {
         !self.disks.is_empty()

@@ -3,15 +3,16 @@
 //! A request is an object with `Pod` and `Nodes` or `NodeNames`; names of fields count whatever their case, as for Go.
 //! Source: scheduler `extender.go`, kube-scheduler `extender/v1/types.go`.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 
 use futures::future::join_all;
 use http::{Method, Request};
 use k8s_openapi::api::core::v1::{Node, Pod};
 use kube::Client;
-use scheduler_core::extension::{Advice, Managed};
-use scheduler_core::state::BindFailure;
+use scheduler_core::extension::{Advice, Advisers, Proposal, Question};
+use scheduler_core::preemption::Eviction;
+use scheduler_core::state::{BindFailure, Seen, uid};
 use serde_json::{Value, json};
 
 use crate::config::{ConfigError, Extender};
@@ -31,8 +32,47 @@ pub(crate) struct Asked {
 #[derive(Clone, Default)]
 pub(crate) struct Extenders(Arc<[Asked]>);
 
-/// Nodes as they are stored, for those who don't know them.
-pub(crate) type Nodes = HashMap<String, Arc<Node>>;
+type Nodes = HashMap<String, Arc<Node>>;
+
+/// Nodes by name and pods by uid as they are stored, for those who don't know them.
+#[derive(Default)]
+pub(crate) struct Objects {
+    nodes: Nodes,
+    pods: HashMap<String, Arc<Pod>>,
+}
+
+impl Objects {
+    /// Keeps what one of the extenders may have to be shown.
+    pub(crate) fn see(&mut self, seen: &Seen, extenders: &Extenders) {
+        let mut ignorant = extenders.0.iter().filter(|asked| !asked.extender.caches_nodes);
+        match seen {
+            Seen::Node(node) if ignorant.next().is_some() => {
+                self.nodes.insert(node.metadata.name.clone().unwrap_or_default(), Arc::new(Node::clone(node)));
+            }
+            Seen::Pod(pod) if ignorant.any(|asked| asked.extender.preempt.is_some()) => {
+                self.pods.insert(uid(pod).to_owned(), Arc::new(Pod::clone(pod)));
+            }
+            Seen::NodeGone(name) => drop(self.nodes.remove(name)),
+            Seen::PodGone(uid) => drop(self.pods.remove(uid)),
+            _ => {}
+        }
+    }
+
+    /// Those that a question is about.
+    pub(crate) fn of(&self, question: &Question) -> Self {
+        match question {
+            Question::Nodes(names) => {
+                let nodes = names.iter().filter_map(|name| Some((name.clone(), self.nodes.get(name)?.clone())));
+                Self { nodes: nodes.collect(), ..Self::default() }
+            }
+            Question::Victims(proposals) => {
+                let victims = proposals.iter().flat_map(|proposal| &proposal.eviction.victims);
+                let pods = victims.filter_map(|uid| Some((uid.clone(), self.pods.get(uid)?.clone())));
+                Self { pods: pods.collect(), ..Self::default() }
+            }
+        }
+    }
+}
 
 /// A field by its name, whatever its case.
 fn field<'a>(object: &'a Value, name: &str) -> &'a Value {
@@ -53,15 +93,15 @@ impl Extenders {
         extenders.iter().enumerate().map(asked).collect::<Result<Vec<_>, _>>().map(|all| Self(all.into()))
     }
 
-    /// What each of those looks after who are asked before a decision.
-    pub(crate) fn managed(&self) -> Vec<Managed> {
-        let advises = |asked: &&Asked| asked.extender.filter.is_some() || asked.extender.prioritize.is_some();
-        self.0.iter().filter(advises).map(|asked| asked.extender.managed.clone()).collect()
-    }
-
-    /// Whether one of them is to be shown nodes.
-    pub(crate) fn need_nodes(&self) -> bool {
-        self.0.iter().any(|asked| !asked.extender.caches_nodes)
+    /// Those who are asked before a decision.
+    pub(crate) fn advisers(&self) -> Advisers {
+        let those = |advises: fn(&Extender) -> bool| {
+            self.0.iter().filter(|asked| advises(&asked.extender)).map(|asked| asked.extender.managed.clone()).collect()
+        };
+        Advisers {
+            of_nodes: those(|extender| extender.filter.is_some() || extender.prioritize.is_some()),
+            of_victims: those(|extender| extender.preempt.is_some()),
+        }
     }
 
     /// Who binds a pod, if the scheduler doesn't.
@@ -70,11 +110,26 @@ impl Extenders {
         self.0.iter().find(binds).cloned()
     }
 
-    /// What they say of the nodes that a pod could go to.
+    /// What they say to a question about a pod.
     ///
     /// # Errors
     /// Why one that can't be passed over said nothing.
-    pub(crate) async fn advise(&self, pod: &Pod, mut names: Vec<String>, nodes: &Nodes) -> Result<Advice, String> {
+    pub(crate) async fn answer(&self, pod: &Pod, question: Question, objects: &Objects) -> Result<Advice, String> {
+        let mut proposals = match question {
+            Question::Nodes(names) => return self.advise(pod, names, &objects.nodes).await,
+            Question::Victims(proposals) => proposals,
+        };
+        for asked in self.0.iter().filter(|asked| asked.extender.managed.concerns(pod)) {
+            let Some(verb) = asked.extender.preempt.as_ref().filter(|_| !proposals.is_empty()) else { continue };
+            match asked.preempt(verb, pod, &proposals, objects).await {
+                Ok(left) => proposals = left,
+                Err(why) => asked.pass_over(why)?,
+            }
+        }
+        Ok(Advice { proposals, ..Advice::default() })
+    }
+
+    async fn advise(&self, pod: &Pod, mut names: Vec<String>, nodes: &Nodes) -> Result<Advice, String> {
         let mut advice = Advice::default();
         let interested: Vec<&Asked> = self.0.iter().filter(|asked| asked.extender.managed.concerns(pod)).collect();
         for asked in &interested {
@@ -84,10 +139,7 @@ impl Extenders {
                     names = left;
                     advice.refused.extend(refused);
                 }
-                Err(why) if asked.extender.is_ignorable => {
-                    tracing::info!(extender = asked.extender.url, why, "an extender doesn't answer and is passed over");
-                }
-                Err(why) => return Err(why),
+                Err(why) => asked.pass_over(why)?,
             }
         }
         let mut added: BTreeMap<String, i64> = names.iter().map(|name| (name.clone(), 0)).collect();
@@ -105,6 +157,15 @@ impl Extenders {
 }
 
 impl Asked {
+    /// It didn't answer, which is a fault unless it may be ignored.
+    fn pass_over(&self, why: String) -> Result<(), String> {
+        if !self.extender.is_ignorable {
+            return Err(why);
+        }
+        tracing::info!(extender = self.extender.url, why, "an extender doesn't answer and is passed over");
+        Ok(())
+    }
+
     async fn send(&self, verb: &str, body: &Value) -> Result<Value, String> {
         let Extender { url, timeout, .. } = &self.extender;
         let request = Request::builder().method(Method::POST).uri(format!("/{verb}"));
@@ -171,6 +232,37 @@ impl Asked {
         answer.as_array().into_iter().flatten().map(score).collect()
     }
 
+    /// The proposals that it leaves, with the victims that it names.
+    async fn preempt(
+        &self,
+        verb: &str,
+        pod: &Pod,
+        proposals: &[Proposal],
+        objects: &Objects,
+    ) -> Result<Vec<Proposal>, String> {
+        let victim = |uid: &String| match objects.pods.get(uid) {
+            _ if self.extender.caches_nodes => json!({"UID": uid}),
+            Some(pod) => json!(**pod),
+            // One that an earlier extender added.
+            None => json!({"metadata": {"uid": uid}}),
+        };
+        let by_node = proposals.iter().map(|Proposal { eviction, violations }| {
+            let pods: Value = eviction.victims.iter().map(victim).collect();
+            (eviction.node.clone(), json!({"Pods": pods, "NumPDBViolations": violations}))
+        });
+        let form = if self.extender.caches_nodes { "NodeNameToMetaVictims" } else { "NodeNameToVictims" };
+        let answer = self.send(verb, &json!({"Pod": pod, form: by_node.collect::<Value>()})).await?;
+        let left = |proposal: &Proposal| {
+            let node = proposal.eviction.node.clone();
+            let said = field(&answer, "NodeNameToMetaVictims").get(&node)?;
+            let victims: BTreeSet<String> =
+                field(said, "Pods").as_array()?.iter().map(|pod| text(pod, "UID")).collect();
+            let violations = field(said, "NumPDBViolations").as_u64().unwrap_or(0).try_into().ok()?;
+            Some(Proposal { eviction: Eviction { node, victims: victims.into_iter().collect() }, violations })
+        };
+        Ok(proposals.iter().filter_map(left).collect())
+    }
+
     /// Binds a pod. What the node's fence says isn't asked: the extender writes what it likes.
     pub(crate) async fn bind(&self, pod: &Pod, node: &str) -> Outcome {
         let metadata = &pod.metadata;
@@ -198,6 +290,9 @@ mod tests {
         let asked: Value = serde_json::from_slice(&asked).expect("JSON");
         let answer = match (&asked["NodeNames"], &asked["Node"]) {
             _ if !is_there => json!({"Error": "busy"}),
+            _ if asked["NodeNameToMetaVictims"]["b"]["Pods"] == json!([{"UID": "y"}]) => {
+                json!({"nodeNameToMetaVictims": {"b": {"pods": [{"uid": "y"}, {"uid": "z"}], "numPDBViolations": 1}}})
+            }
             (_, Value::String(node)) => json!({"error": if node == "c" { "" } else { "elsewhere" }}),
             (Value::Array(names), _) if names.len() == 3 => {
                 json!({"nodenames": ["b", "c"], "failedNodes": {"a": "too hot"}})
@@ -213,6 +308,7 @@ mod tests {
             url: "http://x".to_owned(),
             filter: Some("filter".to_owned()),
             prioritize: Some("prioritize".to_owned()),
+            preempt: Some("preempt".to_owned()),
             bind: Some("bind".to_owned()),
             weight: 2,
             caches_nodes: true,
@@ -232,6 +328,18 @@ mod tests {
         let binder = all.binder(&pod).expect("it binds");
         assert_eq!(binder.bind(&pod, "c").await, Ok(None));
         assert_eq!(binder.bind(&pod, "b").await, Err(BindFailure::Failed("elsewhere".to_owned())));
+    }
+
+    #[tokio::test]
+    async fn one_drops_a_proposal_and_adds_a_victim() {
+        let pod = Pod { spec: Some(k8s_openapi::api::core::v1::PodSpec::default()), ..Pod::default() };
+        let proposal = |node: &str, victims: &str, violations| {
+            let victims = victims.split(' ').map(str::to_owned).collect();
+            Proposal { eviction: Eviction { node: node.to_owned(), victims }, violations }
+        };
+        let question = Question::Victims(vec![proposal("a", "x", 0), proposal("b", "y", 0)]);
+        let advice = extenders(true, false).answer(&pod, question, &Objects::default()).await.expect("an answer");
+        assert_eq!(advice.proposals, [proposal("b", "y z", 1)]);
     }
 
     /// Over a real connection, with a path before the verb.

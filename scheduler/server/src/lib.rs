@@ -27,8 +27,8 @@ use std::time::Duration;
 
 use futures::future::BoxFuture;
 use kube::Client;
-use scheduler_core::state::Seen;
-use tokio::sync::mpsc;
+use scheduler_core::state::{Act, Seen, State};
+use tokio::sync::{mpsc, oneshot};
 use tokio::time::error::Elapsed;
 use tokio_util::sync::CancellationToken;
 
@@ -38,6 +38,9 @@ pub use serve::serve;
 
 /// What watches saw and the owner hasn't taken in.
 const INBOX_MAX: usize = 1024;
+
+/// Who waits for a [`State::fork`] of a running scheduler.
+pub type Forks = mpsc::Receiver<oneshot::Sender<State>>;
 
 /// Schedules until `shutdown`.
 /// Boxed, so that it is compiled here once and not in each program that awaits it.
@@ -50,13 +53,28 @@ pub fn run(
     metrics: Metrics,
     shutdown: CancellationToken,
 ) -> BoxFuture<'static, Result<(), ConfigError>> {
-    Box::pin(schedule(client, config, metrics, shutdown))
+    run_forking(client, config, metrics, mpsc::channel(1).1, shutdown)
+}
+
+/// [`run`], giving forks to those who wait for one.
+///
+/// # Errors
+/// [`ConfigError`] for settings that can't work.
+pub fn run_forking(
+    client: Client,
+    config: Config,
+    metrics: Metrics,
+    forks: Forks,
+    shutdown: CancellationToken,
+) -> BoxFuture<'static, Result<(), ConfigError>> {
+    Box::pin(schedule(client, config, metrics, forks, shutdown))
 }
 
 async fn schedule(
     client: Client,
     config: Config,
     metrics: Metrics,
+    forks: Forks,
     shutdown: CancellationToken,
 ) -> Result<(), ConfigError> {
     config.validate()?;
@@ -68,37 +86,44 @@ async fn schedule(
     let (binds, is_binding) = tokio::sync::watch::channel(false);
     let recorder = events::run(client.clone(), waiting, is_binding, shutdown.clone());
     let recorder = tokio::spawn(recorder);
-    owner::Owner::new(client, config, metrics, events, binds, extenders).run(inbox, shutdown).await;
+    owner::Owner::new(client, config, metrics, events, binds, extenders).run(inbox, forks, shutdown).await;
     // It ends by the same token; a panic in it was about events only.
     let _ = recorder.await;
     Ok(())
 }
 
-/// All that the scheduler looks at, as it is now.
+/// Shows a state all that a scheduler looks at, as it is now.
 ///
 /// # Errors
 /// If not everything was listed within a time.
-pub fn list(client: &Client, within: Duration) -> BoxFuture<'_, Result<Vec<Seen>, Elapsed>> {
-    Box::pin(list_all(client, within))
+pub fn list(client: &Client, mut state: State, within: Duration) -> BoxFuture<'_, Result<State, Elapsed>> {
+    Box::pin(async move {
+        let see = |seen| {
+            if let Some(Act::Warn(warning)) = state.see(seen, 0) {
+                tracing::warn!("{warning}");
+            }
+        };
+        list_all(client, within, see).await?;
+        Ok(state)
+    })
 }
 
-async fn list_all(client: &Client, within: Duration) -> Result<Vec<Seen>, Elapsed> {
+async fn list_all(client: &Client, within: Duration, mut see: impl FnMut(Seen)) -> Result<(), Elapsed> {
     let (told, mut inbox) = mpsc::channel(INBOX_MAX);
     let stop = CancellationToken::new();
     let _stopped = stop.clone().drop_guard();
     watch::start(client, &told, &stop);
     drop(told);
-    let (mut all, mut unlisted) = (Vec::new(), watch::KINDS);
+    let mut unlisted = watch::KINDS;
     let listing = async {
         while unlisted > 0
             && let Some(told) = inbox.recv().await
         {
             match told {
-                watch::Told::Seen(seen) => all.push(seen),
+                watch::Told::Seen(seen) => see(seen),
                 watch::Told::Listed => unlisted -= 1,
             }
         }
     };
-    tokio::time::timeout(within, listing).await?;
-    Ok(all)
+    tokio::time::timeout(within, listing).await
 }

@@ -11,7 +11,7 @@ use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use k8s_openapi::api::core::v1::{Node, Pod};
+use k8s_openapi::api::core::v1::Pod;
 use kube::Client;
 use scheduler_core::evictions::Evict;
 use scheduler_core::extension::Advice;
@@ -21,14 +21,14 @@ use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
-use crate::Config;
 use crate::events::{Event, Involved};
-use crate::extenders::{Extenders, Nodes};
+use crate::extenders::{Extenders, Objects};
 use crate::metrics::{Attempt, Metrics, Waits};
 use crate::outbox::{self, Bound, Outbox};
 use crate::promise::{free, promise};
 use crate::watch::{KINDS, Told};
 use crate::write::{self, Binding, WriteError};
+use crate::{Config, Forks};
 
 /// Conditions written at once.
 const TELLS_MAX: usize = 16;
@@ -49,7 +49,7 @@ enum Done {
         made: bool,
     },
     Told,
-    /// What others say of a pod's nodes.
+    /// What others say of a pod.
     Advised {
         pod: Arc<Pod>,
         advice: Result<Advice, String>,
@@ -94,7 +94,7 @@ pub(crate) struct Owner {
     binds: watch::Sender<bool>,
     extenders: Extenders,
     /// For extenders that don't know them.
-    nodes: Nodes,
+    objects: Objects,
     waiting: Waiting,
     outbox: Outbox,
     /// O4: pods whose condition is being written, and the node each is to be bound to afterwards, with what was known.
@@ -114,7 +114,7 @@ impl Owner {
     ) -> Self {
         let state = State::with_profiles(config.profiles()).pausing(config.pauses);
         Self {
-            state: state.advised_by(extenders.managed()),
+            state: state.advised_by(extenders.advisers()),
             client,
             config,
             metrics,
@@ -122,7 +122,7 @@ impl Owner {
             events,
             binds,
             extenders,
-            nodes: Nodes::new(),
+            objects: Objects::default(),
             waiting: Waiting::default(),
             outbox: Outbox::new(),
             telling: HashMap::new(),
@@ -136,7 +136,7 @@ impl Owner {
     }
 
     /// Works until shutdown.
-    pub(crate) async fn run(mut self, mut inbox: mpsc::Receiver<Told>, shutdown: CancellationToken) {
+    pub(crate) async fn run(mut self, mut inbox: mpsc::Receiver<Told>, mut forks: Forks, shutdown: CancellationToken) {
         let mut binds: JoinSet<Done> = JoinSet::new();
         let mut tells: JoinSet<(Tell, bool)> = JoinSet::new();
         let mut flush = tokio::time::interval(FLUSH_EVERY);
@@ -166,6 +166,8 @@ impl Owner {
                 Some(told) = tells.join_next() => if let Ok((tell, written)) = told {
                     self.told(&tell, written);
                 },
+                // Whoever asked may have gone.
+                Some(asker) = forks.recv(), if self.unlisted == 0 => drop(asker.send(self.state.fork())),
                 () = std::future::ready(()), if ready => self.decide(&mut binds),
                 () = tokio::time::sleep(wait), if !ready => {}
                 _ = flush.tick() => {
@@ -191,23 +193,11 @@ impl Owner {
             Told::Listed => self.unlisted = self.unlisted.saturating_sub(1),
             Told::Seen(seen) => {
                 self.note(&seen);
-                self.keep_node(&seen);
+                self.objects.see(&seen, &self.extenders);
                 let now = self.now_ms();
                 let act = self.state.see(seen, now);
                 self.tell(act);
             }
-        }
-    }
-
-    /// Keeps nodes for extenders that are to be shown them.
-    fn keep_node(&mut self, seen: &Seen) {
-        match seen {
-            Seen::Node(node) if self.extenders.need_nodes() => {
-                let name = node.metadata.name.clone().unwrap_or_default();
-                self.nodes.insert(name, Arc::new(Node::clone(node)));
-            }
-            Seen::NodeGone(name) => drop(self.nodes.remove(name)),
-            _ => {}
         }
     }
 
@@ -217,9 +207,16 @@ impl Owner {
             Seen::Pod(pod) if pod.spec.as_ref().is_some_and(|spec| spec.node_name.is_none()) => {
                 self.waits.begin(uid(pod))
             }
-            Seen::Pod(pod) => drop(self.waits.end(uid(pod))),
+            Seen::Pod(pod) => self.has_node(pod),
             Seen::PodGone(uid) => drop(self.waits.end(uid)),
             _ => {}
+        }
+    }
+
+    /// The watch may say so before the binding is answered. Pods that weren't tried here are another scheduler's.
+    fn has_node(&mut self, pod: &Pod) {
+        if let Some((waited, attempts @ 1..)) = self.waits.end(uid(pod)) {
+            self.metrics.bound(waited, attempts);
         }
     }
 
@@ -258,12 +255,10 @@ impl Owner {
 
     fn carry_out(&mut self, act: Option<Act>, binds: &mut JoinSet<Done>) {
         match act {
-            Some(Act::Ask { pod, nodes: names }) => {
-                let extenders = self.extenders.clone();
-                let known = names.iter().filter_map(|name| Some((name.clone(), self.nodes.get(name)?.clone())));
-                let nodes: Nodes = known.collect();
+            Some(Act::Ask { pod, question }) => {
+                let (extenders, objects) = (self.extenders.clone(), self.objects.of(&question));
                 binds.spawn(async move {
-                    let advice = extenders.advise(&pod, names, &nodes).await;
+                    let advice = extenders.answer(&pod, question, &objects).await;
                     Done::Advised { pod, advice }
                 });
             }
@@ -327,9 +322,7 @@ impl Owner {
         let attempt = if outcome.is_ok() { Attempt::Scheduled } else { Attempt::Error };
         self.metrics.attempted(scheduler_of(&pod), attempt, took);
         if outcome.is_ok() {
-            if let Some((waited, attempts)) = self.waits.end(uid(&pod)) {
-                self.metrics.bound(waited, attempts);
-            }
+            self.has_node(&pod);
             let message = format!("Successfully assigned {} to {node}", place(&pod));
             let (scheduler, pod) = (by(&pod), Involved::from(&pod.metadata));
             self.event(Event { scheduler, pod, kind: "Normal", reason: "Scheduled", message });

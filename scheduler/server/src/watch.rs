@@ -106,7 +106,9 @@ impl Kind {
 fn without_owners(json: &str) -> Cow<'_, str> {
     const OWNERS: &str = "\"managedFields\":";
     // Within a text, its quotation marks would have backslashes before them.
-    let Some(start) = json.find(OWNERS).map(|at| at + OWNERS.len()) else { return json.into() };
+    let Some(start) = memchr::memmem::find(json.as_bytes(), OWNERS.as_bytes()).map(|at| at + OWNERS.len()) else {
+        return json.into();
+    };
     let mut values = serde_json::Deserializer::from_str(&json[start..]).into_iter::<Vec<IgnoredAny>>();
     match values.next() {
         Some(Ok(_)) => format!("{}null{}", &json[..start], &json[start + values.byte_offset()..]).into(),
@@ -439,7 +441,8 @@ mod tests {
             Ok(Response::new(Body::from(list.to_string().into_bytes())))
         };
         let client = Client::new(tower::service_fn(answer), "default");
-        let seen = crate::list(&client, Duration::from_secs(1)).await.expect("all kinds");
+        let mut seen = Vec::new();
+        crate::list_all(&client, Duration::from_secs(1), |one| seen.push(one)).await.expect("all kinds");
         let names = seen.iter().filter_map(|seen| match seen {
             Seen::Node(node) => node.metadata.name.as_deref(),
             _ => None,
@@ -485,7 +488,7 @@ mod tests {
     async fn only_what_older_releases_lack_may_be_hidden() {
         let list = async |hidden: &'static str| {
             let service = tower::service_fn(move |request| answer(request, hidden));
-            crate::list(&Client::new(service, "default"), Duration::from_secs(1)).await.is_ok()
+            crate::list_all(&Client::new(service, "default"), Duration::from_secs(1), drop).await.is_ok()
         };
         assert!(list("/volumeattachments").await);
         assert!(list("/podgroups").await);

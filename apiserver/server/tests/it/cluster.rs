@@ -148,7 +148,7 @@ impl Cluster {
             kubelet: None,
             proxy_client: None,
             store: StoreConfig::Remote { endpoints: vec![endpoint], tls: None },
-            has_all: false,
+            scheduler: None,
             service_networks: vec!["10.96.0.0/16".parse().expect("a range")],
             node_ports: (30000, 32767),
             event_ttl: 3600,

@@ -45,7 +45,7 @@ impl Ask {
 }
 
 /// So many devices of a kind.
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, PartialEq)]
 pub(super) struct Request {
     /// `REQUEST` or `REQUEST/ALTERNATIVE`.
     pub(super) name: String,

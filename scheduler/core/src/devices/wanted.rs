@@ -13,7 +13,7 @@ use super::allocate::{Ask, Given, Request};
 use super::extended::{self, Extended};
 use super::shares::{self, Amounts};
 use super::stored::{Claim, Readiness, expressions};
-use super::{Allocation, Devices, FINALIZER};
+use super::{Allocation, Devices, EXPRESSIONS_MAX, FINALIZER};
 use crate::failure::Objection;
 use crate::filter::Plugin;
 use crate::node::Node;
@@ -101,6 +101,10 @@ impl Devices {
             } else {
                 asks.push(self.ask(place, claim).map_err(objection)?);
             }
+        }
+        // Before any is judged: a pod needs all of its own together.
+        if self.verdicts.len() > EXPRESSIONS_MAX {
+            self.verdicts.clear();
         }
         let parts = extended.iter().flat_map(|extended| &extended.parts);
         for expression in asks.iter().flat_map(Ask::expressions).chain(parts.flat_map(|part| &part.request.selectors)) {
@@ -219,6 +223,19 @@ impl Wanted {
         let is_near = |claim: &Claim| claim.nodes.as_ref().is_none_or(|nodes| nodes.matches(&node.name, &node.labels));
         let can_use = |(place, claim): &(String, Arc<Claim>)| is_near(claim) && !devices.is_hopeless(place, claim);
         if self.claims.iter().all(can_use) { Ok(given) } else { Err(Unfit::Unreachable) }
+    }
+
+    /// Whether nothing but what its claims ask for says where it may go: none has devices yet.
+    pub(crate) fn is_unallocated(&self, devices: &Devices) -> bool {
+        let is_open =
+            |(place, claim): &(String, Arc<Claim>)| claim.allocation.is_none() && !devices.is_hopeless(place, claim);
+        self.extended.is_none() && self.claims.iter().all(is_open)
+    }
+
+    /// Whether the claims without devices ask for the same as another pod's.
+    pub(crate) fn asks_as(&self, other: &Self) -> bool {
+        let is_same = |(a, b): (&Ask, &Ask)| a.requests == b.requests && a.constraints == b.constraints;
+        self.asks.len() == other.asks.len() && self.asks.iter().zip(&other.asks).all(is_same)
     }
 
     /// Whether some nodes may have what is rather wanted.

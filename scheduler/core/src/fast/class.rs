@@ -11,7 +11,8 @@ use std::sync::Arc;
 use super::around::{Around, Changes};
 use super::evict::Attempt;
 use super::ledger::{Epochs, Ledger, Record};
-use super::{Shape, Slot, Verdict, Wishes};
+use super::mounting::{mounts_on, volumes, volumes_now};
+use super::{Shape, Slot, Verdict, Wishes, usual};
 use crate::devices;
 use crate::filter::{Barrier, Plugin, Rejection, declares, fixed};
 use crate::fit::{self, Lack};
@@ -23,6 +24,8 @@ use crate::{balanced, plugin, spread};
 #[derive(Debug, Clone)]
 pub(super) struct Class {
     pub(super) wishes: Arc<Wishes>,
+    /// [`usual::is_usual`].
+    is_usual: bool,
     /// By the order of visits: what no pod changes, with the score of images; and all that is about one node.
     fixed: Vec<Verdict>,
     verdicts: Vec<Verdict>,
@@ -48,6 +51,8 @@ pub(super) struct Own<'a> {
     pub(super) wanted: Option<&'a Wanted>,
     /// The devices that its claims ask for.
     pub(super) devices: Option<&'a devices::Wanted>,
+    /// Their kind in the ledger's stock.
+    pub(super) stock: Option<usize>,
 }
 
 impl Own<'_> {
@@ -88,6 +93,7 @@ pub(super) struct Trial {
 impl Class {
     pub(super) fn new(wishes: Arc<Wishes>) -> Self {
         Self {
+            is_usual: usual::is_usual(&wishes.pod),
             wishes,
             fixed: Vec::new(),
             verdicts: Vec::new(),
@@ -100,10 +106,14 @@ impl Class {
         }
     }
 
-    /// Becomes a class of other wishes, and returns the old ones.
-    pub(super) fn replace(&mut self, wishes: Arc<Wishes>) -> Arc<Wishes> {
-        self.epochs = None;
-        std::mem::replace(&mut self.wishes, wishes)
+    /// Becomes the class of wishes that differ from its own in their requests at most.
+    pub(super) fn request(&mut self, wishes: Arc<Wishes>) {
+        self.is_usual = usual::is_usual(&wishes.pod);
+        self.wishes = wishes;
+        self.verdicts.fill(Verdict::UNKNOWN);
+        self.shared.fill(Verdict::UNKNOWN);
+        self.lacks.clear();
+        self.attempts.clear();
     }
 
     /// Takes in what happened since the last time.
@@ -212,6 +222,11 @@ impl Class {
             }
         }
         let offered = &ledger.node(node).allocatable;
+        if self.is_usual
+            && let Some(score) = usual::score(&self.wishes.pod, offered, load)
+        {
+            return Verdict::fits(fixed.score() + score);
+        }
         let shortages = || fit::shortages(&own.requests, offered, load, &profile.ignored);
         if profile.filters.ask(Plugin::NodeResourcesFit) && shortages().next().is_some() {
             // There are as many as ways in which nodes lack something of what one pod asks for: few.
@@ -379,7 +394,7 @@ impl Class {
         if let Some(wanted) = own.wanted
             && !verdict.is_out()
         {
-            verdict = volumes(ledger, wanted, node, mounts_on(ledger, node), 0).unwrap_or(verdict);
+            verdict = volumes_now(ledger, wanted, node).unwrap_or(verdict);
         }
         if !verdict.is_out() && self.around.rejects() {
             let around = self.around.verdict_now(ledger, node);
@@ -390,7 +405,11 @@ impl Class {
         if verdict.is_out() || own.devices.is_none() && self.is_plain() {
             return verdict;
         }
-        self.last(ledger, node, own).unwrap_or(verdict)
+        match own.stock.zip(own.devices) {
+            Some((kind, wanted)) if !ledger.has_in_stock(kind, wanted, node) => Verdict::LACKING,
+            Some(_) => self.last(ledger, node, Own { devices: None, ..own }).unwrap_or(verdict),
+            None => self.last(ledger, node, own).unwrap_or(verdict),
+        }
     }
 
     /// Whether evicting pods might help.
@@ -438,21 +457,4 @@ impl Class {
 /// Whether a verdict is missing, or was before: without an end before the last, many are looked at in one instruction.
 fn is_unknown(any: bool, verdict: &Verdict) -> bool {
     any | (*verdict == Verdict::UNKNOWN)
-}
-
-/// What the pods of a node mount.
-fn mounts_on(ledger: &Ledger, node: Slot) -> impl Iterator<Item = (&str, &Mounts)> + Clone {
-    let pods = ledger.site(node).pods.iter().map(|pod| ledger.pod(*pod));
-    pods.filter_map(|pod| Some((ledger.groups.get(pod.group).namespace.as_str(), &**pod.mounts.as_ref()?)))
-}
-
-/// Why a node can't have a pod's volumes beside what others mount there.
-fn volumes<'a>(
-    ledger: &Ledger,
-    wanted: &Wanted,
-    node: Slot,
-    others: impl Iterator<Item = (&'a str, &'a Mounts)> + Clone,
-    more: i64,
-) -> Option<Verdict> {
-    wanted.fits(&ledger.storage, ledger.node(node), others, more).err().map(Verdict::from)
 }

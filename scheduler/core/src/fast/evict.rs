@@ -9,6 +9,7 @@ use std::sync::Arc;
 use super::class::{Class, Own};
 use super::ledger::Ledger;
 use super::{Slot, Verdict};
+use crate::extension::Proposal;
 use crate::failure::histogram;
 use crate::preemption::{Budget, Eviction, Importance, Loss, Preemption, importance};
 
@@ -46,7 +47,12 @@ impl Preemptor<'_> {
     }
 
     /// The same as [`crate::preemption::preempt`]: `rejected` has the nodes that were looked at, in the order of visits.
-    pub(super) fn preempt(&mut self, rejected: &[(Slot, Verdict)]) -> Preemption {
+    /// `proposals` gets every candidate, not only the best.
+    pub(super) fn preempt(
+        &mut self,
+        rejected: &[(Slot, Verdict)],
+        mut proposals: Option<&mut Vec<Proposal>>,
+    ) -> Preemption {
         let Some(settings) = self.class.wishes.pod.profile.candidates else { return Preemption::Untried };
         if let Some(why) = self.ineligible(rejected) {
             return Preemption::Ineligible(why);
@@ -66,6 +72,13 @@ impl Preemptor<'_> {
                     if best.as_ref().is_none_or(|best| candidate.loss < best.loss) {
                         best = Some(candidate.clone());
                     }
+                    if let Some(proposals) = &mut proposals {
+                        let candidate = candidate.clone();
+                        proposals.push(Proposal {
+                            eviction: self.eviction(&candidate),
+                            violations: candidate.loss.violations,
+                        });
+                    }
                 }
                 Err(why) => *reasons.entry(*why).or_default() += 1,
             }
@@ -76,10 +89,14 @@ impl Preemptor<'_> {
         if let Some(best) = best {
             let own = self.class.wishes.pod.pod.priority;
             assert!(best.victims.iter().all(|victim| self.priority(*victim) < own), "only the less important go");
-            let victims = best.victims.iter().map(|victim| self.ledger.pod(*victim).uid.to_string()).collect();
-            return Preemption::Evicts(Eviction { node: self.ledger.site(best.node).name.to_string(), victims });
+            return Preemption::Evicts(self.eviction(&best));
         }
         Preemption::Useless(self.useless(&reasons, self.ledger.node_count() - potential))
+    }
+
+    fn eviction(&self, candidate: &Candidate) -> Eviction {
+        let victims = candidate.victims.iter().map(|victim| self.ledger.pod(*victim).uid.to_string()).collect();
+        Eviction { node: self.ledger.site(candidate.node).name.to_string(), victims }
     }
 
     fn useless(&self, reasons: &BTreeMap<Option<Verdict>, usize>, rest: usize) -> String {

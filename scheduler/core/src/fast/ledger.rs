@@ -17,6 +17,7 @@ use super::interner::Interner;
 use super::journal::Journal;
 use super::opinions::Opinions;
 use super::order::{Place, Zones};
+use super::stock::Stock;
 use super::templates::Templates;
 use super::topology::Topologies;
 use super::{Group, Map, Shape, Slot};
@@ -27,7 +28,7 @@ use crate::node::{Node, NodeError};
 use crate::order::zone;
 use crate::pod_affinity::Namespaces;
 use crate::resources::Load;
-use crate::volumes::{Mounts, Storage};
+use crate::volumes::{Mounts, News, Storage, Stored, StoredError};
 
 /// A pod's uid and its name. Those of a usual length lie within the record, so that a pod comes without an allocation.
 type Uid = SmallString<[u8; 36]>;
@@ -42,6 +43,9 @@ pub(super) struct Site {
     pub(super) pods: Vec<u32>,
     /// L1.
     pub(super) load: Load,
+    /// Volumes that its pods have at most, and how many it takes at least: mostly there is no need to count them by drivers.
+    pub(super) volumes: usize,
+    pub(super) volumes_max: usize,
 }
 
 /// A pod that has a node, or is to have room on one.
@@ -56,6 +60,12 @@ pub(super) struct Record {
     pub(super) started: Option<i64>,
     pub(super) preempted: bool,
     pub(super) mounts: Option<Arc<Mounts>>,
+}
+
+impl Record {
+    fn volumes(&self) -> usize {
+        self.mounts.as_deref().map_or(0, Mounts::attachable)
+    }
 }
 
 /// What others see of a pod on a node.
@@ -107,6 +117,7 @@ pub(super) struct Ledger {
     pub(super) images: Images,
     pub(super) storage: Storage,
     pub(super) devices: Devices,
+    pub(super) stock: Stock,
     /// Where pods are that use a claim, by `namespace/name`.
     pub(super) users: Map<String, Vec<Slot>>,
     zones: Zones,
@@ -200,7 +211,9 @@ impl Ledger {
             return *known;
         }
         let name: Arc<str> = name.into();
-        let site = Site { name: name.clone(), node: None, pods: Vec::new(), load: Load::default() };
+        let volumes_max = self.storage.surely_takes(&name);
+        let site =
+            Site { name: name.clone(), node: None, pods: Vec::new(), load: Load::default(), volumes: 0, volumes_max };
         let slot = match self.free.pop() {
             Some(slot) => {
                 self.sites[slot as usize] = site;
@@ -290,6 +303,19 @@ impl Ledger {
         let is_new = self.namespaces.set(name, labels);
         self.epochs.places += u64::from(is_new);
         is_new
+    }
+
+    /// [`Storage::set`].
+    ///
+    /// # Errors
+    /// [`StoredError`] if the object can't be read.
+    pub(super) fn set_storage(&mut self, stored: Stored) -> Result<Option<News>, StoredError> {
+        let limited = self.storage.limited_by(&stored);
+        let news = self.storage.set(stored);
+        for (name, slot) in limited.iter().filter_map(|name| self.by_name.get_key_value(name.as_str())) {
+            self.sites[*slot as usize].volumes_max = self.storage.surely_takes(name);
+        }
+        news
     }
 
     /// Nodes in the order of visits.

@@ -1,9 +1,9 @@
-//! Who uses which claim.
+//! Who uses which claim, and whether a node can have the volumes of one more pod.
 
 use k8s_openapi::api::core::v1 as wire;
 
-use super::Slot;
 use super::ledger::{Ledger, Record};
+use super::{Slot, Verdict};
 use crate::failure::Objection;
 use crate::profile::Filters;
 use crate::volumes::{Mounts, Owner, Wanted};
@@ -49,5 +49,35 @@ impl Ledger {
         let is_used = |claim: &str| self.users.get(claim).is_some_and(|slots| slots.iter().any(has_node));
         let owner = Owner { namespace: &namespace, name: &name, uid: &uid };
         Wanted::look_up(&self.storage, owner, &mounts, filters, is_used).map(Some)
+    }
+}
+
+/// What the pods of a node mount.
+pub(super) fn mounts_on(ledger: &Ledger, node: Slot) -> impl Iterator<Item = (&str, &Mounts)> + Clone {
+    let pods = ledger.site(node).pods.iter().map(|pod| ledger.pod(*pod));
+    pods.filter_map(|pod| Some((ledger.groups.get(pod.group).namespace.as_str(), &**pod.mounts.as_ref()?)))
+}
+
+/// Why a node can't have a pod's volumes beside what others mount there.
+pub(super) fn volumes<'a>(
+    ledger: &Ledger,
+    wanted: &Wanted,
+    node: Slot,
+    others: impl Iterator<Item = (&'a str, &'a Mounts)> + Clone,
+    more: i64,
+) -> Option<Verdict> {
+    wanted.fits(&ledger.storage, ledger.node(node), others, more).err().map(Verdict::from)
+}
+
+/// The same of a node as it is. One that is far from its limits isn't asked what its pods mount.
+pub(super) fn volumes_now(ledger: &Ledger, wanted: &Wanted, node: Slot) -> Option<Verdict> {
+    let site = ledger.site(node);
+    if wanted.attaches().is_none_or(|more| site.volumes + more > site.volumes_max) {
+        return volumes(ledger, wanted, node, mounts_on(ledger, node), 0);
+    }
+    if wanted.is_everywhere() {
+        None
+    } else {
+        wanted.reaches(&ledger.storage, ledger.node(node)).err().map(Verdict::from)
     }
 }

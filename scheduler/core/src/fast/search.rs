@@ -10,6 +10,8 @@ use super::evict::Preemptor;
 use super::ledger::Ledger;
 use super::{Slot, Verdict};
 use crate::choose::winner;
+use crate::explain::{Explanation, Rejected};
+use crate::extension::Proposal;
 use crate::failure::{Diagnosis, Failure, Objection};
 use crate::filter::Plugin;
 use crate::node::Node;
@@ -33,6 +35,11 @@ pub(super) struct Found {
 }
 
 impl Found {
+    pub(super) fn clear(&mut self) {
+        self.nodes.clear();
+        self.scores.clear();
+    }
+
     fn push(&mut self, node: Slot, verdict: Verdict) {
         self.nodes.push(node);
         self.scores.push(verdict);
@@ -72,8 +79,9 @@ impl Search<'_> {
     /// # Errors
     /// [`Failure`] says why there is none.
     pub(super) fn find(&mut self, start: &mut usize, before: Option<Objection>) -> Result<Slot, Failure> {
-        self.found.nodes.clear();
-        self.found.scores.clear();
+        if self.ledger.node_count() == 0 {
+            return Err(Failure::NoNodes);
+        }
         let wishes = self.class.wishes.clone();
         let only = wishes.pod.only();
         if only.is_some_and(BTreeSet::is_empty) {
@@ -235,11 +243,30 @@ impl Search<'_> {
         }
     }
 
-    /// All scores of the nodes found; none if only one was.
-    pub(super) fn scored(&mut self) -> Vec<Scored> {
-        if self.found.nodes.len() < 2 {
-            return Vec::new();
+    /// What is said of every node.
+    pub(super) fn explain(&mut self, before: Option<Objection>) -> Explanation {
+        if before.is_some() {
+            return Explanation { before, ..Explanation::default() };
         }
+        let mut rejected = Vec::new();
+        for node in self.ledger.order().iter().copied() {
+            let verdict = self.verdict(node);
+            if verdict.is_out() {
+                let (facts, load) = (self.ledger.node(node), &self.ledger.site(node).load);
+                rejected.push(Rejected::new(&self.class.wishes.pod, facts, load, self.class.rejection(verdict)));
+            } else {
+                self.found.push(node, verdict);
+            }
+        }
+        Explanation::new(if self.found.nodes.is_empty() { Vec::new() } else { self.scored() }, rejected)
+    }
+
+    /// All scores of the nodes found; none if only one was.
+    pub(super) fn compared(&mut self) -> Vec<Scored> {
+        if self.found.nodes.len() < 2 { Vec::new() } else { self.scored() }
+    }
+
+    fn scored(&mut self) -> Vec<Scored> {
         let mut all: Vec<Scored> = self.found.nodes.iter().map(|node| self.scored_alone(*node)).collect();
         for plugin in Relative::ALL {
             if self.compare(plugin) {
@@ -266,6 +293,17 @@ impl Search<'_> {
     }
 
     fn failure(&mut self, nodes: &[Slot], before: Option<Objection>, is_narrowed: bool) -> Failure {
+        Failure::Unfit(Box::new(self.diagnose(nodes, before, is_narrowed, None)))
+    }
+
+    /// Why these nodes are out, and whom to evict. Whoever asks for `proposals` may name nodes that aren't.
+    pub(super) fn diagnose(
+        &mut self,
+        nodes: &[Slot],
+        before: Option<Objection>,
+        is_narrowed: bool,
+        proposals: Option<&mut Vec<Proposal>>,
+    ) -> Diagnosis {
         let first = self.nominated.filter(|node| before.is_none() && !nodes.contains(node));
         let is_alike = !is_narrowed
             && first.is_none()
@@ -277,6 +315,9 @@ impl Search<'_> {
         } else {
             first.into_iter().chain(nodes.iter().copied()).map(|node| (node, self.verdict(node))).collect()
         };
+        if proposals.is_some() {
+            rejected.retain(|(_, verdict)| verdict.is_out());
+        }
         if is_narrowed {
             rejected.sort_by_key(|(node, _)| self.ledger.position(*node));
         }
@@ -284,19 +325,11 @@ impl Search<'_> {
         let (own, nominated, budgets) = (self.own, self.nominated, self.budgets);
         let mut preemptor =
             Preemptor { ledger: self.ledger, class: self.class, budgets, own, nominated, latest: Err(None) };
-        let preemption = preemptor.preempt(&rejected);
+        let preemption = preemptor.preempt(&rejected, proposals);
         let unvisited = is_narrowed.then_some("node(s) didn't satisfy plugin(s) [NodeAffinity]");
         let nodes = self.ledger.node_count();
         let has_claims = self.own.devices.is_some();
-        Failure::Unfit(Box::new(Diagnosis {
-            nodes,
-            before,
-            rejections,
-            unvisited,
-            has_claims,
-            preemption,
-            ..Diagnosis::default()
-        }))
+        Diagnosis { nodes, before, rejections, unvisited, has_claims, preemption, ..Diagnosis::default() }
     }
 }
 

@@ -7,6 +7,8 @@ use k8s_openapi::api::resource::v1::ResourceClaim;
 use super::*;
 use crate::cluster::Cluster as Plain;
 use crate::devices::{Allocation, Stored};
+use crate::explain::explain;
+use crate::failure::Failure;
 use crate::oracle;
 use crate::scenario::{budget, defaults, devices, namespace, node, pod, profiles, stored};
 
@@ -250,6 +252,8 @@ pub(crate) fn history(seed: u64, nodes: u64, steps: u64) -> Vec<String> {
             21 => format!("schedule p{} {}", dice.below(step + 1), dice.of(&kinds)),
             22..30 if mounts => storage_line(dice, nodes, step + 1),
             30..40 if claims_devices => device_line(dice, nodes),
+            // Kin of others.
+            90.. => format!("schedule p{step} cpu={}m {}", dice.below(12) * 250, dice.of(&kinds)),
             _ => format!("schedule p{step} {}", dice.of(&kinds)),
         };
         lines.push(line);
@@ -357,10 +361,17 @@ impl Both {
     fn schedule(&mut self, words: &[&str]) -> Result<(), String> {
         self.decisions += 1;
         let (wire, defaults) = (pod(words), defaults(words));
+        if self.decisions.is_multiple_of(8) {
+            let expected = explain(&mut self.plain.clone(), &wire, &defaults);
+            let explained = self.fast.fork().explain(&wire, &defaults);
+            if expected != explained {
+                return Err(format!("the oracle explains {expected:?}\nand the fast one {explained:?}"));
+            }
+        }
         // Who is scheduled has no node.
         self.remove(words[0]);
         let expected = oracle::schedule(&mut self.plain, &wire, &defaults);
-        let decided = self.fast.explain(&wire, &defaults);
+        let decided = self.fast.score(&wire, &defaults);
         if expected != decided || self.plain.next_start() != self.fast.next_start {
             return Err(format!("the oracle: {expected:?}\nand the fast one: {decided:?}"));
         }
@@ -425,15 +436,16 @@ pub(crate) fn shrink(mut lines: Vec<String>, run: &dyn Fn(&[String]) -> Outcome)
     format!("{}\n{why}", lines.join("\n"))
 }
 
-/// Decides so often in histories of this shape.
-fn compare(first: u64, decisions: usize, nodes: u64, steps: u64) {
+/// Decides so often in histories of this shape, from the seed on that `KEELSON_SEED` says.
+fn compare(decisions: usize, nodes: u64, steps: u64) {
+    let first: u64 = std::env::var("KEELSON_SEED").map_or(1, |seed| seed.parse().expect("a number"));
     let mut done = 0;
     for seed in first.. {
         let lines = history(seed, nodes, steps);
         match run(&lines, None) {
             Ok(more) => done += more,
             Err((at, _)) => panic!(
-                "seed {seed}, {nodes} nodes, {steps} steps:\n{}",
+                "KEELSON_SEED={seed}, {nodes} nodes, {steps} steps:\n{}",
                 shrink(lines[..=at].to_vec(), &|lines| run(lines, None))
             ),
         }
@@ -446,13 +458,13 @@ fn compare(first: u64, decisions: usize, nodes: u64, steps: u64) {
 /// F1.
 #[test]
 fn decides_as_the_oracle_on_few_nodes() {
-    compare(1, 90_000, 7, 120);
+    compare(90_000, 7, 120);
 }
 
 /// F1, where not all nodes are looked at.
 #[test]
 fn decides_as_the_oracle_on_many_nodes() {
-    compare(1, 12_000, 160, 400);
+    compare(12_000, 160, 400);
 }
 
 /// O1: labels part pods into classes only once somebody selects by them.
@@ -461,12 +473,43 @@ fn pods_that_differ_in_a_label_that_nobody_heeds_are_one_class() {
     let mut both = Both::default();
     let mut classes_after = |lines: &[&str]| {
         lines.iter().for_each(|line| both.take(line).expect("the same decision"));
-        both.fast.classes.len()
+        both.fast.classes.all.len()
     };
     classes_after(&["node a label.host=a", "node b label.host=b"]);
     assert_eq!(classes_after(&["schedule p label.index=0", "schedule q label.index=1"]), 1);
     classes_after(&["pod shy a far=host:index=1"]);
     assert_eq!(classes_after(&["schedule r label.index=1", "schedule s label.index=0"]), 3);
+}
+
+#[test]
+fn amounts_that_are_asked_for_once_share_a_class_and_those_that_come_again_get_their_own() {
+    let mut both = Both::default();
+    ["node a cpu=1", "node b cpu=100"].iter().for_each(|line| both.take(line).expect("a node"));
+    let mut classes_after = |amounts: &[u32]| {
+        amounts.iter().for_each(|cpu| both.take(&format!("schedule p cpu={cpu}")).expect("the same decision"));
+        both.fast.classes.all.len()
+    };
+    assert_eq!(classes_after(&[1, 2, 3, 4]), 1);
+    assert_eq!(classes_after(&[1, 2, 1, 2]), 3);
+}
+
+/// K1, with more claims than random histories have.
+#[test]
+fn devices_run_out_and_come_back_as_for_the_oracle() {
+    for seed in 0..50 {
+        let dice = &mut Dice(seed);
+        let mut lines: Vec<String> = (0..4).map(|node| format!("node n{node} label.zone=z{}", node % 3)).collect();
+        lines.extend((0..4).map(|node| format!("slice s{node} node=n{node} d=a e=b")));
+        lines.extend(["kind k0", "kind k1 model=a"].map(str::to_owned));
+        for step in 0..40 {
+            let claim = dice.below(12);
+            lines.push(format!("devices r{claim} {}", dice.of(&["k0", "k0", "k1", "k0:2"])));
+            lines.push(format!("schedule p{step} device=r{claim}"));
+            lines.extend(dice.one_in(8).then(|| device_line(dice, 4)));
+            lines.extend(dice.one_in(8).then(|| node_line(dice, step % 4)));
+        }
+        assert!(run(&lines, None).is_ok(), "{}", shrink(lines, &|lines| run(lines, None)));
+    }
 }
 
 /// A class that missed a pod decides nothing.

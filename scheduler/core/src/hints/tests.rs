@@ -353,14 +353,14 @@ fn volumes_and_what_nodes_can_do() {
         "claim=c",
         events,
         expect![[r#"
-        yes came can=x
-         no node label.zone=a > label.zone=b
-         no node cpu=1 > cpu=2
-         no node > can=x
-        yes left claim=c
-         no left disk=d
-         no placed claim=c
-    "#]],
+            yes came can=x
+             no node label.zone=a > label.zone=b
+             no node cpu=1 > cpu=2
+             no node > can=x
+            yes left claim=c
+            yes left disk=d
+             no placed claim=c
+        "#]],
     );
     check(
         Plugin::VolumeRestrictions,

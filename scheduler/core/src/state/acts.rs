@@ -7,6 +7,7 @@ use k8s_openapi::api::core::v1::{Node, Pod};
 
 use crate::devices;
 use crate::evictions::Evict;
+use crate::extension::Question;
 use crate::gangs::Policy;
 use crate::groups::{Group, GroupSelector};
 use crate::labels::Labels;
@@ -61,12 +62,12 @@ pub enum Act {
         /// What it needs there.
         plan: Plan,
     },
-    /// Ask others about the nodes that a pod could go to, and tell what they say with [`super::State::advised`].
+    /// Ask others about a pod, and tell what they say with [`super::State::advised`].
     Ask {
         /// The pod.
         pod: Arc<Pod>,
-        /// The nodes' names.
-        nodes: Vec<String>,
+        /// What they are asked.
+        question: Question,
     },
     /// Take a claim its devices, which its pod can't use anywhere.
     Free(ObjectRef),

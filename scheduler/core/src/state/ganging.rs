@@ -81,10 +81,14 @@ impl State {
                 return None;
             }
         };
+        if let Some(ask) = self.rehearse(pod, group) {
+            return Some(ask);
+        }
         let settled = self.gangs.members(group).filter(|member| self.cluster.pod(member).is_some()).count();
         let before = self.cluster.pod_count();
         let found: Vec<_> =
             self.take_gang(pod, group).into_iter().map(|pod| (self.try_member(&pod, now), pod)).collect();
+        self.advising.end_rehearsal();
         let fitting = found.iter().filter(|(found, _)| !matches!(found, Found::Nothing(_))).count();
         let verdict = if settled + fitting < least {
             Verdict::Unschedulable
@@ -140,8 +144,10 @@ impl State {
 
     /// Looks for a node for one pod of a gang, and puts it there.
     fn try_member(&mut self, pod: &Arc<Pod>, now: u64) -> Found {
-        match self.cluster.schedule(pod, &self.groups.defaults(pod)) {
-            Ok(decision) => match self.cluster.assume(pod, &decision.node) {
+        match self.follow_rehearsal(pod) {
+            // The node that it was asked about is kept for another of the gang, for which room is being made there.
+            Ok((_, false)) => Found::Nothing(PREEMPTING),
+            Ok((decision, true)) => match self.cluster.assume(pod, &decision.node) {
                 Ok(_) => {
                     let plan = self.cluster.reserve(pod, &decision.node);
                     Found::Node(decision.node.to_string(), plan)
@@ -170,7 +176,7 @@ impl State {
     }
 
     /// G2.
-    fn take_member_back(&mut self, pod: &Pod, plan: Option<&Plan>) {
+    pub(super) fn take_member_back(&mut self, pod: &Pod, plan: Option<&Plan>) {
         if let Some(plan) = plan {
             self.cluster.release(plan);
         }

@@ -13,8 +13,9 @@ use serde_json::{Value, json};
 
 use super::*;
 use crate::evictions::Evict;
-use crate::extension::{Advice, Managed};
+use crate::extension::{Advice, Advisers, Managed, Proposal, Question};
 use crate::gangs::Policy;
+use crate::preemption::Eviction;
 use crate::scenario::{devices, show_plan, stored};
 
 /// `OPERATOR:VALUE`, of the label `v` of pods that must be on the same node.
@@ -72,7 +73,12 @@ impl Run {
                 self.binding.insert(uid(&pod).to_owned(), (pod, node));
                 shown
             }
-            Some(Act::Ask { pod, nodes }) => {
+            Some(Act::Ask { pod, question }) => {
+                let show = |Proposal { eviction, .. }| format!("{}-{}", eviction.node, eviction.victims.join("-"));
+                let nodes = match question {
+                    Question::Nodes(nodes) => nodes,
+                    Question::Victims(all) => all.into_iter().map(show).collect(),
+                };
                 let shown = format!("ask about {} on {}", place(&pod), nodes.join(" "));
                 self.binding.insert(uid(&pod).to_owned(), (pod, String::new()));
                 shown
@@ -108,6 +114,10 @@ impl Run {
             "node-gone" => self.state.see(Seen::NodeGone(name.to_owned()), now),
             "up-to" => self.state.see(Seen::PodsUpTo(name.parse().unwrap()), now),
             "decide" => self.state.decide(now),
+            "fork" => {
+                self.state = self.state.fork();
+                None
+            }
             // At least so many pods, or any.
             "gang" => {
                 let least = words.get(3).map(|least| least.parse().unwrap());
@@ -133,16 +143,19 @@ impl Run {
             }
             "advisers" => {
                 let managed = words[2..].iter().map(|resource| Managed([(*resource).to_owned()].into()));
-                self.state = self.state.clone().advised_by(managed.collect());
+                let advisers = Advisers { of_nodes: managed.clone().collect(), of_victims: managed.collect() };
+                self.state = self.state.clone().advised_by(advisers);
                 None
             }
-            // `NODE:ADDED` for those that nobody refuses, `NODE=WHY` for others.
+            // `NODE:ADDED` for those that nobody refuses, `NODE=WHY` for others; `NODE-VICTIM` for who may be evicted.
             "advised" | "not-advised" => {
                 let (pod, _) = self.binding.remove(name).unwrap();
                 let split = |sign| words[3..].iter().filter_map(move |word| word.split_once(sign));
                 let nodes = split(':').map(|(node, added)| (node.to_owned(), added.parse().unwrap())).collect();
                 let refused = split('=').map(|(node, why)| (node.to_owned(), why.to_owned())).collect();
-                let advice = Advice { nodes, refused };
+                let evictions = split('-').map(|(node, pod)| Eviction { node: node.into(), victims: vec![pod.into()] });
+                let proposals = evictions.map(|eviction| Proposal { eviction, violations: 0 }).collect();
+                let advice = Advice { nodes, refused, proposals };
                 let advice = if words[1] == "advised" { Ok(advice) } else { Err("no answer".to_owned()) };
                 self.state.advised(&pod, advice, now)
             }

@@ -3,9 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use super::Mounts;
 use super::stored::{Attachment, Capacity, Claim, Class, Stored, StoredError, Volume, limits};
 use super::wanted::Wanted;
+use super::{Mounts, migrated};
 use crate::devices::Allocation;
 use crate::filter::Plugin;
 use crate::node::Node;
@@ -266,6 +266,24 @@ impl Storage {
         self.limits.get(node).map(|limits| &**limits).filter(|limits| !limits.is_empty())
     }
 
+    /// How many volumes the pods of a node may surely have, whatever their drivers and whichever are attached already.
+    pub(crate) fn surely_takes(&self, node: &str) -> usize {
+        let Some(least) = self.limits(node).and_then(|limits| limits.values().min()) else { return usize::MAX };
+        usize::try_from(*least).unwrap_or(0).saturating_sub(self.attached.get(node).map_or(0, BTreeSet::len))
+    }
+
+    /// The nodes of which [`Storage::surely_takes`] may say something else once an object is set.
+    pub(crate) fn limited_by(&self, stored: &Stored) -> Vec<String> {
+        match stored {
+            Stored::Node(name, _) => vec![name.clone()],
+            Stored::Attachment(name, new) => {
+                let old = self.attachments.get(name).map(|old| old.node.clone());
+                new.iter().map(|new| new.spec.node_name.clone()).chain(old).collect()
+            }
+            _ => Vec::new(),
+        }
+    }
+
     /// Volumes that are attached to a node, whether pods use them or not.
     pub(super) fn attached(&self, node: &str) -> impl Iterator<Item = Handle> {
         let names = self.attached.get(node).into_iter().flatten();
@@ -278,14 +296,19 @@ impl Storage {
 
     /// Volumes that a pod of a namespace has attached to its node.
     pub(super) fn handles<'a>(&'a self, namespace: &'a str, mounts: &'a Mounts) -> impl Iterator<Item = Handle> + 'a {
-        mounts.claims().filter_map(move |name| self.handle(self.claim(namespace, name)?, namespace, name))
+        let claimed =
+            mounts.claims().filter_map(move |name| self.handle(self.claim(namespace, name)?, namespace, name));
+        claimed.chain(mounts.migrated.iter().cloned())
     }
 
     fn handle(&self, claim: &Claim, namespace: &str, name: &str) -> Option<Handle> {
         match self.volumes.get(&claim.volume) {
             Some(volume) => volume.handle.clone(),
             // One that isn't there yet counts by the claim; no driver calls a volume so.
-            None => Some((self.classes.get(&claim.class)?.provisioner.clone(), format!("?{namespace}/{name}"))),
+            None => {
+                let driver = migrated::driver(&self.classes.get(&claim.class)?.provisioner);
+                Some((driver.to_owned(), format!("?{namespace}/{name}")))
+            }
         }
     }
 

@@ -125,7 +125,7 @@ pub(super) struct Volume {
     pub(super) labels: Labels,
     /// `namespace/name` of the claim that it is for, and its uid if that is known.
     pub(super) claim: Option<(String, Option<String>)>,
-    nodes: Option<Required>,
+    pub(super) nodes: Option<Required>,
     /// Its driver and what that calls it.
     pub(super) handle: Option<(String, String)>,
     /// Labels that nodes must have as well, with one of these values.
@@ -201,6 +201,7 @@ impl Claim {
 impl Volume {
     pub(super) fn read(wire: &PersistentVolume) -> Result<Self, StoredError> {
         let (metadata, spec) = (&wire.metadata, wire.spec.clone().unwrap_or_default());
+        let migrated = super::migrated::of_volume(&spec);
         let claim = |claim: k8s_openapi::api::core::v1::ObjectReference| {
             let place = format!("{}/{}", claim.namespace.unwrap_or_default(), claim.name.unwrap_or_default());
             (place, claim.uid.filter(|uid| !uid.is_empty()))
@@ -220,7 +221,7 @@ impl Volume {
             labels,
             claim: spec.claim_ref.map(claim),
             nodes: spec.node_affinity.and_then(|affinity| affinity.required).as_ref().map(Required::terms),
-            handle: spec.csi.map(|csi| (csi.driver, csi.volume_handle)),
+            handle: spec.csi.map(|csi| (csi.driver, csi.volume_handle)).or(migrated),
         })
     }
 

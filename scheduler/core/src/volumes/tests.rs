@@ -163,3 +163,21 @@ fn a_node_takes_so_many_volumes() {
         "#]],
     );
 }
+
+#[test]
+fn disks_of_older_kinds_count_as_their_drivers() {
+    check(
+        "node a
+         limits a pd.csi.storage.gke.io=2
+         class old by=kubernetes.io/gce-pd
+         claim one class=old
+         schedule p claim=one
+         schedule q disk=d
+         schedule r disk=e",
+        expect![[r#"
+            p: a of 1 () promised default/one:new
+            q: a of 1 ()
+            r: 0/1 nodes are available: 1 node(s) exceed max volume count. no new claims to deallocate, preemption: 0/1 nodes are available: 1 No preemption victims found for incoming pod.
+        "#]],
+    );
+}

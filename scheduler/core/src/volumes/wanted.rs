@@ -218,6 +218,25 @@ impl Wanted {
         if !self.is_within_limits(storage, node, others) {
             return Err(Unfit::TooMany);
         }
+        self.reaches(storage, node)
+    }
+
+    /// How many volumes it attaches, if the pods on a node can be in its way by nothing but the number of theirs.
+    pub(crate) fn attaches(&self) -> Option<usize> {
+        (self.disks.is_empty() && self.in_use == 0).then_some(self.handles.len())
+    }
+
+    /// Whether [`Wanted::reaches`] holds of every node.
+    pub(crate) fn is_everywhere(&self) -> bool {
+        let is_everywhere = |volume: &Option<Arc<Volume>>| volume.as_ref().is_some_and(|volume| volume.nodes.is_none());
+        self.open.is_empty() && self.zones.is_empty() && self.bound.iter().all(is_everywhere)
+    }
+
+    /// The filters of VolumeBinding and VolumeZone, to which other pods don't matter.
+    ///
+    /// # Errors
+    /// [`Unfit`] says which is the first to reject the node.
+    pub(crate) fn reaches(&self, storage: &Storage, node: &Node) -> Result<(), Unfit> {
         self.plan(storage, node).map_err(Unfit::Unbound)?;
         if self.is_in_zones(node) { Ok(()) } else { Err(Unfit::Zone) }
     }
@@ -252,7 +271,7 @@ impl Wanted {
             value.is_some_and(|value| values.contains(value))
         };
         // Where nodes have no zones, there is one.
-        !ZONES.iter().any(|key| node.labels.contains_key(*key)) || self.zones.iter().all(fits)
+        self.zones.iter().all(fits) || !ZONES.iter().any(|key| node.labels.contains_key(*key))
     }
 
     /// VolumeBinding's filter: what each claim would get on a node.

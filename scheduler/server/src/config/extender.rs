@@ -4,7 +4,11 @@ use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
 use kube::{Client, Config};
+use rustls::pki_types::CertificateDer;
+use rustls::pki_types::pem::PemObject as _;
 use scheduler_core::extension::Managed;
 use serde::Deserialize;
 
@@ -22,6 +26,8 @@ pub struct Extender {
     pub filter: Option<String>,
     /// What is added to ask for scores.
     pub prioritize: Option<String>,
+    /// What is added to ask who may be evicted.
+    pub preempt: Option<String>,
     /// What is added to have it bind pods.
     pub bind: Option<String>,
     /// How much its scores count.
@@ -56,6 +62,8 @@ pub struct Tls {
     pub cert_data: Option<String>,
     /// Its key.
     pub key_data: Option<String>,
+    /// Who signed its certificate.
+    pub ca_data: Option<String>,
 }
 
 /// The file's form.
@@ -103,9 +111,6 @@ impl File {
 
     pub(super) fn read(&self) -> Result<Extender, ConfigError> {
         let verb = |verb: &String| Some(verb.clone()).filter(|verb| !verb.is_empty());
-        if !self.preempt_verb.is_empty() {
-            return Err(ConfigError::new("preemptVerb", "is not supported yet"));
-        }
         if !self.prioritize_verb.is_empty() && self.weight <= 0 {
             return Err(ConfigError::new("weight", "must be greater than 0 for scores to count"));
         }
@@ -119,11 +124,12 @@ impl File {
         };
         let mut tls = self.tls_config.clone().unwrap_or_default();
         // As upstream: without a CA nothing is checked.
-        tls.insecure |= self.enable_https && tls.ca_file.is_none();
+        tls.insecure |= self.enable_https && tls.ca_file.is_none() && tls.ca_data.is_none();
         Ok(Extender {
             url: self.url_prefix.clone(),
             filter: verb(&self.filter_verb),
             prioritize: verb(&self.prioritize_verb),
+            preempt: verb(&self.preempt_verb),
             bind: verb(&self.bind_verb),
             weight: self.weight,
             timeout,
@@ -144,6 +150,9 @@ impl Extender {
         config.accept_invalid_certs = self.tls.insecure;
         config.tls_server_name.clone_from(&self.tls.server_name);
         config.root_cert_file.clone_from(&self.tls.ca_file);
+        let unreadable = || ConfigError::new("tlsConfig.caData", "is not base64 of certificates in PEM");
+        config.root_cert =
+            self.tls.ca_data.as_ref().map(|data| certificates(data).ok_or_else(unreadable)).transpose()?;
         config.auth_info.client_certificate.clone_from(&self.tls.cert_file);
         config.auth_info.client_key.clone_from(&self.tls.key_file);
         config.auth_info.client_certificate_data.clone_from(&self.tls.cert_data);
@@ -152,4 +161,11 @@ impl Extender {
         config.default_retry = false;
         Client::try_from(config).map_err(|error| ConfigError::new("tlsConfig", error.to_string()))
     }
+}
+
+fn certificates(base64: &str) -> Option<Vec<Vec<u8>>> {
+    let pem = STANDARD.decode(base64).ok()?;
+    let all: Vec<_> =
+        CertificateDer::pem_slice_iter(&pem).map(|der| Some(der.ok()?.to_vec())).collect::<Option<_>>()?;
+    (!all.is_empty()).then_some(all)
 }

@@ -117,7 +117,6 @@ fn what_cannot_work_is_named() {
             "percentageOfNodesToScore: 101",
             "podMaxBackoffSeconds: 0",
             "podInitialBackoffSeconds: 20",
-            "extenders: [{urlPrefix: 'http://x', preemptVerb: p}]",
             "extenders: [{urlPrefix: 'http://x', prioritizeVerb: p}]",
             "extenders: [{urlPrefix: 'http://x', bindVerb: b}, {urlPrefix: 'http://y', bindVerb: b}]",
             "leaderElection: {leaseDuration: soon}",
@@ -137,7 +136,6 @@ fn what_cannot_work_is_named() {
             percentageOfNodesToScore: 101 is not in 0..=100
             podMaxBackoffSeconds: must be greater than 0
             podMaxBackoffSeconds: must not be less than podInitialBackoffSeconds
-            extenders[0].preemptVerb: is not supported yet
             extenders[0].weight: must be greater than 0 for scores to count
             extenders: only one may bind pods
             leaderElection.leaseDuration: "soon" is no duration such as 15s

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use k8s_openapi::api::core::v1 as wire;
 
-use super::{Change, Ledger, Record, Resident, Uid};
+use super::{Change, Ledger, Record, Resident, Site, Uid};
 use crate::fast::templates::{Known, Template};
 use crate::fast::{Group, Shape, Slot, journal};
 use crate::pod::{self, Placed, PodError};
@@ -155,6 +155,7 @@ impl Ledger {
     pub(in crate::fast) fn put(&mut self, record: Record) {
         let (slot, group, uid) = (record.node, record.group, record.uid.clone());
         self.use_claims(&record);
+        self.sites[slot as usize].volumes += record.volumes();
         self.sites[slot as usize].load.add(&self.shapes.get(record.shape).requests);
         let number = self.store(record);
         self.sites[slot as usize].pods.push(number);
@@ -169,6 +170,7 @@ impl Ledger {
         self.free_pods.push(number);
         let site = &mut self.sites[record.node as usize];
         site.pods.retain(|other| *other != number);
+        site.volumes -= record.volumes();
         if !site.load.subtract(&self.shapes.get(record.shape).requests) {
             // A sum that hit the limit can't be subtracted from.
             self.sites[record.node as usize].load = self.recount(record.node);
@@ -265,6 +267,14 @@ impl Ledger {
                 load
             });
             assert_eq!(kept, counted, "L1: of {}", node.name);
+            let Site { pods, volumes, volumes_max, .. } = self.site(slot);
+            let counted = pods.iter().map(|pod| self.pod(*pod).volumes()).sum();
+            assert_eq!(
+                (*volumes, *volumes_max),
+                (counted, self.storage.surely_takes(&node.name)),
+                "volumes of {}",
+                node.name
+            );
         }
     }
 }
