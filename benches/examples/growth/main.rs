@@ -43,8 +43,8 @@ const UPSTREAM: [(&str, f64); 10] = [
 const HEAD: &str = "# The scheduler
 
 Made by `cargo run -p benches --release --example growth`. Pods a second; kube-scheduler's on another machine of this kind. Decisions alone
-are medians of five on one core: of the workload as it is, with 19 of 20 nodes full, with a label of its own on each pod, and with no two
-pods that ask for the same.
+are medians of five on one core: of the workload as it is (lowest–highest), with 19 of 20 nodes full, with a label of its own on each pod,
+and with no two pods that ask for the same.
 
 | Workload | nodes | kube-scheduler 1.36, through its API | this one, through its API | decisions alone | nearly full | labelled | distinct |
 |---|---|---|---|---|---|---|---|
@@ -216,15 +216,36 @@ fn end_to_end(args: &Args, workload: &str) -> Result<Option<f64>> {
     Ok(serde_json::from_str::<Value>(&text)?["pods_per_second"].as_f64())
 }
 
+/// Pods a second of each workload, of all its turns from the slowest on. Workloads take turns: a shared machine is slow for
+/// seconds on end, and five turns in a row would all fall into these.
+fn by_turns(workloads: &[(&str, u32)], variant: Variant) -> Vec<[f64; TURNS]> {
+    println!("workloads: {variant:?}");
+    let scenes: Vec<Scene> = workloads.iter().map(|(name, nodes)| Scene::named(name, *nodes, variant)).collect();
+    let mut rates = vec![[0.0; TURNS]; scenes.len()];
+    for turn in 0..TURNS {
+        for (scene, rates) in scenes.iter().zip(&mut rates) {
+            rates[turn] = pods_per_second(scene);
+        }
+    }
+    rates.iter_mut().for_each(|rates| rates.sort_by(f64::total_cmp));
+    rates
+}
+
 /// Adds a row for each workload to the text.
 fn workloads(args: &Args, text: &mut String) -> Result<Vec<Bars>> {
     let mut bars = Vec::new();
-    for (name, nodes) in scenes::all().filter(|(name, _)| args.only.as_ref().is_none_or(|only| only.is_match(name))) {
+    let wanted: Vec<_> =
+        scenes::all().filter(|(name, _)| args.only.as_ref().is_none_or(|only| only.is_match(name))).collect();
+    let rates = Variant::ALL.map(|variant| by_turns(&wanted, variant));
+    for (at, (name, nodes)) in wanted.into_iter().enumerate() {
         let upstream = UPSTREAM.iter().find(|(known, _)| *known == name).map(|(_, rate)| *rate);
-        let alone = Variant::ALL.map(|variant| Some(pods_per_second(&Scene::named(name, nodes, variant))));
+        let alone = rates.each_ref().map(|rates| Some(rates[at][TURNS / 2]));
         let whole = end_to_end(args, name)?;
         let cells = [upstream, whole].into_iter().chain(alone);
-        let cells: Vec<String> = cells.map(|rate| rate.map_or("-".to_owned(), |rate| format!("{rate:.0}"))).collect();
+        let mut cells: Vec<String> =
+            cells.map(|rate| rate.map_or("-".to_owned(), |rate| format!("{rate:.0}"))).collect();
+        let [slowest, .., fastest] = rates[0][at];
+        write!(cells[2], " ({slowest:.0}–{fastest:.0})")?;
         let row = format!("| {name} | {nodes} | {} |", cells.join(" | "));
         println!("{row}");
         writeln!(text, "{row}")?;
