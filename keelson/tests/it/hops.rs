@@ -120,13 +120,14 @@ fn each_hop_of_the_drawn_ways_is_seen() {
         let output = Command::new("curl").args(["-s", "--max-time", "5", "-H", host, url]).output().expect("curl");
         String::from_utf8_lossy(&output.stdout).trim().to_owned()
     };
-    assert_eq!(ask(&format!("http://{node}/"), "Host: web.example"), pod);
+    // Each hears of the endpoint in its own time; requests before that don't get to the pod.
+    cluster.until(&slices, |_| ask(&format!("http://{node}/"), "Host: web.example") == pod);
     let service = cluster.ok(&["get", "service", "web", "-o", "jsonpath={.spec.clusterIP}"]);
+    cluster.until(&slices, |_| ask(&format!("http://{service}/"), "Host: web") == pod);
     let path = format!("{}:/usr/sbin:/sbin", std::env::var("PATH").unwrap_or_default());
     let rules = Command::new("nft").args(["list", "ruleset"]).env("PATH", path).output().expect("nft");
     let rules = String::from_utf8_lossy(&rules.stdout).into_owned();
     assert!(rules.contains(&service) && rules.contains(&ip), "{rules}");
-    assert_eq!(ask(&format!("http://{service}/"), "Host: web"), pod);
     let seen = cluster.ok(&["logs", &pod]);
     assert_eq!(seen.matches("response:200").count(), 2, "{seen}");
 }

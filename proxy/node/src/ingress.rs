@@ -27,6 +27,7 @@ use kube::{Api, Client, Resource};
 pub use proxy_core::ingress::CONTROLLER;
 use proxy_core::ingress::{Objects, Routes, build, ours};
 use serde_json::json;
+use tokio::sync::Notify;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
@@ -66,6 +67,8 @@ struct Controller {
     services: Mirror<Service>,
     slices: Mirror<EndpointSlice>,
     secrets: Mirror<Secret>,
+    /// Told whenever routes were made.
+    routed: Arc<Notify>,
 }
 
 /// Runs the controller until `shutdown`; then what is being answered gets some seconds to end.
@@ -74,6 +77,7 @@ pub fn run(client: Client, config: Config, shutdown: CancellationToken) -> BoxFu
     let shared = Arc::new(Shared::default());
     let http = serve::run(Arc::clone(&shared), config.http, false, shutdown.clone());
     let https = serve::run(Arc::clone(&shared), config.https, true, shutdown.clone());
+    let routed = Arc::new(Notify::new());
     let controller = Controller {
         client,
         config,
@@ -83,9 +87,16 @@ pub fn run(client: Client, config: Config, shutdown: CancellationToken) -> BoxFu
         services: Mirror::new(),
         slices: Mirror::new(),
         secrets: Mirror::new(),
+        routed: Arc::clone(&routed),
     };
     Box::pin(async move {
-        tokio::join!(http, https, shutdown.run_until_cancelled_owned(controller.run()));
+        // Earlier every answer would be 404, which clients and caches believe; a closed port sends them to another node.
+        let serve = async {
+            if shutdown.run_until_cancelled(routed.notified()).await.is_some() {
+                tokio::join!(http, https);
+            }
+        };
+        tokio::join!(serve, shutdown.run_until_cancelled(controller.run()));
     })
 }
 
@@ -138,6 +149,7 @@ impl Controller {
         if **self.shared.routes.load() != routes {
             self.shared.routes.store(Arc::new(routes));
         }
+        self.routed.notify_one();
         let mut is_written = true;
         for ingress in ours {
             is_written &= self.say_where(ingress).await;
