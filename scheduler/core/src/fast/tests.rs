@@ -1,5 +1,7 @@
 //! The fast scheduler against the oracle, on random histories in the words of [`crate::scenario`].
 
+mod scarce;
+
 use std::fmt::Write as _;
 
 use k8s_openapi::api::resource::v1::ResourceClaim;
@@ -491,25 +493,6 @@ fn amounts_that_are_asked_for_once_share_a_class_and_those_that_come_again_get_t
     };
     assert_eq!(classes_after(&[1, 2, 3, 4]), 1);
     assert_eq!(classes_after(&[1, 2, 1, 2]), 3);
-}
-
-/// K1, with more claims than random histories have.
-#[test]
-fn devices_run_out_and_come_back_as_for_the_oracle() {
-    for seed in 0..50 {
-        let dice = &mut Dice(seed);
-        let mut lines: Vec<String> = (0..4).map(|node| format!("node n{node} label.zone=z{}", node % 3)).collect();
-        lines.extend((0..4).map(|node| format!("slice s{node} node=n{node} d=a e=b")));
-        lines.extend(["kind k0", "kind k1 model=a"].map(str::to_owned));
-        for step in 0..40 {
-            let claim = dice.below(12);
-            lines.push(format!("devices r{claim} {}", dice.of(&["k0", "k0", "k1", "k0:2"])));
-            lines.push(format!("schedule p{step} device=r{claim}"));
-            lines.extend(dice.one_in(8).then(|| device_line(dice, 4)));
-            lines.extend(dice.one_in(8).then(|| node_line(dice, step % 4)));
-        }
-        assert!(run(&lines, None).is_ok(), "{}", shrink(lines, &|lines| run(lines, None)));
-    }
 }
 
 /// A class that missed a pod decides nothing.
