@@ -15,6 +15,7 @@
 mod tests;
 mod tree;
 
+use base64::engine::general_purpose::{GeneralPurpose, PAD};
 use serde_json::{Map, Value};
 
 use crate::quantity::Quantity;
@@ -79,9 +80,11 @@ pub fn json(bytes: &[u8], ty: Option<TypeId>, validation: Validation) -> Result<
 /// # Errors
 /// See [`DecodeError`].
 pub fn yaml(bytes: &[u8], ty: Option<TypeId>, validation: Validation) -> Result<Decoded, DecodeError> {
-    // JSON is YAML, and is told apart by its first character, as upstream does.
-    if bytes.iter().find(|b| !b.is_ascii_whitespace()) == Some(&b'{') {
-        return json(bytes, ty, validation);
+    // JSON is YAML, and is read much faster as what it is.
+    if bytes.iter().find(|b| !b.is_ascii_whitespace()) == Some(&b'{')
+        && let Ok((object, duplicates)) = tree::parse(bytes)
+    {
+        return finish(bytes, object, duplicates, ty, validation);
     }
     let (object, duplicates) = tree::parse_yaml(bytes)
         .map_err(|e| DecodeError::Syntax(format!("error converting YAML to JSON: yaml: {e}")))?;
@@ -96,11 +99,7 @@ fn finish(
     validation: Validation,
 ) -> Result<Decoded, DecodeError> {
     let mut findings: Vec<String> = duplicates.into_iter().map(|path| format!("duplicate field {path:?}")).collect();
-    if let Some(ty) = ty {
-        findings.extend(walk(ty, &mut object)?);
-    } else if !object.is_object() {
-        return Err(DecodeError::Syntax("the body isn't a JSON object".to_owned()));
-    }
+    findings.extend(self::object(&mut object, ty, Validation::Warn)?);
     sort(&mut findings, bytes);
     let warnings = judge(findings, validation)?;
     Ok(Decoded { object, warnings })
@@ -118,7 +117,11 @@ fn sort(findings: &mut [String], bytes: &[u8]) {
     }
 }
 
-fn judge(findings: Vec<String>, validation: Validation) -> Result<Vec<String>, DecodeError> {
+/// What is to be warned of.
+///
+/// # Errors
+/// [`DecodeError::Strict`].
+pub fn judge(findings: Vec<String>, validation: Validation) -> Result<Vec<String>, DecodeError> {
     match validation {
         Validation::Ignore => Ok(Vec::new()),
         Validation::Warn => Ok(findings),
@@ -134,6 +137,18 @@ fn judge(findings: Vec<String>, validation: Validation) -> Result<Vec<String>, D
 pub fn check(ty: TypeId, object: &mut Value, validation: Validation) -> Result<Vec<String>, DecodeError> {
     let findings = walk(ty, object)?;
     judge(findings, validation)
+}
+
+/// As [`check`]; without a type, only that it is an object.
+///
+/// # Errors
+/// See [`DecodeError`].
+pub fn object(object: &mut Value, ty: Option<TypeId>, validation: Validation) -> Result<Vec<String>, DecodeError> {
+    match ty {
+        Some(ty) => check(ty, object, validation),
+        None if object.is_object() => Ok(Vec::new()),
+        None => Err(DecodeError::Syntax("the body isn't a JSON object".to_owned())),
+    }
 }
 
 fn walk(ty: TypeId, object: &mut Value) -> Result<Vec<String>, DecodeError> {
@@ -211,9 +226,8 @@ impl Walker {
             self.shape(ty, field.shape, value)?;
             self.path.pop();
         }
-        // Retaining once keeps the order and is linear, whatever was dropped.
-        if !dropped.is_empty() {
-            map.retain(|name, _| !dropped.iter().any(|d| d == name));
+        for name in &dropped {
+            map.remove(name);
         }
         Ok(())
     }
@@ -292,11 +306,17 @@ impl Walker {
         self.mismatch(owner, value, go_type(element))
     }
 
-    fn bytes(&self, owner: TypeId, value: &Value) -> Result<(), DecodeError> {
+    fn bytes(&self, owner: TypeId, value: &mut Value) -> Result<(), DecodeError> {
         use base64::Engine as _;
         let Value::String(text) = value else { return Err(self.mismatch(owner, value, "[]uint8")) };
-        match base64::engine::general_purpose::STANDARD.decode(text) {
-            Ok(_) => Ok(()),
+        // Go skips line breaks, which `base64` writes, and bits that are left over.
+        const LENIENT: GeneralPurpose =
+            GeneralPurpose::new(&base64::alphabet::STANDARD, PAD.with_decode_allow_trailing_bits(true));
+        match LENIENT.decode(text.replace(['\r', '\n'], "")) {
+            Ok(bytes) => {
+                *text = LENIENT.encode(bytes);
+                Ok(())
+            }
             Err(base64::DecodeError::InvalidByte(at, _) | base64::DecodeError::InvalidLastSymbol(at, _)) => {
                 Err(DecodeError::Value(format!("illegal base64 data at input byte {at}")))
             }

@@ -129,6 +129,7 @@ fn of_type(ty: TypeId, map: &mut Map<String, Value>) {
         "io.k8s.api.autoscaling.v2" => rare::autoscaling(ty.name(), map),
         "io.k8s.api.flowcontrol.v1" => rare::flowcontrol(ty.name(), map),
         "io.k8s.api.resource.v1" => rare::devices(ty.name(), map),
+        _ if ty.name() == "ServiceReference" => set(map, "port", 443),
         _ if package.starts_with("io.k8s.api.admissionregistration.") => admission(ty.name(), map),
         _ => {}
     }
@@ -136,9 +137,7 @@ fn of_type(ty: TypeId, map: &mut Map<String, Value>) {
 
 fn core(name: &str, map: &mut Map<String, Value>) {
     match name {
-        "Namespace" => {
-            child(map, "spec");
-        }
+        "NamespaceStatus" => set(map, "phase", "Active"),
         "Secret" => set(map, "type", "Opaque"),
         "ServiceSpec" => service(map),
         "ServicePort" => {
@@ -157,6 +156,7 @@ fn core(name: &str, map: &mut Map<String, Value>) {
                 set(status, "phase", "Pending");
             }
         }
+        "LoadBalancerIngress" if map.contains_key("ip") => set(map, "ipMode", "VIP"),
         "LimitRangeItem" => rare::limit_range(map),
         "ReplicationController" => {
             label_as_template(map);
@@ -245,7 +245,9 @@ fn apps(name: &str, map: &mut Map<String, Value>) {
             set(map, "replicas", 1);
             set(map, "revisionHistoryLimit", 10);
             set(map, "podManagementPolicy", "OrderedReady");
-            if let Some(strategy) = child(map, "updateStrategy") {
+            if let Some(strategy) = child(map, "updateStrategy")
+                && (text(strategy, "type").is_empty() || strategy.contains_key("rollingUpdate"))
+            {
                 set(strategy, "type", "RollingUpdate");
                 rolling(strategy, &[("partition", json!(0))]);
             }
@@ -332,7 +334,7 @@ fn rbac(name: &str, map: &mut Map<String, Value>) {
 fn networking(name: &str, map: &mut Map<String, Value>) {
     match name {
         "NetworkPolicyPort" => set(map, "protocol", "TCP"),
-        "IngressClassParametersReference" => set(map, "scope", "Cluster"),
+        "IngressClassParametersReference" => fill(map, "scope", "Cluster"),
         "NetworkPolicySpec" if !map.contains_key("policyTypes") => {
             let mut types = vec!["Ingress"];
             if map.get("egress").and_then(Value::as_array).is_some_and(|e| !e.is_empty()) {
@@ -383,7 +385,6 @@ fn admission(name: &str, map: &mut Map<String, Value>) {
             }
         }
         "RuleWithOperations" | "NamedRuleWithOperations" => set(map, "scope", "*"),
-        "ServiceReference" => set(map, "port", 443),
         "ValidatingAdmissionPolicySpec" | "MutatingAdmissionPolicySpec" => set(map, "failurePolicy", "Fail"),
         "MatchResources" => {
             set(map, "matchPolicy", "Equivalent");

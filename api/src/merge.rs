@@ -6,11 +6,10 @@ mod tests;
 
 pub use strategic::strategic;
 
-use json_patch::PatchOperation;
+use json_patch::{AddOperation, PatchOperation};
 use serde_json::Value;
 
-use crate::resources::Resource;
-use crate::status::{Cause, Status};
+use crate::status::Status;
 
 /// Operations a JSON patch may hold, as in Kubernetes.
 const OPERATIONS_MAX: usize = 10_000;
@@ -28,7 +27,10 @@ pub enum PatchError {
     /// It doesn't fit the object.
     #[error("{0}")]
     Apply(String),
-    /// A `test` operation failed or a path isn't there.
+    /// A `test` operation failed.
+    #[error("the server rejected our request due to an error in our request: {0} has another value")]
+    Test(String),
+    /// A path isn't there, or a bound is reached.
     #[error("the server rejected our request due to an error in our request: {0}")]
     Rejected(String),
 }
@@ -36,13 +38,10 @@ pub enum PatchError {
 impl PatchError {
     /// The answer to the client: 400, 413 or 422 as upstream gives them.
     #[must_use]
-    pub fn to_status(&self, resource: &Resource, name: &str) -> Status {
+    pub fn to_status(&self) -> Status {
         match self {
             PatchError::Syntax(_) | PatchError::Apply(_) => Status::bad_request(self.to_string()),
-            PatchError::Rejected(why) => {
-                let cause = Cause::new("FieldValueInvalid", "patch", format!("Invalid value: {why}"));
-                Status::invalid(resource.group, resource.kind, name, vec![cause])
-            }
+            PatchError::Test(_) | PatchError::Rejected(_) => Status::unprocessable(self.to_string()),
         }
     }
 }
@@ -62,13 +61,38 @@ pub fn json_patch(object: &mut Value, patch: &[u8]) -> Result<(), PatchError> {
     // On a copy: the library's own undoing panics after some patches that move what they moved already.
     let mut changed = object.clone();
     let mut copied = 0;
-    for operation in &patch.0 {
+    for operation in patch.0 {
+        let Some(operation) = &as_go_reads(&changed, operation)? else { continue };
         copied += bounded(&changed, operation, copied)?;
         let one = std::slice::from_ref(operation);
         json_patch::patch_unsafe(&mut changed, one).map_err(|e| PatchError::Rejected(e.to_string()))?;
     }
     *object = changed;
     Ok(())
+}
+
+/// Go's library is more lenient than the RFC, and clients count on it: a member that is missing equals null and can be
+/// replaced, and lists are also counted from their ends. `None` for a test that holds. Source: `evanphx/json-patch.v4`.
+fn as_go_reads(object: &Value, operation: PatchOperation) -> Result<Option<PatchOperation>, PatchError> {
+    let parent = operation.path().parent().and_then(|parent| object.pointer(parent.as_str()));
+    Ok(Some(match (operation, parent) {
+        (PatchOperation::Test(test), _) => {
+            let found = object.pointer(test.path.as_str()).or(parent.map(|_| &Value::Null));
+            return if found == Some(&test.value) { Ok(None) } else { Err(PatchError::Test(test.path.to_string())) };
+        }
+        (PatchOperation::Replace(replace), Some(Value::Object(_))) => {
+            PatchOperation::Add(AddOperation { path: replace.path, value: replace.value })
+        }
+        (PatchOperation::Remove(mut remove), Some(Value::Array(list))) => {
+            let back = remove.path.last().and_then(|last| last.encoded().strip_prefix('-')?.parse().ok());
+            if let Some(index) = back.and_then(|back| list.len().checked_sub(back)) {
+                remove.path.pop_back();
+                remove.path.push_back(index);
+            }
+            PatchOperation::Remove(remove)
+        }
+        (other, _) => other,
+    }))
 }
 
 /// Refuses what would copy too much in all, or nest too deeply; returns what is copied.

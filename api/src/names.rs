@@ -3,6 +3,8 @@
 //! Always holds: a check returns every objection, in Kubernetes' words and order; none means valid.
 //! Source: k8s.io/apimachinery `pkg/util/validation/validation.go`.
 
+use std::net::IpAddr;
+
 /// The longest DNS label.
 pub const LABEL_LENGTH_MAX_BYTES: usize = 63;
 /// The longest DNS subdomain.
@@ -289,21 +291,28 @@ pub fn wildcard_subdomain(text: &str) -> Vec<String> {
 /// Objections to an address.
 #[must_use]
 pub fn address(text: &str) -> Vec<String> {
-    let is_fine = text.parse::<std::net::IpAddr>().is_ok();
-    if is_fine { Vec::new() } else { vec!["must be a valid IP address, (e.g. 10.9.8.7 or 2001:db8::ffff)".to_owned()] }
+    let why = match text.parse() {
+        Ok(IpAddr::V6(ip)) if ip.to_ipv4_mapped().is_some() => "must not be an IPv4-mapped IPv6 address",
+        Ok(_) => return Vec::new(),
+        Err(_) => "must be a valid IP address, (e.g. 10.9.8.7 or 2001:db8::ffff)",
+    };
+    vec![why.to_owned()]
 }
 
 /// Objections to a range of addresses.
 #[must_use]
 pub fn network(text: &str) -> Vec<String> {
-    let is_fine = text.split_once('/').is_some_and(|(ip, prefix)| {
-        let most = ip.parse::<std::net::IpAddr>().map(|ip| if ip.is_ipv4() { 32 } else { 128 });
-        most.is_ok_and(|most| prefix.parse::<u8>().is_ok_and(|prefix| prefix <= most))
+    let beyond = text.split_once('/').and_then(|(ip, prefix)| {
+        let (bits, width) = match ip.parse().ok()? {
+            IpAddr::V4(ip) => (u128::from(ip.to_bits()) << 96, 32),
+            IpAddr::V6(ip) => (ip.to_bits(), 128),
+        };
+        Some(bits.unbounded_shl(prefix.parse().ok().filter(|prefix| *prefix <= width)?))
     });
-    if is_fine {
-        Vec::new()
-    } else {
-        vec!["must be a valid CIDR value, (e.g. 10.9.8.0/24 or 2001:db8::/64)".to_owned()]
+    match beyond {
+        Some(0) => Vec::new(),
+        Some(_) => vec!["must not have bits set beyond the prefix length".to_owned()],
+        None => vec!["must be a valid CIDR value, (e.g. 10.9.8.0/24 or 2001:db8::/64)".to_owned()],
     }
 }
 

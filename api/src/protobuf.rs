@@ -12,7 +12,10 @@
 //! Source: apimachinery `pkg/runtime/serializer/protobuf`, gogo-generated `generated.pb.go`.
 
 mod read;
+mod transcode;
 mod write;
+
+pub use transcode::transcode;
 
 use serde_json::Value;
 
@@ -95,15 +98,28 @@ pub fn decode_envelope(bytes: &[u8]) -> Result<Envelope<'_>, ProtobufError> {
 /// Puts a message into the envelope.
 #[must_use]
 pub fn encode_envelope(api_version: &str, kind: &str, raw: &[u8]) -> Vec<u8> {
+    [&envelope_start(api_version, kind, raw.len()), raw, ENVELOPE_END].concat()
+}
+
+/// What stands before a message of so many bytes in its envelope.
+#[must_use]
+pub fn envelope_start(api_version: &str, kind: &str, bytes: usize) -> Vec<u8> {
     let mut meta = Vec::new();
     write::bytes(1, api_version.as_bytes(), &mut meta);
     write::bytes(2, kind.as_bytes(), &mut meta);
     let mut out = MAGIC.to_vec();
     write::bytes(1, &meta, &mut out);
-    write::bytes(2, raw, &mut out);
-    write::bytes(3, b"", &mut out);
-    write::bytes(4, b"", &mut out);
+    write::key(2, &mut out);
+    write::varint(bytes as u64, &mut out);
     out
+}
+
+/// What stands behind it: an empty `contentEncoding` and `contentType`.
+pub const ENVELOPE_END: &[u8] = b"\x1a\0\x22\0";
+
+/// Appends a message as one of a list's `items`.
+pub fn list_item(message: &[u8], out: &mut Vec<u8>) {
+    write::bytes(2, message, out);
 }
 
 /// Decodes a message of a type.

@@ -49,7 +49,9 @@ pub struct Resource {
 pub struct Custom {
     /// The version that objects are stored in, if it is another.
     pub storage: Option<&'static Resource>,
-    /// Whether some objects may be stored in yet another one.
+    /// What a list of it is called.
+    pub list_kind: &'static str,
+    /// Whether some objects may be stored in yet another version, or by another schema.
     pub is_mixed: bool,
     /// Whether status is written apart.
     pub has_status: bool,

@@ -3,6 +3,7 @@
 //! Clients act on reason and code, people read the message: all three are
 //! upstream's. Source: apimachinery `pkg/api/errors/errors.go`.
 
+use std::borrow::Cow;
 use std::fmt;
 
 use serde_json::{Map, Value, json};
@@ -19,6 +20,27 @@ impl Cause {
     /// A fault: its reason (`FieldValueInvalid`), the field's path, what is wrong.
     pub fn new(reason: &'static str, field: impl Into<String>, message: impl Into<String>) -> Self {
         Self { reason, field: field.into(), message: message.into() }
+    }
+
+    /// A fault whose reason follows from how its message begins. Source: `field.ErrorType.String`.
+    pub fn worded(field: impl Into<String>, message: impl Into<String>) -> Self {
+        let message = message.into();
+        let reason = match message.split(':').next() {
+            Some("Required value") => "FieldValueRequired",
+            Some("Forbidden") => "FieldValueForbidden",
+            Some("Unsupported value") => "FieldValueNotSupported",
+            Some("Duplicate value") => "FieldValueDuplicate",
+            Some("Too long") => "FieldValueTooLong",
+            Some("Too many") => "FieldValueTooMany",
+            _ => "FieldValueInvalid",
+        };
+        Self::new(reason, field, message)
+    }
+
+    /// What kind of fault it is.
+    #[must_use]
+    pub fn reason(&self) -> &'static str {
+        self.reason
     }
 
     fn to_json(&self) -> Value {
@@ -54,7 +76,7 @@ pub struct Status(Box<Content>);
 #[derive(Debug, Clone, PartialEq)]
 struct Content {
     code: u16,
-    reason: &'static str,
+    reason: Cow<'static, str>,
     message: String,
     details: Map<String, Value>,
     continue_token: Option<String>,
@@ -76,7 +98,7 @@ fn qualified(group: &str, resource: &str) -> String {
 impl Status {
     fn new(code: u16, reason: &'static str, message: impl Into<String>) -> Self {
         let message = message.into();
-        Self(Box::new(Content { code, reason, message, details: Map::new(), continue_token: None }))
+        Self(Box::new(Content { code, reason: reason.into(), message, details: Map::new(), continue_token: None }))
     }
 
     fn about(mut self, group: &str, resource: &str, name: &str) -> Self {
@@ -187,8 +209,7 @@ impl Status {
     #[must_use]
     pub fn invalid_options(kind: &str, why: &str) -> Self {
         let (field, message) = why.split_once(": ").unwrap_or(("", why));
-        let cause = Cause::new("FieldValueInvalid", field, message);
-        Self::invalid("meta.k8s.io", kind, "", vec![cause])
+        Self::invalid("meta.k8s.io", kind, "", vec![Cause::worded(field, message)])
     }
 
     /// 400: the request can't be understood.
@@ -224,18 +245,25 @@ impl Status {
             _ => (422, "Invalid"),
         };
         let mut status = Self::forbidden(group, resource, name, why);
-        (status.0.code, status.0.reason) = (code, reason);
+        (status.0.code, status.0.reason) = (code, reason.into());
         status.0.details.insert("causes".to_owned(), json!([{"message": why}]));
         status
     }
 
-    /// A refusal in the words of an admission webhook. Reasons that Kubernetes doesn't know are left out.
+    /// A refusal in the words of an admission webhook, which `told` it as a Status.
     #[must_use]
-    pub fn refused_by_webhook(code: u16, reason: &str, message: impl Into<String>) -> Self {
-        const REASONS: [&str; 8] =
-            ["BadRequest", "Conflict", "Forbidden", "Gone", "Invalid", "NotFound", "TooManyRequests", "Unauthorized"];
-        let known = REASONS.into_iter().find(|known| *known == reason).unwrap_or("");
-        Self::new(code, known, message)
+    pub fn refused_by_webhook(told: &Value, message: impl Into<String>) -> Self {
+        let code = told["code"].as_u64().and_then(|code| u16::try_from(code).ok()).unwrap_or(0);
+        let mut status = Self::new(code.max(400), "", message);
+        status.0.reason = told["reason"].as_str().unwrap_or("").to_owned().into();
+        status.0.details = told["details"].as_object().cloned().unwrap_or_default();
+        status
+    }
+
+    /// 422 without causes, as Kubernetes has it of a JSON patch that doesn't fit.
+    #[must_use]
+    pub fn unprocessable(message: impl Into<String>) -> Self {
+        Self::new(422, "Invalid", message)
     }
 
     /// 410: the revision asked for is gone; list anew.
@@ -330,8 +358,8 @@ impl Status {
 
     /// The reason, which clients act on.
     #[must_use]
-    pub fn reason(&self) -> &'static str {
-        self.0.reason
+    pub fn reason(&self) -> &str {
+        &self.0.reason
     }
 
     /// Whether it says that an object of the name is there already.
@@ -356,7 +384,7 @@ impl Status {
         let mut out = json!({"kind": "Status", "apiVersion": "v1", "metadata": metadata, "status": "Failure",
             "message": self.0.message});
         if !self.0.reason.is_empty() {
-            out["reason"] = self.0.reason.into();
+            out["reason"] = self.reason().into();
         }
         if !self.0.details.is_empty() {
             out["details"] = self.0.details.clone().into();

@@ -3,6 +3,7 @@
 
 use api::decode::{Validation, json, yaml};
 use api::gvk::GroupVersionKind;
+use api::protobuf;
 use api::schema::{TypeId, kind_type};
 use fuzz::{choose, same};
 use libfuzzer_sys::fuzz_target;
@@ -24,4 +25,9 @@ fuzz_target!(|bytes: &[u8]| {
     let text = serde_json::to_vec(&decoded.object).expect("a tree has a text");
     let again = json(&text, ty, Validation::Strict).expect("what was decoded is an object");
     same(&again.object, &decoded.object, "an object");
+    // With a tree or without, its protobuf says the same.
+    let Some((ty, Ok(encoded))) = ty.map(|ty| (ty, protobuf::encode(ty, &decoded.object))) else { return };
+    let mut transcoded = Vec::new();
+    protobuf::transcode(ty, &text, &mut transcoded).expect("what can be encoded can be transcoded");
+    same(&protobuf::decode(ty, &transcoded).ok(), &protobuf::decode(ty, &encoded).ok(), "a message");
 });

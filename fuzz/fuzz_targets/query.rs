@@ -1,7 +1,7 @@
 //! What an HTTP request's line and headers say: paths, queries, tokens of pages, media types.
 #![no_main]
 
-use apiserver_core::options::{DeleteOptions, ListOptions, Query, dry_run, parse_version};
+use apiserver_core::options::{DeleteOptions, ListOptions, Query, WriteOptions, parse_version};
 use apiserver_core::page::Continue;
 use apiserver_core::{negotiate, request};
 use fuzz::{choose, same};
@@ -13,7 +13,8 @@ fuzz_target!(|bytes: &[u8]| {
     match which % 4 {
         0 => {
             let query = Query::parse(text);
-            let _ = (ListOptions::parse(&query, which & 128 == 0), DeleteOptions::parse(&query, None), dry_run(&query));
+            let _ = (ListOptions::parse(&query, which & 128 == 0), DeleteOptions::parse(&query, None));
+            let _ = WriteOptions::parse("POST", &query);
         }
         1 => {
             if let Ok(token) = Continue::decode(text) {

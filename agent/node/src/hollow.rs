@@ -237,7 +237,7 @@ async fn publish(client: &Client, pod: &Pod, status: &PodStatus) -> Result<(), k
     let request = pods.patch_subresource("status", name, &PatchParams::default(), &patch);
     // The answer isn't decoded: the watch brings the same.
     match client.request_text(request.map_err(kube::Error::BuildRequest)?).await {
-        Err(kube::Error::Api(status)) if status.code == 404 || status.code == 409 => Ok(()),
+        Err(kube::Error::Api(status)) if status.code == 404 || status.message.contains("metadata.uid") => Ok(()),
         result => result.map(drop),
     }
 }

@@ -23,8 +23,25 @@ pub(super) fn parse(bytes: &[u8]) -> Result<(Value, Vec<String>), serde_json::Er
 /// The same for one YAML document.
 pub(super) fn parse_yaml(bytes: &[u8]) -> Result<(Value, Vec<String>), serde_norway::Error> {
     let notes = Notes(RefCell::default());
-    let value = Seed(&notes).deserialize(serde_norway::Deserializer::from_slice(bytes))?;
+    let mut value = Seed(&notes).deserialize(serde_norway::Deserializer::from_slice(bytes))?;
+    merge_keys(&mut value);
     Ok((value, notes.paths()))
+}
+
+/// YAML 1.1's `<<`: a map has the members of those that it names, unless it has its own.
+fn merge_keys(value: &mut Value) {
+    match value {
+        Value::Array(list) => list.iter_mut().for_each(merge_keys),
+        Value::Object(map) => {
+            map.values_mut().for_each(merge_keys);
+            let Some(named) = map.remove("<<") else { return };
+            let named = named.as_array().map_or(std::slice::from_ref(&named), Vec::as_slice);
+            for (name, inner) in named.iter().filter_map(Value::as_object).flatten() {
+                map.entry(name).or_insert_with(|| inner.clone());
+            }
+        }
+        _ => {}
+    }
 }
 
 /// Paths of duplicate keys, such as `.spec.ports[0].name`. Hardly any document has one: so a path begins where the key is, and

@@ -57,7 +57,7 @@ pub(super) fn of_type(name: &str, map: &mut Map<String, Value>) {
             set(map, "fsType", "xfs");
         }
         "ResourceFieldSelector" => set(map, "divisor", "0"),
-        "TopologySpreadConstraint" | "Toleration" => {}
+        "FileKeySelector" => set(map, "optional", false),
         _ => {}
     }
 }
@@ -87,15 +87,14 @@ fn container(map: &mut Map<String, Value>) {
 
 /// A tag that may move is pulled each time. Source: `SetDefaults_Container`, `parsers.ParseImageName`.
 fn pull_policy(image: &str) -> &'static str {
-    if image.contains('@') {
-        return "IfNotPresent";
-    }
+    let (named, digest) = image.split_once('@').unwrap_or((image, ""));
     // A colon before the last slash belongs to a registry's port.
-    let last = image.rsplit('/').next().unwrap_or("");
-    match last.split_once(':') {
-        None | Some((_, "latest")) => "Always",
-        Some(_) => "IfNotPresent",
-    }
+    let last = named.rsplit('/').next().unwrap_or("");
+    let (name, tag) = last.split_once(':').unwrap_or((last, if digest.is_empty() { "latest" } else { "" }));
+    let is_letter = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit();
+    let is_name =
+        name.len() <= 255 && name.starts_with(is_letter) && name.chars().all(|c| is_letter(c) || "._-".contains(c));
+    if is_name && tag == "latest" { "Always" } else { "IfNotPresent" }
 }
 
 /// What holds of pods, and not of templates of them. Source: `SetDefaults_Pod`.
@@ -113,6 +112,22 @@ pub(super) fn of_pod(spec: &mut Map<String, Value>) {
             }
         }
     }
+    if spec.get("resources").is_some_and(|whole| whole.get("limits").is_some()) {
+        request_as_a_whole(spec);
+    }
+}
+
+/// A pod with limits of its own asks for what its containers do, or else for those limits (KEP-2837).
+fn request_as_a_whole(spec: &mut Map<String, Value>) {
+    let parts = json!({"spec": {"containers": spec.get("containers"), "initContainers": spec.get("initContainers")}});
+    let Some(whole) = child(spec, "resources") else { return };
+    let asked = crate::usage::of_pod(&parts, "requests")
+        .into_iter()
+        .filter(|(name, _)| matches!(name.as_str(), "cpu" | "memory"));
+    if let Some(requests) = child(whole, "requests") {
+        asked.for_each(|(name, sum)| set(requests, &name, sum.to_string()));
+    }
+    request_limits(whole);
 }
 
 /// What a container may use at most it asks for, if it doesn't say otherwise.

@@ -8,6 +8,8 @@
 //!   M2  Elements that the patch doesn't name stay, in their order.
 //! Source: apimachinery `pkg/util/strategicpatch/patch.go`.
 
+use std::collections::HashMap;
+
 use serde_json::{Map, Value};
 
 use super::PatchError;
@@ -67,10 +69,12 @@ fn merge_maps(ty: Option<TypeId>, map: &mut Map<String, Value>, patch: &Map<Stri
     }
     // Orders without changes of the list itself still apply.
     for (key, order) in patch {
-        if let Some(list) = key.strip_prefix(SET_ORDER) {
+        if let Some(list) = key.strip_prefix(SET_ORDER).filter(|list| !patch.contains_key(*list)) {
             let field = ty.and_then(|ty| ty.field(list));
             if let (Some(Value::Array(items)), Some(order)) = (map.get_mut(list), order.as_array()) {
-                reorder(field, items, order);
+                let key = field.and_then(|field| field.patch_merge_key);
+                let before = places(key, items);
+                reorder(key, items, &before, order);
             }
         }
     }
@@ -91,7 +95,7 @@ fn merge_member(
         }
         Value::Object(changes) => {
             let replaces = field.is_some_and(|f| f.patch_strategy.replace);
-            // A member of a map (labels) has the map's own element as its schema.
+            // The values of a map with free keys, such as labels, have no lists that merge.
             let inner = field.and_then(|f| if matches!(f.shape, Shape::One(_)) { inner_type(f.shape) } else { None });
             let slot = map.entry(key).or_insert_with(|| Value::Object(Map::new()));
             if replaces {
@@ -102,10 +106,8 @@ fn merge_member(
             if !slot.is_object() {
                 *slot = Value::Object(Map::new());
             }
-            match (field.map(|f| f.shape), slot) {
-                (Some(Shape::Map(element)), Value::Object(target)) => merge_map_values(element, target, changes)?,
-                (_, Value::Object(target)) => merge_maps(inner, target, changes)?,
-                _ => {}
+            if let Value::Object(target) = slot {
+                merge_maps(inner, target, changes)?;
             }
             if deletes {
                 map.remove(key);
@@ -118,11 +120,10 @@ fn merge_member(
                     *slot = Value::Array(Vec::new());
                 }
                 if let Value::Array(target) = slot {
+                    let before = places(field.patch_merge_key, target);
                     merge_lists(field, target, items)?;
-                    // A list without an explicit order keeps what it had first.
-                    if !patch.contains_key(&format!("{SET_ORDER}{key}")) {
-                        return Ok(());
-                    }
+                    let order = patch.get(&format!("{SET_ORDER}{key}")).and_then(Value::as_array).unwrap_or(items);
+                    reorder(field.patch_merge_key, target, &before, order);
                 }
             }
             _ => {
@@ -131,31 +132,6 @@ fn merge_member(
         },
         scalar => {
             map.insert(key.to_owned(), scalar.clone());
-        }
-    }
-    Ok(())
-}
-
-/// The values of a map with free keys, such as labels or resource limits.
-fn merge_map_values(
-    element: Element,
-    target: &mut Map<String, Value>,
-    changes: &Map<String, Value>,
-) -> Result<(), PatchError> {
-    let ty = if let Element::Ref(ty) = element { Some(ty) } else { None };
-    if changes.get(PATCH).and_then(Value::as_str) == Some("replace") {
-        *target = cleaned_map(changes);
-        return Ok(());
-    }
-    for (key, change) in changes.iter().filter(|(key, _)| *key != PATCH) {
-        match (change, target.get_mut(key)) {
-            (Value::Null, _) => {
-                target.remove(key);
-            }
-            (Value::Object(inner), Some(Value::Object(existing))) => merge_maps(ty, existing, inner)?,
-            _ => {
-                target.insert(key.clone(), cleaned(change));
-            }
         }
     }
     Ok(())
@@ -216,29 +192,30 @@ fn merge_lists(field: &Field, target: &mut Vec<Value>, items: &[Value]) -> Resul
     Ok(())
 }
 
-/// Puts elements into the order the patch gives; those it doesn't name keep their place
-/// relative to the element before them (M2).
-fn reorder(field: Option<&Field>, items: &mut Vec<Value>, order: &[Value]) {
-    let key = field.and_then(|f| f.patch_merge_key);
-    let id = |item: &Value| key.map_or_else(|| item.clone(), |k| item.get(k).cloned().unwrap_or(Value::Null));
-    let wanted: Vec<Value> = order.iter().map(id).collect();
-    let rank = |item: &Value| wanted.iter().position(|w| *w == id(item));
-    let mut ranked: Vec<(usize, Value)> = Vec::new();
-    let mut others: Vec<(usize, Value)> = Vec::new();
-    for (at, item) in std::mem::take(items).into_iter().enumerate() {
-        match rank(&item) {
-            Some(rank) => ranked.push((rank, item)),
-            None => others.push((at, item)),
-        }
+/// What tells an element from the others of its list.
+fn identity<'a>(key: Option<&str>, item: &'a Value) -> &'a Value {
+    key.map_or(item, |key| &item[key])
+}
+
+/// Where each element first stands.
+fn places(key: Option<&str>, items: &[Value]) -> HashMap<Value, usize> {
+    items.iter().enumerate().rev().map(|(at, item)| (identity(key, item).clone(), at)).collect()
+}
+
+/// Puts elements into the order that a patch gives. One that it doesn't name goes before the next named one that it stood
+/// `before` (M2); so what is new comes first. Source: `mergeSortedSlice`.
+fn reorder(key: Option<&str>, items: &mut Vec<Value>, before: &HashMap<Value, usize>, order: &[Value]) {
+    let wanted = places(key, order);
+    let (mut named, others): (Vec<_>, Vec<_>) =
+        items.drain(..).partition(|item| wanted.contains_key(identity(key, item)));
+    named.sort_by_cached_key(|item| wanted.get(identity(key, item)).copied());
+    let mut others = others.into_iter().peekable();
+    for item in named {
+        let stood = before.get(identity(key, &item));
+        items.extend(std::iter::from_fn(|| others.next_if(|other| before.get(identity(key, other)) < stood)));
+        items.push(item);
     }
-    ranked.sort_by_key(|(rank, _)| *rank);
-    let mut out: Vec<Value> = ranked.into_iter().map(|(_, item)| item).collect();
-    // In their own order, each at the index it had: earlier insertions shift later ones right.
-    for (at, item) in others {
-        let at = at.min(out.len());
-        out.insert(at, item);
-    }
-    *items = out;
+    items.extend(others);
 }
 
 /// A new value without directives and nulls (M1).

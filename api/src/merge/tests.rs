@@ -48,7 +48,7 @@ fn directives_delete_replace_and_order() {
         ("", "Pod"),
         json!({"metadata": {"finalizers": ["a", "b"]}}),
         json!({"metadata": {"$deleteFromPrimitiveList/finalizers": ["a"], "finalizers": ["c"]}}),
-        json!({"metadata": {"finalizers": ["b", "c"]}}),
+        json!({"metadata": {"finalizers": ["c", "b"]}}),
     );
 }
 
@@ -82,7 +82,7 @@ fn an_element_without_its_key_is_refused() {
 fn a_json_patch_is_applied_whole_or_not_at_all() {
     let mut object = json!({"a": 1});
     let patch = br#"[{"op":"replace","path":"/a","value":2},{"op":"test","path":"/a","value":3}]"#;
-    assert!(matches!(json_patch(&mut object, patch), Err(PatchError::Rejected(_))));
+    assert!(matches!(json_patch(&mut object, patch), Err(PatchError::Test(_))));
     assert_eq!(object, json!({"a": 1}));
 }
 

@@ -16,9 +16,14 @@ pub(super) fn varint(mut value: u64, out: &mut Vec<u8>) {
     out.push(value as u8);
 }
 
+/// What a length-delimited field begins with.
+pub(super) fn key(tag: u32, out: &mut Vec<u8>) {
+    varint(u64::from(tag) << 3 | 2, out);
+}
+
 /// A length-delimited field.
 pub(super) fn bytes(tag: u32, content: &[u8], out: &mut Vec<u8>) {
-    varint(u64::from(tag) << 3 | 2, out);
+    key(tag, out);
     varint(content.len() as u64, out);
     out.extend_from_slice(content);
 }
@@ -80,7 +85,7 @@ fn shape(field: &Field, value: &Value, depth: usize, out: &mut Vec<u8>) -> Resul
     }
 }
 
-fn element(
+pub(super) fn element(
     field: &Field,
     tag: u32,
     kind: Element,

@@ -123,6 +123,12 @@ fn check(golden: &Golden) -> Result<(), String> {
     if !same(&from_pb, &bare) {
         return Err(format!("protobuf and json differ: {}", difference("", &bare, &from_pb)));
     }
+    let mut transcoded = Vec::new();
+    protobuf::transcode(ty, &golden.json, &mut transcoded).map_err(|e| format!("transcoding: {e}"))?;
+    let transcoded = protobuf::decode(ty, &transcoded).map_err(|e| format!("transcoded: {e}"))?;
+    if !same(&transcoded, &from_pb) {
+        return Err(format!("transcoding differs: {}", difference("", &from_pb, &transcoded)));
+    }
     let raw = protobuf::encode(ty, &from_json).map_err(|e| format!("encoding: {e}"))?;
     let encoded = protobuf::encode_envelope(&api_version, &kind, &raw);
     if encoded != golden.pb {

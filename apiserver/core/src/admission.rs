@@ -6,7 +6,7 @@
 
 pub mod act;
 pub mod authorizer;
-mod compiled;
+
 pub mod default_class;
 mod expression;
 pub mod limit_ranger;
@@ -21,16 +21,24 @@ pub mod service_account;
 pub mod topology;
 pub mod webhook;
 
+use std::collections::BTreeMap;
 use std::str::FromStr;
 
 use api::quantity::Quantity;
 use api::resources::Resource;
-use api::status::Status;
+use api::status::{Cause, Status};
 use serde_json::{Value, json};
 
 use crate::meta;
 
-pub(crate) use compiled::{is_deep, objection, plain_type};
+/// What is said of a request beside its answer, whatever that is.
+#[derive(Debug, Default, Clone, PartialEq, Eq)]
+pub struct Remarks {
+    /// For the client.
+    pub warnings: Vec<String>,
+    /// For the audit log.
+    pub annotations: BTreeMap<String, String>,
+}
 
 /// A plugin that can be switched off.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
@@ -145,6 +153,26 @@ pub fn check_growth<'a>(old: &Value, new: &Value, class: impl Fn(&str) -> Option
         );
     }
     Ok(())
+}
+
+/// Refuses a claim to devices that others are using, or a template of one, unless its namespace is an administrator's (KEP-5018).
+///
+/// # Errors
+/// 422.
+pub fn check_admin_access(resource: &Resource, claim: &Value, namespace: &Value) -> Result<(), Status> {
+    const LABEL: &str = "resource.kubernetes.io/admin-access";
+    let mut requests =
+        meta::items(claim, "/spec/devices/requests").iter().chain(meta::items(claim, "/spec/spec/devices/requests"));
+    let asking = requests.position(|request| request.get("exactly").unwrap_or(request)["adminAccess"] == true);
+    let Some(index) = asking.filter(|_| namespace["metadata"]["labels"][LABEL] != "true") else { return Ok(()) };
+    let why =
+        format!("Forbidden: admin access to devices requires the `{LABEL}: true` label on the containing namespace");
+    Err(Status::invalid(
+        resource.group,
+        resource.kind,
+        meta::name(claim),
+        vec![Cause::worded(format!("spec.devices.requests[{index}].adminAccess"), why)],
+    ))
 }
 
 /// Seconds that a pod stays on a node that isn't ready or can't be reached.

@@ -3,6 +3,8 @@
 //! Source: `audit.k8s.io/v1`, apiserver `pkg/audit/policy/checker.go`. Absence: the stage `RequestReceived`, which tells what the
 //! end of each request tells again.
 
+use std::collections::BTreeMap;
+
 use serde_json::{Value, json};
 
 use crate::authorization::Attributes;
@@ -156,6 +158,8 @@ pub struct Entry<'a> {
     pub code: u16,
     /// When it came and when it was answered, RFC 3339 with microseconds.
     pub times: [&'a str; 2],
+    /// What authorizers and admission had to say.
+    pub annotations: BTreeMap<String, String>,
 }
 
 impl Entry<'_> {
@@ -194,6 +198,9 @@ impl Entry<'_> {
         }
         event["requestReceivedTimestamp"] = self.times[0].into();
         event["stageTimestamp"] = self.times[1].into();
+        if !self.annotations.is_empty() {
+            event["annotations"] = json!(self.annotations);
+        }
         event
     }
 }
@@ -278,6 +285,7 @@ mod tests {
             place: place.as_ref(),
             bodies: [object.clone(), object],
             code: 201,
+            annotations: Default::default(),
             times: ["2026-01-01T00:00:00.000000Z", "2026-01-01T00:00:00.002000Z"],
         };
         let event = entry.to_json();

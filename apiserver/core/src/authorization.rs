@@ -40,21 +40,6 @@ pub struct Attributes<'a> {
     pub path: &'a str,
 }
 
-/// The verb of a request to a resource, as discovery, authorization and metrics call it.
-pub fn verb(method: &str, is_named: bool, is_watch: bool) -> &'static str {
-    match (method, is_named) {
-        ("GET" | "HEAD", true) => "get",
-        ("GET" | "HEAD", false) if is_watch => "watch",
-        ("GET" | "HEAD", false) => "list",
-        ("POST", _) => "create",
-        ("PUT", true) => "update",
-        ("PATCH", true) => "patch",
-        ("DELETE", true) => "delete",
-        ("DELETE", false) => "deletecollection",
-        _ => "unknown",
-    }
-}
-
 impl<'a> Attributes<'a> {
     /// The `spec` of a SubjectAccessReview that asks for this, but for the user.
     pub fn to_review(&self) -> Value {
@@ -73,7 +58,7 @@ impl<'a> Attributes<'a> {
     pub fn of_request(method: &str, path: &'a ResourcePath, query: &Query) -> Self {
         let name = path.name.as_deref().unwrap_or("");
         let mut wanted = Self {
-            verb: verb(method, !name.is_empty(), query.flag("watch")),
+            verb: path.verb(method, query),
             group: &path.group,
             resource: &path.resource,
             subresource: path.subresource.as_deref().unwrap_or(""),
@@ -85,14 +70,21 @@ impl<'a> Attributes<'a> {
         if (wanted.group, wanted.resource) == ("", "namespaces") && wanted.namespace.is_empty() {
             wanted.namespace = name;
         }
-        // A list of one object by its name is as good as reading it.
-        if name.is_empty()
-            && let Some(selector) = query.filled("fieldSelector").and_then(|text| fields::parse(text).ok())
+        wanted.narrowed(query.get("fieldSelector").unwrap_or(""))
+    }
+
+    /// The same of the objects that a field selector picks: a list of one object by its name is as good as reading it. Other verbs
+    /// don't heed a selector.
+    #[must_use]
+    pub fn narrowed(mut self, selector: &str) -> Self {
+        if matches!(self.verb, "list" | "watch" | "deletecollection")
+            && self.name.is_empty()
+            && let Ok(selector) = fields::parse(selector)
         {
-            wanted.name = selector.required("metadata.name").unwrap_or("").to_owned().into();
-            wanted.of_node = selector.required("spec.nodeName").unwrap_or("").to_owned().into();
+            self.name = selector.required("metadata.name").unwrap_or("").to_owned().into();
+            self.of_node = selector.required("spec.nodeName").unwrap_or("").to_owned().into();
         }
-        wanted
+        self
     }
 
     /// What a request to any other path wants.
@@ -104,15 +96,18 @@ impl<'a> Attributes<'a> {
     pub fn of_review(spec: &'a Value) -> Option<Self> {
         let text = |place: &str| meta::text(spec, place);
         match (spec.get("resourceAttributes"), spec.get("nonResourceAttributes")) {
-            (Some(_), None) => Some(Self {
-                verb: text("/resourceAttributes/verb"),
-                group: text("/resourceAttributes/group"),
-                resource: text("/resourceAttributes/resource"),
-                subresource: text("/resourceAttributes/subresource"),
-                namespace: text("/resourceAttributes/namespace"),
-                name: text("/resourceAttributes/name").into(),
-                ..Self::default()
-            }),
+            (Some(_), None) => Some(
+                Self {
+                    verb: text("/resourceAttributes/verb"),
+                    group: text("/resourceAttributes/group"),
+                    resource: text("/resourceAttributes/resource"),
+                    subresource: text("/resourceAttributes/subresource"),
+                    namespace: text("/resourceAttributes/namespace"),
+                    name: text("/resourceAttributes/name").into(),
+                    ..Self::default()
+                }
+                .narrowed(text("/resourceAttributes/fieldSelector/rawSelector")),
+            ),
             (None, Some(_)) => {
                 Some(Self::of_path(text("/nonResourceAttributes/verb"), text("/nonResourceAttributes/path")))
             }

@@ -7,26 +7,30 @@
 mod check;
 pub mod conversion;
 mod definition;
+pub(crate) mod format;
+mod rules;
 pub mod schema;
 mod structural;
 #[cfg(test)]
 mod tests;
 
-pub use definition::{accept, left_versions, misnamed, validate};
+pub(crate) use definition::complete;
+pub use definition::{accept_names, left_versions, misnamed, validate};
 
-use std::sync::{Arc, LazyLock};
+use std::sync::Arc;
 
+use api::decode::DecodeError;
 use api::resources::{self, Column, Custom, Resource, Scale};
 use api::status::{Cause, Status};
-use kube_cel::{CompiledSchema, RootContext, Validator};
-use parking_lot::Mutex;
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use ring::digest::{SHA256, digest};
 use serde_json::Value;
 
 use crate::meta;
-use schema::Patterns;
 
-/// Runs rules; making one costs more than most checks do.
-static VALIDATOR: LazyLock<Mutex<Validator>> = LazyLock::new(|| Mutex::new(Validator::new()));
+const UNCHECKED: &str = "Invalid value: null: some validation rules were not checked because the object was invalid; \
+    correct the existing errors to complete validation";
 
 /// One version of a custom resource, as it is served.
 #[derive(Debug)]
@@ -37,8 +41,7 @@ pub struct Version {
     pub subresources: Vec<&'static Resource>,
     /// `openAPIV3Schema`.
     pub schema: Value,
-    patterns: Patterns,
-    rules: CompiledSchema,
+    has_rules: bool,
     /// What clients are told if the version is about to go.
     pub warning: Option<String>,
     /// Who converts its objects to and from other versions; `None`: all versions have the same fields.
@@ -49,19 +52,9 @@ fn leaked(text: &str) -> &'static str {
     resources::intern(text)
 }
 
-/// Whether anything below has a rule.
-fn has_rules(schema: &CompiledSchema) -> bool {
-    let mut inner =
-        schema.properties.values().chain(schema.items.as_deref()).chain(schema.additional_properties.as_deref());
-    !schema.validations.is_empty() || inner.any(has_rules)
-}
-
 /// Every version that a definition serves. One that was never accepted serves none.
 pub fn versions(definition: &Value) -> Vec<Arc<Version>> {
-    let is_established = meta::items(definition, "/status/conditions")
-        .iter()
-        .any(|condition| condition["type"] == "Established" && condition["status"] == "True");
-    if !is_established {
+    if !meta::has_condition(definition, "Established") {
         return Vec::new();
     }
     let all = meta::items(definition, "/spec/versions");
@@ -96,6 +89,8 @@ fn resource(definition: &Value, version: &Value, storage: Option<&'static Resour
         let path = meta::text(field, "/jsonPath");
         (leaked(path.trim_start_matches('.')), pointer(path))
     };
+    let stored_as =
+        [text("/spec/group"), storage.map_or(name, |storage| storage.version), text("/spec/names/kind")].join("/");
     resources::add(Resource {
         group: text("/spec/group"),
         version: name,
@@ -104,16 +99,17 @@ fn resource(definition: &Value, version: &Value, storage: Option<&'static Resour
         kind: text("/spec/names/kind"),
         namespaced: meta::text(definition, "/spec/scope") == "Namespaced",
         verbs: vec!["delete", "deletecollection", "get", "list", "patch", "create", "update", "watch"],
-        short_names: list("/spec/names/shortNames"),
+        short_names: list("/status/acceptedNames/shortNames"),
         categories: list("/spec/names/categories"),
-        storage_version_hash: "",
+        storage_version_hash: leaked(&STANDARD.encode(&digest(&SHA256, stored_as.as_bytes()).as_ref()[..8])),
         subresource: None,
         kind_group: None,
         kind_version: None,
         ty: None,
         custom: Some(Custom {
             storage: storage.filter(|storage| storage.version != name),
-            is_mixed: meta::items(definition, "/status/storedVersions").len() > 1,
+            list_kind: text("/status/acceptedNames/listKind"),
+            is_mixed: definition["metadata"]["generation"].as_i64() > Some(1),
             has_status: is_status,
             scale,
             columns: meta::items(version, "/additionalPrinterColumns").iter().map(column).collect(),
@@ -130,6 +126,7 @@ fn subresource(of: &'static Resource, name: &'static str) -> &'static Resource {
         verbs: vec!["get", "patch", "update"],
         short_names: Vec::new(),
         categories: Vec::new(),
+        storage_version_hash: "",
         subresource: Some(name),
         kind_group: is_scale.then_some("autoscaling"),
         kind_version: is_scale.then_some("v1"),
@@ -145,9 +142,9 @@ fn version(definition: &Value, version: &Value, stored: Option<&'static Resource
         resource.custom.as_ref().map_or((false, false), |custom| (custom.has_status, custom.scale.is_some()));
     let subresources = [("status", has_status), ("scale", has_scale)];
     let schema = meta::at(version, "/schema/openAPIV3Schema").cloned().unwrap_or_default();
-    let shown = || format!("{} {}", resource.api_version(), resource.kind);
+
     let warning = (version["deprecated"] == true).then(|| match meta::text(version, "/deprecationWarning") {
-        "" => format!("{} is deprecated", shown()),
+        "" => deprecation(definition, resource),
         text => text.to_owned(),
     });
     Version {
@@ -157,12 +154,24 @@ fn version(definition: &Value, version: &Value, stored: Option<&'static Resource
             .filter(|(_, has)| *has)
             .map(|(name, _)| subresource(resource, name))
             .collect(),
-        patterns: schema::patterns(&schema),
-        rules: kube_cel::compile_schema(&schema),
+        has_rules: rules::exist(&schema),
         schema,
         warning,
         conversion: conversion::webhook(definition),
     }
+}
+
+/// That a version is about to go, and which newer one stays.
+fn deprecation(definition: &Value, &Resource { group, version, kind, .. }: &Resource) -> String {
+    let staying = meta::items(definition, "/spec/versions")
+        .iter()
+        .filter(|other| other["served"] == true && other["deprecated"] != true);
+    let newest = staying
+        .map(|other| meta::text(other, "/name"))
+        .chain([version])
+        .max_by_key(|name| resources::version_rank(name));
+    let advice = newest.filter(|newest| *newest != version).map(|newest| format!("; use {group}/{newest} {kind}"));
+    format!("{group}/{version} {kind} is deprecated{}", advice.unwrap_or_default())
 }
 
 impl Version {
@@ -171,9 +180,18 @@ impl Version {
         self.subresources.iter().copied().find(|resource| resource.subresource == Some(name))
     }
 
-    /// Removes what the schema doesn't know; returns the fields that went, as strict errors name them.
-    pub fn prune(&self, object: &mut Value) -> Vec<String> {
-        schema::prune_object(&self.schema, object)
+    /// Removes what the schema doesn't know; returns what strict decoding says of that.
+    ///
+    /// # Errors
+    /// If its metadata is none.
+    pub fn prune(&self, object: &mut Value) -> Result<Vec<String>, DecodeError> {
+        let mut gone = Vec::new();
+        schema::prune(&self.schema, object, "", &mut gone).map(|()| gone)
+    }
+
+    /// Fills in the schema's defaults.
+    pub fn fill(&self, object: &mut Value) {
+        schema::fill(&self.schema, object);
     }
 
     /// Fills in the schema's defaults and checks the object; `old` is what it was, if it was there.
@@ -181,43 +199,19 @@ impl Version {
     /// # Errors
     /// 422 with a cause for each field at fault.
     pub fn complete(&self, old: Option<&Value>, object: &mut Value) -> Result<(), Status> {
-        schema::fill(&self.schema, object);
-        let mut causes = Vec::new();
-        check::object(&self.schema, &self.patterns, object, &mut causes);
-        if causes.is_empty() && has_rules(&self.rules) {
-            causes = self.broken_rules(old, object);
+        self.fill(object);
+        let mut causes = check::faults(&self.schema, object, old, "");
+        causes.extend(crate::scale::faults(self.resource, object));
+        // Rules count on types and bounds.
+        let is_typed = causes.iter().all(|cause| matches!(cause.reason(), "FieldValueInvalid" | "FieldValueDuplicate"));
+        if self.has_rules && is_typed {
+            causes.extend(rules::broken(&self.schema, object, old));
+        } else if self.has_rules {
+            causes.push(Cause::worded("<nil>", UNCHECKED));
         }
         if causes.is_empty() {
             return Ok(());
         }
         Err(Status::invalid(self.resource.group, self.resource.kind, meta::name(object), causes))
-    }
-
-    fn broken_rules(&self, old: Option<&Value>, object: &Value) -> Vec<Cause> {
-        let root = RootContext {
-            api_version: self.resource.api_version(),
-            api_group: self.resource.group.to_owned(),
-            kind: self.resource.kind.to_owned(),
-        };
-        let checked = VALIDATOR.lock().validate_compiled_with_context(&self.rules, object, old, Some(&root));
-        let errors = checked.err().into_iter().flatten();
-        errors
-            .map(|error| {
-                let reason = match error.reason.as_deref() {
-                    Some("FieldValueForbidden") => "FieldValueForbidden",
-                    Some("FieldValueRequired") => "FieldValueRequired",
-                    Some("FieldValueDuplicate") => "FieldValueDuplicate",
-                    _ => "FieldValueInvalid",
-                };
-                let path = if error.field_path.is_empty() { "<nil>" } else { &error.field_path };
-                let message = match reason {
-                    "FieldValueForbidden" => format!("Forbidden: {}", error.message),
-                    "FieldValueRequired" => format!("Required value: {}", error.message),
-                    "FieldValueDuplicate" => format!("Duplicate value: {}", error.message),
-                    _ => format!("Invalid value: {}", check::shown_at(object, &error.field_path, &error.message)),
-                };
-                Cause::new(reason, path, message)
-            })
-            .collect()
     }
 }

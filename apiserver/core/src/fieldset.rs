@@ -47,6 +47,9 @@ fn extra(resource: &Resource) -> &[(&'static str, &'static str)] {
             ("regarding.namespace", "/regarding/namespace"),
             ("regarding.name", "/regarding/name"),
             ("regarding.uid", "/regarding/uid"),
+            ("regarding.apiVersion", "/regarding/apiVersion"),
+            ("regarding.resourceVersion", "/regarding/resourceVersion"),
+            ("regarding.fieldPath", "/regarding/fieldPath"),
             ("reason", "/reason"),
             ("reportingController", "/reportingController"),
             ("type", "/type"),
@@ -71,7 +74,7 @@ fn extra(resource: &Resource) -> &[(&'static str, &'static str)] {
 fn pointer(resource: &Resource, field: &str) -> Option<&'static str> {
     match field {
         "metadata.name" => Some("/metadata/name"),
-        "metadata.namespace" if resource.namespaced => Some("/metadata/namespace"),
+        "metadata.namespace" => Some("/metadata/namespace"),
         _ => extra(resource).iter().find(|(name, _)| *name == field).map(|(_, pointer)| *pointer),
     }
 }
@@ -104,6 +107,8 @@ pub fn is_selectable(resource: &Resource, field: &str) -> bool {
 /// The field's value as a selector compares it; an absent one is empty, a boolean or number its text.
 pub fn value(resource: &Resource, object: &Value, field: &str) -> String {
     let found = pointer(resource, field).and_then(|p| meta::at(object, p));
+    // An event of the newer kind names its source otherwise.
+    let found = found.or_else(|| object.get("reportingComponent").filter(|_| field == "source"));
     match found {
         None | Some(Value::Null) => absent(field).to_owned(),
         Some(Value::String(text)) => text.clone(),

@@ -8,12 +8,12 @@ mod pod;
 mod secret;
 mod service;
 mod validation;
+pub mod warnings;
 mod workload;
 
+pub(crate) use pod::APP_ARMOR;
 pub use pod::bind;
-pub use service::{
-    Ranges, cluster_ips, node_ports, set_cluster_ip, set_node_port, settle, wanted_cluster_ips, wanted_node_ports,
-};
+pub use service::{Ranges, cluster_ips, next_node_port, node_ports, set_cluster_ip, settle, wanted_cluster_ips};
 pub(crate) use validation::{changed, created};
 
 use api::resources::Resource;
@@ -51,6 +51,15 @@ pub fn has_generation(resource: &Resource) -> bool {
     }
 }
 
+/// Whether an update counts in it. A PriorityClass has nothing that could, and a CSIDriver begins with its first change.
+pub(crate) fn counts_updates(resource: &Resource) -> bool {
+    match (resource.group, resource.name) {
+        ("scheduling.k8s.io", "priorityclasses") => false,
+        ("storage.k8s.io", "csidrivers") => true,
+        _ => has_generation(resource),
+    }
+}
+
 /// Whether a new version is taken from who doesn't say which one he has seen. Source: `AllowUnconditionalUpdate` of each kind's
 /// strategy.
 pub fn may_be_replaced_unseen(resource: &Resource) -> bool {
@@ -71,9 +80,9 @@ pub fn may_be_replaced_unseen(resource: &Resource) -> bool {
 /// Source: `PrepareForUpdate` of each kind's status strategy.
 pub(crate) fn written_with_status(resource: &Resource) -> &'static [&'static str] {
     match (resource.group, resource.name) {
-        ("apps", "deployments") | ("", "namespaces") => &["annotations"],
+        ("apps", "deployments") | ("", "namespaces") => &["annotations", "finalizers"],
         ("" | "apps" | "autoscaling" | "batch" | "policy", _) | ("networking.k8s.io", "ingresses") => {
-            &["annotations", "labels"]
+            &["annotations", "finalizers", "labels"]
         }
         _ => &[],
     }
@@ -82,6 +91,73 @@ pub(crate) fn written_with_status(resource: &Resource) -> &'static [&'static str
 /// Whether the garbage collector works on the resource. Events are not its business.
 pub fn is_collected(resource: &Resource) -> bool {
     resource.name != "events"
+}
+
+/// Whether replacing an object that isn't there creates it. Source: `AllowCreateOnUpdate` of each kind's strategy.
+pub fn is_created_by_update(resource: &Resource) -> bool {
+    matches!(
+        (resource.group, resource.name),
+        ("", "endpoints" | "events" | "limitranges" | "services")
+            | ("coordination.k8s.io" | "events.k8s.io" | "node.k8s.io" | "rbac.authorization.k8s.io", _)
+    )
+}
+
+/// Whether a deletion is answered with the object that is gone, and not with a Status. Source: `ReturnDeletedObject`.
+pub fn is_shown_when_gone(resource: &Resource) -> bool {
+    match resource.group {
+        "" => matches!(
+            resource.name,
+            "namespaces"
+                | "persistentvolumeclaims"
+                | "persistentvolumes"
+                | "pods"
+                | "podtemplates"
+                | "resourcequotas"
+                | "serviceaccounts"
+                | "services"
+        ),
+        "resource.k8s.io" | "storage.k8s.io" => resource.name != "csistoragecapacities",
+        _ => false,
+    }
+}
+
+/// Whether pods outlive their owner unless its deletion says otherwise, as they did before there was a garbage collector.
+pub fn orphans_by_default(resource: &Resource) -> bool {
+    matches!((resource.group, resource.name), ("", "replicationcontrollers") | ("batch", "jobs"))
+}
+
+/// The part of the metadata that counts as desired state, because a controller passes it on or acts on it.
+pub(crate) fn desired_metadata(resource: &Resource) -> Option<&'static str> {
+    match (resource.group, resource.name) {
+        ("apps", "deployments") => Some("/metadata/annotations"),
+        ("discovery.k8s.io", _) => Some("/metadata/labels"),
+        _ => None,
+    }
+}
+
+/// Where a kind has the template of its pods; a pod is its own.
+pub(crate) fn pod_template(resource: &Resource) -> Option<&'static str> {
+    match (resource.group, resource.name) {
+        ("", "pods") => Some(""),
+        ("", "podtemplates") => Some("/template"),
+        ("batch", "cronjobs") => Some("/spec/jobTemplate/spec/template"),
+        ("apps", "controllerrevisions") => None,
+        ("apps" | "batch", _) | ("", "replicationcontrollers") => Some("/spec/template"),
+        _ => None,
+    }
+}
+
+/// Fields that say what others do in another way; Kubernetes settles them when it decodes an object.
+pub(crate) fn normalize(resource: &Resource, object: &mut Value) {
+    match (resource.group, resource.name) {
+        ("", "secrets") => secret::fold_string_data(object),
+        ("", "nodes") => node_networks(object),
+        ("", "pods") => pod::normalize(object),
+        ("", "namespaces") if !meta::name(object).is_empty() => {
+            object["metadata"]["labels"]["kubernetes.io/metadata.name"] = meta::name(object).into()
+        }
+        _ => {}
+    }
 }
 
 /// Changes a new object before defaults are applied.
@@ -103,15 +179,9 @@ pub(crate) fn on_create(resource: &Resource, object: &mut Value) {
                 finalizers.push("kubernetes".into());
             }
             object["spec"] = json!({"finalizers": finalizers});
-            let name = meta::name(object).to_owned();
-            object["metadata"]["labels"]["kubernetes.io/metadata.name"] = name.into();
         }
-        ("", "secrets") => secret::fold_string_data(object),
         ("", "services") => object["status"] = json!({"loadBalancer": {}}),
-        ("", "persistentvolumes") => {
-            let now = meta::field(object, "creationTimestamp");
-            object["status"] = json!({"phase": "Pending", "lastPhaseTransitionTime": now});
-        }
+        ("", "persistentvolumes") => object["status"] = json!({"phase": "Pending"}),
         ("", "persistentvolumeclaims") => {
             claim::settle_sources(object, true);
             object["status"] = json!({"phase": "Pending"});
@@ -141,17 +211,19 @@ pub(crate) fn take_part(part: Part, old: &Value, new: &mut Value) {
 /// Changes a new version of an object before defaults are applied.
 pub(crate) fn on_update(resource: &Resource, part: Part, old: &Value, new: &mut Value) {
     match (resource.group, resource.name, part) {
-        ("", "secrets", _) => secret::fold_string_data(new),
         ("", "services", Part::Main) => service::keep_allocated(old, new),
         ("", "namespaces", Part::Main) => {
             // Only the finalize subresource takes finalizers from a namespace's spec.
             if let (Some(map), Some(spec)) = (new.as_object_mut(), old.get("spec")) {
                 map.insert("spec".to_owned(), spec.clone());
             }
-            let name = meta::name(new).to_owned();
-            new["metadata"]["labels"]["kubernetes.io/metadata.name"] = name.into();
         }
         ("", "pods", Part::Main) => pod::keep_admitted(old, new),
+        ("", "pods", Part::Status) if meta::text(new, "/status/qosClass").is_empty() => {
+            if let Some(class) = meta::at(old, "/status/qosClass") {
+                new["status"]["qosClass"] = class.clone();
+            }
+        }
         ("", "persistentvolumeclaims", Part::Main) => claim::settle_sources(new, false),
         (CERTIFICATES, "certificatesigningrequests", part) => certificate::keep(part, old, new),
         _ => {}
@@ -162,8 +234,11 @@ pub(crate) fn on_update(resource: &Resource, part: Part, old: &Value, new: &mut 
 pub(crate) fn finish(resource: &Resource, object: &mut Value) {
     match (resource.group, resource.name) {
         ("", "services") => service::finish(object),
-        ("", "nodes") => node_networks(object),
-        (DEFINITIONS, "customresourcedefinitions") => custom::accept(object),
+        ("", "serviceaccounts") => {
+            let secrets = object.get_mut("secrets").and_then(Value::as_array_mut).into_iter().flatten();
+            secrets.filter_map(Value::as_object_mut).for_each(|secret| secret.retain(|field, _| field == "name"));
+        }
+        (DEFINITIONS, "customresourcedefinitions") => custom::complete(object),
         ("apps" | "batch" | "", _) => workload::finish(resource, object),
         _ => {}
     }
@@ -206,7 +281,56 @@ pub(crate) fn deletion_finalizer(resource: &Resource) -> Option<&'static str> {
 
 /// Changes an object that was just marked for deletion.
 pub(crate) fn on_mark(resource: &Resource, object: &mut Value) {
-    if (resource.group, resource.name) == ("", "namespaces") {
-        object["status"]["phase"] = "Terminating".into();
+    match (resource.group, resource.name) {
+        ("", "namespaces") => {
+            object["status"]["phase"] = "Terminating".into();
+            meta::unset(object, "deletionGracePeriodSeconds");
+        }
+        (DEFINITIONS, _) => {
+            let now = meta::field(object, "deletionTimestamp").to_owned();
+            let why = "CustomResourceDefinition marked for deletion; CustomResource deletion will begin soon";
+            meta::set_condition(object, ("Terminating", true), "InstanceDeletionPending", why, &now);
+        }
+        _ => {}
+    }
+}
+
+/// Notes when something changed, of the kinds whose writers needn't; `old` is null for a new object.
+pub fn stamp(resource: &Resource, old: &Value, new: &mut Value, now: &str) {
+    match (resource.group, resource.name) {
+        ("", "persistentvolumes") => {
+            let [was, is] = [old, new].map(|volume| volume["status"]["lastPhaseTransitionTime"].clone());
+            if is.is_null() || is == was {
+                new["status"]["lastPhaseTransitionTime"] =
+                    if old["status"]["phase"] == new["status"]["phase"] { was } else { now.into() };
+            }
+        }
+        ("resource.k8s.io", "resourceslices" | "devicetaintrules") => stamp_taints(&mut new["spec"], now),
+        (CERTIFICATES, "certificatesigningrequests") => {
+            for condition in new
+                .pointer_mut("/status/conditions")
+                .and_then(Value::as_array_mut)
+                .into_iter()
+                .flatten()
+                .filter_map(Value::as_object_mut)
+            {
+                for field in ["lastUpdateTime", "lastTransitionTime"] {
+                    condition.entry(field).or_insert_with(|| now.into());
+                }
+            }
+        }
+        _ => {}
+    }
+}
+
+/// How long a device's taint is tolerated counts from when it was added.
+fn stamp_taints(within: &mut Value, now: &str) {
+    match within {
+        Value::Object(taint) if taint.get("effect").is_some_and(Value::is_string) => {
+            taint.entry("timeAdded").or_insert_with(|| now.into());
+        }
+        Value::Object(map) => map.values_mut().for_each(|inner| stamp_taints(inner, now)),
+        Value::Array(list) => list.iter_mut().for_each(|inner| stamp_taints(inner, now)),
+        _ => {}
     }
 }

@@ -10,13 +10,15 @@
 //!   L4  An object with finalizers is not removed.
 //! Source: apiserver `registry/rest` BeforeCreate, BeforeUpdate, BeforeDelete.
 
+use std::collections::HashSet;
+
 use api::resources::Resource;
-use api::status::Status;
+use api::status::{Cause, Status};
 use serde_json::{Map, Value};
 
-use crate::kinds;
 use crate::meta;
 use crate::options::{DeleteOptions, Propagation};
+use crate::{kinds, storage_form};
 
 /// What the world outside adds to a request.
 #[derive(Debug, Clone)]
@@ -44,6 +46,8 @@ pub enum Part {
     EphemeralContainers,
     /// What a pod's containers may use.
     Resize,
+    /// What keeps a namespace.
+    Finalize,
 }
 
 impl Part {
@@ -53,9 +57,31 @@ impl Part {
     }
 }
 
-/// The resource as error messages name it.
-fn qualified(resource: &Resource) -> (&str, &str) {
-    (resource.group, resource.name)
+/// Gives an object its defaults, and the fields that only repeat others. So its author is taken to have written it, and so
+/// admission sees it.
+pub fn default(resource: &Resource, object: &mut Value) {
+    kinds::normalize(resource, object);
+    if let Some(stored) = storage_form::judged_as(resource) {
+        storage_form::convert(resource, stored, object);
+        storage_form::convert(stored, resource, object);
+    } else if let Some(ty) = resource.ty {
+        api::defaults::apply(ty, object);
+    }
+}
+
+/// Leaves one of the owners that an object names twice; returns what its author is warned of.
+pub fn drop_repeated_owners(object: &mut Value) -> Option<String> {
+    let owners =
+        object.get_mut("metadata")?.get_mut("ownerReferences")?.as_array_mut().filter(|owners| owners.len() > 1)?;
+    let (mut seen, mut repeated) = (HashSet::new(), Vec::new());
+    owners.retain(|owner| {
+        let is_new = seen.insert(owner.clone());
+        repeated.extend((!is_new).then(|| meta::text(owner, "/uid").to_owned()));
+        is_new
+    });
+    const TOLD: &str = ".metadata.ownerReferences contains duplicate entries; API server dedups owner references in 1.20+, \
+        and may reject such requests as early as 1.24; please fix your requests; duplicate UID(s) observed";
+    (!repeated.is_empty()).then(|| format!("{TOLD}: {}", repeated.join(", ")))
 }
 
 /// Makes a received object ready to be stored for the first time.
@@ -68,37 +94,40 @@ fn qualified(resource: &Resource) -> (&str, &str) {
 pub fn prepare_create(resource: &Resource, namespace: &str, moment: &Moment, object: &mut Value) -> Result<(), Status> {
     set_namespace(resource, namespace, object)?;
     if !meta::resource_version(object).is_empty() {
-        return Err(Status::bad_request("resourceVersion should not be set on objects to be created"));
+        return Err(Status::untyped("resourceVersion should not be set on objects to be created"));
     }
     generate_name(object, &moment.random);
-    for field in ["deletionTimestamp", "deletionGracePeriodSeconds", "selfLink", "managedFields", "generation"] {
+    for field in ["deletionTimestamp", "deletionGracePeriodSeconds", "selfLink", "managedFields"] {
         meta::unset(object, field);
     }
     meta::set(object, "uid", moment.uid.as_str());
     meta::set(object, "creationTimestamp", moment.now.as_str());
     drop_empty_lists(object);
     kinds::on_create(resource, object);
-    if let Some(ty) = resource.ty {
-        api::defaults::apply(ty, object);
-    }
+    default(resource, object);
     if kinds::has_generation(resource) {
         meta::set(object, "generation", 1);
     }
     kinds::finish(resource, object);
     kinds::count(resource, None, object);
+    kinds::stamp(resource, &Value::Null, object, &moment.now);
     kinds::created(resource, object)
 }
 
-fn set_namespace(resource: &Resource, namespace: &str, object: &mut Value) -> Result<(), Status> {
+/// Puts an object into the namespace of its request.
+///
+/// # Errors
+/// 400 if it names another.
+pub fn set_namespace(resource: &Resource, namespace: &str, object: &mut Value) -> Result<(), Status> {
     if !resource.namespaced {
         meta::unset(object, "namespace");
         return Ok(());
     }
     let own = meta::namespace(object);
     if !own.is_empty() && own != namespace {
-        return Err(Status::bad_request(format!(
-            "the namespace of the provided object does not match the namespace sent on the request: {own:?} and {namespace:?}"
-        )));
+        return Err(Status::bad_request(
+            "the namespace of the provided object does not match the namespace sent on the request",
+        ));
     }
     meta::set(object, "namespace", namespace);
     Ok(())
@@ -138,7 +167,7 @@ fn drop_empty_lists(object: &mut Value) {
 /// 409 if the writer saw another version, 422 for invalid content or a change of
 /// what can't change.
 pub fn prepare_update(resource: &Resource, part: Part, old: &Value, new: &mut Value) -> Result<(), Status> {
-    let (group, plural) = qualified(resource);
+    let (group, plural) = (resource.group, resource.name);
     let seen = meta::resource_version(new);
     if !seen.is_empty() && seen != "0" && seen != meta::resource_version(old) {
         return Err(Status::conflict(group, plural, meta::name(old), OUTDATED));
@@ -151,26 +180,51 @@ pub fn prepare_update(resource: &Resource, part: Part, old: &Value, new: &mut Va
         );
         return Err(Status::conflict(group, plural, meta::name(old), &why));
     }
+    if part == Part::Main && !meta::is_deleting(old) {
+        check_kept(resource, &["deletionTimestamp", "deletionGracePeriodSeconds"], old, new)?;
+    }
+    keep_other_parts(resource, part, old, new);
+    kinds::on_update(resource, part, old, new);
+    default(resource, new);
+    kinds::finish(resource, new);
+    if part == Part::Main {
+        kinds::count(resource, Some(old), new);
+    }
+    if part.is_desired() && kinds::counts_updates(resource) {
+        bump_generation(resource, old, new);
+    }
+    kinds::changed(resource, part, old, new)
+}
+
+/// Refuses other values for fields of the metadata that only the server sets.
+///
+/// # Errors
+/// 422.
+pub fn check_kept(resource: &Resource, fields: &[&str], old: &Value, new: &Value) -> Result<(), Status> {
+    let fault = |field: &&str| {
+        let other = new["metadata"]
+            .get(field)
+            .filter(|value| !value.is_null() && *value != "" && **value != old["metadata"][field])?;
+        Some(Cause::worded(format!("metadata.{field}"), format!("Invalid value: {other}: field is immutable")))
+    };
+    let causes: Vec<Cause> = fields.iter().filter_map(fault).collect();
+    if causes.is_empty() {
+        Ok(())
+    } else {
+        Err(Status::invalid(resource.group, resource.kind, meta::name(old), causes))
+    }
+}
+
+/// Takes from the stored object all that a write to this part can't change.
+pub fn keep_other_parts(resource: &Resource, part: Part, old: &Value, new: &mut Value) {
     keep_identity(resource, old, new);
     drop_empty_lists(new);
     match part {
         Part::Status | Part::Approval => take_only_status(resource, old, new),
         Part::EphemeralContainers | Part::Resize => kinds::take_part(part, old, new),
-        Part::Main if kinds::has_status(resource) => keep_field(old, new, "status"),
-        Part::Main => {}
+        Part::Main | Part::Finalize if kinds::has_status(resource) => keep_field(old, new, "status"),
+        Part::Main | Part::Finalize => {}
     }
-    kinds::on_update(resource, part, old, new);
-    if let Some(ty) = resource.ty {
-        api::defaults::apply(ty, new);
-    }
-    kinds::finish(resource, new);
-    if part == Part::Main {
-        kinds::count(resource, Some(old), new);
-    }
-    if part.is_desired() && kinds::has_generation(resource) {
-        bump_generation(old, new, kinds::has_status(resource));
-    }
-    kinds::changed(resource, part, old, new)
 }
 
 const OUTDATED: &str = "the object has been modified; please apply your changes to the latest version and try again";
@@ -224,15 +278,16 @@ fn reset(old: &Map<String, Value>, new: &mut Map<String, Value>, is_reset: impl 
 }
 
 /// L3: everything but metadata, and status if that is written apart, is desired state.
-fn bump_generation(old: &Value, new: &mut Value, has_status: bool) {
+fn bump_generation(resource: &Resource, old: &Value, new: &mut Value) {
+    let has_status = kinds::has_status(resource);
     let is_apart = |name: &str| matches!(name, "metadata" | "kind" | "apiVersion") || (has_status && name == "status");
     let changed = {
         let mut names = [old, &*new].into_iter().filter_map(Value::as_object).flat_map(Map::keys);
         names.any(|name| !is_apart(name) && old.get(name) != new.get(name))
     };
-    let generation = meta::metadata(old).and_then(|m| m.get("generation")).and_then(Value::as_i64).unwrap_or(1);
-    let bump = i64::from(changed);
-    meta::set(new, "generation", generation + bump);
+    if changed || kinds::desired_metadata(resource).is_some_and(|path| meta::at(old, path) != meta::at(new, path)) {
+        meta::set(new, "generation", old["metadata"]["generation"].as_i64().unwrap_or(0).saturating_add(1));
+    }
 }
 
 /// Whether two versions differ in more than their resourceVersion: a write that changes nothing isn't made.
@@ -275,7 +330,9 @@ pub fn decide_delete(
     check_preconditions(resource, options, object)?;
     let mut marked = object.clone();
     let wanted = add_finalizer(resource, options, &mut marked);
-    if let Some(own) = kinds::deletion_finalizer(resource).filter(|_| !meta::is_deleting(object)) {
+    if let Some(own) = kinds::deletion_finalizer(resource)
+        .filter(|own| !meta::is_deleting(object) && !meta::finalizers(object).contains(own))
+    {
         let mut all: Vec<String> = meta::finalizers(&marked).into_iter().map(str::to_owned).collect();
         all.push(own.to_owned());
         meta::set(&mut marked, "finalizers", all);
@@ -307,16 +364,17 @@ pub fn decide_delete(
 /// # Errors
 /// 409 if a precondition doesn't hold.
 pub fn check_preconditions(resource: &Resource, options: &DeleteOptions, object: &Value) -> Result<(), Status> {
-    let (group, plural) = qualified(resource);
-    let check = |what: &str, wanted: &Option<String>, have: &str| match wanted {
+    let check = |what: &str, wanted: &Option<String>, have: &str, since: &str| match wanted {
         Some(wanted) if wanted != have => {
-            let why = format!("Precondition failed: {what} in precondition: {wanted}, {what} in object meta: {have}");
-            Err(Status::conflict(group, plural, meta::name(object), &why))
+            let why = format!(
+                "the {what} in the precondition ({wanted}) does not match the {what} in record ({have}). The object might have been {since}"
+            );
+            Err(Status::conflict(resource.group, resource.kind, meta::name(object), &why))
         }
         _ => Ok(()),
     };
-    check("UID", &options.uid, meta::uid(object))?;
-    check("ResourceVersion", &options.resource_version, meta::resource_version(object))
+    check("UID", &options.uid, meta::uid(object), "deleted and then recreated")?;
+    check("ResourceVersion", &options.resource_version, meta::resource_version(object), "modified")
 }
 
 /// Finalizers that a propagation policy asks for; the garbage collector removes them.
@@ -331,7 +389,7 @@ fn add_finalizer(resource: &Resource, options: &DeleteOptions, object: &mut Valu
             match kept {
                 Some("orphan") => Some("orphan"),
                 Some(_) => Some("foregroundDeletion"),
-                None => None,
+                None => (kinds::orphans_by_default(resource) && !meta::is_deleting(object)).then_some("orphan"),
             }
         }
     };
@@ -353,12 +411,18 @@ fn add_finalizer(resource: &Resource, options: &DeleteOptions, object: &mut Valu
     true
 }
 
-fn set_deletion(object: &mut Value, moment: &Moment, grace: i64) {
-    let at = jiff::Timestamp::from_second(moment.unix.saturating_add(grace)).unwrap_or(jiff::Timestamp::MAX);
+/// Marks an object as deleted after so many seconds, counted from when that was first asked for (L2).
+pub fn set_deletion(object: &mut Value, moment: &Moment, grace: i64) {
+    let marked = api::time::parse(meta::field(object, "deletionTimestamp")).ok();
+    let asked =
+        marked.map_or(moment.unix, |(at, _)| at.saturating_sub(meta::deletion_grace(object).unwrap_or(0)).max(0));
+    let at = jiff::Timestamp::from_second(asked.saturating_add(grace)).unwrap_or(jiff::Timestamp::MAX);
     meta::set(object, "deletionTimestamp", at.strftime("%Y-%m-%dT%H:%M:%SZ").to_string());
     meta::set(object, "deletionGracePeriodSeconds", grace);
-    if let Some(generation) = meta::metadata(object).and_then(|m| m.get("generation")).and_then(Value::as_i64) {
-        meta::set(object, "generation", generation + 1);
+    if let Some(generation) = meta::metadata(object).and_then(|m| m.get("generation")).and_then(Value::as_i64)
+        && marked.is_none()
+    {
+        meta::set(object, "generation", generation.saturating_add(1));
     }
 }
 

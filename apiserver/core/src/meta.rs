@@ -1,6 +1,6 @@
 //! Reading and writing `metadata` of an object tree.
 
-use serde_json::{Map, Value};
+use serde_json::{Map, Value, json};
 
 /// The `metadata` map, if the object has one.
 pub fn metadata(object: &Value) -> Option<&Map<String, Value>> {
@@ -99,4 +99,53 @@ pub fn string_map<'a>(object: &'a Value, path: &str) -> impl Iterator<Item = (&'
         .into_iter()
         .flatten()
         .filter_map(|(k, v)| Some((k.as_str(), v.as_str()?)))
+}
+
+/// Whether a condition of an object's status is true.
+pub fn has_condition(object: &Value, ty: &str) -> bool {
+    items(object, "/status/conditions").iter().any(|condition| condition["type"] == ty && condition["status"] == "True")
+}
+
+/// Says whether a condition holds. Its time is `now` if that is news.
+pub fn set_condition(object: &mut Value, (ty, holds): (&str, bool), reason: &str, message: &str, now: &str) {
+    let (mut all, status) = (items(object, "/status/conditions").to_vec(), if holds { "True" } else { "False" });
+    let known = all.iter().position(|condition| condition["type"] == ty);
+    let since = known
+        .map(|at| &all[at])
+        .filter(|known| known["status"] == status)
+        .and_then(|known| known["lastTransitionTime"].as_str())
+        .unwrap_or(now);
+    let condition =
+        json!({"type": ty, "status": status, "lastTransitionTime": since, "reason": reason, "message": message});
+    match known {
+        Some(at) => all[at] = condition,
+        None => all.push(condition),
+    }
+    object["status"]["conditions"] = all.into();
+}
+
+/// Takes out the value at a path of [`at`].
+pub fn take(object: &mut Value, path: &str) -> Option<Value> {
+    let (parent, name) = path.rsplit_once('/')?;
+    parent.split('/').skip(1).try_fold(object, |value, name| value.get_mut(name))?.as_object_mut()?.remove(name)
+}
+
+/// Puts a value at a path of [`at`]; what is on the way becomes a map if it is none.
+pub fn put(object: &mut Value, path: &str, value: Value) {
+    let mut place = object;
+    for name in path.split('/').skip(1) {
+        if !place.is_object() {
+            *place = Value::Null;
+        }
+        place = &mut place[name];
+    }
+    *place = value;
+}
+
+/// What admission calls an object: before its name is generated, by how that begins.
+pub fn called(object: &Value) -> &str {
+    match name(object) {
+        "" => field(object, "generateName"),
+        name => name,
+    }
 }

@@ -4,6 +4,8 @@
 //! (`application/json;as=Table;v=v1;g=meta.k8s.io`); the first clause that
 //! can be met wins. Source: apiserver `pkg/endpoints/handlers/negotiation`.
 
+use api::resources::Resource;
+
 /// How bytes on the wire are encoded.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Encoding {
@@ -83,10 +85,27 @@ pub(crate) fn clauses(accept: &str) -> Vec<Clause<'_>> {
 /// `accept` is the header, empty if absent. Returns `None` if nothing it asks
 /// for can be given (406).
 pub fn form(accept: &str) -> Option<Form> {
+    first_form(accept, |_, _| true)
+}
+
+/// As [`form`], among those that a resource has for a verb. Only built-in kinds have protobuf, and no stream is YAML.
+pub fn form_of(accept: &str, resource: &Resource, verb: &str) -> Option<Form> {
+    let is_list = matches!(verb, "list" | "deletecollection");
+    first_form(accept, |clause, form| match (form.encoding, form.shape) {
+        (Encoding::Yaml, _) if verb == "watch" => false,
+        (Encoding::Protobuf, Shape::Object) => resource.ty.is_some(),
+        (_, Shape::PartialMetadata(_)) => {
+            verb.starts_with("delete") || (clause.param("as") == Some("PartialObjectMetadataList")) == is_list
+        }
+        _ => true,
+    })
+}
+
+fn first_form(accept: &str, exists: impl Fn(&Clause<'_>, Form) -> bool) -> Option<Form> {
     if accept.trim().is_empty() {
         return Some(Form { encoding: Encoding::Json, shape: Shape::Object });
     }
-    clauses(accept).iter().find_map(clause_form)
+    clauses(accept).iter().find_map(|clause| clause_form(clause).filter(|form| exists(clause, *form)))
 }
 
 fn clause_form(clause: &Clause<'_>) -> Option<Form> {
@@ -104,7 +123,7 @@ fn clause_form(clause: &Clause<'_>) -> Option<Form> {
     let shape = match clause.param("as") {
         None | Some("") => Shape::Object,
         Some(_) if clause.param("g") != Some("meta.k8s.io") => return None,
-        // Tables are JSON only: kubectl never asks for another encoding.
+        // A Table has no protobuf form in Kubernetes either: its cells have no type.
         Some("Table") if encoding != Encoding::Protobuf => Shape::Table(version?),
         Some("PartialObjectMetadata" | "PartialObjectMetadataList") => Shape::PartialMetadata(version?),
         Some(_) => return None,

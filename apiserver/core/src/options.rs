@@ -2,9 +2,10 @@
 //!
 //! Source: `meta/v1` ListOptions, DeleteOptions, CreateOptions.
 
+use api::decode::Validation;
 use api::resources::Resource;
 use api::selector::{fields, labels};
-use api::status::Status;
+use api::status::{Cause, Status};
 use serde_json::{Value, json};
 
 use crate::meta;
@@ -74,21 +75,11 @@ pub struct ListOptions {
     pub bookmarks: bool,
     /// Seconds after which a watch ends.
     pub timeout_seconds: Option<u64>,
-    /// Whether a watch begins with the state as ADDED events and a marked bookmark.
-    pub initial_events: bool,
+    /// Whether a watch begins with the state as ADDED events and a marked bookmark; `None` if that isn't said.
+    pub initial_events: Option<bool>,
 }
 
 impl ListOptions {
-    /// Whether all objects are asked for, at once and as they are now.
-    pub fn is_everything(&self) -> bool {
-        self.limit == 0
-            && self.continue_token.is_none()
-            && self.version_match.is_none()
-            && self.resource_version.is_none_or(|version| version == 0)
-            && self.labels.is_everything()
-            && self.fields.is_everything()
-    }
-
     /// Reads the options of a list or watch.
     ///
     /// # Errors
@@ -106,7 +97,7 @@ impl ListOptions {
             Some("NotOlderThan") => Some(VersionMatch::NotOlderThan),
             Some(other) => {
                 return Err(invalid_match(&format!(
-                    "Unsupported value: {other:?}: supported values: \"Exact\", \"NotOlderThan\""
+                    "Unsupported value: {other:?}: supported values: \"Exact\", \"NotOlderThan\", \"\""
                 )));
             }
         };
@@ -114,7 +105,7 @@ impl ListOptions {
             let why = "sendInitialEvents: Forbidden: sendInitialEvents is forbidden for list";
             return Err(Status::invalid_options("ListOptions", why));
         }
-        let initial_events = watch && query.flag("sendInitialEvents");
+        let initial_events = query.get("sendInitialEvents").map(|_| query.flag("sendInitialEvents"));
         let options = Self {
             labels,
             fields,
@@ -133,17 +124,20 @@ impl ListOptions {
     /// Combinations that Kubernetes refuses. Source: apimachinery `ValidateListOptions`.
     fn check(&self, watch: bool) -> Result<(), Status> {
         if watch {
-            if self.initial_events && self.version_match != Some(VersionMatch::NotOlderThan) {
+            if self.initial_events.is_some() && self.version_match != Some(VersionMatch::NotOlderThan) {
                 return Err(invalid_match(
                     "Forbidden: sendInitialEvents requires setting resourceVersionMatch to NotOlderThan",
                 ));
             }
-            if !self.initial_events && self.version_match.is_some() {
+            if self.initial_events.is_none() && self.version_match.is_some() {
                 return Err(invalid_match(
                     "Forbidden: resourceVersionMatch is forbidden for watch unless sendInitialEvents is provided",
                 ));
             }
             return Ok(());
+        }
+        if self.continue_token.is_some() && self.version_match.is_none() && self.resource_version > Some(0) {
+            return Err(Status::bad_request("specifying resource version is not allowed when using continue"));
         }
         let Some(version_match) = self.version_match else { return Ok(()) };
         if self.continue_token.is_some() {
@@ -179,22 +173,80 @@ pub fn parse_version(text: &str) -> Result<i64, Status> {
 }
 
 /// Whether a write is only tried. Kubernetes knows one value, `All`.
-///
-/// # Errors
-/// 422 for any other value.
-pub fn dry_run(query: &Query) -> Result<bool, Status> {
-    let mut dry = false;
-    for value in query.all("dryRun") {
-        match value {
-            "All" => dry = true,
-            "" => {}
-            other => {
-                let why = format!("dryRun: Unsupported value: {other:?}: supported values: \"All\"");
-                return Err(Status::invalid_options("CreateOptions", &why));
+fn dry_run<'a>(kind: &str, values: impl Iterator<Item = &'a str>) -> Result<bool, Status> {
+    let values: Vec<&str> = values.collect();
+    if values.iter().any(|value| *value != "All") {
+        return Err(Status::invalid_options(
+            kind,
+            &format!("dryRun: Unsupported value: {values:?}: supported values: \"All\""),
+        ));
+    }
+    Ok(!values.is_empty())
+}
+
+/// Longest name of a field manager, in bytes.
+pub const MANAGER_BYTES_MAX: usize = 128;
+
+/// Options of a creation, an update or a patch.
+#[derive(Debug, Clone, Copy)]
+pub struct WriteOptions<'a> {
+    /// Only try.
+    pub dry_run: bool,
+    /// What becomes of unknown and duplicate fields.
+    pub validation: Validation,
+    /// Who writes, if that is said.
+    pub manager: Option<&'a str>,
+}
+
+impl<'a> WriteOptions<'a> {
+    /// Reads those of a request with this HTTP method.
+    ///
+    /// # Errors
+    /// 422 for values that can't be understood.
+    pub fn parse(method: &str, query: &'a Query) -> Result<Self, Status> {
+        let kind = match method {
+            "PUT" => "UpdateOptions",
+            "PATCH" => "PatchOptions",
+            _ => "CreateOptions",
+        };
+        let refuse = |why: String| Err(Status::invalid_options(kind, &why));
+        let validation = match query.filled("fieldValidation") {
+            None | Some("Warn") => Validation::Warn,
+            Some("Ignore") => Validation::Ignore,
+            Some("Strict") => Validation::Strict,
+            Some(other) => {
+                return refuse(format!(
+                    r#"fieldValidation: Unsupported value: {other:?}: supported values: "", "Ignore", "Strict", "Warn""#
+                ));
             }
+        };
+        match query.filled("fieldManager") {
+            Some(name) if name.len() > MANAGER_BYTES_MAX => {
+                refuse(format!("fieldManager: Too long: may not be more than {MANAGER_BYTES_MAX} bytes"))
+            }
+            Some(name) if name.contains(char::is_control) => {
+                refuse(format!("fieldManager: Invalid value: {name:?}: should only contain printable characters"))
+            }
+            manager => Ok(Self { dry_run: dry_run(kind, query.all("dryRun"))?, validation, manager }),
         }
     }
-    Ok(dry)
+}
+
+/// Refuses bounds of a container's log that leave nothing of it.
+///
+/// # Errors
+/// 400 or 422.
+pub fn check_log(pod: &str, query: &Query) -> Result<(), Status> {
+    let mut causes = Vec::new();
+    for (name, least, how) in [
+        ("tailLines", 0, "greater than or equal to"),
+        ("limitBytes", 1, "greater than"),
+        ("sinceSeconds", 1, "greater than"),
+    ] {
+        let wrong = query.number(name)?.filter(|number| *number < least);
+        causes.extend(wrong.map(|number| Cause::worded(name, format!("Invalid value: {number}: must be {how} 0"))));
+    }
+    if causes.is_empty() { Ok(()) } else { Err(Status::invalid("", "PodLogOptions", pod, causes)) }
 }
 
 /// What happens to dependents of a deleted object.
@@ -232,6 +284,7 @@ impl DeleteOptions {
         let body_text = |pointer: &str| body.and_then(|b| meta::at(b, pointer)).and_then(Value::as_str);
         let policy = body_text("/propagationPolicy").or_else(|| query.filled("propagationPolicy"));
         let orphan = body.and_then(|b| b.get("orphanDependents")).and_then(Value::as_bool);
+        let orphan = orphan.or_else(|| query.get("orphanDependents").map(|_| query.flag("orphanDependents")));
         if let (Some(policy), Some(_)) = (policy, orphan) {
             let why = format!(
                 "propagationPolicy: Invalid value: {policy:?}: orphanDependents and deletionPropagation cannot be both set"
@@ -250,8 +303,7 @@ impl DeleteOptions {
                 return Err(Status::invalid_options("DeleteOptions", &why));
             }
         };
-        let body_dry =
-            body.and_then(|b| b.get("dryRun")).and_then(Value::as_array).is_some_and(|d| d.iter().any(|v| v == "All"));
+        let body_dry = body.into_iter().flat_map(|body| meta::items(body, "/dryRun")).filter_map(Value::as_str);
         let grace = match body.and_then(|b| b.get("gracePeriodSeconds")).and_then(Value::as_i64) {
             Some(grace) => Some(grace),
             None => query.number("gracePeriodSeconds")?,
@@ -262,7 +314,7 @@ impl DeleteOptions {
             propagation,
             uid: body_text("/preconditions/uid").map(str::to_owned),
             resource_version: body_text("/preconditions/resourceVersion").map(str::to_owned),
-            dry_run: body_dry || dry_run(query)?,
+            dry_run: dry_run("DeleteOptions", body_dry.chain(query.all("dryRun")))?,
         })
     }
 }

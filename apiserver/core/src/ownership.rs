@@ -173,11 +173,15 @@ pub fn apply(
     writer: Writer<'_>,
     force: bool,
 ) -> Result<Value, Conflicts> {
-    let before = managers.get(writer.manager).map(|owned| owned.set.clone()).unwrap_or_default();
     let wanted = compare::fields(schema, applied).without_identity();
-    let mut after = managers.clone();
+    // Who applies is the same in every version.
+    let same = |manager: Manager| {
+        let now = Manager { api_version: writer.manager.api_version.clone(), ..manager.clone() };
+        if now == *writer.manager { now } else { manager }
+    };
+    let mut after: Managers = managers.iter().map(|(manager, owned)| (same(manager.clone()), owned.clone())).collect();
     let owned = after.entry(writer.manager.clone()).or_default();
-    owned.set = wanted;
+    let before = std::mem::replace(&mut owned.set, wanted);
     let mut merged = live.clone();
     merge::into(schema, &mut merged, applied);
     prune(schema, &mut merged, &after, &before);

@@ -1,13 +1,17 @@
 //! Answers: objects and lists in the form that was negotiated.
 
+mod list;
+
 use api::resources::Resource;
 use api::status::Status;
-use bytes::Bytes;
+use bytes::{Bytes, BytesMut};
 use serde_json::{Map, Value, json};
 
-use crate::meta;
 use crate::negotiate::{Encoding, Form, Shape};
 use crate::table::{self, Include};
+use crate::{meta, stored};
+
+pub use list::List;
 
 /// An answer's bytes and what they are.
 #[derive(Debug, Clone)]
@@ -59,27 +63,9 @@ fn table_document(resource: &Resource, version: &str, metadata: Value, rows: Vec
         "columnDefinitions": table::column_definitions(resource), "rows": rows})
 }
 
-/// The tree that is served for a list.
-pub fn shaped_list(resource: &Resource, view: View, metadata: Value, objects: Vec<Value>) -> Value {
-    match view.form.shape {
-        Shape::Object => {
-            json!({"kind": list_kind(resource), "apiVersion": resource.api_version(), "metadata": metadata, "items": objects})
-        }
-        Shape::PartialMetadata(version) => {
-            let items: Vec<Value> = objects.iter().map(|o| table::partial(o, version)).collect();
-            json!({"kind": "PartialObjectMetadataList", "apiVersion": format!("meta.k8s.io/{version}"),
-                "metadata": metadata, "items": items})
-        }
-        Shape::Table(version) => {
-            let rows = objects.iter().map(|o| table::row(resource, o, view.now, view.include, version)).collect();
-            table_document(resource, version, metadata, rows)
-        }
-    }
-}
-
 /// The kind of a list of the resource.
-pub fn list_kind(resource: &Resource) -> String {
-    format!("{}List", resource.kind)
+fn list_kind(resource: &Resource) -> String {
+    resource.custom.as_ref().map_or_else(|| format!("{}List", resource.kind), |custom| custom.list_kind.to_owned())
 }
 
 /// Metadata of a list.
@@ -93,6 +79,21 @@ pub fn list_metadata(revision: i64, continue_token: Option<String>, remaining: O
         metadata.insert("remainingItemCount".into(), remaining.into());
     }
     metadata.into()
+}
+
+/// An object that is stored as it is served, encoded without a tree; `None` if its form needs one.
+pub fn straight(resource: &Resource, form: Form, bytes: &[u8], revision: i64) -> Option<Bytes> {
+    if form.shape != Shape::Object || form.encoding == Encoding::Yaml {
+        return None;
+    }
+    let mut served = BytesMut::new();
+    stored::write_served(bytes, revision, &mut served);
+    if form.encoding == Encoding::Json {
+        return Some(served.freeze());
+    }
+    let mut message = Vec::with_capacity(served.len());
+    api::protobuf::transcode(resource.ty?, &served, &mut message).ok()?;
+    Some(api::protobuf::encode_envelope(&resource.api_version(), resource.kind, &message).into())
 }
 
 /// Encodes a tree.

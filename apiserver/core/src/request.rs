@@ -4,6 +4,8 @@
 //! with one irregularity: `/api/v1/namespaces/NAME[/SUB]` names a namespace itself.
 //! Source: apiserver `pkg/endpoints/request/requestinfo.go`.
 
+use crate::options::Query;
+
 /// A path that names API resources. Strings are percent-decoded by the caller.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ResourcePath {
@@ -21,6 +23,27 @@ pub struct ResourcePath {
     pub subresource: Option<String>,
     /// What follows `proxy/`: the path to ask there. Empty for all else.
     pub rest: String,
+    /// Whether it begins with `watch/`, the older way to ask for one.
+    pub is_watch: bool,
+}
+
+impl ResourcePath {
+    /// The verb of a request for it, as discovery, authorization and metrics call it.
+    pub fn verb(&self, method: &str, query: &Query) -> &'static str {
+        match (method, self.name.is_some()) {
+            ("GET", _) if self.is_watch => "watch",
+            _ if self.is_watch => "unknown",
+            ("GET" | "HEAD", true) => "get",
+            ("GET" | "HEAD", false) if query.flag("watch") => "watch",
+            ("GET" | "HEAD", false) => "list",
+            ("POST", _) => "create",
+            ("PUT", true) => "update",
+            ("PATCH", true) => "patch",
+            ("DELETE", true) => "delete",
+            ("DELETE", false) => "deletecollection",
+            _ => "unknown",
+        }
+    }
 }
 
 /// Subresources that stand directly under `/namespaces/NAME`.
@@ -42,6 +65,8 @@ pub fn parse(path: &str) -> Option<ResourcePath> {
         }
         _ => return None,
     };
+    let is_watch = parts[0] == "watch" && parts.len() > 1;
+    parts.drain(..usize::from(is_watch));
     let mut namespace = None;
     if parts[0] == "namespaces" && parts.len() >= 3 && !NAMESPACE_SUBRESOURCES.contains(&parts[2]) {
         namespace = Some(parts[1].to_owned());
@@ -55,7 +80,7 @@ pub fn parse(path: &str) -> Option<ResourcePath> {
         parts.pop();
     }
     let is_nameless = version.is_empty() || namespace.as_deref() == Some("") || parts.contains(&"");
-    if is_nameless || !(1..=3).contains(&parts.len()) {
+    if is_nameless || !(1..=3 - usize::from(is_watch)).contains(&parts.len()) {
         return None;
     }
     Some(ResourcePath {
@@ -66,6 +91,7 @@ pub fn parse(path: &str) -> Option<ResourcePath> {
         name: parts.get(1).map(|s| (*s).to_owned()),
         subresource: parts.get(2).map(|s| (*s).to_owned()),
         rest,
+        is_watch,
     })
 }
 

@@ -3,10 +3,10 @@
 //! A resource served in several versions is stored in one, the preferred. Core
 //! events and `events.k8s.io` events are the same objects, stored as core events.
 
-use api::resources::{self, Resource};
-use serde_json::Value;
+mod autoscaler;
 
-use crate::meta;
+use api::resources::{self, Resource};
+use serde_json::{Map, Value};
 
 /// The resource in the version it is stored in.
 pub fn storage_resource(resource: &'static Resource) -> &'static Resource {
@@ -60,20 +60,21 @@ pub fn convert(from: &Resource, to: &Resource, object: &mut Value) {
     if let Some(map) = object.as_object_mut() {
         map.insert("apiVersion".to_owned(), to.api_version().into());
     }
+    let Some(ty) = to.ty else { return };
     match (from.name, from.group, from.version, to.version) {
         ("events", "", _, _) => rename(object, EVENT_FIELDS.iter().copied()),
         ("events", _, _, _) => {
             rename(object, EVENT_FIELDS.iter().map(|(core, new)| (*new, *core)));
-            default_event(object);
         }
-        ("horizontalpodautoscalers", _, "v1", "v2") => autoscaler_to_v2(object),
-        ("horizontalpodautoscalers", _, "v2", "v1") => autoscaler_to_v1(object),
+        ("horizontalpodautoscalers", _, "v1", "v2") => autoscaler::to_v2(object),
+        ("horizontalpodautoscalers", _, "v2", "v1") => autoscaler::to_v1(object),
+        (_, "resource.k8s.io", "v1beta1", _) => devices(object, true),
+        (_, "resource.k8s.io", _, "v1beta1") => devices(object, false),
         _ => {}
     }
-    if let Some(ty) = to.ty {
-        // Ignore mode prunes unknown fields and refuses nothing but wrong types, which were checked before.
-        let _ = api::decode::check(ty, object, api::decode::Validation::Ignore);
-    }
+    // Ignore mode prunes unknown fields and refuses nothing but wrong types, which were checked before.
+    let _ = api::decode::check(ty, object, api::decode::Validation::Ignore);
+    api::defaults::apply(ty, object);
 }
 
 fn rename<'a>(object: &mut Value, pairs: impl Iterator<Item = (&'a str, &'a str)>) {
@@ -85,44 +86,47 @@ fn rename<'a>(object: &mut Value, pairs: impl Iterator<Item = (&'a str, &'a str)
     }
 }
 
-/// Core events require what the newer API leaves optional.
-fn default_event(object: &mut Value) {
-    if object.get("involvedObject").is_none() {
-        object["involvedObject"] = Value::Object(serde_json::Map::new());
-    }
-    let _ = meta::metadata_mut(object);
-}
-
-/// Source: `pkg/apis/autoscaling/v1/conversion.go`.
-fn autoscaler_to_v2(object: &mut Value) {
-    let target = take(object, "/spec", "targetCPUUtilizationPercentage");
-    if let Some(target) = target {
-        object["spec"]["metrics"] = serde_json::json!([{"type": "Resource", "resource":
-            {"name": "cpu", "target": {"type": "Utilization", "averageUtilization": target}}}]);
-    }
-    let current = take(object, "/status", "currentCPUUtilizationPercentage");
-    if let Some(current) = current {
-        object["status"]["currentMetrics"] = serde_json::json!([{"type": "Resource", "resource":
-            {"name": "cpu", "current": {"averageUtilization": current, "averageValue": "0"}}}]);
-    }
-}
-
-fn autoscaler_to_v1(object: &mut Value) {
-    let cpu = |pointer: &str, value: &str| {
-        let metrics = meta::items(object, pointer);
-        let found = metrics.iter().find(|m| meta::text(m, "/resource/name") == "cpu");
-        found.and_then(|m| meta::at(m, value)).cloned()
-    };
-    let target = cpu("/spec/metrics", "/resource/target/averageUtilization");
-    let current = cpu("/status/currentMetrics", "/resource/current/averageUtilization");
-    if let Some(target) = target {
-        object["spec"]["targetCPUUtilizationPercentage"] = target;
-    }
-    if let Some(current) = current {
-        object["status"]["currentCPUUtilizationPercentage"] = current;
+/// After `v1beta1`, what a request says moved into `exactly`, and what a device says out of `basic`.
+fn devices(object: &mut Value, is_to_newer: bool) {
+    for (list, part, is_nested) in [
+        ("/spec/devices/requests", "exactly", is_to_newer),
+        ("/spec/spec/devices/requests", "exactly", is_to_newer),
+        ("/spec/devices", "basic", !is_to_newer),
+    ] {
+        for element in object
+            .pointer_mut(list)
+            .and_then(Value::as_array_mut)
+            .into_iter()
+            .flatten()
+            .filter_map(Value::as_object_mut)
+        {
+            if is_nested {
+                let inner: Map<_, _>;
+                (*element, inner) = std::mem::take(element)
+                    .into_iter()
+                    .partition(|(field, _)| field == "name" || field == "firstAvailable");
+                if part == "basic" || !inner.values().all(api::schema::is_zero) {
+                    element.insert(part.to_owned(), inner.into());
+                }
+            } else if let Some(Value::Object(inner)) = element.remove(part) {
+                element.extend(inner);
+            }
+        }
     }
 }
 
-fn take(object: &mut Value, parent: &str, field: &str) -> Option<Value> {
-    object.pointer_mut(parent)?.as_object_mut()?.remove(field)
+/// The version that an object is defaulted and checked in, if that is another: the stored one. The two APIs of events each
+/// have rules of their own.
+pub(crate) fn judged_as(resource: &Resource) -> Option<&'static Resource> {
+    if resource.version == "v1" && resource.group != "autoscaling" {
+        return None;
+    }
+    Some(storage_resource(resources::find(resource.group, resource.version, resource.name)?))
+        .filter(|stored| stored.version != resource.version)
+}
+
+/// All versions of a built-in resource, whatever their group.
+pub fn versions(resource: &'static Resource) -> Vec<&'static Resource> {
+    let named = resources::all().iter().filter(|other| other.name == resource.name && other.subresource.is_none());
+    named.filter(|other| std::ptr::eq(storage_resource(other), storage_resource(resource))).collect()
 }

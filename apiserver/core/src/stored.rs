@@ -118,10 +118,18 @@ fn metadata_start(stored: &[u8]) -> Option<usize> {
 
 /// Appends the object as it is served: stored bytes with the resourceVersion spliced in.
 pub fn write_served(stored: &[u8], revision: i64, out: &mut BytesMut) {
+    out.reserve(stored.len() + 48);
+    write_item(stored, revision, true, out);
+}
+
+/// The same as an item of a list, where built-in kinds don't say their kind and version.
+pub fn write_item(stored: &[u8], revision: i64, is_typed: bool, out: &mut impl bytes::BufMut) {
     match metadata_start(stored) {
         Some(at) => {
-            out.reserve(stored.len() + 48);
-            out.put_slice(&stored[..at]);
+            // Who wrote it in another order may have put more than kind and version first.
+            let is_canonical =
+                || stored.starts_with(b"{\"kind\":") && memchr::memchr_iter(b',', &stored[..at]).count() == 2;
+            out.put_slice(if is_typed || !is_canonical() { &stored[..at] } else { b"{\"metadata\":{" });
             out.put_slice(b"\"resourceVersion\":\"");
             out.put_slice(revision.to_string().as_bytes());
             out.put_slice(b"\",");
@@ -163,6 +171,12 @@ pub fn write_metadata(stored: &[u8], revision: i64, api_version: &str, out: &mut
     out.put_slice(&metadata.get().as_bytes()[1..]);
     out.put_u8(b'}');
     true
+}
+
+/// Whether bytes are stored in a version.
+pub fn is_of(stored: &[u8], api_version: &str) -> bool {
+    memmem::find(&stored[..metadata_start(stored).unwrap_or(stored.len())], format!("{api_version:?}").as_bytes())
+        .is_some()
 }
 
 #[cfg(test)]

@@ -119,7 +119,7 @@ pub fn claims(
                 "the UID in the bound object reference ({}) does not match the UID in record. The object might have been deleted and then recreated",
                 bound.uid
             );
-            return Err(Status::conflict("", resource, name, &why));
+            return Err(Status::conflict("", meta::text(object, "/kind"), name, &why));
         }
         if resource == "pods" && meta::text(object, "/spec/serviceAccountName") != meta::name(account) {
             return Err(Status::bad_request(format!(

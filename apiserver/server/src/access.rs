@@ -15,7 +15,7 @@ use apiserver_core::meta;
 use apiserver_core::user::{self, User};
 use http::HeaderMap;
 use parking_lot::RwLock;
-use serde_json::Value;
+use serde_json::{Value, json};
 use tokio::sync::SetOnce;
 
 use crate::app::App;
@@ -52,7 +52,8 @@ fn take_role(policy: &mut Policy, seen: &Seen<'_>) {
 fn take_need(relations: &mut Relations, seen: &Seen<'_>) {
     match seen.resource.name {
         "pods" => relations.change_pod(seen.before, seen.now),
-        _ => relations.set_volume(seen.name, decoded(seen.now).as_ref()),
+        "persistentvolumes" => relations.set_volume(seen.name, decoded(seen.now).as_ref()),
+        other => relations.set_placed(other, seen.name, seen.now),
     }
 }
 
@@ -61,7 +62,13 @@ impl Access {
     pub(crate) async fn new(follower: Follower, outside: Option<Judge>) -> Result<Self, StorageError> {
         let roles = ["clusterroles", "clusterrolebindings", "roles", "rolebindings"].map(|name| (RBAC, name));
         let policy = follower.clone().follow(kinds(&roles), take_role).await?;
-        let relations = follower.follow_later(kinds(&[("", "pods"), ("", "persistentvolumes")]), take_need);
+        let related = [
+            ("", "pods"),
+            ("", "persistentvolumes"),
+            ("storage.k8s.io", "volumeattachments"),
+            ("resource.k8s.io", "resourceslices"),
+        ];
+        let relations = follower.follow_later(kinds(&related), take_need);
         Ok(Self { policy, relations, outside })
     }
 
@@ -117,19 +124,23 @@ pub(crate) async fn demand(app: &App, user: &User, wanted: &Attributes<'_>) -> R
     judge_or_ask(app, user, wanted).await.map(drop).map_err(|why| wanted.refusal(user, &why))
 }
 
-/// Refuses a request that its user may not make.
-pub(crate) async fn authorize(app: &App, user: &User, wanted: &Attributes<'_>) -> Result<(), Status> {
-    if user.is_master() || app.access.is_none() {
-        return Ok(());
-    }
-    demand(app, user, wanted).await?;
+/// Refuses a request that its user may not make; else returns why he may.
+pub(crate) async fn authorize(app: &App, user: &User, wanted: &Attributes<'_>) -> Result<String, Status> {
+    let why = judge_or_ask(app, user, wanted).await.map_err(|why| wanted.refusal(user, &why))?;
     // Over a WebSocket these are begun by GET, and do as much as by POST.
     if wanted.verb == "get" && matches!(wanted.subresource, "exec" | "attach" | "portforward") {
-        return demand(app, user, &Attributes { verb: "create", ..wanted.clone() }).await;
+        demand(app, user, &Attributes { verb: "create", ..wanted.clone() }).await?;
     }
-    Ok(())
+    Ok(why)
 }
 
+/// What the audit log says of that.
+pub(crate) fn annotations(judged: &Result<String, Status>) -> [(String, String); 2] {
+    [("decision", if judged.is_ok() { "allow" } else { "forbid" }), ("reason", judged.as_deref().unwrap_or(""))]
+        .map(|(key, value)| (format!("authorization.k8s.io/{key}"), value.to_owned()))
+}
+
+const UNAUTHENTICATED: &str = "system:unauthenticated";
 const IMPERSONATE_EXTRA: &str = "impersonate-extra-";
 
 /// The user that a request acts as by its headers, if its own may do that; `None` if it acts as its own.
@@ -177,6 +188,14 @@ pub(crate) async fn impersonated(app: &App, user: &User, headers: &HeaderMap) ->
     if !groups.is_empty() {
         acted.groups = User::authenticated(name, groups.iter().map(|group| (*group).to_owned())).groups;
     }
+    if *name == "system:anonymous" || groups.contains(&UNAUTHENTICATED) {
+        acted.groups = groups
+            .iter()
+            .filter(|group| **group != UNAUTHENTICATED)
+            .chain([&UNAUTHENTICATED])
+            .map(|group| (*group).to_owned())
+            .collect();
+    }
     if let Some(uid) = uids.first() {
         ask("authentication.k8s.io", "uids", "", "", uid).await?;
         acted.uid = (*uid).to_owned();
@@ -190,16 +209,24 @@ pub(crate) async fn impersonated(app: &App, user: &User, headers: &HeaderMap) ->
 
 /// Refuses a role or binding that would give away what its author doesn't have.
 /// Source: `pkg/registry/rbac/escalation_check.go`, `*/policybased/storage.go`.
-pub(crate) fn check_grant(
+pub(crate) async fn check_grant(
     app: &App,
     user: &User,
     resource: &Resource,
-    namespace: &str,
+    old: &Value,
     new: &Value,
 ) -> Result<(), Status> {
-    let Some(access) = app.access.as_ref().filter(|_| resource.group == RBAC && !user.is_master()) else {
+    let Some(access) = app.access.as_ref().filter(|_| !user.is_master()) else {
         return Ok(());
     };
+    // Labels count: a role is aggregated into others by them.
+    if ["/rules", "/aggregationRule", "/roleRef", "/subjects", "/metadata/labels"]
+        .iter()
+        .all(|path| meta::at(old, path) == meta::at(new, path))
+    {
+        return Ok(());
+    }
+    let namespace = meta::namespace(new);
     let is_binding = new.get("roleRef").is_some();
     let role = |kind: &str| if kind == "ClusterRole" { "clusterroles" } else { "roles" };
     // Whoever may escalate, or bind that role, gives away what he likes.
@@ -210,19 +237,19 @@ pub(crate) fn check_grant(
     };
     let wanted =
         Attributes { verb, group: RBAC, resource: asked, namespace, name: name.into(), ..Attributes::default() };
-    if access.judge(user, &wanted).is_ok() {
+    if judge_or_ask(app, user, &wanted).await.is_ok() {
         return Ok(());
     }
     let policy = access.policy.read();
     let refuse = |why: &str| Err(Status::forbidden(resource.group, resource.name, meta::name(new), why));
+    let everything = json!({"rules": [{"verbs": ["*"], "apiGroups": ["*"], "resources": ["*"]}, {"verbs": ["*"], "nonResourceURLs": ["*"]}]});
+    if old.get("aggregationRule").or(new.get("aggregationRule")).is_some()
+        && !policy.uncovered(user, "", &Rule::all_of(&everything)).is_empty()
+    {
+        return refuse("must have cluster-admin privileges to use the aggregationRule");
+    }
     let given = if is_binding {
-        // The binding's namespace may not be in it yet.
-        let mut placed = new.clone();
-        meta::set(&mut placed, "namespace", namespace);
-        match policy.rules_of(&placed) {
-            Some(rules) => rules.to_vec(),
-            None => return refuse(&format!("{}.{RBAC} {name:?} not found", asked.trim_end_matches('s'))),
-        }
+        policy.rules_of(new).ok_or_else(|| Status::not_found(RBAC, resource.name, name))?.to_vec()
     } else {
         Rule::all_of(new)
     };

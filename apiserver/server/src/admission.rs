@@ -3,28 +3,30 @@
 //! Each plugin decides in `apiserver_core::admission`; here it is given what it looks at, in upstream's order.
 
 use std::collections::{BTreeMap, HashMap};
+use std::sync::Arc;
 use std::time::Duration;
 
 use api::resources::{self, Resource};
 use api::status::Status;
 use apiserver_core::admission::{
-    Plugin, check_growth, default_class, limit_ranger, node_restriction, pod_security, priority, protect,
-    runtime_class, service_account, taint, tolerate, topology,
+    Plugin, check_admin_access, check_growth, default_class, limit_ranger, node_restriction, pod_security, priority,
+    protect, runtime_class, service_account, taint, tolerate, topology,
 };
-use apiserver_core::authorization::{Attributes, node};
-use apiserver_core::lifecycle::Part;
+use apiserver_core::authorization::node;
+use apiserver_core::lifecycle;
+use apiserver_core::options::{ListOptions, Query};
 use apiserver_core::user::User;
 use apiserver_core::{kinds, meta, storage_form, stored};
 use serde_json::Value;
 
-use crate::access::{self, check_grant};
 use crate::app::App;
-use crate::authn;
 use crate::follow::{Follower, Seen};
+use crate::http::Call;
+use crate::judges::Judges;
 use crate::read::storage_status;
 use crate::router::Target;
 use crate::storage::{Seen as SeenAt, StorageError, Stored};
-use crate::write::part;
+use crate::{entitled, read};
 
 /// A namespace's default account is made by a controller: so often it is looked for, and with these pauses.
 const ACCOUNT_TRIES: u32 = 20;
@@ -74,7 +76,7 @@ impl Known {
     }
 
     /// Reads all there is to know; it is kept up to date from then on.
-    pub(crate) async fn follow(follower: Follower) -> Result<std::sync::Arc<parking_lot::RwLock<Self>>, StorageError> {
+    pub(crate) async fn follow(follower: Follower) -> Result<Arc<parking_lot::RwLock<Self>>, StorageError> {
         let kinds = [
             ("", "serviceaccounts"),
             ("", "limitranges"),
@@ -110,8 +112,7 @@ pub(crate) async fn on_create(
         return Err(Status::internal("the schema has no namespaces".to_owned()));
     };
     let key = storage_form::key(namespaces, "", namespace);
-    // Events tell what happens while a namespace is emptied; nothing else may be added.
-    let takes = |found: &Stored| resource.name == "events" || stored::is_deleting(&found.value) == Some(false);
+    let takes = |found: &Stored| stored::is_deleting(&found.value) == Some(false);
     if let Some(guess) = app.storage.guess(&key).filter(takes) {
         return Ok(Some(SeenAt { key, revision: guess.revision }));
     }
@@ -123,39 +124,152 @@ pub(crate) async fn on_create(
     Ok(Some(SeenAt { key, revision: found.revision }))
 }
 
-/// Adds to a received object what the cluster gives it, and refuses what its author may not create. Returns what the author is
-/// to be warned of.
-pub(crate) async fn admit(app: &App, user: &User, target: &Target, object: &mut Value) -> Result<Vec<String>, Status> {
-    let (resource, namespace) = (target.resource, target.namespace.as_str());
-    check_grant(app, user, resource, namespace, object)?;
-    let is_pod = (resource.group, resource.name) == ("", "pods");
-    if is_pod {
-        admit_pod(app, namespace, object).await?;
-    } else {
-        admit_kind(app, user, resource, object)?;
+/// One write on its way in. Everybody who may change it has his turn before anybody who may refuse it looks.
+pub(crate) struct Admission<'a> {
+    pub(crate) app: &'a Arc<App>,
+    pub(crate) call: &'a Call,
+    pub(crate) target: &'a Target,
+    /// `None` if nobody outside has a say: then that costs nothing.
+    judges: Option<Box<Judges<'a>>>,
+}
+
+impl<'a> Admission<'a> {
+    pub(crate) fn of(app: &'a Arc<App>, call: &'a Call, target: &'a Target, operation: &'static str) -> Self {
+        Self { app, call, target, judges: Judges::of(app, call, target, operation) }
     }
-    if let Some(node) = node::name_of(user).filter(|_| app.admits(Plugin::NodeRestriction)) {
-        node_restriction::create(node, resource, object)?;
+
+    pub(crate) fn has_judges(&self) -> bool {
+        self.judges.is_some()
     }
-    if app.admits(Plugin::LimitRanger) && (is_pod || resource.name == "persistentvolumeclaims") {
-        limit_ranger::check(resource, object, app.known.read().all("limitranges", namespace))?;
+
+    /// Has what is sent to a subresource judged, though it isn't stored; returns what the judges made of it.
+    pub(crate) async fn sent(&self, mut sent: Value) -> Result<Value, Status> {
+        if let Some(judges) = &self.judges {
+            if sent.get("metadata").is_some() {
+                lifecycle::set_namespace(self.target.resource, &self.target.namespace, &mut sent)?;
+            }
+            judges.mutate(&Value::Null, &mut sent).await?;
+            judges.validate(&Value::Null, &sent).await?;
+        }
+        Ok(sent)
     }
-    match app.known.read().get("namespaces", "", namespace).filter(|_| app.admits(Plugin::PodSecurity)) {
-        Some(namespace) => pod_security::admit(resource, object, namespace),
-        None => Ok(Vec::new()),
+
+    /// Adds what the cluster gives an object; `old` is null if it is new. Returns what it was before, if judges changed it.
+    pub(crate) async fn mutate(&self, old: &Value, new: &mut Value) -> Result<Option<Value>, Status> {
+        self.call.warn(lifecycle::drop_repeated_owners(new));
+        let complete = async |new: &mut Value| {
+            if old.is_null() { complete(self.app, &self.call.user, self.target, new).await } else { Ok(()) }
+        };
+        complete(new).await?;
+        let Some(judges) = &self.judges else { return Ok(None) };
+        self.target.default(new);
+        let asked = new.clone();
+        judges.mutate(old, new).await?;
+        if *new == asked {
+            return Ok(None);
+        }
+        // A container that was added needs its token and its limits too.
+        complete(new).await.map(|()| Some(asked))
+    }
+
+    /// Refuses a valid object that its author may not write, as it is to be stored.
+    pub(crate) async fn validate(&self, old: &Value, new: &Value) -> Result<(), Status> {
+        let Self { app, call, target, .. } = *self;
+        if target.sub.is_none() {
+            call.warn(kinds::warnings::of(target.resource, old, new));
+        }
+        entitled::check(app, &call.user, target, old, new).await?;
+        match node::name_of(&call.user).filter(|_| app.admits(Plugin::NodeRestriction)) {
+            Some(node) if old.is_null() => node_restriction::create(node, target.resource, new)?,
+            Some(node) => node_restriction::update(node, target.resource, old, new)?,
+            None => {}
+        }
+        if (target.resource.group, target.resource.name) == ("", "namespaces")
+            && app.admits(Plugin::PodSecurity)
+            && pod_security::check_labels(old, new)?
+        {
+            call.warn(Box::pin(survey(app, new)).await?);
+        }
+        if !matches!(target.subresource(), "status" | "scale") {
+            // Its labels say what is allowed in it, from its first moment.
+            let is_known =
+                !target.resource.namespaced || app.known.read().get("namespaces", "", &target.namespace).is_some();
+            let young = if is_known { None } else { find(app, "", "namespaces", "", &target.namespace).await? };
+            self.check(young.as_ref(), old, new)?;
+        }
+        match &self.judges {
+            Some(judges) => judges.validate(old, new).await,
+            None => Ok(()),
+        }
+    }
+
+    /// The plugins that look at what an object asks for.
+    fn check(&self, namespace: Option<&Value>, old: &Value, new: &Value) -> Result<(), Status> {
+        let (Self { app, target, .. }, known) = (self, self.app.known.read());
+        let (resource, namespace) = (
+            target.resource,
+            namespace.or_else(|| known.get("namespaces", "", &target.namespace)).unwrap_or(&Value::Null),
+        );
+        let limit = || {
+            if app.admits(Plugin::LimitRanger) {
+                limit_ranger::check(resource, new, known.all("limitranges", &target.namespace))
+            } else {
+                Ok(())
+            }
+        };
+        match (resource.group, resource.name) {
+            ("", "pods") => {
+                if old.is_null() || target.subresource() == "resize" {
+                    limit()?;
+                }
+                if app.admits(Plugin::ServiceAccount)
+                    && (old.is_null() || target.subresource() == "ephemeralcontainers")
+                {
+                    service_account::check(
+                        new,
+                        known
+                            .get("serviceaccounts", &target.namespace, service_account::account_of(new))
+                            .unwrap_or(&Value::Null),
+                    )?;
+                }
+            }
+            ("", "persistentvolumeclaims") if old["spec"]["resources"] != new["spec"]["resources"] => {
+                limit()?;
+                if app.admits(Plugin::PersistentVolumeClaimResize) && !old.is_null() {
+                    check_growth(old, new, |class| known.get("storageclasses", "", class))?;
+                }
+            }
+            (kinds::CERTIFICATES, "certificatesigningrequests")
+                if old.is_null() && app.admits(Plugin::CertificateSubjectRestriction) =>
+            {
+                kinds::certificate::check_subject(new)?
+            }
+            ("scheduling.k8s.io", "priorityclasses") if app.admits(Plugin::Priority) => {
+                priority::check_class(meta::name(new), new, known.all("priorityclasses", ""))?
+            }
+            ("resource.k8s.io", _) if old.is_null() => check_admin_access(resource, new, namespace)?,
+            _ => {}
+        }
+        if app.admits(Plugin::PodSecurity) {
+            pod_security::admit(resource, old, new, namespace, &mut self.call.remarks.lock())?;
+        }
+        Ok(())
     }
 }
 
-/// What kinds get or are refused for that take part in none of the above.
-fn admit_kind(app: &App, user: &User, resource: &Resource, object: &mut Value) -> Result<(), Status> {
-    let known = || app.known.read();
+/// What is to be told of the pods that a namespace would no longer take. Kubernetes looks at as many.
+async fn survey(app: &App, namespace: &Value) -> Result<Vec<String>, Status> {
+    let (pods, options) = (crate::binding::pods()?, ListOptions::parse(&Query::parse("limit=3000"), false)?);
+    let listed = read::collect(app, &Target::of(pods, meta::name(namespace), ""), &options).await?;
+    Ok(pod_security::survey(namespace, listed.items.iter().filter_map(|pod| read::decode(pods, pod).ok())))
+}
+
+/// What the plugins give a new object. A second time they add only what is missing.
+async fn complete(app: &App, user: &User, target: &Target, object: &mut Value) -> Result<(), Status> {
+    let (resource, known) = (target.resource, || app.known.read());
     match (resource.group, resource.name) {
-        (kinds::CERTIFICATES, "certificatesigningrequests") => {
-            kinds::certificate::note_author(object, user);
-            if app.admits(Plugin::CertificateSubjectRestriction) {
-                authn::check_subject(object)?;
-            }
-        }
+        ("", "pods") => complete_pod(app, &target.namespace, object).await?,
+        (kinds::CERTIFICATES, "certificatesigningrequests") => kinds::certificate::note_author(object, user),
         ("", "nodes") if app.admits(Plugin::TaintNodesByCondition) => taint(object),
         ("", "persistentvolumeclaims" | "persistentvolumes") => {
             if app.admits(Plugin::StorageObjectInUseProtection) {
@@ -176,24 +290,13 @@ fn admit_kind(app: &App, user: &User, resource: &Resource, object: &mut Value) -
     Ok(())
 }
 
-async fn admit_pod(app: &App, namespace: &str, pod: &mut Value) -> Result<(), Status> {
-    if !pod["spec"].is_object() {
-        // What it lacks is told by validation.
-        return Ok(());
-    }
+async fn complete_pod(app: &App, namespace: &str, pod: &mut Value) -> Result<(), Status> {
     if app.admits(Plugin::LimitRanger) {
-        let known = app.known.read();
-        if known.all("limitranges", namespace).next().is_some() {
-            // A request that follows from a limit comes before one that the namespace gives.
-            if let Some(ty) = api::schema::kind_type("", "v1", "Pod") {
-                api::defaults::apply(ty, pod);
-            }
-            limit_ranger::fill(pod, known.all("limitranges", namespace));
-        }
+        limit_ranger::fill(pod, app.known.read().all("limitranges", namespace));
     }
     if app.admits(Plugin::ServiceAccount) && !service_account::is_mirror(pod) {
         let account = account(app, namespace, pod).await?;
-        service_account::admit(pod, &account, rand::random())?;
+        service_account::admit(pod, &account, rand::random());
     }
     if app.admits(Plugin::Priority) {
         priority::admit(pod, app.known.read().all("priorityclasses", ""))?;
@@ -203,7 +306,7 @@ async fn admit_pod(app: &App, namespace: &str, pod: &mut Value) -> Result<(), St
     }
     if app.admits(Plugin::RuntimeClass) {
         let name = meta::text(pod, "/spec/runtimeClassName");
-        let class = if name.is_empty() { None } else { find(app, "node.k8s.io", "runtimeclasses", "", name).await? };
+        let class = find(app, "node.k8s.io", "runtimeclasses", "", name).await?;
         runtime_class::admit(pod, class.as_ref())?;
     }
     let node = meta::text(pod, "/spec/nodeName").to_owned();
@@ -235,80 +338,24 @@ async fn account(app: &App, namespace: &str, pod: &Value) -> Result<Value, Statu
     Err(service_account::without_account(pod, namespace))
 }
 
-/// An object that admission follows. Its copy may be a moment behind: what isn't in it is looked for in the store.
-async fn find(
+/// An object by its name. The copy of what admission follows may be a moment behind: what isn't in it is looked for in the store.
+pub(crate) async fn find(
     app: &App,
     group: &str,
     resource: &'static str,
     namespace: &str,
     name: &str,
 ) -> Result<Option<Value>, Status> {
+    if name.is_empty() {
+        return Ok(None);
+    }
     if let Some(object) = app.known.read().get(resource, namespace, name) {
         return Ok(Some(object.clone()));
     }
     let resource = resources::find(group, "v1", resource)
         .ok_or_else(|| Status::internal(format!("the schema has no {resource}")))?;
     let found = app.storage.get(&storage_form::key(resource, namespace, name)).await.map_err(storage_status)?;
-    found.map(|found| crate::read::decode(resource, &found)).transpose()
-}
-
-/// Refuses a change that its author may not make.
-pub(crate) fn check_update(app: &App, user: &User, target: &Target, old: &Value, new: &Value) -> Result<(), Status> {
-    // What a role gave before it may go on giving.
-    if ["rules", "roleRef", "subjects"].iter().any(|field| old.get(*field) != new.get(*field)) {
-        check_grant(app, user, target.resource, &target.namespace, new)?;
-    }
-    if target.resource.group == kinds::CERTIFICATES {
-        check_signer(app, user, target, old, new)?;
-    }
-    if target.resource.name == "persistentvolumeclaims" && app.admits(Plugin::PersistentVolumeClaimResize) {
-        let known = app.known.read();
-        check_growth(old, new, |class| known.get("storageclasses", "", class))?;
-    }
-    match part(target) {
-        // What a pod may ask of its node it can't get later either.
-        Part::EphemeralContainers if app.admits(Plugin::PodSecurity) => {
-            if let Some(namespace) = app.known.read().get("namespaces", "", &target.namespace) {
-                pod_security::admit(target.resource, new, namespace)?;
-            }
-        }
-        Part::Resize if app.admits(Plugin::LimitRanger) => {
-            limit_ranger::check(target.resource, new, app.known.read().all("limitranges", &target.namespace))?;
-        }
-        _ => {}
-    }
-    match node::name_of(user).filter(|_| app.admits(Plugin::NodeRestriction)) {
-        Some(node) => node_restriction::update(node, target.resource, old, new),
-        None => Ok(()),
-    }
-}
-
-/// Approving and signing take a right for the signer in question, besides that to change the request.
-/// Source: `plugin/pkg/admission/certificates/{approval,signing}`.
-fn check_signer(app: &App, user: &User, target: &Target, old: &Value, new: &Value) -> Result<(), Status> {
-    let changes = |path: &str| meta::at(old, path) != meta::at(new, path);
-    let verb = match target.sub.and_then(|sub| sub.subresource) {
-        Some("approval") => "approve",
-        Some("status") if changes("/status/certificate") || changes("/status/conditions") => "sign",
-        _ => return Ok(()),
-    };
-    let signer = meta::text(old, "/spec/signerName");
-    let domain = signer.split_once('/').map_or("", |(domain, _)| domain);
-    let may = |name: String| {
-        let wanted = Attributes {
-            verb,
-            group: kinds::CERTIFICATES,
-            resource: "signers",
-            name: name.into(),
-            ..Attributes::default()
-        };
-        access::judge(app, user, &wanted).is_ok()
-    };
-    if may(signer.to_owned()) || may(format!("{domain}/*")) {
-        return Ok(());
-    }
-    let why = format!("user not permitted to {verb} requests with signerName {signer:?}");
-    Err(Status::forbidden(target.resource.group, target.resource.name, target.name(), &why))
+    found.map(|found| read::decode(resource, &found)).transpose()
 }
 
 /// Namespaces without which a cluster is none. Source: `plugin/pkg/admission/namespace/lifecycle`.
@@ -319,7 +366,10 @@ pub(crate) async fn check_delete(app: &App, user: &User, target: &Target) -> Res
     if (target.resource.group, target.resource.name) == ("", "namespaces") && LASTING.contains(&target.name()) {
         return Err(Status::forbidden("", "namespaces", target.name(), "this namespace may not be deleted"));
     }
+    if (target.resource.group, target.resource.name) == ("scheduling.k8s.io", "priorityclasses") {
+        priority::check_class(target.name(), &Value::Null, std::iter::empty())?;
+    }
     let Some(node) = node::name_of(user).filter(|_| app.admits(Plugin::NodeRestriction)) else { return Ok(()) };
     let found = app.storage.get(&target.key()).await.map_err(storage_status)?.ok_or_else(|| target.not_found())?;
-    node_restriction::delete(node, target.resource, &crate::read::decode(target.resource, &found)?)
+    node_restriction::delete(node, target.resource, &read::decode(target.resource, &found)?)
 }

@@ -29,7 +29,7 @@ use crate::outgoing::{self, Destination, passed_on};
 use crate::router::Target;
 use crate::storage::StorageError;
 use crate::tls::{self, Trust};
-use crate::write::{Terms, modify_with};
+use crate::write::{Terms, overwrite};
 use crate::{bootstrap, delete, proxy, webhooks};
 
 /// Between looks at what changed, and at everything.
@@ -225,7 +225,7 @@ async fn look(app: &Arc<App>, service: &Value) {
         }
         Ok(new)
     };
-    if let Err(error) = modify_with(app, &target, Terms::default(), change, |_, _| Ok(())).await {
+    if let Err(error) = overwrite(app, &target, Terms::default(), change).await {
         tracing::debug!(%error, name = meta::name(service), "telling whether an API is available");
     }
 }

@@ -24,6 +24,7 @@ use crate::seats::Seats;
 use crate::storage::{Storage, StorageError};
 use crate::tokens::Tokens;
 use crate::top::Looks;
+use crate::webhooks::Line;
 
 /// The apiserver's shared state: settings, the store, the watch hub.
 pub(crate) struct App {
@@ -54,6 +55,8 @@ pub(crate) struct App {
     pub(crate) audit: Option<Audit>,
     /// Of those who write what quotas count.
     pub(crate) turns: Turns,
+    /// To webhooks, and not in use.
+    pub(crate) lines: Mutex<Vec<Line>>,
     pub(crate) shutdown: CancellationToken,
     event_lease: Mutex<EventLease>,
 }
@@ -111,6 +114,7 @@ impl App {
             accounts,
             audit,
             turns: Turns::default(),
+            lines: Mutex::default(),
             shutdown,
             event_lease: Mutex::default(),
         }

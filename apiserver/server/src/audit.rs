@@ -2,6 +2,7 @@
 //!
 //! Lines go to one writer through a queue; while that is full, requests wait: none goes unwritten.
 
+use std::collections::BTreeMap;
 use std::fs::{File, OpenOptions};
 use std::io::{BufWriter, Write as _};
 use std::net::SocketAddr;
@@ -23,7 +24,6 @@ use http_body_util::BodyExt as _;
 use serde_json::Value;
 use tokio::sync::mpsc;
 
-use crate::app::fresh_uid;
 use crate::config::{AuditLog, ConfigError, read_yaml};
 use crate::http::{Body, full};
 
@@ -118,6 +118,7 @@ impl Note {
         self,
         sent: &Bytes,
         answered: Result<Response<Body>, Status>,
+        annotations: BTreeMap<String, String>,
     ) -> Result<Response<Body>, Status> {
         let (code, shown, answered) = match answered {
             Err(status) => (status.code(), status.to_json(), Err(status)),
@@ -126,10 +127,12 @@ impl Note {
                 (response.status().as_u16(), shown, Ok(response))
             }
         };
-        let agent = self.headers.get(header::USER_AGENT).and_then(|agent| agent.to_str().ok()).unwrap_or("");
+        let [agent, id] = ["user-agent", "audit-id"]
+            .map(|name| self.headers.get(name).and_then(|value| value.to_str().ok()).unwrap_or(""));
         let entry = Entry {
             wanted: self.wanted,
-            id: &fresh_uid(),
+            id,
+            annotations,
             uri: &self.uri,
             verb: &self.verb,
             user: &self.user,

@@ -6,15 +6,8 @@
 
 use std::collections::HashMap;
 
-use api::status::Status;
 use apiserver_core::user::User;
-use apiserver_core::{kinds, meta};
-use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD;
-use serde_json::Value;
 use sha2::{Digest as _, Sha256};
-use x509_parser::certification_request::X509CertificationRequest;
-use x509_parser::pem::parse_x509_pem;
 use x509_parser::prelude::{FromDer, X509Certificate};
 
 /// Tokens that a file gives to users.
@@ -48,26 +41,6 @@ impl StaticTokens {
     pub(crate) fn user(&self, token: &str) -> Option<User> {
         self.tokens.get(token).cloned()
     }
-}
-
-/// Refuses to ask for a client certificate of those who may do everything.
-/// Source: `plugin/pkg/admission/certificates/subjectrestriction`.
-pub(crate) fn check_subject(request: &Value) -> Result<(), Status> {
-    const SIGNER: &str = "kubernetes.io/kube-apiserver-client";
-    const GROUP: &str = "system:masters";
-    if meta::text(request, "/spec/signerName") != SIGNER {
-        return Ok(());
-    }
-    // What can't be read is told by who signs.
-    let pem = STANDARD.decode(meta::text(request, "/spec/request")).unwrap_or_default();
-    let Ok((_, pem)) = parse_x509_pem(&pem) else { return Ok(()) };
-    let Ok((_, asked)) = X509CertificationRequest::from_der(&pem.contents) else { return Ok(()) };
-    let mut groups = asked.certification_request_info.subject.iter_organization().filter_map(|o| o.as_str().ok());
-    if groups.any(|group| group == GROUP) {
-        let why = format!("use of {SIGNER} signer with {GROUP} group is not allowed");
-        return Err(Status::forbidden(kinds::CERTIFICATES, "certificatesigningrequests", meta::name(request), &why));
-    }
-    Ok(())
 }
 
 /// The token in an `Authorization` header.

@@ -10,42 +10,39 @@ use std::sync::Arc;
 use api::decode::{self, Validation};
 use api::resources::{self, Resource};
 use api::status::Status;
-use apiserver_core::{fence, kinds, meta, options};
+use apiserver_core::{fence, kinds, meta};
 use futures::future::join_all;
-use http::{Response, StatusCode};
+use http::{Response, StatusCode, header};
 use serde_json::{Value, json};
 
-use crate::admission;
+use crate::admission::Admission;
 use crate::app::{App, moment};
-use crate::http::{Body, Call, reply};
-use crate::judges::judge_sent;
+use crate::http::{Body, Call, reply, reply_outcome};
 use crate::managed::Owners;
 use crate::router::{Target, unknown_path};
-use crate::write::{Terms, modify_with, receive};
+use crate::write::{Terms, overwrite};
+use crate::{admission, body};
 
 /// Bindings of one request.
 const TOGETHER_MAX: usize = 256;
 
 /// `POST …/pods/NAME/binding`: gives a pod a node.
 pub(crate) async fn bind(app: &Arc<App>, call: &Call, target: &Target) -> Result<Response<Body>, Status> {
-    let binding = receive(call, target.sub.unwrap_or(target.resource))?.object;
+    let binding = body::object(call, target)?;
     if meta::name(&binding) != target.name() {
         return Err(Status::bad_request("name in URL does not match name in Binding object"));
     }
-    let made = carry_out(app, call, target, binding, options::dry_run(&call.query)?).await?;
-    Ok(reply(StatusCode::CREATED, "application/json", made.to_string()))
+    let made = carry_out(app, call, target, binding, call.options()?.dry_run).await?;
+    Ok(reply_outcome(StatusCode::CREATED, &made, call.header(header::ACCEPT)))
 }
 
 /// `POST …/namespaces/NS/bindings`: the same for the pod that the binding names, or for each of a list.
 pub(crate) async fn bind_named(app: &Arc<App>, call: &Call, target: &Target) -> Result<Response<Body>, Status> {
-    if target.namespace.is_empty() {
-        return Err(unknown_path());
-    }
-    let dry_run = options::dry_run(&call.query)?;
+    let dry_run = call.options()?.dry_run;
     let Some(mut bindings) = list(call) else {
-        let binding = receive(call, target.resource)?.object;
+        let binding = body::object(call, target)?;
         let made = carry_out(app, call, target, binding, dry_run).await?;
-        return Ok(reply(StatusCode::CREATED, "application/json", made.to_string()));
+        return Ok(reply_outcome(StatusCode::CREATED, &made, call.header(header::ACCEPT)));
     };
     if bindings.len() > TOGETHER_MAX {
         return Err(Status::request_entity_too_large(format!("{TOGETHER_MAX} bindings are taken at once")));
@@ -98,7 +95,7 @@ fn pod_of(target: &Target, binding: &Value) -> Result<Target, Status> {
     Ok(Target::of(pods()?, &target.namespace, name))
 }
 
-fn pods() -> Result<&'static Resource, Status> {
+pub(crate) fn pods() -> Result<&'static Resource, Status> {
     resources::find("", "v1", "pods").ok_or_else(unknown_path)
 }
 
@@ -114,12 +111,12 @@ async fn carry_out(
         let node = meta::text(&binding, "/target/name").to_owned();
         admission::label(app, &mut binding, &node);
     }
-    let binding = &judge_sent(app, &call.user, target, "CREATE", dry_run, binding).await?;
+    let binding = &Admission::of(app, call, target, "CREATE").sent(binding).await?;
     let now = moment().now;
     let known = fence::known(binding)?;
     let change = |pod: &Value| kinds::bind(pod, binding, &now);
-    let terms = Terms { dry_run, known, judges: None, owners: Owners::Kept };
-    let bound = modify_with(app, pod, terms, change, |_, _| Ok(())).await?;
+    let terms = Terms { dry_run, known, admission: None, owners: Owners::Kept };
+    let bound = overwrite(app, pod, terms, change).await?;
     // Whoever tells what he knows learns that this is known as well.
     let metadata = if dry_run { json!({}) } else { json!({"resourceVersion": bound.version()}) };
     Ok(json!({"kind": "Status", "apiVersion": "v1", "metadata": metadata, "status": "Success", "code": 201}))

@@ -42,6 +42,7 @@ pub(crate) async fn run(app: &Arc<App>) -> Result<(), Status> {
     for (resource, object) in schema::defaults() {
         ensure(app, (schema::GROUP, "v1", resource), object).await?;
     }
+    crate::seats::note_dangling(app).await?;
     if app.access.is_some() {
         crate::roles::ensure(app).await?;
     }
@@ -86,7 +87,7 @@ async fn replace(
         fields.iter().for_each(|field| new[*field] = wanted[*field].clone());
         Ok(new)
     };
-    write::modify(app, &target(at, wanted)?, write::Terms::default(), None, change).await.map(drop)
+    write::modify(app, &target(at, wanted)?, change).await.map(drop)
 }
 
 async fn kubernetes_service(app: &Arc<App>) -> Result<(), Status> {
@@ -135,9 +136,9 @@ pub(crate) async fn ensure(app: &Arc<App>, at: (&str, &str, &str), mut object: V
     object["kind"] = target.resource.kind.into();
     object["apiVersion"] = target.resource.api_version().into();
     lifecycle::prepare_create(target.resource, &target.namespace, &moment(), &mut object)?;
-    match create::insert(app, target.resource, object.clone(), None, false).await {
-        // Another server started at the same time.
-        Err(status) if status.is_already_exists() => Ok(object),
+    match create::insert(app, target.resource, object.clone(), create::Entry::default()).await {
+        // Another server started at the same time. A Service is refused for its address then, not its name.
+        Err(_) if matches!(app.storage.get(&target.key()).await, Ok(Some(_))) => Ok(object),
         created => created?.object(target.resource),
     }
 }

@@ -5,7 +5,7 @@
 //! no allocator state to repair: the store is the allocator. Of each address, an IPAddress tells clients whose it is; one that
 //! somebody made himself keeps Services off it.
 
-use std::collections::HashSet;
+use std::collections::{BTreeSet, HashSet};
 use std::net::IpAddr;
 
 use api::cidr::Family;
@@ -39,14 +39,15 @@ fn shown(service: &Value, ip: &str) -> Option<SideKey> {
     let (family, moment) = (Family::of(ip.parse().ok()?), moment());
     let labels =
         json!({"ipaddress.kubernetes.io/ip-family": family.name(), "ipaddress.kubernetes.io/managed-by": MANAGER});
-    let parent = json!({"group": "", "resource": "services", "namespace": meta::namespace(service), "name": meta::name(service)});
+    let parent = json!({"resource": "services", "namespace": meta::namespace(service), "name": meta::name(service)});
     let metadata = json!({"name": ip, "uid": moment.uid, "creationTimestamp": moment.now, "labels": labels});
     let object = encode(resource, &json!({"metadata": metadata, "spec": {"parentRef": parent}}));
     Some(SideKey { key: format!("{ADDRESSES}{ip}"), owner: String::from_utf8(object.into()).ok()? })
 }
 
-fn port_key(protocol: &str, port: u16) -> String {
-    format!("/registry/claims/nodeports/{protocol}/{port}")
+/// A number is held for all protocols at once, under the usual one.
+fn port_key(port: u16) -> String {
+    format!("/registry/claims/nodeports/TCP/{port}")
 }
 
 /// The keys an object holds.
@@ -58,7 +59,7 @@ pub(crate) fn held(resource: &Resource, object: &Value) -> Vec<SideKey> {
     // An address of IPv6 may be written in several ways.
     let text = |ip: &str| ip.parse::<IpAddr>().map_or_else(|_| ip.to_owned(), |ip| ip.to_string());
     let ips: Vec<String> = kinds::cluster_ips(object).into_iter().map(text).collect();
-    let ports = kinds::node_ports(object).into_iter().map(|(protocol, port)| port_key(protocol, port));
+    let ports: BTreeSet<String> = kinds::node_ports(object).into_iter().map(|(_, port)| port_key(port)).collect();
     let keys = ips.iter().map(|ip| ip_key(ip)).chain(ports).map(|key| SideKey { key, owner: owner.clone() });
     keys.chain(ips.iter().filter_map(|ip| shown(object, ip))).collect()
 }
@@ -80,23 +81,31 @@ pub(crate) fn settle(app: &App, resource: &Resource, old: Option<&Value>, object
     check_ranges(app, old, object)
 }
 
-/// Chooses what the object wants and lacks; returns all it will hold.
+/// Refuses what a Service asks for and another has, and chooses what it lacks; `old` is what is stored.
 ///
-/// A choice that turns out to be taken makes the write conflict; the caller fills anew.
-pub(crate) async fn fill(app: &App, resource: &Resource, object: &mut Value) -> Result<Vec<SideKey>, Status> {
-    if !may_claim(resource) {
-        return Ok(Vec::new());
+/// What is taken from now on makes the write conflict; the caller fills anew.
+pub(crate) async fn fill(
+    app: &App,
+    resource: &Resource,
+    old: Option<&Value>,
+    object: &mut Value,
+) -> Result<(), Status> {
+    for side in without(held(resource, object), &old.map(|old| held(resource, old)).unwrap_or_default()) {
+        if !is_free(app, &side.key).await? {
+            return Err(taken_by_another(object, &side.key));
+        }
     }
     for (index, family) in kinds::wanted_cluster_ips(object) {
         let ip = free_ip(app, family).await?;
         kinds::set_cluster_ip(object, index, &ip);
     }
-    for index in kinds::wanted_node_ports(object) {
-        let protocol = meta::text(object, &format!("/spec/ports/{index}/protocol")).to_owned();
-        let port = free_port(app, if protocol.is_empty() { "TCP" } else { &protocol }).await?;
-        kinds::set_node_port(object, index, port);
+    let mut own: Vec<u16> = kinds::node_ports(object).into_iter().map(|(_, port)| port).collect();
+    while let Some(field) = kinds::next_node_port(object) {
+        let port = free_port(app, &own).await?;
+        own.push(port);
+        *field = port.into();
     }
-    Ok(held(resource, object))
+    Ok(())
 }
 
 fn invalid(object: &Value, field: &str, message: String) -> Status {
@@ -119,12 +128,14 @@ fn check_ranges(app: &App, old: Option<&Value>, service: &Value) -> Result<(), S
     }
     let (first, last) = app.config.node_ports;
     let held = old.map(kinds::node_ports).unwrap_or_default();
-    for (_, port) in kinds::node_ports(service).into_iter().filter(|port| !held.contains(port)) {
+    for (field, port) in
+        kinds::node_ports(service).into_iter().filter(|(_, port)| held.iter().all(|(_, own)| own != port))
+    {
         if !(first..=last).contains(&port) {
             let why = format!(
                 "Invalid value: {port}: provided port is not in the valid range. The range of valid ports is {first}-{last}"
             );
-            return Err(invalid(service, "spec.ports[0].nodePort", why));
+            return Err(invalid(service, &field, why));
         }
     }
     Ok(())
@@ -177,35 +188,29 @@ async fn taken(app: &App) -> Result<HashSet<IpAddr>, Status> {
     Ok(taken)
 }
 
-async fn free_port(app: &App, protocol: &str) -> Result<u16, Status> {
+/// The lowest ports are left to those who name theirs, for as long as there are others (KEP-3668).
+async fn free_port(app: &App, own: &[u16]) -> Result<u16, Status> {
     let (first, last) = app.config.node_ports;
-    for _ in 0..TRIES_MAX {
-        let port = rand::random_range(first..=last);
-        if is_free(app, &port_key(protocol, port)).await? {
+    let drawn = first.saturating_add(((last - first) / 32).clamp(16, 128)).min(last)..=last;
+    for port in (0..TRIES_MAX).map(|_| rand::random_range(drawn.clone())).chain((first..=last).rev()) {
+        if !own.contains(&port) && is_free(app, &port_key(port)).await? {
             return Ok(port);
         }
     }
-    Err(Status::internal("failed to allocate a nodePort: range is full".to_owned()))
+    Err(Status::internal("failed to allocate a nodePort: range is full"))
 }
 
-/// Says which claim the client itself made is taken; `Ok` if the taken one was our choice.
-pub(crate) async fn explain(app: &App, resource: &Resource, object: &Value) -> Result<(), Status> {
-    for side in held(resource, object) {
-        if is_free(app, &side.key).await? {
-            continue;
+/// The refusal of a Service that asks for what a key stands for.
+fn taken_by_another(service: &Value, key: &str) -> Status {
+    let what = key.rsplit('/').next().unwrap_or("");
+    match kinds::node_ports(service).into_iter().find(|(_, port)| port_key(*port) == key) {
+        Some((field, _)) => {
+            invalid(service, &field, format!("Invalid value: {what}: provided port is already allocated"))
         }
-        let what = side.key.rsplit('/').next().unwrap_or("");
-        return Err(if side.key.contains("/clusterips/") || side.key.starts_with(ADDRESSES) {
-            let why =
-                format!("Invalid value: [{what:?}]: failed to allocate IP {what}: provided IP is already allocated");
-            invalid(object, "spec.clusterIPs", why)
-        } else {
-            invalid(
-                object,
-                "spec.ports[0].nodePort",
-                format!("Invalid value: {what}: provided port is already allocated"),
-            )
-        });
+        None => invalid(
+            service,
+            "spec.clusterIPs",
+            format!("Invalid value: [{what:?}]: failed to allocate IP {what}: provided IP is already allocated"),
+        ),
     }
-    Ok(())
 }

@@ -8,6 +8,7 @@ use ::http::{Request, Response};
 use api::status::Status;
 use apiserver_core::user::{MASTERS, User};
 use futures::future::BoxFuture;
+use tokio::net::TcpListener;
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 
@@ -31,7 +32,7 @@ use crate::storage::{Storage, StorageError};
 use crate::tokens::Tokens;
 use crate::vault::Vault;
 use crate::watch::Near;
-use crate::{bootstrap, compact, tls};
+use crate::{bootstrap, compact, connections, tls};
 
 /// How long the store may take to answer for the first time.
 const STORE_WAIT: Duration = Duration::from_secs(60);
@@ -93,8 +94,9 @@ async fn start_server(config: Config, shutdown: CancellationToken) -> Result<Api
         None => None,
         Some(webhook) => Some(Judge::new(webhook).await?),
     };
-    let listener =
-        http::bind(config.listen).await.map_err(|source| StartError::Listen { address: config.listen, source })?;
+    let listener = TcpListener::bind(config.listen)
+        .await
+        .map_err(|source| StartError::Listen { address: config.listen, source })?;
     let address = listener.local_addr().map_err(|source| StartError::Listen { address: config.listen, source })?;
     let vault = Vault::read(config.encryption.as_deref()).await?;
     tokio::spawn(vault.clone().keep(shutdown.clone()));
@@ -122,7 +124,7 @@ async fn start_server(config: Config, shutdown: CancellationToken) -> Result<Api
     bootstrap::run(&app).await.map_err(|e: Status| StartError::Bootstrap(e.to_string()))?;
     definitions::resume(&app);
     tokio::spawn(aggregation::look_after(app.clone()));
-    let serving = tokio::spawn(http::serve(app.clone(), listener, server_tls, shutdown));
+    let serving = tokio::spawn(connections::serve(app.clone(), listener, server_tls, shutdown));
     Ok(Apiserver { app, serving })
 }
 

@@ -22,7 +22,7 @@ const STORE: &str = "etcd-0";
 
 /// `GET` of all components, or of one.
 pub(crate) async fn answer(app: &Arc<App>, call: &Call, target: &Target) -> Result<Response<Body>, Status> {
-    let (view, resource) = (view(call)?, target.resource);
+    let (view, resource) = (view(call, target, if target.name.is_some() { "get" } else { "list" })?, target.resource);
     let mut all = Vec::new();
     for (name, lease) in LED {
         let state = if app.config.scheduler.is_some() { Ok(()) } else { leads(app, lease).await };
@@ -30,7 +30,11 @@ pub(crate) async fn answer(app: &Arc<App>, call: &Call, target: &Target) -> Resu
     }
     all.push(shown(STORE, app.storage.revision().await.map(drop).map_err(|error| error.to_string())));
     let tree = match &target.name {
-        None => render::shaped_list(resource, view, json!({}), all),
+        None => {
+            let mut list = render::List::new(resource, view);
+            all.into_iter().try_for_each(|one| list.push(one))?;
+            return crate::list::whole(list, view, json!({}));
+        }
         Some(name) => {
             let one = all.into_iter().find(|one| meta::name(one) == name);
             let mut one = one.ok_or_else(|| Status::not_found("", resource.singular, name))?;

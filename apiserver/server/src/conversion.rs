@@ -23,7 +23,7 @@ fn converted(target: &Target) -> Option<&Version> {
 
 /// Decodes what is stored, in the target's version.
 pub(crate) async fn decode(app: &App, target: &Target, found: &Stored) -> Result<Value, Status> {
-    match converted(target) {
+    match target.custom {
         None => read::decode(target.resource, found),
         Some(_) => Ok(decode_all(app, target, slice::from_ref(found)).await?.remove(0)),
     }
@@ -31,6 +31,33 @@ pub(crate) async fn decode(app: &App, target: &Target, found: &Stored) -> Result
 
 /// The same of many objects, which are asked for together.
 pub(crate) async fn decode_all(app: &App, target: &Target, found: &[Stored]) -> Result<Vec<Value>, Status> {
+    let mut objects = in_version(app, target, found).await?;
+    // They were written by another schema, perhaps.
+    if let Some(custom) = target.custom.as_ref().filter(|_| !read::is_native(target.resource)) {
+        for object in &mut objects {
+            custom.prune(object).map_err(Status::internal)?;
+            custom.fill(object);
+        }
+    }
+    Ok(objects)
+}
+
+/// An object of the target's resource in another version.
+pub(crate) async fn convert(
+    app: &App,
+    target: &Target,
+    mut object: Value,
+    from: &Resource,
+    to: &Resource,
+) -> Result<Value, Status> {
+    if let Some(custom) = converted(target) {
+        return Ok(bring(app, custom, vec![object], to).await?.remove(0));
+    }
+    storage_form::convert(from, to, &mut object);
+    Ok(object)
+}
+
+async fn in_version(app: &App, target: &Target, found: &[Stored]) -> Result<Vec<Value>, Status> {
     let Some(custom) = converted(target) else {
         return found.iter().map(|found| read::decode(target.resource, found)).collect();
     };
@@ -59,10 +86,10 @@ async fn bring(app: &App, custom: &Version, mut objects: Vec<Value>, to: &Resour
     let Some(hook) = custom.conversion.as_ref().filter(|_| !others.is_empty()) else { return Ok(objects) };
     let asked: Vec<&Value> = others.iter().map(|index| &objects[*index]).collect();
     let id = fresh_uid();
-    let answer = webhooks::ask(app, hook, &conversion::review(&asked, &version, &id)).await;
+    let answer = webhooks::ask(app, hook, &conversion::review(hook, &asked, &version, &id)).await;
     let converted = answer.and_then(|answer| conversion::answered(&asked, &version, &id, &answer)).map_err(|why| {
         let from = meta::text(asked[0], "/apiVersion");
-        Status::internal(format!("conversion webhook for {from}, Kind={} failed: {why}", to.kind))
+        Status::untyped(format!("conversion webhook for {from}, Kind={} failed: {why}", to.kind))
     })?;
     for (index, converted) in others.into_iter().zip(converted) {
         objects[index] = converted;

@@ -4,21 +4,25 @@ use std::sync::Arc;
 
 use api::resources::Resource;
 use api::status::Status;
-use apiserver_core::ownership::Operation;
-use apiserver_core::{fence, lifecycle, meta, options, storage_form};
+use apiserver_core::authorization::Attributes;
+use apiserver_core::ownership::{Managers, Operation, Writer};
+use apiserver_core::{fence, lifecycle, meta, storage_form};
 use bytes::Bytes;
 use http::{Response, StatusCode};
 use serde_json::Value;
 
+use crate::admission::Admission;
 use crate::app::{App, fresh_uid, moment};
 use crate::http::{Body, Call};
-use crate::judges::Judges;
 use crate::read::{self, storage_status};
 use crate::router::{Target, view};
-use crate::storage::{Change, StorageError, Write};
-use crate::write::{CONFLICTS_MAX, encode_managed, receive_object, with_warnings};
+use crate::storage::{Change, Seen as SeenAt, StorageError, Write};
+use crate::write::{CONFLICTS_MAX, encode_managed};
 use crate::written::{self, Written};
-use crate::{admission, claims, conversion, managed, quotas};
+use crate::{access, admission, body, claims, conversion, definitions, managed, quotas};
+
+/// Names that are generated for one object, as in Kubernetes.
+const NAMES_MAX: usize = 8;
 
 /// An object as it was before it was written, without what is added then.
 fn unwritten(resource: &'static Resource, value: &Bytes, owned: Option<&str>) -> Value {
@@ -33,97 +37,132 @@ fn unwritten(resource: &'static Resource, value: &Bytes, owned: Option<&str>) ->
 
 /// `POST` to a collection.
 pub(crate) async fn create(app: &Arc<App>, call: &Call, target: &Target) -> Result<Response<Body>, Status> {
-    let resource = target.resource;
-    let view = view(call)?;
-    let dry_run = options::dry_run(&call.query)?;
-    if resource.namespaced && target.namespace.is_empty() {
-        return Err(Status::method_not_allowed(resource.group, resource.name, "create"));
+    let view = view(call, target, "create")?;
+    make(app, call, target, body::object(call, target)?, None).await?.answer(target.resource, view, StatusCode::CREATED)
+}
+
+/// Creates what was to be replaced or applied and isn't there, if its author may do that too.
+pub(crate) async fn instead(
+    app: &Arc<App>,
+    call: &Call,
+    target: &Target,
+    mut object: Value,
+    owners: Option<&Managers>,
+) -> Result<Written, Status> {
+    let (group, resource, namespace, name) =
+        (target.resource.group, target.resource.name, &target.namespace, target.name());
+    let uid = meta::uid(&object);
+    if !uid.is_empty() {
+        let why = format!("uid mismatch: the provided object specified uid {uid}, and no existing object was found");
+        return Err(Status::conflict(group, resource, name, &why));
     }
-    let manager = managed::manager(call, target, Operation::Update)?;
+    access::demand(
+        app,
+        &call.user,
+        &Attributes { verb: "create", group, resource, namespace, name: name.into(), ..Attributes::default() },
+    )
+    .await?;
+    meta::unset(&mut object, "resourceVersion");
+    make(app, call, target, object, owners).await
+}
+
+/// Admits and stores an object. Unless it has `owners` already, its author owns what he wrote and its defaults, and nothing that is
+/// added from here on.
+async fn make(
+    app: &Arc<App>,
+    call: &Call,
+    target: &Target,
+    mut object: Value,
+    owners: Option<&Managers>,
+) -> Result<Written, Status> {
+    let (resource, dry_run, mut now) = (target.resource, call.options()?.dry_run, moment());
+    lifecycle::set_namespace(resource, &target.namespace, &mut object)?;
     if app.definitions.read().is_ending(resource) {
-        return Err(Status::method_not_allowed(resource.group, resource.name, "create"));
+        let why = "create not allowed while custom resource definition is terminating";
+        return Err(Status::forbidden(resource.group, resource.name, meta::called(&object), why));
     }
-    let received = receive_object(call, target)?;
-    let mut object = received.object;
-    let mut warnings = received.warnings;
-    warnings.extend(admission::admit(app, &call.user, target, &mut object).await?);
-    let judges = Judges::of(app, &call.user, target, "CREATE", dry_run);
-    if let Some(judges) = &judges {
-        // They see the object as it is to be, with its namespace and defaults.
-        if let Some(ty) = resource.ty {
-            api::defaults::apply(ty, &mut object);
-        }
-        if resource.namespaced {
-            meta::set(&mut object, "namespace", target.namespace.as_str());
-        }
-        object = judges.mutate(&Value::Null, object).await?;
-    }
-    // A generated name that is taken is generated anew.
-    let is_generated = !meta::field(&object, "generateName").is_empty() && meta::name(&object).is_empty();
-    // Kept as text, which takes one allocation where a tree takes a hundred: it is seldom needed.
-    let unnamed = is_generated.then(|| serde_json::to_vec(&object).unwrap_or_default());
-    for _ in 0..CONFLICTS_MAX {
-        lifecycle::prepare_create(resource, &target.namespace, &moment(), &mut object)?;
+    let mut beside = admission::on_create(app, resource, &target.namespace, meta::called(&object)).await?;
+    target.default(&mut object);
+    let manager = managed::manager(call, target, Operation::Update)?;
+    let owned = owners.map_or_else(
+        || managed::of_created(target, Writer { manager: &manager, now: &now.now }, &mut object),
+        managed::as_json,
+    );
+    let admission = Admission::of(app, call, target, "CREATE");
+    admission.mutate(&Value::Null, &mut object).await?;
+    // A generated name that is taken is generated anew. Kept as text, which takes one allocation where a tree takes a hundred.
+    let unnamed = meta::name(&object).is_empty().then(|| serde_json::to_vec(&object).unwrap_or_default());
+    for _ in 0..NAMES_MAX {
+        lifecycle::prepare_create(resource, &target.namespace, &now, &mut object)?;
         target.complete(None, &mut object)?;
-        if let Some(judges) = &judges {
-            judges.validate(&Value::Null, &object).await?;
-        }
-        let owned = managed::of_created(target, &manager, &object);
-        match (store(app, target, object, owned.as_deref(), dry_run).await, &unnamed) {
+        admission.validate(&Value::Null, &object).await?;
+        match (
+            store(app, target, object, Entry { owned: owned.as_deref(), dry_run, beside: beside.take() }).await,
+            &unnamed,
+        ) {
             (Err(status), Some(unnamed)) if status.is_already_exists() => {
-                object = serde_json::from_slice(unnamed).map_err(|_| status)?;
+                (object, now) = (serde_json::from_slice(unnamed).map_err(|_| status)?, moment())
             }
-            (created, _) => {
-                warnings.extend(judges.iter().flat_map(Judges::warnings));
-                return Ok(with_warnings(created?.answer(resource, view, StatusCode::CREATED)?, &warnings));
-            }
+            (created, _) => return created,
         }
     }
-    Err(Status::already_exists(resource.group, resource.name, meta::field(&object, "generateName")))
+    Err(Status::already_exists(resource.group, resource.name, meta::called(&object)))
+}
+
+/// On what terms an object is stored.
+#[derive(Default)]
+pub(crate) struct Entry<'a> {
+    /// Its `managedFields`.
+    owned: Option<&'a str>,
+    dry_run: bool,
+    /// Its namespace, if that was looked at already.
+    beside: Option<SeenAt>,
 }
 
 /// Stores a prepared object of the target's version; see [`insert`].
-pub(crate) async fn store(
-    app: &App,
-    target: &Target,
-    mut object: Value,
-    owned: Option<&str>,
-    dry_run: bool,
-) -> Result<Written, Status> {
+async fn store(app: &App, target: &Target, mut object: Value, entry: Entry<'_>) -> Result<Written, Status> {
     let Some((native, stored)) = conversion::to_store(app, target, &object).await? else {
-        return insert(app, target.resource, object, owned, dry_run).await;
+        return insert(app, target.resource, object, entry).await;
     };
-    let created = insert(app, native, stored, owned, dry_run).await?.object(native)?;
+    let owned = entry.owned;
+    let created = insert(app, native, stored, entry).await?.object(native)?;
     for field in ["uid", "resourceVersion"] {
         meta::set(&mut object, field, meta::field(&created, field));
     }
     Ok(Written::Tree(managed::with_owners(object, owned)))
 }
 
-/// Stores a prepared object; `owned` are its `managedFields`, if it has none itself.
+/// Stores a prepared object.
 pub(crate) async fn insert(
     app: &App,
     resource: &'static Resource,
     mut object: Value,
-    owned: Option<&str>,
-    dry_run: bool,
+    entry: Entry<'_>,
 ) -> Result<Written, Status> {
+    let Entry { owned, dry_run, mut beside } = entry;
     let (name, namespace) = (meta::name(&object).to_owned(), meta::namespace(&object).to_owned());
     let key = storage_form::key(resource, &namespace, &name);
     // Of all that were attempted: any of them may be the one that is there.
     let mut uids = Vec::new();
     claims::settle(app, resource, None, &mut object)?;
+    definitions::settle(app, resource, &mut object);
     for _ in 0..CONFLICTS_MAX {
-        let beside = admission::on_create(app, resource, &namespace, meta::name(&object)).await?;
+        let beside = match beside.take() {
+            None => admission::on_create(app, resource, &namespace, &name).await?,
+            seen => seen,
+        };
         let unclaimed = claims::may_claim(resource).then(|| object.clone());
-        let claim = claims::fill(app, resource, &mut object).await?;
+        if unclaimed.is_some() {
+            Box::pin(claims::fill(app, resource, None, &mut object)).await?;
+        }
+        let claim = claims::held(resource, &object);
         let quotas = quotas::adjust(app, resource, None, Some(&object)).await?;
         if dry_run {
             let exists = app.storage.get(&key).await.map_err(storage_status)?.is_some();
             return if exists {
                 Err(Status::already_exists(resource.group, resource.name, &name))
             } else {
-                Ok(Written::Tree(object))
+                Ok(Written::Tree(managed::with_owners(object, owned)))
             };
         }
         let lease = if resource.name == "events" { app.event_lease().await.map_err(storage_status)? } else { 0 };
@@ -155,7 +194,7 @@ pub(crate) async fn insert(
             // Not the object but a claimed key is taken: choose another, or say which.
             Err(StorageError::Conflict(None)) => {
                 object = unclaimed.unwrap_or_else(|| unwritten(resource, &value, owned));
-                claims::explain(app, resource, &object).await?;
+
                 meta::set(&mut object, "uid", fresh_uid());
             }
             // The namespace or a quota was changed meanwhile: whether there is still room is asked again.

@@ -13,14 +13,15 @@ use apiserver_core::options::{DeleteOptions, ListOptions, Query};
 use apiserver_core::{kinds, meta};
 use parking_lot::RwLock;
 use serde_json::Value;
+use tokio_util::sync::{CancellationToken, DropGuard};
 
-use crate::app::App;
-use crate::delete;
+use crate::app::{App, moment};
 use crate::follow::{Follower, Seen};
 use crate::read::{self, storage_status};
 use crate::router::Target;
 use crate::storage::StorageError;
-use crate::write::{self, Terms};
+use crate::write;
+use crate::{conversion, delete};
 
 pub(crate) const GROUP: &str = "apiextensions.k8s.io";
 /// Between looks at what is left of a definition's objects, whose own finalizers may take their time.
@@ -31,6 +32,10 @@ const PAUSE: Duration = Duration::from_millis(200);
 pub(crate) struct Definitions {
     served: BTreeMap<String, Vec<Arc<Version>>>,
     ending: Vec<String>,
+    /// The `acceptedNames` of each, and whether those are all that it wants.
+    names: BTreeMap<String, (Value, bool)>,
+    /// The generation of each, and what is cancelled when that is over.
+    generations: BTreeMap<String, (Value, CancellationToken, DropGuard)>,
 }
 
 impl Definitions {
@@ -44,10 +49,37 @@ impl Definitions {
         if definition.is_some_and(meta::is_deleting) {
             self.ending.push(name.to_owned());
         }
-        match definition {
-            Some(definition) => self.served.insert(name.to_owned(), custom::versions(definition)),
-            None => self.served.remove(name),
+        let Some(definition) = definition else {
+            self.served.remove(name);
+            self.names.remove(name);
+            self.generations.remove(name);
+            return;
         };
+        self.served.insert(name.to_owned(), custom::versions(definition));
+        self.names.insert(
+            name.to_owned(),
+            (definition["status"]["acceptedNames"].clone(), meta::has_condition(definition, "NamesAccepted")),
+        );
+        let (generation, over) = (&definition["metadata"]["generation"], CancellationToken::new());
+        // Watchers of one that is being deleted see its objects go.
+        if self.generations.get(name).is_none_or(|(known, ..)| known != generation && !meta::is_deleting(definition)) {
+            self.generations.insert(name.to_owned(), (generation.clone(), over.clone(), over.drop_guard()));
+        }
+    }
+
+    /// What is cancelled when a custom resource's definition changes or goes.
+    pub(crate) fn until_changed(&self, resource: &Resource) -> Option<CancellationToken> {
+        self.generations.get(&format!("{}.{}", resource.name, resource.group)).map(|(_, over, _)| over.clone())
+    }
+
+    /// The versions that a custom resource is served in.
+    pub(crate) fn versions(&self, resource: &Resource) -> Vec<&'static Resource> {
+        self.served
+            .get(&format!("{}.{}", resource.name, resource.group))
+            .into_iter()
+            .flatten()
+            .map(|version| version.resource)
+            .collect()
     }
 
     /// All versions that are served.
@@ -98,28 +130,48 @@ pub(crate) async fn find(app: &App, group: &str, version: &str, plural: &str) ->
     Ok(custom::versions(&found).into_iter().find(|served| served.resource.version == version))
 }
 
+/// Gives a definition that is about to be stored those of its names that are free.
+pub(crate) fn settle(app: &App, resource: &Resource, definition: &mut Value) {
+    if resource.group != GROUP {
+        return;
+    }
+    let (known, own) = (app.definitions.read(), meta::name(definition).to_owned());
+    let is_beside = |name: &str| name != own && name.split('.').skip(1).eq(own.split('.').skip(1));
+    custom::accept_names(
+        definition,
+        known.names.iter().filter(|(name, _)| is_beside(name)).map(|(_, (names, _))| names),
+        &moment().now,
+    );
+}
+
+/// All objects of a kind (`apiVersion`, `kind`), built in or not.
+pub(crate) fn of_kind(app: &App, kind: &Value) -> Option<Target> {
+    let ((group, version), kind) =
+        (api::gvk::split_api_version(meta::text(kind, "/apiVersion")), meta::text(kind, "/kind"));
+    let custom = app
+        .definitions
+        .read()
+        .all()
+        .into_iter()
+        .find(|one| (one.resource.group, one.resource.version, one.resource.kind) == (group, version, kind));
+    let resource = resources::by_kind(group, version, kind).or(custom.as_ref().map(|custom| custom.resource))?;
+    Some(Target { custom, ..Target::of(resource, "", "") })
+}
+
 /// The objects of a kind (`apiVersion`, `kind`) that a reference names, or selects by labels.
 pub(crate) async fn objects(app: &App, kind: &Value, namespace: &str, reference: &Value) -> Result<Vec<Value>, Status> {
-    let (api_version, kind) = (meta::text(kind, "/apiVersion"), meta::text(kind, "/kind"));
-    let (group, version) = api::gvk::split_api_version(api_version);
-    let own = resources::by_kind(group, version, kind);
-    let custom = app.definitions.read().resources().into_iter().find(|resource| {
-        resource.subresource.is_none() && (resource.group, resource.version, resource.kind) == (group, version, kind)
-    });
-    let Some(resource) = own.or(custom) else { return Ok(Vec::new()) };
-    let namespace = if resource.namespaced { namespace } else { "" };
-    let name = meta::text(reference, "/name");
-    if !name.is_empty() {
-        let found = app.storage.get(&Target::of(resource, namespace, name).key()).await.map_err(storage_status)?;
-        return found.iter().map(|found| read::decode(resource, found)).collect();
+    let Some(mut target) = of_kind(app, kind) else { return Ok(Vec::new()) };
+    if target.resource.namespaced {
+        target.namespace = namespace.to_owned();
     }
+    target.name = reference["name"].as_str().map(str::to_owned);
     let mut options = ListOptions::parse(&Query::default(), false)?;
     if let Some(selector) = reference.get("selector") {
         let selector = api::selector::labels::from_label_selector(selector);
         options.labels = selector.map_err(|error| Status::bad_request(error.to_string()))?;
     }
-    let listed = read::collect(app, &Target::of(resource, namespace, ""), &options).await?;
-    listed.items.iter().map(|found| read::decode(resource, found)).collect()
+    let listed = read::collect(app, &target, &options).await?;
+    conversion::decode_all(app, &target, &listed.items).await
 }
 
 /// Goes on with the deletions that were under way when the last server ended.
@@ -133,7 +185,7 @@ pub(crate) fn resume(app: &Arc<App>) {
 pub(crate) async fn end(app: Arc<App>, name: String) {
     loop {
         match end_once(&app, &name).await {
-            Ok(true) => return,
+            Ok(true) => break,
             Ok(false) => {}
             Err(error) => tracing::debug!(%error, name, "deleting the objects of a custom resource"),
         }
@@ -142,17 +194,35 @@ pub(crate) async fn end(app: Arc<App>, name: String) {
             () = tokio::time::sleep(PAUSE) => {}
         }
     }
+    // Others may be waiting for its names, which are free once the copy has heard of it.
+    tokio::time::sleep(PAUSE).await;
+    let waiting: Vec<Target> = app
+        .definitions
+        .read()
+        .names
+        .iter()
+        .filter(|(_, (_, has_all))| !has_all)
+        .filter_map(|(name, _)| definition(name))
+        .collect();
+    for target in waiting {
+        if let Err(error) = write::modify(&app, &target, |old| Ok(old.clone())).await {
+            tracing::warn!(%error, name = target.name(), "giving a definition its names");
+        }
+    }
 }
 
 /// Whether the definition is gone.
 async fn end_once(app: &Arc<App>, name: &str) -> Result<bool, Status> {
     let Some(target) = definition(name) else { return Ok(true) };
     let Some(found) = app.storage.get(&target.key()).await.map_err(storage_status)? else { return Ok(true) };
-    let found = read::decode(target.resource, &found)?;
+    let mut found = read::decode(target.resource, &found)?;
     if !meta::is_deleting(&found) || !meta::finalizers(&found).contains(&kinds::CLEANUP) {
         return Ok(true);
     }
-    // All versions are stored in one place.
+    // All versions are stored in one place, also if none is served any more.
+    if let Some(Value::Array(versions)) = found.pointer_mut("/spec/versions") {
+        versions.iter_mut().for_each(|version| version["served"] = version["storage"].clone());
+    }
     if let Some(version) = custom::versions(&found).first() {
         let all = Target { custom: Some(version.clone()), ..Target::of(version.resource, "", "") };
         let options = ListOptions::parse(&Query::default(), false)?;
@@ -175,7 +245,7 @@ async fn end_once(app: &Arc<App>, name: &str) -> Result<bool, Status> {
         meta::set(&mut new, "finalizers", left);
         Ok(new)
     };
-    match write::modify(app, &target, Terms::default(), None, release).await {
+    match write::overwrite(app, &target, write::Terms::default(), release).await {
         Err(status) if status.code() != 404 => Err(status),
         _ => Ok(true),
     }

@@ -1,11 +1,13 @@
 //! Everything that isn't a resource: health, version, metrics, discovery, OpenAPI.
 
+use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
 use std::sync::Arc;
 
 use api::status::Status;
 use apiserver_core::custom::Version;
 use apiserver_core::discovery::Customs;
 use apiserver_core::negotiate::{self, Discovery};
+use apiserver_core::options::Query;
 use apiserver_core::{discovery, openapi, usage};
 use http::{HeaderValue, Method, Response, StatusCode, header};
 use serde_json::{Value, json};
@@ -26,20 +28,21 @@ pub(crate) fn is_public(path: &str) -> bool {
 /// Answers a public path.
 pub(crate) async fn public(app: &Arc<App>, method: &Method, path: &str, query: &str) -> Response<Body> {
     if !matches!(*method, Method::GET | Method::HEAD) {
-        return reply_status(&Status::method_not_allowed_generic());
+        return reply_status(&Status::method_not_allowed_generic(), "");
     }
     let path = path.trim_matches('/');
     if path == "version" {
         return json_reply(&version());
     }
     let (endpoint, check) = path.split_once('/').unwrap_or((path, ""));
-    let verbose = query.split('&').any(|p| p == "verbose" || p.starts_with("verbose="));
-    health(app, endpoint, check, verbose).await
+    health(app, endpoint, check, &Query::parse(query)).await
 }
 
 fn version() -> Value {
     let (major, minor, git) = VERSION;
-    json!({"major": major, "minor": minor, "gitVersion": git, "gitCommit": option_env!("KEELSON_COMMIT").unwrap_or("unknown"),
+    json!({"major": major, "minor": minor, "gitVersion": git,
+        "emulationMajor": major, "emulationMinor": minor, "minCompatibilityMajor": major, "minCompatibilityMinor": "35",
+        "gitCommit": option_env!("KEELSON_COMMIT").unwrap_or("unknown"),
         "gitTreeState": "clean", "buildDate": "1970-01-01T00:00:00Z", "goVersion": "none (rust)", "compiler": "rustc",
         "platform": format!("linux/{}", if cfg!(target_arch = "aarch64") { "arm64" } else { "amd64" })})
 }
@@ -49,22 +52,24 @@ fn json_reply(document: &Value) -> Response<Body> {
 }
 
 /// Health checks: `ping` is this process, `etcd` is the store behind it.
-async fn health(app: &App, endpoint: &str, check: &str, verbose: bool) -> Response<Body> {
+async fn health(app: &App, endpoint: &str, check: &str, query: &Query) -> Response<Body> {
     let mut checks = vec![("ping", true)];
+    checks.extend((endpoint == "readyz").then(|| ("shutdown", !app.shutdown.is_cancelled())));
     if endpoint != "livez" || check == "etcd" {
         let store = tokio::time::timeout(std::time::Duration::from_secs(2), app.storage.revision()).await;
         checks.push(("etcd", matches!(store, Ok(Ok(_)))));
     }
     if !check.is_empty() {
         let Some((_, ok)) = checks.iter().find(|(name, _)| *name == check) else {
-            return reply_status(&unknown_path());
+            return reply_status(&unknown_path(), "");
         };
         let code = if *ok { StatusCode::OK } else { StatusCode::INTERNAL_SERVER_ERROR };
         return reply(code, "text/plain; charset=utf-8", if *ok { "ok" } else { "failed" });
     }
+    checks.retain(|(name, _)| query.all("exclude").all(|excluded| excluded != *name));
     let healthy = checks.iter().all(|(_, ok)| *ok);
     let mut text = String::new();
-    if verbose || !healthy {
+    if query.get("verbose").is_some() || !healthy {
         for (name, ok) in &checks {
             text.push_str(&if *ok { format!("[+]{name} ok\n") } else { format!("[-]{name} failed\n") });
         }
@@ -152,19 +157,25 @@ fn root(customs: Customs<'_>) -> Value {
 fn aggregated(call: &Call, core: bool, customs: Customs<'_>) -> Option<Response<Body>> {
     let Discovery::Aggregated(version) = negotiate::discovery(call.header(header::ACCEPT)) else { return None };
     let content_type = format!("application/json;g=apidiscovery.k8s.io;v={version};as=APIGroupDiscoveryList");
-    let mut response = reply(StatusCode::OK, &content_type, discovery::aggregated(core, version, customs).to_string());
-    response.headers_mut().insert(header::VARY, HeaderValue::from_static("Accept"));
-    Some(response)
+    let document = discovery::aggregated(core, version, customs).to_string();
+    let etag = format!("{:x}", BuildHasherDefault::<DefaultHasher>::new().hash_one(&document));
+    Some(tagged(call, &content_type, || document.into(), &etag, false))
 }
 
-/// A document that never changes while the process runs: cached by clients, compressed once per request.
-fn immutable(call: &Call, content_type: &str, bytes: Vec<u8>, etag: &str, for_ever: bool) -> Response<Body> {
+/// A document that clients keep: it is made only for those who haven't got it.
+fn tagged(
+    call: &Call,
+    content_type: &str,
+    bytes: impl FnOnce() -> Vec<u8>,
+    etag: &str,
+    for_ever: bool,
+) -> Response<Body> {
     let quoted = format!("\"{etag}\"");
     if call.header(header::IF_NONE_MATCH) == quoted {
         return reply(StatusCode::NOT_MODIFIED, content_type, Vec::new());
     }
     let zipped = call.header(header::ACCEPT_ENCODING).contains("gzip");
-    let body = if zipped { gzip(&bytes) } else { bytes };
+    let body = if zipped { gzip(&bytes()) } else { bytes() };
     let mut response = reply(StatusCode::OK, content_type, body);
     let headers = response.headers_mut();
     if zipped {
@@ -188,9 +199,9 @@ fn openapi_v2(call: &Call, customs: &[Arc<Version>], others: &[Arc<Value>]) -> R
     let etag = openapi::hash(&["v2", &others_text].concat(), customs);
     // kubectl before 1.29 takes nothing but the protobuf form.
     if call.header(header::ACCEPT).contains("application/com.github.proto-openapi.spec.v2") {
-        return Ok(immutable(call, GNOSTIC, openapi::v2_protobuf(customs, others), &etag, false));
+        return Ok(tagged(call, GNOSTIC, || openapi::v2_protobuf(customs, others), &etag, false));
     }
-    Ok(immutable(call, "application/json", openapi::v2(customs, others).to_string().into_bytes(), &etag, false))
+    Ok(tagged(call, "application/json", || openapi::v2(customs, others).to_string().into_bytes(), &etag, false))
 }
 
 fn openapi_v3(call: &Call, group: &str, version: &str, customs: &[Arc<Version>]) -> Result<Response<Body>, Status> {
@@ -199,5 +210,5 @@ fn openapi_v3(call: &Call, group: &str, version: &str, customs: &[Arc<Version>])
         customs.iter().filter(|c| (c.resource.group, c.resource.version) == (group, version)).cloned().collect();
     let etag = openapi::hash(&format!("{group}/{version}"), &own);
     let hashed = call.query.get("hash").is_some_and(|h| h == etag);
-    Ok(immutable(call, "application/json", document.to_string().into_bytes(), &etag, hashed))
+    Ok(tagged(call, "application/json", || document.to_string().into_bytes(), &etag, hashed))
 }

@@ -7,37 +7,40 @@ use api::status::Status;
 use apiserver_core::eviction::{self, Way};
 use apiserver_core::meta;
 use apiserver_core::options::{DeleteOptions, ListOptions, Query};
-use http::{Response, StatusCode};
+use http::{Response, StatusCode, header};
 use serde_json::{Value, json};
 
-use crate::admission;
+use crate::admission::Admission;
 use crate::app::{App, moment};
 use crate::delete::remove;
-use crate::http::{Body, Call, reply};
-use crate::judges::judge_sent;
+use crate::http::{Body, Call, reply_outcome};
 use crate::read::{self, storage_status};
 use crate::router::Target;
-use crate::write::{CONFLICTS_MAX, Terms, modify_with, receive};
+use crate::write::{Terms, overwrite};
+use crate::{admission, body};
+
+/// Times that a pod may change while it is evicted, as in Kubernetes.
+const TRIES_MAX: usize = 20;
 
 /// `POST …/pods/NAME/eviction`.
 pub(crate) async fn evict(app: &Arc<App>, call: &Call, target: &Target) -> Result<Response<Body>, Status> {
-    let eviction = receive(call, target.sub.unwrap_or(target.resource))?.object;
+    let eviction = body::object(call, target)?;
     if meta::name(&eviction) != target.name() {
         return Err(Status::bad_request("name in URL does not match name in Eviction object"));
     }
     let options = DeleteOptions::parse(&call.query, eviction.get("deleteOptions"))?;
     admission::check_delete(app, &call.user, target).await?;
-    judge_sent(app, &call.user, target, "CREATE", options.dry_run, eviction).await?;
+    Admission::of(app, call, target, "CREATE").sent(eviction).await?;
     // What is deleted is the pod itself.
     let pod = Target::of(target.resource, &target.namespace, target.name());
-    for _ in 0..CONFLICTS_MAX {
+    for _ in 0..TRIES_MAX {
         match evict_once(app, &pod, &options).await {
             Err(status) if status.code() == 409 && options.resource_version.is_none() => {}
             evicted => {
                 evicted?;
                 let done =
                     json!({"kind": "Status", "apiVersion": "v1", "metadata": {}, "status": "Success", "code": 201});
-                return Ok(reply(StatusCode::CREATED, "application/json", done.to_string()));
+                return Ok(reply_outcome(StatusCode::CREATED, &done, call.header(header::ACCEPT)));
             }
         }
     }
@@ -64,7 +67,7 @@ async fn evict_once(app: &Arc<App>, target: &Target, options: &DeleteOptions) ->
             let resource = resources::find("policy", "v1", "poddisruptionbudgets").ok_or_else(|| target.not_found())?;
             let charged = Target::of(resource, &target.namespace, meta::name(budget));
             let charge = |budget: &Value| eviction::charge(budget, target.name(), &now);
-            modify_with(app, &charged, terms, charge, |_, _| Ok(())).await?;
+            overwrite(app, &charged, terms, charge).await?;
             true
         }
     };
@@ -77,7 +80,7 @@ async fn evict_once(app: &Arc<App>, target: &Target, options: &DeleteOptions) ->
         meta::unset(&mut marked, "resourceVersion");
         Ok(marked)
     };
-    let marked = modify_with(app, target, terms, mark, |_, _| Ok(())).await?;
+    let marked = overwrite(app, target, terms, mark).await?;
     let at = (!is_counted && !options.dry_run).then(|| marked.version());
     let uid = Some(meta::uid(&pod).to_owned());
     match remove(app, target, &DeleteOptions { uid, resource_version: at, ..options.clone() }).await {

@@ -98,6 +98,19 @@ impl Held {
         self.account.check()
     }
 
+    /// Counts more of an answer that can't be sent in parts. It may be larger than the bound if it is the only such one.
+    ///
+    /// # Errors
+    /// 429 if the user holds too much, and much of it elsewhere.
+    pub(crate) fn grow_alone(&mut self, bytes: usize) -> Result<(), Status> {
+        let grown = self.grow(bytes);
+        if self.account.bytes.load(Ordering::Relaxed) < self.bytes + self.account.bytes_max / 2 {
+            Ok(())
+        } else {
+            grown
+        }
+    }
+
     /// Makes it last for as long as anybody has a part of `bytes`.
     pub(crate) fn along_with(self, bytes: Bytes) -> Bytes {
         Bytes::from_owner(Lying { bytes, _held: self })

@@ -1,49 +1,43 @@
-//! HTTPS: connections in, requests to the router, answers out.
+//! Requests in and to the router, answers out.
 //!
-//! Bounds: connections, handshake time, body size. Nothing here knows of objects.
+//! Bounds: body size, time, warnings. Nothing here knows of objects.
 
-use std::net::SocketAddr;
+use std::collections::HashSet;
 use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 use std::time::Duration;
 
 use api::status::Status;
+use apiserver_core::admission::Remarks;
 use apiserver_core::authorization::Attributes;
-use apiserver_core::options::Query;
+use apiserver_core::options::{Query, WriteOptions};
 use apiserver_core::request::{self, ResourcePath};
 use apiserver_core::user::User;
+use apiserver_core::{negotiate, render};
 use bytes::Bytes;
 use futures::FutureExt as _;
 use http::request::Parts;
-use http::{HeaderMap, HeaderValue, Method, Request, Response, StatusCode, header};
+use http::{HeaderMap, HeaderName, HeaderValue, Method, Request, Response, StatusCode, header};
 use http_body_util::combinators::UnsyncBoxBody;
 use http_body_util::{BodyExt, Full};
-use hyper_util::rt::{TokioExecutor, TokioIo};
-use hyper_util::server::conn::auto;
-use rustls::ServerConfig;
-use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::Semaphore;
-use tokio_rustls::TlsAcceptor;
-use tokio_util::sync::CancellationToken;
+use parking_lot::Mutex;
+use serde_json::Value;
 
-use crate::app::App;
-use crate::audit::Peer;
+use crate::app::{App, fresh_uid};
 use crate::front_proxy::Vouches;
 use crate::held::{self, Account};
 use crate::seats::Seat;
 use crate::{access, authn};
 
-/// Connections served at once; further ones wait in the kernel's backlog.
-const CONNECTIONS_MAX: usize = 1 << 16;
-const HANDSHAKE_MAX: Duration = Duration::from_secs(10);
 /// Largest request body, as in Kubernetes.
 pub(crate) const BODY_BYTES_MAX: usize = 3 * 1024 * 1024;
 /// Answers at least this large are compressed for clients that take it, as in Kubernetes.
-const GZIP_BYTES_MIN: usize = 128 * 1024;
+pub(crate) const GZIP_BYTES_MIN: usize = 128 * 1024;
+/// Of all warnings of an answer together, as in Kubernetes.
+const WARNING_BYTES_MAX: usize = 4096;
+const AUDIT_ID: HeaderName = HeaderName::from_static("audit-id");
 /// How long a request may take, unless it is one that goes on, as in Kubernetes.
 const REQUEST_MAX: Duration = Duration::from_secs(60);
-/// How long open requests may go on once the server is told to stop.
-const DRAIN_MAX: Duration = Duration::from_secs(3);
 
 pub(crate) type BoxError = Box<dyn std::error::Error + Send + Sync>;
 /// Any answer's body.
@@ -62,9 +56,19 @@ pub(crate) struct Call {
     pub(crate) headers: HeaderMap,
     pub(crate) extensions: http::Extensions,
     pub(crate) body: Bytes,
+    pub(crate) remarks: Arc<Mutex<Remarks>>,
 }
 
 impl Call {
+    /// Warns the client, whatever the answer will be.
+    pub(crate) fn warn(&self, warnings: impl IntoIterator<Item = String>) {
+        self.remarks.lock().warnings.extend(warnings);
+    }
+
+    pub(crate) fn options(&self) -> Result<WriteOptions<'_>, Status> {
+        WriteOptions::parse(self.method.as_str(), &self.query)
+    }
+
     /// A header's text; empty if absent or not text.
     pub(crate) fn header(&self, name: header::HeaderName) -> &str {
         self.headers.get(name).and_then(|v| v.to_str().ok()).unwrap_or("")
@@ -86,14 +90,35 @@ pub(crate) fn reply(status: StatusCode, content_type: &str, bytes: impl Into<Byt
     response
 }
 
-/// A Kubernetes Status as an answer.
-pub(crate) fn reply_status(status: &Status) -> Response<Body> {
-    let code = StatusCode::from_u16(status.code()).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
-    let mut response = reply(code, "application/json", status.to_json().to_string());
-    if let Some(seconds) = status.retry_after_seconds() {
-        response.headers_mut().insert(header::RETRY_AFTER, HeaderValue::from(seconds));
+/// A Status in the encoding that is accepted, or else in JSON.
+pub(crate) fn reply_outcome(code: StatusCode, status: &Value, accept: &str) -> Response<Body> {
+    match negotiate::form(accept).and_then(|form| render::encode(form.encoding, status).ok()) {
+        Some(rendered) => reply(code, &rendered.content_type, rendered.body),
+        None => reply(code, "application/json", status.to_string()),
     }
+}
+
+/// A refusal as an answer.
+pub(crate) fn reply_status(status: &Status, accept: &str) -> Response<Body> {
+    let code = StatusCode::from_u16(status.code()).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
+    let mut response = reply_outcome(code, &status.to_json(), accept);
+    response.headers_mut().extend(status.retry_after_seconds().map(|seconds| (header::RETRY_AFTER, seconds.into())));
     response
+}
+
+/// Adds `Warning` headers, each once. Source: RFC 7234 §5.5, apiserver `pkg/endpoints/filters/warning.go`.
+fn warn(headers: &mut HeaderMap, warnings: &[String]) {
+    let (mut seen, mut left) = (HashSet::new(), WARNING_BYTES_MAX);
+    for warning in warnings.iter().filter(|warning| !warning.is_empty() && seen.insert(*warning)) {
+        let quoted = format!("{warning:.left$}").replace('\\', "\\\\").replace('"', "\\\"");
+        if let Ok(value) = HeaderValue::from_str(&format!("299 - \"{quoted}\"")) {
+            headers.append(header::WARNING, value);
+        }
+        left = left.saturating_sub(quoted.len());
+        if left == 0 {
+            return;
+        }
+    }
 }
 
 /// Reads, authenticates and answers a request. Also the in-process client's way in.
@@ -102,12 +127,19 @@ where
     B: http_body::Body<Data = Bytes> + Send,
     B::Error: Into<BoxError>,
 {
-    let (parts, body) = request.into_parts();
-    let gzip = accepts_gzip(&parts.headers);
-    let response = match respond(app, user, parts, body).await {
-        Ok(response) => response,
-        Err(status) => reply_status(&status),
-    };
+    let (mut parts, body) = request.into_parts();
+    let (gzip, accept) = (accepts_gzip(&parts.headers), parts.headers.get(header::ACCEPT).cloned());
+    let id = parts.headers.get(AUDIT_ID).cloned().or_else(|| fresh_uid().try_into().ok());
+    parts.headers.extend(id.clone().map(|id| (AUDIT_ID, id)));
+    let remarks = Arc::<Mutex<Remarks>>::default();
+    let answered = respond(app, user, (parts, body), &remarks).await;
+    let mut response = answered.unwrap_or_else(|status| {
+        reply_status(&status, accept.as_ref().and_then(|accept| accept.to_str().ok()).unwrap_or(""))
+    });
+    let headers = response.headers_mut();
+    headers.extend(id.map(|id| (AUDIT_ID, id)));
+    headers.entry(header::CACHE_CONTROL).or_insert(HeaderValue::from_static("no-cache, private"));
+    warn(headers, &remarks.lock().warnings);
     let mut response = if gzip { compress(response).await } else { response };
     match response.extensions_mut().remove::<Account>() {
         Some(account) => held::counted(response, &account),
@@ -115,7 +147,12 @@ where
     }
 }
 
-async fn respond<B>(app: Arc<App>, user: Option<User>, parts: Parts, body: B) -> Result<Response<Body>, Status>
+async fn respond<B>(
+    app: Arc<App>,
+    user: Option<User>,
+    (mut parts, body): (Parts, B),
+    remarks: &Arc<Mutex<Remarks>>,
+) -> Result<Response<Body>, Status>
 where
     B: http_body::Body<Data = Bytes> + Send,
     B::Error: Into<BoxError>,
@@ -125,6 +162,7 @@ where
     if crate::docs::is_public(&path) {
         return Ok(crate::docs::public(&app, &parts.method, &path, parts.uri.query().unwrap_or("")).await);
     }
+    crate::websocket::take_token(&mut parts.headers);
     let vouched = parts.extensions.get::<Vouches>().and_then(|_| app.front_proxy.as_ref()?.user(&parts.headers));
     let user = match vouched.or(user) {
         Some(user) => Some(user),
@@ -146,28 +184,43 @@ where
         Some(place) => Attributes::of_request(parts.method.as_str(), place, &query),
         None => Attributes::of_path(&of_path, &path),
     };
+    let patience = patience(&wanted, &query)?;
     let audited = app.audit.as_ref().zip(own.as_ref());
     let note = audited.and_then(|(audit, own)| audit.begin((own, &user), &wanted, &parts, place.as_ref()));
     let entered = match refused {
         Some(status) => Err(status),
-        None => enter(&app, &user, &account, &wanted, &query, body).await,
+        None => {
+            let judged = access::authorize(&app, &user, &wanted).await;
+            if note.is_some() {
+                remarks.lock().annotations.extend(access::annotations(&judged));
+            }
+            match judged {
+                Ok(_) => enter(&app, &user, &account, &wanted, &query, body).await,
+                Err(status) => Err(status),
+            }
+        }
     };
     let (sent, answered) = match entered {
         Err(status) => (Bytes::new(), Err(status)),
         Ok((body, seat)) => {
-            let is_long = place.as_ref().is_some_and(|place| is_long(place, &query));
             let (method, headers, extensions, sent) = (parts.method, parts.headers, parts.extensions, body.clone());
-            let account = account.clone();
-            let call = Call { user, account, method, path, place, query, raw_query, headers, extensions, body };
+            let (account, remarks) = (account.clone(), remarks.clone());
+            let call =
+                Call { user, account, method, path, place, query, raw_query, headers, extensions, body, remarks };
             // Boxed: futures lie within each other, and each that is begun is copied with all the room that it may need.
-            let answered = guarded((!is_long).then_some(REQUEST_MAX), Box::pin(crate::router::route(app, call))).await;
+            let mut answered = guarded(patience, Box::pin(crate::router::route(app, call))).await;
             // What is on its way to the client waits for nobody else.
-            drop(seat);
+            if let (Some(seat), Ok(response)) = (seat, &mut answered) {
+                seat.leave(response.headers_mut());
+            }
             (sent, answered)
         }
     };
     let answered = match note {
-        Some(note) => note.end(&sent, answered).await,
+        Some(note) => {
+            let annotations = std::mem::take(&mut remarks.lock().annotations);
+            note.end(&sent, answered, annotations).await
+        }
         None => answered,
     };
     answered.map(|mut response| {
@@ -176,7 +229,7 @@ where
     })
 }
 
-/// Lets a request in: its user may make it, its body is here, and there is a seat for it.
+/// Lets a request in: its body is here, and there is a seat for it.
 async fn enter<B>(
     app: &App,
     user: &User,
@@ -189,12 +242,9 @@ where
     B: http_body::Body<Data = Bytes> + Send,
     B::Error: Into<BoxError>,
 {
-    access::authorize(app, user, wanted).await?;
     let reading = tokio::time::timeout(REQUEST_MAX, read_body(body, account)).await;
     let body = reading.map_err(|_| Status::timeout("the body took too long to come", 0))??;
-    if !wanted.path.is_empty() {
-        return Ok((body, None));
-    }
+
     let limit = query.filled("limit").and_then(|limit| limit.parse().ok()).unwrap_or(0);
     let seat = app.seats.take(user, wanted, limit).await?;
     // While it waited, those before it may have been answered and not read.
@@ -202,10 +252,16 @@ where
     Ok((body, seat))
 }
 
-/// Whether a request may go on for as long as its client likes.
-fn is_long(place: &ResourcePath, query: &Query) -> bool {
-    let sub = place.subresource.as_deref().unwrap_or("");
-    query.flag("watch") || matches!(sub, "attach" | "exec" | "log" | "portforward" | "proxy")
+/// How long a request may take; `None` if it may go on for as long as its client likes.
+fn patience(wanted: &Attributes<'_>, query: &Query) -> Result<Option<Duration>, Status> {
+    if wanted.verb == "watch" || matches!(wanted.subresource, "attach" | "exec" | "log" | "portforward" | "proxy") {
+        return Ok(None);
+    }
+    let Some(text) = query.filled("timeout").filter(|text| *text != "0") else { return Ok(Some(REQUEST_MAX)) };
+    let asked: jiff::SignedDuration = text.parse().map_err(|_| {
+        Status::bad_request(format!("invalid timeout specified in the request URL - time: invalid duration {text:?}"))
+    })?;
+    Ok(Some(if asked.is_positive() { asked.unsigned_abs().min(REQUEST_MAX) } else { REQUEST_MAX }))
 }
 
 /// The answer, within the time, if there is one. A fault of ours is this request's alone.
@@ -274,83 +330,6 @@ pub(crate) fn gzip(bytes: &[u8]) -> Vec<u8> {
     // Writing to memory can't fail.
     let _ = encoder.write_all(bytes);
     encoder.finish().unwrap_or_default()
-}
-
-/// Accepts connections until shutdown, then lets open requests end for a short while.
-pub(crate) async fn serve(app: Arc<App>, listener: TcpListener, tls: Arc<ServerConfig>, shutdown: CancellationToken) {
-    let acceptor = TlsAcceptor::from(tls);
-    let slots = Arc::new(Semaphore::new(CONNECTIONS_MAX));
-    let tracker = tokio_util::task::TaskTracker::new();
-    loop {
-        let Ok(slot) = slots.clone().acquire_owned().await else { break };
-        let accepted = tokio::select! {
-            () = shutdown.cancelled() => break,
-            accepted = listener.accept() => accepted,
-        };
-        let (stream, peer) = match accepted {
-            Ok(accepted) => accepted,
-            Err(error) => {
-                // Out of descriptors, or a connection that died in the backlog: go on, but don't spin.
-                tracing::warn!(%error, "accepting a connection");
-                tokio::time::sleep(Duration::from_millis(50)).await;
-                continue;
-            }
-        };
-        let (app, acceptor, shutdown) = (app.clone(), acceptor.clone(), shutdown.clone());
-        tracker.spawn(async move {
-            let _slot = slot;
-            if let Err(error) = connection(app, acceptor, stream, peer, shutdown).await {
-                tracing::debug!(%peer, %error, "connection ended");
-            }
-        });
-    }
-    tracker.close();
-    let _ = tokio::time::timeout(DRAIN_MAX, tracker.wait()).await;
-}
-
-async fn connection(
-    app: Arc<App>,
-    acceptor: TlsAcceptor,
-    stream: TcpStream,
-    peer: SocketAddr,
-    shutdown: CancellationToken,
-) -> Result<(), BoxError> {
-    stream.set_nodelay(true)?;
-    let stream = tokio::time::timeout(HANDSHAKE_MAX, acceptor.accept(stream)).await??;
-    let shown = stream.get_ref().1.peer_certificates().unwrap_or_default();
-    let (user, vouches) = match &app.front_proxy {
-        None => (shown.first().and_then(|cert| authn::certificate_user(cert)), false),
-        Some(proxy) => proxy.judge(shown),
-    };
-    let service = hyper::service::service_fn(move |mut request: Request<hyper::body::Incoming>| {
-        request.extensions_mut().insert(Peer(peer));
-        if vouches {
-            request.extensions_mut().insert(Vouches);
-        }
-        let (app, user) = (app.clone(), user.clone());
-        async move { Ok::<_, std::convert::Infallible>(answer(app, user, request).await) }
-    });
-    let mut builder = auto::Builder::new(TokioExecutor::new());
-    builder
-        .http2()
-        .max_concurrent_streams(1000)
-        .keep_alive_interval(Some(Duration::from_secs(30)))
-        .timer(hyper_util::rt::TokioTimer::new());
-    builder.http1().timer(hyper_util::rt::TokioTimer::new());
-    let connection = builder.serve_connection_with_upgrades(TokioIo::new(stream), service);
-    tokio::pin!(connection);
-    tokio::select! {
-        result = connection.as_mut() => result,
-        () = shutdown.cancelled() => {
-            connection.as_mut().graceful_shutdown();
-            connection.await
-        }
-    }
-}
-
-/// Binds the address to serve on.
-pub(crate) async fn bind(address: SocketAddr) -> std::io::Result<TcpListener> {
-    TcpListener::bind(address).await
 }
 
 #[cfg(test)]

@@ -1,228 +1,299 @@
-//! Whoever outside has a say in a write: webhooks that may change it, then policies and webhooks that may refuse it.
+//! Whoever outside has a say in a write: policies and webhooks that may change it, then those that may refuse it.
 //!
+//! Each sees the object in the version that his rules name, and a Scale if that is what is written.
 //! Source: apiserver `pkg/admission/plugin/webhook/{mutating,validating}/dispatcher.go`.
 
+use std::borrow::Cow;
 use std::sync::Arc;
 
+use api::decode::{self, Validation};
 use api::resources::Resource;
 use api::status::Status;
-use apiserver_core::admission::act::Act;
+use apiserver_core::admission::act::{self, Act};
 use apiserver_core::admission::authorizer::Authorizer;
-use apiserver_core::admission::webhook::{self, Allowed, Refusal};
+use apiserver_core::admission::webhook::{self, Refusal};
 use apiserver_core::admission::{mutation, policy};
-use apiserver_core::meta;
-use apiserver_core::user::User;
-use futures::future::join_all;
-use parking_lot::Mutex;
+use apiserver_core::ownership::schema::Schema;
+use apiserver_core::{meta, scale, storage_form};
+use futures::future::{BoxFuture, join_all};
 use serde_json::Value;
 
 use crate::app::{App, fresh_uid};
+use crate::http::Call;
 use crate::router::Target;
-use crate::{access, definitions, webhooks};
+use crate::{access, body, conversion, definitions, webhooks};
 
-const GROUP: &str = "admissionregistration.k8s.io";
+pub(crate) const GROUP: &str = "admissionregistration.k8s.io";
 
 /// The resources of policies and of their bindings.
 type Policies = (&'static str, &'static str);
-const MUTATING: Policies = ("mutatingadmissionpolicies", "mutatingadmissionpolicybindings");
-const VALIDATING: Policies = ("validatingadmissionpolicies", "validatingadmissionpolicybindings");
+pub(crate) const MUTATING: Policies = ("mutatingadmissionpolicies", "mutatingadmissionpolicybindings");
+pub(crate) const VALIDATING: Policies = ("validatingadmissionpolicies", "validatingadmissionpolicybindings");
+
+enum Judge {
+    /// With a binding that makes it count.
+    Policy(Value, Value),
+    Webhook(Value),
+}
+
+impl Judge {
+    fn concerns(&self, act: &Act<'_>) -> Option<&'static Resource> {
+        match self {
+            Self::Policy(policy, binding) => policy::concerns(policy, binding, act),
+            Self::Webhook(hook) => webhook::concerns(hook, act),
+        }
+    }
+
+    fn is_reinvoked(&self) -> bool {
+        let settings = match self {
+            Self::Policy(policy, _) => &policy["spec"],
+            Self::Webhook(hook) => hook,
+        };
+        settings["reinvocationPolicy"] == "IfNeeded"
+    }
+}
 
 /// One write, and who is to judge it.
 pub(crate) struct Judges<'a> {
     app: &'a App,
-    user: &'a User,
+    call: &'a Call,
     target: &'a Target,
     operation: &'static str,
-    dry_run: bool,
+    options: Value,
+    versions: Vec<&'static Resource>,
     namespace: Value,
     authorizer: Authorizer,
-    warnings: Mutex<Vec<String>>,
-}
-
-/// Has what is sent to a subresource judged, though it isn't stored; returns what the judges made of it.
-pub(crate) async fn judge_sent(
-    app: &Arc<App>,
-    user: &User,
-    target: &Target,
-    operation: &'static str,
-    dry_run: bool,
-    sent: Value,
-) -> Result<Value, Status> {
-    let Some(judges) = Judges::of(app, user, target, operation, dry_run) else { return Ok(sent) };
-    // Boxed: it is large and seldom needed, and a request may have hundreds of bindings.
-    Box::pin(async move {
-        let sent = judges.mutate(&Value::Null, sent).await?;
-        judges.validate(&Value::Null, &sent).await.map(|()| sent)
-    })
-    .await
+    mutating: Vec<Judge>,
+    validating: Vec<Judge>,
 }
 
 impl<'a> Judges<'a> {
-    /// `None` if nobody has a say: then the write costs nothing more.
+    /// `None` if nobody's rules name such a write.
     pub(crate) fn of(
         app: &'a Arc<App>,
-        user: &'a User,
+        call: &'a Call,
         target: &'a Target,
         operation: &'static str,
-        dry_run: bool,
-    ) -> Option<Self> {
+    ) -> Option<Box<Self>> {
         // What judges can't be judged: nobody could mend it.
-        if target.resource.group == GROUP {
+        if target.resource.group == GROUP || !app.known.read().has_judges() {
             return None;
         }
+        let versions = if target.custom.is_some() {
+            app.definitions.read().versions(target.resource)
+        } else {
+            storage_form::versions(target.resource)
+        };
         let known = app.known.read();
-        if !known.has_judges() {
+        let is_named = |of: &Value, rules: &str| {
+            act::may_mean(meta::items(of, rules), operation, target.resource.name, target.subresource())
+        };
+        let [mutating, validating] =
+            [(MUTATING, "mutatingwebhookconfigurations"), (VALIDATING, "validatingwebhookconfigurations")].map(
+                |((policies, bindings), configurations)| {
+                    let bound = known.all(bindings, "").filter_map(|binding| {
+                        let policy = known.get(policies, "", meta::text(binding, "/spec/policyName"))?;
+                        is_named(policy, "/spec/matchConstraints/resourceRules")
+                            .then(|| Judge::Policy(policy.clone(), binding.clone()))
+                    });
+                    let hooks =
+                        known.all(configurations, "").flat_map(|configuration| meta::items(configuration, "/webhooks"));
+                    bound
+                        .chain(hooks.filter(|hook| is_named(hook, "/rules")).cloned().map(Judge::Webhook))
+                        .collect::<Vec<_>>()
+                },
+            );
+        if mutating.is_empty() && validating.is_empty() {
             return None;
         }
-        let namespace = known.get("namespaces", "", &target.namespace).cloned().unwrap_or_default();
-        let asked = app.clone();
+        let (namespace, asked) =
+            (known.get("namespaces", "", &target.namespace).cloned().unwrap_or_default(), app.clone());
         let authorizer = Authorizer(Arc::new(move |user, wanted| access::judge(&asked, user, wanted)));
-        Some(Self { app, user, target, operation, dry_run, namespace, authorizer, warnings: Mutex::default() })
-    }
-
-    /// What the client is to be warned of.
-    pub(crate) fn warnings(&self) -> Vec<String> {
-        self.warnings.lock().clone()
+        Some(Box::new(Self {
+            app,
+            call,
+            target,
+            operation,
+            options: body::options(call, operation),
+            versions,
+            namespace,
+            authorizer,
+            mutating,
+            validating,
+        }))
     }
 
     fn act<'b>(&'b self, old: &'b Value, new: &'b Value) -> Act<'b> {
-        let object = if new.is_null() { old } else { new };
         Act {
             operation: self.operation,
             resource: self.target.resource,
-            subresource: self.target.sub.and_then(|sub| sub.subresource).unwrap_or(""),
+            versions: &self.versions,
+            shown: self.target.resource,
+            subresource: self.target.subresource(),
             namespace: &self.target.namespace,
-            name: if self.target.name().is_empty() { meta::name(object) } else { self.target.name() },
-            user: self.user,
+            name: self.target.name.as_deref().unwrap_or(meta::name(new)),
+            user: &self.call.user,
             old,
             new,
-            dry_run: self.dry_run,
+            options: &self.options,
             namespace_object: &self.namespace,
             authorizer: &self.authorizer,
         }
     }
 
-    /// The webhooks of all configurations of a resource, in the order of their names.
-    fn hooks(&self, resource: &'static str) -> Vec<Value> {
-        let known = self.app.known.read();
-        let configurations = known.all(resource, "");
-        configurations.flat_map(|configuration| meta::items(configuration, "/webhooks")).cloned().collect()
+    /// The object of the request: of `scale` that is a Scale.
+    fn subject<'b>(&self, object: &'b Value) -> Cow<'b, Value> {
+        if self.target.subresource() == "scale" {
+            Cow::Owned(scale::scale_of(self.target.resource, object))
+        } else {
+            Cow::Borrowed(object)
+        }
     }
 
-    async fn ask(&self, hook: &Value, act: &Act<'_>, shown: &'static Resource) -> Result<Allowed, Status> {
-        let (name, id) = (meta::text(hook, "/name"), fresh_uid());
-        let answer = webhooks::ask(self.app, hook, &webhook::review(act, shown, &id)).await;
-        let answer = answer.map_err(Refusal::Broken);
-        match answer.and_then(|answer| webhook::answered(name, act, shown, &id, &answer)) {
-            Ok(allowed) => {
-                self.warnings.lock().extend(allowed.warnings.iter().cloned());
-                Ok(allowed)
+    /// Lets policies, then webhooks change the object, one after another; each sees what the last one made. Those that want to
+    /// be asked again if another changed something later are, once. Boxed: it is large and seldom needed.
+    pub(crate) fn mutate<'b>(&'b self, old: &'b Value, new: &'b mut Value) -> BoxFuture<'b, Result<(), Status>> {
+        Box::pin(async move {
+            let mut again = Vec::new();
+            for judge in &self.mutating {
+                if self.mutate_by(judge, old, new).await? && judge.is_reinvoked() {
+                    again.push((judge, new.clone()));
+                }
             }
+            for (judge, seen) in again {
+                if seen != *new {
+                    self.mutate_by(judge, old, new).await?;
+                }
+            }
+            Ok(())
+        })
+    }
+
+    /// Whether it concerned him.
+    async fn mutate_by(&self, judge: &Judge, old: &Value, new: &mut Value) -> Result<bool, Status> {
+        let (target, [was, is]) = (self.target, [old, new].map(|object| self.subject(object)));
+        let Some(shown) = judge.concerns(&self.act(&was, &is)) else { return Ok(false) };
+        let (was, is) =
+            (self.convert(was, target.resource, shown).await?, self.convert(is, target.resource, shown).await?);
+        let (act, mut changed) = (Act { shown, ..self.act(&was, &is) }, None);
+        match judge {
+            Judge::Webhook(hook) => changed = self.ask(hook, &act).await?,
+            Judge::Policy(policy, binding) => {
+                for params in self.params(policy, binding, &act).await? {
+                    let schema = if target.custom.is_some() { target.schema() } else { Schema::of_type(shown.ty) };
+                    changed = Some(mutation::change(
+                        policy,
+                        binding,
+                        &Act { new: changed.as_ref().unwrap_or(&is), ..act },
+                        &params,
+                        schema,
+                    )?);
+                }
+            }
+        }
+        let Some(mut changed) = changed.filter(|_| !is.is_null()) else { return Ok(true) };
+        // What comes back is read as a body would be.
+        let sent_as = target.sub.filter(|sub| sub.kind != shown.kind).unwrap_or(shown);
+        decode::object(&mut changed, sent_as.ty, Validation::Ignore).map_err(Status::internal)?;
+        let mut changed = self.convert(Cow::Owned(changed), shown, target.resource).await?.into_owned();
+        if target.subresource() == "scale" {
+            changed = scale::with_scale(target.resource, new, &changed)?;
+        } else if sent_as.kind == shown.kind {
+            body::prune(target, &mut changed, Validation::Ignore).map_err(Status::internal)?;
+            target.default(&mut changed);
+        }
+        *new = changed;
+        Ok(true)
+    }
+
+    async fn convert<'b>(
+        &self,
+        object: Cow<'b, Value>,
+        from: &Resource,
+        to: &Resource,
+    ) -> Result<Cow<'b, Value>, Status> {
+        if std::ptr::eq(from, to) || object["kind"] != from.kind {
+            return Ok(object);
+        }
+        conversion::convert(self.app, self.target, object.into_owned(), from, to).await.map(Cow::Owned)
+    }
+
+    /// Asks those that may refuse the write: policies, then all webhooks at once. The first refusal counts.
+    pub(crate) fn validate<'b>(&'b self, old: &'b Value, new: &'b Value) -> BoxFuture<'b, Result<(), Status>> {
+        Box::pin(async move {
+            let (old, mut new) = (self.subject(old), self.subject(new));
+            if self.operation == "UPDATE" {
+                meta::set(new.to_mut(), "resourceVersion", meta::resource_version(&old));
+            }
+            let (policies, hooks) =
+                self.validating.split_at(self.validating.partition_point(|judge| matches!(judge, Judge::Policy(..))));
+            for judge in policies {
+                self.validate_by(judge, &old, &new).await?;
+            }
+            join_all(hooks.iter().map(|judge| self.validate_by(judge, &old, &new))).await.into_iter().collect()
+        })
+    }
+
+    async fn validate_by(&self, judge: &Judge, old: &Value, new: &Value) -> Result<(), Status> {
+        let (own, Some(shown)) = (self.target.resource, judge.concerns(&self.act(old, new))) else { return Ok(()) };
+        let (old, new) =
+            (self.convert(Cow::Borrowed(old), own, shown).await?, self.convert(Cow::Borrowed(new), own, shown).await?);
+        let act = Act { shown, ..self.act(&old, &new) };
+        match judge {
+            Judge::Webhook(hook) => self.ask(hook, &act).await.map(drop),
+            Judge::Policy(policy, binding) => {
+                let all = self.params(policy, binding, &act).await?;
+                all.iter()
+                    .try_for_each(|params| policy::judge(policy, binding, &act, params, &mut self.call.remarks.lock()))
+            }
+        }
+    }
+
+    /// What a webhook makes of the object, if it changes it.
+    async fn ask(&self, hook: &Value, act: &Act<'_>) -> Result<Option<Value>, Status> {
+        if !webhook::is_asked(hook, act)? {
+            return Ok(None);
+        }
+        let (name, review) = (meta::text(hook, "/name"), webhook::review(hook, act, &fresh_uid()));
+        let answer = webhooks::ask(self.app, hook, &review).await.map_err(Refusal::Broken);
+        match answer.and_then(|answer| webhook::answered(name, &review, &answer, &mut self.call.remarks.lock())) {
+            Ok(changed) => Ok(changed),
             Err(Refusal::Denied(status)) => Err(status),
             Err(Refusal::Broken(why)) if webhook::fails_open(hook) => {
                 tracing::debug!(name, why, "a webhook was passed over");
-                Ok(Allowed::default())
+                Ok(None)
             }
             Err(Refusal::Broken(why)) => Err(webhook::unanswered(name, &why)),
         }
     }
 
-    /// Lets policies, then webhooks change the object, one after another; each sees what the last one made. Those that want to
-    /// be asked again if another changed something later are, once.
-    pub(crate) async fn mutate(&self, old: &Value, mut new: Value) -> Result<Value, Status> {
-        for (policy, binding) in self.pairs(MUTATING, &self.act(old, &new)) {
-            // What an earlier one made may make it another's business.
-            if !policy::concerns(&policy, &binding, &self.act(old, &new)) {
-                continue;
-            }
-            for params in self.params(&policy, &binding).await? {
-                new = mutation::change(&policy, &binding, &self.act(old, &new), &params, self.target.schema())?;
-            }
-        }
-        let hooks = self.hooks("mutatingwebhookconfigurations");
-        let mut again: Vec<(&Value, Value)> = Vec::new();
-        for hook in &hooks {
-            self.mutate_by(hook, old, &mut new).await?;
-            if meta::text(hook, "/reinvocationPolicy") == "IfNeeded" {
-                again.push((hook, new.clone()));
-            }
-        }
-        for (hook, seen) in again {
-            if seen != new {
-                self.mutate_by(hook, old, &mut new).await?;
-            }
-        }
-        Ok(new)
-    }
-
-    async fn mutate_by(&self, hook: &Value, old: &Value, new: &mut Value) -> Result<(), Status> {
-        let changed = {
-            let act = self.act(old, new);
-            match webhook::concerns(hook, &act)? {
-                Some(shown) => self.ask(hook, &act, shown).await?.object,
-                None => None,
-            }
-        };
-        if let Some(changed) = changed {
-            *new = changed;
-        }
-        Ok(())
-    }
-
-    /// Asks those that may refuse the write, all at once; the first refusal counts.
-    pub(crate) async fn validate(&self, old: &Value, new: &Value) -> Result<(), Status> {
-        let act = self.act(old, new);
-        self.policies(&act).await?;
-        let hooks = self.hooks("validatingwebhookconfigurations");
-        let asked = hooks.iter().map(async |hook| match webhook::concerns(hook, &act)? {
-            Some(shown) => self.ask(hook, &act, shown).await.map(drop),
-            None => Ok(()),
-        });
-        join_all(asked).await.into_iter().collect()
-    }
-
-    /// Policies that concern a write, each with a binding that makes it count.
-    fn pairs(&self, (policies, bindings): Policies, act: &Act<'_>) -> Vec<(Value, Value)> {
-        let known = self.app.known.read();
-        let pairs = known.all(bindings, "").filter_map(|binding| {
-            let policy = known.get(policies, "", meta::text(binding, "/spec/policyName"))?;
-            policy::concerns(policy, binding, act).then(|| (policy.clone(), binding.clone()))
-        });
-        pairs.collect()
-    }
-
-    async fn policies(&self, act: &Act<'_>) -> Result<(), Status> {
-        let concerned = self.pairs(VALIDATING, act);
-        for (policy, binding) in &concerned {
-            for params in self.params(policy, binding).await? {
-                let judged = policy::judge(policy, binding, act, &params);
-                self.warnings.lock().extend(judged.warnings);
-                if let Some(status) = judged.denied {
-                    return Err(status);
-                }
-            }
-        }
-        Ok(())
-    }
-
     /// The objects that a binding gives its policy as parameters; null if it takes none.
-    async fn params(&self, policy: &Value, binding: &Value) -> Result<Vec<Value>, Status> {
+    async fn params(&self, policy: &Value, binding: &Value, act: &Act<'_>) -> Result<Vec<Value>, Status> {
         let (Some(kind), Some(reference)) = (policy["spec"].get("paramKind"), binding["spec"].get("paramRef")) else {
             return Ok(vec![Value::Null]);
         };
-        let namespace = match meta::text(reference, "/namespace") {
-            "" => self.target.namespace.as_str(),
-            namespace => namespace,
-        };
-        let found = definitions::objects(self.app, kind, namespace, reference).await?;
-        if found.is_empty() && meta::text(reference, "/parameterNotFoundAction") != "Allow" {
-            let why = format!(
-                "policy '{}' with binding '{}' denied request: no params found for policy binding with `Deny` parameterNotFoundAction",
+        let found =
+            definitions::objects(self.app, kind, reference["namespace"].as_str().unwrap_or(act.namespace), reference)
+                .await?;
+        if found.is_empty()
+            && reference["parameterNotFoundAction"] != "Allow"
+            && policy["spec"]["failurePolicy"] != "Ignore"
+        {
+            let whose = format!(
+                "{} '{}' with binding '{}'",
+                meta::text(policy, "/kind"),
                 meta::name(policy),
                 meta::name(binding)
             );
-            let resource = self.target.resource;
-            return Err(Status::forbidden(resource.group, resource.name, self.target.name(), &why));
+            let why =
+                "failed to configure binding: no params found for policy binding with `Deny` parameterNotFoundAction";
+            return Err(Status::refused_by_policy(
+                act.resource.group,
+                act.resource.name,
+                act.name,
+                &format!("{whose} denied request: {why}"),
+                "",
+            ));
         }
         Ok(found)
     }

@@ -6,13 +6,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use api::status::Status;
-use apiserver_core::{meta, storage_form, stored};
+use apiserver_core::{meta, options, storage_form, stored};
 use bytes::Bytes;
 use http::{HeaderMap, Method, Response, StatusCode, header};
 use serde_json::Value;
 
 use crate::app::App;
-use crate::http::{Body, Call};
+use crate::http::{Body, Call, full};
 use crate::outgoing::{self, Destination};
 use crate::read::{self, storage_status};
 use crate::router::Target;
@@ -66,6 +66,16 @@ pub(crate) async fn stream(
     target: &Target,
     what: &str,
 ) -> Result<Response<Body>, Status> {
+    if what == "containerLogs" {
+        options::check_log(target.name(), &call.query)?;
+    }
+    let place = match place(app, &call, target).await? {
+        Some(place) => place,
+        None if what == "containerLogs" => {
+            return Response::builder().status(StatusCode::NO_CONTENT).body(full("")).map_err(Status::internal);
+        }
+        None => return Err(Status::bad_request(format!("pod {} does not have a host assigned", target.name()))),
+    };
     let upgrade = call.header(header::UPGRADE).to_ascii_lowercase();
     if what != "containerLogs" && !matches!(upgrade.as_str(), "websocket" | "spdy/3.1") {
         let asked = if upgrade.is_empty() { "no upgrade" } else { &upgrade };
@@ -73,7 +83,7 @@ pub(crate) async fn stream(
             "{what} is served over WebSocket and SPDY/3.1, and the request asked for {asked}"
         )));
     }
-    let place = place(app, &call, target).await?;
+
     let path = agent_path(what, target, &place, &call.raw_query);
     let (to, headers) = (place.agent.destination(app)?, outgoing::passed_on(&call.headers));
     outgoing::forward(app, &mut call, &to, &path, headers).await.map_err(|why| place.agent.unreachable(&why))
@@ -85,16 +95,17 @@ fn agent_path(what: &str, target: &Target, place: &Place, raw_query: &str) -> St
     format!("/{what}/{}/{}{container}{query}", target.namespace, target.name())
 }
 
-async fn place(app: &App, call: &Call, target: &Target) -> Result<Place, Status> {
+/// `None` if the pod has no node yet.
+async fn place(app: &App, call: &Call, target: &Target) -> Result<Option<Place>, Status> {
     let found = app.storage.get(&target.key()).await.map_err(storage_status)?.ok_or_else(|| target.not_found())?;
     let pod = read::decode(target.resource, &found)?;
     let is_whole = target.sub.and_then(|sub| sub.subresource) == Some("portforward");
     let container = if is_whole { None } else { Some(container(&pod, call.query.filled("container"))?) };
     let node_name = meta::text(&pod, "/spec/nodeName");
     if node_name.is_empty() {
-        return Err(Status::bad_request(format!("pod {} does not have a host assigned", target.name())));
+        return Ok(None);
     }
-    Ok(Place { agent: agent_of(app, node_name).await?, container })
+    Ok(Some(Place { agent: agent_of(app, node_name).await?, container }))
 }
 
 /// Where the agent of the node of that name answers.

@@ -4,61 +4,67 @@
 
 use std::sync::Arc;
 
-use api::decode;
-use api::status::{Cause, Status};
-use apiserver_core::authorization::Attributes;
+use api::status::Status;
 use apiserver_core::lifecycle::{self, Part};
 use apiserver_core::ownership::compare::Difference;
 use apiserver_core::ownership::last_applied::apply_with_annotation;
 use apiserver_core::ownership::{self, Manager, Operation, Writer, changed, compare, created, managers, twice};
-use apiserver_core::{meta, options};
-use http::{Response, StatusCode, header};
-use serde_json::Value;
+use apiserver_core::{kinds, meta, options};
+use http::{StatusCode, header};
+use serde_json::{Map, Value, json};
 
+use crate::admission::Admission;
 use crate::app::{App, moment};
-use crate::http::{Body, Call};
-use crate::judges::Judges;
-use crate::router::{Target, view};
-use crate::write::{Terms, check_kind, modify_with, part, prune, validation, with_warnings};
+use crate::http::Call;
+use crate::router::Target;
+use crate::write::{Terms, modify_with, part};
 use crate::written::Written;
-use crate::{access, admission, create};
+use crate::{body, create};
 
-/// Longest name of a manager, in characters.
-const NAME_MAX: usize = 128;
 /// Times that an object may come and go while it is applied.
 const TRIES: usize = 4;
 
-fn invalid(field: &str, reason: &'static str, why: &str) -> Status {
-    Status::invalid("meta.k8s.io", "PatchOptions", "", vec![Cause::new(reason, field, why)])
-}
-
 /// Who writes: the request's `fieldManager` or, if it has none, its client.
 pub(crate) fn manager(call: &Call, target: &Target, operation: Operation) -> Result<Manager, Status> {
-    let name = match call.query.filled("fieldManager") {
-        Some(name) if name.chars().count() > NAME_MAX => {
-            return Err(invalid("fieldManager", "FieldValueTooLong", "Too long: may not be more than 128 bytes"));
-        }
-        Some(name) if name.chars().any(char::is_control) => {
-            let why = format!("Invalid value: {name:?}: should only contain printable characters");
-            return Err(invalid("fieldManager", "FieldValueInvalid", &why));
-        }
+    let name = match call.options()?.manager {
         Some(name) => name.to_owned(),
         None if operation == Operation::Apply => {
-            let why = "Required value: is required for apply patch";
-            return Err(invalid("fieldManager", "FieldValueRequired", why));
+            return Err(Status::invalid_options(
+                "PatchOptions",
+                "fieldManager: Required value: is required for apply patch",
+            ));
         }
         None => {
             let program = call.header(header::USER_AGENT).split('/').next().unwrap_or("");
-            program.chars().filter(|c| !c.is_control()).take(NAME_MAX).collect()
+            program.chars().filter(|c| !c.is_control()).take(options::MANAGER_BYTES_MAX).collect()
         }
     };
-    let sub = target.sub.and_then(|sub| sub.subresource).unwrap_or("").to_owned();
+    let sub = target.subresource().to_owned();
     Ok(Manager { operation, name, api_version: target.resource.api_version(), subresource: sub })
 }
 
 /// Whose a new object's fields are: its `managedFields`.
-pub(crate) fn of_created(target: &Target, manager: &Manager, object: &Value) -> Option<String> {
-    created::managed_fields(target.schema(), object, manager, meta::field(object, "creationTimestamp"))
+pub(crate) fn of_created(target: &Target, writer: Writer<'_>, object: &mut Value) -> Option<String> {
+    let status = kinds::has_status(target.resource).then(|| meta::take(object, "/status")).flatten();
+    // One that is restored brings its owners along.
+    let mut owners = managers::read(object);
+    let owned = if owners.is_empty() {
+        created::managed_fields(target.schema(), object, writer.manager, writer.now)
+    } else {
+        ownership::update(target.schema(), &Value::Null, object, &mut owners, writer);
+        as_json(&owners)
+    };
+    if let Some(status) = status {
+        object["status"] = status;
+    }
+    owned
+}
+
+/// As `managedFields`.
+pub(crate) fn as_json(owners: &ownership::Managers) -> Option<String> {
+    let mut object = Value::Null;
+    managers::write(&mut object, owners);
+    meta::at(&object, "/metadata/managedFields").map(Value::to_string)
 }
 
 /// What a client says of owners, if that isn't what he read: he may have them forgotten by an empty one.
@@ -67,17 +73,19 @@ fn said(old: &Value, new: &Value) -> Option<ownership::Managers> {
     if list == meta::items(old, "/metadata/managedFields") {
         return None;
     }
-    let is_reset = matches!(list, [Value::Object(only)] if only.is_empty());
+    let is_reset = [json!([]), json!([{}])].contains(&new["metadata"]["managedFields"]);
     let said = managers::read(new);
     (is_reset || !said.is_empty()).then_some(said)
 }
 
-/// Makes a new version of an object ready to be stored, and notes whose fields changed.
+/// Makes a new version of an object ready to be stored, and notes whose fields changed. If judges changed it, its author
+/// answers only for what he `asked` for.
 pub(crate) fn prepare_update(
     target: &Target,
     manager: Option<&Manager>,
     old: &Value,
     new: &mut Value,
+    mut asked: Option<Value>,
 ) -> Result<(), Status> {
     let (resource, part) = (target.resource, part(target));
     let said = if part == Part::Main { said(old, new) } else { None };
@@ -90,6 +98,8 @@ pub(crate) fn prepare_update(
         return Ok(());
     }
     let now = moment().now;
+    kinds::stamp(resource, old, new, &now);
+    asked.iter_mut().for_each(|asked| lifecycle::keep_other_parts(resource, part, old, asked));
     match (said, manager) {
         (Some(mut owners), manager) => {
             if let Some(manager) = manager.filter(|_| !owners.is_empty()) {
@@ -97,19 +107,15 @@ pub(crate) fn prepare_update(
             }
             managers::write(new, &owners);
         }
-        (None, Some(manager)) => note_changed(target, Writer { manager, now: &now }, old, new),
-        (None, None) => {}
+        // Of an object whose fields were never noted none are, until it is applied.
+        (None, Some(manager)) if meta::at(new, "/metadata/managedFields").is_some() => note(
+            &compare::objects(target.schema(), old, asked.as_ref().unwrap_or(new)),
+            Writer { manager, now: &now },
+            new,
+        ),
+        (None, _) => {}
     }
     Ok(())
-}
-
-/// Notes whose fields an update changed.
-fn note_changed(target: &Target, writer: Writer<'_>, old: &Value, new: &mut Value) {
-    // Of an object whose fields were never noted none are, until it is applied.
-    if meta::at(new, "/metadata/managedFields").is_some() {
-        let difference = compare::objects(target.schema(), old, new);
-        note(&difference, writer, new);
-    }
 }
 
 fn note(difference: &Difference, writer: Writer<'_>, new: &mut Value) {
@@ -162,71 +168,41 @@ pub(crate) fn with_owners(mut object: Value, apart: Option<&str>) -> Value {
     object
 }
 
-/// What is applied, without what the request may not say.
-fn applied(call: &Call, target: &Target) -> Result<(Value, Vec<String>), Status> {
-    let resource = target.resource;
-    let decoded = decode::yaml(&call.body, resource.ty, validation(call)?)
-        .map_err(|error| Status::bad_request(format!("error decoding YAML: {error}")))?;
-    let (mut object, mut warnings) = (decoded.object, decoded.warnings);
-    warnings.extend(prune(call, target, &mut object)?);
-    if !meta::items(&object, "/metadata/managedFields").is_empty() {
-        return Err(Status::bad_request("metadata.managedFields must be nil"));
+/// Server-side apply of an object of the target's kind.
+pub(crate) async fn apply(
+    app: &Arc<App>,
+    call: &Call,
+    target: &Target,
+    applied: Value,
+) -> Result<(StatusCode, Written), Status> {
+    let (manager, now) = (manager(call, target, Operation::Apply)?, moment().now);
+    let writer = Writer { manager: &manager, now: &now };
+    if let Some(why) = twice::objection(target.schema(), &applied) {
+        return Err(body::untyped(target, &why));
     }
-    check_kind(resource, &mut object)?;
-    for (field, wanted) in [("name", target.name()), ("namespace", target.namespace.as_str())] {
-        let own = meta::field(&object, field);
-        if !own.is_empty() && own != wanted {
-            return Err(Status::bad_request(format!(
-                "the {field} of the object ({own}) does not match the {field} on the URL ({wanted})"
-            )));
-        }
-        if !wanted.is_empty() {
-            meta::set(&mut object, field, wanted);
-        }
-    }
-    if let Some(map) = object.as_object_mut() {
-        let is_status = part(target) == Part::Status;
-        // Each of the two ways writes its own part.
-        map.retain(|name, _| match name.as_str() {
-            "apiVersion" | "kind" | "metadata" => true,
-            "status" => is_status,
-            _ => !is_status,
-        });
-    }
-    Ok((object, warnings))
-}
-
-/// `PATCH` with `application/apply-patch+yaml`.
-pub(crate) async fn apply(app: &Arc<App>, call: &Call, target: &Target) -> Result<Response<Body>, Status> {
-    let (view, dry_run) = (view(call)?, options::dry_run(&call.query)?);
-    let manager = manager(call, target, Operation::Apply)?;
-    let (wanted, mut warnings) = applied(call, target)?;
-    if let Some(why) = twice::objection(target.schema(), &wanted) {
-        let (place, version) = (format!("{}/{}", target.namespace, target.name()), target.resource.api_version());
-        let kind = target.resource.kind;
-        return Err(Status::untyped(format!(
-            "failed to create typed patch object ({place}; {version}, Kind={kind}): {why}"
-        )));
-    }
-    let force = call.query.flag("force");
-    let judges = Judges::of(app, &call.user, target, "UPDATE", dry_run);
-    let terms = Terms { dry_run, judges: judges.as_ref(), ..Terms::default() };
+    // Each of the two ways writes its own part.
+    let is_status = matches!(part(target), Part::Status | Part::Approval);
+    let is_own = |name: &str| {
+        matches!(name, "apiVersion" | "kind" | "metadata")
+            || (name == "status" && kinds::has_status(target.resource)) == is_status
+    };
+    let Value::Object(applied) = applied else { return Err(body::untyped(target, "it is no object")) };
+    let (wanted, others): (Map<_, _>, Map<_, _>) = applied.into_iter().partition(|(name, _)| is_own(name));
+    let wanted = Value::Object(wanted);
     for _ in 0..TRIES {
-        let (code, written) = match change(app, call, target, &manager, &wanted, force, terms).await {
-            Err(status) if status.code() == 404 && target.sub.is_none() => {
-                match make(app, call, target, &manager, &wanted, dry_run).await {
-                    Err(status) if status.is_already_exists() => continue,
-                    made => {
-                        let (written, told) = made?;
-                        warnings.extend(told);
-                        (StatusCode::CREATED, written)
-                    }
-                }
-            }
-            changed => (StatusCode::OK, changed?),
-        };
-        warnings.extend(judges.iter().flat_map(Judges::warnings));
-        return Ok(with_warnings(written.answer(target.resource, view, code)?, &warnings));
+        match change(app, call, target, writer, &wanted).await {
+            Err(status) if status == target.not_found() && target.sub.is_none() => {}
+            changed => return Ok((StatusCode::OK, changed?)),
+        }
+        let (mut owners, mut object) = (ownership::Managers::new(), wanted.clone());
+        // There is nobody to be in conflict with.
+        ownership::apply(target.schema(), &Value::Null, &wanted, &mut owners, writer, true)
+            .map_err(|conflicts| conflicts.to_status())?;
+        others.iter().for_each(|(name, value)| object[name] = value.clone());
+        match create::instead(app, call, target, object, Some(&owners)).await {
+            Err(status) if status.is_already_exists() => {}
+            made => return Ok((StatusCode::CREATED, made?)),
+        }
     }
     let why = "it comes and goes while it is applied; try again";
     Err(Status::conflict(target.resource.group, target.resource.name, target.name(), why))
@@ -236,74 +212,52 @@ async fn change(
     app: &Arc<App>,
     call: &Call,
     target: &Target,
-    manager: &Manager,
+    writer: Writer<'_>,
     wanted: &Value,
-    force: bool,
-    terms: Terms<'_>,
 ) -> Result<Written, Status> {
-    let (resource, now) = (target.resource, moment().now);
+    let (resource, force, admission) =
+        (target.resource, call.query.flag("force"), Admission::of(app, call, target, "UPDATE"));
+    let terms = Terms { dry_run: call.options()?.dry_run, admission: Some(&admission), ..Terms::default() };
     let merge = |old: &Value| {
         let mut owners = managers::read(old);
         let mut live = old.clone();
         meta::unset(&mut live, "managedFields");
-        ownership::begin(target.schema(), &live, &mut owners, &manager.api_version, &now);
-        let writer = Writer { manager, now: &now };
+        ownership::begin(target.schema(), &live, &mut owners, &writer.manager.api_version, writer.now);
         let merged = apply_with_annotation(target.schema(), &live, wanted, &mut owners, writer, force);
         let mut merged = merged.map_err(|conflicts| conflicts.to_status())?;
-        admission::check_update(app, &call.user, target, old, &merged)?;
+        lifecycle::check_kept(resource, &["uid"], old, &merged)?;
         managers::write(&mut merged, &owners);
         Ok(merged)
     };
-    let prepare = |old: &Value, new: &mut Value| {
-        let owners = meta::at(new, "/metadata/managedFields").cloned();
+    let prepare = |old: &Value, new: &mut Value, _| {
+        let owners = meta::take(new, "/metadata/managedFields");
         lifecycle::prepare_update(resource, part(target), old, new)?;
         target.complete(Some(old), new)?;
+        kinds::stamp(resource, old, new, writer.now);
         if let Some(owners) = owners {
             meta::set(new, "managedFields", owners);
         }
+        keep_times(old, new);
         Ok(())
     };
     modify_with(app, target, terms, merge, prepare).await
 }
 
-/// Applies what isn't there yet; returns it, and what is to be told.
-async fn make(
-    app: &Arc<App>,
-    call: &Call,
-    target: &Target,
-    manager: &Manager,
-    wanted: &Value,
-    dry_run: bool,
-) -> Result<(Written, Vec<String>), Status> {
-    let (resource, namespace) = (target.resource, target.namespace.as_str());
-    if !meta::uid(wanted).is_empty() {
-        let why = format!(
-            "uid mismatch: the provided object specified uid {}, and no existing object was found",
-            meta::uid(wanted)
-        );
-        return Err(Status::conflict(resource.group, resource.name, target.name(), &why));
+/// What is applied may differ from what is stored and come to the same, by defaults. Then nobody has written.
+/// Source: `fieldmanager.IgnoreManagedFieldsTimestampsTransformer`.
+fn keep_times(old: &Value, new: &mut Value) {
+    fn is_same_but(one: &Value, other: &Value, fields: &[&str]) -> bool {
+        let [one, other] = [one, other]
+            .map(|map| map.as_object().into_iter().flatten().filter(|(name, _)| !fields.contains(&name.as_str())));
+        one.eq(other)
     }
-    let (group, plural) = (resource.group, resource.name);
-    let creates = Attributes { verb: "create", group, resource: plural, namespace, ..Attributes::default() };
-    access::demand(app, &call.user, &creates).await?;
-    let mut object = wanted.clone();
-    let judges = Judges::of(app, &call.user, target, "CREATE", dry_run);
-    let mut told = admission::admit(app, &call.user, target, &mut object).await?;
-    if let Some(judges) = &judges {
-        object = judges.mutate(&Value::Null, object).await?;
+    let [was, is] = [old, new].map(|object| meta::items(object, "/metadata/managedFields"));
+    if is_same_but(&old["metadata"], &new["metadata"], &["managedFields", "resourceVersion"])
+        && is_same_but(old, new, &["metadata"])
+        && was != is
+        && was.len() == is.len()
+        && is.iter().all(|owner| was.iter().any(|known| is_same_but(known, owner, &["time"])))
+    {
+        *new = old.clone();
     }
-    lifecycle::prepare_create(resource, namespace, &moment(), &mut object)?;
-    target.complete(None, &mut object)?;
-    if let Some(judges) = &judges {
-        judges.validate(&Value::Null, &object).await?;
-    }
-    let mut owners = ownership::Managers::new();
-    let now = meta::field(&object, "creationTimestamp").to_owned();
-    // There is nobody to be in conflict with.
-    let noted =
-        ownership::apply(target.schema(), &Value::Null, wanted, &mut owners, Writer { manager, now: &now }, true);
-    noted.map_err(|conflicts| conflicts.to_status())?;
-    managers::write(&mut object, &owners);
-    told.extend(judges.iter().flat_map(Judges::warnings));
-    Ok((create::store(app, target, object, None, dry_run).await?, told))
 }

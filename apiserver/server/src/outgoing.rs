@@ -52,7 +52,7 @@ impl Destination {
     }
 }
 
-type Sender = SendRequest<Full<Bytes>>;
+pub(crate) type Sender = SendRequest<Full<Bytes>>;
 
 /// Opens a connection; or says why there is none.
 pub(crate) async fn connect(to: &Destination) -> Result<Sender, String> {
@@ -97,14 +97,25 @@ pub(crate) async fn ask_whole(
     body: Bytes,
     most: usize,
 ) -> Result<Response<Bytes>, String> {
+    ask_over(&mut connect(to).await?, to, request(to, method, path, headers, body)?, most).await
+}
+
+/// The same over a connection that is open.
+pub(crate) async fn ask_over(
+    sender: &mut Sender,
+    to: &Destination,
+    request: Request<Full<Bytes>>,
+    most: usize,
+) -> Result<Response<Bytes>, String> {
     let at = |error: &dyn std::fmt::Display| format!("asking {}: {error}", to.address);
-    let response = connect(to).await?.send_request(request(to, method, path, headers, body)?).await;
+    sender.ready().await.map_err(|error| at(&error))?;
+    let response = sender.send_request(request).await;
     let (parts, body) = response.map_err(|error| at(&error))?.into_parts();
     let body = Limited::new(body, most).collect().await.map_err(|error| at(&error))?;
     Ok(Response::from_parts(parts, body.to_bytes()))
 }
 
-fn request(
+pub(crate) fn request(
     to: &Destination,
     method: Method,
     path: &str,

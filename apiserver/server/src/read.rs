@@ -4,20 +4,19 @@ use std::sync::Arc;
 
 use api::resources::Resource;
 use api::status::Status;
-use apiserver_core::options::{ListOptions, VersionMatch};
+use apiserver_core::options::{ListOptions, VersionMatch, parse_version};
 use apiserver_core::page::{self, Continue};
 use apiserver_core::render::{self, View};
 use apiserver_core::{fieldset, storage_form, stored};
-use bytes::{BufMut, BytesMut};
 use http::{Response, StatusCode};
 use serde_json::Value;
 
 use crate::app::App;
 use crate::conversion;
 use crate::http::{Body, Call, reply};
-use crate::pages;
 use crate::router::{Target, view};
 use crate::storage::{Page, StorageError, Stored};
+use crate::written::Written;
 
 /// Objects read from the store at once, however many are asked for.
 const PAGE_OBJECTS_MAX: i64 = 1000;
@@ -63,13 +62,19 @@ pub(crate) fn answer_object(
 
 /// `GET` of an object.
 pub(crate) async fn get(app: &Arc<App>, call: &Call, target: &Target) -> Result<Response<Body>, Status> {
-    let view = view(call)?;
+    let view = view(call, target, "get")?;
+    if let Some(least @ 1..) = call.query.filled("resourceVersion").map(parse_version).transpose()?
+        && least > app.hub.progress()
+    {
+        let revision = app.storage.revision().await.map_err(storage_status)?;
+        if least > revision {
+            return Err(Status::too_large_version(least, revision));
+        }
+    }
     let found = app.storage.get_known(&target.key()).await.map_err(storage_status)?;
     let found = found.ok_or_else(|| target.not_found())?;
-    if view.is_plain() && is_native(target.resource) {
-        let mut out = BytesMut::new();
-        stored::write_served(&found.value, found.revision, &mut out);
-        return Ok(reply(StatusCode::OK, "application/json", out.freeze()));
+    if is_native(target.resource) {
+        return Written::Stored(found.value, found.revision).answer(target.resource, view, StatusCode::OK);
     }
     answer_object(target.resource, view, StatusCode::OK, conversion::decode(app, target, &found).await?)
 }
@@ -113,48 +118,7 @@ pub(crate) struct Listed {
     pub(crate) items: Vec<Stored>,
     pub(crate) revision: i64,
     pub(crate) next: Option<Continue>,
-    remaining: Option<i64>,
-}
-
-/// `GET` of a collection.
-pub(crate) async fn list(app: &Arc<App>, call: &Call, target: &Target) -> Result<Response<Body>, Status> {
-    let view = view(call)?;
-    let options = ListOptions::parse(&call.query, false)?;
-    check_fields(target.resource, &options)?;
-    if view.is_plain() && is_native(target.resource) && options.is_everything() {
-        return pages::list(app, call, target).await;
-    }
-    let listed = collect(app, target, &options).await?;
-    let metadata = render::list_metadata(listed.revision, listed.next.as_ref().map(Continue::encode), listed.remaining);
-    if view.is_plain() && is_native(target.resource) {
-        return Ok(splice(target.resource, &metadata, &listed.items));
-    }
-    let objects = conversion::decode_all(app, target, &listed.items).await?;
-    let tree = render::shaped_list(target.resource, view, metadata, objects);
-    let rendered = render::encode(view.form.encoding, &tree)?;
-    Ok(reply(StatusCode::OK, &rendered.content_type, rendered.body))
-}
-
-/// The beginning of a list in JSON, up to its first item; `size` is what items take.
-pub(crate) fn begin_list(resource: &Resource, metadata: &Value, size: usize) -> BytesMut {
-    let (kind, version) = (render::list_kind(resource), resource.api_version());
-    let head = format!(r#"{{"kind":"{kind}","apiVersion":"{version}","metadata":{metadata},"items":["#);
-    let mut out = BytesMut::with_capacity(head.len() + size + 2);
-    out.put_slice(head.as_bytes());
-    out
-}
-
-/// A list in JSON, put together from stored bytes without decoding them.
-pub(crate) fn splice(resource: &Resource, metadata: &Value, items: &[Stored]) -> Response<Body> {
-    let mut out = begin_list(resource, metadata, items.iter().map(|i| i.value.len() + 64).sum());
-    for (index, item) in items.iter().enumerate() {
-        if index > 0 {
-            out.put_u8(b',');
-        }
-        stored::write_served(&item.value, item.revision, &mut out);
-    }
-    out.put_slice(b"]}");
-    reply(StatusCode::OK, "application/json", out.freeze())
+    pub(crate) remaining: Option<i64>,
 }
 
 /// Reads a collection: pages from the store until the limit is reached or all is seen.
@@ -162,14 +126,12 @@ pub(crate) async fn collect(app: &App, target: &Target, options: &ListOptions) -
     let prefix = collection_prefix(target);
     // Nodes, and `kubectl wait`, ask for single objects this way: the others aren't read.
     let is_in_one_place = !target.resource.namespaced || !target.namespace.is_empty();
-    let name = options.fields.required("metadata.name").filter(|_| is_in_one_place);
+    let name = target.name.as_deref().or(options.fields.required("metadata.name")).filter(|_| is_in_one_place);
     let end = name.map_or_else(|| prefix_end(&prefix), |name| format!("{prefix}{name}\0"));
     let token = options.continue_token.as_deref().map(Continue::decode).transpose()?;
     let mut revision = match (&token, options.version_match, options.resource_version) {
         (Some(token), _, _) => token.revision.max(0),
         (None, Some(VersionMatch::Exact), Some(version)) => version,
-        // Kubernetes' own rule: a page of a given revision without a match is exact.
-        (None, None, Some(version)) if version > 0 && options.limit > 0 => version,
         _ => 0,
     };
     let mut start = match &token {

@@ -6,21 +6,20 @@ use std::sync::Arc;
 
 use api::resources::{self, Resource};
 use api::status::{Cause, Status};
-use apiserver_core::admission::{self, Plugin};
-use apiserver_core::authorization::{Attributes, node};
+use apiserver_core::admission::Plugin;
+use apiserver_core::authorization::node;
 use apiserver_core::token::{self, Making, Wanted};
 use apiserver_core::user::User;
-use apiserver_core::{meta, storage_form};
+use apiserver_core::{lifecycle, meta, storage_form};
 use http::{Response, StatusCode};
 use serde_json::{Value, json};
 
-use crate::access;
+use crate::admission::Admission;
 use crate::app::{App, fresh_uid, moment, unix_now};
 use crate::http::{Body, Call};
-use crate::judges::judge_sent;
 use crate::read::{self, answer_object, storage_status};
 use crate::router::{Target, view};
-use crate::write::receive;
+use crate::{access, body, entitled};
 
 /// Whether objects of the resource are questions.
 pub(crate) fn is_review(resource: &Resource) -> bool {
@@ -30,7 +29,10 @@ pub(crate) fn is_review(resource: &Resource) -> bool {
 /// `POST` of a review: the same object with a status.
 pub(crate) async fn answer(app: &Arc<App>, call: &Call, target: &Target) -> Result<Response<Body>, Status> {
     let resource = target.resource;
-    let mut review = receive(call, resource)?.object;
+    let mut review = body::object(call, target)?;
+    if resource.namespaced {
+        lifecycle::set_namespace(resource, &target.namespace, &mut review)?;
+    }
     let spec = review.get("spec").cloned().unwrap_or_default();
     review["status"] = match resource.name {
         "selfsubjectreviews" => json!({"userInfo": call.user.to_json()}),
@@ -39,23 +41,13 @@ pub(crate) async fn answer(app: &Arc<App>, call: &Call, target: &Target) -> Resu
         }
         "tokenreviews" => token_status(app, &spec).await,
         "selfsubjectrulesreviews" => rules_status(app, &call.user, &spec)?,
-        "selfsubjectaccessreviews" => access_status(app, resource, &call.user, &spec).await?,
-        "subjectaccessreviews" => access_status(app, resource, &subject(&spec), &spec).await?,
-        "localsubjectaccessreviews" => {
-            if meta::text(&spec, "/resourceAttributes/namespace") != target.namespace {
-                return Err(Status::bad_request(format!(
-                    "spec.resourceAttributes.namespace must match namespace: {}",
-                    target.namespace
-                )));
-            }
-            access_status(app, resource, &subject(&spec), &spec).await?
-        }
-        _ => return Err(Status::method_not_allowed(resource.group, resource.name, "create")),
+        "selfsubjectaccessreviews" => access_status(app, resource, &call.user, &review).await?,
+        _ => access_status(app, resource, &subject(&spec), &review).await?,
     };
     if resource.name == "selfsubjectreviews" {
         meta::set(&mut review, "creationTimestamp", moment().now);
     }
-    answer_object(resource, view(call)?, StatusCode::CREATED, review)
+    answer_object(resource, view(call, target, "create")?, StatusCode::CREATED, review)
 }
 
 /// The user that a review is about, as its author describes him.
@@ -65,21 +57,12 @@ fn subject(spec: &Value) -> User {
         name: meta::text(spec, "/user").to_owned(),
         uid: meta::text(spec, "/uid").to_owned(),
         groups: groups.collect(),
-        extra: Default::default(),
+        extra: serde_json::from_value(spec["extra"].clone()).unwrap_or_default(),
     }
 }
 
-async fn access_status(app: &App, resource: &Resource, user: &User, spec: &Value) -> Result<Value, Status> {
-    if user.name.is_empty() && user.groups.is_empty() {
-        let why = "Invalid value: \"\": at least one of user or group must be specified";
-        let cause = Cause::new("FieldValueInvalid", "spec.user", why);
-        return Err(Status::invalid(resource.group, resource.kind, "", vec![cause]));
-    }
-    let Some(wanted) = Attributes::of_review(spec) else {
-        let why = "Invalid value: exactly one of nonResourceAttributes or resourceAttributes must be specified";
-        let cause = Cause::new("FieldValueInvalid", "spec.resourceAttributes", why);
-        return Err(Status::invalid(resource.group, resource.kind, "", vec![cause]));
-    };
+async fn access_status(app: &App, resource: &Resource, user: &User, review: &Value) -> Result<Value, Status> {
+    let wanted = apiserver_core::review::asked(resource, review)?;
     let (allowed, reason) = match access::judge_or_ask(app, user, &wanted).await {
         Ok(why) => (true, why),
         Err(why) => (false, why),
@@ -120,7 +103,7 @@ async fn token_status(app: &App, spec: &Value) -> Value {
         meta::items(spec, "/audiences").iter().filter_map(Value::as_str).map(str::to_owned).collect();
     match app.tokens.check(&app.storage, token, &audiences).await {
         Some((user, audiences)) => json!({"authenticated": true, "user": user.to_json(), "audiences": audiences}),
-        None => json!({"authenticated": false, "user": {}, "error": "invalid bearer token"}),
+        None => json!({"user": {}, "error": "invalid bearer token"}),
     }
 }
 
@@ -136,7 +119,17 @@ pub(crate) async fn make_token(app: &Arc<App>, call: &Call, target: &Target) -> 
     let Some(issuer) = &app.tokens.issuer else {
         return Err(Status::service_unavailable("this server was given no key to sign tokens with"));
     };
-    let mut request = judge_sent(app, &call.user, target, "CREATE", false, receive(call, sub)?.object).await?;
+    let mut request = Admission::of(app, call, target, "CREATE").sent(body::object(call, target)?).await?;
+    if !["", target.name()].contains(&meta::name(&request)) {
+        let why =
+            format!("Invalid value: {:?}: must match the service account name if specified", meta::name(&request));
+        return Err(Status::invalid(
+            "authentication.k8s.io",
+            sub.kind,
+            target.name(),
+            vec![Cause::worded("metadata.name", why)],
+        ));
+    }
     let wanted = Wanted::of(&request, &issuer.audiences)?;
     let account = find(app, "serviceaccounts", &target.namespace, target.name()).await?;
     let account = account.ok_or_else(|| target.not_found())?;
@@ -152,7 +145,7 @@ pub(crate) async fn make_token(app: &Arc<App>, call: &Call, target: &Target) -> 
         object = Some(found);
     }
     if let Some(node) = node::name_of(&call.user).filter(|_| app.admits(Plugin::NodeRestriction)) {
-        check_node(node, target, object.as_ref())?;
+        entitled::token(app, (&call.user, node), target, &wanted, object.as_ref()).await?;
     }
     let now = unix_now();
     let id = fresh_uid();
@@ -160,19 +153,10 @@ pub(crate) async fn make_token(app: &Arc<App>, call: &Call, target: &Target) -> 
     let claims = token::claims(&account, &wanted, object.as_ref(), runs_on.as_ref(), making)?;
     request["metadata"] =
         json!({"name": target.name(), "namespace": target.namespace, "creationTimestamp": moment().now});
+    meta::set(&mut request, "uid", meta::uid(&account));
     request["spec"]["audiences"] = json!(wanted.audiences);
     request["spec"]["expirationSeconds"] = wanted.seconds.into();
     let ends = api::time::format_seconds(now + wanted.seconds).unwrap_or_default();
     request["status"] = json!({"token": issuer.sign(&claims)?, "expirationTimestamp": ends});
-    answer_object(sub, view(call)?, StatusCode::CREATED, request)
-}
-
-/// A node asks for tokens of its own pods alone.
-fn check_node(node: &str, target: &Target, pod: Option<&Value>) -> Result<(), Status> {
-    let refuse = |why: &str| Err(Status::forbidden("", "serviceaccounts", target.name(), why));
-    match pod {
-        None => refuse("node requested token not bound to a pod"),
-        Some(pod) if admission::node_restriction::is_on(node, pod) => Ok(()),
-        Some(_) => refuse("node requested token bound to a pod scheduled on a different node"),
-    }
+    answer_object(sub, view(call, target, "create")?, StatusCode::CREATED, request)
 }

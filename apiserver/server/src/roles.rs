@@ -45,10 +45,10 @@ pub(crate) async fn ensure(app: &Arc<App>) -> Result<(), Status> {
 async fn bring(app: &Arc<App>, target: Target, wanted: Value) -> Result<(), Status> {
     let mut object = wanted.clone();
     lifecycle::prepare_create(target.resource, &target.namespace, &moment(), &mut object)?;
-    match create::insert(app, target.resource, object, None, false).await {
+    match create::insert(app, target.resource, object, create::Entry::default()).await {
         Err(status) if status.is_already_exists() => {}
         created => return created.map(drop),
     }
     let complete = |old: &Value| Ok(bootstrap::completed(old, &wanted).unwrap_or_else(|| old.clone()));
-    write::modify(app, &target, write::Terms::default(), None, complete).await.map(drop)
+    write::modify(app, &target, complete).await.map(drop)
 }

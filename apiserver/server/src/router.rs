@@ -5,21 +5,26 @@ use std::sync::Arc;
 use api::resources::{self, Resource};
 use api::status::Status;
 use apiserver_core::custom::Version;
+use apiserver_core::negotiate::Shape;
 use apiserver_core::ownership::schema::Schema;
+use apiserver_core::render::View;
 use apiserver_core::request::ResourcePath;
-use apiserver_core::{authorization, discovery, meta, negotiate, options, usage};
+use apiserver_core::table::Include;
+use apiserver_core::{discovery, lifecycle, meta, negotiate, options, usage};
 use http::Response;
 use serde_json::Value;
 
+use crate::admission::Admission;
 use crate::app::App;
+use crate::body::MEDIA_TYPES;
 use crate::http::{Body, Call};
-use crate::judges::judge_sent;
 use crate::{
-    aggregation, binding, components, create, definitions, delete, docs, eviction, kubelet, proxy, read, review, scale,
-    scheduler, subresource, top, watch, write,
+    aggregation, binding, components, create, definitions, delete, docs, eviction, kubelet, list, proxy, read, review,
+    scale, scheduler, top, watch, write,
 };
 
 /// A request for a resource, resolved.
+#[derive(Clone)]
 pub(crate) struct Target {
     pub(crate) resource: &'static Resource,
     /// The subresource's own entry, if one is named.
@@ -50,6 +55,19 @@ impl Target {
         match &self.custom {
             Some(custom) => Schema::Custom(&custom.schema),
             None => Schema::of_type(self.resource.ty),
+        }
+    }
+
+    /// Such as `status`; empty for the object itself.
+    pub(crate) fn subresource(&self) -> &'static str {
+        self.sub.and_then(|sub| sub.subresource).unwrap_or("")
+    }
+
+    /// Gives an object its defaults.
+    pub(crate) fn default(&self, object: &mut Value) {
+        match &self.custom {
+            Some(custom) => custom.fill(object),
+            None => lifecycle::default(self.resource, object),
         }
     }
 
@@ -88,12 +106,17 @@ pub(crate) async fn route(app: Arc<App>, mut call: Call) -> Result<Response<Body
     if path.group == usage::GROUP {
         return top::answer(&app, &call, &path).await;
     }
+    let verb = path.verb(call.method.as_str(), &call.query);
     let target = resolve(&app, path).await?;
-    let verb = authorization::verb(call.method.as_str(), target.name.is_some(), call.query.flag("watch"));
     let name = target.resource.name;
-    let outdated = outdated(target.resource);
+    call.warn(target.custom.as_ref().map_or_else(|| outdated(target.resource), |custom| custom.warning.clone()));
+    let is_of_seats = target.resource.group == apiserver_core::fairness::schema::GROUP
+        && target.sub.is_none()
+        && !call.method.is_safe();
     let result = dispatch(&app, call, target, verb).await;
-    let result = result.map(|response| write::with_warnings(response, outdated.as_slice()));
+    if is_of_seats && let Err(error) = Box::pin(crate::seats::note_dangling(&app)).await {
+        tracing::warn!(%error, "noting whether flow schemas have their levels");
+    }
     let code = result.as_ref().map_or_else(Status::code, |response| response.status().as_u16());
     app.metrics.count(verb, name, code);
     result
@@ -135,6 +158,11 @@ async fn resolve(app: &App, path: ResourcePath) -> Result<Target, Status> {
     if resource.namespaced && path.name.is_some() && path.namespace.is_none() {
         return Err(unknown_path());
     }
+    if let Some(name) = &path.name
+        && let Some(why) = api::names::path_segment(name).first()
+    {
+        return Err(Status::bad_request(format!("Name parameter invalid: {name:?}: {why}")));
+    }
     let namespace = path.namespace.unwrap_or_default();
     Ok(Target { resource, sub, namespace, name: path.name, rest: path.rest, custom })
 }
@@ -143,13 +171,14 @@ async fn dispatch(app: &Arc<App>, call: Call, target: Target, verb: &'static str
     if let Some(sub) = target.sub {
         return dispatch_sub(app, call, target, sub, verb).await;
     }
-    if !target.resource.has_verb(verb) {
-        return Err(Status::method_not_allowed(target.resource.group, target.resource.name, verb));
+    let is_everywhere = target.resource.namespaced && target.namespace.is_empty();
+    if !target.resource.has_verb(verb) || is_everywhere && !matches!(verb, "list" | "watch") {
+        return Err(Status::method_not_allowed_generic());
     }
     match verb {
         "get" | "list" if target.resource.name == "componentstatuses" => components::answer(app, &call, &target).await,
         "get" => read::get(app, &call, &target).await,
-        "list" => read::list(app, &call, &target).await,
+        "list" => list::list(app, &call, &target).await,
         "watch" => Box::pin(watch::watch(app, &call, &target)).await,
         "create" if review::is_review(target.resource) => review::answer(app, &call, &target).await,
         "create" if target.resource.name == "bindings" => binding::bind_named(app, &call, &target).await,
@@ -158,7 +187,7 @@ async fn dispatch(app: &Arc<App>, call: Call, target: Target, verb: &'static str
         "patch" => write::patch(app, &call, &target).await,
         "delete" => delete::delete(app, &call, &target).await,
         "deletecollection" => delete::delete_collection(app, &call, &target).await,
-        _ => Err(Status::method_not_allowed(target.resource.group, target.resource.name, verb)),
+        _ => Err(Status::method_not_allowed_generic()),
     }
 }
 
@@ -170,7 +199,12 @@ async fn dispatch_sub(
     verb: &'static str,
 ) -> Result<Response<Body>, Status> {
     if let Some(options) = options::connect(sub, &call.query, &target.rest) {
-        judge_sent(app, &call.user, &target, "CONNECT", false, options).await?;
+        // What is run is what the query says, so judges must have seen just that.
+        if Admission::of(app, &call, &target, "CONNECT").sent(options.clone()).await? != options {
+            return Err(Status::internal(
+                "admission changed the options of a connection, which this server can't carry out",
+            ));
+        }
     }
     match (sub.subresource.unwrap_or(""), verb) {
         // Parts of the object that are written apart.
@@ -178,37 +212,31 @@ async fn dispatch_sub(
             "get" => read::get(app, &call, &target).await,
             "update" => write::update(app, &call, &target).await,
             "patch" => write::patch(app, &call, &target).await,
-            _ => Err(not_allowed(sub, verb)),
+            _ => Err(Status::method_not_allowed_generic()),
         },
-        ("scale", "get") => scale::get(app, &call, &target).await,
-        ("scale", "update") => scale::update(app, &call, &target).await,
-        ("scale", "patch") => scale::patch(app, &call, &target).await,
+        ("scale", "get" | "update" | "patch") => Box::pin(scale::answer(app, &call, &target, verb)).await,
         ("token", "create") => review::make_token(app, &call, &target).await,
         ("binding", "create") => binding::bind(app, &call, &target).await,
         ("eviction", "create") => eviction::evict(app, &call, &target).await,
-        ("finalize", "update") => subresource::finalize(app, &call, &target).await,
+        ("finalize", "update") => write::update(app, &call, &target).await,
         ("log", "get") => kubelet::stream(app, call, &target, "containerLogs").await,
         ("exec", "get" | "create") => kubelet::stream(app, call, &target, "exec").await,
         ("attach", "get" | "create") => kubelet::stream(app, call, &target, "attach").await,
         ("portforward", "get" | "create") => kubelet::stream(app, call, &target, "portForward").await,
         ("proxy", _) => proxy::pass(app, call, &target).await,
-        _ => Err(not_allowed(sub, verb)),
+        _ => Err(Status::method_not_allowed_generic()),
     }
 }
 
-fn not_allowed(sub: &Resource, verb: &str) -> Status {
-    Status::method_not_allowed(sub.group, &format!("{}/{}", sub.name, sub.subresource.unwrap_or("")), verb)
-}
-
 /// The form of the answer, or the 406 that says what could be had.
-pub(crate) fn view(call: &Call) -> Result<apiserver_core::render::View, Status> {
-    let accept = call.header(http::header::ACCEPT);
-    let form = negotiate::form(accept).ok_or_else(|| {
-        Status::not_acceptable(
-            "only the following media types are accepted: application/json, application/yaml, application/vnd.kubernetes.protobuf",
-        )
-    })?;
-    let include = apiserver_core::table::Include::parse(call.query.get("includeObject"))
-        .ok_or_else(|| Status::bad_request("unrecognized includeObject value"))?;
-    Ok(apiserver_core::render::View { form, include, now: crate::app::unix_now() })
+pub(crate) fn view(call: &Call, target: &Target, verb: &str) -> Result<View, Status> {
+    let form = negotiate::form_of(call.header(http::header::ACCEPT), target.sub.unwrap_or(target.resource), verb);
+    let form = form
+        .ok_or_else(|| Status::not_acceptable(format!("only the following media types are accepted: {MEDIA_TYPES}")))?;
+    let include = Include::parse(call.query.get("includeObject").filter(|_| matches!(form.shape, Shape::Table(_))));
+    Ok(View {
+        form,
+        include: include.ok_or_else(|| Status::bad_request("unrecognized includeObject value"))?,
+        now: crate::app::unix_now(),
+    })
 }

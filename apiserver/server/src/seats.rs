@@ -9,12 +9,18 @@ use api::status::Status;
 use apiserver_core::authorization::Attributes;
 use apiserver_core::fairness::schema::{self, Schemas};
 use apiserver_core::fairness::{Turn, Verdict};
+use apiserver_core::meta;
 use apiserver_core::user::User;
+use http::HeaderMap;
 use parking_lot::{Mutex, RwLock};
+use serde_json::{Value, json};
 use tokio::sync::oneshot;
 
+use crate::app::{App, moment};
 use crate::follow::{Follower, Seen};
+use crate::router::{Target, unknown_path};
 use crate::storage::StorageError;
+use crate::{definitions, write};
 
 /// The patience of requests, as in Kubernetes.
 const WAIT_MAX: Duration = Duration::from_secs(15);
@@ -59,6 +65,19 @@ pub(crate) struct Seat {
     hall: Arc<Mutex<Hall>>,
     turn: Turn,
     width: u32,
+    schemas: Arc<RwLock<Schemas>>,
+}
+
+impl Seat {
+    /// Frees it, and tells the client as what his request was taken.
+    pub(crate) fn leave(self, headers: &mut HeaderMap) {
+        let names = ["x-kubernetes-pf-flowschema-uid", "x-kubernetes-pf-prioritylevel-uid"];
+        for (name, uid) in names.into_iter().zip(self.schemas.read().uids(&self.turn)) {
+            if let Ok(uid) = uid.parse() {
+                headers.insert(name, uid);
+            }
+        }
+    }
 }
 
 impl Drop for Seat {
@@ -143,7 +162,9 @@ impl Seats {
         let turn = self.schemas.read().turn(user, wanted);
         let (verdict, width, ticket, called) = self.arrive(&turn, self.wants(wanted, limit));
         match verdict {
-            Verdict::Run => return Ok(Some(Seat { hall: self.hall.clone(), turn, width })),
+            Verdict::Run => {
+                return Ok(Some(Seat { hall: self.hall.clone(), turn, width, schemas: self.schemas.clone() }));
+            }
             Verdict::Refuse => return Err(too_many()),
             Verdict::Wait => {}
         }
@@ -153,7 +174,7 @@ impl Seats {
             return Err(too_many());
         }
         drop(waiting);
-        Ok(Some(Seat { hall: self.hall.clone(), turn, width }))
+        Ok(Some(Seat { hall: self.hall.clone(), turn, width, schemas: self.schemas.clone() }))
     }
 
     fn arrive(&self, turn: &Turn, wants: u32) -> (Verdict, u32, u64, oneshot::Receiver<()>) {
@@ -172,6 +193,39 @@ impl Seats {
         }
         (verdict, width, ticket, called)
     }
+}
+
+/// Says of each flow schema whether its priority level is there; clients wait for that before they count on one.
+pub(crate) async fn note_dangling(app: &Arc<App>) -> Result<(), Status> {
+    let all = async |kind: &str| {
+        definitions::objects(
+            app,
+            &json!({"apiVersion": format!("{}/v1", schema::GROUP), "kind": kind}),
+            "",
+            &Value::Null,
+        )
+        .await
+    };
+    let (levels, resource) = (
+        all("PriorityLevelConfiguration").await?,
+        resources::find(schema::GROUP, "v1", "flowschemas").ok_or_else(unknown_path)?,
+    );
+    let noted = |old: &Value| {
+        let (mut new, level) = (old.clone(), meta::text(old, "/spec/priorityLevelConfiguration/name"));
+        let is_dangling = levels.iter().all(|known| meta::name(known) != level);
+        let (reason, how) =
+            if is_dangling { ("NotFound", "but there is no such object") } else { ("Found", "and it exists") };
+        let message = format!("This FlowSchema references the PriorityLevelConfiguration object named {level:?} {how}");
+        meta::set_condition(&mut new, ("Dangling", is_dangling), reason, &message, &moment().now);
+        new
+    };
+    for outdated in all("FlowSchema").await?.iter().filter(|schema| noted(schema) != **schema) {
+        write::overwrite(app, &Target::of(resource, "", meta::name(outdated)), write::Terms::default(), |old| {
+            Ok(noted(old))
+        })
+        .await?;
+    }
+    Ok(())
 }
 
 fn too_many() -> Status {

@@ -48,7 +48,7 @@ impl Tokens {
     }
 
     /// Who takes the API's own tokens.
-    fn own_audiences(&self) -> &[String] {
+    pub(crate) fn own_audiences(&self) -> &[String] {
         self.issuer.as_ref().map_or(&[], |issuer| &issuer.audiences)
     }
 

@@ -18,6 +18,7 @@ use apiserver_core::options::ListOptions;
 use apiserver_core::render::{self, View};
 use apiserver_core::{fieldset, storage_form, stored};
 use bytes::{BufMut, Bytes, BytesMut};
+use futures::future::OptionFuture;
 use futures::stream::BoxStream;
 use futures::{Stream, StreamExt as _};
 use http::{Response, StatusCode, header};
@@ -25,15 +26,16 @@ use http_body::Frame;
 use http_body_util::{BodyExt, StreamBody};
 use serde_json::{Value, json};
 use tokio::time::{Instant, Interval};
+use tokio_util::sync::CancellationToken;
 
 use crate::app::App;
-use crate::conversion;
 use crate::http::{Body, BoxError, Call};
 use crate::hub::{self, Change, Next, Start, State, Subscription};
 use crate::read::{self, collection_prefix};
 use crate::router::{Target, view};
 use crate::storage::{StorageError, Stored};
 use crate::vault::Vault;
+use crate::{conversion, websocket};
 
 /// A bookmark a minute, as in Kubernetes.
 const BOOKMARK_EVERY: Duration = Duration::from_secs(60);
@@ -73,18 +75,23 @@ struct Watch {
     /// Revision up to which everything was sent.
     sent: i64,
     bookmarks: Option<Interval>,
+    /// A custom resource's watch ends when its definition changes or goes.
+    redefined: Option<CancellationToken>,
     deadline: Instant,
     ended: bool,
 }
 
 /// `GET …?watch=true`.
 pub(crate) async fn watch(app: &Arc<App>, call: &Call, target: &Target) -> Result<Response<Body>, Status> {
-    let view = view(call)?;
+    let view = view(call, target, "watch")?;
     let options = ListOptions::parse(&call.query, true)?;
     read::check_fields(target.resource, &options)?;
     let mut watch = open(app.clone(), target, options, view).await?;
     watch.is_near = call.extensions.get::<Near>().is_some();
     let frames = futures::stream::unfold(Box::new(watch), async |mut watch| Some((watch.next().await?, watch)));
+    if let Some(upgrade) = websocket::asked(call) {
+        return websocket::serve(call, upgrade, frames.boxed()).map_err(Status::internal);
+    }
     let frames = gathered(frames.boxed()).map(|bytes| Ok::<_, BoxError>(Frame::data(bytes)));
     let mut response = Response::new(StreamBody::new(frames).boxed_unsync());
     let content_type = match view.form.encoding {
@@ -121,15 +128,17 @@ async fn open(app: Arc<App>, target: &Target, options: ListOptions, view: View) 
     if let Some(name) = &target.name {
         prefix.push_str(name);
     }
-    let from_state = options.initial_events || matches!(options.resource_version, None | Some(0));
+    let from_state = options.initial_events.unwrap_or(matches!(options.resource_version, None | Some(0)));
     let (mut initial, mut rest) = (VecDeque::new(), None);
     let sent = if from_state {
         let first = ListOptions { limit: FIRST_OBJECTS, continue_token: None, ..options.clone() };
         let (revision, more) = page(&app, target, view, first, &mut initial).await?;
         rest = more;
         revision
+    } else if let Some(version @ 1..) = options.resource_version {
+        version
     } else {
-        options.resource_version.unwrap_or(0)
+        app.storage.revision().await.map_err(read::storage_status)?
     };
     let source = source(&app, target.resource, &prefix, sent).await?;
     let seconds =
@@ -140,9 +149,11 @@ async fn open(app: Arc<App>, target: &Target, options: ListOptions, view: View) 
         interval
     });
     app.metrics.watchers.inc();
+    let redefined = app.definitions.read().until_changed(target.resource);
     Ok(Watch {
         app,
-        target: Target { custom: target.custom.clone(), ..Target::of(target.resource, &target.namespace, "") },
+        redefined,
+        target: target.clone(),
         options,
         view,
         prefix,
@@ -167,11 +178,17 @@ async fn page(
 ) -> Result<(i64, Option<ListOptions>), Status> {
     let listed = read::collect(app, target, &options).await?;
     let bytes: usize = listed.items.iter().map(|item| item.value.len()).sum();
-    for object in conversion::decode_all(app, target, &listed.items).await? {
-        frames.push_back(frame(target.resource, view, "ADDED", object)?);
+    let straight = |item: &Stored| straight(target.resource, view, "ADDED", &item.value, item.revision);
+    match listed.items.iter().map(straight).collect::<Option<Vec<_>>>() {
+        Some(all) => frames.extend(all),
+        None => {
+            for object in conversion::decode_all(app, target, &listed.items).await? {
+                frames.push_back(frame(target.resource, view, "ADDED", object)?);
+            }
+        }
     }
     let Some(next) = listed.next else {
-        if options.initial_events && options.bookmarks {
+        if options.initial_events == Some(true) && options.bookmarks {
             frames.push_back(bookmark(target.resource, view, listed.revision, true)?);
         }
         return Ok((listed.revision, None));
@@ -285,6 +302,7 @@ impl Watch {
             step = from_source(&mut self.source) => step,
             () = tokio::time::sleep_until(self.deadline) => Step::End,
             () = bookmark => Step::Bookmark,
+            Some(()) = OptionFuture::from(self.redefined.as_ref().map(CancellationToken::cancelled)) => Step::End,
         }
     }
 
@@ -300,41 +318,36 @@ impl Watch {
             (None, None) => return None,
             (None, Some(now)) => ("ADDED", now),
             (Some(_), Some(now)) => ("MODIFIED", now),
-            (Some(before), None) => ("DELETED", change.now.as_ref().unwrap_or(before)),
+            (Some(before), None) => ("DELETED", before),
         };
-        if self.view.is_plain() && read::is_native(self.target.resource) {
-            // A plain frame is the same for every watcher that sees this kind of change.
-            let usual = usual_kind(change);
-            if kind == usual && self.is_near {
-                let lean = || spliced(kind, &stored::without_owners(&state.bytes), change.revision);
-                return Some(change.lean.get_or_init(lean).clone());
-            }
-            if kind == usual {
-                return Some(change.frame.get_or_init(|| spliced(kind, &state.bytes, change.revision)).clone());
-            }
-            return Some(spliced(kind, &state.bytes, change.revision));
-        }
-        if let Form { encoding: Encoding::Json, shape: Shape::PartialMetadata(version) } = self.view.form
-            && let Some(frame) = metadata_frame(kind, &state.bytes, change.revision, version)
-        {
-            return Some(frame);
-        }
-        // What client-go asks for is encoded once for all as well.
-        let is_shared = matches!(self.view.form, Form { encoding: Encoding::Protobuf, shape: Shape::Object })
-            && read::is_native(self.target.resource)
-            && kind == usual_kind(change);
-        if let Some(known) = change.protobuf.get().filter(|_| is_shared) {
+        let (resource, revision) = (self.target.resource, change.revision);
+        // A frame is the same for every watcher that sees this kind of change in this form.
+        let is_lean = self.is_near && self.view.is_plain();
+        let shared = match self.view.form.encoding {
+            Encoding::Protobuf => &change.protobuf,
+            _ if is_lean => &change.lean,
+            _ => &change.frame,
+        };
+        let shared = Some(shared).filter(|_| {
+            self.view.form.shape == Shape::Object && kind == usual_kind(change) && read::is_native(resource)
+        });
+        if let Some(known) = shared.and_then(|shared| shared.get()) {
             return Some(known.clone());
         }
-        let found =
-            Stored { key: change.key.clone(), value: state.bytes.clone(), revision: change.revision, is_stale: false };
-        let object = conversion::decode(&self.app, &self.target, &found).await;
-        match object.and_then(|object| frame(self.target.resource, self.view, kind, object)) {
-            Ok(frame) if is_shared => Some(change.protobuf.get_or_init(|| frame).clone()),
-            Ok(frame) => Some(frame),
-            // What can't be shown isn't left out.
-            Err(status) => self.fail(&status),
+        let value = if is_lean { stored::without_owners(&state.bytes) } else { state.bytes.clone() };
+        if let Some(frame) = straight(resource, self.view, kind, &value, revision) {
+            return Some(shared.map_or(&frame, |shared| shared.get_or_init(|| frame.clone())).clone());
         }
+        let object = conversion::decode(
+            &self.app,
+            &self.target,
+            &Stored { key: change.key.clone(), value, revision, is_stale: false },
+        )
+        .await;
+        // What can't be shown isn't left out.
+        object
+            .and_then(|object| frame(resource, self.view, kind, object))
+            .map_or_else(|status| self.fail(&status), Some)
     }
 
     fn covers(&self, key: &str) -> bool {
@@ -403,6 +416,16 @@ async fn from_source(source: &mut Source) -> Step {
                 return Step::Progress(revision);
             }
         },
+    }
+}
+
+/// The frame of stored bytes without a tree of them; `None` if it needs one.
+fn straight(resource: &'static Resource, view: View, kind: &str, bytes: &[u8], revision: i64) -> Option<Bytes> {
+    match (view.form.encoding, view.form.shape) {
+        (Encoding::Json, Shape::PartialMetadata(version)) => metadata_frame(kind, bytes, revision, version),
+        _ if !read::is_native(resource) => None,
+        (Encoding::Json, Shape::Object) => Some(spliced(kind, bytes, revision)),
+        _ => Some(api::protobuf::watch_frame(kind, &render::straight(resource, view.form, bytes, revision)?).into()),
     }
 }
 

@@ -1,18 +1,19 @@
-//! Calls to admission webhooks: a review out, an answer back, each over a connection of its own.
+//! Calls to admission webhooks: a review out, an answer back. Connections are kept: a handshake costs more than all else.
 
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use api::resources;
 use apiserver_core::admission::webhook;
 use apiserver_core::{meta, storage_form};
 use base64::Engine as _;
-use http::{HeaderValue, Method, header};
+use bytes::Bytes;
+use http::{HeaderValue, Method, Response, header};
 use rustls::ClientConfig;
 use serde_json::Value;
 
 use crate::app::App;
-use crate::outgoing::{self, Destination};
+use crate::outgoing::{self, Destination, Sender};
 use crate::read;
 use crate::tls::{self, Trust};
 
@@ -20,6 +21,35 @@ use crate::tls::{self, Trust};
 const ANSWER_BYTES_MAX: usize = 2 * crate::http::BODY_BYTES_MAX;
 /// The port of a service that doesn't name one.
 const PORT: u64 = 443;
+
+/// Connections that are kept for all webhooks together, and for how long each is used: a Service's pods come and go.
+const KEPT_MAX: usize = 256;
+const AGE_MAX: Duration = Duration::from_secs(30);
+
+/// A connection to where a `clientConfig` points.
+pub(crate) struct Line {
+    config: Value,
+    to: Destination,
+    path: String,
+    sender: Sender,
+    opened: Instant,
+}
+
+impl Line {
+    async fn ask(&mut self, review: Bytes) -> Result<Response<Bytes>, String> {
+        let json = HeaderValue::from_static("application/json");
+        let headers = [(header::CONTENT_TYPE, json.clone()), (header::ACCEPT, json)].into_iter().collect();
+        let request = outgoing::request(&self.to, Method::POST, &self.path, headers, review)?;
+        outgoing::ask_over(&mut self.sender, &self.to, request, ANSWER_BYTES_MAX).await
+    }
+}
+
+fn kept(app: &App, config: &Value) -> Option<Line> {
+    let mut lines = app.lines.lock();
+    lines.retain(|line| !line.sender.is_closed() && line.opened.elapsed() < AGE_MAX);
+    let at = lines.iter().rposition(|line| line.config == *config)?;
+    Some(lines.remove(at))
+}
 
 /// Sends a review; the answer, or why there is none.
 pub(crate) async fn ask(app: &App, hook: &Value, review: &Value) -> Result<Value, String> {
@@ -73,14 +103,26 @@ pub(crate) async fn of_service(
 }
 
 async fn send(app: &App, config: &Value, review: &Value) -> Result<Value, String> {
-    let (to, path) = place(app, config).await?;
-    let json = HeaderValue::from_static("application/json");
-    let headers = [(header::CONTENT_TYPE, json.clone()), (header::ACCEPT, json)].into_iter().collect();
-    let asked = outgoing::ask(&to, Method::POST, &path, headers, review.to_string().into(), ANSWER_BYTES_MAX);
-    let (code, body) = asked.await?;
+    let review = Bytes::from(review.to_string());
+    // The other side may just have closed one that was kept. Webhooks have no side effects that can't be repeated.
+    let (answer, line) = if let Some(mut line) = kept(app, config)
+        && let Ok(answer) = line.ask(review.clone()).await
+    {
+        (answer, line)
+    } else {
+        let (to, path) = place(app, config).await?;
+        let mut line =
+            Line { sender: outgoing::connect(&to).await?, config: config.clone(), to, path, opened: Instant::now() };
+        (line.ask(review).await?, line)
+    };
+    let (code, body, address) = (answer.status(), answer.body(), &line.to.address);
     if !code.is_success() {
-        let text = String::from_utf8_lossy(&body[..body.len().min(256)]).into_owned();
-        return Err(format!("{} answered {code}: {text}", to.address));
+        return Err(format!("{address} answered {code}: {:.256}", String::from_utf8_lossy(body)));
     }
-    serde_json::from_slice(&body).map_err(|error| format!("decoding the answer of {}: {error}", to.address))
+    let answer = serde_json::from_slice(body).map_err(|error| format!("decoding the answer of {address}: {error}"))?;
+    let mut lines = app.lines.lock();
+    if lines.len() < KEPT_MAX {
+        lines.push(line);
+    }
+    Ok(answer)
 }

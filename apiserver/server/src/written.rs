@@ -5,9 +5,9 @@
 
 use api::resources::Resource;
 use api::status::Status;
-use apiserver_core::render::View;
-use apiserver_core::{meta, stored};
-use bytes::{Bytes, BytesMut};
+use apiserver_core::meta;
+use apiserver_core::render::{self, View};
+use bytes::Bytes;
 use http::{Response, StatusCode};
 use serde_json::Value;
 
@@ -46,14 +46,13 @@ impl Written {
         view: View,
         code: StatusCode,
     ) -> Result<Response<Body>, Status> {
-        match self {
-            Self::Stored(value, revision) if view.is_plain() && read::is_native(resource) => {
-                let mut out = BytesMut::new();
-                stored::write_served(&value, revision, &mut out);
-                Ok(reply(code, "application/json", out.freeze()))
-            }
-            written => answer_object(resource, view, code, written.object(resource)?),
+        if let Self::Stored(value, revision) = &self
+            && read::is_native(resource)
+            && let Some(body) = render::straight(resource, view.form, value, *revision)
+        {
+            return Ok(reply(code, view.form.encoding.media_type(), body));
         }
+        answer_object(resource, view, code, self.object(resource)?)
     }
 }
 

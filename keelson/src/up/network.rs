@@ -25,6 +25,11 @@ pub(super) async fn ensure(client: &Client, networks: &Networks) -> Result<()> {
 
 async fn create(client: &Client, path: &str, object: &Value) -> Result<()> {
     let what = format!("the {} {}", object["kind"].as_str().unwrap_or_default(), object["metadata"]["name"]);
+    // A Service that is there would be refused for its own address.
+    let known = http::Request::get(format!("{path}/{}", object["metadata"]["name"].as_str().unwrap_or_default()));
+    if client.request_text(known.body(Vec::new())?).await.is_ok() {
+        return Ok(());
+    }
     let request = http::Request::post(path).header("content-type", "application/json");
     match client.request::<Value>(request.body(object.to_string().into_bytes())?).await {
         Ok(_) => Ok(()),

@@ -214,6 +214,10 @@ fn unless_gone(result: Result<Value, WriteError>) -> Result<(), WriteError> {
     match result {
         Ok(_) => Ok(()),
         Err(error) if error.is(StatusCode::NOT_FOUND) || error.is(StatusCode::CONFLICT) => Ok(()),
+        // So a patch is told that it names another.
+        Err(error) if error.is(StatusCode::UNPROCESSABLE_ENTITY) && error.to_string().contains("metadata.uid") => {
+            Ok(())
+        }
         Err(error) => Err(error),
     }
 }

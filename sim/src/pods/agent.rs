@@ -17,7 +17,7 @@ use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Pod, PodStatus};
 use serde_json::json;
 
-use super::apiserver::Place;
+use super::apiserver::{Failure, Place};
 use super::client::Client;
 use super::hub::Wanted;
 use super::informer::{Informer, Seen};
@@ -317,6 +317,11 @@ async fn write_status(client: &Client, pod: &Pod, known: Option<&str>, status: &
     let place = Place::new(Kind::Pod, meta.namespace.as_deref().unwrap_or(""), meta.name.as_deref().unwrap_or(""));
     match client.patch(place, Part::Status, patch).await {
         Ok(written) => Some(Some(meta::field(&written, "resourceVersion").to_owned())),
+        // Validation keeps it from the store, where it would have been judged.
+        Err(Failure::Status(refusal)) if refusal.code() == 422 && !refusal.to_string().contains("metadata.uid") => {
+            client.sim.violate(format_args!("an agent's status is refused: {refusal}"));
+            None
+        }
         Err(failure) => failure.is(404).then_some(None),
     }
 }

@@ -223,7 +223,7 @@ impl Apiserver {
                 let change = |old: &Value| {
                     let mut new = old.clone();
                     let ty = resource.ty.ok_or_else(|| Status::internal("no schema"))?;
-                    merge::strategic(ty, &mut new, &patch).map_err(|e| e.to_status(resource, &place.name))?;
+                    merge::strategic(ty, &mut new, &patch).map_err(|e| e.to_status())?;
                     checked(place.kind, new)
                 };
                 self.modify(&place, part, change).await?

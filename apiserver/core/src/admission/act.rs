@@ -17,6 +17,10 @@ pub struct Act<'a> {
     pub operation: &'static str,
     /// What is written.
     pub resource: &'static Resource,
+    /// All versions that it is served in.
+    pub versions: &'a [&'static Resource],
+    /// The one that `old` and `new` are of.
+    pub shown: &'static Resource,
     /// Such as `status`; empty for the object itself.
     pub subresource: &'a str,
     /// Empty at the cluster's scope.
@@ -29,8 +33,8 @@ pub struct Act<'a> {
     pub old: &'a Value,
     /// What is to be there; null for a deletion.
     pub new: &'a Value,
-    /// Whether it is only tried.
-    pub dry_run: bool,
+    /// Its `CreateOptions` or their like; null if it connects.
+    pub options: &'a Value,
     /// The Namespace that it is in; null at the cluster's scope.
     pub namespace_object: &'a Value,
     /// Who says what its user may do.
@@ -48,6 +52,15 @@ fn is_resource(pattern: &str, resource: &str, subresource: &str) -> bool {
     (of == "*" || of == resource) && (sub == subresource || (sub == "*" && pattern.contains('/')))
 }
 
+/// Whether rules name an operation on a resource at all. Of most writes no more need be asked.
+pub fn may_mean(rules: &[Value], operation: &str, resource: &str, subresource: &str) -> bool {
+    let patterns = rules
+        .iter()
+        .filter(|rule| lists(rule, "operations", operation))
+        .flat_map(|rule| meta::items(rule, "/resources"));
+    patterns.filter_map(Value::as_str).any(|pattern| is_resource(pattern, resource, subresource))
+}
+
 impl Act<'_> {
     fn is_meant(&self, rule: &Value, resource: &Resource) -> bool {
         let scope = match meta::text(rule, "/scope") {
@@ -55,13 +68,11 @@ impl Act<'_> {
             "Namespaced" => resource.namespaced,
             _ => true,
         };
-        let patterns = meta::items(rule, "/resources").iter().filter_map(Value::as_str);
         let names = meta::items(rule, "/resourceNames");
         scope
-            && lists(rule, "operations", self.operation)
             && lists(rule, "apiGroups", resource.group)
             && lists(rule, "apiVersions", resource.version)
-            && patterns.into_iter().any(|pattern| is_resource(pattern, resource.name, self.subresource))
+            && may_mean(std::slice::from_ref(rule), self.operation, resource.name, self.subresource)
             && (names.is_empty() || names.iter().any(|name| name == self.name))
     }
 
@@ -74,9 +85,7 @@ impl Act<'_> {
         if policy == "Exact" {
             return None;
         }
-        let others = resources::group_versions().iter().filter(|gv| gv.group == self.resource.group);
-        let others = others.filter_map(|gv| resources::find(gv.group, gv.version, self.resource.name));
-        others.into_iter().find(|other| rules.iter().any(|rule| self.is_meant(rule, other)))
+        self.versions.iter().copied().find(|other| rules.iter().any(|rule| self.is_meant(rule, other)))
     }
 
     /// Whether the selectors of a webhook or policy pick the object and its namespace.
@@ -96,36 +105,34 @@ impl Act<'_> {
         if self.new.is_null() { self.old } else { self.new }
     }
 
-    /// What is said of the write itself, for `resource` as the version that is shown. Source: `admission/v1` AdmissionRequest.
-    pub fn to_json(&self, shown: &Resource) -> Value {
+    /// What is said of the write itself. Source: `admission/v1` AdmissionRequest.
+    pub fn to_json(&self) -> Value {
         // What is sent to a subresource is of a kind of its own.
         let is_sent = !self.subresource.is_empty() && self.operation != "UPDATE";
         let kind = |r: &Resource| {
             let sub = resources::find_subresource(r.group, r.version, r.name, self.subresource).filter(|_| is_sent);
-            let [group, version, kind] = sub.map_or([r.group, r.version, r.kind], |sub| {
+            let own =
+                if self.subresource == "scale" { ["autoscaling", "v1", "Scale"] } else { [r.group, r.version, r.kind] };
+            let [group, version, kind] = sub.map_or(own, |sub| {
                 sub.ty.and_then(|ty| ty.gvks().first().copied()).unwrap_or([sub.group, sub.version, sub.kind])
             });
             json!({"group": group, "version": version, "kind": kind})
         };
         let place = |r: &Resource| json!({"group": r.group, "version": r.version, "resource": r.name});
-        let options = match self.operation {
-            "CREATE" => "CreateOptions",
-            "DELETE" => "DeleteOptions",
-            _ => "UpdateOptions",
-        };
-        let mut request = json!({"kind": kind(shown), "resource": place(shown), "requestKind": kind(self.resource),
-            "requestResource": place(self.resource), "name": self.name, "operation": self.operation,
-            "userInfo": self.user.to_json(), "dryRun": self.dry_run,
-            "options": {"kind": options, "apiVersion": "meta.k8s.io/v1"}});
-        if self.operation == "CONNECT" {
-            request["options"] = Value::Null;
-        }
-        if !self.namespace.is_empty() {
-            request["namespace"] = self.namespace.into();
-        }
-        if !self.subresource.is_empty() {
-            request["subResource"] = self.subresource.into();
-            request["requestSubResource"] = self.subresource.into();
+        let mut request = json!({"kind": kind(self.shown), "resource": place(self.shown), "options": self.options,
+            "requestKind": kind(self.resource), "requestResource": place(self.resource), "operation": self.operation,
+            "userInfo": self.user.to_json(), "dryRun": self.options.get("dryRun").is_some()});
+        let namespace =
+            if (self.resource.group, self.resource.name) == ("", "namespaces") { self.name } else { self.namespace };
+        for (field, text) in [
+            ("name", self.name),
+            ("namespace", namespace),
+            ("subResource", self.subresource),
+            ("requestSubResource", self.subresource),
+        ] {
+            if !text.is_empty() {
+                request[field] = text.into();
+            }
         }
         request
     }

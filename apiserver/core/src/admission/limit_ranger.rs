@@ -5,35 +5,47 @@
 use api::resources::Resource;
 use api::status::Status;
 use api::usage::{Amounts, amounts, of_pod};
-use serde_json::{Map, Value};
+use serde_json::Value;
 
 use crate::meta;
 
 /// Gives containers the requests and limits that they don't name. The pod's own defaults were applied before.
 pub fn fill<'a>(pod: &mut Value, ranges: impl Iterator<Item = &'a Value>) {
-    let items = ranges.flat_map(|range| meta::items(range, "/spec/limits"));
-    for item in items.filter(|item| meta::text(item, "/type") == "Container") {
-        for list in ["initContainers", "containers"] {
+    let (items, mut told) = (ranges.flat_map(|range| meta::items(range, "/spec/limits")), Vec::new());
+    for item in items.filter(|item| item["type"] == "Container") {
+        for (list, what) in [("containers", "container"), ("initContainers", "init container")] {
             for container in pod["spec"].get_mut(list).and_then(Value::as_array_mut).into_iter().flatten() {
-                for (side, from) in [("limits", "default"), ("requests", "defaultRequest")] {
-                    let defaults = item.get(from).and_then(Value::as_object);
-                    fill_side(container, side, defaults.into_iter().flatten());
+                for (side, from) in [("request", "/defaultRequest"), ("limit", "/default")] {
+                    let given = fill_side(container, &format!("{side}s"), meta::string_map(item, from)).join(", ");
+                    told.extend(
+                        (!given.is_empty())
+                            .then(|| format!("{given} {side} for {what} {}", meta::text(container, "/name"))),
+                    );
                 }
             }
         }
     }
+    if !told.is_empty() {
+        pod["metadata"]["annotations"]["kubernetes.io/limit-ranger"] =
+            format!("LimitRanger plugin set: {}", told.join("; ")).into();
+    }
 }
 
-fn fill_side<'a>(container: &mut Value, side: &str, defaults: impl Iterator<Item = (&'a String, &'a Value)>) {
-    for (resource, value) in defaults {
-        let amounts = &mut container["resources"][side];
-        if !amounts.is_object() {
-            *amounts = Value::Object(Map::new());
-        }
-        if let Some(amounts) = amounts.as_object_mut() {
-            amounts.entry(resource.clone()).or_insert_with(|| value.clone());
+/// Returns the resources that were missing.
+fn fill_side<'a>(
+    container: &mut Value,
+    side: &str,
+    defaults: impl Iterator<Item = (&'a str, &'a str)>,
+) -> Vec<&'a str> {
+    let mut given = Vec::new();
+    for (resource, amount) in defaults {
+        let own = &mut container["resources"][side][resource];
+        if own.is_null() {
+            *own = amount.into();
+            given.push(resource);
         }
     }
+    given
 }
 
 /// Refuses what is beyond a range: containers, the pod as a whole, or a claim's storage.
@@ -86,10 +98,20 @@ fn within(item: &Value, kind: &str, requests: &Amounts, limits: &Amounts, faults
         match limits.get(&name) {
             None => faults.push(format!("maximum {name} usage per {kind} is {most}.  No limit is specified")),
             Some(asked) if *asked > most => {
-                faults.push(format!("maximum {name} usage per {kind} is {most}, but limit is {asked}"));
+                let side = if kind == "PersistentVolumeClaim" { "request" } else { "limit" };
+                faults.push(format!("maximum {name} usage per {kind} is {most}, but {side} is {asked}"));
             }
             Some(_) => {}
         }
+    }
+    for (name, most) in amounts(item, "/maxLimitRequestRatio") {
+        let why = match [requests, limits].map(|side| side.get(&name).map_or(0, |amount| amount.milli_value())) {
+            [0, _] => "no request is specified or request is 0".to_owned(),
+            [_, 0] => "no limit is specified or limit is 0".to_owned(),
+            [request, limit] if limit as f64 * 1000.0 <= request as f64 * most.milli_value() as f64 => continue,
+            [request, limit] => format!("provided ratio is {:.6}", limit as f64 / request as f64),
+        };
+        faults.push(format!("{name} max limit to request ratio per {kind} is {most}, but {why}"));
     }
 }
 

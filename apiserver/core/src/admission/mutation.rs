@@ -7,7 +7,7 @@ use api::status::Status;
 use serde_json::Value;
 
 use super::act::Act;
-use super::expression::Scope;
+use super::expression;
 use crate::meta;
 use crate::ownership::{self, schema::Schema};
 
@@ -36,17 +36,22 @@ pub fn change(
 
 fn changed(policy: &Value, act: &Act<'_>, params: &Value, schema: Schema<'_>) -> Result<Value, String> {
     let mut new = act.new.clone();
-    if !Scope::new(act, params).meets(meta::items(policy, "/spec/matchConditions"))? {
+    if !expression::meets(&policy["spec"], act, params)? {
         return Ok(new);
     }
     for mutation in meta::items(policy, "/spec/mutations") {
         // Each sees what the last one made.
-        let mut scope = Scope::new(&Act { new: &new, ..*act }, params);
-        scope.define(meta::items(policy, "/spec/variables"));
+        let (before, request) = (new.clone(), act.to_json());
+        let mut scope = expression::scope(&Act { new: &before, ..*act }, &request, params);
+        expression::define(&mut scope, policy);
         let of = |error: String| format!("evaluating a mutation: {error}");
         if meta::text(mutation, "/patchType") == "JSONPatch" {
             let patch = scope.json(meta::text(mutation, "/jsonPatch/expression")).map_err(of)?;
-            merge::json_patch(&mut new, patch.to_string().as_bytes()).map_err(|error| of(error.to_string()))?;
+            match merge::json_patch(&mut new, patch.to_string().as_bytes()) {
+                // A test is the condition of its patch.
+                Ok(()) | Err(merge::PatchError::Test(_)) => {}
+                Err(error) => return Err(of(error.to_string())),
+            }
         } else {
             let applied = scope.json(meta::text(mutation, "/applyConfiguration/expression")).map_err(of)?;
             if !applied.is_object() {
@@ -85,7 +90,9 @@ mod tests {
             user: &user,
             old: &Value::Null,
             new: &pod,
-            dry_run: false,
+            options: &Value::Null,
+            versions: &[],
+            shown: pods,
             namespace_object: &Value::Null,
             authorizer: &authorizer,
         };
@@ -103,7 +110,7 @@ mod tests {
             {"patchType": "JSONPatch", "jsonPatch": {"expression": patch}}]);
         let new = changed(mutations.clone(), json!([])).expect("changed");
         let names: Vec<_> = meta::items(&new, "/spec/containers").iter().map(meta_name).collect();
-        assert_eq!(names, ["side", "c"]);
+        assert_eq!(names, ["c", "side"]);
         assert_eq!(new["metadata"]["labels"], json!({"a": "1", "by/who": "ann", "count": "2"}));
 
         let may = |expression: &str| json!([{"name": "may", "expression": expression}]);

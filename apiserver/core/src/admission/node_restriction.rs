@@ -7,10 +7,24 @@ use api::status::Status;
 use serde_json::Value;
 
 use super::service_account::is_mirror;
+use crate::authorization::node;
+use crate::kinds::certificate;
 use crate::meta;
 
-/// Prefixes of labels that tell a node's purpose: pods are kept to some nodes by them, so nodes may not choose them.
-const RESTRICTED: &str = "node-restriction.kubernetes.io/";
+/// Those of Kubernetes' own labels that say what a node is made of and where. Others tell its purpose: pods are kept to some
+/// nodes by them, so nodes may not choose them. Source: `kubeletapis.IsKubeletLabel`.
+const OWN_LABELS: [&str; 10] = [
+    "kubernetes.io/hostname",
+    "kubernetes.io/os",
+    "kubernetes.io/arch",
+    "topology.kubernetes.io/zone",
+    "topology.kubernetes.io/region",
+    "beta.kubernetes.io/os",
+    "beta.kubernetes.io/arch",
+    "beta.kubernetes.io/instance-type",
+    "failure-domain.beta.kubernetes.io/zone",
+    "failure-domain.beta.kubernetes.io/region",
+];
 
 fn refuse(resource: &Resource, name: &str, why: &str) -> Result<(), Status> {
     Err(Status::forbidden(resource.group, resource.name, name, why))
@@ -33,8 +47,14 @@ pub fn create(node: &str, resource: &Resource, object: &Value) -> Result<(), Sta
         ("", "pods") if meta::text(object, "/spec/nodeName") != node => {
             refuse(resource, name, &format!("node {node:?} can only create pods with spec.nodeName set to itself"))
         }
-        ("", "pods") if !meta::text(object, "/spec/serviceAccountName").is_empty() => {
-            refuse(resource, name, &format!("node {node:?} can not create pods that reference a service account"))
+        ("", "pods") => mirror(node, resource, object),
+        ("resource.k8s.io", "resourceslices") | (_, "podcertificaterequests") if !is_on(node, object) => refuse(
+            resource,
+            name,
+            &format!("can only create {} with the same NodeName as the requesting node", resource.kind),
+        ),
+        (_, "certificatesigningrequests") if certificate::is_for_another_node(object, node) => {
+            refuse(resource, name, &format!("can only create a node CSR with CN=system:node:{node}"))
         }
         ("", "nodes") if name != node => {
             refuse(resource, name, &format!("node {node:?} is not allowed to modify node {name:?}"))
@@ -52,17 +72,43 @@ pub fn create(node: &str, resource: &Resource, object: &Value) -> Result<(), Sta
 /// # Errors
 /// 403 that says why not.
 pub fn update(node: &str, resource: &Resource, old: &Value, new: &Value) -> Result<(), Status> {
-    let name = meta::name(old);
+    let (name, changes) = (meta::name(old), |path: &str| meta::at(old, path) != meta::at(new, path));
     match (resource.group, resource.name) {
         ("", "pods") if is_on(node, old) && changed_labels(old, new).next().is_some() => {
             refuse(resource, name, &format!("node {node:?} cannot update labels through pod status"))
+        }
+        // They entitle a node to read claims.
+        ("", "pods") if changes("/status/resourceClaimStatuses") || changes("/status/extendedResourceClaimStatus") => {
+            refuse(resource, name, &format!("node {node:?} cannot update resource claim statuses"))
+        }
+        ("", "persistentvolumeclaims")
+            if [
+                "/status/phase",
+                "/status/accessModes",
+                "/metadata/labels",
+                "/metadata/annotations",
+                "/metadata/finalizers",
+            ]
+            .into_iter()
+            .any(changes) =>
+        {
+            refuse(
+                resource,
+                name,
+                &format!(
+                    "node {node:?} is not allowed to update fields other than status.quantity and status.conditions"
+                ),
+            )
         }
         ("", "pods") => own_pod(node, resource, old, "update pod status for"),
         ("", "nodes") if name != node => {
             refuse(resource, name, &format!("node {node:?} is not allowed to modify node {name:?}"))
         }
-        ("", "nodes") if meta::at(old, "/spec/taints") != meta::at(new, "/spec/taints") => {
+        ("", "nodes") if changes("/spec/taints") => {
             refuse(resource, name, &format!("node {node:?} is not allowed to modify taints"))
+        }
+        ("", "nodes") if changes("/metadata/ownerReferences") => {
+            refuse(resource, name, &format!("node {node:?} is not allowed to modify ownerReferences"))
         }
         ("", "nodes") => labels(node, resource, old, new),
         _ => Ok(()),
@@ -97,10 +143,24 @@ fn changed_labels<'a>(old: &'a Value, new: &'a Value) -> impl Iterator<Item = &'
 }
 
 fn labels(node: &str, resource: &Resource, old: &Value, new: &Value) -> Result<(), Status> {
-    match changed_labels(old, new).find(|key| key.contains(RESTRICTED)) {
-        None => Ok(()),
-        Some(key) => refuse(resource, node, &format!("node {node:?} is not allowed to modify labels: {key}")),
-    }
+    let is_restricted = |key: &&str| {
+        let domain = key.split_once('/').map_or_else(String::new, |(domain, _)| format!(".{domain}"));
+        let is_under = |domains: [&str; 2]| domains.iter().any(|above| domain.ends_with(above));
+        is_under([".kubernetes.io", ".k8s.io"])
+            && !is_under([".kubelet.kubernetes.io", ".node.kubernetes.io"])
+            && !OWN_LABELS.contains(key)
+    };
+    changed_labels(old, new)
+        .find(is_restricted)
+        .map_or(Ok(()), |key| refuse(resource, node, &format!("is not allowed to modify labels: {key}")))
+}
+
+/// A mirror pod is its node's, so that no controller adopts it, and needs nothing of the API.
+fn mirror(node: &str, resource: &Resource, pod: &Value) -> Result<(), Status> {
+    let is_owned = matches!(meta::items(pod, "/metadata/ownerReferences"), [owner] if owner["kind"] == "Node" && owner["name"] == node && owner["controller"] == true);
+    let mut why = (!is_owned).then(|| "can only create pods with an owner reference set to itself".to_owned());
+    node::references(pod, |what, _| why = Some(format!("can not create pods that reference {what}")));
+    why.map_or(Ok(()), |why| refuse(resource, meta::name(pod), &format!("node {node:?} {why}")))
 }
 
 #[cfg(test)]
@@ -123,6 +183,8 @@ mod tests {
         assert!(update("n1", pods, &mine, &relabelled).is_err(), "it would be sent another Service's requests");
         let mut mirror = mine;
         mirror["metadata"]["annotations"] = json!({"kubernetes.io/config.mirror": "x"});
+        assert!(create("n1", pods, &mirror).is_err(), "a controller could adopt it");
+        mirror["metadata"]["ownerReferences"] = json!([{"kind": "Node", "name": "n1", "controller": true}]);
         assert!(create("n1", pods, &mirror).is_ok() && create("n2", pods, &mirror).is_err());
     }
 

@@ -2,80 +2,103 @@
 //!
 //! Source: apiserver `pkg/admission/plugin/policy/validating`; KEP-3488.
 
+use api::resources::Resource;
 use api::status::Status;
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use super::act::Act;
-use super::expression::Scope;
+use super::{Remarks, expression};
 use crate::meta;
 
-/// What a policy has to say of a write.
-#[derive(Debug, Default, Clone, PartialEq)]
-pub struct Judgement {
-    /// The refusal, if there is one.
-    pub denied: Option<Status>,
-    /// What the client is warned of.
-    pub warnings: Vec<String>,
-}
-
-/// Whether a binding makes its policy count for a write. `params` are asked for only then.
-pub fn concerns(policy: &Value, binding: &Value, act: &Act<'_>) -> bool {
-    let constraints = &policy["spec"]["matchConstraints"];
+/// Whether a binding makes its policy count for a write, and in which version of the resource.
+pub fn concerns(policy: &Value, binding: &Value, act: &Act<'_>) -> Option<&'static Resource> {
     // A binding narrows what its policy means.
-    meant(constraints, act, false) && meant(&binding["spec"]["matchResources"], act, true)
+    meant(&binding["spec"]["matchResources"], act).and_then(|_| meant(&policy["spec"]["matchConstraints"], act))
 }
 
-fn meant(constraints: &Value, act: &Act<'_>, all_if_empty: bool) -> bool {
-    let policy = meta::text(constraints, "/matchPolicy");
-    let rules = meta::items(constraints, "/resourceRules");
-    let included = (rules.is_empty() && all_if_empty) || act.meant_by(rules, policy).is_some();
-    included
-        && act.meant_by(meta::items(constraints, "/excludeResourceRules"), policy).is_none()
-        && act.is_selected(constraints)
+fn meant(constraints: &Value, act: &Act<'_>) -> Option<&'static Resource> {
+    let (policy, rules) = (meta::text(constraints, "/matchPolicy"), meta::items(constraints, "/resourceRules"));
+    let shown = if rules.is_empty() { act.resource } else { act.meant_by(rules, policy)? };
+    (act.meant_by(meta::items(constraints, "/excludeResourceRules"), policy).is_none() && act.is_selected(constraints))
+        .then_some(shown)
 }
 
 /// Judges a write by a policy, with the parameters that its binding names (null without any).
-pub fn judge(policy: &Value, binding: &Value, act: &Act<'_>, params: &Value) -> Judgement {
-    let mut scope = Scope::new(act, params);
+///
+/// # Errors
+/// The refusal, if the binding says that faults are refused.
+pub fn judge(
+    policy: &Value,
+    binding: &Value,
+    act: &Act<'_>,
+    params: &Value,
+    remarks: &mut Remarks,
+) -> Result<(), Status> {
     let fails_open = meta::text(policy, "/spec/failurePolicy") == "Ignore";
-    match scope.meets(meta::items(policy, "/spec/matchConditions")) {
+    match expression::meets(&policy["spec"], act, params) {
         Ok(true) => {}
-        Ok(false) => return Judgement::default(),
-        Err(_) if fails_open => return Judgement::default(),
-        Err(error) => return answer(policy, binding, act, &[(error, "")]),
+        Err(error) if !fails_open => return answer(policy, binding, act, &[(0, error, "")], remarks),
+        _ => return Ok(()),
     }
-    let mut faults: Vec<(String, &str)> = Vec::new();
-    scope.define(meta::items(policy, "/spec/variables"));
-    for validation in meta::items(policy, "/spec/validations") {
+    let (request, mut faults) = (act.to_json(), Vec::new());
+    let mut scope = expression::scope(act, &request, params);
+    expression::define(&mut scope, policy);
+    for (index, validation) in meta::items(policy, "/spec/validations").iter().enumerate() {
         let expression = meta::text(validation, "/expression").trim();
         match scope.holds(expression) {
             Ok(true) => {}
             Err(_) if fails_open => {}
-            Err(error) => {
-                faults.push((format!("expression '{expression}' resulted in error: {error}"), ""));
-            }
+            Err(error) => faults.push((index, expression::failed(expression, &error), "")),
             Ok(false) => {
-                let made = scope.text(meta::text(validation, "/messageExpression"));
+                let made = scope.message(validation["messageExpression"].as_str());
                 let message = made.unwrap_or_else(|| match meta::text(validation, "/message") {
                     "" => format!("failed expression: {expression}"),
                     message => message.trim().to_owned(),
                 });
-                faults.push((message, meta::text(validation, "/reason")));
+                faults.push((index, message, meta::text(validation, "/reason")));
             }
         }
     }
-    answer(policy, binding, act, &faults)
+    for annotation in meta::items(policy, "/spec/auditAnnotations") {
+        let key = format!("{}/{}", meta::name(policy), meta::text(annotation, "/key"));
+        remarks.annotations.extend(scope.message(annotation["valueExpression"].as_str()).map(|value| (key, value)));
+    }
+    answer(policy, binding, act, &faults, remarks)
 }
 
-fn answer(policy: &Value, binding: &Value, act: &Act<'_>, faults: &[(String, &str)]) -> Judgement {
-    let actions = meta::items(&binding["spec"], "/validationActions");
+/// Does what a binding says about faults: each with its validation's index, a message and a reason.
+fn answer(
+    policy: &Value,
+    binding: &Value,
+    act: &Act<'_>,
+    faults: &[(usize, String, &str)],
+    remarks: &mut Remarks,
+) -> Result<(), Status> {
+    let Some((index, message, reason)) = faults.first() else { return Ok(()) };
+    let actions = meta::items(binding, "/spec/validationActions");
     let does = |action: &str| actions.iter().any(|known| known == action);
     let whose = format!("ValidatingAdmissionPolicy '{}' with binding '{}'", meta::name(policy), meta::name(binding));
-    let denied = faults.first().filter(|_| does("Deny")).map(|(message, reason)| {
-        let why = format!("{whose} denied request: {message}");
-        Status::refused_by_policy(act.resource.group, act.resource.name, act.name, &why, reason)
-    });
-    let warned = faults.iter().filter(|_| does("Warn"));
-    let warnings = warned.map(|(message, _)| format!("Validation failed for {whose}: {message}")).collect();
-    Judgement { denied, warnings }
+    if does("Warn") {
+        remarks
+            .warnings
+            .extend(faults.iter().map(|(_, message, _)| format!("Validation failed for {whose}: {message}")));
+    }
+    if does("Audit") {
+        let failure = json!([{"message": message, "policy": meta::name(policy), "binding": meta::name(binding),
+            "expressionIndex": index, "validationActions": actions}]);
+        remarks
+            .annotations
+            .entry("validation.policy.admission.k8s.io/validation_failure".to_owned())
+            .or_insert(failure.to_string());
+    }
+    if !does("Deny") {
+        return Ok(());
+    }
+    Err(Status::refused_by_policy(
+        act.resource.group,
+        act.resource.name,
+        act.name,
+        &format!("{whose} denied request: {message}"),
+        reason,
+    ))
 }

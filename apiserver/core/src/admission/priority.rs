@@ -19,7 +19,7 @@ fn number(class: &Value) -> i64 {
 /// # Errors
 /// 403 for a class that isn't there, or a number of the pod's own that isn't its class's.
 pub fn admit<'a>(pod: &mut Value, classes: impl Iterator<Item = &'a Value> + Clone) -> Result<(), Status> {
-    let refuse = |pod: &Value, why: &str| Err(Status::forbidden("", "pods", meta::name(pod), why));
+    let refuse = |pod: &Value, why: &str| Err(Status::forbidden("", "pods", meta::called(pod), why));
     let wanted = meta::text(pod, "/spec/priorityClassName").to_owned();
     let class = if wanted.is_empty() {
         // Of several defaults the lowest counts.
@@ -44,8 +44,9 @@ pub fn admit<'a>(pod: &mut Value, classes: impl Iterator<Item = &'a Value> + Clo
     }
     let policy = class.map(|class| meta::text(class, "/preemptionPolicy")).filter(|policy| !policy.is_empty());
     let policy = policy.unwrap_or("PreemptLowerPriority").to_owned();
-    let asked = meta::text(pod, "/spec/preemptionPolicy");
-    if !asked.is_empty() && asked != policy {
+    if let Some(asked) =
+        meta::at(pod, "/spec/preemptionPolicy").and_then(Value::as_str).filter(|asked| *asked != policy)
+    {
         let why = format!(
             "the string value of PreemptionPolicy ({asked}) must not be provided in pod spec; priority admission controller computed {policy} from the given PriorityClass name"
         );
@@ -57,6 +58,23 @@ pub fn admit<'a>(pod: &mut Value, classes: impl Iterator<Item = &'a Value> + Clo
     pod["spec"]["priority"] = value.into();
     pod["spec"]["preemptionPolicy"] = policy.into();
     Ok(())
+}
+
+/// Refuses a second class that pods have by default, and the deletion of one of the system's (`new` is null then).
+///
+/// # Errors
+/// 403.
+pub fn check_class<'a>(name: &str, new: &Value, mut classes: impl Iterator<Item = &'a Value>) -> Result<(), Status> {
+    let why = match classes.find(|class| class["globalDefault"] == true && meta::name(class) != name) {
+        Some(other) if new["globalDefault"] == true => {
+            format!("PriorityClass {} is already marked as default. Only one default can exist", meta::name(other))
+        }
+        _ if new.is_null() && SYSTEM.iter().any(|(system, _)| *system == name) => {
+            "this is a system priority class and cannot be deleted".to_owned()
+        }
+        _ => return Ok(()),
+    };
+    Err(Status::forbidden("scheduling.k8s.io", "priorityclasses", name, &why))
 }
 
 #[cfg(test)]

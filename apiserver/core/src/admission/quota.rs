@@ -71,13 +71,20 @@ pub fn adjust(
     old: Option<&Value>,
     new: Option<&Value>,
 ) -> Result<Option<Value>, Status> {
+    let pod = new.filter(|_| old.is_none() && (resource.group, resource.name) == ("", "pods"));
+    pod.filter(|pod| usage::is_in_scope(quota, ("", "pods"), pod))
+        .map_or(Ok(()), |pod| check_said(quota, resource, pod))?;
     let taken = taken(quota, resource, old, new);
     if taken.is_empty() {
         return Ok(None);
     }
-    let pod = new.filter(|_| old.is_none() && (resource.group, resource.name) == ("", "pods"));
-    pod.map_or(Ok(()), |pod| check_said(quota, resource, pod))?;
     let (mut used, hard) = (amounts(quota, "/status/used"), amounts(quota, "/status/hard"));
+    if let Some((name, _)) =
+        taken.iter().find(|(name, more)| more.sign() > 0 && hard.contains_key(*name) && !used.contains_key(*name))
+    {
+        let why = format!("status unknown for quota: {}, resources: {name}", meta::name(quota));
+        return Err(Status::forbidden(resource.group, resource.name, new.map_or("", meta::name), &why));
+    }
     let beyond = |name: &String, more: &Quantity| {
         let used = used.get(name).copied().unwrap_or(Quantity::ZERO);
         more.sign() > 0 && hard.get(name).is_some_and(|hard| used.add(*more) > *hard)

@@ -9,7 +9,7 @@ use super::append;
 use crate::meta;
 
 fn refused(pod: &Value, why: &str) -> Status {
-    Status::forbidden("", "pods", meta::name(pod), &format!("pod rejected: {why}"))
+    Status::forbidden("", "pods", meta::called(pod), &format!("pod rejected: {why}"))
 }
 
 /// Adds to a new pod what its RuntimeClass says.
@@ -39,7 +39,7 @@ pub fn admit(pod: &mut Value, class: Option<&Value>) -> Result<(), Status> {
             let why = format!(
                 "conflict: runtimeClass.scheduling.nodeSelector[{key}] = {value}; pod.spec.nodeSelector[{key}] = {held}"
             );
-            return Err(refused(pod, &why));
+            return Err(Status::forbidden("", "pods", meta::called(pod), &why));
         }
         pod["spec"]["nodeSelector"][key] = value.into();
     }

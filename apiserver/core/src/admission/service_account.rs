@@ -6,6 +6,7 @@ use api::status::Status;
 use serde_json::{Value, json};
 
 use super::append;
+use crate::authorization::node;
 use crate::meta;
 
 const MOUNT: &str = "/var/run/secrets/kubernetes.io/serviceaccount";
@@ -31,18 +32,15 @@ pub fn account_of(pod: &Value) -> &str {
 pub fn without_account(pod: &Value, namespace: &str) -> Status {
     let account = account_of(pod);
     let why = format!("error looking up service account {namespace}/{account}: serviceaccount {account:?} not found");
-    Status::forbidden("", "pods", meta::name(pod), &why)
+    Status::forbidden("", "pods", meta::called(pod), &why)
 }
 
 /// Gives a pod its account, the account's pull secrets and a token. `random` makes the volume's name.
-///
-/// # Errors
-/// 403 if the pod mounts a secret that its account may not use.
-pub fn admit(pod: &mut Value, account: &Value, random: [u8; 5]) -> Result<(), Status> {
+pub fn admit(pod: &mut Value, account: &Value, random: [u8; 5]) {
     let name = meta::name(account).to_owned();
     pod["spec"]["serviceAccountName"] = name.as_str().into();
     pod["spec"]["serviceAccount"] = name.into();
-    refuse_secrets(pod, account)?;
+
     let automount = |object: &Value| object.get("automountServiceAccountToken").and_then(Value::as_bool);
     if automount(&pod["spec"]).or_else(|| automount(account)).unwrap_or(true) {
         mount_token(pod, random);
@@ -51,27 +49,33 @@ pub fn admit(pod: &mut Value, account: &Value, random: [u8; 5]) -> Result<(), St
         let secrets = meta::items(account, "/imagePullSecrets").to_vec();
         append(&mut pod["spec"], "imagePullSecrets", secrets);
     }
-    Ok(())
 }
 
-/// An account may say that its pods mount only the secrets it lists.
-fn refuse_secrets(pod: &Value, account: &Value) -> Result<(), Status> {
-    let mut annotations = meta::string_map(account, "/metadata/annotations");
-    if !annotations.any(|(key, value)| key == "kubernetes.io/enforce-mountable-secrets" && value == "true") {
+/// An account may say that its pods use only the secrets it lists. A mirror pod has neither an account nor secrets.
+///
+/// # Errors
+/// 403.
+pub fn check(pod: &Value, account: &Value) -> Result<(), Status> {
+    let is_strict = account["metadata"]["annotations"]["kubernetes.io/enforce-mountable-secrets"] == "true";
+    if !is_strict && !is_mirror(pod) {
         return Ok(());
     }
-    let may_mount = |name: &str| meta::items(account, "/secrets").iter().any(|s| meta::text(s, "/name") == name);
-    let mounted = meta::items(pod, "/spec/volumes").iter().map(|volume| meta::text(volume, "/secret/secretName"));
-    match mounted.filter(|name| !name.is_empty()).find(|name| !may_mount(name)) {
-        None => Ok(()),
-        Some(name) => {
-            let why = format!(
-                "volume with secret.secretName={name:?} is not allowed because service account {:?} does not reference that secret",
-                meta::name(account)
-            );
-            Err(Status::forbidden("", "pods", meta::name(pod), &why))
+    let is_listed = |list: &str, name: &str| meta::items(account, list).iter().any(|secret| secret["name"] == name);
+    let mut why = None;
+    node::references(pod, |what, name| match what {
+        "secrets" | node::PULL_SECRETS if is_mirror(pod) => {
+            why = Some("a mirror pod may not reference secrets".to_owned())
         }
-    }
+        "serviceaccounts" if is_mirror(pod) => why = Some("a mirror pod may not reference service accounts".to_owned()),
+        "secrets" | node::PULL_SECRETS if !is_listed(&format!("/{what}"), name) => {
+            why = Some(format!(
+                "secret {name:?} is not allowed because service account {} does not reference that secret",
+                meta::name(account)
+            ));
+        }
+        _ => {}
+    });
+    why.map_or(Ok(()), |why| Err(Status::forbidden("", "pods", meta::name(pod), &why)))
 }
 
 fn mount_token(pod: &mut Value, random: [u8; 5]) {
@@ -118,7 +122,7 @@ mod tests {
         let own = json!({"name": "mine", "mountPath": MOUNT});
         let containers = json!([{"name": "a"}, {"name": "b", "volumeMounts": [own]}]);
         let mut given = pod(json!({"containers": containers}));
-        admit(&mut given, &account, [1; 5]).expect("allowed");
+        admit(&mut given, &account, [1; 5]);
         let spec = &given["spec"];
         assert_eq!(spec["serviceAccountName"], "robot");
         assert_eq!(spec["imagePullSecrets"][0]["name"], "registry");
@@ -130,7 +134,7 @@ mod tests {
         );
         assert_eq!(spec["containers"][1]["volumeMounts"].as_array().map(Vec::len), Some(1));
         let mut again = given.clone();
-        admit(&mut again, &account, [2; 5]).expect("allowed");
+        admit(&mut again, &account, [2; 5]);
         assert_eq!(again, given);
     }
 
@@ -138,10 +142,10 @@ mod tests {
     fn whoever_wants_no_token_gets_none() {
         let account = json!({"metadata": {"name": "default"}, "automountServiceAccountToken": false});
         let mut silent = pod(json!({"containers": [{"name": "a"}]}));
-        admit(&mut silent, &account, [1; 5]).expect("allowed");
+        admit(&mut silent, &account, [1; 5]);
         assert_eq!(silent["spec"].get("volumes"), None);
         let mut asking = pod(json!({"automountServiceAccountToken": true, "containers": [{"name": "a"}]}));
-        admit(&mut asking, &account, [1; 5]).expect("allowed");
+        admit(&mut asking, &account, [1; 5]);
         assert!(asking["spec"].get("volumes").is_some());
     }
 
@@ -151,8 +155,8 @@ mod tests {
         let account = json!({"metadata": {"name": "r", "annotations": annotations}, "secrets": [{"name": "mine"}]});
         let with =
             |secret: &str| pod(json!({"volumes": [{"name": "v", "secret": {"secretName": secret}}], "containers": []}));
-        assert!(admit(&mut with("mine"), &account, [1; 5]).is_ok());
-        let refused = admit(&mut with("theirs"), &account, [1; 5]).expect_err("not listed");
+        assert!(check(&with("mine"), &account).is_ok());
+        let refused = check(&with("theirs"), &account).expect_err("not listed");
         assert!(refused.to_string().contains("does not reference that secret"), "{refused}");
     }
 }

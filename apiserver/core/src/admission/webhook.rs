@@ -9,27 +9,26 @@ use base64::Engine as _;
 use serde_json::{Value, json};
 
 use super::act::Act;
-use super::expression::Scope;
-use crate::{meta, storage_form};
+use super::{Remarks, expression};
+use crate::meta;
 
 /// Seconds that a webhook has if it doesn't say.
 const SECONDS: u64 = 10;
 
-/// Whether a webhook is to be asked of a write, and in which version of the resource.
+/// Whether a webhook's rules and selectors mean a write, and in which version of the resource.
+pub fn concerns(webhook: &Value, act: &Act<'_>) -> Option<&'static Resource> {
+    act.meant_by(meta::items(webhook, "/rules"), meta::text(webhook, "/matchPolicy"))
+        .filter(|_| act.is_selected(webhook))
+}
+
+/// Whether a write that concerns a webhook meets its conditions too.
 ///
 /// # Errors
-/// If its conditions can't be judged, and it fails closed.
-pub fn concerns(webhook: &Value, act: &Act<'_>) -> Result<Option<&'static Resource>, Status> {
-    let meant = act.meant_by(meta::items(webhook, "/rules"), meta::text(webhook, "/matchPolicy"));
-    let Some(shown) = meant.filter(|_| act.is_selected(webhook)) else { return Ok(None) };
-    let conditions = meta::items(webhook, "/matchConditions");
-    if conditions.is_empty() {
-        return Ok(Some(shown));
-    }
-    match Scope::new(act, &Value::Null).meets(conditions) {
-        Ok(meets) => Ok(Some(shown).filter(|_| meets)),
-        Err(_) if fails_open(webhook) => Ok(None),
-        Err(error) => Err(Status::forbidden(act.resource.group, act.resource.name, act.name, &error)),
+/// If they can't be judged, and it fails closed.
+pub fn is_asked(webhook: &Value, act: &Act<'_>) -> Result<bool, Status> {
+    match expression::meets(webhook, act, &Value::Null) {
+        Err(_) if fails_open(webhook) => Ok(false),
+        meets => meets.map_err(|error| Status::forbidden(act.resource.group, act.resource.name, act.name, &error)),
     }
 }
 
@@ -43,29 +42,24 @@ pub fn seconds(webhook: &Value) -> u64 {
     webhook.get("timeoutSeconds").and_then(Value::as_u64).unwrap_or(SECONDS).clamp(1, 30)
 }
 
-/// The review that a webhook is sent. `shown` is the version that it asks for, `id` a fresh uid.
-pub fn review(act: &Act<'_>, shown: &'static Resource, id: &str) -> Value {
-    let object = |object: &Value| {
-        let mut object = object.clone();
-        if !object.is_null() && !std::ptr::eq(shown, act.resource) {
-            storage_form::convert(act.resource, shown, &mut object);
-        }
-        object
-    };
-    let mut request = act.to_json(shown);
-    request["uid"] = id.into();
-    request["object"] = object(act.new);
-    request["oldObject"] = object(act.old);
-    json!({"kind": "AdmissionReview", "apiVersion": "admission.k8s.io/v1", "request": request})
+/// The first of the versions that a webhook reads reviews in that there is.
+pub(crate) fn review_version(offered: &Value) -> &str {
+    offered
+        .as_array()
+        .into_iter()
+        .flatten()
+        .filter_map(Value::as_str)
+        .find(|version| matches!(*version, "v1" | "v1beta1"))
+        .unwrap_or("v1")
 }
 
-/// What a webhook allows: the object, as it changed it, and what it warns of.
-#[derive(Debug, Default, Clone, PartialEq)]
-pub struct Allowed {
-    /// The changed object; `None` if it changed nothing.
-    pub object: Option<Value>,
-    /// What the client is warned of.
-    pub warnings: Vec<String>,
+/// The review that a webhook is sent; `id` is a fresh uid.
+pub fn review(webhook: &Value, act: &Act<'_>, id: &str) -> Value {
+    let (mut request, version) = (act.to_json(), review_version(&webhook["admissionReviewVersions"]));
+    (request["uid"], request["object"], request["oldObject"]) = (id.into(), act.new.clone(), act.old.clone());
+    let mut review = json!({"kind": "AdmissionReview", "apiVersion": format!("admission.k8s.io/{version}")});
+    review["request"] = request;
+    review
 }
 
 /// Why a webhook's answer doesn't let a write through.
@@ -77,47 +71,46 @@ pub enum Refusal {
     Broken(String),
 }
 
-/// Reads an answer.
+/// Reads the answer to a review; returns the object if the webhook patches it.
 ///
 /// # Errors
 /// See [`Refusal`].
-pub fn answered(
-    name: &str,
-    act: &Act<'_>,
-    shown: &'static Resource,
-    id: &str,
-    answer: &Value,
-) -> Result<Allowed, Refusal> {
-    let broken = |why: String| Refusal::Broken(why);
-    if meta::text(answer, "/kind") != "AdmissionReview" || meta::text(answer, "/apiVersion") != "admission.k8s.io/v1" {
-        return Err(broken("expected webhook response of admission.k8s.io/v1, Kind=AdmissionReview".to_owned()));
+pub fn answered(name: &str, review: &Value, answer: &Value, remarks: &mut Remarks) -> Result<Option<Value>, Refusal> {
+    let broken = |why: &str| Err(Refusal::Broken(format!("received invalid webhook response: {why}")));
+    let (request, Some(response)) = (&review["request"], answer.get("response")) else {
+        return broken("webhook response was absent");
+    };
+    let patch = meta::text(response, "/patch");
+    // The older version asks less of an answer.
+    if review["apiVersion"] == "admission.k8s.io/v1" {
+        if ["kind", "apiVersion"].iter().any(|field| answer[field] != review[field]) {
+            return broken("expected webhook response of admission.k8s.io/v1, Kind=AdmissionReview");
+        }
+        if response["uid"] != request["uid"] {
+            return broken(&format!("expected response.uid={}, got {}", request["uid"], response["uid"]));
+        }
+        if !patch.is_empty() && response["patchType"] != "JSONPatch" {
+            return broken("webhook returned response.patch but not response.patchType");
+        }
     }
-    let response = answer.get("response").ok_or_else(|| broken("webhook response is missing".to_owned()))?;
-    if meta::text(response, "/uid") != id {
-        return Err(broken(format!("expected response.uid={id:?}")));
-    }
+    remarks.warnings.extend(meta::items(response, "/warnings").iter().filter_map(Value::as_str).map(str::to_owned));
+    remarks.annotations.extend(
+        meta::string_map(response, "/auditAnnotations").map(|(key, value)| (format!("{name}/{key}"), value.to_owned())),
+    );
     if response["allowed"] != true {
         return Err(Refusal::Denied(denial(name, &response["status"])));
     }
-    let warnings = meta::items(response, "/warnings").iter().filter_map(Value::as_str).map(str::to_owned).collect();
-    let patch = meta::text(response, "/patch");
-    if patch.is_empty() {
-        return Ok(Allowed { object: None, warnings });
+    let Ok(patch) = base64::engine::general_purpose::STANDARD.decode(patch) else {
+        return broken("response.patch is not base64");
+    };
+    if matches!(patch.trim_ascii(), b"" | b"null" | b"[]") {
+        return Ok(None);
     }
-    if meta::text(response, "/patchType") != "JSONPatch" {
-        return Err(broken("webhook returned response.patch but not response.patchType=JSONPatch".to_owned()));
-    }
-    let patch = base64::engine::general_purpose::STANDARD.decode(patch).map_err(|error| broken(error.to_string()))?;
-    let mut object = act.new.clone();
-    let is_other = !std::ptr::eq(shown, act.resource);
-    if is_other {
-        storage_form::convert(act.resource, shown, &mut object);
-    }
-    merge::json_patch(&mut object, &patch).map_err(|error| broken(error.to_string()))?;
-    if is_other {
-        storage_form::convert(shown, act.resource, &mut object);
-    }
-    Ok(Allowed { object: Some(object), warnings })
+    let mut object = request["object"].clone();
+    merge::json_patch(&mut object, &patch).map_err(|error| {
+        Refusal::Denied(Status::internal(format!("the patch of admission webhook {name:?}: {error}")))
+    })?;
+    Ok(Some(object))
 }
 
 fn denial(name: &str, status: &Value) -> Status {
@@ -127,8 +120,7 @@ fn denial(name: &str, status: &Value) -> Status {
         ("", reason) => format!("{by}: {reason}"),
         (message, _) => format!("{by}: {message}"),
     };
-    let code = status.get("code").and_then(Value::as_u64).and_then(|code| u16::try_from(code).ok()).unwrap_or(0);
-    Status::refused_by_webhook(code.max(400), meta::text(status, "/reason"), message)
+    Status::refused_by_webhook(status, message)
 }
 
 /// The 500 for a webhook that doesn't answer, and doesn't let pass what it wasn't asked of.
@@ -152,13 +144,15 @@ mod tests {
         Act {
             operation: "CREATE",
             resource,
+            versions: &[],
+            shown: resource,
             subresource: "",
             namespace: "a",
             name: "web",
             user,
             old: &Value::Null,
             new,
-            dry_run: false,
+            options: &Value::Null,
             namespace_object: namespace,
             authorizer: &NOBODY,
         }
@@ -177,7 +171,7 @@ mod tests {
         let (user, object) = (User::authenticated("eve", []), deployment(1));
         let namespace = json!({"metadata": {"labels": {"team": "x"}}});
         let act = act(&user, &object, &namespace);
-        let asked = |webhook: Value| concerns(&webhook, &act).expect("no doubt").is_some();
+        let asked = |webhook: Value| concerns(&webhook, &act).is_some() && is_asked(&webhook, &act).expect("no doubt");
         assert!(asked(json!({"rules": rules(&["deployments"])})));
         assert!(asked(json!({"rules": rules(&["*/*"])})) && asked(json!({"rules": rules(&["*"])})));
         assert!(!asked(json!({"rules": rules(&["deployments/status", "pods"])})));
@@ -191,7 +185,7 @@ mod tests {
         ));
         assert!(!asked(json!({"rules": rules(&["*"]), "matchConditions": condition("object.spec.replicas > 3")})));
         let doubtful = json!({"rules": rules(&["*"]), "matchConditions": condition("object.nothing.at.all")});
-        assert!(concerns(&doubtful, &act).is_err());
+        assert!(is_asked(&doubtful, &act).is_err());
     }
 
     #[test]
@@ -200,14 +194,16 @@ mod tests {
         let act = act(&user, &object, &Value::Null);
         let read = |response: Value| {
             let answer = json!({"kind": "AdmissionReview", "apiVersion": "admission.k8s.io/v1", "response": response});
-            answered("w.example", &act, act.resource, "id", &answer)
+            let (review, mut remarks) =
+                (review(&json!({"admissionReviewVersions": ["v1"]}), &act, "id"), Remarks::default());
+            answered("w.example", &review, &answer, &mut remarks).map(|object| (object, remarks.warnings))
         };
         let patch =
             base64::engine::general_purpose::STANDARD.encode(r#"[{"op":"replace","path":"/spec/replicas","value":2}]"#);
         let changed =
             read(json!({"uid": "id", "allowed": true, "patchType": "JSONPatch", "patch": patch, "warnings": ["w"]}));
         let changed = changed.expect("allowed");
-        assert_eq!((changed.object, changed.warnings), (Some(deployment(2)), vec!["w".to_owned()]));
+        assert_eq!(changed, (Some(deployment(2)), vec!["w".to_owned()]));
         let Err(Refusal::Denied(status)) =
             read(json!({"uid": "id", "allowed": false, "status": {"message": "no", "code": 418}}))
         else {
@@ -228,15 +224,15 @@ mod tests {
         let policy = json!({"metadata": {"name": "p"}, "spec": {"matchConstraints": {"resourceRules": rules(&["deployments"])},
             "variables": [{"name": "most", "expression": "params == null ? 5 : params.most"}], "validations": [validation]}});
         let binding = |actions: &[&str]| json!({"metadata": {"name": "b"}, "spec": {"validationActions": actions}});
-        assert!(policy::concerns(&policy, &binding(&["Deny"]), &act));
-        let denied = policy::judge(&policy, &binding(&["Deny"]), &act, &Value::Null).denied.expect("too many");
+        assert!(policy::concerns(&policy, &binding(&["Deny"]), &act).is_some());
+        let judge = |action, params| {
+            let mut remarks = Remarks::default();
+            policy::judge(&policy, &binding(&[action]), &act, &params, &mut remarks).map(|()| remarks.warnings.len())
+        };
+        let denied = judge("Deny", Value::Null).expect_err("too many");
         let text = "deployments.apps \"web\" is forbidden: ValidatingAdmissionPolicy 'p' with binding 'b' denied request: at most 5";
         assert_eq!((denied.code(), denied.to_string().as_str()), (422, text));
-        assert_eq!(
-            policy::judge(&policy, &binding(&["Deny"]), &act, &json!({"most": 9})),
-            policy::Judgement::default()
-        );
-        let warned = policy::judge(&policy, &binding(&["Warn"]), &act, &Value::Null);
-        assert_eq!((warned.denied, warned.warnings.len()), (None, 1));
+        assert_eq!(judge("Deny", json!({"most": 9})), Ok(0));
+        assert_eq!(judge("Warn", Value::Null), Ok(1));
     }
 }

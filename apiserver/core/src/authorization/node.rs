@@ -9,7 +9,6 @@
 //!       as it was.
 //!
 //! What else a node may do is written in the default role `system:node`.
-//! Absences: volumes' own secrets, and attachments, which any node may read.
 //! Source: `plugin/pkg/auth/authorizer/node`, KEP-279, KEP-4601.
 
 use std::collections::HashMap;
@@ -67,6 +66,10 @@ pub struct Relations {
     needed: HashMap<String, HashMap<String, u32>>,
     /// Claims, as above, by the volume that is theirs.
     claims: HashMap<String, String>,
+    /// Secrets, as above, by the volume that a node mounts with them. Few volumes have any.
+    secrets: HashMap<String, Vec<String>>,
+    /// The node of each attachment and each slice of devices.
+    nodes: HashMap<String, String>,
 }
 
 /// Whether a pod may have a node. Most that come and go have none yet, and looking for the word is ten times as fast as
@@ -143,14 +146,44 @@ impl Relations {
             Some(claim) => self.claims.insert(name.to_owned(), claim),
             None => self.claims.remove(name),
         };
+        let secret = |of: &str| {
+            volume?["spec"]["csi"]
+                .get(of)
+                .map(|named| place("secrets", meta::text(named, "/namespace"), meta::text(named, "/name")))
+        };
+        let secrets: Vec<String> = ["nodeStageSecretRef", "nodePublishSecretRef", "nodeExpandSecretRef"]
+            .into_iter()
+            .filter_map(secret)
+            .collect();
+        if secrets.is_empty() {
+            self.secrets.remove(name)
+        } else {
+            self.secrets.insert(name.to_owned(), secrets)
+        };
+    }
+
+    /// Takes in the bytes of a VolumeAttachment or a ResourceSlice; `None` if it is gone.
+    pub fn set_placed(&mut self, resource: &str, name: &str, now: Option<&[u8]>) {
+        match now.and_then(node_of) {
+            Some(node) => self.nodes.insert(place(resource, "", name), node),
+            None => self.nodes.remove(&place(resource, "", name)),
+        };
     }
 
     fn is_needed(&self, node: &str, wanted: &Attributes<'_>) -> bool {
-        let Some(needed) = self.needed.get(node) else { return false };
-        if wanted.resource == "persistentvolumes" {
-            return self.claims.get(&*wanted.name).is_some_and(|claim| needed.contains_key(claim));
+        let by_pod = |object: &String| self.needed.get(node).is_some_and(|needed| needed.contains_key(object));
+        let (object, is_mounted) = (place(wanted.resource, wanted.namespace, &wanted.name), |volume: &str| {
+            self.claims.get(volume).is_some_and(by_pod)
+        });
+        match wanted.resource {
+            _ if wanted.name.is_empty() => false,
+            "persistentvolumes" => is_mounted(&wanted.name),
+            "volumeattachments" | "resourceslices" => self.nodes.get(&object).is_some_and(|own| own == node),
+            "secrets" if !by_pod(&object) => {
+                self.secrets.iter().any(|(volume, secrets)| secrets.contains(&object) && is_mounted(volume))
+            }
+            _ => by_pod(&object),
         }
-        !wanted.name.is_empty() && needed.contains_key(&place(wanted.resource, wanted.namespace, &wanted.name))
     }
 
     /// Whether a node may do this.
@@ -161,7 +194,7 @@ impl Relations {
         let (verb, sub) = (wanted.verb, wanted.subresource);
         let related = |allowed: bool, else_why: &str| match (allowed, self.is_needed(node, wanted)) {
             (true, true) => Ok(()),
-            (true, false) => Err(format!("no relationship found between node {node:?} and this object")),
+            (true, false) => Err(format!("no relationship found between node '{node}' and this object")),
             (false, _) => Err(else_why.to_owned()),
         };
         let is_read = matches!(verb, "get" | "list" | "watch");
@@ -172,20 +205,26 @@ impl Relations {
             ("", "persistentvolumeclaims") if sub == "status" => {
                 related(matches!(verb, "update" | "patch"), "can only get/update/patch this type")
             }
-            ("", "persistentvolumeclaims" | "persistentvolumes") | ("resource.k8s.io", "resourceclaims") => {
+            ("", "persistentvolumeclaims" | "persistentvolumes")
+            | ("resource.k8s.io", "resourceclaims")
+            | ("storage.k8s.io", "volumeattachments") => {
                 related(verb == "get" && sub.is_empty(), "can only get individual resources of this type")
             }
             ("", "serviceaccounts") => related(
                 (verb, sub) == ("get", "") || (verb, sub) == ("create", "token"),
                 "can only get service accounts and create tokens for them",
             ),
-            ("", "pods") if sub.is_empty() && verb == "get" => related(true, ""),
+            ("", "pods") if sub.is_empty() && is_read && !wanted.name.is_empty() && wanted.of_node != node => {
+                related(true, "")
+            }
             ("", "pods") if sub.is_empty() && is_read && wanted.of_node != node => {
                 Err("can only list/watch pods with spec.nodeName field selector".to_owned())
             }
-            ("resource.k8s.io", "resourceslices") if wanted.of_node != node => {
-                Err("can only delete ResourceSlices with spec.nodeName field selector".to_owned())
-            }
+            ("resource.k8s.io", "resourceslices") if verb == "create" || wanted.of_node == node => Ok(()),
+            ("resource.k8s.io", "resourceslices") => related(
+                !wanted.name.is_empty(),
+                "can only list/watch/deletecollection resourceslices with nodeName field selector",
+            ),
             ("", "nodes") if is_read && wanted.name != node => {
                 Err(format!("node {node:?} cannot read {:?}, only its own Node object", wanted.name))
             }
@@ -215,14 +254,22 @@ fn needs(pod: &Value, mut name_it: impl FnMut(String)) {
     if meta::string_map(pod, "/metadata/annotations").any(|(key, _)| key == "kubernetes.io/config.mirror") {
         return;
     }
+    references(pod, |what, name| name_it(place(if what == PULL_SECRETS { "secrets" } else { what }, namespace, name)));
+}
+
+/// What [`references`] calls secrets that containers don't get to see.
+pub(crate) const PULL_SECRETS: &str = "imagePullSecrets";
+
+/// Names the resource and the name of each object that a pod refers to.
+pub(crate) fn references(pod: &Value, mut name_it: impl FnMut(&str, &str)) {
     let mut add = |resource: &str, name: &str| {
         if !name.is_empty() {
-            name_it(place(resource, namespace, name));
+            name_it(resource, name);
         }
     };
     add("serviceaccounts", meta::text(pod, "/spec/serviceAccountName"));
     for secret in meta::items(pod, "/spec/imagePullSecrets") {
-        add("secrets", meta::text(secret, "/name"));
+        add(PULL_SECRETS, meta::text(secret, "/name"));
     }
     for claim in meta::items(pod, "/spec/resourceClaims") {
         add("resourceclaims", meta::text(claim, "/resourceClaimName"));

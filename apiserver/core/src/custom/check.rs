@@ -3,32 +3,23 @@
 //! Source: `kube-openapi/pkg/validation`, `apiextensions-apiserver/pkg/apiserver/{validation,schema/listtype}`.
 
 use std::collections::BTreeSet;
-use std::net::IpAddr;
 
 use api::status::Cause;
 use serde_json::Value;
 
-use super::schema::{Patterns, is, member};
+use super::format;
+use super::schema::{below, is, member, with_past};
+use crate::pattern;
 
-/// Checks an object; its metadata was checked before.
-pub(super) fn object(schema: &Value, patterns: &Patterns, object: &Value, causes: &mut Vec<Cause>) {
-    let mut checker = Checker { patterns, causes };
-    checker.value(schema, object, "");
+/// What is wrong with a value at a path. What is as it was in `old` may stay so, whatever the schema has become (KEP-4008).
+pub(super) fn faults(schema: &Value, value: &Value, old: Option<&Value>, path: &str) -> Vec<Cause> {
+    let mut checker = Checker { causes: Vec::new() };
+    checker.value(schema, value, old, path);
+    checker.causes
 }
 
-struct Checker<'a> {
-    patterns: &'a Patterns,
-    causes: &'a mut Vec<Cause>,
-}
-
-/// What stands at a path, as errors show it, with what is wrong of it.
-pub(super) fn shown_at(object: &Value, path: &str, why: &str) -> String {
-    let mut steps = path.split(['.', '[']).map(|step| step.trim_end_matches(']')).filter(|step| !step.is_empty());
-    let found = steps.try_fold(object, |at, step| match at {
-        Value::Array(list) => list.get(step.parse::<usize>().ok()?),
-        at => at.get(step.trim_matches('"')),
-    });
-    format!("{}: {why}", shown(found.unwrap_or(&Value::Null)))
+struct Checker {
+    causes: Vec<Cause>,
 }
 
 fn shown(value: &Value) -> String {
@@ -60,30 +51,7 @@ fn count(schema: &Value, name: &str) -> Option<usize> {
     schema.get(name).and_then(Value::as_u64).and_then(|n| usize::try_from(n).ok())
 }
 
-fn has_format(format: &str, text: &str) -> bool {
-    match format {
-        "date-time" => api::time::parse(text).is_ok(),
-        "date" => text.parse::<jiff::civil::Date>().is_ok(),
-        "ipv4" => matches!(text.parse(), Ok(IpAddr::V4(_))),
-        "ipv6" => matches!(text.parse(), Ok(IpAddr::V6(_))),
-        "cidr" => text.split_once('/').is_some_and(|(ip, bits)| {
-            let most = ip.parse().map_or(0, |ip| if matches!(ip, IpAddr::V4(_)) { 32 } else { 128 });
-            bits.parse::<u8>().is_ok_and(|bits| bits <= most && most > 0)
-        }),
-        "uuid" => {
-            let digits = text.chars().filter(|c| *c != '-').count();
-            digits == 32 && text.chars().all(|c| c == '-' || c.is_ascii_hexdigit())
-        }
-        "byte" => {
-            use base64::Engine as _;
-            base64::engine::general_purpose::STANDARD.decode(text).is_ok()
-        }
-        // Those that say how a value is shown, and those that upstream doesn't know.
-        _ => true,
-    }
-}
-
-impl Checker<'_> {
+impl Checker {
     fn tell(&mut self, reason: &'static str, path: &str, message: String) {
         let path = if path.is_empty() { "<nil>" } else { path };
         self.causes.push(Cause::new(reason, path, message));
@@ -94,16 +62,16 @@ impl Checker<'_> {
         self.tell("FieldValueInvalid", path, format!("Invalid value: {}: {path} in body {why}", shown(value)));
     }
 
-    fn value(&mut self, schema: &Value, value: &Value, path: &str) {
-        if value.is_null() && is(schema, "nullable") {
+    fn value(&mut self, schema: &Value, value: &Value, old: Option<&Value>, path: &str) {
+        if old == Some(value) || value.is_null() && is(schema, "nullable") {
             return;
         }
         if !self.has_type(schema, value, path) {
             return;
         }
         match value {
-            Value::Object(map) => self.members(schema, map, path),
-            Value::Array(list) => self.elements(schema, list, path),
+            Value::Object(map) => self.members(schema, map, old, path),
+            Value::Array(list) => self.elements(schema, list, old, path),
             Value::String(text) => self.text(schema, text, value, path),
             Value::Number(_) => self.number(schema, value, path),
             _ => {}
@@ -140,9 +108,10 @@ impl Checker<'_> {
         self.tell("FieldValueTypeInvalid", path, message);
     }
 
-    fn members(&mut self, schema: &Value, map: &serde_json::Map<String, Value>, path: &str) {
-        let place = |name: &str| if path.is_empty() { name.to_owned() } else { format!("{path}.{name}") };
-        for name in schema.get("required").and_then(Value::as_array).into_iter().flatten().filter_map(Value::as_str) {
+    fn members(&mut self, schema: &Value, map: &serde_json::Map<String, Value>, old: Option<&Value>, path: &str) {
+        let place = |name: &str| below(path, name);
+        let of_resources = ["apiVersion", "kind"].into_iter().filter(|_| is(schema, "x-kubernetes-embedded-resource"));
+        for name in schema["required"].as_array().into_iter().flatten().filter_map(Value::as_str).chain(of_resources) {
             if !map.contains_key(name) {
                 self.tell("FieldValueRequired", &place(name), "Required value".to_owned());
             }
@@ -154,16 +123,13 @@ impl Checker<'_> {
             self.invalid(path, &map.len().into(), &format!("should have at least {least} properties"));
         }
         for (name, inner) in map {
-            if path.is_empty() && name == "metadata" {
-                continue;
-            }
             if let Some(known) = member(schema, name) {
-                self.value(known, inner, &place(name));
+                self.value(known, inner, old.and_then(|old| old.get(name)), &place(name));
             }
         }
     }
 
-    fn elements(&mut self, schema: &Value, list: &[Value], path: &str) {
+    fn elements(&mut self, schema: &Value, list: &[Value], old: Option<&Value>, path: &str) {
         if let Some(most) = count(schema, "maxItems").filter(|most| list.len() > *most) {
             self.tell("FieldValueTooMany", path, format!("Too many: {}: must have at most {most} items", list.len()));
         }
@@ -172,8 +138,8 @@ impl Checker<'_> {
         }
         self.distinct(schema, list, path);
         let Some(items) = schema.get("items") else { return };
-        for (index, inner) in list.iter().enumerate() {
-            self.value(items, inner, &format!("{path}[{index}]"));
+        for (index, (inner, old)) in with_past(schema, list, old).enumerate() {
+            self.value(items, inner, old, &format!("{path}[{index}]"));
         }
     }
 
@@ -206,15 +172,18 @@ impl Checker<'_> {
         if let Some(least) = count(schema, "minLength").filter(|least| length < *least) {
             self.invalid(path, value, &format!("should be at least {least} chars long"));
         }
-        if let Some(pattern) = schema.get("pattern").and_then(Value::as_str) {
-            let known = self.patterns.get(pattern).and_then(Option::as_ref);
-            if !known.is_some_and(|regex| regex.is_match(text)) {
-                self.invalid(path, value, &format!("should match '{pattern}'"));
-            }
+        if let Some(pattern) = schema.get("pattern").and_then(Value::as_str)
+            && !pattern::compile(pattern).is_ok_and(|regex| regex.is_match(text))
+        {
+            self.invalid(path, value, &format!("should match '{pattern}'"));
         }
         let format = schema.get("format").and_then(Value::as_str).unwrap_or("");
-        if !has_format(format, text) {
-            self.invalid(path, value, &format!("must be of type {format}: {value}"));
+        if !format::holds(format, text) {
+            self.tell(
+                "FieldValueTypeInvalid",
+                path,
+                format!("Invalid value: {value}: {path} in body must be of type {format}: {value}"),
+            );
         }
     }
 
@@ -235,9 +204,9 @@ impl Checker<'_> {
                 self.invalid(path, value, &format!("should be {how} {}", shown(least)));
             }
         }
-        if let Some(factor) =
-            number(schema, "multipleOf").filter(|factor| *factor > 0.0 && (found / factor).fract() != 0.0)
-        {
+        // Tenths have no exact form.
+        let is_whole = |times: f64| (times - times.round()).abs() <= 1e-9;
+        if let Some(factor) = number(schema, "multipleOf").filter(|factor| *factor > 0.0 && !is_whole(found / factor)) {
             self.invalid(path, value, &format!("should be a multiple of {}", shown(factor)));
         }
         let is_int32 = schema.get("format").and_then(Value::as_str) == Some("int32");
@@ -247,33 +216,29 @@ impl Checker<'_> {
     }
 
     fn junctors(&mut self, schema: &Value, value: &Value, path: &str) {
-        let patterns = self.patterns;
-        let fits = |branch: &Value| {
-            let mut causes = Vec::new();
-            Checker { patterns, causes: &mut causes }.value(branch, value, path);
-            causes.is_empty()
-        };
-        let branches = |name: &str| schema.get(name).and_then(Value::as_array).filter(|all| !all.is_empty());
-        let mut faults = Vec::new();
-        if branches("allOf").is_some_and(|all| !all.iter().all(fits)) {
-            faults.push("must validate all the schemas (allOf)".to_owned());
-        }
-        if branches("anyOf").is_some_and(|all| !all.iter().any(fits)) {
-            faults.push("must validate at least one schema (anyOf)".to_owned());
-        }
-        if let Some(all) = branches("oneOf") {
-            match all.iter().filter(|branch| fits(branch)).count() {
-                1 => {}
-                0 => faults.push("must validate one and only one schema (oneOf). Found none valid".to_owned()),
-                found => faults
-                    .push(format!("must validate one and only one schema (oneOf). Found {found} valid alternatives")),
+        for junctor in ["allOf", "anyOf", "oneOf", "not"] {
+            let Some(branches) = schema.get(junctor) else { continue };
+            let branches = branches.as_array().map_or(std::slice::from_ref(branches), Vec::as_slice);
+            let failed = branches.iter().map(|branch| faults(branch, value, None, path));
+            let failed: Vec<Vec<Cause>> = failed.filter(|faults| !faults.is_empty()).collect();
+            let kept = branches.len() - failed.len();
+            let why = match (junctor, kept, failed.len()) {
+                ("allOf", _, 1..) => "must validate all the schemas (allOf)".to_owned(),
+                ("anyOf", 0, 1..) => "must validate at least one schema (anyOf)".to_owned(),
+                ("oneOf", 0, 1..) => "must validate one and only one schema (oneOf). Found none valid".to_owned(),
+                ("oneOf", 2.., _) => {
+                    format!("must validate one and only one schema (oneOf). Found {kept} valid alternatives")
+                }
+                ("not", 1, _) => "must not validate the schema (not)".to_owned(),
+                _ => continue,
+            };
+            self.tell("FieldValueInvalid", "", format!("Invalid value: \"\": {path:?} {why}"));
+            // Of alternatives, the nearest is told.
+            if junctor == "allOf" {
+                self.causes.extend(failed.concat());
+            } else if kept == 0 {
+                self.causes.extend(failed.into_iter().min_by_key(Vec::len).unwrap_or_default());
             }
-        }
-        if schema.get("not").is_some_and(fits) {
-            faults.push("must not validate the schema (not)".to_owned());
-        }
-        for fault in faults {
-            self.tell("FieldValueInvalid", path, format!("Invalid value: {}: {path:?} {fault}", shown(value)));
         }
     }
 }

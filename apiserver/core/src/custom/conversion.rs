@@ -13,8 +13,9 @@ pub fn webhook(definition: &Value) -> Option<Value> {
 }
 
 /// The ConversionReview that asks for objects in another version.
-pub fn review(objects: &[&Value], api_version: &str, id: &str) -> Value {
-    json!({"kind": "ConversionReview", "apiVersion": "apiextensions.k8s.io/v1",
+pub fn review(webhook: &Value, objects: &[&Value], api_version: &str, id: &str) -> Value {
+    let version = crate::admission::webhook::review_version(&webhook["conversionReviewVersions"]);
+    json!({"kind": "ConversionReview", "apiVersion": format!("apiextensions.k8s.io/{version}"),
         "request": {"uid": id, "desiredAPIVersion": api_version, "objects": objects}})
 }
 

@@ -7,11 +7,11 @@ use api::names;
 use api::status::Cause;
 use serde_json::{Value, json};
 
-use super::{schema, structural};
-use crate::{admission, meta};
+use super::structural;
+use crate::meta;
 
-/// Fills in what follows from a definition's names, and says that it is served.
-pub fn accept(definition: &mut Value) {
+/// Fills in what follows from a definition's names and versions.
+pub(crate) fn complete(definition: &mut Value) {
     let kind = meta::text(definition, "/spec/names/kind").to_owned();
     if let Some(names) = definition.pointer_mut("/spec/names").and_then(Value::as_object_mut) {
         let missing = |names: &serde_json::Map<String, Value>, field: &str| {
@@ -27,23 +27,77 @@ pub fn accept(definition: &mut Value) {
     if meta::at(definition, "/spec/conversion").is_none() && definition["spec"].is_object() {
         definition["spec"]["conversion"] = json!({"strategy": "None"});
     }
-    let since = meta::field(definition, "creationTimestamp").to_owned();
-    let condition = |ty: &str, reason: &str, message: &str| json!({"type": ty, "status": "True", "lastTransitionTime": since, "reason": reason, "message": message});
     let mut stored: Vec<Value> = meta::items(definition, "/status/storedVersions").to_vec();
     let storage = meta::items(definition, "/spec/versions").iter().find(|version| version["storage"] == true);
     if let Some(name) = storage.map(|version| version["name"].clone()).filter(|name| !stored.contains(name)) {
         stored.push(name);
     }
-    let mut conditions = vec![
-        condition("NamesAccepted", "NoConflicts", "no conflicts found"),
-        condition("Established", "InitialNamesAccepted", "the initial names have been accepted"),
-    ];
-    // Others, such as that it is being deleted, stay.
-    let known = ["NamesAccepted", "Established"];
-    let others = meta::items(definition, "/status/conditions").iter();
-    conditions.extend(others.filter(|c| !known.contains(&meta::text(c, "/type"))).cloned());
-    let names = definition["spec"]["names"].clone();
-    definition["status"] = json!({"acceptedNames": names, "conditions": conditions, "storedVersions": stored});
+    definition["status"]["storedVersions"] = stored.into();
+}
+
+/// Accepts those of a definition's names that no other of its group has among its `acceptedNames`. It is served from when
+/// all are.
+pub fn accept_names<'a>(definition: &mut Value, others: impl Iterator<Item = &'a Value> + Clone, now: &str) {
+    const RESOURCES: &[&str] = &["plural", "singular", "shortNames"];
+    const KINDS: &[&str] = &["kind", "listKind"];
+    let all =
+        |names: &Value| names.as_array().cloned().unwrap_or_else(|| Vec::from_iter(names.as_str().map(Value::from)));
+    let (mut accepted, mut conflict) = (definition["spec"]["names"].clone(), None);
+    for (field, reason, among) in [
+        ("plural", "PluralConflict", RESOURCES),
+        ("singular", "SingularConflict", RESOURCES),
+        ("shortNames", "ShortNamesConflict", RESOURCES),
+        ("kind", "KindConflict", KINDS),
+        ("listKind", "ListKindConflict", KINDS),
+    ] {
+        let (wanted, held) = (all(&accepted[field]), &definition["status"]["acceptedNames"][field]);
+        let mut taken = others.clone().flat_map(|other| among.iter().flat_map(|field| all(&other[field])));
+        if let Some(name) = taken.find(|name| wanted.contains(name) && !all(held).contains(name)) {
+            conflict = Some((reason, format!("{name} is already in use")));
+            api::merge::merge_patch(&mut accepted, &json!({field: held}));
+        }
+    }
+    definition["status"]["acceptedNames"] = accepted;
+    let (reason, message) = conflict.clone().unwrap_or(("NoConflicts", "no conflicts found".to_owned()));
+    meta::set_condition(definition, ("NamesAccepted", conflict.is_none()), reason, &message, now);
+    if conflict.is_none() {
+        meta::set_condition(
+            definition,
+            ("Established", true),
+            "InitialNamesAccepted",
+            "the initial names have been accepted",
+            now,
+        );
+    } else if !meta::has_condition(definition, "Established") {
+        meta::set_condition(definition, ("Established", false), "NotAccepted", "not all names are accepted", now);
+    }
+}
+
+/// Who converts is said if, and only if, somebody does.
+fn conversion(spec: &Value, causes: &mut Vec<Cause>) {
+    let mut refuse = |field: &str, why: &str| causes.push(Cause::worded(format!("spec.{field}"), why));
+    let is_hooked = spec["conversion"]["strategy"] == "Webhook";
+    if spec["preserveUnknownFields"] == true {
+        let why =
+            "cannot set to true, set x-kubernetes-preserve-unknown-fields to true in spec.versions[*].schema instead";
+        refuse("preserveUnknownFields", &format!("Invalid value: true: {why}"));
+        if is_hooked {
+            refuse(
+                "conversion.strategy",
+                r#"Invalid value: "Webhook": must be None if spec.preserveUnknownFields is true"#,
+            );
+        }
+    }
+    for (field, told) in [
+        ("clientConfig", "conversion.webhookClientConfig"),
+        ("conversionReviewVersions", "conversion.conversionReviewVersions"),
+    ] {
+        match (is_hooked, spec["conversion"]["webhook"].get(field)) {
+            (true, None) => refuse(told, "Required value: required when strategy is set to Webhook"),
+            (false, Some(_)) => refuse(told, "Forbidden: should not be set when strategy is not set to Webhook"),
+            _ => {}
+        }
+    }
 }
 
 fn cause(reason: &'static str, field: impl Into<String>, message: impl Into<String>) -> Cause {
@@ -80,6 +134,7 @@ pub fn validate(definition: &Value) -> Vec<Cause> {
     }
     choice("spec.scope", text("/spec/scope"), &["Cluster", "Namespaced"], &mut causes);
     choice("spec.conversion.strategy", text("/spec/conversion/strategy"), &["None", "Webhook"], &mut causes);
+    conversion(&definition["spec"], &mut causes);
     words(&definition["spec"]["names"], &mut causes);
     versions(definition, &mut causes);
     causes
@@ -179,42 +234,7 @@ fn versions(definition: &Value, causes: &mut Vec<Cause>) {
                 "only \"object\" is allowed as the type at the root of the schema if the status subresource is enabled";
             invalid(format!("{place}.type"), root, vec![why.to_owned()], causes);
         }
-        let patterns = schema::patterns(schema);
-        for (pattern, _) in patterns.iter().filter(|(_, regex)| regex.is_none()) {
-            let why = format!("Invalid value: {pattern:?}: must be a valid regular expression, but isn't");
-            causes.push(cause("FieldValueInvalid", place.clone(), why));
-        }
-        structural::check(schema, &patterns, &place, causes);
-        // What can't be parsed safely isn't tried.
-        let before = causes.len();
-        rules(schema, &place, causes);
-        if causes.len() > before {
-            continue;
-        }
-        for error in kube_cel::compile_schema(schema).compilation_errors() {
-            let why = format!("Invalid value: compilation failed: {error}");
-            causes.push(cause("FieldValueInvalid", format!("{place}.x-kubernetes-validations"), why));
-        }
-    }
-}
-
-/// Rules that no object could keep, or that would end the process that reads them.
-fn rules(schema: &Value, place: &str, causes: &mut Vec<Cause>) {
-    for (index, rule) in meta::items(schema, "/x-kubernetes-validations").iter().enumerate() {
-        let (text, place) = (meta::text(rule, "/rule"), format!("{place}.x-kubernetes-validations[{index}].rule"));
-        if admission::is_deep(text) {
-            invalid(place, text, vec!["compilation failed: it is too deep".to_owned()], causes);
-        } else if admission::plain_type(text).is_some_and(|ty| ty != "bool") {
-            invalid(place, text, vec!["cel expression must evaluate to a bool".to_owned()], causes);
-        }
-    }
-    for (name, inner) in schema["properties"].as_object().into_iter().flatten() {
-        rules(inner, &format!("{place}.properties[{name}]"), causes);
-    }
-    for part in ["items", "additionalProperties"] {
-        if let Some(inner) = schema.get(part).filter(|inner| inner.is_object()) {
-            rules(inner, &format!("{place}.{part}"), causes);
-        }
+        structural::check(schema, &place, causes);
     }
 }
 
@@ -291,7 +311,19 @@ fn columns(version: &Value, place: &str, causes: &mut Vec<Cause>) {
 
 fn scale(version: &Value, place: &str, causes: &mut Vec<Cause>) {
     let Some(scale) = meta::at(version, "/subresources/scale") else { return };
-    for field in ["specReplicasPath", "statusReplicasPath"] {
-        path(meta::text(scale, &["/", field].concat()), format!("{place}.{field}"), causes);
+    for (field, under) in [
+        ("specReplicasPath", &[".spec"][..]),
+        ("statusReplicasPath", &[".status"]),
+        ("labelSelectorPath", &[".spec", ".status"]),
+    ] {
+        let (Some(value), place) =
+            (scale[field].as_str().filter(|value| under.len() == 1 || !value.is_empty()), format!("{place}.{field}"))
+        else {
+            continue;
+        };
+        if value.starts_with('.') && !under.iter().any(|part| value.starts_with(&format!("{part}."))) {
+            invalid(&place, value, vec![format!("should be a json path under {}", under.join(" or "))], causes);
+        }
+        path(value, place, causes);
     }
 }

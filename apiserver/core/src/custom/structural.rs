@@ -6,11 +6,15 @@
 use api::status::Cause;
 use serde_json::Value;
 
-use super::check;
-use super::schema::{Patterns, is};
+use super::schema::{self, is};
+use super::{check, rules};
 use crate::meta::items;
+use crate::pattern;
 
 const TYPES: [&str; 6] = ["array", "boolean", "integer", "number", "object", "string"];
+const MAP_TYPE: &str = "x-kubernetes-map-type";
+const OPEN: &str = "x-kubernetes-preserve-unknown-fields";
+const EMBEDDED: &str = "x-kubernetes-embedded-resource";
 const LIST_TYPES: [&str; 3] = ["atomic", "set", "map"];
 
 /// Whose part a schema is of: what upstream says if it has no type.
@@ -22,13 +26,34 @@ enum Part {
 }
 
 /// What is wrong with the schema at a place.
-pub(super) fn check(schema: &Value, patterns: &Patterns, place: &str, causes: &mut Vec<Cause>) {
-    let mut checker = Checker { patterns, causes };
-    checker.part(schema, Part::Root, place);
+pub(super) fn check(schema: &Value, place: &str, causes: &mut Vec<Cause>) {
+    let before = causes.len();
+    Checker { causes }.part(schema, Part::Root, place);
+    // Rules and defaults are typed by the schema.
+    if causes.len() == before {
+        rules::check(schema, place, causes);
+    }
+    if causes.len() == before {
+        defaults(schema, place, causes);
+    }
+}
+
+/// A default is what its schema asks for.
+fn defaults(schema: &Value, place: &str, causes: &mut Vec<Cause>) {
+    if let Some(default) = schema.get("default").filter(|default| !default.is_null()) {
+        let (mut found, mut unknown) = (check::faults(schema, default, None, ""), Vec::new());
+        if schema::prune(schema, &mut default.clone(), place, &mut unknown).is_err() || !unknown.is_empty() {
+            found.push(Cause::worded("", format!("Invalid value: {default}: must not have unknown fields")));
+        }
+        if found.is_empty() {
+            found = rules::broken(schema, default, None);
+        }
+        causes.extend(found.into_iter().map(|cause| cause.below(&format!("{place}.default"))));
+    }
+    schema::parts(schema, place).for_each(|(inner, place)| defaults(inner, &place, causes));
 }
 
 struct Checker<'a> {
-    patterns: &'a Patterns,
     causes: &'a mut Vec<Cause>,
 }
 
@@ -40,6 +65,10 @@ fn listed(words: &[&str]) -> String {
 impl Checker<'_> {
     fn required(&mut self, place: String, why: &str) {
         self.causes.push(Cause::new("FieldValueRequired", place, format!("Required value: {why}")));
+    }
+
+    fn forbidden(&mut self, place: String, why: &str) {
+        self.causes.push(Cause::worded(place, format!("Forbidden: {why}")));
     }
 
     fn invalid(&mut self, place: String, value: &Value, why: &str) {
@@ -54,29 +83,16 @@ impl Checker<'_> {
     fn part(&mut self, schema: &Value, part: Part, place: &str) {
         self.kind(schema, part, place);
         self.list(schema, place);
-        self.default(schema, place);
+        self.keywords(schema, place);
+        self.object(schema, part, place);
+        self.junctors(schema, place);
         for (index, rule) in items(schema, "/x-kubernetes-validations").iter().enumerate() {
             if rule["rule"].as_str().unwrap_or("").trim().is_empty() {
                 self.required(format!("{place}.x-kubernetes-validations[{index}].rule"), "rule is not specified");
             }
         }
-        if schema["uniqueItems"] == true {
-            let why = "uniqueItems cannot be set to true since the runtime complexity becomes quadratic";
-            self.causes.push(Cause::new(
-                "FieldValueForbidden",
-                format!("{place}.uniqueItems"),
-                format!("Forbidden: {why}"),
-            ));
-        }
-        for (name, inner) in schema["properties"].as_object().into_iter().flatten() {
-            self.part(inner, Part::Field, &format!("{place}.properties[{name}]"));
-        }
-        if let Some(others) = schema.get("additionalProperties").filter(|others| others.is_object()) {
-            self.part(others, Part::Field, &format!("{place}.additionalProperties"));
-        }
-        if let Some(element) = schema.get("items").filter(|element| element.is_object()) {
-            self.part(element, Part::Item, &format!("{place}.items"));
-        }
+        let part = if schema.get("items").is_some() { Part::Item } else { Part::Field };
+        schema::parts(schema, place).for_each(|(inner, place)| self.part(inner, part, &place));
     }
 
     /// The type, which only parts that may be anything don't have.
@@ -84,6 +100,7 @@ impl Checker<'_> {
         let (kind, at_kind) = (schema["type"].as_str().unwrap_or(""), format!("{place}.type"));
         let is_open = is(schema, "x-kubernetes-int-or-string") || is(schema, "x-kubernetes-preserve-unknown-fields");
         match part {
+            Part::Root if kind.is_empty() && is_open => {}
             Part::Root if kind.is_empty() => return self.required(at_kind, "must not be empty at the root"),
             Part::Root if kind != "object" => self.invalid(at_kind.clone(), &kind.into(), "must be object at the root"),
             Part::Field if kind.is_empty() && !is_open => {
@@ -119,6 +136,10 @@ impl Checker<'_> {
             if !LIST_TYPES.contains(&how) {
                 self.unsupported(at_how.clone(), how, &LIST_TYPES);
             }
+        }
+        if how == Some("set") && schema["items"]["type"] == "object" && schema["items"][MAP_TYPE] != "atomic" {
+            let why = "must be atomic as item of a list with x-kubernetes-list-type=set";
+            self.invalid(format!("{place}.items.{MAP_TYPE}"), &schema["items"][MAP_TYPE], why);
         }
         if how != Some("map") {
             let why = "must be map if x-kubernetes-list-map-keys is non-empty";
@@ -159,13 +180,92 @@ impl Checker<'_> {
         }
     }
 
-    /// A default is what the schema asks for.
-    fn default(&mut self, schema: &Value, place: &str) {
-        let Some(default) = schema.get("default").filter(|default| !default.is_null()) else { return };
-        let mut found = Vec::new();
-        check::object(schema, self.patterns, default, &mut found);
-        let at_default = format!("{place}.default");
-        self.causes.extend(found.into_iter().map(|cause| cause.below(&at_default)));
+    /// What JSON Schema has and Kubernetes hasn't.
+    fn keywords(&mut self, schema: &Value, place: &str) {
+        for word in ["$ref", "id", "additionalItems", "definitions", "dependencies", "patternProperties"] {
+            if schema.get(word).is_some() {
+                self.forbidden(format!("{place}.{word}"), &format!("{word} is not supported"));
+            }
+        }
+        if schema["uniqueItems"] == true {
+            let why = "uniqueItems cannot be set to true since the runtime complexity becomes quadratic";
+            self.forbidden(format!("{place}.uniqueItems"), why);
+        }
+        if schema["items"].is_array() {
+            self.forbidden(format!("{place}.items"), "items must be a schema object and not an array");
+        }
+        if let Some(Err(why)) = schema["pattern"].as_str().map(pattern::compile) {
+            self.invalid(
+                format!("{place}.pattern"),
+                &schema["pattern"],
+                &format!("must be a valid regular expression, but isn't: {why}"),
+            );
+        }
+    }
+
+    /// What is said of an object's members.
+    fn object(&mut self, schema: &Value, part: Part, place: &str) {
+        let (properties, at) = (&schema["properties"], |word: &str| format!("{place}.{word}"));
+        let has_properties = properties.as_object().is_some_and(|all| !all.is_empty());
+        if has_properties && schema.get("additionalProperties").is_some_and(|others| others != true) {
+            self.forbidden(at("additionalProperties"), "additionalProperties and properties are mutual exclusive");
+        }
+        if schema[OPEN] == false {
+            self.invalid(at(OPEN), &false.into(), "must be true or undefined");
+        }
+        for (extension, is_used, how) in
+            [(MAP_TYPE, schema.get(MAP_TYPE).is_some(), "specified"), (EMBEDDED, is(schema, EMBEDDED), "true")]
+        {
+            if is_used && schema["type"] != "object" {
+                self.invalid(at("type"), &schema["type"], &format!("must be object if {extension} is {how}"));
+            }
+        }
+        if let Some(how) = schema[MAP_TYPE].as_str().filter(|how| !matches!(*how, "atomic" | "granular")) {
+            self.unsupported(at(MAP_TYPE), how, &["atomic", "granular"]);
+        }
+        if is(schema, EMBEDDED) && !is(schema, OPEN) && !has_properties {
+            self.required(at("properties"), &format!("must not be empty if {EMBEDDED} is true without {OPEN}"));
+        }
+        if !matches!(part, Part::Root) {
+            return;
+        }
+        for (name, ty) in [("apiVersion", "string"), ("kind", "string"), ("metadata", "object")] {
+            if let Some(common) = properties.get(name).filter(|common| common["type"] != ty) {
+                self.invalid(format!("{place}.properties[{name}].type"), &common["type"], &format!("must be {ty}"));
+            }
+        }
+        if properties["metadata"]["properties"]
+            .as_object()
+            .into_iter()
+            .flatten()
+            .any(|(name, _)| name != "name" && name != "generateName")
+        {
+            let why =
+                "must not specify anything other than name and generateName, but metadata is implicitly specified";
+            self.forbidden(at("properties[metadata]"), why);
+        }
+    }
+
+    /// Alternatives narrow values, and say nothing of their structure; but "integer or string" is written as two.
+    fn junctors(&mut self, schema: &Value, place: &str) {
+        let either = serde_json::json!([{"type": "integer"}, {"type": "string"}]);
+        for junctor in ["allOf", "anyOf", "oneOf"].into_iter().filter(|junctor| schema[junctor] != either) {
+            for (index, branch) in schema[junctor].as_array().into_iter().flatten().enumerate() {
+                let place = format!("{place}.{junctor}[{index}]");
+                for (word, how) in [
+                    ("type", "empty"),
+                    ("description", "empty"),
+                    ("default", "undefined"),
+                    ("x-kubernetes-validations", "empty"),
+                ] {
+                    if branch.get(word).is_some() {
+                        self.forbidden(format!("{place}.{word}"), &format!("must be {how} to be structural"));
+                    }
+                }
+                self.keywords(branch, &place);
+                self.junctors(branch, &place);
+            }
+        }
     }
 }
 
@@ -177,7 +277,7 @@ mod tests {
 
     fn faults(schema: Value) -> Vec<String> {
         let mut causes = Vec::new();
-        check(&schema, &Patterns::new(), "schema", &mut causes);
+        check(&schema, "schema", &mut causes);
         causes.iter().map(|cause| cause.to_string()).collect()
     }
 
@@ -188,15 +288,17 @@ mod tests {
             "c": {"x-kubernetes-int-or-string": true, "default": 5}, "d": {"type": "object", "additionalProperties": {"type": "integer"}}}});
         assert_eq!(faults(fine), Vec::<String>::new());
         assert_eq!(faults(json!({})), ["schema.type: Required value: must not be empty at the root"]);
-        let wrong = json!({"type": "object", "properties": {"a": {}, "b": {"type": "array"}, "c": {"type": "integer", "default": "x"}}});
+        let wrong = json!({"type": "object", "properties": {"a": {}, "b": {"type": "array"}}});
         assert_eq!(
             faults(wrong),
             [
                 "schema.properties[a].type: Required value: must not be empty for specified object fields",
-                "schema.properties[b].items: Required value: must be specified",
-                r#"schema.properties[c].default: Invalid value: "string":  in body must be of type integer: "string""#,
+                "schema.properties[b].items: Required value: must be specified"
             ]
         );
+        // Defaults are looked at when the rest is sound.
+        let wrong = json!({"type": "object", "properties": {"c": {"type": "integer", "default": "x"}}});
+        assert!(faults(wrong)[0].starts_with("schema.properties[c].default: Invalid value"));
     }
 
     #[test]

@@ -27,7 +27,8 @@ fn schema() -> Value {
 
 fn served() -> Vec<Arc<Version>> {
     let mut definition = definition(schema());
-    accept(&mut definition);
+    complete(&mut definition);
+    accept_names(&mut definition, std::iter::empty(), "2026-01-01T00:00:00Z");
     assert_eq!(validate(&definition), []);
     versions(&definition)
 }
@@ -54,7 +55,10 @@ fn a_definition_is_a_resource_in_each_version() {
 fn unknown_fields_go_and_defaults_come() {
     let version = &served()[0];
     let mut object = boat(json!({"sails": 2, "color": "red", "crew": [{"role": "cook", "x": 1}], "notes": {"any": 1}}));
-    assert_eq!(version.prune(&mut object), ["spec.color", "spec.crew[0].x"]);
+    assert_eq!(
+        version.prune(&mut object).expect("an object"),
+        [r#"unknown field "spec.color""#, r#"unknown field "spec.crew[0].x""#]
+    );
     version.complete(None, &mut object).expect("valid");
     let expected = json!({"sails": 2, "masts": 1, "crew": [{"role": "cook", "size": 1}], "notes": {"any": 1}});
     assert_eq!(object["spec"], expected);
@@ -64,8 +68,8 @@ fn unknown_fields_go_and_defaults_come() {
 fn faults_read_as_upstreams() {
     let version = &served()[0];
     let fault = |spec: Value| {
-        let refused = version.complete(None, &mut boat(spec)).expect_err("invalid").to_string();
-        refused.strip_prefix("Boat.sea.example \"b\" is invalid: ").expect("a 422").to_owned()
+        let refused = version.complete(None, &mut boat(spec)).expect_err("invalid").to_json();
+        ["field", "message"].map(|part| refused["details"]["causes"][0][part].as_str().expect("a cause")).join(": ")
     };
     assert_eq!(fault(json!({})), "spec.sails: Required value");
     assert_eq!(
@@ -102,14 +106,15 @@ fn rules_see_the_object_and_what_it_was() {
 
 #[test]
 fn a_definition_that_cannot_be_served_is_refused() {
-    let mut wrong = definition(json!({"type": "object", "properties": {"a": {"type": "string", "pattern": "("}},
-        "x-kubernetes-validations": [{"rule": "self.a =="}]}));
+    let mut wrong = definition(json!({"type": "object", "properties": {"a": {"type": "string", "pattern": "("}}}));
     wrong["metadata"]["name"] = "boat.sea.example".into();
     wrong["spec"]["versions"][1]["storage"] = true.into();
     let causes = misnamed(&wrong).into_iter().chain(validate(&wrong));
     let text: Vec<String> = causes.map(|cause| format!("{cause:?}")).collect();
     let text = text.join("\n");
-    for part in ["metadata.name", "exactly one version", "valid regular expression", "failed to compile CEL rule"] {
+    for part in ["metadata.name", "exactly one version", "valid regular expression"] {
         assert!(text.contains(part), "{part} in {text}");
     }
+    let unparsed = definition(json!({"type": "object", "x-kubernetes-validations": [{"rule": "self.a =="}]}));
+    assert!(validate(&unparsed).iter().any(|cause| cause.to_string().contains("compilation failed")));
 }

@@ -2,11 +2,15 @@
 //!
 //! Source: `pkg/registry/certificates/certificates/strategy.go`.
 
+use api::status::Status;
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
 use serde_json::Value;
+use x509_parser::prelude::{AttributeTypeAndValue, FromDer as _, X509CertificationRequest, parse_x509_pem};
 
 use crate::lifecycle::Part;
 use crate::meta;
-use crate::user::User;
+use crate::user::{MASTERS, User};
 
 /// Notes who asks, whatever the request says.
 pub fn note_author(request: &mut Value, user: &User) {
@@ -23,26 +27,49 @@ pub fn note_author(request: &mut Value, user: &User) {
     }
 }
 
-fn is_approval(condition: &Value) -> bool {
-    condition["type"] == "Approved" || condition["type"] == "Denied"
-}
-
 /// Keeps what this part of a request may not change.
 pub(super) fn keep(part: Part, old: &Value, new: &mut Value) {
-    if part == Part::Main {
-        new["spec"] = old["spec"].clone();
-        return;
+    match (part, meta::at(old, "/status/certificate")) {
+        (Part::Main, _) => new["spec"] = old["spec"].clone(),
+        (Part::Approval, Some(issued)) => new["status"]["certificate"] = issued.clone(),
+        (Part::Approval, None) => drop(meta::take(new, "/status/certificate")),
+        _ => {}
     }
-    let is_approving = part == Part::Approval;
-    let own = meta::items(new, "/status/conditions").iter().filter(|one| is_approval(one) == is_approving);
-    let others = meta::items(old, "/status/conditions").iter().filter(|one| is_approval(one) != is_approving);
-    let conditions: Vec<Value> = others.chain(own).cloned().collect();
-    if is_approving {
-        new["status"] = old.get("status").cloned().unwrap_or_else(|| serde_json::json!({}));
+}
+
+/// The common name and the organizations that are asked for; `None` if that can't be read.
+pub(super) fn subject(spec: &Value) -> Option<(String, Vec<String>)> {
+    let (_, pem) = parse_x509_pem(&STANDARD.decode(meta::text(spec, "/request")).ok()?).ok()?;
+    let subject = X509CertificationRequest::from_der(&pem.contents).ok()?.1.certification_request_info.subject;
+    let text = |part: &AttributeTypeAndValue<'_>| part.as_str().ok().map(str::to_owned);
+    Some((
+        subject.iter_common_name().map(text).collect::<Option<Vec<_>>>()?.join(","),
+        subject.iter_organization().map(text).collect::<Option<_>>()?,
+    ))
+}
+
+/// Whether a node asks for the certificate of another.
+pub(crate) fn is_for_another_node(request: &Value, node: &str) -> bool {
+    matches!(
+        meta::text(request, "/spec/signerName"),
+        "kubernetes.io/kubelet-serving" | "kubernetes.io/kube-apiserver-client-kubelet"
+    ) && subject(&request["spec"]).is_none_or(|(name, _)| name.strip_prefix("system:node:") != Some(node))
+}
+
+/// Refuses to ask for a client certificate of those who may do everything.
+/// Source: `plugin/pkg/admission/certificates/subjectrestriction`.
+///
+/// # Errors
+/// 403.
+pub fn check_subject(request: &Value) -> Result<(), Status> {
+    const SIGNER: &str = "kubernetes.io/kube-apiserver-client";
+    if request["spec"]["signerName"] != SIGNER
+        || subject(&request["spec"]).is_some_and(|(_, groups)| groups.iter().all(|group| group != MASTERS))
+    {
+        return Ok(());
     }
-    if !conditions.is_empty() {
-        new["status"]["conditions"] = conditions.into();
-    }
+    let why = format!("use of {SIGNER} signer with {MASTERS} group is not allowed");
+    Err(Status::forbidden(super::CERTIFICATES, "certificatesigningrequests", meta::name(request), &why))
 }
 
 #[cfg(test)]
@@ -66,10 +93,10 @@ mod tests {
             keep(part, &old, &mut new);
             new["status"].clone()
         };
-        let signed = json!({"certificate": "x", "conditions": [failed, {"type": "Denied"}]});
-        let by_signer = json!({"certificate": "x", "conditions": [approved, failed]});
-        assert_eq!(after(Part::Status, signed.clone()), by_signer);
-        assert_eq!(after(Part::Approval, signed), json!({"conditions": [{"type": "Denied"}]}));
+        let signed = json!({"certificate": "x", "conditions": [approved, failed]});
+
+        assert_eq!(after(Part::Status, signed.clone()), signed);
+        assert_eq!(after(Part::Approval, signed), json!({"conditions": [approved, failed]}));
         let mut new = json!({"spec": {"signerName": "c/d"}});
         keep(Part::Main, &old, &mut new);
         assert_eq!(new["spec"], old["spec"]);

@@ -15,6 +15,46 @@ pub(super) fn on_create(object: &mut Value) {
             "message": "Scheduling is blocked due to non-empty scheduling gates", "lastTransitionTime": now}]);
     }
     select_by_own_labels(object);
+    app_armor(object);
+}
+
+/// How annotations begin that name a container's AppArmor profile, as they did before there was a field.
+pub(crate) const APP_ARMOR: &str = "container.apparmor.security.beta.kubernetes.io/";
+
+/// The field that such an annotation stands for.
+pub(super) fn app_armor_profile(annotation: &str) -> Option<Value> {
+    match annotation {
+        "runtime/default" => Some(json!({"type": "RuntimeDefault"})),
+        "unconfined" => Some(json!({"type": "Unconfined"})),
+        other => Some(json!({"type": "Localhost", "localhostProfile": other.strip_prefix("localhost/")?})),
+    }
+}
+
+fn app_armor(pod: &mut Value) {
+    let named = |(key, value): (&str, &str)| Some((key.strip_prefix(APP_ARMOR)?.to_owned(), app_armor_profile(value)?));
+    for (name, profile) in meta::string_map(pod, "/metadata/annotations").filter_map(named).collect::<Vec<_>>() {
+        for list in ["/spec/containers", "/spec/initContainers"] {
+            let mut containers = pod.pointer_mut(list).and_then(Value::as_array_mut).into_iter().flatten();
+            if let Some(container) =
+                containers.find(|one| one["name"] == name && one["securityContext"]["appArmorProfile"].is_null())
+            {
+                container["securityContext"]["appArmorProfile"] = profile.clone();
+            }
+        }
+    }
+}
+
+/// The older field for a pod's address is the first of the newer one, and outweighs it. Less than no grace is a little.
+pub(super) fn normalize(pod: &mut Value) {
+    let first = meta::items(pod, "/status/podIPs").first().map_or("", |first| meta::text(first, "/ip"));
+    match meta::text(pod, "/status/podIP") {
+        own if own == first => {}
+        "" => pod["status"]["podIP"] = first.into(),
+        own => pod["status"]["podIPs"] = json!([{"ip": own}]),
+    }
+    if meta::at(pod, "/spec/terminationGracePeriodSeconds").and_then(Value::as_i64).is_some_and(i64::is_negative) {
+        pod["spec"]["terminationGracePeriodSeconds"] = 1.into();
+    }
 }
 
 /// Terms that name labels select pods whose labels have the same values as the new pod's, or other values; they are told as
@@ -156,13 +196,12 @@ pub fn bind(pod: &Value, binding: &Value, now: &str) -> Result<Value, Status> {
     if target.is_empty() {
         return Err(Status::bad_request("target.name: Required value"));
     }
-    if !meta::uid(binding).is_empty() && meta::uid(binding) != meta::uid(pod) {
-        let why = format!(
-            "Precondition failed: UID in precondition: {}, UID in object meta: {}",
-            meta::uid(binding),
-            meta::uid(pod)
-        );
-        return conflict(&why);
+    for (what, field) in [("UID", "uid"), ("ResourceVersion", "resourceVersion")] {
+        let (wanted, own) = (meta::field(binding, field), meta::field(pod, field));
+        if !wanted.is_empty() && wanted != own {
+            let why = format!("Precondition failed: {what} in precondition: {wanted}, {what} in object meta: {own}");
+            return Err(Status::conflict("", "pods", name, &why));
+        }
     }
     if meta::is_deleting(pod) {
         return conflict(&format!("pod {name} is being deleted, cannot be assigned to a host"));
@@ -182,6 +221,7 @@ pub fn bind(pod: &Value, binding: &Value, now: &str) -> Result<Value, Status> {
             bound["metadata"][map][key] = value.into();
         }
     }
+    meta::take(&mut bound, "/status/nominatedNodeName");
     set_scheduled(&mut bound, now);
     Ok(bound)
 }

@@ -43,47 +43,54 @@ pub fn set_cluster_ip(service: &mut Value, index: usize, ip: &str) {
     }
 }
 
-/// The node ports the service holds: protocol and port.
-pub fn node_ports(service: &Value) -> Vec<(&str, u16)> {
-    if !opens_nodes(service) {
-        return Vec::new();
-    }
-    let port = |p: &Value| p.get("nodePort").and_then(Value::as_u64).and_then(|n| u16::try_from(n).ok()).unwrap_or(0);
-    let ports = meta::items(service, "/spec/ports");
-    ports.iter().map(|p| (protocol(p), port(p))).filter(|(_, port)| *port != 0).collect()
+/// The node ports the service holds, whatever their protocol: each with its field.
+pub fn node_ports(service: &Value) -> Vec<(String, u16)> {
+    let port = |number: &Value| u16::try_from(number.as_u64()?).ok().filter(|port| *port != 0 && opens_nodes(service));
+    let ports = meta::items(service, "/spec/ports")
+        .iter()
+        .enumerate()
+        .filter_map(|(index, one)| Some((format!("spec.ports[{index}].nodePort"), port(&one["nodePort"])?)));
+    ports.chain(port(&service["spec"][HEALTH]).map(|port| (format!("spec.{HEALTH}"), port))).collect()
 }
 
-fn protocol(port: &Value) -> &str {
-    port.get("protocol").and_then(Value::as_str).unwrap_or("TCP")
-}
+const HEALTH: &str = "healthCheckNodePort";
 
 fn opens_nodes(service: &Value) -> bool {
     matches!(kind(service), "NodePort" | "LoadBalancer")
 }
 
-/// Indexes of the ports for which a node port must be chosen.
-pub fn wanted_node_ports(service: &Value) -> Vec<usize> {
-    if !opens_nodes(service) {
-        return Vec::new();
+/// Where the next node port is to be written, if the service lacks one. A port that differs from another in its protocol alone
+/// is given that one's on the way.
+pub fn next_node_port(service: &mut Value) -> Option<&mut Value> {
+    let is_given = opens_nodes(service)
+        && meta::at(service, "/spec/allocateLoadBalancerNodePorts").is_none_or(|given| given == true);
+    let unset = |service: &Value| {
+        meta::items(service, "/spec/ports").iter().position(|port| is_given && port["nodePort"].is_null())
+    };
+    while let Some(index) = unset(service) {
+        let ports = meta::items(service, "/spec/ports");
+        match ports
+            .iter()
+            .filter(|other| other["port"] == ports[index]["port"])
+            .find_map(|other| other["nodePort"].as_i64())
+        {
+            Some(shared) => service["spec"]["ports"][index]["nodePort"] = shared.into(),
+            None => return Some(&mut service["spec"]["ports"][index]["nodePort"]),
+        }
     }
-    let unset = |port: &Value| port.get("nodePort").and_then(Value::as_u64).unwrap_or(0) == 0;
-    let ports = meta::items(service, "/spec/ports").iter().enumerate();
-    ports.filter(|(_, port)| unset(port)).map(|(index, _)| index).collect()
-}
-
-/// Writes the chosen node port of the port at `index`.
-pub fn set_node_port(service: &mut Value, index: usize, port: u16) {
-    if let Some(slot) = service.pointer_mut(&format!("/spec/ports/{index}")) {
-        slot["nodePort"] = port.into();
-    }
+    (tells_its_health(service) && service["spec"].get(HEALTH).is_none()).then(|| &mut service["spec"][HEALTH])
 }
 
 /// What a writer left out keeps its value, so that applying the same manifest again changes nothing.
 pub(super) fn keep_allocated(old: &Value, new: &mut Value) {
     families::link(old, new);
     leave_behind(old, new);
-    if opens_nodes(new) {
-        keep_node_ports(old, new);
+    keep_node_ports(old, new);
+    if let Some(held) = old["spec"].get(HEALTH).filter(|_| tells_its_health(new) && new["spec"].get(HEALTH).is_none()) {
+        new["spec"][HEALTH] = held.clone();
+    }
+    if !is_balanced(new) {
+        new["status"]["loadBalancer"] = json!({});
     }
 }
 
@@ -121,14 +128,21 @@ fn leave_behind(old: &Value, new: &mut Value) {
     }
 }
 
+/// A port keeps its node port by its name, for as long as the type has any.
 fn keep_node_ports(old: &Value, new: &mut Value) {
-    for index in wanted_node_ports(new) {
-        let port = &new["spec"]["ports"][index];
-        let same = |o: &&Value| o.get("port") == port.get("port") && protocol(o) == protocol(port);
-        let held =
-            meta::items(old, "/spec/ports").iter().find(same).and_then(|o| o.get("nodePort")).and_then(Value::as_u64);
-        if let Some(held) = held.and_then(|n| u16::try_from(n).ok()).filter(|n| *n != 0) {
-            set_node_port(new, index, held);
+    let (is_open, held) = (opens_nodes(new), meta::items(old, "/spec/ports"));
+    let is_kept = is_open && new["spec"].get("allocateLoadBalancerNodePorts").is_none_or(|given| given == true);
+    let said: Vec<Value> = meta::items(new, "/spec/ports").iter().map(|port| port["nodePort"].clone()).collect();
+    for port in new.pointer_mut("/spec/ports").and_then(Value::as_array_mut).into_iter().flatten() {
+        let own = port.get("nodePort").filter(|own| *own != 0);
+        let before =
+            held.iter().find(|other| other.get("name") == port.get("name")).and_then(|other| other.get("nodePort"));
+        match (own, before) {
+            (None, Some(before)) if is_kept && !said.contains(before) => port["nodePort"] = before.clone(),
+            (Some(own), _) if !is_open && held.iter().any(|other| other["nodePort"] == *own) => {
+                drop(meta::take(port, "/nodePort"))
+            }
+            _ => {}
         }
     }
 }
@@ -136,18 +150,10 @@ fn keep_node_ports(old: &Value, new: &mut Value) {
 /// Fields that follow from the address and the type.
 pub(super) fn finish(service: &mut Value) {
     let ip = meta::text(service, "/spec/clusterIP").to_owned();
-    if is_external(service) || ip.is_empty() {
-        return;
-    }
-    if meta::items(service, "/spec/clusterIPs").is_empty() {
+    if is_external(service) {
+        meta::take(service, "/spec/internalTrafficPolicy");
+    } else if !ip.is_empty() && meta::items(service, "/spec/clusterIPs").is_empty() {
         service["spec"]["clusterIPs"] = json!([ip]);
-    }
-    if !opens_nodes(service) {
-        for index in 0..meta::items(service, "/spec/ports").len() {
-            if let Some(port) = service["spec"]["ports"][index].as_object_mut() {
-                port.remove("nodePort");
-            }
-        }
     }
 }
 
@@ -161,12 +167,14 @@ mod tests {
     fn an_update_keeps_what_was_allocated() {
         let old = json!({"spec": {"clusterIP": "10.0.0.9", "clusterIPs": ["10.0.0.9"], "type": "NodePort",
             "ports": [{"port": 80, "protocol": "TCP", "nodePort": 30001}]}});
-        let mut new = json!({"spec": {"type": "NodePort", "ports": [{"port": 80, "protocol": "TCP"}, {"port": 81}]}});
+        let mut new = json!({"spec": {"type": "NodePort", "ports": [{"port": 80, "protocol": "TCP"}, {"name": "new", "port": 81}]}});
         keep_allocated(&old, &mut new);
         finish(&mut new);
         assert_eq!(cluster_ips(&new), ["10.0.0.9"]);
-        assert_eq!(node_ports(&new), [("TCP", 30001)]);
-        assert_eq!(wanted_node_ports(&new), [1]);
+        assert_eq!(node_ports(&new), [("spec.ports[0].nodePort".to_owned(), 30001)]);
+        *next_node_port(&mut new).expect("one is wanted") = 30002.into();
+        assert_eq!(new["spec"]["ports"][1]["nodePort"], 30002);
+        assert_eq!(next_node_port(&mut new), None);
     }
 
     #[test]

@@ -17,6 +17,7 @@ mod flowcontrol;
 mod networking;
 mod node;
 mod placement;
+mod platform;
 mod pod;
 mod policies;
 mod policy;
@@ -42,9 +43,11 @@ use base64::engine::general_purpose::STANDARD;
 use serde_json::Value;
 
 use self::causes::{Causes, Place};
-use crate::custom;
 use crate::lifecycle::Part;
 use crate::meta::{self, at, items, string_map, text};
+use crate::{custom, storage_form};
+
+pub(super) use seen::Seen;
 
 /// Finalizers whose names need no domain.
 const FINALIZERS: [&str; 3] = ["kubernetes", "orphan", "foregroundDeletion"];
@@ -63,19 +66,22 @@ const CONTENT_BYTES_MAX: usize = 1024 * 1024;
 /// # Errors
 /// 422 with a cause for each field at fault.
 pub(crate) fn created(resource: &Resource, object: &Value) -> Result<(), Status> {
+    if let Some(stored) = storage_form::judged_as(resource) {
+        return created(stored, &converted(resource, stored, object));
+    }
+
     let mut causes = Causes::of(resource, object);
     metadata(resource, object, &mut causes);
     content(resource, object, &mut causes);
     match (resource.group, resource.name) {
         ("", "pods") => pod::created(object, &mut causes),
+
+        ("events.k8s.io", _) => node::new_event(object, &mut causes),
         ("apps", "statefulsets") if meta::name(object).contains('.') => {
             causes.invalid("metadata.name", &meta::name(object).into(), "must not contain dots");
         }
         ("scheduling.k8s.io", "priorityclasses") => policy::preemption(object, &mut causes),
-        ("storage.k8s.io", "volumeattachments") => {
-            let driver = text(object, "/spec/attacher");
-            causes.invalid_text("spec.attacher", driver, volume::driver(driver));
-        }
+        ("storage.k8s.io", "volumeattachments") => drivers::new_attachment(&object["spec"], &mut causes),
         (super::DEFINITIONS, "customresourcedefinitions") => causes.extend(custom::misnamed(object)),
         _ => {}
     }
@@ -87,12 +93,17 @@ pub(crate) fn created(resource: &Resource, object: &Value) -> Result<(), Status>
 /// # Errors
 /// 422 with a cause for each field at fault.
 pub(crate) fn changed(resource: &Resource, part: Part, old: &Value, new: &Value) -> Result<(), Status> {
+    if let Some(stored) = storage_form::judged_as(resource) {
+        return changed(stored, part, &converted(resource, stored, old), &converted(resource, stored, new));
+    }
+
     let mut causes = Causes::of(resource, new);
     metadata(resource, new, &mut causes);
     new_finalizers(old, new, &mut causes);
     match part {
         // What somebody observed doesn't depend on whether the author would still be let in.
-        Part::Status | Part::Approval => status::check(resource, new, &mut causes),
+        Part::Status | Part::Approval => status::check(resource, part, old, new, &mut causes),
+        Part::Finalize => node::finalizers_by_index(new, &mut causes),
         Part::Main => {
             content(resource, new, &mut causes);
             update(resource, old, new, &mut causes);
@@ -107,6 +118,12 @@ pub(crate) fn changed(resource: &Resource, part: Part, old: &Value, new: &Value)
         }
     }
     causes.finish(resource, new)
+}
+
+fn converted(from: &Resource, to: &Resource, object: &Value) -> Value {
+    let mut object = object.clone();
+    storage_form::convert(from, to, &mut object);
+    object
 }
 
 fn content(resource: &Resource, object: &Value, causes: &mut Causes) {
@@ -133,8 +150,15 @@ fn content(resource: &Resource, object: &Value, causes: &mut Causes) {
         }
         ("rbac.authorization.k8s.io", _) => policy::binding(object, causes),
         (super::CERTIFICATES, "certificatesigningrequests") => certificate::check(&object["spec"], causes),
-        ("", "nodes") => status::check(resource, object, causes),
-        ("events.k8s.io", _) => node::new_event(object, causes),
+        ("", "nodes") => status::node(object, causes),
+        (super::CERTIFICATES, "clustertrustbundles") => certificate::bundle(object, causes),
+        // A server that is alone on its machine has no other address than the loopback's.
+        ("", "endpoints") | ("discovery.k8s.io", _)
+            if (meta::namespace(object), meta::name(object)) != ("default", "kubernetes") =>
+        {
+            networking::reachable(object, causes)
+        }
+        (crate::fairness::schema::GROUP, _) => flowcontrol::mandatory(resource, object, causes),
         ("apps", "controllerrevisions") => {
             if object.get("data").is_none_or(Value::is_null) {
                 causes.required("data", "data is mandatory");
@@ -175,8 +199,7 @@ fn without_volume(object: &Value, causes: &mut Causes) {
 
 fn name_rule(resource: &Resource) -> fn(&str) -> Vec<String> {
     match (resource.group, resource.name) {
-        ("", "namespaces") => names::dns1123_label,
-        ("", "services") => names::dns1035_label,
+        ("", "namespaces" | "services") => names::dns1123_label,
         ("networking.k8s.io", "ipaddresses") => names::address,
         ("rbac.authorization.k8s.io" | "apiregistration.k8s.io", _)
         | ("certificates.k8s.io", _)
@@ -204,6 +227,13 @@ fn metadata(resource: &Resource, object: &Value, causes: &mut Causes) {
     owners(items(object, "/metadata/ownerReferences"), &place.field("ownerReferences"), causes);
     for finalizer in meta::finalizers(object) {
         causes.invalid_text(place.field("finalizers"), finalizer, names::qualified_name(finalizer));
+    }
+    if FINALIZERS[1..].iter().all(|one| meta::finalizers(object).contains(one)) {
+        causes.invalid(
+            place.field("finalizers"),
+            &object["metadata"]["finalizers"],
+            "finalizer orphan and foregroundDeletion cannot be both set",
+        );
     }
     if resource.custom.is_none() && !EXTENSIONS.contains(&resource.group) {
         for (index, finalizer) in meta::finalizers(object).into_iter().enumerate() {
@@ -239,6 +269,9 @@ fn owners(owners: &[Value], place: &Place<'_>, causes: &mut Causes) {
             if text(owner, &["/", field].concat()).is_empty() {
                 causes.invalid(place.field(field), &"".into(), why);
             }
+        }
+        if owner["kind"] == "Event" && owner["apiVersion"] == "v1" {
+            causes.invalid(place, owner, "/v1, Kind=Event is disallowed from being an owner");
         }
         if owner["controller"] != true {
             continue;
@@ -335,6 +368,8 @@ const IMMUTABLE: &[(&str, &str, &[&str])] = &[
     ("apps", "replicasets", &["/spec/selector"]),
     ("apps", "daemonsets", &["/spec/selector"]),
     ("", "secrets", &["/type"]),
+    (super::CERTIFICATES, "clustertrustbundles", &["/spec/signerName"]),
+    ("coordination.k8s.io", "leasecandidates", &["/spec/leaseName"]),
     ("scheduling.k8s.io", "priorityclasses", &["/preemptionPolicy"]),
     ("node.k8s.io", "runtimeclasses", &["/handler"]),
     ("networking.k8s.io", "ingressclasses", &["/spec/controller"]),
@@ -357,6 +392,7 @@ fn update(resource: &Resource, old: &Value, new: &Value, causes: &mut Causes) {
     match (resource.group, resource.name) {
         ("", "pods") => running::update(old, new, causes),
         ("", "nodes") => node::update(old, new, causes),
+        ("networking.k8s.io", "servicecidrs") => networking::ranges_update(old, new, causes),
         ("", "services") => service::update(old, new, causes),
         ("", "persistentvolumeclaims") => storage::claim_update(old, new, causes),
         ("", "persistentvolumes") => storage::volume_update(old, new, causes),

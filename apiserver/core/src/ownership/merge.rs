@@ -36,7 +36,7 @@ pub(super) fn into(schema: Schema<'_>, live: &mut Value, applied: &Value) {
 }
 
 /// The elements of both: those that were applied in their order, each of the others before the next common one that it was
-/// before.
+/// before, and before what is new.
 fn lists(schema: Schema<'_>, old: Vec<(String, Value)>, new: &[(String, &Value)]) -> Vec<Value> {
     let named: BTreeSet<&str> = new.iter().map(|(step, _)| step.as_str()).collect();
     let mut known: BTreeMap<String, Value> = BTreeMap::new();
@@ -52,6 +52,7 @@ fn lists(schema: Schema<'_>, old: Vec<(String, Value)>, new: &[(String, &Value)]
     let mut out = Vec::new();
     let mut rest = order.into_iter().peekable();
     for (step, change) in new {
+        out.extend(std::iter::from_fn(|| rest.next_if(|(_, value)| value.is_some())?.1));
         if known.contains_key(step) {
             // Up to the place where this one was, if that is still ahead.
             let is_ahead = rest.clone().any(|(other, _)| other == *step);

@@ -124,7 +124,7 @@ fn applied_elements_keep_their_order_and_others_their_place() {
     let finalizers = |list: &[&str]| json!({"metadata": {"name": "web", "finalizers": list}});
     let mut live = finalizers(&["a", "b", "c", "d"]);
     merge::into(deployments(), &mut live, &finalizers(&["x", "c", "b"]));
-    assert_eq!(live["metadata"]["finalizers"], json!(["x", "a", "c", "b", "d"]));
+    assert_eq!(live["metadata"]["finalizers"], json!(["a", "x", "c", "d", "b"]));
 }
 
 #[test]

@@ -12,6 +12,7 @@ pub(super) const UNSET: &str = "<unset>";
 /// The cell of a column of a kind.
 pub(super) fn cell(kind: &str, column: &str, object: &Value, now: i64) -> Value {
     match column {
+        "Name" if is_default_class(object) => return format!("{} (default)", meta::name(object)).into(),
         "Name" => return meta::name(object).into(),
         "Age" => return age(object, now).into(),
         _ => {}
@@ -42,6 +43,25 @@ pub(super) fn cell(kind: &str, column: &str, object: &Value, now: i64) -> Value 
         | "VolumeAttributesClass" => storage(kind, column, object),
         _ => control::cell(kind, column, object),
     }
+}
+
+fn is_default_class(object: &Value) -> bool {
+    object["kind"] == "StorageClass"
+        && object["metadata"]["annotations"]["storageclass.kubernetes.io/is-default-class"] == "true"
+}
+
+/// `KIND.GROUP/NAMESPACE/NAME`, without what a reference hasn't; `fields` say where it has them.
+pub(super) fn reference(to: &Value, fields: [&str; 4], none: &str) -> Value {
+    let [kind, group, namespace, name] = fields.map(|field| to[field].as_str().unwrap_or(""));
+    let kind = format!("{kind}.{group}");
+    or(
+        &[kind.trim_matches('.'), namespace, name]
+            .into_iter()
+            .filter(|part| !part.is_empty())
+            .collect::<Vec<_>>()
+            .join("/"),
+        none,
+    )
 }
 
 /// The age of an object, or `<unknown>`.
@@ -146,12 +166,13 @@ fn network(kind: &str, column: &str, object: &Value) -> Value {
         ("Ingress", "Address") => balancer(object),
         ("Ingress", "Ports") => if items(object, "/spec/tls").is_empty() { "80" } else { "80, 443" }.into(),
         ("IngressClass", "Controller") => text(object, "/spec/controller").into(),
-        ("IngressClass", "Parameters") => or(text(object, "/spec/parameters/name"), NONE),
+        ("IngressClass", "Parameters") => {
+            reference(&object["spec"]["parameters"], ["kind", "apiGroup", "", "name"], NONE)
+        }
         ("NetworkPolicy", "Pod-Selector") => selector_cell(object, "/spec/podSelector"),
         ("ServiceCIDR", "CIDRs") => joined(items(object, "/spec/cidrs").iter().filter_map(Value::as_str), ""),
         ("IPAddress", "ParentRef") => {
-            let parent = |f: &str| text(object, &format!("/spec/parentRef/{f}")).to_owned();
-            [parent("resource"), parent("namespace"), parent("name")].join("/").into()
+            reference(&object["spec"]["parentRef"], ["resource", "group", "namespace", "name"], NONE)
         }
         _ => UNKNOWN.into(),
     }
@@ -285,24 +306,24 @@ fn event(column: &str, object: &Value, now: i64) -> Value {
                 "/reportingComponent",
                 "/reportingController",
             ]);
-            let host = first_of(&["/source/host", "/deprecatedSource/host"]);
+            let host = first_of(&["/source/host", "/deprecatedSource/host", "/reportingInstance"]);
             if host.is_empty() { component.into() } else { format!("{component}, {host}").into() }
         }
         "Message" => first_of(&["/message", "/note"]).trim().into(),
-        "Count" => count.to_string().into(),
+        "Count" => count.into(),
         _ => UNKNOWN.into(),
     }
 }
 
 fn access_modes(object: &Value, pointer: &str) -> Value {
-    let short = |mode: &'_ str| match mode {
-        "ReadWriteOnce" => "RWO",
-        "ReadOnlyMany" => "ROX",
-        "ReadWriteMany" => "RWX",
-        "ReadWriteOncePod" => "RWOP",
-        _ => "?",
-    };
-    joined(items(object, pointer).iter().filter_map(Value::as_str).map(short), "")
+    let all =
+        [("ReadWriteOnce", "RWO"), ("ReadOnlyMany", "ROX"), ("ReadWriteMany", "RWX"), ("ReadWriteOncePod", "RWOP")];
+    joined(
+        all.into_iter()
+            .filter(|(mode, _)| items(object, pointer).iter().any(|own| own == mode))
+            .map(|(_, short)| short),
+        "",
+    )
 }
 
 pub(super) fn bool_text(object: &Value, pointer: &str) -> bool {
@@ -312,7 +333,8 @@ pub(super) fn bool_text(object: &Value, pointer: &str) -> bool {
 fn storage(kind: &str, column: &str, object: &Value) -> Value {
     match (kind, column) {
         ("PersistentVolume", "Capacity") => text(object, "/spec/capacity/storage").into(),
-        ("PersistentVolumeClaim", "Capacity") => text(object, "/status/capacity/storage").into(),
+        ("PersistentVolumeClaim", "Capacity") if text(object, "/spec/volumeName").is_empty() => "".into(),
+        ("PersistentVolumeClaim", "Capacity") => or(text(object, "/status/capacity/storage"), "0"),
         ("PersistentVolume", "Access Modes") => access_modes(object, "/spec/accessModes"),
         ("PersistentVolumeClaim", "Access Modes") => access_modes(object, "/status/accessModes"),
         ("PersistentVolume", "Reclaim Policy") => text(object, "/spec/persistentVolumeReclaimPolicy").into(),
@@ -330,7 +352,7 @@ fn storage(kind: &str, column: &str, object: &Value) -> Value {
         ("StorageClass", "Provisioner") => text(object, "/provisioner").into(),
         ("StorageClass", "ReclaimPolicy") => or(text(object, "/reclaimPolicy"), "Delete"),
         ("StorageClass", "VolumeBindingMode") => or(text(object, "/volumeBindingMode"), "Immediate"),
-        ("StorageClass", "AllowVolumeExpansion") => bool_text(object, "/allowVolumeExpansion").to_string().into(),
+        ("StorageClass", "AllowVolumeExpansion") => bool_text(object, "/allowVolumeExpansion").into(),
         ("VolumeAttachment", "Attacher") => text(object, "/spec/attacher").into(),
         ("VolumeAttachment", "PV") => text(object, "/spec/source/persistentVolumeName").into(),
         ("VolumeAttachment", "Node") => text(object, "/spec/nodeName").into(),

@@ -3,7 +3,7 @@
 use api::quantity::Quantity;
 use serde_json::Value;
 
-use super::cells::{NONE, UNKNOWN, UNSET, bool_text, condition, duration, joined, map_cell, number, or};
+use super::cells::{NONE, UNKNOWN, UNSET, bool_text, condition, duration, joined, map_cell, number, or, reference};
 use crate::meta::{at, items, text};
 
 /// Targets of an autoscaler that are shown.
@@ -11,7 +11,7 @@ const TARGETS_SHOWN: usize = 2;
 
 /// A number, or `<none>`.
 fn scalar(object: &Value, pointer: &str) -> Value {
-    at(object, pointer).map_or(NONE.into(), |number| number.to_string().into())
+    at(object, pointer).cloned().unwrap_or(NONE.into())
 }
 
 /// The condition that holds and came last.
@@ -138,16 +138,16 @@ pub(super) fn cell(kind: &str, column: &str, object: &Value) -> Value {
                 .into()
         }
         ("HorizontalPodAutoscaler", "MinPods") => number(object, "/spec/minReplicas").to_string().into(),
-        ("HorizontalPodAutoscaler", "MaxPods") => number(object, "/spec/maxReplicas").to_string().into(),
-        ("HorizontalPodAutoscaler", "Replicas") => number(object, "/status/currentReplicas").to_string().into(),
+        ("HorizontalPodAutoscaler", "MaxPods") => number(object, "/spec/maxReplicas").into(),
+        ("HorizontalPodAutoscaler", "Replicas") => number(object, "/status/currentReplicas").into(),
         ("ValidatingWebhookConfiguration" | "MutatingWebhookConfiguration", "Webhooks") => {
             items(object, "/webhooks").len().into()
         }
         ("ValidatingAdmissionPolicy", "Validations") => items(object, "/spec/validations").len().into(),
         ("MutatingAdmissionPolicy", "Mutations") => items(object, "/spec/mutations").len().into(),
-        (_, "ParamKind") => or(text(object, "/spec/paramKind/kind"), UNSET),
+        (_, "ParamKind") => reference(&object["spec"]["paramKind"], ["", "", "apiVersion", "kind"], UNSET),
         (_, "PolicyName") => text(object, "/spec/policyName").into(),
-        (_, "ParamRef") => or(text(object, "/spec/paramRef/name"), UNSET),
+        (_, "ParamRef") => reference(&object["spec"]["paramRef"], ["", "", "namespace", "name"], UNSET),
         ("CertificateSigningRequest" | "ClusterTrustBundle", "SignerName") => {
             or(text(object, "/spec/signerName"), NONE)
         }
@@ -157,14 +157,25 @@ pub(super) fn cell(kind: &str, column: &str, object: &Value) -> Value {
             seconds => duration(seconds).into(),
         },
         ("CertificateSigningRequest", "Condition") => {
-            joined(items(object, "/status/conditions").iter().map(|c| text(c, "/type")), "Pending")
+            let decided =
+                ["Denied", "Approved"].into_iter().find(|ty| condition(object, ty).is_some()).or(Some("Pending"));
+            joined(
+                [
+                    decided,
+                    condition(object, "Failed").map(|_| "Failed"),
+                    at(object, "/status/certificate").map(|_| "Issued"),
+                ]
+                .into_iter()
+                .flatten(),
+                "",
+            )
         }
         ("HorizontalPodAutoscaler", "Targets") => targets(object).into(),
         ("ResourceQuota", "Request") => quota(object, |name| !name.starts_with("limits.")),
         ("ResourceQuota", "Limit") => quota(object, |name| name.starts_with("limits.")),
         ("FlowSchema", "MissingPL") => condition(object, "Dangling").map_or("?", |one| text(one, "/status")).into(),
         ("FlowSchema", "PriorityLevel") => text(object, "/spec/priorityLevelConfiguration/name").into(),
-        ("FlowSchema", "MatchingPrecedence") => number(object, "/spec/matchingPrecedence").to_string().into(),
+        ("FlowSchema", "MatchingPrecedence") => number(object, "/spec/matchingPrecedence").into(),
         ("FlowSchema", "DistinguisherMethod") => or(text(object, "/spec/distinguisherMethod/type"), NONE),
         ("PriorityLevelConfiguration", "Type") => text(object, "/spec/type").into(),
         ("PriorityLevelConfiguration", "NominalConcurrencyShares") => {
@@ -180,7 +191,7 @@ pub(super) fn cell(kind: &str, column: &str, object: &Value) -> Value {
             (Some(_), []) => "allocated".into(),
             (Some(_), _) => "allocated,reserved".into(),
         },
-        ("ResourceSlice", "Node") => or(text(object, "/spec/nodeName"), UNSET),
+        ("ResourceSlice", "Node") => text(object, "/spec/nodeName").into(),
         ("ResourceSlice", "Driver") => text(object, "/spec/driver").into(),
         ("ResourceSlice", "Pool") => text(object, "/spec/pool/name").into(),
         ("ComponentStatus", column) => {

@@ -41,11 +41,11 @@ pub(super) fn cell(kind: &str, column: &str, object: &Value, now: i64) -> Value 
 
 fn replicated(kind: &str, column: &str, object: &Value) -> Value {
     let status = |field: &str| number(object, &format!("/status/{field}"));
-    let desired = at(object, "/spec/replicas").and_then(Value::as_i64).unwrap_or(1);
+    let desired = at(object, "/spec/replicas").and_then(Value::as_i64).unwrap_or(0);
     match (kind, column) {
         ("Deployment" | "StatefulSet", "Ready") => format!("{}/{desired}", status("readyReplicas")).into(),
-        ("Deployment", "Up-to-date") => status("updatedReplicas").to_string().into(),
-        ("Deployment", "Available") => status("availableReplicas").to_string().into(),
+        ("Deployment", "Up-to-date") => status("updatedReplicas").into(),
+        ("Deployment", "Available") => status("availableReplicas").into(),
         (_, "Desired") => desired.into(),
         (_, "Current") => status("replicas").into(),
         (_, "Ready") => status("readyReplicas").into(),
@@ -124,7 +124,7 @@ fn revision(column: &str, object: &Value) -> Value {
             let named = owner.map(|o| format!("{}/{}", text(o, "/kind").to_lowercase(), text(o, "/name")));
             or(&named.unwrap_or_default(), "<none>")
         }
-        "Revision" => number(object, "/revision").to_string().into(),
+        "Revision" => number(object, "/revision").into(),
         _ => "<unknown>".into(),
     }
 }

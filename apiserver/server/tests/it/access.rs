@@ -167,7 +167,7 @@ fn a_service_account_proves_itself_by_a_token_as_long_as_it_is_there() {
         "/apis/authentication.k8s.io/v1/tokenreviews",
         &json!({"spec": {"token": text, "audiences": ["vault"]}}),
     );
-    assert_eq!(elsewhere["status"]["authenticated"], false);
+    assert!(elsewhere["status"]["authenticated"].is_null() && elsewhere["status"]["error"].is_string(), "{elsewhere}");
     // What others check it with.
     let (_, discovery) = robot.get("/.well-known/openid-configuration");
     assert_eq!(discovery["issuer"], issuer);
@@ -189,10 +189,11 @@ fn a_node_reads_what_its_pods_need_and_writes_its_own() {
     made(post(&cluster, "/api/v1/namespaces/default/serviceaccounts", &json!({"metadata": {"name": "robot"}})));
     let pod = |name: &str, node: &str, secret: &str| {
         json!({"metadata": {"name": name}, "spec": {"nodeName": node, "serviceAccountName": "robot",
-            "containers": [{"name": "c", "image": "i"}], "volumes": [{"name": "v", "secret": {"secretName": secret}}]}})
+            "containers": [{"name": "c", "image": "i"}], "volumes": [{"name": "v", "secret": {"secretName": secret}},
+                {"name": "t", "projected": {"sources": [{"serviceAccountToken": {"path": "t"}}]}}]}})
     };
     let own = made(post(&cluster, pods, &pod("a", "n1", "mine")));
-    made(post(&cluster, pods, &pod("b", "n2", "theirs")));
+    let other = made(post(&cluster, pods, &pod("b", "n2", "theirs")));
     node.until(&format!("{secrets}/mine"), 200);
     assert_eq!(node.get(&format!("{secrets}/theirs")).0, 403);
     assert_eq!(node.get(secrets).0, 403);
@@ -213,9 +214,9 @@ fn a_node_reads_what_its_pods_need_and_writes_its_own() {
         let path = "/api/v1/namespaces/default/serviceaccounts/robot/token";
         node.post(path, &json!({"spec": {"boundObjectRef": bound}})).0
     };
-    let reference = |name: &str| json!({"kind": "Pod", "apiVersion": "v1", "name": name});
-    assert_eq!(token(reference("a")), 201);
-    assert_eq!((token(reference("b")), token(Value::Null)), (403, 403));
+    let reference = |pod: &Value| json!({"kind": "Pod", "apiVersion": "v1", "name": pod["metadata"]["name"], "uid": pod["metadata"]["uid"]});
+    assert_eq!(token(reference(&own)), 201);
+    assert_eq!((token(reference(&other)), token(Value::Null)), (403, 403));
 
     assert_eq!(own["metadata"]["name"], "a");
     call(&cluster, Method::DELETE, &format!("{pods}/a?gracePeriodSeconds=0"), &[], b"");

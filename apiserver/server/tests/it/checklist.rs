@@ -67,7 +67,7 @@ fn discovery_is_as_new_as_its_client() {
         assert_eq!(get(&cluster, check, "*/*").body(), "ok", "{check}");
     }
     let verbose = get(&cluster, "/readyz?verbose", "*/*");
-    assert_eq!(verbose.body(), "[+]ping ok\n[+]etcd ok\nreadyz check passed\n");
+    assert_eq!(verbose.body(), "[+]ping ok\n[+]shutdown ok\n[+]etcd ok\nreadyz check passed\n");
 }
 
 #[test]

@@ -51,10 +51,11 @@ fn an_object_is_read_and_written_in_either_version() {
     let (status, made) = post(&cluster, DEFINITIONS, &definition(&cluster, "v1"));
     assert_eq!(status, StatusCode::CREATED, "{made}");
     let get = |path: &str| call(&cluster, Method::GET, path, &[], b"").1;
-    let old = json!({"metadata": {"name": "old"}, "spec": {"sails": 2}});
+    let old =
+        json!({"kind": "Boat", "apiVersion": "sea.example/v1", "metadata": {"name": "old"}, "spec": {"sails": 2}});
     assert_eq!(post(&cluster, BOATS[0], &old).0, StatusCode::CREATED);
     assert_eq!(get(&format!("{}/old", BOATS[1]))["spec"], json!({"rig": {"sails": 2}}));
-    let new = json!({"metadata": {"name": "new"}, "spec": {"rig": {"sails": 3}}});
+    let new = json!({"kind": "Boat", "apiVersion": "sea.example/v2", "metadata": {"name": "new"}, "spec": {"rig": {"sails": 3}}});
     let (status, made) = post(&cluster, BOATS[1], &new);
     assert_eq!(
         (status, &made["spec"], &made["apiVersion"]),
@@ -75,7 +76,7 @@ fn an_object_is_read_and_written_in_either_version() {
     assert_eq!(status, StatusCode::OK, "{changed}");
     assert_eq!(changed["status"]["storedVersions"], json!(["v1", "v2"]));
     assert_eq!(
-        post(&cluster, BOATS[1], &json!({"metadata": {"name": "newest"}, "spec": {"rig": {"sails": 5}}})).0,
+        post(&cluster, BOATS[1], &json!({"kind": "Boat", "apiVersion": "sea.example/v2", "metadata": {"name": "newest"}, "spec": {"rig": {"sails": 5}}})).0,
         StatusCode::CREATED
     );
     let sails = |version: usize, place: &str| -> Vec<Value> {

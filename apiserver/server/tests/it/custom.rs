@@ -88,7 +88,8 @@ fn sail(kubectl: &Kubectl<'_>) {
     assert!(refused.contains("spec.sails in body should be less than or equal to 9"), "{refused}");
     let refused = kubectl.fails("apply -f -", &boat("b", "{crew: [ann, bob]}"));
     assert!(refused.contains("every sail needs a hand"), "{refused}");
-    let colored = json!({"metadata": {"name": "b"}, "spec": {"color": "red"}});
+    let colored =
+        json!({"kind": "Boat", "apiVersion": "sea.example/v1", "metadata": {"name": "b"}, "spec": {"color": "red"}});
     let refused = post(kubectl.cluster, &format!("{BOATS}?fieldValidation=Strict"), &colored).1;
     assert!(refused["message"].as_str().unwrap_or("").contains("unknown field \"spec.color\""), "{refused}");
     kubectl.ok("scale boat/a --replicas=5");
@@ -103,7 +104,7 @@ fn sail(kubectl: &Kubectl<'_>) {
     kubectl.ok_with("apply -f -", &boat("held, finalizers: [sea.example/anchor]", "{sails: 1, crew: [ann]}"));
     kubectl.ok("delete crd boats.sea.example --wait=false");
     until(kubectl, "get boats -o name", "boat.sea.example/held");
-    assert!(kubectl.fails("create -f -", &boat("late", "{}")).contains("MethodNotAllowed"));
+    assert!(kubectl.fails("create -f -", &boat("late", "{}")).contains("definition is terminating"));
     kubectl.ok("patch boat held --type=merge -p {\"metadata\":{\"finalizers\":null}}");
     until(kubectl, "get crd -o name", "");
     assert!(kubectl.fails("get boats", "").contains("could not find the requested resource"));
@@ -162,4 +163,24 @@ fn kubectl_changes_over_to_applying_through_the_server() {
     assert!(refused.contains("Apply failed with 1 conflict"), "{refused}");
     kubectl.ok_with("apply --server-side --force-conflicts -f -", &theirs);
     assert!(kubectl.ok_with("diff --server-side -f -", &theirs).is_empty());
+}
+
+/// It would go on with the old schema's defaults.
+#[test]
+fn a_watch_ends_when_its_definition_changes() {
+    let cluster = Cluster::start();
+    let define = |text: &str| {
+        let path = "/apis/apiextensions.k8s.io/v1/customresourcedefinitions/boats.sea.example?fieldManager=test";
+        let (status, said) =
+            call(&cluster, Method::PATCH, path, &[("content-type", "application/apply-patch+yaml")], text.as_bytes());
+        assert!(status.is_success(), "{said}");
+    };
+    define(DEFINITION);
+    crate::judges::until("boats aren't served", || call(&cluster, Method::GET, BOATS, &[], b"").0 == StatusCode::OK);
+    let request = http::Request::get(format!("{BOATS}?watch=1")).body(kube::client::Body::empty()).expect("a request");
+    let watch = cluster.runtime.block_on(cluster.client().send(request)).expect("an answer");
+    assert_eq!(watch.status(), StatusCode::OK);
+    let reading = cluster.runtime.spawn(watch.into_body().collect_bytes());
+    define(&DEFINITION.replace("default: 1", "default: 2"));
+    crate::judges::until("the watch goes on", || reading.is_finished());
 }

@@ -3,6 +3,7 @@
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
+use apiserver_server::AuditLog;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use http::{Method, StatusCode};
@@ -166,4 +167,28 @@ fn bindings_evictions_and_connections_are_judged() {
     let both = json!({"kind": "List", "items": [binding("closed"), binding("open")]});
     let (_, answer) = post(&cluster, "/api/v1/namespaces/default/bindings", &both);
     assert_eq!([&answer["items"][0]["code"], &answer["items"][1]["code"]], [422, 201], "{answer}");
+}
+
+#[test]
+fn a_webhook_keeps_its_connection_and_has_its_say_in_the_audit_log() {
+    let cluster = Cluster::told(&[("policy", "{kind: Policy, rules: [{level: Metadata}]}")], |config, place| {
+        config.audit =
+            Some(AuditLog { policy: place("policy"), file: place("log"), bytes_max: 1 << 24, backups_max: 1 });
+    });
+    let address = outside::serve(cluster.dir.path(), |request, review| {
+        let mut answer = judge(review);
+        answer["response"]["auditAnnotations"]["from"] = json!(request.extensions.get::<SocketAddr>());
+        answer
+    });
+    configure(&cluster, "mutatingwebhookconfigurations", "label.sea.example", address, "Fail");
+    let mut senders = Vec::new();
+    until("nothing is noted", || {
+        post(&cluster, MAPS, &json!({"metadata": {"generateName": "m"}}));
+        let log = std::fs::read_to_string(cluster.dir.path().join("log")).unwrap_or_default();
+        let events = log.lines().filter_map(|line| serde_json::from_str::<Value>(line).ok());
+        senders = events.filter_map(|event| event["annotations"].get("label.sea.example/from").cloned()).collect();
+        senders.len() >= 10
+    });
+    senders.dedup();
+    assert!(senders.len() < 5, "{senders:?}");
 }

@@ -12,7 +12,7 @@ use hyper_util::rt::TokioIo;
 use serde_json::Value;
 use tokio_rustls::TlsAcceptor;
 
-/// Answers a request and its body.
+/// Answers a request, which has its sender's address as an extension, and its body.
 type Answer = dyn Fn(&Parts, &Value) -> Value + Send + Sync;
 
 fn acceptor(dir: &Path) -> TlsAcceptor {
@@ -44,10 +44,13 @@ pub(crate) fn serve(dir: &Path, answer: impl Fn(&Parts, &Value) -> Value + Send 
     listener.set_nonblocking(true).expect("non-blocking");
     let serving = async move {
         let listener = tokio::net::TcpListener::from_std(listener).expect("a listener");
-        while let Ok((stream, _)) = listener.accept().await {
+        while let Ok((stream, peer)) = listener.accept().await {
             let Ok(stream) = acceptor.accept(stream).await else { continue };
             let answer = answer.clone();
-            let service = hyper::service::service_fn(move |request| reply(request, answer.clone()));
+            let service = hyper::service::service_fn(move |mut request| {
+                request.extensions_mut().insert(peer);
+                reply(request, answer.clone())
+            });
             tokio::spawn(hyper::server::conn::http1::Builder::new().serve_connection(TokioIo::new(stream), service));
         }
     };

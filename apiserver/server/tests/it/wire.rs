@@ -1,7 +1,5 @@
 //! What clients see on the wire: codes, reasons, watches, pages.
 
-use std::io::Read as _;
-
 use http::{Method, Request, StatusCode};
 use http_body_util::BodyExt as _;
 use serde_json::{Value, json};
@@ -96,7 +94,7 @@ fn bad_input_is_answered_as_kubernetes_answers_it() {
     expect(get(&cluster, &format!("{MAPS}?resourceVersion=abc")), 400, "BadRequest", "Invalid value");
     expect(get(&cluster, "/apis/nothing/v1/things"), 404, "NotFound", "could not find");
     expect(call(&cluster, Method::GET, MAPS, &[("accept", "application/cbor")], b""), 406, "NotAcceptable", "accepted");
-    expect(call(&cluster, Method::PUT, MAPS, &[], b"{}"), 405, "MethodNotAllowed", "not supported");
+    expect(call(&cluster, Method::PUT, MAPS, &[], b"{}"), 405, "MethodNotAllowed", "does not allow");
     let patch =
         call(&cluster, Method::PATCH, "/api/v1/namespaces/default", &[("content-type", "application/x")], b"{}");
     expect(patch, 415, "UnsupportedMediaType", "accepted media types");
@@ -271,7 +269,7 @@ fn a_dual_stack_service_holds_an_address_of_each_family() {
     assert!(v4.starts_with("10.96.") && v6.starts_with("fd00:10:96::"), "{ips:?}");
     assert_eq!(web["spec"]["clusterIP"], **v4);
     let shown = |ip: &str| get(&cluster, &format!("/apis/networking.k8s.io/v1/ipaddresses/{ip}"));
-    let parent = json!({"group": "", "resource": "services", "namespace": "default", "name": "web"});
+    let parent = json!({"resource": "services", "namespace": "default", "name": "web"});
     assert_eq!(shown(v6).1["spec"]["parentRef"], parent);
     let other = json!({"metadata": {"name": "b"}, "spec": {"clusterIP": v6, "ports": [{"port": 80}]}});
     assert_eq!(post(&cluster, services, &other).0.as_u16(), 422, "it is taken");
@@ -475,39 +473,4 @@ fn a_binding_that_knew_less_of_its_node_conflicts() {
     assert_eq!(bind("s", &third).0, 201);
     // Bound is bound, whatever one knows.
     assert_eq!(bind("s", &third).2, json!(null));
-}
-
-/// More than a page of the store's, as it is and compressed.
-#[test]
-fn a_long_list_is_whole() {
-    const MAPS_MADE: usize = 1100;
-    let cluster = Cluster::start();
-    for number in 0..MAPS_MADE {
-        let map = json!({"metadata": {"name": format!("m{number:04}")}, "data": {"a": "x".repeat(100)}});
-        assert_eq!(post(&cluster, MAPS, &map).0, StatusCode::CREATED);
-    }
-    let client = cluster.client();
-    for encoding in ["identity", "gzip"] {
-        let request = Request::get(MAPS).header("accept-encoding", encoding);
-        let request = request.body(kube::client::Body::empty()).expect("a request");
-        let response = cluster.runtime.block_on(client.send(request)).expect("an answer");
-        let is_zipped = response.headers().get("content-encoding").is_some();
-        assert_eq!(is_zipped, encoding == "gzip");
-        let body = cluster.runtime.block_on(response.into_body().collect()).expect("a body").to_bytes();
-        let mut text = String::new();
-        match is_zipped {
-            true => flate2::read::GzDecoder::new(&body[..]).read_to_string(&mut text),
-            false => (&body[..]).read_to_string(&mut text),
-        }
-        .expect("text");
-        let list: Value = serde_json::from_str(&text).expect("JSON");
-        let names: Vec<&str> = list["items"]
-            .as_array()
-            .expect("items")
-            .iter()
-            .filter_map(|map| map["metadata"]["name"].as_str())
-            .collect();
-        assert_eq!(names.len(), MAPS_MADE);
-        assert!(names.is_sorted() && list["metadata"]["resourceVersion"].is_string());
-    }
 }

@@ -12,6 +12,7 @@ spec:
   template:
     metadata: {labels: {app: web}}
     spec: {containers: [{name: c, image: "i:v1", ports: [{containerPort: 80}], resources: {requests: {cpu: 100m}}}], restartPolicy: Always}
+status: {replicas: 3, updatedReplicas: 2, readyReplicas: 2, availableReplicas: 1, unavailableReplicas: 2, terminatingReplicas: 1, collisionCount: 1, observedGeneration: 1}
 ---
 apiVersion: apps/v1
 kind: StatefulSet
@@ -30,6 +31,7 @@ spec:
   template:
     metadata: {labels: {app: db}}
     spec: {containers: [{name: c, image: "i:v1", volumeMounts: [{name: data, mountPath: /d}]}]}
+status: {replicas: 3, updatedReplicas: 2, readyReplicas: 2, currentReplicas: 1, availableReplicas: 1, collisionCount: 1, observedGeneration: 1}
 ---
 apiVersion: apps/v1
 kind: DaemonSet
@@ -42,6 +44,7 @@ spec:
   template:
     metadata: {labels: {app: ds}}
     spec: {containers: [{name: c, image: "i:v1"}]}
+status: {currentNumberScheduled: 1, numberMisscheduled: 1, desiredNumberScheduled: 1, numberReady: 1, updatedNumberScheduled: 1, numberAvailable: 1, numberUnavailable: 1}
 ---
 apiVersion: apps/v1
 kind: ReplicaSet
@@ -53,6 +56,7 @@ spec:
   template:
     metadata: {labels: {app: rs}}
     spec: {containers: [{name: c, image: "i:v1"}]}
+status: {replicas: 3, fullyLabeledReplicas: 2, readyReplicas: 2, availableReplicas: 1}
 ---
 apiVersion: apps/v1
 kind: ControllerRevision
@@ -78,6 +82,7 @@ spec:
     - {action: Ignore, onPodConditions: [{type: DisruptionTarget, status: "True"}]}
   successPolicy: {rules: [{succeededIndexes: "0-1", succeededCount: 1}]}
   template: {spec: {restartPolicy: Never, containers: [{name: c, image: i}]}}
+status: {active: 2, ready: 1, succeeded: 1, failed: 1, terminating: 1, startTime: "2001-01-01T00:00:00Z", uncountedTerminatedPods: {succeeded: [a], failed: [b]}}
 ---
 apiVersion: batch/v1
 kind: Job
@@ -121,6 +126,7 @@ spec:
   behavior:
     scaleUp: {stabilizationWindowSeconds: 5, selectPolicy: Max, policies: [{type: Pods, value: 4, periodSeconds: 15}]}
     scaleDown: {stabilizationWindowSeconds: 300, selectPolicy: Min, policies: [{type: Percent, value: 10, periodSeconds: 60}]}
+status: {currentReplicas: 1, desiredReplicas: 2}
 ---
 apiVersion: autoscaling/v1
 kind: HorizontalPodAutoscaler
@@ -131,6 +137,7 @@ apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata: {name: pdb, namespace: default}
 spec: {minAvailable: 50%, selector: {matchLabels: {a: b}}, unhealthyPodEvictionPolicy: AlwaysAllow}
+status: {disruptionsAllowed: 1, currentHealthy: 1, desiredHealthy: 1, expectedPods: 1, conditions: [{type: Ready, status: "True", reason: Fine, message: m, observedGeneration: 1, lastTransitionTime: "2001-01-01T00:00:00Z"}]}
 ---
 apiVersion: policy/v1
 kind: PodDisruptionBudget

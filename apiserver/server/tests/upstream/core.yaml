@@ -130,6 +130,7 @@ spec:
   - {name: git, gitRepo: {repository: r, directory: d}}
   - {name: gce, gcePersistentDisk: {pdName: p, partition: 1}}
   - {name: az, azureFile: {secretName: s, shareName: x}}
+status: {phase: Running, observedGeneration: 1, podIP: 10.0.0.1, podIPs: [{ip: 10.0.0.1}], hostIP: 10.0.0.2, hostIPs: [{ip: 10.0.0.2}], conditions: [{type: a.io/b, status: "True", observedGeneration: 1}]}
 ---
 apiVersion: v1
 kind: Pod
@@ -229,6 +230,7 @@ apiVersion: v1
 kind: Namespace
 metadata: {name: team, labels: {a: b}}
 spec: {finalizers: [kubernetes]}
+status: {phase: Active}
 ---
 apiVersion: v1
 kind: Node
@@ -254,6 +256,7 @@ spec:
   claimRef: {namespace: default, name: pvc}
   nodeAffinity: {required: {nodeSelectorTerms: [{matchExpressions: [{key: kubernetes.io/hostname, operator: In, values: [n]}]}]}}
   local: {path: /data, fsType: ext4}
+status: {phase: Bound}
 ---
 apiVersion: v1
 kind: PersistentVolume
@@ -279,6 +282,7 @@ spec:
   volumeName: pv
   selector: {matchLabels: {a: b}, matchExpressions: [{key: k, operator: NotIn, values: [v]}]}
   resources: {requests: {storage: 1Gi}, limits: {storage: 2Gi}}
+status: {phase: Bound, capacity: {storage: 1Gi}, allocatedResources: {storage: 1Gi}, allocatedResourceStatuses: {storage: NodeResizePending}}
 ---
 apiVersion: v1
 kind: PersistentVolumeClaim
@@ -325,6 +329,7 @@ metadata: {name: rq, namespace: team-limits}
 spec:
   hard: {pods: "10", requests.cpu: "4", count/deployments.apps: "5"}
   scopes: [NotTerminating]
+status: {hard: {pods: "2"}, used: {pods: "1"}}
 ---
 apiVersion: v1
 kind: ResourceQuota
@@ -349,3 +354,4 @@ apiVersion: v1
 kind: ReplicationController
 metadata: {name: rc, namespace: default}
 spec: {replicas: 2, minReadySeconds: 3, selector: {a: b}, template: {metadata: {labels: {a: b}}, spec: {containers: [{name: c, image: i}]}}}
+status: {replicas: 3, fullyLabeledReplicas: 2, readyReplicas: 2, availableReplicas: 1}

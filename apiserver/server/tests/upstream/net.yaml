@@ -13,6 +13,7 @@ spec:
       - {path: /b, pathType: Exact, backend: {resource: {apiGroup: x.io, kind: K, name: n}}}
       - {path: /c, pathType: ImplementationSpecific, backend: {service: {name: s, port: {number: 8080}}}}
   - host: "*.example.com"
+status: {loadBalancer: {ingress: [{ip: 192.0.2.1, hostname: a.example}]}}
 ---
 apiVersion: networking.k8s.io/v1
 kind: IngressClass

@@ -39,6 +39,7 @@ apiVersion: storage.k8s.io/v1
 kind: VolumeAttachment
 metadata: {name: va}
 spec: {attacher: d.example.com, nodeName: n, source: {persistentVolumeName: pv}}
+status: {attached: true, attachError: {message: m, errorCode: 1}}
 ---
 apiVersion: storage.k8s.io/v1
 kind: VolumeAttributesClass

@@ -265,14 +265,14 @@ fn chosen(object: &Value, causes: &mut Causes) {
 
 /// A Job finds its own pods.
 pub(super) fn job(object: &Value, causes: &mut Causes) {
+    if object["spec"]["manualSelector"] != true && !object["spec"]["selector"].is_null() {
+        chosen(object, causes);
+    }
     let selector = at(object, "/spec/selector");
     match selector {
         None => causes.required("spec.selector", ""),
         Some(_) => {
             placement::selector(selector, &Place::OBJECT.field("spec").field("selector"), causes);
-            if object["spec"]["manualSelector"] != true {
-                chosen(object, causes);
-            }
         }
     }
     let own = "/spec/template/metadata/labels";

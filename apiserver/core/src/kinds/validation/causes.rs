@@ -169,7 +169,12 @@ impl Causes {
             let (place, rest) = field.split_once("volumes[")?;
             Some((place.to_owned(), rest.split(']').next()?.parse().ok()?))
         };
-        let mut all: Vec<(String, usize)> = self.found.iter().filter_map(|cause| of_field(cause.field())).collect();
+        let mut all: Vec<(String, usize)> = self
+            .found
+            .iter()
+            .filter(|cause| cause.reason() != "FieldValueDuplicate")
+            .filter_map(|cause| of_field(cause.field()))
+            .collect();
         all.dedup();
         all
     }
@@ -184,7 +189,9 @@ impl Causes {
         if self.found.is_empty() {
             Ok(())
         } else {
-            Err(Status::invalid(resource.group, resource.kind, meta::name(object), self.found))
+            // Events are one kind behind two APIs.
+            let group = if resource.group == "events.k8s.io" { "" } else { resource.group };
+            Err(Status::invalid(group, resource.kind, meta::name(object), self.found))
         }
     }
 }

@@ -9,10 +9,10 @@ use serde_json::Value;
 
 use super::causes::{Causes, Place};
 use super::rules::Line;
-use super::rules::Rule::{Always, Must, Of, Text, Whole};
+use super::rules::Rule::{Always, Filled, Must, Of, Text, Whole};
 use super::seen::Seen;
 use super::volume;
-use crate::admission::{objection, plain_type};
+use crate::cel::check::{self, Known};
 use crate::meta::{items, string_map, text};
 
 pub(super) const LINES: &[Line] = &[
@@ -45,6 +45,17 @@ pub(super) const LINES: &[Line] = &[
     ("ResourcePool", "", Whole(pool)),
     ("Device", "name", Always(names::dns1123_label)),
     ("Device", "", Whole(device)),
+    ("DeviceTaint", "key", Always(names::qualified_name)),
+    ("DeviceTaint", "value", Text(names::label_value)),
+    ("DeviceTaint", "effect", Filled(&["NoExecute", "NoSchedule", "None"])),
+    ("DeviceRequestAllocationResult", "driver", Must("")),
+    ("DeviceRequestAllocationResult", "driver", Always(volume::driver)),
+    ("DeviceRequestAllocationResult", "pool", Must("")),
+    ("DeviceRequestAllocationResult", "device", Always(names::dns1123_label)),
+    ("DeviceRequestAllocationResult", "", Whole(driver)),
+    ("ResourceClaimConsumerReference", "resource", Must("")),
+    ("ResourceClaimConsumerReference", "name", Must("")),
+    ("ResourceClaimConsumerReference", "uid", Must("")),
 ];
 
 const MODES: &[&str] = &["All", "ExactCount"];
@@ -66,12 +77,7 @@ fn claim(devices: &Value, place: &Place<'_>, causes: &mut Causes) {
     for (index, name) in twice(requests) {
         causes.duplicate(place.item("requests", index).field("name"), name);
     }
-    let mut known: HashSet<String> = HashSet::new();
-    for request in requests {
-        let name = text(request, "/name");
-        known.insert(name.to_owned());
-        known.extend(items(request, "/firstAvailable").iter().map(|sub| format!("{name}/{}", text(sub, "/name"))));
-    }
+    let known = request_names(requests);
     for field in ["constraints", "config"] {
         for (index, one) in items(devices, &["/", field].concat()).iter().enumerate() {
             let (of_one, about) = (place.item(field, index), items(one, "/requests"));
@@ -81,15 +87,30 @@ fn claim(devices: &Value, place: &Place<'_>, causes: &mut Causes) {
                 if seen.again(name) {
                     causes.duplicate(place, name);
                 }
-                for part in name.split('/') {
-                    causes.invalid_text(place, part, names::dns1123_label(part));
-                }
-                if !known.contains(name) {
-                    let why = "must be the name of a request in the claim or the name of a request and a subrequest separated by '/'";
-                    causes.invalid(place, &name.into(), why);
-                }
+                request_name(name, &known, &place, causes);
             }
         }
+    }
+}
+
+fn request_names(requests: &[Value]) -> HashSet<String> {
+    let mut known: HashSet<String> = HashSet::new();
+    for request in requests {
+        let name = text(request, "/name");
+        known.insert(name.to_owned());
+        known.extend(items(request, "/firstAvailable").iter().map(|sub| format!("{name}/{}", text(sub, "/name"))));
+    }
+    known
+}
+
+fn request_name(name: &str, known: &HashSet<String>, place: &Place<'_>, causes: &mut Causes) {
+    for part in name.split('/') {
+        causes.invalid_text(place, part, names::dns1123_label(part));
+    }
+    if !known.contains(name) {
+        let why =
+            "must be the name of a request in the claim or the name of a request and a subrequest separated by '/'";
+        causes.invalid(place, &name.into(), why);
     }
 }
 
@@ -120,35 +141,78 @@ fn count(request: &Value, place: &Place<'_>, causes: &mut Causes) {
     }
 }
 
-fn selector(selector: &Value, place: &Place<'_>, causes: &mut Causes) {
-    let expression = text(selector, "/expression");
-    let other = plain_type(expression).filter(|ty| *ty != "bool");
-    let wrong = || other.map(|ty| format!("must evaluate to bool or the unknown type, not {ty}"));
-    if let Some(why) = objection(expression, &["device"]).or_else(wrong) {
-        causes.invalid(place.field("expression"), &expression.into(), &why);
+/// The longest expression. Source: `CELSelectorExpressionMaxLength`.
+const BYTES_MAX: usize = 10 * 1024;
+/// Brackets within each other, alternatives, and words: the scheduler's parser goes down the stack for each, and one that ends takes the
+/// process with it. With half as many again it does, where a thread has 2 MiB and the program isn't optimised.
+const BRACKETS_MAX: usize = 10;
+const ALTERNATIVES_MAX: usize = 30;
+const WORDS_MAX: usize = 1000;
+
+/// Whether a parser could exhaust its stack by the expression.
+fn is_deep(expression: &str) -> bool {
+    let (mut open, mut most, mut alternatives, mut words, mut is_within) = (0_usize, 0, 0, 0, false);
+    for byte in expression.bytes() {
+        match byte {
+            b'(' | b'[' | b'{' => open += 1,
+            b')' | b']' | b'}' => open = open.saturating_sub(1),
+            b'?' => alternatives += 1,
+            _ => {}
+        }
+        most = most.max(open);
+        let is_word = byte.is_ascii_alphanumeric() || byte == b'_';
+        words += usize::from(is_word && !is_within);
+        is_within = is_word;
     }
+    most > BRACKETS_MAX || alternatives > ALTERNATIVES_MAX || words > WORDS_MAX
+}
+
+fn selector(selector: &Value, place: &Place<'_>, causes: &mut Causes) {
+    let (expression, place) = (text(selector, "/expression"), place.field("expression"));
+    if expression.len() > BYTES_MAX {
+        return causes.too_long(place, BYTES_MAX);
+    }
+    let why = if is_deep(expression) {
+        Some(format!(
+            "compilation failed: more than {BRACKETS_MAX} brackets within each other, {ALTERNATIVES_MAX} alternatives or {WORDS_MAX} words"
+        ))
+    } else {
+        match check::expression(expression, &[("device", Known::ANY)]) {
+            Ok(known) if known.cost > crate::cel::CALL_COST_MAX as f64 => {
+                return causes.forbidden(place, "too complex, exceeds cost limit");
+            }
+            Ok(known) => {
+                known.other_than(&["bool"]).map(|ty| format!("must evaluate to bool or the unknown type, not {ty}"))
+            }
+            Err(why) => Some(why),
+        }
+    };
+    causes.invalid_text(place, expression, Vec::from_iter(why));
 }
 
 /// Devices of a constraint agree in an attribute, which has a domain.
 fn constraint(constraint: &Value, place: &Place<'_>, causes: &mut Causes) {
-    let place = place.field("matchAttribute");
+    let (whole, place) = (place, place.field("matchAttribute"));
     match constraint.get("matchAttribute").and_then(Value::as_str) {
         None if constraint.get("distinctAttribute").is_some() => {}
-        None => causes.required(place, ""),
+        None => causes.required(whole, r#"exactly one of "matchAttribute" or "distinctAttribute" is required"#),
         Some("") => causes.required(place, "name required"),
-        Some(name) => match name.split_once('/') {
-            None => {
-                causes.invalid_text(place, name, names::c_identifier(name));
-                causes.invalid(place, &name.into(), "must include a domain");
-            }
-            Some((domain, identifier)) => {
-                causes.invalid_text(place, domain, names::dns1123_subdomain(domain));
-                causes.invalid_text(place, identifier, names::c_identifier(identifier));
-                if identifier.len() > IDENTIFIER_BYTES_MAX {
-                    causes.too_long(place, IDENTIFIER_BYTES_MAX);
+        Some(name) => {
+            let identifier = match name.split_once('/') {
+                None => {
+                    causes.invalid(place, &name.into(), "must include a domain");
+                    name
                 }
+                Some((domain, identifier)) => {
+                    causes.invalid_text(place, domain, names::dns1123_subdomain(domain));
+                    identifier
+                }
+            };
+            causes.invalid_text(place, identifier, names::c_identifier(identifier));
+            if identifier.len() > IDENTIFIER_BYTES_MAX {
+                causes.too_long(place, IDENTIFIER_BYTES_MAX);
             }
-        },
+        }
     }
 }
 
@@ -163,7 +227,7 @@ fn slice(spec: &Value, place: &Place<'_>, causes: &mut Causes) {
     driver(spec, place, causes);
     let places = ["nodeName", "nodeSelector", "allNodes", "perDeviceNodeSelection"];
     let told = "exactly one of `nodeName`, `nodeSelector`, `allNodes`, `perDeviceNodeSelection` is required";
-    match places.iter().filter(|field| spec.get(**field).is_some_and(|value| *value != false)).count() {
+    match places.iter().filter(|field| spec.get(**field).is_some_and(|value| *value != false && *value != "")).count() {
         0 => causes.required(place, told),
         1 => {}
         _ => causes.invalid(place, &Value::Null, &format!("{told}, but multiple fields are set")),
@@ -180,14 +244,17 @@ fn slice(spec: &Value, place: &Place<'_>, causes: &mut Causes) {
     }
 }
 
-fn pool(pool: &Value, place: &Place<'_>, causes: &mut Causes) {
-    let name = text(pool, "/name");
+fn pool_name(name: &str, place: &Place<'_>, causes: &mut Causes) {
     if name.len() > POOL_BYTES_MAX {
-        causes.too_long(place.field("name"), POOL_BYTES_MAX);
+        causes.too_long(place, POOL_BYTES_MAX);
     }
     for part in name.split('/').filter(|_| !name.is_empty()) {
-        causes.invalid_text(place.field("name"), part, names::dns1123_subdomain(part));
+        causes.invalid_text(place, part, names::dns1123_subdomain(part));
     }
+}
+
+fn pool(pool: &Value, place: &Place<'_>, causes: &mut Causes) {
+    pool_name(text(pool, "/name"), &place.field("name"), causes);
     if let Some(generation) = pool["generation"].as_i64().filter(|generation| *generation < 0) {
         causes.invalid(place.field("generation"), &generation.into(), "must be greater than or equal to zero");
     }
@@ -220,7 +287,7 @@ fn device(device: &Value, place: &Place<'_>, causes: &mut Causes) {
 }
 
 /// Three numbers without zeros before them, and what may follow a `-` or a `+`. Source: semver.org.
-fn is_version(text: &str) -> bool {
+pub(super) fn is_version(text: &str) -> bool {
     let (rest, build) = text.split_once('+').map_or((text, None), |(rest, build)| (rest, Some(build)));
     let (numbers, pre) = rest.split_once('-').map_or((rest, None), |(numbers, pre)| (numbers, Some(pre)));
     let is_number = |part: &str| {
@@ -232,6 +299,28 @@ fn is_version(text: &str) -> bool {
         && numbers.split('.').all(is_number)
         && pre.is_none_or(|pre| pre.split('.').all(is_pre))
         && build.is_none_or(|build| build.split('.').all(is_word))
+}
+
+/// A claim has devices for its own requests, keeps them until it gives them back, and is reserved only while it has any.
+pub(super) fn status(old: &Value, new: &Value, causes: &mut Causes) {
+    let (known, place) =
+        (request_names(items(new, "/spec/devices/requests")), Place::OBJECT.field("status.allocation.devices"));
+    for (index, result) in items(new, "/status/allocation/devices/results").iter().enumerate() {
+        let place = place.item("results", index);
+        request_name(text(result, "/request"), &known, &place.field("request"), causes);
+        pool_name(text(result, "/pool"), &place.field("pool"), causes);
+    }
+    let (users, mut seen) = (items(new, "/status/reservedFor"), Seen::new());
+    for (index, user) in users.iter().enumerate().filter(|(_, user)| seen.again(&user["uid"])) {
+        causes.duplicate(format_args!("status.reservedFor[{index}].uid"), user["uid"].clone());
+    }
+    match [old, new].map(|claim| claim["status"].get("allocation")) {
+        [_, None] if !users.is_empty() => {
+            causes.forbidden("status.reservedFor", "may not be specified when `allocated` is not set")
+        }
+        [Some(was), Some(is)] if was != is => causes.invalid("status.allocation", is, "field is immutable"),
+        _ => {}
+    }
 }
 
 #[cfg(test)]

@@ -102,9 +102,6 @@ fn capacity(object: &Value, place: &Place<'_>, causes: &mut Causes) {
 }
 
 fn attachment(spec: &Value, place: &Place<'_>, causes: &mut Causes) {
-    if text(spec, "/attacher").len() > NAME_BYTES_MAX {
-        causes.too_long(place.field("attacher"), NAME_BYTES_MAX);
-    }
     let at_source = place.field("source");
     match (at(spec, "/source/persistentVolumeName"), at(spec, "/source/inlineVolumeSpec")) {
         (None, None) => {
@@ -116,11 +113,19 @@ fn attachment(spec: &Value, place: &Place<'_>, causes: &mut Causes) {
         (Some(name), None) if name == "" => {
             causes.required(at_source.field("persistentVolumeName"), "must specify non empty persistentVolumeName");
         }
-        (Some(name), None) => {
-            let name = name.as_str().unwrap_or("");
-            causes.invalid_text(at_source.field("persistentVolumeName"), name, names::dns1123_subdomain(name));
-        }
         _ => {}
+    }
+}
+
+/// The names in it, which stay.
+pub(super) fn new_attachment(spec: &Value, causes: &mut Causes) {
+    let driver = text(spec, "/attacher");
+    causes.invalid_text("spec.attacher", driver, volume::driver(driver));
+    if driver.len() > NAME_BYTES_MAX {
+        causes.too_long("spec.attacher", NAME_BYTES_MAX);
+    }
+    if let Some(name) = spec["source"]["persistentVolumeName"].as_str() {
+        causes.invalid_text("spec.source.persistentVolumeName", name, names::dns1123_subdomain(name));
     }
 }
 
@@ -156,9 +161,8 @@ pub(super) fn update(kind: &str, old: &Value, new: &Value, causes: &mut Causes) 
     let is_immutable = "field is immutable";
     match kind {
         "csidrivers" => {
-            for field in ["attachRequired", "fsGroupPolicy", "volumeLifecycleModes"] {
-                let is_free = field == "fsGroupPolicy";
-                if !is_free && old["spec"][field] != new["spec"][field] {
+            for field in ["attachRequired", "volumeLifecycleModes"] {
+                if old["spec"][field] != new["spec"][field] {
                     causes.invalid(format_args!("spec.{field}"), &new["spec"][field], is_immutable);
                 }
             }
@@ -198,5 +202,5 @@ fn only_count_differs(old: &Value, new: &Value) -> bool {
         driver["allocatable"] = Value::Null;
         driver
     };
-    old.get("allocatable").is_some() && new.get("allocatable").is_some() && without(old) == without(new)
+    without(old) == without(new)
 }

@@ -6,7 +6,8 @@ use api::names;
 
 use super::rules::Line;
 use super::rules::Rule::{
-    Always, Labels, Mode, Must, NotNegative, Of, One, OptionalPort, Port, PortOrName, Selector, Text, Whole, Within,
+    Always, Bytes, Filled, Labels, Mode, Must, NotNegative, Of, One, OptionalPort, Port, PortOrName, Selector, Text,
+    Whole, Within,
 };
 use super::{
     batch, container, devices, drivers, flowcontrol, networking, node, placement, pod, policies, policy, security,
@@ -46,6 +47,9 @@ const CONTAINERS: &[Line] = &[
     ("Container", "terminationMessagePolicy", Of(&["File", "FallbackToLogsOnError"])),
     ("Container", "imagePullPolicy", Of(PULL_POLICIES)),
     ("Container", "", Whole(container::check)),
+    ("ContainerRestartRule", "action", One(&["Restart", "RestartAllContainers"])),
+    ("ContainerRestartRule", "exitCodes", Must("must be specified")),
+    ("ContainerRestartRuleOnExitCodes", "operator", One(&["In", "NotIn"])),
     ("ContainerPort", "containerPort", Must("")),
     ("ContainerPort", "containerPort", Port),
     ("ContainerPort", "hostPort", Port),
@@ -109,8 +113,11 @@ const PODS: &[Line] = &[
     ("PodSpec", "subdomain", Text(names::dns1123_label)),
     ("PodSpec", "priorityClassName", Text(names::dns1123_subdomain)),
     ("PodSpec", "runtimeClassName", Text(names::dns1123_subdomain)),
-    ("PodSpec", "preemptionPolicy", Of(&["PreemptLowerPriority", "Never"])),
+    ("PodSpec", "hostnameOverride", Text(names::dns1123_subdomain)),
+    ("PodSpec", "hostnameOverride", Bytes(64)),
+    ("PodSpec", "preemptionPolicy", Filled(&["PreemptLowerPriority", "Never"])),
     ("PodSpec", "", Whole(pod::spec)),
+    ("PodSpec", "", Whole(super::platform::spec)),
     ("PodSecurityContext", "fsGroup", Within(0, ID_MAX)),
     ("PodSecurityContext", "runAsUser", Within(0, ID_MAX)),
     ("PodSecurityContext", "runAsGroup", Within(0, ID_MAX)),
@@ -123,7 +130,7 @@ const PODS: &[Line] = &[
     ("HostAlias", "hostnames", Text(names::dns1123_subdomain)),
     ("PodReadinessGate", "conditionType", Always(names::qualified_name)),
     ("PodOS", "name", Must("")),
-    ("PodOS", "", Whole(pod::system)),
+    ("PodOS", "", Whole(super::platform::system)),
     ("PodResourceClaim", "name", Must("")),
     ("PodResourceClaim", "name", Text(names::dns1123_label)),
     ("PodResourceClaim", "resourceClaimName", Text(names::dns1123_subdomain)),
@@ -178,6 +185,7 @@ const VOLUMES: &[Line] = &[
     ("NFSVolumeSource", "path", Must("")),
     ("NFSVolumeSource", "path", Always(volume::absolute)),
     ("CSIVolumeSource", "driver", Must("")),
+    ("CSIVolumeSource", "driver", Bytes(63)),
     ("CSIVolumeSource", "driver", Always(volume::driver)),
     ("CSIVolumeSource", "", Whole(volume::secret)),
     ("EphemeralVolumeSource", "volumeClaimTemplate", Must("")),
@@ -243,6 +251,7 @@ const STORAGE: &[Line] = &[
     ("LocalVolumeSource", "path", Must("")),
     ("LocalVolumeSource", "path", Text(volume::stays)),
     ("CSIPersistentVolumeSource", "driver", Must("")),
+    ("CSIPersistentVolumeSource", "driver", Bytes(63)),
     ("CSIPersistentVolumeSource", "driver", Always(volume::driver)),
     ("CSIPersistentVolumeSource", "volumeHandle", Must("")),
     ("CSIPersistentVolumeSource", "", Whole(volume::secrets)),
@@ -319,7 +328,7 @@ const NETWORKS: &[Line] = &[
     ("IngressClassParametersReference", "apiGroup", Text(names::dns1123_subdomain)),
     ("IngressClassParametersReference", "kind", Must("")),
     ("IngressClassParametersReference", "name", Must("")),
-    ("IngressClassParametersReference", "scope", Of(&["Cluster", "Namespace"])),
+    ("IngressClassParametersReference", "scope", One(&["Cluster", "Namespace"])),
     ("IngressClassParametersReference", "namespace", Text(names::dns1123_label)),
     ("IngressClassParametersReference", "", Whole(networking::parameters)),
     ("ParentReference", "group", Text(names::dns1123_subdomain)),
@@ -357,7 +366,13 @@ const RUNTIMES: &[Line] = &[
     ("Overhead", "", Whole(super::resources::overhead)),
 ];
 
-const LEASES: &[Line] = &[("LeaseSpec", "", Whole(node::lease))];
+const LEASES: &[Line] = &[
+    ("LeaseSpec", "", Whole(node::lease)),
+    ("LeaseCandidateSpec", "leaseName", Must("")),
+    ("LeaseCandidateSpec", "binaryVersion", Must("")),
+    ("LeaseCandidateSpec", "strategy", Must("")),
+    ("LeaseCandidateSpec", "", Whole(node::candidate)),
+];
 
 const ENDPOINTS: &[Line] = &[
     ("EndpointSlice", "addressType", Must("")),

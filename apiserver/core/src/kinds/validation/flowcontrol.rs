@@ -3,6 +3,7 @@
 //! Source: `pkg/apis/flowcontrol/validation/validation.go`.
 
 use api::names;
+use api::resources::Resource;
 use serde_json::Value;
 
 use super::causes::{Causes, Place};
@@ -192,4 +193,22 @@ fn queues(config: &Value, place: &Place<'_>, causes: &mut Causes) {
 fn entropy_bits(deck: i64, hand: i64) -> f64 {
     // Each draw has more than half a bit once the deck has two: sixty bits are reached long before the hand's end.
     (deck - hand + 1..=deck).rev().take(1000).map(|cards| (cards as f64).log2()).sum::<f64>().ceil()
+}
+
+/// Without these, administrators could be locked out and some requests would have no level.
+pub(super) fn mandatory(resource: &Resource, object: &Value, causes: &mut Causes) {
+    let name = text(object, "/metadata/name");
+    // What the exempt level lends may be set.
+    if name != "catch-all" && (name, resource.name) != ("exempt", "flowschemas") {
+        return;
+    }
+    for (_, mut fixed) in crate::fairness::schema::defaults()
+        .into_iter()
+        .filter(|(kind, fixed)| *kind == resource.name && fixed["metadata"]["name"] == name)
+    {
+        crate::lifecycle::default(resource, &mut fixed);
+        if fixed["spec"] != object["spec"] {
+            causes.invalid("spec", &object["spec"], &format!("spec of '{name}' must equal the fixed value"));
+        }
+    }
 }

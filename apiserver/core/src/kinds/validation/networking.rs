@@ -203,6 +203,10 @@ pub(super) fn parameters(reference: &Value, place: &Place<'_>, causes: &mut Caus
 
 /// Endpoints that are ready or not: there are some.
 pub(super) fn subset(subset: &Value, place: &Place<'_>, causes: &mut Causes) {
+    let ports = items(subset, "/ports");
+    for (index, _) in ports.iter().enumerate().filter(|(_, port)| ports.len() > 1 && text(port, "/name").is_empty()) {
+        causes.required(place.item("ports", index).field("name"), "");
+    }
     if items(subset, "/addresses").is_empty() && items(subset, "/notReadyAddresses").is_empty() {
         causes.required(place, "must specify `addresses` or `notReadyAddresses`");
     }
@@ -216,6 +220,10 @@ pub(super) fn slice(slice: &Value, place: &Place<'_>, causes: &mut Causes) {
         for (index, address) in items(endpoint, "/addresses").iter().filter_map(Value::as_str).enumerate() {
             let objections = if is_name { names::dns1123_subdomain(address) } else { names::address(address) };
             causes.invalid_text(place.item("addresses", index), address, objections);
+            let family = text(slice, "/addressType");
+            if matches!((family, address.parse()), ("IPv4", Ok(IpAddr::V6(_))) | ("IPv6", Ok(IpAddr::V4(_)))) {
+                causes.invalid(place.field("addresses"), &address.into(), &format!("must be an {family} address"));
+            }
         }
         let zones = items(endpoint, "/hints/forZones");
         let mut seen = Seen::new();
@@ -234,4 +242,33 @@ pub(super) fn slice(slice: &Value, place: &Place<'_>, causes: &mut Causes) {
 /// Objections to an endpoint, which Kubernetes reads twice.
 pub(super) fn endpoint(address: &str) -> Vec<String> {
     if address.parse::<IpAddr>().is_ok() { Vec::new() } else { vec!["must be a valid IP address".to_owned()] }
+}
+
+/// Endpoints, or a slice of them, lead neither to each node itself nor to its cloud's metadata.
+pub(super) fn reachable(object: &Value, causes: &mut Causes) {
+    for list in ["subsets", "endpoints"] {
+        for (index, group) in object[list].as_array().into_iter().flatten().enumerate() {
+            let place = Place::OBJECT.item(list, index);
+            for field in ["addresses", "notReadyAddresses"] {
+                for (index, address) in group[field].as_array().into_iter().flatten().enumerate() {
+                    let place = place.item(field, index);
+                    match address.as_str() {
+                        Some(address) => super::service::reachable(address, &place, causes),
+                        None => super::service::reachable(text(address, "/ip"), &place.field("ip"), causes),
+                    }
+                }
+            }
+        }
+    }
+}
+
+/// Services have addresses of a ServiceCIDR's ranges; one of the other family may be added.
+pub(super) fn ranges_update(old: &Value, new: &Value, causes: &mut Causes) {
+    let (was, now) = (items(old, "/spec/cidrs"), items(new, "/spec/cidrs"));
+    if now.len() < was.len() {
+        causes.invalid("spec.cidrs", &new["spec"]["cidrs"], "field is immutable");
+    }
+    for (index, (_, range)) in was.iter().zip(now).enumerate().filter(|(_, (was, now))| was != now) {
+        causes.invalid(format_args!("spec.cidrs[{index}]"), range, "field is immutable");
+    }
 }

@@ -36,14 +36,22 @@ pub(super) fn update(old: &Value, new: &Value, causes: &mut Causes) {
 
 /// What keeps a namespace is known by its domain, or is Kubernetes itself.
 pub(super) fn finalizers(spec: &Value, place: &Place<'_>, causes: &mut Causes) {
-    for finalizer in items(spec, "/finalizers").iter().filter_map(Value::as_str) {
-        let (place, objections) = (place.field("finalizers"), names::qualified_name(finalizer));
-        if !finalizer.contains('/') && finalizer != "kubernetes" {
-            let why = "name is neither a standard finalizer name nor is it fully qualified";
-            causes.invalid(place, &finalizer.into(), why);
-        }
-        causes.invalid_text(place, finalizer, objections);
+    items(spec, "/finalizers").iter().for_each(|name| finalizer(name, &place.field("finalizers"), causes));
+}
+
+/// The same as `finalize` tells it.
+pub(super) fn finalizers_by_index(namespace: &Value, causes: &mut Causes) {
+    for (index, name) in items(namespace, "/spec/finalizers").iter().enumerate() {
+        finalizer(name, &Place::OBJECT.field("spec").item("finalizers", index), causes);
     }
+}
+
+fn finalizer(name: &Value, place: &Place<'_>, causes: &mut Causes) {
+    let text = name.as_str().unwrap_or("");
+    if !text.contains('/') && text != "kubernetes" {
+        causes.invalid(place, name, "name is neither a standard finalizer name nor is it fully qualified");
+    }
+    causes.invalid_text(place, text, names::qualified_name(text));
 }
 
 /// Longest words of an event.
@@ -55,6 +63,29 @@ pub(super) fn new_event(event: &Value, causes: &mut Causes) {
     if event.get("eventTime").is_none() {
         causes.required("eventTime", "");
     }
+    reporter(event, causes);
+    let kind = text(event, "/type");
+    if !matches!(kind, "Normal" | "Warning") {
+        causes.invalid("type", &"".into(), &format!("has invalid value: {kind}"));
+    }
+    for (field, told) in [
+        ("deprecatedCount", "count"),
+        ("deprecatedFirstTimestamp", "firstTimestamp"),
+        ("deprecatedLastTimestamp", "lastTimestamp"),
+    ] {
+        if event.get(field).is_some() {
+            causes.invalid(told, &"".into(), "needs to be unset");
+        }
+    }
+    if text(event, "/regarding/namespace").is_empty()
+        && !matches!(crate::meta::namespace(event), "default" | "kube-system")
+    {
+        causes.invalid("involvedObject.namespace", &"".into(), "does not match event.namespace");
+    }
+    series(event, causes);
+}
+
+fn reporter(event: &Value, causes: &mut Causes) {
     let reporter = text(event, "/reportingController");
     if reporter.is_empty() {
         causes.required("reportingController", "");
@@ -69,10 +100,9 @@ pub(super) fn new_event(event: &Value, causes: &mut Causes) {
             _ => {}
         }
     }
-    let kind = text(event, "/type");
-    if !matches!(kind, "Normal" | "Warning") {
-        causes.invalid("type", &"".into(), &format!("has invalid value: {kind}"));
-    }
+}
+
+fn series(event: &Value, causes: &mut Causes) {
     if let Some(series) = event.get("series") {
         if series["count"].as_i64().unwrap_or(0) < 2 {
             causes.invalid("series.count", &"".into(), "should be at least 2");
@@ -85,7 +115,15 @@ pub(super) fn new_event(event: &Value, causes: &mut Causes) {
 
 /// What an event is about, and who told it, stays.
 pub(super) fn event_update(old: &Value, new: &Value, causes: &mut Causes) {
+    // One that was written by the older API needn't say all of this.
+    if new.get("eventTime").is_some() {
+        reporter(new, causes);
+    }
+    if old.get("series") != new.get("series") {
+        series(new, causes);
+    }
     for (field, told) in [
+        ("eventTime", "eventTime"),
         ("regarding", "involvedObject"),
         ("reason", "reason"),
         ("reportingController", "reportingController"),
@@ -97,7 +135,7 @@ pub(super) fn event_update(old: &Value, new: &Value, causes: &mut Causes) {
     ] {
         if old.get(field) != new.get(field) {
             // A text that nobody set is an empty one.
-            let unset = if matches!(field, "regarding" | "related") { Value::Null } else { "".into() };
+            let unset = if matches!(field, "eventTime" | "regarding" | "related") { Value::Null } else { "".into() };
             causes.invalid(told, new.get(field).unwrap_or(&unset), "field is immutable");
         }
     }
@@ -113,8 +151,40 @@ pub(super) fn lease(spec: &Value, place: &Place<'_>, causes: &mut Causes) {
 /// An event is beside what it is about; one about what has no namespace is in the default one.
 pub(super) fn event(event: &Value, place: &Place<'_>, causes: &mut Causes) {
     let (own, about) = (crate::meta::namespace(event), text(event, "/involvedObject/namespace"));
-    if own != about && (!about.is_empty() || own != "default") {
+    let is_placed = match (about, event.get("eventTime")) {
+        ("", time) => own == "default" || own == "kube-system" && time.is_some(),
+        (_, time) => own == about || time.is_some(),
+    };
+    if !is_placed {
         let of_object = place.field("involvedObject");
         causes.invalid(of_object.field("namespace"), &about.into(), "does not match event.namespace");
+    }
+}
+
+/// Who would lead says which version he is (KEP-4355).
+pub(super) fn candidate(spec: &Value, place: &Place<'_>, causes: &mut Causes) {
+    const OLDEST: &str = "OldestEmulationVersion";
+    let [binary, emulated] = ["binaryVersion", "emulationVersion"].map(|field| {
+        let version = spec[field].as_str().filter(|version| !version.is_empty())?;
+        if !super::devices::is_version(version) {
+            causes.invalid(place.field(field), &spec[field], "must be a valid semantic version");
+            return None;
+        }
+        version.split(['.', '-', '+']).take(3).map(|number| number.parse().ok()).collect::<Option<Vec<u64>>>()
+    });
+    if binary < emulated && spec["binaryVersion"] != "" {
+        causes.invalid(
+            place.field("binaryVersion"),
+            &spec["binaryVersion"],
+            "must be greater than or equal to `emulationVersion`",
+        );
+    }
+    match text(spec, "/strategy") {
+        OLDEST if emulated.is_none() => causes
+            .required(place.field("emulationVersion"), &format!("must be specified when `strategy` is '{OLDEST}'")),
+        other if !matches!(other, "" | OLDEST) && !other.contains('/') => {
+            causes.unsupported(place.field("strategy").field("strategy"), other, &[OLDEST])
+        }
+        _ => {}
     }
 }

@@ -5,15 +5,15 @@
 use std::collections::{HashMap, HashSet};
 
 use api::names;
-use api::usage;
 use serde_json::Value;
 
 use super::causes::{Causes, Place};
 use super::seen::Seen;
 use super::{placement, volume};
+use crate::kinds::pod::{APP_ARMOR, app_armor_profile};
 use crate::meta::{self, items, text};
 
-const LISTS: [&str; 3] = ["containers", "initContainers", "ephemeralContainers"];
+pub(super) const LISTS: [&str; 3] = ["containers", "initContainers", "ephemeralContainers"];
 /// Name servers and search domains that a resolver takes.
 const NAME_SERVERS_MAX: usize = 3;
 const SEARCH_DOMAINS_MAX: usize = 32;
@@ -41,6 +41,7 @@ pub(super) fn spec(spec: &Value, place: &Place<'_>, causes: &mut Causes) {
             let place = place.item(list, index);
             mounts(one, &volumes, &place, causes);
             devices(one, &volumes, &place, causes);
+            env_files(one, &volumes, &place, causes);
             claims(one, spec, &place, causes);
             of_its_pod(one, spec, &place, causes);
             match list {
@@ -57,7 +58,7 @@ pub(super) fn spec(spec: &Value, place: &Place<'_>, causes: &mut Causes) {
     on_host(spec, place, causes);
     resolver(spec, place, causes);
     gates(spec, place, causes);
-    as_a_whole(spec, place, causes);
+    super::resources::of_pod(spec, place, causes);
     if causes.is_pod {
         not_of_templates(spec, place, causes);
     }
@@ -189,6 +190,23 @@ fn devices(one: &Value, volumes: &Volumes<'_>, place: &Place<'_>, causes: &mut C
     }
 }
 
+/// Variables are read from files that the pod's own containers wrote (KEP-3721).
+fn env_files(one: &Value, volumes: &Volumes<'_>, place: &Place<'_>, causes: &mut Causes) {
+    for (index, variable) in items(one, "/env").iter().enumerate() {
+        let Some(name) = meta::at(variable, "/valueFrom/fileKeyRef/volumeName").and_then(Value::as_str) else {
+            continue;
+        };
+        let field = format!("{}.valueFrom.fileKeyRef.volumeName", place.item("env", index));
+        match volumes.get(name) {
+            None => causes.not_found(field, name),
+            Some(volume) if volume.get("emptyDir").is_none() => {
+                causes.invalid(field, &name.into(), "referenced volume must be of type emptyDir")
+            }
+            Some(_) => {}
+        }
+    }
+}
+
 /// A container uses what its pod was promised.
 fn claims(one: &Value, spec: &Value, place: &Place<'_>, causes: &mut Causes) {
     let names = items(spec, "/resourceClaims").iter().map(|claim| text(claim, "/name"));
@@ -242,9 +260,10 @@ const RESTART_RULES_MAX: usize = 20;
 
 fn restart(one: &Value, place: &Place<'_>, causes: &mut Causes) {
     let (policy, rules) = (text(one, "/restartPolicy"), items(one, "/restartPolicyRules"));
-    if policy.is_empty() && !rules.is_empty() {
+    let is_said = one.get("restartPolicy").is_some();
+    if !is_said && !rules.is_empty() {
         causes.required(place.field("restartPolicy"), "must specify restartPolicy when restart rules are used");
-    } else if !policy.is_empty() && !RESTARTS.contains(&policy) {
+    } else if is_said && !RESTARTS.contains(&policy) {
         causes.unsupported(place.field("restartPolicy"), policy, RESTARTS);
     }
     if rules.len() > RESTART_RULES_MAX {
@@ -400,27 +419,6 @@ fn gates(spec: &Value, place: &Place<'_>, causes: &mut Causes) {
     }
 }
 
-/// What the pod asks for as a whole is enough for its containers.
-fn as_a_whole(spec: &Value, place: &Place<'_>, causes: &mut Causes) {
-    let Some(whole) = spec.get("resources").filter(|whole| !whole.is_null()) else { return };
-    let place = place.field("resources");
-    if whole.get("claims").is_some() {
-        causes.forbidden(place.field("claims"), "claims cannot be set for Resources at pod-level");
-    }
-    let mut parts = serde_json::json!({ "spec": spec });
-    if let Some(spec) = parts["spec"].as_object_mut() {
-        spec.remove("resources");
-        spec.remove("overhead");
-    }
-    let asked = usage::amounts(whole, "/requests");
-    for (name, sum) in usage::of_pod(&parts, "requests") {
-        if let Some(asked) = asked.get(&name).filter(|asked| **asked < sum) {
-            let why = format!("must be greater than or equal to aggregate container requests of {sum}");
-            causes.invalid(place.key("requests", &name), &asked.to_string().into(), &why);
-        }
-    }
-}
-
 /// What a template may leave for later.
 fn not_of_templates(spec: &Value, place: &Place<'_>, causes: &mut Causes) {
     for list in LISTS {
@@ -453,11 +451,31 @@ pub(super) fn created(pod: &Value, causes: &mut Causes) {
     if !text(pod, "/spec/nodeName").is_empty() && !items(pod, "/spec/schedulingGates").is_empty() {
         causes.forbidden("spec.nodeName", "cannot be set until all schedulingGates have been cleared");
     }
-    let cost = "controller.kubernetes.io/pod-deletion-cost";
-    if let Some(value) = pod["metadata"]["annotations"].get(cost).and_then(Value::as_str)
-        && value.parse::<i32>().is_err()
-    {
-        causes.invalid(format_args!("metadata.annotations[{cost}]"), &value.into(), "must be a 32bit integer");
+    for (key, value) in meta::string_map(pod, "/metadata/annotations") {
+        let mut refuse =
+            |shown: &str, why: &str| causes.invalid(format_args!("metadata.annotations[{key}]"), &shown.into(), why);
+        match (key, key.strip_prefix(APP_ARMOR)) {
+            ("controller.kubernetes.io/pod-deletion-cost", _) if value.parse::<i32>().is_err() => {
+                refuse(value, "must be a 32bit integer")
+            }
+            ("kubernetes.io/config.mirror", _) if text(pod, "/spec/nodeName").is_empty() => {
+                refuse(value, "must set spec.nodeName if mirror pod annotation is set")
+            }
+            (_, Some(name)) => {
+                if !LISTS
+                    .iter()
+                    .filter_map(|list| pod["spec"][list].as_array())
+                    .flatten()
+                    .any(|one| one["name"] == name)
+                {
+                    refuse(name, "container not found");
+                }
+                if !value.is_empty() && app_armor_profile(value).is_none() {
+                    refuse(value, &format!("invalid AppArmor profile name: {value:?}"));
+                }
+            }
+            _ => {}
+        }
     }
 }
 
@@ -473,13 +491,5 @@ pub(super) fn resource_claim(claim: &Value, place: &Place<'_>, causes: &mut Caus
             causes.invalid(place, claim, why);
         }
         _ => {}
-    }
-}
-
-/// The system that a pod is made for. Kubernetes blames the whole for its name.
-pub(super) fn system(os: &Value, place: &Place<'_>, causes: &mut Causes) {
-    let name = text(os, "/name");
-    if !matches!(name, "" | "linux" | "windows") {
-        causes.unsupported(place, name, &["linux", "windows"]);
     }
 }

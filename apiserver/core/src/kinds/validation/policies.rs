@@ -7,8 +7,8 @@ use serde_json::Value;
 
 use super::causes::{Causes, Place};
 use super::rules::Line;
-use super::rules::Rule::{Must, Of, Selector, Text, Whole};
-use crate::admission::{objection, plain_type};
+use super::rules::Rule::{Filled, Must, Of, Selector, Text, Whole};
+use crate::cel::check::{self, Known};
 use crate::meta::{items, text};
 
 pub(super) const LINES: &[Line] = &[
@@ -18,6 +18,10 @@ pub(super) const LINES: &[Line] = &[
     ("MutatingAdmissionPolicySpec", "failurePolicy", Of(&["Fail", "Ignore"])),
     ("MutatingAdmissionPolicySpec", "matchConstraints", Must("")),
     ("MutatingAdmissionPolicySpec", "", Whole(mutations)),
+    ("MutatingAdmissionPolicySpec", "mutations", Must("mutations must contain at least one item")),
+    ("MutatingAdmissionPolicySpec", "reinvocationPolicy", Must("")),
+    ("MutatingAdmissionPolicySpec", "reinvocationPolicy", Of(&["IfNeeded", "Never"])),
+    ("Mutation", "patchType", Filled(&["ApplyConfiguration", "JSONPatch"])),
     ("ParamKind", "apiVersion", Must("")),
     ("ParamKind", "kind", Must("")),
     ("ParamKind", "", Whole(param_kind)),
@@ -32,8 +36,9 @@ pub(super) const LINES: &[Line] = &[
     ("ValidatingAdmissionPolicyBindingSpec", "validationActions", Of(&["Audit", "Deny", "Warn"])),
     ("ValidatingAdmissionPolicyBindingSpec", "", Whole(binding)),
     ("MutatingAdmissionPolicyBindingSpec", "policyName", Must("")),
+    ("MutatingAdmissionPolicyBindingSpec", "policyName", Text(names::dns1123_subdomain)),
     ("ParamRef", "parameterNotFoundAction", Must("")),
-    ("ParamRef", "parameterNotFoundAction", Of(&["Deny", "Allow"])),
+    ("ParamRef", "parameterNotFoundAction", Filled(&["Deny", "Allow"])),
     ("ParamRef", "selector", Selector),
     ("ParamRef", "", Whole(parameters)),
 ];
@@ -50,12 +55,13 @@ fn expression(of: &Value, (field, missing): (&str, &str), types: &[&str], place:
     if one.is_empty() {
         return causes.required(place.field(field), missing);
     }
-    let other = plain_type(one).filter(|own| !types.is_empty() && !types.contains(own));
-    let wrong = || match (types, other?) {
+
+    let wrong = |known: Known<'_>| match (types, known.other_than(types)?) {
+        ([], _) => None,
         ([only], own) => Some(format!("must evaluate to {only} but got {own}")),
         (several, own) => Some(format!("must evaluate to one of [{}] but got {own}", several.join(" "))),
     };
-    if let Some(why) = objection(one, &VARIABLES).or_else(wrong) {
+    if let Some(why) = check::expression(one, &VARIABLES.map(|name| (name, Known::ANY))).map_or_else(Some, wrong) {
         causes.invalid(place.field(field), &one.into(), &why);
     }
 }
@@ -90,16 +96,36 @@ fn param_kind(reference: &Value, place: &Place<'_>, causes: &mut Causes) {
 
 /// What a policy makes of objects.
 fn mutations(spec: &Value, place: &Place<'_>, causes: &mut Causes) {
-    conditions(spec, place, causes);
-    variables(spec, place, causes);
+    const OPERATIONS: &[&str] = &["*", "CONNECT", "CREATE", "UPDATE"];
+    common(spec, place, causes);
+    let operations = items(spec, "/matchConstraints/resourceRules")
+        .iter()
+        .flat_map(|rule| items(rule, "/operations"))
+        .filter_map(Value::as_str);
+    for other in operations.filter(|operation| !OPERATIONS.contains(operation)) {
+        causes.unsupported(format_args!("{place}.matchConstraints.resourceRules.operations"), other, OPERATIONS);
+    }
     for (index, mutation) in items(spec, "/mutations").iter().enumerate() {
-        let place = place.item("mutations", index);
-        for way in ["applyConfiguration", "jsonPatch"] {
-            if let Some(how) = mutation.get(way) {
-                expression(how, NOT_SPECIFIED, &[], &place.field(way), causes);
-            }
+        let (kind, place) = (text(mutation, "/patchType"), place.item("mutations", index));
+        let (way, ty) = match kind {
+            "ApplyConfiguration" => ("applyConfiguration", "Object"),
+            "JSONPatch" => ("jsonPatch", "list"),
+            _ => continue,
+        };
+        match mutation.get(way) {
+            Some(how) => expression(how, ("expression", ""), &[ty], &place.field(way), causes),
+            None => causes.required(place.field(way), &format!("must be specified when patchType is {kind}")),
         }
     }
+}
+
+/// What policies of both kinds have.
+fn common(spec: &Value, place: &Place<'_>, causes: &mut Causes) {
+    if spec.get("matchConstraints").is_some_and(|constraints| items(constraints, "/resourceRules").is_empty()) {
+        causes.required(place.field("matchConstraints").field("resourceRules"), "");
+    }
+    conditions(spec, place, causes);
+    variables(spec, place, causes);
 }
 
 fn variables(spec: &Value, place: &Place<'_>, causes: &mut Causes) {
@@ -119,11 +145,7 @@ fn variables(spec: &Value, place: &Place<'_>, causes: &mut Causes) {
 }
 
 fn policy(spec: &Value, place: &Place<'_>, causes: &mut Causes) {
-    if spec.get("matchConstraints").is_some_and(|constraints| items(constraints, "/resourceRules").is_empty()) {
-        causes.required(place.field("matchConstraints").field("resourceRules"), "");
-    }
-    conditions(spec, place, causes);
-    variables(spec, place, causes);
+    common(spec, place, causes);
     let (validations, annotations) = (items(spec, "/validations"), items(spec, "/auditAnnotations"));
     if validations.is_empty() && annotations.is_empty() {
         for field in ["validations", "auditAnnotations"] {

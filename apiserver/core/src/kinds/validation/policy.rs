@@ -45,9 +45,6 @@ pub(super) fn autoscaler(spec: &Value, place: &Place<'_>, causes: &mut Causes) {
     if most < 1 {
         causes.invalid(place.field("maxReplicas"), &most.into(), "must be greater than 0");
     }
-    if let Some(share) = spec["targetCPUUtilizationPercentage"].as_i64().filter(|share| *share < 1) {
-        causes.invalid(place.field("targetCPUUtilizationPercentage"), &share.into(), "must be greater than 0");
-    }
     if least.is_some_and(|least| least > most) {
         let why = "must be greater than or equal to `minReplicas`";
         causes.invalid(place.field("maxReplicas"), &most.into(), why);
@@ -168,7 +165,9 @@ pub(super) fn scaling(rules: &Value, place: &Place<'_>, causes: &mut Causes) {
 /// Whether pods of a new class evict others.
 pub(super) fn preemption(object: &Value, causes: &mut Causes) {
     const WORDS: &[&str] = &["PreemptLowerPriority", "Never"];
-    if let Some(word) = object["preemptionPolicy"].as_str().filter(|word| !WORDS.contains(word)) {
+    if object["preemptionPolicy"] == "" {
+        causes.required("preemptionPolicy", "");
+    } else if let Some(word) = object["preemptionPolicy"].as_str().filter(|word| !WORDS.contains(word)) {
         causes.unsupported("preemptionPolicy", word, WORDS);
     }
 }

@@ -2,12 +2,12 @@
 //!
 //! Source: `pkg/apis/core/validation/validation.go` validateResourceRequirements, `pkg/apis/core/helper/helpers.go`.
 
-use api::names;
 use api::quantity::Quantity;
+use api::{names, usage};
 use serde_json::Value;
 
 use super::causes::{Causes, Place};
-use crate::meta::{at, string_map};
+use crate::meta::{at, items, string_map};
 
 const OF_CONTAINERS: [&str; 3] = ["cpu", "memory", "ephemeral-storage"];
 /// Objects that quotas count.
@@ -99,7 +99,13 @@ pub(super) fn requirements(one: &Value, place: &Place<'_>, causes: &mut Causes) 
             if !OF_CONTAINERS.contains(&resource) {
                 name_of_container(resource, &place, causes);
             }
-            amount(resource, text, &place, causes);
+            let page = resource.strip_prefix("hugepages-").and_then(|size| size.parse::<Quantity>().ok());
+            if amount(resource, text, &place, causes)
+                .zip(page)
+                .is_some_and(|(amount, page)| amount.value().checked_rem(page.value()) != Some(0))
+            {
+                causes.invalid(place, &text.into(), &format!("{text} is not positive integer multiple of {resource}"));
+            }
         }
     }
     let limits = at(one, "/limits");
@@ -129,5 +135,41 @@ pub(super) fn requirements(one: &Value, place: &Place<'_>, causes: &mut Causes) 
     };
     if has(is_huge_page) && !has(|name| matches!(name, "cpu" | "memory")) {
         causes.forbidden(place, "HugePages require cpu or memory");
+    }
+}
+
+/// What the pod asks for as a whole is enough for its containers.
+pub(super) fn of_pod(spec: &Value, place: &Place<'_>, causes: &mut Causes) {
+    let Some(whole) = spec.get("resources").filter(|whole| !whole.is_null()) else { return };
+    let place = place.field("resources");
+    if whole.get("claims").is_some() {
+        causes.forbidden(place.field("claims"), "claims cannot be set for Resources at pod-level");
+    }
+    let limits = usage::amounts(whole, "/limits");
+    for name in limits.keys().filter(|name| !matches!(name.as_str(), "cpu" | "memory") && !is_huge_page(name)) {
+        causes.unsupported(place.key("limits", name), name, &["cpu", "hugepages-", "memory"]);
+    }
+    for (index, container) in items(spec, "/containers").iter().enumerate() {
+        for (name, own) in usage::amounts(container, "/resources/limits") {
+            if let Some(most) = limits.get(&name).filter(|most| own > **most) {
+                causes.invalid(
+                    format_args!("{place}.containers[{index}][{name}].limits"),
+                    &own.to_string().into(),
+                    &format!("must be less than or equal to pod limits of {most}"),
+                );
+            }
+        }
+    }
+    let mut parts = serde_json::json!({ "spec": spec });
+    if let Some(spec) = parts["spec"].as_object_mut() {
+        spec.remove("resources");
+        spec.remove("overhead");
+    }
+    let asked = usage::amounts(whole, "/requests");
+    for (name, sum) in usage::of_pod(&parts, "requests") {
+        if let Some(asked) = asked.get(&name).filter(|asked| **asked < sum) {
+            let why = format!("must be greater than or equal to aggregate container requests of {sum}");
+            causes.invalid(place.key("requests", &name), &asked.to_string().into(), &why);
+        }
     }
 }

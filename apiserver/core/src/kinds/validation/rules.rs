@@ -22,6 +22,10 @@ pub(super) enum Rule {
     Of(&'static [&'static str]),
     /// The same, and it must be there.
     One(&'static [&'static str]),
+    /// As [`Rule::Of`], and an empty word counts as a missing one.
+    Filled(&'static [&'static str]),
+    /// A text of at most so many bytes.
+    Bytes(usize),
     /// A text to which there are no objections; each element of a list.
     Text(fn(&str) -> Vec<String>),
     /// The same, and an empty text is no exception.
@@ -134,7 +138,11 @@ fn one_value(rule: Rule, value: Option<&Value>, may_be_empty: bool, place: &Plac
     let number = value.and_then(Value::as_i64);
     match rule {
         Rule::Must(why) if is_empty(value) => causes.required(place, why),
-        Rule::Of(words) if is_set && !words.contains(&text) => causes.unsupported(place, text, words),
+        Rule::Filled(_) if value.is_some() && text.is_empty() => causes.required(place, ""),
+        Rule::Bytes(most) if text.len() > most => causes.too_long(place, most),
+        Rule::Of(words) | Rule::Filled(words) if is_set && !words.contains(&text) => {
+            causes.unsupported(place, text, words)
+        }
         Rule::One(words) if !words.contains(&text) => causes.unsupported(place, text, words),
         Rule::Text(objections) if is_set => causes.invalid_text(place, text, objections(text)),
         Rule::Always(objections) => causes.invalid_text(place, text, objections(text)),
@@ -146,7 +154,13 @@ fn one_value(rule: Rule, value: Option<&Value>, may_be_empty: bool, place: &Plac
         Rule::Mode => mode(number, place, causes),
         Rule::Labels => placement::labels(value, place, causes),
         Rule::Selector => placement::selector(value, place, causes),
-        Rule::Must(_) | Rule::Of(_) | Rule::One(_) | Rule::Text(_) | Rule::Whole(_) => {}
+        Rule::Must(_)
+        | Rule::Of(_)
+        | Rule::Filled(_)
+        | Rule::Bytes(_)
+        | Rule::One(_)
+        | Rule::Text(_)
+        | Rule::Whole(_) => {}
     }
 }
 

@@ -171,7 +171,7 @@ pub(super) fn resize(old: &Value, new: &Value, causes: &mut Causes) {
         let path = ["/spec/", list].concat();
         let (was, now) = (items(old, &path), items(new, &path));
         if was.len() != now.len() || was.iter().zip(now).any(|(was, now)| was["name"] != now["name"]) {
-            causes.forbidden("spec", "only cpu and memory resources are mutable");
+            causes.forbidden(place.field(list), &format!("{list} may not be added or removed on resize"));
             continue;
         }
         for (index, (was, now)) in was.iter().zip(now).enumerate() {

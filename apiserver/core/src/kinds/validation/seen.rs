@@ -10,18 +10,18 @@ use std::hash::Hash;
 const FEW: usize = 16;
 
 #[derive(Debug)]
-pub(super) struct Seen<K> {
+pub(crate) struct Seen<K> {
     few: Vec<K>,
     others: HashSet<K>,
 }
 
 impl<K: Eq + Hash> Seen<K> {
-    pub(super) fn new() -> Self {
+    pub(crate) fn new() -> Self {
         Self { few: Vec::new(), others: HashSet::new() }
     }
 
     /// Whether it was seen before; from now on it was.
-    pub(super) fn again(&mut self, one: K) -> bool {
+    pub(crate) fn again(&mut self, one: K) -> bool {
         if self.few.contains(&one) {
             return true;
         }

@@ -83,7 +83,7 @@ fn external(spec: &Value, place: &Place<'_>, causes: &mut Causes) {
 }
 
 /// Addresses that mean something else on each node lead nowhere.
-fn reachable(address: &str, place: &Place<'_>, causes: &mut Causes) {
+pub(super) fn reachable(address: &str, place: &Place<'_>, causes: &mut Causes) {
     let Ok(ip) = address.parse::<IpAddr>() else { return };
     let (is_local, is_local_group) = match ip {
         IpAddr::V4(ip) => (ip.is_link_local(), ip.octets()[..3] == [224, 0, 0]),
@@ -145,6 +145,9 @@ fn ports(spec: &Value, is_headless: bool, place: &Place<'_>, causes: &mut Causes
             causes.unsupported(place.field("protocol"), protocol, PROTOCOLS);
         }
         let on_nodes = port["nodePort"].as_i64().unwrap_or(0);
+        if on_nodes != 0 && kind == "ClusterIP" {
+            causes.forbidden(place.field("nodePort"), "may not be used when `type` is 'ClusterIP'");
+        }
         if on_nodes != 0 && on_all_nodes.again((protocol, on_nodes)) {
             causes.duplicate(place.field("nodePort"), on_nodes);
         }

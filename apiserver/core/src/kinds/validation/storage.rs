@@ -154,7 +154,7 @@ pub(super) fn volume(spec: &Value, place: &Place<'_>, causes: &mut Causes) {
         causes.forbidden(place.field(source), "may not specify more than 1 volume type");
     }
     super::volume::partition(spec, place, causes);
-    if spec.get("local").is_some() && at(spec, "/nodeAffinity/required").is_none() {
+    if spec.get("local").is_some() && spec.get("nodeAffinity").is_none() {
         causes.required(place.field("nodeAffinity"), "Local volume requires node affinity");
     }
     if text(spec, "/hostPath/path") == "/" && text(spec, "/persistentVolumeReclaimPolicy") == "Recycle" {

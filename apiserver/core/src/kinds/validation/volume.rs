@@ -156,9 +156,12 @@ pub(super) fn trust_bundle(source: &Value, place: &Place<'_>, causes: &mut Cause
     match (source.get("name").and_then(Value::as_str), source.get("signerName")) {
         (None, None) => causes.required(place, "either name or signerName must be specified"),
         (Some(_), Some(_)) => causes.invalid(place, source, "only one of name and signerName may be used"),
-        (Some(""), None) => causes.required(place.field("name"), "must be a valid object name"),
         (Some(name), None) => {
-            let told = names::dns1123_subdomain(name).into_iter();
+            if name.is_empty() {
+                causes.required(place.field("name"), "must be a valid object name");
+            }
+            // A signer's name may stand before it.
+            let told = names::dns1123_subdomain(name.rsplit(':').next().unwrap_or(name)).into_iter();
             let told = told.map(|why| format!("not a valid clustertrustbundlename: {why}"));
             causes.invalid_text(place.field("name"), name, told.collect());
         }

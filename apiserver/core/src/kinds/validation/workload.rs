@@ -45,6 +45,7 @@ pub(super) fn check(resource: &Resource, object: &Value, causes: &mut Causes) {
                 Err(_) if matches!(resource.kind, "Deployment" | "ReplicaSet") => {
                     causes.invalid("spec.selector", selector, "invalid label selector");
                 }
+                Err(_) if resource.kind == "StatefulSet" => causes.invalid("spec.selector", selector, ""),
                 Err(_) => {}
                 Ok(parsed) if parsed.is_everything() => {
                     let why = format!("empty selector is invalid for {}", told(resource));
@@ -143,7 +144,8 @@ fn deployment(spec: &Value, causes: &mut Causes) {
             let (Some(rolling), least) = (rolling, place.field("maxUnavailable")) else { return };
             let (unavailable, surge) = (rolling.get("maxUnavailable"), rolling.get("maxSurge"));
             share(unavailable, &least, causes);
-            share(surge, &place.field("maxSurge"), causes);
+            // There may be any number of pods more.
+            share(surge.filter(|_| percentage(surge) <= Some(100)), &place.field("maxSurge"), causes);
             if is_none(unavailable) && is_none(surge) {
                 causes.invalid(least, unavailable.unwrap_or(&Value::Null), "may not be 0 when `maxSurge` is 0");
             }
@@ -157,6 +159,16 @@ fn deployment(spec: &Value, causes: &mut Causes) {
 }
 
 fn stateful_set(spec: &Value, causes: &mut Causes) {
+    // Each claim is a volume of the pods, and is blamed as that.
+    for (index, claim) in crate::meta::items(spec, "/volumeClaimTemplates").iter().enumerate() {
+        let field = |name: &str| format!("spec.template.spec.volumes[{index}].{name}");
+        match text(claim, "/metadata/name") {
+            "" => ["name", "persistentVolumeClaim.claimName"]
+                .into_iter()
+                .for_each(|name| causes.required(field(name), "")),
+            name => causes.invalid_text(field("name"), name, names::dns1123_label(name)),
+        }
+    }
     let management = text(spec, "/podManagementPolicy");
     if !matches!(management, "" | "OrderedReady" | "Parallel") {
         let why = "must be 'OrderedReady' or 'Parallel'";

@@ -534,4 +534,14 @@ spec: {drivers: [{name: ebs.csi.aws.com, nodeID: i-0123, topologyKeys: [topology
 ---
 kind: ClusterTrustBundle
 metadata: {name: friends}
-spec: {trustBundle: "CERTIFICATE"}
+spec:
+  trustBundle: |
+    -----BEGIN CERTIFICATE-----
+    MIIBOjCB7aADAgECAhRxYE4b/tBh4Vw97AyyuGGsonNGHTAFBgMrZXAwEjEQMA4G
+    A1UEAwwHZnJpZW5kczAgFw0yNjEyMjUwOTU2MzdaGA8yMTI2MTIwMTA5NTYzN1ow
+    EjEQMA4GA1UEAwwHZnJpZW5kczAqMAUGAytlcAMhAEr8AQEDSAgfaCwuJdWbyfPK
+    FFQj/YsNA8wNv8ORj7Bco1MwUTAdBgNVHQ4EFgQUwl4WXMh9yJkrDr2g/KGemtfF
+    WgswHwYDVR0jBBgwFoAUwl4WXMh9yJkrDr2g/KGemtfFWgswDwYDVR0TAQH/BAUw
+    AwEB/zAFBgMrZXADQQCCkNx6WfOJygYpALHAc5ESZAaCSAYAS5S1sq5mc4Z80rst
+    6YJCU5l4rMziYgmt9kq9ySc27eav8q+lmD/+XwwB
+    -----END CERTIFICATE-----

@@ -85,9 +85,8 @@ fn updates_get_somewhere() {
         "Deployment",
         workload(json!({"strategy": {"rollingUpdate": rolling}})),
         expect![[r#"
-        spec.strategy.rollingUpdate.maxUnavailable: Invalid value: "x": a valid percent string must be a numeric string followed by an ending '%' (e.g. '1%',  or '93%', regex used for validation is '[0-9]+%') (Invalid)
-        spec.strategy.rollingUpdate.maxSurge: Invalid value: "101%": must not be greater than 100% (Invalid)
-    "#]],
+            spec.strategy.rollingUpdate.maxUnavailable: Invalid value: "x": a valid percent string must be a numeric string followed by an ending '%' (e.g. '1%',  or '93%', regex used for validation is '[0-9]+%') (Invalid)
+        "#]],
     );
     let strategy = json!({"type": "Recreate", "rollingUpdate": {"maxSurge": 1}});
     let spec = json!({"strategy": strategy, "minReadySeconds": 5, "progressDeadlineSeconds": 5});

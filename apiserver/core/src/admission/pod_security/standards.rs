@@ -1,0 +1,252 @@
+//! The Pod Security Standards: each check, from the version of Kubernetes that brought it.
+
+use serde_json::Value;
+
+use super::{Demand, Level};
+use crate::kinds::APP_ARMOR;
+use crate::meta::{at, items, string_map, text};
+
+const LISTS: [&str; 3] = ["/initContainers", "/containers", "/ephemeralContainers"];
+
+pub(super) fn containers(spec: &Value) -> impl Iterator<Item = &Value> {
+    LISTS.into_iter().flat_map(|list| items(spec, list))
+}
+
+fn quoted<'a>(names: impl IntoIterator<Item = &'a str>) -> String {
+    names.into_iter().map(|name| format!("{name:?}")).collect::<Vec<_>>().join(", ")
+}
+
+/// `container "a"`, `containers "a", "b"`; nothing if there are none.
+fn who<'a>(what: &str, names: impl IntoIterator<Item = &'a str>) -> Option<String> {
+    let names: Vec<&str> = names.into_iter().collect();
+    match names.len() {
+        0 => None,
+        1 => Some(format!("{what} {}", quoted(names))),
+        _ => Some(format!("{what}s {}", quoted(names))),
+    }
+}
+
+/// The containers for which something holds, as [`who`] names them.
+fn those(spec: &Value, holds: impl Fn(&Value) -> bool) -> Option<String> {
+    who("container", containers(spec).filter(|container| holds(container)).map(|container| text(container, "/name")))
+}
+
+fn is(value: &Value, path: &str, wanted: bool) -> bool {
+    at(value, path) == Some(&Value::Bool(wanted))
+}
+
+/// What a pod or a template asks for beyond a demand: reasons, each with who does what.
+pub(super) fn faults(pod: &Value, demand: Demand) -> Vec<(String, String)> {
+    let mut faults = Vec::new();
+    let mut tell =
+        |reason: &str, detail: Option<String>| faults.extend(detail.map(|detail| (reason.to_owned(), detail)));
+    if demand.level >= Level::Baseline {
+        tell("forbidden AppArmor profile", app_armor(pod));
+        baseline(&pod["spec"], demand, &mut tell);
+    }
+    if demand.level == Level::Restricted {
+        restricted(&pod["spec"], demand, &mut tell);
+    }
+    faults
+}
+
+/// The pod and those of its containers for which something holds.
+fn setters(spec: &Value, holds: impl Fn(&Value) -> bool) -> Option<String> {
+    match (holds(spec), those(spec, holds)) {
+        (true, Some(containers)) => Some(format!("pod and {containers}")),
+        (true, None) => Some("pod".to_owned()),
+        (false, containers) => containers,
+    }
+}
+
+/// Whether a restriction of what only Linux has counts, which came with 1.`since`.
+fn restricts(demand: Demand, spec: &Value, since: u32) -> bool {
+    demand.level == Level::Restricted
+        && demand.minor >= since
+        && (demand.minor < 25 || text(spec, "/os/name") != "windows")
+}
+
+/// Whether root in the pod is nobody on its node (KEP-127).
+fn has_own_users(demand: Demand, spec: &Value) -> bool {
+    demand.minor >= 35 && spec["hostUsers"] == false
+}
+
+fn app_armor(pod: &Value) -> Option<String> {
+    let is_annotated = string_map(pod, "/metadata/annotations")
+        .any(|(key, value)| key.starts_with(APP_ARMOR) && value == "unconfined");
+    let who = setters(&pod["spec"], |one| text(one, "/securityContext/appArmorProfile/type") == "Unconfined");
+    who.or_else(|| is_annotated.then(|| "annotation".to_owned()))
+        .map(|who| format!("{who} must not set AppArmor profile type to \"Unconfined\""))
+}
+
+/// Where a container has its node's agent send requests, if not to its own pod.
+fn probed_hosts(container: &Value) -> impl Iterator<Item = &str> {
+    let handlers = ["/livenessProbe", "/readinessProbe", "/startupProbe", "/lifecycle/postStart", "/lifecycle/preStop"]
+        .into_iter()
+        .filter_map(|path| at(container, path));
+    handlers
+        .flat_map(|handler| [text(handler, "/httpGet/host"), text(handler, "/tcpSocket/host")])
+        .filter(|host| !host.is_empty())
+}
+
+const CAPABILITIES: [&str; 13] = [
+    "AUDIT_WRITE",
+    "CHOWN",
+    "DAC_OVERRIDE",
+    "FOWNER",
+    "FSETID",
+    "KILL",
+    "MKNOD",
+    "NET_BIND_SERVICE",
+    "SETFCAP",
+    "SETGID",
+    "SETPCAP",
+    "SETUID",
+    "SYS_CHROOT",
+];
+
+const SYSCTLS: [&str; 12] = [
+    "kernel.shm_rmid_forced",
+    "net.ipv4.ip_local_port_range",
+    "net.ipv4.tcp_syncookies",
+    "net.ipv4.ping_group_range",
+    "net.ipv4.ip_unprivileged_port_start",
+    "net.ipv4.ip_local_reserved_ports",
+    "net.ipv4.tcp_keepalive_time",
+    "net.ipv4.tcp_fin_timeout",
+    "net.ipv4.tcp_keepalive_intvl",
+    "net.ipv4.tcp_keepalive_probes",
+    "net.ipv4.tcp_rmem",
+    "net.ipv4.tcp_wmem",
+];
+
+fn baseline(spec: &Value, demand: Demand, tell: &mut impl FnMut(&str, Option<String>)) {
+    let context = |rest: &str| format!("/securityContext/{rest}");
+    // The restricted level has its own word on these.
+    if !restricts(demand, spec, 22) {
+        capabilities(spec, &CAPABILITIES, "non-default capabilities", tell);
+    }
+    let shared: Vec<String> = ["hostNetwork", "hostPID", "hostIPC"]
+        .into_iter()
+        .filter(|field| spec.get(*field) == Some(&Value::Bool(true)))
+        .map(|field| format!("{field}=true"))
+        .collect();
+    tell("host namespaces", (!shared.is_empty()).then(|| shared.join(", ")));
+    if demand.level == Level::Baseline {
+        let volumes = items(spec, "/volumes").iter().filter(|volume| volume.get("hostPath").is_some());
+        tell("hostPath volumes", who("volume", volumes.map(|volume| text(volume, "/name"))));
+    }
+    let mut ports: Vec<i64> = containers(spec)
+        .flat_map(|container| items(container, "/ports"))
+        .filter_map(|port| port.get("hostPort").and_then(Value::as_i64).filter(|port| *port != 0))
+        .collect();
+    ports.sort_unstable();
+    let users = those(spec, |c| items(c, "/ports").iter().any(|p| p.get("hostPort").is_some_and(|port| *port != 0)));
+    let shown: Vec<String> = ports.iter().map(ToString::to_string).collect();
+    let ending = if ports.len() == 1 { "" } else { "s" };
+    let verb = if users.as_ref().is_some_and(|users| users.starts_with("containers")) { "use" } else { "uses" };
+    tell("hostPort", users.map(|users| format!("{users} {verb} hostPort{ending} {}", shown.join(", "))));
+    let probing = those(spec, |container| demand.minor >= 34 && probed_hosts(container).next().is_some());
+    tell(
+        "probe or lifecycle host",
+        probing.map(|who| {
+            format!("{who} uses probe or lifecycle host {}", quoted(containers(spec).flat_map(probed_hosts)))
+        }),
+    );
+    let privileged = those(spec, |container| is(container, &context("privileged"), true));
+    tell("privileged", privileged.map(|who| format!("{who} must not set securityContext.privileged=true")));
+    let unmasked = those(spec, |container| !matches!(text(container, &context("procMount")), "" | "Default"));
+    let unmasked = unmasked.filter(|_| demand.level == Level::Restricted || !has_own_users(demand, spec));
+    tell("procMount", unmasked.map(|who| format!("{who} must not set securityContext.procMount to \"Unmasked\"")));
+    let labels = ["", "container_t", "container_init_t", "container_kvm_t", "container_engine_t"];
+    let is_labelled = |value: &Value| {
+        !labels.contains(&text(value, &context("seLinuxOptions/type")))
+            || !text(value, &context("seLinuxOptions/user")).is_empty()
+            || !text(value, &context("seLinuxOptions/role")).is_empty()
+    };
+    let labelled = setters(spec, is_labelled);
+    tell("seLinuxOptions", labelled.map(|who| format!("{who} set forbidden securityContext.seLinuxOptions")));
+    if !restricts(demand, spec, 19) {
+        let is_unconfined = |value: &Value| text(value, &context("seccompProfile/type")) == "Unconfined";
+        let open = setters(spec, is_unconfined);
+        let why = "must not set securityContext.seccompProfile.type to \"Unconfined\"";
+        tell("seccompProfile", open.map(|who| format!("{who} {why}")));
+    }
+    let sysctls = items(spec, "/securityContext/sysctls").iter().map(|sysctl| text(sysctl, "/name"));
+    let forbidden: Vec<&str> = sysctls.filter(|name| !SYSCTLS.contains(name)).collect();
+    tell("forbidden sysctls", (!forbidden.is_empty()).then(|| forbidden.join(", ")));
+    let is_host_process = |value: &Value| is(value, &context("windowsOptions/hostProcess"), true);
+    let hosts = setters(spec, is_host_process);
+    tell("hostProcess", hosts.map(|who| format!("{who} must not set securityContext.windowsOptions.hostProcess=true")));
+}
+
+fn capabilities(spec: &Value, allowed: &[&str], reason: &str, tell: &mut impl FnMut(&str, Option<String>)) {
+    let added = |container: &Value| -> Vec<String> {
+        let added = items(container, "/securityContext/capabilities/add").iter().filter_map(Value::as_str);
+        added.filter(|name| !allowed.contains(name)).map(str::to_owned).collect()
+    };
+    let mut all: Vec<String> = containers(spec).flat_map(added).collect();
+    all.sort();
+    all.dedup();
+    let who = those(spec, |container| !added(container).is_empty());
+    let names = quoted(all.iter().map(String::as_str));
+    tell(reason, who.map(|who| format!("{who} must not include {names} in securityContext.capabilities.add")));
+}
+
+const VOLUMES: [&str; 9] = [
+    "configMap",
+    "csi",
+    "downwardAPI",
+    "emptyDir",
+    "ephemeral",
+    "image",
+    "persistentVolumeClaim",
+    "projected",
+    "secret",
+];
+
+fn restricted(spec: &Value, demand: Demand, tell: &mut impl FnMut(&str, Option<String>)) {
+    let context = |rest: &str| format!("/securityContext/{rest}");
+    let escalating = those(spec, |container| {
+        restricts(demand, spec, 8) && !is(container, &context("allowPrivilegeEscalation"), false)
+    });
+    let why = "must set securityContext.allowPrivilegeEscalation=false";
+    tell("allowPrivilegeEscalation != false", escalating.map(|who| format!("{who} {why}")));
+    if restricts(demand, spec, 22) {
+        let drops_all =
+            |container: &Value| items(container, &context("capabilities/drop")).iter().any(|name| name == "ALL");
+        let keeping = those(spec, |container| !drops_all(container));
+        let why = "must set securityContext.capabilities.drop=[\"ALL\"]";
+        tell("unrestricted capabilities", keeping.map(|who| format!("{who} {why}")));
+        capabilities(spec, &["NET_BIND_SERVICE"], "unrestricted capabilities", tell);
+    }
+    let kind = |volume: &Value| {
+        let fields = volume.as_object().into_iter().flat_map(|volume| volume.keys());
+        fields.into_iter().find(|field| *field != "name").cloned().unwrap_or_else(|| "emptyDir".to_owned())
+    };
+    let others: Vec<&Value> = items(spec, "/volumes").iter().filter(|v| !VOLUMES.contains(&kind(v).as_str())).collect();
+    let mut kinds: Vec<String> = others.iter().map(|volume| kind(volume)).collect();
+    kinds.sort();
+    kinds.dedup();
+    let names = who("volume", others.iter().map(|volume| text(volume, "/name")));
+    let (verb, ending) = (if others.len() == 1 { "uses" } else { "use" }, if kinds.len() == 1 { "" } else { "s" });
+    let shown = quoted(kinds.iter().map(String::as_str));
+    tell("restricted volume types", names.map(|who| format!("{who} {verb} restricted volume type{ending} {shown}")));
+    // Nobody says what is wrong, and what the pod says counts for containers that are silent.
+    let demanded = |field: &str, wrong: Value, [not, must]: [&str; 2]| {
+        let (path, field) = (context(field), field.replace('/', "."));
+        let silent = || those(spec, |container| at(container, &path).or(at(spec, &path)).is_none());
+        let saying = setters(spec, |one| at(one, &path) == Some(&wrong))
+            .map(|who| format!("{who} must not set securityContext.{field}{not}"));
+        saying.or_else(|| silent().map(|who| format!("pod or {who} must set securityContext.{field}{must}")))
+    };
+    if !has_own_users(demand, spec) {
+        tell("runAsNonRoot != true", demanded("runAsNonRoot", false.into(), ["=false", "=true"]));
+        let roots = setters(spec, |one| demand.minor >= 23 && one["securityContext"]["runAsUser"] == 0);
+        tell("runAsUser=0", roots.map(|who| format!("{who} must not set runAsUser=0")));
+    }
+    if restricts(demand, spec, 19) {
+        let told = [r#" to "Unconfined""#, r#" to "RuntimeDefault" or "Localhost""#];
+        tell("seccompProfile", demanded("seccompProfile/type", "Unconfined".into(), told));
+    }
+}

@@ -1,0 +1,130 @@
+//! CEL, the language of policies and of custom resources' rules.
+//!
+//! The parser and the functions are those of the crates `cel` and `kube-cel`. Their interpreter counts no cost, copies an
+//! object with each step into it and lacks some of Kubernetes' macros, so expressions are walked here: by [`check`] when
+//! they are written, by [`Scope`] when they are asked, over [`Val`]s that borrow from the object.
+//!
+//! Invariants
+//!   E1  No expression exhausts the stack.
+//!   E2  An evaluation ends when it has cost [`CALL_COST_MAX`], and those of one scope when they have cost [`COST_MAX`].
+//! Source: the CEL language definition; apiserver `pkg/cel`, `pkg/apis/cel/config.go`.
+
+pub(crate) mod check;
+mod eval;
+mod functions;
+#[cfg(test)]
+mod tests;
+mod value;
+
+use std::collections::HashMap;
+use std::sync::{Arc, LazyLock};
+
+use kube_cel::cel::common::ast::{CallExpr, EntryExpr, Expr};
+use kube_cel::cel::parser::{Expression, Parser};
+use parking_lot::Mutex;
+
+pub(crate) use self::eval::Scope;
+pub(crate) use self::value::{Made, Val};
+
+/// In Kubernetes' units: reading a variable or a field costs one.
+pub(crate) const CALL_COST_MAX: usize = 1_000_000;
+pub(crate) const COST_MAX: usize = 10_000_000;
+/// The limits of CEL for Go.
+const BYTES_MAX: usize = 100_000;
+const DEPTH_MAX: usize = 250;
+
+/// Expressions that were read, by their text. All go when they are too many: then somebody writes policies all day.
+static PARSED: LazyLock<Mutex<HashMap<String, Arc<Expression>>>> = LazyLock::new(Mutex::default);
+const PARSED_MAX: usize = 4096;
+
+fn parse(text: &str) -> Result<Arc<Expression>, String> {
+    if let Some(parsed) = PARSED.lock().get(text) {
+        return Ok(parsed.clone());
+    }
+    if text.len() > BYTES_MAX {
+        return Err(format!("compilation failed: it has more than {BYTES_MAX} bytes"));
+    }
+    // E1. Unoptimised, the parser takes 140 KiB for each of the 96 brackets that it allows, and 1.4 KiB for each link of a chain.
+    let parsed = stacker::grow((32 << 20) + 4096 * text.len(), || {
+        // The parser panics on some of what it refuses, such as too many brackets.
+        match std::panic::catch_unwind(|| Parser::default().enable_optional_syntax(true).parse(text)) {
+            Ok(Ok(parsed)) if depth(&parsed) <= DEPTH_MAX => Ok(Arc::new(parsed)),
+            Ok(Ok(_)) => Err("compilation failed: max recursion depth exceeded".to_owned()),
+            Ok(Err(error)) => Err(format!("compilation failed: {error}")),
+            Err(_) => Err("compilation failed: it is malformed or nested too deeply".to_owned()),
+        }
+    })?;
+    let mut known = PARSED.lock();
+    if known.len() >= PARSED_MAX {
+        known.clear();
+    }
+    known.insert(text.to_owned(), parsed.clone());
+    Ok(parsed)
+}
+
+/// E1: a step down an expression or a value.
+fn descend<T>(step: impl FnOnce() -> T) -> T {
+    stacker::maybe_grow(256 << 10, 2 << 20, step)
+}
+
+fn parts(expression: &Expression) -> Vec<&Expression> {
+    let entries = match &expression.expr {
+        Expr::Call(call) => return call.target.as_deref().into_iter().chain(&call.args).collect(),
+        Expr::Comprehension(all) => return vec![&all.iter_range, &all.loop_step],
+        Expr::List(list) => return list.elements.iter().collect(),
+        Expr::Select(select) => return vec![&select.operand],
+        Expr::Ident(_) | Expr::Literal(_) | Expr::Unspecified => return Vec::new(),
+        Expr::Map(map) => &map.entries,
+        Expr::Struct(object) => &object.entries,
+    };
+    entries
+        .iter()
+        .flat_map(|entry| match &entry.expr {
+            EntryExpr::MapEntry(entry) => vec![&entry.key, &entry.value],
+            EntryExpr::StructField(field) => vec![&field.value],
+        })
+        .collect()
+}
+
+fn depth(expression: &Expression) -> usize {
+    1 + descend(|| parts(expression).into_iter().map(depth).max().unwrap_or(0))
+}
+
+fn ident(expression: &Expression) -> Option<&str> {
+    if let Expr::Ident(name) = &expression.expr { Some(name.trim_start_matches('.')) } else { None }
+}
+
+/// Whether an expression speaks of a variable.
+pub(crate) fn mentions(text: &str, variable: &str) -> bool {
+    fn within(expression: &Expression, variable: &str) -> bool {
+        ident(expression) == Some(variable) || parts(expression).into_iter().any(|part| within(part, variable))
+    }
+    text.contains(variable) && parse(text).is_ok_and(|parsed| within(&parsed, variable))
+}
+
+/// A macro that the parser takes for a call, such as `over.all(key, value, body)`.
+struct Macro<'e> {
+    name: &'e str,
+    over: &'e Expression,
+    variables: Vec<&'e str>,
+    filter: Option<&'e Expression>,
+    body: &'e Expression,
+}
+
+impl<'e> Macro<'e> {
+    fn of(call: &'e CallExpr) -> Option<Self> {
+        let (name, target, (body, before)) =
+            (call.func_name.as_str(), call.target.as_deref()?, call.args.split_last()?);
+        let (over, variables, filter) = match (name, before) {
+            ("bind", [_, value]) if ident(target) == Some("cel") => (value, &before[..1], None),
+            ("optMap" | "optFlatMap" | "sortBy", [_]) | ("all" | "exists" | "existsOne" | "exists_one", [_, _]) => {
+                (target, before, None)
+            }
+            ("transformList" | "transformMap" | "transformMapEntry", [_, _] | [_, _, _]) => {
+                (target, &before[..2], before.get(2))
+            }
+            _ => return None,
+        };
+        Some(Self { name, over, variables: variables.iter().map(ident).collect::<Option<_>>()?, filter, body })
+    }
+}

@@ -1,0 +1,247 @@
+//! Operators and functions, and what they cost. Those that need no look at a value's parts are the libraries'.
+
+use std::borrow::Cow;
+use std::collections::HashMap;
+use std::rc::Rc;
+use std::sync::LazyLock;
+
+use kube_cel::KubeCelExt as _;
+use kube_cel::cel::common::ast::{CallExpr, Expr};
+use kube_cel::cel::objects::{Map, Value as Cel};
+use kube_cel::cel::parser::Expression;
+use kube_cel::cel::{Context, ExecutionError};
+use serde_json::Value;
+
+use super::value::NO_OVERLOAD;
+use super::{Made, Val, descend, ident};
+use crate::pattern;
+
+static LIBRARY: LazyLock<Context<'static>> = LazyLock::new(|| Context::default().with_all());
+
+/// One of Kubernetes' units of cost, in those of a [`Meter`]: passing a byte or an element costs a tenth of it.
+pub(super) const STEP: usize = 10;
+/// Of values that leave an expression, as of JSON that is read.
+const NESTING_MAX: usize = 128;
+
+/// What may still be spent.
+pub(super) struct Meter(pub(super) usize);
+
+pub(super) fn literal<'a>(literal: &Expression) -> Made<'a> {
+    LIBRARY.resolve(literal).map(Val::Plain).map_err(|error| error.to_string())
+}
+
+/// The type that `google.protobuf.NAME` is.
+pub(super) fn well_known(package: &Expression, name: &str) -> Option<&'static str> {
+    let is_googles = matches!(&package.expr, Expr::Select(select) if ident(&select.operand) == Some("google"));
+    ["Duration", "Timestamp"].into_iter().find(|known| is_googles && *known == name)
+}
+
+/// A call's function and receiver: `sets.contains(a, b)` has none, unless `sets` is a variable.
+pub(super) fn resolve(
+    call: &CallExpr,
+    mut is_variable: impl FnMut(&str) -> bool,
+) -> (Cow<'_, str>, Option<&Expression>) {
+    match call.target.as_deref().and_then(ident) {
+        Some(package) if !is_variable(package) || (package, &*call.func_name) == ("ip", "isCanonical") => {
+            (format!("{package}.{}", call.func_name).into(), None)
+        }
+        _ => (call.func_name.as_str().into(), call.target.as_deref()),
+    }
+}
+
+/// Calls a function of the libraries; of a method, the first argument is the receiver.
+pub(super) fn library(name: &str, is_method: bool, args: Vec<Cel>) -> Result<Cel, ExecutionError> {
+    let (mut scope, mut names) = (LIBRARY.new_inner_scope(), Vec::new());
+    for (index, arg) in args.into_iter().enumerate() {
+        scope.add_variable_from_value(index.to_string(), arg);
+        names.push(Expression { id: 0, expr: Expr::Ident(index.to_string()) });
+    }
+    let target = is_method.then(|| Box::new(names.remove(0)));
+    scope.resolve(&Expression { id: 0, expr: Expr::Call(CallExpr { func_name: name.to_owned(), target, args: names }) })
+}
+
+/// Whether there is a function of that name.
+pub(super) fn exists(name: &str) -> bool {
+    matches!(name, "type" | "dyn" | "bool" | "optional.unwrap" | "unwrapOpt")
+        || !matches!(library(name, false, Vec::new()), Err(ExecutionError::UndeclaredReference(_)))
+}
+
+/// What a call costs beyond passing its arguments. It is paid before: some make much more than they are given.
+pub(super) fn cost(name: &str, args: &[Val<'_>]) -> usize {
+    let more = match (name, args) {
+        ("check", _) => 350_000 * STEP,
+        ("lists.range", [Val::Plain(Cel::Int(count))]) => usize::try_from(*count).unwrap_or(0).saturating_mul(STEP),
+        ("matches" | "find" | "findAll", [text, pattern, ..]) => (text.len() + STEP) * pattern.len().div_ceil(4),
+        ("distinct", [list]) => list.len() * list.len(),
+        ("sets.contains" | "sets.equivalent" | "sets.intersects" | "join", [one, other]) => one.len() * other.len(),
+        ("replace", [text, old, new, ..]) => {
+            text.as_str().zip(old.as_str()).map_or(0, |(text, old)| text.matches(old).count() * new.len())
+        }
+        // Characters are counted many at a time.
+        ("size", [text]) => text.as_str().map_or(0, |text| text.len() / 64),
+        _ => 0,
+    };
+    more.saturating_add(STEP)
+}
+
+impl Meter {
+    pub(super) fn spend(&mut self, cost: usize) -> Result<(), String> {
+        self.0 = self.0.saturating_sub(cost);
+        if self.0 == 0 { Err("operation cancelled: actual cost limit exceeded".to_owned()) } else { Ok(()) }
+    }
+
+    pub(super) fn apply<'a>(&mut self, name: &str, is_method: bool, mut args: Vec<Val<'a>>) -> Made<'a> {
+        if let [text, other] = &args[..]
+            && let Some((text, other)) = text.as_str().zip(other.as_str())
+        {
+            match name {
+                "matches" => return Ok(Val::plain(pattern::compile(other)?.is_match(text))),
+                "startsWith" => return self.spend(other.len()).map(|()| Val::plain(text.starts_with(other))),
+                "endsWith" => return self.spend(other.len()).map(|()| Val::plain(text.ends_with(other))),
+                _ => {}
+            }
+        }
+        if let ("find" | "findAll", [_, pattern, ..]) = (name, &mut args[..]) {
+            *pattern = Val::plain(pattern::translated(pattern.as_str().ok_or(NO_OVERLOAD)?));
+        }
+        Ok(match (name, &args[..]) {
+            ("!_", [value]) => Val::plain(!value.holds()?),
+            ("_==_" | "_!=_", [one, other]) => Val::plain(self.equal(one, other)? == (name == "_==_")),
+            ("@in", [key, map]) if map.type_name() == "map" => Val::plain(map.at(key).is_some()),
+            ("@in", [element, list]) => Val::plain(self.is_in(element, list)?),
+            ("_[_]" | "_[?_]" | "_?._", [of, key]) => index(name, of, key)?,
+            ("_+_", [list, more]) if [list, more].map(Val::type_name) == ["list"; 2] => {
+                self.joined(args.swap_remove(0), &args[0])?
+            }
+            ("size", [sized]) if matches!(sized.type_name(), "list" | "map" | "string") => {
+                Val::plain(sized.as_str().map_or(sized.len(), |text| text.chars().count()) as i64)
+            }
+            ("type", [value]) => Val::Type(value.type_name()),
+            ("dyn", [value]) | ("bool", [value @ Val::Plain(Cel::Bool(_))]) => value.clone(),
+            ("bool", [text]) => Val::plain(match text.as_str() {
+                Some("1" | "t" | "true" | "True" | "TRUE") => true,
+                Some("0" | "f" | "false" | "False" | "FALSE") => false,
+                _ => return Err("type conversion error to 'bool'".to_owned()),
+            }),
+            ("string", [Val::Plain(Cel::Bool(flag))]) => Val::plain(flag.to_string()),
+            ("optional.of", [value]) => Val::optional(Some(value.clone())),
+            ("hasValue", [Val::Optional(value)]) => Val::plain(value.is_some()),
+            ("value", [Val::Optional(value)]) => value.as_deref().cloned().ok_or("optional.none() dereference")?,
+            ("first", [list]) => Val::optional(list.at(&Val::plain(0))),
+            ("last", [list]) => Val::optional(list.at(&Val::plain(list.len() as i64 - 1))),
+            ("optional.unwrap" | "unwrapOpt", [list]) => {
+                self.spend(list.len())?;
+                let present = |(_, element)| {
+                    if let Val::Optional(value) = element { value.map(Rc::unwrap_or_clone) } else { None }
+                };
+                Val::List(Rc::new(list.entries()?.filter_map(present).collect()))
+            }
+            _ => {
+                let args = args.iter().map(|arg| self.for_library(arg, 0)).collect::<Result<_, _>>()?;
+                Val::of_library(&library(name, is_method, args).map_err(|error| error.to_string())?)
+            }
+        })
+    }
+
+    fn joined<'a>(&mut self, list: Val<'a>, more: &Val<'a>) -> Made<'a> {
+        let is_set = list.is_unordered();
+        let mut all = match list {
+            Val::List(own) if Rc::strong_count(&own) == 1 => own,
+            shared => {
+                self.spend(shared.len() * STEP)?;
+                Rc::new(shared.entries()?.map(|(_, element)| element).collect())
+            }
+        };
+        for (_, element) in more.entries()? {
+            self.spend(STEP)?;
+            if !(is_set && self.is_in(&element, &Val::List(all.clone()))?) {
+                Rc::make_mut(&mut all).push(element);
+            }
+        }
+        Ok(Val::List(all))
+    }
+
+    fn is_in<'a>(&mut self, element: &Val<'a>, list: &Val<'a>) -> Result<bool, String> {
+        for (_, other) in list.entries()? {
+            if self.equal(element, &other)? {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
+    fn equal<'a>(&mut self, one: &Val<'a>, other: &Val<'a>) -> Result<bool, String> {
+        self.spend(1)?;
+        if one.len() != other.len() {
+            return Ok(false);
+        }
+        self.spend(one.len() / STEP)?;
+        Ok(match (one, other) {
+            (Val::Plain(one), Val::Plain(other)) => one == other,
+            (Val::Type(one), Val::Type(other)) => one == other,
+            (Val::Optional(Some(one)), Val::Optional(Some(other))) => descend(|| self.equal(one, other))?,
+            (Val::Optional(one), Val::Optional(other)) => one.is_none() && other.is_none(),
+            _ if one.type_name() != other.type_name() => false,
+            _ if one.type_name() == "string" => one.as_str() == other.as_str(),
+            _ => {
+                for (key, value) in one.entries()? {
+                    let is_in_place =
+                        other.at(&key).map_or(Ok(false), |beside| descend(|| self.equal(&value, &beside)))?;
+                    if !(is_in_place || one.is_unordered() && self.is_in(&value, other)?) {
+                        return Ok(false);
+                    }
+                }
+                true
+            }
+        })
+    }
+
+    /// A copy in the libraries' form.
+    pub(super) fn for_library(&mut self, value: &Val<'_>, nesting: usize) -> Result<Cel, String> {
+        self.spend(1 + value.len())?;
+        if nesting > NESTING_MAX {
+            return Err(format!("a value may be nested {NESTING_MAX} levels deep"));
+        }
+        let mut inner = |part: &Val<'_>| descend(|| self.for_library(part, nesting + 1));
+        Ok(match (value, value.as_str()) {
+            (Val::Plain(plain), _) => plain.clone(),
+            (_, Some(text)) => text.into(),
+            _ if value.type_name() == "list" => {
+                Cel::List(value.entries()?.map(|(_, element)| inner(&element)).collect::<Result<Vec<_>, _>>()?.into())
+            }
+            _ => {
+                let members = value.entries()?.map(|(key, member)| Ok((key.key()?, inner(&member)?)));
+                Cel::Map(Map { map: members.collect::<Result<HashMap<_, _>, String>>()?.into() })
+            }
+        })
+    }
+}
+
+/// `of[key]`, `of[?key]` and `of.?key`. Behind an optional step all are optional.
+fn index<'a>(operator: &str, of: &Val<'a>, key: &Val<'a>) -> Made<'a> {
+    let find = |of: &Val<'a>| if operator == "_?._" { of.field(key.as_str()?) } else { of.at(key) };
+    match of {
+        Val::Optional(of) => Ok(Val::optional(of.as_deref().and_then(find))),
+        of if operator != "_[_]" => Ok(Val::optional(find(of))),
+        of => find(of).ok_or_else(|| {
+            key.as_str().map_or_else(|| "index out of bounds".to_owned(), |key| format!("no such key: {key:.256}"))
+        }),
+    }
+}
+
+/// What a value is in JSON.
+pub(super) fn json(value: &Cel) -> Result<Value, String> {
+    Ok(match value {
+        Cel::Null => Value::Null,
+        Cel::Bool(value) => (*value).into(),
+        Cel::Int(number) => (*number).into(),
+        Cel::UInt(number) => (*number).into(),
+        Cel::Float(number) => (*number).into(),
+        Cel::String(text) => text.as_str().into(),
+        Cel::List(list) => list.iter().map(json).collect::<Result<_, _>>()?,
+        Cel::Map(map) => {
+            map.map.iter().map(|(key, value)| Ok((key.to_string(), json(value)?))).collect::<Result<_, String>>()?
+        }
+        other => return Err(format!("{other:?} has no form in JSON")),
+    })
+}

@@ -1,0 +1,43 @@
+//! What expressions mean is compared with kube-apiserver (`apiserver/server/tests/upstream`); here are their bounds.
+
+use super::*;
+
+#[test]
+fn no_expression_exhausts_a_small_stack() {
+    let chain = |link: &str, links: usize| format!("1{}", link.repeat(links));
+    let nested = |open: &str, close: &str, times: usize| format!("{}1{}", open.repeat(times), close.repeat(times));
+    let asking = move || {
+        for fine in [chain("+1", 240), nested("(", ")", 30), nested("false ? 0 : ", "", 60)] {
+            assert!(check::expression(&fine, &[]).is_ok() && Scope::new().run(&fine).is_ok(), "{fine}");
+        }
+        for deep in
+            [chain("+1", 20_000), chain("[0]", 20_000), nested("(", ")", 5_000), nested("true ? 0 : ", "", 5_000)]
+        {
+            assert!(Scope::new().run(&deep).is_err(), "{deep:.30}");
+        }
+    };
+    std::thread::Builder::new().stack_size(256 << 10).spawn(asking).expect("a thread").join().expect("no panic");
+}
+
+#[test]
+fn what_takes_too_long_or_too_much_is_ended() {
+    let doubled = |first: &str, twice: &str| format!("[{first}]{}", format!(".map(x, {twice})").repeat(60));
+    for costly in [
+        "lists.range(9000000000000)".to_owned(),
+        "lists.range(9999).exists(a, lists.range(9999).exists(i, b, b < 0)) || true".to_owned(),
+        doubled("'a'", "x + x"),
+        doubled("[1]", "x + x"),
+        doubled("'aa'", "x.replace('a', x)"),
+        doubled("1", "[x, x]") + ".all(x, x == x)",
+    ] {
+        let mut scope = Scope::new();
+        assert!(scope.run(&costly).is_err() && scope.is_spent(), "{costly:.50}");
+    }
+}
+
+#[test]
+fn expressions_share_a_budget_and_lists_grow_in_place() {
+    let mut scope = Scope::new();
+    let runs = (0..100).take_while(|_| scope.holds("lists.range(99999).map(x, x).size() > 0") == Ok(true)).count();
+    assert!((10..30).contains(&runs), "{runs}");
+}

@@ -1,0 +1,197 @@
+//! Values of expressions. Objects aren't converted: they are read where they lie, as their schemas type them.
+
+use std::borrow::Cow;
+use std::collections::BTreeMap;
+use std::rc::Rc;
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use kube_cel::cel::objects::{Key, OptionalValue, Value as Cel};
+use serde_json::Value;
+
+use super::functions;
+use crate::custom::schema::member;
+
+/// A value, or why there is none.
+pub(crate) type Made<'a> = Result<Val<'a>, String>;
+
+pub(super) const NO_OVERLOAD: &str = "no such overload";
+/// Names that stand for types.
+pub(super) const TYPES: [&str; 11] =
+    ["bool", "bytes", "double", "int", "list", "map", "null_type", "optional_type", "string", "type", "uint"];
+
+/// Cheap to clone.
+#[derive(Debug, Clone)]
+pub(crate) enum Val<'a> {
+    /// What has no parts: numbers, texts, times, quantities.
+    Plain(Cel),
+    /// A text, list or map of an object, and its schema, which is null if there is none.
+    Json(&'a Value, &'a Value),
+    List(Rc<Vec<Self>>),
+    Map(Rc<BTreeMap<Key, Self>>),
+    Optional(Option<Rc<Self>>),
+    Type(&'static str),
+}
+
+/// The property that a field's name stands for. Source: apiserver `pkg/cel/escaping.go`.
+pub(super) fn unescaped(field: &str) -> Cow<'_, str> {
+    if !field.contains("__") {
+        return field.into();
+    }
+    let piece = |(index, piece)| match (index % 2, piece) {
+        (1, "dash") => "-",
+        (1, "dot") => ".",
+        (1, "slash") => "/",
+        (1, "underscores") => "__",
+        (_, piece) => piece,
+    };
+    field.split("__").enumerate().map(piece).collect()
+}
+
+impl<'a> Val<'a> {
+    pub(crate) fn plain(value: impl Into<Cel>) -> Self {
+        Self::Plain(value.into())
+    }
+
+    pub(crate) fn optional(value: Option<Self>) -> Self {
+        Self::Optional(value.map(Rc::new))
+    }
+
+    pub(crate) fn of(value: &'a Value, schema: &'a Value) -> Self {
+        let plain = match value {
+            Value::Null => Some(Cel::Null),
+            Value::Bool(flag) => Some(Cel::Bool(*flag)),
+            Value::Number(number) => match (schema["type"].as_str(), number.as_i64()) {
+                (Some("integer"), None) => number.as_f64().map(|whole| Cel::Int(whole as i64)),
+                (Some("number"), _) | (_, None) => number.as_f64().map(Cel::Float),
+                (_, Some(whole)) => Some(Cel::Int(whole)),
+            },
+            Value::String(text) => formatted(schema["format"].as_str().unwrap_or(""), text),
+            Value::Array(_) | Value::Object(_) => None,
+        };
+        plain.map_or(Self::Json(value, schema), Self::Plain)
+    }
+
+    pub(super) fn of_library(value: &Cel) -> Self {
+        match value {
+            Cel::List(list) => Self::List(Rc::new(list.iter().map(Self::of_library).collect())),
+            Cel::Map(map) => {
+                Self::Map(Rc::new(map.map.iter().map(|(key, value)| (key.clone(), Self::of_library(value))).collect()))
+            }
+            other => match <&OptionalValue>::try_from(other) {
+                Ok(optional) => Self::optional(optional.value().map(Self::of_library)),
+                Err(_) => Self::Plain(other.clone()),
+            },
+        }
+    }
+
+    pub(crate) fn as_str(&self) -> Option<&str> {
+        match self {
+            Self::Plain(Cel::String(text)) => Some(text),
+            Self::Json(value, _) => value.as_str(),
+            _ => None,
+        }
+    }
+
+    pub(crate) fn holds(&self) -> Result<bool, String> {
+        if let Self::Plain(Cel::Bool(holds)) = self { Ok(*holds) } else { Err(NO_OVERLOAD.to_owned()) }
+    }
+
+    pub(super) fn key(&self) -> Result<Key, String> {
+        match self {
+            Self::Plain(plain) => plain.clone().try_into().ok(),
+            other => other.as_str().map(Key::from),
+        }
+        .ok_or_else(|| "unsupported key type".to_owned())
+    }
+
+    pub(super) fn type_name(&self) -> &'static str {
+        match self {
+            Self::Json(Value::Array(_), _) | Self::List(_) => "list",
+            Self::Json(Value::Object(_), _) | Self::Map(_) => "map",
+            Self::Json(..) | Self::Plain(Cel::String(_)) => "string",
+            Self::Optional(_) => "optional_type",
+            Self::Type(_) => "type",
+            Self::Plain(Cel::Bool(_)) => "bool",
+            Self::Plain(Cel::Bytes(_)) => "bytes",
+            Self::Plain(Cel::Float(_)) => "double",
+            Self::Plain(Cel::Int(_)) => "int",
+            Self::Plain(Cel::UInt(_)) => "uint",
+            Self::Plain(Cel::Null) => "null_type",
+            Self::Plain(Cel::Duration(_)) => "Duration",
+            Self::Plain(Cel::Timestamp(_)) => "Timestamp",
+            Self::Plain(_) => "opaque",
+        }
+    }
+
+    /// Elements, or bytes; 0 of what has neither.
+    pub(super) fn len(&self) -> usize {
+        match self {
+            Self::Json(Value::Array(list), _) => list.len(),
+            Self::Json(Value::Object(map), _) => map.len(),
+            Self::List(list) => list.len(),
+            Self::Map(map) => map.len(),
+            Self::Plain(Cel::Bytes(bytes)) => bytes.len(),
+            other => other.as_str().map_or(0, str::len),
+        }
+    }
+
+    /// Whether it is a list whose order means nothing.
+    pub(super) fn is_unordered(&self) -> bool {
+        matches!(self, Self::Json(_, schema) if matches!(schema["x-kubernetes-list-type"].as_str(), Some("set" | "map")))
+    }
+
+    /// A member, if it is there. To an object that has a schema, one that is null isn't.
+    pub(crate) fn field(&self, name: &str) -> Option<Self> {
+        match self {
+            Self::Json(value, schema) if schema.get("properties").is_some() => {
+                let name = unescaped(name);
+                value
+                    .get(&*name)
+                    .filter(|inner| !inner.is_null())
+                    .map(|inner| Self::of(inner, &schema["properties"][&*name]))
+            }
+            Self::Json(value, schema) => value.get(name).map(|inner| Self::of(inner, &schema["additionalProperties"])),
+            Self::Map(map) => map.get(&Key::from(name)).cloned(),
+            _ => None,
+        }
+    }
+
+    /// What stands at an index or under a key.
+    pub(super) fn at(&self, key: &Self) -> Option<Self> {
+        match (self, key) {
+            (Self::Json(Value::Array(list), schema), Self::Plain(Cel::Int(index))) => {
+                Some(Self::of(list.get(usize::try_from(*index).ok()?)?, &schema["items"]))
+            }
+            (Self::List(list), Self::Plain(Cel::Int(index))) => list.get(usize::try_from(*index).ok()?).cloned(),
+            (Self::Json(value, schema), key) => {
+                let name = key.as_str()?;
+                Some(Self::of(value.get(name)?, member(schema, name).unwrap_or(&Value::Null)))
+            }
+            (Self::Map(map), key) => map.get(&key.key().ok()?).cloned(),
+            _ => None,
+        }
+    }
+
+    /// Indexes or keys, each with its value.
+    pub(super) fn entries(&self) -> Result<impl Iterator<Item = (Self, Self)>, String> {
+        let keys: Box<dyn Iterator<Item = Cel>> = match self {
+            Self::Json(Value::Array(_), _) | Self::List(_) => Box::new((0..).map(Cel::Int)),
+            Self::Json(Value::Object(map), _) => Box::new(map.keys().map(|key| key.as_str().into())),
+            Self::Map(map) => Box::new(map.keys().map(Cel::from)),
+            _ => return Err(NO_OVERLOAD.to_owned()),
+        };
+        Ok(keys.map(Self::Plain).map_while(|key| self.at(&key).map(|value| (key, value))))
+    }
+}
+
+fn formatted(format: &str, text: &str) -> Option<Cel> {
+    let read = |function, text: &str| functions::library(function, false, vec![text.into()]).ok();
+    match format {
+        "byte" => STANDARD.decode(text).ok().map(|bytes| Cel::Bytes(bytes.into())),
+        "duration" => read("duration", &format!("{}ns", crate::custom::format::duration(text)?.as_nanos())),
+        "date-time" => read("timestamp", text),
+        "date" => read("timestamp", &format!("{text}T00:00:00Z")),
+        _ => None,
+    }
+}

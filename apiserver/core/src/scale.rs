@@ -1,0 +1,101 @@
+//! The `scale` subresource: replicas of a workload, whatever its kind.
+
+use api::resources::{Resource, Scale};
+use api::status::{Cause, Status};
+use serde_json::{Value, json};
+
+use crate::meta;
+
+/// The Scale of a workload. Source: `autoscaling/v1` ScaleStatus.
+pub fn scale_of(resource: &Resource, object: &Value) -> Value {
+    let metadata: serde_json::Map<String, Value> = ["name", "namespace", "uid", "resourceVersion", "creationTimestamp"]
+        .into_iter()
+        .filter_map(|f| Some((f.to_owned(), meta::metadata(object)?.get(f)?.clone())))
+        .collect();
+    let replicas = |pointer: &str| object.pointer(pointer).and_then(Value::as_i64).unwrap_or(0);
+    let (spec, status, selector) = match custom(resource) {
+        Some(scale) => (scale.spec, scale.status, meta::text(object, scale.selector).to_owned()),
+        None => ("/spec/replicas", "/status/replicas", selector_text(object)),
+    };
+    json!({"kind": "Scale", "apiVersion": "autoscaling/v1", "metadata": metadata,
+        "spec": {"replicas": replicas(spec)}, "status": {"replicas": replicas(status), "selector": selector}})
+}
+
+/// Where a custom resource has its replicas.
+fn custom(resource: &Resource) -> Option<&Scale> {
+    resource.custom.as_ref()?.scale.as_ref()
+}
+
+/// The selector in text form. A ReplicationController's is a plain map.
+fn selector_text(object: &Value) -> String {
+    let plain = meta::string_map(object, "/spec/selector").map(|(k, v)| format!("{k}={v}"));
+    let labels = meta::string_map(object, "/spec/selector/matchLabels").map(|(k, v)| format!("{k}={v}"));
+    let mut parts: Vec<String> = plain.chain(labels).collect();
+    for expression in meta::items(object, "/spec/selector/matchExpressions") {
+        let values: Vec<&str> = meta::items(expression, "/values").iter().filter_map(Value::as_str).collect();
+        let key = meta::text(expression, "/key");
+        parts.push(match meta::text(expression, "/operator") {
+            "In" => format!("{key} in ({})", values.join(",")),
+            "NotIn" => format!("{key} notin ({})", values.join(",")),
+            "Exists" => key.to_owned(),
+            _ => format!("!{key}"),
+        });
+    }
+    parts.join(",")
+}
+
+/// Puts a Scale's replicas into the workload.
+///
+/// # Errors
+/// 422 for fewer than none.
+pub fn with_scale(resource: &Resource, object: &Value, scale: &Value) -> Result<Value, Status> {
+    let replicas = scale.pointer("/spec/replicas").and_then(Value::as_i64).unwrap_or(0);
+    if replicas < 0 {
+        let cause = Cause::new(
+            "FieldValueInvalid",
+            "spec.replicas",
+            format!("Invalid value: {replicas}: must be greater than or equal to 0"),
+        );
+        return Err(Status::invalid("autoscaling", "Scale", meta::name(object), vec![cause]));
+    }
+    let mut changed = object.clone();
+    meta::put(&mut changed, replicas_path(resource), replicas.into());
+    // What a Scale was read of guards the write.
+    for field in ["resourceVersion", "uid"].into_iter().filter(|field| !meta::field(scale, field).is_empty()) {
+        meta::set(&mut changed, field, meta::field(scale, field));
+    }
+    Ok(changed)
+}
+
+/// Where a workload says how many replicas it wants.
+pub fn replicas_path(resource: &Resource) -> &'static str {
+    custom(resource).map_or("/spec/replicas", |scale| scale.spec)
+}
+
+/// What of a custom resource a Scale could not show.
+pub(crate) fn faults(resource: &Resource, object: &Value) -> impl Iterator<Item = Cause> {
+    custom(resource).into_iter().flat_map(|scale| [scale.spec, scale.status]).filter_map(|path| {
+        let wrong = meta::at(object, path)
+            .filter(|replicas| replicas.as_u64().is_none_or(|replicas| i32::try_from(replicas).is_err()))?;
+        Some(Cause::worded(path.replace('/', "."), format!("Invalid value: {wrong}: should be a non-negative integer")))
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_scale_shows_and_sets_replicas() {
+        let resource = api::resources::find("apps", "v1", "deployments").expect("a resource");
+        let deployment = json!({"metadata": {"name": "d", "resourceVersion": "3"},
+            "spec": {"replicas": 2, "selector": {"matchLabels": {"a": "b"}}}, "status": {"replicas": 1}});
+        let scale = scale_of(resource, &deployment);
+        assert_eq!(scale["status"], json!({"replicas": 1, "selector": "a=b"}));
+        let mut wanted = scale;
+        wanted["spec"]["replicas"] = 5.into();
+        assert_eq!(with_scale(resource, &deployment, &wanted).expect("valid")["spec"]["replicas"], 5);
+        wanted["spec"]["replicas"] = (-1).into();
+        assert!(with_scale(resource, &deployment, &wanted).is_err());
+    }
+}

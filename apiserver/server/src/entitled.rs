@@ -1,0 +1,147 @@
+//! Rights that a write takes besides that to write: to a role, a signer, a policy's parameters, a token's audience.
+
+use api::status::{Cause, Status};
+use apiserver_core::admission::node_restriction;
+use apiserver_core::authorization::Attributes;
+use apiserver_core::token::Wanted;
+use apiserver_core::user::User;
+use apiserver_core::{kinds, meta};
+use serde_json::Value;
+
+use crate::admission::find;
+use crate::app::App;
+use crate::router::Target;
+use crate::{access, definitions, judges};
+
+/// Refuses a write whose author lacks such a right; `old` is null for a creation.
+pub(crate) async fn check(app: &App, user: &User, target: &Target, old: &Value, new: &Value) -> Result<(), Status> {
+    match target.resource.group {
+        access::RBAC => Box::pin(access::check_grant(app, user, target.resource, old, new)).await,
+        kinds::CERTIFICATES => Box::pin(signer(app, user, target, old, new)).await,
+        judges::GROUP => Box::pin(parameters(app, user, target, old, new)).await,
+        _ => Ok(()),
+    }
+}
+
+async fn may(app: &App, user: &User, verb: &str, [group, resource, namespace, name]: [&str; 4]) -> bool {
+    access::judge_or_ask(
+        app,
+        user,
+        &Attributes { verb, group, resource, namespace, name: name.into(), ..Attributes::default() },
+    )
+    .await
+    .is_ok()
+}
+
+/// Source: `plugin/pkg/admission/certificates/{approval,signing,ctbattest}`.
+async fn signer(app: &App, user: &User, target: &Target, old: &Value, new: &Value) -> Result<(), Status> {
+    let signer = meta::text(new, "/spec/signerName");
+    let verb = match target.subresource() {
+        "approval" => "approve",
+        "status" if old["status"] != new["status"] => "sign",
+        _ if target.resource.name == "clustertrustbundles"
+            && !signer.is_empty()
+            && (old["spec"] != new["spec"] || old["metadata"]["labels"] != new["metadata"]["labels"]) =>
+        {
+            "attest"
+        }
+        _ => return Ok(()),
+    };
+    let domain = signer.split_once('/').map_or("", |(domain, _)| domain);
+    for name in [signer, &format!("{domain}/*")] {
+        if may(app, user, verb, [kinds::CERTIFICATES, "signers", "", name]).await {
+            return Ok(());
+        }
+    }
+    let why = format!("user not permitted to {verb} requests with signerName {signer:?}");
+    Err(Status::forbidden(target.resource.group, target.resource.name, meta::name(new), &why))
+}
+
+/// A policy can tell what its parameters hold, so who names them must be allowed to read them.
+/// Source: `pkg/registry/admissionregistration/*/authz.go`.
+async fn parameters(app: &App, user: &User, target: &Target, old: &Value, new: &Value) -> Result<(), Status> {
+    let is_kept = ["paramKind", "paramRef", "policyName"].iter().all(|field| old["spec"][field] == new["spec"][field]);
+    let Some(field) = ["paramKind", "paramRef"].into_iter().find(|field| !is_kept && new["spec"].get(field).is_some())
+    else {
+        return Ok(());
+    };
+    let (policies, _) =
+        if target.resource.name.starts_with("mutating") { judges::MUTATING } else { judges::VALIDATING };
+    let bound = find(app, judges::GROUP, policies, "", meta::text(new, "/spec/policyName")).await?;
+    let kind = definitions::of_kind(app, &bound.as_ref().unwrap_or(new)["spec"]["paramKind"]);
+    let (group, resource) = kind.map_or(("*", "*"), |kind| (kind.resource.group, kind.resource.name));
+    if may(
+        app,
+        user,
+        "get",
+        [group, resource, meta::text(new, "/spec/paramRef/namespace"), meta::text(new, "/spec/paramRef/name")],
+    )
+    .await
+    {
+        return Ok(());
+    }
+    let why =
+        format!("Forbidden: user {:?} must have \"get\" permission on the objects referenced by {field}", user.name);
+    Err(Status::invalid(
+        judges::GROUP,
+        target.resource.kind,
+        meta::name(new),
+        vec![Cause::worded(format!("spec.{field}"), why)],
+    ))
+}
+
+/// A node asks for tokens of its own pods, and for audiences that these or their volumes' drivers name.
+/// Source: `plugin/pkg/admission/noderestriction`, KEP-4412.
+pub(crate) async fn token(
+    app: &App,
+    (user, node): (&User, &str),
+    account: &Target,
+    wanted: &Wanted,
+    pod: Option<&Value>,
+) -> Result<(), Status> {
+    let refuse = |why: &str| Err(Status::forbidden("", "serviceaccounts", account.name(), why));
+    let Some((pod, bound)) = pod.zip(wanted.bound.as_ref()) else {
+        return refuse("node requested token not bound to a pod");
+    };
+    if bound.uid.is_empty() {
+        return refuse("node requested token with a pod binding without a uid");
+    }
+    if !node_restriction::is_on(node, pod) {
+        return refuse("node requested token bound to a pod scheduled on a different node");
+    }
+    for audience in wanted.audiences.iter().filter(|audience| !app.tokens.own_audiences().contains(audience)) {
+        if !names_audience(app, pod, audience).await?
+            && !may(
+                app,
+                user,
+                "request-serviceaccounts-token-audience",
+                ["", audience, &account.namespace, account.name()],
+            )
+            .await
+        {
+            return refuse(&format!("audience {audience:?} not found in pod spec volume"));
+        }
+    }
+    Ok(())
+}
+
+async fn names_audience(app: &App, pod: &Value, audience: &str) -> Result<bool, Status> {
+    for volume in meta::items(pod, "/spec/volumes") {
+        if meta::items(volume, "/projected/sources")
+            .iter()
+            .any(|source| source["serviceAccountToken"]["audience"] == audience)
+        {
+            return Ok(true);
+        }
+        let own = volume.get("ephemeral").map(|_| format!("{}-{}", meta::name(pod), meta::text(volume, "/name")));
+        let claim = own.as_deref().unwrap_or(meta::text(volume, "/persistentVolumeClaim/claimName"));
+        let claim = find(app, "", "persistentvolumeclaims", meta::namespace(pod), claim).await?.unwrap_or_default();
+        let bound = find(app, "", "persistentvolumes", "", meta::text(&claim, "/spec/volumeName")).await?;
+        let driver = meta::text(bound.as_ref().map_or(volume, |bound| &bound["spec"]), "/csi/driver");
+        let driver = find(app, "storage.k8s.io", "csidrivers", "", driver).await?.unwrap_or_default();
+        if meta::items(&driver, "/spec/tokenRequests").iter().any(|request| request["audience"] == audience) {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}

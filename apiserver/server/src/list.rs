@@ -1,0 +1,179 @@
+//! Lists, read and encoded page by page. In JSON and without a limit each page is sent while the next one is read; all
+//! others begin with what is known only at their end, and wait as encoded bytes that count against their user.
+//!
+//! Invariant: all pages are of one revision. If one can't be read the answer breaks off, it doesn't end early.
+//! A slow reader of JSON holds two pages, however long the list is.
+
+use std::io::Write as _;
+use std::sync::Arc;
+
+use api::status::Status;
+use apiserver_core::negotiate::Encoding;
+use apiserver_core::options::{ListOptions, VersionMatch};
+use apiserver_core::page::Continue;
+use apiserver_core::render;
+use apiserver_core::render::{List, View};
+use bytes::Bytes;
+use flate2::write::GzEncoder;
+use http::{HeaderValue, Response, header};
+use http_body::Frame;
+use http_body_util::{BodyExt as _, StreamBody};
+use serde_json::Value;
+use tokio::sync::mpsc;
+use tokio_stream::wrappers::ReceiverStream;
+
+use crate::app::App;
+use crate::held::Held;
+use crate::http::{Body, BoxError, Call, GZIP_BYTES_MIN, accepts_gzip, reply};
+use crate::router::{Target, view};
+use crate::{conversion, read};
+
+/// What a page is to take; how many objects that is follows from the last one.
+const PAGE_BYTES: usize = 4 << 20;
+const FIRST_OBJECTS: i64 = 500;
+const OBJECTS_MAX: usize = 5000;
+
+/// Where an answer's bytes go, compressed if its reader takes that.
+struct Reader {
+    sender: mpsc::Sender<Result<Frame<Bytes>, BoxError>>,
+    zipped: Option<GzEncoder<Vec<u8>>>,
+    /// The page that the connection hasn't taken yet counts from the beginning: by the time that he stops reading, many
+    /// more of his lists could have been let in.
+    _held: Held,
+}
+
+impl Reader {
+    /// Sends bytes, and waits until the connection has taken them; whether anybody still reads.
+    async fn send(&mut self, bytes: Bytes, is_last: bool) -> bool {
+        let bytes = match &mut self.zipped {
+            None => bytes,
+            Some(zipped) => {
+                // Writing to memory can't fail.
+                let _ = zipped.write_all(&bytes);
+                let _ = if is_last { zipped.try_finish() } else { Ok(()) };
+                std::mem::take(zipped.get_mut()).into()
+            }
+        };
+        bytes.is_empty()
+            || (self.sender.send(Ok(Frame::data(bytes))).await.is_ok() && self.sender.reserve().await.is_ok())
+    }
+}
+
+/// A list that is being read.
+struct Pages {
+    app: Arc<App>,
+    target: Target,
+    list: List,
+    /// How to ask for the next page; `None` behind the last one.
+    next: Option<ListOptions>,
+    /// Objects that are still wanted.
+    wanted: i64,
+    metadata: Value,
+}
+
+impl Pages {
+    async fn next(&mut self) -> Result<Option<Bytes>, Status> {
+        let Some(options) = self.next.take() else { return Ok(None) };
+        let listed = read::collect(&self.app, &self.target, &options).await?;
+        let size: usize = listed.items.iter().map(|item| item.value.len() + 64).sum();
+        self.list.reserve(size);
+        if read::is_native(self.target.resource) {
+            listed.items.iter().try_for_each(|item| self.list.push_stored(&item.value, item.revision))?;
+        } else {
+            conversion::decode_all(&self.app, &self.target, &listed.items)
+                .await?
+                .into_iter()
+                .try_for_each(|object| self.list.push(object))?;
+        }
+        self.wanted -= listed.items.len() as i64;
+        let continue_token = listed.next.as_ref().map(Continue::encode);
+        if continue_token.is_some() && self.wanted > 0 {
+            let limit = self.wanted.min((PAGE_BYTES * listed.items.len() / size.max(1)).clamp(1, OBJECTS_MAX) as i64);
+            // Each page is of the first one's revision.
+            self.next = Some(ListOptions { limit, continue_token, ..options });
+            self.metadata = render::list_metadata(listed.revision, None, None);
+        } else {
+            self.metadata = render::list_metadata(listed.revision, continue_token, listed.remaining);
+        }
+        Ok(Some(self.list.take()))
+    }
+}
+
+/// A short list as an answer.
+pub(crate) fn whole(mut list: List, view: View, metadata: Value) -> Result<Response<Body>, Status> {
+    let items = list.take();
+    let [head, tail] = list.frame(metadata, items.len())?;
+    Ok(reply(http::StatusCode::OK, view.form.encoding.media_type(), [head, items, tail].concat()))
+}
+
+/// `GET` of a collection.
+pub(crate) async fn list(app: &Arc<App>, call: &Call, target: &Target) -> Result<Response<Body>, Status> {
+    let (view, mut options) = (view(call, target, "list")?, ListOptions::parse(&call.query, false)?);
+    read::check_fields(target.resource, &options)?;
+    let wanted = if options.limit == 0 { i64::MAX } else { options.limit };
+    let is_streamed = options.limit == 0 && view.form.encoding == Encoding::Json;
+    // Kubernetes' own rule: a page of a given revision without a match is exact.
+    if options.limit > 0 && options.resource_version > Some(0) {
+        options.version_match.get_or_insert(VersionMatch::Exact);
+    }
+    let next = Some(ListOptions { limit: wanted.min(FIRST_OBJECTS), ..options });
+    let mut pages = Pages {
+        app: app.clone(),
+        target: target.clone(),
+        list: List::new(target.resource, view),
+        next,
+        wanted,
+        metadata: Value::Null,
+    };
+    let (mut pieces, mut held) = (Vec::new(), call.account.hold(0));
+    while (pieces.is_empty() || !is_streamed)
+        && let Some(page) = pages.next().await?
+    {
+        held.grow_alone(page.len())?;
+        pieces.push(page);
+    }
+    let bytes = pieces.iter().map(Bytes::len).sum();
+    let [head, tail] = pages.list.frame(pages.metadata.take(), bytes)?;
+    pieces.insert(0, head);
+    if pages.next.is_none() && bytes < GZIP_BYTES_MIN {
+        pieces.push(tail);
+        return Ok(reply(http::StatusCode::OK, view.form.encoding.media_type(), pieces.concat()));
+    }
+    if pages.next.is_some() {
+        held.grow(PAGE_BYTES.saturating_sub(bytes))?;
+    }
+    let (sender, receiver) = mpsc::channel(1);
+    let is_zipped = accepts_gzip(&call.headers);
+    let zipped = is_zipped.then(|| GzEncoder::new(Vec::new(), flate2::Compression::fast()));
+    tokio::spawn(send(pieces, pages, tail, Reader { sender, zipped, _held: held }));
+    let mut response = reply(http::StatusCode::OK, view.form.encoding.media_type(), Bytes::new());
+    *response.body_mut() = StreamBody::new(ReceiverStream::new(receiver)).boxed_unsync();
+    if is_zipped {
+        response.headers_mut().insert(header::CONTENT_ENCODING, HeaderValue::from_static("gzip"));
+        response.headers_mut().append(header::VARY, HeaderValue::from_static("Accept-Encoding"));
+    }
+    Ok(response)
+}
+
+async fn send(pieces: Vec<Bytes>, mut pages: Pages, tail: Bytes, mut reader: Reader) {
+    for piece in pieces {
+        if !reader.send(piece, false).await {
+            return;
+        }
+    }
+    while let Some(page) = pages.next().await.transpose() {
+        match page {
+            Ok(page) => {
+                if !reader.send(page, false).await {
+                    return;
+                }
+            }
+            Err(error) => {
+                tracing::warn!(%error, resource = pages.target.resource.name, "a list broke off");
+                let _ = reader.sender.send(Err(error.into())).await;
+                return;
+            }
+        }
+    }
+    reader.send(tail, true).await;
+}

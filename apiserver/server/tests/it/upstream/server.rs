@@ -1,0 +1,108 @@
+//! Who is asked: our apiserver or Kubernetes', both over TLS and with the same certificates.
+
+use std::path::{Path, PathBuf};
+use std::process::{Child, Command, Stdio};
+use std::time::Duration;
+
+use http::request::Builder;
+use http_body_util::BodyExt as _;
+use kube::client::Body;
+use kube::config::Kubeconfig;
+use serde_json::Value;
+
+use super::answer::Answer;
+use crate::cluster::{Cluster, free_port};
+
+/// What is on in 1.36 and is still alpha in 1.34.
+const GATES: &str = "AllBeta ClearingNominatedNodeNameAfterBinding ContainerRestartRules DRAConsumableCapacity \
+    DRADeviceBindingConditions DRADeviceTaints DRAExtendedResource DRAPartitionableDevices \
+    DeploymentReplicaSetTerminatingReplicas EnvFiles HPAConfigurableTolerance HostnameOverride PodTopologyLabelsAdmission \
+    RelaxedServiceNameValidation ResourceHealthStatus StrictIPCIDRValidation";
+
+pub(super) struct Server {
+    client: kube::Client,
+    /// Where the certificates are.
+    pub(super) dir: PathBuf,
+    /// After this it acts on a role, a webhook or a definition that was written. Neither server tells when it does.
+    lag: Duration,
+}
+
+impl Server {
+    pub(super) async fn ours(cluster: &Cluster) -> Self {
+        Self::at(cluster, cluster.address.port(), Duration::from_millis(500)).await
+    }
+
+    async fn at(cluster: &Cluster, port: u16, lag: Duration) -> Self {
+        let file = Kubeconfig::read_from(cluster.kubeconfig()).expect("a kubeconfig");
+        let mut config = kube::Config::from_custom_kubeconfig(file, &Default::default()).await.expect("settings");
+        config.cluster_url = format!("https://127.0.0.1:{port}").parse().expect("a URL");
+        config.default_retry = false;
+        Self { client: config.try_into().expect("a client"), dir: cluster.dir.path().to_owned(), lag }
+    }
+
+    pub(super) async fn settle(&self) {
+        tokio::time::sleep(self.lag).await;
+    }
+
+    pub(super) async fn json(&self, method: &str, path: &str, body: &Value) -> Answer {
+        let request = Builder::new().method(method).uri(path).header("content-type", "application/json");
+        self.ask(request, body.to_string()).await
+    }
+
+    pub(super) async fn ask(&self, request: Builder, body: String) -> Answer {
+        let request = request.header("user-agent", "test").body(Body::from(body.into_bytes())).expect("a request");
+        // kube-apiserver drops the connection when it panics, which some of these make it do.
+        let Ok(response) = self.client.send(request).await else { return Answer::default() };
+        let (head, body) = response.into_parts();
+        body.collect().await.map(|body| Answer::new(head, &body.to_bytes())).unwrap_or_default()
+    }
+}
+
+/// kube-apiserver and its etcd; both end with it.
+pub(super) struct Kubernetes {
+    port: u16,
+    processes: [Child; 2],
+}
+
+impl Kubernetes {
+    pub(super) fn start(programs: &Path, dir: &Path, plugins_off: &[&str]) -> Self {
+        let start = |name: &str, arguments: String| {
+            let mut command = Command::new(programs.join(name));
+            command.current_dir(dir).args(arguments.split_whitespace()).stderr(Stdio::null()).spawn().expect(name)
+        };
+        let [store, peer] = [free_port(), free_port()].map(|port| format!("http://127.0.0.1:{port}"));
+        let (port, off, gates) = (free_port(), plugins_off.join(","), GATES.replace(' ', "=true,"));
+        let etcd = format!("--listen-client-urls={store} --advertise-client-urls={store} --listen-peer-urls={peer}");
+        let apiserver = format!(
+            "--etcd-servers={store} --bind-address=127.0.0.1 --advertise-address=192.0.2.1 --secure-port={port}
+            --tls-cert-file=server.crt --tls-private-key-file=server.key --client-ca-file=ca.crt --token-auth-file=tokens
+            --service-account-key-file=server.crt --service-account-signing-key-file=server.key
+            --service-account-issuer=https://kubernetes.default.svc.cluster.local --authorization-mode=Node,RBAC
+            --service-cluster-ip-range=10.96.0.0/16 --allow-privileged --feature-gates={gates}=true
+            --runtime-config=api/all=true --enable-admission-plugins=NodeRestriction --disable-admission-plugins={off}"
+        );
+        Self { port, processes: [start("etcd", etcd), start("kube-apiserver", apiserver)] }
+    }
+
+    /// Waits until it is ready.
+    pub(super) async fn server(&self, beside: &Cluster) -> Server {
+        let server = Server::at(beside, self.port, Duration::from_millis(2500)).await;
+        for _ in 0..24 {
+            let is_ready = server.json("GET", "/readyz", &Value::Null).await.code == 200;
+            server.settle().await;
+            if is_ready {
+                return server;
+            }
+        }
+        panic!("kube-apiserver did not start");
+    }
+}
+
+impl Drop for Kubernetes {
+    fn drop(&mut self) {
+        for process in &mut self.processes {
+            let _ = process.kill();
+            let _ = process.wait();
+        }
+    }
+}
