@@ -16,6 +16,7 @@ use crate::http::{Body, Call, full};
 use crate::outgoing::{self, Destination};
 use crate::read::{self, storage_status};
 use crate::router::Target;
+use crate::websocket;
 
 /// For answers that are read here.
 const ANSWER_MAX: Duration = Duration::from_secs(10);
@@ -86,7 +87,14 @@ pub(crate) async fn stream(
 
     let path = agent_path(what, target, &place, &call.raw_query);
     let (to, headers) = (place.agent.destination(app)?, outgoing::passed_on(&call.headers));
-    outgoing::forward(app, &mut call, &to, &path, headers).await.map_err(|why| place.agent.unreachable(&why))
+    // Agents serve logs plainly.
+    let socket = if what == "containerLogs" && upgrade == "websocket" { call.extensions.remove() } else { None };
+    let answer =
+        outgoing::forward(app, &mut call, &to, &path, headers).await.map_err(|why| place.agent.unreachable(&why))?;
+    match socket {
+        Some(socket) if answer.status() == StatusCode::OK => websocket::log(&call, socket, answer.into_body()),
+        _ => Ok(answer),
+    }
 }
 
 fn agent_path(what: &str, target: &Target, place: &Place, raw_query: &str) -> String {

@@ -90,7 +90,7 @@ pub(crate) async fn watch(app: &Arc<App>, call: &Call, target: &Target) -> Resul
     watch.is_near = call.extensions.get::<Near>().is_some();
     let frames = futures::stream::unfold(Box::new(watch), async |mut watch| Some((watch.next().await?, watch)));
     if let Some(upgrade) = websocket::asked(call) {
-        return websocket::serve(call, upgrade, frames.boxed()).map_err(Status::internal);
+        return websocket::watch(call, upgrade, frames.boxed());
     }
     let frames = gathered(frames.boxed()).map(|bytes| Ok::<_, BoxError>(Frame::data(bytes)));
     let mut response = Response::new(StreamBody::new(frames).boxed_unsync());

@@ -1,13 +1,15 @@
-//! What browsers need, and Java's and JavaScript's clients use: watches over a WebSocket, and a token among its protocols.
+//! What browsers need, and Java's and JavaScript's clients use: watches and logs over a WebSocket, and a token among its protocols.
 //!
 //! Source: apiserver `pkg/endpoints/handlers/watch.go`, `pkg/authentication/request/websocket`.
 
+use api::status::Status;
 use base64::Engine as _;
-use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
 use bytes::Bytes;
 use futures::stream::BoxStream;
 use futures::{StreamExt as _, TryStreamExt as _};
 use http::{HeaderMap, Response, StatusCode, header};
+use http_body_util::BodyExt as _;
 use hyper::upgrade::OnUpgrade;
 use hyper_util::rt::TokioIo;
 use tokio_tungstenite::WebSocketStream;
@@ -17,6 +19,8 @@ use tokio_tungstenite::tungstenite::protocol::{Role, WebSocketConfig};
 
 use crate::http::{Body, Call, full};
 
+const BINARY: &str = "binary.k8s.io";
+const BASE64: &str = "base64.binary.k8s.io";
 const TOKEN: &str = "base64url.bearer.authorization.k8s.io.";
 /// A watcher has nothing to say.
 const READ_BYTES_MAX: usize = 4096;
@@ -25,9 +29,7 @@ const HELD_BYTES: usize = 32 << 10;
 
 /// Makes an `Authorization` header of a token among the protocols, so that it isn't passed on with them.
 pub(crate) fn take_token(headers: &mut HeaderMap) {
-    let offered = headers.get_all(header::SEC_WEBSOCKET_PROTOCOL).iter().filter_map(|all| all.to_str().ok());
-    let (tokens, others): (Vec<_>, Vec<_>) =
-        offered.flat_map(|all| all.split(',')).map(str::trim).partition(|one| one.starts_with(TOKEN));
+    let (tokens, others): (Vec<_>, Vec<_>) = offered(headers).partition(|one| one.starts_with(TOKEN));
     let Some(token) = tokens.first().and_then(|token| URL_SAFE_NO_PAD.decode(&token[TOKEN.len()..]).ok()) else {
         return;
     };
@@ -43,11 +45,41 @@ pub(crate) fn asked(call: &Call) -> Option<OnUpgrade> {
 }
 
 /// Sends each frame of a watch as a message: JSON as text, protobuf without its length.
-pub(crate) fn serve(
+pub(crate) fn watch(
     call: &Call,
     upgrade: OnUpgrade,
     frames: BoxStream<'static, Bytes>,
-) -> http::Result<Response<Body>> {
+) -> Result<Response<Body>, Status> {
+    let message = |frame: Bytes| {
+        if frame.starts_with(b"{") {
+            Message::text(String::from_utf8_lossy(&frame).as_ref())
+        } else {
+            Message::Binary(frame.slice(4..))
+        }
+    };
+    serve(call, upgrade, offered(&call.headers).next(), frames.map(message).boxed())
+}
+
+/// Sends a log, behind an empty message that says it has begun. Source: apimachinery `httpstream/wsstream/stream.go`.
+pub(crate) fn log(call: &Call, upgrade: OnUpgrade, log: Body) -> Result<Response<Body>, Status> {
+    let protocol = offered(&call.headers).find(|one| [BINARY, BASE64].contains(one));
+    let message =
+        if protocol == Some(BASE64) { |piece| Message::text(STANDARD.encode(piece)) } else { Message::Binary };
+    let pieces = tokio_stream::StreamExt::map_while(log.into_data_stream(), Result::ok);
+    serve(call, upgrade, protocol, futures::stream::iter([Bytes::new()]).chain(pieces).map(message).boxed())
+}
+
+fn offered(headers: &HeaderMap) -> impl Iterator<Item = &str> {
+    let offered = headers.get_all(header::SEC_WEBSOCKET_PROTOCOL).iter().filter_map(|all| all.to_str().ok());
+    offered.flat_map(|all| all.split(',')).map(str::trim).filter(|one| !one.is_empty())
+}
+
+fn serve(
+    call: &Call,
+    upgrade: OnUpgrade,
+    protocol: Option<&str>,
+    messages: BoxStream<'static, Message>,
+) -> Result<Response<Body>, Status> {
     let held = call.account.hold(HELD_BYTES);
     tokio::spawn(async move {
         let (Ok(connection), _held) = (upgrade.await, held) else { return };
@@ -57,16 +89,9 @@ pub(crate) fn serve(
             .max_message_size(Some(READ_BYTES_MAX));
         let (out, heard) =
             WebSocketStream::from_raw_socket(TokioIo::new(connection), Role::Server, Some(bounds)).await.split();
-        let message = |frame: Bytes| {
-            Ok(if frame.starts_with(b"{") {
-                Message::Text(frame.try_into()?)
-            } else {
-                Message::Binary(frame.slice(4..))
-            })
-        };
         // Reading answers pings, and notices the end.
         tokio::select! {
-            _ = frames.map(message).forward(out) => {}
+            _ = messages.map(Ok).forward(out) => {}
             _ = heard.try_for_each(async |_| Ok(())) => {}
         }
     });
@@ -75,9 +100,8 @@ pub(crate) fn serve(
         .header(header::CONNECTION, "Upgrade")
         .header(header::UPGRADE, "websocket")
         .header(header::SEC_WEBSOCKET_ACCEPT, derive_accept_key(call.header(header::SEC_WEBSOCKET_KEY).as_bytes()));
-    if let Some(protocol) = call.header(header::SEC_WEBSOCKET_PROTOCOL).split(',').find(|protocol| !protocol.is_empty())
-    {
+    if let Some(protocol) = protocol {
         response = response.header(header::SEC_WEBSOCKET_PROTOCOL, protocol);
     }
-    response.body(full(Bytes::new()))
+    response.body(full(Bytes::new())).map_err(Status::internal)
 }

@@ -8,6 +8,7 @@ use std::sync::{Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 
 use crate::cluster::{Cluster, kill, kubectls, signal, text};
+use crate::streams;
 
 /// One cluster at a time runs containers on a machine.
 static MACHINE: Mutex<()> = Mutex::new(());
@@ -167,6 +168,7 @@ fn the_example_runs_and_serves() {
     cluster.web(&["delete", "service", "balanced"]);
 
     let one = pods.first().expect("a pod").clone();
+    streams::without_kubectl(&cluster, &one);
     let all = kubectls();
     for kubectl in &all {
         cluster.use_kubectl(&kubectl.program);
@@ -208,6 +210,8 @@ fn look_around(cluster: &Cluster, pod: &str) {
     assert!(used.lines().count() == 4 && used.contains(pod) && used.contains("Mi"), "{used}");
     assert!(cluster.ok(&["top", "nodes"]).contains('%'));
     run_inside(cluster, pod);
+    streams::copy(cluster, pod);
+    streams::resize(cluster, pod);
     attach(cluster);
     forward(cluster, pod);
     through_the_api(cluster, pod);
@@ -248,24 +252,8 @@ fn run_inside(cluster: &Cluster, pod: &str) {
     assert_eq!(failed.status.code(), Some(3), "{}", text(&failed));
     assert_eq!(failed.stdout, b"out\n");
     assert!(String::from_utf8_lossy(&failed.stderr).contains("err"), "{}", text(&failed));
-    // script(1) gives kubectl a terminal.
-    let inner = cluster.kubectl_command(&[
-        "-n",
-        "web",
-        "exec",
-        "-it",
-        pod,
-        "--",
-        "sh",
-        "-c",
-        "test -t 0 && echo a terminal: $TERM",
-    ]);
-    let line =
-        std::iter::once(inner.get_program()).chain(inner.get_args()).map(|w| format!("'{}'", w.to_string_lossy()));
-    let mut script = Command::new("script");
-    script.args(["-qec", &line.collect::<Vec<_>>().join(" "), "/dev/null"]).stdin(Stdio::null());
-    script.envs(inner.get_envs().filter_map(|(key, value)| Some((key, value?))));
-    let shown = text(&script.output().expect("script"));
+    let shown =
+        text(&streams::on_a_terminal(cluster, pod, "test -t 0 && echo a terminal: $TERM").output().expect("script"));
     assert!(shown.contains("a terminal: xterm"), "{shown}");
 }
 

@@ -34,6 +34,7 @@ mod shares;
 mod snapshot;
 mod specs;
 mod steps;
+mod streams;
 mod troubles;
 mod volumes;
 mod workloads;

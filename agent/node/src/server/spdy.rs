@@ -2,7 +2,7 @@
 
 use agent_core::spdy::{Decoder, Encoder, Received, SpdyFault, data, pong};
 use bytes::Bytes;
-use http::{HeaderMap, HeaderValue, Request, StatusCode, Uri, header};
+use http::{HeaderMap, HeaderName, HeaderValue, Request, StatusCode, Uri, header};
 use http_body_util::Empty;
 use hyper::upgrade::Upgraded;
 use hyper_util::rt::TokioIo;
@@ -41,10 +41,17 @@ pub(super) struct Receiver {
 }
 
 /// Which of its protocols a client speaks over SPDY.
-pub(super) const VERSION: &str = "x-stream-protocol-version";
+const VERSION: &str = "x-stream-protocol-version";
 
-/// Asks the streaming server at `url` to upgrade, for one of these protocols; returns what it answered, and the connection.
-pub(super) async fn upgrade(url: &str, versions: &[HeaderValue]) -> Result<(HeaderMap, TokioIo<Upgraded>), SpdyError> {
+/// The headers that ask for a protocol over SPDY.
+pub(super) fn asking(protocol: &'static str) -> HeaderMap {
+    let all = [(header::UPGRADE, "SPDY/3.1"), (HeaderName::from_static(VERSION), protocol)];
+    all.into_iter().map(|(name, value)| (name, HeaderValue::from_static(value))).collect()
+}
+
+/// Asks the streaming server at `url` for the upgrade that these headers ask for, and shows it none of the others; returns what
+/// it answered, and the connection.
+pub(super) async fn upgrade(url: &str, asked: &HeaderMap) -> Result<(HeaderMap, TokioIo<Upgraded>), SpdyError> {
     let bad = || SpdyError::Address(url.to_owned());
     let uri: Uri = url.parse().map_err(|_| bad())?;
     let authority = uri.authority().ok_or_else(bad)?.to_string();
@@ -56,15 +63,13 @@ pub(super) async fn upgrade(url: &str, versions: &[HeaderValue]) -> Result<(Head
     let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(stream)).await?;
     tokio::spawn(connection.with_upgrades());
     let path = uri.path_and_query().map_or("/", http::uri::PathAndQuery::as_str);
-    let mut request = Request::post(path)
-        .header(header::HOST, authority)
-        .header(header::CONNECTION, "Upgrade")
-        .header(header::UPGRADE, "SPDY/3.1")
-        .body(Empty::<Bytes>::new())
-        .map_err(|_| bad())?;
-    for version in versions {
-        request.headers_mut().append(VERSION, version.clone());
+    let mut request = Request::get(path).header(header::HOST, authority).header(header::CONNECTION, "Upgrade");
+    for (name, value) in asked {
+        if name == header::UPGRADE || name == VERSION || name.as_str().starts_with("sec-websocket-") {
+            request = request.header(name, value);
+        }
     }
+    let request = request.body(Empty::<Bytes>::new()).map_err(|_| bad())?;
     let answer = sender.send_request(request).await?;
     if answer.status() != StatusCode::SWITCHING_PROTOCOLS {
         return Err(SpdyError::Refused(answer.status()));
@@ -75,7 +80,7 @@ pub(super) async fn upgrade(url: &str, versions: &[HeaderValue]) -> Result<(Head
 
 /// Connects to the streaming server at `url` to speak with it.
 pub(super) async fn connect(url: &str) -> Result<(Sender, Receiver), SpdyError> {
-    let (_, upgraded) = upgrade(url, &[HeaderValue::from_static("v4.channel.k8s.io")]).await?;
+    let (_, upgraded) = upgrade(url, &asking("v4.channel.k8s.io")).await?;
     let (reader, writer) = tokio::io::split(upgraded);
     let receiver = Receiver { io: reader, decoder: Decoder::default(), read: vec![0; READ_BYTES] };
     Ok((Sender { io: writer, encoder: Encoder::default() }, receiver))

@@ -1,4 +1,4 @@
-//! Exec and attach: the client's WebSocket on one side, the runtime's streams on the other. One who asks for SPDY speaks with
+//! Exec and attach: the client's WebSocket on one side, the runtime's streams on the other. Who asks for an older protocol speaks with
 //! the runtime himself.
 //!
 //! What either says is `agent_core::streams`' matter.
@@ -10,7 +10,7 @@ use agent_core::spdy::Received;
 use agent_core::streams::{Options, RESULT, Streams, message};
 use axum::extract::ws::{CloseFrame, Message, WebSocket, WebSocketUpgrade, close_code};
 use axum::extract::{FromRequestParts as _, RawQuery, Request, State};
-use axum::http::{StatusCode, header};
+use axum::http::StatusCode;
 use axum::response::{IntoResponse as _, Response};
 use bytes::Bytes;
 use futures::stream::{SplitSink, SplitStream};
@@ -22,7 +22,8 @@ use super::spdy::{self, SpdyError};
 use super::{Place, Refusal, Shared, locate, not_running, tunnel};
 use crate::cri::CriError;
 
-const PROTOCOLS: [&str; 2] = ["v5.channel.k8s.io", "v4.channel.k8s.io"];
+/// The one in which input can end (KEP-4006); runtimes don't speak it.
+const PROTOCOL: &str = "v5.channel.k8s.io";
 /// Bytes of one message from a client.
 pub(super) const MESSAGE_BYTES_MAX: usize = 4 << 20;
 /// How long a runtime may keep its streams after it told the result.
@@ -81,7 +82,7 @@ async fn running(shared: &Shared, place: &Place) -> Result<String, Refusal> {
 }
 
 async fn bridge(shared: Shared, request: Request, url: String, options: Options) -> Result<Response, Refusal> {
-    if tunnel::is_asked(request.headers()) {
+    if !tunnel::offers(request.headers(), PROTOCOL) {
         return tunnel::carry(shared, request, &url).await;
     }
     let (mut parts, _) = request.into_parts();
@@ -89,13 +90,7 @@ async fn bridge(shared: Shared, request: Request, url: String, options: Options)
         Ok(upgrade) => upgrade,
         Err(refused) => return Ok(refused.into_response()),
     };
-    let asked = parts.headers.get_all(header::SEC_WEBSOCKET_PROTOCOL).iter().filter_map(|v| v.to_str().ok());
-    let asked: Vec<&str> = asked.flat_map(|v| v.split(',')).map(str::trim).collect();
-    if !PROTOCOLS.iter().any(|ours| asked.contains(ours)) {
-        let text = format!("none of the stream protocols {asked:?} is spoken here: use {}", PROTOCOLS.join(" or "));
-        return Err(Refusal(StatusCode::BAD_REQUEST, text));
-    }
-    let upgrade = upgrade.protocols(PROTOCOLS).max_message_size(MESSAGE_BYTES_MAX);
+    let upgrade = upgrade.protocols([PROTOCOL]).max_message_size(MESSAGE_BYTES_MAX);
     Ok(upgrade.on_upgrade(async move |socket| {
         tokio::select! {
             () = shared.shutdown.cancelled() => {}

@@ -1,12 +1,12 @@
-//! Streams that the client frames himself: SPDY, carried to the runtime byte for byte.
+//! Streams in a protocol that the runtime speaks, SPDY or the older ones over WebSocket: carried to it byte for byte.
 //!
 //! Every kubectl forwards ports in SPDY, and those before 1.30 exec in it. So does the runtime's streaming server: there is
 //! nothing to translate. Since 1.31 kubectl forwards ports in SPDY within a WebSocket (KEP-4006), which is taken off here.
 
 use axum::body::Body;
 use axum::extract::ws::{Message, WebSocket, WebSocketUpgrade};
-use axum::extract::{FromRequestParts as _, Path, Request, State};
-use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
+use axum::extract::{FromRequestParts as _, Path, Query, Request, State};
+use axum::http::{HeaderMap, StatusCode, header};
 use axum::response::{IntoResponse as _, Response};
 use futures::{SinkExt as _, StreamExt as _};
 use hyper::upgrade::{OnUpgrade, Upgraded};
@@ -22,18 +22,20 @@ use crate::cri::{CriError, POD_NAME, POD_NAMESPACE};
 
 /// SPDY within a WebSocket.
 const WITHIN: &str = "SPDY/3.1+portforward.k8s.io";
-const FORWARD: HeaderValue = HeaderValue::from_static("portforward.k8s.io");
+const FORWARD: &str = "portforward.k8s.io";
 const BYTES: usize = 32 << 10;
 
-/// Whether a request asks for SPDY.
-pub(super) fn is_asked(headers: &HeaderMap) -> bool {
-    headers.get(header::UPGRADE).is_some_and(|upgrade| upgrade.as_bytes().eq_ignore_ascii_case(b"spdy/3.1"))
+/// Whether a request offers a protocol over WebSocket.
+pub(super) fn offers(headers: &HeaderMap, protocol: &str) -> bool {
+    let offered = headers.get_all(header::SEC_WEBSOCKET_PROTOCOL).iter().filter_map(|all| all.to_str().ok());
+    offered.flat_map(|all| all.split(',')).any(|one| one.trim() == protocol)
 }
 
 /// `/portForward/NS/POD`, upgraded.
 pub(super) async fn port_forward(
     State(shared): State<Shared>,
     Path((namespace, pod)): Path<(String, String)>,
+    Query(query): Query<Vec<(String, String)>>,
     request: Request,
 ) -> Result<Response, Refusal> {
     let labels = [(POD_NAMESPACE, &namespace), (POD_NAME, &pod)];
@@ -45,23 +47,31 @@ pub(super) async fn port_forward(
     let Some(sandbox) = found.into_iter().max_by_key(|sandbox| sandbox.created_at) else {
         return Err(Refusal(StatusCode::NOT_FOUND, format!("pod {namespace}/{pod} is not running")));
     };
-    // Which ports, each of the client's streams says.
-    let ask = cri::PortForwardRequest { pod_sandbox_id: sandbox.id, port: Vec::new() };
+    // In SPDY each of the client's streams says its port; a WebSocket has two channels for each of these.
+    let named = query.iter().filter(|(name, _)| name == "ports" || name == "port").flat_map(|(_, all)| all.split(','));
+    let number = |text: &str| {
+        text.parse::<u16>().map(i32::from).map_err(|_| Refusal(StatusCode::BAD_REQUEST, format!("{text:?} is no port")))
+    };
+    let ask =
+        cri::PortForwardRequest { pod_sandbox_id: sandbox.id, port: named.map(number).collect::<Result<_, _>>()? };
     let url = shared.cri.runtime().port_forward(ask).await.map_err(CriError::from)?.into_inner().url;
-    if is_asked(request.headers()) { carry(shared, request, &url).await } else { unwrap(shared, request, url).await }
+    if offers(request.headers(), WITHIN) {
+        unwrap(shared, request, url).await
+    } else {
+        carry(shared, request, &url).await
+    }
 }
 
 fn failed(error: &SpdyError) -> Refusal {
     Refusal(StatusCode::BAD_GATEWAY, error.to_string())
 }
 
-/// Joins a client that speaks SPDY and the runtime's server at `url`.
+/// Joins a client and the runtime's server at `url`.
 pub(super) async fn carry(shared: Shared, mut request: Request, url: &str) -> Result<Response, Refusal> {
     let Some(client) = request.extensions_mut().remove::<OnUpgrade>() else {
         return Err(Refusal(StatusCode::BAD_REQUEST, "the connection can't be upgraded: use HTTP/1.1".to_owned()));
     };
-    let versions = request.headers().get_all(spdy::VERSION).iter().cloned().collect::<Vec<_>>();
-    let (headers, runtime) = spdy::upgrade(url, &versions).await.map_err(|error| failed(&error))?;
+    let (headers, runtime) = spdy::upgrade(url, request.headers()).await.map_err(|error| failed(&error))?;
     tokio::spawn(until(shared.shutdown, async move {
         join(TokioIo::new(client.await.map_err(std::io::Error::other)?), runtime).await
     }));
@@ -100,12 +110,8 @@ async fn unwrap(shared: Shared, request: Request, url: String) -> Result<Respons
         Ok(upgrade) => upgrade.protocols([WITHIN]).max_message_size(MESSAGE_BYTES_MAX),
         Err(refused) => return Ok(refused.into_response()),
     };
-    if upgrade.selected_protocol().is_none() {
-        let text = format!("ports are forwarded over SPDY/3.1, or over WebSocket as {WITHIN}");
-        return Err(Refusal(StatusCode::BAD_REQUEST, text));
-    }
     // Asked before the client is answered: he learns at once if nobody is there.
-    let (_, runtime) = spdy::upgrade(&url, &[FORWARD]).await.map_err(|error| failed(&error))?;
+    let (_, runtime) = spdy::upgrade(&url, &spdy::asking(FORWARD)).await.map_err(|error| failed(&error))?;
     Ok(upgrade.on_upgrade(async move |socket| until(shared.shutdown, unwrapped(socket, runtime)).await))
 }
 

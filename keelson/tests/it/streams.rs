@@ -1,0 +1,108 @@
+//! Streams to a pod of the namespace `web`: files, terminals, and the protocols of clients other than kubectl.
+
+use std::io::{BufRead as _, BufReader};
+use std::process::{Command, Stdio};
+use std::time::Duration;
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use futures::{SinkExt as _, StreamExt as _};
+use http::{Request, StatusCode};
+use hyper_util::rt::TokioIo;
+use tokio_tungstenite::WebSocketStream;
+use tokio_tungstenite::tungstenite::Message;
+use tokio_tungstenite::tungstenite::handshake::client::generate_key;
+use tokio_tungstenite::tungstenite::protocol::Role;
+
+use crate::cluster::Cluster;
+
+/// `kubectl cp` there and back.
+pub(crate) fn copy(cluster: &Cluster, pod: &str) {
+    let [sent, back] = ["sent", "back"].map(|name| cluster.dir.path().join(name).display().to_string());
+    let (bytes, there): (Vec<u8>, _) =
+        ((0..1_000_000_u32).flat_map(u32::to_le_bytes).collect(), format!("web/{pod}:/tmp/copied"));
+    std::fs::write(&sent, &bytes).expect("written");
+    cluster.ok(&["cp", &sent, &there]);
+    cluster.ok(&["cp", &there, &back]);
+    assert!(std::fs::read(&back).expect("copied") == bytes);
+}
+
+/// Runs a line in the pod with a terminal of script(1)'s, whose name is printed first.
+pub(crate) fn on_a_terminal(cluster: &Cluster, pod: &str, line: &str) -> Command {
+    let inner = cluster.kubectl_command(&["-n", "web", "exec", "-it", pod, "--", "sh", "-c", line]);
+    let words =
+        std::iter::once(inner.get_program()).chain(inner.get_args()).map(|word| format!("'{}'", word.display()));
+    let mut script = Command::new("script");
+    script.args(["-qec", &format!("tty; stty rows 24 cols 80; {}", words.collect::<Vec<_>>().join(" ")), "/dev/null"]);
+    script.envs(inner.get_envs().filter_map(|(key, value)| Some((key, value?))));
+    script
+}
+
+/// The pod's terminal is as large as the user's, and grows with it.
+pub(crate) fn resize(cluster: &Cluster, pod: &str) {
+    let line = r#"for n in $(seq 300); do size=$(busybox stty size); echo $size; test "$size" = "24 132" && break; sleep 0.1; done"#;
+    let mut script =
+        on_a_terminal(cluster, pod, line).stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().expect("script");
+    let mut shown = BufReader::new(script.stdout.take().expect("piped")).lines().map_while(Result::ok);
+    let terminal = shown.next().expect("a terminal");
+    assert!(shown.any(|size| size.trim() == "24 80"));
+    assert!(Command::new("stty").args(["-F", terminal.trim(), "cols", "132"]).status().expect("stty").success());
+    assert!(shown.any(|size| size.trim() == "24 132"));
+    script.wait().expect("ended");
+}
+
+/// Says something over a WebSocket; returns all messages that come until it ends.
+async fn exchange(client: &kube::Client, path: &str, protocol: &str, said: Option<Message>) -> Vec<Vec<u8>> {
+    let request = Request::get(path)
+        .header("connection", "Upgrade")
+        .header("upgrade", "websocket")
+        .header("sec-websocket-version", "13")
+        .header("sec-websocket-key", generate_key())
+        .header("sec-websocket-protocol", protocol);
+    let answer = client.send(request.body(kube::client::Body::empty()).expect("a request")).await.expect("an answer");
+    assert_eq!(answer.status(), StatusCode::SWITCHING_PROTOCOLS, "{path} in {protocol}");
+    assert_eq!(answer.headers()["sec-websocket-protocol"], protocol);
+    let connection = TokioIo::new(hyper::upgrade::on(answer).await.expect("upgraded"));
+    let mut socket = WebSocketStream::from_raw_socket(connection, Role::Client, None).await;
+    if let Some(said) = said {
+        socket.send(said).await.expect("sent");
+    }
+    let heard = socket
+        .filter_map(async |message| Some(message.ok().filter(|message| !message.is_close())?.into_data().to_vec()));
+    tokio::time::timeout(Duration::from_secs(30), heard.collect()).await.expect("an end")
+}
+
+/// What the messages that begin with a channel's number say together.
+fn channel(messages: &[Vec<u8>], number: u8) -> String {
+    messages.iter().filter_map(|message| message.strip_prefix(&[number])).map(String::from_utf8_lossy).collect()
+}
+
+/// Exec, logs and a port, as browsers and the clients for Python and Java ask for them.
+pub(crate) fn without_kubectl(cluster: &Cluster, pod: &str) {
+    let runtime = tokio::runtime::Runtime::new().expect("a runtime");
+    let client = runtime.block_on(cluster.client(None));
+    let ask = |what: &str, protocol, said| {
+        runtime.block_on(exchange(&client, &format!("/api/v1/namespaces/web/pods/{pod}/{what}"), protocol, said))
+    };
+    let echo = "exec?stdin=1&stdout=1&command=sh&command=-c&command=head+-n1%3Bexit+3";
+    for (protocol, result) in
+        [("channel.k8s.io", "exit code 3"), ("v4.channel.k8s.io", r#""reason":"NonZeroExitCode""#)]
+    {
+        let heard = ask(echo, protocol, Some(Message::binary(&b"\0hello\n"[..])));
+        assert_eq!(channel(&heard, 1), "hello\n");
+        assert!(channel(&heard, 3).contains(result), "{}", channel(&heard, 3));
+    }
+    let hello = STANDARD.encode("hello\n");
+    assert_eq!(channel(&ask(echo, "base64.channel.k8s.io", Some(Message::text(format!("0{hello}")))), b'1'), hello);
+
+    let log = ask("log?limitBytes=12", "binary.k8s.io", None).concat();
+    assert_eq!(
+        String::from_utf8_lossy(&log).trim(),
+        cluster.ok(&["-n", "web", "logs", pod, "--limit-bytes=12"]).trim()
+    );
+    assert_eq!(ask("log?limitBytes=12", "base64.binary.k8s.io", None).concat(), STANDARD.encode(log).as_bytes());
+
+    let heard =
+        ask("portforward?ports=8080", "v4.channel.k8s.io", Some(Message::binary(&b"\0GET / HTTP/1.0\r\n\r\n"[..])));
+    assert!(channel(&heard, 0).contains(&format!("hello from {pod}")), "{heard:?}");
+}
