@@ -75,6 +75,9 @@ pub(crate) struct ServerArgs {
     /// MiB that one user may hold by unread answers, unfinished requests and open watches; beyond, he is answered 429
     #[arg(long, default_value_t = 256, value_parser = clap::value_parser!(u16).range(16..))]
     max_mib_per_user: u16,
+    /// MiB for collections that are often listed; those that don't fit are read from the store
+    #[arg(long, default_value_t = 64)]
+    list_cache_mib: u16,
     /// What lies encrypted in the store, and by which keys: an `EncryptionConfiguration`
     #[arg(long, value_name = "FILE")]
     encryption_provider_config: Option<PathBuf>,
@@ -173,6 +176,7 @@ fn config(args: &ServerArgs, store: StoreConfig) -> Result<Config> {
         event_ttl: 3600,
         requests_max: args.max_requests_inflight.saturating_add(args.max_mutating_requests_inflight),
         user_bytes_max: usize::from(args.max_mib_per_user) << 20,
+        cache_bytes_max: usize::from(args.list_cache_mib) << 20,
         encryption: args.encryption_provider_config.clone(),
         audit: args.audit_policy_file.clone().zip(args.audit_log_path.clone()).map(|(policy, file)| AuditLog {
             policy,

@@ -13,6 +13,7 @@ pub mod aggregation;
 pub mod audit;
 pub mod authorization;
 pub mod bootstrap_token;
+pub mod cache;
 mod cel;
 pub mod custom;
 pub mod discovery;

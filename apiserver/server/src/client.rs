@@ -105,10 +105,10 @@ async fn start_server(config: Config, shutdown: CancellationToken) -> Result<Api
     let revision = first_revision(&storage).await?;
     // The hub's watch stays where it begins.
     storage.settle().await;
-    let hub = Hub::new(revision);
+    let hub = Hub::new(revision, config.cache_bytes_max);
     storage.recent.clear(revision);
     tokio::spawn(hub.clone().feed(storage.clone(), shutdown.clone()));
-    tokio::spawn(compact::run(storage.clone(), shutdown.clone()));
+    tokio::spawn(compact::run(storage.clone(), hub.clone(), shutdown.clone()));
     let follower = Follower { storage: storage.clone(), hub: hub.clone(), shutdown: shutdown.clone() };
     let unread = |error: StorageError| StartError::Store(error.to_string());
     let access = match config.authorization {

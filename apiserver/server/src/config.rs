@@ -52,6 +52,8 @@ pub struct Config {
     pub requests_max: u32,
     /// Bytes that one user may hold by unread answers, unfinished requests and open watches.
     pub user_bytes_max: usize,
+    /// Bytes for collections that are often listed.
+    pub cache_bytes_max: usize,
     /// An `EncryptionConfiguration`, which says what lies encrypted in the store. `None`: nothing.
     pub encryption: Option<PathBuf>,
     /// Where requests are noted; `None`: nowhere.

@@ -17,6 +17,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use api::resources::Resource;
+use apiserver_core::cache::Cache;
 use apiserver_core::fieldset;
 use bytes::Bytes;
 use etcd_client::{EventType, WatchResponse};
@@ -208,6 +209,8 @@ pub(crate) struct Hub {
     topics: Mutex<HashMap<String, Topic>>,
     /// Revision up to which everything was published.
     progress: watch::Sender<i64>,
+    /// Never behind `progress`.
+    pub(crate) cache: RwLock<Cache>,
 }
 
 /// What a subscription yields.
@@ -295,13 +298,20 @@ impl Drop for Subscription {
 
 impl Hub {
     /// A hub that knows of nothing up to `revision`.
-    pub(crate) fn new(revision: i64) -> Arc<Self> {
-        Arc::new(Self { topics: Mutex::new(HashMap::new()), progress: watch::Sender::new(revision) })
+    pub(crate) fn new(revision: i64, cache_bytes_max: usize) -> Arc<Self> {
+        let cache = RwLock::new(Cache::new(cache_bytes_max, revision));
+        Arc::new(Self { topics: Mutex::new(HashMap::new()), progress: watch::Sender::new(revision), cache })
     }
 
     /// Revision up to which every topic has been given its events.
     pub(crate) fn progress(&self) -> i64 {
         *self.progress.borrow()
+    }
+
+    /// Waits until it has come as far as a revision.
+    pub(crate) async fn reach(&self, revision: i64) {
+        // The sender is its own: it doesn't go.
+        let _ = self.progress.subscribe().wait_for(|progress| *progress >= revision).await;
     }
 
     /// Subscribes to the keys under `topic` (a resource's prefix), to changes after revision `after`.
@@ -362,9 +372,17 @@ impl Hub {
             let changes = changes(response.events(), &storage.vault)?;
             // The header of a batch may be ahead of its events while the stream
             // catches up: only events, or a response without any, move progress.
-            let reached = changes.last().map_or(if response.created() { 0 } else { revision }, |c| c.revision);
+            let last = response.events().last().and_then(etcd_client::Event::kv);
+            let reached = last.map_or(if response.created() { 0 } else { revision }, |kv| kv.mod_revision());
             let states = changes.iter().map(|c| (c.key.as_str(), c.revision, c.now.as_ref().map(|now| &now.bytes)));
-            storage.recent.take(states, reached);
+            if changes.len() == response.events().len() {
+                storage.recent.take(states.clone(), reached);
+                self.cache.write().take(states, reached);
+            } else {
+                // One can't be decrypted: what was there before it must not be served in its place.
+                storage.recent.clear(reached);
+                self.cache.write().clear(reached);
+            }
             self.publish(changes, reached);
         }
         Ok(())
@@ -374,6 +392,7 @@ impl Hub {
     async fn restart(&self, storage: &Storage) {
         if let Ok(revision) = storage.revision().await {
             storage.recent.clear(revision);
+            self.cache.write().clear(revision);
             self.topics.lock().clear();
             self.progress.send_replace(revision);
         }
@@ -400,89 +419,4 @@ fn topic_of(key: &str) -> Option<&str> {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn put(key: &str, revision: i64) -> Change {
-        Change {
-            key: key.into(),
-            revision,
-            now: Some(State::new(Bytes::from_static(b"{}"))),
-            before: None,
-            ..Change::default()
-        }
-    }
-
-    fn live(start: Start) -> Subscription {
-        match start {
-            Start::Live(subscription) => subscription,
-            Start::History => panic!("expected a live subscription"),
-        }
-    }
-
-    async fn revisions(subscription: &mut Subscription, n: usize) -> Vec<i64> {
-        let mut out = Vec::new();
-        for _ in 0..n {
-            if let Next::Change(change) = subscription.next().await {
-                out.push(change.revision);
-            }
-        }
-        out
-    }
-
-    /// H1: the tail and the channel together give each event once.
-    #[tokio::test]
-    async fn a_late_subscriber_sees_tail_and_stream_once() {
-        let hub = Hub::new(10);
-        let mut early = live(hub.subscribe("/registry/core/pods/", 10));
-        hub.publish(vec![put("/registry/core/pods/a/x", 11), put("/registry/core/nodes/n", 12)], 12);
-        let mut late = live(hub.subscribe("/registry/core/pods/", 10));
-        hub.publish(vec![put("/registry/core/pods/a/y", 13)], 13);
-        assert_eq!(revisions(&mut early, 2).await, [11, 13]);
-        assert_eq!(revisions(&mut late, 2).await, [11, 13]);
-        assert_eq!(hub.progress(), 13);
-    }
-
-    #[tokio::test]
-    async fn what_the_tail_lost_is_history() {
-        let hub = Hub::new(0);
-        // Nobody waits for what is there.
-        drop(live(hub.subscribe("/registry/core/pods/", 0)));
-        for revision in 1..=(TAIL_EVENTS_MAX as i64 + 5) {
-            hub.publish(vec![put("/registry/core/pods/a/x", revision)], revision);
-        }
-        assert!(matches!(hub.subscribe("/registry/core/pods/", 4), Start::History));
-        assert!(matches!(hub.subscribe("/registry/core/pods/", 5), Start::Live(_)));
-    }
-
-    /// H2, H4: whoever doesn't read holds no more than the topic may keep, and is told.
-    #[tokio::test]
-    async fn nobody_makes_a_topic_keep_too_much() {
-        let hub = Hub::new(0);
-        let topic = "/registry/core/pods/";
-        let mut slow: Vec<Subscription> = (0..100).map(|_| live(hub.subscribe(topic, 0))).collect();
-        let mut quick = live(hub.subscribe(topic, 0));
-        let state = Bytes::from(vec![b' '; 100_000]);
-        for revision in 1..=1000 {
-            let change = Change { now: Some(State::new(state.clone())), ..put("/registry/core/pods/a/x", revision) };
-            hub.publish(vec![change], revision);
-            assert_eq!(revisions(&mut quick, 1).await, [revision]);
-            let kept = hub.topics.lock()[topic].tail.read().bytes;
-            assert!(kept <= BACKLOG_BYTES_MAX, "{kept}");
-        }
-        assert!(matches!(slow[0].next().await, Next::Lagged));
-        drop(slow);
-        hub.publish(vec![put("/registry/core/pods/a/x", 1001)], 1001);
-        assert!(hub.topics.lock()[topic].tail.read().bytes <= TAIL_BYTES_MAX, "what all have seen goes sooner");
-        assert_eq!(revisions(&mut quick, 1).await, [1001]);
-    }
-
-    #[tokio::test]
-    async fn a_topic_that_begins_anew_ends_its_subscriptions() {
-        let hub = Hub::new(0);
-        let mut subscription = live(hub.subscribe("/registry/core/pods/", 0));
-        assert!(subscription.is_idle());
-        hub.topics.lock().clear();
-        assert!(matches!(subscription.next().await, Next::Closed));
-    }
-}
+mod tests;

@@ -15,6 +15,7 @@ mod authn;
 mod binding;
 mod body;
 mod bootstrap;
+mod cached;
 mod claims;
 mod client;
 mod compact;

@@ -19,6 +19,7 @@ pub(crate) struct Metrics {
     registry: Registry,
     requests: Family<RequestLabels, Counter>,
     pub(crate) watchers: Gauge,
+    pub(crate) cached_pages: Counter,
 }
 
 impl Metrics {
@@ -28,7 +29,9 @@ impl Metrics {
         let watchers = Gauge::default();
         registry.register("apiserver_request", "Requests by verb, resource and answer code", requests.clone());
         registry.register("apiserver_longrunning_requests", "Watches being served", watchers.clone());
-        Self { registry, requests, watchers }
+        let cached_pages = Counter::default();
+        registry.register("apiserver_cache_list", "Pages of lists that were served from memory", cached_pages.clone());
+        Self { registry, requests, watchers, cached_pages }
     }
 
     /// Counts an answered request. `resource` comes from the table, so that labels stay few.

@@ -12,11 +12,11 @@ use http::{Response, StatusCode};
 use serde_json::Value;
 
 use crate::app::App;
-use crate::conversion;
 use crate::http::{Body, Call, reply};
 use crate::router::{Target, view};
 use crate::storage::{Page, StorageError, Stored};
 use crate::written::Written;
+use crate::{cached, conversion};
 
 /// Objects read from the store at once, however many are asked for.
 const PAGE_OBJECTS_MAX: i64 = 1000;
@@ -123,7 +123,7 @@ pub(crate) struct Listed {
 
 /// Reads a collection: pages from the store until the limit is reached or all is seen.
 pub(crate) async fn collect(app: &App, target: &Target, options: &ListOptions) -> Result<Listed, Status> {
-    let prefix = collection_prefix(target);
+    let (collection, prefix) = (storage_form::prefix(target.resource), collection_prefix(target));
     // Nodes, and `kubectl wait`, ask for single objects this way: the others aren't read.
     let is_in_one_place = !target.resource.namespaced || !target.namespace.is_empty();
     let name = target.name.as_deref().or(options.fields.required("metadata.name")).filter(|_| is_in_one_place);
@@ -143,10 +143,11 @@ pub(crate) async fn collect(app: &App, target: &Target, options: &ListOptions) -
     loop {
         let wanted = options.limit.saturating_sub(listed.items.len() as i64);
         let size = if options.limit > 0 && !selects { wanted.min(PAGE_OBJECTS_MAX) } else { PAGE_OBJECTS_MAX };
-        let page = app.storage.list(&start, &end, size, revision).await.map_err(|error| match error {
-            StorageError::Compacted => page::expired(token.as_ref()),
-            other => storage_status(other),
-        })?;
+        let page =
+            cached::page(app, &collection, [&start, &end], size, revision).await.map_err(|error| match error {
+                StorageError::Compacted => page::expired(token.as_ref()),
+                other => storage_status(other),
+            })?;
         revision = page.revision;
         listed.revision = revision;
         if let (None, Some(least)) = (&token, options.resource_version)
@@ -155,7 +156,8 @@ pub(crate) async fn collect(app: &App, target: &Target, options: &ListOptions) -
             return Err(Status::too_large_version(least, revision));
         }
         let (more, count, read) = (page.more, page.count, page.items.len());
-        if listed.items.is_empty() && token.is_none() && name.is_none() {
+        if start == prefix {
+            cached::listed(app, &collection, &page);
             app.seats.note_size(target.resource.group, target.resource.name, &target.namespace, count);
         }
         let looked = take(target.resource, options, page, &mut listed)?;

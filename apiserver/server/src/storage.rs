@@ -11,6 +11,8 @@
 //!   A3  No creation makes the same object twice. Its guard, that nothing is there, comes true again when somebody deletes
 //!       what the first attempt made; so each attempt makes another object ([`Storage::create`]).
 
+mod error;
+
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -25,6 +27,7 @@ use prost::Message as _;
 use tokio::time::{Instant, sleep};
 use tower::Service as _;
 
+pub(crate) use self::error::StorageError;
 use crate::config::{MemberTxn, StoreConfig};
 use crate::members::Members;
 use crate::recent::Recent;
@@ -60,68 +63,6 @@ pub(crate) struct Page {
     /// Objects in the range, from the page's start, regardless of the limit.
     pub(crate) count: i64,
     pub(crate) more: bool,
-}
-
-/// Why the store didn't do it. Variants are what the caller does next.
-#[derive(Debug, thiserror::Error)]
-pub(crate) enum StorageError {
-    /// The object is not as expected; here is what is stored now.
-    #[error("the object was changed by another writer")]
-    Conflict(Option<Stored>),
-    /// The object is as expected, but its node was given another at this revision.
-    #[error("the node was given another pod at revision {0}")]
-    Fenced(i64),
-    /// The object is as expected, but not what must be as it was seen ([`Write::beside`], [`Write::together`]).
-    #[error("the namespace or a quota of it was changed")]
-    Moved,
-    /// The revision asked for is gone: list anew.
-    #[error("the revision asked for has been compacted")]
-    Compacted,
-    /// The revision asked for has not been reached.
-    #[error("the revision asked for is in the future")]
-    Future,
-    /// The store refuses so large a request.
-    #[error("the object is too large for the store")]
-    TooLarge,
-    /// Outcome unknown or store out of reach; try again later.
-    #[error("store: {0}")]
-    Unavailable(String),
-    /// Anything else the store said.
-    #[error("store: {0}")]
-    Other(String),
-}
-
-impl From<EtcdError> for StorageError {
-    fn from(error: EtcdError) -> Self {
-        let EtcdError::GRpcStatus(status) = &error else {
-            return StorageError::Unavailable(error.to_string());
-        };
-        let message = status.message();
-        if message.contains("required revision has been compacted") {
-            StorageError::Compacted
-        } else if message.contains("required revision is a future revision") {
-            StorageError::Future
-        } else if message.contains("request is too large") {
-            StorageError::TooLarge
-        } else if is_passing(status) {
-            StorageError::Unavailable(message.to_owned())
-        } else {
-            StorageError::Other(message.to_owned())
-        }
-    }
-}
-
-/// Whether waiting may help: a change of leader, a lost connection, overload.
-fn is_passing(status: &tonic::Status) -> bool {
-    use tonic::Code::{Aborted, Cancelled, DeadlineExceeded, ResourceExhausted, Unavailable, Unknown};
-    let message = status.message();
-    match status.code() {
-        Unavailable | DeadlineExceeded | Aborted | Cancelled => true,
-        ResourceExhausted => message.contains("too many requests"),
-        // Transport faults arrive as Unknown with hyper's or h2's text.
-        Unknown => message.contains("transport") || message.contains("h2") || message.contains("connection"),
-        _ => false,
-    }
 }
 
 /// A key that is written or removed together with an object, such as a claimed cluster IP.
@@ -266,7 +207,14 @@ impl Storage {
 
     /// The store's current revision.
     pub(crate) async fn revision(&self) -> Result<i64, StorageError> {
-        Ok(self.range("/registry/revision", Some(GetOptions::new().with_count_only())).await?.revision)
+        self.confirm(0).await
+    }
+
+    /// A revision, if the store can be read at it; for 0 its current one.
+    pub(crate) async fn confirm(&self, revision: i64) -> Result<i64, StorageError> {
+        let page =
+            self.range("/registry/revision", Some(GetOptions::new().with_count_only().with_revision(revision))).await?;
+        Ok(if revision == 0 { page.revision } else { revision })
     }
 
     /// Reads `[start, end)` in key order, at most `limit` objects (0: all).

@@ -154,6 +154,7 @@ impl Cluster {
             event_ttl: 3600,
             requests_max: 600,
             user_bytes_max: 256 << 20,
+            cache_bytes_max: 64 << 20,
             encryption: None,
             audit: None,
         };

@@ -6,6 +6,7 @@ use http::{Method, StatusCode};
 use serde_json::{Value, json};
 
 use crate::cluster::Cluster;
+use crate::judges::until;
 use crate::wire::{MAPS, call, post};
 
 const NAMESPACE: &str = "/registry/core/namespaces/default";
@@ -90,4 +91,39 @@ fn nothing_is_made_in_a_namespace_that_ends_elsewhere() {
         client.delete(NAMESPACE, None).await.expect("an answer");
     });
     assert_eq!(make("gone"), (404, "namespaces \"default\" not found".to_owned()));
+}
+
+#[test]
+fn a_list_from_memory_is_as_consistent_as_the_store() {
+    let cluster = Cluster::start();
+    for name in ["a", "b"] {
+        post(&cluster, MAPS, &json!({"metadata": {"name": name}, "data": {"n": "0"}}));
+    }
+    let get = |path: &str| call(&cluster, Method::GET, path, &[], b"").1;
+    let cached = || -> Option<u64> {
+        get("/metrics")
+            .as_str()?
+            .lines()
+            .find_map(|line| line.strip_prefix("apiserver_cache_list_total "))?
+            .parse()
+            .ok()
+    };
+    let second =
+        |first: &Value| get(&format!("{MAPS}?continue={}", first["metadata"]["continue"].as_str().expect("a token")));
+    until("nothing is cached", || get(MAPS).is_object() && cached() > Some(0));
+    let oldest = get(&format!("{MAPS}?limit=1"));
+    assert_eq!(oldest["metadata"]["remainingItemCount"], 1);
+    for number in 1..=50 {
+        change(&cluster, "/registry/core/configmaps/default/b", |map| map["data"]["n"] = number.to_string().into());
+        assert_eq!(get(MAPS)["items"][1]["data"]["n"], number.to_string());
+        assert_eq!(second(&oldest)["items"][0]["data"]["n"], "0");
+    }
+    assert!(cached() > Some(50), "{:?}", cached());
+    cluster.runtime.block_on(async {
+        let mut client = Client::connect([&cluster.store], None).await.expect("etcd");
+        let put = client.put("elsewhere", "x", None).await.expect("an answer");
+        client.compact(put.header().expect("a header").revision(), None).await.expect("compacted");
+    });
+    assert_eq!(second(&oldest)["code"], 410);
+    assert_eq!(get(MAPS)["items"][1]["data"]["n"], "50");
 }

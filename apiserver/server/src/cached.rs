@@ -1,0 +1,71 @@
+//! Pages of lists from memory ([`apiserver_core::cache`]), as consistent as the store's.
+//!
+//! The store is still asked for each, but only how far it is, or whether it still has a revision: lists expire with its compaction.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use apiserver_core::cache::Ticket;
+
+use crate::app::App;
+use crate::hub::Hub;
+use crate::read::prefix_end;
+use crate::storage::{Page, Storage, StorageError, Stored};
+
+/// How long a page waits for the watch to come as far as the store. It never does if the last write wasn't an apiserver's.
+const PATIENCE: Duration = Duration::from_millis(5);
+const FILL_OBJECTS: i64 = 250;
+
+/// As [`Storage::list`], of the collection that has this prefix.
+pub(crate) async fn page(
+    app: &App,
+    prefix: &str,
+    [start, end]: [&str; 2],
+    limit: i64,
+    revision: i64,
+) -> Result<Page, StorageError> {
+    if app.hub.cache.read().has(prefix) {
+        let revision = app.storage.confirm(revision).await?;
+        // If it doesn't come so far the cache says so.
+        let _ = tokio::time::timeout(PATIENCE, app.hub.reach(revision)).await;
+        if let Some(mut objects) = app.hub.cache.read().range(prefix, start, end, revision) {
+            let wanted = objects.by_ref().take(limit as usize);
+            let items: Vec<_> = wanted
+                .map(|(key, revision, value)| Stored {
+                    key: key.to_owned(),
+                    value: value.clone(),
+                    revision,
+                    is_stale: false,
+                })
+                .collect();
+            let rest = objects.count();
+            app.metrics.cached_pages.inc();
+            return Ok(Page { count: (items.len() + rest) as i64, more: rest > 0, items, revision });
+        }
+    }
+    app.storage.list(start, end, limit, revision).await
+}
+
+/// Notes a list by its first page, and has its collection taken in if it is time for that.
+pub(crate) fn listed(app: &App, prefix: &str, first: &Page) {
+    let read: usize = first.items.iter().map(|item| item.value.len()).sum();
+    if let Some(ticket) = app.hub.cache.write().listed(prefix, read / first.items.len().max(1) * first.count as usize) {
+        tokio::spawn(fill(app.hub.clone(), app.storage.clone(), prefix.to_owned(), ticket));
+    }
+}
+
+async fn fill(hub: Arc<Hub>, storage: Storage, prefix: String, ticket: Ticket) {
+    let (mut start, end) = (prefix.clone(), prefix_end(&prefix));
+    loop {
+        let page = match storage.list(&start, &end, FILL_OBJECTS, ticket.revision).await {
+            Ok(page) => page,
+            Err(error) => {
+                return tracing::warn!(%error, prefix, "a collection isn't cached; its lists are read from the store");
+            }
+        };
+        let objects = page.items.iter().map(|item| (item.key.as_str(), item.revision, Some(&item.value)));
+        let wants_more = hub.cache.write().fill(&prefix, ticket, objects, !page.more);
+        let Some(last) = page.items.last().filter(|_| wants_more) else { return };
+        start = format!("{}\0", last.key);
+    }
+}
