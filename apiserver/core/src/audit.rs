@@ -1,7 +1,6 @@
 //! The audit log: who asked for what, and what came of it.
 //!
-//! Source: `audit.k8s.io/v1`, apiserver `pkg/audit/policy/checker.go`. Absence: the stage `RequestReceived`, which tells what the
-//! end of each request tells again.
+//! Source: `audit.k8s.io/v1`, apiserver `pkg/audit/policy/checker.go`.
 
 use std::collections::BTreeMap;
 
@@ -41,10 +40,28 @@ impl Level {
     }
 }
 
+/// When a request is written.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Stage {
+    /// Before anything is done for it.
+    RequestReceived,
+    /// When a stream begins, or credentials are refused.
+    ResponseStarted,
+    /// When it is answered.
+    ResponseComplete,
+}
+
+/// Whether a policy or a rule omits each [`Stage`].
+fn omitted(part: &Value) -> [bool; 3] {
+    ["RequestReceived", "ResponseStarted", "ResponseComplete"]
+        .map(|stage| meta::items(part, "/omitStages").iter().any(|one| one == stage))
+}
+
 /// What is written of which requests.
 #[derive(Debug, Clone)]
 pub struct Policy {
     rules: Vec<(Level, Value)>,
+    omitted: [bool; 3],
     omit_managed_fields: bool,
 }
 
@@ -55,6 +72,14 @@ pub struct Wanted {
     pub level: Level,
     /// Whether objects are written without `managedFields`.
     pub omit_managed_fields: bool,
+    omitted: [bool; 3],
+}
+
+impl Wanted {
+    /// Whether it is written at a stage.
+    pub fn has(self, stage: Stage) -> bool {
+        !self.omitted[stage as usize]
+    }
 }
 
 /// Whether a rule's list names one of these; an empty list names all.
@@ -111,7 +136,9 @@ impl Policy {
         let rules: Result<Vec<_>, String> = meta::items(policy, "/rules").iter().enumerate().map(rule).collect();
         match rules? {
             none if none.is_empty() => Err("it has no rules, so that nothing would be written".to_owned()),
-            rules => Ok(Self { rules, omit_managed_fields: policy["omitManagedFields"] == true }),
+            rules => {
+                Ok(Self { rules, omitted: omitted(policy), omit_managed_fields: policy["omitManagedFields"] == true })
+            }
         }
     }
 
@@ -124,10 +151,14 @@ impl Policy {
                 && names(rule, "verbs", &[wanted.verb])
                 && if wanted.path.is_empty() { means_resource(rule, wanted) } else { means_path(rule, wanted.path) }
         };
-        let found = self.rules.iter().find(means);
-        let (level, own) =
-            found.map_or((Level::None, None), |(level, rule)| (*level, rule["omitManagedFields"].as_bool()));
-        Wanted { level, omit_managed_fields: own.unwrap_or(self.omit_managed_fields) }
+        let (level, rule) =
+            self.rules.iter().find(means).map_or((Level::None, &Value::Null), |(level, rule)| (*level, rule));
+        let (own, stages) = (rule["omitManagedFields"].as_bool(), omitted(rule));
+        Wanted {
+            level,
+            omitted: std::array::from_fn(|stage| stages[stage] || self.omitted[stage]),
+            omit_managed_fields: own.unwrap_or(self.omit_managed_fields),
+        }
     }
 }
 
@@ -136,6 +167,8 @@ impl Policy {
 pub struct Entry<'a> {
     /// What is written of it.
     pub wanted: Wanted,
+    /// How far it is.
+    pub stage: Stage,
     /// A UID of its own.
     pub id: &'a str,
     /// Path and query.
@@ -166,7 +199,7 @@ impl Entry<'_> {
     /// An Event of `audit.k8s.io/v1`.
     pub fn to_json(self) -> Value {
         let mut event = json!({"kind": "Event", "apiVersion": "audit.k8s.io/v1", "level": self.wanted.level.name(),
-            "auditID": self.id, "stage": "ResponseComplete", "requestURI": self.uri, "verb": self.verb,
+            "auditID": self.id, "stage": format!("{:?}", self.stage), "requestURI": self.uri, "verb": self.verb,
             "user": self.user.to_json()});
         if let Some(user) = self.impersonated {
             event["impersonatedUser"] = user.to_json();
@@ -179,7 +212,7 @@ impl Entry<'_> {
         if let Some(place) = self.place {
             event["objectRef"] = reference(place, &sent);
         }
-        event["responseStatus"] = match &answered {
+        let status = match &answered {
             failure if failure["kind"] == "Status" => {
                 let mut status = failure.clone();
                 if let Some(status) = status.as_object_mut() {
@@ -189,6 +222,9 @@ impl Entry<'_> {
             }
             _ => json!({"metadata": {}, "code": self.code}),
         };
+        if self.stage != Stage::RequestReceived {
+            event["responseStatus"] = status;
+        }
         for (field, body, least) in
             [("requestObject", sent, Level::Request), ("responseObject", answered, Level::RequestResponse)]
         {
@@ -272,9 +308,10 @@ mod tests {
     fn an_entry_is_an_event_of_upstreams() {
         let (place, user) = (request::parse("/apis/apps/v1/namespaces/a/deployments"), User::authenticated("eve", []));
         let object = json!({"kind": "Deployment", "metadata": {"name": "d", "managedFields": []}});
-        let wanted = Wanted { level: Level::Request, omit_managed_fields: true };
+        let wanted = Wanted { level: Level::Request, omit_managed_fields: true, omitted: [false; 3] };
         let entry = Entry {
             wanted,
+            stage: Stage::ResponseComplete,
             id: "1",
             uri: "/apis/apps/v1/namespaces/a/deployments?dryRun=All",
             verb: "create",

@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 
 use api::decode::{self, Validation};
 use api::status::Status;
-use apiserver_core::audit::{Entry, Level, Policy, Wanted};
+use apiserver_core::audit::{Entry, Level, Policy, Stage, Wanted};
 use apiserver_core::authorization::Attributes;
 use apiserver_core::negotiate::{self, Encoding};
 use apiserver_core::request::ResourcePath;
@@ -22,10 +22,10 @@ use http::{HeaderMap, Response, header};
 use http_body::Body as _;
 use http_body_util::BodyExt as _;
 use serde_json::Value;
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, oneshot};
 
 use crate::config::{AuditLog, ConfigError, read_yaml};
-use crate::http::{Body, full};
+use crate::http::{Body, full, holding};
 
 const LINES_MAX: usize = 1024;
 /// How earlier files are called between their names' beginning and end.
@@ -41,7 +41,7 @@ pub(crate) struct Audit {
     lines: mpsc::Sender<String>,
 }
 
-/// A request that is to be written when it was answered.
+/// A request that is being noted.
 pub(crate) struct Note {
     lines: mpsc::Sender<String>,
     wanted: Wanted,
@@ -53,6 +53,10 @@ pub(crate) struct Note {
     headers: HeaderMap,
     place: Option<ResourcePath>,
     received: String,
+    /// What was sent and answered, the code and the annotations: empty before the answer.
+    bodies: [Value; 2],
+    code: u16,
+    annotations: BTreeMap<String, String>,
 }
 
 fn now() -> String {
@@ -96,7 +100,7 @@ impl Audit {
         parts: &Parts,
         place: Option<&ResourcePath>,
     ) -> Option<Note> {
-        let judged = self.policy.judge(user, wanted);
+        let judged = self.policy.judge(own, wanted);
         (judged.level > Level::None).then(|| Note {
             lines: self.lines.clone(),
             wanted: judged,
@@ -108,6 +112,9 @@ impl Audit {
             headers: parts.headers.clone(),
             place: place.cloned(),
             received: now(),
+            bodies: Default::default(),
+            code: 0,
+            annotations: BTreeMap::new(),
         })
     }
 }
@@ -115,7 +122,8 @@ impl Audit {
 impl Note {
     /// Writes how it went, and passes the answer on.
     pub(crate) async fn end(
-        self,
+        mut self,
+        is_stream: bool,
         sent: &Bytes,
         answered: Result<Response<Body>, Status>,
         annotations: BTreeMap<String, String>,
@@ -127,12 +135,45 @@ impl Note {
                 (response.status().as_u16(), shown, Ok(response))
             }
         };
+        (self.bodies, self.code, self.annotations) = ([tree(sent, &self.headers), shown], code, annotations);
+        if is_stream {
+            self.write(Stage::ResponseStarted).await;
+        }
+        let (ended, end) = oneshot::channel::<()>();
+        match answered {
+            Ok(response) if is_stream => {
+                tokio::spawn(async move {
+                    // Nothing is sent: the body drops the sender.
+                    let _ = end.await;
+                    self.write(Stage::ResponseComplete).await;
+                });
+                Ok(response.map(|body| holding(body, ended)))
+            }
+            whole => {
+                self.write(Stage::ResponseComplete).await;
+                whole
+            }
+        }
+    }
+
+    /// Writes that nobody is known by its credentials.
+    pub(crate) async fn refuse(mut self, status: &Status) {
+        (self.bodies[1], self.code) = (status.to_json(), status.code());
+        self.write(Stage::ResponseStarted).await;
+    }
+
+    /// Writes what is known of it, unless the policy omits the stage.
+    pub(crate) async fn write(&self, stage: Stage) {
+        if !self.wanted.has(stage) {
+            return;
+        }
         let [agent, id] = ["user-agent", "audit-id"]
             .map(|name| self.headers.get(name).and_then(|value| value.to_str().ok()).unwrap_or(""));
         let entry = Entry {
             wanted: self.wanted,
             id,
-            annotations,
+            stage,
+            annotations: self.annotations.clone(),
             uri: &self.uri,
             verb: &self.verb,
             user: &self.user,
@@ -140,14 +181,13 @@ impl Note {
             address: &self.address,
             agent,
             place: self.place.as_ref(),
-            bodies: [tree(sent, &self.headers), shown],
-            code,
+            bodies: self.bodies.clone(),
+            code: self.code,
             times: [&self.received, &now()],
         };
         if self.lines.send(entry.to_json().to_string()).await.is_err() {
             tracing::error!(uri = self.uri, "the audit log has ended: a request goes unwritten");
         }
-        answered
     }
 
     /// The object that an answer holds, if it is wanted and all there: streams go as they are.

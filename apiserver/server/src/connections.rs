@@ -7,7 +7,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use http::Request;
-use http_body_util::BodyExt;
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use hyper_util::server::conn::auto;
 use rustls::ServerConfig;
@@ -20,7 +19,7 @@ use crate::app::App;
 use crate::audit::Peer;
 use crate::authn;
 use crate::front_proxy::Vouches;
-use crate::http::{Body, BoxError, answer};
+use crate::http::{BoxError, answer, holding};
 
 /// Connections served at once; further ones wait in the kernel's backlog.
 const CONNECTIONS_MAX: usize = 1 << 16;
@@ -107,15 +106,6 @@ async fn connection(
         result = connection => result,
         () = idle(&requests, IDLE_MAX) => Ok(()),
     }
-}
-
-/// A body that keeps a receiver for as long as it lasts.
-fn holding(body: Body, open: watch::Receiver<u64>) -> Body {
-    body.map_err(move |error| {
-        let _ = &open;
-        error
-    })
-    .boxed_unsync()
 }
 
 /// Returns when no request is open and none has begun for a period.

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use api::status::Status;
 use apiserver_core::admission::Remarks;
+use apiserver_core::audit::Stage;
 use apiserver_core::authorization::Attributes;
 use apiserver_core::options::{Query, WriteOptions};
 use apiserver_core::request::{self, ResourcePath};
@@ -78,6 +79,15 @@ impl Call {
 /// A body of bytes.
 pub(crate) fn full(bytes: impl Into<Bytes>) -> Body {
     Full::new(bytes.into()).map_err(|never| match never {}).boxed_unsync()
+}
+
+/// A body that keeps something for as long as it lasts.
+pub(crate) fn holding(body: Body, kept: impl Send + 'static) -> Body {
+    body.map_err(move |error| {
+        let _ = &kept;
+        error
+    })
+    .boxed_unsync()
 }
 
 /// An answer of one content type.
@@ -163,12 +173,14 @@ where
         return Ok(crate::docs::public(&app, &parts.method, &path, parts.uri.query().unwrap_or("")).await);
     }
     crate::websocket::take_token(&mut parts.headers);
-    let vouched = parts.extensions.get::<Vouches>().and_then(|_| app.front_proxy.as_ref()?.user(&parts.headers));
-    let user = match vouched.or(user) {
-        Some(user) => Some(user),
-        None => user_of_token(&app, &parts.headers).await,
+    let raw_query = parts.uri.query().unwrap_or("").to_owned();
+    let (query, place) = (Query::parse(&raw_query), request::parse(&path));
+    let of_path = parts.method.as_str().to_lowercase();
+    let wanted = match &place {
+        Some(place) => Attributes::of_request(parts.method.as_str(), place, &query),
+        None => Attributes::of_path(&of_path, &path),
     };
-    let user = user.ok_or_else(|| Status::unauthorized("Unauthorized"))?;
+    let user = authenticate(&app, user, &parts, &wanted, place.as_ref()).await?;
     let own = app.audit.is_some().then(|| user.clone());
     // Whoever may not act as another is refused below, so that this is noted as well.
     let acted = access::impersonated(&app, &user, &parts.headers).await;
@@ -177,16 +189,12 @@ where
         Err(status) => (user, Some(status)),
     };
     let account = app.accounts.of(&user.name)?;
-    let raw_query = parts.uri.query().unwrap_or("").to_owned();
-    let (query, place) = (Query::parse(&raw_query), request::parse(&path));
-    let of_path = parts.method.as_str().to_lowercase();
-    let wanted = match &place {
-        Some(place) => Attributes::of_request(parts.method.as_str(), place, &query),
-        None => Attributes::of_path(&of_path, &path),
-    };
     let patience = patience(&wanted, &query)?;
     let audited = app.audit.as_ref().zip(own.as_ref());
     let note = audited.and_then(|(audit, own)| audit.begin((own, &user), &wanted, &parts, place.as_ref()));
+    if let Some(note) = &note {
+        note.write(Stage::RequestReceived).await;
+    }
     let entered = match refused {
         Some(status) => Err(status),
         None => {
@@ -219,7 +227,7 @@ where
     let answered = match note {
         Some(note) => {
             let annotations = std::mem::take(&mut remarks.lock().annotations);
-            note.end(&sent, answered, annotations).await
+            Box::pin(note.end(patience.is_none(), &sent, answered, annotations)).await
         }
         None => answered,
     };
@@ -227,6 +235,28 @@ where
         response.extensions_mut().insert(account);
         response
     })
+}
+
+/// Who sends a request: whom a proxy vouches for, whose certificate the connection has, or whose token it has.
+async fn authenticate(
+    app: &App,
+    certified: Option<User>,
+    parts: &Parts,
+    wanted: &Attributes<'_>,
+    place: Option<&ResourcePath>,
+) -> Result<User, Status> {
+    let vouched = parts.extensions.get::<Vouches>().and_then(|_| app.front_proxy.as_ref()?.user(&parts.headers));
+    if let Some(user) = vouched.or(certified) {
+        return Ok(user);
+    }
+    if let Some(user) = user_of_token(app, &parts.headers).await {
+        return Ok(user);
+    }
+    let (refusal, nobody) = (Status::unauthorized("Unauthorized"), User::default());
+    if let Some(note) = app.audit.as_ref().and_then(|audit| audit.begin((&nobody, &nobody), wanted, parts, place)) {
+        Box::pin(note.refuse(&refusal)).await;
+    }
+    Err(refusal)
 }
 
 /// Lets a request in: its body is here, and there is a seat for it.

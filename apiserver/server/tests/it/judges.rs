@@ -3,7 +3,6 @@
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
-use apiserver_server::AuditLog;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use http::{Method, StatusCode};
@@ -11,6 +10,7 @@ use serde_json::{Value, json};
 
 use crate::cluster::Cluster;
 use crate::outside;
+use crate::settings::{audited, noted};
 use crate::wire::{MAPS, call, post};
 
 /// What the webhook says: a label for every object, no to those called `bad`.
@@ -171,10 +171,7 @@ fn bindings_evictions_and_connections_are_judged() {
 
 #[test]
 fn a_webhook_keeps_its_connection_and_has_its_say_in_the_audit_log() {
-    let cluster = Cluster::told(&[("policy", "{kind: Policy, rules: [{level: Metadata}]}")], |config, place| {
-        config.audit =
-            Some(AuditLog { policy: place("policy"), file: place("log"), bytes_max: 1 << 24, backups_max: 1 });
-    });
+    let cluster = audited("{kind: Policy, rules: [{level: Metadata}]}");
     let address = outside::serve(cluster.dir.path(), |request, review| {
         let mut answer = judge(review);
         answer["response"]["auditAnnotations"]["from"] = json!(request.extensions.get::<SocketAddr>());
@@ -184,8 +181,7 @@ fn a_webhook_keeps_its_connection_and_has_its_say_in_the_audit_log() {
     let mut senders = Vec::new();
     until("nothing is noted", || {
         post(&cluster, MAPS, &json!({"metadata": {"generateName": "m"}}));
-        let log = std::fs::read_to_string(cluster.dir.path().join("log")).unwrap_or_default();
-        let events = log.lines().filter_map(|line| serde_json::from_str::<Value>(line).ok());
+        let events = noted(&cluster, 1).into_iter();
         senders = events.filter_map(|event| event["annotations"].get("label.sea.example/from").cloned()).collect();
         senders.len() >= 10
     });

@@ -1,7 +1,6 @@
 //! What an apiserver may be told besides where it serves: what it encrypts, what it notes.
 
 use std::process::Command;
-use std::time::{Duration, Instant};
 
 use apiserver_server::AuditLog;
 use http::{Method, StatusCode};
@@ -9,6 +8,7 @@ use serde_json::{Value, json};
 
 use crate::access::Caller;
 use crate::cluster::Cluster;
+use crate::judges::until;
 use crate::wire::{call, post};
 
 const SECRETS: &str = "/api/v1/namespaces/default/secrets";
@@ -61,17 +61,34 @@ const POLICY: &str = "
 kind: Policy
 apiVersion: audit.k8s.io/v1
 omitManagedFields: true
+omitStages: [RequestReceived]
 rules:
 - {level: Metadata, resources: [{group: '', resources: [secrets]}]}
 - {level: RequestResponse, namespaces: [default], verbs: [create, delete]}
 ";
 
+pub(crate) fn audited(policy: &str) -> Cluster {
+    Cluster::told(&[("policy", policy)], |config, place| {
+        config.audit =
+            Some(AuditLog { policy: place("policy"), file: place("audit.log"), bytes_max: 1 << 24, backups_max: 1 });
+    })
+}
+
+/// The audit log, once it has so many events.
+pub(crate) fn noted(cluster: &Cluster, least: usize) -> Vec<Value> {
+    let mut events = Vec::new();
+    until("too little is noted", || {
+        let text = std::fs::read_to_string(cluster.dir.path().join("audit.log")).expect("a log");
+        // The last line may be half written.
+        events = text.lines().map_while(|line| serde_json::from_str(line).ok()).collect();
+        events.len() >= least
+    });
+    events
+}
+
 #[test]
 fn requests_are_noted_as_the_policy_says() {
-    let cluster = Cluster::told(&[("policy", POLICY)], |config, place| {
-        config.audit =
-            Some(AuditLog { policy: place("policy"), file: place("audit.log"), bytes_max: 1 << 20, backups_max: 1 });
-    });
+    let cluster = audited(POLICY);
     let maps = "/api/v1/namespaces/default/configmaps";
     assert_eq!(
         post(&cluster, SECRETS, &json!({"metadata": {"name": "s"}, "stringData": {"a": "hidden"}})).0,
@@ -87,17 +104,7 @@ fn requests_are_noted_as_the_policy_says() {
     let tried = Caller::with_token(&cluster, "s3cret")
         .send(&["-H", "Impersonate-User: bob", "-X", "DELETE"], &format!("{maps}/m"));
     assert_eq!(tried.0, 403);
-    let file = cluster.dir.path().join("audit.log");
-    let deadline = Instant::now() + Duration::from_secs(10);
-    let events = loop {
-        let text = std::fs::read_to_string(&file).unwrap_or_default();
-        let events: Vec<Value> = text.lines().map(|line| serde_json::from_str(line).expect("JSON")).collect();
-        if events.len() == 4 {
-            break events;
-        }
-        assert!(Instant::now() < deadline, "{text}");
-        std::thread::sleep(Duration::from_millis(20));
-    };
+    let events = noted(&cluster, 4);
     let [secret, map, none, tried] = events.as_slice() else { panic!("{events:?}") };
     let names = json!({"resource": "secrets", "namespace": "default", "name": "s", "apiVersion": "v1"});
     assert_eq!(
@@ -112,4 +119,48 @@ fn requests_are_noted_as_the_policy_says() {
     assert!(map["responseObject"]["metadata"].get("managedFields").is_none());
     assert_eq!((&none["responseStatus"]["code"], &none["responseStatus"]["reason"]), (&json!(404), &json!("NotFound")));
     assert_eq!((&tried["user"]["username"], &tried["responseStatus"]["code"]), (&json!("alice"), &json!(403)));
+}
+
+#[test]
+fn requests_are_noted_at_each_stage_and_by_who_sent_them() {
+    let cluster = audited("{kind: Policy, rules: [{level: None, users: [bob]}, {level: Metadata, verbs: [watch]}]}");
+    let watch = format!("{SECRETS}?watch=1&timeoutSeconds=1");
+    call(
+        &cluster,
+        Method::GET,
+        &watch,
+        &[("audit-id", "mine"), ("impersonate-user", "bob"), ("impersonate-group", "system:masters")],
+        b"",
+    );
+    noted(&cluster, 3);
+    assert_eq!(Caller::with_token(&cluster, "guessed").send(&["-H", "Audit-ID: theirs"], &watch).0, 401);
+    let told: Value = noted(&cluster, 4)
+        .iter()
+        .map(|event| json!([event["auditID"], event["stage"], event["responseStatus"]["code"]]))
+        .collect();
+    assert_eq!(
+        told,
+        json!([
+            ["mine", "RequestReceived", null],
+            ["mine", "ResponseStarted", 200],
+            ["mine", "ResponseComplete", 200],
+            ["theirs", "ResponseStarted", 401]
+        ])
+    );
+}
+
+#[test]
+fn an_event_goes_with_its_lease() {
+    let cluster = Cluster::start();
+    let events = "/api/v1/namespaces/default/events";
+    let event = json!({"metadata": {"name": "e"}, "involvedObject": {"namespace": "default"}});
+    assert_eq!(post(&cluster, events, &event).0, StatusCode::CREATED);
+    cluster.runtime.block_on(async {
+        let mut store = etcd_client::Client::connect([&cluster.store], None).await.expect("etcd");
+        let lease = store.leases().await.expect("leases").leases()[0].id();
+        // An hour, and the minute in which further events get the same.
+        assert_eq!(store.lease_time_to_live(lease, None).await.expect("a lease").granted_ttl(), 3660);
+        store.lease_revoke(lease).await.expect("revoked");
+    });
+    assert_eq!(call(&cluster, Method::GET, &format!("{events}/e"), &[], b"").0, StatusCode::NOT_FOUND);
 }
