@@ -6,7 +6,6 @@
 
 pub mod act;
 pub mod authorizer;
-
 pub mod default_class;
 mod expression;
 pub mod limit_ranger;
@@ -16,6 +15,7 @@ pub mod pod_security;
 pub mod policy;
 pub mod priority;
 pub mod quota;
+pub mod resize;
 pub mod runtime_class;
 pub mod service_account;
 pub mod topology;
@@ -73,9 +73,13 @@ pub enum Plugin {
     CertificateSubjectRestriction,
     /// Pods say in which zone and region they are.
     PodTopologyLabels,
+    /// A pod is resized in ways that its node's agent knows.
+    NodeDeclaredFeatureValidator,
+    /// A pod grows no larger than its node.
+    PodResizeValidator,
 }
 
-const PLUGINS: [(&str, Plugin); 15] = [
+const PLUGINS: [(&str, Plugin); 17] = [
     ("LimitRanger", Plugin::LimitRanger),
     ("ServiceAccount", Plugin::ServiceAccount),
     ("NodeRestriction", Plugin::NodeRestriction),
@@ -91,6 +95,8 @@ const PLUGINS: [(&str, Plugin); 15] = [
     ("TaintNodesByCondition", Plugin::TaintNodesByCondition),
     ("CertificateSubjectRestriction", Plugin::CertificateSubjectRestriction),
     ("PodTopologyLabels", Plugin::PodTopologyLabels),
+    ("NodeDeclaredFeatureValidator", Plugin::NodeDeclaredFeatureValidator),
+    ("PodResizeValidator", Plugin::PodResizeValidator),
 ];
 
 impl FromStr for Plugin {

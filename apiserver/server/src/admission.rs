@@ -10,7 +10,7 @@ use api::resources::{self, Resource};
 use api::status::Status;
 use apiserver_core::admission::{
     Plugin, check_admin_access, check_growth, default_class, limit_ranger, node_restriction, pod_security, priority,
-    protect, runtime_class, service_account, taint, tolerate, topology,
+    protect, resize, runtime_class, service_account, taint, tolerate, topology,
 };
 use apiserver_core::authorization::node;
 use apiserver_core::lifecycle;
@@ -197,6 +197,9 @@ impl<'a> Admission<'a> {
             let young = if is_known { None } else { find(app, "", "namespaces", "", &target.namespace).await? };
             self.check(young.as_ref(), old, new)?;
         }
+        if target.subresource() == "resize" && old["spec"] != new["spec"] {
+            Box::pin(check_resize(app, old, new)).await?;
+        }
         match &self.judges {
             Some(judges) => judges.validate(old, new).await,
             None => Ok(()),
@@ -255,6 +258,21 @@ impl<'a> Admission<'a> {
         }
         Ok(())
     }
+}
+
+async fn check_resize(app: &App, old: &Value, new: &Value) -> Result<(), Status> {
+    let name = meta::text(new, "/spec/nodeName");
+    if name.is_empty() {
+        return Ok(());
+    }
+    let node = fetch(app, "", "nodes", "", name).await?;
+    if app.admits(Plugin::NodeDeclaredFeatureValidator) {
+        resize::check_features(old, new, node.as_ref())?;
+    }
+    if app.admits(Plugin::PodResizeValidator) {
+        resize::check_room(old, new, node.as_ref())?;
+    }
+    Ok(())
 }
 
 /// What is to be told of the pods that a namespace would no longer take. Kubernetes looks at as many.
@@ -352,6 +370,10 @@ pub(crate) async fn find(
     if let Some(object) = app.known.read().get(resource, namespace, name) {
         return Ok(Some(object.clone()));
     }
+    fetch(app, group, resource, namespace, name).await
+}
+
+async fn fetch(app: &App, group: &str, resource: &str, namespace: &str, name: &str) -> Result<Option<Value>, Status> {
     let resource = resources::find(group, "v1", resource)
         .ok_or_else(|| Status::internal(format!("the schema has no {resource}")))?;
     let found = app.storage.get(&storage_form::key(resource, namespace, name)).await.map_err(storage_status)?;

@@ -121,6 +121,10 @@ pub(super) fn take_ephemeral(taken: &mut Value, new: &Value) {
 /// Takes what containers may use; lists that aren't the same containers are taken whole, for validation to refuse.
 /// Source: `pkg/registry/core/pod/strategy.go` dropNonResizeUpdates.
 pub(super) fn take_resources(taken: &mut Value, new: &Value) {
+    match new["spec"].get("resources") {
+        Some(whole) => taken["spec"]["resources"] = whole.clone(),
+        None => drop(meta::take(taken, "/spec/resources")),
+    }
     for list in ["containers", "initContainers"] {
         let theirs = meta::items(new, &["/spec/", list].concat());
         let Some(own) = taken["spec"].get_mut(list).and_then(Value::as_array_mut) else { continue };

@@ -28,6 +28,22 @@ fn a_running_pod_gets_a_shell_and_more_memory_and_nothing_else() {
     let more = json!({"metadata": {"labels": {"a": "b"}}, "spec": {"containers": [{"name": "c", "image": "web:2", "resources": {"limits": {"memory": "256Mi"}}}]}});
     let (code, refused) = patch(&cluster, &format!("{PODS}/p"), &more);
     assert_eq!(code, StatusCode::UNPROCESSABLE_ENTITY, "{refused}");
+    let resize = |spec: Value| patch(&cluster, &format!("{PODS}/p/resize?dryRun=All"), &json!({"spec": spec})).1;
+    made(post(
+        &cluster,
+        "/api/v1/nodes",
+        &json!({"metadata": {"name": "n"}, "status": {"capacity": {"memory": "100Mi"}}}),
+    ));
+    let too_much = resize(json!({"containers": [{"name": "c", "resources": {"requests": {"memory": "101Mi"}}}]}));
+    assert_eq!(too_much["details"]["causes"][0]["reason"], "NodeCapacity", "{too_much}");
+    let whole = json!({"resources": {"requests": {"memory": "90Mi"}}});
+    assert_eq!(resize(whole.clone())["code"], 403);
+    patch(
+        &cluster,
+        "/api/v1/nodes/n/status",
+        &json!({"status": {"declaredFeatures": ["InPlacePodLevelResourcesVerticalScaling"]}}),
+    );
+    assert_eq!(resize(whole)["spec"]["resources"]["requests"]["memory"], "90Mi");
     let (code, resized) = patch(&cluster, &format!("{PODS}/p/resize"), &more);
     assert_eq!(code, StatusCode::OK, "{resized}");
     let container = &resized["spec"]["containers"][0];

@@ -78,7 +78,8 @@ fn converse(name: &str, reworded_max: usize) {
 
 /// Holds our answers against those that were recorded; so many may differ in their wording alone.
 fn compare(name: &str, plugins_off: &[&str], reworded_max: usize, ask: impl AsyncFn(&Server) -> Answers) {
-    let off = plugins_off.iter().map(|name| name.parse().expect("a plugin")).collect();
+    // It came after 1.34.
+    let off = plugins_off.iter().chain(&["PodResizeValidator"]).map(|name| name.parse().expect("a plugin")).collect();
     let cluster = Cluster::told(&[], |config, _| config.plugins_off = off);
     let file = folder().join("answers").join(name).with_extension("json.gz");
     if let Some(programs) = std::env::var_os("KEELSON_RECORD") {

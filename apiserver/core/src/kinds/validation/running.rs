@@ -167,6 +167,7 @@ pub(super) fn resize(old: &Value, new: &Value, causes: &mut Causes) {
         causes.forbidden("spec", "Pod running on node without support for resize");
     }
     let place = Place::OBJECT.field("spec");
+    amounts(&old["spec"]["resources"], &new["spec"]["resources"], &place, causes);
     for list in ["containers", "initContainers"] {
         let path = ["/spec/", list].concat();
         let (was, now) = (items(old, &path), items(new, &path));
@@ -175,12 +176,6 @@ pub(super) fn resize(old: &Value, new: &Value, causes: &mut Causes) {
             continue;
         }
         for (index, (was, now)) in was.iter().zip(now).enumerate() {
-            if list == "initContainers" && text(was, "/restartPolicy") != "Always" {
-                if was["resources"] != now["resources"] {
-                    causes.forbidden("spec", "resources for non-sidecar init containers are immutable");
-                }
-                continue;
-            }
             amounts(&was["resources"], &now["resources"], &place.item(list, index), causes);
         }
     }
