@@ -14,6 +14,7 @@ mod devices;
 mod drivers;
 mod fields;
 mod flowcontrol;
+mod gated;
 mod networking;
 mod node;
 mod placement;
@@ -150,6 +151,9 @@ fn content(resource: &Resource, object: &Value, causes: &mut Causes) {
         }
         ("rbac.authorization.k8s.io", _) => policy::binding(object, causes),
         (super::CERTIFICATES, "certificatesigningrequests") => certificate::check(&object["spec"], causes),
+        ("storagemigration.k8s.io", _) if text(object, "/spec/resource/resource").is_empty() => {
+            causes.required("spec.resource.resource", "")
+        }
         ("", "nodes") => status::node(object, causes),
         (super::CERTIFICATES, "clustertrustbundles") => certificate::bundle(object, causes),
         // A server that is alone on its machine has no other address than the loopback's.
@@ -379,6 +383,17 @@ const IMMUTABLE: &[(&str, &str, &[&str])] = &[
     ("resource.k8s.io", "resourceclaimtemplates", &["/spec"]),
     ("resource.k8s.io", "resourceslices", &["/spec/driver", "/spec/nodeName", "/spec/pool/name"]),
     ("storage.k8s.io", "volumeattachments", &["/spec"]),
+    (super::CERTIFICATES, "podcertificaterequests", &["/spec"]),
+    ("resource.k8s.io", "resourcepoolstatusrequests", &["/spec"]),
+    ("storagemigration.k8s.io", "storageversionmigrations", &["/spec"]),
+    ("scheduling.k8s.io", "workloads", &["/spec/controllerRef", "/spec/podGroupTemplates"]),
+    (
+        "scheduling.k8s.io",
+        "podgroups",
+        &["/spec/podGroupTemplateRef", "/spec/schedulingPolicy", "/spec/resourceClaims"],
+    ),
+    ("scheduling.k8s.io", "podgroups", &["/spec/schedulingConstraints", "/spec/disruptionMode"]),
+    ("scheduling.k8s.io", "podgroups", &["/spec/priority", "/spec/priorityClassName"]),
 ];
 
 fn update(resource: &Resource, old: &Value, new: &Value, causes: &mut Causes) {

@@ -10,8 +10,8 @@ use super::rules::Rule::{
     Whole, Within,
 };
 use super::{
-    batch, container, devices, drivers, flowcontrol, networking, node, placement, pod, policies, policy, security,
-    service, storage, volume, webhook,
+    batch, container, devices, drivers, flowcontrol, gated, networking, node, placement, pod, policies, policy,
+    security, service, storage, volume, webhook,
 };
 
 /// The rules of each group's types, whatever their version.
@@ -36,6 +36,9 @@ pub(super) const GROUPS: &[(&str, &[Line])] = &[
     ("api.admissionregistration", policies::LINES),
     ("api.flowcontrol", flowcontrol::LINES),
     ("api.storage", drivers::LINES),
+    ("api.scheduling", gated::GANGS),
+    ("api.certificates", gated::CERTIFICATES),
+    ("api.resource", gated::POOLS),
 ];
 
 /// The largest user or group.
@@ -102,6 +105,7 @@ pub(super) const PROTOCOLS: &[&str] = &["SCTP", "TCP", "UDP"];
 
 const PODS: &[Line] = &[
     ("PodTemplateSpec", "", Whole(pod::template)),
+    ("PodSchedulingGroup", "podGroupName", Always(names::dns1123_subdomain)),
     ("PodSpec", "containers", Must("")),
     ("PodSpec", "restartPolicy", Of(&["Always", "OnFailure", "Never"])),
     ("PodSpec", "dnsPolicy", Of(&["ClusterFirstWithHostNet", "ClusterFirst", "Default", "None"])),

@@ -11,7 +11,7 @@ use api::schema::Element;
 use serde_json::Value;
 
 use super::causes::{Causes, Place};
-use super::{Seen, certificate, devices, resources, rules};
+use super::{Seen, certificate, devices, gated, resources, rules};
 use crate::lifecycle::Part;
 use crate::meta::{self, items, string_map, text};
 
@@ -56,6 +56,8 @@ pub(super) fn check(resource: &Resource, part: Part, old: &Value, new: &Value, c
             }
         }
         (crate::kinds::CERTIFICATES, "certificatesigningrequests") => certificate::status(part, old, new, causes),
+        (crate::kinds::CERTIFICATES, "podcertificaterequests") => gated::outcome(&old["status"], status, causes),
+        ("internal.apiserver.k8s.io", _) => gated::versions(status, causes),
         ("resource.k8s.io", "resourceclaims") => {
             if let Some(Element::Ref(ty)) =
                 resource.ty.and_then(|ty| ty.field("status")).map(|field| field.shape.element())

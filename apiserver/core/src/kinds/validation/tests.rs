@@ -1,5 +1,6 @@
 //! What is refused, as clients are told: each cause's field, reason and message.
 
+mod gated;
 mod known;
 mod pods;
 mod update;
@@ -15,7 +16,7 @@ fn moment() -> Moment {
 }
 
 fn resource(kind: &str) -> &'static api::resources::Resource {
-    let preferred = ["v2", "v1", "v1beta1"];
+    let preferred = ["v2", "v1", "v1beta1", "v1alpha3", "v1alpha2", "v1alpha1"];
     let all = || api::resources::all().iter().filter(|one| one.kind == kind && one.ty.is_some());
     preferred
         .iter()
