@@ -85,6 +85,7 @@ fn walk_through(kubectl: &Kubectl<'_>, ns: &str) {
     assert!(applied.contains("deployment.apps/web created"), "{applied}");
     let again = kubectl.ok_with("apply -f -", &manifest);
     assert_eq!(again.matches("unchanged").count(), 3, "{again}");
+    assert!(kubectl.fails("diff -f -", &manifest.replace("web:1", "web:2")).contains("image: web:2"));
     let changed = kubectl.ok_with("apply -f -", &manifest.replace("web:1", "web:2"));
     assert!(changed.contains("deployment.apps/web configured"), "{changed}");
 
@@ -138,6 +139,12 @@ fn walk_through(kubectl: &Kubectl<'_>, ns: &str) {
     assert!(kubectl.ok("version").contains("v1.36.0"));
     assert!(kubectl.ok(&format!("-n {ns} describe svc web")).contains("NodePort"));
 
+    let uid = || kubectl.ok(&format!("-n {ns} get cm settings -o jsonpath={{.metadata.uid}}"));
+    let before = uid();
+    kubectl.ok_with("replace --force -f -", &manifest);
+    assert_ne!(uid(), before);
+    let may = kubectl.ok("auth can-i --list --as=nobody");
+    assert!(may.contains("selfsubjectrulesreviews") && !may.contains("*.*"), "{may}");
     kubectl.ok_with("delete -f - --wait=true --timeout=20s", &manifest);
     assert!(kubectl.ok(&format!("-n {ns} get deploy,svc")).contains("No resources"));
 }
