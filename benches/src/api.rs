@@ -83,6 +83,8 @@ struct Outcome {
     seconds: f64,
     bytes: u64,
     times: Histogram<u64>,
+    /// Microseconds that the server computed for each change that it delivered.
+    computed: Option<f64>,
 }
 
 impl Outcome {
@@ -129,7 +131,7 @@ async fn run_and_print(args: &Args) -> Result<()> {
     if let Some(path) = &args.json {
         let told = serde_json::json!({"workload": name, "clients": args.clients, "answers": outcome.times.len(),
             "seconds": outcome.seconds, "rate": outcome.rate(), "bytes": outcome.bytes,
-            "p50_ms": outcome.milliseconds(0.5), "p99_ms": outcome.milliseconds(0.99)});
+            "p50_ms": outcome.milliseconds(0.5), "p99_ms": outcome.milliseconds(0.99), "computed_us": outcome.computed});
         std::fs::write(path, format!("{told}\n")).with_context(|| path.display().to_string())?;
     }
     Ok(())
@@ -180,7 +182,7 @@ async fn load(
             Ok::<_, anyhow::Error>((times, bytes))
         });
     }
-    let mut outcome = Outcome { seconds: 0.0, bytes: 0, times: Histogram::new_with_max(TIME_MAX, 3)? };
+    let mut outcome = Outcome { seconds: 0.0, bytes: 0, computed: None, times: Histogram::new_with_max(TIME_MAX, 3)? };
     while let Some(done) = clients.join_next().await {
         let (times, bytes) = done??;
         outcome.times.add(times)?;

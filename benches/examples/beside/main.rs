@@ -66,25 +66,27 @@ async fn perform(cli: &Cli, row: &Row, program: &Program) -> Result<Readings> {
     if dir.exists() {
         std::fs::remove_dir_all(&dir).with_context(|| format!("emptying {}", dir.display()))?;
     }
-    let plane = Plane::start(program, &dir, row.members, row.schedules()).await?;
-    let measured = load(cli, row, program, &plane).await;
-    let readings = measured.map(|mut readings| {
-        readings.insert("resident".to_owned(), plane.resident());
-        readings
-    });
+    let mut plane = Plane::start(program, &dir, row.members, row.schedules()).await?;
+    let readings = load(cli, row, program, &mut plane).await;
     plane.stop().await?;
     readings
 }
 
-async fn load(cli: &Cli, row: &Row, program: &Program, plane: &Plane) -> Result<Readings> {
+async fn load(cli: &Cli, row: &Row, program: &Program, plane: &mut Plane) -> Result<Readings> {
     let told = plane.dir().join("told.json");
     let mut bench = Command::new(&cli.keelson);
     bench.arg("bench").args(row.load.split(' ')).args(row.more(program)).arg("--keep");
     bench.arg("--kubeconfig").arg(plane.kubeconfig()).arg("--json").arg(&told).kill_on_drop(true);
+    bench.args(plane.pid().filter(|_| !row.schedules()).map(|pid| format!("--pid={pid}")));
     let ended = tokio::time::timeout(ROW_MAX, bench.output()).await.context("it takes too long")?;
     let ended = ended.with_context(|| format!("running {}", cli.keelson.display()))?;
     ensure!(ended.status.success(), "the load failed: {}", String::from_utf8_lossy(&ended.stderr).trim());
-    numbers(&told)
+    let mut readings = numbers(&told)?;
+    readings.insert("resident".to_owned(), plane.resident());
+    if row.figures.iter().any(|figure| figure.key == rows::RESTART) {
+        readings.insert(rows::RESTART.to_owned(), plane.restart().await?.as_secs_f64() * 1e3);
+    }
+    Ok(readings)
 }
 
 fn numbers(path: &Path) -> Result<Readings> {

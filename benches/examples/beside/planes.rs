@@ -18,7 +18,7 @@ use super::pki::Pki;
 const PORT: u16 = 25_900;
 const API_PORT: u16 = 25_910;
 const START_MAX: Duration = Duration::from_secs(60);
-const PAUSE: Duration = Duration::from_millis(100);
+const PAUSE: Duration = Duration::from_millis(20);
 /// Pods come with a priority but no class, and nodes without anybody who takes their first taints away.
 const PLUGINS_OFF: &str = "ServiceAccount,TaintNodesByCondition,Priority";
 
@@ -55,7 +55,7 @@ pub(crate) struct Plane {
     dir: PathBuf,
     kubeconfig: PathBuf,
     /// The apiserver is the last but for the scheduler.
-    running: Vec<(&'static str, Child)>,
+    running: Vec<(&'static str, Child, Command)>,
 }
 
 type Flags = Vec<(&'static str, String)>;
@@ -141,7 +141,7 @@ impl Plane {
         command.args(words).args(flags.iter().map(|(flag, value)| format!("--{flag}={value}")));
         command.stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log).kill_on_drop(true);
         let child = command.spawn().with_context(|| format!("starting {}", program.display()))?;
-        self.running.push((name, child));
+        self.running.push((name, child, command));
         Ok(())
     }
 
@@ -217,7 +217,7 @@ impl Plane {
             if client.request_text(asked).await.is_ok() {
                 return Ok(());
             }
-            for (name, child) in &mut self.running {
+            for (name, child, _) in &mut self.running {
                 if let Some(status) = child.try_wait()? {
                     bail!("{name} ended: {status}; see {}", self.dir.join(format!("{name}.log")).display());
                 }
@@ -237,10 +237,25 @@ impl Plane {
         &self.kubeconfig
     }
 
+    /// The apiserver's process.
+    pub(crate) fn pid(&self) -> Option<u32> {
+        self.running.iter().find(|(name, ..)| *name == "apiserver")?.1.id()
+    }
+
+    /// Kills the apiserver, ours with its store, and starts it; returns how long it took to be ready.
+    pub(crate) async fn restart(&mut self) -> Result<Duration> {
+        let (_, child, command) =
+            self.running.iter_mut().find(|(name, ..)| *name == "apiserver").context("no apiserver runs")?;
+        child.kill().await.context("ending the apiserver")?;
+        let begun = Instant::now();
+        *child = command.spawn().context("starting the apiserver again")?;
+        self.ready().await?;
+        Ok(begun.elapsed())
+    }
+
     /// Resident memory of the apiserver in MB; ours has a member of the store in it.
     pub(crate) fn resident(&self) -> f64 {
-        let pid = self.running.iter().find(|(name, _)| *name == "apiserver").and_then(|(_, child)| child.id());
-        let status = pid.and_then(|pid| std::fs::read_to_string(format!("/proc/{pid}/status")).ok());
+        let status = self.pid().and_then(|pid| std::fs::read_to_string(format!("/proc/{pid}/status")).ok());
         let line = status.as_deref().and_then(|status| status.lines().find_map(|line| line.strip_prefix("VmRSS:")));
         let kib = line.and_then(|line| line.split_whitespace().next()?.parse::<f64>().ok());
         kib.map_or(f64::NAN, |kib| kib * 1024.0 / 1e6)
@@ -248,7 +263,7 @@ impl Plane {
 
     /// Ends all of it, so that its ports are free.
     pub(crate) async fn stop(mut self) -> Result<()> {
-        while let Some((name, mut child)) = self.running.pop() {
+        while let Some((name, mut child, _)) = self.running.pop() {
             child.kill().await.with_context(|| format!("ending {name}"))?;
         }
         Ok(())

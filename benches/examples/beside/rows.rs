@@ -4,6 +4,9 @@ use super::figures::number;
 use super::planes::Program;
 use super::report::Readings;
 
+/// The key of a figure for which the apiserver is started anew behind the load.
+pub(crate) const RESTART: &str = "restart_ms";
+
 /// One figure of a row.
 pub(crate) struct Figure {
     pub(crate) what: &'static str,
@@ -27,6 +30,8 @@ pub(crate) struct Row {
     pub(crate) figures: &'static [Figure],
 }
 
+const MEMORY: Figure = Figure { what: "memory then", unit: "MB", key: "resident", more_is_better: false, must: 5.0 };
+
 const fn rate(must: f64) -> Figure {
     Figure { what: "answers", unit: "/s", key: "rate", more_is_better: true, must }
 }
@@ -43,21 +48,35 @@ const fn workload(name: &'static str, load: &'static str, theirs: &'static str, 
     Row { name, load, theirs, members: 3, figures }
 }
 
-pub(crate) const ROWS: [Row; 12] = [
+pub(crate) const ROWS: [Row; 15] = [
     row("create pods, 32 clients", "api create --clients 32 --seconds 10", 1, &[rate(4.0)]),
     row("create pods, our store three members", "api create --clients 32 --seconds 10", 3, &[rate(2.5)]),
     row("read a pod, 32 clients", "api get --clients 32 --seconds 10", 1, &[rate(6.0)]),
     row("list 500 pods, 8 clients", "api list --clients 8 --seconds 10", 1, &[rate(5.0)]),
+    row("create 17,000 pods", "api create --total 17000 --seconds 120", 1, &[MEMORY]),
     row(
         "list 17,000 pods",
         "api list-all --objects 17000 --clients 1 --total 9 --seconds 60",
         1,
-        &[
-            Figure { what: "median", unit: "ms", key: "p50_ms", more_is_better: false, must: 5.0 },
-            Figure { what: "memory then", unit: "MB", key: "resident", more_is_better: false, must: 5.0 },
-        ],
+        &[Figure { what: "median", unit: "ms", key: "p50_ms", more_is_better: false, must: 5.0 }, MEMORY],
     ),
     row("apply a Deployment, 32 clients", "api apply --clients 32 --seconds 10", 1, &[rate(1.0)]),
+    row(
+        "1,000 watchers, 1,000 changes a second",
+        "api watch --clients 1000 --rate 1000 --seconds 3",
+        1,
+        &[Figure { what: "CPU an event", unit: "µs", key: "computed_us", more_is_better: false, must: 1.0 }],
+    ),
+    // Kubernetes has as many as it takes in the time.
+    row(
+        "start after kill -9",
+        "api create --total 100000 --seconds 35",
+        1,
+        &[
+            Figure { what: "pods there", unit: "", key: "answers", more_is_better: true, must: 1.0 },
+            Figure { what: "ready", unit: "ms", key: RESTART, more_is_better: false, must: 2.4 },
+        ],
+    ),
     workload("SchedulingBasic", "schedule --workload SchedulingBasic", "--pods 3000", &[pods(10.0)]),
     // Each pod makes the next one dearer for kube-scheduler: fewer wouldn't tell the same.
     workload("PodAffinity", "schedule --workload PodAffinity", "", &[pods(50.0)]),

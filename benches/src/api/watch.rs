@@ -97,7 +97,7 @@ pub(super) async fn run(place: &Arc<Place>, args: &Args) -> Result<Outcome> {
     while let Some(done) = writers.join_next().await {
         done??;
     }
-    let mut outcome = Outcome { seconds: 0.0, bytes: 0, times: Histogram::new_with_max(TIME_MAX, 3)? };
+    let mut outcome = Outcome { seconds: 0.0, bytes: 0, computed: None, times: Histogram::new_with_max(TIME_MAX, 3)? };
     while let Some(done) = watchers.join_next().await {
         let (bytes, ages) = done??;
         outcome.bytes += bytes;
@@ -108,7 +108,8 @@ pub(super) async fn run(place: &Arc<Place>, args: &Args) -> Result<Outcome> {
     println!("{delivered} changes delivered, {:.0}/s", delivered as f64 / outcome.seconds);
     if let (Some(pid), Some(before)) = (args.pid, before) {
         let spent = computed(pid)? - before;
-        println!("process {pid} computed {spent:.2} s: {:.2} µs a delivered change", spent * 1e6 / delivered as f64);
+        let each = outcome.computed.insert(spent * 1e6 / delivered as f64);
+        println!("process {pid} computed {spent:.2} s: {each:.2} µs a delivered change");
     }
     Ok(outcome)
 }
