@@ -304,11 +304,11 @@ impl PodMachine {
             return None;
         };
         for old in view.observed.sandboxes.iter().filter(|s| s.id != newest.id) {
-            plan.actions.push(if old.ready || !self.stopped_sandboxes.contains(&old.id) {
-                Action::StopSandbox { id: old.id.clone() }
-            } else {
-                Action::RemoveSandbox { id: old.id.clone() }
-            });
+            if old.ready || !self.stopped_sandboxes.contains(&old.id) {
+                plan.actions.push(Action::StopSandbox { id: old.id.clone() });
+            } else if !containers::has_untold_end(view, old) {
+                plan.actions.push(Action::RemoveSandbox { id: old.id.clone() });
+            }
         }
         if newest.ready && !self.stopped_sandboxes.contains(&newest.id) {
             return Some(newest);

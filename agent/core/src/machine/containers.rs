@@ -33,6 +33,17 @@ fn restarts(view: &View<'_>, spec: &ContainerSpec, container: &Container) -> boo
     restart::restarts(view.spec, spec, container.exit_code)
 }
 
+/// Whether only a sandbox's records say that a container has ended for good: without them it would be run again.
+pub(super) fn has_untold_end(view: &View<'_>, sandbox: &Sandbox) -> bool {
+    let shown = view.pod.status.as_ref().and_then(|status| status.container_statuses.as_deref()).unwrap_or_default();
+    let told =
+        |name: &str| Some(shown.iter().find(|one| one.name == name)?.state.as_ref()?.terminated.as_ref()?.exit_code);
+    view.spec.containers.iter().any(|spec| {
+        let here = newest(view, &spec.name).filter(|c| c.sandbox_id == sandbox.id);
+        here.is_some_and(|c| ended(c) && !restarts(view, spec, c) && told(&c.name) != Some(c.exit_code))
+    })
+}
+
 /// Whether an init container failed and must not be tried again.
 pub(super) fn init_failed(view: &View<'_>) -> bool {
     let failed = |spec: &ContainerSpec| {

@@ -84,6 +84,23 @@ fn a_pod_that_is_not_restarted_ends() {
 }
 
 #[test]
+fn what_has_succeeded_does_not_run_in_a_new_sandbox_while_the_api_is_away() {
+    let mut node = Node::new("OnFailure");
+    settle(&mut node, 20);
+    let id = node.observed.containers.iter().find(|c| c.name == "a").expect("a").id.clone();
+    node.exit(&id, 0);
+    node.observed.sandboxes[0].ready = false;
+    let last_heard = node.pod.status.clone();
+    for _ in 0..40 {
+        node.step(None);
+        node.pod.status.clone_from(&last_heard);
+    }
+    assert_eq!(node.running(), ["b"]);
+    settle(&mut node, 10);
+    assert_eq!((node.running(), node.observed.sandboxes.len()), (vec!["b"], 1));
+}
+
+#[test]
 fn a_debugging_container_runs_once_beside_its_target() {
     let mut node = Node::new("Always");
     let debugging = serde_json::json!([{"name": "look", "image": "i:1", "targetContainerName": "a"}]);
