@@ -72,6 +72,8 @@ struct Watch {
     rest: Option<ListOptions>,
     /// Whether it is from within the process.
     is_near: bool,
+    /// Whether it shows objects as they are stored, so that others' frames are its own.
+    shares_frames: bool,
     /// Revision up to which everything was sent.
     sent: i64,
     bookmarks: Option<Interval>,
@@ -161,6 +163,7 @@ async fn open(app: Arc<App>, target: &Target, options: ListOptions, view: View) 
         initial,
         rest,
         is_near: false,
+        shares_frames: view.form.shape == Shape::Object && read::is_native(target.resource),
         sent,
         bookmarks,
         deadline: Instant::now() + Duration::from_secs(seconds.min(24 * 3600)),
@@ -328,9 +331,7 @@ impl Watch {
             _ if is_lean => &change.lean,
             _ => &change.frame,
         };
-        let shared = Some(shared).filter(|_| {
-            self.view.form.shape == Shape::Object && kind == usual_kind(change) && read::is_native(resource)
-        });
+        let shared = Some(shared).filter(|_| self.shares_frames && kind == usual_kind(change));
         if let Some(known) = shared.and_then(|shared| shared.get()) {
             return Some(known.clone());
         }
