@@ -63,9 +63,12 @@ pub(crate) const ROWS: [Row; 15] = [
     row("apply a Deployment, 32 clients", "api apply --clients 32 --seconds 10", 1, &[rate(1.0)]),
     row(
         "1,000 watchers, 1,000 changes a second",
-        "api watch --clients 1000 --rate 1000 --seconds 3",
+        "api watch --clients 1000 --rate 1000 --seconds 2",
         1,
-        &[Figure { what: "CPU an event", unit: "µs", key: "computed_us", more_is_better: false, must: 1.0 }],
+        &[
+            Figure { what: "CPU an event", unit: "µs", key: "computed_us", more_is_better: false, must: 1.0 },
+            Figure { what: "changes", ..rate(1.0) },
+        ],
     ),
     // Kubernetes has as many as it takes in the time.
     row(

@@ -14,8 +14,9 @@ use super::{Args, Outcome, TIME_MAX, objects};
 
 /// How long the last changes may take to arrive.
 const PATIENCE: Duration = Duration::from_secs(20);
-/// Requests a second that one writer is good for at least.
-const A_WRITER: u64 = 200;
+/// Requests a second that one writer is good for at least, while the server is busy with its watchers.
+const A_WRITER: u64 = 5;
+const WRITERS_MAX: u64 = 200;
 
 fn micros() -> u64 {
     let now = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
@@ -36,7 +37,7 @@ async fn follow(
         let frame = frame.context("the watch ended")??;
         let Some(data) = frame.data_ref() else { continue };
         bytes += data.len() as u64;
-        seen += data.iter().filter(|byte| **byte == b'\n').count() as u64;
+        seen += memchr::memchr_iter(b'\n', data).count() as u64;
         if is_first {
             for made in objects::times(data) {
                 ages.saturating_record(micros().saturating_sub(made));
@@ -86,12 +87,13 @@ pub(super) async fn run(place: &Arc<Place>, args: &Args) -> Result<Outcome> {
         let connection = Connection::open(place).await.context("connecting")?;
         watchers.spawn(follow(connection, path.clone(), changes, index == 0));
     }
+    let connections = (0..args.rate.div_ceil(A_WRITER).min(WRITERS_MAX)).map(|_| Connection::open(place));
+    let connections = futures::future::try_join_all(connections).await.context("connecting")?;
     tokio::time::sleep(Duration::from_millis(500)).await;
     let before = args.pid.map(computed).transpose()?;
     let (begun, next) = (Instant::now(), Arc::new(AtomicU64::new(0)));
     let mut writers = JoinSet::new();
-    for _ in 0..args.rate.div_ceil(A_WRITER) {
-        let connection = Connection::open(place).await.context("connecting")?;
+    for connection in connections {
         writers.spawn(change(connection, args.clone(), begun, next.clone(), changes));
     }
     while let Some(done) = writers.join_next().await {
