@@ -75,7 +75,7 @@ async fn perform(cli: &Cli, row: &Row, program: &Program) -> Result<Readings> {
 async fn load(cli: &Cli, row: &Row, program: &Program, plane: &mut Plane) -> Result<Readings> {
     let told = plane.dir().join("told.json");
     let mut bench = Command::new(&cli.keelson);
-    bench.arg("bench").args(row.load.split(' ')).args(row.more(program)).arg("--keep");
+    bench.arg("bench").args(row.words(program)).arg("--keep");
     bench.arg("--kubeconfig").arg(plane.kubeconfig()).arg("--json").arg(&told).kill_on_drop(true);
     bench.args(plane.pid().filter(|_| !row.schedules()).map(|pid| format!("--pid={pid}")));
     let ended = tokio::time::timeout(ROW_MAX, bench.output()).await.context("it takes too long")?;

@@ -61,15 +61,14 @@ pub(crate) const ROWS: [Row; 15] = [
         &[Figure { what: "median", unit: "ms", key: "p50_ms", more_is_better: false, must: 5.0 }, MEMORY],
     ),
     row("apply a Deployment, 32 clients", "api apply --clients 32 --seconds 10", 1, &[rate(1.0)]),
-    row(
-        "1,000 watchers, 1,000 changes a second",
-        "api watch --clients 1000 --rate 1000 --seconds 2",
-        1,
-        &[
-            Figure { what: "CPU an event", unit: "µs", key: "computed_us", more_is_better: false, must: 1.0 },
-            Figure { what: "changes", ..rate(1.0) },
-        ],
-    ),
+    Row {
+        name: "1,000 watchers of 1,000/s, theirs of 50/s",
+        load: "api watch --clients 1000 --seconds 5 --rate 1000",
+        // At 1,000 changes a second it ends the watches that it can't keep up with.
+        theirs: "--rate 50",
+        members: 1,
+        figures: &[Figure { what: "CPU an event", unit: "µs", key: "computed_us", more_is_better: false, must: 1.0 }],
+    },
     // Kubernetes has as many as it takes in the time.
     row(
         "start after kill -9",
@@ -96,10 +95,10 @@ impl Row {
         self.load.starts_with("schedule")
     }
 
-    /// What the load of one program has besides.
-    pub(crate) fn more(&self, program: &Program) -> impl Iterator<Item = &'static str> + use<> {
-        let words = if matches!(program, Program::Kubernetes(_)) { self.theirs } else { "" };
-        words.split_ascii_whitespace()
+    /// The words of one program's load: Kubernetes' own stand in place of those from the same flag on.
+    pub(crate) fn words(&self, program: &Program) -> impl Iterator<Item = &'static str> + use<> {
+        let own = if matches!(program, Program::Kubernetes(_)) { self.theirs } else { "" };
+        self.load.split(' ').take_while(move |word| !own.starts_with(word)).chain(own.split_ascii_whitespace())
     }
 
     /// The row's figures of one run.
