@@ -14,7 +14,6 @@ pub(crate) mod server;
 mod shrink;
 mod watching;
 
-use std::collections::BTreeSet;
 use std::fmt::Write as _;
 use std::time::Instant;
 
@@ -47,7 +46,7 @@ impl Servers {
             etcd: theirs,
             ours: own,
             position: Position { revision: 0, compacted: 0 },
-            compactions: BTreeSet::new(),
+            compactions: known::Compactions::new(),
         };
         pair.align().await;
         Self { pair, etcd, _ours: ours }

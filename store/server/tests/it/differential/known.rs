@@ -1,7 +1,8 @@
 //! Where we differ from etcd 3.4 on purpose: we speak 3.6. One place, each with its reason.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
+use bytes::Bytes;
 use store_core::wire::event::EventType;
 use store_core::wire::{Event, LeaseTimeToLiveResponse};
 use tonic::Code;
@@ -13,11 +14,15 @@ use super::server::{Outcome, Reply};
 /// compacted, lets it disturb the others; since 3.6.5 it is refused at once (etcd pull request 20693).
 pub(crate) const NEGATIVE_START: &str = "etcdserver: mvcc: required revision has been compacted";
 
-/// A deletion at a compacted revision: 3.4 may have lost it for a watcher that begins there; since 3.5.13 it is kept
-/// (etcd pull request 17612).
-pub(crate) fn may_be_lost(event: &Event, compactions: &BTreeSet<i64>) -> bool {
-    let revision = event.kv.as_ref().map_or(0, |kv| kv.mod_revision);
-    event.r#type == EventType::Delete as i32 && compactions.contains(&revision)
+/// Each revision at which the servers were compacted, with the keys that were there.
+pub(crate) type Compactions = BTreeMap<i64, BTreeSet<Bytes>>;
+
+/// Of a compacted revision 3.4 keeps what a read sees, and a watcher that begins there may miss the rest: deletions (kept
+/// since 3.5.13, etcd pull request 17612), and a put whose key the same transaction deleted. Ours tells it whole.
+pub(crate) fn may_be_lost(event: &Event, compactions: &Compactions) -> bool {
+    let Some(kv) = &event.kv else { return false };
+    let is_deletion = event.r#type == EventType::Delete as i32;
+    compactions.get(&kv.mod_revision).is_some_and(|kept| is_deletion || !kept.contains(&kv.key))
 }
 
 /// Whether two answers are the same, or differ as they should.

@@ -143,6 +143,18 @@ fn watches() -> Vec<(&'static str, Vec<Operation>)> {
             vec![puts("n/a", "1"), puts("n/a", "2"), watch(watcher(now(-1))), puts("n/a", "3")],
         ),
         (
+            "a beginning at a compacted revision that put a key and deleted it",
+            vec![
+                txn(then([
+                    Inner::RequestPut(put("n/a", "kept")),
+                    Inner::RequestPut(put("n/b", "gone")),
+                    delete("n/b", "\0"),
+                ])),
+                compact(now(0)),
+                watch(watcher(compacted(0))),
+            ],
+        ),
+        (
             "a large history in fragments",
             vec![
                 large(),

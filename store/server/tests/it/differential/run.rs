@@ -22,8 +22,7 @@ pub(crate) struct Pair {
     pub(crate) etcd: Server,
     pub(crate) ours: Server,
     pub(crate) position: Position,
-    /// Where the servers were compacted.
-    pub(crate) compactions: BTreeSet<i64>,
+    pub(crate) compactions: known::Compactions,
 }
 
 /// Revisions a little before the first sequence are no special ones.
@@ -63,13 +62,17 @@ fn agree(call: &Call, theirs: &Outcome, ours: &Outcome) -> Result<(), Difference
 }
 
 impl Pair {
-    fn note(&mut self, call: &Call, theirs: &Outcome) {
+    async fn note(&mut self, call: &Call, theirs: &Outcome) {
         if let Some(header) = header(theirs) {
             self.position.revision = self.position.revision.max(header.revision);
         }
         if let (Call::Compact(compact), Ok(_)) = (call, theirs) {
             self.position.compacted = compact.revision;
-            self.compactions.insert(compact.revision);
+            let all =
+                RangeRequest { key: EVERYTHING, range_end: EVERYTHING, keys_only: true, ..RangeRequest::default() };
+            let kept = self.etcd.call(Call::Range(RangeRequest { revision: compact.revision, ..all })).await;
+            let Ok(Reply::Range(kept)) = kept else { panic!("etcd, read where it was compacted: {kept:?}") };
+            self.compactions.insert(compact.revision, kept.kvs.into_iter().map(|kv| kv.key).collect());
         }
     }
 
@@ -81,7 +84,7 @@ impl Pair {
     pub(crate) async fn call(&mut self, call: &Call) -> Result<Outcome, Difference> {
         let (theirs, ours) = self.ask(call).await;
         agree(call, &theirs, &ours)?;
-        self.note(call, &theirs);
+        self.note(call, &theirs).await;
         Ok(theirs)
     }
 
@@ -158,7 +161,7 @@ impl Pair {
             server.call(compact.clone()).await.expect("compacted");
         }
         self.position = Position { revision, compacted: revision };
-        self.compactions.insert(revision);
+        self.compactions.insert(revision, BTreeSet::new());
     }
 
     /// Runs a sequence from a clean beginning; afterwards its keys and leases are gone again.

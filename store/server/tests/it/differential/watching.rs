@@ -20,6 +20,7 @@ use tokio::sync::mpsc;
 use tonic::Streaming;
 
 use super::generate_watch::NEGATIVE_IDS;
+use super::known::Compactions;
 use super::operation::Call;
 use super::run::{Difference, Pair};
 use super::server::{PATIENCE, Server, strip};
@@ -173,7 +174,7 @@ impl Stream {
     }
 
     /// Compares what the two said up to a revision.
-    pub(crate) fn compare(&mut self, revision: i64, compactions: &BTreeSet<i64>) -> Result<(), Difference> {
+    pub(crate) fn compare(&mut self, revision: i64, compactions: &Compactions) -> Result<(), Difference> {
         self.ends[1].said.iter().try_for_each(well_formed)?;
         whole_revisions(&self.ends[1].said)?;
         let [theirs, ours] = [0, 1].map(|end| stories(&self.ends[end].said, revision, compactions));
@@ -184,7 +185,10 @@ impl Stream {
                 continue;
             }
             if theirs != ours {
-                return Err(format!("watcher {id}\n  etcd:{}\n  ours:{}", shown(theirs), shown(ours)));
+                let [theirs, ours] = [theirs, ours].map(|story| story.map_or(&[][..], Vec::as_slice));
+                let same = theirs.iter().zip(ours).take_while(|(theirs, ours)| theirs == ours).count();
+                let [theirs, ours] = [theirs, ours].map(|story| shown(&story[same..]));
+                return Err(format!("watcher {id}, after {same} that are the same\n  etcd:{theirs}\n  ours:{ours}"));
             }
         }
         Ok(())
@@ -226,12 +230,13 @@ enum Told {
     Control(WatchResponse),
 }
 
-fn shown(story: Option<&Vec<Told>>) -> String {
-    story.into_iter().flatten().map(|told| format!("\n    {told:?}")).collect()
+/// How a story begins.
+fn shown(story: &[Told]) -> String {
+    story.iter().take(3).map(|told| format!("\n    {told:?}")).collect()
 }
 
 /// Each watcher's story up to a revision.
-fn stories(said: &[WatchResponse], revision: i64, compactions: &BTreeSet<i64>) -> BTreeMap<i64, Vec<Told>> {
+fn stories(said: &[WatchResponse], revision: i64, compactions: &Compactions) -> BTreeMap<i64, Vec<Told>> {
     let mut stories: BTreeMap<i64, Vec<Told>> = BTreeMap::new();
     for response in said.iter().filter(|r| r.watch_id < SENTINEL_ID) {
         let negative = response.created && response.cancel_reason == super::known::NEGATIVE_START;
