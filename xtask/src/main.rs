@@ -290,7 +290,8 @@ fn test() -> Result<()> {
     let old = install::debian_kubectl(&target_dir().join("kubectl-debian"))?.unwrap_or_default();
     // Not the examples, which the lints have looked at: to compile them takes a quarter of an hour, and no test runs them.
     let tests = ["test", "--release", "--locked", "--workspace", "--lib", "--bins", "--tests"];
-    cargo_with("tests", &tests, &[("KEELSON_KUBECTLS", old.as_os_str())])?;
+    let wrapper = root().join("xtask/rustc-for-tests");
+    cargo_with("tests", &tests, &[("KEELSON_KUBECTLS", old.as_os_str()), ("RUSTC_WRAPPER", wrapper.as_os_str())])?;
     println!("== instructions");
     instructions::run(&[])?;
     // What threads share, on loom's locks: in every order of their steps.
