@@ -9,11 +9,13 @@
 //!   E2  An evaluation ends when it has cost [`CALL_COST_MAX`], and those of one scope when they have cost [`COST_MAX`].
 //! Source: the CEL language definition; apiserver `pkg/cel`, `pkg/apis/cel/config.go`.
 
+mod as_go;
 pub(crate) mod check;
 mod eval;
 mod functions;
 #[cfg(test)]
 mod tests;
+mod types;
 mod value;
 
 use std::collections::HashMap;
@@ -24,6 +26,7 @@ use kube_cel::cel::parser::{Expression, Parser};
 use parking_lot::Mutex;
 
 pub(crate) use self::eval::Scope;
+pub(crate) use self::types::Type;
 pub(crate) use self::value::{Made, Val};
 
 /// In Kubernetes' units: reading a variable or a field costs one.

@@ -26,7 +26,7 @@ impl fmt::Debug for Authorizer {
 }
 
 /// What expressions may call of it.
-pub(crate) const METHODS: [&str; 14] = [
+const METHODS: [&str; 14] = [
     "serviceAccount",
     "group",
     "resource",

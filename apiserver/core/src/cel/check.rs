@@ -1,30 +1,28 @@
 //! What can be said of an expression before it runs: names, types and the most that it may cost. That is told to whoever
 //! writes it, not to those whose writes it judges later.
 //!
-//! Less is inferred than by CEL for Go, and what isn't known is taken to be right and small: nothing is refused that
+//! Of sizes less is inferred than by CEL for Go. What isn't known is taken to be right and small: nothing is refused that
 //! Kubernetes takes, and what slips through meets its error or its limit when it runs.
 //! Source: cel-go `checker/cost.go`, apiserver `pkg/cel/common/schemas.go`.
 
-use kube_cel::cel::common::ast::{CallExpr, ComprehensionExpr, Expr};
+use kube_cel::cel::common::ast::{CallExpr, ComprehensionExpr, EntryExpr, Expr};
 use kube_cel::cel::parser::Expression;
 use serde_json::Value;
 
-use super::value::{TYPES, unescaped};
-use super::{Macro, descend, functions, parse, parts};
-use crate::admission::authorizer;
-use crate::meta;
+use super::functions::Meter;
+use super::types::{self, Type, Use, undeclared};
+use super::value::TYPES;
+use super::value::Val;
+use super::{Macro, descend, functions, ident, parse, parts};
+use crate::{meta, pattern};
 
 /// What has no bound of its own has that of a request.
 const REQUEST_BYTES: f64 = 3.0 * 1024.0 * 1024.0;
-/// The type of what may be anything.
-const DYN: &str = "dyn";
 
 /// What is known of a value.
-#[derive(Clone, Copy)]
+#[derive(Clone)]
 pub(crate) struct Known<'a> {
-    ty: &'static str,
-    /// Null unless it is a part of an object.
-    schema: &'a Value,
+    pub(crate) ty: Type<'a>,
     /// Its elements or bytes at most.
     size: f64,
     /// Of making it, at most.
@@ -32,50 +30,18 @@ pub(crate) struct Known<'a> {
 }
 
 impl<'a> Known<'a> {
-    pub(crate) const ANY: Self = Self { ty: DYN, schema: &Value::Null, size: 1.0, cost: 0.0 };
-
-    pub(crate) fn of(schema: &'a Value) -> Self {
-        let most = |bound: &str| schema[bound].as_f64();
-        let (ty, size) = match (meta::text(schema, "/type"), meta::text(schema, "/format")) {
-            _ if schema["x-kubernetes-int-or-string"] == true => (DYN, 1.0),
-            ("boolean", _) => ("bool", 1.0),
-            ("integer", _) => ("int", 1.0),
-            ("number", _) => ("double", 1.0),
-            ("string", "byte" | "date" | "date-time" | "duration") => (DYN, 1.0),
-            ("string", _) if schema.get("enum").is_some() => ("string", 1.0),
-            ("string", _) => ("string", most("maxLength").map_or(REQUEST_BYTES - 2.0, |characters| characters * 4.0)),
-            ("array", _) => ("list", most("maxItems").unwrap_or_else(|| occurrences(&schema["items"]) - 1.0)),
-            ("object", _) => match schema.get("additionalProperties") {
-                Some(values) => {
-                    ("map", most("maxProperties").unwrap_or_else(|| REQUEST_BYTES / (bytes_min(values) + 6.0) - 1.0))
-                }
-                None => ("object", 1.0),
-            },
-            _ => (DYN, 1.0),
+    /// As large as its schema lets it be.
+    fn of(ty: Type<'a>, cost: f64) -> Self {
+        let (schema, most) = (ty.schema, |bound: &str| ty.schema[bound].as_f64());
+        let size = match ty.name {
+            _ if schema.is_null() || schema.get("enum").is_some() => 1.0,
+            "string" => most("maxLength").map_or(REQUEST_BYTES - 2.0, |characters| characters * 4.0),
+            "list" => most("maxItems").unwrap_or_else(|| occurrences(&schema["items"]) - 1.0),
+            "map" => most("maxProperties")
+                .unwrap_or_else(|| REQUEST_BYTES / (bytes_min(&schema["additionalProperties"]) + 6.0) - 1.0),
+            _ => 1.0,
         };
-        Self { ty, schema, size, cost: 0.0 }
-    }
-
-    /// Its type, if that is known to be none of those that are wanted.
-    pub(crate) fn other_than(&self, wanted: &[&str]) -> Option<&'static str> {
-        Some(self.ty).filter(|ty| *ty != DYN && !wanted.contains(ty))
-    }
-
-    fn element(&self) -> Self {
-        Self::of(&self.schema[if self.ty == "list" { "items" } else { "additionalProperties" }])
-    }
-
-    fn field(&self, name: &str) -> Result<Self, String> {
-        match self.ty {
-            DYN | "map" => Ok(self.element()),
-            // Resources have these whatever their schemas say.
-            "object" if matches!(name, "apiVersion" | "kind" | "metadata") => Ok(Self::ANY),
-            "object" => self.schema["properties"]
-                .get(&*unescaped(name))
-                .map(Self::of)
-                .ok_or_else(|| format!("undefined field '{name}'")),
-            ty => Err(format!("type '{ty}' does not support field selection")),
-        }
+        Self { ty, size, cost }
     }
 }
 
@@ -106,110 +72,170 @@ fn bytes_min(schema: &Value) -> f64 {
 ///
 /// # Errors
 /// Why it can't be compiled.
-pub(crate) fn expression<'a>(text: &str, variables: &[(&str, Known<'a>)]) -> Result<Known<'a>, String> {
+pub(crate) fn expression<'a>(text: &str, variables: &[(&str, Type<'a>)]) -> Result<Known<'a>, String> {
     walk(&*parse(text)?, variables).map_err(|why| format!("compilation failed: {why}"))
 }
 
-type Variables<'v, 'a> = &'v [(&'v str, Known<'a>)];
-
-fn undeclared(name: &str) -> String {
-    format!("undeclared reference to '{name}' (in container '')")
-}
+type Variables<'v, 'a> = &'v [(&'v str, Type<'a>)];
 
 fn walk<'a>(expression: &Expression, variables: Variables<'_, 'a>) -> Result<Known<'a>, String> {
+    let variable =
+        |name: &str| variables.iter().rfind(|(known, _)| *known == name).map(|(_, ty)| Known::of(ty.clone(), 1.0));
     descend(|| match &expression.expr {
         Expr::Literal(_) => functions::literal(expression).map(|value| Known {
-            ty: value.type_name(),
+            ty: Type::named(value.type_name()),
             size: value.len().max(1) as f64,
-            ..Known::ANY
+            cost: 0.0,
         }),
-        Expr::Ident(name) => match variables.iter().rfind(|(known, _)| *known == name.trim_start_matches('.')) {
-            Some((_, known)) => Ok(Known { cost: 1.0, ..*known }),
-            None if name == "google" || TYPES.contains(&name.as_str()) => Ok(Known::ANY),
-            None => Err(undeclared(name)),
+        Expr::Ident(name) => match variable(name.trim_start_matches('.')) {
+            None if TYPES.contains(&name.as_str()) => Ok(Known::of(Type::named("type"), 0.0)),
+            known => known.ok_or_else(|| undeclared(name)),
         },
+        Expr::Select(select) if functions::well_known(&select.operand, &select.field).is_some() => {
+            Ok(Known::of(Type::named("type"), 0.0))
+        }
         Expr::Select(select) => {
             let of = walk(&select.operand, variables)?;
-            let field = of.field(&select.field)?;
-            let cost = of.cost + f64::from(!select.test && of.ty != DYN);
-            Ok(if select.test { Known { ty: "bool", cost, ..Known::ANY } } else { Known { cost, ..field } })
+            // A variable's name may have a dot, as those of policies do.
+            let whole = ident(&select.operand).and_then(|name| variable(&format!("{name}.{}", select.field)));
+            let field = whole.map_or_else(|| of.ty.field(&select.field), |known| Ok(known.ty))?;
+            Ok(Known::of(
+                if select.test { Type::named("bool") } else { field },
+                of.cost + f64::from(!select.test && !of.ty.is_dyn()),
+            ))
         }
         Expr::Call(call) => Macro::of(call).map_or_else(|| self::call(call, variables), |it| expand(&it, variables)),
         Expr::Comprehension(all) => fold(all, variables),
-        other => {
-            let cost = parts(expression)
-                .into_iter()
-                .map(|part| Ok(walk(part, variables)?.cost))
-                .sum::<Result<f64, String>>()?;
-            Ok(match other {
-                Expr::List(list) => Known { ty: "list", size: list.elements.len() as f64, cost, ..Known::ANY },
-                _ => Known { cost, ..Known::ANY },
-            })
+        Expr::List(list) => {
+            let elements =
+                list.elements.iter().enumerate().map(|(index, one)| (one, list.optional_indices.contains(&index)));
+            let all = alike(elements, variables)?;
+            Ok(Known { ty: Type::generic("list", [all.ty]), ..all })
         }
+        Expr::Map(map) => {
+            let entries = map
+                .entries
+                .iter()
+                .filter_map(|one| if let EntryExpr::MapEntry(entry) = &one.expr { Some(entry) } else { None });
+            let keys = alike(entries.clone().map(|entry| (&entry.key, false)), variables)?;
+            let values = alike(entries.map(|entry| (&entry.value, entry.optional)), variables)?;
+            Ok(Known { ty: Type::generic("map", [keys.ty, values.ty]), size: keys.size, cost: keys.cost + values.cost })
+        }
+        Expr::Struct(_) | Expr::Unspecified => mixed(expression, variables),
+    })
+}
+
+/// What the elements of a literal have in common; some are `?optional`.
+fn alike<'a, 'e>(
+    elements: impl Iterator<Item = (&'e Expression, bool)>,
+    variables: Variables<'_, 'a>,
+) -> Result<Known<'a>, String> {
+    let mut all = Known { ty: Type::OPEN, size: 0.0, cost: 0.0 };
+    for (element, is_optional) in elements {
+        let Known { ty, cost, .. } = walk(element, variables)?;
+        let ty = if is_optional { expect(ty, &["optional"])?.inner() } else { ty };
+        let joined = all.ty.join(&ty).ok_or_else(|| format!("expected type '{}' but found '{ty}'", all.ty))?;
+        all = Known { ty: joined, size: all.size + 1.0, cost: all.cost + cost };
+    }
+    Ok(all)
+}
+
+/// A literal whose parts may be of any types.
+fn mixed<'a>(literal: &Expression, variables: Variables<'_, 'a>) -> Result<Known<'a>, String> {
+    let costs = parts(literal).into_iter().map(|part| walk(part, variables).map(|known| known.cost));
+    Ok(Known::of(Type::DYN, costs.sum::<Result<_, _>>()?))
+}
+
+fn expect<'a>(ty: Type<'a>, names: &[&str]) -> Result<Type<'a>, String> {
+    if ty.may_be(names) { Ok(ty) } else { Err(format!("expected type '{}' but found '{ty}'", names.join("' or '"))) }
+}
+
+/// The indexes or keys of what a loop goes over, and its values.
+fn entries<'a>(over: &Type<'a>) -> Result<[Type<'a>; 2], String> {
+    Ok(match &expect(over.clone(), &["list", "map"])?.parameters[..] {
+        [key, value] => [key.clone(), value.clone()],
+        [element] => [Type::named("int"), element.clone()],
+        _ => [Type::DYN; 2],
     })
 }
 
 fn fold<'a>(all: &ComprehensionExpr, variables: Variables<'_, 'a>) -> Result<Known<'a>, String> {
     let over = walk(&all.iter_range, variables)?;
-    let element = if over.ty == "list" { over.element() } else { Known::ANY };
-    let within = [variables, &[(&all.accu_var, walk(&all.accu_init, variables)?), (&all.iter_var, element)]].concat();
-    let turn = walk(&all.loop_cond, &within)?.cost + walk(&all.loop_step, &within)?.cost;
-    Ok(Known { size: over.size, cost: over.cost + over.size * turn, ..walk(&all.result, &within)? })
+    let [key, value] = entries(&over.ty)?;
+    let element = if over.ty.name == "map" { key } else { value };
+    let within =
+        [variables, &[(&all.accu_var, walk(&all.accu_init, variables)?.ty), (&all.iter_var, element)]].concat();
+    let (condition, step) = (walk(&all.loop_cond, &within)?, walk(&all.loop_step, &within)?);
+    let ty = walk(&all.result, &[(&all.accu_var, step.ty)])?.ty;
+    Ok(Known { ty, size: over.size, cost: over.cost + over.size * (condition.cost + step.cost) })
 }
 
 fn expand<'a>(it: &Macro<'_>, variables: Variables<'_, 'a>) -> Result<Known<'a>, String> {
     let over = walk(it.over, variables)?;
-    let (turns, last) = if it.name == "bind" { (1.0, over) } else { (over.size, over.element()) };
+    let (turns, [key, value]) = match it.name {
+        "bind" => (1.0, [Type::DYN, over.ty.clone()]),
+        "optMap" | "optFlatMap" => (1.0, [Type::DYN, expect(over.ty.clone(), &["optional"])?.inner()]),
+        _ => (over.size, entries(&over.ty)?),
+    };
     let within: Vec<_> =
-        variables.iter().copied().chain(it.variables.iter().rev().copied().zip([last, Known::ANY])).collect();
-    let turn = it
-        .filter
-        .into_iter()
-        .chain([it.body])
-        .map(|part| Ok(walk(part, &within)?.cost))
-        .sum::<Result<f64, String>>()?;
-    Ok(Known { cost: over.cost + turns * turn, ..Known::ANY })
+        variables.iter().cloned().chain(it.variables.iter().rev().copied().zip([value, key.clone()])).collect();
+    let Known { ty: made, cost: mut turn, .. } = walk(it.body, &within)?;
+    if let Some(filter) = it.filter {
+        let filter = walk(filter, &within)?;
+        turn += expect(filter.ty, &["bool"]).map(|_| filter.cost)?;
+    }
+    let ty = match it.name {
+        "bind" => made,
+        "optMap" => Type::generic("optional", [made]),
+        "optFlatMap" => expect(made, &["optional"])?,
+        "sortBy" => {
+            types::result("sort", Use::Method, &[Type::generic("list", [made])]).and(expect(over.ty, &["list"]))?
+        }
+        "transformList" => Type::generic("list", [made]),
+        "transformMap" => Type::generic("map", [key, made]),
+        "transformMapEntry" => expect(made, &["map"])?,
+        _ => expect(made, &["bool"]).map(|_| Type::named("bool"))?,
+    };
+    Ok(Known { ty, size: 1.0, cost: over.cost + turns * turn })
 }
 
 fn call<'a>(call: &CallExpr, variables: Variables<'_, 'a>) -> Result<Known<'a>, String> {
     let (name, target) = functions::resolve(call, |name| variables.iter().any(|(known, _)| *known == name));
-    let args = target.into_iter().chain(&call.args).map(|arg| walk(arg, variables)).collect::<Result<Vec<_>, _>>()?;
-    if !is_applicable(&name, &args) {
-        let types: Vec<_> = args.iter().map(|arg| arg.ty).collect();
-        return Err(format!("found no matching overload for '{name}' applied to '({})'", types.join(", ")));
-    }
-    let (given, passed) = (args.iter().map(|arg| arg.cost).sum::<f64>(), |size: f64| (size / 10.0).floor().max(1.0));
-    let (ty, cost) = match (&*name, &args[..]) {
-        ("_[_]", [of, _]) => return Ok(Known { cost: given + 1.0, ..of.element() }),
-        ("_?_:_", [_, then, otherwise]) => {
-            (if then.ty == otherwise.ty && then.ty != "object" { then.ty } else { DYN }, -then.cost.min(otherwise.cost))
-        }
-        ("_&&_" | "_||_", _) => ("bool", 0.0),
-        ("_==_" | "_!=_" | "_<_" | "_<=_" | "_>_" | "_>=_", [one, other]) => {
-            ("bool", (one.size.min(other.size) / 10.0).floor())
-        }
-        ("@in", [_, list]) if list.ty == "list" => ("bool", list.size),
-        ("matches", [text, pattern]) => ("bool", passed(text.size) * (pattern.size / 4.0).ceil()),
-        ("contains", [text, part]) => ("bool", passed(text.size) * passed(part.size)),
-        ("!_" | "@in" | "startsWith" | "endsWith", _) => ("bool", 1.0),
-        ("size" | "int", _) => ("int", 1.0),
-        ("string", _) => ("string", 1.0),
-        ("_+_" | "_-_" | "_*_" | "_/_" | "_%_" | "-_", [first, ..]) => (first.ty, 1.0),
-        (name, _) if name.starts_with(['_', '@']) || authorizer::METHODS.contains(&name) || functions::exists(name) => {
-            (DYN, 1.0)
-        }
-        (name, _) => return Err(undeclared(name)),
+    let known = |arg: &Expression| {
+        if name == "format" && matches!(arg.expr, Expr::List(_)) { mixed(arg, variables) } else { walk(arg, variables) }
     };
-    Ok(Known { ty, cost: given + cost, ..Known::ANY })
+    let args = target.into_iter().chain(&call.args).map(known).collect::<Result<Vec<_>, _>>()?;
+    let types: Vec<_> = args.iter().map(|arg| arg.ty.clone()).collect();
+    let last =
+        call.args.last().filter(|arg| matches!(arg.expr, Expr::Literal(_))).map(functions::literal).transpose()?;
+    let text = last.as_ref().and_then(Val::as_str);
+    let ty = match (&*name, &types[..], text) {
+        ("_?._", [of, _], Some(field)) if of.name == "optional" => of.field(field)?,
+        ("_?._", [of, _], Some(field)) => Type::generic("optional", [of.field(field)?]),
+        _ => types::result(&name, if target.is_some() { Use::Method } else { Use::Function }, &types)?,
+    };
+    // What would fail each time is refused now.
+    match (&*name, text, &last) {
+        ("matches" | "find" | "findAll", Some(text), _) => drop(pattern::compile(text)?),
+        ("bool" | "double" | "duration" | "int" | "timestamp" | "uint", _, Some(value)) => {
+            drop(Meter(usize::MAX).apply(&name, false, vec![value.clone()])?)
+        }
+        _ => {}
+    }
+    let cost = args.iter().map(|arg| arg.cost).sum::<f64>() + cost(&name, &args);
+    Ok(if name == "_[_]" { Known::of(ty, cost) } else { Known { ty, size: 1.0, cost } })
 }
 
-fn is_applicable(operator: &str, args: &[Known<'_>]) -> bool {
-    let all = |types: &[&str]| args.iter().all(|arg| arg.other_than(types).is_none());
-    let is_alike = args.iter().any(|arg| all(&[arg.ty, "null_type"]));
-    match operator {
-        "_&&_" | "_||_" | "!_" => all(&["bool"]),
-        "_==_" | "_!=_" | "_+_" | "_-_" | "_*_" | "_/_" | "_%_" => is_alike,
-        "_<_" | "_<=_" | "_>_" | "_>=_" => is_alike || all(&["int", "uint", "double"]),
-        _ => true,
+/// Of a call, beyond that of all its arguments.
+fn cost(name: &str, args: &[Known<'_>]) -> f64 {
+    let passed = |text: &Known<'_>| (text.size / 10.0).floor().max(1.0);
+    match (name, args) {
+        ("_?_:_", [_, then, otherwise]) => -then.cost.min(otherwise.cost),
+        ("_&&_" | "_||_", _) => 0.0,
+        ("_==_" | "_!=_" | "_<_" | "_<=_" | "_>_" | "_>=_", [one, other]) => (one.size.min(other.size) / 10.0).floor(),
+        ("@in", [_, list]) if list.ty.name == "list" => list.size,
+        ("matches", [text, pattern]) => passed(text) * (pattern.size / 4.0).ceil(),
+        ("contains", [text, part]) => passed(text) * passed(part),
+        _ => 1.0,
     }
 }

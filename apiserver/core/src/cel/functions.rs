@@ -12,8 +12,9 @@ use kube_cel::cel::parser::Expression;
 use kube_cel::cel::{Context, ExecutionError};
 use serde_json::Value;
 
+use super::types::{self, Type, Use};
 use super::value::NO_OVERLOAD;
-use super::{Made, Val, descend, ident};
+use super::{Made, Val, as_go, descend, ident};
 use crate::pattern;
 
 static LIBRARY: LazyLock<Context<'static>> = LazyLock::new(|| Context::default().with_all());
@@ -58,12 +59,6 @@ pub(super) fn library(name: &str, is_method: bool, args: Vec<Cel>) -> Result<Cel
     }
     let target = is_method.then(|| Box::new(names.remove(0)));
     scope.resolve(&Expression { id: 0, expr: Expr::Call(CallExpr { func_name: name.to_owned(), target, args: names }) })
-}
-
-/// Whether there is a function of that name.
-pub(super) fn exists(name: &str) -> bool {
-    matches!(name, "type" | "dyn" | "bool" | "optional.unwrap" | "unwrapOpt")
-        || !matches!(library(name, false, Vec::new()), Err(ExecutionError::UndeclaredReference(_)))
 }
 
 /// What a call costs beyond passing its arguments. It is paid before: some make much more than they are given.
@@ -127,6 +122,7 @@ impl Meter {
             ("optional.of", [value]) => Val::optional(Some(value.clone())),
             ("hasValue", [Val::Optional(value)]) => Val::plain(value.is_some()),
             ("value", [Val::Optional(value)]) => value.as_deref().cloned().ok_or("optional.none() dereference")?,
+            ("first" | "last", [other]) if other.type_name() != "list" => return Err(NO_OVERLOAD.to_owned()),
             ("first", [list]) => Val::optional(list.at(&Val::plain(0))),
             ("last", [list]) => Val::optional(list.at(&Val::plain(list.len() as i64 - 1))),
             ("optional.unwrap" | "unwrapOpt", [list]) => {
@@ -136,10 +132,22 @@ impl Meter {
                 };
                 Val::List(Rc::new(list.entries()?.filter_map(present).collect()))
             }
-            _ => {
-                let args = args.iter().map(|arg| self.for_library(arg, 0)).collect::<Result<_, _>>()?;
-                Val::of_library(&library(name, is_method, args).map_err(|error| error.to_string())?)
-            }
+            _ => self.by_library(name, is_method, &args)?,
+        })
+    }
+
+    fn by_library<'a>(&mut self, name: &str, is_method: bool, args: &[Val<'a>]) -> Made<'a> {
+        let copies = args.iter().map(|arg| self.for_library(arg, 0)).collect::<Result<Vec<_>, _>>()?;
+        as_go::call(name, &copies).unwrap_or_else(|| {
+            // The libraries make something of arguments of the wrong type.
+            let types: Vec<_> = args
+                .iter()
+                .map(Val::type_name)
+                .map(|ty| if ty == "opaque" { Type::DYN } else { Type::named(ty) })
+                .collect();
+            types::result(name, if is_method { Use::Method } else { Use::Function }, &types)
+                .map_err(|_| NO_OVERLOAD)?;
+            library(name, is_method, copies).map(|made| Val::of_library(&made)).map_err(|error| error.to_string())
         })
     }
 

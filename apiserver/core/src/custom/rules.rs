@@ -6,8 +6,8 @@ use api::status::Cause;
 use serde_json::Value;
 
 use super::schema::{self, below, member};
-use crate::cel::check::{self, Known};
-use crate::cel::{self, Scope, Val};
+
+use crate::cel::{self, Scope, Type, Val, check};
 use crate::meta::{items, text};
 
 const RULES: &str = "/x-kubernetes-validations";
@@ -171,11 +171,13 @@ fn check_rule(rule: &Value, schema: &Value, place: &str, within: Option<&str>, c
         }
         _ => {}
     }
-    let past = if rule["optionalOldSelf"] == true { Known::ANY } else { Known::of(schema) };
+    let past =
+        if rule["optionalOldSelf"] == true { Type::generic("optional", [Type::of(schema)]) } else { Type::of(schema) };
     let mut compile = |field: &str, what: &str, ty: &str| {
-        let compiled = check::expression(rule[field].as_str()?, &[("self", Known::of(schema)), ("oldSelf", past)]);
+        let compiled =
+            check::expression(rule[field].as_str()?, &[("self", Type::of(schema)), ("oldSelf", past.clone())]);
         let known = compiled.map_err(|why| refuse(field, &why)).ok()?;
-        if known.other_than(&[ty]).is_some() {
+        if !known.ty.may_be(&[ty]) {
             refuse(field, &format!("{what} must evaluate to a {ty}"));
         }
         Some(known.cost)

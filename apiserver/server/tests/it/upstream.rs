@@ -1,4 +1,4 @@
-//! The same answers as kube-apiserver's, thousands of times: to [`variations`] of every kind, and in [`talk`]s.
+//! The same answers as kube-apiserver's, thousands of times: to [`variations`] of every kind, to [`expressions`], and in [`talk`]s.
 //!
 //! All that kube-apiserver 1.34 said, with the features that are on in 1.36, is in `tests/upstream/answers`. What a program
 //! acts on must be the same: codes, reasons, the fields that are blamed, objects, warnings. Where it isn't,
@@ -7,6 +7,7 @@
 //! `KEELSON_RECORD=FOLDER`, a folder with `kube-apiserver` and `etcd`, records the answers anew.
 
 mod answer;
+mod expressions;
 mod server;
 mod talk;
 mod variations;
@@ -33,7 +34,12 @@ fn folder() -> PathBuf {
 
 #[test]
 fn objects_are_completed_and_refused_alike() {
-    compare("variations", &["ServiceAccount", "TaintNodesByCondition"], 237, variations::answers);
+    compare("variations", &["ServiceAccount", "TaintNodesByCondition"], 259, variations::answers);
+}
+
+#[test]
+fn expressions_mean_the_same() {
+    compare("expressions", &[], 0, expressions::answers);
 }
 
 #[test]

@@ -12,7 +12,7 @@ use super::rules::Line;
 use super::rules::Rule::{Always, Filled, Must, Of, Text, Whole};
 use super::seen::Seen;
 use super::volume;
-use crate::cel::check::{self, Known};
+use crate::cel::{Type, check};
 use crate::meta::{items, string_map, text};
 
 pub(super) const LINES: &[Line] = &[
@@ -177,13 +177,12 @@ fn selector(selector: &Value, place: &Place<'_>, causes: &mut Causes) {
             "compilation failed: more than {BRACKETS_MAX} brackets within each other, {ALTERNATIVES_MAX} alternatives or {WORDS_MAX} words"
         ))
     } else {
-        match check::expression(expression, &[("device", Known::ANY)]) {
+        match check::expression(expression, &[("device", Type::named("Device"))]) {
             Ok(known) if known.cost > crate::cel::CALL_COST_MAX as f64 => {
                 return causes.forbidden(place, "too complex, exceeds cost limit");
             }
-            Ok(known) => {
-                known.other_than(&["bool"]).map(|ty| format!("must evaluate to bool or the unknown type, not {ty}"))
-            }
+            Ok(known) => (!known.ty.may_be(&["bool"]))
+                .then(|| format!("must evaluate to bool or the unknown type, not {}", known.ty)),
             Err(why) => Some(why),
         }
     };
@@ -244,7 +243,7 @@ fn slice(spec: &Value, place: &Place<'_>, causes: &mut Causes) {
     }
 }
 
-fn pool_name(name: &str, place: &Place<'_>, causes: &mut Causes) {
+pub(super) fn pool_name(name: &str, place: &Place<'_>, causes: &mut Causes) {
     if name.len() > POOL_BYTES_MAX {
         causes.too_long(place, POOL_BYTES_MAX);
     }

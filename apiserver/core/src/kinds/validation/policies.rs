@@ -8,7 +8,7 @@ use serde_json::Value;
 use super::causes::{Causes, Place};
 use super::rules::Line;
 use super::rules::Rule::{Filled, Must, Of, Selector, Text, Whole};
-use crate::cel::check::{self, Known};
+use crate::cel::{Type, check};
 use crate::meta::{items, text};
 
 pub(super) const LINES: &[Line] = &[
@@ -43,26 +43,51 @@ pub(super) const LINES: &[Line] = &[
     ("ParamRef", "", Whole(parameters)),
 ];
 
-/// What conditions and validations may speak of.
-const VARIABLES: [&str; 7] = ["object", "oldObject", "request", "params", "namespaceObject", "authorizer", "variables"];
+/// What every expression may speak of, with its type.
+const VARIABLES: [(&str, &str); 6] = [
+    ("object", "dyn"),
+    ("oldObject", "dyn"),
+    ("namespaceObject", "dyn"),
+    ("request", "Request"),
+    ("authorizer", "Authorizer"),
+    ("variables", "Variables"),
+];
 /// A field that holds an expression, and what is said if it holds nothing.
 const NOT_SPECIFIED: (&str, &str) = ("expression", "expression is not specified");
 const REASONS: [&str; 3] = ["Forbidden", "Invalid", "RequestEntityTooLarge"];
 
-/// An expression that must be there and be one; `types` are those that its value may have, all if there are none.
-fn expression(of: &Value, (field, missing): (&str, &str), types: &[&str], place: &Place<'_>, causes: &mut Causes) {
-    let one = text(of, &["/", field].concat()).trim();
-    if one.is_empty() {
-        return causes.required(place.field(field), missing);
+/// What the expressions of a policy or a webhook may speak of.
+struct Declared(Vec<(String, Type<'static>)>);
+
+impl Declared {
+    fn by(spec: &Value) -> Self {
+        let all = VARIABLES.into_iter().chain(spec.get("paramKind").map(|_| ("params", "dyn")));
+        Self(all.map(|(name, ty)| (name.to_owned(), Type::named(ty))).collect())
     }
 
-    let wrong = |known: Known<'_>| match (types, known.other_than(types)?) {
-        ([], _) => None,
-        ([only], own) => Some(format!("must evaluate to {only} but got {own}")),
-        (several, own) => Some(format!("must evaluate to one of [{}] but got {own}", several.join(" "))),
-    };
-    if let Some(why) = check::expression(one, &VARIABLES.map(|name| (name, Known::ANY))).map_or_else(Some, wrong) {
+    /// An expression that must be there and be one; `types` are those that its value may have, all if there are none.
+    fn expression(
+        &self,
+        of: &Value,
+        (field, missing): (&str, &str),
+        types: &[&str],
+        place: &Place<'_>,
+        causes: &mut Causes,
+    ) -> Type<'static> {
+        let one = text(of, &["/", field].concat()).trim();
+        if one.is_empty() {
+            causes.required(place.field(field), missing);
+            return Type::DYN;
+        }
+        let variables: Vec<_> = self.0.iter().map(|(name, ty)| (name.as_str(), ty.clone())).collect();
+        let why = match (check::expression(one, &variables).map(|known| known.ty), types) {
+            (Ok(own), _) if types.is_empty() || own.may_be(types) => return own,
+            (Ok(own), [only]) => format!("must evaluate to {only} but got {own}"),
+            (Ok(own), several) => format!("must evaluate to one of [{}] but got {own}", several.join(" ")),
+            (Err(why), _) => why,
+        };
         causes.invalid(place.field(field), &one.into(), &why);
+        Type::DYN
     }
 }
 
@@ -71,7 +96,7 @@ pub(super) fn conditions(of: &Value, place: &Place<'_>, causes: &mut Causes) {
     let all = items(of, "/matchConditions");
     for (index, condition) in all.iter().enumerate() {
         let (name, place) = (text(condition, "/name"), place.item("matchConditions", index));
-        expression(condition, ("expression", ""), &["bool"], &place, causes);
+        Declared::by(of).expression(condition, ("expression", ""), &["bool"], &place, causes);
         if name.is_empty() {
             causes.required(place.field("name"), "");
         } else if all[..index].iter().any(|other| text(other, "/name") == name) {
@@ -97,7 +122,7 @@ fn param_kind(reference: &Value, place: &Place<'_>, causes: &mut Causes) {
 /// What a policy makes of objects.
 fn mutations(spec: &Value, place: &Place<'_>, causes: &mut Causes) {
     const OPERATIONS: &[&str] = &["*", "CONNECT", "CREATE", "UPDATE"];
-    common(spec, place, causes);
+    let declared = common(spec, place, causes);
     let operations = items(spec, "/matchConstraints/resourceRules")
         .iter()
         .flat_map(|rule| items(rule, "/operations"))
@@ -113,22 +138,24 @@ fn mutations(spec: &Value, place: &Place<'_>, causes: &mut Causes) {
             _ => continue,
         };
         match mutation.get(way) {
-            Some(how) => expression(how, ("expression", ""), &[ty], &place.field(way), causes),
+            Some(how) => _ = declared.expression(how, ("expression", ""), &[ty], &place.field(way), causes),
             None => causes.required(place.field(way), &format!("must be specified when patchType is {kind}")),
         }
     }
 }
 
 /// What policies of both kinds have.
-fn common(spec: &Value, place: &Place<'_>, causes: &mut Causes) {
+fn common(spec: &Value, place: &Place<'_>, causes: &mut Causes) -> Declared {
     if spec.get("matchConstraints").is_some_and(|constraints| items(constraints, "/resourceRules").is_empty()) {
         causes.required(place.field("matchConstraints").field("resourceRules"), "");
     }
     conditions(spec, place, causes);
-    variables(spec, place, causes);
+    variables(spec, place, causes)
 }
 
-fn variables(spec: &Value, place: &Place<'_>, causes: &mut Causes) {
+/// Each may speak of those before it.
+fn variables(spec: &Value, place: &Place<'_>, causes: &mut Causes) -> Declared {
+    let mut declared = Declared::by(spec);
     for (index, variable) in items(spec, "/variables").iter().enumerate() {
         let (name, place) = (text(variable, "/name"), place.item("variables", index));
         let is_name = |name: &str| {
@@ -140,12 +167,14 @@ fn variables(spec: &Value, place: &Place<'_>, causes: &mut Causes) {
         } else if !is_name(name) {
             causes.invalid(place.field("name"), &name.into(), "must be a valid CEL identifier");
         }
-        expression(variable, NOT_SPECIFIED, &[], &place, causes);
+        let ty = declared.expression(variable, NOT_SPECIFIED, &[], &place, causes);
+        declared.0.push((format!("variables.{name}"), ty));
     }
+    declared
 }
 
 fn policy(spec: &Value, place: &Place<'_>, causes: &mut Causes) {
-    common(spec, place, causes);
+    let declared = common(spec, place, causes);
     let (validations, annotations) = (items(spec, "/validations"), items(spec, "/auditAnnotations"));
     if validations.is_empty() && annotations.is_empty() {
         for field in ["validations", "auditAnnotations"] {
@@ -154,9 +183,9 @@ fn policy(spec: &Value, place: &Place<'_>, causes: &mut Causes) {
     }
     for (index, validation) in validations.iter().enumerate() {
         let place = place.item("validations", index);
-        expression(validation, NOT_SPECIFIED, &["bool"], &place, causes);
+        declared.expression(validation, NOT_SPECIFIED, &["bool"], &place, causes);
         if validation.get("messageExpression").is_some() {
-            expression(
+            declared.expression(
                 validation,
                 ("messageExpression", "must be non-empty if specified"),
                 &["string"],
@@ -175,7 +204,7 @@ fn policy(spec: &Value, place: &Place<'_>, causes: &mut Causes) {
         }
         causes.invalid_text(place.field("key"), key, names::qualified_name(key));
         let told = ("valueExpression", "valueExpression is not specified");
-        expression(annotation, told, &["string", "null_type"], &place, causes);
+        declared.expression(annotation, told, &["string", "null_type"], &place, causes);
     }
 }
 

@@ -1,0 +1,227 @@
+//! Types of expressions, and what `signatures.txt` makes of them.
+//!
+//! Source: the CEL language definition, "Gradual Type Checking"; cel-go `checker/types.go`.
+
+use std::collections::HashMap;
+use std::fmt;
+use std::sync::LazyLock;
+
+use serde_json::Value;
+
+use super::value::unescaped;
+use crate::meta;
+
+/// Parts of a type that are told apart: each `.map(x, {x: x})` would double them.
+const PARTS_MAX: usize = 16;
+const NUMBERS: &str = "int uint double";
+const CLASSES: [(&str, &str); 3] =
+    [("$N", NUMBERS), ("$M", NUMBERS), ("$O", "bool int uint double string bytes Timestamp Duration")];
+
+/// Such as `map(string, int)`.
+#[derive(Debug, Clone)]
+pub(crate) struct Type<'a> {
+    pub(super) name: &'static str,
+    pub(super) parameters: Vec<Self>,
+    /// Null unless it is that of a part of an object.
+    pub(super) schema: &'a Value,
+}
+
+/// How a name is used.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Use {
+    Function,
+    /// Its receiver is the first argument.
+    Method,
+    Field,
+}
+
+#[derive(Clone)]
+struct Signature {
+    used: Use,
+    /// For each, the types that it may have.
+    arguments: Vec<Vec<Type<'static>>>,
+    result: Type<'static>,
+}
+
+/// What `A` and `B` stand for.
+type Bound<'a> = [Type<'a>; 2];
+
+static SIGNATURES: LazyLock<HashMap<&str, Vec<Signature>>> = LazyLock::new(|| {
+    let lines = include_str!("signatures.txt").lines().filter(|line| !line.starts_with('#'));
+    let mut all: HashMap<_, Vec<_>> = HashMap::new();
+    for (names, rest) in lines.filter_map(|line| line.split_once(": ")) {
+        let mut texts = vec![rest.to_owned()];
+        for (class, members) in CLASSES.iter().filter(|(class, _)| rest.contains(class)) {
+            texts =
+                texts.iter().flat_map(|text| members.split(' ').map(|member| text.replace(class, member))).collect();
+        }
+        for signature in texts.into_iter().map(|text| Signature::read(text.leak())) {
+            names.split(' ').for_each(|name| all.entry(name).or_default().push(signature.clone()));
+        }
+    }
+    all
+});
+
+/// The type of a call's or a field's value.
+pub(super) fn result<'a>(name: &str, used: Use, arguments: &[Type<'a>]) -> Result<Type<'a>, String> {
+    let known = SIGNATURES.get(name).ok_or_else(|| undeclared(name))?;
+    let fitting = known.iter().filter(|one| one.used == used).filter_map(|one| one.apply(arguments));
+    fitting.reduce(|one, other| one.join(&other).unwrap_or(Type::DYN)).ok_or_else(|| {
+        let all: Vec<_> = arguments.iter().map(Type::to_string).collect();
+        format!("found no matching overload for '{name}' applied to '({})'", all.join(", "))
+    })
+}
+
+pub(super) fn undeclared(name: &str) -> String {
+    format!("undeclared reference to '{name}' (in container '')")
+}
+
+impl Signature {
+    fn read(text: &'static str) -> Self {
+        let used = text.find('(').map_or(Use::Field, |at| if at == 0 { Use::Function } else { Use::Method });
+        let mut words =
+            text.split([' ', '(', ')']).map(|word| word.trim_end_matches(',')).filter(|word| !word.is_empty());
+        let result = words.next_back().map_or(Type::DYN, Type::read);
+        Self { used, arguments: words.map(|word| word.split('|').map(Type::read).collect()).collect(), result }
+    }
+
+    fn apply<'a>(&self, arguments: &[Type<'a>]) -> Option<Type<'a>> {
+        let mut bound = [Type::OPEN; 2];
+        let fits = arguments.len() == self.arguments.len()
+            && self
+                .arguments
+                .iter()
+                .zip(arguments)
+                .all(|(choices, given)| choices.iter().any(|one| one.takes(given, &mut bound)));
+        fits.then(|| self.result.with(&bound))
+    }
+}
+
+impl<'a> Type<'a> {
+    /// What may be anything.
+    pub(crate) const DYN: Self = Self::named("dyn");
+    /// Of the elements of what is empty: it becomes whatever it meets.
+    pub(super) const OPEN: Self = Self::named("_");
+
+    /// One without parameters.
+    pub(crate) const fn named(name: &'static str) -> Self {
+        Self { name, parameters: Vec::new(), schema: &Value::Null }
+    }
+
+    pub(crate) fn generic(name: &'static str, parameters: impl IntoIterator<Item = Self>) -> Self {
+        let bounded = parameters.into_iter().map(|one| if one.parts() > PARTS_MAX { Self::DYN } else { one });
+        Self { name, parameters: bounded.collect(), schema: &Value::Null }
+    }
+
+    /// Source: apiserver `pkg/cel/common/schemas.go`.
+    pub(crate) fn of(schema: &'a Value) -> Self {
+        let ty = match (meta::text(schema, "/type"), meta::text(schema, "/format")) {
+            _ if schema["x-kubernetes-int-or-string"] == true => Self::DYN,
+            ("boolean", _) => Self::named("bool"),
+            ("integer", _) => Self::named("int"),
+            ("number", _) => Self::named("double"),
+            ("string", "byte") => Self::named("bytes"),
+            ("string", "date" | "date-time") => Self::named("Timestamp"),
+            ("string", "duration") => Self::named("Duration"),
+            ("string", _) => Self::named("string"),
+            ("array", _) => Self::generic("list", [Self::of(&schema["items"])]),
+            ("object", _) => match schema.get("additionalProperties").filter(|values| values.is_object()) {
+                Some(values) => Self::generic("map", [Self::named("string"), Self::of(values)]),
+                None => Self::named("object"),
+            },
+            _ => Self::DYN,
+        };
+        Self { schema, ..ty }
+    }
+
+    /// As signatures write it. Keys of maps have no parameters.
+    fn read(text: &'static str) -> Self {
+        match text.strip_suffix('>').and_then(|text| text.split_once('<')) {
+            Some((name, inner)) => {
+                Self::generic(name, inner.splitn(if name == "map" { 2 } else { 1 }, ',').map(Self::read))
+            }
+            None => Self::named(text),
+        }
+    }
+
+    fn parts(&self) -> usize {
+        1 + self.parameters.iter().map(Self::parts).sum::<usize>()
+    }
+
+    pub(super) fn is_dyn(&self) -> bool {
+        matches!(self.name, "dyn" | "_")
+    }
+
+    /// Whether it may be one of these.
+    pub(crate) fn may_be(&self, names: &[&str]) -> bool {
+        self.is_dyn() || names.contains(&self.name)
+    }
+
+    /// What it holds: a list's elements, a map's values.
+    pub(super) fn inner(&self) -> Self {
+        self.parameters.last().cloned().unwrap_or(Self::DYN)
+    }
+
+    pub(super) fn field(&self, name: &str) -> Result<Self, String> {
+        let undefined = || format!("undefined field '{name}'");
+        match self.name {
+            "dyn" | "_" | "map" => Ok(self.inner()),
+            "optional" => Ok(Self::generic("optional", [self.inner().field(name)?])),
+            "object" => match self.schema["properties"].get(&*unescaped(name)) {
+                // Resources have these whatever their schemas say.
+                _ if name == "metadata" => Ok(Self::DYN),
+                None if matches!(name, "apiVersion" | "kind") => Ok(Self::named("string")),
+                property => property.map(Self::of).ok_or_else(undefined),
+            },
+            _ if self.may_be_null() => result(name, Use::Field, std::slice::from_ref(self)).map_err(|_| undefined()),
+            _ => Err(format!("type '{self}' does not support field selection")),
+        }
+    }
+
+    fn may_be_null(&self) -> bool {
+        matches!(self.name, "object" | "optional") || self.name.starts_with(char::is_uppercase)
+    }
+
+    /// The type of what is either; `None` if nothing is.
+    pub(super) fn join(&self, other: &Self) -> Option<Self> {
+        for (one, other) in [(self, other), (other, self)] {
+            if one.name == "_" || other.name == "dyn" || one.name == "null_type" && other.may_be_null() {
+                return Some(other.clone());
+            }
+        }
+        let is_alike = self.name == other.name && (self.name != "object" || std::ptr::eq(self.schema, other.schema));
+        let parameters = self.parameters.iter().zip(&other.parameters).map(|(one, other)| one.join(other));
+        is_alike.then_some(Self { parameters: parameters.collect::<Option<_>>()?, ..*self })
+    }
+
+    fn variable(&self) -> Option<usize> {
+        ["A", "B"].iter().position(|name| *name == self.name)
+    }
+
+    /// Whether this argument of a signature takes a value of the given type.
+    fn takes(&self, given: &Self, bound: &mut Bound<'a>) -> bool {
+        match self.variable() {
+            Some(at) => bound[at].join(given).map(|joined| bound[at] = joined).is_some(),
+            None if given.is_dyn() => self.parameters.iter().all(|one| one.takes(given, bound)),
+            None if self.name == given.name => {
+                self.parameters.iter().zip(&given.parameters).all(|(one, given)| one.takes(given, bound))
+            }
+            None => self.join(given).is_some(),
+        }
+    }
+
+    fn with(&self, bound: &Bound<'a>) -> Self {
+        let filled = || Self::generic(self.name, self.parameters.iter().map(|one| one.with(bound)));
+        self.variable().map_or_else(filled, |at| bound[at].clone())
+    }
+}
+
+impl fmt::Display for Type<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match &self.parameters[..] {
+            [one] => write!(f, "{}({one})", self.name),
+            [key, value] => write!(f, "{}({key}, {value})", self.name),
+            _ => f.write_str(self.name),
+        }
+    }
+}
