@@ -1,5 +1,6 @@
 //! Answers: objects and lists in the form that was negotiated.
 
+pub mod indent;
 mod list;
 
 use api::resources::Resource;

@@ -25,7 +25,7 @@ use serde_json::Value;
 use tokio::sync::{mpsc, oneshot};
 
 use crate::config::{AuditLog, ConfigError, read_yaml};
-use crate::http::{Body, full, holding};
+use crate::http::{Body, Upgraded, full, holding};
 
 const LINES_MAX: usize = 1024;
 /// How earlier files are called between their names' beginning and end.
@@ -142,9 +142,13 @@ impl Note {
         let (ended, end) = oneshot::channel::<()>();
         match answered {
             Ok(response) if is_stream => {
+                let upgraded = response.extensions().get().cloned();
                 tokio::spawn(async move {
                     // Nothing is sent: the body drops the sender.
                     let _ = end.await;
+                    if let Some(Upgraded(ended)) = upgraded {
+                        ended.cancelled().await;
+                    }
                     self.write(Stage::ResponseComplete).await;
                 });
                 Ok(response.map(|body| holding(body, ended)))

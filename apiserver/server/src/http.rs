@@ -12,17 +12,20 @@ use apiserver_core::admission::Remarks;
 use apiserver_core::audit::Stage;
 use apiserver_core::authorization::Attributes;
 use apiserver_core::options::{Query, WriteOptions};
+use apiserver_core::render::indent::Indenter;
 use apiserver_core::request::{self, ResourcePath};
 use apiserver_core::user::User;
 use apiserver_core::{negotiate, render};
 use bytes::Bytes;
-use futures::FutureExt as _;
+use futures::{FutureExt as _, TryStreamExt as _, stream};
 use http::request::Parts;
 use http::{HeaderMap, HeaderName, HeaderValue, Method, Request, Response, StatusCode, header};
+use http_body::Frame;
 use http_body_util::combinators::UnsyncBoxBody;
-use http_body_util::{BodyExt, Full};
+use http_body_util::{BodyExt, Full, StreamBody};
 use parking_lot::Mutex;
 use serde_json::Value;
+use tokio_util::sync::CancellationToken;
 
 use crate::app::{App, fresh_uid};
 use crate::front_proxy::Vouches;
@@ -43,6 +46,10 @@ const REQUEST_MAX: Duration = Duration::from_secs(60);
 pub(crate) type BoxError = Box<dyn std::error::Error + Send + Sync>;
 /// Any answer's body.
 pub(crate) type Body = UnsyncBoxBody<Bytes, BoxError>;
+
+/// Goes with an answer that switches protocols; cancelled when its connection has ended.
+#[derive(Clone, Default)]
+pub(crate) struct Upgraded(pub(crate) CancellationToken);
 
 /// A request, read and authenticated.
 pub(crate) struct Call {
@@ -190,6 +197,10 @@ where
     };
     let account = app.accounts.of(&user.name)?;
     let patience = patience(&wanted, &query)?;
+    let is_pretty = patience.is_some() && matches!(query.get("pretty"), Some("true" | "1"));
+    if is_pretty {
+        parts.headers.remove(header::ACCEPT_ENCODING);
+    }
     let audited = app.audit.as_ref().zip(own.as_ref());
     let note = audited.and_then(|(audit, own)| audit.begin((own, &user), &wanted, &parts, place.as_ref()));
     if let Some(note) = &note {
@@ -233,7 +244,7 @@ where
     };
     answered.map(|mut response| {
         response.extensions_mut().insert(account);
-        response
+        if is_pretty { indented(response) } else { response }
     })
 }
 
@@ -330,6 +341,23 @@ where
         all.extend_from_slice(data);
     }
     Ok(held.along_with(all.into()))
+}
+
+/// `?pretty`: JSON is indented as it leaves, in small pieces, for it may grow a hundred times.
+fn indented(mut response: Response<Body>) -> Response<Body> {
+    const PIECE_BYTES: usize = 4096;
+    if response.headers().get(header::CONTENT_TYPE).is_none_or(|media| media != "application/json") {
+        return response;
+    }
+    response.headers_mut().remove(header::CONTENT_LENGTH);
+    response.map(|body| {
+        let pieces = body.into_data_stream().map_ok(|data| {
+            stream::iter(data.chunks(PIECE_BYTES).map(|piece| Ok(data.slice_ref(piece))).collect::<Vec<_>>())
+        });
+        let mut indenter = Indenter::default();
+        StreamBody::new(pieces.try_flatten().map_ok(move |piece: Bytes| Frame::data(indenter.piece(&piece).into())))
+            .boxed_unsync()
+    })
 }
 
 pub(crate) fn accepts_gzip(headers: &HeaderMap) -> bool {

@@ -18,7 +18,7 @@ use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 
 use crate::app::App;
-use crate::http::{Body, BoxError, Call, full};
+use crate::http::{Body, BoxError, Call, Upgraded, full};
 
 const CONNECT_MAX: Duration = Duration::from_secs(5);
 /// Copied at a time in each direction of an upgraded connection.
@@ -196,7 +196,9 @@ fn switched(app: &App, client: OnUpgrade, response: Response<hyper::body::Incomi
     *answer.status_mut() = StatusCode::SWITCHING_PROTOCOLS;
     *answer.headers_mut() = response.headers().clone();
     let (other, shutdown) = (hyper::upgrade::on(response), app.shutdown.clone());
+    let Upgraded(ended) = answer.extensions_mut().get_or_insert_default::<Upgraded>().clone();
     tokio::spawn(async move {
+        let _open = ended.drop_guard();
         tokio::select! {
             () = shutdown.cancelled() => {}
             result = join(client, other) => if let Err(error) = result {

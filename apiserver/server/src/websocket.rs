@@ -17,7 +17,7 @@ use tokio_tungstenite::tungstenite::Message;
 use tokio_tungstenite::tungstenite::handshake::derive_accept_key;
 use tokio_tungstenite::tungstenite::protocol::{Role, WebSocketConfig};
 
-use crate::http::{Body, Call, full};
+use crate::http::{Body, Call, Upgraded, full};
 
 const BINARY: &str = "binary.k8s.io";
 const BASE64: &str = "base64.binary.k8s.io";
@@ -80,7 +80,8 @@ fn serve(
     protocol: Option<&str>,
     messages: BoxStream<'static, Message>,
 ) -> Result<Response<Body>, Status> {
-    let held = call.account.hold(HELD_BYTES);
+    let upgraded = Upgraded::default();
+    let held = (call.account.hold(HELD_BYTES), upgraded.0.clone().drop_guard());
     tokio::spawn(async move {
         let (Ok(connection), _held) = (upgrade.await, held) else { return };
         let bounds = WebSocketConfig::default()
@@ -97,6 +98,7 @@ fn serve(
     });
     let mut response = Response::builder()
         .status(StatusCode::SWITCHING_PROTOCOLS)
+        .extension(upgraded)
         .header(header::CONNECTION, "Upgrade")
         .header(header::UPGRADE, "websocket")
         .header(header::SEC_WEBSOCKET_ACCEPT, derive_accept_key(call.header(header::SEC_WEBSOCKET_KEY).as_bytes()));

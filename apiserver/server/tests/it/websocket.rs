@@ -13,6 +13,7 @@ use serde_json::{Value, json};
 use tokio_tungstenite::tungstenite::{self, ClientRequestBuilder, WebSocket};
 
 use crate::cluster::Cluster;
+use crate::settings::{audited, noted};
 use crate::wire::{MAPS, post};
 
 fn watch(cluster: &Cluster, token: &str) -> Result<WebSocket<StreamOwned<ClientConnection, TcpStream>>, String> {
@@ -43,4 +44,21 @@ fn each_event_is_a_message() {
         let event: Value = serde_json::from_slice(&socket.read().expect("a message").into_data()).expect("JSON");
         assert_eq!(event, json!({"type": "ADDED", "object": made}));
     }
+}
+
+#[test]
+fn a_connection_is_complete_in_the_audit_log_when_it_ends() {
+    let cluster = audited(
+        "{kind: Policy, omitStages: [RequestReceived], rules: [{level: Metadata, resources: [{resources: [configmaps]}]}]}",
+    );
+    let binding = json!({"metadata": {"name": "b"}, "subjects": [{"kind": "User", "name": "alice"}],
+        "roleRef": {"kind": "ClusterRole", "name": "cluster-admin"}});
+    post(&cluster, "/apis/rbac.authorization.k8s.io/v1/clusterrolebindings", &binding);
+    let (refusals, mut socket) =
+        (0..1000).find_map(|turn| Some((turn, watch(&cluster, "s3cret").ok()?))).expect("a watch");
+    post(&cluster, MAPS, &json!({"metadata": {"name": "a"}}));
+    socket.read().expect("a message");
+    drop(socket);
+    let last = noted(&cluster, 2 * refusals + 3).pop().expect("events");
+    assert_eq!([&last["verb"], &last["stage"]], ["watch", "ResponseComplete"]);
 }
