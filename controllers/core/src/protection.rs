@@ -1,11 +1,12 @@
-//! Storage in use is not taken away: a claim goes when no pod uses it any more, a volume when no claim holds it, a class of
-//! attributes when neither has them.
+//! What is in use is not taken away: a claim goes when no pod uses it any more, a volume when no claim holds it, a class of
+//! attributes when neither has them, a group when its pods have ended.
 //!
 //! Source: `pkg/controller/volume/{pvcprotection,pvprotection,vacprotection}`; the finalizers are set when the objects are made.
 
 use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim, Pod};
+use k8s_openapi::api::scheduling::v1alpha2::PodGroup;
 use k8s_openapi::api::storage::v1::VolumeAttributesClass;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use serde_json::json;
@@ -15,6 +16,7 @@ use crate::write::{Target, Write};
 const CLAIM: &str = "kubernetes.io/pvc-protection";
 const VOLUME: &str = "kubernetes.io/pv-protection";
 const ATTRIBUTES: &str = "kubernetes.io/vac-protection";
+const GROUP: &str = "scheduling.k8s.io/podgroup-protection";
 
 /// The claims that a pod mounts, also those made for it alone.
 pub fn claims_of(pod: &Pod) -> impl Iterator<Item = String> {
@@ -74,6 +76,18 @@ pub fn attributes(
             || volumes.iter().any(|volume| has(volume))
     };
     release(Target::of::<VolumeAttributesClass>(&class.metadata), &class.metadata, ATTRIBUTES, is_used)
+}
+
+/// The group that a pod is scheduled with.
+pub fn group_of(pod: &Pod) -> Option<&String> {
+    pod.spec.as_ref()?.scheduling_group.as_ref()?.pod_group_name.as_ref()
+}
+
+/// Lets a group go that is being deleted and whose pods have all ended. `pods` finds those of its namespace.
+pub fn group(group: &PodGroup, pods: impl Fn() -> Vec<Arc<Pod>>) -> Option<Write> {
+    let is_used =
+        || pods().iter().any(|pod| group_of(pod) == group.metadata.name.as_ref() && !crate::pods::has_ended(pod));
+    release(Target::of::<PodGroup>(&group.metadata), &group.metadata, GROUP, is_used)
 }
 
 fn release(target: Target, metadata: &ObjectMeta, finalizer: &str, is_used: impl Fn() -> bool) -> Option<Write> {

@@ -63,6 +63,8 @@ pub enum Key {
     Volume(String),
     /// A class of volumes' attributes.
     AttributesClass(String),
+    /// A group of pods.
+    PodGroup(String, String),
     /// The claims of devices that a pod has, by its namespace and name.
     PodDevices(String, String),
     /// A claim of devices, by namespace and name.

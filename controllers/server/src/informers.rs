@@ -20,6 +20,7 @@ use k8s_openapi::api::networking::v1::ServiceCIDR;
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use k8s_openapi::api::rbac::v1::ClusterRole;
 use k8s_openapi::api::resource::v1::{ResourceClaim, ResourceClaimTemplate};
+use k8s_openapi::api::scheduling::v1alpha2::PodGroup;
 use k8s_openapi::api::storage::v1::{CSIDriver, StorageClass, VolumeAttachment, VolumeAttributesClass};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 
@@ -60,6 +61,7 @@ pub(crate) struct Caches {
     pub(crate) workloads: Workloads,
     pub(crate) classes: Cache<StorageClass>,
     pub(crate) attributes: Cache<VolumeAttributesClass>,
+    pub(crate) groups: Cache<PodGroup>,
     /// Those by which nodes join.
     pub(crate) tokens: Cache<Secret>,
     pub(crate) cluster_info: Cache<ConfigMap>,
@@ -160,6 +162,7 @@ pub(crate) fn start(informers: &Informers) -> Caches {
         }));
         let namespace = place(&pod.metadata).0;
         keys.extend(controllers_core::protection::claims_of(pod).map(|claim| Key::Claim(namespace.clone(), claim)));
+        keys.extend(controllers_core::protection::group_of(pod).map(|group| Key::PodGroup(namespace, group.clone())));
         keys.extend(device_keys(pod));
         keys
     });
@@ -217,6 +220,10 @@ pub(crate) fn start(informers: &Informers) -> Caches {
         }),
         attributes: informers.watch::<VolumeAttributesClass>(Watched::all(), |class| {
             vec![Key::AttributesClass(place(&class.metadata).1)]
+        }),
+        groups: informers.watch::<PodGroup>(Watched { is_optional: true, ..Watched::all() }, |group| {
+            let (namespace, name) = place(&group.metadata);
+            vec![Key::PodGroup(namespace, name)]
         }),
         tokens: informers.watch::<Secret>(
             Watched::with(&format!("metadata.namespace=kube-system,type={}", bootstrap_token::TYPE)),

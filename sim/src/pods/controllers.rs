@@ -479,6 +479,7 @@ impl Owner {
             | Key::PodDevices(..)
             | Key::DeviceClaim(..)
             | Key::AttributesClass(_)
+            | Key::PodGroup(..)
             | Key::ServiceRange(_)
             | Key::Quota(..)
             | Key::Certificate(_)

@@ -41,6 +41,8 @@ pub(crate) struct Informers {
 pub(crate) struct Watched<K> {
     /// A field selector; empty: all.
     pub(crate) fields: String,
+    /// Whether an API may not serve the kind, or not to controllers: then there are none.
+    pub(crate) is_optional: bool,
     pub(crate) places: fn(&K) -> Vec<Place>,
     pub(crate) trim: fn(&mut K),
     /// What is done with an object of a listing once it is in the cache.
@@ -53,7 +55,7 @@ impl<K> Watched<K> {
     }
 
     pub(crate) fn at(places: fn(&K) -> Vec<Place>) -> Self {
-        Self { fields: String::new(), places, trim: |_| {}, listed: |_, _| {} }
+        Self { fields: String::new(), is_optional: false, places, trim: |_| {}, listed: |_, _| {} }
     }
 
     pub(crate) fn with(fields: &str) -> Self {
@@ -109,6 +111,11 @@ impl Informers {
                         // What isn't in it went unseen.
                         std::mem::take(&mut missed).into_iter().for_each(|name| set(Arc::unwrap_or_clone(name), None));
                         drop(unlisted.take());
+                    }
+                    Err(watcher::Error::InitialListFailed(kube::Error::Api(status)))
+                        if watched.is_optional && matches!(status.code, 403 | 404) =>
+                    {
+                        return;
                     }
                     Err(error) => {
                         tracing::debug!(%error, "a watch was interrupted");

@@ -93,6 +93,10 @@ impl Owner {
                 let (claims, volumes) = (self.caches.claims.all(), self.caches.volumes.all());
                 (class.and_then(|class| protection::attributes(&class, &claims, &volumes)).into_iter().collect(), None)
             }
+            Key::PodGroup(ns, name) => {
+                let (group, pods) = (self.caches.groups.get(ns, name), || self.caches.pods.of_namespace(ns));
+                (group.and_then(|group| protection::group(&group, pods)).into_iter().collect(), None)
+            }
             Key::ClusterRoles => (role_aggregation::reconcile(&self.caches.cluster_roles.all()), None),
             Key::Budget(..)
             | Key::Claim(..)
