@@ -117,6 +117,9 @@ fn of_type(ty: TypeId, map: &mut Map<String, Value>) {
         "io.k8s.api.batch.v1" => batch(ty.name(), map),
         "io.k8s.api.rbac.v1" => rbac(ty.name(), map),
         "io.k8s.api.networking.v1" => networking(ty.name(), map),
+        "io.k8s.api.certificates.v1beta1" if ty.name() == "PodCertificateRequestSpec" => {
+            set(map, "maxExpirationSeconds", 86_400)
+        }
         "io.k8s.api.discovery.v1" if ty.name() == "EndpointPort" => {
             set(map, "name", "");
             set(map, "protocol", "TCP");

@@ -51,7 +51,9 @@ impl PatchError {
 /// # Errors
 /// See [`PatchError`]; the object is then unchanged.
 pub fn json_patch(object: &mut Value, patch: &[u8]) -> Result<(), PatchError> {
-    let patch: json_patch::Patch = serde_json::from_slice(patch).map_err(|e| PatchError::Syntax(e.to_string()))?;
+    let steps: Vec<Value> = serde_json::from_slice(patch).map_err(|e| PatchError::Syntax(e.to_string()))?;
+    let patch: json_patch::Patch =
+        serde_json::from_value(steps.into()).map_err(|e| PatchError::Rejected(e.to_string()))?;
     if patch.0.len() > OPERATIONS_MAX {
         return Err(PatchError::Apply(format!(
             "The allowed maximum operations in a JSON patch is {OPERATIONS_MAX}, got {}",

@@ -138,8 +138,8 @@ pub struct Field {
     pub list_type: Option<ListType>,
     /// Key fields of a list of [`ListType::Map`].
     pub list_map_keys: Box<[&'static str]>,
-    /// Server-side apply replaces the map as a whole.
-    pub map_atomic: bool,
+    /// Whether server-side apply replaces the map as a whole; `None` leaves that to its type.
+    pub map_atomic: Option<bool>,
     /// Strategic merge.
     pub patch_strategy: PatchStrategy,
     /// The key field by which strategic merge tells elements apart.

@@ -118,6 +118,13 @@ impl Status {
         self
     }
 
+    /// The same, with what it was about before its message.
+    #[must_use]
+    pub fn context(mut self, what: &str) -> Self {
+        self.0.message = format!("{what}: {}", self.0.message);
+        self
+    }
+
     /// 404: the object isn't there.
     #[must_use]
     pub fn not_found(group: &str, resource: &str, name: &str) -> Self {
@@ -176,7 +183,7 @@ impl Status {
     pub fn invalid(group: &str, kind: &str, name: &str, causes: Vec<Cause>) -> Self {
         let mut texts: Vec<String> = Vec::new();
         for cause in &causes {
-            let text = format!("{}: {}", cause.field, cause.message);
+            let text = cause.to_string();
             if !texts.contains(&text) {
                 texts.push(text);
             }

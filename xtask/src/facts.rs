@@ -448,7 +448,7 @@ fn is_required(body: &Value, field: &str) -> bool {
     body.get("required").and_then(Value::as_array).into_iter().flatten().any(|name| name == field)
 }
 
-/// `=<list type>[:keys]`, `@atomic` for a map, `~<patch strategy>[:key]`.
+/// `=<list type>[:keys]`, `@<map type>`, `~<patch strategy>[:key]`.
 fn attributes(facts: &Value) -> String {
     let mut out = String::new();
     let list_type = text(facts, "listType");
@@ -467,8 +467,10 @@ fn attributes(facts: &Value) -> String {
             out.push_str(&keys.join(","));
         }
     }
-    if text(facts, "mapType") == "atomic" {
-        out.push_str(" @atomic");
+    let map_type = text(facts, "mapType");
+    if !map_type.is_empty() {
+        out.push_str(" @");
+        out.push_str(map_type);
     }
     let strategy = text(facts, "patchStrategy");
     let key = text(facts, "patchMergeKey");

@@ -171,10 +171,16 @@ fn merge_lists(field: &Field, target: &mut Vec<Value>, items: &[Value]) -> Resul
         *target = items.iter().filter(|item| item.get(PATCH).is_none()).map(cleaned).collect();
         return Ok(());
     }
+    let is_new = target.is_empty();
     for item in items {
         let Value::Object(changes) = item else { return bad(format!("an element of {} is not an object", field.name)) };
         let directive = changes.get(PATCH).and_then(Value::as_str).unwrap_or("merge");
         let Some(id) = changes.get(key) else {
+            // There is nothing to merge it with: validation says what it lacks.
+            if is_new {
+                target.push(cleaned(item));
+                continue;
+            }
             return bad(format!("map: {item} does not contain declared merge key: {key}"));
         };
         let at = target.iter().position(|existing| existing.get(key) == Some(id));

@@ -75,7 +75,7 @@ fn nulls_remove_and_maps_merge() {
 #[test]
 fn an_element_without_its_key_is_refused() {
     let ty = crate::schema::kind_type("", "v1", "Pod").expect("Pod");
-    assert!(strategic(ty, &mut pod(json!([])), &pod(json!([{"image": "x"}]))).is_err());
+    assert!(strategic(ty, &mut pod(json!([{"name": "a"}])), &pod(json!([{"image": "x"}]))).is_err());
 }
 
 #[test]

@@ -117,7 +117,7 @@ fn field(
             presence: Presence::IfNotZero,
             list_type: None,
             list_map_keys: Box::new([]),
-            map_atomic: false,
+            map_atomic: None,
             patch_strategy: PatchStrategy::default(),
             patch_merge_key: None,
         },
@@ -138,7 +138,7 @@ fn apply(attribute: &'static str, raw: &mut Raw) {
         "?" => raw.field.presence = Presence::OrNull,
         "*" => raw.field.presence = Presence::IfSet,
         "^" => raw.embedded = true,
-        "@" => raw.field.map_atomic = true,
+        "@" => raw.field.map_atomic = Some(value == "atomic"),
         "=" => {
             raw.field.list_type = match value {
                 "atomic" => Some(ListType::Atomic),

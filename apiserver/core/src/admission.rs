@@ -77,9 +77,13 @@ pub enum Plugin {
     NodeDeclaredFeatureValidator,
     /// A pod grows no larger than its node.
     PodResizeValidator,
+    /// A group stays as long as it has pods.
+    PodGroupProtection,
+    /// A group is made from a template that is there.
+    PodGroupWorkloadExists,
 }
 
-const PLUGINS: [(&str, Plugin); 17] = [
+const PLUGINS: [(&str, Plugin); 19] = [
     ("LimitRanger", Plugin::LimitRanger),
     ("ServiceAccount", Plugin::ServiceAccount),
     ("NodeRestriction", Plugin::NodeRestriction),
@@ -97,6 +101,8 @@ const PLUGINS: [(&str, Plugin); 17] = [
     ("PodTopologyLabels", Plugin::PodTopologyLabels),
     ("NodeDeclaredFeatureValidator", Plugin::NodeDeclaredFeatureValidator),
     ("PodResizeValidator", Plugin::PodResizeValidator),
+    ("PodGroupProtection", Plugin::PodGroupProtection),
+    ("PodGroupWorkloadExists", Plugin::PodGroupWorkloadExists),
 ];
 
 impl FromStr for Plugin {
@@ -123,19 +129,33 @@ pub fn taint(node: &mut Value) {
     }
 }
 
-/// Keeps a claim, a volume or a class of volumes' attributes until its controller says that nobody uses it. Source: `plugin/pkg/admission/storage/storageobjectinuseprotection`.
+/// Keeps a claim, a volume, a class of volumes' attributes or a group of pods until its controller says that nobody uses it.
+/// Source: `plugin/pkg/admission/storage/storageobjectinuseprotection`.
 pub fn protect(resource: &Resource, object: &mut Value) {
     let finalizer = match resource.name {
-        "persistentvolumes" => "pv-protection",
-        "volumeattributesclasses" => "vac-protection",
-        _ => "pvc-protection",
+        "persistentvolumes" => "kubernetes.io/pv-protection",
+        "volumeattributesclasses" => "kubernetes.io/vac-protection",
+        "podgroups" => "scheduling.k8s.io/podgroup-protection",
+        _ => "kubernetes.io/pvc-protection",
     };
-    let finalizer = format!("kubernetes.io/{finalizer}");
-    let mut held: Vec<String> = meta::finalizers(object).into_iter().map(str::to_owned).collect();
-    if !held.contains(&finalizer) {
-        held.push(finalizer);
-        meta::set(object, "finalizers", held);
+    if !meta::finalizers(object).contains(&finalizer) {
+        append(&mut object["metadata"], "finalizers", vec![finalizer.into()]);
     }
+}
+
+/// Refuses a PodGroup whose template isn't in the Workload that it names. Source: `plugin/pkg/admission/podgroup`.
+///
+/// # Errors
+/// 403.
+pub fn check_template(group: &Value, workload: Option<&Value>) -> Result<(), Status> {
+    let Some(named) = meta::at(group, "/spec/podGroupTemplateRef/workload") else { return Ok(()) };
+    let (name, template) = (&named["workloadName"], &named["podGroupTemplateName"]);
+    let why = match workload.map(|workload| meta::items(workload, "/spec/podGroupTemplates")) {
+        Some(all) if all.iter().any(|one| one["name"] == *template) => return Ok(()),
+        Some(_) => format!("PodGroupTemplate {template} not found in Workload {name}"),
+        None => format!("Workload {name} not found"),
+    };
+    Err(Status::forbidden("scheduling.k8s.io", "podgroups", meta::name(group), &format!("PodGroup rejected: {why}")))
 }
 
 /// Refuses a claim that is to grow if it isn't bound or its class can't grow volumes.

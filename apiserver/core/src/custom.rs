@@ -194,6 +194,13 @@ impl Version {
         schema::fill(&self.schema, object);
     }
 
+    /// What the author of a change is warned of: rules that are broken by what he left as it was.
+    pub fn warnings(&self, old: &Value, new: &Value) -> Vec<String> {
+        let broken =
+            if self.has_rules && !old.is_null() { rules::ratcheted(&self.schema, new, old) } else { Vec::new() };
+        broken.iter().map(Cause::to_string).collect()
+    }
+
     /// Fills in the schema's defaults and checks the object; `old` is what it was, if it was there.
     ///
     /// # Errors

@@ -116,8 +116,13 @@ pub fn resource_list(group: &str, version: &str, customs: Customs<'_>) -> Option
     if list.is_empty() {
         return None;
     }
-    Some(json!({"kind": "APIResourceList", "apiVersion": "v1",
-        "groupVersion": group_version(group, version), "resources": list}))
+    let mut document =
+        json!({"kind": "APIResourceList", "groupVersion": group_version(group, version), "resources": list});
+    // The core group's is older than this field.
+    if !group.is_empty() {
+        document["apiVersion"] = "v1".into();
+    }
+    Some(document)
 }
 
 fn resource_document(resource: &Resource) -> Value {

@@ -41,10 +41,10 @@ pub fn has_generation(resource: &Resource) -> bool {
     match (resource.group, resource.name) {
         _ if resource.custom.is_some() => true,
         ("", "pods" | "replicationcontrollers" | "podtemplates")
-        | ("resource.k8s.io", "deviceclasses" | "resourceslices") => true,
+        | ("resource.k8s.io", "deviceclasses" | "devicetaintrules" | "resourceslices") => true,
         ("networking.k8s.io", "ipaddresses" | "servicecidrs") | ("" | "resource.k8s.io" | "autoscaling", _) => false,
         ("storage.k8s.io" | "coordination.k8s.io" | "rbac.authorization.k8s.io" | "events.k8s.io", _) => false,
-        (aggregation::GROUP | CERTIFICATES, _) => false,
+        (aggregation::GROUP | CERTIFICATES | "internal.apiserver.k8s.io", _) => false,
         ("discovery.k8s.io", _) => true,
         ("admissionregistration.k8s.io" | "networking.k8s.io" | "scheduling.k8s.io", _) => true,
         _ => has_status(resource),
@@ -153,6 +153,7 @@ pub(crate) fn normalize(resource: &Resource, object: &mut Value) {
         ("", "secrets") => secret::fold_string_data(object),
         ("", "nodes") => node_networks(object),
         ("", "pods") => pod::normalize(object),
+        ("apps", "daemonsets") => workload::note_templates(object),
         ("", "namespaces") if !meta::name(object).is_empty() => {
             object["metadata"]["labels"]["kubernetes.io/metadata.name"] = meta::name(object).into()
         }

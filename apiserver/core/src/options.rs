@@ -341,3 +341,15 @@ pub fn connect(sub: &Resource, query: &Query, path: &str) -> Option<Value> {
     (options["apiVersion"], options["kind"]) = ("v1".into(), sub.kind.into());
     Some(options)
 }
+
+/// The query that says what options of [`connect`] do, unless they are a proxy's.
+pub fn connect_query(options: &Value) -> String {
+    let mut query = form_urlencoded::Serializer::new(String::new());
+    for name in ["stdin", "stdout", "stderr", "tty", "container", "command", "ports"] {
+        let Some(value) = options.get(name) else { continue };
+        for one in value.as_array().map_or(std::slice::from_ref(value), Vec::as_slice) {
+            query.append_pair(name, &one.as_str().map_or_else(|| one.to_string(), str::to_owned));
+        }
+    }
+    query.finish()
+}

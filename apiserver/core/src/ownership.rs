@@ -118,18 +118,18 @@ pub fn keep_few(managers: &mut Managers) {
 
 /// Fields that an apply would change although others own them.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Conflicts(BTreeMap<Manager, (String, Set)>);
+pub struct Conflicts(BTreeMap<Manager, Set>);
 
 impl Conflicts {
     /// All fields at issue.
     pub fn fields(&self) -> Set {
-        self.0.values().fold(Set::default(), |all, (_, set)| all.union(set))
+        self.0.values().fold(Set::default(), |all, set| all.union(set))
     }
 
     /// The same without those of a set; nothing if none is left.
     pub fn except(mut self, allowed: &Set) -> Option<Self> {
-        self.0.values_mut().for_each(|(_, set)| *set = set.minus(allowed));
-        self.0.retain(|_, (_, set)| !set.is_empty());
+        self.0.values_mut().for_each(|set| *set = set.minus(allowed));
+        self.0.retain(|_, set| !set.is_empty());
         (!self.0.is_empty()).then_some(self)
     }
 
@@ -137,8 +137,8 @@ impl Conflicts {
     pub fn to_status(&self) -> Status {
         let mut causes = Vec::new();
         let mut texts = Vec::new();
-        for (manager, (time, set)) in &self.0 {
-            let whom = manager.shown(time);
+        for (manager, set) in &self.0 {
+            let whom = manager.shown();
             let paths = set.paths();
             causes.extend(paths.iter().map(|path| (path.clone(), format!("conflict with {whom}"))));
             texts.push((whom, paths));
@@ -188,9 +188,9 @@ pub fn apply(
     let difference = compare::objects(schema, live, &merged);
     let changed = difference.modified.union(&difference.added);
     let others = after.iter().filter(|(manager, _)| *manager != writer.manager);
-    let at_issue: BTreeMap<Manager, (String, Set)> = others
-        .map(|(manager, owned)| (manager.clone(), (owned.time.clone(), owned.set.both(&changed))))
-        .filter(|(_, (_, set))| !set.is_empty())
+    let at_issue: BTreeMap<Manager, Set> = others
+        .map(|(manager, owned)| (manager.clone(), owned.set.both(&changed)))
+        .filter(|(_, set)| !set.is_empty())
         .collect();
     if !force && !at_issue.is_empty() {
         return Err(Conflicts(at_issue));

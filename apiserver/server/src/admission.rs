@@ -9,8 +9,8 @@ use std::time::Duration;
 use api::resources::{self, Resource};
 use api::status::Status;
 use apiserver_core::admission::{
-    Plugin, check_admin_access, check_growth, default_class, limit_ranger, node_restriction, pod_security, priority,
-    protect, resize, runtime_class, service_account, taint, tolerate, topology,
+    Plugin, check_admin_access, check_growth, check_template, default_class, limit_ranger, node_restriction,
+    pod_security, priority, protect, resize, runtime_class, service_account, taint, tolerate, topology,
 };
 use apiserver_core::authorization::node;
 use apiserver_core::lifecycle;
@@ -177,10 +177,16 @@ impl<'a> Admission<'a> {
         let Self { app, call, target, .. } = *self;
         if target.sub.is_none() {
             call.warn(kinds::warnings::of(target.resource, old, new));
+            call.warn(target.custom.iter().flat_map(|custom| custom.warnings(old, new)));
         }
         entitled::check(app, &call.user, target, old, new).await?;
         match node::name_of(&call.user).filter(|_| app.admits(Plugin::NodeRestriction)) {
-            Some(node) if old.is_null() => node_restriction::create(node, target.resource, new)?,
+            Some(node) if old.is_null() => {
+                node_restriction::create(node, target.resource, new)?;
+                if (target.resource.group, target.resource.name) == (kinds::CERTIFICATES, "podcertificaterequests") {
+                    Box::pin(vouch(app, target, new)).await?;
+                }
+            }
             Some(node) => node_restriction::update(node, target.resource, old, new)?,
             None => {}
         }
@@ -199,6 +205,13 @@ impl<'a> Admission<'a> {
         }
         if target.subresource() == "resize" && old["spec"] != new["spec"] {
             Box::pin(check_resize(app, old, new)).await?;
+        }
+        if (target.resource.group, target.resource.name) == ("scheduling.k8s.io", "podgroups")
+            && old.is_null()
+            && app.admits(Plugin::PodGroupWorkloadExists)
+        {
+            let name = meta::text(new, "/spec/podGroupTemplateRef/workload/workloadName");
+            check_template(new, find(app, "scheduling.k8s.io", "workloads", &target.namespace, name).await?.as_ref())?;
         }
         match &self.judges {
             Some(judges) => judges.validate(old, new).await,
@@ -260,6 +273,14 @@ impl<'a> Admission<'a> {
     }
 }
 
+async fn vouch(app: &App, target: &Target, request: &Value) -> Result<(), Status> {
+    let named = |resource, namespace, field| fetch(app, "", resource, namespace, meta::text(request, field));
+    let node = named("nodes", "", "/spec/nodeName").await?.unwrap_or_default();
+    let pod = named("pods", &target.namespace, "/spec/podName").await?.unwrap_or_default();
+    let account = named("serviceaccounts", &target.namespace, "/spec/serviceAccountName").await?.unwrap_or_default();
+    node_restriction::vouch(target.resource, request, [&node, &pod, &account])
+}
+
 async fn check_resize(app: &App, old: &Value, new: &Value) -> Result<(), Status> {
     let name = meta::text(new, "/spec/nodeName");
     if name.is_empty() {
@@ -300,6 +321,7 @@ async fn complete(app: &App, user: &User, target: &Target, object: &mut Value) -
         ("storage.k8s.io", "volumeattributesclasses") if app.admits(Plugin::StorageObjectInUseProtection) => {
             protect(resource, object);
         }
+        ("scheduling.k8s.io", "podgroups") if app.admits(Plugin::PodGroupProtection) => protect(resource, object),
         ("networking.k8s.io", "ingresses") if app.admits(Plugin::DefaultIngressClass) => {
             default_class::of_ingress(object, known().all("ingressclasses", ""));
         }
@@ -374,7 +396,9 @@ pub(crate) async fn find(
 }
 
 async fn fetch(app: &App, group: &str, resource: &str, namespace: &str, name: &str) -> Result<Option<Value>, Status> {
-    let resource = resources::find(group, "v1", resource)
+    let resource = ["v1", "v1alpha2"]
+        .iter()
+        .find_map(|version| resources::find(group, version, resource))
         .ok_or_else(|| Status::internal(format!("the schema has no {resource}")))?;
     let found = app.storage.get(&storage_form::key(resource, namespace, name)).await.map_err(storage_status)?;
     found.map(|found| read::decode(resource, &found)).transpose()

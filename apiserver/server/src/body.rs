@@ -192,10 +192,13 @@ pub(crate) fn applied(call: &Call, target: &Target) -> Result<Value, Status> {
     if !meta::items(&object, "/metadata/managedFields").is_empty() {
         return Err(Status::bad_request("metadata.managedFields must be nil"));
     }
+    // What is there has its name already.
     if meta::name(&object).is_empty() {
-        meta::set(&mut object, "name", target.name());
+        lifecycle::set_namespace(target.resource, &target.namespace, &mut object)?;
+    } else {
+        check_identity(target, &mut object)?;
     }
-    check_identity(target, &mut object).map(|()| object)
+    Ok(object)
 }
 
 /// The refusal of what is applied and doesn't fit its schema.

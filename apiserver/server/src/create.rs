@@ -187,6 +187,8 @@ pub(crate) async fn insert(
                 let there = read::decode(resource, &found)?;
                 return if uids.iter().any(|uid| uid == meta::uid(&there)) {
                     Ok(Written::Stored(found.value, found.revision))
+                } else if meta::is_deleting(&there) {
+                    Err(Status::already_exists(resource.group, resource.name, &name).context("object is being deleted"))
                 } else {
                     Err(Status::already_exists(resource.group, resource.name, &name))
                 };

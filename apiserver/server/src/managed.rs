@@ -195,6 +195,7 @@ pub(crate) async fn apply(
             changed => return Ok((StatusCode::OK, changed?)),
         }
         let (mut owners, mut object) = (ownership::Managers::new(), wanted.clone());
+        body::check_identity(target, &mut object)?;
         // There is nobody to be in conflict with.
         ownership::apply(target.schema(), &Value::Null, &wanted, &mut owners, writer, true)
             .map_err(|conflicts| conflicts.to_status())?;

@@ -101,8 +101,9 @@ pub(crate) fn check_fields(resource: &Resource, options: &ListOptions) -> Result
     for field in options.fields.fields() {
         if !fieldset::is_selectable(resource, field) {
             // Kinds with fields of their own say it otherwise.
-            let has_own =
-                fieldset::is_selectable(resource, "status.phase") || fieldset::is_selectable(resource, "type");
+            let has_own = resource.custom.is_some()
+                || fieldset::is_selectable(resource, "status.phase")
+                || fieldset::is_selectable(resource, "type");
             return Err(Status::bad_request(if has_own {
                 format!("field label not supported: {field}")
             } else {

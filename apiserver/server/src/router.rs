@@ -193,17 +193,20 @@ async fn dispatch(app: &Arc<App>, call: Call, target: Target, verb: &'static str
 
 async fn dispatch_sub(
     app: &Arc<App>,
-    call: Call,
-    target: Target,
+    mut call: Call,
+    mut target: Target,
     sub: &'static Resource,
     verb: &'static str,
 ) -> Result<Response<Body>, Status> {
     if let Some(options) = options::connect(sub, &call.query, &target.rest) {
-        // What is run is what the query says, so judges must have seen just that.
-        if Admission::of(app, &call, &target, "CONNECT").sent(options.clone()).await? != options {
-            return Err(Status::internal(
-                "admission changed the options of a connection, which this server can't carry out",
-            ));
+        let judged = Admission::of(app, &call, &target, "CONNECT").sent(options.clone()).await?;
+        match sub.subresource {
+            _ if judged == options => {}
+            Some("proxy") => target.rest = meta::text(&judged, "/path").trim_start_matches('/').to_owned(),
+            _ => {
+                call.raw_query = options::connect_query(&judged);
+                call.query = options::Query::parse(&call.raw_query);
+            }
         }
     }
     match (sub.subresource.unwrap_or(""), verb) {

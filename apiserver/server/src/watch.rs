@@ -6,28 +6,28 @@
 //!   W3  A watch that can't go on ends with an ERROR event (410), never with a gap.
 //!   W4  Whoever doesn't read holds a page of what was there, and a place among what happens since.
 
+mod frames;
+
 use std::collections::VecDeque;
 use std::sync::Arc;
-use std::task::{Poll, ready};
 use std::time::Duration;
 
 use api::resources::Resource;
 use api::status::Status;
-use apiserver_core::negotiate::{Encoding, Form, Shape};
+use apiserver_core::negotiate::{Encoding, Shape};
 use apiserver_core::options::ListOptions;
-use apiserver_core::render::{self, View};
+use apiserver_core::render::View;
 use apiserver_core::{fieldset, storage_form, stored};
-use bytes::{BufMut, Bytes, BytesMut};
+use bytes::Bytes;
+use futures::StreamExt as _;
 use futures::future::OptionFuture;
-use futures::stream::BoxStream;
-use futures::{Stream, StreamExt as _};
 use http::{Response, StatusCode, header};
 use http_body::Frame;
 use http_body_util::{BodyExt, StreamBody};
-use serde_json::{Value, json};
 use tokio::time::{Instant, Interval};
 use tokio_util::sync::CancellationToken;
 
+use self::frames::{bookmark, columns_once, frame, gathered, plain_json, straight};
 use crate::app::App;
 use crate::http::{Body, BoxError, Call};
 use crate::hub::{self, Change, Next, Start, State, Subscription};
@@ -45,8 +45,6 @@ const WATCH_SECONDS_MIN: u64 = 1800;
 const FIRST_OBJECTS: i64 = 100;
 const PAGE_BYTES: i64 = 1 << 20;
 const PAGE_OBJECTS_MAX: i64 = 1000;
-/// No more events are added to a piece of so many bytes: a record of TLS is full then.
-const GATHERED_BYTES: usize = 16 << 10;
 
 /// Where changes come from.
 enum Source {
@@ -91,10 +89,11 @@ pub(crate) async fn watch(app: &Arc<App>, call: &Call, target: &Target) -> Resul
     let mut watch = open(app.clone(), target, options, view).await?;
     watch.is_near = call.extensions.get::<Near>().is_some();
     let frames = futures::stream::unfold(Box::new(watch), async |mut watch| Some((watch.next().await?, watch)));
+    let frames = if matches!(view.form.shape, Shape::Table(_)) { columns_once(frames).boxed() } else { frames.boxed() };
     if let Some(upgrade) = websocket::asked(call) {
-        return websocket::watch(call, upgrade, frames.boxed());
+        return websocket::watch(call, upgrade, frames);
     }
-    let frames = gathered(frames.boxed()).map(|bytes| Ok::<_, BoxError>(Frame::data(bytes)));
+    let frames = gathered(frames).map(|bytes| Ok::<_, BoxError>(Frame::data(bytes)));
     let mut response = Response::new(StreamBody::new(frames).boxed_unsync());
     let content_type = match view.form.encoding {
         Encoding::Protobuf => "application/vnd.kubernetes.protobuf;stream=watch",
@@ -103,26 +102,6 @@ pub(crate) async fn watch(app: &Arc<App>, call: &Call, target: &Target) -> Resul
     response.headers_mut().insert(header::CONTENT_TYPE, http::HeaderValue::from_static(content_type));
     *response.status_mut() = StatusCode::OK;
     Ok(response)
-}
-
-/// Events that are there together leave together: each piece of a body costs both ends more than copying an event does.
-fn gathered(frames: BoxStream<'static, Bytes>) -> impl Stream<Item = Bytes> {
-    let mut frames = frames.fuse();
-    futures::stream::poll_fn(move |context| {
-        let Some(first) = ready!(frames.poll_next_unpin(context)) else { return Poll::Ready(None) };
-        let (mut bytes, mut more) = (first.len(), Vec::new());
-        while bytes < GATHERED_BYTES
-            && let Poll::Ready(Some(frame)) = frames.poll_next_unpin(context)
-        {
-            bytes += frame.len();
-            more.push(frame);
-        }
-        if more.is_empty() {
-            return Poll::Ready(Some(first));
-        }
-        more.insert(0, first);
-        Poll::Ready(Some(more.concat().into()))
-    })
 }
 
 async fn open(app: Arc<App>, target: &Target, options: ListOptions, view: View) -> Result<Watch, Status> {
@@ -242,6 +221,7 @@ impl Watch {
             }
         }
         while !self.ended {
+            self.rejoin();
             let sent = match self.step().await {
                 Step::Change(change) => self.change(&change).await,
                 Step::Progress(revision) => {
@@ -270,6 +250,16 @@ impl Watch {
             }
         }
         None
+    }
+
+    /// Gives up a watch of its own on the store, between two revisions, as soon as the hub has what comes next.
+    fn rejoin(&mut self) {
+        if matches!(&self.source, Source::History { queue, .. } if queue.is_empty())
+            && let Start::Live(subscription) =
+                self.app.hub.subscribe(&storage_form::prefix(self.target.resource), self.sent)
+        {
+            self.source = Source::Live(subscription);
+        }
     }
 
     /// W3: the last that the client hears.
@@ -418,64 +408,4 @@ async fn from_source(source: &mut Source) -> Step {
             }
         },
     }
-}
-
-/// The frame of stored bytes without a tree of them; `None` if it needs one.
-fn straight(resource: &'static Resource, view: View, kind: &str, bytes: &[u8], revision: i64) -> Option<Bytes> {
-    match (view.form.encoding, view.form.shape) {
-        (Encoding::Json, Shape::PartialMetadata(version)) => metadata_frame(kind, bytes, revision, version),
-        _ if !read::is_native(resource) => None,
-        (Encoding::Json, Shape::Object) => Some(spliced(kind, bytes, revision)),
-        _ => Some(api::protobuf::watch_frame(kind, &render::straight(resource, view.form, bytes, revision)?).into()),
-    }
-}
-
-fn begin_frame(kind: &str, size: usize) -> BytesMut {
-    let mut out = BytesMut::with_capacity(size + 96);
-    out.put_slice(b"{\"type\":\"");
-    out.put_slice(kind.as_bytes());
-    out.put_slice(b"\",\"object\":");
-    out
-}
-
-/// The JSON frame of a change, spliced from stored bytes.
-fn spliced(kind: &str, bytes: &[u8], revision: i64) -> Bytes {
-    let mut out = begin_frame(kind, bytes.len());
-    stored::write_served(bytes, revision, &mut out);
-    out.put_slice(b"}\n");
-    out.freeze()
-}
-
-/// The same with the object's metadata alone; the garbage collector watches everything so.
-fn metadata_frame(kind: &str, bytes: &[u8], revision: i64, version: &str) -> Option<Bytes> {
-    let mut out = begin_frame(kind, 0);
-    let is_written = stored::write_metadata(bytes, revision, &format!("meta.k8s.io/{version}"), &mut out);
-    out.put_slice(b"}\n");
-    is_written.then(|| out.freeze())
-}
-
-/// Errors are a Status, whatever shape objects take.
-fn plain_json(view: View) -> View {
-    View { form: Form { shape: Shape::Object, ..view.form }, ..view }
-}
-
-/// An event's frame: JSON lines, or length-prefixed protobuf.
-fn frame(resource: &Resource, view: View, kind: &str, object: Value) -> Result<Bytes, Status> {
-    let object = render::shaped(resource, view, object);
-    if view.form.encoding != Encoding::Protobuf {
-        let mut out = json!({"type": kind, "object": object}).to_string();
-        out.push('\n');
-        return Ok(out.into());
-    }
-    let raw = render::protobuf(&object)?;
-    Ok(api::protobuf::watch_frame(kind, &raw).into())
-}
-
-fn bookmark(resource: &Resource, view: View, revision: i64, initial_end: bool) -> Result<Bytes, Status> {
-    let mut object = json!({"kind": resource.kind, "apiVersion": resource.api_version(),
-        "metadata": {"resourceVersion": revision.to_string(), "creationTimestamp": null}});
-    if initial_end {
-        object["metadata"]["annotations"] = json!({"k8s.io/initial-events-end": "true"});
-    }
-    frame(resource, view, "BOOKMARK", object)
 }

@@ -308,6 +308,11 @@ fn a_gang_has_all_its_nodes_or_none() {
     user.kubectl(&["apply", "-f", &path]);
     user.kubectl(&["wait", "--for=condition=Ready", "pods", "--all", "--timeout=30s"]);
     user.kubectl(&["wait", "--for=condition=PodGroupScheduled", "podgroup/two", "--timeout=30s"]);
+    // A group stays for as long as its pods do.
+    user.kubectl(&["delete", "podgroup/two", "--wait=false"]);
+    user.kubectl(&["delete", "pod/two-0"]);
+    user.kubectl(&["get", "podgroup/two"]);
+    user.kubectl(&["delete", "pods,podgroups", "--all", "--timeout=30s"]);
 }
 
 /// A volume that one node reaches, a claim that may have it, and a pod that needs the claim.

@@ -123,6 +123,34 @@ pub fn delete(node: &str, resource: &Resource, object: &Value) -> Result<(), Sta
     if (resource.group, resource.name) == ("", "pods") { own_pod(node, resource, object, "delete") } else { Ok(()) }
 }
 
+/// Whether a node's PodCertificateRequest is true to the node, the pod and the account that it names; those are null if they
+/// aren't there. A signer puts these names into a certificate without looking.
+///
+/// # Errors
+/// 403 that says why not.
+pub fn vouch(resource: &Resource, request: &Value, [node, pod, account]: [&Value; 3]) -> Result<(), Status> {
+    let spec = &request["spec"];
+    let mut sources =
+        meta::items(pod, "/spec/volumes").iter().flat_map(|volume| meta::items(volume, "/projected/sources"));
+    let facts = [
+        ("nodeUID", &node["metadata"]["uid"]),
+        ("podUID", &pod["metadata"]["uid"]),
+        ("nodeName", &pod["spec"]["nodeName"]),
+        ("serviceAccountName", &pod["spec"]["serviceAccountName"]),
+        ("serviceAccountUID", &account["metadata"]["uid"]),
+    ];
+    let why = match facts.into_iter().find(|(field, fact)| spec[field] != **fact) {
+        Some((field, _)) => format!("spec.{field} is not that of the running pod {}", spec["podName"]),
+        None if !is_mirror(pod)
+            && sources.any(|source| source["podCertificate"]["signerName"] == spec["signerName"]) =>
+        {
+            return Ok(());
+        }
+        None => format!("pod {} mounts no certificate of the signer {}", spec["podName"], spec["signerName"]),
+    };
+    refuse(resource, meta::name(request), &why)
+}
+
 /// Whether the object is a pod that was given to the node.
 pub fn is_on(node: &str, pod: &Value) -> bool {
     meta::text(pod, "/spec/nodeName") == node

@@ -28,17 +28,28 @@ pub(super) fn exist(schema: &Value) -> bool {
 
 /// The rules that a value breaks; `old` is what it was.
 pub(super) fn broken(schema: &Value, value: &Value, old: Option<&Value>) -> Vec<Cause> {
-    let mut judge = Judge { scope: Scope::new(), causes: Vec::new() };
-    judge.value(schema, value, old, "");
-    judge.causes
+    Judge::run(false, schema, value, old)
+}
+
+/// The rules that it may go on breaking: what was let in may stay as it is, whatever rules came since.
+pub(super) fn ratcheted(schema: &Value, value: &Value, old: &Value) -> Vec<Cause> {
+    Judge::run(true, schema, value, Some(old))
 }
 
 struct Judge<'a> {
+    /// Whether it asks the rules that [`ratcheted`] is about, or all others.
+    of_ratcheted: bool,
     scope: Scope<'a>,
     causes: Vec<Cause>,
 }
 
 impl<'a> Judge<'a> {
+    fn run(of_ratcheted: bool, schema: &'a Value, value: &'a Value, old: Option<&'a Value>) -> Vec<Cause> {
+        let mut judge = Self { of_ratcheted, scope: Scope::new(), causes: Vec::new() };
+        judge.value(schema, value, old, "");
+        judge.causes
+    }
+
     fn value(&mut self, schema: &'a Value, value: &'a Value, old: Option<&'a Value>, path: &str) {
         let old = old.filter(|old| !old.is_null());
         for rule in items(schema, RULES) {
@@ -67,11 +78,13 @@ impl<'a> Judge<'a> {
 
     fn rule(&mut self, rule: &Value, schema: &'a Value, (value, old): (&'a Value, Option<&'a Value>), path: &str) {
         let expression = text(rule, "/rule").trim();
-        match (cel::mentions(expression, "oldSelf"), old.map(|old| Val::of(old, schema))) {
+        let is_transition = cel::mentions(expression, "oldSelf");
+        if self.of_ratcheted != (!is_transition && old == Some(value)) {
+            return;
+        }
+        match (is_transition, old.map(|old| Val::of(old, schema))) {
             (true, past) if rule["optionalOldSelf"] == true => self.scope.set("oldSelf", Ok(Val::optional(past))),
             (true, None) => return,
-            // What was let in may stay as it is, whatever rules came since.
-            (false, _) if old == Some(value) => return,
             (_, past) => self.scope.set("oldSelf", past.ok_or_else(|| "there is no oldSelf".to_owned())),
         }
         self.scope.set("self", Ok(Val::of(value, schema)));

@@ -20,6 +20,7 @@ mod node;
 mod placement;
 mod platform;
 mod pod;
+mod pod_certificate;
 mod policies;
 mod policy;
 mod resources;
@@ -419,6 +420,7 @@ fn update(resource: &Resource, old: &Value, new: &Value, causes: &mut Causes) {
             causes.invalid("roleRef", &new["roleRef"], "cannot change roleRef");
         }
         ("apps", "controllerrevisions") if old["data"] != new["data"] => {
+            causes.excuse("data");
             causes.invalid("data", &new["data"], "field is immutable");
         }
         (super::DEFINITIONS, "customresourcedefinitions") => {

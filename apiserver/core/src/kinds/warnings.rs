@@ -127,15 +127,8 @@ fn repeated<'a>(list: &'a [Value], field: &str) -> impl Iterator<Item = (usize, 
 }
 
 fn pod(pod: &Value) -> Vec<String> {
-    let (spec, mut out) = (&pod["spec"], Vec::new());
-    for (key, _) in string_map(spec, "/nodeSelector") {
-        out.extend(
-            OUTDATED_LABELS
-                .iter()
-                .filter(|(label, _)| *label == key)
-                .map(|(_, told)| format!("spec.nodeSelector[{key}]: {told}")),
-        );
-    }
+    let spec = &pod["spec"];
+    let mut out = placement(spec);
     for (key, _) in string_map(pod, "/metadata/annotations") {
         out.extend(
             OUTDATED_ANNOTATIONS
@@ -178,17 +171,72 @@ fn pod(pod: &Value) -> Vec<String> {
             out.extend(container(one).map(|told| format!("spec.{}[{index}].{told}", &list[1..])));
         }
     }
-    let mut seen = HashMap::new();
-    for (index, one) in items(spec, "/containers").iter().enumerate() {
-        for (at, port) in items(one, "/ports").iter().enumerate() {
-            if let Some((other, there)) =
-                seen.insert(["containerPort", "protocol", "hostPort", "hostIP"].map(|field| &port[field]), (index, at))
-            {
-                out.push(format!("spec.containers[{index}].ports[{at}]: duplicate port definition with spec.containers[{other}].ports[{there}]"));
-            }
+    ports(spec, &mut out);
+    out
+}
+
+/// Selectors that don't select what they seem to.
+fn placement(spec: &Value) -> Vec<String> {
+    const REQUIRED: &str = "requiredDuringSchedulingIgnoredDuringExecution";
+    const PREFERRED: &str = "preferredDuringSchedulingIgnoredDuringExecution";
+    let outdated = |key: &str| OUTDATED_LABELS.iter().find(|(label, _)| *label == key).map(|(_, told)| *told);
+    let selected = string_map(spec, "/nodeSelector");
+    let mut out: Vec<_> =
+        selected.filter_map(|(key, _)| Some(format!("spec.nodeSelector[{key}]: {}", outdated(key)?))).collect();
+    let mut of_pods = parts(spec, &["topologySpreadConstraints"]);
+    let mut keys = parts(spec, &["topologySpreadConstraints", "topologyKey"]);
+    for way in [[REQUIRED, "nodeSelectorTerms"], [PREFERRED, "preference"]] {
+        let of_nodes = |field| parts(spec, &["affinity", "nodeAffinity", way[0], way[1], "matchExpressions", field]);
+        keys.extend(of_nodes("key"));
+        for (place, value) in of_nodes("values").iter().filter_map(|(place, value)| Some((place, value.as_str()?))) {
+            out.extend(names::label_value(value).iter().map(|why| format!("{place}: {value} is invalid, {why}")));
         }
     }
+    out.extend(
+        keys.iter()
+            .filter_map(|(place, key)| Some(format!("{place}: {} is {}", key.as_str()?, outdated(key.as_str()?)?))),
+    );
+    for side in ["podAffinity", "podAntiAffinity"] {
+        of_pods.extend(parts(spec, &["affinity", side, REQUIRED]));
+        of_pods.extend(parts(spec, &["affinity", side, PREFERRED, "podAffinityTerm"]));
+    }
+    let blind = of_pods.iter().filter(|(_, term)| term["labelSelector"].is_null());
+    out.extend(
+        blind.map(|(place, _)| format!("{place}.labelSelector: a null labelSelector results in matching no pod")),
+    );
     out
+}
+
+/// What some fields lead to, through every element of each list on the way, and where that is.
+fn parts<'a>(spec: &'a Value, way: &[&str]) -> Vec<(String, &'a Value)> {
+    let Some((field, before)) = way.split_last() else { return vec![("spec".to_owned(), spec)] };
+    if spec.get(way[0]).is_none() {
+        return Vec::new();
+    }
+    let step = |(place, part): (String, &'a Value)| match &part[field] {
+        Value::Null => Vec::new(),
+        Value::Array(list) => {
+            list.iter().enumerate().map(|(index, one)| (format!("{place}.{field}[{index}]"), one)).collect()
+        }
+        one => vec![(format!("{place}.{field}"), one)],
+    };
+    parts(spec, before).into_iter().flat_map(step).collect()
+}
+
+fn ports(spec: &Value, out: &mut Vec<String>) {
+    let mut seen = HashMap::new();
+    for (place, port) in parts(spec, &["containers", "ports"]) {
+        let ([name, protocol, address], number) =
+            (["/name", "/protocol", "/hostIP"].map(|field| text(port, field)), &port["containerPort"]);
+        if !address.is_empty() && port["hostPort"].is_null() {
+            let shown =
+                format!("{{Name:{name} HostPort:0 ContainerPort:{number} Protocol:{protocol} HostIP:{address}}}");
+            out.push(format!("{place}: hostIP set without hostPort: {shown}"));
+        }
+        if let Some(other) = seen.insert((number, protocol, &port["hostPort"], address), place.clone()) {
+            out.push(format!("{place}: duplicate port definition with {other}"));
+        }
+    }
 }
 
 fn container(container: &Value) -> impl Iterator<Item = String> {
@@ -205,18 +253,33 @@ fn container(container: &Value) -> impl Iterator<Item = String> {
 }
 
 fn volume(volume: &Value) -> Option<String> {
-    let name = &volume["name"];
-    if items(volume, "/projected/sources")
-        .iter()
-        .any(|source| source.as_object().is_some_and(serde_json::Map::is_empty))
-    {
+    let (name, sources) = (&volume["name"], items(volume, "/projected/sources"));
+    if sources.iter().any(|source| source.as_object().is_some_and(serde_json::Map::is_empty)) {
         return Some(format!("volume {name} (Projected) has no sources provided"));
     }
-    [("configMap", "ConfigMap"), ("secret", "Secret"), ("downwardAPI", "DownwardAPI")].into_iter().find_map(
-        |(field, kind)| {
-            let (source, (_, path)) = (&volume[field], repeated(items(&volume[field], "/items"), "/path").next()?);
-            let of = source.get("name").or(source.get("secretName")).map(|of| format!(" {of}")).unwrap_or_default();
-            Some(format!("volume {name} ({kind}{of}): overlapping paths: {path:?} with {path:?}"))
-        },
-    )
+    let mut seen = HashMap::new();
+    let mut all = sources.iter().chain([volume]).flat_map(files);
+    let (path, source, earlier) = all.find_map(|(path, source)| Some((path, source, seen.insert(path, source)?)))?;
+    let [source, earlier] =
+        [source, earlier].map(|(kind, of)| of.map_or_else(|| kind.to_owned(), |of| format!("{kind} {of}")));
+    Some(if sources.is_empty() {
+        format!("volume {name} ({source}): overlapping paths: {path:?} with {path:?}")
+    } else {
+        format!("volume {name} (Projected): overlapping paths: {path:?} ({earlier}) with {path:?} ({source})")
+    })
+}
+
+/// The files that a volume or a source of one names, each with the kind and the name of what it is made of.
+fn files(of: &Value) -> impl Iterator<Item = (&str, (&'static str, Option<&Value>))> {
+    let kinds = [
+        ("configMap", "ConfigMap"),
+        ("secret", "Secret"),
+        ("downwardAPI", "DownwardAPI"),
+        ("serviceAccountToken", "ServiceAccountToken"),
+    ];
+    kinds.into_iter().flat_map(|(field, kind)| {
+        let source = &of[field];
+        let paths = items(source, "/items").iter().chain([source]).filter_map(|file| file["path"].as_str());
+        paths.map(move |path| (path, (kind, source.get("name").or(source.get("secretName")))))
+    })
 }

@@ -39,6 +39,13 @@ pub(super) fn know_own_pods(job: &mut Value) {
 /// How often a DaemonSet's template changed, which Kubernetes counts in a field of old that is an annotation now.
 const TEMPLATES: &str = "deprecated.daemonset.template.generation";
 
+/// The count is there before owners are noted, so it is its author's.
+pub(super) fn note_templates(set: &mut Value) {
+    if set["metadata"]["annotations"].get(TEMPLATES).is_none() {
+        set["metadata"]["annotations"][TEMPLATES] = "0".into();
+    }
+}
+
 /// Counts a DaemonSet's templates; its author can't. Source: `pkg/registry/apps/daemonset/strategy.go`.
 pub(super) fn count_templates(old: Option<&Value>, new: &mut Value) {
     let known = old.and_then(|old| old["metadata"]["annotations"].get(TEMPLATES)?.as_str()?.parse::<i64>().ok());

@@ -158,8 +158,8 @@ fn extensions(field: &Field) -> Map<String, Value> {
     if !field.list_map_keys.is_empty() {
         out.insert("x-kubernetes-list-map-keys".into(), json!(field.list_map_keys));
     }
-    if field.map_atomic {
-        out.insert("x-kubernetes-map-type".into(), "atomic".into());
+    if let Some(is_atomic) = field.map_atomic {
+        out.insert("x-kubernetes-map-type".into(), if is_atomic { "atomic" } else { "granular" }.into());
     }
     let strategy = field.patch_strategy;
     let strategies: Vec<&str> =

@@ -33,16 +33,13 @@ pub struct Manager {
 
 impl Manager {
     /// As conflicts name it.
-    pub(super) fn shown(&self, time: &str) -> String {
+    pub(super) fn shown(&self) -> String {
         let mut out = format!("{:?}", self.name);
         if !self.subresource.is_empty() {
             out.push_str(&format!(" with subresource {:?}", self.subresource));
         }
         if self.operation == Operation::Update {
             out.push_str(&format!(" using {}", self.api_version));
-            if !time.is_empty() {
-                out.push_str(&format!(" at {time}"));
-            }
         }
         out
     }

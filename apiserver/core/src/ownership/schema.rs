@@ -31,7 +31,8 @@ fn of_element(element: Element) -> Schema<'static> {
 
 fn of_field(field: &'static Field) -> Schema<'static> {
     match (field.shape, field.list_type) {
-        (Shape::One(_) | Shape::Map(_), _) if field.map_atomic => Schema::Whole,
+        (Shape::One(_) | Shape::Map(_), _) if field.map_atomic == Some(true) => Schema::Whole,
+        (Shape::One(Element::Ref(ty)), _) if field.map_atomic == Some(false) => Schema::Type(ty),
         (Shape::One(element), _) => of_element(element),
         (Shape::Map(element), _) => Schema::Map(element),
         (Shape::List(_), Some(ListType::Set)) => Schema::Values,

@@ -98,7 +98,7 @@ fn changing_what_another_applied_is_a_conflict_unless_forced() {
     stored.update("scaler", with(json!({"replicas": 3, "paused": true})));
     assert_eq!((stored.owned("dev"), stored.owned("scaler")), (vec![], vec![".spec.replicas".to_owned()]));
     let text = stored.apply("dev", &other, false).expect_err("scaler's").to_status().to_string();
-    assert!(text.ends_with("conflict with \"scaler\" using apps/v1 at 2027-01-15T08:00:00Z: .spec.replicas"), "{text}");
+    assert!(text.ends_with("conflict with \"scaler\" using apps/v1: .spec.replicas"), "{text}");
 }
 
 #[test]

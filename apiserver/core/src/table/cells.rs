@@ -15,6 +15,7 @@ pub(super) fn cell(kind: &str, column: &str, object: &Value, now: i64) -> Value 
         "Name" if is_default_class(object) => return format!("{} (default)", meta::name(object)).into(),
         "Name" => return meta::name(object).into(),
         "Age" => return age(object, now).into(),
+        "TimeAdded" => return since(text(object, "/spec/taint/timeAdded"), now).into(),
         _ => {}
     }
     match kind {

@@ -237,7 +237,7 @@ pub(super) fn cell(kind: &str, column: &str, object: &Value) -> Value {
             let sum: i64 = items(object, "/status/pools").iter().map(|pool| number(pool, &field)).sum();
             sum.to_string().into()
         }
-        ("DeviceTaintRule", "TimeAdded") => text(object, "/spec/taint/timeAdded").into(),
+
         ("DeviceTaintRule", column) => text(object, &format!("/spec/taint/{}", column.to_lowercase())).into(),
         ("PodGroup", "Policy") => {
             if at(object, "/spec/schedulingPolicy/gang").is_some() { "Gang" } else { "Basic" }.into()

@@ -1,9 +1,12 @@
 //! Many objects in one answer, many writers of one object.
 
 use std::io::Read as _;
+use std::process::Command;
 
+use futures::StreamExt as _;
 use http::{Method, Request, StatusCode};
 use http_body_util::BodyExt as _;
+use kube::api::WatchEvent;
 use serde_json::{Value, json};
 
 use crate::cluster::Cluster;
@@ -59,4 +62,40 @@ fn patches_that_name_no_version_never_conflict() {
         }
     });
     assert_eq!(call(cluster, Method::GET, path, &[], b"").1["data"].as_object().expect("data").len(), WRITERS);
+}
+
+#[test]
+fn watchers_of_the_past_leave_the_store_once_they_have_caught_up() {
+    let cluster = Cluster::start();
+    let make = |name: &str| post(&cluster, MAPS, &json!({"metadata": {"name": name}})).1;
+    let [first, _, _] = ["a", "b", "c"].map(make);
+    let watchers = || {
+        let metrics = Command::new("curl").args(["-s", &format!("{}/metrics", cluster.store)]).output().expect("curl");
+        let count = |line: &str| line.strip_prefix("etcd_debugging_mvcc_watcher_total ")?.parse::<u32>().ok();
+        String::from_utf8_lossy(&metrics.stdout).lines().find_map(count).expect("a gauge")
+    };
+    let (before, version) = (watchers(), first["metadata"]["resourceVersion"].as_str().expect("a version"));
+    let request =
+        Request::get(format!("{MAPS}?watch=1&resourceVersion={version}")).body(Vec::new()).expect("a request");
+    let client = cluster.client();
+    let mut events = Box::pin(cluster.runtime.block_on(client.request_events::<Value>(request)).expect("a watch"));
+    let mut hears = |name: &str| {
+        let event = cluster.runtime.block_on(events.next());
+        assert!(matches!(&event, Some(Ok(WatchEvent::Added(map))) if map["metadata"]["name"] == name), "{event:?}");
+    };
+    ["b", "c"].into_iter().for_each(&mut hears);
+    let has_left = (0..200).map(|number| format!("m{number}")).any(|name| {
+        make(&name);
+        hears(&name);
+        watchers() <= before
+    });
+    assert!(has_left);
+}
+
+#[test]
+fn a_list_is_indented_for_who_asks() {
+    let cluster = Cluster::start();
+    let request = Request::get("/api/v1/namespaces?pretty=true").header("accept-encoding", "gzip").body(Vec::new());
+    let text = cluster.runtime.block_on(cluster.client().request_text(request.expect("a request"))).expect("text");
+    assert!(text.contains("\n        \"name\": \"default\"") && text.parse::<Value>().is_ok(), "{text}");
 }

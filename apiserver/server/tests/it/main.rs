@@ -10,6 +10,7 @@ mod crowds;
 mod custom;
 mod elsewhere;
 mod eviction;
+mod gated;
 mod identity;
 mod judges;
 mod kms;

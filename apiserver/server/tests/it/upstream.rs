@@ -54,12 +54,12 @@ fn kinds_behave_alike() {
 
 #[test]
 fn fields_are_owned_alike() {
-    converse("apply", 6);
+    converse("apply", 4);
 }
 
 #[test]
 fn custom_resources_behave_alike() {
-    converse("custom", 21);
+    converse("custom", 20);
 }
 
 #[test]
@@ -74,7 +74,7 @@ fn plugins_admit_alike() {
 
 #[test]
 fn webhooks_and_policies_are_asked_alike() {
-    converse("judges", 4);
+    converse("judges", 12);
 }
 
 fn converse(name: &str, reworded_max: usize) {

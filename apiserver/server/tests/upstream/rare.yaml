@@ -57,3 +57,17 @@ spec:
     restartPolicy: Never
     restartPolicyRules: [{action: Restart, exitCodes: {operator: In, values: [1]}}]
     env: [{name: A, valueFrom: {fileKeyRef: {volumeName: v, path: p, key: k}}}]
+---
+apiVersion: resource.k8s.io/v1alpha3
+kind: DeviceTaintRule
+metadata: {name: broken}
+spec: {deviceSelector: {driver: a.io, pool: a/b, device: d}, taint: {key: a.io/k, value: v, effect: NoSchedule}}
+---
+apiVersion: internal.apiserver.k8s.io/v1alpha1
+kind: StorageVersion
+metadata: {name: sea.example.boats}
+spec: {}
+status:
+  commonEncodingVersion: sea.example/v1
+  storageVersions: [{apiServerID: a, encodingVersion: sea.example/v1, decodableVersions: [sea.example/v1], servedVersions: [sea.example/v1]}]
+  conditions: [{type: AllEncodingVersionsEqual, status: "True", reason: Same, message: m}]

@@ -97,6 +97,12 @@ impl Stack {
             Some(first) if first != address => faults.invalid(field, &all, "first value must match `clusterIP`"),
             _ => {}
         }
+        if let [first, second, ..] = self.families.as_slice()
+            && first == second
+        {
+            let message = format!("Duplicate value: {second:?}");
+            faults.0.push(Cause::new("FieldValueDuplicate", "spec.ipFamilies[1]".to_owned(), message));
+        }
         if self.is_headless() {
             if self.addresses.len() > 1 {
                 faults.invalid(field, &all, "'None' must be the first and only value");
@@ -124,12 +130,6 @@ impl Stack {
             }
             [_, _, _, ..] => faults.invalid(field, &all, "may only hold up to 2 values"),
             _ => {}
-        }
-        if let [first, second, ..] = self.families.as_slice()
-            && first == second
-        {
-            let message = format!("Duplicate value: {second:?}");
-            faults.0.push(Cause::new("FieldValueDuplicate", "spec.ipFamilies[1]".to_owned(), message));
         }
     }
 

@@ -179,6 +179,11 @@ impl Causes {
         all
     }
 
+    /// Takes back what was found in a field that can't change: its author may be told that, and could mend nothing else.
+    pub(super) fn excuse(&mut self, field: &str) {
+        self.found.retain(|cause| !cause.field().starts_with(field));
+    }
+
     /// Adds what was found elsewhere.
     pub(super) fn extend(&mut self, found: impl IntoIterator<Item = Cause>) {
         self.found.extend(found);

@@ -66,14 +66,14 @@ pub(super) fn check(spec: &Value, causes: &mut Causes) {
     }
 }
 
-fn signer(name: &str, causes: &mut Causes) {
+pub(super) fn signer(name: &str, causes: &mut Causes) {
     if !name.contains('/') {
         let why = "must be a fully qualified domain and path of the form 'example.com/signer-name'";
         causes.invalid("spec.signerName", &name.into(), why);
     }
 }
 
-fn has_certificates(pem: &[u8]) -> bool {
+pub(super) fn has_certificates(pem: &[u8]) -> bool {
     let mut blocks = Pem::iter_from_buffer(pem).peekable();
     blocks.peek().is_some() && blocks.all(|block| block.is_ok_and(|block| block.parse_x509().is_ok()))
 }

@@ -10,8 +10,8 @@ use super::rules::Rule::{
     Whole, Within,
 };
 use super::{
-    batch, container, devices, drivers, flowcontrol, gated, networking, node, placement, pod, policies, policy,
-    security, service, storage, volume, webhook,
+    batch, container, devices, drivers, flowcontrol, gated, networking, node, placement, pod, pod_certificate,
+    policies, policy, security, service, storage, volume, webhook,
 };
 
 /// The rules of each group's types, whatever their version.
@@ -37,12 +37,12 @@ pub(super) const GROUPS: &[(&str, &[Line])] = &[
     ("api.flowcontrol", flowcontrol::LINES),
     ("api.storage", drivers::LINES),
     ("api.scheduling", gated::GANGS),
-    ("api.certificates", gated::CERTIFICATES),
+    ("api.certificates", pod_certificate::LINES),
     ("api.resource", gated::POOLS),
 ];
 
 /// The largest user or group.
-const ID_MAX: i64 = u32::MAX as i64;
+const ID_MAX: i64 = i32::MAX as i64;
 const CONTAINERS: &[Line] = &[
     ("Container", "name", Must("")),
     ("Container", "name", Text(names::dns1123_label)),

@@ -1,6 +1,8 @@
 //! Kinds that Kubernetes 1.36 serves only behind feature gates.
 //!
-//! Source: what the API's reference says of their fields. No answers of a kube-apiserver's are held against these.
+//! Source: what the API's reference says of their fields; for those that 1.34 has, its answers.
+
+use std::collections::HashSet;
 
 use api::names;
 use serde_json::Value;
@@ -8,7 +10,7 @@ use serde_json::Value;
 use super::Seen;
 use super::causes::{Causes, Place};
 use super::rules::Line;
-use super::rules::Rule::{Always, Must, Of, Text, Whole, Within};
+use super::rules::Rule::{Always, Bytes, Must, Of, Text, Whole, Within};
 use crate::meta::{items, text};
 
 const TEMPLATES_MAX: usize = 8;
@@ -40,33 +42,24 @@ pub(super) const GANGS: &[Line] = &[
     ("WorkloadPodGroupTemplateReference", "podGroupTemplateName", Always(names::dns1123_label)),
 ];
 
-pub(super) const CERTIFICATES: &[Line] = &[
-    ("PodCertificateRequestSpec", "signerName", Must("")),
-    ("PodCertificateRequestSpec", "podName", Always(names::dns1123_subdomain)),
-    ("PodCertificateRequestSpec", "podUID", Must("")),
-    ("PodCertificateRequestSpec", "serviceAccountName", Always(names::dns1123_subdomain)),
-    ("PodCertificateRequestSpec", "serviceAccountUID", Must("")),
-    ("PodCertificateRequestSpec", "nodeName", Always(names::dns1123_subdomain)),
-    ("PodCertificateRequestSpec", "nodeUID", Must("")),
-    ("PodCertificateRequestSpec", "maxExpirationSeconds", Within(3600, 91 * 24 * 3600)),
-    (
-        "PodCertificateRequestSpec",
-        "",
-        Whole(|spec, place, causes| one_of(spec, ["pkixPublicKey", "stubPKCS10Request"], place, causes)),
-    ),
-];
-
 pub(super) const POOLS: &[Line] = &[
     ("DeviceTaintSelector", "driver", Text(names::dns1123_subdomain)),
-    ("DeviceTaintSelector", "pool", Text(pool)),
+    ("DeviceTaintSelector", "driver", Bytes(63)),
+    ("DeviceTaintSelector", "", Whole(|selector, place, causes| selection(selector, "pool", place, causes))),
     ("DeviceTaintSelector", "device", Text(names::dns1123_label)),
     ("ResourcePoolStatusRequestSpec", "driver", Always(names::dns1123_subdomain)),
-    ("ResourcePoolStatusRequestSpec", "poolName", Text(pool)),
+    ("ResourcePoolStatusRequestSpec", "", Whole(|spec, place, causes| selection(spec, "poolName", place, causes))),
     ("ResourcePoolStatusRequestSpec", "limit", Within(1, 1000)),
 ];
 
-fn pool(name: &str) -> Vec<String> {
-    name.split('/').flat_map(names::dns1123_subdomain).collect()
+/// A driver and a pool, if they are named at all.
+fn selection(of: &Value, pool: &str, place: &Place<'_>, causes: &mut Causes) {
+    for field in ["driver", pool].into_iter().filter(|field| of[field] == "") {
+        causes.required(place.field(field), "");
+    }
+    if let Some(name) = of[pool].as_str() {
+        super::devices::pool_name(name, &place.field(pool), causes);
+    }
 }
 
 fn group(spec: &Value, place: &Place<'_>, causes: &mut Causes) {
@@ -91,33 +84,63 @@ fn named(part: &Value, list: &str, most: usize, place: &Place<'_>, causes: &mut 
     }
 }
 
-/// Of a StorageVersion: each server can decode what it encodes and serves.
+/// Of a StorageVersion: what is said to be common is so.
 pub(super) fn versions(status: &Value, causes: &mut Causes) {
-    for (index, server) in items(status, "/storageVersions").iter().enumerate() {
-        let used = items(server, "/servedVersions").iter().chain([&server["encodingVersion"]]);
-        for version in used.filter(|version| !items(server, "/decodableVersions").contains(version)) {
-            causes.invalid_part(
-                format_args!("status.storageVersions[{index}].decodableVersions"),
-                &format!("must include {version}"),
-            );
+    let (servers, mut seen) = (items(status, "/storageVersions"), Seen::new());
+    for (index, one) in servers.iter().enumerate() {
+        let (id, place) = (text(one, "/apiServerID"), Place::OBJECT.item("status.storageVersions", index));
+        if seen.again(id) {
+            causes.duplicate(place.field("apiServerID"), id);
+        }
+        causes.invalid_text(place.field("apiServerID"), id, names::dns1123_subdomain(id));
+        server(one, &place, causes);
+    }
+    let mut encodings = servers.iter().map(|one| text(one, "/encodingVersion"));
+    if status["commonEncodingVersion"].as_str()
+        != encodings.next().filter(|first| encodings.all(|other| other == *first))
+    {
+        causes.invalid(
+            "status.commonEncodingVersion",
+            &status["commonEncodingVersion"],
+            "must be the version that all servers encode, if there is one",
+        );
+    }
+    let mut seen = Seen::new();
+    for (index, condition) in items(status, "/conditions").iter().enumerate() {
+        let place = Place::OBJECT.item("status", index);
+        if seen.again(text(condition, "/type")) {
+            causes.invalid(place.field("type"), &condition["type"], "the type of the condition is not unique");
+        }
+        for (field, word) in ["/type", "/status"].map(|field| (&field[1..], text(condition, field))) {
+            causes.invalid_text(place.field(field), word, names::qualified_name(word));
+        }
+        for field in ["/reason", "/message"].into_iter().filter(|field| text(condition, field).is_empty()) {
+            causes.required(place.field(&field[1..]), "");
         }
     }
 }
 
-/// Of a PodCertificateRequest: it has one outcome, for ever.
-pub(super) fn outcome(old: &Value, status: &Value, causes: &mut Causes) {
-    let is_outcome = |condition: &&Value| matches!(text(condition, "/type"), "Issued" | "Denied" | "Failed");
-    let [before, now] =
-        [old, status].map(|status| items(status, "/conditions").iter().filter(is_outcome).collect::<Vec<_>>());
-    if !before.is_empty() && old != status {
-        causes.invalid_part("status", "is immutable once the request is issued, denied or failed");
+/// A server can decode what it encodes and serves.
+fn server(server: &Value, place: &Place<'_>, causes: &mut Causes) {
+    let objections = |version: &str| match version.split_once('/').map_or(version, |(_, number)| number) {
+        "" => vec!["version part: must be non-empty".to_owned()],
+        number => names::dns1035_label(number).iter().map(|why| format!("version part: {why}")).collect(),
+    };
+    let all = |list| items(server, list).iter().filter_map(Value::as_str);
+    let (encoded, decodable) = (text(server, "/encodingVersion"), all("/decodableVersions").collect::<HashSet<_>>());
+    causes.invalid_text(place.field("encodingVersion"), encoded, objections(encoded));
+    if !decodable.contains(encoded) {
+        causes.invalid(
+            place.field("decodableVersions"),
+            &server["decodableVersions"],
+            &format!("decodableVersions must include encodingVersion {encoded}"),
+        );
     }
-    if now.len() > 1 || now.iter().any(|outcome| outcome["status"] != "True") {
-        causes.invalid_part("status.conditions", "may have one of Issued, Denied and Failed, with the status True");
-    }
-    for field in ["certificateChain", "notBefore", "beginRefreshAt", "notAfter"] {
-        if status[field].is_null() == now.iter().any(|outcome| outcome["type"] == "Issued") {
-            causes.invalid_part(format_args!("status.{field}"), "must be set if, and only if, the request is issued");
+    for list in ["/decodableVersions", "/servedVersions"] {
+        for (index, version) in all(list).enumerate() {
+            let mut found = objections(version);
+            found.extend((!decodable.contains(version)).then(|| "must be included in decodableVersions".to_owned()));
+            causes.invalid_text(place.item(&list[1..], index), version, found);
         }
     }
 }

@@ -265,6 +265,9 @@ pub(super) fn reachable(object: &Value, causes: &mut Causes) {
 /// Services have addresses of a ServiceCIDR's ranges; one of the other family may be added.
 pub(super) fn ranges_update(old: &Value, new: &Value, causes: &mut Causes) {
     let (was, now) = (items(old, "/spec/cidrs"), items(new, "/spec/cidrs"));
+    if now.len() <= was.len() {
+        causes.excuse("spec.cidrs");
+    }
     if now.len() < was.len() {
         causes.invalid("spec.cidrs", &new["spec"]["cidrs"], "field is immutable");
     }

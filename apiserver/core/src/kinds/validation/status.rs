@@ -11,7 +11,7 @@ use api::schema::Element;
 use serde_json::Value;
 
 use super::causes::{Causes, Place};
-use super::{Seen, certificate, devices, gated, resources, rules};
+use super::{Seen, certificate, devices, gated, pod_certificate, resources, rules};
 use crate::lifecycle::Part;
 use crate::meta::{self, items, string_map, text};
 
@@ -56,7 +56,10 @@ pub(super) fn check(resource: &Resource, part: Part, old: &Value, new: &Value, c
             }
         }
         (crate::kinds::CERTIFICATES, "certificatesigningrequests") => certificate::status(part, old, new, causes),
-        (crate::kinds::CERTIFICATES, "podcertificaterequests") => gated::outcome(&old["status"], status, causes),
+        (crate::kinds::CERTIFICATES, "podcertificaterequests") => {
+            conditions(items(status, "/conditions"), causes);
+            pod_certificate::outcome(old, status, causes);
+        }
         ("internal.apiserver.k8s.io", _) => gated::versions(status, causes),
         ("resource.k8s.io", "resourceclaims") => {
             if let Some(Element::Ref(ty)) =
@@ -164,6 +167,19 @@ fn job(old: &Value, new: &Value, causes: &mut Causes) {
     let (status, mut seen) = (&new["status"], Seen::new());
     if status["ready"].as_i64() > status["active"].as_i64().or(Some(0)) {
         causes.invalid("status.ready", &status["ready"], "cannot set more ready pods than active");
+    }
+    // An indexed Job that shrinks forgets the successes of the indexes that it loses.
+    let may_shrink =
+        new["spec"]["completionMode"] == "Indexed" && new["spec"]["completions"] == new["spec"]["parallelism"];
+    for counter in ["failed", "succeeded"].into_iter().filter(|counter| !(may_shrink && *counter == "succeeded")) {
+        let [was, is] = [old, new].map(|job| job["status"][counter].as_i64().unwrap_or(0));
+        if is < was {
+            causes.invalid(
+                format_args!("status.{counter}"),
+                &is.into(),
+                &format!("cannot decrease the {counter} counter"),
+            );
+        }
     }
     for end in ["Complete", "Failed", "FailureTarget"]
         .into_iter()

@@ -233,6 +233,8 @@ const OF_STATEFUL_SETS: [&str; 7] = [
 
 /// A StatefulSet's pods keep their names and claims.
 pub(super) fn stateful_set_update(old: &Value, new: &Value, causes: &mut Causes) {
+    causes.excuse("spec.serviceName");
+    causes.excuse("spec.volumeClaimTemplates");
     let fields = |object: &Value| -> Vec<String> {
         object["spec"].as_object().into_iter().flatten().map(|(name, _)| name.clone()).collect()
     };

@@ -31,22 +31,6 @@ fn a_group_has_one_policy_and_keeps_it() {
 }
 
 #[test]
-fn a_pods_certificate_is_decided_once() {
-    let spec = json!({"signerName": "a.io/b", "podName": "p", "podUID": "u", "serviceAccountName": "a", "serviceAccountUID": "u",
-        "nodeName": "n", "nodeUID": "u", "stubPKCS10Request": "AA=="});
-    let status = |outcome: &str| json!({"conditions": [{"type": outcome, "status": "True"}]});
-    check_update(
-        "PodCertificateRequest",
-        json!({"spec": spec, "status": status("Denied")}),
-        Part::Status,
-        json!({"status": status("Failed")}),
-        expect![[r#"
-            status: Invalid value: is immutable once the request is issued, denied or failed (Invalid)
-        "#]],
-    );
-}
-
-#[test]
 fn pools_and_versions_are_named() {
     check(
         "ResourcePoolStatusRequest",
@@ -60,16 +44,6 @@ fn pools_and_versions_are_named() {
         json!({"spec": {}}),
         expect![[r#"
         spec.resource.resource: Required value (Required)
-    "#]],
-    );
-    let status = json!({"status": {"storageVersions": [{"encodingVersion": "v2", "decodableVersions": ["v1"]}]}});
-    check_update(
-        "StorageVersion",
-        json!({}),
-        Part::Status,
-        status,
-        expect![[r#"
-        status.storageVersions[0].decodableVersions: Invalid value: must include "v2" (Invalid)
     "#]],
     );
 }

@@ -304,12 +304,12 @@ fn security_is_consistent() {
         "Pod",
         container(json!({ "securityContext": context })),
         expect![[r#"
-        spec.containers[0].securityContext.procMount: Invalid value: "Unmasked": `hostUsers` must be false to use `Unmasked` (Invalid)
-        spec.containers[0].securityContext.runAsUser: Invalid value: -1: must be between 0 and 4294967295, inclusive (Invalid)
-        spec.containers[0].securityContext: Invalid value: {"allowPrivilegeEscalation":false,"appArmorProfile":{"type":"Own"},"privileged":true,"procMount":"Unmasked","runAsUser":-1,"seccompProfile":{"type":"Localhost"}}: cannot set `allowPrivilegeEscalation` to false and `privileged` to true (Invalid)
-        spec.containers[0].securityContext.appArmorProfile.type: Unsupported value: "Own": supported values: "Localhost", "RuntimeDefault", "Unconfined" (NotSupported)
-        spec.containers[0].securityContext.seccompProfile.localhostProfile: Required value: must be set when seccomp type is Localhost (Required)
-    "#]],
+            spec.containers[0].securityContext.procMount: Invalid value: "Unmasked": `hostUsers` must be false to use `Unmasked` (Invalid)
+            spec.containers[0].securityContext.runAsUser: Invalid value: -1: must be between 0 and 2147483647, inclusive (Invalid)
+            spec.containers[0].securityContext: Invalid value: {"allowPrivilegeEscalation":false,"appArmorProfile":{"type":"Own"},"privileged":true,"procMount":"Unmasked","runAsUser":-1,"seccompProfile":{"type":"Localhost"}}: cannot set `allowPrivilegeEscalation` to false and `privileged` to true (Invalid)
+            spec.containers[0].securityContext.appArmorProfile.type: Unsupported value: "Own": supported values: "Localhost", "RuntimeDefault", "Unconfined" (NotSupported)
+            spec.containers[0].securityContext.seccompProfile.localhostProfile: Required value: must be set when seccomp type is Localhost (Required)
+        "#]],
     );
     let context = json!({"fsGroup": -1, "supplementalGroups": [-2], "fsGroupChangePolicy": "Never",
         "sysctls": [{"name": "a b", "value": ""}, {"name": "a", "value": ""}, {"name": "a", "value": ""}],
@@ -319,15 +319,15 @@ fn security_is_consistent() {
         "Pod",
         pod(spec),
         expect![[r#"
-        spec.securityContext.shareProcessNamespace: Invalid value: true: ShareProcessNamespace and HostPID cannot both be enabled (Invalid)
-        spec.HostPID: Forbidden: when `hostUsers` is false (Forbidden)
-        spec.securityContext.fsGroup: Invalid value: -1: must be between 0 and 4294967295, inclusive (Invalid)
-        spec.securityContext.supplementalGroups[0]: Invalid value: -2: must be between 0 and 4294967295, inclusive (Invalid)
-        spec.securityContext.fsGroupChangePolicy: Unsupported value: "Never": supported values: "Always", "OnRootMismatch" (NotSupported)
-        spec.securityContext.sysctls[0].name: Invalid value: "a b": must have at most 253 characters and match regex ^([a-z0-9]([-_a-z0-9]*[a-z0-9])?[\./])*[a-z0-9]([-_a-z0-9]*[a-z0-9])?$ (Invalid)
-        spec.securityContext.sysctls[2].name: Duplicate value: "a" (Duplicate)
-        spec.securityContext.seccompProfile.localhostProfile: Invalid value: {"localhostProfile":"x","type":"RuntimeDefault"}: can only be set when seccomp type is Localhost (Invalid)
-    "#]],
+            spec.securityContext.shareProcessNamespace: Invalid value: true: ShareProcessNamespace and HostPID cannot both be enabled (Invalid)
+            spec.HostPID: Forbidden: when `hostUsers` is false (Forbidden)
+            spec.securityContext.fsGroup: Invalid value: -1: must be between 0 and 2147483647, inclusive (Invalid)
+            spec.securityContext.supplementalGroups[0]: Invalid value: -2: must be between 0 and 2147483647, inclusive (Invalid)
+            spec.securityContext.fsGroupChangePolicy: Unsupported value: "Never": supported values: "Always", "OnRootMismatch" (NotSupported)
+            spec.securityContext.sysctls[0].name: Invalid value: "a b": must have at most 253 characters and match regex ^([a-z0-9]([-_a-z0-9]*[a-z0-9])?[\./])*[a-z0-9]([-_a-z0-9]*[a-z0-9])?$ (Invalid)
+            spec.securityContext.sysctls[2].name: Duplicate value: "a" (Duplicate)
+            spec.securityContext.seccompProfile.localhostProfile: Invalid value: {"localhostProfile":"x","type":"RuntimeDefault"}: can only be set when seccomp type is Localhost (Invalid)
+        "#]],
     );
 }
 

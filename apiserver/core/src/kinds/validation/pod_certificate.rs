@@ -1,0 +1,164 @@
+//! A pod's request for a certificate. Signers trust that who asks has the key, and nodes that the certificate is for it.
+//!
+//! Source: KEP-4317; `pkg/apis/certificates/validation/validation.go`.
+
+use api::{names, time};
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use ring::signature::{self, UnparsedPublicKey, VerificationAlgorithm};
+use serde_json::Value;
+use x509_parser::oid_registry::OID_SIG_ED25519;
+use x509_parser::pem::parse_x509_pem;
+use x509_parser::prelude::{FromDer as _, SubjectPublicKeyInfo, X509CertificationRequest};
+use x509_parser::public_key::PublicKey;
+
+use super::causes::{Causes, Place};
+use super::certificate::{has_certificates, signer};
+use super::rules::Line;
+use super::rules::Rule::{Always, Bytes, Whole};
+use crate::meta::{items, text};
+
+pub(super) const LINES: &[Line] = &[
+    ("PodCertificateRequestSpec", "podName", Always(names::dns1123_subdomain)),
+    ("PodCertificateRequestSpec", "podUID", Bytes(128)),
+    ("PodCertificateRequestSpec", "serviceAccountName", Always(names::dns1123_subdomain)),
+    ("PodCertificateRequestSpec", "serviceAccountUID", Bytes(128)),
+    ("PodCertificateRequestSpec", "nodeName", Always(names::dns1123_subdomain)),
+    ("PodCertificateRequestSpec", "nodeUID", Bytes(128)),
+    ("PodCertificateRequestSpec", "", Whole(request)),
+];
+
+const OUTCOMES: [&str; 3] = ["Issued", "Denied", "Failed"];
+const HOUR_SECONDS: i64 = 3600;
+const DAY_SECONDS: i64 = 24 * HOUR_SECONDS;
+/// Between the time to renew a certificate and either end of its life.
+const MARGIN_SECONDS: i64 = 600;
+
+/// A field, and what is wrong with it.
+type Fault = (&'static str, &'static str);
+
+fn request(spec: &Value, place: &Place<'_>, causes: &mut Causes) {
+    let name = text(spec, "/signerName");
+    signer(name, causes);
+    for field in ["podUID", "serviceAccountUID", "nodeUID"].into_iter().filter(|field| spec[field] == "") {
+        causes.invalid(place.field(field), &spec[field], "must not be empty");
+    }
+    let is_kubernetes = name.starts_with("kubernetes.io/") || name.contains(".kubernetes.io/");
+    let (seconds, most) = (life_max(spec), if is_kubernetes { DAY_SECONDS } else { 91 * DAY_SECONDS });
+    if !(HOUR_SECONDS..=most).contains(&seconds) {
+        causes.invalid(
+            place.field("maxExpirationSeconds"),
+            &seconds.into(),
+            &format!("must be in the range [{HOUR_SECONDS}, {most}]"),
+        );
+    }
+    if let Err((field, why)) = proven_key(spec) {
+        causes.invalid_part(field, why);
+    }
+}
+
+fn life_max(spec: &Value) -> i64 {
+    spec["maxExpirationSeconds"].as_i64().unwrap_or(DAY_SECONDS)
+}
+
+/// The public key, in DER, if its owner has signed the request.
+fn proven_key(spec: &Value) -> Result<Vec<u8>, Fault> {
+    const STUB: &str = "spec.stubPKCS10Request";
+    const KEY: &str = "spec.pkixPublicKey";
+    let given = ["/stubPKCS10Request", "/pkixPublicKey", "/proofOfPossession"]
+        .map(|field| STANDARD.decode(text(spec, field)).unwrap_or_default());
+    match given.each_ref().map(Vec::as_slice) {
+        [stub @ [_, ..], [], []] => {
+            let (_, stub) =
+                X509CertificationRequest::from_der(stub).map_err(|_| (STUB, "must be a valid PKCS#10 CSR"))?;
+            let key = &stub.certification_request_info.subject_pki;
+            algorithm(key).map_err(|why| (STUB, why))?;
+            stub.verify_signature().map(|()| key.raw.to_vec()).map_err(|_| (STUB, "invalid signature"))
+        }
+        [[], key @ [_, ..], proof @ [_, ..]] => {
+            let (_, key) =
+                SubjectPublicKeyInfo::from_der(key).map_err(|_| (KEY, "must be a valid PKIX-serialized public key"))?;
+            let verifier = UnparsedPublicKey::new(algorithm(&key).map_err(|why| (KEY, why))?, &key.subject_public_key);
+            let verified = verifier.verify(text(spec, "/podUID").as_bytes(), proof);
+            verified
+                .map(|()| key.raw.to_vec())
+                .map_err(|_| ("spec.proofOfPossession", "could not verify proof-of-possession signature"))
+        }
+        _ => Err(("spec", "exactly one of (stubPKCS10Request) or (pkixPublicKey, proofOfPossession) must be set")),
+    }
+}
+
+/// How a key signs its proof, if it is one that may be certified. `ring` has no P-521, and of PSS only salts as long as the hash.
+fn algorithm(key: &SubjectPublicKeyInfo<'_>) -> Result<&'static dyn VerificationAlgorithm, &'static str> {
+    match key.parsed().as_ref().map(|parsed| (parsed, parsed.key_size())) {
+        Ok((PublicKey::EC(_), 256)) => Ok(&signature::ECDSA_P256_SHA256_ASN1),
+        Ok((PublicKey::EC(_), 384)) => Ok(&signature::ECDSA_P384_SHA256_ASN1),
+        Ok((PublicKey::EC(_), _)) => Err("elliptic public keys must use curve P256 or P384"),
+        Ok((PublicKey::RSA(_), 3072 | 4096)) => Ok(&signature::RSA_PSS_2048_8192_SHA256),
+        Ok((PublicKey::RSA(_), _)) => Err("RSA keys must have modulus size 3072 or 4096"),
+        _ if key.algorithm.algorithm == OID_SIG_ED25519 => Ok(&signature::ED25519),
+        _ => Err("unknown public key type; supported types are Ed25519, ECDSA, and RSA"),
+    }
+}
+
+/// A request has one outcome, for ever.
+pub(super) fn outcome(old: &Value, status: &Value, causes: &mut Causes) {
+    let conditions = items(status, "/conditions");
+    for (index, condition) in conditions.iter().enumerate() {
+        let (ty, field) = (text(condition, "/type"), |name| format!("status.conditions.[{index}].{name}"));
+        if !OUTCOMES.contains(&ty) {
+            return causes.unsupported(field("type"), ty, &OUTCOMES);
+        } else if index > 0 {
+            return causes.invalid(
+                field("type"),
+                &ty.into(),
+                "a request is issued, denied or failed, and only one of them",
+            );
+        } else if condition["status"] != "True" {
+            return causes.unsupported_value(field("status"), &condition["status"], &["True"]);
+        }
+    }
+    let verdict = match conditions.first() {
+        _ if *status == old["status"] => Ok(()),
+        _ if !items(old, "/status/conditions").is_empty() => {
+            Err(("status", "is immutable once the request is issued, denied or failed"))
+        }
+        Some(outcome) if outcome["type"] == "Issued" => issued(&old["spec"], status),
+        Some(_) if status.as_object().is_some_and(|fields| fields.len() == 1) => Ok(()),
+        _ => Err(("status", "may have nothing but conditions unless the request is issued")),
+    };
+    if let Err((field, why)) = verdict {
+        causes.invalid_part(field, why);
+    }
+}
+
+/// The certificate is the one that was asked for, and the status tells the truth about it.
+fn issued(spec: &Value, status: &Value) -> Result<(), Fault> {
+    const CHAIN: &str = "status.certificateChain";
+    let chain = text(status, "/certificateChain").as_bytes();
+    let first = parse_x509_pem(chain).ok().filter(|_| has_certificates(chain));
+    let leaf = first
+        .as_ref()
+        .and_then(|(_, pem)| pem.parse_x509().ok())
+        .ok_or((CHAIN, "must be one or more certificates in PEM"))?;
+    let (from, until) = (leaf.validity().not_before.timestamp(), leaf.validity().not_after.timestamp());
+    let told = |field| time::parse(text(status, field)).ok().map(|(seconds, _)| seconds);
+    let is_renewed_in_time =
+        told("/beginRefreshAt").is_some_and(|at| (from + MARGIN_SECONDS..=until - MARGIN_SECONDS).contains(&at));
+    let demands = [
+        (
+            leaf.public_key().raw == proven_key(spec)?,
+            CHAIN,
+            "leaf certificate was not issued to the requested public key",
+        ),
+        (told("/notBefore") == Some(from), "status.notBefore", "must be that of the leaf certificate"),
+        (told("/notAfter") == Some(until), "status.notAfter", "must be that of the leaf certificate"),
+        (
+            (HOUR_SECONDS..=life_max(spec)).contains(&(until - from)),
+            CHAIN,
+            "must last between an hour and spec.maxExpirationSeconds",
+        ),
+        (is_renewed_in_time, "status.beginRefreshAt", "must be 10 minutes or more after notBefore and before notAfter"),
+    ];
+    demands.into_iter().try_for_each(|(holds, field, why)| if holds { Ok(()) } else { Err((field, why)) })
+}

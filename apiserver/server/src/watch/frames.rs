@@ -1,0 +1,115 @@
+//! What a watch sends: an event a frame, as a line of JSON or as protobuf behind its length.
+
+use std::task::{Poll, ready};
+
+use api::resources::Resource;
+use api::status::Status;
+use apiserver_core::negotiate::{Encoding, Form, Shape};
+use apiserver_core::render::{self, View};
+use apiserver_core::stored;
+use bytes::{BufMut, Bytes, BytesMut};
+use futures::stream::BoxStream;
+use futures::{Stream, StreamExt as _};
+use serde_json::{Value, json};
+
+use crate::read;
+
+/// No more events are added to a piece of so many bytes: a record of TLS is full then.
+const GATHERED_BYTES: usize = 16 << 10;
+
+/// Events that are there together leave together: each piece of a body costs both ends more than copying an event does.
+pub(super) fn gathered(frames: BoxStream<'static, Bytes>) -> impl Stream<Item = Bytes> {
+    let mut frames = frames.fuse();
+    futures::stream::poll_fn(move |context| {
+        let Some(first) = ready!(frames.poll_next_unpin(context)) else { return Poll::Ready(None) };
+        let (mut bytes, mut more) = (first.len(), Vec::new());
+        while bytes < GATHERED_BYTES
+            && let Poll::Ready(Some(frame)) = frames.poll_next_unpin(context)
+        {
+            bytes += frame.len();
+            more.push(frame);
+        }
+        if more.is_empty() {
+            return Poll::Ready(Some(first));
+        }
+        more.insert(0, first);
+        Poll::Ready(Some(more.concat().into()))
+    })
+}
+
+/// The frame of stored bytes without a tree of them; `None` if it needs one.
+pub(super) fn straight(
+    resource: &'static Resource,
+    view: View,
+    kind: &str,
+    bytes: &[u8],
+    revision: i64,
+) -> Option<Bytes> {
+    match (view.form.encoding, view.form.shape) {
+        (Encoding::Json, Shape::PartialMetadata(version)) => metadata_frame(kind, bytes, revision, version),
+        _ if !read::is_native(resource) => None,
+        (Encoding::Json, Shape::Object) => Some(spliced(kind, bytes, revision)),
+        _ => Some(api::protobuf::watch_frame(kind, &render::straight(resource, view.form, bytes, revision)?).into()),
+    }
+}
+
+fn begin_frame(kind: &str, size: usize) -> BytesMut {
+    let mut out = BytesMut::with_capacity(size + 96);
+    out.put_slice(b"{\"type\":\"");
+    out.put_slice(kind.as_bytes());
+    out.put_slice(b"\",\"object\":");
+    out
+}
+
+/// The JSON frame of a change, spliced from stored bytes.
+fn spliced(kind: &str, bytes: &[u8], revision: i64) -> Bytes {
+    let mut out = begin_frame(kind, bytes.len());
+    stored::write_served(bytes, revision, &mut out);
+    out.put_slice(b"}\n");
+    out.freeze()
+}
+
+/// The same with the object's metadata alone; the garbage collector watches everything so.
+fn metadata_frame(kind: &str, bytes: &[u8], revision: i64, version: &str) -> Option<Bytes> {
+    let mut out = begin_frame(kind, 0);
+    let is_written = stored::write_metadata(bytes, revision, &format!("meta.k8s.io/{version}"), &mut out);
+    out.put_slice(b"}\n");
+    is_written.then(|| out.freeze())
+}
+
+/// Errors are a Status, whatever shape objects take.
+pub(super) fn plain_json(view: View) -> View {
+    View { form: Form { shape: Shape::Object, ..view.form }, ..view }
+}
+
+/// An event's frame: JSON lines, or length-prefixed protobuf.
+pub(super) fn frame(resource: &Resource, view: View, kind: &str, object: Value) -> Result<Bytes, Status> {
+    let object = render::shaped(resource, view, object);
+    if view.form.encoding != Encoding::Protobuf {
+        let mut out = json!({"type": kind, "object": object}).to_string();
+        out.push('\n');
+        return Ok(out.into());
+    }
+    let raw = render::protobuf(&object)?;
+    Ok(api::protobuf::watch_frame(kind, &raw).into())
+}
+
+pub(super) fn bookmark(resource: &Resource, view: View, revision: i64, initial_end: bool) -> Result<Bytes, Status> {
+    let mut object = json!({"kind": resource.kind, "apiVersion": resource.api_version(),
+        "metadata": {"resourceVersion": revision.to_string(), "creationTimestamp": null}});
+    if initial_end {
+        object["metadata"]["annotations"] = json!({"k8s.io/initial-events-end": "true"});
+    }
+    frame(resource, view, "BOOKMARK", object)
+}
+
+/// Of a watch's tables only the first says what its columns are.
+pub(super) fn columns_once(frames: impl Stream<Item = Bytes>) -> impl Stream<Item = Bytes> {
+    frames.enumerate().map(|(index, frame)| match serde_json::from_slice::<Value>(&frame) {
+        Ok(mut event) if index > 0 && event["object"]["kind"] == "Table" => {
+            event["object"]["columnDefinitions"].take();
+            format!("{event}\n").into()
+        }
+        _ => frame,
+    })
+}

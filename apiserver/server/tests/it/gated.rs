@@ -1,0 +1,118 @@
+//! Kinds that no packaged kube-apiserver serves as 1.36 does: pods' certificates, and groups of pods.
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use http::Method;
+use rcgen::{CertificateParams, KeyPair, PublicKeyData as _, SigningKey as _, date_time_ymd};
+use serde_json::{Value, json};
+
+use crate::cluster::Cluster;
+use crate::wire::{call, post};
+
+const REQUESTS: &str = "/apis/certificates.k8s.io/v1beta1/namespaces/default/podcertificaterequests";
+
+fn with(object: &Value, change: Value) -> Value {
+    let mut changed = object.clone();
+    api::merge::merge_patch(&mut changed, &change);
+    changed
+}
+
+#[track_caller]
+fn is_refused(answer: &Value, why: &str) {
+    assert!(answer["message"].as_str().is_some_and(|said| said.contains(why)), "{answer}");
+}
+
+/// A pod that mounts a certificate, and what its node says of it.
+fn pod(cluster: &Cluster) -> Value {
+    let make = |path, name, spec| {
+        post(cluster, path, &json!({"metadata": {"name": name}, "spec": spec})).1["metadata"]["uid"].take()
+    };
+    let source =
+        json!({"podCertificate": {"signerName": "a.io/b", "keyType": "ECDSAP256", "credentialBundlePath": "p"}});
+    let spec = json!({"nodeName": "n", "serviceAccountName": "a", "containers": [{"name": "c", "image": "i"}],
+        "volumes": [{"name": "v", "projected": {"sources": [source]}}]});
+    json!({"signerName": "a.io/b", "nodeName": "n", "nodeUID": make("/api/v1/nodes", "n", Value::Null),
+        "serviceAccountName": "a", "serviceAccountUID": make("/api/v1/namespaces/default/serviceaccounts", "a", Value::Null),
+        "podName": "p", "podUID": make("/api/v1/namespaces/default/pods", "p", spec)})
+}
+
+fn stub(key: &KeyPair) -> Vec<u8> {
+    CertificateParams::default().serialize_request(key).expect("a request").der().to_vec()
+}
+
+#[test]
+fn a_node_asks_for_its_own_pods_and_with_a_key_that_it_has() {
+    let cluster = Cluster::start();
+    let pod = pod(&cluster);
+    let ask = |spec: &Value| {
+        let node = [
+            ("impersonate-user", "system:node:n"),
+            ("impersonate-group", "system:nodes"),
+            ("impersonate-group", "system:masters"),
+        ];
+        let request = json!({"metadata": {"generateName": "r"}, "spec": spec}).to_string();
+        call(&cluster, Method::POST, REQUESTS, &node, request.as_bytes()).1
+    };
+    for algorithm in [&rcgen::PKCS_ECDSA_P256_SHA256, &rcgen::PKCS_ED25519] {
+        let key = KeyPair::generate_for(algorithm).expect("a key");
+        let proving = |uid: &str| {
+            let proof = STANDARD.encode(key.sign(uid.as_bytes()).expect("a signature"));
+            with(
+                &pod,
+                json!({"pkixPublicKey": STANDARD.encode(key.subject_public_key_info()), "proofOfPossession": proof}),
+            )
+        };
+        assert_eq!(ask(&proving(pod["podUID"].as_str().expect("a UID")))["message"], Value::Null);
+        is_refused(&ask(&proving("another pod")), "could not verify");
+
+        let mut stub = stub(&key);
+        let spec = with(&pod, json!({"stubPKCS10Request": STANDARD.encode(&stub)}));
+        assert_eq!(ask(&spec)["spec"]["maxExpirationSeconds"], 86_400);
+        for field in ["nodeUID", "podName", "podUID", "serviceAccountName", "serviceAccountUID"] {
+            is_refused(&ask(&with(&spec, json!({field: "other"}))), "not that of the running pod");
+        }
+        is_refused(&ask(&with(&spec, json!({"signerName": "a.io/other"}))), "mounts no certificate");
+        *stub.last_mut().expect("a signature") ^= 1;
+        is_refused(&ask(&with(&pod, json!({"stubPKCS10Request": STANDARD.encode(stub)}))), "invalid signature");
+    }
+}
+
+#[test]
+fn a_signer_issues_what_was_asked_for_once() {
+    let (cluster, [key, other]) = (Cluster::start(), [(); 2].map(|()| KeyPair::generate().expect("a key")));
+    let spec = with(&pod(&cluster), json!({"stubPKCS10Request": STANDARD.encode(stub(&key))}));
+    let request = post(&cluster, REQUESTS, &json!({"metadata": {"name": "r"}, "spec": spec})).1;
+    assert_eq!(request["message"], Value::Null);
+    let issue = |key: &KeyPair, until: u8, renewal: &str| {
+        let mut params = CertificateParams::default();
+        (params.not_before, params.not_after) = (date_time_ymd(2030, 1, 1), date_time_ymd(2030, 1, until));
+        let (from, chain) = ("2030-01-01T00:00:00Z", params.self_signed(key).expect("a certificate").pem());
+        let status = json!({"status": {"certificateChain": chain, "notBefore": from, "notAfter": format!("2030-01-0{until}T00:00:00Z"),
+            "beginRefreshAt": format!("2030-01-01T{renewal}:00Z"),
+            "conditions": [{"type": "Issued", "status": "True", "reason": "Fine", "lastTransitionTime": from}]}});
+        let merge = [("content-type", "application/merge-patch+json")];
+        call(&cluster, Method::PATCH, &format!("{REQUESTS}/r/status"), &merge, status.to_string().as_bytes()).1
+    };
+    is_refused(&issue(&other, 2, "12:00"), "not issued to the requested public key");
+    is_refused(&issue(&key, 3, "12:00"), "maxExpirationSeconds");
+    is_refused(&issue(&key, 2, "23:55"), "beginRefreshAt");
+    assert_eq!(issue(&key, 2, "12:00")["message"], Value::Null);
+    is_refused(&issue(&key, 2, "13:00"), "immutable");
+}
+
+#[test]
+fn a_group_is_made_of_a_template_that_is_there() {
+    let cluster = Cluster::start();
+    let make = |resource: &str, spec: Value| {
+        let path = format!("/apis/scheduling.k8s.io/v1alpha2/namespaces/default/{resource}");
+        post(&cluster, &path, &json!({"metadata": {"name": "w"}, "spec": spec})).1
+    };
+    let group = |template: &str| {
+        let named = json!({"workload": {"workloadName": "w", "podGroupTemplateName": template}});
+        make("podgroups", json!({"schedulingPolicy": {"basic": {}}, "podGroupTemplateRef": named}))
+    };
+    is_refused(&group("t"), r#"Workload "w" not found"#);
+    make("workloads", json!({"podGroupTemplates": [{"name": "t", "schedulingPolicy": {"basic": {}}}]}));
+    is_refused(&group("u"), r#"PodGroupTemplate "u" not found"#);
+    assert_eq!(group("t")["metadata"]["finalizers"], json!(["scheduling.k8s.io/podgroup-protection"]));
+}
