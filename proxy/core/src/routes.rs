@@ -24,11 +24,6 @@ pub enum Way {
 /// The way to each range of pods.
 pub type Routes = BTreeMap<Cidr, Way>;
 
-/// The tunnel's device.
-pub const TUNNEL: &str = "keelson-vxlan";
-/// IANA's port for VXLAN-GPE, and room for its headers on links of 1,460 bytes, which some clouds have.
-const TUNNEL_SETTINGS: &str = "mtu 1400 type vxlan external gpe dstport 4790";
-
 /// The label of nodes whose pods only say that they run.
 const HOLLOW: &str = "keelson.io/hollow";
 
@@ -39,7 +34,7 @@ fn address(node: &Node, family: Family) -> Option<IpAddr> {
     internal.filter_map(|address| address.address.parse().ok()).find(|address| Family::of(*address) == family)
 }
 
-/// The ways from the node that has the addresses `own`, of the families of these, and is on these [`links`].
+/// The ways from the node that has the addresses `own`, of the families of these, and is on these links.
 pub fn wanted<'a>(own: &[IpAddr], links: &[Cidr], nodes: impl IntoIterator<Item = &'a Node>) -> Routes {
     // Only the links of the addresses by which others know this node: both ends must come to the same way.
     let links: Vec<&Cidr> = links.iter().filter(|link| own.iter().any(|own| link.contains(*own))).collect();
@@ -58,52 +53,15 @@ pub fn wanted<'a>(own: &[IpAddr], links: &[Cidr], nodes: impl IntoIterator<Item 
     routes
 }
 
-/// What `ip -batch` is told so that the kernel has `new` where it had `old`. `protocol` marks the ways as ours.
-pub fn commands(old: &Routes, new: &Routes, protocol: u8) -> Vec<String> {
-    let gone =
-        old.keys().filter(|pods| !new.contains_key(pods)).map(|pods| format!("route del {pods} proto {protocol}"));
-    let changed = new.iter().filter(|(pods, by)| old.get(pods) != Some(by));
-    let replace = |(pods, way): (&Cidr, &Way)| match way {
-        Way::Via(by) => format!("route replace {pods} via {by} proto {protocol}"),
-        Way::Tunnel(to) => {
-            let ip = crate::rule::header(pods.family());
-            // Over IPv6 datagrams without a checksum are dropped (RFC 8200 §8.1).
-            format!("route replace {pods} encap {ip} id {protocol} dst {to} csum dev {TUNNEL} proto {protocol}")
-        }
-    };
-    gone.chain(changed.map(replace)).collect()
+/// What makes `new` of `old`: ranges that get another way, or have none any more.
+pub fn changes(old: &Routes, new: &Routes) -> impl Iterator<Item = (Cidr, Option<Way>)> {
+    let gone = old.keys().filter(|pods| !new.contains_key(pods)).map(|pods| (*pods, None));
+    gone.chain(new.iter().filter(|(pods, way)| old.get(pods) != Some(way)).map(|(pods, way)| (*pods, Some(*way))))
 }
 
 /// Whether some of these ways go through the tunnel.
 pub fn need_tunnel(routes: &Routes) -> bool {
     routes.values().any(|way| matches!(way, Way::Tunnel(_)))
-}
-
-/// What `ip -batch` is told to make the tunnel on the node that has these ranges of pods. It has their gateways' addresses, so that
-/// what the node itself asks through it is answered through it.
-pub fn open_tunnel(pods: &[Cidr]) -> Vec<String> {
-    let addresses = pods.iter().filter_map(|range| range.nth(1)).map(|own| format!("address add {own} dev {TUNNEL}"));
-    [format!("link add {TUNNEL} {TUNNEL_SETTINGS}"), format!("link set {TUNNEL} up")]
-        .into_iter()
-        .chain(addresses)
-        .collect()
-}
-
-/// Of all that `ip route show` says, the ranges that no router is needed for.
-pub fn links(text: &str) -> Vec<Cidr> {
-    let direct = text.lines().filter(|line| line.contains(" dev ") && !line.contains(" via "));
-    direct.filter_map(|line| line.split_whitespace().next()?.parse().ok()).collect()
-}
-
-/// What `ip route show` says.
-pub fn read(text: &str) -> Routes {
-    let route = |line: &str| {
-        let mut words = line.split_whitespace();
-        let pods = words.next()?.parse().ok()?;
-        let way = if words.find(|word| matches!(*word, "via" | "dst"))? == "via" { Way::Via } else { Way::Tunnel };
-        Some((pods, way(words.next()?.parse().ok()?)))
-    };
-    text.lines().filter_map(route).collect()
 }
 
 #[cfg(test)]
@@ -112,7 +70,15 @@ mod tests {
 
     use super::*;
 
-    const SHOWN: &str = "192.0.2.0/24 dev eth0\n198.51.100.0/24 via 192.0.2.254 dev eth0\n2001:db8::/64 dev eth0\n";
+    fn links() -> [Cidr; 2] {
+        ["192.0.2.0/24", "2001:db8::/64"].map(|link| link.parse().expect("a range"))
+    }
+
+    fn told(old: &Routes, new: &Routes) -> Vec<String> {
+        changes(old, new)
+            .map(|(pods, way)| way.map_or_else(|| format!("{pods} gone"), |way| format!("{pods} {way:?}")))
+            .collect()
+    }
 
     fn node(labels: Value, pods: Value, address: &str) -> Node {
         let addresses = json!([{"type": "Hostname", "address": "x"}, {"type": "InternalIP", "address": address}]);
@@ -131,21 +97,23 @@ mod tests {
             node(json!({HOLLOW: "true"}), json!("100.64.0.0/10"), "192.0.2.3"),
             node(json!({}), json!(null), "192.0.2.4"),
         ];
-        let found = wanted(&own, &links(SHOWN), &nodes);
-        assert_eq!(commands(&Routes::new(), &found, 75), ["route replace 10.244.1.0/24 via 192.0.2.2 proto 75"]);
-        let held = read("10.244.1.0/24 via 192.0.2.9 dev eth0 \n10.244.7.0/24 via 192.0.2.7 dev eth0\n");
-        let all = ["route del 10.244.7.0/24 proto 75", "route replace 10.244.1.0/24 via 192.0.2.2 proto 75"];
-        assert_eq!(commands(&held, &found, 75), all);
-        assert!(commands(&found, &found, 75).is_empty());
+        let found = wanted(&own, &links(), &nodes);
+        assert_eq!(told(&Routes::new(), &found), ["10.244.1.0/24 Via(192.0.2.2)"]);
+        let held = wanted(
+            &own,
+            &links(),
+            &["10.244.1.0/24", "10.244.7.0/24"].map(|pods| node(json!({}), json!(pods), "192.0.2.9")),
+        );
+        let all = ["10.244.7.0/24 gone", "10.244.1.0/24 Via(192.0.2.2)"];
+        assert_eq!(told(&held, &found), all);
+        assert!(told(&found, &found).is_empty());
     }
 
     #[test]
     fn behind_a_router_they_are_reached_through_the_tunnel() {
         let far = node(json!({}), json!("10.244.1.0/24"), "198.51.100.2");
-        let found = wanted(&["192.0.2.1".parse().expect("an address")], &links(SHOWN), [&far]);
-        let told = "route replace 10.244.1.0/24 encap ip id 75 dst 198.51.100.2 csum dev keelson-vxlan proto 75";
-        assert_eq!(commands(&Routes::new(), &found, 75), [told]);
-        assert_eq!(read("10.244.1.0/24  encap ip id 75 src 0.0.0.0 dst 198.51.100.2 ttl 0 dev keelson-vxlan"), found);
+        let found = wanted(&["192.0.2.1".parse().expect("an address")], &links(), [&far]);
+        assert_eq!(told(&Routes::new(), &found), ["10.244.1.0/24 Tunnel(198.51.100.2)"]);
     }
 
     #[test]
@@ -163,15 +131,10 @@ mod tests {
             // No way without an address of the family.
             node(json!({"podCIDRs": ["10.244.2.0/24", "fd00:244:0:2::/64"]}), &["192.0.2.3"]),
         ];
-        let found = wanted(&own, &links(SHOWN), &nodes);
-        let all = [
-            "route replace 10.244.1.0/24 via 192.0.2.2 proto 75",
-            "route replace 10.244.2.0/24 via 192.0.2.3 proto 75",
-            "route replace fd00:244:0:1::/64 via 2001:db8::2 proto 75",
-        ];
-        assert_eq!(commands(&Routes::new(), &found, 75), all);
+        let found = wanted(&own, &links(), &nodes);
+        let all =
+            ["10.244.1.0/24 Via(192.0.2.2)", "10.244.2.0/24 Via(192.0.2.3)", "fd00:244:0:1::/64 Via(2001:db8::2)"];
+        assert_eq!(told(&Routes::new(), &found), all);
         assert_eq!(wanted(&own[..1], &[], &nodes).len(), 2, "a node with one family goes no way of the other");
-        let held = read("fd00:244:0:1::/64 via 2001:db8::2 dev eth0 metric 1024 pref medium\n");
-        assert_eq!(commands(&held, &found, 75), all[..2]);
     }
 }

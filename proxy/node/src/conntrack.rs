@@ -8,6 +8,8 @@
 use std::io;
 use std::net::IpAddr;
 
+use nix::sys::socket::SockProtocol;
+
 use crate::netlink::{self, NESTED, ask, attribute, find, message};
 
 /// `NFNL_SUBSYS_CTNETLINK`, and with it `IPCTNL_MSG_CT_GET` and `IPCTNL_MSG_CT_DELETE`.
@@ -50,7 +52,7 @@ fn asked(attributes: &[u8], (address, port): Place) -> Option<&[u8]> {
 /// # Errors
 /// What the kernel refuses.
 pub(crate) fn forget(places: impl IntoIterator<Item = Place>) -> io::Result<()> {
-    let netlink = netlink::open()?;
+    let netlink = netlink::open(SockProtocol::NetlinkNetFilter)?;
     for (address, port) in places {
         let (family, kind, octets) = source(address);
         let ip = attribute(1 | NESTED, &attribute(kind, &octets));
@@ -61,8 +63,8 @@ pub(crate) fn forget(places: impl IntoIterator<Item = Place>) -> io::Result<()> 
         let compared = by_address | BY_PROTOCOL | BY_PORT;
         let filter = attribute(FILTER | NESTED, &attribute(2, &compared.to_ne_bytes()));
         let mut found = Vec::new();
-        ask(&netlink, &message(GET, LIST, family, &[answered, filter].concat()), |attributes| {
-            found.extend(asked(attributes, (address, port)).map(<[u8]>::to_vec));
+        ask(&netlink, &message(GET, LIST, family, &[answered, filter].concat()), |said| {
+            found.extend(asked(netlink::attributes(said), (address, port)).map(<[u8]>::to_vec));
         })?;
         for tuple in found {
             let question = message(DELETE, ACKNOWLEDGE, family, &attribute(ASKED | NESTED, &tuple));

@@ -9,6 +9,7 @@ use std::io;
 use std::net::IpAddr;
 use std::os::fd::OwnedFd;
 
+use nix::sys::socket::SockProtocol;
 use proxy_core::node::Family;
 use proxy_core::observed::Protocol;
 use proxy_core::ruleset::{Key, Verdict};
@@ -47,7 +48,7 @@ impl Elements {
     pub(crate) fn apply(&mut self, transactions: &[Transaction]) -> io::Result<()> {
         let messages: Vec<Vec<u8>> = transactions.iter().map(messages).collect();
         // One that heard a refusal may have more of them to tell, and isn't used again.
-        let socket = self.0.take().map_or_else(netlink::open, Ok)?;
+        let socket = self.0.take().map_or_else(|| netlink::open(SockProtocol::NetlinkNetFilter), Ok)?;
         netlink::commit(&socket, NFTABLES, &messages.concat())?;
         self.0 = Some(socket);
         Ok(())

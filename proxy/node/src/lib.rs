@@ -46,7 +46,7 @@ pub struct Config {
     /// Where pods' addresses come from, a range for each family that they have: the whole cluster's, or this node's. What
     /// calls a clusterIP from anywhere else appears to the endpoint as this node.
     pub pod_cidrs: Vec<String>,
-    /// The command that runs nft, such as `["ip", "netns", "exec", "blue", "nft"]`; if empty, `nft` is looked for on
+    /// The command that runs nft, such as `["/opt/bin/nft"]`; if empty, `nft` is looked for on
     /// PATH, in /usr/sbin and /sbin.
     pub nft_command: Vec<String>,
     /// The domain below which Services have their names.
@@ -193,11 +193,7 @@ async fn keep_rules(client: Client, config: Config, shutdown: CancellationToken)
     let policies = policies::Policies::new(nft.clone(), &nodes, &config).run(client.clone(), shutdown.clone());
     let pods = nodes.iter().map(|node| node.pods).collect();
     let ways = async {
-        if config.keeps_routes {
-            routes::run(client.clone(), addresses, pods, &config.nft_command, &shutdown).await
-        } else {
-            Ok(())
-        }
+        if config.keeps_routes { routes::run(client.clone(), addresses, pods, &shutdown).await } else { Ok(()) }
     };
     let services = owner::Owner::new(nodes, nft, dns, &config).run(client.clone(), shutdown.clone());
     tokio::try_join!(services, policies, ways).map(drop)
@@ -208,7 +204,7 @@ async fn keep_rules(client: Client, config: Config, shutdown: CancellationToken)
 /// # Errors
 /// [`NftError`] if nft isn't there or the kernel refuses.
 pub async fn cleanup(config: &Config) -> Result<(), NftError> {
-    routes::cleanup(&config.nft_command).await;
+    routes::cleanup();
     let families = Family::ALL.into_iter().filter(|family| kernel::has(*family));
     let removal = |family| [proxy_core::transaction::removal(family), proxy_core::policy::removal(family)].concat();
     nft::Nft::find(&config.nft_command)?.apply(families.map(removal).collect()).await

@@ -1,4 +1,4 @@
-//! Messages to the kernel's netfilter and back.
+//! Messages to the kernel and back.
 //!
 //! Source: `netlink.h`, `nfnetlink.h`.
 
@@ -41,6 +41,11 @@ pub(crate) fn message(kind: u16, flags: u16, family: u8, attributes: &[u8]) -> V
     [&head, [family, 0, 0, 0].as_slice(), attributes].concat()
 }
 
+/// Those of one of netfilter's messages.
+pub(crate) fn attributes(message: &[u8]) -> &[u8] {
+    message.get(HEAD_BYTES + FAMILY_BYTES..).unwrap_or_default()
+}
+
 /// Parts that begin with their length, a `u16` for attributes.
 pub(crate) fn find(mut attributes: &[u8], wanted: u16) -> Option<&[u8]> {
     while let [a, b, c, d, ..] = *attributes {
@@ -74,7 +79,7 @@ pub(crate) fn ask(netlink: &OwnedFd, question: &[u8], mut hear: impl FnMut(&[u8]
             match u16::from_ne_bytes([e, f]) {
                 ERROR => return refusal(message),
                 DONE => return Ok(()),
-                _ => hear(message.get(HEAD_BYTES + FAMILY_BYTES..).unwrap_or_default()),
+                _ => hear(message),
             }
             rest = rest.get(length.next_multiple_of(4)..).unwrap_or_default();
         }
@@ -101,9 +106,8 @@ pub(crate) fn commit(netlink: &OwnedFd, subsystem: u16, messages: &[u8]) -> io::
     }
 }
 
-pub(crate) fn open() -> io::Result<OwnedFd> {
-    let netlink =
-        socket(AddressFamily::Netlink, SockType::Raw, SockFlag::SOCK_CLOEXEC, SockProtocol::NetlinkNetFilter)?;
+pub(crate) fn open(to: SockProtocol) -> io::Result<OwnedFd> {
+    let netlink = socket(AddressFamily::Netlink, SockType::Raw, SockFlag::SOCK_CLOEXEC, to)?;
     setsockopt(&netlink, sockopt::ReceiveTimeout, &TimeVal::seconds(ANSWER_SECONDS_MAX))?;
     Ok(netlink)
 }
