@@ -353,3 +353,11 @@ pub fn connect_query(options: &Value) -> String {
     }
     query.finish()
 }
+
+/// The query of `exec`, `attach` or `portforward` in kubelet's words. Source: `pkg/registry/core/pod/strategy.go` streamParams.
+pub fn for_kubelet(query: &Query) -> String {
+    let names = [("stdin", "input"), ("stdout", "output"), ("stderr", "error"), ("tty", "tty")];
+    let streams = names.into_iter().filter(|(own, _)| query.flag(own)).map(|(_, name)| (name, "1"));
+    let rest = query.all("command").map(|word| ("command", word)).chain(query.all("ports").map(|all| ("port", all)));
+    form_urlencoded::Serializer::new(String::new()).extend_pairs(streams.chain(rest)).finish()
+}

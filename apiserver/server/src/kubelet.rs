@@ -85,7 +85,8 @@ pub(crate) async fn stream(
         )));
     }
 
-    let path = agent_path(what, target, &place, &call.raw_query);
+    let query = if what == "containerLogs" { call.raw_query.clone() } else { options::for_kubelet(&call.query) };
+    let path = agent_path(what, target, &place, &query);
     let (to, headers) = (place.agent.destination(app)?, outgoing::passed_on(&call.headers));
     // Agents serve logs plainly.
     let socket = if what == "containerLogs" && upgrade == "websocket" { call.extensions.remove() } else { None };
