@@ -2,7 +2,8 @@
 //!
 //! Source: kubelet `lifecycle/predicate.go`, `sysctl/allowlist.go`, `sysctl/safe_sysctls.go`.
 
-use k8s_openapi::api::core::v1::{ContainerPort, PodSpec};
+use k8s_openapi::api::core::v1::{ContainerPort, NodeSelectorRequirement, NodeSelectorTerm, PodSpec};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 
 use crate::amounts::Amounts;
 use crate::groups::request_of;
@@ -26,7 +27,7 @@ const SAFE_SYSCTLS: [&str; 12] = [
 ];
 
 fn rejected(reason: &str, why: &str) -> Result<(), Ended> {
-    Err(Ended { reason: reason.to_owned(), message: format!("Pod was rejected: {why}") })
+    Err(Ended::rejected(reason, why))
 }
 
 /// A sysctl's name with dots between its parts: it may be written with slashes, and then has dots within them.
@@ -71,7 +72,9 @@ pub fn allows(spec: &PodSpec, unsafe_sysctls: &[String]) -> Result<(), Ended> {
 /// # Errors
 /// What it lacks.
 pub fn fits(spec: &PodSpec, others: &[&PodSpec], allocatable: Amounts) -> Result<(), Ended> {
-    for (name, capacity) in [("cpu", allocatable.milli_cpus), ("memory", allocatable.memory)] {
+    for (name, capacity) in
+        [("cpu", allocatable.milli_cpus), ("memory", allocatable.memory), ("ephemeral-storage", allocatable.disk)]
+    {
         let asked = request_of(spec, name);
         let used = others.iter().map(|other| request_of(other, name)).fold(0, i64::saturating_add);
         if asked > 0 && asked > capacity.saturating_sub(used) {
@@ -89,6 +92,39 @@ pub fn fits(spec: &PodSpec, others: &[&PodSpec], allocatable: Amounts) -> Result
         );
     }
     Ok(())
+}
+
+/// Whether a pod selects the node of this name and these labels.
+///
+/// # Errors
+/// That it doesn't.
+pub fn selects(spec: &PodSpec, node: &ObjectMeta) -> Result<(), Ended> {
+    let label = |key: &str| node.labels.as_ref()?.get(key);
+    let holds = |wanted: &NodeSelectorRequirement, own: Option<&String>| {
+        let values = wanted.values.as_deref().unwrap_or_default();
+        let [number, bound] = [own, values.first()].map(|text| text?.parse::<i64>().ok());
+        match wanted.operator.as_str() {
+            operator @ ("In" | "NotIn") => own.is_some_and(|own| values.contains(own)) == (operator == "In"),
+            operator @ ("Gt" | "Lt") => number
+                .zip(bound)
+                .is_some_and(|(number, bound)| if operator == "Gt" { number > bound } else { number < bound }),
+            operator => own.is_some() == (operator == "Exists"),
+        }
+    };
+    let meets = |term: &NodeSelectorTerm| {
+        term.match_expressions.iter().flatten().all(|one| holds(one, label(&one.key)))
+            && term.match_fields.iter().flatten().all(|one| holds(one, node.name.as_ref()))
+    };
+    let required = spec
+        .affinity
+        .as_ref()
+        .and_then(|all| all.node_affinity.as_ref()?.required_during_scheduling_ignored_during_execution.as_ref());
+    if spec.node_selector.iter().flatten().all(|(key, value)| label(key) == Some(value))
+        && required.is_none_or(|terms| terms.node_selector_terms.iter().any(meets))
+    {
+        return Ok(());
+    }
+    rejected("NodeAffinity", "Predicate NodeAffinity failed: node(s) didn't match Pod's node affinity/selector")
 }
 
 /// The ports of a pod that are the node's as well.

@@ -52,6 +52,13 @@ impl Retry {
         self.not_before = now.checked_add(retry_delay(self.failures)).ok();
     }
 
+    /// The same for what may only have come a moment before what it needs: from half a second, doubling to two minutes.
+    /// Source: kubelet `goroutinemap/exponentialbackoff`.
+    pub fn failed_early(&mut self, now: Timestamp, reason: &str, message: &str) {
+        self.failed(now, reason, message);
+        self.not_before = now.checked_add(SignedDuration::from_millis(250 << self.failures.min(9))).ok();
+    }
+
     /// The moment of the next try, if it is still to come.
     pub fn waits_until(&self, now: Timestamp) -> Option<Timestamp> {
         self.not_before.filter(|at| *at > now)

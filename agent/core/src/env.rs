@@ -38,6 +38,23 @@ fn expand_one<'t, 'a>(tail: &'t str, out: &mut String, lookup: &impl Fn(&str) ->
     rest
 }
 
+/// The value of a key in a file of lines `KEY='value'`, whose values may span lines, or `KEY=value`. Source: KEP-3721.
+pub fn of_file<'a>(mut text: &'a str, key: &str) -> Option<&'a str> {
+    while !text.is_empty() {
+        let (line, mut rest) = text.split_once('\n').unwrap_or((text, ""));
+        if let Some((name, mut value)) = line.split_once('=').filter(|_| !line.trim_start().starts_with('#')) {
+            if value.starts_with('\'') {
+                (value, rest) = text.split_once("='")?.1.split_once('\'')?;
+            }
+            if name.trim_start() == key {
+                return Some(value);
+            }
+        }
+        text = rest;
+    }
+    None
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -62,5 +79,11 @@ mod tests {
         ] {
             assert_eq!(expand(text, lookup), want, "{text}");
         }
+    }
+
+    #[test]
+    fn a_file_has_comments_and_values_of_several_lines() {
+        let text = "# A=0\nA='1\nB=2' # B=3\n\nB=4\nC='5";
+        assert_eq!(["A", "B", "C", "D"].map(|key| of_file(text, key)), [Some("1\nB=2"), Some("4"), None, None]);
     }
 }

@@ -4,6 +4,7 @@
 //! room of others' events. Source: client-go `tools/record` `EventSourceObjectSpamFilter`.
 
 use jiff::{SignedDuration, Timestamp};
+use k8s_openapi::api::core::v1::Pod;
 
 /// Events at once.
 const BURST: i32 = 25;
@@ -34,6 +35,13 @@ impl Allowance {
         self.whole_at = whole_at.checked_add(AGAIN).unwrap_or(Timestamp::MAX);
         true
     }
+}
+
+/// How kubelet's messages call a pod: `NAME_NAMESPACE(UID)`.
+pub fn pod_name(pod: &Pod) -> String {
+    let [name, namespace, uid] = [&pod.metadata.name, &pod.metadata.namespace, &pod.metadata.uid]
+        .map(|part| part.as_deref().unwrap_or_default());
+    format!("{name}_{namespace}({uid})")
 }
 
 #[cfg(test)]

@@ -36,15 +36,15 @@ fn together(spec: &PodSpec, amount: impl Fn(&Container) -> i64) -> i64 {
 }
 
 /// What a pod asks for as a whole.
-pub(crate) fn request_of(spec: &PodSpec, name: &str) -> i64 {
+pub fn request_of(spec: &PodSpec, name: &str) -> i64 {
     let whole = pod_level(spec).and_then(|whole| request(&whole, name));
     whole.unwrap_or_else(|| together(spec, |one| request(one, name).unwrap_or(0))).saturating_add(overhead(spec, name))
 }
 
 /// The limit of a pod; `None` if one of its containers has none.
 fn limit_of(spec: &PodSpec, name: &str) -> Option<i64> {
-    if let Some(whole) = pod_level(spec) {
-        return limit(&whole, name).filter(|limit| *limit > 0);
+    if let Some(whole) = pod_level(spec).and_then(|whole| limit(&whole, name)).filter(|limit| *limit > 0) {
+        return Some(whole);
     }
     let mut all = spec.containers.iter().chain(spec.init_containers.iter().flatten());
     let is_bounded = all.all(|one| limit(one, name).is_some_and(|limit| limit > 0));

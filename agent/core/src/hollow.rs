@@ -81,18 +81,13 @@ fn status(pod: &Pod, started: Timestamp, now: Timestamp, host_ip: &str, ip: &str
         let one = |c: &k8s_openapi::api::core::v1::Container| container_status(c, pod, started, now, done);
         containers.iter().map(one).collect::<Vec<_>>()
     };
+    let phase = if done { "Succeeded" } else { "Running" };
     PodStatus {
-        phase: Some(if done { "Succeeded" } else { "Running" }.to_owned()),
+        phase: Some(phase.to_owned()),
         conditions: Some(conditions(
             pod,
             now,
-            &ConditionInputs {
-                sandbox_ready: !done,
-                initialized: true,
-                unready: Vec::new(),
-                succeeded: done,
-                failed: false,
-            },
+            &ConditionInputs { sandbox_ready: !done, incomplete: Vec::new(), unready: Vec::new(), phase },
         )),
         host_ip: Some(host_ip.to_owned()),
         host_ips: Some(vec![HostIP { ip: host_ip.to_owned() }]),

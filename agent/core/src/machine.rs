@@ -20,7 +20,7 @@
 //!   M2  No sandbox is made while another of the pod is ready.
 //!   M3  Of one [`Subject`] at most one action is in flight; a stop may be
 //!       repeated with an earlier deadline.
-//!   M4  The object is deleted only when the runtime has nothing of the pod.
+//!   M4  The object is deleted only when the runtime has nothing of the pod, and its status says how it ended.
 //! What an agent asked for before it was killed may take effect under the next one. Both count attempts from what the
 //! runtime has, which gives each name with its attempt once: M1 holds until that record is tidied away. What is made
 //! later still is older than the newest of its name: never started, and removed.
@@ -33,10 +33,13 @@ mod history;
 mod probes;
 mod removal;
 mod resize;
+mod rounds;
 mod telling;
+mod volumes;
 pub use debugging::{find, target};
 pub use removal::{STOPPING_MAX, skeleton};
-pub use resize::{Resizing, Room, Share, asked_for, granted, is_asked};
+pub use resize::{Resizing, Room, Share, granted, is_asked};
+pub use volumes::{follows_api, used_volumes};
 #[cfg(test)]
 mod model;
 #[cfg(test)]
@@ -45,15 +48,12 @@ mod tests;
 use std::collections::{BTreeMap, BTreeSet};
 
 use jiff::{SignedDuration, Timestamp};
-use k8s_openapi::api::core::v1::{Pod, PodSpec, PodStatus, ResourceRequirements, Volume};
+use k8s_openapi::api::core::v1::{Pod, PodSpec, PodStatus, ResourceRequirements};
 
 use crate::backoff::Retry;
 use crate::probe::ProbeState;
 use crate::runtime::{Action, Container, ContainerState, ObservedPod, Outcome, ProbeKind, Sandbox, Subject};
-use crate::status::{Ended, Waiting};
-
-/// How often volumes that follow API objects are brought up to date.
-const VOLUME_REFRESH: SignedDuration = SignedDuration::from_secs(60);
+use crate::status::{Course, Ended, Host, Waiting, is_final};
 
 /// What to do now.
 #[derive(Debug, Clone, PartialEq)]
@@ -110,13 +110,15 @@ struct Crash {
 /// Paces one pod; see the module's text for the calling order.
 #[derive(Debug, Clone, Default)]
 pub struct PodMachine {
-    host_ips: Vec<String>,
+    host: Host,
     start_time: Option<Timestamp>,
     in_flight: BTreeMap<Subject, Action>,
     /// Deadline of the stop in flight, by container id.
     stop_deadlines: BTreeMap<String, Timestamp>,
     volumes_ready_at: Option<Timestamp>,
     volumes: Retry,
+    /// A digest of what volumes may show of the pod itself, when they were last asked for.
+    volumes_for: u64,
     sandbox: Retry,
     stopped_sandboxes: BTreeSet<String>,
     images: BTreeMap<String, ImageState>,
@@ -126,6 +128,8 @@ pub struct PodMachine {
     /// What containers were told to hold since they were made, by id; and what came of it, if it wasn't done.
     resized: BTreeMap<String, ResourceRequirements>,
     resizes: BTreeMap<String, Retry>,
+    /// What the pod was told to hold as a whole.
+    whole: Option<ResourceRequirements>,
     resizing: Option<Resizing>,
     room: Option<Room>,
     /// Why a running container is to be stopped, by id.
@@ -134,6 +138,8 @@ pub struct PodMachine {
     ended: Option<Ended>,
     /// Seconds that containers have to end if the node needs what they hold.
     hurry: Option<i64>,
+    /// It is being deleted, and was seen to be [`Course::Down`].
+    is_down: bool,
     cleaned: bool,
     deleted: bool,
     waiting: BTreeMap<String, Waiting>,
@@ -148,6 +154,8 @@ struct View<'a> {
     sandbox: Option<&'a Sandbox>,
     /// By name, newest first; what the runtime lost is filled in from the API.
     history: BTreeMap<String, Vec<Container>>,
+    /// See [`rounds::trigger`].
+    trigger: Option<Container>,
 }
 
 /// What a step collects.
@@ -157,8 +165,7 @@ struct Plan {
     notes: Vec<Note>,
     waiting: BTreeMap<String, Waiting>,
     wake: Option<Timestamp>,
-    initialized: bool,
-    init_failed: bool,
+    course: Course,
     gone: bool,
 }
 
@@ -174,9 +181,9 @@ impl Plan {
 }
 
 impl PodMachine {
-    /// A machine that knows nothing yet, on the node with these addresses, one of each family.
-    pub fn new(host_ips: Vec<String>) -> Self {
-        Self { host_ips, ..Self::default() }
+    /// A machine that knows nothing yet, on this node.
+    pub fn new(host: Host) -> Self {
+        Self { host, ..Self::default() }
     }
 
     /// Ends the pod for good, whatever its policy says; its containers have so many seconds.
@@ -215,9 +222,22 @@ impl PodMachine {
         let default_spec = PodSpec::default();
         let spec = pod.spec.as_ref().unwrap_or(&default_spec);
         let known = pod.status.as_ref().and_then(|s| s.start_time.as_ref()).map(|t| t.0);
+        let mut history = history::of(pod, observed);
+        self.hide_hooked(spec, &mut history);
+        let view = View {
+            now,
+            pod,
+            spec,
+            observed,
+            sandbox: observed.newest_sandbox(),
+            trigger: rounds::trigger(spec, &history, now),
+            history,
+        };
+        if self.start_time.is_none() {
+            self.adopt_probes(&view);
+            self.whole = resize::whole(pod).cloned();
+        }
         let start_time = *self.start_time.get_or_insert(known.unwrap_or(now));
-        let view =
-            View { now, pod, spec, observed, sandbox: observed.newest_sandbox(), history: history::of(pod, observed) };
         self.forget(&view);
         let mut plan = Plan::default();
         let goal = self.goal(&view, removed, start_time, &mut plan);
@@ -227,8 +247,8 @@ impl PodMachine {
             Goal::Remove => self.plan_remove(&view, removed, &mut plan),
         }
         self.note_waiting(&view, &mut plan);
-        let status =
-            (!(removed || goal == Goal::Remove && observed.is_empty())).then(|| self.status(&view, &plan, start_time));
+        let is_all_said = goal == Goal::Remove && pod.status.as_ref().is_some_and(is_final) && observed.is_empty();
+        let status = (!removed && !is_all_said).then(|| self.status(&view, &plan, start_time));
         Step { actions: self.admit(now, plan.actions), status, wake_at: plan.wake, notes: plan.notes, gone: plan.gone }
     }
 
@@ -236,8 +256,7 @@ impl PodMachine {
         if removed || view.pod.metadata.deletion_timestamp.is_some() {
             return Goal::Remove;
         }
-        let phase = view.pod.status.as_ref().and_then(|s| s.phase.as_deref());
-        if matches!(phase, Some("Succeeded" | "Failed")) && self.ended.is_none() {
+        if view.pod.status.as_ref().is_some_and(is_final) && self.ended.is_none() {
             let old = view.pod.status.as_ref();
             if let Some(reason) = old.and_then(|s| s.reason.clone()) {
                 let message = old.and_then(|s| s.message.clone()).unwrap_or_default();
@@ -247,13 +266,13 @@ impl PodMachine {
         }
         if let Some(seconds) = view.spec.active_deadline_seconds {
             let due = start_time.checked_add(SignedDuration::from_secs(seconds)).unwrap_or(Timestamp::MAX);
-            if due <= view.now {
-                self.ended = Some(Ended {
-                    reason: "DeadlineExceeded".to_owned(),
-                    message: "Pod was active on the node longer than the specified deadline".to_owned(),
-                });
-            } else {
+            if due > view.now {
                 plan.wake_at(due);
+            } else if self.ended.is_none() {
+                let (reason, message) =
+                    ("DeadlineExceeded", "Pod was active on the node longer than the specified deadline");
+                self.ended = Some(Ended { reason: reason.to_owned(), message: message.to_owned() });
+                plan.notes.push(Note { warning: false, reason, message: message.to_owned(), container: None });
             }
         }
         if self.ended.is_some() || containers::all_over(view) {
@@ -263,38 +282,23 @@ impl PodMachine {
     }
 
     fn plan_run(&mut self, view: &View<'_>, plan: &mut Plan) {
+        let may_bring_up = self.plan_round(view, plan);
         if !self.plan_volumes(view, plan) {
             return;
         }
         let Some(sandbox) = self.plan_sandbox(view, plan) else {
             return;
         };
-        self.plan_debugging(view, sandbox, plan);
-        self.plan_containers(view, sandbox, plan);
+        // One that comes later may be the first to use a volume.
+        if !plan.actions.contains(&Action::PrepareVolumes) {
+            self.plan_debugging(view, sandbox, plan);
+        }
+        if may_bring_up {
+            self.plan_containers(view, sandbox, plan);
+        }
         self.plan_resize(view, plan);
         self.plan_probes(view, plan);
         removal::plan_tidy(view, plan);
-    }
-
-    /// Returns whether the volumes are there.
-    fn plan_volumes(&mut self, view: &View<'_>, plan: &mut Plan) -> bool {
-        if let Some(at) = self.volumes.waits_until(view.now) {
-            plan.wake_at(at);
-            return self.volumes_ready_at.is_some();
-        }
-        let Some(at) = self.volumes_ready_at else {
-            plan.actions.push(Action::PrepareVolumes);
-            return false;
-        };
-        let may_change = |volume: &Volume| follows_api(volume) || volume.persistent_volume_claim.is_some();
-        if view.spec.volumes.iter().flatten().any(may_change) {
-            let due = at.checked_add(VOLUME_REFRESH).unwrap_or(Timestamp::MAX);
-            plan.wake_at(due.max(view.now));
-            if due <= view.now {
-                plan.actions.push(Action::PrepareVolumes);
-            }
-        }
-        true
     }
 
     /// The sandbox to work in, if it stands; otherwise plans towards one.
@@ -318,12 +322,7 @@ impl PodMachine {
         let mut any = false;
         for container in view.observed.containers.iter().filter(running) {
             any = true;
-            plan.actions.push(removal::stop(
-                view,
-                container,
-                2,
-                "Pod sandbox changed, it will be killed and re-created.",
-            ));
+            plan.actions.push(removal::stop(container, 2, "Pod sandbox changed, it will be killed and re-created."));
         }
         if any {
             return None;
@@ -345,8 +344,9 @@ impl PodMachine {
     }
 
     fn plan_finish(&mut self, view: &View<'_>, plan: &mut Plan) {
-        plan.initialized = containers::initialized(view);
-        plan.init_failed = containers::init_failed(view);
+        if containers::init_failed(view) {
+            plan.course = Course::InitFailed;
+        }
         if removal::plan_stop_all(view, self.grace(view), "Stopping container", plan) {
             return;
         }
@@ -396,6 +396,10 @@ impl PodMachine {
                 self.resizes.remove(id);
                 self.resized.insert(id.clone(), serde_json::from_str(resources).unwrap_or_default());
             }
+            Action::ResizePod { resources } => {
+                self.resizes.remove(resize::POD);
+                self.whole = serde_json::from_str(resources).ok();
+            }
             Action::CleanUp => self.cleaned = true,
             Action::DeleteObject => self.deleted = true,
             _ => {}
@@ -404,7 +408,7 @@ impl PodMachine {
 
     fn handle_failure(&mut self, now: Timestamp, action: &Action, reason: &str, message: &str) {
         match action {
-            Action::PrepareVolumes => self.volumes.failed(now, reason, message),
+            Action::PrepareVolumes => self.volumes.failed_early(now, reason, message),
             Action::EnsureImage { container, .. } => {
                 let image = self.images.entry(container.clone()).or_default();
                 image.failed_at = Some(now);
@@ -415,6 +419,9 @@ impl PodMachine {
             }
             Action::ResizeContainer { id, .. } => {
                 self.resizes.entry(id.clone()).or_default().failed(now, reason, message);
+            }
+            Action::ResizePod { .. } => {
+                self.resizes.entry(resize::POD.to_owned()).or_default().failed(now, reason, message)
             }
             // The rest is tried again on the pod's own pace.
             _ => self.sandbox.failed(now, reason, message),
@@ -461,14 +468,8 @@ impl PodMachine {
         let has = |id: &String| ids.contains(id.as_str());
         self.doomed.retain(|id, _| has(id));
         self.resized.retain(|id, _| has(id));
-        self.resizes.retain(|id, _| has(id));
+        self.resizes.retain(|id, _| has(id) || id == resize::POD);
         self.probes.retain(|_, (id, _)| has(id));
         self.stopped_sandboxes.retain(|id| view.observed.sandboxes.iter().any(|s| s.id == *id));
     }
-}
-
-/// Whether a volume shows API objects, which may change.
-pub fn follows_api(volume: &Volume) -> bool {
-    let Volume { config_map, secret, projected, downward_api, .. } = volume;
-    config_map.is_some() || secret.is_some() || projected.is_some() || downward_api.is_some()
 }

@@ -10,6 +10,9 @@ use k8s_openapi::api::core::v1::{Container, Probe};
 
 use crate::runtime::ProbeKind;
 
+/// The reason of an outcome that says nothing of the container: the probe could not be made.
+pub const ERRORED: &str = "ProbeErrored";
+
 /// One probe of one running container.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ProbeState {
@@ -65,6 +68,18 @@ impl ProbeState {
         }
     }
 
+    /// The same, when it stood at success under an earlier agent.
+    #[must_use]
+    pub fn succeeding(mut self) -> Self {
+        self.settle(true);
+        self
+    }
+
+    /// Waits for the next turn, with no result.
+    pub fn pass(&mut self, now: Timestamp, probe: &Probe) {
+        self.next = now.checked_add(period(probe)).unwrap_or(now);
+    }
+
     /// Whether the probe stands at success.
     pub fn succeeds(&self) -> bool {
         self.verdict
@@ -77,7 +92,7 @@ impl ProbeState {
 
     /// Takes one result in.
     pub fn handle(&mut self, now: Timestamp, probe: &Probe, ok: bool) -> Verdict {
-        self.next = now.checked_add(period(probe)).unwrap_or(now);
+        self.pass(now, probe);
         if self.last == Some(ok) {
             self.run = self.run.saturating_add(1);
         } else {

@@ -82,6 +82,15 @@ fn split(name: &str) -> Option<(&str, &str)> {
     name.split_once('/').filter(|(host, _)| host.contains(['.', ':']) || *host == "localhost")
 }
 
+/// Whether a text could name an image: the runtime has the last word. Source: the grammar of `distribution/reference`.
+pub fn is_reference(image: &str) -> bool {
+    // Only hosts and tags have capitals.
+    let path = image.split_once('/').map_or(image, |(_, path)| path).split([':', '@']).next().unwrap_or_default();
+    !path.is_empty()
+        && !path.contains(char::is_uppercase)
+        && image.chars().all(|c| c.is_ascii_alphanumeric() || "._-/:@+[]".contains(c))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

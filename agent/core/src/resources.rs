@@ -100,6 +100,12 @@ pub fn limit(container: &Container, name: &str) -> Option<i64> {
     find(container.resources.as_ref()?.limits.as_ref(), name)
 }
 
+/// The limit that holds for a container: its own, or else its pod's.
+pub fn bound(pod: &Pod, container: &Container, name: &str) -> Option<i64> {
+    let of_pod = pod.spec.as_ref().and_then(|spec| find(spec.resources.as_ref()?.limits.as_ref(), name));
+    [limit(container, name), of_pod].into_iter().flatten().find(|limit| *limit > 0)
+}
+
 /// A container's `resources` as JSON.
 pub fn as_text(container: &Container) -> String {
     // Maps of strings are always JSON.
@@ -151,8 +157,8 @@ pub(crate) fn cpu_quota(limit: i64) -> i64 {
 pub fn linux(pod: &Pod, container: &Container, node_memory: i64) -> LinuxResources {
     LinuxResources {
         cpu_shares: cpu_shares(request(container, "cpu").unwrap_or(0)),
-        cpu_quota: limit(container, "cpu").filter(|limit| *limit > 0).map_or(0, cpu_quota),
-        memory_limit: limit(container, "memory").unwrap_or(0).max(0),
+        cpu_quota: bound(pod, container, "cpu").map_or(0, cpu_quota),
+        memory_limit: bound(pod, container, "memory").unwrap_or(0),
         oom_score_adj: oom_score_adj(pod, container, node_memory),
     }
 }
@@ -162,6 +168,7 @@ fn oom_score_adj(pod: &Pod, container: &Container, node_memory: i64) -> i64 {
         return 1000;
     };
     match qos_class(spec) {
+        _ if spec.priority_class_name.as_deref() == Some("system-node-critical") => -997,
         "Guaranteed" => -997,
         "BestEffort" => 1000,
         _ => {

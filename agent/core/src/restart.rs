@@ -4,6 +4,8 @@
 
 use k8s_openapi::api::core::v1::{Container, ContainerRestartRule, PodSpec};
 
+const ALL: &str = "RestartAllContainers";
+
 /// Whether an init container runs beside the others, and is started again whenever it ends.
 pub(crate) fn is_sidecar(container: &Container) -> bool {
     container.restart_policy.as_deref() == Some("Always")
@@ -24,8 +26,24 @@ pub(crate) fn restarts(pod: &PodSpec, container: &Container, exit_code: i32) -> 
     by(pod.restart_policy.as_deref().unwrap_or("Always"), !is_init || exit_code != 0)
 }
 
+/// Whether the first rule that fits an exit has all containers of the pod begin anew (KEP-5532).
+pub(crate) fn restarts_all(container: &Container, exit_code: i32) -> bool {
+    container
+        .restart_policy_rules
+        .iter()
+        .flatten()
+        .find(|rule| fits(rule, exit_code))
+        .is_some_and(|rule| rule.action == ALL)
+}
+
+/// Whether any exit could.
+pub(crate) fn may_restart_all(pod: &PodSpec) -> bool {
+    let all = pod.init_containers.iter().flatten().chain(&pod.containers);
+    all.flat_map(|one| one.restart_policy_rules.iter().flatten()).any(|rule| rule.action == ALL)
+}
+
 fn fits(rule: &ContainerRestartRule, exit_code: i32) -> bool {
-    let Some(codes) = rule.exit_codes.as_ref().filter(|_| rule.action == "Restart") else { return false };
+    let Some(codes) = &rule.exit_codes else { return false };
     let is_listed = codes.values.iter().flatten().any(|code| *code == exit_code);
     match codes.operator.as_str() {
         "In" => is_listed,

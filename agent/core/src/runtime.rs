@@ -180,6 +180,11 @@ pub enum Action {
         /// What it is to hold: its spec's `resources`, as JSON.
         resources: String,
     },
+    /// The same for the pod as a whole, whose limits are those of containers that have none.
+    ResizePod {
+        /// Its spec's `resources`, as JSON.
+        resources: String,
+    },
     /// Forget an ended container.
     RemoveContainer {
         /// Name in the spec.
@@ -240,6 +245,7 @@ impl Action {
             Self::RunSandbox { .. }
             | Self::StopSandbox { .. }
             | Self::RemoveSandbox { .. }
+            | Self::ResizePod { .. }
             | Self::CleanUp
             | Self::DeleteObject => Subject::Pod,
             Self::EnsureImage { container, .. }

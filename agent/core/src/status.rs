@@ -1,9 +1,8 @@
 //! The pod status that is published, from what is known of the pod.
 //!
-//! Invariants
-//!   S1  A condition's `lastTransitionTime` moves only when its status does.
-//!   S2  Conditions that others own (readiness gates, the scheduler's) are kept.
 //! Source: kubelet `kubelet_pods.go` `getPhase`, `status/generate.go`.
+
+mod conditions;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,13 +10,23 @@ use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{
     Container as ContainerSpec, ContainerState as ApiState, ContainerStateRunning, ContainerStateTerminated,
     ContainerStateWaiting, ContainerStatus, HostIP, Pod, PodCondition, PodIP, PodSpec, PodStatus, ResourceRequirements,
+    VolumeMount, VolumeMountStatus,
 };
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 
+use self::conditions::condition;
+pub use self::conditions::{ConditionInputs, conditions};
 use crate::machine::{Resizing, debugging};
 use crate::resources::qos_class;
-use crate::restart::{is_sidecar, restarts};
+use crate::restart::{is_sidecar, may_restart_all, restarts};
 use crate::runtime::{Container, ContainerState, Sandbox};
+
+const REJECTED: &str = "Pod was rejected: ";
+
+/// Whether a status says that its pod has ended for good.
+pub fn is_final(status: &PodStatus) -> bool {
+    matches!(status.phase.as_deref(), Some("Succeeded" | "Failed"))
+}
 
 /// The newest version of a pod's object that its agent knows: the one at hand, or the one that it `wrote` last, which the
 /// watch may not have shown yet. Versions are numbers, later ones larger. Source: KEP-5504.
@@ -50,10 +59,58 @@ impl Ended {
         Self { reason: "Evicted".to_owned(), message }
     }
 
+    /// Of a pod that the node doesn't take on.
+    pub fn rejected(reason: &str, why: &str) -> Self {
+        Self { reason: reason.to_owned(), message: format!("{REJECTED}{why}") }
+    }
+
+    /// Why the pod wasn't taken on, if it wasn't.
+    pub fn rejection(&self) -> Option<&str> {
+        self.message.strip_prefix(REJECTED)
+    }
+
     /// Whether it was the node that ended a pod which might have gone on.
     fn is_disruption(&self) -> bool {
         matches!(self.reason.as_str(), "Evicted" | "Terminated")
     }
+}
+
+/// What statuses say of the node.
+#[derive(Debug, Clone, Default)]
+pub struct Host {
+    /// One of each family that it has; the first is of its pods' first family.
+    pub ips: Vec<String>,
+    /// Such as `containerd` or `cri-o`.
+    pub runtime: String,
+    /// Whether that can make mounts read-only all the way down.
+    pub has_recursive_mounts: bool,
+}
+
+impl Host {
+    /// A node of one address, with Debian's containerd.
+    pub fn at(ip: &str) -> Self {
+        Self { ips: vec![ip.to_owned()], runtime: "containerd".to_owned(), has_recursive_mounts: false }
+    }
+
+    fn id(&self, container: &Container) -> Option<String> {
+        (!container.id.is_empty()).then(|| format!("{}://{}", self.runtime, container.id))
+    }
+}
+
+/// What goes on with a pod as a whole, beyond what its containers show.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub enum Course {
+    /// Nothing.
+    #[default]
+    Usual,
+    /// An init container has failed for good.
+    InitFailed,
+    /// All containers are being stopped, to begin anew.
+    Restarting,
+    /// They were, and not all have begun anew yet.
+    Restarted,
+    /// It is being deleted, and nothing of it can run any more.
+    Down,
 }
 
 /// All that a status is made of.
@@ -63,14 +120,16 @@ pub struct StatusInputs<'a> {
     pub pod: &'a Pod,
     /// The time.
     pub now: Timestamp,
-    /// Addresses of the node, one of each family that it has; the first is of its pods' first family.
-    pub host_ips: &'a [String],
+    /// The node.
+    pub host: &'a Host,
     /// When this node took the pod on.
     pub start_time: Timestamp,
     /// The sandbox in use.
     pub sandbox: Option<&'a Sandbox>,
     /// What containers hold of the machine, by name.
     pub held: &'a BTreeMap<String, ResourceRequirements>,
+    /// What the pod holds as a whole, if its spec says so.
+    pub whole: Option<&'a ResourceRequirements>,
     /// How it stands with a change of that.
     pub resizing: Option<&'a Resizing>,
     /// Containers by name, newest first.
@@ -81,73 +140,97 @@ pub struct StatusInputs<'a> {
     pub ready: &'a BTreeSet<String>,
     /// Running containers whose startup probe (if any) has succeeded.
     pub started: &'a BTreeSet<String>,
-    /// Whether the init containers are through.
-    pub initialized: bool,
-    /// Whether an init container failed for good.
-    pub init_failed: bool,
+    /// What goes on with it.
+    pub course: Course,
     /// Why the pod was ended as a whole, if it was.
     pub ended: Option<&'a Ended>,
 }
 
 /// The status to publish.
 pub fn pod_status(inputs: &StatusInputs<'_>) -> PodStatus {
-    let spec = inputs.pod.spec.as_ref();
-    let statuses = |containers: &[ContainerSpec], part| -> Vec<ContainerStatus> {
-        containers.iter().map(|c| container_status(inputs, c, part)).collect()
-    };
-    let main = spec.map(|s| statuses(&s.containers, Part::Main)).unwrap_or_default();
-    let init = spec.and_then(|s| s.init_containers.as_deref()).map(|all| statuses(all, Part::Init));
-    let debugging = spec.and_then(|s| s.ephemeral_containers.as_deref()).map(|all| {
-        let status = |one| container_status(inputs, &debugging::container(one), Part::Debugging);
-        let status = |one| ContainerStatus { started: None, ..status(one) };
-        all.iter().map(status).collect::<Vec<_>>()
-    });
-    let phase = phase(inputs, spec, &main);
-    let unready = main.iter().filter(|s| !s.ready).map(|s| s.name.clone()).collect();
-    let mut conditions = conditions(
-        inputs.pod,
-        inputs.now,
-        &ConditionInputs {
-            sandbox_ready: inputs.sandbox.is_some_and(|s| s.ready),
-            initialized: inputs.initialized,
-            unready,
-            succeeded: phase == "Succeeded",
-            failed: phase == "Failed",
-        },
-    );
-    conditions.retain(|one| !one.type_.starts_with("PodResize"));
-    conditions.extend(inputs.resizing.map(|resizing| resize_condition(inputs, resizing)));
-    if let Some(ended) = inputs.ended.filter(|ended| ended.is_disruption()) {
-        let old = inputs.pod.status.as_ref().and_then(|s| s.conditions.as_deref()).unwrap_or_default();
-        let (kind, reason) = ("DisruptionTarget", Some("TerminationByKubelet"));
-        conditions.retain(|one| one.type_ != kind);
-        conditions.push(condition(inputs.pod, old, inputs.now, kind, true, reason, Some(ended.message.clone())));
-    }
-    let on_host = spec.and_then(|spec| spec.host_network).unwrap_or(false);
-    let ips = inputs.sandbox.map(|sandbox| pod_ips(on_host, inputs.host_ips, &sandbox.ips)).unwrap_or_default();
-    PodStatus {
-        phase: Some(phase.to_owned()),
+    let unknown = PodSpec::default();
+    let spec = inputs.pod.spec.as_ref().unwrap_or(&unknown);
+    let least = PodStatus {
         reason: inputs.ended.map(|e| e.reason.clone()),
         message: inputs.ended.map(|e| e.message.clone()),
-        conditions: Some(conditions),
-        host_ip: inputs.host_ips.first().cloned(),
-        host_ips: Some(inputs.host_ips.iter().map(|ip| HostIP { ip: ip.clone() }).collect()),
-        pod_ip: ips.first().cloned(),
-        pod_ips: (!ips.is_empty()).then(|| ips.into_iter().map(|ip| PodIP { ip }).collect()),
         start_time: Some(Time(inputs.start_time)),
-        init_container_statuses: init.filter(|s| !s.is_empty()),
-        container_statuses: Some(main),
-        ephemeral_container_statuses: debugging.filter(|s| !s.is_empty()),
-        qos_class: spec.map(|s| qos_class(s).to_owned()),
+        qos_class: Some(qos_class(spec).to_owned()),
+        observed_generation: inputs.pod.metadata.generation,
         ..PodStatus::default()
+    };
+    if inputs.ended.is_some_and(|ended| ended.rejection().is_some()) {
+        return PodStatus { phase: Some("Failed".to_owned()), ..least };
+    }
+    let init: Vec<_> =
+        spec.init_containers.iter().flatten().map(|one| container_status(inputs, one, !is_sidecar(one))).collect();
+    let mut main: Vec<_> = spec.containers.iter().map(|one| container_status(inputs, one, false)).collect();
+    let debugging = spec.ephemeral_containers.iter().flatten().map(|one| ContainerStatus {
+        started: None,
+        ready: false,
+        ..container_status(inputs, &debugging::container(one), false)
+    });
+    let phase = phase(inputs, spec, &main);
+    let conditions = all_conditions(inputs, spec, phase, &init, &main);
+    main.sort_unstable_by(|one, other| one.name.cmp(&other.name));
+    let ips = inputs
+        .sandbox
+        .map(|sandbox| pod_ips(spec.host_network == Some(true), &inputs.host.ips, &sandbox.ips))
+        .unwrap_or_default();
+    PodStatus {
+        phase: Some(phase.to_owned()),
+        conditions: Some(conditions),
+        host_ip: inputs.host.ips.first().cloned(),
+        host_ips: Some(inputs.host.ips.iter().map(|ip| HostIP { ip: ip.clone() }).collect()),
+        pod_ip: ips.first().cloned(),
+        pod_ips: any(ips.into_iter().map(|ip| PodIP { ip }).collect()),
+        init_container_statuses: any(init),
+        container_statuses: Some(main),
+        ephemeral_container_statuses: any(debugging.collect()),
+        allocated_resources: inputs.whole.and_then(|whole| whole.requests.clone()),
+        resources: inputs.whole.cloned(),
+        ..least
     }
 }
 
-fn resize_condition(inputs: &StatusInputs<'_>, resizing: &Resizing) -> PodCondition {
-    let Resizing { condition: kind, reason, message } = resizing;
-    let old = inputs.pod.status.as_ref().and_then(|s| s.conditions.as_deref()).unwrap_or_default();
-    let (reason, message) = (Some(*reason).filter(|r| !r.is_empty()), Some(message.clone()).filter(|m| !m.is_empty()));
-    condition(inputs.pod, old, inputs.now, kind, true, reason, message)
+fn any<T>(list: Vec<T>) -> Option<Vec<T>> {
+    Some(list).filter(|list| !list.is_empty())
+}
+
+/// The statuses are in the order of the spec.
+fn all_conditions(
+    inputs: &StatusInputs<'_>,
+    spec: &PodSpec,
+    phase: &str,
+    init: &[ContainerStatus],
+    main: &[ContainerStatus],
+) -> Vec<PodCondition> {
+    let (pod, now, init) = (inputs.pod, inputs.now, spec.init_containers.iter().flatten().zip(init));
+    let has_begun = main.iter().any(|one| one.container_id.is_some());
+    let is_through = |(spec, status): &(&ContainerSpec, &ContainerStatus)| {
+        has_begun || if is_sidecar(spec) { status.started == Some(true) } else { status.ready }
+    };
+    let serving = init.clone().filter(|(spec, _)| is_sidecar(spec)).map(|(_, status)| status).chain(main);
+    let usual = ConditionInputs {
+        sandbox_ready: inputs.sandbox.is_some_and(|s| s.ready),
+        incomplete: init.filter(|one| !is_through(one)).map(|(spec, _)| spec.name.as_str()).collect(),
+        unready: serving.filter(|one| !one.ready).map(|one| one.name.as_str()).collect(),
+        phase,
+    };
+    let mut more =
+        Vec::from_iter(inputs.resizing.map(|it| condition(pod, now, (it.condition, true), it.reason, &it.message)));
+    let disruption = inputs.ended.filter(|ended| ended.is_disruption());
+    more.extend(
+        disruption.map(|ended| condition(pod, now, ("DisruptionTarget", true), "TerminationByKubelet", &ended.message)),
+    );
+    if may_restart_all(spec) {
+        let is_so = inputs.course == Course::Restarting;
+        let (reason, message) =
+            if is_so { ("RestartAllContainersStarted", "container exited with restart policy rule") } else { ("", "") };
+        more.push(condition(pod, now, ("AllContainersRestarting", is_so), reason, message));
+    }
+    let mut all = conditions(pod, now, &usual);
+    all.retain(|one| !one.type_.starts_with("PodResize") && more.iter().all(|own| own.type_ != one.type_));
+    [all, more].concat()
 }
 
 /// The addresses of a pod that has a sandbox with `ips`: the node's, if it is on the node's network.
@@ -164,50 +247,43 @@ pub fn pod_ips(on_host: bool, host_ips: &[String], ips: &[String]) -> Vec<String
     sorted
 }
 
-fn phase(inputs: &StatusInputs<'_>, spec: Option<&PodSpec>, main: &[ContainerStatus]) -> &'static str {
-    if inputs.ended.is_some() || inputs.init_failed {
-        return "Failed";
+fn phase<'a>(inputs: &StatusInputs<'a>, spec: &PodSpec, main: &[ContainerStatus]) -> &'a str {
+    if let Some(told) =
+        inputs.pod.status.as_ref().filter(|status| is_final(status)).and_then(|status| status.phase.as_deref())
+    {
+        return told;
     }
-    let (mut running, mut waiting) = (0, 0);
-    let mut codes = Vec::new();
-    // The statuses are in the order of the spec.
-    let containers = spec.map(|spec| spec.containers.as_slice()).unwrap_or_default();
-    for (status, container) in main.iter().zip(containers) {
-        let state = status.state.clone().unwrap_or_default();
-        let last = status.last_state.as_ref().and_then(|s| s.terminated.as_ref());
-        match (state.running, state.terminated.as_ref().or(last)) {
-            (Some(_), _) => running += 1,
-            (None, Some(end)) => codes.push((container, end.exit_code)),
-            (None, None) => waiting += 1,
-        }
-    }
-    if waiting > 0 || (!inputs.initialized && running + codes.len() == 0) {
-        return "Pending";
-    }
-    let restarts =
-        |(container, code): &(&ContainerSpec, i32)| spec.is_some_and(|spec| restarts(spec, container, *code));
-    match codes.iter().all(|(_, code)| *code == 0) {
-        _ if running > 0 || codes.is_empty() || codes.iter().any(restarts) => "Running",
-        true => "Succeeded",
-        false => "Failed",
+    let end = |state: &Option<ApiState>| Some(state.as_ref()?.terminated.as_ref()?.exit_code);
+    let codes: Vec<_> = main.iter().map(|one| end(&one.state).or(end(&one.last_state))).collect();
+    let runs = |one: &ContainerSpec| {
+        inputs
+            .history
+            .get(&one.name)
+            .and_then(|all| all.first())
+            .is_some_and(|newest| newest.state == ContainerState::Running)
+    };
+    let each = || spec.containers.iter().zip(&codes);
+    let outcome = if codes.iter().all(|code| *code == Some(0)) { "Succeeded" } else { "Failed" };
+    match inputs.course {
+        _ if inputs.ended.is_some() => "Failed",
+        Course::InitFailed => "Failed",
+        Course::Down => outcome,
+        _ if each().any(|(one, code)| code.is_none() && !runs(one)) => "Pending",
+        Course::Restarting | Course::Restarted => "Running",
+        // What a sidecar holds is free for others only when it has ended too.
+        Course::Usual if spec.init_containers.iter().flatten().chain(&spec.containers).any(runs) => "Running",
+        Course::Usual if each().any(|(one, code)| code.is_some_and(|code| restarts(spec, one, code))) => "Running",
+        Course::Usual => outcome,
     }
 }
 
-/// Where a spec names a container.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Part {
-    Init,
-    Main,
-    Debugging,
-}
-
-fn container_status(inputs: &StatusInputs<'_>, spec: &ContainerSpec, part: Part) -> ContainerStatus {
-    let none = Vec::new();
-    let history = inputs.history.get(&spec.name).unwrap_or(&none);
-    let newest = history.first();
-    let waiting = inputs.waiting.get(&spec.name);
+/// `runs_first`: it is ready when it has succeeded, not while it runs.
+fn container_status(inputs: &StatusInputs<'_>, spec: &ContainerSpec, runs_first: bool) -> ContainerStatus {
+    let history = inputs.history.get(&spec.name).map_or(&[][..], Vec::as_slice);
+    let (newest, terminated) = (history.first(), |container| terminated(inputs.host, container));
+    let has_init = inputs.pod.spec.iter().any(|pod| pod.init_containers.iter().any(|all| !all.is_empty()));
     let mut last_state = history.get(1).filter(|c| ended(c)).map(terminated);
-    let state = match (newest, waiting) {
+    let state = match (newest, inputs.waiting.get(&spec.name)) {
         (Some(c), _) if c.state == ContainerState::Running => ApiState {
             running: Some(ContainerStateRunning { started_at: c.started_at.map(Time) }),
             ..ApiState::default()
@@ -218,30 +294,52 @@ fn container_status(inputs: &StatusInputs<'_>, spec: &ContainerSpec, part: Part)
         }
         (Some(c), None) if ended(c) => terminated(c),
         (_, Some(why)) => waiting_state(&why.reason, &why.message),
-        _ => waiting_state(default_reason(inputs, part), ""),
+        _ if inputs.course == Course::Down => never_started(),
+        _ => waiting_state(if has_init { "PodInitializing" } else { "ContainerCreating" }, ""),
     };
-    let held = inputs.held.get(&spec.name).filter(|_| newest.is_some_and(|c| c.state == ContainerState::Running));
-    let is_init = part == Part::Init && !is_sidecar(spec);
-    let init_done = is_init && state.terminated.as_ref().is_some_and(|t| t.exit_code == 0);
+    let held = inputs.held.get(&spec.name);
     ContainerStatus {
         name: spec.name.clone(),
         image: spec.image.clone().unwrap_or_default(),
         image_id: newest.map(|c| c.image_ref.clone()).unwrap_or_default(),
-        container_id: newest.filter(|c| !c.id.is_empty()).map(|c| format!("containerd://{}", c.id)),
+        container_id: newest.and_then(|c| inputs.host.id(c)),
         restart_count: newest.map_or(0, |c| i32::try_from(c.attempt).unwrap_or(i32::MAX)),
-        ready: inputs.ready.contains(&spec.name) || init_done,
+        ready: if runs_first {
+            state.terminated.as_ref().is_some_and(|t| t.exit_code == 0)
+        } else {
+            inputs.ready.contains(&spec.name)
+        },
         started: Some(inputs.started.contains(&spec.name)),
         state: Some(state),
         last_state: Some(last_state.unwrap_or_default()),
         allocated_resources: held.and_then(|held| held.requests.clone()),
         resources: held.cloned(),
+        volume_mounts: any(spec.volume_mounts.iter().flatten().map(|one| mount_status(inputs.host, one)).collect()),
         ..ContainerStatus::default()
     }
 }
 
-fn default_reason(inputs: &StatusInputs<'_>, part: Part) -> &'static str {
-    let has_init = inputs.pod.spec.as_ref().is_some_and(|s| s.init_containers.as_ref().is_some_and(|i| !i.is_empty()));
-    if has_init && (part != Part::Main || !inputs.initialized) { "PodInitializing" } else { "ContainerCreating" }
+fn mount_status(host: &Host, mount: &VolumeMount) -> VolumeMountStatus {
+    let read_only = mount.read_only.filter(|is_so| *is_so);
+    let is_recursive =
+        host.has_recursive_mounts && matches!(mount.recursive_read_only.as_deref(), Some("Enabled" | "IfPossible"));
+    VolumeMountStatus {
+        name: mount.name.clone(),
+        mount_path: mount.mount_path.clone(),
+        read_only,
+        recursive_read_only: read_only.map(|_| if is_recursive { "Enabled" } else { "Disabled" }.to_owned()),
+        ..VolumeMountStatus::default()
+    }
+}
+
+fn never_started() -> ApiState {
+    let end = ContainerStateTerminated {
+        exit_code: 137,
+        reason: Some("ContainerStatusUnknown".to_owned()),
+        message: Some("The container could not be located when the pod was terminated".to_owned()),
+        ..ContainerStateTerminated::default()
+    };
+    ApiState { terminated: Some(end), ..ApiState::default() }
 }
 
 /// Whether the container's process is over.
@@ -259,12 +357,12 @@ fn waiting_state(reason: &str, message: &str) -> ApiState {
     }
 }
 
-fn terminated(container: &Container) -> ApiState {
+fn terminated(host: &Host, container: &Container) -> ApiState {
     let default_reason = if container.exit_code == 0 { "Completed" } else { "Error" };
     let reason = if container.reason.is_empty() { default_reason } else { &container.reason };
     ApiState {
         terminated: Some(ContainerStateTerminated {
-            container_id: (!container.id.is_empty()).then(|| format!("containerd://{}", container.id)),
+            container_id: host.id(container),
             exit_code: container.exit_code,
             reason: Some(reason.to_owned()),
             message: (!container.message.is_empty()).then(|| container.message.clone()),
@@ -273,86 +371,6 @@ fn terminated(container: &Container) -> ApiState {
             signal: None,
         }),
         ..ApiState::default()
-    }
-}
-
-/// What the conditions are made of.
-#[derive(Debug)]
-pub struct ConditionInputs {
-    /// Whether the sandbox stands.
-    pub sandbox_ready: bool,
-    /// Whether the init containers are through.
-    pub initialized: bool,
-    /// Names of containers that are not ready.
-    pub unready: Vec<String>,
-    /// Whether the pod ended well.
-    pub succeeded: bool,
-    /// Whether the pod ended badly.
-    pub failed: bool,
-}
-
-/// The pod's conditions; S1, S2.
-pub fn conditions(pod: &Pod, now: Timestamp, inputs: &ConditionInputs) -> Vec<PodCondition> {
-    let old: &[PodCondition] = pod.status.as_ref().and_then(|s| s.conditions.as_deref()).unwrap_or(&[]);
-    let mut out = Vec::new();
-    let mut put = |kind: &str, ok: bool, reason: Option<&str>, message: Option<String>| {
-        out.push(condition(pod, old, now, kind, ok, reason, message));
-    };
-    put("PodReadyToStartContainers", inputs.sandbox_ready, None, None);
-    let initialized = inputs.initialized || inputs.succeeded;
-    let completed = inputs.succeeded.then_some("PodCompleted");
-    put(
-        "Initialized",
-        initialized,
-        completed.or((!initialized).then_some("ContainersNotInitialized")),
-        (!initialized).then(|| "containers with incomplete status".to_owned()),
-    );
-    let over = completed.or(inputs.failed.then_some("PodFailed"));
-    let containers_ready = inputs.unready.is_empty() && over.is_none();
-    let message = (!containers_ready && over.is_none())
-        .then(|| format!("containers with unready status: [{}]", inputs.unready.join(" ")));
-    let reason = over.or((!containers_ready).then_some("ContainersNotReady"));
-    let gate = missing_gate(pod, old);
-    let ready = containers_ready && gate.is_none();
-    if containers_ready && !ready {
-        put("Ready", false, Some("ReadinessGatesNotReady"), gate);
-    } else {
-        put("Ready", ready, reason, message.clone());
-    }
-    put("ContainersReady", containers_ready, reason, message);
-    put("PodScheduled", true, None, None);
-    let ours: BTreeSet<String> = out.iter().map(|c| c.type_.clone()).collect();
-    out.extend(old.iter().filter(|c| !ours.contains(&c.type_)).cloned());
-    out
-}
-
-/// The first readiness gate that isn't true, as a message.
-fn missing_gate(pod: &Pod, old: &[PodCondition]) -> Option<String> {
-    let gates = pod.spec.as_ref()?.readiness_gates.as_ref()?;
-    let is_true = |kind: &str| old.iter().any(|c| c.type_ == kind && c.status == "True");
-    let gate = gates.iter().find(|g| !is_true(&g.condition_type))?;
-    Some(format!("the status of pod readiness gate {:?} is not \"True\"", gate.condition_type))
-}
-
-fn condition(
-    pod: &Pod,
-    old: &[PodCondition],
-    now: Timestamp,
-    kind: &str,
-    ok: bool,
-    reason: Option<&str>,
-    message: Option<String>,
-) -> PodCondition {
-    let status = if ok { "True" } else { "False" };
-    let since = old.iter().find(|c| c.type_ == kind && c.status == status).and_then(|c| c.last_transition_time.clone());
-    PodCondition {
-        type_: kind.to_owned(),
-        status: status.to_owned(),
-        reason: reason.map(str::to_owned),
-        message,
-        last_transition_time: Some(since.unwrap_or(Time(now))),
-        observed_generation: pod.metadata.generation,
-        ..PodCondition::default()
     }
 }
 

@@ -46,9 +46,9 @@ impl Options {
             let on = matches!(value.as_str(), "true" | "1" | "");
             match key {
                 "command" => options.command.push(value),
-                "stdin" => options.stdin = on,
-                "stdout" => options.stdout = on,
-                "stderr" => options.stderr = on,
+                "input" | "stdin" => options.stdin = on,
+                "output" | "stdout" => options.stdout = on,
+                "error" | "stderr" => options.stderr = on,
                 "tty" => options.tty = on,
                 _ => {}
             }

@@ -3,18 +3,20 @@
 //! Nothing is decided here. An action that turns out to be done already is done.
 
 mod images;
+mod running;
 mod sandbox;
 
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use agent_core::events::pod_name;
 use agent_core::hosts;
 use agent_core::machine::{self, Note, find};
 use agent_core::runtime::{Action, ObservedPod, Outcome};
 use agent_core::status;
 use k8s_cri::v1 as cri;
-use k8s_openapi::api::core::v1::{Container, Lifecycle, LifecycleHandler, Pod};
+use k8s_openapi::api::core::v1::{Container, Pod};
 use kube::api::{DeleteParams, Preconditions};
 use kube::{Api, Client};
 
@@ -26,7 +28,7 @@ use crate::env::{Environments, Facts};
 use crate::events::Recorder;
 use crate::features::{self, Users};
 use crate::groups::Groups;
-use crate::probes::{self, Probed};
+use crate::probes::{self, Miss, Probed};
 use crate::spec::{self, ImageUser, Made, NodeFacts};
 use crate::volumes::sub_paths;
 use crate::{rotation, volumes};
@@ -102,7 +104,10 @@ impl Hands {
             Action::StopContainer { container, id, grace_seconds, why } => {
                 self.stop_container(pod, observed, container, id, *grace_seconds, why).await
             }
-            Action::ResizeContainer { container, id, resources } => self.resize(pod, container, id, resources).await,
+            Action::ResizeContainer { container, id, resources } => {
+                self.resize_container(pod, container, id, resources).await
+            }
+            Action::ResizePod { .. } => self.resize_pod(pod, observed).await,
             Action::RemoveContainer { container, id } => self.remove_container(pod, observed, container, id).await,
             Action::StopSandbox { id } => {
                 let request = cri::StopPodSandboxRequest { pod_sandbox_id: id.clone() };
@@ -117,7 +122,10 @@ impl Hands {
                 let ip = self.pod_ips(pod, observed).into_iter().next().unwrap_or_default();
                 let answer = probes::run(&self.cri, &spec, id, *kind, &ip).await;
                 self.probed.count(pod, container, *kind, answer.is_ok());
-                answer.map_err(|message| Failure { reason: "Unhealthy", message })
+                answer.map_err(|miss| match miss {
+                    Miss::Failed(message) => Failure { reason: "Unhealthy", message },
+                    Miss::Errored(message) => Failure { reason: agent_core::probe::ERRORED, message },
+                })
             }
             Action::CleanUp => self.clean_up(pod).await,
             Action::DeleteObject => self.delete_object(pod).await,
@@ -128,7 +136,7 @@ impl Hands {
     fn pod_ips(&self, pod: &Pod, observed: &ObservedPod) -> Vec<String> {
         let on_host = pod.spec.as_ref().is_some_and(spec::host_network);
         let ips = observed.newest_sandbox().map(|sandbox| sandbox.ips.as_slice()).unwrap_or_default();
-        status::pod_ips(on_host, &self.node.host_ips, ips)
+        status::pod_ips(on_host, &self.node.host.ips, ips)
     }
 
     async fn prepare_volumes(&self, pod: &Pod, observed: &ObservedPod) -> Result<(), Failure> {
@@ -143,16 +151,23 @@ impl Hands {
         let prepared = volumes::prepare(&self.mounter(), pod, &facts).await;
         prepared.map_err(|error| {
             let failure = failure("ContainerCreating", &error);
-            self.events.pod(pod, None, true, "FailedMount", &format!("MountVolume.SetUp failed: {}", failure.message));
+            self.events.pod(
+                pod,
+                None,
+                true,
+                "FailedMount",
+                &format!("MountVolume.SetUp failed for {}", failure.message),
+            );
             failure
         })
     }
 
     fn facts<'a>(&'a self, pod_ips: &'a [String]) -> Facts<'a> {
         Facts {
-            host_ips: &self.node.host_ips,
+            host_ips: &self.node.host.ips,
             pod_ips,
-            node_capacity: (self.node.allocatable.milli_cpus, self.node.allocatable.memory),
+            allocatable: self.node.allocatable,
+            data_dir: &self.node.data_dir,
         }
     }
 
@@ -201,7 +216,8 @@ impl Hands {
         let hosts_file = self.write_files(pod, &container.name, attempt, observed).map_err(|e| failure(CONFIG, &e))?;
         let image_id = self.image_for(container).await?;
         let refuse = |message| Failure { reason: CONFIG, message };
-        refuse_root(pod, container, &image_id).map_err(refuse)?;
+        refuse_root(pod, container, &image_id)
+            .map_err(|why| refuse(format!("{why} (pod: {:?}, container: {})", pod_name(pod), container.name)))?;
         let recursive = features::recursive(container, self.is_able(pod, container).await?).map_err(refuse)?;
         let sandbox_attempt = observed.sandboxes.iter().find(|s| s.id == sandbox_id).map_or(0, |s| s.attempt);
         let place = self.place(pod, sandbox_attempt)?;
@@ -264,70 +280,6 @@ impl Hands {
         Ok(file)
     }
 
-    async fn start_container(&self, pod: &Pod, observed: &ObservedPod, name: &str, id: &str) -> Result<(), Failure> {
-        let request = cri::StartContainerRequest { container_id: id.to_owned() };
-        if let Err(status) = self.cri.runtime().start_container(request).await {
-            let failure = failure("RunContainerError", &CriError::from(status));
-            self.events.pod(pod, Some(name), true, "Failed", &format!("Error: {}", failure.message));
-            return Err(failure);
-        }
-        self.events.pod(pod, Some(name), false, "Started", &format!("Started container: {name}"));
-        let hook = find(pod, name).and_then(|c| c.lifecycle.clone()).and_then(|l: Lifecycle| l.post_start);
-        let Some(hook) = hook else { return Ok(()) };
-        let Err(message) = self.hook(pod, observed, name, id, &hook, Duration::from_secs(120)).await else {
-            return Ok(());
-        };
-        self.events.pod(pod, Some(name), true, "FailedPostStartHook", &message);
-        // As kubelet does: a container whose hook failed is killed, and restarts by its policy.
-        let request = cri::StopContainerRequest { container_id: id.to_owned(), timeout: 2 };
-        let _ = self.cri.runtime().stop_container(request).await;
-        Err(Failure { reason: "PostStartHookError", message })
-    }
-
-    async fn resize(&self, pod: &Pod, name: &str, id: &str, resources: &str) -> Result<(), Failure> {
-        const REASON: &str = "ResizeError";
-        let Some(container) = find(pod, name) else { return Ok(()) };
-        let resources = serde_json::from_str(resources).map_err(|e| failure(REASON, &e))?;
-        let container = Container { resources: Some(resources), ..container.into_owned() };
-        let request = cri::UpdateContainerResourcesRequest {
-            container_id: id.to_owned(),
-            linux: Some(spec::limits(pod, &container, &self.node)),
-            ..Default::default()
-        };
-        // Its pod's group bounds it: that grows before it, and shrinks after it.
-        let grown = self.bound(pod);
-        let told = self.cri.runtime().update_container_resources(request).await;
-        told.map_err(|e| failure(REASON, &CriError::from(e)))?;
-        grown.or_else(|_| self.bound(pod)).map_err(|e| failure(REASON, &e))
-    }
-
-    async fn stop_container(
-        &self,
-        pod: &Pod,
-        observed: &ObservedPod,
-        name: &str,
-        id: &str,
-        grace_seconds: i64,
-        why: &str,
-    ) -> Result<(), Failure> {
-        self.events.pod(pod, Some(name), false, "Killing", why);
-        let begun = std::time::Instant::now();
-        let hook = find(pod, name).and_then(|c| c.lifecycle.clone()).and_then(|l| l.pre_stop);
-        if let Some(hook) = hook {
-            let most = Duration::from_secs(grace_seconds.unsigned_abs());
-            if let Err(message) = self.hook(pod, observed, name, id, &hook, most).await {
-                self.events.pod(pod, Some(name), true, "FailedPreStopHook", &message);
-            }
-        }
-        let spent = i64::try_from(begun.elapsed().as_secs()).unwrap_or(i64::MAX);
-        // Two seconds at least, so that a hook's overrun is not a kill.
-        let timeout = grace_seconds.saturating_sub(spent).max(if spent > 0 { 2 } else { grace_seconds.max(0) });
-        let request = cri::StopContainerRequest { container_id: id.to_owned(), timeout };
-        let mut call = tonic::Request::new(request);
-        call.set_timeout(Duration::from_secs(timeout.unsigned_abs()) + Duration::from_secs(60));
-        gone(self.cri.patient().runtime().stop_container(call).await)
-    }
-
     /// Forgets a container that ended, and what it said: nobody can ask for it any more.
     async fn remove_container(&self, pod: &Pod, observed: &ObservedPod, name: &str, id: &str) -> Result<(), Failure> {
         let request = cri::RemoveContainerRequest { container_id: id.to_owned() };
@@ -346,32 +298,6 @@ impl Hands {
     fn logs(&self, pod: &Pod) -> PathBuf {
         let (namespace, name) = (pod.metadata.namespace.as_deref(), pod.metadata.name.as_deref());
         spec::log_dir(&self.node.data_dir, namespace.unwrap_or_default(), name.unwrap_or_default(), uid(pod))
-    }
-
-    async fn hook(
-        &self,
-        pod: &Pod,
-        observed: &ObservedPod,
-        name: &str,
-        id: &str,
-        hook: &LifecycleHandler,
-        most: Duration,
-    ) -> Result<(), String> {
-        let Some(container) = find(pod, name) else { return Ok(()) };
-        let ip = self.pod_ips(pod, observed).into_iter().next().unwrap_or_default();
-        let run = async {
-            if let Some(exec) = &hook.exec {
-                return probes::exec(&self.cri, id, exec.command.as_deref().unwrap_or_default(), most).await;
-            }
-            if let Some(get) = &hook.http_get {
-                return probes::http_get(&container, get, &ip, most).await;
-            }
-            if let Some(sleep) = &hook.sleep {
-                tokio::time::sleep(Duration::from_secs(sleep.seconds.unsigned_abs())).await;
-            }
-            Ok(())
-        };
-        tokio::time::timeout(most, run).await.unwrap_or_else(|_| Err(format!("the hook took longer than {most:?}")))
     }
 
     fn mounter(&self) -> volumes::Mounter<'_> {

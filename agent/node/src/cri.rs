@@ -60,7 +60,7 @@ pub enum CriError {
     },
     /// The runtime refused.
     #[error("{}", .0.message())]
-    Refused(#[from] Box<tonic::Status>),
+    Refused(Box<tonic::Status>),
 }
 
 impl From<tonic::Status> for CriError {

@@ -4,9 +4,11 @@
 
 use std::collections::BTreeMap;
 use std::num::NonZeroUsize;
+use std::path::Path;
 use std::time::Duration;
 
-use agent_core::env::expand;
+use agent_core::amounts::Amounts;
+use agent_core::env::{expand, of_file};
 use agent_core::resources;
 use k8s_openapi::api::core::v1::{
     ConfigMap, Container, EnvVarSource, ObjectFieldSelector, Pod, ResourceFieldSelector, Secret, Service,
@@ -57,8 +59,9 @@ pub(crate) struct Facts<'a> {
     /// The first is the primary one, as below.
     pub(crate) host_ips: &'a [String],
     pub(crate) pod_ips: &'a [String],
-    /// Of the node: (millicores, bytes), the limit of a container without one.
-    pub(crate) node_capacity: (i64, i64),
+    /// What the node has for pods: the limit of a container without one.
+    pub(crate) allocatable: Amounts,
+    pub(crate) data_dir: &'a Path,
 }
 
 /// The variables that containers had last, by pod and name: one that ends while the API is away starts again with them.
@@ -156,7 +159,7 @@ async fn value_from(
         return pod_field(pod, field, facts).map(Some);
     }
     if let Some(field) = &source.resource_field_ref {
-        return resource_field(pod, container, field, facts.node_capacity).map(Some);
+        return resource_field(pod, container, field, facts.allocatable).map(Some);
     }
     if let Some(key) = &source.config_map_key_ref {
         let map = config_map(client, namespace, &key.name, key.optional).await?;
@@ -168,6 +171,18 @@ async fn value_from(
         let value = secret.and_then(|s| s.data).and_then(|mut d| d.remove(&key.key));
         let value = value.map(|v| String::from_utf8_lossy(&v.0).into_owned());
         return present(value, key.optional, &key.key, "Secret", namespace, &key.name);
+    }
+    if let Some(key) = &source.file_key_ref {
+        let text = crate::volumes::read(facts.data_dir, pod, &key.volume_name, &key.path)
+            .map_err(|error| EnvError::Wrong(format!("reading {:?}: {error}", key.path)))?;
+        return present(
+            of_file(&text, &key.key).map(str::to_owned),
+            key.optional,
+            &key.key,
+            "file",
+            &key.volume_name,
+            &key.path,
+        );
     }
     Err(EnvError::Wrong("a variable's valueFrom names a source that this node doesn't know".to_owned()))
 }
@@ -257,7 +272,7 @@ pub(crate) fn resource_field(
     pod: &Pod,
     container: &Container,
     field: &ResourceFieldSelector,
-    node_capacity: (i64, i64),
+    allocatable: Amounts,
 ) -> Result<String, EnvError> {
     let wrong = |what: String| EnvError::Wrong(what);
     let named = field.container_name.as_deref().filter(|n| !n.is_empty());
@@ -268,12 +283,13 @@ pub(crate) fn resource_field(
     };
     let (kind, name) = field.resource.split_once('.').unwrap_or(("", ""));
     let whole = match name {
-        "cpu" => node_capacity.0,
-        "memory" => node_capacity.1,
+        "cpu" => allocatable.milli_cpus,
+        "memory" => allocatable.memory,
+        "ephemeral-storage" => allocatable.disk,
         _ => 0,
     };
     let value = match kind {
-        "limits" => resources::limit(container, name).filter(|v| *v > 0).unwrap_or(whole),
+        "limits" => resources::bound(pod, container, name).unwrap_or(whole),
         "requests" => resources::request(container, name).unwrap_or(0),
         _ => return Err(wrong(format!("resource {:?} is not supported", field.resource))),
     };
@@ -288,14 +304,11 @@ pub(crate) fn resource_field(
 
 /// Variables that lead to services: those of the namespace if linked, and always the API's own.
 async fn services(client: &Client, namespace: &str, links: bool) -> Result<BTreeMap<String, String>, EnvError> {
-    let mut env = BTreeMap::new();
-    let api = Api::<Service>::namespaced(client.clone(), "default").get_opt("kubernetes").await?;
-    env.extend(api.iter().flat_map(service_variables));
-    if links {
-        let all = Api::<Service>::namespaced(client.clone(), namespace).list(&kube::api::ListParams::default()).await?;
-        env.extend(all.items.iter().flat_map(service_variables));
-    }
-    Ok(env)
+    let [default, own] = ["default", namespace].map(|namespace| Api::<Service>::namespaced(client.clone(), namespace));
+    let linked =
+        async { if links { own.list(&Default::default()).await.map(|all| all.items) } else { Ok(Vec::new()) } };
+    let (api, linked) = tokio::try_join!(default.get_opt("kubernetes"), linked)?;
+    Ok(api.iter().chain(&linked).flat_map(service_variables).collect())
 }
 
 fn service_variables(service: &Service) -> Vec<(String, String)> {
@@ -354,7 +367,7 @@ mod tests {
         let pod = serde_json::json!({"metadata": {"uid": "1", "annotations": {"kubernetes.io/config.source": "file"}}});
         let pod: Pod = serde_json::from_value(pod).expect("a pod");
         let container = Container { name: "c".to_owned(), ..Container::default() };
-        let facts = Facts { host_ips: &[], pod_ips: &[], node_capacity: (0, 0) };
+        let facts = Facts { host_ips: &[], pod_ips: &[], allocatable: Amounts::default(), data_dir: Path::new("") };
         let known = Environments::default();
         assert_eq!(known.resolve(&client, &pod, &container, &facts).await.expect("variables"), BTreeMap::new());
         let another = Pod::default();
@@ -374,7 +387,8 @@ mod tests {
                 divisor: Some(k8s_openapi::apimachinery::pkg::api::resource::Quantity(divisor.to_owned())),
                 container_name: None,
             };
-            resource_field(&pod, container, &field, (2000, 1 << 30)).expect("a value")
+            resource_field(&pod, container, &field, Amounts { milli_cpus: 2000, memory: 1 << 30, disk: 0 })
+                .expect("a value")
         };
         assert_eq!(ask("limits.cpu", "1"), "1");
         assert_eq!(ask("limits.cpu", "1m"), "250");

@@ -31,6 +31,12 @@ const REPORT_EVERY: Duration = Duration::from_secs(300);
 const PODS_MAX: u32 = 110;
 /// The annotation that says where volumes are: whoever has them made puts it into them.
 const VOLUMES: &str = "keelson.io/volumes";
+/// What the scheduler and the API let pods ask only of nodes that say they can, sorted (KEP-5328).
+const FEATURES: [&str; 3] = [
+    "InPlacePodLevelResourcesVerticalScaling",
+    "InPlacePodVerticalScalingInitContainers",
+    "RestartAllContainersOnContainerExits",
+];
 /// Pause between attempts to register.
 const AGAIN: Duration = Duration::from_millis(500);
 
@@ -121,6 +127,7 @@ impl Described {
             "conditions": conditions(health, old, now),
             "images": health.images,
             "runtimeHandlers": health.handlers,
+            "declaredFeatures": if self.hollow { &[][..] } else { &FEATURES },
             "volumesInUse": health.volumes,
             "nodeInfo": {
                 "architecture": self.machine.architecture,
@@ -222,9 +229,13 @@ async fn report(
     if keeps_addresses && let Some(status) = status.as_object_mut() {
         status.remove("addresses");
     }
+    // Conditions that others keep stay. Addresses would be merged too, by their type, which those of two families share.
+    if let Some(Value::Array(addresses)) = status.get_mut("addresses") {
+        addresses.push(json!({"$patch": "replace"}));
+    }
     let conditions = status["conditions"].as_array().cloned().unwrap_or_default();
     let api = Api::<Node>::all(client.clone());
-    api.patch_status(&node.name, &PatchParams::default(), &Patch::Merge(json!({"status": status}))).await?;
+    api.patch_status(&node.name, &PatchParams::default(), &Patch::Strategic(json!({"status": status}))).await?;
     Ok(conditions)
 }
 

@@ -23,10 +23,11 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use agent_core::eviction::{Pressure, admit};
-use agent_core::machine::{PodMachine, Room, Share, asked_for, is_asked, skeleton};
+use agent_core::groups::request_of;
+use agent_core::machine::{PodMachine, Room, Share, is_asked, skeleton};
 use agent_core::node_shutdown::{self, Grace};
 use agent_core::runtime::{Action, Container, ContainerState, ObservedPod, Outcome};
-use agent_core::status::Ended;
+use agent_core::status::{Ended, is_final};
 use agent_core::{admission, manifest};
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::{Pod, PodStatus};
@@ -54,8 +55,8 @@ const STEP_QUICK: Duration = Duration::from_millis(1);
 
 /// What the owner is told.
 pub(crate) enum Told {
-    /// The API has this pod.
-    Wanted(Box<Pod>),
+    /// The API has this pod, which may not be meant for this node.
+    Wanted(Box<Pod>, Option<Ended>),
     /// The API no longer has it.
     Removed(String),
     /// These are all the pods that the API has.
@@ -183,7 +184,7 @@ pub(crate) async fn run(
 impl Owner {
     fn handle(&mut self, told: Told) {
         match told {
-            Told::Wanted(pod) => self.handle_wanted(*pod),
+            Told::Wanted(pod, misplaced) => self.handle_wanted(*pod, misplaced),
             Told::Removed(uid) => self.handle_removed(&uid),
             Told::Listed(uids) => {
                 self.listed = true;
@@ -217,7 +218,7 @@ impl Owner {
         }
     }
 
-    fn handle_wanted(&mut self, mut pod: Pod) {
+    fn handle_wanted(&mut self, mut pod: Pod, misplaced: Option<Ended>) {
         // Decoded, they take more memory than all the rest.
         pod.metadata.managed_fields = None;
         let Some(uid) = pod.metadata.uid.clone() else { return };
@@ -228,7 +229,7 @@ impl Owner {
         match self.pods.get_mut(&uid) {
             Some(entry) => entry.pod = pod,
             None => {
-                let refused = self.refusal(&pod);
+                let refused = misplaced.or_else(|| self.refusal(&pod));
                 self.insert(&uid, pod, false);
                 // One that runs already was admitted before.
                 let is_new = self.pods.get(&uid).is_some_and(|entry| {
@@ -248,7 +249,7 @@ impl Owner {
             return Some(node_shutdown::refused());
         }
         if let Err(why) = admit(pod, &self.lacking.borrow()) {
-            return Some(Ended::evicted(format!("Pod was rejected: {why}")));
+            return Some(Ended::rejected("Evicted", &why));
         }
         // One that an agent has begun with has its room.
         let spec =
@@ -272,7 +273,7 @@ impl Owner {
         let entry = Entry {
             pod,
             removed,
-            machine: PodMachine::new(self.hands.node.host_ips.clone()),
+            machine: PodMachine::new(self.hands.node.host.clone()),
             observed: Arc::new(found),
             observed_at: at,
             status: None,
@@ -300,7 +301,7 @@ impl Owner {
     fn end(&mut self, uid: &str, why: Ended, grace_seconds: i64) {
         let Some(entry) = self.pods.get_mut(uid) else { return };
         tracing::info!(pod = entry.pod.metadata.name, reason = why.reason, message = why.message, "ending a pod");
-        self.hands.events.pod(&entry.pod, None, true, &why.reason, &why.message);
+        self.hands.events.pod(&entry.pod, None, true, &why.reason, why.rejection().unwrap_or(&why.message));
         entry.machine.end(why, grace_seconds);
         self.touch(uid);
     }
@@ -430,7 +431,7 @@ impl Owner {
         let others = || self.pods.iter().filter(|(other, entry)| *other != uid && !is_over(&entry.pod));
         let share = |name: &str, capacity: i64| {
             let specs = others().filter_map(|(_, entry)| entry.pod.spec.as_ref());
-            Share { capacity, taken: specs.map(|spec| asked_for(spec, name)).fold(0, i64::saturating_add) }
+            Share { capacity, taken: specs.map(|spec| request_of(spec, name)).fold(0, i64::saturating_add) }
         };
         let node = &self.hands.node;
         Room { cpu: share("cpu", node.allocatable.milli_cpus), memory: share("memory", node.allocatable.memory) }
@@ -471,10 +472,6 @@ impl Owner {
         self.changed = resting;
         ready.iter().for_each(|uid| self.step(uid));
     }
-}
-
-fn is_final(status: &PodStatus) -> bool {
-    matches!(status.phase.as_deref(), Some("Succeeded" | "Failed"))
 }
 
 fn is_over(pod: &Pod) -> bool {

@@ -11,6 +11,7 @@ use agent_core::cpus::Cpus;
 use agent_core::devices::Pool;
 use agent_core::eviction;
 use agent_core::groups::Share;
+use agent_core::status::Host;
 use futures::future::BoxFuture;
 use kube::Client;
 use tokio::sync::watch;
@@ -142,7 +143,11 @@ async fn run_node(
     let allocatable = capacity.without(&[config.reserved, kept_free, machine.set_apart()]);
     let facts = NodeFacts {
         name: name.to_owned(),
-        host_ips: addresses.iter().map(ToString::to_string).collect(),
+        host: Host {
+            ips: addresses.iter().map(ToString::to_string).collect(),
+            runtime: runtime.clone(),
+            has_recursive_mounts: cri.features("").await.is_ok_and(|it| it.recursive_read_only_mounts),
+        },
         data_dir: config.data_dir.clone(),
         dns_servers: config.dns_servers.clone(),
         cluster_domain: config.cluster_domain.clone(),

@@ -11,6 +11,7 @@ use agent_core::dns::Resolver;
 use agent_core::env::expand;
 use agent_core::huge_pages::HugePages;
 use agent_core::resources;
+use agent_core::status::Host;
 use agent_core::users::Range;
 use k8s_cri::v1 as cri;
 use k8s_openapi::api::core::v1::{
@@ -46,8 +47,7 @@ const READ_ONLY: [&str; 5] = ["/proc/bus", "/proc/fs", "/proc/irq", "/proc/sys",
 #[derive(Debug, Clone)]
 pub(crate) struct NodeFacts {
     pub(crate) name: String,
-    /// Its addresses, one of each family that it has, the primary one first.
-    pub(crate) host_ips: Vec<String>,
+    pub(crate) host: Host,
     pub(crate) data_dir: PathBuf,
     /// The cluster's name servers, if it has any, and its domain.
     pub(crate) dns_servers: Vec<String>,

@@ -14,11 +14,17 @@ pub(crate) mod sub_paths;
 pub(crate) mod usage;
 
 use std::collections::BTreeMap;
+use std::fs::File;
+use std::io::Read as _;
+use std::os::unix::fs::MetadataExt as _;
 use std::path::{Component, Path, PathBuf};
 
 use agent_core::csi::Wanted;
+use agent_core::groups::Share;
 use agent_core::huge_pages::page_of;
+use agent_core::machine::used_volumes;
 use k8s_openapi::api::core::v1::{HostPathVolumeSource, Pod, Volume};
+use nix::fcntl::{OFlag, OpenHow, ResolveFlag, openat2};
 use nix::mount::{MntFlags, MsFlags};
 
 pub(crate) use csi::{Mounter, in_use};
@@ -29,16 +35,16 @@ use crate::env::{EnvError, Facts};
 /// Why a volume can't be had.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum VolumeError {
-    #[error("volume {volume:?}: {what}")]
+    #[error("volume {volume:?} : {what}")]
     Wrong { volume: String, what: String },
-    #[error("volume {volume:?}: {what}: {source}")]
+    #[error("volume {volume:?} : {what}: {source}")]
     Io {
         volume: String,
         what: String,
         #[source]
         source: std::io::Error,
     },
-    #[error("volume {volume:?}: {source}")]
+    #[error("volume {volume:?} : {source}")]
     Object {
         volume: String,
         #[source]
@@ -104,7 +110,7 @@ pub(crate) async fn prepare(mounter: &Mounter<'_>, pod: &Pod, facts: &Facts<'_>)
     let Mounter { client, data_dir, .. } = *mounter;
     let uid = pod.metadata.uid.as_deref().unwrap_or_default();
     let group = pod.spec.as_ref().and_then(|s| s.security_context.as_ref()).and_then(|c| c.fs_group);
-    for volume in pod.spec.iter().flat_map(|s| s.volumes.iter().flatten()) {
+    for volume in pod.spec.iter().flat_map(used_volumes) {
         if let Some(host) = &volume.host_path {
             check_host_path(&volume.name, host)?;
             continue;
@@ -128,8 +134,8 @@ pub(crate) async fn prepare(mounter: &Mounter<'_>, pod: &Pod, facts: &Facts<'_>)
             mounter.mount_image(image.reference.as_deref().unwrap_or_default(), &dir).await.map_err(wrong)?;
             continue;
         }
+        folder(pod, volume, &dir, group, facts)?;
         if volume.empty_dir.is_some() {
-            empty_dir(pod, volume, &dir, group)?;
             continue;
         }
         let wanted = files::wanted(client, pod, volume, facts, &dir)
@@ -145,35 +151,55 @@ pub(crate) async fn prepare(mounter: &Mounter<'_>, pod: &Pod, facts: &Facts<'_>)
     Ok(())
 }
 
-fn empty_dir(pod: &Pod, volume: &Volume, dir: &Path, group: Option<i64>) -> Result<(), VolumeError> {
-    let io = |source: std::io::Error| VolumeError::Io {
+/// Makes the folder of a volume that is the pod's alone. What may be secret never touches the node's disk.
+fn folder(pod: &Pod, volume: &Volume, dir: &Path, group: Option<i64>, facts: &Facts<'_>) -> Result<(), VolumeError> {
+    let (Some(spec), source) = (&pod.spec, volume.empty_dir.as_ref()) else { return Ok(()) };
+    let medium = source.map_or(if volume.config_map.is_some() { "" } else { "Memory" }, |source| {
+        source.medium.as_deref().unwrap_or_default()
+    });
+    let system = match page_of(medium, spec).map_err(|what| VolumeError::Wrong { volume: volume.name.clone(), what })? {
+        Some(page) => Some(("hugetlbfs", format!("pagesize={page}"))),
+        None if medium == "Memory" => {
+            let own = source.and_then(|source| agent_core::resources::units(source.size_limit.as_ref()?));
+            let bounds = [own, Share::of_pod(spec, None).memory].into_iter().flatten().filter(|bytes| *bytes > 0);
+            Some(("tmpfs", format!("size={}", bounds.fold(facts.allocatable.memory, i64::min))))
+        }
+        None => None,
+    };
+    let make = || {
+        std::fs::create_dir_all(dir)?;
+        // What is in use is its containers' to change.
+        if dir.read_dir()?.next().is_some() {
+            return Ok(());
+        }
+        if let Some((kind, options)) = &system
+            && dir.metadata()?.dev() == dir.join("..").metadata()?.dev()
+        {
+            nix::mount::mount(Some(*kind), dir, Some(*kind), MsFlags::empty(), Some(options.as_str()))?;
+        }
+        std::os::unix::fs::chown(dir, None, group.and_then(|group| u32::try_from(group).ok()))?;
+        // With the bit of the group, what is made in it is the group's too.
+        set_mode(dir, dir.metadata()?.mode() | if group.is_some() { 0o2777 } else { 0o777 })
+    };
+    make().map_err(|source| VolumeError::Io {
         volume: volume.name.clone(),
         what: format!("making {}", dir.display()),
         source,
-    };
-    let fresh = !dir.exists();
-    std::fs::create_dir_all(dir).map_err(io)?;
-    let source = volume.empty_dir.as_ref();
-    let medium = source.and_then(|s| s.medium.as_deref()).unwrap_or_default();
-    let wrong = |what| VolumeError::Wrong { volume: volume.name.clone(), what };
-    let page = page_of(medium, &pod.spec.clone().unwrap_or_default()).map_err(wrong)?;
-    if let Some(page) = page.filter(|_| !is_mount_point(dir)) {
-        let options = format!("pagesize={page}");
-        nix::mount::mount(Some("nodev"), dir, Some("hugetlbfs"), MsFlags::empty(), Some(options.as_str()))
-            .map_err(|errno| io(errno.into()))?;
+    })
+}
+
+/// The text of a file that containers wrote into a volume; empty if there is none. No link leads out of the volume, and nothing is
+/// opened that might be a device or never end.
+pub(crate) fn read(data_dir: &Path, pod: &Pod, volume: &str, path: &str) -> std::io::Result<String> {
+    const BYTES_MAX: u64 = 1 << 20;
+    let how = OpenHow::new().flags(OFlag::O_PATH | OFlag::O_CLOEXEC).resolve(ResolveFlag::RESOLVE_BENEATH);
+    let top = paths(data_dir, pod).remove(volume).unwrap_or_default();
+    let (found, mut text) = (File::open(top).and_then(|top| Ok(File::from(openat2(top, path, how)?))), String::new());
+    match found {
+        Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(text),
+        Ok(found) if !found.metadata()?.is_file() => Err(std::io::Error::other("it is no plain file")),
+        found => File::open(sub_paths::path_of(&found?))?.take(BYTES_MAX).read_to_string(&mut text).map(|_| text),
     }
-    let in_memory = medium == "Memory";
-    if in_memory && !is_mount_point(dir) {
-        let limit = source.and_then(|s| s.size_limit.as_ref()).and_then(agent_core::resources::units);
-        let options = limit.filter(|bytes| *bytes > 0).map_or_else(String::new, |bytes| format!("size={bytes}"));
-        nix::mount::mount(Some("tmpfs"), dir, Some("tmpfs"), MsFlags::empty(), Some(options.as_str()))
-            .map_err(|errno| io(errno.into()))?;
-    }
-    if fresh || in_memory || page.is_some() {
-        set_mode(dir, 0o777).map_err(io)?;
-        files::give_to(dir, group).map_err(io)?;
-    }
-    Ok(())
 }
 
 pub(crate) fn set_mode(path: &Path, mode: u32) -> std::io::Result<()> {
@@ -200,7 +226,10 @@ fn check_host_path(volume: &str, source: &HostPathVolumeSource) -> Result<(), Vo
     use std::os::unix::fs::FileTypeExt as _;
     let path = Path::new(&source.path);
     let wrong = |what: &str| {
-        Err(VolumeError::Wrong { volume: volume.to_owned(), what: format!("hostPath {}: {what}", path.display()) })
+        Err(VolumeError::Wrong {
+            volume: volume.to_owned(),
+            what: format!("hostPath type check failed: {} {what}", path.display()),
+        })
     };
     if path.components().any(|c| c == Component::ParentDir) || !path.is_absolute() {
         return wrong("must be an absolute path without ..");

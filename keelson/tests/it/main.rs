@@ -20,6 +20,7 @@ mod hops;
 mod hostile;
 mod import;
 mod killed;
+mod kubelet;
 mod leader;
 mod node_shutdown;
 mod nodes;

@@ -4,7 +4,7 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use crate::cluster::Cluster;
-use crate::containers::{Machine, cluster_with_flags};
+use crate::containers::{Machine, cluster_with_flags, cluster_with_image};
 
 fn pod(name: &str, spec: &str, command: &str, container: &str) -> String {
     format!(
@@ -134,4 +134,64 @@ fn pods_use_what_is_new_in_their_specs() {
         assert!(Instant::now() < deadline, "an image stays mounted");
         std::thread::sleep(Duration::from_millis(100));
     }
+}
+
+/// What came after the kubelet that pods are compared with, and is asked only of nodes that declare it.
+#[test]
+fn a_pod_is_resized_and_restarted_as_a_whole() {
+    const POD: &str = r#"
+apiVersion: v1
+kind: Pod
+metadata: {name: whole}
+spec:
+  restartPolicy: Never
+  terminationGracePeriodSeconds: 0
+  resources: {requests: {cpu: 10m, memory: 64Mi}, limits: {memory: 64Mi}}
+  volumes: [{name: v, emptyDir: {}}]
+  initContainers:
+  - name: first
+    image: keelson.local/demo:1
+    command: [sh, -c, "echo first >> /v/lives; until test -e /v/go; do sleep 1; done; sleep 1"]
+    resources: {requests: {memory: 16Mi}, limits: {memory: 32Mi}}
+    volumeMounts: [{name: v, mountPath: /v}]
+  containers:
+  - {name: main, image: "keelson.local/demo:1", command: [sleep, "999"], volumeMounts: [{name: v, mountPath: /v}]}
+  - name: judge
+    image: keelson.local/demo:1
+    command: [sh, -c, "until rm /v/again; do sleep 1; done; sleep 1; exit 42"]
+    volumeMounts: [{name: v, mountPath: /v}]
+    restartPolicy: Never
+    restartPolicyRules: [{action: RestartAllContainers, exitCodes: {operator: In, values: [42]}}]
+"#;
+    let _machine = Machine::take();
+    let cluster = cluster_with_image();
+    let within = |container, script, wanted: &str| {
+        cluster.until(&["exec", "whole", "-c", container, "--", "sh", "-c", script], |said| said == wanted)
+    };
+    let limit = |container, mebibytes: u32| {
+        within(
+            container,
+            "cd /sys/fs/cgroup; cat memory.max 2> /dev/null || cat memory/memory.limit_in_bytes",
+            &(mebibytes << 20).to_string(),
+        )
+    };
+    let shows = |path: &str, wanted: &str| {
+        cluster.until(&["get", "pod", "whole", "-o", &format!("jsonpath={path}")], |said| said == wanted)
+    };
+    let resize =
+        |spec: &str| cluster.ok(&["patch", "pod", "whole", "--subresource=resize", "-p", &format!("spec: {spec}")]);
+    cluster.feed(&["apply", "-f", "-"], POD);
+    limit("first", 32);
+    resize("{initContainers: [{name: first, resources: {limits: {memory: 48Mi}}}]}");
+    limit("first", 48);
+    within("first", "touch /v/go", "");
+
+    limit("main", 64);
+    resize("{resources: {limits: {memory: 96Mi}}}");
+    limit("main", 96);
+    shows("{.status.resources.limits.memory}", "96Mi");
+
+    within("judge", "touch /v/again", "");
+    shows("{.status.phase} {..restartCount} {.status.containerStatuses[*].ready}", "Running 1 1 1 true true");
+    within("main", "cat /v/lives", "first\nfirst");
 }

@@ -225,7 +225,7 @@ fn a_pod_lives_once_whenever_its_agent_is_killed() {
     let made = ["RunPodSandbox", "CreateContainer", "StartContainer"].map(|name| steps.count(name));
     assert_eq!(made, [1, 2, 2], "one sandbox and two containers: {:?}", steps.done);
     assert!(steps.before.len() >= 8 && steps.after.len() >= 8, "{:?}", steps.done);
-    assert_eq!(*seen.lock().expect("whole"), ["Pending", "Running"], "never back");
+    assert_eq!(*seen.lock().expect("whole"), ["Pending", "Running", "Failed"], "never back");
     // Nothing of it is left: containers, their group, or files.
     let containers = Command::new("ctr")
         .arg("--address")

@@ -7,6 +7,7 @@ use std::sync::{Arc, RwLock};
 
 use agent_core::machine::{PodMachine, skeleton};
 use agent_core::runtime::{Action, ObservedPod, Outcome};
+use agent_core::status::Host;
 use k8s_openapi::api::core::v1::{Pod, PodStatus};
 use serde_json::json;
 
@@ -122,7 +123,7 @@ pub(super) struct Next {
 impl Mind {
     /// An entry that nothing was done for.
     pub(super) fn new(uid: u8, shown: Shown, status: Option<Arc<Status>>, observed: Arc<ObservedPod>) -> Arc<Self> {
-        let core = PodMachine::new(vec!["10.0.0.1".to_owned()]);
+        let core = PodMachine::new(Host::at("10.0.0.1"));
         let marked = shown == Shown::Marked;
         Self { core, uid, shown, marked, observed, status, pending: None, wake: None, gone: false, digest: 0 }.sealed()
     }

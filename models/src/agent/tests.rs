@@ -40,13 +40,13 @@ fn holds(bounds: &Bounds, states: usize) -> Report {
 
 #[test]
 fn it_holds_while_the_agent_is_killed() {
-    let report = holds(&small(), 960_325);
+    let report = holds(&small(), 389_655);
     assert_eq!(report.seen, [p::RUNS, p::NEXT_RUNS, p::KEPT, p::LATE, p::AGAIN]);
 }
 
 #[test]
 fn it_holds_for_pods_that_end() {
-    let report = holds(&Bounds { policy: Policy::Never, ..small() }, 538_640);
+    let report = holds(&Bounds { policy: Policy::Never, ..small() }, 293_906);
     assert_eq!(report.seen, [p::RUNS, p::NEXT_RUNS, p::KEPT, p::LATE, p::ENDED]);
 }
 
@@ -58,21 +58,21 @@ fn it_holds_while_pods_go_without_grace() {
 
 #[test]
 fn it_holds_while_calls_fail_or_go_unanswered() {
-    holds(&Bounds { failures: 1, ..calm() }, 15_134);
-    holds(&Bounds { losses: 1, ..calm() }, 151_987);
+    holds(&Bounds { failures: 1, ..calm() }, 7_413);
+    holds(&Bounds { losses: 1, ..calm() }, 102_527);
 }
 
 #[test]
 fn it_holds_while_observations_come_late() {
-    holds(&Bounds { looks: 1, ..calm() }, 46_086);
+    holds(&Bounds { looks: 1, ..calm() }, 21_690);
 }
 
 #[test]
 fn it_holds_while_the_machine_starts_anew() {
-    holds(&Bounds { reboots: 1, crashes: 0, ..small() }, 191_134);
-    holds(&Bounds { reboots: 1, crashes: 0, policy: Policy::OnFailure, ..small() }, 149_361);
-    holds(&Bounds { reboots: 1, crashes: 0, policy: Policy::Never, ..small() }, 71_164);
-    holds(&Bounds { reboots: 1, exits: 0, pods: 1, ..small() }, 51_225);
+    holds(&Bounds { reboots: 1, crashes: 0, ..small() }, 70_669);
+    holds(&Bounds { reboots: 1, crashes: 0, policy: Policy::OnFailure, ..small() }, 58_247);
+    holds(&Bounds { reboots: 1, crashes: 0, policy: Policy::Never, ..small() }, 36_408);
+    holds(&Bounds { reboots: 1, exits: 0, pods: 1, ..small() }, 36_341);
 }
 
 /// A creation that nobody waits for takes effect when its attempt's record was removed, so its name is free again.
@@ -83,7 +83,7 @@ fn it_holds_while_a_name_is_free_again() {
 
 #[test]
 fn it_holds_with_two_containers() {
-    holds(&Bounds { containers: 2, pods: 1, exits: 0, ..small() }, 102_898);
+    holds(&Bounds { containers: 2, pods: 1, exits: 0, ..small() }, 88_067);
 }
 
 /// The seeded bug is found: the property, the steps, and what the last of them say.
@@ -159,8 +159,8 @@ fn a_deletion_that_names_no_uid_is_found() {
         Mutant::DeleteByName,
         Bounds { exits: 0, ..small() },
         &expect![[r#"
-            no object is deleted that isn't to be, 15 steps
-              15.  takes effect, though nobody waits for it: delete the object of A
+            no object is deleted that isn't to be, 16 steps
+              16.  takes effect, though nobody waits for it: delete the object of A
         "#]],
     );
 }

@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use agent_core::machine::{PodMachine, skeleton};
 use agent_core::runtime::{Action, ObservedPod, Outcome};
-use agent_core::status::newest_version;
+use agent_core::status::{Host, newest_version};
 use apiserver_core::lifecycle::Part;
 use apiserver_core::meta;
 use jiff::Timestamp;
@@ -178,7 +178,7 @@ impl Owner {
             published: pod.status.clone(),
             pod,
             removed,
-            machine: PodMachine::new(vec!["10.0.0.1".to_owned()]),
+            machine: PodMachine::new(Host::at("10.0.0.1")),
             observed,
             observed_at,
             status: None,

@@ -1,13 +1,16 @@
 //! Bringing containers up: init containers in order, then the rest, with
 //! restarts as the policy says.
 
+use std::collections::BTreeMap;
+
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::{Container as ContainerSpec, PodSpec};
 
-use super::{Plan, PodMachine, View, removal};
+use super::{Plan, PodMachine, View, removal, rounds};
 use crate::backoff::{FORGIVEN_AFTER, crash_delay};
+use crate::events::pod_name;
 use crate::restart::{self, is_sidecar};
-use crate::runtime::{Action, Container, ContainerState, Sandbox};
+use crate::runtime::{Action, Container, ContainerState, Sandbox, Subject};
 use crate::status::ended;
 
 /// How long a fresh pull failure is shown as such before it is a back-off.
@@ -24,13 +27,14 @@ pub(super) fn newest<'a>(view: &'a View<'_>, name: &str) -> Option<&'a Container
     view.history.get(name).and_then(|h| h.first())
 }
 
-fn in_sandbox(view: &View<'_>, container: &Container) -> bool {
-    view.sandbox.is_some_and(|s| s.id == container.sandbox_id)
+/// Whether it is of the present sandbox and round.
+fn is_present(view: &View<'_>, container: &Container) -> bool {
+    view.sandbox.is_some_and(|s| s.id == container.sandbox_id) && !rounds::is_former(view, container)
 }
 
 /// Whether an ended container is to be started again.
 fn restarts(view: &View<'_>, spec: &ContainerSpec, container: &Container) -> bool {
-    restart::restarts(view.spec, spec, container.exit_code)
+    restart::restarts(view.spec, spec, container.exit_code) || rounds::is_former(view, container)
 }
 
 /// Whether only a sandbox's records say that a container has ended for good: without them it would be run again.
@@ -52,20 +56,6 @@ pub(super) fn init_failed(view: &View<'_>) -> bool {
     view.spec.init_containers.iter().flatten().any(failed)
 }
 
-/// Whether the init containers are through, as far as the runtime shows.
-pub(super) fn initialized(view: &View<'_>) -> bool {
-    let has_begun = |c: &ContainerSpec| newest(view, &c.name).is_some_and(|c| !c.sandbox_id.is_empty());
-    if view.spec.containers.iter().any(has_begun) {
-        return true;
-    }
-    view.spec.init_containers.iter().flatten().all(|spec| {
-        newest(view, &spec.name).is_some_and(|c| {
-            let done = ended(c) && c.exit_code == 0;
-            if is_sidecar(spec) { c.state == ContainerState::Running } else { done }
-        })
-    })
-}
-
 /// Whether every container has ended and none is to be started again.
 pub(super) fn all_over(view: &View<'_>) -> bool {
     if init_failed(view) {
@@ -79,16 +69,37 @@ pub(super) fn all_over(view: &View<'_>) -> bool {
             .all(|spec| newest(view, &spec.name).is_some_and(|c| ended(c) && !restarts(view, spec, c)))
 }
 
-/// Whether every container runs that isn't an init container.
+/// Whether every container runs that isn't an init container, or the init container that they wait for.
 pub(super) fn all_running(view: &View<'_>) -> bool {
-    let is_running = |c: &Container| c.state == ContainerState::Running;
-    view.spec.containers.iter().all(|spec| newest(view, &spec.name).is_some_and(is_running))
+    let runs = |spec: &ContainerSpec| newest(view, &spec.name).is_some_and(|c| c.state == ContainerState::Running);
+    view.spec.containers.iter().all(runs)
+        || view.spec.init_containers.iter().flatten().any(|one| !is_sidecar(one) && runs(one))
+}
+
+fn has_post_start(spec: &ContainerSpec) -> bool {
+    spec.lifecycle.as_ref().is_some_and(|hooks| hooks.post_start.is_some())
 }
 
 impl PodMachine {
+    /// A container doesn't count as running before its postStart hook is through.
+    pub(super) fn hide_hooked(&self, spec: &PodSpec, history: &mut BTreeMap<String, Vec<Container>>) {
+        for hooked in all(spec).filter(|one| has_post_start(one)) {
+            let Some(Action::StartContainer { id, .. }) = self.in_flight.get(&Subject::Container(hooked.name.clone()))
+            else {
+                continue;
+            };
+            history
+                .get_mut(&hooked.name)
+                .into_iter()
+                .flatten()
+                .filter(|one| one.id == *id)
+                .for_each(|one| one.state = ContainerState::Created);
+        }
+    }
+
     pub(super) fn plan_containers(&mut self, view: &View<'_>, sandbox: &Sandbox, plan: &mut Plan) {
         let mains = &view.spec.containers;
-        let begun = mains.iter().filter_map(|c| newest(view, &c.name)).any(|c| in_sandbox(view, c));
+        let begun = mains.iter().filter_map(|c| newest(view, &c.name)).any(|c| is_present(view, c));
         for spec in view.spec.init_containers.iter().flatten() {
             if is_sidecar(spec) {
                 if !self.plan_container(view, sandbox, spec, plan) && !begun {
@@ -98,24 +109,25 @@ impl PodMachine {
                 return;
             }
         }
-        plan.initialized = true;
-        let mut coming = 0;
+        let (mut coming, mut is_held) = (0, false);
         for spec in mains {
             let before = plan.actions.len();
             self.plan_container(view, sandbox, spec, plan);
             // What is in flight is planned again, and counts.
             if plan.actions.iter().skip(before).any(Action::brings_up) {
                 coming += 1;
-                if coming > COMING_MAX {
+                if coming > COMING_MAX || is_held {
                     plan.actions.truncate(before);
                 }
+                // Proxies count on it that those behind them wait for their hook.
+                is_held |= has_post_start(spec);
             }
         }
     }
 
     /// Returns whether the init container is through.
     fn plan_init(&mut self, view: &View<'_>, sandbox: &Sandbox, spec: &ContainerSpec, plan: &mut Plan) -> bool {
-        let here = newest(view, &spec.name).filter(|c| in_sandbox(view, c));
+        let here = newest(view, &spec.name).filter(|c| is_present(view, c));
         if here.is_some_and(|c| ended(c) && c.exit_code == 0) {
             return true;
         }
@@ -130,8 +142,8 @@ impl PodMachine {
             return false;
         };
         let next = container.attempt.saturating_add(1);
-        if !in_sandbox(view, container) {
-            // From an earlier sandbox: M1 asks that it has ended, which plan_sandbox saw to.
+        if !is_present(view, container) {
+            // M1 asks that it has ended, which plan_sandbox and plan_round saw to.
             let is_init = view.spec.init_containers.iter().flatten().any(|c| c.name == spec.name);
             if is_init || restarts(view, spec, container) {
                 self.plan_launch(view, sandbox, spec, next, plan);
@@ -158,7 +170,7 @@ impl PodMachine {
             self.doomed.insert(container.id.clone(), (why, None));
         }
         if let Some((why, grace)) = self.doomed.get(&container.id) {
-            plan.actions.push(removal::stop(view, container, grace.unwrap_or_else(|| self.grace(view)), why));
+            plan.actions.push(removal::stop(container, grace.unwrap_or_else(|| self.grace(view)), why));
         }
     }
 
@@ -212,7 +224,7 @@ impl PodMachine {
             plan.wake_at(if fresh { fresh_until.min(at) } else { at });
             let pull_failed = image.retry.reason == "ErrImagePull";
             if pull_failed && !fresh {
-                let message = format!("Back-off pulling image {wanted:?}: {}", image.retry.message);
+                let message = format!("Back-off pulling image {wanted:?}: ErrImagePull: {}", image.retry.message);
                 plan.wait(&spec.name, "ImagePullBackOff", &message);
             } else {
                 plan.wait(&spec.name, &image.retry.reason, &image.retry.message);
@@ -224,7 +236,7 @@ impl PodMachine {
     }
 
     /// Counts an exit once; says whether its waiting time is over.
-    fn crash_wait_over(
+    pub(super) fn crash_wait_over(
         &mut self,
         view: &View<'_>,
         spec: &ContainerSpec,
@@ -247,13 +259,11 @@ impl PodMachine {
         if due <= view.now || finished > view.now {
             return true;
         }
-        let pod = view.pod.metadata.name.as_deref().unwrap_or_default();
-        let namespace = view.pod.metadata.namespace.as_deref().unwrap_or_default();
-        let uid = view.pod.metadata.uid.as_deref().unwrap_or_default();
         let message = format!(
-            "back-off {} restarting failed container={} pod={pod}_{namespace}({uid})",
+            "back-off {} restarting failed container={} pod={}",
             go_duration(delay),
-            spec.name
+            spec.name,
+            pod_name(view.pod)
         );
         plan.wait(&spec.name, "CrashLoopBackOff", &message);
         plan.wake_at(due);

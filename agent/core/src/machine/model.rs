@@ -2,6 +2,7 @@
 
 use super::*;
 use crate::resources::as_text;
+use crate::status::Host;
 use serde_json::json;
 
 /// What a runtime may get wrong, or an agent that asks it.
@@ -38,7 +39,7 @@ impl Node {
             bug: None,
             pod: serde_json::from_value(pod).expect("a Pod"),
             observed: ObservedPod::default(),
-            machine: PodMachine::new(vec!["10.0.0.1".to_owned()]),
+            machine: PodMachine::new(Host::at("10.0.0.1")),
             now: "2026-01-01T00:00:00Z".parse().expect("a time"),
             object_deleted: false,
             room: None,
@@ -48,7 +49,7 @@ impl Node {
 
     /// The agent is killed and started again: it remembers nothing.
     pub(super) fn crash(&mut self) {
-        self.machine = PodMachine::new(vec!["10.0.0.1".to_owned()]);
+        self.machine = PodMachine::new(Host::at("10.0.0.1"));
     }
 
     /// What the runtime says when it is asked.
@@ -147,12 +148,17 @@ impl Node {
             Action::RemoveSandbox { id } => self.observed.sandboxes.retain(|s| s.id != *id),
             Action::DeleteObject => {
                 assert!(self.observed.is_empty(), "M4: the object goes before its containers");
+                assert!(matches!(self.phase(), "Succeeded" | "Failed"), "M4: nobody heard how it ended");
                 self.object_deleted = true;
             }
             Action::ResizeContainer { id, .. } => {
                 assert_eq!(self.container(id).state, ContainerState::Running, "only what runs holds anything");
             }
-            Action::PrepareVolumes | Action::EnsureImage { .. } | Action::Probe { .. } | Action::CleanUp => {}
+            Action::ResizePod { .. }
+            | Action::PrepareVolumes
+            | Action::EnsureImage { .. }
+            | Action::Probe { .. }
+            | Action::CleanUp => {}
         }
         Outcome::Done
     }

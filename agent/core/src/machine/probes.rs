@@ -11,6 +11,21 @@ use crate::probe::{self, ProbeState, Verdict};
 use crate::runtime::{Action, Container, ContainerState, Outcome, ProbeKind};
 
 impl PodMachine {
+    /// What was ready under the last agent is so until a probe says otherwise: its restart takes no pod out of its services.
+    pub(super) fn adopt_probes(&mut self, view: &View<'_>) {
+        for spec in containers::all(view.spec) {
+            let Some(container) = containers::newest(view, &spec.name) else { continue };
+            let Some(told) = super::resize::published(view.pod, container) else { continue };
+            for (kind, succeeds) in
+                [(ProbeKind::Startup, told.started == Some(true)), (ProbeKind::Readiness, told.ready)]
+            {
+                let Some(probe) = probe::spec(spec, kind).filter(|_| succeeds) else { continue };
+                let state = ProbeState::new(kind, probe, container.created_at.min(view.now)).succeeding();
+                self.probes.insert((spec.name.clone(), kind), (container.id.clone(), state));
+            }
+        }
+    }
+
     pub(super) fn plan_probes(&mut self, view: &View<'_>, plan: &mut Plan) {
         for spec in containers::all(view.spec) {
             let Some(container) = view.history.get(&spec.name).and_then(|h| h.first()) else {
@@ -91,16 +106,22 @@ impl PodMachine {
         if of != id {
             return Vec::new();
         }
-        let verdict = state.handle(now, probe, *outcome == Outcome::Done);
-        let mut notes = Vec::new();
-        if let Outcome::Failed { message, .. } = outcome {
-            notes.push(Note {
+        let note = |what: &str, why: &str| {
+            vec![Note {
                 warning: true,
                 reason: "Unhealthy",
-                message: format!("{} probe failed: {message}", kind.as_str()),
+                message: format!("{} probe {what}: {why}", kind.as_str()),
                 container: Some(name.to_owned()),
-            });
-        }
+            }]
+        };
+        let (verdict, notes) = match outcome {
+            Outcome::Done => (state.handle(now, probe, true), Vec::new()),
+            Outcome::Failed { reason, message } if reason == probe::ERRORED => {
+                state.pass(now, probe);
+                return note("errored and resulted in unknown state", message);
+            }
+            Outcome::Failed { message, .. } => (state.handle(now, probe, false), note("failed", message)),
+        };
         if verdict == Verdict::Fails && kind != ProbeKind::Readiness {
             let kind = kind.as_str().to_lowercase();
             let why = format!("Container {name} failed {kind} probe, will be restarted");

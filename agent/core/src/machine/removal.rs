@@ -3,8 +3,9 @@
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::Pod;
 
-use super::{Plan, PodMachine, View, containers};
-use crate::runtime::{Action, Container, ContainerState};
+use super::{Plan, PodMachine, View};
+use crate::runtime::{Action, Container, ContainerState, ObservedPod, Sandbox};
+use crate::status::{Course, is_final};
 
 /// Grace of a pod that says nothing.
 const DEFAULT_GRACE_SECONDS: i64 = 30;
@@ -28,11 +29,18 @@ impl PodMachine {
     }
 
     pub(super) fn plan_remove(&mut self, view: &View<'_>, removed: bool, plan: &mut Plan) {
-        plan.initialized = containers::initialized(view);
+        let ObservedPod { sandboxes, containers } = view.observed;
+        self.is_down |=
+            sandboxes.iter().all(|one| !one.ready) && containers.iter().all(|one| one.state != ContainerState::Running);
+        if self.is_down {
+            plan.course = Course::Down;
+        }
+        // Only the runtime's records say how it ended, and its Job waits to hear that.
+        let is_told = removed || view.pod.status.as_ref().is_some_and(is_final);
         if self.cleaned && view.observed.is_empty() {
             if removed || self.deleted {
                 plan.gone = true;
-            } else if !self.in_backoff(view.now, plan) {
+            } else if is_told && !self.in_backoff(view.now, plan) {
                 plan.actions.push(Action::DeleteObject);
             }
             return;
@@ -44,16 +52,15 @@ impl PodMachine {
             plan.actions.push(Action::CleanUp);
             return;
         }
-        for sandbox in &view.observed.sandboxes {
-            let id = sandbox.id.clone();
-            plan.actions.push(if sandbox.ready || !self.stopped_sandboxes.contains(&id) {
-                Action::StopSandbox { id }
-            } else {
-                Action::RemoveSandbox { id }
-            });
+        for Sandbox { id, ready, .. } in sandboxes {
+            if *ready || !self.stopped_sandboxes.contains(id) {
+                plan.actions.push(Action::StopSandbox { id: id.clone() });
+            } else if is_told {
+                plan.actions.push(Action::RemoveSandbox { id: id.clone() });
+            }
         }
-        if view.observed.sandboxes.is_empty() {
-            plan.actions.extend(view.observed.containers.iter().map(remove));
+        if sandboxes.is_empty() && is_told {
+            plan.actions.extend(containers.iter().map(remove));
         }
     }
 
@@ -84,13 +91,13 @@ pub(super) fn plan_stop_all(view: &View<'_>, grace: i64, why: &str, plan: &mut P
     now.sort_unstable_by_key(|c| &c.id);
     now.truncate(STOPPING_MAX);
     for container in now {
-        plan.actions.push(stop(view, container, grace, &format!("{why} {}", container.name)));
+        plan.actions.push(stop(container, grace, &format!("{why} {}", container.name)));
     }
     !all.is_empty()
 }
 
 /// The stop of `container`.
-pub(super) fn stop(_: &View<'_>, container: &Container, grace_seconds: i64, why: &str) -> Action {
+pub(super) fn stop(container: &Container, grace_seconds: i64, why: &str) -> Action {
     Action::StopContainer {
         container: container.name.clone(),
         id: container.id.clone(),
@@ -99,7 +106,7 @@ pub(super) fn stop(_: &View<'_>, container: &Container, grace_seconds: i64, why:
     }
 }
 
-fn remove(container: &Container) -> Action {
+pub(super) fn remove(container: &Container) -> Action {
     Action::RemoveContainer { container: container.name.clone(), id: container.id.clone() }
 }
 
@@ -111,9 +118,9 @@ pub(super) fn plan_tidy(view: &View<'_>, plan: &mut Plan) {
         for (index, container) in list.iter().enumerate().skip(1) {
             match container.state {
                 ContainerState::Running => {
-                    plan.actions.push(stop(view, container, 2, "Stopping a duplicate container"));
+                    plan.actions.push(stop(container, 2, "Stopping a duplicate container"));
                 }
-                _ if index >= 2 => plan.actions.push(remove(container)),
+                _ if index >= 2 && view.trigger.as_ref() != Some(container) => plan.actions.push(remove(container)),
                 _ => {}
             }
         }

@@ -16,12 +16,14 @@ use k8s_openapi::api::core::v1::{Container as ContainerSpec, ContainerStatus, Po
 use serde_json::json;
 
 use super::{Note, Plan, PodMachine, View, containers, removal};
+use crate::groups::request_of;
 use crate::resources::{self, limit, request};
-use crate::restart::is_sidecar;
 use crate::runtime::{Action, Container, ContainerState};
 
 /// A resize that has no room is looked at again after this: other pods may have gone.
 const LOOK_AGAIN: SignedDuration = SignedDuration::from_secs(10);
+/// Stands for the pod among the ids of containers.
+pub(super) const POD: &str = "";
 /// What can change while a container runs.
 const RESIZABLE: [&str; 2] = ["cpu", "memory"];
 
@@ -71,13 +73,28 @@ fn status_of<'a>(pod: &'a Pod, name: &str) -> Option<&'a ContainerStatus> {
     all.find(|status| status.name == name)
 }
 
+/// What was published of this very container, not of an earlier one of its name.
+pub(super) fn published<'a>(pod: &'a Pod, container: &Container) -> Option<&'a ContainerStatus> {
+    let id = |status: &'a ContainerStatus| Some(status.container_id.as_deref()?.split_once("://")?.1);
+    status_of(pod, &container.name).filter(|status| id(status) == Some(&container.id))
+}
+
+/// What a pod holds as a whole, by its object.
+pub(super) fn whole(pod: &Pod) -> Option<&ResourceRequirements> {
+    let asked = pod.spec.as_ref()?.resources.as_ref()?;
+    pod.status.as_ref().and_then(|status| status.resources.as_ref()).or(Some(asked))
+}
+
 /// Whether the pod's spec asks for something else than its containers hold, as its status says.
 pub fn is_asked(pod: &Pod) -> bool {
     let differs = |spec: &ContainerSpec| {
         let held = status_of(pod, &spec.name).and_then(|status| status.resources.clone());
         held.is_some_and(|held| !changed(spec, &holding(held)).is_empty())
     };
-    pod.spec.as_ref().is_some_and(|spec| containers::all(spec).any(differs))
+    pod.spec.as_ref().is_some_and(|spec| {
+        containers::all(spec).any(differs)
+            || spec.resources != pod.status.as_ref().and_then(|status| status.resources.clone())
+    })
 }
 
 /// A container as it may be made now: as long as its pod waits for room, with what it held before.
@@ -90,17 +107,11 @@ pub fn granted<'a>(pod: &Pod, container: &'a ContainerSpec) -> Cow<'a, Container
     }
 }
 
-/// What a pod's containers ask for together, of `cpu` in millicores or of something else.
-pub fn asked_for(spec: &PodSpec, name: &str) -> i64 {
-    let sidecars = spec.init_containers.iter().flatten().filter(|one| is_sidecar(one));
-    let all = spec.containers.iter().chain(sidecars);
-    all.map(|one| request(one, name).unwrap_or(0)).fold(0, i64::saturating_add)
-}
-
 /// Why a pod can't have what it asks for.
 fn refusal(spec: &PodSpec, room: &Room) -> Option<Resizing> {
     let pending = |reason, message| Some(Resizing { condition: "PodResizePending", reason, message });
-    let shares = [("memory", room.memory), ("cpu", room.cpu)].map(|(name, share)| (name, asked_for(spec, name), share));
+    let shares =
+        [("memory", room.memory), ("cpu", room.cpu)].map(|(name, share)| (name, request_of(spec, name), share));
     for (name, asked, Share { capacity, .. }) in shares {
         if asked > capacity {
             let what = format!("Node didn't have enough capacity: {name}, requested: {asked}, capacity: {capacity}");
@@ -129,10 +140,7 @@ impl PodMachine {
         if let Some(told) = self.resized.get(&container.id) {
             return told.clone();
         }
-        let is_it = |status: &&ContainerStatus| {
-            status.container_id.as_deref().is_some_and(|id| id.ends_with(&format!("//{}", container.id)))
-        };
-        let published = status_of(pod, &container.name).filter(is_it).and_then(|status| status.resources.clone());
+        let published = published(pod, container).and_then(|status| status.resources.clone());
         // What the container carries was written by this agent; one that carries nothing asked for nothing.
         published.unwrap_or_else(|| serde_json::from_str(&container.resources).unwrap_or_default())
     }
@@ -151,7 +159,7 @@ impl PodMachine {
         }
         let before = std::mem::take(&mut self.resizing);
         let was_on_its_way = before.as_ref().is_some_and(|before| before.condition == "PodResizeInProgress");
-        if differing.is_empty() {
+        if differing.is_empty() && self.whole == view.spec.resources {
             if was_on_its_way && containers::all_running(view) {
                 plan.notes.push(note("ResizeCompleted", "Pod resize completed", view.pod));
             } else if was_on_its_way {
@@ -178,6 +186,13 @@ impl PodMachine {
             plan.notes.push(note("ResizeStarted", "Pod resize started", view.pod));
         }
         self.resizing = Some(self.on_its_way());
+        match self.resizes.get(POD).and_then(|retry| retry.waits_until(view.now)) {
+            Some(at) => plan.wake_at(at),
+            None if differing.is_empty() => {
+                plan.actions.push(Action::ResizePod { resources: json!(view.spec.resources).to_string() })
+            }
+            None => {}
+        }
         for (spec, made, changed) in differing {
             self.resize(view, spec, made, &changed, plan);
         }
@@ -195,7 +210,7 @@ impl PodMachine {
         });
         if restarts {
             let why = format!("Container {} resize requires restart", spec.name);
-            plan.actions.push(removal::stop(view, made, self.grace(view), &why));
+            plan.actions.push(removal::stop(made, self.grace(view), &why));
             return;
         }
         if let Some(at) = self.resizes.get(&made.id).and_then(|retry| retry.waits_until(view.now)) {

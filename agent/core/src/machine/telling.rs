@@ -6,6 +6,7 @@ use jiff::Timestamp;
 use k8s_openapi::api::core::v1::PodStatus;
 
 use super::{Note, Plan, PodMachine, View, containers};
+use crate::events::pod_name;
 use crate::runtime::{Container, ContainerState};
 use crate::status::{StatusInputs, pod_status};
 
@@ -16,13 +17,21 @@ impl PodMachine {
             if before == Some(why.reason.as_str()) {
                 continue;
             }
-            let pod = view.pod.metadata.name.as_deref().unwrap_or_default();
-            let (warning, message) = match why.reason.as_str() {
-                "CrashLoopBackOff" => (true, format!("Back-off restarting failed container {name} in pod {pod}")),
-                "ImagePullBackOff" => (false, why.message.clone()),
-                _ => continue,
+            let mut note = |warning, reason, message| {
+                plan.notes.push(Note { warning, reason, message, container: Some(name.clone()) })
             };
-            plan.notes.push(Note { warning, reason: "BackOff", message, container: Some(name.clone()) });
+            match why.reason.as_str() {
+                "CrashLoopBackOff" => note(
+                    true,
+                    "BackOff",
+                    format!("Back-off restarting failed container {name} in pod {}", pod_name(view.pod)),
+                ),
+                "ImagePullBackOff" => {
+                    note(false, "BackOff", why.message.split(": ").take(1).collect());
+                    note(true, "Failed", "Error: ImagePullBackOff".to_owned());
+                }
+                _ => {}
+            }
         }
         self.waiting.clone_from(&plan.waiting);
     }
@@ -51,15 +60,15 @@ impl PodMachine {
             resizing: self.resizing.as_ref(),
             pod: view.pod,
             now: view.now,
-            host_ips: &self.host_ips,
+            host: &self.host,
+            whole: self.whole.as_ref(),
             start_time,
             sandbox: view.sandbox,
             history: &view.history,
             waiting: &plan.waiting,
             ready: &ready,
             started: &started,
-            initialized: plan.initialized || containers::initialized(view),
-            init_failed: plan.init_failed,
+            course: plan.course,
             ended: self.ended.as_ref(),
         })
     }

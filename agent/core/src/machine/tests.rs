@@ -101,6 +101,44 @@ fn what_has_succeeded_does_not_run_in_a_new_sandbox_while_the_api_is_away() {
 }
 
 #[test]
+fn all_containers_begin_anew_once_whenever_the_agent_is_killed() {
+    for killed_at in 0..16 {
+        let mut node = Node::new("Never");
+        let rules =
+            serde_json::json!([{"action": "RestartAllContainers", "exitCodes": {"operator": "In", "values": [42]}}]);
+        let first = &mut node.pod.spec.as_mut().expect("a spec").containers[0];
+        (first.restart_policy, first.restart_policy_rules) =
+            (Some("Never".to_owned()), serde_json::from_value(rules).ok());
+        settle(&mut node, 20);
+        let id = node.observed.containers.iter().find(|c| c.name == "a").expect("a").id.clone();
+        node.exit(&id, 42);
+        for step in 0..40 {
+            if step == killed_at {
+                node.crash();
+            }
+            node.step(None);
+            assert_eq!(node.phase(), "Running");
+        }
+        let lives: Vec<_> = node.observed.containers.iter().map(|c| c.name.as_str()).collect();
+        assert_eq!(
+            (lives, node.running(), node.observed.sandboxes.len()),
+            (["init", "a", "b"].repeat(2), vec!["a", "b"], 1)
+        );
+    }
+}
+
+#[test]
+fn a_ready_pod_stays_so_under_a_new_agent() {
+    let mut node = Node::new("Always");
+    let first = &mut node.pod.spec.as_mut().expect("a spec").containers[0];
+    (first.startup_probe, first.readiness_probe) = (Some(Default::default()), Some(Default::default()));
+    settle(&mut node, 20);
+    let before = node.pod.status.clone();
+    node.crash();
+    (0..5).for_each(|_| assert_eq!(node.step(None).status, before));
+}
+
+#[test]
 fn a_debugging_container_runs_once_beside_its_target() {
     let mut node = Node::new("Always");
     let debugging = serde_json::json!([{"name": "look", "image": "i:1", "targetContainerName": "a"}]);

@@ -4,7 +4,7 @@
 
 use std::time::{Duration, Instant};
 
-use agent_core::registry::{Credential, matching};
+use agent_core::registry::{Credential, is_reference, matching};
 use k8s_cri::v1 as cri;
 use k8s_openapi::api::core::v1::{Container, Pod};
 
@@ -28,7 +28,10 @@ pub(super) struct Image {
 impl Hands {
     pub(super) async fn ensure_image(&self, pod: &Pod, name: &str, image: &str) -> Result<(), Failure> {
         let Some(container) = find(pod, name) else { return Ok(()) };
-        self.ensure(pod, Some(name), image, container.image_pull_policy.as_deref()).await
+        let ensured = self.ensure(pod, Some(name), image, container.image_pull_policy.as_deref()).await;
+        ensured.inspect_err(|failure| {
+            self.events.pod(pod, Some(name), true, "Failed", &format!("Error: {}", failure.reason))
+        })
     }
 
     /// Those that volumes of the pod are, unless they are mounted already.
@@ -53,6 +56,11 @@ impl Hands {
     ) -> Result<(), Failure> {
         let policy = policy.unwrap_or("IfNotPresent");
         let say = |is_bad: bool, reason: &str, what: &str| self.events.pod(pod, container, is_bad, reason, what);
+        if !is_reference(image) {
+            let message = format!("couldn't parse image name {image:?}: invalid reference format");
+            say(true, "InspectFailed", &message);
+            return Err(Failure { reason: "InvalidImageName", message });
+        }
         let present = self.image(image).await.map_err(|e| failure("ImageInspectError", &e))?.is_some();
         if present && policy != "Always" {
             let text = format!("Container image {image:?} already present on machine");

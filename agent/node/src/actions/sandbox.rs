@@ -89,7 +89,8 @@ impl Hands {
         let (resolver, left_out) = dns::of_pod(pod, Resolver::parse(&host), cluster);
         left_out.iter().for_each(|what| self.events.pod(pod, None, true, "DNSConfigForming", what));
         let host_name = if pod.spec.as_ref().is_some_and(spec::host_network) {
-            self.node.name.clone()
+            // It has the node's, and can't be given one.
+            String::new()
         } else {
             hosts::of_pod(pod, &self.node.cluster_domain).for_kernel(pod).map_err(refuse)?
         };

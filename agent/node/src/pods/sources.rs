@@ -4,9 +4,10 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use agent_core::admission;
 use futures::StreamExt as _;
 use k8s_cri::v1 as cri;
-use k8s_openapi::api::core::v1::Pod;
+use k8s_openapi::api::core::v1::{Node, Pod};
 use kube::runtime::watcher::{self, Event, watcher};
 use kube::{Api, Client};
 use tokio::sync::{Notify, mpsc};
@@ -18,6 +19,8 @@ use crate::cri::Cri;
 
 /// How often the runtime is asked for everything; what actions change is seen at once.
 const OBSERVE_EVERY: Duration = Duration::from_secs(1);
+/// A pod is taken on unless the API says otherwise within this.
+const LABELS_WITHIN: Duration = Duration::from_secs(2);
 /// However many containers end, it isn't asked again before this.
 const OBSERVE_PAUSE: Duration = Duration::from_millis(100);
 
@@ -64,7 +67,7 @@ pub(super) async fn observe(hands: Arc<Hands>, inbox: mpsc::Sender<Told>, shutdo
 
 pub(super) async fn watch(client: Client, node: String, inbox: mpsc::Sender<Told>, shutdown: CancellationToken) {
     let config = watcher::Config::default().fields(&format!("spec.nodeName={node}"));
-    let mut stream = watcher(Api::<Pod>::all(client), config).boxed();
+    let mut stream = watcher(Api::<Pod>::all(client.clone()), config).boxed();
     let mut listed = BTreeSet::new();
     let uid = |pod: &Pod| pod.metadata.uid.clone().unwrap_or_default();
     loop {
@@ -80,10 +83,10 @@ pub(super) async fn watch(client: Client, node: String, inbox: mpsc::Sender<Told
             }
             Some(Ok(Event::InitApply(pod))) => {
                 listed.insert(uid(&pod));
-                Told::Wanted(Box::new(pod))
+                wanted(&client, &node, pod).await
             }
             Some(Ok(Event::InitDone)) => Told::Listed(std::mem::take(&mut listed)),
-            Some(Ok(Event::Apply(pod))) => Told::Wanted(Box::new(pod)),
+            Some(Ok(Event::Apply(pod))) => wanted(&client, &node, pod).await,
             Some(Ok(Event::Delete(pod))) => Told::Removed(uid(&pod)),
             Some(Err(error)) => {
                 // The stream itself goes on, with a pause of its own.
@@ -96,4 +99,20 @@ pub(super) async fn watch(client: Client, node: String, inbox: mpsc::Sender<Told
             return;
         }
     }
+}
+
+/// A pod that no scheduler has sent is held against the node's labels as they are now: a copy of them might be older than the pod.
+async fn wanted(client: &Client, node: &str, pod: Pod) -> Told {
+    let is_unscheduled =
+        pod.status.as_ref().is_none_or(|status| status.conditions.is_none() && status.start_time.is_none());
+    let misplaced = async {
+        let spec = pod
+            .spec
+            .as_ref()
+            .filter(|spec| is_unscheduled && (spec.node_selector.is_some() || spec.affinity.is_some()))?;
+        let found = tokio::time::timeout(LABELS_WITHIN, Api::<Node>::all(client.clone()).get(node)).await.ok()?.ok()?;
+        admission::selects(spec, &found.metadata).err()
+    }
+    .await;
+    Told::Wanted(Box::new(pod), misplaced)
 }

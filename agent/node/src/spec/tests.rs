@@ -9,7 +9,7 @@ fn node() -> NodeFacts {
         name: "n1".to_owned(),
         unsafe_sysctls: Vec::new(),
         group_driver: Driver::Cgroupfs,
-        host_ips: vec!["192.0.2.1".to_owned()],
+        host: Host::at("192.0.2.1"),
         data_dir: PathBuf::from("/data"),
         dns_servers: Vec::new(),
         cluster_domain: "cluster.local".to_owned(),

@@ -20,7 +20,7 @@ use kube::{Api, Client};
 use crate::env::{self, EnvError, Facts};
 
 const DEFAULT_MODE: i32 = 0o644;
-/// A token's mode if a group is to read it; without one anybody in the container may, as its user isn't known.
+/// A token's mode if it is known which user or group is to read it.
 const TOKEN_MODE: i32 = 0o600;
 /// A token is replaced when this part of its time is over, and after a day at the latest. Source: kubelet `token_manager.go`.
 const TOKEN_USED: (i64, i64) = (4, 5);
@@ -33,6 +33,8 @@ const DATA_NEXT: &str = "..data_tmp";
 pub(super) struct File {
     bytes: Vec<u8>,
     mode: i32,
+    /// `None`: root.
+    owner: Option<u32>,
 }
 
 /// Files by path below the volume.
@@ -119,13 +121,13 @@ async fn trust_bundle(client: &Client, source: &ClusterTrustBundleProjection, mo
         return missing(source, mode);
     }
     let bytes = authorities.into_iter().collect::<String>().into_bytes();
-    Ok([(safe(&source.path)?, File { bytes, mode })].into())
+    Ok([(safe(&source.path)?, File { bytes, mode, owner: None })].into())
 }
 
 /// An empty file if nobody needs the authorities.
 fn missing(source: &ClusterTrustBundleProjection, mode: i32) -> Result<Files, EnvError> {
     if source.optional == Some(true) {
-        return Ok([(safe(&source.path)?, File { bytes: Vec::new(), mode })].into());
+        return Ok([(safe(&source.path)?, File { bytes: Vec::new(), mode, owner: None })].into());
     }
     let of = source.name.as_ref().or(source.signer_name.as_ref()).cloned().unwrap_or_default();
     Err(EnvError::Wrong(format!("no clustertrustbundle of {of:?} was found")))
@@ -150,20 +152,20 @@ fn secret_files(secret: Option<Secret>) -> BTreeMap<String, Vec<u8>> {
 
 /// All entries under their keys, or the listed ones under their paths.
 fn select(
-    mut entries: BTreeMap<String, Vec<u8>>,
+    entries: BTreeMap<String, Vec<u8>>,
     items: Option<&[KeyToPath]>,
     mode: i32,
     optional: Option<bool>,
 ) -> Result<Files, EnvError> {
     let Some(items) = items.filter(|i| !i.is_empty()) else {
-        let file = |(key, bytes): (String, Vec<u8>)| Ok((safe(&key)?, File { bytes, mode }));
+        let file = |(key, bytes): (String, Vec<u8>)| Ok((safe(&key)?, File { bytes, mode, owner: None }));
         return entries.into_iter().map(file).collect();
     };
     let mut files = Files::new();
     for item in items {
-        match entries.remove(&item.key) {
+        match entries.get(&item.key).cloned() {
             Some(bytes) => {
-                files.insert(safe(&item.path)?, File { bytes, mode: item.mode.unwrap_or(mode) });
+                files.insert(safe(&item.path)?, File { bytes, mode: item.mode.unwrap_or(mode), owner: None });
             }
             None if optional == Some(true) => {}
             None => return Err(EnvError::Wrong(format!("references non-existent key: {}", item.key))),
@@ -182,10 +184,11 @@ fn downward(
     for item in items.unwrap_or_default() {
         let text = match (&item.field_ref, &item.resource_field_ref) {
             (Some(field), _) => env::pod_field(pod, field, facts)?,
-            (None, Some(field)) => env::resource_field(pod, &Container::default(), field, facts.node_capacity)?,
+            (None, Some(field)) => env::resource_field(pod, &Container::default(), field, facts.allocatable)?,
             (None, None) => String::new(),
         };
-        files.insert(safe(&item.path)?, File { bytes: text.into_bytes(), mode: item.mode.unwrap_or(mode) });
+        files
+            .insert(safe(&item.path)?, File { bytes: text.into_bytes(), mode: item.mode.unwrap_or(mode), owner: None });
     }
     Ok(files)
 }
@@ -199,11 +202,12 @@ async fn token(
 ) -> Result<Files, EnvError> {
     let path = safe(&source.path)?;
     let has_group = pod.spec.as_ref().and_then(|s| s.security_context.as_ref()).is_some_and(|c| c.fs_group.is_some());
-    let mode = if has_group { TOKEN_MODE } else { mode };
+    let owner = user(pod);
+    let mode = if has_group || owner.is_some() { TOKEN_MODE } else { mode };
     if let Ok(bytes) = std::fs::read(dir.join(DATA).join(&path))
         && is_fresh(&bytes, jiff::Timestamp::now().as_second())
     {
-        return Ok([(path, File { bytes, mode })].into());
+        return Ok([(path, File { bytes, mode, owner })].into());
     }
     let namespace = pod.metadata.namespace.as_deref().unwrap_or_default();
     let account = pod.spec.as_ref().and_then(|s| s.service_account_name.as_deref()).unwrap_or("default");
@@ -223,7 +227,19 @@ async fn token(
     let accounts = Api::<ServiceAccount>::namespaced(client.clone(), namespace);
     let answer = accounts.create_token_request(account, &PostParams::default(), &request).await?;
     let token = answer.status.and_then(|status| status.token).unwrap_or_default();
-    Ok([(path, File { bytes: token.into_bytes(), mode })].into())
+    Ok([(path, File { bytes: token.into_bytes(), mode, owner })].into())
+}
+
+/// Whom all containers of a pod run as, if they say so and agree.
+fn user(pod: &Pod) -> Option<u32> {
+    let spec = pod.spec.as_ref()?;
+    let whole = spec.security_context.as_ref().and_then(|whole| whole.run_as_user);
+    let mut all = spec
+        .containers
+        .iter()
+        .chain(spec.init_containers.iter().flatten())
+        .map(|one| one.security_context.as_ref().and_then(|own| own.run_as_user).or(whole));
+    all.next()?.filter(|first| all.all(|other| other == Some(*first)))?.try_into().ok()
 }
 
 /// Whether a token is good for some time yet, by what it says of itself.
@@ -255,14 +271,15 @@ fn safe(path: &str) -> Result<PathBuf, EnvError> {
 /// Makes `dir` hold just `files`, all at once; does nothing if it does already.
 pub(super) fn publish(dir: &Path, files: &Files, group: Option<i64>) -> io::Result<()> {
     std::fs::create_dir_all(dir)?;
-    super::set_mode(dir, 0o755)?;
+
     let current = std::fs::read_link(dir.join(DATA)).ok();
     if let Some(current) = &current
         && holds(&dir.join(current), files)
     {
         return Ok(());
     }
-    let name = fresh_name(dir);
+    // Programs notice a change by where the link leads, so no name comes twice.
+    let name = jiff::Timestamp::now().strftime("..%Y_%m_%d_%H_%M_%S.%9f").to_string();
     let next = dir.join(&name);
     for (path, file) in files {
         let at = next.join(path);
@@ -271,9 +288,9 @@ pub(super) fn publish(dir: &Path, files: &Files, group: Option<i64>) -> io::Resu
         }
         std::fs::write(&at, &file.bytes)?;
         // With a group to give it to, the group may read: kubelet's SetVolumeOwnership.
-        let extra = if group.is_some() { 0o040 } else { 0 };
+        let extra = if group.is_some() { 0o440 } else { 0 };
         super::set_mode(&at, file.mode.unsigned_abs() | extra)?;
-        give_to(&at, group)?;
+        std::os::unix::fs::chown(&at, file.owner, None)?;
     }
     std::fs::create_dir_all(&next)?;
     let staged = dir.join(DATA_NEXT);
@@ -283,11 +300,6 @@ pub(super) fn publish(dir: &Path, files: &Files, group: Option<i64>) -> io::Resu
     link_names(dir, files)?;
     // A folder that nothing links to is of no use any more.
     current.map_or(Ok(()), |old| std::fs::remove_dir_all(dir.join(old)))
-}
-
-fn fresh_name(dir: &Path) -> PathBuf {
-    let number = (1_u32..).find(|n| !dir.join(format!("..{n}")).exists()).unwrap_or(u32::MAX);
-    PathBuf::from(format!("..{number}"))
 }
 
 /// What a reader opens: each first component, linked through `..data`.
@@ -321,19 +333,12 @@ fn count_files(dir: &Path) -> usize {
     entries.map(|e| if e.path().is_dir() { count_files(&e.path()) } else { 1 }).sum()
 }
 
-/// Gives a file or folder to the pod's group; a folder's new files follow it.
-pub(super) fn give_to(path: &Path, group: Option<i64>) -> io::Result<()> {
-    let Some(group) = group.and_then(|g| u32::try_from(g).ok()) else { return Ok(()) };
-    std::os::unix::fs::lchown(path, None, Some(group))?;
-    if path.is_dir() { super::set_mode(path, 0o2775) } else { Ok(()) }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
 
     fn files(entries: &[(&str, &str)]) -> Files {
-        let file = |text: &str| File { bytes: text.as_bytes().to_vec(), mode: DEFAULT_MODE };
+        let file = |text: &str| File { bytes: text.as_bytes().to_vec(), mode: DEFAULT_MODE, owner: None };
         entries.iter().map(|(path, text)| (PathBuf::from(path), file(text))).collect()
     }
 

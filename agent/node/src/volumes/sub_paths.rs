@@ -55,7 +55,7 @@ pub(crate) fn mount(
 }
 
 /// What is open, whatever has its name by now.
-fn path_of(part: &File) -> PathBuf {
+pub(super) fn path_of(part: &File) -> PathBuf {
     format!("/proc/self/fd/{}", part.as_raw_fd()).into()
 }
 

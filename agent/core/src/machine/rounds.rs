@@ -1,0 +1,60 @@
+//! All containers of a pod begin anew, in the same sandbox and with the same volumes, when one's exit says so.
+//!
+//! Nothing of it is remembered. That exit stays in the runtime's records, and whatever was made before it is of a former round:
+//! it is stopped, and then counts for as little as if it were of a former sandbox.
+//! Source: KEP-5532.
+
+use std::collections::BTreeMap;
+
+use jiff::Timestamp;
+use k8s_openapi::api::core::v1::PodSpec;
+
+use super::containers::{self, newest};
+use super::{Plan, PodMachine, View, removal};
+use crate::restart::restarts_all;
+use crate::runtime::{Container, ContainerState};
+use crate::status::{Course, ended};
+
+/// The container whose exit ended the last round. One in the future ended before the clock was set back, and would end every round.
+pub(super) fn trigger(spec: &PodSpec, history: &BTreeMap<String, Vec<Container>>, now: Timestamp) -> Option<Container> {
+    let lives = containers::all(spec)
+        .flat_map(|spec| history.get(&spec.name).into_iter().flatten().map(move |life| (spec, life)));
+    let exits =
+        lives.filter(|(spec, life)| ended(life) && restarts_all(spec, life.exit_code) && life.finished_at <= Some(now));
+    exits.map(|(_, life)| life).max_by_key(|life| life.finished_at).cloned()
+}
+
+pub(super) fn is_former(view: &View<'_>, container: &Container) -> bool {
+    view.trigger.as_ref().is_some_and(|trigger| Some(container.created_at) <= trigger.finished_at)
+}
+
+impl PodMachine {
+    /// Plans the end of a former round. Returns whether containers may be brought up.
+    pub(super) fn plan_round(&mut self, view: &View<'_>, plan: &mut Plan) -> bool {
+        let Some(trigger) = &view.trigger else { return true };
+        // What was made after the exit but before the first init container's next life was made in ignorance of it.
+        let first = view.spec.init_containers.iter().flatten().next().and_then(|spec| newest(view, &spec.name));
+        let (has_begun, planned) = (!first.is_some_and(|first| is_former(view, first)), plan.actions.len());
+        let all = containers::all(view.spec).filter_map(|spec| newest(view, &spec.name));
+        for container in all.filter(|one| is_former(view, one) || !has_begun) {
+            plan.course = Course::Restarted;
+            plan.wait(&container.name, "RestartingAllContainers", "");
+            if container.state == ContainerState::Running {
+                plan.actions.push(removal::stop(
+                    container,
+                    0,
+                    &format!("Container {} has all containers restart", trigger.name),
+                ));
+            } else if !ended(container) || !is_former(view, container) {
+                plan.actions.push(removal::remove(container));
+            }
+        }
+        if plan.actions.len() > planned {
+            plan.actions.truncate(planned + removal::STOPPING_MAX);
+            plan.course = Course::Restarting;
+            return false;
+        }
+        let mut still_down = containers::all(view.spec).filter(|spec| newest(view, &spec.name) == Some(trigger));
+        still_down.all(|spec| self.crash_wait_over(view, spec, trigger, plan))
+    }
+}

@@ -1,0 +1,138 @@
+//! A container from its start to its stop: its hooks, and what it may have of the machine.
+
+use std::time::Duration;
+
+use agent_core::machine::find;
+use agent_core::runtime::{ContainerState, ObservedPod};
+use k8s_cri::v1 as cri;
+use k8s_openapi::api::core::v1::{Container, Lifecycle, LifecycleHandler, Pod};
+
+use super::{Failure, Hands, failure, gone};
+use crate::cri::CriError;
+use crate::probes::{self, Miss};
+use crate::spec;
+
+/// Kubelet would wait for ever.
+const POST_START_MAX: Duration = Duration::from_secs(3600);
+const RESIZE: &str = "ResizeError";
+
+impl Hands {
+    pub(super) async fn start_container(
+        &self,
+        pod: &Pod,
+        observed: &ObservedPod,
+        name: &str,
+        id: &str,
+    ) -> Result<(), Failure> {
+        let request = cri::StartContainerRequest { container_id: id.to_owned() };
+        if let Err(status) = self.cri.runtime().start_container(request).await {
+            let failure = failure("RunContainerError", &CriError::from(status));
+            self.events.pod(pod, Some(name), true, "Failed", &format!("Error: {}", failure.message));
+            return Err(failure);
+        }
+        self.events.pod(pod, Some(name), false, "Started", &format!("Started container {name}"));
+        let hook = find(pod, name).and_then(|c| c.lifecycle.clone()).and_then(|l: Lifecycle| l.post_start);
+        let Some(hook) = hook else { return Ok(()) };
+        let Err(message) = self.hook(pod, observed, name, id, &hook, POST_START_MAX).await else { return Ok(()) };
+        // What a hook says may be secret, and events are widely read.
+        self.events.pod(pod, Some(name), true, "FailedPostStartHook", "PostStartHook failed");
+        let grace = pod.spec.as_ref().and_then(|spec| spec.termination_grace_period_seconds).unwrap_or_default();
+        self.stop_container(pod, observed, name, id, grace, "FailedPostStartHook").await?;
+        Err(Failure { reason: "PostStartHookError", message })
+    }
+
+    pub(super) async fn stop_container(
+        &self,
+        pod: &Pod,
+        observed: &ObservedPod,
+        name: &str,
+        id: &str,
+        grace_seconds: i64,
+        why: &str,
+    ) -> Result<(), Failure> {
+        self.events.pod(pod, Some(name), false, "Killing", why);
+        let begun = std::time::Instant::now();
+        let hook = find(pod, name).and_then(|c| c.lifecycle.clone()).and_then(|l| l.pre_stop);
+        if let Some(hook) = hook.filter(|_| grace_seconds > 0) {
+            let most = Duration::from_secs(grace_seconds.unsigned_abs());
+            if let Err(message) = self.hook(pod, observed, name, id, &hook, most).await {
+                tracing::info!(pod = pod.metadata.name, container = name, message, "a preStop hook failed");
+                self.events.pod(pod, Some(name), true, "FailedPreStopHook", "PreStopHook failed");
+            }
+        }
+        let spent = i64::try_from(begun.elapsed().as_secs()).unwrap_or(i64::MAX);
+        // Two seconds at least, so that a hook's overrun is not a kill.
+        let timeout = grace_seconds.saturating_sub(spent).max(if spent > 0 { 2 } else { grace_seconds.max(0) });
+        let request = cri::StopContainerRequest { container_id: id.to_owned(), timeout };
+        let mut call = tonic::Request::new(request);
+        call.set_timeout(Duration::from_secs(timeout.unsigned_abs()) + Duration::from_secs(60));
+        gone(self.cri.patient().runtime().stop_container(call).await)
+    }
+
+    async fn hook(
+        &self,
+        pod: &Pod,
+        observed: &ObservedPod,
+        name: &str,
+        id: &str,
+        hook: &LifecycleHandler,
+        most: Duration,
+    ) -> Result<(), String> {
+        let Some(container) = find(pod, name) else { return Ok(()) };
+        let ip = self.pod_ips(pod, observed).into_iter().next().unwrap_or_default();
+        let run = async {
+            if let Some(exec) = &hook.exec {
+                return probes::exec(&self.cri, id, exec.command.as_deref().unwrap_or_default(), most).await;
+            }
+            if let Some(get) = &hook.http_get {
+                // Any answer will do.
+                return probes::http::get(&container, get, &ip, "kube-lifecycle/1.36", most).await.map(drop);
+            }
+            if let Some(sleep) = &hook.sleep {
+                tokio::time::sleep(Duration::from_secs(sleep.seconds.unsigned_abs())).await;
+            }
+            Ok(())
+        };
+        let ran = tokio::time::timeout(most, run).await.map_err(|_| format!("the hook took longer than {most:?}"))?;
+        ran.map_err(|(Miss::Failed(why) | Miss::Errored(why))| why)
+    }
+
+    pub(super) async fn resize_container(
+        &self,
+        pod: &Pod,
+        name: &str,
+        id: &str,
+        resources: &str,
+    ) -> Result<(), Failure> {
+        let resources = serde_json::from_str(resources).map_err(|e| failure(RESIZE, &e))?;
+        self.resize(pod, Vec::from_iter(find(pod, name).map(|spec| (id, Container { resources, ..spec.into_owned() }))))
+            .await
+    }
+
+    pub(super) async fn resize_pod(&self, pod: &Pod, observed: &ObservedPod) -> Result<(), Failure> {
+        let running = observed.containers.iter().filter(|one| one.state == ContainerState::Running);
+        self.resize(
+            pod,
+            running.filter_map(|one| Some((one.id.as_str(), find(pod, &one.name)?.into_owned()))).collect(),
+        )
+        .await
+    }
+
+    async fn resize(&self, pod: &Pod, containers: Vec<(&str, Container)>) -> Result<(), Failure> {
+        // The pod's group bounds them: it grows before them, and shrinks after them.
+        let grown = self.bound(pod);
+        for (id, container) in containers {
+            let request = cri::UpdateContainerResourcesRequest {
+                container_id: id.to_owned(),
+                linux: Some(spec::limits(pod, &container, &self.node)),
+                ..Default::default()
+            };
+            self.cri
+                .runtime()
+                .update_container_resources(request)
+                .await
+                .map_err(|e| failure(RESIZE, &CriError::from(e)))?;
+        }
+        grown.or_else(|_| self.bound(pod)).map_err(|e| failure(RESIZE, &e))
+    }
+}

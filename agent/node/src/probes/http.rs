@@ -1,0 +1,91 @@
+//! The GET of a probe or a hook. It follows redirects as long as they stay on its host.
+//!
+//! Source: `k8s.io/kubernetes/pkg/probe/http`.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use http::response::Parts;
+use http::{HeaderMap, HeaderName, Request, header};
+use http_body_util::{BodyExt as _, Empty, Limited};
+use hyper_util::rt::TokioIo;
+use k8s_openapi::api::core::v1::{Container, HTTPGetAction};
+use tokio::io::{AsyncRead, AsyncWrite};
+use url::{Position, Url};
+
+use super::{Miss, connect, place, port};
+
+/// Bytes of an answer that are read at all.
+const BODY_BYTES_MAX: usize = 10 * 1024;
+const REDIRECTS_MAX: usize = 10;
+
+type Result<T, E = Box<dyn std::error::Error + Send + Sync>> = std::result::Result<T, E>;
+
+/// The code of the last answer.
+pub(crate) async fn get(
+    container: &Container,
+    get: &HTTPGetAction,
+    ip: &str,
+    agent: &str,
+    most: Duration,
+) -> Result<u16, Miss> {
+    let place = place(get.host.as_deref().filter(|host| !host.is_empty()).unwrap_or(ip), port(container, &get.port)?);
+    let (scheme, path) =
+        (get.scheme.as_deref().unwrap_or("HTTP").to_lowercase(), get.path.as_deref().unwrap_or_default());
+    let first = format!("{scheme}://{place}/{}", path.strip_prefix('/').unwrap_or(path));
+    let followed = async {
+        let (mut url, headers) = (Url::parse(&first)?, headers(get, agent, &place)?);
+        for _ in 0..REDIRECTS_MAX {
+            let answer = once(&url, headers.clone(), most).await?;
+            let next = answer.headers.get(header::LOCATION).and_then(|to| url.join(to.to_str().ok()?).ok());
+            match next.filter(|next| answer.status.is_redirection() && next.host() == url.host()) {
+                Some(next) => url = next,
+                None => return Result::<_>::Ok(answer.status.as_u16()),
+            }
+        }
+        Err(format!("stopped after {REDIRECTS_MAX} redirects").into())
+    };
+    let answered =
+        tokio::time::timeout(most, followed).await.unwrap_or_else(|_| Err("context deadline exceeded".into()));
+    answered.map_err(|why| Miss::Failed(format!("Get {first:?}: {why}")))
+}
+
+/// The spec's take the place of the usual ones; an empty one takes them away.
+fn headers(get: &HTTPGetAction, agent: &str, place: &str) -> Result<HeaderMap> {
+    let mut all = HeaderMap::new();
+    for own in get.http_headers.iter().flatten() {
+        all.try_append(own.name.parse::<HeaderName>()?, own.value.parse()?)?;
+    }
+    for (name, usual) in
+        [(header::HOST, place), (header::USER_AGENT, agent), (header::ACCEPT, "*/*"), (header::CONNECTION, "close")]
+    {
+        if all.try_entry(&name)?.or_try_insert(usual.parse()?)?.is_empty() {
+            all.remove(name);
+        }
+    }
+    Ok(all)
+}
+
+async fn once(url: &Url, headers: HeaderMap, most: Duration) -> Result<Parts> {
+    let (host, port) = url.host_str().zip(url.port_or_known_default()).ok_or("no host and port")?;
+    let mut request = Request::get(&url[Position::BeforePath..Position::AfterQuery]).body(Empty::new())?;
+    *request.headers_mut() = headers;
+    let stream = connect(&format!("{host}:{port}"), most).await?;
+    if url.scheme() != "https" {
+        return ask(stream, request).await;
+    }
+    let name = host.trim_matches(['[', ']']).to_owned().try_into()?;
+    ask(tokio_rustls::TlsConnector::from(crate::tls::unverified()).connect(name, stream).await?, request).await
+}
+
+async fn ask(stream: impl AsyncRead + AsyncWrite + Unpin, request: Request<Empty<Bytes>>) -> Result<Parts> {
+    let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(stream)).await?;
+    let answer = async move {
+        let (head, body) = sender.send_request(request).await?.into_parts();
+        // A server may mind that its answer isn't read; what it says is of no interest.
+        let _ = Limited::new(body, BODY_BYTES_MAX).collect().await;
+        Ok(head)
+    };
+    // The connection ends with its sender.
+    tokio::join!(answer, connection).0
+}

@@ -1,0 +1,267 @@
+# Pods by name: each is a spec, and may have `metadata` and `steps`.
+#
+# `run` is a container's script; WAIT in it waits for SIGTERM. The restart policy is Never unless it is said. A step that begins
+# with `kubectl` is done; any other waits for facts that contain its pieces, which ` & ` parts, and then all facts are compared.
+# Without steps a pod is waited for until it has succeeded.
+
+# --- Life
+
+plain:
+  metadata: {finalizers: [a.io/seen]}
+  restartPolicy: Always
+  containers: [{name: z, run: WAIT}, {name: a, run: WAIT}]
+  steps: [/Ready/status = "True", kubectl delete pod plain --wait=false, /phase = "Succeeded"]
+stubborn:
+  metadata: {finalizers: [a.io/seen]}
+  restartPolicy: Always
+  terminationGracePeriodSeconds: 2
+  containers: [{run: sleep 999}]
+  steps: [/Ready/status = "True", kubectl delete pod stubborn --wait=false, /phase = "Failed"]
+failing:
+  containers:
+  - {name: a, run: echo -n why > /dev/termination-log; exit 3}
+  - {name: b, run: echo last words; exit 4, terminationMessagePolicy: FallbackToLogsOnError}
+  - {name: c, run: echo -n fine > /tmp/m, terminationMessagePath: /tmp/m, securityContext: {runAsUser: 7}}
+  steps: [/phase = "Failed"]
+half:
+  containers: [{name: a, run: "true"}, {name: b, run: WAIT}]
+  steps: [a/state/terminated & b/ready = true]
+crashing:
+  restartPolicy: OnFailure
+  containers: [{run: exit 1}]
+  steps: [back-off 20s]
+second-time:
+  restartPolicy: OnFailure
+  volumes: [{name: v, emptyDir: {}}]
+  containers: [{run: "! mkdir /v/once 2> /dev/null", volumeMounts: [{name: v, mountPath: /v}]}]
+by-rule:
+  volumes: [{name: v, emptyDir: {}}]
+  containers:
+  - run: mkdir /v/once 2> /dev/null && exit 42; exit 1
+    volumeMounts: [{name: v, mountPath: /v}]
+    restartPolicy: Never
+    restartPolicyRules: [{action: Restart, exitCodes: {operator: In, values: [42]}}]
+  steps: [/phase = "Failed"]
+no-program:
+  containers: [{command: [/none]}]
+  steps: [/phase = "Failed"]
+deadline:
+  containers: [{run: WAIT}]
+  steps: [/Ready/status = "True", 'kubectl patch pod deadline -p {"spec":{"activeDeadlineSeconds":1}}', /phase = "Failed" & terminated]
+other-image:
+  restartPolicy: Always
+  containers: [{run: WAIT}]
+  steps: [/Ready/status = "True", kubectl set image pod/other-image c=keelson.local/demo:2, restartCount = 1 & c/ready = true]
+initializing:
+  initContainers: [{name: one, run: "true"}, {name: two, run: &told "until test -e /tmp/end; do sleep 1; done; sleep 1"}, {name: three, run: "true"}]
+  containers: [{run: "true"}]
+  steps: [two/state/running, kubectl exec initializing -c two -- busybox touch /tmp/end, /phase = "Succeeded"]
+init-failed:
+  initContainers: [{name: one, run: exit 2}, {name: two, run: "true"}]
+  containers: [{run: "true"}]
+  steps: [/phase = "Failed"]
+init-crashing:
+  restartPolicy: Always
+  initContainers: [{name: one, run: exit 2}]
+  containers: [{run: "true"}]
+  steps: [back-off 20s]
+sidecar:
+  initContainers:
+  - {name: side, restartPolicy: Always, run: WAIT, readinessProbe: {exec: {command: [busybox, test, -e, /tmp/r]}, periodSeconds: 2, timeoutSeconds: 30}}
+  containers: [{run: *told}]
+  steps:
+  - c/ready = true & Unhealthy
+  - kubectl exec sidecar -c side -- busybox touch /tmp/r
+  - /Ready/status = "True"
+  - kubectl exec sidecar -c c -- busybox touch /tmp/end
+  - /phase = "Succeeded"
+sidecar-starting:
+  initContainers: [{name: side, restartPolicy: Always, run: WAIT, startupProbe: {tcpSocket: {port: 1}, failureThreshold: 99}}]
+  containers: [{run: WAIT}]
+  steps: [Unhealthy]
+debugged:
+  containers: [{run: WAIT}]
+  steps: [/Ready/status = "True", kubectl debug debugged -c d --profile=general --image=keelson.local/demo:1 -- busybox true, d/state/terminated]
+gated:
+  readinessGates: [{conditionType: a.io/one}, {conditionType: a.io/two}]
+  containers: [{run: WAIT}]
+  steps:
+  - c/ready = true
+  - 'kubectl patch pod gated --subresource=status -p {"status":{"conditions":[{"type":"a.io/one","status":"False"},{"type":"a.io/two","status":"True"}]}}'
+  - but False
+
+# --- Hooks and probes
+
+hooked:
+  volumes: [{name: v, emptyDir: {}}]
+  containers:
+  - {name: a, run: WAIT, volumeMounts: [{name: v, mountPath: /v}], lifecycle: {postStart: {exec: {command: [sh, -c, sleep 3; touch /v/done]}}}}
+  - {name: b, run: ls /v, volumeMounts: [{name: v, mountPath: /v}]}
+  steps: [b/state/terminated]
+hooking:
+  containers: [{run: WAIT, lifecycle: {postStart: {sleep: {seconds: 25}}}}]
+  steps: [Normal Started, c/ready = true]
+hook-failed:
+  containers: [{run: WAIT, lifecycle: {postStart: {exec: {command: [sh, -c, sleep 1; exit 1]}}, preStop: {exec: {command: [sh, -c, echo bye > /proc/1/fd/1; exit 1]}}}}]
+  steps: [c/state/terminated]
+hook-not-found:
+  initContainers: [{name: side, restartPolicy: Always, run: httpd -p 80 -h /tmp; WAIT, startupProbe: {exec: {command: [sleep, "1"]}, periodSeconds: 1, timeoutSeconds: 30}}]
+  containers: [{run: WAIT, lifecycle: {postStart: {httpGet: {port: 80, path: /none}}}}]
+  steps: [c/ready = true]
+dead:
+  containers: [{run: WAIT, livenessProbe: {exec: {command: [sh, -c, echo ill; exit 1]}, initialDelaySeconds: 2, periodSeconds: 3, timeoutSeconds: 30, failureThreshold: 1}}]
+  steps: [c/state/terminated]
+probed:
+  containers:
+  - {name: refused, run: WAIT, readinessProbe: {httpGet: {port: 81, path: "/a?b=c"}, timeoutSeconds: 9}}
+  - {name: slow, run: WAIT, readinessProbe: {exec: {command: [sleep, "9"]}, timeoutSeconds: 5}}
+  - {name: unnamed, run: WAIT, livenessProbe: {tcpSocket: {port: none}, failureThreshold: 1}}
+  steps: ["refused} Readiness & slow} Readiness & unnamed} Liveness"]
+redirected:
+  containers:
+  - {name: a, run: mkdir /tmp/a /tmp/b; touch /tmp/a/index.html; httpd -p 80 -h /tmp; WAIT, readinessProbe: {httpGet: {port: 80, path: /a}, initialDelaySeconds: 5, timeoutSeconds: 9}}
+  - {name: b, run: WAIT, readinessProbe: {httpGet: {port: 80, path: /b}, initialDelaySeconds: 5, timeoutSeconds: 9}}
+  steps: [a/ready = true & Unhealthy]
+asked:
+  containers:
+  - run: |
+      mkdir /tmp/cgi-bin; printf '#!/bin/sh\nenv | grep ^HTTP_ | sort > /proc/1/fd/1; echo\n' > /tmp/cgi-bin/a; chmod +x /tmp/cgi-bin/a
+      httpd -p 80 -h /tmp; WAIT
+    env: [{name: A, value: b}]
+    startupProbe: {httpGet: {port: 80, path: /cgi-bin/a, httpHeaders: [{name: user-agent, value: mine}, {name: Accept, value: ""}]}, initialDelaySeconds: 5, timeoutSeconds: 9}
+    readinessProbe: {exec: {command: [busybox, test, $(A), =, b]}, timeoutSeconds: 30}
+  steps: [c/ready = true]
+
+# --- What keeps a pod from running
+
+no-image:
+  metadata: {finalizers: [a.io/seen]}
+  containers: [{name: a, image: "none:1", imagePullPolicy: Never}, {name: b, image: "Not/Valid:1"}]
+  steps: [b/state/waiting/message, kubectl delete pod no-image --wait=false, /phase = "Failed"]
+no-registry:
+  containers: [{image: "127.0.0.1:1/none:1"}]
+  steps: [/reason = "ImagePullBackOff"]
+no-settings:
+  containers:
+  - {name: a, envFrom: [{configMapRef: {name: none}}]}
+  - {name: b, env: [{name: A, valueFrom: {secretKeyRef: {name: secret, key: none}}}]}
+  - {name: c, securityContext: {runAsNonRoot: true}}
+  steps: [c/state/waiting/message]
+no-volume:
+  volumes: [{name: v, secret: {secretName: none}}]
+  containers: [{volumeMounts: [{name: v, mountPath: /v}]}]
+  steps: [FailedMount]
+no-key:
+  volumes: [{name: v, configMap: {name: map, items: [{key: none, path: p}]}}]
+  containers: [{volumeMounts: [{name: v, mountPath: /v}]}]
+  steps: [FailedMount]
+no-folder:
+  volumes: [{name: v, hostPath: {path: /none, type: Directory}}]
+  containers: [{volumeMounts: [{name: v, mountPath: /v}]}]
+  steps: [FailedMount]
+unused-volume:
+  volumes: [{name: v, secret: {secretName: none}}]
+  containers: [{run: "true"}]
+elsewhere:
+  nodeSelector: {a: b}
+  containers: [{run: "true"}]
+  steps: [/phase = "Failed"]
+no-device:
+  containers: [{run: "true", resources: {requests: {ephemeral-storage: 1E}}}]
+  steps: [/phase = "Failed"]
+unsafe:
+  securityContext: {sysctls: [{name: net.core.somaxconn, value: "1"}]}
+  containers: [{run: "true"}]
+  steps: [/phase = "Failed"]
+
+# --- Within a container
+
+variables:
+  metadata: {labels: {a: b}}
+  volumes: [{name: v, emptyDir: {}}]
+  initContainers: [{name: i, run: "printf '# a\\nA=1\\nB=\\047two\\047\\n' > /v/e", volumeMounts: [{name: v, mountPath: /v}]}]
+  containers:
+  - run: env | sort; echo '$(LATER) $$(LATER) $(NONE)'
+    workingDir: /new
+    resources: {limits: {cpu: 1250m, memory: 64Mi}, requests: {cpu: 10m}}
+    envFrom: [{configMapRef: {name: map}, prefix: M_}, {secretRef: {name: secret}}, {secretRef: {name: none, optional: true}}]
+    env:
+    - {name: EARLIER, value: $(LATER) $(M_a) $(KUBERNETES_SERVICE_PORT)}
+    - {name: LATER, valueFrom: {fieldRef: {fieldPath: "metadata.labels['a']"}}}
+    - {name: IPS, valueFrom: {fieldRef: {fieldPath: status.podIPs}}}
+    - {name: CPU, valueFrom: {resourceFieldRef: {resource: limits.cpu}}}
+    - {name: MEMORY, valueFrom: {resourceFieldRef: {resource: requests.memory, divisor: 1M}}}
+    - {name: FILE, valueFrom: {fileKeyRef: {volumeName: v, path: e, key: A}}}
+    - {name: NO_FILE, valueFrom: {fileKeyRef: {volumeName: v, path: e, key: C, optional: true}}}
+names:
+  hostname: front
+  subdomain: site
+  hostAliases: [{ip: 192.0.2.7, hostnames: [friend, pal]}]
+  dnsPolicy: None
+  dnsConfig: {nameservers: [192.0.2.53], searches: [a.example], options: [{name: rotate}]}
+  containers: [{run: hostname; hostname -f; cat /etc/hosts /etc/resolv.conf}]
+renamed:
+  hostnameOverride: other.example
+  subdomain: site
+  containers: [{run: hostname; tail -n 1 /etc/hosts}]
+files: &files
+  metadata: {labels: {a: b, c: d}}
+  volumes:
+  - {name: d, emptyDir: {}}
+  - {name: m, emptyDir: {medium: Memory}}
+  - {name: c, configMap: {name: map, defaultMode: 256}}
+  - {name: s, secret: {secretName: secret, items: [{key: s, path: in/deep, mode: 320}]}}
+  - {name: o, secret: {secretName: none, optional: true}}
+  - {name: l, downwardAPI: {items: [{path: l, fieldRef: {fieldPath: metadata.labels}}]}}
+  - {name: p, projected: {sources: [{serviceAccountToken: {path: t}}, {configMap: {name: map}}]}}
+  containers:
+  - run: find /v -mindepth 1 | sort | xargs stat -c '%N %a %u:%g'; cat /v/l/l; echo; grep '^tmpfs /v/' /proc/mounts | cut -d ' ' -f 2,4 | sort | grep -o '^[^,]*\|size=[^,]*'
+    resources: {limits: {memory: 64Mi}}
+    env: [{name: A, value: a}]
+    volumeMounts:
+    - {name: d, mountPath: /v/d}
+    - {name: d, mountPath: /v/sub, subPathExpr: $(A)/b, readOnly: true, recursiveReadOnly: Disabled}
+    - {name: m, mountPath: /v/m}
+    - {name: c, mountPath: /v/c}
+    - {name: c, mountPath: v/one, subPath: a}
+    - {name: s, mountPath: /v/s}
+    - {name: o, mountPath: /v/o}
+    - {name: l, mountPath: /v/l}
+    - {name: p, mountPath: /v/p}
+files-of-group: {<<: *files, securityContext: {runAsUser: 7, fsGroup: 8}}
+files-of-user: {<<: *files, securityContext: {runAsUser: 7}}
+relabelled:
+  volumes: [{name: v, downwardAPI: {items: [{path: l, fieldRef: {fieldPath: metadata.labels}}]}}]
+  containers: [{run: "for i in `seq 30`; do grep a /v/l && exit; sleep 1; done", volumeMounts: [{name: v, mountPath: /v}]}]
+  steps: [c/ready = true, kubectl label pod relabelled a=b, /phase = "Succeeded"]
+rights:
+  securityContext: {supplementalGroups: [5], sysctls: [{name: kernel.shm_rmid_forced, value: "1"}]}
+  containers:
+  - {name: a, run: &rights "id; grep -E 'CapEff|CapBnd|NoNew|Seccomp:' /proc/1/status; touch /etc/hosts /a 2>&1; cat /proc/sys/kernel/shm_rmid_forced /proc/1/oom_score_adj"}
+  - name: b
+    run: *rights
+    securityContext: {runAsGroup: 3, allowPrivilegeEscalation: false, readOnlyRootFilesystem: true, seccompProfile: {type: RuntimeDefault}, capabilities: {drop: [ALL], add: [CHOWN]}}
+  - {name: c, run: *rights, securityContext: {runAsUser: 65534}}
+on-host:
+  hostNetwork: true
+  containers: [{run: head -n 1 /etc/hosts}]
+
+# --- Shares of the machine
+
+whole:
+  resources: {limits: {cpu: 500m, memory: 64Mi}, requests: {cpu: 10m}}
+  containers:
+  - run: echo $A; cd /sys/fs/cgroup; cat memory.max memory/memory.limit_in_bytes cpu.max cpu/cpu.cfs_quota_us 2> /dev/null | cut -d ' ' -f 1
+    env: [{name: A, valueFrom: {resourceFieldRef: {resource: limits.memory}}}]
+resized:
+  restartPolicy: Always
+  containers:
+  - run: WAIT
+    resources: {limits: {cpu: 500m, memory: 64Mi}, requests: {cpu: 10m}}
+    resizePolicy: [{resourceName: memory, restartPolicy: RestartContainer}]
+  steps:
+  - c/ready = true
+  - 'kubectl patch pod resized --subresource=resize -p {"spec":{"containers":[{"name":"c","resources":{"limits":{"cpu":"600m"}}}]}}'
+  - limits/cpu = "600m" & ResizeCompleted
+  - 'kubectl patch pod resized --subresource=resize -p {"spec":{"containers":[{"name":"c","resources":{"limits":{"memory":"96Mi"}}}]}}'
+  - restartCount = 1 & c/ready = true
