@@ -13,6 +13,7 @@
 //!   O3  Pods that the runtime has and the API doesn't are stopped, and what is left in folders of pods that neither has is
 //!       removed, but only once the API's list is known.
 
+mod arrivals;
 mod files;
 mod perform;
 mod publish;
@@ -22,13 +23,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use agent_core::eviction::{Pressure, admit};
+use agent_core::eviction::Pressure;
 use agent_core::groups::request_of;
 use agent_core::machine::{PodMachine, Room, Share, is_asked, skeleton};
-use agent_core::node_shutdown::{self, Grace};
+use agent_core::node_shutdown::Grace;
 use agent_core::runtime::{Action, Container, ContainerState, ObservedPod, Outcome};
 use agent_core::status::{Ended, is_final};
-use agent_core::{admission, manifest};
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::{Pod, PodStatus};
 use tokio::sync::{Semaphore, mpsc, oneshot, watch};
@@ -58,7 +58,7 @@ pub(crate) enum Told {
     /// The API has this pod, which may not be meant for this node.
     Wanted(Box<Pod>, Option<Ended>),
     /// The API no longer has it.
-    Removed(String),
+    Deleted(Box<Pod>),
     /// These are all the pods that the API has.
     Listed(BTreeSet<String>),
     /// Everything the runtime had at a moment.
@@ -94,6 +94,8 @@ pub(crate) async fn running(owner: &mpsc::Sender<Told>) -> Vec<Arc<Pod>> {
 struct Entry {
     pod: Arc<Pod>,
     removed: bool,
+    /// An object of the same UID that came since, and has its turn when this pod is gone.
+    successor: Option<Box<Pod>>,
     machine: PodMachine,
     observed: Arc<ObservedPod>,
     /// When what is observed was; `None`: nobody has looked yet.
@@ -185,16 +187,8 @@ impl Owner {
     fn handle(&mut self, told: Told) {
         match told {
             Told::Wanted(pod, misplaced) => self.handle_wanted(*pod, misplaced),
-            Told::Removed(uid) => self.handle_removed(&uid),
-            Told::Listed(uids) => {
-                self.listed = true;
-                let is_missing =
-                    |(uid, entry): &(&String, &Entry)| entry.mirror.is_none() && !uids.contains(uid.as_str());
-                let missing: Vec<String> = self.pods.iter().filter(is_missing).map(|(uid, _)| uid.clone()).collect();
-                missing.iter().for_each(|uid| self.handle_removed(uid));
-                self.check_mirrors(|uid| uids.contains(uid));
-                self.adopt_orphans();
-            }
+            Told::Deleted(pod) => self.handle_deleted(&pod),
+            Told::Listed(uids) => self.handle_listed(&uids),
             Told::Observed(at, found) => self.handle_observed(at, found),
             Told::Done { uid, action, outcome, seen } => self.handle_done(&uid, &action, &outcome, seen),
             Told::Asked(sender) => {
@@ -218,51 +212,6 @@ impl Owner {
         }
     }
 
-    fn handle_wanted(&mut self, mut pod: Pod, misplaced: Option<Ended>) {
-        // Decoded, they take more memory than all the rest.
-        pod.metadata.managed_fields = None;
-        let Some(uid) = pod.metadata.uid.clone() else { return };
-        if let Some(of) = manifest::mirrored(&pod).map(str::to_owned) {
-            return self.handle_mirror(&of, pod);
-        }
-        let pod = Arc::new(pod);
-        match self.pods.get_mut(&uid) {
-            Some(entry) => entry.pod = pod,
-            None => {
-                let refused = misplaced.or_else(|| self.refusal(&pod));
-                self.insert(&uid, pod, false);
-                // One that runs already was admitted before.
-                let is_new = self.pods.get(&uid).is_some_and(|entry| {
-                    entry.observed_at.is_some() && entry.observed.is_empty() && !is_over(&entry.pod)
-                });
-                if let Some(why) = refused.filter(|_| is_new) {
-                    self.end(&uid, why, HARD_GRACE_SECONDS);
-                }
-            }
-        }
-        self.touch(&uid);
-    }
-
-    /// Why a pod can't begin here now.
-    fn refusal(&self, pod: &Pod) -> Option<Ended> {
-        if *self.going.borrow() {
-            return Some(node_shutdown::refused());
-        }
-        if let Err(why) = admit(pod, &self.lacking.borrow()) {
-            return Some(Ended::rejected("Evicted", &why));
-        }
-        // One that an agent has begun with has its room.
-        let spec =
-            pod.spec.as_ref().filter(|_| pod.status.as_ref().is_none_or(|status| status.start_time.is_none()))?;
-        let staying =
-            self.pods.values().filter(|entry| !entry.removed && !is_over(&entry.pod) && !entry.machine.is_ended());
-        let others: Vec<_> = staying.filter_map(|entry| entry.pod.spec.as_ref()).collect();
-        let node = &self.hands.node;
-        admission::allows(spec, &node.unsafe_sysctls)
-            .and_then(|()| admission::fits(spec, &others, node.allocatable))
-            .err()
-    }
-
     fn insert(&mut self, uid: &str, pod: Arc<Pod>, removed: bool) {
         let (at, found) = match &self.observed {
             Some((at, all)) => (Some(*at), all.get(uid).map(|f| f.pod.clone()).unwrap_or_default()),
@@ -273,6 +222,7 @@ impl Owner {
         let entry = Entry {
             pod,
             removed,
+            successor: None,
             machine: PodMachine::new(self.hands.node.host.clone()),
             observed: Arc::new(found),
             observed_at: at,
@@ -286,16 +236,6 @@ impl Owner {
             looks: Arc::default(),
         };
         self.pods.insert(uid.to_owned(), entry);
-    }
-
-    fn handle_removed(&mut self, uid: &str) {
-        match self.pods.get_mut(uid) {
-            Some(entry) => {
-                entry.removed = true;
-                self.touch(uid);
-            }
-            None => self.lose_mirror(uid),
-        }
     }
 
     fn end(&mut self, uid: &str, why: Ended, grace_seconds: i64) {
@@ -396,13 +336,17 @@ impl Owner {
             self.hands.note(&entry.pod, note);
         }
         if step.gone {
-            let is_files = self.pods.remove(uid).is_some_and(|entry| entry.mirror.is_some());
+            let (is_files, successor) = (entry.mirror.is_some(), entry.successor.take());
+            self.pods.remove(uid);
             if let Some((_, found)) = &mut self.observed {
                 found.remove(uid);
             }
             if is_files {
                 // The next of its name may have waited.
                 self.handle_files(self.files.clone());
+            }
+            if let Some(pod) = successor {
+                self.handle_wanted(*pod, None);
             }
             return;
         }

@@ -2,7 +2,7 @@
 
 use std::io::Write as _;
 use std::path::{Path, PathBuf};
-use std::process::{Command, Output, Stdio};
+use std::process::{Child, Command, Output, Stdio};
 use std::time::{Duration, Instant};
 
 use serde_json::Value;
@@ -146,6 +146,16 @@ impl Drop for Cluster {
     }
 }
 
+/// A process that ends with its test.
+pub(crate) struct Running(pub(crate) Child);
+
+impl Drop for Running {
+    fn drop(&mut self) {
+        let _ = self.0.kill();
+        let _ = self.0.wait();
+    }
+}
+
 fn state(data: &Path) -> Value {
     serde_json::from_str(&std::fs::read_to_string(data.join("state.json")).expect("a state file")).expect("JSON")
 }
@@ -155,6 +165,11 @@ pub(crate) fn pid(data: &Path, component: &str) -> i64 {
     let state = state(data);
     let all = state["components"].as_array().expect("components").iter();
     all.filter(|c| c["name"] == component).find_map(|c| c["pid"].as_i64()).unwrap_or(0)
+}
+
+/// How long a control plane stays away: so many seconds, or as many as `KEELSON_AWAY_SECONDS` says.
+pub(crate) fn away(seconds: u64) -> u64 {
+    std::env::var("KEELSON_AWAY_SECONDS").map_or(seconds, |told| told.parse().expect("a number"))
 }
 
 /// Ends a process of this test's own cluster, as a crash would.
@@ -175,6 +190,19 @@ impl Cluster {
         command.arg("--address").arg(self.data().join("containerd/containerd.sock")).args(["--namespace", "k8s.io"]);
         let output = command.args(arguments).output().expect("ctr");
         assert!(output.status.success(), "ctr {arguments:?}: {}", text(&output));
+    }
+
+    /// etcdctl on the cluster's store, past the API.
+    pub(crate) fn etcdctl(&self, arguments: &[&str]) -> String {
+        let layout = std::fs::read_to_string(self.data().join("cluster.json")).expect("a layout");
+        let port = &serde_json::from_str::<Value>(&layout).expect("JSON")["members"][0]["client_port"];
+        let mut command = Command::new("etcdctl");
+        command.env("ETCDCTL_API", "3").current_dir(self.data().join("pki"));
+        command.args(["--cacert=store-ca.crt", "--cert=store-client.crt", "--key=store-client.key"]);
+        let output = command.arg(format!("--endpoints=https://127.0.0.1:{port}")).args(arguments).output();
+        let output = output.expect("etcdctl");
+        assert!(output.status.success(), "etcdctl {arguments:?}: {}", text(&output));
+        String::from_utf8_lossy(&output.stdout).trim().to_owned()
     }
 
     /// Asks until the answer is as wanted.

@@ -5,11 +5,11 @@
 use std::time::{Duration, Instant};
 
 use crate::clocks;
-use crate::cluster::{Cluster, kill, pid, signal, text};
+use crate::cluster::{Cluster, away, kill, pid, signal, text};
 use crate::containers::{Machine, cluster_with_flags, curl};
 use crate::nodes::{self, Elsewhere, server};
 
-/// Seconds without a control plane: longer than a node may be silent. `KEELSON_AWAY_SECONDS` sets others.
+/// Seconds without a control plane: longer than a node may be silent.
 const AWAY: u64 = 60;
 const PODS: [&str; 3] = ["a", "b", "c"];
 
@@ -78,8 +78,7 @@ fn pods_of_three_machines_serve_whatever_is_killed() {
     let supervisor = cluster.state()["pid"].as_i64().expect("a process");
     signal("-STOP", supervisor);
     ["control-plane", "store-1", "store-2", "store-3"].iter().for_each(|component| kill(cluster.pid(component)));
-    let away = std::env::var("KEELSON_AWAY_SECONDS").map_or(AWAY, |told| told.parse().expect("a number"));
-    let outcome = std::panic::catch_unwind(|| serves(away, "the control plane is away"));
+    let outcome = std::panic::catch_unwind(|| serves(away(AWAY), "the control plane is away"));
     signal("-CONT", supervisor);
     outcome.expect("pods serve without it");
     serves(15, "the control plane is back");

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
 
-use crate::cluster::{Cluster, signal, text};
+use crate::cluster::{Cluster, away, signal, text};
 use crate::containers::{Machine, cluster_with_flags, cluster_with_image, curl, start_with_image};
 
 /// Serves since when it runs, and `well` for so many seconds.
@@ -70,10 +70,11 @@ fn pods_outlast_a_runtime_that_hangs_and_an_api_that_is_away() {
     let before = restarts(&cluster, "ill");
     let control_plane = cluster.pid("control-plane");
     signal("-STOP", control_plane);
-    let seen = answers(&ill, Duration::from_secs(30));
+    let seen = answers(&ill, Duration::from_secs(away(30)));
     let calmly = answers(&calm, Duration::from_secs(1));
     signal("-CONT", control_plane);
     let lives = seen.iter().filter(|answer| !answer.is_empty()).count();
+    println!("without the API its probe ended it {} times", lives.saturating_sub(1));
     assert!(lives > 1, "it was restarted: {seen:?}");
     let count = ["get", "pod", "ill", "-o", "jsonpath={.status.containerStatuses[0].restartCount}"];
     cluster.until(&count, |count| count.parse().is_ok_and(|count: usize| count + 1 >= before as usize + lives));
@@ -81,11 +82,44 @@ fn pods_outlast_a_runtime_that_hangs_and_an_api_that_is_away() {
     assert_eq!(restarts(&cluster, "calm"), 0);
 }
 
+/// No apiserver gives a UID twice; a store that is restored, or mended by hand, does.
+#[test]
+fn objects_that_share_a_uid_come_back_or_were_never_seen_confuse_nothing() {
+    let _machine = Machine::take();
+    let cluster = cluster_with_image();
+    let url = start(&cluster, "calm", &server("calm", 1000));
+    let (life, key) = (curl(&url), |name| format!("/registry/core/pods/default/{name}"));
+    let stored = cluster.etcdctl(&["get", "--print-value-only", &key("calm")]);
+
+    cluster.etcdctl(&["put", &key("twin"), &stored.replacen(r#""name":"calm""#, r#""name":"twin""#, 1)]);
+    let fate = ["get", "pod", "twin", "-o", "jsonpath={.status.phase} {.status.reason}"];
+    cluster.until(&fate, |fate| fate == "Failed DuplicateUID");
+    cluster.ok(&["delete", "pod", "twin", "--timeout=30s"]);
+
+    let agent = cluster.pid("agent");
+    signal("-STOP", agent);
+    cluster.feed(&["create", "-f", "-"], &server("brief", 1000));
+    cluster.until(&["get", "pod", "brief", "-o", "jsonpath={.spec.nodeName}"], |node| !node.is_empty());
+    cluster.ok(&["delete", "pod", "brief", "--force"]);
+    signal("-CONT", agent);
+    assert_eq!(answers(&url, Duration::from_secs(3)), [life.as_str()], "neither's end was this one's");
+
+    // It is back before its container has stopped.
+    signal("-STOP", agent);
+    cluster.etcdctl(&["del", &key("calm")]);
+    cluster.etcdctl(&["put", &key("calm"), &stored]);
+    signal("-CONT", agent);
+    let page = ["exec", "calm", "--", "cat", "/www/index.html"];
+    cluster.until(&page, |since| since.parse::<f64>().is_ok() && since != life);
+    let pods = std::fs::read_dir(cluster.data().join("agent/pods")).expect("a folder");
+    assert_eq!(pods.count(), 1, "nothing is left of the others");
+}
+
 /// A small disk in a folder, for as long as this lives.
-struct SmallDisk(PathBuf);
+pub(crate) struct SmallDisk(pub(crate) PathBuf);
 
 impl SmallDisk {
-    fn new(folder: PathBuf, megabytes: u32) -> Self {
+    pub(crate) fn new(folder: PathBuf, megabytes: u32) -> Self {
         std::fs::create_dir_all(&folder).expect("a folder");
         let size = format!("size={megabytes}m");
         let mounted = Command::new("mount").args(["-t", "tmpfs", "-o", &size, "tmpfs"]).arg(&folder).output();

@@ -15,6 +15,7 @@ use kube::{Api, Client};
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 
+use super::arrivals::are_namesakes;
 use super::{Owner, Told};
 use crate::actions;
 
@@ -85,10 +86,6 @@ pub(super) async fn watch(folder: PathBuf, node: String, inbox: mpsc::Sender<Tol
     }
 }
 
-fn place(pod: &Pod) -> (Option<&str>, Option<&str>) {
-    (pod.metadata.namespace.as_deref(), pod.metadata.name.as_deref())
-}
-
 impl Owner {
     /// These are the pods of all files.
     pub(super) fn handle_files(&mut self, pods: Vec<Pod>) {
@@ -106,7 +103,7 @@ impl Owner {
         for pod in &pods {
             let uid = pod.metadata.uid.clone().unwrap_or_default();
             // An earlier one of the name ends first.
-            if self.pods.values().any(|entry| place(&entry.pod) == place(pod)) {
+            if self.pods.values().any(|entry| are_namesakes(&entry.pod, pod)) {
                 continue;
             }
             self.insert(&uid, Arc::new(pod.clone()), false);
@@ -191,12 +188,13 @@ impl Owner {
         });
     }
 
-    fn delete_object(&self, object: Arc<Pod>) {
+    /// Deletes an object that has nothing of its own on this node.
+    pub(super) fn delete_object(&self, object: Arc<Pod>) {
         let client = self.hands.client.clone();
         tokio::spawn(async move {
             if let Err(error) = actions::delete(&client, &object).await {
                 // The next listing, or change, comes here again.
-                tracing::warn!(%error, pod = object.metadata.name, "what stands for a file's pod was not deleted");
+                tracing::warn!(%error, pod = object.metadata.name, "a pod's object was not deleted");
             }
         });
     }

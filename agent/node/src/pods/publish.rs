@@ -40,7 +40,12 @@ impl Owner {
 
 /// Writes a pod's status over the version that is known; returns the one that it makes, if any. `None`: it should be tried
 /// again, once more is known.
-async fn write_status(client: &Client, pod: &Pod, known: Option<&str>, status: &PodStatus) -> Option<Option<String>> {
+pub(super) async fn write_status(
+    client: &Client,
+    pod: &Pod,
+    known: Option<&str>,
+    status: &PodStatus,
+) -> Option<Option<String>> {
     let meta = &pod.metadata;
     let api = Api::<Pod>::namespaced(client.clone(), meta.namespace.as_deref().unwrap_or_default());
     // The UID keeps it from going to a later pod of the same name.

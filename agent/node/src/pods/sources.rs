@@ -14,6 +14,7 @@ use tokio::sync::{Notify, mpsc};
 use tokio_util::sync::CancellationToken;
 
 use super::Told;
+use super::arrivals::is_twin;
 use crate::actions::Hands;
 use crate::cri::Cri;
 
@@ -69,7 +70,6 @@ pub(super) async fn watch(client: Client, node: String, inbox: mpsc::Sender<Told
     let config = watcher::Config::default().fields(&format!("spec.nodeName={node}"));
     let mut stream = watcher(Api::<Pod>::all(client.clone()), config).boxed();
     let mut listed = BTreeSet::new();
-    let uid = |pod: &Pod| pod.metadata.uid.clone().unwrap_or_default();
     loop {
         let event = tokio::select! {
             () = shutdown.cancelled() => return,
@@ -82,12 +82,12 @@ pub(super) async fn watch(client: Client, node: String, inbox: mpsc::Sender<Told
                 continue;
             }
             Some(Ok(Event::InitApply(pod))) => {
-                listed.insert(uid(&pod));
+                listed.extend(pod.metadata.uid.clone().filter(|_| !is_twin(&pod)));
                 wanted(&client, &node, pod).await
             }
             Some(Ok(Event::InitDone)) => Told::Listed(std::mem::take(&mut listed)),
             Some(Ok(Event::Apply(pod))) => wanted(&client, &node, pod).await,
-            Some(Ok(Event::Delete(pod))) => Told::Removed(uid(&pod)),
+            Some(Ok(Event::Delete(pod))) => Told::Deleted(Box::new(pod)),
             Some(Err(error)) => {
                 // The stream itself goes on, with a pause of its own.
                 tracing::debug!(%error, "the watch of pods was interrupted");

@@ -1,0 +1,134 @@
+//! Which objects of the API become pods of this node, and when they cease to be.
+//!
+//! Folders, groups and containers are named by a pod's UID. An apiserver gives each once, but a store that was restored or
+//! written to by hand knows no such rule.
+//!
+//! Invariants
+//!   A1  Of the objects that have one UID at a time, the first is run; what becomes of the others does nothing to it.
+//!   A2  An object that comes back begins only when all is gone that was there under its UID.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use agent_core::eviction::admit;
+use agent_core::status::Ended;
+use agent_core::{admission, manifest, node_shutdown};
+use k8s_openapi::api::core::v1::{Pod, PodStatus};
+
+use super::{Entry, HARD_GRACE_SECONDS, Owner, is_over, publish};
+
+/// The reason in the status of an object that A1 refuses, by which the next agent knows it too.
+const TWIN: &str = "DuplicateUID";
+
+/// Whether two objects have one name in one namespace.
+pub(super) fn are_namesakes(one: &Pod, other: &Pod) -> bool {
+    (&one.metadata.namespace, &one.metadata.name) == (&other.metadata.namespace, &other.metadata.name)
+}
+
+/// Whether an object was refused for having another's UID.
+pub(super) fn is_twin(pod: &Pod) -> bool {
+    pod.status.as_ref().and_then(|status| status.reason.as_deref()) == Some(TWIN)
+}
+
+impl Owner {
+    /// The API has this object. `misplaced`: why it isn't meant for this node.
+    pub(super) fn handle_wanted(&mut self, mut pod: Pod, misplaced: Option<Ended>) {
+        // Decoded, they take more memory than all the rest.
+        pod.metadata.managed_fields = None;
+        // A copy's lists have no room for more: decoding leaves that for four containers and four volumes, 15 KB.
+        let pod = pod.clone();
+        let Some(uid) = pod.metadata.uid.clone() else { return };
+        if let Some(of) = manifest::mirrored(&pod).map(str::to_owned) {
+            return self.handle_mirror(&of, pod);
+        }
+        match self.pods.get_mut(&uid) {
+            _ if is_twin(&pod) => self.refuse_twin(pod),
+            Some(entry) if entry.removed => entry.successor = Some(Box::new(pod)),
+            Some(entry) if are_namesakes(&entry.pod, &pod) => {
+                entry.pod = Arc::new(pod);
+                self.touch(&uid);
+            }
+            Some(_) => self.refuse_twin(pod),
+            None => self.take_on(&uid, pod, misplaced),
+        }
+    }
+
+    fn take_on(&mut self, uid: &str, pod: Pod, misplaced: Option<Ended>) {
+        let refused = misplaced.or_else(|| self.refusal(&pod));
+        self.insert(uid, Arc::new(pod), false);
+        // One that runs already was admitted before.
+        let is_new = |entry: &Entry| entry.observed_at.is_some() && entry.observed.is_empty() && !is_over(&entry.pod);
+        if let Some(why) = refused.filter(|_| self.pods.get(uid).is_some_and(is_new)) {
+            self.end(uid, why, HARD_GRACE_SECONDS);
+        }
+        self.touch(uid);
+    }
+
+    /// Why a pod can't begin here now.
+    fn refusal(&self, pod: &Pod) -> Option<Ended> {
+        if *self.going.borrow() {
+            return Some(node_shutdown::refused());
+        }
+        if let Err(why) = admit(pod, &self.lacking.borrow()) {
+            return Some(Ended::rejected("Evicted", &why));
+        }
+        // One that an agent has begun with has its room.
+        let spec =
+            pod.spec.as_ref().filter(|_| pod.status.as_ref().is_none_or(|status| status.start_time.is_none()))?;
+        let staying =
+            self.pods.values().filter(|entry| !entry.removed && !is_over(&entry.pod) && !entry.machine.is_ended());
+        let others: Vec<_> = staying.filter_map(|entry| entry.pod.spec.as_ref()).collect();
+        let node = &self.hands.node;
+        admission::allows(spec, &node.unsafe_sysctls)
+            .and_then(|()| admission::fits(spec, &others, node.allocatable))
+            .err()
+    }
+
+    /// A1. It has nothing on this node, so nothing is waited for.
+    fn refuse_twin(&self, pod: Pod) {
+        if pod.metadata.deletion_timestamp.is_some() {
+            return self.delete_object(Arc::new(pod));
+        }
+        if is_over(&pod) {
+            return;
+        }
+        let Ended { reason, message } = Ended::rejected(TWIN, "another pod of this node has the same UID");
+        tracing::warn!(pod = pod.metadata.name, uid = pod.metadata.uid, message);
+        let phase = Some("Failed".to_owned());
+        let status = PodStatus { phase, reason: Some(reason), message: Some(message), ..PodStatus::default() };
+        let client = self.hands.client.clone();
+        // If that fails, the next listing, or change, comes here again.
+        tokio::spawn(async move {
+            publish::write_status(&client, &pod, pod.metadata.resource_version.as_deref(), &status).await
+        });
+    }
+
+    /// The API no longer has this object, which may be one that was never heard of.
+    pub(super) fn handle_deleted(&mut self, pod: &Pod) {
+        let uid = pod.metadata.uid.as_deref().unwrap_or_default();
+        let wanted = self.pods.get(uid).map(|entry| entry.successor.as_deref().unwrap_or(&entry.pod));
+        match wanted {
+            Some(wanted) if are_namesakes(wanted, pod) => self.handle_removed(uid),
+            Some(_) => {}
+            None => self.lose_mirror(uid),
+        }
+    }
+
+    /// These are all the objects that the API has.
+    pub(super) fn handle_listed(&mut self, uids: &BTreeSet<String>) {
+        self.listed = true;
+        let is_missing = |(uid, entry): &(&String, &Entry)| entry.mirror.is_none() && !uids.contains(uid.as_str());
+        let missing: Vec<String> = self.pods.iter().filter(is_missing).map(|(uid, _)| uid.clone()).collect();
+        missing.iter().for_each(|uid| self.handle_removed(uid));
+        self.check_mirrors(|uid| uids.contains(uid));
+        self.adopt_orphans();
+    }
+
+    /// Nobody wants a pod of this UID any more.
+    pub(super) fn handle_removed(&mut self, uid: &str) {
+        if let Some(entry) = self.pods.get_mut(uid) {
+            (entry.removed, entry.successor) = (true, None);
+            self.touch(uid);
+        }
+    }
+}
