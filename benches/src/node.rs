@@ -1,7 +1,7 @@
 //! A node's agent beside its container runtime alone: what a pod costs beyond the calls that anybody would have to make.
 //!
-//! First the runtime is asked for sandboxes with a container each, one after the other. Then the API is asked for as many pods on
-//! the same node, one after the other and all at once. In the end they run, nothing happens, and the agent's own use is looked at.
+//! By turns, as machines drift, the runtime is asked for a sandbox with a container and the API for a pod on the same node. Then
+//! the API is asked for many at once. In the end they run, nothing happens, and the agent's own use is looked at.
 //! Any node agent will do whose runtime speaks CRI.
 
 mod runtime;
@@ -72,17 +72,20 @@ fn median(times: &mut [Duration]) -> f64 {
 }
 
 async fn measure(args: &Args) -> Result<()> {
-    let runtime = Runtime::connect(&args.container_runtime_endpoint, &args.image).await?;
-    println!("the runtime alone: {} sandboxes with a container, one after the other", args.singly);
-    let mut alone = runtime.start(args.singly).await?;
+    let mut runtime = Runtime::connect(&args.container_runtime_endpoint, &args.image).await?;
     let client = Client::try_from(crate::config(&args.kubeconfig).await?)?;
-    let pods = Api::<Pod>::default_namespaced(client);
+    let pods = Api::<Pod>::default_namespaced(client.clone());
     let measured = async {
-        println!("pods, one after the other");
-        let mut singly = Vec::new();
+        println!("{} times: a sandbox with a container by the runtime alone, then a pod", args.singly);
+        let (mut alone, mut singly, mut beyond) = (Vec::new(), Vec::new(), Vec::new());
         for number in 0..args.singly {
-            singly.push(start(&pods, args, &format!("bench-single-{number}"), 1).await?);
+            alone.push(runtime.start().await?);
+            let before = in_runtime(&client, &args.node).await?;
+            let took = start(&pods, args, &format!("bench-single-{number}"), 1).await?;
+            singly.push(took);
+            beyond.push(took.saturating_sub(in_runtime(&client, &args.node).await?.saturating_sub(before)));
         }
+        runtime.clear().await?;
         clear(&pods).await?;
         let mut fewer = Vec::new();
         for count in FEWER.into_iter().filter(|count| *count < args.pods) {
@@ -97,15 +100,17 @@ async fn measure(args: &Args) -> Result<()> {
             Some(looked) => Some(looked.await?),
             None => None,
         };
-        anyhow::Ok((singly, fewer, together, idle))
+        anyhow::Ok(([alone, singly, beyond], fewer, together, idle))
     };
     let measured = measured.await;
-    let cleared = clear(&pods).await;
-    let (mut singly, fewer, together, idle) = measured?;
+    let cleared = clear(&pods).await.and(runtime.clear().await);
+    let (singly, fewer, together, idle) = measured?;
     cleared?;
-    let (alone, one) = (median(&mut alone), median(&mut singly));
+    let [alone, one, beyond] = singly.map(|mut times| median(&mut times));
     let loop_alone = alone * f64::from(args.pods) / 1e3;
-    println!("one pod: {one:.0} ms, of which the runtime takes {alone:.0} ms by itself: {:.0} ms more", one - alone);
+    println!(
+        "one pod: {one:.0} ms, {beyond:.0} ms beyond its calls of the runtime; a bare container takes {alone:.0} ms"
+    );
     let together = together.as_secs_f64();
     println!(
         "{} pods at once: {together:.1} s, {:.2} of a plain loop's {loop_alone:.1} s",
@@ -117,7 +122,8 @@ async fn measure(args: &Args) -> Result<()> {
     }
     if let Some(path) = &args.json {
         let (memory, cpu) = idle.unzip();
-        let outcome = json!({"runtime_ms": alone, "pod_ms": one, "pods": args.pods, "together_seconds": together,
+        let outcome = json!({"runtime_ms": alone, "pod_ms": one, "beyond_ms": beyond, "pods": args.pods,
+            "together_seconds": together,
             "fewer_seconds": fewer, "plain_loop_seconds": loop_alone, "agent_megabytes": memory, "agent_cores": cpu});
         std::fs::write(path, format!("{outcome}\n")).with_context(|| path.display().to_string())?;
     }
@@ -154,6 +160,18 @@ async fn start(pods: &Api<Pod>, args: &Args, prefix: &str, count: u32) -> Result
     let both = async { tokio::try_join!(create, watch) };
     let (_, last) = tokio::time::timeout(PATIENCE, both).await.context("the pods don't run")??;
     Ok(last)
+}
+
+/// How long the node's agent has waited for sandboxes and containers to be made and started, as kubelet's metrics tell it. These
+/// calls take longer than a bare container's, which has no mounts, log, masked paths or limits.
+async fn in_runtime(client: &Client, node: &str) -> Result<Duration> {
+    let request = http::Request::get(format!("/api/v1/nodes/{node}/proxy/metrics")).body(Vec::new())?;
+    let metrics = client.request_text(request).await.context("asking for the agent's metrics")?;
+    let seconds = ["run_podsandbox", "create_container", "start_container"].map(|operation| {
+        let name = format!("kubelet_runtime_operations_duration_seconds_sum{{operation_type=\"{operation}\"}} ");
+        metrics.lines().find_map(|line| line.strip_prefix(&name)?.parse::<f64>().ok()).unwrap_or(0.0)
+    });
+    Ok(Duration::try_from_secs_f64(seconds.iter().sum())?)
 }
 
 /// Removes all pods of this program, and waits until they are gone.

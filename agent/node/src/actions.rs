@@ -239,7 +239,7 @@ impl Hands {
             config: Some(spec::container(pod, container, &self.node, &made)),
             sandbox_config: Some(spec::sandbox(pod, place, &self.node)),
         };
-        let answer = self.cri.runtime().create_container(request).await;
+        let answer = self.cri.timed("create_container", self.cri.runtime().create_container(request)).await;
         answer.map(|_| ()).map_err(|e| failure("CreateContainerError", &CriError::from(e)))
     }
 

@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, HashMap, HashSet};
 use std::io::{Read as _, Seek as _, SeekFrom};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use agent_core::runtime::{Container, ContainerState, ObservedPod, Sandbox};
 use hyper_util::rt::TokioIo;
@@ -90,6 +90,9 @@ struct Details {
     containers: HashMap<(String, i32), Container>,
 }
 
+/// By kubelet's name of a call: how many there were, and how long they took together.
+pub(crate) type Spent = BTreeMap<&'static str, (u64, Duration)>;
+
 /// A connection to the runtime; clones share it.
 #[derive(Clone)]
 pub(crate) struct Cri {
@@ -98,6 +101,7 @@ pub(crate) struct Cri {
     /// For calls that say themselves how long they may take.
     patient: Channel,
     details: Arc<Mutex<Details>>,
+    spent: Arc<parking_lot::Mutex<Spent>>,
 }
 
 /// A channel to whoever serves on a unix socket. It connects when it is used, and again when it has to. A call may take so long, or
@@ -122,12 +126,26 @@ impl Cri {
             channel: channel(socket, Some(CALL_MAX)),
             patient: channel(socket, None),
             details: Arc::default(),
+            spent: Arc::default(),
         })
     }
 
     /// The same for pulls, stops and commands, which may take longer than other calls.
     pub(crate) fn patient(&self) -> Self {
         Self { channel: self.patient.clone(), ..self.clone() }
+    }
+
+    /// Makes a call, and counts the time that it takes.
+    pub(crate) async fn timed<T>(&self, operation: &'static str, call: impl Future<Output = T>) -> T {
+        let (begun, answer) = (Instant::now(), call.await);
+        let mut spent = self.spent.lock();
+        let (count, time) = spent.entry(operation).or_default();
+        (*count, *time) = (*count + 1, *time + begun.elapsed());
+        answer
+    }
+
+    pub(crate) fn spent(&self) -> Spent {
+        self.spent.lock().clone()
     }
 
     /// Who makes the runtime's groups, if it says. Source: KEP-4033.

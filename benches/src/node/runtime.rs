@@ -14,6 +14,7 @@ use tonic::transport::{Channel, Endpoint, Uri};
 pub(super) struct Runtime {
     calls: RuntimeServiceClient<Channel>,
     image: String,
+    sandboxes: Vec<String>,
 }
 
 impl Runtime {
@@ -30,27 +31,12 @@ impl Runtime {
         let status = cri::ImageStatusRequest { image: spec, verbose: false };
         let found = ImageServiceClient::new(channel.clone()).image_status(status).await?.into_inner().image;
         let image = found.with_context(|| format!("the node has no image {image}"))?.id;
-        Ok(Self { calls: RuntimeServiceClient::new(channel), image })
+        Ok(Self { calls: RuntimeServiceClient::new(channel), image, sandboxes: Vec::new() })
     }
 
-    /// Starts so many containers, each in a sandbox of its own, one after the other, and removes them; how long each took.
-    pub(super) async fn start(&self, count: u32) -> Result<Vec<Duration>> {
-        let (mut times, mut sandboxes) = (Vec::new(), Vec::new());
-        for number in 0..count {
-            let begun = Instant::now();
-            let started = self.start_one(number, &mut sandboxes).await;
-            times.push(begun.elapsed());
-            if started.is_err() {
-                self.remove(&sandboxes).await?;
-                started?;
-            }
-        }
-        self.remove(&sandboxes).await?;
-        Ok(times)
-    }
-
-    async fn start_one(&self, number: u32, sandboxes: &mut Vec<String>) -> Result<()> {
-        let (name, logs) = (format!("bench-{number}"), PathBuf::from("/tmp"));
+    /// Starts a container in a sandbox of its own; how long that took.
+    pub(super) async fn start(&mut self) -> Result<Duration> {
+        let (name, logs) = (format!("bench-{}", self.sandboxes.len()), PathBuf::from("/tmp"));
         let config = cri::PodSandboxConfig {
             metadata: Some(cri::PodSandboxMetadata {
                 name: name.clone(),
@@ -63,10 +49,10 @@ impl Runtime {
             linux: Some(cri::LinuxPodSandboxConfig::default()),
             ..Default::default()
         };
-        let mut calls = self.calls.clone();
+        let (mut calls, begun) = (self.calls.clone(), Instant::now());
         let request = cri::RunPodSandboxRequest { config: Some(config.clone()), runtime_handler: String::new() };
         let pod_sandbox_id = calls.run_pod_sandbox(request).await?.into_inner().pod_sandbox_id;
-        sandboxes.push(pod_sandbox_id.clone());
+        self.sandboxes.push(pod_sandbox_id.clone());
         let container = cri::ContainerConfig {
             metadata: Some(cri::ContainerMetadata { name: "main".to_owned(), attempt: 0 }),
             image: Some(cri::ImageSpec { image: self.image.clone(), ..Default::default() }),
@@ -78,14 +64,15 @@ impl Runtime {
             cri::CreateContainerRequest { pod_sandbox_id, config: Some(container), sandbox_config: Some(config) };
         let container_id = calls.create_container(request).await?.into_inner().container_id;
         calls.start_container(cri::StartContainerRequest { container_id }).await?;
-        Ok(())
+        Ok(begun.elapsed())
     }
 
-    async fn remove(&self, sandboxes: &[String]) -> Result<()> {
-        let mut calls = self.calls.clone();
-        for id in sandboxes {
+    /// Removes all that it has started.
+    pub(super) async fn clear(&mut self) -> Result<()> {
+        let calls = &mut self.calls;
+        while let Some(id) = self.sandboxes.pop() {
             calls.stop_pod_sandbox(cri::StopPodSandboxRequest { pod_sandbox_id: id.clone() }).await?;
-            calls.remove_pod_sandbox(cri::RemovePodSandboxRequest { pod_sandbox_id: id.clone() }).await?;
+            calls.remove_pod_sandbox(cri::RemovePodSandboxRequest { pod_sandbox_id: id }).await?;
         }
         Ok(())
     }

@@ -1,14 +1,17 @@
 //! Images from a registry: Debian's docker-registry, on this machine.
 
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
-use crate::cluster::{Cluster, free_port, text};
+use crate::cluster::{Cluster, Running, free_port, signal, text};
 use crate::containers::{Machine, demo_archive};
+
+/// The one user of the registry, with bcrypt's hash of `secret`.
+const USERS: &str = "team:$2b$04$qzPM54nclmR45Cb/iZR0cuOYIi041qf0i6QagittwREjq1YZhS2KS\n";
 
 /// A registry that ends with the test.
 struct Registry {
-    child: Child,
+    child: Running,
     port: u16,
     _dir: tempfile::TempDir,
 }
@@ -16,28 +19,25 @@ struct Registry {
 impl Registry {
     fn start() -> Self {
         let (dir, port) = (tempfile::tempdir().expect("a folder"), free_port());
+        let users = dir.path().join("users");
+        std::fs::write(&users, USERS).expect("written");
         let config = format!(
-            "version: 0.1\nlog:\n  level: error\nstorage:\n  filesystem:\n    rootdirectory: {}\nhttp:\n  addr: 127.0.0.1:{port}\n",
-            dir.path().join("data").display()
+            "version: 0.1\nlog:\n  level: error\nstorage:\n  filesystem:\n    rootdirectory: {}\nhttp:\n  addr: 127.0.0.1:{port}\n\
+             auth:\n  htpasswd:\n    realm: test\n    path: {}\n",
+            dir.path().join("data").display(),
+            users.display()
         );
         let file = dir.path().join("config.yml");
         std::fs::write(&file, config).expect("written");
         let mut command = Command::new("docker-registry");
         command.arg("serve").arg(&file).stdout(Stdio::null()).stderr(Stdio::null());
-        let child = command.spawn().expect("docker-registry is installed");
+        let child = Running(command.spawn().expect("docker-registry is installed"));
         let deadline = Instant::now() + Duration::from_secs(20);
         while std::net::TcpStream::connect(("127.0.0.1", port)).is_err() {
             assert!(Instant::now() < deadline, "the registry does not listen");
             std::thread::sleep(Duration::from_millis(20));
         }
         Self { child, port, _dir: dir }
-    }
-}
-
-impl Drop for Registry {
-    fn drop(&mut self) {
-        let _ = self.child.kill();
-        let _ = self.child.wait();
     }
 }
 
@@ -53,24 +53,35 @@ fn an_image_is_pulled_from_a_registry() {
     assert!(text(&imported).contains("imported keelson.local/demo:1"), "{}", text(&imported));
     let image = format!("localhost:{}/team/demo:2", registry.port);
     cluster.ctr(&["images", "tag", "keelson.local/demo:1", &image]);
-    cluster.ctr(&["images", "push", "--plain-http", &image]);
+    cluster.ctr(&["images", "push", "--plain-http", "--user=team:secret", &image]);
     cluster.ctr(&["images", "remove", &image, "keelson.local/demo:1"]);
 
-    let pod = ["run", "pulled", "--restart=Never", "--image-pull-policy=Always"];
+    let server = format!("--docker-server=localhost:{}", registry.port);
+    let account = ["--docker-username=team", "--docker-password=secret"];
+    cluster.ok(&[&["create", "secret", "docker-registry", "team", &server], &account[..]].concat());
+    let secret = r#"--overrides={"spec": {"imagePullSecrets": [{"name": "team"}]}}"#;
+    let pod = ["run", "pulled", "--restart=Never", "--image-pull-policy=Always", secret];
     let image_flag = format!("--image={image}");
+    // A registry that takes its time is told of.
+    signal("-STOP", registry.child.0.id().into());
     cluster.ok(&[&pod[..], &[&image_flag, "--", "sh", "-c", "echo pulled and run"]].concat());
+    cluster.until(&["describe", "pod", "pulled"], |events| events.contains("Still pulling image"));
+    signal("-CONT", registry.child.0.id().into());
     cluster.until(&["get", "pod", "pulled", "-o", "jsonpath={.status.phase}"], |phase| phase == "Succeeded");
     assert_eq!(cluster.ok(&["logs", "pulled"]).trim(), "pulled and run");
-    let events = cluster.ok(&["describe", "pod", "pulled"]);
-    assert!(events.contains("Successfully pulled image"), "{events}");
+    cluster.until(&["describe", "pod", "pulled"], |events| events.contains("including waiting). Image size: "));
+
+    // The node has the image now, but who is to pull it always needs the secret all the same.
+    cluster.ok(&["run", "stranger", "--restart=Never", "--image-pull-policy=Always", &image_flag]);
+    cluster.until(&["describe", "pod", "stranger"], |events| events.contains("401 Unauthorized"));
 
     // A tag that isn't there: said in the status, and tried again with back-off.
     let missing = format!("--image=localhost:{}/team/demo:none", registry.port);
-    cluster.ok(&["run", "missing", "--restart=Never", &missing]);
+    cluster.ok(&["run", "missing", "--restart=Never", secret, &missing]);
     let reason = ["get", "pod", "missing", "-o", "jsonpath={.status.containerStatuses[0].state.waiting.reason}"];
     cluster.until(&reason, |reason| reason == "ErrImagePull" || reason == "ImagePullBackOff");
     cluster.until(&reason, |reason| reason == "ImagePullBackOff");
     let message = ["get", "pod", "missing", "-o", "jsonpath={.status.containerStatuses[0].state.waiting.message}"];
     cluster.until(&message, |message| message.contains("not found"));
-    cluster.ok(&["delete", "pod", "missing", "pulled", "--timeout=30s"]);
+    cluster.ok(&["delete", "pod", "missing", "pulled", "stranger", "--timeout=30s"]);
 }

@@ -2,11 +2,13 @@
 //!
 //! Source: kubelet `images/image_manager.go`.
 
-use std::time::{Duration, Instant};
+use std::pin::pin;
+use std::time::Duration;
 
 use agent_core::registry::{Credential, is_reference, matching};
 use k8s_cri::v1 as cri;
 use k8s_openapi::api::core::v1::{Container, Pod};
+use tokio::time::Instant;
 
 use agent_core::machine::find;
 
@@ -18,11 +20,14 @@ use crate::volumes::is_there;
 
 /// How long a pull may take before it counts as failed.
 const PULL_MAX: Duration = Duration::from_secs(1800);
+/// A pull is told to go on after this, and each time that it has taken twice as long. CRI doesn't say how far it is.
+const PULL_SLOW: Duration = Duration::from_secs(10);
 
 /// An image in the runtime.
 pub(super) struct Image {
     pub(super) id: String,
     pub(super) user: ImageUser,
+    bytes: u64,
 }
 
 impl Hands {
@@ -73,12 +78,20 @@ impl Hands {
             return Err(Failure { reason: "ErrImageNeverPull", message });
         }
         say(false, "Pulling", &format!("Pulling image {image:?}"));
-        let begun = Instant::now();
-        match self.pull(pod, image).await {
+        let (begun, mut pulling, mut slow) = (Instant::now(), pin!(self.pull(pod, image)), PULL_SLOW);
+        let pulled = loop {
+            match tokio::time::timeout_at(begun + slow, &mut pulling).await {
+                Ok(pulled) => break pulled,
+                Err(_) => say(false, "Pulling", &format!("Still pulling image {image:?} after {slow:?}")),
+            }
+            slow *= 2;
+        };
+        match pulled {
             Ok(()) => {
-                let took = begun.elapsed().as_millis();
-                let text = format!("Successfully pulled image {image:?} in {took}ms");
-                say(false, "Pulled", &text);
+                let took = begun.elapsed();
+                let text = format!("Successfully pulled image {image:?} in {took:.3?} ({took:.3?} including waiting).");
+                let size = self.image(image).await.ok().flatten().map(|it| format!(" Image size: {} bytes.", it.bytes));
+                say(false, "Pulled", &(text + &size.unwrap_or_default()));
                 Ok(())
             }
             Err(failure) => {
@@ -108,7 +121,7 @@ impl Hands {
                 None if !image.username.is_empty() => ImageUser::Name(image.username),
                 uid => ImageUser::Number(uid.map_or(0, |uid| uid.value)),
             };
-            Image { id: image.id, user }
+            Image { id: image.id, user, bytes: image.size }
         }))
     }
 
@@ -125,7 +138,7 @@ impl Hands {
             let mut request =
                 tonic::Request::new(cri::PullImageRequest { image: Some(image), auth, sandbox_config: None });
             request.set_timeout(PULL_MAX);
-            match self.cri.patient().images().pull_image(request).await {
+            match self.cri.timed("pull_image", self.cri.patient().images().pull_image(request)).await {
                 Ok(_) => return Ok(()),
                 Err(status) => last = Some(status),
             }

@@ -25,7 +25,7 @@ impl Hands {
         id: &str,
     ) -> Result<(), Failure> {
         let request = cri::StartContainerRequest { container_id: id.to_owned() };
-        if let Err(status) = self.cri.runtime().start_container(request).await {
+        if let Err(status) = self.cri.timed("start_container", self.cri.runtime().start_container(request)).await {
             let failure = failure("RunContainerError", &CriError::from(status));
             self.events.pod(pod, Some(name), true, "Failed", &format!("Error: {}", failure.message));
             return Err(failure);

@@ -30,7 +30,8 @@ impl Hands {
                 return Err(Failure { reason: REASON, message });
             }
             let request = cri::RunPodSandboxRequest { config: Some(config), runtime_handler };
-            self.cri.runtime().run_pod_sandbox(request).await.map_err(|e| failure(REASON, &CriError::from(e)))
+            let answer = self.cri.timed("run_podsandbox", self.cri.runtime().run_pod_sandbox(request)).await;
+            answer.map_err(|e| failure(REASON, &CriError::from(e)))
         };
         made.await.map(|_| ()).inspect_err(|failure: &Failure| {
             let text = format!("Failed to create pod sandbox: {}", failure.message);

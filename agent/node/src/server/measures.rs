@@ -12,7 +12,7 @@ use k8s_cri::v1 as cri;
 
 use super::summary::{busy, held, read, value};
 use super::{Refusal, Shared};
-use crate::cri::{CONTAINER_NAME, CriError, POD_NAME, POD_NAMESPACE};
+use crate::cri::{CONTAINER_NAME, CriError, POD_NAME, POD_NAMESPACE, Spent};
 use crate::volumes::usage::Measured;
 
 const TEXT: &str = "text/plain; version=0.0.4; charset=utf-8";
@@ -22,7 +22,7 @@ struct Family {
     name: String,
     help: &'static str,
     kind: &'static str,
-    /// Labels as they are written, the value, and when it was so in milliseconds, if that is known.
+    /// What follows the name, as it is written; the value; and when it was so in milliseconds, if that is known.
     samples: Vec<(String, f64, Option<i64>)>,
 }
 
@@ -153,6 +153,18 @@ pub(super) async fn probes(State(shared): State<Shared>) -> impl IntoResponse {
     answer(&[total])
 }
 
+/// How long the runtime took to bring pods up, as a summary without quantiles. Source: kubelet `metrics.go`.
+fn of_runtime(spent: &Spent) -> Family {
+    let help = "Duration in seconds of runtime operations. Broken down by operation type.";
+    let mut family = Family::new("kubelet_runtime_operations_duration_seconds", help, "summary");
+    for (operation, (count, time)) in spent {
+        let named = labels(&[("operation_type", operation)]);
+        family.samples.push((format!("_sum{named}"), time.as_secs_f64(), None));
+        family.samples.push((format!("_count{named}"), *count as f64, None));
+    }
+    family
+}
+
 /// How full the volumes of claims are. Source: kubelet `pkg/kubelet/metrics/collectors/volume_stats.go`.
 fn of_volumes(volumes: &[Measured]) -> Vec<Family> {
     type Read = fn(&Measured) -> Option<f64>;
@@ -207,6 +219,7 @@ pub(super) async fn agent(State(shared): State<Shared>) -> Result<impl IntoRespo
         Family::new("process_resident_memory_bytes", "Resident memory size in bytes.", "gauge")
             .of_node(resident as f64),
     ];
+    all.push(of_runtime(&shared.cri.spent()));
     all.extend(of_volumes(&shared.volumes().await));
     Ok(answer(&all))
 }
