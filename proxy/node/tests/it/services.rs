@@ -4,11 +4,12 @@ use std::io::{Read as _, Write as _};
 use std::net::{IpAddr, Ipv4Addr, TcpStream, UdpSocket};
 use std::time::Duration;
 
+use nix::sys::socket::{AddressFamily, SockFlag, SockProtocol, SockType, socket};
 use serde_json::{Value, json};
 
 use crate::api::{FakeApi, Kind};
-use crate::network::{Answer, BRIDGE, NODE, Network, OUTSIDE, pod_address};
-use crate::{Proxy, WEB, answers, config, eventually, is_up, service, slice, web};
+use crate::network::{Answer, BRIDGE, NODE, Network, OUTSIDE, POD_PORT, PODS, pod_address};
+use crate::{PATIENCE, Proxy, WEB, answers, config, eventually, is_up, service, slice, web};
 
 /// Addresses that are routed to the node, and nobody's own.
 const EXTERNAL: IpAddr = IpAddr::V4(Ipv4Addr::new(203, 0, 113, 7));
@@ -136,5 +137,32 @@ fn datagrams_follow_their_service() {
     told.recv().expect("a first answer");
     api.put(Kind::EndpointSlice, slice("web", &[2]));
     assert_eq!(client.join().expect("a client"), Some(format!("pod3 {}", pod_address(0))));
+    proxy.stop();
+}
+
+/// Many kernels have no sockets of SCTP but translate its packets all the same, so these are sent and heard raw.
+#[test]
+fn an_sctp_association_begins_at_the_endpoint() {
+    /// From port 5000 to port 80, with its CRC32c: INIT. Source: RFC 9260 §3.1, §3.3.2.
+    const INIT: [u32; 8] =
+        [0x1388_0050, 0x0000_0000, 0xd902_7987, 0x0100_0014, 0x0000_0001, 0x0000_05dc, 0x0001_0001, 0x0000_0001];
+    let (network, api) = (Network::new(), FakeApi::default());
+    let ports = |port: u16| json!([{"name": "sctp", "port": port, "protocol": "SCTP"}]);
+    api.put(Kind::Service, service("web", WEB, None, json!({"ports": ports(80)})));
+    let mut slice = slice("web", &[1]);
+    slice["ports"] = ports(POD_PORT);
+    api.put(Kind::EndpointSlice, slice);
+    let proxy = Proxy::start(&network, &api, config(), || {});
+    is_up(&network);
+    let [client, server] = [PODS[0], PODS[1]].map(|pod| {
+        let open = || socket(AddressFamily::Inet, SockType::Raw, SockFlag::SOCK_CLOEXEC, SockProtocol::Sctp);
+        UdpSocket::from(network.inside(pod, open).join().expect("a thread").expect("a raw socket"))
+    });
+    server.set_read_timeout(Some(PATIENCE)).expect("a timeout");
+    client.send_to(INIT.map(u32::to_be_bytes).as_flattened(), (WEB, 0)).expect("sent");
+    let mut packet = [0; 64];
+    let (_, from) = server.recv_from(&mut packet).expect("a packet");
+    // Behind the 20 bytes of IP, and the sender's port.
+    assert_eq!((from.ip(), u16::from_be_bytes([packet[22], packet[23]])), (pod_address(0), POD_PORT));
     proxy.stop();
 }
