@@ -17,6 +17,7 @@ pub mod decode;
 pub mod defaults;
 pub mod merge;
 pub mod protobuf;
+pub mod raw;
 pub mod yaml;
 
 pub mod cidr;

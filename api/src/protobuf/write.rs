@@ -6,7 +6,7 @@ use serde_json::Value;
 
 use super::{DEPTH_MAX, ProtobufError};
 use crate::schema::{Element, Field, Shape, TypeId, Wire};
-use crate::time;
+use crate::{raw, time};
 
 pub(super) fn varint(mut value: u64, out: &mut Vec<u8>) {
     while value >= 0x80 {
@@ -130,7 +130,8 @@ pub(super) fn element(
             Value::String(text) => int_or_string(1, 0, text, &mut content),
             _ => int_or_string(0, value.as_i64().ok_or_else(|| wrong(field))?, "", &mut content),
         },
-        Element::Raw | Element::FieldsV1 | Element::Json => bytes(1, value.to_string().as_bytes(), &mut content),
+        Element::Raw => bytes(1, raw::spell(value).as_bytes(), &mut content),
+        Element::FieldsV1 | Element::Json => bytes(1, value.to_string().as_bytes(), &mut content),
         Element::StringList => {
             for one in value.as_array().ok_or_else(|| wrong(field))? {
                 bytes(1, one.as_str().ok_or_else(|| wrong(field))?.as_bytes(), &mut content);

@@ -66,8 +66,14 @@ pub fn encode(object: &Value, api_version: &str, kind: &str, managed_fields: Opt
         out.push(b'}');
     }
     for (key, value) in object.as_object().into_iter().flatten() {
-        if !matches!(key.as_str(), "kind" | "apiVersion" | "metadata") {
-            member(b",", key, value, &mut out);
+        match key.as_str() {
+            "kind" | "apiVersion" | "metadata" => {}
+            // Its bytes are compared, also by those who read JSON.
+            "data" if kind == "ControllerRevision" => {
+                out.extend_from_slice(b",\"data\":");
+                out.extend_from_slice(api::raw::spell(value).as_bytes());
+            }
+            _ => member(b",", key, value, &mut out),
         }
     }
     out.push(b'}');
@@ -191,6 +197,13 @@ mod tests {
         assert_eq!(is_deleting(&stored(json!({"name": "n"}))), Some(false));
         assert_eq!(is_deleting(&stored(json!({"name": "n", "deletionTimestamp": "t"}))), Some(true));
         assert_eq!(is_deleting(b"no object"), None);
+    }
+
+    #[test]
+    fn a_revision_is_served_as_go_wrote_it() {
+        let object = json!({"metadata": {"name": "r"}, "data": {"args": ["a && b"]}});
+        let stored = encode(&object, "apps/v1", "ControllerRevision", None);
+        assert!(stored.ends_with(br#""data":{"args":["a \u0026\u0026 b"]}}"#));
     }
 
     #[test]
