@@ -1,6 +1,7 @@
 //! The two ways that ARCHITECTURE.md draws, seen hop by hop: how a Deployment becomes a running pod that is found, and how a
 //! request gets to it.
 
+use std::path::Path;
 use std::process::Command;
 
 use serde_json::Value;
@@ -13,6 +14,9 @@ apiVersion: audit.k8s.io/v1
 kind: Policy
 omitStages: [RequestReceived]
 rules:
+- level: Request
+  verbs: [patch]
+  resources: [{resources: [pods/status]}]
 - level: Metadata
   verbs: [create, update, patch]
   namespaces: [default]
@@ -45,17 +49,22 @@ metadata: {name: web}
 spec: {rules: [{host: web.example, http: {paths: [{path: /, pathType: Prefix, backend: {service: {name: web, port: {number: 80}}}}]}}]}
 "#;
 
-/// What the audit log says was written: when, by whom, and what.
-fn written(cluster: &Cluster) -> Vec<(String, String, String)> {
-    let log = std::fs::read_to_string(cluster.dir.path().join("audit.log")).expect("an audit log");
+/// The writes in the audit log. One over a version that is old changes nothing, and is made anew.
+fn entries(log: &Path) -> Vec<Value> {
+    let log = std::fs::read_to_string(log).expect("an audit log");
     let entries = log.lines().filter_map(|line| serde_json::from_str::<Value>(line).ok());
+    entries.filter(|entry| entry["responseStatus"]["code"] != 409).collect()
+}
+
+/// When each was, by whom, and of what.
+fn written(log: &Path) -> Vec<(String, String, String)> {
     let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
     let entry = |entry: Value| {
         let object = &entry["objectRef"];
         let what = format!("{}/{}", text(&object["resource"]), text(&object["subresource"]));
         (text(&entry["requestReceivedTimestamp"]), text(&entry["user"]["username"]), what)
     };
-    entries.map(entry).collect()
+    entries(log).into_iter().map(entry).collect()
 }
 
 /// When containerd was first told to do something, by its own log.
@@ -88,8 +97,7 @@ fn each_hop_of_the_drawn_ways_is_seen() {
     cluster.until(&slices, |ready| ready == "true");
 
     // The way of a pod.
-    std::fs::copy(&log, cluster.dir.path().join("audit.log")).expect("copied");
-    let written = written(&cluster);
+    let written = written(&log);
     let at = |by: &str, what: &[&str]| {
         let found = written.iter().find(|(_, user, written)| user.starts_with(by) && what.contains(&written.as_str()));
         found.unwrap_or_else(|| panic!("{by} wrote no {what:?}: {written:#?}")).0.clone()
@@ -130,4 +138,9 @@ fn each_hop_of_the_drawn_ways_is_seen() {
     assert!(rules.contains(&service) && rules.contains(&ip), "{rules}");
     let seen = cluster.ok(&["logs", &pod]);
     assert_eq!(seen.matches("response:200").count(), 2, "{seen}");
+
+    // The node wrote a status only where it had something new to say.
+    let statuses: Vec<Value> = entries(&log).iter().map(|entry| entry["requestObject"]["status"].clone()).collect();
+    let statuses: Vec<&Value> = statuses.iter().filter(|status| !status.is_null()).collect();
+    assert!(statuses.len() > 1 && statuses.windows(2).all(|two| two[0] != two[1]), "{statuses:#?}");
 }

@@ -18,7 +18,7 @@ impl Owner {
     /// O2.
     pub(super) fn publish(&mut self, uid: &str) {
         let Some(entry) = self.pods.get_mut(uid) else { return };
-        if entry.publishing || entry.removed || entry.status.is_none() || entry.status == entry.published {
+        if entry.publishing || entry.removed || entry.status.is_none() || is_said(&entry.status, &entry.published) {
             return;
         }
         let shown = entry.mirror.as_ref().map_or(Some(&entry.pod), |mirror| mirror.object.as_ref());
@@ -36,6 +36,11 @@ impl Owner {
             let _ = inbox.send(Told::Published { uid, written, version }).await;
         });
     }
+}
+
+/// Whether the API would find no difference: it keeps times to the second, and they are finer here.
+fn is_said(status: &Option<PodStatus>, published: &Option<PodStatus>) -> bool {
+    status == published || serde_json::to_vec(status).ok() == serde_json::to_vec(published).ok()
 }
 
 /// Writes a pod's status over the version that is known; returns the one that it makes, if any. `None`: it should be tried
