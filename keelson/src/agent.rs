@@ -129,7 +129,7 @@ pub(crate) struct AgentArgs {
     no_proxy: bool,
     /// Simulate this many nodes that run nothing
     #[arg(long)]
-    hollow_nodes: Option<u32>,
+    pub(crate) hollow_nodes: Option<u32>,
 }
 
 /// `--cpu-manager-policy`, in kubelet's words.
@@ -143,7 +143,7 @@ enum CpuPolicy {
 
 /// Runs the node until `shutdown`.
 pub(crate) async fn run(args: AgentArgs, shutdown: CancellationToken) -> Result<()> {
-    let client = crate::kubeconfig::client(&args.kubeconfig).await?;
+    let client = crate::kubeconfig::multiplexed(&args.kubeconfig).await?;
     let runtime = runtime(&args)?;
     if let (Runtime::Cri { socket, .. }, Some(images)) = (&runtime, &args.images_dir) {
         crate::image::import_waiting(socket, images, &shutdown).await?;
@@ -190,7 +190,7 @@ pub(crate) async fn run(args: AgentArgs, shutdown: CancellationToken) -> Result<
         ..proxy_node::Config::default()
     };
     let client = match &args.proxy_kubeconfig {
-        Some(path) => crate::kubeconfig::client(path).await?,
+        Some(path) => crate::kubeconfig::multiplexed(path).await?,
         None => client,
     };
     let proxy = proxy_node::run(client, proxy, shutdown.clone());

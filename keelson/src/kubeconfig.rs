@@ -1,14 +1,66 @@
 //! The API that a kubeconfig names.
 
 use std::path::Path;
+use std::time::Duration;
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, ensure};
+use hyper_rustls::{FixedServerNameResolver, HttpsConnectorBuilder};
+use hyper_util::client::legacy::connect::HttpConnector;
+use hyper_util::rt::{TokioExecutor, TokioTimer};
+use kube::client::ConfigExt as _;
+use kube::client::retry::RetryPolicy;
 use kube::config::{KubeConfigOptions, Kubeconfig};
+use tower::{BoxError, ServiceBuilder};
 
-/// A client for the current context of a file.
+/// A connection that was silent for so long is asked whether it lives, and has so long to answer. Together they are less than a
+/// node's lease has left when it is renewed. Source: client-go's health check of HTTP/2, which takes 30 and 15 s.
+const PING_AFTER: Duration = Duration::from_secs(10);
+const PING_WITHIN: Duration = Duration::from_secs(10);
+/// Bytes of one answer that may be unread, and of all: watches that aren't read for a while hold up nobody else.
+const STREAM_WINDOW: u32 = 1 << 20;
+const CONNECTION_WINDOW: u32 = 64 * STREAM_WINDOW;
+
+/// A client for the current context of a file, with a connection for each request that is under way.
 pub(crate) async fn client(path: &Path) -> Result<kube::Client> {
+    kube::Client::try_from(read(path).await?).with_context(|| format!("a client by {}", path.display()))
+}
+
+/// The same with one connection for all requests, which is given up when the other end falls silent. For a node: a hundred pods
+/// that start would leave a hundred connections, and a heartbeat sent to a machine that has lost its power would wait for ever.
+pub(crate) async fn multiplexed(path: &Path) -> Result<kube::Client> {
+    over_http2(&read(path).await?).with_context(|| format!("a client by {}", path.display()))
+}
+
+async fn read(path: &Path) -> Result<kube::Config> {
     let kubeconfig = Kubeconfig::read_from(path).with_context(|| format!("reading {}", path.display()))?;
     let config = kube::Config::from_custom_kubeconfig(kubeconfig, &KubeConfigOptions::default()).await;
-    let config = config.with_context(|| format!("what {} says", path.display()))?;
-    kube::Client::try_from(config).with_context(|| format!("a client by {}", path.display()))
+    config.with_context(|| format!("what {} says", path.display()))
+}
+
+/// What kube builds, which offers only HTTP/1.
+fn over_http2(config: &kube::Config) -> Result<kube::Client> {
+    ensure!(config.proxy_url.is_none(), "the API can't be reached through a proxy: name its host in NO_PROXY");
+    let mut tcp = HttpConnector::new();
+    tcp.enforce_http(false);
+    tcp.set_nodelay(true);
+    tcp.set_connect_timeout(config.connect_timeout);
+    let mut tls = HttpsConnectorBuilder::new().with_tls_config(config.rustls_client_config()?).https_or_http();
+    if let Some(name) = &config.tls_server_name {
+        tls = tls.with_server_name_resolver(FixedServerNameResolver::new(name.clone().try_into()?));
+    }
+    let http = hyper_util::client::legacy::Client::builder(TokioExecutor::new())
+        .timer(TokioTimer::new())
+        .http2_keep_alive_interval(PING_AFTER)
+        .http2_keep_alive_timeout(PING_WITHIN)
+        .http2_initial_stream_window_size(STREAM_WINDOW)
+        .http2_initial_connection_window_size(CONNECTION_WINDOW)
+        .build(tls.enable_http1().enable_http2().wrap_connector(tcp));
+    let service = ServiceBuilder::new()
+        .layer(config.base_uri_layer())
+        .retry(RetryPolicy::server_retry())
+        .option_layer(config.auth_layer()?)
+        .layer(config.extra_headers_layer()?)
+        .map_err(BoxError::from)
+        .service(http);
+    Ok(kube::Client::new(service, config.default_namespace.clone()))
 }

@@ -4,7 +4,7 @@ use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
 
-use crate::cluster::{free_port, signal, text};
+use crate::cluster::{Running, free_port, signal, text};
 
 /// Debian's `nobody`.
 const NOBODY: u32 = 65534;
@@ -435,16 +435,6 @@ fn it_says_why_a_pod_is_where_it_is_and_where_others_would_go() {
     assert_eq!(user.kubectl(&["get", "deployments", "-o", "name"]), "");
 }
 
-/// A program that ends with the test.
-struct Program(std::process::Child);
-
-impl Drop for Program {
-    fn drop(&mut self) {
-        let _ = self.0.kill();
-        let _ = self.0.wait();
-    }
-}
-
 /// How long that takes depends on the machine, and is printed.
 #[test]
 fn five_thousand_nodes_are_explained_and_simulated() {
@@ -484,7 +474,7 @@ fn another_scheduler_has_its_own_pods() {
         "--leader-elect-resource-name=mine",
         &format!("--metrics-address=127.0.0.1:{port}"),
     ]);
-    let mut scheduler = Program(scheduler.spawn().expect("a scheduler"));
+    let mut scheduler = Running(scheduler.spawn().expect("a scheduler"));
     user.kubectl(&["wait", "--for=condition=Ready", "pod/web", "--timeout=30s"]);
     let holder = ["-n", "kube-system", "get", "lease", "mine", "-o", "jsonpath={.spec.holderIdentity}"];
     assert_ne!(user.kubectl(&holder), "");
@@ -507,7 +497,7 @@ fn nodes_are_filled_exactly_while_two_schedulers_and_the_stores_leader_are_kille
     let start = |arguments: &str| {
         let mut keelson = Command::new(env!("CARGO_BIN_EXE_keelson"));
         keelson.args(arguments.split(' ')).args(["--scheduler-name=mine", "--kubeconfig"]);
-        Program(keelson.arg(cluster.data().join("kubeconfig")).spawn().expect("keelson"))
+        Running(keelson.arg(cluster.data().join("kubeconfig")).spawn().expect("keelson"))
     };
     let scheduler = || start("scheduler --leader-elect=false --metrics-address=127.0.0.1:0");
     let mut schedulers = [scheduler(), scheduler()];

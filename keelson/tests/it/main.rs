@@ -32,6 +32,7 @@ mod programs;
 mod registry;
 mod rights;
 mod shares;
+mod silence;
 mod snapshot;
 mod specs;
 mod steps;
