@@ -206,6 +206,8 @@ fn look_around(cluster: &Cluster, pod: &str) {
     assert!(logs.contains("serving on port 8080"), "{logs}");
     let tail = cluster.web(&["logs", pod, "--tail=1", "--timestamps"]);
     assert!(tail.lines().count() == 1 && tail.starts_with("20"), "{tail}");
+    let since = |time: &str| cluster.web(&["logs", pod, &format!("--since-time={time}-01-01T00:00:00Z")]);
+    assert!(since("2000").contains("serving on port 8080") && since("2200").is_empty());
     let used = cluster.web(&["top", "pods", "--containers"]);
     assert!(used.lines().count() == 4 && used.contains(pod) && used.contains("Mi"), "{used}");
     assert!(cluster.ok(&["top", "nodes"]).contains('%'));
@@ -225,7 +227,13 @@ fn through_the_api(cluster: &Cluster, pod: &str) {
     assert_eq!(get(&format!("{pods}/http:{pod}:8080/proxy/")).trim(), format!("hello from {pod}"));
     assert!(get("/api/v1/namespaces/web/services/web:80/proxy/").contains("hello from web-"));
     let node = cluster.ok(&["get", "nodes", "-o", "jsonpath={.items[0].metadata.name}"]);
-    assert!(get(&format!("/api/v1/nodes/{node}/proxy/stats/summary")).contains(pod));
+    let agent = format!("/api/v1/nodes/{node}/proxy");
+    for told in ["stats/summary", "pods", "metrics/resource"] {
+        assert!(get(&format!("{agent}/{told}")).contains(pod), "{told}");
+    }
+    assert!(get(&format!("{agent}/metrics")).contains(r#"seconds_count{operation_type="run_podsandbox"}"#));
+    let refused = text(&cluster.kubectl(&["get", "--raw", &format!("{agent}/checkpoint/web/{pod}/web")]));
+    assert!(refused.contains("doesn't make checkpoints"), "{refused}");
     let refused = text(&cluster.kubectl(&["get", "--raw", "/api/v1/namespaces/web/services/web:81/proxy/"]));
     assert!(refused.contains("no service port 81 found"), "{refused}");
 }

@@ -231,3 +231,22 @@ fn a_second_machine_joins_serves_and_may_be_lost() {
     });
     cluster.ok(&["wait", "--for=condition=Ready", "pod/one-0", "--timeout=60s"]);
 }
+
+#[test]
+fn a_node_replaces_its_old_certificates_without_a_token() {
+    let _machine = Machine::take();
+    let cluster = cluster_with_image();
+    let (far, keelson) = (joined(&cluster), env!("CARGO_BIN_EXE_keelson"));
+    let (data, shown) = (far.data(), text(&cluster.keelson("token", &[])));
+    far.run(keelson, &["down", "--data-dir", &data]);
+    let files = ["node", "proxy", "agent"].map(|name| format!("{data}/pki/{name}.crt"));
+    let read = || files.each_ref().map(|file| std::fs::read(file).expect("a certificate"));
+    let old = read();
+    files.iter().for_each(|file| drop(run("touch", &["-d", "200 days ago", file])));
+
+    let api = shown.split_whitespace().nth(2).expect("a URL");
+    far.run(keelson, &["join", api, "--data-dir", &data, "--node-name", "far", "--detach"]);
+    assert!(read().iter().zip(&old).all(|(new, old)| new != old));
+    cluster.feed(&["apply", "-f", "-"], &server("there", "far"));
+    cluster.until(&["exec", "there", "--", "hostname"], |said| said == "there");
+}

@@ -4,8 +4,11 @@ use std::io::{BufRead as _, BufReader, Write as _};
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
-use crate::cluster::{free_port, kill, kubectls, text};
+use serde_json::json;
+
+use crate::cluster::{Running, free_port, kill, kubectls, text};
 use crate::containers::{Machine, cluster_with_image};
+use crate::troubles::SmallDisk;
 
 /// What an HTTP server at the address answers.
 fn curl(url: &str) -> String {
@@ -284,4 +287,38 @@ fn a_pod_has_users_of_its_own_or_is_refused() {
     }
     cluster.until(&["describe", "pod", "apart"], |shown| shown.contains("does not support user namespaces"));
     assert_eq!(cluster.ok(&["get", "pod", "apart", "-o", "jsonpath={.status.phase}"]), "Pending");
+}
+
+#[test]
+fn a_pod_is_probed_by_grpc_and_sees_what_its_node_mounts_later() {
+    let _machine = Machine::take();
+    let cluster = cluster_with_image();
+    // etcd answers for its health, at the address that a pod on the node's network has.
+    let ip = cluster.ok(&["get", "nodes", "-o", "jsonpath={.items[0].status.addresses[0].address}"]);
+    let (port, mut etcd) = (free_port(), Command::new("etcd"));
+    etcd.args(["listen", "advertise"].map(|flag| format!("--{flag}-client-urls=http://{ip}:{port}")));
+    etcd.arg(format!("--listen-peer-urls=http://127.0.0.1:{}", free_port())).current_dir(cluster.dir.path());
+    let etcd = Running(etcd.stderr(Stdio::null()).spawn().expect("etcd"));
+    let shared = SmallDisk::new(cluster.dir.path().join("shared"), 1);
+    assert!(Command::new("mount").arg("--make-shared").arg(&shared.0).status().expect("mount").success());
+    let container = |name: &str, service: &str, propagation: &str| {
+        json!({"name": name, "image": "keelson.local/demo:1", "command": ["sleep", "999"],
+            "readinessProbe": {"grpc": {"port": port, "service": service}, "periodSeconds": 1, "timeoutSeconds": 9},
+            "volumeMounts": [{"name": "v", "mountPath": "/v", "mountPropagation": propagation}]})
+    };
+    let spec = json!({"hostNetwork": true, "terminationGracePeriodSeconds": 0,
+        "volumes": [{"name": "v", "hostPath": {"path": shared.0}}],
+        "containers": [container("a", "", "HostToContainer"), container("b", "unknown", "None")]});
+    let pod = json!({"apiVersion": "v1", "kind": "Pod", "metadata": {"name": "p"}, "spec": spec});
+    cluster.feed(&["create", "-f", "-"], &pod.to_string());
+    let ready = ["get", "pod", "p", "-o", "jsonpath={.status.phase} {.status.containerStatuses[*].ready}"];
+    cluster.until(&["describe", "pod", "p"], |events| events.contains("unknown service"));
+    cluster.until(&ready, |ready| ready == "Running true false");
+    drop(etcd);
+    cluster.until(&ready, |ready| ready == "Running false false");
+
+    let later = SmallDisk::new(shared.0.join("later"), 1);
+    std::fs::write(later.0.join("news"), "").expect("written");
+    let seen = ["a", "b"].map(|container| cluster.ok(&["exec", "p", "-c", container, "--", "ls", "/v/later"]));
+    assert_eq!(seen, ["news\n", ""]);
 }

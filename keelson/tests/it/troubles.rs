@@ -55,7 +55,7 @@ fn answers(url: &str, time: Duration) -> Vec<String> {
 fn pods_outlast_a_runtime_that_hangs_and_an_api_that_is_away() {
     let _machine = Machine::take();
     let cluster = cluster_with_image();
-    let calm = start(&cluster, "calm", &server("calm", 1000));
+    let calm = start(&cluster, "calm", &server("calm", 100_000));
 
     let containerd = cluster.pid("containerd");
     signal("-STOP", containerd);
