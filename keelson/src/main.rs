@@ -10,6 +10,7 @@ mod ingress;
 mod join;
 mod kubeconfig;
 mod logging;
+mod memory;
 mod pki;
 mod questions;
 mod scheduler;
@@ -185,49 +186,30 @@ pub(crate) fn member_settings(file: &std::path::Path) -> Result<(store_server::C
     }
 }
 
-/// mimalloc's switches.
-///
-/// Without touching arenas in advance: with it the kernel backs a small process's heap with huge pages, 12 MB where a member
-/// of an idle store needs 2 MB. And memory that isn't used goes back to the kernel after a second: after 10 ms, the default,
-/// a busy server had it back three times for each pod, page by page, which took a tenth of its time.
-const MEMORY: [(&str, &str); 2] = [("MIMALLOC_ARENA_EAGER_COMMIT", "0"), ("MIMALLOC_PURGE_DELAY", "1000")];
-
-/// Becomes this program again with the allocator's switches set, which it reads before `main`; what it starts inherits them.
-/// Returns only if it can't.
-fn with_switches() -> anyhow::Error {
-    use std::os::unix::process::CommandExt as _;
-    let own = match std::env::current_exe() {
-        Ok(own) => own,
-        Err(error) => return anyhow::Error::new(error).context("finding this program's own file"),
-    };
-    let mut arguments = std::env::args_os();
-    let mut again = std::process::Command::new(&own);
-    // Under the name `etcd` it is the store.
-    again.arg0(arguments.next().unwrap_or_else(|| own.clone().into())).args(arguments);
-    let missing = MEMORY.iter().filter(|(name, _)| std::env::var_os(name).is_none());
-    anyhow::Error::new(again.envs(missing.copied()).exec()).context(format!("running {}", own.display()))
-}
-
-fn run(cli: Cli, mut words: Vec<String>) -> Result<ExitCode> {
-    match &cli.command {
-        Command::Supervised { parent, command } => {
-            return up::supervise::become_supervised(*parent, command).map(|()| ExitCode::SUCCESS);
-        }
-        Command::Up(_)
-        | Command::Join(_)
-        | Command::Store(_)
+/// How the allocator is to behave in each role.
+fn switches(command: &Command) -> &'static [memory::Switch] {
+    match command {
+        Command::Agent(args) if args.hollow_nodes.is_none() => &[memory::LAZY_ARENAS, memory::PURGE_AT_ONCE],
+        Command::Store(_)
         | Command::Server(_)
         | Command::Scheduler(_)
         | Command::Controllers(_)
         | Command::Agent(_)
         | Command::Ingress(_)
-        | Command::Bench { .. }
-            if MEMORY.iter().any(|(name, _)| std::env::var_os(name).is_none()) =>
-        {
-            // It works without them, only not as well.
-            words.push(format!("the allocator's switches can't be set: {:#}", with_switches()));
-        }
-        _ => {}
+        | Command::Bench { .. } => &[memory::LAZY_ARENAS, memory::PURGE_LATER],
+        // What they start inherits their switches, and adds its own.
+        Command::Up(_) | Command::Join(_) => &[memory::LAZY_ARENAS],
+        _ => &[],
+    }
+}
+
+fn run(cli: Cli, mut words: Vec<String>) -> Result<ExitCode> {
+    if let Command::Supervised { parent, command } = &cli.command {
+        return up::supervise::become_supervised(*parent, command).map(|()| ExitCode::SUCCESS);
+    }
+    if let Err(error) = memory::switch(switches(&cli.command)) {
+        // It works without them, only not as well.
+        words.push(format!("the allocator's switches can't be set: {error:#}"));
     }
     // As Go's programs do: the usual 1,024 are there for `select`, and would be all the connections that a server can have.
     let serves =
@@ -240,6 +222,9 @@ fn run(cli: Cli, mut words: Vec<String>) -> Result<ExitCode> {
         command => {
             logging::begin("info", logging::Format::Console, &["stderr".to_owned()])?;
             words.iter().for_each(|word| tracing::warn!("{word}"));
+            if matches!(command, Command::Agent(_) | Command::Controllers(_)) {
+                memory::without_huge_pages();
+            }
             runtime(&command)?.block_on(dispatch(command)).map(|()| ExitCode::SUCCESS)
         }
     }
@@ -252,10 +237,7 @@ fn member(args: store_args::StoreArgs, words: &[String]) -> Result<ExitCode> {
     logging::begin(&level, format, &outputs)?;
     words.iter().for_each(|word| tracing::warn!("{word}"));
     config.validate()?;
-    // Pages of two MiB would be held for a few KiB in use: a fifth of a member's memory, and no faster.
-    if let Err(error) = nix::sys::prctl::set_thp_disable(true) {
-        tracing::info!(%error, "huge pages can't be turned off for this process; it will take more memory");
-    }
+    memory::without_huge_pages();
     let run = async { store_server::run(config, until_signal()?).await.context("store") };
     match (many_threads()?.block_on(run), format) {
         (Ok(()), _) => Ok(ExitCode::SUCCESS),

@@ -1,4 +1,4 @@
-//! The project's chores: `cargo xtask up | test | bench | instructions | interop | fuzz | tidy | facts`.
+//! The project's chores: `cargo xtask up | test | bench | instructions | interop | fuzz | layout | tidy | facts`.
 
 mod bench;
 mod facts;
@@ -7,6 +7,7 @@ mod install;
 mod instructions;
 mod interop;
 mod kubernetes;
+mod layout;
 mod stages;
 mod tidy;
 
@@ -32,6 +33,7 @@ cargo xtask interop etcd-client  the tests of Rust's client against `keelson sto
 cargo xtask interop functional [--etcd] [RE]  etcd's functional tester, 15 minutes of disasters, cases whose names match
 cargo xtask interop kubernetes [ARGUMENTS]  Kubernetes' control plane on `keelson store`, 15 minutes of churn
 cargo xtask fuzz [--seconds N] [--mutant] [TARGET]  decoders of bytes from outside, a minute each
+cargo xtask layout [--built]  find out which functions a node's agent runs, for the linker to put them side by side
 cargo xtask tidy              what compilers don't check: edges, headers, marks
 cargo xtask facts --data DIR --go DIR  derive the schema table from the facts about Kubernetes, and from the Go source of
                               its types (the folder of k8s.io/api, apimachinery and apiextensions-apiserver)
@@ -63,6 +65,8 @@ fn run(arguments: &[String]) -> Result<()> {
         ["interop", "functional", rest @ ..] => interop_functional(rest),
         ["interop", "kubernetes", rest @ ..] => interop_kubernetes(rest),
         ["fuzz", rest @ ..] => fuzz(rest),
+        ["layout"] => layout::build().and_then(|()| layout::renew()),
+        ["layout", "--built"] => layout::renew(),
         ["tidy"] => tidy::check(&root()),
         ["facts", "--descriptions", source] => {
             let out = root().join("apiserver/core/src/openapi/descriptions-1.36.txt.gz");
