@@ -16,12 +16,12 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode, Stdio};
 use std::time::Instant;
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result, anyhow, bail};
 
 use interop::Member;
 
 const HELP: &str = "cargo xtask up [ARGUMENTS]    install what is missing, build, run `keelson up ARGUMENTS`
-cargo xtask test              everything that CI checks
+cargo xtask test [--computing]  everything that CI checks; or only unit tests, instructions, loom and runs by chance
 cargo xtask bench store [ARGUMENTS]  the store beside Debian's etcd, row by row: --rows RE, --repeat N, --quick, --list,
                               --go for rows of etcd's Go client
 cargo xtask bench control-plane [ARGUMENTS]  API and scheduler beside Kubernetes' own, row by row: --rows RE, --repeat N,
@@ -55,6 +55,7 @@ fn run(arguments: &[String]) -> Result<()> {
     match words.as_slice() {
         ["up", rest @ ..] => up(rest),
         ["test"] => test(),
+        ["test", "--computing"] => computing(),
         ["bench", "store", rest @ ..] => bench::store(rest),
         ["bench", "control-plane", rest @ ..] => bench::control_plane(rest),
         ["bench", "stages", rest @ ..] => stages::run(rest),
@@ -290,23 +291,46 @@ fn test() -> Result<()> {
     println!("== tidy");
     tidy::check(&root())?;
     cargo("lints", &["clippy", "--release", "--locked", "--workspace", "--all-targets", "--", "-D", "warnings"])?;
-    // Beside the kubectls that are installed, the tests use Debian's.
-    let old = install::debian_kubectl(&target_dir().join("kubectl-debian"))?.unwrap_or_default();
-    // Not the examples, which the lints have looked at: to compile them takes a quarter of an hour, and no test runs them.
-    let tests = ["test", "--release", "--locked", "--workspace", "--lib", "--bins", "--tests"];
-    let wrapper = root().join("xtask/rustc-for-tests");
-    cargo_with("tests", &tests, &[("KEELSON_KUBECTLS", old.as_os_str()), ("RUSTC_WRAPPER", wrapper.as_os_str())])?;
-    println!("== instructions");
-    instructions::run(&[])?;
-    // What threads share, on loom's locks: in every order of their steps.
-    cargo("loom", &["test", "--release", "--locked", "-p", "store-shared", "--features", "loom"])?;
+    cargo_test("building tests", &["--lib", "--bins", "--tests", "--no-run"])?;
+    beside_computing(|| cargo_test("integration tests", &["--test", "*"]))?;
     // The tests' build made the program; built alone it would have other features, and take minutes again.
     rust_clients_tests()?;
     etcds_tests(".")?;
-    by_chance()?;
     // First that each target can fail.
     for mutant in [true, false] {
         fuzz::run(&root(), &cache_dir(), &fuzz::Plan { seconds: 20, target: None, mutant })?;
     }
     Ok(())
+}
+
+/// Runs the workspace's tests of some targets. Never the examples, which the lints look at: to compile them takes a quarter of an
+/// hour, and no test runs them.
+fn cargo_test(what: &str, targets: &[&str]) -> Result<()> {
+    // Beside the kubectls that are installed, the tests use Debian's.
+    let old = install::debian_kubectl(&target_dir().join("kubectl-debian"))?.unwrap_or_default();
+    let wrapper = root().join("xtask/rustc-for-tests");
+    let environment = [("KEELSON_KUBECTLS", old.as_os_str()), ("RUSTC_WRAPPER", wrapper.as_os_str())];
+    cargo_with(what, &[&["test", "--release", "--locked", "--workspace"], targets].concat(), &environment)
+}
+
+/// The checks that only compute.
+fn computing() -> Result<()> {
+    cargo_test("unit tests", &["--lib", "--bins"])?;
+    println!("== instructions");
+    instructions::run(&[])?;
+    // What threads share, on loom's locks: in every order of their steps.
+    cargo("loom", &["test", "--release", "--locked", "-p", "store-shared", "--features", "loom"])?;
+    by_chance()
+}
+
+/// Gives [`computing`] the cores that tests leave which mostly wait. What it says is shown afterwards.
+fn beside_computing(waiting: impl FnOnce() -> Result<()>) -> Result<()> {
+    let path = target_dir().join("computing.log");
+    let log = std::fs::File::create(&path).with_context(|| format!("making {}", path.display()))?;
+    let mut other = Command::new("nice");
+    other.arg(std::env::current_exe()?).args(["test", "--computing"]).stdout(log.try_clone()?).stderr(log);
+    let mut other = other.spawn().context("running nice")?;
+    let (waited, status) = (waiting(), other.wait()?);
+    println!("== meanwhile\n{}", String::from_utf8_lossy(&std::fs::read(&path)?));
+    if status.success() { waited } else { waited.and(Err(anyhow!("`cargo xtask test --computing` failed"))) }
 }
