@@ -7,7 +7,7 @@
 
 use serde_json::Value;
 
-/// What `json.Marshal` makes of a value, with members in the order that they have.
+/// What `json.Marshal` makes of a value, whose objects are maps: members are sorted by name.
 pub fn spell(value: &Value) -> String {
     let mut text = String::new();
     // These occur only within strings, and never as part of an escape.
@@ -28,7 +28,7 @@ mod tests {
 
     #[test]
     fn what_go_wrote_comes_back_byte_for_byte() {
-        let written = r#"{"z":["a \u0026\u0026 b \u003c c \u003e d","é\t\u2028\\u003c"],"a":null}"#;
+        let written = r#"{"a":null,"z":["a \u0026\u0026 b \u003c c \u003e d","é\t\u2028\\u003c"]}"#;
         let data: serde_json::Value = from_str(written).expect("JSON");
         let object = json!({"apiVersion": "apps/v1", "kind": "ControllerRevision", "data": data});
         let bytes = encode_object(&object).expect("protobuf");
