@@ -21,6 +21,11 @@ fn converted(target: &Target) -> Option<&Version> {
     target.custom.as_deref().filter(|custom| custom.conversion.is_some())
 }
 
+/// Whether selectors may find other values in an object than its stored bytes have: a webhook converts it, or it lacks defaults.
+pub(crate) fn is_seen_otherwise(target: &Target) -> bool {
+    target.custom.is_some() && !read::is_native(target.resource)
+}
+
 /// Decodes what is stored, in the target's version.
 pub(crate) async fn decode(app: &App, target: &Target, found: &Stored) -> Result<Value, Status> {
     match target.custom {

@@ -161,7 +161,7 @@ pub(crate) async fn collect(app: &App, target: &Target, options: &ListOptions) -
             cached::listed(app, &collection, &page);
             app.seats.note_size(target.resource.group, target.resource.name, &target.namespace, count);
         }
-        let looked = take(target.resource, options, page, &mut listed)?;
+        let looked = take(app, target, options, page, &mut listed).await?;
         let Some(last) = looked.last else { break };
         start = format!("{last}\0");
         let full = options.limit > 0 && listed.items.len() as i64 >= options.limit;
@@ -183,16 +183,30 @@ struct Looked {
 }
 
 /// Adds a page's matching objects, up to the limit.
-fn take(resource: &'static Resource, options: &ListOptions, page: Page, listed: &mut Listed) -> Result<Looked, Status> {
+async fn take(
+    app: &App,
+    target: &Target,
+    options: &ListOptions,
+    page: Page,
+    listed: &mut Listed,
+) -> Result<Looked, Status> {
     let selects = !options.labels.is_everything() || !options.fields.is_everything();
+    let shown = match selects && conversion::is_seen_otherwise(target) {
+        true => Some(Box::pin(conversion::decode_all(app, target, &page.items)).await?),
+        false => None,
+    };
     let mut looked = Looked { count: 0, last: None };
-    for item in page.items {
+    for (at, item) in page.items.into_iter().enumerate() {
         if options.limit > 0 && listed.items.len() as i64 >= options.limit {
             break;
         }
         looked.count += 1;
         looked.last = Some(item.key.clone());
-        if !selects || is_selected(resource, options, &item)? {
+        let is_wanted = match &shown {
+            Some(shown) => fieldset::matches(target.resource, options, &shown[at]),
+            None => !selects || is_selected(target.resource, options, &item)?,
+        };
+        if is_wanted {
             listed.items.push(item);
         }
     }

@@ -305,8 +305,15 @@ impl Watch {
         if !self.covers(&change.key) {
             return None;
         }
-        let now = change.now.as_ref().filter(|s| self.matches(s));
-        let before = change.before.as_ref().filter(|s| self.matches(s));
+        let selects = !self.options.labels.is_everything() || !self.options.fields.is_everything();
+        let [before, now] = if selects && conversion::is_seen_otherwise(&self.target) {
+            match Box::pin(selected_as_shown(&self.app, &self.target, &self.options, change)).await {
+                Ok(states) => states,
+                Err(status) => return self.fail(&status),
+            }
+        } else {
+            [&change.before, &change.now].map(|state| state.as_ref().filter(|state| !selects || self.matches(state)))
+        };
         let (kind, state) = match (before, now) {
             (None, None) => return None,
             (None, Some(now)) => ("ADDED", now),
@@ -347,9 +354,6 @@ impl Watch {
     }
 
     fn matches(&self, state: &State) -> bool {
-        if self.options.labels.is_everything() && self.options.fields.is_everything() {
-            return true;
-        }
         let stored_as = storage_form::storage_resource(self.target.resource);
         if std::ptr::eq(stored_as, self.target.resource) {
             let evident = || fieldset::evident(self.target.resource, &self.options, &state.bytes);
@@ -363,6 +367,22 @@ impl Watch {
         storage_form::convert(stored_as, self.target.resource, &mut object);
         fieldset::matches(self.target.resource, &self.options, &object)
     }
+}
+
+/// The states before and after a change, if selectors pick them in the version that is watched.
+async fn selected_as_shown<'a>(
+    app: &App,
+    target: &Target,
+    options: &ListOptions,
+    change: &'a Change,
+) -> Result<[Option<&'a State>; 2], Status> {
+    let states = [change.before.as_ref(), change.now.as_ref()];
+    let (key, revision) = (&change.key, change.revision);
+    let stored = |state: &State| Stored { key: key.clone(), value: state.bytes.clone(), revision, is_stale: false };
+    let stored: Vec<Stored> = states.into_iter().flatten().map(stored).collect();
+    let mut shown = conversion::decode_all(app, target, &stored).await?.into_iter();
+    let mut is_next_selected = || shown.next().is_some_and(|one| fieldset::matches(target.resource, options, &one));
+    Ok(states.map(|state| state.filter(|_| is_next_selected())))
 }
 
 /// How a change looks to a watcher without selectors.

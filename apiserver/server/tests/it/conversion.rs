@@ -6,6 +6,7 @@ use http::{Method, StatusCode};
 use serde_json::{Value, json};
 
 use crate::cluster::Cluster;
+use crate::judges::until;
 use crate::outside;
 use crate::wire::{call, post};
 
@@ -32,7 +33,8 @@ fn convert(review: &Value) -> Value {
 
 fn definition(cluster: &Cluster, stored: &str) -> Value {
     let version = |name: &str, spec: Value| {
-        json!({"name": name, "served": true, "storage": name == stored,
+        let selectable = json!([{"jsonPath": if name == "v1" { ".spec.sails" } else { ".spec.rig.sails" }}]);
+        json!({"name": name, "served": true, "storage": name == stored, "selectableFields": selectable,
             "schema": {"openAPIV3Schema": {"type": "object", "properties": {"spec": {"type": "object", "properties": spec}}}}})
     };
     let sails = json!({"sails": {"type": "integer"}});
@@ -91,4 +93,30 @@ fn an_object_is_read_and_written_in_either_version() {
     assert_eq!(sails(0, "/spec/sails"), [3, 5, 4]);
     assert_eq!(sails(1, "/spec/rig/sails"), [3, 5, 4]);
     assert_eq!(call(&cluster, Method::DELETE, &format!("{}/old", BOATS[0]), &[], b"").0, StatusCode::OK);
+}
+
+#[test]
+fn objects_are_selected_by_fields_of_the_version_that_is_asked_for() {
+    let cluster = Cluster::start();
+    let (_, made) = post(&cluster, DEFINITIONS, &definition(&cluster, "v1"));
+    for (name, sails) in [("ketch", 2), ("sloop", 1)] {
+        let boat = json!({"kind": "Boat", "apiVersion": "sea.example/v1", "metadata": {"name": name}, "spec": {"sails": sails}});
+        assert_eq!(post(&cluster, BOATS[0], &boat).0, StatusCode::CREATED);
+    }
+    let ask = |method: Method, query: &str| call(&cluster, method, &format!("{}?{query}", BOATS[1]), &[], b"").1;
+    let names = |list: Value| -> Vec<Value> {
+        list["items"].as_array().into_iter().flatten().map(|boat| boat["metadata"]["name"].clone()).collect()
+    };
+    let two = "fieldSelector=spec.rig.sails%3D2";
+    assert_eq!(names(ask(Method::GET, two)), ["ketch"]);
+    let since = made["metadata"]["resourceVersion"].as_str().expect("a version");
+    let event = ask(Method::GET, &format!("{two}&watch=true&timeoutSeconds=2&resourceVersion={since}"));
+    assert_eq!([&event["type"], &event["object"]["metadata"]["name"]], ["ADDED", "ketch"], "{event}");
+    ask(Method::DELETE, "fieldSelector=spec.rig.sails!%3D2");
+    assert_eq!(names(ask(Method::GET, "")), ["ketch"]);
+
+    let document = || call(&cluster, Method::GET, "/openapi/v2", &[], b"").1;
+    assert!(document()["definitions"].get("example.sea.v2.Boat").is_some());
+    call(&cluster, Method::DELETE, &format!("{DEFINITIONS}/boats.sea.example"), &[], b"");
+    until("its types go with it", || document()["definitions"].get("example.sea.v2.Boat").is_none());
 }
