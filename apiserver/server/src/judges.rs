@@ -4,7 +4,7 @@
 //! Source: apiserver `pkg/admission/plugin/webhook/{mutating,validating}/dispatcher.go`.
 
 use std::borrow::Cow;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use api::decode::{self, Validation};
 use api::resources::Resource;
@@ -21,7 +21,7 @@ use serde_json::Value;
 use crate::app::{App, fresh_uid};
 use crate::http::Call;
 use crate::router::Target;
-use crate::{access, body, conversion, definitions, webhooks};
+use crate::{access, admission, body, conversion, definitions, webhooks};
 
 pub(crate) const GROUP: &str = "admissionregistration.k8s.io";
 
@@ -61,7 +61,8 @@ pub(crate) struct Judges<'a> {
     operation: &'static str,
     options: Value,
     versions: Vec<&'static Resource>,
-    namespace: Value,
+    /// Read when it is first needed.
+    namespace: OnceLock<Value>,
     authorizer: Authorizer,
     mutating: Vec<Judge>,
     validating: Vec<Judge>,
@@ -106,8 +107,7 @@ impl<'a> Judges<'a> {
         if mutating.is_empty() && validating.is_empty() {
             return None;
         }
-        let (namespace, asked) =
-            (known.get("namespaces", "", &target.namespace).cloned().unwrap_or_default(), app.clone());
+        let asked = app.clone();
         let authorizer = Authorizer(Arc::new(move |user, wanted| access::judge(&asked, user, wanted)));
         Some(Box::new(Self {
             app,
@@ -116,11 +116,20 @@ impl<'a> Judges<'a> {
             operation,
             options: body::options(call, operation),
             versions,
-            namespace,
+            namespace: OnceLock::new(),
             authorizer,
             mutating,
             validating,
         }))
+    }
+
+    /// Selectors ask for a namespace's labels from its first moment, before the watch has told of it.
+    async fn find_namespace(&self) -> Result<(), Status> {
+        if self.namespace.get().is_none() {
+            let found = admission::find(self.app, "", "namespaces", "", &self.target.namespace).await?;
+            self.namespace.get_or_init(|| found.unwrap_or_default());
+        }
+        Ok(())
     }
 
     fn act<'b>(&'b self, old: &'b Value, new: &'b Value) -> Act<'b> {
@@ -136,7 +145,7 @@ impl<'a> Judges<'a> {
             old,
             new,
             options: &self.options,
-            namespace_object: &self.namespace,
+            namespace_object: self.namespace.get().unwrap_or(&Value::Null),
             authorizer: &self.authorizer,
         }
     }
@@ -154,6 +163,7 @@ impl<'a> Judges<'a> {
     /// be asked again if another changed something later are, once. Boxed: it is large and seldom needed.
     pub(crate) fn mutate<'b>(&'b self, old: &'b Value, new: &'b mut Value) -> BoxFuture<'b, Result<(), Status>> {
         Box::pin(async move {
+            self.find_namespace().await?;
             let mut again = Vec::new();
             for judge in &self.mutating {
                 if self.mutate_by(judge, old, new).await? && judge.is_reinvoked() {
@@ -221,6 +231,7 @@ impl<'a> Judges<'a> {
     /// Asks those that may refuse the write: policies, then all webhooks at once. The first refusal counts.
     pub(crate) fn validate<'b>(&'b self, old: &'b Value, new: &'b Value) -> BoxFuture<'b, Result<(), Status>> {
         Box::pin(async move {
+            self.find_namespace().await?;
             let (old, mut new) = (self.subject(old), self.subject(new));
             if self.operation == "UPDATE" {
                 meta::set(new.to_mut(), "resourceVersion", meta::resource_version(&old));

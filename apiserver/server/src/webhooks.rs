@@ -36,10 +36,10 @@ pub(crate) struct Line {
 }
 
 impl Line {
-    async fn ask(&mut self, review: Bytes) -> Result<Response<Bytes>, String> {
+    async fn ask(&mut self, query: &str, review: Bytes) -> Result<Response<Bytes>, String> {
         let json = HeaderValue::from_static("application/json");
         let headers = [(header::CONTENT_TYPE, json.clone()), (header::ACCEPT, json)].into_iter().collect();
-        let request = outgoing::request(&self.to, Method::POST, &self.path, headers, review)?;
+        let request = outgoing::request(&self.to, Method::POST, &format!("{}{query}", self.path), headers, review)?;
         outgoing::ask_over(&mut self.sender, &self.to, request, ANSWER_BYTES_MAX).await
     }
 }
@@ -53,11 +53,19 @@ fn kept(app: &App, config: &Value) -> Option<Line> {
 
 /// Sends a review; the answer, or why there is none.
 pub(crate) async fn ask(app: &App, hook: &Value, review: &Value) -> Result<Value, String> {
-    let most = Duration::from_secs(webhook::seconds(hook));
-    match tokio::time::timeout(most, Box::pin(send(app, &hook["clientConfig"], review))).await {
-        Ok(answered) => answered,
-        Err(_) => Err(format!("no answer within {most:?}")),
-    }
+    let (config, seconds) = (&hook["clientConfig"], webhook::seconds(hook));
+    let query = format!("?timeout={seconds}s");
+    let sent = Box::pin(send(app, config, &query, review));
+    // In Go's words, which Kubernetes' conformance tests look for.
+    let late = |_| Err(format!("failed to call webhook: Post \"{}{query}\": context deadline exceeded", url(config)));
+    tokio::time::timeout(Duration::from_secs(seconds), sent).await.unwrap_or_else(late)
+}
+
+/// A `clientConfig` as people know it.
+fn url(config: &Value) -> String {
+    let Some(service) = config.get("service") else { return meta::text(config, "/url").to_owned() };
+    let [name, namespace, path] = ["/name", "/namespace", "/path"].map(|field| meta::text(service, field));
+    format!("https://{name}.{namespace}.svc:{}{path}", service.get("port").and_then(Value::as_u64).unwrap_or(PORT))
 }
 
 /// Where a `clientConfig` points, and the path there.
@@ -102,18 +110,18 @@ pub(crate) async fn of_service(
     Ok(Destination { host: format!("{name}.{namespace}.svc"), address, tls })
 }
 
-async fn send(app: &App, config: &Value, review: &Value) -> Result<Value, String> {
+async fn send(app: &App, config: &Value, query: &str, review: &Value) -> Result<Value, String> {
     let review = Bytes::from(review.to_string());
     // The other side may just have closed one that was kept. Webhooks have no side effects that can't be repeated.
     let (answer, line) = if let Some(mut line) = kept(app, config)
-        && let Ok(answer) = line.ask(review.clone()).await
+        && let Ok(answer) = line.ask(query, review.clone()).await
     {
         (answer, line)
     } else {
         let (to, path) = place(app, config).await?;
         let mut line =
             Line { sender: outgoing::connect(&to).await?, config: config.clone(), to, path, opened: Instant::now() };
-        (line.ask(review).await?, line)
+        (line.ask(query, review).await?, line)
     };
     let (code, body, address) = (answer.status(), answer.body(), &line.to.address);
     if !code.is_success() {

@@ -188,3 +188,48 @@ fn a_webhook_keeps_its_connection_and_has_its_say_in_the_audit_log() {
     senders.dedup();
     assert!(senders.len() < 5, "{senders:?}");
 }
+
+/// Changes what [`configure`] made.
+fn set(cluster: &Cluster, name: &str, field: &str, value: Value) {
+    let patch = json!([{"op": "add", "path": format!("/webhooks/0/{field}"), "value": value}]).to_string();
+    let (path, kind) = (format!("{GROUP}/validatingwebhookconfigurations/{name}"), "application/json-patch+json");
+    let (status, changed) = call(cluster, Method::PATCH, &path, &[("content-type", kind)], patch.as_bytes());
+    assert_eq!(status, StatusCode::OK, "{changed}");
+}
+
+#[test]
+fn a_webhook_is_told_how_long_it_has_and_is_not_waited_for_longer() {
+    let cluster = Cluster::start();
+    let address = outside::serve(cluster.dir.path(), |asked, review| {
+        std::thread::sleep(Duration::from_secs(if asked.uri.query() == Some("timeout=1s") { 2 } else { 0 }));
+        judge(review)
+    });
+    configure(&cluster, "validatingwebhookconfigurations", "slow.sea.example", address, "Fail");
+    set(&cluster, "slow.sea.example", "timeoutSeconds", 1.into());
+    // Kubernetes' conformance test looks for these words.
+    let why = format!("Post \"https://{address}/?timeout=1s\": context deadline exceeded");
+    until("it isn't given up", || {
+        post(&cluster, MAPS, &json!({"metadata": {"generateName": "m"}})).1["message"]
+            .as_str()
+            .is_some_and(|message| message.ends_with(&why))
+    });
+}
+
+#[test]
+fn a_namespace_is_exempt_by_its_labels_from_its_first_moment() {
+    let cluster = Cluster::start();
+    let (name, nowhere) = ("closed.sea.example", "127.0.0.1:1".parse().expect("an address"));
+    configure(&cluster, "validatingwebhookconfigurations", name, nowhere, "Fail");
+    set(&cluster, name, "namespaceSelector", json!({"matchLabels": {"kubernetes.io/metadata.name": "default"}}));
+    let write = |maps: &str| post(&cluster, maps, &json!({"metadata": {"generateName": "m"}})).0.as_u16();
+    until("it isn't in force", || write(MAPS) == 500 && write("/api/v1/namespaces/kube-public/configmaps") == 201);
+    // Large objects keep the news of a namespace waiting.
+    let large = json!({"metadata": {"generateName": "s"}, "stringData": {"a": "a".repeat(500_000)}});
+    std::thread::scope(|scope| {
+        scope.spawn(|| (0..60).for_each(|_| drop(post(&cluster, "/api/v1/namespaces/default/secrets", &large))));
+        for young in (0..200).map(|number| format!("young-{number}")) {
+            post(&cluster, "/api/v1/namespaces", &json!({"metadata": {"name": young}}));
+            assert_eq!(write(&format!("/api/v1/namespaces/{young}/configmaps")), 201);
+        }
+    });
+}
