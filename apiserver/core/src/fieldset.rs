@@ -66,6 +66,11 @@ fn extra(resource: &Resource) -> &[(&'static str, &'static str)] {
         ("certificates.k8s.io", "certificatesigningrequests" | "clustertrustbundles") => {
             &[("spec.signerName", "/spec/signerName")]
         }
+        ("certificates.k8s.io", "podcertificaterequests") => &[
+            ("spec.signerName", "/spec/signerName"),
+            ("spec.podName", "/spec/podName"),
+            ("spec.nodeName", "/spec/nodeName"),
+        ],
         _ => &[],
     }
 }

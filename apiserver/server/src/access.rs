@@ -53,7 +53,7 @@ fn take_need(relations: &mut Relations, seen: &Seen<'_>) {
     match seen.resource.name {
         "pods" => relations.change_pod(seen.before, seen.now),
         "persistentvolumes" => relations.set_volume(seen.name, decoded(seen.now).as_ref()),
-        other => relations.set_placed(other, seen.name, seen.now),
+        other => relations.set_placed(other, seen.namespace, seen.name, seen.now),
     }
 }
 
@@ -68,7 +68,9 @@ impl Access {
             ("storage.k8s.io", "volumeattachments"),
             ("resource.k8s.io", "resourceslices"),
         ];
-        let relations = follower.follow_later(kinds(&related), take_need);
+        let mut related = kinds(&related);
+        related.extend(resources::find("certificates.k8s.io", "v1beta1", "podcertificaterequests"));
+        let relations = follower.follow_later(related, take_need);
         Ok(Self { policy, relations, outside })
     }
 

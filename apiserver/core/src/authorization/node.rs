@@ -68,7 +68,7 @@ pub struct Relations {
     claims: HashMap<String, String>,
     /// Secrets, as above, by the volume that a node mounts with them. Few volumes have any.
     secrets: HashMap<String, Vec<String>>,
-    /// The node of each attachment and each slice of devices.
+    /// The node of each attachment, slice of devices and request for a pod's certificate.
     nodes: HashMap<String, String>,
 }
 
@@ -162,11 +162,11 @@ impl Relations {
         };
     }
 
-    /// Takes in the bytes of a VolumeAttachment or a ResourceSlice; `None` if it is gone.
-    pub fn set_placed(&mut self, resource: &str, name: &str, now: Option<&[u8]>) {
+    /// Takes in the bytes of a VolumeAttachment, a ResourceSlice or a PodCertificateRequest; `None` if it is gone.
+    pub fn set_placed(&mut self, resource: &str, namespace: &str, name: &str, now: Option<&[u8]>) {
         match now.and_then(node_of) {
-            Some(node) => self.nodes.insert(place(resource, "", name), node),
-            None => self.nodes.remove(&place(resource, "", name)),
+            Some(node) => self.nodes.insert(place(resource, namespace, name), node),
+            None => self.nodes.remove(&place(resource, namespace, name)),
         };
     }
 
@@ -179,6 +179,7 @@ impl Relations {
             _ if wanted.name.is_empty() => false,
             "persistentvolumes" => is_mounted(&wanted.name),
             "volumeattachments" | "resourceslices" => self.nodes.get(&object).is_some_and(|own| own == node),
+            "podcertificaterequests" => self.nodes.get(&object).is_some_and(|own| own == node),
             "secrets" if !by_pod(&object) => {
                 self.secrets.iter().any(|(volume, secrets)| secrets.contains(&object) && is_mounted(volume))
             }
@@ -224,6 +225,17 @@ impl Relations {
             ("resource.k8s.io", "resourceslices") => related(
                 !wanted.name.is_empty(),
                 "can only list/watch/deletecollection resourceslices with nodeName field selector",
+            ),
+            // What it asks for is held against its pods when it is admitted.
+            ("certificates.k8s.io", "podcertificaterequests") if sub.is_empty() && verb == "create" => Ok(()),
+            ("certificates.k8s.io", "podcertificaterequests")
+                if sub.is_empty() && is_read && wanted.of_node == node =>
+            {
+                Ok(())
+            }
+            ("certificates.k8s.io", "podcertificaterequests") => related(
+                (verb, sub) == ("get", ""),
+                "can only create, get, or list/watch with spec.nodeName field selector",
             ),
             ("", "nodes") if is_read && wanted.name != node => {
                 Err(format!("node {node:?} cannot read {:?}, only its own Node object", wanted.name))

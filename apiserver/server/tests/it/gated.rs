@@ -9,6 +9,7 @@ use serde_json::{Value, json};
 use crate::cluster::Cluster;
 use crate::wire::{call, post};
 
+const NODE: [(&str, &str); 2] = [("impersonate-user", "system:node:n"), ("impersonate-group", "system:nodes")];
 const REQUESTS: &str = "/apis/certificates.k8s.io/v1beta1/namespaces/default/podcertificaterequests";
 
 fn with(object: &Value, change: Value) -> Value {
@@ -45,13 +46,8 @@ fn a_node_asks_for_its_own_pods_and_with_a_key_that_it_has() {
     let cluster = Cluster::start();
     let pod = pod(&cluster);
     let ask = |spec: &Value| {
-        let node = [
-            ("impersonate-user", "system:node:n"),
-            ("impersonate-group", "system:nodes"),
-            ("impersonate-group", "system:masters"),
-        ];
         let request = json!({"metadata": {"generateName": "r"}, "spec": spec}).to_string();
-        call(&cluster, Method::POST, REQUESTS, &node, request.as_bytes()).1
+        call(&cluster, Method::POST, REQUESTS, &NODE, request.as_bytes()).1
     };
     for algorithm in [&rcgen::PKCS_ECDSA_P256_SHA256, &rcgen::PKCS_ED25519] {
         let key = KeyPair::generate_for(algorithm).expect("a key");
@@ -75,6 +71,11 @@ fn a_node_asks_for_its_own_pods_and_with_a_key_that_it_has() {
         *stub.last_mut().expect("a signature") ^= 1;
         is_refused(&ask(&with(&pod, json!({"stubPKCS10Request": STANDARD.encode(stub)}))), "invalid signature");
     }
+    let list =
+        |selector: &str| call(&cluster, Method::GET, &format!("{REQUESTS}?fieldSelector={selector}"), &NODE, b"");
+    let own = list("spec.nodeName%3Dn,spec.podName%3Dp,spec.signerName%3Da.io/b").1;
+    assert_eq!(own["items"].as_array().map(Vec::len), Some(4), "{own}");
+    assert_eq!(list("spec.nodeName%3Dother").0.as_u16(), 403);
 }
 
 #[test]
