@@ -164,6 +164,23 @@ pub fn aggregated(core: bool, version: &str, customs: Customs<'_>) -> Value {
         "metadata": {}, "items": items})
 }
 
+/// Says in an aggregated document that nobody knows what a group version has now, which may never have answered.
+/// Source: KEP-3352, `DiscoveryFreshnessStale`.
+pub fn mark_stale(document: &mut Value, group: &str, version: &str) {
+    fn entry<'a>(list: &'a mut Value, pointer: &str, new: Value) -> Option<&'a mut Value> {
+        let list = list.as_array_mut()?;
+        let at = list.iter().position(|one| one.pointer(pointer) == new.pointer(pointer)).unwrap_or(list.len());
+        list.extend((at == list.len()).then_some(new));
+        list.get_mut(at)
+    }
+    let group = entry(&mut document["items"], "/metadata/name", json!({"metadata": {"name": group}, "versions": []}));
+    if let Some(version) =
+        group.and_then(|group| entry(&mut group["versions"], "/version", json!({"version": version})))
+    {
+        version["freshness"] = "Stale".into();
+    }
+}
+
 fn aggregated_version(group: &str, version: &str, customs: Customs<'_>) -> Value {
     let subresources = |parent: &Resource| -> Vec<Value> {
         served(group, version, customs)

@@ -122,6 +122,15 @@ impl Aggregation {
         self.listed.lock().values().flatten().copied().collect()
     }
 
+    /// Groups and versions of those that didn't answer last time.
+    pub(crate) fn unavailable(&self) -> Vec<(String, String)> {
+        let says_so = |condition: &Value| condition["type"] == "Available" && condition["status"] == "False";
+        let is_unavailable = |service: &&Arc<Value>| meta::items(service, "/status/conditions").iter().any(says_so);
+        let known = self.known.read();
+        let places = known.remote.values().filter(is_unavailable).filter_map(|service| aggregation::remote(service));
+        places.map(|(group, version)| (group.to_owned(), version.to_owned())).collect()
+    }
+
     /// What all of them say of their types, in OpenAPI v2.
     pub(crate) fn documents(&self) -> Vec<Arc<Value>> {
         self.documents.lock().values().map(|document| document.part.clone()).collect()

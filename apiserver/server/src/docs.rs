@@ -108,10 +108,10 @@ pub(crate) async fn answer(app: &Arc<App>, call: &Call) -> Result<Response<Body>
             let content_type = "application/openmetrics-text; version=1.0.0; charset=utf-8";
             Ok(reply(StatusCode::OK, content_type, app.metrics.render()))
         }
-        ["api"] => Ok(aggregated(call, true, &customs)
+        ["api"] => Ok(aggregated(app, call, true, &customs)
             .unwrap_or_else(|| json_reply(&discovery::core_versions(&app.advertised())))),
         ["apis"] => {
-            Ok(aggregated(call, false, &customs).unwrap_or_else(|| json_reply(&discovery::group_list(&customs))))
+            Ok(aggregated(app, call, false, &customs).unwrap_or_else(|| json_reply(&discovery::group_list(&customs))))
         }
         ["api", version] => discovery::resource_list("", version, &[]).map(|d| json_reply(&d)).ok_or_else(unknown_path),
         ["apis", group] => discovery::group(group, &customs).map(|d| json_reply(&d)).ok_or_else(unknown_path),
@@ -154,10 +154,14 @@ fn root(customs: Customs<'_>) -> Value {
 }
 
 /// The aggregated document, for clients that ask for it.
-fn aggregated(call: &Call, core: bool, customs: Customs<'_>) -> Option<Response<Body>> {
+fn aggregated(app: &App, call: &Call, core: bool, customs: Customs<'_>) -> Option<Response<Body>> {
     let Discovery::Aggregated(version) = negotiate::discovery(call.header(header::ACCEPT)) else { return None };
     let content_type = format!("application/json;g=apidiscovery.k8s.io;v={version};as=APIGroupDiscoveryList");
-    let document = discovery::aggregated(core, version, customs).to_string();
+    let mut document = discovery::aggregated(core, version, customs);
+    for (group, version) in app.aggregation.unavailable().iter().filter(|_| !core) {
+        discovery::mark_stale(&mut document, group, version);
+    }
+    let document = document.to_string();
     let etag = format!("{:x}", BuildHasherDefault::<DefaultHasher>::new().hash_one(&document));
     Some(tagged(call, &content_type, || document.into(), &etag, false))
 }

@@ -2,8 +2,11 @@
 
 use std::time::{Duration, Instant};
 
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
 use http::Method;
 use http::request::Parts;
+use rustls::pki_types::CertificateDer;
 use serde_json::{Value, json};
 
 use crate::cluster::Cluster;
@@ -16,6 +19,8 @@ use crate::wire::{call, post};
 /// A server of boats: there is one, called as who asks.
 fn harbour(asked: &Parts, _: &Value) -> Value {
     let who = asked.headers.get("x-remote-user").and_then(|user| user.to_str().ok()).expect("a user");
+    let certificate = asked.extensions.get::<Option<Vec<CertificateDer<'static>>>>();
+    assert!(certificate.is_some_and(Option::is_some), "nobody is believed who says so without a certificate");
     let boat = json!({"apiVersion": "sea.example/v1", "kind": "Boat", "metadata": {"name": who}});
     match asked.uri.path() {
         "/apis/sea.example/v1" => {
@@ -36,7 +41,7 @@ fn harbour(asked: &Parts, _: &Value) -> Value {
 
 /// A cluster with the harbour behind it.
 fn beside_the_sea() -> Cluster {
-    let cluster = Cluster::start();
+    let cluster = Cluster::told(&[], |config, path| config.proxy_client = Some((path("node.crt"), path("node.key"))));
     let port = outside::serve(cluster.dir.path(), harbour).port();
     let service =
         json!({"metadata": {"name": "harbour"}, "spec": {"type": "ExternalName", "externalName": "localhost"}});
@@ -104,4 +109,37 @@ fn what_this_server_answers_itself_is_told_of_too() {
     assert_eq!(gone.0.as_u16(), 200);
     until("and goes with it", || !has("v1.sea.example"));
     assert!(has("v1.apps"));
+}
+
+/// Whoever deletes a namespace must know that there may be more in it.
+#[test]
+fn a_server_that_is_not_believed_or_never_answered_is_told_of_as_stale() {
+    let (cluster, services) = (beside_the_sea(), "/apis/apiregistration.k8s.io/v1/apiservices");
+    let versions = || {
+        let accept = [("accept", "application/json;g=apidiscovery.k8s.io;v=v2;as=APIGroupDiscoveryList")];
+        let all = call(&cluster, Method::GET, "/apis", &accept, b"").1;
+        let sea = all["items"].as_array().into_iter().flatten().find(|one| one["metadata"]["name"] == "sea.example");
+        let versions = sea.and_then(|group| group["versions"].as_array()).into_iter().flatten();
+        json!(
+            versions
+                .map(|one| [&one["version"], &one["freshness"], &one["resources"][0]["resource"]])
+                .collect::<Vec<_>>()
+        )
+    };
+    until("it isn't found", || versions() == json!([["v1", "Current", "boats"]]));
+
+    // Its certificate is of this CA, but not for the Service's name.
+    let bundle = STANDARD.encode(std::fs::read(cluster.dir.path().join("ca.crt")).expect("the CA"));
+    let patch = json!({"spec": {"insecureSkipTLSVerify": false, "caBundle": bundle}}).to_string();
+    let merge = [("content-type", "application/merge-patch+json")];
+    call(&cluster, Method::PATCH, &format!("{services}/v1.sea.example"), &merge, patch.as_bytes());
+    let never = json!({"metadata": {"name": "v2.sea.example"}, "spec": {"group": "sea.example", "version": "v2",
+        "service": {"name": "none", "namespace": "default"}, "groupPriorityMinimum": 1000, "versionPriority": 10}});
+    assert_eq!(post(&cluster, services, &never).0.as_u16(), 201);
+    until("they seem well", || versions() == json!([["v1", "Stale", "boats"], ["v2", "Stale", null]]));
+    assert_eq!(call(&cluster, Method::GET, "/apis/sea.example/v1/boats", &[], b"").0.as_u16(), 503);
+
+    let shared = "/api/v1/namespaces/kube-system/configmaps/extension-apiserver-authentication";
+    let told = call(&cluster, Method::GET, shared, &[], b"").1;
+    assert_eq!(told["data"]["client-ca-file"].as_str().map(|pem| STANDARD.encode(pem)), Some(bundle));
 }

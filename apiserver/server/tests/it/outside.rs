@@ -9,10 +9,11 @@ use http::{Request, Response};
 use http_body_util::{BodyExt as _, Full};
 use hyper::body::Incoming;
 use hyper_util::rt::TokioIo;
+use rustls::server::WebPkiClientVerifier;
 use serde_json::Value;
 use tokio_rustls::TlsAcceptor;
 
-/// Answers a request, which has its sender's address as an extension, and its body.
+/// Answers a request, which has its sender's address and certificate as extensions, and its body.
 type Answer = dyn Fn(&Parts, &Value) -> Value + Send + Sync;
 
 fn acceptor(dir: &Path) -> TlsAcceptor {
@@ -20,10 +21,13 @@ fn acceptor(dir: &Path) -> TlsAcceptor {
     let chain = rustls_pemfile::certs(&mut read("server.crt").as_slice()).map(|c| c.expect("a certificate")).collect();
     let key = rustls_pemfile::private_key(&mut read("server.key").as_slice()).expect("readable").expect("a key");
     let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let mut roots = rustls::RootCertStore::empty();
+    roots.add_parsable_certificates(rustls_pemfile::certs(&mut read("ca.crt").as_slice()).flatten());
+    let clients = WebPkiClientVerifier::builder_with_provider(roots.into(), provider.clone()).allow_unauthenticated();
     let tls = rustls::ServerConfig::builder_with_provider(provider)
         .with_safe_default_protocol_versions()
         .expect("versions")
-        .with_no_client_auth()
+        .with_client_cert_verifier(clients.build().expect("a CA"))
         .with_single_cert(chain, key)
         .expect("a certificate");
     TlsAcceptor::from(Arc::new(tls))
@@ -46,9 +50,10 @@ pub(crate) fn serve(dir: &Path, answer: impl Fn(&Parts, &Value) -> Value + Send 
         let listener = tokio::net::TcpListener::from_std(listener).expect("a listener");
         while let Ok((stream, peer)) = listener.accept().await {
             let Ok(stream) = acceptor.accept(stream).await else { continue };
-            let answer = answer.clone();
+            let (answer, certificate) = (answer.clone(), stream.get_ref().1.peer_certificates().map(<[_]>::to_vec));
             let service = hyper::service::service_fn(move |mut request| {
                 request.extensions_mut().insert(peer);
+                request.extensions_mut().insert(certificate.clone());
                 reply(request, answer.clone())
             });
             tokio::spawn(hyper::server::conn::http1::Builder::new().serve_connection(TokioIo::new(stream), service));
