@@ -37,6 +37,10 @@ pub(crate) async fn answer(app: &Arc<App>, call: &Call, place: &ResourcePath) ->
     if !matches!(call.method, Method::GET | Method::HEAD) {
         return Err(Status::method_not_allowed_generic());
     }
+    // As metrics-server: what is measured when it is asked for can't be watched.
+    if call.query.flag("watch") {
+        return Err(Status::method_not_allowed_generic());
+    }
     let kind = match (place.resource.as_str(), &place.subresource) {
         ("nodes", None) => "NodeMetrics",
         ("pods", None) => "PodMetrics",
