@@ -53,6 +53,11 @@ fn kinds_behave_alike() {
 }
 
 #[test]
+fn objects_are_selected_and_signers_guarded_alike() {
+    converse("selectors", 0);
+}
+
+#[test]
 fn fields_are_owned_alike() {
     converse("apply", 4);
 }

@@ -474,3 +474,22 @@ fn a_binding_that_knew_less_of_its_node_conflicts() {
     // Bound is bound, whatever one knows.
     assert_eq!(bind("s", &third).2, json!(null));
 }
+
+/// It waits a minute for its bookmark.
+#[test]
+fn a_watch_to_which_nothing_happens_is_told_how_far_the_rest_has_come() {
+    let cluster = Cluster::start();
+    // As in any cluster, somebody has watched these before.
+    get(&cluster, &format!("{MAPS}?watch=true&timeoutSeconds=1"));
+    let since = get(&cluster, MAPS).1["metadata"]["resourceVersion"].take();
+    let other = post(&cluster, "/api/v1/namespaces/default/secrets", &json!({"metadata": {"name": "other"}})).1;
+    let query = format!(
+        "watch=true&allowWatchBookmarks=true&timeoutSeconds=63&resourceVersion={}",
+        since.as_str().expect("a version")
+    );
+    let event = get(&cluster, &format!("{MAPS}?{query}")).1;
+    let version =
+        |object: &Value| object["metadata"]["resourceVersion"].as_str().and_then(|text| text.parse::<i64>().ok());
+    assert_eq!(event["type"], "BOOKMARK", "{event}");
+    assert!(version(&event["object"]) >= version(&other), "{event} {other}");
+}
