@@ -16,6 +16,7 @@ use crate::audit::Audit;
 use crate::config::Config;
 use crate::definitions::Definitions;
 use crate::front_proxy::FrontProxies;
+use crate::heartbeats::Heartbeats;
 use crate::held::Accounts;
 use crate::hub::Hub;
 use crate::metrics::Metrics;
@@ -49,6 +50,7 @@ pub(crate) struct App {
     pub(crate) looks: Looks,
     /// For requests.
     pub(crate) seats: Seats,
+    pub(crate) heartbeats: Heartbeats,
     /// What waits for clients.
     pub(crate) accounts: Accounts,
     /// Where requests are noted.
@@ -111,6 +113,7 @@ impl App {
             metrics,
             looks: Looks::default(),
             seats,
+            heartbeats: Heartbeats::default(),
             accounts,
             audit,
             turns: Turns::default(),

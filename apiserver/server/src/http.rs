@@ -285,7 +285,8 @@ where
 {
     let reading = tokio::time::timeout(REQUEST_MAX, read_body(body, account)).await;
     let body = reading.map_err(|_| Status::timeout("the body took too long to come", 0))??;
-
+    // Before the seat, which others can use meanwhile.
+    app.heartbeats.gather(wanted).await;
     let limit = query.filled("limit").and_then(|limit| limit.parse().ok()).unwrap_or(0);
     let seat = app.seats.take(user, wanted, limit).await?;
     // While it waited, those before it may have been answered and not read.

@@ -31,6 +31,7 @@ mod entitled;
 mod eviction;
 mod follow;
 mod front_proxy;
+mod heartbeats;
 mod held;
 mod http;
 mod hub;
