@@ -67,6 +67,9 @@ pub(crate) const FOR_TESTS: &[Need] = &[
 pub(crate) const FOR_COMPARISON: &[Need] =
     &[need("/usr/bin/etcd", "etcd-server", "is what the store is compared with")];
 
+/// To measure the control plane beside Kubernetes' own.
+pub(crate) const FOR_CONTROL_PLANE: &[Need] = &[need("wrk", "wrk", "is a client that is neither side's own")];
+
 /// To count instructions.
 pub(crate) const FOR_COUNTING: &[Need] = &[need("valgrind", "valgrind", "counts the instructions of a write's stages")];
 
@@ -168,14 +171,24 @@ pub(crate) fn debian_kubectl(dir: &Path) -> Result<Option<PathBuf>> {
 /// Kubernetes' programs, as conda-forge builds them, and the newest etcd that it has.
 const KUBERNETES: [&str; 2] = ["kubernetes-server=1.34.3", "etcd"];
 
+/// Where they are put.
+pub(crate) fn kubernetes_folder(cache: &Path) -> PathBuf {
+    cache.join("kubernetes-1.34.3")
+}
+
+/// One of conda's tools, if any is there.
+pub(crate) fn conda() -> Option<&'static str> {
+    ["micromamba", "mamba", "conda"].into_iter().find(|tool| on_path(tool))
+}
+
 /// The folder of kube-apiserver, kube-scheduler and etcd below the cache; fetches them by whichever of conda's tools is there.
 pub(crate) fn kubernetes(cache: &Path) -> Result<PathBuf> {
-    let folder = cache.join("kubernetes-1.34.3");
+    let folder = kubernetes_folder(cache);
     let programs = folder.join("bin");
     if ["kube-apiserver", "kube-scheduler", "etcd"].iter().all(|program| programs.join(program).is_file()) {
         return Ok(programs);
     }
-    let Some(tool) = ["micromamba", "mamba", "conda"].into_iter().find(|tool| on_path(tool)) else {
+    let Some(tool) = conda() else {
         bail!(
             "install micromamba, which fetches {}; or name a folder of kube-apiserver, kube-scheduler and etcd by --kubernetes",
             KUBERNETES.join(" and ")

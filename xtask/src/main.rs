@@ -292,7 +292,14 @@ fn test() -> Result<()> {
     tidy::check(&root())?;
     cargo("lints", &["clippy", "--release", "--locked", "--workspace", "--all-targets", "--", "-D", "warnings"])?;
     cargo_test("building tests", &["--lib", "--bins", "--tests", "--no-run"])?;
-    beside_computing(|| cargo_test("integration tests", &["--test", "*"]))?;
+    let mut integration = vec!["--test", "*"];
+    if install::conda().is_some() {
+        install::kubernetes(&cache_dir())?;
+    } else {
+        println!("== left out: Kubernetes' own controllers over the API, which take micromamba or conda to fetch");
+        integration.extend(["--", "--skip", "upstream::kubernetes_own"]);
+    }
+    beside_computing(|| cargo_test("integration tests", &integration))?;
     // The tests' build made the program; built alone it would have other features, and take minutes again.
     rust_clients_tests()?;
     etcds_tests(".")?;
@@ -309,7 +316,9 @@ fn cargo_test(what: &str, targets: &[&str]) -> Result<()> {
     // Beside the kubectls that are installed, the tests use Debian's.
     let old = install::debian_kubectl(&target_dir().join("kubectl-debian"))?.unwrap_or_default();
     let wrapper = root().join("xtask/rustc-for-tests");
-    let environment = [("KEELSON_KUBECTLS", old.as_os_str()), ("RUSTC_WRAPPER", wrapper.as_os_str())];
+    let kubernetes = install::kubernetes_folder(&cache_dir()).join("bin");
+    let environment = [("KEELSON_KUBECTLS", &old), ("KEELSON_KUBERNETES", &kubernetes), ("RUSTC_WRAPPER", &wrapper)];
+    let environment = environment.map(|(name, path)| (name, path.as_os_str()));
     cargo_with(what, &[&["test", "--release", "--locked", "--workspace"], targets].concat(), &environment)
 }
 

@@ -38,5 +38,6 @@ mod specs;
 mod steps;
 mod streams;
 mod troubles;
+mod upstream;
 mod volumes;
 mod workloads;
