@@ -19,6 +19,7 @@ use http::{Method, StatusCode};
 use tokio::task::JoinSet;
 
 use connection::{Answer, Connection, Place};
+pub use objects::pod;
 
 /// Times are told in microseconds, up to a minute.
 const TIME_MAX: u64 = 60_000_000;

@@ -35,6 +35,7 @@ pub(crate) fn store(arguments: &[&str]) -> Result<()> {
 /// The same for the control plane. `--kubernetes DIR` names a folder with kube-apiserver, kube-scheduler and etcd; without it
 /// they are fetched.
 pub(crate) fn control_plane(arguments: &[&str]) -> Result<()> {
+    install::ensure(install::FOR_CONTROL_PLANE)?;
     let (keelson, rest) = program("--keelson", arguments)?;
     let (kubernetes, rest) = program("--kubernetes", &rest)?;
     let kubernetes = kubernetes.map_or_else(|| install::kubernetes(&cache_dir()), Ok)?;

@@ -1,7 +1,7 @@
 //! Keelson's control plane beside Kubernetes' own: the same machine, the same client, the same run.
 //!
 //! For each row and repetition, kube-apiserver over one etcd is started anew (with kube-scheduler where pods are to get
-//! nodes), then ours; `keelson bench` puts the row's load on it. Medians with their spread, the ratio, and whether it is what
+//! nodes), then ours; `keelson bench` or wrk puts the row's load on it. Medians with their spread, the ratio, and whether it is what
 //! it must be, go to `control_plane.md`, the ratios to `control_plane.svg`. `cargo xtask bench control-plane` gets Kubernetes'
 //! programs, builds ours and runs it.
 //!
@@ -16,6 +16,7 @@ mod pki;
 mod planes;
 mod report;
 mod rows;
+mod wrk;
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -76,17 +77,25 @@ async fn load(cli: &Cli, row: &Row, program: &Program, plane: &mut Plane) -> Res
     let told = plane.dir().join("told.json");
     let mut bench = Command::new(&cli.keelson);
     bench.arg("bench").args(row.words(program)).arg("--keep");
-    bench.arg("--kubeconfig").arg(plane.kubeconfig()).arg("--json").arg(&told).kill_on_drop(true);
+    bench.arg("--kubeconfig").arg(plane.kubeconfig()).arg("--json").arg(&told);
     bench.args(plane.pid().filter(|_| !row.schedules()).map(|pid| format!("--pid={pid}")));
-    let ended = tokio::time::timeout(ROW_MAX, bench.output()).await.context("it takes too long")?;
-    let ended = ended.with_context(|| format!("running {}", cli.keelson.display()))?;
-    ensure!(ended.status.success(), "the load failed: {}", String::from_utf8_lossy(&ended.stderr).trim());
+    finish(bench).await?;
+    if let Some(words) = row.wrk {
+        finish(wrk::command(plane, words, &told)?).await?;
+    }
     let mut readings = numbers(&told)?;
     readings.insert("resident".to_owned(), plane.resident());
     if row.figures.iter().any(|figure| figure.key == rows::RESTART) {
         readings.insert(rows::RESTART.to_owned(), plane.restart().await?.as_secs_f64() * 1e3);
     }
     Ok(readings)
+}
+
+async fn finish(mut client: Command) -> Result<()> {
+    let ended = tokio::time::timeout(ROW_MAX, client.kill_on_drop(true).output()).await.context("it takes too long")?;
+    let ended = ended.with_context(|| format!("running {}", client.as_std().get_program().display()))?;
+    ensure!(ended.status.success(), "the load failed: {}", String::from_utf8_lossy(&ended.stderr).trim());
+    Ok(())
 }
 
 fn numbers(path: &Path) -> Result<Readings> {

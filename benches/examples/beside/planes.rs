@@ -21,6 +21,8 @@ const START_MAX: Duration = Duration::from_secs(60);
 const PAUSE: Duration = Duration::from_millis(20);
 /// Pods come with a priority but no class, and nodes without anybody who takes their first taints away.
 const PLUGINS_OFF: &str = "ServiceAccount,TaintNodesByCondition,Priority";
+/// An administrator's, for a client without a certificate.
+pub(crate) const TOKEN: &str = "only-for-measuring";
 
 /// Whose control plane.
 pub(crate) enum Program {
@@ -64,6 +66,10 @@ fn shown(path: &Path) -> String {
     path.display().to_string()
 }
 
+pub(crate) fn api_url() -> String {
+    format!("https://127.0.0.1:{API_PORT}")
+}
+
 fn client_url(at: usize) -> String {
     format!("https://127.0.0.1:{}", PORT + 2 * at as u16)
 }
@@ -101,8 +107,9 @@ fn member_tls(pki: &Pki) -> Flags {
 }
 
 /// What both apiservers are told, by names that both know.
-fn api(pki: &Pki) -> Flags {
+fn api(dir: &Path, pki: &Pki) -> Flags {
     vec![
+        ("token-auth-file", shown(&dir.join("tokens.csv"))),
         ("advertise-address", "127.0.0.1".into()),
         ("client-ca-file", shown(&pki.ca)),
         ("tls-cert-file", shown(&pki.apiserver.cert)),
@@ -117,8 +124,8 @@ impl Plane {
     /// Starts a control plane in an empty folder; returns when its API is ready.
     pub(crate) async fn start(program: &Program, dir: &Path, members: usize, schedules: bool) -> Result<Self> {
         let pki = Pki::make(&dir.join("pki"))?;
-        let server = format!("https://127.0.0.1:{API_PORT}");
-        let kubeconfig = pki.kubeconfig(&server, "admin", &["system:masters"])?;
+        let kubeconfig = pki.kubeconfig(&api_url(), "admin", &["system:masters"])?;
+        std::fs::write(dir.join("tokens.csv"), format!("{TOKEN},admin,admin,system:masters\n")).context("tokens")?;
         let mut plane = Self { dir: dir.to_owned(), kubeconfig, running: Vec::new() };
         match program {
             Program::Kubernetes(programs) => plane.start_kubernetes(programs, &pki)?,
@@ -149,7 +156,7 @@ impl Plane {
         let mut flags = member(&self.dir, 0, 1);
         flags.extend(member_tls(pki));
         self.add("etcd", &programs.join("etcd"), &[], flags)?;
-        let mut flags = api(pki);
+        let mut flags = api(&self.dir, pki);
         flags.extend([
             ("etcd-servers", client_url(0)),
             ("etcd-cafile", shown(&pki.ca)),
@@ -179,7 +186,7 @@ impl Plane {
         }
         let file = self.dir.join("member.yaml");
         std::fs::write(&file, json!(settings).to_string()).with_context(|| format!("writing {}", file.display()))?;
-        let mut flags = api(pki);
+        let mut flags = api(&self.dir, pki);
         flags.extend([
             ("store-config-file", shown(&file)),
             ("listen", format!("127.0.0.1:{API_PORT}")),

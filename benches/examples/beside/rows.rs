@@ -25,6 +25,8 @@ pub(crate) struct Row {
     pub(crate) load: &'static str,
     /// Words for Kubernetes alone: fewer pods tell the same of it, sooner.
     theirs: &'static str,
+    /// What wrk does after that load, and by how many connections: then its figures count.
+    pub(crate) wrk: Option<&'static str>,
     /// Members of our store; Kubernetes has one etcd always.
     pub(crate) members: usize,
     pub(crate) figures: &'static [Figure],
@@ -41,18 +43,26 @@ const fn pods(must: f64) -> Figure {
 }
 
 const fn row(name: &'static str, load: &'static str, members: usize, figures: &'static [Figure]) -> Row {
-    Row { name, load, theirs: "", members, figures }
+    Row { name, load, theirs: "", wrk: None, members, figures }
+}
+
+const fn by_wrk(name: &'static str, words: &'static str, members: usize, figures: &'static [Figure]) -> Row {
+    Row { wrk: Some(words), ..row(name, "api get --objects 1000 --total 1", members, figures) }
 }
 
 const fn workload(name: &'static str, load: &'static str, theirs: &'static str, figures: &'static [Figure]) -> Row {
-    Row { name, load, theirs, members: 3, figures }
+    Row { name, load, theirs, wrk: None, members: 3, figures }
 }
 
-pub(crate) const ROWS: [Row; 15] = [
+pub(crate) const ROWS: [Row; 19] = [
     row("create pods, 32 clients", "api create --clients 32 --seconds 10", 1, &[rate(4.0)]),
     row("create pods, our store three members", "api create --clients 32 --seconds 10", 3, &[rate(2.5)]),
     row("read a pod, 32 clients", "api get --clients 32 --seconds 10", 1, &[rate(6.0)]),
     row("list 500 pods, 8 clients", "api list --clients 8 --seconds 10", 1, &[rate(5.0)]),
+    by_wrk("wrk: create pods, 32 connections", "create 32", 1, &[rate(4.0)]),
+    by_wrk("wrk: create, our store three members", "create 32", 3, &[rate(2.5)]),
+    by_wrk("wrk: read a pod, 32 connections", "get 32", 1, &[rate(6.0)]),
+    by_wrk("wrk: list 500 pods, 4 connections", "list 4", 1, &[rate(5.0)]),
     row("create 17,000 pods", "api create --total 17000 --seconds 120", 1, &[MEMORY]),
     row(
         "list 17,000 pods",
@@ -66,6 +76,7 @@ pub(crate) const ROWS: [Row; 15] = [
         load: "api watch --clients 1000 --seconds 5 --rate 1000",
         // At 1,000 changes a second it ends the watches that it can't keep up with.
         theirs: "--rate 50",
+        wrk: None,
         members: 1,
         figures: &[Figure { what: "CPU an event", unit: "µs", key: "computed_us", more_is_better: false, must: 1.0 }],
     },

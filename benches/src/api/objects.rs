@@ -67,9 +67,14 @@ static POD: LazyLock<String> = LazyLock::new(|| {
 });
 const NAME: &str = "NAME-OF-THE-POD";
 
+/// The pod that is made, as JSON.
+pub fn pod(name: &str) -> String {
+    POD.replacen(NAME, name, 1)
+}
+
 /// Makes a pod.
 pub(super) fn create(namespace: &str, name: &str, number: u64) -> Request {
-    let body = POD.replacen(NAME, &format!("{name}-{number}"), 1).into_bytes();
+    let body = pod(&format!("{name}-{number}")).into_bytes();
     Request { method: Method::POST, path: pods(namespace), media: "application/json", body }
 }
 
