@@ -19,6 +19,8 @@ use super::{Entry, HARD_GRACE_SECONDS, Owner, is_over, publish};
 
 /// The reason in the status of an object that A1 refuses, by which the next agent knows it too.
 const TWIN: &str = "DuplicateUID";
+/// How often that is written; the pauses come to a minute.
+const TWIN_ATTEMPTS_MAX: u32 = 10;
 
 /// Whether two objects have one name in one namespace.
 pub(super) fn are_namesakes(one: &Pod, other: &Pod) -> bool {
@@ -97,9 +99,15 @@ impl Owner {
         let phase = Some("Failed".to_owned());
         let status = PodStatus { phase, reason: Some(reason), message: Some(message), ..PodStatus::default() };
         let client = self.hands.client.clone();
-        // If that fails, the next listing, or change, comes here again.
+        // If all that fails, the next listing, or change, comes here again.
         tokio::spawn(async move {
-            publish::write_status(&client, &pod, pod.metadata.resource_version.as_deref(), &status).await
+            let version = pod.metadata.resource_version.as_deref();
+            for attempt in 1..=TWIN_ATTEMPTS_MAX {
+                if publish::write_status(&client, &pod, version, &status).await.is_some() {
+                    return;
+                }
+                tokio::time::sleep(publish::PUBLISH_AGAIN * attempt).await;
+            }
         });
     }
 

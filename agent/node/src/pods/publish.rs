@@ -10,7 +10,7 @@ use kube::{Api, Client};
 use super::{Owner, Told};
 
 /// Pause before a status that could not be written is tried again.
-const PUBLISH_AGAIN: Duration = Duration::from_secs(1);
+pub(super) const PUBLISH_AGAIN: Duration = Duration::from_secs(1);
 /// Pause after a status was written, for each container that it tells of: everybody who watches pods reads all of them.
 const PUBLISH_PAUSE: Duration = Duration::from_millis(1);
 
