@@ -13,8 +13,10 @@ use std::time::Duration;
 use agent_core::events::pod_name;
 use agent_core::hosts;
 use agent_core::machine::{self, Note, find};
-use agent_core::runtime::{Action, ObservedPod, Outcome};
+use agent_core::runtime::{Action, ObservedPod, Outcome, ProbeKind};
 use agent_core::status;
+use futures::FutureExt as _;
+use futures::future::BoxFuture;
 use k8s_cri::v1 as cri;
 use k8s_openapi::api::core::v1::{Container, Pod};
 use kube::api::{DeleteParams, Preconditions};
@@ -92,44 +94,59 @@ impl Hands {
         self.events.pod(pod, note.container.as_deref(), note.warning, note.reason, &note.message);
     }
 
-    async fn attempt(&self, pod: &Pod, observed: &ObservedPod, action: &Action) -> Result<(), Failure> {
+    /// Each is boxed by itself: a pod that waits for its sandbox would hold the room of the largest, 48 KB.
+    fn attempt<'a>(
+        &'a self,
+        pod: &'a Pod,
+        observed: &'a ObservedPod,
+        action: &'a Action,
+    ) -> BoxFuture<'a, Result<(), Failure>> {
         match action {
-            Action::PrepareVolumes => self.prepare_volumes(pod, observed).await,
-            Action::RunSandbox { attempt } => self.run_sandbox(pod, *attempt).await,
-            Action::EnsureImage { container, image } => self.ensure_image(pod, container, image).await,
+            Action::PrepareVolumes => self.prepare_volumes(pod, observed).boxed(),
+            Action::RunSandbox { attempt } => self.run_sandbox(pod, *attempt).boxed(),
+            Action::EnsureImage { container, image } => self.ensure_image(pod, container, image).boxed(),
             Action::CreateContainer { container, sandbox_id, attempt } => {
-                self.create_container(pod, observed, container, sandbox_id, *attempt).await
+                self.create_container(pod, observed, container, sandbox_id, *attempt).boxed()
             }
-            Action::StartContainer { container, id } => self.start_container(pod, observed, container, id).await,
+            Action::StartContainer { container, id } => self.start_container(pod, observed, container, id).boxed(),
             Action::StopContainer { container, id, grace_seconds, why } => {
-                self.stop_container(pod, observed, container, id, *grace_seconds, why).await
+                self.stop_container(pod, observed, container, id, *grace_seconds, why).boxed()
             }
             Action::ResizeContainer { container, id, resources } => {
-                self.resize_container(pod, container, id, resources).await
+                self.resize_container(pod, container, id, resources).boxed()
             }
-            Action::ResizePod { .. } => self.resize_pod(pod, observed).await,
-            Action::RemoveContainer { container, id } => self.remove_container(pod, observed, container, id).await,
+            Action::ResizePod { .. } => self.resize_pod(pod, observed).boxed(),
+            Action::RemoveContainer { container, id } => self.remove_container(pod, observed, container, id).boxed(),
             Action::StopSandbox { id } => {
                 let request = cri::StopPodSandboxRequest { pod_sandbox_id: id.clone() };
-                gone(self.cri.runtime().stop_pod_sandbox(request).await)
+                async { gone(self.cri.runtime().stop_pod_sandbox(request).await) }.boxed()
             }
             Action::RemoveSandbox { id } => {
                 let request = cri::RemovePodSandboxRequest { pod_sandbox_id: id.clone() };
-                gone(self.cri.runtime().remove_pod_sandbox(request).await)
+                async { gone(self.cri.runtime().remove_pod_sandbox(request).await) }.boxed()
             }
-            Action::Probe { container, id, kind } => {
-                let Some(spec) = find(pod, container) else { return Ok(()) };
-                let ip = self.pod_ips(pod, observed).into_iter().next().unwrap_or_default();
-                let answer = probes::run(&self.cri, &spec, id, *kind, &ip).await;
-                self.probed.count(pod, container, *kind, answer.is_ok());
-                answer.map_err(|miss| match miss {
-                    Miss::Failed(message) => Failure { reason: "Unhealthy", message },
-                    Miss::Errored(message) => Failure { reason: agent_core::probe::ERRORED, message },
-                })
-            }
-            Action::CleanUp => self.clean_up(pod).await,
-            Action::DeleteObject => self.delete_object(pod).await,
+            Action::Probe { container, id, kind } => self.probe(pod, observed, container, id, *kind).boxed(),
+            Action::CleanUp => self.clean_up(pod).boxed(),
+            Action::DeleteObject => self.delete_object(pod).boxed(),
         }
+    }
+
+    async fn probe(
+        &self,
+        pod: &Pod,
+        observed: &ObservedPod,
+        name: &str,
+        id: &str,
+        kind: ProbeKind,
+    ) -> Result<(), Failure> {
+        let Some(spec) = find(pod, name) else { return Ok(()) };
+        let ip = self.pod_ips(pod, observed).into_iter().next().unwrap_or_default();
+        let answer = probes::run(&self.cri, &spec, id, kind, &ip).await;
+        self.probed.count(pod, name, kind, answer.is_ok());
+        answer.map_err(|miss| match miss {
+            Miss::Failed(message) => Failure { reason: "Unhealthy", message },
+            Miss::Errored(message) => Failure { reason: agent_core::probe::ERRORED, message },
+        })
     }
 
     /// The pod's addresses, the primary one first.
@@ -147,7 +164,8 @@ impl Hands {
         })?;
         let pod_ips = self.pod_ips(pod, observed);
         let facts = self.facts(&pod_ips);
-        self.ensure_volumes_images(pod).await?;
+        self.ensure_volumes_images(pod)
+            .await?;
         let prepared = volumes::prepare(&self.mounter(), pod, &facts).await;
         prepared.map_err(|error| {
             let failure = failure("ContainerCreating", &error);
@@ -207,14 +225,15 @@ impl Hands {
         let equipment = self.equip(pod, container).await;
         let equipment = equipment.map_err(|message| Failure { reason: "UnexpectedAdmissionError", message })?;
         let facts = self.facts(&pod_ips);
-        let env = self.environments.resolve(&self.client, pod, container, &facts).await;
+        let env = self.environments.resolve(&self.client, pod, container, &facts);
+        let (env, image_id) = tokio::join!(env, self.image_for(container));
         let mut env = env.map_err(|e| failure(CONFIG, &e))?;
         env.extend(equipment.env.clone());
         let paths = volumes::paths(&self.node.data_dir, pod);
         let folder = sub_paths::folder(&self.node.data_dir, uid(pod));
         let sub_paths = sub_paths::mount(&folder, container, &paths, &env).map_err(|e| failure(CONFIG, &e))?;
         let hosts_file = self.write_files(pod, &container.name, attempt, observed).map_err(|e| failure(CONFIG, &e))?;
-        let image_id = self.image_for(container).await?;
+        let image_id = image_id?;
         let refuse = |message| Failure { reason: CONFIG, message };
         refuse_root(pod, container, &image_id)
             .map_err(|why| refuse(format!("{why} (pod: {:?}, container: {})", pod_name(pod), container.name)))?;
@@ -302,7 +321,13 @@ impl Hands {
 
     fn mounter(&self) -> volumes::Mounter<'_> {
         let (node, data_dir) = (self.node.name.as_str(), self.node.data_dir.as_path());
-        volumes::Mounter { client: &self.client, node, data_dir, drivers: &self.drivers, cri: &self.cri }
+        volumes::Mounter {
+            client: &self.client,
+            node,
+            data_dir,
+            drivers: &self.drivers,
+            cri: &self.cri,
+        }
     }
 
     /// Has drivers take back a pod's volumes, which they can't while parts of them are mounted.

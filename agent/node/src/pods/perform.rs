@@ -23,7 +23,7 @@ impl Looks {
         let mut last = self.0.lock().await;
         if last.as_ref().is_none_or(|(begun, _)| *begun < called) {
             let begun = Instant::now();
-            *last = cri.observe_pod(uid).await.ok().map(|pod| (begun, Arc::new(pod)));
+            *last = Box::pin(cri.observe_pod(uid)).await.ok().map(|pod| (begun, Arc::new(pod)));
         }
         last.clone()
     }

@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use std::io;
 use std::path::{Component, Path, PathBuf};
 
+use futures::future::join_all;
 use k8s_openapi::api::authentication::v1::{BoundObjectReference, TokenRequest, TokenRequestSpec};
 use k8s_openapi::api::certificates::v1beta1::ClusterTrustBundle;
 use k8s_openapi::api::core::v1::{
@@ -25,6 +26,8 @@ const TOKEN_MODE: i32 = 0o600;
 /// A token is replaced when this part of its time is over, and after a day at the latest. Source: kubelet `token_manager.go`.
 const TOKEN_USED: (i64, i64) = (4, 5);
 const TOKEN_SECONDS_MAX: i64 = 24 * 3600;
+/// Sources of a projected volume that the API is asked for side by side; every pod's own has three.
+const SOURCES_AT_ONCE: usize = 4;
 const DATA: &str = "..data";
 const DATA_NEXT: &str = "..data_tmp";
 
@@ -66,11 +69,15 @@ pub(super) async fn wanted(
     let mut files = Files::new();
     let Some(projected) = &volume.projected else { return Ok(files) };
     let mode = projected.default_mode.unwrap_or(DEFAULT_MODE);
-    for source in projected.sources.iter().flatten() {
-        files.extend(match &source.service_account_token {
-            Some(source) => token(client, pod, source, mode, dir).await?,
-            None => projection(client, pod, source, mode, facts).await?,
-        });
+    let of_source = async |source: &VolumeProjection| match &source.service_account_token {
+        Some(source) => token(client, pod, source, mode, dir).await,
+        None => projection(client, pod, source, mode, facts).await,
+    };
+    for sources in projected.sources.as_deref().unwrap_or_default().chunks(SOURCES_AT_ONCE) {
+        let asked: Vec<_> = sources.iter().map(of_source).collect();
+        for found in join_all(asked).await {
+            files.extend(found?);
+        }
     }
     Ok(files)
 }
