@@ -105,12 +105,7 @@ pub fn edits(specs: &[Spec], names: &[String]) -> Result<Edits, String> {
 
 /// Whether a runtime knows CDI, by its name and version.
 pub fn is_known(runtime: &str, version: &str) -> bool {
-    let mut numbers = version.trim_start_matches('v').split(['.', '-', '~', '+']).map(|part| part.parse::<u32>());
-    let (major, minor) = (numbers.next(), numbers.next());
-    match (runtime, major, minor) {
-        ("containerd", Some(Ok(major)), Some(Ok(minor))) => (major, minor) >= (1, 7),
-        _ => true,
-    }
+    runtime != "containerd" || crate::runtime::release(version).is_none_or(|release| release >= (1, 7))
 }
 
 #[cfg(test)]

@@ -279,3 +279,14 @@ impl Outcome {
         Self::Failed { reason: reason.into(), message: message.into() }
     }
 }
+
+/// The first two numbers of a runtime's version.
+pub(crate) fn release(version: &str) -> Option<(u32, u32)> {
+    let mut numbers = version.trim_start_matches('v').split(['.', '-', '~', '+']).map(|part| part.parse().ok());
+    numbers.next().flatten().zip(numbers.next().flatten())
+}
+
+/// Whether a runtime mounts images that containers name as volumes; CRI has no word for that. Source: KEP-4639.
+pub fn mounts_images(runtime: &str, version: &str) -> bool {
+    runtime != "containerd" || release(version).is_some_and(|release| release >= (2, 1))
+}

@@ -6,6 +6,7 @@ mod images;
 mod running;
 mod sandbox;
 
+use std::borrow::Cow;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,7 +14,7 @@ use std::time::Duration;
 use agent_core::events::pod_name;
 use agent_core::hosts;
 use agent_core::machine::{self, Note, find};
-use agent_core::runtime::{Action, ObservedPod, Outcome, ProbeKind};
+use agent_core::runtime::{Action, ContainerState, ObservedPod, Outcome, ProbeKind};
 use agent_core::status;
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
@@ -164,7 +165,7 @@ impl Hands {
         })?;
         let pod_ips = self.pod_ips(pod, observed);
         let facts = self.facts(&pod_ips);
-        self.ensure_volumes_images(pod)
+        self.ensure_volumes_images(pod, observed.containers.iter().any(|one| one.state == ContainerState::Running))
             .await?;
         let prepared = volumes::prepare(&self.mounter(), pod, &facts).await;
         prepared.map_err(|error| {
@@ -199,6 +200,13 @@ impl Hands {
     ) -> Result<(), Failure> {
         let Some(container) = find(pod, name) else { return Ok(()) };
         let container = machine::granted(pod, &container);
+        // It may be made anew to have more, which its pod must have first.
+        if attempt > 0
+            && matches!(container, Cow::Borrowed(_))
+            && let Err(error) = self.bound(pod)
+        {
+            tracing::warn!(%error, pod = pod.metadata.name, "a pod keeps the bounds that it had");
+        }
         let created = self.try_create(pod, observed, &container, sandbox_id, attempt).await;
         match created {
             Ok(()) => {
@@ -327,6 +335,7 @@ impl Hands {
             data_dir,
             drivers: &self.drivers,
             cri: &self.cri,
+            mounts_images: self.node.mounts_images,
         }
     }
 

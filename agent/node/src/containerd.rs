@@ -102,6 +102,7 @@ fn config(layout: &Layout, cni_bin_dir: &str, sandbox_image: &str) -> String {
         text,
         r#"root = {root}
 state = {state}
+oom_score = -999
 disabled_plugins = ["io.containerd.internal.v1.opt", "io.containerd.snapshotter.v1.aufs", "io.containerd.snapshotter.v1.btrfs", "io.containerd.snapshotter.v1.devmapper", "io.containerd.snapshotter.v1.zfs", "io.containerd.internal.v1.tracing", "io.containerd.tracing.processor.v1.otlp"]
 
 [grpc]

@@ -27,6 +27,13 @@ pub enum Driver {
 }
 
 impl Driver {
+    fn of_all(self) -> String {
+        match self {
+            Self::Cgroupfs => format!("/{ALL}"),
+            Self::Systemd => format!("/{ALL}.slice"),
+        }
+    }
+
     /// A pod's group, as the runtime is told it.
     pub(crate) fn of_pod(self, uid: &str) -> String {
         match self {
@@ -51,6 +58,14 @@ fn systemctl(verb: &str, slice: &str, properties: &[String]) -> io::Result<()> {
     }
 }
 
+/// What the kernel's groups can do for a container.
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct Kernel {
+    /// They are of version 2.
+    pub(crate) is_unified: bool,
+    pub(crate) bounds_swap: bool,
+}
+
 /// The groups below a folder, which is another in tests.
 #[derive(Debug, Clone)]
 pub(crate) struct Groups(PathBuf, Driver);
@@ -58,6 +73,15 @@ pub(crate) struct Groups(PathBuf, Driver);
 fn write(path: &Path, text: &str) -> io::Result<()> {
     std::fs::write(path, text)
         .map_err(|error| io::Error::new(error.kind(), format!("writing {text} to {}: {error}", path.display())))
+}
+
+/// Lets the groups in one have a controller of version 2.
+fn hand_down(group: &Path, controller: &str) -> io::Result<()> {
+    write(&group.join("cgroup.subtree_control"), &format!("+{controller}")).map_err(|error| match error.kind() {
+        // The root of a container's groups is no root to the kernel.
+        io::ErrorKind::ResourceBusy => io::Error::other(format!("{error}; move its processes into a group below it")),
+        _ => error,
+    })
 }
 
 /// Removes a group and those in it. Their files go by themselves.
@@ -91,6 +115,44 @@ impl Groups {
         entries.filter(|path| path.is_dir() && !path.is_symlink()).collect()
     }
 
+    /// Whether the kernel can keep the containers from swapping; asked once the group of all is there.
+    pub(crate) fn kernel(&self) -> Kernel {
+        let file = if self.is_unified() { "memory.swap.max" } else { "memory.memsw.limit_in_bytes" };
+        Kernel { is_unified: self.is_unified(), bounds_swap: self.read(&self.1.of_all(), "memory", file).is_some() }
+    }
+
+    /// A file of a group, which is named as the runtime is told it.
+    fn read(&self, group: &str, controller: &str, file: &str) -> Option<String> {
+        let tree = if self.is_unified() { self.0.clone() } else { self.0.join(controller) };
+        std::fs::read_to_string(tree.join(group.trim_start_matches('/')).join(file)).ok()
+    }
+
+    fn number(&self, group: &str, controller: &str, file: &str) -> Option<i64> {
+        self.read(group, controller, file)?.trim().parse().ok()
+    }
+
+    /// Bytes that a group holds and the kernel can't take back at once. Source: cAdvisor's working set.
+    fn working_set(&self, group: &str) -> Option<i64> {
+        let (all, idle) = match self.is_unified() {
+            true => ("memory.current", "inactive_file "),
+            false => ("memory.usage_in_bytes", "total_inactive_file "),
+        };
+        let parts = self.read(group, "memory", "memory.stat")?;
+        let idle: i64 = parts.lines().find_map(|line| line.strip_prefix(idle))?.parse().ok()?;
+        Some((self.number(group, "memory", all)? - idle).max(0))
+    }
+
+    /// Bytes that pods can still get before the kernel kills one of them; `None` if they aren't bounded.
+    pub(crate) fn memory_left(&self) -> Option<i64> {
+        let (all, file) = (self.1.of_all(), if self.is_unified() { "memory.max" } else { "memory.limit_in_bytes" });
+        Some(self.number(&all, "memory", file)? - self.working_set(&all)?)
+    }
+
+    /// Processes and threads of a pod.
+    pub(crate) fn processes(&self, uid: &str) -> Option<i64> {
+        self.number(&self.1.of_pod(uid), "pids", "pids.current")
+    }
+
     /// Makes a group, if it isn't there, and tells the kernel what it may have. `name` is relative.
     fn set(&self, name: &str, share: &Share) -> io::Result<()> {
         if !self.is_unified() {
@@ -106,9 +168,13 @@ impl Groups {
         }
         std::fs::create_dir_all(self.0.join(name))?;
         let above: Vec<&Path> = Path::new(name).ancestors().skip(1).collect();
+        let offered = std::fs::read_to_string(self.0.join("cgroup.controllers"))?;
         for (controller, file, value) in share.unified() {
+            if !offered.split_whitespace().any(|one| one == controller) {
+                continue;
+            }
             for group in above.iter().rev() {
-                write(&self.0.join(group).join("cgroup.subtree_control"), &format!("+{controller}"))?;
+                hand_down(&self.0.join(group), controller)?;
             }
             write(&self.0.join(name).join(file), &value)?;
         }
@@ -129,8 +195,15 @@ impl Groups {
     /// What a pod may have.
     ///
     /// # Errors
-    /// What the kernel refuses.
+    /// What the kernel refuses; and less memory than the pod holds, for which version 2 would kill it.
     pub(crate) fn set_pod(&self, uid: &str, share: &Share) -> io::Result<()> {
+        if let (Some(limit), Some(used)) = (share.memory, self.working_set(&self.1.of_pod(uid)))
+            && limit < used
+        {
+            return Err(io::Error::other(format!(
+                "attempting to set pod memory limit ({limit}) below current usage ({used})"
+            )));
+        }
         match self.1 {
             Driver::Cgroupfs => self.set(self.1.of_pod(uid).trim_start_matches('/'), share),
             Driver::Systemd => systemctl("set-property", &slice(uid), &share.of_slice()),
@@ -203,6 +276,25 @@ mod tests {
         groups.set_pod("v", &Share::of_all(HALF)).expect("told");
         assert_eq!([read("keelson/podv/memory.max"), read("keelson/podv/pids.max")], ["1048576", "max"]);
         assert_eq!([read("cgroup.subtree_control"), read("keelson/cgroup.subtree_control")], ["+pids", "+pids"]);
+    }
+
+    #[test]
+    fn what_pods_hold_is_found_below_systemd_too() {
+        let dir = tempfile::tempdir().expect("a folder");
+        let (all, pod) = ("keelson.slice", "keelson.slice/keelson-poda_b.slice");
+        std::fs::create_dir_all(dir.path().join(pod)).expect("made");
+        let files = [
+            ("", "cgroup.controllers", ""),
+            (pod, "pids.current", "7\n"),
+            (all, "memory.max", "1000\n"),
+            (all, "memory.current", "700\n"),
+            (all, "memory.stat", "anon 500\ninactive_file 100\n"),
+        ];
+        for (group, file, text) in files {
+            std::fs::write(dir.path().join(group).join(file), text).expect("written");
+        }
+        let groups = Groups(dir.path().into(), Driver::Systemd);
+        assert_eq!((groups.processes("a-b"), groups.memory_left()), (Some(7), Some(400)));
     }
 
     #[test]

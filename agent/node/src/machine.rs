@@ -59,7 +59,8 @@ pub(crate) fn read(data_dir: &Path) -> Machine {
     let pretty = release.lines().find_map(|l| l.strip_prefix("PRETTY_NAME=")).unwrap_or("Linux");
     let disk = nix::sys::statvfs::statvfs(data_dir).map_or(0, |s| s.blocks() * s.fragment_size());
     Machine {
-        cpus: std::thread::available_parallelism().map_or(1, usize::from),
+        // All of them, not those that this process may use.
+        cpus: crate::cpus::all().len().max(1),
         memory_bytes: kibibytes * 1024,
         disk_bytes: disk,
         huge_pages: huge_pages(Path::new("/sys/kernel/mm/hugepages")),

@@ -42,7 +42,7 @@ use crate::{pressure, volumes};
 use perform::Looks;
 
 /// Messages that wait for the owner; senders wait when it is full.
-const INBOX_MAX: usize = 1024;
+pub(crate) const INBOX_MAX: usize = 1024;
 /// Actions that run at once, over all pods.
 const ACTIONS_MAX: usize = 256;
 /// Seconds for containers to end if the node can wait a little, and if it can't. Source: kubelet `immediateEvictionGracePeriodSeconds`.
@@ -69,7 +69,7 @@ pub(crate) enum Told {
     Files(Vec<Pod>),
     /// The API was asked for something that stands for a file's pod.
     Mirrored(String),
-    /// Somebody wants to know which pods run.
+    /// Somebody wants to know which pods there are.
     Asked(oneshot::Sender<Vec<Arc<Pod>>>),
     /// A pod has to go, and has so many seconds.
     Ended { uid: String, why: Ended, grace_seconds: i64 },
@@ -85,6 +85,11 @@ pub(crate) fn evicted(uid: String, message: String, is_soft: bool) -> Told {
 
 /// The pods that run here.
 pub(crate) async fn running(owner: &mpsc::Sender<Told>) -> Vec<Arc<Pod>> {
+    all(owner).await.into_iter().filter(|pod| !is_over(pod)).collect()
+}
+
+/// Those, and the ones that have ended.
+pub(crate) async fn all(owner: &mpsc::Sender<Told>) -> Vec<Arc<Pod>> {
     let (sender, pods) = oneshot::channel();
     // The owner only goes at shutdown.
     let _ = owner.send(Told::Asked(sender)).await;
@@ -138,11 +143,11 @@ struct Owner {
 /// Looks after the node's pods until `shutdown`; what runs goes on running.
 pub(crate) async fn run(
     hands: Arc<Hands>,
+    (sender, mut inbox): (mpsc::Sender<Told>, mpsc::Receiver<Told>),
     (evictions, grace): (Evictions, Option<Grace>),
     (lacks, going): (watch::Sender<BTreeSet<Pressure>>, watch::Sender<bool>),
     shutdown: CancellationToken,
 ) {
-    let (sender, mut inbox) = mpsc::channel(INBOX_MAX);
     tokio::spawn(sources::watch(hands.client.clone(), hands.node.name.clone(), sender.clone(), shutdown.clone()));
     tokio::spawn(sources::observe(hands.clone(), sender.clone(), shutdown.clone()));
     let (lacking, is_going) = (lacks.subscribe(), going.subscribe());
@@ -192,9 +197,9 @@ impl Owner {
             Told::Observed(at, found) => self.handle_observed(at, found),
             Told::Done { uid, action, outcome, seen } => self.handle_done(&uid, &action, &outcome, seen),
             Told::Asked(sender) => {
-                let living = self.pods.values().filter(|entry| !entry.removed && !is_over(&entry.pod));
+                let wanted = self.pods.values().filter(|entry| !entry.removed);
                 // Who asked may have gone.
-                let _ = sender.send(living.map(|entry| entry.pod.clone()).collect());
+                let _ = sender.send(wanted.map(|entry| entry.pod.clone()).collect());
             }
             Told::Ended { uid, why, grace_seconds } => self.end(&uid, why, grace_seconds),
             Told::Files(pods) => self.handle_files(pods),

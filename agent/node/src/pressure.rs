@@ -4,13 +4,15 @@
 
 mod local;
 
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
 use agent_core::eviction::{self, Pressure, Shortage, Signal, Stock, Usage, Watcher};
+use agent_core::groups::request_of;
 use agent_core::images::{Image, Images};
+use agent_core::machine::find;
 use agent_core::resources::request;
 use jiff::Timestamp;
 use k8s_cri::v1 as cri;
@@ -22,7 +24,7 @@ use crate::actions::Hands;
 use crate::config::Evictions;
 use crate::cri::{CONTAINER_NAME, CriError, POD_UID};
 use crate::pods::{Told, evicted, running};
-use crate::{image, volumes};
+use crate::volumes;
 
 /// Source: kubelet `evictionMonitoringPeriod`.
 const LOOK_EVERY: Duration = Duration::from_secs(10);
@@ -100,7 +102,7 @@ fn processes(loadavg: &str, most: &str) -> Option<Stock> {
 }
 
 /// Bytes and inodes of the disk that a path is on.
-fn disk(path: &Path) -> Option<(Stock, Stock)> {
+pub(crate) fn disk(path: &Path) -> Option<(Stock, Stock)> {
     let found = nix::sys::statvfs::statvfs(path).ok()?;
     let int = |value: u64| i64::try_from(value).unwrap_or(i64::MAX);
     let bytes = |blocks: u64| int(blocks.saturating_mul(found.fragment_size()));
@@ -111,7 +113,10 @@ fn disk(path: &Path) -> Option<(Stock, Stock)> {
 /// What can be measured of the node's stocks.
 async fn stocks(hands: &Hands) -> BTreeMap<Signal, Stock> {
     let mut stocks = BTreeMap::new();
-    stocks.extend(memory(&read("/proc/meminfo")).map(|stock| (Signal::Memory, stock)));
+    // With memory reserved for others, pods run out before the machine does: kubelet's `allocatableMemory.available`.
+    let left = hands.groups.memory_left().unwrap_or(i64::MAX);
+    let memory = memory(&read("/proc/meminfo")).map(|stock| Stock { available: stock.available.min(left), ..stock });
+    stocks.extend(memory.map(|stock| (Signal::Memory, stock)));
     let processes = processes(&read("/proc/loadavg"), &read("/proc/sys/kernel/pid_max"));
     stocks.extend(processes.map(|stock| (Signal::Processes, stock)));
     let images = match hands.cri.images().image_fs_info(cri::ImageFsInfoRequest {}).await {
@@ -145,8 +150,8 @@ async fn collect(hands: &Hands, images: &mut Images, bytes: i64) -> Result<bool,
         .into_iter()
         .map(|image| Image {
             size: i64::try_from(image.size).unwrap_or(i64::MAX),
-            // Every pod needs it, and no registry has it.
-            is_pinned: image.pinned || image.repo_tags.iter().any(|tag| tag == image::pause::REFERENCE),
+            // No registry has what was imported, the sandbox's image among it.
+            is_pinned: image.pinned || image.repo_digests.is_empty(),
             id: image.id,
         })
         .collect();
@@ -172,7 +177,7 @@ async fn evict(
     let what = format!("Attempting to reclaim {}", signal.resource());
     hands.events.node(&hands.node.name, true, "EvictionThresholdMet", &what);
     let stats = hands.cri.runtime().list_container_stats(cri::ListContainerStatsRequest::default()).await?;
-    let mut used: HashMap<(String, String), i64> = HashMap::new();
+    let mut used: BTreeMap<(String, String), i64> = BTreeMap::new();
     for one in stats.into_inner().stats {
         let labels = one.attributes.as_ref().map(|attributes| attributes.labels.clone()).unwrap_or_default();
         let label = |name: &str| labels.get(name).cloned().unwrap_or_default();
@@ -181,7 +186,7 @@ async fn evict(
     let usages: Vec<Usage> = pods
         .iter()
         .filter(|pod| !eviction::is_critical(pod))
-        .map(|pod| usage(pod, signal, &used, besides(&hands.node.data_dir, pod, signal)))
+        .map(|pod| usage(pod, signal, &used, besides(hands, pod, signal)))
         .collect();
     let Some(victim) = eviction::victim(signal, &usages) else {
         tracing::warn!("the node is short of {}, and no pod may be evicted", signal.resource());
@@ -208,28 +213,26 @@ fn by_container(signal: Signal, stats: &cri::ContainerStats) -> i64 {
     }
 }
 
-fn usage(pod: &Pod, signal: Signal, used: &HashMap<(String, String), i64>, besides: i64) -> Usage {
+fn usage(pod: &Pod, signal: Signal, used: &BTreeMap<(String, String), i64>, besides: i64) -> Usage {
     let uid = pod.metadata.uid.clone().unwrap_or_default();
-    let containers = pod.spec.iter().flat_map(|spec| &spec.containers).map(|one| {
-        let used = used.get(&(uid.clone(), one.name.clone())).copied().unwrap_or(0);
-        (one.name.clone(), used, request(one, signal.resource()).unwrap_or(0))
-    });
-    let (containers, priority) = (containers.collect(), pod.spec.as_ref().and_then(|spec| spec.priority).unwrap_or(0));
-    Usage { uid, priority, containers, besides }
+    let Some(spec) = &pod.spec else { return Usage { uid, priority: 0, containers: Vec::new(), besides } };
+    let asked = |name: &str| find(pod, name).and_then(|one| request(&one, signal.resource())).unwrap_or(0);
+    let own = used.iter().filter(|((of, _), _)| *of == uid);
+    let containers: Vec<_> = own.map(|((_, name), used)| (name.clone(), *used, asked(name))).collect();
+    // What the pod asks for as a whole, and for containers that don't run, is its own too.
+    let rest =
+        containers.iter().fold(request_of(spec, signal.resource()), |rest, (.., asked)| rest.saturating_sub(*asked));
+    Usage { uid, priority: spec.priority.unwrap_or(0), containers, besides: besides.saturating_sub(rest) }
 }
 
 /// What a pod uses that is no container's: its volumes on the node's disk, or its processes, which are counted together.
-fn besides(data_dir: &Path, pod: &Pod, signal: Signal) -> i64 {
+fn besides(hands: &Hands, pod: &Pod, signal: Signal) -> i64 {
     let uid = pod.metadata.uid.as_deref().unwrap_or_default();
     match signal {
         Signal::Memory => 0,
-        Signal::Processes => {
-            // The kernel counts them by group: below a folder of its own, or all together, by its version.
-            let groups = ["/sys/fs/cgroup/pids/keelson", "/sys/fs/cgroup/keelson"];
-            groups.iter().map(|group| number(&read(&format!("{group}/pod{uid}/pids.current")))).sum()
-        }
+        Signal::Processes => hands.groups.processes(uid).unwrap_or(0),
         _ => {
-            let (bytes, files) = size(&volumes::pod_dir(data_dir, uid));
+            let (bytes, files) = size(&volumes::pod_dir(&hands.node.data_dir, uid));
             if matches!(signal, Signal::Disk | Signal::ImageDisk) { bytes } else { files }
         }
     }
@@ -257,6 +260,21 @@ mod tests {
         assert_eq!(memory(meminfo), Some(Stock { capacity: 1000 << 10, available: 150 << 10 }));
         assert_eq!(processes("0.1 0.2 0.3 2/150 4711", "32768\n"), Some(Stock { capacity: 32768, available: 32618 }));
         assert_eq!((memory(""), processes("", "")), (None, None));
+    }
+
+    #[test]
+    fn a_sidecar_counts_and_so_does_what_a_pod_asks_for_as_a_whole() {
+        let pod = |uid: &str, resources: serde_json::Value| {
+            let spec = serde_json::json!({"resources": resources, "containers": [{"name": "main"}],
+                "initContainers": [{"name": "side", "restartPolicy": "Always"}]});
+            serde_json::from_value(serde_json::json!({"metadata": {"uid": uid}, "spec": spec})).expect("a pod")
+        };
+        let used = [("a", "main", 90), ("b", "main", 10), ("b", "side", 40), ("c", "main", 30)];
+        let used = used.into_iter().map(|(uid, name, used)| ((uid.to_owned(), name.to_owned()), used)).collect();
+        let whole = serde_json::json!({"requests": {"memory": "100"}});
+        let pods = [pod("a", whole), pod("b", serde_json::Value::Null), pod("c", serde_json::Value::Null)];
+        let usages = pods.map(|pod| usage(&pod, Signal::Memory, &used, 0));
+        assert_eq!(eviction::victim(Signal::Memory, &usages).expect("somebody").uid, "b");
     }
 
     #[test]

@@ -14,7 +14,7 @@ use agent_core::groups::Share;
 use agent_core::status::Host;
 use futures::future::BoxFuture;
 use kube::Client;
-use tokio::sync::watch;
+use tokio::sync::{mpsc, watch};
 use tokio_util::sync::CancellationToken;
 
 use crate::actions::Hands;
@@ -124,7 +124,9 @@ async fn run_node(
     }
     let addresses: Vec<IpAddr> = [config.address].into_iter().chain(config.second_address).collect();
     let (probed, drivers) = (Probed::default(), Arc::new(Drivers::default()));
+    let (owner, inbox) = mpsc::channel(pods::INBOX_MAX);
     let shared = Shared {
+        owner: owner.clone(),
         cri: cri.clone(),
         client: client.clone(),
         node: name.to_owned(),
@@ -141,6 +143,14 @@ async fn run_node(
     let capacity = machine.amounts();
     let kept_free = eviction::kept_free(&config.evictions.thresholds, capacity);
     let allocatable = capacity.without(&[config.reserved, kept_free, machine.set_apart()]);
+    let groups = Groups::new(group_driver);
+    if let Err(error) = groups.set_all(&Share::of_all(capacity.without(&[config.reserved]))) {
+        tracing::warn!(%error, "pods can take what is reserved for others");
+    }
+    // As kubelet: the kernel is to kill any pod first.
+    if let Err(error) = std::fs::write("/proc/self/oom_score_adj", "-999") {
+        tracing::info!(%error, "when memory runs out, the kernel may kill this agent before pods");
+    }
     let facts = NodeFacts {
         name: name.to_owned(),
         host: Host {
@@ -159,11 +169,9 @@ async fn run_node(
         processes_max: config.sharing.processes_max,
         unsafe_sysctls: config.unsafe_sysctls.clone(),
         group_driver,
+        kernel: groups.kernel(),
+        mounts_images: agent_core::runtime::mounts_images(&runtime, &version),
     };
-    let groups = Groups::new(group_driver);
-    if let Err(error) = groups.set_all(&Share::of_all(capacity.without(&[config.reserved]))) {
-        tracing::warn!(%error, "pods can take what is reserved for others");
-    }
     let described = Described {
         name: name.to_owned(),
         addresses,
@@ -229,7 +237,13 @@ async fn run_node(
     tokio::join!(
         keep,
         drivers.watch(&plugins, &told, &shutdown),
-        pods::run(hands, (config.evictions.clone(), config.shutdown_grace), (lacks, going), shutdown.clone())
+        pods::run(
+            hands,
+            (owner, inbox),
+            (config.evictions.clone(), config.shutdown_grace),
+            (lacks, going),
+            shutdown.clone()
+        )
     );
     Ok(())
 }

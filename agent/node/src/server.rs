@@ -28,17 +28,16 @@ use hyper_util::rt::{TokioExecutor, TokioIo};
 use hyper_util::server::conn::auto;
 use hyper_util::service::TowerToHyperService;
 use k8s_cri::v1 as cri;
-use k8s_openapi::api::core::v1::Pod;
-use kube::api::{ListParams, ObjectList};
-use kube::{Api, Client};
+use kube::Client;
 use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::Semaphore;
+use tokio::sync::{Semaphore, mpsc};
 use tokio_rustls::TlsAcceptor;
 use tokio_util::sync::CancellationToken;
 
 use crate::config::Serving;
 use crate::cri::{CONTAINER_NAME, Cri, CriError, POD_NAME, POD_NAMESPACE, POD_UID};
 use crate::drivers::Drivers;
+use crate::pods::Told;
 use crate::probes::Probed;
 use crate::tls;
 use crate::volumes::usage::{self, Measured};
@@ -58,6 +57,8 @@ pub(crate) struct Shared {
     pub(crate) node: String,
     /// The agent's data folder.
     pub(crate) data_dir: PathBuf,
+    /// Of all pods.
+    pub(crate) owner: mpsc::Sender<Told>,
     pub(crate) probed: Probed,
     pub(crate) drivers: Arc<Drivers>,
     pub(crate) shutdown: CancellationToken,
@@ -153,29 +154,18 @@ async fn serve(stream: TcpStream, acceptor: TlsAcceptor, router: Router) {
 }
 
 impl Shared {
-    /// The node's pods, as the API has them.
-    async fn pods(&self) -> Result<ObjectList<Pod>, kube::Error> {
-        let own = ListParams::default().fields(&format!("spec.nodeName={}", self.node));
-        Api::<Pod>::all(self.client.clone()).list(&own).await
-    }
-
-    /// How full the volumes of claims are; nothing as long as the API doesn't say which pods there are.
+    /// How full the volumes of claims are.
     async fn volumes(&self) -> Vec<Measured> {
-        match self.pods().await {
-            Ok(pods) => usage::measure(&self.data_dir, &self.drivers, &pods.items).await,
-            Err(error) => {
-                tracing::debug!(%error, "volumes aren't measured");
-                Vec::new()
-            }
-        }
+        usage::measure(&self.data_dir, &self.drivers, &crate::pods::running(&self.owner).await).await
     }
 }
 
-/// `GET /pods`.
+/// `GET /pods`: as they were last heard of, so also while the API is away.
 async fn pods(State(shared): State<Shared>) -> Result<impl IntoResponse, Refusal> {
-    let refuse = |error: &dyn std::error::Error| Refusal(StatusCode::SERVICE_UNAVAILABLE, error.to_string());
-    let found = shared.pods().await.map_err(|error| refuse(&error))?;
-    let text = serde_json::to_string(&found).map_err(|error| refuse(&error))?;
+    let all = crate::pods::all(&shared.owner).await;
+    let items = serde_json::to_string(&all.iter().map(Arc::as_ref).collect::<Vec<_>>());
+    let items = items.map_err(|error| Refusal(StatusCode::INTERNAL_SERVER_ERROR, error.to_string()))?;
+    let text = format!(r#"{{"kind":"PodList","apiVersion":"v1","metadata":{{}},"items":{items}}}"#);
     Ok(([(header::CONTENT_TYPE, "application/json")], text))
 }
 

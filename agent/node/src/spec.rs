@@ -22,8 +22,8 @@ use k8s_openapi::api::core::v1::{
 use crate::cri::{CONTAINER_NAME, IMAGE, MESSAGE_FILE, MESSAGE_POLICY, POD_NAME, POD_NAMESPACE, POD_UID, RESOURCES};
 use crate::devices::Equipment;
 use crate::features::mapping;
-use crate::groups::Driver;
-use crate::volumes::{VolumePaths, is_read_only};
+use crate::groups::{Driver, Kernel};
+use crate::volumes::{VolumePaths, is_left_to_runtime, is_read_only};
 
 /// Paths of `/proc` and `/sys` that containers don't see, and see read-only.
 /// Source: kubelet's `defaultMaskedPaths`, `defaultReadonlyPaths`.
@@ -64,6 +64,9 @@ pub(crate) struct NodeFacts {
     pub(crate) processes_max: Option<i64>,
     pub(crate) unsafe_sysctls: Vec<String>,
     pub(crate) group_driver: Driver,
+    pub(crate) kernel: Kernel,
+    /// Whether the runtime mounts images when a container names them.
+    pub(crate) mounts_images: bool,
 }
 
 /// Folder of a pod's logs.
@@ -198,7 +201,10 @@ fn int(value: Option<i64>) -> Option<cri::Int64Value> {
 fn sandbox_security(spec: &PodSpec, users: Option<Range>, node: &NodeFacts) -> cri::LinuxSandboxSecurityContext {
     let context = spec.security_context.clone().unwrap_or_default();
     let containers = spec.containers.iter().chain(spec.init_containers.iter().flatten());
-    let privileged = containers.filter_map(|c| c.security_context.as_ref()).any(|c| c.privileged == Some(true));
+    // The runtime holds each container against what it is told of the sandbox then, not against how that was made.
+    let debuggers = spec.ephemeral_containers.iter().flatten().map(|c| &c.security_context);
+    let privileged =
+        containers.map(|c| &c.security_context).chain(debuggers).flatten().any(|c| c.privileged == Some(true));
     cri::LinuxSandboxSecurityContext {
         namespace_options: Some(namespaces(spec, users)),
         run_as_user: int(context.run_as_user),
@@ -298,7 +304,7 @@ pub(crate) fn container(pod: &Pod, spec: &Container, node: &NodeFacts, made: &Ma
         args: expanded(spec.args.as_ref()),
         working_dir: spec.working_dir.clone().unwrap_or_default(),
         envs: made.env.iter().map(|(key, value)| cri::KeyValue { key: key.clone(), value: value.clone() }).collect(),
-        mounts: mounts(pod, spec, made, &message),
+        mounts: mounts(pod, spec, node, made, &message),
         devices: made.equipment.devices.iter().cloned().chain(devices(pod, spec, made)).collect(),
         cdi_devices: made.equipment.named.clone(),
         labels: labels.into_iter().map(|(k, v)| (k.to_owned(), v.to_owned())).collect(),
@@ -322,7 +328,13 @@ pub(crate) fn limits(pod: &Pod, spec: &Container, node: &NodeFacts) -> cri::Linu
         page_size: pages.of_kernel(),
         limit: resources::limit(spec, &pages.resource()).map_or(0, i64::unsigned_abs),
     };
+    // As kubelet: none swaps, and one that runs out of memory is killed as a whole.
+    let Kernel { is_unified, bounds_swap } = node.kernel;
+    let unified = [("memory.oom.group", "1", is_unified), ("memory.swap.max", "0", is_unified && bounds_swap)];
+    let unified = unified.into_iter().filter(|(.., is_there)| *is_there);
     cri::LinuxContainerResources {
+        memory_swap_limit_in_bytes: if bounds_swap { limits.memory_limit } else { 0 },
+        unified: unified.map(|(file, value, _)| (file.to_owned(), value.to_owned())).collect(),
         cpu_period: resources::CPU_PERIOD_MICROSECONDS,
         cpu_quota: limits.cpu_quota,
         cpu_shares: limits.cpu_shares,
@@ -333,11 +345,8 @@ pub(crate) fn limits(pod: &Pod, spec: &Container, node: &NodeFacts) -> cri::Linu
     }
 }
 
-fn mounts(pod: &Pod, spec: &Container, made: &Made<'_>, message: &Path) -> Vec<cri::Mount> {
-    let is_read_only = |name: &str| {
-        let volumes = pod.spec.iter().flat_map(|spec| spec.volumes.iter().flatten());
-        volumes.filter(|volume| volume.name == name).any(is_read_only)
-    };
+fn mounts(pod: &Pod, spec: &Container, node: &NodeFacts, made: &Made<'_>, message: &Path) -> Vec<cri::Mount> {
+    let volume = |name: &str| pod.spec.as_ref()?.volumes.as_ref()?.iter().find(|volume| volume.name == name);
     let mut mounts = made.equipment.mounts.clone();
     for (index, mount) in spec.volume_mounts.iter().flatten().enumerate() {
         let Some(source) = made.sub_paths.get(&index).or_else(|| made.volumes.get(&mount.name)) else { continue };
@@ -346,10 +355,18 @@ fn mounts(pod: &Pod, spec: &Container, made: &Made<'_>, message: &Path) -> Vec<c
             Some("Bidirectional") => cri::MountPropagation::PropagationBidirectional,
             _ => cri::MountPropagation::PropagationPrivate,
         };
+        let volume = volume(&mount.name);
+        let image = volume.filter(|volume| node.mounts_images && is_left_to_runtime(pod, volume));
+        let image = image.and_then(|volume| volume.image.as_ref()?.reference.clone());
         mounts.push(cri::Mount {
             container_path: mount.mount_path.clone(),
-            host_path: source.display().to_string(),
-            readonly: mount.read_only == Some(true) || is_read_only(&mount.name),
+            host_path: if image.is_some() { String::new() } else { source.display().to_string() },
+            image: image.map(|name| cri::ImageSpec {
+                image: name.clone(),
+                user_specified_image: name,
+                ..Default::default()
+            }),
+            readonly: mount.read_only == Some(true) || volume.is_some_and(is_read_only),
             recursive_read_only: made.recursive.contains(&index),
             propagation: propagation as i32,
             ..Default::default()

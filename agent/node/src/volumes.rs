@@ -28,7 +28,7 @@ use nix::fcntl::{OFlag, OpenHow, ResolveFlag, openat2};
 use nix::mount::{MntFlags, MsFlags};
 
 pub(crate) use csi::{Mounter, in_use};
-pub(crate) use images::is_there;
+pub(crate) use images::{is_left_to_runtime, is_there};
 
 use crate::env::{EnvError, Facts};
 
@@ -127,6 +127,9 @@ pub(crate) async fn prepare(mounter: &Mounter<'_>, pod: &Pod, facts: &Facts<'_>)
         if let Some(wanted) = Wanted::of_pod(pod, volume) {
             let wrong = |what| VolumeError::Wrong { volume: volume.name.clone(), what };
             mounter.publish(pod, &volume.name, &wanted).await.map_err(wrong)?;
+            continue;
+        }
+        if mounter.mounts_images && is_left_to_runtime(pod, volume) {
             continue;
         }
         if let Some(image) = &volume.image {

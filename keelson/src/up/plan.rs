@@ -186,8 +186,6 @@ fn agent(layout: &Layout, node: &Node<'_>) -> Result<Component> {
         ("container-runtime-endpoint", text(&layout.containerd().socket())),
         ("images-dir", text(&layout.images())),
         ("pod-manifest-path", text(&layout.manifests())),
-        // Images that were imported are in no registry, and a disk may be full of other things.
-        ("image-gc-high-threshold", "100".to_owned()),
         ("port", node.port.to_string()),
         ("tls-cert-file", text(&node.serving.cert)),
         ("tls-key-file", text(&node.serving.key)),

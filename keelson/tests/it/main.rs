@@ -22,6 +22,7 @@ mod import;
 mod killed;
 mod kubelet;
 mod leader;
+mod limits;
 mod node_shutdown;
 mod nodes;
 mod partitions;

@@ -26,7 +26,7 @@ spec:
 }
 
 /// What the kernel says of a pod's group, in either version of its groups.
-fn of_group(cluster: &Cluster, pod: &str, files: [&str; 2]) -> String {
+pub(crate) fn of_group(cluster: &Cluster, pod: &str, files: [&str; 2]) -> String {
     let uid = cluster.ok(&["get", "pod", pod, "-o", "jsonpath={.metadata.uid}"]);
     let [apart, unified] = files;
     let controller = apart.split('.').next().unwrap_or_default();

@@ -16,7 +16,7 @@ use super::{Failure, Hands, failure, uid};
 use crate::cri::CriError;
 use crate::env;
 use crate::spec::ImageUser;
-use crate::volumes::is_there;
+use crate::volumes::{is_left_to_runtime, is_there};
 
 /// How long a pull may take before it counts as failed.
 const PULL_MAX: Duration = Duration::from_secs(1800);
@@ -40,10 +40,13 @@ impl Hands {
     }
 
     /// Those that volumes of the pod are, unless they are mounted already.
-    pub(super) async fn ensure_volumes_images(&self, pod: &Pod) -> Result<(), Failure> {
+    pub(super) async fn ensure_volumes_images(&self, pod: &Pod, has_begun: bool) -> Result<(), Failure> {
         for volume in pod.spec.iter().flat_map(|spec| spec.volumes.iter().flatten()) {
             let Some(source) = &volume.image else { continue };
-            if !is_there(&self.node.data_dir, uid(pod), &volume.name) {
+            let is_runtimes = self.node.mounts_images && is_left_to_runtime(pod, volume);
+            // Volumes are looked after again and again; a running pod has its images.
+            let is_done = if is_runtimes { has_begun } else { is_there(&self.node.data_dir, uid(pod), &volume.name) };
+            if !is_done {
                 let image = source.reference.as_deref().unwrap_or_default();
                 self.ensure(pod, None, image, source.pull_policy.as_deref()).await?;
             }

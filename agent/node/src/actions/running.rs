@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use agent_core::machine::find;
+use agent_core::resources;
 use agent_core::runtime::{ContainerState, ObservedPod};
 use k8s_cri::v1 as cri;
 use k8s_openapi::api::core::v1::{Container, Lifecycle, LifecycleHandler, Pod};
@@ -118,7 +119,27 @@ impl Hands {
         .await
     }
 
+    /// Version 2 of the kernel's groups takes any limit, and kills. Source: kubelet `validateMemoryResizeAction`.
+    async fn may_shrink(&self, id: &str, container: &Container) -> Result<(), Failure> {
+        let Some(limit) = resources::limit(container, "memory").filter(|limit| *limit > 0) else { return Ok(()) };
+        let request = cri::ContainerStatsRequest { container_id: id.to_owned() };
+        let answer =
+            self.cri.runtime().container_stats(request).await.map_err(|e| failure(RESIZE, &CriError::from(e)))?;
+        let used =
+            answer.into_inner().stats.and_then(|stats| stats.memory?.working_set_bytes).map_or(0, |used| used.value);
+        if used <= limit.unsigned_abs() {
+            return Ok(());
+        }
+        let name = &container.name;
+        let message =
+            format!("attempting to set container {name:?} memory limit ({limit}) below current usage ({used})");
+        Err(Failure { reason: RESIZE, message })
+    }
+
     async fn resize(&self, pod: &Pod, containers: Vec<(&str, Container)>) -> Result<(), Failure> {
+        for (id, container) in &containers {
+            self.may_shrink(id, container).await?;
+        }
         // The pod's group bounds them: it grows before them, and shrinks after them.
         let grown = self.bound(pod);
         for (id, container) in containers {

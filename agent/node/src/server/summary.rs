@@ -1,7 +1,7 @@
 //! `/stats/summary`: what the node and its containers use.
 //!
 //! Times are sums since the start; who asks twice knows the rate. Source: kubelet `pkg/apis/stats/v1alpha1`. Absences: network,
-//! disks but claims' volumes, and what only a sampler could tell.
+//! logs, volumes but those of claims, and what only a sampler could tell.
 
 use std::collections::BTreeMap;
 
@@ -46,17 +46,57 @@ pub(super) fn read(path: &str) -> String {
     std::fs::read_to_string(path).unwrap_or_default()
 }
 
+/// The figures that the runtime tells, at their time.
+fn figures(nanoseconds: i64, named: &[(&str, Option<cri::UInt64Value>)]) -> Value {
+    let known = named.iter().filter_map(|(name, figure)| Some((*name, json!((*figure)?.value))));
+    known.chain([("time", time(nanoseconds).into())]).collect()
+}
+
 fn container(stats: &cri::ContainerStats, name: &str) -> Value {
     let mut told = json!({"name": name});
     if let Some(cpu) = &stats.cpu {
-        let used = cpu.usage_core_nano_seconds.as_ref().map_or(0, |used| used.value);
-        told["cpu"] = json!({"time": time(cpu.timestamp), "usageCoreNanoSeconds": used});
+        let named = [("usageCoreNanoSeconds", cpu.usage_core_nano_seconds), ("usageNanoCores", cpu.usage_nano_cores)];
+        told["cpu"] = figures(cpu.timestamp, &named);
     }
-    if let Some(memory) = &stats.memory {
-        let used = memory.working_set_bytes.as_ref().map_or(0, |used| used.value);
-        told["memory"] = json!({"time": time(memory.timestamp), "workingSetBytes": used});
+    if let Some(it) = &stats.memory {
+        let named = [
+            ("workingSetBytes", it.working_set_bytes),
+            ("availableBytes", it.available_bytes),
+            ("usageBytes", it.usage_bytes),
+            ("rssBytes", it.rss_bytes),
+            ("pageFaults", it.page_faults),
+            ("majorPageFaults", it.major_page_faults),
+        ];
+        told["memory"] = figures(it.timestamp, &named);
+    }
+    if let Some(it) = &stats.writable_layer {
+        told["rootfs"] = figures(it.timestamp, &[("usedBytes", it.used_bytes), ("inodesUsed", it.inodes_used)]);
     }
     told
+}
+
+/// What containers have together of one of their parts.
+fn sums(containers: &[Value], part: &str, now: &str) -> Value {
+    let mut sums = BTreeMap::<&str, u64>::new();
+    for (name, figure) in containers.iter().filter_map(|one| one[part].as_object()).flatten() {
+        if let Some(figure) = figure.as_u64().filter(|_| name != "availableBytes") {
+            sums.entry(name).and_modify(|sum| *sum = sum.saturating_add(figure)).or_insert(figure);
+        }
+    }
+    sums.into_iter().map(|(name, sum)| (name, json!(sum))).chain([("time", now.into())]).collect()
+}
+
+fn node(shared: &Shared, now: &str) -> Value {
+    let (stat, meminfo) = (read("/proc/stat"), read("/proc/meminfo"));
+    let started = i64::try_from(value(&stat, "btime")).unwrap_or(0).saturating_mul(1_000_000_000);
+    let memory = json!({"time": now, "workingSetBytes": held(&meminfo), "availableBytes": value(&meminfo, "MemAvailable:") << 10});
+    let disk = crate::pressure::disk(&shared.data_dir).map(|(bytes, inodes)| {
+        json!({"time": now, "capacityBytes": bytes.capacity, "availableBytes": bytes.available,
+            "usedBytes": bytes.capacity - bytes.available, "inodes": inodes.capacity, "inodesFree": inodes.available,
+            "inodesUsed": inodes.capacity - inodes.available})
+    });
+    json!({"nodeName": shared.node, "startTime": time(started), "memory": memory, "fs": disk,
+        "cpu": {"time": now, "usageCoreNanoSeconds": busy(&stat)}})
 }
 
 /// A claim's volume.
@@ -90,12 +130,11 @@ pub(super) async fn serve(
         .map(|([namespace, name, uid], containers)| {
             let volumes = volumes.iter().filter(|one| one.uid == uid).map(|one| volume(one, &now)).collect::<Vec<_>>();
             let of = json!({"name": name, "namespace": namespace, "uid": uid});
-            json!({"podRef": of, "containers": containers, "volume": volumes})
+            let [cpu, memory] = ["cpu", "memory"].map(|part| sums(&containers, part, &now));
+            json!({"podRef": of, "containers": containers, "cpu": cpu, "memory": memory, "volume": volumes})
         })
         .collect();
-    let node = json!({"cpu": {"time": now, "usageCoreNanoSeconds": busy(&read("/proc/stat"))},
-        "memory": {"time": now, "workingSetBytes": held(&read("/proc/meminfo"))}});
-    let summary = json!({"node": node, "pods": pods}).to_string();
+    let summary = json!({"node": node(&shared, &now), "pods": pods}).to_string();
     Ok(([(header::CONTENT_TYPE, "application/json")], summary))
 }
 

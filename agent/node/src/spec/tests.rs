@@ -9,6 +9,8 @@ fn node() -> NodeFacts {
         name: "n1".to_owned(),
         unsafe_sysctls: Vec::new(),
         group_driver: Driver::Cgroupfs,
+        kernel: Kernel::default(),
+        mounts_images: false,
         host: Host::at("192.0.2.1"),
         data_dir: PathBuf::from("/data"),
         dns_servers: Vec::new(),
@@ -28,6 +30,10 @@ fn pod(spec: serde_json::Value) -> Pod {
 }
 
 fn build(pod: &Pod, env: &[(&str, &str)]) -> cri::ContainerConfig {
+    build_on(&node(), pod, env)
+}
+
+fn build_on(node: &NodeFacts, pod: &Pod, env: &[(&str, &str)]) -> cri::ContainerConfig {
     let env = env.iter().map(|(k, v)| ((*k).to_owned(), (*v).to_owned())).collect();
     let equipment = Equipment::default();
     let made = Made {
@@ -36,14 +42,14 @@ fn build(pod: &Pod, env: &[(&str, &str)]) -> cri::ContainerConfig {
         image_id: "sha256:1",
         image_user: &ImageUser::Number(0),
         env: &env,
-        volumes: &[("v".to_owned(), PathBuf::from("/data/v"))].into(),
+        volumes: &["v", "part"].map(|name| (name.to_owned(), Path::new("/data").join(name))).into(),
         sub_paths: &BTreeMap::new(),
         hosts_file: Path::new("/data/hosts"),
         target: None,
         recursive: &BTreeSet::from([0]),
         users: features::has_own_users(pod).then_some(Range { first: 65_536 }),
     };
-    container(pod, &pod.spec.as_ref().expect("a spec").containers[0], &node(), &made)
+    container(pod, &pod.spec.as_ref().expect("a spec").containers[0], node, &made)
 }
 
 #[test]
@@ -142,4 +148,21 @@ fn a_pod_on_the_hosts_network_has_no_other() {
     let config = sandbox(&pod, place(), &node());
     let options = config.linux.and_then(|l| l.security_context).and_then(|s| s.namespace_options).expect("options");
     assert_eq!(options.network, cri::NamespaceMode::Node as i32);
+}
+
+#[test]
+fn a_runtime_that_can_is_told_to_mount_whole_images() {
+    let volumes = ["v", "part"].map(|name| json!({"name": name, "image": {"reference": "tools:1"}}));
+    let mounts = json!([{"name": "v", "mountPath": "/w"}, {"name": "part", "mountPath": "/p", "subPath": "bin"}]);
+    let pod = pod(json!({"volumes": volumes, "containers": [{"name": "c", "volumeMounts": mounts}]}));
+    let sources = |node: NodeFacts| {
+        let mounts = build_on(&node, &pod, &[]).mounts.into_iter().take(2);
+        mounts.map(|mount| (mount.image.map(|image| image.image), mount.host_path.is_empty())).collect::<Vec<_>>()
+    };
+    let runtime =
+        |name, version| NodeFacts { mounts_images: agent_core::runtime::mounts_images(name, version), ..node() };
+    assert_eq!(sources(runtime("containerd", "1.6.20~ds1")), [(None, false), (None, false)]);
+    for (name, version) in [("containerd", "v2.1.4"), ("cri-o", "1.34.0")] {
+        assert_eq!(sources(runtime(name, version)), [(Some("tools:1".to_owned()), true), (None, false)]);
+    }
 }

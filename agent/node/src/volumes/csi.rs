@@ -54,6 +54,8 @@ pub(crate) struct Mounter<'a> {
     pub(crate) data_dir: &'a Path,
     pub(crate) drivers: &'a Drivers,
     pub(crate) cri: &'a Cri,
+    /// Whether the runtime mounts images by itself.
+    pub(crate) mounts_images: bool,
 }
 
 /// Where a pod has the volume of this name.

@@ -1,7 +1,7 @@
 //! Images as volumes: what is in one, read-only.
 //!
-//! containerd mounts them by its own program, in every version: over CRI it can only since 2.1. What it mounted is kept from
-//! its garbage collection until the pod goes.
+//! CRI-O since 1.31 and containerd since 2.1 mount an image that a container names. An older containerd does it by its own program,
+//! and so does any if a container wants only a part. What that mounted is kept from garbage collection until the pod goes.
 //!
 //! Source: KEP-4639; containerd `cmd/ctr/commands/images/mount.go`, `docs/garbage-collection.md`.
 
@@ -9,12 +9,24 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use k8s_cri::v1 as cri;
+use k8s_openapi::api::core::v1::{Pod, Volume};
 use tokio::process::Command;
 
 use super::csi::Mounter;
 use super::{is_mount_point, names, pod_dir};
 
 pub(super) const PLUGIN: &str = "kubernetes.io~image";
+
+/// Whether a runtime that can is to mount a volume: it is an image, and no container wants a part of it, which the version of CRI
+/// that is spoken here can't say.
+pub(crate) fn is_left_to_runtime(pod: &Pod, volume: &Volume) -> bool {
+    let containers =
+        pod.spec.iter().flat_map(|spec| spec.containers.iter().chain(spec.init_containers.iter().flatten()));
+    let mounts =
+        containers.flat_map(|one| one.volume_mounts.iter().flatten()).filter(|mount| mount.name == volume.name);
+    volume.image.is_some()
+        && mounts.flat_map(|mount| [&mount.sub_path, &mount.sub_path_expr]).flatten().all(String::is_empty)
+}
 
 async fn ctr(runtime: &Path, arguments: &[&str]) -> Result<(), String> {
     let mut command = Command::new("ctr");

@@ -3,6 +3,7 @@
 //! Source: kubelet `pkg/kubelet/server/stats/volume_stat_calculator.go`. Absences: volumes that go with their pods.
 
 use std::path::Path;
+use std::sync::Arc;
 
 use agent_core::claims;
 use k8s_openapi::api::core::v1::Pod;
@@ -56,7 +57,7 @@ fn seen(path: &Path) -> Option<(Room, Room)> {
 }
 
 /// Measures the volumes of all claims that these pods have.
-pub(crate) async fn measure(data_dir: &Path, drivers: &Drivers, pods: &[Pod]) -> Vec<Measured> {
+pub(crate) async fn measure(data_dir: &Path, drivers: &Drivers, pods: &[Arc<Pod>]) -> Vec<Measured> {
     let mut all = Vec::new();
     for pod in pods {
         let paths = super::paths(data_dir, pod);
