@@ -70,6 +70,13 @@ pub(crate) const FOR_COMPARISON: &[Need] =
 /// To measure the control plane beside Kubernetes' own.
 pub(crate) const FOR_CONTROL_PLANE: &[Need] = &[need("wrk", "wrk", "is a client that is neither side's own")];
 
+/// To run tests on another kernel.
+pub(crate) const FOR_EMULATION: &[Need] = &[
+    need("qemu-system-x86_64", "qemu-system-x86", "is a machine with cgroups v2"),
+    need("depmod", "kmod", "finds its kernel's modules"),
+    need("mkfs.ext4", "e2fsprogs", "makes its disk"),
+];
+
 /// To count instructions.
 pub(crate) const FOR_COUNTING: &[Need] = &[need("valgrind", "valgrind", "counts the instructions of a write's stages")];
 

@@ -32,6 +32,7 @@ cargo xtask interop etcd [RE]  etcd's own tests against `keelson store`, those w
 cargo xtask interop etcd-client  the tests of Rust's client against `keelson store`
 cargo xtask interop functional [--etcd] [RE]  etcd's functional tester, 15 minutes of disasters, cases whose names match
 cargo xtask interop kubernetes [ARGUMENTS]  Kubernetes' control plane on `keelson store`, 15 minutes of churn
+cargo xtask interop cgroup2 [NAME…]  the tests of pods' limits, or those named, on a kernel with cgroups v2, emulated
 cargo xtask fuzz [--seconds N] [--mutant] [TARGET]  decoders of bytes from outside, a minute each
 cargo xtask layout [--built]  find out which functions a node's agent runs, for the linker to put them side by side
 cargo xtask tidy              what compilers don't check: edges, headers, marks
@@ -65,6 +66,8 @@ fn run(arguments: &[String]) -> Result<()> {
         ["interop", "etcd-client"] => interop_etcd_client(),
         ["interop", "functional", rest @ ..] => interop_functional(rest),
         ["interop", "kubernetes", rest @ ..] => interop_kubernetes(rest),
+        ["interop", "cgroup2"] => interop_cgroup2(&["limits::", "shares::"]),
+        ["interop", "cgroup2", names @ ..] => interop_cgroup2(names),
         ["fuzz", rest @ ..] => fuzz(rest),
         ["layout"] => layout::build().and_then(|()| layout::renew()),
         ["layout", "--built"] => layout::renew(),
@@ -236,6 +239,15 @@ fn interop_kubernetes(arguments: &[&str]) -> Result<()> {
     let status = run.args(arguments.iter().filter(|a| **a != "--etcd")).status().context("running the driver")?;
     println!("== report, chart and logs: {}", dir.display());
     if status.success() { Ok(()) } else { bail!("Kubernetes' control plane on the store: {status}") }
+}
+
+/// Runs tests of whole clusters in a virtual machine.
+fn interop_cgroup2(names: &[&str]) -> Result<()> {
+    install::ensure(install::FOR_TESTS)?;
+    install::ensure(install::FOR_EMULATION)?;
+    let runner = format!("target.x86_64-unknown-linux-gnu.runner={:?}", root().join("xtask/on-cgroup2"));
+    // Of the workspace, to have what the other tests have built.
+    cargo_test("on cgroups v2", &[&["--config", &runner, "--test", "it", "--", "--test-threads=1"], names].concat())
 }
 
 /// Three minutes of seeds that nobody tried before, on a core each: whole clusters, and the replica's model. A failure tells the
