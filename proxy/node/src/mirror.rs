@@ -12,10 +12,10 @@ use kube::runtime::watcher::Event;
 /// Namespace and name.
 pub(crate) type Place = (String, String);
 
-/// The objects of one kind, by namespace and name.
+/// The objects of one kind, by namespace and name. Boxed: a tree moves what it holds, and has half as much room again.
 pub(crate) struct Mirror<K> {
-    current: Option<BTreeMap<Place, K>>,
-    arriving: BTreeMap<Place, K>,
+    current: Option<BTreeMap<Place, Box<K>>>,
+    arriving: BTreeMap<Place, Box<K>>,
 }
 
 impl<K: Resource> Mirror<K> {
@@ -48,12 +48,12 @@ impl<K: Resource> Mirror<K> {
     }
 
     pub(crate) fn get(&self, place: &Place) -> Option<&K> {
-        self.current.as_ref()?.get(place)
+        self.current.as_ref()?.get(place).map(Box::as_ref)
     }
 
     /// All objects; `None` until they are known.
     pub(crate) fn all(&self) -> Option<impl Iterator<Item = &K>> {
-        self.current.as_ref().map(BTreeMap::values)
+        self.current.as_ref().map(|all| all.values().map(Box::as_ref))
     }
 }
 
@@ -62,12 +62,12 @@ pub(crate) fn place<K: Resource>(object: &K) -> Place {
 }
 
 /// Without what is large and never looked at.
-fn light<K: Resource>(mut object: K) -> K {
+fn light<K: Resource>(mut object: K) -> Box<K> {
     object.meta_mut().managed_fields = None;
     if let Some(annotations) = &mut object.meta_mut().annotations {
         annotations.remove("kubectl.kubernetes.io/last-applied-configuration");
     }
-    object
+    Box::new(object)
 }
 
 #[cfg(test)]
