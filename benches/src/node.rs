@@ -198,7 +198,7 @@ async fn idle(pid: u32, seconds: u64) -> Result<(f64, f64)> {
         status.lines().find_map(|line| line.strip_prefix("VmRSS:")?.trim().strip_suffix(" kB")?.parse::<f64>().ok());
     // Linux counts a hundred ticks a second towards programs, whatever it does itself.
     let cores = (ticks(&proc)? - before) / 100.0 / seconds as f64;
-    Ok((resident.context("the agent's memory isn't told")? / 1e3, cores))
+    Ok((resident.context("the agent's memory isn't told")? * 1024.0 / 1e6, cores))
 }
 
 /// Time of a process, its own and the kernel's for it. Source: proc(5), `stat`.

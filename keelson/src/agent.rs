@@ -180,6 +180,7 @@ pub(crate) async fn run(args: AgentArgs, shutdown: CancellationToken) -> Result<
     };
     let node = agent_node::run(client.clone(), config, shutdown.clone());
     if hollow || args.no_proxy {
+        crate::memory::forget_start();
         return node.await.context("node agent");
     }
     let proxy = proxy_node::Config {
@@ -194,6 +195,7 @@ pub(crate) async fn run(args: AgentArgs, shutdown: CancellationToken) -> Result<
         None => client,
     };
     let proxy = proxy_node::run(client, proxy, shutdown.clone());
+    crate::memory::forget_start();
     // One without the other is no node: the supervisor starts both again.
     tokio::try_join!(async { node.await.context("node agent") }, async { proxy.await.context("service proxy") })?;
     Ok(())

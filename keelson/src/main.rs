@@ -33,7 +33,7 @@ use clap::{CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
 use tokio_util::sync::CancellationToken;
 
 #[global_allocator]
-static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 
 /// A Kubernetes-compatible cluster in one binary.
 #[derive(Debug, Parser)]
@@ -187,19 +187,17 @@ pub(crate) fn member_settings(file: &std::path::Path) -> Result<(store_server::C
 }
 
 /// How the allocator is to behave in each role.
-fn switches(command: &Command) -> &'static [memory::Switch] {
+fn allocation(command: &Command) -> Option<&'static str> {
     match command {
-        Command::Agent(args) if args.hollow_nodes.is_none() => &[memory::LAZY_ARENAS, memory::PURGE_AT_ONCE],
+        Command::Agent(args) if args.hollow_nodes.is_none() => Some(memory::FRUGAL),
         Command::Store(_)
         | Command::Server(_)
         | Command::Scheduler(_)
         | Command::Controllers(_)
         | Command::Agent(_)
-        | Command::Ingress(_)
-        | Command::Bench { .. } => &[memory::LAZY_ARENAS, memory::PURGE_LATER],
-        // What they start inherits their switches, and adds its own.
-        Command::Up(_) | Command::Join(_) => &[memory::LAZY_ARENAS],
-        _ => &[],
+        | Command::Ingress(_) => Some(memory::BUSY),
+        // What `up` and `join` start would inherit theirs.
+        _ => None,
     }
 }
 
@@ -207,9 +205,9 @@ fn run(cli: Cli, mut words: Vec<String>) -> Result<ExitCode> {
     if let Command::Supervised { parent, command } = &cli.command {
         return up::supervise::become_supervised(*parent, command).map(|()| ExitCode::SUCCESS);
     }
-    if let Err(error) = memory::switch(switches(&cli.command)) {
+    if let Some(Err(error)) = allocation(&cli.command).map(memory::tune) {
         // It works without them, only not as well.
-        words.push(format!("the allocator's switches can't be set: {error:#}"));
+        words.push(format!("the allocator's settings can't be made: {error:#}"));
     }
     // As Go's programs do: the usual 1,024 are there for `select`, and would be all the connections that a server can have.
     let serves =

@@ -14,7 +14,7 @@ use sim::{Mutant, Report, Workload, run};
 
 /// A third of the time would go to the system's.
 #[global_allocator]
-static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 
 /// Runs whole clusters of stores under virtual time, with faults, and checks what clients see.
 #[derive(Parser)]

@@ -20,6 +20,7 @@ const fn need(looked_for: &'static str, package: &'static str, why: &'static str
 const LIBCLANG: Need = need("/usr/lib/llvm-*/lib/libclang.so", "libclang-dev", "generates the bindings of RocksDB");
 const CXX: Need = need("clang++", "clang", "compiles RocksDB, in two thirds of g++'s time");
 const CC: Need = need("cc", "gcc", "links programs and compiles the allocator");
+const MAKE: Need = need("make", "make", "builds the allocator");
 const PROTOC: Need = need("protoc", "protobuf-compiler", "compiles the messages of the etcd-client crate");
 const PROTOS: Need =
     need("/usr/include/google/protobuf/any.proto", "libprotobuf-dev", "holds messages that etcd's import");
@@ -33,7 +34,7 @@ const IP: Need = need("ip", "iproute2", "removes the pods' bridge when the clust
 const BUSYBOX: Need = need("busybox", "busybox-static", "is what the demo image is made from");
 
 /// To build and run a cluster.
-pub(crate) const FOR_UP: &[Need] = &[LIBCLANG, CXX, CC, PROTOC, PROTOS, KUBECTL];
+pub(crate) const FOR_UP: &[Need] = &[LIBCLANG, CXX, CC, MAKE, PROTOC, PROTOS, KUBECTL];
 
 /// For pods that are more than hollow.
 pub(crate) const FOR_CONTAINERS: &[Need] = &[CONTAINERD, RUNC, CNI, NFT, IP, BUSYBOX];
@@ -43,6 +44,7 @@ pub(crate) const FOR_TESTS: &[Need] = &[
     LIBCLANG,
     CXX,
     CC,
+    MAKE,
     PROTOC,
     PROTOS,
     KUBECTL,

@@ -87,9 +87,16 @@ fn live(dir: &Path) -> Result<()> {
         std::thread::sleep(Duration::from_secs(1));
     }
     must(&mut kubectl("apply -f examples/web.yaml"))?;
+    // Enough for tables to grow and requests to wait for each other.
+    must(&mut kubectl("-n web scale deployment/web --replicas=36"))?;
+    must(&mut kubectl("-n web wait --for=jsonpath={.status.readyReplicas}=36 deployment/web --timeout=180s"))?;
+    must(&mut kubectl("-n web scale deployment/web --replicas=3"))?;
     must(&mut kubectl("-n web wait --for=condition=Available deployment/web --timeout=120s"))?;
     let node = String::from_utf8(kubectl("get nodes -o jsonpath={.items[0].metadata.name}").output()?.stdout)?;
-    kubectl(&format!("get --raw /api/v1/nodes/{node}/proxy/metrics")).output()?;
+    // The second connection resumes the first.
+    for _ in 0..2 {
+        kubectl(&format!("get --raw /api/v1/nodes/{node}/proxy/metrics")).output()?;
+    }
     must(&mut kubectl("run plain --image=keelson.local/demo:1 -- sleep 1000"))?;
     std::thread::sleep(REST);
     must(&mut kubectl("delete pod plain --force"))?;

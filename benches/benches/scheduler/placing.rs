@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 
 /// As in the program.
 #[global_allocator]
-static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 
 /// So many pods of a kind, whose names begin so.
 pub(crate) fn pods(kind: &str, prefix: &str, count: u32) -> Vec<Pod> {

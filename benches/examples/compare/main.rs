@@ -33,7 +33,7 @@ use rows::{Scenario, Work};
 
 /// As in `keelson bench`: what the load spends on memory, the members lack.
 #[global_allocator]
-static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 
 /// Compares stores, row by row.
 #[derive(Parser, Debug)]

@@ -60,7 +60,7 @@ struct Cli {
 }
 
 #[global_allocator]
-static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 
 fn client_port(at: usize) -> u16 {
     FIRST_PORT + at as u16
