@@ -111,7 +111,8 @@ impl Status {
     }
 
     /// Clients repeat a request by themselves if they are told when: 0 tells nothing.
-    fn retry_after(mut self, seconds: u32) -> Self {
+    #[must_use]
+    pub fn retry_after(mut self, seconds: u32) -> Self {
         if seconds > 0 {
             self.0.details.insert("retryAfterSeconds".to_owned(), seconds.into());
         }
@@ -354,7 +355,7 @@ impl Status {
     /// 503: not now.
     #[must_use]
     pub fn service_unavailable(message: impl Into<String>) -> Self {
-        Self::new(503, "ServiceUnavailable", message).retry_after(1)
+        Self::new(503, "ServiceUnavailable", message)
     }
 
     /// The HTTP code.

@@ -63,15 +63,17 @@ pub fn groups(customs: Customs<'_>) -> Vec<(&'static str, Vec<&'static str>)> {
     let own = own.filter(|(group, version)| served(group, version, &[]).next().is_some());
     let mut others: Vec<(&str, &str)> = customs.iter().map(|r| (r.group, r.version)).collect();
     others.sort_by_key(|(group, version)| (*group, std::cmp::Reverse(resources::version_rank(version))));
-    let mut groups: Vec<(&str, Vec<&str>)> = Vec::new();
-    for (group, version) in own.chain(others) {
-        match groups.iter_mut().find(|(name, _)| *name == group) {
-            Some((_, versions)) if versions.contains(&version) => {}
-            Some((_, versions)) => versions.push(version),
-            None => groups.push((group, vec![version])),
-        }
-    }
+    let mut groups = Vec::new();
+    own.chain(others).for_each(|(group, version)| add(&mut groups, group, version));
     groups
+}
+
+fn add<'a>(groups: &mut Vec<(&'a str, Vec<&'a str>)>, group: &'a str, version: &'a str) {
+    match groups.iter_mut().find(|(name, _)| *name == group) {
+        Some((_, versions)) if versions.contains(&version) => {}
+        Some((_, versions)) => versions.push(version),
+        None => groups.push((group, vec![version])),
+    }
 }
 
 fn group_version(group: &str, version: &str) -> String {
@@ -91,9 +93,11 @@ fn group_document(name: &str, versions: &[&str]) -> Value {
     json!({"name": name, "versions": all, "preferredVersion": all.first()})
 }
 
-/// `GET /apis`.
-pub fn group_list(customs: Customs<'_>) -> Value {
-    let groups: Vec<Value> = groups(customs)
+/// `GET /apis`. `silent` are groups and versions of other servers that don't answer, and may never have said what they serve.
+pub fn group_list(customs: Customs<'_>, silent: &[(String, String)]) -> Value {
+    let mut all: Vec<(&str, Vec<&str>)> = groups(customs);
+    silent.iter().for_each(|(group, version)| add(&mut all, group, version));
+    let groups: Vec<Value> = all
         .iter()
         .filter(|(name, _)| !name.is_empty())
         .map(|(name, versions)| group_document(name, versions))

@@ -110,9 +110,8 @@ pub(crate) async fn answer(app: &Arc<App>, call: &Call) -> Result<Response<Body>
         }
         ["api"] => Ok(aggregated(app, call, true, &customs)
             .unwrap_or_else(|| json_reply(&discovery::core_versions(&app.advertised())))),
-        ["apis"] => {
-            Ok(aggregated(app, call, false, &customs).unwrap_or_else(|| json_reply(&discovery::group_list(&customs))))
-        }
+        ["apis"] => Ok(aggregated(app, call, false, &customs)
+            .unwrap_or_else(|| json_reply(&discovery::group_list(&customs, &app.aggregation.unavailable())))),
         ["api", version] => discovery::resource_list("", version, &[]).map(|d| json_reply(&d)).ok_or_else(unknown_path),
         ["apis", group] => discovery::group(group, &customs).map(|d| json_reply(&d)).ok_or_else(unknown_path),
         ["apis", group, version] => {

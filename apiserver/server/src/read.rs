@@ -30,7 +30,9 @@ pub(crate) fn storage_status(error: StorageError) -> Status {
         StorageError::Compacted => page::expired(None),
         StorageError::Future => Status::timeout("Too large resource version", 1),
         StorageError::TooLarge => Status::request_entity_too_large("the object is larger than the store takes"),
-        StorageError::Unavailable(why) => Status::service_unavailable(format!("the store can't be reached: {why}")),
+        StorageError::Unavailable(why) => {
+            Status::service_unavailable(format!("the store can't be reached: {why}")).retry_after(1)
+        }
         StorageError::Other(why) => Status::internal(why),
     }
 }

@@ -110,7 +110,9 @@ fn status_of(error: StorageError) -> Status {
     match error {
         StorageError::Conflict(_) | StorageError::Fenced(_) => Status::internal("an unguarded request met a conflict"),
         StorageError::Compacted => page::expired(None),
-        StorageError::Unavailable(why) => Status::service_unavailable(format!("the store can't be reached: {why}")),
+        StorageError::Unavailable(why) => {
+            Status::service_unavailable(format!("the store can't be reached: {why}")).retry_after(1)
+        }
     }
 }
 

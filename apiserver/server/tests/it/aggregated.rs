@@ -137,7 +137,12 @@ fn a_server_that_is_not_believed_or_never_answered_is_told_of_as_stale() {
         "service": {"name": "none", "namespace": "default"}, "groupPriorityMinimum": 1000, "versionPriority": 10}});
     assert_eq!(post(&cluster, services, &never).0.as_u16(), 201);
     until("they seem well", || versions() == json!([["v1", "Stale", "boats"], ["v2", "Stale", null]]));
-    assert_eq!(call(&cluster, Method::GET, "/apis/sea.example/v1/boats", &[], b"").0.as_u16(), 503);
+    // Told when to, client-go would send again what another server may have done already.
+    let (code, refusal) = post(&cluster, "/apis/sea.example/v1/boats", &json!({}));
+    assert_eq!((code.as_u16(), &refusal["details"]["retryAfterSeconds"]), (503, &Value::Null));
+    // Older clients find the version, ask for it, and are refused.
+    let groups = call(&cluster, Method::GET, "/apis", &[], b"").1;
+    assert!(groups.to_string().contains("sea.example/v2"), "{groups}");
 
     let shared = "/api/v1/namespaces/kube-system/configmaps/extension-apiserver-authentication";
     let told = call(&cluster, Method::GET, shared, &[], b"").1;
