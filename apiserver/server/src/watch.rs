@@ -24,7 +24,7 @@ use futures::future::OptionFuture;
 use http::{Response, StatusCode, header};
 use http_body::Frame;
 use http_body_util::{BodyExt, StreamBody};
-use tokio::time::{Instant, Interval};
+use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use self::frames::{bookmark, columns_once, frame, gathered, plain_json, straight};
@@ -37,8 +37,9 @@ use crate::storage::{StorageError, Stored};
 use crate::vault::Vault;
 use crate::{conversion, websocket};
 
-/// A bookmark a minute, as in Kubernetes.
+/// A bookmark a minute, and one shortly before the end, from which the next watch starts. Source: `cacheWatcher.nextBookmarkTime`.
 const BOOKMARK_EVERY: Duration = Duration::from_secs(60);
+const BOOKMARK_BEFORE_END: Duration = Duration::from_secs(2);
 /// Watches without a timeout of their own end after 30 to 60 minutes.
 const WATCH_SECONDS_MIN: u64 = 1800;
 /// Of what was there at the beginning: objects in the first page, and bytes that each page is to take.
@@ -74,7 +75,8 @@ struct Watch {
     shares_frames: bool,
     /// Revision up to which everything was sent.
     sent: i64,
-    bookmarks: Option<Interval>,
+    /// When the next is due, if any.
+    bookmark_at: Option<Instant>,
     /// A custom resource's watch ends when its definition changes or goes.
     redefined: Option<CancellationToken>,
     deadline: Instant,
@@ -124,11 +126,8 @@ async fn open(app: Arc<App>, target: &Target, options: ListOptions, view: View) 
     let source = source(&app, target.resource, &prefix, sent).await?;
     let seconds =
         options.timeout_seconds.unwrap_or_else(|| WATCH_SECONDS_MIN + rand::random::<u64>() % WATCH_SECONDS_MIN);
-    let bookmarks = options.bookmarks.then(|| {
-        let mut interval = tokio::time::interval_at(Instant::now() + BOOKMARK_EVERY, BOOKMARK_EVERY);
-        interval.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
-        interval
-    });
+    let deadline = Instant::now() + Duration::from_secs(seconds.min(24 * 3600));
+    let bookmark_at = next_bookmark(deadline).filter(|_| options.bookmarks);
     app.metrics.watchers.inc();
     let redefined = app.definitions.read().until_changed(target.resource);
     Ok(Watch {
@@ -144,10 +143,15 @@ async fn open(app: Arc<App>, target: &Target, options: ListOptions, view: View) 
         is_near: false,
         shares_frames: view.form.shape == Shape::Object && read::is_native(target.resource),
         sent,
-        bookmarks,
-        deadline: Instant::now() + Duration::from_secs(seconds.min(24 * 3600)),
+        bookmark_at,
+        deadline,
         ended: false,
     })
+}
+
+fn next_bookmark(deadline: Instant) -> Option<Instant> {
+    let now = Instant::now();
+    deadline.checked_sub(BOOKMARK_BEFORE_END).filter(|last| *last > now).map(|last| last.min(now + BOOKMARK_EVERY))
 }
 
 /// Encodes a page of what is there, and how to ask for the next one. Behind the last one stands a bookmark, if that is wanted.
@@ -229,6 +233,7 @@ impl Watch {
                     None
                 }
                 Step::Bookmark => {
+                    self.bookmark_at = next_bookmark(self.deadline);
                     self.catch_up();
                     bookmark(self.target.resource, self.view, self.sent, false).ok()
                 }
@@ -280,21 +285,14 @@ impl Watch {
     }
 
     async fn step(&mut self) -> Step {
-        let bookmark = async {
-            match &mut self.bookmarks {
-                Some(interval) => {
-                    interval.tick().await;
-                }
-                None => std::future::pending().await,
-            }
-        };
+        let bookmark = OptionFuture::from(self.bookmark_at.map(tokio::time::sleep_until));
         // Changes first: a bookmark must not overtake them.
         tokio::select! {
             biased;
             () = self.app.shutdown.cancelled() => Step::End,
             step = from_source(&mut self.source) => step,
             () = tokio::time::sleep_until(self.deadline) => Step::End,
-            () = bookmark => Step::Bookmark,
+            Some(()) = bookmark => Step::Bookmark,
             Some(()) = OptionFuture::from(self.redefined.as_ref().map(CancellationToken::cancelled)) => Step::End,
         }
     }

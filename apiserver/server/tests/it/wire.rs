@@ -475,7 +475,7 @@ fn a_binding_that_knew_less_of_its_node_conflicts() {
     assert_eq!(bind("s", &third).2, json!(null));
 }
 
-/// It waits a minute for its bookmark.
+/// It waits a minute for its first bookmark; the second comes shortly before its end.
 #[test]
 fn a_watch_to_which_nothing_happens_is_told_how_far_the_rest_has_come() {
     let cluster = Cluster::start();
@@ -484,12 +484,14 @@ fn a_watch_to_which_nothing_happens_is_told_how_far_the_rest_has_come() {
     let since = get(&cluster, MAPS).1["metadata"]["resourceVersion"].take();
     let other = post(&cluster, "/api/v1/namespaces/default/secrets", &json!({"metadata": {"name": "other"}})).1;
     let query = format!(
-        "watch=true&allowWatchBookmarks=true&timeoutSeconds=63&resourceVersion={}",
+        "watch=true&allowWatchBookmarks=true&timeoutSeconds=65&resourceVersion={}",
         since.as_str().expect("a version")
     );
-    let event = get(&cluster, &format!("{MAPS}?{query}")).1;
+    let text = get(&cluster, &format!("{MAPS}?{query}")).1;
+    let events = text.as_str().expect("several events").lines().map(|line| serde_json::from_str(line).expect("JSON"));
+    let [event, last]: [Value; 2] = events.collect::<Vec<_>>().try_into().expect("two");
     let version =
         |object: &Value| object["metadata"]["resourceVersion"].as_str().and_then(|text| text.parse::<i64>().ok());
-    assert_eq!(event["type"], "BOOKMARK", "{event}");
+    assert_eq!([&event["type"], &last["type"]], ["BOOKMARK"; 2], "{text}");
     assert!(version(&event["object"]) >= version(&other), "{event} {other}");
 }
