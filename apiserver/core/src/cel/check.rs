@@ -19,6 +19,9 @@ use crate::{meta, pattern};
 /// What has no bound of its own has that of a request.
 const REQUEST_BYTES: f64 = 3.0 * 1024.0 * 1024.0;
 
+/// Among the variables, it allows `cel.bind`.
+pub(crate) const BINDINGS: (&str, Type<'static>) = ("cel", Type::named("Bindings"));
+
 /// What is known of a value.
 #[derive(Clone)]
 pub(crate) struct Known<'a> {
@@ -134,13 +137,15 @@ fn alike<'a, 'e>(
     for (element, is_optional) in elements {
         let Known { ty, cost, .. } = walk(element, variables)?;
         let ty = if is_optional { expect(ty, &["optional"])?.inner() } else { ty };
-        let joined = all.ty.join(&ty).ok_or_else(|| format!("expected type '{}' but found '{ty}'", all.ty))?;
+        let is_mixed = all.ty.is_any() && !ty.is_dyn() || ty.is_any() && !all.ty.is_dyn();
+        let joined = all.ty.join(&ty).filter(|_| !is_mixed);
+        let joined = joined.ok_or_else(|| format!("expected type '{}' but found '{ty}'", all.ty))?;
         all = Known { ty: joined, size: all.size + 1.0, cost: all.cost + cost };
     }
     Ok(all)
 }
 
-/// A literal whose parts may be of any types.
+/// An object that is written out, whose fields may be of any types.
 fn mixed<'a>(literal: &Expression, variables: Variables<'_, 'a>) -> Result<Known<'a>, String> {
     let costs = parts(literal).into_iter().map(|part| walk(part, variables).map(|known| known.cost));
     Ok(Known::of(Type::DYN, costs.sum::<Result<_, _>>()?))
@@ -173,6 +178,7 @@ fn fold<'a>(all: &ComprehensionExpr, variables: Variables<'_, 'a>) -> Result<Kno
 fn expand<'a>(it: &Macro<'_>, variables: Variables<'_, 'a>) -> Result<Known<'a>, String> {
     let over = walk(it.over, variables)?;
     let (turns, [key, value]) = match it.name {
+        "bind" if !variables.iter().any(|(name, _)| *name == BINDINGS.0) => return Err(undeclared(BINDINGS.0)),
         "bind" => (1.0, [Type::DYN, over.ty.clone()]),
         "optMap" | "optFlatMap" => (1.0, [Type::DYN, expect(over.ty.clone(), &["optional"])?.inner()]),
         _ => (over.size, entries(&over.ty)?),
@@ -202,7 +208,11 @@ fn expand<'a>(it: &Macro<'_>, variables: Variables<'_, 'a>) -> Result<Known<'a>,
 fn call<'a>(call: &CallExpr, variables: Variables<'_, 'a>) -> Result<Known<'a>, String> {
     let (name, target) = functions::resolve(call, |name| variables.iter().any(|(known, _)| *known == name));
     let known = |arg: &Expression| {
-        if name == "format" && matches!(arg.expr, Expr::List(_)) { mixed(arg, variables) } else { walk(arg, variables) }
+        if name == "format" && matches!(arg.expr, Expr::List(_)) {
+            formatted(target, arg, variables)
+        } else {
+            walk(arg, variables)
+        }
     };
     let args = target.into_iter().chain(&call.args).map(known).collect::<Result<Vec<_>, _>>()?;
     let types: Vec<_> = args.iter().map(|arg| arg.ty.clone()).collect();
@@ -224,6 +234,43 @@ fn call<'a>(call: &CallExpr, variables: Variables<'_, 'a>) -> Result<Known<'a>, 
     }
     let cost = args.iter().map(|arg| arg.cost).sum::<f64>() + cost(&name, &args);
     Ok(if name == "_[_]" { Known::of(ty, cost) } else { Known { ty, size: 1.0, cost } })
+}
+
+/// The list that `format` gets, whose values may be of any types that its text takes.
+fn formatted<'a>(
+    text: Option<&Expression>,
+    list: &Expression,
+    variables: Variables<'_, 'a>,
+) -> Result<Known<'a>, String> {
+    let values = parts(list).into_iter().map(|part| walk(part, variables)).collect::<Result<Vec<_>, _>>()?;
+    let text = text.filter(|text| matches!(text.expr, Expr::Literal(_))).map(functions::literal).transpose()?;
+    if let Some(template) = text.as_ref().and_then(Val::as_str) {
+        fits(template, &values)?;
+    }
+    Ok(Known::of(Type::DYN, values.iter().map(|value| value.cost).sum()))
+}
+
+/// Whether a text has one clause, such as `%.2f`, for each value, and of its type. Source: cel-go `ext/formatting.go`.
+fn fits(template: &str, values: &[Known<'_>]) -> Result<(), String> {
+    let template = template.replace("%%", "");
+    let verbs = template.split('%').skip(1).map(|clause| clause.chars().find(|c| !matches!(c, '.' | '0'..='9')));
+    let clauses = verbs.clone().count();
+    if clauses != values.len() {
+        return Err(format!("string.format has {clauses} clauses and {} arguments", values.len()));
+    }
+    for (verb, value) in verbs.zip(values) {
+        let takes: &[&str] = match verb {
+            Some('s') if value.ty.name == "object" => return Err("an object can't be formatted as a string".to_owned()),
+            Some('s') => continue,
+            Some('d' | 'o') => &["int", "uint"],
+            Some('b') => &["int", "uint", "bool"],
+            Some('x' | 'X') => &["int", "uint", "string", "bytes"],
+            Some('e' | 'f') => &["double", "string"],
+            _ => return Err("could not parse formatting clause".to_owned()),
+        };
+        expect(value.ty.clone(), takes)?;
+    }
+    Ok(())
 }
 
 /// Of a call, beyond that of all its arguments.

@@ -98,8 +98,10 @@ impl Signature {
 }
 
 impl<'a> Type<'a> {
-    /// What may be anything.
+    /// What may be anything, or has a type that isn't inferred here.
     pub(crate) const DYN: Self = Self::named("dyn");
+    /// What may be anything to Kubernetes too. Its schema is the one that allows all.
+    pub(crate) const ANY: Self = Self { name: "dyn", parameters: Vec::new(), schema: &Value::Bool(true) };
     /// Of the elements of what is empty: it becomes whatever it meets.
     pub(super) const OPEN: Self = Self::named("_");
 
@@ -152,6 +154,11 @@ impl<'a> Type<'a> {
         matches!(self.name, "dyn" | "_")
     }
 
+    /// Whether it is [`Self::ANY`], or a number or a text as the object pleases: that won't do where a type has to be exact.
+    pub(crate) fn is_any(&self) -> bool {
+        self.name == "dyn" && !self.schema.is_null()
+    }
+
     /// Whether it may be one of these.
     pub(crate) fn may_be(&self, names: &[&str]) -> bool {
         self.is_dyn() || names.contains(&self.name)
@@ -165,6 +172,7 @@ impl<'a> Type<'a> {
     pub(super) fn field(&self, name: &str) -> Result<Self, String> {
         let undefined = || format!("undefined field '{name}'");
         match self.name {
+            _ if self.is_any() => Ok(Self::ANY),
             "dyn" | "_" | "map" => Ok(self.inner()),
             "optional" => Ok(Self::generic("optional", [self.inner().field(name)?])),
             "object" => match self.schema["properties"].get(&*unescaped(name)) {

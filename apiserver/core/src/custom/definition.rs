@@ -241,6 +241,9 @@ fn versions(definition: &Value, causes: &mut Vec<Cause>) {
 /// Fields that clients may select by are there, and hold one value each.
 fn selectable(version: &Value, place: &str, causes: &mut Vec<Cause>) {
     let fields = meta::items(version, "/selectableFields");
+    if !fields.is_empty() && version.get("schema").is_none() {
+        return invalid(place, "", vec!["may only be set when validations.schema is included".to_owned()], causes);
+    }
     let paths: Vec<&str> = fields.iter().map(|field| meta::text(field, "/jsonPath")).collect();
     for (index, path) in paths.iter().enumerate() {
         let place = format!("{place}[{index}].jsonPath");

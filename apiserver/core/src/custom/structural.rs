@@ -158,7 +158,7 @@ impl Checker<'_> {
         };
         if element["type"] != "object" {
             let why = "must be object if parent array's x-kubernetes-list-type is map";
-            self.invalid(format!("{place}.items.type"), &element["type"].as_str().unwrap_or("").into(), why);
+            return self.invalid(format!("{place}.items.type"), &element["type"].as_str().unwrap_or("").into(), why);
         }
         if (1..keys.len()).any(|index| keys[..index].contains(&keys[index])) {
             self.invalid(at_keys.clone(), &keys.into(), "must not contain duplicate entries");

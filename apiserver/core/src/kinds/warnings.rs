@@ -66,6 +66,10 @@ pub fn of(resource: &Resource, old: &Value, new: &Value) -> Vec<String> {
     }
     match (resource.group, resource.name) {
         ("", "services") => service(&new["spec"], &mut out),
+        ("", "persistentvolumes") => {
+            let steps = ["nodeAffinity", "required", "nodeSelectorTerms", "matchExpressions", "key"];
+            out.extend(outdated_keys(&parts(&new["spec"], &steps)));
+        }
         ("", "serviceaccounts") => {
             const STRICT: &str = "kubernetes.io/enforce-mountable-secrets";
             if [old, new].map(|account| account["metadata"]["annotations"].get(STRICT).is_some()) == [false, true] {
@@ -175,11 +179,20 @@ fn pod(pod: &Value) -> Vec<String> {
     out
 }
 
+fn outdated(key: &str) -> Option<&'static str> {
+    OUTDATED_LABELS.iter().find(|(label, _)| *label == key).map(|(_, told)| *told)
+}
+
+fn outdated_keys(keys: &[(String, &Value)]) -> Vec<String> {
+    keys.iter()
+        .filter_map(|(place, key)| Some(format!("{place}: {} is {}", key.as_str()?, outdated(key.as_str()?)?)))
+        .collect()
+}
+
 /// Selectors that don't select what they seem to.
 fn placement(spec: &Value) -> Vec<String> {
     const REQUIRED: &str = "requiredDuringSchedulingIgnoredDuringExecution";
     const PREFERRED: &str = "preferredDuringSchedulingIgnoredDuringExecution";
-    let outdated = |key: &str| OUTDATED_LABELS.iter().find(|(label, _)| *label == key).map(|(_, told)| *told);
     let selected = string_map(spec, "/nodeSelector");
     let mut out: Vec<_> =
         selected.filter_map(|(key, _)| Some(format!("spec.nodeSelector[{key}]: {}", outdated(key)?))).collect();
@@ -192,10 +205,7 @@ fn placement(spec: &Value) -> Vec<String> {
             out.extend(names::label_value(value).iter().map(|why| format!("{place}: {value} is invalid, {why}")));
         }
     }
-    out.extend(
-        keys.iter()
-            .filter_map(|(place, key)| Some(format!("{place}: {} is {}", key.as_str()?, outdated(key.as_str()?)?))),
-    );
+    out.extend(outdated_keys(&keys));
     for side in ["podAffinity", "podAntiAffinity"] {
         of_pods.extend(parts(spec, &["affinity", side, REQUIRED]));
         of_pods.extend(parts(spec, &["affinity", side, PREFERRED, "podAffinityTerm"]));

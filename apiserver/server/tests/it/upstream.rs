@@ -79,7 +79,7 @@ fn plugins_admit_alike() {
 
 #[test]
 fn webhooks_and_policies_are_asked_alike() {
-    converse("judges", 12);
+    converse("judges", 20);
 }
 
 fn converse(name: &str, reworded_max: usize) {

@@ -343,7 +343,8 @@ pub(super) fn job_update(old: &Value, new: &Value, causes: &mut Causes) {
         let (is_indexed, is_whole) = (now["completionMode"] == "Indexed", now["completions"] == now["parallelism"]);
         let why =
             if is_indexed { "can only be modified in tandem with spec.parallelism" } else { "field is immutable" };
-        if !is_indexed || !is_whole {
+        // That it has none at all is said already.
+        if !is_indexed || !is_whole && !now["completions"].is_null() {
             causes.invalid("spec.completions", &now["completions"], why);
         }
     }

@@ -177,7 +177,7 @@ fn selector(selector: &Value, place: &Place<'_>, causes: &mut Causes) {
             "compilation failed: more than {BRACKETS_MAX} brackets within each other, {ALTERNATIVES_MAX} alternatives or {WORDS_MAX} words"
         ))
     } else {
-        match check::expression(expression, &[("device", Type::named("Device"))]) {
+        match check::expression(expression, &[("device", Type::named("Device")), check::BINDINGS]) {
             Ok(known) if known.cost > crate::cel::CALL_COST_MAX as f64 => {
                 return causes.forbidden(place, "too complex, exceeds cost limit");
             }

@@ -44,13 +44,13 @@ pub(super) const LINES: &[Line] = &[
 ];
 
 /// What every expression may speak of, with its type.
-const VARIABLES: [(&str, &str); 6] = [
-    ("object", "dyn"),
-    ("oldObject", "dyn"),
-    ("namespaceObject", "dyn"),
-    ("request", "Request"),
-    ("authorizer", "Authorizer"),
-    ("variables", "Variables"),
+const VARIABLES: [(&str, Type<'static>); 6] = [
+    ("object", Type::ANY),
+    ("oldObject", Type::ANY),
+    ("namespaceObject", Type::DYN),
+    ("request", Type::named("Request")),
+    ("authorizer", Type::named("Authorizer")),
+    ("variables", Type::named("Variables")),
 ];
 /// A field that holds an expression, and what is said if it holds nothing.
 const NOT_SPECIFIED: (&str, &str) = ("expression", "expression is not specified");
@@ -61,8 +61,8 @@ struct Declared(Vec<(String, Type<'static>)>);
 
 impl Declared {
     fn by(spec: &Value) -> Self {
-        let all = VARIABLES.into_iter().chain(spec.get("paramKind").map(|_| ("params", "dyn")));
-        Self(all.map(|(name, ty)| (name.to_owned(), Type::named(ty))).collect())
+        let all = VARIABLES.into_iter().chain(spec.get("paramKind").map(|_| ("params", Type::ANY)));
+        Self(all.map(|(name, ty)| (name.to_owned(), ty)).collect())
     }
 
     /// An expression that must be there and be one; `types` are those that its value may have, all if there are none.
@@ -81,7 +81,7 @@ impl Declared {
         }
         let variables: Vec<_> = self.0.iter().map(|(name, ty)| (name.as_str(), ty.clone())).collect();
         let why = match (check::expression(one, &variables).map(|known| known.ty), types) {
-            (Ok(own), _) if types.is_empty() || own.may_be(types) => return own,
+            (Ok(own), _) if types.is_empty() || own.may_be(types) && !own.is_any() => return own,
             (Ok(own), [only]) => format!("must evaluate to {only} but got {own}"),
             (Ok(own), several) => format!("must evaluate to one of [{}] but got {own}", several.join(" ")),
             (Err(why), _) => why,

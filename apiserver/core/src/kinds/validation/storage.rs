@@ -182,9 +182,33 @@ pub(super) fn volume_update(old: &Value, new: &Value, causes: &mut Causes) {
     if old["spec"]["volumeMode"] != new["spec"]["volumeMode"] {
         causes.invalid("volumeMode", &new["spec"]["volumeMode"], "field is immutable");
     }
-    if !old["spec"]["nodeAffinity"].is_null() && old["spec"]["nodeAffinity"] != new["spec"]["nodeAffinity"] {
+    let [was, is] = [old, new].map(|volume| &volume["spec"]["nodeAffinity"]);
+    if !was.is_null() && !is_same_or_renamed(was, is) {
         let why = "field is immutable, except for updating from beta label to GA";
-        causes.invalid("nodeAffinity", &new["spec"]["nodeAffinity"], why);
+        causes.invalid("nodeAffinity", is, why);
+    }
+}
+
+/// Whether two selectors of nodes differ in no more than labels that have left beta.
+fn is_same_or_renamed(was: &Value, is: &Value) -> bool {
+    const RENAMED: [(&str, &str); 5] = [
+        ("failure-domain.beta.kubernetes.io/zone", "topology.kubernetes.io/zone"),
+        ("failure-domain.beta.kubernetes.io/region", "topology.kubernetes.io/region"),
+        ("beta.kubernetes.io/arch", "kubernetes.io/arch"),
+        ("beta.kubernetes.io/os", "kubernetes.io/os"),
+        ("beta.kubernetes.io/instance-type", "node.kubernetes.io/instance-type"),
+    ];
+    match (was, is) {
+        (Value::Array(was), Value::Array(is)) => {
+            was.len() == is.len() && was.iter().zip(is).all(|(was, is)| is_same_or_renamed(was, is))
+        }
+        (Value::Object(was), Value::Object(is)) => {
+            let is_renamed =
+                |name| name == "key" && RENAMED.iter().any(|(beta, now)| was[name] == *beta && is[name] == *now);
+            was.keys().eq(is.keys())
+                && was.keys().all(|name| is_renamed(name) || is_same_or_renamed(&was[name], &is[name]))
+        }
+        _ => was == is,
     }
 }
 
