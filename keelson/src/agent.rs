@@ -81,6 +81,9 @@ pub(crate) struct AgentArgs {
     /// Percent of their disk's use down to which they are removed
     #[arg(long, default_value_t = 80)]
     image_gc_low_threshold: u8,
+    /// How long the agent must have known an image to remove it
+    #[arg(long, default_value = "2m")]
+    minimum_image_ttl_duration: SignedDuration,
     /// Size of a container's log from which on it goes on in a new file
     #[arg(long, default_value = "10Mi")]
     container_log_max_size: String,
@@ -219,7 +222,11 @@ fn evictions(args: &AgentArgs) -> Result<agent_node::Evictions> {
         let soft = agent_node::Threshold::parse_all(soft, Some(graces));
         thresholds.extend(soft.map_err(|why| anyhow!("--eviction-soft: {why}"))?);
     }
-    let images = agent_node::ImageLimits { high: args.image_gc_high_threshold, low: args.image_gc_low_threshold };
+    let images = agent_node::ImageLimits {
+        high: args.image_gc_high_threshold,
+        low: args.image_gc_low_threshold,
+        age_min: args.minimum_image_ttl_duration,
+    };
     Ok(agent_node::Evictions { thresholds, images })
 }
 

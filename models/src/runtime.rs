@@ -134,6 +134,7 @@ impl Runtime {
             image: "i".to_owned(),
             image_ref: "i".to_owned(),
             resources: String::new(),
+            user: None,
         });
         pod.containers.sort_by(|a, b| a.id.cmp(&b.id));
         Ok(())

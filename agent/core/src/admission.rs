@@ -1,6 +1,6 @@
 //! Which pods a node refuses. A scheduler sends none that don't fit, but anybody may name a node himself.
 //!
-//! Source: kubelet `lifecycle/predicate.go`, `sysctl/allowlist.go`, `sysctl/safe_sysctls.go`.
+//! Source: kubelet `lifecycle/predicate.go`, `sysctl/allowlist.go`, `sysctl/safe_sysctls.go`; `pkg/security/apparmor/validate.go`.
 
 use k8s_openapi::api::core::v1::{ContainerPort, NodeSelectorRequirement, NodeSelectorTerm, PodSpec};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
@@ -65,6 +65,20 @@ pub fn allows(spec: &PodSpec, unsafe_sysctls: &[String]) -> Result<(), Ended> {
         }
     }
     Ok(())
+}
+
+/// Whether a pod does without AppArmor, which this node hasn't.
+///
+/// # Errors
+/// That it asks for a profile.
+pub fn is_unconfined(spec: &PodSpec) -> Result<(), Ended> {
+    let of_pod = spec.security_context.as_ref().and_then(|whole| whole.app_armor_profile.as_ref());
+    let containers = spec.containers.iter().chain(spec.init_containers.iter().flatten());
+    let of_containers = containers.filter_map(|one| one.security_context.as_ref()?.app_armor_profile.as_ref());
+    if of_containers.chain(of_pod).all(|profile| profile.type_ == "Unconfined") {
+        return Ok(());
+    }
+    rejected("AppArmor", "Cannot enforce AppArmor: AppArmor is not enabled on the host")
 }
 
 /// Whether a pod has room beside those that are there.

@@ -9,9 +9,6 @@ use jiff::{SignedDuration, Timestamp};
 
 use crate::eviction::Stock;
 
-/// A younger image may be about to be used.
-const AGE_MIN: SignedDuration = SignedDuration::from_mins(2);
-
 /// An image of the runtime.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Image {
@@ -23,13 +20,15 @@ pub struct Image {
     pub is_pinned: bool,
 }
 
-/// How full a disk may be, in percent.
+/// How full a disk may be, in percent, and what is spared however full it is.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Limits {
     /// From here on images are removed; 100: never.
     pub high: u8,
     /// Down to here.
     pub low: u8,
+    /// An image that was first seen since stays: it may be about to be used.
+    pub age_min: SignedDuration,
 }
 
 impl Limits {
@@ -43,13 +42,19 @@ impl Limits {
 }
 
 /// What is remembered of images.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub struct Images {
+    age_min: SignedDuration,
     /// When each was first seen, and last used.
     known: BTreeMap<String, (Timestamp, Option<Timestamp>)>,
 }
 
 impl Images {
+    /// Before any was seen.
+    pub fn new(limits: Limits) -> Self {
+        Self { age_min: limits.age_min, known: BTreeMap::new() }
+    }
+
     /// Takes in which images there are, and which containers use.
     pub fn look(&mut self, now: Timestamp, images: &[Image], used: &BTreeSet<String>) {
         self.known.retain(|id, _| images.iter().any(|image| image.id == *id));
@@ -64,7 +69,7 @@ impl Images {
     /// The images to remove so that so many bytes are free: those first that were used longest ago.
     pub fn to_remove(&self, now: Timestamp, images: &[Image], used: &BTreeSet<String>, mut bytes: i64) -> Vec<String> {
         let known = |image: &Image| self.known.get(&image.id).copied().unwrap_or((now, None));
-        let is_old = |image: &&Image| now.duration_since(known(image).0) >= AGE_MIN;
+        let is_old = |image: &&Image| now.duration_since(known(image).0) >= self.age_min;
         let free = images.iter().filter(|image| !image.is_pinned && !used.contains(&image.id));
         let mut free: Vec<&Image> = free.filter(is_old).collect();
         free.sort_by_key(|image| {
@@ -87,12 +92,13 @@ impl Images {
 mod tests {
     use super::*;
 
+    const USUAL: Limits = Limits { high: 85, low: 80, age_min: SignedDuration::from_mins(2) };
+
     #[test]
     fn a_disk_is_emptied_from_the_high_mark_to_the_low() {
-        let limits = Limits { high: 85, low: 80 };
-        let excess = |available| limits.excess(Stock { capacity: 1000, available });
+        let excess = |available| USUAL.excess(Stock { capacity: 1000, available });
         assert_eq!([excess(151), excess(150), excess(0)], [None, Some(50), Some(200)]);
-        assert_eq!(Limits { high: 100, low: 80 }.excess(Stock { capacity: 1000, available: 0 }), None);
+        assert_eq!(Limits { high: 100, ..USUAL }.excess(Stock { capacity: 1000, available: 0 }), None);
     }
 
     #[test]
@@ -107,7 +113,7 @@ mod tests {
         ];
         let at = |minutes: i64| Timestamp::from_second(minutes * 60).expect("a time");
         let used = |ids: &[&str]| ids.iter().map(|id| (*id).to_owned()).collect::<BTreeSet<_>>();
-        let mut images = Images::default();
+        let mut images = Images::new(USUAL);
         images.look(at(0), &all, &used(&["used", "late", "early"]));
         images.look(at(1), &all, &used(&["used", "late"]));
         assert_eq!(images.to_remove(at(1), &all, &used(&["used"]), 100), [""; 0], "they may be used yet");

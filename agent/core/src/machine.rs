@@ -5,7 +5,7 @@
 //!  desired ──────────▶ ──────────▶ ──────────────────▶ ─────────────────▶ running
 //!     │ deletionTimestamp, or removed from the API           │ all ended, none to restart
 //!     ▼                                                      ▼
-//!  Remove: stop, remove sandbox, clean up, delete        Finish: stop the sandbox, keep records
+//!  Remove: stop, remove sandbox, clean up, delete        Finish: stop the sandbox, release volumes, keep records
 //! ```
 //! It is driven by levels, not by edges: each step looks at all that the runtime
 //! has now. What is remembered here only paces (back-off, probes, what is in
@@ -21,10 +21,11 @@
 //!   M3  Of one [`Subject`] at most one action is in flight; a stop may be
 //!       repeated with an earlier deadline.
 //!   M4  The object is deleted only when the runtime has nothing of the pod, and its status says how it ended.
+//!   M5  Volumes are released only when nothing runs and the API says that the pod is over, which no agent undoes.
 //! What an agent asked for before it was killed may take effect under the next one. Both count attempts from what the
 //! runtime has, which gives each name with its attempt once: M1 holds until that record is tidied away. What is made
 //! later still is older than the newest of its name: never started, and removed.
-//! Checked by: `models/src/agent.rs` (M1, M4 of what runs; calls that take effect late), `machine/model.rs` (M1–M4
+//! Checked by: `models/src/agent.rs` (M1, M4 and M5 of what runs; calls that take effect late), `machine/model.rs` (M1–M5
 //! under crashes of the agent), `machine/tests.rs`.
 
 mod containers;
@@ -140,6 +141,7 @@ pub struct PodMachine {
     hurry: Option<i64>,
     /// It is being deleted, and was seen to be [`Course::Down`].
     is_down: bool,
+    released: bool,
     cleaned: bool,
     deleted: bool,
     waiting: BTreeMap<String, Waiting>,
@@ -247,7 +249,8 @@ impl PodMachine {
             Goal::Remove => self.plan_remove(&view, removed, &mut plan),
         }
         self.note_waiting(&view, &mut plan);
-        let is_all_said = goal == Goal::Remove && pod.status.as_ref().is_some_and(is_final) && observed.is_empty();
+        let is_discarded = goal == Goal::Remove || self.is_evicted();
+        let is_all_said = is_discarded && pod.status.as_ref().is_some_and(is_final) && observed.is_empty();
         let status = (!removed && !is_all_said).then(|| self.status(&view, &plan, start_time));
         Step { actions: self.admit(now, plan.actions), status, wake_at: plan.wake, notes: plan.notes, gone: plan.gone }
     }
@@ -353,6 +356,9 @@ impl PodMachine {
         for sandbox in view.observed.sandboxes.iter().filter(|s| s.ready) {
             plan.actions.push(Action::StopSandbox { id: sandbox.id.clone() });
         }
+        if plan.actions.is_empty() && view.pod.status.as_ref().is_some_and(is_final) {
+            self.plan_release(view, plan);
+        }
     }
 
     /// Takes in what came of an action.
@@ -400,6 +406,7 @@ impl PodMachine {
                 self.resizes.remove(resize::POD);
                 self.whole = serde_json::from_str(resources).ok();
             }
+            Action::Release => self.released = true,
             Action::CleanUp => self.cleaned = true,
             Action::DeleteObject => self.deleted = true,
             _ => {}

@@ -67,6 +67,19 @@ pub struct Container {
     pub image_ref: String,
     /// What it was made to hold of the machine: its spec's `resources`, as JSON.
     pub resources: String,
+    /// Who its first process was started as; old runtimes don't say.
+    pub user: Option<User>,
+}
+
+/// The identity of a process. Source: KEP-3619.
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+pub struct User {
+    /// Its user.
+    pub uid: i64,
+    /// Its primary group.
+    pub gid: i64,
+    /// All groups that it is in.
+    pub groups: Vec<i64>,
 }
 
 /// Everything the runtime has of one pod.
@@ -211,6 +224,8 @@ pub enum Action {
         /// Which of its probes.
         kind: ProbeKind,
     },
+    /// Take back the volumes and the group of a pod that is over; its logs and records stay.
+    Release,
     /// Remove the pod's volumes and folders.
     CleanUp,
     /// Delete the pod object: everything of it is gone from this node.
@@ -246,6 +261,7 @@ impl Action {
             | Self::StopSandbox { .. }
             | Self::RemoveSandbox { .. }
             | Self::ResizePod { .. }
+            | Self::Release
             | Self::CleanUp
             | Self::DeleteObject => Subject::Pod,
             Self::EnsureImage { container, .. }

@@ -9,8 +9,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{
     Container as ContainerSpec, ContainerState as ApiState, ContainerStateRunning, ContainerStateTerminated,
-    ContainerStateWaiting, ContainerStatus, HostIP, Pod, PodCondition, PodIP, PodSpec, PodStatus, ResourceRequirements,
-    VolumeMount, VolumeMountStatus,
+    ContainerStateWaiting, ContainerStatus, ContainerUser, HostIP, LinuxContainerUser, Pod, PodCondition, PodIP,
+    PodSpec, PodStatus, ResourceRequirements, VolumeMount, VolumeMountStatus,
 };
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 
@@ -19,7 +19,7 @@ pub use self::conditions::{ConditionInputs, conditions};
 use crate::machine::{Resizing, debugging};
 use crate::resources::qos_class;
 use crate::restart::{is_sidecar, may_restart_all, restarts};
-use crate::runtime::{Container, ContainerState, Sandbox};
+use crate::runtime::{Container, ContainerState, Sandbox, User};
 
 const REJECTED: &str = "Pod was rejected: ";
 
@@ -67,6 +67,11 @@ impl Ended {
     /// Why the pod wasn't taken on, if it wasn't.
     pub fn rejection(&self) -> Option<&str> {
         self.message.strip_prefix(REJECTED)
+    }
+
+    /// Whether the node needed what the pod held.
+    pub(crate) fn is_eviction(&self) -> bool {
+        self.reason == "Evicted"
     }
 
     /// Whether it was the node that ended a pod which might have gone on.
@@ -314,9 +319,14 @@ fn container_status(inputs: &StatusInputs<'_>, spec: &ContainerSpec, runs_first:
         last_state: Some(last_state.unwrap_or_default()),
         allocated_resources: held.and_then(|held| held.requests.clone()),
         resources: held.cloned(),
+        user: newest.and_then(|c| c.user.as_ref()).map(user),
         volume_mounts: any(spec.volume_mounts.iter().flatten().map(|one| mount_status(inputs.host, one)).collect()),
         ..ContainerStatus::default()
     }
+}
+
+fn user(User { uid, gid, groups }: &User) -> ContainerUser {
+    ContainerUser { linux: Some(LinuxContainerUser { uid: *uid, gid: *gid, supplemental_groups: any(groups.clone()) }) }
 }
 
 fn mount_status(host: &Host, mount: &VolumeMount) -> VolumeMountStatus {

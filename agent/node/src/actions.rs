@@ -127,6 +127,7 @@ impl Hands {
                 async { gone(self.cri.runtime().remove_pod_sandbox(request).await) }.boxed()
             }
             Action::Probe { container, id, kind } => self.probe(pod, observed, container, id, *kind).boxed(),
+            Action::Release => self.release(pod).boxed(),
             Action::CleanUp => self.clean_up(pod).boxed(),
             Action::DeleteObject => self.delete_object(pod).boxed(),
         }
@@ -370,6 +371,13 @@ impl Hands {
         self.claims.has_ended(&uid);
     }
 
+    async fn release(&self, pod: &Pod) -> Result<(), Failure> {
+        self.release_volumes(uid(pod)).await.map_err(|message| Failure { reason: "Release", message })?;
+        self.remove_group(uid(pod));
+        let folder = volumes::pod_dir(&self.node.data_dir, uid(pod)).join("volumes");
+        volumes::remove_tree(&folder).map_err(|error| failure("Release", &error))
+    }
+
     async fn clean_up(&self, pod: &Pod) -> Result<(), Failure> {
         let refuse = |message| Failure { reason: "CleanUp", message };
         self.release_volumes(uid(pod)).await.map_err(refuse)?;
@@ -384,7 +392,7 @@ impl Hands {
         }
     }
 
-    /// Removes the group of a pod that is gone.
+    /// Removes the group of a pod that is over.
     pub(crate) fn remove_group(&self, uid: &str) {
         if let Err(error) = self.groups.remove_pod(uid) {
             tracing::warn!(%error, uid, "a group stays that nobody needs");

@@ -164,7 +164,7 @@ impl Config {
             [first, second] if is_v6(first) != is_v6(second) => {}
             _ => return Err(ConfigError::PodNetworks),
         }
-        let Limits { high, low } = self.evictions.images;
+        let Limits { high, low, .. } = self.evictions.images;
         if low >= high || high > 100 {
             return Err(ConfigError::ImageLimits { high, low });
         }

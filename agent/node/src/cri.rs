@@ -12,7 +12,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use agent_core::runtime::{Container, ContainerState, ObservedPod, Sandbox};
+use agent_core::runtime::{Container, ContainerState, ObservedPod, Sandbox, User};
 use hyper_util::rt::TokioIo;
 use jiff::Timestamp;
 use k8s_cri::v1 as cri;
@@ -339,6 +339,11 @@ fn describe(listed: &cri::Container, status: &cri::ContainerStatus) -> Container
         image,
         image_ref: status.image_ref.clone(),
         resources: status.annotations.get(RESOURCES).cloned().unwrap_or_default(),
+        user: status.user.clone().and_then(|user| user.linux).map(|user| User {
+            uid: user.uid,
+            gid: user.gid,
+            groups: user.supplemental_groups,
+        }),
     }
 }
 

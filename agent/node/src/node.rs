@@ -66,6 +66,8 @@ pub(crate) struct Health {
     pub(crate) images: Vec<Value>,
     /// The runtime's ways to run containers.
     pub(crate) handlers: Vec<Value>,
+    /// Whether it can leave out the groups that an image gives its user.
+    pub(crate) has_strict_groups: bool,
     pub(crate) lacks: BTreeSet<Pressure>,
     /// Volumes that storage drivers have mounted here, under the names that who attaches them knows.
     pub(crate) volumes: Vec<String>,
@@ -127,6 +129,7 @@ impl Described {
             "conditions": conditions(health, old, now),
             "images": health.images,
             "runtimeHandlers": health.handlers,
+            "features": health.has_strict_groups.then(|| json!({"supplementalGroupsPolicy": true})),
             "declaredFeatures": if self.hollow { &[][..] } else { &FEATURES },
             "volumesInUse": health.volumes,
             "nodeInfo": {

@@ -12,6 +12,8 @@
 //!       nothing.
 //!   O3  Pods that the runtime has and the API doesn't are stopped, and what is left in folders of pods that neither has is
 //!       removed, but only once the API's list is known.
+//!   O4  A pod of the API is admitted or refused only when it is known what runs: the runtime is heard before the API, and of
+//!       a list those pods first that an agent has begun with.
 
 mod arrivals;
 mod files;
@@ -148,7 +150,6 @@ pub(crate) async fn run(
     (lacks, going): (watch::Sender<BTreeSet<Pressure>>, watch::Sender<bool>),
     shutdown: CancellationToken,
 ) {
-    tokio::spawn(sources::watch(hands.client.clone(), hands.node.name.clone(), sender.clone(), shutdown.clone()));
     tokio::spawn(sources::observe(hands.clone(), sender.clone(), shutdown.clone()));
     let (lacking, is_going) = (lacks.subscribe(), going.subscribe());
     tokio::spawn(pressure::run(hands.clone(), evictions, lacks, sender.clone(), shutdown.clone()));

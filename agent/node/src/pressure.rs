@@ -7,7 +7,7 @@ mod local;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use agent_core::eviction::{self, Pressure, Shortage, Signal, Stock, Usage, Watcher};
 use agent_core::groups::request_of;
@@ -28,6 +28,8 @@ use crate::volumes;
 
 /// Source: kubelet `evictionMonitoringPeriod`.
 const LOOK_EVERY: Duration = Duration::from_secs(10);
+/// How long the next look waits for what an evicted pod held. Source: kubelet `podCleanupTimeout`.
+const FREED_MAX: Duration = Duration::from_secs(30);
 /// Looks between two at whether images fill their disk. Source: kubelet `ImageGCPeriod`, five minutes.
 const LOOKS_AN_IMAGE: u32 = 30;
 
@@ -40,7 +42,7 @@ pub(crate) async fn run(
     shutdown: CancellationToken,
 ) {
     let mut watcher = Watcher::new(settings.thresholds.clone());
-    let mut images = Images::default();
+    let mut images = Images::new(settings.images);
     for count in 0_u32.. {
         let stocks = stocks(&hands).await;
         let (pressures, shortages) = watcher.look(Timestamp::now(), &stocks);
@@ -65,15 +67,26 @@ pub(crate) async fn run(
         });
         // One that went may have been what there was too much of.
         let acts = shortages.first().filter(|one| !has_gone && (!freed || one.threshold.signal == Signal::Memory));
-        if let Some(shortage) = acts
-            && let Err(error) = evict(&hands, shortage, &pods, &owner).await
-        {
-            tracing::warn!(%error, "no pod was evicted though the node is short of {}", shortage.threshold.signal.resource());
+        let victim = match acts {
+            None => None,
+            Some(shortage) => evict(&hands, shortage, &pods, &owner).await.unwrap_or_else(|error| {
+                tracing::warn!(%error, "no pod was evicted though the node is short of {}", shortage.threshold.signal.resource());
+                None
+            }),
+        };
+        let pause = futures::future::join(tokio::time::sleep(LOOK_EVERY), await_freed(&hands, victim));
+        if shutdown.run_until_cancelled(pause).await.is_none() {
+            return;
         }
-        tokio::select! {
-            () = shutdown.cancelled() => return,
-            () = tokio::time::sleep(LOOK_EVERY) => {}
-        }
+    }
+}
+
+/// Or another pod would go for what the last one still holds.
+async fn await_freed(hands: &Hands, victim: Option<String>) {
+    let Some(folder) = victim.map(|uid| volumes::pod_dir(&hands.node.data_dir, &uid)) else { return };
+    let begun = Instant::now();
+    while folder.exists() && begun.elapsed() < FREED_MAX {
+        tokio::time::sleep(Duration::from_secs(1)).await;
     }
 }
 
@@ -166,13 +179,13 @@ async fn collect(hands: &Hands, images: &mut Images, bytes: i64) -> Result<bool,
     Ok(!gone.is_empty())
 }
 
-/// Has the pod go that should go first.
+/// Has the pod go that should go first, and returns its UID.
 async fn evict(
     hands: &Hands,
     shortage: &Shortage,
     pods: &[Arc<Pod>],
     owner: &mpsc::Sender<Told>,
-) -> Result<(), CriError> {
+) -> Result<Option<String>, CriError> {
     let signal = shortage.threshold.signal;
     let what = format!("Attempting to reclaim {}", signal.resource());
     hands.events.node(&hands.node.name, true, "EvictionThresholdMet", &what);
@@ -190,13 +203,13 @@ async fn evict(
         .collect();
     let Some(victim) = eviction::victim(signal, &usages) else {
         tracing::warn!("the node is short of {}, and no pod may be evicted", signal.resource());
-        return Ok(());
+        return Ok(None);
     };
     let message = eviction::message(shortage, victim);
     let is_soft = shortage.threshold.grace.is_some();
     // The owner only goes at shutdown.
     let _ = owner.send(evicted(victim.uid.clone(), message, is_soft)).await;
-    Ok(())
+    Ok(Some(victim.uid.clone()))
 }
 
 fn by_container(signal: Signal, stats: &cri::ContainerStats) -> i64 {

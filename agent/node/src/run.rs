@@ -170,6 +170,7 @@ async fn run_node(
         unsafe_sysctls: config.unsafe_sysctls.clone(),
         group_driver,
         kernel: groups.kernel(),
+        has_apparmor: std::fs::read("/sys/module/apparmor/parameters/enabled").is_ok_and(|is| is.starts_with(b"Y")),
         mounts_images: agent_core::runtime::mounts_images(&runtime, &version),
     };
     let described = Described {
@@ -268,7 +269,14 @@ async fn health(cri: &Cri) -> Health {
         Err(error) => Some(format!("container runtime is down: {error}")),
     };
     let (images, handlers) = (images(cri).await.unwrap_or_default(), cri.handlers().await.unwrap_or_default());
-    Health { not_ready, images, handlers: handlers.iter().map(handler).collect(), ..Health::default() }
+    let has_strict_groups = cri.has_strict_groups().await.unwrap_or_default();
+    Health {
+        not_ready,
+        images,
+        handlers: handlers.iter().map(handler).collect(),
+        has_strict_groups,
+        ..Health::default()
+    }
 }
 
 /// As the node's status has it: schedulers and people see there what pods may ask for.

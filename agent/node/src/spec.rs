@@ -65,6 +65,7 @@ pub(crate) struct NodeFacts {
     pub(crate) unsafe_sysctls: Vec<String>,
     pub(crate) group_driver: Driver,
     pub(crate) kernel: Kernel,
+    pub(crate) has_apparmor: bool,
     /// Whether the runtime mounts images when a container names them.
     pub(crate) mounts_images: bool,
 }
@@ -452,7 +453,7 @@ fn container_security(
     }
 }
 
-/// AppArmor's profile. The runtime says so if the machine has no AppArmor, or no such profile.
+/// AppArmor's profile. The runtime says so if the machine has no such profile.
 fn confinement(asked: &AppArmorProfile) -> cri::SecurityProfile {
     use cri::security_profile::ProfileType;
     let kind = match asked.type_.as_str() {

@@ -184,6 +184,20 @@ pub(crate) fn signal(name: &str, pid: i64) {
 }
 
 impl Cluster {
+    /// Does something that only the node's next agent learns of.
+    pub(crate) fn meanwhile_without_agent(&self, deed: impl FnOnce()) {
+        let agent = self.pid("agent");
+        signal("-STOP", agent);
+        deed();
+        kill(agent);
+    }
+
+    /// Starts the cluster anew with other flags; its containers run on, and are adopted.
+    pub(crate) fn restart_with(&self, flags: &[&str]) {
+        kill(self.state()["pid"].as_i64().expect("a supervisor"));
+        self.up_with("auto", flags);
+    }
+
     /// containerd's own client, on what Kubernetes has there.
     pub(crate) fn ctr(&self, arguments: &[&str]) {
         let mut command = Command::new("ctr");

@@ -11,10 +11,10 @@ use crate::shares::of_group;
 use crate::troubles::SmallDisk;
 
 const MEMORY: [&str; 2] = ["memory.limit_in_bytes", "memory.max"];
-const REST: &str = "trap 'exit 0' TERM; sleep 9999 & wait";
+pub(crate) const REST: &str = "trap 'exit 0' TERM; sleep 9999 & wait";
 
 /// Starts a pod of one container; `spec` and `container` have what is special about them.
-fn run(cluster: &Cluster, name: &str, mut spec: Value, script: &str, mut container: Value) {
+pub(crate) fn run(cluster: &Cluster, name: &str, mut spec: Value, script: &str, mut container: Value) {
     container["name"] = "main".into();
     container["image"] = "keelson.local/demo:1".into();
     container["command"] = json!(["sh", "-c", script]);
@@ -23,7 +23,7 @@ fn run(cluster: &Cluster, name: &str, mut spec: Value, script: &str, mut contain
     cluster.feed(&["apply", "-f", "-"], &pod.to_string());
 }
 
-fn shows(cluster: &Cluster, pod: &str, path: &str, wanted: &str) {
+pub(crate) fn shows(cluster: &Cluster, pod: &str, path: &str, wanted: &str) {
     cluster.until(&["get", "pod", pod, "-o", &format!("jsonpath={path}")], |said| said.contains(wanted));
 }
 

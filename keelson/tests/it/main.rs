@@ -25,6 +25,7 @@ mod leader;
 mod limits;
 mod node_shutdown;
 mod nodes;
+mod offers;
 mod partitions;
 #[path = "../../../store/server/tests/it/ports.rs"]
 mod ports;
@@ -33,6 +34,7 @@ mod programs;
 mod registry;
 mod rights;
 mod shares;
+mod shortages;
 mod silence;
 mod snapshot;
 mod specs;

@@ -3,8 +3,11 @@
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
+use serde_json::json;
+
 use crate::cluster::{Cluster, Running, free_port, signal, text};
-use crate::containers::{Machine, demo_archive};
+use crate::containers::{Machine, cluster_with_image, demo_archive};
+use crate::limits::shows;
 
 /// The one user of the registry, with bcrypt's hash of `secret`.
 const USERS: &str = "team:$2b$04$qzPM54nclmR45Cb/iZR0cuOYIi041qf0i6QagittwREjq1YZhS2KS\n";
@@ -39,6 +42,22 @@ impl Registry {
         }
         Self { child, port, _dir: dir }
     }
+
+    /// Moves an image of the cluster's node here, and returns its name here.
+    fn take(&self, cluster: &Cluster, local: &str, name: &str) -> String {
+        let image = format!("localhost:{}/team/{name}", self.port);
+        cluster.ctr(&["images", "tag", local, &image]);
+        cluster.ctr(&["images", "push", "--plain-http", "--user=team:secret", &image]);
+        cluster.ctr(&["images", "remove", &image, local]);
+        image
+    }
+
+    /// Gives the cluster the secret `team`, which lets pods pull from here.
+    fn admit(&self, cluster: &Cluster) {
+        let server = format!("--docker-server=localhost:{}", self.port);
+        let account = ["--docker-username=team", "--docker-password=secret"];
+        cluster.ok(&[&["create", "secret", "docker-registry", "team", &server], &account[..]].concat());
+    }
 }
 
 #[test]
@@ -51,14 +70,8 @@ fn an_image_is_pulled_from_a_registry() {
     let imported =
         cluster.keelson_plain(&["image", "import", &archive, "--data-dir", &cluster.data().display().to_string()]);
     assert!(text(&imported).contains("imported keelson.local/demo:1"), "{}", text(&imported));
-    let image = format!("localhost:{}/team/demo:2", registry.port);
-    cluster.ctr(&["images", "tag", "keelson.local/demo:1", &image]);
-    cluster.ctr(&["images", "push", "--plain-http", "--user=team:secret", &image]);
-    cluster.ctr(&["images", "remove", &image, "keelson.local/demo:1"]);
-
-    let server = format!("--docker-server=localhost:{}", registry.port);
-    let account = ["--docker-username=team", "--docker-password=secret"];
-    cluster.ok(&[&["create", "secret", "docker-registry", "team", &server], &account[..]].concat());
+    let image = registry.take(&cluster, "keelson.local/demo:1", "demo:2");
+    registry.admit(&cluster);
     let secret = r#"--overrides={"spec": {"imagePullSecrets": [{"name": "team"}]}}"#;
     let pod = ["run", "pulled", "--restart=Never", "--image-pull-policy=Always", secret];
     let image_flag = format!("--image={image}");
@@ -73,7 +86,9 @@ fn an_image_is_pulled_from_a_registry() {
 
     // The node has the image now, but who is to pull it always needs the secret all the same.
     cluster.ok(&["run", "stranger", "--restart=Never", "--image-pull-policy=Always", &image_flag]);
-    cluster.until(&["describe", "pod", "stranger"], |events| events.contains("401 Unauthorized"));
+    cluster.until(&["describe", "pod", "stranger"], |events| {
+        events.contains("401 Unauthorized") || events.contains("authorization failed")
+    });
 
     // A tag that isn't there: said in the status, and tried again with back-off.
     let missing = format!("--image=localhost:{}/team/demo:none", registry.port);
@@ -84,4 +99,33 @@ fn an_image_is_pulled_from_a_registry() {
     let message = ["get", "pod", "missing", "-o", "jsonpath={.status.containerStatuses[0].state.waiting.message}"];
     cluster.until(&message, |message| message.contains("not found"));
     cluster.ok(&["delete", "pod", "missing", "pulled", "stranger", "--timeout=30s"]);
+}
+
+#[test]
+fn a_full_disk_loses_the_images_that_nobody_uses_and_that_can_be_had_again() {
+    let _machine = Machine::take();
+    let (registry, cluster) = (Registry::start(), cluster_with_image());
+    registry.admit(&cluster);
+    for name in ["used", "idle"] {
+        let (root, local) = (cluster.dir.path().join(name), format!("keelson.local/{name}:1"));
+        std::fs::create_dir(&root).and_then(|()| std::fs::write(root.join(name), "")).expect("written");
+        std::fs::copy("/bin/busybox", root.join("sleep")).expect("busybox-static is installed");
+        let [archive, root] = [root.with_extension("tar"), root].map(|path| path.display().to_string());
+        assert!(cluster.keelson_plain(&["image", "build", "--name", &local, "-o", &archive, &root]).status.success());
+        cluster.ctr(&["images", "import", &archive]);
+        let image = registry.take(&cluster, &local, &format!("{name}:1"));
+        let spec = json!({"imagePullSecrets": [{"name": "team"}], "terminationGracePeriodSeconds": 1,
+            "containers": [{"name": "main", "image": image, "command": ["/sleep", "999"]}]});
+        let pod = json!({"apiVersion": "v1", "kind": "Pod", "metadata": {"name": name}, "spec": spec});
+        cluster.feed(&["create", "-f", "-"], &pod.to_string());
+        shows(&cluster, name, "{.status.phase}", "Running");
+    }
+    cluster.ok(&["delete", "pod", "idle", "--timeout=30s"]);
+    let images = ["get", "nodes", "-o", "jsonpath={.items[0].status.images[*].names[*]}"];
+    cluster.until(&images, |images| images.contains("team/idle"));
+
+    let flags = ["image-gc-high-threshold=1", "image-gc-low-threshold=0", "minimum-image-ttl-duration=0s"];
+    cluster.restart_with(&flags.map(|flag| format!("--agent-arg={flag}")).each_ref().map(String::as_str));
+    let left = cluster.until(&images, |images| images.contains("team/used") && !images.contains("team/idle"));
+    assert!(left.contains("keelson.local/demo:1") && left.contains("keelson.local/pause"), "{left}");
 }

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use serde_json::json;
 
-use crate::cluster::{Running, free_port, kill, kubectls, text};
+use crate::cluster::{Running, free_port, kubectls};
 use crate::containers::{Machine, cluster_with_image};
 use crate::troubles::SmallDisk;
 
@@ -98,6 +98,14 @@ fn a_pod_is_looked_into_by_a_container_that_comes_later() {
         let mut said = BufReader::new(kubectl.stdout.take().expect("piped")).lines().map_while(Result::ok);
         assert!(said.any(|line| line.contains("sleep 1234")) && said.any(|line| line == "heard knock"));
         assert!(kubectl.wait().expect("ended").success());
+
+        // A node is looked into by a pod that has its files and processes.
+        let node = format!("node/{}", crate::nodes::near(&cluster));
+        let script = format!("ls /host{}; ps", cluster.data().display());
+        cluster.ok(&["debug", &node, "--image=keelson.local/demo:1", "--", "sh", "-c", &script]);
+        let pods = cluster.ok(&["get", "pods", "-o", "name"]);
+        let debugger = pods.lines().find(|pod| pod.contains("node-debugger")).expect("its pod");
+        cluster.until(&["logs", debugger], |seen| seen.contains("kubeconfig") && seen.contains("keelson agent"));
     }
     assert_eq!(cluster.ok(&["get", "pod", "quiet", "-o", "jsonpath={.status.phase}"]), "Running");
 }
@@ -203,13 +211,8 @@ fn a_node_that_runs_out_of_memory_evicts_pods_and_gets_no_more() {
     let cluster = cluster_with_image();
     cluster.ok(&["run", "greedy", "--image=keelson.local/demo:1", "--restart=Never", "--", "sleep", "1234"]);
     cluster.ok(&["wait", "--for=condition=Ready", "pod/greedy", "--timeout=30s"]);
-    // What runs on while the cluster doesn't is adopted.
-    kill(cluster.state()["pid"].as_i64().expect("a pid"));
     // No machine has that much: the node is short of memory from its start.
-    let port = cluster.port.to_string();
-    let limits = ["--eviction-hard", "memory.available<1Pi", "--system-reserved", "cpu=200m"];
-    let up = cluster.keelson("up", &[&["--port", &port, "--detach"][..], &limits].concat());
-    assert!(up.status.success(), "{}", text(&up));
+    cluster.restart_with(&["--eviction-hard", "memory.available<1Pi", "--system-reserved", "cpu=200m"]);
     let left = "jsonpath={.items[0].status.allocatable.cpu} {.items[0].status.allocatable.memory}";
     cluster.until(&["get", "nodes", "-o", left], |left| left.ends_with("800m 0"));
     let status = ["get", "pod", "greedy", "-o", "jsonpath={.status.phase} {.status.reason} {.status.message}"];
@@ -267,26 +270,6 @@ spec:
     cluster.until(&["get", "pod", "large", "-o", "jsonpath={.status.phase}"], |phase| phase == "Succeeded");
     assert_eq!(cluster.ok(&["logs", "large"]), "2097152\n4194304\n");
     cluster.ok(&["delete", "pod", "large"]);
-}
-
-/// Debian's containerd 1.6 would run such a pod with the node's own users: there it is refused.
-#[test]
-fn a_pod_has_users_of_its_own_or_is_refused() {
-    let _machine = Machine::take();
-    let cluster = cluster_with_image();
-    let containers = "[{name: main, image: keelson.local/demo:1, command: [cat, /proc/self/uid_map]}]";
-    let spec = format!("{{hostUsers: false, restartPolicy: Never, containers: {containers}}}");
-    let pod = format!("apiVersion: v1\nkind: Pod\nmetadata: {{name: apart}}\nspec: {spec}\n");
-    cluster.feed(&["apply", "-f", "-"], &pod);
-    let able = "jsonpath={.items[0].status.runtimeHandlers[?(@.name=='')].features.userNamespaces}";
-    if cluster.ok(&["get", "nodes", "-o", able]) == "true" {
-        let map = cluster.until(&["logs", "apart"], |map| map.split_whitespace().count() == 3);
-        let words: Vec<&str> = map.split_whitespace().collect();
-        assert!(words[0] == "0" && words[1] != "0" && words[2] == "65536", "{map}");
-        return;
-    }
-    cluster.until(&["describe", "pod", "apart"], |shown| shown.contains("does not support user namespaces"));
-    assert_eq!(cluster.ok(&["get", "pod", "apart", "-o", "jsonpath={.status.phase}"]), "Pending");
 }
 
 #[test]

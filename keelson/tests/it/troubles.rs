@@ -96,6 +96,13 @@ fn objects_that_share_a_uid_come_back_or_were_never_seen_confuse_nothing() {
     cluster.until(&fate, |fate| fate == "Failed DuplicateUID");
     cluster.ok(&["delete", "pod", "twin", "--timeout=30s"]);
 
+    // One that came while no agent ran, and is listed first.
+    cluster.meanwhile_without_agent(|| {
+        cluster.etcdctl(&["put", &key("a-twin"), &stored.replacen(r#""name":"calm""#, r#""name":"a-twin""#, 1)]);
+    });
+    cluster.until(&["get", "pods", "-o", "jsonpath={.items[*].status.phase}"], |fates| fates == "Failed Running");
+    cluster.ok(&["delete", "pod", "a-twin", "--timeout=30s"]);
+
     let agent = cluster.pid("agent");
     signal("-STOP", agent);
     cluster.feed(&["create", "-f", "-"], &server("brief", 1000));

@@ -183,7 +183,10 @@ impl Cluster {
             if used.failures < bounds.failures && call.done.is_none() {
                 actions.push(Action::Fail(at));
             }
-            if used.losses < bounds.losses && call.done != Some(false) && *call.action != Ask::CleanUp {
+            if used.losses < bounds.losses
+                && call.done != Some(false)
+                && !matches!(*call.action, Ask::Release | Ask::CleanUp)
+            {
                 actions.push(Action::Lose(at));
             }
         }
@@ -227,7 +230,7 @@ impl Cluster {
         state.broken.torn |= match &*call.action {
             Ask::StopSandbox { id } | Ask::RemoveSandbox { id } => runs(&|c| c.sandbox_id == *id),
             Ask::RemoveContainer { id, .. } => runs(&|c| c.id == *id),
-            Ask::CleanUp => runs(&|_| true),
+            Ask::Release | Ask::CleanUp => runs(&|_| true),
             _ => false,
         };
         if *call.action == Ask::DeleteObject {
@@ -264,7 +267,10 @@ impl Cluster {
     /// What the agent asked for goes on without it; what it did by itself doesn't.
     fn crash(state: &mut State) {
         let Some(agent) = state.agent.take() else { return };
-        let open = agent.calls.into_iter().filter(|call| call.done.is_none() && *call.action != Ask::CleanUp);
+        let open = agent
+            .calls
+            .into_iter()
+            .filter(|call| call.done.is_none() && !matches!(*call.action, Ask::Release | Ask::CleanUp));
         state.ghosts.extend(open);
         state.ghosts.sort_unstable();
     }

@@ -39,6 +39,7 @@ fn asked(call: &Call) -> String {
         Ask::RemoveContainer { id, .. } => format!("remove {id}"),
         Ask::StopSandbox { id } => format!("stop {id}"),
         Ask::RemoveSandbox { id } => format!("remove {id}"),
+        Ask::Release => "release".to_owned(),
         Ask::CleanUp => "clean up".to_owned(),
         Ask::DeleteObject => "delete the object".to_owned(),
         other => format!("{other:?}"),

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{ContainerStatus, Pod};
 
-use crate::runtime::{Container, ContainerState, ObservedPod};
+use crate::runtime::{Container, ContainerState, ObservedPod, User};
 
 /// Containers by name, newest first; those the runtime lost are filled in from
 /// what was last published, so that a pod that must not restart doesn't.
@@ -51,6 +51,11 @@ fn published(status: &ContainerStatus) -> Option<Container> {
         image: status.image.clone(),
         image_ref: status.image_id.clone(),
         resources: String::new(),
+        user: status.user.clone().and_then(|user| user.linux).map(|user| User {
+            uid: user.uid,
+            gid: user.gid,
+            groups: user.supplemental_groups.unwrap_or_default(),
+        }),
     };
     match (state.terminated.or(last.terminated), state.running) {
         (Some(end), None) => {

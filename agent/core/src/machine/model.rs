@@ -123,6 +123,7 @@ impl Node {
                     image: "i:1".into(),
                     image_ref: "i@sha256:0".into(),
                     resources: find(&self.pod, container).map(|spec| as_text(&spec)).unwrap_or_default(),
+                    user: None,
                 });
             }
             Action::StartContainer { container, id } => {
@@ -153,6 +154,12 @@ impl Node {
             }
             Action::ResizeContainer { id, .. } => {
                 assert_eq!(self.container(id).state, ContainerState::Running, "only what runs holds anything");
+            }
+            Action::Release => {
+                assert!(
+                    self.running().is_empty() && matches!(self.phase(), "Succeeded" | "Failed"),
+                    "M5: it isn't over"
+                );
             }
             Action::ResizePod { .. }
             | Action::PrepareVolumes

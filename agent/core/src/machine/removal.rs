@@ -5,7 +5,7 @@ use k8s_openapi::api::core::v1::Pod;
 
 use super::{Plan, PodMachine, View};
 use crate::runtime::{Action, Container, ContainerState, ObservedPod, Sandbox};
-use crate::status::{Course, is_final};
+use crate::status::{Course, Ended, is_final};
 
 /// Grace of a pod that says nothing.
 const DEFAULT_GRACE_SECONDS: i64 = 30;
@@ -45,6 +45,28 @@ impl PodMachine {
             }
             return;
         }
+        self.plan_discard(view, is_told, plan);
+    }
+
+    pub(super) fn is_evicted(&self) -> bool {
+        self.ended.as_ref().is_some_and(Ended::is_eviction)
+    }
+
+    /// M5. What a pod that is over holds, others need; of one that was evicted, also its logs and what its containers wrote.
+    /// Source: kubelet `SyncTerminatedPod`, `ShouldPodContentBeRemoved`.
+    pub(super) fn plan_release(&self, view: &View<'_>, plan: &mut Plan) {
+        if self.is_evicted() {
+            if !self.cleaned || !view.observed.is_empty() {
+                self.plan_discard(view, true, plan);
+            }
+        } else if !self.released && !self.in_backoff(view.now, plan) {
+            plan.actions.push(Action::Release);
+        }
+    }
+
+    /// Towards a node that has nothing of the pod. The runtime's records go once it `is_told` how the pod ended.
+    fn plan_discard(&self, view: &View<'_>, is_told: bool, plan: &mut Plan) {
+        let ObservedPod { sandboxes, containers } = view.observed;
         if plan_stop_all(view, self.grace(view), "Stopping container", plan) || self.in_backoff(view.now, plan) {
             return;
         }

@@ -34,6 +34,25 @@ fn a_pod_comes_up_init_containers_first() {
 }
 
 #[test]
+fn a_pod_that_is_over_keeps_its_records_unless_it_was_evicted() {
+    let ended = |why: Ended| {
+        let mut node = Node::new("Always");
+        settle(&mut node, 20);
+        node.machine.end(why, 1);
+        let actions: Vec<Action> = (0..20).flat_map(|_| node.step(None).actions).collect();
+        let last = node.pod.status.as_ref().and_then(|status| status.container_statuses.as_ref()?[0].state.clone());
+        assert_eq!(
+            (node.phase(), last.and_then(|state| state.terminated).map(|end| end.exit_code)),
+            ("Failed", Some(137))
+        );
+        let frees = actions.into_iter().filter(|action| matches!(action, Action::Release | Action::CleanUp));
+        (frees.collect(), node.observed.containers.len(), node.object_deleted)
+    };
+    assert_eq!(ended(crate::node_shutdown::refused()), (vec![Action::Release], 3, false));
+    assert_eq!(ended(Ended::evicted(String::new())), (vec![Action::CleanUp], 0, false));
+}
+
+#[test]
 fn many_containers_come_up_a_few_at_a_time() {
     let mut node = Node::new("Always");
     let spec = node.pod.spec.as_mut().expect("a spec");

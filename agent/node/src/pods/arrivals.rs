@@ -11,6 +11,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use agent_core::eviction::admit;
+use agent_core::machine::skeleton;
 use agent_core::status::Ended;
 use agent_core::{admission, manifest, node_shutdown};
 use k8s_openapi::api::core::v1::{Pod, PodStatus};
@@ -43,6 +44,7 @@ impl Owner {
         if let Some(of) = manifest::mirrored(&pod).map(str::to_owned) {
             return self.handle_mirror(&of, pod);
         }
+        let is_anothers = self.runs_as_another(&uid, &pod);
         match self.pods.get_mut(&uid) {
             _ if is_twin(&pod) => self.refuse_twin(pod),
             Some(entry) if entry.removed => entry.successor = Some(Box::new(pod)),
@@ -51,8 +53,15 @@ impl Owner {
                 self.touch(&uid);
             }
             Some(_) => self.refuse_twin(pod),
+            None if is_anothers => self.refuse_twin(pod),
             None => self.take_on(&uid, pod, misplaced),
         }
+    }
+
+    /// A1. Which object came first before this agent did, only the runtime knows.
+    fn runs_as_another(&self, uid: &str, pod: &Pod) -> bool {
+        let found = self.observed.as_ref().filter(|_| !self.listed).and_then(|(_, all)| all.get(uid));
+        found.is_some_and(|found| !are_namesakes(&skeleton(&found.namespace, &found.name, uid), pod))
     }
 
     fn take_on(&mut self, uid: &str, pod: Pod, misplaced: Option<Ended>) {
@@ -82,6 +91,7 @@ impl Owner {
         let others: Vec<_> = staying.filter_map(|entry| entry.pod.spec.as_ref()).collect();
         let node = &self.hands.node;
         admission::allows(spec, &node.unsafe_sysctls)
+            .and_then(|()| if node.has_apparmor { Ok(()) } else { admission::is_unconfined(spec) })
             .and_then(|()| admission::fits(spec, &others, node.allocatable))
             .err()
     }

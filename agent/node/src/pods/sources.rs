@@ -45,9 +45,11 @@ async fn listen(runtime: Cri, bell: Arc<Notify>) {
     }
 }
 
+/// Tells what the runtime has, again and again, and from the first time on what the API wants.
 pub(super) async fn observe(hands: Arc<Hands>, inbox: mpsc::Sender<Told>, shutdown: CancellationToken) {
     let bell = Arc::new(Notify::new());
     tokio::spawn(shutdown.clone().run_until_cancelled_owned(listen(hands.cri.patient(), bell.clone())));
+    let mut api = Some(watch(hands.client.clone(), hands.node.name.clone(), inbox.clone(), shutdown.clone()));
     loop {
         let at = Instant::now();
         match hands.cri.observe_all().await {
@@ -55,6 +57,8 @@ pub(super) async fn observe(hands: Arc<Hands>, inbox: mpsc::Sender<Told>, shutdo
                 if inbox.send(Told::Observed(at, found)).await.is_err() {
                     return;
                 }
+                // O4.
+                api.take().map(tokio::spawn);
             }
             Err(error) => tracing::warn!(error = &error as &dyn std::error::Error, "can't see what runs"),
         }
@@ -66,10 +70,11 @@ pub(super) async fn observe(hands: Arc<Hands>, inbox: mpsc::Sender<Told>, shutdo
     }
 }
 
-pub(super) async fn watch(client: Client, node: String, inbox: mpsc::Sender<Told>, shutdown: CancellationToken) {
+async fn watch(client: Client, node: String, inbox: mpsc::Sender<Told>, shutdown: CancellationToken) {
     let config = watcher::Config::default().fields(&format!("spec.nodeName={node}"));
     let mut stream = watcher(Api::<Pod>::all(client.clone()), config).boxed();
-    let mut listed = BTreeSet::new();
+    // Of a list: all UIDs, and the pods that no agent has begun with (O4).
+    let (mut listed, mut newcomers) = (BTreeSet::new(), Vec::new());
     loop {
         let event = tokio::select! {
             () = shutdown.cancelled() => return,
@@ -78,14 +83,25 @@ pub(super) async fn watch(client: Client, node: String, inbox: mpsc::Sender<Told
         let told = match event {
             None => return,
             Some(Ok(Event::Init)) => {
-                listed.clear();
+                (listed, newcomers) = (BTreeSet::new(), Vec::new());
                 continue;
             }
             Some(Ok(Event::InitApply(pod))) => {
                 listed.extend(pod.metadata.uid.clone().filter(|_| !is_twin(&pod)));
+                if pod.status.as_ref().is_none_or(|status| status.start_time.is_none()) {
+                    newcomers.push(pod);
+                    continue;
+                }
                 wanted(&client, &node, pod).await
             }
-            Some(Ok(Event::InitDone)) => Told::Listed(std::mem::take(&mut listed)),
+            Some(Ok(Event::InitDone)) => {
+                newcomers.sort_by_key(|pod| pod.metadata.creation_timestamp.clone());
+                for pod in std::mem::take(&mut newcomers) {
+                    // The owner only goes at shutdown.
+                    let _ = inbox.send(wanted(&client, &node, pod).await).await;
+                }
+                Told::Listed(std::mem::take(&mut listed))
+            }
             Some(Ok(Event::Apply(pod))) => wanted(&client, &node, pod).await,
             Some(Ok(Event::Delete(pod))) => Told::Deleted(Box::new(pod)),
             Some(Err(error)) => {

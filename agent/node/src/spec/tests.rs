@@ -10,6 +10,7 @@ fn node() -> NodeFacts {
         unsafe_sysctls: Vec::new(),
         group_driver: Driver::Cgroupfs,
         kernel: Kernel::default(),
+        has_apparmor: false,
         mounts_images: false,
         host: Host::at("192.0.2.1"),
         data_dir: PathBuf::from("/data"),

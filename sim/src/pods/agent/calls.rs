@@ -29,7 +29,11 @@ pub(super) async fn perform(
 ) -> Outcome {
     match action {
         Action::DeleteObject => delete(client, pod).await,
-        Action::PrepareVolumes | Action::EnsureImage { .. } | Action::CleanUp | Action::Probe { .. } => {
+        Action::PrepareVolumes
+        | Action::EnsureImage { .. }
+        | Action::Release
+        | Action::CleanUp
+        | Action::Probe { .. } => {
             let wait = client.sim.below(20 * MS);
             client.sim.sleep(wait).await;
             if client.sim.breaks_once_in(200) { failed("it failed") } else { Outcome::Done }
