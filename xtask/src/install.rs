@@ -77,7 +77,11 @@ pub(crate) const FOR_EMULATION: &[Need] = &[
     need("qemu-system-x86_64", "qemu-system-x86", "is a machine with cgroups v2"),
     need("depmod", "kmod", "finds its kernel's modules"),
     need("mkfs.ext4", "e2fsprogs", "makes its disk"),
+    need("/lib/systemd/systemd", "systemd", "is its first process"),
 ];
+
+/// To run tests on another containerd.
+pub(crate) const FOR_CONTAINERD2: &[Need] = &[need("patchelf", "patchelf", "gives a newer runc its C library")];
 
 /// To count instructions.
 pub(crate) const FOR_COUNTING: &[Need] = &[need("valgrind", "valgrind", "counts the instructions of a write's stages")];

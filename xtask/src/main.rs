@@ -1,6 +1,7 @@
 //! The project's chores: `cargo xtask up | test | bench | instructions | interop | fuzz | layout | tidy | facts`.
 
 mod bench;
+mod elsewhere;
 mod facts;
 mod fuzz;
 mod install;
@@ -18,6 +19,7 @@ use std::time::Instant;
 
 use anyhow::{Context, Result, anyhow, bail};
 
+use elsewhere::Setting::{Cgroup2, Containerd2};
 use interop::Member;
 
 const HELP: &str = "cargo xtask up [ARGUMENTS]    install what is missing, build, run `keelson up ARGUMENTS`
@@ -33,6 +35,8 @@ cargo xtask interop etcd-client  the tests of Rust's client against `keelson sto
 cargo xtask interop functional [--etcd] [RE]  etcd's functional tester, 15 minutes of disasters, cases whose names match
 cargo xtask interop kubernetes [ARGUMENTS]  Kubernetes' control plane on `keelson store`, 15 minutes of churn
 cargo xtask interop cgroup2 [NAME…]  the tests of pods' limits, or those named, on a kernel with cgroups v2, emulated
+cargo xtask interop containerd2 [NAME…]  the tests of what pods ask of a node, or those named, on Debian 14's containerd
+cargo xtask interop systemd   the tests of what only some machines offer, AppArmor and systemd among it, on that containerd and that kernel
 cargo xtask fuzz [--seconds N] [--mutant] [TARGET]  decoders of bytes from outside, a minute each
 cargo xtask layout [--built]  find out which functions a node's agent runs, for the linker to put them side by side
 cargo xtask tidy              what compilers don't check: edges, headers, marks
@@ -66,8 +70,11 @@ fn run(arguments: &[String]) -> Result<()> {
         ["interop", "etcd-client"] => interop_etcd_client(),
         ["interop", "functional", rest @ ..] => interop_functional(rest),
         ["interop", "kubernetes", rest @ ..] => interop_kubernetes(rest),
-        ["interop", "cgroup2"] => interop_cgroup2(&["limits::", "shares::"]),
-        ["interop", "cgroup2", names @ ..] => interop_cgroup2(names),
+        ["interop", "cgroup2"] => elsewhere::test(&[Cgroup2], &["limits::", "shares::"]),
+        ["interop", "cgroup2", names @ ..] => elsewhere::test(&[Cgroup2], names),
+        ["interop", "containerd2"] => elsewhere::test(&[Containerd2], elsewhere::OF_PODS),
+        ["interop", "containerd2", names @ ..] => elsewhere::test(&[Containerd2], names),
+        ["interop", "systemd"] => elsewhere::test(&[Containerd2, Cgroup2], &["--include-ignored", "offers::"]),
         ["fuzz", rest @ ..] => fuzz(rest),
         ["layout"] => layout::build().and_then(|()| layout::renew()),
         ["layout", "--built"] => layout::renew(),
@@ -239,15 +246,6 @@ fn interop_kubernetes(arguments: &[&str]) -> Result<()> {
     let status = run.args(arguments.iter().filter(|a| **a != "--etcd")).status().context("running the driver")?;
     println!("== report, chart and logs: {}", dir.display());
     if status.success() { Ok(()) } else { bail!("Kubernetes' control plane on the store: {status}") }
-}
-
-/// Runs tests of whole clusters in a virtual machine.
-fn interop_cgroup2(names: &[&str]) -> Result<()> {
-    install::ensure(install::FOR_TESTS)?;
-    install::ensure(install::FOR_EMULATION)?;
-    let runner = format!("target.x86_64-unknown-linux-gnu.runner={:?}", root().join("xtask/on-cgroup2"));
-    // Of the workspace, to have what the other tests have built.
-    cargo_test("on cgroups v2", &[&["--config", &runner, "--test", "it", "--", "--test-threads=1"], names].concat())
 }
 
 /// Three minutes of seeds that nobody tried before, on a core each: whole clusters, and the replica's model. A failure tells the
