@@ -11,7 +11,7 @@ use k8s_openapi::api::core::v1::{
 };
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 
-use crate::status::{ConditionInputs, conditions};
+use crate::status::{ConditionInputs, conditions, is_final};
 
 /// Annotation: seconds after which a hollow pod's containers succeed.
 pub const COMPLETE_AFTER: &str = "hollow.keelson.io/complete-after-seconds";
@@ -32,6 +32,12 @@ pub enum Step {
 /// What to do about `pod` at `now`; its address, if it needs one, is `ip`.
 pub fn step(pod: &Pod, now: Timestamp, host_ip: &str, ip: &str) -> Step {
     if pod.metadata.deletion_timestamp.is_some() {
+        // Whoever holds it, as its Job does, waits to hear that it has ended.
+        let is_held = pod.metadata.finalizers.as_ref().is_some_and(|all| !all.is_empty());
+        if is_held && !pod.status.as_ref().is_some_and(is_final) {
+            let failed = PodStatus { phase: Some("Failed".to_owned()), ..pod.status.clone().unwrap_or_default() };
+            return Step::Publish(Box::new(failed));
+        }
         return Step::Delete;
     }
     let phase = pod.status.as_ref().and_then(|s| s.phase.as_deref());
@@ -172,6 +178,10 @@ mod tests {
             status.conditions.iter().flatten().any(|one| one.type_ == "Ready" && one.status == "True")
         };
         assert!(is_ready(&again) && again.pod_ip.as_deref() == Some("10.0.0.1"));
+        let mut held = pod.clone();
+        (held.metadata.deletion_timestamp, held.metadata.finalizers) =
+            (Some(Time(at(12))), Some(vec!["a/b".to_owned()]));
+        assert!(matches!(step(&held, at(12), "", ""), Step::Publish(status) if is_final(&status)));
         let Step::Publish(status) = step(&pod, at(13), "", "") else {
             panic!("not published");
         };
