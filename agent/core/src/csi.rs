@@ -46,6 +46,8 @@ pub struct Wanted {
     pub is_block: bool,
     /// Secrets to stage it with, and to publish it with: namespace and name.
     pub secrets: [Option<(String, String)>; 2],
+    /// The one to expand it with.
+    pub expand_secret: Option<(String, String)>,
 }
 
 /// Whether containers get a volume's device itself.
@@ -65,6 +67,7 @@ impl Wanted {
             read_only: never_written,
             node_stage_secret_ref,
             node_publish_secret_ref,
+            node_expand_secret_ref,
             ..
         } = spec.csi.clone()?;
         let place = |secret: Option<SecretReference>| Some((secret.as_ref()?.namespace.clone()?, secret?.name?));
@@ -79,6 +82,7 @@ impl Wanted {
             is_ephemeral: false,
             is_block: is_block(volume),
             secrets: [place(node_stage_secret_ref), place(node_publish_secret_ref)],
+            expand_secret: place(node_expand_secret_ref),
         })
     }
 
@@ -98,7 +102,22 @@ impl Wanted {
             is_ephemeral: true,
             is_block: false,
             secrets: [None, source.node_publish_secret_ref.map(|secret| (namespace, secret.name))],
+            expand_secret: None,
         })
+    }
+
+    /// Whether its driver has volumes of this kind. Whoever may make pods chooses all that is said of one that a pod names itself, so
+    /// a driver has to offer that.
+    ///
+    /// # Errors
+    /// That it hasn't.
+    pub fn is_offered_by(&self, driver: Option<&CSIDriver>) -> Result<(), String> {
+        let wanted = if self.is_ephemeral { "Ephemeral" } else { "Persistent" };
+        let modes = driver.and_then(|driver| driver.spec.volume_lifecycle_modes.as_deref()).unwrap_or_default();
+        if modes.iter().any(|mode| mode == wanted) || modes.is_empty() && !self.is_ephemeral {
+            return Ok(());
+        }
+        Err(format!("volume mode {wanted:?} not supported by driver {} (only supports {modes:?})", self.driver))
     }
 
     /// How it is used; drivers that can tell pods of one node apart are told more.
@@ -194,6 +213,10 @@ mod tests {
             (told["csi.storage.k8s.io/pod.name"].as_str(), told["csi.storage.k8s.io/ephemeral"].as_str()),
             ("p", "true")
         );
+        let inline = driver(json!({"volumeLifecycleModes": ["Ephemeral"]}));
+        let offered =
+            |wanted: &Wanted| [None, Some(&curious), Some(&inline)].map(|by| wanted.is_offered_by(by).is_ok());
+        assert_eq!([offered(&wanted), offered(&volume(json!([])))], [[false, false, true], [true, true, false]]);
         assert!(!needs_attachment(Some(&curious)) && needs_attachment(None));
         let once = volume(json!(["ReadWriteOnce"]));
         assert!(

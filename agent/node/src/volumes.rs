@@ -105,53 +105,43 @@ pub(crate) fn is_read_only(volume: &Volume) -> bool {
         || volume.persistent_volume_claim.as_ref().is_some_and(|claim| claim.read_only == Some(true))
 }
 
-/// Makes the pod's volumes, or brings them up to date.
+/// Makes the pod's volumes, or brings them up to date. One that fails keeps no other from it: a token would expire.
 pub(crate) async fn prepare(mounter: &Mounter<'_>, pod: &Pod, facts: &Facts<'_>) -> Result<(), VolumeError> {
-    let Mounter { client, data_dir, .. } = *mounter;
-    let uid = pod.metadata.uid.as_deref().unwrap_or_default();
-    let group = pod.spec.as_ref().and_then(|s| s.security_context.as_ref()).and_then(|c| c.fs_group);
+    let mut all = Ok(());
     for volume in pod.spec.iter().flat_map(used_volumes) {
-        if let Some(host) = &volume.host_path {
-            check_host_path(&volume.name, host)?;
-            continue;
-        }
-        let Some(plugin) = plugin(volume) else {
-            let what = "this kind of volume is not supported by this node".to_owned();
-            return Err(VolumeError::Wrong { volume: volume.name.clone(), what });
-        };
-        let dir = volume_dir(data_dir, uid, plugin, &volume.name);
-        if plugin == CLAIM {
-            claims::prepare(mounter, pod, volume, &dir).await?;
-            continue;
-        }
-        if let Some(wanted) = Wanted::of_pod(pod, volume) {
-            let wrong = |what| VolumeError::Wrong { volume: volume.name.clone(), what };
-            mounter.publish(pod, &volume.name, &wanted).await.map_err(wrong)?;
-            continue;
-        }
-        if mounter.mounts_images && is_left_to_runtime(pod, volume) {
-            continue;
-        }
-        if let Some(image) = &volume.image {
-            let wrong = |what| VolumeError::Wrong { volume: volume.name.clone(), what };
-            mounter.mount_image(image.reference.as_deref().unwrap_or_default(), &dir).await.map_err(wrong)?;
-            continue;
-        }
-        folder(pod, volume, &dir, group, facts)?;
-        if volume.empty_dir.is_some() {
-            continue;
-        }
-        let wanted = files::wanted(client, pod, volume, facts, &dir)
-            .await
-            .map_err(|source| VolumeError::Object { volume: volume.name.clone(), source })?;
-        let volume = volume.name.clone();
-        files::publish(&dir, &wanted, group).map_err(|source| VolumeError::Io {
-            volume,
-            what: format!("writing {}", dir.display()),
-            source,
-        })?;
+        all = all.and(prepare_one(mounter, pod, volume, facts).await);
     }
-    Ok(())
+    all
+}
+
+async fn prepare_one(mounter: &Mounter<'_>, pod: &Pod, volume: &Volume, facts: &Facts<'_>) -> Result<(), VolumeError> {
+    let wrong = |what| VolumeError::Wrong { volume: volume.name.clone(), what };
+    if let Some(host) = &volume.host_path {
+        return check_host_path(&volume.name, host);
+    }
+    let plugin = plugin(volume).ok_or_else(|| wrong("this kind of volume is not supported by this node".to_owned()))?;
+    let dir = volume_dir(mounter.data_dir, pod.metadata.uid.as_deref().unwrap_or_default(), plugin, &volume.name);
+    if plugin == CLAIM {
+        return claims::prepare(mounter, pod, volume, &dir).await;
+    }
+    if let Some(wanted) = Wanted::of_pod(pod, volume) {
+        return mounter.publish(pod, &volume.name, &wanted).await.map(drop).map_err(wrong);
+    }
+    if mounter.mounts_images && is_left_to_runtime(pod, volume) {
+        return Ok(());
+    }
+    if let Some(image) = &volume.image {
+        return mounter.mount_image(image.reference.as_deref().unwrap_or_default(), &dir).await.map_err(wrong);
+    }
+    let group = pod.spec.as_ref().and_then(|s| s.security_context.as_ref()).and_then(|c| c.fs_group);
+    folder(pod, volume, &dir, group, facts)?;
+    if volume.empty_dir.is_some() {
+        return Ok(());
+    }
+    let wanted = files::wanted(mounter.client, pod, volume, facts, &dir).await;
+    let wanted = wanted.map_err(|source| VolumeError::Object { volume: volume.name.clone(), source })?;
+    let (volume, what) = (volume.name.clone(), format!("writing {}", dir.display()));
+    files::publish(&dir, &wanted, group).map_err(|source| VolumeError::Io { volume, what, source })
 }
 
 /// Makes the folder of a volume that is the pod's alone. What may be secret never touches the node's disk.

@@ -96,6 +96,7 @@ impl Node for Folders {
     ) -> Result<Response<NodePublishVolumeResponse>, Status> {
         let request = request.into_inner();
         let pod = &request.volume_context["csi.storage.k8s.io/pod.name"];
+        assert!(request.volume_context["csi.storage.k8s.io/serviceAccount.tokens"].starts_with(r#"{"vault":{"expi"#));
         self.note(format!("publish {} to {pod}", request.volume_id));
         std::fs::create_dir_all(&request.target_path)?;
         run("mount", &["--bind", &request.staging_target_path, &request.target_path])?;
@@ -151,7 +152,7 @@ const OBJECTS: &str = r#"
 apiVersion: storage.k8s.io/v1
 kind: CSIDriver
 metadata: {name: folders.example.org}
-spec: {attachRequired: true, podInfoOnMount: true}
+spec: {attachRequired: true, podInfoOnMount: true, tokenRequests: [{audience: vault}]}
 ---
 apiVersion: v1
 kind: PersistentVolume
@@ -171,11 +172,11 @@ apiVersion: v1
 kind: Pod
 metadata: {name: writer}
 spec:
-  terminationGracePeriodSeconds: 0
+  restartPolicy: Never
   containers:
   - name: main
     image: keelson.local/demo:1
-    command: [sh, -c, "echo kept > /data/file; exec sleep 1234"]
+    command: [sh, -c, "echo kept > /data/file; until test -e /done; do sleep 1; done"]
     volumeMounts: [{name: data, mountPath: /data}]
   volumes: [{name: data, persistentVolumeClaim: {claimName: data}}]
 "#;
@@ -213,7 +214,8 @@ fn a_claim_may_be_a_drivers() {
     let measures = cluster.ok(&["get", "--raw", &format!("/api/v1/nodes/{node}/proxy/metrics")]);
     let used = "kubelet_volume_stats_used_bytes{namespace=\"default\",persistentvolumeclaim=\"data\"} 3";
     assert!(measures.contains(used), "{measures}");
-    cluster.ok(&["delete", "pod", "writer"]);
+    // A pod that is done lets go, though nobody deletes it.
+    cluster.kubectl(&["exec", "writer", "--", "busybox", "touch", "/done"]);
     cluster.until(&asked, str::is_empty);
     let asked = folders.asked.lock().expect("whole").join("\n");
     let wanted = [

@@ -2,8 +2,11 @@
 
 use std::process::Command;
 
+use serde_json::json;
+
 use crate::cluster::{Cluster, text};
 use crate::containers::{Machine, cluster_with_image};
+use crate::limits::REST;
 
 const CLAIM: &str = r#"
 apiVersion: v1
@@ -60,6 +63,26 @@ fn what_a_pod_wrote_is_there_for_the_next_until_the_claim_goes() {
     cluster.ok(&["delete", "pvc", "data"]);
     cluster.until(&["get", "pv", "-o", "name"], str::is_empty);
     assert!(!folders.join(&volume).exists(), "its folder went first");
+}
+
+#[test]
+fn volumes_are_kept_up_to_date_past_one_that_fails_and_modes_stay_as_the_pod_set_them() {
+    let _machine = Machine::take();
+    let cluster = cluster_with_image();
+    cluster.feed(&["apply", "-f", "-"], CLAIM);
+    cluster.ok(&["create", "configmap", "brief"]);
+    let labels = json!({"items": [{"path": "labels", "fieldRef": {"fieldPath": "metadata.labels"}}]});
+    let volumes = json!([{"name": "data", "persistentVolumeClaim": {"claimName": "data"}},
+        {"name": "brief", "configMap": {"name": "brief"}}, {"name": "own", "downwardAPI": labels}]);
+    let mounts = ["data", "brief", "own"].map(|name| json!({"name": name, "mountPath": format!("/{name}")}));
+    let script = format!("umask 077; touch /data/key; echo made; {REST}");
+    let spec = json!({"securityContext": {"fsGroup": 2000}, "volumes": volumes});
+    crate::limits::run(&cluster, "keeper", spec, &script, json!({"volumeMounts": mounts}));
+    cluster.until(&["logs", "keeper"], |said| said == "made");
+    cluster.ok(&["delete", "configmap", "brief"]);
+    cluster.ok(&["label", "pod", "keeper", "is=new"]);
+    cluster.until(&["exec", "keeper", "--", "cat", "/own/labels"], |labels| labels.contains("new"));
+    assert_eq!(cluster.ok(&["exec", "keeper", "--", "stat", "-c", "%a", "/data/key"]), "600\n");
 }
 
 /// A file that the kernel shows as a disk, for as long as this lives.

@@ -2,14 +2,18 @@
 //!
 //! Source: kubelet `pkg/volume/volume_linux.go` (whose files they are).
 
+use std::fs::File;
 use std::os::unix::fs::{FileTypeExt as _, MetadataExt as _, PermissionsExt as _};
 use std::path::Path;
 
 use agent_core::claims::{self, Source};
 use k8s_openapi::api::core::v1::{Node, PersistentVolume, PersistentVolumeClaim, Pod, Volume};
 use kube::Api;
+use nix::errno::Errno;
+use nix::sys::stat::Mode;
 
 use super::csi::Mounter;
+use super::sub_paths::{NO_LINK, path_of};
 use super::{VolumeError, check_host_path};
 
 /// Links `link` to where the claim's volume is.
@@ -38,8 +42,9 @@ pub(super) async fn prepare(mounter: &Mounter<'_>, pod: &Pod, volume: &Volume, l
             if !Path::new(&path).is_dir() {
                 return Err(wrong(format!("local volume {path} is not a folder of this node")));
             }
-            if let Some(group) = group_of(pod).filter(|_| !is_read_only) {
-                give(pod, Path::new(&path), group).map_err(io(format!("giving {path} to group {group}")))?;
+            // Once, before the pod runs: from then on the modes of its files are its own affair.
+            if let Some(group) = group_of(pod).filter(|_| !is_read_only && !link.is_symlink()) {
+                give(pod, Path::new(&path), group).await.map_err(io(format!("giving {path} to group {group}")))?;
             }
             path
         }
@@ -69,10 +74,14 @@ pub(super) fn group_of(pod: &Pod) -> Option<u32> {
 }
 
 /// Gives a volume to a group, unless the pod says that its root tells whether it has to be.
-pub(super) fn give(pod: &Pod, path: &Path, group: u32) -> std::io::Result<()> {
+pub(super) async fn give(pod: &Pod, path: &Path, group: u32) -> std::io::Result<()> {
     let context = pod.spec.as_ref().and_then(|spec| spec.security_context.as_ref());
     let policy = context.and_then(|context| context.fs_group_change_policy.as_deref());
-    if policy == Some("OnRootMismatch") && is_given(path, group) { Ok(()) } else { give_all(path, group) }
+    if policy == Some("OnRootMismatch") && is_given(path, group) {
+        return Ok(());
+    }
+    let root = path.canonicalize()?;
+    tokio::task::spawn_blocking(move || give_all(&root, group, DEPTH_MAX)).await?
 }
 
 fn relink(to: &Path, link: &Path) -> std::io::Result<()> {
@@ -91,26 +100,35 @@ fn relink(to: &Path, link: &Path) -> std::io::Result<()> {
 /// What a group gets of a folder: reading, writing, entering, and what is new in it.
 const FOLDER: u32 = 0o2770;
 const FILE: u32 = 0o660;
+/// Folders within each other; each takes a descriptor.
+const DEPTH_MAX: usize = 500;
 
 fn is_given(path: &Path, group: u32) -> bool {
     std::fs::metadata(path).is_ok_and(|found| found.gid() == group && found.mode() & FOLDER == FOLDER)
 }
 
-/// Gives everything below a path to a group. Links are given themselves, not what they lead to.
-fn give_all(path: &Path, group: u32) -> std::io::Result<()> {
-    let found = std::fs::symlink_metadata(path)?;
-    std::os::unix::fs::lchown(path, None, Some(group))?;
+/// Gives everything below a path to a group, but links. Another pod may put one in a file's place at any time, so each is opened
+/// first, and what is open is looked at and changed.
+fn give_all(path: &Path, group: u32, depth_left: usize) -> std::io::Result<()> {
+    let held = match nix::fcntl::open(path, NO_LINK, Mode::empty()) {
+        Err(Errno::ENOENT) => return Ok(()),
+        opened => File::from(opened?),
+    };
+    let (found, path) = (held.metadata()?, path_of(&held));
     if found.is_symlink() {
         return Ok(());
     }
+    std::os::unix::fs::chown(&path, None, Some(group))?;
     if found.is_dir() {
-        for entry in std::fs::read_dir(path)? {
-            give_all(&entry?.path(), group)?;
+        let too_deep = || std::io::Error::other(format!("more than {DEPTH_MAX} folders are within each other"));
+        let depth_left = depth_left.checked_sub(1).ok_or_else(too_deep)?;
+        for entry in std::fs::read_dir(&path)? {
+            give_all(&entry?.path(), group, depth_left)?;
         }
     }
     // Last: a root that is right says that all of it is.
     let more = if found.is_dir() { FOLDER } else { FILE };
-    super::set_mode(path, found.permissions().mode() & 0o7777 | more)
+    super::set_mode(&path, found.permissions().mode() & 0o7777 | more)
 }
 
 #[cfg(test)]
@@ -128,7 +146,7 @@ mod tests {
         // Its own group: nobody else's can be given by everybody.
         let group = std::fs::metadata(&root).expect("there").gid();
         assert!(!is_given(&root, group));
-        give_all(&root, group).expect("given");
+        give_all(&root, group, DEPTH_MAX).expect("given");
         assert!(is_given(&root, group) && is_given(&root.join("sub"), group));
         assert_eq!(std::fs::metadata(root.join("sub/file")).expect("there").mode() & FILE, FILE);
         assert_eq!(std::fs::metadata("/etc/passwd").expect("there").mode(), before);

@@ -23,6 +23,7 @@ use serde_json::json;
 use sha2::{Digest as _, Sha256};
 
 use super::claims::{give, group_of};
+use super::files::request_token;
 use super::{is_mount_point, names, pod_dir, volume_dir};
 use crate::cri::Cri;
 use crate::drivers::{Driver, Drivers};
@@ -35,6 +36,10 @@ use crate::plugin_api::csi::{
 
 pub(super) const PLUGIN: &str = "kubernetes.io~csi";
 const DATA: &str = "vol_data.json";
+/// Beside that once the volume is mounted and its files are the pod's.
+const READY: &str = "ready";
+/// Under which a driver finds the tokens that it asks for.
+const TOKENS: &str = "csi.storage.k8s.io/serviceAccount.tokens";
 
 /// Whose a volume is.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -107,11 +112,23 @@ impl Mounter<'_> {
         let driver = self.drivers.find(&wanted.driver)?;
         let ask = |error: kube::Error| error.to_string();
         let about = Api::<CSIDriver>::all(self.client.clone()).get_opt(&wanted.driver).await.map_err(ask)?;
+        wanted.is_offered_by(about.as_ref())?;
+        let ready = target.with_file_name(READY);
+        let was_ready = ready.exists() && is_mount_point(&target);
+        if was_ready && about.as_ref().is_none_or(|about| about.spec.requires_republish != Some(true)) {
+            return Ok(target);
+        }
         let attached = match wanted.is_ephemeral || !needs_attachment(about.as_ref()) {
             true => HashMap::new(),
             false => self.attached(wanted).await?,
         };
-        let [stage_secrets, publish_secrets] = self.secrets(wanted).await?;
+        let stage_secrets = self.secret(wanted.secrets[0].as_ref()).await?;
+        let mut publish_secrets = self.secret(wanted.secrets[1].as_ref()).await?;
+        let mut context: HashMap<_, _> = wanted.context(pod, about.as_ref()).into_iter().collect();
+        if let Some(about) = &about {
+            let is_secret = about.spec.service_account_token_in_secrets == Some(true);
+            (if is_secret { &mut publish_secrets } else { &mut context }).extend(self.tokens(pod, about).await?);
+        }
         let stages = driver.stages && !wanted.is_ephemeral;
         let staged = match stages {
             true => {
@@ -120,13 +137,6 @@ impl Mounter<'_> {
             false => PathBuf::new(),
         };
         let data = Data { driver_name: wanted.driver.clone(), volume_handle: wanted.handle.clone(), staged };
-        let is_asked_again = about.as_ref().is_some_and(|about| about.spec.requires_republish == Some(true));
-        if !is_asked_again
-            && read(target.parent().unwrap_or(&target)).ok().flatten().as_ref() == Some(&data)
-            && is_mount_point(&target)
-        {
-            return Ok(target);
-        }
         let file = |error: io::Error| format!("noting whose the volume is: {error}");
         let group = group_of(pod).filter(|_| !wanted.read_only && !wanted.is_block);
         let by_driver = group.filter(|_| driver.gives_to_group);
@@ -156,12 +166,14 @@ impl Mounter<'_> {
             volume_capability: capability,
             readonly: wanted.read_only,
             secrets: publish_secrets,
-            volume_context: wanted.context(pod, about.as_ref()).into_iter().collect(),
+            volume_context: context,
         };
         node.node_publish_volume(request).await.map_err(|status| status.to_string())?;
-        if let Some(group) = group.filter(|_| by_driver.is_none() && wanted.is_given_to_group(about.as_ref())) {
-            give(pod, &target, group).map_err(|error| format!("giving it to group {group}: {error}"))?;
+        let is_ours_to_give = !was_ready && by_driver.is_none() && wanted.is_given_to_group(about.as_ref());
+        if let Some(group) = group.filter(|_| is_ours_to_give) {
+            give(pod, &target, group).await.map_err(|error| format!("giving it to group {group}: {error}"))?;
         }
+        std::fs::write(ready, "").map_err(file)?;
         Ok(target)
     }
 
@@ -188,6 +200,7 @@ impl Mounter<'_> {
             capacity_range: Some(CapacityRange { required_bytes: units(size).unwrap_or(0) }),
             staging_target_path,
             volume_capability: Some(capability(wanted, &driver, None)),
+            secrets: self.secret(wanted.expand_secret.as_ref()).await?,
         };
         driver.node.clone().node_expand_volume(request).await.map_err(|status| status.to_string())?;
         let (namespace, name) = (claim.metadata.namespace.as_deref(), claim.metadata.name.as_deref());
@@ -213,17 +226,23 @@ impl Mounter<'_> {
         }
     }
 
-    async fn secrets(&self, wanted: &Wanted) -> Result<[HashMap<String, String>; 2], String> {
-        let mut found = [HashMap::new(), HashMap::new()];
-        for (place, data) in wanted.secrets.iter().zip(&mut found) {
-            let Some((namespace, name)) = place else { continue };
-            let api = Api::<Secret>::namespaced(self.client.clone(), namespace);
-            let secret = api.get(name).await.map_err(|error| format!("secret {namespace}/{name}: {error}"))?;
-            let text =
-                |(key, value): (String, k8s_openapi::ByteString)| (key, String::from_utf8_lossy(&value.0).into_owned());
-            data.extend(secret.data.unwrap_or_default().into_iter().map(text));
+    async fn secret(&self, place: Option<&(String, String)>) -> Result<HashMap<String, String>, String> {
+        let Some((namespace, name)) = place else { return Ok(HashMap::new()) };
+        let api = Api::<Secret>::namespaced(self.client.clone(), namespace);
+        let secret = api.get(name).await.map_err(|error| format!("secret {namespace}/{name}: {error}"))?;
+        let data = secret.data.unwrap_or_default().into_iter();
+        Ok(data.map(|(key, value)| (key, String::from_utf8_lossy(&value.0).into_owned())).collect())
+    }
+
+    /// The pod's tokens, by audience, if the driver asks for any. Source: KEP-1855.
+    async fn tokens(&self, pod: &Pod, driver: &CSIDriver) -> Result<Option<(String, String)>, String> {
+        let mut tokens = serde_json::Map::new();
+        for wish in driver.spec.token_requests.iter().flatten() {
+            let issued = request_token(self.client, pod, Some(&wish.audience), wish.expiration_seconds).await;
+            let issued = issued.map_err(|error| format!("a token for {:?}: {error}", wish.audience))?;
+            tokens.insert(wish.audience.clone(), json!(issued));
         }
-        Ok(found)
+        Ok((!tokens.is_empty()).then(|| (TOKENS.to_owned(), json!(tokens).to_string())))
     }
 
     /// Gives back all that drivers and the runtime have given to a pod.

@@ -8,7 +8,7 @@ use std::io;
 use std::path::{Component, Path, PathBuf};
 
 use futures::future::join_all;
-use k8s_openapi::api::authentication::v1::{BoundObjectReference, TokenRequest, TokenRequestSpec};
+use k8s_openapi::api::authentication::v1::{BoundObjectReference, TokenRequest, TokenRequestSpec, TokenRequestStatus};
 use k8s_openapi::api::certificates::v1beta1::ClusterTrustBundle;
 use k8s_openapi::api::core::v1::{
     ClusterTrustBundleProjection, ConfigMap, Container, DownwardAPIVolumeFile, KeyToPath, Pod, Secret, ServiceAccount,
@@ -216,12 +216,23 @@ async fn token(
     {
         return Ok([(path, File { bytes, mode, owner })].into());
     }
+    let issued = request_token(client, pod, source.audience.as_deref(), source.expiration_seconds).await?;
+    Ok([(path, File { bytes: issued.token.unwrap_or_default().into_bytes(), mode, owner })].into())
+}
+
+/// A token of the pod's service account that ends with the pod; without an audience it is for the API.
+pub(super) async fn request_token(
+    client: &Client,
+    pod: &Pod,
+    audience: Option<&str>,
+    expiration_seconds: Option<i64>,
+) -> Result<TokenRequestStatus, kube::Error> {
     let namespace = pod.metadata.namespace.as_deref().unwrap_or_default();
     let account = pod.spec.as_ref().and_then(|s| s.service_account_name.as_deref()).unwrap_or("default");
     let request = TokenRequest {
         spec: Some(TokenRequestSpec {
-            audiences: Some(source.audience.iter().cloned().collect()),
-            expiration_seconds: source.expiration_seconds,
+            audiences: Some(audience.filter(|one| !one.is_empty()).map(str::to_owned).into_iter().collect()),
+            expiration_seconds,
             bound_object_ref: Some(BoundObjectReference {
                 api_version: Some("v1".to_owned()),
                 kind: Some("Pod".to_owned()),
@@ -233,8 +244,7 @@ async fn token(
     };
     let accounts = Api::<ServiceAccount>::namespaced(client.clone(), namespace);
     let answer = accounts.create_token_request(account, &PostParams::default(), &request).await?;
-    let token = answer.status.and_then(|status| status.token).unwrap_or_default();
-    Ok([(path, File { bytes: token.into_bytes(), mode, owner })].into())
+    Ok(answer.status.unwrap_or_default())
 }
 
 /// Whom all containers of a pod run as, if they say so and agree.

@@ -19,7 +19,7 @@ use nix::sys::stat::{Mode, mkdirat};
 
 use super::{VolumePaths, pod_dir, remove_tree};
 
-const NO_LINK: OFlag = OFlag::O_PATH.union(OFlag::O_NOFOLLOW).union(OFlag::O_CLOEXEC);
+pub(super) const NO_LINK: OFlag = OFlag::O_PATH.union(OFlag::O_NOFOLLOW).union(OFlag::O_CLOEXEC);
 
 /// Where those of a pod are mounted.
 pub(crate) fn folder(data_dir: &Path, uid: &str) -> PathBuf {
