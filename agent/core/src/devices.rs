@@ -112,6 +112,14 @@ impl Pool {
     }
 
     fn wants<'a>(&'a self, pod: &Pod, container: &Container) -> Result<Vec<Want<'a>>, String> {
+        let had =
+            self.given.get(pod.metadata.uid.as_deref().unwrap_or_default()).and_then(|all| all.get(&container.name));
+        // After the machine's start a pod may be quicker than its plugin.
+        if let Some(resource) =
+            had.into_iter().flat_map(Given::keys).find(|one| *one != CPU && !self.devices.contains_key(*one))
+        {
+            return Err(format!("the plugin of {resource} hasn't registered yet"));
+        }
         let mut wants = Vec::new();
         for (resource, devices) in &self.devices {
             let count = limit(container, resource).and_then(|wanted| usize::try_from(wanted).ok()).unwrap_or(0);
@@ -249,5 +257,18 @@ mod tests {
         assert!(take("more", "2").0.is_err(), "the first is nobody's");
         assert!(pool.release("whole") && !pool.release("whole"));
         assert_eq!(cpus::to_list(&pool.shared_cpus().expect("shared")), "0-3");
+    }
+
+    #[test]
+    fn who_had_a_device_waits_for_its_plugin() {
+        let container = serde_json::json!({"name": "c", "resources": {"limits": {"a.b/gpu": "1"}}});
+        let pod = serde_json::json!({"metadata": {"uid": "u"}, "spec": {"containers": [container]}});
+        let (pod, container) =
+            (serde_json::from_value(pod).expect("a pod"), serde_json::from_value(container).expect("a container"));
+        let (mut pool, had) = (Pool::default(), Given::from([("a.b/gpu".to_owned(), ["0".to_owned()].into())]));
+        pool.restore("u", "c", had.clone());
+        assert!(pool.take(&pod, &container).is_err());
+        pool.set("a.b/gpu", [("0".to_owned(), Device { works: true, near: Near::default() })].into());
+        assert_eq!(pool.take(&pod, &container), Ok(had));
     }
 }

@@ -80,9 +80,12 @@ impl Devices {
     ) -> io::Result<Self> {
         std::fs::create_dir_all(&folder)?;
         let socket = folder.join("kubelet.sock");
-        match std::fs::remove_file(&socket) {
-            Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
-            _ => {}
+        // A plugin registers anew when its own socket goes, or this one does.
+        for entry in std::fs::read_dir(&folder)? {
+            let entry = entry?;
+            if std::os::unix::fs::FileTypeExt::is_socket(&entry.file_type()?) {
+                std::fs::remove_file(entry.path())?;
+            }
         }
         restore(&mut pool, cri).await.map_err(io::Error::other)?;
         let (pool, cpus_changed) = (Arc::new(Mutex::new(pool)), Arc::default());
