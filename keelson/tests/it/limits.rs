@@ -205,3 +205,17 @@ fn a_node_whose_runtime_has_no_socket_says_so_and_goes_on_when_it_has() {
     cluster.ok(&["wait", "--for=condition=Ready", "pods", "--all", "--timeout=90s"]);
     shows(&cluster, "calm", "{.status.phase} {..restartCount}", "Running 0");
 }
+
+#[test]
+fn the_previous_log_of_a_container_that_waits_is_that_of_its_last_crash() {
+    let _machine = Machine::take();
+    let cluster = cluster_with_image();
+    let (spec, mount) = (json!({"volumes": [{"name": "v", "emptyDir": {}}]}), json!({"name": "v", "mountPath": "/v"}));
+    run(&cluster, "frail", spec, "echo life >> /v/lives; wc -l < /v/lives; exit 1", json!({"volumeMounts": [mount]}));
+    shows(&cluster, "frail", "{..restartCount} {..waiting.reason}", "2 CrashLoopBackOff");
+    cluster.until(&["logs", "frail", "--previous"], |said| said == "3");
+    shows(&cluster, "frail", "{..restartCount}", "2");
+    // Lives before the last two are forgotten, with their logs.
+    let logs = std::fs::read_dir(cluster.data().join("agent/logs")).expect("logs").flatten().next().expect("a pod's");
+    assert_eq!(std::fs::read_dir(logs.path().join("main")).expect("its logs").count(), 2);
+}

@@ -18,7 +18,7 @@ use tokio::io::{AsyncBufReadExt as _, BufReader};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 
-use super::{Place, Refusal, Shared, locate, not_running};
+use super::{Located, Place, Refusal, Shared, locate, not_running};
 use crate::spec;
 
 /// Bytes of a line that are read; the runtime splits at 16 KiB.
@@ -57,10 +57,11 @@ pub(super) async fn serve(
 ) -> Result<Response, Refusal> {
     let Query(options) = options.map_err(|e| Refusal(StatusCode::BAD_REQUEST, e.body_text()))?;
     let containers = locate(&shared, &place).await?;
-    let index = usize::from(is_on(options.previous.as_deref()));
-    let Some(container) = containers.get(index) else {
+    let is_previous = is_on(options.previous.as_deref());
+    let found = if is_previous { previous(&shared, &containers).await } else { containers.first() };
+    let Some(container) = found else {
         let (_, pod, container) = &place.0;
-        if index == 0 {
+        if !is_previous {
             return Err(not_running(&place));
         }
         let text = format!("previous terminated container {container:?} in pod {pod:?} not found");
@@ -79,6 +80,21 @@ pub(super) async fn serve(
     });
     let body = Body::from_stream(ReceiverStream::new(receiver));
     Ok(([(header::CONTENT_TYPE, "text/plain")], body).into_response())
+}
+
+/// The life that a container's `lastState` tells of: while it waits to be started again, that is its newest.
+async fn previous<'a>(shared: &Shared, lives: &'a [Located]) -> Option<&'a Located> {
+    let newest = lives.first()?;
+    let pods = crate::pods::all(&shared.owner).await;
+    let status =
+        pods.iter().find(|pod| pod.metadata.uid.as_ref() == Some(&newest.uid)).and_then(|pod| pod.status.as_ref());
+    let all = status
+        .iter()
+        .flat_map(|status| [&status.init_container_statuses, &status.container_statuses])
+        .flatten()
+        .flatten();
+    let mut ended = all.filter_map(|one| one.last_state.as_ref()?.terminated.as_ref()?.container_id.as_ref());
+    if ended.any(|id| id.ends_with(&newest.id)) { Some(newest) } else { lives.get(1) }
 }
 
 struct Reader<'a> {
