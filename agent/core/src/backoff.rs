@@ -22,7 +22,7 @@ pub fn crash_delay(failures: u32) -> SignedDuration {
     doubled(failures - 1)
 }
 
-/// The wait after the `failures`-th failure in a row of a pull or a sandbox.
+/// The wait after the `failures`-th failure in a row of a pull or a start.
 pub fn retry_delay(failures: u32) -> SignedDuration {
     doubled(failures.saturating_sub(1))
 }
@@ -57,6 +57,12 @@ impl Retry {
     pub fn failed_early(&mut self, now: Timestamp, reason: &str, message: &str) {
         self.failed(now, reason, message);
         self.not_before = now.checked_add(SignedDuration::from_millis(250 << self.failures.min(9))).ok();
+    }
+
+    /// The same for what is tried again at one pace, however often it fails.
+    pub fn failed_for(&mut self, pause: SignedDuration, now: Timestamp, reason: &str, message: &str) {
+        self.failed(now, reason, message);
+        self.not_before = now.checked_add(pause).ok();
     }
 
     /// The moment of the next try, if it is still to come.

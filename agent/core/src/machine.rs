@@ -51,7 +51,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::{Pod, PodSpec, PodStatus, ResourceRequirements};
 
-use crate::backoff::Retry;
+use crate::backoff::{FIRST, Retry};
 use crate::probe::ProbeState;
 use crate::runtime::{Action, Container, ContainerState, ObservedPod, Outcome, ProbeKind, Sandbox, Subject};
 use crate::status::{Course, Ended, Host, Waiting, is_final};
@@ -94,6 +94,7 @@ enum Goal {
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 struct ImageState {
+    name: String,
     ready_for: Option<u32>,
     asked_for: u32,
     failed_at: Option<Timestamp>,
@@ -141,6 +142,9 @@ pub struct PodMachine {
     hurry: Option<i64>,
     /// It is being deleted, and was seen to be [`Course::Down`].
     is_down: bool,
+    /// The node is short of disk.
+    lacks_room: bool,
+    teardown: Retry,
     released: bool,
     cleaned: bool,
     deleted: bool,
@@ -190,10 +194,8 @@ impl PodMachine {
 
     /// Ends the pod for good, whatever its policy says; its containers have so many seconds.
     pub fn end(&mut self, why: Ended, grace_seconds: i64) {
-        if self.ended.is_none() {
-            self.ended = Some(why);
-            self.hurry = Some(grace_seconds);
-        }
+        self.ended.get_or_insert(why);
+        self.hurry = Some(self.hurry.map_or(grace_seconds, |before| before.min(grace_seconds)));
     }
 
     /// The clock was set back by so much: nothing is to wait the longer for that.
@@ -201,7 +203,7 @@ impl PodMachine {
         self.probes.values_mut().for_each(|(_, probe)| probe.set_back(by));
         let of_images = self.images.values_mut().map(|image| &mut image.retry);
         let retries = self.starts.values_mut().chain(self.resizes.values_mut()).chain(of_images);
-        retries.chain([&mut self.volumes, &mut self.sandbox]).for_each(|retry| retry.set_back(by));
+        retries.chain([&mut self.volumes, &mut self.sandbox, &mut self.teardown]).for_each(|retry| retry.set_back(by));
         for at in self.volumes_ready_at.iter_mut().chain(self.stop_deadlines.values_mut()) {
             *at = at.checked_sub(by).unwrap_or(Timestamp::MIN);
         }
@@ -248,8 +250,9 @@ impl PodMachine {
             Goal::Finish => self.plan_finish(&view, &mut plan),
             Goal::Remove => self.plan_remove(&view, removed, &mut plan),
         }
+        self.pace_teardown(now, &mut plan);
         self.note_waiting(&view, &mut plan);
-        let is_discarded = goal == Goal::Remove || self.is_evicted();
+        let is_discarded = goal == Goal::Remove || self.is_in_the_way();
         let is_all_said = is_discarded && pod.status.as_ref().is_some_and(is_final) && observed.is_empty();
         let status = (!removed && !is_all_said).then(|| self.status(&view, &plan, start_time));
         Step { actions: self.admit(now, plan.actions), status, wake_at: plan.wake, notes: plan.notes, gone: plan.gone }
@@ -287,7 +290,8 @@ impl PodMachine {
     fn plan_run(&mut self, view: &View<'_>, plan: &mut Plan) {
         let may_bring_up = self.plan_round(view, plan);
         if !self.plan_volumes(view, plan) {
-            return;
+            // An earlier agent may have started containers.
+            return self.plan_probes(view, plan);
         }
         let Some(sandbox) = self.plan_sandbox(view, plan) else {
             return;
@@ -346,30 +350,15 @@ impl PodMachine {
         plan.actions.push(Action::RunSandbox { attempt });
     }
 
-    fn plan_finish(&mut self, view: &View<'_>, plan: &mut Plan) {
-        if containers::init_failed(view) {
-            plan.course = Course::InitFailed;
-        }
-        if removal::plan_stop_all(view, self.grace(view), "Stopping container", plan) {
-            return;
-        }
-        for sandbox in view.observed.sandboxes.iter().filter(|s| s.ready) {
-            plan.actions.push(Action::StopSandbox { id: sandbox.id.clone() });
-        }
-        if plan.actions.is_empty() && view.pod.status.as_ref().is_some_and(is_final) {
-            self.plan_release(view, plan);
-        }
-    }
-
     /// Takes in what came of an action.
     pub fn handle_outcome(&mut self, now: Timestamp, pod: &Pod, action: &Action, outcome: &Outcome) -> Vec<Note> {
         self.in_flight.remove(&action.subject());
+        if let Action::StopContainer { id, .. } = action {
+            self.stop_deadlines.remove(id);
+        }
         match (action, outcome) {
             (Action::Probe { container, id, kind }, _) => {
                 return self.handle_probe(now, pod, container, id, *kind, outcome);
-            }
-            (Action::StopContainer { id, .. }, _) => {
-                self.stop_deadlines.remove(id);
             }
             (_, Outcome::Done) => self.handle_done(now, action),
             (_, Outcome::Failed { reason, message }) => self.handle_failure(now, action, reason, message),
@@ -387,13 +376,11 @@ impl PodMachine {
             Action::StopSandbox { id } => {
                 self.stopped_sandboxes.insert(id.clone());
             }
-            Action::EnsureImage { container, .. } => {
+            Action::EnsureImage { container, image: name } => {
                 let image = self.images.entry(container.clone()).or_default();
-                *image = ImageState {
-                    ready_for: Some(image.asked_for),
-                    asked_for: image.asked_for,
-                    ..ImageState::default()
-                };
+                if image.name == *name {
+                    (image.ready_for, image.failed_at, image.retry) = (Some(image.asked_for), None, Retry::default());
+                }
             }
             Action::StartContainer { container, .. } => {
                 self.starts.remove(container);
@@ -421,7 +408,13 @@ impl PodMachine {
                 image.failed_at = Some(now);
                 image.retry.failed(now, reason, message);
             }
-            Action::CreateContainer { container, .. } | Action::StartContainer { container, .. } => {
+            // As kubelet, without back-off: what was missing may come at any time. Its image may be gone by then.
+            Action::CreateContainer { container, .. } => {
+                self.starts.entry(container.clone()).or_default().failed_for(FIRST, now, reason, message);
+                self.images.entry(container.clone()).or_default().ready_for = None;
+            }
+            Action::RunSandbox { .. } => self.sandbox.failed_for(FIRST, now, reason, message),
+            Action::StartContainer { container, .. } => {
                 self.starts.entry(container.clone()).or_default().failed(now, reason, message);
             }
             Action::ResizeContainer { id, .. } => {
@@ -430,8 +423,7 @@ impl PodMachine {
             Action::ResizePod { .. } => {
                 self.resizes.entry(resize::POD.to_owned()).or_default().failed(now, reason, message)
             }
-            // The rest is tried again on the pod's own pace.
-            _ => self.sandbox.failed(now, reason, message),
+            _ => self.teardown.failed_for(removal::TEARDOWN_PAUSE, now, reason, message),
         }
     }
 

@@ -253,6 +253,18 @@ impl Action {
         matches!(self, Self::EnsureImage { .. } | Self::CreateContainer { .. } | Self::StartContainer { .. })
     }
 
+    /// Whether it takes something of the pod away.
+    pub fn tears_down(&self) -> bool {
+        let of_runtime = matches!(
+            self,
+            Self::StopContainer { .. }
+                | Self::RemoveContainer { .. }
+                | Self::StopSandbox { .. }
+                | Self::RemoveSandbox { .. }
+        );
+        of_runtime || matches!(self, Self::Release | Self::CleanUp | Self::DeleteObject)
+    }
+
     /// What the action works on.
     pub fn subject(&self) -> Subject {
         match self {

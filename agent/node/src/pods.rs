@@ -73,6 +73,8 @@ pub(crate) enum Told {
     Mirrored(String),
     /// Somebody wants to know which pods there are.
     Asked(oneshot::Sender<Vec<Arc<Pod>>>),
+    /// The node is short of disk; the answer is whether that frees any.
+    Crowded(oneshot::Sender<bool>),
     /// A pod has to go, and has so many seconds.
     Ended { uid: String, why: Ended, grace_seconds: i64 },
     /// A status was written, which made this version of the object, or not.
@@ -83,6 +85,14 @@ pub(crate) enum Told {
 pub(crate) fn evicted(uid: String, message: String, is_soft: bool) -> Told {
     let grace_seconds = if is_soft { SOFT_GRACE_SECONDS } else { HARD_GRACE_SECONDS };
     Told::Ended { uid, why: Ended::evicted(message), grace_seconds }
+}
+
+/// Has the logs and containers of pods that are over removed. Returns whether there were any.
+pub(crate) async fn make_room(owner: &mpsc::Sender<Told>) -> bool {
+    let (sender, answer) = oneshot::channel();
+    // The owner only goes at shutdown.
+    let _ = owner.send(Told::Crowded(sender)).await;
+    answer.await.unwrap_or_default()
 }
 
 /// The pods that run here.
@@ -201,6 +211,13 @@ impl Owner {
                 let wanted = self.pods.values().filter(|entry| !entry.removed);
                 // Who asked may have gone.
                 let _ = sender.send(wanted.map(|entry| entry.pod.clone()).collect());
+            }
+            Told::Crowded(sender) => {
+                let over = self.pods.iter_mut().filter(|(_, entry)| is_over(&entry.pod) && !entry.observed.is_empty());
+                let freed: Vec<_> =
+                    over.filter_map(|(uid, entry)| entry.machine.make_room().then(|| uid.clone())).collect();
+                let _ = sender.send(!freed.is_empty());
+                self.changed.extend(freed);
             }
             Told::Ended { uid, why, grace_seconds } => self.end(&uid, why, grace_seconds),
             Told::Files(pods) => self.handle_files(pods),

@@ -1,4 +1,5 @@
-//! Sees to it that the node doesn't run out of memory, disk or processes: removes images that nobody uses, then evicts pods.
+//! Sees to it that the node doesn't run out of memory, disk or processes: removes what is left of pods that are over and images that
+//! nobody uses, then evicts pods.
 //!
 //! What to do is decided in `agent_core::eviction` and `agent_core::images`; here it is measured and done.
 
@@ -23,7 +24,7 @@ use tokio_util::sync::CancellationToken;
 use crate::actions::Hands;
 use crate::config::Evictions;
 use crate::cri::{CONTAINER_NAME, CriError, POD_UID};
-use crate::pods::{Told, evicted, running};
+use crate::pods::{Told, evicted, make_room, running};
 use crate::volumes;
 
 /// Source: kubelet `evictionMonitoringPeriod`.
@@ -50,7 +51,9 @@ pub(crate) async fn run(
         let disk = stocks.get(&Signal::ImageDisk).copied();
         let is_turn = count.is_multiple_of(LOOKS_AN_IMAGE);
         let mut excess = disk.filter(|_| is_turn).and_then(|disk| settings.images.excess(disk));
-        if shortages.iter().any(|one| one.threshold.signal.resource() != "memory") && settings.images.high < 100 {
+        let lacks_disk = shortages.iter().any(|one| is_of_disk(one.threshold.signal));
+        let has_discarded = lacks_disk && make_room(&owner).await;
+        if lacks_disk && settings.images.high < 100 {
             // All that nobody uses, before a pod goes.
             excess = Some(i64::MAX);
         }
@@ -66,7 +69,9 @@ pub(crate) async fn run(
             false
         });
         // One that went may have been what there was too much of.
-        let acts = shortages.first().filter(|one| !has_gone && (!freed || one.threshold.signal == Signal::Memory));
+        let acts = shortages
+            .first()
+            .filter(|one| !has_gone && !((freed || has_discarded) && is_of_disk(one.threshold.signal)));
         let victim = match acts {
             None => None,
             Some(shortage) => evict(&hands, shortage, &pods, &owner).await.unwrap_or_else(|error| {
@@ -79,6 +84,10 @@ pub(crate) async fn run(
             return;
         }
     }
+}
+
+fn is_of_disk(signal: Signal) -> bool {
+    !matches!(signal, Signal::Memory | Signal::Processes)
 }
 
 /// Or another pod would go for what the last one still holds.
@@ -181,7 +190,7 @@ async fn collect(hands: &Hands, images: &mut Images, bytes: i64) -> Result<bool,
 
 /// Has the pod go that should go first, and returns its UID.
 async fn evict(
-    hands: &Hands,
+    hands: &Arc<Hands>,
     shortage: &Shortage,
     pods: &[Arc<Pod>],
     owner: &mpsc::Sender<Told>,
@@ -196,11 +205,13 @@ async fn evict(
         let label = |name: &str| labels.get(name).cloned().unwrap_or_default();
         *used.entry((label(POD_UID), label(CONTAINER_NAME))).or_default() += by_container(signal, &one);
     }
-    let usages: Vec<Usage> = pods
-        .iter()
-        .filter(|pod| !eviction::is_critical(pod))
-        .map(|pod| usage(pod, signal, &used, besides(hands, pod, signal)))
-        .collect();
+    let (node, pods) = (hands.clone(), pods.to_vec());
+    let measure = move || -> Vec<Usage> {
+        let candidates = pods.iter().filter(|pod| !eviction::is_critical(pod));
+        candidates.map(|pod| usage(pod, signal, &used, besides(&node, pod, signal))).collect()
+    };
+    // Counting files may take its time. It can't panic, and is only given up at shutdown.
+    let usages = tokio::task::spawn_blocking(measure).await.unwrap_or_default();
     let Some(victim) = eviction::victim(signal, &usages) else {
         tracing::warn!("the node is short of {}, and no pod may be evicted", signal.resource());
         return Ok(None);
@@ -245,7 +256,7 @@ fn besides(hands: &Hands, pod: &Pod, signal: Signal) -> i64 {
         Signal::Memory => 0,
         Signal::Processes => hands.groups.processes(uid).unwrap_or(0),
         _ => {
-            let (bytes, files) = size(&volumes::pod_dir(&hands.node.data_dir, uid));
+            let (bytes, files) = local::held(&hands.node.data_dir, pod);
             if matches!(signal, Signal::Disk | Signal::ImageDisk) { bytes } else { files }
         }
     }

@@ -69,7 +69,12 @@ fn pods_have_what_they_ask_for_and_no_more() {
 
     // The pod as a whole is bounded, not its container; what it forks without end is its own affair.
     let bounded = "  resources: {limits: {memory: 48Mi}}";
-    let forks = pod("forks", &format!("  restartPolicy: Never\n{bounded}"), "while true; do sleep 1234 & done", "");
+    let forks = pod(
+        "forks",
+        &format!("  restartPolicy: Never\n{bounded}"),
+        "(while true; do sleep 1234 & done); exec sleep 1234",
+        "",
+    );
     let disk = "  restartPolicy: Never\n  volumes: [{name: v, emptyDir: {sizeLimit: 1Mi}}]";
     let mount = "    volumeMounts: [{name: v, mountPath: /v}]";
     let full = pod("full", disk, "dd if=/dev/zero of=/v/file bs=1M count=4; exec sleep 1234", mount);

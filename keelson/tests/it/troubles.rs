@@ -150,6 +150,8 @@ fn a_full_disk_costs_the_pod_that_filled_it() {
     let _disk = SmallDisk::new(cluster.data().join("agent"), 200);
     start_with_image(&cluster, &["--eviction-hard=nodefs.available<10%"]);
     let calm = start(&cluster, "calm", &server("calm", 1000));
+    crate::limits::run(&cluster, "done", json!({"restartPolicy": "Never"}), "echo my log", json!({}));
+    cluster.until(&["logs", "done"], |said| said == "my log");
     let greedy = json!({
         "containers": [{
             "name": "main",
@@ -160,6 +162,8 @@ fn a_full_disk_costs_the_pod_that_filled_it() {
         "volumes": [{"name": "room", "emptyDir": {}}],
     });
     cluster.feed(&["apply", "-f", "-"], &pod("greedy", &greedy));
+    // What is left of pods that are over goes first.
+    cluster.until(&["logs", "done"], |said| said != "my log");
     let reason = ["get", "pod", "greedy", "-o", "jsonpath={.status.reason}: {.status.message}"];
     let why = cluster.until(&reason, |reason| reason.starts_with("Evicted"));
     assert!(why.contains("low on resource: ephemeral-storage"), "{why}");

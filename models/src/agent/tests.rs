@@ -40,13 +40,13 @@ fn holds(bounds: &Bounds, states: usize) -> Report {
 
 #[test]
 fn it_holds_while_the_agent_is_killed() {
-    let report = holds(&small(), 389_655);
+    let report = holds(&small(), 389_823);
     assert_eq!(report.seen, [p::RUNS, p::NEXT_RUNS, p::KEPT, p::LATE, p::AGAIN]);
 }
 
 #[test]
 fn it_holds_for_pods_that_end() {
-    let report = holds(&Bounds { policy: Policy::Never, ..small() }, 293_906);
+    let report = holds(&Bounds { policy: Policy::Never, ..small() }, 319_076);
     assert_eq!(report.seen, [p::RUNS, p::NEXT_RUNS, p::KEPT, p::LATE, p::ENDED]);
 }
 
@@ -58,8 +58,8 @@ fn it_holds_while_pods_go_without_grace() {
 
 #[test]
 fn it_holds_while_calls_fail_or_go_unanswered() {
-    holds(&Bounds { failures: 1, ..calm() }, 7_413);
-    holds(&Bounds { losses: 1, ..calm() }, 102_527);
+    holds(&Bounds { failures: 1, ..calm() }, 7_961);
+    holds(&Bounds { losses: 1, ..calm() }, 102_602);
 }
 
 #[test]
@@ -70,8 +70,8 @@ fn it_holds_while_observations_come_late() {
 #[test]
 fn it_holds_while_the_machine_starts_anew() {
     holds(&Bounds { reboots: 1, crashes: 0, ..small() }, 70_669);
-    holds(&Bounds { reboots: 1, crashes: 0, policy: Policy::OnFailure, ..small() }, 58_247);
-    holds(&Bounds { reboots: 1, crashes: 0, policy: Policy::Never, ..small() }, 36_408);
+    holds(&Bounds { reboots: 1, crashes: 0, policy: Policy::OnFailure, ..small() }, 60_085);
+    holds(&Bounds { reboots: 1, crashes: 0, policy: Policy::Never, ..small() }, 40_133);
     holds(&Bounds { reboots: 1, exits: 0, pods: 1, ..small() }, 36_341);
 }
 

@@ -210,6 +210,9 @@ impl PodMachine {
         }
         let wanted = spec.image.clone().unwrap_or_default();
         let image = self.images.entry(spec.name.clone()).or_default();
+        if image.name != wanted {
+            *image = super::ImageState { name: wanted.clone(), ..Default::default() };
+        }
         if image.ready_for == Some(attempt) {
             plan.actions.push(Action::CreateContainer {
                 container: spec.name.clone(),

@@ -3,12 +3,14 @@
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::Pod;
 
-use super::{Plan, PodMachine, View};
+use super::{Plan, PodMachine, View, containers};
 use crate::runtime::{Action, Container, ContainerState, ObservedPod, Sandbox};
 use crate::status::{Course, Ended, is_final};
 
 /// Grace of a pod that says nothing.
 const DEFAULT_GRACE_SECONDS: i64 = 30;
+/// After a stop or a removal that failed. It doesn't grow: somebody waits for the pod's name, or its volume.
+pub(super) const TEARDOWN_PAUSE: SignedDuration = SignedDuration::from_secs(1);
 /// Containers of one pod that are stopped at once. A shim of containerd's holds 128 events that nobody has taken yet, and hangs if
 /// more containers end at a time. Who comes later has less of the grace left.
 pub const STOPPING_MAX: usize = 64;
@@ -18,14 +20,9 @@ impl PodMachine {
     pub(super) fn grace(&self, view: &View<'_>) -> i64 {
         let meta = &view.pod.metadata;
         let spec = view.spec.termination_grace_period_seconds.unwrap_or(DEFAULT_GRACE_SECONDS);
-        let spec = self.hurry.map_or(spec, |hurry| spec.min(hurry));
-        let Some(at) = &meta.deletion_timestamp else {
-            return spec.max(1);
-        };
         // deletionTimestamp is when the grace ends; never more than what was given.
-        let given = meta.deletion_grace_period_seconds.unwrap_or(spec);
-        let left = at.0.duration_since(view.now).as_secs();
-        left.clamp(1, given.max(1))
+        let left = meta.deletion_timestamp.as_ref().map_or(i64::MAX, |at| at.0.duration_since(view.now).as_secs());
+        meta.deletion_grace_period_seconds.unwrap_or(spec).min(left).min(self.hurry.unwrap_or(i64::MAX)).max(1)
     }
 
     pub(super) fn plan_remove(&mut self, view: &View<'_>, removed: bool, plan: &mut Plan) {
@@ -40,7 +37,7 @@ impl PodMachine {
         if self.cleaned && view.observed.is_empty() {
             if removed || self.deleted {
                 plan.gone = true;
-            } else if is_told && !self.in_backoff(view.now, plan) {
+            } else if is_told {
                 plan.actions.push(Action::DeleteObject);
             }
             return;
@@ -48,26 +45,41 @@ impl PodMachine {
         self.plan_discard(view, is_told, plan);
     }
 
-    pub(super) fn is_evicted(&self) -> bool {
-        self.ended.as_ref().is_some_and(Ended::is_eviction)
+    /// Whether even the records of the pod go once it is over.
+    pub(super) fn is_in_the_way(&self) -> bool {
+        self.lacks_room || self.ended.as_ref().is_some_and(Ended::is_eviction)
     }
 
-    /// M5. What a pod that is over holds, others need; of one that was evicted, also its logs and what its containers wrote.
-    /// Source: kubelet `SyncTerminatedPod`, `ShouldPodContentBeRemoved`.
-    pub(super) fn plan_release(&self, view: &View<'_>, plan: &mut Plan) {
-        if self.is_evicted() {
-            if !self.cleaned || !view.observed.is_empty() {
-                self.plan_discard(view, true, plan);
-            }
-        } else if !self.released && !self.in_backoff(view.now, plan) {
-            plan.actions.push(Action::Release);
+    /// The node needs the room that the pod's logs and containers take, if it is over. Returns whether that is news.
+    pub fn make_room(&mut self) -> bool {
+        !std::mem::replace(&mut self.lacks_room, true) && !self.cleaned
+    }
+
+    /// Stops all, and then frees what others need (M5). Source: kubelet `SyncTerminatedPod`, `ShouldPodContentBeRemoved`.
+    pub(super) fn plan_finish(&self, view: &View<'_>, plan: &mut Plan) {
+        if containers::init_failed(view) {
+            plan.course = Course::InitFailed;
+        }
+        if plan_stop_all(view, self.grace(view), "Stopping container", plan) {
+            return;
+        }
+        // One that died has its address until it is stopped.
+        let open = view.observed.sandboxes.iter().filter(|one| one.ready || !self.stopped_sandboxes.contains(&one.id));
+        plan.actions.extend(open.map(|one| Action::StopSandbox { id: one.id.clone() }));
+        if !plan.actions.is_empty() || !view.pod.status.as_ref().is_some_and(is_final) {
+            return;
+        }
+        if !self.is_in_the_way() {
+            plan.actions.extend((!self.released).then_some(Action::Release));
+        } else if !self.cleaned || !view.observed.is_empty() {
+            self.plan_discard(view, true, plan);
         }
     }
 
     /// Towards a node that has nothing of the pod. The runtime's records go once it `is_told` how the pod ended.
     fn plan_discard(&self, view: &View<'_>, is_told: bool, plan: &mut Plan) {
         let ObservedPod { sandboxes, containers } = view.observed;
-        if plan_stop_all(view, self.grace(view), "Stopping container", plan) || self.in_backoff(view.now, plan) {
+        if plan_stop_all(view, self.grace(view), "Stopping container", plan) {
             return;
         }
         if view.observed.is_empty() {
@@ -86,14 +98,12 @@ impl PodMachine {
         }
     }
 
-    fn in_backoff(&self, now: Timestamp, plan: &mut Plan) -> bool {
-        // A stuck teardown is tried again soon: the pod's name is waited for.
-        let Some(at) = self.sandbox.waits_until(now) else {
-            return false;
-        };
-        let soon = now.checked_add(SignedDuration::from_secs(1)).unwrap_or(at);
-        plan.wake_at(at.min(soon));
-        self.sandbox.failures() > 3
+    /// What was refused a moment ago isn't asked for again at once.
+    pub(super) fn pace_teardown(&self, now: Timestamp, plan: &mut Plan) {
+        if let Some(at) = self.teardown.waits_until(now).filter(|_| plan.actions.iter().any(Action::tears_down)) {
+            plan.actions.retain(|action| !action.tears_down());
+            plan.wake_at(at);
+        }
     }
 }
 

@@ -52,6 +52,80 @@ fn a_pod_that_is_over_keeps_its_records_unless_it_was_evicted() {
     assert_eq!(ended(Ended::evicted(String::new())), (vec![Action::CleanUp], 0, false));
 }
 
+fn fail(node: &mut Node, action: &Action) {
+    let outcome = Outcome::Failed { reason: "Refused".to_owned(), message: String::new() };
+    node.machine.handle_outcome(node.now, &node.pod, action, &outcome);
+}
+
+/// What the machine wants now; nothing is carried out.
+fn asks(node: &mut Node) -> Step {
+    node.machine.step(node.now, &node.pod, false, &node.observed)
+}
+
+#[test]
+fn a_pod_has_not_failed_while_it_runs_and_is_hurried_even_if_it_was_deleted() {
+    let mut node = Node::new("Always");
+    settle(&mut node, 20);
+    node.pod.metadata.deletion_timestamp = Some(Time(node.now + SignedDuration::from_hours(1)));
+    node.pod.metadata.deletion_grace_period_seconds = Some(3600);
+    [30, 2, 10].into_iter().for_each(|grace| node.machine.end(Ended::evicted(String::new()), grace));
+    let step = node.step(None);
+    assert!(matches!(step.actions[0], Action::StopContainer { grace_seconds: 2, .. }), "{:?}", step.actions);
+    assert_eq!(node.phase(), "Running");
+    node.step(None);
+    assert_eq!(node.phase(), "Failed");
+}
+
+#[test]
+fn a_teardown_that_fails_is_tried_again_after_a_second_however_often() {
+    let mut node = Node::new("Always");
+    settle(&mut node, 20);
+    delete(&mut node);
+    for _ in 0..10 {
+        let stops = asks(&mut node).actions;
+        assert_eq!(stops.len(), 2);
+        stops.iter().for_each(|stop| fail(&mut node, stop));
+        let paused = asks(&mut node);
+        node.now += SignedDuration::from_secs(1);
+        assert_eq!((paused.actions, paused.wake_at), (vec![], Some(node.now)));
+    }
+}
+
+#[test]
+fn a_container_that_could_not_be_made_has_its_image_looked_for_again_and_a_new_image_at_once() {
+    let mut node = Node::new("Always");
+    settle(&mut node, 3);
+    let creation = asks(&mut node).actions.remove(0);
+    assert!(matches!(creation, Action::CreateContainer { .. }), "{creation:?}");
+    fail(&mut node, &creation);
+    node.now += FIRST;
+    let pull = |image: &str| Action::EnsureImage { container: "init".to_owned(), image: image.to_owned() };
+    assert_eq!(asks(&mut node).actions, [pull("i:1")]);
+    fail(&mut node, &pull("i:1"));
+    assert_eq!(asks(&mut node).actions, []);
+    node.pod
+        .spec
+        .iter_mut()
+        .flat_map(|spec| spec.init_containers.iter_mut().flatten())
+        .for_each(|init| init.image = Some("i:2".to_owned()));
+    assert_eq!(asks(&mut node).actions, [pull("i:2")]);
+}
+
+#[test]
+fn a_sandbox_that_died_with_its_pod_gives_its_address_back() {
+    let mut node = Node::new("Never");
+    settle(&mut node, 20);
+    let ids: Vec<String> = node.observed.containers.iter().map(|one| one.id.clone()).collect();
+    ids.iter().for_each(|id| node.exit(id, 255));
+    node.observed.sandboxes[0].ready = false;
+    node.crash();
+    assert!(matches!(node.step(None).actions[..], [Action::StopSandbox { .. }]));
+    assert_eq!(node.step(None).actions, [Action::Release]);
+    assert!(node.machine.make_room() && !node.machine.make_room());
+    settle(&mut node, 5);
+    assert!(node.observed.is_empty() && node.phase() == "Failed");
+}
+
 #[test]
 fn many_containers_come_up_a_few_at_a_time() {
     let mut node = Node::new("Always");

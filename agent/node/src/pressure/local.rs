@@ -1,7 +1,7 @@
 //! Has pods go that have more on the node's disk than they may, whether or not it is short of room.
 
 use std::collections::{BTreeMap, HashMap};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use agent_core::eviction;
@@ -32,13 +32,30 @@ async fn written(hands: &Hands) -> Result<Written, CriError> {
     Ok(written)
 }
 
+/// The pod's volumes that are on the node's disk, by name, and the folder of its logs.
+fn folders(data_dir: &Path, pod: &Pod) -> (Vec<(String, PathBuf)>, PathBuf) {
+    let [namespace, name, uid] = [&pod.metadata.namespace, &pod.metadata.name, &pod.metadata.uid]
+        .map(|text| text.as_deref().unwrap_or_default());
+    let mut paths = volumes::paths(data_dir, pod);
+    let all = pod.spec.iter().flat_map(|spec| spec.volumes.iter().flatten());
+    let local = all.filter(|volume| volume.empty_dir.as_ref().is_some_and(is_local));
+    (
+        local.filter_map(|volume| paths.remove_entry(&volume.name)).collect(),
+        spec::log_dir(data_dir, namespace, name, uid),
+    )
+}
+
+/// Bytes and files that a pod has on the node's disk beside its containers' own. What it has elsewhere doesn't count.
+pub(super) fn held(data_dir: &Path, pod: &Pod) -> (i64, i64) {
+    let (volumes, logs) = folders(data_dir, pod);
+    let sizes = volumes.iter().map(|(_, folder)| folder).chain([&logs]).map(|folder| size(folder));
+    sizes.fold((0, 0), |all, one| (all.0.saturating_add(one.0), all.1 + one.1))
+}
+
 fn usage(data_dir: &Path, pod: &Pod, written: &Written) -> Usage {
-    let text = |text: &Option<String>| text.clone().unwrap_or_default();
-    let (namespace, name, uid) = (text(&pod.metadata.namespace), text(&pod.metadata.name), text(&pod.metadata.uid));
-    let (paths, logs) = (volumes::paths(data_dir, pod), spec::log_dir(data_dir, &namespace, &name, &uid));
-    let spec = pod.spec.clone().unwrap_or_default();
-    let local = spec.volumes.into_iter().flatten().filter(|volume| volume.empty_dir.as_ref().is_some_and(is_local));
-    let volumes = local.filter_map(|volume| Some((volume.name.clone(), size(paths.get(&volume.name)?).0)));
+    let (uid, spec) = (pod.metadata.uid.clone().unwrap_or_default(), pod.spec.clone().unwrap_or_default());
+    let (volumes, logs) = folders(data_dir, pod);
+    let volumes = volumes.into_iter().map(|(name, folder)| (name, size(&folder).0));
     let own = |one: String| {
         let wrote = written.get(&(uid.clone(), one.clone())).copied().unwrap_or(0);
         let bytes = wrote.saturating_add(size(&logs.join(&one)).0);
@@ -70,4 +87,25 @@ pub(super) async fn check(
         let _ = owner.send(evicted(uid, message, false)).await;
     }
     Ok(is_one_gone)
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn logs_count_and_what_is_in_memory_does_not() {
+        let dir = tempfile::tempdir().expect("a folder");
+        let volumes = json!([{"name": "disk", "emptyDir": {}}, {"name": "memory", "emptyDir": {"medium": "Memory"}}]);
+        let pod = json!({"metadata": {"namespace": "a", "name": "p", "uid": "u"}, "spec": {"volumes": volumes}});
+        let pod = serde_json::from_value(pod).expect("a pod");
+        let (paths, logs) = (volumes::paths(dir.path(), &pod), spec::log_dir(dir.path(), "a", "p", "u"));
+        for (folder, files) in [(&paths["disk"], 1), (&logs, 2), (&paths["memory"], 4)] {
+            std::fs::create_dir_all(folder).expect("made");
+            (0..files).for_each(|name| std::fs::write(folder.join(name.to_string()), "").expect("written"));
+        }
+        assert_eq!(held(dir.path(), &pod).1, 3);
+    }
 }
