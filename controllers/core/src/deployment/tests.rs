@@ -17,20 +17,51 @@ struct World {
     deployment: Arc<Deployment>,
     sets: Vec<Arc<ReplicaSet>>,
     made: usize,
+    pods_remain: Vec<String>,
+    unix: i64,
 }
 
 impl World {
     fn new(deployment: Arc<Deployment>) -> Self {
-        Self { deployment, sets: Vec::new(), made: 0 }
+        Self { deployment, sets: Vec::new(), made: 0, pods_remain: Vec::new(), unix: 1_767_225_600 }
+    }
+
+    /// One whose first rollout is over.
+    fn running(spec: Value) -> Self {
+        let mut world = Self::new(deployment(spec));
+        world.run("");
+        world
+    }
+
+    fn change(&mut self, patch: &Value) {
+        let mut tree = json(&*self.deployment);
+        merge(&mut tree, patch);
+        self.deployment = Arc::new(from_value(tree).expect("a Deployment"));
+    }
+
+    fn set_image(&mut self, image: &str) {
+        self.change(&json!({"spec": {"template": {"spec": {"containers": [{"name": "c", "image": image}]}}}}));
+    }
+
+    /// One look; the sizes after it.
+    fn look(&mut self) -> Vec<i32> {
+        self.writes().iter().for_each(|write| self.apply(write));
+        self.sizes()
+    }
+
+    /// Scales it; the sizes after one look.
+    fn scale(&mut self, replicas: i32) -> Vec<i32> {
+        self.change(&json!({"spec": {"replicas": replicas}}));
+        self.look()
     }
 
     fn writes(&self) -> Vec<Write> {
         reconcile(&Observed {
             deployment: self.deployment.clone(),
             sets: self.sets.clone(),
-            pods_remain: Vec::new(),
-            now: "2026-01-01T00:00:00Z".into(),
-            unix: 1_767_225_600,
+            pods_remain: self.pods_remain.clone(),
+            now: jiff::Timestamp::from_second(self.unix).expect("a time").to_string(),
+            unix: self.unix,
         })
     }
 
@@ -179,4 +210,58 @@ fn percentages_round_surge_up_and_unavailable_down() {
     let still =
         deployment(json!({"replicas": 1, "strategy": {"rollingUpdate": {"maxSurge": 0, "maxUnavailable": "0%"}}}));
     assert_eq!(bounds(&still), (0, 1));
+}
+
+#[test]
+fn a_rollout_that_stands_still_for_too_long_says_so() {
+    let mut world = World::running(json!({"progressDeadlineSeconds": 60}));
+    world.set_image("broken");
+    world.run("broken");
+    for (later, broken, reason) in [
+        (59, "broken", "ReplicaSetUpdated"),
+        (1, "broken", "ProgressDeadlineExceeded"),
+        (1, "", "NewReplicaSetAvailable"),
+    ] {
+        world.unix += later;
+        world.settle(broken);
+        world.run(broken);
+        assert_eq!(existing_reason(&world, "Progressing"), reason);
+    }
+}
+
+#[test]
+fn a_paused_rollout_stays_where_it_is_and_is_never_late() {
+    let mut world = World::running(json!({}));
+    world.set_image("i:3");
+    assert_eq!(world.look(), [4, 1]);
+    world.change(&json!({"spec": {"paused": true}}));
+    world.unix += 3600;
+    world.run("");
+    assert_eq!((world.sizes(), existing_reason(&world, "Progressing").as_str()), (vec![4, 1], "DeploymentPaused"));
+    world.unix += 3600;
+    world.change(&json!({"spec": {"paused": false}}));
+    world.look();
+    assert_eq!(existing_reason(&world, "Progressing"), "ReplicaSetUpdated");
+    assert_eq!(world.run("").last(), Some(&vec![0, 4]));
+}
+
+#[test]
+fn only_the_last_revisions_are_kept() {
+    let mut world = World::running(json!({"revisionHistoryLimit": 1}));
+    for image in ["i:3", "i:4", "i:5"] {
+        world.set_image(image);
+        world.run("");
+    }
+    let kept: Vec<i64> = world.sets.iter().map(|set| revision(set.metadata.annotations.as_ref())).collect();
+    assert_eq!(kept, [3, 4]);
+}
+
+/// The example of kubernetes.io, "Proportional scaling".
+#[test]
+fn scaling_in_the_middle_of_a_rollout_keeps_the_proportions() {
+    let strategy = json!({"rollingUpdate": {"maxSurge": 3, "maxUnavailable": 2}});
+    let mut world = World::running(json!({"replicas": 10, "strategy": strategy}));
+    world.set_image("broken");
+    assert_eq!(world.run("broken").last(), Some(&vec![8, 5]));
+    assert_eq!([15, 10, 0].map(|replicas| world.scale(replicas)), [[11, 7], [8, 5], [0, 0]]);
 }
