@@ -4,7 +4,8 @@
 //!   D1  Pods never exceed replicas + maxSurge.
 //!   D2  Available pods are not taken below replicas − maxUnavailable.
 //!   D3  A ReplicaSet that another controller owns is never touched (`dependents` P1).
-//! Source: `pkg/controller/deployment` (rolling.go, sync.go, progress.go).
+//!   D4  Recreate gives the new set its first pods only when no old set has any, or may make one.
+//! Source: `pkg/controller/deployment` (rolling.go, recreate.go, sync.go, progress.go).
 
 mod status;
 
@@ -34,7 +35,7 @@ pub struct Observed {
     pub deployment: Arc<Deployment>,
     /// Every ReplicaSet of its namespace.
     pub sets: Vec<Arc<ReplicaSet>>,
-    /// Names of ReplicaSets that still have pods which aren't gone, for Recreate.
+    /// Names of ReplicaSets with pods that haven't ended; it is enough to look at those that it [`waits_for`].
     pub pods_remain: Vec<String>,
     /// Now, RFC 3339 in whole seconds, UTC.
     pub now: String,
@@ -101,7 +102,7 @@ pub fn reconcile(observed: &Observed) -> Vec<Write> {
     let new_set = match new {
         None if paused => None,
         None => {
-            let recreate_waits = is_recreate(deployment) && old_pods_remain(observed, &own, None);
+            let recreate_waits = is_recreate(deployment) && old_pods_remain(observed, &own);
             if !recreate_waits {
                 writes.push(Write::Create(new_replica_set(observed, &hash, newest + 1, &own)));
                 writes.extend(annotate(deployment, newest + 1));
@@ -133,10 +134,18 @@ fn is_recreate(deployment: &Deployment) -> bool {
     strategy.and_then(|s| s.type_.as_deref()) == Some("Recreate")
 }
 
-fn old_pods_remain(observed: &Observed, old: &[Arc<ReplicaSet>], new: Option<&str>) -> bool {
+/// Whether the Deployment may be waiting for the last pods of this set to end.
+pub fn waits_for(deployment: &Deployment, set: &ReplicaSet) -> bool {
+    is_recreate(deployment) && replicas(set) == 0
+}
+
+/// D4.
+fn old_pods_remain(observed: &Observed, old: &[Arc<ReplicaSet>]) -> bool {
     old.iter().any(|set| {
-        let name = set.metadata.name.as_deref();
-        name != new && name.is_some_and(|n| observed.pods_remain.iter().any(|p| p == n))
+        // Until it has seen its size, it may make pods for the one before.
+        let is_behind = set.status.as_ref().and_then(|s| s.observed_generation) < set.metadata.generation;
+        let has_pods = set.metadata.name.as_ref().is_some_and(|name| observed.pods_remain.contains(name));
+        replicas(set) > 0 || status::made(set) > 0 || is_behind || has_pods
     })
 }
 
@@ -231,7 +240,7 @@ fn roll(observed: &Observed, new: &Arc<ReplicaSet>, old: &[Arc<ReplicaSet>], pau
     } else {
         roll_step(deployment, wanted, &mut new_step, &mut old_steps);
     }
-    if is_recreate(deployment) && old_pods_remain(observed, old, new.metadata.name.as_deref()) && replicas(new) == 0 {
+    if is_recreate(deployment) && old_pods_remain(observed, old) && replicas(new) == 0 {
         new_step.replicas = 0;
     }
     let (surge, _) = bounds(deployment);

@@ -1,5 +1,7 @@
 //! Informers: what is observed of each kind, and which keys a change concerns.
 
+#[cfg(test)]
+mod tests;
 mod watch;
 
 use std::collections::BTreeSet;
@@ -7,7 +9,7 @@ use std::sync::Arc;
 
 use controllers_core::endpoint_slice::{SERVICE_NAME, weighs_zones};
 use controllers_core::queue::{Key, Workload};
-use controllers_core::{account_token, bootstrap_token, cluster_info, namespace, pods, volume};
+use controllers_core::{account_token, bootstrap_token, cluster_info, deployment, namespace, pods, volume};
 use k8s_openapi::api::apps::v1::{Deployment, ReplicaSet};
 use k8s_openapi::api::certificates::v1::CertificateSigningRequest;
 use k8s_openapi::api::coordination::v1::Lease;
@@ -122,6 +124,10 @@ pub(crate) fn start(informers: &Informers) -> Caches {
         let (namespace, name) = place(&s.metadata);
         vec![Key::Service(namespace, name)]
     });
+    let deployments = informers.watch::<Deployment>(Watched::all(), |d| {
+        let (namespace, name) = place(&d.metadata);
+        vec![Key::Deployment(namespace, name)]
+    });
     let owner = |set: &ReplicaSet| vec![Place::of_owner(&set.metadata)];
     let replica_sets = informers.watch::<ReplicaSet>(Watched::at(owner), |set| {
         let (namespace, name) = place(&set.metadata);
@@ -138,7 +144,7 @@ pub(crate) fn start(informers: &Informers) -> Caches {
         vec![Key::Budget(namespace, name)]
     });
     let workloads = Workloads::start(informers);
-    let others = workloads.clone();
+    let (others, rolling) = (workloads.clone(), deployments.clone());
     let (selected_by, adopters, counted_by) = (services.clone(), replica_sets.clone(), budgets.clone());
     let lean = Watched { trim: pods::trim, listed: Cache::pack_listed, ..Watched::at(places_of) };
     let pods = informers.watch::<Pod>(lean, move |pod| {
@@ -151,6 +157,7 @@ pub(crate) fn start(informers: &Informers) -> Caches {
             let (namespace, name) = place(&set.metadata);
             Key::ReplicaSet(namespace, name)
         }));
+        keys.extend(waiting_for(&rolling, &adopters, pod));
         keys.extend(others.others(pod));
         keys.extend(services_of(&selected_by, pod));
         let places = Place::of_labels(&pod.metadata).chain([Place::Unlabelled(place(&pod.metadata).0)]);
@@ -181,10 +188,7 @@ pub(crate) fn start(informers: &Informers) -> Caches {
         services,
         pods,
         workloads,
-        deployments: informers.watch::<Deployment>(Watched::all(), |d| {
-            let (namespace, name) = place(&d.metadata);
-            vec![Key::Deployment(namespace, name)]
-        }),
+        deployments,
         replica_sets,
         slices: informers.watch(Watched::at(places_of_slice), service_of),
         endpoints: informers.watch::<Endpoints>(Watched::all(), |endpoints| {
@@ -268,6 +272,26 @@ pub(crate) fn start(informers: &Informers) -> Caches {
             if wanted == counted { Vec::new() } else { vec![Key::Quota(namespace, name)] }
         }),
     }
+}
+
+/// The Deployment that goes on when a pod has ended or is gone. The end of one that was active changes its set's status, which
+/// tells the Deployment; so the many changes of active pods cost nothing here.
+fn waiting_for(deployments: &Cache<Deployment>, sets: &Cache<ReplicaSet>, pod: &Pod) -> Option<Key> {
+    if pods::is_active(pod) {
+        return None;
+    }
+    let Key::ReplicaSet(namespace, name) = owners(&pod.metadata).pop()? else { return None };
+    let set = sets.get(&namespace, &name)?;
+    let Key::Deployment(namespace, name) = owners(&set.metadata).pop()? else { return None };
+    let owner = deployments.get(&namespace, &name)?;
+    deployment::waits_for(&owner, &set).then_some(Key::Deployment(namespace, name))
+}
+
+/// Whether a set has pods that may still run.
+pub(crate) fn has_pods(all: &Cache<Pod>, set: &ReplicaSet) -> bool {
+    let (namespace, name) = place(&set.metadata);
+    let own = Place::Owner(namespace.clone(), Some(Key::ReplicaSet(namespace, name)));
+    all.at(&[own]).iter().any(|pod| !pods::has_ended(pod))
 }
 
 /// Few pods have any.

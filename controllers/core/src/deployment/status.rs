@@ -13,7 +13,7 @@ fn count(sets: &[Arc<ReplicaSet>], field: impl Fn(&ReplicaSet) -> i32) -> i32 {
     sets.iter().map(|set| field(set)).sum()
 }
 
-fn made(set: &ReplicaSet) -> i32 {
+pub(super) fn made(set: &ReplicaSet) -> i32 {
     set.status.as_ref().map_or(0, |s| s.replicas)
 }
 

@@ -265,3 +265,26 @@ fn scaling_in_the_middle_of_a_rollout_keeps_the_proportions() {
     assert_eq!(world.run("broken").last(), Some(&vec![8, 5]));
     assert_eq!([15, 10, 0].map(|replicas| world.scale(replicas)), [[11, 7], [8, 5], [0, 0]]);
 }
+
+fn recreating() -> Value {
+    json!({"strategy": {"type": "Recreate"}})
+}
+
+/// D4.
+#[test]
+fn recreate_begins_anew_when_nothing_is_left_of_the_old() {
+    let mut world = World::running(recreating());
+    world.set_image("i:3");
+    assert_eq!(world.look(), [0], "though none of its pods is shown");
+    assert_eq!(world.look(), [0], "it says that it has some");
+    world.settle("");
+    world.pods_remain.extend(world.sets[0].metadata.name.clone());
+    assert_eq!(world.look(), [0], "they are still ending");
+    world.pods_remain.clear();
+    assert_eq!(world.look(), [0, 4]);
+    world.settle("");
+    world.set_image("i:2");
+    assert_eq!([world.look(), world.look()], [[0, 0], [0, 0]], "an undo waits as well");
+    world.settle("");
+    assert_eq!(world.look(), [4, 0]);
+}

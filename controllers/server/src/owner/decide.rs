@@ -13,7 +13,7 @@ use k8s_openapi::api::core::v1::{Namespace, Pod};
 
 use super::Owner;
 use crate::cache::Place;
-use crate::informers::place;
+use crate::informers::{has_pods, place};
 use crate::workloads::{self, Unshown};
 use crate::{balancers, device_claims, volumes};
 
@@ -42,8 +42,7 @@ impl Owner {
                 let Some(deployment) = self.caches.deployments.get(ns, name) else { return (Vec::new(), None) };
                 let sets = self.caches.replica_sets.of(ns, key);
                 let remains = |set: &&Arc<ReplicaSet>| {
-                    let set = Key::ReplicaSet(ns.clone(), set.metadata.name.clone().unwrap_or_default());
-                    self.caches.pods.count(&Place::Owner(ns.clone(), Some(set))) > 0
+                    deployment::waits_for(&deployment, set) && has_pods(&self.caches.pods, set)
                 };
                 let pods_remain = sets.iter().filter(remains).filter_map(|set| set.metadata.name.clone()).collect();
                 let observed = deployment::Observed { deployment, sets, pods_remain, now, unix };

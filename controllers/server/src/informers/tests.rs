@@ -1,0 +1,50 @@
+use serde::de::DeserializeOwned;
+use serde_json::{Value, from_value, json};
+
+use super::*;
+
+/// An object called `web`, with more in it; so is its owner, if it has one.
+fn object<K: DeserializeOwned>(owner: Option<&str>, more: &Value) -> Arc<K> {
+    let owners =
+        owner.map(|kind| json!([{"apiVersion": "", "kind": kind, "name": "web", "uid": "u", "controller": true}]));
+    let mut object = json!({"metadata": {"namespace": "a", "name": "web", "ownerReferences": owners}});
+    api::merge::merge_patch(&mut object, more);
+    Arc::new(from_value(object).expect("an object of its kind"))
+}
+
+fn cache<K: watch::Kind>(places: fn(&K) -> Vec<Place>, objects: impl IntoIterator<Item = Arc<K>>) -> Cache<K> {
+    let cache = Cache::new(places);
+    for object in objects {
+        cache.set(place(object.meta()), Some(object));
+    }
+    cache
+}
+
+fn deleted() -> Value {
+    json!({"metadata": {"deletionTimestamp": "2026-01-01T00:00:00Z"}})
+}
+
+fn failed() -> Value {
+    json!({"status": {"phase": "Failed"}})
+}
+
+#[test]
+fn a_pod_that_goes_concerns_only_a_deployment_that_waits_for_it() {
+    let wakes = |strategy: &str, replicas: i32, pod: Value| {
+        let deployments = cache(|_| Vec::new(), [object(None, &json!({"spec": {"strategy": {"type": strategy}}}))]);
+        let sets = cache(|_| Vec::new(), [object(Some("Deployment"), &json!({"spec": {"replicas": replicas}}))]);
+        waiting_for(&deployments, &sets, &object(Some("ReplicaSet"), &pod))
+    };
+    for pod in [deleted(), failed()] {
+        assert_eq!(wakes("Recreate", 0, pod), Some(Key::Deployment("a".into(), "web".into())));
+    }
+    assert_eq!(wakes("Recreate", 0, json!({})), None);
+    assert_eq!(wakes("Recreate", 1, deleted()), None);
+    assert_eq!(wakes("RollingUpdate", 0, deleted()), None);
+}
+
+#[test]
+fn pods_that_have_ended_are_not_waited_for() {
+    let has = |pod: Value| has_pods(&cache(places_of, [object(Some("ReplicaSet"), &pod)]), &object(None, &json!({})));
+    assert_eq!([json!({}), deleted(), failed()].map(has), [true, true, false]);
+}
