@@ -2,7 +2,7 @@
 //!
 //! Invariants
 //!   D1  Pods never exceed replicas + maxSurge.
-//!   D2  Available pods are not taken below replicas − maxUnavailable.
+//!   D2  A rolling update doesn't take available pods below replicas − maxUnavailable.
 //!   D3  A ReplicaSet that another controller owns is never touched (`dependents` P1).
 //!   D4  Recreate gives the new set its first pods only when no old set has any, or may make one.
 //! Source: `pkg/controller/deployment` (rolling.go, recreate.go, sync.go, progress.go).
@@ -67,8 +67,9 @@ fn bounds(deployment: &Deployment) -> (i32, i32) {
     let Some(spec) = &deployment.spec else { return (0, 0) };
     let total = spec.replicas.unwrap_or(1);
     let rolling = spec.strategy.as_ref().and_then(|s| s.rolling_update.as_ref());
-    if spec.strategy.as_ref().and_then(|s| s.type_.as_deref()) == Some("Recreate") {
-        return (0, total);
+    if is_recreate(deployment) {
+        // It doesn't roll, and counts as available only with all its pods. Source: `MaxUnavailable` in deployment_util.go.
+        return (0, 0);
     }
     let quarter = IntOrString::String("25%".to_owned());
     let surge = scaled(rolling.and_then(|r| r.max_surge.as_ref()).unwrap_or(&quarter), total, true);

@@ -288,3 +288,14 @@ fn recreate_begins_anew_when_nothing_is_left_of_the_old() {
     world.settle("");
     assert_eq!(world.look(), [4, 0]);
 }
+
+#[test]
+fn recreate_is_available_only_with_all_its_pods() {
+    let mut world = World::running(recreating());
+    assert_eq!(existing_reason(&world, "Available"), "MinimumReplicasAvailable");
+    world.set_image("broken");
+    world.look();
+    world.settle("broken");
+    world.run("broken");
+    assert_eq!(existing_reason(&world, "Available"), "MinimumReplicasUnavailable");
+}
