@@ -54,6 +54,10 @@ fn replicas(set: &ReplicaSet) -> i32 {
     set.spec.as_ref().and_then(|s| s.replicas).unwrap_or(1)
 }
 
+fn wanted(deployment: &Deployment) -> i32 {
+    deployment.spec.as_ref().and_then(|s| s.replicas).unwrap_or(1)
+}
+
 fn available(set: &ReplicaSet) -> i32 {
     set.status.as_ref().and_then(|s| s.available_replicas).unwrap_or(0)
 }
@@ -121,8 +125,10 @@ pub fn reconcile(observed: &Observed) -> Vec<Write> {
         if !paused {
             writes.extend(clean_up(deployment, new_set, &own));
         }
-    } else if paused || is_recreate(deployment) {
-        writes.extend(shrink_for_recreate(observed, &own, paused));
+    } else if paused {
+        writes.extend(hold(observed, &own));
+    } else if is_recreate(deployment) {
+        writes.extend(shrink_for_recreate(observed, &own));
     }
     let mut all = own;
     all.extend(new_set.iter().cloned());
@@ -223,19 +229,20 @@ fn keep_revision(deployment: &Deployment, set: &ReplicaSet, newest: i64) -> Vec<
     writes
 }
 
+fn step(set: &Arc<ReplicaSet>) -> Step {
+    Step { set: set.clone(), replicas: replicas(set) }
+}
+
 /// One step of a rollout: how many replicas each set is given now.
 fn roll(observed: &Observed, new: &Arc<ReplicaSet>, old: &[Arc<ReplicaSet>], paused: bool) -> Vec<Write> {
     let deployment = &observed.deployment;
-    let wanted = deployment.spec.as_ref().and_then(|s| s.replicas).unwrap_or(1);
-    let mut new_step = Step { set: new.clone(), replicas: replicas(new) };
-    let mut old_steps: Vec<Step> = old.iter().map(|set| Step { set: set.clone(), replicas: replicas(set) }).collect();
-    let active: Vec<&Step> = old_steps.iter().filter(|s| s.replicas > 0).collect();
-    if active.is_empty() {
+    let wanted = wanted(deployment);
+    let (mut new_step, mut old_steps) = (step(new), old.iter().map(step).collect::<Vec<_>>());
+    if old_steps.iter().all(|step| step.replicas == 0) {
         new_step.replicas = wanted;
-    } else if was_scaled(deployment, new, old) {
-        scale_proportionally(deployment, wanted, &mut new_step, &mut old_steps);
-    } else if paused {
+    } else if paused || was_scaled(wanted, std::iter::once(&new_step).chain(&old_steps)) {
         // A paused rollout is scaled, never moved on.
+        scale(deployment, std::iter::once(&mut new_step).chain(&mut old_steps));
     } else if is_recreate(deployment) {
         old_steps.iter_mut().for_each(|step| step.replicas = 0);
     } else {
@@ -244,19 +251,22 @@ fn roll(observed: &Observed, new: &Arc<ReplicaSet>, old: &[Arc<ReplicaSet>], pau
     if is_recreate(deployment) && old_pods_remain(observed, old) && replicas(new) == 0 {
         new_step.replicas = 0;
     }
-    let (surge, _) = bounds(deployment);
-    std::iter::once(&new_step)
-        .chain(&old_steps)
-        .flat_map(|step| resize(observed, step, wanted, wanted + surge))
-        .collect()
+    std::iter::once(&new_step).chain(&old_steps).flat_map(|step| resize(observed, step)).collect()
 }
 
-fn shrink_for_recreate(observed: &Observed, old: &[Arc<ReplicaSet>], paused: bool) -> Vec<Write> {
-    if paused {
-        return Vec::new();
+/// Paused with a template that no set has: those that there are follow `replicas`; if all are empty, the one that was last in use.
+fn hold(observed: &Observed, sets: &[Arc<ReplicaSet>]) -> Vec<Write> {
+    let mut steps: Vec<Step> = sets.iter().map(step).collect();
+    if steps.iter().any(|step| step.replicas > 0) {
+        scale(&observed.deployment, steps.iter_mut());
+    } else if let Some(last) = steps.iter_mut().max_by_key(|step| revision(step.set.metadata.annotations.as_ref())) {
+        last.replicas = wanted(&observed.deployment);
     }
-    let wanted = observed.deployment.spec.as_ref().and_then(|s| s.replicas).unwrap_or(1);
-    old.iter().flat_map(|set| resize(observed, &Step { set: set.clone(), replicas: 0 }, wanted, wanted)).collect()
+    steps.iter().flat_map(|step| resize(observed, step)).collect()
+}
+
+fn shrink_for_recreate(observed: &Observed, old: &[Arc<ReplicaSet>]) -> Vec<Write> {
+    old.iter().flat_map(|set| resize(observed, &Step { set: set.clone(), replicas: 0 })).collect()
 }
 
 /// D1, D2: the new set grows into the surge, then old sets shrink as availability allows.
@@ -293,24 +303,29 @@ fn roll_step(deployment: &Deployment, wanted: i32, new: &mut Step, old: &mut [St
 }
 
 /// Whether `replicas` changed since the sets were last sized, in the middle of a rollout.
-fn was_scaled(deployment: &Deployment, new: &Arc<ReplicaSet>, old: &[Arc<ReplicaSet>]) -> bool {
-    let wanted = deployment.spec.as_ref().and_then(|s| s.replicas).unwrap_or(1);
-    let sets = std::iter::once(new).chain(old).filter(|set| replicas(set) > 0);
-    sets.filter_map(|set| set.metadata.annotations.as_ref()?.get(DESIRED)?.parse::<i32>().ok())
+fn was_scaled<'a>(wanted: i32, steps: impl Iterator<Item = &'a Step>) -> bool {
+    let active = steps.filter(|step| step.replicas > 0);
+    active
+        .filter_map(|step| step.set.metadata.annotations.as_ref()?.get(DESIRED)?.parse::<i32>().ok())
         .any(|desired| desired != wanted)
 }
 
-/// Spreads a change of `replicas` over all active sets, in proportion to their sizes.
-fn scale_proportionally(deployment: &Deployment, wanted: i32, new: &mut Step, old: &mut [Step]) {
-    let (surge, _) = bounds(deployment);
-    let allowed = if wanted > 0 { wanted + surge } else { 0 };
-    let total: i32 = new.replicas + old.iter().map(|s| s.replicas).sum::<i32>();
-    if total == 0 {
-        new.replicas = wanted;
-        return;
+/// Has the sets that aren't empty follow `replicas`. One alone is no rollout, and gets no surge.
+fn scale<'a>(deployment: &Deployment, steps: impl Iterator<Item = &'a mut Step>) {
+    let wanted = wanted(deployment);
+    let mut active: Vec<&mut Step> = steps.filter(|step| step.replicas > 0).collect();
+    if let [only] = active.as_mut_slice() {
+        only.replicas = wanted;
+    } else if was_scaled(wanted, active.iter().map(|step| &**step)) {
+        let (surge, _) = bounds(deployment);
+        scale_proportionally(if wanted > 0 { wanted + surge } else { 0 }, active);
     }
+}
+
+/// Spreads so many replicas over sets that aren't empty, in proportion to their sizes.
+fn scale_proportionally(allowed: i32, mut steps: Vec<&mut Step>) {
+    let total: i32 = steps.iter().map(|s| s.replicas).sum();
     let mut rest = allowed - total;
-    let mut steps: Vec<&mut Step> = std::iter::once(new).chain(old.iter_mut()).filter(|s| s.replicas > 0).collect();
     steps.sort_by_key(|s| -s.replicas);
     for step in &mut steps {
         let exact = f64::from(step.replicas) * f64::from(allowed) / f64::from(total);
@@ -324,7 +339,9 @@ fn scale_proportionally(deployment: &Deployment, wanted: i32, new: &mut Step, ol
 }
 
 /// Gives a set its new size, and tells of it.
-fn resize(observed: &Observed, step: &Step, desired: i32, max: i32) -> Vec<Write> {
+fn resize(observed: &Observed, step: &Step) -> Vec<Write> {
+    let desired = wanted(&observed.deployment);
+    let max = desired + bounds(&observed.deployment).0;
     let annotation =
         |key: &str| step.set.metadata.annotations.as_ref().and_then(|a| a.get(key)).cloned().unwrap_or_default();
     let annotated = annotation(DESIRED) == desired.to_string() && annotation(MAX) == max.to_string();
@@ -351,9 +368,8 @@ fn said(observed: &Observed, step: &Step) -> Write {
 fn clean_up(deployment: &Deployment, new: &ReplicaSet, old: &[Arc<ReplicaSet>]) -> Vec<Write> {
     let limit = deployment.spec.as_ref().and_then(|s| s.revision_history_limit).unwrap_or(10);
     let limit = usize::try_from(limit).unwrap_or(0);
-    let wanted = deployment.spec.as_ref().and_then(|s| s.replicas).unwrap_or(1);
     // History is trimmed when a rollout is over, not in its middle.
-    if available(new) < wanted || old.iter().any(|set| replicas(set) > 0) {
+    if available(new) < wanted(deployment) || old.iter().any(|set| replicas(set) > 0) {
         return Vec::new();
     }
     let empty = |set: &&Arc<ReplicaSet>| {

@@ -299,3 +299,27 @@ fn recreate_is_available_only_with_all_its_pods() {
     world.run("broken");
     assert_eq!(existing_reason(&world, "Available"), "MinimumReplicasUnavailable");
 }
+
+#[test]
+fn a_paused_deployment_is_scaled_whatever_its_template_says() {
+    let mut world = World::running(json!({}));
+    world.change(&json!({"spec": {"paused": true}}));
+    world.set_image("i:3");
+    assert_eq!([6, 0, 2].map(|replicas| world.scale(replicas)), [[6], [0], [2]]);
+    world.change(&json!({"spec": {"paused": false}}));
+    world.settle("");
+    assert_eq!(world.run("").last(), Some(&vec![0, 2]));
+    world.change(&json!({"spec": {"paused": true}}));
+    world.set_image("i:2");
+    assert_eq!(world.scale(3), [0, 3], "an undo isn't begun, and nothing surges");
+}
+
+#[test]
+fn a_paused_rollout_that_is_edited_is_scaled_in_proportion() {
+    let mut world = World::running(json!({}));
+    world.set_image("broken");
+    assert_eq!(world.run("broken").last(), Some(&vec![3, 2]));
+    world.change(&json!({"spec": {"paused": true}}));
+    world.set_image("i:4");
+    assert_eq!([world.look(), world.scale(9)], [[3, 2], [6, 4]]);
+}
