@@ -116,7 +116,7 @@ pub fn reconcile(observed: &Observed) -> Vec<Write> {
         }
         Some(index) => {
             let set = own.remove(index);
-            writes.extend(keep_revision(deployment, &set, newest));
+            writes.extend(keep_current(deployment, &set, newest));
             Some(set)
         }
     };
@@ -173,6 +173,13 @@ fn is_current(deployment: &Deployment, set: &ReplicaSet, hash: &str) -> bool {
     wanted == template(set.spec.as_ref().and_then(|s| s.template.as_ref()))
 }
 
+/// The annotations that a Deployment gives its current set.
+fn copied(deployment: &Deployment) -> serde_json::Map<String, Value> {
+    let all = deployment.metadata.annotations.iter().flatten();
+    let copied = all.filter(|(key, _)| !NOT_COPIED.contains(&key.as_str()));
+    copied.map(|(key, value)| (key.clone(), value.as_str().into())).collect()
+}
+
 fn new_replica_set(observed: &Observed, hash: &str, revision: i64, old: &[Arc<ReplicaSet>]) -> Value {
     let deployment = &observed.deployment;
     let name = deployment.metadata.name.as_deref().unwrap_or("");
@@ -181,14 +188,7 @@ fn new_replica_set(observed: &Observed, hash: &str, revision: i64, old: &[Arc<Re
     let (surge, _) = bounds(deployment);
     let existing: i32 = old.iter().map(|set| replicas(set)).sum();
     let first = if is_recreate(deployment) { wanted } else { (wanted + surge - existing).clamp(0, wanted) };
-    let mut annotations: serde_json::Map<String, Value> = deployment
-        .metadata
-        .annotations
-        .iter()
-        .flatten()
-        .filter(|(key, _)| !NOT_COPIED.contains(&key.as_str()))
-        .map(|(key, value)| (key.clone(), value.as_str().into()))
-        .collect();
+    let mut annotations = copied(deployment);
     annotations.insert(REVISION.into(), revision.to_string().into());
     annotations.insert(DESIRED.into(), wanted.to_string().into());
     annotations.insert(MAX.into(), (wanted + surge).to_string().into());
@@ -216,13 +216,18 @@ fn annotate(deployment: &Deployment, revision_now: i64) -> Option<Write> {
     Some(Write::Patch(Target::of::<Deployment>(&deployment.metadata), patch))
 }
 
-/// A set that becomes current again, by an undo, gets the newest revision.
-fn keep_revision(deployment: &Deployment, set: &ReplicaSet, newest: i64) -> Vec<Write> {
-    let own = revision(set.metadata.annotations.as_ref());
+/// The current set follows what changes without a rollout. One that becomes current again, by an undo, gets the newest revision.
+fn keep_current(deployment: &Deployment, set: &ReplicaSet, newest: i64) -> Vec<Write> {
+    let has = set.metadata.annotations.as_ref();
+    let own = revision(has);
     let now = if own < newest { newest + 1 } else { own.max(1) };
+    let mut annotations = copied(deployment);
+    annotations.insert(REVISION.into(), now.to_string().into());
+    annotations.retain(|key, value| has.and_then(|has| has.get(key)).map(String::as_str) != value.as_str());
+    let min_ready = deployment.spec.as_ref().and_then(|s| s.min_ready_seconds).unwrap_or(0);
     let mut writes = Vec::new();
-    if own != now {
-        let patch = json!({"metadata": {"annotations": {REVISION: now.to_string()}}});
+    if !annotations.is_empty() || set.spec.as_ref().and_then(|s| s.min_ready_seconds).unwrap_or(0) != min_ready {
+        let patch = json!({"metadata": {"annotations": annotations}, "spec": {"minReadySeconds": min_ready}});
         writes.push(Write::Patch(Target::of::<ReplicaSet>(&set.metadata), patch));
     }
     writes.extend(annotate(deployment, now));

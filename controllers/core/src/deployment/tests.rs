@@ -323,3 +323,20 @@ fn a_paused_rollout_that_is_edited_is_scaled_in_proportion() {
     world.set_image("i:4");
     assert_eq!([world.look(), world.scale(9)], [[3, 2], [6, 4]]);
 }
+
+#[test]
+fn the_current_set_follows_what_is_said_beside_the_template() {
+    const CAUSE: &str = "kubernetes.io/change-cause";
+    let mut world = World::running(json!({}));
+    world.set_image("i:3");
+    world.run("");
+    let said = |world: &World| -> Vec<Value> {
+        let of = |set: Value| json!([set["metadata"]["annotations"][CAUSE], set["spec"]["minReadySeconds"]]);
+        world.sets.iter().map(|set| of(json(&**set))).collect()
+    };
+    for (cause, seconds) in [("a fix", 5), ("the fix", 0)] {
+        world.change(&json!({"metadata": {"annotations": {CAUSE: cause}}, "spec": {"minReadySeconds": seconds}}));
+        world.run("");
+        assert_eq!(said(&world), [json!([null, 0]), json!([cause, seconds])]);
+    }
+}
