@@ -15,8 +15,8 @@ use k8s_openapi::api::core::v1::{Node, Pod, Taint};
 use serde_json::{Value, json};
 
 use crate::owner::is_deleting;
-use crate::pods;
 use crate::write::{Target, Write, json};
+use crate::{pod_gc, pods};
 
 /// Seconds without a renewal after which a node counts as unreachable.
 pub const GRACE_SECONDS: i64 = 50;
@@ -185,7 +185,7 @@ fn dated(observed: &Observed, taint: &Taint) -> Value {
 fn of_pod(observed: &Observed, pod: &Pod, is_ready: bool) -> Vec<Write> {
     let is_dead = !is_ready && taints_of(&observed.node).iter().any(|taint| taint.key == OUT_OF_SERVICE);
     if is_dead && is_deleting(&pod.metadata) {
-        return vec![end(pod)];
+        return pod_gc::end(pod, None);
     }
     // Taints of ill health may be on their way out.
     let mut taints = evicting(&observed.node).filter(|taint| !is_of_health(taint) || !is_ready && observed.is_given_up);
@@ -206,10 +206,8 @@ fn of_pod(observed: &Observed, pod: &Pod, is_ready: bool) -> Vec<Write> {
 /// Puts conditions in place of those of their types.
 fn with_conditions(pod: &Pod, new: Vec<Value>) -> Option<Write> {
     new.first()?;
-    let old = pod.status.iter().flat_map(|status| status.conditions.iter().flatten());
-    let mut list: Vec<Value> = old.filter(|old| !new.iter().any(|new| new["type"] == old.type_)).map(json).collect();
-    list.extend(new);
-    let patch = json!({"metadata": {"uid": pod.metadata.uid}, "status": {"conditions": list}});
+    let patch =
+        json!({"metadata": {"uid": pod.metadata.uid}, "status": {"conditions": pods::conditions_with(pod, new)}});
     Some(Write::PatchStatus(Target::of::<Pod>(&pod.metadata), patch))
 }
 
@@ -240,11 +238,6 @@ fn is_over(observed: &Observed, pod: &Pod, taint: &Taint) -> bool {
     tolerated(pod, taint).is_some_and(|limit| limit <= 0 || observed.unix - since >= limit)
 }
 
-/// Ends a pod without waiting for its node's agent.
-fn end(pod: &Pod) -> Write {
-    Write::DeleteAtOnce(Target::of::<Pod>(&pod.metadata), pod.metadata.uid.clone().unwrap_or_default())
-}
-
 /// The node that a pod is on.
 pub fn node_of(pod: &Pod) -> Option<&str> {
     pod.spec.as_ref().and_then(|s| s.node_name.as_deref()).filter(|node| !node.is_empty())
@@ -256,8 +249,11 @@ pub fn lost<'a>(named: impl Iterator<Item = &'a str>, exists: impl Fn(&str) -> b
 }
 
 /// Ends the pods of a node that is gone: nobody is left to do it, whatever grace they have.
-pub fn orphans<'a>(node: &str, pods: impl Iterator<Item = &'a Arc<Pod>>) -> Vec<Write> {
-    pods.filter(|pod| node_of(pod) == Some(node)).map(|pod| end(pod)).collect()
+pub fn orphans<'a>(node: &str, pods: impl Iterator<Item = &'a Arc<Pod>>, now: &str) -> Vec<Write> {
+    // Jobs needn't count it as a failure.
+    let why = json!({"type": "DisruptionTarget", "status": "True", "reason": "DeletionByPodGC",
+        "message": "PodGC: node no longer exists", "lastTransitionTime": now});
+    pods.filter(|pod| node_of(pod) == Some(node)).flat_map(|pod| pod_gc::end(pod, Some(&why))).collect()
 }
 
 #[cfg(test)]
@@ -383,7 +379,7 @@ mod tests {
         for (silent_for, ready, ends) in [(900, "Unknown", true), (1, "True", false)] {
             let mut seen = with(&spec, &json!([]), observed(silent_for, None, ready));
             Arc::make_mut(&mut seen.pods[0]).metadata.deletion_timestamp = from_value(json!(seen.now)).expect("a time");
-            assert_eq!(reconcile(&seen).contains(&end(&seen.pods[0])), ends, "{ready}");
+            assert_eq!(reconcile(&seen).ends_with(&pod_gc::end(&seen.pods[0], None)), ends, "{ready}");
         }
     }
 
@@ -400,8 +396,31 @@ mod tests {
         assert_eq!(lost(["n"].into_iter(), |_| false), BTreeSet::from(["n".to_owned()]));
         assert_eq!(lost(["n"].into_iter(), |node| node == "n"), BTreeSet::new());
         assert!(
-            matches!(orphans("n", pod.iter()).as_slice(), [Write::DeleteAtOnce(t, uid)] if t.name == "p" && uid == "p")
+            matches!(orphans("n", pod.iter(), "").as_slice(), [Write::DeleteAtOnce(t, uid)] if t.name == "p" && uid == "p")
         );
-        assert_eq!(orphans("m", pod.iter()), []);
+        assert_eq!(orphans("m", pod.iter(), ""), []);
+    }
+
+    /// A Job that replaces only pods that have ended would wait for ever.
+    #[test]
+    fn a_pod_that_is_held_on_a_dead_node_has_failed() {
+        let spec = json!({"taints": [{"key": OUT_OF_SERVICE, "effect": "NoExecute"}]});
+        let mut seen = with(&spec, &json!([]), observed(900, None, "Unknown"));
+        let metadata = &mut Arc::make_mut(&mut seen.pods[0]).metadata;
+        metadata.deletion_timestamp = from_value(json!(seen.now)).expect("a time");
+        metadata.finalizers = Some(vec![crate::job::TRACKED.to_owned()]);
+        let writes = reconcile(&seen);
+        let [.., Write::PatchStatus(_, pod), Write::DeleteAtOnce(..)] = &writes[..] else { panic!("{writes:?}") };
+        assert_eq!(pod["status"], json!({"phase": "Failed"}));
+    }
+
+    #[test]
+    fn a_pod_that_is_held_says_that_its_node_is_gone() {
+        let mut seen = observed(1, None, "True");
+        Arc::make_mut(&mut seen.pods[0]).metadata.finalizers = Some(vec![crate::job::TRACKED.to_owned()]);
+        let writes = orphans("n", seen.pods.iter(), &seen.now);
+        let [Write::PatchStatus(_, pod), Write::DeleteAtOnce(..)] = &writes[..] else { panic!("{writes:?}") };
+        assert_eq!(pod["status"]["phase"], "Failed");
+        assert_eq!(pod["status"]["conditions"][1]["reason"], "DeletionByPodGC");
     }
 }

@@ -1,14 +1,17 @@
 //! Pods that have ended are kept for whoever wants to know why, but not without number.
 //!
-//! Those of nodes that are gone or out of service are [`crate::node`]'s.
-//! Source: `pkg/controller/podgc/gc_controller.go` (`gcTerminated`).
+//! Those that no agent will end are ended here; [`crate::node`] finds the ones of nodes that are gone or out of service.
+//! Source: `pkg/controller/podgc/gc_controller.go`.
 
 use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::Pod;
+use serde_json::{Value, json};
 
-use crate::pods::BURST_MAX;
-use crate::write::Write;
+use crate::node::node_of;
+use crate::owner::is_deleting;
+use crate::pods::{BURST_MAX, conditions_with, has_ended};
+use crate::write::{Target, Write};
 
 /// Source: `--terminated-pod-gc-threshold`.
 pub const ENDED_MAX: usize = 12_500;
@@ -22,9 +25,36 @@ pub fn reconcile(mut ended: Vec<Arc<Pod>>, most: usize) -> Vec<Write> {
     ended.iter().take(ended.len().saturating_sub(most).min(BURST_MAX)).map(|pod| crate::pods::delete(pod)).collect()
 }
 
+/// Whether a pod would outlast its deletion without saying that it has ended, which is what a Job may be holding it for.
+fn would_linger(pod: &Pod) -> bool {
+    !has_ended(pod) && pod.metadata.finalizers.as_ref().is_some_and(|all| !all.is_empty())
+}
+
+/// Whether a pod was deleted before it had a node, and lingers: no agent will ever say that it has ended.
+pub fn is_stranded(pod: &Pod) -> bool {
+    is_deleting(&pod.metadata) && node_of(pod).is_none() && would_linger(pod)
+}
+
+/// Ends a pod without waiting for an agent. One that would linger has failed first, with a condition that says why.
+pub fn end(pod: &Pod, why: Option<&Value>) -> Vec<Write> {
+    let (target, metadata) = (Target::of::<Pod>(&pod.metadata), &pod.metadata);
+    let mut writes = Vec::new();
+    if would_linger(pod) {
+        // As it was seen: it may have succeeded since.
+        let seen = json!({"uid": metadata.uid, "resourceVersion": metadata.resource_version});
+        let mut patch = json!({"metadata": seen, "status": {"phase": "Failed"}});
+        if let Some(why) = why {
+            patch["status"]["conditions"] = conditions_with(pod, vec![why.clone()]).into();
+        }
+        writes.push(Write::PatchStatus(target.clone(), patch));
+    }
+    writes.push(Write::DeleteAtOnce(target, metadata.uid.clone().unwrap_or_default()));
+    writes
+}
+
 #[cfg(test)]
 mod tests {
-    use serde_json::{from_value, json};
+    use serde_json::from_value;
 
     use super::*;
 
@@ -36,5 +66,20 @@ mod tests {
         });
         assert_eq!(reconcile(pods.to_vec(), 3), []);
         assert_eq!(reconcile(pods.to_vec(), 1), [&pods[2], &pods[1]].map(|pod| crate::pods::delete(pod)));
+    }
+
+    #[test]
+    fn who_is_deleted_before_it_has_a_node_fails_unless_it_has_ended() {
+        let pod = |node: &str, phase: &str| -> Pod {
+            let metadata = json!({"deletionTimestamp": "2026-01-01T00:00:00Z", "finalizers": [crate::job::TRACKED]});
+            let spec = json!({"containers": [], "nodeName": node});
+            from_value(json!({"metadata": metadata, "spec": spec, "status": {"phase": phase}})).expect("a Pod")
+        };
+        let pods = [pod("", "Pending"), pod("n", "Pending"), pod("", "Failed")];
+        assert_eq!(pods.each_ref().map(is_stranded), [true, false, false]);
+        assert!(
+            matches!(&end(&pods[0], None)[..], [Write::PatchStatus(_, patch), _] if patch["status"]["phase"] == "Failed")
+        );
+        assert!(matches!(end(&pod("n", "Succeeded"), None)[..], [Write::DeleteAtOnce(..)]));
     }
 }

@@ -89,6 +89,14 @@ pub fn label<'a>(pod: &'a Pod, name: &str) -> &'a str {
     pod.metadata.labels.as_ref().and_then(|labels| labels.get(name)).map_or("", String::as_str)
 }
 
+/// The pod's conditions, with these in place of those of their types.
+pub(crate) fn conditions_with(pod: &Pod, new: Vec<Value>) -> Vec<Value> {
+    let old = pod.status.iter().flat_map(|status| status.conditions.iter().flatten());
+    let mut list: Vec<Value> = old.filter(|old| !new.iter().any(|new| new["type"] == old.type_)).map(json).collect();
+    list.extend(new);
+    list
+}
+
 /// Deletes the pod, whoever has its name by then.
 pub(crate) fn delete(pod: &Pod) -> Write {
     let uid = pod.metadata.uid.clone().unwrap_or_default();

@@ -67,8 +67,13 @@ pub(crate) async fn ask_for(client: &Client, of: (&str, &Key), names: Vec<String
 }
 
 /// Ends the pods of a node that the informer doesn't show, once the API says that it is gone: it may be new.
-pub(crate) async fn end_orphans(writer: &Writer, node: &str, pods: &[Arc<Pod>]) -> (Made, Result<(), ExecuteError>) {
-    let writes = node::orphans(node, pods.iter());
+pub(crate) async fn end_orphans(
+    writer: &Writer,
+    node: &str,
+    pods: &[Arc<Pod>],
+    now: &str,
+) -> (Made, Result<(), ExecuteError>) {
+    let writes = node::orphans(node, pods.iter(), now);
     if writes.is_empty() {
         return (Made::default(), Ok(()));
     }

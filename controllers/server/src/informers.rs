@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use controllers_core::endpoint_slice::{SERVICE_NAME, weighs_zones};
 use controllers_core::queue::{Key, Workload};
-use controllers_core::{account_token, bootstrap_token, cluster_info, deployment, namespace, pods, volume};
+use controllers_core::{account_token, bootstrap_token, cluster_info, deployment, namespace, pod_gc, pods, volume};
 use k8s_openapi::api::apps::v1::{Deployment, ReplicaSet};
 use k8s_openapi::api::certificates::v1::CertificateSigningRequest;
 use k8s_openapi::api::coordination::v1::Lease;
@@ -168,6 +168,7 @@ pub(crate) fn start(informers: &Informers) -> Caches {
             Key::Budget(namespace, name)
         }));
         let namespace = place(&pod.metadata).0;
+        keys.extend(pod_gc::is_stranded(pod).then(|| Key::StrandedPod(namespace.clone(), place(&pod.metadata).1)));
         keys.extend(controllers_core::protection::claims_of(pod).map(|claim| Key::Claim(namespace.clone(), claim)));
         keys.extend(controllers_core::protection::group_of(pod).map(|group| Key::PodGroup(namespace, group.clone())));
         keys.extend(device_keys(pod));

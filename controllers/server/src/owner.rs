@@ -432,9 +432,10 @@ impl Owner {
             Key::Node(name) if self.caches.nodes.get("", name).is_none() => {
                 self.renewals.forget(name);
                 let pods = self.caches.pods.at(&[Place::Node(name.clone())]);
-                let (name, free) = (name.clone(), volumes::attachments(&self.caches, name, self.clock().0));
+                let now = self.clock().0;
+                let (name, free) = (name.clone(), volumes::attachments(&self.caches, name, now.clone()));
                 working.spawn(async move {
-                    let (made, mut result) = end_orphans(&writer, &name, &pods).await;
+                    let (made, mut result) = end_orphans(&writer, &name, &pods, &now).await;
                     if result.is_ok() {
                         result = execute(&writer, &free).await.1;
                     }

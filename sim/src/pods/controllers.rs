@@ -332,7 +332,7 @@ impl Owner {
         {
             self.renewals.forget(name);
             let pods: Vec<_> = self.all(Kind::Pod).iter().map(|pod| pod.pod()).collect();
-            let writes = node::orphans(name, pods.iter());
+            let writes = node::orphans(name, pods.iter(), &self.sim().seconds());
             return self.end_orphans(key.clone(), name.clone(), writes);
         }
         if let (Key::ReplicaSet(namespace, _), Some(unseen)) = (&key, self.unseen.get(&key)) {
@@ -477,6 +477,7 @@ impl Owner {
             | Key::Claim(..)
             | Key::Volume(_)
             | Key::PodDevices(..)
+            | Key::StrandedPod(..)
             | Key::DeviceClaim(..)
             | Key::AttributesClass(_)
             | Key::PodGroup(..)

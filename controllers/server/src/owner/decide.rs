@@ -63,6 +63,10 @@ impl Owner {
             Key::Service(ns, name) => (self.of_service(ns, name, &now), None),
             Key::Node(name) => (self.of_node(name, now, unix), None),
             Key::EndedPods => (pod_gc::reconcile(self.caches.pods.at(&[Place::Ended]), pod_gc::ENDED_MAX), None),
+            Key::StrandedPod(ns, name) => {
+                let pod = self.caches.pods.get(ns, name).filter(|pod| pod_gc::is_stranded(pod));
+                (pod.map(|pod| pod_gc::end(&pod, None)).unwrap_or_default(), None)
+            }
             Key::BootstrapToken(name) => {
                 let Some(token) = self.caches.tokens.get("kube-system", name) else { return (Vec::new(), None) };
                 let (write, again) = bootstrap_token::reconcile(&token, unix);
