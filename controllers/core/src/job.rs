@@ -160,7 +160,9 @@ impl<'a> Work<'a> {
     /// Seconds until the Job has been active for too long.
     fn until_deadline(&self) -> Option<i64> {
         let started = self.observed.job.status.as_ref()?.start_time.as_ref()?.0.as_second();
-        let limit = self.spec.active_deadline_seconds.filter(|_| !is_suspended(self.spec))?;
+        // One that is being resumed gets a new start with this look.
+        let is_running = !is_suspended(self.spec) && !status::says_suspended(&self.observed.job);
+        let limit = self.spec.active_deadline_seconds.filter(|_| is_running)?;
         Some(started.saturating_add(limit).saturating_sub(self.observed.now))
     }
 

@@ -10,6 +10,7 @@ use crate::write::{Write, json};
 
 const WILL_SUCCEED: &str = "SuccessCriteriaMet";
 const WILL_FAIL: &str = "FailureTarget";
+const SUSPENDED: &str = "Suspended";
 
 /// How a Job ends, and why.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -36,6 +37,12 @@ impl Verdict {
         let text = |text: &Option<String>| text.clone().unwrap_or_default();
         Some(Self { is_success: told.type_ == WILL_SUCCEED, reason: text(&told.reason), message: text(&told.message) })
     }
+}
+
+/// Whether the status says that the Job is suspended.
+pub(super) fn says_suspended(job: &Job) -> bool {
+    let mut conditions = job.status.iter().flat_map(|status| status.conditions.iter().flatten());
+    conditions.any(|one| one.type_ == SUSPENDED && one.status == "True")
 }
 
 /// Sets a condition; whether it changed. One that isn't there isn't made to say no.
@@ -89,8 +96,11 @@ pub(super) fn write(work: &Work<'_>, tally: &Tally<'_>, verdict: Option<&Verdict
             new.completion_time = verdict.is_success.then_some(now);
         }
     } else if is_suspended(work.spec) {
-        set(&mut conditions, "Suspended", true, ("JobSuspended", "Job suspended"), &now);
-    } else if set(&mut conditions, "Suspended", false, ("JobResumed", "Job resumed"), &now) {
+        if set(&mut conditions, SUSPENDED, true, ("JobSuspended", "Job suspended"), &now) {
+            // Without a start, where its pods are to run may be changed again (KEP-5440).
+            new.start_time = None;
+        }
+    } else if set(&mut conditions, SUSPENDED, false, ("JobResumed", "Job resumed"), &now) {
         // The time that it may be active for begins anew.
         new.start_time = Some(now);
     }

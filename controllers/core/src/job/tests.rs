@@ -190,6 +190,23 @@ fn a_suspended_job_has_no_pods_and_none_of_them_failed() {
 }
 
 #[test]
+fn a_resumed_job_has_all_its_time_again() {
+    // Another controller may have left the time of the first start.
+    for started in [json!("2026-01-01T00:00:00Z"), Value::Null] {
+        let mut world = World::new(&json!({"activeDeadlineSeconds": 60}));
+        world.rest();
+        world.change(&json!({"suspend": true}));
+        world.rest();
+        let while_suspended = world.status()["startTime"].clone();
+        world.job = merged(&*world.job, &json!({"spec": {"suspend": false}, "status": {"startTime": started}}));
+        world.now += 100;
+        world.rest();
+        assert_eq!((world.active().len(), world.wait, world.told().as_str()), (1, Some(60), "0 0"));
+        assert_eq!(while_suspended, Value::Null);
+    }
+}
+
+#[test]
 fn each_index_has_a_pod_of_its_own() {
     let mut world = World::new(&json!({"completionMode": "Indexed", "parallelism": 3, "completions": 5}));
     world.rest();
