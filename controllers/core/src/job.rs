@@ -120,14 +120,14 @@ pub fn reconcile(observed: &Observed) -> (Vec<Write>, Option<i64>) {
     let is_ours = |spec: &&JobSpec| {
         spec.managed_by.as_deref().is_none_or(|manager| manager == MANAGER) && spec.selector.is_some()
     };
-    let Some(spec) = job.spec.as_ref().filter(is_ours) else { return (Vec::new(), None) };
+    let Some(spec) = job.spec.as_ref().filter(is_ours) else { return expire(job, observed.now) };
     let is_its = |pod: &Pod| spec.selector.as_ref().is_some_and(|s| selects(s, pod.metadata.labels.as_ref()));
     let (pods, mut writes) = claim::<Job, Pod>(&job.metadata, observed.pods.iter(), is_its);
-    if let Some(ended) = ended_at(job) {
+    if ended_at(job).is_some() {
         writes.extend(pods.iter().filter(|pod| is_tracked(pod)).map(|pod| untrack(pod)));
-        let left = spec.ttl_seconds_after_finished.map(|ttl| ended + i64::from(ttl) - observed.now);
-        writes.extend(left.filter(|left| *left <= 0 && !is_deleting(&job.metadata)).map(|_| expire(job)));
-        return (writes, left.filter(|left| *left > 0));
+        let (end, left) = expire(job, observed.now);
+        writes.extend(end);
+        return (writes, left);
     }
     let active = pods.iter().filter(|pod| is_active(pod)).copied().collect();
     let ending = pods.iter().filter(|pod| is_deleting(&pod.metadata) && !has_ended(pod)).copied().collect();
@@ -149,11 +149,17 @@ pub fn reconcile(observed: &Observed) -> (Vec<Write>, Option<i64>) {
     (writes, step.wait.into_iter().chain(work.until_deadline()).min())
 }
 
-/// Its time after the end is over.
-fn expire(job: &Job) -> Write {
+/// Deletes a Job whose time after the end is over, whoever manages it; or says how many seconds are left.
+fn expire(job: &Job, now: i64) -> (Vec<Write>, Option<i64>) {
+    let ttl =
+        job.spec.as_ref().and_then(|spec| spec.ttl_seconds_after_finished).filter(|_| !is_deleting(&job.metadata));
+    let left = ended_at(job).zip(ttl).map(|(ended, ttl)| ended + i64::from(ttl) - now);
+    if left.is_none_or(|left| left > 0) {
+        return (Vec::new(), left);
+    }
     let (uid, version) = (job.metadata.uid.clone(), job.metadata.resource_version.clone());
     let target = Target::of::<Job>(&job.metadata);
-    Write::DeleteAt(target, uid.unwrap_or_default(), version.unwrap_or_default(), Propagation::Foreground)
+    (vec![Write::DeleteAt(target, uid.unwrap_or_default(), version.unwrap_or_default(), Propagation::Foreground)], None)
 }
 
 impl<'a> Work<'a> {

@@ -295,6 +295,17 @@ fn another_manager_is_left_alone() {
 }
 
 #[test]
+fn another_managers_job_goes_after_its_time_as_well() {
+    let mut world = World::new(&json!({"managedBy": "example.com/kueue", "ttlSecondsAfterFinished": 30}));
+    let now = jiff::Timestamp::from_second(world.now).expect("a time").to_string();
+    let end = json!({"type": "Complete", "status": "True", "lastTransitionTime": now});
+    world.job = merged(&*world.job, &json!({"status": {"conditions": [end]}}));
+    assert_eq!((world.writes(), world.wait), (vec![], Some(30)));
+    world.now += 30;
+    assert!(matches!(world.writes().as_slice(), [Write::DeleteAt(target, ..)] if target.kind == "Job"));
+}
+
+#[test]
 fn pods_of_a_job_that_is_gone_are_let_go() {
     let mut world = World::new(&json!({}));
     world.rest();
