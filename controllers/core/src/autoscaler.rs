@@ -88,6 +88,7 @@ pub fn reconcile(observed: &Observed, memory: &mut Memory) -> Vec<Write> {
         "the HPA controller was able to get the target's current scale",
     );
     let (least, most, current) = (spec.min_replicas.unwrap_or(1), spec.max_replicas, scale.replicas);
+    memory.begin(observed.now, current);
     let desired = if current == 0 && least != 0 {
         let why = "scaling is disabled since the replica count of the target is zero";
         report.tell("ScalingActive", false, "ScalingDisabled", why);

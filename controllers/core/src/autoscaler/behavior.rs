@@ -33,6 +33,13 @@ fn push(list: &mut Vec<(i64, i32)>, now: i64, value: i32) {
 }
 
 impl Memory {
+    /// What there is at the first look counts as asked for: it may have been a moment ago. Source: recordInitialRecommendation.
+    pub(super) fn begin(&mut self, now: i64, current: i32) {
+        if self.asked.is_empty() {
+            self.asked.push((now, current));
+        }
+    }
+
     pub(super) fn note(&mut self, now: i64, change: i32) {
         push(&mut self.changes, now, change);
     }

@@ -118,6 +118,13 @@ fn fewer_are_enough_only_after_a_while() {
     assert_eq!(world.look(241), 1);
 }
 
+/// As after a restart of the controller.
+#[test]
+fn who_remembers_nothing_keeps_the_pods_for_a_while() {
+    let mut world = World::new(&json!({}), &[Some("10m"); 4]);
+    assert_eq!([0, 299, 1].map(|later| world.look(later)), [4, 4, 1]);
+}
+
 #[test]
 fn behaviour_bounds_how_fast_it_goes() {
     let rules =
@@ -147,7 +154,8 @@ fn what_is_not_known_is_no_reason() {
     // As if it used nothing: three pods would do, and there are two.
     assert_eq!(World::new(&json!({}), &[Some("150m"), None]).look(0), 3);
     // As if it used all it may.
-    assert_eq!(World::new(&json!({}), &[Some("10m"), None]).look(0), 2);
+    let at_once = json!({"behavior": {"scaleDown": {"stabilizationWindowSeconds": 0}}});
+    assert_eq!(World::new(&at_once, &[Some("10m"), None]).look(0), 2);
     let mut blind = World::new(&json!({}), &[None, None]);
     assert_eq!((blind.look(0), blind.reason("ScalingActive").as_str()), (2, "False FailedGetResourceMetric"));
     let mut young = World::new(&json!({}), &[Some("200m"), Some("200m")]);
