@@ -179,6 +179,17 @@ fn averages_and_containers_are_targets_as_well() {
 }
 
 #[test]
+fn what_a_pod_requests_as_a_whole_comes_before_its_containers() {
+    for container in [json!({"name": "c"}), json!({"name": "c", "resources": {"requests": {"cpu": "10m"}}})] {
+        let mut world = World::new(&json!({}), &[Some("300m")]);
+        let mut observed = world.observed();
+        let spec = json!({"containers": [container], "resources": {"requests": {"cpu": "200m"}}});
+        Arc::make_mut(&mut observed.pods[0]).spec = from_value(spec).expect("a spec");
+        assert_eq!(world.see(&observed), 3);
+    }
+}
+
+#[test]
 fn without_a_scale_it_says_so() {
     let mut world = World::new(&json!({}), &[Some("100m")]);
     let observed = Observed { scale: Err("not found".to_owned()), ..world.observed() };

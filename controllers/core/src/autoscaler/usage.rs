@@ -107,10 +107,21 @@ impl<'a> Use<'a> {
         groups
     }
 
+    /// What a pod asked for as a whole, in thousandths, if it did and no container is meant (KEP-2837).
+    fn whole_request(&self, pod: &Pod) -> Option<i64> {
+        let spec = pod.spec.as_ref().filter(|_| self.container.is_none())?;
+        let request = milli(&spec.resources.as_ref()?.requests.as_ref()?.get(self.resource)?.0)?;
+        let overhead = spec.overhead.as_ref().and_then(|overhead| milli(&overhead.get(self.resource)?.0));
+        Some(request.saturating_add(overhead.unwrap_or(0)))
+    }
+
     /// What each pod asked for, in thousandths.
     fn requests(&self) -> Result<BTreeMap<&str, i64>, String> {
         let of = |pod: &'a Arc<Pod>| {
             let name = pod.metadata.name.as_deref().unwrap_or("");
+            if let Some(whole) = self.whole_request(pod) {
+                return Ok((name, whole));
+            }
             let spec = pod.spec.as_ref();
             let sidecars = spec.iter().flat_map(|spec| spec.init_containers.iter().flatten());
             let sidecars = sidecars.filter(|one| one.restart_policy.as_deref() == Some("Always"));
