@@ -74,7 +74,10 @@ pub fn reconcile(observed: &Observed) -> (Vec<Write>, Option<i64>) {
     if let Some((schedule, now)) = schedule.zip(now) {
         let last = last_time(cron).unwrap_or(now.timestamp()).to_zoned(now.time_zone().clone());
         if let Some(time) = missed(spec, &schedule, &last, &now) {
-            due = make(cron, spec, &running, &time);
+            // C1: a Job may be shown before the status that tells of it.
+            let wanted = name_at(cron, &time);
+            let is_made = own.iter().any(|job| name(job) == wanted);
+            due = if is_made { Due { time: Some(time), ..Due::default() } } else { make(cron, spec, &running, &time) };
         }
         let from = due.time.as_ref().unwrap_or(&last);
         let next = match schedule {
@@ -125,14 +128,17 @@ fn make(cron: &CronJob, spec: &CronJobSpec, running: &[&Arc<Job>], time: &Zoned)
 }
 
 /// C1.
+fn name_at(cron: &CronJob, time: &Zoned) -> String {
+    format!("{}-{}", cron.metadata.name.as_deref().unwrap_or(""), time.timestamp().as_second() / 60)
+}
+
 fn job_of(cron: &CronJob, spec: &CronJobSpec, time: &Zoned) -> Value {
     let template = spec.job_template.metadata.clone().unwrap_or_default();
     let mut annotations = template.annotations.unwrap_or_default();
     annotations.insert(SCHEDULED.to_owned(), time.strftime("%Y-%m-%dT%H:%M:%S%:z").to_string().replace("+00:00", "Z"));
-    let minutes = time.timestamp().as_second() / 60;
     json!({"apiVersion": Job::API_VERSION, "kind": Job::KIND,
         "metadata": {
-            "name": format!("{}-{minutes}", cron.metadata.name.as_deref().unwrap_or("")),
+            "name": name_at(cron, time),
             "namespace": cron.metadata.namespace,
             "labels": template.labels.unwrap_or_default(),
             "annotations": annotations,
@@ -311,6 +317,17 @@ mod tests {
         let mut world = World::new("*/10 * * * *", &json!({"concurrencyPolicy": "Replace"}));
         world.look("12:10:00");
         assert_eq!((world.look("12:20:00"), world.active()), (vec!["-10".to_owned(), "+20".to_owned()], 1));
+    }
+
+    /// C1: the Job may be shown before the status that tells of it, or that status was never written.
+    #[test]
+    fn a_job_is_not_replaced_by_itself() {
+        let mut world = World::new("*/10 * * * *", &json!({"concurrencyPolicy": "Replace"}));
+        let before = world.cron.clone();
+        assert_eq!(world.look("12:10:00"), ["+10"]);
+        world.cron = before;
+        assert_eq!((world.look("12:10:01"), world.active()), (vec![], 1));
+        assert_eq!(last_time(&world.cron).map(Timestamp::as_second), Some(at("12:10:00")));
     }
 
     #[test]
