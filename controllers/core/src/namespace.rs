@@ -3,6 +3,7 @@
 //! Invariants
 //!   N1  A namespace is let go only when nothing is left in it.
 //!   N2  Nothing is created in a namespace that is being emptied.
+//!   N3  Nothing else is deleted while pods are left: they mustn't outlive the policies that confine them (KEP-5080).
 //! Source: `pkg/controller/namespace/deletion`, `serviceaccount`, `certificates/rootcacertpublisher`.
 
 use std::sync::Arc;
@@ -72,6 +73,12 @@ pub fn reconcile(observed: &Observed) -> Vec<Write> {
     writes
 }
 
+/// N3: what is to go now.
+fn first(remaining: &[Remaining]) -> &[Remaining] {
+    let pods = remaining.iter().find(|r| r.api_version == "v1" && r.kind == "Pod");
+    pods.map_or(remaining, std::slice::from_ref)
+}
+
 /// Empties a namespace that is being deleted: one deletion for each kind that is left,
 /// and, once nothing is, the end of its finalizer (N1).
 pub fn empty(namespace: &Namespace, remaining: &[Remaining]) -> Vec<Write> {
@@ -80,7 +87,7 @@ pub fn empty(namespace: &Namespace, remaining: &[Remaining]) -> Vec<Write> {
     }
     let name = namespace.metadata.name.clone().unwrap_or_default();
     if !remaining.is_empty() {
-        let waiting = remaining.iter().filter(|r| r.count > r.deleting);
+        let waiting = first(remaining).iter().filter(|r| r.count > r.deleting);
         return waiting.map(|r| Write::DeleteAll(r.api_version.clone(), r.kind.clone(), name.clone())).collect();
     }
     let mut finished = namespace.clone();
@@ -122,6 +129,11 @@ mod tests {
         assert!(reconcile(&observed(true)).is_empty(), "N2");
     }
 
+    /// Two objects of a kind, so many of which are being deleted.
+    fn left(kind: &str, deleting: usize) -> Remaining {
+        Remaining { api_version: "v1".into(), kind: kind.into(), count: 2, deleting }
+    }
+
     /// N1.
     #[test]
     fn a_namespace_is_let_go_when_empty() {
@@ -133,5 +145,17 @@ mod tests {
             matches!(empty(&namespace(true), &[]).as_slice(), [Write::Finalize(o)] if o["spec"]["finalizers"] == json!([]))
         );
         assert!(empty(&namespace(false), &[]).is_empty());
+    }
+
+    /// N3.
+    #[test]
+    fn pods_go_first() {
+        let deletes = |remaining: &[Remaining]| -> Vec<String> {
+            let kind = |write| if let Write::DeleteAll(_, kind, _) = write { Some(kind) } else { None };
+            empty(&namespace(true), remaining).into_iter().filter_map(kind).collect()
+        };
+        assert_eq!(deletes(&[left("Secret", 0), left("Pod", 0)]), ["Pod"]);
+        assert!(deletes(&[left("Secret", 0), left("Pod", 2)]).is_empty());
+        assert_eq!(deletes(&[left("Secret", 0)]), ["Secret"]);
     }
 }
