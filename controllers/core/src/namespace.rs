@@ -6,6 +6,8 @@
 //!   N3  Nothing else is deleted while pods are left: they mustn't outlive the policies that confine them (KEP-5080).
 //! Source: `pkg/controller/namespace/deletion`, `serviceaccount`, `certificates/rootcacertpublisher`.
 
+mod status;
+
 use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::{ConfigMap, Namespace, ServiceAccount};
@@ -41,10 +43,14 @@ pub struct Remaining {
     pub api_version: String,
     /// The kind.
     pub kind: String,
+    /// Its resource and group, for people: `pods.`, `jobs.batch`.
+    pub resource: String,
     /// How many objects.
     pub count: usize,
     /// How many of them wait for finalizers of their own, or for a node.
     pub deleting: usize,
+    /// Their finalizers, each as often as objects have it.
+    pub finalizers: Vec<String>,
 }
 
 /// Gives a living namespace its ServiceAccount and its CA.
@@ -80,15 +86,22 @@ fn first(remaining: &[Remaining]) -> &[Remaining] {
 }
 
 /// Empties a namespace that is being deleted: one deletion for each kind that is left,
-/// and, once nothing is, the end of its finalizer (N1).
-pub fn empty(namespace: &Namespace, remaining: &[Remaining]) -> Vec<Write> {
+/// and, once nothing is, the end of its finalizer (N1). While it can only wait, it says for what.
+pub fn empty(namespace: &Namespace, remaining: &[Remaining], now: &str) -> Vec<Write> {
     if !is_deleting(&namespace.metadata) {
         return Vec::new();
     }
     let name = namespace.metadata.name.clone().unwrap_or_default();
-    if !remaining.is_empty() {
-        let waiting = first(remaining).iter().filter(|r| r.count > r.deleting);
-        return waiting.map(|r| Write::DeleteAll(r.api_version.clone(), r.kind.clone(), name.clone())).collect();
+    let remaining = first(remaining);
+    let waiting = remaining.iter().filter(|r| r.count > r.deleting);
+    let mut writes: Vec<Write> =
+        waiting.map(|r| Write::DeleteAll(r.api_version.clone(), r.kind.clone(), name.clone())).collect();
+    if writes.is_empty() {
+        writes.extend(status::write(namespace, remaining, now));
+    }
+    // After a new status it is looked at again, at the version that finalizing needs.
+    if !remaining.is_empty() || !writes.is_empty() {
+        return writes;
     }
     let mut finished = namespace.clone();
     let spec = finished.spec.get_or_insert_default();
@@ -106,6 +119,8 @@ pub fn empty(namespace: &Namespace, remaining: &[Remaining]) -> Vec<Write> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    const NOW: &str = "2026-01-01T00:00:00Z";
 
     fn namespace(deleting: bool) -> Arc<Namespace> {
         let mut object = json!({"metadata": {"name": "a"}, "spec": {"finalizers": ["kubernetes"]}});
@@ -131,20 +146,39 @@ mod tests {
 
     /// Two objects of a kind, so many of which are being deleted.
     fn left(kind: &str, deleting: usize) -> Remaining {
-        Remaining { api_version: "v1".into(), kind: kind.into(), count: 2, deleting }
+        let (resource, finalizers) = (format!("{}s.", kind.to_lowercase()), vec!["a.io/b".to_owned(); deleting]);
+        Remaining { api_version: "v1".into(), kind: kind.into(), resource, count: 2, deleting, finalizers }
     }
 
     /// N1.
     #[test]
     fn a_namespace_is_let_go_when_empty() {
-        let left = Remaining { api_version: "v1".into(), kind: "Pod".into(), count: 2, deleting: 1 };
-        let writes = empty(&namespace(true), std::slice::from_ref(&left));
+        let writes = empty(&namespace(true), &[left("Pod", 1)], NOW);
         assert_eq!(writes, [Write::DeleteAll("v1".into(), "Pod".into(), "a".into())]);
-        assert!(empty(&namespace(true), &[Remaining { deleting: 2, ..left }]).is_empty());
+        assert!(matches!(empty(&namespace(true), &[left("Pod", 2)], NOW)[..], [Write::PatchStatus(..)]));
         assert!(
-            matches!(empty(&namespace(true), &[]).as_slice(), [Write::Finalize(o)] if o["spec"]["finalizers"] == json!([]))
+            matches!(empty(&namespace(true), &[], NOW).as_slice(), [Write::Finalize(o)] if o["spec"]["finalizers"] == json!([]))
         );
-        assert!(empty(&namespace(false), &[]).is_empty());
+        assert!(empty(&namespace(false), &[], NOW).is_empty());
+    }
+
+    #[test]
+    fn it_says_once_what_it_waits_for_and_when_that_is_over() {
+        let mut seen = Namespace::clone(&namespace(true));
+        let mut tell = |remaining: &[Remaining]| {
+            let writes = empty(&seen, remaining, NOW);
+            let [Write::PatchStatus(_, patch)] = &writes[..] else { panic!("{writes:?}") };
+            seen.status = serde_json::from_value(patch["status"].clone()).expect("a status");
+            let conditions = seen.status.iter().flat_map(|status| status.conditions.iter().flatten());
+            let holding = conditions.filter(|one| one.status == "True").filter_map(|one| one.message.clone());
+            (holding.collect::<Vec<_>>(), empty(&seen, remaining, "2026-01-02T00:00:00Z"))
+        };
+        let (said, next) = tell(&[left("Pod", 2)]);
+        let held = "Some content in the namespace has finalizers remaining: a.io/b in 2 resource instances";
+        assert_eq!(said, ["Some resources are remaining: pods. has 2 resource instances", held]);
+        assert_eq!(next, []);
+        let (said, next) = tell(&[]);
+        assert!(said.is_empty() && matches!(next[..], [Write::Finalize(_)]), "{said:?} {next:?}");
     }
 
     /// N3.
@@ -152,7 +186,7 @@ mod tests {
     fn pods_go_first() {
         let deletes = |remaining: &[Remaining]| -> Vec<String> {
             let kind = |write| if let Write::DeleteAll(_, kind, _) = write { Some(kind) } else { None };
-            empty(&namespace(true), remaining).into_iter().filter_map(kind).collect()
+            empty(&namespace(true), remaining, NOW).into_iter().filter_map(kind).collect()
         };
         assert_eq!(deletes(&[left("Secret", 0), left("Pod", 0)]), ["Pod"]);
         assert!(deletes(&[left("Secret", 0), left("Pod", 2)]).is_empty());

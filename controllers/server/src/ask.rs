@@ -126,12 +126,12 @@ pub(crate) async fn check_owners(
 }
 
 /// Counts what is left in a namespace and has it deleted.
-pub(crate) async fn empty_namespace(writer: Writer, key: Key, namespace: &Namespace) -> Worked {
+pub(crate) async fn empty_namespace(writer: Writer, key: Key, namespace: &Namespace, now: &str) -> Worked {
     let name = namespace.metadata.name.as_deref().unwrap_or("");
     let (made, result, more) = match remaining(&writer, name).await {
         Err(error) => (Made::default(), Err(error), true),
         Ok(left) => {
-            let (made, result) = execute(&writer, &namespace::empty(namespace, &left)).await;
+            let (made, result) = execute(&writer, &namespace::empty(namespace, &left, now)).await;
             (made, result, !left.is_empty())
         }
     };
@@ -146,16 +146,19 @@ async fn remaining(writer: &Writer, namespace: &str) -> Result<Vec<Remaining>, E
         .filter(|r| r.namespaced && r.subresource.is_none() && verbs.iter().all(|v| r.has_verb(v)));
     let customs = writer.kinds.read_all(&writer.client).await?;
     let customs = customs.into_iter().filter(|custom| custom.is_namespaced).map(|custom| custom.resource);
-    let kinds = resources.map(|r| (r.api_version(), r.kind.to_owned()));
+    let kinds = resources.map(|r| (r.api_version(), r.kind.to_owned(), format!("{}.{}", r.name, r.group)));
+    let customs = customs.map(|r| (r.api_version, r.kind, format!("{}.{}", r.plural, r.group)));
     let mut all = Vec::new();
-    for (api_version, kind) in kinds.chain(customs.map(|resource| (resource.api_version, resource.kind))) {
+    for (api_version, kind, resource) in kinds.chain(customs) {
         let path = writer.kinds.collection(&api_version, &kind, namespace)?;
         let request = Request::get(path).header(http::header::ACCEPT, METADATA).body(Vec::new())?;
         let list: Value = writer.client.request(request).await?;
         let items = list["items"].as_array().map_or(&[][..], Vec::as_slice);
         if !items.is_empty() {
             let deleting = items.iter().filter(|i| i.pointer("/metadata/deletionTimestamp").is_some()).count();
-            all.push(Remaining { api_version, kind, count: items.len(), deleting });
+            let finalizers = items.iter().filter_map(|i| i["metadata"]["finalizers"].as_array()).flatten();
+            let finalizers = finalizers.filter_map(Value::as_str).map(str::to_owned).collect();
+            all.push(Remaining { api_version, kind, resource, count: items.len(), deleting, finalizers });
         }
     }
     Ok(all)

@@ -316,7 +316,8 @@ impl Owner {
                     return self.spawn(key, Vec::new(), None, working);
                 };
                 if namespace.metadata.deletion_timestamp.is_some() {
-                    working.spawn(async move { empty_namespace(writer, key, &namespace).await });
+                    let now = self.clock().0;
+                    working.spawn(async move { empty_namespace(writer, key, &namespace, &now).await });
                     return;
                 }
                 let writes = self.furnish(&namespace, name);

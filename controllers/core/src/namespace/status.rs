@@ -1,0 +1,74 @@
+//! The conditions by which a namespace says what its end waits for.
+//!
+//! Source: `pkg/controller/namespace/deletion/status_condition_utils.go`.
+
+use std::collections::BTreeMap;
+
+use k8s_openapi::api::core::v1::Namespace;
+use serde_json::{Value, json};
+
+use super::Remaining;
+use crate::write::{Target, Write, json};
+
+/// A condition: its type, whether it holds, a reason for programs and one for people.
+type Told = (&'static str, bool, &'static str, String);
+
+/// Failures that there are none of once all was listed and told to go. Clients look for them all the same.
+const FAILURES: [(&str, &str, &str); 3] = [
+    ("NamespaceDeletionDiscoveryFailure", "ResourcesDiscovered", "All resources successfully discovered"),
+    ("NamespaceDeletionGroupVersionParsingFailure", "ParsedGroupVersions", "All legacy kube types successfully parsed"),
+    (
+        "NamespaceDeletionContentFailure",
+        "ContentDeleted",
+        "All content successfully deleted, may be waiting on finalization",
+    ),
+];
+const CONTENT: &str = "NamespaceContentRemaining";
+const FINALIZERS: &str = "NamespaceFinalizersRemaining";
+
+fn content(remaining: &[Remaining]) -> Told {
+    let mut all: Vec<String> =
+        remaining.iter().map(|r| format!("{} has {} resource instances", r.resource, r.count)).collect();
+    if all.is_empty() {
+        return (CONTENT, false, "ContentRemoved", "All content successfully removed".to_owned());
+    }
+    all.sort();
+    (CONTENT, true, "SomeResourcesRemain", format!("Some resources are remaining: {}", all.join(", ")))
+}
+
+fn finalizers(remaining: &[Remaining]) -> Told {
+    let mut counts = BTreeMap::<&str, usize>::new();
+    remaining.iter().flat_map(|r| &r.finalizers).for_each(|name| *counts.entry(name).or_default() += 1);
+    if counts.is_empty() {
+        return (FINALIZERS, false, "ContentHasNoFinalizers", "All content-preserving finalizers finished".to_owned());
+    }
+    let all: Vec<String> = counts.iter().map(|(name, count)| format!("{name} in {count} resource instances")).collect();
+    let message = format!("Some content in the namespace has finalizers remaining: {}", all.join(", "));
+    (FINALIZERS, true, "SomeFinalizersRemain", message)
+}
+
+/// The status write, if the conditions changed. A namespace that never had to wait needs none.
+pub(super) fn write(namespace: &Namespace, remaining: &[Remaining], now: &str) -> Option<Write> {
+    let old = namespace.status.iter().flat_map(|status| status.conditions.iter().flatten());
+    let old: Vec<Value> = old.map(json).collect();
+    if remaining.is_empty() && !old.iter().any(|one| one["type"] == CONTENT) {
+        return None;
+    }
+    let mut new = old.clone();
+    let failures = FAILURES.map(|(ty, reason, message)| (ty, false, reason, message.to_owned()));
+    for (ty, holds, reason, message) in failures.into_iter().chain([content(remaining), finalizers(remaining)]) {
+        let status = if holds { "True" } else { "False" };
+        let same = old.iter().find(|one| one["type"] == ty && one["status"] == status);
+        let since = same.and_then(|one| one["lastTransitionTime"].as_str()).unwrap_or(now);
+        let told =
+            json!({"type": ty, "status": status, "reason": reason, "message": message, "lastTransitionTime": since});
+        match new.iter_mut().find(|one| one["type"] == ty) {
+            Some(one) => *one = told,
+            None => new.push(told),
+        }
+    }
+    (new != old).then(|| {
+        let patch = json!({"metadata": {"uid": namespace.metadata.uid}, "status": {"conditions": new}});
+        Write::PatchStatus(Target::of::<Namespace>(&namespace.metadata), patch)
+    })
+}
