@@ -2,12 +2,14 @@
 
 use std::sync::Arc;
 
-use k8s_openapi::api::core::v1::{Pod, ReplicationController, ReplicationControllerStatus};
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelector;
+use k8s_openapi::api::core::v1::{
+    Pod, ReplicationController, ReplicationControllerCondition, ReplicationControllerStatus,
+};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::{LabelSelector, Time};
 
 use crate::owner::{self, is_controlled_by};
 use crate::pods::{self, is_active};
-use crate::replica_set::{Seen, Wanted, keep};
+use crate::replica_set::{FAILURE, Seen, Wanted, keep};
 use crate::write::{Write, json};
 
 /// What the controller sees of a ReplicationController.
@@ -21,6 +23,8 @@ pub struct Observed {
     pub creating: usize,
     /// UIDs of pods whose deletion was asked for and isn't shown yet.
     pub deleting: Vec<String>,
+    /// Why a pod that was asked for last couldn't be made.
+    pub failure: Option<String>,
     /// Now, in seconds since the epoch.
     pub now: i64,
 }
@@ -52,7 +56,7 @@ pub fn reconcile(observed: &Observed) -> (Vec<Write>, Option<i64>) {
         ready_replicas: counts.ready,
         available_replicas: counts.available,
         observed_generation: controller.metadata.generation,
-        conditions: old.conditions.clone(),
+        conditions: conditions(observed, old.conditions.as_deref().unwrap_or_default()),
     };
     if new != old {
         let mut changed = ReplicationController::clone(controller);
@@ -62,6 +66,25 @@ pub fn reconcile(observed: &Observed) -> (Vec<Write>, Option<i64>) {
     let uid = controller.metadata.uid.as_deref().unwrap_or("");
     let own = pods.iter().filter(|pod| is_active(pod) && is_controlled_by(&pod.metadata, uid));
     (writes, pods::next_available(own, min_ready_seconds, *now))
+}
+
+/// As a ReplicaSet's, in a type of their own.
+fn conditions(
+    observed: &Observed,
+    old: &[ReplicationControllerCondition],
+) -> Option<Vec<ReplicationControllerCondition>> {
+    let is_failure = |condition: &ReplicationControllerCondition| condition.type_ == FAILURE;
+    let mut new: Vec<_> = old.iter().filter(|one| !is_failure(one) || observed.failure.is_some()).cloned().collect();
+    if let Some(why) = observed.failure.as_ref().filter(|_| !old.iter().any(is_failure)) {
+        new.push(ReplicationControllerCondition {
+            type_: FAILURE.to_owned(),
+            status: "True".to_owned(),
+            reason: Some("FailedCreate".to_owned()),
+            message: Some(why.clone()),
+            last_transition_time: jiff::Timestamp::from_second(observed.now).ok().map(Time),
+        });
+    }
+    (!new.is_empty()).then_some(new)
 }
 
 /// Whether it would adopt a pod that nobody controls.
@@ -84,7 +107,8 @@ mod tests {
         let (controller, stray): (Arc<ReplicationController>, Arc<Pod>) =
             (from_value(controller).expect("a controller"), from_value(stray).expect("a Pod"));
         assert!(would_adopt(&controller, &stray) && !would_adopt(&controller, &Pod::default()));
-        let observed = Observed { controller, pods: vec![stray], creating: 0, deleting: Vec::new(), now: 0 };
+        let observed =
+            Observed { controller, pods: vec![stray], creating: 0, deleting: Vec::new(), failure: None, now: 0 };
         let (writes, _) = reconcile(&observed);
         let [Write::Confirm(target, _), Write::Patch(..), Write::Create(pod), Write::UpdateStatus(status)] =
             &writes[..]
@@ -94,5 +118,17 @@ mod tests {
         assert_eq!((target.api_version.as_str(), target.kind.as_str()), ("v1", "ReplicationController"));
         assert_eq!(pod["metadata"]["ownerReferences"][0]["kind"], "ReplicationController");
         assert_eq!((&status["kind"], &status["status"]["replicas"]), (&json!("ReplicationController"), &json!(1)));
+    }
+
+    #[test]
+    fn it_says_why_pods_are_missing_until_they_are_made() {
+        let mut object = json!({"metadata": {"name": "old", "uid": "rc"}, "spec": {"selector": {"app": "old"}}});
+        for failure in [Some("no room".to_owned()), None] {
+            let (controller, expected) = (from_value(object).expect("a controller"), json!(failure));
+            let observed = Observed { controller, pods: vec![], creating: 1, deleting: vec![], failure, now: 0 };
+            let Some(Write::UpdateStatus(written)) = reconcile(&observed).0.pop() else { panic!("a new status") };
+            assert_eq!(written["status"]["conditions"][0]["message"], expected);
+            object = written;
+        }
     }
 }

@@ -163,6 +163,7 @@ pub(crate) fn decide(
     of: (Workload, &str, &str),
     pods: Vec<Arc<Pod>>,
     (creating, deleting): Unshown,
+    failure: Option<String>,
     now: i64,
 ) -> (Vec<Write>, Option<i64>) {
     let (kind, namespace, name) = of;
@@ -198,7 +199,7 @@ pub(crate) fn decide(
         }
         Workload::ReplicationController => {
             let Some(controller) = workloads.controllers.get(namespace, name) else { return nothing };
-            let observed = replication_controller::Observed { controller, pods, creating, deleting, now };
+            let observed = replication_controller::Observed { controller, pods, creating, deleting, failure, now };
             replication_controller::reconcile(&observed)
         }
         // It has to ask for what it decides upon (`autoscalers`).

@@ -78,7 +78,8 @@ impl Owner {
             Key::Workload(kind, ns, name) => {
                 let pods = self.caches.pods.of(ns, key);
                 let unshown = self.unshown(key, &pods);
-                let (writes, again) = workloads::decide(&self.caches, (*kind, ns, name), pods, unshown, unix);
+                let failure = self.failures.get(key).cloned();
+                let (writes, again) = workloads::decide(&self.caches, (*kind, ns, name), pods, unshown, failure, unix);
                 (writes, seconds(again))
             }
             Key::PodDevices(ns, name) => {
