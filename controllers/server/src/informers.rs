@@ -128,8 +128,7 @@ pub(crate) fn start(informers: &Informers) -> Caches {
         let (namespace, name) = place(&d.metadata);
         vec![Key::Deployment(namespace, name)]
     });
-    let owner = |set: &ReplicaSet| vec![Place::of_owner(&set.metadata)];
-    let replica_sets = informers.watch::<ReplicaSet>(Watched::at(owner), |set| {
+    let replica_sets = informers.watch::<ReplicaSet>(Watched::at(places_of_set), |set| {
         let (namespace, name) = place(&set.metadata);
         let mut keys = owners(&set.metadata);
         keys.push(Key::ReplicaSet(namespace, name));
@@ -149,19 +148,11 @@ pub(crate) fn start(informers: &Informers) -> Caches {
     let lean = Watched { trim: pods::trim, listed: Cache::pack_listed, ..Watched::at(places_of) };
     let pods = informers.watch::<Pod>(lean, move |pod| {
         let mut keys = owners(&pod.metadata);
-        // Nobody's pod concerns who would adopt it.
-        let is_free = controllers_core::owner::controller(&pod.metadata).is_none();
-        let sets = if is_free { adopters.all() } else { Vec::new() };
-        let sets = sets.into_iter().filter(|set| controllers_core::replica_set::would_adopt(set, pod));
-        keys.extend(sets.map(|set| {
-            let (namespace, name) = place(&set.metadata);
-            Key::ReplicaSet(namespace, name)
-        }));
+        keys.extend(adopters_of(&adopters, pod));
         keys.extend(waiting_for(&rolling, &adopters, pod));
         keys.extend(others.others(pod));
         keys.extend(services_of(&selected_by, pod));
-        let places = Place::of_labels(&pod.metadata).chain([Place::Unlabelled(place(&pod.metadata).0)]);
-        let candidates = counted_by.at(&places.collect::<Vec<_>>()).into_iter();
+        let candidates = counted_by.at(&selecting(pod)).into_iter();
         let counting = candidates.filter(|budget| controllers_core::disruption::counts(budget, pod));
         keys.extend(counting.map(|budget| {
             let (namespace, name) = place(&budget.metadata);
@@ -275,6 +266,20 @@ pub(crate) fn start(informers: &Informers) -> Caches {
     }
 }
 
+/// Where those are that may select a pod.
+fn selecting(pod: &Pod) -> Vec<Place> {
+    Place::of_labels(&pod.metadata).chain([Place::Unlabelled(place(&pod.metadata).0)]).collect()
+}
+
+/// Nobody's pod concerns the sets that would adopt it.
+fn adopters_of(sets: &Cache<ReplicaSet>, pod: &Pod) -> Vec<Key> {
+    if controllers_core::owner::controller(&pod.metadata).is_some() {
+        return Vec::new();
+    }
+    let sets = sets.at(&selecting(pod)).into_iter().filter(|set| controllers_core::replica_set::would_adopt(set, pod));
+    sets.map(|set| place(&set.metadata)).map(|(namespace, name)| Key::ReplicaSet(namespace, name)).collect()
+}
+
 /// The Deployment that goes on when a pod has ended or is gone. The end of one that was active changes its set's status, which
 /// tells the Deployment; so the many changes of active pods cost nothing here.
 fn waiting_for(deployments: &Cache<Deployment>, sets: &Cache<ReplicaSet>, pod: &Pod) -> Option<Key> {
@@ -318,6 +323,11 @@ fn places_of(pod: &Pod) -> Vec<Place> {
     places.extend((pods::has_ended(pod) && pod.metadata.deletion_timestamp.is_none()).then_some(Place::Ended));
     places.extend(claims.into_iter().map(|claim| Place::Claim(namespace.clone(), claim)));
     places
+}
+
+fn places_of_set(set: &ReplicaSet) -> Vec<Place> {
+    let labels = set.spec.as_ref().and_then(|spec| spec.selector.match_labels.as_ref());
+    vec![Place::of_owner(&set.metadata), Place::of_selector(&set.metadata, labels)]
 }
 
 fn places_of_slice(slice: &EndpointSlice) -> Vec<Place> {

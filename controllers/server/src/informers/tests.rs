@@ -48,3 +48,22 @@ fn pods_that_have_ended_are_not_waited_for() {
     let has = |pod: Value| has_pods(&cache(places_of, [object(Some("ReplicaSet"), &pod)]), &object(None, &json!({})));
     assert_eq!([json!({}), deleted(), failed()].map(has), [true, true, false]);
 }
+
+#[test]
+fn nobodys_pod_is_shown_only_to_sets_that_may_select_it() {
+    let set = |namespace: &str, name: &str, selector: Value| {
+        object(None, &json!({"metadata": {"namespace": namespace, "name": name}, "spec": {"selector": selector}}))
+    };
+    let by_label = |app: &str| json!({"matchLabels": {"app": app}});
+    let any = json!({"matchExpressions": [{"key": "app", "operator": "Exists"}]});
+    let sets = [
+        set("a", "web", by_label("web")),
+        set("a", "db", by_label("db")),
+        set("b", "web", by_label("web")),
+        set("a", "any", any),
+    ];
+    let sets = cache(places_of_set, sets);
+    let found = adopters_of(&sets, &object(None, &json!({"metadata": {"labels": {"app": "web"}}})));
+    assert_eq!(found, ["web", "any"].map(|name| Key::ReplicaSet("a".into(), name.into())));
+    assert_eq!(sets.shown(), 2);
+}
