@@ -1,4 +1,4 @@
-//! Workloads beside Deployments, on nodes that run nothing, and one that grows with what its containers use.
+//! Workloads beside rolling Deployments, on nodes that run nothing, and one that grows with what its containers use.
 
 use crate::containers::{Machine, cluster_with_image};
 use crate::hollow::Unprivileged;
@@ -43,6 +43,51 @@ fn pods_of_a_stateful_set_keep_their_names_and_claims() {
     assert_eq!(user.kubectl(&volume), before);
     user.kubectl(&["rollout", "undo", "statefulset/db"]);
     user.until(&images, "db:1 db:1");
+}
+
+const ALONE: &str = r#"
+apiVersion: apps/v1
+kind: Deployment
+metadata: {name: alone}
+spec:
+  replicas: 2
+  strategy: {type: Recreate}
+  selector: {matchLabels: {app: alone}}
+  template:
+    metadata: {labels: {app: alone}}
+    spec: {containers: [{name: main, image: "alone:1"}]}
+"#;
+
+#[test]
+fn a_deployment_recreates_its_pods_and_is_scaled_while_paused() {
+    let user = Unprivileged::with_nodes(2);
+    let images = ["get", "pods", "-o", "jsonpath={.items[*].spec.containers[0].image}"];
+    let sizes = ["get", "replicasets", "-o", "jsonpath={.items[*].spec.replicas}"];
+    let available = r#"jsonpath={.status.conditions[?(@.type=="Available")].status}"#;
+    user.apply(ALONE);
+    user.kubectl(&["rollout", "status", "deployment/alone", "--timeout=60s"]);
+    // A hollow node ends a pod at once; this one is to take its time.
+    let slow = user.kubectl(&["get", "pods", "-o", "jsonpath={.items[0].metadata.name}"]);
+    let hold = |finalizers: &str| {
+        let patch = format!(r#"{{"metadata": {{"finalizers": {finalizers}}}}}"#);
+        user.kubectl(&["patch", "pod", slow.trim(), "--type=merge", "-p", &patch]);
+    };
+    hold(r#"["keelson.io/test"]"#);
+    user.kubectl(&["set", "image", "deployment/alone", "main=alone:2"]);
+    user.until(&["get", "replicasets", "-o", "jsonpath={.items[*].status.replicas}"], "0");
+    user.until(&["get", "deployment", "alone", "-o", available], "False");
+    user.until(&images, "alone:1");
+    assert_eq!(user.kubectl(&sizes), "0", "no new set beside an old pod");
+    hold("null");
+    // Long before the progress deadline has it looked at again.
+    user.kubectl(&["rollout", "status", "deployment/alone", "--timeout=30s"]);
+    user.until(&images, "alone:2 alone:2");
+    user.kubectl(&["rollout", "pause", "deployment/alone"]);
+    user.kubectl(&["set", "image", "deployment/alone", "main=alone:3"]);
+    user.kubectl(&["scale", "deployment", "alone", "--replicas=3"]);
+    user.until(&images, "alone:2 alone:2 alone:2");
+    user.kubectl(&["rollout", "resume", "deployment/alone"]);
+    user.until(&images, "alone:3 alone:3 alone:3");
 }
 
 const DAEMON: &str = r#"
