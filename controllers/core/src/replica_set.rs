@@ -78,7 +78,9 @@ pub fn reconcile(observed: &Observed) -> Vec<Write> {
     };
     let Observed { pods, creating, deleting, now, .. } = observed;
     let (mut writes, counts) = keep::<ReplicaSet>(&wanted, &Seen { pods, creating: *creating, deleting, now: *now });
-    let old = set.status.clone().unwrap_or_default();
+    let mut old = set.status.clone().unwrap_or_default();
+    // That none is ending isn't worth a write of its own.
+    old.terminating_replicas.get_or_insert(0);
     let new = ReplicaSetStatus {
         replicas: counts.replicas,
         fully_labeled_replicas: counts.labelled,
@@ -86,7 +88,7 @@ pub fn reconcile(observed: &Observed) -> Vec<Write> {
         available_replicas: counts.available,
         observed_generation: set.metadata.generation,
         conditions: conditions(observed, old.conditions.as_deref().unwrap_or_default()),
-        ..old.clone()
+        terminating_replicas: Some(terminating(observed)),
     };
     if new != old {
         let mut changed = ReplicaSet::clone(set);
@@ -94,6 +96,13 @@ pub fn reconcile(observed: &Observed) -> Vec<Write> {
         writes.push(Write::UpdateStatus(json(&changed)));
     }
     writes
+}
+
+/// How many of its pods were told to end and haven't yet (KEP-3973).
+fn terminating(observed: &Observed) -> i32 {
+    let uid = observed.set.metadata.uid.as_deref().unwrap_or("");
+    let ending = observed.pods.iter().filter(|pod| is_deleting(&pod.metadata) && !pods::has_ended(pod));
+    i32::try_from(ending.filter(|pod| is_controlled_by(&pod.metadata, uid)).count()).unwrap_or(i32::MAX)
 }
 
 /// The conditions, with what the last pods that were asked for met with. It stays as it was first said.

@@ -21,13 +21,18 @@ fn ready(set: &ReplicaSet) -> i32 {
     set.status.as_ref().and_then(|s| s.ready_replicas).unwrap_or(0)
 }
 
+fn terminating(set: &ReplicaSet) -> i32 {
+    set.status.as_ref().and_then(|s| s.terminating_replicas).unwrap_or(0)
+}
+
 /// The status write, if the status changed.
 pub(super) fn write(observed: &Observed, sets: &[Arc<ReplicaSet>], new: Option<&Arc<ReplicaSet>>) -> Option<Write> {
     let deployment = &observed.deployment;
     let old = json(&deployment.status.clone().unwrap_or_default());
     let (total, up, avail) = (count(sets, made), count(sets, ready), count(sets, available));
     let wanted = deployment.spec.as_ref().and_then(|s| s.replicas).unwrap_or(1);
-    let mut status = json!({"observedGeneration": deployment.metadata.generation});
+    let mut status =
+        json!({"observedGeneration": deployment.metadata.generation, "terminatingReplicas": count(sets, terminating)});
     let updated = new.map_or(0, |set| made(set));
     let unavailable = (count(sets, replicas) - avail).max(0).max(wanted - avail);
     for (field, value) in [

@@ -340,3 +340,17 @@ fn the_current_set_follows_what_is_said_beside_the_template() {
         assert_eq!(said(&world), [json!([null, 0]), json!([cause, seconds])]);
     }
 }
+
+#[test]
+fn pods_that_are_ending_are_those_of_all_sets() {
+    let mut world = World::running(json!({}));
+    let ending = |world: &World| world.deployment.status.as_ref().and_then(|s| s.terminating_replicas);
+    assert_eq!(ending(&world), Some(0));
+    world.set_image("i:3");
+    world.run("");
+    for set in &mut world.sets {
+        Arc::make_mut(set).status.get_or_insert_default().terminating_replicas = Some(2);
+    }
+    world.look();
+    assert_eq!(ending(&world), Some(4));
+}

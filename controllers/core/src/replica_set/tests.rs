@@ -111,3 +111,21 @@ fn it_says_why_pods_are_missing_until_they_are_made() {
     }
     assert_eq!(told, [json!("no room"), Value::Null]);
 }
+
+#[test]
+fn pods_that_are_ending_are_counted_apart() {
+    let deleted = |name: &str, phase: &str, owner: &str| {
+        let mut pod = Pod::clone(&pod(name, true, Some(owner)));
+        pod.metadata.deletion_timestamp = Some(Time(jiff::Timestamp::UNIX_EPOCH));
+        pod.status.get_or_insert_default().phase = Some(phase.to_owned());
+        Arc::new(pod)
+    };
+    let ending = vec![deleted("p", "Running", "set"), deleted("q", "Failed", "set"), deleted("r", "Running", "other")];
+    let mut set = set(0);
+    for (pods, count) in [(ending, 1), (vec![], 0)] {
+        let writes = reconcile(&Observed { set, pods, creating: 0, deleting: vec![], failure: None, now: 0 });
+        let [Write::UpdateStatus(object)] = &writes[..] else { panic!("{writes:?}") };
+        assert_eq!(object["status"], json!({"replicas": 0, "terminatingReplicas": count}));
+        set = Arc::new(from_value(object.clone()).expect("a ReplicaSet"));
+    }
+}
