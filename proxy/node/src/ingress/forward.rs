@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use http_body_util::{Either, Full};
 use hyper::body::{Body as _, Bytes, Incoming};
-use hyper::header::{CONNECTION, HOST, HeaderMap, HeaderName, HeaderValue, TE, TRANSFER_ENCODING, UPGRADE};
+use hyper::header::{CONNECTION, COOKIE, HOST, HeaderMap, HeaderName, HeaderValue, TE, TRANSFER_ENCODING, UPGRADE};
 use hyper::{Request, Response, StatusCode, Uri, Version};
 use hyper_util::client::legacy::Client;
 use hyper_util::client::legacy::connect::HttpConnector;
@@ -74,6 +74,18 @@ fn strip(headers: &mut HeaderMap) {
         if *name != TE {
             headers.remove(name);
         }
+    }
+}
+
+/// HTTP/2 may have a field for each cookie, HTTP/1.1 has one for all. Source: RFC 9113 section 8.2.3.
+fn join_cookies(headers: &mut HeaderMap) {
+    let cookies = headers.get_all(COOKIE);
+    if cookies.iter().nth(1).is_none() {
+        return;
+    }
+    let cookies: Vec<&[u8]> = cookies.iter().map(HeaderValue::as_bytes).collect();
+    if let Ok(joined) = HeaderValue::from_bytes(&cookies.join(b"; ".as_slice())) {
+        headers.insert(COOKIE, joined);
     }
 }
 
@@ -147,6 +159,9 @@ impl Forwarder {
         let (client, version) =
             if backend.http2 { (&self.http2, Version::HTTP_2) } else { (&self.http1, Version::HTTP_11) };
         head.version = version;
+        if !backend.http2 {
+            join_cookies(&mut head.headers);
+        }
         let turn = self.turn.fetch_add(1, Ordering::Relaxed);
         let is_empty = body.is_end_stream();
         let mut body = Some(body);

@@ -215,3 +215,16 @@ fn protocols_can_be_changed() {
     assert!(head.starts_with("HTTP/1.1 101"), "{head}");
     assert_eq!(&word, b"hello");
 }
+
+/// Browsers send each cookie in a field of its own by HTTP/2; servers of HTTP/1.1 read one field.
+#[test]
+fn cookies_arrive_in_one_field() {
+    let (network, api) = (Network::new(), FakeApi::default());
+    let _running = start(&network, &api);
+    ingress(&api, "pair");
+    api.put(Kind::Secret, secret("pair", "a.example").0);
+    let ask = || curl(&network, &["-k", "--http2", "-H", "cookie: a=1", "-H", "cookie: b=2", "https://a.example/"]);
+    eventually("an answer", || ask().starts_with("pod1"));
+    let heard = ask();
+    assert_eq!(heard.lines().filter(|line| line.starts_with("cookie")).collect::<Vec<_>>(), ["cookie: a=1; b=2"]);
+}
