@@ -3,10 +3,11 @@
 //! Invariants
 //!   I1  Of two Ingresses that claim the same host and path the older has it, then the first by name.
 //!   I2  An exact host goes before a wildcard, a longer path before a shorter, an exact path before a prefix.
-//!   I3  What matches no rule goes to a default backend, or nowhere.
+//!   I3  What matches no path of a host goes to the default backend of the oldest Ingress that names the host and has one,
+//!       or nowhere. For hosts that none names, an Ingress for any host goes before those for some.
 //! Checked by: ingress/tests.rs.
 //!
-//! Source: `networking/v1` IngressSpec; the rules of ingress-controller-conformance.
+//! Source: `networking/v1` IngressSpec; the rules of ingress-controller-conformance; `createServers` of ingress-nginx.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, HashMap};
@@ -48,12 +49,19 @@ struct Path {
     backend: Backend,
 }
 
+#[derive(Debug, Default, PartialEq, Eq)]
+struct Host {
+    /// The one that matches first is the best.
+    paths: Vec<Path>,
+    /// I3.
+    fallback: Option<Backend>,
+}
+
 /// All that a server must know to answer a request.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct Routes {
-    /// By host, or by `*.` and what follows, or by nothing for any host; the path that matches first is the best.
-    hosts: HashMap<String, Vec<Path>>,
-    fallback: Option<Backend>,
+    /// By host, or by `*.` and what follows, or by nothing for any host.
+    hosts: HashMap<String, Host>,
     /// Secrets with certificates, by host as above.
     certificates: HashMap<String, Place>,
 }
@@ -136,21 +144,25 @@ pub fn ours<'a>(
 /// The routes of some Ingresses, the more important first.
 pub fn build(ingresses: &[&Ingress], objects: &Objects<'_>) -> Routes {
     let mut routes = Routes::default();
+    let mut oldest = None;
     for ingress in ingresses {
         let Some(spec) = &ingress.spec else { continue };
         let (namespace, _) = observed::place(&ingress.metadata);
-        if routes.fallback.is_none() {
-            routes.fallback = spec.default_backend.as_ref().and_then(|backend| objects.backend(namespace, backend));
+        let fallback = spec.default_backend.as_ref().and_then(|backend| objects.backend(namespace, backend));
+        if spec.rules.iter().flatten().next().is_none() {
+            routes.host("").fall_back_on(fallback.as_ref());
         }
         for rule in spec.rules.iter().flatten() {
-            let host = rule.host.as_deref().unwrap_or_default().to_lowercase();
-            let paths = routes.hosts.entry(host).or_default();
+            let host = routes.host(rule.host.as_deref().unwrap_or_default());
+            host.fall_back_on(fallback.as_ref());
             for path in rule.http.iter().flat_map(|http| &http.paths) {
                 let added = objects.backend(namespace, &path.backend).map(|backend| read(path, backend));
-                let is_new = |new: &Path| !paths.iter().any(|old| (old.exact, &old.path) == (new.exact, &new.path));
-                paths.extend(added.filter(is_new));
+                let is_new =
+                    |new: &Path| !host.paths.iter().any(|old| (old.exact, &old.path) == (new.exact, &new.path));
+                host.paths.extend(added.filter(is_new));
             }
         }
+        oldest = oldest.or(fallback);
         for tls in spec.tls.iter().flatten() {
             let Some(secret) = &tls.secret_name else { continue };
             let named = tls.hosts.iter().flatten().map(|host| host.to_lowercase());
@@ -164,8 +176,9 @@ pub fn build(ingresses: &[&Ingress], objects: &Objects<'_>) -> Routes {
             }
         }
     }
-    for paths in routes.hosts.values_mut() {
-        paths.sort_by_key(|path| (Reverse(path.path.len()), !path.exact));
+    routes.host("").fall_back_on(oldest.as_ref());
+    for host in routes.hosts.values_mut() {
+        host.paths.sort_by_key(|path| (Reverse(path.path.len()), !path.exact));
     }
     routes
 }
@@ -174,6 +187,15 @@ fn read(path: &HTTPIngressPath, backend: Backend) -> Path {
     let exact = path.path_type == "Exact";
     let text = path.path.as_deref().unwrap_or("/");
     Path { path: if exact { text } else { text.trim_end_matches('/') }.to_owned(), exact, backend }
+}
+
+impl Host {
+    /// The first that is offered stays.
+    fn fall_back_on(&mut self, backend: Option<&Backend>) {
+        if self.fallback.is_none() {
+            self.fallback = backend.cloned();
+        }
+    }
 }
 
 impl Path {
@@ -196,8 +218,8 @@ impl Routes {
     /// Where a request goes; `host` may have a port, `path` is without a query.
     pub fn find(&self, host: &str, path: &str) -> Option<&Backend> {
         let host = host.rsplit_once(':').map_or(host, |(name, _)| name).trim_end_matches('.').to_lowercase();
-        let paths = of_host(&self.hosts, &host).into_iter().flatten();
-        paths.into_iter().find(|candidate| candidate.matches(path)).map(|path| &path.backend).or(self.fallback.as_ref())
+        let Host { paths, fallback } = of_host(&self.hosts, &host)?;
+        paths.iter().find(|candidate| candidate.matches(path)).map(|path| &path.backend).or(fallback.as_ref())
     }
 
     /// The secret with the certificate for a host.
@@ -208,5 +230,9 @@ impl Routes {
     /// All secrets that hold certificates.
     pub fn secrets(&self) -> impl Iterator<Item = &Place> {
         self.certificates.values()
+    }
+
+    fn host(&mut self, name: &str) -> &mut Host {
+        self.hosts.entry(name.to_lowercase()).or_default()
     }
 }

@@ -144,3 +144,25 @@ fn endpoints_may_have_ipv6_addresses() {
     assert_eq!(endpoints("a"), place("10.244.0.1"));
     assert_eq!(endpoints("b"), place("fd00::2"));
 }
+
+/// I3: what is meant for one Ingress's host never reaches another's default backend.
+#[test]
+fn default_backends_are_for_their_own_hosts() {
+    let mut ingresses = vec![
+        ingress("old", 0, &["a.example Prefix /x c"], json!({"defaultBackend": backend("a")})),
+        ingress(
+            "young",
+            1,
+            &["b.example Prefix /x c", "*.b.example Prefix /x c"],
+            json!({"defaultBackend": backend("b")}),
+        ),
+        ingress("bare", 2, &["c.example Prefix /x c"], json!({})),
+        ingress("late", 3, &["a.example Prefix /y c"], json!({"defaultBackend": backend("b")})),
+    ];
+    let named = [("a.example", "/", "a"), ("b.example", "/", "b"), ("w.b.example", "/", "b"), ("c.example", "/", "")];
+    check(&routes(&ingresses), &named);
+    check(&routes(&ingresses), &[("other", "/", "a")]);
+    ingresses.push(ingress("all", 4, &[], json!({"defaultBackend": backend("d")})));
+    check(&routes(&ingresses), &named);
+    check(&routes(&ingresses), &[("other", "/", "d")]);
+}
