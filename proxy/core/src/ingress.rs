@@ -39,6 +39,8 @@ pub struct Backend {
     pub endpoints: Vec<(IpAddr, u16)>,
     /// Whether they speak HTTP/2 without TLS.
     pub http2: bool,
+    /// Its own among those of the routes, below [`Routes::backends`]: by it a server knows whose turn it is.
+    pub number: usize,
 }
 
 #[derive(Debug, PartialEq, Eq)]
@@ -64,6 +66,7 @@ pub struct Routes {
     hosts: HashMap<String, Host>,
     /// Secrets with certificates, by host as above.
     certificates: HashMap<String, Place>,
+    backends: usize,
 }
 
 /// The objects that routes are made of.
@@ -95,8 +98,12 @@ impl<'a> Objects<'a> {
     /// The endpoints of a backend; one without any is there all the same, and answers that it is unavailable.
     fn backend(&self, namespace: &str, backend: &IngressBackend) -> Option<Backend> {
         let wanted = backend.service.as_ref()?;
-        let mut found =
-            Backend { service: (namespace.to_owned(), wanted.name.clone()), endpoints: Vec::new(), http2: false };
+        let mut found = Backend {
+            service: (namespace.to_owned(), wanted.name.clone()),
+            endpoints: Vec::new(),
+            http2: false,
+            number: 0,
+        };
         let Some(service) = self.services.get(&(namespace, wanted.name.as_str())) else { return Some(found) };
         let port = wanted.port.as_ref()?;
         let mut ports = service.spec.iter().flat_map(|spec| spec.ports.iter().flatten());
@@ -177,9 +184,7 @@ pub fn build(ingresses: &[&Ingress], objects: &Objects<'_>) -> Routes {
         }
     }
     routes.host("").fall_back_on(oldest.as_ref());
-    for host in routes.hosts.values_mut() {
-        host.paths.sort_by_key(|path| (Reverse(path.path.len()), !path.exact));
-    }
+    routes.put_in_order();
     routes
 }
 
@@ -230,6 +235,23 @@ impl Routes {
     /// All secrets that hold certificates.
     pub fn secrets(&self) -> impl Iterator<Item = &Place> {
         self.certificates.values()
+    }
+
+    /// How many backends there are.
+    pub fn backends(&self) -> usize {
+        self.backends
+    }
+
+    /// Sorts paths (I2) and numbers backends, by the names of hosts: the same objects give equal routes.
+    fn put_in_order(&mut self) {
+        let hosts: BTreeMap<_, _> = self.hosts.iter_mut().collect();
+        for Host { paths, fallback } in hosts.into_values() {
+            paths.sort_by_key(|path| (Reverse(path.path.len()), !path.exact));
+            for backend in paths.iter_mut().map(|path| &mut path.backend).chain(fallback) {
+                backend.number = self.backends;
+                self.backends += 1;
+            }
+        }
     }
 
     fn host(&mut self, name: &str) -> &mut Host {

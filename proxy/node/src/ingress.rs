@@ -8,6 +8,7 @@
 mod certificates;
 mod forward;
 mod serve;
+mod turns;
 
 use std::net::{IpAddr, SocketAddr};
 use std::pin::pin;
@@ -25,7 +26,7 @@ use kube::runtime::WatchStreamExt as _;
 use kube::runtime::watcher::{self, Event, watcher};
 use kube::{Api, Client, Resource};
 pub use proxy_core::ingress::CONTROLLER;
-use proxy_core::ingress::{Objects, Routes, build, ours};
+use proxy_core::ingress::{Objects, build, ours};
 use serde_json::json;
 use tokio::sync::Notify;
 use tokio::time::Instant;
@@ -34,6 +35,7 @@ use tokio_util::sync::CancellationToken;
 use crate::mirror::Mirror;
 use crate::owner::{at, interrupted};
 use certificates::Certificates;
+use turns::Turns;
 
 /// How long the first of several changes waits for the others.
 const COALESCE: Duration = Duration::from_millis(5);
@@ -54,7 +56,7 @@ pub struct Config {
 /// What servers read.
 #[derive(Default)]
 pub(crate) struct Shared {
-    routes: ArcSwap<Routes>,
+    turns: ArcSwap<Turns>,
     certificates: Certificates,
 }
 
@@ -146,8 +148,8 @@ impl Controller {
         let ours = ours(classes, ingresses);
         let routes = build(&ours, &Objects::new(services, slices));
         self.shared.certificates.set(&routes, secrets);
-        if **self.shared.routes.load() != routes {
-            self.shared.routes.store(Arc::new(routes));
+        if self.shared.turns.load().routes != routes {
+            self.shared.turns.store(Arc::new(Turns::new(routes)));
         }
         self.routed.notify_one();
         let mut is_written = true;

@@ -74,8 +74,8 @@ impl std::fmt::Debug for ByName {
 
 impl ResolvesServerCert for ByName {
     fn resolve(&self, hello: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
-        let routes = self.0.routes.load();
-        let place = routes.certificate(hello.server_name().unwrap_or_default())?;
+        let turns = self.0.turns.load();
+        let place = turns.routes.certificate(hello.server_name().unwrap_or_default())?;
         self.0.certificates.0.load().get(place)?.1.clone()
     }
 }

@@ -3,7 +3,6 @@
 use std::convert::Infallible;
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use http_body_util::{Either, Full};
@@ -44,8 +43,6 @@ pub(super) struct Forwarder {
     secure: bool,
     http1: Client<HttpConnector, Body>,
     http2: Client<HttpConnector, Body>,
-    /// Endpoints take turns.
-    turn: AtomicUsize,
 }
 
 fn plain(status: StatusCode, text: &'static str) -> Response<Body> {
@@ -99,7 +96,7 @@ impl Forwarder {
             builder.pool_timer(TokioTimer::new()).pool_idle_timeout(IDLE_MAX);
             builder.pool_max_idle_per_host(IDLE_CONNECTIONS_MAX).http2_only(http2).build(connector)
         };
-        Self { shared, secure, http1: client(false), http2: client(true), turn: AtomicUsize::new(0) }
+        Self { shared, secure, http1: client(false), http2: client(true) }
     }
 
     /// Answers a request. Whatever fails behind is an answer too.
@@ -108,19 +105,19 @@ impl Forwarder {
         mut request: Request<Incoming>,
         client: SocketAddr,
     ) -> Result<Response<Body>, Infallible> {
-        let routes = self.shared.routes.load_full();
+        let turns = self.shared.turns.load_full();
         // HTTP/2 names the host in the address.
         let authority = request.uri().authority().and_then(|authority| authority.as_str().parse().ok());
         let Some(host) = request.headers().get(HOST).cloned().or(authority) else {
             return Ok(plain(StatusCode::BAD_REQUEST, "no host is named\n"));
         };
-        let Some(backend) = routes.find(host.to_str().unwrap_or_default(), request.uri().path()) else {
+        let Some(backend) = turns.routes.find(host.to_str().unwrap_or_default(), request.uri().path()) else {
             return Ok(plain(StatusCode::NOT_FOUND, "no ingress has this host and path\n"));
         };
         let upgrade = upgrade(request.headers());
         let from_client = upgrade.is_some().then(|| hyper::upgrade::on(&mut request));
         self.prepare(request.headers_mut(), &host, client, upgrade);
-        let mut response = match timeout(ANSWER_MAX, self.send(backend, request)).await {
+        let mut response = match timeout(ANSWER_MAX, self.send(backend, turns.next(backend), request)).await {
             Ok(Ok(response)) => response,
             Ok(Err(status)) => return Ok(plain(status, "the service doesn't answer\n")),
             Err(_) => return Ok(plain(StatusCode::GATEWAY_TIMEOUT, "the service takes too long to answer\n")),
@@ -150,7 +147,12 @@ impl Forwarder {
     }
 
     /// Asks an endpoint, and if it can't be reached, others; but what has a body can be sent only once.
-    async fn send(&self, backend: &Backend, request: Request<Incoming>) -> Result<Response<Incoming>, StatusCode> {
+    async fn send(
+        &self,
+        backend: &Backend,
+        turn: usize,
+        request: Request<Incoming>,
+    ) -> Result<Response<Incoming>, StatusCode> {
         if backend.endpoints.is_empty() {
             return Err(StatusCode::SERVICE_UNAVAILABLE);
         }
@@ -162,7 +164,6 @@ impl Forwarder {
         if !backend.http2 {
             join_cookies(&mut head.headers);
         }
-        let turn = self.turn.fetch_add(1, Ordering::Relaxed);
         let is_empty = body.is_end_stream();
         let mut body = Some(body);
         for attempt in 0..TRIES {

@@ -1,5 +1,6 @@
 //! Ingresses as clients outside meet them: curl, over HTTP, HTTPS and HTTP/2, and a change of protocol.
 
+use std::collections::BTreeSet;
 use std::io::{Read as _, Write as _};
 use std::net::{TcpListener, TcpStream};
 use std::process::Command;
@@ -155,7 +156,7 @@ fn requests_find_their_service_by_host_and_path() {
     );
     assert!(heard.contains("host: a.example") && heard.contains("x-forwarded-for: 192.168.77.2"), "{heard}");
     assert!(!heard.contains("1.2.3.4") && !heard.contains("secret"), "{heard}");
-    let two: std::collections::BTreeSet<String> =
+    let two: BTreeSet<String> =
         (0..8).map(|_| curl(&network, &["http://a.example/two/x"]).chars().take(4).collect()).collect();
     assert_eq!(two.into_iter().collect::<Vec<_>>(), ["pod2", "pod3"]);
     let code = |url: &str| curl(&network, &["-o", "/dev/null", "-w", "%{http_code}", url]);
@@ -227,4 +228,22 @@ fn cookies_arrive_in_one_field() {
     eventually("an answer", || ask().starts_with("pod1"));
     let heard = ask();
     assert_eq!(heard.lines().filter(|line| line.starts_with("cookie")).collect::<Vec<_>>(), ["cookie: a=1; b=2"]);
+}
+
+/// Which pod answers.
+fn who(network: &Network, url: &str) -> String {
+    curl(network, &[url]).chars().take(4).collect()
+}
+
+#[test]
+fn endpoints_take_turns_whatever_other_services_are_asked() {
+    let (network, api) = (Network::new(), FakeApi::default());
+    let _running = start(&network, &api);
+    api.put(Kind::EndpointSlice, slice("one", &[0, 1]));
+    ingress(&api, "none");
+    eventually("both of the first", || who(&network, "http://a.example/") == "pod2");
+    let (one, two): (BTreeSet<_>, BTreeSet<_>) =
+        (0..4).map(|_| (who(&network, "http://a.example/"), who(&network, "http://a.example/two"))).unzip();
+    assert_eq!(Vec::from_iter(one), ["pod1", "pod2"]);
+    assert_eq!(Vec::from_iter(two), ["pod2", "pod3"]);
 }
