@@ -7,6 +7,7 @@
 
 mod certificates;
 mod forward;
+mod lent;
 mod serve;
 mod turns;
 

@@ -16,6 +16,7 @@ use proxy_core::ingress::Backend;
 use tokio::time::timeout;
 
 use super::Shared;
+use super::lent::Lent;
 
 type Body = Either<Incoming, Full<Bytes>>;
 
@@ -26,7 +27,7 @@ const ANSWER_MAX: Duration = Duration::from_secs(60);
 /// How long a connection is kept without a request, and how many are for each endpoint.
 const IDLE_MAX: Duration = Duration::from_secs(30);
 const IDLE_CONNECTIONS_MAX: usize = 256;
-/// Endpoints that are tried, if a request can be sent again.
+/// Endpoints that are tried, as long as none accepts the connection.
 const TRIES: usize = 3;
 /// What concerns one connection, and isn't passed on. Source: RFC 9110 section 7.6.1.
 const OF_CONNECTION: [HeaderName; 5] = [
@@ -41,8 +42,8 @@ const OF_CONNECTION: [HeaderName; 5] = [
 pub(super) struct Forwarder {
     shared: Arc<Shared>,
     secure: bool,
-    http1: Client<HttpConnector, Body>,
-    http2: Client<HttpConnector, Body>,
+    http1: Client<HttpConnector, Lent>,
+    http2: Client<HttpConnector, Lent>,
 }
 
 fn plain(status: StatusCode, text: &'static str) -> Response<Body> {
@@ -146,7 +147,7 @@ impl Forwarder {
         headers.insert("x-forwarded-proto", HeaderValue::from_static(if self.secure { "https" } else { "http" }));
     }
 
-    /// Asks an endpoint, and if it can't be reached, others; but what has a body can be sent only once.
+    /// Asks an endpoint, and if it can't be reached, others. What one may have heard is never sent again.
     async fn send(
         &self,
         backend: &Backend,
@@ -164,18 +165,13 @@ impl Forwarder {
         if !backend.http2 {
             join_cookies(&mut head.headers);
         }
-        let is_empty = body.is_end_stream();
-        let mut body = Some(body);
+        let mut body = Some(body).filter(|body| !body.is_end_stream());
         for attempt in 0..TRIES {
             let (address, port) = backend.endpoints[turn.wrapping_add(attempt) % backend.endpoints.len()];
             head.uri = Uri::try_from(format!("http://{}{path}", SocketAddr::new(address, port)))
                 .map_err(|_| StatusCode::BAD_REQUEST)?;
-            let body = if is_empty {
-                Either::Right(Full::default())
-            } else {
-                Either::Left(body.take().ok_or(StatusCode::BAD_GATEWAY)?)
-            };
-            match client.request(Request::from_parts(head.clone(), body)).await {
+            let (lent, back) = body.take().map(Lent::new).unzip();
+            match client.request(Request::from_parts(head.clone(), lent.unwrap_or_default())).await {
                 Ok(response) => return Ok(response),
                 Err(error) => {
                     let service = &backend.service;
@@ -185,6 +181,7 @@ impl Forwarder {
                     }
                 }
             }
+            body = back.map(|mut back| back.try_recv()).transpose().map_err(|_| StatusCode::BAD_GATEWAY)?;
         }
         Err(StatusCode::BAD_GATEWAY)
     }

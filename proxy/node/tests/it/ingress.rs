@@ -46,7 +46,10 @@ fn answer(mut stream: TcpStream, pod: &str) {
             while stream.read_exact(&mut byte).is_ok() && stream.write_all(&byte).is_ok() {}
             return;
         }
-        let body = format!("{pod} heard {asked}");
+        let length = asked.lines().find_map(|line| line.strip_prefix("content-length: ")?.parse().ok());
+        let mut sent = String::new();
+        let _ = (&stream).take(length.unwrap_or(0)).read_to_string(&mut sent);
+        let body = format!("{pod} heard {asked}{sent}");
         let _ = write!(stream, "HTTP/1.1 200 OK\r\ncontent-length: {}\r\n\r\n{body}", body.len());
     }
 }
@@ -246,4 +249,20 @@ fn endpoints_take_turns_whatever_other_services_are_asked() {
         (0..4).map(|_| (who(&network, "http://a.example/"), who(&network, "http://a.example/two"))).unzip();
     assert_eq!(Vec::from_iter(one), ["pod1", "pod2"]);
     assert_eq!(Vec::from_iter(two), ["pod2", "pod3"]);
+}
+
+#[test]
+fn a_body_goes_to_the_next_endpoint_if_one_refuses() {
+    let (network, api) = (Network::new(), FakeApi::default());
+    let _running = start(&network, &api);
+    // Nobody listens on the node.
+    let mut refusing = slice("one", &[0, 1]);
+    refusing["endpoints"][1]["addresses"] = json!([NODE]);
+    api.put(Kind::EndpointSlice, refusing);
+    ingress(&api, "none");
+    eventually("an answer", || who(&network, "http://a.example/") == "pod1");
+    for _ in 0..4 {
+        let heard = curl(&network, &["-d", "all of it", "http://a.example/"]);
+        assert!(heard.starts_with("pod1 heard post") && heard.ends_with("\r\n\r\nall of it"), "{heard}");
+    }
 }
