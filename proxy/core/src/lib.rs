@@ -23,6 +23,7 @@
 //! Source: KEP-3866 (nftables proxy), `pkg/proxy/nftables/proxier.go` and `pkg/proxy/topology.go`.
 
 pub mod dns;
+pub mod fronts;
 pub mod ingress;
 pub mod node;
 pub mod observed;

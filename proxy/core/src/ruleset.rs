@@ -19,7 +19,7 @@ use crate::pick::Pick;
 use crate::rule::{Action, Name, PortPath, Rule, Source};
 
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;
 
 /// What one element of a set or map is for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]

@@ -1,4 +1,4 @@
-//! Connections that the kernel remembers: those to an endpoint that is gone are forgotten.
+//! Connections that the kernel remembers: those to an endpoint that is gone, or past their Service, are forgotten.
 //!
 //! By UDP nobody notices that an endpoint is gone: as long as the client goes on sending, the kernel goes on translating as
 //! it did for the first datagram. Once it has forgotten that, the next datagram meets the rules again.
@@ -7,8 +7,11 @@
 
 use std::io;
 use std::net::IpAddr;
+use std::os::fd::OwnedFd;
 
 use nix::sys::socket::SockProtocol;
+use proxy_core::fronts::{Fronts, Place};
+use proxy_core::node::Family;
 
 use crate::netlink::{self, NESTED, ask, attribute, find, message};
 
@@ -27,24 +30,77 @@ const BY_ADDRESS: u32 = 1;
 const BY_PROTOCOL: u32 = 1 << 3;
 const BY_PORT: u32 = 1 << 4;
 const UDP: u8 = 17;
-
-type Place = (IpAddr, u16);
+/// `AF_UNSPEC`, `AF_INET`, `AF_INET6`.
+const ANY_FAMILY: u8 = 0;
+const V4: u8 = 2;
+const V6: u8 = 10;
+/// The ends of a tuple: `CTA_IP_V4_SRC` and `CTA_IP_V4_DST`. Those of IPv6 are two more, `CTA_PROTO_*_PORT` one more.
+const FROM: u16 = 1;
+const TO: u16 = 2;
 
 /// What says that an address is of its family: `AF_INET` or `AF_INET6`, and `CTA_IP_V4_SRC` or `CTA_IP_V6_SRC`; and its bytes.
 fn source(address: IpAddr) -> (u8, u16, Vec<u8>) {
     match address {
-        IpAddr::V4(address) => (2, 1, address.octets().to_vec()),
-        IpAddr::V6(address) => (10, 3, address.octets().to_vec()),
+        IpAddr::V4(address) => (V4, 1, address.octets().to_vec()),
+        IpAddr::V6(address) => (V6, 3, address.octets().to_vec()),
     }
 }
 
-/// The tuple of what was asked, of a connection that this place answers by UDP.
-fn asked(attributes: &[u8], (address, port): Place) -> Option<&[u8]> {
-    let answered = find(attributes, ANSWERED)?;
-    let (ip, protocol) = (find(answered, 1)?, find(answered, 2)?);
-    let (_, kind, octets) = source(address);
-    let is_it = find(ip, kind)? == octets && find(protocol, 1)? == [UDP] && find(protocol, 2)? == port.to_be_bytes();
-    find(attributes, ASKED).filter(|_| is_it)
+/// One end of a connection's tuple, if it is of UDP.
+fn end(attributes: &[u8], tuple: u16, end: u16) -> Option<Place> {
+    let tuple = find(attributes, tuple)?;
+    let (ip, protocol) = (find(tuple, 1)?, find(tuple, 2)?);
+    let address = match find(ip, end) {
+        Some(octets) => IpAddr::from(<[u8; 4]>::try_from(octets).ok()?),
+        None => IpAddr::from(<[u8; 16]>::try_from(find(ip, end + 2)?).ok()?),
+    };
+    let port = u16::from_be_bytes(find(protocol, end + 1)?.try_into().ok()?);
+    (find(protocol, 1)? == [UDP]).then_some((address, port))
+}
+
+/// What has the kernel list only connections whose tuple of answers is like this one in what is `compared`.
+fn filter(answered: &[u8], compared: u32) -> Vec<u8> {
+    [attribute(ANSWERED | NESTED, answered), attribute(FILTER | NESTED, &attribute(2, &compared.to_ne_bytes()))]
+        .concat()
+}
+
+/// Lists connections once, and deletes those of UDP that are stale by whom they called and who answers.
+fn delete(netlink: &OwnedFd, family: u8, filter: &[u8], is_stale: impl Fn(Place, Place) -> bool) -> io::Result<()> {
+    let mut found = Vec::new();
+    ask(netlink, &message(GET, LIST, family, filter), |said| {
+        let attributes = netlink::attributes(said);
+        if let (Some(called), Some(answering)) = (end(attributes, ASKED, TO), end(attributes, ANSWERED, FROM))
+            && is_stale(called, answering)
+        {
+            found.extend(find(attributes, ASKED).map(|tuple| (source(called.0).0, tuple.to_vec())));
+        }
+    })?;
+    for (family, tuple) in found {
+        let question = message(DELETE, ACKNOWLEDGE, family, &attribute(ASKED | NESTED, &tuple));
+        match ask(netlink, &question, |_| {}) {
+            // It has ended by itself.
+            Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+            forgotten => forgotten?,
+        }
+    }
+    Ok(())
+}
+
+/// Makes the kernel forget UDP connections to these fronts that none of their endpoints answers. One list for all.
+///
+/// # Errors
+/// What the kernel refuses.
+pub(crate) fn forget_astray(fronts: &Fronts) -> io::Result<()> {
+    let only_udp = filter(&attribute(2 | NESTED, &attribute(1, &[UDP])), BY_PROTOCOL);
+    let (family, filter) = match (fronts.has(Family::V4), fronts.has(Family::V6)) {
+        (false, false) => return Ok(()),
+        (true, false) => (V4, only_udp),
+        (false, true) => (V6, only_udp),
+        // The kernel filters within one family only.
+        (true, true) => (ANY_FAMILY, Vec::new()),
+    };
+    let netlink = netlink::open(SockProtocol::NetlinkNetFilter)?;
+    delete(&netlink, family, &filter, |called, answering| fronts.is_astray(called, answering))
 }
 
 /// Makes the kernel forget UDP connections to these places. It takes microseconds for each, so nobody else is let in.
@@ -57,24 +113,11 @@ pub(crate) fn forget(places: impl IntoIterator<Item = Place>) -> io::Result<()> 
         let (family, kind, octets) = source(address);
         let ip = attribute(1 | NESTED, &attribute(kind, &octets));
         let protocol = [attribute(1, &[UDP]), attribute(2, &port.to_be_bytes())].concat();
-        let answered = attribute(ANSWERED | NESTED, &[ip, attribute(2 | NESTED, &protocol)].concat());
+        let answered = [ip, attribute(2 | NESTED, &protocol)].concat();
         // Of IPv6 the kernel would list those that have another address (seen with 6.18).
         let by_address = if address.is_ipv4() { BY_ADDRESS } else { 0 };
-        let compared = by_address | BY_PROTOCOL | BY_PORT;
-        let filter = attribute(FILTER | NESTED, &attribute(2, &compared.to_ne_bytes()));
-        let mut found = Vec::new();
-        ask(&netlink, &message(GET, LIST, family, &[answered, filter].concat()), |said| {
-            found.extend(asked(netlink::attributes(said), (address, port)).map(<[u8]>::to_vec));
-        })?;
-        for tuple in found {
-            let question = message(DELETE, ACKNOWLEDGE, family, &attribute(ASKED | NESTED, &tuple));
-            let forgotten = ask(&netlink, &question, |_| {});
-            match forgotten {
-                // It has ended by itself.
-                Err(error) if error.kind() == io::ErrorKind::NotFound => {}
-                forgotten => forgotten?,
-            }
-        }
+        let filter = filter(&answered, by_address | BY_PROTOCOL | BY_PORT);
+        delete(&netlink, family, &filter, |_, answering| answering == (address, port))?;
     }
     Ok(())
 }

@@ -16,6 +16,7 @@ use k8s_openapi::api::discovery::v1::EndpointSlice;
 use kube::runtime::WatchStreamExt as _;
 use kube::runtime::watcher::{self, Event, watcher};
 use kube::{Api, Client};
+use proxy_core::fronts::Fronts;
 use proxy_core::node::{Family, Node};
 use proxy_core::observed::{Reason, ServiceName};
 use proxy_core::ruleset::{Health, Ruleset};
@@ -44,17 +45,24 @@ struct Wanted {
     health: BTreeMap<u16, Health>,
 }
 
-/// What the kernel is to be told, and the UDP endpoints that get nothing any more then.
+/// What the kernel is to be told, the UDP endpoints that get nothing any more then, and the fronts that open.
 #[derive(Default)]
 struct Plan {
     transactions: Vec<Transaction>,
     gone: BTreeSet<(IpAddr, u16)>,
+    opened: Fronts,
 }
 
 impl Plan {
     fn add(&mut self, old: &Ruleset, new: &Ruleset) {
         self.transactions.push(between(old, new));
         self.gone.extend(left_behind(old, new));
+        self.opened.extend(Fronts::opened(Some(old), new));
+    }
+
+    fn add_afresh(&mut self, new: &Ruleset) {
+        self.transactions.push(afresh(new));
+        self.opened.extend(Fronts::opened(None, new));
     }
 }
 
@@ -88,6 +96,8 @@ pub(crate) struct Owner {
     pause: Duration,
     /// UDP endpoints whose connections the kernel is still to forget.
     gone: BTreeSet<(IpAddr, u16)>,
+    /// UDP fronts whose connections are still to be looked at.
+    opened: Fronts,
 }
 
 impl Owner {
@@ -114,6 +124,7 @@ impl Owner {
             skipped: BTreeSet::new(),
             pause: FIRST_PAUSE,
             gone: BTreeSet::new(),
+            opened: Fronts::default(),
         }
     }
 
@@ -131,14 +142,14 @@ impl Owner {
         let mut forgetting = JoinSet::new();
         loop {
             // The kernel walks its whole table for each endpoint, 15 ms and more: the next change doesn't wait for that.
-            if forgetting.is_empty() && !self.gone.is_empty() {
-                let gone = std::mem::take(&mut self.gone);
-                forgetting.spawn_blocking(|| conntrack::forget(gone));
+            if forgetting.is_empty() && !(self.gone.is_empty() && self.opened.is_empty()) {
+                let (gone, opened) = (std::mem::take(&mut self.gone), std::mem::take(&mut self.opened));
+                forgetting.spawn_blocking(move || conntrack::forget_astray(&opened).and(conntrack::forget(gone)));
             }
             let changed = tokio::select! {
                 Some(forgotten) = forgetting.join_next() => {
                     if let Err(error) = forgotten.unwrap_or_else(|panic| Err(panic.into())) {
-                        tracing::warn!(%error, "clients by UDP may go on sending to endpoints that are gone");
+                        tracing::warn!(%error, "clients by UDP may go on sending to where no endpoint is");
                     }
                     false
                 }
@@ -266,7 +277,7 @@ impl Owner {
         let mut plan = Plan::default();
         match &self.held {
             Some(held) => held.iter().zip(&rulesets).for_each(|(held, wanted)| plan.add(held, wanted)),
-            None => plan.transactions = rulesets.iter().map(afresh).collect(),
+            None => rulesets.iter().for_each(|wanted| plan.add_afresh(wanted)),
         }
         (self.skipped, self.healthy, self.held, self.took) = (skipped, health, Some(rulesets), begun.elapsed());
         Some(plan)
@@ -304,7 +315,7 @@ impl Owner {
     /// Brings the tables in step, all at once; when to try again, if that fails.
     async fn reconcile(&mut self) -> Option<Instant> {
         let (begun, is_first) = (Instant::now(), self.held.is_none());
-        let Plan { transactions, gone } = match self.changed.take().filter(|_| !is_first) {
+        let Plan { transactions, gone, opened } = match self.changed.take().filter(|_| !is_first) {
             Some(changed) => self.plan(changed),
             None => self.plan_all()?,
         };
@@ -323,6 +334,7 @@ impl Owner {
                     tracing::debug!(commands, ?elapsed, "the table is in step");
                 }
                 self.gone.extend(gone);
+                self.opened.extend(opened);
                 self.pause = FIRST_PAUSE;
                 None
             }

@@ -166,3 +166,50 @@ fn an_sctp_association_begins_at_the_endpoint() {
     assert_eq!((from.ip(), u16::from_be_bytes([packet[22], packet[23]])), (pod_address(0), POD_PORT));
     proxy.stop();
 }
+
+/// A socket that keeps its port, so that the kernel takes all that it sends for one connection.
+fn steady(network: &Network, host: &str, to: (IpAddr, u16)) -> UdpSocket {
+    let socket = network.inside(host, || UdpSocket::bind("0.0.0.0:0")).join().expect("a thread").expect("a socket");
+    socket.set_read_timeout(Some(Duration::from_millis(200))).expect("a timeout");
+    socket.connect(to).expect("a route");
+    socket
+}
+
+/// Which pod answers, if any.
+fn who(socket: &UdpSocket) -> Option<String> {
+    let mut name = [0; 4];
+    socket.send(b"who").and_then(|_| socket.recv(&mut name)).ok()?;
+    Some(String::from_utf8_lossy(&name).into_owned())
+}
+
+#[test]
+fn datagrams_find_a_service_that_came_after_them() {
+    let (network, api) = (Network::new(), FakeApi::default());
+    let proxy = Proxy::start(&network, &api, config(), || {});
+    eventually("an empty table", || network.nft(&["list", "tables"]).contains("keelson"));
+    let clients = [steady(&network, "pod1", (WEB, 80)), steady(&network, "outside", (NODE, 30_053))];
+    assert_eq!(clients.each_ref().map(who), [None, None]);
+    let mut object = service("web", WEB, Some(30_080), json!({}));
+    object["spec"]["ports"][1]["nodePort"] = 30_053.into();
+    api.put(Kind::Service, object);
+    api.put(Kind::EndpointSlice, slice("web", &[1]));
+    for client in &clients {
+        eventually("an answer", || who(client).as_deref() == Some("pod2"));
+    }
+    proxy.stop();
+}
+
+#[test]
+fn datagrams_leave_an_endpoint_that_went_while_no_proxy_ran() {
+    let (network, api) = (Network::new(), FakeApi::default());
+    web(&api, &[1], json!({}));
+    let proxy = Proxy::start(&network, &api, config(), || {});
+    is_up(&network);
+    let client = steady(&network, "pod1", (WEB, 80));
+    eventually("the first endpoint", || who(&client).as_deref() == Some("pod2"));
+    proxy.stop();
+    api.put(Kind::EndpointSlice, slice("web", &[2]));
+    let proxy = Proxy::start(&network, &api, config(), || {});
+    eventually("the second endpoint", || who(&client).as_deref() == Some("pod3"));
+    proxy.stop();
+}
