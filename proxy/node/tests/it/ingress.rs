@@ -6,15 +6,19 @@ use std::net::{TcpListener, TcpStream};
 use std::process::Command;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use rcgen::{CertificateParams, KeyPair};
 use serde_json::{Value, json};
 use tokio_util::sync::CancellationToken;
 
 use crate::api::{FakeApi, Kind};
 use crate::network::{NODE, Network, PODS, pod_address};
-use crate::{eventually, runtime, service};
+use crate::{eventually, runtime, service, terminating};
 
 const PORT: u16 = 9000;
+
+/// The pods that have begun to read a request for `/two/slow`; one test asks for that.
+static SLOW: Mutex<Vec<String>> = Mutex::new(Vec::new());
 
 /// An HTTP server in a pod: says who it is and what it was asked; speaks `echo` to who asks for that.
 fn serve(network: &Network, index: usize) {
@@ -45,6 +49,10 @@ fn answer(mut stream: TcpStream, pod: &str) {
                 stream.write_all(b"HTTP/1.1 101 Switching Protocols\r\nconnection: upgrade\r\nupgrade: echo\r\n\r\n");
             while stream.read_exact(&mut byte).is_ok() && stream.write_all(&byte).is_ok() {}
             return;
+        }
+        // Tells the test that a request has come this far, before its body is waited for.
+        if asked.starts_with("post /two/slow") {
+            SLOW.lock().push(pod.to_owned());
         }
         let length = asked.lines().find_map(|line| line.strip_prefix("content-length: ")?.parse().ok());
         let mut sent = String::new();
@@ -264,5 +272,31 @@ fn a_body_goes_to_the_next_endpoint_if_one_refuses() {
     for _ in 0..4 {
         let heard = curl(&network, &["-d", "all of it", "http://a.example/"]);
         assert!(heard.starts_with("pod1 heard post") && heard.ends_with("\r\n\r\nall of it"), "{heard}");
+    }
+}
+
+#[test]
+fn an_endpoint_that_ends_finishes_its_requests_and_gets_no_more() {
+    let (network, api) = (Network::new(), FakeApi::default());
+    let _running = start(&network, &api);
+    ingress(&api, "none");
+    let mut ending = slice("two", &[1, 2]);
+    ending["endpoints"][0]["conditions"] = terminating(true);
+    let only = |pod: &str| (0..4).all(|_| who(&network, "http://a.example/two") == pod);
+    for after in [ending, slice("two", &[2])] {
+        api.put(Kind::EndpointSlice, slice("two", &[1]));
+        eventually("one endpoint", || only("pod2"));
+        let connected = network.inside("outside", || TcpStream::connect((NODE, 80)));
+        let mut stream = connected.join().expect("a thread").expect("a server");
+        stream.set_read_timeout(Some(crate::PATIENCE)).expect("a timeout");
+        let head = "POST /two/slow HTTP/1.1\r\nhost: a.example\r\nconnection: close\r\ncontent-length: 12";
+        write!(stream, "{head}\r\n\r\nbefore ").expect("sent");
+        eventually("a request under way", || SLOW.lock().pop().as_deref() == Some("pod2"));
+        api.put(Kind::EndpointSlice, after);
+        eventually("the other endpoint alone", || only("pod3"));
+        stream.write_all(b"after").expect("sent");
+        let mut heard = String::new();
+        stream.read_to_string(&mut heard).expect("an answer");
+        assert!(heard.contains("pod2 heard post") && heard.ends_with("before after"), "{heard}");
     }
 }

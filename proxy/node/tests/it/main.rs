@@ -97,6 +97,11 @@ fn slice(service: &str, pods: &[usize]) -> Value {
             "labels": {"kubernetes.io/service-name": service}}})
 }
 
+/// The conditions of an endpoint whose pod ends.
+fn terminating(serving: bool) -> Value {
+    json!({"ready": false, "serving": serving, "terminating": true})
+}
+
 fn web(api: &FakeApi, pods: &[usize], more: Value) {
     api.put(Kind::Service, service("web", WEB, Some(30_080), more));
     api.put(Kind::EndpointSlice, slice("web", pods));

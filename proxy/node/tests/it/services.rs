@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 
 use crate::api::{FakeApi, Kind};
 use crate::network::{Answer, BRIDGE, NODE, Network, OUTSIDE, POD_PORT, PODS, pod_address};
-use crate::{PATIENCE, Proxy, WEB, answers, config, eventually, is_up, service, slice, web};
+use crate::{PATIENCE, Proxy, WEB, answers, config, eventually, is_up, service, slice, terminating, web};
 
 /// Addresses that are routed to the node, and nobody's own.
 const EXTERNAL: IpAddr = IpAddr::V4(Ipv4Addr::new(203, 0, 113, 7));
@@ -211,5 +211,28 @@ fn datagrams_leave_an_endpoint_that_went_while_no_proxy_ran() {
     api.put(Kind::EndpointSlice, slice("web", &[2]));
     let proxy = Proxy::start(&network, &api, config(), || {});
     eventually("the second endpoint", || who(&client).as_deref() == Some("pod3"));
+    proxy.stop();
+}
+
+#[test]
+fn endpoints_that_end_are_called_only_while_none_is_ready() {
+    let (network, api) = (Network::new(), FakeApi::default());
+    web(&api, &[0, 1, 2], json!({}));
+    let proxy = Proxy::start(&network, &api, config(), || {});
+    is_up(&network);
+    let ready = || json!({"ready": true});
+    for (conditions, called) in [
+        ([terminating(true), terminating(false), ready()], answers(&[2], BRIDGE)),
+        ([terminating(true), terminating(false), terminating(true)], answers(&[0, 2], BRIDGE)),
+        ([terminating(true), ready(), terminating(true)], answers(&[1], BRIDGE)),
+        ([terminating(false), terminating(false), terminating(false)], vec![Answer::Refused]),
+    ] {
+        let mut slice = slice("web", &[0, 1, 2]);
+        for (index, conditions) in conditions.into_iter().enumerate() {
+            slice["endpoints"][index]["conditions"] = conditions;
+        }
+        api.put(Kind::EndpointSlice, slice);
+        eventually(&format!("{called:?}"), || network.callees("node", (WEB, 80)) == called);
+    }
     proxy.stop();
 }
