@@ -71,6 +71,20 @@ pub enum Found {
     Elsewhere,
 }
 
+impl Entry {
+    /// The addresses of an endpoint, by its name.
+    ///
+    /// Below a Service with an address of its own such names are seldom asked for, so they are searched, not kept.
+    /// Source: `findServices` in CoreDNS's `plugin/kubernetes`; the specification has them for headless Services only.
+    fn addresses_of(&self, host: &str) -> Vec<IpAddr> {
+        if !matches!(self.service, Some(ServiceFacts::Addresses(..))) {
+            return self.published.hosts.get(host).cloned().unwrap_or_default();
+        }
+        let addresses: BTreeSet<IpAddr> = self.slices.values().flat_map(|slice| slice.addresses_of(host)).collect();
+        addresses.into_iter().collect()
+    }
+}
+
 impl Zone {
     /// A zone without Services below a domain such as `cluster.local`.
     ///
@@ -166,7 +180,8 @@ impl Zone {
         }
     }
 
-    /// What the zone has for a name and a type. O(records found).
+    /// What the zone has for a name and a type. O(records found); for an endpoint of a Service that isn't headless,
+    /// O(its endpoints).
     pub fn find(&self, name: &Name, kind: RecordType) -> Found {
         let mut aliases = Vec::new();
         let mut name = name.clone();
@@ -216,7 +231,7 @@ impl Zone {
             [rest @ .., service, namespace, "svc"] => {
                 let entry = self.namespaces.get(*namespace).and_then(|entries| entries.get(*service));
                 let Some(entry) = entry.filter(|entry| entry.published.is_name()) else { return Found::NoName };
-                self.of_service(name, kind, rest, (service, namespace), &entry.published)
+                self.of_service(name, kind, rest, (service, namespace), entry)
             }
             _ => Found::NoName,
         }
@@ -229,8 +244,9 @@ impl Zone {
         kind: RecordType,
         rest: &[&str],
         (service, namespace): (&str, &str),
-        published: &Published,
+        entry: &Entry,
     ) -> Found {
+        let published = &entry.published;
         let addresses = |of: &[IpAddr]| records(name, of.iter().copied().map(data_of).collect(), kind);
         match rest {
             [] => match &published.alias {
@@ -247,7 +263,10 @@ impl Zone {
                     Found::NoName
                 }
             }
-            [host] => published.hosts.get(*host).map_or(Found::NoName, |of| addresses(of)),
+            [host] => match entry.addresses_of(host).as_slice() {
+                [] => Found::NoName,
+                of => addresses(of),
+            },
             [port, protocol] => {
                 let places = published.ports.get(&((*port).to_owned(), (*protocol).to_owned()));
                 let Some(places) = places else { return Found::NoName };

@@ -94,6 +94,11 @@ impl SliceFacts {
         });
         Self { ports: ports.collect(), endpoints: endpoints.collect() }
     }
+
+    /// The addresses of the ready endpoints that have this name.
+    pub(super) fn addresses_of(&self, host: &str) -> impl Iterator<Item = IpAddr> {
+        self.endpoints.iter().filter(move |(name, _)| name == host).flat_map(|(_, addresses)| addresses).copied()
+    }
 }
 
 impl Published {

@@ -156,6 +156,25 @@ fn a_headless_service_has_its_ready_endpoints() {
     );
 }
 
+/// A StatefulSet may name a Service that has an address of its own.
+#[test]
+fn endpoints_have_names_below_a_service_with_an_address() {
+    let mut zone = zone();
+    zone.set_slice(&slice("web-1", "web", "5:web-0 6:web-1:unready 7"));
+    zone.set_slice(&slice("web-2", "web", "5:web-0"));
+    let ask = |host: &str| {
+        let name = Name::from_ascii(format!("{host}web.default.svc.cluster.local.")).expect("a name");
+        shown(&zone.find(&name, RecordType::A))
+    };
+    expect![[r#"
+        web.default.svc.cluster.local. 5 IN A 10.96.0.20
+        web-0.web.default.svc.cluster.local. 5 IN A 10.244.0.5
+        NoName
+        10-244-0-7.web.default.svc.cluster.local. 5 IN A 10.244.0.7
+    "#]]
+    .assert_eq(&["", "web-0.", "web-1.", "10-244-0-7."].map(ask).concat());
+}
+
 #[test]
 fn aliases_are_followed() {
     check(
