@@ -10,6 +10,7 @@ use crate::api::{FakeApi, Kind};
 use crate::network::{
     Answer, BRIDGE, BRIDGE6, NODE, NODE6, Network, OUTSIDE6, POD_PORT, PODS, must, pod_address, pod_address6, v6,
 };
+use crate::services::{steady, who};
 use crate::{Proxy, WEB, answers, config, eventually, service, slice};
 
 const WEB6: IpAddr = v6(0x96, 10);
@@ -159,6 +160,21 @@ fn datagrams_follow_their_service_by_ipv6() {
     api.put(Kind::EndpointSlice, slice6("web", &[2]));
     assert!(client.join().expect("a client"), "it went on sending to the endpoint that is gone");
     proxy.stop();
+}
+
+/// The kernel's one list of connections has both families.
+#[test]
+fn datagrams_of_both_families_leave_an_endpoint_that_went_while_no_proxy_ran() {
+    let (network, api) = (Network::new(), FakeApi::default());
+    let clients = [WEB, WEB6].map(|address| steady(&network, "pod1", (address, 80)));
+    for pod in [1, 2] {
+        web(&api, &[pod], json!({}));
+        let proxy = start(&network, &api);
+        for client in &clients {
+            eventually("the endpoint's answer", || who(client).as_deref() == Some(PODS[pod]));
+        }
+        proxy.stop();
+    }
 }
 
 /// The name server has an address of IPv6, and tells those of others.

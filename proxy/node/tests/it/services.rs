@@ -168,15 +168,16 @@ fn an_sctp_association_begins_at_the_endpoint() {
 }
 
 /// A socket that keeps its port, so that the kernel takes all that it sends for one connection.
-fn steady(network: &Network, host: &str, to: (IpAddr, u16)) -> UdpSocket {
-    let socket = network.inside(host, || UdpSocket::bind("0.0.0.0:0")).join().expect("a thread").expect("a socket");
+pub(crate) fn steady(network: &Network, host: &str, to: (IpAddr, u16)) -> UdpSocket {
+    let any = if to.0.is_ipv4() { "0.0.0.0:0" } else { "[::]:0" };
+    let socket = network.inside(host, move || UdpSocket::bind(any)).join().expect("a thread").expect("a socket");
     socket.set_read_timeout(Some(Duration::from_millis(200))).expect("a timeout");
     socket.connect(to).expect("a route");
     socket
 }
 
 /// Which pod answers, if any.
-fn who(socket: &UdpSocket) -> Option<String> {
+pub(crate) fn who(socket: &UdpSocket) -> Option<String> {
     let mut name = [0; 4];
     socket.send(b"who").and_then(|_| socket.recv(&mut name)).ok()?;
     Some(String::from_utf8_lossy(&name).into_owned())
