@@ -29,7 +29,7 @@ impl Unprivileged {
         Self { dir }
     }
 
-    fn data(&self) -> PathBuf {
+    pub(crate) fn data(&self) -> PathBuf {
         self.dir.path().join("home/data")
     }
 

@@ -37,8 +37,8 @@ fn a_soft_threshold_waits_and_then_lets_the_pod_with_most_processes_end_in_peace
     await_condition(&cluster, "PIDPressure");
     assert!(!cluster.ok(&["get", "events", "-A"]).contains("EvictionThresholdMet"), "not within the grace period");
     cluster.ok(&["wait", "--for=condition=Ready=false", "pod/greedy", "--timeout=90s"]);
-    assert_eq!(cluster.ok(&FATES), "calm=Running greedy=Failed important=Running modest=Running ");
     shows(&cluster, "greedy", "{..terminated.exitCode} {.status.message}", "7 The node was low on resource: pids");
+    assert_eq!(cluster.ok(&FATES), "calm=Running greedy=Failed important=Running modest=Running ");
 }
 
 #[test]

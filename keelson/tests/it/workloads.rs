@@ -1,5 +1,6 @@
 //! Workloads beside rolling Deployments, on nodes that run nothing, and one that grows with what its containers use.
 
+use crate::cluster::{pid, signal};
 use crate::containers::{Machine, cluster_with_image};
 use crate::hollow::Unprivileged;
 
@@ -66,19 +67,15 @@ fn a_deployment_recreates_its_pods_and_is_scaled_while_paused() {
     let available = r#"jsonpath={.status.conditions[?(@.type=="Available")].status}"#;
     user.apply(ALONE);
     user.kubectl(&["rollout", "status", "deployment/alone", "--timeout=60s"]);
-    // A hollow node ends a pod at once; this one is to take its time.
-    let slow = user.kubectl(&["get", "pods", "-o", "jsonpath={.items[0].metadata.name}"]);
-    let hold = |finalizers: &str| {
-        let patch = format!(r#"{{"metadata": {{"finalizers": {finalizers}}}}}"#);
-        user.kubectl(&["patch", "pod", slow.trim(), "--type=merge", "-p", &patch]);
-    };
-    hold(r#"["keelson.io/test"]"#);
+    // Hollow nodes end pods at once; these are to take their time.
+    let nodes = pid(&user.data(), "agent");
+    signal("-STOP", nodes);
     user.kubectl(&["set", "image", "deployment/alone", "main=alone:2"]);
     user.until(&["get", "replicasets", "-o", "jsonpath={.items[*].status.replicas}"], "0");
     user.until(&["get", "deployment", "alone", "-o", available], "False");
-    user.until(&images, "alone:1");
+    user.until(&images, "alone:1 alone:1");
     assert_eq!(user.kubectl(&sizes), "0", "no new set beside an old pod");
-    hold("null");
+    signal("-CONT", nodes);
     // Long before the progress deadline has it looked at again.
     user.kubectl(&["rollout", "status", "deployment/alone", "--timeout=30s"]);
     user.until(&images, "alone:2 alone:2");
