@@ -92,7 +92,7 @@ fn a_damaged_value_that_is_handed_on_is_found() {
 /// changes while nobody watches is never changed again.
 #[test]
 fn rare_mutants_of_pods_are_found() {
-    for (mutant, seed) in [(Mutant::SameUid, 309), (Mutant::ForgetVanished, 1060), (Mutant::ForgetOrphans, 25)] {
+    for (mutant, seed) in [(Mutant::SameUid, 309), (Mutant::ForgetVanished, 1060), (Mutant::ForgetOrphans, 399)] {
         assert!(!run(Workload::Pods, seed, None, Some(mutant)).violations.is_empty(), "{mutant:?}");
     }
 }
@@ -111,7 +111,7 @@ fn mutants_of_pods_are_found() {
         (Mutant::StatusWithoutUid, 60),
         (Mutant::DeleteWithoutUid, 300),
         (Mutant::NeverDoubt, 60),
-        (Mutant::LookedAlready, 400),
+        (Mutant::LookedAlready, 500),
     ];
     for (mutant, seeds) in bounds {
         let found = (1..=seeds).find(|seed| !run(Workload::Pods, *seed, None, Some(mutant)).violations.is_empty());

@@ -262,13 +262,14 @@ impl PodMachine {
         if removed || view.pod.metadata.deletion_timestamp.is_some() {
             return Goal::Remove;
         }
-        if view.pod.status.as_ref().is_some_and(is_final) && self.ended.is_none() {
-            let old = view.pod.status.as_ref();
-            if let Some(reason) = old.and_then(|s| s.reason.clone()) {
-                let message = old.and_then(|s| s.message.clone()).unwrap_or_default();
-                self.ended = Some(Ended { reason, message });
+        if let Some(old) = view.pod.status.as_ref().filter(|_| self.ended.is_none()) {
+            // An earlier agent may have begun to end it.
+            let told =
+                old.reason.clone().map(|reason| Ended { reason, message: old.message.clone().unwrap_or_default() });
+            self.ended = told.filter(|told| is_final(old) || told.is_disruption());
+            if is_final(old) {
+                return Goal::Finish;
             }
-            return Goal::Finish;
         }
         if let Some(seconds) = view.spec.active_deadline_seconds {
             let due = start_time.checked_add(SignedDuration::from_secs(seconds)).unwrap_or(Timestamp::MAX);

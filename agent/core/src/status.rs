@@ -75,7 +75,7 @@ impl Ended {
     }
 
     /// Whether it was the node that ended a pod which might have gone on.
-    fn is_disruption(&self) -> bool {
+    pub(crate) fn is_disruption(&self) -> bool {
         matches!(self.reason.as_str(), "Evicted" | "Terminated")
     }
 }
@@ -269,14 +269,16 @@ fn phase<'a>(inputs: &StatusInputs<'a>, spec: &PodSpec, main: &[ContainerStatus]
     };
     let each = || spec.containers.iter().zip(&codes);
     let outcome = if codes.iter().all(|code| *code == Some(0)) { "Succeeded" } else { "Failed" };
+    let any_runs = spec.init_containers.iter().flatten().chain(&spec.containers).any(runs);
+    let has_failed = inputs.ended.is_some() || inputs.course == Course::InitFailed;
     match inputs.course {
-        _ if inputs.ended.is_some() => "Failed",
-        Course::InitFailed => "Failed",
+        // Not before: whoever hears of it gives the pod's volumes and its name to another. Source: kubelet `mergePodStatus`.
+        _ if has_failed && !any_runs => "Failed",
         Course::Down => outcome,
         _ if each().any(|(one, code)| code.is_none() && !runs(one)) => "Pending",
-        Course::Restarting | Course::Restarted => "Running",
+        Course::InitFailed | Course::Restarting | Course::Restarted => "Running",
         // What a sidecar holds is free for others only when it has ended too.
-        Course::Usual if spec.init_containers.iter().flatten().chain(&spec.containers).any(runs) => "Running",
+        Course::Usual if any_runs => "Running",
         Course::Usual if each().any(|(one, code)| code.is_some_and(|code| restarts(spec, one, code))) => "Running",
         Course::Usual => outcome,
     }

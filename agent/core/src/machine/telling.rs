@@ -8,7 +8,7 @@ use k8s_openapi::api::core::v1::PodStatus;
 use super::{Note, Plan, PodMachine, View, containers};
 use crate::events::pod_name;
 use crate::runtime::{Container, ContainerState};
-use crate::status::{Course, StatusInputs, pod_status};
+use crate::status::{StatusInputs, pod_status};
 
 impl PodMachine {
     pub(super) fn note_waiting(&mut self, view: &View<'_>, plan: &mut Plan) {
@@ -55,9 +55,6 @@ impl PodMachine {
         }
         let held = |list: &Vec<Container>| list.first().map(|newest| self.held(view.pod, newest));
         let held = view.history.iter().filter_map(|(name, list)| Some((name.clone(), held(list)?))).collect();
-        // Whoever hears that a pod has failed gives its volumes and its name to another. Source: kubelet `mergePodStatus`.
-        let mut newest = containers::all(view.spec).filter_map(|spec| containers::newest(view, &spec.name));
-        let is_still = newest.all(|one| one.state != ContainerState::Running);
         pod_status(&StatusInputs {
             held: &held,
             resizing: self.resizing.as_ref(),
@@ -71,8 +68,8 @@ impl PodMachine {
             waiting: &plan.waiting,
             ready: &ready,
             started: &started,
-            course: if is_still || plan.course != Course::InitFailed { plan.course } else { Course::Usual },
-            ended: self.ended.as_ref().filter(|_| is_still),
+            course: plan.course,
+            ended: self.ended.as_ref(),
         })
     }
 }
