@@ -129,7 +129,10 @@ fn a_runtime_that_leaves_groups_to_systemd_has_an_agent_that_does_so_too() {
     std::fs::write(&file, config.replace(runc, &format!("{runc}\noptions.SystemdCgroup = true"))).expect("written");
     cluster.meanwhile_without_agent(|| kill(cluster.pid("containerd")));
 
-    let resources = |memory| json!({"resources": {"limits": {"cpu": "500m", "memory": memory}}});
+    let resources = |memory| {
+        let amounts = json!({"cpu": "500m", "memory": memory});
+        json!({"resources": {"requests": amounts, "limits": amounts}})
+    };
     run(&cluster, "sliced", json!({}), REST, resources("32Mi"));
     cluster.ok(&["wait", "--for=condition=Ready", "pod/sliced", "--timeout=120s"]);
     let uid = cluster.ok(&["get", "pod", "sliced", "-o", "jsonpath={.metadata.uid}"]).replace('-', "_");
