@@ -8,7 +8,7 @@ use std::process::Command;
 use serde_json::json;
 
 use crate::cluster::{Cluster, kill, text};
-use crate::containers::{Machine, cluster_with_image};
+use crate::containers::{Machine, cluster_with_flags, cluster_with_image};
 use crate::limits::{REST, run, shows};
 use crate::troubles::SmallDisk;
 
@@ -119,10 +119,11 @@ fn apparmor_confines_a_container() {
 }
 
 #[test]
-#[ignore = "takes a machine that systemd runs, and containerd 2: cargo xtask interop systemd"]
 fn a_runtime_that_leaves_groups_to_systemd_has_an_agent_that_does_so_too() {
     let _machine = Machine::take();
-    let cluster = cluster_with_image();
+    // A newer one says so itself.
+    let is_old = !text(&Command::new("containerd").arg("--version").output().expect("containerd")).contains("/v2 ");
+    let cluster = cluster_with_flags(if is_old { &["--agent-arg=cgroup-driver=systemd"] } else { &[] });
     let file = cluster.data().join("containerd/config.toml");
     let config = std::fs::read_to_string(&file).expect("containerd's configuration");
     let runc = r#"runtime_type = "io.containerd.runc.v2""#;
@@ -134,6 +135,9 @@ fn a_runtime_that_leaves_groups_to_systemd_has_an_agent_that_does_so_too() {
         json!({"resources": {"requests": amounts, "limits": amounts}})
     };
     run(&cluster, "sliced", json!({}), REST, resources("32Mi"));
+    if !Path::new("/run/systemd/system").exists() {
+        return is_refused(&cluster, "sliced", "Failed to create pod sandbox");
+    }
     cluster.ok(&["wait", "--for=condition=Ready", "pod/sliced", "--timeout=120s"]);
     let uid = cluster.ok(&["get", "pod", "sliced", "-o", "jsonpath={.metadata.uid}"]).replace('-', "_");
     let slice = Path::new("/sys/fs/cgroup/keelson.slice").join(format!("keelson-pod{uid}.slice"));
