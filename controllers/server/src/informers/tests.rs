@@ -1,3 +1,5 @@
+//! Whom the change of an object wakes.
+
 use serde::de::DeserializeOwned;
 use serde_json::{Value, from_value, json};
 
