@@ -3,6 +3,7 @@
 //! Source: kubelet `kubelet_pods.go` `getPhase`, `status/generate.go`.
 
 mod conditions;
+mod last_state;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -289,7 +290,10 @@ fn container_status(inputs: &StatusInputs<'_>, spec: &ContainerSpec, runs_first:
     let history = inputs.history.get(&spec.name).map_or(&[][..], Vec::as_slice);
     let (newest, terminated) = (history.first(), |container| terminated(inputs.host, container));
     let has_init = inputs.pod.spec.iter().any(|pod| pod.init_containers.iter().any(|all| !all.is_empty()));
-    let mut last_state = history.get(1).filter(|c| ended(c)).map(terminated);
+    let mut last_state = match history {
+        [only] => last_state::as_told(inputs.pod, only),
+        _ => history.get(1).filter(|c| ended(c)).map(terminated),
+    };
     let state = match (newest, inputs.waiting.get(&spec.name)) {
         (Some(c), _) if c.state == ContainerState::Running => ApiState {
             running: Some(ContainerStateRunning { started_at: c.started_at.map(Time) }),

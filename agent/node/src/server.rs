@@ -194,6 +194,7 @@ impl From<CriError> for Refusal {
 }
 
 /// A container in the runtime, with the UID of its pod.
+#[derive(Clone)]
 struct Located {
     id: String,
     uid: String,

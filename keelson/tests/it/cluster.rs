@@ -199,11 +199,18 @@ impl Cluster {
     }
 
     /// containerd's own client, on what Kubernetes has there.
-    pub(crate) fn ctr(&self, arguments: &[&str]) {
+    pub(crate) fn ctr_command(&self, arguments: &[&str]) -> Command {
         let mut command = Command::new("ctr");
         command.arg("--address").arg(self.data().join("containerd/containerd.sock")).args(["--namespace", "k8s.io"]);
-        let output = command.args(arguments).output().expect("ctr");
+        command.args(arguments);
+        command
+    }
+
+    /// What that says; it must succeed.
+    pub(crate) fn ctr(&self, arguments: &[&str]) -> String {
+        let output = self.ctr_command(arguments).output().expect("ctr");
         assert!(output.status.success(), "ctr {arguments:?}: {}", text(&output));
+        String::from_utf8_lossy(&output.stdout).into_owned()
     }
 
     /// etcdctl on the cluster's store, past the API.

@@ -219,3 +219,27 @@ fn the_previous_log_of_a_container_that_waits_is_that_of_its_last_crash() {
     let logs = std::fs::read_dir(cluster.data().join("agent/logs")).expect("logs").flatten().next().expect("a pod's");
     assert_eq!(std::fs::read_dir(logs.path().join("main")).expect("its logs").count(), 2);
 }
+
+#[test]
+fn a_life_that_ended_with_the_machine_has_its_last_state_and_its_log() {
+    let _machine = Machine::take();
+    let cluster = cluster_with_image();
+    run(&cluster, "phoenix", json!({}), &format!("cat /proc/sys/kernel/random/uuid; {REST}"), json!({}));
+    shows(&cluster, "phoenix", "{.status.phase}", "Running");
+    let first = cluster.until(&["logs", "phoenix"], |said| !said.is_empty());
+    let id = cluster.ok(&["get", "pod", "phoenix", "-o", "jsonpath={..containerID}"]);
+    cluster.meanwhile_without_agent(|| {
+        for task in cluster.ctr(&["tasks", "list", "--quiet"]).lines() {
+            // The container may have gone with its sandbox.
+            let _ = cluster.ctr_command(&["tasks", "kill", "--signal=KILL", task]).output();
+        }
+    });
+    shows(&cluster, "phoenix", "{..restartCount} {..containerStatuses[0].ready}", "1 true");
+    cluster.until(&["get", "pods"], |_| cluster.ctr(&["containers", "list", "--quiet"]).lines().count() == 2);
+    // A status that is made anew by who has never seen the old container.
+    kill(cluster.pid("agent"));
+    cluster.ok(&["patch", "pod", "phoenix", "-p", r#"{"spec": {"activeDeadlineSeconds": 9999}}"#]);
+    shows(&cluster, "phoenix", "{.status.observedGeneration} {..lastState.terminated.containerID}", &format!("2 {id}"));
+    cluster.until(&["logs", "--previous", "phoenix"], |said| said == first);
+    assert_ne!(cluster.ok(&["logs", "phoenix"]).trim(), first);
+}

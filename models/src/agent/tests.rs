@@ -40,7 +40,7 @@ fn holds(bounds: &Bounds, states: usize) -> Report {
 
 #[test]
 fn it_holds_while_the_agent_is_killed() {
-    let report = holds(&small(), 389_823);
+    let report = holds(&small(), 391_797);
     assert_eq!(report.seen, [p::RUNS, p::NEXT_RUNS, p::KEPT, p::LATE, p::AGAIN]);
 }
 
@@ -69,10 +69,10 @@ fn it_holds_while_observations_come_late() {
 
 #[test]
 fn it_holds_while_the_machine_starts_anew() {
-    holds(&Bounds { reboots: 1, crashes: 0, ..small() }, 70_669);
-    holds(&Bounds { reboots: 1, crashes: 0, policy: Policy::OnFailure, ..small() }, 60_085);
+    holds(&Bounds { reboots: 1, crashes: 0, ..small() }, 80_251);
+    holds(&Bounds { reboots: 1, crashes: 0, policy: Policy::OnFailure, ..small() }, 67_910);
     holds(&Bounds { reboots: 1, crashes: 0, policy: Policy::Never, ..small() }, 40_133);
-    holds(&Bounds { reboots: 1, exits: 0, pods: 1, ..small() }, 36_341);
+    holds(&Bounds { reboots: 1, exits: 0, pods: 1, ..small() }, 39_625);
 }
 
 /// A creation that nobody waits for takes effect when its attempt's record was removed, so its name is free again.

@@ -146,7 +146,10 @@ impl Node {
                 }
             }
             Action::RemoveSandbox { .. } if self.bug == Some(Bug::KeepsSandboxes) => {}
-            Action::RemoveSandbox { id } => self.observed.sandboxes.retain(|s| s.id != *id),
+            Action::RemoveSandbox { id } => {
+                self.observed.sandboxes.retain(|s| s.id != *id);
+                self.observed.containers.retain(|c| c.sandbox_id != *id);
+            }
             Action::DeleteObject => {
                 assert!(self.observed.is_empty(), "M4: the object goes before its containers");
                 assert!(matches!(self.phase(), "Succeeded" | "Failed"), "M4: nobody heard how it ended");

@@ -165,6 +165,28 @@ fn a_killed_container_restarts_and_is_counted() {
 }
 
 #[test]
+fn how_a_container_ended_with_its_machine_is_told_after_its_sandbox_is_gone() {
+    for (steps_unheard, code) in [(0, 255), (30, 137)] {
+        let mut node = Node::new("Always");
+        settle(&mut node, 20);
+        let ids: Vec<String> = node.observed.containers.iter().skip(1).map(|one| one.id.clone()).collect();
+        ids.iter().for_each(|id| node.exit(id, 255));
+        node.observed.sandboxes[0].ready = false;
+        node.crash();
+        let last_heard = node.pod.status.clone();
+        for _ in 0..steps_unheard {
+            node.step(None);
+            node.pod.status.clone_from(&last_heard);
+        }
+        settle(&mut node, 30);
+        assert_eq!((node.running(), node.observed.containers.len()), (vec!["a", "b"], 3));
+        let told = node.pod.status.and_then(|status| status.container_statuses).expect("containers").remove(0);
+        let end = told.last_state.and_then(|state| state.terminated).expect("a life before");
+        assert_eq!((end.exit_code, end.container_id), (code, Some(format!("containerd://{}", ids[0]))));
+    }
+}
+
+#[test]
 fn a_pod_that_is_not_restarted_ends() {
     let mut node = Node::new("Never");
     settle(&mut node, 20);

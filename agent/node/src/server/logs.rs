@@ -58,18 +58,20 @@ pub(super) async fn serve(
     let Query(options) = options.map_err(|e| Refusal(StatusCode::BAD_REQUEST, e.body_text()))?;
     let containers = locate(&shared, &place).await?;
     let is_previous = is_on(options.previous.as_deref());
-    let found = if is_previous { previous(&shared, &containers).await } else { containers.first() };
-    let Some(container) = found else {
-        let (_, pod, container) = &place.0;
+    let found = if is_previous { previous(&shared, &containers).await } else { containers.first().cloned() };
+    let (namespace, pod, name) = &place.0;
+    let path = |life: &Located| {
+        spec::log_dir(&shared.data_dir, namespace, pod, &life.uid).join(spec::log_file(name, life.attempt))
+    };
+    let Some((path, container)) =
+        found.map(|life| (path(&life), life)).filter(|(path, _)| !is_previous || path.exists())
+    else {
         if !is_previous {
             return Err(not_running(&place));
         }
-        let text = format!("previous terminated container {container:?} in pod {pod:?} not found");
+        let text = format!("previous terminated container {name:?} in pod {pod:?} not found");
         return Err(Refusal(StatusCode::BAD_REQUEST, text));
     };
-    let (namespace, pod, name) = &place.0;
-    let dir = spec::log_dir(&shared.data_dir, namespace, pod, &container.uid);
-    let path = dir.join(spec::log_file(name, container.attempt));
     let (sender, receiver) = mpsc::channel(PIECES_MAX);
     let id = container.id.clone();
     tokio::spawn(async move {
@@ -83,7 +85,7 @@ pub(super) async fn serve(
 }
 
 /// The life that a container's `lastState` tells of: while it waits to be started again, that is its newest.
-async fn previous<'a>(shared: &Shared, lives: &'a [Located]) -> Option<&'a Located> {
+async fn previous(shared: &Shared, lives: &[Located]) -> Option<Located> {
     let newest = lives.first()?;
     let pods = crate::pods::all(&shared.owner).await;
     let status =
@@ -94,7 +96,12 @@ async fn previous<'a>(shared: &Shared, lives: &'a [Located]) -> Option<&'a Locat
         .flatten()
         .flatten();
     let mut ended = all.filter_map(|one| one.last_state.as_ref()?.terminated.as_ref()?.container_id.as_ref());
-    if ended.any(|id| id.ends_with(&newest.id)) { Some(newest) } else { lives.get(1) }
+    if ended.any(|id| id.ends_with(&newest.id)) {
+        return Some(newest.clone());
+    }
+    // The runtime forgets a life with its sandbox; its log stays.
+    let forgotten = |attempt| Located { id: String::new(), uid: newest.uid.clone(), running: false, attempt };
+    lives.get(1).cloned().or(newest.attempt.checked_sub(1).map(forgotten))
 }
 
 struct Reader<'a> {
