@@ -36,10 +36,10 @@ pub struct Args {
     #[arg(long, default_value = "keelson.local/demo:1")]
     pub image: String,
     /// Pods that are started at once
-    #[arg(long, default_value_t = 100, value_parser = clap::value_parser!(u32).range(1..=1000))]
+    #[arg(long, default_value_t = 100, value_parser = clap::value_parser!(u32).range(1..=110))]
     pub pods: u32,
     /// Pods that are started one after the other, by the runtime alone and through the API
-    #[arg(long, default_value_t = 20, value_parser = clap::value_parser!(u32).range(1..=1000))]
+    #[arg(long, default_value_t = 20, value_parser = clap::value_parser!(u32).range(1..=110))]
     pub singly: u32,
     /// The agent's process, which is looked at while nothing happens
     #[arg(long)]

@@ -2,6 +2,8 @@
 //!
 //! Source: kubelet `lifecycle/predicate.go`, `sysctl/allowlist.go`, `sysctl/safe_sysctls.go`; `pkg/security/apparmor/validate.go`.
 
+use std::array::from_fn;
+
 use k8s_openapi::api::core::v1::{ContainerPort, NodeSelectorRequirement, NodeSelectorTerm, PodSpec};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 
@@ -9,6 +11,13 @@ use crate::amounts::Amounts;
 use crate::groups::request_of;
 use crate::restart::is_sidecar;
 use crate::status::Ended;
+
+/// Pods of a node. Source: kubelet `maxPods`.
+pub const PODS_MAX: i64 = 110;
+const RESOURCES: [&str; 4] = ["pods", "cpu", "memory", "ephemeral-storage"];
+
+/// So much of each of [`RESOURCES`]: a number, millicores, bytes, bytes.
+pub(crate) type Demand = [i64; 4];
 
 /// Settings of the kernel by which a pod harms nobody else.
 const SAFE_SYSCTLS: [&str; 12] = [
@@ -81,22 +90,38 @@ pub fn is_unconfined(spec: &PodSpec) -> Result<(), Ended> {
     rejected("AppArmor", "Cannot enforce AppArmor: AppArmor is not enabled on the host")
 }
 
+/// What a pod takes of its node.
+pub(crate) fn demand(spec: &PodSpec) -> Demand {
+    RESOURCES.map(|name| if name == "pods" { 1 } else { request_of(spec, name) })
+}
+
+fn total(all: impl Iterator<Item = Demand>) -> Demand {
+    all.fold(Demand::default(), |sum, one| from_fn(|at| sum[at].saturating_add(one[at])))
+}
+
+fn capacity(allocatable: Amounts) -> Demand {
+    [PODS_MAX, allocatable.milli_cpus, allocatable.memory, allocatable.disk]
+}
+
+/// What others would have to give up for a pod to fit.
+pub(crate) fn lacks(spec: &PodSpec, others: &[&PodSpec], allocatable: Amounts) -> Demand {
+    let (asked, used, capacity) =
+        (demand(spec), total(others.iter().map(|other| demand(other))), capacity(allocatable));
+    from_fn(|at| if asked[at] > 0 { asked[at].saturating_add(used[at]).saturating_sub(capacity[at]).max(0) } else { 0 })
+}
+
 /// Whether a pod has room beside those that are there.
 ///
 /// # Errors
 /// What it lacks.
 pub fn fits(spec: &PodSpec, others: &[&PodSpec], allocatable: Amounts) -> Result<(), Ended> {
-    for (name, capacity) in
-        [("cpu", allocatable.milli_cpus), ("memory", allocatable.memory), ("ephemeral-storage", allocatable.disk)]
-    {
-        let asked = request_of(spec, name);
-        let used = others.iter().map(|other| request_of(other, name)).fold(0, i64::saturating_add);
-        if asked > 0 && asked > capacity.saturating_sub(used) {
-            let why = format!(
-                "Node didn't have enough resource: {name}, requested: {asked}, used: {used}, capacity: {capacity}"
-            );
-            return rejected(&format!("OutOf{name}"), &why);
-        }
+    let (asked, used) = (demand(spec), total(others.iter().map(|other| demand(other))));
+    let (lacks, capacity) = (lacks(spec, others, allocatable), capacity(allocatable));
+    if let Some(at) = lacks.iter().position(|amount| *amount > 0) {
+        let (name, asked, used, capacity) = (RESOURCES[at], asked[at], used[at], capacity[at]);
+        let why =
+            format!("Node didn't have enough resource: {name}, requested: {asked}, used: {used}, capacity: {capacity}");
+        return rejected(&format!("OutOf{name}"), &why);
     }
     let is_taken = |port| others.iter().flat_map(|other| host_ports(other)).any(|taken| collide(port, taken));
     if host_ports(spec).any(is_taken) {
@@ -180,5 +205,8 @@ mod tests {
         assert_eq!(reason(spec("1", json!({"hostPort": 80, "protocol": "UDP"}))), None);
         assert_eq!(reason(spec("1001m", json!({}))).as_deref(), Some("OutOfcpu"));
         assert_eq!(reason(spec("1", json!({"hostPort": 80, "hostIP": "192.0.2.1"}))).as_deref(), Some("NodePorts"));
+        let small = spec("0", json!({}));
+        let beside = |others| fits(&small, &vec![&small; others], node).err().map(|ended| ended.reason);
+        assert_eq!([beside(109), beside(110)], [None, Some("OutOfpods".to_owned())]);
     }
 }

@@ -13,6 +13,7 @@
 //! - [`hosts`]: what a pod is called, and whom it knows by name.
 //! - [`dns`]: whom it asks for other names.
 //! - [`eviction`]: what a node runs out of, and which pod goes first.
+//! - [`preemption`]: which make way for a critical one.
 //! - [`node_shutdown`]: which pods end first when the machine goes down.
 //! - [`images`]: those that nobody uses.
 //! - [`env`]: `$(NAME)` references in commands and variables.
@@ -58,6 +59,7 @@ pub mod logs;
 pub mod machine;
 pub mod manifest;
 pub mod node_shutdown;
+pub mod preemption;
 pub mod probe;
 pub mod registration;
 pub mod registry;

@@ -60,6 +60,11 @@ impl Ended {
         Self { reason: "Evicted".to_owned(), message }
     }
 
+    /// Of a pod whose room a critical one needs.
+    pub fn preempted() -> Self {
+        Self { reason: "Preempting".to_owned(), message: "Preempted in order to admit critical pod".to_owned() }
+    }
+
     /// Of a pod that the node doesn't take on.
     pub fn rejected(reason: &str, why: &str) -> Self {
         Self { reason: reason.to_owned(), message: format!("{REJECTED}{why}") }
@@ -77,7 +82,7 @@ impl Ended {
 
     /// Whether it was the node that ended a pod which might have gone on.
     pub(crate) fn is_disruption(&self) -> bool {
-        matches!(self.reason.as_str(), "Evicted" | "Terminated")
+        matches!(self.reason.as_str(), "Evicted" | "Preempting" | "Terminated")
     }
 }
 

@@ -7,6 +7,7 @@ use std::net::IpAddr;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
+use agent_core::admission::PODS_MAX;
 use agent_core::amounts::Amounts;
 use agent_core::eviction::Pressure;
 use agent_core::registration::Registration;
@@ -27,8 +28,6 @@ pub(crate) const LEASE_SECONDS: i32 = 40;
 pub(crate) const RENEW_EVERY: Duration = Duration::from_secs(10);
 /// A status that doesn't change is written this often all the same.
 const REPORT_EVERY: Duration = Duration::from_secs(300);
-/// Pods of a node.
-const PODS_MAX: u32 = 110;
 /// The annotation that says where volumes are: whoever has them made puts it into them.
 const VOLUMES: &str = "keelson.io/volumes";
 /// What the scheduler and the API let pods ask only of nodes that say they can, sorted (KEP-5328).

@@ -128,6 +128,8 @@ struct Entry {
     wake_at: Option<Timestamp>,
     /// Until when the owner's time is others'.
     rests_until: Option<Instant>,
+    /// The pods that were ended to make room for it, by UID.
+    victims: Vec<String>,
     looks: Arc<Looks>,
 }
 
@@ -256,6 +258,7 @@ impl Owner {
             version: None,
             wake_at: None,
             rests_until: None,
+            victims: Vec::new(),
             looks: Arc::default(),
         };
         self.pods.insert(uid.to_owned(), entry);
@@ -349,6 +352,7 @@ impl Owner {
         }
         let room = self.pods.get(uid).filter(|entry| is_asked(&entry.pod)).map(|_| self.room(uid));
         let Some(entry) = self.pods.get_mut(uid) else { return };
+        entry.victims.clear();
         entry.machine.offer(room);
         let begun = Instant::now();
         let step = entry.machine.step(Timestamp::now(), &entry.pod, entry.removed, &entry.observed);
@@ -410,12 +414,9 @@ impl Owner {
         let wait = wait.map_or(Duration::from_secs(60), |w| Duration::try_from(w).unwrap_or(Duration::ZERO));
         // Timestamps may be rounded: a moment more keeps this from spinning.
         let wait = wait + Duration::from_millis(1);
-        let rest = |uid: &String| self.pods.get(uid).and_then(|entry| entry.rests_until);
-        let rest = self
-            .changed
-            .iter()
-            .map(|uid| rest(uid).map_or(Duration::ZERO, |at| at.saturating_duration_since(Instant::now())));
-        rest.fold(wait, Duration::min)
+        let waiting = self.changed.iter().filter_map(|uid| self.pods.get(uid));
+        let rest = |entry: &Entry| entry.rests_until.map_or(Duration::ZERO, |at| at.duration_since(Instant::now()));
+        waiting.filter(|entry| !self.awaits_victims(entry)).map(rest).fold(wait, Duration::min)
     }
 
     /// Tells the pods if the clock was set back: their probes would wait for it to catch up.
@@ -434,8 +435,9 @@ impl Owner {
         let due = self.pods.iter().filter(|(_, entry)| entry.wake_at.is_some_and(|at| at <= now));
         self.changed.extend(due.map(|(uid, _)| uid.clone()));
         let now = Instant::now();
-        let rests = |uid: &String| self.pods.get(uid).and_then(|entry| entry.rests_until).is_some_and(|at| at > now);
-        let (resting, ready) = std::mem::take(&mut self.changed).into_iter().partition::<BTreeSet<_>, _>(rests);
+        let waits = |entry: &Entry| entry.rests_until.is_some_and(|at| at > now) || self.awaits_victims(entry);
+        let changed = self.changed.iter().cloned();
+        let (resting, ready) = changed.partition::<BTreeSet<_>, _>(|uid| self.pods.get(uid).is_some_and(waits));
         self.changed = resting;
         ready.iter().for_each(|uid| self.step(uid));
     }

@@ -94,3 +94,27 @@ fn a_pod_that_is_done_keeps_its_log_and_neither_files_nor_secrets() {
     let said = cluster.ok(&["logs", "done"]);
     assert!(folder.exists() && said.contains("file") && said.contains("serviceaccount/token"), "{said}");
 }
+
+#[test]
+fn a_critical_pod_that_names_a_full_node_begins_when_another_has_made_way() {
+    let _machine = Machine::take();
+    let cluster = cluster_with_image();
+    let node = cluster.ok(&["get", "nodes", "-o", "jsonpath={.items[0].metadata.name}"]);
+    let cpus = cluster.ok(&["get", "nodes", "-o", "jsonpath={.items[0].status.allocatable.cpu}"]);
+    let shared = json!([{"name": "v", "hostPath": {"path": cluster.dir.path().join("shared")}}]);
+    let start = |name, class: &str, script: &str| {
+        let spec = json!({"nodeName": node, "priorityClassName": class, "volumes": shared});
+        let mounts = json!([{"name": "v", "mountPath": "/v"}]);
+        run(&cluster, name, spec, script, json!({"resources": {"requests": {"cpu": cpus}}, "volumeMounts": mounts}));
+    };
+    run(&cluster, "modest", json!({}), REST, json!({}));
+    start("full", "", "trap 'sleep 3; echo gone > /v/word; exit' TERM; echo here; sleep 9999 & wait");
+    cluster.until(&["logs", "full"], |said| said == "here");
+    start("usual", "", REST);
+    shows(&cluster, "usual", "{.status.reason}", "OutOfcpu");
+    start("critical", "system-node-critical", &format!("cat /v/word; {REST}"));
+    cluster.until(&["logs", "critical"], |said| said == "gone");
+    let why = "{.status.phase} {.status.reason} {.status.conditions[?(@.type=='DisruptionTarget')].reason}";
+    shows(&cluster, "full", why, "Failed Preempting TerminationByKubelet");
+    shows(&cluster, "modest", "{.status.phase}", "Running");
+}

@@ -6,6 +6,7 @@
 //! Invariants
 //!   A1  Of the objects that have one UID at a time, the first is run; what becomes of the others does nothing to it.
 //!   A2  An object that comes back begins only when all is gone that was there under its UID.
+//!   A3  A critical pod that has been given the room of others begins when none of their containers runs.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -13,10 +14,10 @@ use std::sync::Arc;
 use agent_core::eviction::admit;
 use agent_core::machine::skeleton;
 use agent_core::status::Ended;
-use agent_core::{admission, manifest, node_shutdown};
+use agent_core::{admission, manifest, node_shutdown, preemption};
 use k8s_openapi::api::core::v1::{Pod, PodStatus};
 
-use super::{Entry, HARD_GRACE_SECONDS, Owner, is_over, publish};
+use super::{Entry, HARD_GRACE_SECONDS, Owner, is_over, is_running, publish};
 
 /// The reason in the status of an object that A1 refuses, by which the next agent knows it too.
 const TWIN: &str = "DuplicateUID";
@@ -65,18 +66,55 @@ impl Owner {
     }
 
     fn take_on(&mut self, uid: &str, pod: Pod, misplaced: Option<Ended>) {
-        let refused = misplaced.or_else(|| self.refusal(&pod));
-        self.insert(uid, Arc::new(pod), false);
-        // One that runs already was admitted before.
-        let is_new = |entry: &Entry| entry.observed_at.is_some() && entry.observed.is_empty() && !is_over(&entry.pod);
-        if let Some(why) = refused.filter(|_| self.pods.get(uid).is_some_and(is_new)) {
-            self.end(uid, why, HARD_GRACE_SECONDS);
+        let pod = Arc::new(pod);
+        self.insert(uid, pod.clone(), false);
+        if self.is_new(uid) {
+            let victims = self.victims(uid, &pod);
+            match misplaced.or_else(|| self.refusal(uid, &pod, &victims)) {
+                Some(why) => self.end(uid, why, HARD_GRACE_SECONDS),
+                None => self.preempt(uid, victims),
+            }
         }
         self.touch(uid);
     }
 
-    /// Why a pod can't begin here now.
-    fn refusal(&self, pod: &Pod) -> Option<Ended> {
+    /// One that runs already was admitted before.
+    pub(super) fn is_new(&self, uid: &str) -> bool {
+        let is_new = |entry: &Entry| entry.observed_at.is_some() && entry.observed.is_empty() && !is_over(&entry.pod);
+        self.pods.get(uid).is_some_and(is_new)
+    }
+
+    /// The other pods that hold room, or are going to.
+    fn staying(&self, beside: &str) -> impl Iterator<Item = (&String, &Pod)> {
+        let stays = |entry: &Entry| !entry.removed && !is_over(&entry.pod) && !entry.machine.is_ended();
+        let others = self.pods.iter().filter(move |(uid, entry)| *uid != beside && stays(entry));
+        others.map(|(uid, entry)| (uid, &*entry.pod))
+    }
+
+    /// The UIDs of the pods whose room this one is to have.
+    pub(super) fn victims(&self, uid: &str, pod: &Pod) -> Vec<String> {
+        let others: Vec<&Pod> = self.staying(uid).map(|(_, other)| other).collect();
+        let victims = preemption::victims(pod, &others, self.hands.node.allocatable);
+        victims.into_iter().filter_map(|victim| victim.metadata.uid.clone()).collect()
+    }
+
+    /// A3. They have the time that they ask for.
+    pub(super) fn preempt(&mut self, uid: &str, victims: Vec<String>) {
+        victims.iter().for_each(|victim| self.end(victim, Ended::preempted(), i64::MAX));
+        if let Some(entry) = self.pods.get_mut(uid) {
+            entry.victims = victims;
+        }
+    }
+
+    /// A3.
+    pub(super) fn awaits_victims(&self, entry: &Entry) -> bool {
+        let is_wanted = !entry.removed && entry.pod.metadata.deletion_timestamp.is_none() && !entry.machine.is_ended();
+        let mut victims = entry.victims.iter().filter_map(|uid| self.pods.get(uid));
+        is_wanted && victims.any(|victim| victim.machine.busy() || victim.observed.containers.iter().any(is_running))
+    }
+
+    /// Why a pod can't begin here, even without the `victims`.
+    fn refusal(&self, uid: &str, pod: &Pod, victims: &[String]) -> Option<Ended> {
         if *self.going.borrow() {
             return Some(node_shutdown::refused());
         }
@@ -86,9 +124,8 @@ impl Owner {
         // One that an agent has begun with has its room.
         let spec =
             pod.spec.as_ref().filter(|_| pod.status.as_ref().is_none_or(|status| status.start_time.is_none()))?;
-        let staying =
-            self.pods.values().filter(|entry| !entry.removed && !is_over(&entry.pod) && !entry.machine.is_ended());
-        let others: Vec<_> = staying.filter_map(|entry| entry.pod.spec.as_ref()).collect();
+        let others = self.staying(uid).filter(|(other, _)| !victims.contains(other));
+        let others: Vec<_> = others.filter_map(|(_, other)| other.spec.as_ref()).collect();
         let node = &self.hands.node;
         admission::allows(spec, &node.unsafe_sysctls)
             .and_then(|()| if node.has_apparmor { Ok(()) } else { admission::is_unconfined(spec) })

@@ -110,6 +110,9 @@ impl Owner {
             if let Some(entry) = self.pods.get_mut(&uid) {
                 entry.mirror = Some(Mirror::default());
             }
+            if self.is_new(&uid) {
+                self.preempt(&uid, self.victims(&uid, pod));
+            }
             self.keep_mirror(&uid);
             self.touch(&uid);
         }
