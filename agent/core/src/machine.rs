@@ -22,6 +22,7 @@
 //!       repeated with an earlier deadline.
 //!   M4  The object is deleted only when the runtime has nothing of the pod, and its status says how it ended.
 //!   M5  Volumes are released only when nothing runs and the API says that the pod is over, which no agent undoes.
+//!       An evicted pod's don't wait for the API: the node needs them now. If it is begun again, then from its init containers.
 //! What an agent asked for before it was killed may take effect under the next one. Both count attempts from what the
 //! runtime has, which gives each name with its attempt once: M1 holds until that record is tidied away. What is made
 //! later still is older than the newest of its name: never started, and removed.

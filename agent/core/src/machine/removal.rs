@@ -66,10 +66,11 @@ impl PodMachine {
         // One that died has its address until it is stopped.
         let open = view.observed.sandboxes.iter().filter(|one| one.ready || !self.stopped_sandboxes.contains(&one.id));
         plan.actions.extend(open.map(|one| Action::StopSandbox { id: one.id.clone() }));
-        if !plan.actions.is_empty() || !view.pod.status.as_ref().is_some_and(is_final) {
+        let is_told = view.pod.status.as_ref().is_some_and(is_final);
+        if !plan.actions.is_empty() || !(is_told || self.ended.as_ref().is_some_and(Ended::is_eviction)) {
             return;
         }
-        if !self.is_in_the_way() {
+        if !is_told || !self.is_in_the_way() {
             plan.actions.extend((!self.released).then_some(Action::Release));
         } else if !self.cleaned || !view.observed.is_empty() {
             self.plan_discard(view, true, plan);

@@ -76,6 +76,22 @@ fn a_pod_has_not_failed_while_it_runs_and_is_hurried_even_if_it_was_deleted() {
     assert_eq!(node.phase(), "Failed");
 }
 
+/// M5.
+#[test]
+fn only_an_evicted_pod_gives_up_its_volumes_while_the_api_is_away() {
+    let then = |why: Ended| {
+        let mut node = Node::new("Always");
+        settle(&mut node, 20);
+        let last_heard = node.pod.status.clone();
+        node.machine.end(why, 1);
+        settle(&mut node, 2);
+        node.pod.status = last_heard;
+        asks(&mut node).actions
+    };
+    assert_eq!(then(Ended::evicted(String::new())), [Action::Release]);
+    assert_eq!(then(Ended::preempted()), []);
+}
+
 #[test]
 fn a_teardown_that_fails_is_tried_again_after_a_second_however_often() {
     let mut node = Node::new("Always");
