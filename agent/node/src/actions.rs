@@ -356,7 +356,7 @@ impl Hands {
             tokio::time::sleep(LET_GO_AGAIN).await;
         }
         self.clone().give_back(uid.clone()).await;
-        if let Err(error) = volumes::remove(&self.node.data_dir, &uid) {
+        if let Err(error) = remove(volumes::pod_dir(&self.node.data_dir, &uid)).await {
             tracing::warn!(%error, uid, "removing what was left of a pod that is gone");
         }
         self.remove_group(&uid);
@@ -375,7 +375,7 @@ impl Hands {
         self.release_volumes(uid(pod)).await.map_err(|message| Failure { reason: "Release", message })?;
         self.remove_group(uid(pod));
         let folder = volumes::pod_dir(&self.node.data_dir, uid(pod)).join("volumes");
-        volumes::remove_tree(&folder).map_err(|error| failure("Release", &error))
+        remove(folder).await.map_err(|error| failure("Release", &error))
     }
 
     async fn clean_up(&self, pod: &Pod) -> Result<(), Failure> {
@@ -385,8 +385,8 @@ impl Hands {
         self.devices.release(uid(pod));
         self.probed.forget(uid(pod));
         self.remove_group(uid(pod));
-        volumes::remove(&self.node.data_dir, uid(pod)).map_err(|e| failure("CleanUp", &e))?;
-        match std::fs::remove_dir_all(self.logs(pod)) {
+        remove(volumes::pod_dir(&self.node.data_dir, uid(pod))).await.map_err(|e| failure("CleanUp", &e))?;
+        match tokio::fs::remove_dir_all(self.logs(pod)).await {
             Err(error) if error.kind() != std::io::ErrorKind::NotFound => Err(failure("CleanUp", &error)),
             _ => Ok(()),
         }
@@ -402,6 +402,11 @@ impl Hands {
     async fn delete_object(&self, pod: &Pod) -> Result<(), Failure> {
         delete(&self.client, pod).await.map_err(|e| failure("DeleteObject", &e))
     }
+}
+
+/// Removes a folder of a pod's, on a thread that may take its time: there may be millions of files in it.
+async fn remove(folder: PathBuf) -> std::io::Result<()> {
+    tokio::task::spawn_blocking(move || volumes::remove_tree(&folder)).await?
 }
 
 /// Deletes the pod object for good; one that is another's by now stays.

@@ -246,11 +246,6 @@ fn check_host_path(volume: &str, source: &HostPathVolumeSource) -> Result<(), Vo
     }
 }
 
-/// Removes everything of a pod. What is mounted is unmounted first: nothing is removed through a mount.
-pub(crate) fn remove(data_dir: &Path, uid: &str) -> std::io::Result<()> {
-    remove_tree(&pod_dir(data_dir, uid))
-}
-
 /// Removes what is left of pods that went while no agent ran: volumes, with secrets in them, and logs. Returns whose it was,
 /// and who still has something of a storage driver or of the runtime, which must let go first.
 pub(crate) fn sweep(data_dir: &Path, is_known: impl Fn(&str) -> bool) -> std::io::Result<(Vec<String>, Vec<String>)> {
@@ -259,7 +254,7 @@ pub(crate) fn sweep(data_dir: &Path, is_known: impl Fn(&str) -> bool) -> std::io
         if csi::is_held(data_dir, &uid)? || !images::held(data_dir, &uid)?.is_empty() {
             held.push(uid);
         } else {
-            remove(data_dir, &uid)?;
+            remove_tree(&pod_dir(data_dir, &uid))?;
             gone.push(uid);
         }
     }

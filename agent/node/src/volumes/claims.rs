@@ -161,7 +161,7 @@ mod tests {
         relink(Path::new("/elsewhere"), &link).expect("linked");
         relink(&data, &link).expect("linked anew");
         assert!(link.join("file").exists());
-        super::super::remove(dir.path(), "u").expect("removed");
+        super::super::remove_tree(&super::super::pod_dir(dir.path(), "u")).expect("removed");
         assert!(!link.exists() && data.join("file").exists());
     }
 }
