@@ -144,6 +144,10 @@ impl Mounter<'_> {
         let (volume_id, path) = (wanted.handle.clone(), |path: &Path| path.display().to_string());
         let _turn = driver.turn.lock().await;
         write(target.parent().unwrap_or(&target), &data).map_err(file)?;
+        if !was_ready && ready.exists() {
+            // Of a mount that went with the machine: it would vouch for the next one.
+            std::fs::remove_file(&ready).map_err(file)?;
+        }
         let mut node = driver.node.clone();
         let staging_target_path = data.staging_path();
         if stages {
