@@ -10,6 +10,7 @@ use std::collections::{BTreeMap, HashMap, HashSet};
 use std::io::{Read as _, Seek as _, SeekFrom};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
 use std::time::{Duration, Instant};
 
 use agent_core::runtime::{Container, ContainerState, ObservedPod, Sandbox, User};
@@ -102,6 +103,8 @@ pub(crate) struct Cri {
     patient: Channel,
     details: Arc<Mutex<Details>>,
     spent: Arc<parking_lot::Mutex<Spent>>,
+    /// How often it was asked for everything out of turn, because it had told of a container's end.
+    pub(crate) evented_looks: Arc<AtomicU64>,
 }
 
 /// A channel to whoever serves on a unix socket. It connects when it is used, and again when it has to. A call may take so long, or
@@ -127,6 +130,7 @@ impl Cri {
             patient: channel(socket, None),
             details: Arc::default(),
             spent: Arc::default(),
+            evented_looks: Arc::default(),
         })
     }
 

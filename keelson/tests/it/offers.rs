@@ -10,6 +10,7 @@ use serde_json::json;
 use crate::cluster::{Cluster, kill, text};
 use crate::containers::{Machine, cluster_with_flags, cluster_with_image};
 use crate::limits::{REST, run, shows};
+use crate::nodes::near;
 use crate::troubles::SmallDisk;
 
 /// Whether the node says that its runtime has a feature. It must, from version 2 on.
@@ -91,6 +92,17 @@ fn a_user_is_in_no_groups_but_those_that_its_pod_names() {
     assert_eq!(inside(&cluster, "strict", "id -G"), "6 7");
     let user = "{..user.linux.uid} {..user.linux.gid} {..user.linux.supplementalGroups}";
     shows(&cluster, "strict", user, "5 6 [6,7]");
+}
+
+#[test]
+fn a_runtime_that_tells_of_a_containers_end_is_asked_at_once_and_any_other_in_turn() {
+    let _machine = Machine::take();
+    let cluster = cluster_with_image();
+    run(&cluster, "brief", json!({"restartPolicy": "Never"}), "sleep 1", json!({}));
+    shows(&cluster, "brief", "{.status.phase}", "Succeeded");
+    let metrics = cluster.ok(&["get", "--raw", &format!("/api/v1/nodes/{}/proxy/metrics", near(&cluster))]);
+    let looks = metrics.lines().find_map(|line| line.strip_prefix("keelson_evented_relists_total ")).expect("a count");
+    assert_eq!(looks != "0", offers(&cluster, "features.supplementalGroupsPolicy"), "{looks}");
 }
 
 #[test]

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use agent_core::admission;
@@ -65,7 +66,10 @@ pub(super) async fn observe(hands: Arc<Hands>, inbox: mpsc::Sender<Told>, shutdo
         tokio::select! {
             () = shutdown.cancelled() => return,
             () = tokio::time::sleep(OBSERVE_EVERY) => {}
-            () = bell.notified() => tokio::time::sleep_until((at + OBSERVE_PAUSE).into()).await,
+            () = bell.notified() => {
+                hands.cri.evented_looks.fetch_add(1, Ordering::Relaxed);
+                tokio::time::sleep_until((at + OBSERVE_PAUSE).into()).await;
+            }
         }
     }
 }

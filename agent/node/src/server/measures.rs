@@ -4,6 +4,7 @@
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
+use std::sync::atomic::Ordering;
 
 use axum::extract::State;
 use axum::http::header::{self, HeaderName};
@@ -218,6 +219,8 @@ pub(super) async fn agent(State(shared): State<Shared>) -> Result<impl IntoRespo
         containers,
         Family::new("process_resident_memory_bytes", "Resident memory size in bytes.", "gauge")
             .of_node(resident as f64),
+        Family::new("keelson_evented_relists_total", "Relists that a container event has brought forward", "counter")
+            .of_node(shared.cri.evented_looks.load(Ordering::Relaxed) as f64),
     ];
     all.push(of_runtime(&shared.cri.spent()));
     all.extend(of_volumes(&shared.volumes().await));
