@@ -225,9 +225,11 @@ impl Cri {
         let selector: HashMap<String, String> =
             uid.map(|uid| (POD_UID.to_owned(), uid.to_owned())).into_iter().collect();
         let filter = cri::PodSandboxFilter { label_selector: selector.clone(), ..Default::default() };
-        let sandboxes = self.runtime().list_pod_sandbox(cri::ListPodSandboxRequest { filter: Some(filter) }).await?;
+        let (mut runtime, mut again) = (self.runtime(), self.runtime());
+        let sandboxes = runtime.list_pod_sandbox(cri::ListPodSandboxRequest { filter: Some(filter) });
         let filter = cri::ContainerFilter { label_selector: selector, ..Default::default() };
-        let containers = self.runtime().list_containers(cri::ListContainersRequest { filter: Some(filter) }).await?;
+        let containers = again.list_containers(cri::ListContainersRequest { filter: Some(filter) });
+        let (sandboxes, containers) = tokio::try_join!(sandboxes, containers)?;
         let mut pods: BTreeMap<String, Found> = BTreeMap::new();
         for sandbox in sandboxes.into_inner().items {
             let Some(uid) = sandbox.labels.get(POD_UID).cloned() else { continue };

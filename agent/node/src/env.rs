@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 use std::num::NonZeroUsize;
 use std::path::Path;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use agent_core::amounts::Amounts;
 use agent_core::env::{expand, of_file};
@@ -23,6 +23,9 @@ const ANSWER_WITHIN: Duration = Duration::from_secs(5);
 const OWN_WITHIN: Duration = Duration::from_secs(2);
 /// Containers whose variables are kept for when the API is away.
 const KEPT_MAX: NonZeroUsize = NonZeroUsize::new(1024).expect("not zero");
+/// Pods whose services are known ahead, and for how long that is good enough.
+const AHEAD_MAX: NonZeroUsize = NonZeroUsize::new(8).expect("not zero");
+const AHEAD_FRESH: Duration = Duration::from_secs(1);
 /// Bytes of variables that are kept: no kernel starts a program with many more.
 const KEPT_BYTES_MAX: usize = 1 << 20;
 
@@ -64,16 +67,31 @@ pub(crate) struct Facts<'a> {
     pub(crate) data_dir: &'a Path,
 }
 
-/// The variables that containers had last, by pod and name: one that ends while the API is away starts again with them.
-pub(crate) struct Environments(Mutex<LruCache<(String, String), BTreeMap<String, String>>>);
+type Variables = BTreeMap<String, String>;
+
+/// What is known of containers' variables without asking the API.
+pub(crate) struct Environments {
+    /// Those that they had last, by pod and name: one that ends while the API is away starts again with them.
+    last: Mutex<LruCache<(String, String), Variables>>,
+    /// Those of services, for a pod's first container, and when they were asked for.
+    ahead: Mutex<LruCache<String, (Instant, Variables)>>,
+}
 
 impl Default for Environments {
     fn default() -> Self {
-        Self(Mutex::new(LruCache::new(KEPT_MAX)))
+        Self { last: Mutex::new(LruCache::new(KEPT_MAX)), ahead: Mutex::new(LruCache::new(AHEAD_MAX)) }
     }
 }
 
 impl Environments {
+    /// Asks for what the pod's first container will need. If that fails it asks itself, and hears why.
+    pub(crate) async fn foresee(&self, client: &Client, pod: &Pod) {
+        let asked = Instant::now();
+        if let Ok(found) = services(client, pod).await {
+            self.ahead.lock().put(pod.metadata.uid.clone().unwrap_or_default(), (asked, found));
+        }
+    }
+
     /// The variables of `container`, sorted by name.
     pub(crate) async fn resolve(
         &self,
@@ -81,38 +99,41 @@ impl Environments {
         pod: &Pod,
         container: &Container,
         facts: &Facts<'_>,
-    ) -> Result<BTreeMap<String, String>, EnvError> {
+    ) -> Result<Variables, EnvError> {
         let key = (pod.metadata.uid.clone().unwrap_or_default(), container.name.clone());
-        let asked = tokio::time::timeout(ANSWER_WITHIN, resolve(client, pod, container, facts)).await;
+        let known = self.ahead.lock().pop(&key.0).filter(|(at, _)| at.elapsed() < AHEAD_FRESH).map(|(_, known)| known);
+        let asked = tokio::time::timeout(ANSWER_WITHIN, resolve(client, pod, container, facts, known)).await;
         match asked.unwrap_or(Err(EnvError::Silent)) {
             Ok(env) => {
                 if env.iter().map(|(name, value)| name.len() + value.len()).sum::<usize>() <= KEPT_BYTES_MAX {
-                    self.0.lock().put(key, env.clone());
+                    self.last.lock().put(key, env.clone());
                 }
                 Ok(env)
             }
-            Err(error) if error.is_away() => self.0.lock().get(&key).cloned().ok_or(error),
+            Err(error) if error.is_away() => self.last.lock().get(&key).cloned().ok_or(error),
             Err(error) => Err(error),
         }
     }
 }
 
+/// `known`: the variables of services, if they were asked for before.
 async fn resolve(
     client: &Client,
     pod: &Pod,
     container: &Container,
     facts: &Facts<'_>,
-) -> Result<BTreeMap<String, String>, EnvError> {
+    known: Option<Variables>,
+) -> Result<Variables, EnvError> {
     let namespace = pod.metadata.namespace.as_deref().unwrap_or_default();
-    let links = pod.spec.as_ref().and_then(|s| s.enable_service_links).unwrap_or(true);
-    let services = services(client, namespace, links);
-    let services = if agent_core::manifest::is_own(pod) {
+    let services = match known {
+        Some(known) => known,
         // A file's pod runs without the API, and then without these.
-        tokio::time::timeout(OWN_WITHIN, services).await.ok().and_then(Result::ok).unwrap_or_default()
-    } else {
-        services.await?
+        None if agent_core::manifest::is_own(pod) => {
+            tokio::time::timeout(OWN_WITHIN, services(client, pod)).await.ok().and_then(Result::ok).unwrap_or_default()
+        }
+        None => services(client, pod).await?,
     };
-    let mut env: BTreeMap<String, String> = BTreeMap::new();
+    let mut env = Variables::new();
     for source in container.env_from.iter().flatten() {
         let prefix = source.prefix.as_deref().unwrap_or_default();
         if let Some(reference) = &source.config_map_ref {
@@ -303,7 +324,9 @@ pub(crate) fn resource_field(
 }
 
 /// Variables that lead to services: those of the namespace if linked, and always the API's own.
-async fn services(client: &Client, namespace: &str, links: bool) -> Result<BTreeMap<String, String>, EnvError> {
+async fn services(client: &Client, pod: &Pod) -> Result<Variables, EnvError> {
+    let namespace = pod.metadata.namespace.as_deref().unwrap_or_default();
+    let links = pod.spec.as_ref().and_then(|s| s.enable_service_links).unwrap_or(true);
     let [default, own] = ["default", namespace].map(|namespace| Api::<Service>::namespaced(client.clone(), namespace));
     let linked =
         async { if links { own.list(&Default::default()).await.map(|all| all.items) } else { Ok(Vec::new()) } };

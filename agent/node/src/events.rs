@@ -5,6 +5,7 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::num::NonZeroUsize;
 use std::sync::Arc;
+use std::time::Duration;
 
 use agent_core::events::Allowance;
 use jiff::Timestamp;
@@ -15,10 +16,13 @@ use kube::{Api, Client};
 use lru::LruCache;
 use parking_lot::Mutex;
 use tokio::sync::mpsc;
+use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 /// Events that wait to be written; more are dropped, with a line in the log.
 const WAITING_MAX: usize = 1000;
+/// How long an event waits. Most come with a new status, which others act upon: that has the API and its disks first.
+const LAG: Duration = Duration::from_millis(25);
 /// Events whose repetitions are counted.
 const REMEMBERED_MAX: usize = 1000;
 /// Objects whose allowances are known; one that was forgotten has all of it again.
@@ -32,6 +36,7 @@ struct Happened {
     reason: String,
     message: String,
     at: Timestamp,
+    due: Instant,
 }
 
 /// Takes events; clones write to the same place.
@@ -92,7 +97,7 @@ impl Recorder {
             tracing::debug!(reason, message, "an event of one that has too many was left out");
             return;
         }
-        let happened = Happened { about, warning, reason, message, at };
+        let happened = Happened { about, warning, reason, message, at, due: Instant::now() + LAG };
         if let Err(error) = self.sender.try_send(happened) {
             tracing::warn!(%error, "an event was dropped");
         }
@@ -122,6 +127,7 @@ async fn write_all(client: Client, node: String, mut inbox: mpsc::Receiver<Happe
                 None => return,
             },
         };
+        tokio::time::sleep_until(happened.due).await;
         let id = identity(&happened);
         let namespace = happened.about.namespace.clone().unwrap_or_else(|| "default".to_owned());
         let api = Api::<Event>::namespaced(client.clone(), &namespace);

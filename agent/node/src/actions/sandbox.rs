@@ -1,8 +1,11 @@
 //! A pod's sandbox, and the group of processes that its containers are in.
 
+use std::pin::pin;
+
 use agent_core::dns::{self, Resolver};
 use agent_core::groups::Share;
 use agent_core::{admission, hosts};
+use futures::future::{Either, select};
 use k8s_cri::v1 as cri;
 use k8s_openapi::api::core::v1::{Container, Pod};
 use k8s_openapi::api::node::v1::RuntimeClass;
@@ -30,7 +33,13 @@ impl Hands {
                 return Err(Failure { reason: REASON, message });
             }
             let request = cri::RunPodSandboxRequest { config: Some(config), runtime_handler };
-            let answer = self.cri.timed("run_podsandbox", self.cri.runtime().run_pod_sandbox(request)).await;
+            let mut runtime = self.cri.runtime();
+            let made = pin!(self.cri.timed("run_podsandbox", runtime.run_pod_sandbox(request)));
+            // The API is asked in the runtime's time, and not waited for.
+            let answer = match select(made, Box::pin(self.environments.foresee(&self.client, pod))).await {
+                Either::Left((answer, _)) => answer,
+                Either::Right(((), made)) => made.await,
+            };
             answer.map_err(|e| failure(REASON, &CriError::from(e)))
         };
         made.await.map(|_| ()).inspect_err(|failure: &Failure| {
