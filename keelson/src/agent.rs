@@ -9,6 +9,9 @@ use clap::Args;
 use jiff::SignedDuration;
 use tokio_util::sync::CancellationToken;
 
+/// Pods that wait for the proxy to hear of them; more wait to tell.
+const STARTS_MAX: usize = 16;
+
 /// Arguments of `keelson agent`.
 #[derive(Debug, Clone, Args)]
 pub(crate) struct AgentArgs {
@@ -181,8 +184,9 @@ pub(crate) async fn run(args: AgentArgs, shutdown: CancellationToken) -> Result<
         group_driver: if args.cgroup_driver == "systemd" { GroupDriver::Systemd } else { GroupDriver::Cgroupfs },
         owns_network: !args.foreign_cni,
     };
-    let node = agent_node::run(client.clone(), config, shutdown.clone());
-    if hollow || args.no_proxy {
+    let (has_proxy, (isolator, starts)) = (!hollow && !args.no_proxy, tokio::sync::mpsc::channel(STARTS_MAX));
+    let node = agent_node::run(client.clone(), config, has_proxy.then_some(isolator), shutdown.clone());
+    if !has_proxy {
         crate::memory::forget_start();
         return node.await.context("node agent");
     }
@@ -197,7 +201,7 @@ pub(crate) async fn run(args: AgentArgs, shutdown: CancellationToken) -> Result<
         Some(path) => crate::kubeconfig::multiplexed(path).await?,
         None => client,
     };
-    let proxy = proxy_node::run(client, proxy, shutdown.clone());
+    let proxy = proxy_node::run(client, proxy, starts, shutdown.clone());
     crate::memory::forget_start();
     // One without the other is no node: the supervisor starts both again.
     tokio::try_join!(async { node.await.context("node agent") }, async { proxy.await.context("service proxy") })?;

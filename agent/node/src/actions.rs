@@ -51,6 +51,7 @@ pub(crate) struct Hands {
     pub(crate) probed: Probed,
     pub(crate) environments: Environments,
     pub(crate) users: Users,
+    pub(crate) isolator: Option<crate::Isolator>,
 }
 
 /// Pause before a storage driver is asked again to let go of what a pod had that is gone.

@@ -50,7 +50,7 @@ pub use agent_core::registration::{self, Registration};
 pub use agent_core::topology::Policy as TopologyPolicy;
 pub use config::{CLIENT_NAME, Config, ConfigError, Evictions, LogLimits, Runtime, Serving, Sharing};
 pub use groups::Driver as GroupDriver;
-pub use run::{RunError, run};
+pub use run::{Isolator, RunError, run};
 pub use stop::{StopError, end_orphans, stop_all};
 pub use tls::{TlsError, unverified};
 pub use volumes::{remove_tree, unmount_below};

@@ -13,8 +13,9 @@ use agent_core::eviction;
 use agent_core::groups::Share;
 use agent_core::status::Host;
 use futures::future::BoxFuture;
+use k8s_openapi::api::core::v1::Pod;
 use kube::Client;
-use tokio::sync::{mpsc, watch};
+use tokio::sync::{mpsc, oneshot, watch};
 use tokio_util::sync::CancellationToken;
 
 use crate::actions::Hands;
@@ -63,16 +64,29 @@ pub enum RunError {
     Serve(#[from] ServeError),
 }
 
+/// Who is told of a pod, with its addresses, before its first container starts, and says when network policies hold for it.
+pub type Isolator = mpsc::Sender<(Pod, oneshot::Sender<()>)>;
+
 /// Runs the node, or the nodes, until `shutdown`. Containers go on running after it.
 /// Boxed, so that it is compiled here once and not in each program that awaits it.
 ///
 /// # Errors
 /// [`RunError`] if the node can't start; later faults are shown in the node's status and tried again.
-pub fn run(client: Client, config: Config, shutdown: CancellationToken) -> BoxFuture<'static, Result<(), RunError>> {
-    Box::pin(run_nodes(client, config, shutdown))
+pub fn run(
+    client: Client,
+    config: Config,
+    isolator: Option<Isolator>,
+    shutdown: CancellationToken,
+) -> BoxFuture<'static, Result<(), RunError>> {
+    Box::pin(run_nodes(client, config, isolator, shutdown))
 }
 
-async fn run_nodes(client: Client, config: Config, shutdown: CancellationToken) -> Result<(), RunError> {
+async fn run_nodes(
+    client: Client,
+    config: Config,
+    isolator: Option<Isolator>,
+    shutdown: CancellationToken,
+) -> Result<(), RunError> {
     config.validate()?;
     std::fs::create_dir_all(&config.data_dir).map_err(|e| RunError::Folder(config.data_dir.clone(), e))?;
     let machine = machine::read(&config.data_dir);
@@ -83,7 +97,7 @@ async fn run_nodes(client: Client, config: Config, shutdown: CancellationToken) 
         }
         Runtime::Cri { node, socket, serving } => {
             let Some(cri) = connect(socket, &shutdown).await? else { return Ok(()) };
-            run_node(client, &config, node, cri, serving, machine, shutdown).await
+            run_node(client, &config, (node, serving), cri, isolator, machine, shutdown).await
         }
     }
 }
@@ -113,9 +127,9 @@ async fn connect(socket: &std::path::Path, shutdown: &CancellationToken) -> Resu
 async fn run_node(
     client: Client,
     config: &Config,
-    name: &str,
+    (name, serving): (&str, &Serving),
     cri: Cri,
-    serving: &Serving,
+    isolator: Option<Isolator>,
     machine: machine::Machine,
     shutdown: CancellationToken,
 ) -> Result<(), RunError> {
@@ -208,6 +222,7 @@ async fn run_node(
         probed,
         environments: Environments::default(),
         users: Users::default(),
+        isolator,
     };
     let hands = Arc::new(hands);
     let plugins = place("plugins_registry");

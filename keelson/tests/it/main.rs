@@ -19,6 +19,7 @@ mod hollow;
 mod hops;
 mod hostile;
 mod import;
+mod isolation;
 mod killed;
 mod kubelet;
 mod leader;

@@ -19,10 +19,7 @@
 //!
 //! Each family of addresses has its own table. Neighbours on one bridge find each other by ICMPv6, which no policy means.
 //!
-//! Not done: isolating a pod before it starts. It is known by `status.podIP`, so until that is heard here and the table is
-//! replaced, no policy selects it, and P3 lets the connections of that time go on. Dropping unknown addresses instead would
-//! cut off every new pod, selected or not, for as long as the API or this proxy is away; and the pods' range may be the whole
-//! cluster's, with other nodes' own addresses in it.
+//! A pod is isolated from its first packet, so before the API has heard of its address: see [`Starting`].
 //!
 //! Source: `networking/v1` NetworkPolicySpec.
 
@@ -38,9 +35,11 @@ use crate::observed::place;
 use crate::rule::{kind, named};
 use objects::{Member, select};
 use rules::{Rules, Side};
+pub use starting::Starting;
 
 mod objects;
 mod rules;
+mod starting;
 
 #[cfg(test)]
 mod tests;

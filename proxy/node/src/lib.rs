@@ -29,12 +29,17 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use futures::future::BoxFuture;
+use k8s_openapi::api::core::v1::Pod;
 use kube::Client;
 use proxy_core::dns::zone::Zone;
 use proxy_core::node::{Cidr, CidrError, Family, Node};
+use tokio::sync::{mpsc, oneshot};
 use tokio_util::sync::CancellationToken;
 
 pub use nft::NftError;
+
+/// A pod whose first container is about to start, with its addresses, and where to say that network policies hold for it.
+pub type Start = (Pod, oneshot::Sender<()>);
 
 /// What the proxy is told.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -160,17 +165,27 @@ impl Config {
     }
 }
 
-/// Runs the proxy until `shutdown`; the rules stay.
+/// Runs the proxy until `shutdown`; the rules stay. Each of `starts` is answered when its pod is isolated as policies say.
 /// Boxed, so that it is compiled here once and not in each program that awaits it.
 ///
 /// # Errors
 /// [`RunError`] for settings that can't work, a kernel that can't forward, or a machine without nft. What fails later
 /// is logged and tried again.
-pub fn run(client: Client, config: Config, shutdown: CancellationToken) -> BoxFuture<'static, Result<(), RunError>> {
-    Box::pin(keep_rules(client, config, shutdown))
+pub fn run(
+    client: Client,
+    config: Config,
+    starts: mpsc::Receiver<Start>,
+    shutdown: CancellationToken,
+) -> BoxFuture<'static, Result<(), RunError>> {
+    Box::pin(keep_rules(client, config, starts, shutdown))
 }
 
-async fn keep_rules(client: Client, config: Config, shutdown: CancellationToken) -> Result<(), RunError> {
+async fn keep_rules(
+    client: Client,
+    config: Config,
+    starts: mpsc::Receiver<Start>,
+    shutdown: CancellationToken,
+) -> Result<(), RunError> {
     config.validate()?;
     let nft = nft::Nft::find(&config.nft_command)?;
     let mut nodes = config.nodes()?;
@@ -190,7 +205,7 @@ async fn keep_rules(client: Client, config: Config, shutdown: CancellationToken)
         tracing::warn!("network policies don't hold between pods of this node: load the kernel module br_netfilter");
     }
     let addresses = nodes.iter().flat_map(|node| node.addresses.iter().copied()).collect();
-    let policies = policies::Policies::new(nft.clone(), &nodes, &config).run(client.clone(), shutdown.clone());
+    let policies = policies::Policies::new(nft.clone(), &nodes, &config).run(client.clone(), starts, shutdown.clone());
     let pods = nodes.iter().map(|node| node.pods).collect();
     let ways = async {
         if config.keeps_routes { routes::run(client.clone(), addresses, pods, &shutdown).await } else { Ok(()) }

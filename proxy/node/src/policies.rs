@@ -2,6 +2,10 @@
 //!
 //! Apart from the Services' owner: neither waits for the other's watches, nor is held up by its failures. Pods and
 //! namespaces are looked at only while there is a policy.
+//!
+//! Invariant
+//!   I1  Who asks for a pod that is about to start is answered once the kernel holds what the known policies say of it. Source:
+//!       Kubernetes' "Network Policies", "Pod lifecycle".
 
 use std::pin::pin;
 use std::time::Duration;
@@ -10,17 +14,18 @@ use futures::StreamExt as _;
 use k8s_openapi::api::core::v1::{Namespace, Pod};
 use k8s_openapi::api::networking::v1::NetworkPolicy;
 use kube::runtime::WatchStreamExt as _;
-use kube::runtime::watcher::{self, watcher};
+use kube::runtime::watcher::{self, Event, watcher};
 use kube::{Api, Client};
 use proxy_core::node::{Family, Node};
 use proxy_core::policy;
+use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, MissedTickBehavior, interval};
 use tokio_util::sync::CancellationToken;
 
-use crate::mirror::Mirror;
+use crate::mirror::{Mirror, place};
 use crate::nft::Nft;
 use crate::owner::{FIRST_PAUSE, LONGEST_PAUSE, at, interrupted, word};
-use crate::{Config, RunError};
+use crate::{Config, RunError, Start};
 
 pub(crate) struct Policies {
     node: String,
@@ -32,6 +37,11 @@ pub(crate) struct Policies {
     policies: Mirror<NetworkPolicy>,
     pods: Mirror<Pod>,
     namespaces: Mirror<Namespace>,
+    starting: policy::Starting,
+    /// I1.
+    waiting: Vec<oneshot::Sender<()>>,
+    /// The API doesn't let this user see what policies need: then they are somebody else's, and nobody waits for them.
+    is_forbidden: bool,
     /// The scripts that the kernel took last, one of each family; `None` if what it holds isn't known.
     held: Option<Vec<String>>,
     pause: Duration,
@@ -74,6 +84,9 @@ impl Policies {
             policies: Mirror::new(),
             pods: Mirror::new(),
             namespaces: Mirror::new(),
+            starting: policy::Starting::default(),
+            waiting: Vec::new(),
+            is_forbidden: false,
             held: None,
             pause: FIRST_PAUSE,
         }
@@ -83,8 +96,17 @@ impl Policies {
         self.policies.all().is_some_and(|mut all| all.next().is_some())
     }
 
+    fn are_none(&self) -> bool {
+        self.policies.all().is_some() && !self.has_any()
+    }
+
     /// Works until shutdown.
-    pub(crate) async fn run(mut self, client: Client, shutdown: CancellationToken) -> Result<(), RunError> {
+    pub(crate) async fn run(
+        mut self,
+        client: Client,
+        mut starts: mpsc::Receiver<Start>,
+        shutdown: CancellationToken,
+    ) -> Result<(), RunError> {
         let all = watcher::Config::default;
         let mut policies = pin!(watcher(Api::<NetworkPolicy>::all(client.clone()), all()).default_backoff());
         let pods = watcher(Api::<Pod>::all(client.clone()), all()).default_backoff();
@@ -100,16 +122,17 @@ impl Policies {
                 () = shutdown.cancelled() => return Ok(()),
                 event = policies.next() => match event.ok_or(RunError::WatchEnded("networkpolicies"))? {
                     Ok(event) => self.policies.hear(event),
-                    Err(error) => interrupted("networkpolicies", &error),
+                    Err(error) => self.interrupted("networkpolicies", &error),
                 },
                 event = pods.next(), if has_any => match event.ok_or(RunError::WatchEnded("pods"))? {
-                    Ok(event) => self.pods.hear(event),
-                    Err(error) => interrupted("pods", &error),
+                    Ok(event) => self.hear_pod(event),
+                    Err(error) => self.interrupted("pods", &error),
                 },
                 event = namespaces.next(), if has_any => match event.ok_or(RunError::WatchEnded("namespaces"))? {
                     Ok(event) => self.namespaces.hear(event),
-                    Err(error) => interrupted("namespaces", &error),
+                    Err(error) => self.interrupted("namespaces", &error),
                 },
+                Some(start) = starts.recv() => self.hear_start(start),
                 () = at(due) => {
                     due = self.reconcile().await;
                     false
@@ -122,19 +145,66 @@ impl Policies {
         }
     }
 
+    fn interrupted(&mut self, kind: &str, error: &watcher::Error) -> bool {
+        if matches!(error, watcher::Error::InitialListFailed(kube::Error::Api(status)) if status.code == 403) {
+            self.is_forbidden = true;
+            self.release();
+        }
+        interrupted(kind, error)
+    }
+
+    fn hear_pod(&mut self, event: Event<Pod>) -> bool {
+        let is_listed = matches!(event, Event::InitDone);
+        if let Event::Apply(pod) | Event::Delete(pod) = &event {
+            self.starting.hear(pod);
+        }
+        let has_changed = self.pods.hear(event);
+        // A listing counts only as a whole.
+        self.pods.all().filter(|_| is_listed).into_iter().flatten().for_each(|pod| self.starting.hear(pod));
+        has_changed
+    }
+
+    /// Whether the tables must be looked at before it is answered.
+    fn hear_start(&mut self, (mut pod, answer): Start) -> bool {
+        if self.is_forbidden || self.are_none() {
+            // Who asked may have given up.
+            let _ = answer.send(());
+            return false;
+        }
+        lighten(&mut pod);
+        self.starting.add(pod);
+        self.waiting.retain(|other| !other.is_closed());
+        self.waiting.push(answer);
+        true
+    }
+
+    fn release(&mut self) {
+        for answer in self.waiting.drain(..) {
+            // Who asked may have given up.
+            let _ = answer.send(());
+        }
+    }
+
     /// A family's table as it should be; `None` as long as not all is known.
     fn script(&self, family: Family) -> Option<String> {
         if !self.has_any() {
             return self.policies.all().map(|_| policy::removal(family));
         }
         let (policies, pods, namespaces) = (self.policies.all()?, self.pods.all()?, self.namespaces.all()?);
-        Some(policy::script(&self.node, family, policies, pods, namespaces))
+        Some(policy::script(&self.node, family, policies, self.starting.over(pods), namespaces))
     }
 
     /// Brings the tables in step, all at once; when to try again, if that fails.
     async fn reconcile(&mut self) -> Option<Instant> {
+        if self.are_none() {
+            // Nobody is going to tell of their end.
+            self.starting = policy::Starting::default();
+        }
+        self.starting.follow(|pod| self.pods.get(&place(pod)));
         let scripts: Vec<String> = self.families.iter().map(|family| self.script(*family)).collect::<Option<_>>()?;
+        self.is_forbidden = false;
         if self.held.as_ref() == Some(&scripts) {
+            self.release();
             return None;
         }
         let begun = Instant::now();
@@ -145,6 +215,7 @@ impl Policies {
                 tracing::debug!(lines, elapsed = ?begun.elapsed(), "policies are in step");
                 self.held = Some(scripts);
                 self.pause = FIRST_PAUSE;
+                self.release();
                 None
             }
             Err(error) => {

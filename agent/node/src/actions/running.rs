@@ -25,6 +25,7 @@ impl Hands {
         name: &str,
         id: &str,
     ) -> Result<(), Failure> {
+        self.isolate(pod, observed).await?;
         let request = cri::StartContainerRequest { container_id: id.to_owned() };
         if let Err(status) = self.cri.timed("start_container", self.cri.runtime().start_container(request)).await {
             let failure = failure("RunContainerError", &CriError::from(status));

@@ -1,15 +1,18 @@
 //! A pod's sandbox, and the group of processes that its containers are in.
 
 use std::pin::pin;
+use std::time::Duration;
 
 use agent_core::dns::{self, Resolver};
 use agent_core::groups::Share;
-use agent_core::{admission, hosts};
+use agent_core::runtime::ObservedPod;
+use agent_core::{admission, hosts, manifest};
 use futures::future::{Either, select};
 use k8s_cri::v1 as cri;
-use k8s_openapi::api::core::v1::{Container, Pod};
+use k8s_openapi::api::core::v1::{Container, Pod, PodIP, PodStatus};
 use k8s_openapi::api::node::v1::RuntimeClass;
 use kube::Api;
+use tokio::sync::oneshot;
 
 use super::{Failure, Hands, failure, uid};
 use crate::cri::CriError;
@@ -17,6 +20,8 @@ use crate::features;
 use crate::spec::{self, Place};
 
 const REASON: &str = "FailedCreatePodSandBox";
+/// After this a container's start has failed, and is tried again.
+const ISOLATED_WITHIN: Duration = Duration::from_secs(10);
 
 impl Hands {
     pub(super) async fn run_sandbox(&self, pod: &Pod, attempt: u32) -> Result<(), Failure> {
@@ -58,6 +63,26 @@ impl Hands {
             return Err(refuse("SupplementalGroupsPolicy=Strict is not supported in this node".to_owned()));
         }
         Ok(())
+    }
+
+    /// Waits until network policies hold for a pod of which nothing has run yet. One of a file starts without the API, and so
+    /// without them.
+    pub(super) async fn isolate(&self, pod: &Pod, observed: &ObservedPod) -> Result<(), Failure> {
+        let (Some(isolator), Some(sandbox)) = (&self.isolator, observed.newest_sandbox()) else { return Ok(()) };
+        let has_run = observed.containers.iter().any(|one| one.sandbox_id == sandbox.id && one.started_at.is_some());
+        if has_run || manifest::is_own(pod) || pod.spec.as_ref().is_some_and(spec::host_network) {
+            return Ok(());
+        }
+        let pod_ips = Some(self.pod_ips(pod, observed).into_iter().map(|ip| PodIP { ip }).collect());
+        let told = Pod { status: Some(PodStatus { pod_ips, ..PodStatus::default() }), ..pod.clone() };
+        let (answer, answered) = oneshot::channel();
+        let asked = async { isolator.send((told, answer)).await.is_ok() && answered.await.is_ok() };
+        if tokio::time::timeout(ISOLATED_WITHIN, asked).await == Ok(true) {
+            return Ok(());
+        }
+        let message = "network policies don't hold for the pod yet: the node's log says what its proxy lacks";
+        self.events.pod(pod, None, true, "NetworkNotReady", message);
+        Err(Failure { reason: "ContainerCreating", message: message.to_owned() })
     }
 
     /// Tells the kernel what the pod may have as a whole.

@@ -54,12 +54,15 @@ pub(super) fn members<'a>(
 /// The address of a pod that has one of its own, and still has it: one that is done may have left it to another.
 fn address(pod: &Pod, family: Family) -> Option<IpAddr> {
     let (spec, status) = (pod.spec.as_ref()?, pod.status.as_ref()?);
-    let is_done = matches!(status.phase.as_deref(), Some("Succeeded" | "Failed"));
-    if is_done || spec.host_network == Some(true) {
+    if is_done(pod) || spec.host_network == Some(true) {
         return None;
     }
     let all = status.pod_ips.iter().flatten().map(|ip| ip.ip.as_str()).chain(status.pod_ip.as_deref());
     all.filter_map(|text| text.parse().ok()).find(|address| Family::of(*address) == family)
+}
+
+pub(super) fn is_done(pod: &Pod) -> bool {
+    matches!(pod.status.as_ref().and_then(|status| status.phase.as_deref()), Some("Succeeded" | "Failed"))
 }
 
 fn ports(pod: &Pod) -> Vec<(String, Protocol, u16)> {

@@ -48,7 +48,9 @@ impl Proxy {
         let (api, token) = (api.clone(), shutdown.clone());
         let thread = network.inside("node", move || {
             before();
-            runtime().block_on(async move { proxy_node::run(api.client(), config, token).await })
+            runtime().block_on(async move {
+                proxy_node::run(api.client(), config, tokio::sync::mpsc::channel(1).1, token).await
+            })
         });
         Self { shutdown, thread: Some(thread) }
     }
