@@ -2,7 +2,8 @@
 //!
 //! Invariants
 //!   A1  A volume that one node at a time may have is asked for on another only once it is let go.
-//!   A2  What a node has mounted stays attached, as long as there is a node.
+//!   A2  What a node has mounted stays attached, as long as there is a node that is ready. Of one that isn't, it is taken once no
+//!       pod there has wanted it for six minutes.
 //! Source: `pkg/controller/volume/attachdetach` (reconciler, attach_detach_controller), `pkg/volume/csi/csi_attacher.go`.
 
 use std::collections::BTreeMap;
@@ -14,11 +15,17 @@ use serde_json::json;
 use sha2::{Digest as _, Sha256};
 
 use crate::event::{Said, event};
-use crate::node::OUT_OF_SERVICE;
+use crate::node::{OUT_OF_SERVICE, ready_status};
 use crate::pods::has_ended;
 use crate::write::{Propagation, Target, Write};
 
 const NAME: &str = "attachdetach-controller";
+/// A2. Source: `maxWaitForUnmountDuration`.
+const UNMOUNT_MAX_MS: u64 = 6 * 60 * 1000;
+
+/// Since when no pod wants an attachment that its node holds on to, by node and name. A new leader begins to wait anew.
+#[derive(Debug, Default)]
+pub struct Unwanted(BTreeMap<String, BTreeMap<String, u64>>);
 
 /// What the controller sees of a node's volumes.
 #[derive(Debug, Clone)]
@@ -35,6 +42,8 @@ pub struct Observed {
     pub attachments: Vec<Arc<VolumeAttachment>>,
     /// Now, RFC 3339.
     pub now: String,
+    /// Now, by a clock that nobody sets.
+    pub now_ms: u64,
 }
 
 /// The driver of a volume and what it calls it; `None` if no driver has it.
@@ -66,10 +75,11 @@ impl Observed {
     }
 
     /// A2.
-    fn may_let_go(&self, attachment: &VolumeAttachment, volume: Option<&(&str, &str)>) -> bool {
+    fn may_let_go(&self, attachment: &VolumeAttachment, volume: Option<&(&str, &str)>, since_ms: u64) -> bool {
         let Some(node) = &self.node else { return true };
         let taints = node.spec.iter().flat_map(|spec| spec.taints.iter().flatten());
-        if taints.into_iter().any(|taint| taint.key == OUT_OF_SERVICE) {
+        let is_given_up = ready_status(node) != Some("True") && self.now_ms.saturating_sub(since_ms) >= UNMOUNT_MAX_MS;
+        if is_given_up || taints.into_iter().any(|taint| taint.key == OUT_OF_SERVICE) {
             return true;
         }
         let mut mounted = node.status.iter().flat_map(|status| status.volumes_in_use.iter().flatten());
@@ -83,7 +93,11 @@ impl Observed {
 }
 
 /// Decides which attachments are made and which end. `volume` finds one by its name.
-pub fn reconcile(observed: &Observed, volume: impl Fn(&str) -> Option<Arc<PersistentVolume>>) -> Vec<Write> {
+pub fn reconcile(
+    observed: &Observed,
+    unwanted: &mut Unwanted,
+    volume: impl Fn(&str) -> Option<Arc<PersistentVolume>>,
+) -> Vec<Write> {
     let Observed { name: node, attachments, now, .. } = observed;
     let mut wanted: BTreeMap<String, (&Arc<Pod>, &PersistentVolume)> = BTreeMap::new();
     for (pod, volumes) in observed.pods.iter().filter(|(pod, _)| !has_ended(pod)) {
@@ -114,14 +128,19 @@ pub fn reconcile(observed: &Observed, volume: impl Fn(&str) -> Option<Arc<Persis
             "metadata": {"name": name},
             "spec": {"attacher": attacher, "nodeName": node, "source": {"persistentVolumeName": of}}})));
     }
+    let (before, mut held) = (unwanted.0.remove(node).unwrap_or_default(), BTreeMap::new());
     for one in attachments.iter().filter(|one| one.spec.node_name == *node && one.metadata.deletion_timestamp.is_none())
     {
-        let name = one.metadata.name.as_deref().unwrap_or("");
-        let of = volume(volume_of(one));
-        if !wanted.contains_key(name) && observed.may_let_go(one, of.as_deref().and_then(handle).as_ref()) {
+        let Some(name) = one.metadata.name.as_ref().filter(|name| !wanted.contains_key(*name)) else { continue };
+        let (of, since_ms) = (volume(volume_of(one)), before.get(name).copied().unwrap_or(observed.now_ms));
+        held.insert(name.clone(), since_ms);
+        if observed.may_let_go(one, of.as_deref().and_then(handle).as_ref(), since_ms) {
             let uid = one.metadata.uid.clone().unwrap_or_default();
             writes.push(Write::Delete(Target::of::<VolumeAttachment>(&one.metadata), uid, Propagation::Background));
         }
+    }
+    if !held.is_empty() && observed.node.is_some() {
+        unwanted.0.insert(node.clone(), held);
     }
     writes
 }
@@ -153,11 +172,12 @@ mod tests {
             drivers: Vec::new(),
             attachments: attachments.iter().map(attachment).collect(),
             now: String::new(),
+            now_ms: 0,
         }
     }
 
     fn look(observed: &Observed) -> Vec<Write> {
-        reconcile(observed, |_| Some(volume("ReadWriteOnce")))
+        reconcile(observed, &mut Unwanted::default(), |_| Some(volume("ReadWriteOnce")))
     }
 
     #[test]
@@ -191,5 +211,21 @@ mod tests {
         left.node = None;
         assert!(matches!(&look(&left)[..], [Write::Delete(target, ..)] if target.name == name));
         assert_eq!(look(&observed(None, json!([]), &[(&name, "n")])).len(), 1);
+    }
+
+    /// A2.
+    #[test]
+    fn a_node_that_is_not_ready_loses_what_nobody_has_wanted_for_six_minutes() {
+        let (name, mut unwanted) = (attachment_name("d", "h", "n"), Unwanted::default());
+        let mut is_taken = |minute: u64, mode, ready: &str| {
+            let mut seen = Observed { now_ms: minute * 60_000, ..observed(mode, json!([]), &[(&name, "n")]) };
+            let status =
+                json!({"volumesInUse": ["kubernetes.io/csi/d^h"], "conditions": [{"type": "Ready", "status": ready}]});
+            seen.node = from_value(json!({"metadata": {}, "status": status})).expect("a node");
+            !reconcile(&seen, &mut unwanted, |_| Some(volume("ReadWriteOnce"))).is_empty()
+        };
+        assert!(!is_taken(0, None, "Unknown") && !is_taken(10, Some("ReadWriteOnce"), "Unknown"));
+        assert!(!is_taken(11, None, "Unknown") && !is_taken(16, None, "Unknown") && !is_taken(17, None, "True"));
+        assert!(is_taken(17, None, "Unknown"));
     }
 }

@@ -19,7 +19,9 @@ use controllers_core::graph::{Graph, Verdict};
 use controllers_core::node::zones::Zones;
 use controllers_core::queue::{Key, Queue, Workload};
 use controllers_core::unseen::Unseen;
-use controllers_core::{Write, certificate, device_claim, disruption, ipam, node, pod_gc, protection, volume};
+use controllers_core::{
+    Write, attachment, certificate, device_claim, disruption, ipam, node, pod_gc, protection, volume,
+};
 use jiff::Timestamp;
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
@@ -77,6 +79,7 @@ pub(crate) struct Owner {
     failures: HashMap<Key, String>,
     renewals: node::Renewals,
     zones: Zones,
+    unwanted: attachment::Unwanted,
     /// O5: for how many milliseconds those that are worked on are to rest then.
     rests: HashMap<Key, u64>,
     faces: Faces,
@@ -100,6 +103,7 @@ impl Owner {
             failures: HashMap::new(),
             renewals: node::Renewals::default(),
             zones: Zones::default(),
+            unwanted: attachment::Unwanted::default(),
             rests: HashMap::new(),
             faces: Faces::default(),
             memories: Memories::default(),
@@ -433,8 +437,8 @@ impl Owner {
             Key::Node(name) if self.caches.nodes.get("", name).is_none() => {
                 self.renewals.forget(name);
                 let pods = self.caches.pods.at(&[Place::Node(name.clone())]);
-                let now = self.clock().0;
-                let (name, free) = (name.clone(), volumes::attachments(&self.caches, name, now.clone()));
+                let (name, now, now_ms) = (name.clone(), self.clock().0, self.now_ms());
+                let free = volumes::attachments(&self.caches, &mut self.unwanted, &name, (now.clone(), now_ms));
                 working.spawn(async move {
                     let (made, mut result) = end_orphans(&writer, &name, &pods, &now).await;
                     if result.is_ok() {

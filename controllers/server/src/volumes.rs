@@ -30,7 +30,12 @@ pub(crate) fn seen(
 }
 
 /// What is to be attached to a node and what no longer.
-pub(crate) fn attachments(caches: &Caches, name: &str, now: String) -> Vec<Write> {
+pub(crate) fn attachments(
+    caches: &Caches,
+    unwanted: &mut attachment::Unwanted,
+    name: &str,
+    (now, now_ms): (String, u64),
+) -> Vec<Write> {
     let volume = |name: &str| caches.volumes.get("", name);
     let volumes_of = |pod: &Arc<Pod>| -> Vec<Arc<PersistentVolume>> {
         let namespace = pod.metadata.namespace.as_deref().unwrap_or_default();
@@ -51,8 +56,9 @@ pub(crate) fn attachments(caches: &Caches, name: &str, now: String) -> Vec<Write
         drivers: caches.drivers.all(),
         attachments,
         now,
+        now_ms,
     };
-    attachment::reconcile(&observed, volume)
+    attachment::reconcile(&observed, unwanted, volume)
 }
 
 /// The volumes that a claim has left which is gone.

@@ -149,7 +149,8 @@ impl Owner {
         let (pods, is_given_up) = (self.caches.pods.at(pods.as_slice()), self.zones.is_given_up(name));
         let observed = node::Observed { node, pods, silent_for, is_given_up, now, unix };
         let mut writes = node::reconcile(&observed);
-        writes.extend(volumes::attachments(&self.caches, name, observed.now));
+        let now = (observed.now, self.now_ms());
+        writes.extend(volumes::attachments(&self.caches, &mut self.unwanted, name, now));
         writes.extend(self.parts.reconcile(&observed.node));
         writes.extend(node::ttl::reconcile(&observed.node, self.caches.nodes.len()));
         writes
