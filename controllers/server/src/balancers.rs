@@ -6,11 +6,12 @@ use controllers_core::queue::Key;
 use controllers_core::{Write, endpoint_slice, load_balancer};
 use k8s_openapi::api::core::v1::Service;
 
+use crate::cache::Place;
 use crate::informers::{Caches, place};
 
 /// All of them.
 pub(crate) fn all(caches: &Caches) -> Vec<Arc<Service>> {
-    caches.services.all().into_iter().filter(|service| load_balancer::wants(service)).collect()
+    caches.services.at(&[Place::Balanced])
 }
 
 pub(crate) fn key(service: &Service) -> Key {

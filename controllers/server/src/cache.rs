@@ -43,6 +43,8 @@ pub(crate) enum Place {
     Mounting(String),
     /// Services that weigh all zones.
     Zoned,
+    /// Services that want a load balancer.
+    Balanced,
     /// Pods that have ended.
     Ended,
     /// Attachments of a volume.

@@ -118,6 +118,7 @@ pub(crate) fn start(informers: &Informers) -> Caches {
         [Place::of_selector(&service.metadata, selector)]
             .into_iter()
             .chain(weighs_zones(service).then_some(Place::Zoned))
+            .chain(controllers_core::load_balancer::wants(service).then_some(Place::Balanced))
             .collect()
     };
     let services = informers.watch::<Service>(Watched::at(selector), |s| {

@@ -28,13 +28,21 @@ fn application(resource: &str, name: &str) -> Vec<Value> {
         "jobs" => one(Some("CronJob"), workload),
         "cronjobs" => one(None, json!({"schedule": "@daily"})),
         "controllerrevisions" => one(Some("StatefulSet"), json!({})),
+        "replicationcontrollers" => one(None, json!({"selector": labels})),
+        "daemonsets" => one(None, workload),
+        "services" if name == "app0" => {
+            vec![
+                object(name.to_owned(), None, json!({"selector": labels})),
+                object("lb".to_owned(), None, json!({"type": "LoadBalancer"})),
+            ]
+        }
         "services" => one(None, json!({"selector": labels})),
         "nodes" | "endpointslices" | "persistentvolumes" => one(None, json!({})),
         "volumeattachments" => one(None, json!({"nodeName": name})),
         "persistentvolumeclaims" => vec![object(format!("data-{name}-0"), None, json!({"volumeName": name}))],
         "pods" => {
             let spec = json!({"nodeName": name, "volumes": [{"persistentVolumeClaim": {"claimName": format!("data-{name}-0")}}]});
-            ["ReplicaSet", "StatefulSet", "Job"]
+            ["ReplicaSet", "StatefulSet", "Job", "ReplicationController", "DaemonSet"]
                 .map(|kind| object(format!("{name}-{kind}"), Some(kind), spec.clone()))
                 .into()
         }
@@ -61,14 +69,16 @@ async fn costs(applications: usize) -> Vec<(Key, usize)> {
     informers.unlisted.close();
     tokio::time::timeout(Duration::from_secs(60), informers.unlisted.wait()).await.expect("all lists can be read");
     let writer = Writer { client, reign: Reign::without_end(), kinds: Default::default(), subject: None };
-    let mut owner = Owner::new(writer, Config::default(), caches, 0);
+    let mut owner = Owner::new(writer, Config { balanced_by_nodes: Some(Vec::new()), ..Config::default() }, caches, 0);
     let own = [Key::Deployment, Key::ReplicaSet, Key::Service, Key::Budget].map(|key| key("a".into(), "app0".into()));
-    let workloads = [Workload::StatefulSet, Workload::Job, Workload::CronJob];
+    let workloads =
+        [Workload::StatefulSet, Workload::Job, Workload::CronJob, Workload::ReplicationController, Workload::DaemonSet];
     let workloads = workloads.map(|kind| Key::Workload(kind, "a".into(), "app0".into()));
     let keys = own
         .into_iter()
         .chain(workloads)
-        .chain([Key::Node("app0".into()), Key::Claim("a".into(), "data-app0-0".into())]);
+        .chain([Key::Node("app0".into()), Key::Claim("a".into(), "data-app0-0".into())])
+        .chain(["lb", "gone"].map(|name| Key::Service("a".into(), name.into())));
     keys.map(|key| (key.clone(), owner.begin(key, &mut JoinSet::new()))).collect()
 }
 
@@ -77,5 +87,11 @@ async fn costs(applications: usize) -> Vec<(Key, usize)> {
 async fn a_look_costs_the_same_however_large_the_cluster() {
     let alone = costs(1).await;
     assert!(alone.iter().all(|(_, shown)| *shown > 0), "{alone:?}");
-    assert_eq!(costs(500).await, alone);
+    // Every node is their own.
+    let has_nodes = |key: &Key| match key {
+        Key::Service(_, name) => name == "lb",
+        other => matches!(other, Key::Workload(Workload::DaemonSet, ..)),
+    };
+    let expected = alone.into_iter().map(|(key, shown)| (key.clone(), shown + if has_nodes(&key) { 499 } else { 0 }));
+    assert_eq!(costs(500).await, expected.collect::<Vec<_>>());
 }
