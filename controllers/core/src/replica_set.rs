@@ -87,7 +87,7 @@ pub fn reconcile(observed: &Observed) -> Vec<Write> {
         ready_replicas: counts.ready,
         available_replicas: counts.available,
         observed_generation: set.metadata.generation,
-        conditions: conditions(observed, old.conditions.as_deref().unwrap_or_default()),
+        conditions: conditions(observed.failure.as_ref(), *now, old.conditions.as_deref().unwrap_or_default()),
         terminating_replicas: Some(terminating(observed)),
     };
     if new != old {
@@ -106,16 +106,20 @@ fn terminating(observed: &Observed) -> i32 {
 }
 
 /// The conditions, with what the last pods that were asked for met with. It stays as it was first said.
-fn conditions(observed: &Observed, old: &[ReplicaSetCondition]) -> Option<Vec<ReplicaSetCondition>> {
+pub(crate) fn conditions(
+    failure: Option<&String>,
+    now: i64,
+    old: &[ReplicaSetCondition],
+) -> Option<Vec<ReplicaSetCondition>> {
     let is_failure = |condition: &ReplicaSetCondition| condition.type_ == FAILURE;
-    let mut new: Vec<_> = old.iter().filter(|one| !is_failure(one) || observed.failure.is_some()).cloned().collect();
-    if let Some(why) = observed.failure.as_ref().filter(|_| !old.iter().any(is_failure)) {
+    let mut new: Vec<_> = old.iter().filter(|one| !is_failure(one) || failure.is_some()).cloned().collect();
+    if let Some(why) = failure.filter(|_| !old.iter().any(is_failure)) {
         new.push(ReplicaSetCondition {
             type_: FAILURE.to_owned(),
             status: "True".to_owned(),
             reason: Some("FailedCreate".to_owned()),
             message: Some(why.clone()),
-            last_transition_time: jiff::Timestamp::from_second(observed.now).ok().map(Time),
+            last_transition_time: jiff::Timestamp::from_second(now).ok().map(Time),
         });
     }
     (!new.is_empty()).then_some(new)

@@ -2,14 +2,16 @@
 
 use std::sync::Arc;
 
+use k8s_openapi::api::apps::v1::ReplicaSetCondition;
 use k8s_openapi::api::core::v1::{
     Pod, ReplicationController, ReplicationControllerCondition, ReplicationControllerStatus,
 };
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::{LabelSelector, Time};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelector;
+use serde_json::from_value;
 
 use crate::owner::{self, is_controlled_by};
 use crate::pods::{self, is_active};
-use crate::replica_set::{FAILURE, Seen, Wanted, keep};
+use crate::replica_set::{self, Seen, Wanted, keep};
 use crate::write::{Write, json};
 
 /// What the controller sees of a ReplicationController.
@@ -56,7 +58,7 @@ pub fn reconcile(observed: &Observed) -> (Vec<Write>, Option<i64>) {
         ready_replicas: counts.ready,
         available_replicas: counts.available,
         observed_generation: controller.metadata.generation,
-        conditions: conditions(observed, old.conditions.as_deref().unwrap_or_default()),
+        conditions: conditions(observed, &old),
     };
     if new != old {
         let mut changed = ReplicationController::clone(controller);
@@ -68,23 +70,10 @@ pub fn reconcile(observed: &Observed) -> (Vec<Write>, Option<i64>) {
     (writes, pods::next_available(own, min_ready_seconds, *now))
 }
 
-/// As a ReplicaSet's, in a type of their own.
-fn conditions(
-    observed: &Observed,
-    old: &[ReplicationControllerCondition],
-) -> Option<Vec<ReplicationControllerCondition>> {
-    let is_failure = |condition: &ReplicationControllerCondition| condition.type_ == FAILURE;
-    let mut new: Vec<_> = old.iter().filter(|one| !is_failure(one) || observed.failure.is_some()).cloned().collect();
-    if let Some(why) = observed.failure.as_ref().filter(|_| !old.iter().any(is_failure)) {
-        new.push(ReplicationControllerCondition {
-            type_: FAILURE.to_owned(),
-            status: "True".to_owned(),
-            reason: Some("FailedCreate".to_owned()),
-            message: Some(why.clone()),
-            last_transition_time: jiff::Timestamp::from_second(observed.now).ok().map(Time),
-        });
-    }
-    (!new.is_empty()).then_some(new)
+/// A ReplicaSet's, in a type of their own.
+fn conditions(observed: &Observed, old: &ReplicationControllerStatus) -> Option<Vec<ReplicationControllerCondition>> {
+    let old: Vec<ReplicaSetCondition> = from_value(json(&old.conditions)).unwrap_or_default();
+    from_value(json(&replica_set::conditions(observed.failure.as_ref(), observed.now, &old))).unwrap_or_default()
 }
 
 /// Whether it would adopt a pod that nobody controls.
@@ -97,7 +86,7 @@ pub fn would_adopt(controller: &ReplicationController, pod: &Pod) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use serde_json::{from_value, json};
+    use serde_json::json;
 
     #[test]
     fn it_has_as_many_pods_as_it_wants() {
