@@ -19,15 +19,15 @@ pub(crate) struct IngressArgs {
     /// Where HTTPS is served
     #[arg(long, default_value = "0.0.0.0:443")]
     https: SocketAddr,
-    /// Address by which clients come; Ingresses are told
-    #[arg(long)]
-    address: IpAddr,
+    /// Addresses by which clients come, separated by commas; Ingresses are told. Give each of several controllers those of all
+    #[arg(long, required = true, value_delimiter = ',')]
+    address: Vec<IpAddr>,
 }
 
 /// Serves until `shutdown`.
 pub(crate) async fn run(args: IngressArgs, shutdown: CancellationToken) -> Result<()> {
     let client = crate::kubeconfig::client(&args.kubeconfig).await?;
-    let config = proxy_node::ingress::Config { http: args.http, https: args.https, address: args.address };
+    let config = proxy_node::ingress::Config { http: args.http, https: args.https, addresses: args.address };
     proxy_node::ingress::run(client, config, shutdown).await;
     Ok(())
 }

@@ -53,7 +53,7 @@ pub(crate) fn make(layout: &Layout, cluster: &Cluster, args: &UpArgs, chosen: &C
                 serving: &pki.agent,
             };
             components.extend(self::node(layout, cni_bin_dir, &node)?);
-            components.push(ingress(layout, &pki, &server, address, networks)?);
+            components.push(ingress(layout, &pki, &server, &own, networks)?);
         }
     }
     Ok(components)
@@ -202,12 +202,12 @@ fn everywhere(networks: &Networks) -> &'static str {
     if networks.has_v6() { "[::]" } else { "0.0.0.0" }
 }
 
-fn ingress(layout: &Layout, pki: &Pki, server: &str, address: IpAddr, networks: &Networks) -> Result<Component> {
+fn ingress(layout: &Layout, pki: &Pki, server: &str, addresses: &[IpAddr], networks: &Networks) -> Result<Component> {
     let path = layout.pki().join("ingress.kubeconfig");
     pki::write_private(&path, &pki::kubeconfig(server, &pki.cluster_ca, pki::INGRESS, &pki.ingress)?)?;
     let flags = [
         ("kubeconfig", text(&path)),
-        ("address", address.to_string()),
+        ("address", addresses.iter().map(ToString::to_string).collect::<Vec<_>>().join(",")),
         ("http", format!("{}:80", everywhere(networks))),
         ("https", format!("{}:443", everywhere(networks))),
     ];

@@ -11,6 +11,7 @@ mod lent;
 mod serve;
 mod turns;
 
+use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
 use std::pin::pin;
 use std::sync::Arc;
@@ -50,8 +51,8 @@ pub struct Config {
     pub http: SocketAddr,
     /// Where HTTPS is served.
     pub https: SocketAddr,
-    /// By which address clients come; written into Ingresses.
-    pub address: IpAddr,
+    /// By which addresses clients come; written into Ingresses. Controllers of one cluster are all told the same.
+    pub addresses: Vec<IpAddr>,
 }
 
 /// What servers read.
@@ -160,16 +161,17 @@ impl Controller {
         (!is_written).then(|| Instant::now() + AGAIN)
     }
 
-    /// Writes into an Ingress by which address it is reached, unless it says so.
+    /// Writes into an Ingress by which addresses it is reached, unless it says so.
     async fn say_where(&self, ingress: &Ingress) -> bool {
-        let address = self.config.address.to_string();
+        let addresses: BTreeSet<String> = self.config.addresses.iter().map(ToString::to_string).collect();
         let status = ingress.status.as_ref().and_then(|status| status.load_balancer.as_ref());
         let told = status.into_iter().flat_map(|status| status.ingress.iter().flatten());
-        if told.filter_map(|ingress| ingress.ip.as_ref()).eq([&address]) {
+        if told.filter_map(|ingress| ingress.ip.as_ref()).eq(&addresses) {
             return true;
         }
         let (Some(namespace), Some(name)) = (&ingress.metadata.namespace, &ingress.metadata.name) else { return true };
-        let patch = json!({"status": {"loadBalancer": {"ingress": [{"ip": address}]}}});
+        let all: Vec<_> = addresses.iter().map(|ip| json!({"ip": ip})).collect();
+        let patch = json!({"status": {"loadBalancer": {"ingress": all}}});
         let api = Api::<Ingress>::namespaced(self.client.clone(), namespace);
         match api.patch_status(name, &PatchParams::default(), &Patch::Merge(patch)).await {
             Ok(_) => true,

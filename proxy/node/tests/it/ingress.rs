@@ -135,7 +135,8 @@ fn start(network: &Network, api: &FakeApi) -> Running {
     let shutdown = CancellationToken::new();
     let (api, token) = (api.clone(), shutdown.clone());
     let thread = network.inside("node", move || {
-        let config = proxy_node::ingress::Config { http: (NODE, 80).into(), https: (NODE, 443).into(), address: NODE };
+        let config =
+            proxy_node::ingress::Config { http: (NODE, 80).into(), https: (NODE, 443).into(), addresses: vec![NODE] };
         runtime().block_on(async move { proxy_node::ingress::run(api.client(), config, token).await });
     });
     Running { shutdown, thread: Some(thread) }
