@@ -75,6 +75,31 @@ fn told(cluster: &Cluster, what: &str, pod: &str) -> String {
     line.split('"').nth(1).expect("a time").to_owned()
 }
 
+/// The revision of the first event that a watch from `since` on has for which something holds.
+fn heard(cluster: &Cluster, since: &str, (group, resource): (&str, &str), holds: fn(&str, &Value) -> bool) -> u64 {
+    let path = format!("/{group}/v1/namespaces/default/{resource}?watch=1&timeoutSeconds=1&resourceVersion={since}");
+    let events = cluster.ok(&["get", "--raw", &path]);
+    let mut all = events.lines().map(|line| serde_json::from_str::<Value>(line).expect("an event"));
+    let found = all.find(|event| holds(event["type"].as_str().expect("a type"), &event["object"]));
+    let found = found.unwrap_or_else(|| panic!("not among {events}"));
+    found["object"]["metadata"]["resourceVersion"].as_str().and_then(|text| text.parse().ok()).expect("a revision")
+}
+
+/// What each who acts was waiting to hear, in the order in which the store took it.
+fn events_follow_each_other(cluster: &Cluster, since: &str) {
+    let (pods, slices) = (("api", "pods"), ("apis/discovery.k8s.io", "endpointslices"));
+    let revisions = [
+        heard(cluster, since, ("apis/apps", "deployments"), |how, _| how == "ADDED"),
+        heard(cluster, since, ("apis/apps", "replicasets"), |how, _| how == "ADDED"),
+        heard(cluster, since, pods, |how, pod| how == "ADDED" && pod["spec"]["nodeName"].is_null()),
+        heard(cluster, since, pods, |how, pod| how == "MODIFIED" && pod["spec"]["nodeName"].is_string()),
+        heard(cluster, since, pods, |_, pod| pod["status"]["podIP"].is_string()),
+        heard(cluster, since, pods, |_, pod| pod["status"]["containerStatuses"][0]["ready"] == true),
+        heard(cluster, since, slices, |_, slice| slice["endpoints"][0]["conditions"]["ready"] == true),
+    ];
+    assert!(revisions.is_sorted_by(|one, next| one < next), "{revisions:?}");
+}
+
 #[test]
 fn each_hop_of_the_drawn_ways_is_seen() {
     let _machine = Machine::take();
@@ -87,6 +112,7 @@ fn each_hop_of_the_drawn_ways_is_seen() {
         format!("--server-arg=audit-log-path={}", log.display()),
     ];
     let cluster = cluster_with_flags(&flags.each_ref().map(String::as_str));
+    let since = cluster.ok(&["create", "configmap", "before", "-o", "jsonpath={.metadata.resourceVersion}"]);
     cluster.feed(&["apply", "-f", "-"], WEB);
     cluster.ok(&["rollout", "status", "deployment/web", "--timeout=60s"]);
     let pod = cluster.ok(&["get", "pods", "-lapp=web", "-o", "jsonpath={.items[0].metadata.name}"]);
@@ -122,6 +148,7 @@ fn each_hop_of_the_drawn_ways_is_seen() {
     let mut sorted = hops.clone();
     sorted.sort();
     assert_eq!(hops, sorted, "one after the other");
+    events_follow_each_other(&cluster, &since);
 
     // The way of a request: by the Ingress to the pod, and by the Service's address, which the kernel translates.
     let ask = |url: &str, host: &str| {
