@@ -1,6 +1,7 @@
 //! The example with a database, as a person tries it: every kind of workload, volumes, names, a policy and an Ingress.
 
 use std::process::Command;
+use std::time::{Duration, Instant};
 
 use crate::cluster::{Cluster, text};
 use crate::containers::{Machine, example};
@@ -32,16 +33,19 @@ fn people_sign_a_guestbook_that_forgets_nothing() {
     ok(&["rollout", "status", "statefulset/db", "--timeout=90s"]);
     ok(&["wait", "--for=condition=complete", "job/tables", "--timeout=60s"]);
     ok(&["rollout", "status", "deployment/web", "--timeout=60s"]);
+    // Nobody waits for the night.
+    ok(&["patch", "cronjob", "backup", "-p", r#"{"spec": {"schedule": "* * * * *"}}"#]);
+    let scheduled = Instant::now();
     let node = cluster.ok(&["get", "nodes", "-o", "jsonpath={.items[0].status.addresses[0].address}"]);
 
     let shown = |wanted: &str| {
-        let deadline = std::time::Instant::now() + std::time::Duration::from_secs(30);
+        let deadline = Instant::now() + Duration::from_secs(30);
         loop {
             let page = browse(&node, "/", &[]);
             if page.contains(wanted) {
                 return;
             }
-            assert!(std::time::Instant::now() < deadline, "no {wanted:?} in {page:?}");
+            assert!(Instant::now() < deadline, "no {wanted:?} in {page:?}");
         }
     };
     shown("served by web-");
@@ -54,14 +58,16 @@ fn people_sign_a_guestbook_that_forgets_nothing() {
     ok(&["rollout", "status", "statefulset/db", "--timeout=60s"]);
     shown("drop table entries");
 
-    // As `create job --from=cronjob/backup` does, which the oldest kubectl can't.
-    let backup: serde_json::Value =
-        serde_json::from_str(&ok(&["get", "cronjob", "backup", "-o", "json"])).expect("a CronJob");
-    let now = serde_json::json!({"apiVersion": "batch/v1", "kind": "Job", "metadata": {"name": "now"},
-        "spec": backup["spec"]["jobTemplate"]["spec"]});
-    cluster.feed(&[&SPACE, &["apply", "-f", "-"][..]].concat(), &now.to_string());
-    ok(&["wait", "--for=condition=complete", "job/now", "--timeout=60s"]);
-    assert!(ok(&["logs", "job/now"]).contains(".sql"));
+    let job = loop {
+        let jobs = ok(&["get", "jobs", "-o", "name"]);
+        if let Some(job) = jobs.lines().find(|job| job.contains("/backup-")) {
+            break job.to_owned();
+        }
+        assert!(scheduled.elapsed() < Duration::from_secs(120), "no backup was made: {jobs}");
+        std::thread::sleep(Duration::from_secs(1));
+    };
+    ok(&["wait", "--for=condition=complete", &job, "--timeout=90s"]);
+    assert!(ok(&["logs", &job]).contains(".sql"));
     let count = "PGPASSWORD=change-me psql -h db -U postgres -Atc 'select count(*) from disks where free_kib > 0'";
     let ask = [&SPACE, &["exec", "db-0", "--", "sh", "-c", count][..]].concat();
     cluster.until(&ask, |rows| rows == "1");
