@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use serde_json::json;
 
-use crate::cluster::{Cluster, free_port, kill, signal, text};
+use crate::cluster::{Cluster, Running, free_port, kill, signal, text};
 
 /// Applies maps one by one; once a few are acknowledged `disturb` happens. Returns those acknowledged and the longest gap.
 fn write_through(
@@ -105,6 +105,41 @@ fn controllers_make_keep_and_collect() {
     cluster.ok(&["-n", "x", "create", "deployment", "y", "--image=z"]);
     cluster.ok(&["delete", "namespace", "x", "--timeout=30s"]);
     assert!(text(&cluster.kubectl(&["get", "namespace", "x"])).contains("not found"));
+}
+
+#[test]
+fn of_several_controllers_one_acts_and_another_when_it_hangs_or_dies() {
+    let cluster = Cluster::new();
+    cluster.up_with("none", &["--server-arg=api-only"]);
+    let start = || {
+        let mut command = Command::new(env!("CARGO_BIN_EXE_keelson"));
+        command.current_dir(cluster.data());
+        command.args(["controllers", "--kubeconfig=kubeconfig", "--root-ca-file=pki/cluster-ca.crt"]);
+        Running(command.spawn().expect("controllers"))
+    };
+    let has = |count: usize| {
+        cluster.ok(&["scale", "deployment", "web", &format!("--replicas={count}")]);
+        cluster.until(&["get", "deployment", "web", "-o", "jsonpath={.status.replicas}"], |n| n == count.to_string());
+        let lease = ["-n", "kube-system", "get", "lease", "kube-controller-manager"];
+        cluster.ok(&[&lease[..], &["-o", "jsonpath={.spec.holderIdentity}"]].concat())
+    };
+    let create = ["create", "deployment", "web", "--image=web:1", "-o", "jsonpath={.metadata.resourceVersion}"];
+    let since = cluster.ok(&create);
+    let first = start();
+    let leader = has(5);
+    let second = start();
+    assert_eq!(has(20), leader);
+
+    signal("-STOP", first.0.id().into());
+    let next = has(40);
+    assert_ne!(next, leader);
+    // It wakes to find 20 pods missing, and makes none.
+    signal("-CONT", first.0.id().into());
+    assert_eq!(has(60), next);
+    drop(second);
+    assert_ne!(has(80), next);
+    let history = format!("/api/v1/pods?watch=1&timeoutSeconds=1&resourceVersion={since}");
+    assert_eq!(cluster.ok(&["get", "--raw", &history]).matches(r#""type":"ADDED""#).count(), 80, "pods ever made");
 }
 
 #[test]
