@@ -139,7 +139,7 @@ pub struct PodMachine {
     /// A probe may give another grace than the pod does.
     doomed: BTreeMap<String, (String, Option<i64>)>,
     ended: Option<Ended>,
-    /// Seconds that containers have to end if the node needs what they hold.
+    /// Seconds that containers have to end if the node needs what they hold, or nobody waits for them.
     hurry: Option<i64>,
     /// It is being deleted, and was seen to be [`Course::Down`].
     is_down: bool,
@@ -196,6 +196,11 @@ impl PodMachine {
     /// Ends the pod for good, whatever its policy says; its containers have so many seconds.
     pub fn end(&mut self, why: Ended, grace_seconds: i64) {
         self.ended.get_or_insert(why);
+        self.hurry(grace_seconds);
+    }
+
+    /// Whenever the pod ends, its containers have no more than so many seconds.
+    pub fn hurry(&mut self, grace_seconds: i64) {
         self.hurry = Some(self.hurry.map_or(grace_seconds, |before| before.min(grace_seconds)));
     }
 

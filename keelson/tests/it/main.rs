@@ -10,6 +10,7 @@ mod devices;
 mod drivers;
 mod dual_stack;
 mod durability;
+mod endings;
 mod failover;
 mod failures;
 mod flags;

@@ -163,7 +163,7 @@ impl Owner {
         let uid = pod.metadata.uid.as_deref().unwrap_or_default();
         let wanted = self.pods.get(uid).map(|entry| entry.successor.as_deref().unwrap_or(&entry.pod));
         match wanted {
-            Some(wanted) if are_namesakes(wanted, pod) => self.handle_removed(uid),
+            Some(wanted) if are_namesakes(wanted, pod) => self.handle_lost(uid),
             Some(_) => {}
             None => self.lose_mirror(uid),
         }
@@ -174,9 +174,15 @@ impl Owner {
         self.listed = true;
         let is_missing = |(uid, entry): &(&String, &Entry)| entry.mirror.is_none() && !uids.contains(uid.as_str());
         let missing: Vec<String> = self.pods.iter().filter(is_missing).map(|(uid, _)| uid.clone()).collect();
-        missing.iter().for_each(|uid| self.handle_removed(uid));
+        missing.iter().for_each(|uid| self.handle_lost(uid));
         self.check_mirrors(|uid| uids.contains(uid));
         self.adopt_orphans();
+    }
+
+    /// The API no longer has the pod. If anything of it still runs, it was deleted by force, and its name may be another's by now.
+    fn handle_lost(&mut self, uid: &str) {
+        self.pods.get_mut(uid).into_iter().for_each(|entry| entry.machine.hurry(HARD_GRACE_SECONDS));
+        self.handle_removed(uid);
     }
 
     /// Nobody wants a pod of this UID any more.
