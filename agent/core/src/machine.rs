@@ -141,6 +141,10 @@ pub struct PodMachine {
     ended: Option<Ended>,
     /// Seconds that containers have to end if the node needs what they hold, or nobody waits for them.
     hurry: Option<i64>,
+    /// Since when a pod with sidecars is ending: they have what is left of its grace.
+    ending_since: Option<Timestamp>,
+    /// Sidecars whose preStop hooks have run, by id.
+    warned: BTreeSet<String>,
     /// It is being deleted, and was seen to be [`Course::Down`].
     is_down: bool,
     /// The node is short of disk.
@@ -210,7 +214,8 @@ impl PodMachine {
         let of_images = self.images.values_mut().map(|image| &mut image.retry);
         let retries = self.starts.values_mut().chain(self.resizes.values_mut()).chain(of_images);
         retries.chain([&mut self.volumes, &mut self.sandbox, &mut self.teardown]).for_each(|retry| retry.set_back(by));
-        for at in self.volumes_ready_at.iter_mut().chain(self.stop_deadlines.values_mut()) {
+        for at in self.volumes_ready_at.iter_mut().chain(&mut self.ending_since).chain(self.stop_deadlines.values_mut())
+        {
             *at = at.checked_sub(by).unwrap_or(Timestamp::MIN);
         }
     }
@@ -251,6 +256,9 @@ impl PodMachine {
         self.forget(&view);
         let mut plan = Plan::default();
         let goal = self.goal(&view, removed, start_time, &mut plan);
+        if goal != Goal::Run {
+            self.plan_ending(&view, &mut plan);
+        }
         match goal {
             Goal::Run => self.plan_run(&view, &mut plan),
             Goal::Finish => self.plan_finish(&view, &mut plan),
@@ -298,7 +306,7 @@ impl PodMachine {
         let may_bring_up = self.plan_round(view, plan);
         if !self.plan_volumes(view, plan) {
             // An earlier agent may have started containers.
-            return self.plan_probes(view, plan);
+            return self.plan_probes(view, &ProbeKind::ALL, plan);
         }
         let Some(sandbox) = self.plan_sandbox(view, plan) else {
             return;
@@ -311,7 +319,7 @@ impl PodMachine {
             self.plan_containers(view, sandbox, plan);
         }
         self.plan_resize(view, plan);
-        self.plan_probes(view, plan);
+        self.plan_probes(view, &ProbeKind::ALL, plan);
         removal::plan_tidy(view, plan);
     }
 
@@ -367,6 +375,7 @@ impl PodMachine {
             (Action::Probe { container, id, kind }, _) => {
                 return self.handle_probe(now, pod, container, id, *kind, outcome);
             }
+            (Action::PreStop { id, .. }, _) => drop(self.warned.insert(id.clone())),
             (_, Outcome::Done) => self.handle_done(now, action),
             (_, Outcome::Failed { reason, message }) => self.handle_failure(now, action, reason, message),
         }
@@ -458,7 +467,7 @@ impl PodMachine {
             let pending = self.stop_deadlines.get(id);
             return pending.is_none_or(|d| d.duration_since(deadline) > SignedDuration::from_secs(1));
         }
-        let touches_runtime = |s: &Subject| !matches!(s, Subject::Probe(..));
+        let touches_runtime = |s: &Subject| !matches!(s, Subject::Probe(..) | Subject::Hook(_));
         match subject {
             Subject::Pod => !self.in_flight.keys().any(touches_runtime),
             Subject::Container(_) => {
@@ -473,6 +482,7 @@ impl PodMachine {
         let ids: BTreeSet<&str> = view.observed.containers.iter().map(|c| c.id.as_str()).collect();
         let has = |id: &String| ids.contains(id.as_str());
         self.doomed.retain(|id, _| has(id));
+        self.warned.retain(has);
         self.resized.retain(|id, _| has(id));
         self.resizes.retain(|id, _| has(id) || id == resize::POD);
         self.probes.retain(|_, (id, _)| has(id));

@@ -184,6 +184,15 @@ pub enum Action {
         /// What the event says.
         why: String,
     },
+    /// Run the preStop hook of a sidecar that is stopped later. A container's hook runs once.
+    PreStop {
+        /// Name in the spec.
+        container: String,
+        /// The runtime's id.
+        id: String,
+        /// How long it may take.
+        grace_seconds: i64,
+    },
     /// Give a running container more or less of the machine.
     ResizeContainer {
         /// Name in the spec.
@@ -241,6 +250,8 @@ pub enum Subject {
     Container(String),
     /// One probe of one container.
     Probe(String, ProbeKind),
+    /// The preStop hook of one container, by its id.
+    Hook(String),
     /// The end of one container, which outranks whatever else goes on with it.
     Stop(String),
     /// The volumes, refreshed beside everything else.
@@ -282,6 +293,7 @@ impl Action {
             | Self::ResizeContainer { container, .. }
             | Self::RemoveContainer { container, .. } => Subject::Container(container.clone()),
             Self::StopContainer { id, .. } => Subject::Stop(id.clone()),
+            Self::PreStop { id, .. } => Subject::Hook(id.clone()),
             Self::Probe { container, kind, .. } => Subject::Probe(container.clone(), *kind),
         }
     }

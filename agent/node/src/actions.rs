@@ -36,6 +36,8 @@ use crate::spec::{self, ImageUser, Made, NodeFacts};
 use crate::volumes::sub_paths;
 use crate::{rotation, volumes};
 
+pub(crate) use running::PreStops;
+
 /// What actions are carried out with; shared by all.
 pub(crate) struct Hands {
     pub(crate) cri: Cri,
@@ -51,6 +53,7 @@ pub(crate) struct Hands {
     pub(crate) probed: Probed,
     pub(crate) environments: Environments,
     pub(crate) users: Users,
+    pub(crate) pre_stops: PreStops,
     pub(crate) isolator: Option<crate::Isolator>,
 }
 
@@ -113,6 +116,9 @@ impl Hands {
             Action::StartContainer { container, id } => self.start_container(pod, observed, container, id).boxed(),
             Action::StopContainer { container, id, grace_seconds, why } => {
                 self.stop_container(pod, observed, container, id, *grace_seconds, why).boxed()
+            }
+            Action::PreStop { container, id, grace_seconds } => {
+                self.pre_stop(pod, observed, container, id, *grace_seconds).map(Ok).boxed()
             }
             Action::ResizeContainer { container, id, resources } => {
                 self.resize_container(pod, container, id, resources).boxed()

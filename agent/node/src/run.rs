@@ -18,7 +18,7 @@ use kube::Client;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio_util::sync::CancellationToken;
 
-use crate::actions::Hands;
+use crate::actions::{Hands, PreStops};
 use crate::config::{Config, ConfigError, Runtime, Serving};
 use crate::cri::{Cri, CriError};
 use crate::device_claims::Claims;
@@ -222,6 +222,7 @@ async fn run_node(
         probed,
         environments: Environments::default(),
         users: Users::default(),
+        pre_stops: PreStops::default(),
         isolator,
     };
     let hands = Arc::new(hands);

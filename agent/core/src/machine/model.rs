@@ -168,6 +168,7 @@ impl Node {
             | Action::PrepareVolumes
             | Action::EnsureImage { .. }
             | Action::Probe { .. }
+            | Action::PreStop { .. }
             | Action::CleanUp => {}
         }
         Outcome::Done

@@ -26,7 +26,7 @@ impl PodMachine {
         }
     }
 
-    pub(super) fn plan_probes(&mut self, view: &View<'_>, plan: &mut Plan) {
+    pub(super) fn plan_probes(&mut self, view: &View<'_>, kinds: &[ProbeKind], plan: &mut Plan) {
         for spec in containers::all(view.spec) {
             let Some(container) = view.history.get(&spec.name).and_then(|h| h.first()) else {
                 continue;
@@ -34,8 +34,8 @@ impl PodMachine {
             if container.state != ContainerState::Running || self.doomed.contains_key(&container.id) {
                 continue;
             }
-            for kind in ProbeKind::ALL {
-                self.plan_probe(view.now, spec, container, kind, plan);
+            for kind in kinds {
+                self.plan_probe(view.now, spec, container, *kind, plan);
             }
         }
     }

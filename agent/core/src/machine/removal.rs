@@ -4,7 +4,8 @@ use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::Pod;
 
 use super::{Plan, PodMachine, View, containers};
-use crate::runtime::{Action, Container, ContainerState, ObservedPod, Sandbox};
+use crate::restart::is_sidecar;
+use crate::runtime::{Action, Container, ContainerState, ObservedPod, ProbeKind, Sandbox};
 use crate::status::{Course, Ended, is_final};
 
 /// Grace of a pod that says nothing.
@@ -22,7 +23,26 @@ impl PodMachine {
         let spec = view.spec.termination_grace_period_seconds.unwrap_or(DEFAULT_GRACE_SECONDS);
         // deletionTimestamp is when the grace ends; never more than what was given.
         let left = meta.deletion_timestamp.as_ref().map_or(i64::MAX, |at| at.0.duration_since(view.now).as_secs());
-        meta.deletion_grace_period_seconds.unwrap_or(spec).min(left).min(self.hurry.unwrap_or(i64::MAX)).max(1)
+        let whole = meta.deletion_grace_period_seconds.unwrap_or(spec).min(self.hurry.unwrap_or(i64::MAX));
+        let spent = self.ending_since.map_or(0, |since| view.now.duration_since(since).as_secs().max(0));
+        whole.saturating_sub(spent).min(left).max(1)
+    }
+
+    /// What goes on beside the stops. Sidecars hear of the end at once, though they are stopped last (KEP-753); and who drains
+    /// says by his readiness probe when he serves no more (KEP-1669).
+    pub(super) fn plan_ending(&mut self, view: &View<'_>, plan: &mut Plan) {
+        for spec in view.spec.init_containers.iter().flatten().filter(|one| is_sidecar(one)) {
+            let runs = |one: &&Container| one.state == ContainerState::Running;
+            let Some(Container { name, id, .. }) = containers::newest(view, &spec.name).filter(runs) else { continue };
+            self.ending_since.get_or_insert(view.now);
+            if spec.lifecycle.as_ref().is_some_and(|hooks| hooks.pre_stop.is_some()) && !self.warned.contains(id) {
+                let grace_seconds = self.grace(view);
+                plan.actions.push(Action::PreStop { container: name.clone(), id: id.clone(), grace_seconds });
+            }
+        }
+        if self.ended.is_none() {
+            self.plan_probes(view, &[ProbeKind::Readiness], plan);
+        }
     }
 
     pub(super) fn plan_remove(&mut self, view: &View<'_>, removed: bool, plan: &mut Plan) {
@@ -168,3 +188,6 @@ pub fn skeleton(namespace: &str, name: &str, uid: &str) -> Pod {
     pod.metadata.uid = Some(uid.to_owned());
     pod
 }
+
+#[cfg(test)]
+mod tests;

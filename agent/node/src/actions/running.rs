@@ -1,5 +1,7 @@
 //! A container from its start to its stop: its hooks, and what it may have of the machine.
 
+use std::num::NonZeroUsize;
+use std::sync::Arc;
 use std::time::Duration;
 
 use agent_core::machine::find;
@@ -7,6 +9,7 @@ use agent_core::resources;
 use agent_core::runtime::{ContainerState, ObservedPod};
 use k8s_cri::v1 as cri;
 use k8s_openapi::api::core::v1::{Container, Lifecycle, LifecycleHandler, Pod};
+use lru::LruCache;
 
 use super::{Failure, Hands, failure, gone};
 use crate::cri::CriError;
@@ -16,6 +19,17 @@ use crate::spec;
 /// Kubelet would wait for ever.
 const POST_START_MAX: Duration = Duration::from_secs(3600);
 const RESIZE: &str = "ResizeError";
+/// Containers of which it is known that their preStop hooks have run.
+const PRE_STOPS_MAX: NonZeroUsize = NonZeroUsize::new(1024).expect("not zero");
+
+/// By container: whether its preStop hook has run. It is locked while it does.
+pub(crate) struct PreStops(parking_lot::Mutex<LruCache<String, Arc<tokio::sync::Mutex<bool>>>>);
+
+impl Default for PreStops {
+    fn default() -> Self {
+        Self(LruCache::new(PRE_STOPS_MAX).into())
+    }
+}
 
 impl Hands {
     pub(super) async fn start_container(
@@ -54,14 +68,7 @@ impl Hands {
     ) -> Result<(), Failure> {
         self.events.pod(pod, Some(name), false, "Killing", why);
         let begun = std::time::Instant::now();
-        let hook = find(pod, name).and_then(|c| c.lifecycle.clone()).and_then(|l| l.pre_stop);
-        if let Some(hook) = hook.filter(|_| grace_seconds > 0) {
-            let most = Duration::from_secs(grace_seconds.unsigned_abs());
-            if let Err(message) = self.hook(pod, observed, name, id, &hook, most).await {
-                tracing::info!(pod = pod.metadata.name, container = name, message, "a preStop hook failed");
-                self.events.pod(pod, Some(name), true, "FailedPreStopHook", "PreStopHook failed");
-            }
-        }
+        self.pre_stop(pod, observed, name, id, grace_seconds).await;
         let spent = i64::try_from(begun.elapsed().as_secs()).unwrap_or(i64::MAX);
         // Two seconds at least, so that a hook's overrun is not a kill.
         let timeout = grace_seconds.saturating_sub(spent).max(if spent > 0 { 2 } else { grace_seconds.max(0) });
@@ -69,6 +76,21 @@ impl Hands {
         let mut call = tonic::Request::new(request);
         call.set_timeout(Duration::from_secs(timeout.unsigned_abs()) + Duration::from_secs(60));
         gone(self.cri.patient().runtime().stop_container(call).await)
+    }
+
+    /// Runs a container's preStop hook, or waits for the one that was begun before.
+    pub(super) async fn pre_stop(&self, pod: &Pod, observed: &ObservedPod, name: &str, id: &str, grace_seconds: i64) {
+        let hook = find(pod, name).and_then(|c| c.lifecycle.clone()).and_then(|l| l.pre_stop);
+        let Some(hook) = hook.filter(|_| grace_seconds > 0) else { return };
+        let most = Duration::from_secs(grace_seconds.unsigned_abs());
+        let once = self.pre_stops.0.lock().get_or_insert(id.to_owned(), Arc::default).clone();
+        let Ok(mut has_run) = tokio::time::timeout(most, once.lock()).await else { return };
+        if !std::mem::replace(&mut *has_run, true)
+            && let Err(message) = self.hook(pod, observed, name, id, &hook, most).await
+        {
+            tracing::info!(pod = pod.metadata.name, container = name, message, "a preStop hook failed");
+            self.events.pod(pod, Some(name), true, "FailedPreStopHook", "PreStopHook failed");
+        }
     }
 
     async fn hook(

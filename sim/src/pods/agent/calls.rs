@@ -33,6 +33,7 @@ pub(super) async fn perform(
         | Action::EnsureImage { .. }
         | Action::Release
         | Action::CleanUp
+        | Action::PreStop { .. }
         | Action::Probe { .. } => {
             let wait = client.sim.below(20 * MS);
             client.sim.sleep(wait).await;

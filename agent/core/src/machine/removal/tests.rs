@@ -1,0 +1,42 @@
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
+use serde_json::{from_value, json};
+
+use super::*;
+use crate::machine::model::Node;
+
+fn running(change: impl FnOnce(&mut k8s_openapi::api::core::v1::PodSpec)) -> Node {
+    let mut node = Node::new("Always");
+    change(node.pod.spec.as_mut().expect("a spec"));
+    (0..30).for_each(|_| drop(node.step(None)));
+    node
+}
+
+/// What the next step does to containers, and how many seconds it gives them.
+fn next(node: &mut Node) -> String {
+    let tell = |action: Action| match action {
+        Action::PreStop { container, grace_seconds, .. } => Some(format!("hook {container} {grace_seconds}")),
+        Action::StopContainer { container, grace_seconds, .. } => Some(format!("stop {container} {grace_seconds}")),
+        Action::Probe { container, kind, .. } => Some(format!("{} {container}", kind.as_str())),
+        _ => None,
+    };
+    node.step(None).actions.into_iter().filter_map(tell).collect::<Vec<_>>().join(", ")
+}
+
+#[test]
+fn sidecars_hear_of_the_end_first_and_are_stopped_last_with_what_is_left_of_the_grace() {
+    let hooks = json!({"preStop": {"sleep": {"seconds": 1}}});
+    let sidecar = |name| json!({"name": name, "image": "i:1", "restartPolicy": "Always", "lifecycle": hooks});
+    let mut node = running(|spec| spec.init_containers = from_value(json!([sidecar("log"), sidecar("mesh")])).ok());
+    node.machine.end(Ended::preempted(), i64::MAX);
+    let steps = [(); 4].map(|()| next(&mut node));
+    assert_eq!(steps, ["hook log 5, hook mesh 5, stop a 5, stop b 5", "stop mesh 4", "stop log 3", ""]);
+}
+
+#[test]
+fn who_ends_is_asked_whether_he_is_ready_but_not_whether_he_lives() {
+    let probe = || from_value(json!({"periodSeconds": 1})).ok();
+    let mut node =
+        running(|spec| (spec.containers[0].readiness_probe, spec.containers[0].liveness_probe) = (probe(), probe()));
+    node.pod.metadata.deletion_timestamp = Some(Time(node.now + SignedDuration::from_secs(60)));
+    assert_eq!(next(&mut node), "Readiness a, stop a 5, stop b 5");
+}
