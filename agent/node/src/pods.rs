@@ -41,11 +41,9 @@ use crate::config::Evictions;
 use crate::cri::Found;
 use crate::{pressure, volumes};
 
-use perform::Looks;
-
 /// Messages that wait for the owner; senders wait when it is full.
 pub(crate) const INBOX_MAX: usize = 1024;
-/// Actions that run at once, over all pods.
+/// Actions that run at once, over all pods, beside probes and stops.
 const ACTIONS_MAX: usize = 256;
 /// Seconds for containers to end if the node can wait a little, and if it can't. Source: kubelet `immediateEvictionGracePeriodSeconds`.
 const SOFT_GRACE_SECONDS: i64 = 30;
@@ -130,7 +128,7 @@ struct Entry {
     rests_until: Option<Instant>,
     /// The pods that were ended to make room for it, by UID.
     victims: Vec<String>,
-    looks: Arc<Looks>,
+    shared: Arc<perform::Shared>,
 }
 
 struct Owner {
@@ -259,7 +257,7 @@ impl Owner {
             wake_at: None,
             rests_until: None,
             victims: Vec::new(),
-            looks: Arc::default(),
+            shared: Arc::default(),
         };
         self.pods.insert(uid.to_owned(), entry);
     }
@@ -390,7 +388,7 @@ impl Owner {
         }
         for action in step.actions {
             let (hands, inbox) = (self.hands.clone(), self.inbox.clone());
-            let shared = (entry.looks.clone(), self.permits.clone());
+            let shared = (entry.shared.clone(), self.permits.clone());
             let (pod, observed) = (entry.pod.clone(), entry.observed.clone());
             tokio::spawn(perform::perform(hands, inbox, shared, pod, observed, action));
         }

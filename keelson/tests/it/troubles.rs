@@ -221,12 +221,19 @@ fn a_pod_that_takes_all_harms_only_itself() {
 fn a_pod_of_a_thousand_containers_harms_only_itself() {
     let _machine = Machine::take();
     let cluster = cluster_with_image();
-    let one =
-        |number| json!({"name": format!("c{number}"), "image": "keelson.local/demo:1", "command": ["sleep", "1000"]});
+    // Nothing answers, and it is waited for.
+    let probe = json!({"httpGet": {"port": 9}, "timeoutSeconds": 1000, "periodSeconds": 1});
+    let one = |number| {
+        let script = if number == 0 { "exec busybox nc -ll -p 9 -e sleep 1000" } else { "exec sleep 1000" };
+        json!({"name": format!("c{number}"), "image": "keelson.local/demo:1", "command": ["sh", "-c", script],
+            "readinessProbe": probe, "livenessProbe": probe})
+    };
     let crowd = json!({"containers": (0..1000).map(one).collect::<Vec<Value>>()});
     cluster.feed(&["create", "-f", "-"], &pod("crowd", &crowd));
     let running = ["get", "pod", "crowd", "-o", "jsonpath={.status.containerStatuses[*].state.running.startedAt}"];
     cluster.until(&running, |running| running.split_whitespace().count() > 50);
+    // Then it has more probes under way than the node has actions.
+    [90, 130].into_iter().for_each(|least| drop(cluster.until(&running, |all| all.split_whitespace().count() > least)));
 
     let next = start(&cluster, "next", &server("next", 1000));
     assert_eq!(answers(&next, Duration::from_secs(5)).len(), 1);

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use agent_core::runtime::{Action, ObservedPod};
+use futures::future::OptionFuture;
 use k8s_openapi::api::core::v1::Pod;
 use tokio::sync::{Mutex, Semaphore, mpsc};
 
@@ -11,16 +12,28 @@ use super::Told;
 use crate::actions::Hands;
 use crate::cri::Cri;
 
-/// What was seen of a pod last, and when that look began; its actions share it.
-#[derive(Default)]
-pub(super) struct Looks(Mutex<Option<(Instant, Arc<ObservedPod>)>>);
+/// Probes of one pod that run at once.
+const PROBES_MAX: usize = 16;
 
-impl Looks {
+/// What the actions of one pod share.
+pub(super) struct Shared {
+    /// What was seen of it last, and when that look began.
+    last: Mutex<Option<(Instant, Arc<ObservedPod>)>>,
+    probes: Semaphore,
+}
+
+impl Default for Shared {
+    fn default() -> Self {
+        Self { last: Mutex::default(), probes: Semaphore::new(PROBES_MAX) }
+    }
+}
+
+impl Shared {
     /// What the runtime has of the pod, seen after this was called. Actions that end while somebody looks share the next look:
     /// it shows every container of the pod, so one for each of a thousand would be a million.
     async fn look(&self, cri: &Cri, uid: &str) -> Option<(Instant, Arc<ObservedPod>)> {
         let called = Instant::now();
-        let mut last = self.0.lock().await;
+        let mut last = self.last.lock().await;
         if last.as_ref().is_none_or(|(begun, _)| *begun < called) {
             let begun = Instant::now();
             *last = Box::pin(cri.observe_pod(uid)).await.ok().map(|pod| (begun, Arc::new(pod)));
@@ -33,17 +46,23 @@ impl Looks {
 pub(super) async fn perform(
     hands: Arc<Hands>,
     inbox: mpsc::Sender<Told>,
-    (looks, permits): (Arc<Looks>, Arc<Semaphore>),
+    (shared, permits): (Arc<Shared>, Arc<Semaphore>),
     pod: Arc<Pod>,
     observed: Arc<ObservedPod>,
     action: Action,
 ) {
-    // The semaphore is never closed.
-    let Ok(_permit) = permits.acquire().await else { return };
+    // How long these take is their pod's to say, so they hold nothing that others wait for. Its machine bounds its stops.
+    let permits = match action {
+        Action::Probe { .. } => Some(&shared.probes),
+        Action::StopContainer { .. } | Action::PreStop { .. } => None,
+        _ => Some(&*permits),
+    };
+    // The semaphores are never closed.
+    let _permit = OptionFuture::from(permits.map(Semaphore::acquire)).await;
     let uid = pod.metadata.uid.clone().unwrap_or_default();
     let outcome = hands.perform(&pod, &observed, &action).await;
     let changes = !matches!(action, Action::Probe { .. } | Action::PrepareVolumes | Action::EnsureImage { .. });
-    let seen = if changes { looks.look(&hands.cri, &uid).await } else { None };
+    let seen = if changes { shared.look(&hands.cri, &uid).await } else { None };
     // The owner only goes at shutdown.
     let _ = inbox.send(Told::Done { uid, action, outcome, seen }).await;
 }
