@@ -3,6 +3,9 @@
 //! `$$` is a dollar sign; a reference to an unknown name stays as it stands.
 //! Source: Kubernetes `third_party/forked/golang/expansion/expand.go`.
 
+use std::cell::RefCell;
+use std::collections::{BTreeMap, BTreeSet};
+
 /// Replaces each `$(NAME)` in `text` by what `lookup` says.
 pub fn expand<'a>(text: &str, lookup: impl Fn(&str) -> Option<&'a str>) -> String {
     let mut out = String::with_capacity(text.len());
@@ -15,6 +18,21 @@ pub fn expand<'a>(text: &str, lookup: impl Fn(&str) -> Option<&'a str>) -> Strin
     }
     out.push_str(rest);
     out
+}
+
+/// The same where each reference must have a value: an empty one would widen a path. Source: `ExpandContainerVolumeMounts`.
+///
+/// # Errors
+/// Which have none.
+pub fn expand_all(text: &str, variables: &BTreeMap<String, String>) -> Result<String, String> {
+    let missing = RefCell::new(BTreeSet::new());
+    let expanded = expand(text, |name| {
+        let value = variables.get(name).map(String::as_str).filter(|value| !value.is_empty());
+        missing.borrow_mut().extend(value.is_none().then(|| name.to_owned()));
+        value
+    });
+    let missing = Vec::from_iter(missing.into_inner());
+    if missing.is_empty() { Ok(expanded) } else { Err(format!("missing value for {}", missing.join(", "))) }
 }
 
 /// Handles what follows a `$`; returns what is left after it.
@@ -58,6 +76,13 @@ pub fn of_file<'a>(mut text: &'a str, key: &str) -> Option<&'a str> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_path_needs_a_value_for_each_reference() {
+        let variables = [("A", "a"), ("EMPTY", "")].map(|(name, value)| (name.to_owned(), value.to_owned())).into();
+        assert_eq!(expand_all("$(A)/$$(B)", &variables).as_deref(), Ok("a/$(B)"));
+        assert_eq!(expand_all("$(EMPTY)/$(A)/$(B)", &variables), Err("missing value for B, EMPTY".to_owned()));
+    }
 
     #[test]
     fn expands_as_kubernetes_does() {

@@ -43,7 +43,7 @@ pub(crate) fn mount(
             return Err(io::Error::other(format!("volume {:?} of a mount is not there", mount.name)));
         };
         let by_env = mount.sub_path_expr.as_deref().filter(|text| !text.is_empty());
-        let by_env = by_env.map(|text| agent_core::env::expand(text, |name| env.get(name).map(String::as_str)));
+        let by_env = by_env.map(|text| agent_core::env::expand_all(text, env)).transpose().map_err(io::Error::other)?;
         let Some(sub) = by_env.or_else(|| mount.sub_path.clone().filter(|text| !text.is_empty())) else { continue };
         let place = own.join(index.to_string());
         std::fs::create_dir_all(&own)?;
