@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use k8s_openapi::api::core::v1::{Container, EmptyDirVolumeSource, Pod, PodSpec};
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 
+use crate::groups::together;
 use crate::resources::{limit, units};
 
 const DISK: &str = "ephemeral-storage";
@@ -35,7 +36,8 @@ fn bounded_volumes(spec: &PodSpec) -> impl Iterator<Item = (&str, &Quantity)> {
 }
 
 fn bounded_containers(spec: &PodSpec) -> impl Iterator<Item = (&Container, i64)> {
-    spec.containers.iter().filter_map(|one| Some((one, limit(one, DISK).filter(|most| *most > 0)?)))
+    let all = spec.init_containers.iter().flatten().chain(&spec.containers);
+    all.filter_map(|one| Some((one, limit(one, DISK).filter(|most| *most > 0)?)))
 }
 
 /// Whether a pod is bounded at all: only then its files need to be counted.
@@ -52,7 +54,7 @@ pub fn excess(pod: &Pod, used: &Usage) -> Option<String> {
         }
     }
     let all: i64 = used.volumes.values().chain(used.containers.values()).sum();
-    let most: i64 = bounded_containers(spec).map(|(_, most)| most).sum();
+    let most = together(spec, |one| limit(one, DISK).unwrap_or(0));
     if most > 0 && all > most {
         return Some(format!("Pod ephemeral local storage usage exceeds the total limit of containers {most}. "));
     }
@@ -67,6 +69,19 @@ mod tests {
     use serde_json::{from_value, json};
 
     use super::*;
+
+    #[test]
+    fn a_sidecar_has_its_share_and_no_more() {
+        let of = |name| json!({"name": name, "restartPolicy": "Always", "resources": {"limits": {DISK: "100"}}});
+        let pod =
+            from_value(json!({"spec": {"initContainers": [of("side")], "containers": [of("main")]}})).expect("a pod");
+        let why = |side, main| {
+            let containers = [("side".to_owned(), side), ("main".to_owned(), main)].into();
+            excess(&pod, &Usage { containers, ..Usage::default() })
+        };
+        assert_eq!(why(100, 100), None);
+        assert!(why(101, 0).is_some_and(|why| why.starts_with("Container side")));
+    }
 
     #[test]
     fn who_has_more_than_he_may_is_told_where() {

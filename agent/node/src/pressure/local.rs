@@ -61,7 +61,8 @@ fn usage(data_dir: &Path, pod: &Pod, written: &Written) -> Usage {
         let bytes = wrote.saturating_add(size(&logs.join(&one)).0);
         (one, bytes)
     };
-    let containers: BTreeMap<String, i64> = spec.containers.into_iter().map(|one| own(one.name)).collect();
+    let all = spec.init_containers.into_iter().flatten().chain(spec.containers);
+    let containers: BTreeMap<String, i64> = all.map(|one| own(one.name)).collect();
     Usage { volumes: volumes.collect(), containers }
 }
 
