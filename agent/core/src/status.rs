@@ -23,6 +23,8 @@ use crate::restart::{is_sidecar, may_restart_all, restarts};
 use crate::runtime::{Container, ContainerState, Sandbox, User};
 
 const REJECTED: &str = "Pod was rejected: ";
+/// What all containers of a pod may say of their ends together. Source: `MaxPodTerminationMessageLogLength`.
+const MESSAGES_BYTES_MAX: usize = 12 << 10;
 
 /// Whether a status says that its pod has ended for good.
 pub fn is_final(status: &PodStatus) -> bool {
@@ -293,7 +295,7 @@ fn phase<'a>(inputs: &StatusInputs<'a>, spec: &PodSpec, main: &[ContainerStatus]
 /// `runs_first`: it is ready when it has succeeded, not while it runs.
 fn container_status(inputs: &StatusInputs<'_>, spec: &ContainerSpec, runs_first: bool) -> ContainerStatus {
     let history = inputs.history.get(&spec.name).map_or(&[][..], Vec::as_slice);
-    let (newest, terminated) = (history.first(), |container| terminated(inputs.host, container));
+    let (newest, terminated) = (history.first(), |container| terminated(inputs, container));
     let has_init = inputs.pod.spec.iter().any(|pod| pod.init_containers.iter().any(|all| !all.is_empty()));
     let mut last_state = match history {
         [only] => last_state::as_told(inputs.pod, only),
@@ -378,15 +380,18 @@ fn waiting_state(reason: &str, message: &str) -> ApiState {
     }
 }
 
-fn terminated(host: &Host, container: &Container) -> ApiState {
+fn terminated(inputs: &StatusInputs<'_>, container: &Container) -> ApiState {
+    let count = |spec: &PodSpec| spec.containers.len() + spec.init_containers.as_ref().map_or(0, Vec::len);
+    let share = MESSAGES_BYTES_MAX / inputs.pod.spec.as_ref().map_or(1, count).max(1);
+    let message = &container.message[..container.message.floor_char_boundary(share)];
     let default_reason = if container.exit_code == 0 { "Completed" } else { "Error" };
     let reason = if container.reason.is_empty() { default_reason } else { &container.reason };
     ApiState {
         terminated: Some(ContainerStateTerminated {
-            container_id: host.id(container),
+            container_id: inputs.host.id(container),
             exit_code: container.exit_code,
             reason: Some(reason.to_owned()),
-            message: (!container.message.is_empty()).then(|| container.message.clone()),
+            message: (!message.is_empty()).then(|| message.to_owned()),
             started_at: container.started_at.map(Time),
             finished_at: container.finished_at.map(Time),
             signal: None,

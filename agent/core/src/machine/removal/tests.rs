@@ -40,3 +40,13 @@ fn who_ends_is_asked_whether_he_is_ready_but_not_whether_he_lives() {
     node.pod.metadata.deletion_timestamp = Some(Time(node.now + SignedDuration::from_secs(60)));
     assert_eq!(next(&mut node), "Readiness a, stop a 5, stop b 5");
 }
+
+#[test]
+fn containers_share_the_room_for_their_last_words() {
+    let mut node = running(|spec| spec.restart_policy = Some("Never".to_owned()));
+    let id = node.observed.containers[1].id.clone();
+    node.exit(&id, 1);
+    node.observed.containers[1].message = "é".repeat(3000);
+    let told = node.step(None).status.and_then(|status| status.container_statuses).expect("containers").remove(0);
+    assert_eq!(told.state.and_then(|state| state.terminated?.message).map(|words| words.len()), Some(4096));
+}
