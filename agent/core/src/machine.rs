@@ -40,7 +40,7 @@ mod telling;
 mod volumes;
 pub use debugging::{find, target};
 pub use removal::{STOPPING_MAX, skeleton};
-pub use resize::{Resizing, Room, Share, granted, is_asked};
+pub use resize::{Resizing, Room, Share, granted, granted_spec, is_asked};
 pub use volumes::{follows_api, used_volumes};
 #[cfg(test)]
 mod model;

@@ -27,7 +27,7 @@ use std::time::{Duration, Instant};
 
 use agent_core::eviction::Pressure;
 use agent_core::groups::request_of;
-use agent_core::machine::{PodMachine, Room, Share, is_asked, skeleton};
+use agent_core::machine::{PodMachine, Room, Share, granted_spec, is_asked, skeleton};
 use agent_core::node_shutdown::Grace;
 use agent_core::runtime::{Action, Container, ContainerState, ObservedPod, Outcome};
 use agent_core::status::{Ended, is_final};
@@ -399,11 +399,15 @@ impl Owner {
     fn room(&self, uid: &str) -> Room {
         let others = || self.pods.iter().filter(|(other, entry)| *other != uid && !is_over(&entry.pod));
         let share = |name: &str, capacity: i64| {
-            let specs = others().filter_map(|(_, entry)| entry.pod.spec.as_ref());
-            Share { capacity, taken: specs.map(|spec| request_of(spec, name)).fold(0, i64::saturating_add) }
+            let specs = others().filter_map(|(_, entry)| granted_spec(&entry.pod));
+            Share { capacity, taken: specs.map(|spec| request_of(&spec, name)).fold(0, i64::saturating_add) }
         };
         let node = &self.hands.node;
-        Room { cpu: share("cpu", node.allocatable.milli_cpus), memory: share("memory", node.allocatable.memory) }
+        Room {
+            cpu: share("cpu", node.allocatable.milli_cpus),
+            memory: share("memory", node.allocatable.memory),
+            has_own_cpus: self.hands.devices.shared_cpus().is_some(),
+        }
     }
 
     fn next_wake(&self) -> Duration {

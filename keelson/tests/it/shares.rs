@@ -3,8 +3,11 @@
 use std::path::Path;
 use std::time::{Duration, Instant};
 
+use serde_json::json;
+
 use crate::cluster::Cluster;
 use crate::containers::{Machine, cluster_with_flags, cluster_with_image};
+use crate::limits::shows;
 
 fn pod(name: &str, spec: &str, command: &str, container: &str) -> String {
     format!(
@@ -60,6 +63,10 @@ fn pods_have_what_they_ask_for_and_no_more() {
     cpus("own", "1");
     cpus("any", "0");
     assert_eq!(of_group(&cluster, "own", ["memory.limit_in_bytes", "memory.max"]), (32 << 20).to_string());
+    let half = json!({"cpu": "500m"});
+    let less = json!({"spec": {"containers": [{"name": "main", "resources": {"requests": half, "limits": half}}]}});
+    cluster.ok(&["patch", "pod", "own", "--subresource=resize", "-p", &less.to_string()]);
+    shows(&cluster, "own", "{.status.conditions[?(@.type=='PodResizePending')].reason}", "Infeasible");
     cluster.ok(&["delete", "pod", "own"]);
     cpus("any", "0-1");
 

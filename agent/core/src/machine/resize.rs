@@ -43,6 +43,8 @@ pub struct Room {
     pub cpu: Share,
     /// Bytes.
     pub memory: Share,
+    /// Whether containers of guaranteed pods have processors to themselves, which stay as they are.
+    pub has_own_cpus: bool,
 }
 
 /// How a resize stands, as the pod's conditions tell it.
@@ -99,17 +101,37 @@ pub fn is_asked(pod: &Pod) -> bool {
 
 /// A container as it may be made now: as long as its pod waits for room, with what it held before.
 pub fn granted<'a>(pod: &Pod, container: &'a ContainerSpec) -> Cow<'a, ContainerSpec> {
-    let mut conditions = pod.status.iter().flat_map(|status| status.conditions.iter().flatten());
-    let is_pending = conditions.any(|one| one.type_ == "PodResizePending" && one.status == "True");
     match status_of(pod, &container.name).and_then(|status| status.resources.clone()) {
-        Some(held) if is_pending => Cow::Owned(ContainerSpec { resources: Some(held), ..container.clone() }),
+        Some(held) if is_pending(pod) => Cow::Owned(ContainerSpec { resources: Some(held), ..container.clone() }),
         _ => Cow::Borrowed(container),
     }
 }
 
+/// A pod's spec as it counts against its node: what it still waits for isn't its own.
+pub fn granted_spec(pod: &Pod) -> Option<Cow<'_, PodSpec>> {
+    let mut spec = Cow::Borrowed(pod.spec.as_ref()?);
+    if is_pending(pod) {
+        let spec = spec.to_mut();
+        spec.resources = whole(pod).cloned();
+        for one in spec.containers.iter_mut().chain(spec.init_containers.iter_mut().flatten()) {
+            *one = granted(pod, one).into_owned();
+        }
+    }
+    Some(spec)
+}
+
+fn is_pending(pod: &Pod) -> bool {
+    let mut conditions = pod.status.iter().flat_map(|status| status.conditions.iter().flatten());
+    conditions.any(|one| one.type_ == "PodResizePending" && one.status == "True")
+}
+
 /// Why a pod can't have what it asks for.
-fn refusal(spec: &PodSpec, room: &Room) -> Option<Resizing> {
+fn refusal(spec: &PodSpec, room: &Room, changes_cpu: bool) -> Option<Resizing> {
     let pending = |reason, message| Some(Resizing { condition: "PodResizePending", reason, message });
+    if changes_cpu && room.has_own_cpus && resources::qos_class(spec) == "Guaranteed" {
+        let why = r#"Resize is infeasible for Guaranteed Pods alongside CPU Manager policy "static""#;
+        return pending("Infeasible", why.to_owned());
+    }
     let shares =
         [("memory", room.memory), ("cpu", room.cpu)].map(|(name, share)| (name, request_of(spec, name), share));
     for (name, asked, Share { capacity, .. }) in shares {
@@ -172,7 +194,8 @@ impl PodMachine {
             self.resizing = before;
             return;
         };
-        if let Some(pending) = refusal(view.spec, &room) {
+        let changes_cpu = differing.iter().any(|(.., changed)| changed.contains(&"cpu"));
+        if let Some(pending) = refusal(view.spec, &room, changes_cpu) {
             plan.wake_at(view.now.checked_add(LOOK_AGAIN).unwrap_or(view.now));
             if before.as_ref() != Some(&pending) {
                 let reason = if pending.reason == "Deferred" { "ResizeDeferred" } else { "ResizeInfeasible" };
@@ -247,7 +270,7 @@ mod tests {
         let mut node = Node::new("Always");
         ask(&mut node, "100m", Value::Null);
         let share = |capacity, taken| Share { capacity, taken };
-        node.room = Some(Room { cpu: share(1000, taken), memory: share(1 << 30, 0) });
+        node.room = Some(Room { cpu: share(1000, taken), memory: share(1 << 30, 0), has_own_cpus: false });
         for _ in 0..20 {
             node.step(None);
         }

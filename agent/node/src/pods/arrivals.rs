@@ -12,7 +12,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use agent_core::eviction::admit;
-use agent_core::machine::skeleton;
+use agent_core::machine::{granted_spec, skeleton};
 use agent_core::status::Ended;
 use agent_core::{admission, manifest, node_shutdown, preemption};
 use k8s_openapi::api::core::v1::{Pod, PodStatus};
@@ -125,7 +125,8 @@ impl Owner {
         let spec =
             pod.spec.as_ref().filter(|_| pod.status.as_ref().is_none_or(|status| status.start_time.is_none()))?;
         let others = self.staying(uid).filter(|(other, _)| !victims.contains(other));
-        let others: Vec<_> = others.filter_map(|(_, other)| other.spec.as_ref()).collect();
+        let others: Vec<_> = others.filter_map(|(_, other)| granted_spec(other)).collect();
+        let others: Vec<_> = others.iter().map(AsRef::as_ref).collect();
         let node = &self.hands.node;
         admission::allows(spec, &node.unsafe_sysctls)
             .and_then(|()| if node.has_apparmor { Ok(()) } else { admission::is_unconfined(spec) })
