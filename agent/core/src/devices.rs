@@ -13,7 +13,22 @@ use k8s_openapi::api::core::v1::{Container, Pod};
 use crate::cpus::{self, Cpus};
 use crate::resources::limit;
 use crate::restart::is_sidecar;
+use crate::status::Ended;
 use crate::topology::{self, Near, Part, Policy};
+
+/// Why a container isn't made for the first time: it can't have its devices or processors.
+pub const UNEQUIPPED: &str = "UnexpectedAdmissionError";
+/// After so many tries the pod fails, and its controller makes another. Not at once: who had them last may still be ending.
+pub(crate) const EQUIP_TRIES_MAX: u32 = 3;
+
+/// How such a pod ends. Others of its containers may have to be stopped first.
+pub(crate) fn unequipped(why: &str) -> Ended {
+    let (reason, message) = match why {
+        topology::REFUSAL => ("TopologyAffinityError", why.to_owned()),
+        _ => (UNEQUIPPED, format!("Allocate failed due to {why}, which is unexpected")),
+    };
+    Ended { reason: reason.to_owned(), message }
+}
 
 /// By resource: the devices that a container has. Processors of its own stand under [`CPU`], by their numbers.
 pub type Given = BTreeMap<String, BTreeSet<String>>;

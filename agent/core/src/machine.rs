@@ -53,6 +53,7 @@ use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::{Pod, PodSpec, PodStatus, ResourceRequirements};
 
 use crate::backoff::{FIRST, Retry};
+use crate::devices::{EQUIP_TRIES_MAX, UNEQUIPPED};
 use crate::probe::ProbeState;
 use crate::runtime::{Action, Container, ContainerState, ObservedPod, Outcome, ProbeKind, Sandbox, Subject};
 use crate::status::{Course, Ended, Host, Waiting, is_final};
@@ -426,7 +427,11 @@ impl PodMachine {
             }
             // As kubelet, without back-off: what was missing may come at any time. Its image may be gone by then.
             Action::CreateContainer { container, .. } => {
-                self.starts.entry(container.clone()).or_default().failed_for(FIRST, now, reason, message);
+                let retry = self.starts.entry(container.clone()).or_default();
+                retry.failed_for(FIRST, now, reason, message);
+                if reason == UNEQUIPPED && retry.failures() >= EQUIP_TRIES_MAX {
+                    self.ended.get_or_insert(crate::devices::unequipped(message));
+                }
                 self.images.entry(container.clone()).or_default().ready_for = None;
             }
             Action::RunSandbox { .. } => self.sandbox.failed_for(FIRST, now, reason, message),

@@ -5,6 +5,9 @@
 
 use std::collections::BTreeSet;
 
+/// What is said of a container whose parts aren't near enough.
+pub(crate) const REFUSAL: &str = "Resources cannot be allocated with Topology locality";
+
 /// Machines with more nodes aren't looked at: there would be too many sets of them.
 pub const NODES_MAX: usize = 8;
 
@@ -74,10 +77,8 @@ pub fn choose(policy: Policy, parts: &[Part<'_>]) -> Result<Near, String> {
     let possible = sets.iter().find(|nodes| parts.iter().all(|part| has(&part.all, nodes, part.count)));
     let is_best = possible.is_none_or(|possible| possible.len() == chosen.len());
     match policy {
-        Policy::Restricted if !is_best => Err("Resources cannot be allocated with Topology locality".to_owned()),
-        Policy::SingleNode if chosen.len() > 1 => {
-            Err("Resources cannot be allocated with Topology locality".to_owned())
-        }
+        Policy::Restricted if !is_best => Err(REFUSAL.to_owned()),
+        Policy::SingleNode if chosen.len() > 1 => Err(REFUSAL.to_owned()),
         _ => Ok(chosen.clone()),
     }
 }

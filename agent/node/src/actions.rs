@@ -12,10 +12,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use agent_core::events::pod_name;
-use agent_core::hosts;
 use agent_core::machine::{self, Note, find};
 use agent_core::runtime::{Action, ContainerState, ObservedPod, Outcome, ProbeKind};
 use agent_core::status;
+use agent_core::{devices, hosts};
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use k8s_cri::v1 as cri;
@@ -238,8 +238,7 @@ impl Hands {
     ) -> Result<(), Failure> {
         const CONFIG: &str = "CreateContainerConfigError";
         let pod_ips = self.pod_ips(pod, observed);
-        let equipment = self.equip(pod, container).await;
-        let equipment = equipment.map_err(|message| Failure { reason: "UnexpectedAdmissionError", message })?;
+        let equipment = self.equip(pod, container, attempt == 0).await?;
         let facts = self.facts(&pod_ips);
         let env = self.environments.resolve(&self.client, pod, container, &facts);
         let (env, image_id) = tokio::join!(env, self.image_for(container));
@@ -279,11 +278,13 @@ impl Hands {
     }
 
     /// The devices that a container gets, of plugins and of its pod's claims.
-    async fn equip(&self, pod: &Pod, container: &Container) -> Result<Equipment, String> {
-        let mut equipment = self.devices.equip(pod, container).await?;
-        equipment.named.extend(self.claims.equip(pod, container).await?);
+    async fn equip(&self, pod: &Pod, container: &Container, is_first: bool) -> Result<Equipment, Failure> {
+        let waits = |message| Failure { reason: "CreateContainerError", message };
+        let refuse = |message| if is_first { Failure { reason: devices::UNEQUIPPED, message } } else { waits(message) };
+        let mut equipment = self.devices.equip(pod, container).await.map_err(refuse)?;
+        equipment.named.extend(self.claims.equip(pod, container).await.map_err(waits)?);
         if !self.knows_cdi {
-            equipment.resolve_names()?;
+            equipment.resolve_names().map_err(waits)?;
         }
         Ok(equipment)
     }

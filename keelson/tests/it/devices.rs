@@ -93,6 +93,11 @@ fn who_asks_for_a_device_gets_one_that_works() {
     assert!(said.contains("No space left on device"), "{said}");
     cluster.feed(&["apply", "-f", "-"], &reader("two"));
     cluster.until(&["get", "events"], |said| said.contains("Insufficient example.org/lamp"));
+    // Who asks no scheduler fails, so that his controller can try elsewhere.
+    let named = format!("spec:\n  nodeName: {}", crate::nodes::near(&cluster));
+    cluster.feed(&["apply", "-f", "-"], &reader("bold").replace("spec:", &named));
+    cluster.ok(&["wait", "--for=jsonpath={.status.reason}=UnexpectedAdmissionError", "pod/bold", "--timeout=60s"]);
+    crate::limits::shows(&cluster, "bold", "{.status.phase}", "Failed");
     cluster.ok(&["delete", "pod", "one"]);
     cluster.until(&["logs", "two"], |said| said.contains("desk"));
 }
