@@ -29,6 +29,10 @@ pub fn own(mut pod: Pod, file: &str, text: &str, node: &str) -> Result<Pod, Stri
         return Err(format!("a pod of a file can't refer to {what}"));
     }
     spec.node_name = Some(node.to_owned());
+    for container in spec.containers.iter_mut().chain(spec.init_containers.iter_mut().flatten()) {
+        let policy = if is_latest(container.image.as_deref().unwrap_or_default()) { "Always" } else { "IfNotPresent" };
+        container.image_pull_policy.get_or_insert_with(|| policy.to_owned());
+    }
     // No taint drives it away.
     let tolerates = Toleration {
         operator: Some("Exists".to_owned()),
@@ -49,6 +53,12 @@ pub fn own(mut pod: Pod, file: &str, text: &str, node: &str) -> Result<Pod, Stri
     metadata.uid = Some(uid);
     pod.status = None;
     Ok(pod)
+}
+
+/// Whether an image's name says nothing of its version, which the API would see to. Source: `SetDefaults_Container`.
+fn is_latest(image: &str) -> bool {
+    let last = image.rsplit('/').next().unwrap_or_default();
+    !last.contains(':') || last.split('@').next().is_some_and(|tagged| tagged.ends_with(":latest"))
 }
 
 /// The first kind of object of the API that a spec needs.
@@ -100,6 +110,12 @@ pub fn mirror(pod: &Pod, node: &OwnerReference) -> Pod {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn an_image_without_a_version_is_pulled_each_time() {
+        let images = ["web", "host:5000/web", "web:latest", "web:1", "web@sha256:0"];
+        assert_eq!(images.map(is_latest), [true, true, true, false, false]);
+    }
     use serde_json::{Value, from_value, json};
 
     fn read(spec: Value, text: &str) -> Result<Pod, String> {
