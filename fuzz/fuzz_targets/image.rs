@@ -5,7 +5,7 @@ use std::io::Write as _;
 use std::ops::Range;
 
 use agent_core::archive::check;
-use agent_core::registry::{Credential, full_name, matching, registry};
+use agent_core::registry::{Credential, covers, full_name, matching, registry};
 use fuzz::{choose, same};
 use libfuzzer_sys::fuzz_target;
 use serde::de::IgnoredAny;
@@ -100,7 +100,7 @@ fn credentials(config: &[u8], image: &str) {
     let all = field(&value, "auths", 0);
     let is_of = |server: &str| {
         let host = server.trim_start_matches("https://").trim_start_matches("http://").split('/').next();
-        host == Some(wanted) || wanted == "docker.io" && host == Some("index.docker.io")
+        host.is_some_and(|host| covers(host, wanted)) || wanted == "docker.io" && host == Some("index.docker.io")
     };
     let expected: Vec<(String, String)> = all
         .as_object()

@@ -45,7 +45,7 @@ pub fn matching(config: &[u8], image: &str) -> Vec<Credential> {
     let fits = |server: &str| {
         let bare = server.trim_start_matches("https://").trim_start_matches("http://");
         let host = bare.split('/').next().unwrap_or_default();
-        host == registry || registry == "docker.io" && host == "index.docker.io"
+        covers(host, registry) || registry == "docker.io" && host == "index.docker.io"
     };
     let entries = config.auths.into_iter().filter(|(server, _)| fits(server));
     entries
@@ -59,6 +59,18 @@ pub fn matching(config: &[u8], image: &str) -> Vec<Credential> {
             auth
         })
         .collect()
+}
+
+/// Whether a host is one that is written so; a `*` stands for anything within one part of its name. Source: `URLsMatch`.
+#[must_use]
+pub fn covers(written: &str, host: &str) -> bool {
+    let [(written, written_port), (host, port)] = [written, host].map(|it| it.rsplit_once(':').unwrap_or((it, "")));
+    let fits = |(pattern, part): (&str, &str)| match pattern.split_once('*') {
+        Some((start, end)) => part.strip_prefix(start).is_some_and(|rest| rest.ends_with(end)),
+        None => pattern == part,
+    };
+    let (patterns, parts) = (written.split('.'), host.split('.'));
+    written_port == port && patterns.clone().count() == parts.clone().count() && patterns.zip(parts).all(fits)
 }
 
 /// The registry of an image: the first part is a host if it looks like one.
@@ -103,6 +115,14 @@ mod tests {
         assert_eq!(auths("localhost:5000/x/y@sha256:1"), ["dTpw"]);
         assert!(auths("ghcr.io/x").is_empty());
         assert!(matching(b"{", "nginx").is_empty());
+    }
+
+    #[test]
+    fn a_star_stands_for_one_part_of_a_name() {
+        let hosts =
+            ["eu.example.com", "example.com", "a.eu.example.com", "eu.example.com:5000", "eu.example.com.evil.org"];
+        assert_eq!(hosts.map(|host| covers("*.example.com", host)), [true, false, false, false, false]);
+        assert!(covers("app*.example.com:1", "app2.example.com:1") && !covers("app*.example.com", "ap.example.com"));
     }
 
     #[test]
