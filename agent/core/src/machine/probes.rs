@@ -8,7 +8,11 @@ use k8s_openapi::api::core::v1::{Container as ContainerSpec, Pod};
 
 use super::{Note, Plan, PodMachine, View, containers};
 use crate::probe::{self, ProbeState, Verdict};
+use crate::restart;
 use crate::runtime::{Action, Container, ContainerState, Outcome, ProbeKind};
+
+/// The exit code of what SIGKILL has ended.
+const KILLED: i32 = 137;
 
 impl PodMachine {
     /// What was ready under the last agent is so until a probe says otherwise: its restart takes no pod out of its services.
@@ -124,7 +128,11 @@ impl PodMachine {
         };
         if verdict == Verdict::Fails && kind != ProbeKind::Readiness {
             let kind = kind.as_str().to_lowercase();
-            let why = format!("Container {name} failed {kind} probe, will be restarted");
+            let restarts = pod.spec.as_ref().zip(spec).is_some_and(|(pod, spec)| restart::restarts(pod, spec, KILLED));
+            let why = match restarts {
+                true => format!("Container {name} failed {kind} probe, will be restarted"),
+                false => format!("Stopping container {name}"),
+            };
             self.doomed.insert(id.to_owned(), (why, probe.termination_grace_period_seconds));
         }
         notes
