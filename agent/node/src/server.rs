@@ -83,7 +83,7 @@ pub enum ServeError {
 
 /// Begins to serve; returns once the port is taken.
 pub(crate) async fn start(serving: &Serving, has_v6: bool, shared: Shared) -> Result<(), ServeError> {
-    let acceptor = TlsAcceptor::from(tls::server(serving)?);
+    let tls = tls::Renewed::read(serving)?;
     // A socket of IPv6 hears IPv4 as well.
     let everywhere = if has_v6 { IpAddr::V6(Ipv6Addr::UNSPECIFIED) } else { IpAddr::V4(Ipv4Addr::UNSPECIFIED) };
     let address = SocketAddr::new(everywhere, serving.port);
@@ -105,11 +105,11 @@ pub(crate) async fn start(serving: &Serving, has_v6: bool, shared: Shared) -> Re
         .route("/portForward/{namespace}/{pod}", any(tunnel::port_forward))
         .layer(middleware::from_fn_with_state(access, access::guard))
         .with_state(shared.clone());
-    tokio::spawn(accept(listener, acceptor, router, shared.shutdown));
+    tokio::spawn(accept(listener, tls, router, shared.shutdown));
     Ok(())
 }
 
-async fn accept(listener: TcpListener, acceptor: TlsAcceptor, router: Router, shutdown: CancellationToken) {
+async fn accept(listener: TcpListener, mut tls: tls::Renewed, router: Router, shutdown: CancellationToken) {
     let permits = Arc::new(Semaphore::new(CONNECTIONS_MAX));
     loop {
         // The semaphore is never closed.
@@ -125,7 +125,7 @@ async fn accept(listener: TcpListener, acceptor: TlsAcceptor, router: Router, sh
                 }
             },
         };
-        let (acceptor, router, shutdown) = (acceptor.clone(), router.clone(), shutdown.clone());
+        let (acceptor, router, shutdown) = (TlsAcceptor::from(tls.config()), router.clone(), shutdown.clone());
         tokio::spawn(async move {
             tokio::select! {
                 () = shutdown.cancelled() => {}

@@ -2,6 +2,7 @@
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::time::SystemTime;
 
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::pki_types::pem::PemObject as _;
@@ -36,8 +37,37 @@ fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, TlsError> {
     list.collect::<Result<_, _>>().map_err(|e| file_error(path, &e))
 }
 
+/// The server's TLS, which follows its files: whoever renews a certificate needn't restart the agent.
+pub(crate) struct Renewed {
+    serving: Serving,
+    /// When the files were written that `config` is of.
+    written: [Option<SystemTime>; 3],
+    config: Arc<ServerConfig>,
+}
+
+fn written(serving: &Serving) -> [Option<SystemTime>; 3] {
+    [&serving.cert, &serving.key, &serving.client_ca].map(|file| file.metadata().and_then(|it| it.modified()).ok())
+}
+
+impl Renewed {
+    pub(crate) fn read(serving: &Serving) -> Result<Self, TlsError> {
+        Ok(Self { written: written(serving), config: server(serving)?, serving: serving.clone() })
+    }
+
+    /// What a new connection gets. Until certificate and key fit each other again, that is the old pair.
+    pub(crate) fn config(&mut self) -> Arc<ServerConfig> {
+        if self.written != written(&self.serving) {
+            match Self::read(&self.serving) {
+                Ok(renewed) => *self = renewed,
+                Err(error) => tracing::warn!(%error, "the agent goes on with the certificate that it had"),
+            }
+        }
+        self.config.clone()
+    }
+}
+
 /// TLS that checks a client's certificate, if it shows one, against the CA.
-pub(crate) fn server(serving: &Serving) -> Result<Arc<ServerConfig>, TlsError> {
+fn server(serving: &Serving) -> Result<Arc<ServerConfig>, TlsError> {
     let unusable = |error: &dyn std::fmt::Display| TlsError::Unusable(error.to_string());
     let provider = Arc::new(rustls::crypto::ring::default_provider());
     let mut roots = RootCertStore::empty();

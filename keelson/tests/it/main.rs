@@ -6,6 +6,7 @@ mod cloud;
 mod cluster;
 mod containers;
 mod control;
+mod credentials;
 mod devices;
 mod drivers;
 mod dual_stack;

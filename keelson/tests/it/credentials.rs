@@ -1,0 +1,64 @@
+//! What a node and its pods show of who they are, and ask of others.
+
+use std::process::Command;
+
+use serde_json::{Value, json};
+
+use crate::cluster::text;
+use crate::containers::{Machine, cluster_with_image};
+use crate::limits::{REST, run, shows};
+
+#[test]
+fn a_node_knows_clients_by_certificates_and_shows_its_own_as_it_is_renewed() {
+    let _machine = Machine::take();
+    let cluster = cluster_with_image();
+    let (pki, port) =
+        (cluster.data().join("pki"), cluster.ok(&["get", "nodes", "-o", "jsonpath={..kubeletEndpoint.Port}"]));
+    let ask = |more: &[&str]| {
+        let mut curl = Command::new("curl");
+        curl.current_dir(&pki).args(["-sk", "--max-time", "10", "-o", "/dev/null", "-w", "%{http_code}"]).args(more);
+        text(&curl.arg(format!("https://127.0.0.1:{port}/pods")).output().expect("curl"))
+    };
+    let by = |user: &str| ask(&["--cert", &format!("{user}.crt"), "--key", &format!("{user}.key")]);
+    assert_eq!([ask(&[]), by("proxy"), by("admin"), by("store-client")], ["401", "403", "200", "000"]);
+
+    let subject = || ask(&["-v"]).lines().find(|line| line.contains("subject:")).expect("a certificate").to_owned();
+    let old = subject();
+    std::fs::copy(pki.join("apiserver.key"), pki.join("agent.key")).expect("copied");
+    assert_eq!(subject(), old, "half a pair is none");
+    std::fs::copy(pki.join("apiserver.crt"), pki.join("agent.crt")).expect("copied");
+    assert_ne!(subject(), old);
+}
+
+#[test]
+fn a_pod_has_a_token_that_ends_with_it_and_the_authorities_of_a_signer() {
+    let _machine = Machine::take();
+    let cluster = cluster_with_image();
+    let authority =
+        |name: &str| std::fs::read_to_string(cluster.data().join(format!("pki/{name}-ca.crt"))).expect(name);
+    for (name, live) in [("cluster", "yes"), ("store", "no")] {
+        let bundle = json!({"apiVersion": "certificates.k8s.io/v1beta1", "kind": "ClusterTrustBundle",
+            "metadata": {"name": format!("example.org:own:{name}"), "labels": {"live": live}},
+            "spec": {"signerName": "example.org/own", "trustBundle": authority(name)}});
+        cluster.feed(&["create", "-f", "-"], &bundle.to_string());
+    }
+    let sources = json!([{"serviceAccountToken": {"path": "token", "audience": "vault"}},
+        {"clusterTrustBundle": {"path": "live", "signerName": "example.org/own", "labelSelector": {"matchLabels": {"live": "yes"}}}},
+        {"clusterTrustBundle": {"path": "none", "name": "nobodys", "optional": true}}]);
+    let spec = json!({"volumes": [{"name": "v", "projected": {"sources": sources}}]});
+    run(&cluster, "holder", spec, REST, json!({"volumeMounts": [{"name": "v", "mountPath": "/v"}]}));
+    shows(&cluster, "holder", "{.status.phase}", "Running");
+    let read = |file: &str| cluster.ok(&["exec", "holder", "--", "cat", &format!("/v/{file}")]);
+    assert_eq!([read("live"), read("none")], [authority("cluster"), String::new()]);
+
+    let review = json!({"apiVersion": "authentication.k8s.io/v1", "kind": "TokenReview",
+        "spec": {"token": read("token"), "audiences": ["vault"]}});
+    let holder = || {
+        let answer = cluster.feed(&["create", "-f", "-", "-o", "json"], &review.to_string());
+        let answer: Value = serde_json::from_str(&answer).expect("a review");
+        answer["status"]["user"]["extra"]["authentication.kubernetes.io/pod-name"][0].clone()
+    };
+    assert_eq!(holder(), "holder");
+    cluster.ok(&["delete", "pod", "holder"]);
+    cluster.until(&["get", "pods"], |_| holder().is_null());
+}
