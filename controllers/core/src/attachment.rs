@@ -6,7 +6,7 @@
 //!       pod there has wanted it for six minutes.
 //! Source: `pkg/controller/volume/attachdetach` (reconciler, attach_detach_controller), `pkg/volume/csi/csi_attacher.go`.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::{Node, PersistentVolume, Pod};
@@ -16,6 +16,7 @@ use sha2::{Digest as _, Sha256};
 
 use crate::event::{Said, event};
 use crate::node::{OUT_OF_SERVICE, ready_status};
+use crate::owner::is_deleting;
 use crate::pods::has_ended;
 use crate::write::{Propagation, Target, Write};
 
@@ -58,6 +59,11 @@ fn attachment_name(driver: &str, handle: &str, node: &str) -> String {
     digest.iter().fold("csi-".to_owned(), |name, byte| format!("{name}{byte:02x}"))
 }
 
+/// As a node's status names a volume.
+fn unique_name(driver: &str, handle: &str) -> String {
+    format!("kubernetes.io/csi/{driver}^{handle}")
+}
+
 /// Whether several nodes may have it.
 fn is_shared(volume: &PersistentVolume) -> bool {
     let modes = volume.spec.iter().flat_map(|spec| spec.access_modes.iter().flatten());
@@ -85,9 +91,9 @@ impl Observed {
         let mut mounted = node.status.iter().flat_map(|status| status.volumes_in_use.iter().flatten());
         let driver = &attachment.spec.attacher;
         match volume {
-            Some((_, handle)) => !mounted.any(|used| *used == format!("kubernetes.io/csi/{driver}^{handle}")),
+            Some((_, handle)) => !mounted.any(|used| *used == unique_name(driver, handle)),
             // Nobody knows any more what the driver called it.
-            None => !mounted.any(|used| used.starts_with(&format!("kubernetes.io/csi/{driver}^"))),
+            None => !mounted.any(|used| used.starts_with(&unique_name(driver, ""))),
         }
     }
 }
@@ -139,10 +145,27 @@ pub fn reconcile(
             writes.push(Write::Delete(Target::of::<VolumeAttachment>(&one.metadata), uid, Propagation::Background));
         }
     }
+    writes.extend(tell(observed, &volume));
     if !held.is_empty() && observed.node.is_some() {
         unwanted.0.insert(node.clone(), held);
     }
     writes
+}
+
+/// Tells the node what is attached to it: a kubelet mounts nothing before.
+fn tell(observed: &Observed, volume: &impl Fn(&str) -> Option<Arc<PersistentVolume>>) -> Option<Write> {
+    let node = observed.node.as_ref()?;
+    let own = observed.attachments.iter().filter(|one| one.spec.node_name == observed.name);
+    let done = own.filter(|one| !is_deleting(&one.metadata) && one.status.as_ref().is_some_and(|it| it.attached));
+    let named = |volume: Arc<PersistentVolume>| handle(&volume).map(|(driver, handle)| unique_name(driver, handle));
+    let names: BTreeSet<String> = done.filter_map(|one| named(volume(volume_of(one))?)).collect();
+    let told = node.status.iter().flat_map(|status| status.volumes_attached.iter().flatten());
+    if told.map(|one| &one.name).eq(&names) {
+        return None;
+    }
+    let all: Vec<_> = names.iter().map(|name| json!({"name": name, "devicePath": ""})).collect();
+    let patch = json!({"metadata": {"uid": node.metadata.uid}, "status": {"volumesAttached": all}});
+    Some(Write::PatchStatus(Target::of::<Node>(&node.metadata), patch))
 }
 
 #[cfg(test)]
