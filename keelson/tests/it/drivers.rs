@@ -1,8 +1,8 @@
 //! A storage driver that speaks CSI, as a pod's claim meets it: attached, made ready, mounted, and given back.
 
+use std::io::Write as _;
 use std::path::{Path, PathBuf};
-use std::process::Command;
-use std::sync::{Arc, Mutex};
+use std::process::{Command, Stdio};
 
 use agent_node::plugin_api::csi::node_server::{Node, NodeServer};
 use agent_node::plugin_api::csi::node_service_capability::{Rpc, rpc::Type};
@@ -11,16 +11,20 @@ use agent_node::plugin_api::registration::registration_server::{Registration, Re
 use agent_node::plugin_api::registration::{InfoRequest, PluginInfo, RegistrationStatus, RegistrationStatusResponse};
 use tonic::{Request, Response, Status};
 
+use crate::cluster::Running;
 use crate::containers::{Machine, cluster_with_image};
 
 const NAME: &str = "folders.example.org";
 
-/// Its volumes are folders; what it was asked is noted.
+/// Makes this program the driver, in the cluster's folder that it names.
+const DRIVER: &str = "KEELSON_TEST_DRIVER";
+
+/// Its volumes are folders; what it was asked is noted in a file.
 #[derive(Clone)]
 struct Folders {
     root: PathBuf,
     socket: PathBuf,
-    asked: Arc<Mutex<Vec<String>>>,
+    asked: PathBuf,
 }
 
 fn run(program: &str, arguments: &[&str]) -> Result<(), Status> {
@@ -29,15 +33,22 @@ fn run(program: &str, arguments: &[&str]) -> Result<(), Status> {
 }
 
 impl Folders {
-    fn note(&self, what: String) {
-        self.asked.lock().expect("whole").push(what);
+    fn of(dir: &Path) -> Self {
+        Self { root: dir.join("far"), socket: dir.join("csi.sock"), asked: dir.join("asked") }
     }
 
-    /// Serves on its two sockets as long as the runtime lives.
-    fn serve(&self, registry: &Path) -> tokio::runtime::Runtime {
+    fn note(&self, what: String) {
+        let mut file = std::fs::File::options().append(true).create(true).open(&self.asked).expect("a file");
+        writeln!(file, "{what}").expect("written");
+    }
+
+    /// Serves on its two sockets until the test has gone, and with it its end of the standard input.
+    fn serve(&self, registry: &Path) {
         let runtime = tokio::runtime::Runtime::new().expect("a runtime");
         let listen = |path: &Path| {
             let _inside = runtime.enter();
+            // A driver that was killed has left its own.
+            let _ = std::fs::remove_file(path);
             tokio_stream::wrappers::UnixListenerStream::new(tokio::net::UnixListener::bind(path).expect("a socket"))
         };
         let (own, told) = (listen(&self.socket), listen(&registry.join("folders-reg.sock")));
@@ -45,7 +56,7 @@ impl Folders {
         runtime.spawn(driver.serve_with_incoming(own));
         let plugin = tonic::transport::Server::builder().add_service(RegistrationServer::new(self.clone()));
         runtime.spawn(plugin.serve_with_incoming(told));
-        runtime
+        let _ = std::io::stdin().read_line(&mut String::new());
     }
 }
 
@@ -120,7 +131,8 @@ impl Node for Folders {
     ) -> Result<Response<NodeGetVolumeStatsResponse>, Status> {
         assert!(std::path::Path::new(&request.into_inner().volume_path).join("file").exists());
         let usage = VolumeUsage { available: 7, total: 10, used: 3, unit: volume_usage::Unit::Bytes.into() };
-        Ok(Response::new(NodeGetVolumeStatsResponse { usage: vec![usage], volume_condition: None }))
+        let volume_condition = Some(VolumeCondition { abnormal: true, message: "it creaks".to_owned() });
+        Ok(Response::new(NodeGetVolumeStatsResponse { usage: vec![usage], volume_condition }))
     }
 
     async fn node_expand_volume(
@@ -137,7 +149,7 @@ impl Node for Folders {
         &self,
         _: Request<NodeGetCapabilitiesRequest>,
     ) -> Result<Response<NodeGetCapabilitiesResponse>, Status> {
-        let able = [Type::StageUnstageVolume, Type::GetVolumeStats, Type::ExpandVolume];
+        let able = [Type::StageUnstageVolume, Type::GetVolumeStats, Type::ExpandVolume, Type::VolumeCondition];
         let capabilities = able.map(|able| NodeServiceCapability { rpc: Some(Rpc { r#type: able.into() }) }).into();
         Ok(Response::new(NodeGetCapabilitiesResponse { capabilities }))
     }
@@ -183,11 +195,18 @@ spec:
 
 #[test]
 fn a_claim_may_be_a_drivers() {
+    if let Some(dir) = std::env::var_os(DRIVER).map(PathBuf::from) {
+        return Folders::of(&dir).serve(&dir.join("data/agent/plugins_registry"));
+    }
     let _machine = Machine::take();
     let cluster = cluster_with_image();
-    let (root, agent) = (cluster.dir.path().join("far"), cluster.data().join("agent"));
-    let folders = Folders { root: root.clone(), socket: cluster.dir.path().join("csi.sock"), asked: Arc::default() };
-    let driver = folders.serve(&agent.join("plugins_registry"));
+    let Folders { root, asked: noted, .. } = Folders::of(cluster.dir.path());
+    let start = || {
+        let mut own = Command::new(std::env::current_exe().expect("this program"));
+        own.args(["--exact", "drivers::a_claim_may_be_a_drivers"]).env(DRIVER, cluster.dir.path());
+        Running(own.stdin(Stdio::piped()).stdout(Stdio::null()).spawn().expect("a driver"))
+    };
+    let driver = start();
     let known = ["get", "csinodes", "-o", "jsonpath={.items[*].spec.drivers[*].name}"];
     cluster.until(&known, |names| names == NAME);
     cluster.feed(&["apply", "-f", "-"], OBJECTS);
@@ -213,11 +232,18 @@ fn a_claim_may_be_a_drivers() {
     let node = cluster.ok(&["get", "nodes", "-o", "jsonpath={.items[0].metadata.name}"]);
     let measures = cluster.ok(&["get", "--raw", &format!("/api/v1/nodes/{node}/proxy/metrics")]);
     let used = "kubelet_volume_stats_used_bytes{namespace=\"default\",persistentvolumeclaim=\"data\"} 3";
-    assert!(measures.contains(used), "{measures}");
-    // A pod that is done lets go, though nobody deletes it.
+    let ill = used.replace("used_bytes", "health_status_abnormal").replace("} 3", "} 1");
+    assert!(measures.contains(used) && measures.contains(&ill), "{measures}");
+    let attached = ["get", "nodes", "-o", "jsonpath={.items[0].status.volumesAttached[*].name}"];
+    cluster.until(&attached, |names| names == "kubernetes.io/csi/folders.example.org^far-1");
+    // A pod that is done lets go, though nobody deletes it, and once its driver is back.
+    drop(driver);
     cluster.kubectl(&["exec", "writer", "--", "busybox", "touch", "/done"]);
+    cluster.until(&["get", "pod", "writer", "-o", "jsonpath={.status.phase}"], |phase| phase == "Succeeded");
+    let driver = start();
     cluster.until(&asked, str::is_empty);
-    let asked = folders.asked.lock().expect("whole").join("\n");
+    cluster.until(&attached, str::is_empty);
+    let asked = std::fs::read_to_string(noted).expect("notes");
     let wanted = [
         "stage far-1 at /dev/far",
         "publish far-1 to writer",
@@ -225,7 +251,7 @@ fn a_claim_may_be_a_drivers() {
         "unpublish far-1",
         "unstage far-1",
     ];
-    assert_eq!(asked, wanted.join("\n"));
+    assert_eq!(asked.trim(), wanted.join("\n"));
     assert!(root.join("far-1/file").exists());
     drop(driver);
 }
