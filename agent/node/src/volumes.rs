@@ -309,6 +309,22 @@ mod tests {
     use super::*;
 
     #[test]
+    fn a_path_of_the_node_is_of_the_type_that_is_asked_for() {
+        let dir = tempfile::tempdir().expect("a folder");
+        let _socket = std::os::unix::net::UnixListener::bind(dir.path().join("socket")).expect("a socket");
+        let is = |kind: &str, name: &str| {
+            let path = dir.path().join(name).display().to_string();
+            check_host_path("v", &HostPathVolumeSource { path, type_: Some(kind.to_owned()) }).is_ok()
+        };
+        assert!(is("DirectoryOrCreate", "a/folder") && is("FileOrCreate", "file") && !is("FileOrCreate", "b/file"));
+        let paths = ["a/folder", "file", "socket", "/dev/null", "missing"];
+        for (at, kind) in ["Directory", "File", "Socket", "CharDevice"].into_iter().enumerate() {
+            assert_eq!(paths.into_iter().filter(|path| is(kind, path)).collect::<Vec<_>>(), [paths[at]]);
+        }
+        assert!(!is("BlockDevice", "/dev/null") && !is("DirectoryOrCreate", "file") && !is("", "a/../file"));
+    }
+
+    #[test]
     fn what_nobody_knows_is_swept_away() {
         let dir = tempfile::tempdir().expect("a folder");
         for left in ["pods/u1/volumes/secret/s", "pods/u2/volumes", "logs/ns_p_u1/c", "logs/ns_p_u2/c", "logs/other"] {

@@ -15,6 +15,7 @@ mod endings;
 mod failover;
 mod failures;
 mod flags;
+mod flows;
 mod guestbook;
 mod healing;
 mod hollow;

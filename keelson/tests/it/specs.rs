@@ -212,7 +212,13 @@ fn a_node_that_runs_out_of_memory_evicts_pods_and_gets_no_more() {
     cluster.ok(&["run", "greedy", "--image=keelson.local/demo:1", "--restart=Never", "--", "sleep", "1234"]);
     cluster.ok(&["wait", "--for=condition=Ready", "pod/greedy", "--timeout=30s"]);
     // No machine has that much: the node is short of memory from its start.
-    cluster.restart_with(&["--eviction-hard", "memory.available<1Pi", "--system-reserved", "cpu=200m"]);
+    cluster.restart_with(&[
+        "--eviction-hard",
+        "memory.available<1Pi",
+        "--system-reserved",
+        "cpu=150m",
+        "--agent-arg=kube-reserved=cpu=50m",
+    ]);
     let left = "jsonpath={.items[0].status.allocatable.cpu} {.items[0].status.allocatable.memory}";
     cluster.until(&["get", "nodes", "-o", left], |left| left.ends_with("800m 0"));
     let status = ["get", "pod", "greedy", "-o", "jsonpath={.status.phase} {.status.reason} {.status.message}"];

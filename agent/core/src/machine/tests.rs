@@ -181,6 +181,20 @@ fn a_killed_container_restarts_and_is_counted() {
 }
 
 #[test]
+fn crashes_are_waited_out_longer_and_longer_and_forgiven_after_ten_good_minutes() {
+    let mut node = Node::new("Always");
+    settle(&mut node, 20);
+    let mut wait_after = |ran: i64| {
+        node.now += SignedDuration::from_secs(ran);
+        let id = node.observed.containers.iter().rfind(|c| c.name == "a").expect("a").id.clone();
+        node.exit(&id, 1);
+        let steps = (0..400).take_while(|_| node.step(None).gone || node.running().len() < 2).count();
+        steps / 10 * 10
+    };
+    assert_eq!([1, 1, 1, 1, 1, 1, 1, 1, 600, 1].map(&mut wait_after), [0, 10, 20, 40, 80, 160, 300, 300, 0, 10]);
+}
+
+#[test]
 fn how_a_container_ended_with_its_machine_is_told_after_its_sandbox_is_gone() {
     for (steps_unheard, code) in [(0, 255), (30, 137)] {
         let mut node = Node::new("Always");

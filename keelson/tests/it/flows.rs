@@ -1,0 +1,58 @@
+//! What flows out of a pod: its log through rotations, its packets through a narrow pipe, its answers through TLS.
+
+use std::io::{BufRead as _, BufReader};
+use std::process::{Command, Stdio};
+
+use serde_json::json;
+
+use crate::cluster::{Running, text};
+use crate::containers::{Machine, cluster_with_flags, cluster_with_image};
+use crate::limits::{REST, run, shows};
+
+#[test]
+fn who_follows_a_log_misses_no_line_when_it_is_rotated() {
+    let _machine = Machine::take();
+    let cluster =
+        cluster_with_flags(&["--agent-arg=container-log-max-size=1Ki", "--agent-arg=container-log-max-files=2"]);
+    let count =
+        "i=0; until test -e /go; do sleep 0.1; done; until test -e /stop; do echo $i; i=$((i+1)); sleep 0.02; done";
+    run(&cluster, "count", json!({}), &format!("echo ready; {count}; {REST}"), json!({}));
+    cluster.until(&["logs", "count"], |said| said == "ready");
+    let follower = cluster.kubectl_command(&["logs", "--follow", "count"]).stdout(Stdio::piped()).spawn();
+    let mut follower = Running(follower.expect("kubectl"));
+    let mut lines = BufReader::new(follower.0.stdout.take().expect("piped")).lines().map_while(Result::ok);
+    assert_eq!(lines.next().as_deref(), Some("ready"));
+    cluster.ok(&["exec", "count", "--", "touch", "/go"]);
+    let first = |said: &str| said.lines().next().and_then(|line| line.parse::<usize>().ok()).unwrap_or(0);
+    let mut rotated_at = 0;
+    for _ in 0..2 {
+        rotated_at = first(&cluster.until(&["logs", "count"], |said| first(said) > rotated_at));
+    }
+    assert!(lines.take(rotated_at + 1).eq((0..=rotated_at).map(|number| number.to_string())));
+    let of_pod = std::fs::read_dir(cluster.data().join("agent/logs")).expect("logs").flatten().next().expect("one");
+    assert!(std::fs::read_dir(of_pod.path().join("main")).expect("its files").count() <= 2);
+    cluster.ok(&["exec", "count", "--", "touch", "/stop"]);
+    cluster.until(&["logs", "--since=1s", "count"], str::is_empty);
+}
+
+#[test]
+fn a_pod_has_the_bandwidth_that_it_asks_for_and_may_be_probed_by_tls() {
+    let _machine = Machine::take();
+    let cluster = cluster_with_image();
+    let node = cluster.ok(&["get", "nodes", "-o", "jsonpath={.items[0].status.addresses[0].address}"]);
+    // The only server of TLS at hand is the API's.
+    for scheme in ["HTTPS", "HTTP"] {
+        let get = json!({"scheme": scheme, "host": node, "port": cluster.port, "path": "/livez"});
+        let probe = json!({"readinessProbe": {"httpGet": get, "periodSeconds": 1}});
+        run(&cluster, &scheme.to_lowercase(), json!({}), REST, probe);
+    }
+    shows(&cluster, "https", "{..containerStatuses[0].ready}", "true");
+    cluster.until(&["describe", "pod", "http"], |events| events.contains("Readiness probe failed"));
+
+    let slow = r#"{"metadata": {"annotations": {"kubernetes.io/ingress-bandwidth": "7M"}}}"#;
+    cluster.ok(&["run", "slow", "--image=keelson.local/demo:1", "--overrides", slow, "--", "sh", "-c", REST]);
+    shows(&cluster, "slow", "{.status.phase}", "Running");
+    let path = format!("{}:/usr/sbin:/sbin", std::env::var("PATH").unwrap_or_default());
+    let queues = text(&Command::new("tc").arg("qdisc").env("PATH", path).output().expect("tc"));
+    assert!(queues.contains("rate 7Mbit"), "{queues}");
+}
