@@ -5,7 +5,7 @@
 //! puts the key back, later and later. Of several processes over one API, one acts (`elect`): there, begun when it wins
 //! the election and ended when it loses it, is all of the above.
 //!
-//! Absences: nothing here decides what to write; nothing polls but node health.
+//! Absences: nothing here decides what to write; nothing polls but node health, and whether the API is there.
 
 mod ask;
 mod autoscalers;
@@ -13,6 +13,7 @@ mod balancers;
 mod budgets;
 mod cache;
 mod collect;
+mod contact;
 mod device_claims;
 pub mod elect;
 mod execute;

@@ -33,6 +33,7 @@ use crate::autoscalers::{self, Memories};
 use crate::balancers;
 use crate::budgets;
 use crate::cache::Place;
+use crate::contact::Contact;
 use crate::device_claims;
 use crate::execute::{ExecuteError, Made, Writer, execute};
 use crate::informers::{Caches, Told};
@@ -78,6 +79,7 @@ pub(crate) struct Owner {
     /// Why the last pods weren't made.
     failures: HashMap<Key, String>,
     renewals: node::Renewals,
+    contact: Contact,
     zones: Zones,
     unwanted: attachment::Unwanted,
     /// O5: for how many milliseconds those that are worked on are to rest then.
@@ -102,6 +104,7 @@ impl Owner {
             unseen: HashMap::new(),
             failures: HashMap::new(),
             renewals: node::Renewals::default(),
+            contact: Contact::new(),
             zones: Zones::default(),
             unwanted: attachment::Unwanted::default(),
             rests: HashMap::new(),
@@ -123,6 +126,7 @@ impl Owner {
 
     /// Works until shutdown.
     pub(crate) async fn run(mut self, mut inbox: mpsc::Receiver<Told>, shutdown: CancellationToken) {
+        tokio::spawn(shutdown.clone().run_until_cancelled_owned(self.contact.clone().keep(self.writer.client.clone())));
         // Before a node is looked at, it must be known whether it was given up.
         self.look_at_nodes();
         // Before the first node is given a part, all that are taken must be known.

@@ -1,8 +1,10 @@
 //! What controllers do about taints, labels, zones, owners and accounts, on hollow nodes.
 
+use std::time::Duration;
+
 use serde_json::json;
 
-use crate::cluster::{Cluster, text};
+use crate::cluster::{Cluster, signal, text};
 
 fn with_web() -> Cluster {
     let cluster = Cluster::new();
@@ -98,4 +100,21 @@ fn a_secret_has_its_accounts_token_for_as_long_as_that_is_there() {
     assert!(said.contains(r#"User "system:serviceaccount:default:robot" cannot list"#), "{said}");
     cluster.ok(&["delete", "serviceaccount", "robot"]);
     cluster.until(&["get", "secret", "robot"], |said| said.contains("NotFound"));
+}
+
+#[test]
+fn nodes_are_not_blamed_for_the_time_in_which_nobody_could_hear_them() {
+    let cluster = with_web();
+    let since = cluster.ok(&["create", "configmap", "before", "-o", "jsonpath={.metadata.resourceVersion}"]);
+    let all = |name, components: &[&str]| components.iter().for_each(|one| signal(name, cluster.pid(one)));
+    // For longer than a node may be silent; and nodes take some seconds to find their way back.
+    all("-STOP", &["store-1", "store-2", "store-3", "agent"]);
+    std::thread::sleep(Duration::from_secs(55));
+    all("-CONT", &["store-1", "store-2", "store-3"]);
+    cluster.maps();
+    std::thread::sleep(Duration::from_secs(7));
+    all("-CONT", &["agent"]);
+    let history =
+        cluster.ok(&["get", "--raw", &format!("/api/v1/nodes?watch=1&timeoutSeconds=1&resourceVersion={since}")]);
+    assert!(!history.contains("Unknown"), "{history}");
 }

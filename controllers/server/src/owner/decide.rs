@@ -145,6 +145,7 @@ impl Owner {
         let Some(node) = self.caches.nodes.get("", name) else { return Vec::new() };
         let lease = self.caches.leases.get("kube-node-lease", name);
         let silent_for = self.renewals.silence(name, lease.as_deref(), self.now_ms());
+        let silent_for = silent_for.min(self.contact.unbroken_seconds());
         let pods = node::concerns_pods(&node, silent_for).then(|| Place::Node(name.to_owned()));
         let (pods, is_given_up) = (self.caches.pods.at(pods.as_slice()), self.zones.is_given_up(name));
         let observed = node::Observed { node, pods, silent_for, is_given_up, now, unix };
