@@ -3,6 +3,7 @@
 //!
 //! Source: `pkg/controller/nodelifecycle`, `tainteviction`; periods are upstream's defaults.
 
+pub mod jumps;
 pub mod ttl;
 pub mod zones;
 
@@ -48,6 +49,8 @@ pub struct Observed {
     pub silent_for: i64,
     /// Whether its pods are to leave if it isn't ready; see [`zones`].
     pub is_given_up: bool,
+    /// By key of a taint: seconds by which the clock was set forward since; see [`jumps`].
+    pub jumps: BTreeMap<String, i64>,
     /// Now, RFC 3339 in whole seconds, UTC.
     pub now: String,
     /// Now, in seconds since the epoch.
@@ -235,7 +238,10 @@ fn tolerated(pod: &Pod, taint: &Taint) -> Option<i64> {
 fn is_over(observed: &Observed, pod: &Pod, taint: &Taint) -> bool {
     let tainted = taint.time_added.as_ref().map_or(observed.unix, |time| time.0.as_second());
     let since = pod.metadata.creation_timestamp.as_ref().map_or(tainted, |made| made.0.as_second().max(tainted));
-    tolerated(pod, taint).is_some_and(|limit| limit <= 0 || observed.unix - since >= limit)
+    let jump = observed.jumps.get(&taint.key).copied().unwrap_or(0);
+    // One that was made since may be dated by the clock as it is now.
+    let passed = if jump > 0 && since >= tainted + jump { observed.unix - since } else { observed.unix - jump - since };
+    tolerated(pod, taint).is_some_and(|limit| limit <= 0 || passed >= limit)
 }
 
 /// The node that a pod is on.
@@ -279,6 +285,7 @@ mod tests {
             pods: vec![Arc::new(from_value(pod).expect("a Pod"))],
             silent_for,
             is_given_up: true,
+            jumps: BTreeMap::new(),
             now: at(NOW),
             unix: NOW,
         }
@@ -320,6 +327,19 @@ mod tests {
             reconcile(&observed(900, Some(age), "Unknown")).iter().filter(|w| matches!(w, Write::Delete(..))).count()
         };
         assert_eq!((deletes(299), deletes(300)), (0, 1));
+    }
+
+    #[test]
+    fn and_neither_sooner_nor_later_if_the_clock_is_set() {
+        for jump in [7200, -7200] {
+            let (seen, mut jumps) = (observed(900, Some(10), "Unknown"), jumps::Jumps::default());
+            let mut goes = |later: u32, jump: i64| {
+                let unix = NOW + i64::from(later) + jump;
+                let jumps = jumps.since_taints("n", &seen.node, unix, u64::from(later) * 1000);
+                reconcile(&Observed { unix, jumps, ..seen.clone() }).iter().any(|one| matches!(one, Write::Delete(..)))
+            };
+            assert_eq!([goes(0, 0), goes(289, jump), goes(290, jump)], [false, false, true]);
+        }
     }
 
     #[test]

@@ -80,6 +80,7 @@ pub(crate) struct Owner {
     failures: HashMap<Key, String>,
     renewals: node::Renewals,
     contact: Contact,
+    jumps: node::jumps::Jumps,
     zones: Zones,
     unwanted: attachment::Unwanted,
     /// O5: for how many milliseconds those that are worked on are to rest then.
@@ -105,6 +106,7 @@ impl Owner {
             failures: HashMap::new(),
             renewals: node::Renewals::default(),
             contact: Contact::new(),
+            jumps: node::jumps::Jumps::default(),
             zones: Zones::default(),
             unwanted: attachment::Unwanted::default(),
             rests: HashMap::new(),
@@ -440,6 +442,7 @@ impl Owner {
             }
             Key::Node(name) if self.caches.nodes.get("", name).is_none() => {
                 self.renewals.forget(name);
+                self.jumps.forget(name);
                 let pods = self.caches.pods.at(&[Place::Node(name.clone())]);
                 let (name, now, now_ms) = (name.clone(), self.clock().0, self.now_ms());
                 let free = volumes::attachments(&self.caches, &mut self.unwanted, &name, (now.clone(), now_ms));

@@ -32,6 +32,13 @@ fn clocks_that_jump_cost_neither_nodes_nor_pods() {
     assert!(shown.status.success(), "{}", text(&shown));
     cluster.ok(&["create", "deployment", "web", "--image=web:1", "--replicas=6"]);
     cluster.ok(&["rollout", "status", "deployment/web", "--timeout=60s"]);
+    let patient = r#"{"spec": {"template": {"spec": {"tolerations": [{"key": "repair", "tolerationSeconds": 600, "effect": "NoExecute"}]}}}}"#;
+    cluster.ok(&["patch", "deployment/web", "-p", patient]);
+    cluster.ok(&["rollout", "status", "deployment/web", "--timeout=60s"]);
+    cluster.until(&["get", "pods", "-o", "name"], |names| names.lines().count() == 6);
+    cluster.ok(&["taint", "nodes", "--all", "repair:NoExecute"]);
+    let dates = ["get", "nodes", "-o", "jsonpath={.items[*].spec.taints[*].timeAdded}"];
+    cluster.until(&dates, |dates| dates.split(' ').count() == 3);
     let pods = ["get", "pods", "-o", "jsonpath={.items[*].metadata.uid}"];
     let nodes = ["get", "nodes", "-o", "jsonpath={.items[*].status.conditions[?(@.type=='Ready')].status}"];
     for (offset, replicas) in [("+2h", 8), ("-1h", 10)] {

@@ -464,6 +464,7 @@ impl Owner {
                         pods,
                         silent_for,
                         is_given_up: true,
+                        jumps: Default::default(),
                         now,
                         unix,
                     }),

@@ -148,7 +148,8 @@ impl Owner {
         let silent_for = silent_for.min(self.contact.unbroken_seconds());
         let pods = node::concerns_pods(&node, silent_for).then(|| Place::Node(name.to_owned()));
         let (pods, is_given_up) = (self.caches.pods.at(pods.as_slice()), self.zones.is_given_up(name));
-        let observed = node::Observed { node, pods, silent_for, is_given_up, now, unix };
+        let jumps = self.jumps.since_taints(name, &node, unix, self.now_ms());
+        let observed = node::Observed { node, pods, silent_for, is_given_up, jumps, now, unix };
         let mut writes = node::reconcile(&observed);
         let now = (observed.now, self.now_ms());
         writes.extend(volumes::attachments(&self.caches, &mut self.unwanted, name, now));
