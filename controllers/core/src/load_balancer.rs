@@ -27,7 +27,7 @@ const EXCLUDED: &str = "node.kubernetes.io/exclude-from-external-load-balancers"
 pub struct Observed<'a> {
     /// The Service itself.
     pub service: &'a Service,
-    /// All that [`wants`] holds for.
+    /// Those that want one of its ports.
     pub others: Vec<Arc<Service>>,
     /// Its slices.
     pub slices: &'a [Arc<EndpointSlice>],
@@ -53,6 +53,11 @@ fn ports(service: &Service) -> impl Iterator<Item = (i32, &str)> {
         .iter()
         .flat_map(|spec| spec.ports.iter().flatten())
         .map(|port| (port.port, port.protocol.as_deref().unwrap_or("TCP")))
+}
+
+/// The ports of the nodes that a Service asks for.
+pub fn wanted_ports(service: &Service) -> BTreeSet<i32> {
+    ports(service).filter(|_| wants(service)).map(|(port, _)| port).collect()
 }
 
 /// The port that a Service can't have, and who has it.

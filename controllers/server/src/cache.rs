@@ -45,6 +45,8 @@ pub(crate) enum Place {
     Zoned,
     /// Services that want a load balancer.
     Balanced,
+    /// Those of them that want a port.
+    Port(i32),
     /// Pods that have ended.
     Ended,
     /// Attachments of a volume.

@@ -9,7 +9,9 @@ use std::sync::Arc;
 
 use controllers_core::endpoint_slice::{SERVICE_NAME, weighs_zones};
 use controllers_core::queue::{Key, Workload};
-use controllers_core::{account_token, bootstrap_token, cluster_info, deployment, namespace, pod_gc, pods, volume};
+use controllers_core::{
+    account_token, bootstrap_token, cluster_info, deployment, load_balancer, namespace, pod_gc, pods, volume,
+};
 use k8s_openapi::api::apps::v1::{Deployment, ReplicaSet};
 use k8s_openapi::api::certificates::v1::CertificateSigningRequest;
 use k8s_openapi::api::coordination::v1::Lease;
@@ -118,12 +120,13 @@ pub(crate) fn start(informers: &Informers) -> Caches {
         [Place::of_selector(&service.metadata, selector)]
             .into_iter()
             .chain(weighs_zones(service).then_some(Place::Zoned))
-            .chain(controllers_core::load_balancer::wants(service).then_some(Place::Balanced))
+            .chain(load_balancer::wants(service).then_some(Place::Balanced))
+            .chain(load_balancer::wanted_ports(service).into_iter().map(Place::Port))
             .collect()
     };
     let services = informers.watch::<Service>(Watched::at(selector), |s| {
         let (namespace, name) = place(&s.metadata);
-        vec![Key::Service(namespace, name)]
+        load_balancer::wanted_ports(s).into_iter().map(Key::Port).chain([Key::Service(namespace, name)]).collect()
     });
     let deployments = informers.watch::<Deployment>(Watched::all(), |d| {
         let (namespace, name) = place(&d.metadata);

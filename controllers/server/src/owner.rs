@@ -180,7 +180,7 @@ impl Owner {
                         self.parts.see(name, node.as_deref());
                         if self.faces.has_changed(name, node.as_ref()) {
                             self.caches.workloads.of_nodes().into_iter().for_each(|key| self.queue.add(key, now));
-                            self.look_at_balancers();
+                            self.look_at_balancers(Place::Balanced);
                             self.caches.services_on(name).into_iter().for_each(|key| self.queue.add(key, now));
                         }
                     }
@@ -206,10 +206,10 @@ impl Owner {
         }
     }
 
-    fn look_at_balancers(&mut self) {
+    fn look_at_balancers(&mut self, place: Place) {
         if self.config.balanced_by_nodes.is_some() {
             let now = self.now_ms();
-            balancers::all(&self.caches).iter().for_each(|service| self.queue.add(balancers::key(service), now));
+            balancers::at(&self.caches, place).into_iter().for_each(|key| self.queue.add(key, now));
         }
     }
 

@@ -11,7 +11,7 @@ use k8s_openapi::api::autoscaling::v2::HorizontalPodAutoscaler;
 use k8s_openapi::api::batch::v1::{CronJob, Job};
 use k8s_openapi::api::core::v1::{Node, Pod, ReplicationController};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use crate::cache::{Cache, Place};
 use crate::informers::{Caches, Informers, Watched, owners, place};
@@ -107,14 +107,15 @@ impl Workloads {
     }
 }
 
-/// What nodes were like when they were last seen, as far as it decides which pods belong on them.
+/// What nodes were like when they were last seen, as far as it decides which pods belong on them and by which addresses they are reached.
 #[derive(Default)]
 pub(crate) struct Faces(HashMap<String, Value>);
 
 impl Faces {
     /// Whether a node isn't what it was, or is gone.
     pub(crate) fn has_changed(&mut self, name: &str, node: Option<&Arc<Node>>) -> bool {
-        let Some(face) = node.map(|node| daemon_set::face(node)) else { return self.0.remove(name).is_some() };
+        let face = |node: &Arc<Node>| json!([daemon_set::face(node), node.status.as_ref().map(|it| &it.addresses)]);
+        let Some(face) = node.map(face) else { return self.0.remove(name).is_some() };
         if self.0.get(name) == Some(&face) {
             return false;
         }
@@ -210,7 +211,6 @@ pub(crate) fn decide(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use serde_json::json;
 
     #[test]
     fn only_what_matters_to_pods_changes_a_node() {

@@ -118,3 +118,23 @@ fn nodes_are_not_blamed_for_the_time_in_which_nobody_could_hear_them() {
         cluster.ok(&["get", "--raw", &format!("/api/v1/nodes?watch=1&timeoutSeconds=1&resourceVersion={since}")]);
     assert!(!history.contains("Unknown"), "{history}");
 }
+
+#[test]
+fn a_port_of_the_nodes_goes_to_who_waited_for_it_and_back_to_who_is_older() {
+    let cluster = with_web();
+    let is_served = |service: &str, wanted: bool| {
+        let addresses = ["get", "service", service, "-o", "jsonpath={.status.loadBalancer.ingress}"];
+        cluster.until(&addresses, |all| all.contains("ip") == wanted);
+    };
+    cluster.ok(&["create", "service", "loadbalancer", "old", "--tcp=8080"]);
+    // Ages are told in seconds.
+    std::thread::sleep(Duration::from_secs(1));
+    cluster.ok(&["create", "service", "loadbalancer", "new", "--tcp=8080"]);
+    is_served("old", true);
+    cluster.until(&["get", "events"], |events| events.contains("leads to default/old already"));
+    for (port, is_free) in [(8081, true), (8080, false)] {
+        let patch = json!([{"op": "replace", "path": "/spec/ports/0/port", "value": port}]);
+        cluster.ok(&["patch", "service", "old", "--type=json", "-p", &patch.to_string()]);
+        is_served("new", is_free);
+    }
+}

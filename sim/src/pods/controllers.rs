@@ -483,6 +483,7 @@ impl Owner {
             | Key::AttributesClass(_)
             | Key::PodGroup(..)
             | Key::ServiceRange(_)
+            | Key::Port(_)
             | Key::Quota(..)
             | Key::Certificate(_)
             | Key::BootstrapToken(_)

@@ -61,6 +61,10 @@ impl Owner {
                 (replica_set::reconcile(&observed), seconds(replica_set::next_look(&observed)))
             }
             Key::Service(ns, name) => (self.of_service(ns, name, &now), None),
+            Key::Port(port) => {
+                self.look_at_balancers(Place::Port(*port));
+                (Vec::new(), None)
+            }
             Key::Node(name) => (self.of_node(name, now, unix), None),
             Key::EndedPods => (pod_gc::reconcile(self.caches.pods.at(&[Place::Ended]), pod_gc::ENDED_MAX), None),
             Key::StrandedPod(ns, name) => {
@@ -115,11 +119,9 @@ impl Owner {
         }
     }
 
-    fn of_service(&mut self, namespace: &str, name: &str, now: &str) -> Vec<Write> {
+    fn of_service(&self, namespace: &str, name: &str, now: &str) -> Vec<Write> {
         let endpoints = self.caches.endpoints.get(namespace, name);
         let Some(service) = self.caches.services.get(namespace, name) else {
-            // Another may have waited for its ports.
-            self.look_at_balancers();
             // Nobody owns them, but they are a Service's.
             return endpoints.and_then(|left| endpoints::left(&left)).into_iter().collect();
         };

@@ -33,7 +33,7 @@ fn application(resource: &str, name: &str) -> Vec<Value> {
         "services" if name == "app0" => {
             vec![
                 object(name.to_owned(), None, json!({"selector": labels})),
-                object("lb".to_owned(), None, json!({"type": "LoadBalancer"})),
+                object("lb".to_owned(), None, json!({"type": "LoadBalancer", "ports": [{"port": 80}]})),
             ]
         }
         "services" => one(None, json!({"selector": labels})),
@@ -78,7 +78,7 @@ async fn costs(applications: usize) -> Vec<(Key, usize)> {
         .into_iter()
         .chain(workloads)
         .chain([Key::Node("app0".into()), Key::Claim("a".into(), "data-app0-0".into())])
-        .chain(["lb", "gone"].map(|name| Key::Service("a".into(), name.into())));
+        .chain([Key::Service("a".into(), "lb".into()), Key::Port(80)]);
     keys.map(|key| (key.clone(), owner.begin(key, &mut JoinSet::new()))).collect()
 }
 
