@@ -155,9 +155,17 @@ fn progressing(
             false,
         ));
     }
+    let has_timed_out = before.is_some_and(|c| c.reason.as_deref() == Some("ProgressDeadlineExceeded"));
     let Some(set) = new else {
+        // The old pods haven't ended, or the set is refused.
+        let seen = deployment.status.as_ref().and_then(|status| status.observed_generation);
+        let is_news = moved || seen != deployment.metadata.generation;
+        if !is_news && (has_timed_out || deadline_left(observed).is_some_and(|left| left <= 0)) {
+            let message = format!("Deployment {name:?} has timed out progressing.");
+            return Some(condition(observed, "Progressing", "False", "ProgressDeadlineExceeded", message, false));
+        }
         let message = format!("Created new replica set for deployment {name:?}");
-        return Some(condition(observed, "Progressing", "True", "NewReplicaSetCreated", message, false));
+        return Some(condition(observed, "Progressing", "True", "NewReplicaSetCreated", message, is_news));
     };
     let set_name = set.metadata.name.as_deref().unwrap_or("");
     if complete {
@@ -175,7 +183,7 @@ fn progressing(
         let message = format!("ReplicaSet {set_name:?} has timed out progressing.");
         return Some(condition(observed, "Progressing", "False", "ProgressDeadlineExceeded", message, false));
     }
-    if !moved && before.is_some_and(|c| c.reason.as_deref() == Some("ProgressDeadlineExceeded")) {
+    if !moved && has_timed_out {
         return before.cloned();
     }
     let message = format!("ReplicaSet {set_name:?} is progressing.");

@@ -290,6 +290,21 @@ fn recreate_begins_anew_when_nothing_is_left_of_the_old() {
 }
 
 #[test]
+fn a_rollout_that_waits_for_an_old_pod_times_out_too() {
+    let mut world = World::running(recreating());
+    world.set_image("i:3");
+    world.pods_remain.extend(world.sets[0].metadata.name.clone());
+    world.look();
+    world.settle("");
+    world.look();
+    for (seconds, reason) in [(599, "NewReplicaSetCreated"), (1, "ProgressDeadlineExceeded")] {
+        world.unix += seconds;
+        world.look();
+        assert_eq!(existing_reason(&world, "Progressing"), reason);
+    }
+}
+
+#[test]
 fn recreate_is_available_only_with_all_its_pods() {
     let mut world = World::running(recreating());
     assert_eq!(existing_reason(&world, "Available"), "MinimumReplicasAvailable");
