@@ -128,13 +128,20 @@ pub(crate) fn start(informers: &Informers) -> Caches {
         let (namespace, name) = place(&s.metadata);
         load_balancer::wanted_ports(s).into_iter().map(Key::Port).chain([Key::Service(namespace, name)]).collect()
     });
-    let deployments = informers.watch::<Deployment>(Watched::all(), |d| {
+    let selector = |deployment: &Deployment| {
+        let labels = deployment.spec.as_ref().and_then(|spec| spec.selector.match_labels.as_ref());
+        vec![Place::of_selector(&deployment.metadata, labels)]
+    };
+    let deployments = informers.watch::<Deployment>(Watched::at(selector), |d| {
         let (namespace, name) = place(&d.metadata);
         vec![Key::Deployment(namespace, name)]
     });
-    let replica_sets = informers.watch::<ReplicaSet>(Watched::at(places_of_set), |set| {
+    let adopters = deployments.clone();
+    let replica_sets = informers.watch::<ReplicaSet>(Watched::at(places_of_set), move |set| {
         let (namespace, name) = place(&set.metadata);
         let mut keys = owners(&set.metadata);
+        let adopters = adopters.at(&adopting(&set.metadata)).into_iter().map(|one| place(&one.metadata));
+        keys.extend(adopters.map(|(namespace, name)| Key::Deployment(namespace, name)));
         keys.push(Key::ReplicaSet(namespace, name));
         keys
     });
@@ -156,7 +163,7 @@ pub(crate) fn start(informers: &Informers) -> Caches {
         keys.extend(waiting_for(&rolling, &adopters, pod));
         keys.extend(others.others(pod));
         keys.extend(services_of(&selected_by, pod));
-        let candidates = counted_by.at(&selecting(pod)).into_iter();
+        let candidates = counted_by.at(&selecting(&pod.metadata)).into_iter();
         let counting = candidates.filter(|budget| controllers_core::disruption::counts(budget, pod));
         keys.extend(counting.map(|budget| {
             let (namespace, name) = place(&budget.metadata);
@@ -270,17 +277,20 @@ pub(crate) fn start(informers: &Informers) -> Caches {
     }
 }
 
-/// Where those are that may select a pod.
-fn selecting(pod: &Pod) -> Vec<Place> {
-    Place::of_labels(&pod.metadata).chain([Place::Unlabelled(place(&pod.metadata).0)]).collect()
+/// Where those are that may select an object.
+fn selecting(metadata: &ObjectMeta) -> Vec<Place> {
+    Place::of_labels(metadata).chain([Place::Unlabelled(place(metadata).0)]).collect()
+}
+
+/// Where those are that may adopt it: nowhere, if it has a controller.
+pub(crate) fn adopting(metadata: &ObjectMeta) -> Vec<Place> {
+    if controllers_core::owner::controller(metadata).is_some() { Vec::new() } else { selecting(metadata) }
 }
 
 /// Nobody's pod concerns the sets that would adopt it.
 fn adopters_of(sets: &Cache<ReplicaSet>, pod: &Pod) -> Vec<Key> {
-    if controllers_core::owner::controller(&pod.metadata).is_some() {
-        return Vec::new();
-    }
-    let sets = sets.at(&selecting(pod)).into_iter().filter(|set| controllers_core::replica_set::would_adopt(set, pod));
+    let sets = sets.at(&adopting(&pod.metadata)).into_iter();
+    let sets = sets.filter(|set| controllers_core::replica_set::would_adopt(set, pod));
     sets.map(|set| place(&set.metadata)).map(|(namespace, name)| Key::ReplicaSet(namespace, name)).collect()
 }
 

@@ -138,3 +138,24 @@ fn a_port_of_the_nodes_goes_to_who_waited_for_it_and_back_to_who_is_older() {
         is_served("new", is_free);
     }
 }
+
+#[test]
+fn a_deployment_adopts_the_sets_that_it_selects() {
+    let cluster = with_web();
+    let pods = ["get", "pods", "--sort-by=.metadata.uid", "-o", "jsonpath={.items[*].metadata.uid}"];
+    let owners = ["get", "replicasets", "-o", "jsonpath={.items[*].metadata.ownerReferences[*].name}"];
+    let before = cluster.ok(&pods);
+    cluster.ok(&["delete", "deployment", "web", "--cascade=orphan"]);
+    assert_eq!(cluster.ok(&owners), "");
+    cluster.ok(&["create", "deployment", "web", "--image=web:1", "--replicas=2"]);
+    cluster.ok(&["rollout", "status", "deployment/web", "--timeout=60s"]);
+    assert_eq!((cluster.ok(&owners).as_str(), cluster.ok(&pods)), ("web", before));
+
+    // Also one that comes when it is at rest.
+    let labels = json!({"app": "web", "stray": "yes"});
+    let template = json!({"metadata": {"labels": labels}, "spec": {"containers": [{"name": "c", "image": "web:0"}]}});
+    let stray = json!({"apiVersion": "apps/v1", "kind": "ReplicaSet", "metadata": {"name": "stray", "labels": labels},
+        "spec": {"replicas": 0, "selector": {"matchLabels": labels}, "template": template}});
+    cluster.feed(&["create", "-f", "-"], &stray.to_string());
+    cluster.until(&owners, |owners| owners == "web web");
+}
