@@ -50,14 +50,14 @@ pub(crate) async fn keep_token(writer: &Writer, secret: &Secret, root_ca: &str) 
     execute(writer, account_token::reconcile(&seen, answer["status"]["token"].as_str()).as_slice()).await.1
 }
 
-/// Asks the API which of a workload's pods are there, and which are gone, to another owner or for good.
+/// Asks the API which of a workload's pods are there, and which are gone: to another owner, to none, or for good.
 pub(crate) async fn ask_for(client: &Client, of: (&str, &Key), names: Vec<String>) -> (Made, Result<(), ExecuteError>) {
     let (mut made, (namespace, key)) = (Made::default(), of);
     let api = Api::<Pod>::namespaced(client.clone(), namespace);
     for name in names {
         match api.get_opt(&name).await {
             Ok(None) => made.gone.push(name),
-            Ok(Some(pod)) if owners(&pod.metadata).first().is_some_and(|owner| owner != key) => made.gone.push(name),
+            Ok(Some(pod)) if owners(&pod.metadata).first() != Some(key) => made.gone.push(name),
             // The informer is late.
             Ok(Some(_)) => made.created.push(name),
             Err(error) => return (made, Err(error.into())),

@@ -235,6 +235,19 @@ impl<K: DeserializeOwned> Cache<K> {
         self.at(&[Some(owner.clone()), None].map(|owner| Place::Owner(namespace.to_owned(), owner)))
     }
 
+    /// The same, but of nobody's perhaps only those that have one of these labels, if they are fewer.
+    pub(crate) fn of_and_selected(&self, namespace: &str, owner: &Key, labels: &BTreeMap<String, String>) -> Vec<Arc<K>>
+    where
+        K: kube::Resource,
+    {
+        let [own, nobodys] = [Some(owner.clone()), None].map(|owner| Place::Owner(namespace.to_owned(), owner));
+        let labelled = labels.iter().map(|(key, value)| Place::Label(namespace.to_owned(), key.clone(), value.clone()));
+        let fewest = [nobodys].into_iter().chain(labelled).min_by_key(|place| self.count(place));
+        let mut found = self.at(&[own]);
+        found.extend(self.at(fewest.as_slice()).into_iter().filter(|one| owners(one.meta()).is_empty()));
+        found
+    }
+
     /// Those of a namespace that may have all these labels: those that have the one which the fewest have.
     pub(crate) fn selected(&self, namespace: &str, labels: &BTreeMap<String, String>) -> Vec<Arc<K>> {
         let places = labels.iter().map(|(key, value)| Place::Label(namespace.to_owned(), key.clone(), value.clone()));

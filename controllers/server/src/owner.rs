@@ -473,6 +473,6 @@ impl Owner {
     /// Pods that a ReplicaSet made and that aren't shown though they should be.
     fn doubted(&self, key: &Key, namespace: &str) -> Vec<String> {
         let now = self.now_ms();
-        self.unseen.get(key).map_or_else(Vec::new, |u| u.doubted(&self.caches.pods.of(namespace, key), now))
+        self.unseen.get(key).map_or_else(Vec::new, |u| u.doubted(&workloads::pods(&self.caches, namespace, key), now))
     }
 }

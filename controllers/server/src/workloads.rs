@@ -1,6 +1,6 @@
 //! Workloads beside Deployments and ReplicaSets: their informers, and what their controllers are shown.
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
 use controllers_core::queue::{Key, Workload};
@@ -10,11 +10,11 @@ use k8s_openapi::api::apps::v1::{ControllerRevision, DaemonSet, Deployment, Repl
 use k8s_openapi::api::autoscaling::v2::HorizontalPodAutoscaler;
 use k8s_openapi::api::batch::v1::{CronJob, Job};
 use k8s_openapi::api::core::v1::{Node, Pod, ReplicationController};
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::{LabelSelector, ObjectMeta};
 use serde_json::{Value, json};
 
 use crate::cache::{Cache, Place};
-use crate::informers::{Caches, Informers, Watched, owners, place};
+use crate::informers::{Caches, Informers, Watched, adopting, owners, place};
 
 /// What is observed of them.
 #[derive(Clone)]
@@ -37,23 +37,35 @@ fn by_owner(object: &impl kube::Resource) -> Vec<Place> {
     vec![Place::of_owner(object.meta())]
 }
 
+fn by_selector(metadata: &ObjectMeta, selector: Option<&LabelSelector>) -> Place {
+    Place::of_selector(metadata, selector.and_then(|selector| selector.match_labels.as_ref()))
+}
+
 impl Workloads {
     /// Starts the informers.
     pub(crate) fn start(informers: &Informers) -> Self {
+        let of_daemons = |set: &DaemonSet| vec![by_selector(&set.metadata, set.spec.as_ref().map(|it| &it.selector))];
+        let of_job = |job: &Job| {
+            let selector = job.spec.as_ref().and_then(|spec| spec.selector.as_ref());
+            vec![Place::of_owner(&job.metadata), by_selector(&job.metadata, selector)]
+        };
+        let of_controller = |one: &ReplicationController| {
+            vec![Place::of_selector(&one.metadata, one.spec.as_ref().and_then(|spec| spec.selector.as_ref()))]
+        };
         Self {
             stateful_sets: informers
                 .watch::<StatefulSet>(Watched::all(), |set| vec![key(Workload::StatefulSet, &set.metadata)]),
             daemon_sets: informers
-                .watch::<DaemonSet>(Watched::all(), |set| vec![key(Workload::DaemonSet, &set.metadata)]),
+                .watch::<DaemonSet>(Watched::at(of_daemons), |set| vec![key(Workload::DaemonSet, &set.metadata)]),
             revisions: informers
                 .watch::<ControllerRevision>(Watched::at(by_owner), |revision| owners(&revision.metadata)),
-            jobs: informers.watch::<Job>(Watched::at(by_owner), |job| {
+            jobs: informers.watch::<Job>(Watched::at(of_job), |job| {
                 let mut keys = owners(&job.metadata);
                 keys.push(key(Workload::Job, &job.metadata));
                 keys
             }),
             cron_jobs: informers.watch::<CronJob>(Watched::all(), |cron| vec![key(Workload::CronJob, &cron.metadata)]),
-            controllers: informers.watch::<ReplicationController>(Watched::all(), |one| {
+            controllers: informers.watch::<ReplicationController>(Watched::at(of_controller), |one| {
                 vec![key(Workload::ReplicationController, &one.metadata)]
             }),
             autoscalers: informers.watch::<HorizontalPodAutoscaler>(Watched::all(), |one| {
@@ -81,16 +93,16 @@ impl Workloads {
         if job::is_tracked(pod) {
             keys.push(Key::Workload(Workload::Job, namespace.clone(), String::new()));
         }
-        let labels = pod.metadata.labels.as_ref();
-        let daemons = self.daemon_sets.of_namespace(&namespace).into_iter();
+        let (labels, places) = (pod.metadata.labels.as_ref(), adopting(&pod.metadata));
+        let daemons = self.daemon_sets.at(&places).into_iter();
         let daemons =
             daemons.filter(|set| set.spec.as_ref().is_some_and(|spec| owner::selects(&spec.selector, labels)));
         keys.extend(daemons.map(|set| key(Workload::DaemonSet, &set.metadata)));
         let selector = |job: &Job| job.spec.as_ref().and_then(|spec| spec.selector.clone());
-        let jobs = self.jobs.of_namespace(&namespace).into_iter();
+        let jobs = self.jobs.at(&places).into_iter();
         let jobs = jobs.filter(|job| selector(job).is_some_and(|selector| owner::selects(&selector, labels)));
         keys.extend(jobs.map(|job| key(Workload::Job, &job.metadata)));
-        let controllers = self.controllers.of_namespace(&namespace).into_iter();
+        let controllers = self.controllers.at(&places).into_iter();
         let controllers = controllers.filter(|one| replication_controller::would_adopt(one, pod));
         keys.extend(controllers.map(|one| key(Workload::ReplicationController, &one.metadata)));
         keys
@@ -153,6 +165,27 @@ pub(crate) fn subject(caches: &Caches, key: &Key) -> Option<Subject> {
         },
         _ => return None,
     })
+}
+
+/// The pods that a workload has, and those of nobody's that it may adopt.
+pub(crate) fn pods(caches: &Caches, namespace: &str, key: &Key) -> Vec<Arc<Pod>> {
+    caches.pods.of_and_selected(namespace, key, &selected_labels(caches, key).unwrap_or_default())
+}
+
+/// Labels that each pod has which a workload selects.
+fn selected_labels(caches: &Caches, key: &Key) -> Option<BTreeMap<String, String>> {
+    let Workloads { stateful_sets, daemon_sets, jobs, controllers, .. } = &caches.workloads;
+    match key {
+        Key::ReplicaSet(ns, name) => caches.replica_sets.get(ns, name)?.spec.as_ref()?.selector.match_labels.clone(),
+        Key::Workload(kind, ns, name) => match kind {
+            Workload::StatefulSet => stateful_sets.get(ns, name)?.spec.as_ref()?.selector.match_labels.clone(),
+            Workload::DaemonSet => daemon_sets.get(ns, name)?.spec.as_ref()?.selector.match_labels.clone(),
+            Workload::Job => jobs.get(ns, name)?.spec.as_ref()?.selector.as_ref()?.match_labels.clone(),
+            Workload::ReplicationController => controllers.get(ns, name)?.spec.as_ref()?.selector.clone(),
+            Workload::CronJob | Workload::Autoscaler => None,
+        },
+        _ => None,
+    }
 }
 
 /// Pods that were made, by number, and deleted, by UID, and aren't shown as such yet.

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use controllers_core::queue::Key;
+use controllers_core::queue::{Key, Workload};
 use controllers_core::{
     Write, bootstrap_token, cluster_info, deployment, device_claim, endpoint_slice, endpoints, namespace, node, pod_gc,
     protection, replica_set, role_aggregation,
@@ -54,7 +54,7 @@ impl Owner {
                     self.failures.remove(key);
                     return (Vec::new(), None);
                 };
-                let pods = self.caches.pods.of(ns, key);
+                let pods = workloads::pods(&self.caches, ns, key);
                 let (creating, deleting) = self.unshown(key, &pods);
                 let failure = self.failures.get(key).cloned();
                 let observed = replica_set::Observed { set, pods, creating, deleting, failure, now: unix };
@@ -80,7 +80,8 @@ impl Owner {
                 (write.into_iter().collect(), seconds(again))
             }
             Key::Workload(kind, ns, name) => {
-                let pods = self.caches.pods.of(ns, key);
+                // A CronJob has Jobs.
+                let pods = if *kind == Workload::CronJob { Vec::new() } else { workloads::pods(&self.caches, ns, key) };
                 let unshown = self.unshown(key, &pods);
                 let failure = self.failures.get(key).cloned();
                 let (writes, again) = workloads::decide(&self.caches, (*kind, ns, name), pods, unshown, failure, unix);

@@ -44,7 +44,9 @@ fn application(resource: &str, name: &str) -> Vec<Value> {
             let spec = json!({"nodeName": name, "volumes": [{"persistentVolumeClaim": {"claimName": format!("data-{name}-0")}}]});
             ["ReplicaSet", "StatefulSet", "Job", "ReplicationController", "DaemonSet"]
                 .map(|kind| object(format!("{name}-{kind}"), Some(kind), spec.clone()))
-                .into()
+                .into_iter()
+                .chain((0..10).map(|number| object(format!("{name}-bare{number}"), None, json!({}))))
+                .collect()
         }
         _ => Vec::new(),
     }
@@ -85,13 +87,13 @@ async fn costs(applications: usize) -> Vec<(Key, usize)> {
 /// O5.
 #[tokio::test]
 async fn a_look_costs_the_same_however_large_the_cluster() {
-    let alone = costs(1).await;
-    assert!(alone.iter().all(|(_, shown)| *shown > 0), "{alone:?}");
+    let few = costs(2).await;
+    assert!(few.iter().all(|(_, shown)| *shown > 0), "{few:?}");
     // Every node is their own.
     let has_nodes = |key: &Key| match key {
         Key::Service(_, name) => name == "lb",
         other => matches!(other, Key::Workload(Workload::DaemonSet, ..)),
     };
-    let expected = alone.into_iter().map(|(key, shown)| (key.clone(), shown + if has_nodes(&key) { 499 } else { 0 }));
+    let expected = few.into_iter().map(|(key, shown)| (key.clone(), shown + if has_nodes(&key) { 498 } else { 0 }));
     assert_eq!(costs(500).await, expected.collect::<Vec<_>>());
 }
