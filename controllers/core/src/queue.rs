@@ -6,6 +6,8 @@
 //!   Q1  A key is in the queue at most once, and never taken while it is worked on.
 //!   Q2  A key that is added while it is worked on is due again afterwards.
 //!   Q3  A key that rests isn't taken, however often it is added: what changes all the time is looked at now and then.
+//!   Q4  However many keys fail, their retries together keep to one rate, or wait the longest pause.
+//!       Source: client-go `DefaultControllerRateLimiter`.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
@@ -106,6 +108,9 @@ impl Key {
 
 const FIRST_PAUSE_MS: u64 = 5;
 const LONGEST_PAUSE_MS: u64 = 60_000;
+/// Q4: one retry in so many milliseconds, after so many at once. Ten times what upstream gives each of its controllers.
+const RETRY_EVERY_MS: u64 = 10;
+const RETRIES_AT_ONCE: u64 = 1000;
 
 /// The keys.
 #[derive(Debug, Default)]
@@ -116,6 +121,8 @@ pub struct Queue {
     failures: HashMap<Key, u32>,
     /// Keys that count as worked on until a time.
     resting: BTreeSet<(u64, Key)>,
+    /// Q4: when the retries so far would be through at the steady rate.
+    retried_until: u64,
 }
 
 impl Queue {
@@ -167,7 +174,12 @@ impl Queue {
         let retry = if failed {
             let failures = self.failures.entry(key.clone()).or_default();
             *failures += 1;
-            Some(now + (FIRST_PAUSE_MS << (*failures - 1).min(20)).min(LONGEST_PAUSE_MS))
+            self.retried_until =
+                (self.retried_until + RETRY_EVERY_MS).clamp(now + RETRY_EVERY_MS, now + LONGEST_PAUSE_MS);
+            let turn = self.retried_until.saturating_sub(now + RETRIES_AT_ONCE * RETRY_EVERY_MS);
+            // Who has news has its own pause alone.
+            let turn = if again.is_some_and(|at| at <= now) { 0 } else { turn };
+            Some(now + (FIRST_PAUSE_MS << (*failures - 1).min(20)).max(turn).min(LONGEST_PAUSE_MS))
         } else {
             self.failures.remove(&key);
             None
@@ -216,6 +228,21 @@ mod tests {
             pauses.push(queue.next_due().expect("due again") - now);
         }
         assert_eq!((pauses[0], pauses[1], pauses[19]), (5, 10, 60_000));
+    }
+
+    /// Q4.
+    #[test]
+    fn many_that_fail_at_once_are_tried_again_at_one_rate() {
+        let mut queue = Queue::default();
+        (0..2000).for_each(|name| queue.done(key(&name.to_string()), 0, true));
+        let taken = [5, 1000, 10_000].map(|now| std::iter::from_fn(|| queue.take(now)).count());
+        assert_eq!(taken, [1000, 100, 900]);
+        (0..2000).for_each(|name| queue.done(key(&name.to_string()), 10_000, true));
+        queue.add(Key::ClusterInfo, 0);
+        let changed = queue.take(10_000).expect("it is due");
+        queue.add(changed.clone(), 10_000);
+        queue.done(changed.clone(), 10_000, true);
+        assert_eq!(queue.take(10_005), Some(changed), "news isn't a retry");
     }
 
     /// Q3.
