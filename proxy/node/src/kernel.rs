@@ -76,6 +76,10 @@ fn advertised(line: &str) -> Option<&str> {
 /// `false` if that can't be had; then [`proxy_core::node::Node::masquerade_neighbours`] takes its place.
 pub(crate) fn enable_bridge_tracking(family: Family) -> bool {
     let setting = bridge_tracking(family);
+    if !setting.exists() {
+        // Few machines load it by themselves. If this fails, so does what follows, and says what is missing.
+        let _ = std::process::Command::new("/sbin/modprobe").arg("br_netfilter").output();
+    }
     match enable(setting) {
         Ok(()) => true,
         Err(error) => {
