@@ -68,7 +68,7 @@ fn people_sign_a_guestbook_that_forgets_nothing() {
     };
     ok(&["wait", "--for=condition=complete", &job, "--timeout=90s"]);
     assert!(ok(&["logs", &job]).contains(".sql"));
-    let count = "PGPASSWORD=change-me psql -h db -U postgres -Atc 'select count(*) from disks where free_kib > 0'";
+    let count = "PGPASSWORD=change-me psql -h db-0.db -U postgres -Atc 'select count(*) from disks where free_kib > 0'";
     let ask = [&SPACE, &["exec", "db-0", "--", "sh", "-c", count][..]].concat();
     cluster.until(&ask, |rows| rows == "1");
 }

@@ -207,15 +207,21 @@ fn a_second_machine_joins_serves_and_may_be_lost() {
     };
     let only = places("one");
     assert!(places("free").starts_with("far=") && only.starts_with("far="), "{only}");
+    let lost = cluster.ok(&["get", "pod", "there", "-o", "jsonpath={.status.podIP}"]) + " . 8080";
+    let is_called = || text(&run("nft", &["list", "table", "ip", "keelson"])).contains(&lost);
+    assert!(is_called(), "{}", text(&run("nft", &["list", "ruleset"])));
     far.connect(false);
     cluster.ok(&["wait", "--for=condition=Ready=Unknown", "node/far", "--timeout=120s"]);
     let noticed = std::time::Instant::now();
+    while is_called() {
+        assert!(noticed.elapsed() < Duration::from_secs(30), "{lost} is still an endpoint");
+    }
+    println!("the kernel had dropped the lost node's endpoint {:?} after it was marked", noticed.elapsed());
     // Nobody there to be asked: its endpoint is no longer used.
     let ready = "jsonpath={.items[0].endpoints[?(@.conditions.ready==true)].targetRef.name}";
     cluster.until(&["get", "endpointslices", "-lkubernetes.io/service-name=web", "-o", ready], |names| names == "here");
     let ask = "for i in $(seq 20); do timeout 1 wget -q -O - http://web/ || echo lost; done | sort -u";
     cluster.until(&["exec", "here", "--", "sh", "-c", ask], |said| said == "here");
-    println!("twenty calls went around the lost node within {:?} of its being marked", noticed.elapsed());
     let until_moved = std::time::Instant::now() + Duration::from_secs(60);
     while !places("free").contains(&format!("{near}=")) {
         assert!(std::time::Instant::now() < until_moved, "{}", places("free"));

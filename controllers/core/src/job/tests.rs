@@ -265,6 +265,38 @@ fn a_policy_says_what_a_failure_means() {
 }
 
 #[test]
+fn a_policy_may_forgive_a_disruption_and_give_up_an_index() {
+    let rules = json!([{"action": "Ignore", "onPodConditions": [{"type": "DisruptionTarget", "status": "True"}]},
+        {"action": "FailIndex", "onExitCodes": {"operator": "In", "values": [42]}}]);
+    let mut world = World::new(&json!({"completionMode": "Indexed", "parallelism": 2, "completions": 2,
+        "backoffLimitPerIndex": 5, "podFailurePolicy": {"rules": rules}}));
+    world.rest();
+    let disrupted = json!({"status": {"conditions": [{"type": "DisruptionTarget", "status": "True"}]}});
+    world.pods[0] = merged(&*world.pods[0], &disrupted);
+    [0, 1].into_iter().for_each(|index| world.end(Some(index), 42));
+    assert_eq!((world.told().as_str(), &world.status()["failedIndexes"]), ("0 1", &json!("1")));
+}
+
+#[test]
+fn a_pod_that_is_told_to_end_is_replaced_then_or_when_it_has() {
+    for (policy, told, active) in [("TerminatingOrFailed", "0 1", 1), ("Failed", "0 0", 0)] {
+        let mut world = World::new(&json!({"podReplacementPolicy": policy}));
+        world.rest();
+        world.apply(crate::pods::delete(&world.pods[0]));
+        world.rest();
+        world.now += 3600;
+        world.rest();
+        assert_eq!((world.told().as_str(), world.active().len()), (told, active), "{policy}");
+        if active == 0 {
+            assert_eq!(world.status()["terminating"], 1);
+            world.pods[0] = merged(&*world.pods[0], &json!({"status": {"phase": "Failed"}}));
+            world.rest();
+            assert_eq!((world.told().as_str(), world.active().len()), ("0 1", 1));
+        }
+    }
+}
+
+#[test]
 fn a_policy_says_which_successes_are_enough() {
     let rule = json!({"rules": [{"succeededIndexes": "0,2-3", "succeededCount": 2}]});
     let spec = json!({"completionMode": "Indexed", "parallelism": 4, "completions": 4, "successPolicy": rule});

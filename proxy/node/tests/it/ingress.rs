@@ -6,6 +6,7 @@ use std::net::{TcpListener, TcpStream};
 use std::process::Command;
 use std::time::Duration;
 
+use hyper_util::rt::{TokioExecutor, TokioIo};
 use parking_lot::Mutex;
 use rcgen::{CertificateParams, KeyPair};
 use serde_json::{Value, json};
@@ -200,6 +201,35 @@ fn certificates_are_served_and_renewed() {
     }
     // No certificate is made out to it.
     assert_eq!(curl(&network, &["-k", "https://b.example/"]), "");
+}
+
+#[test]
+fn a_backend_that_says_so_is_asked_by_http2() {
+    let (network, api) = (Network::new(), FakeApi::default());
+    let _running = start(&network, &api);
+    // Ends with the test's process.
+    network.inside(PODS[0], || {
+        runtime().block_on(async {
+            let listener = tokio::net::TcpListener::bind((pod_address(0), PORT + 1)).await.expect("a listener");
+            let echo = hyper::service::service_fn(|asked: http::Request<hyper::body::Incoming>| async move {
+                http::Response::builder().body(format!("{:?} {}", asked.version(), asked.uri()))
+            });
+            while let Ok((stream, _)) = listener.accept().await {
+                let server = hyper::server::conn::http2::Builder::new(TokioExecutor::new());
+                tokio::spawn(server.serve_connection(TokioIo::new(stream), echo));
+            }
+        });
+    });
+    let (mut service, mut slice) = (service("one", crate::WEB, None, json!({})), slice("one", &[0]));
+    service["spec"]["ports"][0]["appProtocol"] = "kubernetes.io/h2c".into();
+    slice["ports"][0]["port"] = (PORT + 1).into();
+    api.put(Kind::Service, service);
+    api.put(Kind::EndpointSlice, slice);
+    ingress(&api, "none");
+    eventually("an answer", || {
+        let heard = curl(&network, &["http://a.example/x"]);
+        heard.starts_with("HTTP/2.0 ") && heard.ends_with("/x")
+    });
 }
 
 #[test]

@@ -102,6 +102,12 @@ fn places_near_by_are_preferred() {
     eventually("all", || network.callees("node", (WEB, 80)) == answers(&[0, 1, 2], BRIDGE));
     api.put(Kind::EndpointSlice, hinted(["east", "east", "east"]));
     eventually("all, as none is near", || network.callees("node", (WEB, 80)) == answers(&[0, 1, 2], BRIDGE));
+    let mut slice = hinted(["west", "east", "west"]);
+    for (index, node) in ["other", "node", "other"].into_iter().enumerate() {
+        slice["endpoints"][index]["hints"]["forNodes"] = json!([{"name": node}]);
+    }
+    api.put(Kind::EndpointSlice, slice);
+    eventually("this node's before its zone's", || network.callees("node", (WEB, 80)) == answers(&[1], BRIDGE));
     proxy.stop();
 }
 
