@@ -1,5 +1,6 @@
 //! The controllers: `controllers_core` decides, around it is what `controllers/server` does (`owner`, `informers`, `collect`).
 
+mod ask;
 mod execute;
 
 use std::cell::{Cell, RefCell};
@@ -13,7 +14,7 @@ use controllers_core::write::Target;
 use controllers_core::{Write, deployment, node, owner, replica_set};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference};
 
-use super::apiserver::{Ask, Failure, Place};
+use super::apiserver::{Ask, Place};
 use super::client::Client;
 use super::hub::Wanted;
 use super::informer::{Cache, Informer, Seen};
@@ -21,6 +22,7 @@ use super::objects::{Kind, Object};
 use super::tasks::{Mailbox, Process, Sim};
 use crate::mutant::Mutant;
 use crate::queue::{MS, SECOND, Time};
+use ask::{Owners, check_owners};
 use execute::{Made, execute};
 
 const WORKING_MAX: usize = 16;
@@ -495,32 +497,4 @@ impl Owner {
             | Key::ClusterRoles => (Vec::new(), None),
         }
     }
-}
-
-/// What the API says of owners that the graph doesn't know.
-#[derive(Default)]
-struct Owners {
-    /// Not there, or another object is under the name.
-    gone: BTreeSet<String>,
-    is_one_there: bool,
-}
-
-/// Asks the API which owners are gone.
-async fn check_owners(client: &Client, owners: &[OwnerReference], namespace: &str) -> Result<Owners, Failure> {
-    let mut said = Owners::default();
-    for owner in owners {
-        let Some(kind) = Kind::named(&owner.kind) else { continue };
-        let scope = if kind.resource().namespaced { namespace } else { "" };
-        match client.object(Ask::Get(Place::new(kind, scope, &owner.name))).await {
-            Ok(found) if apiserver_core::meta::uid(&found) == owner.uid => said.is_one_there = true,
-            Ok(_) => {
-                said.gone.insert(owner.uid.clone());
-            }
-            Err(failure) if failure.is(404) => {
-                said.gone.insert(owner.uid.clone());
-            }
-            Err(failure) => return Err(failure),
-        }
-    }
-    Ok(said)
 }
