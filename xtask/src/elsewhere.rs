@@ -7,6 +7,9 @@ use crate::{cargo_test, install, root};
 /// The tests of what pods ask of a node. The record of kubelet's pods isn't among them: it has the words of one runtime.
 pub(crate) const OF_PODS: &[&str] = &[
     "containers::",
+    "credentials::",
+    "endings::",
+    "flows::",
     "limits::",
     "offers::",
     "registry::",
