@@ -5,7 +5,8 @@
 use std::collections::BTreeMap;
 
 use k8s_openapi::api::core::v1::{
-    HostPathVolumeSource, NodeSelectorRequirement, PersistentVolume, PersistentVolumeClaim, Pod, Volume,
+    HostPathVolumeSource, NFSVolumeSource, NodeSelectorRequirement, PersistentVolume, PersistentVolumeClaim, Pod,
+    Volume,
 };
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 
@@ -21,6 +22,8 @@ pub enum Source {
     Local(String),
     /// A device that containers get as it is.
     Device(String),
+    /// What a server exports, and the options of its mount.
+    Nfs(NFSVolumeSource, Vec<String>),
     /// What a storage driver has.
     Driver(Box<Wanted>),
 }
@@ -107,8 +110,11 @@ pub fn source(
         (None, Some(local), _) if is_device => Ok(Source::Device(local.path)),
         (None, Some(local), _) => Ok(Source::Local(local.path)),
         (None, None, Some(wanted)) => Ok(Source::Driver(Box::new(wanted))),
+        _ if let Some(export) = spec.nfs.filter(|_| !is_device) => {
+            Ok(Source::Nfs(export, spec.mount_options.unwrap_or_default()))
+        }
         _ => Err(format!(
-            "volume {name:?} is neither local, nor a hostPath, nor a CSI driver's: this node mounts no others"
+            "volume {name:?} is neither local, nor a hostPath, nor of NFS, nor a CSI driver's: this node mounts no others"
         )),
     }
 }
@@ -190,7 +196,7 @@ mod tests {
         for (uid, operator, of, why) in [
             ("other", "In", local.clone(), "another claim"),
             ("cu", "NotIn", local, "can't be reached"),
-            ("cu", "In", json!({"nfs": {"server": "s", "path": "/"}}), "neither local"),
+            ("cu", "In", json!({"fc": {"lun": 1}}), "neither local"),
             ("cu", "In", json!({"hostPath": {"path": "/dev/x"}, "volumeMode": "Block"}), "can't be a block device"),
         ] {
             let refused = volume(uid, operator, of).expect_err(why);

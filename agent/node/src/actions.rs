@@ -246,7 +246,8 @@ impl Hands {
         env.extend(equipment.env.clone());
         let paths = volumes::paths(&self.node.data_dir, pod);
         let folder = sub_paths::folder(&self.node.data_dir, uid(pod));
-        let sub_paths = sub_paths::mount(&folder, container, &paths, &env).map_err(|e| failure(CONFIG, &e))?;
+        let sub_paths =
+            sub_paths::mount_apart(folder, container, &paths, &env).await.map_err(|e| failure(CONFIG, &e))?;
         let hosts_file = self.write_files(pod, &container.name, attempt, observed).map_err(|e| failure(CONFIG, &e))?;
         let image_id = image_id?;
         let refuse = |message| Failure { reason: CONFIG, message };

@@ -10,6 +10,7 @@ mod claims;
 mod csi;
 mod files;
 mod images;
+mod nfs;
 pub(crate) mod sub_paths;
 pub(crate) mod usage;
 
@@ -94,6 +95,7 @@ fn plugin(volume: &Volume) -> Option<&'static str> {
         Volume { persistent_volume_claim: Some(_), .. } | Volume { ephemeral: Some(_), .. } => Some(CLAIM),
         Volume { csi: Some(_), .. } => Some(csi::PLUGIN),
         Volume { image: Some(_), .. } => Some(images::PLUGIN),
+        Volume { nfs: Some(_), .. } => Some(nfs::PLUGIN),
         _ => None,
     }
 }
@@ -102,6 +104,7 @@ fn plugin(volume: &Volume) -> Option<&'static str> {
 pub(crate) fn is_read_only(volume: &Volume) -> bool {
     agent_core::machine::follows_api(volume)
         || volume.image.is_some()
+        || volume.nfs.as_ref().is_some_and(|export| export.read_only == Some(true))
         || volume.persistent_volume_claim.as_ref().is_some_and(|claim| claim.read_only == Some(true))
 }
 
@@ -126,6 +129,9 @@ async fn prepare_one(mounter: &Mounter<'_>, pod: &Pod, volume: &Volume, facts: &
     }
     if let Some(wanted) = Wanted::of_pod(pod, volume) {
         return mounter.publish(pod, &volume.name, &wanted).await.map(drop).map_err(wrong);
+    }
+    if let Some(export) = &volume.nfs {
+        return nfs::mount(export, &[], &dir).await.map_err(wrong);
     }
     if mounter.mounts_images && is_left_to_runtime(pod, volume) {
         return Ok(());
@@ -200,18 +206,25 @@ pub(crate) fn set_mode(path: &Path, mode: u32) -> std::io::Result<()> {
 }
 
 fn is_mount_point(dir: &Path) -> bool {
-    mounts_below(dir).iter().any(|at| at == dir)
+    mounts_below(dir).is_ok_and(|all| all.contains(&resolved(dir)))
+}
+
+/// A folder as the kernel names it. Its own name isn't looked up: who is mounted there may not answer.
+fn resolved(dir: &Path) -> PathBuf {
+    let parent = dir.parent().and_then(|parent| parent.canonicalize().ok());
+    parent.zip(dir.file_name()).map_or_else(|| dir.to_owned(), |(parent, name)| parent.join(name))
 }
 
 /// Mount points at or below a folder, the deepest first.
-pub(crate) fn mounts_below(dir: &Path) -> Vec<PathBuf> {
+fn mounts_below(dir: &Path) -> std::io::Result<Vec<PathBuf>> {
+    let dir = resolved(dir);
     // proc(5): the fifth field, with octal escapes for blanks.
-    let table = std::fs::read_to_string("/proc/self/mountinfo").unwrap_or_default();
+    let table = String::from_utf8_lossy(&std::fs::read("/proc/self/mountinfo")?).into_owned();
     let unescape = |text: &str| text.replace("\\040", " ").replace("\\011", "\t").replace("\\134", "\\");
     let points = table.lines().filter_map(|line| line.split(' ').nth(4)).map(|p| PathBuf::from(unescape(p)));
-    let mut below: Vec<PathBuf> = points.filter(|point| point.starts_with(dir)).collect();
+    let mut below: Vec<PathBuf> = points.filter(|point| point.starts_with(&dir)).collect();
     below.sort_by_key(|point| std::cmp::Reverse(point.components().count()));
-    below
+    Ok(below)
 }
 
 /// Source: KEP-less, `hostPath.type` of the API's reference.
@@ -247,11 +260,12 @@ fn check_host_path(volume: &str, source: &HostPathVolumeSource) -> Result<(), Vo
 }
 
 /// Removes what is left of pods that went while no agent ran: volumes, with secrets in them, and logs. Returns whose it was,
-/// and who still has something of a storage driver or of the runtime, which must let go first.
+/// and who still has something of a storage driver, a server or the runtime, which must let go first.
 pub(crate) fn sweep(data_dir: &Path, is_known: impl Fn(&str) -> bool) -> std::io::Result<(Vec<String>, Vec<String>)> {
     let (mut gone, mut held) = (Vec::new(), Vec::new());
     for uid in names(&data_dir.join("pods"))?.into_iter().filter(|uid| !is_known(uid)) {
-        if csi::is_held(data_dir, &uid)? || !images::held(data_dir, &uid)?.is_empty() {
+        let mounted = [images::held(data_dir, &uid)?, nfs::held(data_dir, &uid)?];
+        if csi::is_held(data_dir, &uid)? || mounted.iter().any(|folders| !folders.is_empty()) {
             held.push(uid);
         } else {
             remove_tree(&pod_dir(data_dir, &uid))?;
@@ -295,10 +309,10 @@ pub fn remove_tree(dir: &Path) -> std::io::Result<()> {
 /// # Errors
 /// What the system refuses, or the first mount that stays.
 pub fn unmount_below(dir: &Path) -> std::io::Result<()> {
-    for point in mounts_below(dir) {
+    for point in mounts_below(dir)? {
         nix::mount::umount2(&point, MntFlags::MNT_DETACH).map_err(std::io::Error::from)?;
     }
-    match mounts_below(dir).first() {
+    match mounts_below(dir)?.first() {
         Some(point) => Err(std::io::Error::other(format!("{} is still mounted", point.display()))),
         None => Ok(()),
     }

@@ -106,6 +106,38 @@ fn a_runtime_that_tells_of_a_containers_end_is_asked_at_once_and_any_other_in_tu
 }
 
 #[test]
+fn what_a_server_exports_is_mounted_and_outlives_its_pods() {
+    let _machine = Machine::take();
+    let cluster = cluster_with_image();
+    let export = json!({"server": "127.0.0.1", "path": "/"});
+    let start = |name, volume: serde_json::Value, part: &str| {
+        let mounts = json!([{"name": "v", "mountPath": "/v", "subPath": part}]);
+        run(&cluster, name, json!({"volumes": [volume]}), REST, json!({"volumeMounts": mounts}));
+    };
+    // Only the emulated machine has a server. No other is to be asked, and a name that isn't one fails at once.
+    let Some(exported) = std::env::var_os("KEELSON_NFS_EXPORT").map(std::path::PathBuf::from) else {
+        start("nowhere", json!({"name": "v", "nfs": {"server": "-", "path": "/"}}), "");
+        return is_refused(&cluster, "nowhere", "mounting -:/, which takes mount.nfs");
+    };
+    start("writer", json!({"name": "v", "nfs": export}), "part");
+    assert_eq!(inside(&cluster, "writer", "echo kept > /v/file"), "");
+    let (size, modes) = (json!({"storage": "1Gi"}), ["ReadWriteMany"]);
+    let objects = json!({"apiVersion": "v1", "kind": "List", "items": [
+        {"apiVersion": "v1", "kind": "PersistentVolume", "metadata": {"name": "far"},
+            "spec": {"capacity": size, "accessModes": modes, "nfs": export, "mountOptions": ["nfsvers=4.1"]}},
+        {"apiVersion": "v1", "kind": "PersistentVolumeClaim", "metadata": {"name": "far"},
+            "spec": {"resources": {"requests": size}, "accessModes": modes, "storageClassName": ""}}]});
+    cluster.feed(&["apply", "-f", "-"], &objects.to_string());
+    start("reader", json!({"name": "v", "persistentVolumeClaim": {"claimName": "far", "readOnly": true}}), "");
+    let said = inside(&cluster, "reader", "cat /v/part/file; grep -c vers=4.1 /proc/mounts; rm /v/part/file");
+    assert!(said.starts_with("kept 1 ") && said.contains("Read-only"), "{said}");
+
+    cluster.ok(&["delete", "pods", "--all", "--timeout=120s"]);
+    assert!(!std::fs::read_to_string("/proc/self/mountinfo").expect("mounts").contains("kubernetes.io~nfs"));
+    assert_eq!(std::fs::read_to_string(exported.join("part/file")).expect("still there"), "kept\n");
+}
+
+#[test]
 fn apparmor_confines_a_container() {
     const PROFILE: &str = "profile keelson-test flags=(attach_disconnected) { file, signal, deny /denied w, }";
     let _machine = Machine::take();

@@ -14,7 +14,7 @@ use nix::sys::stat::Mode;
 
 use super::csi::Mounter;
 use super::sub_paths::{NO_LINK, path_of};
-use super::{VolumeError, check_host_path};
+use super::{VolumeError, check_host_path, nfs, volume_dir};
 
 /// Links `link` to where the claim's volume is.
 pub(super) async fn prepare(mounter: &Mounter<'_>, pod: &Pod, volume: &Volume, link: &Path) -> Result<(), VolumeError> {
@@ -53,6 +53,13 @@ pub(super) async fn prepare(mounter: &Mounter<'_>, pod: &Pod, volume: &Volume, l
                 return Err(wrong(format!("local volume {path} is not a block device of this node")));
             }
             path
+        }
+        Source::Nfs(mut export, options) => {
+            export.read_only = export.read_only.max(Some(is_read_only));
+            let uid = pod.metadata.uid.as_deref().unwrap_or_default();
+            let folder = volume_dir(mounter.data_dir, uid, nfs::PLUGIN, &volume.name);
+            nfs::mount(&export, &options, &folder).await.map_err(wrong)?;
+            folder.display().to_string()
         }
         Source::Driver(mut wanted) => {
             wanted.read_only |= is_read_only;

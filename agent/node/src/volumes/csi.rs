@@ -249,12 +249,13 @@ impl Mounter<'_> {
         Ok((!tokens.is_empty()).then(|| (TOKENS.to_owned(), json!(tokens).to_string())))
     }
 
-    /// Gives back all that drivers and the runtime have given to a pod.
+    /// Gives back all that drivers, servers and the runtime have given to a pod.
     ///
     /// # Errors
     /// What a driver says, or that it isn't there: what it mounted stays until it is.
     pub(crate) async fn release(&self, uid: &str) -> Result<(), String> {
         self.release_images(uid).await?;
+        super::nfs::release(self.data_dir, uid).await.map_err(|error| error.to_string())?;
         for (folder, data) in held(self.data_dir, uid).map_err(|error| error.to_string())? {
             let driver = self.drivers.find(&data.driver_name)?;
             let _turn = driver.turn.lock().await;

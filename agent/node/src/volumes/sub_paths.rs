@@ -26,8 +26,22 @@ pub(crate) fn folder(data_dir: &Path, uid: &str) -> PathBuf {
     pod_dir(data_dir, uid).join("volume-subpaths")
 }
 
+/// [`mount`], on a thread that may wait for a volume's server. Most containers have no parts, and needn't wait for a thread.
+pub(crate) async fn mount_apart(
+    folder: PathBuf,
+    container: &Container,
+    volumes: &VolumePaths,
+    env: &BTreeMap<String, String>,
+) -> io::Result<BTreeMap<usize, PathBuf>> {
+    if container.volume_mounts.iter().flatten().all(|one| one.sub_path.is_none() && one.sub_path_expr.is_none()) {
+        return mount(&folder, container, volumes, env);
+    }
+    let (container, volumes, env) = (container.clone(), volumes.clone(), env.clone());
+    tokio::task::spawn_blocking(move || mount(&folder, &container, &volumes, &env)).await?
+}
+
 /// Mounts those of a container below its pod's [`folder`], making what is missing; returns where, by index in `volumeMounts`.
-pub(crate) fn mount(
+fn mount(
     folder: &Path,
     container: &Container,
     volumes: &VolumePaths,

@@ -43,8 +43,8 @@ fn told(answer: &NodeGetVolumeStatsResponse, unit: Unit) -> Room {
 
 /// What the file system says that a path is on.
 fn seen(path: &Path) -> Option<(Room, Room)> {
-    // A device has none: its path is on the node's own.
-    if !path.is_dir() {
+    // A server may never answer. A device has none: its path is on the node's own.
+    if super::nfs::is_at(path) || !path.is_dir() {
         return None;
     }
     let found = nix::sys::statvfs::statvfs(path).ok()?;
