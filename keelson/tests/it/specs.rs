@@ -89,7 +89,8 @@ fn a_pod_is_looked_into_by_a_container_that_comes_later() {
     if newest.minor >= 25 {
         cluster.use_kubectl(&newest.program);
         let debug = ["debug", "quiet", "-i", "--image=keelson.local/demo:1", "--target=quiet", "--", "sh", "-c"];
-        let script = "read word; ps; echo heard $word";
+        // It ends when it was heard: containerd may drop the last output of who ends while his standard input is kept open.
+        let script = "read word; ps; echo heard $word; read word";
         let mut kubectl = cluster.kubectl_command(&[&debug[..], &[script]].concat());
         let mut kubectl = kubectl.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().expect("kubectl");
         // Kept open: whoever hangs up hears no more.
@@ -97,6 +98,7 @@ fn a_pod_is_looked_into_by_a_container_that_comes_later() {
         stdin.write_all(b"knock\n").expect("taken");
         let mut said = BufReader::new(kubectl.stdout.take().expect("piped")).lines().map_while(Result::ok);
         assert!(said.any(|line| line.contains("sleep 1234")) && said.any(|line| line == "heard knock"));
+        stdin.write_all(b"bye\n").expect("taken");
         assert!(kubectl.wait().expect("ended").success());
 
         // A node is looked into by a pod that has its files and processes.
