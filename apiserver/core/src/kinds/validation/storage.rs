@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 
 use api::names;
 use api::quantity::Quantity;
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use super::causes::{Causes, Place};
 use super::resources;
@@ -131,8 +131,30 @@ pub(super) fn claim_update(old: &Value, new: &Value, causes: &mut Causes) {
     }
 }
 
+/// What an attachment says of a volume that a pod names itself, and that a driver has taken over.
+fn inline_volume(spec: &Value, place: &Place<'_>, causes: &mut Causes) {
+    const CONTEXT: &str = "in the context of inline volumes";
+    let is_said = |field: &&str| spec.get(*field).is_some_and(|it| !it.is_null() && it != "" && *it != json!({}));
+    for field in ["claimRef", "capacity", "storageClassName", "nodeAffinity"].into_iter().filter(is_said) {
+        causes.forbidden(place.field(field), &format!("may not be specified {CONTEXT}"));
+    }
+    if !is_said(&"csi") {
+        causes.required(place.field("csi"), &format!("has to be specified {CONTEXT}"));
+    }
+    if !matches!(text(spec, "/persistentVolumeReclaimPolicy"), "" | "Retain") {
+        causes.forbidden(place.field("persistentVolumeReclaimPolicy"), &format!("may only be Retain {CONTEXT}"));
+    }
+    if !matches!(text(spec, "/volumeMode"), "" | "Filesystem") {
+        let why = format!("may not specify volumeMode other than Filesystem {CONTEXT}");
+        causes.forbidden(place.field("volumeMode"), &why);
+    }
+}
+
 pub(super) fn volume(spec: &Value, place: &Place<'_>, causes: &mut Causes) {
     access_modes(spec, "", place, causes);
+    if place.to_string().ends_with("inlineVolumeSpec") {
+        return inline_volume(spec, place, causes);
+    }
     let sizes: Vec<(&str, &str)> = string_map(spec, "/capacity").collect();
     if sizes.is_empty() {
         causes.required(place.field("capacity"), "");
