@@ -146,15 +146,7 @@ impl Relations {
             Some(claim) => self.claims.insert(name.to_owned(), claim),
             None => self.claims.remove(name),
         };
-        let secret = |of: &str| {
-            volume?["spec"]["csi"]
-                .get(of)
-                .map(|named| place("secrets", meta::text(named, "/namespace"), meta::text(named, "/name")))
-        };
-        let secrets: Vec<String> = ["nodeStageSecretRef", "nodePublishSecretRef", "nodeExpandSecretRef"]
-            .into_iter()
-            .filter_map(secret)
-            .collect();
+        let secrets = volume.map(secrets_of_volume).unwrap_or_default();
         if secrets.is_empty() {
             self.secrets.remove(name)
         } else {
@@ -267,6 +259,24 @@ fn needs(pod: &Value, mut name_it: impl FnMut(String)) {
         return;
     }
     references(pod, |what, name| name_it(place(if what == PULL_SECRETS { "secrets" } else { what }, namespace, name)));
+}
+
+/// Those that a node mounts a PersistentVolume with. One that names no namespace is in the claim's.
+fn secrets_of_volume(volume: &Value) -> Vec<String> {
+    const REFERENCES: [&str; 5] = [
+        "/spec/csi/nodeStageSecretRef",
+        "/spec/csi/nodePublishSecretRef",
+        "/spec/csi/nodeExpandSecretRef",
+        "/spec/flexVolume/secretRef",
+        "/spec/iscsi/secretRef",
+    ];
+    let of_share = ["/spec/azureFile/secretNamespace", "/spec/azureFile/secretName"].map(|at| meta::text(volume, at));
+    let named = REFERENCES.iter().filter_map(|at| volume.pointer(at));
+    let all = named.map(|it| [meta::text(it, "/namespace"), meta::text(it, "/name")]).chain([of_share]);
+    let of_claim = meta::text(volume, "/spec/claimRef/namespace");
+    all.filter(|[_, name]| !name.is_empty())
+        .map(|[namespace, name]| place("secrets", if namespace.is_empty() { of_claim } else { namespace }, name))
+        .collect()
 }
 
 /// What [`references`] calls secrets that containers don't get to see.
