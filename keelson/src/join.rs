@@ -27,8 +27,9 @@ use crate::up::{self, Work, plan, state};
 /// How long the cluster may take to give a new node what it needs, and the node to be ready.
 const READY_MAX: Duration = Duration::from_secs(120);
 const ASK_EVERY: Duration = Duration::from_millis(100);
-/// How often it is looked whether certificates are old.
-const RENEW_EVERY: Duration = Duration::from_secs(12 * 3600);
+/// How often it is looked whether certificates are old, and the pause after new ones were asked for.
+const RENEW_EVERY: Duration = Duration::from_secs(10);
+const RENEW_PAUSE: Duration = Duration::from_secs(120);
 /// The agent's port for logs and exec, as kubelet's.
 const AGENT_PORT: u16 = 10250;
 
@@ -241,11 +242,19 @@ async fn pod_networks(client: &Client, node: &str) -> Result<Vec<String>> {
 async fn renew(layout: &Layout, own: &identity::Node<'_>) -> Result<()> {
     loop {
         tokio::time::sleep(RENEW_EVERY).await;
-        match identity::ensure(layout, own, None).await {
-            Ok(false) => {}
-            Ok(true) => restart_agent(layout),
-            Err(error) => tracing::warn!(error = format!("{error:#}"), "certificates aren't renewed yet"),
+        if !identity::is_any_due(layout) {
+            continue;
         }
+        let own_certificate = || std::fs::read(layout.pki().join("node.crt")).ok();
+        let (before, renewed) = (own_certificate(), identity::ensure(layout, own, None).await);
+        if let Err(error) = &renewed {
+            tracing::warn!(error = format!("{error:#}"), "certificates aren't renewed yet");
+        }
+        // Its own may be new though nobody has approved the one that it serves with.
+        if renewed.is_ok() || own_certificate() != before {
+            restart_agent(layout);
+        }
+        tokio::time::sleep(RENEW_PAUSE).await;
     }
 }
 

@@ -12,6 +12,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, bail};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use jiff::Timestamp;
 use kube::Client;
 use rcgen::{CertificateParams, DistinguishedName, DnType, KeyPair, SanType};
 use rustls::pki_types::pem::PemObject as _;
@@ -25,8 +26,6 @@ use crate::up::cluster::Layout;
 
 /// How long the server may take to show its certificates.
 const HANDSHAKE_MAX: Duration = Duration::from_secs(10);
-/// Certificates are good for a year, and replaced after half of it.
-const AGE_MAX: Duration = Duration::from_secs(182 * 24 * 3600);
 const PROXY: &str = "system:kube-proxy";
 
 /// This node, and where its cluster is.
@@ -93,11 +92,20 @@ fn discover(layout: &Layout, server: &str, wanted: &str) -> Result<()> {
     std::fs::write(authority(layout), pem).context("keeping the cluster's CA")
 }
 
-/// Whether a certificate must be asked for.
+/// Whether a certificate must be asked for: there is none, or half of its time here is over, however long the signer made that.
 fn is_due(pair: &Pair) -> bool {
-    let age = std::fs::metadata(&pair.cert).and_then(|found| found.modified()).map(|written| written.elapsed());
-    // A clock that was put back says nothing of it.
-    age.map_or(true, |age| age.is_ok_and(|age| age > AGE_MAX))
+    let middle = || {
+        let written = Timestamp::try_from(std::fs::metadata(&pair.cert).ok()?.modified().ok()?).ok()?;
+        let bytes = CertificateDer::from_pem_file(&pair.cert).ok()?;
+        let ends = x509_parser::parse_x509_certificate(&bytes).ok()?.1.validity().not_after.timestamp();
+        Some(written.as_second().midpoint(ends))
+    };
+    middle().is_none_or(|middle| Timestamp::now().as_second() > middle)
+}
+
+/// Whether [`ensure`] has something to do.
+pub(super) fn is_any_due(layout: &Layout) -> bool {
+    ["node", "proxy", "agent"].into_iter().any(|name| is_due(&Pair::at(&layout.pki(), name)))
 }
 
 /// What a certificate is asked for.
@@ -164,9 +172,9 @@ async fn announce(client: &Client, node: &Node<'_>) -> Result<()> {
     Ok(())
 }
 
-/// Makes sure that the node has all certificates, and none that is old; whether any is new. `proof` is a token and the CA's
-/// digest, which only the first time needs.
-pub(super) async fn ensure(layout: &Layout, node: &Node<'_>, proof: Option<(&str, &str)>) -> Result<bool> {
+/// Makes sure that the node has all certificates, and none that is old. `proof` is a token and the CA's digest, which
+/// only the first time needs.
+pub(super) async fn ensure(layout: &Layout, node: &Node<'_>, proof: Option<(&str, &str)>) -> Result<()> {
     let (ca, dir) = (authority(layout), layout.pki());
     if !ca.exists() {
         let (_, digest) = proof.context("--token and --ca-hash are needed: `keelson token` shows them")?;
@@ -174,7 +182,6 @@ pub(super) async fn ensure(layout: &Layout, node: &Node<'_>, proof: Option<(&str
     }
     let [own, proxy] = ["node", "proxy"].map(|name| (Pair::at(&dir, name), dir.join(format!("{name}.kubeconfig"))));
     let (user, serving) = (format!("system:node:{}", node.name), serving(layout));
-    let is_new = [&own.0, &proxy.0, &serving].into_iter().any(is_due);
     for ((pair, kubeconfig), name, group, signer) in [
         (&own, user.as_str(), Some("system:nodes"), "kubernetes.io/kube-apiserver-client-kubelet"),
         (&proxy, PROXY, None, "kubernetes.io/kube-apiserver-client"),
@@ -199,7 +206,7 @@ pub(super) async fn ensure(layout: &Layout, node: &Node<'_>, proof: Option<(&str
         let signer = "kubernetes.io/kubelet-serving";
         sign(&client, Wanted { signer, user: &user, group: Some("system:nodes"), hosts }, &serving).await?;
     }
-    Ok(is_new)
+    Ok(())
 }
 
 /// A kubeconfig for who has nothing but a token.

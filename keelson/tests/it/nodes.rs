@@ -248,11 +248,22 @@ fn a_node_replaces_its_old_certificates_without_a_token() {
     let files = ["node", "proxy", "agent"].map(|name| format!("{data}/pki/{name}.crt"));
     let read = || files.each_ref().map(|file| std::fs::read(file).expect("a certificate"));
     let old = read();
-    files.iter().for_each(|file| drop(run("touch", &["-d", "200 days ago", file])));
+    // They have a year left.
+    let age = || drop(run("touch", &[&["-d", "400 days ago"][..], &files.each_ref().map(String::as_str)].concat()));
+    age();
 
     let api = shown.split_whitespace().nth(2).expect("a URL");
     far.run(keelson, &["join", api, "--data-dir", &data, "--node-name", "far", "--detach"]);
-    assert!(read().iter().zip(&old).all(|(new, old)| new != old));
+    let are_new = |old: &[Vec<u8>; 3]| read().iter().zip(old).all(|(new, old)| new != old);
+    assert!(are_new(&old));
     cluster.feed(&["apply", "-f", "-"], &server("there", "far"));
     cluster.until(&["exec", "there", "--", "hostname"], |said| said == "there");
+
+    // And while it runs: its agent begins anew with them, its pods don't.
+    let (old, agent) = (read(), || crate::cluster::pid(data.as_ref(), "agent"));
+    let before = agent();
+    age();
+    cluster.until(&["get", "csr"], |_| are_new(&old) && ![0, before].contains(&agent()));
+    cluster.until(&["exec", "there", "--", "hostname"], |said| said == "there");
+    assert_eq!(cluster.ok(&["get", "pod", "there", "-o", "jsonpath={..restartCount}"]), "0");
 }
