@@ -12,7 +12,7 @@ use std::sync::Arc;
 use k8s_openapi::api::core::v1::{Node, PersistentVolume, Pod};
 use k8s_openapi::api::storage::v1::{CSIDriver, VolumeAttachment};
 use serde_json::json;
-use sha2::{Digest as _, Sha256};
+use volume_plugins::Attachable;
 
 use crate::event::{Said, event};
 use crate::node::{OUT_OF_SERVICE, ready_status};
@@ -35,7 +35,7 @@ pub struct Observed {
     pub name: String,
     /// The node, if it is there.
     pub node: Option<Arc<Node>>,
-    /// The node's pods that have claims, each with the volumes of those.
+    /// The node's pods that have volumes from outside, each with those: its claims', and the ones that it [`names_itself`].
     pub pods: Vec<(Arc<Pod>, Vec<Arc<PersistentVolume>>)>,
     /// Every driver.
     pub drivers: Vec<Arc<CSIDriver>>,
@@ -47,21 +47,11 @@ pub struct Observed {
     pub now_ms: u64,
 }
 
-/// The driver of a volume and what it calls it; `None` if no driver has it.
-fn handle(volume: &PersistentVolume) -> Option<(&str, &str)> {
-    let source = volume.spec.as_ref()?.csi.as_ref()?;
-    Some((&source.driver, &source.volume_handle))
-}
-
-/// The name by which the node looks for it. Source: `getAttachmentName`.
-fn attachment_name(driver: &str, handle: &str, node: &str) -> String {
-    let digest = Sha256::digest(format!("{handle}{driver}{node}"));
-    digest.iter().fold("csi-".to_owned(), |name, byte| format!("{name}{byte:02x}"))
-}
-
-/// As a node's status names a volume.
-fn unique_name(driver: &str, handle: &str) -> String {
-    format!("kubernetes.io/csi/{driver}^{handle}")
+/// The volumes to attach that a pod has without a claim.
+pub fn names_itself(pod: &Pod) -> impl Iterator<Item = PersistentVolume> {
+    let namespace = pod.metadata.namespace.as_deref().unwrap_or_default();
+    let all = pod.spec.iter().flat_map(|spec| spec.volumes.iter().flatten());
+    all.filter_map(move |volume| volume_plugins::inline(volume, namespace)).filter(|it| Attachable::of(it).is_some())
 }
 
 /// Whether several nodes may have it.
@@ -74,6 +64,14 @@ fn volume_of(attachment: &VolumeAttachment) -> &str {
     attachment.spec.source.persistent_volume_name.as_deref().unwrap_or("")
 }
 
+/// What an attachment is of; `None` if its volume is gone.
+fn attached(one: &VolumeAttachment, volume: &impl Fn(&str) -> Option<Arc<PersistentVolume>>) -> Option<Attachable> {
+    match one.spec.source.inline_volume_spec.clone() {
+        None => Attachable::of(&*volume(volume_of(one))?),
+        spec => Attachable::of(&PersistentVolume { spec, ..PersistentVolume::default() }),
+    }
+}
+
 impl Observed {
     fn needs_attachment(&self, driver: &str) -> bool {
         let known = self.drivers.iter().find(|known| known.metadata.name.as_deref() == Some(driver));
@@ -81,7 +79,7 @@ impl Observed {
     }
 
     /// A2.
-    fn may_let_go(&self, attachment: &VolumeAttachment, volume: Option<&(&str, &str)>, since_ms: u64) -> bool {
+    fn may_let_go(&self, attachment: &VolumeAttachment, volume: Option<Attachable>, since_ms: u64) -> bool {
         let Some(node) = &self.node else { return true };
         let taints = node.spec.iter().flat_map(|spec| spec.taints.iter().flatten());
         let is_given_up = ready_status(node) != Some("True") && self.now_ms.saturating_sub(since_ms) >= UNMOUNT_MAX_MS;
@@ -89,11 +87,11 @@ impl Observed {
             return true;
         }
         let mut mounted = node.status.iter().flat_map(|status| status.volumes_in_use.iter().flatten());
-        let driver = &attachment.spec.attacher;
+        let any = Attachable { driver: attachment.spec.attacher.clone(), handle: String::new() };
         match volume {
-            Some((_, handle)) => !mounted.any(|used| *used == unique_name(driver, handle)),
+            Some(volume) => !mounted.any(|used| *used == volume.unique_name()),
             // Nobody knows any more what the driver called it.
-            None => !mounted.any(|used| used.starts_with(&unique_name(driver, ""))),
+            None => !mounted.any(|used| used.starts_with(&any.unique_name())),
         }
     }
 }
@@ -105,18 +103,16 @@ pub fn reconcile(
     volume: impl Fn(&str) -> Option<Arc<PersistentVolume>>,
 ) -> Vec<Write> {
     let Observed { name: node, attachments, now, .. } = observed;
-    let mut wanted: BTreeMap<String, (&Arc<Pod>, &PersistentVolume)> = BTreeMap::new();
+    let mut wanted: BTreeMap<String, (&Arc<Pod>, &PersistentVolume, String)> = BTreeMap::new();
     for (pod, volumes) in observed.pods.iter().filter(|(pod, _)| !has_ended(pod)) {
         for volume in volumes {
-            let Some((driver, handle)) = handle(volume).filter(|(driver, _)| observed.needs_attachment(driver)) else {
-                continue;
-            };
-            wanted.insert(attachment_name(driver, handle, node), (pod, volume));
+            let Some(it) = Attachable::of(volume).filter(|it| observed.needs_attachment(&it.driver)) else { continue };
+            wanted.insert(it.attachment_name(node), (pod, volume, it.driver));
         }
     }
     let named = |name: &str| attachments.iter().any(|one| one.metadata.name.as_deref() == Some(name));
     let mut writes = Vec::new();
-    for (name, (pod, volume)) in wanted.iter().filter(|(name, _)| !named(name)) {
+    for (name, (pod, volume, attacher)) in wanted.iter().filter(|(name, _)| !named(name)) {
         let of = volume.metadata.name.as_deref().unwrap_or("");
         // A1.
         let elsewhere = attachments.iter().any(|one| volume_of(one) == of && one.spec.node_name != *node);
@@ -129,18 +125,19 @@ pub fn reconcile(
             writes.push(event::<Pod>(&pod.metadata, said));
             continue;
         }
-        let attacher = handle(volume).map_or("", |(driver, _)| driver);
+        let source =
+            if of.is_empty() { json!({"inlineVolumeSpec": volume.spec}) } else { json!({"persistentVolumeName": of}) };
         writes.push(Write::Create(json!({"apiVersion": "storage.k8s.io/v1", "kind": "VolumeAttachment",
             "metadata": {"name": name},
-            "spec": {"attacher": attacher, "nodeName": node, "source": {"persistentVolumeName": of}}})));
+            "spec": {"attacher": attacher, "nodeName": node, "source": source}})));
     }
     let (before, mut held) = (unwanted.0.remove(node).unwrap_or_default(), BTreeMap::new());
     for one in attachments.iter().filter(|one| one.spec.node_name == *node && one.metadata.deletion_timestamp.is_none())
     {
         let Some(name) = one.metadata.name.as_ref().filter(|name| !wanted.contains_key(*name)) else { continue };
-        let (of, since_ms) = (volume(volume_of(one)), before.get(name).copied().unwrap_or(observed.now_ms));
+        let since_ms = before.get(name).copied().unwrap_or(observed.now_ms);
         held.insert(name.clone(), since_ms);
-        if observed.may_let_go(one, of.as_deref().and_then(handle).as_ref(), since_ms) {
+        if observed.may_let_go(one, attached(one, &volume), since_ms) {
             let uid = one.metadata.uid.clone().unwrap_or_default();
             writes.push(Write::Delete(Target::of::<VolumeAttachment>(&one.metadata), uid, Propagation::Background));
         }
@@ -156,9 +153,11 @@ pub fn reconcile(
 fn tell(observed: &Observed, volume: &impl Fn(&str) -> Option<Arc<PersistentVolume>>) -> Option<Write> {
     let node = observed.node.as_ref()?;
     let own = observed.attachments.iter().filter(|one| one.spec.node_name == observed.name);
-    let done = own.filter(|one| !is_deleting(&one.metadata) && one.status.as_ref().is_some_and(|it| it.attached));
-    let named = |volume: Arc<PersistentVolume>| handle(&volume).map(|(driver, handle)| unique_name(driver, handle));
-    let names: BTreeSet<String> = done.filter_map(|one| named(volume(volume_of(one))?)).collect();
+    let done = |one: &Arc<VolumeAttachment>| {
+        attached(one, volume).filter(|it| it.needs_no_attacher() || one.status.as_ref().is_some_and(|it| it.attached))
+    };
+    let names: BTreeSet<String> =
+        own.filter(|one| !is_deleting(&one.metadata)).filter_map(done).map(|it| it.unique_name()).collect();
     let told = node.status.iter().flat_map(|status| status.volumes_attached.iter().flatten());
     if told.map(|one| &one.name).eq(&names) {
         return None;
@@ -199,13 +198,17 @@ mod tests {
         }
     }
 
+    fn own_name() -> String {
+        Attachable { driver: "d".to_owned(), handle: "h".to_owned() }.attachment_name("n")
+    }
+
     fn look(observed: &Observed) -> Vec<Write> {
         reconcile(observed, &mut Unwanted::default(), |_| Some(volume("ReadWriteOnce")))
     }
 
     #[test]
     fn a_pods_volume_is_attached_to_its_node_once() {
-        let name = attachment_name("d", "h", "n");
+        let name = own_name();
         let writes = look(&observed(Some("ReadWriteOnce"), json!([]), &[]));
         let [Write::Create(made)] = writes.as_slice() else { panic!("{writes:?}") };
         assert_eq!((made["metadata"]["name"].as_str(), &made["spec"]["nodeName"]), (Some(name.as_str()), &json!("n")));
@@ -214,6 +217,29 @@ mod tests {
         let spec = json!({"metadata": {"name": "d"}, "spec": {"attachRequired": false}});
         free.drivers.push(from_value(spec).expect("a driver"));
         assert_eq!(look(&free), []);
+    }
+
+    /// What is written for a pod with this volume, and then for the attachment that was made.
+    fn attach(volume: PersistentVolume) -> (Value, Vec<Write>) {
+        let (mut seen, volume) = (observed(Some("ReadWriteOnce"), json!([]), &[]), Arc::new(volume));
+        seen.pods[0].1 = vec![volume.clone()];
+        let look = |seen: &Observed| reconcile(seen, &mut Unwanted::default(), |_| Some(volume.clone()));
+        let [Write::Create(made)] = &look(&seen)[..] else { panic!("{:?}", look(&seen)) };
+        seen.attachments.push(from_value(made.clone()).expect("an attachment"));
+        (made["spec"]["source"].clone(), look(&seen))
+    }
+
+    #[test]
+    fn a_lun_is_attached_at_once_and_a_pods_own_disk_by_its_driver() {
+        let lun = json!({"metadata": {"name": "v"}, "spec": {"fc": {"targetWWNs": ["a", "b"], "lun": 1}}});
+        let (_, then) = attach(from_value(lun).expect("a volume"));
+        let [Write::PatchStatus(_, patch)] = &then[..] else { panic!("{then:?}") };
+        assert_eq!(patch["status"]["volumesAttached"][0]["name"], "kubernetes.io/fc/[a b]:1");
+
+        let pod =
+            from_value(json!({"spec": {"volumes": [{"name": "v", "cinder": {"volumeID": "h"}}]}})).expect("a pod");
+        let (source, then) = attach(names_itself(&pod).next().expect("a disk"));
+        assert_eq!((&source["inlineVolumeSpec"]["csi"]["volumeHandle"], then), (&json!("h"), vec![]));
     }
 
     /// A1.
@@ -228,7 +254,7 @@ mod tests {
     /// A2.
     #[test]
     fn what_is_mounted_stays_attached() {
-        let name = attachment_name("d", "h", "n");
+        let name = own_name();
         let mut left = observed(None, json!(["kubernetes.io/csi/d^h"]), &[(&name, "n"), ("other", "m")]);
         assert_eq!(look(&left), []);
         left.node = None;
@@ -239,7 +265,7 @@ mod tests {
     /// A2.
     #[test]
     fn a_node_that_is_not_ready_loses_what_nobody_has_wanted_for_six_minutes() {
-        let (name, mut unwanted) = (attachment_name("d", "h", "n"), Unwanted::default());
+        let (name, mut unwanted) = (own_name(), Unwanted::default());
         let mut is_taken = |minute: u64, mode, ready: &str| {
             let mut seen = Observed { now_ms: minute * 60_000, ..observed(mode, json!([]), &[(&name, "n")]) };
             let status =

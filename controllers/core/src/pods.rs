@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use k8s_openapi::api::core::v1::{Container, ContainerStatus, Pod, PodTemplateSpec, ResourceRequirements};
+use k8s_openapi::api::core::v1::{Container, ContainerStatus, Pod, PodTemplateSpec, ResourceRequirements, Volume};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use serde_json::{Value, json};
 
@@ -22,7 +22,8 @@ pub fn trim(pod: &mut Pod) {
         }
         spec.containers.shrink_to_fit();
         if let Some(volumes) = &mut spec.volumes {
-            volumes.retain(|volume| volume.persistent_volume_claim.is_some() || volume.ephemeral.is_some());
+            let is_claimed = |volume: &Volume| volume.persistent_volume_claim.is_some() || volume.ephemeral.is_some();
+            volumes.retain(|volume| is_claimed(volume) || volume_plugins::inline(volume, "").is_some());
             volumes.shrink_to_fit();
         }
         (spec.topology_spread_constraints, spec.security_context, spec.ephemeral_containers) = (None, None, None);

@@ -39,7 +39,7 @@ pub(crate) enum Place {
     Claim(String, String),
     /// Pods, attachments and slices of a node.
     Node(String),
-    /// Pods of a node that use claims.
+    /// Pods of a node that may need volumes attached to it.
     Mounting(String),
     /// Services that weigh all zones.
     Zoned,

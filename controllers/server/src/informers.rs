@@ -174,6 +174,9 @@ pub(crate) fn start(informers: &Informers) -> Caches {
         keys.extend(controllers_core::protection::claims_of(pod).map(|claim| Key::Claim(namespace.clone(), claim)));
         keys.extend(controllers_core::protection::group_of(pod).map(|group| Key::PodGroup(namespace, group.clone())));
         keys.extend(device_keys(pod));
+        keys.extend(
+            controllers_core::node::node_of(pod).filter(|_| mounts(pod)).map(|node| Key::Node(node.to_owned())),
+        );
         keys
     });
     let claims = informers.watch::<PersistentVolumeClaim>(Watched::at(place_of_claim), |claim| {
@@ -332,7 +335,7 @@ fn places_of(pod: &Pod) -> Vec<Place> {
     places.extend(Place::of_labels(&pod.metadata));
     if let Some(node) = controllers_core::node::node_of(pod) {
         places.push(Place::Node(node.to_owned()));
-        places.extend(claims.first().map(|_| Place::Mounting(node.to_owned())));
+        places.extend(mounts(pod).then(|| Place::Mounting(node.to_owned())));
     }
     places.extend((pods::has_ended(pod) && pod.metadata.deletion_timestamp.is_none()).then_some(Place::Ended));
     places.extend(claims.into_iter().map(|claim| Place::Claim(namespace.clone(), claim)));
@@ -365,6 +368,12 @@ fn place_of_volume(volume: &PersistentVolume) -> Vec<Place> {
     vec![claim.map_or(Place::Unclaimed, |claim| {
         Place::Claim(claim.namespace.unwrap_or_default(), claim.name.unwrap_or_default())
     })]
+}
+
+/// Whether a pod may need something attached to its node.
+fn mounts(pod: &Pod) -> bool {
+    controllers_core::protection::claims_of(pod).next().is_some()
+        || controllers_core::attachment::names_itself(pod).next().is_some()
 }
 
 fn places_of_attachment(attachment: &VolumeAttachment) -> Vec<Place> {

@@ -40,7 +40,8 @@ pub(crate) fn attachments(
     let volumes_of = |pod: &Arc<Pod>| -> Vec<Arc<PersistentVolume>> {
         let namespace = pod.metadata.namespace.as_deref().unwrap_or_default();
         let claims = protection::claims_of(pod).filter_map(|claim| caches.claims.get(namespace, &claim));
-        claims.filter_map(|claim| volume(claim.spec.as_ref()?.volume_name.as_deref()?)).collect()
+        let claimed = claims.filter_map(|claim| volume(claim.spec.as_ref()?.volume_name.as_deref()?));
+        claimed.chain(attachment::names_itself(pod).map(Arc::new)).collect()
     };
     let pods = caches.pods.at(&[Place::Mounting(name.to_owned())]);
     let pods: Vec<_> =
