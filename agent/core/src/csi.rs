@@ -6,6 +6,10 @@ use std::collections::BTreeMap;
 
 use k8s_openapi::api::core::v1::{CSIPersistentVolumeSource, PersistentVolume, Pod, SecretReference, Volume};
 use k8s_openapi::api::storage::v1::CSIDriver;
+pub use volume_plugins::Attachable;
+
+/// What is said of a volume that isn't attached because its node has as many as it can. Source: KEP-4876.
+pub const NO_ROOM: &str = "Node has reached its volume attachment limit, rejecting pod";
 
 /// How a volume is used, by CSI's names and numbers (`VolumeCapability.AccessMode.Mode`).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -419,7 +419,7 @@ impl PodMachine {
 
     fn handle_failure(&mut self, now: Timestamp, action: &Action, reason: &str, message: &str) {
         match action {
-            Action::PrepareVolumes => self.volumes.failed_early(now, reason, message),
+            Action::PrepareVolumes => self.volumes_failed(now, reason, message),
             Action::EnsureImage { container, .. } => {
                 let image = self.images.entry(container.clone()).or_default();
                 image.failed_at = Some(now);

@@ -16,7 +16,7 @@ use std::time::{Duration, Instant};
 
 use k8s_openapi::api::core::v1::Node;
 use k8s_openapi::api::resource::v1::ResourceSlice;
-use k8s_openapi::api::storage::v1::CSINode;
+use k8s_openapi::api::storage::v1::{CSIDriver, CSINode};
 use kube::api::{DeleteParams, ListParams, Patch, PatchParams, PostParams};
 use kube::{Api, Client};
 use parking_lot::Mutex;
@@ -41,6 +41,8 @@ const ASK_MAX: Duration = Duration::from_secs(10);
 const WORK_MAX: Duration = Duration::from_secs(120);
 /// How long a driver of devices may be away before its devices aren't offered any more, as kubelet has it.
 const AWAY_MAX: Duration = Duration::from_secs(30);
+/// How often it is looked whether a driver wants to be asked again and again for how many volumes its node has room.
+const RECOUNT_EVERY: Duration = Duration::from_secs(60);
 /// The node's annotation with what each driver calls it.
 const NODE_ID: &str = "csi.volume.kubernetes.io/nodeid";
 
@@ -59,6 +61,7 @@ pub(crate) struct Driver {
     pub(crate) measures: bool,
     /// One volume at a time: who is the last to leave one is clear then.
     pub(crate) turn: tokio::sync::Mutex<()>,
+    recount_at: Mutex<Instant>,
 }
 
 /// Drivers by name.
@@ -138,6 +141,11 @@ impl Drivers {
                     say(withdraw(place, &name).await, &name);
                 }
             }
+            let due =
+                self.0.lock().clone().into_iter().filter(|(_, driver)| *driver.recount_at.lock() <= Instant::now());
+            for (name, driver) in due {
+                say(recount(place, &name, &driver).await, &name);
+            }
             if shutdown.run_until_cancelled(sleep(LOOK_EVERY)).await.is_none() {
                 return;
             }
@@ -175,6 +183,17 @@ impl Drivers {
     }
 }
 
+/// Tells the API anew how many volumes a driver can attach here, if it wants that. Source: KEP-4876.
+async fn recount(place: &Place<'_>, name: &str, driver: &Driver) -> Result<(), kube::Error> {
+    *driver.recount_at.lock() = Instant::now() + RECOUNT_EVERY;
+    let about = Api::<CSIDriver>::all(place.client.clone()).get_opt(name).await?;
+    let Some(seconds) = about.and_then(|it| it.spec.node_allocatable_update_period_seconds) else { return Ok(()) };
+    *driver.recount_at.lock() = Instant::now() + Duration::from_secs(u32::try_from(seconds).unwrap_or(u32::MAX).into());
+    // What it said last holds until it answers.
+    let Ok(info) = driver.node.clone().node_get_info(NodeGetInfoRequest {}).await else { return Ok(()) };
+    tell(place.client, place.node, name, Some(&Registered { name: name.to_owned(), info: info.into_inner() })).await
+}
+
 /// Takes what a driver of devices said of this node out of the API; of an empty name, what all did.
 async fn withdraw(place: &Place<'_>, name: &str) -> Result<(), kube::Error> {
     let of_driver = if name.is_empty() { String::new() } else { format!(",spec.driver={name}") };
@@ -196,6 +215,7 @@ async fn ask(endpoint: &Path) -> Result<(Driver, NodeGetInfoResponse), tonic::St
         expands: can(Type::ExpandVolume),
         measures: can(Type::GetVolumeStats),
         turn: tokio::sync::Mutex::default(),
+        recount_at: Instant::now().into(),
     };
     Ok((driver, info))
 }
@@ -226,6 +246,8 @@ async fn tell(client: &Client, node: &str, name: &str, driver: Option<&Registere
     let others = found.iter().flat_map(|found| &found.spec.drivers).filter(|other| other.name != name);
     let mut drivers: Vec<Value> = others.filter_map(|other| serde_json::to_value(other).ok()).collect();
     drivers.extend(driver.map(entry));
+    // So that saying the same again changes nothing.
+    drivers.sort_by_key(|one| one["name"].to_string());
     let spec = json!({"drivers": drivers});
     if let Some(found) = &found {
         let version = json!({"resourceVersion": found.metadata.resource_version});

@@ -7,10 +7,16 @@ use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::{PodSpec, Volume};
 
 use super::{Plan, PodMachine, View, containers};
+use crate::backoff::Retry;
+use crate::csi::NO_ROOM;
 use crate::runtime::{Action, Subject};
+use crate::status::Ended;
 
 /// How often volumes that follow API objects are brought up to date.
 const VOLUME_REFRESH: SignedDuration = SignedDuration::from_secs(60);
+
+/// So many tries take the two minutes for which kubelet waits.
+const ATTACH_TRIES_MAX: u32 = 9;
 
 /// Whether a volume shows API objects, which may change.
 pub fn follows_api(volume: &Volume) -> bool {
@@ -30,6 +36,14 @@ pub fn used_volumes(spec: &PodSpec) -> impl Iterator<Item = &Volume> {
 }
 
 impl PodMachine {
+    /// A pod whose volume this node has no room for fails, so that its controller tries another.
+    pub(super) fn volumes_failed(&mut self, now: Timestamp, reason: &str, message: &str) {
+        self.volumes.failed_early(now, reason, message);
+        if message.contains(NO_ROOM) && self.volumes_ready_at.is_none() && self.volumes.failures() >= ATTACH_TRIES_MAX {
+            self.ended.get_or_insert(Ended::rejected("VolumeAttachmentLimitExceeded", NO_ROOM));
+        }
+    }
+
     /// Returns whether the volumes are there.
     pub(super) fn plan_volumes(&mut self, view: &View<'_>, plan: &mut Plan) -> bool {
         let meta = &view.pod.metadata;
@@ -52,6 +66,53 @@ impl PodMachine {
             }
             None => {}
         }
+        let Retry { reason, message, .. } = &self.volumes;
+        if self.volumes_ready_at.is_none() && reason.starts_with("ErrImage") {
+            let is_again = reason == "ErrImagePull" && self.volumes.failures() > 1;
+            let reason = if is_again { "ImagePullBackOff" } else { reason };
+            containers::all(view.spec).for_each(|one| plan.wait(&one.name, reason, message));
+        }
         self.volumes_ready_at.is_some()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{from_value, json};
+
+    use super::super::model::Node;
+    use super::*;
+    use crate::runtime::Outcome;
+
+    fn asks(node: &mut Node) -> Vec<Action> {
+        node.machine.step(node.now, &node.pod, false, &node.observed).actions
+    }
+
+    /// Nothing tells a node that a token grows old.
+    #[test]
+    fn what_follows_the_api_is_brought_up_to_date_every_minute() {
+        let mut node = Node::new("Always");
+        let volumes = json!([{"name": "v", "projected": {}}]);
+        node.pod.spec.as_mut().expect("a spec").volumes = from_value(volumes).expect("volumes");
+        (0..20).for_each(|_| drop(node.step(None)));
+        let due = node.machine.volumes_ready_at.expect("made") + VOLUME_REFRESH;
+        assert_eq!(node.machine.step(node.now, &node.pod, false, &node.observed).wake_at, Some(due));
+        node.now = due;
+        assert_eq!(asks(&mut node), [Action::PrepareVolumes]);
+    }
+
+    #[test]
+    fn a_pod_gives_up_on_a_node_only_if_that_can_attach_no_more() {
+        let has_ended = |message: &str| {
+            let mut node = Node::new("Always");
+            for _ in 0..ATTACH_TRIES_MAX {
+                assert_eq!(asks(&mut node), [Action::PrepareVolumes]);
+                let outcome = Outcome::failed("ContainerCreating", message.to_owned());
+                node.machine.handle_outcome(node.now, &node.pod, &Action::PrepareVolumes, &outcome);
+                node.now += SignedDuration::from_mins(3);
+            }
+            node.machine.is_ended()
+        };
+        assert!(has_ended(NO_ROOM) && !has_ended("not yet"));
     }
 }
