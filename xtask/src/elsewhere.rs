@@ -8,6 +8,7 @@ use crate::{cargo_test, install, root};
 pub(crate) const OF_PODS: &[&str] = &[
     "containers::",
     "credentials::",
+    "disks::",
     "endings::",
     "flows::",
     "limits::",

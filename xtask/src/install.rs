@@ -62,6 +62,7 @@ pub(crate) const FOR_TESTS: &[Need] = &[
     need("etcd", "etcd-server", "is the store that the apiserver's tests run on"),
     need("etcdctl", "etcd-client", "is what the store's tests use it with"),
     need("curl", "curl", "asks the HTTP endpoints"),
+    need("mkfs.ext4", "e2fsprogs", "formats a volume"),
     need("faketime", "faketime", "sets clocks"),
 ];
 
@@ -76,7 +77,6 @@ pub(crate) const FOR_CONTROL_PLANE: &[Need] = &[need("wrk", "wrk", "is a client 
 pub(crate) const FOR_EMULATION: &[Need] = &[
     need("qemu-system-x86_64", "qemu-system-x86", "is a machine with cgroups v2"),
     need("depmod", "kmod", "finds its kernel's modules"),
-    need("mkfs.ext4", "e2fsprogs", "makes its disk"),
     need("/lib/systemd/systemd", "systemd", "is its first process"),
 ];
 

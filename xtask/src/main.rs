@@ -74,7 +74,7 @@ fn run(arguments: &[String]) -> Result<()> {
         ["interop", "cgroup2", names @ ..] => elsewhere::test(&[Cgroup2], names),
         ["interop", "containerd2"] => elsewhere::test(&[Containerd2], elsewhere::OF_PODS),
         ["interop", "containerd2", names @ ..] => elsewhere::test(&[Containerd2], names),
-        ["interop", "systemd"] => elsewhere::test(&[Containerd2, Cgroup2], &["offers::"]),
+        ["interop", "systemd"] => elsewhere::test(&[Containerd2, Cgroup2], &["offers::", "disks::units"]),
         ["fuzz", rest @ ..] => fuzz(rest),
         ["layout"] => layout::build().and_then(|()| layout::renew()),
         ["layout", "--built"] => layout::renew(),

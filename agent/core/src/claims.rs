@@ -5,23 +5,29 @@
 use std::collections::BTreeMap;
 
 use k8s_openapi::api::core::v1::{
-    HostPathVolumeSource, NFSVolumeSource, NodeSelectorRequirement, PersistentVolume, PersistentVolumeClaim, Pod,
-    Volume,
+    FlexPersistentVolumeSource, HostPathVolumeSource, NFSVolumeSource, NodeSelectorRequirement, PersistentVolume,
+    PersistentVolumeClaim, Pod, Volume,
 };
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 
+pub use volume_plugins::{inline, is_read_only};
+
 use crate::csi::{Wanted, is_block};
+use crate::disks::Disk;
 use crate::resources::units;
 
-/// Where a claim's volume is.
+/// What is said of `gitRepo`, `rbd`, `cephfs`, `glusterfs` and their like.
+pub const DROPPED: &str = "no volume plugin matched: Kubernetes has dropped this kind of volume, use a CSI driver";
+
+/// Where a volume is that outlives its pods.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Source {
     /// A path of the node, as the administrator says.
     Host(HostPathVolumeSource),
-    /// A folder that must be there.
-    Local(String),
-    /// A device that containers get as it is.
-    Device(String),
+    /// A disk; of a local one only the node knows whether it is a mere folder.
+    Disk(Disk),
+    /// What a program of the node mounts.
+    Flex(FlexPersistentVolumeSource),
     /// What a server exports, and the options of its mount.
     Nfs(NFSVolumeSource, Vec<String>),
     /// What a storage driver has.
@@ -81,17 +87,16 @@ pub fn grown<'a>(claim: &PersistentVolumeClaim, volume: &'a PersistentVolume) ->
     volume.spec.as_ref()?.capacity.as_ref()?.get("storage").filter(|size| units(size) > known)
 }
 
-/// Where a claim's volume is, on a node with these labels.
+/// Whether a volume is a claim's, and a node with these labels reaches it.
 ///
 /// # Errors
 /// Why the node can't have it.
-pub fn source(
+pub fn is_reached(
     claim: &PersistentVolumeClaim,
     volume: &PersistentVolume,
     labels: &BTreeMap<String, String>,
-) -> Result<Source, String> {
+) -> Result<(), String> {
     let name = volume.metadata.name.as_deref().unwrap_or_default();
-    let is_device = is_block(volume);
     let spec = volume.spec.clone().unwrap_or_default();
     if spec.claim_ref.and_then(|reference| reference.uid) != claim.metadata.uid {
         return Err(format!("volume {name:?} is bound to another claim"));
@@ -104,18 +109,25 @@ pub fn source(
     if terms.is_some_and(|terms| !is_here(&terms)) {
         return Err(format!("volume {name:?} can't be reached from this node: no matching NodeSelectorTerms"));
     }
-    match (spec.host_path, spec.local, Wanted::of_claim(volume, false)) {
-        (Some(_), ..) if is_device => Err(format!("volume {name:?} is a hostPath, which can't be a block device")),
+    Ok(())
+}
+
+/// Where a volume is, for a pod of this namespace.
+///
+/// # Errors
+/// That no node can have it.
+pub fn source(volume: &PersistentVolume, namespace: &str) -> Result<Source, String> {
+    let of_driver = || Wanted::of_claim(volume, false).map(|wanted| Source::Driver(Box::new(wanted)));
+    if let Some(source) = Disk::of(volume, namespace).map(Source::Disk).or_else(of_driver) {
+        return Ok(source);
+    }
+    let spec = volume.spec.clone().unwrap_or_default();
+    match (spec.host_path, spec.nfs, spec.flex_volume) {
+        (None, None, None) => Err(DROPPED.to_owned()),
+        _ if is_block(volume) => Err("a volume of this kind can't be a block device".to_owned()),
         (Some(host), ..) => Ok(Source::Host(host)),
-        (None, Some(local), _) if is_device => Ok(Source::Device(local.path)),
-        (None, Some(local), _) => Ok(Source::Local(local.path)),
-        (None, None, Some(wanted)) => Ok(Source::Driver(Box::new(wanted))),
-        _ if let Some(export) = spec.nfs.filter(|_| !is_device) => {
-            Ok(Source::Nfs(export, spec.mount_options.unwrap_or_default()))
-        }
-        _ => Err(format!(
-            "volume {name:?} is neither local, nor a hostPath, nor of NFS, nor a CSI driver's: this node mounts no others"
-        )),
+        (_, Some(export), _) => Ok(Source::Nfs(export, spec.mount_options.unwrap_or_default())),
+        (.., Some(source)) => Ok(Source::Flex(source)),
     }
 }
 
@@ -184,19 +196,19 @@ mod tests {
                 json!({"claimRef": {"uid": uid}, "nodeAffinity": {"required": {"nodeSelectorTerms": [term]}}});
             spec.as_object_mut().expect("a map").extend(of.as_object().expect("a map").clone());
             let volume = from_value(json!({"metadata": {"name": "pv"}, "spec": spec})).expect("a volume");
-            source(&claim("Bound"), &volume, &labels)
+            is_reached(&claim("Bound"), &volume, &labels).and_then(|()| source(&volume, "ns"))
         };
         let local = json!({"local": {"path": "/data"}});
-        assert_eq!(volume("cu", "In", local.clone()), Ok(Source::Local("/data".to_owned())));
+        assert!(matches!(volume("cu", "In", local.clone()), Ok(Source::Disk(Disk { fs_type: Some(_), .. }))));
         assert!(
             matches!(volume("cu", "Exists", json!({"hostPath": {"path": "/x"}})), Ok(Source::Host(host)) if host.path == "/x")
         );
         let device = volume("cu", "In", json!({"local": {"path": "/dev/x"}, "volumeMode": "Block"}));
-        assert_eq!(device, Ok(Source::Device("/dev/x".to_owned())));
+        assert!(matches!(device, Ok(Source::Disk(Disk { fs_type: None, .. }))));
         for (uid, operator, of, why) in [
             ("other", "In", local.clone(), "another claim"),
             ("cu", "NotIn", local, "can't be reached"),
-            ("cu", "In", json!({"fc": {"lun": 1}}), "neither local"),
+            ("cu", "In", json!({"flocker": {}}), "has dropped"),
             ("cu", "In", json!({"hostPath": {"path": "/dev/x"}, "volumeMode": "Block"}), "can't be a block device"),
         ] {
             let refused = volume(uid, operator, of).expect_err(why);

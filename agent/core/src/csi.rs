@@ -73,7 +73,7 @@ impl Wanted {
             node_publish_secret_ref,
             node_expand_secret_ref,
             ..
-        } = spec.csi.clone()?;
+        } = volume_plugins::csi(volume)?;
         let place = |secret: Option<SecretReference>| Some((secret.as_ref()?.namespace.clone()?, secret?.name?));
         Some(Self {
             driver,

@@ -10,6 +10,7 @@
 //! - [`probe`]: when a probe is due and what its results mean.
 //! - [`backoff`]: how long to wait after failures.
 //! - [`claims`]: where a pod's claims are on the node.
+//! - [`disks`]: how it reaches those that are devices.
 //! - [`hosts`]: what a pod is called, and whom it knows by name.
 //! - [`dns`]: whom it asks for other names.
 //! - [`eviction`]: what a node runs out of, and which pod goes first.
@@ -45,6 +46,7 @@ pub mod cpus;
 pub mod csi;
 pub mod device_claims;
 pub mod devices;
+pub mod disks;
 pub mod dns;
 pub mod env;
 pub mod events;

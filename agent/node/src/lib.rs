@@ -30,6 +30,7 @@ mod machine;
 pub mod network;
 mod node;
 mod node_shutdown;
+mod notes;
 pub mod plugin_api;
 mod pods;
 mod pressure;

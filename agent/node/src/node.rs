@@ -94,6 +94,10 @@ impl Described {
         let addresses: Vec<String> = self.addresses.iter().map(ToString::to_string).collect();
         let mut annotations = json!(self.registration.annotations(&addresses));
         annotations[VOLUMES] = json!(self.volumes);
+        if !self.hollow {
+            // Kubernetes' own controllers attach nothing to a node that doesn't say so.
+            annotations["volumes.kubernetes.io/controller-managed-attach-detach"] = "true".into();
+        }
         json!({"labels": self.labels(), "annotations": annotations})
     }
 

@@ -8,9 +8,13 @@
 
 mod claims;
 mod csi;
+mod disks;
 mod files;
+mod flex;
 mod images;
+mod iscsi;
 mod nfs;
+mod programs;
 pub(crate) mod sub_paths;
 pub(crate) mod usage;
 
@@ -20,6 +24,7 @@ use std::io::Read as _;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Component, Path, PathBuf};
 
+use agent_core::claims::{DROPPED, inline};
 use agent_core::csi::Wanted;
 use agent_core::groups::Share;
 use agent_core::huge_pages::page_of;
@@ -27,11 +32,13 @@ use agent_core::machine::used_volumes;
 use k8s_openapi::api::core::v1::{HostPathVolumeSource, Pod, Volume};
 use nix::fcntl::{OFlag, OpenHow, ResolveFlag, openat2};
 use nix::mount::{MntFlags, MsFlags};
+use sha2::{Digest as _, Sha256};
 
-pub(crate) use csi::{Mounter, in_use};
+pub(crate) use csi::Mounter;
 pub(crate) use images::{is_left_to_runtime, is_there};
 
 use crate::env::{EnvError, Facts};
+use crate::notes::{read_note, write_note};
 
 /// Why a volume can't be had.
 #[derive(Debug, thiserror::Error)]
@@ -82,7 +89,7 @@ pub(crate) fn paths(data_dir: &Path, pod: &Pod) -> VolumePaths {
     volumes.filter_map(|v| Some((v.name.clone(), place(v)?))).collect()
 }
 
-/// The folder of links to volumes that claims have.
+/// The folder of links to volumes that outlive their pods.
 const CLAIM: &str = "keelson.io~claim";
 
 fn plugin(volume: &Volume) -> Option<&'static str> {
@@ -95,8 +102,7 @@ fn plugin(volume: &Volume) -> Option<&'static str> {
         Volume { persistent_volume_claim: Some(_), .. } | Volume { ephemeral: Some(_), .. } => Some(CLAIM),
         Volume { csi: Some(_), .. } => Some(csi::PLUGIN),
         Volume { image: Some(_), .. } => Some(images::PLUGIN),
-        Volume { nfs: Some(_), .. } => Some(nfs::PLUGIN),
-        _ => None,
+        _ => inline(volume, "").map(|_| CLAIM),
     }
 }
 
@@ -104,7 +110,7 @@ fn plugin(volume: &Volume) -> Option<&'static str> {
 pub(crate) fn is_read_only(volume: &Volume) -> bool {
     agent_core::machine::follows_api(volume)
         || volume.image.is_some()
-        || volume.nfs.as_ref().is_some_and(|export| export.read_only == Some(true))
+        || inline(volume, "").is_some_and(|it| agent_core::claims::is_read_only(&it))
         || volume.persistent_volume_claim.as_ref().is_some_and(|claim| claim.read_only == Some(true))
 }
 
@@ -122,16 +128,14 @@ async fn prepare_one(mounter: &Mounter<'_>, pod: &Pod, volume: &Volume, facts: &
     if let Some(host) = &volume.host_path {
         return check_host_path(&volume.name, host);
     }
-    let plugin = plugin(volume).ok_or_else(|| wrong("this kind of volume is not supported by this node".to_owned()))?;
+    let plugin = plugin(volume).ok_or_else(|| wrong(DROPPED.to_owned()))?;
     let dir = volume_dir(mounter.data_dir, pod.metadata.uid.as_deref().unwrap_or_default(), plugin, &volume.name);
     if plugin == CLAIM {
-        return claims::prepare(mounter, pod, volume, &dir).await;
+        // Boxed: most pods have none, and would hold its room.
+        return Box::pin(claims::prepare(mounter, pod, volume, &dir)).await;
     }
     if let Some(wanted) = Wanted::of_pod(pod, volume) {
         return mounter.publish(pod, &volume.name, &wanted).await.map(drop).map_err(wrong);
-    }
-    if let Some(export) = &volume.nfs {
-        return nfs::mount(export, &[], &dir).await.map_err(wrong);
     }
     if mounter.mounts_images && is_left_to_runtime(pod, volume) {
         return Ok(());
@@ -205,6 +209,30 @@ pub(crate) fn set_mode(path: &Path, mode: u32) -> std::io::Result<()> {
     std::fs::set_permissions(path, std::os::unix::fs::PermissionsExt::from_mode(mode))
 }
 
+fn relink(to: &Path, link: &Path) -> std::io::Result<()> {
+    if std::fs::read_link(link).is_ok_and(|known| known == to) {
+        return Ok(());
+    }
+    if let Some(folder) = link.parent() {
+        std::fs::create_dir_all(folder)?;
+    }
+    match std::fs::remove_file(link) {
+        Err(error) if error.kind() != std::io::ErrorKind::NotFound => Err(error),
+        _ => std::os::unix::fs::symlink(to, link),
+    }
+}
+
+fn hexadecimal(text: &str) -> String {
+    Sha256::digest(text).iter().map(|byte| format!("{byte:02x}")).collect()
+}
+
+/// The volumes that are attached to the node and that pods have, as `volumesInUse` names them.
+pub(crate) fn in_use(data_dir: &Path) -> Vec<String> {
+    let pods = names(&data_dir.join("pods")).unwrap_or_default();
+    let all = pods.iter().flat_map(|uid| csi::in_use(data_dir, uid).chain(disks::in_use(data_dir, uid)));
+    all.collect::<std::collections::BTreeSet<_>>().into_iter().collect()
+}
+
 fn is_mount_point(dir: &Path) -> bool {
     mounts_below(dir).is_ok_and(|all| all.contains(&resolved(dir)))
 }
@@ -264,8 +292,8 @@ fn check_host_path(volume: &str, source: &HostPathVolumeSource) -> Result<(), Vo
 pub(crate) fn sweep(data_dir: &Path, is_known: impl Fn(&str) -> bool) -> std::io::Result<(Vec<String>, Vec<String>)> {
     let (mut gone, mut held) = (Vec::new(), Vec::new());
     for uid in names(&data_dir.join("pods"))?.into_iter().filter(|uid| !is_known(uid)) {
-        let mounted = [images::held(data_dir, &uid)?, nfs::held(data_dir, &uid)?];
-        if csi::is_held(data_dir, &uid)? || mounted.iter().any(|folders| !folders.is_empty()) {
+        let had = |plugin: &&str| pod_dir(data_dir, &uid).join("volumes").join(plugin).exists();
+        if [csi::PLUGIN, disks::PLUGIN, flex::PLUGIN, images::PLUGIN, nfs::PLUGIN].iter().any(had) {
             held.push(uid);
         } else {
             remove_tree(&pod_dir(data_dir, &uid))?;
@@ -299,6 +327,15 @@ pub(crate) fn names(dir: &Path) -> std::io::Result<Vec<String>> {
 pub fn remove_tree(dir: &Path) -> std::io::Result<()> {
     unmount_below(dir)?;
     match std::fs::remove_dir_all(dir) {
+        Err(error) if error.kind() != std::io::ErrorKind::NotFound => Err(error),
+        _ => Ok(()),
+    }
+}
+
+/// Removes a folder where somebody's files were mounted, only if it is empty: they may be there again, by a program that was late.
+fn remove_mount_point(dir: &Path) -> std::io::Result<()> {
+    unmount_below(dir)?;
+    match std::fs::remove_dir(dir) {
         Err(error) if error.kind() != std::io::ErrorKind::NotFound => Err(error),
         _ => Ok(()),
     }

@@ -9,12 +9,14 @@ use agent_node::plugin_api::csi::node_service_capability::{Rpc, rpc::Type};
 use agent_node::plugin_api::csi::*;
 use agent_node::plugin_api::registration::registration_server::{Registration, RegistrationServer};
 use agent_node::plugin_api::registration::{InfoRequest, PluginInfo, RegistrationStatus, RegistrationStatusResponse};
+use serde_json::{Value, json};
 use tonic::{Request, Response, Status};
 
-use crate::cluster::Running;
+use crate::cluster::{Cluster, Running};
 use crate::containers::{Machine, cluster_with_image};
 
-const NAME: &str = "folders.example.org";
+/// That of a driver which has taken over a kind of volume from Kubernetes.
+const NAME: &str = "pxd.portworx.com";
 
 /// Makes this program the driver, in the cluster's folder that it names.
 const DRIVER: &str = "KEELSON_TEST_DRIVER";
@@ -110,7 +112,11 @@ impl Node for Folders {
         assert!(request.volume_context["csi.storage.k8s.io/serviceAccount.tokens"].starts_with(r#"{"vault":{"expi"#));
         self.note(format!("publish {} to {pod}", request.volume_id));
         std::fs::create_dir_all(&request.target_path)?;
-        run("mount", &["--bind", &request.staging_target_path, &request.target_path])?;
+        let source = match request.staging_target_path.as_str() {
+            "" => ["-t", "tmpfs", "none"],
+            staged => ["-o", "bind", staged],
+        };
+        run("mount", &[&source[..], &[&request.target_path]].concat())?;
         Ok(Response::new(NodePublishVolumeResponse {}))
     }
 
@@ -155,7 +161,9 @@ impl Node for Folders {
     }
 
     async fn node_get_info(&self, _: Request<NodeGetInfoRequest>) -> Result<Response<NodeGetInfoResponse>, Status> {
-        let info = NodeGetInfoResponse { node_id: "here".to_owned(), ..NodeGetInfoResponse::default() };
+        // With its first volume it learns that there is room for fewer.
+        let max_volumes_per_node = if self.root.exists() { 7 } else { 8 };
+        let info = NodeGetInfoResponse { node_id: "here".to_owned(), max_volumes_per_node, accessible_topology: None };
         Ok(Response::new(info))
     }
 }
@@ -163,8 +171,13 @@ impl Node for Folders {
 const OBJECTS: &str = r#"
 apiVersion: storage.k8s.io/v1
 kind: CSIDriver
-metadata: {name: folders.example.org}
-spec: {attachRequired: true, podInfoOnMount: true, tokenRequests: [{audience: vault}]}
+metadata: {name: pxd.portworx.com}
+spec:
+  attachRequired: true
+  podInfoOnMount: true
+  tokenRequests: [{audience: vault}]
+  volumeLifecycleModes: [Persistent, Ephemeral]
+  nodeAllocatableUpdatePeriodSeconds: 10
 ---
 apiVersion: v1
 kind: PersistentVolume
@@ -173,7 +186,7 @@ spec:
   capacity: {storage: 1Gi}
   accessModes: [ReadWriteOnce]
   storageClassName: ""
-  csi: {driver: folders.example.org, volumeHandle: far-1}
+  csi: {driver: pxd.portworx.com, volumeHandle: far-1}
 ---
 apiVersion: v1
 kind: PersistentVolumeClaim
@@ -193,6 +206,18 @@ spec:
   volumes: [{name: data, persistentVolumeClaim: {claimName: data}}]
 "#;
 
+const ATTACHMENTS: [&str; 4] = ["get", "volumeattachments", "-o", "jsonpath={.items[*].metadata.name}"];
+
+/// Plays the driver's other half, which attaches volumes to nodes. Returns what it was asked for.
+fn attach(cluster: &Cluster) -> Value {
+    let name = cluster.until(&ATTACHMENTS, |name| name.starts_with("csi-"));
+    let path = format!("/apis/storage.k8s.io/v1/volumeattachments/{name}");
+    let mut attachment: Value = serde_json::from_str(&cluster.ok(&["get", "--raw", &path])).expect("an attachment");
+    attachment["status"] = json!({"attached": true, "attachmentMetadata": {"device": "/dev/far"}});
+    cluster.feed(&["replace", "--raw", &format!("{path}/status"), "-f", "-"], &attachment.to_string());
+    attachment["spec"]["source"].take()
+}
+
 #[test]
 fn a_claim_may_be_a_drivers() {
     if let Some(dir) = std::env::var_os(DRIVER).map(PathBuf::from) {
@@ -206,27 +231,19 @@ fn a_claim_may_be_a_drivers() {
         own.args(["--exact", "drivers::a_claim_may_be_a_drivers"]).env(DRIVER, cluster.dir.path());
         Running(own.stdin(Stdio::piped()).stdout(Stdio::null()).spawn().expect("a driver"))
     };
+    cluster.feed(&["apply", "-f", "-"], OBJECTS);
     let driver = start();
     let known = ["get", "csinodes", "-o", "jsonpath={.items[*].spec.drivers[*].name}"];
     cluster.until(&known, |names| names == NAME);
-    cluster.feed(&["apply", "-f", "-"], OBJECTS);
 
-    // The driver's other half, which attaches volumes to nodes, is played here.
-    let asked = ["get", "volumeattachments", "-o", "jsonpath={.items[*].metadata.name}"];
-    let name = cluster.until(&asked, |name| name.starts_with("csi-"));
-    let path = format!("/apis/storage.k8s.io/v1/volumeattachments/{name}");
-    let mut attachment: serde_json::Value =
-        serde_json::from_str(&cluster.ok(&["get", "--raw", &path])).expect("an attachment");
-    assert_eq!(attachment["spec"]["source"]["persistentVolumeName"], "far");
     // Whoever made the volume has made it larger since.
     cluster.ok(&["patch", "pv", "far", "-p", r#"{"spec": {"capacity": {"storage": "2Gi"}}}"#]);
-    attachment["status"] = serde_json::json!({"attached": true, "attachmentMetadata": {"device": "/dev/far"}});
-    cluster.feed(&["replace", "--raw", &format!("{path}/status"), "-f", "-"], &attachment.to_string());
+    assert_eq!(attach(&cluster)["persistentVolumeName"], "far");
 
     cluster.ok(&["wait", "--for=condition=Ready", "pod/writer", "--timeout=60s"]);
     assert_eq!(std::fs::read_to_string(root.join("far-1/file")).expect("written").trim(), "kept");
     let used = ["get", "nodes", "-o", "jsonpath={.items[0].status.volumesInUse[0]}"];
-    cluster.until(&used, |used| used == "kubernetes.io/csi/folders.example.org^far-1");
+    cluster.until(&used, |used| used == "kubernetes.io/csi/pxd.portworx.com^far-1");
     let size = ["get", "pvc", "data", "-o", "jsonpath={.status.capacity.storage}"];
     cluster.until(&size, |size| size == "2Gi");
     let node = cluster.ok(&["get", "nodes", "-o", "jsonpath={.items[0].metadata.name}"]);
@@ -235,13 +252,14 @@ fn a_claim_may_be_a_drivers() {
     let ill = used.replace("used_bytes", "health_status_abnormal").replace("} 3", "} 1");
     assert!(measures.contains(used) && measures.contains(&ill), "{measures}");
     let attached = ["get", "nodes", "-o", "jsonpath={.items[0].status.volumesAttached[*].name}"];
-    cluster.until(&attached, |names| names == "kubernetes.io/csi/folders.example.org^far-1");
+    cluster.until(&attached, |names| names == "kubernetes.io/csi/pxd.portworx.com^far-1");
+    cluster.until(&["get", "csinodes", "-o", "jsonpath={..allocatable.count}"], |count| count == "7");
     // A pod that is done lets go, though nobody deletes it, and once its driver is back.
     drop(driver);
     cluster.kubectl(&["exec", "writer", "--", "busybox", "touch", "/done"]);
     cluster.until(&["get", "pod", "writer", "-o", "jsonpath={.status.phase}"], |phase| phase == "Succeeded");
     let driver = start();
-    cluster.until(&asked, str::is_empty);
+    cluster.until(&ATTACHMENTS, str::is_empty);
     cluster.until(&attached, str::is_empty);
     let asked = std::fs::read_to_string(noted).expect("notes");
     let wanted = [
@@ -252,6 +270,16 @@ fn a_claim_may_be_a_drivers() {
         "unstage far-1",
     ];
     assert_eq!(asked.trim(), wanted.join("\n"));
-    assert!(root.join("far-1/file").exists());
+
+    // A pod may name the same disk itself, as it was done before there were drivers, and have a volume that is made for it.
+    let volumes =
+        json!([{"name": "old", "portworxVolume": {"volumeID": "far-1"}}, {"name": "own", "csi": {"driver": NAME}}]);
+    let mounts = ["old", "own"].map(|name| json!({"name": name, "mountPath": format!("/{name}")}));
+    let script = "cp /old/file /own; cat /own/file";
+    let spec = json!({"restartPolicy": "Never", "volumes": volumes});
+    crate::limits::run(&cluster, "reader", spec, script, json!({"volumeMounts": mounts}));
+    assert_eq!(attach(&cluster)["inlineVolumeSpec"]["csi"]["volumeHandle"], "far-1");
+    cluster.until(&["logs", "reader"], |said| said == "kept");
+    cluster.until(&ATTACHMENTS, str::is_empty);
     drop(driver);
 }

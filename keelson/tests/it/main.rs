@@ -8,6 +8,7 @@ mod containers;
 mod control;
 mod credentials;
 mod devices;
+mod disks;
 mod drivers;
 mod dual_stack;
 mod durability;

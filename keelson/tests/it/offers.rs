@@ -21,13 +21,13 @@ fn offers(cluster: &Cluster, feature: &str) -> bool {
     is_new
 }
 
-fn inside(cluster: &Cluster, pod: &str, script: &str) -> String {
+pub(crate) fn inside(cluster: &Cluster, pod: &str, script: &str) -> String {
     shows(cluster, pod, "{.status.phase}", "Running");
     let said = text(&cluster.kubectl(&["exec", pod, "--", "sh", "-c", &format!("exec 2>&1; {script}; true")]));
     said.split_whitespace().collect::<Vec<_>>().join(" ")
 }
 
-fn is_refused(cluster: &Cluster, pod: &str, why: &str) {
+pub(crate) fn is_refused(cluster: &Cluster, pod: &str, why: &str) {
     cluster.until(&["describe", "pod", pod], |shown| shown.contains(why));
     assert_eq!(cluster.ok(&["get", "pod", pod, "-o", "jsonpath={..containerID}"]), "");
 }
@@ -131,6 +131,9 @@ fn what_a_server_exports_is_mounted_and_outlives_its_pods() {
     start("reader", json!({"name": "v", "persistentVolumeClaim": {"claimName": "far", "readOnly": true}}), "");
     let said = inside(&cluster, "reader", "cat /v/part/file; grep -c vers=4.1 /proc/mounts; rm /v/part/file");
     assert!(said.starts_with("kept 1 ") && said.contains("Read-only"), "{said}");
+
+    let measures = ["get", "--raw", &format!("/api/v1/nodes/{}/proxy/metrics", near(&cluster))];
+    cluster.until(&measures, |all| all.contains(r#"persistentvolumeclaim="far""#));
 
     cluster.ok(&["delete", "pods", "--all", "--timeout=120s"]);
     assert!(!std::fs::read_to_string("/proc/self/mountinfo").expect("mounts").contains("kubernetes.io~nfs"));

@@ -1,6 +1,6 @@
 //! Volumes that outlive their pods, with real files in them.
 
-use std::process::Command;
+use std::os::unix::fs::PermissionsExt;
 
 use serde_json::json;
 
@@ -79,75 +79,53 @@ fn volumes_are_kept_up_to_date_past_one_that_fails_and_modes_stay_as_the_pod_set
     let spec = json!({"securityContext": {"fsGroup": 2000}, "volumes": volumes});
     crate::limits::run(&cluster, "keeper", spec, &script, json!({"volumeMounts": mounts}));
     cluster.until(&["logs", "keeper"], |said| said == "made");
+    cluster.ok(&["patch", "configmap", "brief", "-p", r#"{"data": {"word": "new"}}"#]);
+    // Or it would take up to a minute, as under kubelet.
+    cluster.ok(&["annotate", "pod", "keeper", "look=now"]);
+    cluster.until(&["exec", "keeper", "--", "cat", "/brief/word"], |word| word == "new");
     cluster.ok(&["delete", "configmap", "brief"]);
     cluster.ok(&["label", "pod", "keeper", "is=new"]);
     cluster.until(&["exec", "keeper", "--", "cat", "/own/labels"], |labels| labels.contains("new"));
     assert_eq!(cluster.ok(&["exec", "keeper", "--", "stat", "-c", "%a", "/data/key"]), "600\n");
 }
 
-/// A file that the kernel shows as a disk, for as long as this lives.
-struct Disk(String);
-
-impl Disk {
-    fn new(file: &std::path::Path) -> Self {
-        std::fs::write(file, vec![0; 4 << 20]).expect("a file");
-        let made = Command::new("losetup").args(["--find", "--show"]).arg(file).output().expect("losetup");
-        assert!(made.status.success(), "{}", text(&made));
-        Self(text(&made).trim().to_owned())
-    }
-}
-
-impl Drop for Disk {
-    fn drop(&mut self) {
-        let _gone = Command::new("losetup").args(["--detach", &self.0]).status();
-    }
-}
-
 #[test]
-fn a_container_may_have_a_disk_as_it_is() {
+fn a_pod_may_have_a_claim_of_its_own_which_goes_with_it() {
     let _machine = Machine::take();
     let cluster = cluster_with_image();
-    let file = cluster.dir.path().join("disk");
-    let disk = Disk::new(&file);
-    let node = cluster.ok(&["get", "nodes", "-o", "jsonpath={.items[0].metadata.name}"]);
-    let objects = format!(
-        r#"
-apiVersion: v1
-kind: PersistentVolume
-metadata: {{name: disk}}
-spec:
-  capacity: {{storage: 4Mi}}
-  accessModes: [ReadWriteOnce]
-  volumeMode: Block
-  storageClassName: ""
-  local: {{path: {disk}}}
-  nodeAffinity: {{required: {{nodeSelectorTerms: [{{matchExpressions: [{{key: kubernetes.io/hostname, operator: In, values: [{node}]}}]}}]}}}}
----
-apiVersion: v1
-kind: PersistentVolumeClaim
-metadata: {{name: disk}}
-spec: {{accessModes: [ReadWriteOnce], volumeMode: Block, storageClassName: "", resources: {{requests: {{storage: 4Mi}}}}}}
-"#,
-        disk = disk.0
-    );
-    cluster.feed(&["apply", "-f", "-"], &objects);
-    let pod = |name: &str, asked: &str, script: &str| {
-        let container =
-            format!("{{name: main, image: keelson.local/demo:1, command: [sh, -c, \"{script}\"], {asked}}}");
-        let volume = "{name: disk, persistentVolumeClaim: {claimName: disk}}";
-        let spec = format!("{{restartPolicy: Never, containers: [{container}], volumes: [{volume}]}}");
-        format!("apiVersion: v1\nkind: Pod\nmetadata: {{name: {name}}}\nspec: {spec}\n")
-    };
-    let device = "volumeDevices: [{name: disk, devicePath: /dev/own}]";
-    let script = "printf kept | dd of=/dev/own conv=fsync 2> /dev/null; test -b /dev/own && head -c 4 /dev/own";
-    cluster.feed(&["apply", "-f", "-"], &pod("writer", device, script));
-    cluster.until(&["get", "pod", "writer", "-o", "jsonpath={.status.phase}"], |phase| phase == "Succeeded");
-    assert_eq!(cluster.ok(&["logs", "writer"]), "kept");
-    assert!(std::fs::read(&file).expect("the disk").starts_with(b"kept"));
+    let claim = "ephemeral: {volumeClaimTemplate: {spec: {accessModes: [ReadWriteOnce], resources: {requests: {storage: 1Gi}}}}}";
+    let own = pod("own", "touch /data/file; ls /data", "").replace("persistentVolumeClaim: {claimName: data}", claim);
+    cluster.feed(&["apply", "-f", "-"], &own);
+    cluster.until(&["logs", "own"], |said| said == "file");
+    cluster.ok(&["delete", "pod", "own"]);
+    cluster.until(&["get", "pvc,pv", "-o", "name"], str::is_empty);
+}
 
-    let mount = "volumeMounts: [{name: disk, mountPath: /disk}]";
-    cluster.feed(&["apply", "-f", "-"], &pod("mounter", mount, "true"));
-    let why = "has volumeMode Block, but is specified in volumeMounts";
-    cluster.until(&["describe", "pod", "mounter"], |shown| shown.contains(why));
-    cluster.ok(&["delete", "pod", "writer", "mounter"]);
+/// A FlexVolume driver that mounts memory, and leaves there what it was told.
+const DRIVER: &str = r#"#!/bin/sh
+case $1 in
+mount) mount -t tmpfs -o mode=755 none "$2" && echo "$3" > "$2/told" ;;
+unmount) cp "$2/told" "$0.taken" && umount "$2" ;;
+esac && echo '{"status": "Success", "capabilities": {"attach": false}}'
+"#;
+
+#[test]
+fn a_program_of_the_node_may_mount_a_volume() {
+    let _machine = Machine::take();
+    let cluster = cluster_with_image();
+    let folder = cluster.data().join("agent/volume-plugins/example~memory");
+    std::fs::create_dir_all(&folder).and_then(|()| std::fs::write(folder.join("memory"), DRIVER)).expect("written");
+    std::fs::set_permissions(folder.join("memory"), PermissionsExt::from_mode(0o755)).expect("a program");
+    cluster.ok(&["create", "secret", "generic", "word", "--from-literal=word=hush"]);
+    let source = "flexVolume: {driver: example/memory, options: {size: small}, secretRef: {name: word}}";
+    let own = pod("own", "touch /data/file && cat /data/told", "");
+    cluster.feed(&["apply", "-f", "-"], &own.replace("persistentVolumeClaim: {claimName: data}", source));
+    let told = cluster.until(&["logs", "own"], |said| said.starts_with('{'));
+    for option in
+        [r#""size":"small""#, r#""kubernetes.io/secret/word":"aHVzaA==""#, r#""kubernetes.io/pod.name":"own""#]
+    {
+        assert!(told.contains(option), "{told}");
+    }
+    cluster.ok(&["delete", "pod", "own"]);
+    cluster.until(&["get", "pods"], |_| folder.join("memory.taken").exists());
 }

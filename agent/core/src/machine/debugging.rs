@@ -23,6 +23,7 @@ pub(crate) fn container(one: &EphemeralContainer) -> ContainerSpec {
         env: one.env,
         env_from: one.env_from,
         volume_mounts: one.volume_mounts,
+        volume_devices: one.volume_devices,
         security_context: one.security_context,
         stdin: one.stdin,
         stdin_once: one.stdin_once,

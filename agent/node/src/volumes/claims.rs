@@ -1,12 +1,13 @@
-//! Volumes that outlive their pods: found by the pod's claims, linked to from its folder, never removed with it.
+//! Volumes that outlive their pods: found by the pod's claims or named by itself, linked to from its folder, never removed with it.
 //!
 //! Source: kubelet `pkg/volume/volume_linux.go` (whose files they are).
 
 use std::fs::File;
 use std::os::unix::fs::{FileTypeExt as _, MetadataExt as _, PermissionsExt as _};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use agent_core::claims::{self, Source};
+use agent_core::disks::Reach;
 use k8s_openapi::api::core::v1::{Node, PersistentVolume, PersistentVolumeClaim, Pod, Volume};
 use kube::Api;
 use nix::errno::Errno;
@@ -14,14 +15,40 @@ use nix::sys::stat::Mode;
 
 use super::csi::Mounter;
 use super::sub_paths::{NO_LINK, path_of};
-use super::{VolumeError, check_host_path, nfs, volume_dir};
+use super::{VolumeError, check_host_path, nfs, relink, volume_dir};
 
-/// Links `link` to where the claim's volume is.
+/// Links `link` to where the volume is.
 pub(super) async fn prepare(mounter: &Mounter<'_>, pod: &Pod, volume: &Volume, link: &Path) -> Result<(), VolumeError> {
+    let wrong = |what: String| VolumeError::Wrong { volume: volume.name.clone(), what };
+    let io = |what: String| move |source| VolumeError::Io { volume: volume.name.clone(), what, source };
+    let namespace = pod.metadata.namespace.as_deref().unwrap_or_default();
+    let (found, claim) = match claims::inline(volume, namespace) {
+        Some(found) => (found, None),
+        None => claimed(mounter, pod, volume).await.map(|(found, claim)| (found, Some(claim)))?,
+    };
+    claims::is_asked_rightly(pod, &volume.name, &found).map_err(wrong)?;
+    let is_read_only = super::is_read_only(volume) || claims::is_read_only(&found);
+    let source = claims::source(&found, namespace).map_err(wrong)?;
+    if let Source::Host(host) = &source {
+        check_host_path(&volume.name, host)?;
+    }
+    let (path, is_groups) = mount(mounter, pod, volume, (source, &found, claim), is_read_only).await.map_err(wrong)?;
+    // Once, before the pod runs: from then on the modes of its files are its own affair.
+    if let Some(group) = group_of(pod).filter(|_| is_groups && !is_read_only && !link.is_symlink()) {
+        give(pod, &path, group).await.map_err(io(format!("giving {} to group {group}", path.display())))?;
+    }
+    relink(&path, link).map_err(io(format!("linking {}", link.display())))
+}
+
+/// The volume that a pod has by a claim, and that.
+async fn claimed(
+    mounter: &Mounter<'_>,
+    pod: &Pod,
+    volume: &Volume,
+) -> Result<(PersistentVolume, PersistentVolumeClaim), VolumeError> {
     let Mounter { client, node, .. } = *mounter;
     let wrong = |what: String| VolumeError::Wrong { volume: volume.name.clone(), what };
     let ask = |error: kube::Error| VolumeError::Object { volume: volume.name.clone(), source: error.into() };
-    let io = |what: String| move |source| VolumeError::Io { volume: volume.name.clone(), what, source };
     let namespace = pod.metadata.namespace.as_deref().unwrap_or_default();
     let name = claims::claim_of(pod, volume).unwrap_or_default();
     let claims = Api::<PersistentVolumeClaim>::namespaced(client.clone(), namespace);
@@ -29,49 +56,53 @@ pub(super) async fn prepare(mounter: &Mounter<'_>, pod: &Pod, volume: &Volume, l
     let claim = claim.ok_or_else(|| wrong(format!("persistentvolumeclaim {name:?} not found")))?;
     let found = claims::volume_of(pod, volume, &claim).map_err(wrong)?;
     let found = Api::<PersistentVolume>::all(client.clone()).get(found).await.map_err(ask)?;
-    claims::is_asked_rightly(pod, &volume.name, &found).map_err(wrong)?;
     let own = Api::<Node>::all(client.clone()).get(node).await.map_err(ask)?;
-    let labels = own.metadata.labels.unwrap_or_default();
-    let is_read_only = volume.persistent_volume_claim.as_ref().is_some_and(|claim| claim.read_only == Some(true));
-    let path = match claims::source(&claim, &found, &labels).map_err(wrong)? {
-        Source::Host(host) => {
-            check_host_path(&volume.name, &host)?;
-            host.path
-        }
-        Source::Local(path) => {
-            if !Path::new(&path).is_dir() {
-                return Err(wrong(format!("local volume {path} is not a folder of this node")));
+    claims::is_reached(&claim, &found, &own.metadata.labels.unwrap_or_default()).map_err(wrong)?;
+    Ok((found, claim))
+}
+
+/// Returns where it is, and whether its files are still to be given to the pod's group.
+async fn mount(
+    mounter: &Mounter<'_>,
+    pod: &Pod,
+    volume: &Volume,
+    (source, found, claim): (Source, &PersistentVolume, Option<PersistentVolumeClaim>),
+    is_read_only: bool,
+) -> Result<(PathBuf, bool), String> {
+    let uid = pod.metadata.uid.as_deref().unwrap_or_default();
+    let name = found.metadata.name.as_deref().unwrap_or(&volume.name);
+    match source {
+        Source::Host(host) => Ok((host.path.into(), false)),
+        Source::Disk(disk) => {
+            let has_files = disk.fs_type.is_some();
+            if let Reach::Local(path) = &disk.reach {
+                let kind =
+                    std::fs::metadata(path).map_err(|error| format!("local volume {path}: {error}"))?.file_type();
+                match (kind.is_block_device(), has_files) {
+                    (true, true) => {}
+                    (true, false) => return Ok((path.into(), false)),
+                    (false, true) if kind.is_dir() => return Ok((path.into(), true)),
+                    (false, _) => return Err(format!("local volume {path} is not a block device of this node")),
+                }
             }
-            // Once, before the pod runs: from then on the modes of its files are its own affair.
-            if let Some(group) = group_of(pod).filter(|_| !is_read_only && !link.is_symlink()) {
-                give(pod, Path::new(&path), group).await.map_err(io(format!("giving {path} to group {group}")))?;
-            }
-            path
+            Ok((mounter.mount_disk((uid, &volume.name), &disk, is_read_only).await?, has_files))
         }
-        Source::Device(path) => {
-            if !std::fs::metadata(&path).is_ok_and(|found| found.file_type().is_block_device()) {
-                return Err(wrong(format!("local volume {path} is not a block device of this node")));
-            }
-            path
-        }
-        Source::Nfs(mut export, options) => {
-            export.read_only = export.read_only.max(Some(is_read_only));
-            let uid = pod.metadata.uid.as_deref().unwrap_or_default();
+        Source::Flex(source) => mounter.mount_by_program(pod, name, &source, is_read_only).await,
+        Source::Nfs(export, options) => {
             let folder = volume_dir(mounter.data_dir, uid, nfs::PLUGIN, &volume.name);
-            nfs::mount(&export, &options, &folder).await.map_err(wrong)?;
-            folder.display().to_string()
+            nfs::mount(&export, &options, is_read_only, &folder).await.map(|()| (folder, false))
         }
         Source::Driver(mut wanted) => {
-            wanted.read_only |= is_read_only;
-            let name = found.metadata.name.as_deref().unwrap_or_default();
-            let path = mounter.publish(pod, name, &wanted).await.map_err(wrong)?;
-            if let Some(size) = claims::grown(&claim, &found).filter(|_| !wanted.read_only) {
-                mounter.expand(&claim, &wanted, &path, size).await.map_err(wrong)?;
+            wanted.read_only = is_read_only;
+            let path = mounter.publish(pod, name, &wanted).await?;
+            if let Some(claim) = claim.filter(|_| !is_read_only)
+                && let Some(size) = claims::grown(&claim, found)
+            {
+                mounter.expand(&claim, &wanted, &path, size).await?;
             }
-            path.display().to_string()
+            Ok((path, false))
         }
-    };
-    relink(Path::new(&path), link).map_err(io(format!("linking {}", link.display())))
+    }
 }
 
 /// The group that a pod's volumes are given to.
@@ -89,19 +120,6 @@ pub(super) async fn give(pod: &Pod, path: &Path, group: u32) -> std::io::Result<
     }
     let root = path.canonicalize()?;
     tokio::task::spawn_blocking(move || give_all(&root, group, DEPTH_MAX)).await?
-}
-
-fn relink(to: &Path, link: &Path) -> std::io::Result<()> {
-    if std::fs::read_link(link).is_ok_and(|known| known == to) {
-        return Ok(());
-    }
-    if let Some(folder) = link.parent() {
-        std::fs::create_dir_all(folder)?;
-    }
-    match std::fs::remove_file(link) {
-        Err(error) if error.kind() != std::io::ErrorKind::NotFound => Err(error),
-        _ => std::os::unix::fs::symlink(to, link),
-    }
 }
 
 /// What a group gets of a folder: reading, writing, entering, and what is new in it.

@@ -11,7 +11,7 @@ use std::collections::{BTreeMap, HashMap};
 use std::io;
 use std::path::{Path, PathBuf};
 
-use agent_core::csi::{Wanted, needs_attachment};
+use agent_core::csi::{Attachable, NO_ROOM, Wanted, needs_attachment};
 use agent_core::resources::units;
 use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod, Secret};
 use k8s_openapi::api::storage::v1::{CSIDriver, VolumeAttachment};
@@ -20,11 +20,10 @@ use kube::api::{Patch, PatchParams};
 use kube::{Api, Client};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
-use sha2::{Digest as _, Sha256};
 
 use super::claims::{give, group_of};
 use super::files::request_token;
-use super::{is_mount_point, names, pod_dir, volume_dir};
+use super::{hexadecimal, is_mount_point, names, pod_dir, read_note, volume_dir, write_note};
 use crate::cri::Cri;
 use crate::drivers::{Driver, Drivers};
 use crate::plugin_api::csi::volume_capability::{AccessMode, BlockVolume, MountVolume};
@@ -66,15 +65,6 @@ pub(crate) struct Mounter<'a> {
 /// Where a pod has the volume of this name.
 pub(super) fn place(data_dir: &Path, uid: &str, name: &str) -> PathBuf {
     volume_dir(data_dir, uid, PLUGIN, name).join("mount")
-}
-
-fn hexadecimal(text: &str) -> String {
-    Sha256::digest(text).iter().map(|byte| format!("{byte:02x}")).collect()
-}
-
-/// Source: `getAttachmentName`.
-fn attachment(wanted: &Wanted, node: &str) -> String {
-    format!("csi-{}", hexadecimal(&format!("{}{}{node}", wanted.handle, wanted.driver)))
 }
 
 impl Data {
@@ -120,7 +110,7 @@ impl Mounter<'_> {
         }
         let attached = match wanted.is_ephemeral || !needs_attachment(about.as_ref()) {
             true => HashMap::new(),
-            false => self.attached(wanted).await?,
+            false => self.attached(wanted, about.as_ref()).await?,
         };
         let stage_secrets = self.secret(wanted.secrets[0].as_ref()).await?;
         let mut publish_secrets = self.secret(wanted.secrets[1].as_ref()).await?;
@@ -143,7 +133,7 @@ impl Mounter<'_> {
         let capability = Some(capability(wanted, &driver, by_driver));
         let (volume_id, path) = (wanted.handle.clone(), |path: &Path| path.display().to_string());
         let _turn = driver.turn.lock().await;
-        write(target.parent().unwrap_or(&target), &data).map_err(file)?;
+        write_note(&target.with_file_name(DATA), &data).map_err(file)?;
         if !was_ready && ready.exists() {
             // Of a mount that went with the machine: it would vouch for the next one.
             std::fs::remove_file(&ready).map_err(file)?;
@@ -211,18 +201,25 @@ impl Mounter<'_> {
         let open = claim.status.iter().flat_map(|status| status.conditions.iter().flatten());
         let left: Vec<_> =
             open.filter(|one| one.type_ != "FileSystemResizePending" && one.type_ != "Resizing").collect();
-        let patch = json!({"status": {"capacity": {"storage": size}, "conditions": left}});
+        let patch = json!({"status": {"capacity": {"storage": size}, "conditions": left,
+            "allocatedResourceStatuses": {"storage": null}}});
         let api = Api::<PersistentVolumeClaim>::namespaced(self.client.clone(), namespace.unwrap_or_default());
         let written = api.patch_status(name.unwrap_or_default(), &PatchParams::default(), &Patch::Merge(patch)).await;
         written.map(drop).map_err(|error| error.to_string())
     }
 
     /// What whoever attached the volume to this node says of it.
-    async fn attached(&self, wanted: &Wanted) -> Result<HashMap<String, String>, String> {
-        let name = attachment(wanted, self.node);
+    async fn attached(&self, wanted: &Wanted, driver: Option<&CSIDriver>) -> Result<HashMap<String, String>, String> {
+        let name =
+            Attachable { driver: wanted.driver.clone(), handle: wanted.handle.clone() }.attachment_name(self.node);
         let found = Api::<VolumeAttachment>::all(self.client.clone()).get_opt(&name).await;
         let status = found.map_err(|error| error.to_string())?.and_then(|found| found.status);
         let status = status.ok_or_else(|| format!("volume {} isn't attached to this node yet", wanted.handle))?;
+        let code = status.attach_error.as_ref().and_then(|error| error.error_code).map(tonic::Code::from);
+        let counts_anew = driver.is_some_and(|it| it.spec.node_allocatable_update_period_seconds.is_some());
+        if code == Some(tonic::Code::ResourceExhausted) && counts_anew && !status.attached {
+            return Err(NO_ROOM.to_owned());
+        }
         match status.attach_error.and_then(|error| error.message).filter(|_| !status.attached) {
             Some(why) => Err(format!("volume {} can't be attached: {why}", wanted.handle)),
             None if !status.attached => Err(format!("volume {} isn't attached to this node yet", wanted.handle)),
@@ -230,7 +227,7 @@ impl Mounter<'_> {
         }
     }
 
-    async fn secret(&self, place: Option<&(String, String)>) -> Result<HashMap<String, String>, String> {
+    pub(super) async fn secret(&self, place: Option<&(String, String)>) -> Result<HashMap<String, String>, String> {
         let Some((namespace, name)) = place else { return Ok(HashMap::new()) };
         let api = Api::<Secret>::namespaced(self.client.clone(), namespace);
         let secret = api.get(name).await.map_err(|error| format!("secret {namespace}/{name}: {error}"))?;
@@ -256,6 +253,8 @@ impl Mounter<'_> {
     pub(crate) async fn release(&self, uid: &str) -> Result<(), String> {
         self.release_images(uid).await?;
         super::nfs::release(self.data_dir, uid).await.map_err(|error| error.to_string())?;
+        super::flex::release(self.data_dir, uid).await?;
+        super::disks::release(self.data_dir, uid).await?;
         for (folder, data) in held(self.data_dir, uid).map_err(|error| error.to_string())? {
             let driver = self.drivers.find(&data.driver_name)?;
             let _turn = driver.turn.lock().await;
@@ -290,20 +289,9 @@ fn capability(wanted: &Wanted, driver: &Driver, group: Option<u32>) -> VolumeCap
     }
 }
 
-fn write(folder: &Path, data: &Data) -> io::Result<()> {
-    std::fs::create_dir_all(folder)?;
-    // Whole or not at all.
-    let (whole, next) = (folder.join(DATA), folder.join("vol_data.next"));
-    std::fs::write(&next, serde_json::to_vec(data)?)?;
-    std::fs::rename(next, whole)
-}
-
 /// Whose the volume is that is in a folder; `None` if it is nobody's.
 fn read(folder: &Path) -> io::Result<Option<Data>> {
-    match std::fs::read(folder.join(DATA)) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-        bytes => Ok(Some(serde_json::from_slice(&bytes?)?)),
-    }
+    read_note(&folder.join(DATA))
 }
 
 /// What drivers have given to a pod, by folder.
@@ -318,27 +306,17 @@ fn held(data_dir: &Path, uid: &str) -> io::Result<BTreeMap<PathBuf, Data>> {
     Ok(found)
 }
 
-/// Whether a driver has something mounted for the pod.
-pub(super) fn is_held(data_dir: &Path, uid: &str) -> io::Result<bool> {
-    held(data_dir, uid).map(|held| !held.is_empty())
-}
-
-/// The volumes that drivers have given to pods, as `volumesInUse` names them.
-pub(crate) fn in_use(data_dir: &Path) -> Vec<String> {
-    // What can't be read is told of when the pod goes.
-    let pods = names(&data_dir.join("pods")).unwrap_or_default();
-    let all = pods.iter().flat_map(|uid| held(data_dir, uid).unwrap_or_default().into_values());
-    let mut names: Vec<String> =
-        all.map(|data| format!("kubernetes.io/csi/{}^{}", data.driver_name, data.volume_handle)).collect();
-    names.sort();
-    names.dedup();
-    names
+/// The names under which a pod's volumes are attached. What can't be read is told of when the pod goes.
+pub(super) fn in_use(data_dir: &Path, uid: &str) -> impl Iterator<Item = String> + use<> {
+    let all = held(data_dir, uid).unwrap_or_default().into_values();
+    all.map(|data| Attachable { driver: data.driver_name, handle: data.volume_handle }.unique_name())
 }
 
 /// Whether another pod has the same volume.
 fn is_needed(data_dir: &Path, uid: &str, data: &Data) -> io::Result<bool> {
+    let is_same = |held: &Data| held.driver_name == data.driver_name && held.volume_handle == data.volume_handle;
     for other in names(&data_dir.join("pods"))?.into_iter().filter(|other| other != uid) {
-        if held(data_dir, &other)?.values().any(|held| held == data) {
+        if held(data_dir, &other)?.values().any(is_same) {
             return Ok(true);
         }
     }
@@ -354,11 +332,11 @@ mod tests {
         let dir = tempfile::tempdir().expect("a folder");
         let data = Data { driver_name: "d".to_owned(), volume_handle: "h".to_owned(), staged: "/s".into() };
         let folder = |uid| place(dir.path(), uid, "v").parent().expect("a folder").to_owned();
-        write(&folder("one"), &data).expect("written");
+        write_note(&folder("one").join(DATA), &data).expect("written");
         assert!(!is_needed(dir.path(), "one", &data).expect("read"));
-        write(&folder("two"), &data).expect("written");
+        write_note(&folder("two").join(DATA), &data).expect("written");
         assert!(is_needed(dir.path(), "one", &data).expect("read"));
         assert_eq!(held(dir.path(), "one").expect("read"), BTreeMap::from([(folder("one"), data)]));
-        assert!(!is_held(dir.path(), "three").expect("read"));
+        assert_eq!(in_use(dir.path(), "two").collect::<Vec<_>>(), ["kubernetes.io/csi/d^h"]);
     }
 }

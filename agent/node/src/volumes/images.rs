@@ -73,7 +73,7 @@ impl Mounter<'_> {
 }
 
 /// Where a pod has images.
-pub(super) fn held(data_dir: &Path, uid: &str) -> io::Result<Vec<PathBuf>> {
+fn held(data_dir: &Path, uid: &str) -> io::Result<Vec<PathBuf>> {
     let folder = pod_dir(data_dir, uid).join("volumes").join(PLUGIN);
     Ok(names(&folder)?.into_iter().map(|name| folder.join(name)).collect())
 }

@@ -2,8 +2,10 @@
 //!
 //! Source: kubelet `pkg/kubelet/server/stats/volume_stat_calculator.go`. Absences: volumes that go with their pods.
 
-use std::path::Path;
+use std::collections::BTreeSet;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::time::Duration;
 
 use agent_core::claims;
 use k8s_openapi::api::core::v1::Pod;
@@ -12,6 +14,12 @@ use super::csi;
 use crate::drivers::Drivers;
 use crate::plugin_api::csi::NodeGetVolumeStatsResponse;
 use crate::plugin_api::csi::volume_usage::Unit;
+
+/// How long a file system may take to say how full it is.
+const ASK_MAX: Duration = Duration::from_secs(1);
+
+/// Those that haven't answered yet. Their server may never: each keeps one thread waiting, not one for every time it is asked.
+static ASKED: parking_lot::Mutex<BTreeSet<PathBuf>> = parking_lot::Mutex::new(BTreeSet::new());
 
 /// An amount of bytes or inodes.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -41,10 +49,22 @@ fn told(answer: &NodeGetVolumeStatsResponse, unit: Unit) -> Room {
     found.map_or(Room::default(), |usage| Room { total: usage.total, available: usage.available, used: usage.used })
 }
 
-/// What the file system says that a path is on.
+/// What the file system says that a path is on, if it does in time.
+async fn seen_in_time(path: PathBuf) -> Option<(Room, Room)> {
+    if !ASKED.lock().insert(path.clone()) {
+        return None;
+    }
+    let asked = tokio::task::spawn_blocking(move || {
+        let rooms = seen(&path);
+        ASKED.lock().remove(&path);
+        rooms
+    });
+    tokio::time::timeout(ASK_MAX, asked).await.ok()?.ok()?
+}
+
 fn seen(path: &Path) -> Option<(Room, Room)> {
-    // A server may never answer. A device has none: its path is on the node's own.
-    if super::nfs::is_at(path) || !path.is_dir() {
+    // A device has none: its path is on the node's own.
+    if !path.is_dir() {
         return None;
     }
     let found = nix::sys::statvfs::statvfs(path).ok()?;
@@ -65,7 +85,8 @@ pub(crate) async fn measure(data_dir: &Path, drivers: &Drivers, pods: &[Arc<Pod>
             let Some((claim, path)) = claims::claim_of(pod, volume).zip(paths.get(&volume.name)) else { continue };
             let answer = csi::measure(drivers, path).await;
             let of_driver = answer.as_ref().map(|answer| (told(answer, Unit::Bytes), told(answer, Unit::Inodes)));
-            let Some((bytes, inodes)) = of_driver.or_else(|| seen(path)) else { continue };
+            let rooms = if of_driver.is_some() { of_driver } else { seen_in_time(path.clone()).await };
+            let Some((bytes, inodes)) = rooms else { continue };
             all.push(Measured {
                 uid: pod.metadata.uid.clone().unwrap_or_default(),
                 namespace: pod.metadata.namespace.clone().unwrap_or_default(),

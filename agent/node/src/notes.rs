@@ -1,0 +1,25 @@
+//! What an agent writes down for the next one, as JSON.
+
+use std::io::{self, Write as _};
+use std::path::Path;
+
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+/// Writes a file whole or not at all, and makes its folder. On the way its name ends in `.next`.
+pub(crate) fn write_note(file: &Path, what: &impl Serialize) -> io::Result<()> {
+    std::fs::create_dir_all(file.parent().unwrap_or(file))?;
+    let next = file.with_extension("next");
+    let mut new = std::fs::File::create(&next)?;
+    new.write_all(&serde_json::to_vec(what)?)?;
+    new.sync_all()?;
+    std::fs::rename(next, file)
+}
+
+/// `None` if there is no such file.
+pub(crate) fn read_note<T: DeserializeOwned>(file: &Path) -> io::Result<Option<T>> {
+    match std::fs::read(file) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+        bytes => Ok(Some(serde_json::from_slice(&bytes?)?)),
+    }
+}
