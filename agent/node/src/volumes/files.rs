@@ -55,13 +55,13 @@ pub(super) async fn wanted(
     if let Some(source) = &volume.config_map {
         let map = env::config_map(client, namespace, &source.name, source.optional).await?;
         let mode = source.default_mode.unwrap_or(DEFAULT_MODE);
-        return select(map_files(map), source.items.as_deref(), mode, source.optional);
+        return select(MAP, map_files(map), source.items.as_deref(), mode, source.optional);
     }
     if let Some(source) = &volume.secret {
         let name = source.secret_name.as_deref().unwrap_or_default();
         let secret = env::secret(client, namespace, name, source.optional).await?;
         let mode = source.default_mode.unwrap_or(DEFAULT_MODE);
-        return select(secret_files(secret), source.items.as_deref(), mode, source.optional);
+        return select(SECRET, secret_files(secret), source.items.as_deref(), mode, source.optional);
     }
     if let Some(source) = &volume.downward_api {
         return downward(pod, source.items.as_deref(), source.default_mode.unwrap_or(DEFAULT_MODE), facts);
@@ -92,11 +92,11 @@ async fn projection(
     let namespace = pod.metadata.namespace.as_deref().unwrap_or_default();
     if let Some(source) = &source.config_map {
         let map = env::config_map(client, namespace, &source.name, source.optional).await?;
-        return select(map_files(map), source.items.as_deref(), mode, source.optional);
+        return select(MAP, map_files(map), source.items.as_deref(), mode, source.optional);
     }
     if let Some(source) = &source.secret {
         let secret = env::secret(client, namespace, &source.name, source.optional).await?;
-        return select(secret_files(secret), source.items.as_deref(), mode, source.optional);
+        return select(SECRET, secret_files(secret), source.items.as_deref(), mode, source.optional);
     }
     if let Some(source) = &source.downward_api {
         return downward(pod, source.items.as_deref(), mode, facts);
@@ -157,8 +157,13 @@ fn secret_files(secret: Option<Secret>) -> BTreeMap<String, Vec<u8>> {
     secret.and_then(|s| s.data).unwrap_or_default().into_iter().map(|(key, value)| (key, value.0)).collect()
 }
 
+/// What is said of a key that is missing.
+const MAP: &str = "configmap references non-existent config key";
+const SECRET: &str = "references non-existent secret key";
+
 /// All entries under their keys, or the listed ones under their paths.
 fn select(
+    missing: &str,
     entries: BTreeMap<String, Vec<u8>>,
     items: Option<&[KeyToPath]>,
     mode: i32,
@@ -175,7 +180,7 @@ fn select(
                 files.insert(safe(&item.path)?, File { bytes, mode: item.mode.unwrap_or(mode), owner: None });
             }
             None if optional == Some(true) => {}
-            None => return Err(EnvError::Wrong(format!("references non-existent key: {}", item.key))),
+            None => return Err(EnvError::Wrong(format!("{missing}: {}", item.key))),
         }
     }
     Ok(files)
@@ -293,7 +298,8 @@ pub(super) fn publish(dir: &Path, files: &Files, group: Option<i64>) -> io::Resu
     if let Some(current) = &current
         && holds(&dir.join(current), files)
     {
-        return Ok(());
+        // The last agent may have been killed just before that.
+        return link_names(dir, files);
     }
     // Programs notice a change by where the link leads, so no name comes twice.
     let name = jiff::Timestamp::now().strftime("..%Y_%m_%d_%H_%M_%S.%9f").to_string();
@@ -327,12 +333,15 @@ fn link_names(dir: &Path, files: &Files) -> io::Result<()> {
         let link = dir.join(name);
         if std::fs::symlink_metadata(&link).is_err() {
             std::os::unix::fs::symlink(Path::new(DATA).join(name), &link)?;
+            // In a sticky folder the kernel follows only one's own links (`fs.protected_symlinks`).
+            std::os::unix::fs::lchown(&link, files.get(name).and_then(|file| file.owner), None)?;
         }
     }
     for entry in std::fs::read_dir(dir)? {
         let name = PathBuf::from(entry?.file_name());
         let ours = name.to_string_lossy().starts_with("..");
-        if !ours && !wanted.contains(&name) {
+        // A folder was made for a `subPath` that names no key.
+        if !ours && !wanted.contains(&name) && dir.join(&name).is_symlink() {
             std::fs::remove_file(dir.join(&name))?;
         }
     }
@@ -366,7 +375,10 @@ mod tests {
         publish(dir.path(), &files(&[("a", "1"), ("sub/b", "2")]), None).expect("written");
         assert_eq!((at("a").expect("a"), at("sub/b").expect("b")), ("1".to_owned(), "2".to_owned()));
         let before = std::fs::read_link(dir.path().join(DATA)).expect("a link");
+        std::fs::create_dir(dir.path().join("part")).expect("a subPath");
+        std::fs::remove_file(dir.path().join("a")).expect("as if its agent was killed before it made the link");
         publish(dir.path(), &files(&[("a", "1"), ("sub/b", "2")]), None).expect("the same");
+        assert_eq!(at("a").expect("a"), "1");
         assert_eq!(std::fs::read_link(dir.path().join(DATA)).expect("a link"), before);
         publish(dir.path(), &files(&[("a", "3")]), None).expect("changed");
         assert_eq!(at("a").expect("a"), "3");
