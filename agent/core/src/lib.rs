@@ -34,6 +34,7 @@
 //! - [`spdy`]: those streams on their way from and to the runtime.
 //! - [`registration`]: what a node is given when it registers.
 //! - [`registry`]: whose an image is, and who one is there.
+//! - [`pulls`]: who may use one that another has pulled.
 //! - [`archive`]: whether an image archive is whole, and what is in it.
 
 pub mod admission;
@@ -63,6 +64,7 @@ pub mod manifest;
 pub mod node_shutdown;
 pub mod preemption;
 pub mod probe;
+pub mod pulls;
 pub mod registration;
 pub mod registry;
 pub mod resources;

@@ -94,13 +94,15 @@ fn split(name: &str) -> Option<(&str, &str)> {
     name.split_once('/').filter(|(host, _)| host.contains(['.', ':']) || *host == "localhost")
 }
 
-/// Whether a text could name an image: the runtime has the last word. Source: the grammar of `distribution/reference`.
-pub fn is_reference(image: &str) -> bool {
+/// Why a text can't name an image; if it may, the runtime has the last word. Source: the grammar of `distribution/reference`.
+pub fn flaw(image: &str) -> Option<String> {
     // Only hosts and tags have capitals.
     let path = image.split_once('/').map_or(image, |(_, path)| path).split([':', '@']).next().unwrap_or_default();
-    !path.is_empty()
-        && !path.contains(char::is_uppercase)
-        && image.chars().all(|c| c.is_ascii_alphanumeric() || "._-/:@+[]".contains(c))
+    if path.is_empty() || !image.chars().all(|c| c.is_ascii_alphanumeric() || "._-/:@+[]".contains(c)) {
+        return Some("invalid reference format".to_owned());
+    }
+    path.contains(char::is_uppercase)
+        .then(|| format!("invalid reference format: repository name ({path}) must be lowercase"))
 }
 
 #[cfg(test)]

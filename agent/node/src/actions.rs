@@ -36,6 +36,7 @@ use crate::spec::{self, ImageUser, Made, NodeFacts};
 use crate::volumes::sub_paths;
 use crate::{rotation, volumes};
 
+pub(crate) use images::known_pulls;
 pub(crate) use running::PreStops;
 
 /// What actions are carried out with; shared by all.
@@ -54,6 +55,7 @@ pub(crate) struct Hands {
     pub(crate) environments: Environments,
     pub(crate) users: Users,
     pub(crate) pre_stops: PreStops,
+    pub(crate) pulls: parking_lot::Mutex<agent_core::pulls::Pulls>,
     pub(crate) isolator: Option<crate::Isolator>,
 }
 
@@ -109,7 +111,7 @@ impl Hands {
         match action {
             Action::PrepareVolumes => self.prepare_volumes(pod, observed).boxed(),
             Action::RunSandbox { attempt } => self.run_sandbox(pod, *attempt).boxed(),
-            Action::EnsureImage { container, image } => self.ensure_image(pod, container, image).boxed(),
+            Action::EnsureImage { container, image } => self.ensure_image(pod, observed, container, image).boxed(),
             Action::CreateContainer { container, sandbox_id, attempt } => {
                 self.create_container(pod, observed, container, sandbox_id, *attempt).boxed()
             }

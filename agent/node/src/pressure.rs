@@ -58,7 +58,7 @@ pub(crate) async fn run(
             excess = Some(i64::MAX);
         }
         let looks = is_turn || excess.is_some();
-        let freed = if looks { collect(&hands, &mut images, excess.unwrap_or(0)).await } else { Ok(false) };
+        let freed = if looks { collect(&hands, &owner, &mut images, excess.unwrap_or(0)).await } else { Ok(false) };
         let freed = freed.unwrap_or_else(|error| {
             tracing::warn!(%error, "images that nobody uses were not removed");
             false
@@ -160,13 +160,26 @@ async fn stocks(hands: &Hands) -> BTreeMap<Signal, Stock> {
 }
 
 /// Removes images that nobody uses until so many bytes are free. Returns whether any went.
-async fn collect(hands: &Hands, images: &mut Images, bytes: i64) -> Result<bool, CriError> {
+async fn collect(hands: &Hands, owner: &mpsc::Sender<Told>, images: &mut Images, bytes: i64) -> Result<bool, CriError> {
     let all = hands.cri.images().list_images(cri::ListImagesRequest { filter: None }).await?.into_inner().images;
     let containers = hands.cri.runtime().list_containers(cri::ListContainersRequest { filter: None }).await?;
     let mut used = BTreeSet::new();
     for container in containers.into_inner().containers {
         used.insert(container.image_ref);
         used.extend(container.image.map(|image| image.image));
+    }
+    for pod in crate::pods::running(owner).await {
+        let volumes = pod.spec.iter().flat_map(|spec| spec.volumes.iter().flatten());
+        for name in volumes.filter_map(|volume| volume.image.as_ref()?.reference.as_ref()).cloned().collect::<Vec<_>>()
+        {
+            let request = cri::ImageStatusRequest {
+                image: Some(cri::ImageSpec { image: name, ..Default::default() }),
+                verbose: false,
+            };
+            // A name that is none has no image.
+            let found = hands.cri.images().image_status(request).await.ok().and_then(|it| it.into_inner().image);
+            used.extend(found.map(|image| image.id));
+        }
     }
     let known: Vec<Image> = all
         .into_iter()

@@ -18,7 +18,7 @@ use kube::Client;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio_util::sync::CancellationToken;
 
-use crate::actions::{Hands, PreStops};
+use crate::actions::{Hands, PreStops, known_pulls};
 use crate::config::{Config, ConfigError, Runtime, Serving};
 use crate::cri::{Cri, CriError};
 use crate::device_claims::Claims;
@@ -223,6 +223,7 @@ async fn run_node(
         environments: Environments::default(),
         users: Users::default(),
         pre_stops: PreStops::default(),
+        pulls: known_pulls(&config.data_dir).map_err(|error| RunError::Folder(config.data_dir.clone(), error))?.into(),
         isolator,
     };
     let hands = Arc::new(hands);

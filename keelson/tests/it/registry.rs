@@ -84,11 +84,29 @@ fn an_image_is_pulled_from_a_registry() {
     assert_eq!(cluster.ok(&["logs", "pulled"]).trim(), "pulled and run");
     cluster.until(&["describe", "pod", "pulled"], |events| events.contains("including waiting). Image size: "));
 
-    // The node has the image now, but who is to pull it always needs the secret all the same.
-    cluster.ok(&["run", "stranger", "--restart=Never", "--image-pull-policy=Always", &image_flag]);
+    // The node has the image now, but only for who could have pulled it, whatever he calls it and whichever agent he asks.
+    cluster.meanwhile_without_agent(|| ());
+    cluster.ok(&["run", "stranger", "--restart=Never", "--image-pull-policy=IfNotPresent", &image_flag]);
     cluster.until(&["describe", "pod", "stranger"], |events| {
         events.contains("401 Unauthorized") || events.contains("authorization failed")
     });
+    let by_id = format!("--image={}", cluster.ok(&["get", "pod", "pulled", "-o", "jsonpath={..imageID}"]));
+    cluster.ok(&["run", "sly", "--restart=Never", "--image-pull-policy=Never", &by_id]);
+    shows(&cluster, "sly", "{..waiting.reason}", "ErrImageNeverPull");
+    cluster.ok(&["run", "friend", "--restart=Never", "--image-pull-policy=Never", secret, &image_flag, "--", "true"]);
+    shows(&cluster, "friend", "{.status.phase}", "Succeeded");
+
+    // What the node may pull is everybody's.
+    let keys = cluster.ok(&[
+        "get",
+        "secret",
+        "team",
+        "-o",
+        r#"go-template={{index .data ".dockerconfigjson" | base64decode}}"#,
+    ]);
+    std::fs::write(cluster.data().join("agent/config.json"), keys).expect("written");
+    cluster.ok(&["run", "guest", "--restart=Never", &image_flag, "--", "true"]);
+    shows(&cluster, "guest", "{.status.phase}", "Succeeded");
 
     // A tag that isn't there: said in the status, and tried again with back-off.
     let missing = format!("--image=localhost:{}/team/demo:none", registry.port);
@@ -98,7 +116,7 @@ fn an_image_is_pulled_from_a_registry() {
     cluster.until(&reason, |reason| reason == "ImagePullBackOff");
     let message = ["get", "pod", "missing", "-o", "jsonpath={.status.containerStatuses[0].state.waiting.message}"];
     cluster.until(&message, |message| message.contains("not found"));
-    cluster.ok(&["delete", "pod", "missing", "pulled", "stranger", "--timeout=30s"]);
+    cluster.ok(&["delete", "pods", "--all", "--timeout=30s"]);
 }
 
 #[test]

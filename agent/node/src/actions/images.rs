@@ -2,19 +2,23 @@
 //!
 //! Source: kubelet `images/image_manager.go`.
 
+use std::path::Path;
 use std::pin::pin;
 use std::time::Duration;
 
-use agent_core::registry::{Credential, is_reference, matching};
+use agent_core::pulls::{Pulls, proofs};
+use agent_core::registry::{Credential, flaw, matching};
+use agent_core::runtime::ObservedPod;
 use k8s_cri::v1 as cri;
 use k8s_openapi::api::core::v1::{Container, Pod};
 use tokio::time::Instant;
 
-use agent_core::machine::find;
+use agent_core::machine::{find, used_volumes};
 
 use super::{Failure, Hands, failure, uid};
 use crate::cri::CriError;
 use crate::env;
+use crate::notes::{read_note, write_note};
 use crate::spec::ImageUser;
 use crate::volumes::{is_left_to_runtime, is_there};
 
@@ -22,6 +26,18 @@ use crate::volumes::{is_left_to_runtime, is_there};
 const PULL_MAX: Duration = Duration::from_secs(1800);
 /// A pull is told to go on after this, and each time that it has taken twice as long. CRI doesn't say how far it is.
 const PULL_SLOW: Duration = Duration::from_secs(10);
+
+/// In the agent's folder: what it notes, and what `docker login` may have written for it.
+const PULLS: &str = "pulls.json";
+const NODES_KEYS: &str = "config.json";
+
+/// A credential, and what a pod shows by it; nothing if it is the node's, which is for all pods.
+type Key = (Credential, Option<[String; 2]>);
+
+/// What agents before this one have noted.
+pub(crate) fn known_pulls(data_dir: &Path) -> std::io::Result<Pulls> {
+    read_note(&data_dir.join(PULLS)).map(Option::unwrap_or_default)
+}
 
 /// An image in the runtime.
 pub(super) struct Image {
@@ -31,9 +47,17 @@ pub(super) struct Image {
 }
 
 impl Hands {
-    pub(super) async fn ensure_image(&self, pod: &Pod, name: &str, image: &str) -> Result<(), Failure> {
+    pub(super) async fn ensure_image(
+        &self,
+        pod: &Pod,
+        observed: &ObservedPod,
+        name: &str,
+        image: &str,
+    ) -> Result<(), Failure> {
         let Some(container) = find(pod, name) else { return Ok(()) };
-        let ensured = self.ensure(pod, Some(name), image, container.image_pull_policy.as_deref()).await;
+        // A container that is restarted needn't ask the API for the secret again.
+        let has_had = observed.containers.iter().any(|one| one.image == image);
+        let ensured = self.ensure(pod, Some(name), (image, has_had), container.image_pull_policy.as_deref()).await;
         ensured.inspect_err(|failure| {
             self.events.pod(pod, Some(name), true, "Failed", &format!("Error: {}", failure.reason))
         })
@@ -41,14 +65,14 @@ impl Hands {
 
     /// Those that volumes of the pod are, unless they are mounted already.
     pub(super) async fn ensure_volumes_images(&self, pod: &Pod, has_begun: bool) -> Result<(), Failure> {
-        for volume in pod.spec.iter().flat_map(|spec| spec.volumes.iter().flatten()) {
+        for volume in pod.spec.iter().flat_map(used_volumes) {
             let Some(source) = &volume.image else { continue };
             let is_runtimes = self.node.mounts_images && is_left_to_runtime(pod, volume);
             // Volumes are looked after again and again; a running pod has its images.
             let is_done = if is_runtimes { has_begun } else { is_there(&self.node.data_dir, uid(pod), &volume.name) };
             if !is_done {
                 let image = source.reference.as_deref().unwrap_or_default();
-                self.ensure(pod, None, image, source.pull_policy.as_deref()).await?;
+                self.ensure(pod, None, (image, false), source.pull_policy.as_deref()).await?;
             }
         }
         Ok(())
@@ -59,19 +83,22 @@ impl Hands {
         &self,
         pod: &Pod,
         container: Option<&str>,
-        image: &str,
+        (image, has_had): (&str, bool),
         policy: Option<&str>,
     ) -> Result<(), Failure> {
         let policy = policy.unwrap_or("IfNotPresent");
         let say = |is_bad: bool, reason: &str, what: &str| self.events.pod(pod, container, is_bad, reason, what);
-        if !is_reference(image) {
-            let message = format!("couldn't parse image name {image:?}: invalid reference format");
+        if let Some(why) = flaw(image) {
+            let message =
+                format!("Failed to apply default image tag {image:?}: couldn't parse image name {image:?}: {why}");
             say(true, "InspectFailed", &message);
             return Err(Failure { reason: "InvalidImageName", message });
         }
-        let present = self.image(image).await.map_err(|e| failure("ImageInspectError", &e))?.is_some();
-        if present && policy != "Always" {
-            let text = format!("Container image {image:?} already present on machine");
+        let present = self.image(image).await.map_err(|e| failure("ImageInspectError", &e))?;
+        if let Some(present) = present.filter(|_| policy != "Always")
+            && (has_had || self.may_use(pod, image, &present.id).await?)
+        {
+            let text = format!("Container image {image:?} already present on machine and can be accessed by the pod");
             say(false, "Pulled", &text);
             return Ok(());
         }
@@ -128,21 +155,74 @@ impl Hands {
         }))
     }
 
-    async fn pull(&self, pod: &Pod, name: &str) -> Result<(), Failure> {
-        let mut last = None;
-        // Each credential that fits in turn, or none.
-        let mut credentials: Vec<Option<cri::AuthConfig>> =
-            self.credentials(pod, name).await?.into_iter().map(Some).collect();
-        if credentials.is_empty() {
-            credentials.push(None);
+    /// Whether a pod may use the image of an id, which it calls by a name.
+    async fn may_use(&self, pod: &Pod, name: &str, id: &str) -> Result<bool, Failure> {
+        let (is_public, unfinished) = {
+            let pulls = self.pulls.lock();
+            (pulls.allows(id, &[]), pulls.unfinished())
+        };
+        if is_public == Some(false) {
+            let shown: Vec<String> =
+                self.keys(pod, name).await?.into_iter().filter_map(|(_, shown)| shown).flatten().collect();
+            return Ok(self.pulls.lock().allows(id, &shown) == Some(true));
         }
-        for auth in credentials {
+        for name in unfinished.iter().filter(|_| is_public.is_none()) {
+            if self.image(name).await.map_err(|e| failure("ImageInspectError", &e))?.is_some_and(|it| it.id == id) {
+                return Ok(false);
+            }
+        }
+        Ok(true)
+    }
+
+    /// Changes what is known of pulls, on the disk too.
+    fn note_pulls(&self, change: impl FnOnce(&mut Pulls)) -> Result<(), Failure> {
+        let mut pulls = self.pulls.lock();
+        change(&mut pulls);
+        write_note(&self.node.data_dir.join(PULLS), &*pulls).map_err(|e| failure("ErrImagePull", &e))
+    }
+
+    async fn pull(&self, pod: &Pod, name: &str) -> Result<(), Failure> {
+        let keys = self.keys(pod, name).await?;
+        let is_private = keys.iter().any(|(_, shown)| shown.is_some());
+        if is_private {
+            self.note_pulls(|pulls| pulls.begin(name))?;
+        }
+        let pulled = self.pull_by(keys, name).await;
+        if let Ok(shown) = &pulled {
+            // If that fails the pull stays unfinished, and its image nobody's.
+            self.note_pulled(name, shown.clone()).await?;
+        }
+        if is_private {
+            self.note_pulls(|pulls| pulls.end(name))?;
+        }
+        pulled.map(drop)
+    }
+
+    async fn note_pulled(&self, name: &str, shown: Option<[String; 2]>) -> Result<(), Failure> {
+        let say = |error: CriError| failure("ErrImagePull", &error);
+        // Before the list: what another pull notes meanwhile isn't in that.
+        let mut gone = self.pulls.lock().images();
+        let listed =
+            self.cri.images().list_images(cri::ListImagesRequest::default()).await.map_err(|e| say(e.into()))?;
+        listed.into_inner().images.iter().for_each(|image| _ = gone.remove(&image.id));
+        let Some(image) = self.image(name).await.map_err(say)? else { return Ok(()) };
+        self.note_pulls(|pulls| {
+            pulls.forget(&gone);
+            pulls.note(&image.id, shown);
+        })
+    }
+
+    /// Tries each credential in turn, or none; returns what is shown by the one that did.
+    async fn pull_by(&self, keys: Vec<Key>, name: &str) -> Result<Option<[String; 2]>, Failure> {
+        let (mut last, none) = (None, keys.is_empty().then_some(None));
+        for key in keys.into_iter().map(Some).chain(none) {
+            let (auth, proofs) = key.map(|(credential, proofs)| (shown(credential), proofs)).unzip();
             let image = cri::ImageSpec { image: name.to_owned(), ..Default::default() };
             let mut request =
                 tonic::Request::new(cri::PullImageRequest { image: Some(image), auth, sandbox_config: None });
             request.set_timeout(PULL_MAX);
             match self.cri.timed("pull_image", self.cri.patient().images().pull_image(request)).await {
-                Ok(_) => return Ok(()),
+                Ok(_) => return Ok(proofs.flatten()),
                 Err(status) => last = Some(status),
             }
         }
@@ -150,20 +230,23 @@ impl Hands {
         Err(failure("ErrImagePull", &CriError::from(status)))
     }
 
-    /// What the pod's pull secrets hold for the image's registry.
-    async fn credentials(&self, pod: &Pod, image: &str) -> Result<Vec<cri::AuthConfig>, Failure> {
+    /// What the pod's pull secrets hold for the image's registry, and then the node.
+    async fn keys(&self, pod: &Pod, image: &str) -> Result<Vec<Key>, Failure> {
         let namespace = pod.metadata.namespace.as_deref().unwrap_or_default();
         let mut found = Vec::new();
         for reference in pod.spec.iter().flat_map(|s| s.image_pull_secrets.iter().flatten()) {
             let secret = env::secret(&self.client, namespace, &reference.name, Some(true)).await;
             let secret = secret.map_err(|e| failure("ErrImagePull", &e))?;
-            let data = secret.and_then(|s| s.data).unwrap_or_default();
+            let Some(secret) = secret else { continue };
+            let (uid, data) = (secret.metadata.uid.unwrap_or_default(), secret.data.unwrap_or_default());
             // The older form is what the newer one has under `auths`.
             let older = || data.get(".dockercfg").map(|auths| [br#"{"auths":"#, &auths.0[..], b"}"].concat());
             if let Some(config) = data.get(".dockerconfigjson").map(|bytes| bytes.0.clone()).or_else(older) {
-                found.extend(matching(&config, image).into_iter().map(shown));
+                found.extend(matching(&config, image).into_iter().map(|one| (one.clone(), Some(proofs(&one, &uid)))));
             }
         }
+        let of_node = std::fs::read(self.node.data_dir.join(NODES_KEYS)).unwrap_or_default();
+        found.extend(matching(&of_node, image).into_iter().map(|one| (one, None)));
         Ok(found)
     }
 }
