@@ -154,7 +154,16 @@ impl Hands {
         let ip = self.pod_ips(pod, observed).into_iter().next().unwrap_or_default();
         let answer = probes::run(&self.cri, &spec, id, kind, &ip).await;
         self.probed.count(pod, name, kind, answer.is_ok());
-        answer.map_err(|miss| match miss {
+        if let Ok(Some(warning)) = &answer {
+            self.events.pod(
+                pod,
+                Some(name),
+                true,
+                "ProbeWarning",
+                &format!("{} probe warning: {warning}", kind.as_str()),
+            );
+        }
+        answer.map(drop).map_err(|miss| match miss {
             Miss::Failed(message) => Failure { reason: "Unhealthy", message },
             Miss::Errored(message) => Failure { reason: agent_core::probe::ERRORED, message },
         })

@@ -58,9 +58,15 @@ pub(crate) enum Miss {
     Errored(String),
 }
 
-/// Runs the container's probe of this kind.
-pub(crate) async fn run(cri: &Cri, container: &Container, id: &str, kind: ProbeKind, ip: &str) -> Result<(), Miss> {
-    let Some(spec) = probe::spec(container, kind) else { return Ok(()) };
+/// Runs the container's probe of this kind. One that succeeds may have a warning.
+pub(crate) async fn run(
+    cri: &Cri,
+    container: &Container,
+    id: &str,
+    kind: ProbeKind,
+    ip: &str,
+) -> Result<Option<String>, Miss> {
+    let Some(spec) = probe::spec(container, kind) else { return Ok(None) };
     let most = Duration::from_secs(probe::timeout_seconds(spec).unsigned_abs().into());
     if let Some(exec) = &spec.exec {
         let lookup = |name: &str| {
@@ -72,21 +78,24 @@ pub(crate) async fn run(cri: &Cri, container: &Container, id: &str, kind: ProbeK
                 .map(|one| one.value.as_deref().unwrap_or_default())
         };
         let command: Vec<_> = exec.command.iter().flatten().map(|word| expand(word, lookup)).collect();
-        return self::exec(cri, id, &command, most).await;
+        return self::exec(cri, id, &command, most).await.map(|()| None);
     }
     if let Some(get) = &spec.http_get {
         return match http::get(container, get, ip, "kube-probe/1.36", most).await? {
-            200..400 => Ok(()),
-            code => Err(Miss::Failed(format!("HTTP probe failed with statuscode: {code}"))),
+            (200..300, _) => Ok(None),
+            (300..400, body) => {
+                Ok(Some(format!("Probe terminated redirects, Response body: {}", String::from_utf8_lossy(&body))))
+            }
+            (code, _) => Err(Miss::Failed(format!("HTTP probe failed with statuscode: {code}"))),
         };
     }
     if let Some(tcp) = &spec.tcp_socket {
         let host = tcp.host.as_deref().filter(|h| !h.is_empty()).unwrap_or(ip);
-        return connect(&place(host, port(container, &tcp.port)?), most).await.map(drop).map_err(Miss::Failed);
+        return connect(&place(host, port(container, &tcp.port)?), most).await.map(|_| None).map_err(Miss::Failed);
     }
     let grpc = spec.grpc.as_ref().ok_or_else(|| Miss::Errored("the probe says nothing to do".to_owned()))?;
     let port = port(container, &IntOrString::Int(grpc.port))?;
-    grpc_health(ip, port, grpc.service.as_deref().unwrap_or_default(), most).await.map_err(Miss::Failed)
+    grpc_health(ip, port, grpc.service.as_deref().unwrap_or_default(), most).await.map(|()| None).map_err(Miss::Failed)
 }
 
 /// Runs a command in the container; its exit code 0 is success.
@@ -121,7 +130,9 @@ fn port(container: &Container, port: &IntOrString) -> Result<u16, Miss> {
         IntOrString::Int(number) => Some(*number),
         IntOrString::String(name) => {
             let named = container.ports.iter().flatten().find(|p| p.name.as_deref() == Some(name));
-            named.map(|p| p.container_port).or_else(|| name.parse().ok())
+            // In kubelet's words, which people search for.
+            let unknown = |_| Miss::Errored(format!("strconv.Atoi: parsing {name:?}: invalid syntax"));
+            Some(named.map_or_else(|| name.parse().map_err(unknown), |p| Ok(p.container_port))?)
         }
     };
     number

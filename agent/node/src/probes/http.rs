@@ -21,14 +21,14 @@ const REDIRECTS_MAX: usize = 10;
 
 type Result<T, E = Box<dyn std::error::Error + Send + Sync>> = std::result::Result<T, E>;
 
-/// The code of the last answer.
+/// The code and the body of the last answer.
 pub(crate) async fn get(
     container: &Container,
     get: &HTTPGetAction,
     ip: &str,
     agent: &str,
     most: Duration,
-) -> Result<u16, Miss> {
+) -> Result<(u16, Bytes), Miss> {
     let place = place(get.host.as_deref().filter(|host| !host.is_empty()).unwrap_or(ip), port(container, &get.port)?);
     let (scheme, path) =
         (get.scheme.as_deref().unwrap_or("HTTP").to_lowercase(), get.path.as_deref().unwrap_or_default());
@@ -36,11 +36,11 @@ pub(crate) async fn get(
     let followed = async {
         let (mut url, headers) = (Url::parse(&first)?, headers(get, agent, &place)?);
         for _ in 0..REDIRECTS_MAX {
-            let answer = once(&url, headers.clone(), most).await?;
+            let (answer, body) = once(&url, headers.clone(), most).await?;
             let next = answer.headers.get(header::LOCATION).and_then(|to| url.join(to.to_str().ok()?).ok());
             match next.filter(|next| answer.status.is_redirection() && next.host() == url.host()) {
                 Some(next) => url = next,
-                None => return Result::<_>::Ok(answer.status.as_u16()),
+                None => return Result::<_>::Ok((answer.status.as_u16(), body)),
             }
         }
         Err(format!("stopped after {REDIRECTS_MAX} redirects").into())
@@ -66,7 +66,7 @@ fn headers(get: &HTTPGetAction, agent: &str, place: &str) -> Result<HeaderMap> {
     Ok(all)
 }
 
-async fn once(url: &Url, headers: HeaderMap, most: Duration) -> Result<Parts> {
+async fn once(url: &Url, headers: HeaderMap, most: Duration) -> Result<(Parts, Bytes)> {
     let (host, port) = url.host_str().zip(url.port_or_known_default()).ok_or("no host and port")?;
     let mut request = Request::get(&url[Position::BeforePath..Position::AfterQuery]).body(Empty::new())?;
     *request.headers_mut() = headers;
@@ -78,13 +78,13 @@ async fn once(url: &Url, headers: HeaderMap, most: Duration) -> Result<Parts> {
     ask(tokio_rustls::TlsConnector::from(crate::tls::unverified()).connect(name, stream).await?, request).await
 }
 
-async fn ask(stream: impl AsyncRead + AsyncWrite + Unpin, request: Request<Empty<Bytes>>) -> Result<Parts> {
+async fn ask(stream: impl AsyncRead + AsyncWrite + Unpin, request: Request<Empty<Bytes>>) -> Result<(Parts, Bytes)> {
     let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(stream)).await?;
     let answer = async move {
         let (head, body) = sender.send_request(request).await?.into_parts();
-        // A server may mind that its answer isn't read; what it says is of no interest.
-        let _ = Limited::new(body, BODY_BYTES_MAX).collect().await;
-        Ok(head)
+        // A server may mind that its answer isn't read. One that is too long, or breaks off, counts all the same.
+        let body = Limited::new(body, BODY_BYTES_MAX).collect().await;
+        Ok((head, body.map(|all| all.to_bytes()).unwrap_or_default()))
     };
     // The connection ends with its sender.
     tokio::join!(answer, connection).0
