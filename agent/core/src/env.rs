@@ -56,21 +56,38 @@ fn expand_one<'t, 'a>(tail: &'t str, out: &mut String, lookup: &impl Fn(&str) ->
     rest
 }
 
-/// The value of a key in a file of lines `KEY='value'`, whose values may span lines, or `KEY=value`. Source: KEP-3721.
-pub fn of_file<'a>(mut text: &'a str, key: &str) -> Option<&'a str> {
-    while !text.is_empty() {
-        let (line, mut rest) = text.split_once('\n').unwrap_or((text, ""));
-        if let Some((name, mut value)) = line.split_once('=').filter(|_| !line.trim_start().starts_with('#')) {
-            if value.starts_with('\'') {
-                (value, rest) = text.split_once("='")?.1.split_once('\'')?;
+/// The value of a key in a file of lines `KEY='value'`, whose values may span lines. An empty one is none. Source: KEP-3721.
+///
+/// # Errors
+/// What is wrong with a line up to that key's.
+pub fn of_file<'a>(mut text: &'a str, key: &str) -> Result<Option<&'a str>, &'static str> {
+    let line_of = |text: &'a str| text.split_once('\n').unwrap_or((text, ""));
+    loop {
+        text = text.trim_start();
+        let (line, mut rest) = line_of(text);
+        if line.is_empty() {
+            return Ok(None);
+        }
+        if !line.starts_with('#') {
+            let is_name = |name: &str| !name.is_empty() && !name.ends_with(char::is_whitespace);
+            let (name, after) = line.split_once('=').filter(|(name, _)| is_name(name)).ok_or("a line has no KEY=")?;
+            let mut value = "";
+            // As in a shell, a blank after the sign ends the value.
+            if !after.starts_with([' ', '\t']) {
+                let quoted = text[name.len() + 1..].strip_prefix('\'').ok_or("a value isn't in single quotes")?;
+                let (behind, remark);
+                (value, behind) = quoted.split_once('\'').ok_or("a quote isn't closed")?;
+                (remark, rest) = line_of(behind);
+                if remark.trim_start().chars().next().is_some_and(|first| first != '#') {
+                    return Err("something follows a value");
+                }
             }
-            if name.trim_start() == key {
-                return Some(value);
+            if name == key {
+                return Ok(Some(value).filter(|value| !value.is_empty()));
             }
         }
         text = rest;
     }
-    None
 }
 
 #[cfg(test)]
@@ -108,7 +125,12 @@ mod tests {
 
     #[test]
     fn a_file_has_comments_and_values_of_several_lines() {
-        let text = "# A=0\nA='1\nB=2' # B=3\n\nB=4\nC='5";
-        assert_eq!(["A", "B", "C", "D"].map(|key| of_file(text, key)), [Some("1\nB=2"), Some("4"), None, None]);
+        let text = "# A=0\nA='1\nB=2' # B=3\n\n  B='4'\nC= '5'";
+        let values = ["A", "B", "C", "D"].map(|key| of_file(text, key));
+        assert_eq!(values, [Some("1\nB=2"), Some("4"), None, None].map(Ok));
+        for wrong in ["B", "='1'", "B ='1'", "B=1", "B=", "B='1", "B='1' 2"] {
+            assert!(of_file(wrong, "A").is_err(), "{wrong}");
+            assert_eq!(of_file(&format!("A='1'\n{wrong}"), "A"), Ok(Some("1")));
+        }
     }
 }

@@ -196,14 +196,13 @@ async fn value_from(
     if let Some(key) = &source.file_key_ref {
         let text = crate::volumes::read(facts.data_dir, pod, &key.volume_name, &key.path)
             .map_err(|error| EnvError::Wrong(format!("reading {:?}: {error}", key.path)))?;
-        return present(
-            of_file(&text, &key.key).map(str::to_owned),
-            key.optional,
-            &key.key,
-            "file",
-            &key.volume_name,
-            &key.path,
-        );
+        let value =
+            of_file(&text, &key.key).map_err(|why| EnvError::Wrong(format!("couldn't parse env file: {why}")))?;
+        if value.is_none() && key.optional != Some(true) {
+            let what = format!("environment variable key {:?} not found in file {:?}", key.key, key.path);
+            return Err(EnvError::Wrong(what));
+        }
+        return Ok(value.map(str::to_owned));
     }
     Err(EnvError::Wrong("a variable's valueFrom names a source that this node doesn't know".to_owned()))
 }

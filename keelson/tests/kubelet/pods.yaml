@@ -179,7 +179,7 @@ unsafe:
 variables:
   metadata: {labels: {a: b}}
   volumes: [{name: v, emptyDir: {}}]
-  initContainers: [{name: i, run: "printf '# a\\nA=1\\nB=\\047two\\047\\n' > /v/e", volumeMounts: [{name: v, mountPath: /v}]}]
+  initContainers: [{name: i, run: "printf '# a\\nA=\\0471\\047\\nB=\\047two\\047\\n' > /v/e", volumeMounts: [{name: v, mountPath: /v}]}]
   containers:
   - run: env | sort; echo '$(LATER) $$(LATER) $(NONE)'
     workingDir: /new
