@@ -15,10 +15,16 @@ pub struct Range {
 }
 
 impl Range {
-    /// The first that nobody has. The node's own users come before all of them; `None`: there is none left.
-    pub fn free(taken: &[Self]) -> Option<Self> {
-        let all = (1..u32::MAX / LENGTH).map(|number| Self { first: number * LENGTH });
-        all.into_iter().find(|range| !taken.contains(range))
+    /// The first that nobody has, of those that `/etc/subuid` gives to `kubelet`, or else of all after the node's own users.
+    /// `None`: there is none left.
+    pub fn free(taken: &[Self], subuid: &str) -> Option<Self> {
+        let given = subuid.lines().find_map(|line| {
+            let (first, count) = line.strip_prefix("kubelet:")?.split_once(':')?;
+            first.parse::<u32>().ok().zip(count.trim().parse::<u32>().ok())
+        });
+        let (first, count) = given.unwrap_or((LENGTH, u32::MAX));
+        let all = (0..count.min(u32::MAX - first) / LENGTH).map(|number| Self { first: first + number * LENGTH });
+        all.into_iter().find(|range| range.first >= LENGTH && !taken.contains(range))
     }
 }
 
@@ -30,13 +36,15 @@ mod tests {
     fn no_two_pods_share_users() {
         let mut taken = Vec::new();
         for number in 1..=3 {
-            let next = Range::free(&taken).expect("users");
+            let next = Range::free(&taken, "").expect("users");
             assert_eq!(next.first, number * LENGTH);
             taken.push(next);
         }
         taken.remove(1);
-        assert_eq!(Range::free(&taken), Some(Range { first: 2 * LENGTH }));
+        assert_eq!(Range::free(&taken, ""), Some(Range { first: 2 * LENGTH }));
         let all: Vec<Range> = (0..=u32::MAX / LENGTH).map(|number| Range { first: number * LENGTH }).collect();
-        assert_eq!(Range::free(&all), None);
+        assert_eq!(Range::free(&all, ""), None);
+        let given = "other:65536:65536\nkubelet:655360:65536";
+        assert_eq!([Range::free(&[], given), Range::free(&all[10..11], given)], [Some(all[10]), None]);
     }
 }

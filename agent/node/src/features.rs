@@ -12,6 +12,7 @@ use k8s_cri::v1 as cri;
 use k8s_openapi::api::core::v1::{Container, Pod};
 use parking_lot::Mutex;
 
+use crate::notes::{read_note, write_note};
 use crate::volumes::{names, pod_dir};
 
 /// The file in a pod's folder that says which users are its own.
@@ -39,22 +40,16 @@ impl Users {
         let others = names(&data_dir.join("pods"))?;
         let taken =
             others.iter().filter_map(|other| read(data_dir, other).transpose()).collect::<io::Result<Vec<_>>>()?;
-        let range = Range::free(&taken).ok_or_else(|| io::Error::other("other pods have all users of this node"))?;
-        let folder = pod_dir(data_dir, uid);
-        std::fs::create_dir_all(&folder)?;
-        // Whole or not at all: others' users can't be known beside a torn one.
-        let next = folder.join("userns.next");
-        std::fs::write(&next, serde_json::to_vec(&range)?)?;
-        std::fs::rename(next, folder.join(FILE))?;
+        let subuid = std::fs::read_to_string("/etc/subuid").unwrap_or_default();
+        let range =
+            Range::free(&taken, &subuid).ok_or_else(|| io::Error::other("other pods have all users of this node"))?;
+        write_note(&pod_dir(data_dir, uid).join(FILE), &range)?;
         Ok(range)
     }
 }
 
 fn read(data_dir: &Path, uid: &str) -> io::Result<Option<Range>> {
-    match std::fs::read(pod_dir(data_dir, uid).join(FILE)) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-        bytes => Ok(Some(serde_json::from_slice(&bytes?)?)),
-    }
+    read_note(&pod_dir(data_dir, uid).join(FILE))
 }
 
 /// The users of a range, as the runtime is told.
