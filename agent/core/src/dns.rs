@@ -41,7 +41,11 @@ impl Resolver {
             let mut words = line.split_whitespace().map(str::to_owned);
             match words.next().as_deref() {
                 Some("nameserver") => found.servers.extend(words.next()),
-                Some("search" | "domain") => found.searches = words.collect(),
+                Some("search" | "domain") => {
+                    // systemd-resolved writes the root, which musl takes for the end of all searching.
+                    let domains = words.map(|word| word.trim_end_matches('.').to_owned());
+                    found.searches = domains.filter(|domain| !domain.is_empty()).collect();
+                }
                 Some("options") => found.options = words.collect(),
                 _ => {}
             }
@@ -140,6 +144,11 @@ mod tests {
         let (Resolver { servers, searches, options }, left_out) = of_pod(&pod, Resolver::parse(host), cluster);
         let lines = [servers.join(" "), searches.join(" "), options.join(" "), left_out.join("\n")];
         wanted.assert_eq(lines.join("\n").trim_end());
+    }
+
+    #[test]
+    fn the_root_is_no_domain_to_search() {
+        assert_eq!(Resolver::parse("search example.org. .").searches, ["example.org"]);
     }
 
     #[test]
