@@ -257,7 +257,11 @@ async fn renew(client: &Client, name: &str) -> Result<(), kube::Error> {
     });
     match api.patch(name, &PatchParams::default(), &Patch::Merge(json!({"spec": spec}))).await {
         Err(kube::Error::Api(status)) if status.code == 404 => {
-            let lease = json!({"metadata": {"name": name, "namespace": "kube-node-lease"}, "spec": spec});
+            // A node that was deleted registers anew before it has one.
+            let Some(node) = Api::<Node>::all(client.clone()).get_opt(name).await? else { return Ok(()) };
+            let owners = json!([{"apiVersion": "v1", "kind": "Node", "name": name, "uid": node.metadata.uid}]);
+            let metadata = json!({"name": name, "namespace": "kube-node-lease", "ownerReferences": owners});
+            let lease = json!({"metadata": metadata, "spec": spec});
             let lease = serde_json::from_value(lease).map_err(kube::Error::SerdeError)?;
             api.create(&PostParams::default(), &lease).await.map(|_| ())
         }
