@@ -221,7 +221,8 @@ impl Cri {
         Ok(pods.remove(uid).unwrap_or_default().pod)
     }
 
-    async fn observe(&self, uid: Option<&str>) -> Result<BTreeMap<String, Found>, CriError> {
+    /// What the runtime has of one pod, or of all.
+    pub(crate) async fn observe(&self, uid: Option<&str>) -> Result<BTreeMap<String, Found>, CriError> {
         let selector: HashMap<String, String> =
             uid.map(|uid| (POD_UID.to_owned(), uid.to_owned())).into_iter().collect();
         let filter = cri::PodSandboxFilter { label_selector: selector.clone(), ..Default::default() };

@@ -9,11 +9,10 @@ use std::sync::atomic::Ordering;
 use axum::extract::State;
 use axum::http::header::{self, HeaderName};
 use axum::response::IntoResponse;
-use k8s_cri::v1 as cri;
 
-use super::summary::{busy, held, read, value};
+use super::summary::{Running, busy, held, read, running, value};
 use super::{Refusal, Shared};
-use crate::cri::{CONTAINER_NAME, CriError, POD_NAME, POD_NAMESPACE, Spent};
+use crate::cri::{CONTAINER_NAME, POD_NAME, POD_NAMESPACE, Spent};
 use crate::volumes::usage::Measured;
 
 const TEXT: &str = "text/plain; version=0.0.4; charset=utf-8";
@@ -54,7 +53,7 @@ fn labels(named: &[(&str, &str)]) -> String {
 }
 
 /// What containers and their pods use: seconds of CPU, and bytes.
-fn families(stats: &[cri::ContainerStats]) -> Vec<Family> {
+fn families(running: &[Running]) -> Vec<Family> {
     let mut of_containers = [
         Family::new(
             "container_cpu_usage_seconds_total",
@@ -64,7 +63,9 @@ fn families(stats: &[cri::ContainerStats]) -> Vec<Family> {
         Family::new("container_memory_working_set_bytes", "Current working set of the container in bytes", "gauge"),
     ];
     let mut pods: BTreeMap<(String, String), [(f64, i64); 2]> = BTreeMap::new();
-    for stats in stats {
+    let mut starts =
+        Family::new("container_start_time_seconds", "Start time of the container since unix epoch in seconds", "gauge");
+    for Running { stats, since, .. } in running {
         let Some(attributes) = &stats.attributes else { continue };
         let label = |name: &str| attributes.labels.get(name).cloned().unwrap_or_default();
         let (container, namespace, pod) = (label(CONTAINER_NAME), label(POD_NAMESPACE), label(POD_NAME));
@@ -76,11 +77,12 @@ fn families(stats: &[cri::ContainerStats]) -> Vec<Family> {
             .memory
             .as_ref()
             .map(|memory| (memory.working_set_bytes.map_or(0.0, |used| used.value as f64), memory.timestamp));
+        let named = labels(&[("container", &container), ("namespace", &namespace), ("pod", &pod)]);
+        starts.samples.push((named.clone(), since.as_duration().as_secs_f64(), None));
         let of_pod = pods.entry((namespace.clone(), pod.clone())).or_default();
         for (at, measured) in [cpu, memory].into_iter().enumerate() {
             let Some((value, time)) = measured else { continue };
-            let named = labels(&[("container", &container), ("namespace", &namespace), ("pod", &pod)]);
-            of_containers[at].samples.push((named, value, Some(time / 1_000_000)));
+            of_containers[at].samples.push((named.clone(), value, Some(time / 1_000_000)));
             of_pod[at] = (of_pod[at].0 + value, of_pod[at].1.max(time));
         }
     }
@@ -97,12 +99,7 @@ fn families(stats: &[cri::ContainerStats]) -> Vec<Family> {
             family.samples.push((labels(&[("namespace", namespace), ("pod", pod)]), *value, Some(time / 1_000_000)));
         }
     }
-    of_containers.into_iter().chain(of_pods).collect()
-}
-
-async fn stats(shared: &Shared) -> Result<Vec<cri::ContainerStats>, CriError> {
-    let request = cri::ListContainerStatsRequest::default();
-    Ok(shared.cri.runtime().list_container_stats(request).await?.into_inner().stats)
+    of_containers.into_iter().chain([starts]).chain(of_pods).collect()
 }
 
 fn answer(families: &[Family]) -> ([(HeaderName, &'static str); 1], String) {
@@ -113,7 +110,7 @@ fn answer(families: &[Family]) -> ([(HeaderName, &'static str); 1], String) {
 
 /// `GET /metrics/resource`.
 pub(super) async fn resource(State(shared): State<Shared>) -> impl IntoResponse {
-    let found = stats(&shared).await;
+    let (found, now) = (running(&shared.cri).await, jiff::Timestamp::now().as_millisecond());
     let failed = Family::new(
         "resource_scrape_error",
         "1 if there was an error while getting container metrics, 0 otherwise",
@@ -128,8 +125,10 @@ pub(super) async fn resource(State(shared): State<Shared>) -> impl IntoResponse 
         .of_node(busy(&read("/proc/stat")) as f64 / 1e9),
         Family::new("node_memory_working_set_bytes", "Current working set of the node in bytes", "gauge")
             .of_node(held(&read("/proc/meminfo")) as f64),
-        failed.of_node(if found.is_err() { 1.0 } else { 0.0 }),
     ];
+    // metrics-server passes over a node whose samples have no time.
+    all.iter_mut().flat_map(|family| &mut family.samples).for_each(|(.., at)| *at = Some(now));
+    all.push(failed.of_node(if found.is_err() { 1.0 } else { 0.0 }));
     all.extend(families(&found.unwrap_or_default()));
     answer(&all)
 }
@@ -229,6 +228,8 @@ pub(super) async fn agent(State(shared): State<Shared>) -> Result<impl IntoRespo
 
 #[cfg(test)]
 mod tests {
+    use k8s_cri::v1 as cri;
+
     use super::*;
 
     #[test]
@@ -237,11 +238,12 @@ mod tests {
             let labels = [(CONTAINER_NAME, name), (POD_NAMESPACE, "ns"), (POD_NAME, "p")];
             let labels = labels.map(|(key, value)| (key.to_owned(), value.to_owned())).into();
             let used = Some(cri::UInt64Value { value: seconds * 1_000_000_000 });
-            cri::ContainerStats {
+            let stats = cri::ContainerStats {
                 attributes: Some(cri::ContainerAttributes { labels, ..Default::default() }),
                 cpu: Some(cri::CpuUsage { timestamp: 7_000_000, usage_core_nano_seconds: used, ..Default::default() }),
                 ..Default::default()
-            }
+            };
+            Running { stats, since: Default::default(), pod_since: Default::default() }
         };
         let mut text = String::new();
         families(&[stats("a", 2), stats("b", 3)]).iter().for_each(|family| family.write(&mut text));

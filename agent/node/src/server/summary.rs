@@ -5,6 +5,7 @@
 
 use std::collections::BTreeMap;
 
+use agent_core::runtime::ContainerState;
 use axum::extract::{RawQuery, State};
 use axum::http::header;
 use axum::response::IntoResponse;
@@ -13,7 +14,7 @@ use k8s_cri::v1 as cri;
 use serde_json::{Value, json};
 
 use super::{Refusal, Shared};
-use crate::cri::{CONTAINER_NAME, CriError, POD_NAME, POD_NAMESPACE, POD_UID};
+use crate::cri::{CONTAINER_NAME, Cri, CriError, POD_NAME, POD_NAMESPACE, POD_UID};
 use crate::volumes::usage::Measured;
 
 /// Nanoseconds of a tick, in which Linux tells CPU times on every architecture.
@@ -52,8 +53,8 @@ fn figures(nanoseconds: i64, named: &[(&str, Option<cri::UInt64Value>)]) -> Valu
     known.chain([("time", time(nanoseconds).into())]).collect()
 }
 
-fn container(stats: &cri::ContainerStats, name: &str) -> Value {
-    let mut told = json!({"name": name});
+fn container(stats: &cri::ContainerStats, name: &str, since: Timestamp) -> Value {
+    let mut told = json!({"name": name, "startTime": since.to_string()});
     if let Some(cpu) = &stats.cpu {
         let named = [("usageCoreNanoSeconds", cpu.usage_core_nano_seconds), ("usageNanoCores", cpu.usage_nano_cores)];
         told["cpu"] = figures(cpu.timestamp, &named);
@@ -107,19 +108,37 @@ fn volume(measured: &Measured, now: &str) -> Value {
         "inodes": inodes.total, "inodesFree": inodes.available, "inodesUsed": inodes.used})
 }
 
+/// What a container uses, and when it and its pod's sandbox began.
+pub(super) struct Running {
+    pub(super) stats: cri::ContainerStats,
+    pub(super) since: Timestamp,
+    pub(super) pod_since: Timestamp,
+}
+
+/// Those that run: the runtime tells of former lives too, under the same names.
+pub(super) async fn running(cri: &Cri) -> Result<Vec<Running>, CriError> {
+    let listed = cri.runtime().list_container_stats(cri::ListContainerStatsRequest::default()).await?;
+    let pods = cri.observe(None).await?;
+    let running = |stats: cri::ContainerStats| {
+        let own = stats.attributes.as_ref()?;
+        let pod = &pods.get(own.labels.get(POD_UID)?)?.pod;
+        let life = pod.containers.iter().find(|one| one.id == own.id && one.state == ContainerState::Running)?;
+        Some(Running { since: life.started_at?, pod_since: pod.newest_sandbox()?.created_at, stats })
+    };
+    Ok(listed.into_inner().stats.into_iter().filter_map(running).collect())
+}
+
 /// `GET /stats/summary`.
 pub(super) async fn serve(
     State(shared): State<Shared>,
     RawQuery(query): RawQuery,
 ) -> Result<impl IntoResponse, Refusal> {
-    let request = cri::ListContainerStatsRequest::default();
-    let stats = shared.cri.runtime().list_container_stats(request).await.map_err(CriError::from)?.into_inner().stats;
-    let mut pods: BTreeMap<[String; 3], Vec<Value>> = BTreeMap::new();
-    for stats in &stats {
+    let mut pods: BTreeMap<([String; 3], Timestamp), Vec<Value>> = BTreeMap::new();
+    for Running { stats, since, pod_since } in &running(&shared.cri).await? {
         let Some(attributes) = &stats.attributes else { continue };
         let label = |name: &str| attributes.labels.get(name).cloned().unwrap_or_default();
         let pod = [POD_NAMESPACE, POD_NAME, POD_UID].map(label);
-        pods.entry(pod).or_default().push(container(stats, &label(CONTAINER_NAME)));
+        pods.entry((pod, *pod_since)).or_default().push(container(stats, &label(CONTAINER_NAME), *since));
     }
     // Who scales or shows pods wants to know no more.
     let is_all = !query.is_some_and(|query| query.contains("only_cpu_and_memory=true"));
@@ -127,11 +146,12 @@ pub(super) async fn serve(
     let now = Timestamp::now().to_string();
     let pods: Vec<Value> = pods
         .into_iter()
-        .map(|([namespace, name, uid], containers)| {
+        .map(|(([namespace, name, uid], since), containers)| {
             let volumes = volumes.iter().filter(|one| one.uid == uid).map(|one| volume(one, &now)).collect::<Vec<_>>();
             let of = json!({"name": name, "namespace": namespace, "uid": uid});
             let [cpu, memory] = ["cpu", "memory"].map(|part| sums(&containers, part, &now));
-            json!({"podRef": of, "containers": containers, "cpu": cpu, "memory": memory, "volume": volumes})
+            json!({"podRef": of, "startTime": since.to_string(), "containers": containers, "cpu": cpu, "memory": memory,
+                "volume": volumes})
         })
         .collect();
     let summary = json!({"node": node(&shared, &now), "pods": pods}).to_string();
