@@ -4,7 +4,9 @@
 
 use std::array::from_fn;
 
-use k8s_openapi::api::core::v1::{ContainerPort, NodeSelectorRequirement, NodeSelectorTerm, PodSpec};
+use k8s_openapi::api::core::v1::{
+    ContainerPort, NodeSelectorRequirement, NodeSelectorTerm, PodSpec, Taint, Toleration,
+};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 
 use crate::amounts::Amounts;
@@ -166,6 +168,53 @@ pub fn selects(spec: &PodSpec, node: &ObjectMeta) -> Result<(), Ended> {
     rejected("NodeAffinity", "Predicate NodeAffinity failed: node(s) didn't match Pod's node affinity/selector")
 }
 
+/// Whether a pod tolerates the taints that would drive it off a node.
+///
+/// # Errors
+/// That it doesn't.
+pub fn tolerates(spec: &PodSpec, taints: &[Taint]) -> Result<(), Ended> {
+    let text = |value: &Option<String>| value.clone().unwrap_or_default();
+    let covers = |own: &Toleration, taint: &Taint| {
+        ["", &taint.effect].contains(&text(&own.effect).as_str())
+            && ["", &taint.key].contains(&text(&own.key).as_str())
+            && (text(&own.operator) == "Exists" || text(&own.value) == text(&taint.value))
+    };
+    let mut driving = taints.iter().filter(|taint| taint.effect == "NoExecute");
+    if driving.all(|taint| spec.tolerations.iter().flatten().any(|own| covers(own, taint))) {
+        return Ok(());
+    }
+    let why = "Predicate TaintToleration failed: node(s) had taints that the pod didn't tolerate";
+    rejected("TaintToleration", why)
+}
+
+/// Whether a pod's label, if it has that one, says that it is for this operating system.
+///
+/// # Errors
+/// That it doesn't.
+pub fn is_for_linux(pod: &ObjectMeta) -> Result<(), Ended> {
+    if pod.labels.as_ref().and_then(|labels| labels.get("kubernetes.io/os")).is_none_or(|os| os == "linux") {
+        return Ok(());
+    }
+    let why = "Failed to admit pod as the `kubernetes.io/os` label doesn't match node label";
+    rejected("PodOSSelectorNodeLabelDoesNotMatch", why)
+}
+
+/// Whether a pod's users are in no groups but those that it names.
+pub fn has_strict_groups(spec: &PodSpec) -> bool {
+    spec.security_context.as_ref().is_some_and(|whole| whole.supplemental_groups_policy.as_deref() == Some("Strict"))
+}
+
+/// Whether a pod does without those, which this node's runtime hasn't.
+///
+/// # Errors
+/// That it asks for them.
+pub fn has_merged_groups(spec: &PodSpec) -> Result<(), Ended> {
+    if !has_strict_groups(spec) {
+        return Ok(());
+    }
+    rejected("SupplementalGroupsPolicyNotSupported", "SupplementalGroupsPolicy=Strict is not supported in this node")
+}
+
 /// The ports of a pod that are the node's as well.
 pub fn host_ports(spec: &PodSpec) -> impl Iterator<Item = &ContainerPort> {
     let running = spec.containers.iter().chain(spec.init_containers.iter().flatten().filter(|one| is_sidecar(one)));
@@ -192,6 +241,15 @@ mod tests {
         };
         assert!(is_allowed("net/ipv4/tcp_syncookies", false) && is_allowed("kernel.msgmax", true));
         assert!(!is_allowed("net.core.somaxconn", false) && !is_allowed("net.ipv4.tcp_syncookies", true));
+    }
+
+    #[test]
+    fn only_a_taint_that_would_drive_a_pod_off_keeps_it_from_beginning() {
+        let taints = json!([{"key": "a", "value": "1", "effect": "NoExecute"}, {"key": "b", "effect": "NoSchedule"}]);
+        let taints: Vec<Taint> = from_value(taints).expect("taints");
+        let may = |own: Value| tolerates(&from_value(json!({"tolerations": [own]})).expect("a spec"), &taints).is_ok();
+        assert!(may(json!({"key": "a", "value": "1"})) && may(json!({"operator": "Exists"})));
+        assert!(!may(json!({"key": "a", "value": "2"})) && !may(json!({"operator": "Exists", "effect": "NoSchedule"})));
     }
 
     #[test]

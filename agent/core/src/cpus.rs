@@ -32,7 +32,7 @@ pub struct Cpus {
 }
 
 /// How many processors a container has for itself.
-pub(crate) fn wanted(pod: &Pod, container: &Container) -> usize {
+pub fn wanted(pod: &Pod, container: &Container) -> usize {
     let is_guaranteed = pod.spec.as_ref().is_some_and(|spec| qos_class(spec) == "Guaranteed");
     let asked = request(container, "cpu").filter(|asked| is_guaranteed && asked % 1000 == 0).unwrap_or(0);
     usize::try_from(asked / 1000).unwrap_or(0)

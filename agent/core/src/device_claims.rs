@@ -7,7 +7,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use k8s_openapi::api::core::v1::{Container, Pod, PodResourceClaim};
+use k8s_openapi::api::core::v1::{Container, Pod, PodResourceClaim, ResourceHealth, ResourceStatus};
 use k8s_openapi::api::resource::v1::ResourceClaim;
 use serde::{Deserialize, Serialize};
 
@@ -23,10 +23,19 @@ pub struct Named {
 /// What a driver made ready of a claim.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Device {
+    /// What its driver calls it: `POOL/DEVICE`.
+    #[serde(default)]
+    pub id: String,
     /// For which of the claim's requests; none: for all.
     pub requests: Vec<String>,
     /// What the runtime is told, such as `example.org/lamp=desk` (CDI).
     pub names: Vec<String>,
+}
+
+impl Device {
+    fn suits(&self, request: &str) -> bool {
+        request.is_empty() || self.requests.is_empty() || self.requests.iter().any(|own| own == request)
+    }
 }
 
 /// A claim whose devices are ready, or are being made so.
@@ -108,9 +117,7 @@ pub fn devices_of<'a>(
     for (claim, request) in asked(pod, container)? {
         let prepared = ready(&claim).ok_or_else(|| format!("ResourceClaim {claim} isn't ready"))?;
         let all = prepared.devices.values().flatten().flatten();
-        let suits =
-            |device: &&Device| request.is_empty() || device.requests.is_empty() || device.requests.contains(&request);
-        for name in all.filter(suits).flat_map(|device| &device.names) {
+        for name in all.filter(|device| device.suits(&request)).flat_map(|device| &device.names) {
             // Two requests may have led to the same device.
             if !devices.contains(name) {
                 devices.push(name.clone());
@@ -118,6 +125,32 @@ pub fn devices_of<'a>(
         }
     }
     Ok(devices)
+}
+
+/// How the devices are that a container has of the claims that it names. `said`: what a driver last said of a device, in a word
+/// and for a person. Source: KEP-4680.
+pub fn health<'a>(
+    pod: &Pod,
+    container: &Container,
+    ready: impl Fn(&str) -> Option<&'a Prepared>,
+    said: impl Fn(&str, &str) -> Option<(&'static str, String)>,
+) -> Vec<ResourceStatus> {
+    let of_device = |(driver, device): (&String, &Device)| {
+        let (word, message) = said(driver, &device.id).unwrap_or(("Unknown", String::new()));
+        let id = device.names.first().cloned().unwrap_or_else(|| format!("{driver}/{}", device.id));
+        let (health, message) = (Some(word.to_owned()), Some(message).filter(|text| !text.is_empty()));
+        (id.clone(), ResourceHealth { resource_id: id, health, message })
+    };
+    let claims = container.resources.iter().flat_map(|resources| resources.claims.iter().flatten());
+    let statuses = claims.filter_map(|wanted| {
+        let named = named(pod, in_spec(pod).find(|claim| claim.name == wanted.name)?).ok()??;
+        let (request, by_driver) = (wanted.request.as_deref().unwrap_or_default(), &ready(&named.name)?.devices);
+        let all = by_driver.iter().flat_map(|(driver, all)| all.iter().flatten().map(move |one| (driver, one)));
+        let own: BTreeMap<_, _> = all.filter(|(_, device)| device.suits(request)).map(of_device).collect();
+        let name = format!("claim:{}/{request}", wanted.name).trim_end_matches('/').to_owned();
+        (!own.is_empty()).then(|| ResourceStatus { name, resources: Some(own.into_values().collect()) })
+    });
+    statuses.collect()
 }
 
 /// The claims that a container names, each with the request that it means; an empty one is all.
@@ -167,6 +200,7 @@ mod tests {
         let names: Vec<String> = claims_of(&pod).expect("made").into_iter().map(|named| named.name).collect();
         assert_eq!(names, ["ours", "p-lamp", "p-more"]);
         let device = |request: &str, name: &str| Device {
+            id: String::new(),
             requests: [request].into_iter().filter(|request| !request.is_empty()).map(str::to_owned).collect(),
             names: vec![name.to_owned()],
         };

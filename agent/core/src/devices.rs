@@ -8,7 +8,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use k8s_openapi::api::core::v1::{Container, Pod};
+use k8s_openapi::api::core::v1::{Container, Pod, ResourceHealth, ResourceStatus};
 
 use crate::cpus::{self, Cpus};
 use crate::resources::limit;
@@ -18,7 +18,7 @@ use crate::topology::{self, Near, Part, Policy};
 
 /// Why a container isn't made for the first time: it can't have its devices or processors.
 pub const UNEQUIPPED: &str = "UnexpectedAdmissionError";
-/// After so many tries the pod fails, and its controller makes another. Not at once: who had them last may still be ending.
+/// After so many tries a pod that was admitted fails all the same. Not at once: who had them last may still be ending.
 pub(crate) const EQUIP_TRIES_MAX: u32 = 3;
 
 /// How such a pod ends. Others of its containers may have to be stopped first.
@@ -46,7 +46,7 @@ pub struct Device {
 }
 
 /// All devices of a node.
-#[derive(Debug, Default)]
+#[derive(Debug, Clone, Default)]
 pub struct Pool {
     /// By resource, then by id.
     devices: BTreeMap<String, BTreeMap<String, Device>>,
@@ -83,6 +83,11 @@ impl Pool {
         self.devices.entry(resource.to_owned()).or_default().values_mut().for_each(|device| device.works = false);
     }
 
+    /// Only these resources are plugins' from now on.
+    pub fn retain(&mut self, is_offered: impl Fn(&str) -> bool) {
+        self.devices.retain(|resource, _| is_offered(resource));
+    }
+
     /// By resource: how many devices there are, and how many work.
     pub fn amounts(&self) -> BTreeMap<String, (usize, usize)> {
         let count = |devices: &BTreeMap<String, Device>| {
@@ -106,6 +111,41 @@ impl Pool {
         let given = self.given.values().flat_map(BTreeMap::values).filter_map(|given| given.get(CPU));
         let taken = given.flatten().filter_map(|id| id.parse().ok()).collect();
         self.cpus.as_ref().map(|cpus| cpus.without(&taken))
+    }
+
+    /// Whether a pod can have what its containers ask for, once none but these others have theirs.
+    ///
+    /// # Errors
+    /// How it is refused.
+    pub fn admits(&self, pod: &Pod, others: &[&Pod]) -> Result<(), Ended> {
+        if self.devices.is_empty() && self.cpus.is_none() {
+            return Ok(());
+        }
+        let mut then = self.clone();
+        then.given.retain(|uid, _| others.iter().any(|other| other.metadata.uid.as_ref() == Some(uid)));
+        let mut equip = |pod: &Pod| {
+            let spec = pod.spec.iter();
+            let mut all = spec.flat_map(|spec| spec.init_containers.iter().flatten().chain(&spec.containers));
+            all.try_for_each(|container| then.take(pod, container).map(drop))
+        };
+        // Those that were admitted a moment ago have taken nothing yet.
+        let has_nothing = |other: &&&Pod| other.metadata.uid.as_ref().is_none_or(|uid| !self.given.contains_key(uid));
+        others.iter().filter(has_nothing).for_each(|other| drop(equip(other)));
+        equip(pod).map_err(|why| unequipped(&why)).map_err(|why| Ended::rejected(&why.reason, &why.message))
+    }
+
+    /// How the devices are that a container of a pod has. Source: KEP-4680.
+    pub fn health(&self, pod: &str, container: &str) -> Vec<ResourceStatus> {
+        let given = self.given.get(pod).and_then(|all| all.get(container)).into_iter().flatten();
+        let status = |(resource, ids): (&String, &BTreeSet<String>)| {
+            let health = |id: &String| {
+                let works = self.devices.get(resource).and_then(|all| all.get(id)).is_none_or(|device| device.works);
+                let health = Some(if works { "Healthy" } else { "Unhealthy" }.to_owned());
+                ResourceHealth { resource_id: id.clone(), health, message: None }
+            };
+            ResourceStatus { name: resource.clone(), resources: Some(ids.iter().map(health).collect()) }
+        };
+        given.filter(|(resource, _)| *resource != CPU).map(status).collect()
     }
 
     /// Gives a container what it asks for of the resources that plugins offer, and processors of its own.
@@ -162,9 +202,12 @@ impl Pool {
         }
         let uid = pod.metadata.uid.as_deref().unwrap_or_default();
         let had = self.given.get(uid).and_then(|containers| containers.get(&container.name)?.get(resource));
-        let own: BTreeSet<String> =
-            had.into_iter().flatten().filter(|id| usable.contains_key(*id)).take(count).cloned().collect();
         let (all, busy) = (usable.values().copied().collect(), self.busy(pod, &container.name, resource));
+        // D3, first: or the pod would hold more than the scheduler has counted.
+        let of_pod = self.given.get(uid).into_iter().flat_map(BTreeMap::values).filter_map(|given| given.get(resource));
+        let left: BTreeSet<&String> = of_pod.flatten().filter(|id| had.is_none() && !busy.contains(id)).collect();
+        let own: BTreeSet<String> =
+            had.into_iter().flatten().chain(left).filter(|id| usable.contains_key(*id)).take(count).cloned().collect();
         let free: BTreeMap<String, &Near> = usable.into_iter().filter(|(id, _)| !busy.contains(id)).collect();
         if free.len() < count {
             return Err(format!(
@@ -243,6 +286,41 @@ mod tests {
         pool.release("one");
         pool.lose(LAMP);
         assert!(take(&mut pool, "two", "a").is_err());
+    }
+
+    fn lamps(nodes: &[u32]) -> BTreeMap<String, Device> {
+        let lamp = |(id, node): (usize, &u32)| (id.to_string(), Device { works: true, near: [*node].into() });
+        nodes.iter().enumerate().map(lamp).collect()
+    }
+
+    #[test]
+    fn a_pod_is_admitted_to_what_those_who_stay_leave_over() {
+        let (mut pool, one, two) = (Pool::default(), pod("one"), pod("two"));
+        pool.set(LAMP, lamps(&[0, 0, 0]));
+        let refused = pool.admits(&two, &[&one]).expect_err("the first is about to take two");
+        assert!(refused.reason == UNEQUIPPED && refused.rejection().is_some(), "{refused:?}");
+        assert!(take(&mut pool, "one", "a").and(take(&mut pool, "one", "b")).is_ok());
+        assert!(pool.admits(&two, &[&one]).is_err() && pool.admits(&two, &[]).is_ok());
+    }
+
+    #[test]
+    fn a_container_gets_what_its_init_container_had_before_any_other() {
+        let mut pool = Pool::default();
+        pool.set(LAMP, lamps(&[0, 0]));
+        assert!(take(&mut pool, "one", "a").is_ok());
+        assert_eq!(take(&mut pool, "two", "first").as_deref(), Ok("1"));
+        pool.release("one");
+        assert_eq!(take(&mut pool, "two", "a").as_deref(), Ok("1"));
+    }
+
+    #[test]
+    fn devices_that_lie_together_are_given_together_or_not_at_all() {
+        let container = json!({"name": "c", "resources": {"limits": {LAMP: "2"}}});
+        let container = from_value(container).expect("a container");
+        let mut pool = Pool::new(None, Policy::SingleNode);
+        pool.set(LAMP, lamps(&[0, 1, 2, 1]));
+        assert_eq!(json!(pool.take(&pod("one"), &container).expect("two")), json!({LAMP: ["1", "3"]}));
+        assert_eq!(pool.take(&pod("two"), &container), Err(topology::REFUSAL.to_owned()));
     }
 
     #[test]

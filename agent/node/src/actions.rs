@@ -294,7 +294,7 @@ impl Hands {
         let waits = |message| Failure { reason: "CreateContainerError", message };
         let refuse = |message| if is_first { Failure { reason: devices::UNEQUIPPED, message } } else { waits(message) };
         let mut equipment = self.devices.equip(pod, container).await.map_err(refuse)?;
-        equipment.named.extend(self.claims.equip(pod, container).await.map_err(waits)?);
+        equipment.named.extend(self.claims.equip(pod, container).map_err(waits)?);
         if !self.knows_cdi {
             equipment.resolve_names().map_err(waits)?;
         }

@@ -6,8 +6,10 @@
 //!   L2  One thing is done about a claim at a time.
 //! Source: kubelet `pkg/kubelet/cm/dra/manager.go`.
 
+mod health;
+
 use std::collections::{BTreeMap, BTreeSet};
-use std::io::{self, Write as _};
+use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,16 +17,19 @@ use std::time::Duration;
 use agent_core::device_claims::{self, Device, Named, Prepared};
 use http::uri::PathAndQuery;
 use k8s_cri::v1::CdiDevice;
-use k8s_openapi::api::core::v1::{Container, Pod};
+use k8s_openapi::api::core::v1::{Container, Pod, ResourceStatus};
 use k8s_openapi::api::resource::v1::ResourceClaim;
 use kube::{Api, Client};
 use parking_lot::Mutex;
 use prost::Message;
+use tokio::sync::Notify;
+use tokio_util::sync::{CancellationToken, DropGuard};
 use tonic::client::Grpc;
 use tonic::transport::Channel;
 use tonic_prost::ProstCodec;
 
 use crate::cri;
+use crate::notes::write_note;
 use crate::plugin_api::dra::{
     Claim, NodePrepareResourcesRequest, NodePrepareResourcesResponse, NodeUnprepareResourcesRequest,
     NodeUnprepareResourcesResponse,
@@ -40,6 +45,9 @@ const VERSIONS: [&str; 2] = ["v1", "v1beta1"];
 struct Driver {
     channel: Channel,
     version: &'static str,
+    health: Arc<health::Reports>,
+    /// With the last of these it is no longer listened to.
+    _listening: Arc<DropGuard>,
 }
 
 impl Driver {
@@ -66,6 +74,10 @@ pub(crate) struct Claims {
     drivers: Mutex<BTreeMap<String, Driver>>,
     /// By `namespace/name`.
     held: Mutex<BTreeMap<String, Held>>,
+    /// The same as it is in the files, for who can't wait for a driver.
+    noted: Mutex<BTreeMap<String, Prepared>>,
+    /// Told when a device may have broken, or been mended.
+    pub(crate) health_changed: Arc<Notify>,
     /// Pods that ended, whose devices are being given back.
     leaving: Mutex<BTreeSet<String>>,
     folder: PathBuf,
@@ -82,13 +94,13 @@ impl Claims {
     /// The folder can't be had or read.
     pub(crate) fn open(folder: PathBuf) -> io::Result<Self> {
         std::fs::create_dir_all(&folder)?;
-        let mut held = BTreeMap::new();
+        let mut noted = BTreeMap::new();
         for entry in std::fs::read_dir(&folder)? {
             let path = entry?.path();
             if path.extension().is_some_and(|kind| kind == "json") {
                 match serde_json::from_slice::<Prepared>(&std::fs::read(&path)?) {
                     Ok(prepared) => {
-                        held.insert(place(&prepared.namespace, &prepared.name), Held::new(Some(prepared).into()));
+                        noted.insert(place(&prepared.namespace, &prepared.name), prepared);
                     }
                     // All other pods are worth more than what one claim has.
                     Err(error) => {
@@ -98,7 +110,9 @@ impl Claims {
                 }
             }
         }
-        Ok(Self { drivers: Mutex::default(), held: Mutex::new(held), leaving: Mutex::default(), folder })
+        let held = noted.iter().map(|(place, one)| (place.clone(), Held::new(Some(one.clone()).into()))).collect();
+        let (held, noted, health_changed) = (Mutex::new(held), Mutex::new(noted), Arc::default());
+        Ok(Self { drivers: Mutex::default(), held, noted, health_changed, leaving: Mutex::default(), folder })
     }
 
     /// A driver is here, and speaks these versions.
@@ -111,7 +125,11 @@ impl Claims {
             .iter()
             .find(speaks)
             .ok_or_else(|| format!("it speaks {}; v1.DRAPlugin or v1beta1.DRAPlugin is needed", versions.join(", ")))?;
-        let driver = Driver { channel: cri::channel(endpoint, Some(WORK_MAX)), version };
+        let (health, gone) = (Arc::<health::Reports>::default(), CancellationToken::new());
+        let follow = health.clone().follow(cri::channel(endpoint, None), self.health_changed.clone());
+        tokio::spawn(gone.clone().run_until_cancelled_owned(follow));
+        let channel = cri::channel(endpoint, Some(WORK_MAX));
+        let driver = Driver { channel, version, health, _listening: Arc::new(gone.drop_guard()) };
         self.drivers.lock().insert(name.to_owned(), driver);
         Ok(())
     }
@@ -119,6 +137,7 @@ impl Claims {
     /// A driver is gone.
     pub(crate) fn go(&self, name: &str) {
         self.drivers.lock().remove(name);
+        self.health_changed.notify_one();
     }
 
     /// Whether a driver of this name is here; of an empty one, whether there is any.
@@ -190,17 +209,17 @@ impl Claims {
     ///
     /// # Errors
     /// They aren't ready.
-    pub(crate) async fn equip(&self, pod: &Pod, container: &Container) -> Result<Vec<CdiDevice>, String> {
-        let (namespace, uid) = names_of(pod);
-        let mut ready = BTreeMap::new();
-        for named in device_claims::claims_of(pod)? {
-            let held = self.held.lock().get(&place(namespace, &named.name)).cloned();
-            let Some(held) = held else { continue };
-            let prepared = held.lock().await.clone().filter(|prepared| prepared.is_ready_for(uid));
-            ready.extend(prepared.map(|prepared| (named.name, prepared)));
-        }
-        let names = device_claims::devices_of(pod, container, |name| ready.get(name))?;
+    pub(crate) fn equip(&self, pod: &Pod, container: &Container) -> Result<Vec<CdiDevice>, String> {
+        let noted = self.noted.lock();
+        let names = device_claims::devices_of(pod, container, |name| ready(&noted, pod, name))?;
         Ok(names.into_iter().map(|name| CdiDevice { name }).collect())
+    }
+
+    /// How those devices are.
+    pub(crate) fn health(&self, pod: &Pod, container: &Container) -> Vec<ResourceStatus> {
+        let (noted, said) =
+            (self.noted.lock(), |driver: &str, device: &str| self.driver(driver).ok()?.health.of(device));
+        device_claims::health(pod, container, |name| ready(&noted, pod, name), said)
     }
 
     /// A pod ended, and its object stays: whether somebody is to give its devices back now, which he says when he has.
@@ -252,28 +271,28 @@ impl Claims {
         self.folder.join(format!("{}.json", prepared.uid))
     }
 
-    /// L1. Whole or not at all.
+    /// L1.
     fn note(&self, prepared: &Prepared) -> Result<(), String> {
-        let (file, next) = (self.file(prepared), self.folder.join(format!("{}.next", prepared.uid)));
-        let text = serde_json::to_vec(prepared).map_err(|error| error.to_string())?;
-        let write = || {
-            let mut new = std::fs::File::create(&next)?;
-            new.write_all(&text)?;
-            new.sync_all()?;
-            std::fs::rename(&next, &file)
-        };
-        let written = write();
-        written.map_err(|error| format!("noting a claim in {}: {error}", file.display()))
+        let file = self.file(prepared);
+        write_note(&file, prepared).map_err(|error| format!("noting a claim in {}: {error}", file.display()))?;
+        self.noted.lock().insert(place(&prepared.namespace, &prepared.name), prepared.clone());
+        Ok(())
     }
 
     fn forget(&self, prepared: &Prepared) -> Result<(), String> {
         let file = self.file(prepared);
+        self.noted.lock().remove(&place(&prepared.namespace, &prepared.name));
         std::fs::remove_file(&file).map_err(|error| format!("removing {}: {error}", file.display()))
     }
 }
 
 fn names_of(pod: &Pod) -> (&str, &str) {
     (pod.metadata.namespace.as_deref().unwrap_or_default(), pod.metadata.uid.as_deref().unwrap_or_default())
+}
+
+fn ready<'a>(noted: &'a BTreeMap<String, Prepared>, pod: &Pod, claim: &str) -> Option<&'a Prepared> {
+    let (namespace, uid) = names_of(pod);
+    noted.get(&place(namespace, claim)).filter(|prepared| prepared.is_ready_for(uid))
 }
 
 fn told(prepared: &Prepared) -> Vec<Claim> {
@@ -291,6 +310,7 @@ async fn make_ready(driver: &Driver, prepared: &Prepared) -> Result<Vec<Device>,
         return Err(format!("{METHOD} failed for ResourceClaim {}: {}", prepared.name, of_claim.error));
     }
     let device = |device: crate::plugin_api::dra::Device| Device {
+        id: format!("{}/{}", device.pool_name, device.device_name),
         requests: device.request_names,
         names: device.cdi_device_ids,
     };

@@ -5,16 +5,17 @@
 //!
 //! Source: kubelet `pkg/kubelet/cm/devicemanager`; Kubernetes "Device Plugins".
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
 use agent_core::devices::{CPU, Device, Given, Pool};
+use agent_core::status::Ended;
 use agent_core::{cdi, cpus};
 use k8s_cri::v1 as cri;
-use k8s_openapi::api::core::v1::{Container, Pod};
+use k8s_openapi::api::core::v1::{Container, Pod, ResourceStatus};
 use parking_lot::Mutex;
 use tokio::net::UnixListener;
 use tokio::sync::Notify;
@@ -24,6 +25,7 @@ use tonic::transport::{Channel, Server};
 use tonic::{Request, Response, Status};
 
 use crate::cri::{CONTAINER_NAME, Cri, CriError, POD_UID, channel};
+use crate::notes::{read_note, write_note};
 use crate::plugin_api::devices::device_plugin_client::DevicePluginClient;
 use crate::plugin_api::devices::registration_server::{Registration, RegistrationServer};
 use crate::plugin_api::devices::{
@@ -35,6 +37,10 @@ use crate::plugin_api::devices::{
 pub(crate) const DEVICES: &str = "io.keelson.container.devices";
 const VERSION: &str = "v1beta1";
 const HEALTHY: &str = "Healthy";
+/// The resources that plugins have offered. While one may come back, a pod that asks for its devices mustn't start without them.
+const OFFERED: &str = "resources.json";
+/// How long after the agent's start that is. Source: kubelet `endpointStopGracePeriod`.
+const BACK_WITHIN: Duration = Duration::from_secs(300);
 /// How long a plugin may take to hand out a device.
 const ASK_MAX: Duration = Duration::from_secs(30);
 
@@ -51,6 +57,8 @@ pub(crate) struct Devices {
     plugins: Arc<Mutex<BTreeMap<String, Arc<Plugin>>>>,
     /// Told when processors are somebody's, or nobody's any more.
     cpus_changed: Arc<Notify>,
+    /// Told when a device may have broken, or been mended.
+    pub(crate) health_changed: Arc<Notify>,
     folder: PathBuf,
     shutdown: CancellationToken,
 }
@@ -88,8 +96,9 @@ impl Devices {
             }
         }
         restore(&mut pool, cri).await.map_err(io::Error::other)?;
-        let (pool, cpus_changed) = (Arc::new(Mutex::new(pool)), Arc::default());
-        let own = Self { pool, plugins: Arc::default(), cpus_changed, folder, shutdown };
+        read_note::<Vec<String>>(&folder.join(OFFERED))?.iter().flatten().for_each(|resource| pool.lose(resource));
+        let (pool, cpus_changed, health_changed) = (Arc::new(Mutex::new(pool)), Arc::default(), Arc::default());
+        let own = Self { pool, plugins: Arc::default(), cpus_changed, health_changed, folder, shutdown };
         let served = Server::builder().add_service(RegistrationServer::new(own.clone()));
         let ends = own.shutdown.clone().cancelled_owned();
         let served = served.serve_with_incoming_shutdown(UnixListenerStream::new(UnixListener::bind(&socket)?), ends);
@@ -98,12 +107,33 @@ impl Devices {
                 tracing::error!(%error, "device plugins can't register any more");
             }
         });
+        tokio::spawn(own.clone().forget_the_missing());
         Ok(own)
+    }
+
+    /// Something else may offer the resource of a plugin that was removed.
+    async fn forget_the_missing(self) {
+        tokio::time::sleep(BACK_WITHIN).await;
+        let plugins = self.plugins.lock();
+        self.pool.lock().retain(|resource| plugins.contains_key(resource));
+        if let Err(error) = write_note(&self.folder.join(OFFERED), &Vec::from_iter(plugins.keys())) {
+            tracing::warn!(%error, "the next agent will wait for device plugins that are gone");
+        }
     }
 
     /// By resource: how many devices there are, and how many work.
     pub(crate) fn amounts(&self) -> BTreeMap<String, (usize, usize)> {
         self.pool.lock().amounts()
+    }
+
+    /// [`Pool::admits`].
+    pub(crate) fn admits(&self, pod: &Pod, others: &[&Pod]) -> Result<(), Ended> {
+        self.pool.lock().admits(pod, others)
+    }
+
+    /// [`Pool::health`].
+    pub(crate) fn health(&self, pod: &str, container: &str) -> Vec<ResourceStatus> {
+        self.pool.lock().health(pod, container)
     }
 
     /// A pod is over.
@@ -167,6 +197,7 @@ impl Devices {
                     (device.id, Device { works: device.health == HEALTHY, near })
                 });
                 self.pool.lock().set(&resource, devices.collect());
+                self.health_changed.notify_one();
             }
             Ok::<(), Status>(())
         };
@@ -176,6 +207,7 @@ impl Devices {
         }
         tracing::info!(resource, "a device plugin is gone");
         self.pool.lock().lose(&resource);
+        self.health_changed.notify_one();
     }
 }
 
@@ -273,7 +305,10 @@ impl Registration for Devices {
         let is_told = options.is_some_and(|options| options.pre_start_required);
         let plugin = Plugin { client: DevicePluginClient::new(channel(&socket, Some(ASK_MAX))), is_told };
         tracing::info!(resource = resource_name, "a device plugin is here");
-        self.plugins.lock().insert(resource_name.clone(), Arc::new(plugin));
+        let mut plugins = self.plugins.lock();
+        plugins.insert(resource_name.clone(), Arc::new(plugin));
+        let offered: BTreeSet<String> = self.amounts().into_keys().chain(plugins.keys().cloned()).collect();
+        write_note(&self.folder.join(OFFERED), &offered)?;
         // This one answers for as long as there is something to tell.
         let listening = DevicePluginClient::new(channel(&socket, None));
         tokio::spawn(self.clone().follow(resource_name, listening));

@@ -29,3 +29,9 @@ pub mod devices {
 pub mod dra {
     include!(concat!(env!("OUT_DIR"), "/k8s.io.kubelet.pkg.apis.dra.v1.rs"));
 }
+
+/// How those devices are, `v1alpha1`.
+#[allow(missing_docs, clippy::all, clippy::allow_attributes_without_reason, reason = "generated from dra_health.proto")]
+pub mod dra_health {
+    include!(concat!(env!("OUT_DIR"), "/v1alpha1.rs"));
+}

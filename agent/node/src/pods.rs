@@ -167,7 +167,7 @@ pub(crate) async fn run(
         tokio::spawn(crate::node_shutdown::watch(hands.clone(), grace, going, sender.clone(), shutdown.clone()));
     }
     let mut owner = Owner {
-        hands,
+        hands: hands.clone(),
         lacking,
         going: is_going,
         inbox: sender,
@@ -192,6 +192,8 @@ pub(crate) async fn run(
         tokio::select! {
             () = shutdown.cancelled() => return,
             _ = inbox.recv_many(&mut news, INBOX_MAX) => news.drain(..).for_each(|told| owner.handle(told)),
+            () = hands.devices.health_changed.notified() => owner.changed.extend(owner.pods.keys().cloned()),
+            () = hands.claims.health_changed.notified() => owner.changed.extend(owner.pods.keys().cloned()),
             () = tokio::time::sleep(wake) => {}
         }
         owner.follow_clock();
@@ -382,6 +384,7 @@ impl Owner {
                 tokio::spawn(self.hands.clone().give_back(uid.to_owned()));
             }
         }
+        entry.status.iter_mut().for_each(|status| publish::add_health(&self.hands, &entry.pod, status));
         if entry.mirror.is_some() {
             // No watch brings a file's pod back with what was said of it.
             Arc::make_mut(&mut entry.pod).status.clone_from(&entry.status);

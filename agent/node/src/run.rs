@@ -186,6 +186,8 @@ async fn run_node(
         kernel: groups.kernel(),
         has_apparmor: std::fs::read("/sys/module/apparmor/parameters/enabled").is_ok_and(|is| is.starts_with(b"Y")),
         mounts_images: agent_core::runtime::mounts_images(&runtime, &version),
+        has_strict_groups: cri.has_strict_groups().await.map_err(|e| RunError::Runtime(e.to_string()))?,
+        has_own_cpus: config.sharing.own_cpus,
     };
     let described = Described {
         name: name.to_owned(),

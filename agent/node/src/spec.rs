@@ -68,6 +68,17 @@ pub(crate) struct NodeFacts {
     pub(crate) has_apparmor: bool,
     /// Whether the runtime mounts images when a container names them.
     pub(crate) mounts_images: bool,
+    /// Whether it can leave out the groups that an image gives its user.
+    pub(crate) has_strict_groups: bool,
+    /// Whether containers may have processors to themselves.
+    pub(crate) has_own_cpus: bool,
+}
+
+impl NodeFacts {
+    /// Whether a container has processors to itself. It has no quota then, which could only stall it.
+    pub(crate) fn gives_own_cpus(&self, pod: &Pod, container: &Container) -> bool {
+        self.has_own_cpus && agent_core::cpus::wanted(pod, container) > 0
+    }
 }
 
 /// Folder of a pod's logs.

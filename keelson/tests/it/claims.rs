@@ -7,11 +7,18 @@ use std::time::{Duration, Instant};
 
 use agent_node::plugin_api::dra::dra_plugin_server::{DraPlugin, DraPluginServer};
 use agent_node::plugin_api::dra::*;
+use agent_node::plugin_api::dra_health::dra_resource_health_server::{DraResourceHealth, DraResourceHealthServer};
+use agent_node::plugin_api::dra_health::*;
 use agent_node::plugin_api::registration::registration_server::{Registration, RegistrationServer};
 use agent_node::plugin_api::registration::{InfoRequest, PluginInfo, RegistrationStatus, RegistrationStatusResponse};
+use futures::StreamExt as _;
+use futures::stream::BoxStream;
+use tokio::sync::Notify;
 use tonic::{Request, Response, Status};
 
 use crate::containers::{Machine, cluster_with_image};
+use crate::devices::HEALTH;
+use crate::limits::shows;
 
 const NAME: &str = "lamps.example.org";
 
@@ -20,6 +27,7 @@ const NAME: &str = "lamps.example.org";
 struct Lamps {
     socket: PathBuf,
     asked: Arc<Mutex<Vec<String>>>,
+    breaks: Arc<Notify>,
 }
 
 /// A file that says what the lamp is, where runtimes look for such; it goes with this.
@@ -80,6 +88,7 @@ impl Lamps {
         let socket = tokio::net::UnixListener::bind(&self.socket).expect("a socket");
         let served = tonic::transport::Server::builder()
             .add_service(RegistrationServer::new(self.clone()))
+            .add_service(DraResourceHealthServer::new(self.clone()))
             .add_service(DraPluginServer::new(self.clone()));
         runtime.spawn(served.serve_with_incoming(tokio_stream::wrappers::UnixListenerStream::new(socket)));
         drop(_inside);
@@ -113,6 +122,27 @@ impl DraPlugin for Lamps {
         let claims = self.note("unprepare", &request.into_inner().claims);
         let claims = claims.into_iter().map(|uid| (uid, NodeUnprepareResourceResponse::default())).collect();
         Ok(Response::new(NodeUnprepareResourcesResponse { claims }))
+    }
+}
+
+#[tonic::async_trait]
+impl DraResourceHealth for Lamps {
+    type NodeWatchResourcesStream = BoxStream<'static, Result<NodeWatchResourcesResponse, Status>>;
+
+    /// Says nothing until the lamp breaks, and that holds for five seconds.
+    async fn node_watch_resources(
+        &self,
+        _: Request<NodeWatchResourcesRequest>,
+    ) -> Result<Response<Self::NodeWatchResourcesStream>, Status> {
+        let device = Some(DeviceIdentifier { pool_name: "room".to_owned(), device_name: "desk".to_owned() });
+        let (health, message) = (HealthStatus::Unhealthy.into(), "it flickers".to_owned());
+        let devices = vec![DeviceHealth { device, health, message, health_check_timeout_seconds: 5 }];
+        let breaks = self.breaks.clone();
+        let broken = futures::stream::once(async move {
+            breaks.notified().await;
+            Ok(NodeWatchResourcesResponse { devices })
+        });
+        Ok(Response::new(broken.chain(futures::stream::pending()).boxed()))
     }
 }
 
@@ -185,7 +215,7 @@ fn pods_take_turns_at_a_device_that_they_claim() {
     let _description = Description::write();
     let cluster = cluster_with_image();
     let socket = Path::new(&cluster.data()).join("agent/plugins_registry/lamps.sock");
-    let lamps = Lamps { socket, asked: Arc::default() };
+    let lamps = Lamps { socket, asked: Arc::default(), breaks: Arc::default() };
     let _driver = lamps.serve();
     let node = cluster.ok(&["get", "nodes", "-o", "jsonpath={.items[0].metadata.name}"]);
     cluster.feed(&["apply", "-f", "-"], &offer(&node));
@@ -198,6 +228,11 @@ fn pods_take_turns_at_a_device_that_they_claim() {
     let of_one = cluster.ok(&claim);
     assert!(of_one.starts_with("one-lamp-"), "{of_one}");
     assert_eq!(lamps.asked(), [format!("prepare {of_one}")]);
+
+    shows(&cluster, "one", HEALTH, &format!("claim:lamp/light {NAME}/lamp=desk Unknown"));
+    lamps.breaks.notify_one();
+    shows(&cluster, "one", "{..health} {..allocatedResourcesStatus[*].resources[*].message}", "Unhealthy it flickers");
+    shows(&cluster, "one", "{..health}", "Unknown");
 
     cluster.feed(&["apply", "-f", "-"], &reader("two"));
     cluster.until(&["get", "events"], |said| said.contains("cannot allocate all claims"));

@@ -10,6 +10,10 @@ use tokio::net::{UnixListener, UnixStream};
 use tonic::{Request, Response, Status};
 
 use crate::containers::{Machine, cluster_with_image};
+use crate::limits::shows;
+
+/// How a pod's devices are.
+pub(crate) const HEALTH: &str = "{..allocatedResourcesStatus[*].name} {..resourceID} {..health}";
 
 /// Has one lamp, which is always full.
 struct Lamps;
@@ -91,13 +95,21 @@ fn who_asks_for_a_device_gets_one_that_works() {
     cluster.feed(&["apply", "-f", "-"], &reader("one"));
     let said = cluster.until(&["logs", "one"], |said| said.contains("desk"));
     assert!(said.contains("No space left on device"), "{said}");
+    shows(&cluster, "one", HEALTH, "example.org/lamp desk Healthy");
     cluster.feed(&["apply", "-f", "-"], &reader("two"));
     cluster.until(&["get", "events"], |said| said.contains("Insufficient example.org/lamp"));
     // Who asks no scheduler fails, so that his controller can try elsewhere.
     let named = format!("spec:\n  nodeName: {}", crate::nodes::near(&cluster));
     cluster.feed(&["apply", "-f", "-"], &reader("bold").replace("spec:", &named));
     cluster.ok(&["wait", "--for=jsonpath={.status.reason}=UnexpectedAdmissionError", "pod/bold", "--timeout=60s"]);
-    crate::limits::shows(&cluster, "bold", "{.status.phase}", "Failed");
+    shows(&cluster, "bold", "{.status.phase} {.status.message}", "Failed Pod was rejected: Allocate failed");
     cluster.ok(&["delete", "pod", "one"]);
     cluster.until(&["logs", "two"], |said| said.contains("desk"));
+
+    // This plugin doesn't register with the next agent, which knows all the same that lamps take one.
+    cluster.meanwhile_without_agent(|| {
+        drop(cluster.feed(&["apply", "-f", "-"], &reader("early").replace("spec:", &named)))
+    });
+    shows(&cluster, "early", "{.status.reason}", "UnexpectedAdmissionError");
+    cluster.until(&["get", "nodes", "-o", amounts], |amounts| amounts == "0 0");
 }

@@ -26,7 +26,7 @@ const ISOLATED_WITHIN: Duration = Duration::from_secs(10);
 impl Hands {
     pub(super) async fn run_sandbox(&self, pod: &Pod, attempt: u32) -> Result<(), Failure> {
         let made = async {
-            self.may_run(pod).await?;
+            self.may_run(pod)?;
             let config = spec::sandbox(pod, self.place(pod, attempt)?, &self.node);
             std::fs::create_dir_all(&config.log_directory).map_err(|e| failure(REASON, &e))?;
             self.bound(pod).map_err(|e| failure(REASON, &e))?;
@@ -55,14 +55,15 @@ impl Hands {
 
     /// What would leave a pod with more rights than it asks for, or than it may have, keeps it from running. Pods of files, and those
     /// that came while no agent ran, weren't asked before.
-    async fn may_run(&self, pod: &Pod) -> Result<(), Failure> {
+    fn may_run(&self, pod: &Pod) -> Result<(), Failure> {
         let Some(spec) = &pod.spec else { return Ok(()) };
         let refuse = |message| Failure { reason: REASON, message };
         admission::allows(spec, &self.node.unsafe_sysctls).map_err(|why| refuse(why.message))?;
-        if spec::has_strict_groups(spec) && !self.cri.has_strict_groups().await.map_err(|e| failure(REASON, &e))? {
-            return Err(refuse("SupplementalGroupsPolicy=Strict is not supported in this node".to_owned()));
+        if self.node.has_strict_groups {
+            Ok(())
+        } else {
+            admission::has_merged_groups(spec).map_err(|why| refuse(why.message))
         }
-        Ok(())
     }
 
     /// Waits until network policies hold for a pod of which nothing has run yet. One of a file starts without the API, and so

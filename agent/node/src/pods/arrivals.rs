@@ -124,12 +124,15 @@ impl Owner {
         // One that an agent has begun with has its room.
         let spec =
             pod.spec.as_ref().filter(|_| pod.status.as_ref().is_none_or(|status| status.start_time.is_none()))?;
-        let others = self.staying(uid).filter(|(other, _)| !victims.contains(other));
-        let others: Vec<_> = others.filter_map(|(_, other)| granted_spec(other)).collect();
+        let staying: Vec<_> = self.staying(uid).filter(|(other, _)| !victims.contains(other)).map(|it| it.1).collect();
+        let others: Vec<_> = staying.iter().filter_map(|other| granted_spec(other)).collect();
         let others: Vec<_> = others.iter().map(AsRef::as_ref).collect();
         let node = &self.hands.node;
         admission::allows(spec, &node.unsafe_sysctls)
+            .and_then(|()| admission::is_for_linux(&pod.metadata))
             .and_then(|()| if node.has_apparmor { Ok(()) } else { admission::is_unconfined(spec) })
+            .and_then(|()| if node.has_strict_groups { Ok(()) } else { admission::has_merged_groups(spec) })
+            .and_then(|()| self.hands.devices.admits(pod, &staying))
             .and_then(|()| admission::fits(spec, &others, node.allocatable))
             .err()
     }

@@ -2,17 +2,32 @@
 
 use std::time::Duration;
 
-use agent_core::status::newest_version;
+use agent_core::status::{is_final, newest_version};
 use k8s_openapi::api::core::v1::{Pod, PodStatus};
 use kube::api::{Patch, PatchParams};
 use kube::{Api, Client};
 
 use super::{Owner, Told};
+use crate::actions::Hands;
 
 /// Pause before a status that could not be written is tried again.
 pub(super) const PUBLISH_AGAIN: Duration = Duration::from_secs(1);
 /// Pause after a status was written, for each container that it tells of: everybody who watches pods reads all of them.
 const PUBLISH_PAUSE: Duration = Duration::from_millis(1);
+
+/// Adds how each container's devices are, which changes without anything happening to the pod.
+pub(super) fn add_health(hands: &Hands, pod: &Pod, status: &mut PodStatus) {
+    let (uid, is_over) = (pod.metadata.uid.as_deref().unwrap_or_default(), is_final(status));
+    let all = pod.spec.iter().flat_map(|spec| &spec.containers).filter(|_| !is_over);
+    for container in all {
+        let health = [hands.devices.health(uid, &container.name), hands.claims.health(pod, container)].concat();
+        if !health.is_empty()
+            && let Some(own) = status.container_statuses.iter_mut().flatten().find(|one| one.name == container.name)
+        {
+            own.allocated_resources_status = Some(health);
+        }
+    }
+}
 
 impl Owner {
     /// O2.

@@ -121,17 +121,15 @@ async fn watch(client: Client, node: String, inbox: mpsc::Sender<Told>, shutdown
     }
 }
 
-/// A pod that no scheduler has sent is held against the node's labels as they are now: a copy of them might be older than the pod.
+/// A pod that no scheduler has sent is held against the node's labels and taints as they are now: a copy might be older than the pod.
 async fn wanted(client: &Client, node: &str, pod: Pod) -> Told {
     let is_unscheduled =
         pod.status.as_ref().is_none_or(|status| status.conditions.is_none() && status.start_time.is_none());
     let misplaced = async {
-        let spec = pod
-            .spec
-            .as_ref()
-            .filter(|spec| is_unscheduled && (spec.node_selector.is_some() || spec.affinity.is_some()))?;
+        let spec = pod.spec.as_ref().filter(|_| is_unscheduled)?;
         let found = tokio::time::timeout(LABELS_WITHIN, Api::<Node>::all(client.clone()).get(node)).await.ok()?.ok()?;
-        admission::selects(spec, &found.metadata).err()
+        let taints = found.spec.and_then(|spec| spec.taints).unwrap_or_default();
+        admission::selects(spec, &found.metadata).and_then(|()| admission::tolerates(spec, &taints)).err()
     }
     .await;
     Told::Wanted(Box::new(pod), misplaced)

@@ -12,6 +12,8 @@ fn node() -> NodeFacts {
         kernel: Kernel::default(),
         has_apparmor: false,
         mounts_images: false,
+        has_strict_groups: true,
+        has_own_cpus: false,
         host: Host::at("192.0.2.1"),
         data_dir: PathBuf::from("/data"),
         dns_servers: Vec::new(),
