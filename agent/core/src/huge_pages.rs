@@ -69,7 +69,8 @@ pub fn page_of(medium: &str, spec: &PodSpec) -> Result<Option<i64>, String> {
         return size(text).map(Some).ok_or_else(|| format!("medium {medium:?} names no size of pages"));
     }
     let containers = spec.containers.iter().chain(spec.init_containers.iter().flatten());
-    let lists = containers.flat_map(|one| one.resources.iter().flat_map(|all| [&all.requests, &all.limits]));
+    let lists =
+        containers.flat_map(|one| &one.resources).chain(&spec.resources).flat_map(|all| [&all.requests, &all.limits]);
     let mut asked: Vec<&str> =
         lists.flatten().flat_map(|list| list.keys()).filter_map(|n| n.strip_prefix(PREFIX)).collect();
     asked.sort_unstable();

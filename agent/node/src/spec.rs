@@ -2,6 +2,8 @@
 //!
 //! Source: kubelet `kuberuntime_sandbox.go`, `kuberuntime_container.go`, `security_context.go`.
 
+mod security;
+
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::path::{Path, PathBuf};
 
@@ -9,39 +11,20 @@ use agent_core::admission::{host_ports, sysctl_name};
 use agent_core::amounts::Amounts;
 use agent_core::dns::Resolver;
 use agent_core::env::expand;
+use agent_core::groups::Share;
 use agent_core::huge_pages::HugePages;
+use agent_core::machine::follows_api;
 use agent_core::resources;
 use agent_core::status::Host;
 use agent_core::users::Range;
 use k8s_cri::v1 as cri;
-use k8s_openapi::api::core::v1::{
-    AppArmorProfile, Capabilities, Container, ContainerPort, Pod, PodSecurityContext, PodSpec, SELinuxOptions,
-    SeccompProfile, SecurityContext, VolumeDevice,
-};
+use k8s_openapi::api::core::v1::{Container, ContainerPort, Pod, PodSpec, ResourceRequirements, VolumeDevice};
 
 use crate::cri::{CONTAINER_NAME, IMAGE, MESSAGE_FILE, MESSAGE_POLICY, POD_NAME, POD_NAMESPACE, POD_UID, RESOURCES};
 use crate::devices::Equipment;
 use crate::features::mapping;
 use crate::groups::{Driver, Kernel};
 use crate::volumes::{VolumePaths, is_left_to_runtime, is_read_only};
-
-/// Paths of `/proc` and `/sys` that containers don't see, and see read-only.
-/// Source: kubelet's `defaultMaskedPaths`, `defaultReadonlyPaths`.
-const MASKED: [&str; 12] = [
-    "/proc/interrupts",
-    "/sys/devices/virtual/powercap",
-    "/proc/asound",
-    "/proc/acpi",
-    "/proc/kcore",
-    "/proc/keys",
-    "/proc/latency_stats",
-    "/proc/timer_list",
-    "/proc/timer_stats",
-    "/proc/sched_debug",
-    "/proc/scsi",
-    "/sys/firmware",
-];
-const READ_ONLY: [&str; 5] = ["/proc/bus", "/proc/fs", "/proc/irq", "/proc/sys", "/proc/sysrq-trigger"];
 
 /// What a node gives to all its pods.
 #[derive(Debug, Clone)]
@@ -149,12 +132,30 @@ pub(crate) fn sandbox(pod: &Pod, place: Place, node: &NodeFacts) -> cri::PodSand
         annotations: pod.metadata.annotations.clone().unwrap_or_default().into_iter().collect(),
         linux: Some(cri::LinuxPodSandboxConfig {
             cgroup_parent: node.group_driver.of_pod(uid),
-            security_context: Some(sandbox_security(spec, place.users, node)),
+            security_context: Some(security::of_sandbox(spec, place.users)),
             sysctls: sysctls(spec),
-            ..Default::default()
+            // A runtime whose sandboxes are virtual machines makes them so large.
+            resources: Some(size(&PodSpec { overhead: None, ..spec.clone() })),
+            overhead: spec.overhead.as_ref().map(|_| overhead(spec)),
         }),
         ..Default::default()
     }
+}
+
+fn size(spec: &PodSpec) -> cri::LinuxContainerResources {
+    let Share { cpu_shares, cpu_quota, memory, .. } = Share::of_pod(spec, None);
+    cri::LinuxContainerResources {
+        cpu_period: resources::CPU_PERIOD_MICROSECONDS,
+        cpu_quota: cpu_quota.unwrap_or(0),
+        cpu_shares,
+        memory_limit_in_bytes: memory.unwrap_or(0),
+        ..Default::default()
+    }
+}
+
+fn overhead(spec: &PodSpec) -> cri::LinuxContainerResources {
+    let resources = Some(ResourceRequirements { limits: spec.overhead.clone(), ..Default::default() });
+    size(&PodSpec { containers: vec![Container { resources, ..Container::default() }], ..PodSpec::default() })
 }
 
 fn sysctls(spec: &PodSpec) -> HashMap<String, String> {
@@ -176,85 +177,6 @@ fn ports(spec: &PodSpec) -> Vec<cri::PortMapping> {
     };
     // On the node's own network they are the same.
     host_ports(spec).filter(|_| !host_network(spec)).map(mapping).collect()
-}
-
-fn namespaces(spec: &PodSpec, users: Option<Range>) -> cri::NamespaceOption {
-    let mode = |host: Option<bool>, own: cri::NamespaceMode| {
-        if host == Some(true) { cri::NamespaceMode::Node as i32 } else { own as i32 }
-    };
-    let shared = spec.share_process_namespace == Some(true);
-    let pid = if shared { cri::NamespaceMode::Pod } else { cri::NamespaceMode::Container };
-    cri::NamespaceOption {
-        network: mode(spec.host_network, cri::NamespaceMode::Pod),
-        pid: mode(spec.host_pid, pid),
-        ipc: mode(spec.host_ipc, cri::NamespaceMode::Pod),
-        userns_options: users.map(|range| cri::UserNamespace {
-            mode: cri::NamespaceMode::Pod as i32,
-            uids: mapping(range),
-            gids: mapping(range),
-        }),
-        ..Default::default()
-    }
-}
-
-/// A container that has its own processes alone may see another's instead.
-fn beside(mut options: cri::NamespaceOption, target: Option<&str>) -> cri::NamespaceOption {
-    if let Some(target) = target.filter(|_| options.pid == cri::NamespaceMode::Container as i32) {
-        options.pid = cri::NamespaceMode::Target as i32;
-        options.target_id = target.to_owned();
-    }
-    options
-}
-
-fn int(value: Option<i64>) -> Option<cri::Int64Value> {
-    value.map(|value| cri::Int64Value { value })
-}
-
-fn sandbox_security(spec: &PodSpec, users: Option<Range>, node: &NodeFacts) -> cri::LinuxSandboxSecurityContext {
-    let context = spec.security_context.clone().unwrap_or_default();
-    let containers = spec.containers.iter().chain(spec.init_containers.iter().flatten());
-    // The runtime holds each container against what it is told of the sandbox then, not against how that was made.
-    let debuggers = spec.ephemeral_containers.iter().flatten().map(|c| &c.security_context);
-    let privileged =
-        containers.map(|c| &c.security_context).chain(debuggers).flatten().any(|c| c.privileged == Some(true));
-    cri::LinuxSandboxSecurityContext {
-        namespace_options: Some(namespaces(spec, users)),
-        run_as_user: int(context.run_as_user),
-        run_as_group: int(context.run_as_group.filter(|_| context.run_as_user.is_some())),
-        supplemental_groups: groups(&context),
-        privileged,
-        seccomp: Some(profile(context.seccomp_profile.as_ref(), node)),
-        selinux_options: context.se_linux_options.clone().map(label),
-        ..Default::default()
-    }
-}
-
-fn groups(context: &PodSecurityContext) -> Vec<i64> {
-    context.fs_group.into_iter().chain(context.supplemental_groups.clone().unwrap_or_default()).collect()
-}
-
-/// Whether a pod's users are in no groups but those that it names.
-pub(crate) fn has_strict_groups(spec: &PodSpec) -> bool {
-    spec.security_context.as_ref().is_some_and(|whole| whole.supplemental_groups_policy.as_deref() == Some("Strict"))
-}
-
-fn label(SELinuxOptions { user, role, type_, level }: SELinuxOptions) -> cri::SeLinuxOption {
-    let [user, role, r#type, level] = [user, role, type_, level].map(Option::unwrap_or_default);
-    cri::SeLinuxOption { user, role, r#type, level }
-}
-
-/// A node's own profiles lie in `seccomp` in its data folder.
-fn profile(asked: Option<&SeccompProfile>, node: &NodeFacts) -> cri::SecurityProfile {
-    use cri::security_profile::ProfileType;
-    let (kind, localhost_ref) = match asked {
-        Some(p) if p.type_ == "RuntimeDefault" => (ProfileType::RuntimeDefault, String::new()),
-        Some(p) if p.type_ == "Localhost" => {
-            let file = node.data_dir.join("seccomp").join(p.localhost_profile.as_deref().unwrap_or_default());
-            (ProfileType::Localhost, file.display().to_string())
-        }
-        _ => (ProfileType::Unconfined, String::new()),
-    };
-    cri::SecurityProfile { profile_type: kind as i32, localhost_ref }
 }
 
 /// Who an image runs as, unless its container says.
@@ -327,7 +249,7 @@ pub(crate) fn container(pod: &Pod, spec: &Container, node: &NodeFacts, made: &Ma
         tty: spec.tty == Some(true),
         linux: Some(cri::LinuxContainerConfig {
             resources: Some(resources),
-            security_context: Some(container_security(pod, spec, node, made)),
+            security_context: Some(security::of_container(pod, spec, node, made)),
         }),
         ..Default::default()
     }
@@ -338,7 +260,7 @@ pub(crate) fn limits(pod: &Pod, spec: &Container, node: &NodeFacts) -> cri::Linu
     let limits = resources::linux(pod, spec, node.memory_bytes);
     let large = |pages: &HugePages| cri::HugepageLimit {
         page_size: pages.of_kernel(),
-        limit: resources::limit(spec, &pages.resource()).map_or(0, i64::unsigned_abs),
+        limit: resources::bound(pod, spec, &pages.resource()).map_or(0, i64::unsigned_abs),
     };
     // As kubelet: none swaps, and one that runs out of memory is killed as a whole.
     let Kernel { is_unified, bounds_swap } = node.kernel;
@@ -348,7 +270,7 @@ pub(crate) fn limits(pod: &Pod, spec: &Container, node: &NodeFacts) -> cri::Linu
         memory_swap_limit_in_bytes: if bounds_swap { limits.memory_limit } else { 0 },
         unified: unified.map(|(file, value, _)| (file.to_owned(), value.to_owned())).collect(),
         cpu_period: resources::CPU_PERIOD_MICROSECONDS,
-        cpu_quota: limits.cpu_quota,
+        cpu_quota: if node.gives_own_cpus(pod, spec) { -1 } else { limits.cpu_quota },
         cpu_shares: limits.cpu_shares,
         memory_limit_in_bytes: limits.memory_limit,
         oom_score_adj: limits.oom_score_adj,
@@ -381,6 +303,11 @@ fn mounts(pod: &Pod, spec: &Container, node: &NodeFacts, made: &Made<'_>, messag
             readonly: mount.read_only == Some(true) || volume.is_some_and(is_read_only),
             recursive_read_only: made.recursive.contains(&index),
             propagation: propagation as i32,
+            selinux_relabel: volume.zip(made.volumes.get(&mount.name)).is_some_and(|(volume, path)| {
+                // What is the node's keeps its label, and what can't be written can't have another.
+                let is_writable = follows_api(volume) || !is_read_only(volume);
+                volume.host_path.is_none() && path.starts_with(&node.data_dir) && is_writable
+            }),
             ..Default::default()
         });
     }
@@ -388,7 +315,7 @@ fn mounts(pod: &Pod, spec: &Container, node: &NodeFacts, made: &Made<'_>, messag
         let taken = spec.volume_mounts.iter().flatten().any(|m| m.mount_path == inside);
         if !taken {
             let (container_path, host_path) = (inside.to_owned(), outside.display().to_string());
-            mounts.push(cri::Mount { container_path, host_path, ..Default::default() });
+            mounts.push(cri::Mount { container_path, host_path, selinux_relabel: true, ..Default::default() });
         }
     };
     file("/etc/hosts", made.hosts_file);
@@ -415,76 +342,6 @@ fn devices(pod: &Pod, spec: &Container, made: &Made<'_>) -> Vec<cri::Device> {
         })
     };
     asked.filter_map(device).collect()
-}
-
-fn container_security(
-    pod: &Pod,
-    container: &Container,
-    node: &NodeFacts,
-    made: &Made<'_>,
-) -> cri::LinuxContainerSecurityContext {
-    let default_spec = PodSpec::default();
-    let spec = pod.spec.as_ref().unwrap_or(&default_spec);
-    let whole = spec.security_context.clone().unwrap_or_default();
-    let own: SecurityContext = container.security_context.clone().unwrap_or_default();
-    let privileged = own.privileged == Some(true);
-    let group = own.run_as_group.or(whole.run_as_group);
-    // CRI takes no group without a user.
-    let (user, run_as_username) = match (own.run_as_user.or(whole.run_as_user), group, made.image_user) {
-        (None, Some(_), ImageUser::Number(number)) => (Some(*number), String::new()),
-        (None, Some(_), ImageUser::Name(name)) => (None, name.clone()),
-        (user, ..) => (user, String::new()),
-    };
-    let policy = if has_strict_groups(spec) {
-        cri::SupplementalGroupsPolicy::Strict
-    } else {
-        cri::SupplementalGroupsPolicy::Merge
-    };
-    let paths = |list: &[&str]| -> Vec<String> {
-        let open = privileged || own.proc_mount.as_deref() == Some("Unmasked");
-        if open { Vec::new() } else { list.iter().map(|p| (*p).to_owned()).collect() }
-    };
-    cri::LinuxContainerSecurityContext {
-        capabilities: own.capabilities.as_ref().map(capabilities),
-        privileged,
-        namespace_options: Some(beside(namespaces(spec, made.users), made.target)),
-        run_as_user: int(user),
-        run_as_username,
-        run_as_group: int(group),
-        supplemental_groups_policy: policy as i32,
-        selinux_options: own.se_linux_options.clone().or(whole.se_linux_options.clone()).map(label),
-        readonly_rootfs: own.read_only_root_filesystem == Some(true),
-        supplemental_groups: groups(&whole),
-        no_new_privs: own.allow_privilege_escalation == Some(false) && !privileged,
-        masked_paths: paths(&MASKED),
-        readonly_paths: paths(&READ_ONLY),
-        seccomp: Some(profile(own.seccomp_profile.as_ref().or(whole.seccomp_profile.as_ref()), node)),
-        apparmor: own.app_armor_profile.as_ref().or(whole.app_armor_profile.as_ref()).map(confinement),
-        ..Default::default()
-    }
-}
-
-/// AppArmor's profile. The runtime says so if the machine has no such profile.
-fn confinement(asked: &AppArmorProfile) -> cri::SecurityProfile {
-    use cri::security_profile::ProfileType;
-    let kind = match asked.type_.as_str() {
-        "RuntimeDefault" => ProfileType::RuntimeDefault,
-        "Localhost" => ProfileType::Localhost,
-        _ => ProfileType::Unconfined,
-    };
-    cri::SecurityProfile {
-        profile_type: kind as i32,
-        localhost_ref: asked.localhost_profile.clone().unwrap_or_default(),
-    }
-}
-
-fn capabilities(asked: &Capabilities) -> cri::Capability {
-    let list = |names: Option<&Vec<String>>| names.cloned().unwrap_or_default();
-    cri::Capability {
-        add_capabilities: list(asked.add.as_ref()),
-        drop_capabilities: list(asked.drop.as_ref()),
-        ..Default::default()
-    }
 }
 
 #[cfg(test)]

@@ -63,6 +63,8 @@ fn pods_have_what_they_ask_for_and_no_more() {
     cpus("own", "1");
     cpus("any", "0");
     assert_eq!(of_group(&cluster, "own", ["memory.limit_in_bytes", "memory.max"]), (32 << 20).to_string());
+    assert!(of_group(&cluster, "own", ["cpu.cfs_quota_us", "cpu.max"]).starts_with(['-', 'm']), "it has no quota");
+    shows(&cluster, "own", "{.status.allocatedResources.cpu} {.status.resources.limits.memory}", "1 32Mi");
     let half = json!({"cpu": "500m"});
     let less = json!({"spec": {"containers": [{"name": "main", "resources": {"requests": half, "limits": half}}]}});
     cluster.ok(&["patch", "pod", "own", "--subresource=resize", "-p", &less.to_string()]);

@@ -143,8 +143,8 @@ impl Hands {
     }
 
     /// Version 2 of the kernel's groups takes any limit, and kills. Source: kubelet `validateMemoryResizeAction`.
-    async fn may_shrink(&self, id: &str, container: &Container) -> Result<(), Failure> {
-        let Some(limit) = resources::limit(container, "memory").filter(|limit| *limit > 0) else { return Ok(()) };
+    async fn may_shrink(&self, pod: &Pod, id: &str, container: &Container) -> Result<(), Failure> {
+        let Some(limit) = resources::bound(pod, container, "memory") else { return Ok(()) };
         let request = cri::ContainerStatsRequest { container_id: id.to_owned() };
         let answer =
             self.cri.runtime().container_stats(request).await.map_err(|e| failure(RESIZE, &CriError::from(e)))?;
@@ -161,7 +161,7 @@ impl Hands {
 
     async fn resize(&self, pod: &Pod, containers: Vec<(&str, Container)>) -> Result<(), Failure> {
         for (id, container) in &containers {
-            self.may_shrink(id, container).await?;
+            self.may_shrink(pod, id, container).await?;
         }
         // The pod's group bounds them: it grows before them, and shrinks after them.
         let grown = self.bound(pod);

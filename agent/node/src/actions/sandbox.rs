@@ -89,7 +89,12 @@ impl Hands {
     /// Tells the kernel what the pod may have as a whole.
     pub(super) fn bound(&self, pod: &Pod) -> std::io::Result<()> {
         let spec = pod.spec.clone().unwrap_or_default();
-        self.groups.set_pod(uid(pod), &Share::of_pod(&spec, self.node.processes_max))
+        let mut share = Share::of_pod(&spec, self.node.processes_max);
+        let mut all = spec.containers.iter().chain(spec.init_containers.iter().flatten());
+        if all.any(|one| self.node.gives_own_cpus(pod, one)) {
+            share.cpu_quota = None;
+        }
+        self.groups.set_pod(uid(pod), &share)
     }
 
     async fn features(&self, handler: &str) -> Result<cri::RuntimeHandlerFeatures, Failure> {

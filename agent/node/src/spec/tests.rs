@@ -169,3 +169,23 @@ fn a_runtime_that_can_is_told_to_mount_whole_images() {
         assert_eq!(sources(runtime(name, version)), [(Some("tools:1".to_owned()), true), (None, false)]);
     }
 }
+
+#[test]
+fn only_what_is_a_pods_own_gets_its_label() {
+    let mounts = json!([{"name": "v", "mountPath": "/v"}, {"name": "part", "mountPath": "/node"}]);
+    let volumes = json!([{"name": "v", "secret": {}}, {"name": "part", "hostPath": {"path": "/data/part"}}]);
+    let config = build(&pod(json!({"volumes": volumes, "containers": [{"name": "c", "volumeMounts": mounts}]})), &[]);
+    let kept = config.mounts.iter().filter(|mount| !mount.selinux_relabel).map(|mount| mount.container_path.as_str());
+    assert_eq!(kept.collect::<Vec<_>>(), ["/node"]);
+}
+
+#[test]
+fn a_sandbox_is_told_its_size_and_has_the_runtimes_profile() {
+    let container = json!({"name": "c", "resources": {"limits": {"memory": "64Mi"}}});
+    let pod = pod(json!({"containers": [container], "overhead": {"memory": "1Mi"}}));
+    let place = Place { attempt: 0, host_name: String::new(), resolver: Resolver::parse(""), users: None };
+    let linux = sandbox(&pod, place, &node()).linux.expect("Linux");
+    let sizes = [linux.resources, linux.overhead].map(|size| size.expect("told").memory_limit_in_bytes >> 20);
+    let profile = linux.security_context.and_then(|context| context.seccomp).expect("a profile").profile_type();
+    assert_eq!((sizes, profile), ([64, 1], cri::security_profile::ProfileType::RuntimeDefault));
+}
