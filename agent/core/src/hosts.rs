@@ -55,8 +55,8 @@ impl HostName {
             return Ok(full);
         }
         Err(format!(
-            "Failed to construct FQDN from pod hostname and cluster domain, FQDN {full} is too long ({KERNEL_NAME_MAX} is \
-             the max characters allowed, got {})",
+            "failed to construct FQDN from pod hostname and cluster domain, FQDN {full} is too long ({KERNEL_NAME_MAX} \
+             characters is the max, {} characters requested)",
             full.len()
         ))
     }

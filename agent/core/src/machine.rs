@@ -168,6 +168,7 @@ struct View<'a> {
     history: BTreeMap<String, Vec<Container>>,
     /// See [`rounds::trigger`].
     trigger: Option<Container>,
+    replaced: Vec<String>,
 }
 
 /// What a step collects.
@@ -247,6 +248,7 @@ impl PodMachine {
             observed,
             sandbox: observed.newest_sandbox(),
             trigger: rounds::trigger(spec, &history, now),
+            replaced: self.replaced(pod, &history),
             history,
         };
         if self.start_time.is_none() {
@@ -304,6 +306,7 @@ impl PodMachine {
     }
 
     fn plan_run(&mut self, view: &View<'_>, plan: &mut Plan) {
+        Self::plan_replacements(view, plan);
         let may_bring_up = self.plan_round(view, plan);
         if !self.plan_volumes(view, plan) {
             // An earlier agent may have started containers.

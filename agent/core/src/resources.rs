@@ -75,7 +75,7 @@ pub fn units(quantity: &Quantity) -> Option<i64> {
     i64::try_from(milli.div_euclid(1000) + i128::from(milli.rem_euclid(1000) != 0)).ok()
 }
 
-fn find(map: Option<&BTreeMap<String, Quantity>>, name: &str) -> Option<i64> {
+pub(crate) fn find(map: Option<&BTreeMap<String, Quantity>>, name: &str) -> Option<i64> {
     let quantity = map?.get(name)?;
     match name {
         "cpu" => i64::try_from(milli(quantity)?).ok(),

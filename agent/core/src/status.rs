@@ -4,6 +4,7 @@
 
 mod conditions;
 mod last_state;
+mod totals;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -17,12 +18,18 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 
 use self::conditions::condition;
 pub use self::conditions::{ConditionInputs, conditions};
+pub(crate) use self::last_state::told;
 use crate::machine::{Resizing, debugging};
 use crate::resources::qos_class;
 use crate::restart::{is_sidecar, may_restart_all, restarts};
 use crate::runtime::{Container, ContainerState, Sandbox, User};
 
 const REJECTED: &str = "Pod was rejected: ";
+/// Reason and message of a container that is stopped because all begin anew.
+pub(crate) const RESTARTING_ALL: (&str, &str) =
+    ("RestartingAllContainers", "The container is removed because RestartAllContainers in place");
+const NEVER_STARTED: (&str, &str) =
+    ("ContainerStatusUnknown", "The container could not be located when the pod was terminated");
 /// What all containers of a pod may say of their ends together. Source: `MaxPodTerminationMessageLogLength`.
 const MESSAGES_BYTES_MAX: usize = 12 << 10;
 
@@ -120,7 +127,7 @@ pub enum Course {
     InitFailed,
     /// All containers are being stopped, to begin anew.
     Restarting,
-    /// They were, and not all have begun anew yet.
+    /// They were, or one for another image, and not all have begun anew yet.
     Restarted,
     /// It is being deleted, and nothing of it can run any more.
     Down,
@@ -155,6 +162,8 @@ pub struct StatusInputs<'a> {
     pub started: &'a BTreeSet<String>,
     /// What goes on with it.
     pub course: Course,
+    /// When all its containers last had to begin anew.
+    pub round_ended_at: Option<Timestamp>,
     /// Why the pod was ended as a whole, if it was.
     pub ended: Option<&'a Ended>,
 }
@@ -189,6 +198,7 @@ pub fn pod_status(inputs: &StatusInputs<'_>) -> PodStatus {
         .sandbox
         .map(|sandbox| pod_ips(spec.host_network == Some(true), &inputs.host.ips, &sandbox.ips))
         .unwrap_or_default();
+    let whole = inputs.whole.cloned().unwrap_or_else(|| totals::of(spec, inputs.held));
     PodStatus {
         phase: Some(phase.to_owned()),
         conditions: Some(conditions),
@@ -199,8 +209,8 @@ pub fn pod_status(inputs: &StatusInputs<'_>) -> PodStatus {
         init_container_statuses: any(init),
         container_statuses: Some(main),
         ephemeral_container_statuses: any(debugging.collect()),
-        allocated_resources: inputs.whole.and_then(|whole| whole.requests.clone()),
-        resources: inputs.whole.cloned(),
+        allocated_resources: whole.requests.clone(),
+        resources: Some(whole),
         ..least
     }
 }
@@ -223,11 +233,13 @@ fn all_conditions(
         has_begun || if is_sidecar(spec) { status.started == Some(true) } else { status.ready }
     };
     let serving = init.clone().filter(|(spec, _)| is_sidecar(spec)).map(|(_, status)| status).chain(main);
+    let has_any_run = has_begun || init.clone().any(|(_, status)| status.container_id.is_some());
     let usual = ConditionInputs {
         sandbox_ready: inputs.sandbox.is_some_and(|s| s.ready),
         incomplete: init.filter(|one| !is_through(one)).map(|(spec, _)| spec.name.as_str()).collect(),
         unready: serving.filter(|one| !one.ready).map(|one| one.name.as_str()).collect(),
-        phase,
+        // One that was deleted before it ran is unready, as it was: no container of it has failed.
+        phase: if inputs.course == Course::Down && inputs.ended.is_none() && !has_any_run { "Pending" } else { phase },
     };
     let mut more =
         Vec::from_iter(inputs.resizing.map(|it| condition(pod, now, (it.condition, true), it.reason, &it.message)));
@@ -268,13 +280,10 @@ fn phase<'a>(inputs: &StatusInputs<'a>, spec: &PodSpec, main: &[ContainerStatus]
     }
     let end = |state: &Option<ApiState>| Some(state.as_ref()?.terminated.as_ref()?.exit_code);
     let codes: Vec<_> = main.iter().map(|one| end(&one.state).or(end(&one.last_state))).collect();
-    let runs = |one: &ContainerSpec| {
-        inputs
-            .history
-            .get(&one.name)
-            .and_then(|all| all.first())
-            .is_some_and(|newest| newest.state == ContainerState::Running)
+    let is = |one: &ContainerSpec, state| {
+        inputs.history.get(&one.name).and_then(|all| all.first()).is_some_and(|newest| newest.state == state)
     };
+    let runs = |one: &ContainerSpec| is(one, ContainerState::Running);
     let each = || spec.containers.iter().zip(&codes);
     let outcome = if codes.iter().all(|code| *code == Some(0)) { "Succeeded" } else { "Failed" };
     let any_runs = spec.init_containers.iter().flatten().chain(&spec.containers).any(runs);
@@ -286,20 +295,46 @@ fn phase<'a>(inputs: &StatusInputs<'a>, spec: &PodSpec, main: &[ContainerStatus]
         _ if each().any(|(one, code)| code.is_none() && !runs(one)) => "Pending",
         Course::InitFailed | Course::Restarting | Course::Restarted => "Running",
         // What a sidecar holds is free for others only when it has ended too.
-        Course::Usual if any_runs => "Running",
+        Course::Usual if any_runs || spec.containers.iter().any(|one| is(one, ContainerState::Created)) => "Running",
         Course::Usual if each().any(|(one, code)| code.is_some_and(|code| restarts(spec, one, code))) => "Running",
         Course::Usual => outcome,
     }
 }
 
+/// A container's lives, newest first. A restart counts once it has started or failed to: until then it looks like one that has ended.
+fn lives<'a>(inputs: &StatusInputs<'a>, spec: &ContainerSpec) -> &'a [Container] {
+    let all = inputs.history.get(&spec.name).map_or(&[][..], Vec::as_slice);
+    let [newest, last, ..] = all else { return all };
+    let count = told(inputs.pod, &spec.name).map_or(0, |told| told.restart_count);
+    let is_told = inputs.waiting.contains_key(&spec.name) || i64::from(count) >= i64::from(newest.attempt);
+    // Any other end would be taken for the last.
+    let is_usual = inputs.pod.spec.as_ref().is_some_and(|pod| restarts(pod, spec, last.exit_code));
+    if newest.state == ContainerState::Created && is_usual && !is_told { &all[1..] } else { all }
+}
+
+/// Whether a container could have been started: no init container before it was still to succeed. Source: `hasPodInitialized`.
+fn had_its_turn(inputs: &StatusInputs<'_>, spec: &ContainerSpec) -> bool {
+    let first = inputs.pod.spec.iter().flat_map(|pod| pod.init_containers.iter().flatten());
+    first.take_while(|one| one.name != spec.name).all(|one| {
+        let newest = inputs.history.get(&one.name).and_then(|all| all.first());
+        newest.is_some_and(
+            |life| if is_sidecar(one) { life.started_at.is_some() } else { ended(life) && life.exit_code == 0 },
+        )
+    })
+}
+
 /// `runs_first`: it is ready when it has succeeded, not while it runs.
 fn container_status(inputs: &StatusInputs<'_>, spec: &ContainerSpec, runs_first: bool) -> ContainerStatus {
-    let history = inputs.history.get(&spec.name).map_or(&[][..], Vec::as_slice);
-    let (newest, terminated) = (history.first(), |container| terminated(inputs, container));
+    let history = lives(inputs, spec);
+    let newest = history.first();
     let has_init = inputs.pod.spec.iter().any(|pod| pod.init_containers.iter().any(|all| !all.is_empty()));
+    let former = |container: &Container| match inputs.round_ended_at {
+        Some(at) if container.created_at <= at => unseen_end(RESTARTING_ALL, inputs.host.id(container)),
+        _ => terminated(inputs, container),
+    };
     let mut last_state = match history {
         [only] => last_state::as_told(inputs.pod, only),
-        _ => history.get(1).filter(|c| ended(c)).map(terminated),
+        _ => history.get(1).filter(|c| ended(c)).map(former),
     };
     let state = match (newest, inputs.waiting.get(&spec.name)) {
         (Some(c), _) if c.state == ContainerState::Running => ApiState {
@@ -307,18 +342,22 @@ fn container_status(inputs: &StatusInputs<'_>, spec: &ContainerSpec, runs_first:
             ..ApiState::default()
         },
         (Some(c), Some(why)) if ended(c) => {
-            last_state = Some(terminated(c));
+            last_state = Some(former(c));
             waiting_state(&why.reason, &why.message)
         }
-        (Some(c), None) if ended(c) => terminated(c),
+        (Some(c), None) if ended(c) => terminated(inputs, c),
         (_, Some(why)) => waiting_state(&why.reason, &why.message),
-        _ if inputs.course == Course::Down => never_started(),
+        _ if inputs.course == Course::Down && had_its_turn(inputs, spec) => unseen_end(NEVER_STARTED, None),
         _ => waiting_state(if has_init { "PodInitializing" } else { "ContainerCreating" }, ""),
     };
     let held = inputs.held.get(&spec.name);
     ContainerStatus {
         name: spec.name.clone(),
-        image: spec.image.clone().unwrap_or_default(),
+        image: newest
+            .map(|c| c.image.clone())
+            .filter(|name| !name.is_empty())
+            .or(spec.image.clone())
+            .unwrap_or_default(),
         image_id: newest.map(|c| c.image_ref.clone()).unwrap_or_default(),
         container_id: newest.and_then(|c| inputs.host.id(c)),
         restart_count: newest.map_or(0, |c| i32::try_from(c.attempt).unwrap_or(i32::MAX)),
@@ -355,11 +394,13 @@ fn mount_status(host: &Host, mount: &VolumeMount) -> VolumeMountStatus {
     }
 }
 
-fn never_started() -> ApiState {
+/// An end that is the node's doing, whatever the runtime says of it.
+fn unseen_end((reason, message): (&str, &str), container_id: Option<String>) -> ApiState {
     let end = ContainerStateTerminated {
+        container_id,
         exit_code: 137,
-        reason: Some("ContainerStatusUnknown".to_owned()),
-        message: Some("The container could not be located when the pod was terminated".to_owned()),
+        reason: Some(reason.to_owned()),
+        message: Some(message.to_owned()),
         ..ContainerStateTerminated::default()
     };
     ApiState { terminated: Some(end), ..ApiState::default() }
@@ -392,7 +433,8 @@ fn terminated(inputs: &StatusInputs<'_>, container: &Container) -> ApiState {
             exit_code: container.exit_code,
             reason: Some(reason.to_owned()),
             message: (!message.is_empty()).then(|| message.to_owned()),
-            started_at: container.started_at.map(Time),
+            // As kubelet: a start that failed was in 1970.
+            started_at: container.started_at.or(container.finished_at.map(|_| Timestamp::UNIX_EPOCH)).map(Time),
             finished_at: container.finished_at.map(Time),
             signal: None,
         }),

@@ -229,7 +229,7 @@ impl Hands {
         let created = self.try_create(pod, observed, &container, sandbox_id, attempt).await;
         match created {
             Ok(()) => {
-                self.events.pod(pod, Some(name), false, "Created", &format!("Created container: {name}"));
+                self.events.pod(pod, Some(name), false, "Created", "Container created");
                 Ok(())
             }
             Err(failure) => {

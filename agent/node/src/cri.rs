@@ -357,7 +357,9 @@ fn describe(listed: &cri::Container, status: &cri::ContainerStatus) -> Container
 fn termination_message(file: &Path) -> String {
     let mut bytes = Vec::new();
     // A container that wrote nothing has no message.
-    if let Ok(file) = std::fs::File::open(file) {
+    if let Ok(mut file) = std::fs::File::open(file) {
+        // Of a long one the end counts; a short one has no place that far back.
+        let _ = file.seek(SeekFrom::End(-MESSAGE_BYTES_MAX.cast_signed()));
         let _ = file.take(MESSAGE_BYTES_MAX).read_to_end(&mut bytes);
     }
     String::from_utf8_lossy(&bytes).into_owned()

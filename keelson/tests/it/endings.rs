@@ -3,7 +3,7 @@
 use serde_json::json;
 
 use crate::containers::{Machine, cluster_with_image};
-use crate::limits::{run, shows};
+use crate::limits::{REST, run, shows};
 
 #[test]
 fn a_pod_that_is_deleted_by_force_has_no_grace_left() {
@@ -40,4 +40,15 @@ fn a_sidecar_hears_of_the_end_while_its_pod_drains_and_is_ready_no_more() {
     std::fs::write(shared.join("drained"), "").expect("written");
     cluster.until(&["get", "pods", "-o", "name"], str::is_empty);
     assert_eq!(std::fs::read_to_string(shared.join("order")).expect("written"), "hook\nmain\nmesh\n");
+}
+
+#[test]
+fn a_container_that_ends_well_for_another_image_runs_on_with_that() {
+    let _machine = Machine::take();
+    let cluster = cluster_with_image();
+    cluster.ctr(&["images", "tag", "keelson.local/demo:1", "keelson.local/demo:2"]);
+    run(&cluster, "job", json!({"restartPolicy": "Never"}), REST, json!({}));
+    shows(&cluster, "job", "{..ready}", "true");
+    cluster.ok(&["set", "image", "pod/job", "main=keelson.local/demo:2"]);
+    shows(&cluster, "job", "{.status.phase} {..restartCount} {..ready}", "Running 1 true");
 }

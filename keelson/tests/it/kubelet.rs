@@ -50,8 +50,8 @@ fn pods_fare_as_on_a_kubelet() {
         let zipped = GzEncoder::new(File::create(file("seen.json.gz")).expect("writable"), Compression::best());
         serde_json::to_writer_pretty(zipped, &stories).expect("writable");
     }
-    let theirs: Stories =
-        serde_json::from_reader(GzDecoder::new(File::open(file("seen.json.gz")).expect("a record"))).expect("facts");
+    let record = std::io::read_to_string(GzDecoder::new(File::open(file("seen.json.gz")).expect("a record")));
+    let theirs: Stories = serde_json::from_str(&facts::as_of_today(record.expect("text"))).expect("facts");
     let ours = run(&cluster_with_image(), Some(&theirs));
     let mut unexplained = 0;
     for (name, story) in &ours {

@@ -207,5 +207,6 @@ spec:
 
     within("judge", "touch /v/again", "");
     shows("{.status.phase} {..restartCount} {.status.containerStatuses[*].ready}", "Running 1 1 1 true true");
+    shows("{.status.containerStatuses[0].lastState.terminated.reason}", "RestartingAllContainers");
     within("main", "cat /v/lives", "first\nfirst");
 }

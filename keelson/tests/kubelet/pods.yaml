@@ -23,6 +23,8 @@ failing:
   - {name: b, run: echo last words; exit 4, terminationMessagePolicy: FallbackToLogsOnError}
   - {name: c, run: echo -n fine > /tmp/m, terminationMessagePath: /tmp/m, securityContext: {runAsUser: 7}}
   steps: [/phase = "Failed"]
+wordy:
+  containers: [{run: seq 2000 > /dev/termination-log}]
 half:
   containers: [{name: a, run: "true"}, {name: b, run: WAIT}]
   steps: [a/state/terminated & b/ready = true]
@@ -60,6 +62,11 @@ init-failed:
   initContainers: [{name: one, run: exit 2}, {name: two, run: "true"}]
   containers: [{run: "true"}]
   steps: [/phase = "Failed"]
+deleted-early:
+  metadata: {finalizers: [a.io/seen]}
+  initContainers: [{name: one, run: "trap 'exit 1' TERM; sleep 999 & wait"}, {name: two, run: "true"}]
+  containers: [{run: "true"}]
+  steps: [one/state/running, kubectl delete pod deleted-early --wait=false, /phase = "Failed"]
 init-crashing:
   restartPolicy: Always
   initContainers: [{name: one, run: exit 2}]
@@ -122,6 +129,13 @@ redirected:
   - {name: a, run: mkdir /tmp/a /tmp/b; touch /tmp/a/index.html; httpd -p 80 -h /tmp; WAIT, readinessProbe: {httpGet: {port: 80, path: /a}, initialDelaySeconds: 5, timeoutSeconds: 9}}
   - {name: b, run: WAIT, readinessProbe: {httpGet: {port: 80, path: /b}, initialDelaySeconds: 5, timeoutSeconds: 9}}
   steps: [a/ready = true & Unhealthy]
+sent-away:
+  containers:
+  - run: |
+      mkdir /tmp/cgi-bin; printf '#!/bin/sh\nprintf "Status: 302 Found\\r\\nLocation: http://far/\\r\\n\\r\\nelsewhere"\n' > /tmp/cgi-bin/a; chmod +x /tmp/cgi-bin/a
+      httpd -p 80 -h /tmp; WAIT
+    readinessProbe: {httpGet: {port: 80, path: /cgi-bin/a}, initialDelaySeconds: 5, timeoutSeconds: 9}
+  steps: [c/ready = true & ProbeWarning]
 asked:
   containers:
   - run: |
@@ -164,6 +178,10 @@ unused-volume:
   containers: [{run: "true"}]
 elsewhere:
   nodeSelector: {a: b}
+  containers: [{run: "true"}]
+  steps: [/phase = "Failed"]
+no-linux:
+  metadata: {labels: {kubernetes.io/os: windows}}
   containers: [{run: "true"}]
   steps: [/phase = "Failed"]
 no-device:

@@ -40,13 +40,13 @@ fn holds(bounds: &Bounds, states: usize) -> Report {
 
 #[test]
 fn it_holds_while_the_agent_is_killed() {
-    let report = holds(&small(), 391_797);
+    let report = holds(&small(), 294_404);
     assert_eq!(report.seen, [p::RUNS, p::NEXT_RUNS, p::KEPT, p::LATE, p::AGAIN]);
 }
 
 #[test]
 fn it_holds_for_pods_that_end() {
-    let report = holds(&Bounds { policy: Policy::Never, ..small() }, 319_076);
+    let report = holds(&Bounds { policy: Policy::Never, ..small() }, 254_499);
     assert_eq!(report.seen, [p::RUNS, p::NEXT_RUNS, p::KEPT, p::LATE, p::ENDED]);
 }
 
@@ -58,32 +58,32 @@ fn it_holds_while_pods_go_without_grace() {
 
 #[test]
 fn it_holds_while_calls_fail_or_go_unanswered() {
-    holds(&Bounds { failures: 1, ..calm() }, 7_961);
-    holds(&Bounds { losses: 1, ..calm() }, 102_602);
+    holds(&Bounds { failures: 1, ..calm() }, 6_111);
+    holds(&Bounds { losses: 1, ..calm() }, 78_424);
 }
 
 #[test]
 fn it_holds_while_observations_come_late() {
-    holds(&Bounds { looks: 1, ..calm() }, 21_690);
+    holds(&Bounds { looks: 1, ..calm() }, 15_945);
 }
 
 #[test]
 fn it_holds_while_the_machine_starts_anew() {
-    holds(&Bounds { reboots: 1, crashes: 0, ..small() }, 80_251);
-    holds(&Bounds { reboots: 1, crashes: 0, policy: Policy::OnFailure, ..small() }, 67_910);
-    holds(&Bounds { reboots: 1, crashes: 0, policy: Policy::Never, ..small() }, 40_133);
-    holds(&Bounds { reboots: 1, exits: 0, pods: 1, ..small() }, 39_625);
+    holds(&Bounds { reboots: 1, crashes: 0, ..small() }, 61_862);
+    holds(&Bounds { reboots: 1, crashes: 0, policy: Policy::OnFailure, ..small() }, 53_603);
+    holds(&Bounds { reboots: 1, crashes: 0, policy: Policy::Never, ..small() }, 32_102);
+    holds(&Bounds { reboots: 1, exits: 0, pods: 1, ..small() }, 36_539);
 }
 
 /// A creation that nobody waits for takes effect when its attempt's record was removed, so its name is free again.
 #[test]
 fn it_holds_while_a_name_is_free_again() {
-    holds(&Bounds { pods: 1, deletions: 0, exits: 2, ..small() }, 8_012);
+    holds(&Bounds { pods: 1, deletions: 0, exits: 2, ..small() }, 6_826);
 }
 
 #[test]
 fn it_holds_with_two_containers() {
-    holds(&Bounds { containers: 2, pods: 1, exits: 0, ..small() }, 88_067);
+    holds(&Bounds { containers: 2, pods: 1, exits: 0, ..small() }, 87_173);
 }
 
 /// The seeded bug is found: the property, the steps, and what the last of them say.

@@ -4,14 +4,14 @@
 use std::collections::BTreeMap;
 
 use jiff::{SignedDuration, Timestamp};
-use k8s_openapi::api::core::v1::{Container as ContainerSpec, PodSpec};
+use k8s_openapi::api::core::v1::{Container as ContainerSpec, ContainerStatus, Pod, PodSpec};
 
-use super::{Plan, PodMachine, View, removal, rounds};
+use super::{Plan, PodMachine, View, removal, resize, rounds};
 use crate::backoff::{FORGIVEN_AFTER, crash_delay};
 use crate::events::pod_name;
 use crate::restart::{self, is_sidecar};
 use crate::runtime::{Action, Container, ContainerState, Sandbox, Subject};
-use crate::status::ended;
+use crate::status::{Course, RESTARTING_ALL, ended};
 
 /// How long a fresh pull failure is shown as such before it is a back-off.
 const FRESH_FAILURE: SignedDuration = SignedDuration::from_secs(2);
@@ -33,8 +33,10 @@ fn is_present(view: &View<'_>, container: &Container) -> bool {
 }
 
 /// Whether an ended container is to be started again.
-fn restarts(view: &View<'_>, spec: &ContainerSpec, container: &Container) -> bool {
-    restart::restarts(view.spec, spec, container.exit_code) || rounds::is_former(view, container)
+pub(super) fn restarts(view: &View<'_>, spec: &ContainerSpec, container: &Container) -> bool {
+    restart::restarts(view.spec, spec, container.exit_code)
+        || rounds::is_former(view, container)
+        || view.replaced.contains(&container.id)
 }
 
 /// Whether only a sandbox's records say that a container has ended for good: without them it would be run again.
@@ -97,6 +99,30 @@ impl PodMachine {
         }
     }
 
+    /// The containers that have ended for another image or size, by id: they start again, whatever the policy says. One of which it was
+    /// told that it has ended did so before the spec changed.
+    pub(super) fn replaced(&self, pod: &Pod, history: &BTreeMap<String, Vec<Container>>) -> Vec<String> {
+        let lasting = pod.spec.iter().flat_map(|spec| all(spec).filter(|one| !runs_once(spec, one)));
+        let replaced = |spec: &ContainerSpec| {
+            let life = history.get(&spec.name)?.first().filter(|life| ended(life))?;
+            let told = resize::published(pod, life)?;
+            let is_news = told.state.as_ref()?.terminated.is_none();
+            let is_changed = has_other_image(spec, life) || self.is_resized_by_restart(pod, spec, life);
+            // The change may have been undone since.
+            let was_changed = waits_after(told) && !restart::restarts(pod.spec.as_ref()?, spec, life.exit_code);
+            (is_news && (is_changed || was_changed)).then(|| life.id.clone())
+        };
+        lasting.filter_map(replaced).collect()
+    }
+
+    /// The API lets no container that must not restart be shown as ended, and then run.
+    pub(super) fn plan_replacements(view: &View<'_>, plan: &mut Plan) {
+        for life in view.history.values().flatten().filter(|life| view.replaced.contains(&life.id)) {
+            plan.course = Course::Restarted;
+            plan.wait(&life.name, "ContainerCreating", "");
+        }
+    }
+
     pub(super) fn plan_containers(&mut self, view: &View<'_>, sandbox: &Sandbox, plan: &mut Plan) {
         let mains = &view.spec.containers;
         let begun = mains.iter().filter_map(|c| newest(view, &c.name)).any(|c| is_present(view, c));
@@ -129,6 +155,13 @@ impl PodMachine {
     fn plan_init(&mut self, view: &View<'_>, sandbox: &Sandbox, spec: &ContainerSpec, plan: &mut Plan) -> bool {
         let here = newest(view, &spec.name).filter(|c| is_present(view, c));
         if here.is_some_and(|c| ended(c) && c.exit_code == 0) {
+            return true;
+        }
+        // If the runtime has lost its record, a later one shows that it was.
+        let mut later = view.spec.init_containers.iter().flatten().skip_while(|one| one.name != spec.name).skip(1);
+        if newest(view, &spec.name).is_none_or(|c| c.sandbox_id.is_empty())
+            && later.any(|one| newest(view, &one.name).is_some_and(|c| is_present(view, c)))
+        {
             return true;
         }
         self.plan_container(view, sandbox, spec, plan);
@@ -164,8 +197,7 @@ impl PodMachine {
 
     fn plan_running(&mut self, view: &View<'_>, spec: &ContainerSpec, container: &Container, plan: &mut Plan) {
         self.starts.remove(&spec.name);
-        let wanted = spec.image.as_deref().unwrap_or_default();
-        if container.image != wanted && !container.image.is_empty() {
+        if has_other_image(spec, container) && !runs_once(view.spec, spec) {
             let why = format!("Container {} definition changed, will be restarted", spec.name);
             self.doomed.insert(container.id.clone(), (why, None));
         }
@@ -246,6 +278,11 @@ impl PodMachine {
         container: &Container,
         plan: &mut Plan,
     ) -> bool {
+        if has_other_image(spec, container) || view.replaced.contains(&container.id) {
+            // The new one hasn't failed yet.
+            self.crashes.insert(spec.name.clone(), Default::default());
+            return true;
+        }
         let finished = container.finished_at.unwrap_or(container.created_at);
         let ran = container.started_at.map_or(SignedDuration::ZERO, |s| finished.duration_since(s));
         let known = self.crashes.contains_key(&spec.name);
@@ -272,6 +309,22 @@ impl PodMachine {
         plan.wake_at(due);
         false
     }
+}
+
+/// Whether it is an init container that is waited for.
+fn runs_once(pod: &PodSpec, spec: &ContainerSpec) -> bool {
+    let is_init = pod.init_containers.iter().flatten().any(|one| one.name == spec.name);
+    is_init && !is_sidecar(spec)
+}
+
+/// Whether a status says that another life is to follow the one that it is of, and not because all containers begin anew.
+fn waits_after(told: &ContainerStatus) -> bool {
+    let end = told.last_state.as_ref().and_then(|last| last.terminated.as_ref());
+    end.is_some_and(|end| end.container_id == told.container_id && end.reason.as_deref() != Some(RESTARTING_ALL.0))
+}
+
+fn has_other_image(spec: &ContainerSpec, container: &Container) -> bool {
+    !container.image.is_empty() && Some(&container.image) != spec.image.as_ref()
 }
 
 /// As Go prints it: `10s`, `2m40s`.

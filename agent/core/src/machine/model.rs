@@ -120,9 +120,11 @@ impl Node {
                     exit_code: 0,
                     reason: String::new(),
                     message: String::new(),
-                    image: "i:1".into(),
+                    image: find(&self.pod, container).and_then(|spec| spec.image.clone()).unwrap_or_default(),
                     image_ref: "i@sha256:0".into(),
-                    resources: find(&self.pod, container).map(|spec| as_text(&spec)).unwrap_or_default(),
+                    resources: find(&self.pod, container)
+                        .map(|spec| as_text(&granted(&self.pod, &spec)))
+                        .unwrap_or_default(),
                     user: None,
                 });
             }

@@ -3,7 +3,7 @@
 //! What a container's probes have said is of its id: a restarted container begins anew.
 //! P1 (the other probes wait for the startup probe) is `crate::probe`'s.
 
-use jiff::Timestamp;
+use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::{Container as ContainerSpec, Pod};
 
 use super::{Note, Plan, PodMachine, View, containers};
@@ -13,6 +13,7 @@ use crate::runtime::{Action, Container, ContainerState, Outcome, ProbeKind};
 
 /// The exit code of what SIGKILL has ended.
 const KILLED: i32 = 137;
+const ADOPTED_WITHIN: SignedDuration = SignedDuration::from_secs(30);
 
 impl PodMachine {
     /// What was ready under the last agent is so until a probe says otherwise: its restart takes no pod out of its services.
@@ -30,15 +31,22 @@ impl PodMachine {
         }
     }
 
+    /// The pod's status is only now what the last agent said: a file's pod runs before the API is heard. After long, this one knows better.
+    pub fn adopt_late(&mut self, now: Timestamp) {
+        self.start_time = self.start_time.filter(|at| now.duration_since(*at) > ADOPTED_WITHIN);
+    }
+
     pub(super) fn plan_probes(&mut self, view: &View<'_>, kinds: &[ProbeKind], plan: &mut Plan) {
         for spec in containers::all(view.spec) {
             let Some(container) = view.history.get(&spec.name).and_then(|h| h.first()) else {
                 continue;
             };
-            if container.state != ContainerState::Running || self.doomed.contains_key(&container.id) {
+            if container.state != ContainerState::Running {
                 continue;
             }
-            for kind in kinds {
+            // One that is being stopped says by its readiness when it serves no more.
+            let is_doomed = self.doomed.contains_key(&container.id);
+            for kind in kinds.iter().filter(|kind| !is_doomed || **kind == ProbeKind::Readiness) {
                 self.plan_probe(view.now, spec, container, *kind, plan);
             }
         }

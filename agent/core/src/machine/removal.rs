@@ -21,8 +21,9 @@ impl PodMachine {
     pub(super) fn grace(&self, view: &View<'_>) -> i64 {
         let meta = &view.pod.metadata;
         let spec = view.spec.termination_grace_period_seconds.unwrap_or(DEFAULT_GRACE_SECONDS);
-        // deletionTimestamp is when the grace ends; never more than what was given.
-        let left = meta.deletion_timestamp.as_ref().map_or(i64::MAX, |at| at.0.duration_since(view.now).as_secs());
+        // deletionTimestamp is when the grace ends, cut to the second; never more than what was given.
+        let until = |at: Timestamp| (at.duration_since(view.now) + SignedDuration::from_millis(999)).as_secs();
+        let left = meta.deletion_timestamp.as_ref().map_or(i64::MAX, |at| until(at.0));
         let whole = meta.deletion_grace_period_seconds.unwrap_or(spec).min(self.hurry.unwrap_or(i64::MAX));
         let spent = self.ending_since.map_or(0, |since| view.now.duration_since(since).as_secs().max(0));
         whole.saturating_sub(spent).min(left).max(1)

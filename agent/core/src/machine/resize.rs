@@ -13,12 +13,13 @@ use std::borrow::Cow;
 
 use jiff::SignedDuration;
 use k8s_openapi::api::core::v1::{Container as ContainerSpec, ContainerStatus, Pod, PodSpec, ResourceRequirements};
-use serde_json::json;
+use serde_json::{Value, json};
 
 use super::{Note, Plan, PodMachine, View, containers, removal};
 use crate::groups::request_of;
 use crate::resources::{self, limit, request};
 use crate::runtime::{Action, Container, ContainerState};
+use crate::status::{ended, told};
 
 /// A resize that has no room is looked at again after this: other pods may have gone.
 const LOOK_AGAIN: SignedDuration = SignedDuration::from_secs(10);
@@ -65,20 +66,20 @@ fn changed(one: &ContainerSpec, other: &ContainerSpec) -> Vec<&'static str> {
     RESIZABLE.into_iter().filter(differs).collect()
 }
 
-fn holding(resources: ResourceRequirements) -> ContainerSpec {
-    ContainerSpec { resources: Some(resources), ..ContainerSpec::default() }
+fn takes_restart(spec: &ContainerSpec, changed: &[&str]) -> bool {
+    let mut policies = spec.resize_policy.iter().flatten();
+    policies
+        .any(|policy| policy.restart_policy == "RestartContainer" && changed.contains(&policy.resource_name.as_str()))
 }
 
-fn status_of<'a>(pod: &'a Pod, name: &str) -> Option<&'a ContainerStatus> {
-    let status = pod.status.as_ref()?;
-    let mut all = status.container_statuses.iter().chain(&status.init_container_statuses).flatten();
-    all.find(|status| status.name == name)
+fn holding(resources: ResourceRequirements) -> ContainerSpec {
+    ContainerSpec { resources: Some(resources), ..ContainerSpec::default() }
 }
 
 /// What was published of this very container, not of an earlier one of its name.
 pub(super) fn published<'a>(pod: &'a Pod, container: &Container) -> Option<&'a ContainerStatus> {
     let id = |status: &'a ContainerStatus| Some(status.container_id.as_deref()?.split_once("://")?.1);
-    status_of(pod, &container.name).filter(|status| id(status) == Some(&container.id))
+    told(pod, &container.name).filter(|status| id(status) == Some(&container.id))
 }
 
 /// What a pod holds as a whole, by its object.
@@ -90,18 +91,18 @@ pub(super) fn whole(pod: &Pod) -> Option<&ResourceRequirements> {
 /// Whether the pod's spec asks for something else than its containers hold, as its status says.
 pub fn is_asked(pod: &Pod) -> bool {
     let differs = |spec: &ContainerSpec| {
-        let held = status_of(pod, &spec.name).and_then(|status| status.resources.clone());
+        let held = told(pod, &spec.name).and_then(|status| status.resources.clone());
         held.is_some_and(|held| !changed(spec, &holding(held)).is_empty())
     };
     pod.spec.as_ref().is_some_and(|spec| {
-        containers::all(spec).any(differs)
-            || spec.resources != pod.status.as_ref().and_then(|status| status.resources.clone())
+        let held = pod.status.as_ref().and_then(|status| status.resources.as_ref());
+        containers::all(spec).any(differs) || spec.resources.as_ref().is_some_and(|asked| held != Some(asked))
     })
 }
 
 /// A container as it may be made now: as long as its pod waits for room, with what it held before.
 pub fn granted<'a>(pod: &Pod, container: &'a ContainerSpec) -> Cow<'a, ContainerSpec> {
-    match status_of(pod, &container.name).and_then(|status| status.resources.clone()) {
+    match told(pod, &container.name).and_then(|status| status.resources.clone()) {
         Some(held) if is_pending(pod) => Cow::Owned(ContainerSpec { resources: Some(held), ..container.clone() }),
         _ => Cow::Borrowed(container),
     }
@@ -167,12 +168,20 @@ impl PodMachine {
         published.unwrap_or_else(|| serde_json::from_str(&container.resources).unwrap_or_default())
     }
 
+    /// Whether a container is to make way for one of another size.
+    pub(super) fn is_resized_by_restart(&self, pod: &Pod, spec: &ContainerSpec, container: &Container) -> bool {
+        let changed = changed(spec, &holding(self.held(pod, container)));
+        let has_room = |(whole, room): (&PodSpec, Room)| refusal(whole, &room, changed.contains(&"cpu")).is_none();
+        takes_restart(spec, &changed) && !is_pending(pod) && pod.spec.as_ref().zip(self.room).is_some_and(has_room)
+    }
+
     /// Plans towards what the spec asks of containers that run.
     pub(super) fn plan_resize(&mut self, view: &View<'_>, plan: &mut Plan) {
         let mut differing = Vec::new();
         for spec in containers::all(view.spec) {
             let newest = containers::newest(view, &spec.name);
-            if let Some(made) = newest.filter(|one| one.state == ContainerState::Running) {
+            // One that is about to run again needs the room as well.
+            if let Some(made) = newest.filter(|one| !ended(one) || containers::restarts(view, spec, one)) {
                 let changed = changed(spec, &holding(self.held(view.pod, made)));
                 if !changed.is_empty() {
                     differing.push((spec, made, changed));
@@ -183,7 +192,7 @@ impl PodMachine {
         let was_on_its_way = before.as_ref().is_some_and(|before| before.condition == "PodResizeInProgress");
         if differing.is_empty() && self.whole == view.spec.resources {
             if was_on_its_way && containers::all_running(view) {
-                plan.notes.push(note("ResizeCompleted", "Pod resize completed", view.pod));
+                plan.notes.push(note("ResizeCompleted", "Pod resize completed", view.pod, ""));
             } else if was_on_its_way {
                 // A container that is to hold something else is being made anew.
                 self.resizing = before;
@@ -199,16 +208,19 @@ impl PodMachine {
             plan.wake_at(view.now.checked_add(LOOK_AGAIN).unwrap_or(view.now));
             if before.as_ref() != Some(&pending) {
                 let reason = if pending.reason == "Deferred" { "ResizeDeferred" } else { "ResizeInfeasible" };
-                let message = format!("Pod resize {}: {}", pending.reason, pending.message);
-                plan.notes.push(Note { warning: true, reason, message, container: None });
+                plan.notes.push(note(reason, &format!("Pod resize {}", pending.reason), view.pod, &pending.message));
             }
             self.resizing = Some(pending);
             return;
         }
         if !was_on_its_way {
-            plan.notes.push(note("ResizeStarted", "Pod resize started", view.pod));
+            plan.notes.push(note("ResizeStarted", "Pod resize started", view.pod, ""));
         }
-        self.resizing = Some(self.on_its_way());
+        let now = self.on_its_way();
+        if !now.message.is_empty() && before.as_ref() != Some(&now) {
+            plan.notes.push(note("ResizeError", "Pod resize error", view.pod, &now.message));
+        }
+        self.resizing = Some(now);
         match self.resizes.get(POD).and_then(|retry| retry.waits_until(view.now)) {
             Some(at) => plan.wake_at(at),
             None if differing.is_empty() => {
@@ -216,7 +228,8 @@ impl PodMachine {
             }
             None => {}
         }
-        for (spec, made, changed) in differing {
+        for (spec, made, changed) in differing.into_iter().filter(|(_, made, _)| made.state == ContainerState::Running)
+        {
             self.resize(view, spec, made, &changed, plan);
         }
     }
@@ -228,10 +241,7 @@ impl PodMachine {
     }
 
     fn resize(&mut self, view: &View<'_>, spec: &ContainerSpec, made: &Container, changed: &[&str], plan: &mut Plan) {
-        let restarts = spec.resize_policy.iter().flatten().any(|policy| {
-            policy.restart_policy == "RestartContainer" && changed.contains(&policy.resource_name.as_str())
-        });
-        if restarts {
+        if takes_restart(spec, changed) {
             let why = format!("Container {} resize requires restart", spec.name);
             plan.actions.push(removal::stop(made, self.grace(view), &why));
             return;
@@ -245,11 +255,21 @@ impl PodMachine {
     }
 }
 
-fn note(reason: &'static str, what: &str, pod: &Pod) -> Note {
-    let held = |one: &ContainerSpec| json!({"name": one.name, "resources": one.resources});
-    let all: Vec<_> = pod.spec.iter().flat_map(|spec| spec.containers.iter().map(held)).collect();
-    let summary = json!({"containers": all, "generation": pod.metadata.generation});
-    Note { warning: false, reason, message: format!("{what}: {summary}"), container: None }
+/// An event that says what is asked for, in JSON; with an `error` it is a warning.
+fn note(reason: &'static str, what: &str, pod: &Pod, error: &str) -> Note {
+    let list = |all: Option<&Vec<ContainerSpec>>| {
+        let asked =
+            |one: &ContainerSpec| json!({"name": one.name, "resources": one.resources.clone().unwrap_or_default()});
+        all.filter(|all| !all.is_empty()).map(|all| all.iter().map(asked).collect::<Value>())
+    };
+    let parts = [
+        ("initContainers", list(pod.spec.as_ref().and_then(|spec| spec.init_containers.as_ref()))),
+        ("containers", list(pod.spec.as_ref().map(|spec| &spec.containers))),
+        ("generation", pod.metadata.generation.map(Value::from)),
+        ("error", (!error.is_empty()).then(|| error.into())),
+    ];
+    let said: Vec<String> = parts.into_iter().filter_map(|(key, value)| Some(format!("{key:?}:{}", value?))).collect();
+    Note { warning: !error.is_empty(), reason, message: format!("{what}: {{{}}}", said.join(",")), container: None }
 }
 
 #[cfg(test)]
@@ -257,7 +277,7 @@ mod tests {
     use super::super::model::Node;
     use super::*;
     use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
-    use serde_json::{Value, from_value};
+    use serde_json::from_value;
 
     fn ask(node: &mut Node, cpu: &str, policy: Value) {
         let spec = node.pod.spec.as_mut().expect("a spec");
@@ -313,6 +333,33 @@ mod tests {
             node.step(None);
         }
         assert_eq!(shown(&node), (String::new(), quantity("500m"), 1));
+    }
+
+    #[test]
+    fn a_container_that_ends_well_for_a_resize_has_not_finished() {
+        let mut node = node(0);
+        let spec = node.pod.spec.as_mut().expect("a spec");
+        spec.restart_policy = Some("OnFailure".to_owned());
+        ask(&mut node, "500m", json!([{"resourceName": "cpu", "restartPolicy": "RestartContainer"}]));
+        node.exit(&first(&node), 0);
+        (0..10).for_each(|_| drop(node.step(None)));
+        assert_eq!(shown(&node), (String::new(), quantity("500m"), 1));
+    }
+
+    fn first(node: &Node) -> String {
+        node.observed.containers.iter().find(|one| one.name == "a").expect("a").id.clone()
+    }
+
+    #[test]
+    fn a_crash_gets_no_container_the_room_that_it_waits_for() {
+        let mut node = node(700);
+        ask(&mut node, "400m", Value::Null);
+        node.step(None);
+        node.exit(&first(&node), 1);
+        for _ in 0..3 {
+            node.step(None);
+            assert_eq!(shown(&node).0, "PodResizePending Deferred");
+        }
     }
 
     #[test]

@@ -13,7 +13,7 @@ use super::containers::{self, newest};
 use super::{Plan, PodMachine, View, removal};
 use crate::restart::restarts_all;
 use crate::runtime::{Container, ContainerState};
-use crate::status::{Course, ended};
+use crate::status::{Course, RESTARTING_ALL, ended};
 
 /// The container whose exit ended the last round. One in the future ended before the clock was set back, and would end every round.
 pub(super) fn trigger(spec: &PodSpec, history: &BTreeMap<String, Vec<Container>>, now: Timestamp) -> Option<Container> {
@@ -38,7 +38,7 @@ impl PodMachine {
         let all = containers::all(view.spec).filter_map(|spec| newest(view, &spec.name));
         for container in all.filter(|one| is_former(view, one) || !has_begun) {
             plan.course = Course::Restarted;
-            plan.wait(&container.name, "RestartingAllContainers", "");
+            plan.wait(&container.name, RESTARTING_ALL.0, RESTARTING_ALL.1);
             if container.state == ContainerState::Running {
                 plan.actions.push(removal::stop(
                     container,

@@ -53,7 +53,9 @@ impl PodMachine {
                 ready.insert(spec.name.clone());
             }
         }
-        let held = |list: &Vec<Container>| list.first().map(|newest| self.held(view.pod, newest));
+        let held = |list: &Vec<Container>| {
+            list.first().filter(|newest| !newest.id.is_empty()).map(|newest| self.held(view.pod, newest))
+        };
         let held = view.history.iter().filter_map(|(name, list)| Some((name.clone(), held(list)?))).collect();
         pod_status(&StatusInputs {
             held: &held,
@@ -69,6 +71,7 @@ impl PodMachine {
             ready: &ready,
             started: &started,
             course: plan.course,
+            round_ended_at: view.trigger.as_ref().and_then(|trigger| trigger.finished_at),
             ended: self.ended.as_ref(),
         })
     }

@@ -374,3 +374,67 @@ fn a_wrong_runtime_is_noticed() {
     let bugs = [Bug::HidesCreated, Bug::HidesSandboxes, Bug::KeepsSandboxes];
     assert_noticed(&bugs, &life(), reaches_its_end);
 }
+
+#[test]
+fn another_image_does_not_wait_for_the_crashes_of_the_last() {
+    let mut node = Node::new("Always");
+    settle(&mut node, 20);
+    let a = |node: &Node| node.observed.containers.iter().rfind(|c| c.name == "a").expect("a").id.clone();
+    node.exit(&a(&node), 1);
+    settle(&mut node, 5);
+    node.exit(&a(&node), 1);
+    assert_eq!(asks(&mut node).actions, []);
+    node.pod.spec.as_mut().expect("a spec").containers[0].image = Some("mended".to_owned());
+    assert!(matches!(asks(&mut node).actions[..], [Action::EnsureImage { .. }]));
+}
+
+#[test]
+fn a_restart_is_told_when_it_has_started() {
+    let mut node = Node::new("Always");
+    settle(&mut node, 20);
+    let id = node.observed.containers.iter().find(|c| c.name == "a").expect("a").id.clone();
+    node.exit(&id, 1);
+    let mut told: Vec<_> = (0..6)
+        .map(|_| node.step(None).status.and_then(|status| status.container_statuses).expect("statuses").remove(0))
+        .map(|a| (a.restart_count, a.state.expect("a state").running.is_some()))
+        .collect();
+    told.dedup();
+    assert_eq!(told, [(0, false), (1, true)]);
+}
+
+#[test]
+fn the_grace_is_whole_though_its_end_is_cut_to_the_second() {
+    let mut node = Node::new("Always");
+    settle(&mut node, 20);
+    node.pod.metadata.deletion_timestamp = Some(Time(node.now + SignedDuration::from_millis(29_100)));
+    node.pod.metadata.deletion_grace_period_seconds = Some(30);
+    assert!(matches!(asks(&mut node).actions[0], Action::StopContainer { grace_seconds: 30, .. }));
+}
+
+#[test]
+fn a_container_that_is_stopped_for_another_image_starts_again_under_any_policy() {
+    let mut node = Node::new("Never");
+    settle(&mut node, 20);
+    node.pod.spec.iter_mut().flat_map(|spec| &mut spec.containers).for_each(|one| one.image = Some("new".to_owned()));
+    for _ in 0..10 {
+        node.step(None);
+        assert_eq!(node.phase(), "Running");
+        let told = node.pod.status.iter().flat_map(|status| status.container_statuses.iter().flatten());
+        assert!(told.filter_map(|one| one.state.as_ref()).all(|state| state.terminated.is_none()), "it would stay so");
+    }
+    let told = node.pod.status.clone().and_then(|status| status.container_statuses).expect("statuses");
+    assert!(told.iter().all(|one| one.ready && one.restart_count == 1 && one.image == "new"), "{told:?}");
+}
+
+#[test]
+fn a_container_that_was_stopped_for_a_wrong_image_goes_on_with_its_old_one() {
+    let mut node = Node::new("Never");
+    settle(&mut node, 20);
+    let old = node.pod.spec.clone();
+    node.pod.spec.iter_mut().flat_map(|spec| &mut spec.containers).for_each(|one| one.image = Some("typo".to_owned()));
+    settle(&mut node, 2);
+    assert_eq!(node.running(), [""; 0]);
+    node.pod.spec = old;
+    settle(&mut node, 10);
+    assert_eq!((node.phase(), node.running()), ("Running", vec!["a", "b"]));
+}

@@ -3,15 +3,20 @@
 //!
 //! Source: kubelet `convertToAPIContainerStatuses`.
 
-use k8s_openapi::api::core::v1::{ContainerState, ContainerStateTerminated, Pod};
+use k8s_openapi::api::core::v1::{ContainerState, ContainerStateTerminated, ContainerStatus, Pod};
 
 use crate::runtime::Container;
 
+/// What was published last of a container.
+pub(crate) fn told<'a>(pod: &'a Pod, name: &str) -> Option<&'a ContainerStatus> {
+    let status = pod.status.as_ref()?;
+    let mut all = status.container_statuses.iter().chain(&status.init_container_statuses).flatten();
+    all.find(|status| status.name == name)
+}
+
 /// What the pod's published status says of the life before `newest`.
 pub(super) fn as_told(pod: &Pod, newest: &Container) -> Option<ContainerState> {
-    let status = pod.status.as_ref().filter(|_| newest.attempt > 0)?;
-    let mut all = status.container_statuses.iter().chain(&status.init_container_statuses).flatten();
-    let told = all.find(|one| one.name == newest.name)?;
+    let told = told(pod, &newest.name).filter(|_| newest.attempt > 0)?;
     let (state, last) = (told.state.clone().unwrap_or_default(), told.last_state.clone().unwrap_or_default());
     let unseen = state.running.map(|running| ContainerStateTerminated {
         container_id: told.container_id.clone(),

@@ -18,6 +18,8 @@ use crate::spec;
 
 /// Kubelet would wait for ever.
 const POST_START_MAX: Duration = Duration::from_secs(3600);
+/// So that neither a hook's overrun nor the last place in the order is a kill. Source: `minimumGracePeriodInSeconds`.
+const GRACE_SECONDS_MIN: i64 = 2;
 const RESIZE: &str = "ResizeError";
 /// Containers of which it is known that their preStop hooks have run.
 const PRE_STOPS_MAX: NonZeroUsize = NonZeroUsize::new(1024).expect("not zero");
@@ -70,8 +72,7 @@ impl Hands {
         let begun = std::time::Instant::now();
         self.pre_stop(pod, observed, name, id, grace_seconds).await;
         let spent = i64::try_from(begun.elapsed().as_secs()).unwrap_or(i64::MAX);
-        // Two seconds at least, so that a hook's overrun is not a kill.
-        let timeout = grace_seconds.saturating_sub(spent).max(if spent > 0 { 2 } else { grace_seconds.max(0) });
+        let timeout = if grace_seconds > 0 { grace_seconds.saturating_sub(spent).max(GRACE_SECONDS_MIN) } else { 0 };
         let request = cri::StopContainerRequest { container_id: id.to_owned(), timeout };
         let mut call = tonic::Request::new(request);
         call.set_timeout(Duration::from_secs(timeout.unsigned_abs()) + Duration::from_secs(60));

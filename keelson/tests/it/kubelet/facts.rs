@@ -23,6 +23,18 @@ static VOLATILE: LazyLock<Vec<(Regex, &str)>> = LazyLock::new(|| {
     all.map(|(pattern, instead)| (Regex::new(pattern).expect("a pattern"), instead)).into()
 });
 
+/// What kubelet 1.34 said, in the words of 1.36. Source: the changelog and sources of 1.35.
+pub(super) fn as_of_today(record: String) -> String {
+    let changes = [
+        ("Created container: [a-z-]+", "Container created"),
+        ("Started container [a-z-]+", "Container started"),
+        ("already present on machine", "$0 and can be accessed by the pod"),
+        ("FILE='1'", "FILE=1"),
+    ];
+    let change = |text: String, (old, new)| Regex::new(old).expect("a pattern").replace_all(&text, new).into_owned();
+    changes.into_iter().fold(record, change)
+}
+
 static EXCUSES: LazyLock<String> =
     LazyLock::new(|| std::fs::read_to_string(super::file("differences.txt")).expect("a list"));
 
