@@ -363,12 +363,13 @@ impl Owner {
             self.hands.note(&entry.pod, note);
         }
         if step.gone {
-            let (is_files, successor) = (entry.mirror.is_some(), entry.successor.take());
+            let (mirror, successor) = (entry.mirror.take(), entry.successor.take());
             self.pods.remove(uid);
             if let Some((_, found)) = &mut self.observed {
                 found.remove(uid);
             }
-            if is_files {
+            if let Some(mirror) = mirror {
+                mirror.object.into_iter().for_each(|object| self.delete_object(object));
                 // The next of its name may have waited.
                 self.handle_files(self.files.clone());
             }

@@ -188,7 +188,8 @@ fn a_pod_of_a_file_runs_as_long_as_the_file_is_there() {
     let write = |word: &str| {
         let pod = format!(
             "apiVersion: v1\nkind: Pod\nmetadata: {{name: own}}\nspec:\n  terminationGracePeriodSeconds: 1\n  containers:\n  \
-             - {{name: main, image: 'keelson.local/demo:1', command: [sh, -c, 'echo {word}; exec sleep 1234']}}\n"
+             - {{name: main, image: 'keelson.local/demo:1', command: [sh, -c, 'echo {word}; exec sleep 1234'], \
+             readinessProbe: {{exec: {{command: [sleep, '1']}}, timeoutSeconds: 30}}}}\n"
         );
         std::fs::write(folder.join("own.yaml"), pod).expect("written");
     };
@@ -201,10 +202,19 @@ fn a_pod_of_a_file_runs_as_long_as_the_file_is_there() {
     // Its mirror comes back, and it never notices.
     cluster.ok(&["delete", "pod", &name, "--wait=false"]);
     cluster.until(&ids, |ids| !ids.contains(mirror) && ids.ends_with(container));
+    // The next agent says of it what this one has said.
+    crate::limits::shows(&cluster, &name, "{..ready}", "true");
+    let since = ["get", "pod", &name, "-o", "jsonpath={.status.startTime} {.status.conditions}"];
+    let before = cluster.ok(&since);
+    cluster.meanwhile_without_agent(|| ());
+    let probes = ["get", "--raw", &format!("/api/v1/nodes/{node}/proxy/metrics/probes")];
+    cluster.until(&probes, |counts| counts.contains("successful"));
+    assert_eq!(cluster.ok(&since), before);
     write("second");
     cluster.until(&["logs", &name], |said| said == "second");
     std::fs::remove_file(folder.join("own.yaml")).expect("removed");
     cluster.until(&["get", "pods"], |said| said.contains("No resources found"));
+    assert_eq!(cluster.ctr(&["tasks", "list", "--quiet"]), "", "it is shown until it has ended");
 }
 
 #[test]

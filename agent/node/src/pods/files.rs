@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use agent_core::manifest;
-use k8s_openapi::api::core::v1::{Node, Pod};
+use k8s_openapi::api::core::v1::{Node, Pod, PodStatus};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
 use kube::api::PostParams;
 use kube::{Api, Client};
@@ -16,7 +16,7 @@ use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 
 use super::arrivals::are_namesakes;
-use super::{Owner, Told};
+use super::{Owner, Told, is_running};
 use crate::actions;
 
 /// How often the folder is looked at.
@@ -93,12 +93,12 @@ impl Owner {
         let is_wanted = |uid: &String| pods.iter().any(|pod| pod.metadata.uid.as_ref() == Some(uid));
         let own = self.pods.iter().filter(|(_, entry)| entry.mirror.is_some() && !entry.removed);
         let gone: Vec<String> = own.map(|(uid, _)| uid.clone()).filter(|uid| !is_wanted(uid)).collect();
-        for uid in gone {
-            let entry = self.pods.get_mut(&uid);
-            if let Some(object) = entry.and_then(|entry| entry.mirror.as_mut()?.object.take()) {
-                self.delete_object(object);
-            }
-            self.handle_removed(&uid);
+        for uid in &gone {
+            // Its mirror stays until it has ended, but no service is to count on it.
+            let status = self.pods.get_mut(uid).and_then(|entry| entry.status.as_mut());
+            let conditions = status.into_iter().flat_map(|status| status.conditions.iter_mut().flatten());
+            conditions.filter(|one| one.type_ == "Ready").for_each(|ready| "False".clone_into(&mut ready.status));
+            self.handle_removed(uid);
         }
         for pod in &pods {
             let uid = pod.metadata.uid.clone().unwrap_or_default();
@@ -121,7 +121,8 @@ impl Owner {
     /// The API has something that stands for the pod of this UID.
     pub(super) fn handle_mirror(&mut self, uid: &str, object: Pod) {
         let object = Arc::new(object);
-        let entry = self.pods.get_mut(uid).filter(|entry| !entry.removed);
+        // A pod whose file is gone is shown until it has ended.
+        let entry = self.pods.get_mut(uid).filter(|entry| !entry.removed || entry.mirror.is_some());
         let Some((entry, is_going)) = entry.map(|entry| (entry, object.metadata.deletion_timestamp.is_some())) else {
             return self.delete_object(object);
         };
@@ -133,6 +134,12 @@ impl Owner {
             // What it says is from before this agent's start, or nothing.
             entry.published.clone_from(&object.status);
             entry.version = None;
+            let runs = |status: &PodStatus| status.phase.as_deref() == Some("Running") && status.reason.is_none();
+            if object.status.as_ref().is_some_and(runs) && entry.observed.containers.iter().any(is_running) {
+                Arc::make_mut(&mut entry.pod).status.clone_from(&object.status);
+                entry.machine.adopt_late(jiff::Timestamp::now());
+                return self.touch(uid);
+            }
         }
         self.publish(uid);
     }
@@ -215,7 +222,12 @@ async fn make(client: &Client, node: &str, pod: &Pod) -> Result<(), kube::Error>
     };
     let api = Api::<Pod>::namespaced(client.clone(), pod.metadata.namespace.as_deref().unwrap_or_default());
     match api.create(&PostParams::default(), &manifest::mirror(pod, &owner)).await {
-        Err(kube::Error::Api(status)) if status.code == 409 => Ok(()),
+        Err(kube::Error::Api(status)) if status.code == 409 => {
+            // That of the file's last version stays if the API was away when its pod ended.
+            let found = api.get(pod.metadata.name.as_deref().unwrap_or_default()).await?;
+            let is_old = manifest::mirrored(&found).is_some_and(|of| Some(of) != pod.metadata.uid.as_deref());
+            if is_old { actions::delete(client, &found).await } else { Ok(()) }
+        }
         made => made.map(|_| ()),
     }
 }

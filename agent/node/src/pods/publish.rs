@@ -33,7 +33,8 @@ impl Owner {
     /// O2.
     pub(super) fn publish(&mut self, uid: &str) {
         let Some(entry) = self.pods.get_mut(uid) else { return };
-        if entry.publishing || entry.removed || entry.status.is_none() || is_said(&entry.status, &entry.published) {
+        let is_unseen = entry.removed && entry.mirror.is_none();
+        if entry.publishing || is_unseen || entry.status.is_none() || is_said(&entry.status, &entry.published) {
             return;
         }
         let shown = entry.mirror.as_ref().map_or(Some(&entry.pod), |mirror| mirror.object.as_ref());
