@@ -1,13 +1,15 @@
 //! `keelson agent`: a node, with its service proxy, in one process.
 
 use std::net::IpAddr;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use agent_node::{GroupDriver, Runtime, Serving};
 use anyhow::{Context, Result, anyhow};
 use clap::Args;
 use jiff::SignedDuration;
 use tokio_util::sync::CancellationToken;
+
+const KUBELETS: &str = "/var/lib/kubelet";
 
 /// Pods that wait for the proxy to hear of them; more wait to tell.
 const STARTS_MAX: usize = 16;
@@ -87,6 +89,10 @@ pub(crate) struct AgentArgs {
     /// How long the agent must have known an image to remove it
     #[arg(long, default_value = "2m")]
     minimum_image_ttl_duration: SignedDuration,
+    /// Folder of pods' logs, with links to them in `containers` beside it [default: /var/log/pods if the data folder is in
+    /// /var/lib, or else within that]
+    #[arg(long)]
+    pod_logs_dir: Option<PathBuf>,
     /// Size of a container's log from which on it goes on in a new file
     #[arg(long, default_value = "10Mi")]
     container_log_max_size: String,
@@ -147,6 +153,39 @@ enum CpuPolicy {
     Static,
 }
 
+/// Whether a data folder is that of the machine's own node. One that is tried in another leaves nothing elsewhere.
+fn is_installed(data_dir: &Path) -> bool {
+    data_dir.starts_with("/var/lib")
+}
+
+fn pod_logs(args: &AgentArgs) -> Result<Option<PathBuf>> {
+    let usual = || is_installed(&args.data_dir).then(|| "/var/log/pods".into());
+    args.pod_logs_dir.clone().or_else(usual).map(std::path::absolute).transpose().context("--pod-logs-dir")
+}
+
+/// The data folder by kubelet's name for it, unless that is another's: manifests of device plugins and storage drivers mount this, and
+/// must find in it the paths that they are told.
+fn as_kubelets(data_dir: &Path) -> Result<PathBuf> {
+    let usual = Path::new(KUBELETS);
+    if is_installed(data_dir) && !data_dir.starts_with(usual) && !usual.exists() {
+        // A link may be left of a folder that is gone.
+        let _ = std::fs::remove_file(usual);
+        let made = std::fs::create_dir_all(data_dir).and_then(|()| std::os::unix::fs::symlink(data_dir, usual));
+        made.with_context(|| format!("linking {KUBELETS} to {}", data_dir.display()))?;
+    }
+    Ok(if leads_to(data_dir) { usual } else { data_dir }.to_owned())
+}
+
+fn leads_to(data_dir: &Path) -> bool {
+    std::fs::read_link(KUBELETS).is_ok_and(|to| to == data_dir)
+}
+
+/// Removes what the agent of a data folder has outside of that.
+pub(crate) fn purge(data_dir: &Path) -> Result<()> {
+    agent_node::sweep_logs(data_dir, |_| false).context("removing pods' logs")?;
+    if leads_to(data_dir) { std::fs::remove_file(KUBELETS).context(KUBELETS) } else { Ok(()) }
+}
+
 /// Runs the node until `shutdown`.
 pub(crate) async fn run(args: AgentArgs, shutdown: CancellationToken) -> Result<()> {
     let client = crate::kubeconfig::multiplexed(&args.kubeconfig).await?;
@@ -162,7 +201,7 @@ pub(crate) async fn run(args: AgentArgs, shutdown: CancellationToken) -> Result<
     let hollow = matches!(runtime, Runtime::Hollow { .. });
     let config = agent_node::Config {
         runtime,
-        data_dir: args.data_dir.clone(),
+        data_dir: if hollow { args.data_dir.clone() } else { as_kubelets(&args.data_dir)? },
         address,
         second_address,
         pod_networks: args.pod_network.clone(),
@@ -170,6 +209,7 @@ pub(crate) async fn run(args: AgentArgs, shutdown: CancellationToken) -> Result<
         dns_servers: args.cluster_dns.clone(),
         cluster_domain: args.cluster_domain.clone(),
         manifests: args.pod_manifest_path.clone(),
+        pod_logs: pod_logs(&args)?,
         evictions: evictions(&args)?,
         reserved: reserved(&args)?,
         logs: logs(&args)?,

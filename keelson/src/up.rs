@@ -118,6 +118,7 @@ pub(crate) fn purge(layout: &Layout) -> Result<()> {
     if !crate::join::is_joined(layout) {
         cluster::load(layout).context("this doesn't look like a cluster's folder; not removing it")?;
     }
+    crate::agent::purge(&layout.agent())?;
     // Nothing is removed through a mount.
     agent_node::remove_tree(&layout.root).with_context(|| format!("removing {}", layout.root.display()))
 }

@@ -34,7 +34,7 @@ use crate::groups::Groups;
 use crate::probes::{self, Miss, Probed};
 use crate::spec::{self, ImageUser, Made, NodeFacts};
 use crate::volumes::sub_paths;
-use crate::{rotation, volumes};
+use crate::{log_folders, rotation, volumes};
 
 pub(crate) use images::known_pulls;
 pub(crate) use running::PreStops;
@@ -317,6 +317,7 @@ impl Hands {
         std::fs::write(&message, "")?;
         // Any user of the container may write it.
         volumes::set_mode(&message, 0o666)?;
+        log_folders::make(&self.logs(pod), self.node.pod_logs.as_deref())?;
         std::fs::create_dir_all(self.logs(pod).join(container))?;
         let on_host = pod.spec.as_ref().is_some_and(spec::host_network);
         let of_node = on_host.then(|| std::fs::read_to_string("/etc/hosts")).transpose()?;
@@ -335,9 +336,10 @@ impl Hands {
         let made = observed.containers.iter().find(|made| made.id == id);
         let Some(attempt) = made.map(|made| made.attempt) else { return Ok(()) };
         let message = spec::message_file(&self.node.data_dir, uid(pod), name, attempt);
+        let (logs, log) = (self.logs(pod), spec::log_file(name, attempt));
         let removed = match std::fs::remove_file(message) {
             Err(error) if error.kind() != std::io::ErrorKind::NotFound => Err(error),
-            _ => rotation::remove(&self.logs(pod).join(spec::log_file(name, attempt))),
+            _ => log_folders::unlink(&logs, &log).and_then(|()| rotation::remove(&logs.join(log))),
         };
         removed.map_err(|error| failure("RemoveContainer", &error))
     }
@@ -406,10 +408,9 @@ impl Hands {
         self.probed.forget(uid(pod));
         self.remove_group(uid(pod));
         remove(volumes::pod_dir(&self.node.data_dir, uid(pod))).await.map_err(|e| failure("CleanUp", &e))?;
-        match tokio::fs::remove_dir_all(self.logs(pod)).await {
-            Err(error) if error.kind() != std::io::ErrorKind::NotFound => Err(failure("CleanUp", &error)),
-            _ => Ok(()),
-        }
+        let logs = self.logs(pod);
+        let removed = tokio::task::spawn_blocking(move || log_folders::remove(&logs)).await;
+        removed.unwrap_or_else(|error| Err(error.into())).map_err(|error| failure("CleanUp", &error))
     }
 
     /// Removes the group of a pod that is over.

@@ -40,6 +40,8 @@ pub struct Config {
     pub cluster_domain: String,
     /// How much of a container's log is kept.
     pub logs: LogLimits,
+    /// The absolute path of a folder that has pods' logs for collectors, with links in `containers` beside it; `None`: the data folder.
+    pub pod_logs: Option<PathBuf>,
     /// How containers share the machine.
     pub sharing: Sharing,
     /// The time that pods are given before the machine goes down; `None`: it doesn't wait for them.

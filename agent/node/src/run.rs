@@ -177,6 +177,7 @@ async fn run_node(
         cluster_domain: config.cluster_domain.clone(),
         resolv_conf: resolv_conf(),
         manifests: config.manifests.clone(),
+        pod_logs: config.pod_logs.clone(),
         memory_bytes: capacity.memory,
         allocatable,
         huge_pages: machine.huge_pages.clone(),

@@ -39,6 +39,8 @@ pub(crate) struct NodeFacts {
     pub(crate) resolv_conf: PathBuf,
     /// The folder of files that hold pods.
     pub(crate) manifests: Option<PathBuf>,
+    /// Where their logs are, unless in the data folder.
+    pub(crate) pod_logs: Option<PathBuf>,
     pub(crate) memory_bytes: i64,
     /// What pods may have.
     pub(crate) allocatable: Amounts,

@@ -300,14 +300,7 @@ pub(crate) fn sweep(data_dir: &Path, is_known: impl Fn(&str) -> bool) -> std::io
             gone.push(uid);
         }
     }
-    let logs = data_dir.join("logs");
-    for name in names(&logs)? {
-        // `NAMESPACE_NAME_UID`, none of which has that line in it. What has another form isn't the agent's.
-        let parts: Vec<&str> = name.split('_').collect();
-        if parts.len() == 3 && !is_known(parts[2]) {
-            std::fs::remove_dir_all(logs.join(&name))?;
-        }
-    }
+    crate::sweep_logs(data_dir, is_known)?;
     Ok((gone, held))
 }
 

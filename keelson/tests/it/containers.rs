@@ -198,7 +198,7 @@ fn find_by_name(cluster: &Cluster, ip: &str) {
 /// What one kubectl shows of a running pod, and runs in it.
 fn look_around(cluster: &Cluster, pod: &str) {
     let all = cluster.web(&["get", "deploy,rs,svc,events"]);
-    assert!(all.contains("3/3") && all.contains("Started container"), "{all}");
+    assert!(all.contains("3/3") && all.contains("Container started"), "{all}");
     assert!(cluster.ok(&["get", "nodes"]).contains(" Ready "));
     let described = cluster.web(&["describe", "pod", pod]);
     assert!(described.contains("Successfully assigned") && described.contains("keelson.local/demo:1"), "{described}");

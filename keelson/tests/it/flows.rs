@@ -5,8 +5,8 @@ use std::process::{Command, Stdio};
 
 use serde_json::json;
 
-use crate::cluster::{Running, text};
-use crate::containers::{Machine, cluster_with_flags, cluster_with_image};
+use crate::cluster::{Cluster, Running, text};
+use crate::containers::{Machine, cluster_with_flags, cluster_with_image, start_with_image};
 use crate::limits::{REST, run, shows};
 
 #[test]
@@ -55,4 +55,58 @@ fn a_pod_has_the_bandwidth_that_it_asks_for_and_may_be_probed_by_tls() {
     let path = format!("{}:/usr/sbin:/sbin", std::env::var("PATH").unwrap_or_default());
     let queues = text(&Command::new("tc").arg("qdisc").env("PATH", path).output().expect("tc"));
     assert!(queues.contains("rate 7Mbit"), "{queues}");
+}
+
+#[test]
+fn collectors_find_logs_where_kubelet_keeps_them_and_scrapers_a_containers_present_life() {
+    let _machine = Machine::take();
+    let var_log = tempfile::tempdir().expect("a folder");
+    let cluster = cluster_with_flags(&[&format!("--agent-arg=pod-logs-dir={}/pods", var_log.path().display())]);
+    let (spec, mounts) = (json!({"volumes": [{"name": "v"}]}), json!([{"name": "v", "mountPath": "/v"}]));
+    let script = format!("mkdir /v/once 2> /dev/null && exit; echo again; {REST}");
+    run(&cluster, "twice", spec, &script, json!({"volumeMounts": mounts}));
+    cluster.until(&["logs", "twice"], |said| said == "again");
+    shows(&cluster, "twice", "{..restartCount}", "1");
+    let id = cluster.ok(&["get", "pod", "twice", "-o", "jsonpath={.status.containerStatuses[0].containerID}"]);
+    let link =
+        var_log.path().join(format!("containers/twice_default_main-{}.log", id.trim_start_matches("containerd://")));
+    assert!(std::fs::read_to_string(&link).expect("a log").ends_with(" stdout F again\n"));
+    assert!(link.canonicalize().expect("a file").starts_with(var_log.path().join("pods")));
+
+    let ask = |path: &str| {
+        cluster.ok(&["get", "--raw", &format!("/api/v1/nodes/{}/proxy/{path}", crate::nodes::near(&cluster))])
+    };
+    assert_eq!(ask("stats/summary").matches(r#""name":"main""#).count(), 1);
+    assert_eq!(ask("metrics/resource").matches("container_start_time_seconds{").count(), 1);
+
+    cluster.ok(&["delete", "pod", "twice"]);
+    let is_empty = |folder| std::fs::read_dir(var_log.path().join(folder)).expect("a folder").next().is_none();
+    cluster.until(&["get", "pods"], |_| is_empty("pods") && is_empty("containers"));
+}
+
+#[test]
+fn a_machines_own_node_is_where_manifests_look_for_kubelet() {
+    let (_machine, usual) = (Machine::take(), std::path::Path::new("/var/lib/kubelet"));
+    let (mut cluster, is_anothers) = (Cluster::new(), usual.exists());
+    cluster.dir = tempfile::tempdir_in("/var/lib").expect("a folder");
+    start_with_image(&cluster, &[]);
+    let paths = [("plugins", "/var/lib/kubelet/device-plugins"), ("logs", "/var/log")];
+    let volumes = paths.map(|(name, path)| json!({"name": name, "hostPath": {"path": path}}));
+    let mounts = paths.map(|(name, path)| json!({"name": name, "mountPath": path}));
+    run(
+        &cluster,
+        "collector",
+        json!({"volumes": volumes}),
+        &format!("echo here; {REST}"),
+        json!({"volumeMounts": mounts}),
+    );
+    let look = |script: &str, wanted: &str| {
+        cluster.until(&["exec", "collector", "--", "sh", "-c", script], |said| said.ends_with(wanted));
+    };
+    look("cat /var/log/containers/collector_default_main-*.log", "stdout F here");
+    if !is_anothers {
+        look("ls /var/lib/kubelet/device-plugins/*.sock", "kubelet.sock");
+    }
+    assert!(cluster.keelson("down", &["--purge"]).status.success());
+    assert_eq!(usual.symlink_metadata().is_ok(), is_anothers);
 }

@@ -14,7 +14,7 @@ use lru::LruCache;
 use super::{Failure, Hands, failure, gone};
 use crate::cri::CriError;
 use crate::probes::{self, Miss};
-use crate::spec;
+use crate::{log_folders, spec};
 
 /// Kubelet would wait for ever.
 const POST_START_MAX: Duration = Duration::from_secs(3600);
@@ -48,7 +48,12 @@ impl Hands {
             self.events.pod(pod, Some(name), true, "Failed", &format!("Error: {}", failure.message));
             return Err(failure);
         }
-        self.events.pod(pod, Some(name), false, "Started", &format!("Started container {name}"));
+        self.events.pod(pod, Some(name), false, "Started", "Container started");
+        if let Some(made) = observed.containers.iter().find(|made| made.id == id)
+            && let Err(error) = log_folders::link(&self.logs(pod), made)
+        {
+            tracing::warn!(%error, pod = pod.metadata.name, "who collects logs won't find a container's");
+        }
         let hook = find(pod, name).and_then(|c| c.lifecycle.clone()).and_then(|l: Lifecycle| l.post_start);
         let Some(hook) = hook else { return Ok(()) };
         let Err(message) = self.hook(pod, observed, name, id, &hook, POST_START_MAX).await else { return Ok(()) };

@@ -16,8 +16,8 @@ use tokio::sync::oneshot;
 
 use super::{Failure, Hands, failure, uid};
 use crate::cri::CriError;
-use crate::features;
 use crate::spec::{self, Place};
+use crate::{features, log_folders};
 
 const REASON: &str = "FailedCreatePodSandBox";
 /// After this a container's start has failed, and is tried again.
@@ -28,7 +28,7 @@ impl Hands {
         let made = async {
             self.may_run(pod)?;
             let config = spec::sandbox(pod, self.place(pod, attempt)?, &self.node);
-            std::fs::create_dir_all(&config.log_directory).map_err(|e| failure(REASON, &e))?;
+            log_folders::make(&self.logs(pod), self.node.pod_logs.as_deref()).map_err(|e| failure(REASON, &e))?;
             self.bound(pod).map_err(|e| failure(REASON, &e))?;
             let runtime_handler = self.handler(pod).await?;
             if features::has_own_users(pod) && !self.features(&runtime_handler).await?.user_namespaces {

@@ -20,6 +20,7 @@ fn node() -> NodeFacts {
         cluster_domain: "cluster.local".to_owned(),
         resolv_conf: PathBuf::from("/etc/resolv.conf"),
         manifests: None,
+        pod_logs: None,
         memory_bytes: 1 << 30,
         allocatable: Amounts { milli_cpus: 2000, memory: 1 << 30, disk: 1 << 40 },
         huge_pages: HugePages::parse("hugepages-2048kB", "8").into_iter().collect(),
