@@ -235,6 +235,7 @@ pub(crate) async fn run(args: AgentArgs, shutdown: CancellationToken) -> Result<
         node_ips: args.node_ip.clone(),
         pod_cidrs: args.pod_network.clone(),
         keeps_routes: !args.foreign_cni,
+        cluster_domain: args.cluster_domain.clone(),
         ..proxy_node::Config::default()
     };
     let client = match &args.proxy_kubeconfig {

@@ -110,3 +110,12 @@ fn a_machines_own_node_is_where_manifests_look_for_kubelet() {
     assert!(cluster.keelson("down", &["--purge"]).status.success());
     assert_eq!(usual.symlink_metadata().is_ok(), is_anothers);
 }
+
+#[test]
+fn services_have_their_names_in_the_domain_that_pods_search() {
+    let _machine = Machine::take();
+    let cluster = cluster_with_flags(&["--agent-arg=cluster-domain=own.example"]);
+    run(&cluster, "asker", json!({}), REST, json!({}));
+    let ask = ["exec", "asker", "--", "nslookup", "-type=a", "kubernetes.default.svc.own.example"];
+    cluster.until(&ask, |said| said.contains("Address: 10.96.0.1\n") || said.ends_with("Address: 10.96.0.1"));
+}
