@@ -1,6 +1,6 @@
 //! What flows out of a pod: its log through rotations, its packets through a narrow pipe, its answers through TLS.
 
-use std::io::{BufRead as _, BufReader};
+use std::io::{BufRead as _, BufReader, Write as _};
 use std::process::{Command, Stdio};
 
 use serde_json::json;
@@ -118,4 +118,25 @@ fn services_have_their_names_in_the_domain_that_pods_search() {
     run(&cluster, "asker", json!({}), REST, json!({}));
     let ask = ["exec", "asker", "--", "nslookup", "-type=a", "kubernetes.default.svc.own.example"];
     cluster.until(&ask, |said| said.contains("Address: 10.96.0.1\n") || said.ends_with("Address: 10.96.0.1"));
+}
+
+#[test]
+fn a_command_that_ends_while_it_is_still_spoken_to_is_heard_to_the_end() {
+    let _machine = Machine::take();
+    let cluster = cluster_with_image();
+    run(&cluster, "host", json!({}), REST, json!({}));
+    shows(&cluster, "host", "{.status.phase}", "Running");
+    for _ in 0..10 {
+        let mut command = cluster.kubectl_command(&["exec", "-i", "host", "--", "head", "-c", "1"]);
+        let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().expect("kubectl");
+        let mut input = child.stdin.take().expect("piped");
+        // A trickle: of a flood that nobody reads, containerd 1.6 may never tell the end.
+        std::thread::spawn(move || {
+            while input.write_all(b"y").is_ok() {
+                std::thread::sleep(std::time::Duration::from_micros(200));
+            }
+        });
+        let output = child.wait_with_output().expect("kubectl");
+        assert!(output.status.success() && output.stdout == b"y", "{output:?}");
+    }
 }

@@ -112,10 +112,14 @@ async fn run(socket: WebSocket, url: &str, options: &Options) -> Result<(), Spdy
         }
     };
     let sender = Arc::new(Mutex::new(sender));
-    tokio::select! {
-        result = feed(from_client, &sender, streams) => result,
+    let mut fed = std::pin::pin!(feed(from_client, &sender, streams));
+    let answered = tokio::select! {
+        result = &mut fed => return result,
         result = answer(to_client, receiver, &sender, streams) => result,
-    }
+    };
+    // A socket that is closed while the client still speaks is reset, and the goodbye may be lost with it.
+    let _ = tokio::time::timeout(END_MAX, fed).await;
+    answered
 }
 
 async fn open(url: &str, options: &Options) -> Result<(spdy::Sender, spdy::Receiver, Streams), SpdyError> {
@@ -170,12 +174,20 @@ async fn answer(
     let mut deadline: Option<tokio::time::Instant> = None;
     while !open.is_empty() {
         let received = match deadline {
-            None => receiver.next().await?,
+            None => receiver.next().await,
             // Outputs that a child of the command holds open may stay so for ever.
             Some(at) => match tokio::time::timeout_at(at, receiver.next()).await {
-                Ok(received) => received?,
-                Err(_) => break,
+                // A runtime that has told the result may hang up without a word.
+                Ok(Err(_)) | Err(_) => break,
+                Ok(received) => received,
             },
+        };
+        let received = match received {
+            Ok(received) => received,
+            Err(error) => {
+                say_failure(&mut to_client, &error.to_string()).await;
+                return Err(error);
+            }
         };
         match received {
             Received::Data { stream, bytes, last } => {
