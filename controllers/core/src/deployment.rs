@@ -333,7 +333,10 @@ fn scale_proportionally(allowed: i32, mut steps: Vec<&mut Step>) {
     let mut rest = allowed - total;
     steps.sort_by_key(|s| -s.replicas);
     for step in &mut steps {
-        let exact = f64::from(step.replicas) * f64::from(allowed) / f64::from(total);
+        // Of what all might have when it got its size: one of them may have been scaled already.
+        let noted = step.set.metadata.annotations.as_ref().and_then(|all| all.get(MAX)?.parse::<i32>().ok());
+        let exact =
+            f64::from(step.replicas) * f64::from(allowed) / f64::from(noted.filter(|max| *max > 0).unwrap_or(total));
         let share = (exact.round() as i32 - step.replicas).clamp(rest.min(0), rest.max(0));
         step.replicas += share;
         rest -= share;

@@ -266,6 +266,18 @@ fn scaling_in_the_middle_of_a_rollout_keeps_the_proportions() {
     assert_eq!([15, 10, 0].map(|replicas| world.scale(replicas)), [[11, 7], [8, 5], [0, 0]]);
 }
 
+#[test]
+fn the_proportions_outlast_a_scaling_that_was_half_written() {
+    let strategy = json!({"rollingUpdate": {"maxSurge": 3, "maxUnavailable": 2}});
+    let mut world = World::running(json!({"replicas": 10, "strategy": strategy}));
+    world.set_image("broken");
+    world.run("broken");
+    let old = world.sets[0].clone();
+    assert_eq!(world.scale(30), [20, 13]);
+    world.sets[0] = old;
+    assert_eq!(world.look(), [20, 13]);
+}
+
 fn recreating() -> Value {
     json!({"strategy": {"type": "Recreate"}})
 }
