@@ -52,7 +52,9 @@ fn subsets(observed: &Observed, selector: &BTreeMap<String, String>) -> (Vec<Val
     let service = &observed.service;
     let publish = service.spec.as_ref().is_some_and(|spec| spec.publish_not_ready_addresses == Some(true));
     let mut by_ports: BTreeMap<String, [BTreeMap<String, Value>; 2]> = BTreeMap::new();
-    let living = |pod: &&std::sync::Arc<Pod>| !is_deleting(&pod.metadata) && !has_ended(pod) && selected(selector, pod);
+    let living = |pod: &&std::sync::Arc<Pod>| {
+        (publish || !is_deleting(&pod.metadata)) && !has_ended(pod) && selected(selector, pod)
+    };
     let mut count = 0;
     for pod in observed.pods.iter().filter(living) {
         let Some(address) = address(pod, service) else { continue };
@@ -135,6 +137,17 @@ mod tests {
             endpoints: endpoints.map(|endpoints| Arc::new(from_value(endpoints).expect("endpoints"))),
             ..Observed::default()
         }
+    }
+
+    /// Members of a database find each other by such a Service, also while one hands over.
+    #[test]
+    fn a_pod_that_is_ending_stays_only_where_unready_ones_are_published() {
+        let mut seen = observed(json!([["10.0.0.2", "True"]]), None);
+        Arc::make_mut(&mut seen.pods[0]).metadata.deletion_timestamp = from_value(json!("2026-01-01T00:00:00Z")).ok();
+        let selector = BTreeMap::from([("app".to_owned(), "web".to_owned())]);
+        assert_eq!(subsets(&seen, &selector).0.len(), 0);
+        Arc::make_mut(&mut seen.service).spec.as_mut().expect("a spec").publish_not_ready_addresses = Some(true);
+        assert_eq!(subsets(&seen, &selector).0.len(), 1);
     }
 
     #[test]
