@@ -236,7 +236,8 @@ fn affinity(spec: &ServiceSpec) -> Result<Option<u32>, Reason> {
 /// The Service that a slice is for; `None` for another family, another proxy, or nobody.
 pub(crate) fn service_of(slice: &EndpointSlice, family: Family) -> Option<ServiceName> {
     let labels = slice.metadata.labels.as_ref()?;
-    let for_another = labels.contains_key("service.kubernetes.io/service-proxy-name");
+    let marks = ["service.kubernetes.io/service-proxy-name", "service.kubernetes.io/headless"];
+    let for_another = marks.into_iter().any(|mark| labels.contains_key(mark));
     if slice.address_type != family.name() || for_another {
         return None;
     }

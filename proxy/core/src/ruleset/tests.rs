@@ -312,6 +312,9 @@ fn what_is_not_for_the_proxy_leaves_no_trace() {
     let mut other = service(json!({}));
     other.metadata.labels = Some([("service.kubernetes.io/service-proxy-name".to_owned(), "x".to_owned())].into());
     assert_eq!(script(&node(false), &[other], &[slice("2:here")]), "");
+    let (mut headless, web) = (slice("2:here"), [service(json!({}))]);
+    headless.metadata.labels.get_or_insert_default().insert("service.kubernetes.io/headless".to_owned(), String::new());
+    assert_eq!(script(&node(false), &web, &[headless]), script(&node(false), &web, &[]));
 }
 
 #[test]
