@@ -15,6 +15,10 @@ const ONE: i64 = 1;
 /// Kinds that have a name of their own beside `count/…`.
 const NAMED: [&str; 7] =
     ["configmaps", "persistentvolumeclaims", "pods", "replicationcontrollers", "resourcequotas", "secrets", "services"];
+/// What follows a class's name for the devices that claims ask of it.
+const DEVICES: &str = ".deviceclass.resource.k8s.io/devices";
+/// What a request for all devices counts as: the most that a claim can be given.
+const DEVICES_MAX: i64 = 32;
 
 fn text<'a>(object: &'a Value, path: &str) -> &'a str {
     object.pointer(path).and_then(Value::as_str).unwrap_or("")
@@ -129,6 +133,7 @@ pub fn counted_kind(name: &str) -> Kind<'_> {
         name if name == "requests.storage" || name.contains(".storageclass.storage.k8s.io/") => {
             ("", "persistentvolumeclaims")
         }
+        name if name.ends_with(DEVICES) => ("resource.k8s.io", "resourceclaims"),
         _ => ("", "pods"),
     }
 }
@@ -158,7 +163,10 @@ pub fn of_object(kind: Kind<'_>, object: &Value) -> Amounts {
             all.insert("services.nodeports".to_owned(), count(i64::try_from(ports).unwrap_or(i64::MAX)));
         }
         ("", "persistentvolumeclaims") => {
-            let asked = amounts(object, "/spec/resources/requests").get("storage").copied();
+            // A volume that has begun to grow keeps its size, whatever is asked for since.
+            let mut most = amounts(object, "/spec/resources/requests");
+            widen(&mut most, &amounts(object, "/status/allocatedResources"));
+            let asked = most.get("storage").copied();
             let class = text(object, "/spec/storageClassName");
             let of_class = |what: &str| format!("{class}.storageclass.storage.k8s.io/{what}");
             all.extend(asked.map(|asked| ("requests.storage".to_owned(), asked)));
@@ -167,20 +175,58 @@ pub fn of_object(kind: Kind<'_>, object: &Value) -> Amounts {
                 all.extend(asked.map(|asked| (of_class("requests.storage"), asked)));
             }
         }
+        ("resource.k8s.io", "resourceclaims") => {
+            items(object, "/spec/devices/requests").iter().for_each(|request| add(&mut all, &devices(request)));
+        }
         _ => {}
     }
     all
 }
 
-/// Whether a quota counts an object at all: one with scopes counts the pods that are in all of them.
+/// By class: the most that a claim's request may get, whichever of its alternatives is taken.
+fn devices(request: &Value) -> Amounts {
+    let mut most = Amounts::new();
+    for one in items(request, "/firstAvailable").iter().chain(request.get("exactly")) {
+        let count = if one["allocationMode"] == "All" { DEVICES_MAX } else { one["count"].as_i64().unwrap_or(ONE) };
+        let name = format!("{}{DEVICES}", text(one, "/deviceClassName"));
+        widen(&mut most, &Amounts::from([(name, Quantity::new(count, Format::DecimalSi))]));
+    }
+    most
+}
+
+/// Whether a quota counts an object at all: one with scopes counts the pods, or claims, that are in all of them.
 #[must_use]
 pub fn is_in_scope(quota: &Value, kind: Kind<'_>, object: &Value) -> bool {
     let scopes = items(quota, "/spec/scopes").iter().filter_map(Value::as_str).map(|scope| (scope, "Exists", &[][..]));
     let expressions = items(quota, "/spec/scopeSelector/matchExpressions").iter().map(|expression| {
         (text(expression, "/scopeName"), text(expression, "/operator"), items(expression, "/values"))
     });
-    let is_pod = kind == ("", "pods");
-    scopes.chain(expressions).all(|(scope, operator, values)| is_pod && matches_scope(object, scope, operator, values))
+    scopes.chain(expressions).all(|(scope, operator, values)| match kind {
+        ("", "pods") => matches_scope(object, scope, operator, values),
+        ("", "persistentvolumeclaims") if scope == "VolumeAttributesClass" => {
+            // While it changes its class, it is of each.
+            let paths = [
+                "/spec/volumeAttributesClassName",
+                "/status/currentVolumeAttributesClassName",
+                "/status/modifyVolumeStatus/targetVolumeAttributesClassName",
+            ];
+            let classes = paths.map(|path| text(object, path));
+            let is_none = classes.iter().all(|class| class.is_empty());
+            classes.iter().any(|class| (is_none || !class.is_empty()) && selects(operator, values, class))
+        }
+        _ => false,
+    })
+}
+
+/// Whether an expression of a scope selector holds of a class; that is empty if there is none.
+fn selects(operator: &str, values: &[Value], class: &str) -> bool {
+    let is_listed = values.iter().any(|value| value == class);
+    match operator {
+        "In" => is_listed,
+        "NotIn" => !is_listed,
+        "DoesNotExist" => class.is_empty(),
+        _ => !class.is_empty(),
+    }
 }
 
 fn matches_scope(pod: &Value, scope: &str, operator: &str, values: &[Value]) -> bool {
@@ -191,16 +237,7 @@ fn matches_scope(pod: &Value, scope: &str, operator: &str, values: &[Value]) -> 
         "NotTerminating" => !is_bounded,
         "BestEffort" => is_best_effort,
         "NotBestEffort" => !is_best_effort,
-        "PriorityClass" => {
-            let class = text(pod, "/spec/priorityClassName");
-            let is_listed = values.iter().any(|value| value == class);
-            match operator {
-                "In" => is_listed,
-                "NotIn" => !is_listed,
-                "DoesNotExist" => class.is_empty(),
-                _ => !class.is_empty(),
-            }
-        }
+        "PriorityClass" => selects(operator, values, text(pod, "/spec/priorityClassName")),
         "CrossNamespacePodAffinity" => {
             let crosses = |term: &Value| {
                 let term = term.get("podAffinityTerm").unwrap_or(term);
@@ -263,6 +300,28 @@ mod tests {
                 .contains(&"ssd.storageclass.storage.k8s.io/requests.storage=5Gi".to_owned())
         );
         assert_eq!(shown(&of_object(("apps", "deployments"), &json!({}))), ["count/deployments.apps=1"]);
+    }
+
+    #[test]
+    fn a_claim_counts_the_most_devices_that_it_may_get() {
+        let of = |class: &str, count: i64| json!({"deviceClassName": class, "count": count});
+        let requests = json!([{"exactly": of("gpu", 2)}, {"firstAvailable": [of("gpu", 1), of("gpu", 3), of("tpu", 1)]},
+            {"exactly": {"deviceClassName": "tpu", "allocationMode": "All"}}]);
+        let (gpus, tpus) = (format!("gpu{DEVICES}"), format!("tpu{DEVICES}"));
+        let used = of_object(counted_kind(&gpus), &json!({"spec": {"devices": {"requests": requests}}}));
+        assert_eq!([&used[&gpus], &used[&tpus]].map(ToString::to_string), ["5", "33"]);
+    }
+
+    #[test]
+    fn a_claim_that_changes_its_class_is_in_the_scopes_of_both() {
+        let is_in = |operator: &str, class: &str, claim: &Value| {
+            let expression = json!({"scopeName": "VolumeAttributesClass", "operator": operator, "values": [class]});
+            let quota = json!({"spec": {"scopeSelector": {"matchExpressions": [expression]}}});
+            is_in_scope(&quota, ("", "persistentvolumeclaims"), claim)
+        };
+        let claim = json!({"spec": {"volumeAttributesClassName": "gold"}, "status": {"currentVolumeAttributesClassName": "tin"}});
+        assert_eq!(["gold", "tin", "lead"].map(|class| is_in("In", class, &claim)), [true, true, false]);
+        assert!(!is_in("DoesNotExist", "", &claim) && is_in("DoesNotExist", "", &json!({})));
     }
 
     #[test]
