@@ -139,6 +139,9 @@ pub(crate) struct AgentArgs {
     /// Leave services to another proxy
     #[arg(long)]
     no_proxy: bool,
+    /// Where load balancers ask whether the node is to get traffic (`/healthz`); 0: nowhere
+    #[arg(long, default_value_t = 10_256)]
+    proxy_healthz_port: u16,
     /// Simulate this many nodes that run nothing
     #[arg(long)]
     pub(crate) hollow_nodes: Option<u32>,
@@ -235,6 +238,7 @@ pub(crate) async fn run(args: AgentArgs, shutdown: CancellationToken) -> Result<
         node_ips: args.node_ip.clone(),
         pod_cidrs: args.pod_network.clone(),
         keeps_routes: !args.foreign_cni,
+        healthz_port: Some(args.proxy_healthz_port).filter(|port| *port != 0),
         cluster_domain: args.cluster_domain.clone(),
         ..proxy_node::Config::default()
     };

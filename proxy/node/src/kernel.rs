@@ -89,6 +89,14 @@ pub(crate) fn enable_bridge_tracking(family: Family) -> bool {
     }
 }
 
+/// Has a segment of TCP that is out of its window translated like any other. Else it reaches the client from the endpoint's own
+/// address, and the reset that answers it ends the connection (kubernetes#74839). The setting is there once a table tracks connections.
+pub(crate) fn track_liberally() {
+    if let Err(error) = enable(Path::new("/proc/sys/net/netfilter/nf_conntrack_tcp_be_liberal")) {
+        tracing::info!(%error, "a busy connection to a service may be reset");
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

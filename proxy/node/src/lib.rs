@@ -60,6 +60,8 @@ pub struct Config {
     pub resolv_conf: PathBuf,
     /// Whether it keeps the ways to other nodes' pods; not beside a CNI plugin that does.
     pub keeps_routes: bool,
+    /// Where load balancers ask whether this node is to get traffic, if anywhere.
+    pub healthz_port: Option<u16>,
     /// How long the first of several changes waits for the others.
     pub coalesce: Duration,
     /// How often to look whether the table is still there: `nft flush ruleset` takes everybody's.
@@ -76,6 +78,7 @@ impl Default for Config {
             cluster_domain: "cluster.local".to_owned(),
             resolv_conf: PathBuf::from("/etc/resolv.conf"),
             keeps_routes: true,
+            healthz_port: Some(10_256),
             coalesce: Duration::from_millis(1),
             check_every: Duration::from_secs(30),
         }

@@ -25,16 +25,18 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep_until};
 use tokio_util::sync::CancellationToken;
 
-use crate::conntrack;
 use crate::dns::Server;
 use crate::elements::Elements;
 use crate::health::Ports;
 use crate::mirror::{Mirror, Place, place};
 use crate::nft::{Nft, NftError};
-use crate::{Config, RunError};
+use crate::{Config, RunError, conntrack, kernel};
 
 pub(crate) const FIRST_PAUSE: Duration = Duration::from_millis(100);
 pub(crate) const LONGEST_PAUSE: Duration = Duration::from_secs(30);
+
+/// The taint by which the cluster autoscaler announces a node's end.
+const TO_BE_DELETED: &str = "ToBeDeletedByClusterAutoscaler";
 
 /// What some or all Services come to.
 #[derive(Default)]
@@ -118,7 +120,7 @@ impl Owner {
             changed: None,
             took: Duration::ZERO,
             dns,
-            health: Ports::new(any),
+            health: Ports::new(any, config.healthz_port),
             healthy: BTreeMap::new(),
             held: None,
             skipped: BTreeSet::new(),
@@ -140,6 +142,8 @@ impl Owner {
         // When to look at what differs; `None` while nothing does.
         let mut due: Option<Instant> = None;
         let mut forgetting = JoinSet::new();
+        // Even while the API is away: the last agent's table serves.
+        self.health.set(BTreeMap::new());
         loop {
             // The kernel walks its whole table for each endpoint, 15 ms and more: the next change doesn't wait for that.
             if forgetting.is_empty() && !(self.gone.is_empty() && self.opened.is_empty()) {
@@ -231,6 +235,9 @@ impl Owner {
     /// Whether this node is in another zone than was known.
     fn hear_node(&mut self, event: Event<NodeObject>) -> bool {
         let (Event::InitApply(node) | Event::Apply(node)) = event else { return false };
+        let mut taints = node.spec.iter().flat_map(|spec| spec.taints.iter().flatten());
+        let is_leaving = node.metadata.deletion_timestamp.is_some() || taints.any(|taint| taint.key == TO_BE_DELETED);
+        self.health.change(|state| state.is_leaving = is_leaving);
         let zone = node.metadata.labels.and_then(|mut labels| labels.remove("topology.kubernetes.io/zone"));
         let changed = self.nodes.iter().any(|node| node.zone != zone);
         self.nodes.iter_mut().for_each(|node| node.zone.clone_from(&zone));
@@ -325,16 +332,19 @@ impl Owner {
         if commands == 0 {
             return None;
         }
+        self.health.change(|state| state.overdue_at = state.overdue_at.or(Some(begun + self.check_every * 2)));
         match self.apply(transactions, is_first).await {
             Ok(()) => {
                 let elapsed = begun.elapsed();
                 if is_first {
                     tracing::info!(commands, ?elapsed, "the table is made");
+                    kernel::track_liberally();
                 } else {
                     tracing::debug!(commands, ?elapsed, "the table is in step");
                 }
                 self.gone.extend(gone);
                 self.opened.extend(opened);
+                self.health.change(|state| state.overdue_at = None);
                 self.pause = FIRST_PAUSE;
                 None
             }

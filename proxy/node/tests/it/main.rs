@@ -296,6 +296,7 @@ fn failures_are_tried_again() {
     let proxy = Proxy::start(&network, &api, Config { nft_command, ..config() }, || {});
     eventually("a first attempt", || tried.exists());
     assert_eq!(network.nft(&["list", "tables"]), "");
+    eventually("a warning", || services::get(&network, 10_256, "/livez").starts_with("HTTP/1.1 503"));
     std::fs::write(&flag, "").expect("a flag");
     is_up(&network);
     assert_eq!(network.callees("node", (WEB, 80)), answers(&[0], BRIDGE));

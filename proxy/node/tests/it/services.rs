@@ -52,6 +52,32 @@ fn addresses_from_outside_lead_to_the_endpoints() {
     proxy.stop();
 }
 
+/// What a load balancer is answered; empty if it isn't.
+pub(crate) fn get(network: &Network, port: u16, path: &'static str) -> String {
+    let asked = network.inside("outside", move || {
+        let mut stream = TcpStream::connect((NODE, port)).ok()?;
+        stream.set_read_timeout(Some(Duration::from_secs(2))).ok()?;
+        write!(stream, "GET {path} HTTP/1.1\r\nhost: n\r\nconnection: close\r\n\r\n").ok()?;
+        let mut text = String::new();
+        stream.read_to_string(&mut text).ok().map(|_| text)
+    });
+    asked.join().expect("a caller").unwrap_or_default()
+}
+
+#[test]
+fn a_node_that_is_about_to_go_asks_for_no_traffic_and_lives() {
+    let (network, api) = (Network::new(), FakeApi::default());
+    let proxy = Proxy::start(&network, &api, config(), || {});
+    eventually("health", || get(&network, 10_256, "/healthz").starts_with("HTTP/1.1 200"));
+    let taint = json!({"key": "ToBeDeletedByClusterAutoscaler", "effect": "NoSchedule"});
+    api.put(Kind::Node, json!({"metadata": {"name": "node"}, "spec": {"taints": [taint]}}));
+    eventually("a farewell", || get(&network, 10_256, "/healthz").starts_with("HTTP/1.1 503"));
+    eventually("life", || get(&network, 10_256, "/livez").starts_with("HTTP/1.1 200"));
+    let liberal = || std::fs::read_to_string("/proc/sys/net/netfilter/nf_conntrack_tcp_be_liberal").unwrap_or_default();
+    eventually("liberal tracking", || network.inside("node", liberal).join().expect("a thread") == "1\n");
+    proxy.stop();
+}
+
 #[test]
 fn load_balancers_hear_whether_to_send() {
     let (network, api) = (Network::new(), FakeApi::default());
@@ -59,16 +85,7 @@ fn load_balancers_hear_whether_to_send() {
     balanced(&api, json!({"externalTrafficPolicy": "Local", "healthCheckNodePort": HEALTH}));
     let proxy = Proxy::start(&network, &api, config(), || {});
     is_up(&network);
-    let ask = || {
-        let asked = network.inside("outside", || {
-            let mut stream = TcpStream::connect((NODE, HEALTH)).ok()?;
-            stream.set_read_timeout(Some(Duration::from_secs(2))).ok()?;
-            stream.write_all(b"GET / HTTP/1.1\r\nhost: n\r\nconnection: close\r\n\r\n").ok()?;
-            let mut text = String::new();
-            stream.read_to_string(&mut text).ok().map(|_| text)
-        });
-        asked.join().expect("a caller").unwrap_or_default()
-    };
+    let ask = || get(&network, HEALTH, "/");
     eventually("health", || ask().starts_with("HTTP/1.1 200"));
     assert!(ask().contains("\"localEndpoints\": 2"), "{}", ask());
     let mut elsewhere = slice("web", &[2]);
