@@ -19,14 +19,22 @@ pub const STOPPING_MAX: usize = 64;
 impl PodMachine {
     /// Seconds a container of this pod has to end by itself, from now.
     pub(super) fn grace(&self, view: &View<'_>) -> i64 {
+        self.grace_left(view).max(1)
+    }
+
+    /// The same; 0 or less once they are over.
+    fn grace_left(&self, view: &View<'_>) -> i64 {
         let meta = &view.pod.metadata;
         let spec = view.spec.termination_grace_period_seconds.unwrap_or(DEFAULT_GRACE_SECONDS);
         // deletionTimestamp is when the grace ends, cut to the second; never more than what was given.
         let until = |at: Timestamp| (at.duration_since(view.now) + SignedDuration::from_millis(999)).as_secs();
         let left = meta.deletion_timestamp.as_ref().map_or(i64::MAX, |at| until(at.0));
         let whole = meta.deletion_grace_period_seconds.unwrap_or(spec).min(self.hurry.unwrap_or(i64::MAX));
-        let spent = self.ending_since.map_or(0, |since| view.now.duration_since(since).as_secs().max(0));
-        whole.saturating_sub(spent).min(left).max(1)
+        whole.saturating_sub(self.seconds_ending(view)).min(left)
+    }
+
+    fn seconds_ending(&self, view: &View<'_>) -> i64 {
+        self.ending_since.map_or(0, |since| view.now.duration_since(since).as_secs().max(0))
     }
 
     /// What goes on beside the stops. Sidecars hear of the end at once, though they are stopped last (KEP-753); and who drains
@@ -81,7 +89,7 @@ impl PodMachine {
         if containers::init_failed(view) {
             plan.course = Course::InitFailed;
         }
-        if plan_stop_all(view, self.grace(view), "Stopping container", plan) {
+        if self.plan_stop_all(view, plan) {
             return;
         }
         // One that died has its address until it is stopped.
@@ -101,7 +109,7 @@ impl PodMachine {
     /// Towards a node that has nothing of the pod. The runtime's records go once it `is_told` how the pod ended.
     fn plan_discard(&self, view: &View<'_>, is_told: bool, plan: &mut Plan) {
         let ObservedPod { sandboxes, containers } = view.observed;
-        if plan_stop_all(view, self.grace(view), "Stopping container", plan) {
+        if self.plan_stop_all(view, plan) {
             return;
         }
         if view.observed.is_empty() {
@@ -127,27 +135,30 @@ impl PodMachine {
             plan.wake_at(at);
         }
     }
-}
 
-/// Plans to stop what runs, containers before sidecars, sidecars from the last
-/// to the first. Returns whether anything still runs.
-pub(super) fn plan_stop_all(view: &View<'_>, grace: i64, why: &str, plan: &mut Plan) -> bool {
-    let running = |c: &&Container| c.state == ContainerState::Running;
-    let inits: Vec<&str> = view.spec.init_containers.iter().flatten().map(|c| c.name.as_str()).collect();
-    let is_init = |c: &Container| inits.contains(&c.name.as_str());
-    let all: Vec<&Container> = view.observed.containers.iter().filter(running).collect();
-    let mut now: Vec<&Container> = all.iter().copied().filter(|c| !is_init(c)).collect();
-    if now.is_empty() {
-        let position = |c: &Container| inits.iter().position(|n| *n == c.name);
-        now.extend(all.iter().copied().max_by_key(|c| position(c)));
+    /// Plans to stop what runs: containers before sidecars, and those from the last to the first, which wait for their turn no longer
+    /// than the grace. Returns whether anything still runs. Source: kubelet `terminationOrdering`.
+    fn plan_stop_all(&self, view: &View<'_>, plan: &mut Plan) -> bool {
+        let running = |c: &&Container| c.state == ContainerState::Running;
+        let inits: Vec<&str> = view.spec.init_containers.iter().flatten().map(|c| c.name.as_str()).collect();
+        let position = |c: &Container| inits.iter().position(|name| *name == c.name);
+        let all: Vec<&Container> = view.observed.containers.iter().filter(running).collect();
+        // Even without a grace they keep their order for a second.
+        let is_overdue = self.grace_left(view) <= 0 && self.seconds_ending(view) >= 1;
+        let mut now: Vec<&Container> = all.iter().copied().filter(|c| is_overdue || position(c).is_none()).collect();
+        if now.is_empty() {
+            now.extend(all.iter().copied().max_by_key(|c| position(c)));
+        }
+        let grace = self.grace(view);
+        if now.len() < all.len() {
+            plan.wake_at(view.now.checked_add(SignedDuration::from_secs(grace)).unwrap_or(Timestamp::MAX));
+        }
+        // Always the same first: what is being stopped is planned again.
+        now.sort_unstable_by_key(|c| &c.id);
+        now.truncate(STOPPING_MAX);
+        plan.actions.extend(now.into_iter().map(|one| stop(one, grace, &format!("Stopping container {}", one.name))));
+        !all.is_empty()
     }
-    // Always the same first: what is being stopped is planned again.
-    now.sort_unstable_by_key(|c| &c.id);
-    now.truncate(STOPPING_MAX);
-    for container in now {
-        plan.actions.push(stop(container, grace, &format!("{why} {}", container.name)));
-    }
-    !all.is_empty()
 }
 
 /// The stop of `container`.

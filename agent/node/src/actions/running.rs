@@ -112,7 +112,11 @@ impl Hands {
         let ip = self.pod_ips(pod, observed).into_iter().next().unwrap_or_default();
         let run = async {
             if let Some(exec) = &hook.exec {
-                return probes::exec(&self.cri, id, exec.command.as_deref().unwrap_or_default(), most).await;
+                let (cri, id, command) = (self.cri.clone(), id.to_owned(), exec.command.clone().unwrap_or_default());
+                // One that is no longer waited for runs on while its container does: to drop the call would kill it.
+                let most = most.saturating_add(Duration::from_secs(GRACE_SECONDS_MIN.unsigned_abs()));
+                let ran = tokio::spawn(async move { probes::exec(&cri, &id, &command, most).await });
+                return ran.await.map_err(|error| Miss::Errored(error.to_string()))?;
             }
             if let Some(get) = &hook.http_get {
                 // Any answer will do.

@@ -33,6 +33,24 @@ fn sidecars_hear_of_the_end_first_and_are_stopped_last_with_what_is_left_of_the_
 }
 
 #[test]
+fn sidecars_that_are_left_when_the_grace_is_over_are_stopped_together() {
+    let sidecar = |name| json!({"name": name, "image": "i:1", "restartPolicy": "Always"});
+    let mut node = running(|spec| spec.init_containers = from_value(json!([sidecar("log"), sidecar("mesh")])).ok());
+    node.machine.end(Ended::preempted(), i64::MAX);
+    let (begun, grace) = (node.now, SignedDuration::from_secs(5));
+    let mut step = |at| node.machine.step(at, &node.pod, false, &node.observed);
+    // Nothing comes of these.
+    let first = step(begun);
+    assert_eq!((first.actions.len(), first.wake_at), (2, Some(begun + grace)));
+    assert_eq!(step(begun + grace - SignedDuration::from_secs(1)).actions, []);
+    let stops = step(begun + grace).actions.into_iter().map(|action| match action {
+        Action::StopContainer { container, .. } => container,
+        other => panic!("{other:?}"),
+    });
+    assert_eq!(stops.collect::<Vec<_>>(), ["log", "mesh"]);
+}
+
+#[test]
 fn who_ends_is_asked_whether_he_is_ready_but_not_whether_he_lives() {
     let probe = || from_value(json!({"periodSeconds": 1})).ok();
     let mut node =
