@@ -6,7 +6,7 @@
 //! ```
 //! Source: kubelet `config/common.go` (`applyDefaults`), `pod/mirror_client.go`.
 
-use k8s_openapi::api::core::v1::{Pod, PodSpec, Toleration};
+use k8s_openapi::api::core::v1::{Pod, PodSpec, PodStatus, Toleration};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
 use sha2::{Digest as _, Sha256};
 
@@ -83,6 +83,17 @@ fn reference(spec: &PodSpec) -> Option<&'static str> {
         (true, _) => Some("a claim"),
         (_, true) => Some("config maps and secrets"),
         _ => None,
+    }
+}
+
+/// The same file came back while its pod was ending, of which `last` was said: if all its containers restart, they go on counting.
+pub fn resume(pod: &mut Pod, last: PodStatus) {
+    let Some(spec) = &pod.spec else { return };
+    let all = spec.init_containers.iter().flatten().chain(&spec.containers);
+    let mut policies = all.filter_map(|one| one.restart_policy.as_ref()).chain(&spec.restart_policy);
+    if policies.all(|policy| policy == "Always") {
+        let PodStatus { container_statuses, init_container_statuses, .. } = last;
+        pod.status = Some(PodStatus { container_statuses, init_container_statuses, ..PodStatus::default() });
     }
 }
 

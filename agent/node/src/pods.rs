@@ -363,7 +363,7 @@ impl Owner {
             self.hands.note(&entry.pod, note);
         }
         if step.gone {
-            let (mirror, successor) = (entry.mirror.take(), entry.successor.take());
+            let (mirror, successor, last) = (entry.mirror.take(), entry.successor.take(), entry.status.take());
             self.pods.remove(uid);
             if let Some((_, found)) = &mut self.observed {
                 found.remove(uid);
@@ -371,7 +371,10 @@ impl Owner {
             if let Some(mirror) = mirror {
                 mirror.object.into_iter().for_each(|object| self.delete_object(object));
                 // The next of its name may have waited.
-                self.handle_files(self.files.clone());
+                let mut files = self.files.clone();
+                let same = files.iter_mut().find(|pod| pod.metadata.uid.as_deref() == Some(uid));
+                same.into_iter().zip(last).for_each(|(pod, last)| agent_core::manifest::resume(pod, last));
+                self.handle_files(files);
             }
             if let Some(pod) = successor {
                 self.handle_wanted(*pod, None);

@@ -52,3 +52,48 @@ fn a_container_that_ends_well_for_another_image_runs_on_with_that() {
     cluster.ok(&["set", "image", "pod/job", "main=keelson.local/demo:2"]);
     shows(&cluster, "job", "{.status.phase} {..restartCount} {..ready}", "Running 1 true");
 }
+
+#[test]
+fn a_hook_that_overruns_the_grace_goes_on_while_its_container_is_stopped() {
+    let _machine = Machine::take();
+    let cluster = cluster_with_image();
+    let (shared, mounts) = (cluster.dir.path().join("shared"), json!([{"name": "v", "mountPath": "/v"}]));
+    let spec = json!({"terminationGracePeriodSeconds": 2, "volumes": [{"name": "v", "hostPath": {"path": shared}}]});
+    let hook = ["sh", "-c", "until test -e /v/term; do sleep 0.05; done; sleep 0.2; touch /v/hook"];
+    let own = json!({"volumeMounts": mounts, "lifecycle": {"preStop": {"exec": {"command": hook}}}});
+    run(&cluster, "slow", spec, "trap 'touch /v/term' TERM; echo here; while :; do sleep 9 & wait; done", own);
+    cluster.until(&["logs", "slow"], |said| said == "here");
+    let begun = std::time::Instant::now();
+    cluster.ok(&["delete", "pod", "slow"]);
+    assert!(begun.elapsed().as_secs() >= 3, "the grace, which is cut to the second, and two more");
+    assert!(shared.join("hook").exists());
+}
+
+#[test]
+fn a_file_that_comes_back_while_its_pod_ends_restarts_it() {
+    let _machine = Machine::take();
+    let cluster = cluster_with_image();
+    let (shared, folder) = (cluster.dir.path().join("shared"), cluster.data().join("manifests"));
+    let script =
+        "trap 'touch /v/term; until test -e /v/go; do sleep 0.1; done; exit' TERM; echo here; sleep 9999 & wait";
+    let main = json!({"name": "main", "image": "keelson.local/demo:1", "command": ["sh", "-c", script],
+        "volumeMounts": [{"name": "v", "mountPath": "/v"}]});
+    let spec = json!({"containers": [main], "volumes": [{"name": "v", "hostPath": {"path": shared}}]});
+    let write = |file: &str, name: &str| {
+        std::fs::create_dir_all(&folder).expect("a folder");
+        std::fs::write(folder.join(file), json!({"metadata": {"name": name}, "spec": spec}).to_string())
+            .expect("written");
+    };
+    let name = format!("own-{}", crate::nodes::near(&cluster));
+    write("own.json", "own");
+    cluster.until(&["logs", &name], |said| said == "here");
+    std::fs::remove_file(folder.join("own.json")).expect("removed");
+    cluster.until(&["get", "pods"], |_| shared.join("term").exists());
+    // A later file shows that the agent has seen the first.
+    write("own.json", "own");
+    write("witness.json", "witness");
+    cluster.until(&["get", "pods"], |pods| pods.contains("witness"));
+    std::fs::write(shared.join("go"), "").expect("written");
+    let state = ["get", "pod", &name, "-o", "jsonpath={..restartCount} {..ready}", "--ignore-not-found"];
+    cluster.until(&state, |state| state == "1 true");
+}

@@ -89,7 +89,7 @@ pub(super) async fn watch(folder: PathBuf, node: String, inbox: mpsc::Sender<Tol
 impl Owner {
     /// These are the pods of all files.
     pub(super) fn handle_files(&mut self, pods: Vec<Pod>) {
-        self.files.clone_from(&pods);
+        self.files = pods.iter().map(|pod| Pod { status: None, ..pod.clone() }).collect();
         let is_wanted = |uid: &String| pods.iter().any(|pod| pod.metadata.uid.as_ref() == Some(uid));
         let own = self.pods.iter().filter(|(_, entry)| entry.mirror.is_some() && !entry.removed);
         let gone: Vec<String> = own.map(|(uid, _)| uid.clone()).filter(|uid| !is_wanted(uid)).collect();
