@@ -96,7 +96,10 @@ impl Devices {
             }
         }
         restore(&mut pool, cri).await.map_err(io::Error::other)?;
-        read_note::<Vec<String>>(&folder.join(OFFERED))?.iter().flatten().for_each(|resource| pool.lose(resource));
+        match read_note::<Vec<String>>(&folder.join(OFFERED)) {
+            Ok(offered) => offered.iter().flatten().for_each(|resource| pool.lose(resource)),
+            Err(error) => tracing::warn!(%error, "pods won't wait for device plugins that haven't come back yet"),
+        }
         let (pool, cpus_changed, health_changed) = (Arc::new(Mutex::new(pool)), Arc::default(), Arc::default());
         let own = Self { pool, plugins: Arc::default(), cpus_changed, health_changed, folder, shutdown };
         let served = Server::builder().add_service(RegistrationServer::new(own.clone()));
@@ -308,7 +311,9 @@ impl Registration for Devices {
         let mut plugins = self.plugins.lock();
         plugins.insert(resource_name.clone(), Arc::new(plugin));
         let offered: BTreeSet<String> = self.amounts().into_keys().chain(plugins.keys().cloned()).collect();
-        write_note(&self.folder.join(OFFERED), &offered)?;
+        if let Err(error) = write_note(&self.folder.join(OFFERED), &offered) {
+            tracing::warn!(%error, resource = resource_name, "the next agent won't wait for this device plugin");
+        }
         // This one answers for as long as there is something to tell.
         let listening = DevicePluginClient::new(channel(&socket, None));
         tokio::spawn(self.clone().follow(resource_name, listening));

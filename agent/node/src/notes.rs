@@ -16,10 +16,12 @@ pub(crate) fn write_note(file: &Path, what: &impl Serialize) -> io::Result<()> {
     std::fs::rename(next, file)
 }
 
-/// `None` if there is no such file.
+/// `None` if there is no such file. An error names one that is damaged.
 pub(crate) fn read_note<T: DeserializeOwned>(file: &Path) -> io::Result<Option<T>> {
     match std::fs::read(file) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-        bytes => Ok(Some(serde_json::from_slice(&bytes?)?)),
+        bytes => serde_json::from_slice(&bytes?).map(Some).map_err(|error| {
+            io::Error::new(io::ErrorKind::InvalidData, format!("{} is damaged: {error}", file.display()))
+        }),
     }
 }
