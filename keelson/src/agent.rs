@@ -89,6 +89,12 @@ pub(crate) struct AgentArgs {
     /// How long the agent must have known an image to remove it
     #[arg(long, default_value = "2m")]
     minimum_image_ttl_duration: SignedDuration,
+    /// File that says which programs have credentials for which registries: kubelet's CredentialProviderConfig
+    #[arg(long, requires = "image_credential_provider_bin_dir")]
+    image_credential_provider_config: Option<PathBuf>,
+    /// Folder of those programs
+    #[arg(long, requires = "image_credential_provider_config")]
+    image_credential_provider_bin_dir: Option<PathBuf>,
     /// Folder of pods' logs, with links to them in `containers` beside it [default: /var/log/pods if the data folder is in
     /// /var/lib, or else within that]
     #[arg(long)]
@@ -214,6 +220,7 @@ pub(crate) async fn run(args: AgentArgs, shutdown: CancellationToken) -> Result<
         manifests: args.pod_manifest_path.clone(),
         pod_logs: pod_logs(&args)?,
         evictions: evictions(&args)?,
+        credential_providers: credential_providers(&args)?,
         reserved: reserved(&args)?,
         logs: logs(&args)?,
         sharing: agent_node::Sharing {
@@ -251,6 +258,12 @@ pub(crate) async fn run(args: AgentArgs, shutdown: CancellationToken) -> Result<
     // One without the other is no node: the supervisor starts both again.
     tokio::try_join!(async { node.await.context("node agent") }, async { proxy.await.context("service proxy") })?;
     Ok(())
+}
+
+fn credential_providers(args: &AgentArgs) -> Result<agent_node::CredentialProviders> {
+    let (file, folder) = (&args.image_credential_provider_config, &args.image_credential_provider_bin_dir);
+    let Some((file, folder)) = file.as_ref().zip(folder.as_ref()) else { return Ok(Default::default()) };
+    agent_node::CredentialProviders::read(file, folder).map_err(|why| anyhow!("{}: {why}", file.display()))
 }
 
 fn registration(args: &AgentArgs) -> Result<agent_node::Registration> {

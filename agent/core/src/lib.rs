@@ -34,6 +34,7 @@
 //! - [`spdy`]: those streams on their way from and to the runtime.
 //! - [`registration`]: what a node is given when it registers.
 //! - [`registry`]: whose an image is, and who one is there.
+//! - [`credential_providers`]: programs that know that.
 //! - [`pulls`]: who may use one that another has pulled.
 //! - [`archive`]: whether an image archive is whole, and what is in it.
 
@@ -44,6 +45,7 @@ pub mod backoff;
 pub mod cdi;
 pub mod claims;
 pub mod cpus;
+pub mod credential_providers;
 pub mod csi;
 pub mod device_claims;
 pub mod devices;

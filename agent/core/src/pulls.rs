@@ -17,10 +17,9 @@ const ANYBODY: &str = "anybody";
 /// Of one image. Who isn't among them asks the registry each time.
 const PROOFS_MAX: usize = 200;
 
-/// What a pod shows by a credential in the secret of a UID: the same password elsewhere will do, and a new one there.
+/// What a pod shows by a credential from the secret or service account of a UID: the same password elsewhere will do, and a new one there.
 pub fn proofs(credential: &Credential, secret: &str) -> [String; 2] {
-    let digest = Sha256::digest(&credential.auth);
-    [digest.iter().map(|byte| format!("{byte:02x}")).collect(), format!("secret {secret}")]
+    [format!("{:x}", Sha256::digest(&credential.auth)), format!("secret {secret}")]
 }
 
 /// What is noted of a node's pulls.
@@ -42,6 +41,14 @@ impl Pulls {
     pub fn end(&mut self, name: &str) {
         if let Some(count) = self.begun.remove(name).filter(|count| *count > 1) {
             self.begun.insert(name.to_owned(), count - 1);
+        }
+    }
+
+    /// All pulls of a name were an earlier agent's, and have left the image of this id, or none.
+    pub fn abandon(&mut self, name: &str, left: Option<String>) {
+        self.begun.remove(name);
+        if let Some(id) = left {
+            self.proofs.entry(id).or_default();
         }
     }
 
@@ -104,5 +111,13 @@ mod tests {
         assert_eq!(pulls.unfinished(), ["a"]);
         pulls.end("a");
         assert_eq!(pulls, Pulls::default());
+    }
+
+    #[test]
+    fn what_a_killed_agent_has_pulled_is_nobodys() {
+        let mut pulls = Pulls::default();
+        (0..2).for_each(|_| pulls.begin("a"));
+        pulls.abandon("a", Some("id".to_owned()));
+        assert_eq!((pulls.unfinished().len(), pulls.allows("id", &[])), (0, Some(false)));
     }
 }

@@ -27,8 +27,9 @@ struct DockerConfig {
     auths: BTreeMap<String, DockerAuth>,
 }
 
-#[derive(Deserialize)]
-struct DockerAuth {
+/// A credential as it is written.
+#[derive(Debug, Clone, Deserialize)]
+pub(crate) struct DockerAuth {
     #[serde(default)]
     username: String,
     #[serde(default)]
@@ -37,28 +38,34 @@ struct DockerAuth {
     auth: String,
 }
 
-/// Entries of a `.dockerconfigjson` for the image's registry; none if it can't be read.
+/// Entries of a `.dockerconfigjson` for an image; none if it can't be read.
 #[must_use]
 pub fn matching(config: &[u8], image: &str) -> Vec<Credential> {
-    let Ok(config) = serde_json::from_slice::<DockerConfig>(config) else { return Vec::new() };
-    let registry = registry(image);
-    let fits = |server: &str| {
-        let bare = server.trim_start_matches("https://").trim_start_matches("http://");
-        let host = bare.split('/').next().unwrap_or_default();
-        covers(host, registry) || registry == "docker.io" && host == "index.docker.io"
-    };
-    let entries = config.auths.into_iter().filter(|(server, _)| fits(server));
+    serde_json::from_slice::<DockerConfig>(config).map(|config| select(&config.auths, image)).unwrap_or_default()
+}
+
+/// Those that are written for an image, the most specific first.
+pub(crate) fn select(auths: &BTreeMap<String, DockerAuth>, image: &str) -> Vec<Credential> {
+    let entries = auths.iter().rev().filter(|(written, _)| is_for(written, image));
     entries
-        .map(|(_, DockerAuth { username, password, auth })| Credential { username, password, auth })
-        .filter(|a| !a.auth.is_empty() || !a.username.is_empty())
-        .map(|mut auth| {
-            if auth.auth.is_empty() {
-                let pair = format!("{}:{}", auth.username, auth.password);
-                auth.auth = base64::engine::general_purpose::STANDARD.encode(pair);
-            }
-            auth
+        .map(|(_, DockerAuth { username, password, auth })| {
+            let pair = || base64::engine::general_purpose::STANDARD.encode(format!("{username}:{password}"));
+            let auth = if auth.is_empty() && !username.is_empty() { pair() } else { auth.clone() };
+            Credential { username: username.clone(), password: password.clone(), auth }
         })
+        .filter(|one| !one.auth.is_empty())
         .collect()
+}
+
+/// Whether an image is of a registry that is written so, and its name there begins as is written after that.
+pub(crate) fn is_for(written: &str, image: &str) -> bool {
+    let bare = written.trim_start_matches("https://").trim_start_matches("http://");
+    let (host, start) = bare.split_once('/').unwrap_or((bare, ""));
+    // The version of the registry's API is no part of a name.
+    let start = start.strip_prefix("v1/").or_else(|| start.strip_prefix("v2/")).unwrap_or(start);
+    let full = full_name(image);
+    let (registry, name) = split(&full).unwrap_or_default();
+    (covers(host, registry) || registry == "docker.io" && host == "index.docker.io") && name.starts_with(start)
 }
 
 /// Whether a host is one that is written so; a `*` stands for anything within one part of its name. Source: `URLsMatch`.
@@ -117,6 +124,14 @@ mod tests {
         assert_eq!(auths("localhost:5000/x/y@sha256:1"), ["dTpw"]);
         assert!(auths("ghcr.io/x").is_empty());
         assert!(matching(b"{", "nginx").is_empty());
+    }
+
+    #[test]
+    fn a_credential_for_a_part_of_a_registry_comes_first_and_is_for_no_other() {
+        let config = br#"{"auths": {"example.com": {"auth": "all"}, "example.com/team/": {"auth": "team"}}}"#;
+        let auths = |image: &str| matching(config, image).into_iter().map(|a| a.auth).collect::<Vec<_>>();
+        assert_eq!(auths("example.com/team/app:1"), ["team", "all"]);
+        assert_eq!(auths("example.com/teams/app:1"), ["all"]);
     }
 
     #[test]

@@ -31,12 +31,12 @@ use crate::env::{Environments, Facts};
 use crate::events::Recorder;
 use crate::features::{self, Users};
 use crate::groups::Groups;
+use crate::keyring::Keyring;
 use crate::probes::{self, Miss, Probed};
 use crate::spec::{self, ImageUser, Made, NodeFacts};
 use crate::volumes::sub_paths;
 use crate::{log_folders, rotation, volumes};
 
-pub(crate) use images::known_pulls;
 pub(crate) use running::PreStops;
 
 /// What actions are carried out with; shared by all.
@@ -55,7 +55,7 @@ pub(crate) struct Hands {
     pub(crate) environments: Environments,
     pub(crate) users: Users,
     pub(crate) pre_stops: PreStops,
-    pub(crate) pulls: parking_lot::Mutex<agent_core::pulls::Pulls>,
+    pub(crate) keyring: Keyring,
     pub(crate) isolator: Option<crate::Isolator>,
 }
 

@@ -14,7 +14,7 @@ use agent_core::topology::Policy;
 const SOCKET_PATH_BYTES_MAX: usize = 107;
 
 /// Settings of a node agent.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq)]
 pub struct Config {
     /// What runs the pods.
     pub runtime: Runtime,
@@ -32,6 +32,8 @@ pub struct Config {
     pub dns_servers: Vec<String>,
     /// When pods and images must make room.
     pub evictions: Evictions,
+    /// Programs that have credentials for registries.
+    pub credential_providers: crate::CredentialProviders,
     /// What of the machine isn't for pods.
     pub reserved: Amounts,
     /// Folder of files that each hold a pod which this node runs, whatever the API says.

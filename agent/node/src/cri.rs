@@ -179,6 +179,18 @@ impl Cri {
         RuntimeServiceClient::new(self.channel.clone()).max_decoding_message_size(ANSWER_BYTES_MAX)
     }
 
+    pub(crate) async fn image(&self, name: &str) -> Result<Option<cri::Image>, CriError> {
+        let image = cri::ImageSpec { image: name.to_owned(), ..Default::default() };
+        let request = cri::ImageStatusRequest { image: Some(image), verbose: false };
+        Ok(self.images().image_status(request).await?.into_inner().image)
+    }
+
+    /// Where the runtime keeps images, and how much they take.
+    pub(crate) async fn image_disk(&self) -> Option<cri::FilesystemUsage> {
+        let told = self.images().image_fs_info(cri::ImageFsInfoRequest {}).await.ok()?.into_inner();
+        told.image_filesystems.into_iter().find(|one| one.fs_id.is_some())
+    }
+
     pub(crate) fn images(&self) -> ImageServiceClient<Channel> {
         ImageServiceClient::new(self.channel.clone()).max_decoding_message_size(ANSWER_BYTES_MAX)
     }

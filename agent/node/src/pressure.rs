@@ -139,12 +139,8 @@ async fn stocks(hands: &Hands) -> BTreeMap<Signal, Stock> {
     let left = hands.groups.memory_left().unwrap_or(i64::MAX);
     let memory = memory(&read("/proc/meminfo")).map(|stock| Stock { available: stock.available.min(left), ..stock });
     stocks.extend(memory.map(|stock| (Signal::Memory, stock)));
-    let processes = processes(&read("/proc/loadavg"), &read("/proc/sys/kernel/pid_max"));
-    stocks.extend(processes.map(|stock| (Signal::Processes, stock)));
-    let images = match hands.cri.images().image_fs_info(cri::ImageFsInfoRequest {}).await {
-        Ok(info) => info.into_inner().image_filesystems.into_iter().find_map(|one| Some(one.fs_id?.mountpoint)),
-        Err(_) => None,
-    };
+    stocks.extend(all_processes().map(|stock| (Signal::Processes, stock)));
+    let images = hands.cri.image_disk().await.and_then(|one| Some(one.fs_id?.mountpoint));
     let places = [
         (Some(hands.node.data_dir.clone()), Signal::Disk, Signal::Inodes),
         (images.map(PathBuf::from), Signal::ImageDisk, Signal::ImageInodes),
@@ -177,7 +173,7 @@ async fn collect(hands: &Hands, owner: &mpsc::Sender<Told>, images: &mut Images,
                 verbose: false,
             };
             // A name that is none has no image.
-            let found = hands.cri.images().image_status(request).await.ok().and_then(|it| it.into_inner().image);
+            let found = hands.cri.image(&name).await.ok().flatten();
             used.extend(found.map(|image| image.id));
         }
     }

@@ -18,7 +18,7 @@ use kube::Client;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio_util::sync::CancellationToken;
 
-use crate::actions::{Hands, PreStops, known_pulls};
+use crate::actions::{Hands, PreStops};
 use crate::config::{Config, ConfigError, Runtime, Serving};
 use crate::cri::{Cri, CriError};
 use crate::device_claims::Claims;
@@ -28,6 +28,7 @@ use crate::env::Environments;
 use crate::events::Recorder;
 use crate::features::Users;
 use crate::groups::Groups;
+use crate::keyring::Keyring;
 use crate::network::{self, NetworkError};
 use crate::node::{self, Described, Health, Kept};
 use crate::probes::Probed;
@@ -212,6 +213,7 @@ async fn run_node(
     }
     let claims = Claims::open(place("device-claims"));
     let claims = Arc::new(claims.map_err(|error| RunError::Folder(place("device-claims"), error))?);
+    let keyring = Keyring::open(&config.data_dir, config.credential_providers.clone(), &cri).await;
     let hands = Hands {
         claims: claims.clone(),
         knows_cdi: cdi::is_known(&runtime, &version),
@@ -226,7 +228,7 @@ async fn run_node(
         environments: Environments::default(),
         users: Users::default(),
         pre_stops: PreStops::default(),
-        pulls: known_pulls(&config.data_dir).map_err(|error| RunError::Folder(config.data_dir.clone(), error))?.into(),
+        keyring: keyring.map_err(|error| RunError::Folder(config.data_dir.clone(), error))?,
         isolator,
     };
     let hands = Arc::new(hands);

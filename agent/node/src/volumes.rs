@@ -35,6 +35,7 @@ use nix::mount::{MntFlags, MsFlags};
 use sha2::{Digest as _, Sha256};
 
 pub(crate) use csi::Mounter;
+pub(crate) use files::request_token;
 pub(crate) use images::{is_left_to_runtime, is_there};
 
 use crate::env::{EnvError, Facts};

@@ -1,5 +1,6 @@
 //! Images from a registry: Debian's docker-registry, on this machine.
 
+use std::os::unix::fs::PermissionsExt;
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
@@ -117,6 +118,47 @@ fn an_image_is_pulled_from_a_registry() {
     let message = ["get", "pod", "missing", "-o", "jsonpath={.status.containerStatuses[0].state.waiting.message}"];
     cluster.until(&message, |message| message.contains("not found"));
     cluster.ok(&["delete", "pods", "--all", "--timeout=30s"]);
+}
+
+/// A credential provider that knows the password if it is shown a token, and notes what it is asked.
+const PROVIDER: &str = r#"#!/bin/sh
+grep serviceAccountToken >> "$0.asked" && echo '{"kind": "CredentialProviderResponse", "cacheKeyType": "Registry",
+  "apiVersion": "credentialprovider.kubelet.k8s.io/v1", "auth": {"'$1'": {"username": "team", "password": "'$WORD'"}}}'
+"#;
+
+#[test]
+fn a_program_of_the_node_has_credentials_for_some_service_accounts() {
+    let _machine = Machine::take();
+    let (registry, cluster) = (Registry::start(), cluster_with_image());
+    let image = format!("--image={}", registry.take(&cluster, "keelson.local/demo:1", "demo:2"));
+    let (folder, host) = (cluster.dir.path(), format!("localhost:{}", registry.port));
+    let token = json!({"serviceAccountTokenAudience": "registry", "requireServiceAccount": true,
+        "cacheType": "ServiceAccount", "requiredServiceAccountAnnotationKeys": ["role"]});
+    let provider = json!({"name": "provider", "matchImages": [host], "args": [host], "defaultCacheDuration": "1h",
+        "env": [{"name": "WORD", "value": "secret"}], "apiVersion": "credentialprovider.kubelet.k8s.io/v1", "tokenAttributes": token});
+    std::fs::write(folder.join("providers"), json!({"providers": [provider]}).to_string()).expect("written");
+    std::fs::write(folder.join("provider"), PROVIDER).expect("written");
+    std::fs::set_permissions(folder.join("provider"), PermissionsExt::from_mode(0o755)).expect("a program");
+    let flags = [("config", folder.join("providers")), ("bin-dir", folder.to_owned())]
+        .map(|(flag, path)| format!("--agent-arg=image-credential-provider-{flag}={}", path.display()));
+    cluster.restart_with(&flags.each_ref().map(String::as_str));
+    let rule =
+        json!({"apiGroups": [""], "resources": ["registry"], "verbs": ["request-serviceaccounts-token-audience"]});
+    let role = json!({"apiVersion": "rbac.authorization.k8s.io/v1", "kind": "ClusterRole", "metadata": {"name": "pull"}, "rules": [rule]});
+    cluster.feed(&["create", "-f", "-"], &role.to_string());
+    cluster.ok(&["create", "clusterrolebinding", "pull", "--clusterrole=pull", "--group=system:nodes"]);
+    cluster.ok(&["create", "serviceaccount", "team"]);
+    cluster.ok(&["annotate", "serviceaccount", "team", "role=reader"]);
+
+    let account = r#"--overrides={"spec": {"serviceAccountName": "team"}}"#;
+    for name in ["first", "second"] {
+        cluster.ok(&["run", name, "--restart=Never", "--image-pull-policy=Always", account, &image, "--", "true"]);
+        shows(&cluster, name, "{.status.phase}", "Succeeded");
+    }
+    cluster.ok(&["run", "stranger", "--restart=Never", "--image-pull-policy=Never", &image]);
+    shows(&cluster, "stranger", "{..waiting.reason}", "ErrImageNeverPull");
+    let asked = std::fs::read_to_string(folder.join("provider.asked")).expect("noted");
+    assert!(asked.lines().count() == 1 && asked.contains(r#"{"role":"reader"}"#), "once, for both: {asked}");
 }
 
 #[test]

@@ -2,12 +2,11 @@
 //!
 //! Source: kubelet `images/image_manager.go`.
 
-use std::path::Path;
 use std::pin::pin;
 use std::time::Duration;
 
-use agent_core::pulls::{Pulls, proofs};
-use agent_core::registry::{Credential, flaw, matching};
+use agent_core::pulls::Pulls;
+use agent_core::registry::{Credential, flaw};
 use agent_core::runtime::ObservedPod;
 use k8s_cri::v1 as cri;
 use k8s_openapi::api::core::v1::{Container, Pod};
@@ -17,8 +16,7 @@ use agent_core::machine::{find, used_volumes};
 
 use super::{Failure, Hands, failure, uid};
 use crate::cri::CriError;
-use crate::env;
-use crate::notes::{read_note, write_note};
+use crate::keyring::Key;
 use crate::spec::ImageUser;
 use crate::volumes::{is_left_to_runtime, is_there};
 
@@ -26,18 +24,6 @@ use crate::volumes::{is_left_to_runtime, is_there};
 const PULL_MAX: Duration = Duration::from_secs(1800);
 /// A pull is told to go on after this, and each time that it has taken twice as long. CRI doesn't say how far it is.
 const PULL_SLOW: Duration = Duration::from_secs(10);
-
-/// In the agent's folder: what it notes, and what `docker login` may have written for it.
-const PULLS: &str = "pulls.json";
-const NODES_KEYS: &str = "config.json";
-
-/// A credential, and what a pod shows by it; nothing if it is the node's, which is for all pods.
-type Key = (Credential, Option<[String; 2]>);
-
-/// What agents before this one have noted.
-pub(crate) fn known_pulls(data_dir: &Path) -> std::io::Result<Pulls> {
-    read_note(&data_dir.join(PULLS)).map(Option::unwrap_or_default)
-}
 
 /// An image in the runtime.
 pub(super) struct Image {
@@ -143,10 +129,7 @@ impl Hands {
     }
 
     async fn image(&self, name: &str) -> Result<Option<Image>, CriError> {
-        let image = cri::ImageSpec { image: name.to_owned(), ..Default::default() };
-        let request = cri::ImageStatusRequest { image: Some(image), verbose: false };
-        let answer = self.cri.images().image_status(request).await?.into_inner();
-        Ok(answer.image.map(|image| {
+        Ok(self.cri.image(name).await?.map(|image| {
             let user = match image.uid {
                 None if !image.username.is_empty() => ImageUser::Name(image.username),
                 uid => ImageUser::Number(uid.map_or(0, |uid| uid.value)),
@@ -158,13 +141,13 @@ impl Hands {
     /// Whether a pod may use the image of an id, which it calls by a name.
     async fn may_use(&self, pod: &Pod, name: &str, id: &str) -> Result<bool, Failure> {
         let (is_public, unfinished) = {
-            let pulls = self.pulls.lock();
+            let pulls = self.keyring.pulls();
             (pulls.allows(id, &[]), pulls.unfinished())
         };
         if is_public == Some(false) {
             let shown: Vec<String> =
                 self.keys(pod, name).await?.into_iter().filter_map(|(_, shown)| shown).flatten().collect();
-            return Ok(self.pulls.lock().allows(id, &shown) == Some(true));
+            return Ok(self.keyring.pulls().allows(id, &shown) == Some(true));
         }
         for name in unfinished.iter().filter(|_| is_public.is_none()) {
             if self.image(name).await.map_err(|e| failure("ImageInspectError", &e))?.is_some_and(|it| it.id == id) {
@@ -174,18 +157,15 @@ impl Hands {
         Ok(true)
     }
 
-    /// Changes what is known of pulls, on the disk too.
-    fn note_pulls(&self, change: impl FnOnce(&mut Pulls)) -> Result<(), Failure> {
-        let mut pulls = self.pulls.lock();
-        change(&mut pulls);
-        write_note(&self.node.data_dir.join(PULLS), &*pulls).map_err(|e| failure("ErrImagePull", &e))
+    async fn note_pulls(&self, change: impl FnOnce(&mut Pulls)) -> Result<(), Failure> {
+        self.keyring.note(change).await.map_err(|e| failure("ErrImagePull", &e))
     }
 
     async fn pull(&self, pod: &Pod, name: &str) -> Result<(), Failure> {
         let keys = self.keys(pod, name).await?;
         let is_private = keys.iter().any(|(_, shown)| shown.is_some());
         if is_private {
-            self.note_pulls(|pulls| pulls.begin(name))?;
+            self.note_pulls(|pulls| pulls.begin(name)).await?;
         }
         let pulled = self.pull_by(keys, name).await;
         if let Ok(shown) = &pulled {
@@ -193,7 +173,7 @@ impl Hands {
             self.note_pulled(name, shown.clone()).await?;
         }
         if is_private {
-            self.note_pulls(|pulls| pulls.end(name))?;
+            self.note_pulls(|pulls| pulls.end(name)).await?;
         }
         pulled.map(drop)
     }
@@ -201,7 +181,7 @@ impl Hands {
     async fn note_pulled(&self, name: &str, shown: Option<[String; 2]>) -> Result<(), Failure> {
         let say = |error: CriError| failure("ErrImagePull", &error);
         // Before the list: what another pull notes meanwhile isn't in that.
-        let mut gone = self.pulls.lock().images();
+        let mut gone = self.keyring.pulls().images();
         let listed =
             self.cri.images().list_images(cri::ListImagesRequest::default()).await.map_err(|e| say(e.into()))?;
         listed.into_inner().images.iter().for_each(|image| _ = gone.remove(&image.id));
@@ -210,6 +190,7 @@ impl Hands {
             pulls.forget(&gone);
             pulls.note(&image.id, shown);
         })
+        .await
     }
 
     /// Tries each credential in turn, or none; returns what is shown by the one that did.
@@ -230,24 +211,8 @@ impl Hands {
         Err(failure("ErrImagePull", &CriError::from(status)))
     }
 
-    /// What the pod's pull secrets hold for the image's registry, and then the node.
     async fn keys(&self, pod: &Pod, image: &str) -> Result<Vec<Key>, Failure> {
-        let namespace = pod.metadata.namespace.as_deref().unwrap_or_default();
-        let mut found = Vec::new();
-        for reference in pod.spec.iter().flat_map(|s| s.image_pull_secrets.iter().flatten()) {
-            let secret = env::secret(&self.client, namespace, &reference.name, Some(true)).await;
-            let secret = secret.map_err(|e| failure("ErrImagePull", &e))?;
-            let Some(secret) = secret else { continue };
-            let (uid, data) = (secret.metadata.uid.unwrap_or_default(), secret.data.unwrap_or_default());
-            // The older form is what the newer one has under `auths`.
-            let older = || data.get(".dockercfg").map(|auths| [br#"{"auths":"#, &auths.0[..], b"}"].concat());
-            if let Some(config) = data.get(".dockerconfigjson").map(|bytes| bytes.0.clone()).or_else(older) {
-                found.extend(matching(&config, image).into_iter().map(|one| (one.clone(), Some(proofs(&one, &uid)))));
-            }
-        }
-        let of_node = std::fs::read(self.node.data_dir.join(NODES_KEYS)).unwrap_or_default();
-        found.extend(matching(&of_node, image).into_iter().map(|one| (one, None)));
-        Ok(found)
+        self.keyring.keys(&self.client, pod, image).await.map_err(|e| failure("ErrImagePull", &e))
     }
 }
 

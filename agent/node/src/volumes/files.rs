@@ -226,7 +226,7 @@ async fn token(
 }
 
 /// A token of the pod's service account that ends with the pod; without an audience it is for the API.
-pub(super) async fn request_token(
+pub(crate) async fn request_token(
     client: &Client,
     pod: &Pod,
     audience: Option<&str>,
