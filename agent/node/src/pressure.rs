@@ -116,6 +116,11 @@ fn memory(meminfo: &str) -> Option<Stock> {
     Some(Stock { capacity: of("MemTotal:")?, available: of("MemFree:")? + of("Inactive(file):")? })
 }
 
+/// How many processes and threads the machine can have, and how many more.
+pub(crate) fn all_processes() -> Option<Stock> {
+    processes(&read("/proc/loadavg"), &read("/proc/sys/kernel/pid_max"))
+}
+
 /// Processes, by the fourth field of `/proc/loadavg`: `RUNNING/ALL`.
 fn processes(loadavg: &str, most: &str) -> Option<Stock> {
     let all = loadavg.split_whitespace().nth(3)?.split_once('/')?.1;
@@ -168,10 +173,6 @@ async fn collect(hands: &Hands, owner: &mpsc::Sender<Told>, images: &mut Images,
         let volumes = pod.spec.iter().flat_map(|spec| spec.volumes.iter().flatten());
         for name in volumes.filter_map(|volume| volume.image.as_ref()?.reference.as_ref()).cloned().collect::<Vec<_>>()
         {
-            let request = cri::ImageStatusRequest {
-                image: Some(cri::ImageSpec { image: name, ..Default::default() }),
-                verbose: false,
-            };
             // A name that is none has no image.
             let found = hands.cri.image(&name).await.ok().flatten();
             used.extend(found.map(|image| image.id));
@@ -271,16 +272,26 @@ fn besides(hands: &Hands, pod: &Pod, signal: Signal) -> i64 {
     }
 }
 
-/// Bytes and files below a folder; links aren't followed.
-fn size(path: &Path) -> (i64, i64) {
+/// Bytes and files below a folder, on its own file system; links aren't followed. No recursion: a pod says how deep it is.
+pub(crate) fn size(path: &Path) -> (i64, i64) {
     use std::os::unix::fs::MetadataExt as _;
-    let entries = std::fs::read_dir(path).into_iter().flatten().flatten();
-    entries.fold((0, 0), |(bytes, files), entry| {
-        let Ok(found) = entry.metadata() else { return (bytes, files) };
-        let below = if found.is_dir() { size(&entry.path()) } else { (0, 0) };
-        let own = i64::try_from(found.blocks()).unwrap_or(0).saturating_mul(512);
-        (bytes.saturating_add(own).saturating_add(below.0), files + 1 + below.1)
-    })
+    let device = path.metadata().map(|found| found.dev()).ok();
+    let (mut open, mut bytes, mut files) = (Vec::from_iter(std::fs::read_dir(path)), 0_i64, 0);
+    while let Some(folder) = open.last_mut() {
+        let Some(Ok(entry)) = folder.next() else {
+            open.pop();
+            continue;
+        };
+        let Some(found) = entry.metadata().ok().filter(|found| Some(found.dev()) == device || !found.is_dir()) else {
+            continue;
+        };
+        bytes = bytes.saturating_add(found.blocks().cast_signed().saturating_mul(512));
+        files += 1;
+        if found.is_dir() {
+            open.extend(std::fs::read_dir(entry.path()));
+        }
+    }
+    (bytes, files)
 }
 
 #[cfg(test)]

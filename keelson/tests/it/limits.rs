@@ -142,8 +142,10 @@ fn hooks_before_the_end_call_and_wait() {
 fn a_node_answers_whom_the_api_allows_and_tells_its_pods_without_it() {
     let _machine = Machine::take();
     let cluster = cluster_with_image();
-    run(&cluster, "seen", json!({}), REST, json!({"resources": memory("32Mi")}));
-    shows(&cluster, "seen", "{.status.phase}", "Running");
+    let own = json!({"resources": memory("32Mi"), "volumeMounts": [{"name": "v", "mountPath": "/v"}]});
+    let script = format!("head -c 1000000 /dev/urandom > /v/file; echo written; {REST}");
+    run(&cluster, "seen", json!({"volumes": [{"name": "v", "emptyDir": {}}]}), &script, own);
+    cluster.until(&["logs", "seen"], |said| said == "written");
     let port = cluster.ok(&["get", "nodes", "-o", "jsonpath={..kubeletEndpoint.Port}"]);
     let ask = |token: &str, path: &str| {
         let mut curl = Command::new("curl");
@@ -172,7 +174,22 @@ fn a_node_answers_whom_the_api_allows_and_tells_its_pods_without_it() {
     let bytes = |name: &str| pod["containers"][0]["memory"][name].as_u64().unwrap_or_else(|| panic!("{summary:#}"));
     assert_eq!(bytes("availableBytes") + bytes("workingSetBytes"), 32 << 20);
     assert!(pod["memory"]["workingSetBytes"].as_u64() >= Some(bytes("workingSetBytes")), "{summary:#}");
-    assert!(summary["node"]["fs"]["capacityBytes"].as_u64() > Some(0), "{summary:#}");
+    let is_over = |path: &str, least| summary.pointer(path).and_then(Value::as_u64) > Some(least);
+    for path in
+        ["fs/capacityBytes", "runtime/imageFs/capacityBytes", "rlimit/curproc", "systemContainers/0/memory/rssBytes"]
+    {
+        assert!(is_over(&format!("/node/{path}"), 0), "{path}: {summary:#}");
+    }
+    let least = [
+        ("containers/0/logs/usedBytes", 0),
+        ("process_stats/process_count", 1),
+        ("volume/0/usedBytes", 999_999),
+        ("ephemeral-storage/usedBytes", 999_999),
+    ];
+    for (path, least) in least {
+        assert!(is_over(&format!("/pods/0/{path}"), least), "{path}: {summary:#}");
+    }
+    assert!(pod["network"]["name"] == "eth0" && pod["network"]["txBytes"].is_u64(), "{summary:#}");
 
     // The answers about the token are remembered.
     let control_plane = cluster.pid("control-plane");

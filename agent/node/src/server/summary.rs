@@ -1,7 +1,10 @@
 //! `/stats/summary`: what the node and its containers use.
 //!
-//! Times are sums since the start; who asks twice knows the rate. Source: kubelet `pkg/apis/stats/v1alpha1`. Absences: network,
-//! logs, volumes but those of claims, and what only a sampler could tell.
+//! Times are sums since the start; who asks twice knows the rate. Source: kubelet `pkg/apis/stats/v1alpha1`. Absences: swap, the
+//! runtime's own use, and what only a sampler could tell.
+
+mod disks;
+mod networks;
 
 use std::collections::BTreeMap;
 
@@ -15,7 +18,9 @@ use serde_json::{Value, json};
 
 use super::{Refusal, Shared};
 use crate::cri::{CONTAINER_NAME, Cri, CriError, POD_NAME, POD_NAMESPACE, POD_UID};
-use crate::volumes::usage::Measured;
+
+/// What is told of each pod, by its UID.
+type Pods = BTreeMap<String, Value>;
 
 /// Nanoseconds of a tick, in which Linux tells CPU times on every architecture.
 const TICK_NS: u64 = 10_000_000;
@@ -87,25 +92,27 @@ fn sums(containers: &[Value], part: &str, now: &str) -> Value {
     sums.into_iter().map(|(name, sum)| (name, json!(sum))).chain([("time", now.into())]).collect()
 }
 
-fn node(shared: &Shared, now: &str) -> Value {
+/// `ours`: what all pods' containers use.
+fn node(shared: &Shared, ours: &[Value], now: &str) -> Value {
     let (stat, meminfo) = (read("/proc/stat"), read("/proc/meminfo"));
-    let started = i64::try_from(value(&stat, "btime")).unwrap_or(0).saturating_mul(1_000_000_000);
+    let started = time(i64::try_from(value(&stat, "btime")).unwrap_or(0).saturating_mul(1_000_000_000));
     let memory = json!({"time": now, "workingSetBytes": held(&meminfo), "availableBytes": value(&meminfo, "MemAvailable:") << 10});
-    let disk = crate::pressure::disk(&shared.data_dir).map(|(bytes, inodes)| {
-        json!({"time": now, "capacityBytes": bytes.capacity, "availableBytes": bytes.available,
-            "usedBytes": bytes.capacity - bytes.available, "inodes": inodes.capacity, "inodesFree": inodes.available,
-            "inodesUsed": inodes.capacity - inodes.available})
-    });
-    json!({"nodeName": shared.node, "startTime": time(started), "memory": memory, "fs": disk,
+    let [cpu, held] = ["cpu", "memory"].map(|part| sums(ours, part, now));
+    let pods = json!({"name": "pods", "startTime": started, "cpu": cpu, "memory": held});
+    json!({"nodeName": shared.node, "startTime": started, "memory": memory, "systemContainers": [agent(&stat, now), pods],
         "cpu": {"time": now, "usageCoreNanoSeconds": busy(&stat)}})
 }
 
-/// A claim's volume.
-fn volume(measured: &Measured, now: &str) -> Value {
-    let Measured { bytes, inodes, .. } = measured;
-    json!({"time": now, "name": measured.volume, "pvcRef": {"name": measured.claim, "namespace": measured.namespace},
-        "capacityBytes": bytes.total, "availableBytes": bytes.available, "usedBytes": bytes.used,
-        "inodes": inodes.total, "inodesFree": inodes.available, "inodesUsed": inodes.used})
+/// This process, by kubelet's name. Source: proc_pid_stat(5).
+fn agent(stat: &str, now: &str) -> Value {
+    let own = read("/proc/self/stat");
+    // Its name, the second field, may have blanks.
+    let fields: Vec<&str> = own.rsplit(')').next().unwrap_or_default().split_whitespace().collect();
+    let spent = |field: usize| fields.get(field - 3).and_then(|ticks| ticks.parse().ok()).unwrap_or(0_u64) * TICK_NS;
+    let started = i64::try_from(value(stat, "btime") * 1_000_000_000 + spent(22)).unwrap_or(0);
+    let resident = value(&read("/proc/self/status"), "VmRSS:") << 10;
+    json!({"name": "kubelet", "startTime": time(started), "cpu": {"time": now, "usageCoreNanoSeconds": spent(14) + spent(15)},
+        "memory": {"time": now, "workingSetBytes": resident, "rssBytes": resident}})
 }
 
 /// What a container uses, and when it and its pod's sandbox began.
@@ -140,21 +147,25 @@ pub(super) async fn serve(
         let pod = [POD_NAMESPACE, POD_NAME, POD_UID].map(label);
         pods.entry((pod, *pod_since)).or_default().push(container(stats, &label(CONTAINER_NAME), *since));
     }
+    let (now, containers) = (Timestamp::now().to_string(), pods.values().flatten().cloned().collect::<Vec<_>>());
+    let mut node = node(&shared, &containers, &now);
+    let pod = |(([namespace, name, uid], since), containers): (([String; 3], Timestamp), Vec<Value>)| {
+        let [cpu, memory] = ["cpu", "memory"].map(|part| sums(&containers, part, &now));
+        let told = json!({"podRef": {"name": name, "namespace": namespace, "uid": uid}, "startTime": since.to_string(),
+            "containers": containers, "cpu": cpu, "memory": memory});
+        (uid, told)
+    };
+    let mut pods: Pods = pods.into_iter().map(pod).collect();
     // Who scales or shows pods wants to know no more.
-    let is_all = !query.is_some_and(|query| query.contains("only_cpu_and_memory=true"));
-    let volumes = if is_all { shared.volumes().await } else { Vec::new() };
-    let now = Timestamp::now().to_string();
-    let pods: Vec<Value> = pods
-        .into_iter()
-        .map(|(([namespace, name, uid], since), containers)| {
-            let volumes = volumes.iter().filter(|one| one.uid == uid).map(|one| volume(one, &now)).collect::<Vec<_>>();
-            let of = json!({"name": name, "namespace": namespace, "uid": uid});
-            let [cpu, memory] = ["cpu", "memory"].map(|part| sums(&containers, part, &now));
-            json!({"podRef": of, "startTime": since.to_string(), "containers": containers, "cpu": cpu, "memory": memory,
-                "volume": volumes})
-        })
-        .collect();
-    let summary = json!({"node": node(&shared, &now), "pods": pods}).to_string();
+    if !query.is_some_and(|query| query.contains("only_cpu_and_memory=true")) {
+        let processes = crate::pressure::all_processes();
+        node["rlimit"] = json!(
+            processes.map(|it| json!({"time": now, "maxpid": it.capacity, "curproc": it.capacity - it.available}))
+        );
+        networks::add(&shared.cri, &mut node, &mut pods, &now).await;
+        disks::add(&shared, &mut node, &mut pods, &now).await;
+    }
+    let summary = json!({"node": node, "pods": Vec::from_iter(pods.into_values())}).to_string();
     Ok(([(header::CONTENT_TYPE, "application/json")], summary))
 }
 

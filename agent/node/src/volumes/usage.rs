@@ -1,6 +1,6 @@
 //! How full the volumes of claims are, as people's dashboards and alerts ask.
 //!
-//! Source: kubelet `pkg/kubelet/server/stats/volume_stat_calculator.go`. Absences: volumes that go with their pods.
+//! Source: kubelet `pkg/kubelet/server/stats/volume_stat_calculator.go`.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
