@@ -155,8 +155,7 @@ impl Attachable {
 
     /// The name of its VolumeAttachment for a node.
     pub fn attachment_name(&self, node: &str) -> String {
-        let digest = Sha256::digest(format!("{}{}{node}", self.handle, self.driver));
-        digest.iter().fold("csi-".to_owned(), |name, byte| format!("{name}{byte:02x}"))
+        format!("csi-{:x}", Sha256::digest(format!("{}{}{node}", self.handle, self.driver)))
     }
 }
 

@@ -7,7 +7,6 @@
 
 use std::cell::Cell;
 use std::collections::BTreeMap;
-use std::fmt::Write as _;
 use std::io::{self, Read};
 
 use serde_json::Value;
@@ -267,17 +266,9 @@ fn read_entry(entry: &mut tar::Entry<'_, impl Read>, path: &str) -> Result<Optio
         if length != size {
             return Err(ArchiveError::Read(io::ErrorKind::UnexpectedEof.into()));
         }
-        if digest.is_some_and(|digest| digest != hexadecimal(&hash.finalize())) {
+        if digest.is_some_and(|digest| digest != format!("{:x}", hash.finalize())) {
             return Err(ArchiveError::Damaged(path.to_owned()));
         }
     }
     Ok(Some(kept).filter(|kept| !kept.is_empty()))
-}
-
-fn hexadecimal(bytes: &[u8]) -> String {
-    bytes.iter().fold(String::with_capacity(bytes.len() * 2), |mut text, byte| {
-        // Writing to a String doesn't fail.
-        let _ = write!(text, "{byte:02x}");
-        text
-    })
 }

@@ -42,7 +42,7 @@ pub fn own(mut pod: Pod, file: &str, text: &str, node: &str) -> Result<Pod, Stri
     spec.tolerations.get_or_insert_default().push(tolerates);
     let digest =
         Sha256::new().chain_update(node).chain_update("\n").chain_update(file).chain_update("\n").chain_update(text);
-    let mut uid: String = digest.finalize().iter().map(|byte| format!("{byte:02x}")).collect();
+    let mut uid = format!("{:x}", digest.finalize());
     uid.truncate(UID_LENGTH);
     let metadata = &mut pod.metadata;
     metadata.name = Some(format!("{name}-{}", node.to_lowercase()));

@@ -11,8 +11,6 @@ pub mod folder;
 pub mod oci;
 pub mod pause;
 
-use std::fmt::Write as _;
-
 use sha2::{Digest as _, Sha256};
 
 /// A machine that images are for.
@@ -53,13 +51,5 @@ impl Architecture {
 
 /// The digest of content, in hexadecimal, without `sha256:`.
 fn sha256(content: &[u8]) -> String {
-    hexadecimal(&Sha256::digest(content))
-}
-
-fn hexadecimal(bytes: &[u8]) -> String {
-    bytes.iter().fold(String::with_capacity(bytes.len() * 2), |mut text, byte| {
-        // Writing to a String doesn't fail.
-        let _ = write!(text, "{byte:02x}");
-        text
-    })
+    format!("{:x}", Sha256::digest(content))
 }

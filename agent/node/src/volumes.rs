@@ -223,8 +223,8 @@ fn relink(to: &Path, link: &Path) -> std::io::Result<()> {
     }
 }
 
-fn hexadecimal(text: &str) -> String {
-    Sha256::digest(text).iter().map(|byte| format!("{byte:02x}")).collect()
+fn digest(text: &str) -> String {
+    format!("{:x}", Sha256::digest(text))
 }
 
 /// The volumes that are attached to the node and that pods have, as `volumesInUse` names them.

@@ -71,7 +71,7 @@ pub(crate) fn certificate_user(der: &[u8]) -> Option<User> {
     }
     let groups = subject.iter_organization().filter_map(|o| o.as_str().ok()).map(str::to_owned);
     let mut user = User::authenticated(name, groups);
-    let print: String = Sha256::digest(der).iter().map(|byte| format!("{byte:02x}")).collect();
+    let print = format!("{:x}", Sha256::digest(der));
     user.extra.insert("authentication.kubernetes.io/credential-id".to_owned(), vec![format!("X509SHA256={print}")]);
     Some(user)
 }

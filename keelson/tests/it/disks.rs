@@ -1,5 +1,6 @@
 //! Volumes that are devices: the node's own, and units of iSCSI and Fibre Channel.
 
+use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
@@ -7,7 +8,7 @@ use serde_json::{Value, json};
 
 use crate::cluster::{Cluster, text};
 use crate::containers::{Machine, cluster_with_image};
-use crate::limits::{REST, run};
+use crate::limits::{REST, run, shows};
 use crate::nodes::{joined, near};
 use crate::offers::{inside, is_refused};
 
@@ -59,6 +60,44 @@ fn mount(cluster: &Cluster, name: &str, node: &str, volume: &Value) {
 fn is_any_mounted(cluster: &Cluster) -> bool {
     let folder = cluster.data().join("agent/disks").display().to_string();
     std::fs::read_to_string("/proc/self/mountinfo").expect("mounts").contains(&folder)
+}
+
+/// A FlexVolume driver that attaches the file beside it, and leaves all else to the node.
+const ATTACHER: &str = r#"#!/bin/sh
+case $1 in
+init) ;;
+attach) device=$(losetup --find --show "$0.disk") && echo "attach $3" >> "$0.calls" ;;
+detach) losetup --detach "$(losetup --noheadings --output NAME --associated "$0.disk")" && echo "detach $2" >> "$0.calls" ;;
+*) echo '{"status": "Not supported"}'; exit 1 ;;
+esac && echo '{"status": "Success", "device": "'$device'"}'
+"#;
+
+#[test]
+fn a_program_of_the_node_may_attach_a_disk_for_all_its_pods() {
+    let _machine = Machine::take();
+    let cluster = cluster_with_image();
+    let (folder, node) = (cluster.data().join("agent/volume-plugins/example~loop"), near(&cluster));
+    std::fs::create_dir_all(&folder).and_then(|()| std::fs::write(folder.join("loop"), ATTACHER)).expect("written");
+    std::fs::set_permissions(folder.join("loop"), PermissionsExt::from_mode(0o755)).expect("a program");
+    let volume = claim(&cluster, "disk", json!({"flexVolume": {"driver": "example/loop"}}));
+    // What was never attached keeps no pod from going.
+    mount(&cluster, "early", &node, &volume);
+    cluster.until(&["describe", "pod", "early"], |events| events.contains("FailedMount"));
+    cluster.ok(&["delete", "pod", "early", "--timeout=30s"]);
+    std::fs::write(folder.join("loop.disk"), vec![0; 4 << 20]).expect("a file");
+    for name in ["first", "second"] {
+        mount(&cluster, name, &node, &volume);
+        shows(&cluster, name, "{.status.phase}", "Running");
+    }
+    cluster.ok(&["exec", "first", "--", "touch", "/v/file"]);
+    cluster.ok(&["delete", "pod", "first"]);
+    cluster.ok(&["exec", "second", "--", "rm", "/v/file"]);
+    cluster.ok(&["delete", "pod", "second"]);
+    assert_eq!(
+        std::fs::read_to_string(folder.join("loop.calls")).expect("noted"),
+        format!("attach {node}\ndetach disk\n")
+    );
+    assert!(!is_any_mounted(&cluster));
 }
 
 #[test]

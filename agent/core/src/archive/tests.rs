@@ -8,7 +8,7 @@ use serde_json::json;
 use super::*;
 
 fn sha256(content: &[u8]) -> String {
-    hexadecimal(&Sha256::digest(content))
+    format!("{:x}", Sha256::digest(content))
 }
 
 fn archive(files: &[(&str, &[u8])]) -> Vec<u8> {

@@ -23,7 +23,7 @@ use serde_json::json;
 
 use super::claims::{give, group_of};
 use super::files::request_token;
-use super::{hexadecimal, is_mount_point, names, pod_dir, read_note, volume_dir, write_note};
+use super::{digest, is_mount_point, names, pod_dir, read_note, volume_dir, write_note};
 use crate::cri::Cri;
 use crate::drivers::{Driver, Drivers};
 use crate::plugin_api::csi::volume_capability::{AccessMode, BlockVolume, MountVolume};
@@ -121,9 +121,7 @@ impl Mounter<'_> {
         }
         let stages = driver.stages && !wanted.is_ephemeral;
         let staged = match stages {
-            true => {
-                self.data_dir.join("plugins/kubernetes.io/csi").join(&wanted.driver).join(hexadecimal(&wanted.handle))
-            }
+            true => self.data_dir.join("plugins/kubernetes.io/csi").join(&wanted.driver).join(digest(&wanted.handle)),
             false => PathBuf::new(),
         };
         let data = Data { driver_name: wanted.driver.clone(), volume_handle: wanted.handle.clone(), staged };
@@ -253,7 +251,7 @@ impl Mounter<'_> {
     pub(crate) async fn release(&self, uid: &str) -> Result<(), String> {
         self.release_images(uid).await?;
         super::nfs::release(self.data_dir, uid).await.map_err(|error| error.to_string())?;
-        super::flex::release(self.data_dir, uid).await?;
+        super::flex::release(self.data_dir, self.node, uid).await?;
         super::disks::release(self.data_dir, uid).await?;
         for (folder, data) in held(self.data_dir, uid).map_err(|error| error.to_string())? {
             let driver = self.drivers.find(&data.driver_name)?;

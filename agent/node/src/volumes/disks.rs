@@ -29,8 +29,7 @@ use tokio::time::Instant;
 use super::csi::Mounter;
 use super::programs::{self, run};
 use super::{
-    CLAIM, hexadecimal, is_mount_point, iscsi, names, pod_dir, read_note, relink, remove_mount_point, volume_dir,
-    write_note,
+    CLAIM, digest, is_mount_point, iscsi, names, pod_dir, read_note, relink, remove_mount_point, volume_dir, write_note,
 };
 
 pub(super) const PLUGIN: &str = "keelson.io~disk";
@@ -48,6 +47,10 @@ async fn turn(reach: &Reach) -> MutexGuard<'static, ()> {
         Reach::Iscsi(target, _) => &target.iqn,
         Reach::Ports(..) | Reach::Identified(_) => "",
     };
+    turn_at(shared).await
+}
+
+pub(super) async fn turn_at(shared: &str) -> MutexGuard<'static, ()> {
     TURNS[usize::from(Sha256::digest(shared)[0]) % TURNS.len()].lock().await
 }
 
@@ -59,7 +62,7 @@ struct Held {
 }
 
 fn folder(data_dir: &Path, reach: &Reach) -> io::Result<PathBuf> {
-    Ok(data_dir.join("disks").join(hexadecimal(&serde_json::to_string(reach)?)))
+    Ok(data_dir.join("disks").join(digest(&serde_json::to_string(reach)?)))
 }
 
 impl Mounter<'_> {
@@ -189,7 +192,7 @@ async fn is_empty(device: &str) -> Result<bool, String> {
 }
 
 /// Makes a file system on a disk that is empty (K1), or mends the one that is there.
-async fn make_fit(device: &str, kind: &str, is_read_only: bool) -> Result<(), String> {
+pub(super) async fn make_fit(device: &str, kind: &str, is_read_only: bool) -> Result<(), String> {
     /// Of `fsck`: it has mended something, or the disk is mounted.
     const MOUNTABLE: [i32; 4] = [1, 2, 3, 8];
     if !kind.bytes().all(|letter| letter.is_ascii_alphanumeric()) {
@@ -241,7 +244,7 @@ pub(super) async fn release(data_dir: &Path, uid: &str) -> Result<(), String> {
 }
 
 /// Not lazily: all must be on the disk before another node has it.
-async fn unmount(folder: &Path) -> Result<(), String> {
+pub(super) async fn unmount(folder: &Path) -> Result<(), String> {
     let place = folder.join("mount");
     if is_mount_point(&place) {
         run("umount", &[&place.to_string_lossy()], &[]).await?;

@@ -1,6 +1,9 @@
 //! Volumes that a program of the node mounts (FlexVolume), which is called for each: `pods/UID/volumes/PLUGIN/NAME/{driver,mount}`.
 //!
-//! Source: Kubernetes' "Flexvolume" specification. Absences: drivers that attach, which the control plane would have to run too.
+//! A driver that attaches does so from the node, once for all its pods: `disks/DIGEST/mount`. It is then the driver's to refuse a disk
+//! that another node has.
+//!
+//! Source: Kubernetes' "Flexvolume" specification, as kubelet follows it with `--enable-controller-attach-detach=false`.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -8,17 +11,49 @@ use std::path::{Path, PathBuf};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use k8s_openapi::api::core::v1::{FlexPersistentVolumeSource, Pod};
+use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use super::claims::group_of;
 use super::csi::Mounter;
 use super::{
-    is_mount_point, names, pod_dir, programs, read_note, remove_mount_point, remove_tree, volume_dir, write_note,
+    digest, disks, is_mount_point, names, pod_dir, programs, read_note, remove_mount_point, remove_tree, volume_dir,
+    write_note,
 };
 
 pub(super) const PLUGIN: &str = "kubernetes.io~flexvolume";
 /// Where drivers install themselves; `volume-plugins` in the agent's folder comes first.
 const INSTALLED: &str = "/usr/libexec/kubernetes/kubelet-plugins/volume/exec";
+
+/// In a pod's folder from before a driver is asked to attach until it has detached, or another pod has the same.
+const ATTACHED: &str = "attached";
+
+#[derive(Debug, Serialize, Deserialize)]
+struct Attached {
+    program: String,
+    /// The volume's: a driver is told no more when it is to detach.
+    name: String,
+    /// What it was told of it, as JSON.
+    options: String,
+    /// Of all that tells it from another.
+    digest: String,
+}
+
+impl Attached {
+    fn folder(&self, data_dir: &Path) -> PathBuf {
+        data_dir.join("disks").join(&self.digest)
+    }
+
+    /// What pods have of this driver under this name, one for each.
+    fn namesakes(&self, data_dir: &Path) -> std::io::Result<Vec<Self>> {
+        let mut all = Vec::new();
+        for uid in names(&data_dir.join("pods"))? {
+            let note = read_note::<Self>(&volume_dir(data_dir, &uid, PLUGIN, &self.name).join(ATTACHED))?;
+            all.extend(note.filter(|other| other.program == self.program));
+        }
+        Ok(all)
+    }
+}
 
 /// `vendor/name` is `vendor~name/name`.
 fn program(data_dir: &Path, driver: &str) -> Result<String, String> {
@@ -53,30 +88,71 @@ impl Mounter<'_> {
         let (place, program) = (folder.join("mount"), program(self.data_dir, &source.driver)?);
         let able = call(&program, &["init"]).await?.unwrap_or_default()["capabilities"].take();
         if !is_mount_point(&place) {
-            let options = json!(self.options(pod, name, source, is_read_only).await?).to_string();
             let noted = write_note(&folder.join("driver"), &program).and_then(|()| std::fs::create_dir_all(&place));
             noted.map_err(|error| format!("making {}: {error}", place.display()))?;
-            let attaches = || format!("{program} only attaches, which this node doesn't: use a CSI driver");
-            call(&program, &["mount", &place.to_string_lossy(), &options]).await?.ok_or_else(attaches)?;
+            let mut options = options(name, source, is_read_only);
+            let whole = match able["attach"] == false {
+                true => None,
+                false => self.attach(&program, &folder, (name, source), is_read_only).await?,
+            };
+            options.extend(self.pods_options(pod, source).await?);
+            let target = place.to_string_lossy();
+            if call(&program, &["mount", &target, &json!(options).to_string()]).await?.is_none() {
+                let whole = whole.ok_or_else(|| format!("{program} neither mounts nor attaches"))?;
+                programs::mount(("none", &whole.to_string_lossy()), &["bind".to_owned()], is_read_only, &place).await?;
+            }
         }
         Ok((place, able["fsGroup"] != false))
     }
 
-    async fn options(
+    /// Has a volume attached to the node and mounted there, for the pod's `folder`. Returns where, unless there is no device.
+    async fn attach(
+        &self,
+        program: &str,
+        folder: &Path,
+        (name, source): (&str, &FlexPersistentVolumeSource),
+        is_read_only: bool,
+    ) -> Result<Option<PathBuf>, String> {
+        let (digest, options) = (
+            digest(&json!([program, name, source.options]).to_string()),
+            json!(options(name, source, is_read_only)).to_string(),
+        );
+        let attached =
+            Attached { program: program.to_owned(), name: name.to_owned(), options: options.clone(), digest };
+        let (_turn, whole) = (disks::turn_at(name).await, attached.folder(self.data_dir).join("mount"));
+        let file = |error: std::io::Error| format!("noting whose the disk is: {error}");
+        if attached.namesakes(self.data_dir).map_err(file)?.iter().any(|other| other.digest != attached.digest) {
+            return Err(format!("{program} has attached another volume by the name {name:?}: give this one another"));
+        }
+        write_note(&folder.join(ATTACHED), &attached).and_then(|()| std::fs::create_dir_all(&whole)).map_err(file)?;
+        if is_mount_point(&whole) {
+            return Ok(Some(whole));
+        }
+        let named = |answer: Option<Value>| Some(answer?["device"].as_str()?.to_owned());
+        let device = named(call(program, &["attach", &options, self.node]).await?).unwrap_or_default();
+        let device = named(call(program, &["waitforattach", &device, &options]).await?).unwrap_or(device);
+        if call(program, &["mountdevice", &whole.to_string_lossy(), &device, &options]).await?.is_none() {
+            if device.is_empty() {
+                return Ok(None);
+            }
+            let kind = source.fs_type.as_deref().filter(|kind| !kind.is_empty()).unwrap_or("ext4");
+            disks::make_fit(&device, kind, is_read_only).await?;
+            programs::mount((kind, &device), &[], is_read_only, &whole).await?;
+        }
+        Ok(Some(whole))
+    }
+
+    /// What a driver is told only when it mounts for a pod.
+    async fn pods_options(
         &self,
         pod: &Pod,
-        name: &str,
         source: &FlexPersistentVolumeSource,
-        is_read_only: bool,
     ) -> Result<BTreeMap<String, String>, String> {
         let meta = pod.metadata.clone();
         let named = source.secret_ref.clone().and_then(|it| it.namespace.or(meta.namespace.clone()).zip(it.name));
         let secret = self.secret(named.as_ref()).await?.into_iter();
         let secret = secret.map(|(key, value)| (format!("secret/{key}"), STANDARD.encode(value)));
         let facts = [
-            ("fsType", Some(source.fs_type.clone().unwrap_or_default())),
-            ("readwrite", Some(if is_read_only { "ro" } else { "rw" }.to_owned())),
-            ("pvOrVolumeName", Some(name.to_owned())),
             ("mounterArgs.FsGroup", group_of(pod).map(|group| group.to_string())),
             ("pod.name", meta.name),
             ("pod.namespace", meta.namespace),
@@ -84,13 +160,46 @@ impl Mounter<'_> {
             ("serviceAccount.name", pod.spec.as_ref().and_then(|spec| spec.service_account_name.clone())),
         ];
         let facts = facts.into_iter().filter_map(|(key, value)| Some((key.to_owned(), value?))).chain(secret);
-        let facts = facts.map(|(key, value)| (format!("kubernetes.io/{key}"), value));
-        Ok(source.options.clone().unwrap_or_default().into_iter().chain(facts).collect())
+        Ok(facts.map(|(key, value)| (format!("kubernetes.io/{key}"), value)).collect())
     }
 }
 
+/// What a driver is told of the volume of a name.
+fn options(name: &str, source: &FlexPersistentVolumeSource, is_read_only: bool) -> BTreeMap<String, String> {
+    let facts = [
+        ("fsType", source.fs_type.as_deref().unwrap_or_default()),
+        ("readwrite", if is_read_only { "ro" } else { "rw" }),
+        ("pvOrVolumeName", name),
+    ];
+    let facts = facts.map(|(key, value)| (format!("kubernetes.io/{key}"), value.to_owned()));
+    source.options.clone().unwrap_or_default().into_iter().chain(facts).collect()
+}
+
+/// Gives up what a pod's `folder` has had attached; the last who has it has it detached.
+async fn detach(data_dir: &Path, node: &str, program: &str, folder: &Path) -> Result<(), String> {
+    let file = |error: std::io::Error| format!("giving back a disk: {error}");
+    let Some(attached) = read_note::<Attached>(&folder.join(ATTACHED)).map_err(file)? else { return Ok(()) };
+    let _turn = disks::turn_at(&attached.name).await;
+    if attached.namesakes(data_dir).map_err(file)?.len() == 1 {
+        let whole = attached.folder(data_dir).join("mount");
+        if is_mount_point(&whole) {
+            call(program, &["unmountdevice", &whole.to_string_lossy()]).await?;
+        }
+        disks::unmount(&attached.folder(data_dir)).await?;
+        // One that had attached nothing may well complain.
+        if let Err(error) = call(program, &["detach", &attached.name, node]).await {
+            match call(program, &["isattached", &attached.options, node]).await? {
+                Some(answer) if answer["attached"] == true => return Err(error),
+                Some(_) => {}
+                None => tracing::warn!(error, volume = attached.name, "a disk may still be attached"),
+            }
+        }
+    }
+    std::fs::remove_file(folder.join(ATTACHED)).map_err(file)
+}
+
 /// Has drivers take back a pod's volumes.
-pub(super) async fn release(data_dir: &Path, uid: &str) -> Result<(), String> {
+pub(super) async fn release(data_dir: &Path, node: &str, uid: &str) -> Result<(), String> {
     let all = pod_dir(data_dir, uid).join("volumes").join(PLUGIN);
     let file = |error: std::io::Error| format!("emptying {}: {error}", all.display());
     for folder in names(&all).map_err(file)?.into_iter().map(|name| all.join(name)) {
@@ -103,8 +212,10 @@ pub(super) async fn release(data_dir: &Path, uid: &str) -> Result<(), String> {
                     false => Ok(None),
                 }
             })?;
+            remove_mount_point(&place).map_err(file)?;
+            detach(data_dir, node, &program, &folder).await?;
         }
-        remove_mount_point(&place).and_then(|()| remove_tree(&folder)).map_err(file)?;
+        remove_tree(&folder).map_err(file)?;
     }
     Ok(())
 }

@@ -7,7 +7,7 @@ use std::collections::HashMap;
 
 use agent_core::disks::Target;
 
-use super::hexadecimal;
+use super::digest;
 use super::programs::run;
 
 /// Exit codes: there is such a session or record already; there is none.
@@ -23,7 +23,7 @@ const CHAP: [&str; 4] = [
 
 /// A name of the initiator is a setting of an interface, so one that has its own gets a copy of that.
 fn interface(target: &Target) -> String {
-    let own = |name| format!("keelson-{:.16}", hexadecimal(&format!("{} {name} {}", target.interface, target.iqn)));
+    let own = |name| format!("keelson-{:.16}", digest(&format!("{} {name} {}", target.interface, target.iqn)));
     target.initiator.as_ref().map_or_else(|| target.interface.clone(), own)
 }
 
