@@ -163,7 +163,7 @@ enum CpuPolicy {
 }
 
 /// Whether a data folder is that of the machine's own node. One that is tried in another leaves nothing elsewhere.
-fn is_installed(data_dir: &Path) -> bool {
+pub(crate) fn is_installed(data_dir: &Path) -> bool {
     data_dir.starts_with("/var/lib")
 }
 

@@ -105,7 +105,7 @@ async fn foreground(layout: &Layout, args: &UpArgs) -> Result<()> {
     let _machine = if containers { Some(runtime::lock_machine(&layout.root)?) } else { None };
     let plan = plan::make(layout, &cluster, args, &chosen)?;
     let ready = async {
-        ready::wait(layout, &cluster.networks, chosen != Chosen::None).await?;
+        ready::wait(layout, &cluster.networks, chosen != Chosen::None && !args.node.has_foreign_cni()).await?;
         let seconds = begun.elapsed().as_secs_f64();
         Ok(format!("ready in {seconds:.1} s\nexport KUBECONFIG={}", layout.kubeconfig().display()))
     };

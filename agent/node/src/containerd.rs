@@ -66,27 +66,32 @@ pub fn cni_bin_dir() -> Option<&'static str> {
     CNI_BIN_DIRS.into_iter().find(|dir| CNI_PLUGINS.iter().all(|plugin| Path::new(dir).join(plugin).is_file()))
 }
 
-/// Writes the configurations of containerd and CNI.
-///
-/// `sandbox_image` is what every pod's sandbox runs; from each of `pod_networks` pods
-/// get an address.
+/// Who gives pods their network.
+#[derive(Debug, Clone)]
+pub struct Cni<'a> {
+    /// The folder of the plugins.
+    pub bin_dir: &'a str,
+    /// That of their configuration.
+    pub conf_dir: PathBuf,
+    /// From each of these pods get an address; `None`: somebody else writes that configuration.
+    pub pod_networks: Option<&'a [String]>,
+}
+
+/// Writes the configurations of containerd and CNI. `sandbox_image` is what every pod's sandbox runs.
 ///
 /// # Errors
 /// What the file system refuses.
-pub fn write_config(
-    layout: &Layout,
-    cni_bin_dir: &str,
-    sandbox_image: &str,
-    pod_networks: &[String],
-) -> io::Result<()> {
-    for dir in [layout.cni_config(), layout.registries()] {
+pub fn write_config(layout: &Layout, cni: &Cni<'_>, sandbox_image: &str) -> io::Result<()> {
+    for dir in [&cni.conf_dir, &layout.registries()] {
         std::fs::create_dir_all(dir)?;
     }
-    std::fs::write(layout.config(), config(layout, cni_bin_dir, sandbox_image))?;
-    std::fs::write(
-        layout.cni_config().join("10-keelson.conflist"),
-        conflist(layout, Path::new(cni_bin_dir), pod_networks),
-    )
+    std::fs::write(layout.config(), config(layout, cni, sandbox_image))?;
+    let own = cni.conf_dir.join("10-keelson.conflist");
+    match cni.pod_networks {
+        Some(networks) => std::fs::write(own, conflist(layout, Path::new(cni.bin_dir), networks)),
+        None if own.exists() => std::fs::remove_file(own),
+        None => Ok(()),
+    }
 }
 
 /// A TOML basic string. Paths are the only thing quoted here.
@@ -94,7 +99,7 @@ fn quoted(text: impl std::fmt::Display) -> String {
     format!("\"{}\"", text.to_string().replace('\\', "\\\\").replace('"', "\\\""))
 }
 
-fn config(layout: &Layout, cni_bin_dir: &str, sandbox_image: &str) -> String {
+fn config(layout: &Layout, cni: &Cni<'_>, sandbox_image: &str) -> String {
     let at = |name: &str| quoted(layout.root.join(name).display());
     let mut text = String::from("# Written at every start.\nversion = 2\n");
     // Writing to a string can't fail.
@@ -139,8 +144,8 @@ disabled_plugins = ["io.containerd.internal.v1.opt", "io.containerd.snapshotter.
         socket = at("containerd.sock"),
         ttrpc = at("containerd.sock.ttrpc"),
         image = quoted(sandbox_image),
-        bin = quoted(cni_bin_dir),
-        conf = at("cni"),
+        bin = quoted(cni.bin_dir),
+        conf = quoted(cni.conf_dir.display()),
         registries = at("certs.d"),
     );
     text
@@ -214,7 +219,9 @@ mod tests {
 
     #[test]
     fn every_path_stays_in_the_folder() {
-        let text = config(&Layout::new(Path::new("/d \"x\"")), "/usr/lib/cni", "keelson.local/pause:1");
+        let layout = Layout::new(Path::new("/d \"x\""));
+        let cni = Cni { bin_dir: "/usr/lib/cni", conf_dir: layout.cni_config(), pod_networks: None };
+        let text = config(&layout, &cni, "keelson.local/pause:1");
         for line in text.lines().filter(|l| l.contains("/d ")) {
             assert!(line.contains("\"/d \\\"x\\\"/containerd/"), "{line}");
         }

@@ -33,6 +33,11 @@ impl NodeArgs {
         always.into_iter().chain(cloud).map(|(flag, value)| format!("--{flag}={value}"))
     }
 
+    /// Whether somebody else brings the pods' network; the node isn't ready before.
+    pub(crate) fn has_foreign_cni(&self) -> bool {
+        self.flags().iter().any(|flag| flag == "--foreign-cni")
+    }
+
     /// For the agent.
     pub(crate) fn flags(&self) -> Vec<String> {
         self.own().chain(self.agent_arg.iter().map(|more| format!("--{}", more.trim_start_matches("--")))).collect()

@@ -2,6 +2,7 @@
 
 use std::net::IpAddr;
 
+use agent_node::containerd::Cni;
 use anyhow::{Context, Result};
 
 use super::UpArgs;
@@ -160,12 +161,20 @@ pub(crate) struct Node<'a> {
 
 /// A node with containers: the runtime, and the agent with its service proxy.
 pub(crate) fn node(layout: &Layout, cni_bin_dir: &str, node: &Node<'_>) -> Result<Vec<Component>> {
-    Ok(vec![containerd(layout, cni_bin_dir, node.pod_networks)?, agent(layout, node)?])
+    Ok(vec![containerd(layout, cni_bin_dir, node)?, agent(layout, node)?])
 }
 
-fn containerd(layout: &Layout, cni_bin_dir: &str, pod_networks: &[String]) -> Result<Component> {
+fn containerd(layout: &Layout, bin_dir: &str, node: &Node<'_>) -> Result<Component> {
     let places = layout.containerd();
-    agent_node::containerd::write_config(&places, cni_bin_dir, agent_node::image::pause::REFERENCE, pod_networks)
+    let pod_networks = (!node.settings.has_foreign_cni()).then_some(node.pod_networks);
+    let cni = match pod_networks {
+        // Where manifests of CNI plugins put theirs.
+        None if crate::agent::is_installed(&places.root) => {
+            Cni { bin_dir: "/opt/cni/bin", conf_dir: "/etc/cni/net.d".into(), pod_networks }
+        }
+        _ => Cni { bin_dir, conf_dir: places.cni_config(), pod_networks },
+    };
+    agent_node::containerd::write_config(&places, &cni, agent_node::image::pause::REFERENCE)
         .with_context(|| format!("configuring containerd in {}", places.root.display()))?;
     crate::image::stage_pause(layout)?;
     let command = vec!["containerd".to_owned(), "--config".to_owned(), text(&places.config())];

@@ -202,11 +202,9 @@ fn a_node_answers_whom_the_api_allows_and_tells_its_pods_without_it() {
 #[test]
 fn a_node_whose_runtime_has_no_socket_says_so_and_goes_on_when_it_has() {
     let _machine = Machine::take();
-    let cluster = cluster_with_flags(&["--agent-arg=foreign-cni"]);
+    let cluster = cluster_with_image();
     run(&cluster, "calm", json!({}), REST, json!({}));
     shows(&cluster, "calm", "{.status.phase}", "Running");
-    let tables = text(&Command::new("nft").args(["list", "tables"]).output().expect("nft"));
-    assert!(!tables.contains("keelson-pods"), "a network of another's is left alone: {tables}");
 
     // Nobody starts it again meanwhile.
     let supervisor = cluster.state()["pid"].as_i64().expect("a supervisor");
