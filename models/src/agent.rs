@@ -43,6 +43,8 @@ pub(crate) enum Mutant {
     DeleteByName,
     /// A status goes to whatever pod has the name.
     StatusByName,
+    /// A new agent doesn't read the status that the last one wrote.
+    ForgetStatus,
     /// Nobody wakes the agent.
     NeverWake,
     /// The watch doesn't show that a pod is to be deleted.

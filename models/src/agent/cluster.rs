@@ -54,6 +54,8 @@ pub(super) struct Broken {
     pub(super) early: bool,
     /// An object was deleted that nobody wanted to be deleted.
     pub(super) unasked: bool,
+    /// A status took back what an earlier one said.
+    pub(super) regressed: bool,
 }
 
 /// A state of the node.
@@ -281,6 +283,8 @@ impl Cluster {
         let by_name = state.api.iter().position(is_there);
         let target = if self.bounds.mutant == Some(Mutant::StatusByName) { by_name } else { Some(uid) };
         if let Some(target) = target.filter(|target| is_there(&state.api[*target])) {
+            let both = state.api[target].status.as_ref().zip(status.as_ref());
+            state.broken.regressed |= both.is_some_and(|(old, new)| !properties::follows(&old.status, &new.status));
             state.api[target].status = status;
         }
         agent.written(uid, self.with(state.now));

@@ -89,7 +89,7 @@ impl Agent {
 
     fn insert(&mut self, uid: usize, shown: Shown, object: Option<&Object>, with: Setting<'_>) {
         let number = u8::try_from(uid).expect("few pods");
-        let status = object.and_then(|object| object.status.clone());
+        let status = object.and_then(|object| object.status.clone()).filter(|_| !with.has(Mutant::ForgetStatus));
         self.minds[uid] = Some(Mind::new(number, shown, status, std::mem::take(&mut self.found[uid])));
         self.tell(uid, Input::Look, with);
     }

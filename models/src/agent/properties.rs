@@ -3,6 +3,7 @@
 use std::sync::atomic::Ordering;
 
 use agent_core::runtime::ContainerState;
+use k8s_openapi::api::core::v1::{ContainerStatus, PodStatus};
 use stateright::Property;
 
 use super::cluster::{Cluster, Stage, State};
@@ -14,6 +15,7 @@ pub(super) const IN_TURN: &str = "a pod's containers have ended before those of 
 pub(super) const WHOLE: &str = "no container loses its sandbox, its volumes or its record while it runs";
 pub(super) const STOPPED: &str = "an object is deleted once its containers have ended";
 pub(super) const ASKED: &str = "no object is deleted that isn't to be";
+pub(super) const ONWARD: &str = "no status takes back what an earlier one said";
 pub(super) const NONE_LEFT: &str = "when nothing is left to be done, nothing is left of pods that aren't wanted";
 pub(super) const ALL_RUN: &str = "when nothing is left to be done, every wanted pod runs or has ended, and says so";
 
@@ -33,6 +35,7 @@ pub(super) fn all(bounds: &Bounds) -> Vec<Property<Cluster>> {
         Property::always(WHOLE, |all, state: &State| all.found.always(2, !state.broken.torn)),
         Property::always(STOPPED, |all, state: &State| all.found.always(3, !state.broken.early)),
         Property::always(ASKED, |all, state: &State| all.found.always(4, !state.broken.unasked)),
+        Property::always(ONWARD, |all, state: &State| all.found.always(14, !state.broken.regressed)),
         Property::always(NONE_LEFT, |all, state: &State| all.found.always(5, none_left(state) || !all.is_quiet(state))),
         Property::always(ALL_RUN, |all, state: &State| {
             all.found.always(6, all_run(all, state) || !all.is_quiet(state))
@@ -74,6 +77,22 @@ pub(super) fn all(bounds: &Bounds) -> Vec<Property<Cluster>> {
         }));
     }
     properties
+}
+
+/// Whether one status may come after another: the phase doesn't go back, nor a count of restarts; the start stays; a life that has
+/// ended doesn't run.
+pub(super) fn follows(old: &PodStatus, new: &PodStatus) -> bool {
+    let is_onward = match (old.phase.as_deref(), new.phase.as_deref()) {
+        (Some("Pending"), _) | (Some("Running"), Some("Succeeded" | "Failed")) => true,
+        (old, new) => old == new,
+    };
+    let goes_on = |(old, new): (&ContainerStatus, &ContainerStatus)| {
+        let [was, is] = [old, new].map(|one| one.state.clone().unwrap_or_default());
+        let is_revived = old.container_id == new.container_id && was.terminated.is_some() && is.running.is_some();
+        old.restart_count <= new.restart_count && !is_revived
+    };
+    let mut containers = old.container_statuses.iter().flatten().zip(new.container_statuses.iter().flatten());
+    is_onward && old.start_time == new.start_time && containers.all(goes_on)
 }
 
 /// A container could run if it is the newest of its name, in a sandbox that is ready: older ones are never started.

@@ -171,8 +171,20 @@ fn a_status_that_names_no_uid_is_found() {
         Mutant::StatusByName,
         Bounds { policy: Policy::Never, crashes: 0, forced: 1, deletions: 0, ..small() },
         &expect![[r#"
-            when nothing is left to be done, every wanted pod runs or has ended, and says so, 23 steps
-              23.  answered: clean up of A
+            no status takes back what an earlier one said, 14 steps
+              14.  the status of B is written
+        "#]],
+    );
+}
+
+#[test]
+fn an_agent_that_forgets_what_was_said_is_found() {
+    finds(
+        Mutant::ForgetStatus,
+        Bounds { pods: 1, exits: 2, deletions: 0, ..small() },
+        &expect![[r#"
+            no status takes back what an earlier one said, 22 steps
+              22.  the status of A is written
         "#]],
     );
 }
