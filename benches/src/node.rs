@@ -1,7 +1,7 @@
 //! A node's agent beside its container runtime alone: what a pod costs beyond the calls that anybody would have to make.
 //!
 //! By turns, as machines drift, the runtime is asked for a sandbox with a container and the API for a pod on the same node. Then
-//! the API is asked for many at once. In the end they run, nothing happens, and the agent's own use is looked at.
+//! the runtime is asked for many in a plain loop, and the API for as many at once. In the end they run, nothing happens, and the agent's own use is looked at.
 //! Any node agent will do whose runtime speaks CRI.
 
 mod runtime;
@@ -93,25 +93,29 @@ async fn measure(args: &Args) -> Result<()> {
             fewer.push((count, start(&pods, args, &format!("bench-{count}"), count).await?.as_secs_f64()));
             clear(&pods).await?;
         }
-        println!("{} pods at once", args.pods);
+        println!("{0} by the runtime alone, one after the other; then {0} pods at once", args.pods);
+        let mut plain_loop = Duration::ZERO;
+        for _ in 0..args.pods {
+            plain_loop += runtime.start().await?;
+        }
+        runtime.clear().await?;
         let together = start(&pods, args, "bench-together", args.pods).await?;
         let idle = args.agent_pid.map(|pid| idle(pid, args.idle));
         let idle = match idle {
             Some(looked) => Some(looked.await?),
             None => None,
         };
-        anyhow::Ok(([alone, singly, beyond], fewer, together, idle))
+        anyhow::Ok(([alone, singly, beyond], fewer, [plain_loop, together], idle))
     };
     let measured = measured.await;
     let cleared = clear(&pods).await.and(runtime.clear().await);
-    let (singly, fewer, together, idle) = measured?;
+    let (singly, fewer, many, idle) = measured?;
     cleared?;
     let [alone, one, beyond] = singly.map(|mut times| median(&mut times));
-    let loop_alone = alone * f64::from(args.pods) / 1e3;
+    let [loop_alone, together] = many.map(|time| time.as_secs_f64());
     println!(
         "one pod: {one:.0} ms, {beyond:.0} ms beyond its calls of the runtime; a bare container takes {alone:.0} ms"
     );
-    let together = together.as_secs_f64();
     println!(
         "{} pods at once: {together:.1} s, {:.2} of a plain loop's {loop_alone:.1} s",
         args.pods,
