@@ -51,8 +51,18 @@ fn a_pod_has_a_token_that_ends_with_it_and_the_authorities_of_a_signer() {
     let read = |file: &str| cluster.ok(&["exec", "holder", "--", "cat", &format!("/v/{file}")]);
     assert_eq!([read("live"), read("none")], [authority("cluster"), String::new()]);
 
+    // One that was issued in 1970 is replaced, under the eyes of its container, when the volume is next looked after.
+    let (uid, old) = (
+        cluster.ok(&["get", "pod", "holder", "-o", "jsonpath={.metadata.uid}"]),
+        "a.eyJpYXQiOjEwMDAsImV4cCI6MjAwMH0.b",
+    );
+    let file = cluster.data().join("agent/pods").join(uid).join("volumes/kubernetes.io~projected/v/token");
+    std::fs::write(file, old).expect("written");
+    cluster.ok(&["annotate", "pod", "holder", "looked=after"]);
+    let token = cluster.until(&["exec", "holder", "--", "cat", "/v/token"], |token| token.starts_with("eyJ"));
+
     let review = json!({"apiVersion": "authentication.k8s.io/v1", "kind": "TokenReview",
-        "spec": {"token": read("token"), "audiences": ["vault"]}});
+        "spec": {"token": token, "audiences": ["vault"]}});
     let holder = || {
         let answer = cluster.feed(&["create", "-f", "-", "-o", "json"], &review.to_string());
         let answer: Value = serde_json::from_str(&answer).expect("a review");

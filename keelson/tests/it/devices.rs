@@ -9,22 +9,26 @@ use futures::{Stream, StreamExt as _};
 use tokio::net::{UnixListener, UnixStream};
 use tonic::{Request, Response, Status};
 
-use crate::containers::{Machine, cluster_with_image};
+use crate::cluster::Cluster;
+use crate::containers::{Machine, cluster_with_flags, cluster_with_image};
 use crate::limits::shows;
 
 /// How a pod's devices are.
 pub(crate) const HEALTH: &str = "{..allocatedResourcesStatus[*].name} {..resourceID} {..health}";
 
-/// Has one lamp, which is always full.
-struct Lamps;
+/// Has two lamps, which are always full, each near a memory node of its own; and says how the second is.
+struct Lamps(&'static str);
 
 #[tonic::async_trait]
 impl DevicePlugin for Lamps {
     type ListAndWatchStream = Pin<Box<dyn Stream<Item = Result<ListAndWatchResponse, Status>> + Send>>;
 
     async fn list_and_watch(&self, _: Request<Empty>) -> Result<Response<Self::ListAndWatchStream>, Status> {
-        let device = |id: &str, health: &str| Device { id: id.to_owned(), health: health.to_owned(), topology: None };
-        let devices = vec![device("desk", "Healthy"), device("hall", "Unhealthy")];
+        let device = |id: &str, health: &str, node| {
+            let topology = Some(TopologyInfo { nodes: vec![NumaNode { id: node }] });
+            Device { id: id.to_owned(), health: health.to_owned(), topology }
+        };
+        let devices = vec![device("desk", "Healthy", 0), device("hall", self.0, 1)];
         let first = futures::stream::iter([Ok(ListAndWatchResponse { devices })]);
         Ok(Response::new(first.chain(futures::stream::pending()).boxed()))
     }
@@ -68,15 +72,13 @@ spec:
     )
 }
 
-#[test]
-fn who_asks_for_a_device_gets_one_that_works() {
-    let _machine = Machine::take();
-    let cluster = cluster_with_image();
+/// Registers a plugin, which serves as long as what is returned lives.
+fn offer(cluster: &Cluster, lamps: Lamps) -> tokio::runtime::Runtime {
     let folder = cluster.data().join("agent/device-plugins");
     let runtime = tokio::runtime::Runtime::new().expect("a runtime");
     runtime.block_on(async {
         let socket = UnixListener::bind(folder.join("lamps.sock")).expect("a socket");
-        let served = tonic::transport::Server::builder().add_service(DevicePluginServer::new(Lamps));
+        let served = tonic::transport::Server::builder().add_service(DevicePluginServer::new(lamps));
         tokio::spawn(served.serve_with_incoming(tokio_stream::wrappers::UnixListenerStream::new(socket)));
         let agent = folder.join("kubelet.sock");
         let connector = tower::service_fn(move |_: tonic::transport::Uri| {
@@ -89,9 +91,30 @@ fn who_asks_for_a_device_gets_one_that_works() {
         let resource_name = "example.org/lamp".to_owned();
         agent.register(RegisterRequest { version, endpoint, resource_name, options: None }).await.expect("registered");
     });
-    let amounts =
-        "jsonpath={.items[0].status.capacity.example\\.org/lamp} {.items[0].status.allocatable.example\\.org/lamp}";
-    cluster.until(&["get", "nodes", "-o", amounts], |amounts| amounts == "2 1");
+    runtime
+}
+
+const AMOUNTS: &str =
+    "jsonpath={.items[0].status.capacity.example\\.org/lamp} {.items[0].status.allocatable.example\\.org/lamp}";
+
+#[test]
+fn devices_that_are_far_from_each_other_are_not_given_together() {
+    let _machine = Machine::take();
+    let cluster = cluster_with_flags(&["--agent-arg=topology-manager-policy=single-numa-node"]);
+    let _plugin = offer(&cluster, Lamps("Healthy"));
+    cluster.until(&["get", "nodes", "-o", AMOUNTS], |amounts| amounts == "2 2");
+    cluster.feed(&["apply", "-f", "-"], &reader("both").replace("lamp: 1", "lamp: 2"));
+    shows(&cluster, "both", "{.status.reason}", "TopologyAffinityError");
+    cluster.feed(&["apply", "-f", "-"], &reader("one"));
+    shows(&cluster, "one", "{.status.phase}", "Running");
+}
+
+#[test]
+fn who_asks_for_a_device_gets_one_that_works() {
+    let _machine = Machine::take();
+    let cluster = cluster_with_image();
+    let _plugin = offer(&cluster, Lamps("Unhealthy"));
+    cluster.until(&["get", "nodes", "-o", AMOUNTS], |amounts| amounts == "2 1");
     cluster.feed(&["apply", "-f", "-"], &reader("one"));
     let said = cluster.until(&["logs", "one"], |said| said.contains("desk"));
     assert!(said.contains("No space left on device"), "{said}");
@@ -111,5 +134,5 @@ fn who_asks_for_a_device_gets_one_that_works() {
         drop(cluster.feed(&["apply", "-f", "-"], &reader("early").replace("spec:", &named)))
     });
     shows(&cluster, "early", "{.status.reason}", "UnexpectedAdmissionError");
-    cluster.until(&["get", "nodes", "-o", amounts], |amounts| amounts == "0 0");
+    cluster.until(&["get", "nodes", "-o", AMOUNTS], |amounts| amounts == "0 0");
 }

@@ -140,3 +140,69 @@ fn a_command_that_ends_while_it_is_still_spoken_to_is_heard_to_the_end() {
         assert!(output.status.success() && output.stdout == b"y", "{output:?}");
     }
 }
+
+#[test]
+fn a_network_of_anothers_is_waited_for_and_left_alone() {
+    let _machine = Machine::take();
+    let cluster = cluster_with_flags(&["--agent-arg=foreign-cni"]);
+    let said = ["get", "nodes", "-o", "jsonpath={..conditions[?(@.type=='Ready')].message}"];
+    cluster.until(&said, |why| why.contains("cni plugin not initialized"));
+    let folder = cluster.data().join("containerd/cni");
+    let ipam =
+        json!({"type": "host-local", "subnet": "10.245.7.0/24", "dataDir": cluster.dir.path().join("addresses")});
+    let list = json!({"cniVersion": "0.4.0", "name": "foreign", "plugins": [{"type": "ptp", "ipam": ipam}]});
+    std::fs::write(folder.join("99-foreign.conflist"), list.to_string()).expect("written");
+    run(&cluster, "guest", json!({}), REST, json!({}));
+    cluster.ok(&["wait", "--for=condition=Ready", "pod/guest", "--timeout=60s"]);
+    shows(&cluster, "guest", "{.status.podIP}", "10.245.7.");
+    assert_eq!(std::fs::read_dir(folder).expect("a folder").count(), 1);
+    let own = text(&Command::new("sh").args(["-c", "nft list tables; ip link"]).output().expect("sh"));
+    assert!(["keelson-pods", "keelson0", "keelson-vxlan"].iter().all(|name| !own.contains(name)), "{own}");
+}
+
+#[test]
+fn probes_give_up_on_who_is_silent_and_may_ask_another_host() {
+    let _machine = Machine::take();
+    let cluster = cluster_with_image();
+    let listener = std::net::TcpListener::bind("127.0.0.1:0").expect("a port");
+    let port = listener.local_addr().expect("an address").port();
+    let probes = [
+        ("http", json!({"httpGet": {"port": 9}})),
+        ("grpc", json!({"grpc": {"port": 9}})),
+        ("tcp", json!({"tcpSocket": {"host": "127.0.0.1", "port": port}})),
+    ];
+    for (name, probe) in probes {
+        run(&cluster, name, json!({}), "exec busybox nc -ll -p 9 -e sleep 1000", json!({"readinessProbe": probe}));
+    }
+    shows(&cluster, "tcp", "{..ready}", "true");
+    cluster.until(&["describe", "pod", "http"], |events| events.contains("context deadline exceeded"));
+    cluster.until(&["describe", "pod", "grpc"], |events| events.contains("Timeout expired"));
+}
+
+#[test]
+fn kubectl_attaches_to_a_container_that_runs() {
+    let _machine = Machine::take();
+    let cluster = cluster_with_image();
+    let own = json!({"stdin": true, "stdinOnce": true});
+    run(&cluster, "ear", json!({"restartPolicy": "Never"}), "read line; echo heard: $line", own);
+    shows(&cluster, "ear", "{.status.phase}", "Running");
+    assert_eq!(cluster.feed(&["attach", "-i", "--quiet", "ear"], "knock\n"), "heard: knock\n");
+}
+
+#[test]
+fn a_node_is_measured_beside_its_runtime() {
+    let _machine = Machine::take();
+    let cluster = cluster_with_image();
+    let [kubeconfig, socket, report] = ["kubeconfig", "containerd/containerd.sock", "report.json"]
+        .map(|it| cluster.data().join(it).display().to_string());
+    let (node, agent) = (crate::nodes::near(&cluster), cluster.pid("agent").to_string());
+    let place = ["--kubeconfig", &kubeconfig, "--node", &node, "--container-runtime-endpoint", &socket];
+    let little = ["--pods=3", "--singly=1", "--idle=1", "--agent-pid", &agent, "--json", &report];
+    let ended = cluster.keelson_plain(&[&["bench", "node"], &place[..], &little].concat());
+    assert!(ended.status.success(), "{}", text(&ended));
+    let report: serde_json::Value = serde_json::from_slice(&std::fs::read(report).expect("a report")).expect("JSON");
+    for figure in ["beyond_ms", "together_seconds", "plain_loop_seconds", "agent_megabytes"] {
+        assert!(report[figure].as_f64() > Some(0.0), "{figure}: {report}");
+    }
+    cluster.until(&["get", "pods"], |_| cluster.ctr(&["containers", "list", "--quiet"]).is_empty());
+}

@@ -160,6 +160,19 @@ fn many_hollow_nodes_share_the_pods() {
 }
 
 #[test]
+fn ten_thousand_hollow_pods_take_one_process_little_memory() {
+    let user = Unprivileged::with_nodes(100);
+    user.kubectl(&["create", "deployment", "many", "--image=web:1", "--replicas=10000"]);
+    user.kubectl(&["rollout", "status", "deployment/many", "--timeout=600s"]);
+    let status = std::fs::read_to_string(format!("/proc/{}/status", crate::cluster::pid(&user.data(), "agent")));
+    let status = status.expect("it runs");
+    let most =
+        status.lines().find_map(|line| line.strip_prefix("VmHWM:")?.split_whitespace().next()?.parse::<u64>().ok());
+    println!("hollow nodes with 10,000 pods have had {most:?} KiB at the most");
+    assert!(most.is_some_and(|kibibytes| kibibytes << 10 <= 200_000_000));
+}
+
+#[test]
 fn a_drained_node_takes_no_more_than_a_service_can_spare() {
     let user = Unprivileged::with_nodes(3);
     user.comes("hollow-2");

@@ -87,13 +87,16 @@ fn pods_have_what_they_ask_for_and_no_more() {
     let disk = "  restartPolicy: Never\n  volumes: [{name: v, emptyDir: {sizeLimit: 1Mi}}]";
     let mount = "    volumeMounts: [{name: v, mountPath: /v}]";
     let full = pod("full", disk, "dd if=/dev/zero of=/v/file bs=1M count=4; exec sleep 1234", mount);
-    cluster.feed(&["apply", "-f", "-"], &(forks + &full));
+    let little = "    resources: {limits: {ephemeral-storage: 1Mi}}";
+    let wordy = pod("wordy", "", "dd if=/dev/zero of=/file bs=1M count=4; exec sleep 1234", little);
+    cluster.feed(&["apply", "-f", "-"], &(forks + &full + &wordy));
     cluster.until(&["logs", "forks"], |said| said.contains("can't fork"));
     assert_eq!(of_group(&cluster, "forks", ["memory.limit_in_bytes", "memory.max"]), (48 << 20).to_string());
     assert_eq!(of_group(&cluster, "forks", ["pids.max", "pids.max"]), "64");
     cluster.until(&phase("full"), |said| {
         said == "Failed Evicted Usage of EmptyDir volume \"v\" exceeds the limit \"1Mi\"."
     });
+    cluster.until(&phase("wordy"), |said| said.starts_with("Failed Evicted Pod ephemeral local storage usage exceeds"));
 }
 
 /// Classes of containers, images as volumes, authorities of the cluster, and containers that know better than their pod.

@@ -64,6 +64,18 @@ fn who_takes_all_inodes_goes_rather_than_who_takes_most_bytes() {
 }
 
 #[test]
+fn a_pod_goes_when_the_disk_of_images_is_short() {
+    let _machine = Machine::take();
+    let cluster = cluster_with_image();
+    run(&cluster, "writer", json!({}), REST, json!({}));
+    shows(&cluster, "writer", "{.status.phase}", "Running");
+    cluster.restart_with(&["--eviction-hard=imagefs.available<1Pi"]);
+    await_condition(&cluster, "DiskPressure");
+    let fate = "Evicted The node was low on resource: ephemeral-storage";
+    shows(&cluster, "writer", "{.status.reason} {.status.message}", fate);
+}
+
+#[test]
 fn a_pod_that_came_while_no_agent_ran_does_not_get_what_a_running_one_has() {
     let _machine = Machine::take();
     let cluster = cluster_with_image();

@@ -196,7 +196,7 @@ fn a_pod_that_takes_all_harms_only_itself() {
         container.as_object_mut().expect("a map").extend(more.as_object().cloned().unwrap_or_default());
         json!({"containers": [container]})
     };
-    create("noise", alone("yes $(head -c 900 /dev/zero | tr '\\0' x)", json!({})));
+    create("noise", alone("yes $(head -c 3000 /dev/zero | tr '\\0' x)", json!({})));
     let begun = Instant::now();
     let little = json!({"resources": {"limits": {"cpu": "200m", "memory": "64Mi"}}});
     create("bomb", alone("b() { b | b & }; b; exec sleep 1000", little));
@@ -209,18 +209,24 @@ fn a_pod_that_takes_all_harms_only_itself() {
     let reason = ["get", "pod", "wordy", "-o", "jsonpath={.status.containerStatuses[0].state.waiting.reason}"];
     cluster.until(&reason, |reason| reason == "CrashLoopBackOff");
     assert_eq!(answers(&calm, Duration::from_secs(40).saturating_sub(begun.elapsed())).len(), 1);
+    assert!(cluster.ok(&["logs", "bomb", "--limit-bytes=10000"]).contains("can't fork"), "it has gone off");
+    let io = cluster.ok(&["exec", "noise", "--", "cat", "/proc/1/io"]);
+    let said: u64 = io.lines().find_map(|line| line.strip_prefix("wchar: ")?.parse().ok()).expect("a count");
+    println!("the noise was {} MB a second", said / 1_000_000 / begun.elapsed().as_secs());
     let written = Command::new("du").arg("-sm").arg(cluster.data().join("agent/logs")).output().expect("du");
-    let megabytes = text(&written).split_whitespace().next().and_then(|size| size.parse::<u32>().ok());
-    assert!(megabytes.is_some_and(|megabytes| megabytes < 1500), "of logs, in megabytes: {written:?}");
+    let megabytes = text(&written).split_whitespace().next().and_then(|size| size.parse::<u64>().ok());
+    assert!(megabytes.is_some_and(|megabytes| megabytes < (said >> 21).min(1500)), "of {said} bytes: {written:?}");
 
     cluster.ok(&["delete", "pod", "noise", "bomb", "wordy", "--timeout=120s"]);
     assert_eq!((restarts(&cluster, "calm"), restarts(&cluster, "next")), (0, 0));
 }
 
+/// It is deleted when some of them run; with `KEELSON_CROWD=1000`, which takes minutes, when all do.
 #[test]
 fn a_pod_of_a_thousand_containers_harms_only_itself() {
     let _machine = Machine::take();
     let cluster = cluster_with_image();
+    let (calm, agent) = (start(&cluster, "calm", &server("calm", 10_000)), cluster.pid("agent"));
     // Nothing answers, and it is waited for.
     let probe = json!({"httpGet": {"port": 9}, "timeoutSeconds": 1000, "periodSeconds": 1});
     let one = |number| {
@@ -231,12 +237,15 @@ fn a_pod_of_a_thousand_containers_harms_only_itself() {
     let crowd = json!({"containers": (0..1000).map(one).collect::<Vec<Value>>()});
     cluster.feed(&["create", "-f", "-"], &pod("crowd", &crowd));
     let running = ["get", "pod", "crowd", "-o", "jsonpath={.status.containerStatuses[*].state.running.startedAt}"];
-    cluster.until(&running, |running| running.split_whitespace().count() > 50);
-    // Then it has more probes under way than the node has actions.
-    [90, 130].into_iter().for_each(|least| drop(cluster.until(&running, |all| all.split_whitespace().count() > least)));
+    // With 130 it has more probes under way than the node has actions.
+    let most: usize = std::env::var("KEELSON_CROWD").map_or(130, |most| most.parse().expect("a number"));
+    for least in (10..=most).step_by(10) {
+        cluster.until(&running, |all| all.split_whitespace().count() >= least);
+        assert!(!curl(&calm).is_empty(), "beside {least} containers");
+    }
 
     let next = start(&cluster, "next", &server("next", 1000));
     assert_eq!(answers(&next, Duration::from_secs(5)).len(), 1);
-    cluster.ok(&["delete", "pod", "crowd", "--timeout=120s"]);
-    assert_eq!(restarts(&cluster, "next"), 0);
+    cluster.ok(&["delete", "pod", "crowd", &format!("--timeout={most}s")]);
+    assert_eq!((restarts(&cluster, "calm"), restarts(&cluster, "next"), cluster.pid("agent")), (0, 0, agent));
 }

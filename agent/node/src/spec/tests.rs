@@ -172,6 +172,12 @@ fn a_runtime_that_can_is_told_to_mount_whole_images() {
 }
 
 #[test]
+fn a_runtime_that_checks_signatures_is_told_the_images_name_beside_its_id() {
+    let config = build(&pod(json!({"containers": [{"name": "c", "image": "web:1"}]})), &[]);
+    assert!(config.image.is_some_and(|it| it.user_specified_image == "web:1" && it.image != "web:1"));
+}
+
+#[test]
 fn only_what_is_a_pods_own_gets_its_label() {
     let mounts = json!([{"name": "v", "mountPath": "/v"}, {"name": "part", "mountPath": "/node"}]);
     let volumes = json!([{"name": "v", "secret": {}}, {"name": "part", "hostPath": {"path": "/data/part"}}]);
