@@ -237,10 +237,11 @@ fn tolerated(pod: &Pod, taint: &Taint) -> Option<i64> {
 /// Whether a pod has been under a NoExecute taint for as long as it tolerates it.
 fn is_over(observed: &Observed, pod: &Pod, taint: &Taint) -> bool {
     let tainted = taint.time_added.as_ref().map_or(observed.unix, |time| time.0.as_second());
-    let since = pod.metadata.creation_timestamp.as_ref().map_or(tainted, |made| made.0.as_second().max(tainted));
+    let made = pod.metadata.creation_timestamp.as_ref().map_or(tainted, |made| made.0.as_second());
     let jump = observed.jumps.get(&taint.key).copied().unwrap_or(0);
-    // One that was made since may be dated by the clock as it is now.
-    let passed = if jump > 0 && since >= tainted + jump { observed.unix - since } else { observed.unix - jump - since };
+    // One that was made since may be dated by the clock as it is now. If it only seems so, it stays twice its time at the most.
+    let is_newer = (tainted + jump..=observed.unix).contains(&made);
+    let passed = observed.unix - if is_newer { made } else { made.max(tainted) + jump };
     tolerated(pod, taint).is_some_and(|limit| limit <= 0 || passed >= limit)
 }
 
@@ -340,6 +341,18 @@ mod tests {
             };
             assert_eq!([goes(0, 0), goes(289, jump), goes(290, jump)], [false, false, true]);
         }
+    }
+
+    #[test]
+    fn a_pod_that_came_after_the_clock_was_set_back_has_all_of_its_time() {
+        let goes = |age: i64| {
+            let mut seen = observed(900, Some(1000), "Unknown");
+            (seen.unix, seen.jumps) = (NOW - 7200, [(UNREACHABLE.to_owned(), -7200)].into());
+            let made = jiff::Timestamp::from_second(seen.unix - age).expect("a time");
+            Arc::make_mut(&mut seen.pods[0]).metadata.creation_timestamp = from_value(json!(made.to_string())).ok();
+            reconcile(&seen).iter().any(|one| matches!(one, Write::Delete(..)))
+        };
+        assert_eq!([0, 299, 300].map(goes), [false, false, true]);
     }
 
     #[test]
