@@ -3,6 +3,7 @@
 use std::num::NonZeroUsize;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use agent_core::credential_providers::{Answer, Asker, Provider, Scope, TOKEN_LASTS};
@@ -10,7 +11,7 @@ use k8s_openapi::api::core::v1::{Pod, ServiceAccount};
 use kube::{Api, Client};
 use lru::LruCache;
 use serde::Deserialize;
-use tokio::io::AsyncWriteExt as _;
+use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::process::Command;
 
 use super::{Key, keys};
@@ -18,6 +19,8 @@ use crate::volumes::request_token;
 
 /// As kubelet has it.
 const RUN_MAX: Duration = Duration::from_secs(60);
+/// Of what a provider prints; its pipe is closed on more.
+const PRINTED_BYTES_MAX: u64 = 1 << 20;
 const ANSWERS_MAX: NonZeroUsize = NonZeroUsize::new(256).expect("not zero");
 
 /// Programs that have credentials for registries; by default none.
@@ -31,18 +34,23 @@ pub struct Providers {
 /// A provider's name, who asks it, and a [`Scope::key`].
 type Question = (String, Asker, String);
 
-/// What was answered, when, and for how long.
-pub(super) struct Answers(parking_lot::Mutex<LruCache<Question, (Answer, Instant, Duration)>>);
+/// What providers have said.
+pub(super) struct Answers {
+    /// What was answered, when, and for how long.
+    known: parking_lot::Mutex<LruCache<Question, (Answer, Instant, Duration)>>,
+    /// By image. Pods that need one at the same time ask in turn, and all but the first find the answer.
+    turns: parking_lot::Mutex<LruCache<Question, Arc<tokio::sync::Mutex<()>>>>,
+}
 
 impl Default for Answers {
     fn default() -> Self {
-        Self(LruCache::new(ANSWERS_MAX).into())
+        Self { known: LruCache::new(ANSWERS_MAX).into(), turns: LruCache::new(ANSWERS_MAX).into() }
     }
 }
 
 impl Answers {
     fn find(&self, provider: &Provider, asker: &Asker, image: &str) -> Option<Answer> {
-        let mut known = self.0.lock();
+        let mut known = self.known.lock();
         Scope::ALL.into_iter().find_map(|scope| {
             let (answer, since, lasts) = known.get(&(provider.name.clone(), asker.clone(), scope.key(image)))?;
             (since.elapsed() < *lasts).then(|| answer.clone())
@@ -90,6 +98,10 @@ impl Providers {
         let Some(asker) = asker(provider, client, pod).await.map_err(|error| error.to_string())? else {
             return Ok(Vec::new());
         };
+        let question = (provider.name.clone(), asker.clone(), image.to_owned());
+        let turns = answers.turns.lock().get_or_insert(question, Arc::default).clone();
+        // Behind a provider that hangs, nobody waits for more than one run.
+        let _turn = tokio::time::timeout(RUN_MAX, turns.lock()).await;
         if let Some(answer) = answers.find(provider, &asker, image) {
             return Ok(keys(answer.credentials(image), asker.account.as_deref()));
         }
@@ -106,7 +118,7 @@ impl Providers {
         let (answer, lasts) = provider.answer(&String::from_utf8_lossy(&printed), token.as_deref())?;
         let found = keys(answer.credentials(image), asker.account.as_deref());
         let place = (provider.name.clone(), asker, answer.cache_key_type.key(image));
-        answers.0.lock().put(place, (answer, begun, lasts.unsigned_abs()));
+        answers.known.lock().put(place, (answer, begun, lasts.unsigned_abs()));
         Ok(found)
     }
 
@@ -119,10 +131,19 @@ impl Providers {
             // It may answer without having read.
             let _ = input.write_all(request.as_bytes()).await;
         }
-        let ended = child.wait_with_output().await?;
-        let failed = format!("it ended with {}: {}", ended.status, String::from_utf8_lossy(&ended.stderr).trim());
-        if ended.status.success() { Ok(ended.stdout) } else { Err(std::io::Error::other(failed)) }
+        let (answer, complaint) = tokio::try_join!(printed(child.stdout.take()), printed(child.stderr.take()))?;
+        let status = child.wait().await?;
+        let failed = format!("it ended with {status}: {}", String::from_utf8_lossy(&complaint).trim());
+        if status.success() { Ok(answer) } else { Err(std::io::Error::other(failed)) }
     }
+}
+
+async fn printed(pipe: Option<impl AsyncRead + Unpin>) -> std::io::Result<Vec<u8>> {
+    let mut bytes = Vec::new();
+    if let Some(pipe) = pipe {
+        pipe.take(PRINTED_BYTES_MAX).read_to_end(&mut bytes).await?;
+    }
+    Ok(bytes)
 }
 
 /// Who a pod is to a provider; `None` if that has nothing for it.
@@ -133,4 +154,20 @@ async fn asker(provider: &Provider, client: &Client, pod: &Pod) -> Result<Option
     let namespace = pod.metadata.namespace.as_deref().unwrap_or_default();
     let account = Api::<ServiceAccount>::namespaced(client.clone(), namespace).get(name).await?;
     Ok(wanted.asker(pod.metadata.uid.as_deref().unwrap_or_default(), account))
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_provider_that_prints_without_end_is_cut_off() {
+        let provider = json!({"name": "yes", "matchImages": ["a"], "defaultCacheDuration": "1m",
+            "apiVersion": "credentialprovider.kubelet.k8s.io/v1"});
+        let providers = Providers { providers: Vec::new(), folder: "/usr/bin".into() };
+        let ran = providers.run(&serde_json::from_value(provider).expect("a provider"), "").await;
+        assert!(ran.is_err_and(|error| error.to_string().starts_with("it ended with")));
+    }
 }
