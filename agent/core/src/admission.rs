@@ -11,6 +11,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 
 use crate::amounts::Amounts;
 use crate::groups::request_of;
+use crate::huge_pages::{self, HugePages};
 use crate::restart::is_sidecar;
 use crate::status::Ended;
 
@@ -120,10 +121,7 @@ pub fn fits(spec: &PodSpec, others: &[&PodSpec], allocatable: Amounts) -> Result
     let (asked, used) = (demand(spec), total(others.iter().map(|other| demand(other))));
     let (lacks, capacity) = (lacks(spec, others, allocatable), capacity(allocatable));
     if let Some(at) = lacks.iter().position(|amount| *amount > 0) {
-        let (name, asked, used, capacity) = (RESOURCES[at], asked[at], used[at], capacity[at]);
-        let why =
-            format!("Node didn't have enough resource: {name}, requested: {asked}, used: {used}, capacity: {capacity}");
-        return rejected(&format!("OutOf{name}"), &why);
+        return too_little(RESOURCES[at], asked[at], used[at], capacity[at]);
     }
     let is_taken = |port| others.iter().flat_map(|other| host_ports(other)).any(|taken| collide(port, taken));
     if host_ports(spec).any(is_taken) {
@@ -133,6 +131,28 @@ pub fn fits(spec: &PodSpec, others: &[&PodSpec], allocatable: Amounts) -> Result
         );
     }
     Ok(())
+}
+
+/// The same of large pages, of which the node has these.
+///
+/// # Errors
+/// What it lacks.
+pub fn has_pages(spec: &PodSpec, others: &[&PodSpec], pages: &[HugePages]) -> Result<(), Ended> {
+    for name in huge_pages::asked(spec) {
+        let used = others.iter().map(|other| request_of(other, name)).fold(0, i64::saturating_add);
+        let capacity = pages.iter().find(|size| size.resource() == name).map_or(0, |size| size.bytes);
+        let asked = request_of(spec, name);
+        if asked > 0 && asked.saturating_add(used) > capacity {
+            return too_little(name, asked, used, capacity);
+        }
+    }
+    Ok(())
+}
+
+fn too_little(name: &str, asked: i64, used: i64, capacity: i64) -> Result<(), Ended> {
+    let why =
+        format!("Node didn't have enough resource: {name}, requested: {asked}, used: {used}, capacity: {capacity}");
+    rejected(&format!("OutOf{name}"), &why)
 }
 
 /// Whether a pod selects the node of this name and these labels.

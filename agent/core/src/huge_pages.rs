@@ -3,6 +3,8 @@
 //! Source: kubelet `kuberuntime_container_linux.go` (`GetHugepageLimitsFromResources`), `pkg/volume/emptydir/empty_dir.go`;
 //! Linux `hugetlbpage.rst`.
 
+use std::collections::BTreeSet;
+
 use k8s_openapi::api::core::v1::PodSpec;
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 
@@ -58,6 +60,14 @@ impl HugePages {
     }
 }
 
+/// The resources of this kind that a pod names.
+pub(crate) fn asked(spec: &PodSpec) -> BTreeSet<&str> {
+    let containers = spec.containers.iter().chain(spec.init_containers.iter().flatten());
+    let lists =
+        containers.flat_map(|one| &one.resources).chain(&spec.resources).flat_map(|all| [&all.requests, &all.limits]);
+    lists.flatten().flat_map(|list| list.keys()).map(String::as_str).filter(|name| name.starts_with(PREFIX)).collect()
+}
+
 /// The bytes of a page of an `emptyDir` that is made of large ones; `None`: its medium is another.
 ///
 /// # Errors
@@ -68,13 +78,7 @@ pub fn page_of(medium: &str, spec: &PodSpec) -> Result<Option<i64>, String> {
     if let Some(text) = named.strip_prefix('-') {
         return size(text).map(Some).ok_or_else(|| format!("medium {medium:?} names no size of pages"));
     }
-    let containers = spec.containers.iter().chain(spec.init_containers.iter().flatten());
-    let lists =
-        containers.flat_map(|one| &one.resources).chain(&spec.resources).flat_map(|all| [&all.requests, &all.limits]);
-    let mut asked: Vec<&str> =
-        lists.flatten().flat_map(|list| list.keys()).filter_map(|n| n.strip_prefix(PREFIX)).collect();
-    asked.sort_unstable();
-    asked.dedup();
+    let asked: Vec<&str> = asked(spec).into_iter().filter_map(|name| name.strip_prefix(PREFIX)).collect();
     match asked.as_slice() {
         [one] => Ok(size(one)),
         _ => Err(format!(

@@ -134,6 +134,7 @@ impl Owner {
             .and_then(|()| if node.has_strict_groups { Ok(()) } else { admission::has_merged_groups(spec) })
             .and_then(|()| self.hands.devices.admits(pod, &staying))
             .and_then(|()| admission::fits(spec, &others, node.allocatable))
+            .and_then(|()| admission::has_pages(spec, &others, &node.huge_pages))
             .err()
     }
 
