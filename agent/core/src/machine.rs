@@ -307,7 +307,7 @@ impl PodMachine {
 
     fn plan_run(&mut self, view: &View<'_>, plan: &mut Plan) {
         Self::plan_replacements(view, plan);
-        let may_bring_up = self.plan_round(view, plan);
+        let may_bring_up = rounds::plan(view, plan);
         if !self.plan_volumes(view, plan) {
             // An earlier agent may have started containers.
             return self.plan_probes(view, &ProbeKind::ALL, plan);
