@@ -136,9 +136,8 @@ pub struct PodMachine {
     whole: Option<ResourceRequirements>,
     resizing: Option<Resizing>,
     room: Option<Room>,
-    /// Why a running container is to be stopped, by id.
-    /// A probe may give another grace than the pod does.
-    doomed: BTreeMap<String, (String, Option<i64>)>,
+    /// Running containers that are to be stopped, by id.
+    doomed: BTreeMap<String, containers::Doom>,
     ended: Option<Ended>,
     /// Seconds that containers have to end if the node needs what they hold, or nobody waits for them.
     hurry: Option<i64>,

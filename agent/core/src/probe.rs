@@ -3,6 +3,8 @@
 //! Invariants
 //!   P1  Liveness and readiness are not run before the startup probe succeeded.
 //!   P2  A verdict changes only after `threshold` results in a row.
+//!   P3  A probe has its turn once a period, however long it takes. One that may kill has its first turn a period after its pod
+//!       was taken on, or later: programs count on `failureThreshold` whole periods to come up in.
 //! Source: kubelet `prober/worker.go`.
 
 use jiff::{SignedDuration, Timestamp};
@@ -53,17 +55,31 @@ fn period(probe: &Probe) -> SignedDuration {
     SignedDuration::from_secs(probe.period_seconds.unwrap_or(10).max(1).into())
 }
 
+/// The first moment `from` then on that is one or more whole periods after `origin`.
+fn turn(probe: &Probe, origin: Timestamp, from: Timestamp) -> Timestamp {
+    let period = period(probe);
+    let periods = from.duration_since(origin).as_nanos().unsigned_abs().div_ceil(period.as_nanos().unsigned_abs());
+    let wait = period.saturating_mul(i32::try_from(periods.max(1)).unwrap_or(i32::MAX));
+    origin.checked_add(wait).unwrap_or(from).max(from)
+}
+
 impl ProbeState {
-    /// A probe of a container that started at `started_at`.
-    pub fn new(kind: ProbeKind, probe: &Probe, started_at: Timestamp) -> Self {
+    /// A probe that may run from `now` on, of a container that started at `started_at` in a pod that was taken on at `pod_since`.
+    pub fn new(kind: ProbeKind, probe: &Probe, pod_since: Timestamp, started_at: Timestamp, now: Timestamp) -> Self {
         let delay = SignedDuration::from_secs(probe.initial_delay_seconds.unwrap_or(0).max(0).into());
+        let allowed = started_at.min(now).checked_add(delay).unwrap_or(now);
+        let next = match kind {
+            ProbeKind::Readiness if allowed <= now => now,
+            ProbeKind::Readiness => turn(probe, started_at.min(now), allowed),
+            ProbeKind::Startup | ProbeKind::Liveness => turn(probe, pod_since.min(now), allowed.max(now)),
+        };
         Self {
             kind,
             // Until it says otherwise a container is alive, but neither started nor ready.
             verdict: kind == ProbeKind::Liveness,
             last: None,
             run: 0,
-            next: started_at.checked_add(delay).unwrap_or(started_at),
+            next,
             settled: false,
         }
     }
@@ -75,9 +91,9 @@ impl ProbeState {
         self
     }
 
-    /// Waits for the next turn, with no result.
+    /// Waits for the next turn, with no result. Of those that were missed, one is made up for.
     pub fn pass(&mut self, now: Timestamp, probe: &Probe) {
-        self.next = now.checked_add(period(probe)).unwrap_or(now);
+        self.next = self.next.checked_add(period(probe)).unwrap_or(now).max(now);
     }
 
     /// Whether the probe stands at success.
@@ -144,8 +160,12 @@ mod tests {
         }
     }
 
+    fn at(second: i64) -> Timestamp {
+        Timestamp::from_second(second).expect("a time")
+    }
+
     fn script(kind: ProbeKind, probe: &Probe, results: &str) -> String {
-        let mut state = ProbeState::new(kind, probe, Timestamp::UNIX_EPOCH);
+        let mut state = ProbeState::new(kind, probe, at(0), at(0), at(0));
         let mut out = String::new();
         for c in results.chars() {
             let Some(at) = state.next() else {
@@ -172,13 +192,30 @@ mod tests {
         assert_eq!(script(ProbeKind::Startup, &p, "----"), "..F|");
     }
 
+    /// P3, in a pod of second 0.
     #[test]
-    fn waits_the_initial_delay_and_then_a_period() {
+    fn the_first_turn_is_the_first_after_the_delay() {
+        let first = |kind, delay, started, now| {
+            let probe = Probe { initial_delay_seconds: Some(delay), ..probe(3, 1) };
+            ProbeState::new(kind, &probe, at(0), at(started), at(now)).next().expect("due").as_second()
+        };
+        let delayed = |kind| [0, 4, 5].map(|delay| first(kind, delay, 1, 1));
+        assert_eq!(delayed(ProbeKind::Startup), [5, 5, 10]);
+        assert_eq!(delayed(ProbeKind::Liveness), [5, 5, 10]);
+        assert_eq!(delayed(ProbeKind::Readiness), [1, 6, 6]);
+        let after_startup = |kind| first(kind, 2, 1, 17);
+        assert_eq!([ProbeKind::Liveness, ProbeKind::Readiness].map(after_startup), [20, 17]);
+    }
+
+    /// P3.
+    #[test]
+    fn a_slow_answer_delays_no_turn() {
         let p = probe(3, 1);
-        let mut state = ProbeState::new(ProbeKind::Readiness, &p, Timestamp::UNIX_EPOCH);
-        let first = state.next().expect("due");
-        assert_eq!(first.as_second(), 2);
-        state.handle(first, &p, true);
-        assert_eq!(state.next().expect("due").as_second(), 7);
+        let mut state = ProbeState::new(ProbeKind::Liveness, &p, at(0), at(0), at(0));
+        let next_after = |answered| {
+            state.handle(at(answered), &p, true);
+            state.next().expect("due").as_second()
+        };
+        assert_eq!([9, 10, 99, 99].map(next_after), [10, 15, 99, 104]);
     }
 }

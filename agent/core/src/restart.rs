@@ -5,6 +5,13 @@
 use k8s_openapi::api::core::v1::{Container, ContainerRestartRule, PodSpec};
 
 const ALL: &str = "RestartAllContainers";
+/// The exit code of what SIGKILL has ended.
+pub(crate) const KILLED: i32 = 137;
+
+/// Whether it is one of the pod's init containers, sidecars included.
+pub(crate) fn is_init(pod: &PodSpec, container: &Container) -> bool {
+    pod.init_containers.iter().flatten().any(|one| one.name == container.name)
+}
 
 /// Whether an init container runs beside the others, and is started again whenever it ends.
 pub(crate) fn is_sidecar(container: &Container) -> bool {
@@ -22,8 +29,7 @@ pub(crate) fn restarts(pod: &PodSpec, container: &Container, exit_code: i32) -> 
         return container.restart_policy_rules.iter().flatten().any(|rule| fits(rule, exit_code)) || by(own, true);
     }
     // One that came to its end lets the others begin.
-    let is_init = pod.init_containers.iter().flatten().any(|one| one.name == container.name);
-    by(pod.restart_policy.as_deref().unwrap_or("Always"), !is_init || exit_code != 0)
+    by(pod.restart_policy.as_deref().unwrap_or("Always"), !is_init(pod, container) || exit_code != 0)
 }
 
 /// Whether the first rule that fits an exit has all containers of the pod begin anew (KEP-5532).

@@ -9,7 +9,7 @@ use k8s_openapi::api::core::v1::{Container as ContainerSpec, ContainerStatus, Po
 use super::{Plan, PodMachine, View, removal, resize, rounds};
 use crate::backoff::{FORGIVEN_AFTER, crash_delay};
 use crate::events::pod_name;
-use crate::restart::{self, is_sidecar};
+use crate::restart::{self, KILLED, is_init, is_sidecar};
 use crate::runtime::{Action, Container, ContainerState, Sandbox, Subject};
 use crate::status::{Course, RESTARTING_ALL, ended};
 
@@ -17,6 +17,17 @@ use crate::status::{Course, RESTARTING_ALL, ended};
 const FRESH_FAILURE: SignedDuration = SignedDuration::from_secs(2);
 /// Containers of one pod that are brought up at once, the first ones first: one with a thousand leaves room for others.
 const COMING_MAX: usize = 8;
+
+/// Why a container is stopped while its pod goes on.
+#[derive(Debug, Clone, Default)]
+pub(super) struct Doom {
+    /// For the event.
+    pub(super) why: String,
+    /// Seconds that it has, if not the pod's.
+    pub(super) grace: Option<i64>,
+    /// A probe gave it up: it has failed, whatever it exits with.
+    pub(super) is_ill: bool,
+}
 
 /// Init containers, then containers.
 pub(super) fn all(spec: &PodSpec) -> impl Iterator<Item = &ContainerSpec> {
@@ -99,20 +110,28 @@ impl PodMachine {
         }
     }
 
-    /// The containers that have ended for another image or size, by id: they start again, whatever the policy says. One of which it was
-    /// told that it has ended did so before the spec changed.
+    /// The containers that start again whatever their exit says, by id: they were stopped for another image or size, or for a probe
+    /// under a policy that restarts failures. One of which it was told that it has ended did so before the spec changed.
     pub(super) fn replaced(&self, pod: &Pod, history: &BTreeMap<String, Vec<Container>>) -> Vec<String> {
         let lasting = pod.spec.iter().flat_map(|spec| all(spec).filter(|one| !runs_once(spec, one)));
         let replaced = |spec: &ContainerSpec| {
             let life = history.get(&spec.name)?.first().filter(|life| ended(life))?;
+            let restarts = |code| pod.spec.as_ref().is_some_and(|pod| restart::restarts(pod, spec, code));
+            if self.is_ill(life) && restarts(KILLED) && !restarts(life.exit_code) {
+                return Some(life.id.clone());
+            }
             let told = resize::published(pod, life)?;
             let is_news = told.state.as_ref()?.terminated.is_none();
             let is_changed = has_other_image(spec, life) || self.is_resized_by_restart(pod, spec, life);
             // The change may have been undone since.
-            let was_changed = waits_after(told) && !restart::restarts(pod.spec.as_ref()?, spec, life.exit_code);
+            let was_changed = waits_after(told) && !restarts(life.exit_code);
             (is_news && (is_changed || was_changed)).then(|| life.id.clone())
         };
         lasting.filter_map(replaced).collect()
+    }
+
+    fn is_ill(&self, life: &Container) -> bool {
+        self.doomed.get(&life.id).is_some_and(|doom| doom.is_ill)
     }
 
     /// The API lets no container that must not restart be shown as ended, and then run.
@@ -176,9 +195,8 @@ impl PodMachine {
         };
         let next = container.attempt.saturating_add(1);
         if !is_present(view, container) {
-            // M1 asks that it has ended, which plan_sandbox and plan_round saw to.
-            let is_init = view.spec.init_containers.iter().flatten().any(|c| c.name == spec.name);
-            if is_init || restarts(view, spec, container) {
+            // M1 asks that it has ended, which plan_sandbox and rounds::plan saw to.
+            if is_init(view.spec, spec) || restarts(view, spec, container) {
                 self.plan_launch(view, sandbox, spec, next, plan);
             }
             return false;
@@ -198,10 +216,10 @@ impl PodMachine {
     fn plan_running(&mut self, view: &View<'_>, spec: &ContainerSpec, container: &Container, plan: &mut Plan) {
         self.starts.remove(&spec.name);
         if has_other_image(spec, container) && !runs_once(view.spec, spec) {
-            let why = format!("Container {} definition changed, will be restarted", spec.name);
-            self.doomed.insert(container.id.clone(), (why, None));
+            let why = for_restart(view.spec, spec, "definition changed");
+            self.doomed.insert(container.id.clone(), Doom { why, ..Doom::default() });
         }
-        if let Some((why, grace)) = self.doomed.get(&container.id) {
+        if let Some(Doom { why, grace, .. }) = self.doomed.get(&container.id) {
             plan.actions.push(removal::stop(container, grace.unwrap_or_else(|| self.grace(view)), why));
         }
     }
@@ -271,14 +289,14 @@ impl PodMachine {
     }
 
     /// Counts an exit once; says whether its waiting time is over.
-    pub(super) fn crash_wait_over(
+    fn crash_wait_over(
         &mut self,
         view: &View<'_>,
         spec: &ContainerSpec,
         container: &Container,
         plan: &mut Plan,
     ) -> bool {
-        if has_other_image(spec, container) || view.replaced.contains(&container.id) {
+        if has_other_image(spec, container) || (view.replaced.contains(&container.id) && !self.is_ill(container)) {
             // The new one hasn't failed yet.
             self.crashes.insert(spec.name.clone(), Default::default());
             return true;
@@ -311,10 +329,17 @@ impl PodMachine {
     }
 }
 
+/// What an event says of a container that is stopped to begin again.
+pub(super) fn for_restart(pod: &PodSpec, spec: &ContainerSpec, why: &str) -> String {
+    match is_init(pod, spec) {
+        true => format!("Init container {} {why}", spec.name),
+        false => format!("Container {} {why}, will be restarted", spec.name),
+    }
+}
+
 /// Whether it is an init container that is waited for.
 fn runs_once(pod: &PodSpec, spec: &ContainerSpec) -> bool {
-    let is_init = pod.init_containers.iter().flatten().any(|one| one.name == spec.name);
-    is_init && !is_sidecar(spec)
+    is_init(pod, spec) && !is_sidecar(spec)
 }
 
 /// Whether a status says that another life is to follow the one that it is of, and not because all containers begin anew.

@@ -6,13 +6,12 @@
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::{Container as ContainerSpec, Pod};
 
-use super::{Note, Plan, PodMachine, View, containers};
+use super::containers::{self, Doom};
+use super::{Note, Plan, PodMachine, View};
 use crate::probe::{self, ProbeState, Verdict};
-use crate::restart;
+use crate::restart::{KILLED, restarts};
 use crate::runtime::{Action, Container, ContainerState, Outcome, ProbeKind};
 
-/// The exit code of what SIGKILL has ended.
-const KILLED: i32 = 137;
 const ADOPTED_WITHIN: SignedDuration = SignedDuration::from_secs(30);
 
 impl PodMachine {
@@ -25,7 +24,7 @@ impl PodMachine {
                 [(ProbeKind::Startup, told.started == Some(true)), (ProbeKind::Readiness, told.ready)]
             {
                 let Some(probe) = probe::spec(spec, kind).filter(|_| succeeds) else { continue };
-                let state = ProbeState::new(kind, probe, container.created_at.min(view.now)).succeeding();
+                let state = ProbeState::new(kind, probe, view.now, container.created_at, view.now).succeeding();
                 self.probes.insert((spec.name.clone(), kind), (container.id.clone(), state));
             }
         }
@@ -63,20 +62,19 @@ impl PodMachine {
         let Some(probe) = probe::spec(spec, kind) else {
             return;
         };
-        let key = (spec.name.clone(), kind);
-        let started_at = container.started_at.map_or(now, |at| at.min(now));
-        let fresh = || (container.id.clone(), ProbeState::new(kind, probe, started_at));
-        let entry = self.probes.entry(key).or_insert_with(fresh);
+        // P1: the others wait for the startup probe.
+        if kind != ProbeKind::Startup && !self.is_started(spec, &container.id) {
+            return;
+        }
+        let (pod_since, started_at) = (self.start_time.unwrap_or(now), container.started_at.unwrap_or(now));
+        let fresh = || (container.id.clone(), ProbeState::new(kind, probe, pod_since, started_at, now));
+        let entry = self.probes.entry((spec.name.clone(), kind)).or_insert_with(fresh);
         if entry.0 != container.id {
             *entry = fresh();
         }
         let Some(next) = entry.1.next() else {
             return;
         };
-        // P1: the others wait for the startup probe.
-        if kind != ProbeKind::Startup && !self.is_started(spec, &container.id) {
-            return;
-        }
         if next > now {
             plan.wake_at(next);
             return;
@@ -109,7 +107,7 @@ impl PodMachine {
         outcome: &Outcome,
     ) -> Vec<Note> {
         let spec = pod.spec.as_ref().and_then(|s| containers::all(s).find(|c| c.name == name));
-        let Some(probe) = spec.and_then(|c| probe::spec(c, kind)) else {
+        let Some((spec, probe)) = spec.and_then(|spec| Some((spec, probe::spec(spec, kind)?))) else {
             return Vec::new();
         };
         let Some((of, state)) = self.probes.get_mut(&(name.to_owned(), kind)) else {
@@ -135,14 +133,22 @@ impl PodMachine {
             Outcome::Failed { message, .. } => (state.handle(now, probe, false), note("failed", message)),
         };
         if verdict == Verdict::Fails && kind != ProbeKind::Readiness {
-            let kind = kind.as_str().to_lowercase();
-            let restarts = pod.spec.as_ref().zip(spec).is_some_and(|(pod, spec)| restart::restarts(pod, spec, KILLED));
-            let why = match restarts {
-                true => format!("Container {name} failed {kind} probe, will be restarted"),
-                false => format!("Stopping container {name}"),
-            };
-            self.doomed.insert(id.to_owned(), (why, probe.termination_grace_period_seconds));
+            let doom =
+                Doom { why: verdict_on(pod, spec, kind), grace: probe.termination_grace_period_seconds, is_ill: true };
+            self.doomed.insert(id.to_owned(), doom);
         }
         notes
+    }
+}
+
+/// What the event says of a container that is stopped for a probe. With the last one, kubelet stops the pod.
+fn verdict_on(pod: &Pod, spec: &ContainerSpec, kind: ProbeKind) -> String {
+    let (name, why) = (&spec.name, format!("failed {} probe", kind.as_str().to_lowercase()));
+    let told = pod.status.iter().flat_map(|status| status.container_statuses.iter().flatten());
+    let is_last = told.filter(|one| one.name != *name).all(|one| one.state.iter().any(|it| it.terminated.is_some()));
+    match &pod.spec {
+        Some(whole) if restarts(whole, spec, KILLED) => containers::for_restart(whole, spec, &why),
+        _ if is_last => format!("Stopping container {name}"),
+        _ => format!("Container {name} {why}"),
     }
 }

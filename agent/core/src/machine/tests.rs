@@ -273,6 +273,38 @@ fn all_containers_begin_anew_once_whenever_the_agent_is_killed() {
 }
 
 #[test]
+fn rounds_do_not_back_off() {
+    let mut node = Node::new("Always");
+    let rules =
+        serde_json::json!([{"action": "RestartAllContainers", "exitCodes": {"operator": "In", "values": [42]}}]);
+    let first = &mut node.pod.spec.as_mut().expect("a spec").containers[0];
+    (first.restart_policy, first.restart_policy_rules) = (Some("Never".to_owned()), serde_json::from_value(rules).ok());
+    settle(&mut node, 20);
+    let steps = [(); 4].map(|()| {
+        let id = node.observed.containers.iter().rfind(|c| c.name == "a").expect("a").id.clone();
+        node.exit(&id, 42);
+        (0..400).take_while(|_| node.step(None).gone || node.running().len() < 2).count()
+    });
+    assert!(steps.iter().all(|count| *count < 10), "{steps:?}");
+}
+
+#[test]
+fn what_a_probe_gave_up_has_failed_though_it_exits_well() {
+    let mut node = Node::new("OnFailure");
+    let probe = serde_json::from_value(serde_json::json!({"periodSeconds": 1, "failureThreshold": 1})).ok();
+    node.pod.spec.as_mut().expect("a spec").containers[0].liveness_probe = probe;
+    settle(&mut node, 20);
+    let waits = [(); 3].map(|()| {
+        let id = node.observed.containers.iter().rfind(|c| c.name == "a").expect("a").id.clone();
+        node.step(None);
+        fail(&mut node, &Action::Probe { container: "a".to_owned(), id: id.clone(), kind: ProbeKind::Liveness });
+        node.exit(&id, 0);
+        (0..99).take_while(|_| node.step(None).gone || node.running().len() < 2).count() / 10 * 10
+    });
+    assert_eq!(waits, [0, 10, 20]);
+}
+
+#[test]
 fn a_ready_pod_stays_so_under_a_new_agent() {
     let mut node = Node::new("Always");
     let first = &mut node.pod.spec.as_mut().expect("a spec").containers[0];
