@@ -132,6 +132,7 @@ impl Runtime {
             reason: String::new(),
             message: String::new(),
             image: "i".to_owned(),
+            image_name: "i".to_owned(),
             image_ref: "i".to_owned(),
             resources: String::new(),
             user: None,

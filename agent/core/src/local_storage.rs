@@ -56,12 +56,24 @@ pub fn excess(pod: &Pod, used: &Usage) -> Option<String> {
     let all: i64 = used.volumes.values().chain(used.containers.values()).sum();
     let most = together(spec, |one| limit(one, DISK).unwrap_or(0));
     if most > 0 && all > most {
+        let same = bounded_containers(spec).find(|(_, own)| *own == most).and_then(|(one, _)| written_limit(one));
+        let most = same.map_or(most.to_string(), str::to_owned);
         return Some(format!("Pod ephemeral local storage usage exceeds the total limit of containers {most}. "));
     }
     let mut bounded = bounded_containers(spec);
     let (one, _) = bounded.find(|(one, most)| used.containers.get(&one.name) > Some(most))?;
-    let most = one.resources.as_ref()?.limits.as_ref()?.get(DISK)?;
-    Some(format!("Container {} exceeded its local ephemeral storage limit {:?}. ", one.name, most.0))
+    Some(format!("Container {} exceeded its local ephemeral storage limit {:?}. ", one.name, written_limit(one)?))
+}
+
+fn written_limit(container: &Container) -> Option<&str> {
+    Some(&container.resources.as_ref()?.limits.as_ref()?.get(DISK)?.0)
+}
+
+/// Whether the message of an eviction is one of [`excess`]. That is all that a restarted agent has to tell by.
+pub(crate) fn is_excess(message: &str) -> bool {
+    let words =
+        ["Usage of EmptyDir volume", "Pod ephemeral local storage usage", "exceeded its local ephemeral storage"];
+    words.iter().any(|words| message.contains(words))
 }
 
 #[cfg(test)]
@@ -80,7 +92,8 @@ mod tests {
             excess(&pod, &Usage { containers, ..Usage::default() })
         };
         assert_eq!(why(100, 100), None);
-        assert!(why(101, 0).is_some_and(|why| why.starts_with("Container side")));
+        assert!(why(101, 0).is_some_and(|why| why.starts_with("Container side") && is_excess(&why)));
+        assert!(why(101, 100).is_some_and(|why| why.starts_with("Pod ephemeral") && is_excess(&why)));
     }
 
     #[test]
@@ -98,7 +111,7 @@ mod tests {
         assert_eq!(excess(&pod, &used(24, 1000)), None);
         let why = |volume, own| excess(&pod, &used(volume, own)).expect("too much");
         assert_eq!(why(2049, 0), "Usage of EmptyDir volume \"v\" exceeds the limit \"2Ki\". ");
-        assert_eq!(why(25, 1000), "Pod ephemeral local storage usage exceeds the total limit of containers 1024. ");
+        assert_eq!(why(25, 1000), "Pod ephemeral local storage usage exceeds the total limit of containers 1Ki. ");
         assert!(
             excess(&from_value(json!({"spec": {"containers": [{"name": "free"}]}})).expect("a pod"), &used(1, 1 << 40))
                 .is_none()

@@ -61,8 +61,10 @@ pub struct Container {
     pub reason: String,
     /// Termination message.
     pub message: String,
-    /// The image as the spec named it when the container was made.
+    /// The image as the spec named it when the container was made; empty if that isn't known.
     pub image: String,
+    /// The runtime's name for it: in full, and the first if it has several.
+    pub image_name: String,
     /// The image's digest reference.
     pub image_ref: String,
     /// What it was made to hold of the machine: its spec's `resources`, as JSON.

@@ -19,6 +19,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use self::conditions::condition;
 pub use self::conditions::{ConditionInputs, conditions};
 pub(crate) use self::last_state::told;
+use crate::local_storage::is_excess;
 use crate::machine::{Resizing, debugging};
 use crate::resources::qos_class;
 use crate::restart::{is_sidecar, may_restart_all, restarts};
@@ -183,15 +184,21 @@ pub fn pod_status(inputs: &StatusInputs<'_>) -> PodStatus {
     if inputs.ended.is_some_and(|ended| ended.rejection().is_some()) {
         return PodStatus { phase: Some("Failed".to_owned()), ..least };
     }
-    let init: Vec<_> =
-        spec.init_containers.iter().flatten().map(|one| container_status(inputs, one, !is_sidecar(one))).collect();
-    let mut main: Vec<_> = spec.containers.iter().map(|one| container_status(inputs, one, false)).collect();
+    let all_main = |is_over| spec.containers.iter().map(move |one| container_status(inputs, one, false, is_over));
+    let mut main: Vec<_> = all_main(inputs.course == Course::Down).collect();
+    let phase = phase(inputs, spec, &main);
+    let is_over = matches!(phase, "Succeeded" | "Failed");
+    if is_over {
+        main = all_main(true).collect();
+    }
+    let init =
+        spec.init_containers.iter().flatten().map(|one| container_status(inputs, one, !is_sidecar(one), is_over));
+    let init: Vec<_> = init.collect();
     let debugging = spec.ephemeral_containers.iter().flatten().map(|one| ContainerStatus {
         started: None,
         ready: false,
-        ..container_status(inputs, &debugging::container(one), false)
+        ..container_status(inputs, &debugging::container(one), false, is_over)
     });
-    let phase = phase(inputs, spec, &main);
     let conditions = all_conditions(inputs, spec, phase, &init, &main);
     main.sort_unstable_by(|one, other| one.name.cmp(&other.name));
     let ips = inputs
@@ -215,6 +222,10 @@ pub fn pod_status(inputs: &StatusInputs<'_>) -> PodStatus {
     }
 }
 
+fn exit_code(state: &Option<ApiState>) -> Option<i32> {
+    Some(state.as_ref()?.terminated.as_ref()?.exit_code)
+}
+
 fn any<T>(list: Vec<T>) -> Option<Vec<T>> {
     Some(list).filter(|list| !list.is_empty())
 }
@@ -233,17 +244,22 @@ fn all_conditions(
         has_begun || if is_sidecar(spec) { status.started == Some(true) } else { status.ready }
     };
     let serving = init.clone().filter(|(spec, _)| is_sidecar(spec)).map(|(_, status)| status).chain(main);
-    let has_any_run = has_begun || init.clone().any(|(_, status)| status.container_id.is_some());
+    let has_failed = |(one, status): (&ContainerSpec, &ContainerStatus)| {
+        exit_code(&status.state)
+            .is_some_and(|code| status.container_id.is_some() && code != 0 && !restarts(spec, one, code))
+    };
+    let is_cut_short = main.iter().any(|one| one.container_id.is_none()) && !init.clone().any(has_failed);
     let usual = ConditionInputs {
         sandbox_ready: inputs.sandbox.is_some_and(|s| s.ready),
         incomplete: init.filter(|one| !is_through(one)).map(|(spec, _)| spec.name.as_str()).collect(),
         unready: serving.filter(|one| !one.ready).map(|one| one.name.as_str()).collect(),
-        // One that was deleted before it ran is unready, as it was: no container of it has failed.
-        phase: if inputs.course == Course::Down && inputs.ended.is_none() && !has_any_run { "Pending" } else { phase },
+        // One that was deleted before all of it ran is unready, as it was.
+        phase: if inputs.course == Course::Down && inputs.ended.is_none() && is_cut_short { "Pending" } else { phase },
     };
     let mut more =
         Vec::from_iter(inputs.resizing.map(|it| condition(pod, now, (it.condition, true), it.reason, &it.message)));
-    let disruption = inputs.ended.filter(|ended| ended.is_disruption());
+    // A Job may retry without end what was disrupted, and a pod that outgrew its own bounds would do so again.
+    let disruption = inputs.ended.filter(|ended| ended.is_disruption() && !is_excess(&ended.message));
     more.extend(
         disruption.map(|ended| condition(pod, now, ("DisruptionTarget", true), "TerminationByKubelet", &ended.message)),
     );
@@ -278,8 +294,7 @@ fn phase<'a>(inputs: &StatusInputs<'a>, spec: &PodSpec, main: &[ContainerStatus]
     {
         return told;
     }
-    let end = |state: &Option<ApiState>| Some(state.as_ref()?.terminated.as_ref()?.exit_code);
-    let codes: Vec<_> = main.iter().map(|one| end(&one.state).or(end(&one.last_state))).collect();
+    let codes: Vec<_> = main.iter().map(|one| exit_code(&one.state).or(exit_code(&one.last_state))).collect();
     let is = |one: &ContainerSpec, state| {
         inputs.history.get(&one.name).and_then(|all| all.first()).is_some_and(|newest| newest.state == state)
     };
@@ -301,15 +316,17 @@ fn phase<'a>(inputs: &StatusInputs<'a>, spec: &PodSpec, main: &[ContainerStatus]
     }
 }
 
-/// A container's lives, newest first. A restart counts once it has started or failed to: until then it looks like one that has ended.
+/// A container's lives, newest first. One counts once it has started, its hook included, or has failed to.
 fn lives<'a>(inputs: &StatusInputs<'a>, spec: &ContainerSpec) -> &'a [Container] {
     let all = inputs.history.get(&spec.name).map_or(&[][..], Vec::as_slice);
-    let [newest, last, ..] = all else { return all };
-    let count = told(inputs.pod, &spec.name).map_or(0, |told| told.restart_count);
-    let is_told = inputs.waiting.contains_key(&spec.name) || i64::from(count) >= i64::from(newest.attempt);
+    let [newest, before @ ..] = all else { return all };
+    let last_told = told(inputs.pod, &spec.name).filter(|told| told.container_id.is_some());
+    let is_told = inputs.waiting.contains_key(&spec.name)
+        || last_told.is_some_and(|told| i64::from(told.restart_count) >= i64::from(newest.attempt));
     // Any other end would be taken for the last.
-    let is_usual = inputs.pod.spec.as_ref().is_some_and(|pod| restarts(pod, spec, last.exit_code));
-    if newest.state == ContainerState::Created && is_usual && !is_told { &all[1..] } else { all }
+    let restarted = |last: &Container| inputs.pod.spec.as_ref().is_some_and(|pod| restarts(pod, spec, last.exit_code));
+    let is_usual = before.first().map_or(newest.attempt == 0, restarted);
+    if newest.state == ContainerState::Created && is_usual && !is_told { before } else { all }
 }
 
 /// Whether a container could have been started: no init container before it was still to succeed. Source: `hasPodInitialized`.
@@ -323,8 +340,13 @@ fn had_its_turn(inputs: &StatusInputs<'_>, spec: &ContainerSpec) -> bool {
     })
 }
 
-/// `runs_first`: it is ready when it has succeeded, not while it runs.
-fn container_status(inputs: &StatusInputs<'_>, spec: &ContainerSpec, runs_first: bool) -> ContainerStatus {
+/// `runs_first`: it is ready when it has succeeded, not while it runs. `is_over`: the pod has ended.
+fn container_status(
+    inputs: &StatusInputs<'_>,
+    spec: &ContainerSpec,
+    runs_first: bool,
+    is_over: bool,
+) -> ContainerStatus {
     let history = lives(inputs, spec);
     let newest = history.first();
     let has_init = inputs.pod.spec.iter().any(|pod| pod.init_containers.iter().any(|all| !all.is_empty()));
@@ -345,16 +367,24 @@ fn container_status(inputs: &StatusInputs<'_>, spec: &ContainerSpec, runs_first:
             last_state = Some(former(c));
             waiting_state(&why.reason, &why.message)
         }
-        (Some(c), None) if ended(c) => terminated(inputs, c),
+        (Some(c), None) if ended(c) && last_state::waits_in_vain(inputs, c, is_over) => {
+            last_state = Some(former(c));
+            unseen_end(NEVER_STARTED, None)
+        }
+        (Some(c), None) if ended(c) => {
+            // Kubelet keeps one record of a container's ends, which is this one.
+            last_state = last_state.filter(|_| !runs_first && !is_over);
+            terminated(inputs, c)
+        }
         (_, Some(why)) => waiting_state(&why.reason, &why.message),
-        _ if inputs.course == Course::Down && had_its_turn(inputs, spec) => unseen_end(NEVER_STARTED, None),
+        _ if is_over && had_its_turn(inputs, spec) => unseen_end(NEVER_STARTED, None),
         _ => waiting_state(if has_init { "PodInitializing" } else { "ContainerCreating" }, ""),
     };
-    let held = inputs.held.get(&spec.name);
+    let held = newest.and_then(|_| inputs.held.get(&spec.name));
     ContainerStatus {
         name: spec.name.clone(),
         image: newest
-            .map(|c| c.image.clone())
+            .map(|c| c.image_name.clone())
             .filter(|name| !name.is_empty())
             .or(spec.image.clone())
             .unwrap_or_default(),

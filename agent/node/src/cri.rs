@@ -334,8 +334,6 @@ fn describe(listed: &cri::Container, status: &cri::ContainerStatus) -> Container
         Ok(cri::ContainerState::ContainerExited) => ContainerState::Exited,
         _ => ContainerState::Unknown,
     };
-    let named = status.annotations.get(IMAGE).cloned();
-    let image = named.or_else(|| status.image.as_ref().map(|i| i.image.clone())).unwrap_or_default();
     let ended = state == ContainerState::Exited;
     let written = status.annotations.get(MESSAGE_FILE).filter(|_| ended).map(|f| termination_message(Path::new(f)));
     let falls_back = status.annotations.get(MESSAGE_POLICY).is_some_and(|policy| policy == "FallbackToLogsOnError");
@@ -355,7 +353,8 @@ fn describe(listed: &cri::Container, status: &cri::ContainerStatus) -> Container
         exit_code: status.exit_code,
         reason: status.reason.clone(),
         message,
-        image,
+        image: status.annotations.get(IMAGE).cloned().unwrap_or_default(),
+        image_name: status.image.as_ref().map(|image| image.image.clone()).unwrap_or_default(),
         image_ref: status.image_ref.clone(),
         resources: status.annotations.get(RESOURCES).cloned().unwrap_or_default(),
         user: status.user.clone().and_then(|user| user.linux).map(|user| User {

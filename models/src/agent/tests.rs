@@ -40,50 +40,50 @@ fn holds(bounds: &Bounds, states: usize) -> Report {
 
 #[test]
 fn it_holds_while_the_agent_is_killed() {
-    let report = holds(&small(), 294_404);
+    let report = holds(&small(), 238_619);
     assert_eq!(report.seen, [p::RUNS, p::NEXT_RUNS, p::KEPT, p::LATE, p::AGAIN]);
 }
 
 #[test]
 fn it_holds_for_pods_that_end() {
-    let report = holds(&Bounds { policy: Policy::Never, ..small() }, 254_499);
+    let report = holds(&Bounds { policy: Policy::Never, ..small() }, 215_156);
     assert_eq!(report.seen, [p::RUNS, p::NEXT_RUNS, p::KEPT, p::LATE, p::ENDED]);
 }
 
 #[test]
 fn it_holds_while_pods_go_without_grace() {
-    let report = holds(&Bounds { forced: 1, deletions: 0, exits: 0, ..small() }, 505_326);
+    let report = holds(&Bounds { forced: 1, deletions: 0, exits: 0, ..small() }, 304_263);
     assert_eq!(report.seen, [p::RUNS, p::NEXT_RUNS, p::KEPT, p::LATE, p::ADOPTED]);
 }
 
 #[test]
 fn it_holds_while_calls_fail_or_go_unanswered() {
-    holds(&Bounds { failures: 1, ..calm() }, 6_111);
-    holds(&Bounds { losses: 1, ..calm() }, 78_424);
+    holds(&Bounds { failures: 1, ..calm() }, 5_646);
+    holds(&Bounds { losses: 1, ..calm() }, 67_696);
 }
 
 #[test]
 fn it_holds_while_observations_come_late() {
-    holds(&Bounds { looks: 1, ..calm() }, 15_945);
+    holds(&Bounds { looks: 1, ..calm() }, 13_788);
 }
 
 #[test]
 fn it_holds_while_the_machine_starts_anew() {
-    holds(&Bounds { reboots: 1, crashes: 0, ..small() }, 61_862);
-    holds(&Bounds { reboots: 1, crashes: 0, policy: Policy::OnFailure, ..small() }, 53_603);
-    holds(&Bounds { reboots: 1, crashes: 0, policy: Policy::Never, ..small() }, 32_102);
-    holds(&Bounds { reboots: 1, exits: 0, pods: 1, ..small() }, 36_539);
+    holds(&Bounds { reboots: 1, crashes: 0, ..small() }, 45_887);
+    holds(&Bounds { reboots: 1, crashes: 0, policy: Policy::OnFailure, ..small() }, 40_804);
+    holds(&Bounds { reboots: 1, crashes: 0, policy: Policy::Never, ..small() }, 25_460);
+    holds(&Bounds { reboots: 1, exits: 0, pods: 1, ..small() }, 31_971);
 }
 
 /// A creation that nobody waits for takes effect when its attempt's record was removed, so its name is free again.
 #[test]
 fn it_holds_while_a_name_is_free_again() {
-    holds(&Bounds { pods: 1, deletions: 0, exits: 2, ..small() }, 6_826);
+    holds(&Bounds { pods: 1, deletions: 0, exits: 2, ..small() }, 6_200);
 }
 
 #[test]
 fn it_holds_with_two_containers() {
-    holds(&Bounds { containers: 2, pods: 1, exits: 0, ..small() }, 87_173);
+    holds(&Bounds { containers: 2, pods: 1, exits: 0, ..small() }, 60_670);
 }
 
 /// The seeded bug is found: the property, the steps, and what the last of them say.

@@ -48,7 +48,8 @@ fn published(status: &ContainerStatus) -> Option<Container> {
         exit_code: 137,
         reason: "ContainerStatusUnknown".to_owned(),
         message: "The container could not be located".to_owned(),
-        image: status.image.clone(),
+        image: String::new(),
+        image_name: status.image.clone(),
         image_ref: status.image_id.clone(),
         resources: String::new(),
         user: status.user.clone().and_then(|user| user.linux).map(|user| User {

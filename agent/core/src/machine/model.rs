@@ -108,6 +108,7 @@ impl Node {
                     "M1: a second {container}"
                 );
                 let id = self.next("c");
+                let image = find(&self.pod, container).and_then(|spec| spec.image.clone()).unwrap_or_default();
                 self.observed.containers.push(Container {
                     id,
                     sandbox_id: sandbox_id.clone(),
@@ -120,7 +121,8 @@ impl Node {
                     exit_code: 0,
                     reason: String::new(),
                     message: String::new(),
-                    image: find(&self.pod, container).and_then(|spec| spec.image.clone()).unwrap_or_default(),
+                    image_name: format!("docker.io/library/{image}"),
+                    image,
                     image_ref: "i@sha256:0".into(),
                     resources: find(&self.pod, container)
                         .map(|spec| as_text(&granted(&self.pod, &spec)))

@@ -1,14 +1,14 @@
 //! What is told of a pod: its status, and what is worth an event.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::PodStatus;
 
-use super::{Note, Plan, PodMachine, View, containers};
+use super::{Note, Plan, PodMachine, View, containers, granted};
 use crate::events::pod_name;
 use crate::runtime::{Container, ContainerState};
-use crate::status::{StatusInputs, pod_status};
+use crate::status::{StatusInputs, ended, pod_status};
 
 impl PodMachine {
     pub(super) fn note_waiting(&mut self, view: &View<'_>, plan: &mut Plan) {
@@ -53,10 +53,20 @@ impl PodMachine {
                 ready.insert(spec.name.clone());
             }
         }
-        let held = |list: &Vec<Container>| {
-            list.first().filter(|newest| !newest.id.is_empty()).map(|newest| self.held(view.pod, newest))
-        };
-        let held = view.history.iter().filter_map(|(name, list)| Some((name.clone(), held(list)?))).collect();
+        let held = view.history.iter().filter_map(|(name, lives)| {
+            let newest = lives.first().filter(|newest| !newest.id.is_empty())?;
+            Some((name.clone(), self.held(view.pod, newest)))
+        });
+        let mut held: BTreeMap<_, _> = held.collect();
+        // What will never run again has nothing to be told: its size is what its spec says.
+        for spec in containers::all(view.spec) {
+            let is_over = |life: &Container| ended(life) && !containers::restarts(view, spec, life);
+            if let Some(held) =
+                held.get_mut(&spec.name).filter(|_| containers::newest(view, &spec.name).is_some_and(is_over))
+            {
+                *held = granted(view.pod, spec).resources.clone().unwrap_or_default();
+            }
+        }
         pod_status(&StatusInputs {
             held: &held,
             resizing: self.resizing.as_ref(),

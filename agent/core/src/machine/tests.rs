@@ -455,7 +455,10 @@ fn a_container_that_is_stopped_for_another_image_starts_again_under_any_policy()
         assert!(told.filter_map(|one| one.state.as_ref()).all(|state| state.terminated.is_none()), "it would stay so");
     }
     let told = node.pod.status.clone().and_then(|status| status.container_statuses).expect("statuses");
-    assert!(told.iter().all(|one| one.ready && one.restart_count == 1 && one.image == "new"), "{told:?}");
+    assert!(
+        told.iter().all(|one| one.ready && one.restart_count == 1 && one.image == "docker.io/library/new"),
+        "{told:?}"
+    );
 }
 
 #[test]

@@ -5,6 +5,7 @@
 
 use k8s_openapi::api::core::v1::{ContainerState, ContainerStateTerminated, ContainerStatus, Pod};
 
+use super::{StatusInputs, is_final};
 use crate::runtime::Container;
 
 /// What was published last of a container.
@@ -12,6 +13,19 @@ pub(crate) fn told<'a>(pod: &'a Pod, name: &str) -> Option<&'a ContainerStatus> 
     let status = pod.status.as_ref()?;
     let mut all = status.container_statuses.iter().chain(&status.init_container_statuses).flatten();
     all.find(|status| status.name == name)
+}
+
+/// Whether it was told that another life is to follow this one, and none will. Kubelet tells that as a life that was lost, unless
+/// the pod ends because it is deleted.
+pub(super) fn waits_in_vain(inputs: &StatusInputs<'_>, life: &Container, is_over: bool) -> bool {
+    let pod = inputs.pod;
+    let ends_by_itself = pod.metadata.deletion_timestamp.is_none() || pod.status.as_ref().is_some_and(is_final);
+    let end = told(pod, &life.name).and_then(|told| told.last_state.as_ref()?.terminated.as_ref());
+    (inputs.ended.is_some() || (is_over && ends_by_itself)) && end.and_then(id_of) == Some(&life.id)
+}
+
+fn id_of(end: &ContainerStateTerminated) -> Option<&str> {
+    Some(end.container_id.as_deref()?.split_once("://")?.1)
 }
 
 /// What the pod's published status says of the life before `newest`.
@@ -26,9 +40,7 @@ pub(super) fn as_told(pod: &Pod, newest: &Container) -> Option<ContainerState> {
         message: Some("The container could not be located. It used to be Running".to_owned()),
         ..ContainerStateTerminated::default()
     });
-    let is_earlier = |end: &ContainerStateTerminated| {
-        end.container_id.as_deref().and_then(|id| id.split_once("://")).is_some_and(|(_, id)| id != newest.id)
-    };
+    let is_earlier = |end: &ContainerStateTerminated| id_of(end).is_some_and(|id| id != newest.id);
     let end = [state.terminated, unseen, last.terminated].into_iter().flatten().find(is_earlier)?;
     Some(ContainerState { terminated: Some(end), ..ContainerState::default() })
 }
