@@ -179,7 +179,10 @@ fn folder(pod: &Pod, volume: &Volume, dir: &Path, group: Option<i64>, facts: &Fa
         if let Some((kind, options)) = &system
             && dir.metadata()?.dev() == dir.join("..").metadata()?.dev()
         {
-            nix::mount::mount(Some(*kind), dir, Some(*kind), MsFlags::empty(), Some(options.as_str()))?;
+            let mount =
+                |options: &str| nix::mount::mount(Some(*kind), dir, Some(*kind), MsFlags::empty(), Some(options));
+            // Swap is the disk too. Linux knows the option since 6.4, and only of tmpfs.
+            mount(&format!("{options},noswap")).or_else(|_| mount(options))?;
         }
         std::os::unix::fs::chown(dir, None, group.and_then(|group| u32::try_from(group).ok()))?;
         // With the bit of the group, what is made in it is the group's too.
