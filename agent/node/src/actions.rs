@@ -264,7 +264,8 @@ impl Hands {
         let refuse = |message| Failure { reason: CONFIG, message };
         refuse_root(pod, container, &image_id)
             .map_err(|why| refuse(format!("{why} (pod: {:?}, container: {})", pod_name(pod), container.name)))?;
-        let recursive = features::recursive(container, self.is_able(pod, container).await?).map_err(refuse)?;
+        let recursive = features::recursive(container, self.is_able(pod, container).await?)
+            .map_err(|why| refuse(format!("failed to resolve recursive read-only mode: {why}")))?;
         let sandbox_attempt = observed.sandboxes.iter().find(|s| s.id == sandbox_id).map_or(0, |s| s.attempt);
         let place = self.place(pod, sandbox_attempt)?;
         let made = Made {

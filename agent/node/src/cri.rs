@@ -76,6 +76,11 @@ impl CriError {
     }
 }
 
+/// A refusal with its code, as kubelet tells some and as people search for them.
+pub(crate) fn in_full(status: &tonic::Status) -> String {
+    format!("rpc error: code = {:?} desc = {}", status.code(), status.message())
+}
+
 /// One pod as the runtime has it.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Found {

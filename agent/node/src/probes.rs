@@ -17,7 +17,7 @@ use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 use parking_lot::Mutex;
 use tokio::net::TcpStream;
 
-use crate::cri::Cri;
+use crate::cri::{Cri, in_full};
 
 /// Bytes of an answer or an output that are shown in an event.
 const SHOWN_BYTES_MAX: usize = 1024;
@@ -111,7 +111,7 @@ pub(crate) async fn exec(cri: &Cri, id: &str, command: &[String], most: Duration
             tonic::Code::DeadlineExceeded => {
                 Miss::Failed(format!("command timed out: {:?} timed out after {timeout}s", command.join(" ")))
             }
-            _ => Miss::Errored(status.message().to_owned()),
+            _ => Miss::Errored(in_full(&status)),
         })?
         .into_inner();
     if answer.exit_code == 0 {
@@ -165,9 +165,10 @@ async fn grpc_health(host: &str, port: u16, service: &str, most: Duration) -> Re
     let path = ::http::uri::PathAndQuery::from_static("/grpc.health.v1.Health/Check");
     let request = tonic::Request::new(HealthCheckRequest { service: service.to_owned() });
     let codec = tonic_prost::ProstCodec::<HealthCheckRequest, HealthCheckResponse>::default();
-    let answer = client.unary(request, path, codec).await.map_err(|s| format!("rpc error: {}", s.message()))?;
+    let answer = client.unary(request, path, codec).await.map_err(|status| in_full(&status))?;
     match answer.into_inner().status {
         1 => Ok(()),
+        2 => Err(r#"service unhealthy (responded with "NOT_SERVING")"#.to_owned()),
         other => Err(format!("service unhealthy (responded with {other})")),
     }
 }

@@ -283,7 +283,7 @@ fn check_host_path(volume: &str, source: &HostPathVolumeSource) -> Result<(), Vo
         "FileOrCreate" if kind.is_none() => std::fs::File::create(path).map(|_| ()).map_err(io),
         "Directory" | "DirectoryOrCreate" if kind.is_none_or(|k| !k.is_dir()) => wrong("is not a directory"),
         "File" | "FileOrCreate" if kind.is_none_or(|k| !k.is_file()) => wrong("is not a file"),
-        "Socket" if kind.is_none_or(|k| !k.is_socket()) => wrong("is not a socket"),
+        "Socket" if kind.is_none_or(|k| !k.is_socket()) => wrong("is not a socket file"),
         "CharDevice" if kind.is_none_or(|k| !k.is_char_device()) => wrong("is not a character device"),
         "BlockDevice" if kind.is_none_or(|k| !k.is_block_device()) => wrong("is not a block device"),
         "Directory" | "DirectoryOrCreate" | "File" | "FileOrCreate" | "Socket" | "CharDevice" | "BlockDevice" => Ok(()),

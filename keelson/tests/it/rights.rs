@@ -55,7 +55,7 @@ fn pods_get_what_they_may_and_are_told_what_not() {
     first["name"] = json!("first");
     let prepared = || json!({"volumes": [{"name": "v", "emptyDir": {}}], "initContainers": [first]});
     check("part", prepared(), saying("cat /v", mount("file")), "said: within");
-    check("escape", prepared(), saying("true", mount("out/made")), "leads out of its volume");
+    check("escape", prepared(), saying("true", mount("out/made")), "failed to prepare subPath");
     assert!(!outside.join("made").exists());
 
     // It doesn't heed being asked to end, and its probe's grace is the shorter one.

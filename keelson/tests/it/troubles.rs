@@ -249,3 +249,17 @@ fn a_pod_of_a_thousand_containers_harms_only_itself() {
     cluster.ok(&["delete", "pod", "crowd", &format!("--timeout={most}s")]);
     assert_eq!((restarts(&cluster, "calm"), restarts(&cluster, "next"), cluster.pid("agent")), (0, 0, agent));
 }
+
+#[test]
+fn a_pod_that_kills_its_sandbox_gets_another() {
+    let _machine = Machine::take();
+    let cluster = cluster_with_image();
+    let container = json!({"name": "main", "image": "keelson.local/demo:1", "command": ["sleep", "999"]});
+    let first =
+        start(&cluster, "rash", &pod("rash", &json!({"shareProcessNamespace": true, "containers": [container]})));
+    // It may not live to hear the answer.
+    cluster.kubectl(&["exec", "rash", "--", "sh", "-c", "kill 1"]);
+    cluster.until(&["get", "events"], |events| events.contains("SandboxChanged"));
+    let shown = "jsonpath={.status.containerStatuses[0].ready} http://{.status.podIP}:8080/";
+    cluster.until(&["get", "pod", "rash", "-o", shown], |now| now.starts_with("true") && !now.ends_with(&first));
+}

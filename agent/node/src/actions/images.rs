@@ -16,6 +16,7 @@ use agent_core::machine::{find, used_volumes};
 
 use super::{Failure, Hands, failure, uid};
 use crate::cri::CriError;
+use crate::env;
 use crate::keyring::Key;
 use crate::spec::ImageUser;
 use crate::volumes::{is_left_to_runtime, is_there};
@@ -24,6 +25,8 @@ use crate::volumes::{is_left_to_runtime, is_there};
 const PULL_MAX: Duration = Duration::from_secs(1800);
 /// A pull is told to go on after this, and each time that it has taken twice as long. CRI doesn't say how far it is.
 const PULL_SLOW: Duration = Duration::from_secs(10);
+/// After this nobody is warned of a missing pull secret.
+const SECRETS_WITHIN: Duration = Duration::from_secs(10);
 
 /// An image in the runtime.
 pub(super) struct Image {
@@ -47,6 +50,31 @@ impl Hands {
         ensured.inspect_err(|failure| {
             self.events.pod(pod, Some(name), true, "Failed", &format!("Error: {}", failure.reason))
         })
+    }
+
+    /// Tells of pull secrets that aren't there, without waiting for the API. A node that has the image would hide that.
+    pub(super) fn warn_of_pull_secrets(&self, pod: &Pod) {
+        let named = pod.spec.iter().flat_map(|spec| spec.image_pull_secrets.iter().flatten());
+        let names: Vec<String> = named.map(|one| one.name.clone()).filter(|name| !name.is_empty()).collect();
+        if names.is_empty() {
+            return;
+        }
+        let (client, events, pod) = (self.client.clone(), self.events.clone(), pod.clone());
+        tokio::spawn(tokio::time::timeout(SECRETS_WITHIN, async move {
+            let (namespace, mut missing) = (pod.metadata.namespace.as_deref().unwrap_or_default(), Vec::new());
+            for name in names {
+                if matches!(env::secret(&client, namespace, &name, Some(true)).await, Ok(None)) {
+                    missing.push(name);
+                }
+            }
+            if !missing.is_empty() {
+                let names = missing.join(", ");
+                let text = format!(
+                    "Unable to retrieve some image pull secrets ({names}); attempting to pull the image may not succeed."
+                );
+                events.pod(&pod, None, true, "FailedToRetrieveImagePullSecret", &text);
+            }
+        }));
     }
 
     /// Those that volumes of the pod are, unless they are mounted already.

@@ -164,8 +164,9 @@ impl Hands {
             return Ok(());
         }
         let name = &container.name;
-        let message =
-            format!("attempting to set container {name:?} memory limit ({limit}) below current usage ({used})");
+        let message = format!(
+            "cannot decrease memory limits: attempting to set container {name:?} memory limit ({limit}) below current usage ({used})"
+        );
         Err(Failure { reason: RESIZE, message })
     }
 

@@ -15,7 +15,7 @@ use kube::Api;
 use tokio::sync::oneshot;
 
 use super::{Failure, Hands, failure, uid};
-use crate::cri::CriError;
+use crate::cri::in_full;
 use crate::spec::{self, Place};
 use crate::{features, log_folders};
 
@@ -25,6 +25,16 @@ const ISOLATED_WITHIN: Duration = Duration::from_secs(10);
 
 impl Hands {
     pub(super) async fn run_sandbox(&self, pod: &Pod, attempt: u32) -> Result<(), Failure> {
+        if attempt > 0 {
+            self.events.pod(
+                pod,
+                None,
+                false,
+                "SandboxChanged",
+                "Pod sandbox changed, it will be killed and re-created.",
+            );
+        }
+        self.warn_of_pull_secrets(pod);
         let made = async {
             self.may_run(pod)?;
             let config = spec::sandbox(pod, self.place(pod, attempt)?, &self.node);
@@ -32,9 +42,7 @@ impl Hands {
             self.bound(pod).map_err(|e| failure(REASON, &e))?;
             let runtime_handler = self.handler(pod).await?;
             if features::has_own_users(pod) && !self.features(&runtime_handler).await?.user_namespaces {
-                let message = format!(
-                    "runtime handler {runtime_handler:?} does not support user namespaces, which hostUsers: false needs"
-                );
+                let message = "can't set `spec.hostUsers: false`, runtime does not support user namespaces".to_owned();
                 return Err(Failure { reason: REASON, message });
             }
             let request = cri::RunPodSandboxRequest { config: Some(config), runtime_handler };
@@ -45,7 +53,7 @@ impl Hands {
                 Either::Left((answer, _)) => answer,
                 Either::Right(((), made)) => made.await,
             };
-            answer.map_err(|e| failure(REASON, &CriError::from(e)))
+            answer.map_err(|status| Failure { reason: REASON, message: in_full(&status) })
         };
         made.await.map(|_| ()).inspect_err(|failure: &Failure| {
             let text = format!("Failed to create pod sandbox: {}", failure.message);

@@ -62,7 +62,13 @@ fn mount(
         let place = own.join(index.to_string());
         std::fs::create_dir_all(&own)?;
         let bound = find(volume, Path::new(&sub)).and_then(|part| bind(&part, &place));
-        bound.map_err(|error| io::Error::new(error.kind(), format!("subPath {sub:?}: {error}")))?;
+        if let Err(error) = bound {
+            // Only in the log: by the cause, a pod's links could find out which files the node has.
+            let (volume, container) = (&mount.name, &container.name);
+            tracing::warn!(%error, sub, volume, container, "a subPath can't be mounted");
+            let message = format!("failed to prepare subPath for volumeMount {volume:?} of container {container:?}");
+            return Err(io::Error::new(error.kind(), message));
+        }
         mounted.insert(index, place);
     }
     Ok(mounted)
