@@ -5,6 +5,7 @@
 
 mod facts;
 mod real;
+mod times;
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -71,19 +72,14 @@ fn run(cluster: &Cluster, theirs: Option<&Stories>) -> Stories {
     cluster.ctr(&["images", "tag", IMAGE, "keelson.local/demo:2"]);
     cluster.ok(&["create", "configmap", "map", "--from-literal=a=1", "--from-literal=b.c=2"]);
     cluster.ok(&["create", "secret", "generic", "secret", "--from-literal=s=3"]);
-    let mut corpus: serde_norway::Value =
-        serde_norway::from_reader(File::open(file("pods.yaml")).expect("pods")).expect("YAML");
-    corpus.apply_merge().expect("merges");
-    let (corpus, node): (BTreeMap<String, Value>, _) =
-        (serde_norway::from_value(corpus).expect("specs"), near(cluster));
+    let node = near(cluster);
     tokio::runtime::Runtime::new().expect("a runtime").block_on(async {
         let client = cluster.client(None).await;
-        let stories = stream::iter(corpus).map(async |(name, spec)| {
+        let stories = stream::iter(specs("pods.yaml")).map(async |(name, spec)| {
             let pods = Api::namespaced(client.clone(), "default");
             pods.create(&Default::default(), &pod(&name, &node, spec.clone())).await.expect(&name);
             let mut story = Vec::new();
-            let steps: Option<Vec<String>> = serde_json::from_value(spec["steps"].clone()).expect("steps");
-            for step in steps.unwrap_or_else(|| vec![r#"/phase = "Succeeded""#.to_owned()]) {
+            for step in steps(&spec) {
                 match step.strip_prefix("kubectl ") {
                     Some(arguments) => drop(cluster.ok(&arguments.split(' ').collect::<Vec<_>>())),
                     None => story.push(wait(&client, &name, &step, theirs.map(|all| &all[&name][story.len()])).await),
@@ -94,6 +90,21 @@ fn run(cluster: &Cluster, theirs: Option<&Stories>) -> Stories {
         });
         stories.buffer_unordered(TOGETHER).collect().await
     })
+}
+
+fn specs(name: &str) -> BTreeMap<String, Value> {
+    let mut all: serde_norway::Value = serde_norway::from_reader(File::open(file(name)).expect("pods")).expect("YAML");
+    all.apply_merge().expect("merges");
+    serde_norway::from_value(all).expect("specs")
+}
+
+fn steps(spec: &Value) -> Vec<String> {
+    let steps: Option<_> = serde_json::from_value(spec["steps"].clone()).expect("steps");
+    steps.unwrap_or_else(|| vec![r#"/phase = "Succeeded""#.to_owned()])
+}
+
+fn has_come(step: &str, facts: &Facts) -> bool {
+    step.split(" & ").all(|piece| facts.iter().any(|fact| fact.contains(piece)))
 }
 
 fn pod(name: &str, node: &str, mut spec: Value) -> Pod {
@@ -122,14 +133,13 @@ async fn wait(client: &Client, name: &str, step: &str, theirs: Option<&Facts>) -
         looks.tick().await;
         let now = facts::of(client, name).await;
         let distance = |facts: &Facts| theirs.map(|theirs| facts::unexplained(name, theirs, facts).count());
-        let has_come = |facts: &Facts| step.split(" & ").all(|piece| facts.iter().any(|fact| fact.contains(piece)));
-        if distance(&now) == Some(0) && has_come(&now) {
+        if distance(&now) == Some(0) && has_come(step, &now) {
             return now;
         }
-        if now != best && (!has_come(&best) || distance(&now) <= distance(&best)) {
+        if now != best && (!has_come(step, &best) || distance(&now) <= distance(&best)) {
             (best, since) = (now, Instant::now());
         }
-        if theirs.is_none() && has_come(&best) && since.elapsed() > STEADY {
+        if theirs.is_none() && has_come(step, &best) && since.elapsed() > STEADY {
             return best;
         }
     }

@@ -96,6 +96,120 @@ gated:
   - c/ready = true
   - 'kubectl patch pod gated --subresource=status -p {"status":{"conditions":[{"type":"a.io/one","status":"False"},{"type":"a.io/two","status":"True"}]}}'
   - but False
+settled:
+  restartPolicy: OnFailure
+  volumes: [{name: v, emptyDir: {}}]
+  initContainers: [{name: i, run: "! mkdir /v/i 2> /dev/null", volumeMounts: [{name: v, mountPath: /v}]}]
+  containers:
+  - {name: a, run: "! mkdir /v/a 2> /dev/null", volumeMounts: [{name: v, mountPath: /v}]}
+  - {name: b, run: mkdir /v/b 2> /dev/null && exit 1; WAIT, volumeMounts: [{name: v, mountPath: /v}]}
+  steps: [a/state/terminated/exitCode = 0 & b/restartCount = 1 & b/ready = true]
+never-done:
+  restartPolicy: Always
+  containers: [{run: "true"}]
+  steps: [back-off 20s]
+deleted-crashing:
+  metadata: {finalizers: [a.io/seen]}
+  restartPolicy: Always
+  containers: [{run: exit 1}]
+  steps: [back-off 20s, kubectl delete pod deleted-crashing --wait=false, /phase = "Failed"]
+no-program-ever:
+  restartPolicy: Always
+  containers: [{command: [/none]}]
+  steps: [back-off 20s]
+to-no-image:
+  restartPolicy: Always
+  containers: [{run: WAIT, imagePullPolicy: Never}]
+  steps: [c/ready = true, kubectl set image pod/to-no-image c=none:1, /reason = "ErrImageNeverPull"]
+deadline-waiting:
+  containers: [{image: "none:1", imagePullPolicy: Never}]
+  steps: [/reason = "ErrImageNeverPull", 'kubectl patch pod deadline-waiting -p {"spec":{"activeDeadlineSeconds":1}}', /phase = "Failed"]
+deadline-in-init:
+  initContainers: [{name: side, restartPolicy: Always, run: WAIT}, {name: i, run: "trap 'exit 1' TERM; sleep 999 & wait"}]
+  containers: [{run: "true"}]
+  steps: [i/state/running, 'kubectl patch pod deadline-in-init -p {"spec":{"activeDeadlineSeconds":1}}', /phase = "Failed"]
+deadline-crashing:
+  restartPolicy: OnFailure
+  containers: [{run: exit 1}]
+  steps: [back-off 20s, 'kubectl patch pod deadline-crashing -p {"spec":{"activeDeadlineSeconds":1}}', /phase = "Failed"]
+init-failed-beside:
+  initContainers: [{name: side, restartPolicy: Always, run: WAIT}, {name: i, run: sleep 2; exit 1}]
+  containers: [{run: "true"}]
+  steps: [/phase = "Failed"]
+other-sidecar:
+  initContainers: [{name: side, restartPolicy: Always, run: WAIT}]
+  containers: [{run: WAIT}]
+  steps: [c/ready = true, kubectl set image pod/other-sidecar side=keelson.local/demo:2, side/restartCount = 1 & side/ready = true]
+other-init:
+  initContainers: [{name: i, run: "true"}]
+  containers: [{run: WAIT}]
+  steps: [c/ready = true, kubectl set image pod/other-init i=keelson.local/demo:2, /observedGeneration = 2]
+own-policy:
+  restartPolicy: Always
+  containers: [{name: a, run: exit 3, restartPolicy: Never}, {name: b, run: WAIT}]
+  steps: [a/state/terminated & b/ready = true]
+own-policy-of-init:
+  restartPolicy: Always
+  initContainers: [{name: i, run: exit 3, restartPolicy: Never}]
+  containers: [{run: WAIT}]
+  steps: [i/state/terminated]
+debugged-badly:
+  containers: [{run: WAIT}]
+  steps:
+  - c/ready = true
+  - kubectl debug debugged-badly -c d --profile=general --image=none:1 --image-pull-policy=Never
+  - kubectl debug debugged-badly -c e --profile=general --image=keelson.local/demo:1 --target=c -- sleep 999
+  - d/state/waiting/message & e/state/running
+debugged-to-the-end:
+  containers: [{run: "until test -e /tmp/end; do sleep 1; done; sleep 1"}]
+  terminationGracePeriodSeconds: 3
+  steps:
+  - c/ready = true
+  - kubectl debug debugged-to-the-end -c d --profile=general --image=keelson.local/demo:1 -- sleep 999
+  - d/state/running
+  - kubectl exec debugged-to-the-end -c c -- busybox touch /tmp/end
+  - /phase = "Succeeded"
+signalled:
+  containers: [{name: a, run: "sh -c 'kill -9 $$$$'; exit $?"}, {name: b, run: "printf 'a\\377b' > /dev/termination-log; exit 255"}, {name: c, run: "seq 100; exit 1", terminationMessagePolicy: FallbackToLogsOnError}]
+  steps: [/phase = "Failed"]
+sidecar-unwilling:
+  initContainers: [{name: side, restartPolicy: Always, run: &unwilling "trap 'exit 1' TERM; sleep 999 & wait"}]
+  containers: [{run: sleep 2}]
+sidecar-deleted:
+  metadata: {finalizers: [a.io/seen]}
+  restartPolicy: Always
+  initContainers: [{name: side, restartPolicy: Always, run: *unwilling}]
+  containers: [{run: WAIT}]
+  steps: [c/ready = true, kubectl delete pod sidecar-deleted --wait=false, side/state/terminated & PodReadyToStartContainers/status = "False"]
+sidecar-crashing-at-end:
+  initContainers: [{name: side, restartPolicy: Always, run: sleep 3; exit 1}]
+  containers: [{run: *told}]
+  steps: [back-off 20s, kubectl exec sidecar-crashing-at-end -c c -- busybox touch /tmp/end, /phase = "Succeeded"]
+half-begun:
+  containers: [{name: a, run: exit 1}, {name: b, image: "none:1", imagePullPolicy: Never}, {name: c, run: WAIT}]
+  steps: [a/state/terminated & c/ready = true]
+half-deleted:
+  metadata: {finalizers: [a.io/seen]}
+  containers: [{name: b, image: "none:1", imagePullPolicy: Never}, {name: c, run: WAIT}]
+  steps: [c/ready = true, kubectl delete pod half-deleted --wait=false, c/state/terminated & b/state/terminated]
+init-no-program:
+  initContainers: [{name: i, command: [/none]}]
+  containers: [{run: "true"}]
+  steps: [/phase = "Failed"]
+init-crashing-deleted:
+  metadata: {finalizers: [a.io/seen]}
+  restartPolicy: Always
+  initContainers: [{name: i, run: exit 2}]
+  containers: [{run: "true"}]
+  steps: [back-off 20s, kubectl delete pod init-crashing-deleted --wait=false, /phase = "Failed"]
+init-mended:
+  restartPolicy: Always
+  initContainers: [{name: i, image: "none:1", imagePullPolicy: Never, run: "true"}]
+  containers: [{run: WAIT}]
+  steps: [/reason = "ErrImageNeverPull", kubectl set image pod/init-mended i=keelson.local/demo:1, c/ready = true]
+all-own-never:
+  restartPolicy: Always
+  containers: [{name: a, run: "true", restartPolicy: Never}, {name: b, run: "true", restartPolicy: OnFailure}]
 
 # --- Hooks and probes
 
@@ -145,6 +259,54 @@ asked:
     startupProbe: {httpGet: {port: 80, path: /cgi-bin/a, httpHeaders: [{name: user-agent, value: mine}, {name: Accept, value: ""}]}, initialDelaySeconds: 5, timeoutSeconds: 9}
     readinessProbe: {exec: {command: [busybox, test, $(A), =, b]}, timeoutSeconds: 30}
   steps: [c/ready = true]
+revived:
+  restartPolicy: Always
+  volumes: [{name: v, emptyDir: {}}]
+  containers:
+  - run: test -e /v/once && touch /tmp/well; touch /v/once; WAIT
+    volumeMounts: [{name: v, mountPath: /v}]
+    startupProbe: {exec: {command: [busybox, test, -e, /tmp/well]}, periodSeconds: 3, timeoutSeconds: 30}
+  steps: [restartCount = 1 & c/ready = true]
+hook-failing:
+  restartPolicy: Always
+  containers: [{run: WAIT, lifecycle: {postStart: {exec: {command: [sh, -c, sleep 1; exit 1]}}}}]
+  steps: [back-off 20s]
+ill-once:
+  restartPolicy: OnFailure
+  volumes: &scratch [{name: v, emptyDir: {}}]
+  containers:
+  - run: test -e /v/once && touch /tmp/well; touch /v/once; WAIT
+    volumeMounts: &scratched [{name: v, mountPath: /v}]
+    livenessProbe: &until-second {exec: {command: [busybox, test, -e, /tmp/well]}, initialDelaySeconds: 2, periodSeconds: 3, failureThreshold: 1, timeoutSeconds: 30}
+  steps: [restartCount = 1 & c/ready = true]
+ill-beside:
+  containers: [{name: a, run: WAIT, livenessProbe: *until-second}, {name: b, run: WAIT}]
+  steps: [a/state/terminated]
+ill-sidecar:
+  volumes: *scratch
+  initContainers:
+  - {name: side, restartPolicy: Always, run: test -e /v/once && touch /tmp/well; touch /v/once; WAIT, volumeMounts: *scratched, livenessProbe: *until-second}
+  containers: [{run: WAIT}]
+  steps: [side/restartCount = 1 & side/ready = true]
+slow-sidecar:
+  volumes: *scratch
+  initContainers:
+  - {name: side, restartPolicy: Always, run: test -e /v/once && touch /tmp/well; touch /v/once; WAIT, volumeMounts: *scratched, startupProbe: *until-second}
+  containers: [{run: WAIT}]
+  steps: [c/ready = true]
+hook-failed-once:
+  restartPolicy: OnFailure
+  containers: [{run: WAIT, lifecycle: {postStart: {exec: {command: [sh, -c, sleep 1; exit 1]}}}}]
+  steps: [c/state/terminated]
+unheard-stop:
+  metadata: {finalizers: [a.io/seen]}
+  containers: [{run: WAIT, lifecycle: {preStop: {httpGet: {port: 81}}}}]
+  steps: [c/ready = true, kubectl delete pod unheard-stop --wait=false, c/state/terminated]
+probed-badly:
+  containers:
+  - {name: no-program, run: WAIT, readinessProbe: {exec: {command: [/none]}, timeoutSeconds: 9}}
+  - {name: tcp, run: WAIT, ports: [{name: p, containerPort: 82}], readinessProbe: {tcpSocket: {port: p}, timeoutSeconds: 9}}
+  steps: ["no-program} Readiness & tcp} Readiness"]
 
 # --- What keeps a pod from running
 
@@ -191,6 +353,75 @@ unsafe:
   securityContext: {sysctls: [{name: net.core.somaxconn, value: "1"}]}
   containers: [{run: "true"}]
   steps: [/phase = "Failed"]
+init-no-image:
+  initContainers: [{name: i, image: "none:1", imagePullPolicy: Never}]
+  containers: [{run: "true"}]
+  steps: [/reason = "ErrImageNeverPull"]
+sub-path-out:
+  volumes: [{name: v, emptyDir: {}}]
+  initContainers: [{name: i, run: busybox ln -s /etc /v/out, volumeMounts: [{name: v, mountPath: /v}]}]
+  containers: [{run: "true", volumeMounts: [{name: v, mountPath: /v, subPath: out}]}]
+  steps: [CreateContainerConfigError]
+late-map:
+  volumes: [{name: v, configMap: {name: late}}]
+  containers: [{run: cat /v/a, volumeMounts: *scratched}]
+  steps: [FailedMount, kubectl create configmap late --from-literal=a=b, /phase = "Succeeded"]
+late-variable:
+  containers: [{run: echo $a, envFrom: [{secretRef: {name: late}}]}]
+  steps: [CreateContainerConfigError, kubectl create secret generic late --from-literal=a=b, /phase = "Succeeded"]
+no-pull-secret:
+  imagePullSecrets: [{name: none}, {name: neither}]
+  containers: [{run: "true"}]
+no-claim:
+  volumes: [{name: v, persistentVolumeClaim: {claimName: none}}]
+  containers: [{volumeMounts: [{name: v, mountPath: /v}]}]
+  steps: [FailedMount]
+no-socket:
+  volumes: [{name: v, hostPath: {path: /etc/passwd, type: Socket}}]
+  containers: [{volumeMounts: [{name: v, mountPath: /v}]}]
+  steps: [FailedMount]
+no-map:
+  volumes: [{name: v, projected: {sources: [{configMap: {name: none}}]}}]
+  containers: [{volumeMounts: [{name: v, mountPath: /v}]}]
+  steps: [FailedMount]
+no-variable:
+  volumes: [{name: v, emptyDir: {}}]
+  containers:
+  - {name: a, volumeMounts: [{name: v, mountPath: /v, subPathExpr: $(NONE)}]}
+  - {name: b, env: [{name: A, valueFrom: {configMapKeyRef: {name: map, key: none}}}]}
+  - {name: c, env: [{name: A, valueFrom: {fileKeyRef: {volumeName: v, path: e, key: A}}}]}
+  steps: [c/state/waiting/message]
+no-pages:
+  containers: [{run: "true", resources: {limits: {hugepages-2Mi: 1Ti, memory: 64Mi}}}]
+  steps: [/phase = "Failed"]
+no-place:
+  containers: [{run: "true", workingDir: /bin/sh/x}]
+  steps: [/phase = "Failed"]
+long-name:
+  hostname: a-name-that-is-fine-by-itself
+  subdomain: and-a-subdomain-too
+  setHostnameAsFQDN: true
+  containers: [{run: "true"}]
+  steps: [Warning]
+host-sysctl:
+  securityContext: {sysctls: [{name: net.ipv4.ip_local_port_range, value: nonsense}]}
+  containers: [{run: "true"}]
+  steps: [Warning]
+strict:
+  securityContext: {supplementalGroupsPolicy: Strict}
+  containers: [{run: id}]
+  steps: [/phase = "Failed"]
+own-users:
+  hostUsers: false
+  containers: [{run: id}]
+  steps: [Warning]
+deep-read-only:
+  volumes: *scratch
+  containers: [{run: id, volumeMounts: [{name: v, mountPath: /v, readOnly: true, recursiveReadOnly: Enabled}]}]
+  steps: [Warning]
+root-refused:
+  containers: [{run: id, securityContext: {runAsNonRoot: true, runAsUser: 0}}]
+  steps: [Warning]
 
 # --- Within a container
 
@@ -263,6 +494,85 @@ rights:
 on-host:
   hostNetwork: true
   containers: [{run: head -n 1 /etc/hosts}]
+shared-processes:
+  shareProcessNamespace: true
+  containers: [{run: "test $$$$ != 1 && cat /proc/1/comm"}]
+terminal:
+  containers: [{run: "test -t 0 && echo $TERM", tty: true, stdin: true}]
+bare:
+  enableServiceLinks: false
+  automountServiceAccountToken: false
+  dnsPolicy: Default
+  containers: [{run: "env | sort; ls /var/run/secrets 2>&1; umask"}]
+arguments:
+  containers:
+  - command: [sh, -c, 'echo "$@"; printf open', $(A)]
+    args: [$(A), $$(A), $(B), "$(", "a $(A)$(A)", ""]
+    env: [{name: A, value: a}, {name: A, value: $(A)b}, {name: "odd name.1", value: x}, {name: E}]
+full-name:
+  subdomain: site
+  setHostnameAsFQDN: true
+  dnsConfig: {searches: [a.example], options: [{name: ndots, value: "2"}]}
+  containers: [{run: hostname; echo $HOSTNAME; cut -d ' ' -f 1-4 /etc/resolv.conf; grep -c a.example /etc/resolv.conf}]
+host-names:
+  hostNetwork: true
+  hostPID: true
+  hostIPC: true
+  dnsPolicy: ClusterFirstWithHostNet
+  hostAliases: [{ip: 192.0.2.7, hostnames: [friend]}]
+  containers: [{run: tail -n 2 /etc/hosts; head -n 1 /etc/resolv.conf | cut -d ' ' -f 1-4}]
+told-of-itself:
+  metadata: {annotations: {a: "b\n\"c\""}}
+  volumes:
+  - name: v
+    downwardAPI:
+      items:
+      - {path: a, fieldRef: {fieldPath: "metadata.annotations['a']"}}
+      - {path: cpu, resourceFieldRef: {containerName: c, resource: requests.cpu, divisor: 1m}}
+      - {path: disk, resourceFieldRef: {containerName: c, resource: requests.ephemeral-storage}}
+      - {path: memory, resourceFieldRef: {containerName: c, resource: limits.memory, divisor: 1Mi}}
+      - {path: name, fieldRef: {fieldPath: metadata.name}}
+  containers:
+  - run: cd /v; grep . *; touch a 2>&1; true
+    resources: {limits: {cpu: 250m, memory: 65000k}}
+    volumeMounts: [{name: v, mountPath: /v}]
+own-hosts:
+  volumes: [{name: v, configMap: {name: map}}, {name: s, emptyDir: {medium: Memory, sizeLimit: 3Mi}}]
+  containers:
+  - run: cat /etc/hosts; echo; grep ' /dev/shm' /proc/mounts | grep -o 'size=[^, ]*'
+    volumeMounts: [{name: v, mountPath: /etc/hosts, subPath: a}, {name: s, mountPath: /dev/shm}]
+grouped-part:
+  securityContext: {fsGroup: 8, runAsUser: 7, fsGroupChangePolicy: OnRootMismatch}
+  volumes: *scratch
+  containers: [{run: "touch /v/a; stat -c '%N %a %u:%g' /v /v/a /dev/termination-log /etc/hosts /etc/resolv.conf /var/run/secrets/*/*/..data/*", volumeMounts: [{name: v, mountPath: /v, subPath: a/b}]}]
+mounts:
+  volumes: [{name: v, emptyDir: {}}, {name: h, hostPath: {path: /usr/share}}, {name: s, secret: {secretName: secret}}, {name: m, emptyDir: {medium: Memory}}]
+  containers:
+  - run: "cut -d ' ' -f 5,6,7 /proc/self/mountinfo | grep -E '^/(v|m |s |etc|dev/ter)' | sed -E 's/,[^ ]*|:[0-9]*$//g' | sort"
+    volumeMounts:
+    - {name: v, mountPath: /v}
+    - {name: h, mountPath: /v/h, readOnly: true}
+    - {name: m, mountPath: /m, mountPropagation: HostToContainer}
+    - {name: s, mountPath: /s}
+odd-files:
+  volumes:
+  - {name: a, configMap: {name: map, optional: true, defaultMode: 0, items: [{key: none, path: n}, {key: a, path: x/y/z}]}}
+  - {name: b, configMap: {name: map}}
+  - {name: p, projected: {defaultMode: 288, sources: [{secret: {name: none, optional: true}}, {configMap: {name: map, items: [{key: a, path: s}]}}, {secret: {name: secret}}]}}
+  containers:
+  - run: find /v -mindepth 1 | sort | xargs stat -c '%N %a %F'; cat /v/p/s
+    volumeMounts: [{name: a, mountPath: /v/a}, {name: b, mountPath: /v/none, subPath: none}, {name: p, mountPath: /v/p/}]
+overridden:
+  containers:
+  - run: echo $HOSTNAME $KUBERNETES_SERVICE_HOST $a $s $HOME $N $U $S
+    envFrom: [{configMapRef: {name: map}}, {secretRef: {name: secret}}]
+    env:
+    - {name: HOSTNAME, value: mine}
+    - {name: KUBERNETES_SERVICE_HOST, value: mine}
+    - {name: a, value: $(a)$(a)}
+    - {name: N, valueFrom: {fieldRef: {fieldPath: "metadata.annotations['none']"}}}
+    - {name: U, valueFrom: {fieldRef: {fieldPath: metadata.uid}}}
+    - {name: S, valueFrom: {fieldRef: {fieldPath: spec.serviceAccountName}}}
 
 # --- Shares of the machine
 
@@ -283,3 +593,18 @@ resized:
   - limits/cpu = "600m" & ResizeCompleted
   - 'kubectl patch pod resized --subresource=resize -p {"spec":{"containers":[{"name":"c","resources":{"limits":{"memory":"96Mi"}}}]}}'
   - restartCount = 1 & c/ready = true
+# Now and then kubelet removes an evicted pod's container before it has read the exit, and tells of a lost one. These two are
+# recorded from runs in which it didn't.
+overflowing:
+  volumes: [{name: v, emptyDir: {sizeLimit: 1Mi}}]
+  containers: [{run: "trap 'exit 1' TERM; seq 999999 > /v/a; sleep 999 & wait", volumeMounts: [{name: v, mountPath: /v}]}]
+  steps: [Evicted & c/state/terminated]
+writing:
+  containers: [{run: "trap 'exit 1' TERM; seq 999999 > /a; sleep 999 & wait", resources: {limits: {ephemeral-storage: 1Mi}}}]
+  steps: [Evicted & c/state/terminated]
+resized-when-over:
+  containers: [{name: a, run: "true", resources: {requests: {cpu: 10m}}}, {name: b, run: WAIT}]
+  steps:
+  - a/state/terminated & b/ready = true
+  - 'kubectl patch pod resized-when-over --subresource=resize -p {"spec":{"containers":[{"name":"a","resources":{"requests":{"cpu":"20m"}}}]}}'
+  - /observedGeneration = 2

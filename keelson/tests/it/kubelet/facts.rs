@@ -49,16 +49,31 @@ pub(super) fn unexplained<'a>(pod: &str, theirs: &'a Facts, ours: &'a Facts) -> 
     })
 }
 
-pub(super) async fn of(client: &Client, name: &str) -> Facts {
-    let get = async |path: String| {
-        let request = http::Request::get(format!("/api/v1/namespaces/default/{path}")).body(Vec::new());
-        client.request_text(request.expect("a request")).await.unwrap_or_default()
-    };
-    let (mut facts, pod): (_, Value) = (Vec::new(), get(format!("pods/{name}")).await.parse().unwrap_or_default());
+/// What the API has at a path of the namespace; nothing if it refuses.
+async fn get(client: &Client, path: &str) -> String {
+    let request = http::Request::get(format!("/api/v1/namespaces/default/{path}")).body(Vec::new());
+    client.request_text(request.expect("a request")).await.unwrap_or_default()
+}
+
+async fn events(client: &Client, pod: &str) -> Vec<Value> {
+    let list = get(client, &format!("events?fieldSelector=involvedObject.name={pod}")).await;
+    serde_json::from_value(list.parse::<Value>().unwrap_or_default()["items"].take()).unwrap_or_default()
+}
+
+/// Only its status, and how often each event was: `Pulling ×2`.
+pub(super) async fn brief(client: &Client, name: &str) -> Facts {
+    let count = |event: Value| format!("{} ×{}", event["reason"].as_str().unwrap_or("-"), event["count"]);
+    let mut facts = events(client, name).await.into_iter().map(count).collect();
+    let pod: Value = get(client, &format!("pods/{name}")).await.parse().unwrap_or_default();
     note(&pod["status"], "", &mut facts);
-    let events: Value =
-        get(format!("events?fieldSelector=involvedObject.name={name}")).await.parse().unwrap_or_default();
-    for event in events["items"].as_array().into_iter().flatten() {
+    facts.into_iter().collect()
+}
+
+pub(super) async fn of(client: &Client, name: &str) -> Facts {
+    let (mut facts, pod): (_, Value) =
+        (Vec::new(), get(client, &format!("pods/{name}")).await.parse().unwrap_or_default());
+    note(&pod["status"], "", &mut facts);
+    for event in events(client, name).await {
         let parts = [&event["type"], &event["reason"], &event["involvedObject"]["fieldPath"], &event["message"]];
         facts.push(parts.map(|part| part.as_str().unwrap_or("-")).join(" ").replace('\n', "\\n"));
     }
@@ -71,7 +86,7 @@ pub(super) async fn of(client: &Client, name: &str) -> Facts {
         .filter(|one| one["state"]["waiting"].is_null())
         .filter_map(|one| one["name"].as_str())
     {
-        let log = get(format!("pods/{name}/log?container={container}")).await;
+        let log = get(client, &format!("pods/{name}/log?container={container}")).await;
         facts.extend(log.lines().map(|line| format!("log {container}: {line}")));
     }
     let steady = |fact| {

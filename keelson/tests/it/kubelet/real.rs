@@ -36,6 +36,7 @@ impl Kubelet {
             "clusterDNS": [flag("--cluster-dns")], "clusterDomain": "cluster.local",
             "podLogsDir": root.join("logs"), "volumePluginDir": root.join("flex"), "failSwapOn": false,
             "makeIPTablesUtilChains": false, "imageGCHighThresholdPercent": 100, "evictionHard": {"memory.available": "100Mi"},
+            "volumeStatsAggPeriod": "2s",
             "featureGates": { "ContainerRestartRules": true, "EnvFiles": true, "HostnameOverride": true},
         });
         std::fs::create_dir(&root)
