@@ -291,7 +291,13 @@ fn mounts(pod: &Pod, spec: &Container, node: &NodeFacts, made: &Made<'_>, messag
             Some("Bidirectional") => cri::MountPropagation::PropagationBidirectional,
             _ => cri::MountPropagation::PropagationPrivate,
         };
-        let volume = volume(&mount.name);
+        // containerd looks a path up among the mounts as it is written, and /var/lib/kubelet is a link.
+        let own = source
+            .strip_prefix(&node.data_dir)
+            .ok()
+            .filter(|_| propagation != cri::MountPropagation::PropagationPrivate);
+        let real = own.and_then(|own| Some(node.data_dir.canonicalize().ok()?.join(own)));
+        let (source, volume) = (real.as_ref().unwrap_or(source), volume(&mount.name));
         let image = volume.filter(|volume| node.mounts_images && is_left_to_runtime(pod, volume));
         let image = image.and_then(|volume| volume.image.as_ref()?.reference.clone());
         mounts.push(cri::Mount {

@@ -29,7 +29,8 @@ use agent_core::csi::Wanted;
 use agent_core::groups::Share;
 use agent_core::huge_pages::page_of;
 use agent_core::machine::used_volumes;
-use k8s_openapi::api::core::v1::{HostPathVolumeSource, Pod, Volume};
+use k8s_openapi::api::core::v1::{HostPathVolumeSource, Pod, PodSpec, Volume};
+use nix::errno::Errno;
 use nix::fcntl::{OFlag, OpenHow, ResolveFlag, openat2};
 use nix::mount::{MntFlags, MsFlags};
 use sha2::{Digest as _, Sha256};
@@ -184,6 +185,9 @@ fn folder(pod: &Pod, volume: &Volume, dir: &Path, group: Option<i64>, facts: &Fa
             // Swap is the disk too. Linux knows the option since 6.4, and only of tmpfs.
             mount(&format!("{options},noswap")).or_else(|_| mount(options))?;
         }
+        if is_propagated(spec, &volume.name) {
+            share(dir)?;
+        }
         std::os::unix::fs::chown(dir, None, group.and_then(|group| u32::try_from(group).ok()))?;
         // With the bit of the group, what is made in it is the group's too.
         set_mode(dir, dir.metadata()?.mode() | if group.is_some() { 0o2777 } else { 0o777 })
@@ -193,6 +197,23 @@ fn folder(pod: &Pod, volume: &Volume, dir: &Path, group: Option<i64>, facts: &Fa
         what: format!("making {}", dir.display()),
         source,
     })
+}
+
+/// Whether a container is to see what is mounted within a volume, or to show what it mounts there.
+fn is_propagated(spec: &PodSpec, volume: &str) -> bool {
+    let all = spec.init_containers.iter().flatten().chain(&spec.containers);
+    let mut mounts = all.flat_map(|one| one.volume_mounts.iter().flatten());
+    mounts.any(|one| one.name == volume && one.mount_propagation.as_deref().is_some_and(|way| way != "None"))
+}
+
+/// Makes a folder a shared mount. Only systemd has made all of a machine's so. Source: mount_namespaces(7).
+fn share(dir: &Path) -> nix::Result<()> {
+    let mount = |source, flags| nix::mount::mount(source, dir, None::<&str>, flags, None::<&str>);
+    match mount(None, MsFlags::MS_SHARED) {
+        // It is no mount yet.
+        Err(Errno::EINVAL) => mount(Some(dir), MsFlags::MS_BIND).and_then(|()| mount(None, MsFlags::MS_SHARED)),
+        shared => shared,
+    }
 }
 
 /// The text of a file that containers wrote into a volume; empty if there is none. No link leads out of the volume, and nothing is
