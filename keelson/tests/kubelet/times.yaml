@@ -44,10 +44,10 @@ grace-with-sidecar:
 hook-after-start:
   containers: [{run: WAIT, lifecycle: {postStart: {sleep: {seconds: 7}}}}]
   steps: [c/ready = true]
-hook-before-stop:
+hook-at-end:
   <<: *kept
   containers: [{run: WAIT, lifecycle: {preStop: {sleep: {seconds: 5}}}}]
-  steps: [c/ready = true, kubectl delete pod hook-before-stop --wait=false, c/state/terminated]
+  steps: [c/ready = true, kubectl delete pod hook-at-end --wait=false, c/state/terminated]
 
 liveness:
   containers: [{run: WAIT, livenessProbe: {tcpSocket: {port: 1}, periodSeconds: 6}}]
