@@ -25,7 +25,7 @@ pub struct Share {
 }
 
 /// What containers have together at the most: init containers run one after the other, before the rest.
-pub(crate) fn together(spec: &PodSpec, amount: impl Fn(&Container) -> i64) -> i64 {
+pub fn together(spec: &PodSpec, amount: impl Fn(&Container) -> i64) -> i64 {
     let (mut sidecars, mut first) = (0_i64, 0_i64);
     for init in spec.init_containers.iter().flatten() {
         let own = amount(init);

@@ -9,6 +9,9 @@ use std::collections::BTreeMap;
 use k8s_openapi::api::core::v1::{Container, Pod, PodSpec};
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 
+use crate::groups::together;
+use crate::restart::{is_init, is_sidecar};
+
 /// Length of a CPU quota period.
 pub const CPU_PERIOD_MICROSECONDS: i64 = 100_000;
 
@@ -149,20 +152,21 @@ pub(crate) fn cpu_shares(asked: i64) -> i64 {
 }
 
 /// Microseconds of CPU in each period for a limit in millicores.
-pub(crate) fn cpu_quota(limit: i64) -> i64 {
+pub fn cpu_quota(limit: i64) -> i64 {
     (limit.saturating_mul(CPU_PERIOD_MICROSECONDS) / 1000).max(1000)
 }
 
 /// What the kernel is told about `container` on a node of `node_memory` bytes.
 pub fn linux(pod: &Pod, container: &Container, node_memory: i64) -> LinuxResources {
     LinuxResources {
-        cpu_shares: cpu_shares(request(container, "cpu").unwrap_or(0)),
+        cpu_shares: cpu_shares(request(container, "cpu").or(bound(pod, container, "cpu")).unwrap_or(0)),
         cpu_quota: bound(pod, container, "cpu").map_or(0, cpu_quota),
         memory_limit: bound(pod, container, "memory").unwrap_or(0),
         oom_score_adj: oom_score_adj(pod, container, node_memory),
     }
 }
 
+/// Source: kubelet `qos.GetContainerOOMScoreAdjust`.
 fn oom_score_adj(pod: &Pod, container: &Container, node_memory: i64) -> i64 {
     let Some(spec) = pod.spec.as_ref() else {
         return 1000;
@@ -172,20 +176,49 @@ fn oom_score_adj(pod: &Pod, container: &Container, node_memory: i64) -> i64 {
         "Guaranteed" => -997,
         "BestEffort" => 1000,
         _ => {
-            let asked = i128::from(request(container, "memory").unwrap_or(0));
-            let share = asked * 1000 / i128::from(node_memory.max(1));
-            i64::try_from((1000 - share).clamp(2, 999)).unwrap_or(999)
+            let share = memory_counted(spec, container) * 1000 / i128::from(node_memory.max(1));
+            i64::try_from((1000 - share).clamp(3, 999)).unwrap_or(999)
         }
     }
+}
+
+/// The bytes by which a container is spared when memory runs out. A sidecar isn't to go before all whom it serves (KEP-753), and what
+/// a pod asks for beyond its containers is parted among them (KEP-2837).
+fn memory_counted(spec: &PodSpec, container: &Container) -> i128 {
+    let asked = |one: &Container| request(one, "memory").unwrap_or(0);
+    let is_serving = is_init(spec, container) && is_sidecar(container);
+    let least = spec.containers.iter().map(asked).min().filter(|_| is_serving).unwrap_or(0);
+    let whole = spec.resources.as_ref().and_then(|whole| find(whole.requests.as_ref(), "memory"));
+    let rest = whole.map_or(0, |whole| whole.saturating_sub(together(spec, asked)));
+    let count = spec.containers.len() + spec.init_containers.as_ref().map_or(0, Vec::len);
+    i128::from(asked(container).max(least)) + i128::from(rest) / count.max(1) as i128
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
     use k8s_openapi::api::core::v1::ResourceRequirements;
+    use serde_json::{Value, json};
 
     fn q(text: &str) -> Quantity {
         Quantity(text.to_owned())
+    }
+
+    #[test]
+    fn a_sidecar_is_spared_as_the_least_of_those_it_serves_and_a_pods_own_request_is_parted() {
+        let asks = |memory: u32| json!({"requests": {"memory": memory.to_string()}});
+        let one = |name: &str, memory| json!({"name": name, "resources": asks(memory)});
+        let side = json!({"name": "side", "restartPolicy": "Always"});
+        let mut spec =
+            json!({"initContainers": [one("first", 10), side], "containers": [one("a", 100), one("b", 200)]});
+        let scores = |spec: &Value| {
+            let pod: Pod = serde_json::from_value(json!({"spec": spec})).expect("a pod");
+            let all = pod.spec.iter().flat_map(|spec| spec.init_containers.iter().flatten().chain(&spec.containers));
+            all.map(|one| oom_score_adj(&pod, one, 1000)).collect::<Vec<_>>()
+        };
+        assert_eq!(scores(&spec), [990, 900, 900, 800]);
+        spec["resources"] = asks(700);
+        assert_eq!(scores(&spec), [890, 800, 800, 700]);
     }
 
     #[test]

@@ -11,7 +11,7 @@ use agent_core::admission::{host_ports, sysctl_name};
 use agent_core::amounts::Amounts;
 use agent_core::dns::Resolver;
 use agent_core::env::expand;
-use agent_core::groups::Share;
+use agent_core::groups::{Share, together};
 use agent_core::huge_pages::HugePages;
 use agent_core::machine::follows_api;
 use agent_core::resources;
@@ -144,13 +144,16 @@ pub(crate) fn sandbox(pod: &Pod, place: Place, node: &NodeFacts) -> cri::PodSand
     }
 }
 
+/// The limits that are named, together: one that has none counts as nothing. Source: kubelet `calculateSandboxResources`.
 fn size(spec: &PodSpec) -> cri::LinuxContainerResources {
     let Share { cpu_shares, cpu_quota, memory, .. } = Share::of_pod(spec, None);
+    let named = |name| together(spec, |one| resources::limit(one, name).unwrap_or(0));
+    let quota = || Some(named("cpu")).filter(|millicores| *millicores > 0).map(resources::cpu_quota);
     cri::LinuxContainerResources {
         cpu_period: resources::CPU_PERIOD_MICROSECONDS,
         cpu_quota: cpu_quota.unwrap_or(0),
         cpu_shares,
-        memory_limit_in_bytes: memory.unwrap_or(0),
+        memory_limit_in_bytes: memory.unwrap_or_else(|| named("memory")),
         ..Default::default()
     }
 }
@@ -281,6 +284,10 @@ pub(crate) fn limits(pod: &Pod, spec: &Container, node: &NodeFacts) -> cri::Linu
     }
 }
 
+fn absolute(inside: &str) -> String {
+    Path::new("/").join(inside).display().to_string()
+}
+
 fn mounts(pod: &Pod, spec: &Container, node: &NodeFacts, made: &Made<'_>, message: &Path) -> Vec<cri::Mount> {
     let volume = |name: &str| pod.spec.as_ref()?.volumes.as_ref()?.iter().find(|volume| volume.name == name);
     let mut mounts = made.equipment.mounts.clone();
@@ -301,7 +308,7 @@ fn mounts(pod: &Pod, spec: &Container, node: &NodeFacts, made: &Made<'_>, messag
         let image = volume.filter(|volume| node.mounts_images && is_left_to_runtime(pod, volume));
         let image = image.and_then(|volume| volume.image.as_ref()?.reference.clone());
         mounts.push(cri::Mount {
-            container_path: mount.mount_path.clone(),
+            container_path: absolute(&mount.mount_path),
             host_path: if image.is_some() { String::new() } else { source.display().to_string() },
             image: image.map(|name| cri::ImageSpec {
                 image: name.clone(),
@@ -322,7 +329,7 @@ fn mounts(pod: &Pod, spec: &Container, node: &NodeFacts, made: &Made<'_>, messag
     let mut file = |inside: &str, outside: &Path| {
         let taken = spec.volume_mounts.iter().flatten().any(|m| m.mount_path == inside);
         if !taken {
-            let (container_path, host_path) = (inside.to_owned(), outside.display().to_string());
+            let (container_path, host_path) = (absolute(inside), outside.display().to_string());
             mounts.push(cri::Mount { container_path, host_path, selinux_relabel: true, ..Default::default() });
         }
     };
