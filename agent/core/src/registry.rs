@@ -101,15 +101,38 @@ fn split(name: &str) -> Option<(&str, &str)> {
     name.split_once('/').filter(|(host, _)| host.contains(['.', ':']) || *host == "localhost")
 }
 
-/// Why a text can't name an image; if it may, the runtime has the last word. Source: the grammar of `distribution/reference`.
+/// Why a text can't name an image; of its host the runtime has the last word. Source: the grammar of `distribution/reference`.
 pub fn flaw(image: &str) -> Option<String> {
+    let (named, digest) = image.split_once('@').map_or((image, None), |(named, digest)| (named, Some(digest)));
     // Only hosts and tags have capitals.
-    let path = image.split_once('/').map_or(image, |(_, path)| path).split([':', '@']).next().unwrap_or_default();
-    if path.is_empty() || !image.chars().all(|c| c.is_ascii_alphanumeric() || "._-/:@+[]".contains(c)) {
+    let path = named.split_once('/').map_or(named, |(_, path)| path);
+    let (path, tag) = path.split_once(':').map_or((path, None), |(path, tag)| (path, Some(tag)));
+    if path.contains(char::is_uppercase) {
+        return Some(format!("invalid reference format: repository name ({path}) must be lowercase"));
+    }
+    let hash = digest.map(|digest| digest.split_once(':').unwrap_or_default());
+    let is_hash = |(_, hex): (&str, &str)| hex.len() >= 32 && hex.chars().all(|c| c.is_ascii_hexdigit());
+    let is_plain = image.chars().all(|c| c.is_ascii_alphanumeric() || "._-/:@+[]".contains(c));
+    if !(is_plain && path.split('/').all(is_component) && tag.is_none_or(is_tag) && hash.is_none_or(is_hash)) {
         return Some("invalid reference format".to_owned());
     }
-    path.contains(char::is_uppercase)
-        .then(|| format!("invalid reference format: repository name ({path}) must be lowercase"))
+    match hash.map(|(algorithm, hex)| (algorithm, hex.len())) {
+        None | Some(("sha256", 64) | ("sha384", 96) | ("sha512", 128)) => None,
+        Some(("sha256" | "sha384" | "sha512", _)) => Some("invalid checksum digest length".to_owned()),
+        Some(_) => Some("unsupported digest algorithm".to_owned()),
+    }
+}
+
+/// Letters and digits, parted by a dot, one or two low lines, or hyphens.
+fn is_component(text: &str) -> bool {
+    let is_sign = |c: char| c.is_ascii_alphanumeric();
+    let is_separator = |between: &str| matches!(between, "." | "_" | "__") || between.chars().all(|c| c == '-');
+    text.starts_with(is_sign) && text.ends_with(is_sign) && text.split(is_sign).all(is_separator)
+}
+
+fn is_tag(text: &str) -> bool {
+    let is_sign = |c: char| c.is_ascii_alphanumeric() || c == '_';
+    text.len() <= 128 && text.starts_with(is_sign) && text.chars().all(|c| is_sign(c) || ".-".contains(c))
 }
 
 #[cfg(test)]
@@ -132,6 +155,19 @@ mod tests {
         let auths = |image: &str| matching(config, image).into_iter().map(|a| a.auth).collect::<Vec<_>>();
         assert_eq!(auths("example.com/team/app:1"), ["team", "all"]);
         assert_eq!(auths("example.com/teams/app:1"), ["all"]);
+    }
+
+    #[test]
+    fn a_name_follows_the_grammar() {
+        let pinned = |hex: usize| format!("a/b:1@sha256:{}", "f".repeat(hex));
+        for name in ["a", "Host.io:5000/a__b/c--d.e:V_1.0-x", "[::1]:5000/a", "localhost:5000", &pinned(64)] {
+            assert_eq!(flaw(name), None, "{name}");
+        }
+        for name in ["", "a:", "a/", "a//b", "a/b..c", "a-:1", "a:-1", "a:1:2", "a:1+2", "http://h/a", "a@", &pinned(2)]
+        {
+            assert_eq!(flaw(name).as_deref(), Some("invalid reference format"), "{name}");
+        }
+        assert_eq!(flaw(&pinned(63)).as_deref(), Some("invalid checksum digest length"));
     }
 
     #[test]
