@@ -41,6 +41,7 @@ mod volumes;
 pub use debugging::{find, target};
 pub use removal::{STOPPING_MAX, skeleton};
 pub use resize::{Resizing, Room, Share, granted, granted_spec, is_asked};
+pub use telling::Note;
 pub use volumes::{follows_api, used_volumes};
 #[cfg(test)]
 mod model;
@@ -54,6 +55,7 @@ use k8s_openapi::api::core::v1::{Pod, PodSpec, PodStatus, ResourceRequirements};
 
 use crate::backoff::{FIRST, Retry};
 use crate::devices::{EQUIP_TRIES_MAX, UNEQUIPPED};
+use crate::manifest::is_own;
 use crate::probe::ProbeState;
 use crate::runtime::{Action, Container, ContainerState, ObservedPod, Outcome, ProbeKind, Sandbox, Subject};
 use crate::status::{Course, Ended, Host, Waiting, is_final};
@@ -71,19 +73,6 @@ pub struct Step {
     pub notes: Vec<Note>,
     /// Whether this pod is over: the machine may be dropped.
     pub gone: bool,
-}
-
-/// Something worth an event.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Note {
-    /// Whether it is a warning.
-    pub warning: bool,
-    /// One word.
-    pub reason: &'static str,
-    /// For a person.
-    pub message: String,
-    /// The container it is about, if one.
-    pub container: Option<String>,
 }
 
 /// What is wanted of the pod.
@@ -161,6 +150,8 @@ struct View<'a> {
     now: Timestamp,
     pod: &'a Pod,
     spec: &'a PodSpec,
+    /// Neither the API nor a file has the pod any more.
+    removed: bool,
     observed: &'a ObservedPod,
     sandbox: Option<&'a Sandbox>,
     /// By name, newest first; what the runtime lost is filled in from the API.
@@ -244,6 +235,7 @@ impl PodMachine {
             now,
             pod,
             spec,
+            removed,
             observed,
             sandbox: observed.newest_sandbox(),
             trigger: rounds::trigger(spec, &history, now),
@@ -257,25 +249,26 @@ impl PodMachine {
         let start_time = *self.start_time.get_or_insert(known.unwrap_or(now));
         self.forget(&view);
         let mut plan = Plan::default();
-        let goal = self.goal(&view, removed, start_time, &mut plan);
+        let goal = self.goal(&view, start_time, &mut plan);
         if goal != Goal::Run {
             self.plan_ending(&view, &mut plan);
         }
         match goal {
             Goal::Run => self.plan_run(&view, &mut plan),
             Goal::Finish => self.plan_finish(&view, &mut plan),
-            Goal::Remove => self.plan_remove(&view, removed, &mut plan),
+            Goal::Remove => self.plan_remove(&view, &mut plan),
         }
         self.pace_teardown(now, &mut plan);
         self.note_waiting(&view, &mut plan);
         let is_discarded = goal == Goal::Remove || self.is_in_the_way();
         let is_all_said = is_discarded && pod.status.as_ref().is_some_and(is_final) && observed.is_empty();
-        let status = (!removed && !is_all_said).then(|| self.status(&view, &plan, start_time));
+        // A file's pod has its mirror to the end.
+        let status = ((!removed || is_own(pod)) && !is_all_said).then(|| self.status(&view, &plan, start_time));
         Step { actions: self.admit(now, plan.actions), status, wake_at: plan.wake, notes: plan.notes, gone: plan.gone }
     }
 
-    fn goal(&mut self, view: &View<'_>, removed: bool, start_time: Timestamp, plan: &mut Plan) -> Goal {
-        if removed || view.pod.metadata.deletion_timestamp.is_some() {
+    fn goal(&mut self, view: &View<'_>, start_time: Timestamp, plan: &mut Plan) -> Goal {
+        if view.removed || view.pod.metadata.deletion_timestamp.is_some() {
             return Goal::Remove;
         }
         if let Some(old) = view.pod.status.as_ref().filter(|_| self.ended.is_none()) {

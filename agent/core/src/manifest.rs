@@ -92,7 +92,8 @@ pub fn resume(pod: &mut Pod, last: PodStatus) {
     let all = spec.init_containers.iter().flatten().chain(&spec.containers);
     let mut policies = all.filter_map(|one| one.restart_policy.as_ref()).chain(&spec.restart_policy);
     if policies.all(|policy| policy == "Always") {
-        let PodStatus { container_statuses, init_container_statuses, .. } = last;
+        let [container_statuses, init_container_statuses] = [last.container_statuses, last.init_container_statuses]
+            .map(|all| Some(all?.into_iter().filter(|one| one.container_id.is_some()).collect()));
         pod.status = Some(PodStatus { container_statuses, init_container_statuses, ..PodStatus::default() });
     }
 }

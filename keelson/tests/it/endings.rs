@@ -75,7 +75,7 @@ fn a_file_that_comes_back_while_its_pod_ends_restarts_it() {
     let cluster = cluster_with_image();
     let (shared, folder) = (cluster.dir.path().join("shared"), cluster.data().join("manifests"));
     let script =
-        "trap 'touch /v/term; until test -e /v/go; do sleep 0.1; done; exit' TERM; echo here; sleep 9999 & wait";
+        "trap 'touch /v/term; until test -e /v/go; do sleep 0.1; done; exit 7' TERM; echo here; sleep 9999 & wait";
     let main = json!({"name": "main", "image": "keelson.local/demo:1", "command": ["sh", "-c", script],
         "volumeMounts": [{"name": "v", "mountPath": "/v"}]});
     let spec = json!({"containers": [main], "volumes": [{"name": "v", "hostPath": {"path": shared}}]});
@@ -94,6 +94,13 @@ fn a_file_that_comes_back_while_its_pod_ends_restarts_it() {
     write("witness.json", "witness");
     cluster.until(&["get", "pods"], |pods| pods.contains("witness"));
     std::fs::write(shared.join("go"), "").expect("written");
-    let state = ["get", "pod", &name, "-o", "jsonpath={..restartCount} {..ready}", "--ignore-not-found"];
-    cluster.until(&state, |state| state == "1 true");
+    let state = [
+        "get",
+        "pod",
+        &name,
+        "-o",
+        "jsonpath={..restartCount} {..ready} {..lastState..exitCode}",
+        "--ignore-not-found",
+    ];
+    cluster.until(&state, |state| state == "1 true 7");
 }

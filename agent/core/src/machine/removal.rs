@@ -54,7 +54,7 @@ impl PodMachine {
         }
     }
 
-    pub(super) fn plan_remove(&mut self, view: &View<'_>, removed: bool, plan: &mut Plan) {
+    pub(super) fn plan_remove(&mut self, view: &View<'_>, plan: &mut Plan) {
         let ObservedPod { sandboxes, containers } = view.observed;
         self.is_down |=
             sandboxes.iter().all(|one| !one.ready) && containers.iter().all(|one| one.state != ContainerState::Running);
@@ -62,9 +62,9 @@ impl PodMachine {
             plan.course = Course::Down;
         }
         // Only the runtime's records say how it ended, and its Job waits to hear that.
-        let is_told = removed || view.pod.status.as_ref().is_some_and(is_final);
+        let is_told = view.removed || view.pod.status.as_ref().is_some_and(is_final);
         if self.cleaned && view.observed.is_empty() {
-            if removed || self.deleted {
+            if view.removed || self.deleted {
                 plan.gone = true;
             } else if is_told {
                 plan.actions.push(Action::DeleteObject);

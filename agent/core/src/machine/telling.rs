@@ -5,10 +5,23 @@ use std::collections::{BTreeMap, BTreeSet};
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::PodStatus;
 
-use super::{Note, Plan, PodMachine, View, containers, granted};
+use super::{Plan, PodMachine, View, containers, granted};
 use crate::events::pod_name;
 use crate::runtime::{Container, ContainerState};
 use crate::status::{StatusInputs, ended, pod_status};
+
+/// Something worth an event.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Note {
+    /// Whether it is a warning.
+    pub warning: bool,
+    /// One word.
+    pub reason: &'static str,
+    /// For a person.
+    pub message: String,
+    /// The container it is about, if one.
+    pub container: Option<String>,
+}
 
 impl PodMachine {
     pub(super) fn note_waiting(&mut self, view: &View<'_>, plan: &mut Plan) {
@@ -49,7 +62,7 @@ impl PodMachine {
             if self.is_started(spec, &container.id) {
                 started.insert(spec.name.clone());
             }
-            if self.ended.is_none() && self.is_ready(spec, &container.id) {
+            if self.ended.is_none() && !view.removed && self.is_ready(spec, &container.id) {
                 ready.insert(spec.name.clone());
             }
         }

@@ -93,13 +93,7 @@ impl Owner {
         let is_wanted = |uid: &String| pods.iter().any(|pod| pod.metadata.uid.as_ref() == Some(uid));
         let own = self.pods.iter().filter(|(_, entry)| entry.mirror.is_some() && !entry.removed);
         let gone: Vec<String> = own.map(|(uid, _)| uid.clone()).filter(|uid| !is_wanted(uid)).collect();
-        for uid in &gone {
-            // Its mirror stays until it has ended, but no service is to count on it.
-            let status = self.pods.get_mut(uid).and_then(|entry| entry.status.as_mut());
-            let conditions = status.into_iter().flat_map(|status| status.conditions.iter_mut().flatten());
-            conditions.filter(|one| one.type_ == "Ready").for_each(|ready| "False".clone_into(&mut ready.status));
-            self.handle_removed(uid);
-        }
+        gone.iter().for_each(|uid| self.handle_removed(uid));
         for pod in &pods {
             let uid = pod.metadata.uid.clone().unwrap_or_default();
             // An earlier one of the name ends first.
