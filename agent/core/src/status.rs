@@ -11,18 +11,16 @@ use std::collections::{BTreeMap, BTreeSet};
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{
     Container as ContainerSpec, ContainerState as ApiState, ContainerStateRunning, ContainerStateTerminated,
-    ContainerStateWaiting, ContainerStatus, ContainerUser, HostIP, LinuxContainerUser, Pod, PodCondition, PodIP,
-    PodSpec, PodStatus, ResourceRequirements, VolumeMount, VolumeMountStatus,
+    ContainerStateWaiting, ContainerStatus, ContainerUser, HostIP, LinuxContainerUser, Pod, PodIP, PodSpec, PodStatus,
+    ResourceRequirements, VolumeMount, VolumeMountStatus,
 };
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 
-use self::conditions::condition;
 pub use self::conditions::{ConditionInputs, conditions};
-pub(crate) use self::last_state::told;
-use crate::local_storage::is_excess;
+pub use self::last_state::told;
 use crate::machine::{Resizing, debugging};
 use crate::resources::qos_class;
-use crate::restart::{is_sidecar, may_restart_all, restarts};
+use crate::restart::{is_sidecar, restarts};
 use crate::runtime::{Container, ContainerState, Sandbox, User};
 
 const REJECTED: &str = "Pod was rejected: ";
@@ -199,7 +197,7 @@ pub fn pod_status(inputs: &StatusInputs<'_>) -> PodStatus {
         ready: false,
         ..container_status(inputs, &debugging::container(one), false, is_over)
     });
-    let conditions = all_conditions(inputs, spec, phase, &init, &main);
+    let conditions = conditions::all(inputs, spec, phase, &init, &main);
     main.sort_unstable_by(|one, other| one.name.cmp(&other.name));
     let ips = inputs
         .sandbox
@@ -228,50 +226,6 @@ fn exit_code(state: &Option<ApiState>) -> Option<i32> {
 
 fn any<T>(list: Vec<T>) -> Option<Vec<T>> {
     Some(list).filter(|list| !list.is_empty())
-}
-
-/// The statuses are in the order of the spec.
-fn all_conditions(
-    inputs: &StatusInputs<'_>,
-    spec: &PodSpec,
-    phase: &str,
-    init: &[ContainerStatus],
-    main: &[ContainerStatus],
-) -> Vec<PodCondition> {
-    let (pod, now, init) = (inputs.pod, inputs.now, spec.init_containers.iter().flatten().zip(init));
-    let has_begun = main.iter().any(|one| one.container_id.is_some());
-    let is_through = |(spec, status): &(&ContainerSpec, &ContainerStatus)| {
-        has_begun || if is_sidecar(spec) { status.started == Some(true) } else { status.ready }
-    };
-    let serving = init.clone().filter(|(spec, _)| is_sidecar(spec)).map(|(_, status)| status).chain(main);
-    let has_failed = |(one, status): (&ContainerSpec, &ContainerStatus)| {
-        exit_code(&status.state)
-            .is_some_and(|code| status.container_id.is_some() && code != 0 && !restarts(spec, one, code))
-    };
-    let is_cut_short = main.iter().any(|one| one.container_id.is_none()) && !init.clone().any(has_failed);
-    let usual = ConditionInputs {
-        sandbox_ready: inputs.sandbox.is_some_and(|s| s.ready),
-        incomplete: init.filter(|one| !is_through(one)).map(|(spec, _)| spec.name.as_str()).collect(),
-        unready: serving.filter(|one| !one.ready).map(|one| one.name.as_str()).collect(),
-        // One that was deleted before all of it ran is unready, as it was.
-        phase: if inputs.course == Course::Down && inputs.ended.is_none() && is_cut_short { "Pending" } else { phase },
-    };
-    let mut more =
-        Vec::from_iter(inputs.resizing.map(|it| condition(pod, now, (it.condition, true), it.reason, &it.message)));
-    // A Job may retry without end what was disrupted, and a pod that outgrew its own bounds would do so again.
-    let disruption = inputs.ended.filter(|ended| ended.is_disruption() && !is_excess(&ended.message));
-    more.extend(
-        disruption.map(|ended| condition(pod, now, ("DisruptionTarget", true), "TerminationByKubelet", &ended.message)),
-    );
-    if may_restart_all(spec) {
-        let is_so = inputs.course == Course::Restarting;
-        let (reason, message) =
-            if is_so { ("RestartAllContainersStarted", "container exited with restart policy rule") } else { ("", "") };
-        more.push(condition(pod, now, ("AllContainersRestarting", is_so), reason, message));
-    }
-    let mut all = conditions(pod, now, &usual);
-    all.retain(|one| !one.type_.starts_with("PodResize") && more.iter().all(|own| own.type_ != one.type_));
-    [all, more].concat()
 }
 
 /// The addresses of a pod that has a sandbox with `ips`: the node's, if it is on the node's network.

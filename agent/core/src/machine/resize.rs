@@ -191,7 +191,8 @@ impl PodMachine {
         let before = std::mem::take(&mut self.resizing);
         let was_on_its_way = before.as_ref().is_some_and(|before| before.condition == "PodResizeInProgress");
         if differing.is_empty() && self.whole == view.spec.resources {
-            if was_on_its_way && containers::all_running(view) {
+            let has_only_ended = self.resize_ended(view) && !was_on_its_way;
+            if has_only_ended || (was_on_its_way && containers::all_running(view)) {
                 plan.notes.push(note("ResizeCompleted", "Pod resize completed", view.pod, ""));
             } else if was_on_its_way {
                 // A container that is to hold something else is being made anew.
@@ -232,6 +233,20 @@ impl PodMachine {
         {
             self.resize(view, spec, made, &changed, plan);
         }
+    }
+
+    /// What is over has its new size as soon as that is said. Returns whether any had another.
+    fn resize_ended(&mut self, view: &View<'_>) -> bool {
+        let mut is_any = false;
+        for spec in containers::all(view.spec) {
+            let is_told = |one: &&Container| published(view.pod, one).is_some_and(|told| told.resources.is_some());
+            let Some(made) = containers::newest(view, &spec.name).filter(is_told) else { continue };
+            if !changed(spec, &holding(self.held(view.pod, made))).is_empty() {
+                self.resized.insert(made.id.clone(), spec.resources.clone().unwrap_or_default());
+                is_any = true;
+            }
+        }
+        is_any
     }
 
     fn on_its_way(&self) -> Resizing {

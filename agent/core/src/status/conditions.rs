@@ -6,8 +6,12 @@
 //! Source: kubelet `status/generate.go`.
 
 use jiff::Timestamp;
-use k8s_openapi::api::core::v1::{Pod, PodCondition};
+use k8s_openapi::api::core::v1::{Container as ContainerSpec, ContainerStatus, Pod, PodCondition, PodSpec};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
+
+use super::{Course, Ended, StatusInputs, exit_code};
+use crate::local_storage::is_excess;
+use crate::restart::{is_sidecar, may_restart_all, restarts};
 
 /// What the conditions are made of.
 #[derive(Debug)]
@@ -53,6 +57,53 @@ pub fn conditions(pod: &Pod, now: Timestamp, inputs: &ConditionInputs<'_>) -> Ve
         .collect()
 }
 
+/// The statuses are in the order of the spec.
+pub(super) fn all(
+    inputs: &StatusInputs<'_>,
+    spec: &PodSpec,
+    phase: &str,
+    init: &[ContainerStatus],
+    main: &[ContainerStatus],
+) -> Vec<PodCondition> {
+    let (pod, now, init) = (inputs.pod, inputs.now, spec.init_containers.iter().flatten().zip(init));
+    let has_begun = main.iter().any(|one| one.container_id.is_some());
+    let is_through = |(spec, status): &(&ContainerSpec, &ContainerStatus)| {
+        has_begun || if is_sidecar(spec) { status.started == Some(true) } else { status.ready }
+    };
+    let serving = init.clone().filter(|(spec, _)| is_sidecar(spec)).map(|(_, status)| status).chain(main);
+    let has_failed = |(one, status): (&ContainerSpec, &ContainerStatus)| {
+        exit_code(&status.state)
+            .is_some_and(|code| status.container_id.is_some() && code != 0 && !restarts(spec, one, code))
+    };
+    let is_cut_short = main.iter().any(|one| one.container_id.is_none()) && !init.clone().any(has_failed);
+    let usual = ConditionInputs {
+        sandbox_ready: inputs.sandbox.is_some_and(|s| s.ready),
+        incomplete: init.filter(|one| !is_through(one)).map(|(spec, _)| spec.name.as_str()).collect(),
+        unready: serving.filter(|one| !one.ready).map(|one| one.name.as_str()).collect(),
+        // One that was deleted before all of it ran is unready, as it was.
+        phase: if inputs.course == Course::Down && inputs.ended.is_none() && is_cut_short { "Pending" } else { phase },
+    };
+    // A Job may retry without end what was disrupted, and a pod that outgrew its own bounds would do so again.
+    let disruption = inputs.ended.filter(|ended| ended.is_disruption() && !is_excess(&ended.message));
+    let disrupted =
+        |ended: &Ended| condition(pod, now, ("DisruptionTarget", true), "TerminationByKubelet", &ended.message);
+    let mut more = Vec::from_iter(disruption.map(disrupted));
+    if may_restart_all(spec) {
+        let is_so = inputs.course == Course::Restarting;
+        let (reason, message) =
+            if is_so { ("RestartAllContainersStarted", "container exited with restart policy rule") } else { ("", "") };
+        more.push(condition(pod, now, ("AllContainersRestarting", is_so), reason, message));
+    }
+    let mut all = conditions(pod, now, &usual);
+    all.retain(|one| !one.type_.starts_with("PodResize") && more.iter().all(|own| own.type_ != one.type_));
+    if let Some(resizing) = inputs.resizing {
+        let one = condition(pod, now, (resizing.condition, true), resizing.reason, &resizing.message);
+        let before_own = all.iter().position(|one| one.type_ == "PodReadyToStartContainers").unwrap_or(0);
+        all.insert(before_own, PodCondition { last_probe_time: one.last_transition_time.clone(), ..one });
+    }
+    [all, more].concat()
+}
+
 fn published(pod: &Pod) -> &[PodCondition] {
     pod.status.as_ref().and_then(|status| status.conditions.as_deref()).unwrap_or_default()
 }
@@ -68,13 +119,7 @@ fn closed_gates(pod: &Pod) -> impl Iterator<Item = String> {
 }
 
 /// S1. Reason and message may be empty.
-pub(super) fn condition(
-    pod: &Pod,
-    now: Timestamp,
-    (kind, holds): (&str, bool),
-    reason: &str,
-    message: &str,
-) -> PodCondition {
+fn condition(pod: &Pod, now: Timestamp, (kind, holds): (&str, bool), reason: &str, message: &str) -> PodCondition {
     let status = if holds { "True" } else { "False" };
     let same = published(pod).iter().find(|one| one.type_ == kind && one.status == status);
     let [reason, message] = [reason, message].map(|text| (!text.is_empty()).then(|| text.to_owned()));

@@ -9,7 +9,7 @@ use super::{StatusInputs, is_final};
 use crate::runtime::Container;
 
 /// What was published last of a container.
-pub(crate) fn told<'a>(pod: &'a Pod, name: &str) -> Option<&'a ContainerStatus> {
+pub fn told<'a>(pod: &'a Pod, name: &str) -> Option<&'a ContainerStatus> {
     let status = pod.status.as_ref()?;
     let mut all = status.container_statuses.iter().chain(&status.init_container_statuses).flatten();
     all.find(|status| status.name == name)
