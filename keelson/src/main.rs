@@ -340,9 +340,12 @@ async fn down(root: &std::path::Path, purge: bool) -> Result<()> {
         up::state::Ended::InOrder => println!("stopped"),
         // Containers outlive a cluster that was cut off.
         up::state::Ended::CutOff => match up::end_orphans(&layout) {
-            0 => println!("nothing was running"),
+            0 => {
+                up::runtime::unmount(&layout);
+                println!("nothing was running");
+            }
             n => {
-                up::runtime::tear_down(&layout.root).await;
+                up::runtime::tear_down(&layout).await;
                 println!("stopped {n} pods that a cluster which was cut off had left running");
             }
         },

@@ -120,5 +120,10 @@ pub(crate) fn purge(layout: &Layout) -> Result<()> {
     }
     crate::agent::purge(&layout.agent())?;
     // Nothing is removed through a mount.
-    agent_node::remove_tree(&layout.root).with_context(|| format!("removing {}", layout.root.display()))
+    let removed = agent_node::unmount_within(&layout.root).and_then(|()| std::fs::remove_dir_all(&layout.root));
+    match removed {
+        // The folder is a disk of its own, and empty now.
+        Err(error) if error.kind() == std::io::ErrorKind::ResourceBusy => Ok(()),
+        removed => removed.with_context(|| format!("removing {}", layout.root.display())),
+    }
 }

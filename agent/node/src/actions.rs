@@ -34,7 +34,7 @@ use crate::groups::Groups;
 use crate::keyring::Keyring;
 use crate::probes::{self, Miss, Probed};
 use crate::spec::{self, ImageUser, Made, NodeFacts};
-use crate::volumes::sub_paths;
+use crate::volumes::{mounts, sub_paths};
 use crate::{log_folders, rotation, volumes};
 
 pub(crate) use running::PreStops;
@@ -367,7 +367,7 @@ impl Hands {
     async fn release_volumes(&self, uid: &str) -> Result<(), String> {
         let folder = sub_paths::folder(&self.node.data_dir, uid);
         if folder.exists() {
-            volumes::unmount_below(&folder).map_err(|error| error.to_string())?;
+            mounts::unmount_below(&folder).map_err(|error| error.to_string())?;
         }
         self.mounter().release(uid).await
     }
@@ -428,7 +428,7 @@ impl Hands {
 
 /// Removes a folder of a pod's, on a thread that may take its time: there may be millions of files in it.
 async fn remove(folder: PathBuf) -> std::io::Result<()> {
-    tokio::task::spawn_blocking(move || volumes::remove_tree(&folder)).await?
+    tokio::task::spawn_blocking(move || mounts::remove_tree(&folder)).await?
 }
 
 /// Deletes the pod object for good; one that is another's by now stays.

@@ -35,6 +35,12 @@ impl Layout {
         Self { root: data_dir.join("containerd") }
     }
 
+    /// What it has of containers that run, their mounts among it.
+    #[must_use]
+    pub fn state(&self) -> PathBuf {
+        self.root.join("state")
+    }
+
     /// The socket it listens on.
     #[must_use]
     pub fn socket(&self) -> PathBuf {
@@ -140,7 +146,7 @@ disabled_plugins = ["io.containerd.internal.v1.opt", "io.containerd.snapshotter.
     config_path = {registries}
 "#,
         root = at("root"),
-        state = at("state"),
+        state = quoted(layout.state().display()),
         socket = at("containerd.sock"),
         ttrpc = at("containerd.sock.ttrpc"),
         image = quoted(sandbox_image),

@@ -58,4 +58,4 @@ pub use log_folders::sweep_logs;
 pub use run::{Isolator, RunError, run};
 pub use stop::{StopError, end_orphans, stop_all};
 pub use tls::{TlsError, unverified};
-pub use volumes::{remove_tree, unmount_below};
+pub use volumes::mounts::{unmount_all, unmount_below, unmount_within};

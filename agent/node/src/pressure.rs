@@ -272,8 +272,15 @@ fn besides(hands: &Hands, pod: &Pod, signal: Signal) -> i64 {
     }
 }
 
-/// Bytes and files below a folder, on its own file system; links aren't followed. No recursion: a pod says how deep it is.
-pub(crate) fn size(path: &Path) -> (i64, i64) {
+/// Bytes and files of a volume, without what its pod has mounted there; `None` if that covers all of it.
+pub(crate) fn volume_size(path: &Path) -> Option<(i64, i64)> {
+    let foreign = volumes::mounts::foreign(path);
+    (foreign.iter().all(|point| point != path) && path.exists()).then(|| size(path, &foreign))
+}
+
+/// Bytes and files below a folder, on its own file system; links aren't followed, and what is `spared` isn't touched.
+/// No recursion: a pod says how deep it is.
+pub(crate) fn size(path: &Path, spared: &[PathBuf]) -> (i64, i64) {
     use std::os::unix::fs::MetadataExt as _;
     let device = path.metadata().map(|found| found.dev()).ok();
     let (mut open, mut bytes, mut files) = (Vec::from_iter(std::fs::read_dir(path)), 0_i64, 0);
@@ -282,6 +289,9 @@ pub(crate) fn size(path: &Path) -> (i64, i64) {
             open.pop();
             continue;
         };
+        if spared.contains(&entry.path()) {
+            continue;
+        }
         let Some(found) = entry.metadata().ok().filter(|found| Some(found.dev()) == device || !found.is_dir()) else {
             continue;
         };
@@ -327,7 +337,7 @@ mod tests {
         std::fs::create_dir(dir.path().join("sub")).expect("made");
         std::fs::write(dir.path().join("sub/file"), vec![1; 100_000]).expect("written");
         std::os::unix::fs::symlink("/usr", dir.path().join("link")).expect("linked");
-        let (bytes, files) = size(dir.path());
+        let (bytes, files) = size(dir.path(), &[]);
         assert!((98_304..1_000_000).contains(&bytes) && files == 3, "{bytes} {files}");
     }
 }

@@ -137,6 +137,9 @@ async fn run_node(
     if config.owns_network {
         network::set_up(&config.pod_networks, &config.cluster_networks).await?;
     }
+    if let Err(error) = volumes::mounts::share(&config.data_dir) {
+        tracing::warn!(%error, "the agent's folder is no shared mount: pods with mountPropagation in it won't start");
+    }
     let addresses: Vec<IpAddr> = [config.address].into_iter().chain(config.second_address).collect();
     let (probed, drivers) = (Probed::default(), Arc::new(Drivers::default()));
     let (owner, inbox) = mpsc::channel(pods::INBOX_MAX);

@@ -24,6 +24,7 @@ use crate::cri::{CONTAINER_NAME, IMAGE, MESSAGE_FILE, MESSAGE_POLICY, POD_NAME, 
 use crate::devices::Equipment;
 use crate::features::mapping;
 use crate::groups::{Driver, Kernel};
+use crate::volumes::mounts::resolved;
 use crate::volumes::{VolumePaths, is_left_to_runtime, is_read_only};
 
 /// What a node gives to all its pods.
@@ -151,7 +152,7 @@ fn size(spec: &PodSpec) -> cri::LinuxContainerResources {
     let quota = || Some(named("cpu")).filter(|millicores| *millicores > 0).map(resources::cpu_quota);
     cri::LinuxContainerResources {
         cpu_period: resources::CPU_PERIOD_MICROSECONDS,
-        cpu_quota: cpu_quota.unwrap_or(0),
+        cpu_quota: cpu_quota.or_else(quota).unwrap_or(0),
         cpu_shares,
         memory_limit_in_bytes: memory.unwrap_or_else(|| named("memory")),
         ..Default::default()
@@ -299,11 +300,7 @@ fn mounts(pod: &Pod, spec: &Container, node: &NodeFacts, made: &Made<'_>, messag
             _ => cri::MountPropagation::PropagationPrivate,
         };
         // containerd looks a path up among the mounts as it is written, and /var/lib/kubelet is a link.
-        let own = source
-            .strip_prefix(&node.data_dir)
-            .ok()
-            .filter(|_| propagation != cri::MountPropagation::PropagationPrivate);
-        let real = own.and_then(|own| Some(node.data_dir.canonicalize().ok()?.join(own)));
+        let real = (propagation != cri::MountPropagation::PropagationPrivate).then(|| resolved(source));
         let (source, volume) = (real.as_ref().unwrap_or(source), volume(&mount.name));
         let image = volume.filter(|volume| node.mounts_images && is_left_to_runtime(pod, volume));
         let image = image.and_then(|volume| volume.image.as_ref()?.reference.clone());

@@ -13,6 +13,7 @@ mod files;
 mod flex;
 mod images;
 mod iscsi;
+pub(crate) mod mounts;
 mod nfs;
 mod programs;
 pub(crate) mod sub_paths;
@@ -29,16 +30,16 @@ use agent_core::csi::Wanted;
 use agent_core::groups::Share;
 use agent_core::huge_pages::page_of;
 use agent_core::machine::used_volumes;
-use k8s_openapi::api::core::v1::{HostPathVolumeSource, Pod, PodSpec, Volume};
-use nix::errno::Errno;
+use k8s_openapi::api::core::v1::{HostPathVolumeSource, Pod, Volume};
 use nix::fcntl::{OFlag, OpenHow, ResolveFlag, openat2};
-use nix::mount::{MntFlags, MsFlags};
+use nix::mount::MsFlags;
 use sha2::{Digest as _, Sha256};
 
 pub(crate) use csi::Mounter;
 pub(crate) use files::request_token;
 pub(crate) use images::{is_left_to_runtime, is_there};
 
+use self::mounts::{is_mount_point, remove_mount_point, remove_tree};
 use crate::env::{EnvError, Facts};
 use crate::notes::{read_note, write_note};
 
@@ -172,6 +173,10 @@ fn folder(pod: &Pod, volume: &Volume, dir: &Path, group: Option<i64>, facts: &Fa
         None => None,
     };
     let make = || {
+        // A sidecar may serve it by FUSE, and be dead or not have started yet.
+        if source.is_some() && mounts::foreign(dir).iter().any(|point| point == dir) {
+            return Ok(());
+        }
         std::fs::create_dir_all(dir)?;
         // What is in use is its containers' to change.
         if dir.read_dir()?.next().is_some() {
@@ -185,9 +190,6 @@ fn folder(pod: &Pod, volume: &Volume, dir: &Path, group: Option<i64>, facts: &Fa
             // Swap is the disk too. Linux knows the option since 6.4, and only of tmpfs.
             mount(&format!("{options},noswap")).or_else(|_| mount(options))?;
         }
-        if is_propagated(spec, &volume.name) {
-            share(dir)?;
-        }
         std::os::unix::fs::chown(dir, None, group.and_then(|group| u32::try_from(group).ok()))?;
         // With the bit of the group, what is made in it is the group's too.
         set_mode(dir, dir.metadata()?.mode() | if group.is_some() { 0o2777 } else { 0o777 })
@@ -199,24 +201,7 @@ fn folder(pod: &Pod, volume: &Volume, dir: &Path, group: Option<i64>, facts: &Fa
     })
 }
 
-/// Whether a container is to see what is mounted within a volume, or to show what it mounts there.
-fn is_propagated(spec: &PodSpec, volume: &str) -> bool {
-    let all = spec.init_containers.iter().flatten().chain(&spec.containers);
-    let mut mounts = all.flat_map(|one| one.volume_mounts.iter().flatten());
-    mounts.any(|one| one.name == volume && one.mount_propagation.as_deref().is_some_and(|way| way != "None"))
-}
-
-/// Makes a folder a shared mount. Only systemd has made all of a machine's so. Source: mount_namespaces(7).
-fn share(dir: &Path) -> nix::Result<()> {
-    let mount = |source, flags| nix::mount::mount(source, dir, None::<&str>, flags, None::<&str>);
-    match mount(None, MsFlags::MS_SHARED) {
-        // It is no mount yet.
-        Err(Errno::EINVAL) => mount(Some(dir), MsFlags::MS_BIND).and_then(|()| mount(None, MsFlags::MS_SHARED)),
-        shared => shared,
-    }
-}
-
-/// The text of a file that containers wrote into a volume; empty if there is none. No link leads out of the volume, and nothing is
+/// The text of a file that containers wrote into a volume, if there is one. No link leads out of the volume, and nothing is
 /// opened that might be a device or never end.
 pub(crate) fn read(data_dir: &Path, pod: &Pod, volume: &str, path: &str) -> std::io::Result<String> {
     const BYTES_MAX: u64 = 1 << 20;
@@ -256,28 +241,6 @@ pub(crate) fn in_use(data_dir: &Path) -> Vec<String> {
     let pods = names(&data_dir.join("pods")).unwrap_or_default();
     let all = pods.iter().flat_map(|uid| csi::in_use(data_dir, uid).chain(disks::in_use(data_dir, uid)));
     all.collect::<std::collections::BTreeSet<_>>().into_iter().collect()
-}
-
-fn is_mount_point(dir: &Path) -> bool {
-    mounts_below(dir).is_ok_and(|all| all.contains(&resolved(dir)))
-}
-
-/// A folder as the kernel names it. Its own name isn't looked up: who is mounted there may not answer.
-fn resolved(dir: &Path) -> PathBuf {
-    let parent = dir.parent().and_then(|parent| parent.canonicalize().ok());
-    parent.zip(dir.file_name()).map_or_else(|| dir.to_owned(), |(parent, name)| parent.join(name))
-}
-
-/// Mount points at or below a folder, the deepest first.
-fn mounts_below(dir: &Path) -> std::io::Result<Vec<PathBuf>> {
-    let dir = resolved(dir);
-    // proc(5): the fifth field, with octal escapes for blanks.
-    let table = String::from_utf8_lossy(&std::fs::read("/proc/self/mountinfo")?).into_owned();
-    let unescape = |text: &str| text.replace("\\040", " ").replace("\\011", "\t").replace("\\134", "\\");
-    let points = table.lines().filter_map(|line| line.split(' ').nth(4)).map(|p| PathBuf::from(unescape(p)));
-    let mut below: Vec<PathBuf> = points.filter(|point| point.starts_with(&dir)).collect();
-    below.sort_by_key(|point| std::cmp::Reverse(point.components().count()));
-    Ok(below)
 }
 
 /// Source: KEP-less, `hostPath.type` of the API's reference.
@@ -336,41 +299,6 @@ pub(crate) fn names(dir: &Path) -> std::io::Result<Vec<String>> {
         entries => entries?,
     };
     entries.map(|entry| Ok(entry?.file_name().to_string_lossy().into_owned())).collect()
-}
-
-/// Removes a folder after unmounting what is mounted below it.
-///
-/// # Errors
-/// What the system refuses; nothing was removed if something stays mounted.
-pub fn remove_tree(dir: &Path) -> std::io::Result<()> {
-    unmount_below(dir)?;
-    match std::fs::remove_dir_all(dir) {
-        Err(error) if error.kind() != std::io::ErrorKind::NotFound => Err(error),
-        _ => Ok(()),
-    }
-}
-
-/// Removes a folder where somebody's files were mounted, only if it is empty: they may be there again, by a program that was late.
-fn remove_mount_point(dir: &Path) -> std::io::Result<()> {
-    unmount_below(dir)?;
-    match std::fs::remove_dir(dir) {
-        Err(error) if error.kind() != std::io::ErrorKind::NotFound => Err(error),
-        _ => Ok(()),
-    }
-}
-
-/// Unmounts what is mounted at or below a folder.
-///
-/// # Errors
-/// What the system refuses, or the first mount that stays.
-pub fn unmount_below(dir: &Path) -> std::io::Result<()> {
-    for point in mounts_below(dir)? {
-        nix::mount::umount2(&point, MntFlags::MNT_DETACH).map_err(std::io::Error::from)?;
-    }
-    match mounts_below(dir)?.first() {
-        Some(point) => Err(std::io::Error::other(format!("{} is still mounted", point.display()))),
-        None => Ok(()),
-    }
 }
 
 #[cfg(test)]

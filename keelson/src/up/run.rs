@@ -111,7 +111,7 @@ pub(crate) async fn watch_over(layout: &Layout, work: Work, ready: impl Future<O
         let _ = task.await;
     }
     if work.containers {
-        runtime::tear_down(&layout.root).await;
+        runtime::tear_down(layout).await;
     }
     signals.abort();
     state.remove();

@@ -8,6 +8,8 @@ use anyhow::{Context, Result, bail};
 use clap::ValueEnum;
 use nix::fcntl::{Flock, FlockArg};
 
+use super::cluster::Layout;
+
 /// `--runtime`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub(crate) enum RuntimeChoice {
@@ -132,11 +134,17 @@ pub(crate) fn lock_machine(data_dir: &Path) -> Result<Flock<File>> {
     }
 }
 
-/// Removes what containers leave on the machine: mounts, network rules and the bridge.
-pub(crate) async fn tear_down(data_dir: &Path) {
-    if let Err(error) = agent_node::unmount_below(data_dir) {
-        eprintln!("not everything below {} could be unmounted: {error}", data_dir.display());
+/// Unmounts what the node has mounted, and none of the disks that its folders are on.
+pub(crate) fn unmount(layout: &Layout) {
+    let of_runtime = agent_node::unmount_within(&layout.containerd().state());
+    if let Err(error) = of_runtime.and(agent_node::unmount_all(&layout.agent())) {
+        eprintln!("not everything below {} could be unmounted: {error}", layout.root.display());
     }
+}
+
+/// Removes what containers leave on the machine: mounts, network rules and the bridge.
+pub(crate) async fn tear_down(layout: &Layout) {
+    unmount(layout);
     if let Err(error) = proxy_node::cleanup(&proxy_node::Config::default()).await {
         eprintln!("the rules of services could not be removed: {error}");
     }

@@ -1,13 +1,17 @@
 //! What flows out of a pod: its log through rotations, its packets through a narrow pipe, its answers through TLS.
 
 use std::io::{BufRead as _, BufReader, Write as _};
+use std::os::fd::AsRawFd as _;
+use std::path::Path;
 use std::process::{Command, Stdio};
 
+use nix::mount::{MsFlags, mount};
 use serde_json::json;
 
 use crate::cluster::{Cluster, Running, text};
 use crate::containers::{Machine, cluster_with_flags, cluster_with_image, start_with_image};
 use crate::limits::{REST, run, shows};
+use crate::troubles::SmallDisk;
 
 #[test]
 fn who_follows_a_log_misses_no_line_when_it_is_rotated() {
@@ -84,9 +88,59 @@ fn collectors_find_logs_where_kubelet_keeps_them_and_scrapers_a_containers_prese
     cluster.until(&["get", "pods"], |_| is_empty("pods") && is_empty("containers"));
 }
 
+fn mounts_in(folder: &Path) -> usize {
+    let table = std::fs::read_to_string("/proc/self/mounts").expect("mounts");
+    table.lines().filter_map(|line| line.split(' ').nth(1)).filter(|at| Path::new(at).starts_with(folder)).count()
+}
+
+#[test]
+fn a_cluster_that_stops_leaves_the_disk_that_it_is_on() {
+    let _machine = Machine::take();
+    let cluster = Cluster::new();
+    let disk = SmallDisk::new(cluster.data(), 2000);
+    start_with_image(&cluster, &[]);
+    run(&cluster, "p", json!({}), REST, json!({}));
+    shows(&cluster, "p", "{.status.phase}", "Running");
+    let is_left = |flags: &[&str]| {
+        assert!(cluster.keelson("down", flags).status.success());
+        assert_eq!(mounts_in(&disk.0), 1);
+        disk.0.read_dir().expect("a folder").next().is_some()
+    };
+    assert!(is_left(&[]) && !is_left(&["--purge"]));
+}
+
+#[test]
+fn a_mount_that_never_answers_holds_nothing_up() {
+    let _machine = Machine::take();
+    let cluster = cluster_with_image();
+    let volumes = ["all", "part"].map(|name| json!({"name": name, "emptyDir": {"sizeLimit": "1Mi"}}));
+    let spec = json!({"volumes": volumes});
+    let mounts = ["all", "part"].map(|name| json!({"name": name, "mountPath": format!("/{name}")}));
+    run(&cluster, "p", spec, &format!("mkdir /part/in; echo here; {REST}"), json!({"volumeMounts": mounts}));
+    cluster.until(&["logs", "p"], |said| said == "here");
+    let uid = cluster.ok(&["get", "pod", "p", "-o", "jsonpath={.metadata.uid}"]);
+    let volumes = cluster.data().join("agent/pods").join(uid).join("volumes/kubernetes.io~empty-dir");
+    // FUSE, with a server that reads nothing.
+    let _servers = ["all", "part/in"].map(|at| {
+        let server = std::fs::File::options().read(true).write(true).open("/dev/fuse").expect("FUSE");
+        let options = format!("fd={},rootmode=40000,user_id=0,group_id=0", server.as_raw_fd());
+        mount(Some("mute"), &volumes.join(at), Some("fuse"), MsFlags::empty(), Some(options.as_str()))
+            .expect("mounted");
+        server
+    });
+    // Volumes are brought up to date for that.
+    cluster.ok(&["label", "pod", "p", "a=b"]);
+    let path = format!("/api/v1/nodes/{}/proxy/stats/summary", crate::nodes::near(&cluster));
+    let summary = cluster.until(&["get", "--raw", &path], |summary| summary.contains(r#""name":"part""#));
+    assert!(!summary.contains(r#""name":"all""#), "what a pod has mounted isn't the node's");
+    cluster.ok(&["exec", "p", "--", "sh", "-c", "head -c 2000000 /dev/zero > /part/much"]);
+    shows(&cluster, "p", "{.status.phase} {.status.reason}", "Failed Evicted");
+    cluster.until(&["get", "pods"], |_| mounts_in(&volumes) == 0);
+}
+
 #[test]
 fn a_machines_own_node_is_where_manifests_look_for_kubelet() {
-    let (_machine, usual) = (Machine::take(), std::path::Path::new("/var/lib/kubelet"));
+    let (_machine, usual) = (Machine::take(), Path::new("/var/lib/kubelet"));
     let (mut cluster, is_anothers) = (Cluster::new(), usual.exists());
     cluster.dir = tempfile::tempdir_in("/var/lib").expect("a folder");
     start_with_image(&cluster, &[]);
@@ -106,8 +160,17 @@ fn a_machines_own_node_is_where_manifests_look_for_kubelet() {
     look("cat /var/log/containers/collector_default_main-*.log", "stdout F here");
     if !is_anothers {
         look("ls /var/lib/kubelet/device-plugins/*.sock", "kubelet.sock");
+        // As a storage driver does, whether or not the machine's mounts are shared.
+        let spec = json!({"volumes": [{"name": "v", "hostPath": {"path": "/var/lib/kubelet/plugins"}}]});
+        let mount = json!({"name": "v", "mountPath": "/v", "mountPropagation": "Bidirectional"});
+        let mighty = json!({"securityContext": {"privileged": true}, "volumeMounts": [mount]});
+        let script = format!("mkdir /v/d && mount -t tmpfs none /v/d && touch /v/d/file && echo staged; {REST}");
+        run(&cluster, "driver", spec, &script, mighty);
+        cluster.until(&["logs", "driver"], |said| said == "staged");
+        assert!(usual.join("plugins/d/file").exists());
     }
     assert!(cluster.keelson("down", &["--purge"]).status.success());
+    assert_eq!(mounts_in(cluster.dir.path()), 0);
     assert_eq!(usual.symlink_metadata().is_ok(), is_anothers);
 }
 

@@ -10,7 +10,7 @@ use k8s_cri::v1 as cri;
 use k8s_openapi::api::core::v1::Pod;
 use tokio::sync::mpsc;
 
-use super::size;
+use super::{size, volume_size};
 use crate::actions::Hands;
 use crate::cri::{CONTAINER_NAME, CriError, POD_UID};
 use crate::pods::{Told, evicted};
@@ -48,17 +48,17 @@ fn folders(data_dir: &Path, pod: &Pod) -> (Vec<(String, PathBuf)>, PathBuf) {
 /// Bytes and files that a pod has on the node's disk beside its containers' own. What it has elsewhere doesn't count.
 pub(super) fn held(data_dir: &Path, pod: &Pod) -> (i64, i64) {
     let (volumes, logs) = folders(data_dir, pod);
-    let sizes = volumes.iter().map(|(_, folder)| folder).chain([&logs]).map(|folder| size(folder));
+    let sizes = volumes.iter().filter_map(|(_, folder)| volume_size(folder)).chain([size(&logs, &[])]);
     sizes.fold((0, 0), |all, one| (all.0.saturating_add(one.0), all.1 + one.1))
 }
 
 fn usage(data_dir: &Path, pod: &Pod, written: &Written) -> Usage {
     let (uid, spec) = (pod.metadata.uid.clone().unwrap_or_default(), pod.spec.clone().unwrap_or_default());
     let (volumes, logs) = folders(data_dir, pod);
-    let volumes = volumes.into_iter().map(|(name, folder)| (name, size(&folder).0));
+    let volumes = volumes.into_iter().filter_map(|(name, folder)| Some((name, volume_size(&folder)?.0)));
     let own = |one: String| {
         let wrote = written.get(&(uid.clone(), one.clone())).copied().unwrap_or(0);
-        let bytes = wrote.saturating_add(size(&logs.join(&one)).0);
+        let bytes = wrote.saturating_add(size(&logs.join(&one), &[]).0);
         (one, bytes)
     };
     let all = spec.init_containers.into_iter().flatten().chain(spec.containers);

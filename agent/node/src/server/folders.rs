@@ -40,5 +40,5 @@ pub(super) async fn make(State(shared): State<Shared>, Named(name): Named<String
 
 /// Removes the folder and what is in it.
 pub(super) async fn remove(State(shared): State<Shared>, Named(name): Named<String>) -> Result<(), Refusal> {
-    work(place(&shared, &name)?, "removing", volumes::remove_tree).await
+    work(place(&shared, &name)?, "removing", volumes::mounts::remove_tree).await
 }

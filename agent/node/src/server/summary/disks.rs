@@ -9,11 +9,11 @@ use serde_json::{Value, json};
 use tokio::sync::Mutex;
 
 use super::{Pods, Shared};
-use crate::pressure::{disk, size};
+use crate::pressure::{disk, size, volume_size};
 use crate::volumes::usage::Measured;
 use crate::{spec, volumes};
 
-/// After that the summary goes without pods' files: one may have millions, or have mounted what doesn't answer.
+/// After that the summary goes without pods' files: one may have millions.
 const COUNT_MAX: Duration = Duration::from_secs(5);
 
 /// Files are counted for one asker at a time, whether or not he waits for it.
@@ -46,14 +46,15 @@ fn count(told: &mut Value, pod: &Pod, (data_dir, images): (&Path, &Path), now: &
     let (mut on_disk, mut own) = (Vec::new(), Vec::new());
     for container in told["containers"].as_array_mut().into_iter().flatten() {
         let (wrote, log) =
-            (used(&container["rootfs"]), size(&logs.join(container["name"].as_str().unwrap_or_default())));
+            (used(&container["rootfs"]), size(&logs.join(container["name"].as_str().unwrap_or_default()), &[]));
         (container["rootfs"], container["logs"]) = (usage(images, Some(wrote), now), usage(&logs, Some(log), now));
         on_disk.extend([wrote, log]);
     }
     let all = pod.spec.iter().flat_map(|spec| spec.volumes.iter().flatten());
     for volume in all.filter(|one| one.empty_dir.is_some() || agent_core::machine::follows_api(one)) {
-        let Some(path) = paths.get(&volume.name).filter(|path| path.exists()) else { continue };
-        let mut one = usage(path, Some(size(path)), now);
+        let Some(path) = paths.get(&volume.name) else { continue };
+        let Some(size) = volume_size(path) else { continue };
+        let mut one = usage(path, Some(size), now);
         on_disk.extend(
             (volume.config_map.is_some() || volume.empty_dir.as_ref().is_some_and(is_local)).then(|| used(&one)),
         );
