@@ -187,3 +187,17 @@ async fn first(api: &Api<Event>, node: &str, happened: &Happened) -> Result<Stri
     api.create(&PostParams::default(), &event).await?;
     Ok(name)
 }
+
+/// What the API has answered. A refusal would print itself with all its fields.
+pub(crate) fn in_brief(error: &kube::Error) -> String {
+    match error {
+        kube::Error::Api(status) => status.message.clone(),
+        other => other.to_string(),
+    }
+}
+
+/// What the system has refused, as it stands in kubelet's events: `no route to host`.
+pub(crate) fn as_go_says(error: &std::io::Error) -> String {
+    let text = error.to_string().to_lowercase();
+    text.split(" (os error").next().unwrap_or_default().to_owned()
+}

@@ -2,6 +2,7 @@
 //!
 //! Source: kubelet `prober/prober.go`, `k8s.io/kubernetes/pkg/probe`.
 
+mod grpc;
 pub(crate) mod http;
 
 use std::collections::BTreeMap;
@@ -15,12 +16,13 @@ use k8s_cri::v1 as cri;
 use k8s_openapi::api::core::v1::{Container, Pod};
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 use parking_lot::Mutex;
-use tokio::net::TcpStream;
+use tokio::net::{TcpStream, lookup_host};
 
 use crate::cri::{Cri, in_full};
+use crate::events::as_go_says;
 
-/// Bytes of an answer or an output that are shown in an event.
-const SHOWN_BYTES_MAX: usize = 1024;
+/// Bytes of an output that are shown in an event. Source: `maxReadLength`.
+const SHOWN_BYTES_MAX: usize = 10 << 10;
 
 /// A container's probe: the pod's UID, namespace and name, the container and the kind.
 pub(crate) type Probe = (String, String, String, String, ProbeKind);
@@ -95,7 +97,10 @@ pub(crate) async fn run(
     }
     let grpc = spec.grpc.as_ref().ok_or_else(|| Miss::Errored("the probe says nothing to do".to_owned()))?;
     let port = port(container, &IntOrString::Int(grpc.port))?;
-    grpc_health(ip, port, grpc.service.as_deref().unwrap_or_default(), most).await.map(|()| None).map_err(Miss::Failed)
+    grpc::check(&place(ip, port), grpc.service.as_deref().unwrap_or_default(), most)
+        .await
+        .map(|()| None)
+        .map_err(Miss::Failed)
 }
 
 /// Runs a command in the container; its exit code 0 is success.
@@ -146,43 +151,13 @@ fn place(host: &str, port: u16) -> String {
     if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") }
 }
 
+/// Fails in Go's words, which people search for.
 async fn connect(place: &str, most: Duration) -> Result<TcpStream, String> {
-    match tokio::time::timeout(most, TcpStream::connect(place)).await {
-        Ok(connected) => connected.map_err(|error| format!("dial tcp {place}: connect: {}", error.kind())),
-        Err(_) => Err(format!("dial tcp {place}: i/o timeout")),
-    }
-}
-
-/// `grpc.health.v1.Health/Check`, its two messages written by hand: one field each.
-async fn grpc_health(host: &str, port: u16, service: &str, most: Duration) -> Result<(), String> {
-    let endpoint = tonic::transport::Endpoint::from_shared(format!("http://{}", place(host, port)))
-        .map_err(|e| e.to_string())?
-        .connect_timeout(most)
-        .timeout(most);
-    let channel = endpoint.connect().await.map_err(|e| format!("failed to connect service at {host}:{port}: {e}"))?;
-    let mut client = tonic::client::Grpc::new(channel);
-    client.ready().await.map_err(|e| e.to_string())?;
-    let path = ::http::uri::PathAndQuery::from_static("/grpc.health.v1.Health/Check");
-    let request = tonic::Request::new(HealthCheckRequest { service: service.to_owned() });
-    let codec = tonic_prost::ProstCodec::<HealthCheckRequest, HealthCheckResponse>::default();
-    let answer = client.unary(request, path, codec).await.map_err(|status| in_full(&status))?;
-    match answer.into_inner().status {
-        1 => Ok(()),
-        2 => Err(r#"service unhealthy (responded with "NOT_SERVING")"#.to_owned()),
-        other => Err(format!("service unhealthy (responded with {other})")),
-    }
-}
-
-/// Source: `grpc/health/v1/health.proto`.
-#[derive(Clone, PartialEq, prost::Message)]
-struct HealthCheckRequest {
-    #[prost(string, tag = "1")]
-    service: String,
-}
-
-#[derive(Clone, PartialEq, prost::Message)]
-struct HealthCheckResponse {
-    /// 1 is SERVING.
-    #[prost(int32, tag = "1")]
-    status: i32,
+    let dial = async {
+        let host = place.rsplit_once(':').map_or(place, |(host, _)| host);
+        let found = lookup_host(place).await.map_err(|_| format!("dial tcp: lookup {host}: no such host"))?;
+        let connected = TcpStream::connect(found.collect::<Vec<_>>().as_slice()).await;
+        connected.map_err(|error| format!("dial tcp {place}: connect: {}", as_go_says(&error)))
+    };
+    tokio::time::timeout(most, dial).await.unwrap_or_else(|_| Err(format!("dial tcp {place}: i/o timeout")))
 }

@@ -239,7 +239,7 @@ fn probes_give_up_on_who_is_silent_and_may_ask_another_host() {
     }
     shows(&cluster, "tcp", "{..ready}", "true");
     cluster.until(&["describe", "pod", "http"], |events| events.contains("context deadline exceeded"));
-    cluster.until(&["describe", "pod", "grpc"], |events| events.contains("Timeout expired"));
+    cluster.until(&["describe", "pod", "grpc"], |events| events.contains("probe failed: timeout: "));
 }
 
 #[test]

@@ -8,12 +8,12 @@ use agent_core::machine::find;
 use agent_core::resources;
 use agent_core::runtime::{ContainerState, ObservedPod};
 use k8s_cri::v1 as cri;
-use k8s_openapi::api::core::v1::{Container, Lifecycle, LifecycleHandler, Pod};
+use k8s_openapi::api::core::v1::{Container, HTTPGetAction, Lifecycle, LifecycleHandler, Pod};
 use lru::LruCache;
 
 use super::{Failure, Hands, failure, gone};
 use crate::cri::CriError;
-use crate::probes::{self, Miss};
+use crate::probes::{self, Miss, http};
 use crate::{log_folders, spec};
 
 /// Kubelet would wait for ever.
@@ -119,16 +119,39 @@ impl Hands {
                 return ran.await.map_err(|error| Miss::Errored(error.to_string()))?;
             }
             if let Some(get) = &hook.http_get {
-                // Any answer will do.
-                return probes::http::get(&container, get, &ip, "kube-lifecycle/1.36", most).await.map(drop);
+                return self.call(pod, &container, get, &ip, most).await;
             }
-            if let Some(sleep) = &hook.sleep {
-                tokio::time::sleep(Duration::from_secs(sleep.seconds.unsigned_abs())).await;
-            }
+            let sleep = hook.sleep.as_ref().ok_or_else(|| Miss::Failed("a hook can't be a tcpSocket".to_owned()))?;
+            tokio::time::sleep(Duration::from_secs(sleep.seconds.unsigned_abs())).await;
             Ok(())
         };
         let ran = tokio::time::timeout(most, run).await.map_err(|_| format!("the hook took longer than {most:?}"))?;
         ran.map_err(|(Miss::Failed(why) | Miss::Errored(why))| why)
+    }
+
+    /// A hook's GET; any answer will do. Kubelet once took no notice of the scheme, so specs that name the wrong one still work.
+    async fn call(
+        &self,
+        pod: &Pod,
+        container: &Container,
+        get: &HTTPGetAction,
+        ip: &str,
+        most: Duration,
+    ) -> Result<(), Miss> {
+        const AGENT: &str = "kube-lifecycle/1.36";
+        let secured = http::get(container, get, ip, AGENT, most).await.map(drop);
+        if !matches!(&secured, Err(Miss::Failed(why)) if why.ends_with(http::NO_TLS)) {
+            return secured;
+        }
+        let mut plain = HTTPGetAction { scheme: None, ..get.clone() };
+        plain.http_headers.iter_mut().for_each(|all| all.retain(|one| !one.name.eq_ignore_ascii_case("authorization")));
+        if http::get(container, &plain, ip, AGENT, most).await.is_err() {
+            return secured;
+        }
+        let server = http::server(container, get, ip)?;
+        let what = format!("request to HTTPS lifecycle hook {server} got HTTP response, retry with HTTP succeeded");
+        self.events.pod(pod, None, true, "LifecycleHTTPFallback", &what);
+        Ok(())
     }
 
     pub(super) async fn resize_container(
