@@ -221,8 +221,3 @@ async fn locate(shared: &Shared, place: &Place) -> Result<Vec<Located>, Refusal>
     });
     Ok(located.collect())
 }
-
-fn not_running(place: &Place) -> Refusal {
-    let (namespace, pod, container) = &place.0;
-    Refusal(StatusCode::BAD_REQUEST, format!("container {container:?} of pod {namespace}/{pod} is not running"))
-}

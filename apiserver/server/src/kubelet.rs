@@ -9,11 +9,12 @@ use api::status::Status;
 use apiserver_core::{meta, options, storage_form, stored};
 use bytes::Bytes;
 use http::{HeaderMap, Method, Response, StatusCode, header};
+use http_body_util::{BodyExt as _, Collected, Limited};
 use serde_json::Value;
 
 use crate::app::App;
 use crate::http::{Body, Call, full};
-use crate::outgoing::{self, Destination};
+use crate::outgoing::{self, Destination, REFUSAL_BYTES_MAX};
 use crate::read::{self, storage_status};
 use crate::router::Target;
 use crate::websocket;
@@ -93,8 +94,23 @@ pub(crate) async fn stream(
     let answer =
         outgoing::forward(app, &mut call, &to, &path, headers).await.map_err(|why| place.agent.unreachable(&why))?;
     match socket {
-        Some(socket) if answer.status() == StatusCode::OK => websocket::log(&call, socket, answer.into_body()),
-        _ => Ok(answer),
+        _ if what == "containerLogs" && !answer.status().is_success() => Err(refusal(answer).await),
+        Some(socket) => websocket::log(&call, socket, answer.into_body()),
+        None => Ok(answer),
+    }
+}
+
+/// Why an agent gives no log. It says that plainly, and clients show only a `Status`. Source: `GenericHttpResponseChecker`.
+async fn refusal(answer: Response<Body>) -> Status {
+    let code = answer.status();
+    let body = Limited::new(answer.into_body().map_err(std::io::Error::other).boxed_unsync(), REFUSAL_BYTES_MAX);
+    let bytes =
+        tokio::time::timeout(ANSWER_MAX, body.collect()).await.ok().and_then(Result::ok).map(Collected::to_bytes);
+    let why = bytes.map_or_else(|| code.to_string(), |bytes| String::from_utf8_lossy(&bytes).trim_end().to_owned());
+    match code {
+        StatusCode::BAD_REQUEST => Status::bad_request(why),
+        StatusCode::NOT_FOUND => Status::not_found_generic(why),
+        _ => Status::internal(why),
     }
 }
 

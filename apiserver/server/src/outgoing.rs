@@ -24,7 +24,7 @@ const CONNECT_MAX: Duration = Duration::from_secs(5);
 /// Copied at a time in each direction of an upgraded connection.
 const COPY_BYTES: usize = 16 * 1024;
 /// Of an answer that refuses an upgrade.
-const REFUSAL_BYTES_MAX: usize = 64 * 1024;
+pub(crate) const REFUSAL_BYTES_MAX: usize = 64 * 1024;
 
 /// Where a request goes.
 pub(crate) struct Destination {

@@ -6,19 +6,21 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use agent_core::logs::{Tail, parse};
+use agent_core::status::told;
 use axum::body::Body;
 use axum::extract::{Query, State};
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
 use jiff::{SignedDuration, Timestamp};
+use kube::api::ObjectMeta;
 use serde::Deserialize;
 use tokio::fs::File;
 use tokio::io::{AsyncBufReadExt as _, BufReader};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 
-use super::{Located, Place, Refusal, Shared, locate, not_running};
+use super::{Located, Place, Refusal, Shared, locate};
 use crate::spec;
 
 /// Bytes of a line that are read; the runtime splits at 16 KiB.
@@ -58,20 +60,20 @@ pub(super) async fn serve(
     let Query(options) = options.map_err(|e| Refusal(StatusCode::BAD_REQUEST, e.body_text()))?;
     let containers = locate(&shared, &place).await?;
     let is_previous = is_on(options.previous.as_deref());
-    let found = if is_previous { previous(&shared, &containers).await } else { containers.first().cloned() };
     let (namespace, pod, name) = &place.0;
     let path = |life: &Located| {
         spec::log_dir(&shared.data_dir, namespace, pod, &life.uid).join(spec::log_file(name, life.attempt))
     };
-    let Some((path, container)) =
-        found.map(|life| (path(&life), life)).filter(|(path, _)| !is_previous || path.exists())
-    else {
-        if !is_previous {
-            return Err(not_running(&place));
-        }
-        let text = format!("previous terminated container {name:?} in pod {pod:?} not found");
-        return Err(Refusal(StatusCode::BAD_REQUEST, text));
+    // The log of one that runs is missing for a moment when it is rotated.
+    let has_log = |life: &Located| life.running || path(life).exists();
+    let container = if is_previous {
+        let none = || format!("previous terminated container {name:?} in pod {pod:?} not found");
+        previous(&shared, &containers).await.filter(has_log).ok_or_else(|| Refusal(StatusCode::BAD_REQUEST, none()))?
+    } else {
+        let Some(newest) = containers.into_iter().find(has_log) else { return without(&shared, &place).await };
+        newest
     };
+    let path = path(&container);
     let (sender, receiver) = mpsc::channel(PIECES_MAX);
     let id = container.id.clone();
     tokio::spawn(async move {
@@ -82,6 +84,26 @@ pub(super) async fn serve(
     });
     let body = Body::from_stream(ReceiverStream::new(receiver));
     Ok(([(header::CONTENT_TYPE, "text/plain")], body).into_response())
+}
+
+/// The answer for a container that has no log. If it had one, as an evicted pod's, kubelet says so as if that were the log.
+/// Source: kubelet `validateContainerLogStatus`.
+async fn without(shared: &Shared, place: &Place) -> Result<Response, Refusal> {
+    let ((namespace, pod, name), pods) = (&place.0, crate::pods::all(&shared.owner).await);
+    let is_meant = |meta: &ObjectMeta| meta.namespace.as_ref() == Some(namespace) && meta.name.as_ref() == Some(pod);
+    let status = pods.iter().find(|one| is_meant(&one.metadata)).and_then(|one| told(one, name));
+    if let Some(id) = status.and_then(|status| status.container_id.as_ref()) {
+        return Ok(format!("unable to retrieve container logs for {id}").into_response());
+    }
+    let waiting = status.map(|status| status.state.as_ref()?.waiting.as_ref()?.reason.as_deref());
+    let state = match waiting {
+        None => "not available".to_owned(),
+        Some(None) => "terminated".to_owned(),
+        Some(Some("ErrImagePull")) => "waiting to start: image can't be pulled".to_owned(),
+        Some(Some("ImagePullBackOff")) => "waiting to start: trying and failing to pull image".to_owned(),
+        Some(Some(reason)) => format!("waiting to start: {reason}"),
+    };
+    Err(Refusal(StatusCode::BAD_REQUEST, format!("container {name:?} in pod {pod:?} is {state}")))
 }
 
 /// The life that a container's `lastState` tells of: while it waits to be started again, that is its newest.

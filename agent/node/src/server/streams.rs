@@ -19,7 +19,7 @@ use k8s_cri::v1 as cri;
 use tokio::sync::Mutex;
 
 use super::spdy::{self, SpdyError};
-use super::{Place, Refusal, Shared, locate, not_running, tunnel};
+use super::{Place, Refusal, Shared, locate, tunnel};
 use crate::cri::CriError;
 
 /// The one in which input can end (KEP-4006); runtimes don't speak it.
@@ -78,7 +78,8 @@ pub(super) async fn attach(
 
 async fn running(shared: &Shared, place: &Place) -> Result<String, Refusal> {
     let newest = locate(shared, place).await?.into_iter().next();
-    newest.filter(|c| c.running).map(|c| c.id).ok_or_else(|| not_running(place))
+    let absent = || Refusal(StatusCode::INTERNAL_SERVER_ERROR, format!("container not found ({:?})", place.2));
+    newest.filter(|c| c.running).map(|c| c.id).ok_or_else(absent)
 }
 
 async fn bridge(shared: Shared, request: Request, url: String, options: Options) -> Result<Response, Refusal> {
