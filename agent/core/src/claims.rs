@@ -46,20 +46,21 @@ pub fn claim_of(pod: &Pod, volume: &Volume) -> Option<String> {
 /// # Errors
 /// Why the pod can't have it yet, or at all.
 pub fn volume_of<'a>(pod: &Pod, volume: &Volume, claim: &'a PersistentVolumeClaim) -> Result<&'a str, String> {
-    let name = claim.metadata.name.as_deref().unwrap_or_default();
     let owners = claim.metadata.owner_references.iter().flatten();
     let is_own = owners
         .filter(|owner| owner.controller == Some(true))
         .any(|owner| Some(&owner.uid) == pod.metadata.uid.as_ref());
     if volume.ephemeral.is_some() && !is_own {
-        return Err(format!("PVC {name:?} was not created for this pod: the pod is not its owner"));
+        let [namespace, claim, pod] = [&pod.metadata.namespace, &claim.metadata.name, &pod.metadata.name]
+            .map(|name| name.as_deref().unwrap_or_default());
+        return Err(format!("PVC {namespace}/{claim} was not created for pod {namespace}/{pod} (pod is not owner)"));
     }
     if claim.metadata.deletion_timestamp.is_some() {
-        return Err(format!("PVC {name:?} is being deleted"));
+        return Err("PVC is being deleted".to_owned());
     }
     let is_bound = claim.status.as_ref().and_then(|status| status.phase.as_deref()) == Some("Bound");
     let volume = claim.spec.as_ref().and_then(|spec| spec.volume_name.as_deref()).filter(|name| !name.is_empty());
-    volume.filter(|_| is_bound).ok_or_else(|| format!("PVC {name:?} is not bound"))
+    volume.filter(|_| is_bound).ok_or_else(|| "PVC is not bound".to_owned())
 }
 
 /// Whether a pod asks for a volume as what it is: a folder to mount, or a device.

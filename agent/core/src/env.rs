@@ -90,6 +90,27 @@ pub fn of_file<'a>(mut text: &'a str, key: &str) -> Result<Option<&'a str>, &'st
     }
 }
 
+/// A value as it stands in a file of labels or annotations, which programs read by Go's `strconv.Unquote`.
+pub fn quoted(text: &str) -> String {
+    let mut out = String::from('"');
+    for sign in text.chars() {
+        let code = u32::from(sign);
+        match "\x07\x08\t\n\x0b\x0c\r\"\\".find(sign) {
+            Some(at) => out.extend(['\\', char::from(b"abtnvfr\"\\"[at])]),
+            None if sign.is_ascii_control() => out += &format!("\\x{code:02x}"),
+            None if sign.is_ascii() || is_printable(sign) => out.push(sign),
+            None if code <= 0xffff => out += &format!("\\u{code:04x}"),
+            None => out += &format!("\\U{code:08x}"),
+        }
+    }
+    out + "\""
+}
+
+/// By the standard library's table, which it applies behind a letter without regard to accents.
+fn is_printable(sign: char) -> bool {
+    format!("a{sign}").escape_debug().count() == 2
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -71,20 +71,20 @@ pub(crate) fn asked(spec: &PodSpec) -> BTreeSet<&str> {
 /// The bytes of a page of an `emptyDir` that is made of large ones; `None`: its medium is another.
 ///
 /// # Errors
-/// The pod doesn't say which size, or the medium names none.
+/// The pod doesn't say which size, or asks for no pages of the medium's.
 pub fn page_of(medium: &str, spec: &PodSpec) -> Result<Option<i64>, String> {
     let Some(named) = medium.strip_prefix("HugePages") else { return Ok(None) };
     let size = |text: &str| units(&Quantity(text.to_owned())).filter(|size| *size > 0);
+    let mut asked: Vec<i64> = asked(spec).into_iter().filter_map(|name| size(name.strip_prefix(PREFIX)?)).collect();
     if let Some(text) = named.strip_prefix('-') {
-        return size(text).map(Some).ok_or_else(|| format!("medium {medium:?} names no size of pages"));
+        asked.retain(|page| Some(*page) == size(text));
     }
-    let asked: Vec<&str> = asked(spec).into_iter().filter_map(|name| name.strip_prefix(PREFIX)).collect();
     match asked.as_slice() {
-        [one] => Ok(size(one)),
-        _ => Err(format!(
-            "medium {medium:?} needs containers that ask for large pages of one size, not of {}",
-            asked.len()
+        [one] => Ok(Some(*one)),
+        [] => Err(format!(
+            "medium {medium}: hugePages storage requested, but there is no resource request for huge pages"
         )),
+        _ => Err(format!("medium: {medium} can't be used if container requests multiple huge page sizes")),
     }
 }
 
@@ -118,7 +118,8 @@ mod tests {
         };
         let one = spec(&["hugepages-2Mi", "memory", "hugepages-2Mi"]);
         assert_eq!(page_of("HugePages", &one), Ok(Some(2 << 20)));
-        assert_eq!(page_of("HugePages-1Gi", &one), Ok(Some(1 << 30)));
+        assert_eq!(page_of("HugePages-1Gi", &spec(&["hugepages-2Mi", "hugepages-1Gi"])), Ok(Some(1 << 30)));
+        assert!(page_of("HugePages-1Gi", &one).is_err());
         assert_eq!(page_of("Memory", &one), Ok(None));
         assert!(page_of("HugePages", &spec(&["memory"])).is_err());
         assert!(page_of("HugePages", &spec(&["hugepages-2Mi", "hugepages-1Gi"])).is_err());

@@ -6,12 +6,15 @@
 //! ```
 //! Source: kubelet `config/common.go` (`applyDefaults`), `pod/mirror_client.go`.
 
+use std::collections::BTreeMap;
+
 use k8s_openapi::api::core::v1::{Pod, PodSpec, PodStatus, Toleration};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
 use sha2::{Digest as _, Sha256};
 
 /// Says which version of which file a pod is of.
 const HASH: &str = "kubernetes.io/config.hash";
+const SEEN: &str = "kubernetes.io/config.seen";
 const SOURCE: &str = "kubernetes.io/config.source";
 /// The same hash, on what only stands for the pod.
 const MIRROR: &str = "kubernetes.io/config.mirror";
@@ -96,6 +99,14 @@ pub fn resume(pod: &mut Pod, last: PodStatus) {
             .map(|all| Some(all?.into_iter().filter(|one| one.container_id.is_some()).collect()));
         pod.status = Some(PodStatus { container_statuses, init_container_statuses, ..PodStatus::default() });
     }
+}
+
+/// A pod's annotations as its containers see them: with where it came from, and when.
+pub fn annotations(pod: &Pod) -> BTreeMap<String, String> {
+    let mut all = pod.metadata.annotations.clone().unwrap_or_default();
+    all.entry(SOURCE.to_owned()).or_insert_with(|| "api".to_owned());
+    all.extend(pod.metadata.creation_timestamp.as_ref().map(|at| (SEEN.to_owned(), format!("{:.9}", at.0))));
+    all
 }
 
 /// Whether a pod is a file's.

@@ -178,7 +178,7 @@ impl Hands {
 
     async fn prepare_volumes(&self, pod: &Pod, observed: &ObservedPod) -> Result<(), Failure> {
         self.claims.prepare(&self.client, pod).await.map_err(|message| {
-            let text = format!("Failed to prepare dynamic resources: {message}");
+            let text = format!("Failed to prepare dynamic resources: prepare dynamic resources: {message}");
             self.events.pod(pod, None, true, "FailedPrepareDynamicResources", &text);
             Failure { reason: "ContainerCreating", message: text }
         })?;
@@ -186,18 +186,10 @@ impl Hands {
         let facts = self.facts(&pod_ips);
         self.ensure_volumes_images(pod, observed.containers.iter().any(|one| one.state == ContainerState::Running))
             .await?;
-        let prepared = volumes::prepare(&self.mounter(), pod, &facts).await;
-        prepared.map_err(|error| {
-            let failure = failure("ContainerCreating", &error);
-            self.events.pod(
-                pod,
-                None,
-                true,
-                "FailedMount",
-                &format!("MountVolume.SetUp failed for {}", failure.message),
-            );
-            failure
-        })
+        let errors = volumes::prepare(&self.mounter(), pod, &facts).await;
+        let failures: Vec<_> = errors.iter().map(|error| failure("ContainerCreating", error)).collect();
+        failures.iter().for_each(|one| self.events.pod(pod, None, true, "FailedMount", &one.message));
+        failures.into_iter().next().map_or(Ok(()), Err)
     }
 
     fn facts<'a>(&'a self, pod_ips: &'a [String]) -> Facts<'a> {

@@ -29,6 +29,7 @@ use tonic::transport::Channel;
 use tonic_prost::ProstCodec;
 
 use crate::cri;
+use crate::events::in_brief;
 use crate::notes::write_note;
 use crate::plugin_api::dra::{
     Claim, NodePrepareResourcesRequest, NodePrepareResourcesResponse, NodeUnprepareResourcesRequest,
@@ -177,7 +178,7 @@ impl Claims {
     ) -> Result<(), String> {
         let (namespace, pod_uid) = names_of(pod);
         let found = Api::<ResourceClaim>::namespaced(client.clone(), namespace).get(&named.name).await;
-        let found = found.map_err(|error| format!("fetch ResourceClaim {}: {error}", named.name))?;
+        let found = found.map_err(|error| format!("fetch ResourceClaim {}: {}", named.name, in_brief(&error)))?;
         let names = device_claims::drivers(pod, named, &found)?;
         // Before anything is noted: a driver that isn't here has nothing to take back.
         let drivers = names.iter().map(|name| Ok((name, self.driver(name)?))).collect::<Result<Vec<_>, String>>()?;

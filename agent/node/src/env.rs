@@ -8,14 +8,17 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use agent_core::amounts::Amounts;
-use agent_core::env::{expand, of_file};
+use agent_core::env::{expand, of_file, quoted};
 use agent_core::resources;
 use k8s_openapi::api::core::v1::{
-    ConfigMap, Container, EnvVarSource, ObjectFieldSelector, Pod, ResourceFieldSelector, Secret, Service,
+    ConfigMap, Container, EnvVarSource, FileKeySelector, ObjectFieldSelector, Pod, ResourceFieldSelector, Secret,
+    Service,
 };
 use kube::{Api, Client};
 use lru::LruCache;
 use parking_lot::Mutex;
+
+use crate::events::in_brief;
 
 /// How long the API may take to say what a container's variables are.
 const ANSWER_WITHIN: Duration = Duration::from_secs(5);
@@ -34,8 +37,8 @@ const KEPT_BYTES_MAX: usize = 1 << 20;
 pub(crate) enum EnvError {
     #[error("{0}")]
     Wrong(String),
-    #[error("asking the API")]
-    Api(#[from] Box<kube::Error>),
+    #[error("asking the API: {}", in_brief(.0))]
+    Api(Box<kube::Error>),
     #[error("the API didn't answer within {} s", ANSWER_WITHIN.as_secs())]
     Silent,
 }
@@ -194,17 +197,27 @@ async fn value_from(
         return present(value, key.optional, &key.key, "Secret", namespace, &key.name);
     }
     if let Some(key) = &source.file_key_ref {
-        let text = crate::volumes::read(facts.data_dir, pod, &key.volume_name, &key.path)
-            .map_err(|error| EnvError::Wrong(format!("reading {:?}: {error}", key.path)))?;
-        let value =
-            of_file(&text, &key.key).map_err(|why| EnvError::Wrong(format!("couldn't parse env file: {why}")))?;
-        if value.is_none() && key.optional != Some(true) {
-            let what = format!("environment variable key {:?} not found in file {:?}", key.key, key.path);
-            return Err(EnvError::Wrong(what));
-        }
-        return Ok(value.map(str::to_owned));
+        return from_file(facts.data_dir, pod, key).map_err(EnvError::Wrong);
     }
     Err(EnvError::Wrong("a variable's valueFrom names a source that this node doesn't know".to_owned()))
+}
+
+/// Kubelet's words for a failure come first, and then the cause, which it only logs.
+fn from_file(data_dir: &Path, pod: &Pod, key: &FileKeySelector) -> Result<Option<String>, String> {
+    let (unread, is_optional) = (|why: String| format!("couldn't parse env file: {why}"), key.optional == Some(true));
+    let text = crate::volumes::read(data_dir, pod, &key.volume_name, &key.path);
+    let Some(text) = text.map_err(|error| unread(format!("reading {:?}: {error}", key.path)))? else {
+        let missing = || unread(format!("the volume {:?} has no file {:?}", key.volume_name, key.path));
+        return if is_optional { Ok(None) } else { Err(missing()) };
+    };
+    match of_file(&text, &key.key).map_err(|why| unread(why.to_string()))? {
+        None if !is_optional => {
+            let file =
+                crate::volumes::paths(data_dir, pod).remove(&key.volume_name).unwrap_or_default().join(&key.path);
+            Err(format!("environment variable key {:?} not found in file {file:?}", key.key))
+        }
+        value => Ok(value.map(str::to_owned)),
+    }
 }
 
 fn present(
@@ -256,11 +269,11 @@ pub(crate) fn pod_field(pod: &Pod, field: &ObjectFieldSelector, facts: &Facts<'_
     let meta = &pod.metadata;
     let spec = pod.spec.as_ref();
     let text = |value: Option<&String>| value.cloned().unwrap_or_default();
-    let path = field.field_path.as_str();
+    let (path, annotations) = (field.field_path.as_str(), agent_core::manifest::annotations(pod));
     if let Some((map, key)) = path.strip_suffix("']").and_then(|p| p.split_once("['")) {
         let map = match map {
             "metadata.labels" => meta.labels.as_ref(),
-            "metadata.annotations" => meta.annotations.as_ref(),
+            "metadata.annotations" => Some(&annotations),
             _ => return Err(EnvError::Wrong(format!("fieldPath {path:?} is not supported"))),
         };
         return Ok(text(map.and_then(|m| m.get(key))));
@@ -270,7 +283,7 @@ pub(crate) fn pod_field(pod: &Pod, field: &ObjectFieldSelector, facts: &Facts<'_
         "metadata.namespace" => text(meta.namespace.as_ref()),
         "metadata.uid" => text(meta.uid.as_ref()),
         "metadata.labels" => lines(meta.labels.as_ref()),
-        "metadata.annotations" => lines(meta.annotations.as_ref()),
+        "metadata.annotations" => lines(Some(&annotations)),
         "spec.nodeName" => text(spec.and_then(|s| s.node_name.as_ref())),
         "spec.serviceAccountName" => text(spec.and_then(|s| s.service_account_name.as_ref())),
         "status.hostIP" => text(facts.host_ips.first()),
@@ -283,7 +296,7 @@ pub(crate) fn pod_field(pod: &Pod, field: &ObjectFieldSelector, facts: &Facts<'_
 
 /// `key="value"` lines, as in a downward API file.
 fn lines(map: Option<&BTreeMap<String, String>>) -> String {
-    let lines: Vec<String> = map.into_iter().flatten().map(|(key, value)| format!("{key}={value:?}")).collect();
+    let lines: Vec<String> = map.into_iter().flatten().map(|(key, value)| format!("{key}={}", quoted(value))).collect();
     lines.join("\n")
 }
 
@@ -299,7 +312,7 @@ pub(crate) fn resource_field(
     let all = || pod.spec.iter().flat_map(|s| s.init_containers.iter().flatten().chain(&s.containers));
     let container = match named {
         None => container,
-        Some(name) => all().find(|c| c.name == name).ok_or_else(|| wrong(format!("container {name:?} not found")))?,
+        Some(name) => all().find(|c| c.name == name).ok_or_else(|| wrong(format!("container {name} not found")))?,
     };
     let (kind, name) = field.resource.split_once('.').unwrap_or(("", ""));
     let whole = match name {

@@ -41,21 +41,27 @@ pub(crate) use images::{is_left_to_runtime, is_there};
 
 use self::mounts::{is_mount_point, remove_mount_point, remove_tree};
 use crate::env::{EnvError, Facts};
+use crate::events::as_go_says;
 use crate::notes::{read_note, write_note};
 
-/// Why a volume can't be had.
+/// Why a volume can't be had, in kubelet's words.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum VolumeError {
-    #[error("volume {volume:?} : {what}")]
+    #[error("MountVolume.SetUp failed for volume {volume:?} : {what}")]
     Wrong { volume: String, what: String },
-    #[error("volume {volume:?} : {what}: {source}")]
+    #[error(
+        "Unable to attach or mount volumes: unmounted volumes=[{volume}], unattached volumes=[], \
+         failed to process volumes=[{volume}]: error processing PVC {claim}: {what}"
+    )]
+    Claim { volume: String, claim: String, what: String },
+    #[error("MountVolume.SetUp failed for volume {volume:?} : {what}: {source}")]
     Io {
         volume: String,
         what: String,
         #[source]
         source: std::io::Error,
     },
-    #[error("volume {volume:?} : {source}")]
+    #[error("MountVolume.SetUp failed for volume {volume:?} : {source}")]
     Object {
         volume: String,
         #[source]
@@ -117,13 +123,13 @@ pub(crate) fn is_read_only(volume: &Volume) -> bool {
         || volume.persistent_volume_claim.as_ref().is_some_and(|claim| claim.read_only == Some(true))
 }
 
-/// Makes the pod's volumes, or brings them up to date. One that fails keeps no other from it: a token would expire.
-pub(crate) async fn prepare(mounter: &Mounter<'_>, pod: &Pod, facts: &Facts<'_>) -> Result<(), VolumeError> {
-    let mut all = Ok(());
+/// Makes the pod's volumes, or brings them up to date; returns what failed. That keeps no other from it: a token would expire.
+pub(crate) async fn prepare(mounter: &Mounter<'_>, pod: &Pod, facts: &Facts<'_>) -> Vec<VolumeError> {
+    let mut failures = Vec::new();
     for volume in pod.spec.iter().flat_map(used_volumes) {
-        all = all.and(prepare_one(mounter, pod, volume, facts).await);
+        failures.extend(prepare_one(mounter, pod, volume, facts).await.err());
     }
-    all
+    failures
 }
 
 async fn prepare_one(mounter: &Mounter<'_>, pod: &Pod, volume: &Volume, facts: &Facts<'_>) -> Result<(), VolumeError> {
@@ -163,14 +169,16 @@ fn folder(pod: &Pod, volume: &Volume, dir: &Path, group: Option<i64>, facts: &Fa
     let medium = source.map_or(if volume.config_map.is_some() { "" } else { "Memory" }, |source| {
         source.medium.as_deref().unwrap_or_default()
     });
-    let system = match page_of(medium, spec).map_err(|what| VolumeError::Wrong { volume: volume.name.clone(), what })? {
+    let wrong = |what| VolumeError::Wrong { volume: volume.name.clone(), what };
+    let system = match page_of(medium, spec).map_err(wrong)? {
         Some(page) => Some(("hugetlbfs", format!("pagesize={page}"))),
         None if medium == "Memory" => {
             let own = source.and_then(|source| agent_core::resources::units(source.size_limit.as_ref()?));
             let bounds = [own, Share::of_pod(spec, None).memory].into_iter().flatten().filter(|bytes| *bytes > 0);
             Some(("tmpfs", format!("size={}", bounds.fold(facts.allocatable.memory, i64::min))))
         }
-        None => None,
+        None if medium.is_empty() => None,
+        None => return Err(wrong(format!("unknown storage medium {medium:?}"))),
     };
     let make = || {
         // A sidecar may serve it by FUSE, and be dead or not have started yet.
@@ -203,15 +211,14 @@ fn folder(pod: &Pod, volume: &Volume, dir: &Path, group: Option<i64>, facts: &Fa
 
 /// The text of a file that containers wrote into a volume, if there is one. No link leads out of the volume, and nothing is
 /// opened that might be a device or never end.
-pub(crate) fn read(data_dir: &Path, pod: &Pod, volume: &str, path: &str) -> std::io::Result<String> {
+pub(crate) fn read(data_dir: &Path, pod: &Pod, volume: &str, path: &str) -> std::io::Result<Option<String>> {
     const BYTES_MAX: u64 = 1 << 20;
     let how = OpenHow::new().flags(OFlag::O_PATH | OFlag::O_CLOEXEC).resolve(ResolveFlag::RESOLVE_BENEATH);
     let top = paths(data_dir, pod).remove(volume).unwrap_or_default();
-    let (found, mut text) = (File::open(top).and_then(|top| Ok(File::from(openat2(top, path, how)?))), String::new());
-    match found {
-        Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(text),
+    match File::open(top).and_then(|top| Ok(File::from(openat2(top, path, how)?))) {
+        Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(None),
         Ok(found) if !found.metadata()?.is_file() => Err(std::io::Error::other("it is no plain file")),
-        found => File::open(sub_paths::path_of(&found?))?.take(BYTES_MAX).read_to_string(&mut text).map(|_| text),
+        found => std::io::read_to_string(File::open(sub_paths::path_of(&found?))?.take(BYTES_MAX)).map(Some),
     }
 }
 
@@ -256,15 +263,22 @@ fn check_host_path(volume: &str, source: &HostPathVolumeSource) -> Result<(), Vo
     if path.components().any(|c| c == Component::ParentDir) || !path.is_absolute() {
         return wrong("must be an absolute path without ..");
     }
-    let io = |source| VolumeError::Io { volume: volume.to_owned(), what: format!("making {}", path.display()), source };
+    let io = |call: &'static str| {
+        move |error| {
+            // What is in the way may be further up.
+            let at = path.ancestors().find(|above| above.is_file()).filter(|_| call == "mkdir").unwrap_or(path);
+            let what = format!("{call} {}: {}", at.display(), as_go_says(&error));
+            VolumeError::Wrong { volume: volume.to_owned(), what }
+        }
+    };
     let kind = std::fs::metadata(path).map(|m| m.file_type()).ok();
     match source.type_.as_deref().unwrap_or_default() {
         "" => {
             // As a container runtime does for a bind mount whose source is missing.
-            if kind.is_none() { std::fs::create_dir_all(path).map_err(io) } else { Ok(()) }
+            if kind.is_none() { std::fs::create_dir_all(path).map_err(io("mkdir")) } else { Ok(()) }
         }
-        "DirectoryOrCreate" if kind.is_none() => std::fs::create_dir_all(path).map_err(io),
-        "FileOrCreate" if kind.is_none() => std::fs::File::create(path).map(|_| ()).map_err(io),
+        "DirectoryOrCreate" if kind.is_none() => std::fs::create_dir_all(path).map_err(io("mkdir")),
+        "FileOrCreate" if kind.is_none() => File::create(path).map(drop).map_err(io("open")),
         "Directory" | "DirectoryOrCreate" if kind.is_none_or(|k| !k.is_dir()) => wrong("is not a directory"),
         "File" | "FileOrCreate" if kind.is_none_or(|k| !k.is_file()) => wrong("is not a file"),
         "Socket" if kind.is_none_or(|k| !k.is_socket()) => wrong("is not a socket file"),

@@ -53,8 +53,10 @@ async fn claimed(
     let name = claims::claim_of(pod, volume).unwrap_or_default();
     let claims = Api::<PersistentVolumeClaim>::namespaced(client.clone(), namespace);
     let claim = claims.get_opt(&name).await.map_err(ask)?;
-    let claim = claim.ok_or_else(|| wrong(format!("persistentvolumeclaim {name:?} not found")))?;
-    let found = claims::volume_of(pod, volume, &claim).map_err(wrong)?;
+    let unfit = |what| VolumeError::Claim { volume: volume.name.clone(), claim: format!("{namespace}/{name}"), what };
+    let missing = || format!("failed to fetch PVC from API server: persistentvolumeclaims {name:?} not found");
+    let claim = claim.ok_or_else(missing).map_err(unfit)?;
+    let found = claims::volume_of(pod, volume, &claim).map_err(unfit)?;
     let found = Api::<PersistentVolume>::all(client.clone()).get(found).await.map_err(ask)?;
     let own = Api::<Node>::all(client.clone()).get(node).await.map_err(ask)?;
     claims::is_reached(&claim, &found, &own.metadata.labels.unwrap_or_default()).map_err(wrong)?;

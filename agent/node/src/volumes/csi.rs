@@ -26,6 +26,7 @@ use super::files::request_token;
 use super::{digest, is_mount_point, names, pod_dir, read_note, volume_dir, write_note};
 use crate::cri::Cri;
 use crate::drivers::{Driver, Drivers};
+use crate::events::in_brief;
 use crate::plugin_api::csi::volume_capability::{AccessMode, BlockVolume, MountVolume};
 use crate::plugin_api::csi::{
     CapacityRange, NodeExpandVolumeRequest, NodeGetVolumeStatsRequest, NodeGetVolumeStatsResponse,
@@ -99,8 +100,9 @@ impl Mounter<'_> {
     pub(super) async fn publish(&self, pod: &Pod, name: &str, wanted: &Wanted) -> Result<PathBuf, String> {
         let uid = pod.metadata.uid.as_deref().unwrap_or_default();
         let target = place(self.data_dir, uid, name);
-        let driver = self.drivers.find(&wanted.driver)?;
-        let ask = |error: kube::Error| error.to_string();
+        let absent = |why| format!("kubernetes.io/csi: mounter.SetUpAt failed to get CSI client: {why}");
+        let driver = self.drivers.find(&wanted.driver).map_err(absent)?;
+        let ask = |error| in_brief(&error);
         let about = Api::<CSIDriver>::all(self.client.clone()).get_opt(&wanted.driver).await.map_err(ask)?;
         wanted.is_offered_by(about.as_ref())?;
         let ready = target.with_file_name(READY);
@@ -203,7 +205,7 @@ impl Mounter<'_> {
             "allocatedResourceStatuses": {"storage": null}}});
         let api = Api::<PersistentVolumeClaim>::namespaced(self.client.clone(), namespace.unwrap_or_default());
         let written = api.patch_status(name.unwrap_or_default(), &PatchParams::default(), &Patch::Merge(patch)).await;
-        written.map(drop).map_err(|error| error.to_string())
+        written.map(drop).map_err(|error| in_brief(&error))
     }
 
     /// What whoever attached the volume to this node says of it.
@@ -211,7 +213,7 @@ impl Mounter<'_> {
         let name =
             Attachable { driver: wanted.driver.clone(), handle: wanted.handle.clone() }.attachment_name(self.node);
         let found = Api::<VolumeAttachment>::all(self.client.clone()).get_opt(&name).await;
-        let status = found.map_err(|error| error.to_string())?.and_then(|found| found.status);
+        let status = found.map_err(|error| in_brief(&error))?.and_then(|found| found.status);
         let status = status.ok_or_else(|| format!("volume {} isn't attached to this node yet", wanted.handle))?;
         let code = status.attach_error.as_ref().and_then(|error| error.error_code).map(tonic::Code::from);
         let counts_anew = driver.is_some_and(|it| it.spec.node_allocatable_update_period_seconds.is_some());
@@ -228,7 +230,7 @@ impl Mounter<'_> {
     pub(super) async fn secret(&self, place: Option<&(String, String)>) -> Result<HashMap<String, String>, String> {
         let Some((namespace, name)) = place else { return Ok(HashMap::new()) };
         let api = Api::<Secret>::namespaced(self.client.clone(), namespace);
-        let secret = api.get(name).await.map_err(|error| format!("secret {namespace}/{name}: {error}"))?;
+        let secret = api.get(name).await.map_err(|error| format!("secret {namespace}/{name}: {}", in_brief(&error)))?;
         let data = secret.data.unwrap_or_default().into_iter();
         Ok(data.map(|(key, value)| (key, String::from_utf8_lossy(&value.0).into_owned())).collect())
     }
@@ -238,7 +240,7 @@ impl Mounter<'_> {
         let mut tokens = serde_json::Map::new();
         for wish in driver.spec.token_requests.iter().flatten() {
             let issued = request_token(self.client, pod, Some(&wish.audience), wish.expiration_seconds).await;
-            let issued = issued.map_err(|error| format!("a token for {:?}: {error}", wish.audience))?;
+            let issued = issued.map_err(|error| format!("a token for {:?}: {}", wish.audience, in_brief(&error)))?;
             tokens.insert(wish.audience.clone(), json!(issued));
         }
         Ok((!tokens.is_empty()).then(|| (TOKENS.to_owned(), json!(tokens).to_string())))

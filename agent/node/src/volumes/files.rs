@@ -73,13 +73,21 @@ pub(super) async fn wanted(
         Some(source) => token(client, pod, source, mode, dir).await,
         None => projection(client, pod, source, mode, facts).await,
     };
+    let mut lacks = Vec::new();
     for sources in projected.sources.as_deref().unwrap_or_default().chunks(SOURCES_AT_ONCE) {
         let asked: Vec<_> = sources.iter().map(of_source).collect();
         for found in join_all(asked).await {
-            files.extend(found?);
+            match found {
+                Err(EnvError::Wrong(what)) => lacks.push(what),
+                found => files.extend(found?),
+            }
         }
     }
-    Ok(files)
+    match lacks.as_slice() {
+        [] => Ok(files),
+        [one] => Err(EnvError::Wrong(one.clone())),
+        all => Err(EnvError::Wrong(format!("[{}]", all.join(", ")))),
+    }
 }
 
 async fn projection(

@@ -59,6 +59,13 @@ fn mount(
         let by_env = mount.sub_path_expr.as_deref().filter(|text| !text.is_empty());
         let by_env = by_env.map(|text| agent_core::env::expand_all(text, env)).transpose().map_err(io::Error::other)?;
         let Some(sub) = by_env.or_else(|| mount.sub_path.clone().filter(|text| !text.is_empty())) else { continue };
+        // The API has refused these in a `subPath`, but doesn't know what variables hold.
+        if sub.starts_with('/') {
+            return Err(io::Error::other(format!("error SubPath `{sub}` must not be an absolute path")));
+        }
+        if sub.split('/').any(|step| step == "..") {
+            return Err(io::Error::other(format!("unable to provision SubPath `{sub}`: must not contain '..'")));
+        }
         let place = own.join(index.to_string());
         std::fs::create_dir_all(&own)?;
         let bound = find(volume, Path::new(&sub)).and_then(|part| bind(&part, &place));
