@@ -80,9 +80,10 @@ fn run(cluster: &Cluster, theirs: Option<&Stories>) -> Stories {
             pods.create(&Default::default(), &pod(&name, &node, spec.clone())).await.expect(&name);
             let mut story = Vec::new();
             for step in steps(&spec) {
-                match step.strip_prefix("kubectl ") {
-                    Some(arguments) => drop(cluster.ok(&arguments.split(' ').collect::<Vec<_>>())),
-                    None => story.push(wait(&client, &name, &step, theirs.map(|all| &all[&name][story.len()])).await),
+                match step.split(' ').collect::<Vec<_>>().as_slice() {
+                    ["kubectl", arguments @ ..] => drop(cluster.ok(arguments)),
+                    ["ask", arguments @ ..] => story.push(facts::answered(&cluster.kubectl(arguments))),
+                    _ => story.push(wait(&client, &name, &step, theirs.map(|all| &all[&name][story.len()])).await),
                 }
             }
             pods.delete(&name, &Default::default()).await.expect(&name);

@@ -1,8 +1,8 @@
 # Pods by name: each is a spec, and may have `metadata` and `steps`.
 #
 # `run` is a container's script; WAIT in it waits for SIGTERM. The restart policy is Never unless it is said. A step that begins
-# with `kubectl` is done; any other waits for facts that contain its pieces, which ` & ` parts, and then all facts are compared.
-# Without steps a pod is waited for until it has succeeded.
+# with `kubectl` is done, and of one with `ask` kubectl's answer is compared. Any other waits for facts that contain its pieces,
+# which ` & ` parts, and then all facts are compared. Without steps a pod is waited for until it has succeeded.
 
 # --- Life
 
@@ -11,6 +11,41 @@ plain:
   restartPolicy: Always
   containers: [{name: z, run: WAIT}, {name: a, run: WAIT}]
   steps: [/Ready/status = "True", kubectl delete pod plain --wait=false, /phase = "Succeeded"]
+web-like:
+  metadata: {labels: {app: web}, finalizers: [a.io/seen]}
+  restartPolicy: Always
+  securityContext: {runAsNonRoot: true, runAsUser: 101, runAsGroup: 101, fsGroup: 101, fsGroupChangePolicy: OnRootMismatch, seccompProfile: {type: RuntimeDefault}}
+  volumes: [{name: t, emptyDir: {}}, {name: m, configMap: {name: map, defaultMode: 288}}, {name: s, secret: {secretName: secret, defaultMode: 256}}]
+  initContainers: [{name: copy, run: "cp -L /m/a /t/index.html", volumeMounts: [{name: t, mountPath: /t}, {name: m, mountPath: /m}]}]
+  containers:
+  - run: "httpd -p 8080 -h /t; stat -Lc '%n %a %u %g' /t /t/index.html /s/s /m/a; WAIT"
+    ports: [{name: http, containerPort: 8080}]
+    resources: {requests: {cpu: 10m, memory: 16Mi}, limits: {memory: 64Mi}}
+    securityContext: {readOnlyRootFilesystem: true, allowPrivilegeEscalation: false, capabilities: {drop: [ALL]}}
+    volumeMounts: [{name: t, mountPath: /t}, {name: m, mountPath: /m}, {name: s, mountPath: /s, readOnly: true}]
+    readinessProbe: {httpGet: {port: http}, initialDelaySeconds: 3, periodSeconds: 2, timeoutSeconds: 9}
+    livenessProbe: {tcpSocket: {port: http}, initialDelaySeconds: 3}
+    lifecycle: {preStop: {sleep: {seconds: 1}}}
+  steps: [c/ready = true, kubectl delete pod web-like --wait=false, c/state/terminated]
+job-like:
+  restartPolicy: OnFailure
+  volumes: [{name: v, emptyDir: {}}]
+  containers:
+  - {name: a, run: "mkdir /v/a && { echo no > /dev/termination-log; exit 3; }; echo yes > /dev/termination-log", volumeMounts: [{name: v, mountPath: /v}]}
+  - {name: b, run: "true"}
+no-grace:
+  metadata: {finalizers: [a.io/seen]}
+  terminationGracePeriodSeconds: 0
+  containers: [{run: WAIT, lifecycle: {preStop: {exec: {command: [sh, -c, "echo hook > /dev/termination-log"]}}}}]
+  steps: [c/ready = true, kubectl delete pod no-grace --wait=false, c/state/terminated]
+evicted-by-api:
+  metadata: {finalizers: [a.io/seen]}
+  containers: [{run: WAIT}]
+  steps:
+  - c/ready = true
+  - 'kubectl patch pod evicted-by-api --subresource=status -p {"status":{"conditions":[{"type":"DisruptionTarget","status":"True","reason":"EvictionByEvictionAPI"}]}}'
+  - kubectl delete pod evicted-by-api --wait=false
+  - c/state/terminated
 stubborn:
   metadata: {finalizers: [a.io/seen]}
   restartPolicy: Always
@@ -96,6 +131,13 @@ gated:
   - c/ready = true
   - 'kubectl patch pod gated --subresource=status -p {"status":{"conditions":[{"type":"a.io/one","status":"False"},{"type":"a.io/two","status":"True"}]}}'
   - but False
+gate-closed-again:
+  readinessGates: [{conditionType: a.io/b}]
+  containers: [{run: WAIT}]
+  steps:
+  - c/ready = true
+  - 'kubectl patch pod gate-closed-again --subresource=status -p {"status":{"conditions":[{"type":"a.io/b","status":"Unknown"}]}}'
+  - but Unknown
 settled:
   restartPolicy: OnFailure
   volumes: [{name: v, emptyDir: {}}]
@@ -124,6 +166,12 @@ to-no-image:
 deadline-waiting:
   containers: [{image: "none:1", imagePullPolicy: Never}]
   steps: [/reason = "ErrImageNeverPull", 'kubectl patch pod deadline-waiting -p {"spec":{"activeDeadlineSeconds":1}}', /phase = "Failed"]
+deadline-later:
+  containers: [{run: WAIT}]
+  steps:
+  - c/ready = true
+  - 'kubectl patch pod deadline-later -p {"spec":{"activeDeadlineSeconds":1}}'
+  - /phase = "Failed"
 deadline-in-init:
   initContainers: [{name: side, restartPolicy: Always, run: WAIT}, {name: i, run: "trap 'exit 1' TERM; sleep 999 & wait"}]
   containers: [{run: "true"}]
@@ -302,11 +350,68 @@ unheard-stop:
   metadata: {finalizers: [a.io/seen]}
   containers: [{run: WAIT, lifecycle: {preStop: {httpGet: {port: 81}}}}]
   steps: [c/ready = true, kubectl delete pod unheard-stop --wait=false, c/state/terminated]
+hook-without-tls:
+  metadata: {finalizers: [a.io/seen]}
+  containers: [{run: httpd -p 80 -h /tmp; echo up; WAIT, lifecycle: {preStop: {httpGet: {port: 80, scheme: HTTPS}}}}]
+  steps: ["log c: up", kubectl delete pod hook-without-tls --wait=false, c/state/terminated]
+probed-otherwise:
+  containers:
+  - {name: grpc, run: WAIT, readinessProbe: {grpc: {port: 81}}}
+  - {name: tls, run: httpd -p 80 -h /tmp; WAIT, readinessProbe: {httpGet: {port: 80, scheme: HTTPS}, initialDelaySeconds: 5, timeoutSeconds: 9}}
+  steps: ["grpc} Readiness & tls} Readiness"]
+hook-by-tcp:
+  containers: [{run: WAIT, lifecycle: {postStart: {tcpSocket: {port: 1}}}}]
+  steps: [c/state/terminated]
+stop-by-tcp:
+  metadata: {finalizers: [a.io/seen]}
+  containers: [{run: WAIT, lifecycle: {postStart: {sleep: {seconds: 0}}, preStop: {tcpSocket: {port: 1}}}}]
+  steps: [c/ready = true, kubectl delete pod stop-by-tcp --wait=false, c/state/terminated]
+odd-path:
+  containers: [{run: httpd -p 80 -h /tmp; WAIT, readinessProbe: {httpGet: {port: 80, path: "no slash%zz"}, initialDelaySeconds: 3, timeoutSeconds: 9}}]
+  steps: [Unhealthy]
+probe-says-much:
+  containers: [{run: WAIT, readinessProbe: {exec: {command: [sh, -c, "echo err >&2; sleep 0.2; seq 600; exit 1"]}, timeoutSeconds: 9}}]
+  steps: [Unhealthy]
+unready-again:
+  restartPolicy: Always
+  containers: [{run: "touch /tmp/r; WAIT", readinessProbe: {exec: {command: [busybox, test, -e, /tmp/r]}, periodSeconds: 1, failureThreshold: 2, initialDelaySeconds: 2, timeoutSeconds: 9}}]
+  steps: [c/ready = true, kubectl exec unready-again -- rm /tmp/r, c/ready = false, kubectl exec unready-again -- touch /tmp/r, c/ready = true]
 probed-badly:
   containers:
   - {name: no-program, run: WAIT, readinessProbe: {exec: {command: [/none]}, timeoutSeconds: 9}}
   - {name: tcp, run: WAIT, ports: [{name: p, containerPort: 82}], readinessProbe: {tcpSocket: {port: p}, timeoutSeconds: 9}}
   steps: ["no-program} Readiness & tcp} Readiness"]
+
+# --- Logs and commands
+
+asked-early:
+  initContainers: [{name: i, run: WAIT}]
+  containers: [{run: WAIT}]
+  steps: [i/state/running, ask logs asked-early -c c, ask logs asked-early -c i --previous, ask exec asked-early -c c -- true]
+asked-without-image:
+  containers: [{image: none, imagePullPolicy: Never}]
+  steps: [c/state/waiting/message, ask logs asked-without-image]
+asked-too-late:
+  activeDeadlineSeconds: 10
+  containers: [{image: none, imagePullPolicy: Never}]
+  steps: [/phase = "Failed", ask logs asked-too-late]
+asked-elsewhere:
+  nodeSelector: {a: b}
+  containers: [{run: "true"}]
+  steps: [/phase = "Failed", ask logs asked-elsewhere]
+asked-much:
+  containers: [{run: "seq 5; printf half; WAIT"}, {name: over, run: "echo over"}]
+  steps:
+  - "log c: 5 & over/state/terminated"
+  - ask logs asked-much -c c --tail=2
+  - ask logs asked-much -c c --tail=0
+  - ask logs asked-much -c c --limit-bytes=3
+  - ask logs asked-much -c c --tail=1 --timestamps
+  - ask logs asked-much -c c --since-time=2999-01-01T00:00:00Z
+  - ask logs asked-much -c over --follow
+  - ask exec asked-much -c over -- true
+  - ask exec asked-much -c c -- false
+  - ask exec asked-much -c c -- /none
 
 # --- What keeps a pod from running
 
@@ -314,6 +419,9 @@ no-image:
   metadata: {finalizers: [a.io/seen]}
   containers: [{name: a, image: "none:1", imagePullPolicy: Never}, {name: b, image: "Not/Valid:1"}]
   steps: [b/state/waiting/message, kubectl delete pod no-image --wait=false, /phase = "Failed"]
+bad-image-name:
+  containers: [{name: a, image: "UPPER/x:1"}, {name: b, image: "a b"}, {name: c, image: "x@sha256:12"}]
+  steps: [a/state/waiting/message & b/state/waiting/message & c/state/waiting/message]
 no-registry:
   containers: [{image: "127.0.0.1:1/none:1"}]
   steps: [/reason = "ImagePullBackOff"]
@@ -376,6 +484,45 @@ no-claim:
   volumes: [{name: v, persistentVolumeClaim: {claimName: none}}]
   containers: [{volumeMounts: [{name: v, mountPath: /v}]}]
   steps: [FailedMount]
+unbound:
+  volumes: [{name: v, ephemeral: {volumeClaimTemplate: {spec: {storageClassName: "", accessModes: [ReadWriteOnce], resources: {requests: {storage: 1Mi}}}}}}]
+  containers: [{volumeMounts: [{name: v, mountPath: /v}]}]
+  steps: [not bound]
+no-host-file:
+  volumes: [{name: v, hostPath: {path: /none/at/all, type: FileOrCreate}}]
+  containers: [{volumeMounts: [{name: v, mountPath: /v}]}]
+  steps: [FailedMount]
+no-driver:
+  volumes: [{name: v, csi: {driver: none.example}}]
+  containers: [{volumeMounts: [{name: v, mountPath: /v}]}]
+  steps: [FailedMount]
+no-medium:
+  volumes: [{name: v, emptyDir: {medium: HugePages-1Gi}}]
+  containers: [{volumeMounts: [{name: v, mountPath: /v}]}]
+  steps: [FailedMount]
+two-missing:
+  volumes: [{name: a, secret: {secretName: none}}, {name: b, configMap: {name: none}}]
+  containers: [{volumeMounts: [{name: a, mountPath: /a}, {name: b, mountPath: /b}]}]
+  steps: ['volume "a" & volume "b"']
+no-host-folder:
+  volumes: [{name: v, hostPath: {path: /dev/null, type: BlockDevice}}, {name: w, hostPath: {path: /etc/passwd/x, type: DirectoryOrCreate}}]
+  containers: [{volumeMounts: [{name: v, mountPath: /v}, {name: w, mountPath: /w}]}]
+  steps: ['volume "v" & volume "w"']
+no-secret-key:
+  volumes:
+  - {name: a, secret: {secretName: secret, items: [{key: none, path: x}]}}
+  - {name: b, projected: {sources: [{secret: {name: secret, items: [{key: none, path: x}]}}]}}
+  - {name: d, projected: {sources: [{secret: {name: none}}, {configMap: {name: none}}]}}
+  containers: [{volumeMounts: [{name: a, mountPath: /a}, {name: b, mountPath: /b}, {name: d, mountPath: /d}]}]
+  steps: ['volume "a" & volume "b" & volume "d"']
+other-medium:
+  volumes: [{name: v, emptyDir: {medium: Other}}]
+  containers: [{volumeMounts: [{name: v, mountPath: /v}]}]
+  steps: [FailedMount]
+no-resource-claim:
+  resourceClaims: [{name: a, resourceClaimName: none}]
+  containers: [{run: "true", resources: {claims: [{name: a}]}}]
+  steps: [Warning]
 no-socket:
   volumes: [{name: v, hostPath: {path: /etc/passwd, type: Socket}}]
   containers: [{volumeMounts: [{name: v, mountPath: /v}]}]
@@ -391,6 +538,35 @@ no-variable:
   - {name: b, env: [{name: A, valueFrom: {configMapKeyRef: {name: map, key: none}}}]}
   - {name: c, env: [{name: A, valueFrom: {fileKeyRef: {volumeName: v, path: e, key: A}}}]}
   steps: [c/state/waiting/message]
+no-line:
+  volumes: [{name: v, emptyDir: {}}]
+  initContainers: [{name: i, run: "echo \"B='1'\" > /v/e", volumeMounts: [{name: v, mountPath: /v}]}]
+  containers: [{env: [{name: A, valueFrom: {fileKeyRef: {volumeName: v, path: e, key: A}}}]}]
+  steps: [c/state/waiting/message]
+no-folder-to-work-in:
+  containers: [{workingDir: /etc/passwd, run: pwd}, {name: d, workingDir: /a/b, run: pwd}]
+  steps: [/phase = "Failed"]
+no-secret-variable:
+  containers:
+  - {name: a, env: [{name: A, valueFrom: {secretKeyRef: {name: secret, key: none}}}]}
+  - {name: b, envFrom: [{secretRef: {name: none}}]}
+  - {name: c, env: [{name: A, valueFrom: {resourceFieldRef: {containerName: none, resource: limits.cpu}}}]}
+  steps: [a/state/waiting/message & b/state/waiting/message & c/state/waiting/message]
+sub-path-odd:
+  volumes: [{name: v, emptyDir: {}}, {name: m, configMap: {name: map}}]
+  containers:
+  - {name: a, env: [{name: A, value: ../x}], volumeMounts: [{name: v, mountPath: /v, subPathExpr: $(A)}]}
+  - {name: b, env: [{name: A, value: /x}], volumeMounts: [{name: v, mountPath: /v, subPathExpr: $(A)}]}
+  - {name: c, run: ls -ld /v | cut -c1-10, volumeMounts: [{name: m, mountPath: /v, subPath: none}]}
+  - {name: d, env: [{name: A, value: ""}], volumeMounts: [{name: v, mountPath: /v, subPathExpr: $(A)}]}
+  steps: [a/state/waiting/message & b/state/waiting/message & c/state/terminated & d/state/waiting/message]
+no-seccomp-file:
+  containers: [{run: "true", securityContext: {seccompProfile: {type: Localhost, localhostProfile: none.json}}}]
+  steps: [c/state/waiting/message]
+bad-sysctl-value:
+  securityContext: {sysctls: [{name: kernel.shm_rmid_forced, value: x}]}
+  containers: [{run: "true"}]
+  steps: [FailedCreatePodSandBox]
 no-pages:
   containers: [{run: "true", resources: {limits: {hugepages-2Mi: 1Ti, memory: 64Mi}}}]
   steps: [/phase = "Failed"]
@@ -504,6 +680,57 @@ bare:
   automountServiceAccountToken: false
   dnsPolicy: Default
   containers: [{run: "env | sort; ls /var/run/secrets 2>&1; umask"}]
+odd-message:
+  containers:
+  - {name: a, terminationMessagePath: /tmp/deep/m, run: "printf 'a\\377b\\n\\n' > /tmp/deep/m"}
+  - {name: b, terminationMessagePolicy: FallbackToLogsOnError, run: "echo fine"}
+open-input:
+  containers: [{stdin: true, run: "read -t 1 a; echo $?"}, {name: d, run: "read a; echo $?"}]
+many-searches:
+  dnsPolicy: ClusterFirst
+  dnsConfig: {nameservers: [1.1.1.1, 2.2.2.2, 3.3.3.3], options: [{name: ndots, value: "2"}, {name: edns0}]}
+  containers: [{run: grep -c nameserver /etc/resolv.conf; grep options /etc/resolv.conf | tr ' ' '\n' | sort}]
+bad-capability:
+  containers: [{run: "grep CapBnd /proc/self/status", securityContext: {capabilities: {add: [NONE, net_admin], drop: [CAP_CHOWN, KILL]}}}]
+  steps: [c/state/terminated]
+no-links:
+  enableServiceLinks: false
+  automountServiceAccountToken: false
+  containers: [{run: "env | grep -c ^KUBERNETES; ls /var/run/secrets 2>&1"}]
+  steps: [c/state/terminated]
+odd-variables:
+  containers:
+  - run: env | grep -a '^[A-Z]=\|^1\|^p' | sort
+    envFrom: [{prefix: p., configMapRef: {name: map}}, {configMapRef: {name: none, optional: true}}]
+    env:
+    - {name: A, value: "$$(B) $(B) $(p.a) $() $(KUBERNETES_SERVICE_PORT) $$$(p.a)"}
+    - {name: B, value: b}
+    - {name: B, value: "$(B)$(B)"}
+    - {name: "1 x", value: y}
+    - {name: C, valueFrom: {resourceFieldRef: {resource: requests.memory, divisor: 1Ki}}}
+    - {name: D, valueFrom: {resourceFieldRef: {resource: requests.cpu}}}
+    - {name: E, valueFrom: {resourceFieldRef: {resource: limits.hugepages-2Mi}}}
+    - {name: F, valueFrom: {fieldRef: {fieldPath: "metadata.annotations['a']"}}}
+    - {name: G, valueFrom: {fieldRef: {fieldPath: status.hostIPs}}}
+    - {name: H, valueFrom: {resourceFieldRef: {resource: requests.ephemeral-storage}}}
+read-only-root:
+  containers: [{run: "touch /a 2>&1; echo x >> /etc/hosts; echo $?; echo x >> /etc/resolv.conf; echo $?; echo x > /dev/termination-log; echo $?; df /dev/shm | tail -1", securityContext: {readOnlyRootFilesystem: true}}]
+no-subdomain:
+  hostname: h
+  setHostnameAsFQDN: true
+  hostAliases: [{ip: "::1", hostnames: []}, {ip: 1.2.3.4, hostnames: [a, b]}]
+  containers: [{run: "hostname; cat /etc/hosts /etc/hostname"}]
+dns-none:
+  dnsPolicy: None
+  dnsConfig: {nameservers: [1.1.1.1], searches: [a.b., ., _c.d], options: [{name: timeout, value: ""}]}
+  containers: [{run: "cat /etc/resolv.conf"}]
+safe-sysctls:
+  securityContext: {sysctls: [{name: net.ipv4.ip_unprivileged_port_start, value: "0"}, {name: net/ipv4/tcp_keepalive_time, value: "77"}, {name: net.ipv4.ip_local_port_range, value: "2000 3000"}]}
+  containers: [{run: "cd /proc/sys/net/ipv4; cat ip_unprivileged_port_start tcp_keepalive_time ip_local_port_range"}]
+sidecar-score:
+  initContainers: [{name: s, restartPolicy: Always, run: "cat /proc/self/oom_score_adj > /v/s; WAIT", resources: {requests: {memory: 1Mi}}, volumeMounts: [{name: v, mountPath: /v}]}]
+  volumes: [{name: v, emptyDir: {}}]
+  containers: [{run: "until test -s /v/s; do sleep 0.1; done; test $(cat /v/s) = $(cat /proc/self/oom_score_adj) && echo same", resources: {requests: {memory: 512Mi}}, volumeMounts: [{name: v, mountPath: /v}]}]
 arguments:
   containers:
   - command: [sh, -c, 'echo "$@"; printf open', $(A)]
@@ -554,6 +781,50 @@ mounts:
     - {name: h, mountPath: /v/h, readOnly: true}
     - {name: m, mountPath: /m, mountPropagation: HostToContainer}
     - {name: s, mountPath: /s}
+relative-mount:
+  volumes: [{name: v, configMap: {name: map}}]
+  containers: [{run: cat /rel/a, volumeMounts: [{name: v, mountPath: rel}]}]
+nested-mounts:
+  volumes: [{name: v, emptyDir: {}}, {name: m, configMap: {name: map}}]
+  containers: [{run: cat /v/in/a; echo; ls /v, volumeMounts: [{name: m, mountPath: /v/in}, {name: v, mountPath: /v}]}]
+token-of-audience:
+  volumes: [{name: v, projected: {defaultMode: 256, sources: [{serviceAccountToken: {path: a/t, audience: x, expirationSeconds: 600}}, {downwardAPI: {items: [{path: n, fieldRef: {fieldPath: "metadata.labels['none']"}}]}}]}}]
+  containers: [{run: "stat -Lc '%n %a %u %g %s' /v/n; stat -Lc '%n %a %u' /v/a/t /v/a", volumeMounts: [{name: v, mountPath: /v}]}]
+quoted:
+  metadata: {annotations: {a: "line\nwith \"quote\" \\ tab\t é \u0001 \u00a0 \u2028"}}
+  volumes: [{name: v, downwardAPI: {items: [{path: a, fieldRef: {fieldPath: metadata.annotations}}, {path: l, fieldRef: {fieldPath: metadata.labels}}]}}]
+  containers: [{run: "grep -v config /v/a; wc -c < /v/l", volumeMounts: [{name: v, mountPath: /v}]}]
+annotated:
+  volumes: [{name: v, downwardAPI: {items: [{path: a, fieldRef: {fieldPath: metadata.annotations}}]}}]
+  containers: [{run: "cut -d= -f1 /v/a", volumeMounts: [{name: v, mountPath: /v}]}]
+same-path-twice:
+  volumes: [{name: v, projected: {sources: [{configMap: {name: map}}, {secret: {name: secret, items: [{key: s, path: a}]}}]}}]
+  containers: [{run: "cat /v/a", volumeMounts: [{name: v, mountPath: /v}]}]
+over-resolv:
+  volumes: [{name: m, configMap: {name: map}}]
+  containers: [{run: "cat /etc/resolv.conf /etc/hostname; echo", volumeMounts: [{name: m, mountPath: /etc/resolv.conf, subPath: a}, {name: m, mountPath: /etc/hostname, subPath: b.c}]}]
+over-termination-log:
+  volumes: [{name: v, emptyDir: {}}]
+  containers: [{terminationMessagePath: /v/m, run: "echo hi > /v/m; ls -l /v | wc -l", volumeMounts: [{name: v, mountPath: /v}]}]
+sub-paths-many:
+  securityContext: {fsGroup: 5, runAsUser: 6}
+  volumes: [{name: v, emptyDir: {}}, {name: s, secret: {secretName: secret}}]
+  containers:
+  - run: "stat -c '%n %a %u %g' /a /b /s /v/x /v/x/sub-paths-many; touch /b/f; touch /a/f 2>&1; ls /v/x/*"
+    env: [{name: P, valueFrom: {fieldRef: {fieldPath: metadata.name}}}]
+    volumeMounts: [{name: v, mountPath: /v}, {name: v, mountPath: /a, subPath: x/, readOnly: true}, {name: v, mountPath: /b, subPathExpr: x/$(P)}, {name: s, mountPath: /s, subPath: s}]
+map-changed:
+  volumes: [{name: m, configMap: {name: changing, optional: true}}]
+  containers: [{run: "ls -A /m | cut -c1-4; until test -e /m/k; do sleep 0.2; done; cat /m/k; echo; ls -A /m | cut -c1-4", volumeMounts: [{name: m, mountPath: /m}]}]
+  steps: [c/ready = true, kubectl create configmap changing --from-literal=k=v, kubectl annotate pod map-changed a=b, /phase = "Succeeded"]
+shared-memory:
+  volumes: [{name: v, emptyDir: {medium: Memory}}]
+  containers: [{run: "df /dev/shm | tail -1; stat -c %a /dev/shm", resources: {limits: {memory: 48Mi}}, volumeMounts: [{name: v, mountPath: /dev/shm}]}]
+propagated:
+  volumes: [{name: v, emptyDir: {}}, {name: m, emptyDir: {medium: Memory}}]
+  containers:
+  - {name: a, run: "mkdir /v/in; mount -t tmpfs none /v/in; touch /v/in/f; sleep 4; umount /v/in", securityContext: {privileged: true}, volumeMounts: [{name: v, mountPath: /v, mountPropagation: Bidirectional}, {name: m, mountPath: /m, mountPropagation: Bidirectional}]}
+  - {name: b, run: "until ls /v/in/f; do sleep 0.2; done 2>/dev/null", volumeMounts: [{name: v, mountPath: /v, mountPropagation: HostToContainer, readOnly: true}]}
 odd-files:
   volumes:
   - {name: a, configMap: {name: map, optional: true, defaultMode: 0, items: [{key: none, path: n}, {key: a, path: x/y/z}]}}
@@ -581,6 +852,10 @@ whole:
   containers:
   - run: echo $A; cd /sys/fs/cgroup; cat memory.max memory/memory.limit_in_bytes cpu.max cpu/cpu.cfs_quota_us 2> /dev/null | cut -d ' ' -f 1
     env: [{name: A, valueFrom: {resourceFieldRef: {resource: limits.memory}}}]
+whole-with-parts:
+  resources: {requests: {cpu: 200m, memory: 200Mi}, limits: {cpu: "1", memory: 300Mi}}
+  initContainers: [{name: i, run: "true"}, {name: s, restartPolicy: Always, run: WAIT, resources: {requests: {cpu: 20m, memory: 10Mi}}}]
+  containers: [{name: a, run: sleep 1, resources: {limits: {cpu: 100m, memory: 50Mi}}}, {name: b, run: sleep 1}]
 resized:
   restartPolicy: Always
   containers:
@@ -602,6 +877,12 @@ overflowing:
 writing:
   containers: [{run: "trap 'exit 1' TERM; seq 999999 > /a; sleep 999 & wait", resources: {limits: {ephemeral-storage: 1Mi}}}]
   steps: [Evicted & c/state/terminated]
+resized-too-small:
+  containers: [{run: "a=$(seq 1500000); echo full; WAIT", resources: {limits: {memory: 128Mi}, requests: {memory: 1Mi}}}]
+  steps:
+  - "log c: full"
+  - 'kubectl patch pod resized-too-small --subresource=resize -p {"spec":{"containers":[{"name":"c","resources":{"limits":{"memory":"6Mi"}}}]}}'
+  - PodResizeInProgress/reason
 resized-when-over:
   containers: [{name: a, run: "true", resources: {requests: {cpu: 10m}}}, {name: b, run: WAIT}]
   steps:

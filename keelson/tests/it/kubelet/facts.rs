@@ -1,6 +1,7 @@
 //! All that can be seen of a pod as a set of facts, without what differs each time.
 
 use std::collections::BTreeSet;
+use std::process::Output;
 use std::sync::LazyLock;
 
 use kube::Client;
@@ -19,6 +20,10 @@ static VOLATILE: LazyLock<Vec<(Regex, &str)>> = LazyLock::new(|| {
         (r"[0-9]{1,3}(\.[0-9]{1,3}){3}", "IP"),
         ("kube-api-access-[a-z0-9]{5}", "TOKEN"),
         ("capacity: [0-9]+", "capacity: ALL"),
+        // 1.35 has added it to the events of a resize.
+        (r#","generation":[0-9]+"#, ""),
+        (r"usage \([0-9]+\)", "usage (SOME)"),
+        (r#"/[^ "]*/\.tmp\w*/(kubelet|data/agent)/"#, "DIR/"),
     ];
     all.map(|(pattern, instead)| (Regex::new(pattern).expect("a pattern"), instead)).into()
 });
@@ -89,10 +94,16 @@ pub(super) async fn of(client: &Client, name: &str) -> Facts {
         let log = get(client, &format!("pods/{name}/log?container={container}")).await;
         facts.extend(log.lines().map(|line| format!("log {container}: {line}")));
     }
-    let steady = |fact| {
-        VOLATILE.iter().fold(fact, |fact: String, (what, instead)| what.replace_all(&fact, *instead).into_owned())
-    };
     facts.into_iter().map(steady).collect()
+}
+
+/// What kubectl has printed, and how it ended.
+pub(super) fn answered(output: &Output) -> Facts {
+    Facts::from([steady(format!("{:?}", crate::cluster::text(output))), output.status.to_string()])
+}
+
+fn steady(fact: String) -> String {
+    VOLATILE.iter().fold(fact, |fact, (what, instead)| what.replace_all(&fact, *instead).into_owned())
 }
 
 fn note(value: &Value, place: &str, facts: &mut Vec<String>) {
