@@ -170,7 +170,12 @@ impl<'a> Reader<'a> {
         let mut file = self.open().await?;
         let mut pending = Vec::new();
         if let Some(tail) = self.tail {
-            self.send_tail(&mut file, tail).await?;
+            self.send_tail(&mut file, &mut pending, tail).await?;
+            // What is written meanwhile would be more than was asked for.
+            if !self.follow {
+                self.flush().await;
+                return Ok(());
+            }
         }
         loop {
             if !self.send_lines(&mut file, &mut pending).await? || !self.flush().await {
@@ -217,11 +222,15 @@ impl<'a> Reader<'a> {
     }
 
     /// Reads all there is and keeps the last lines; the file is then at its end.
-    async fn send_tail(&mut self, file: &mut BufReader<File>, tail: usize) -> std::io::Result<()> {
+    async fn send_tail(
+        &mut self,
+        file: &mut BufReader<File>,
+        pending: &mut Vec<u8>,
+        tail: usize,
+    ) -> std::io::Result<()> {
         let mut last = Tail::new(tail);
-        let mut line = Vec::new();
-        while read_line(file, &mut line).await? {
-            last.push(std::mem::take(&mut line));
+        while read_line(file, pending).await? {
+            last.push(std::mem::take(pending));
         }
         for line in last.into_lines() {
             if !self.send_line(&line).await {
