@@ -23,7 +23,7 @@ use elsewhere::Setting::{Cgroup2, Containerd2};
 use interop::Member;
 
 const HELP: &str = "cargo xtask up [ARGUMENTS]    install what is missing, build, run `keelson up ARGUMENTS`
-cargo xtask test [--computing]  everything that CI checks; or only unit tests, instructions, loom and runs by chance
+cargo xtask test [--computing]  everything that CI checks; or only unit tests, lints, instructions, loom, runs by chance, fuzzing
 cargo xtask bench store [ARGUMENTS]  the store beside Debian's etcd, row by row: --rows RE, --repeat N, --quick, --list,
                               --go for rows of etcd's Go client
 cargo xtask bench control-plane [ARGUMENTS]  API and scheduler beside Kubernetes' own, row by row: --rows RE, --repeat N,
@@ -300,7 +300,6 @@ fn test() -> Result<()> {
     cargo("formatting", &["fmt", "--all", "--check"])?;
     println!("== tidy");
     tidy::check(&root())?;
-    cargo("lints", &["clippy", "--release", "--locked", "--workspace", "--all-targets", "--", "-D", "warnings"])?;
     cargo_test("building tests", &["--lib", "--bins", "--tests", "--no-run"])?;
     let mut integration = vec!["--test", "*"];
     if install::conda().is_some() {
@@ -312,12 +311,7 @@ fn test() -> Result<()> {
     beside_computing(|| cargo_test("integration tests", &integration))?;
     // The tests' build made the program; built alone it would have other features, and take minutes again.
     rust_clients_tests()?;
-    etcds_tests(".")?;
-    // First that each target can fail.
-    for mutant in [true, false] {
-        fuzz::run(&root(), &cache_dir(), &fuzz::Plan { seconds: 20, target: None, mutant })?;
-    }
-    Ok(())
+    etcds_tests(".")
 }
 
 /// Runs the workspace's tests of some targets. Never the examples, which the lints look at: to compile them takes a quarter of an
@@ -335,11 +329,17 @@ fn cargo_test(what: &str, targets: &[&str]) -> Result<()> {
 /// The checks that only compute.
 fn computing() -> Result<()> {
     cargo_test("unit tests", &["--lib", "--bins"])?;
+    cargo("lints", &["clippy", "--release", "--locked", "--workspace", "--all-targets", "--", "-D", "warnings"])?;
     println!("== instructions");
     instructions::run(&[])?;
     // What threads share, on loom's locks: in every order of their steps.
     cargo("loom", &["test", "--release", "--locked", "-p", "store-shared", "--features", "loom"])?;
-    by_chance()
+    by_chance()?;
+    // First that each target can fail.
+    for mutant in [true, false] {
+        fuzz::run(&root(), &cache_dir(), &fuzz::Plan { seconds: 20, target: None, mutant })?;
+    }
+    Ok(())
 }
 
 /// Gives [`computing`] the cores that tests leave which mostly wait. What it says is shown afterwards.
@@ -347,7 +347,7 @@ fn beside_computing(waiting: impl FnOnce() -> Result<()>) -> Result<()> {
     let path = target_dir().join("computing.log");
     let log = std::fs::File::create(&path).with_context(|| format!("making {}", path.display()))?;
     let mut other = Command::new("nice");
-    other.arg(std::env::current_exe()?).args(["test", "--computing"]).stdout(log.try_clone()?).stderr(log);
+    other.arg("-n19").arg(std::env::current_exe()?).args(["test", "--computing"]).stdout(log.try_clone()?).stderr(log);
     let mut other = other.spawn().context("running nice")?;
     let (waited, status) = (waiting(), other.wait()?);
     println!("== meanwhile\n{}", String::from_utf8_lossy(&std::fs::read(&path)?));
