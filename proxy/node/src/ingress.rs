@@ -5,13 +5,13 @@
 //!
 //! Absences: no request waits for the API; no certificate is read but those that Ingresses of ours name.
 
+mod addresses;
 mod certificates;
 mod forward;
 mod lent;
 mod serve;
 mod turns;
 
-use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
 use std::pin::pin;
 use std::sync::Arc;
@@ -23,26 +23,23 @@ use futures::future::BoxFuture;
 use k8s_openapi::api::core::v1::{Secret, Service};
 use k8s_openapi::api::discovery::v1::EndpointSlice;
 use k8s_openapi::api::networking::v1::{Ingress, IngressClass};
-use kube::api::{Patch, PatchParams};
 use kube::runtime::WatchStreamExt as _;
 use kube::runtime::watcher::{self, Event, watcher};
 use kube::{Api, Client, Resource};
 pub use proxy_core::ingress::CONTROLLER;
 use proxy_core::ingress::{Objects, build, ours};
-use serde_json::json;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use crate::mirror::Mirror;
 use crate::owner::{at, interrupted};
+use addresses::Addresses;
 use certificates::Certificates;
 use turns::Turns;
 
 /// How long the first of several changes waits for the others.
 const COALESCE: Duration = Duration::from_millis(5);
-/// When what couldn't be written is tried again.
-const AGAIN: Duration = Duration::from_secs(10);
 
 /// What the controller is told.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -64,7 +61,7 @@ pub(crate) struct Shared {
 
 struct Controller {
     client: Client,
-    config: Config,
+    addresses: Addresses,
     shared: Arc<Shared>,
     classes: Mirror<IngressClass>,
     ingresses: Mirror<Ingress>,
@@ -83,8 +80,8 @@ pub fn run(client: Client, config: Config, shutdown: CancellationToken) -> BoxFu
     let https = serve::run(Arc::clone(&shared), config.https, true, shutdown.clone());
     let routed = Arc::new(Notify::new());
     let controller = Controller {
+        addresses: Addresses::new(client.clone(), &config.addresses),
         client,
-        config,
         shared,
         classes: Mirror::new(),
         ingresses: Mirror::new(),
@@ -143,8 +140,8 @@ impl Controller {
         }
     }
 
-    /// Makes routes and certificates of what is known; when to write again what couldn't be written.
-    async fn reconcile(&self) -> Option<Instant> {
+    /// Makes routes and certificates of what is known; when Ingresses are to be looked at again.
+    async fn reconcile(&mut self) -> Option<Instant> {
         let (classes, ingresses) = (self.classes.all()?, self.ingresses.all()?);
         let (services, slices, secrets) = (self.services.all()?, self.slices.all()?, self.secrets.all()?);
         let ours = ours(classes, ingresses);
@@ -154,33 +151,6 @@ impl Controller {
             self.shared.turns.store(Arc::new(Turns::new(routes)));
         }
         self.routed.notify_one();
-        let mut is_written = true;
-        for ingress in ours {
-            is_written &= self.say_where(ingress).await;
-        }
-        (!is_written).then(|| Instant::now() + AGAIN)
-    }
-
-    /// Writes into an Ingress by which addresses it is reached, unless it says so.
-    async fn say_where(&self, ingress: &Ingress) -> bool {
-        let addresses: BTreeSet<String> = self.config.addresses.iter().map(ToString::to_string).collect();
-        let status = ingress.status.as_ref().and_then(|status| status.load_balancer.as_ref());
-        let told = status.into_iter().flat_map(|status| status.ingress.iter().flatten());
-        if told.filter_map(|ingress| ingress.ip.as_ref()).eq(&addresses) {
-            return true;
-        }
-        let (Some(namespace), Some(name)) = (&ingress.metadata.namespace, &ingress.metadata.name) else { return true };
-        let all: Vec<_> = addresses.iter().map(|ip| json!({"ip": ip})).collect();
-        let patch = json!({"status": {"loadBalancer": {"ingress": all}}});
-        let api = Api::<Ingress>::namespaced(self.client.clone(), namespace);
-        match api.patch_status(name, &PatchParams::default(), &Patch::Merge(patch)).await {
-            Ok(_) => true,
-            // It is gone, and so is the matter.
-            Err(kube::Error::Api(status)) if status.is_not_found() => true,
-            Err(error) => {
-                tracing::warn!(%error, %namespace, %name, "an ingress isn't told its address");
-                false
-            }
-        }
+        self.addresses.tell(&ours).await
     }
 }

@@ -34,6 +34,7 @@ struct State {
     /// Every event by revision: revision n is at n - 1.
     events: Vec<(Kind, String)>,
     watchers: Vec<(Kind, UnboundedSender<Bytes>)>,
+    patches: usize,
 }
 
 #[derive(Clone, Default)]
@@ -98,6 +99,11 @@ impl FakeApi {
         state.tell(kind, "DELETED", &object);
     }
 
+    /// How often a status was written.
+    pub(crate) fn patches(&self) -> usize {
+        self.lock().patches
+    }
+
     /// A client; to be made on the runtime that uses it.
     pub(crate) fn client(&self) -> Client {
         let api = self.clone();
@@ -111,6 +117,7 @@ impl FakeApi {
     fn answer(&self, request: &Request<kube::client::Body>) -> Response<BoxBody<Bytes, Infallible>> {
         if request.method() == http::Method::PATCH {
             // Statuses aren't kept here.
+            self.lock().patches += 1;
             let gone =
                 json!({"kind": "Status", "apiVersion": "v1", "status": "Failure", "reason": "NotFound", "code": 404});
             let mut response = Response::new(Full::new(Bytes::from(gone.to_string())).boxed());

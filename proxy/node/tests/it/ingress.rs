@@ -184,6 +184,19 @@ fn requests_find_their_service_by_host_and_path() {
     eventually("nobody", || code("http://a.example/two") == "503");
 }
 
+/// Here the status never stays, as beside a controller that was given other addresses.
+#[test]
+fn an_address_that_is_taken_out_again_and_again_is_not_fought_for() {
+    let (network, api, begun) = (Network::new(), FakeApi::default(), std::time::Instant::now());
+    let _running = start(&network, &api);
+    for _ in 0..20 {
+        ingress(&api, "none");
+        eventually("an answer", || curl(&network, &["http://a.example/"]).starts_with("pod1"));
+    }
+    eventually("its address", || api.patches() > 0);
+    assert!(api.patches() as u64 <= 1 + begun.elapsed().as_secs() / 10, "{} writes", api.patches());
+}
+
 #[test]
 fn certificates_are_served_and_renewed() {
     let (network, api) = (Network::new(), FakeApi::default());
