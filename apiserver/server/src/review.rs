@@ -113,6 +113,17 @@ async fn find(app: &App, resource: &str, namespace: &str, name: &str) -> Result<
     found.map(|found| read::decode(resource, &found)).transpose()
 }
 
+/// The object that a token is to be bound to, and, if that is a pod, its node.
+async fn find_bound(app: &App, namespace: &str, wanted: &Wanted) -> Result<(Option<Value>, Option<Value>), Status> {
+    let Some(bound) = &wanted.bound else { return Ok((None, None)) };
+    let namespace = if bound.resource == "nodes" { "" } else { namespace };
+    let found = find(app, bound.resource, namespace, &bound.name).await?;
+    let found = found.ok_or_else(|| Status::not_found("", bound.resource, &bound.name))?;
+    let node = meta::text(&found, "/spec/nodeName");
+    let runs_on = if bound.resource == "pods" && !node.is_empty() { find(app, "nodes", "", node).await? } else { None };
+    Ok((Some(found), runs_on))
+}
+
 /// `POST …/serviceaccounts/NAME/token`: makes a token.
 pub(crate) async fn make_token(app: &Arc<App>, call: &Call, target: &Target) -> Result<Response<Body>, Status> {
     let sub = target.sub.unwrap_or(target.resource);
@@ -131,19 +142,11 @@ pub(crate) async fn make_token(app: &Arc<App>, call: &Call, target: &Target) -> 
         ));
     }
     let wanted = Wanted::of(&request, &issuer.audiences)?;
-    let account = find(app, "serviceaccounts", &target.namespace, target.name()).await?;
-    let account = account.ok_or_else(|| target.not_found())?;
-    let (mut object, mut runs_on) = (None, None);
-    if let Some(bound) = &wanted.bound {
-        let namespace = if bound.resource == "nodes" { "" } else { &target.namespace };
-        let found = find(app, bound.resource, namespace, &bound.name).await?;
-        let found = found.ok_or_else(|| Status::not_found("", bound.resource, &bound.name))?;
-        let node = meta::text(&found, "/spec/nodeName");
-        if bound.resource == "pods" && !node.is_empty() {
-            runs_on = find(app, "nodes", "", node).await?;
-        }
-        object = Some(found);
-    }
+    // A pod's start waits for this: what can be read together is.
+    let account = find(app, "serviceaccounts", &target.namespace, target.name());
+    let (account, bound) = tokio::join!(account, find_bound(app, &target.namespace, &wanted));
+    let account = account?.ok_or_else(|| target.not_found())?;
+    let (object, runs_on) = bound?;
     if let Some(node) = node::name_of(&call.user).filter(|_| app.admits(Plugin::NodeRestriction)) {
         entitled::token(app, (&call.user, node), target, &wanted, object.as_ref()).await?;
     }
