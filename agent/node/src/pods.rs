@@ -119,6 +119,8 @@ struct Entry {
     status: Option<PodStatus>,
     published: Option<PodStatus>,
     publishing: bool,
+    /// The status that is to be published next has waited already.
+    has_lagged: bool,
     /// Of a file's pod: what stands for it in the API.
     mirror: Option<files::Mirror>,
     /// The version of the object that this agent wrote last.
@@ -254,6 +256,7 @@ impl Owner {
             status: None,
             published,
             publishing: false,
+            has_lagged: false,
             mirror: None,
             version: None,
             wake_at: None,

@@ -15,6 +15,9 @@ pub(super) const PUBLISH_AGAIN: Duration = Duration::from_secs(1);
 /// Pause after a status was written, for each container that it tells of: everybody who watches pods reads all of them.
 const PUBLISH_PAUSE: Duration = Duration::from_millis(1);
 
+/// How long a status waits that tells of no container yet. The pod's start goes on meanwhile, and has the API and the cores first.
+const STARTING_LAG: Duration = Duration::from_millis(25);
+
 /// Adds how each container's devices are, which changes without anything happening to the pod.
 pub(super) fn add_health(hands: &Hands, pod: &Pod, status: &mut PodStatus) {
     let (uid, is_over) = (pod.metadata.uid.as_deref().unwrap_or_default(), is_final(status));
@@ -40,9 +43,18 @@ impl Owner {
         let shown = entry.mirror.as_ref().map_or(Some(&entry.pod), |mirror| mirror.object.as_ref());
         let (Some(pod), Some(status)) = (shown.cloned(), entry.status.clone()) else { return };
         entry.publishing = true;
+        let (client, inbox, uid) = (self.hands.client.clone(), self.inbox.clone(), uid.to_owned());
+        entry.has_lagged = !entry.has_lagged && is_starting(&status);
+        if entry.has_lagged {
+            // What is written then is what holds then.
+            tokio::spawn(async move {
+                tokio::time::sleep(STARTING_LAG).await;
+                let _ = inbox.send(Told::Published { uid, written: true, version: None }).await;
+            });
+            return;
+        }
         entry.published.clone_from(&entry.status);
-        let (client, inbox) = (self.hands.client.clone(), self.inbox.clone());
-        let (uid, known) = (uid.to_owned(), newest_version(&pod, entry.version.as_deref()));
+        let known = newest_version(&pod, entry.version.as_deref());
         tokio::spawn(async move {
             let written = write_status(&client, &pod, known.as_deref(), &status).await;
             let told_of = status.container_statuses.map_or(0, |all| u32::try_from(all.len()).unwrap_or(u32::MAX));
@@ -52,6 +64,13 @@ impl Owner {
             let _ = inbox.send(Told::Published { uid, written, version }).await;
         });
     }
+}
+
+/// Whether none of a pod's containers has begun.
+fn is_starting(status: &PodStatus) -> bool {
+    let mut all = status.init_container_statuses.iter().chain(&status.container_statuses).flatten();
+    !is_final(status)
+        && all.all(|one| one.restart_count == 0 && one.state.as_ref().is_some_and(|is| is.waiting.is_some()))
 }
 
 /// Whether the API would find no difference: it keeps times to the second, and they are finer here.
