@@ -77,20 +77,22 @@ async fn measure(args: &Args) -> Result<()> {
     let pods = Api::<Pod>::default_namespaced(client.clone());
     let measured = async {
         println!("{} times: a sandbox with a container by the runtime alone, then a pod", args.singly);
-        let (mut alone, mut singly, mut beyond) = (Vec::new(), Vec::new(), Vec::new());
+        let (mut alone, mut singly, mut beyond, mut bound) = (Vec::new(), Vec::new(), Vec::new(), Vec::new());
         for number in 0..args.singly {
             alone.push(runtime.start().await?);
             let before = in_runtime(&client, &args.node).await?;
             let took = start(&pods, args, &format!("bench-single-{number}"), 1).await?;
-            singly.push(took);
-            beyond.push(took.saturating_sub(in_runtime(&client, &args.node).await?.saturating_sub(before)));
+            let own = took.running.saturating_sub(in_runtime(&client, &args.node).await?.saturating_sub(before));
+            singly.push(took.running);
+            beyond.push(own);
+            bound.push(own.saturating_sub(took.bound));
         }
         runtime.clear().await?;
         clear(&pods).await?;
         let mut fewer = Vec::new();
         for count in FEWER.into_iter().filter(|count| *count < args.pods) {
             println!("{count} pods at once");
-            fewer.push((count, start(&pods, args, &format!("bench-{count}"), count).await?.as_secs_f64()));
+            fewer.push((count, start(&pods, args, &format!("bench-{count}"), count).await?.running.as_secs_f64()));
             clear(&pods).await?;
         }
         println!("{0} by the runtime alone, one after the other; then {0} pods at once", args.pods);
@@ -99,22 +101,23 @@ async fn measure(args: &Args) -> Result<()> {
             plain_loop += runtime.start().await?;
         }
         runtime.clear().await?;
-        let together = start(&pods, args, "bench-together", args.pods).await?;
+        let together = start(&pods, args, "bench-together", args.pods).await?.running;
         let idle = args.agent_pid.map(|pid| idle(pid, args.idle));
         let idle = match idle {
             Some(looked) => Some(looked.await?),
             None => None,
         };
-        anyhow::Ok(([alone, singly, beyond], fewer, [plain_loop, together], idle))
+        anyhow::Ok(([alone, singly, beyond, bound], fewer, [plain_loop, together], idle))
     };
     let measured = measured.await;
     let cleared = clear(&pods).await.and(runtime.clear().await);
     let (singly, fewer, many, idle) = measured?;
     cleared?;
-    let [alone, one, beyond] = singly.map(|mut times| median(&mut times));
+    let [alone, one, beyond, bound] = singly.map(|mut times| median(&mut times));
     let [loop_alone, together] = many.map(|time| time.as_secs_f64());
     println!(
-        "one pod: {one:.0} ms, {beyond:.0} ms beyond its calls of the runtime; a bare container takes {alone:.0} ms"
+        "one pod: {one:.0} ms, {beyond:.0} ms beyond its calls of the runtime, {bound:.0} ms of these once it was bound; \
+         a bare container takes {alone:.0} ms"
     );
     println!(
         "{} pods at once: {together:.1} s, {:.2} of a plain loop's {loop_alone:.1} s",
@@ -127,15 +130,23 @@ async fn measure(args: &Args) -> Result<()> {
     if let Some(path) = &args.json {
         let (memory, cpu) = idle.unzip();
         let outcome = json!({"runtime_ms": alone, "pod_ms": one, "beyond_ms": beyond, "pods": args.pods,
-            "together_seconds": together,
+            "beyond_bound_ms": bound, "together_seconds": together,
             "fewer_seconds": fewer, "plain_loop_seconds": loop_alone, "agent_megabytes": memory, "agent_cores": cpu});
         std::fs::write(path, format!("{outcome}\n")).with_context(|| path.display().to_string())?;
     }
     Ok(())
 }
 
-/// Creates pods at once; how long it takes until the API shows that the last one runs.
-async fn start(pods: &Api<Pod>, args: &Args, prefix: &str, count: u32) -> Result<Duration> {
+/// How long it took, from asking for pods, until a watch showed something.
+struct Took {
+    /// The first of them, on its node: until then it is the API's time.
+    bound: Duration,
+    /// That the last one runs.
+    running: Duration,
+}
+
+/// Creates pods at once, and waits until they run.
+async fn start(pods: &Api<Pod>, args: &Args, prefix: &str, count: u32) -> Result<Took> {
     let version = pods.list(&ListParams::default().limit(1)).await?.metadata.resource_version.unwrap_or_default();
     let mut events = pods.watch(&WatchParams::default().labels(LABEL), &version).await?.boxed();
     let begun = Instant::now();
@@ -148,22 +159,26 @@ async fn start(pods: &Api<Pod>, args: &Args, prefix: &str, count: u32) -> Result
     });
     let create = create.buffer_unordered(32).try_collect::<Vec<()>>();
     let watch = async {
-        let mut running = BTreeMap::new();
+        let (mut bound, mut running) = (None, BTreeMap::new());
         while running.len() < count as usize {
             let event = events.try_next().await?.context("the API ended the watch of pods")?;
             let (WatchEvent::Added(pod) | WatchEvent::Modified(pod)) = event else { continue };
             let name = pod.metadata.name.unwrap_or_default();
             let phase = pod.status.and_then(|status| status.phase).unwrap_or_default();
             ensure!(phase != "Failed", "pod {name} failed");
-            if phase == "Running" && name.starts_with(prefix) {
+            if !name.starts_with(prefix) {
+                continue;
+            }
+            bound.get_or_insert_with(|| begun.elapsed());
+            if phase == "Running" {
                 running.entry(name).or_insert_with(|| begun.elapsed());
             }
         }
-        Ok(running.into_values().max().unwrap_or_default())
+        Ok(Took { bound: bound.unwrap_or_default(), running: running.into_values().max().unwrap_or_default() })
     };
     let both = async { tokio::try_join!(create, watch) };
-    let (_, last) = tokio::time::timeout(PATIENCE, both).await.context("the pods don't run")??;
-    Ok(last)
+    let (_, took) = tokio::time::timeout(PATIENCE, both).await.context("the pods don't run")??;
+    Ok(took)
 }
 
 /// How long the node's agent has waited for sandboxes and containers to be made and started, as kubelet's metrics tell it. These
