@@ -57,6 +57,8 @@ pub(super) const CONDEMNED: &[u8] = b"condemned";
 pub(super) const IMPORT: &[u8] = b"import";
 
 const MEMTABLE_BYTES: usize = 8 << 20;
+/// RocksDB's `LOG` and `MANIFEST` grow with each flush; at this size they are begun anew. A manifest that must be larger is.
+const NOTES_BYTES_MAX: usize = 256 << 10;
 const CACHE_BYTES: usize = 16 << 20;
 /// Parts of the cache, as a power of two: each is full for itself, and of many small ones some are full long before all are.
 const CACHE_SHARD_BITS: i32 = 2;
@@ -89,6 +91,8 @@ fn options() -> Options {
     options.create_missing_column_families(true);
     options.set_atomic_flush(true);
     options.set_keep_log_file_num(2);
+    options.set_max_log_file_size(NOTES_BYTES_MAX);
+    options.set_max_manifest_file_size(NOTES_BYTES_MAX);
     options.set_max_open_files(256);
     options.set_max_background_jobs(2);
     options

@@ -169,6 +169,20 @@ fn what_compaction_leaves_moves_into_the_database() {
     assert_eq!(member.segments(), before[1..]);
 }
 
+/// Each flush is noted by RocksDB in some KiB.
+#[test]
+fn what_the_database_notes_of_itself_is_bounded() {
+    let mut member = Member::new();
+    for number in 0..200 {
+        member.put(0, number, 10);
+        member.state.flush().expect("flushed");
+    }
+    let files = std::fs::read_dir(member.state.disk().generation.path()).expect("a folder").flatten();
+    let notes = files.filter(|file| file.file_name().to_string_lossy().starts_with("LOG"));
+    let bytes: u64 = notes.map(|file| file.metadata().expect("a file").len()).sum();
+    assert!(bytes < 1 << 20, "{bytes} bytes");
+}
+
 /// A copy of the state has all that it needs.
 #[test]
 fn a_copy_has_the_values() {
