@@ -230,6 +230,11 @@ impl<S: Segments> Wal<S> {
         self.write_frame().map(drop)
     }
 
+    /// From now on a segment of so many bytes is followed by another.
+    pub fn set_segment_bytes(&mut self, bytes: u64) {
+        self.segment_bytes = bytes;
+    }
+
     /// Adds entries and state to what the next flush writes.
     pub fn push(&mut self, entries: &[Entry], hard_state: Option<&HardState>) {
         for entry in entries {

@@ -286,9 +286,10 @@ impl State {
         disk.move_values()
     }
 
-    /// Whether segments of the log without values go with the next flush.
-    pub(crate) fn leaves_segments(&self) -> bool {
-        self.disk().values.leaves_any()
+    /// Gives back the space of what was collected and flushed since, if that is most of a small database. Blocks while what is
+    /// left of that is written anew.
+    pub(crate) fn reclaim(&self) {
+        self.disk().reclaim(self.live_bytes());
     }
 
     /// Makes everything applied durable.

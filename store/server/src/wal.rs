@@ -11,8 +11,15 @@ use store_core::wal::{self, Damage, Segments};
 
 use segment::{Segment, open_direct};
 
-/// A segment this large is followed by another.
-const SEGMENT_BYTES: u64 = 32 << 20;
+/// Bounds of [`segment_bytes`].
+const SEGMENT_BYTES_MIN: u64 = 4 << 20;
+const SEGMENT_BYTES_MAX: u64 = 32 << 20;
+
+/// A segment this large is followed by another, in a store with so many live bytes. Space is given back by whole segments,
+/// so they are a small part of the store; but to begin one takes three syncs more.
+pub(crate) fn segment_bytes(live_bytes: u64) -> u64 {
+    (live_bytes / 8).clamp(SEGMENT_BYTES_MIN, SEGMENT_BYTES_MAX)
+}
 
 /// Why the log can't be used.
 #[derive(Debug, thiserror::Error)]
@@ -49,7 +56,7 @@ pub(crate) type Wal = wal::Wal<Folder>;
 /// `applied` (index and term) is what the state has durably applied.
 pub(crate) fn open(dir: &Path, applied: (u64, u64), conf_state: ConfState) -> Result<(Wal, Log), WalError> {
     std::fs::create_dir_all(dir).map_err(io(dir))?;
-    Wal::open(Folder { dir: dir.to_owned(), open: None }, SEGMENT_BYTES, applied, conf_state)
+    Wal::open(Folder { dir: dir.to_owned(), open: None }, SEGMENT_BYTES_MAX, applied, conf_state)
 }
 
 /// The file of a segment in the log's folder.

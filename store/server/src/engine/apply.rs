@@ -72,9 +72,8 @@ fn work(engine: &Arc<Engine>, inbox: &Receiver<ToState>, mut flushes: Flushes) -
                     let begun = Instant::now();
                     if collecting {
                         collecting = collect(engine)?;
-                        // Nothing else may be written for long.
-                        if !collecting && engine.state.leaves_segments() {
-                            flushes.ask_now(engine.applied());
+                        if !collecting {
+                            flushes.collected(engine.applied());
                         }
                     }
                     kept = kept.map(|kept| engine.read_kept(kept)).transpose()?.flatten();

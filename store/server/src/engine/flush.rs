@@ -4,6 +4,7 @@
 //! flush told of after index N covers N, and whoever applies needn't wait for it.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{Receiver, SyncSender, TrySendError, sync_channel};
 use std::time::Instant;
 
@@ -17,15 +18,25 @@ const BYTES: usize = 7 << 20;
 /// What was applied since it was last asked for a flush, and where that is asked.
 pub(super) struct Flushes {
     asked: SyncSender<u64>,
+    has_collected: Arc<AtomicBool>,
     entries: u64,
     bytes: usize,
 }
 
+/// What the thread is asked for.
+pub(super) struct Inbox {
+    /// Up to which index all is applied.
+    asked: Receiver<u64>,
+    /// A collection has ended since the last flush began.
+    has_collected: Arc<AtomicBool>,
+}
+
 /// The two ends: who counts, and what the thread is given. `rank` is this member's place among `members`: they apply the
 /// same entries at the same time, and shouldn't all flush at once.
-pub(super) fn pair(rank: usize, members: usize) -> (Flushes, Receiver<u64>) {
-    let (asked, inbox) = sync_channel(1);
-    (Flushes { asked, entries: 0, bytes: BYTES * rank / members.max(1) }, inbox)
+pub(super) fn pair(rank: usize, members: usize) -> (Flushes, Inbox) {
+    let ((sender, receiver), has_collected) = (sync_channel(1), Arc::<AtomicBool>::default());
+    let inbox = Inbox { asked: receiver, has_collected: has_collected.clone() };
+    (Flushes { asked: sender, has_collected, entries: 0, bytes: BYTES * rank / members.max(1) }, inbox)
 }
 
 impl Flushes {
@@ -42,8 +53,14 @@ impl Flushes {
         }
     }
 
+    /// A collection has ended: its space is to be given back now, as nothing else may be written for long.
+    pub(super) fn collected(&mut self, index: u64) {
+        self.has_collected.store(true, Ordering::SeqCst);
+        self.ask_now(index);
+    }
+
     /// Asks for a flush. One that the thread has to do already covers what was applied until now.
-    pub(super) fn ask_now(&mut self, index: u64) {
+    fn ask_now(&mut self, index: u64) {
         match self.asked.try_send(index) {
             Ok(()) => (self.entries, self.bytes) = (0, 0),
             // A thread that has ended told so by `Failed`, which is on its way.
@@ -52,9 +69,9 @@ impl Flushes {
     }
 }
 
-pub(super) fn run(engine: &Arc<Engine>, inbox: &Receiver<u64>) {
-    while let Ok(index) = inbox.recv() {
-        let begun = Instant::now();
+pub(super) fn run(engine: &Arc<Engine>, inbox: &Inbox) {
+    while let Ok(index) = inbox.asked.recv() {
+        let (begun, has_collected) = (Instant::now(), inbox.has_collected.swap(false, Ordering::SeqCst));
         if let Err(error) = engine.state.flush() {
             engine.tell(Input::Failed(error.to_string()));
             return;
@@ -64,5 +81,8 @@ pub(super) fn run(engine: &Arc<Engine>, inbox: &Receiver<u64>) {
         engine.tell(Input::Applied { index });
         // A snapshot may have taken the state's place meanwhile: it is of a later index, and durable.
         engine.tell(Input::Flushed { index });
+        if has_collected {
+            engine.state.reclaim();
+        }
     }
 }

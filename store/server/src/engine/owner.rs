@@ -27,8 +27,6 @@ use crate::state::Received;
 
 /// Inputs taken before effects are carried out: what comes together is proposed together.
 const INPUTS_AT_ONCE: usize = 512;
-/// What is kept of the log in memory.
-const RETENTION: Retention = Retention { entries: 5_000, bytes: 32 << 20, bytes_max: 512 << 20 };
 /// Ticks after which a copy of the state that nobody is sent goes.
 const COPY_IDLE_TICKS: u64 = 100;
 /// Ticks that a removed member stays, so that its last messages leave and another leads.
@@ -209,7 +207,7 @@ impl Owner {
                 self.answer_reads();
             }
             Input::Flushed { index } => {
-                let index = self.replica.compactable(index, &RETENTION);
+                let index = self.replica.compactable(index, &retention(self.engine.state.live_bytes()));
                 self.replica.compact_log(index);
                 let _ = self.to_log.send(ToLog::Release(index));
             }
@@ -477,6 +475,11 @@ impl Owner {
             self.engine.fail_older();
         }
     }
+}
+
+/// What is kept of the log in a store with so many live bytes: not more than a snapshot would cost who is behind.
+fn retention(live_bytes: u64) -> Retention {
+    Retention { entries: 5_000, bytes: (live_bytes / 2).clamp(6 << 20, 32 << 20), bytes_max: 512 << 20 }
 }
 
 fn ticks_of(time: Duration, tick: Duration) -> u64 {

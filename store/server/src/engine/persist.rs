@@ -10,7 +10,7 @@ use store_core::trace::Event;
 
 use super::{Engine, Input};
 use crate::trace::TraceError;
-use crate::wal::{Wal, WalError};
+use crate::wal::{Wal, WalError, segment_bytes};
 
 /// What the log thread is given.
 pub(super) enum ToLog {
@@ -72,6 +72,7 @@ fn write(engine: &Arc<Engine>, wal: &mut Wal, batch: Vec<ToLog>) -> Result<(), P
     }
     if last.is_some() {
         let begun = Instant::now();
+        wal.set_segment_bytes(segment_bytes(engine.state.live_bytes()));
         let placed = wal.flush(sync)?;
         // Before the owner has them applied.
         engine.state.placed(placed);

@@ -12,6 +12,7 @@
 //! ordered by revision: writes append, and compaction moves whole files.
 
 mod places;
+mod space;
 
 use std::cell::Cell;
 use std::fs::OpenOptions;
@@ -187,14 +188,6 @@ impl Disk {
             item.map_err(|e| self.unreadable(&e))?;
         }
         self.read_values_in_log()
-    }
-
-    /// Bytes on disk and in memory.
-    pub(super) fn size(&self) -> u64 {
-        let property = |family, name| self.db.property_int_value_cf(self.family(family), name).ok().flatten();
-        let names = ["rocksdb.total-sst-files-size", "rocksdb.cur-size-all-mem-tables"];
-        let sizes = [RECORDS, VALUES].into_iter().flat_map(|family| names.map(|name| property(family, name)));
-        sizes.flatten().sum::<u64>() + self.values.bytes()
     }
 
     /// Adds a change; `entry` is where it came from, if its value may stay there.

@@ -232,11 +232,6 @@ impl ValueLog {
         self.left_behind.lock().push(segment);
     }
 
-    /// Whether some go with the next flush.
-    pub(super) fn leaves_any(&self) -> bool {
-        !self.left_behind.lock().is_empty()
-    }
-
     /// Those that go once a flush that begins now has ended (L1).
     pub(super) fn leaving(&self) -> Vec<u64> {
         std::mem::take(&mut *self.left_behind.lock())
@@ -257,6 +252,11 @@ impl ValueLog {
     /// Bytes of values in them.
     pub(super) fn bytes(&self) -> u64 {
         self.segments.lock().values().map(|segment| segment.bytes).sum()
+    }
+
+    /// Of these, about so many are left.
+    pub(super) fn bytes_left(&self) -> u64 {
+        self.segments.lock().values().map(|segment| segment.bytes * segment.left / segment.all.max(1)).sum()
     }
 
     /// Gives all of them a name in a copy of the state as well.

@@ -3,7 +3,7 @@
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
 
-use etcd_client::{CompactionOptions, DeleteOptions, GetOptions};
+use etcd_client::{CompactionOptions, DeleteOptions, GetOptions, Txn, TxnOp};
 use store_core::wire::{StatusRequest, StatusResponse};
 use store_server::parse_retention;
 
@@ -126,4 +126,35 @@ async fn what_is_deleted_counts_until_it_is_compacted() {
     client.compact(revision, Some(CompactionOptions::new().with_physical())).await.expect("compacted");
     let in_use = status().await.db_size_in_use;
     assert!(in_use < VALUE_BYTES, "{in_use} bytes of what was deleted");
+}
+
+/// Bytes of a folder on disk; a file with two names counts once.
+fn du(folder: &std::path::Path) -> i64 {
+    let said = std::process::Command::new("du").arg("-sb").arg(folder).output().expect("du").stdout;
+    String::from_utf8_lossy(&said).split_whitespace().next().and_then(|bytes| bytes.parse().ok()).expect("a number")
+}
+
+/// Twelve times as much is written as is left, some keys far more often than others.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn after_churn_a_member_takes_at_most_three_times_its_live_bytes() {
+    const KEYS: u64 = 10_000;
+    let cluster = Cluster::started(1).await;
+    let mut client = cluster.client(0).await;
+    for round in 0..12 {
+        // Of each hundred, a third stays for the next round.
+        let keys: Vec<u64> = (0..KEYS).filter(|key| round == 0 || (key + round) % 3 != 0).collect();
+        let mut revision = 0;
+        for some in keys.chunks(8) {
+            let put = |key: &u64| TxnOp::put(format!("k{key}"), noise(round * KEYS + key, 1024), None);
+            let answer = client.txn(Txn::new().and_then(some.iter().map(put).collect::<Vec<_>>())).await;
+            revision = answer.expect("written").header().expect("a header").revision();
+        }
+        client.compact(revision, Some(CompactionOptions::new().with_physical())).await.expect("compacted");
+    }
+    let live = client.status().await.expect("a status").raft_used_db_size();
+    eventually("space that is given back", || async {
+        let taken = du(&cluster.members[0].config.data_dir);
+        if taken <= 3 * live { Ok(()) } else { Err(format!("{taken} bytes for {live} live ones")) }
+    })
+    .await;
 }
