@@ -142,7 +142,8 @@ async fn run(cli: &Cli) -> Result<bool> {
     report.facts.push(if cli.quick {
         "a smoke test: the figures mean nothing".to_owned()
     } else {
-        format!("{} repetitions each, by turns", cli.repeat)
+        let seconds = cli.seconds.unwrap_or(rows::SECONDS);
+        format!("{} repetitions each, by turns; loads that end with their time have {seconds} s", cli.repeat)
     });
     for scenario in scenarios {
         let (compared, failures) = compare(cli, scenario, &programs).await;
