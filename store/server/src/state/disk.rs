@@ -58,7 +58,7 @@ pub(super) const CONDEMNED: &[u8] = b"condemned";
 pub(super) const IMPORT: &[u8] = b"import";
 
 const MEMTABLE_BYTES: usize = 8 << 20;
-/// RocksDB's `LOG` and `MANIFEST` grow with each flush; at this size they are begun anew. A manifest that must be larger is.
+/// RocksDB's `LOG` and `MANIFEST` grow with each flush; the one is begun anew at this size, the other at some MiB.
 const NOTES_BYTES_MAX: usize = 256 << 10;
 const CACHE_BYTES: usize = 16 << 20;
 /// Parts of the cache, as a power of two: each is full for itself, and of many small ones some are full long before all are.
