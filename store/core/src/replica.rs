@@ -270,9 +270,12 @@ impl Replica {
         self.note(|| Cause::Persisted(number));
     }
 
-    /// The state machine has applied up to the index.
+    /// The state machine has applied up to the index. It may tell of a snapshot before the log has it: that counts once
+    /// its step is durable.
     pub fn applied(&mut self, index: u64) {
-        if index > self.node.raft.raft_log.applied {
+        let log = &self.node.raft.raft_log;
+        let is_early = self.installing.is_some() && index > log.persisted;
+        if index > log.applied && !is_early {
             self.node.advance_apply_to(index);
             self.note_change(|| Cause::Applied(index));
         }

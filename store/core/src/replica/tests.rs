@@ -414,6 +414,15 @@ fn who_took_a_snapshot_can_stand() {
     assert!(asks_for_votes(&mut replica));
 }
 
+#[test]
+fn the_state_may_have_a_snapshot_before_the_log() {
+    let (mut replica, step) = given_a_snapshot();
+    replica.applied(10);
+    assert_eq!(replica.image().applied, 0);
+    replica.persisted(step.number);
+    assert_eq!(replica.image().applied, 10);
+}
+
 /// The state applies at its own pace: a change of members that was handed out before the snapshot came may be applied
 /// after it. Who votes is then what the snapshot says, in which the change and all that followed are.
 #[test]

@@ -197,10 +197,7 @@ impl Owner {
                 self.replica.persisted(step);
             }
             Input::Applied { index } => {
-                // The state may tell of a snapshot before the log has it: the replica counts that once it is durable.
-                if index > self.replica.known_applied() {
-                    self.replica.applied(index);
-                }
+                self.replica.applied(index);
                 self.changed.take_if(|change| *change <= index);
                 self.decide_older();
                 self.take_over_leases();
