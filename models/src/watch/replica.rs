@@ -176,8 +176,7 @@ impl Replica {
         let reached = heard.reached(to);
         let mut all = ToTell::new();
         for (places, events) in heard.by_range() {
-            // Places are small.
-            all.extend(places.iter().map(|place| (*place as usize, events.clone().map(event).collect())));
+            all.extend(places.iter().map(|place| (*place, events.clone().map(event).collect())));
         }
         all.sort_unstable_by_key(|(place, _)| *place);
         Some((all, reached))

@@ -1,14 +1,14 @@
 //! A stream: the task that serves a client's watchers, as `store/server/src/grpc/watch.rs` does.
 //!
 //! Each step is what the task does between two looks at what it shares with the state thread: its turn, the read, and
-//! the look at the compacted revision after it, with which it gives. Who stands elsewhere than the others has his turn
-//! first; then come those who stand together, all at once; then whoever still lacks something.
+//! the look at the compacted revision after it, with which it gives. Whoever stands apart has his turn first; then come
+//! those who stand together, all at once; and so on until nobody lacks anything.
 
 use std::collections::VecDeque;
 use std::hash::{Hash, Hasher};
 use std::sync::Arc;
 
-use store_core::watch::{Cursor, Told};
+use store_core::watch::{Cursor, Cursors, Told};
 
 use super::history::{Event, Wanted};
 use super::replica::Replica;
@@ -77,7 +77,6 @@ pub(super) enum Source {
 struct Watcher {
     id: usize,
     wanted: Wanted,
-    cursor: Cursor,
 }
 
 /// What follows when the watchers are fed.
@@ -91,7 +90,7 @@ enum Then {
 }
 
 /// Who is to be told, by his place, and of what.
-pub(super) type ToTell = Vec<(usize, Vec<Event>)>;
+pub(super) type ToTell = Vec<(i64, Vec<Event>)>;
 
 /// Where the turn of a watcher is.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
@@ -113,12 +112,12 @@ enum Stage {
 /// Whose turn it is.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 enum Turn {
-    /// Of those who don't stand at this revision with the others.
-    Elsewhere(i64),
-    /// Of those who do, at once.
-    Together(i64),
-    /// Of whoever lacks something.
-    Rest,
+    /// Of those who stand apart.
+    Apart,
+    /// Of those who go along, at once.
+    Together,
+    /// Of one who has just come, and of nobody after him.
+    New,
 }
 
 /// What the task is about.
@@ -136,7 +135,7 @@ enum Task {
     Feeding {
         to: i64,
         turn: Turn,
-        left: VecDeque<usize>,
+        left: VecDeque<i64>,
         stage: Stage,
         then: Then,
     },
@@ -148,8 +147,8 @@ pub(super) struct Stream {
     /// The member that serves it.
     pub(super) at: usize,
     watchers: Vec<Watcher>,
-    /// Those who have all that was published at the last turn read on from here.
-    together: i64,
+    /// By the watchers' places.
+    cursors: Cursors,
     pub(super) requests: VecDeque<Request>,
     /// Up to where it has noticed that something is published.
     noticed: i64,
@@ -161,8 +160,8 @@ pub(super) struct Stream {
 impl Hash for Stream {
     /// All but who serves it, which is no name: that member's digest says so.
     fn hash<H: Hasher>(&self, hasher: &mut H) {
-        let Self { at: _, watchers, together, requests, noticed, task, out } = self;
-        (watchers, together, requests, noticed, task, out).hash(hasher);
+        let Self { at: _, watchers, cursors, requests, noticed, task, out } = self;
+        (watchers, cursors, requests, noticed, task, out).hash(hasher);
     }
 }
 
@@ -184,7 +183,7 @@ impl Stream {
         Self {
             at,
             watchers: Vec::new(),
-            together: 0,
+            cursors: Cursors::new(replica.published),
             requests: VecDeque::new(),
             noticed: replica.published,
             task: Task::Idle,
@@ -252,15 +251,9 @@ impl Stream {
     /// Gives every watcher what is published now, and no more.
     fn feed(&mut self, then: Then, replica: &Replica) {
         let to = replica.published;
-        let from = std::mem::replace(&mut self.together, to + 1);
-        let left = self.lacking(to, |cursor| !goes_along(cursor, from));
-        self.task = Task::Feeding { to, turn: Turn::Elsewhere(from), left, stage: Stage::Turn, then };
-    }
-
-    /// Places of watchers that lack something up to a revision.
-    fn lacking(&self, to: i64, whom: impl Fn(&Cursor) -> bool) -> VecDeque<usize> {
-        let places = self.watchers.iter().enumerate();
-        places.filter(|(_, one)| one.cursor.is_behind(to) && whom(&one.cursor)).map(|(place, _)| place).collect()
+        self.cursors.gather(|_| true);
+        let left = self.cursors.behind(to).collect();
+        self.task = Task::Feeding { to, turn: Turn::Apart, left, stage: Stage::Turn, then };
     }
 
     fn go_on(&mut self, replica: &Replica, room: usize, mutant: Option<Mutant>) {
@@ -268,16 +261,22 @@ impl Stream {
             Task::Idle => {}
             Task::Creating { id, wanted, start, published } => {
                 let begins = if mutant == Some(Mutant::HeaderFirst) { replica.published } else { published };
-                self.watchers.push(Watcher { id, wanted, cursor: Cursor::new(start, begins) });
+                let place = self.watchers.len() as i64;
+                self.watchers.push(Watcher { id, wanted });
+                self.cursors.add(place, Cursor::new(start, begins));
                 self.out.push_back(Answer::Created(id, published));
-                let left = VecDeque::from([self.watchers.len() - 1]);
-                let (to, turn, stage) = (replica.published, Turn::Rest, Stage::Turn);
+                let left = VecDeque::from([place]);
+                let (to, turn, stage) = (replica.published, Turn::New, Stage::Turn);
                 self.task = Task::Feeding { to, turn, left, stage, then: Then::Nothing };
             }
-            Task::Feeding { to, turn: Turn::Together(from), stage, then, .. } => {
-                let (turn, stage) = self.turn_together((from, to), stage, replica, room, mutant);
-                let left = if turn == Turn::Rest { self.lacking(to, |_| true) } else { VecDeque::new() };
-                self.task = Task::Feeding { to, turn, left, stage, then };
+            Task::Feeding { to, turn: Turn::Together, stage, then, left } => {
+                self.task = match self.turn_together(to, stage, replica, room, mutant) {
+                    Some(stage) => Task::Feeding { to, turn: Turn::Together, left, stage, then },
+                    None => {
+                        let left = self.cursors.behind(to).collect();
+                        Task::Feeding { to, turn: Turn::Apart, left, stage: Stage::Turn, then }
+                    }
+                };
             }
             Task::Feeding { to, turn, mut left, stage, then } => {
                 let Some(place) = left.front().copied() else { return };
@@ -290,85 +289,74 @@ impl Stream {
         }
     }
 
-    /// A step of the turn of all who stand at a revision.
+    /// A step of the turn of all who go along; `None` ends it.
     fn turn_together(
         &mut self,
-        (from, to): (i64, i64),
+        to: i64,
         stage: Stage,
         replica: &Replica,
         room: usize,
         mutant: Option<Mutant>,
-    ) -> (Turn, Stage) {
-        let compacted = replica.mvcc.compacted();
+    ) -> Option<Stage> {
+        let together = self.cursors.together();
+        let is_whole = |reached| reached >= together.next() && !together.is_overtaken(replica.mvcc.compacted());
         match stage {
-            Stage::Turn => (Turn::Together(from), Stage::Read),
+            Stage::Turn => return Some(Stage::Read),
             Stage::Read => {
                 let wanted = self.watchers.iter().map(|watcher| watcher.wanted);
-                match replica.heard(from, to, wanted) {
-                    Some((told, reached)) => (Turn::Together(from), Stage::GiveAll { told, reached }),
-                    None => (Turn::Rest, Stage::Turn),
+                if let Some((told, reached)) = replica.heard(together.next(), to, wanted) {
+                    return Some(Stage::GiveAll { told, reached });
                 }
             }
-            Stage::GiveAll { told, reached } if reached >= from && from >= compacted => {
-                let reached = if mutant == Some(Mutant::CountAll) { to } else { reached };
-                let others = self.give_all(from, told, reached, room, mutant);
-                (Turn::Together(if others { from } else { reached + 1 }), Stage::Turn)
+            Stage::GiveAll { told, reached } if is_whole(reached) => {
+                self.give_all(told, room, mutant);
+                self.cursors.given_together(if mutant == Some(Mutant::CountAll) { to } else { reached });
+                return None;
             }
-            Stage::Give { .. } | Stage::GiveAll { .. } => (Turn::Rest, Stage::Turn),
+            Stage::Give { .. } | Stage::GiveAll { .. } => {}
         }
+        for place in (0..).take(self.watchers.len()) {
+            self.cursors.set_apart(place);
+        }
+        None
     }
 
-    /// Tells those who stand at a revision as far as there is room; whether there wasn't for all of them.
-    fn give_all(&mut self, from: i64, told: ToTell, reached: i64, room: usize, mutant: Option<Mutant>) -> bool {
-        let mut others = Vec::new();
+    /// Tells those who go along as far as there is room; the others are set apart.
+    fn give_all(&mut self, told: ToTell, room: usize, mutant: Option<Mutant>) {
         for (place, events) in told {
-            let watcher = &self.watchers[place];
-            if !goes_along(&watcher.cursor, from) {
+            if !self.cursors.goes_along(place) {
                 continue;
             }
             if self.waiting() < room {
-                self.out.push_back(Answer::Events { id: watcher.id, events, source: Source::Together });
-            } else {
-                others.push(place);
+                let id = self.watchers[place as usize].id;
+                self.out.push_back(Answer::Events { id, events, source: Source::Together });
+            } else if mutant != Some(Mutant::SkipFull) {
+                self.cursors.set_apart(place);
             }
         }
-        for (place, watcher) in self.watchers.iter_mut().enumerate() {
-            let is_told = !others.contains(&place) || mutant == Some(Mutant::SkipFull);
-            if goes_along(&watcher.cursor, from) && is_told {
-                watcher.cursor.given(reached);
-            }
-        }
-        !others.is_empty()
     }
 
     /// A step of a watcher's turn; `None` ends it.
-    fn turn(
-        &mut self,
-        place: usize,
-        to: i64,
-        stage: Stage,
-        replica: &Replica,
-        mutant: Option<Mutant>,
-    ) -> Option<Stage> {
-        let watcher = &mut self.watchers[place];
+    fn turn(&mut self, place: i64, to: i64, stage: Stage, replica: &Replica, mutant: Option<Mutant>) -> Option<Stage> {
+        let (watcher, cursor) = (&self.watchers[place as usize], self.cursors.set_apart(place));
         let compacted = replica.mvcc.compacted();
         match stage {
-            Stage::Turn if watcher.cursor.is_overtaken(compacted) => {
-                watcher.cursor.end();
+            Stage::Turn if cursor.is_overtaken(compacted) => {
+                cursor.end();
                 self.out.push_back(Answer::Compacted(watcher.id, compacted));
                 None
             }
             Stage::Turn => Some(Stage::Read),
             Stage::Read => {
-                let (slice, source) = replica.slice(watcher.cursor.next(), to, watcher.wanted, mutant);
+                let (slice, source) = replica.slice(cursor.next(), to, watcher.wanted, mutant);
                 let events = slice.events.iter().map(event).collect();
                 Some(Stage::Give { events, reached: slice.reached, source })
             }
-            Stage::Give { .. } if watcher.cursor.is_overtaken(compacted) && mutant != Some(Mutant::CheckOnce) => {
+            Stage::Give { .. } if cursor.is_overtaken(compacted) && mutant != Some(Mutant::CheckOnce) => {
                 Some(Stage::Turn)
             }
             Stage::Give { events, reached, source } => {
-                watcher.cursor.given(reached);
+                cursor.given(reached);
                 if !events.is_empty() {
                     self.out.push_back(Answer::Events { id: watcher.id, events, source });
                 }
@@ -380,30 +368,25 @@ impl Stream {
 
     /// Goes to the next watcher that is behind; after the last one, to those who stand together, and to what follows.
     fn settle(&mut self, replica: &Replica, mutant: Option<Mutant>) {
-        loop {
-            let Task::Feeding { to, turn, left, stage: Stage::Turn, .. } = &mut self.task else { return };
-            while left.front().is_some_and(|place| !self.watchers[*place].cursor.is_behind(*to)) {
-                left.pop_front();
+        let Task::Feeding { to, turn, left, stage: Stage::Turn, .. } = &mut self.task else { return };
+        while left.front().is_some_and(|place| !self.cursors.of(*place).is_behind(*to)) {
+            left.pop_front();
+        }
+        match turn {
+            _ if !left.is_empty() => return,
+            Turn::Together => return,
+            Turn::New => {}
+            Turn::Apart if self.cursors.apart() == self.watchers.len() || !self.cursors.together().is_behind(*to) => {
+                self.cursors.given_together(*to);
             }
-            let (to, whose) = (*to, *turn);
-            let next = match whose {
-                _ if !left.is_empty() => return,
-                Turn::Elsewhere(from) => Turn::Together(from),
-                // If nobody stands there nothing comes of it.
-                Turn::Together(from) if from <= to && self.watchers.iter().any(|one| goes_along(&one.cursor, from)) => {
-                    return;
-                }
-                Turn::Together(_) => Turn::Rest,
-                Turn::Rest => break,
-            };
-            let lacking = if next == Turn::Rest { self.lacking(to, |_| true) } else { VecDeque::new() };
-            if let Task::Feeding { turn, left, .. } = &mut self.task {
-                (*turn, *left) = (next, lacking);
+            Turn::Apart => {
+                *turn = Turn::Together;
+                return;
             }
         }
         let Task::Feeding { to, then, .. } = &self.task else { return };
         let (reached, then) = (if mutant == Some(Mutant::ProgressNow) { replica.published } else { *to }, *then);
-        let has_all = |cursor: &Cursor| match mutant {
+        let has_all = |cursor: Cursor| match mutant {
             Some(Mutant::ProgressNow) => cursor.has_all(*to),
             Some(Mutant::ProgressBack) => !cursor.has_ended() && !cursor.is_behind(*to),
             _ => cursor.has_all(reached),
@@ -411,11 +394,12 @@ impl Stream {
         match then {
             Then::Nothing => {}
             Then::Answer => {
+                let cursors = (0..).take(self.watchers.len()).map(|place| self.cursors.of(place));
                 let all = match mutant {
-                    None => Cursor::have_all(self.watchers.iter().map(|watcher| &watcher.cursor), reached),
+                    None => Cursor::have_all(cursors, reached),
                     Some(_) => {
-                        let mut live = self.watchers.iter().filter(|watcher| !watcher.cursor.has_ended()).peekable();
-                        live.peek().is_some() && live.all(|watcher| has_all(&watcher.cursor))
+                        let mut live = cursors.filter(|cursor| !cursor.has_ended()).peekable();
+                        live.peek().is_some() && live.all(has_all)
                     }
                 };
                 if all {
@@ -423,8 +407,8 @@ impl Stream {
                 }
             }
             Then::Tell => {
-                let told = self.watchers.iter().filter(|watcher| has_all(&watcher.cursor));
-                self.out.extend(told.map(|watcher| Answer::Progress(Some(watcher.id), reached)));
+                let told = (0..).zip(&self.watchers).filter(|(place, _)| has_all(self.cursors.of(*place)));
+                self.out.extend(told.map(|(_, watcher)| Answer::Progress(Some(watcher.id), reached)));
             }
         }
         if mutant == Some(Mutant::LoseWake) {
@@ -432,11 +416,6 @@ impl Stream {
         }
         self.task = Task::Idle;
     }
-}
-
-/// Whether a watcher stands at a revision, and wants to be told on.
-fn goes_along(cursor: &Cursor, from: i64) -> bool {
-    !cursor.has_ended() && cursor.next() == from
 }
 
 /// A change, as it is told.

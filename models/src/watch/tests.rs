@@ -28,7 +28,7 @@ fn holds(bounds: &Bounds, states: usize) -> Report {
 
 #[test]
 fn it_holds_while_a_client_goes_on_elsewhere() {
-    let report = holds(&small(), 848_650);
+    let report = holds(&small(), 728_178);
     assert_eq!(report.unseen, [""; 0]);
     assert_eq!(report.seen, [p::FROM_DISK, p::TOGETHER, p::FULL, p::ELSEWHERE, p::OVERTAKEN, p::TOLD, p::TOLD_ALL]);
 }
@@ -36,19 +36,19 @@ fn it_holds_while_a_client_goes_on_elsewhere() {
 /// The state is another's before the ring begins anew.
 #[test]
 fn it_holds_while_snapshots_replace_the_state() {
-    holds(&Bounds { writes: 2, snapshots: 1, ..small() }, 387_329);
+    holds(&Bounds { writes: 2, snapshots: 1, ..small() }, 345_937);
 }
 
 /// Progress is told to both, or to each.
 #[test]
 fn it_holds_with_two_watchers() {
-    holds(&Bounds { writes: 2, watchers: 2, connections: 1, ..small() }, 231_970);
+    holds(&Bounds { writes: 2, watchers: 2, connections: 1, ..small() }, 241_118);
 }
 
 /// A change falls out of the ring with the next one, and the client has room for two answers.
 #[test]
 fn it_holds_with_a_ring_of_one() {
-    holds(&Bounds { members: 1, connections: 1, ring: 1, room: 2, writes: 4, ..small() }, 280_696);
+    holds(&Bounds { members: 1, connections: 1, ring: 1, room: 2, writes: 4, ..small() }, 262_573);
 }
 
 /// The seeded bug is found: the property, the steps, and what the last of them say.
@@ -167,8 +167,8 @@ fn who_counts_as_told_without_room_is_found() {
         Mutant::SkipFull,
         Bounds { watchers: 2, compactions: 0, ..smaller() },
         &expect![[r#"
-        when nothing is left to be done, watchers have what is published, 20 steps
-          20.  the client receives to watcher 1 with others: a@3.0 b@3.1
+        when nothing is left to be done, watchers have what is published, 18 steps
+          18.  the client receives to watcher 1 with others: a@3.0 b@3.1
     "#]],
     );
 }
@@ -179,8 +179,8 @@ fn who_counts_as_told_of_more_than_there_was_room_for_is_found() {
         Mutant::CountAll,
         Bounds { compactions: 0, ring: 4, ..smaller() },
         &expect![[r#"
-        when nothing is left to be done, watchers have what is published, 15 steps
-          15.  the client receives to watcher 1 with others: a@3.0 b@3.1
+        a watcher is given what the log has next for it, whole revisions, 19 steps
+          19.  the client receives to watcher 1 with others: −a@4.0
     "#]],
     );
 }

@@ -5,8 +5,8 @@
 //! A [`Cursor`] says what comes next. The shell gives a watcher its turn so, up to a revision `to` that is published:
 //! while [`Cursor::is_behind`] it looks whether the cursor [`Cursor::is_overtaken`] by compaction, then reads a slice,
 //! then looks again, for what was read while compaction came may have holes; then it says what was [`Cursor::given`].
-//! Watchers of one stream that stand at the same place may be given their turns together: what is recent is [`Heard`] for
-//! all of them at once.
+//! Watchers of one stream that stand at the same place share it ([`Cursors`]) and are given their turns together: what
+//! is recent is [`Heard`] for all of them at once.
 //!
 //! Invariants
 //!   W1  A watcher is given each matching change once, in order of revision, and a
@@ -17,10 +17,12 @@
 //! Source: etcd `server/storage/mvcc/watchable_store.go`.
 
 mod audience;
+mod cursors;
 mod heard;
 mod ring;
 
 pub use audience::Audience;
+pub use cursors::Cursors;
 pub use heard::Heard;
 pub use ring::{LOOKED_AT_MAX, Ring, Slice, Told};
 
@@ -87,7 +89,7 @@ impl Cursor {
 
     /// Whether a stream may be told so of all its watchers at once (W3), as etcd does: of all that haven't ended, and
     /// there must be one.
-    pub fn have_all<'a>(cursors: impl Iterator<Item = &'a Cursor>, reached: i64) -> bool {
+    pub fn have_all(cursors: impl Iterator<Item = Cursor>, reached: i64) -> bool {
         let mut live = cursors.filter(|cursor| !cursor.ended).peekable();
         live.peek().is_some() && live.all(|cursor| cursor.has_all(reached))
     }
@@ -115,7 +117,7 @@ mod tests {
         assert_eq!([now, past, future].map(|cursor| cursor.has_all(4)), [true, false, false]);
         let mut ended = past;
         ended.end();
-        let told = |cursors: &[Cursor]| Cursor::have_all(cursors.iter(), 4);
+        let told = |cursors: &[Cursor]| Cursor::have_all(cursors.iter().copied(), 4);
         assert_eq!([told(&[now]), told(&[now, ended]), told(&[now, past])], [true, true, false]);
         assert_eq!([told(&[now, future]), told(&[ended]), told(&[])], [false; 3]);
     }

@@ -12,7 +12,7 @@ use std::sync::Arc;
 
 use super::{Audience, LOOKED_AT_MAX, Told};
 
-/// Events that are found for all watchers together, each counted for each who wants it.
+/// Events that are found for all watchers together, each counted for each range that it is in.
 const FOUND_MAX: usize = 1 << 16;
 
 /// Recent changes, and who watches them: whole revisions, as many as one answer to each watcher may hold of them
@@ -22,10 +22,8 @@ pub struct Heard<'a> {
     events: Vec<Arc<Told>>,
     /// Watchers of one range, with the place of an event that they want.
     by_range: Vec<(&'a [i64], usize)>,
-    /// Events, each counted for each who wants it.
-    found: usize,
     bytes_max: usize,
-    /// Of all wanted events, for each who wants it.
+    /// Of all wanted events, for each range that they are in: its watchers share them.
     bytes: usize,
     looked_at: usize,
     /// The revision of the change that was looked at last.
@@ -42,7 +40,6 @@ impl<'a> Heard<'a> {
         Self {
             events: Vec::new(),
             by_range: Vec::new(),
-            found: 0,
             bytes_max,
             bytes: 0,
             looked_at: 0,
@@ -59,21 +56,18 @@ impl<'a> Heard<'a> {
             self.is_full = self.bytes >= self.bytes_max || self.looked_at >= LOOKED_AT_MAX;
             self.at = told.at.main;
         }
-        let (place, before) = (self.events.len(), self.found);
+        let (place, before) = (self.events.len(), self.by_range.len());
         if !self.is_full {
-            audience.of(told.key(), |watchers| {
-                self.found += watchers.len();
-                self.by_range.push((watchers, place));
-            });
+            audience.of(told.key(), |watchers| self.by_range.push((watchers, place)));
         }
-        // One revision may be of a hundred thousand keys, for ten thousand watchers.
-        self.is_full |= self.found > FOUND_MAX;
+        // One revision may be of a hundred thousand keys, in ten thousand ranges.
+        self.is_full |= self.by_range.len() > FOUND_MAX;
         if self.is_full {
             self.events.truncate(self.before.0);
             self.by_range.truncate(self.before.1);
             return false;
         }
-        let many = self.found - before;
+        let many = self.by_range.len() - before;
         if many > 0 {
             self.bytes += many * told.encoded_len();
             self.events.push(told.clone());
@@ -122,9 +116,10 @@ mod tests {
         heard
     }
 
+    /// Of three ranges.
     fn three() -> Audience {
         let mut audience = Audience::default();
-        (0..3).for_each(|id| audience.add(&"a".into(), &"z".into(), id));
+        (0..).zip(["a", "b", "c"]).for_each(|(id, from)| audience.add(&from.into(), &"z".into(), id));
         audience
     }
 
@@ -143,6 +138,14 @@ mod tests {
         assert_eq!((some.reached(9), found(&mut some)), (6, 9));
         let mut none = heard(&none, &[(5, LOOKED_AT_MAX + 1), (6, 1)], 1, 1 << 16);
         assert_eq!((none.reached(9), found(&mut none)), (5, 0));
+    }
+
+    #[test]
+    fn many_of_one_range_hear_as_much_at_once_as_one() {
+        let mut many = Audience::default();
+        (0..10_000).for_each(|id| many.add(&"a".into(), &"z".into(), id));
+        let mut all = heard(&many, &[(5, 10), (6, 10)], 1 << 10, 1 << 16);
+        assert_eq!((all.reached(9), found(&mut all)), (9, 200_000));
     }
 
     #[test]

@@ -23,7 +23,7 @@
 mod answer;
 mod feed;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::pin::Pin;
 
 use bytes::Bytes;
@@ -31,7 +31,7 @@ use futures::{Stream, stream};
 use store_core::auth::{Access, Asker, Auth};
 use store_core::errors::RequestError;
 use store_core::mvcc::in_range;
-use store_core::watch::{Audience, Cursor};
+use store_core::watch::{Audience, Cursor, Cursors};
 use store_core::wire::watch_create_request::FilterType;
 use store_core::wire::watch_request::RequestUnion;
 use store_core::wire::{WatchCreateRequest, WatchRequest};
@@ -52,29 +52,33 @@ const WATCHERS_MAX: usize = 10_000;
 struct Wanted {
     key: Bytes,
     range_end: Bytes,
-    no_puts: bool,
-    no_deletes: bool,
+    kinds: Kinds,
+}
+
+/// Which changes a watcher takes, whichever key.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct Kinds {
+    puts: bool,
+    deletions: bool,
+}
+
+impl Kinds {
+    const ALL: Self = Self { puts: true, deletions: true };
+
+    fn take(self, is_deletion: bool) -> bool {
+        if is_deletion { self.deletions } else { self.puts }
+    }
 }
 
 impl Wanted {
     fn of(request: &WatchCreateRequest) -> Self {
-        let without = |filter: FilterType| request.filters.contains(&(filter as i32));
-        let (no_puts, no_deletes) = (without(FilterType::Noput), without(FilterType::Nodelete));
-        Self { key: request.key.clone(), range_end: request.range_end.clone(), no_puts, no_deletes }
+        let with = |filter: FilterType| !request.filters.contains(&(filter as i32));
+        let kinds = Kinds { puts: with(FilterType::Noput), deletions: with(FilterType::Nodelete) };
+        Self { key: request.key.clone(), range_end: request.range_end.clone(), kinds }
     }
 
     fn matches(&self, key: &[u8], is_deletion: bool) -> bool {
-        in_range(key, &self.key, &self.range_end) && self.takes(is_deletion)
-    }
-
-    /// Whether it takes all changes, whichever key.
-    fn takes_all(&self) -> bool {
-        !self.no_puts && !self.no_deletes
-    }
-
-    /// Whether it takes changes of a kind, whichever key.
-    fn takes(&self, is_deletion: bool) -> bool {
-        !(if is_deletion { self.no_deletes } else { self.no_puts })
+        in_range(key, &self.key, &self.range_end) && self.kinds.take(is_deletion)
     }
 }
 
@@ -84,7 +88,6 @@ struct Watcher {
     prev_kv_above: Option<i64>,
     fragment: bool,
     progress_notify: bool,
-    cursor: Cursor,
     /// Who wants to know, and by which users and roles it was decided that he may.
     asker: Asker,
     decided: (bool, u64),
@@ -93,11 +96,9 @@ struct Watcher {
 }
 
 impl Watcher {
-    /// Whether it is given the same as others that have all before a revision: nothing that must be read for it alone, and
-    /// nothing that it may not read (W4) as things are `decided`.
-    fn goes_along(&self, from: i64, decided: (bool, u64)) -> bool {
-        let is_alike = self.prev_kv_above.is_none() && !self.fragment;
-        is_alike && !self.cursor.has_ended() && self.cursor.next() == from && self.decided == decided
+    /// Whether it is given the same as others of its range: nothing must be read or cut for it alone.
+    fn is_alike(&self) -> bool {
+        self.prev_kv_above.is_none() && !self.fragment
     }
 }
 
@@ -106,9 +107,12 @@ struct Serving {
     service: Service,
     credentials: Credentials,
     watchers: BTreeMap<i64, Watcher>,
+    /// Those of them who aren't just told all changes of their range: the others needn't be looked at.
+    particular: BTreeSet<i64>,
     audience: Audience,
-    /// Those who have all that was published at the last turn read on from here.
-    together: i64,
+    cursors: Cursors,
+    /// By which users and roles it was decided that those who go along may read (W4).
+    decided: (bool, u64),
     next_id: i64,
     out: Outbox,
     _counted: Counted,
@@ -140,8 +144,10 @@ impl Watch for Service {
             service,
             credentials,
             watchers: BTreeMap::new(),
+            particular: BTreeSet::new(),
             audience: Audience::default(),
-            together: 0,
+            cursors: Cursors::new(*self.engine.revisions().borrow()),
+            decided: decided(&self.engine.state.auth()),
             next_id: 0,
             out,
             _counted: counted,
@@ -218,7 +224,7 @@ impl Serving {
             Some(RequestUnion::ProgressRequest(_)) => {
                 let reached = self.feed().await?;
                 // W3: told only when all watchers are there; else the client asks again. Without any it isn't told.
-                if !Cursor::have_all(self.watchers.values().map(|w| &w.cursor), reached) {
+                if !Cursor::have_all(self.watchers.keys().map(|id| self.cursors.of(*id)), reached) {
                     return Ok(());
                 }
                 let header = self.service.header(reached);
@@ -264,12 +270,15 @@ impl Serving {
             prev_kv_above: request.prev_kv.then(|| self.compacted()),
             fragment: request.fragment,
             progress_notify: request.progress_notify,
-            cursor: Cursor::new(request.start_revision, published),
             asker,
             decided,
             _place: (place, counted),
         };
         self.audience.add(&request.key, &request.range_end, watch_id);
+        self.cursors.add(watch_id, Cursor::new(request.start_revision, published));
+        if !watcher.is_alike() || watcher.wanted.kinds != Kinds::ALL {
+            self.particular.insert(watch_id);
+        }
         self.watchers.insert(watch_id, watcher);
         self.send(Answer { header, watch_id, created: true, ..Answer::default() }).await?;
         self.feed_one(watch_id, self.published()).await
@@ -313,6 +322,8 @@ impl Serving {
     fn forget(&mut self, id: i64) -> bool {
         let Some(watcher) = self.watchers.remove(&id) else { return false };
         self.audience.remove(&watcher.wanted.key, &watcher.wanted.range_end, id);
+        self.cursors.remove(id);
+        self.particular.remove(&id);
         true
     }
 
@@ -332,9 +343,7 @@ impl Serving {
     }
 
     async fn cancel_compacted(&mut self, id: i64, compacted: i64) -> Result<(), Gone> {
-        if let Some(watcher) = self.watchers.get_mut(&id) {
-            watcher.cursor.end();
-        }
+        self.cursors.set_apart(id).end();
         // As in etcd: the revision is that of the compaction, and the header has none.
         let header = self.service.header(0);
         let compact_revision = compacted;
@@ -346,7 +355,7 @@ impl Serving {
         let idle: Vec<i64> = self
             .watchers
             .iter()
-            .filter(|(_, w)| w.progress_notify && w.cursor.has_all(reached))
+            .filter(|(id, watcher)| watcher.progress_notify && self.cursors.of(**id).has_all(reached))
             .map(|(id, _)| *id)
             .collect();
         for watch_id in idle {

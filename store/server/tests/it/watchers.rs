@@ -4,10 +4,11 @@ use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
 
 use store_core::wire::request_op::Request as Op;
+use store_core::wire::watch_create_request::FilterType;
 use store_core::wire::watch_request::RequestUnion;
 use store_core::wire::{
-    CompactionRequest, PutRequest, RequestOp, TxnRequest, WatchCancelRequest, WatchCreateRequest, WatchRequest,
-    WatchResponse,
+    CompactionRequest, DeleteRangeRequest, PutRequest, RequestOp, TxnRequest, WatchCancelRequest, WatchCreateRequest,
+    WatchRequest, WatchResponse,
 };
 use tokio::sync::mpsc;
 use tonic::Streaming;
@@ -330,6 +331,47 @@ async fn progress_of_a_stream_is_told_behind_everything_before_it() {
     }
     written.cancel();
     writing.await.expect("no panic");
+}
+
+/// Some are told together; others want what was before, or find a revision too large to share a turn with all other ranges.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn watchers_of_a_stream_are_each_told_what_they_asked_for() {
+    const WATCHERS: i64 = 60;
+    let cluster = Cluster::started(1).await;
+    let server = Server::connect(&cluster.url(0)).await;
+    let (requests, receiver) = mpsc::channel(1);
+    let mut answers = server.watch(receiver).await;
+    let mut next = async || {
+        let answer = tokio::time::timeout(PATIENCE, answers.message()).await.expect("in time");
+        answer.expect("a response").expect("one")
+    };
+    // Revision, and whether what was before is told. Each third write is a deletion.
+    let mut awaited = std::collections::BTreeMap::new();
+    for watch_id in 1..=WATCHERS {
+        let filter = [None, Some(FilterType::Noput), Some(FilterType::Nodelete)][watch_id as usize % 3];
+        let (prev_kv, range_end) = (watch_id % 4 == 0, format!("l{}", watch_id % 5).into());
+        let filters = filter.map(i32::from).into_iter().collect();
+        let create =
+            WatchCreateRequest { key: "k".into(), range_end, watch_id, filters, prev_kv, ..Default::default() };
+        requests.send(WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) }).await.expect("room");
+        assert!(next().await.created);
+        let is_wanted = |n: &i64| filter != Some(if n % 3 == 2 { FilterType::Nodelete } else { FilterType::Noput });
+        let events = (0..30).filter(is_wanted).map(|n| (n + 2, prev_kv && n % 3 != 0));
+        awaited.insert(watch_id, events.collect::<std::collections::VecDeque<_>>());
+    }
+    for n in 0..30 {
+        let value = vec![7; [10, 5_000, 0, 40_000, 200_000][n % 5]].into();
+        let put = Call::Put(PutRequest { key: "k".into(), value, ..PutRequest::default() });
+        let delete = Call::DeleteRange(DeleteRangeRequest { key: "k".into(), ..DeleteRangeRequest::default() });
+        server.call(if n % 3 == 2 { delete } else { put }).await.expect("a write");
+    }
+    while awaited.values().any(|events| !events.is_empty()) {
+        let WatchResponse { watch_id, events, .. } = next().await;
+        for event in events {
+            let told = (event.kv.expect("a key").mod_revision, event.prev_kv.is_some());
+            assert_eq!(Some(told), awaited.get_mut(&watch_id).and_then(|events| events.pop_front()), "to {watch_id}");
+        }
+    }
 }
 
 /// Versions of a key, each nearly a slice's worth many times over, so that a watcher who doesn't read stops among them.

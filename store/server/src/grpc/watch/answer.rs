@@ -2,12 +2,13 @@
 //!
 //! Problem. An answer costs as much to hand over, to count and to send as a small event does to find, and one event may
 //!          be for many watchers of a stream.
-//! Idea.    Answers are framed where they are made, many in one parcel. The parcels are the body of
-//!          the response.
+//! Idea.    What a turn has for many watchers is one parcel, with the events once for all who are told the same. The
+//!          response's body makes each one's answer of it when the client takes more.
 //!
 //! Invariant
 //!   O1  Of what a client doesn't read, at most [`BYTES_MAX`] wait in its stream, or one revision where that is more.
 
+use std::collections::VecDeque;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
@@ -28,10 +29,14 @@ pub(super) const SLICE_BYTES_MAX: usize = 64 << 10;
 /// What waits for a client in one stream.
 const BYTES_MAX: usize = 2 * SLICE_BYTES_MAX;
 const PARCELS_MAX: usize = 64;
-/// A parcel takes no more once it has so many bytes; smaller ones that wait are sent together.
-const PARCEL_BYTES: usize = 16 << 10;
+/// Answers that wait are handed to HTTP/2 together, until they have so many bytes.
+const TOGETHER_BYTES: usize = 48 << 10;
+/// What is as large is handed over from where it lies.
+const LARGE_BYTES: usize = 16 << 10;
 /// Before a message: that it isn't compressed, and its length.
 const PREFIX_BYTES: usize = 5;
+/// A watcher's number as a field, at most.
+const WATCH_ID_BYTES_MAX: usize = 11;
 
 /// Numbers of fields. Source: etcd `rpc.proto`.
 const WATCH_ID: u32 = 2;
@@ -81,128 +86,109 @@ impl Drop for Counted {
 /// Room for a slice, before it is read: who waits for a client holds nothing.
 pub(super) struct Room(OwnedSemaphorePermit);
 
-/// Answers to several watchers as they are sent, with the room that they take.
+impl Room {
+    /// What isn't needed for so many bytes is free again.
+    fn shrunk(mut self, bytes: usize) -> Option<OwnedSemaphorePermit> {
+        self.0.split(bytes.min(SLICE_BYTES_MAX))
+    }
+}
+
+/// Answers with nothing but a header and events, to many watchers.
+#[derive(Default)]
 pub(super) struct Parcel {
-    bytes: Bytes,
+    /// An [`Answer`] of the header alone: messages one behind the other are one with the fields of all.
+    header: Vec<u8>,
+    /// Events as they stand in an answer, and who isn't told of them yet.
+    bundles: VecDeque<(Bytes, VecDeque<i64>)>,
+    /// Of memory.
+    bytes: usize,
+    /// Each counted for each who is told.
     events: usize,
-    room: Option<OwnedSemaphorePermit>,
 }
 
 impl Parcel {
-    /// Room that isn't needed is free again.
-    fn new(bytes: Bytes, events: usize, Room(mut room): Room) -> Self {
-        let room = room.split(bytes.len().min(SLICE_BYTES_MAX));
-        Self { bytes, events, room }
+    pub(super) fn new(header: Option<ResponseHeader>) -> Self {
+        Self { header: Answer { header, ..Answer::default() }.encode_to_vec(), ..Self::default() }
     }
-}
 
-/// What a turn made.
-pub(super) struct Turn {
-    pub(super) parcels: Vec<Parcel>,
-    /// There was room for all.
-    pub(super) is_all: bool,
-}
+    /// Whether it has taken its room (O1).
+    pub(super) fn is_full(&self) -> bool {
+        self.bytes >= SLICE_BYTES_MAX
+    }
 
-/// Events as they stand in an answer, encoded for all who are told the same.
-#[derive(Default)]
-pub(super) struct Events {
-    bytes: Vec<u8>,
-    count: usize,
-}
-
-impl Events {
-    pub(super) fn of<'a>(events: impl Iterator<Item = &'a Bytes>) -> Self {
-        let mut all = Self::default();
+    /// Tells each of some watchers of the same events, if there are any.
+    pub(super) fn add<'a>(&mut self, watchers: Vec<i64>, events: impl Iterator<Item = &'a Bytes> + Clone) {
+        let length = events.clone().map(|event| prost::encoding::bytes::encoded_len(EVENTS, event)).sum();
+        if length == 0 || watchers.is_empty() {
+            return;
+        }
+        let mut encoded = Vec::with_capacity(length);
         for event in events {
-            prost::encoding::bytes::encode(EVENTS, event, &mut all.bytes);
-            all.count += 1;
+            prost::encoding::bytes::encode(EVENTS, event, &mut encoded);
+            self.events += watchers.len();
         }
-        all
-    }
-}
-
-/// Answers that are gathered for as long as there is room.
-pub(super) struct Bundles<'a> {
-    outbox: &'a Outbox,
-    /// For those that come next; `None` once there is no more.
-    room: Option<Room>,
-    bytes: BytesMut,
-    events: usize,
-    turn: Turn,
-}
-
-impl<'a> Bundles<'a> {
-    /// With room for the first.
-    pub(super) fn new(outbox: &'a Outbox, room: Room) -> Self {
-        let turn = Turn { parcels: Vec::new(), is_all: true };
-        Self { outbox, room: Some(room), bytes: BytesMut::new(), events: 0, turn }
+        self.bytes += length + size_of_val(&watchers[..]);
+        self.bundles.push_back((encoded.into(), watchers.into()));
     }
 
-    /// Takes an [`Answer`] with nothing but a header, encoded by itself, and events, if there are any; `false` if there is no
-    /// room for it.
-    pub(super) fn tell(&mut self, header: &[u8], watch_id: i64, events: &Events) -> bool {
-        if events.count == 0 {
-            return true;
+    /// Writes answers until there are none or enough; of a large one only the beginning, and returns the rest.
+    fn unpack(&mut self, out: &mut BytesMut) -> Option<Bytes> {
+        while let Some((events, watchers)) = self.bundles.front_mut().filter(|_| out.len() < TOGETHER_BYTES) {
+            let is_large = events.len() >= LARGE_BYTES;
+            let each = PREFIX_BYTES + self.header.len() + WATCH_ID_BYTES_MAX + events.len();
+            if !is_large {
+                out.reserve((each * watchers.len()).min(TOGETHER_BYTES + each - out.len()));
+            }
+            while out.len() < TOGETHER_BYTES
+                && let Some(watch_id) = watchers.pop_front()
+            {
+                let from = out.len();
+                out.put_bytes(0, PREFIX_BYTES);
+                out.put_slice(&self.header);
+                if watch_id != 0 {
+                    prost::encoding::int64::encode(WATCH_ID, &watch_id, out);
+                }
+                let length = out.len() - from - PREFIX_BYTES + events.len();
+                out[from..from + PREFIX_BYTES].copy_from_slice(&prefix(length));
+                if is_large {
+                    return Some(events.clone());
+                }
+                out.put_slice(events);
+            }
+            if watchers.is_empty() {
+                self.bundles.pop_front();
+            }
         }
-        if self.room.is_none() {
-            self.turn.is_all = false;
-            return false;
-        }
-        if self.bytes.capacity() == 0 {
-            // Most parcels end with the answer that makes them as large as they must be.
-            self.bytes.reserve(PARCEL_BYTES + PARCEL_BYTES / 4);
-        }
-        let from = self.bytes.len();
-        self.bytes.put_bytes(0, PREFIX_BYTES);
-        self.bytes.put_slice(header);
-        if watch_id != 0 {
-            prost::encoding::int64::encode(WATCH_ID, &watch_id, &mut self.bytes);
-        }
-        self.bytes.put_slice(&events.bytes);
-        self.events += events.count;
-        frame(&mut self.bytes, from);
-        if self.bytes.len() >= PARCEL_BYTES {
-            self.close();
-        }
-        true
-    }
-
-    /// What was gathered is a parcel.
-    fn close(&mut self) {
-        if let Some(room) = self.room.take_if(|_| !self.bytes.is_empty()) {
-            let (bytes, events) = (std::mem::take(&mut self.bytes).freeze(), std::mem::take(&mut self.events));
-            self.turn.parcels.push(Parcel::new(bytes, events, room));
-            self.room = self.outbox.room_now();
-        }
-    }
-
-    /// All of it.
-    pub(super) fn end(mut self) -> Turn {
-        self.close();
-        self.turn
+        None
     }
 }
 
 /// An answer as it is sent.
 fn framed(answer: &Answer) -> Bytes {
-    let mut out = BytesMut::with_capacity(PREFIX_BYTES + answer.encoded_len());
-    out.put_bytes(0, PREFIX_BYTES);
+    let length = answer.encoded_len();
+    let mut out = BytesMut::with_capacity(PREFIX_BYTES + length);
+    out.put_slice(&prefix(length));
     answer.encode_raw(&mut out);
-    frame(&mut out, 0);
     out.freeze()
 }
 
-/// Says before the message that begins at `from` how long it is.
-fn frame(out: &mut [u8], from: usize) {
+/// What stands before a message of so many bytes.
+fn prefix(length: usize) -> [u8; PREFIX_BYTES] {
     // A revision is far smaller than 4 GiB.
-    let length = (out.len() - from - PREFIX_BYTES) as u32;
-    out[from + 1..from + PREFIX_BYTES].copy_from_slice(&length.to_be_bytes());
+    let [a, b, c, d] = (length as u32).to_be_bytes();
+    [0, a, b, c, d]
+}
+
+/// What a client is told next.
+enum Load {
+    Framed(Bytes),
+    Parcel(Parcel),
+    End(Status),
 }
 
 struct InFlight {
-    bytes: Result<Bytes, Status>,
-    _room: Option<OwnedSemaphorePermit>,
-    _counted: Option<(Counted, Counted)>,
+    load: Load,
+    _held: Option<(Option<OwnedSemaphorePermit>, Counted, Counted)>,
 }
 
 /// A stream's way to its client.
@@ -217,7 +203,7 @@ impl Outbox {
     pub(super) fn new(watching: &Watching) -> (Self, Made) {
         let (sender, receiver) = mpsc::channel(PARCELS_MAX);
         let outbox = Self { sender, room: Arc::new(Semaphore::new(BYTES_MAX)), watching: watching.clone() };
-        (outbox, Made::new(Frames { receiver, end: None, is_ended: false }))
+        (outbox, Made::new(Frames { receiver, next: None, large: None, is_ended: false }))
     }
 
     /// Room for a slice, if there is.
@@ -240,71 +226,68 @@ impl Outbox {
 
     /// Sends events.
     pub(super) async fn send_events(&self, answer: &Answer, room: Room) -> Result<(), Gone> {
-        self.send_parcel(Parcel::new(framed(answer), answer.events.len(), room)).await
+        let bytes = framed(answer);
+        self.send_counted(bytes.len(), answer.events.len(), Load::Framed(bytes), room).await
     }
 
-    /// Sends a parcel.
-    pub(super) async fn send_parcel(&self, parcel: Parcel) -> Result<(), Gone> {
-        let (Parcel { bytes, events, room }, watching) = (parcel, &self.watching);
-        let counted =
-            (Counted::new(&watching.pending_events, events), Counted::new(&watching.pending_bytes, bytes.len()));
-        let in_flight = InFlight { bytes: Ok(bytes), _room: room, _counted: Some(counted) };
-        self.sender.send(in_flight).await.map_err(|_| Gone)
+    /// Sends a parcel, unless it is empty.
+    pub(super) async fn send_parcel(&self, parcel: Parcel, room: Room) -> Result<(), Gone> {
+        if parcel.bundles.is_empty() {
+            return Ok(());
+        }
+        self.send_counted(parcel.bytes, parcel.events, Load::Parcel(parcel), room).await
+    }
+
+    async fn send_counted(&self, bytes: usize, events: usize, load: Load, room: Room) -> Result<(), Gone> {
+        let Watching { pending_events, pending_bytes, .. } = &self.watching;
+        let held = (room.shrunk(bytes), Counted::new(pending_events, events), Counted::new(pending_bytes, bytes));
+        self.sender.send(InFlight { load, _held: Some(held) }).await.map_err(|_| Gone)
     }
 
     /// Sends an answer without events, or the end.
     pub(super) async fn send(&self, answer: Result<Answer, Status>) -> Result<(), Gone> {
-        let bytes = answer.map(|answer| framed(&answer));
-        self.sender.send(InFlight { bytes, _room: None, _counted: None }).await.map_err(|_| Gone)
+        let load = answer.map_or_else(Load::End, |answer| Load::Framed(framed(&answer)));
+        self.sender.send(InFlight { load, _held: None }).await.map_err(|_| Gone)
     }
 }
 
 /// The body of a stream's response.
 struct Frames {
     receiver: mpsc::Receiver<InFlight>,
-    /// It came behind bytes that aren't handed over yet.
-    end: Option<Status>,
+    /// It was received, and isn't all handed over.
+    next: Option<InFlight>,
+    /// It comes right behind what was handed over last.
+    large: Option<Bytes>,
     is_ended: bool,
 }
 
 impl Frames {
     /// Bytes that wait, small ones together; or the end.
     fn poll_bytes(&mut self, cx: &mut Context<'_>) -> Poll<Result<Bytes, Status>> {
-        if let Some(end) = self.end.take() {
-            return Poll::Ready(Err(end));
-        }
-        let first = match ready!(self.receiver.poll_recv(cx)) {
-            Some(in_flight) => in_flight.bytes?,
-            None => return Poll::Ready(Err(Status::ok(""))),
-        };
-        if first.len() >= PARCEL_BYTES {
-            return Poll::Ready(Ok(first));
-        }
-        let Some(second) = self.next_ready(cx) else { return Poll::Ready(Ok(first)) };
-        let mut together = BytesMut::with_capacity(2 * PARCEL_BYTES);
-        together.put(first);
-        together.put(second);
-        while together.len() < PARCEL_BYTES
-            && let Some(next) = self.next_ready(cx)
-        {
-            together.put(next);
-        }
-        Poll::Ready(Ok(together.freeze()))
-    }
-
-    /// What waits behind other bytes; an end there is kept for later.
-    fn next_ready(&mut self, cx: &mut Context<'_>) -> Option<Bytes> {
-        if self.end.is_some() {
-            return None;
-        }
-        let Poll::Ready(next) = self.receiver.poll_recv(cx) else { return None };
-        match next.map_or_else(|| Err(Status::ok("")), |in_flight| in_flight.bytes) {
-            Ok(bytes) => Some(bytes),
-            Err(end) => {
-                self.end = Some(end);
-                None
+        let mut out = BytesMut::new();
+        while self.large.is_none() && out.len() < TOGETHER_BYTES {
+            let mut next = match self.next.take().map_or_else(|| self.receiver.poll_recv(cx), |n| Poll::Ready(Some(n)))
+            {
+                Poll::Ready(Some(next)) => next,
+                Poll::Ready(None) => InFlight { load: Load::End(Status::ok("")), _held: None },
+                Poll::Pending => break,
+            };
+            match &mut next.load {
+                Load::Framed(bytes) if bytes.len() >= LARGE_BYTES => self.large = Some(std::mem::take(bytes)),
+                Load::Framed(bytes) => out.put_slice(bytes),
+                Load::Parcel(parcel) => {
+                    self.large = parcel.unpack(&mut out);
+                    self.next = (!parcel.bundles.is_empty()).then_some(next);
+                }
+                Load::End(status) if out.is_empty() => return Poll::Ready(Err(status.clone())),
+                Load::End(_) => {
+                    self.next = Some(next);
+                    break;
+                }
             }
         }
+        let bytes = if out.is_empty() { self.large.take() } else { Some(out.freeze()) };
+        bytes.map_or(Poll::Pending, |bytes| Poll::Ready(Ok(bytes)))
     }
 }
 
@@ -374,38 +357,54 @@ mod tests {
         Outbox::new(&Watching::new(&mut Registry::default()))
     }
 
-    /// What tells several watchers is what would tell each of them.
-    #[test]
-    fn a_parcel_is_its_answers_one_behind_the_other() {
-        let (outbox, _body) = outbox();
+    /// The frames that a body has now.
+    fn taken(body: &mut axum::body::Body) -> Vec<Bytes> {
+        let next = || std::future::poll_fn(|cx| http_body::Body::poll_frame(Pin::new(&mut *body), cx)).now_or_never();
+        std::iter::from_fn(next)
+            .map(|frame| frame.expect("no end").expect("a frame").into_data().expect("data"))
+            .collect()
+    }
+
+    #[tokio::test]
+    async fn a_parcel_is_its_answers_one_behind_the_other() {
+        let (outbox, body) = outbox();
         let header = Some(ResponseHeader { revision: 7, member_id: 1, ..ResponseHeader::default() });
-        let head = Answer { header, ..Answer::default() }.encode_to_vec();
-        let mut bundles = Bundles::new(&outbox, outbox.room_now().expect("room"));
-        let mut answers = Vec::new();
-        for (watch_id, events) in [(0, vec!["a"]), (3, vec!["b", ""]), (-1, vec!["c"])] {
-            let events: Vec<Bytes> = events.into_iter().map(Bytes::from).collect();
-            assert!(bundles.tell(&head, watch_id, &Events::of(events.iter())));
-            answers.extend(framed(&Answer { header, watch_id, events, ..Answer::default() }));
+        let (mut parcel, mut answers) = (Parcel::new(header), Vec::new());
+        let bundles = [
+            (0..1, vec![1]),
+            (-2..0, vec![1, 0]),
+            (1..3, vec![]),
+            (3..900, vec![70, 90]),
+            (900..903, vec![LARGE_BYTES]),
+        ];
+        for (watchers, lengths) in bundles {
+            let events: Vec<Bytes> = lengths.into_iter().map(|length| vec![7; length].into()).collect();
+            parcel.add(watchers.clone().collect(), events.iter());
+            for watch_id in watchers.filter(|_| !events.is_empty()) {
+                answers.extend(framed(&Answer { header, watch_id, events: events.clone(), ..Answer::default() }));
+            }
         }
-        assert!(bundles.tell(&head, 4, &Events::default()), "who is told nothing needs no room");
-        let Turn { parcels, is_all } = bundles.end();
-        assert_eq!((&parcels[0].bytes[..], parcels[0].events, parcels.len(), is_all), (&answers[..], 4, 1, true));
+        assert!(outbox.send_parcel(parcel, outbox.room_now().expect("room")).await.is_ok());
+        let frames = taken(&mut body.into_body().expect("nobody has taken it"));
+        assert!(frames.concat() == answers);
+        assert!(frames.iter().all(|frame| frame.len() <= TOGETHER_BYTES + LARGE_BYTES));
     }
 
     /// O1.
-    #[test]
-    fn who_finds_no_room_is_not_told() {
-        let (outbox, _body) = outbox();
-        let event = Bytes::from(vec![0; 10_000]);
-        let events = Events::of([event.clone()].iter());
-        let mut bundles = Bundles::new(&outbox, outbox.room_now().expect("room"));
-        let told = (0..100).take_while(|id| bundles.tell(b"", *id, &events)).count();
-        let Turn { parcels, is_all } = bundles.end();
-        let bytes: usize = parcels.iter().map(|parcel| parcel.bytes.len()).sum();
-        assert!(!is_all && bytes > told * event.len() && bytes <= BYTES_MAX, "{told} were told with {bytes} bytes");
-        assert!(outbox.room_now().is_none());
-        drop(parcels);
-        assert!(outbox.room_now().is_some());
+    #[tokio::test]
+    async fn events_take_room_once_for_all_who_are_told_and_until_all_are() {
+        let (outbox, body) = outbox();
+        let (event, mut parcels) = (Bytes::from(vec![0; 10_000]), 0);
+        while let Some(room) = outbox.room_now() {
+            let mut parcel = Parcel::new(None);
+            parcel.add((0..1000).collect(), [&event].into_iter());
+            assert!(outbox.send_parcel(parcel, room).await.is_ok());
+            parcels += 1;
+        }
+        assert_eq!(parcels, 4, "of 18 KB each");
+        let frames = taken(&mut body.into_body().expect("nobody has taken it"));
+        assert!(frames.iter().map(Bytes::len).sum::<usize>() > parcels * 1000 * event.len());
+        assert_eq!(outbox.room.available_permits(), BYTES_MAX);
     }
 
     #[tokio::test]

@@ -2,16 +2,17 @@
 //!
 //! Problem. To read for each watcher what there is for it costs as much for those for whom there is nothing, and for many
 //!          who want the same it is done as often.
-//! Idea.    Most watchers of a stream stand at the same place and want nothing but the change: what came since is read
-//!          once, and each change finds those who want it. Whoever stands elsewhere, or wants more, is read for alone.
+//! Idea.    Most watchers of a stream stand at the same place: what came since is read once, each change finds those who
+//!          want it, and nobody else is looked at. Whoever stands apart, or wants more than the change, is read for alone.
+
+use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use prost::Message as _;
 use store_core::errors::RequestError;
 use store_core::watch::{Heard, Slice};
 
-use super::answer::{Answer, Bundles, Counted, Events, Gone, Room, SLICE_BYTES_MAX, Turn};
-use super::{Serving, Watcher, decided, reason};
+use super::answer::{Answer, Counted, Gone, Parcel, Room, SLICE_BYTES_MAX};
+use super::{Kinds, Serving, Watcher, decided, reason};
 use crate::engine::Engine;
 use crate::grpc::fragment::fragments;
 use crate::grpc::status;
@@ -47,80 +48,79 @@ impl Serving {
     /// Gives every watcher what is published now, and no more (W6); returns up to where that is.
     pub(super) async fn feed(&mut self) -> Result<i64, Gone> {
         let to = self.published();
-        let from = std::mem::replace(&mut self.together, to + 1);
-        let decided = decided(&self.service.engine.state.auth());
-        // Who waits for something to come behind everything else is seldom one of these, so that they come first.
-        self.feed_each(to, |watcher| !watcher.goes_along(from, decided)).await?;
-        self.feed_together(from, to).await?;
-        self.feed_each(to, |_| true).await?;
-        Ok(to)
-    }
-
-    /// Gives those who lack something, and of whom `whom` says so, what is published, one after the other.
-    async fn feed_each(&mut self, to: i64, whom: impl Fn(&Watcher) -> bool) -> Result<(), Gone> {
-        let behind = self.watchers.iter().filter(|(_, watcher)| watcher.cursor.is_behind(to) && whom(watcher));
-        for id in behind.map(|(id, _)| *id).collect::<Vec<_>>() {
-            self.feed_one(id, to).await?;
+        if !self.is_decided() {
+            self.scatter();
         }
-        Ok(())
-    }
-
-    /// Gives those who had all before `from` what came since, read once for all of them. Who needs more than that is
-    /// left to [`Self::feed_one`].
-    async fn feed_together(&mut self, mut from: i64, to: i64) -> Result<(), Gone> {
-        while from <= to {
+        self.cursors.gather(|id| self.watchers.get(&id).is_some_and(|watcher| watcher.decided == self.decided));
+        loop {
+            // Who waits for something to come behind everything else seldom stands apart, so that these come first.
+            for id in self.cursors.behind(to).collect::<Vec<_>>() {
+                self.feed_one(id, to).await?;
+            }
+            if self.cursors.apart() == self.watchers.len() || !self.cursors.together().is_behind(to) {
+                self.cursors.given_together(to);
+                return Ok(to);
+            }
             tokio::task::coop::consume_budget().await;
             // First room, then events (W7).
             let room = self.room().await?;
-            let Some((turn, reached)) = self.tell_together(from, to, room) else { return Ok(()) };
-            for parcel in turn.parcels {
-                self.out.send_parcel(parcel).await?;
-            }
-            if turn.is_all {
-                from = reached + 1;
+            match self.tell_together(to) {
+                Some(parcel) => self.out.send_parcel(parcel, room).await?,
+                None => self.scatter(),
             }
         }
-        Ok(())
     }
 
-    /// What there is for those of one place in history, as far as there is room, and up to which revision; `None` if the
-    /// ring doesn't hold it, or it is too much for all of them together.
-    fn tell_together(&mut self, from: i64, to: i64, room: Room) -> Option<(Turn, i64)> {
-        let decided = decided(&self.service.engine.state.auth());
-        let mut heard = Heard::new(from, SLICE_BYTES_MAX);
-        self.service.engine.each_recent(from, to, |told| heard.take(&self.audience, told))?;
+    /// Whether users and roles are those by which the watchers may read who go along (W4).
+    fn is_decided(&self) -> bool {
+        self.decided == decided(&self.service.engine.state.auth())
+    }
+
+    /// Each is read for alone, and looked at whether he still may (W4).
+    fn scatter(&mut self) {
+        for id in self.watchers.keys() {
+            self.cursors.set_apart(*id);
+        }
+        self.decided = decided(&self.service.engine.state.auth());
+    }
+
+    /// What is next for those who go along; whom it doesn't suit is set apart. `None` if they can't be told together: users
+    /// or roles have changed, the ring doesn't hold it, or one revision is too much.
+    fn tell_together(&mut self, to: i64) -> Option<Parcel> {
+        let together = self.cursors.together();
+        // It ends with a revision beyond this, for which a parcel should have room.
+        let mut heard = Heard::new(together.next(), SLICE_BYTES_MAX / 2);
+        self.service.engine.each_recent(together.next(), to, |told| heard.take(&self.audience, told))?;
         let reached = heard.reached(to);
         // Compacted while it was read: what was read may have holes (W2).
-        if reached < from || from < self.compacted() {
+        let is_whole = reached >= together.next() && !together.is_overtaken(self.compacted());
+        if !is_whole || !self.is_decided() {
             return None;
         }
-        let header = Answer { header: self.service.header(to), ..Answer::default() }.encode_to_vec();
-        let (mut bundles, mut others) = (Bundles::new(&self.out, room), Vec::new());
+        let (mut parcel, mut is_anyone_first) = (Parcel::new(self.service.header(to)), false);
         for (ids, events) in heard.by_range() {
-            let all = Events::of(events.clone().map(|told| told.encoded()));
-            for id in ids {
-                let watcher = self.watchers.get(id).filter(|watcher| watcher.goes_along(from, decided));
-                let is_told = match watcher {
-                    None => true,
-                    Some(watcher) if watcher.wanted.takes_all() => bundles.tell(&header, *id, &all),
-                    Some(watcher) => {
-                        let events = events.clone().filter(|told| watcher.wanted.takes(told.is_deletion));
-                        bundles.tell(&header, *id, &Events::of(events.map(|told| told.encoded())))
+            let (mut plain, mut by_kinds) = (Vec::with_capacity(ids.len()), BTreeMap::<Kinds, Vec<i64>>::new());
+            for &id in ids {
+                match self.particular.get(&id).and_then(|id| self.watchers.get(id)) {
+                    _ if !self.cursors.goes_along(id) => {}
+                    Some(watcher) if !watcher.is_alike() => {
+                        self.cursors.set_apart(id);
+                        is_anyone_first = true;
                     }
-                };
-                if !is_told {
-                    others.push(*id);
+                    _ if parcel.is_full() => _ = self.cursors.set_apart(id),
+                    Some(watcher) => by_kinds.entry(watcher.wanted.kinds).or_default().push(id),
+                    None => plain.push(id),
                 }
             }
-        }
-        others.sort_unstable();
-        let is_told = |id: &i64| others.binary_search(id).is_err();
-        for (id, watcher) in &mut self.watchers {
-            if watcher.goes_along(from, decided) && is_told(id) {
-                watcher.cursor.given(reached);
+            for (kinds, ids) in by_kinds.into_iter().chain([(Kinds::ALL, plain)]) {
+                parcel.add(ids, events.clone().filter(|told| kinds.take(told.is_deletion)).map(|told| told.encoded()));
             }
         }
-        Some((bundles.end(), reached))
+        if is_anyone_first {
+            return Some(Parcel::default());
+        }
+        self.cursors.given_together(reached);
+        Some(parcel)
     }
 
     /// Gives a watcher everything up to a published revision, slice by slice.
@@ -128,7 +128,8 @@ impl Serving {
         loop {
             // Who watches much that nothing happens to never waits below.
             tokio::task::coop::consume_budget().await;
-            if self.watchers.get(&id).is_none_or(|w| !w.cursor.is_behind(to)) {
+            let cursor = self.cursors.of(id);
+            if !cursor.is_behind(to) {
                 return Ok(());
             }
             // First room, then events (W7).
@@ -137,12 +138,12 @@ impl Serving {
                 return self.cancel(id, reason(error)).await;
             }
             let Some(watcher) = self.watchers.get(&id) else { return Ok(()) };
-            let (cursor, fragment) = (watcher.cursor, watcher.fragment);
+            let fragment = watcher.fragment;
             let compacted = self.compacted();
             if cursor.is_overtaken(compacted) {
                 return self.cancel_compacted(id, compacted).await;
             }
-            let read = self.slice(watcher, to).await;
+            let read = self.slice(watcher, cursor.next(), to).await;
             // Compacted while it was read: what was read may have holes (W2).
             let compacted = self.compacted();
             if cursor.is_overtaken(compacted) {
@@ -156,9 +157,7 @@ impl Serving {
                     return Err(Gone);
                 }
             };
-            if let Some(watcher) = self.watchers.get_mut(&id) {
-                watcher.cursor.given(reached);
-            }
+            self.cursors.set_apart(id).given(reached);
             if !events.is_empty() {
                 let header = self.service.header(to);
                 let answer = Answer { header, watch_id: id, events, ..Answer::default() };
@@ -173,7 +172,7 @@ impl Serving {
             return Ok(room);
         }
         let published = self.published();
-        let behind = self.watchers.values().filter(|w| w.cursor.is_behind(published)).count();
+        let behind = self.watchers.keys().filter(|id| self.cursors.of(**id).is_behind(published)).count();
         let _slow = Counted::new(&self.service.engine.metrics.watching.slow, behind);
         let mut ended = self.service.engine.ended.subscribe();
         tokio::select! {
@@ -184,8 +183,8 @@ impl Serving {
     }
 
     /// A watcher's next events.
-    async fn slice(&self, watcher: &Watcher, to: i64) -> Result<Encoded, RequestError> {
-        let (engine, from, wanted) = (&self.service.engine, watcher.cursor.next(), watcher.wanted.clone());
+    async fn slice(&self, watcher: &Watcher, from: i64, to: i64) -> Result<Encoded, RequestError> {
+        let (engine, wanted) = (&self.service.engine, watcher.wanted.clone());
         let recent = engine.recent(from, to, SLICE_BYTES_MAX, |key, is_deletion| wanted.matches(key, is_deletion));
         let prev_kv_above = watcher.prev_kv_above;
         match recent {
