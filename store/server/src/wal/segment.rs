@@ -3,6 +3,10 @@
 //! A frame seldom ends with a block, so the last block is kept and written again with what follows; behind its end it
 //! has zeros, which the log's reader takes for the end. Written twice are only bytes that stay as they are, and a
 //! sector reaches the disk whole: what was synced isn't at risk.
+//!
+//! A sync of a file that has grown writes its inode and its new blocks' places as well, and takes twice as long. So while
+//! frames are small the file grows by many blocks of zeros at once, which the next frames are written over. Large ones
+//! just grow it: to write their bytes twice would cost more.
 
 use std::fs::{File, OpenOptions};
 use std::io::{ErrorKind, Result};
@@ -15,6 +19,12 @@ use nix::fcntl::OFlag;
 const BLOCK_BYTES: usize = 4096;
 /// Memory that one large frame needed isn't kept beyond this.
 const BUFFER_BYTES_KEPT: usize = 1 << 20;
+
+/// Zeros behind a frame that makes the file grow, if frames are small.
+const AHEAD_BYTES: usize = 256 << 10;
+/// Frames are small up to this on average. With three logs on one disk, zeros halved a sync of 3 KB; at 25 KB they cost a twentieth
+/// of the puts.
+const SMALL_BYTES: usize = 12 << 10;
 
 /// Opens a file for writing past the page cache, if its file system can; it is made if `options` say so.
 pub(super) fn open_direct(options: &mut OpenOptions, path: &Path) -> Result<File> {
@@ -56,11 +66,12 @@ impl Blocks {
         self.length += bytes.len();
     }
 
-    /// All of it, and zeros up to the end of its last block.
-    fn filled(&mut self) -> &[u8] {
-        let end = self.begin + self.length.next_multiple_of(BLOCK_BYTES);
-        self.memory[self.begin + self.length..end].fill(0);
-        &self.memory[self.begin..end]
+    /// All of it, zeros up to the end of its last block, and so many more.
+    fn filled(&mut self, ahead: usize) -> &[u8] {
+        let length = self.length.next_multiple_of(BLOCK_BYTES) + ahead;
+        self.reserve(length);
+        self.memory[self.begin + self.length..self.begin + length].fill(0);
+        &self.memory[self.begin..self.begin + length]
     }
 
     /// Lets go of all blocks that are full; returns how many bytes they had.
@@ -85,18 +96,25 @@ pub(super) struct Segment {
     /// Where in the file the blocks begin.
     place: u64,
     blocks: Blocks,
+    /// Of the file.
+    length: u64,
+    /// Bytes of a frame, about the last eight on average.
+    usual: usize,
 }
 
 impl Segment {
     /// A segment that nothing is in yet.
     pub(super) fn new(path: PathBuf, file: File) -> Self {
-        Self { path, file, place: 0, blocks: Blocks::default() }
+        Self { path, file, place: 0, blocks: Blocks::default(), length: 0, usual: 0 }
     }
 
     /// Appends, and syncs.
     pub(super) fn append(&mut self, parts: [&[u8]; 2]) -> Result<()> {
         parts.into_iter().for_each(|part| self.blocks.push(part));
-        let filled = self.blocks.filled();
+        self.usual = (7 * self.usual + parts[1].len()) / 8;
+        let grows = self.place + self.blocks.length as u64 > self.length;
+        let filled = self.blocks.filled(if grows && self.usual <= SMALL_BYTES { AHEAD_BYTES } else { 0 });
+        self.length = self.length.max(self.place + filled.len() as u64);
         match self.file.write_all_at(filled, self.place) {
             // It can be opened so and not written: larger sectors.
             Err(error) if error.kind() == ErrorKind::InvalidInput => {
@@ -129,9 +147,28 @@ mod tests {
             whole.extend([header, content].concat());
             let bytes = std::fs::read(&path).expect("read");
             assert!(bytes[..whole.len()] == whole, "after {length} bytes");
-            assert!(bytes.len() - whole.len() < BLOCK_BYTES && bytes[whole.len()..].iter().all(|byte| *byte == 0));
+            let behind = &bytes[whole.len()..];
+            assert!(behind.len() < AHEAD_BYTES + BLOCK_BYTES && behind.iter().all(|byte| *byte == 0));
         }
         assert!(segment.blocks.memory.len() <= BUFFER_BYTES_KEPT, "the large frame's memory is given back");
+    }
+
+    #[test]
+    fn small_frames_seldom_make_the_file_grow_and_large_ones_are_written_once() {
+        let dir = tempfile::tempdir().expect("a folder");
+        let path = dir.path().join("segment");
+        let file = open_direct(OpenOptions::new().write(true).create_new(true), &path).expect("made");
+        let (mut segment, mut whole) = (Segment::new(path.clone(), file), 0);
+        let mut append = |bytes: u64| {
+            segment.append([&[], &vec![7; bytes as usize]]).expect("written");
+            whole += bytes;
+            (std::fs::metadata(&path).expect("there").len(), whole)
+        };
+        let mut lengths: Vec<u64> = (0..100).map(|_| append(5000).0).collect();
+        lengths.dedup();
+        assert_eq!(lengths.len(), 2, "{lengths:?}");
+        let (length, whole) = (0..12).map(|_| append(100_000)).last().expect("twelve");
+        assert!(length - whole < BLOCK_BYTES as u64, "{length} for {whole}");
     }
 
     #[test]
