@@ -12,7 +12,7 @@ use std::collections::VecDeque;
 
 use bytes::Bytes;
 use prost::Message as _;
-use prost::encoding::{WireType, encode_key, encode_varint, encoded_len_varint, int64, key_len};
+use prost::encoding::{WireType, encoded_len_varint, int64, key_len};
 
 use super::range::{Found, Search};
 use super::{Revision, Values};
@@ -152,7 +152,7 @@ fn number_len(tag: u32, number: i64) -> usize {
 
 fn encode_number(tag: u32, number: i64, out: &mut Vec<u8>) {
     if number != 0 {
-        int64::encode(tag, &number, out);
+        encode_field(tag, WireType::Varint, number.cast_unsigned(), out);
     }
 }
 
@@ -162,8 +162,17 @@ fn field_len(tag: u32, bytes: usize) -> usize {
 }
 
 fn encode_bytes_head(tag: u32, bytes: usize, out: &mut Vec<u8>) {
-    encode_key(tag, WireType::LengthDelimited, out);
-    encode_varint(bytes as u64, out);
+    encode_field(tag, WireType::LengthDelimited, bytes as u64, out);
+}
+
+/// A field below 16 and the number that follows it. prost's takes three times as long: it is a call for each byte.
+fn encode_field(tag: u32, wire_type: WireType, mut number: u64, out: &mut Vec<u8>) {
+    out.push((tag << 3 | wire_type as u32) as u8);
+    while number >= 0x80 {
+        out.push(number as u8 | 0x80);
+        number >>= 7;
+    }
+    out.push(number as u8);
 }
 
 /// Of a key with its value, without what says that it is one.
