@@ -56,7 +56,7 @@ where
     let gathered = Gathered::default();
     let mut builder = h2::client::Builder::new();
     builder.initial_window_size(WINDOW).initial_connection_window_size(WINDOW).enable_push(false);
-    let io = Gathering { reader: BufReader::with_capacity(READ_BYTES, reader), gathered: gathered.clone() };
+    let io = Gathering { reader: BufReader::with_capacity(READ_BYTES, reader), read: 0, gathered: gathered.clone() };
     let (requests, connection) = builder.handshake(io).await.map_err(io::Error::other)?;
     // Callers hear of an end by their requests.
     tokio::spawn(Task { connection, gathered, writer, yielded: false, is_flushed: true });
@@ -75,13 +75,24 @@ impl Gathered {
 
 /// What the HTTP/2 library takes for the socket.
 struct Gathering<R> {
-    reader: R,
+    reader: BufReader<R>,
+    /// Bytes since the task last gave way.
+    read: usize,
     gathered: Gathered,
 }
 
 impl<R: AsyncRead + Unpin> AsyncRead for Gathering<R> {
     fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.reader).poll_read(cx, buf)
+        if self.read >= READ_BYTES / 2 && self.reader.buffer().is_empty() {
+            // Callers look through it while it is in the processor's cache, and its memory serves again.
+            self.read = 0;
+            cx.waker().wake_by_ref();
+            return Poll::Pending;
+        }
+        let before = buf.filled().len();
+        let polled = Pin::new(&mut self.reader).poll_read(cx, buf);
+        self.read = if polled.is_ready() { self.read + buf.filled().len() - before } else { 0 };
+        polled
     }
 }
 

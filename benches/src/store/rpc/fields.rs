@@ -24,8 +24,9 @@ pub(super) enum Next<'a> {
     Missing(usize),
 }
 
-#[inline]
-pub(super) fn next(bytes: &[u8]) -> Result<Next<'_>, Error> {
+#[inline(always)]
+#[allow(clippy::inline_always, reason = "as a call it was half of what an event costs a client")]
+pub(super) fn next(bytes: &[u8]) -> Result<Next<'_>, Unreadable> {
     let Some((key, rest)) = varint(bytes)? else { return Ok(Next::Missing(1)) };
     let (value, rest) = match key & 7 {
         0 => match varint(rest)? {
@@ -34,7 +35,7 @@ pub(super) fn next(bytes: &[u8]) -> Result<Next<'_>, Error> {
         },
         2 => {
             let Some((length, rest)) = varint(rest)? else { return Ok(Next::Missing(1)) };
-            let length = usize::try_from(length).map_err(|_| UNREADABLE)?;
+            let length = usize::try_from(length).map_err(|_| Unreadable)?;
             if rest.len() < length {
                 return Ok(Next::Missing(length - rest.len()));
             }
@@ -48,24 +49,33 @@ pub(super) fn next(bytes: &[u8]) -> Result<Next<'_>, Error> {
             }
             (Value::Fixed, &rest[length..])
         }
-        _ => return Err(UNREADABLE),
+        _ => return Err(Unreadable),
     };
     Ok(Next::Field(Field { tag: key >> 3, value }, rest))
 }
 
-const UNREADABLE: Error = Error::Wrong("an answer can't be decoded");
+/// Bytes are no message.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) struct Unreadable;
+
+impl From<Unreadable> for Error {
+    fn from(_: Unreadable) -> Self {
+        Self::Wrong("an answer can't be decoded")
+    }
+}
 
 /// A number and what is behind it; nothing if its end didn't come.
 #[inline]
-fn varint(bytes: &[u8]) -> Result<Option<(u64, &[u8])>, Error> {
-    match bytes.split_first() {
+fn varint(bytes: &[u8]) -> Result<Option<(u64, &[u8])>, Unreadable> {
+    match bytes {
         // Most numbers are small.
-        Some((byte, rest)) if *byte < 0x80 => Ok(Some((u64::from(*byte), rest))),
+        [low @ ..0x80, rest @ ..] => Ok(Some((u64::from(*low), rest))),
+        [low, high @ ..0x80, rest @ ..] => Ok(Some((u64::from(low & 0x7f) | u64::from(*high) << 7, rest))),
         _ => long_varint(bytes),
     }
 }
 
-fn long_varint(bytes: &[u8]) -> Result<Option<(u64, &[u8])>, Error> {
+fn long_varint(bytes: &[u8]) -> Result<Option<(u64, &[u8])>, Unreadable> {
     let mut number = 0;
     for (at, byte) in bytes.iter().take(10).enumerate() {
         number |= u64::from(byte & 0x7f) << (7 * at);
@@ -73,13 +83,14 @@ fn long_varint(bytes: &[u8]) -> Result<Option<(u64, &[u8])>, Error> {
             return Ok(Some((number, &bytes[at + 1..])));
         }
     }
-    if bytes.len() < 10 { Ok(None) } else { Err(UNREADABLE) }
+    if bytes.len() < 10 { Ok(None) } else { Err(Unreadable) }
 }
 
 /// A message that is all there, field by field.
-pub(super) fn whole<'a>(mut bytes: &'a [u8], mut each: impl FnMut(Field<'a>)) -> Result<(), Error> {
+#[inline]
+pub(super) fn whole<'a>(mut bytes: &'a [u8], mut each: impl FnMut(Field<'a>)) -> Result<(), Unreadable> {
     while !bytes.is_empty() {
-        let Next::Field(field, rest) = next(bytes)? else { return Err(UNREADABLE) };
+        let Next::Field(field, rest) = next(bytes)? else { return Err(Unreadable) };
         each(field);
         bytes = rest;
     }

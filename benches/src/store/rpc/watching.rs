@@ -7,7 +7,7 @@ use bytes::Bytes;
 use h2::{RecvStream, SendStream};
 use http::StatusCode;
 
-use super::fields::{Value, whole};
+use super::fields::{Unreadable, Value, whole};
 use super::messages::{Create, Watch};
 use super::{ANSWER_MAX, Caller, Error, HEAD, Rpc, broken, framed, status};
 use crate::store::CONNECT_MAX;
@@ -159,7 +159,7 @@ fn look(message: &[u8], event: &mut impl FnMut(&[u8]), said: &mut impl FnMut(Sai
 }
 
 /// The value of an event's key; empty of a deletion.
-fn value(event: &[u8]) -> Result<&[u8], Error> {
+fn value(event: &[u8]) -> Result<&[u8], Unreadable> {
     let (mut value, mut unread) = (&[][..], Ok(()));
     whole(event, |field| {
         if let (EVENT_KV, Value::Bytes(kv)) = (field.tag, field.value) {
