@@ -17,6 +17,10 @@ const NAMED: [&str; 7] =
     ["configmaps", "persistentvolumeclaims", "pods", "replicationcontrollers", "resourcequotas", "secrets", "services"];
 /// What follows a class's name for the devices that claims ask of it.
 const DEVICES: &str = ".deviceclass.resource.k8s.io/devices";
+/// What stands before a class's name for its devices as an extended resource, whatever else they are called.
+const IMPLICIT: &str = "deviceclass.resource.kubernetes.io/";
+/// The annotation of a claim that the scheduler made for the extended resources of a pod.
+pub const OF_EXTENDED_RESOURCES: &str = "resource.kubernetes.io/extended-resource-claim";
 /// What a request for all devices counts as: the most that a claim can be given.
 const DEVICES_MAX: i64 = 32;
 
@@ -138,9 +142,21 @@ pub fn counted_kind(name: &str) -> Kind<'_> {
     }
 }
 
-/// What an object takes of its namespace's quotas.
+/// Whether a name in a quota is an extended resource's: claims take of it as well as pods, if it is the devices of a class.
 #[must_use]
-pub fn of_object(kind: Kind<'_>, object: &Value) -> Amounts {
+pub fn is_extended(name: &str) -> bool {
+    name.starts_with("requests.") && name.contains('/')
+}
+
+/// Whether a claim says that it holds what a pod asks for as extended resources, and is charged for already.
+#[must_use]
+pub fn is_of_extended_resources(claim: &Value) -> bool {
+    claim["metadata"]["annotations"][OF_EXTENDED_RESOURCES] == "true"
+}
+
+/// What an object takes of its namespace's quotas. `classes` are all DeviceClasses; only claims need them.
+#[must_use]
+pub fn of_object(kind: Kind<'_>, object: &Value, classes: &[Value]) -> Amounts {
     let count = |number: i64| Quantity::new(number, Format::DecimalSi);
     let mut all = Amounts::from([(count_name(kind), count(ONE))]);
     let has_ended = kind == ("", "pods") && matches!(text(object, "/status/phase"), "Succeeded" | "Failed");
@@ -176,11 +192,24 @@ pub fn of_object(kind: Kind<'_>, object: &Value) -> Amounts {
             }
         }
         ("resource.k8s.io", "resourceclaims") => {
-            items(object, "/spec/devices/requests").iter().for_each(|request| add(&mut all, &devices(request)));
+            for (class, count) in items(object, "/spec/devices/requests").iter().flat_map(devices) {
+                let mut names = vec![format!("{class}{DEVICES}")];
+                if !is_of_extended_resources(object) {
+                    names.extend(extended_names(&class, classes));
+                }
+                add(&mut all, &names.into_iter().map(|name| (name, count)).collect());
+            }
         }
         _ => {}
     }
     all
+}
+
+/// What quotas call the devices of a class as an extended resource. Source: KEP-5004.
+fn extended_names(class: &str, classes: &[Value]) -> impl Iterator<Item = String> {
+    let found = classes.iter().find(|other| text(other, "/metadata/name") == class);
+    let explicit = found.and_then(|class| class["spec"]["extendedResourceName"].as_str()).map(str::to_owned);
+    explicit.into_iter().chain([format!("{IMPLICIT}{class}")]).map(|name| format!("requests.{name}"))
 }
 
 /// By class: the most that a claim's request may get, whichever of its alternatives is taken.
@@ -188,7 +217,7 @@ fn devices(request: &Value) -> Amounts {
     let mut most = Amounts::new();
     for one in items(request, "/firstAvailable").iter().chain(request.get("exactly")) {
         let count = if one["allocationMode"] == "All" { DEVICES_MAX } else { one["count"].as_i64().unwrap_or(ONE) };
-        let name = format!("{}{DEVICES}", text(one, "/deviceClassName"));
+        let name = text(one, "/deviceClassName").to_owned();
         widen(&mut most, &Amounts::from([(name, Quantity::new(count, Format::DecimalSi))]));
     }
     most
@@ -264,7 +293,7 @@ mod tests {
     }
 
     fn used(resource: &str, object: &Value) -> Vec<String> {
-        shown(&of_object(("", resource), object))
+        shown(&of_object(("", resource), object, &[]))
     }
 
     #[test]
@@ -299,7 +328,7 @@ mod tests {
             used("persistentvolumeclaims", &claim)
                 .contains(&"ssd.storageclass.storage.k8s.io/requests.storage=5Gi".to_owned())
         );
-        assert_eq!(shown(&of_object(("apps", "deployments"), &json!({}))), ["count/deployments.apps=1"]);
+        assert_eq!(shown(&of_object(("apps", "deployments"), &json!({}), &[])), ["count/deployments.apps=1"]);
     }
 
     #[test]
@@ -308,8 +337,26 @@ mod tests {
         let requests = json!([{"exactly": of("gpu", 2)}, {"firstAvailable": [of("gpu", 1), of("gpu", 3), of("tpu", 1)]},
             {"exactly": {"deviceClassName": "tpu", "allocationMode": "All"}}]);
         let (gpus, tpus) = (format!("gpu{DEVICES}"), format!("tpu{DEVICES}"));
-        let used = of_object(counted_kind(&gpus), &json!({"spec": {"devices": {"requests": requests}}}));
+        let used = of_object(counted_kind(&gpus), &json!({"spec": {"devices": {"requests": requests}}}), &[]);
         assert_eq!([&used[&gpus], &used[&tpus]].map(ToString::to_string), ["5", "33"]);
+    }
+
+    #[test]
+    fn devices_count_as_the_extended_resource_that_they_are_unless_a_pod_is_charged_for_them() {
+        let classes = [json!({"metadata": {"name": "gpu"}, "spec": {"extendedResourceName": "example.org/gpu"}})];
+        let mut claim =
+            json!({"spec": {"devices": {"requests": [{"exactly": {"deviceClassName": "gpu", "count": 2}}]}}});
+        let extended = |claim: &Value| {
+            let mut used = of_object(("resource.k8s.io", "resourceclaims"), claim, &classes);
+            used.retain(|name, _| is_extended(name));
+            shown(&used)
+        };
+        assert_eq!(
+            extended(&claim),
+            ["requests.deviceclass.resource.kubernetes.io/gpu=2", "requests.example.org/gpu=2"]
+        );
+        claim["metadata"]["annotations"][OF_EXTENDED_RESOURCES] = "true".into();
+        assert_eq!(extended(&claim), [""; 0]);
     }
 
     #[test]

@@ -88,6 +88,7 @@ impl Known {
             ("networking.k8s.io", "ingressclasses"),
             ("networking.k8s.io", "servicecidrs"),
             ("node.k8s.io", "runtimeclasses"),
+            ("resource.k8s.io", "deviceclasses"),
             ("admissionregistration.k8s.io", "mutatingadmissionpolicies"),
             ("admissionregistration.k8s.io", "validatingadmissionpolicies"),
         ];

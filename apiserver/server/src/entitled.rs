@@ -1,6 +1,8 @@
-//! Rights that a write takes besides that to write: to a role, a signer, a policy's parameters, a token's audience.
+//! Rights that a write takes besides that to write: to a role, a signer, a policy's parameters, a token's audience, a
+//! claim that quotas spare.
 
 use api::status::{Cause, Status};
+use api::usage::{OF_EXTENDED_RESOURCES, is_of_extended_resources};
 use apiserver_core::admission::node_restriction;
 use apiserver_core::authorization::Attributes;
 use apiserver_core::token::Wanted;
@@ -19,6 +21,9 @@ pub(crate) async fn check(app: &App, user: &User, target: &Target, old: &Value, 
         access::RBAC => Box::pin(access::check_grant(app, user, target.resource, old, new)).await,
         kinds::CERTIFICATES => Box::pin(signer(app, user, target, old, new)).await,
         judges::GROUP => Box::pin(parameters(app, user, target, old, new)).await,
+        "resource.k8s.io" if target.resource.name == "resourceclaims" => {
+            Box::pin(spared(app, user, target, old, new)).await
+        }
         _ => Ok(()),
     }
 }
@@ -31,6 +36,17 @@ async fn may(app: &App, user: &User, verb: &str, [group, resource, namespace, na
     )
     .await
     .is_ok()
+}
+
+/// Quotas take a claim's word that a pod is charged for its devices, so only schedulers may say so. Kubernetes looks for the pod
+/// instead, which may be gone when the claim goes: what is given back wouldn't be what was taken.
+async fn spared(app: &App, user: &User, target: &Target, old: &Value, new: &Value) -> Result<(), Status> {
+    let is_marked = is_of_extended_resources(new) && !is_of_extended_resources(old);
+    if !is_marked || may(app, user, "create", ["", "bindings", &target.namespace, ""]).await {
+        return Ok(());
+    }
+    let why = format!("only who may create bindings may set the annotation {OF_EXTENDED_RESOURCES}");
+    Err(Status::forbidden(target.resource.group, target.resource.name, meta::name(new), &why))
 }
 
 /// Source: `plugin/pkg/admission/certificates/{approval,signing,ctbattest}`.

@@ -54,9 +54,13 @@ pub(crate) async fn adjust<'a>(
         return Ok(Adjusted::default());
     };
     let known: Vec<Value> = app.known.read().all("resourcequotas", namespace).cloned().collect();
+    let is_claim = (resource.group, resource.name) == ("resource.k8s.io", "resourceclaims") && !known.is_empty();
+    let classes: Vec<Value> =
+        if is_claim { app.known.read().all("deviceclasses", "").cloned().collect() } else { Vec::new() };
+    let adjust = |quota: &Value| quota::adjust(quota, resource, old, new, &classes);
     let is_own = |quota: &Value| resource.name == "resourcequotas" && Some(meta::name(quota)) == old.map(meta::name);
     // A quota isn't asked whether it may be deleted, and most writes take nothing.
-    let concerned = |quota: &&Value| !is_own(quota) && !matches!(quota::adjust(quota, resource, old, new), Ok(None));
+    let concerned = |quota: &&Value| !is_own(quota) && !matches!(adjust(quota), Ok(None));
     let concerned: Vec<&Value> = known.iter().filter(concerned).collect();
     if concerned.is_empty() || !app.admits(Plugin::ResourceQuota) {
         return Ok(Adjusted::default());
@@ -64,7 +68,7 @@ pub(crate) async fn adjust<'a>(
     let turn = app.turns.of(namespace).await;
     let mut writes = Vec::with_capacity(concerned.len());
     for quota in concerned {
-        writes.extend(adjust_one(app, namespace, meta::name(quota), resource, (old, new)).await?);
+        writes.extend(adjust_one(app, namespace, meta::name(quota), adjust).await?);
     }
     Ok(Adjusted { writes, _turn: Some(turn) })
 }
@@ -73,13 +77,12 @@ async fn adjust_one(
     app: &App,
     namespace: &str,
     name: &str,
-    resource: &'static Resource,
-    (old, new): (Option<&Value>, Option<&Value>),
+    adjust: impl Fn(&Value) -> Result<Option<Value>, Status>,
 ) -> Result<Option<Together>, Status> {
     let quotas = resources::find("", "v1", "resourcequotas").ok_or_else(|| Status::internal("no resourcequotas"))?;
     let key = storage_form::key(quotas, namespace, name);
     let adjust = |found: &Stored| {
-        let adjusted = quota::adjust(&read::decode(quotas, found)?, resource, old, new)?;
+        let adjusted = adjust(&read::decode(quotas, found)?)?;
         let written = adjusted.map(|quota| encode(quotas, &quota));
         Ok(written.map(|value| Together { key: key.clone(), expected: found.revision, value }))
     };

@@ -14,14 +14,20 @@ use crate::write::Write;
 /// The kinds that a quota counts, by group and plural.
 pub fn counted_kinds(quota: &Value) -> BTreeSet<(String, String)> {
     let bounded = amounts(quota, "/spec/hard");
-    let kinds = bounded.keys().map(|name| usage::counted_kind(name));
+    let claims = needs_classes(quota).then_some(("resource.k8s.io", "resourceclaims"));
+    let kinds = bounded.keys().map(|name| usage::counted_kind(name)).chain(claims);
     kinds.map(|(group, plural)| (group.to_owned(), plural.to_owned())).collect()
 }
 
-/// Adds what objects of a kind take of a quota.
-pub fn count(quota: &Value, kind: Kind<'_>, objects: &[Value], used: &mut Amounts) {
+/// Whether a quota bounds what may be the devices of a class.
+pub fn needs_classes(quota: &Value) -> bool {
+    amounts(quota, "/spec/hard").keys().any(|name| usage::is_extended(name))
+}
+
+/// Adds what objects of a kind take of a quota; `classes` are all DeviceClasses, if it [`needs_classes`].
+pub fn count(quota: &Value, kind: Kind<'_>, objects: &[Value], classes: &[Value], used: &mut Amounts) {
     for object in objects.iter().filter(|object| usage::is_in_scope(quota, kind, object)) {
-        usage::add(used, &usage::of_object(kind, object));
+        usage::add(used, &usage::of_object(kind, object, classes));
     }
 }
 
@@ -55,7 +61,7 @@ mod tests {
         let kinds = [("", "pods"), ("", "secrets")].map(|(group, plural)| (group.to_owned(), plural.to_owned()));
         assert_eq!(counted_kinds(&quota), BTreeSet::from(kinds));
         let mut used = Amounts::new();
-        count(&quota, ("", "pods"), &[pod("500m"), pod("1")], &mut used);
+        count(&quota, ("", "pods"), &[pod("500m"), pod("1")], &[], &mut used);
         let Some(Write::UpdateStatus(counted)) = reconcile(&quota, &used) else { panic!("nothing is written") };
         let expected = json!({"pods": "2", "requests.cpu": "1500m", "count/secrets": "0"});
         assert_eq!((&counted["status"]["used"], &counted["status"]["hard"]), (&expected, &hard));

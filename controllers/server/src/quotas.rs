@@ -39,24 +39,30 @@ async fn recount(
         Err(kube::Error::Api(status)) if status.code == 404 => return Ok(None),
         Err(error) => return Err(error.into()),
     };
-    let mut used = Amounts::new();
+    let (mut used, mut classes) = (Amounts::new(), Vec::new());
+    if quota::needs_classes(&quota) {
+        each_page(writer, "/apis/resource.k8s.io/v1/deviceclasses", |items| classes.extend_from_slice(items)).await?;
+    }
     for (group, plural) in quota::counted_kinds(&quota) {
         // Nothing is used of what nobody serves.
         let kind = (group.as_str(), plural.as_str());
         let Some(path) = collection(writer, kind, namespace).await? else { continue };
-        let mut next = String::new();
-        loop {
-            let request = Request::get(format!("{path}?limit={PAGE}&continue={next}")).body(Vec::new())?;
-            let page: Value = writer.client.request(request).await?;
-            let items = page["items"].as_array().map_or(&[][..], Vec::as_slice);
-            quota::count(&quota, kind, items, &mut used);
-            match page.pointer("/metadata/continue").and_then(Value::as_str) {
-                Some(token) if !token.is_empty() => token.clone_into(&mut next),
-                _ => break,
-            }
-        }
+        each_page(writer, &path, |items| quota::count(&quota, kind, items, &classes, &mut used)).await?;
     }
     Ok(quota::reconcile(&quota, &used))
+}
+
+async fn each_page(writer: &Writer, path: &str, mut take: impl FnMut(&[Value])) -> Result<(), ExecuteError> {
+    let mut next = String::new();
+    loop {
+        let request = Request::get(format!("{path}?limit={PAGE}&continue={next}")).body(Vec::new())?;
+        let page: Value = writer.client.request(request).await?;
+        take(page["items"].as_array().map_or(&[], Vec::as_slice));
+        match page.pointer("/metadata/continue").and_then(Value::as_str) {
+            Some(token) if !token.is_empty() => token.clone_into(&mut next),
+            _ => return Ok(()),
+        }
+    }
 }
 
 /// Where a kind's objects of a namespace are; `None` if nobody serves it.

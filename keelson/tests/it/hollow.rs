@@ -49,13 +49,17 @@ impl Unprivileged {
         panic!("{} can't be run: its file is busy", self.dir.path().display())
     }
 
-    pub(crate) fn kubectl(&self, arguments: &[&str]) -> String {
-        let output = Command::new("kubectl")
+    fn try_kubectl(&self, arguments: &[&str]) -> Output {
+        Command::new("kubectl")
             .args(arguments)
             .env("KUBECONFIG", self.data().join("kubeconfig"))
             .env("KUBECACHEDIR", self.dir.path().join("cache"))
             .output()
-            .expect("kubectl");
+            .expect("kubectl")
+    }
+
+    pub(crate) fn kubectl(&self, arguments: &[&str]) -> String {
+        let output = self.try_kubectl(arguments);
         assert!(output.status.success(), "kubectl {arguments:?}: {}", text(&output));
         text(&output)
     }
@@ -73,9 +77,13 @@ impl Unprivileged {
 
     /// Has the cluster make this.
     pub(crate) fn apply(&self, objects: &str) {
+        self.kubectl(&["apply", "-f", &self.file(objects)]);
+    }
+
+    fn file(&self, objects: &str) -> String {
         let file = self.dir.path().join("objects.yaml");
         std::fs::write(&file, objects).expect("a file");
-        self.kubectl(&["apply", "-f", &file.display().to_string()]);
+        file.display().to_string()
     }
 
     /// Asks until the answer is this.
@@ -262,6 +270,43 @@ fn a_namespace_uses_what_its_quota_leaves() {
     user.until(&failure, "");
     user.kubectl(&["delete", "deployment", "web", "--cascade=foreground", "--timeout=30s"]);
     used("pods", "0");
+}
+
+#[test]
+fn claims_and_pods_share_the_quota_of_an_extended_resource() {
+    let user = Unprivileged::with_nodes(1);
+    let node = user.until_some(&["get", "nodes", "-o", "jsonpath={.items[*].metadata.name}"]);
+    let object = |kind: &str, metadata: &str, spec: &str| {
+        format!("---\n{{apiVersion: resource.k8s.io/v1, kind: {kind}, metadata: {{{metadata}}}, spec: {{{spec}}}}}")
+    };
+    let claim = |metadata: &str| {
+        object("ResourceClaim", metadata, "devices: {requests: [{name: one, exactly: {deviceClassName: lamp}}]}")
+    };
+    let pool = "pool: {name: room, generation: 1, resourceSliceCount: 1}, devices: [{name: desk}]";
+    user.apply(&object("ResourceSlice", "name: room", &format!("driver: example.org, nodeName: {node}, {pool}")));
+    user.apply(&object("DeviceClass", "name: lamp", "extendedResourceName: example.org/lamp"));
+    user.apply(&claim("name: earlier"));
+    user.kubectl(&["create", "quota", "few", "--hard=requests.example.org/lamp=2"]);
+    let used = ["get", "quota", "few", "-o", "jsonpath={.status.used.*}"];
+    user.until(&used, "1");
+
+    // The scheduler's claim for a pod takes nothing more, or there would be no room for it.
+    let container = "{name: main, image: 'web:1', resources: {limits: {example.org/lamp: 1}}}";
+    user.apply(&format!(
+        "---\n{{apiVersion: v1, kind: Pod, metadata: {{name: reader}}, spec: {{containers: [{container}]}}}}"
+    ));
+    user.until(&["get", "pod", "reader", "-o", "jsonpath={.spec.nodeName}"], &node);
+    assert_eq!(user.kubectl(&used), "2");
+
+    user.kubectl(&["create", "role", "claimer", "--verb=create", "--resource=resourceclaims"]);
+    user.kubectl(&["create", "rolebinding", "ann", "--role=claimer", "--user=ann"]);
+    let by_ann = |metadata: &str| text(&user.try_kubectl(&["create", "--as=ann", "-f", &user.file(&claim(metadata))]));
+    let said = by_ann("name: more");
+    assert!(said.contains("exceeded quota: few, requested: requests.example.org/lamp=1"), "{said}");
+    let said = by_ann("name: more, annotations: {resource.kubernetes.io/extended-resource-claim: 'true'}");
+    assert!(said.contains("only who may create bindings"), "{said}");
+    user.kubectl(&["delete", "resourceclaim", "earlier"]);
+    assert_eq!(by_ann("name: more").trim(), "resourceclaim.resource.k8s.io/more created");
 }
 
 /// A pod that takes all CPUs of a node. Without a priority class it is as important as any.

@@ -5,7 +5,8 @@
 //! Idea.    The quota's status is written in the transaction that writes or removes the object.
 //!
 //! Invariants
-//!   Q1  What `status.used` says is what the objects in the store use, at every revision, from when a controller has counted.
+//!   Q1  What `status.used` says is what the objects in the store use, at every revision, from when a controller has counted;
+//!       anew, if a DeviceClass became another extended resource.
 //!   Q2  No write takes more than a quota has left; one that takes nothing is never refused.
 //! Source: apiserver `pkg/admission/plugin/resourcequota/controller.go`, `pkg/quota/v1/evaluator/core/pods.go`.
 
@@ -23,11 +24,11 @@ use crate::meta;
 const MUST_SAY: [&str; 6] = ["cpu", "memory", "requests.cpu", "requests.memory", "limits.cpu", "limits.memory"];
 
 /// What a write takes beyond what was taken, by the names of a quota. Less than nothing is given back.
-fn taken(quota: &Value, resource: &Resource, old: Option<&Value>, new: Option<&Value>) -> Amounts {
+fn taken(quota: &Value, resource: &Resource, old: Option<&Value>, new: Option<&Value>, classes: &[Value]) -> Amounts {
     let used = |object: Option<&Value>| {
         let kind = (resource.group, resource.name);
         let counted = object.filter(|object| usage::is_in_scope(quota, kind, object));
-        counted.map(|object| usage::of_object(kind, object)).unwrap_or_default()
+        counted.map(|object| usage::of_object(kind, object, classes)).unwrap_or_default()
     };
     let mut taken = used(new);
     usage::subtract(&mut taken, &used(old));
@@ -62,6 +63,7 @@ fn check_said(quota: &Value, resource: &Resource, pod: &Value) -> Result<(), Sta
 }
 
 /// The quota as it is to be written together with an object that changes from `old` to `new`; `None` if that is nothing to it.
+/// `classes`: as for [`usage::of_object`].
 ///
 /// # Errors
 /// 403 if the write takes more than is left, or doesn't say what it takes.
@@ -70,11 +72,12 @@ pub fn adjust(
     resource: &Resource,
     old: Option<&Value>,
     new: Option<&Value>,
+    classes: &[Value],
 ) -> Result<Option<Value>, Status> {
     let pod = new.filter(|_| old.is_none() && (resource.group, resource.name) == ("", "pods"));
     pod.filter(|pod| usage::is_in_scope(quota, ("", "pods"), pod))
         .map_or(Ok(()), |pod| check_said(quota, resource, pod))?;
-    let taken = taken(quota, resource, old, new);
+    let taken = taken(quota, resource, old, new, classes);
     if taken.is_empty() {
         return Ok(None);
     }
@@ -120,8 +123,8 @@ mod tests {
     use super::*;
     use serde_json::json;
 
-    fn pods() -> &'static Resource {
-        api::resources::find("", "v1", "pods").expect("a resource")
+    fn write_pod(quota: &Value, old: Option<&Value>, new: Option<&Value>) -> Result<Option<Value>, Status> {
+        adjust(quota, api::resources::find("", "v1", "pods").expect("a resource"), old, new, &[])
     }
 
     fn pod(resources: Value) -> Value {
@@ -137,24 +140,23 @@ mod tests {
     fn what_is_taken_is_noted_and_given_back() {
         let quota = quota(json!({"pods": "2", "requests.cpu": "1"}), json!({"pods": "1", "requests.cpu": "700m"}));
         let small = pod(json!({"requests": {"cpu": "300m"}}));
-        let after = adjust(&quota, pods(), None, Some(&small)).expect("room").expect("counted");
+        let after = write_pod(&quota, None, Some(&small)).expect("room").expect("counted");
         assert_eq!(after["status"]["used"], json!({"pods": "2", "requests.cpu": "1"}));
-        let refused = adjust(&after, pods(), None, Some(&small)).expect_err("it is full");
+        let refused = write_pod(&after, None, Some(&small)).expect_err("it is full");
         let why = r#"pods "p" is forbidden: exceeded quota: q, requested: pods=1,requests.cpu=300m, used: pods=2,requests.cpu=1, limited: pods=2,requests.cpu=1"#;
         assert_eq!((refused.code(), refused.to_string().as_str()), (403, why));
         let mut ended = small.clone();
         ended["status"] = json!({"phase": "Succeeded"});
-        let freed = adjust(&after, pods(), Some(&small), Some(&ended)).expect("never refused").expect("counted");
+        let freed = write_pod(&after, Some(&small), Some(&ended)).expect("never refused").expect("counted");
         assert_eq!(freed["status"]["used"], json!({"pods": "1", "requests.cpu": "700m"}));
-        assert_eq!(adjust(&freed, pods(), Some(&ended), None), Ok(None), "it takes nothing any more");
-        assert_eq!(adjust(&after, pods(), Some(&small), None).expect("never refused"), Some(freed));
+        assert_eq!(write_pod(&freed, Some(&ended), None), Ok(None), "it takes nothing any more");
+        assert_eq!(write_pod(&after, Some(&small), None).expect("never refused"), Some(freed));
     }
 
     #[test]
     fn who_is_bounded_must_say_what_he_takes() {
         let quota = quota(json!({"limits.memory": "1Gi", "cpu": "1"}), json!({}));
-        let refused =
-            adjust(&quota, pods(), None, Some(&pod(json!({"requests": {"cpu": "1"}})))).expect_err("no limit");
+        let refused = write_pod(&quota, None, Some(&pod(json!({"requests": {"cpu": "1"}})))).expect_err("no limit");
         assert!(refused.to_string().ends_with("failed quota: q: must specify limits.memory for: c"), "{refused}");
     }
 
@@ -162,7 +164,7 @@ mod tests {
     fn before_it_was_counted_nothing_is_refused_but_noted() {
         let mut quota = quota(json!({"pods": "0"}), json!({}));
         quota["status"] = json!({});
-        let untouched = adjust(&quota, pods(), None, Some(&pod(json!({})))).expect("not refused");
+        let untouched = write_pod(&quota, None, Some(&pod(json!({})))).expect("not refused");
         assert_eq!(untouched, Some(quota));
     }
 }
