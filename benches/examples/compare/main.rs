@@ -2,9 +2,9 @@
 //!
 //! Starts fresh members of one program, then of the other, for each repetition of each row, puts the row's load on
 //! them, and throws them away. Medians with their spread, the ratio, and whether it is what it must be, go to
-//! `store.md`; throughput and times over clients, keys, watchers and members to `store.svg`. Exit code 1 if a run failed
-//! or an acknowledged write was missing; with `--must` also if a ratio wasn't reached.
-//! `cargo xtask bench store` builds what it needs and runs it.
+//! `store.md`; throughput and times over clients, keys, watchers and members to `store.svg`. Rows that aren't measured
+//! now stay as `store.jsonl` has them. Exit code 1 if a run failed or an acknowledged write was missing; with `--must` also if
+//! a ratio wasn't reached. `cargo xtask bench store` builds what it needs and runs it.
 //!
 //! Back of the envelope: a row takes ≈ 15 s for each program and repetition; the rows that aren't long, five times
 //! each, two hours.
@@ -13,6 +13,7 @@ mod chart;
 mod cluster;
 mod figures;
 mod go;
+mod kept;
 mod observe;
 mod perform;
 mod report;
@@ -59,7 +60,7 @@ struct Cli {
     /// Rows whose names match; without it all that don't take tens of minutes.
     #[arg(long)]
     rows: Option<Regex>,
-    /// Tiny loads, once: whether it works, not what it measures.
+    /// Tiny loads, once: whether it works, not what it measures. No file is written.
     #[arg(long)]
     quick: bool,
     /// Seconds of loads that end with their time [default: what the row says].
@@ -105,7 +106,7 @@ fn progress(scenario: &Scenario, program: &Program, repetition: u16, readings: &
 }
 
 /// All repetitions of a row, the programs by turns.
-async fn compare(cli: &Cli, scenario: Scenario, programs: &[Program; 2]) -> (Compared, Vec<String>) {
+async fn compare(cli: &Cli, scenario: Scenario, programs: &[Program; 2], run: String) -> (Compared, Vec<String>) {
     let (mut readings, mut failures) = ([Vec::new(), Vec::new()], Vec::new());
     let scale = Scale { quick: cli.quick, seconds: cli.seconds };
     let repetitions = if cli.quick { 1 } else { cli.repeat };
@@ -126,7 +127,7 @@ async fn compare(cli: &Cli, scenario: Scenario, programs: &[Program; 2]) -> (Com
         }
     }
     let [etcd, ours] = readings;
-    (Compared { scenario, etcd, ours }, failures)
+    (Compared { scenario, run, etcd, ours }, failures)
 }
 
 async fn run(cli: &Cli) -> Result<bool> {
@@ -135,29 +136,41 @@ async fn run(cli: &Cli) -> Result<bool> {
     ensure!(!scenarios.is_empty(), "no row matches");
     std::fs::create_dir_all(&cli.dir).with_context(|| format!("making {}", cli.dir.display()))?;
     std::fs::create_dir_all(&cli.out).with_context(|| format!("making {}", cli.out.display()))?;
-    let mut report = Report { facts: observe::machine(&cli.dir)?, ..Report::default() };
-    for program in &programs {
-        report.facts.push(format!("{}: {}", program.name(), program.version()?));
-    }
-    report.facts.push(if cli.quick {
-        "a smoke test: the figures mean nothing".to_owned()
-    } else {
-        let seconds = cli.seconds.unwrap_or(rows::SECONDS);
-        format!("{} repetitions each, by turns; loads that end with their time have {seconds} s", cli.repeat)
-    });
+    let (run, file) = (described(cli, &programs)?, cli.out.join("store.jsonl"));
+    let rows = if cli.quick { Vec::new() } else { kept::read(&file)? };
+    let (mut report, mut all_reached) = (Report { rows, failures: Vec::new() }, true);
     for scenario in scenarios {
-        let (compared, failures) = compare(cli, scenario, &programs).await;
-        report.rows.push(compared);
+        let (compared, failures) = compare(cli, scenario, &programs, run.clone()).await;
+        all_reached &= compared.all_reached();
+        kept::renew(&mut report.rows, compared);
         report.failures.extend(failures);
         // After each row: what was measured isn't lost with what comes after.
-        std::fs::write(cli.out.join("store.md"), report.markdown()?).context("writing the report")?;
-        chart::draw(&report, &cli.out.join("store.svg"))?;
+        if !cli.quick {
+            kept::write(&file, &report.rows)?;
+            std::fs::write(cli.out.join("store.md"), report.markdown()?).context("writing the report")?;
+            chart::draw(&report, &cli.out.join("store.svg"))?;
+        }
     }
     println!("{}", report.markdown()?);
     if !report.failures.is_empty() {
         bail!("{} runs failed", report.failures.len());
     }
-    Ok(!cli.must || report.all_reached())
+    Ok(!cli.must || all_reached)
+}
+
+/// This run in a line.
+fn described(cli: &Cli, programs: &[Program; 2]) -> Result<String> {
+    let mut facts = vec![if cli.quick {
+        "A smoke test: the figures mean nothing".to_owned()
+    } else {
+        let seconds = cli.seconds.unwrap_or(rows::SECONDS);
+        format!("{} repetitions each, by turns, of {seconds} s where loads end with their time", cli.repeat)
+    }];
+    for program in programs {
+        facts.push(program.version()?);
+    }
+    facts.extend(observe::machine(&cli.dir)?);
+    Ok(facts.join("; "))
 }
 
 async fn run_until_signal(cli: &Cli) -> Result<bool> {
@@ -176,6 +189,8 @@ fn main() -> Result<ExitCode> {
         cli.chosen().iter().for_each(|row| println!("{}", row.name));
         return Ok(ExitCode::SUCCESS);
     }
+    // Without any, each span of the HTTP/2 library is offered to `log`: a twentieth of the load's CPU that `keelson bench` doesn't take.
+    tracing::subscriber::set_global_default(tracing::subscriber::NoSubscriber::new())?;
     let mut builder = match cli.threads {
         1 => tokio::runtime::Builder::new_current_thread(),
         _ => tokio::runtime::Builder::new_multi_thread(),

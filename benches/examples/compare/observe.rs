@@ -8,6 +8,7 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result};
+use serde::{Deserialize, Serialize};
 
 use super::cluster::Cluster;
 
@@ -31,7 +32,7 @@ pub(crate) struct Usage {
 }
 
 /// What an operation cost.
-#[derive(Default, Clone, Copy)]
+#[derive(Default, Clone, Copy, Serialize, Deserialize)]
 pub(crate) struct Cost {
     /// CPU of all members together, µs an operation.
     pub(crate) members_cpu: f64,
@@ -132,7 +133,7 @@ pub(crate) fn disk(cluster: &Cluster) -> f64 {
     found.values().sum::<u64>() as f64 / f64::from(1 << 20)
 }
 
-/// Lines about the machine, for the report.
+/// Facts about the machine, for the report.
 pub(crate) fn machine(dir: &Path) -> Result<Vec<String>> {
     let cores = std::thread::available_parallelism().map_or(0, usize::from);
     let read = |path: &str| std::fs::read_to_string(path).unwrap_or_default();
@@ -142,8 +143,8 @@ pub(crate) fn machine(dir: &Path) -> Result<Vec<String>> {
     Ok(vec![
         format!("{cores} cores ({}), {} GiB of memory", model.unwrap_or("unknown"), kib.unwrap_or(0) >> 20),
         format!("Linux {}", read("/proc/sys/kernel/osrelease").trim()),
-        format!("load of the last minute before the start: {}", read("/proc/loadavg").split(' ').next().unwrap_or("?")),
-        format!("fdatasync of 4 KiB alone: p50 {:.2} ms", sync_median(dir)? * 1000.0),
+        format!("load {} before the start", read("/proc/loadavg").split(' ').next().unwrap_or("?")),
+        format!("{:.2} ms for an fdatasync of 4 KiB alone", sync_median(dir)? * 1000.0),
     ])
 }
 

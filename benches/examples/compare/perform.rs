@@ -9,6 +9,7 @@ use anyhow::{Context as _, Result, ensure};
 use benches::store::{Args, Outcome};
 use clap::Parser;
 use etcd_client::{Client, GetOptions, ResponseHeader};
+use serde::{Deserialize, Serialize};
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 
@@ -32,7 +33,7 @@ const ATTEMPT_EVERY: Duration = Duration::from_millis(10);
 const ATTEMPT_MAX: Duration = Duration::from_secs(10);
 
 /// What one repetition came to; what wasn't measured is 0.
-#[derive(Default, Clone)]
+#[derive(Default, Clone, Serialize, Deserialize)]
 pub(crate) struct Readings {
     pub(crate) per_second: f64,
     pub(crate) writes_per_second: f64,

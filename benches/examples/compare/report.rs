@@ -1,5 +1,6 @@
 //! What came out, as Markdown.
 
+use std::collections::BTreeSet;
 use std::fmt::Write as _;
 
 use anyhow::Result;
@@ -9,17 +10,17 @@ use super::perform::Readings;
 use super::rows::{Figure, Scenario};
 
 /// All repetitions of a row.
+#[derive(Clone)]
 pub(crate) struct Compared {
     pub(crate) scenario: Scenario,
+    /// Machine, programs and times, in words.
+    pub(crate) run: String,
     pub(crate) etcd: Vec<Readings>,
     pub(crate) ours: Vec<Readings>,
 }
 
 /// Everything that is shown.
-#[derive(Default)]
 pub(crate) struct Report {
-    /// Lines about machine and programs.
-    pub(crate) facts: Vec<String>,
     pub(crate) rows: Vec<Compared>,
     pub(crate) failures: Vec<String>,
 }
@@ -39,17 +40,24 @@ impl Compared {
     fn reached(&self, figure: &Figure) -> bool {
         self.ratio(figure).is_some_and(|ratio| ratio >= figure.must)
     }
+
+    pub(crate) fn all_reached(&self) -> bool {
+        self.scenario.figures.iter().all(|figure| self.reached(figure))
+    }
 }
 
 impl Report {
-    pub(crate) fn all_reached(&self) -> bool {
-        self.rows.iter().all(|row| row.scenario.figures.iter().all(|figure| row.reached(figure)))
+    /// Each once.
+    fn runs(&self) -> Vec<&str> {
+        let mut seen = BTreeSet::new();
+        self.rows.iter().map(|row| row.run.as_str()).filter(|run| seen.insert(*run)).collect()
     }
 
     pub(crate) fn markdown(&self) -> Result<String> {
         let mut out = String::from("# The store beside etcd\n\n");
-        for fact in &self.facts {
-            writeln!(out, "- {fact}")?;
+        let runs = self.runs();
+        for (number, run) in (1..).zip(&runs) {
+            writeln!(out, "{number}. {run}")?;
         }
         writeln!(
             out,
@@ -59,14 +67,15 @@ impl Report {
             out,
             "and memory the other way round. Three members unless the row says so; values of 1 KiB, keys of 32 bytes.\n"
         )?;
-        writeln!(out, "| Row | etcd | ours | ratio | must | reached |\n|---|---|---|---|---|---|")?;
+        writeln!(out, "| Row | etcd | ours | ratio | must | reached | run |\n|---|---|---|---|---|---|---|")?;
         for row in &self.rows {
+            let run = 1 + runs.iter().take_while(|run| **run != row.run).count();
             for figure in row.scenario.figures {
                 let (etcd, ours) = (spread(&row.etcd, figure.of), spread(&row.ours, figure.of));
                 let ratio = row.ratio(figure).map_or("–".to_owned(), |ratio| format!("{ratio:.2}"));
                 writeln!(
                     out,
-                    "| {}: {} | {} | {} | {ratio} | {:.2} | {} |",
+                    "| {}: {} | {} | {} | {ratio} | {:.2} | {} | {run} |",
                     row.scenario.name,
                     figure.what,
                     cell(etcd, figure.unit),

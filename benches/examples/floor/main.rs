@@ -10,7 +10,7 @@
 //!     cargo run -p benches --release --example floor -- put --clients 256 --seconds 5 --total 100000000
 //!     … --depth serve      # each member answers by itself at once: the cost of serving alone
 //!     … --depth replicate  # without logs
-//!     … fan-out --watchers 10000 --rate 1000 --clients 32 --value-size 64 --connections 20 --seconds 5
+//!     … watch --seconds 5  # from a write to its event
 //!
 //! It isn't a store: a member that ends takes everything with it.
 
