@@ -21,9 +21,7 @@ pub(crate) async fn check(app: &App, user: &User, target: &Target, old: &Value, 
         access::RBAC => Box::pin(access::check_grant(app, user, target.resource, old, new)).await,
         kinds::CERTIFICATES => Box::pin(signer(app, user, target, old, new)).await,
         judges::GROUP => Box::pin(parameters(app, user, target, old, new)).await,
-        "resource.k8s.io" if target.resource.name == "resourceclaims" => {
-            Box::pin(spared(app, user, target, old, new)).await
-        }
+        "resource.k8s.io" => Box::pin(spared(app, user, target, old, new)).await,
         _ => Ok(()),
     }
 }
@@ -41,7 +39,13 @@ async fn may(app: &App, user: &User, verb: &str, [group, resource, namespace, na
 /// Quotas take a claim's word that a pod is charged for its devices, so only schedulers may say so. Kubernetes looks for the pod
 /// instead, which may be gone when the claim goes: what is given back wouldn't be what was taken.
 async fn spared(app: &App, user: &User, target: &Target, old: &Value, new: &Value) -> Result<(), Status> {
-    let is_marked = is_of_extended_resources(new) && !is_of_extended_resources(old);
+    let (old_claim, new_claim) = match target.resource.name {
+        "resourceclaims" => (old, new),
+        // A controller with more rights gives its claims these annotations.
+        "resourceclaimtemplates" => (&old["spec"], &new["spec"]),
+        _ => return Ok(()),
+    };
+    let is_marked = is_of_extended_resources(new_claim) && !is_of_extended_resources(old_claim);
     if !is_marked || may(app, user, "create", ["", "bindings", &target.namespace, ""]).await {
         return Ok(());
     }

@@ -298,15 +298,19 @@ fn claims_and_pods_share_the_quota_of_an_extended_resource() {
     user.until(&["get", "pod", "reader", "-o", "jsonpath={.spec.nodeName}"], &node);
     assert_eq!(user.kubectl(&used), "2");
 
-    user.kubectl(&["create", "role", "claimer", "--verb=create", "--resource=resourceclaims"]);
+    user.kubectl(&["create", "role", "claimer", "--verb=create", "--resource=resourceclaims,resourceclaimtemplates"]);
     user.kubectl(&["create", "rolebinding", "ann", "--role=claimer", "--user=ann"]);
-    let by_ann = |metadata: &str| text(&user.try_kubectl(&["create", "--as=ann", "-f", &user.file(&claim(metadata))]));
-    let said = by_ann("name: more");
+    let by_ann = |object: String| text(&user.try_kubectl(&["create", "--as=ann", "-f", &user.file(&object)]));
+    let said = by_ann(claim("name: more"));
     assert!(said.contains("exceeded quota: few, requested: requests.example.org/lamp=1"), "{said}");
-    let said = by_ann("name: more, annotations: {resource.kubernetes.io/extended-resource-claim: 'true'}");
-    assert!(said.contains("only who may create bindings"), "{said}");
+    let mark = "annotations: {resource.kubernetes.io/extended-resource-claim: 'true'}";
+    let template = object("ResourceClaimTemplate", "name: more", &format!("metadata: {{{mark}}}, spec: {{}}"));
+    for marked in [claim(&format!("name: more, {mark}")), template] {
+        let said = by_ann(marked);
+        assert!(said.contains("only who may create bindings"), "{said}");
+    }
     user.kubectl(&["delete", "resourceclaim", "earlier"]);
-    assert_eq!(by_ann("name: more").trim(), "resourceclaim.resource.k8s.io/more created");
+    assert_eq!(by_ann(claim("name: more")).trim(), "resourceclaim.resource.k8s.io/more created");
 }
 
 /// A pod that takes all CPUs of a node. Without a priority class it is as important as any.
