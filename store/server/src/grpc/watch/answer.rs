@@ -6,7 +6,8 @@
 //!          response's body makes each one's answer of it when the client takes more.
 //!
 //! Invariant
-//!   O1  Of what a client doesn't read, at most [`BYTES_MAX`] wait in its stream, or one revision where that is more.
+//!   O1  Of what a client doesn't read, at most [`BYTES_MAX`] wait in its stream, or one revision where that is more:
+//!       twice, if some watchers of its range take all of it and others only its puts or its deletions.
 
 use std::collections::VecDeque;
 use std::pin::Pin;
