@@ -30,6 +30,7 @@ const CONTAINERD: Need = need("containerd", "containerd", "runs containers");
 const RUNC: Need = need("runc", "runc", "starts a container's process");
 const CNI: Need = need("/usr/lib/cni/bridge", "containernetworking-plugins", "gives pods their network");
 const NFT: Need = need("nft", "nftables", "leads services' addresses to pods");
+const IPTABLES: Need = need("iptables", "iptables", "is how CNI's portmap leads a node's ports to pods");
 const IP: Need = need("ip", "iproute2", "removes the pods' bridge when the cluster stops");
 const BUSYBOX: Need = need("busybox", "busybox-static", "is what the demo image is made from");
 
@@ -37,7 +38,7 @@ const BUSYBOX: Need = need("busybox", "busybox-static", "is what the demo image 
 pub(crate) const FOR_UP: &[Need] = &[LIBCLANG, CXX, CC, MAKE, PROTOC, PROTOS, KUBECTL];
 
 /// For pods that are more than hollow.
-pub(crate) const FOR_CONTAINERS: &[Need] = &[CONTAINERD, RUNC, CNI, NFT, IP, BUSYBOX];
+pub(crate) const FOR_CONTAINERS: &[Need] = &[CONTAINERD, RUNC, CNI, NFT, IPTABLES, IP, BUSYBOX];
 
 /// To run the tests as well.
 pub(crate) const FOR_TESTS: &[Need] = &[
@@ -52,6 +53,7 @@ pub(crate) const FOR_TESTS: &[Need] = &[
     RUNC,
     CNI,
     NFT,
+    IPTABLES,
     IP,
     BUSYBOX,
     need("docker-registry", "docker-registry", "serves an image that a test pulls"),
