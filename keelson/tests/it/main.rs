@@ -36,6 +36,7 @@ mod partitions;
 mod ports;
 #[path = "../../../apiserver/server/tests/it/programs.rs"]
 mod programs;
+mod quotas;
 mod registry;
 mod rights;
 mod shares;
