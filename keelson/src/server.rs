@@ -8,6 +8,7 @@ mod authentication;
 
 use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use anyhow::{Context, Result};
 use apiserver_server::{
@@ -78,6 +79,9 @@ pub(crate) struct ServerArgs {
     /// MiB for collections that are often listed; those that don't fit are read from the store
     #[arg(long, default_value_t = 64)]
     list_cache_mib: u16,
+    /// How often the store's history is compacted; 0 leaves that to the store
+    #[arg(long, default_value = "5m", value_parser = crate::store_args::duration)]
+    etcd_compaction_interval: Duration,
     /// What lies encrypted in the store, and by which keys: an `EncryptionConfiguration`
     #[arg(long, value_name = "FILE")]
     encryption_provider_config: Option<PathBuf>,
@@ -174,6 +178,7 @@ fn config(args: &ServerArgs, store: StoreConfig) -> Result<Config> {
         service_networks: args.service_cluster_ip_range.clone(),
         node_ports: (30000, 32767),
         event_ttl: 3600,
+        compact_every: args.etcd_compaction_interval,
         requests_max: args.max_requests_inflight.saturating_add(args.max_mutating_requests_inflight),
         user_bytes_max: usize::from(args.max_mib_per_user) << 20,
         cache_bytes_max: usize::from(args.list_cache_mib) << 20,

@@ -269,7 +269,7 @@ pub(crate) struct StoreArgs {
 }
 
 /// A duration the way Go writes it; some form of 0 is none.
-fn duration(text: &str) -> Result<Duration, String> {
+pub(crate) fn duration(text: &str) -> Result<Duration, String> {
     if matches!(text, "0" | "0s") {
         return Ok(Duration::ZERO);
     }

@@ -108,7 +108,7 @@ async fn start_server(config: Config, shutdown: CancellationToken) -> Result<Api
     let hub = Hub::new(revision, config.cache_bytes_max);
     storage.recent.clear(revision);
     tokio::spawn(hub.clone().feed(storage.clone(), shutdown.clone()));
-    tokio::spawn(compact::run(storage.clone(), hub.clone(), shutdown.clone()));
+    tokio::spawn(compact::run(storage.clone(), hub.clone(), config.compact_every, shutdown.clone()));
     let follower = Follower { storage: storage.clone(), hub: hub.clone(), shutdown: shutdown.clone() };
     let unread = |error: StorageError| StartError::Store(error.to_string());
     let access = match config.authorization {

@@ -1,4 +1,4 @@
-//! Compaction: history older than five minutes is dropped, as kube-apiserver does.
+//! Compaction: history that is older than a period is dropped, as kube-apiserver does.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -8,17 +8,27 @@ use tokio_util::sync::CancellationToken;
 use crate::hub::Hub;
 use crate::storage::Storage;
 
-const EVERY: Duration = Duration::from_secs(300);
+const SWEEP_EVERY: Duration = Duration::from_secs(300);
 
-/// Drops, every five minutes, what was history five minutes ago, and from the cache what was seldom listed since.
-pub(crate) async fn run(storage: Storage, hub: Arc<Hub>, shutdown: CancellationToken) {
+/// Until shutdown: compacts the store, unless `every` is zero, and drops from the cache what is seldom listed.
+pub(crate) async fn run(storage: Storage, hub: Arc<Hub>, every: Duration, shutdown: CancellationToken) {
+    let sweep = async {
+        loop {
+            tokio::time::sleep(SWEEP_EVERY).await;
+            hub.cache.write().sweep();
+        }
+    };
+    shutdown.run_until_cancelled(futures::future::join(sweep, compact(&storage, every))).await;
+}
+
+/// Drops what was history a period ago.
+async fn compact(storage: &Storage, every: Duration) {
+    if every.is_zero() {
+        return;
+    }
     let mut floor = 0;
     loop {
-        tokio::select! {
-            () = shutdown.cancelled() => return,
-            () = tokio::time::sleep(EVERY) => {}
-        }
-        hub.cache.write().sweep();
+        tokio::time::sleep(every).await;
         let Ok(revision) = storage.revision().await else { continue };
         if floor > 0
             && let Err(error) = storage.compact(floor).await

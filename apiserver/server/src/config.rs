@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 pub use api::cidr::Cidr;
 use api::cidr::Family;
@@ -48,6 +49,8 @@ pub struct Config {
     pub node_ports: (u16, u16),
     /// Seconds an Event is kept.
     pub event_ttl: i64,
+    /// How often the store's history is compacted, each time up to the time before; zero: never.
+    pub compact_every: Duration,
     /// Requests that are answered at once; more wait, or are told to come back.
     pub requests_max: u32,
     /// Bytes that one user may hold by unread answers, unfinished requests and open watches.

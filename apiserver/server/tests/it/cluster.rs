@@ -152,6 +152,7 @@ impl Cluster {
             service_networks: vec!["10.96.0.0/16".parse().expect("a range")],
             node_ports: (30000, 32767),
             event_ttl: 3600,
+            compact_every: Duration::from_secs(300),
             requests_max: 600,
             user_bytes_max: 256 << 20,
             cache_bytes_max: 64 << 20,

@@ -31,13 +31,13 @@ struct Said {
 }
 
 /// Seals by turning every bit, which a test can do without.
-fn answer(method: &str, asked: &Said) -> Said {
+fn answer(method: &str, asked: &Said, key: usize) -> Said {
     let turned = || asked.first.iter().map(|byte| !byte).collect();
     match method {
         "/v2.KeyManagementService/Status" => {
-            Said { first: b"v2".to_vec(), second: "ok".to_owned(), third: "k1".to_owned() }
+            Said { first: b"v2".to_vec(), second: "ok".to_owned(), third: format!("k{key}") }
         }
-        "/v2.KeyManagementService/Encrypt" => Said { first: turned(), second: "k1".to_owned(), third: String::new() },
+        "/v2.KeyManagementService/Encrypt" => Said { first: turned(), second: format!("k{key}"), third: String::new() },
         "/v2.KeyManagementService/Decrypt" => Said { first: turned(), ..Said::default() },
         other => panic!("{other} is asked for"),
     }
@@ -45,11 +45,21 @@ fn answer(method: &str, asked: &Said) -> Said {
 
 type Body = http_body_util::combinators::BoxBody<Bytes, std::convert::Infallible>;
 
-async fn serve(request: Request<Incoming>, opened: Arc<AtomicUsize>) -> Result<Response<Body>, hyper::Error> {
+/// What a test sees of a service, and tells it.
+#[derive(Default)]
+struct Plugin {
+    /// Seeds that it opened.
+    opened: AtomicUsize,
+    /// The number of its key.
+    key: AtomicUsize,
+}
+
+async fn serve(request: Request<Incoming>, plugin: Arc<Plugin>) -> Result<Response<Body>, hyper::Error> {
     let method = request.uri().path().to_owned();
-    opened.fetch_add(usize::from(method.ends_with("Decrypt")), Ordering::Relaxed);
+    plugin.opened.fetch_add(usize::from(method.ends_with("Decrypt")), Ordering::Relaxed);
     let body = request.into_body().collect().await?.to_bytes();
-    let answered = answer(&method, &Said::decode(&body[5..]).expect("a message")).encode_to_vec();
+    let answered = answer(&method, &Said::decode(&body[5..]).expect("a message"), plugin.key.load(Ordering::Relaxed))
+        .encode_to_vec();
     let mut out = BytesMut::new();
     out.put_u8(0);
     out.put_u32(answered.len() as u32);
@@ -59,24 +69,24 @@ async fn serve(request: Request<Incoming>, opened: Arc<AtomicUsize>) -> Result<R
     Ok(Response::builder().header("content-type", "application/grpc").body(body).expect("an answer"))
 }
 
-/// A key management service; counts the seeds that it opens.
-fn plugin(socket: &Path) -> Arc<AtomicUsize> {
+/// A key management service.
+fn plugin(socket: &Path) -> Arc<Plugin> {
     let listener = std::os::unix::net::UnixListener::bind(socket).expect("a socket");
     listener.set_nonblocking(true).expect("non-blocking");
-    let opened = Arc::<AtomicUsize>::default();
-    let counter = opened.clone();
+    let plugin = Arc::<Plugin>::default();
+    let own = plugin.clone();
     let serving = async move {
         let listener = tokio::net::UnixListener::from_std(listener).expect("a listener");
         while let Ok((stream, _)) = listener.accept().await {
-            let counter = counter.clone();
-            let service = hyper::service::service_fn(move |request| serve(request, counter.clone()));
+            let own = own.clone();
+            let service = hyper::service::service_fn(move |request| serve(request, own.clone()));
             let builder = hyper::server::conn::http2::Builder::new(TokioExecutor::new());
             tokio::spawn(builder.serve_connection(TokioIo::new(stream), service));
         }
     };
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
     std::thread::spawn(move || runtime.block_on(serving));
-    opened
+    plugin
 }
 
 fn configuration(socket: &Path) -> String {
@@ -90,7 +100,7 @@ fn configuration(socket: &Path) -> String {
 fn a_service_is_asked_for_a_seed_and_not_for_each_secret() {
     let dir = tempfile::tempdir().expect("a folder");
     let socket = dir.path().join("kms.sock");
-    let opened = plugin(&socket);
+    let Plugin { opened, key } = &*plugin(&socket);
     let file = configuration(&socket);
     let first = Cluster::told(&[("encryption", &file)], |config, place| config.encryption = Some(place("encryption")));
     for name in ["a", "b", "c"] {
@@ -102,7 +112,7 @@ fn a_service_is_asked_for_a_seed_and_not_for_each_secret() {
     assert_eq!(opened.load(Ordering::Relaxed), 0, "it knows its own seed");
 
     // Another server over the same store has to ask, once.
-    let second = Cluster::told(&[("encryption", &file)], |config, place| {
+    let mut second = Cluster::told(&[("encryption", &file)], |config, place| {
         config.encryption = Some(place("encryption"));
         config.store = StoreConfig::Remote { endpoints: vec![first.store.clone()], tls: None };
     });
@@ -110,4 +120,13 @@ fn a_service_is_asked_for_a_seed_and_not_for_each_secret() {
     let read = list["items"].as_array().into_iter().flatten().filter(|one| one["data"]["password"] == "aHVudGVyMg==");
     assert_eq!(read.count(), 3, "{list}");
     assert_eq!(opened.load(Ordering::Relaxed), 1);
+
+    // The service takes another key: what is written as it is moves to that.
+    key.store(7, Ordering::Relaxed);
+    second.restart();
+    let has_new_key = || stored(&first, "/registry/core/secrets/default/a").contains("\u{12}\u{2}k7");
+    assert!(!has_new_key());
+    let merge = [("content-type", "application/merge-patch+json")];
+    assert_eq!(call(&second, Method::PATCH, &format!("{SECRETS}/a"), &merge, b"{}").0, StatusCode::OK);
+    assert!(has_new_key());
 }

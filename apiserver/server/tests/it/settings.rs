@@ -57,6 +57,34 @@ fn secrets_lie_encrypted_and_are_served_as_they_are() {
     }
 }
 
+#[test]
+fn a_secret_that_is_written_as_it_is_lies_under_the_new_key() {
+    let mut cluster =
+        Cluster::told(&[("encryption", ENCRYPTION)], |config, place| config.encryption = Some(place("encryption")));
+    let (_, made) = post(&cluster, SECRETS, &json!({"metadata": {"name": "s"}, "data": {"password": "aHVudGVyMg=="}}));
+    let key =
+        |cluster: &Cluster| stored(cluster, "/registry/core/secrets/default/s").split(':').nth(4).map(str::to_owned);
+    let second = "keys: [{name: second, secret: ZmVkY2JhOTg3NjU0MzIxMGZlZGNiYTk4NzY1NDMyMTA=}, ";
+    std::fs::write(cluster.dir.path().join("encryption"), ENCRYPTION.replace("keys: [", second)).expect("written");
+    cluster.restart();
+    let path = format!("{SECRETS}/s");
+    assert_eq!(call(&cluster, Method::GET, &path, &[], b"").1, made);
+    assert_eq!(key(&cluster).as_deref(), Some("first"));
+    let (_, again) =
+        call(&cluster, Method::PUT, &path, &[("content-type", "application/json")], made.to_string().as_bytes());
+    assert_eq!((key(&cluster).as_deref(), &again["data"]), (Some("second"), &made["data"]));
+}
+
+#[test]
+fn history_is_dropped_a_period_after_it_was_made() {
+    let cluster = Cluster::told(&[], |config, _| config.compact_every = std::time::Duration::from_secs(1));
+    let [first, _] = ["a", "b"].map(|name| post(&cluster, SECRETS, &json!({"metadata": {"name": name}})).1);
+    let version = first["metadata"]["resourceVersion"].as_str().expect("a version");
+    let then = format!("{SECRETS}?resourceVersionMatch=Exact&resourceVersion={version}");
+    until("it is kept", || call(&cluster, Method::GET, &then, &[], b"").0 == StatusCode::GONE);
+    assert_eq!(call(&cluster, Method::GET, SECRETS, &[], b"").1["items"][0]["metadata"], first["metadata"]);
+}
+
 const POLICY: &str = "
 kind: Policy
 apiVersion: audit.k8s.io/v1
