@@ -6,7 +6,7 @@
 //!          to the level that uses the least of its share, and there to the flow that was served the least.
 //!
 //! Invariants
-//!   P1  No more seats are taken than there are, but for levels that are exempt.
+//!   P1  No more seats are taken than there are, but for levels that are exempt, and no level borrows more than it may.
 //!   P2  The part of a level's share that it doesn't lend is free for it whenever it isn't used by itself.
 //!   P3  Of two flows that always have requests waiting, neither is served more than one request ahead of the other.
 //!   P4  Every queue is bounded; who finds it full is refused at once.
@@ -23,6 +23,8 @@ pub struct Limits {
     pub seats: Option<u32>,
     /// How many of them others may use while it doesn't.
     pub lends: u32,
+    /// How many it may use beyond its share; `None`: all that others lend.
+    pub borrows: Option<u32>,
     /// Requests of one flow that may wait; 0 if none may.
     pub waits_of_flow: usize,
     /// Requests of the level that may wait.
@@ -123,7 +125,9 @@ impl Seats {
     /// let it wait for as many as it wants.
     fn may_run(&self, name: &str, level: &Level, seats: u32) -> bool {
         let is_last = |(other, waiting): (&String, &Level)| {
-            other == name || waiting.waiting == 0 || waiting.load() >= level.load()
+            // One that waits for its own limit has no use for what is free.
+            let is_capped = || waiting.next().is_some_and(|(_, seats)| seats > waiting.allowed());
+            other == name || waiting.waiting == 0 || waiting.load() >= level.load() || is_capped()
         };
         seats <= self.free(name) && (seats <= level.reserved() || self.levels.iter().all(is_last))
     }
@@ -132,7 +136,8 @@ impl Seats {
     fn free(&self, name: &str) -> u32 {
         let running: u32 = self.levels.values().filter(|level| level.limits.seats.is_some()).map(|l| l.running).sum();
         let reserved: u32 = self.levels.iter().filter(|(other, _)| *other != name).map(|(_, l)| l.reserved()).sum();
-        self.all.saturating_sub(running).saturating_sub(reserved)
+        let allowed = self.levels.get(name).map_or(u32::MAX, Level::allowed);
+        self.all.saturating_sub(running).saturating_sub(reserved).min(allowed)
     }
 
     /// A request comes, with its [`Seats::width`]. Its ticket is returned by [`Seats::leave`] when it has waited long enough.
@@ -202,6 +207,12 @@ impl Seats {
 }
 
 impl Level {
+    /// Seats that it may take yet, however many are free.
+    fn allowed(&self) -> u32 {
+        let most = self.limits.seats.zip(self.limits.borrows).map(|(own, more)| own.saturating_add(more));
+        most.map_or(u32::MAX, |most| most.saturating_sub(self.running))
+    }
+
     /// A flow that has nothing here leaves no trace.
     fn forget(&mut self, name: &str) {
         if self.flows.get(name).is_some_and(|flow| flow.running == 0 && flow.waiting.is_empty()) {

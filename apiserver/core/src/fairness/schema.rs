@@ -140,6 +140,9 @@ impl Schemas {
             Limits {
                 seats: Some(own),
                 lends: part(own.into(), number(level, "/spec/limited/lendablePercent", 0).clamp(0, 100), 100).min(own),
+                borrows: level["spec"]["limited"]["borrowingLimitPercent"]
+                    .as_i64()
+                    .map(|percent| part(own.into(), percent, 100)),
                 waits_of_flow: length * of("/handSize", 8),
                 waits: length * of("/queues", 64),
             }
@@ -341,7 +344,7 @@ mod tests {
         let limits = defaults_taken().limits(600);
         assert_eq!(limits["exempt"], Limits::default());
         // 100 of 245 shares.
-        let low = Limits { seats: Some(245), lends: 221, waits_of_flow: 300, waits: 6400 };
+        let low = Limits { seats: Some(245), lends: 221, borrows: None, waits_of_flow: 300, waits: 6400 };
         assert_eq!(limits["workload-low"], low);
         assert_eq!((limits["catch-all"].seats, limits["catch-all"].waits), (Some(13), 0));
     }

@@ -9,7 +9,7 @@ fn turn(level: &str, flow: &str) -> Turn {
 }
 
 fn limits(seats: u32, lends: u32) -> Limits {
-    Limits { seats: Some(seats), lends, waits_of_flow: 50, waits: 100 }
+    Limits { seats: Some(seats), lends, borrows: None, waits_of_flow: 50, waits: 100 }
 }
 
 /// Ten seats: four for `low`, which lends all of them, six for `high`, which lends two.
@@ -129,4 +129,18 @@ proptest! {
         prop_assert!(waiting.is_empty(), "{:?} wait for ever", waiting);
         prop_assert!(seats.levels.values().all(|level| level.flows.is_empty() && level.running == 0));
     }
+}
+
+/// P1.
+#[test]
+fn a_level_borrows_no_more_than_it_may_and_keeps_nobody_from_the_rest() {
+    let mut seats = Seats::default();
+    let levels =
+        [("capped", Limits { borrows: Some(1), ..limits(1, 0) }), ("free", limits(1, 0)), ("idle", limits(8, 8))];
+    seats.set(10, levels.map(|(name, limits)| (name.to_owned(), limits)).into());
+    let mut running = |level: &str, first: u64| {
+        let turn = Turn { level: level.to_owned(), flow: String::new() };
+        (first..first + 10).filter(|ticket| seats.arrive(&turn, 1, *ticket) == Verdict::Run).count()
+    };
+    assert_eq!((running("capped", 0), running("free", 10)), (2, 8));
 }
