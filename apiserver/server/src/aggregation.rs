@@ -148,7 +148,7 @@ pub(crate) async fn pass(app: &App, mut call: Call, service: &Value) -> Result<R
     let to = reach(app, service).await.map_err(unavailable)?;
     let path = proxy::path_and_query(&call.path, &call.raw_query);
     let headers = headers(&call.user, passed_on(&call.headers));
-    outgoing::forward(app, &mut call, &to, &path, headers).await.map_err(unavailable)
+    outgoing::forward(app, &mut call, (&to, &path), headers, unavailable).await
 }
 
 /// Looks after the other servers until shutdown: whether they answer, and what they have.

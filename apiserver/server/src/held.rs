@@ -21,7 +21,7 @@ use parking_lot::Mutex;
 use crate::http::{Body, BoxError};
 
 /// What an answer that goes on is counted as, such as a watch: its task and its stream.
-const OPEN_BYTES: usize = 8 << 10;
+pub(crate) const OPEN_BYTES: usize = 8 << 10;
 /// Smaller pieces aren't counted: connections don't take many of them before they are read.
 const COUNTED_BYTES_MIN: usize = 64 << 10;
 /// Users remembered though they hold nothing.

@@ -4,6 +4,7 @@
 
 use std::collections::HashSet;
 use std::panic::AssertUnwindSafe;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -149,7 +150,8 @@ where
     let id = parts.headers.get(AUDIT_ID).cloned().or_else(|| fresh_uid().try_into().ok());
     parts.headers.extend(id.clone().map(|id| (AUDIT_ID, id)));
     let remarks = Arc::<Mutex<Remarks>>::default();
-    let answered = respond(app, user, (parts, body), &remarks).await;
+    // The router has a guard of its own, within the audit log's view; this one is for all around it.
+    let answered = guarded(None, pin!(respond(app, user, (parts, body), &remarks))).await;
     let mut response = answered.unwrap_or_else(|status| {
         reply_status(&status, accept.as_ref().and_then(|accept| accept.to_str().ok()).unwrap_or(""))
     });
@@ -196,6 +198,8 @@ where
         Err(status) => (user, Some(status)),
     };
     let account = app.accounts.of(&user.name)?;
+    // What takes no seat is bounded by this alone, until it is answered.
+    let _pending = is_stream(&wanted).then(|| account.hold(held::OPEN_BYTES));
     let patience = patience(&wanted, &query)?;
     let is_pretty = patience.is_some() && matches!(query.get("pretty"), Some("true" | "1"));
     if is_pretty {
@@ -288,15 +292,21 @@ where
     // Before the seat, which others can use meanwhile.
     app.heartbeats.gather(wanted).await;
     let limit = query.filled("limit").and_then(|limit| limit.parse().ok()).unwrap_or(0);
-    let seat = app.seats.take(user, wanted, limit).await?;
+    // Whoever is at a stream's other end may never begin his answer, and would keep the seat.
+    let seat = if is_stream(wanted) { None } else { app.seats.take(user, wanted, limit).await? };
     // While it waited, those before it may have been answered and not read.
     account.check()?;
     Ok((body, seat))
 }
 
+/// Whether a request is a connection to somebody else. Source: kube-apiserver's `LongRunningFunc`.
+fn is_stream(wanted: &Attributes<'_>) -> bool {
+    matches!(wanted.subresource, "attach" | "exec" | "log" | "portforward" | "proxy")
+}
+
 /// How long a request may take; `None` if it may go on for as long as its client likes.
 fn patience(wanted: &Attributes<'_>, query: &Query) -> Result<Option<Duration>, Status> {
-    if wanted.verb == "watch" || matches!(wanted.subresource, "attach" | "exec" | "log" | "portforward" | "proxy") {
+    if wanted.verb == "watch" || is_stream(wanted) {
         return Ok(None);
     }
     let Some(text) = query.filled("timeout").filter(|text| *text != "0") else { return Ok(Some(REQUEST_MAX)) };
@@ -331,7 +341,7 @@ where
     B: http_body::Body<Data = Bytes> + Send,
     B::Error: Into<BoxError>,
 {
-    let (mut body, mut held, mut all) = (std::pin::pin!(body), account.hold(0), Vec::new());
+    let (mut body, mut held, mut all) = (pin!(body), account.hold(0), Vec::new());
     while let Some(frame) = body.frame().await.map(|frame| frame.map_err(Into::<BoxError>::into)) {
         let frame = frame.map_err(|error| Status::bad_request(format!("reading the body: {error}")))?;
         let Some(data) = frame.data_ref() else { continue };

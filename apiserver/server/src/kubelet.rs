@@ -91,8 +91,7 @@ pub(crate) async fn stream(
     let (to, headers) = (place.agent.destination(app)?, outgoing::passed_on(&call.headers));
     // Agents serve logs plainly.
     let socket = if what == "containerLogs" && upgrade == "websocket" { call.extensions.remove() } else { None };
-    let answer =
-        outgoing::forward(app, &mut call, &to, &path, headers).await.map_err(|why| place.agent.unreachable(&why))?;
+    let answer = outgoing::forward(app, &mut call, (&to, &path), headers, |why| place.agent.unreachable(&why)).await?;
     match socket {
         _ if what == "containerLogs" && !answer.status().is_success() => Err(refusal(answer).await),
         Some(socket) => websocket::log(&call, socket, answer.into_body()),

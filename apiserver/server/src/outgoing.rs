@@ -1,10 +1,12 @@
 //! Requests that this server makes or passes on: to node agents, webhooks, pods, services.
 //!
-//! Bounds: the time to connect. What flows after an upgrade is carried byte for byte.
+//! Bounds: the time to connect; a connection that is opened for a client counts as his memory. What flows after an upgrade is
+//! carried byte for byte.
 
 use std::sync::Arc;
 use std::time::Duration;
 
+use api::status::Status;
 use bytes::Bytes;
 use http::{HeaderMap, HeaderName, Method, Request, Response, StatusCode, Uri, header};
 use http_body_util::{BodyExt, Full, Limited};
@@ -18,11 +20,14 @@ use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 
 use crate::app::App;
-use crate::http::{Body, BoxError, Call, Upgraded, full};
+use crate::held::Held;
+use crate::http::{Body, BoxError, Call, Upgraded, full, holding};
 
 const CONNECT_MAX: Duration = Duration::from_secs(5);
 /// Copied at a time in each direction of an upgraded connection.
 const COPY_BYTES: usize = 16 * 1024;
+/// What a connection that is passed on counts as: those copies, and the buffers of TLS and HTTP at both ends.
+const CONNECTION_BYTES: usize = 4 * COPY_BYTES;
 /// Of an answer that refuses an upgrade.
 pub(crate) const REFUSAL_BYTES_MAX: usize = 64 * 1024;
 
@@ -157,29 +162,33 @@ pub(crate) fn passed_on(from: &HeaderMap) -> HeaderMap {
 /// Passes a request on, with these headers, and its answer back; upgraded if both sides want that.
 ///
 /// # Errors
-/// Why the other side can't be reached.
+/// What `unreachable` makes of why the other side can't be reached; 429 if the user holds too much.
 pub(crate) async fn forward(
     app: &App,
     call: &mut Call,
-    to: &Destination,
-    path: &str,
+    (to, path): (&Destination, &str),
     mut headers: HeaderMap,
-) -> Result<Response<Body>, String> {
+    unreachable: impl Fn(String) -> Status,
+) -> Result<Response<Body>, Status> {
+    let mut held = call.account.hold(0);
+    held.grow(CONNECTION_BYTES)?;
     let client = call.headers.get(header::UPGRADE).and_then(|_| call.extensions.remove::<OnUpgrade>());
     if client.is_some() {
         for name in [header::CONNECTION, header::UPGRADE] {
             headers.extend(call.headers.get(&name).map(|value| (name, value.clone())));
         }
     }
-    let request = request(to, call.method.clone(), path, headers, call.body.clone())?;
-    let response = connect(to).await?.send_request(request).await;
-    let response = response.map_err(|error| format!("asking {}: {error}", to.address))?;
+    let request = request(to, call.method.clone(), path, headers, call.body.clone()).map_err(&unreachable)?;
+    let response = connect(to).await.map_err(&unreachable)?.send_request(request).await;
+    let response = response.map_err(|error| unreachable(format!("asking {}: {error}", to.address)))?;
     match client {
-        Some(client) if response.status() == StatusCode::SWITCHING_PROTOCOLS => Ok(switched(app, client, response)),
+        Some(client) if response.status() == StatusCode::SWITCHING_PROTOCOLS => {
+            Ok(switched(app, client, response, held))
+        }
         Some(_) => Ok(refused(response).await),
         None => {
             let (parts, body) = response.into_parts();
-            Ok(answer(parts.status, &parts.headers, body.map_err(Into::into).boxed_unsync()))
+            Ok(answer(parts.status, &parts.headers, holding(body.map_err(Into::into).boxed_unsync(), held)))
         }
     }
 }
@@ -191,14 +200,14 @@ fn answer(status: StatusCode, headers: &HeaderMap, body: Body) -> Response<Body>
     answer
 }
 
-fn switched(app: &App, client: OnUpgrade, response: Response<hyper::body::Incoming>) -> Response<Body> {
+fn switched(app: &App, client: OnUpgrade, response: Response<hyper::body::Incoming>, held: Held) -> Response<Body> {
     let mut answer = Response::new(full(Bytes::new()));
     *answer.status_mut() = StatusCode::SWITCHING_PROTOCOLS;
     *answer.headers_mut() = response.headers().clone();
     let (other, shutdown) = (hyper::upgrade::on(response), app.shutdown.clone());
     let Upgraded(ended) = answer.extensions_mut().get_or_insert_default::<Upgraded>().clone();
     tokio::spawn(async move {
-        let _open = ended.drop_guard();
+        let _open = (ended.drop_guard(), held);
         tokio::select! {
             () = shutdown.cancelled() => {}
             result = join(client, other) => if let Err(error) = result {

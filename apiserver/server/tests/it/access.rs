@@ -48,7 +48,7 @@ impl<'a> Caller<'a> {
     }
 
     /// What is asked for is known a moment after it was written.
-    fn until(&self, path: &str, code: u16) {
+    pub(crate) fn until(&self, path: &str, code: u16) {
         let deadline = Instant::now() + Duration::from_secs(20);
         loop {
             let (got, body) = self.get(path);

@@ -42,15 +42,19 @@ fn harbour(asked: &Parts, _: &Value) -> Value {
 /// A cluster with the harbour behind it.
 fn beside_the_sea() -> Cluster {
     let cluster = Cluster::told(&[], |config, path| config.proxy_client = Some((path("node.crt"), path("node.key"))));
-    let port = outside::serve(cluster.dir.path(), harbour).port();
+    put_behind(&cluster, outside::serve(cluster.dir.path(), harbour).port());
+    cluster
+}
+
+/// Makes a server on this machine that of `sea.example`.
+pub(crate) fn put_behind(cluster: &Cluster, port: u16) {
     let service =
         json!({"metadata": {"name": "harbour"}, "spec": {"type": "ExternalName", "externalName": "localhost"}});
-    assert_eq!(post(&cluster, "/api/v1/namespaces/default/services", &service).0.as_u16(), 201);
+    assert_eq!(post(cluster, "/api/v1/namespaces/default/services", &service).0.as_u16(), 201);
     let place = json!({"name": "harbour", "namespace": "default", "port": port});
     let api = json!({"metadata": {"name": "v1.sea.example"}, "spec": {"group": "sea.example", "version": "v1", "service": place,
         "insecureSkipTLSVerify": true, "groupPriorityMinimum": 1000, "versionPriority": 15}});
-    assert_eq!(post(&cluster, "/apis/apiregistration.k8s.io/v1/apiservices", &api).0.as_u16(), 201);
-    cluster
+    assert_eq!(post(cluster, "/apis/apiregistration.k8s.io/v1/apiservices", &api).0.as_u16(), 201);
 }
 
 #[test]

@@ -1,17 +1,24 @@
 //! An apiserver over Debian's etcd, in a folder that goes with the test.
 
-use std::net::{Ipv4Addr, SocketAddr, TcpListener};
+use std::net::{Ipv4Addr, SocketAddr, TcpListener, TcpStream};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use apiserver_server::{AccountTokens, Apiserver, Authentication, Authorization, Config, Plugin, StoreConfig, start};
 use rcgen::{BasicConstraints, CertificateParams, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair, SanType};
+use rustls::pki_types::CertificateDer;
+use rustls::pki_types::pem::PemObject as _;
+use rustls::{ClientConfig, ClientConnection, RootCertStore, StreamOwned};
+use serde_json::json;
 use tempfile::TempDir;
 use tokio::runtime::Runtime;
 use tokio_util::sync::CancellationToken;
 
+use crate::access::Caller;
 use crate::relay::Relay;
+use crate::wire::post;
 
 /// A running apiserver and its store; both end with it.
 pub(crate) struct Cluster {
@@ -26,6 +33,8 @@ pub(crate) struct Cluster {
     etcd: Child,
 }
 
+pub(crate) type Connection = StreamOwned<ClientConnection, TcpStream>;
+
 pub(crate) fn free_port() -> u16 {
     TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).and_then(|l| l.local_addr()).expect("a free port").port()
 }
@@ -36,7 +45,10 @@ fn issue(issuer: &Issuer<'_, KeyPair>, dir: &Path, name: &str, user: &str, group
     params.distinguished_name.push(DnType::OrganizationName, group);
     let usage = if server { ExtendedKeyUsagePurpose::ServerAuth } else { ExtendedKeyUsagePurpose::ClientAuth };
     params.extended_key_usages = vec![usage];
-    params.subject_alt_names = vec![SanType::IpAddress(Ipv4Addr::LOCALHOST.into())];
+    params.subject_alt_names = vec![
+        SanType::IpAddress(Ipv4Addr::LOCALHOST.into()),
+        SanType::DnsName("hook.default.svc".try_into().expect("a name")),
+    ];
     let key = KeyPair::generate().expect("a key");
     let cert = params.signed_by(&key, issuer).expect("a certificate");
     std::fs::write(dir.join(format!("{name}.crt")), cert.pem()).expect("write");
@@ -83,7 +95,7 @@ fn start_etcd(dir: &Path) -> (Child, String) {
             .spawn()
             .expect("etcd is installed (Debian's package etcd-server)");
         while child.try_wait().expect("a child").is_none() && Instant::now() < deadline {
-            if std::net::TcpStream::connect((Ipv4Addr::LOCALHOST, client)).is_ok() {
+            if TcpStream::connect((Ipv4Addr::LOCALHOST, client)).is_ok() {
                 return (child, url);
             }
             std::thread::yield_now();
@@ -201,6 +213,25 @@ impl Cluster {
 
     pub(crate) fn kubeconfig(&self) -> PathBuf {
         self.dir.path().join("kubeconfig")
+    }
+
+    /// A connection without a certificate, for who speaks HTTP himself.
+    pub(crate) fn connect(&self) -> Connection {
+        let mut roots = RootCertStore::empty();
+        roots.add(CertificateDer::from_pem_file(self.dir.path().join("ca.crt")).expect("PEM")).expect("a CA");
+        let tls = ClientConfig::builder().with_root_certificates(roots).with_no_client_auth();
+        let tls = ClientConnection::new(Arc::new(tls), self.address.ip().into()).expect("TLS");
+        let stream = TcpStream::connect(self.address).expect("a connection");
+        stream.set_read_timeout(Some(Duration::from_secs(30))).expect("a timeout");
+        StreamOwned::new(tls, stream)
+    }
+
+    /// Makes alice, whose token is `s3cret`, an administrator. She is none of the masters, to whom no bound applies.
+    pub(crate) fn trust_alice(&self) {
+        let binding = json!({"metadata": {"name": "alice"}, "subjects": [{"kind": "User", "name": "alice"}],
+            "roleRef": {"kind": "ClusterRole", "name": "cluster-admin"}});
+        post(self, "/apis/rbac.authorization.k8s.io/v1/clusterrolebindings", &binding);
+        Caller::with_token(self, "s3cret").until("/api/v1/nodes", 200);
     }
 
     /// A client within the process.

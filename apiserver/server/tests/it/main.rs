@@ -24,5 +24,6 @@ mod scheduling;
 mod settings;
 mod unanswered;
 mod upstream;
+mod waiting;
 mod websocket;
 mod wire;

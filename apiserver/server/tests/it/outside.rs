@@ -4,6 +4,7 @@ use std::net::SocketAddr;
 use std::path::Path;
 use std::sync::Arc;
 
+use futures::TryFutureExt as _;
 use http::request::Parts;
 use http::{Request, Response};
 use http_body_util::{BodyExt as _, Full};
@@ -13,7 +14,7 @@ use rustls::server::WebPkiClientVerifier;
 use serde_json::Value;
 use tokio_rustls::TlsAcceptor;
 
-/// Answers a request, which has its sender's address and certificate as extensions, and its body.
+/// Answers a request, which has its sender's address and certificate as extensions, and its body. Null: never.
 type Answer = dyn Fn(&Parts, &Value) -> Value + Send + Sync;
 
 fn acceptor(dir: &Path) -> TlsAcceptor {
@@ -33,11 +34,25 @@ fn acceptor(dir: &Path) -> TlsAcceptor {
     TlsAcceptor::from(Arc::new(tls))
 }
 
-async fn reply(request: Request<Incoming>, answer: Arc<Answer>) -> Result<Response<Full<bytes::Bytes>>, hyper::Error> {
+async fn reply(
+    mut request: Request<Incoming>,
+    answer: Arc<Answer>,
+) -> Result<Response<Full<bytes::Bytes>>, hyper::Error> {
+    if request.headers().get("upgrade").is_some_and(|protocol| protocol == "echo") {
+        tokio::spawn(hyper::upgrade::on(&mut request).map_ok(TokioIo::new).and_then(async |connection| {
+            let (mut from, mut to) = tokio::io::split(connection);
+            Ok(tokio::io::copy(&mut from, &mut to).await)
+        }));
+        let switched = Response::builder().status(101).header("connection", "upgrade").header("upgrade", "echo");
+        return Ok(switched.body(Full::default()).expect("an answer"));
+    }
     let (parts, body) = request.into_parts();
     let body = body.collect().await?.to_bytes();
     let asked = serde_json::from_slice(&body).unwrap_or_default();
-    Ok(Response::new(Full::new(answer(&parts, &asked).to_string().into())))
+    match answer(&parts, &asked) {
+        Value::Null => std::future::pending().await,
+        answered => Ok(Response::new(Full::new(answered.to_string().into()))),
+    }
 }
 
 /// Serves with the certificate of a cluster's folder until the test's process ends.
@@ -56,7 +71,11 @@ pub(crate) fn serve(dir: &Path, answer: impl Fn(&Parts, &Value) -> Value + Send 
                 request.extensions_mut().insert(certificate.clone());
                 reply(request, answer.clone())
             });
-            tokio::spawn(hyper::server::conn::http1::Builder::new().serve_connection(TokioIo::new(stream), service));
+            tokio::spawn(
+                hyper::server::conn::http1::Builder::new()
+                    .serve_connection(TokioIo::new(stream), service)
+                    .with_upgrades(),
+            );
         }
     };
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");

@@ -1,0 +1,126 @@
+//! Requests that are passed on to somebody who never answers: what they keep from others, and for how long.
+
+use std::io::{BufRead as _, BufReader, Write as _};
+use std::sync::mpsc;
+use std::time::Duration;
+
+use apiserver_server::Config;
+use serde_json::{Value, json};
+
+use crate::access::Caller;
+use crate::aggregated::put_behind;
+use crate::cluster::{Cluster, Connection};
+use crate::judges::until;
+use crate::outside;
+use crate::wire::{MAPS, post};
+
+const BOATS: &str = "/apis/sea.example/v1/namespaces/default/boats";
+
+/// A cluster with a server behind it that never answers for the boat `calm`, and tells when it is asked for that.
+fn becalmed(change: impl FnOnce(&mut Config)) -> (Cluster, mpsc::Receiver<()>) {
+    let cluster = Cluster::told(&[], |config, _| change(config));
+    let (asked, heard) = mpsc::channel();
+    let address = outside::serve(cluster.dir.path(), move |request, body| {
+        if request.uri.path().contains("/calm") {
+            asked.send(()).expect("the test listens");
+            return Value::Null;
+        }
+        json!({"kind": "APIResourceList", "groupVersion": "sea.example/v1", "resources": [], "got": [request.method.as_str(), body]})
+    });
+    put_behind(&cluster, address.port());
+    cluster.trust_alice();
+    Caller::with_token(&cluster, "s3cret").until(BOATS, 200);
+    (cluster, heard)
+}
+
+/// A request of alice's that was sent.
+struct Asked(BufReader<Connection>);
+
+impl Asked {
+    fn get(cluster: &Cluster, path: &str, headers: &str) -> Self {
+        let mut connection = cluster.connect();
+        write!(connection, "GET {path} HTTP/1.1\r\nHost: here\r\nAuthorization: Bearer s3cret\r\n{headers}\r\n")
+            .expect("sent");
+        Self(BufReader::new(connection))
+    }
+
+    /// The answer's lines up to an empty one, in lower case.
+    fn head(&mut self) -> String {
+        let lines = (&mut self.0).lines().map(|line| line.expect("an answer"));
+        lines.take_while(|line| !line.is_empty()).collect::<Vec<_>>().join("\n").to_lowercase()
+    }
+
+    fn is_told_to_come_back(&mut self) -> bool {
+        let head = self.head();
+        head.starts_with("http/1.1 429") && head.contains("retry-after: 1")
+    }
+}
+
+/// Requests that have all arrived at the other server.
+fn waiting(cluster: &Cluster, heard: &mpsc::Receiver<()>, path: &str, count: usize) -> Vec<Asked> {
+    let ask = |number| {
+        let asked = Asked::get(cluster, path, "");
+        heard.recv_timeout(Duration::from_secs(10)).unwrap_or_else(|_| panic!("request {number} isn't passed on"));
+        asked
+    };
+    (0..count).map(ask).collect()
+}
+
+/// What fits into a mebibyte: a connection counts as 64 KiB, and 8 more until it is answered.
+const WAITING: usize = 14;
+const UPGRADED: usize = 15;
+
+#[test]
+fn who_waits_for_a_proxy_keeps_no_seat_but_pays_with_his_memory() {
+    let (cluster, heard) = becalmed(|config| (config.requests_max, config.user_bytes_max) = (4, 1 << 20));
+    let path = format!("{BOATS}/calm/proxy");
+    let all = waiting(&cluster, &heard, &path, WAITING);
+    assert!(Asked::get(&cluster, &path, "").is_told_to_come_back());
+    let bob = Caller::with_certificate(&cluster, "admin").send(&["-H", "Impersonate-User: bob"], "/api");
+    assert_eq!(bob.0, 200, "he has the same priority");
+    drop(all);
+    Caller::with_token(&cluster, "s3cret").until(BOATS, 200);
+}
+
+#[test]
+fn a_connection_that_was_upgraded_is_paid_for_until_it_ends() {
+    let (cluster, _) = becalmed(|config| config.user_bytes_max = 1 << 20);
+    let alice = Caller::with_token(&cluster, "s3cret");
+    let put = alice.send(&["-X", "PUT", "-d", "7"], &format!("{BOATS}/b/proxy"));
+    assert_eq!(put.1["got"], json!(["PUT", 7]), "any method is passed on");
+    let upgrade = || Asked::get(&cluster, &format!("{BOATS}/b/proxy"), "Connection: upgrade\r\nUpgrade: echo\r\n");
+    let mut all: Vec<Asked> = Vec::new();
+    for _ in 0..UPGRADED {
+        let mut asked = upgrade();
+        assert!(asked.head().starts_with("http/1.1 101"));
+        asked.0.get_mut().write_all(b"ahoy\n\n").expect("sent");
+        assert_eq!(asked.head(), "ahoy");
+        all.push(asked);
+    }
+    assert!(upgrade().is_told_to_come_back());
+    drop(all);
+    alice.until(BOATS, 200);
+}
+
+#[test]
+fn a_priority_level_that_is_full_refuses_its_own_and_nobody_else() {
+    let (cluster, heard) = becalmed(|config| config.requests_max = 100);
+    let group = "/apis/flowcontrol.apiserver.k8s.io/v1";
+    let limited =
+        json!({"nominalConcurrencyShares": 1, "borrowingLimitPercent": 0, "limitResponse": {"type": "Reject"}});
+    let level = json!({"metadata": {"name": "narrow"}, "spec": {"type": "Limited", "limited": limited}});
+    let (_, level) = post(&cluster, &format!("{group}/prioritylevelconfigurations"), &level);
+    let boats = json!({"verbs": ["*"], "apiGroups": ["sea.example"], "resources": ["*"], "namespaces": ["*"]});
+    let rule = json!({"subjects": [{"kind": "User", "user": {"name": "alice"}}], "resourceRules": [boats]});
+    let spec = json!({"priorityLevelConfiguration": {"name": "narrow"}, "matchingPrecedence": 50, "rules": [rule]});
+    post(&cluster, &format!("{group}/flowschemas"), &json!({"metadata": {"name": "boats"}, "spec": spec}));
+    let uid = level["metadata"]["uid"].as_str().expect("a level");
+    until("her requests aren't sorted into it", || Asked::get(&cluster, BOATS, "").head().contains(uid));
+
+    // It has one seat, which a request keeps until its time is up.
+    let mut first = waiting(&cluster, &heard, &format!("{BOATS}/calm?timeout=5s"), 1);
+    assert!(Asked::get(&cluster, BOATS, "").is_told_to_come_back());
+    assert!(Asked::get(&cluster, MAPS, "").head().starts_with("http/1.1 200"));
+    assert!(first[0].head().starts_with("http/1.1 504"));
+    assert!(Asked::get(&cluster, BOATS, "").head().starts_with("http/1.1 200"));
+}
