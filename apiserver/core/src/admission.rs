@@ -185,20 +185,21 @@ pub fn check_growth<'a>(old: &Value, new: &Value, class: impl Fn(&str) -> Option
 ///
 /// # Errors
 /// 422.
-pub fn check_admin_access(resource: &Resource, claim: &Value, namespace: &Value) -> Result<(), Status> {
+pub fn check_admin_access(resource: &Resource, old: &Value, claim: &Value, namespace: &Value) -> Result<(), Status> {
     const LABEL: &str = "resource.kubernetes.io/admin-access";
-    let mut requests =
-        meta::items(claim, "/spec/devices/requests").iter().chain(meta::items(claim, "/spec/spec/devices/requests"));
-    let asking = requests.position(|request| request.get("exactly").unwrap_or(request)["adminAccess"] == true);
-    let Some(index) = asking.filter(|_| namespace["metadata"]["labels"][LABEL] != "true") else { return Ok(()) };
+    // What was asked for, or given, can't be changed: it is looked at when it comes.
+    let first = |field: &str, path: &str| {
+        let is_admin = |device: &Value| device.get("exactly").unwrap_or(device)["adminAccess"] == true;
+        let index = meta::items(claim, path).iter().position(is_admin).filter(|_| meta::at(old, path).is_none())?;
+        Some(format!("{field}[{index}].adminAccess"))
+    };
+    let field = first("spec.devices.requests", "/spec/devices/requests")
+        .or_else(|| first("spec.devices.requests", "/spec/spec/devices/requests"))
+        .or_else(|| first("status.allocation.devices.results", "/status/allocation/devices/results"));
+    let Some(field) = field.filter(|_| namespace["metadata"]["labels"][LABEL] != "true") else { return Ok(()) };
     let why =
         format!("Forbidden: admin access to devices requires the `{LABEL}: true` label on the containing namespace");
-    Err(Status::invalid(
-        resource.group,
-        resource.kind,
-        meta::name(claim),
-        vec![Cause::worded(format!("spec.devices.requests[{index}].adminAccess"), why)],
-    ))
+    Err(Status::invalid(resource.group, resource.kind, meta::name(claim), vec![Cause::worded(field, why)]))
 }
 
 /// Seconds that a pod stays on a node that isn't ready or can't be reached.

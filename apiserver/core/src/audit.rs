@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use serde_json::{Value, json};
 
 use crate::authorization::Attributes;
+use crate::authorization::impersonation::Mode;
 use crate::meta;
 use crate::request::ResourcePath;
 use crate::user::User;
@@ -99,7 +100,7 @@ fn means_resource(rule: &Value, wanted: &Attributes<'_>) -> bool {
     };
     let is_meant = |entry: &Value| {
         let list = meta::items(entry, "/resources");
-        meta::text(entry, "/group") == wanted.group
+        ["*", wanted.group].contains(&meta::text(entry, "/group"))
             && (list.is_empty() || list.iter().filter_map(Value::as_str).any(is_one))
             && names(entry, "resourceNames", &[&wanted.name])
     };
@@ -177,8 +178,8 @@ pub struct Entry<'a> {
     pub verb: &'a str,
     /// By whom.
     pub user: &'a User,
-    /// Whom he acted as, if that is another.
-    pub impersonated: Option<&'a User>,
+    /// Whom he acted as, if that is another, and how.
+    pub impersonated: Option<&'a (User, Mode)>,
     /// Where he is; empty within the server.
     pub address: &'a str,
     /// His program.
@@ -201,8 +202,11 @@ impl Entry<'_> {
         let mut event = json!({"kind": "Event", "apiVersion": "audit.k8s.io/v1", "level": self.wanted.level.name(),
             "auditID": self.id, "stage": format!("{:?}", self.stage), "requestURI": self.uri, "verb": self.verb,
             "user": self.user.to_json()});
-        if let Some(user) = self.impersonated {
+        if let Some((user, mode)) = self.impersonated {
             event["impersonatedUser"] = user.to_json();
+            if let Some(constraint) = mode.constraint() {
+                event["authenticationMetadata"] = json!({"impersonationConstraint": constraint});
+            }
         }
         if !self.address.is_empty() {
             event["sourceIPs"] = json!([self.address]);

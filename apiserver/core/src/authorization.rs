@@ -1,10 +1,13 @@
 //! Who may do what: what a request wants to do, and how a refusal reads.
 //!
 //! [`rbac`] answers from roles and bindings, which [`bootstrap`] gives a new cluster; [`node`] keeps nodes to what
-//! their pods need. Each may allow; what nobody allows is refused.
+//! their pods need. Each may allow; what nobody allows is refused. [`impersonation`] and [`devices`] say which further
+//! rights a request takes.
 //! Source: apiserver `pkg/endpoints/request/requestinfo.go`, `pkg/endpoints/handlers/responsewriters/errors.go`.
 
 pub mod bootstrap;
+pub mod devices;
+pub mod impersonation;
 pub mod node;
 pub mod rbac;
 

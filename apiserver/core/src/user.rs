@@ -50,6 +50,15 @@ impl User {
         self.groups.iter().any(|group| group == MASTERS)
     }
 
+    /// The node of the pod that a service account's token was made for.
+    pub fn associated_node(&self) -> Option<&str> {
+        service_account(&self.name)?;
+        match self.extra.get("authentication.kubernetes.io/node-name")?.as_slice() {
+            [node] => Some(node),
+            _ => None,
+        }
+    }
+
     /// As reviews show it: `authentication.k8s.io/v1` UserInfo.
     pub fn to_json(&self) -> Value {
         let mut info = json!({"username": self.name, "groups": self.groups});

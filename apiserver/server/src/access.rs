@@ -9,10 +9,11 @@ use std::time::Duration;
 use api::resources::{self, Resource};
 use api::status::Status;
 use apiserver_core::authorization::Attributes;
+use apiserver_core::authorization::impersonation::Mode;
 use apiserver_core::authorization::node::{self, Relations};
 use apiserver_core::authorization::rbac::{Policy, Rule};
 use apiserver_core::meta;
-use apiserver_core::user::{self, User};
+use apiserver_core::user::User;
 use http::HeaderMap;
 use parking_lot::RwLock;
 use serde_json::{Value, json};
@@ -129,11 +130,15 @@ pub(crate) async fn demand(app: &App, user: &User, wanted: &Attributes<'_>) -> R
 /// Refuses a request that its user may not make; else returns why he may.
 pub(crate) async fn authorize(app: &App, user: &User, wanted: &Attributes<'_>) -> Result<String, Status> {
     let why = judge_or_ask(app, user, wanted).await.map_err(|why| wanted.refusal(user, &why))?;
-    // Over a WebSocket these are begun by GET, and do as much as by POST.
-    if wanted.verb == "get" && matches!(wanted.subresource, "exec" | "attach" | "portforward") {
-        demand(app, user, &Attributes { verb: "create", ..wanted.clone() }).await?;
+    if let Some(verb) = further_verb(wanted) {
+        demand(app, user, &Attributes { verb, ..wanted.clone() }).await?;
     }
     Ok(why)
+}
+
+/// Over a WebSocket these are begun by GET, and do as much as by POST.
+fn further_verb(wanted: &Attributes<'_>) -> Option<&'static str> {
+    (wanted.verb == "get" && matches!(wanted.subresource, "exec" | "attach" | "portforward")).then_some("create")
 }
 
 /// What the audit log says of that.
@@ -142,71 +147,59 @@ pub(crate) fn annotations(judged: &Result<String, Status>) -> [(String, String);
         .map(|(key, value)| (format!("authorization.k8s.io/{key}"), value.to_owned()))
 }
 
-const UNAUTHENTICATED: &str = "system:unauthenticated";
 const IMPERSONATE_EXTRA: &str = "impersonate-extra-";
 
-/// The user that a request acts as by its headers, if its own may do that; `None` if it acts as its own.
-pub(crate) async fn impersonated(app: &App, user: &User, headers: &HeaderMap) -> Result<Option<User>, Status> {
-    let texts = |name: &str| headers.get_all(name).iter().filter_map(|v| v.to_str().ok()).collect::<Vec<_>>();
-    let (names, uids, groups) = (texts("impersonate-user"), texts("impersonate-uid"), texts("impersonate-group"));
-    let extra = headers.keys().filter_map(|key| Some((key, key.as_str().strip_prefix(IMPERSONATE_EXTRA)?)));
-    let extra: Vec<(String, &str)> = extra
-        .flat_map(|(header, key)| {
+/// Whom a request's headers say that it acts as; `None` if it acts as its own user.
+fn asked_user(headers: &HeaderMap) -> Result<Option<User>, Status> {
+    let texts = |name: &str| -> Vec<String> {
+        headers.get_all(name).iter().map(|value| String::from_utf8_lossy(value.as_bytes()).into_owned()).collect()
+    };
+    let first = |name| texts(name).into_iter().next().unwrap_or_default();
+    let (name, uid, groups) = (first("impersonate-user"), first("impersonate-uid"), texts("impersonate-group"));
+    let mut asked = User { name, uid, groups, ..User::default() };
+    for header in headers.keys() {
+        if let Some(key) = header.as_str().strip_prefix(IMPERSONATE_EXTRA) {
             let key = percent_encoding::percent_decode_str(key).decode_utf8_lossy().into_owned();
-            texts(header.as_str()).into_iter().map(move |value| (key.clone(), value))
-        })
-        .collect();
-    let Some(name) = names.first().filter(|name| !name.is_empty()) else {
-        if uids.is_empty() && groups.is_empty() && extra.is_empty() {
-            return Ok(None);
+            asked.extra.entry(key).or_default().extend(texts(header.as_str()));
         }
-        return Err(Status::bad_request("requested impersonation of attributes without impersonating a user"));
-    };
-    let ask = async |group: &str, resource: &str, subresource: &str, namespace: &str, name: &str| {
-        let wanted = Attributes {
-            verb: "impersonate",
-            group,
-            resource,
-            subresource,
-            namespace,
-            name: name.into(),
-            ..Attributes::default()
-        };
-        demand(app, user, &wanted).await
-    };
-    let mut acted = match user::service_account(name) {
-        Some((namespace, name)) => {
-            ask("", "serviceaccounts", "", namespace, name).await?;
-            User::of_service_account(namespace, name, "")
+    }
+    if !asked.name.is_empty() {
+        Ok(Some(asked))
+    } else if asked == User::default() {
+        Ok(None)
+    } else {
+        Err(Status::bad_request("requested impersonation of attributes without impersonating a user"))
+    }
+}
+
+/// The user that a request acts as by its headers, and in which way its own may do that; `None` if it acts as its own.
+pub(crate) async fn impersonated(
+    app: &App,
+    own: &User,
+    wanted: &Attributes<'_>,
+    headers: &HeaderMap,
+) -> Result<Option<(User, Mode)>, Status> {
+    let Some(asked) = asked_user(headers)? else { return Ok(None) };
+    let mut first_refusal = None;
+    for mode in Mode::all(own, &asked) {
+        match Box::pin(demand_mode(app, own, mode, &asked, wanted)).await {
+            Ok(()) => return Ok(Some((mode.user(asked), mode))),
+            Err(refusal) => first_refusal = first_refusal.or(Some(refusal)),
         }
-        None => {
-            ask("", "users", "", "", name).await?;
-            User::authenticated(name, [])
+    }
+    Err(first_refusal.unwrap_or_else(|| Status::internal("there is no way to impersonate")))
+}
+
+async fn demand_mode(app: &App, own: &User, mode: Mode, asked: &User, wanted: &Attributes<'_>) -> Result<(), Status> {
+    for verb in [Some(wanted.verb), further_verb(wanted)] {
+        if let Some(verb) = &verb.and_then(|verb| mode.verb_on(verb)) {
+            demand(app, own, &Attributes { verb, ..wanted.clone() }).await?;
         }
-    };
-    for group in &groups {
-        ask("", "groups", "", "", group).await?;
     }
-    if !groups.is_empty() {
-        acted.groups = User::authenticated(name, groups.iter().map(|group| (*group).to_owned())).groups;
+    for right in mode.rights(own, asked)? {
+        demand(app, own, &right).await?;
     }
-    if *name == "system:anonymous" || groups.contains(&UNAUTHENTICATED) {
-        acted.groups = groups
-            .iter()
-            .filter(|group| **group != UNAUTHENTICATED)
-            .chain([&UNAUTHENTICATED])
-            .map(|group| (*group).to_owned())
-            .collect();
-    }
-    if let Some(uid) = uids.first() {
-        ask("authentication.k8s.io", "uids", "", "", uid).await?;
-        acted.uid = (*uid).to_owned();
-    }
-    for (key, value) in extra {
-        ask("authentication.k8s.io", "userextras", &key, "", value).await?;
-        acted.extra.entry(key).or_default().push(value.to_owned());
-    }
-    Ok(Some(acted))
+    Ok(())
 }
 
 /// Refuses a role or binding that would give away what its author doesn't have.

@@ -180,7 +180,7 @@ impl<'a> Admission<'a> {
             call.warn(kinds::warnings::of(target.resource, old, new));
             call.warn(target.custom.iter().flat_map(|custom| custom.warnings(old, new)));
         }
-        entitled::check(app, &call.user, target, old, new).await?;
+        entitled::check(app, call, target, old, new).await?;
         match node::name_of(&call.user).filter(|_| app.admits(Plugin::NodeRestriction)) {
             Some(node) if old.is_null() => {
                 node_restriction::create(node, target.resource, new)?;
@@ -197,7 +197,8 @@ impl<'a> Admission<'a> {
         {
             call.warn(Box::pin(survey(app, new)).await?);
         }
-        if !matches!(target.subresource(), "status" | "scale") {
+        let allocates = target.resource.name == "resourceclaims" && old["status"]["allocation"].is_null();
+        if allocates || !matches!(target.subresource(), "status" | "scale") {
             // Its labels say what is allowed in it, from its first moment.
             let is_known =
                 !target.resource.namespaced || app.known.read().get("namespaces", "", &target.namespace).is_some();
@@ -264,7 +265,7 @@ impl<'a> Admission<'a> {
             ("scheduling.k8s.io", "priorityclasses") if app.admits(Plugin::Priority) => {
                 priority::check_class(meta::name(new), new, known.all("priorityclasses", ""))?
             }
-            ("resource.k8s.io", _) if old.is_null() => check_admin_access(resource, new, namespace)?,
+            ("resource.k8s.io", _) => check_admin_access(resource, old, new, namespace)?,
             _ => {}
         }
         if app.admits(Plugin::PodSecurity) {

@@ -13,6 +13,7 @@ use api::decode::{self, Validation};
 use api::status::Status;
 use apiserver_core::audit::{Entry, Level, Policy, Stage, Wanted};
 use apiserver_core::authorization::Attributes;
+use apiserver_core::authorization::impersonation::Mode;
 use apiserver_core::negotiate::{self, Encoding};
 use apiserver_core::request::ResourcePath;
 use apiserver_core::user::User;
@@ -47,7 +48,7 @@ pub(crate) struct Note {
     wanted: Wanted,
     verb: String,
     user: User,
-    impersonated: Option<User>,
+    impersonated: Option<(User, Mode)>,
     uri: String,
     address: String,
     headers: HeaderMap,
@@ -92,10 +93,11 @@ impl Audit {
         Ok(Self { policy, lines })
     }
 
-    /// Begins to note a request; `None` if nobody wants to know of it. `own` is who sent it, `user` as whom he acts.
+    /// Begins to note a request; `None` if nobody wants to know of it. `own` is who sent it, `acted` as whom he acts, and how.
     pub(crate) fn begin(
         &self,
-        (own, user): (&User, &User),
+        own: &User,
+        acted: Option<(&User, Mode)>,
         wanted: &Attributes<'_>,
         parts: &Parts,
         place: Option<&ResourcePath>,
@@ -106,7 +108,7 @@ impl Audit {
             wanted: judged,
             verb: wanted.verb.to_owned(),
             user: own.clone(),
-            impersonated: (own != user).then(|| user.clone()),
+            impersonated: acted.map(|(user, mode)| (user.clone(), mode)),
             uri: parts.uri.path_and_query().map(ToString::to_string).unwrap_or_default(),
             address: parts.extensions.get::<Peer>().map(|peer| peer.0.ip().to_string()).unwrap_or_default(),
             headers: parts.headers.clone(),

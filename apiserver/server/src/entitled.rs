@@ -1,26 +1,32 @@
 //! Rights that a write takes besides that to write: to a role, a signer, a policy's parameters, a token's audience, a
-//! claim that quotas spare.
+//! claim that quotas spare, a part of a claim's status.
 
 use api::status::{Cause, Status};
 use api::usage::{OF_EXTENDED_RESOURCES, is_of_extended_resources};
 use apiserver_core::admission::node_restriction;
-use apiserver_core::authorization::Attributes;
+use apiserver_core::authorization::{Attributes, devices};
 use apiserver_core::token::Wanted;
 use apiserver_core::user::User;
 use apiserver_core::{kinds, meta};
+use http::Method;
 use serde_json::Value;
 
 use crate::admission::find;
 use crate::app::App;
+use crate::http::Call;
 use crate::router::Target;
 use crate::{access, definitions, judges};
 
 /// Refuses a write whose author lacks such a right; `old` is null for a creation.
-pub(crate) async fn check(app: &App, user: &User, target: &Target, old: &Value, new: &Value) -> Result<(), Status> {
+pub(crate) async fn check(app: &App, call: &Call, target: &Target, old: &Value, new: &Value) -> Result<(), Status> {
+    let user = &call.user;
     match target.resource.group {
         access::RBAC => Box::pin(access::check_grant(app, user, target.resource, old, new)).await,
         kinds::CERTIFICATES => Box::pin(signer(app, user, target, old, new)).await,
         judges::GROUP => Box::pin(parameters(app, user, target, old, new)).await,
+        "resource.k8s.io" if (target.resource.name, target.subresource()) == ("resourceclaims", "status") => {
+            Box::pin(claim_status(app, call, target, old, new)).await
+        }
         "resource.k8s.io" => Box::pin(spared(app, user, target, old, new)).await,
         _ => Ok(()),
     }
@@ -51,6 +57,46 @@ async fn spared(app: &App, user: &User, target: &Target, old: &Value, new: &Valu
     }
     let why = format!("only who may create bindings may set the annotation {OF_EXTENDED_RESOURCES}");
     Err(Status::forbidden(target.resource.group, target.resource.name, meta::name(new), &why))
+}
+
+/// Schedulers say which devices a claim has, and each driver how its own fare; one that runs on a node may be kept to that.
+async fn claim_status(app: &App, call: &Call, target: &Target, old: &Value, new: &Value) -> Result<(), Status> {
+    let (user, resource, mut causes) = (&call.user, target.resource, Vec::new());
+    let verb = if call.method == Method::PATCH { "patch" } else { "update" };
+    let claims = Attributes { verb, group: resource.group, resource: resource.name, ..Attributes::default() };
+    if devices::binds(old, new)
+        && let Err(refusal) = access::demand(app, user, &Attributes { subresource: "binding", ..claims.clone() }).await
+    {
+        let what = r#"changing status.allocation or status.reservedFor requires resource="resourceclaims/binding""#;
+        causes.push(Cause::worded(
+            "status.allocation",
+            format!("Forbidden: {what}, verb={verb:?} permission: {refusal}"),
+        ));
+    }
+    let is_near = user.associated_node().is_some_and(|node| devices::is_on(new, node));
+    let verbs = [format!("associated-node:{verb}"), format!("arbitrary-node:{verb}")];
+    let verbs = if is_near { &verbs[..] } else { &verbs[1..] };
+    for driver in devices::drivers(old, new) {
+        let of_driver =
+            Attributes { subresource: "driver", namespace: &target.namespace, name: driver.into(), ..claims.clone() };
+        let mut refusals = Vec::new();
+        for verb in verbs {
+            refusals.push(access::demand(app, user, &Attributes { verb, ..of_driver.clone() }).await.err());
+        }
+        if let Some([refusal, ..]) = refusals.into_iter().collect::<Option<Vec<_>>>().as_deref() {
+            let (what, verbs) =
+                (r#"changing status.devices requires resource="resourceclaims/driver""#, verbs.join(" "));
+            causes.push(Cause::worded(
+                "status.devices",
+                format!("Forbidden: {what}, verb=\"[{verbs}]\" permission: {refusal}"),
+            ));
+        }
+    }
+    if causes.is_empty() {
+        Ok(())
+    } else {
+        Err(Status::invalid(resource.group, resource.kind, meta::name(new), causes))
+    }
 }
 
 /// Source: `plugin/pkg/admission/certificates/{approval,signing,ctbattest}`.

@@ -192,10 +192,9 @@ where
     let user = authenticate(&app, user, &parts, &wanted, place.as_ref()).await?;
     let own = app.audit.is_some().then(|| user.clone());
     // Whoever may not act as another is refused below, so that this is noted as well.
-    let acted = access::impersonated(&app, &user, &parts.headers).await;
-    let (user, refused) = match acted {
-        Ok(acted) => (acted.unwrap_or(user), None),
-        Err(status) => (user, Some(status)),
+    let (user, mode, refused) = match access::impersonated(&app, &user, &wanted, &parts.headers).await {
+        Ok(Some((acted, mode))) => (acted, Some(mode), None),
+        own => (user, None, own.err()),
     };
     let account = app.accounts.of(&user.name)?;
     // What takes no seat is bounded by this alone, until it is answered.
@@ -206,7 +205,8 @@ where
         parts.headers.remove(header::ACCEPT_ENCODING);
     }
     let audited = app.audit.as_ref().zip(own.as_ref());
-    let note = audited.and_then(|(audit, own)| audit.begin((own, &user), &wanted, &parts, place.as_ref()));
+    let note = audited
+        .and_then(|(audit, own)| audit.begin(own, mode.map(|mode| (&user, mode)), &wanted, &parts, place.as_ref()));
     if let Some(note) = &note {
         note.write(Stage::RequestReceived).await;
     }
@@ -268,7 +268,7 @@ async fn authenticate(
         return Ok(user);
     }
     let (refusal, nobody) = (Status::unauthorized("Unauthorized"), User::default());
-    if let Some(note) = app.audit.as_ref().and_then(|audit| audit.begin((&nobody, &nobody), wanted, parts, place)) {
+    if let Some(note) = app.audit.as_ref().and_then(|audit| audit.begin(&nobody, None, wanted, parts, place)) {
         Box::pin(note.refuse(&refusal)).await;
     }
     Err(refusal)

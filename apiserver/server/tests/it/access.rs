@@ -7,6 +7,7 @@ use http::{Method, StatusCode};
 use serde_json::{Value, json};
 
 use crate::cluster::Cluster;
+use crate::judges::until;
 use crate::wire::{call, post};
 
 /// Somebody with credentials, and curl.
@@ -76,6 +77,51 @@ fn role(name: &str, verbs: &[&str], resources: &[&str]) -> Value {
 fn binding(name: &str, role: &str, subject: Value) -> Value {
     json!({"metadata": {"name": name}, "roleRef": {"apiGroup": "rbac.authorization.k8s.io", "kind": "Role", "name": role},
         "subjects": [subject]})
+}
+
+/// Gives a subject these rules everywhere, and waits until that is known.
+pub(crate) fn grant(cluster: &Cluster, name: &str, subject: Value, rules: &[Value]) {
+    let sign = format!("/granted/{name}");
+    let rules = [rules, &[json!({"verbs": ["get"], "nonResourceURLs": [sign]})]].concat();
+    made(post(cluster, &format!("{RBAC}/clusterroles"), &json!({"metadata": {"name": name}, "rules": rules})));
+    let binding =
+        json!({"metadata": {"name": name}, "roleRef": {"kind": "ClusterRole", "name": name}, "subjects": [subject]});
+    made(post(cluster, &format!("{RBAC}/clusterrolebindings"), &binding));
+    let review = json!({"spec": {"user": subject["name"], "groups": [subject["name"]], "nonResourceAttributes": {"verb": "get", "path": sign}}});
+    until("the role isn't known", || {
+        post(cluster, "/apis/authorization.k8s.io/v1/subjectaccessreviews", &review).1["status"]["allowed"] == true
+    });
+}
+
+pub(crate) fn rule(verb: &str, group: &str, resource: &str, names: &[&str]) -> Value {
+    json!({"verbs": [verb], "apiGroups": [group], "resources": [resource], "resourceNames": names})
+}
+
+/// The token of a pod of the account `robot` on a node, which is made too.
+pub(crate) fn robot_on<'a>(cluster: &'a Cluster, node: &str) -> Caller<'a> {
+    let namespace = "/api/v1/namespaces/default";
+    post(cluster, &format!("{namespace}/serviceaccounts"), &json!({"metadata": {"name": "robot"}}));
+    made(post(cluster, "/api/v1/nodes", &json!({"metadata": {"name": node}})));
+    let spec = json!({"nodeName": node, "serviceAccountName": "robot", "containers": [{"name": "c", "image": "i"}]});
+    made(post(cluster, &format!("{namespace}/pods"), &json!({"metadata": {"name": node}, "spec": spec})));
+    let bound = json!({"spec": {"boundObjectRef": {"kind": "Pod", "apiVersion": "v1", "name": node}}});
+    let token = made(post(cluster, &format!("{namespace}/serviceaccounts/robot/token"), &bound));
+    Caller::with_token(cluster, token["status"]["token"].as_str().expect("a token"))
+}
+
+/// Browsers can begin a WebSocket only by GET, so that does as much as POST.
+#[test]
+fn who_may_only_get_runs_nothing_in_a_pod() {
+    let cluster = Cluster::start();
+    let (alice, subject) = (Caller::with_token(&cluster, "s3cret"), json!({"kind": "User", "name": "alice"}));
+    let codes = || {
+        ["exec", "attach", "portforward", "log"]
+            .map(|what| alice.get(&format!("/api/v1/namespaces/default/pods/none/{what}")).0)
+    };
+    grant(&cluster, "reader", subject.clone(), &[rule("get", "", "*", &[])]);
+    assert_eq!(codes(), [403, 403, 403, 404]);
+    grant(&cluster, "runner", subject, &[rule("create", "", "pods/exec", &[])]);
+    assert_eq!(codes(), [404, 403, 403, 404]);
 }
 
 #[test]
