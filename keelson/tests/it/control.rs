@@ -108,6 +108,21 @@ fn controllers_make_keep_and_collect() {
 }
 
 #[test]
+fn who_may_edit_may_do_what_roles_add_to_that() {
+    let cluster = Cluster::new();
+    cluster.up("none");
+    cluster.ok(&["create", "rolebinding", "bob", "--clusterrole=edit", "--user=bob"]);
+    let may =
+        |resource: &str| text(&cluster.kubectl(&["auth", "can-i", "create", resource, "--as=bob"])).starts_with("yes");
+    let rules = ["get", "clusterrole", "edit", "-o", "jsonpath={.rules[*].resources}"];
+    cluster.until(&rules, |_| may("resourceclaims.resource.k8s.io"));
+    assert!(!may("limitranges"));
+    cluster.ok(&["create", "clusterrole", "limits", "--verb=create", "--resource=limitranges"]);
+    cluster.ok(&["label", "clusterrole", "limits", "rbac.authorization.k8s.io/aggregate-to-edit=true"]);
+    cluster.until(&rules, |_| may("limitranges"));
+}
+
+#[test]
 fn of_several_controllers_one_acts_and_another_when_it_hangs_or_dies() {
     let cluster = Cluster::new();
     cluster.up_with("none", &["--server-arg=api-only"]);

@@ -1,4 +1,5 @@
-//! The same answers as kube-apiserver's, thousands of times: to [`variations`] of every kind, to [`expressions`], and in [`talk`]s.
+//! The same answers as kube-apiserver's, thousands of times: to [`variations`] of every kind, to [`expressions`], of its
+//! [`roles`], and in [`talk`]s.
 //!
 //! All that kube-apiserver 1.34 said, with the features that are on in 1.36, is in `tests/upstream/answers`. What a program
 //! acts on must be the same: codes, reasons, the fields that are blamed, objects, warnings. Where it isn't,
@@ -8,6 +9,7 @@
 
 mod answer;
 mod expressions;
+mod roles;
 mod server;
 mod talk;
 mod variations;
@@ -40,6 +42,11 @@ fn objects_are_completed_and_refused_alike() {
 #[test]
 fn expressions_mean_the_same() {
     compare("expressions", &[], 0, expressions::answers);
+}
+
+#[test]
+fn a_new_cluster_has_the_same_roles() {
+    compare("roles", &[], 0, roles::answers);
 }
 
 #[test]

@@ -95,7 +95,7 @@ impl Rule {
     }
 
     /// The same in rules of one verb, group, resource and name, or of one verb and path each.
-    pub(in crate::authorization) fn breakdown(&self) -> Vec<Rule> {
+    pub fn breakdown(&self) -> Vec<Rule> {
         let mut out = Vec::new();
         let names: Vec<Vec<String>> =
             if self.names.is_empty() { vec![Vec::new()] } else { self.names.iter().map(|n| vec![n.clone()]).collect() };
