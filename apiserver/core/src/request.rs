@@ -68,7 +68,9 @@ pub fn parse(path: &str) -> Option<ResourcePath> {
     let is_watch = parts[0] == "watch" && parts.len() > 1;
     parts.drain(..usize::from(is_watch));
     let mut namespace = None;
-    if parts[0] == "namespaces" && parts.len() >= 3 && !NAMESPACE_SUBRESOURCES.contains(&parts[2]) {
+    // A namespace's own path may end with a slash, as any other.
+    let is_below = |part: &&str| !part.is_empty() && !NAMESPACE_SUBRESOURCES.contains(part);
+    if parts[0] == "namespaces" && parts.get(2).is_some_and(is_below) {
         namespace = Some(parts[1].to_owned());
         parts.drain(..2);
     }

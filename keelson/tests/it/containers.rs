@@ -240,8 +240,8 @@ fn through_the_api(cluster: &Cluster, pod: &str) {
 
 /// A port of one's own that leads into the pod.
 fn forward(cluster: &Cluster, pod: &str) {
-    let mut kubectl = cluster.kubectl_command(&["-n", "web", "port-forward", &format!("pod/{pod}"), ":8080"]);
-    let mut kubectl = kubectl.stdout(Stdio::piped()).spawn().expect("kubectl");
+    let mut kubectl = cluster.kubectl_command(&["-n", "web", "port-forward", &format!("pod/{pod}"), ":8080", "-v=4"]);
+    let mut kubectl = kubectl.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().expect("kubectl");
     let mut said = BufReader::new(kubectl.stdout.take().expect("piped")).lines().map_while(Result::ok);
     let first = said.next().unwrap_or_default();
     let address = first.strip_prefix("Forwarding from ").and_then(|said| said.split(' ').next()).unwrap_or_default();
@@ -250,7 +250,9 @@ fn forward(cluster: &Cluster, pod: &str) {
         assert_eq!(curl(&format!("http://{address}/")), format!("hello from {pod}"), "{first}");
     }
     kubectl.kill().expect("ended");
-    kubectl.wait().expect("ended");
+    // The newer ones try SPDY within a WebSocket first, and say only here if they had to do without.
+    let told = text(&kubectl.wait_with_output().expect("ended"));
+    assert!(!told.contains("fallback to secondary dialer"), "{told}");
 }
 
 /// Exec with input, with an exit code, and on a terminal.

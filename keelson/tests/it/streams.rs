@@ -52,7 +52,7 @@ pub(crate) fn resize(cluster: &Cluster, pod: &str) {
 }
 
 /// Says something over a WebSocket; returns all messages that come until it ends.
-async fn exchange(client: &kube::Client, path: &str, protocol: &str, said: Option<Message>) -> Vec<Vec<u8>> {
+async fn exchange(client: &kube::Client, path: &str, protocol: &str, said: &[Message]) -> Vec<Vec<u8>> {
     let request = Request::get(path)
         .header("connection", "Upgrade")
         .header("upgrade", "websocket")
@@ -64,8 +64,8 @@ async fn exchange(client: &kube::Client, path: &str, protocol: &str, said: Optio
     assert_eq!(answer.headers()["sec-websocket-protocol"], protocol);
     let connection = TokioIo::new(hyper::upgrade::on(answer).await.expect("upgraded"));
     let mut socket = WebSocketStream::from_raw_socket(connection, Role::Client, None).await;
-    if let Some(said) = said {
-        socket.send(said).await.expect("sent");
+    for message in said {
+        socket.send(message.clone()).await.expect("sent");
     }
     let heard = socket
         .filter_map(async |message| Some(message.ok().filter(|message| !message.is_close())?.into_data().to_vec()));
@@ -81,28 +81,31 @@ fn channel(messages: &[Vec<u8>], number: u8) -> String {
 pub(crate) fn without_kubectl(cluster: &Cluster, pod: &str) {
     let runtime = tokio::runtime::Runtime::new().expect("a runtime");
     let client = runtime.block_on(cluster.client(None));
-    let ask = |what: &str, protocol, said| {
+    let ask = |what: &str, protocol, said: &[Message]| {
         runtime.block_on(exchange(&client, &format!("/api/v1/namespaces/web/pods/{pod}/{what}"), protocol, said))
     };
     let echo = "exec?stdin=1&stdout=1&command=sh&command=-c&command=head+-n1%3Bexit+3";
     for (protocol, result) in
         [("channel.k8s.io", "exit code 3"), ("v4.channel.k8s.io", r#""reason":"NonZeroExitCode""#)]
     {
-        let heard = ask(echo, protocol, Some(Message::binary(&b"\0hello\n"[..])));
+        let heard = ask(echo, protocol, &[Message::binary(&b"\0hello\n"[..])]);
         assert_eq!(channel(&heard, 1), "hello\n");
         assert!(channel(&heard, 3).contains(result), "{}", channel(&heard, 3));
     }
+    // Only the newest protocol can end an input. kubectl would fall back to SPDY without a word if it were refused.
+    let [input, end] = [&b"\0all of it"[..], b"\xff\0"].map(Message::binary);
+    assert_eq!(channel(&ask("exec?stdin=1&stdout=1&command=cat", "v5.channel.k8s.io", &[input, end]), 1), "all of it");
     let hello = STANDARD.encode("hello\n");
-    assert_eq!(channel(&ask(echo, "base64.channel.k8s.io", Some(Message::text(format!("0{hello}")))), b'1'), hello);
+    assert_eq!(channel(&ask(echo, "base64.channel.k8s.io", &[Message::text(format!("0{hello}"))]), b'1'), hello);
 
-    let log = ask("log?limitBytes=12", "binary.k8s.io", None).concat();
+    let log = ask("log?limitBytes=12", "binary.k8s.io", &[]).concat();
     assert_eq!(
         String::from_utf8_lossy(&log).trim(),
         cluster.ok(&["-n", "web", "logs", pod, "--limit-bytes=12"]).trim()
     );
-    assert_eq!(ask("log?limitBytes=12", "base64.binary.k8s.io", None).concat(), STANDARD.encode(log).as_bytes());
+    assert_eq!(ask("log?limitBytes=12", "base64.binary.k8s.io", &[]).concat(), STANDARD.encode(log).as_bytes());
 
     let heard =
-        ask("portforward?ports=8080", "v4.channel.k8s.io", Some(Message::binary(&b"\0GET / HTTP/1.0\r\n\r\n"[..])));
+        ask("portforward?ports=8080", "v4.channel.k8s.io", &[Message::binary(&b"\0GET / HTTP/1.0\r\n\r\n"[..])]);
     assert!(channel(&heard, 0).contains(&format!("hello from {pod}")), "{heard:?}");
 }

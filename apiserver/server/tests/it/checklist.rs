@@ -293,3 +293,35 @@ fn ten_writers_are_remembered() {
     assert_eq!(managers.len(), 10);
     assert!(managers.iter().any(|one| one["manager"] == "ancient-changes"));
 }
+
+/// Each line of the table of resources, in each of its versions.
+#[test]
+fn every_resource_is_discovered_listed_and_shown() {
+    let cluster = Cluster::start();
+    let get = |path: &str, accept: &str| call(&cluster, Method::GET, path, &[("accept", accept)], b"").1;
+    let built_in: Vec<_> =
+        api::resources::all().iter().filter(|one| one.custom.is_none() && one.group != "metrics.k8s.io").collect();
+    assert_eq!(built_in.len(), 150);
+    for resource in built_in {
+        let root = format!("/{}/{}", if resource.group.is_empty() { "api" } else { "apis" }, resource.api_version());
+        let name = resource.subresource.map_or(resource.name.to_owned(), |sub| format!("{}/{sub}", resource.name));
+        let discovered = get(&root, "application/json");
+        let own = discovered["resources"].as_array().into_iter().flatten().find(|one| one["name"] == name);
+        assert_eq!(own.map(|own| &own["verbs"]), Some(&json!(resource.verbs)), "{root}/{name}");
+        let namespace = if resource.namespaced { "/namespaces/default" } else { "" };
+        let collection = format!("{root}{namespace}/{}", resource.name);
+        if resource.has_verb("list") {
+            assert_eq!(get(&collection, "application/json")["kind"], format!("{}List", resource.kind));
+            assert_eq!(get(&collection, "application/json;as=Table;v=v1;g=meta.k8s.io")["kind"], "Table");
+            let binary = get(&collection, "application/vnd.kubernetes.protobuf");
+            assert!(binary.as_str().is_some_and(|bytes| bytes.starts_with("k8s\0")), "{collection}: {binary}");
+        }
+        if resource.has_verb("get") {
+            let missing = get(
+                &format!("{collection}/none/{}", resource.subresource.map_or(String::new(), |sub| format!("{sub}/"))),
+                "application/json",
+            );
+            assert_eq!(missing["details"]["name"], "none", "{root}/{name}: {missing}");
+        }
+    }
+}

@@ -216,6 +216,24 @@ fn a_webhook_is_told_how_long_it_has_and_is_not_waited_for_longer() {
 }
 
 #[test]
+fn a_webhook_behind_a_service_proves_that_it_is_of_that_service() {
+    let cluster = Cluster::start();
+    let address = outside::serve(cluster.dir.path(), |_, review| judge(review));
+    let name = "served.sea.example";
+    configure(&cluster, "validatingwebhookconfigurations", name, address, "Fail");
+    let bundle = STANDARD.encode(std::fs::read(cluster.dir.path().join("ca.crt")).expect("the CA"));
+    // Its certificate is for the Service `hook`.
+    for (service, said) in [("other", "certificate"), ("hook", "denied the request")] {
+        let spec = json!({"type": "ExternalName", "externalName": "localhost"});
+        post(&cluster, "/api/v1/namespaces/default/services", &json!({"metadata": {"name": service}, "spec": spec}));
+        let place = json!({"name": service, "namespace": "default", "port": address.port()});
+        set(&cluster, name, "clientConfig", json!({"service": place, "caBundle": bundle}));
+        let answer = || post(&cluster, &format!("{MAPS}?dryRun=All"), &json!({"metadata": {"name": "bad"}})).1;
+        until(said, || answer()["message"].as_str().is_some_and(|message| message.contains(said)));
+    }
+}
+
+#[test]
 fn a_namespace_is_exempt_by_its_labels_from_its_first_moment() {
     let cluster = Cluster::start();
     let (name, nowhere) = ("closed.sea.example", "127.0.0.1:1".parse().expect("an address"));
