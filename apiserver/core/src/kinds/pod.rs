@@ -160,7 +160,9 @@ pub(super) fn qos_class(pod: &Value) -> &'static str {
             let limit = amount(container, "limits", resource);
             let request = amount(container, "requests", resource);
             any |= limit.is_some() || request.is_some();
-            guaranteed &= limit.is_some() && (request.is_none() || request == limit);
+            // A request that is left out is the limit; one of zero isn't.
+            let is_left_out = container["resources"]["requests"].get(resource).is_none();
+            guaranteed &= limit.is_some() && (is_left_out || request == limit);
         }
     }
     match (any, guaranteed) {
@@ -255,6 +257,8 @@ mod tests {
         assert_eq!(qos_class(&pod(written_otherwise)), "Guaranteed");
         let uneven = json!({"limits": {"cpu": "1", "memory": "1Gi"}, "requests": {"cpu": "500m", "memory": "1Gi"}});
         assert_eq!(qos_class(&pod(uneven)), "Burstable");
+        let unreserved = json!({"limits": {"cpu": "1", "memory": "1Gi"}, "requests": {"cpu": "0"}});
+        assert_eq!(qos_class(&pod(unreserved)), "Burstable");
     }
 
     #[test]
