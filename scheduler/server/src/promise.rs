@@ -113,6 +113,10 @@ async fn tell(
     pods: &[ResourceClaimConsumerReference],
     made: &Made,
 ) -> Result<(), WriteError> {
+    // A claim that an earlier try made stands for nothing on a node that has all these resources itself.
+    if made.mappings.is_empty() {
+        return Ok(());
+    }
     let (namespace, name) = parts(claim);
     let told = json!({"resourceClaimName": name, "requestMappings": made.mappings});
     for pod in pods {
