@@ -158,6 +158,13 @@ fn core(name: &str, map: &mut Map<String, Value>) {
             if let Some(status) = child(map, "status") {
                 set(status, "phase", "Pending");
             }
+            // Not by the type of its spec: that of an attachment has none of these.
+            if name == "PersistentVolume"
+                && let Some(spec) = child(map, "spec")
+            {
+                set(spec, "persistentVolumeReclaimPolicy", "Retain");
+                fill(spec, "volumeMode", "Filesystem");
+            }
         }
         "LoadBalancerIngress" if map.contains_key("ip") => set(map, "ipMode", "VIP"),
         "LimitRangeItem" => rare::limit_range(map),
@@ -169,10 +176,6 @@ fn core(name: &str, map: &mut Map<String, Value>) {
             {
                 spec.insert("selector".to_owned(), labels);
             }
-        }
-        "PersistentVolumeSpec" => {
-            set(map, "persistentVolumeReclaimPolicy", "Retain");
-            set(map, "volumeMode", "Filesystem");
         }
         "PersistentVolumeClaimSpec" => set(map, "volumeMode", "Filesystem"),
         "ReplicationControllerSpec" => set(map, "replicas", 1),

@@ -4,6 +4,7 @@
 //! upstream's. Source: apimachinery `pkg/api/errors/errors.go`.
 
 use std::borrow::Cow;
+use std::collections::HashSet;
 use std::fmt;
 
 use serde_json::{Map, Value, json};
@@ -182,13 +183,8 @@ impl Status {
     /// 422: the object's content is at fault. `kind` is the object's kind.
     #[must_use]
     pub fn invalid(group: &str, kind: &str, name: &str, causes: Vec<Cause>) -> Self {
-        let mut texts: Vec<String> = Vec::new();
-        for cause in &causes {
-            let text = cause.to_string();
-            if !texts.contains(&text) {
-                texts.push(text);
-            }
-        }
+        let mut seen = HashSet::new();
+        let texts: Vec<String> = causes.iter().map(Cause::to_string).filter(|text| seen.insert(text.clone())).collect();
         let list = match texts.as_slice() {
             [one] => one.clone(),
             many => format!("[{}]", many.join(", ")),

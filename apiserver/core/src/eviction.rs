@@ -85,8 +85,7 @@ pub fn charge(budget: &Value, pod: &str, now: &str) -> Result<Value, Status> {
         return Err(Status::forbidden(GROUP, BUDGETS, name, why));
     }
     if allowed <= 0 {
-        let (needs, has) = (number(budget, "/status/desiredHealthy"), number(budget, "/status/currentHealthy"));
-        return refuse(0, format!("The disruption budget {name} needs {needs} healthy pods and has {has} currently"));
+        return refuse(0, objection(budget));
     }
     let mut charged = budget.clone();
     charged["status"]["disruptionsAllowed"] = (allowed - 1).into();
@@ -100,6 +99,24 @@ pub fn charge(budget: &Value, pod: &str, now: &str) -> Result<Value, Status> {
         );
     }
     Ok(charged)
+}
+
+/// Why a budget has nothing to spare. It may have enough healthy pods and still not know that.
+fn objection(budget: &Value) -> String {
+    let (needs, has) = (number(budget, "/status/desiredHealthy"), number(budget, "/status/currentHealthy"));
+    let is_told = |one: &&Value| {
+        one["type"] == "DisruptionAllowed" && one["status"] == "False" && !meta::text(one, "/message").is_empty()
+    };
+    let told = meta::items(budget, "/status/conditions").iter().find(is_told);
+    let why = match told.map(|told| (meta::text(told, "/reason"), meta::text(told, "/message"))) {
+        Some(("SyncFailed", message)) => {
+            format!("does not allow evicting pods currently because it failed sync: {message}")
+        }
+        _ if has <= needs => format!("needs {needs} healthy pods and has {has} currently"),
+        Some((reason, message)) => format!("does not allow evicting pods currently ({reason}): {message}"),
+        None => "does not allow evicting pods currently".to_owned(),
+    };
+    format!("The disruption budget {} {why}", meta::name(budget))
 }
 
 fn set_condition(object: &mut Value, condition: Value) {
@@ -163,8 +180,12 @@ mod tests {
         assert_eq!(first["status"]["disruptedPods"], json!({"p": "2026-01-01T00:00:00Z"}));
         let refused = charge(&first, "q", "2026-01-01T00:00:00Z").expect_err("none is left").to_json();
         assert_eq!((&refused["code"], &refused["reason"]), (&json!(429), &json!("TooManyRequests")));
-        let why = "The disruption budget b needs 2 healthy pods and has 3 currently";
+        // Its controller hasn't counted anew yet: by its numbers a pod could be spared.
+        let why = "The disruption budget b does not allow evicting pods currently";
         assert_eq!(refused["details"]["causes"], json!([{"reason": "DisruptionBudget", "message": why}]));
+        let mut counted = first.clone();
+        counted["status"]["currentHealthy"] = 2.into();
+        assert_eq!(objection(&counted), "The disruption budget b needs 2 healthy pods and has 2 currently");
         let mut changed = budget("b", 5);
         changed["metadata"]["generation"] = 3.into();
         let early = charge(&changed, "p", "").expect_err("nobody has counted by the new rule yet");

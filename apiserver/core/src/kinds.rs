@@ -20,7 +20,7 @@ use api::resources::Resource;
 use serde_json::{Value, json};
 
 use crate::lifecycle::Part;
-use crate::{aggregation, custom, meta};
+use crate::{aggregation, custom, meta, storage_form};
 
 const DEFINITIONS: &str = "apiextensions.k8s.io";
 /// The group of certificates' requests, and of who may sign them.
@@ -151,7 +151,16 @@ pub(crate) fn pod_template(resource: &Resource) -> Option<&'static str> {
 pub(crate) fn normalize(resource: &Resource, object: &mut Value) {
     match (resource.group, resource.name) {
         ("", "secrets") => secret::fold_string_data(object),
-        ("", "nodes") => node_networks(object),
+        ("", "nodes") => {
+            node_networks(object);
+            // Of a feature that is gone.
+            meta::take(object, "/status/config");
+            meta::take(object, "/spec/configSource");
+        }
+        ("discovery.k8s.io", _) => {
+            let endpoints = object.get_mut("endpoints").and_then(Value::as_array_mut).into_iter().flatten();
+            endpoints.for_each(|endpoint| drop(meta::take(endpoint, "/deprecatedTopology")));
+        }
         ("", "pods") => pod::normalize(object),
         ("apps", "daemonsets") => workload::note_templates(object),
         ("", "namespaces") if !meta::name(object).is_empty() => {
@@ -193,6 +202,7 @@ pub(crate) fn on_create(resource: &Resource, object: &mut Value) {
                 workload::know_own_pods(object);
             }
         }
+        ("autoscaling", _) => storage_form::forget_status(object),
         (aggregation::GROUP, "apiservices") => object["status"] = aggregation::first_status(object),
         _ => {}
     }
@@ -306,7 +316,14 @@ pub fn stamp(resource: &Resource, old: &Value, new: &mut Value, now: &str) {
                     if old["status"]["phase"] == new["status"]["phase"] { was } else { now.into() };
             }
         }
-        ("resource.k8s.io", "resourceslices" | "devicetaintrules") => stamp_taints(&mut new["spec"], now),
+        ("resource.k8s.io", "resourceslices" | "devicetaintrules") => {
+            // A rule's taint with another effect is another taint, unless its writer says since when.
+            let (was, is) = (&old["spec"]["taint"], &new["spec"]["taint"]);
+            if was["effect"] != is["effect"] && was["timeAdded"] == is["timeAdded"] {
+                meta::take(new, "/spec/taint/timeAdded");
+            }
+            stamp_taints(&mut new["spec"], now);
+        }
         (CERTIFICATES, "certificatesigningrequests") => {
             for condition in new
                 .pointer_mut("/status/conditions")

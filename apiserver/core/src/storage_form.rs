@@ -5,6 +5,8 @@
 
 mod autoscaler;
 
+pub(crate) use autoscaler::forget_status;
+
 use api::resources::{self, Resource};
 use serde_json::{Map, Value};
 

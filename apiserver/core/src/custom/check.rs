@@ -209,10 +209,16 @@ impl Checker {
         if let Some(factor) = number(schema, "multipleOf").filter(|factor| *factor > 0.0 && !is_whole(found / factor)) {
             self.invalid(path, value, &format!("should be a multiple of {}", shown(factor)));
         }
-        let is_int32 = schema.get("format").and_then(Value::as_str) == Some("int32");
-        if is_int32 && value.as_i64().is_none_or(|n| i32::try_from(n).is_err()) {
-            self.invalid(path, value, &format!("must be of type int32: {value}"));
-        }
+        let format = schema.get("format").and_then(Value::as_str).unwrap_or("");
+        let outgrown = match format {
+            "int32" if value.as_i64().is_none_or(|n| i32::try_from(n).is_err()) => "integer",
+            "float" if found.abs() > f64::from(f32::MAX) => "number",
+            _ => return,
+        };
+        // Kubernetes names the field, and blames none.
+        let why =
+            format!(r#"Invalid value: "": Checked value must be of type {outgrown} with format {format} in {path}"#);
+        self.tell("FieldValueInvalid", "", why);
     }
 
     fn junctors(&mut self, schema: &Value, value: &Value, path: &str) {

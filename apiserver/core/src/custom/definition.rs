@@ -92,7 +92,7 @@ fn conversion(spec: &Value, causes: &mut Vec<Cause>) {
         ("clientConfig", "conversion.webhookClientConfig"),
         ("conversionReviewVersions", "conversion.conversionReviewVersions"),
     ] {
-        match (is_hooked, spec["conversion"]["webhook"].get(field)) {
+        match (is_hooked, spec["conversion"]["webhook"].get(field).filter(|said| **said != json!([]))) {
             (true, None) => refuse(told, "Required value: required when strategy is set to Webhook"),
             (false, Some(_)) => refuse(told, "Forbidden: should not be set when strategy is not set to Webhook"),
             _ => {}
@@ -202,6 +202,7 @@ fn versions(definition: &Value, causes: &mut Vec<Cause>) {
         if versions[..index].iter().any(|other| meta::text(other, "/name") == name) {
             causes.push(all("must contain unique version names"));
         }
+        deprecation(version, &place, causes);
         // What all versions have alike is the definition's own in the first form that Kubernetes had of it, which it blames.
         let is_alike = |field: &str| versions.iter().all(|other| other[field] == versions[0][field]);
         let of = |field: &str| match is_alike(field) {
@@ -295,8 +296,21 @@ fn path(value: &str, place: String, causes: &mut Vec<Cause>) {
     }
 }
 
+fn deprecation(version: &Value, place: &str, causes: &mut Vec<Cause>) {
+    const WARNING_BYTES_MAX: usize = 256;
+    let Some(warning) = version["deprecationWarning"].as_str() else { return };
+    let why = match warning.len() {
+        _ if version["deprecated"] != true => "can only be set for deprecated versions".to_owned(),
+        0 => "must not be an empty string".to_owned(),
+        1..=WARNING_BYTES_MAX => return,
+        _ => format!("must be <= {WARNING_BYTES_MAX} characters long"),
+    };
+    invalid(format!("{place}.deprecationWarning"), warning, vec![why], causes);
+}
+
 fn columns(version: &Value, place: &str, causes: &mut Vec<Cause>) {
     const TYPES: [&str; 5] = ["boolean", "date", "integer", "number", "string"];
+    const FORMATS: [&str; 8] = ["byte", "date", "date-time", "double", "float", "int32", "int64", "password"];
     for (index, column) in meta::items(version, "/additionalPrinterColumns").iter().enumerate() {
         let (place, kind) = (format!("{place}[{index}]"), meta::text(column, "/type"));
         if meta::text(column, "/name").is_empty() {
@@ -307,6 +321,10 @@ fn columns(version: &Value, place: &str, causes: &mut Vec<Cause>) {
             causes.push(cause("FieldValueRequired", format!("{place}.type"), format!("Required value: {why}")));
         } else if !TYPES.contains(&kind) {
             invalid(format!("{place}.type"), kind, vec![why], causes);
+        }
+        if let Some(format) = column["format"].as_str().filter(|format| !format.is_empty() && !FORMATS.contains(format))
+        {
+            invalid(format!("{place}.format"), format, vec![format!("must be one of {}", FORMATS.join(","))], causes);
         }
         path(meta::text(column, "/jsonPath"), format!("{place}.JSONPath"), causes);
     }

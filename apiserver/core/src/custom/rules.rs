@@ -96,7 +96,11 @@ impl<'a> Judge<'a> {
                 let message = self.scope.message(rule["messageExpression"].as_str()).or(said.map(str::to_owned));
                 let reason =
                     REASONS.iter().find(|(reason, _)| rule["reason"] == *reason && *reason != "FieldValueInvalid");
-                let what = reason.map_or_else(invalid, |(_, what)| (*what).to_owned());
+                let what = match reason {
+                    Some((_, what)) => (*what).to_owned(),
+                    None if value.is_object() || value.is_array() => "Invalid value".to_owned(),
+                    None => format!("Invalid value: {value}"),
+                };
                 (
                     blamed(schema, path, text(rule, "/fieldPath")),
                     format!("{what}: {}", message.unwrap_or_else(|| format!("failed rule: {expression}"))),

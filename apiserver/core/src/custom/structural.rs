@@ -216,8 +216,12 @@ impl Checker<'_> {
         for (extension, is_used, how) in
             [(MAP_TYPE, schema.get(MAP_TYPE).is_some(), "specified"), (EMBEDDED, is(schema, EMBEDDED), "true")]
         {
-            if is_used && schema["type"] != "object" {
-                self.invalid(at("type"), &schema["type"], &format!("must be object if {extension} is {how}"));
+            let why = || format!("must be object if {extension} is {how}");
+            match schema["type"].as_str().unwrap_or("") {
+                _ if !is_used => {}
+                "object" => {}
+                "" => self.required(at("type"), &why()),
+                _ => self.invalid(at("type"), &schema["type"], &why()),
             }
         }
         if let Some(how) = schema[MAP_TYPE].as_str().filter(|how| !matches!(*how, "atomic" | "granular")) {

@@ -97,7 +97,7 @@ fn faults_read_as_upstreams() {
 fn rules_see_the_object_and_what_it_was() {
     let version = &served()[0];
     let refused = version.complete(None, &mut boat(json!({"sails": 4}))).expect_err("one mast");
-    assert!(refused.to_string().ends_with(r#"spec: Invalid value: "object": too many sails"#), "{refused}");
+    assert!(refused.to_string().ends_with("spec: Invalid value: too many sails"), "{refused}");
     let old = boat(json!({"sails": 4, "masts": 2}));
     assert!(version.complete(Some(&old), &mut boat(json!({"sails": 4, "masts": 3}))).is_ok());
     let refused = version.complete(Some(&old), &mut boat(json!({"sails": 1, "masts": 1}))).expect_err("a mast less");

@@ -15,12 +15,14 @@ mod drivers;
 mod fields;
 mod flowcontrol;
 mod gated;
+mod in_tree;
 mod networking;
 mod node;
 mod placement;
 mod platform;
 mod pod;
 mod pod_certificate;
+mod pod_status;
 mod policies;
 mod policy;
 mod resources;
@@ -29,6 +31,7 @@ mod running;
 mod security;
 mod seen;
 mod service;
+mod slices;
 mod status;
 mod storage;
 mod volume;
@@ -77,7 +80,7 @@ pub(crate) fn created(resource: &Resource, object: &Value) -> Result<(), Status>
     content(resource, object, &mut causes);
     match (resource.group, resource.name) {
         ("", "pods") => pod::created(object, &mut causes),
-
+        ("", "nodes") => node::created(object, &mut causes),
         ("events.k8s.io", _) => node::new_event(object, &mut causes),
         ("apps", "statefulsets") if meta::name(object).contains('.') => {
             causes.invalid("metadata.name", &meta::name(object).into(), "must not contain dots");
@@ -106,6 +109,7 @@ pub(crate) fn changed(resource: &Resource, part: Part, old: &Value, new: &Value)
         // What somebody observed doesn't depend on whether the author would still be let in.
         Part::Status | Part::Approval => status::check(resource, part, old, new, &mut causes),
         Part::Finalize => node::finalizers_by_index(new, &mut causes),
+        Part::Main if is_only_let_go(old, new) => {}
         Part::Main => {
             content(resource, new, &mut causes);
             update(resource, old, new, &mut causes);
@@ -120,6 +124,16 @@ pub(crate) fn changed(resource: &Resource, part: Part, old: &Value, new: &Value)
         }
     }
     causes.finish(resource, new)
+}
+
+/// Whether it has lost a finalizer, and is else as it was. What was stored under laxer rules must be able to go.
+fn is_only_let_go(old: &Value, new: &Value) -> bool {
+    let content = |object: &Value| {
+        let mut content = object.clone();
+        let metadata = content["metadata"].take();
+        (content, [metadata["labels"].clone(), metadata["annotations"].clone()])
+    };
+    meta::finalizers(new).len() < meta::finalizers(old).len() && content(old) == content(new)
 }
 
 fn converted(from: &Resource, to: &Resource, object: &Value) -> Value {
@@ -171,7 +185,12 @@ fn content(resource: &Resource, object: &Value, causes: &mut Causes) {
             causes.not_negative("revision", object["revision"].as_i64());
         }
         (crate::aggregation::GROUP, _) => aggregation::check(object, causes),
-        (super::DEFINITIONS, "customresourcedefinitions") => causes.extend(custom::validate(object)),
+        (super::DEFINITIONS, "customresourcedefinitions") => {
+            causes.extend(custom::validate(object));
+            if text(object, "/spec/conversion/strategy") == "Webhook" {
+                webhook::of_conversion(&object["spec"]["conversion"]["webhook"], causes);
+            }
+        }
         _ => {}
     }
 }

@@ -35,7 +35,13 @@ const OUTDATED_ANNOTATIONS: [(&str, &str); 3] = [
     ("seccomp.security.alpha.kubernetes.io/pod", r#"non-functional in v1.27+; use the "seccompProfile" field instead"#),
     (super::APP_ARMOR, r#"deprecated since v1.30; use the "appArmorProfile" field instead"#),
 ];
-const OUTDATED_VOLUMES: [(&str, &str); 4] = [
+/// The names are those that Kubernetes tells.
+const OUTDATED_VOLUMES: [(&str, &str); 9] = [
+    ("photonPersistentDisk", "deprecated in v1.11, non-functional in v1.16+"),
+    ("scaleIO", "deprecated in v1.16, non-functional in v1.22+"),
+    ("flocker", "deprecated in v1.22, non-functional in v1.25+"),
+    ("storageOS", "deprecated in v1.22, non-functional in v1.25+"),
+    ("quobyte", "deprecated in v1.22, non-functional in v1.25+"),
     ("gitRepo", "deprecated in v1.11, and disabled by default in v1.33+"),
     ("glusterfs", "deprecated in v1.25, non-functional in v1.26+"),
     ("cephfs", "deprecated in v1.28, non-functional in v1.31+"),
@@ -69,6 +75,20 @@ pub fn of(resource: &Resource, old: &Value, new: &Value) -> Vec<String> {
         ("", "persistentvolumes") => {
             let steps = ["nodeAffinity", "required", "nodeSelectorTerms", "matchExpressions", "key"];
             out.extend(outdated_keys(&parts(&new["spec"], &steps)));
+            out.extend(outdated_source(&new["spec"]).map(|told| format!("spec.{told}")));
+        }
+        ("", "nodes") if new["spec"].get("externalID").is_some() => {
+            out.push("spec.externalID: this field is deprecated, and is unused by Kubernetes".to_owned());
+        }
+        ("networking.k8s.io", "ingresses")
+            if old.is_null()
+                && new["spec"].get("ingressClassName").is_none()
+                && new["metadata"]["annotations"].get("kubernetes.io/ingress.class").is_some() =>
+        {
+            out.push(
+                r#"annotation "kubernetes.io/ingress.class" is deprecated, please use 'spec.ingressClassName' instead"#
+                    .to_owned(),
+            );
         }
         ("", "serviceaccounts") => {
             const STRICT: &str = "kubernetes.io/enforce-mountable-secrets";
@@ -91,6 +111,13 @@ pub fn of(resource: &Resource, old: &Value, new: &Value) -> Vec<String> {
         }
         ("apps", "statefulsets") if new["spec"]["revisionHistoryLimit"].as_i64().is_some_and(i64::is_negative) => {
             out.push("spec.revisionHistoryLimit: a negative value retains all historical revisions; a value >= 0 is recommended".to_owned());
+        }
+        ("storage.k8s.io", "csidrivers")
+            if new["spec"].get("serviceAccountTokenInSecrets").is_none()
+                && !items(new, "/spec/tokenRequests").is_empty()
+                && old["spec"]["tokenRequests"] != new["spec"]["tokenRequests"] =>
+        {
+            out.push("spec.serviceAccountTokenInSecrets is unset; if supported by this CSI driver, set to true to prevent possible logging of tokens in volume attributes".to_owned());
         }
         _ if resource.custom.is_some() => finalizers(old, new, &mut out),
         _ => {}
@@ -115,13 +142,23 @@ fn service(spec: &Value, out: &mut Vec<String>) {
     let (is_headless, is_external, has) =
         (spec["clusterIP"] == "None", spec["type"] == "ExternalName", |field| spec.get(field).is_some());
     let all = [
+        (has("externalIPs"), "spec.externalIPs is deprecated and may no longer be implemented in some clusters"),
         (is_headless && has("loadBalancerIP"), "spec.loadBalancerIP is ignored for headless services"),
         (is_headless && has("externalIPs"), "spec.externalIPs is ignored for headless services"),
         (is_headless && spec["sessionAffinity"] == "ClientIP", "spec.SessionAffinity is ignored for headless services"),
         (is_external && has("externalIPs"), r#"spec.externalIPs is ignored when spec.type is "ExternalName""#),
         (!is_external && has("externalName"), r#"spec.externalName is ignored when spec.type is not "ExternalName""#),
+        (
+            spec["trafficDistribution"] == "PreferClose",
+            r#"spec.trafficDistribution: "PreferClose" is deprecated; use "PreferSameZone""#,
+        ),
     ];
     out.extend(all.into_iter().filter(|(holds, _)| *holds).map(|(_, told)| told.to_owned()));
+}
+
+fn outdated_source(volume: &Value) -> impl Iterator<Item = String> {
+    let has = |kind: &str| volume.get(if kind == "storageOS" { "storageos" } else { kind }).is_some();
+    OUTDATED_VOLUMES.iter().filter(move |(kind, _)| has(kind)).map(|(kind, told)| format!("{kind}: {told}"))
 }
 
 /// The elements of a list whose field is that of an earlier one.
@@ -142,12 +179,7 @@ fn pod(pod: &Value) -> Vec<String> {
         );
     }
     for (index, volume) in items(spec, "/volumes").iter().enumerate() {
-        out.extend(
-            OUTDATED_VOLUMES
-                .iter()
-                .filter(|(kind, _)| volume.get(kind).is_some())
-                .map(|(kind, told)| format!("spec.volumes[{index}].{kind}: {told}")),
-        );
+        out.extend(outdated_source(volume).map(|told| format!("spec.volumes[{index}].{told}")));
     }
     if spec["terminationGracePeriodSeconds"].as_i64().is_some_and(i64::is_negative) {
         out.push(

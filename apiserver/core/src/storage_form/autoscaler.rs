@@ -61,6 +61,17 @@ pub(super) fn to_v1(object: &mut Value) {
     }
 }
 
+/// Removes what annotations carry of a status.
+pub(crate) fn forget_status(object: &mut Value) {
+    let Some(annotations) = object.pointer_mut("/metadata/annotations").and_then(Value::as_object_mut) else { return };
+    for (name, _) in CARRIED.iter().filter(|(_, path)| path.starts_with("/status")) {
+        annotations.remove(&[ANNOTATION, name].concat());
+    }
+    if annotations.is_empty() {
+        meta::unset(object, "annotations");
+    }
+}
+
 pub(super) fn to_v2(object: &mut Value) {
     let ty = api::schema::kind_type("autoscaling", "v2", "HorizontalPodAutoscaler");
     for (name, path) in CARRIED {

@@ -47,8 +47,12 @@ pub(super) fn cell(kind: &str, column: &str, object: &Value, now: i64) -> Value 
 }
 
 fn is_default_class(object: &Value) -> bool {
-    object["kind"] == "StorageClass"
-        && object["metadata"]["annotations"]["storageclass.kubernetes.io/is-default-class"] == "true"
+    let annotation = match text(object, "/kind") {
+        "StorageClass" => "storageclass.kubernetes.io/is-default-class",
+        "IngressClass" => "ingressclass.kubernetes.io/is-default-class",
+        _ => return false,
+    };
+    object["metadata"]["annotations"][annotation] == "true"
 }
 
 /// `KIND.GROUP/NAMESPACE/NAME`, without what a reference hasn't; `fields` say where it has them.
@@ -271,7 +275,12 @@ fn node(column: &str, object: &Value) -> Value {
         "Internal-IP" => address("InternalIP"),
         "External-IP" => address("ExternalIP"),
         "OS-Image" => info("osImage"),
-        "Kernel-Version" => info("kernelVersion"),
+        "Kernel-Version" => match (info("kernelVersion"), text(object, "/status/nodeInfo/architecture")) {
+            (Value::String(kernel), architecture) if !architecture.is_empty() => {
+                format!("{kernel} ({architecture})").into()
+            }
+            (kernel, _) => kernel,
+        },
         "Container-Runtime" => info("containerRuntimeVersion"),
         _ => UNKNOWN.into(),
     }

@@ -147,6 +147,12 @@ pub(super) fn cell(kind: &str, column: &str, object: &Value) -> Value {
         ("MutatingAdmissionPolicy", "Mutations") => items(object, "/spec/mutations").len().into(),
         (_, "ParamKind") => reference(&object["spec"]["paramKind"], ["", "", "apiVersion", "kind"], UNSET),
         (_, "PolicyName") => text(object, "/spec/policyName").into(),
+        (_, "ParamRef")
+            if text(object, "/spec/paramRef/name").is_empty()
+                && object["spec"]["paramRef"].get("selector").is_some() =>
+        {
+            super::cells::selector_cell(object, "/spec/paramRef/selector")
+        }
         (_, "ParamRef") => reference(&object["spec"]["paramRef"], ["", "", "namespace", "name"], UNSET),
         ("CertificateSigningRequest" | "ClusterTrustBundle", "SignerName") => {
             or(text(object, "/spec/signerName"), NONE)

@@ -36,7 +36,7 @@ fn folder() -> PathBuf {
 
 #[test]
 fn objects_are_completed_and_refused_alike() {
-    compare("variations", &["ServiceAccount", "TaintNodesByCondition"], 259, variations::answers);
+    compare("variations", &["ServiceAccount", "TaintNodesByCondition"], 460, variations::answers);
 }
 
 #[test]
@@ -56,7 +56,7 @@ fn requests_are_read_alike() {
 
 #[test]
 fn kinds_behave_alike() {
-    converse("kinds", 7);
+    converse("kinds", 8);
 }
 
 #[test]
@@ -71,7 +71,7 @@ fn fields_are_owned_alike() {
 
 #[test]
 fn custom_resources_behave_alike() {
-    converse("custom", 20);
+    converse("custom", 27);
 }
 
 #[test]

@@ -39,6 +39,13 @@ pub(super) fn spec(spec: &Value, place: &Place<'_>, causes: &mut Causes) {
         if !is_set("completions") {
             causes.required(place.field("completions"), "when completion mode is Indexed");
         }
+        // Which of so many have failed wouldn't fit into its status.
+        if is_set("backoffLimitPerIndex") && !is_set("maxFailedIndexes") && number("completions") > Some(PARALLEL_MAX) {
+            causes.required(
+                place.field("maxFailedIndexes"),
+                &format!("must be specified when completions is above {PARALLEL_MAX}"),
+            );
+        }
         if let Some(many) = number("parallelism").filter(|many| *many > PARALLEL_MAX) {
             let why = format!("must be less than or equal to {PARALLEL_MAX} when completion mode is Indexed");
             causes.invalid(place.field("parallelism"), &many.into(), &why);
@@ -311,19 +318,20 @@ pub(super) fn cron_job(object: &Value, causes: &mut Causes) {
     }
 }
 
-/// Where pods go may change as long as none were made.
+/// A template without what may change while a Job is free of pods: where they go, and what they take.
 fn template(spec: &Value, is_free: bool) -> Value {
     let mut template = spec["template"].clone();
     if !is_free {
         return template;
     }
-    if let Some(metadata) = template.get_mut("metadata").and_then(Value::as_object_mut) {
-        metadata.remove("labels");
-        metadata.remove("annotations");
-    }
+    template["metadata"].take();
     if let Some(pod) = template.get_mut("spec").and_then(Value::as_object_mut) {
         for field in ["nodeSelector", "tolerations", "schedulingGates"] {
             pod.remove(field);
+        }
+        let lists = pod.iter_mut().filter(|(list, _)| matches!(list.as_str(), "containers" | "initContainers"));
+        for container in lists.filter_map(|(_, list)| list.as_array_mut()).flatten() {
+            container["resources"].take();
         }
         if let Some(affinity) = pod.get_mut("affinity").and_then(Value::as_object_mut) {
             affinity.remove("nodeAffinity");
@@ -355,8 +363,15 @@ pub(super) fn job_update(old: &Value, new: &Value, causes: &mut Causes) {
             causes.invalid(format_args!("spec.{field}"), &now[field], "field is immutable");
         }
     }
-    let is_free = was["suspend"] == true && old["status"]["startTime"].is_null();
+    // Queues fit a Job to the room that they found for it, while it has no pods (KEP-2926, KEP-5440).
+    let has_stopped = old["status"]["startTime"].is_null() || crate::meta::has_condition(old, "Suspended");
+    let is_free = was["suspend"] == true && has_stopped && old["status"]["active"].as_i64().unwrap_or(0) == 0;
     if template(was, is_free) != template(now, is_free) {
-        causes.invalid("spec.template", &now["template"], "field is immutable");
+        let (field, part) = if is_free {
+            ("spec.template.spec", &now["template"]["spec"])
+        } else {
+            ("spec.template", &now["template"])
+        };
+        causes.invalid(field, part, "field is immutable");
     }
 }

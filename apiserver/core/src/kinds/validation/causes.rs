@@ -78,9 +78,13 @@ impl Display for Place<'_> {
     }
 }
 
+/// Bytes of causes beyond which no more are noted. Each repeats the keys on its way, so that those of one request could fill any memory.
+const BYTES_MAX: usize = 1 << 20;
+
 /// What is wrong with an object, in order of discovery, and what its parts must know of the whole.
 pub(super) struct Causes {
     found: Vec<Cause>,
+    bytes: usize,
     /// Whether it is a pod rather than something that makes pods.
     pub(super) is_pod: bool,
     /// Volumes that its pods have besides those they name: of a StatefulSet's claims.
@@ -91,12 +95,17 @@ impl Causes {
     /// Nothing is wrong yet.
     pub(super) fn of(resource: &Resource, object: &Value) -> Self {
         let claims = meta::items(object, "/spec/volumeClaimTemplates").iter().map(|one| meta::name(one).to_owned());
-        Self { found: Vec::new(), is_pod: resource.kind == "Pod", claims: claims.collect() }
+        Self { found: Vec::new(), bytes: 0, is_pod: resource.kind == "Pod", claims: claims.collect() }
     }
 
     fn add(&mut self, reason: &'static str, field: impl Display, what: &str, detail: &str) {
+        if self.bytes > BYTES_MAX {
+            return;
+        }
         let message = if detail.is_empty() { what.to_owned() } else { format!("{what}: {detail}") };
-        self.found.push(Cause::new(reason, field.to_string(), message));
+        let field = field.to_string();
+        self.bytes += field.len() + message.len();
+        self.found.push(Cause::new(reason, field, message));
     }
 
     pub(super) fn required(&mut self, field: impl Display, detail: &str) {
@@ -181,7 +190,10 @@ impl Causes {
 
     /// Takes back what was found in a field that can't change: its author may be told that, and could mend nothing else.
     pub(super) fn excuse(&mut self, field: &str) {
-        self.found.retain(|cause| !cause.field().starts_with(field));
+        // Not if they have kept others from being noted.
+        if self.bytes <= BYTES_MAX {
+            self.found.retain(|cause| !cause.field().starts_with(field));
+        }
     }
 
     /// Adds what was found elsewhere.

@@ -67,10 +67,13 @@ pub(super) fn check(spec: &Value, causes: &mut Causes) {
 }
 
 pub(super) fn signer(name: &str, causes: &mut Causes) {
-    if !name.contains('/') {
-        let why = "must be a fully qualified domain and path of the form 'example.com/signer-name'";
-        causes.invalid("spec.signerName", &name.into(), why);
-    }
+    causes.invalid_text("spec.signerName", name, signer_name(name));
+}
+
+/// Objections to the name of a signer.
+pub(super) fn signer_name(name: &str) -> Vec<String> {
+    let why = "must be a fully qualified domain and path of the form 'example.com/signer-name'";
+    Vec::from_iter((!name.contains('/')).then(|| why.to_owned()))
 }
 
 pub(super) fn has_certificates(pem: &[u8]) -> bool {

@@ -211,3 +211,13 @@ pub(super) fn amount_ref(amount: &Value, shown: Shown, place: &Place<'_>, causes
         causes.invalid(place.field("divisor"), &name.into(), &why);
     }
 }
+
+/// What runs once isn't run again for other resources.
+pub(super) fn never_restarted(one: &Value, place: &Place<'_>, causes: &mut Causes) {
+    for (index, policy) in items(one, "/resizePolicy").iter().enumerate() {
+        if policy["restartPolicy"] == "RestartContainer" {
+            let why = "must not be set to 'RestartContainer' for non-sidecar initContainers";
+            causes.invalid(place.item("resizePolicy", index).field("restartPolicy"), &policy["restartPolicy"], why);
+        }
+    }
+}

@@ -1,19 +1,20 @@
-//! Devices: what drivers offer, what pods ask for, and classes of both.
+//! Devices: what pods ask for and are given, and classes of them.
 //!
 //! Source: `pkg/apis/resource/validation/validation.go`.
 
 use std::collections::HashSet;
+use std::net::IpAddr;
 
 use api::names;
 use serde_json::Value;
 
 use super::causes::{Causes, Place};
 use super::rules::Line;
-use super::rules::Rule::{Always, Filled, Must, Of, Text, Whole};
+use super::rules::Rule::{Always, Bytes, Most, Must, Of, Text, Whole};
 use super::seen::Seen;
-use super::volume;
+use super::{slices, volume};
 use crate::cel::{Type, check};
-use crate::meta::{items, string_map, text};
+use crate::meta::{items, text};
 
 pub(super) const LINES: &[Line] = &[
     ("DeviceClaim", "", Whole(claim)),
@@ -29,6 +30,36 @@ pub(super) const LINES: &[Line] = &[
     ("DeviceSubRequest", "deviceClassName", Text(names::dns1123_subdomain)),
     ("DeviceSubRequest", "allocationMode", Of(MODES)),
     ("DeviceSubRequest", "", Whole(count)),
+    ("DeviceClaim", "requests", Most(32)),
+    ("DeviceClaim", "constraints", Most(32)),
+    ("DeviceClaim", "config", Most(32)),
+    ("DeviceClassSpec", "selectors", Most(32)),
+    ("DeviceClassSpec", "config", Most(32)),
+    ("DeviceRequest", "firstAvailable", Most(SUBREQUESTS_MAX)),
+    ("ExactDeviceRequest", "selectors", Most(32)),
+    ("DeviceSubRequest", "selectors", Most(32)),
+    ("DeviceAllocationResult", "results", Most(32)),
+    ("ResourceClaimStatus", "reservedFor", Most(256)),
+    ("DeviceRequestAllocationResult", "", Whole(slices::binding)),
+    ("DeviceToleration", "key", Text(names::qualified_name)),
+    ("DeviceToleration", "operator", Of(&["Equal", "Exists"])),
+    ("DeviceToleration", "value", Text(names::label_value)),
+    ("DeviceToleration", "effect", Of(&["NoExecute", "NoSchedule"])),
+    ("DeviceClassSpec", "extendedResourceName", Text(extended_name)),
+    ("DeviceAllocationConfiguration", "opaque", Must("")),
+    ("DeviceAllocationConfiguration", "source", Must("")),
+    ("DeviceAllocationConfiguration", "source", Of(&["FromClaim", "FromClass"])),
+    ("DeviceRequestAllocationResult", "shareID", Text(uuid)),
+    ("AllocatedDeviceStatus", "driver", Must("")),
+    ("AllocatedDeviceStatus", "driver", Always(volume::driver)),
+    ("AllocatedDeviceStatus", "pool", Must("")),
+    ("AllocatedDeviceStatus", "device", Always(names::dns1123_label)),
+    ("AllocatedDeviceStatus", "conditions", Most(8)),
+    ("AllocatedDeviceStatus", "", Whole(driver)),
+    ("NetworkDeviceData", "interfaceName", Bytes(256)),
+    ("NetworkDeviceData", "hardwareAddress", Bytes(128)),
+    ("NetworkDeviceData", "ips", Most(16)),
+    ("NetworkDeviceData", "", Whole(addresses)),
     ("DeviceSelector", "cel", Must("")),
     ("CELDeviceSelector", "", Whole(selector)),
     ("DeviceConstraint", "", Whole(constraint)),
@@ -38,16 +69,6 @@ pub(super) const LINES: &[Line] = &[
     ("OpaqueDeviceConfiguration", "driver", Always(names::dns1123_subdomain)),
     ("OpaqueDeviceConfiguration", "parameters", Must("")),
     ("OpaqueDeviceConfiguration", "", Whole(driver)),
-    ("ResourceSliceSpec", "driver", Must("")),
-    ("ResourceSliceSpec", "driver", Always(names::dns1123_subdomain)),
-    ("ResourceSliceSpec", "", Whole(slice)),
-    ("ResourcePool", "name", Must("")),
-    ("ResourcePool", "", Whole(pool)),
-    ("Device", "name", Always(names::dns1123_label)),
-    ("Device", "", Whole(device)),
-    ("DeviceTaint", "key", Always(names::qualified_name)),
-    ("DeviceTaint", "value", Text(names::label_value)),
-    ("DeviceTaint", "effect", Filled(&["NoExecute", "NoSchedule", "None"])),
     ("DeviceRequestAllocationResult", "driver", Must("")),
     ("DeviceRequestAllocationResult", "driver", Always(volume::driver)),
     ("DeviceRequestAllocationResult", "pool", Must("")),
@@ -59,13 +80,12 @@ pub(super) const LINES: &[Line] = &[
 ];
 
 const MODES: &[&str] = &["All", "ExactCount"];
+const SUBREQUESTS_MAX: usize = 8;
 const DRIVER_BYTES_MAX: usize = 63;
-const POOL_BYTES_MAX: usize = 253;
-const ATTRIBUTE_BYTES_MAX: usize = 64;
 const IDENTIFIER_BYTES_MAX: usize = 32;
 
 /// Names of a list's elements that an element before them has.
-fn twice(all: &[Value]) -> impl Iterator<Item = (usize, &str)> {
+pub(super) fn twice(all: &[Value]) -> impl Iterator<Item = (usize, &str)> {
     let mut seen = Seen::new();
     let named = all.iter().map(|one| text(one, "/name")).enumerate();
     named.filter(move |(_, name)| !name.is_empty() && seen.again(*name))
@@ -78,17 +98,19 @@ fn claim(devices: &Value, place: &Place<'_>, causes: &mut Causes) {
         causes.duplicate(place.item("requests", index).field("name"), name);
     }
     let known = request_names(requests);
-    for field in ["constraints", "config"] {
-        for (index, one) in items(devices, &["/", field].concat()).iter().enumerate() {
-            let (of_one, about) = (place.item(field, index), items(one, "/requests"));
-            let mut seen = Seen::new();
-            for (index, name) in about.iter().filter_map(Value::as_str).enumerate() {
-                let place = of_one.item("requests", index);
-                if seen.again(name) {
-                    causes.duplicate(place, name);
-                }
-                request_name(name, &known, &place, causes);
+    about_requests(devices, "constraints", &known, place, causes);
+    about_requests(devices, "config", &known, place, causes);
+}
+
+fn about_requests(devices: &Value, list: &str, known: &HashSet<String>, place: &Place<'_>, causes: &mut Causes) {
+    for (index, one) in items(devices, &["/", list].concat()).iter().enumerate() {
+        let (of_one, mut seen) = (place.item(list, index), Seen::new());
+        for (index, name) in items(one, "/requests").iter().filter_map(Value::as_str).enumerate() {
+            let place = of_one.item("requests", index);
+            if seen.again(name) {
+                causes.duplicate(place, name);
             }
+            request_name(name, known, &place, causes);
         }
     }
 }
@@ -98,7 +120,13 @@ fn request_names(requests: &[Value]) -> HashSet<String> {
     for request in requests {
         let name = text(request, "/name");
         known.insert(name.to_owned());
-        known.extend(items(request, "/firstAvailable").iter().map(|sub| format!("{name}/{}", text(sub, "/name"))));
+        // More are refused, and each would repeat a name of any length.
+        known.extend(
+            items(request, "/firstAvailable")
+                .iter()
+                .take(SUBREQUESTS_MAX)
+                .map(|sub| format!("{name}/{}", text(sub, "/name"))),
+        );
     }
     known
 }
@@ -189,115 +217,39 @@ fn selector(selector: &Value, place: &Place<'_>, causes: &mut Causes) {
     causes.invalid_text(place, expression, Vec::from_iter(why));
 }
 
-/// Devices of a constraint agree in an attribute, which has a domain.
+/// Devices of a constraint agree in an attribute, or differ in it; it has a domain.
 fn constraint(constraint: &Value, place: &Place<'_>, causes: &mut Causes) {
-    let (whole, place) = (place, place.field("matchAttribute"));
-    match constraint.get("matchAttribute").and_then(Value::as_str) {
-        None if constraint.get("distinctAttribute").is_some() => {}
-        None => causes.required(whole, r#"exactly one of "matchAttribute" or "distinctAttribute" is required"#),
-        Some("") => causes.required(place, "name required"),
-        Some(name) => {
-            let identifier = match name.split_once('/') {
-                None => {
-                    causes.invalid(place, &name.into(), "must include a domain");
-                    name
-                }
-                Some((domain, identifier)) => {
-                    causes.invalid_text(place, domain, names::dns1123_subdomain(domain));
-                    identifier
-                }
-            };
-            causes.invalid_text(place, identifier, names::c_identifier(identifier));
-            if identifier.len() > IDENTIFIER_BYTES_MAX {
-                causes.too_long(place, IDENTIFIER_BYTES_MAX);
-            }
-        }
+    let mut named = ["matchAttribute", "distinctAttribute"]
+        .into_iter()
+        .filter_map(|field| Some((field, constraint[field].as_str()?)));
+    let Some((field, name)) = named.next() else {
+        return causes.required(place, r#"exactly one of "matchAttribute" or "distinctAttribute" is required"#);
+    };
+    if !name.is_empty() && !name.contains('/') {
+        causes.invalid(place.field(field), &name.into(), "must include a domain");
+    }
+    qualified_name(name, &place.field(field), causes);
+}
+
+/// The name of an attribute or a capacity, perhaps behind a domain.
+pub(super) fn qualified_name(name: &str, place: &Place<'_>, causes: &mut Causes) {
+    if name.is_empty() {
+        return causes.required(place, "name required");
+    }
+    let (domain, identifier) = name.split_once('/').map_or((None, name), |(domain, rest)| (Some(domain), rest));
+    if let Some(domain) = domain {
+        causes.invalid_text(place, domain, volume::driver(domain));
+    }
+    causes.invalid_text(place, identifier, names::c_identifier(identifier));
+    if identifier.len() > IDENTIFIER_BYTES_MAX {
+        causes.too_long(place, IDENTIFIER_BYTES_MAX);
     }
 }
 
-fn driver(config: &Value, place: &Place<'_>, causes: &mut Causes) {
+pub(super) fn driver(config: &Value, place: &Place<'_>, causes: &mut Causes) {
     if text(config, "/driver").len() > DRIVER_BYTES_MAX {
         causes.too_long(place.field("driver"), DRIVER_BYTES_MAX);
     }
-}
-
-/// Devices of a slice are reached from a node, from some or from all.
-fn slice(spec: &Value, place: &Place<'_>, causes: &mut Causes) {
-    driver(spec, place, causes);
-    let places = ["nodeName", "nodeSelector", "allNodes", "perDeviceNodeSelection"];
-    let told = "exactly one of `nodeName`, `nodeSelector`, `allNodes`, `perDeviceNodeSelection` is required";
-    match places.iter().filter(|field| spec.get(**field).is_some_and(|value| *value != false && *value != "")).count() {
-        0 => causes.required(place, told),
-        1 => {}
-        _ => causes.invalid(place, &Value::Null, &format!("{told}, but multiple fields are set")),
-    }
-    match spec["nodeName"].as_str() {
-        None => {}
-        Some("") => {
-            causes.invalid(place.field("nodeName"), &"".into(), "must be either unset or set to a non-empty string");
-        }
-        Some(name) => causes.invalid_text(place.field("nodeName"), name, names::dns1123_subdomain(name)),
-    }
-    for (index, name) in twice(items(spec, "/devices")) {
-        causes.duplicate(place.item("devices", index).field("name"), name);
-    }
-}
-
-pub(super) fn pool_name(name: &str, place: &Place<'_>, causes: &mut Causes) {
-    if name.len() > POOL_BYTES_MAX {
-        causes.too_long(place, POOL_BYTES_MAX);
-    }
-    for part in name.split('/').filter(|_| !name.is_empty()) {
-        causes.invalid_text(place, part, names::dns1123_subdomain(part));
-    }
-}
-
-fn pool(pool: &Value, place: &Place<'_>, causes: &mut Causes) {
-    pool_name(text(pool, "/name"), &place.field("name"), causes);
-    if let Some(generation) = pool["generation"].as_i64().filter(|generation| *generation < 0) {
-        causes.invalid(place.field("generation"), &generation.into(), "must be greater than or equal to zero");
-    }
-    let count = pool["resourceSliceCount"].as_i64().unwrap_or(0);
-    if count <= 0 {
-        causes.invalid(place.field("resourceSliceCount"), &count.into(), "must be greater than zero");
-    }
-}
-
-/// An attribute has one value, of whatever type.
-fn device(device: &Value, place: &Place<'_>, causes: &mut Causes) {
-    for (name, attribute) in device["attributes"].as_object().into_iter().flatten() {
-        let place = place.key("attributes", name);
-        match attribute.as_object().map_or(0, serde_json::Map::len) {
-            0 => causes.required(place, "exactly one value must be specified"),
-            1 => {}
-            _ => causes.invalid(place, attribute, "exactly one value must be specified"),
-        }
-        for (field, value) in string_map(device, &format!("/attributes/{}", name.replace('~', "~0").replace('/', "~1")))
-        {
-            if value.len() > ATTRIBUTE_BYTES_MAX {
-                causes.too_long(place.field(field), ATTRIBUTE_BYTES_MAX);
-            }
-            if field == "version" && !is_version(value) {
-                let why = "must be a string compatible with semver.org spec 2.0.0";
-                causes.invalid(place.field(field), &value.into(), why);
-            }
-        }
-    }
-}
-
-/// Three numbers without zeros before them, and what may follow a `-` or a `+`. Source: semver.org.
-pub(super) fn is_version(text: &str) -> bool {
-    let (rest, build) = text.split_once('+').map_or((text, None), |(rest, build)| (rest, Some(build)));
-    let (numbers, pre) = rest.split_once('-').map_or((rest, None), |(numbers, pre)| (numbers, Some(pre)));
-    let is_number = |part: &str| {
-        part.bytes().all(|b| b.is_ascii_digit()) && !part.is_empty() && (part == "0" || !part.starts_with('0'))
-    };
-    let is_word = |part: &str| !part.is_empty() && part.bytes().all(|b| b.is_ascii_alphanumeric() || b == b'-');
-    let is_pre = |part: &str| is_word(part) && (is_number(part) || !part.bytes().all(|b| b.is_ascii_digit()));
-    numbers.split('.').count() == 3
-        && numbers.split('.').all(is_number)
-        && pre.is_none_or(|pre| pre.split('.').all(is_pre))
-        && build.is_none_or(|build| build.split('.').all(is_word))
 }
 
 /// A claim has devices for its own requests, keeps them until it gives them back, and is reserved only while it has any.
@@ -307,8 +259,10 @@ pub(super) fn status(old: &Value, new: &Value, causes: &mut Causes) {
     for (index, result) in items(new, "/status/allocation/devices/results").iter().enumerate() {
         let place = place.item("results", index);
         request_name(text(result, "/request"), &known, &place.field("request"), causes);
-        pool_name(text(result, "/pool"), &place.field("pool"), causes);
+        slices::pool_name(text(result, "/pool"), &place.field("pool"), causes);
     }
+    about_requests(&new["status"]["allocation"]["devices"], "config", &known, &place, causes);
+    of_drivers(new, causes);
     let (users, mut seen) = (items(new, "/status/reservedFor"), Seen::new());
     for (index, user) in users.iter().enumerate().filter(|(_, user)| seen.again(&user["uid"])) {
         causes.duplicate(format_args!("status.reservedFor[{index}].uid"), user["uid"].clone());
@@ -322,17 +276,49 @@ pub(super) fn status(old: &Value, new: &Value, causes: &mut Causes) {
     }
 }
 
-#[cfg(test)]
-mod tests {
-    use super::is_version;
-
-    #[test]
-    fn versions_are_semantic() {
-        for fine in ["1.2.3", "0.0.0", "1.0.0-alpha.1+build.5", "1.0.0+001"] {
-            assert!(is_version(fine), "{fine}");
+/// Drivers speak once of each device, and only of those that the claim has.
+fn of_drivers(claim: &Value, causes: &mut Causes) {
+    fn id(device: &Value) -> [&str; 4] {
+        ["/driver", "/pool", "/device", "/shareID"].map(|field| text(device, field))
+    }
+    let given: HashSet<_> = items(claim, "/status/allocation/devices/results").iter().map(id).collect();
+    let mut seen = Seen::new();
+    for (index, device) in items(claim, "/status/devices").iter().enumerate() {
+        let place = Place::OBJECT.item("status.devices", index);
+        slices::pool_name(text(device, "/pool"), &place.field("pool"), causes);
+        if !given.contains(&id(device)) {
+            causes.invalid(place, &id(device).into(), "must be an allocated device in the claim");
         }
-        for wrong in ["", "1.2", "01.2.3", "1.2.3-", "1.2.3-01", "v1.2.3", "1.2.3+a_b"] {
-            assert!(!is_version(wrong), "{wrong}");
+        if seen.again(id(device)) {
+            causes.duplicate(place.field("deviceID"), id(device));
+        }
+        super::status::conditions(device, &place, causes);
+    }
+}
+
+/// An interface's addresses, each with the length of its network.
+fn addresses(data: &Value, place: &Place<'_>, causes: &mut Causes) {
+    let mut seen = Seen::new();
+    for (index, address) in items(data, "/ips").iter().filter_map(Value::as_str).enumerate() {
+        if !address.split_once('/').is_some_and(|(ip, bits)| ip.parse::<IpAddr>().is_ok() && bits.parse::<u8>().is_ok())
+        {
+            let why = "must be a valid address in CIDR form, (e.g. 10.9.8.7/24 or 2001:db8::1/64)";
+            causes.invalid(place.item("ips", index), &address.into(), why);
+        }
+        if seen.again(address) {
+            causes.duplicate(place.item("ips", index), address);
         }
     }
+}
+
+fn extended_name(name: &str) -> Vec<String> {
+    let is_valid =
+        !super::resources::is_native(name) && !name.starts_with("requests.") && names::qualified_name(name).is_empty();
+    Vec::from_iter((!is_valid).then(|| "must be a valid extended resource name".to_owned()))
+}
+
+fn uuid(text: &str) -> Vec<String> {
+    let is_hex = text.bytes().all(|byte| matches!(byte, b'0'..=b'9' | b'a'..=b'f' | b'-'));
+    let is_valid = is_hex && text.split('-').map(str::len).eq([8, 4, 4, 4, 12]);
+    Vec::from_iter((!is_valid).then(|| "uid must be in RFC 4122 normalized form, `xxxxxxxx-xxxx-xxxx-xxxx-xxxxxxxxxxxx` with lowercase hexadecimal characters".to_owned()))
 }

@@ -50,7 +50,18 @@ fn driver(spec: &Value, place: &Place<'_>, causes: &mut Causes) {
             causes.unsupported(place.field("volumeLifecycleModes"), mode, &MODES);
         }
     }
+    if let Some(seconds) = spec["nodeAllocatableUpdatePeriodSeconds"].as_i64().filter(|seconds| *seconds < 10) {
+        causes.invalid(
+            place.field("nodeAllocatableUpdatePeriodSeconds"),
+            &seconds.into(),
+            "must be greater than or equal to 10 seconds",
+        );
+    }
     let requests = items(spec, "/tokenRequests");
+    if let Some(is_secret) = spec.get("serviceAccountTokenInSecrets").filter(|_| requests.is_empty()) {
+        let why = "serviceAccountTokenInSecrets is set but no tokenRequests are specified";
+        causes.invalid(place.field("serviceAccountTokenInSecrets"), is_secret, why);
+    }
     for (index, audience) in duplicates(requests, |request| text(request, "/audience")) {
         causes.duplicate(place.item("tokenRequests", index).field("audience"), audience);
     }

@@ -10,8 +10,8 @@ use super::rules::Rule::{
     Whole, Within,
 };
 use super::{
-    batch, container, devices, drivers, flowcontrol, gated, networking, node, placement, pod, pod_certificate,
-    policies, policy, security, service, storage, volume, webhook,
+    batch, container, devices, drivers, flowcontrol, gated, in_tree, networking, node, placement, pod, pod_certificate,
+    policies, policy, security, service, slices, storage, volume, webhook,
 };
 
 /// The rules of each group's types, whatever their version.
@@ -19,6 +19,7 @@ pub(super) const GROUPS: &[(&str, &[Line])] = &[
     ("api.core", CONTAINERS),
     ("api.core", PODS),
     ("api.core", VOLUMES),
+    ("api.core", in_tree::LINES),
     ("api.core", SERVICES),
     ("api.core", STORAGE),
     ("api.core", OTHERS),
@@ -32,6 +33,7 @@ pub(super) const GROUPS: &[(&str, &[Line])] = &[
     ("api.coordination", LEASES),
     ("api.discovery", ENDPOINTS),
     ("api.resource", devices::LINES),
+    ("api.resource", slices::LINES),
     ("api.admissionregistration", WEBHOOKS),
     ("api.admissionregistration", policies::LINES),
     ("api.flowcontrol", flowcontrol::LINES),
@@ -78,6 +80,7 @@ const CONTAINERS: &[Line] = &[
     ("FileKeySelector", "path", Must("")),
     ("FileKeySelector", "path", Text(volume::stays)),
     ("ResourceRequirements", "", Whole(super::resources::requirements)),
+    ("ResourceClaim", "request", Text(names::dns1123_label)),
     ("Probe", "", Whole(container::handler)),
     ("Probe", "initialDelaySeconds", NotNegative),
     ("Probe", "timeoutSeconds", NotNegative),
@@ -96,6 +99,8 @@ const CONTAINERS: &[Line] = &[
     ("SecurityContext", "runAsGroup", Within(0, ID_MAX)),
     ("SecurityContext", "procMount", Of(&["Default", "Unmasked"])),
     ("SecurityContext", "", Whole(security::of_container)),
+    ("WindowsSecurityContextOptions", "gmsaCredentialSpecName", Text(names::dns1123_subdomain)),
+    ("WindowsSecurityContextOptions", "", Whole(super::platform::windows)),
     ("SeccompProfile", "", Whole(security::seccomp)),
     ("AppArmorProfile", "", Whole(security::app_armor)),
 ];
@@ -179,7 +184,6 @@ const VOLUMES: &[Line] = &[
     ("ImageVolumeSource", "pullPolicy", Of(PULL_POLICIES)),
     ("ClusterTrustBundleProjection", "path", Must("")),
     ("ClusterTrustBundleProjection", "", Whole(volume::trust_bundle)),
-    ("FCVolumeSource", "", Whole(volume::fibre_channel)),
     ("ProjectedVolumeSource", "defaultMode", Mode),
     ("ProjectedVolumeSource", "", Whole(volume::projected)),
     ("SecretProjection", "name", Must("")),
@@ -194,28 +198,6 @@ const VOLUMES: &[Line] = &[
     ("CSIVolumeSource", "", Whole(volume::secret)),
     ("EphemeralVolumeSource", "volumeClaimTemplate", Must("")),
     ("PersistentVolumeClaimTemplate", "", Whole(volume::claim_template)),
-    ("ISCSIVolumeSource", "targetPortal", Must("")),
-    ("ISCSIVolumeSource", "iqn", Must("")),
-    ("ISCSIVolumeSource", "iqn", Text(volume::iscsi_name)),
-    ("ISCSIVolumeSource", "lun", Within(0, 255)),
-    ("GCEPersistentDiskVolumeSource", "pdName", Must("")),
-    ("AWSElasticBlockStoreVolumeSource", "volumeID", Must("")),
-    ("RBDVolumeSource", "monitors", Must("")),
-    ("RBDVolumeSource", "image", Must("")),
-    ("CephFSVolumeSource", "monitors", Must("")),
-    ("CinderVolumeSource", "volumeID", Must("")),
-    ("GlusterfsVolumeSource", "endpoints", Must("")),
-    ("GlusterfsVolumeSource", "path", Must("")),
-    ("FlexVolumeSource", "driver", Must("")),
-    ("AzureFileVolumeSource", "secretName", Must("")),
-    ("AzureFileVolumeSource", "shareName", Must("")),
-    ("AzureDiskVolumeSource", "diskName", Must("")),
-    ("AzureDiskVolumeSource", "diskURI", Must("")),
-    ("VsphereVirtualDiskVolumeSource", "volumePath", Must("")),
-    ("PortworxVolumeSource", "volumeID", Must("")),
-    ("ScaleIOVolumeSource", "gateway", Must("")),
-    ("ScaleIOVolumeSource", "system", Must("")),
-    ("ScaleIOVolumeSource", "volumeName", Must("")),
 ];
 
 const SERVICES: &[Line] = &[
@@ -383,6 +365,7 @@ const ENDPOINTS: &[Line] = &[
     ("EndpointSlice", "addressType", Of(&["FQDN", "IPv4", "IPv6"])),
     ("EndpointSlice", "", Whole(networking::slice)),
     ("ForZone", "name", Text(names::label_value)),
+    ("ForNode", "name", Always(names::dns1123_subdomain)),
     ("Endpoint", "addresses", Must("must contain at least 1 address")),
     ("Endpoint", "hostname", Text(names::dns1123_label)),
     ("Endpoint", "nodeName", Text(names::dns1123_subdomain)),
@@ -404,7 +387,6 @@ const WEBHOOKS: &[Line] = &[
     ("ValidatingWebhook", "matchPolicy", Of(&["Equivalent", "Exact"])),
     ("ValidatingWebhook", "namespaceSelector", Selector),
     ("ValidatingWebhook", "objectSelector", Selector),
-    ("MutatingWebhook", "reinvocationPolicy", Of(&["IfNeeded", "Never"])),
     ("RuleWithOperations", "", Whole(webhook::rule)),
     ("RuleWithOperations", "scope", Of(&["*", "Cluster", "Namespaced"])),
 ];

@@ -58,7 +58,7 @@ fn selection(of: &Value, pool: &str, place: &Place<'_>, causes: &mut Causes) {
         causes.required(place.field(field), "");
     }
     if let Some(name) = of[pool].as_str() {
-        super::devices::pool_name(name, &place.field(pool), causes);
+        super::slices::pool_name(name, &place.field(pool), causes);
     }
 }
 

@@ -225,10 +225,11 @@ pub(super) fn slice(slice: &Value, place: &Place<'_>, causes: &mut Causes) {
                 causes.invalid(place.field("addresses"), &address.into(), &format!("must be an {family} address"));
             }
         }
-        let zones = items(endpoint, "/hints/forZones");
-        let mut seen = Seen::new();
-        for (index, zone) in zones.iter().enumerate().filter(|(_, zone)| seen.again(text(zone, "/name"))) {
-            causes.duplicate(place.field("hints").item("forZones", index).field("name"), zone["name"].clone());
+        for list in ["forZones", "forNodes"] {
+            let (hints, mut seen) = (items(&endpoint["hints"], &["/", list].concat()), Seen::new());
+            for (index, hint) in hints.iter().enumerate().filter(|(_, hint)| seen.again(text(hint, "/name"))) {
+                causes.duplicate(place.field("hints").item(list, index).field("name"), hint["name"].clone());
+            }
         }
     }
     let mut seen = Seen::new();

@@ -7,6 +7,8 @@ use super::causes::{Causes, Place};
 use super::placement;
 use crate::meta::{items, text};
 
+const OLDEST: &str = "OldestEmulationVersion";
+
 pub(super) fn spec(spec: &Value, place: &Place<'_>, causes: &mut Causes) {
     // Kubernetes blames a field of the metadata.
     placement::taints(items(spec, "/taints"), &Place::OBJECT.field("metadata"), causes);
@@ -21,11 +23,21 @@ pub(super) fn spec(spec: &Value, place: &Place<'_>, causes: &mut Causes) {
     }
 }
 
+/// Kubernetes looks at this only when a node registers, and blames a field of the metadata.
+pub(super) fn created(node: &Value, causes: &mut Causes) {
+    if let Some(bytes) = node["status"]["nodeInfo"]["swap"]["capacity"].as_i64().filter(|bytes| *bytes <= 0) {
+        causes.invalid("metadata.nodeSwapStatus.capacity", &bytes.into(), "must be greater than zero");
+    }
+}
+
 /// What is given to a node once stays.
 pub(super) fn update(old: &Value, new: &Value, causes: &mut Causes) {
     if !items(old, "/spec/podCIDRs").is_empty() && old["spec"]["podCIDRs"] != new["spec"]["podCIDRs"] {
         let why = r#"node updates may not change podCIDR except from "" to valid"#;
         causes.forbidden("spec.podCIDRs", why);
+    }
+    if old["spec"]["externalID"] != new["spec"]["externalID"] {
+        causes.forbidden("spec.externalID", "may not be updated");
     }
     let provider = text(old, "/spec/providerID");
     if !provider.is_empty() && provider != text(new, "/spec/providerID") {
@@ -63,7 +75,7 @@ pub(super) fn new_event(event: &Value, causes: &mut Causes) {
     if event.get("eventTime").is_none() {
         causes.required("eventTime", "");
     }
-    reporter(event, causes);
+    reporter(event, "reportingController", causes);
     let kind = text(event, "/type");
     if !matches!(kind, "Normal" | "Warning") {
         causes.invalid("type", &"".into(), &format!("has invalid value: {kind}"));
@@ -85,12 +97,13 @@ pub(super) fn new_event(event: &Value, causes: &mut Causes) {
     series(event, causes);
 }
 
-fn reporter(event: &Value, causes: &mut Causes) {
-    let reporter = text(event, "/reportingController");
+/// Each of the two kinds of events has its own `field` for who tells it.
+fn reporter(event: &Value, field: &str, causes: &mut Causes) {
+    let reporter = event[field].as_str().unwrap_or("");
     if reporter.is_empty() {
-        causes.required("reportingController", "");
+        causes.required(field, "");
     }
-    causes.invalid_text("reportingController", reporter, names::qualified_name(reporter));
+    causes.invalid_text(field, reporter, names::qualified_name(reporter));
     for field in ["reportingInstance", "action", "reason"] {
         match text(event, &["/", field].concat()) {
             "" => causes.required(field, ""),
@@ -117,7 +130,7 @@ fn series(event: &Value, causes: &mut Causes) {
 pub(super) fn event_update(old: &Value, new: &Value, causes: &mut Causes) {
     // One that was written by the older API needn't say all of this.
     if new.get("eventTime").is_some() {
-        reporter(new, causes);
+        reporter(new, "reportingController", causes);
     }
     if old.get("series") != new.get("series") {
         series(new, causes);
@@ -146,6 +159,19 @@ pub(super) fn lease(spec: &Value, place: &Place<'_>, causes: &mut Causes) {
         causes.invalid(place.field("leaseDurationSeconds"), &seconds.into(), "must be greater than 0");
     }
     causes.not_negative(place.field("leaseTransitions"), spec["leaseTransitions"].as_i64());
+    if let Some(name) = spec["strategy"].as_str() {
+        strategy(name, place, causes);
+    }
+    if !text(spec, "/preferredHolder").is_empty() && text(spec, "/strategy").is_empty() {
+        causes.forbidden(place.field("preferredHolder"), "may only be specified if `strategy` is defined");
+    }
+}
+
+/// How a leader is chosen: in Kubernetes' own way, or in one with a domain.
+fn strategy(name: &str, spec: &Place<'_>, causes: &mut Causes) {
+    if name != OLDEST && !name.contains('/') {
+        causes.unsupported(spec.field("strategy").field("strategy"), name, &[OLDEST]);
+    }
 }
 
 /// An event is beside what it is about; one about what has no namespace is in the default one.
@@ -159,14 +185,16 @@ pub(super) fn event(event: &Value, place: &Place<'_>, causes: &mut Causes) {
         let of_object = place.field("involvedObject");
         causes.invalid(of_object.field("namespace"), &about.into(), "does not match event.namespace");
     }
+    if event.get("eventTime").is_some() {
+        reporter(event, "reportingComponent", causes);
+    }
 }
 
 /// Who would lead says which version he is (KEP-4355).
 pub(super) fn candidate(spec: &Value, place: &Place<'_>, causes: &mut Causes) {
-    const OLDEST: &str = "OldestEmulationVersion";
     let [binary, emulated] = ["binaryVersion", "emulationVersion"].map(|field| {
         let version = spec[field].as_str().filter(|version| !version.is_empty())?;
-        if !super::devices::is_version(version) {
+        if !super::slices::is_version(version) {
             causes.invalid(place.field(field), &spec[field], "must be a valid semantic version");
             return None;
         }
@@ -182,9 +210,7 @@ pub(super) fn candidate(spec: &Value, place: &Place<'_>, causes: &mut Causes) {
     match text(spec, "/strategy") {
         OLDEST if emulated.is_none() => causes
             .required(place.field("emulationVersion"), &format!("must be specified when `strategy` is '{OLDEST}'")),
-        other if !matches!(other, "" | OLDEST) && !other.contains('/') => {
-            causes.unsupported(place.field("strategy").field("strategy"), other, &[OLDEST])
-        }
-        _ => {}
+        "" => {}
+        other => strategy(other, place, causes),
     }
 }

@@ -124,13 +124,12 @@ pub(super) fn pod_term(term: &Value, place: &Place<'_>, causes: &mut Causes) {
         causes.invalid_text(place.field("namespace"), name, names::dns1123_label(name));
     }
     topology_key(text(term, "/topologyKey"), &place.field("topologyKey"), causes);
-    for field in ["matchLabelKeys", "mismatchLabelKeys"] {
-        label_keys(term, field, place, causes);
-        // By the time this is asked, they are among the selector's expressions as well.
-        let mut seen = Seen::new();
-        for (index, key) in items(term, &["/", field].concat()).iter().enumerate().filter(|(_, key)| seen.again(*key)) {
-            causes.invalid(format_args!("{place}[{index}]"), key, &format!("exists in both {field} and labelSelector"));
-        }
+    label_keys(term, "matchLabelKeys", place, causes);
+    label_keys(term, "mismatchLabelKeys", place, causes);
+    // By the time this is asked, they are among the selector's expressions as well.
+    let mut seen = Seen::new();
+    for (index, key) in items(term, "/matchLabelKeys").iter().enumerate().filter(|(_, key)| seen.again(*key)) {
+        causes.invalid(format_args!("{place}[{index}]"), key, "exists in both matchLabelKeys and labelSelector");
     }
 }
 

@@ -20,7 +20,31 @@ pub(super) fn system(os: &Value, place: &Place<'_>, causes: &mut Causes) {
     }
 }
 
+/// As whom a container runs on Windows.
+pub(super) fn windows(options: &Value, place: &Place<'_>, causes: &mut Causes) {
+    const USER_BYTES_MAX: usize = 104;
+    for field in ["gmsaCredentialSpec", "runAsUserName"].into_iter().filter(|field| options[field] == "") {
+        causes.invalid(place.field(field), &"".into(), &format!("{field} cannot be an empty string"));
+    }
+    // A domain may stand before it.
+    if text(options, "/runAsUserName").rsplit('\\').next().is_some_and(|user| user.len() > USER_BYTES_MAX) {
+        let why = format!("runAsUserName's User length must not be longer than {USER_BYTES_MAX} characters");
+        causes.invalid(place.field("runAsUserName"), &options["runAsUserName"], &why);
+    }
+}
+
+/// A process of a Windows node has its network too.
+fn host_processes(spec: &Value, place: &Place<'_>, causes: &mut Causes) {
+    let asks = |part: &Value| part["securityContext"]["windowsOptions"]["hostProcess"] == true;
+    let mut containers = LISTS.iter().filter_map(|list| spec[list].as_array()).flatten();
+    if spec["hostNetwork"] != true && (asks(spec) || containers.any(asks)) {
+        let why = "hostNetwork must be true if pod contains any hostProcess containers";
+        causes.invalid(place.field("hostNetwork"), &false.into(), why);
+    }
+}
+
 pub(super) fn spec(spec: &Value, place: &Place<'_>, causes: &mut Causes) {
+    host_processes(spec, place, causes);
     for (index, sysctl) in items(spec, "/securityContext/sysctls").iter().enumerate() {
         let name = text(sysctl, "/name").replace('/', ".");
         for (shared, _) in SYSCTLS

@@ -277,6 +277,7 @@ fn before_others(one: &Value, place: &Place<'_>, causes: &mut Causes) {
     if one["restartPolicy"] == "Always" {
         return;
     }
+    super::container::never_restarted(one, place, causes);
     for field in ["lifecycle", "livenessProbe", "readinessProbe", "startupProbe"] {
         if one.get(field).is_some_and(|value| !value.is_null()) {
             let why = "may not be set for init containers without restartPolicy=Always";

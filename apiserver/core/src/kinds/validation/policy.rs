@@ -140,6 +140,9 @@ const WINDOW_SECONDS_MAX: i64 = 3600;
 const PERIOD_SECONDS_MAX: i64 = 1800;
 
 pub(super) fn scaling(rules: &Value, place: &Place<'_>, causes: &mut Causes) {
+    if text(rules, "/tolerance").starts_with('-') {
+        causes.invalid(place.field("tolerance"), &rules["tolerance"], "must be greater than or equal to 0");
+    }
     if let Some(window) = rules["stabilizationWindowSeconds"].as_i64() {
         let place = place.field("stabilizationWindowSeconds");
         if window < 0 {

@@ -26,6 +26,8 @@ pub(super) enum Rule {
     Filled(&'static [&'static str]),
     /// A text of at most so many bytes.
     Bytes(usize),
+    /// A list of at most so many elements.
+    Most(usize),
     /// A text to which there are no objections; each element of a list.
     Text(fn(&str) -> Vec<String>),
     /// The same, and an empty text is no exception.
@@ -62,18 +64,23 @@ fn rules() -> &'static HashMap<TypeId, Vec<&'static Line>> {
     RULES.get_or_init(|| {
         let of_type = |ty: TypeId| {
             let group = ty.package().strip_prefix("io.k8s.").and_then(|rest| rest.rsplit_once('.'))?.0;
-            // These are the others with a field more or less.
-            let name = match ty.name() {
-                "EphemeralContainer" => "Container",
-                "MutatingWebhook" => "ValidatingWebhook",
-                name => name,
-            };
+            let name = ruled_as(ty);
             let lines = fields::GROUPS.iter().filter(|(name, _)| *name == group).flat_map(|(_, lines)| *lines);
             let own: Vec<&Line> = lines.filter(|(ty, ..)| *ty == name).collect();
             (!own.is_empty()).then_some((ty, own))
         };
         TypeId::all().filter_map(of_type).collect()
     })
+}
+
+/// The type whose rules a type has: some are others with a field more or less.
+fn ruled_as(ty: TypeId) -> String {
+    match ty.name() {
+        "EphemeralContainer" => "Container".to_owned(),
+        "MutatingWebhook" => "ValidatingWebhook".to_owned(),
+        name @ "CSIPersistentVolumeSource" => name.to_owned(),
+        name => name.replace("PersistentVolumeSource", "VolumeSource"),
+    }
 }
 
 /// Checks a part of an object and all below it. What is observed of an object isn't its author's fault.
@@ -135,11 +142,12 @@ fn apply(rule: Rule, value: Option<&Value>, may_be_empty: bool, place: &Place<'_
 fn one_value(rule: Rule, value: Option<&Value>, may_be_empty: bool, place: &Place<'_>, causes: &mut Causes) {
     let text = value.and_then(Value::as_str).unwrap_or("");
     let is_set = !text.is_empty() || value.is_some() && !may_be_empty;
-    let number = value.and_then(Value::as_i64);
+    let (number, count) = (value.and_then(Value::as_i64), value.and_then(Value::as_array).map_or(0, Vec::len));
     match rule {
         Rule::Must(why) if is_empty(value) => causes.required(place, why),
         Rule::Filled(_) if value.is_some() && text.is_empty() => causes.required(place, ""),
         Rule::Bytes(most) if text.len() > most => causes.too_long(place, most),
+        Rule::Most(most) if count > most => causes.too_many(place, count, most),
         Rule::Of(words) | Rule::Filled(words) if is_set && !words.contains(&text) => {
             causes.unsupported(place, text, words)
         }
@@ -158,6 +166,7 @@ fn one_value(rule: Rule, value: Option<&Value>, may_be_empty: bool, place: &Plac
         | Rule::Of(_)
         | Rule::Filled(_)
         | Rule::Bytes(_)
+        | Rule::Most(_)
         | Rule::One(_)
         | Rule::Text(_)
         | Rule::Whole(_) => {}
@@ -205,7 +214,7 @@ mod tests {
         for (group, lines) in fields::GROUPS {
             for (name, field, _) in *lines {
                 let package = format!("io.k8s.{group}.");
-                let mut types = TypeId::all().filter(|ty| ty.name() == *name && ty.package().starts_with(&package));
+                let mut types = TypeId::all().filter(|ty| ruled_as(*ty) == *name && ty.package().starts_with(&package));
                 assert!(
                     types.any(|ty| field.is_empty() || ty.field(field).is_some()),
                     "{group} has no {name} with a field {field:?}"

@@ -2,8 +2,6 @@
 //!
 //! Source: `ValidatePodStatusUpdate`, `ValidateNodeResources`, `ValidateDeploymentStatus` and their like.
 
-use std::collections::HashSet;
-
 use api::names;
 use api::quantity::Quantity;
 use api::resources::Resource;
@@ -11,19 +9,20 @@ use api::schema::Element;
 use serde_json::Value;
 
 use super::causes::{Causes, Place};
-use super::{Seen, certificate, devices, gated, pod_certificate, resources, rules};
+use super::{Seen, certificate, devices, gated, pod_certificate, pod_status, resources, rules};
 use crate::lifecycle::Part;
 use crate::meta::{self, items, string_map, text};
 
 pub(super) fn check(resource: &Resource, part: Part, old: &Value, new: &Value, causes: &mut Causes) {
     let status = &new["status"];
     if matches!(resource.group, "" | "apps" | "autoscaling" | "batch" | "policy") {
-        for (field, count) in status.as_object().into_iter().flatten() {
+        let is_counted = |field: &str| (resource.group, field) != ("autoscaling", "observedGeneration");
+        for (field, count) in status.as_object().into_iter().flatten().filter(|(field, _)| is_counted(field)) {
             causes.not_negative(format_args!("status.{field}"), count.as_i64());
         }
     }
     match (resource.group, resource.name) {
-        ("", "pods") => pod(old, status, causes),
+        ("", "pods") => pod_status::check(old, status, causes),
         ("", "nodes") => {
             node(new, causes);
             let mut seen = Seen::new();
@@ -38,7 +37,7 @@ pub(super) fn check(resource: &Resource, part: Part, old: &Value, new: &Value, c
         }
         ("batch", "jobs") => job(old, new, causes),
         ("", "services") | ("networking.k8s.io", "ingresses") => balancer(new, causes),
-        ("policy", _) => conditions(items(status, "/conditions"), causes),
+        ("policy", _) => conditions(status, &Place::OBJECT.field("status"), causes),
         ("", "resourcequotas" | "persistentvolumeclaims") => amounts(status, causes),
         ("", "namespaces") => {
             let (phase, how) = if meta::is_deleting(new) { ("Terminating", "not empty") } else { ("Active", "empty") };
@@ -57,9 +56,21 @@ pub(super) fn check(resource: &Resource, part: Part, old: &Value, new: &Value, c
         }
         (crate::kinds::CERTIFICATES, "certificatesigningrequests") => certificate::status(part, old, new, causes),
         (crate::kinds::CERTIFICATES, "podcertificaterequests") => {
-            conditions(items(status, "/conditions"), causes);
+            conditions(status, &Place::OBJECT.field("status"), causes);
             pod_certificate::outcome(old, status, causes);
         }
+        ("admissionregistration.k8s.io", _) => {
+            conditions(status, &Place::OBJECT.field("status"), causes);
+            for (index, warning) in items(status, "/typeChecking/expressionWarnings").iter().enumerate() {
+                for field in ["fieldRef", "warning"]
+                    .into_iter()
+                    .filter(|field| warning[field].as_str().is_none_or(str::is_empty))
+                {
+                    causes.required(format_args!("status.typeChecking.expressionWarnings[{index}].{field}"), "");
+                }
+            }
+        }
+        (crate::fairness::schema::GROUP, _) => typed(status, causes),
         ("internal.apiserver.k8s.io", _) => gated::versions(status, causes),
         ("resource.k8s.io", "resourceclaims") => {
             if let Some(Element::Ref(ty)) =
@@ -70,68 +81,6 @@ pub(super) fn check(resource: &Resource, part: Part, old: &Value, new: &Value, c
             devices::status(old, new, causes);
         }
         _ => {}
-    }
-}
-
-fn pod(old: &Value, status: &Value, causes: &mut Causes) {
-    let node = text(status, "/nominatedNodeName");
-    if !node.is_empty() {
-        causes.invalid_text("status.nominatedNodeName", node, names::dns1123_subdomain(node));
-    }
-    for list in ["podIPs", "hostIPs"] {
-        let all = status[list].as_array().map_or(&[][..], Vec::as_slice);
-        for (index, address) in all.iter().map(|one| text(one, "/ip")).enumerate() {
-            causes.invalid_text(format_args!("status.{list}[{index}]"), address, names::address(address));
-        }
-        if all.len() > 2
-            || matches!(all, [first, second] if text(first, "/ip").contains(':') == text(second, "/ip").contains(':'))
-        {
-            causes.invalid(
-                format_args!("status.{list}"),
-                &status[list],
-                "may specify no more than one IP for each IP family",
-            );
-        }
-    }
-    if let Some(first) = items(status, "/hostIPs").first().filter(|first| text(first, "/ip") != text(status, "/hostIP"))
-    {
-        causes.invalid("status.hostIPs[0].ip", &first["ip"], "must be equal to `hostIP`");
-    }
-    if status["qosClass"] != old["status"]["qosClass"] {
-        causes.invalid("status.qosClass", &status["qosClass"], "field is immutable");
-    }
-    for (index, condition) in items(status, "/conditions").iter().enumerate() {
-        let ty = text(condition, "/type");
-        causes.invalid_text(format_args!("status.conditions[{index}].Type"), ty, names::qualified_name(ty));
-        causes.not_negative(
-            format_args!("status.conditions[{index}].observedGeneration"),
-            condition["observedGeneration"].as_i64(),
-        );
-    }
-    revived(old, status, causes);
-}
-
-/// A container that ended and isn't to be restarted stays ended.
-fn revived(old: &Value, status: &Value, causes: &mut Causes) {
-    let policy = text(old, "/spec/restartPolicy");
-    let has_own_rules = || {
-        items(old, "/spec/containers").iter().any(|one| one.get("restartPolicy").is_some())
-            || items(old, "/spec/initContainers").iter().any(|one| one.get("restartPolicyRules").is_some())
-    };
-    if policy == "Always" || has_own_rules() {
-        return;
-    }
-    let is_over =
-        |one: &&Value| one["state"].get("terminated").is_some_and(|end| policy == "Never" || end["exitCode"] == 0);
-    let over: HashSet<&Value> =
-        items(old, "/status/containerStatuses").iter().filter(is_over).map(|one| &one["name"]).collect();
-    for (index, one) in items(status, "/containerStatuses").iter().enumerate() {
-        if over.contains(&one["name"]) && one["state"].get("terminated").is_none() {
-            causes.forbidden(
-                format_args!("status.containerStatuses[{index}].state"),
-                "may not be transitioned to non-terminated state",
-            );
-        }
     }
 }
 
@@ -187,6 +136,14 @@ fn job(old: &Value, new: &Value, causes: &mut Causes) {
     {
         causes.invalid_part("status.conditions", &format!("cannot disable the terminal {end}=True condition"));
     }
+    job_end(new, causes);
+    for list in ["completedIndexes", "failedIndexes"].into_iter().filter(|list| old["status"][list] != status[list]) {
+        if let Some(why) =
+            status[list].as_str().and_then(|all| indexes(all, new["spec"]["completions"].as_u64().unwrap_or(0)).err())
+        {
+            causes.invalid(format_args!("status.{list}"), &status[list], &format!("error parsing {list}: {why}"));
+        }
+    }
     for list in ["succeeded", "failed"] {
         for (index, uid) in status["uncountedTerminatedPods"][list].as_array().into_iter().flatten().enumerate() {
             let field = format_args!("status.uncountedTerminatedPods.{list}[{index}]");
@@ -199,6 +156,60 @@ fn job(old: &Value, new: &Value, causes: &mut Causes) {
     }
 }
 
+/// Whoever runs a Job tells its end as Kubernetes' own controller does (KEP-4368).
+fn job_end(job: &Value, causes: &mut Causes) {
+    let (status, has) = (&job["status"], |ty| meta::has_condition(job, ty));
+    for (last, first, told) in [
+        ("Complete", "SuccessCriteriaMet", "the SuccessCriteriaMet=true"),
+        ("Failed", "FailureTarget", "the FailureTarget=true"),
+    ] {
+        if has(last) && !has(first) {
+            causes.invalid_part(
+                "status.conditions",
+                &format!("cannot set {last}=True condition without {told} condition"),
+            );
+        }
+    }
+    match (has("Complete"), status.get("completionTime")) {
+        (true, None) => causes.required("status.completionTime", "completionTime is required for Complete jobs"),
+        (false, Some(time)) => causes.invalid(
+            "status.completionTime",
+            time,
+            "cannot set completionTime when there is no Complete=True condition",
+        ),
+        _ => {}
+    }
+    if !has("Complete") && !has("Failed") {
+        return;
+    }
+    for count in ["active", "terminating"].into_iter().filter(|count| status[count].as_i64() > Some(0)) {
+        causes.invalid(
+            format_args!("status.{count}"),
+            &status[count],
+            &format!("{count}>0 is invalid for finished job"),
+        );
+    }
+    // One that is suspended may end without ever having begun.
+    if status.get("startTime").is_none() && job["spec"]["suspend"] != true {
+        causes.required("status.startTime", "startTime is required for finished job");
+    }
+}
+
+/// Why a text isn't rising indexes and ranges of them, such as `1,3-5`, all below `end`.
+fn indexes(all: &str, end: u64) -> Result<(), String> {
+    let mut last = None;
+    for part in all.split(',').filter(|_| !all.is_empty()).flat_map(|range| range.splitn(2, '-')) {
+        let index: u64 = part.parse().map_err(|_| format!("cannot convert string to integer for index: {part:?}"))?;
+        if index >= end {
+            return Err(format!("too large index: {part:?}"));
+        }
+        if let Some(last) = last.replace(index).filter(|last| *last >= index) {
+            return Err(format!("non-increasing order, previous: {last}, current: {index}"));
+        }
+    }
+    Ok(())
+}
+
 /// Where a Service or an Ingress is reached from outside.
 fn balancer(object: &Value, causes: &mut Causes) {
     const FIELD: &str = "status.loadBalancer.ingress";
@@ -209,6 +220,13 @@ fn balancer(object: &Value, causes: &mut Causes) {
     for (index, one) in all.iter().enumerate() {
         if let Some(ip) = one["ip"].as_str() {
             causes.invalid_text(format_args!("{FIELD}[{index}].ip"), ip, names::address(ip));
+        }
+        match (one["ipMode"].as_str(), format_args!("{FIELD}[{index}].ipMode")) {
+            (Some(_), field) if text(one, "/ip").is_empty() => {
+                causes.forbidden(field, "may not be specified when `ip` is not set")
+            }
+            (None | Some("Proxy" | "VIP"), _) => {}
+            (Some(mode), field) => causes.unsupported(field, mode, &["Proxy", "VIP"]),
         }
         if let Some(name) = one["hostname"].as_str() {
             causes.invalid_text(format_args!("{FIELD}[{index}].hostname"), name, names::dns1123_subdomain(name));
@@ -235,15 +253,26 @@ fn amounts(status: &Value, causes: &mut Causes) {
     }
 }
 
+/// Conditions of which no more is asked than a type of their own.
+fn typed(status: &Value, causes: &mut Causes) {
+    let mut seen = Seen::new();
+    for (index, ty) in items(status, "/conditions").iter().map(|condition| text(condition, "/type")).enumerate() {
+        let field = format_args!("status.conditions[{index}].type");
+        if ty.is_empty() {
+            causes.required(field, "");
+        } else if seen.again(ty) {
+            causes.duplicate(field, ty);
+        }
+    }
+}
+
 /// Source: `meta/v1/validation` ValidateConditions.
-fn conditions(all: &[Value], causes: &mut Causes) {
+pub(super) fn conditions(owner: &Value, place: &Place<'_>, causes: &mut Causes) {
     const STATES: &[&str] = &["False", "True", "Unknown"];
     let mut seen = Seen::new();
-    for (index, condition) in all.iter().enumerate() {
-        let (place, [ty, state, reason]) = (
-            Place::OBJECT.item("status.conditions", index),
-            ["/type", "/status", "/reason"].map(|field| text(condition, field)),
-        );
+    for (index, condition) in items(owner, "/conditions").iter().enumerate() {
+        let (place, [ty, state, reason]) =
+            (place.item("conditions", index), ["/type", "/status", "/reason"].map(|field| text(condition, field)));
         if seen.again(ty) {
             causes.duplicate(place.field("type"), ty);
         }

@@ -88,9 +88,13 @@ pub(super) fn claim(spec: &Value, place: &Place<'_>, causes: &mut Causes) {
                 causes.required(place.field(needed), "");
             }
         }
-        if text(source, "/apiGroup").is_empty() && kind != "PersistentVolumeClaim" {
-            let why = "must be 'PersistentVolumeClaim' when referencing the default apiGroup";
-            causes.invalid(place, &kind.into(), why);
+        match text(source, "/apiGroup") {
+            "" if kind != "PersistentVolumeClaim" => {
+                let why = "must be 'PersistentVolumeClaim' when referencing the default apiGroup";
+                causes.invalid(place, &kind.into(), why);
+            }
+            "" => {}
+            group => causes.invalid_text(place.field("apiGroup"), group, names::dns1123_subdomain(group)),
         }
     }
 }
@@ -98,6 +102,8 @@ pub(super) fn claim(spec: &Value, place: &Place<'_>, causes: &mut Causes) {
 /// A claim may grow, and be given its volume; all else stays.
 pub(super) fn claim_update(old: &Value, new: &Value, causes: &mut Causes) {
     let is_bound = text(old, "/status/phase") == "Bound";
+    causes.excuse("spec.dataSource.apiGroup");
+    causes.excuse("spec.dataSourceRef.apiGroup");
     let fixed = |claim: &Value| {
         let mut spec = claim["spec"].clone();
         let is_free = |field: &str| old["spec"].get(field).is_none_or(|value| value.is_null() || value == "");
@@ -150,10 +156,21 @@ fn inline_volume(spec: &Value, place: &Place<'_>, causes: &mut Causes) {
     }
 }
 
+fn one_source(spec: &Value, place: &Place<'_>, causes: &mut Causes) {
+    let mut own = SOURCES.iter().filter(|source| spec.get(**source).is_some_and(|value| !value.is_null()));
+    if own.next().is_none() {
+        causes.required(place, "must specify a volume type");
+    }
+    for source in own {
+        causes.forbidden(place.field(source), "may not specify more than 1 volume type");
+    }
+}
+
 pub(super) fn volume(spec: &Value, place: &Place<'_>, causes: &mut Causes) {
     access_modes(spec, "", place, causes);
     if place.to_string().ends_with("inlineVolumeSpec") {
-        return inline_volume(spec, place, causes);
+        inline_volume(spec, place, causes);
+        return one_source(spec, place, causes);
     }
     let sizes: Vec<(&str, &str)> = string_map(spec, "/capacity").collect();
     if sizes.is_empty() {
@@ -168,14 +185,17 @@ pub(super) fn volume(spec: &Value, place: &Place<'_>, causes: &mut Causes) {
             causes.invalid(place.key("capacity", name), &amount.value().into(), "must be a valid resource quantity");
         }
     }
-    let mut own = SOURCES.iter().filter(|source| spec.get(**source).is_some_and(|value| !value.is_null()));
-    if own.next().is_none() {
-        causes.required(place, "must specify a volume type");
+    one_source(spec, place, causes);
+    match spec["volumeAttributesClassName"].as_str() {
+        None => {}
+        Some("") => causes.required(place.field("volumeAttributesClassName"), "an empty string is disallowed"),
+        Some(name) => {
+            causes.invalid_text(place.field("volumeAttributesClassName"), name, names::dns1123_subdomain(name))
+        }
     }
-    for source in own {
-        causes.forbidden(place.field(source), "may not specify more than 1 volume type");
+    if spec.get("volumeAttributesClassName").is_some() && spec.get("csi").is_none() {
+        causes.required(place.field("csi"), "has to be specified when using volumeAttributesClassName");
     }
-    super::volume::partition(spec, place, causes);
     if spec.get("local").is_some() && spec.get("nodeAffinity").is_none() {
         causes.required(place.field("nodeAffinity"), "Local volume requires node affinity");
     }
@@ -203,6 +223,9 @@ pub(super) fn volume_update(old: &Value, new: &Value, causes: &mut Causes) {
     }
     if old["spec"]["volumeMode"] != new["spec"]["volumeMode"] {
         causes.invalid("volumeMode", &new["spec"]["volumeMode"], "field is immutable");
+    }
+    if [old, new].map(|volume| volume["spec"].get("volumeAttributesClassName").is_some()) == [true, false] {
+        causes.forbidden("spec.volumeAttributesClassName", "update from non-nil value to nil is forbidden");
     }
     let [was, is] = [old, new].map(|volume| &volume["spec"]["nodeAffinity"]);
     if !was.is_null() && !is_same_or_renamed(was, is) {

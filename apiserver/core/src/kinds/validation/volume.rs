@@ -7,11 +7,11 @@ use serde_json::Value;
 
 use super::causes::{Causes, Place};
 use super::container::{self, Shown};
-use super::placement;
+use super::{Seen, placement};
 use crate::meta::{at, items, text};
 
 /// Where a volume's content may come from, in the order in which Kubernetes looks.
-const SOURCES: [&str; 29] = [
+const SOURCES: [&str; 30] = [
     "emptyDir",
     "hostPath",
     "gitRepo",
@@ -32,6 +32,7 @@ const SOURCES: [&str; 29] = [
     "configMap",
     "azureFile",
     "vsphereVolume",
+    "photonPersistentDisk",
     "azureDisk",
     "storageos",
     "quobyte",
@@ -57,7 +58,7 @@ pub(super) fn of_pod(volume: &Value, place: &Place<'_>, causes: &mut Causes) {
     for source in own {
         causes.forbidden(place.field(source), "may not specify more than 1 volume type");
     }
-    partition(volume, place, causes);
+    super::in_tree::name_of_iscsi(volume, place, causes);
 }
 
 pub(super) fn empty_dir(source: &Value, place: &Place<'_>, causes: &mut Causes) {
@@ -119,7 +120,7 @@ pub(super) fn downward_files(volume: &Value, place: &Place<'_>, causes: &mut Cau
 
 /// Sources that are shown in one folder don't hide each other's files.
 pub(super) fn projected(volume: &Value, place: &Place<'_>, causes: &mut Causes) {
-    let mut paths: Vec<&str> = Vec::new();
+    let mut paths = Seen::new();
     for (index, source) in items(volume, "/sources").iter().enumerate() {
         let at_source = place.item("sources", index);
         let kinds = source.as_object().map_or(0, serde_json::Map::len);
@@ -138,14 +139,17 @@ pub(super) fn projected(volume: &Value, place: &Place<'_>, causes: &mut Causes) 
                 path => causes.invalid_text(place.field("path"), path, stays_unreserved(path)),
             }
         }
+        let bundle = text(source, "/clusterTrustBundle/path");
+        if !bundle.is_empty() && paths.again(bundle) {
+            causes.invalid(place, &bundle.into(), "conflicting duplicate paths");
+        }
         for kind in ["secret", "configMap", "downwardAPI"] {
             let name = text(source, &format!("/{kind}/name"));
             for path in items(source, &format!("/{kind}/items")).iter().map(|item| text(item, "/path")) {
-                if !path.is_empty() && paths.contains(&path) {
+                if !path.is_empty() && paths.again(path) {
                     let told = if name.is_empty() { path } else { name };
                     causes.invalid(place, &told.into(), "conflicting duplicate paths");
                 }
-                paths.push(path);
             }
         }
     }
@@ -165,32 +169,11 @@ pub(super) fn trust_bundle(source: &Value, place: &Place<'_>, causes: &mut Cause
             let told = told.map(|why| format!("not a valid clustertrustbundlename: {why}"));
             causes.invalid_text(place.field("name"), name, told.collect());
         }
-        _ => {}
+        (None, Some(signer)) => match signer.as_str().unwrap_or("") {
+            "" => causes.required(place.field("signerName"), "must be a valid signer name"),
+            name => causes.invalid_text(place.field("signerName"), name, super::certificate::signer_name(name)),
+        },
     }
-}
-
-pub(super) fn fibre_channel(source: &Value, place: &Place<'_>, causes: &mut Causes) {
-    let (names, ids) = (!items(source, "/targetWWNs").is_empty(), !items(source, "/wwids").is_empty());
-    if names == ids {
-        let why = "must specify either targetWWNs or wwids, but not both";
-        if names {
-            causes.invalid(place.field("targetWWNs"), &source["targetWWNs"], why)
-        } else {
-            causes.required(place.field("targetWWNs"), why)
-        }
-    }
-    if names {
-        match source["lun"].as_i64() {
-            None => causes.required(place.field("lun"), "lun is required if targetWWNs is specified"),
-            lun => super::rules::within(&place.field("lun"), lun, 0, 255, causes),
-        }
-    }
-}
-
-/// Objections to the name of an iSCSI target. Source: RFC 3720 §3.2.6.
-pub(super) fn iscsi_name(name: &str) -> Vec<String> {
-    let is_known = ["iqn", "eui", "naa"].iter().any(|start| name.starts_with(start));
-    if is_known { Vec::new() } else { vec!["must be valid format starting with iqn, eui, or naa".to_owned()] }
 }
 
 /// The secret that a driver mounts a volume with.
@@ -208,15 +191,6 @@ pub(super) fn claim_template(template: &Value, place: &Place<'_>, causes: &mut C
     let place = place.field("metadata");
     placement::labels(at(template, "/metadata/labels"), &place.field("labels"), causes);
     super::annotations(template, &place.field("annotations"), causes);
-}
-
-/// A part of a disk of Google's, which Kubernetes calls otherwise than its field.
-pub(super) fn partition(owner: &Value, place: &Place<'_>, causes: &mut Causes) {
-    let number = owner["gcePersistentDisk"]["partition"].as_i64();
-    if let Some(number) = number.filter(|number| !(0..=255).contains(number)) {
-        let why = "must be between 1 and 255, inclusive";
-        causes.invalid(place.field("persistentDisk").field("partition"), &number.into(), why);
-    }
 }
 
 /// Secrets that a driver works with, each of some namespace.

@@ -5,6 +5,7 @@
 use api::names;
 use serde_json::Value;
 
+use super::Seen;
 use super::causes::{Causes, Place};
 use crate::meta::{items, text};
 
@@ -30,29 +31,42 @@ pub(super) fn check(hook: &Value, place: &Place<'_>, causes: &mut Causes) {
         causes.unsupported(place.field("reinvocationPolicy"), policy, &["IfNeeded", "Never"]);
     }
     super::policies::conditions(hook, place, causes);
-    let config = &hook["clientConfig"];
-    client(config, &place.field("clientConfig"), causes);
-    if config.get("url").is_some() == config.get("service").is_some() {
-        causes.required(place.field("clientConfig"), "exactly one of url or service is required");
+    client(&hook["clientConfig"], &place.field("clientConfig"), causes);
+    review_versions(hook, "admissionReviewVersions", place, causes);
+    if items(hook, "/admissionReviewVersions").is_empty() {
+        causes.required(place.field("admissionReviewVersions"), "must specify one of v1, v1beta1");
     }
-    let (versions, at_versions) = (items(hook, "/admissionReviewVersions"), place.field("admissionReviewVersions"));
-    for (index, version) in versions.iter().enumerate().filter(|(index, one)| versions[..*index].contains(one)) {
-        causes.invalid(place.item("admissionReviewVersions", index), version, "duplicate version");
+}
+
+/// The webhook that converts a custom resource. Kubernetes blames the fields of its first form.
+pub(super) fn of_conversion(hook: &Value, causes: &mut Causes) {
+    let place = Place::OBJECT.field("spec.conversion");
+    if let Some(config) = hook.get("clientConfig") {
+        client(config, &place.field("webhookClientConfig"), causes);
     }
+    review_versions(hook, "conversionReviewVersions", &place, causes);
+}
+
+/// In which versions a webhook may be asked.
+fn review_versions(hook: &Value, list: &str, place: &Place<'_>, causes: &mut Causes) {
+    let (versions, mut seen) = (items(hook, &["/", list].concat()), Seen::new());
     for (index, version) in versions.iter().filter_map(Value::as_str).enumerate() {
-        causes.invalid_text(place.item("admissionReviewVersions", index), version, names::dns1035_label(version));
+        if seen.again(version) {
+            causes.invalid(place.item(list, index), &version.into(), "duplicate version");
+        }
+        causes.invalid_text(place.item(list, index), version, names::dns1035_label(version));
     }
-    if versions.is_empty() {
-        causes.required(at_versions, "must specify one of v1, v1beta1");
-    } else if !versions.iter().any(|version| version == "v1" || version == "v1beta1") {
-        let why = "must include at least one of v1, v1beta1";
-        causes.invalid(at_versions, &hook["admissionReviewVersions"], why);
+    if !versions.is_empty() && !versions.iter().any(|version| version == "v1" || version == "v1beta1") {
+        causes.invalid(place.field(list), &hook[list], "must include at least one of v1, v1beta1");
     }
 }
 
 /// Where a webhook is: a URL, or a Service of the cluster.
 fn client(config: &Value, place: &Place<'_>, causes: &mut Causes) {
     const DESIRED: &str = "desired format: https://host[/path]";
+    if config.get("url").is_some() == config.get("service").is_some() {
+        causes.required(place, "exactly one of url or service is required");
+    }
     if let Some(url) = config["url"].as_str() {
         let place = place.field("url");
         let (scheme, rest) = url.split_once("://").unwrap_or(("", ""));
@@ -97,6 +111,10 @@ fn fully_qualified(name: &str, place: &Place<'_>, causes: &mut Causes) {
 
 /// What a webhook is asked about.
 pub(super) fn rule(rule: &Value, place: &Place<'_>, causes: &mut Causes) {
+    let mut seen = Seen::new();
+    for (index, name) in items(rule, "/resourceNames").iter().enumerate().filter(|(_, name)| seen.again(*name)) {
+        causes.duplicate(place.item("resourceNames", index), name.clone());
+    }
     let what = [("operations", "operations"), ("apiGroups", "API groups"), ("apiVersions", "API versions")];
     for (field, told) in what {
         let all = items(rule, &["/", field].concat());

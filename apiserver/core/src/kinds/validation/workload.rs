@@ -179,6 +179,13 @@ fn stateful_set(spec: &Value, causes: &mut Causes) {
         "" | "RollingUpdate" => {
             let partition = rolling.and_then(|rolling| rolling["partition"].as_i64());
             causes.not_negative("spec.updateStrategy.rollingUpdate.partition", partition);
+            let place = Place::OBJECT.field("spec.updateStrategy.rollingUpdate.maxUnavailable");
+            if let Some(unavailable) = rolling.and_then(|rolling| rolling.get("maxUnavailable")) {
+                share(Some(unavailable), &place, causes);
+                if is_none(Some(unavailable)) {
+                    causes.invalid(place, unavailable, "cannot be 0");
+                }
+            }
         }
         "OnDelete" => {
             if let Some(rolling) = rolling.filter(|rolling| !rolling.is_null()) {

@@ -5,8 +5,9 @@ use std::sync::LazyLock;
 
 use http::HeaderMap;
 use http::response::Parts;
+use prost::Message as _;
 use regex::Regex;
-use serde_json::Value;
+use serde_json::{Value, json};
 
 /// Lines such as `code 201` and `/spec/replicas = 1`.
 pub(super) type Facts = BTreeSet<String>;
@@ -51,6 +52,7 @@ impl Answer {
                 if all.len() == 1 && all[0].get("object").is_none() { all.remove(0) } else { all.into() }
             }
             Some("application/yaml") => serde_norway::from_slice(bytes).expect("YAML"),
+            _ if media == "application/vnd.kubernetes.protobuf;stream=watch" => events(bytes).into(),
             Some("application/vnd.kubernetes.protobuf") => api::protobuf::decode_object(bytes).unwrap_or_default(),
             _ => String::from_utf8_lossy(bytes).into(),
         };
@@ -75,6 +77,27 @@ impl Answer {
         };
         facts.into_iter().map(steady).collect()
     }
+}
+
+#[derive(prost::Message)]
+struct WatchEvent {
+    #[prost(string, tag = "1")]
+    kind: String,
+    #[prost(message, tag = "2")]
+    object: Option<Vec<u8>>,
+}
+
+/// The frames of a watch in protobuf, each behind its length.
+fn events(mut bytes: &[u8]) -> Vec<Value> {
+    let mut events = Vec::new();
+    while let Some((length, rest)) = bytes.split_first_chunk() {
+        let frame;
+        (frame, bytes) = rest.split_at(u32::from_be_bytes(*length) as usize);
+        let event = WatchEvent::decode(frame).expect("an event");
+        let object = api::protobuf::decode_object(&event.object.expect("an object")).expect("an envelope");
+        events.push(json!({"type": event.kind, "object": object}));
+    }
+    events
 }
 
 fn note(value: &Value, place: &str, is_wanted: &dyn Fn(&str) -> bool, facts: &mut Vec<String>) {

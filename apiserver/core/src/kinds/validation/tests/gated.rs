@@ -47,3 +47,67 @@ fn pools_and_versions_are_named() {
     "#]],
     );
 }
+
+#[test]
+fn a_slice_has_devices_or_what_they_share() {
+    let slice = |more: Value| {
+        let spec = json!({"driver": "a.io", "nodeName": "n", "pool": {"name": "p", "resourceSliceCount": 1}});
+        json!({"spec": merged(spec, &more)})
+    };
+    let part = json!({"counterSet": "s", "counters": {"memory": {"value": "1"}}});
+    let parts = |count: usize| {
+        (0..count).map(|at| json!({"name": format!("d{at}"), "consumesCounters": [part]})).collect::<Vec<_>>()
+    };
+    check("ResourceSlice", slice(json!({"devices": parts(64)})), expect!["fine"]);
+    check(
+        "ResourceSlice",
+        slice(json!({"devices": parts(65)})),
+        expect![[r#"
+        spec.devices: Too many: 65: must have at most 64 items (TooMany)
+    "#]],
+    );
+    let both =
+        json!({"devices": [{"name": "d", "consumesCounters": [part, part, {}]}], "sharedCounters": [{"name": "s"}]});
+    check(
+        "ResourceSlice",
+        slice(both),
+        expect![[r#"
+        spec: Invalid value: "": only one of `sharedCounters` or `devices` is allowed (Invalid)
+        spec.devices[0].consumesCounters[1]: Duplicate value: "s" (Duplicate)
+        spec.devices[0].consumesCounters: Too many: 3: must have at most 2 items (TooMany)
+        spec.devices[0].consumesCounters[2].counterSet: Required value (Required)
+        spec.devices[0].consumesCounters[2].counters: Required value (Required)
+        spec.sharedCounters[0].counters: Required value (Required)
+    "#]],
+    );
+}
+
+#[test]
+fn a_job_without_pods_is_given_other_resources_and_nothing_else() {
+    let template = |image: &str, cpu: &str| {
+        let container = json!({"name": "c", "image": image, "resources": {"requests": {"cpu": cpu}}});
+        json!({"spec": {"template": {"spec": {"restartPolicy": "Never", "containers": [container]}}}})
+    };
+    let job = |status: Value| merged(template("i", "1"), &json!({"spec": {"suspend": true}, "status": status}));
+    let stopped = json!({"startTime": "2026-01-01T00:00:00Z", "conditions": [{"type": "Suspended", "status": "True"}]});
+    for status in [json!({}), stopped.clone()] {
+        check_update("Job", job(status), Part::Main, template("i", "2"), expect!["fine"]);
+    }
+    let blamed = |status: Value, change: Value| {
+        let (resource, mut old) = (resource("Job"), merged(job(Value::Null), &json!({"metadata": {"name": "x"}})));
+        prepare_create(resource, "default", &moment(), &mut old).expect("a Job");
+        old["status"] = status;
+        causes(prepare_update(resource, Part::Main, &old, &mut merged(old.clone(), &change)))
+    };
+    assert!(blamed(json!({}), template("other", "1")).starts_with("spec.template.spec: "));
+    assert!(blamed(merged(stopped, &json!({"active": 1})), template("i", "2")).starts_with("spec.template: "));
+}
+
+#[test]
+fn faults_below_a_long_key_do_not_fill_the_memory() {
+    let policy = json!({"default": "1", "validValues": vec!["1"; 1000]});
+    let device = json!({"name": "d", "allowMultipleAllocations": true, "capacity": {"k".repeat(100_000): {"value": "1", "requestPolicy": policy}}});
+    let mut slice = json!({"metadata": {"name": "x"}, "spec": {"devices": [device]}});
+    let told = causes(prepare_create(resource("ResourceSlice"), "", &moment(), &mut slice));
+    assert!((100_000..2 << 20).contains(&told.len()), "{} bytes", told.len());
+}

@@ -299,3 +299,17 @@ fn what_was_observed_is_written_though_the_rest_would_be_refused() {
     let status = json!({"status": {"phase": "Running"}, "spec": {"containers": null}});
     check_update("Pod", pod(json!({})), Part::Status, status, expect!["fine"]);
 }
+
+#[test]
+fn what_was_stored_under_laxer_rules_can_be_let_go_and_not_changed() {
+    let (resource, mut old) =
+        (resource("PersistentVolume"), json!({"metadata": {"name": "x", "finalizers": ["a.io/a"]}}));
+    old["spec"] = json!({"accessModes": ["ReadWriteOnce"], "capacity": {"storage": "1"}, "cinder": {"volumeID": "v"}});
+    prepare_create(resource, "", &moment(), &mut old).expect("a volume");
+    old["spec"]["cinder"]["secretRef"] = json!({"name": "s"});
+    let change = |metadata: Value| {
+        causes(prepare_update(resource, Part::Main, &old, &mut merged(old.clone(), &json!({"metadata": metadata}))))
+    };
+    assert_eq!(change(json!({"finalizers": null})), "fine");
+    assert!(change(json!({"finalizers": null, "labels": {"a": "b"}})).starts_with("spec.cinder.secretRef.namespace"));
+}

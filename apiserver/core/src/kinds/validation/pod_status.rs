@@ -1,0 +1,187 @@
+//! What is observed of a pod: its addresses, its containers, its devices.
+//!
+//! Source: `pkg/apis/core/validation/validation.go` ValidatePodStatusUpdate.
+
+use std::collections::{HashMap, HashSet};
+
+use api::names;
+use serde_json::Value;
+
+use super::causes::{Causes, Place};
+use super::{Seen, rules};
+use crate::meta::{items, string_map, text};
+
+pub(super) fn check(old: &Value, status: &Value, causes: &mut Causes) {
+    let node = text(status, "/nominatedNodeName");
+    if !node.is_empty() {
+        causes.invalid_text("status.nominatedNodeName", node, names::dns1123_subdomain(node));
+    }
+    for list in ["podIPs", "hostIPs"] {
+        let all = status[list].as_array().map_or(&[][..], Vec::as_slice);
+        for (index, address) in all.iter().map(|one| text(one, "/ip")).enumerate() {
+            causes.invalid_text(format_args!("status.{list}[{index}]"), address, names::address(address));
+        }
+        if all.len() > 2
+            || matches!(all, [first, second] if text(first, "/ip").contains(':') == text(second, "/ip").contains(':'))
+        {
+            causes.invalid(
+                format_args!("status.{list}"),
+                &status[list],
+                "may specify no more than one IP for each IP family",
+            );
+        }
+    }
+    if let Some(first) = items(status, "/hostIPs").first().filter(|first| text(first, "/ip") != text(status, "/hostIP"))
+    {
+        causes.invalid("status.hostIPs[0].ip", &first["ip"], "must be equal to `hostIP`");
+    }
+    if status["qosClass"] != old["status"]["qosClass"] {
+        causes.invalid("status.qosClass", &status["qosClass"], "field is immutable");
+    }
+    for (index, condition) in items(status, "/conditions").iter().enumerate() {
+        let ty = text(condition, "/type");
+        causes.invalid_text(format_args!("status.conditions[{index}].Type"), ty, names::qualified_name(ty));
+        causes.not_negative(
+            format_args!("status.conditions[{index}].observedGeneration"),
+            condition["observedGeneration"].as_i64(),
+        );
+    }
+    revived(old, status, causes);
+    claims(old, status, causes);
+    let asked = asked(old);
+    if let Some(extended) = status.get("extendedResourceClaimStatus") {
+        extended_claim(&asked, extended, causes);
+    }
+    for list in ["containerStatuses", "initContainerStatuses"] {
+        for (index, one) in status[list].as_array().into_iter().flatten().enumerate() {
+            container(&asked, one, &Place::OBJECT.field("status").item(list, index), causes);
+        }
+    }
+}
+
+/// A container that ended and isn't to be restarted stays ended.
+fn revived(old: &Value, status: &Value, causes: &mut Causes) {
+    let policy = text(old, "/spec/restartPolicy");
+    let has_own_rules = || {
+        items(old, "/spec/containers").iter().any(|one| one.get("restartPolicy").is_some())
+            || items(old, "/spec/initContainers").iter().any(|one| one.get("restartPolicyRules").is_some())
+    };
+    if policy == "Always" || has_own_rules() {
+        return;
+    }
+    let is_over =
+        |one: &&Value| one["state"].get("terminated").is_some_and(|end| policy == "Never" || end["exitCode"] == 0);
+    let over: HashSet<&Value> =
+        items(old, "/status/containerStatuses").iter().filter(is_over).map(|one| &one["name"]).collect();
+    for (index, one) in items(status, "/containerStatuses").iter().enumerate() {
+        if over.contains(&one["name"]) && one["state"].get("terminated").is_none() {
+            causes.forbidden(
+                format_args!("status.containerStatuses[{index}].state"),
+                "may not be transitioned to non-terminated state",
+            );
+        }
+    }
+}
+
+/// What each container asks for: resources by their names, and `claim:NAME[/REQUEST]`.
+type Asked<'a> = HashMap<&'a str, HashSet<String>>;
+
+fn asked(pod: &Value) -> Asked<'_> {
+    let of_claim = |claim: &Value| match (text(claim, "/name"), text(claim, "/request")) {
+        (name, "") => format!("claim:{name}"),
+        (name, request) => format!("claim:{name}/{request}"),
+    };
+    let of_container = |one| {
+        let resources = string_map(one, "/resources/requests").map(|(name, _)| name.to_owned());
+        (text(one, "/name"), resources.chain(items(one, "/resources/claims").iter().map(of_claim)).collect())
+    };
+    items(pod, "/spec/containers").iter().chain(items(pod, "/spec/initContainers")).map(of_container).collect()
+}
+
+/// As whom a container runs, and how the devices fare that it asked for.
+fn container(asked: &Asked<'_>, status: &Value, place: &Place<'_>, causes: &mut Causes) {
+    const HEALTH: &[&str] = &["Healthy", "Unhealthy", "Unknown"];
+    let (user, of_user) = (&status["user"]["linux"], place.field("user.linux"));
+    let groups = items(user, "/supplementalGroups").iter().enumerate();
+    let ids = ["uid", "gid"].map(|field| (of_user.field(field), &user[field]));
+    for (place, id) in ids.into_iter().chain(groups.map(|(index, id)| (of_user.item("supplementalGroups", index), id)))
+    {
+        // Only those that can't be: an image may name one that no pod could ask for.
+        rules::within(&place, id.as_i64().filter(|id| *id < 0), 0, i32::MAX.into(), causes);
+    }
+    let own = asked.get(text(status, "/name"));
+    for (index, resource) in items(status, "/allocatedResourcesStatus").iter().enumerate() {
+        let (place, mut seen) = (place.item("allocatedResourcesStatus", index), Seen::new());
+        if own.is_some_and(|own| !own.contains(text(resource, "/name"))) {
+            causes.invalid(
+                place.field("name"),
+                &resource["name"],
+                "must match one of the container's resource requests",
+            );
+        }
+        for (index, device) in items(resource, "/resources").iter().enumerate() {
+            let place = place.item("resources", index);
+            if !HEALTH.contains(&text(device, "/health")) {
+                causes.unsupported(place.field("health"), text(device, "/health"), HEALTH);
+            }
+            if seen.again(&device["resourceID"]) {
+                causes.duplicate(place.field("resourceID"), device["resourceID"].clone());
+            }
+        }
+    }
+}
+
+/// Which claims were made for it.
+fn claims(pod: &Value, status: &Value, causes: &mut Causes) {
+    let known: HashSet<&str> = items(pod, "/spec/resourceClaims").iter().map(|claim| text(claim, "/name")).collect();
+    let mut seen = Seen::new();
+    for (index, one) in items(status, "/resourceClaimStatuses").iter().enumerate() {
+        let place = Place::OBJECT.item("status.resourceClaimStatuses", index);
+        if !known.contains(text(one, "/name")) {
+            causes.invalid(
+                place.field("name"),
+                &one["name"],
+                "must match the name of an entry in `spec.resourceClaims`",
+            );
+        }
+        if seen.again(&one["name"]) {
+            causes.duplicate(place.field("name"), one["name"].clone());
+        }
+        if let Some(name) = one["resourceClaimName"].as_str() {
+            causes.invalid_text(place.field("name"), name, names::dns1123_subdomain(name));
+        }
+    }
+}
+
+/// Which request of a claim stands for which extended resource of which container.
+fn extended_claim(asked: &Asked<'_>, status: &Value, causes: &mut Causes) {
+    let (whole, mut seen) = (Place::OBJECT.field("status.extendedResourceClaimStatus"), Seen::new());
+    match text(status, "/resourceClaimName") {
+        "" => causes.required(whole.field("resourceClaimName"), ""),
+        name => causes.invalid_text(whole.field("resourceClaimName"), name, names::dns1123_subdomain(name)),
+    }
+    let mappings = items(status, "/requestMappings");
+    if mappings.is_empty() {
+        causes.required(whole.field("requestMappings"), "at least one request mapping is required");
+    }
+    for (index, one) in mappings.iter().enumerate() {
+        let (place, request) = (whole.item("requestMappings", index), text(one, "/requestName"));
+        match asked.get(text(one, "/containerName")) {
+            None => {
+                let why = "must match the name of an entry in spec.initContainers.name or spec.containers.name";
+                causes.invalid(place.field("containerName"), &one["containerName"], why);
+            }
+            Some(own) if !own.contains(text(one, "/resourceName")) => {
+                let why = "must match the extended resource name of an entry in spec.initContainers.resources.requests or spec.containers.resources.requests";
+                causes.invalid(place.field("resourceName"), &one["resourceName"], why);
+            }
+            Some(_) => {}
+        }
+        causes.invalid_text(whole.field("requestName"), request, names::dns1123_label(request));
+        if seen.again(one) {
+            ["containerName", "resourceName"]
+                .iter()
+                .for_each(|field| causes.duplicate(place.field(field), one[field].clone()));
+        }
+    }
+}
