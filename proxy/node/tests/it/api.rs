@@ -35,6 +35,8 @@ struct State {
     events: Vec<(Kind, String)>,
     watchers: Vec<(Kind, UnboundedSender<Bytes>)>,
     patches: usize,
+    /// Lists as they are sent, until something changes.
+    lists: BTreeMap<&'static str, Bytes>,
 }
 
 #[derive(Clone, Default)]
@@ -99,6 +101,11 @@ impl FakeApi {
         state.tell(kind, "DELETED", &object);
     }
 
+    /// Writes a list before it is asked for: else that is done on the thread of who asks, and counted as his time.
+    pub(crate) fn prepare_list(&self, kind: Kind) {
+        self.lock().list(kind);
+    }
+
     /// How often a status was written.
     pub(crate) fn patches(&self) -> usize {
         self.lock().patches
@@ -128,11 +135,7 @@ impl FakeApi {
         let query = request.uri().query().unwrap_or_default();
         let mut state = self.lock();
         if !query.contains("watch=true") {
-            let (version, name) = kind.names();
-            let items: Vec<&Value> = state.objects.iter().filter(|((k, _), _)| *k == name).map(|(_, o)| o).collect();
-            let list = json!({"apiVersion": version, "kind": format!("{name}List"), "items": items,
-                "metadata": {"resourceVersion": state.events.len().to_string()}});
-            return Response::new(Full::new(Bytes::from(list.to_string())).boxed());
+            return Response::new(Full::new(state.list(kind)).boxed());
         }
         let after = query.split('&').find_map(|p| p.strip_prefix("resourceVersion="));
         let after: usize = after.and_then(|r| r.parse().ok()).expect("a revision to watch from");
@@ -148,7 +151,19 @@ impl FakeApi {
 }
 
 impl State {
+    fn list(&mut self, kind: Kind) -> Bytes {
+        let (version, name) = kind.names();
+        let write = || {
+            let items: Vec<&Value> = self.objects.iter().filter(|((k, _), _)| *k == name).map(|(_, o)| o).collect();
+            let list = json!({"apiVersion": version, "kind": format!("{name}List"), "items": items,
+                "metadata": {"resourceVersion": self.events.len().to_string()}});
+            Bytes::from(list.to_string())
+        };
+        self.lists.entry(name).or_insert_with(write).clone()
+    }
+
     fn tell(&mut self, kind: Kind, change: &str, object: &Value) {
+        self.lists.clear();
         let line = format!("{}\n", json!({"type": change, "object": object}));
         self.watchers.retain(|(k, sender)| *k != kind || sender.send(Bytes::from(line.clone())).is_ok());
         self.events.push((kind, line));

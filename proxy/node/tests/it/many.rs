@@ -9,6 +9,12 @@ fn plain(api: &FakeApi, pods: &[usize]) {
     api.put(Kind::EndpointSlice, slice("web", pods));
 }
 
+/// Waits until a pod's call is answered. Each try is short: a first packet that is lost is sent again only after a second.
+fn is_served(network: &Network) {
+    let connects = || std::net::TcpStream::connect_timeout(&(WEB, 80).into(), Duration::from_millis(2)).is_ok();
+    network.inside(PODS[2], move || eventually("an answer", connects)).join().expect("a caller");
+}
+
 #[test]
 fn elements_mean_the_same_whether_nft_writes_them_or_not() {
     for nft_command in [Vec::new(), vec!["/usr/sbin/nft".to_owned()]] {
@@ -36,9 +42,11 @@ fn among_ten_thousand_services_endpoints_change_and_no_call_fails() {
         api.put(Kind::EndpointSlice, slice);
     }
     plain(&api, &[0]);
+    api.prepare_list(Kind::Service);
+    api.prepare_list(Kind::EndpointSlice);
     let begun = Instant::now();
     let proxy = Proxy::start(&network, &api, Config { check_every: PATIENCE, ..config() }, || {});
-    is_up(&network);
+    is_served(&network);
     println!("10,000 Services of 5 endpoints are listed and served after {:?}", begun.elapsed());
 
     let (heard, calls) = mpsc::sync_channel(0);
