@@ -22,6 +22,7 @@ mod nft;
 mod owner;
 mod policies;
 mod routes;
+mod watch;
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;

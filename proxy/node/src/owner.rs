@@ -30,6 +30,7 @@ use crate::elements::Elements;
 use crate::health::Ports;
 use crate::mirror::{Mirror, Place, place};
 use crate::nft::{Nft, NftError};
+use crate::watch::Watch;
 use crate::{Config, RunError, conntrack, kernel};
 
 pub(crate) const FIRST_PAUSE: Duration = Duration::from_millis(100);
@@ -132,10 +133,9 @@ impl Owner {
 
     /// Works until shutdown.
     pub(crate) async fn run(mut self, client: Client, shutdown: CancellationToken) -> Result<(), RunError> {
-        let all = watcher::Config::default;
-        let mut services = pin!(watcher(Api::<Service>::all(client.clone()), all()).default_backoff());
-        let mut slices = pin!(watcher(Api::<EndpointSlice>::all(client.clone()), all()).default_backoff());
-        let own = all().fields(&format!("metadata.name={}", self.name));
+        let mut services = Watch::<Service>::start(client.clone());
+        let mut slices = Watch::<EndpointSlice>::start(client.clone());
+        let own = watcher::Config::default().fields(&format!("metadata.name={}", self.name));
         let mut nodes = pin!(watcher(Api::<NodeObject>::all(client), own).default_backoff());
         let mut checks = interval(self.check_every);
         checks.set_missed_tick_behavior(MissedTickBehavior::Delay);
