@@ -16,6 +16,7 @@ mod elements;
 mod health;
 pub mod ingress;
 mod kernel;
+mod lean;
 mod mirror;
 mod netlink;
 mod nft;

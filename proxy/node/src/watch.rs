@@ -13,6 +13,8 @@ use kube::{Api, Client, Resource};
 use tokio::sync::mpsc;
 use tokio_util::task::AbortOnDropHandle;
 
+use crate::lean::Lean;
+
 /// Objects in one page of a list: each page is waited for, and is in memory as a whole while it is read.
 const PAGE_OBJECTS_MAX: u32 = 2000;
 /// Events that wait for the owner; with so many the watch waits too.
@@ -30,9 +32,9 @@ impl<K: Resource<DynamicType = ()> + Clone + Debug + DeserializeOwned + Send + '
         let (sender, events) = mpsc::channel(WAITING_EVENTS_MAX);
         let config = watcher::Config::default().page_size(PAGE_OBJECTS_MAX);
         let task = tokio::spawn(async move {
-            let mut events = pin!(watcher(Api::<K>::all(client), config).default_backoff());
+            let mut events = pin!(watcher(Api::<Lean<K>>::all(client), config).default_backoff());
             while let Some(event) = events.next().await {
-                if sender.send(Box::new(event)).await.is_err() {
+                if sender.send(Box::new(event.map(Lean::plain))).await.is_err() {
                     return;
                 }
             }
