@@ -88,6 +88,8 @@ pub(crate) struct Owner {
     took: Duration,
     /// Knows the names of all that the mirrors hold.
     dns: Server,
+    /// But for a new list, whose names wait for the table: questions come by way of that.
+    has_unnamed: bool,
     /// Where load balancers ask.
     health: Ports,
     healthy: BTreeMap<u16, Health>,
@@ -121,6 +123,7 @@ impl Owner {
             changed: None,
             took: Duration::ZERO,
             dns,
+            has_unnamed: false,
             health: Ports::new(any, config.healthz_port),
             healthy: BTreeMap::new(),
             held: None,
@@ -172,6 +175,7 @@ impl Owner {
                 },
                 () = at(due) => {
                     due = self.reconcile().await;
+                    self.name_all();
                     false
                 }
                 _ = checks.tick() => self.check().await,
@@ -193,7 +197,7 @@ impl Owner {
         // It may take an address from another, or leave one to it.
         self.changed = None;
         let changed = self.services.hear(event);
-        self.name_all(is_list);
+        self.has_unnamed |= is_list;
         changed
     }
 
@@ -218,7 +222,7 @@ impl Owner {
             self.slices_of = self.slices.all().into_iter().flatten().filter_map(filed).collect();
             self.changed = None;
         }
-        self.name_all(is_list);
+        self.has_unnamed |= is_list;
         changed
     }
 
@@ -246,9 +250,10 @@ impl Owner {
     }
 
     /// After a new list, all names are made anew.
-    fn name_all(&mut self, is_list: bool) {
-        if let (true, Some(services), Some(slices)) = (is_list, self.services.all(), self.slices.all()) {
+    fn name_all(&mut self) {
+        if let (true, Some(services), Some(slices)) = (self.has_unnamed, self.services.all(), self.slices.all()) {
             self.dns.replace(services, slices);
+            self.has_unnamed = false;
         }
     }
 
