@@ -95,6 +95,8 @@ pub(crate) struct Owner {
     healthy: BTreeMap<u16, Health>,
     /// O1.
     held: Option<Vec<Ruleset>>,
+    /// The tables have their fixed parts alone, and serve nobody yet.
+    is_bare: bool,
     /// What was said to be left out already.
     skipped: BTreeSet<(ServiceName, Reason)>,
     /// The pause after the next failure.
@@ -127,6 +129,7 @@ impl Owner {
             health: Ports::new(any, config.healthz_port),
             healthy: BTreeMap::new(),
             held: None,
+            is_bare: false,
             skipped: BTreeSet::new(),
             pause: FIRST_PAUSE,
             gone: BTreeSet::new(),
@@ -147,6 +150,8 @@ impl Owner {
         let mut forgetting = JoinSet::new();
         // Even while the API is away: the last agent's table serves.
         self.health.set(BTreeMap::new());
+        self.make_bare().await;
+        checks.reset();
         loop {
             // The kernel walks its whole table for each endpoint, 15 ms and more: the next change doesn't wait for that.
             if forgetting.is_empty() && !(self.gone.is_empty() && self.opened.is_empty()) {
@@ -185,6 +190,17 @@ impl Owner {
                 due = Some(Instant::now() + wait);
             }
         }
+    }
+
+    /// Where there are no tables, makes their fixed parts while the lists are on their way. If that fails, the first sync does
+    /// it, and tells why it can't.
+    async fn make_bare(&mut self) {
+        if self.elements.is_none() || !matches!(self.tables().await, Ok(0)) {
+            return;
+        }
+        let bare = self.wanted(&[], &[]).rulesets;
+        self.is_bare = self.nft.apply(bare.iter().map(|ruleset| afresh(ruleset).to_string()).collect()).await.is_ok();
+        self.held = self.is_bare.then_some(bare);
     }
 
     fn hear_service(&mut self, event: Event<Service>) -> bool {
@@ -246,6 +262,9 @@ impl Owner {
         let changed = self.nodes.iter().any(|node| node.zone != zone);
         self.nodes.iter_mut().for_each(|node| node.zone.clone_from(&zone));
         self.changed.take_if(|_| changed);
+        // No fixed part depends on the zone: a bare table needn't be made again for it.
+        let bare = self.held.iter_mut().flatten().filter(|_| self.is_bare);
+        bare.for_each(|ruleset| ruleset.node.zone.clone_from(&zone));
         changed
     }
 
@@ -313,7 +332,8 @@ impl Owner {
     async fn apply(&mut self, mut transactions: Vec<Transaction>, is_first: bool) -> Result<(), NftError> {
         let script = |transactions: &[Transaction]| transactions.iter().map(ToString::to_string).collect();
         let has_rules = transactions.iter().flat_map(Transaction::commands).any(|command| command.element().is_none());
-        let goes_past = self.elements.is_some() && (!has_rules || is_first && self.tables().await? == 0);
+        let is_bare = std::mem::take(&mut self.is_bare);
+        let goes_past = self.elements.is_some() && (!has_rules || is_bare || is_first && self.tables().await? == 0);
         let Some(elements) = self.elements.as_mut().filter(|_| goes_past) else {
             return self.nft.apply(script(&transactions)).await;
         };
@@ -326,7 +346,7 @@ impl Owner {
 
     /// Brings the tables in step, all at once; when to try again, if that fails.
     async fn reconcile(&mut self) -> Option<Instant> {
-        let (begun, is_first) = (Instant::now(), self.held.is_none());
+        let (begun, is_first) = (Instant::now(), self.held.is_none() || self.is_bare);
         let Plan { transactions, gone, opened } = match self.changed.take().filter(|_| !is_first) {
             Some(changed) => self.plan(changed),
             None => self.plan_all()?,
@@ -334,7 +354,7 @@ impl Owner {
         self.changed = Some(BTreeMap::new());
         self.health.set(self.healthy.clone());
         let commands: usize = transactions.iter().map(|transaction| transaction.commands().len()).sum();
-        if commands == 0 {
+        if commands == 0 && !is_first {
             return None;
         }
         self.health.change(|state| state.overdue_at = state.overdue_at.or(Some(begun + self.check_every * 2)));
