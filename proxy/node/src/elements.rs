@@ -5,7 +5,8 @@
 //!
 //! Source: `nf_tables.h`.
 
-use std::io;
+use std::fmt::Display;
+use std::io::{self, Write as _};
 use std::net::IpAddr;
 use std::os::fd::OwnedFd;
 
@@ -15,7 +16,7 @@ use proxy_core::observed::Protocol;
 use proxy_core::ruleset::{Key, Verdict};
 use proxy_core::transaction::{Command, Transaction};
 
-use crate::netlink::{self, NESTED, REQUEST, attribute, message};
+use crate::netlink::{self, NESTED, REQUEST, message, put_attribute};
 
 /// `NFNL_SUBSYS_NFTABLES`, and with it `NFT_MSG_NEWSETELEM` and `NFT_MSG_DELSETELEM`.
 const NFTABLES: u16 = 10;
@@ -46,37 +47,45 @@ pub(crate) struct Elements(Option<OwnedFd>);
 impl Elements {
     /// Carries out, all or none, transactions that are about elements alone.
     pub(crate) fn apply(&mut self, transactions: &[Transaction]) -> io::Result<()> {
-        let messages: Vec<Vec<u8>> = transactions.iter().map(messages).collect();
+        let mut messages = Vec::new();
+        for transaction in transactions {
+            put_messages(&mut messages, transaction);
+        }
         // One that heard a refusal may have more of them to tell, and isn't used again.
         let socket = self.0.take().map_or_else(|| netlink::open(SockProtocol::NetlinkNetFilter), Ok)?;
-        netlink::commit(&socket, NFTABLES, &messages.concat())?;
+        netlink::commit(&socket, NFTABLES, &messages)?;
         self.0 = Some(socket);
         Ok(())
     }
 }
 
-fn messages(transaction: &Transaction) -> Vec<u8> {
+fn put_messages(messages: &mut Vec<u8>, transaction: &Transaction) {
     // `NFPROTO_IPV4`, `NFPROTO_IPV6`.
     let family = if transaction.family() == Family::V4 { 2 } else { 10 };
     let all: Vec<_> = transaction.commands().iter().filter_map(Command::element).collect();
     let what = |(key, verdict): &(&Key, Option<&Verdict>)| (if verdict.is_some() { ADD } else { DELETE }, key.set());
-    let mut messages = Vec::new();
+    let mut attributes = Vec::new();
     for some in all.chunk_by(|a, b| what(a) == what(b)).flat_map(|alike| alike.chunks(TOGETHER_MAX)) {
         let (kind, set) = what(&some[0]);
-        let elements: Vec<Vec<u8>> = some.iter().map(|(key, verdict)| element(key, *verdict)).collect();
-        let attributes = [text(TABLE, "keelson"), text(SET, set), attribute(ELEMENTS, &elements.concat())];
-        messages.extend(message(kind, REQUEST, family, &attributes.concat()));
+        attributes.clear();
+        put_text(&mut attributes, TABLE, "keelson");
+        put_text(&mut attributes, SET, set);
+        put_attribute(&mut attributes, ELEMENTS, |bytes| {
+            for (key, verdict) in some {
+                put_attribute(bytes, ELEMENT, |bytes| put_element(bytes, key, *verdict));
+            }
+        });
+        messages.extend(message(kind, REQUEST, family, &attributes));
     }
-    messages
 }
 
-fn text(kind: u16, text: &str) -> Vec<u8> {
-    attribute(kind, &[text.as_bytes(), &[0]].concat())
+fn put_text(bytes: &mut Vec<u8>, kind: u16, text: impl Display) {
+    // Writing to memory can't fail.
+    put_attribute(bytes, kind, |bytes| drop(write!(bytes, "{text}\0")));
 }
 
-fn element(key: &Key, verdict: Option<&Verdict>) -> Vec<u8> {
-    let fields = Fields::default();
-    let key = match *key {
+fn put_element(bytes: &mut Vec<u8>, key: &Key, verdict: Option<&Verdict>) {
+    put_value(bytes, KEY, |fields| match *key {
         Key::ClusterIp(address) => fields.address(address),
         Key::Service(address, protocol, port) | Key::RefusedService(address, protocol, port) => {
             fields.address(address).protocol(protocol).port(port)
@@ -85,28 +94,40 @@ fn element(key: &Key, verdict: Option<&Verdict>) -> Vec<u8> {
         Key::Endpoint(address, protocol, port, number) => {
             fields.address(address).protocol(protocol).port(port).and(&number.to_ne_bytes())
         }
-    };
-    let go_to =
-        |chain: String| attribute(VERDICT, &[attribute(CODE, &GOTO.to_be_bytes()), text(CHAIN, &chain)].concat());
-    let data = match verdict {
-        None | Some(Verdict::Member) => None,
-        Some(Verdict::Goto(chain)) => Some(go_to(chain.to_string())),
-        Some(Verdict::Pick(chain)) => Some(go_to(chain.to_string())),
-        Some(Verdict::Drop) => Some(attribute(VERDICT, &attribute(CODE, &DROP.to_be_bytes()))),
-        Some(Verdict::Dnat(address, port)) => {
-            Some(attribute(VALUE, &Fields::default().address(*address).port(*port).0))
-        }
-    };
-    let data = data.map(|data| attribute(DATA, &data)).unwrap_or_default();
-    attribute(ELEMENT, &[attribute(KEY, &attribute(VALUE, &key.0)), data].concat())
+    });
+    match verdict {
+        None | Some(Verdict::Member) => {}
+        Some(Verdict::Goto(chain)) => put_verdict(bytes, GOTO, Some(chain)),
+        Some(Verdict::Pick(chain)) => put_verdict(bytes, GOTO, Some(chain)),
+        Some(Verdict::Drop) => put_verdict(bytes, DROP, None),
+        Some(Verdict::Dnat(address, port)) => put_value(bytes, DATA, |fields| fields.address(*address).port(*port)),
+    }
+}
+
+fn put_value(bytes: &mut Vec<u8>, kind: u16, write: impl FnOnce(Fields<'_>) -> Fields<'_>) {
+    put_attribute(bytes, kind, |bytes| {
+        put_attribute(bytes, VALUE, |bytes| {
+            write(Fields(bytes));
+        });
+    });
+}
+
+fn put_verdict(bytes: &mut Vec<u8>, code: i32, chain: Option<&dyn Display>) {
+    put_attribute(bytes, DATA, |bytes| {
+        put_attribute(bytes, VERDICT, |bytes| {
+            put_attribute(bytes, CODE, |bytes| bytes.extend_from_slice(&code.to_be_bytes()));
+            if let Some(chain) = chain {
+                put_text(bytes, CHAIN, chain);
+            }
+        });
+    });
 }
 
 /// Values side by side, as the kernel's registers hold them: each filled up to four bytes.
-#[derive(Default)]
-struct Fields(Vec<u8>);
+struct Fields<'a>(&'a mut Vec<u8>);
 
-impl Fields {
-    fn and(mut self, bytes: &[u8]) -> Self {
+impl Fields<'_> {
+    fn and(self, bytes: &[u8]) -> Self {
         self.0.extend_from_slice(bytes);
         self.0.resize(self.0.len().next_multiple_of(4), 0);
         self

@@ -29,10 +29,19 @@ const ANSWER_SECONDS_MAX: i64 = 2;
 
 /// An attribute: its length, its kind, its data, filled up to a multiple of four.
 pub(crate) fn attribute(kind: u16, data: &[u8]) -> Vec<u8> {
-    let length = u16::try_from(data.len() + 4).unwrap_or(u16::MAX);
-    let mut bytes = [&length.to_ne_bytes(), &kind.to_ne_bytes(), data].concat();
-    bytes.resize(bytes.len().next_multiple_of(4), 0);
+    let mut bytes = Vec::new();
+    put_attribute(&mut bytes, kind, |bytes| bytes.extend_from_slice(data));
     bytes
+}
+
+/// The same at the end of `bytes`, with the data that `write` adds there.
+pub(crate) fn put_attribute(bytes: &mut Vec<u8>, kind: u16, write: impl FnOnce(&mut Vec<u8>)) {
+    let start = bytes.len();
+    bytes.extend_from_slice([[0; 2], kind.to_ne_bytes()].as_flattened());
+    write(bytes);
+    let length = u16::try_from(bytes.len() - start).unwrap_or(u16::MAX);
+    bytes[start..start + 2].copy_from_slice(&length.to_ne_bytes());
+    bytes.resize(bytes.len().next_multiple_of(4), 0);
 }
 
 pub(crate) fn message(kind: u16, flags: u16, family: u8, attributes: &[u8]) -> Vec<u8> {
