@@ -248,16 +248,19 @@ impl Zone {
     ) -> Found {
         let published = &entry.published;
         let addresses = |of: &[IpAddr]| records(name, of.iter().copied().map(data_of).collect(), kind);
+        let servers = |places| self.servers(name, (service, namespace), published, places);
         match rest {
             [] => match &published.alias {
                 Some(target) => Found::Alias(
                     vec![Record::from_rdata(name.clone(), TTL_SECONDS, RData::CNAME(CNAME(target.clone())))],
                     target.clone(),
                 ),
+                // Source: `findServices` in CoreDNS's `plugin/kubernetes`; the specification doesn't have it.
+                None if kind == RecordType::SRV => servers(published.ports.values().flatten().collect()),
                 None => addresses(&published.addresses),
             },
             [protocol] if protocol.starts_with('_') => {
-                if published.ports.keys().any(|(_, p)| p == protocol) {
+                if published.ports.keys().flatten().any(|(_, p)| p == protocol) {
                     Found::NoData
                 } else {
                     Found::NoName
@@ -268,24 +271,34 @@ impl Zone {
                 of => addresses(of),
             },
             [port, protocol] => {
-                let places = published.ports.get(&((*port).to_owned(), (*protocol).to_owned()));
+                let places = published.ports.get(&Some(((*port).to_owned(), (*protocol).to_owned())));
                 let Some(places) = places else { return Found::NoName };
-                if kind != RecordType::SRV {
-                    return Found::NoData;
-                }
-                let (mut found, mut more) = (Vec::new(), Vec::new());
-                for (number, host) in places {
-                    let Some(target) = self.name_of(namespace, service, host.as_deref()) else { continue };
-                    let of = host.as_ref().map_or(Some(&published.addresses), |host| published.hosts.get(host));
-                    let record = |address: &IpAddr| Record::from_rdata(target.clone(), TTL_SECONDS, data_of(*address));
-                    more.extend(of.into_iter().flatten().map(record));
-                    let data = RData::SRV(SRV::new(0, 100, *number, target));
-                    found.push(Record::from_rdata(name.clone(), TTL_SECONDS, data));
-                }
-                Found::Records(found, more)
+                if kind == RecordType::SRV { servers(places.iter().collect()) } else { Found::NoData }
             }
             _ => Found::NoName,
         }
+    }
+
+    /// A record for each port and host, and the addresses of each host once.
+    fn servers(
+        &self,
+        name: &Name,
+        (service, namespace): (&str, &str),
+        published: &Published,
+        places: BTreeSet<&(u16, Option<String>)>,
+    ) -> Found {
+        let (mut found, mut more, mut told) = (Vec::new(), Vec::new(), BTreeSet::new());
+        for (number, host) in places {
+            let Some(target) = self.name_of(namespace, service, host.as_deref()) else { continue };
+            if told.insert(host) {
+                let of = host.as_ref().map_or(Some(&published.addresses), |host| published.hosts.get(host));
+                let record = |address: &IpAddr| Record::from_rdata(target.clone(), TTL_SECONDS, data_of(*address));
+                more.extend(of.into_iter().flatten().map(record));
+            }
+            let data = RData::SRV(SRV::new(0, 100, *number, target));
+            found.push(Record::from_rdata(name.clone(), TTL_SECONDS, data));
+        }
+        if found.is_empty() { Found::NoData } else { Found::Records(found, more) }
     }
 
     /// Whose address that is; addresses that aren't of this cluster are others' matter.

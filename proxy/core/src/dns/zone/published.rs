@@ -7,8 +7,8 @@ use hickory_proto::rr::Name;
 use k8s_openapi::api::core::v1::Service;
 use k8s_openapi::api::discovery::v1::EndpointSlice;
 
-/// A port's label and its protocol's: `_http`, `_tcp`.
-type PortLabels = (String, String);
+/// A port's label and its protocol's: `_http`, `_tcp`; `None` if it has no name.
+type PortLabels = Option<(String, String)>;
 
 /// What a Service says of its names.
 #[derive(Debug, PartialEq)]
@@ -17,7 +17,7 @@ pub(super) enum ServiceFacts {
     Alias(Option<Name>),
     /// Its endpoints are called directly.
     Headless,
-    /// It has addresses of its own, and ports with names.
+    /// It has addresses of its own, and ports.
     Addresses(Vec<IpAddr>, Vec<(PortLabels, u16)>),
 }
 
@@ -38,11 +38,11 @@ pub(super) struct Published {
     pub(super) addresses: Vec<IpAddr>,
     /// Of each endpoint of a headless Service.
     pub(super) hosts: BTreeMap<String, Vec<IpAddr>>,
-    /// Numbers of each named port, with the host that has it.
+    /// Numbers of each port, with the host that has it.
     pub(super) ports: BTreeMap<PortLabels, BTreeSet<(u16, Option<String>)>>,
 }
 
-fn labels(name: Option<&str>, protocol: Option<&str>) -> Option<PortLabels> {
+fn labels(name: Option<&str>, protocol: Option<&str>) -> PortLabels {
     let name = name.filter(|name| !name.is_empty())?;
     Some((format!("_{}", name.to_lowercase()), format!("_{}", protocol.unwrap_or("TCP").to_lowercase())))
 }
@@ -70,17 +70,18 @@ impl ServiceFacts {
             .ports
             .iter()
             .flatten()
-            .filter_map(|port| Some((labels(port.name.as_deref(), port.protocol.as_deref())?, number(port.port)?)));
+            .filter_map(|port| Some((labels(port.name.as_deref(), port.protocol.as_deref()), number(port.port)?)));
         Self::Addresses(addresses.into_iter().collect(), ports.collect())
     }
 }
 
 impl SliceFacts {
     pub(super) fn read(slice: &EndpointSlice) -> Self {
-        let ports =
-            slice.ports.iter().flatten().filter_map(|port| {
-                Some((labels(port.name.as_deref(), port.protocol.as_deref())?, number(port.port?)?))
-            });
+        let ports = slice
+            .ports
+            .iter()
+            .flatten()
+            .filter_map(|port| Some((labels(port.name.as_deref(), port.protocol.as_deref()), number(port.port?)?)));
         let ready = slice.endpoints.iter().flatten().filter(|endpoint| {
             let conditions = endpoint.conditions.as_ref();
             conditions.and_then(|conditions| conditions.ready).unwrap_or(true)

@@ -156,6 +156,28 @@ fn a_headless_service_has_its_ready_endpoints() {
     );
 }
 
+/// Members of a StatefulSet find their peers so.
+#[test]
+fn a_services_own_name_has_all_ports_named_or_not() {
+    check(
+        &["web.default.svc.cluster.local. SRV", "db.default.svc.cluster.local. SRV"],
+        expect![[r#"
+            web.default.svc.cluster.local. SRV
+            web.default.svc.cluster.local. 5 IN SRV 0 100 53 web.default.svc.cluster.local.
+            web.default.svc.cluster.local. 5 IN SRV 0 100 80 web.default.svc.cluster.local.
+            more: web.default.svc.cluster.local. 5 IN A 10.96.0.20
+            more: web.default.svc.cluster.local. 5 IN AAAA fd00::20
+            db.default.svc.cluster.local. SRV
+            db.default.svc.cluster.local. 5 IN SRV 0 100 1 10-244-0-4.db.default.svc.cluster.local.
+            db.default.svc.cluster.local. 5 IN SRV 0 100 1 db-0.db.default.svc.cluster.local.
+            db.default.svc.cluster.local. 5 IN SRV 0 100 5432 10-244-0-4.db.default.svc.cluster.local.
+            db.default.svc.cluster.local. 5 IN SRV 0 100 5432 db-0.db.default.svc.cluster.local.
+            more: 10-244-0-4.db.default.svc.cluster.local. 5 IN A 10.244.0.4
+            more: db-0.db.default.svc.cluster.local. 5 IN A 10.244.0.2
+        "#]],
+    );
+}
+
 /// A StatefulSet may name a Service that has an address of its own.
 #[test]
 fn endpoints_have_names_below_a_service_with_an_address() {
