@@ -219,6 +219,21 @@ fn of_host<'a, T>(map: &'a HashMap<String, T>, host: &str) -> Option<&'a T> {
     map.get(host).or_else(|| map.get(&wildcard?)).or_else(|| map.get(""))
 }
 
+/// Whether a path has `.` or `..` for a part, however that is written.
+///
+/// `/public/../admin` has the prefix `/public`, and is `/admin` to an endpoint. Endpoints differ in what they decode first and
+/// take for a slash, so no resolved form is right for all. Clients resolve such parts before they ask: RFC 3986 section 5.2.
+pub fn has_dot_segment(path: &str) -> bool {
+    // To servlets, parameters follow a semicolon.
+    let is_dots =
+        |part: &str| matches!(part.as_bytes(), [b'.'] | [b'.', b'.'] | [b'.', b';', ..] | [b'.', b'.', b';', ..]);
+    let has = |path: &str| path.split(['/', '\\']).any(is_dots);
+    if !path.contains('%') {
+        return has(path);
+    }
+    has(&path.to_ascii_lowercase().replace("%2e", ".").replace("%2f", "/").replace("%5c", "/"))
+}
+
 impl Routes {
     /// Where a request goes; `host` may have a port, `path` is without a query.
     pub fn find(&self, host: &str, path: &str) -> Option<&Backend> {

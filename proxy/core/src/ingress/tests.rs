@@ -166,3 +166,14 @@ fn default_backends_are_for_their_own_hosts() {
     check(&routes(&ingresses), &named);
     check(&routes(&ingresses), &[("other", "/", "d")]);
 }
+
+#[test]
+fn dot_segments_are_found_however_they_are_written() {
+    for path in ["/a/../b", "/a/..", "/./a", "/a/%2e%2E/b", "/a/.%2e", "/a/..%2Fb", "/a/..\\b", "/a%5c..", "/a/..;x/b"]
+    {
+        assert!(has_dot_segment(path), "{path}");
+    }
+    for path in ["/", "/.well-known/a", "/a..b/c.", "/...", "/a%2Fb%2ec", "/%252e%252e/", "/a;.."] {
+        assert!(!has_dot_segment(path), "{path}");
+    }
+}

@@ -12,7 +12,7 @@ use hyper::{Request, Response, StatusCode, Uri, Version};
 use hyper_util::client::legacy::Client;
 use hyper_util::client::legacy::connect::HttpConnector;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
-use proxy_core::ingress::Backend;
+use proxy_core::ingress::{Backend, has_dot_segment};
 use tokio::time::timeout;
 
 use super::Shared;
@@ -112,6 +112,9 @@ impl Forwarder {
         let Some(host) = request.headers().get(HOST).cloned().or(authority) else {
             return Ok(plain(StatusCode::BAD_REQUEST, "no host is named\n"));
         };
+        if has_dot_segment(request.uri().path()) {
+            return Ok(plain(StatusCode::BAD_REQUEST, "the path has . or .. for a part\n"));
+        }
         let Some(backend) = turns.routes.find(host.to_str().unwrap_or_default(), request.uri().path()) else {
             return Ok(plain(StatusCode::NOT_FOUND, "no ingress has this host and path\n"));
         };

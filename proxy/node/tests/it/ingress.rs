@@ -344,3 +344,14 @@ fn an_endpoint_that_ends_finishes_its_requests_and_gets_no_more() {
         assert!(heard.contains("pod2 heard post") && heard.ends_with("before after"), "{heard}");
     }
 }
+
+#[test]
+fn no_path_climbs_out_of_its_prefix() {
+    let (network, api) = (Network::new(), FakeApi::default());
+    let _running = start(&network, &api);
+    ingress(&api, "none");
+    eventually("an answer", || who(&network, "http://a.example/?to=/../x") == "pod1");
+    for url in ["http://a.example/two/../admin", "http://a.example/two/%2e%2E/admin"] {
+        assert_eq!(curl(&network, &["--path-as-is", "-o", "/dev/null", "-w", "%{http_code}", url]), "400", "{url}");
+    }
+}
