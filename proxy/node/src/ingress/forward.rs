@@ -7,7 +7,9 @@ use std::time::Duration;
 
 use http_body_util::{Either, Full};
 use hyper::body::{Body as _, Bytes, Incoming};
-use hyper::header::{CONNECTION, COOKIE, HOST, HeaderMap, HeaderName, HeaderValue, TE, TRANSFER_ENCODING, UPGRADE};
+use hyper::header::{
+    CONNECTION, COOKIE, HOST, HeaderMap, HeaderName, HeaderValue, SERVER, TE, TRANSFER_ENCODING, UPGRADE,
+};
 use hyper::{Request, Response, StatusCode, Uri, Version};
 use hyper_util::client::legacy::Client;
 use hyper_util::client::legacy::connect::HttpConnector;
@@ -29,6 +31,8 @@ const IDLE_MAX: Duration = Duration::from_secs(30);
 const IDLE_CONNECTIONS_MAX: usize = 256;
 /// Endpoints that are tried, as long as none accepts the connection.
 const TRIES: usize = 3;
+/// Who answers, unless the endpoint says. Source: ingress-controller-conformance wants the field in every answer.
+const OWN_NAME: HeaderValue = HeaderValue::from_static("keelson");
 /// What concerns one connection, and isn't passed on. Source: RFC 9110 section 7.6.1.
 const OF_CONNECTION: [HeaderName; 5] = [
     CONNECTION,
@@ -49,6 +53,7 @@ pub(super) struct Forwarder {
 fn plain(status: StatusCode, text: &'static str) -> Response<Body> {
     let mut response = Response::new(Either::Right(Full::from(text)));
     *response.status_mut() = status;
+    response.headers_mut().insert(SERVER, OWN_NAME);
     response
 }
 
@@ -131,6 +136,7 @@ impl Forwarder {
         } else {
             strip(response.headers_mut());
         }
+        response.headers_mut().entry(SERVER).or_insert(OWN_NAME);
         Ok(response.map(Either::Left))
     }
 

@@ -355,3 +355,14 @@ fn no_path_climbs_out_of_its_prefix() {
         assert_eq!(curl(&network, &["--path-as-is", "-o", "/dev/null", "-w", "%{http_code}", url]), "400", "{url}");
     }
 }
+
+#[test]
+fn every_answer_names_a_server() {
+    let (network, api) = (Network::new(), FakeApi::default());
+    let _running = start(&network, &api);
+    ingress(&api, "none");
+    eventually("an answer", || who(&network, "http://a.example/") == "pod1");
+    for url in ["http://a.example/", "http://b.example/"] {
+        assert!(curl(&network, &["-i", url]).contains("\r\nserver: keelson\r\n"), "{url}");
+    }
+}
