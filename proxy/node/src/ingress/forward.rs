@@ -156,7 +156,8 @@ impl Forwarder {
         headers.insert("x-forwarded-proto", HeaderValue::from_static(if self.secure { "https" } else { "http" }));
     }
 
-    /// Asks an endpoint, and if it can't be reached, others. What one may have heard is never sent again.
+    /// Asks an endpoint, and if it can't be reached, others. What one may have heard is sent again only if that does no harm,
+    /// and once: an endpoint may close a kept connection just as a request sets out. Source: RFC 9112 section 9.3.1.
     async fn send(
         &self,
         backend: &Backend,
@@ -175,6 +176,7 @@ impl Forwarder {
             join_cookies(&mut head.headers);
         }
         let mut body = Some(body).filter(|body| !body.is_end_stream());
+        let mut may_repeat = body.is_none() && head.method.is_idempotent();
         for attempt in 0..TRIES {
             let (address, port) = backend.endpoints[turn.wrapping_add(attempt) % backend.endpoints.len()];
             head.uri = Uri::try_from(format!("http://{}{path}", SocketAddr::new(address, port)))
@@ -185,7 +187,7 @@ impl Forwarder {
                 Err(error) => {
                     let service = &backend.service;
                     tracing::debug!(%error, %address, port, ?service, "an endpoint doesn't answer");
-                    if !error.is_connect() {
+                    if !error.is_connect() && !std::mem::take(&mut may_repeat) {
                         return Err(StatusCode::BAD_GATEWAY);
                     }
                 }

@@ -37,7 +37,7 @@ fn serve(network: &Network, index: usize) {
 
 fn answer(mut stream: TcpStream, pod: &str) {
     let mut head = Vec::new();
-    let mut byte = [0];
+    let (mut byte, mut is_kept) = ([0], false);
     while stream.read_exact(&mut byte).is_ok() {
         head.push(byte[0]);
         if !head.ends_with(b"\r\n\r\n") {
@@ -45,6 +45,10 @@ fn answer(mut stream: TcpStream, pod: &str) {
         }
         let asked = String::from_utf8_lossy(&head).to_lowercase();
         head.clear();
+        // As if its patience with an idle connection had ended just now.
+        if std::mem::replace(&mut is_kept, true) && asked.contains(" /late ") {
+            return;
+        }
         if asked.contains("upgrade: echo") {
             let _ =
                 stream.write_all(b"HTTP/1.1 101 Switching Protocols\r\nconnection: upgrade\r\nupgrade: echo\r\n\r\n");
@@ -365,4 +369,16 @@ fn every_answer_names_a_server() {
     for url in ["http://a.example/", "http://b.example/"] {
         assert!(curl(&network, &["-i", url]).contains("\r\nserver: keelson\r\n"), "{url}");
     }
+}
+
+#[test]
+fn what_does_no_harm_is_asked_again_if_a_kept_connection_closes() {
+    let (network, api) = (Network::new(), FakeApi::default());
+    let _running = start(&network, &api);
+    ingress(&api, "none");
+    eventually("an answer", || who(&network, "http://a.example/") == "pod1");
+    let code =
+        |method| curl(&network, &["-X", method, "-o", "/dev/null", "-w", "%{http_code}", "http://a.example/late"]);
+    assert_eq!(code("GET"), "200");
+    assert_eq!(code("POST"), "502");
 }
