@@ -8,6 +8,7 @@
 mod addresses;
 mod certificates;
 mod forward;
+mod http2;
 mod lent;
 mod serve;
 mod turns;

@@ -1,6 +1,7 @@
 //! One request: to an endpoint, and its answer back.
 
 use std::convert::Infallible;
+use std::error::Error;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,16 +19,17 @@ use proxy_core::ingress::{Backend, has_dot_segment};
 use tokio::time::timeout;
 
 use super::Shared;
+use super::http2::Connections;
 use super::lent::Lent;
 
 type Body = Either<Incoming, Full<Bytes>>;
 
 /// How long an endpoint may take to accept a connection.
-const CONNECT_MAX: Duration = Duration::from_secs(2);
+pub(super) const CONNECT_MAX: Duration = Duration::from_secs(2);
 /// How long it may take to begin its answer.
 const ANSWER_MAX: Duration = Duration::from_secs(60);
 /// How long a connection is kept without a request, and how many are for each endpoint.
-const IDLE_MAX: Duration = Duration::from_secs(30);
+pub(super) const IDLE_MAX: Duration = Duration::from_secs(30);
 const IDLE_CONNECTIONS_MAX: usize = 256;
 /// Endpoints that are tried, as long as none accepts the connection.
 const TRIES: usize = 3;
@@ -47,7 +49,17 @@ pub(super) struct Forwarder {
     shared: Arc<Shared>,
     secure: bool,
     http1: Client<HttpConnector, Lent>,
-    http2: Client<HttpConnector, Lent>,
+    http2: Connections,
+}
+
+/// Why an endpoint gave no answer.
+enum Failure {
+    /// It has heard nothing.
+    Unreached(Box<dyn Error + Send>),
+    /// It may have heard the request.
+    Broken(Box<dyn Error + Send>),
+    /// No address can be made of the request's host and path.
+    Address,
 }
 
 fn plain(status: StatusCode, text: &'static str) -> Response<Body> {
@@ -94,15 +106,13 @@ fn join_cookies(headers: &mut HeaderMap) {
 
 impl Forwarder {
     pub(super) fn new(shared: Arc<Shared>, secure: bool) -> Self {
-        let client = |http2| {
-            let mut connector = HttpConnector::new();
-            connector.set_connect_timeout(Some(CONNECT_MAX));
-            connector.set_nodelay(true);
-            let mut builder = Client::builder(TokioExecutor::new());
-            builder.pool_timer(TokioTimer::new()).pool_idle_timeout(IDLE_MAX);
-            builder.pool_max_idle_per_host(IDLE_CONNECTIONS_MAX).http2_only(http2).build(connector)
-        };
-        Self { shared, secure, http1: client(false), http2: client(true) }
+        let mut connector = HttpConnector::new();
+        connector.set_connect_timeout(Some(CONNECT_MAX));
+        connector.set_nodelay(true);
+        let mut builder = Client::builder(TokioExecutor::new());
+        builder.pool_timer(TokioTimer::new()).pool_idle_timeout(IDLE_MAX);
+        let http1 = builder.pool_max_idle_per_host(IDLE_CONNECTIONS_MAX).build(connector);
+        Self { shared, secure, http1, http2: Connections::default() }
     }
 
     /// Answers a request. Whatever fails behind is an answer too.
@@ -169,32 +179,64 @@ impl Forwarder {
         }
         let (mut head, body) = request.into_parts();
         let path = head.uri.path_and_query().map_or("/", |path| path.as_str()).to_owned();
-        let (client, version) =
-            if backend.http2 { (&self.http2, Version::HTTP_2) } else { (&self.http1, Version::HTTP_11) };
-        head.version = version;
+        head.version = if backend.http2 { Version::HTTP_2 } else { Version::HTTP_11 };
         if !backend.http2 {
             join_cookies(&mut head.headers);
         }
         let mut body = Some(body).filter(|body| !body.is_end_stream());
         let mut may_repeat = body.is_none() && head.method.is_idempotent();
         for attempt in 0..TRIES {
-            let (address, port) = backend.endpoints[turn.wrapping_add(attempt) % backend.endpoints.len()];
-            head.uri = Uri::try_from(format!("http://{}{path}", SocketAddr::new(address, port)))
-                .map_err(|_| StatusCode::BAD_REQUEST)?;
+            let endpoint = SocketAddr::from(backend.endpoints[turn.wrapping_add(attempt) % backend.endpoints.len()]);
             let (lent, back) = body.take().map(Lent::new).unzip();
-            match client.request(Request::from_parts(head.clone(), lent.unwrap_or_default())).await {
+            let request = Request::from_parts(head.clone(), lent.unwrap_or_default());
+            let answer = if backend.http2 {
+                // Boxed: else every request's future would have room for a handshake.
+                Box::pin(self.ask_by_http2(endpoint, &path, request)).await
+            } else {
+                self.ask_by_http1(endpoint, &path, request).await
+            };
+            let (error, goes_on) = match answer {
                 Ok(response) => return Ok(response),
-                Err(error) => {
-                    let service = &backend.service;
-                    tracing::debug!(%error, %address, port, ?service, "an endpoint doesn't answer");
-                    if !error.is_connect() && !std::mem::take(&mut may_repeat) {
-                        return Err(StatusCode::BAD_GATEWAY);
-                    }
-                }
+                Err(Failure::Address) => return Err(StatusCode::BAD_REQUEST),
+                Err(Failure::Unreached(error)) => (error, true),
+                Err(Failure::Broken(error)) => (error, std::mem::take(&mut may_repeat)),
+            };
+            tracing::debug!(%error, %endpoint, service = ?backend.service, "an endpoint doesn't answer");
+            if !goes_on {
+                break;
             }
             body = back.map(|mut back| back.try_recv()).transpose().map_err(|_| StatusCode::BAD_GATEWAY)?;
         }
         Err(StatusCode::BAD_GATEWAY)
+    }
+
+    async fn ask_by_http1(
+        &self,
+        endpoint: SocketAddr,
+        path: &str,
+        mut request: Request<Lent>,
+    ) -> Result<Response<Incoming>, Failure> {
+        *request.uri_mut() = Uri::try_from(format!("http://{endpoint}{path}")).map_err(|_| Failure::Address)?;
+        self.http1.request(request).await.map_err(|error| {
+            if error.is_connect() { Failure::Unreached(Box::new(error)) } else { Failure::Broken(Box::new(error)) }
+        })
+    }
+
+    async fn ask_by_http2(
+        &self,
+        endpoint: SocketAddr,
+        path: &str,
+        mut request: Request<Lent>,
+    ) -> Result<Response<Incoming>, Failure> {
+        let host = request.headers_mut().remove(HOST).ok_or(Failure::Address)?;
+        let address = Uri::builder().scheme("http").authority(host.as_bytes()).path_and_query(path);
+        *request.uri_mut() = address.build().map_err(|_| Failure::Address)?;
+        let mut sender = self.http2.to(endpoint).await.map_err(|error| Failure::Unreached(Box::new(error)))?;
+        sender.try_send_request(request).await.map_err(|mut failed| match failed.take_message() {
+            // The connection had closed before the request's turn came.
+            Some(_) => Failure::Unreached(Box::new(failed.into_error())),
+            None => Failure::Broken(Box::new(failed.into_error())),
+        })
     }
 }
 

@@ -243,10 +243,9 @@ fn a_backend_that_says_so_is_asked_by_http2() {
     api.put(Kind::Service, service);
     api.put(Kind::EndpointSlice, slice);
     ingress(&api, "none");
-    eventually("an answer", || {
-        let heard = curl(&network, &["http://a.example/x"]);
-        heard.starts_with("HTTP/2.0 ") && heard.ends_with("/x")
-    });
+    let ask = || curl(&network, &["http://a.example/x"]);
+    eventually("an answer", || ask().starts_with("HTTP/2.0 "));
+    assert_eq!(ask(), "HTTP/2.0 http://a.example/x");
 }
 
 #[test]
