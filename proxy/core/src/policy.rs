@@ -33,6 +33,7 @@ use k8s_openapi::api::networking::v1::NetworkPolicy;
 use crate::node::Family;
 use crate::observed::place;
 use crate::rule::{kind, named};
+pub use objects::is_alike;
 use objects::{Member, select};
 use rules::{Rules, Side};
 pub use starting::Starting;

@@ -155,10 +155,14 @@ impl Policies {
 
     fn hear_pod(&mut self, event: Event<Pod>) -> bool {
         let is_listed = matches!(event, Event::InitDone);
+        let mut is_alike = false;
         if let Event::Apply(pod) | Event::Delete(pod) = &event {
             self.starting.hear(pod);
+            let after = matches!(event, Event::Apply(_)).then_some(pod);
+            // While the agent's word counts for a pod, a version alone may end that.
+            is_alike = self.starting.is_empty() && policy::is_alike(self.pods.get(&place(pod)), after);
         }
-        let has_changed = self.pods.hear(event);
+        let has_changed = self.pods.hear(event) && !is_alike;
         // A listing counts only as a whole.
         self.pods.all().filter(|_| is_listed).into_iter().flatten().for_each(|pod| self.starting.hear(pod));
         has_changed

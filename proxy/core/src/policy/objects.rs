@@ -61,6 +61,16 @@ fn address(pod: &Pod, family: Family) -> Option<IpAddr> {
     all.filter_map(|text| text.parse().ok()).find(|address| Family::of(*address) == family)
 }
 
+/// Whether two states of a pod are the same to every policy; `None`: there is no such pod.
+pub fn is_alike(before: Option<&Pod>, after: Option<&Pod>) -> bool {
+    let seen = |pod: &Pod| {
+        let addresses = Family::ALL.map(|family| address(pod, family));
+        let node = pod.spec.as_ref()?.node_name.clone();
+        addresses.iter().any(Option::is_some).then(|| (addresses, node, pod.metadata.labels.clone(), ports(pod)))
+    };
+    before.and_then(seen) == after.and_then(seen)
+}
+
 pub(super) fn is_done(pod: &Pod) -> bool {
     matches!(pod.status.as_ref().and_then(|status| status.phase.as_deref()), Some("Succeeded" | "Failed"))
 }

@@ -34,6 +34,11 @@ impl Starting {
         }
     }
 
+    /// Whether there is none.
+    pub fn is_empty(&self) -> bool {
+        self.pods.is_empty()
+    }
+
     /// The watch has shown all up to this pod's version.
     pub fn hear(&mut self, pod: &Pod) {
         self.heard = self.heard.max(version(pod));

@@ -230,3 +230,28 @@ fn each_family_has_its_table() {
     assert!(first.contains("to/10.244.0.2") && first.contains("to/10.244.0.3"), "{first}");
     assert!(!first.contains("fd00") && !first.contains("2001:db8"), "{first}");
 }
+
+#[test]
+fn only_what_policies_look_at_makes_a_pod_another() {
+    let whole = json!({"metadata": {"resourceVersion": "1", "labels": {"app": "a"}},
+        "spec": {"nodeName": "n", "containers": [{"name": "c", "ports": [{"name": "http", "containerPort": 80}]}]},
+        "status": {"phase": "Pending", "podIP": "10.244.0.2"}});
+    let with = |pointer: &str, value: &str| -> Pod {
+        let mut pod = whole.clone();
+        *pod.pointer_mut(pointer).expect("a field") = value.into();
+        serde_json::from_value(pod).expect("a pod")
+    };
+    let before = with("/metadata/resourceVersion", "2");
+    assert!(is_alike(Some(&before), Some(&with("/status/phase", "Running"))));
+    assert!(is_alike(None, Some(&with("/status/podIP", ""))));
+    assert!(!is_alike(Some(&before), None));
+    for (pointer, value) in [
+        ("/metadata/labels/app", "b"),
+        ("/spec/nodeName", "m"),
+        ("/spec/containers/0/ports/0/name", "web"),
+        ("/status/phase", "Failed"),
+        ("/status/podIP", "10.244.0.3"),
+    ] {
+        assert!(!is_alike(Some(&before), Some(&with(pointer, value))), "{pointer}");
+    }
+}
