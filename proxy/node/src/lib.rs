@@ -37,6 +37,7 @@ use proxy_core::dns::zone::Zone;
 use proxy_core::node::{Cidr, CidrError, Family, Node};
 use tokio::sync::{mpsc, oneshot};
 use tokio_util::sync::CancellationToken;
+use tokio_util::task::AbortOnDropHandle;
 
 pub use nft::NftError;
 
@@ -128,6 +129,9 @@ pub enum RunError {
     /// A watch, which never ends by itself, ended.
     #[error("the watch of {0} ended")]
     WatchEnded(&'static str),
+    /// Nobody keeps network policies any more.
+    #[error("the task of network policies ended")]
+    Policies(#[source] tokio::task::JoinError),
 }
 
 impl Config {
@@ -211,6 +215,9 @@ async fn keep_rules(
     }
     let addresses = nodes.iter().flat_map(|node| node.addresses.iter().copied()).collect();
     let policies = policies::Policies::new(nft.clone(), &nodes, &config).run(client.clone(), starts, shutdown.clone());
+    // On a task of its own: its script is made from all pods, and no change of endpoints is to wait for that.
+    let policies = AbortOnDropHandle::new(tokio::spawn(policies));
+    let policies = async { policies.await.map_err(RunError::Policies)? };
     let pods = nodes.iter().map(|node| node.pods).collect();
     let ways = async {
         if config.keeps_routes { routes::run(client.clone(), addresses, pods, &shutdown).await } else { Ok(()) }
