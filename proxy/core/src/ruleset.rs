@@ -100,6 +100,32 @@ pub struct Ruleset {
 }
 
 impl Ruleset {
+    /// Whether no other Service may have a claim to what one has in `new` and hadn't in `old`. Who of two gets an address is
+    /// decided only when they are built together (R3). O(`old` + `new`).
+    pub fn has_room(&self, old: &Self, new: &Self) -> bool {
+        let is_free =
+            |from: Key, to: Key| self.elements.range(from..=to).all(|(key, _)| old.elements.contains_key(key));
+        let are_free = |keys: &[Key]| keys.iter().all(|key| is_free(*key, *key));
+        // A port without endpoints keeps its claim: by its refusal, or by its Service's address.
+        new.elements.keys().filter(|key| !old.elements.contains_key(key)).all(|key| match *key {
+            Key::ClusterIp(address) => {
+                let ports = |key: fn(IpAddr, Protocol, u16) -> Key| {
+                    is_free(key(address, Protocol::Tcp, 0), key(address, Protocol::Sctp, u16::MAX))
+                };
+                are_free(&[*key]) && ports(Key::Service) && ports(Key::RefusedService)
+            }
+            Key::Service(address, protocol, port) | Key::RefusedService(address, protocol, port) => are_free(&[
+                Key::Service(address, protocol, port),
+                Key::RefusedService(address, protocol, port),
+                Key::ClusterIp(address),
+            ]),
+            Key::NodePort(protocol, port) | Key::RefusedNodePort(protocol, port) => {
+                are_free(&[Key::NodePort(protocol, port), Key::RefusedNodePort(protocol, port)])
+            }
+            Key::Endpoint(..) => true,
+        })
+    }
+
     /// Puts what was built for some Services in place of what was built for them before. O(these).
     pub fn replace(&mut self, old: &Self, new: Self) {
         old.chains.keys().for_each(|name| drop(self.chains.remove(name)));

@@ -3,7 +3,8 @@
 //! Invariants
 //!   O1  `held` is what the kernel's tables hold, one of each family, or `None` if that isn't known.
 //!   O2  A change reaches the kernel `coalesce` after it is heard, unless the last try failed: then after a pause.
-//!   O3  A change of endpoints costs what its own Service does, however many others there are.
+//!   O3  A change of a Service or its endpoints costs what that Service does, however many others there are, unless two
+//!       claim one address.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
@@ -82,7 +83,7 @@ pub(crate) struct Owner {
     slices: Mirror<EndpointSlice>,
     /// O3: the slices of each Service.
     slices_of: BTreeSet<(ServiceName, Place)>,
-    /// O3: Services whose endpoints have changed, with what the tables hold of them; `None`: anything may have changed.
+    /// O3: Services that have changed, or whose endpoints have, with what the tables hold of them; `None`: anything may have changed.
     changed: Option<BTreeMap<ServiceName, Vec<Ruleset>>>,
     /// How long it took to go through all of them; it isn't done more than half of the time.
     took: Duration,
@@ -210,8 +211,13 @@ impl Owner {
             Event::Init | Event::InitApply(_) | Event::InitDone => {}
         }
         let is_list = matches!(event, Event::InitDone);
-        // It may take an address from another, or leave one to it.
-        self.changed = None;
+        // It may leave an address to another that waits for it.
+        if is_list || self.skipped.iter().any(|(_, reason)| matches!(reason, Reason::Taken { .. })) {
+            self.changed = None;
+        }
+        if let Event::Apply(service) | Event::Delete(service) = &event {
+            self.will_change(&place(service));
+        }
         let changed = self.services.hear(event);
         self.has_unnamed |= is_list;
         changed
@@ -242,7 +248,7 @@ impl Owner {
         changed
     }
 
-    /// Notes what the tables hold of a Service, before its endpoints change.
+    /// Notes what the tables hold of a Service, before it or its endpoints change.
     fn will_change(&mut self, service: &ServiceName) {
         // Alone, one that lost an address to another would have it.
         let is_skipped = self.skipped.iter().any(|(skipped, _)| skipped == service);
@@ -297,15 +303,14 @@ impl Owner {
         wanted
     }
 
-    /// What is to be done for all Services; `None` as long as not all is known.
-    fn plan_all(&mut self) -> Option<Plan> {
+    /// What is to be done for all Services, after `plan`; `None` as long as not all is known.
+    fn plan_all(&mut self, mut plan: Plan) -> Option<Plan> {
         let begun = Instant::now();
         let (services, slices): (Vec<_>, Vec<_>) = (self.services.all()?.collect(), self.slices.all()?.collect());
         let Wanted { rulesets, skipped, health } = self.wanted(&services, &slices);
         for ((namespace, name), reason) in skipped.difference(&self.skipped) {
             tracing::warn!(%namespace, %name, %reason, "not all of this service is served");
         }
-        let mut plan = Plan::default();
         match &self.held {
             Some(held) => held.iter().zip(&rulesets).for_each(|(held, wanted)| plan.add(held, wanted)),
             None => rulesets.iter().for_each(|wanted| plan.add_afresh(wanted)),
@@ -315,17 +320,22 @@ impl Owner {
     }
 
     /// O3: the same for some.
-    fn plan(&mut self, changed: BTreeMap<ServiceName, Vec<Ruleset>>) -> Plan {
+    fn plan(&mut self, changed: BTreeMap<ServiceName, Vec<Ruleset>>) -> Option<Plan> {
         let mut plan = Plan::default();
         for (service, before) in changed {
-            let Wanted { rulesets, health, .. } = self.wanted_of(&service);
+            let Wanted { rulesets, skipped, health } = self.wanted_of(&service);
+            let mut each = self.held.iter().flatten().zip(&before).zip(&rulesets);
+            if !skipped.is_empty() || !each.all(|((held, old), new)| held.has_room(old, new)) {
+                return self.plan_all(plan);
+            }
+            self.healthy.retain(|_, health| health.service != service);
             self.healthy.extend(health);
             for ((held, old), new) in self.held.iter_mut().flatten().zip(&before).zip(rulesets) {
                 plan.add(old, &new);
                 held.replace(old, new);
             }
         }
-        plan
+        Some(plan)
     }
 
     /// Hands transactions to the kernel, past nft where that can be done at once, or where there is no table that serves meanwhile.
@@ -348,8 +358,8 @@ impl Owner {
     async fn reconcile(&mut self) -> Option<Instant> {
         let (begun, is_first) = (Instant::now(), self.held.is_none() || self.is_bare);
         let Plan { transactions, gone, opened } = match self.changed.take().filter(|_| !is_first) {
-            Some(changed) => self.plan(changed),
-            None => self.plan_all()?,
+            Some(changed) => self.plan(changed)?,
+            None => self.plan_all(Plan::default())?,
         };
         self.changed = Some(BTreeMap::new());
         self.health.set(self.healthy.clone());

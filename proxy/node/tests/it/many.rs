@@ -30,6 +30,23 @@ fn elements_mean_the_same_whether_nft_writes_them_or_not() {
     }
 }
 
+/// Services come and go one by one, and end where all at once would: the first by name has the port.
+#[test]
+fn a_node_port_is_taken_from_another_service_and_left_to_it() {
+    let (network, api) = (Network::new(), FakeApi::default());
+    web(&api, &[0], json!({}));
+    let proxy = Proxy::start(&network, &api, config(), || {});
+    is_up(&network);
+    let leads_to = |pod| network.callees("outside", (NODE, 30_080)) == answers(&[pod], BRIDGE);
+    api.put(Kind::Service, service("early", EMPTY, Some(30_080), json!({})));
+    eventually("a refusal", || network.call("outside", (NODE, 30_080)) == Answer::Refused);
+    api.put(Kind::EndpointSlice, slice("early", &[1]));
+    eventually("the first by name", || leads_to(1));
+    api.delete(Kind::Service, "early");
+    eventually("the other again", || leads_to(0));
+    proxy.stop();
+}
+
 #[test]
 fn among_ten_thousand_services_endpoints_change_and_no_call_fails() {
     let (network, api) = (Network::new(), FakeApi::default());
