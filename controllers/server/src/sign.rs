@@ -1,23 +1,25 @@
 //! Approves certificates of nodes, and signs with the cluster's own authority.
 
+#[cfg(test)]
+mod tests;
+mod x509;
+
 use std::sync::Arc;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use controllers_core::certificate::{self, Subject};
+use controllers_core::certificate;
 use controllers_core::queue::Key;
 use k8s_openapi::api::authorization::v1::SubjectAccessReview;
 use k8s_openapi::api::certificates::v1::CertificateSigningRequest;
 use k8s_openapi::api::core::v1::Node;
 use kube::api::PostParams;
 use kube::{Api, Client};
-use rcgen::{
-    CertificateSigningRequestParams, DnType, DnValue, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair, KeyUsagePurpose,
-    SanType,
-};
+use rcgen::{CertificateParams, ExtendedKeyUsagePurpose, IsCa, KeyUsagePurpose};
 use serde_json::json;
 use time::{Duration, OffsetDateTime};
 
+use self::x509::Asked;
 use crate::cache::Cache;
 use crate::execute::{Made, Writer, execute};
 use crate::owner::Worked;
@@ -58,8 +60,7 @@ pub(crate) async fn approve(
     nodes: Cache<Node>,
     (now, unix): (String, i64),
 ) -> Worked {
-    let asked = CertificateSigningRequestParams::from_pem(&String::from_utf8_lossy(&request.spec.request.0));
-    let subject = asked.as_ref().map(subject).unwrap_or_default();
+    let subject = Asked::read(&request.spec.request.0).map(|asked| asked.subject).unwrap_or_default();
     let node = certificate::node_of(&subject).and_then(|name| nodes.get("", name));
     let Some(what) = certificate::recognise(&request, &subject, node.as_deref()) else {
         let made = request.metadata.creation_timestamp.as_ref().map_or(0, |time| time.0.as_second());
@@ -87,11 +88,9 @@ async fn may(client: &Client, request: &CertificateSigningRequest, what: &str) -
 }
 
 fn issue(authority: &Authority, request: &CertificateSigningRequest) -> Result<String, String> {
-    let told = |error: rcgen::Error| error.to_string();
-    let pem = String::from_utf8_lossy(&request.spec.request.0);
-    let mut asked = CertificateSigningRequestParams::from_pem(&pem).map_err(told)?;
-    let seconds = certificate::judge(request, &subject(&asked))?;
-    let (params, now) = (&mut asked.params, OffsetDateTime::now_utc());
+    let asked = Asked::read(&request.spec.request.0)?;
+    let seconds = certificate::judge(request, &asked.subject)?;
+    let (mut params, now) = (CertificateParams::default(), OffsetDateTime::now_utc());
     params.not_before = now - BEHIND;
     params.not_after = now + Duration::seconds(seconds);
     // Whatever else was asked for.
@@ -101,33 +100,5 @@ fn issue(authority: &Authority, request: &CertificateSigningRequest) -> Result<S
     let serves = request.spec.usages.iter().flatten().any(|usage| usage == "server auth");
     params.extended_key_usages =
         vec![if serves { ExtendedKeyUsagePurpose::ServerAuth } else { ExtendedKeyUsagePurpose::ClientAuth }];
-    let key = KeyPair::from_pem(&authority.key).map_err(told)?;
-    let issuer = Issuer::from_ca_cert_pem(&authority.certificate, key).map_err(told)?;
-    Ok(asked.signed_by(&issuer).map_err(told)?.pem())
-}
-
-fn subject(asked: &CertificateSigningRequestParams) -> Subject {
-    let text = |value: &DnValue| match value {
-        DnValue::Utf8String(text) => text.clone(),
-        DnValue::PrintableString(text) => text.as_str().to_owned(),
-        DnValue::Ia5String(text) => text.as_str().to_owned(),
-        // Nobody writes names in the others; they match no rule.
-        _ => String::new(),
-    };
-    let host = |name: &SanType| match name {
-        SanType::DnsName(name) => name.as_str().to_owned(),
-        SanType::IpAddress(address) => address.to_string(),
-        // No node has others.
-        other => format!("{other:?}"),
-    };
-    let hosts = asked.params.subject_alt_names.iter().map(host).collect();
-    let mut subject = Subject { hosts, ..Subject::default() };
-    for (kind, value) in asked.params.distinguished_name.iter() {
-        match kind {
-            DnType::CommonName => subject.name = text(value),
-            DnType::OrganizationName => subject.groups.push(text(value)),
-            _ => {}
-        }
-    }
-    subject
+    asked.sign(params, authority)
 }
