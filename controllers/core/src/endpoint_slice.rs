@@ -103,13 +103,11 @@ fn of_pods(observed: &Observed, selector: &BTreeMap<String, String>) -> Wanted {
     wanted
 }
 
-/// What somebody wrote into Endpoints himself.
+/// What somebody wrote into Endpoints himself, or what was left there when the Service lost its selector.
 fn copied(endpoints: &Endpoints) -> Wanted {
     let mut wanted = Wanted::new();
     let labels = endpoints.metadata.labels.as_ref();
-    if endpoints::is_ours(endpoints)
-        || labels.and_then(|labels| labels.get(SKIP_MIRROR)).is_some_and(|skip| skip == "true")
-    {
+    if labels.and_then(|labels| labels.get(SKIP_MIRROR)).is_some_and(|skip| skip == "true") {
         return wanted;
     }
     for subset in endpoints.subsets.iter().flatten() {

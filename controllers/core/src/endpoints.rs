@@ -20,7 +20,7 @@ const MANAGED_BY: &str = "endpoints.kubernetes.io/managed-by";
 const OVER_CAPACITY: &str = "endpoints.kubernetes.io/over-capacity";
 
 /// Whether this controller made the object, rather than a person or a program that keeps a Service's addresses itself.
-pub(crate) fn is_ours(endpoints: &Endpoints) -> bool {
+fn is_ours(endpoints: &Endpoints) -> bool {
     endpoints.metadata.labels.as_ref().is_some_and(|labels| labels.contains_key(MANAGED_BY))
 }
 

@@ -179,3 +179,13 @@ fn endpoints_are_meant_for_their_node_or_shared_among_zones_by_processors() {
     let auto = json!({"metadata": {"annotations": {"service.kubernetes.io/topology-mode": "Auto"}}});
     assert_eq!(hints(auto, "forZones"), "m n n");
 }
+
+/// The Endpoints are then whoever's who edits them, though they still bear the label of their maker.
+#[test]
+fn a_service_that_loses_its_selector_keeps_its_addresses() {
+    let mut seen = Observed { service: service(), pods: vec![pod(0, true)], ..Observed::default() };
+    let Some(Write::Create(made)) = endpoints::reconcile(&seen) else { panic!("they are made") };
+    seen.endpoints = Some(from_value(made).expect("endpoints"));
+    seen.service = changed(&*seen.service, &json!({"spec": {"selector": null}}));
+    assert_eq!(first_endpoints(&seen)[0]["addresses"], json!(["10.0.0.1"]));
+}
