@@ -3,7 +3,7 @@
 //! Invariants
 //!   C1  One time makes one Job: its name is the time.
 //!   C2  Of times that were missed only the last is made up for, and none that is later than the deadline allows.
-//!   C3  A CronJob that forbids it never has two Jobs at once.
+//!   C3  A CronJob that forbids it never has two Jobs of its schedule at once. Those made by hand don't count.
 //! Source: `pkg/controller/cronjob` (cronjob_controllerv2.go, utils.go).
 
 use std::sync::Arc;
@@ -55,6 +55,13 @@ fn has_succeeded(job: &Job) -> bool {
     conditions.into_iter().any(|condition| condition.type_ == "Complete" && condition.status == "True")
 }
 
+/// Whether a Job was made for a time, and not by hand. Upstream goes by the status alone, which may never have been written (C3).
+fn is_scheduled(cron: &CronJob, job: &Job) -> bool {
+    let mut active = cron.status.iter().flat_map(|status| status.active.iter().flatten());
+    job.metadata.annotations.as_ref().is_some_and(|all| all.contains_key(SCHEDULED))
+        || active.any(|one| one.uid.is_some() && one.uid == job.metadata.uid)
+}
+
 /// Decides what to write for a CronJob. The second value is when to look again, in seconds.
 pub fn reconcile(observed: &Observed) -> (Vec<Write>, Option<i64>) {
     let cron = &observed.cron;
@@ -64,7 +71,8 @@ pub fn reconcile(observed: &Observed) -> (Vec<Write>, Option<i64>) {
     let spec = &cron.spec;
     let uid = cron.metadata.uid.as_deref().unwrap_or("");
     let own: Vec<&Arc<Job>> = observed.jobs.iter().filter(|job| is_controlled_by(&job.metadata, uid)).collect();
-    let running: Vec<&Arc<Job>> = own.iter().filter(|job| job::ended_at(job).is_none()).copied().collect();
+    let runs = |job: &&Arc<Job>| job::ended_at(job).is_none() && is_scheduled(cron, job);
+    let running: Vec<&Arc<Job>> = own.iter().copied().filter(runs).collect();
     let mut writes = clean_up(spec, &own);
     // A time zone or schedule that can't be read was refused by the API.
     let zone = spec.time_zone.as_deref().map_or(Ok(TimeZone::UTC), TimeZone::get);
@@ -358,5 +366,28 @@ mod tests {
         let mut world = World::new("@every 90m", &json!({}));
         assert_eq!((world.look("13:29:00"), world.wait), (vec![], Some(60)));
         assert_eq!((world.look("13:30:10"), world.wait), (vec!["+90".to_owned()], Some(5390)));
+    }
+
+    /// As `kubectl create job --from` makes one.
+    #[test]
+    fn a_job_made_by_hand_is_neither_waited_for_nor_replaced() {
+        for policy in ["Forbid", "Replace"] {
+            let mut world = World::new("*/10 * * * *", &json!({"concurrencyPolicy": policy}));
+            let owners = [controlled_by::<CronJob>(&world.cron.metadata)];
+            let job = json!({"metadata": {"name": "by-hand", "ownerReferences": owners}});
+            world.jobs.push(from_value(job).expect("a Job"));
+            assert_eq!((world.look("12:05:00"), world.active()), (vec![], 0), "{policy}");
+            assert_eq!((world.look("12:10:00"), world.active()), (vec!["+10".to_owned()], 1), "{policy}");
+        }
+    }
+
+    /// C3.
+    #[test]
+    fn a_job_that_the_status_never_told_of_is_waited_for() {
+        let mut world = World::new("*/10 * * * *", &json!({"concurrencyPolicy": "Forbid"}));
+        let before = world.cron.clone();
+        assert_eq!(world.look("12:10:00"), ["+10"]);
+        world.cron = before;
+        assert_eq!((world.look("12:20:00"), world.active()), (vec![], 1));
     }
 }
