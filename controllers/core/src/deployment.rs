@@ -33,7 +33,7 @@ const NOT_COPIED: [&str; 4] = ["kubectl.kubernetes.io/last-applied-configuration
 pub struct Observed {
     /// The Deployment itself.
     pub deployment: Arc<Deployment>,
-    /// Every ReplicaSet of its namespace.
+    /// ReplicaSets of its namespace: its own, nobody's, and the one of [`set_name`], whoever's it is.
     pub sets: Vec<Arc<ReplicaSet>>,
     /// Names of ReplicaSets with pods that haven't ended; it is enough to look at those that it [`waits_for`].
     pub pods_remain: Vec<String>,
@@ -88,6 +88,21 @@ fn template_hash(deployment: &Deployment) -> String {
     crate::hash::short(&template.to_string(), collisions)
 }
 
+/// What a set that is made for the Deployment's template is called.
+pub fn set_name(deployment: &Deployment) -> String {
+    format!("{}-{}", deployment.metadata.name.as_deref().unwrap_or(""), template_hash(deployment))
+}
+
+/// Has the template called otherwise from the next look on, if a set that isn't the current one has its name.
+fn avoid_collision(observed: &Observed) -> Option<Write> {
+    let name = set_name(&observed.deployment);
+    observed.sets.iter().find(|set| set.metadata.name.as_ref() == Some(&name))?;
+    let mut changed = Deployment::clone(&observed.deployment);
+    let collisions = changed.status.get_or_insert_default().collision_count.get_or_insert(0);
+    *collisions = collisions.saturating_add(1);
+    Some(Write::UpdateStatus(json(&changed)))
+}
+
 /// Decides what to write for a Deployment.
 pub fn reconcile(observed: &Observed) -> Vec<Write> {
     let deployment = &observed.deployment;
@@ -109,6 +124,10 @@ pub fn reconcile(observed: &Observed) -> Vec<Write> {
         None => {
             let recreate_waits = is_recreate(deployment) && old_pods_remain(observed, &own);
             if !recreate_waits {
+                if let Some(write) = avoid_collision(observed) {
+                    writes.push(write);
+                    return writes;
+                }
                 writes.push(Write::Create(new_replica_set(observed, &hash, newest + 1, &own)));
                 writes.extend(annotate(deployment, newest + 1));
             }
@@ -182,7 +201,6 @@ fn copied(deployment: &Deployment) -> serde_json::Map<String, Value> {
 
 fn new_replica_set(observed: &Observed, hash: &str, revision: i64, old: &[Arc<ReplicaSet>]) -> Value {
     let deployment = &observed.deployment;
-    let name = deployment.metadata.name.as_deref().unwrap_or("");
     let spec = deployment.spec.clone().unwrap_or_default();
     let wanted = spec.replicas.unwrap_or(1);
     let (surge, _) = bounds(deployment);
@@ -198,7 +216,7 @@ fn new_replica_set(observed: &Observed, hash: &str, revision: i64, old: &[Arc<Re
     selector["matchLabels"][HASH] = hash.into();
     json!({"apiVersion": "apps/v1", "kind": "ReplicaSet",
         "metadata": {
-            "name": format!("{name}-{hash}"),
+            "name": set_name(deployment),
             "namespace": deployment.metadata.namespace,
             "labels": template["metadata"]["labels"],
             "annotations": annotations,

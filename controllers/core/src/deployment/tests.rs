@@ -381,3 +381,20 @@ fn pods_that_are_ending_are_those_of_all_sets() {
     world.look();
     assert_eq!(ending(&world), Some(4));
 }
+
+#[test]
+fn a_name_that_is_taken_is_given_up_for_another() {
+    let other = json!([{"apiVersion": "v1", "kind": "Other", "name": "o", "uid": "o", "controller": true}]);
+    // A set that it selects no more, and one that is another's.
+    for metadata in [json!({"ownerReferences": null, "labels": {"app": "aside"}}), json!({"ownerReferences": other})] {
+        let mut world = World::running(json!({}));
+        let mut taken = json(&*world.sets[0]);
+        merge(&mut taken["metadata"], &metadata);
+        world.sets = vec![from_value(taken).expect("a ReplicaSet")];
+        assert_eq!(world.look(), [4]);
+        assert_eq!(world.look(), [4, 4]);
+        assert_ne!(world.sets[0].metadata.name, world.sets[1].metadata.name);
+        assert_eq!(world.look(), [4, 4]);
+        assert_eq!(world.deployment.status.as_ref().and_then(|status| status.collision_count), Some(1));
+    }
+}

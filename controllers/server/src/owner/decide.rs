@@ -40,7 +40,11 @@ impl Owner {
         match key {
             Key::Deployment(ns, name) => {
                 let Some(deployment) = self.caches.deployments.get(ns, name) else { return (Vec::new(), None) };
-                let sets = self.caches.replica_sets.of(ns, key);
+                let mut sets = self.caches.replica_sets.of(ns, key);
+                let name = deployment::set_name(&deployment);
+                if !sets.iter().any(|set| set.metadata.name.as_ref() == Some(&name)) {
+                    sets.extend(self.caches.replica_sets.get(ns, &name));
+                }
                 let remains = |set: &&Arc<ReplicaSet>| {
                     deployment::waits_for(&deployment, set) && has_pods(&self.caches.pods, set)
                 };
