@@ -99,33 +99,46 @@ pub fn reconcile(observed: &Observed) -> (Option<Write>, Option<i64>) {
         expected_pods: Some(expected),
         observed_generation: budget.metadata.generation,
     };
-    let mut status = json(&status);
-    let condition = condition(observed, allowed);
-    if let Some(condition) = &condition {
-        let others = status["conditions"].as_array().into_iter().flatten().filter(|c| c["type"] != "DisruptionAllowed");
-        status["conditions"] = others.cloned().chain([condition.clone()]).collect::<Vec<_>>().into();
+    let reason = if allowed > 0 { "SufficientPods" } else { "InsufficientPods" };
+    (write(observed, &status, reason, ""), again)
+}
+
+/// Lets no pod go, because nobody can say how many there should be. The counts stay as they were. Source: `failSafe`.
+pub fn fail(observed: &Observed, why: &str) -> Option<Write> {
+    let old = observed.budget.status.clone().unwrap_or_default();
+    write(observed, &PodDisruptionBudgetStatus { disruptions_allowed: Some(0), ..old }, "SyncFailed", why)
+}
+
+/// The write of a status and its condition, if one of them changed.
+fn write(observed: &Observed, status: &PodDisruptionBudgetStatus, reason: &str, message: &str) -> Option<Write> {
+    let (budget, condition) = (&observed.budget, condition(observed, status, reason, message));
+    if condition.is_none() && budget.status.as_ref() == Some(status) {
+        return None;
     }
-    if condition.is_none() && budget.status.as_ref().map(json) == Some(status.clone()) {
-        return (None, again);
+    let mut status = json(status);
+    if let Some(condition) = condition {
+        let others = status["conditions"].as_array().into_iter().flatten().filter(|c| c["type"] != "DisruptionAllowed");
+        status["conditions"] = others.cloned().chain([condition]).collect::<Vec<_>>().into();
     }
     let mut changed = json(&**budget);
     changed["kind"] = "PodDisruptionBudget".into();
     changed["apiVersion"] = "policy/v1".into();
     changed["status"] = status;
-    (Some(Write::UpdateStatus(changed)), again)
+    Some(Write::UpdateStatus(changed))
 }
 
-/// The condition that says whether a pod may go, if it changed.
-fn condition(observed: &Observed, allowed: i32) -> Option<Value> {
-    let (status, reason) = if allowed > 0 { ("True", "SufficientPods") } else { ("False", "InsufficientPods") };
-    let generation = observed.budget.metadata.generation;
+/// The condition that says whether a pod may go, if it changed. The message alone is no change: that of an error may differ
+/// each time, and each write is cause for another look.
+fn condition(observed: &Observed, of: &PodDisruptionBudgetStatus, reason: &str, message: &str) -> Option<Value> {
+    let status = if of.disruptions_allowed > Some(0) { "True" } else { "False" };
+    let generation = of.observed_generation;
     let conditions = observed.budget.status.as_ref().and_then(|status| status.conditions.as_ref());
     let known = conditions.into_iter().flatten().find(|condition| condition.type_ == "DisruptionAllowed");
     if known.is_some_and(|c| c.status == status && c.reason == reason && c.observed_generation == generation) {
         return None;
     }
     let since = known.filter(|known| known.status == status).map(|known| json(&known.last_transition_time));
-    Some(json!({"type": "DisruptionAllowed", "status": status, "reason": reason, "message": "",
+    Some(json!({"type": "DisruptionAllowed", "status": status, "reason": reason, "message": message,
         "observedGeneration": generation, "lastTransitionTime": since.unwrap_or_else(|| observed.now.clone().into())}))
 }
 
@@ -213,5 +226,14 @@ mod tests {
         let (Some(Write::UpdateStatus(budget)), None) = reconcile(&seen) else { panic!("nothing is written") };
         seen.budget = Arc::new(from_value(budget).expect("a budget"));
         assert_eq!(reconcile(&seen), (None, None));
+    }
+
+    #[test]
+    fn a_failure_is_told_once_and_taken_back() {
+        let mut seen = observed(json!({"maxUnavailable": 3}));
+        let Some(Write::UpdateStatus(budget)) = fail(&seen, "why") else { panic!("nothing is written") };
+        seen.budget = Arc::new(from_value(budget).expect("a budget"));
+        assert_eq!(fail(&seen, "why"), None);
+        assert_eq!(status(&seen)["conditions"][0]["reason"], "SufficientPods");
     }
 }
