@@ -53,7 +53,7 @@ pub struct Observed {
 
 /// A family of addresses, and ports as resolved for one pod, in JSON: the key by which pods share slices.
 type Group = (Family, String);
-/// Endpoints by address, by what they have in common.
+/// Endpoints by their [`identity`], by what they have in common.
 type Wanted = BTreeMap<Group, BTreeMap<String, Value>>;
 
 /// Decides what to write for a Service's slices.
@@ -89,8 +89,11 @@ fn of_pods(observed: &Observed, selector: &BTreeMap<String, String>) -> Wanted {
     let (service, mut wanted) = (&observed.service, Wanted::new());
     for family in of_service(service) {
         for pod in observed.pods.iter().filter(|pod| selected(selector, pod)) {
-            if let Some((address, endpoint)) = endpoint(service, pod, family) {
-                wanted.entry((family, ports(service, pod).to_string())).or_default().insert(address, endpoint);
+            if let Some(endpoint) = endpoint(service, pod, family) {
+                wanted
+                    .entry((family, ports(service, pod).to_string()))
+                    .or_default()
+                    .insert(identity(&endpoint), endpoint);
             }
         }
         let groups = wanted.iter_mut().filter(|((of, _), _)| *of == family);
@@ -133,7 +136,7 @@ fn copied(endpoints: &Endpoints) -> Wanted {
                     ("targetRef", json!(address.target_ref)),
                 ];
                 facts.into_iter().filter(|(_, fact)| !fact.is_null()).for_each(|(name, fact)| endpoint[name] = fact);
-                (address.ip.clone(), endpoint)
+                (identity(&endpoint), endpoint)
             };
             for address in list.iter().flatten().take(endpoints::ADDRESSES_MAX) {
                 let Ok(ip) = address.ip.parse() else { continue };
@@ -148,10 +151,15 @@ pub(crate) fn selected(selector: &BTreeMap<String, String>, pod: &Pod) -> bool {
     selector.iter().all(|(k, v)| pod.metadata.labels.as_ref().and_then(|l| l.get(k)) == Some(v))
 }
 
-/// The pod's address and endpoint in a family; `None` if it has no such address or has ended.
-fn endpoint(service: &Service, pod: &Pod, family: Family) -> Option<(String, Value)> {
+/// What tells an endpoint from others. The address doesn't: pods on a node's network share it.
+fn identity(endpoint: &Value) -> String {
+    [&endpoint["addresses"][0], &endpoint["targetRef"]["name"]].map(|part| part.as_str().unwrap_or("")).join(" ")
+}
+
+/// The pod's endpoint in a family; `None` if it has no such address or has ended.
+fn endpoint(service: &Service, pod: &Pod, family: Family) -> Option<Value> {
     let status = pod.status.as_ref()?;
-    let address = address_of(pod, family)?.to_owned();
+    let address = address_of(pod, family)?;
     if matches!(status.phase.as_deref(), Some("Succeeded" | "Failed")) {
         return None;
     }
@@ -170,7 +178,7 @@ fn endpoint(service: &Service, pod: &Pod, family: Family) -> Option<(String, Val
     if let (Some(hostname), true) = (&spec.hostname, spec.subdomain.as_ref() == service.metadata.name.as_ref()) {
         endpoint["hostname"] = hostname.as_str().into();
     }
-    Some((address, endpoint))
+    Some(endpoint)
 }
 
 /// A port in the order of the typed object's JSON: the text tells slices apart.
@@ -237,8 +245,7 @@ fn place(service: (&Service, &str), mut wanted: Wanted, existing: &[&Arc<Endpoin
         };
         // E3: what is still wanted stays where it is.
         let old = tree.get("endpoints").and_then(Value::as_array).cloned().unwrap_or_default();
-        let stay =
-            old.iter().filter_map(|e| group.remove(e.pointer("/addresses/0")?.as_str()?)).take(ENDPOINTS_MAX).collect();
+        let stay = old.iter().filter_map(|e| group.remove(&identity(e))).take(ENDPOINTS_MAX).collect();
         kept.push((slice, key, stay));
     }
     // The fullest first, so that the others run empty.

@@ -189,3 +189,15 @@ fn a_service_that_loses_its_selector_keeps_its_addresses() {
     seen.service = changed(&*seen.service, &json!({"spec": {"selector": null}}));
     assert_eq!(first_endpoints(&seen)[0]["addresses"], json!(["10.0.0.1"]));
 }
+
+/// E1: on the node's network, a pod that ends and the one that follows it have one address.
+#[test]
+fn pods_that_share_an_address_are_both_there() {
+    let twin = changed(&*pod(1, false), &json!({"status": {"podIP": "10.0.0.1"}}));
+    let mut seen = Observed { service: service(), pods: vec![pod(0, true), twin], ..Observed::default() };
+    let told = first_endpoints(&seen);
+    assert_eq!([&told[0]["conditions"]["ready"], &told[1]["conditions"]["ready"]], [true, false]);
+    let writes = reconcile(&seen);
+    apply(&mut seen.slices, writes);
+    assert_eq!(reconcile(&seen), []);
+}
