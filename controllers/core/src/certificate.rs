@@ -1,12 +1,13 @@
-//! Certificate signing requests: which need no person's approval, which that were approved may be signed, and for how long.
+//! Certificate signing requests: which need no person's approval, which that were approved may be signed, for how long, and
+//! when they go.
 //!
-//! Source: `pkg/controller/certificates/{approver/sarapprove.go,signer/signer.go,certificate_controller_utils.go}`, `pkg/apis/certificates/helpers.go`.
+//! Source: `pkg/controller/certificates/{approver/sarapprove.go,signer/signer.go,cleaner/cleaner.go,certificate_controller_utils.go}`, `pkg/apis/certificates/helpers.go`.
 
 use k8s_openapi::api::certificates::v1::CertificateSigningRequest;
 use k8s_openapi::api::core::v1::Node;
 use serde_json::{Value, json};
 
-use crate::write::{Target, Write};
+use crate::write::{Propagation, Target, Write};
 
 const CLIENT: &str = "kubernetes.io/kube-apiserver-client";
 const NODE_CLIENT: &str = "kubernetes.io/kube-apiserver-client-kubelet";
@@ -19,6 +20,9 @@ const NODE: &str = "system:node:";
 const PROXY: &str = "system:kube-proxy";
 /// A year: as long as a certificate is good at most.
 const SECONDS_MAX: i64 = 365 * 24 * 3600;
+/// So long a request stays that has its answer, and one that has none.
+const ANSWERED_SECONDS: i64 = 3600;
+const UNANSWERED_SECONDS: i64 = 24 * 3600;
 
 /// What a request wants to be known as.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -136,6 +140,30 @@ pub fn end(request: &CertificateSigningRequest, signed: Result<String, String>, 
     Write::PatchStatus(Target::of::<CertificateSigningRequest>(&request.metadata), patch)
 }
 
+/// Deletes a request, of whichever signer, that nobody will ask for any more, or says in how many seconds to look again.
+/// `expires` is when its certificate does; times are seconds since the epoch.
+pub fn clean(request: &CertificateSigningRequest, expires: Option<i64>, now: i64) -> (Option<Write>, Option<i64>) {
+    let (metadata, status) = (&request.metadata, request.status.as_ref());
+    let conditions = status.and_then(|status| status.conditions.as_deref()).unwrap_or_default();
+    let is_issued = status.is_some_and(|status| status.certificate.is_some());
+    let decided = conditions.iter().filter_map(|condition| {
+        let stays = match condition.type_.as_str() {
+            "Approved" if !is_issued => UNANSWERED_SECONDS,
+            "Approved" | "Denied" | "Failed" => ANSWERED_SECONDS,
+            _ => return None,
+        };
+        Some(condition.last_update_time.as_ref()?.0.as_second() + stays)
+    });
+    let pending = metadata.creation_timestamp.as_ref().filter(|_| conditions.is_empty());
+    let pending = pending.map(|made| made.0.as_second() + UNANSWERED_SECONDS);
+    let left = decided.chain(pending).chain(expires).min().map(|end| end - now);
+    if left.is_none_or(|left| left > 0) {
+        return (None, left);
+    }
+    let (target, uid) = (Target::of::<CertificateSigningRequest>(metadata), metadata.uid.clone().unwrap_or_default());
+    (Some(Write::Delete(target, uid, Propagation::Background)), None)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -197,5 +225,29 @@ mod tests {
         assert_eq!((serves("192.0.2.1"), serves("192.0.2.9")), (Some("selfnodeserver"), None));
         assert_eq!(recognise(CLIENT, "client auth", "x", subject(PROXY, &[], &[])), Some("nodeproxy"));
         assert_eq!(recognise(CLIENT, "client auth", "jane", subject("jane", &["dev"], &[])), None);
+    }
+
+    #[test]
+    fn a_request_goes_an_hour_after_its_answer_or_a_day_without_one() {
+        // Made at 0 and decided at 60. Conditions and when its certificate expires, then when it goes.
+        let cases: [(&[&str], _, _); 6] = [
+            (&[], None, 86_400),
+            (&["Approved"], None, 86_460),
+            (&["Denied"], None, 3660),
+            (&["Approved", "Failed"], None, 3660),
+            (&["Approved"], Some(9000), 3660),
+            (&["Approved"], Some(660), 660),
+        ];
+        for (conditions, expires, end) in cases {
+            let mut seen = crate::write::json(&request("example.com/own", &[], conditions));
+            seen["metadata"]["creationTimestamp"] = "1970-01-01T00:00:00Z".into();
+            seen["status"]["certificate"] = json!(expires.map(|_| "UEVN"));
+            for condition in seen["status"]["conditions"].as_array_mut().expect("conditions") {
+                condition["lastUpdateTime"] = "1970-01-01T00:01:00Z".into();
+            }
+            let seen = from_value(seen).expect("a request");
+            assert_eq!(clean(&seen, expires, 100), (None, Some(end - 100)), "{conditions:?}");
+            assert!(matches!(clean(&seen, expires, end), (Some(Write::Delete(..)), None)), "{conditions:?}");
+        }
     }
 }

@@ -81,6 +81,8 @@ pub enum Key {
     Node(String),
     /// A certificate's request.
     Certificate(String),
+    /// The same, for whether it has been there long enough.
+    CertificateAge(String),
     /// A token by which nodes join, by its Secret's name.
     BootstrapToken(String),
     /// A Secret that holds a service account's token, by namespace and name.

@@ -267,7 +267,8 @@ pub(crate) fn start(informers: &Informers) -> Caches {
         service_ranges: informers
             .watch::<ServiceCIDR>(Watched::all(), |range| vec![Key::ServiceRange(place(&range.metadata).1)]),
         certificates: informers.watch::<CertificateSigningRequest>(Watched::all(), |request| {
-            vec![Key::Certificate(place(&request.metadata).1)]
+            let name = place(&request.metadata).1;
+            vec![Key::Certificate(name.clone()), Key::CertificateAge(name)]
         }),
         quotas: informers.watch::<ResourceQuota>(Watched::all(), |quota| {
             // One that is counted is kept by those who write.

@@ -49,6 +49,12 @@ pub(crate) async fn sign(
     Worked { key, made, result, again: None }
 }
 
+/// When the certificate that a request was given expires, in seconds since the epoch; `None` if it has none that can be read.
+pub(crate) fn expires(request: &CertificateSigningRequest) -> Option<i64> {
+    let (_, pem) = x509_parser::pem::parse_x509_pem(&request.status.as_ref()?.certificate.as_ref()?.0).ok()?;
+    Some(pem.parse_x509().ok()?.validity().not_after.timestamp())
+}
+
 /// Until when a serving certificate waits for its node to be known: seconds.
 const NODE_COMES_IN: i64 = 60;
 

@@ -488,6 +488,7 @@ impl Owner {
             | Key::Port(_)
             | Key::Quota(..)
             | Key::Certificate(_)
+            | Key::CertificateAge(_)
             | Key::BootstrapToken(_)
             | Key::ClusterInfo
             | Key::AccountToken(..)

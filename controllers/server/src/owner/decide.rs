@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use controllers_core::queue::{Key, Workload};
 use controllers_core::{
-    Write, bootstrap_token, cluster_info, deployment, device_claim, endpoint_slice, endpoints, namespace, node, pod_gc,
-    protection, replica_set, role_aggregation,
+    Write, bootstrap_token, certificate, cluster_info, deployment, device_claim, endpoint_slice, endpoints, namespace,
+    node, pod_gc, protection, replica_set, role_aggregation,
 };
 use k8s_openapi::api::apps::v1::ReplicaSet;
 use k8s_openapi::api::core::v1::{Namespace, Pod};
@@ -15,7 +15,7 @@ use super::Owner;
 use crate::cache::Place;
 use crate::informers::{has_pods, place};
 use crate::workloads::{self, Unshown};
-use crate::{balancers, device_claims, volumes};
+use crate::{balancers, device_claims, sign, volumes};
 
 impl Owner {
     /// O1.
@@ -81,6 +81,11 @@ impl Owner {
                 if write.is_some() {
                     self.queue.add(Key::ClusterInfo, self.now_ms());
                 }
+                (write.into_iter().collect(), seconds(again))
+            }
+            Key::CertificateAge(name) => {
+                let Some(request) = self.caches.certificates.get("", name) else { return (Vec::new(), None) };
+                let (write, again) = certificate::clean(&request, sign::expires(&request), unix);
                 (write.into_iter().collect(), seconds(again))
             }
             Key::Workload(kind, ns, name) => {

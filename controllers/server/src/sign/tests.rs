@@ -121,3 +121,14 @@ fn a_request_that_its_key_did_not_sign_is_refused() {
         format!("-----BEGIN CERTIFICATE REQUEST-----\n{}\n-----END CERTIFICATE REQUEST-----\n", STANDARD.encode(der));
     assert!(issue(&authority(), &request(CLIENT, &forged)).is_err_and(|said| said.contains("signature")));
 }
+
+#[test]
+fn a_certificate_says_when_it_expires() {
+    let mut request = request(CLIENT, TWO_GROUPS);
+    request.spec.expiration_seconds = Some(600);
+    assert_eq!(expires(&request), None);
+    let now = || OffsetDateTime::now_utc().unix_timestamp();
+    let (before, issued) = (now(), issue(&authority(), &request).expect("it is signed"));
+    request.status = serde_json::from_value(json!({"certificate": STANDARD.encode(issued)})).expect("a status");
+    assert!((before..=now()).contains(&(expires(&request).expect("a time") - 600)));
+}
