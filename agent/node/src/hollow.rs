@@ -25,8 +25,11 @@ use crate::config::Config;
 use crate::machine::Machine;
 use crate::node::{self, Described, Health, Kept};
 
-/// Writes on their way at once.
-const WRITES_MAX: usize = 64;
+/// Nodes that register at once.
+const REGISTRATIONS_MAX: usize = 64;
+/// Writes of pods on their way at once. Real nodes don't wait for each other: with fewer than the controllers and the scheduler
+/// have, pods pile up here, and have left every cache when their turn comes.
+const WRITES_MAX: usize = 512;
 /// A hollow node's status never changes by itself: of many only so many look at their objects with each round of heartbeats,
 /// and those that may have been taken for silent.
 const LOOKS_MAX: usize = 100;
@@ -70,7 +73,7 @@ async fn keep_nodes(client: Client, nodes: Vec<Described>, shutdown: Cancellatio
         node.renew(&client).await;
         Some(node)
     };
-    let mut registered = futures::stream::iter(nodes).map(register).buffer_unordered(WRITES_MAX);
+    let mut registered = futures::stream::iter(nodes).map(register).buffer_unordered(REGISTRATIONS_MAX);
     let (mut heartbeats, mut turn) = (JoinSet::new(), Instant::now());
     while let Some(node) = registered.next().await {
         let Some(node) = node else { return };
