@@ -48,23 +48,23 @@ fn address(pod: &Pod, service: &Service) -> Option<Value> {
 }
 
 /// The addresses by the ports that they have: those that are ready, and the others.
-fn subsets(observed: &Observed, selector: &BTreeMap<String, String>) -> (Vec<Value>, bool) {
+fn subsets<'a>(observed: &'a Observed, selector: &BTreeMap<String, String>) -> (Vec<Value>, bool) {
     let service = &observed.service;
     let publish = service.spec.as_ref().is_some_and(|spec| spec.publish_not_ready_addresses == Some(true));
     let mut by_ports: BTreeMap<String, [BTreeMap<String, Value>; 2]> = BTreeMap::new();
     let living = |pod: &&std::sync::Arc<Pod>| {
         (publish || !is_deleting(&pod.metadata)) && !has_ended(pod) && selected(selector, pod)
     };
-    let mut count = 0;
-    for pod in observed.pods.iter().filter(living) {
-        let Some(address) = address(pod, service) else { continue };
-        count += 1;
-        if count > ADDRESSES_MAX {
-            continue;
-        }
-        let is_ready = publish || ready_since(pod).is_some();
+    let is_ready = |pod: &Pod| publish || ready_since(pod).is_some();
+    let listed = |pod: &'a std::sync::Arc<Pod>| Some((!is_ready(pod), &pod.metadata.name, pod, address(pod, service)?));
+    let mut all: Vec<_> = observed.pods.iter().filter(living).filter_map(listed).collect();
+    // Of too many, those that are ready stay, and always the same.
+    all.sort_by_key(|(is_unready, name, ..)| (*is_unready, *name));
+    let count = all.len();
+    for (is_unready, _, pod, address) in all.into_iter().take(ADDRESSES_MAX) {
         let lists = by_ports.entry(ports(service, pod).to_string()).or_default();
-        lists[usize::from(!is_ready)].insert(address["ip"].to_string(), address);
+        // Pods on a node's network share an address.
+        lists[usize::from(is_unready)].insert(format!("{} {}", address["ip"], address["targetRef"]["name"]), address);
     }
     let subset = |(ports, [ready, others]): (String, [BTreeMap<String, Value>; 2])| {
         // It was written a moment ago.
@@ -94,7 +94,11 @@ pub fn reconcile(observed: &Observed) -> Option<Write> {
     if spec.cluster_ip.as_deref() == Some("None") {
         labels.insert("service.kubernetes.io/headless".to_owned(), String::new());
     }
-    let annotations = if is_cut { json!({OVER_CAPACITY: "truncated"}) } else { Value::Null };
+    let mut annotations =
+        observed.endpoints.as_ref().and_then(|known| known.metadata.annotations.clone()).unwrap_or_default();
+    annotations.remove(OVER_CAPACITY);
+    annotations.extend(is_cut.then(|| (OVER_CAPACITY.to_owned(), "truncated".to_owned())));
+    let annotations = Some(annotations).filter(|all| !all.is_empty());
     let metadata = json!({"name": service.metadata.name, "namespace": service.metadata.namespace, "labels": labels,
         "annotations": annotations});
     let wanted = json!({"apiVersion": Endpoints::API_VERSION, "kind": Endpoints::KIND, "metadata": metadata,
@@ -103,7 +107,10 @@ pub fn reconcile(observed: &Observed) -> Option<Write> {
     // As the typed object has it, in which nothing is the same as an empty list.
     let wanted: Endpoints = serde_json::from_value(wanted).ok()?;
     let subsets = |endpoints: &Endpoints| endpoints.subsets.clone().unwrap_or_default();
-    if subsets(known) == subsets(&wanted) && known.metadata.labels == wanted.metadata.labels {
+    let marks = |endpoints: &Endpoints| {
+        (endpoints.metadata.labels.clone(), endpoints.metadata.annotations.clone().unwrap_or_default())
+    };
+    if subsets(known) == subsets(&wanted) && marks(known) == marks(&wanted) {
         return None;
     }
     let mut changed = Endpoints::clone(known);
@@ -148,6 +155,20 @@ mod tests {
         assert_eq!(subsets(&seen, &selector).0.len(), 0);
         Arc::make_mut(&mut seen.service).spec.as_mut().expect("a spec").publish_not_ready_addresses = Some(true);
         assert_eq!(subsets(&seen, &selector).0.len(), 1);
+    }
+
+    #[test]
+    fn of_too_many_the_ready_ones_stay_and_it_is_said_for_as_long_as_it_is_so() {
+        let ready = (0..ADDRESSES_MAX).map(|n| json!([format!("10.1.{}.{}", n / 256, n % 256), "True"]));
+        let all: Value = [json!(["10.0.0.1", "False"])].into_iter().chain(ready.clone()).collect();
+        let Some(Write::Create(mut made)) = reconcile(&observed(all, None)) else { panic!("it is made") };
+        assert_eq!(made["subsets"][0]["addresses"].as_array().map(Vec::len), Some(ADDRESSES_MAX));
+        assert_eq!(made["metadata"]["annotations"], json!({OVER_CAPACITY: "truncated"}));
+        made["metadata"]["annotations"]["note"] = "somebody's".into();
+        let Some(Write::Update(changed)) = reconcile(&observed(ready.collect(), Some(made))) else {
+            panic!("it changes")
+        };
+        assert_eq!(changed["metadata"]["annotations"], json!({"note": "somebody's"}));
     }
 
     #[test]
