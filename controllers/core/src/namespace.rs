@@ -1,7 +1,7 @@
 //! Namespaces: what each one gets, and how one is emptied.
 //!
 //! Invariants
-//!   N1  A namespace is let go only when nothing is left in it.
+//!   N1  A namespace is let go only when nothing is left in it, and every server that may have something could be asked.
 //!   N2  Nothing is created in a namespace that is being emptied.
 //!   N3  Nothing else is deleted while pods are left: they mustn't outlive the policies that confine them (KEP-5080).
 //! Source: `pkg/controller/namespace/deletion`, `serviceaccount`, `certificates/rootcacertpublisher`.
@@ -87,7 +87,8 @@ fn first(remaining: &[Remaining]) -> &[Remaining] {
 
 /// Empties a namespace that is being deleted: one deletion for each kind that is left,
 /// and, once nothing is, the end of its finalizer (N1). While it can only wait, it says for what.
-pub fn empty(namespace: &Namespace, remaining: &[Remaining], now: &str) -> Vec<Write> {
+/// `undiscovered`: of each aggregated API whose kinds aren't known, why.
+pub fn empty(namespace: &Namespace, remaining: &[Remaining], undiscovered: &[String], now: &str) -> Vec<Write> {
     if !is_deleting(&namespace.metadata) {
         return Vec::new();
     }
@@ -97,10 +98,10 @@ pub fn empty(namespace: &Namespace, remaining: &[Remaining], now: &str) -> Vec<W
     let mut writes: Vec<Write> =
         waiting.map(|r| Write::DeleteAll(r.api_version.clone(), r.kind.clone(), name.clone())).collect();
     if writes.is_empty() {
-        writes.extend(status::write(namespace, remaining, now));
+        writes.extend(status::write(namespace, remaining, undiscovered, now));
     }
     // After a new status it is looked at again, at the version that finalizing needs.
-    if !remaining.is_empty() || !writes.is_empty() {
+    if !remaining.is_empty() || !undiscovered.is_empty() || !writes.is_empty() {
         return writes;
     }
     let mut finished = namespace.clone();
@@ -153,25 +154,44 @@ mod tests {
     /// N1.
     #[test]
     fn a_namespace_is_let_go_when_empty() {
-        let writes = empty(&namespace(true), &[left("Pod", 1)], NOW);
+        let writes = empty(&namespace(true), &[left("Pod", 1)], &[], NOW);
         assert_eq!(writes, [Write::DeleteAll("v1".into(), "Pod".into(), "a".into())]);
-        assert!(matches!(empty(&namespace(true), &[left("Pod", 2)], NOW)[..], [Write::PatchStatus(..)]));
+        assert!(matches!(empty(&namespace(true), &[left("Pod", 2)], &[], NOW)[..], [Write::PatchStatus(..)]));
         assert!(
-            matches!(empty(&namespace(true), &[], NOW).as_slice(), [Write::Finalize(o)] if o["spec"]["finalizers"] == json!([]))
+            matches!(empty(&namespace(true), &[], &[], NOW).as_slice(), [Write::Finalize(o)] if o["spec"]["finalizers"] == json!([]))
         );
-        assert!(empty(&namespace(false), &[], NOW).is_empty());
+        assert!(empty(&namespace(false), &[], &[], NOW).is_empty());
+    }
+
+    /// N1.
+    #[test]
+    fn a_server_that_cannot_be_asked_holds_up_the_end_alone() {
+        let (mut seen, away) = (Namespace::clone(&namespace(true)), ["v1.sea.example: away".to_owned()]);
+        assert!(matches!(empty(&seen, &[left("Pod", 0)], &away, NOW)[..], [Write::DeleteAll(..)]));
+        let [Write::PatchStatus(_, patch)] = &empty(&seen, &[], &away, NOW)[..] else { panic!("nothing is said") };
+        assert_eq!(patch["status"]["conditions"][0]["reason"], "DiscoveryFailed");
+        seen.status = serde_json::from_value(patch["status"].clone()).expect("a status");
+        assert_eq!(empty(&seen, &[], &away, NOW), []);
+    }
+
+    #[test]
+    fn a_ca_that_somebody_changed_is_put_right() {
+        let map = json!({"metadata": {"name": ROOT_CA, "namespace": "a"}, "data": {ROOT_CA_KEY: "another"}});
+        let root_ca = Some(serde_json::from_value(map).expect("a ConfigMap"));
+        let seen = Observed { root_ca, service_account: Some(Arc::default()), ..observed(false) };
+        assert!(matches!(&reconcile(&seen)[..], [Write::Patch(_, patch)] if patch["data"][ROOT_CA_KEY] == "PEM"));
     }
 
     #[test]
     fn it_says_once_what_it_waits_for_and_when_that_is_over() {
         let mut seen = Namespace::clone(&namespace(true));
         let mut tell = |remaining: &[Remaining]| {
-            let writes = empty(&seen, remaining, NOW);
+            let writes = empty(&seen, remaining, &[], NOW);
             let [Write::PatchStatus(_, patch)] = &writes[..] else { panic!("{writes:?}") };
             seen.status = serde_json::from_value(patch["status"].clone()).expect("a status");
             let conditions = seen.status.iter().flat_map(|status| status.conditions.iter().flatten());
             let holding = conditions.filter(|one| one.status == "True").filter_map(|one| one.message.clone());
-            (holding.collect::<Vec<_>>(), empty(&seen, remaining, "2026-01-02T00:00:00Z"))
+            (holding.collect::<Vec<_>>(), empty(&seen, remaining, &[], "2026-01-02T00:00:00Z"))
         };
         let (said, next) = tell(&[left("Pod", 2)]);
         let held = "Some content in the namespace has finalizers remaining: a.io/b in 2 resource instances";
@@ -186,7 +206,7 @@ mod tests {
     fn pods_go_first() {
         let deletes = |remaining: &[Remaining]| -> Vec<String> {
             let kind = |write| if let Write::DeleteAll(_, kind, _) = write { Some(kind) } else { None };
-            empty(&namespace(true), remaining, NOW).into_iter().filter_map(kind).collect()
+            empty(&namespace(true), remaining, &[], NOW).into_iter().filter_map(kind).collect()
         };
         assert_eq!(deletes(&[left("Secret", 0), left("Pod", 0)]), ["Pod"]);
         assert!(deletes(&[left("Secret", 0), left("Pod", 2)]).is_empty());

@@ -17,6 +17,8 @@ use crate::owner::Worked;
 
 /// A namespace that isn't empty yet is looked at again after this.
 const EMPTYING_PAUSE_MS: u64 = 500;
+/// And one that waits for another server alone, which may be away for good.
+const DISCOVERY_PAUSE_MS: u64 = 5_000;
 
 /// Lets a claim go that no pod uses, as the API says: one may have been bound that isn't shown yet.
 pub(crate) async fn release(writer: Writer, key: Key, claim: Arc<PersistentVolumeClaim>) -> Worked {
@@ -128,23 +130,26 @@ pub(crate) async fn check_owners(
 /// Counts what is left in a namespace and has it deleted.
 pub(crate) async fn empty_namespace(writer: Writer, key: Key, namespace: &Namespace, now: &str) -> Worked {
     let name = namespace.metadata.name.as_deref().unwrap_or("");
-    let (made, result, more) = match remaining(&writer, name).await {
-        Err(error) => (Made::default(), Err(error), true),
-        Ok(left) => {
-            let (made, result) = execute(&writer, &namespace::empty(namespace, &left, now)).await;
-            (made, result, !left.is_empty())
+    let (made, result, again) = match remaining(&writer, name).await {
+        Err(error) => (Made::default(), Err(error), Some(EMPTYING_PAUSE_MS)),
+        Ok((left, undiscovered)) => {
+            let (made, result) = execute(&writer, &namespace::empty(namespace, &left, &undiscovered, now)).await;
+            let again = (!undiscovered.is_empty()).then_some(DISCOVERY_PAUSE_MS);
+            (made, result, if left.is_empty() { again } else { Some(EMPTYING_PAUSE_MS) })
         }
     };
-    Worked { key, made, result, again: more.then_some(EMPTYING_PAUSE_MS) }
+    Worked { key, made, result, again }
 }
 
-async fn remaining(writer: &Writer, namespace: &str) -> Result<Vec<Remaining>, ExecuteError> {
-    const METADATA: &str = "application/json;as=PartialObjectMetadataList;g=meta.k8s.io;v=v1";
+/// What is in a namespace; and of the servers that can't say, why.
+async fn remaining(writer: &Writer, namespace: &str) -> Result<(Vec<Remaining>, Vec<String>), ExecuteError> {
+    const METADATA: &str = "application/json;as=PartialObjectMetadataList;g=meta.k8s.io;v=v1,application/json";
     let verbs = ["list", "delete", "deletecollection"];
     let resources = api::resources::all()
         .iter()
         .filter(|r| r.namespaced && r.subresource.is_none() && verbs.iter().all(|v| r.has_verb(v)));
-    let customs = writer.kinds.read_all(&writer.client).await?;
+    let (mut customs, undiscovered) = writer.kinds.discover_all(&writer.client).await?;
+    customs.extend(writer.kinds.read_all(&writer.client).await?);
     let customs = customs.into_iter().filter(|custom| custom.is_namespaced).map(|custom| custom.resource);
     let kinds = resources.map(|r| (r.api_version(), r.kind.to_owned(), format!("{}.{}", r.name, r.group)));
     let customs = customs.map(|r| (r.api_version, r.kind, format!("{}.{}", r.plural, r.group)));
@@ -161,5 +166,5 @@ async fn remaining(writer: &Writer, namespace: &str) -> Result<Vec<Remaining>, E
             all.push(Remaining { api_version, kind, resource, count: items.len(), deleting, finalizers });
         }
     }
-    Ok(all)
+    Ok((all, undiscovered))
 }

@@ -1,6 +1,7 @@
 //! Watching the metadata of everything, for the owner graph.
 
 use std::collections::{HashMap, HashSet};
+use std::time::Duration;
 
 use controllers_core::graph::Object;
 use controllers_core::write::Target;
@@ -9,12 +10,15 @@ use kube::Api;
 use kube::api::ApiResource;
 use kube::runtime::watcher::{self, Event};
 use tokio::sync::mpsc;
-use tokio_util::sync::CancellationToken;
+use tokio_util::sync::{CancellationToken, DropGuard};
 
 use crate::execute::Writer;
 use crate::informers::Told;
 use crate::kinds::Custom;
 use crate::metadata::Metadata;
+
+/// A definition that couldn't be read, or whose server couldn't be asked, is tried again after this.
+const UNREAD_PAUSE: Duration = Duration::from_secs(10);
 
 /// A change of the graph.
 pub(crate) enum Change {
@@ -56,8 +60,8 @@ impl Place {
     }
 }
 
-/// Starts a watch of each resource's metadata; returns how many kinds there are to be listed. Custom ones follow when their
-/// definitions are seen.
+/// Starts a watch of each resource's metadata; returns how many kinds there are to be listed. Others follow when their
+/// definitions or APIServices are seen.
 pub(crate) fn start(writer: &Writer, told: &mpsc::Sender<Told>, shutdown: &CancellationToken) -> usize {
     let place = Place { writer: writer.clone(), told: told.clone(), shutdown: shutdown.clone() };
     let mut kinds = 0;
@@ -93,52 +97,62 @@ fn object(description: &ApiResource, seen: Metadata) -> Option<Object> {
     })
 }
 
-/// Custom resources that are watched, by their definitions' names; each ends with its definition.
-type Customs = HashMap<String, (Custom, CancellationToken)>;
+/// The watches of what CustomResourceDefinitions add, or APIServices.
+#[derive(Default)]
+struct Added {
+    /// By the name of what defines them, with which they end.
+    watched: HashMap<String, (Vec<Custom>, DropGuard)>,
+    /// Names that are to be read again.
+    unread: HashSet<String>,
+}
 
-/// Watches what a definition serves now.
-async fn define(place: &Place, customs: &mut Customs, name: &str) {
-    let found = match place.writer.kinds.read(&place.writer.client, name).await {
-        Ok(found) => found,
-        Err(error) => {
-            // The next change of the definition, or its next listing, comes here again.
-            tracing::debug!(%error, name, "reading the definition of a custom resource");
-            return;
+impl Added {
+    /// Watches what a definition of this kind serves now.
+    async fn define(&mut self, place: &Place, kind: &str, name: String) {
+        let found = match place.writer.kinds.read(&place.writer.client, kind, &name).await {
+            Ok(found) => found,
+            Err(error) => {
+                tracing::debug!(%error, kind, name, "what it serves isn't known");
+                self.unread.insert(name);
+                return;
+            }
+        };
+        self.unread.remove(&name);
+        if self.watched.get(&name).is_none_or(|(known, _)| *known != found) {
+            let place = Place { shutdown: place.shutdown.child_token(), ..place.clone() };
+            found.iter().filter(|one| one.is_watchable).for_each(|one| place.watch(one.resource.clone()));
+            self.watched.insert(name, (found, place.shutdown.drop_guard()));
         }
-    };
-    if customs.get(name).map(|(custom, _)| custom) == found.as_ref() {
-        return;
-    }
-    if let Some((_, watch)) = customs.remove(name) {
-        watch.cancel();
-    }
-    if let Some(custom) = found {
-        let stop = place.shutdown.child_token();
-        Place { shutdown: stop.clone(), ..place.clone() }.watch(custom.resource.clone());
-        customs.insert(name.to_owned(), (custom, stop));
     }
 }
 
 async fn watch(api: Api<Metadata>, description: ApiResource, place: Place) {
     let Place { told, shutdown, .. } = &place;
-    let defines = description.kind == "CustomResourceDefinition";
-    let mut customs = Customs::new();
+    // Custom kinds aren't among those that were counted.
+    let mut is_first = api::resources::find(&description.group, &description.version, &description.plural).is_some();
+    let defines = is_first && matches!(description.kind.as_str(), "CustomResourceDefinition" | "APIService");
+    let (mut added, mut again) = (Added::default(), tokio::time::interval(UNREAD_PAUSE));
+    again.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     let mut stream = watcher::watcher(api, watcher::Config::default()).boxed();
     // What was known before a new listing and isn't in it has gone unseen.
     let (mut known, mut missed) = (HashSet::new(), HashSet::new());
-    // Custom kinds aren't among those that were counted.
-    let mut is_first = api::resources::find(&description.group, &description.version, &description.plural).is_some();
     loop {
         let event = tokio::select! {
             () = shutdown.cancelled() => return,
             event = stream.next() => event,
+            _ = again.tick(), if !added.unread.is_empty() => {
+                for name in std::mem::take(&mut added.unread) {
+                    added.define(&place, &description.kind, name).await;
+                }
+                continue;
+            }
         };
         let mut changes = Vec::new();
         match event {
             None => return,
             Some(Err(error)) => {
                 tracing::debug!(%error, kind = description.kind, "a watch was interrupted");
-                tokio::time::sleep(std::time::Duration::from_millis(200)).await;
+                tokio::time::sleep(Duration::from_millis(200)).await;
             }
             Some(Ok(Event::Init)) => missed.extend(known.drain()),
             Some(Ok(Event::InitDone)) => {
@@ -148,8 +162,8 @@ async fn watch(api: Api<Metadata>, description: ApiResource, place: Place) {
                 }
             }
             Some(Ok(Event::Apply(seen) | Event::InitApply(seen))) => {
-                if let Some(name) = seen.0.name.as_deref().filter(|_| defines) {
-                    define(&place, &mut customs, name).await;
+                if let Some(name) = seen.0.name.as_ref().filter(|_| defines) {
+                    added.define(&place, &description.kind, name.clone()).await;
                 }
                 if let Some(object) = object(&description, seen) {
                     known.insert(object.uid.clone());
@@ -158,8 +172,8 @@ async fn watch(api: Api<Metadata>, description: ApiResource, place: Place) {
                 }
             }
             Some(Ok(Event::Delete(seen))) => {
-                if let Some((_, watch)) = seen.0.name.as_ref().and_then(|name| customs.remove(name)) {
-                    watch.cancel();
+                if let Some(name) = &seen.0.name {
+                    added.watched.remove(name);
                 }
                 if let Some(uid) = seen.0.uid {
                     known.remove(&uid);

@@ -16,6 +16,8 @@ use crate::tell;
 pub(crate) enum ExecuteError {
     #[error("no resource serves {0}")]
     Kind(String),
+    #[error("the server of {0} isn't available")]
+    Unavailable(String),
     #[error("{0}")]
     Request(#[from] http::Error),
     #[error("{0}")]
@@ -155,6 +157,20 @@ async fn delete(
     }
 }
 
+/// Empties a collection: one by one, where its server knows no other way.
+async fn delete_all(client: &Client, collection: &str) -> Result<(), ExecuteError> {
+    match send(client, Method::DELETE, collection, JSON, &json!({})).await {
+        Err(error) if has_code(&error, 405) => {}
+        result => return result.map(drop),
+    }
+    let list: Value = client.request(Request::get(collection).body(Vec::new())?).await?;
+    for object in list["items"].as_array().into_iter().flatten() {
+        send(client, Method::DELETE, &format!("{collection}/{}", text(object, "/metadata/name")), JSON, &json!({}))
+            .await?;
+    }
+    Ok(())
+}
+
 /// Reads an object anew: it must be there, the same, and not about to go; at this version, if there is one.
 async fn confirm(writer: &Writer, target: &Target, uid: &str, version: Option<&str>) -> Result<(), ExecuteError> {
     let found: Value = writer.client.request(Request::get(path(&writer.kinds, target)?).body(Vec::new())?).await?;
@@ -230,7 +246,7 @@ async fn make(writer: &Writer, write: &Write, made: &mut Made) -> Result<bool, E
         Write::Confirm(target, uid) => confirm(writer, target, uid, None).await?,
         Write::ConfirmAt(target, uid, version) => confirm(writer, target, uid, Some(version)).await?,
         Write::DeleteAll(api_version, kind, namespace) => {
-            send(client, Method::DELETE, &kinds.collection(api_version, kind, namespace)?, JSON, &json!({})).await?;
+            delete_all(client, &kinds.collection(api_version, kind, namespace)?).await?;
         }
         Write::MakeFolder(node, volume) => folder(client, Method::PUT, node, volume).await?,
         Write::RemoveFolder(node, volume) => folder(client, Method::DELETE, node, volume).await?,
@@ -322,6 +338,21 @@ mod tests {
             async move { Ok::<_, std::convert::Infallible>(answer.expect("an answer")) }
         });
         Client::new(service, "default")
+    }
+
+    #[tokio::test]
+    async fn a_collection_that_cannot_be_deleted_is_emptied_one_by_one() {
+        let (deleted, mut heard) = tokio::sync::mpsc::channel(8);
+        let service = tower::service_fn(move |request: Request<Body>| {
+            let (code, answer) = match (request.method(), request.uri().path()) {
+                (&Method::GET, _) => (200, json!({"items": [{"metadata": {"name": "dinghy"}}]})),
+                (_, "/boats") => (405, json!({"kind": "Status", "status": "Failure", "code": 405})),
+                (_, path) => (deleted.try_send(path.to_owned()).map_or(500, |()| 200), json!({})),
+            };
+            std::future::ready(Response::builder().status(code).body(Body::from(answer.to_string().into_bytes())))
+        });
+        delete_all(&Client::new(service, "default"), "/boats").await.expect("emptied");
+        assert_eq!(heard.try_recv().expect("a deletion"), "/boats/dinghy");
     }
 
     #[tokio::test]

@@ -1,22 +1,26 @@
-//! Where each kind is served: Kubernetes' own by the table, custom ones by their definitions.
+//! Where each kind is served: Kubernetes' own by the table, custom ones by their definitions, and those of other servers by
+//! what these say.
 
 use std::collections::HashMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use api::gvk::{api_version, split_api_version};
 use http::Request;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::APIResourceList;
 use kube::Client;
 use kube::api::ApiResource;
 use parking_lot::RwLock;
 use serde_json::Value;
 
-use crate::execute::ExecuteError;
+use crate::execute::{ExecuteError, text};
 
-/// A custom resource, in the version that it is stored in.
+/// A custom resource, in the version that it is stored in; or a resource of an aggregated API.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Custom {
     pub(crate) resource: ApiResource,
     pub(crate) is_namespaced: bool,
+    pub(crate) is_watchable: bool,
 }
 
 /// All kinds that are known. Clones share them.
@@ -24,15 +28,29 @@ pub(crate) struct Custom {
 pub(crate) struct Kinds(Arc<RwLock<HashMap<(String, String), Custom>>>);
 
 const DEFINITIONS: &str = "/apis/apiextensions.k8s.io/v1/customresourcedefinitions";
+const API_SERVICES: &str = "/apis/apiregistration.k8s.io/v1/apiservices";
+/// How long another server may take to say what it has.
+const DISCOVERY_MAX: Duration = Duration::from_secs(5);
+
+fn has_condition(object: &Value, name: &str) -> bool {
+    let mut all = object["status"]["conditions"].as_array().into_iter().flatten();
+    all.any(|condition| condition["type"] == name && condition["status"] == "True")
+}
+
+/// `None` if nothing is at the path.
+async fn get(client: &Client, path: &str) -> Result<Option<Value>, ExecuteError> {
+    match client.request(Request::get(path).body(Vec::new())?).await {
+        Err(kube::Error::Api(status)) if status.code == 404 => Ok(None),
+        found => Ok(Some(found?)),
+    }
+}
 
 impl Kinds {
     /// Takes in a CustomResourceDefinition: all its versions, each as the one that is stored. `None` if it isn't served yet.
     fn learn(&self, definition: &Value) -> Option<Custom> {
-        let text = |path: &str| definition.pointer(path).and_then(Value::as_str).unwrap_or("").to_owned();
-        let is_true = |condition: &Value| condition["type"] == "Established" && condition["status"] == "True";
-        let conditions = definition.pointer("/status/conditions")?.as_array()?;
-        let versions = definition.pointer("/spec/versions")?.as_array()?;
-        conditions.iter().find(|condition| is_true(condition))?;
+        let text = |path: &str| text(definition, path).to_owned();
+        let versions =
+            definition["spec"]["versions"].as_array().filter(|_| has_condition(definition, "Established"))?;
         let served = || versions.iter().filter(|version| version["served"] == true);
         let chosen = served().find(|version| version["storage"] == true).or_else(|| served().next())?;
         let (group, kind, version) = (text("/spec/group"), text("/spec/names/kind"), chosen["name"].as_str()?);
@@ -45,6 +63,7 @@ impl Kinds {
                 group: group.clone(),
             },
             is_namespaced: text("/spec/scope") == "Namespaced",
+            is_watchable: true,
         };
         let mut known = self.0.write();
         for version in served().filter_map(|version| version["name"].as_str()) {
@@ -53,13 +72,55 @@ impl Kinds {
         Some(custom)
     }
 
-    /// Reads one definition; `None` if it isn't there, or serves nothing yet.
-    pub(crate) async fn read(&self, client: &Client, name: &str) -> Result<Option<Custom>, ExecuteError> {
-        match client.request::<Value>(Request::get(format!("{DEFINITIONS}/{name}")).body(Vec::new())?).await {
-            Ok(definition) => Ok(self.learn(&definition)),
-            Err(kube::Error::Api(status)) if status.code == 404 => Ok(None),
-            Err(error) => Err(error.into()),
+    /// Asks the server behind an APIService what it has that can be listed and deleted. Nothing if the API answers itself.
+    async fn discover(&self, client: &Client, service: &Value) -> Result<Vec<Custom>, ExecuteError> {
+        if service["spec"]["service"].is_null() {
+            return Ok(Vec::new());
         }
+        let (group, version) = (text(service, "/spec/group"), text(service, "/spec/version"));
+        let api_version = api_version(group, version);
+        let unavailable = || ExecuteError::Unavailable(api_version.clone());
+        if !has_condition(service, "Available") {
+            return Err(unavailable());
+        }
+        let asking = client.list_api_group_resources(&api_version);
+        let APIResourceList { resources, .. } =
+            tokio::time::timeout(DISCOVERY_MAX, asking).await.map_err(|_| unavailable())??;
+        let mut all = Vec::new();
+        for one in resources {
+            let has = |verb: &str| one.verbs.iter().any(|known| known == verb);
+            // Another's text, which is to be part of a path; that of a subresource has a slash.
+            if has("list") && has("delete") && api::names::dns1123_subdomain(&one.name).is_empty() {
+                let (is_namespaced, is_watchable) = (one.namespaced, has("watch"));
+                let (group, version, api_version) = (group.to_owned(), version.to_owned(), api_version.clone());
+                let resource = ApiResource { group, version, api_version, kind: one.kind, plural: one.name };
+                all.push(Custom { resource, is_namespaced, is_watchable });
+            }
+        }
+        self.0.write().extend(all.iter().map(|one| ((api_version.clone(), one.resource.kind.clone()), one.clone())));
+        Ok(all)
+    }
+
+    /// What a CustomResourceDefinition or an APIService adds; nothing if it isn't there, or serves nothing yet.
+    pub(crate) async fn read(&self, client: &Client, kind: &str, name: &str) -> Result<Vec<Custom>, ExecuteError> {
+        let is_service = kind == "APIService";
+        match get(client, &format!("{}/{name}", if is_service { API_SERVICES } else { DEFINITIONS })).await? {
+            Some(service) if is_service => self.discover(client, &service).await,
+            found => Ok(found.and_then(|definition| self.learn(&definition)).into_iter().collect()),
+        }
+    }
+
+    /// What all other servers have; and of those that can't be asked, why.
+    pub(crate) async fn discover_all(&self, client: &Client) -> Result<(Vec<Custom>, Vec<String>), ExecuteError> {
+        let list = get(client, API_SERVICES).await?.unwrap_or_default();
+        let (mut all, mut failures) = (Vec::new(), Vec::new());
+        for service in list["items"].as_array().into_iter().flatten() {
+            match self.discover(client, service).await {
+                Ok(found) => all.extend(found),
+                Err(error) => failures.push(format!("{}: {}", text(service, "/metadata/name"), error.for_people())),
+            }
+        }
+        Ok((all, failures))
     }
 
     /// Reads all definitions.

@@ -13,6 +13,7 @@ mod drivers;
 mod dual_stack;
 mod durability;
 mod endings;
+mod extended;
 mod failover;
 mod failures;
 mod flags;

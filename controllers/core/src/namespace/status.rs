@@ -14,8 +14,7 @@ use crate::write::{Target, Write, json};
 type Told = (&'static str, bool, &'static str, String);
 
 /// Failures that there are none of once all was listed and told to go. Clients look for them all the same.
-const FAILURES: [(&str, &str, &str); 3] = [
-    ("NamespaceDeletionDiscoveryFailure", "ResourcesDiscovered", "All resources successfully discovered"),
+const FAILURES: [(&str, &str, &str); 2] = [
     ("NamespaceDeletionGroupVersionParsingFailure", "ParsedGroupVersions", "All legacy kube types successfully parsed"),
     (
         "NamespaceDeletionContentFailure",
@@ -23,8 +22,17 @@ const FAILURES: [(&str, &str, &str); 3] = [
         "All content successfully deleted, may be waiting on finalization",
     ),
 ];
+const DISCOVERY: &str = "NamespaceDeletionDiscoveryFailure";
 const CONTENT: &str = "NamespaceContentRemaining";
 const FINALIZERS: &str = "NamespaceFinalizersRemaining";
+
+fn discovery(failures: &[String]) -> Told {
+    if failures.is_empty() {
+        return (DISCOVERY, false, "ResourcesDiscovered", "All resources successfully discovered".to_owned());
+    }
+    let message = format!("Discovery failed for some groups, {} failing: {}", failures.len(), failures.join(", "));
+    (DISCOVERY, true, "DiscoveryFailed", message)
+}
 
 fn content(remaining: &[Remaining]) -> Told {
     let mut all: Vec<String> =
@@ -48,15 +56,21 @@ fn finalizers(remaining: &[Remaining]) -> Told {
 }
 
 /// The status write, if the conditions changed. A namespace that never had to wait needs none.
-pub(super) fn write(namespace: &Namespace, remaining: &[Remaining], now: &str) -> Option<Write> {
+pub(super) fn write(
+    namespace: &Namespace,
+    remaining: &[Remaining],
+    undiscovered: &[String],
+    now: &str,
+) -> Option<Write> {
     let old = namespace.status.iter().flat_map(|status| status.conditions.iter().flatten());
     let old: Vec<Value> = old.map(json).collect();
-    if remaining.is_empty() && !old.iter().any(|one| one["type"] == CONTENT) {
+    if remaining.is_empty() && undiscovered.is_empty() && !old.iter().any(|one| one["type"] == CONTENT) {
         return None;
     }
     let mut new = old.clone();
     let failures = FAILURES.map(|(ty, reason, message)| (ty, false, reason, message.to_owned()));
-    for (ty, holds, reason, message) in failures.into_iter().chain([content(remaining), finalizers(remaining)]) {
+    let all = [discovery(undiscovered)].into_iter().chain(failures).chain([content(remaining), finalizers(remaining)]);
+    for (ty, holds, reason, message) in all {
         let status = if holds { "True" } else { "False" };
         let same = old.iter().find(|one| one["type"] == ty && one["status"] == status);
         let since = same.and_then(|one| one["lastTransitionTime"].as_str()).unwrap_or(now);
