@@ -159,3 +159,34 @@ fn a_deployment_adopts_the_sets_that_it_selects() {
     cluster.feed(&["create", "-f", "-"], &stray.to_string());
     cluster.until(&owners, |owners| owners == "web web");
 }
+
+#[test]
+fn what_is_older_than_deployments_and_slices_is_kept_as_well() {
+    let cluster = with_web();
+    let template =
+        json!({"metadata": {"labels": {"app": "old"}}, "spec": {"containers": [{"name": "c", "image": "old:1"}]}});
+    let controller = json!({"apiVersion": "v1", "kind": "ReplicationController", "metadata": {"name": "old"},
+        "spec": {"replicas": 3, "template": template}});
+    cluster.feed(&["create", "-f", "-"], &controller.to_string());
+    cluster.ok(&["expose", "rc/old", "--port=80"]);
+    let addresses = ["get", "endpoints", "old", "-o", "jsonpath={.subsets[*].addresses[*].ip}"];
+    cluster.until(&addresses, |all| all.matches("100.64.").count() == 3);
+
+    // Without a selector they are somebody's own, and slices are their mirror.
+    cluster.ok(&["patch", "service", "old", "-p", r#"{"spec": {"selector": null}}"#]);
+    let own = json!({"subsets": [{"addresses": [{"ip": "192.0.2.1"}], "ports": [{"port": 80}]}]}).to_string();
+    let path = "jsonpath={.items[*].endpoints[*].addresses[*]}";
+    let mirrored = ["get", "endpointslices", "-lkubernetes.io/service-name=old", "-o", path];
+    cluster.until(&["get", "endpointslices", "--show-labels"], |all| all.contains("mirroring"));
+    cluster.ok(&["patch", "endpoints", "old", "-p", &own]);
+    cluster.until(&mirrored, |all| all == "192.0.2.1");
+    cluster.ok(&["delete", "service", "old"]);
+    cluster.until(&addresses, |said| said.contains("NotFound"));
+}
+
+#[test]
+fn pods_of_a_node_that_is_not_there_are_collected() {
+    let cluster = with_web();
+    cluster.ok(&["run", "lost", "--image=web:1", r#"--overrides={"spec":{"nodeName":"gone"}}"#]);
+    cluster.until(&["get", "pod", "lost"], |said| said.contains("NotFound"));
+}

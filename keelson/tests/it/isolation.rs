@@ -50,3 +50,22 @@ fn a_pod_is_isolated_before_the_api_has_heard_of_its_address() {
     cluster.feed(&["apply", "-f", "-"], DENY);
     assert_eq!(first_call(&cluster, "held", &url), "nothing");
 }
+
+/// The pod `there` lets only friends in, and so does `here`, on another machine.
+pub(crate) fn policies_hold_between_machines(cluster: &Cluster) {
+    let from = json!([{"namespaceSelector": {"matchLabels": {"friend": "yes"}}}]);
+    let policy = json!({"apiVersion": "networking.k8s.io/v1", "kind": "NetworkPolicy", "metadata": {"name": "friends"},
+        "spec": {"podSelector": {}, "ingress": [{"from": from}]}});
+    let calls_pass = |pass: bool| {
+        for (from, to) in [("here", "there"), ("there", "here")] {
+            let address = cluster.ok(&["get", "pod", to, "-o", "jsonpath={.status.podIP}"]);
+            let call = format!("exec 2>&-; timeout 1 wget -q -O - http://{address}:8080/ || echo nothing");
+            cluster.until(&["exec", from, "--", "sh", "-c", &call], |said| said == if pass { to } else { "nothing" });
+        }
+    };
+    cluster.feed(&["create", "-f", "-"], &policy.to_string());
+    calls_pass(false);
+    cluster.ok(&["label", "namespace", "default", "friend=yes"]);
+    calls_pass(true);
+    cluster.ok(&["delete", "networkpolicy", "friends"]);
+}

@@ -195,6 +195,7 @@ fn a_second_machine_joins_serves_and_may_be_lost() {
     assert!(networks.contains("10.244.0.0/24") && networks.contains("10.244.1.0/24"), "{networks}");
 
     pods_reach_each_other(&cluster, &near);
+    crate::isolation::policies_hold_between_machines(&cluster);
 
     cluster.feed(&["apply", "-f", "-"], WORKLOADS);
     for workload in ["deployment/free", "statefulset/one"] {
@@ -235,7 +236,7 @@ fn a_second_machine_joins_serves_and_may_be_lost() {
     cluster.until(&["get", "pod", "one-0", "-o", "jsonpath={.metadata.uid}"], |uid| {
         !uid.is_empty() && !only.contains(uid)
     });
-    cluster.ok(&["wait", "--for=condition=Ready", "pod/one-0", "--timeout=60s"]);
+    cluster.ok(&["wait", "--for=condition=Ready", "pod/one-0", "pod/there", "--timeout=60s"]);
 }
 
 #[test]

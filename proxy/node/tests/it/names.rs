@@ -132,6 +132,20 @@ fn pods_and_the_node_find_services_and_the_world() {
     proxy.stop();
 }
 
+#[test]
+fn a_server_that_is_away_is_passed_over_and_answers_are_remembered() {
+    let (network, api) = (Network::new(), FakeApi::default());
+    serve_outside(&network);
+    let (proxy, file) = start(&network, &api);
+    let (found, away) = ((0, Some(IpAddr::from([192, 0, 2, 80]))), format!("nameserver {}\n", pod_address(2)));
+    std::fs::write(&file, format!("{away}nameserver {OUTSIDE}")).expect("written");
+    assert_eq!(ask(&network, "pod1", "www.example.org"), found);
+    std::fs::write(&file, away).expect("written");
+    assert_eq!(ask(&network, "pod1", "www.example.org"), found);
+    assert_eq!(ask(&network, "pod1", "ftp.example.org"), (2, None));
+    proxy.stop();
+}
+
 /// Whoever isn't a client of the Service can't use the node to ask others.
 #[test]
 fn the_port_itself_answers_nobody() {
