@@ -40,6 +40,7 @@ mod programs;
 mod quotas;
 mod registry;
 mod rights;
+mod scale;
 mod shares;
 mod shortages;
 mod silence;

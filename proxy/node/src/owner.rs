@@ -100,6 +100,7 @@ pub(crate) struct Owner {
     is_bare: bool,
     /// What was said to be left out already.
     skipped: BTreeSet<(ServiceName, Reason)>,
+    started: Instant,
     /// The pause after the next failure.
     pause: Duration,
     /// UDP endpoints whose connections the kernel is still to forget.
@@ -132,6 +133,7 @@ impl Owner {
             held: None,
             is_bare: false,
             skipped: BTreeSet::new(),
+            started: Instant::now(),
             pause: FIRST_PAUSE,
             gone: BTreeSet::new(),
             opened: Fronts::default(),
@@ -372,7 +374,7 @@ impl Owner {
             Ok(()) => {
                 let elapsed = begun.elapsed();
                 if is_first {
-                    tracing::info!(commands, ?elapsed, "the table is made");
+                    tracing::info!(commands, ?elapsed, since_start = ?self.started.elapsed(), "the table is made");
                     kernel::track_liberally();
                 } else {
                     tracing::debug!(commands, ?elapsed, "the table is in step");

@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 use tokio_util::sync::CancellationToken;
 
 use crate::api::{FakeApi, Kind};
-use crate::network::{NODE, Network, PODS, pod_address};
+use crate::network::{NODE, Network, PODS, must, pod_address};
 use crate::{eventually, runtime, service, terminating};
 
 const PORT: u16 = 9000;
@@ -380,4 +380,59 @@ fn what_does_no_harm_is_asked_again_if_a_kept_connection_closes() {
         |method| curl(&network, &["-X", method, "-o", "/dev/null", "-w", "%{http_code}", "http://a.example/late"]);
     assert_eq!(code("GET"), "200");
     assert_eq!(code("POST"), "502");
+}
+
+/// Debian's nginx on a host, until it is dropped.
+struct Nginx(std::process::Child, #[expect(dead_code, reason = "it goes with this")] tempfile::TempDir);
+
+impl Nginx {
+    fn start(network: &Network, host: &str, http: &str) -> Self {
+        let dir = tempfile::tempdir().expect("a folder");
+        let head =
+            "daemon off; pid pid; error_log stderr; events {} http { access_log off; keepalive_requests 1000000;";
+        std::fs::write(dir.path().join("conf"), format!("{head} {http} }}")).expect("written");
+        let mut nginx = Command::new("ip");
+        nginx.args(["netns", "exec", &network.name(host), "/usr/sbin/nginx", "-c", "conf", "-p"]).arg(dir.path());
+        Self(nginx.spawn().expect("nginx"), dir)
+    }
+}
+
+impl Drop for Nginx {
+    fn drop(&mut self) {
+        // Killed outright, it would leave its worker behind.
+        let _ = Command::new("kill").arg(self.0.id().to_string()).status();
+        let _ = self.0.wait();
+    }
+}
+
+/// One thread each, before the same server.
+#[test]
+#[ignore = "a measurement; needs nginx and wrk"]
+fn half_as_many_requests_pass_as_through_nginx() {
+    let (network, api) = (Network::new(), FakeApi::default());
+    let _running = start(&network, &api);
+    let mut slice = slice("one", &[0]);
+    slice["ports"][0]["port"] = 81.into();
+    api.put(Kind::EndpointSlice, slice);
+    ingress(&api, "none");
+    let _server = Nginx::start(&network, PODS[0], "server { listen 81; return 200 hello; }");
+    let passing = format!(
+        "upstream pods {{ server {}:81; keepalive 256; keepalive_requests 1000000; }} server {{ listen 81; location / {{
+        proxy_pass http://pods; proxy_http_version 1.1; proxy_set_header Connection ''; proxy_set_header Host $host;
+        proxy_set_header X-Forwarded-For $remote_addr; proxy_set_header X-Forwarded-Proto $scheme; }} }}",
+        pod_address(0)
+    );
+    let _theirs = Nginx::start(&network, "node", &passing);
+    let rate = |port: u16| -> f64 {
+        let (host, url) = (network.name("outside"), format!("http://{NODE}:{port}/"));
+        eventually("an answer", || curl(&network, &["-HHost: a.example", &url]) == "hello");
+        let said = must("ip", &["netns", "exec", &host, "wrk", "-t1", "-c64", "-d4", "-HHost: a.example", &url]);
+        assert!(!said.contains("Non-2xx") && !said.contains("errors"), "{said}");
+        said.lines().find_map(|line| line.strip_prefix("Requests/sec:")?.trim().parse().ok()).expect("a rate")
+    };
+    let mut runs: Vec<_> =
+        (0..5).map(|_| (rate(80), rate(81))).map(|(ours, theirs)| (ours / theirs, ours, theirs)).collect();
+    runs.sort_by(|a, b| a.0.total_cmp(&b.0));
+    println!("ratio, ours and nginx's requests a second: {runs:.2?}");
+    assert!(runs[2].0 >= 0.5);
 }
