@@ -1,12 +1,13 @@
-//! `cargo xtask bench store`: Keelson's store beside Debian's etcd, by the example `compare` of the benches; and
-//! `cargo xtask bench control-plane`: the whole control plane beside Kubernetes' own, by the example `beside`.
+//! `cargo xtask bench store`: Keelson's store beside Debian's etcd, by the example `compare` of the benches;
+//! `cargo xtask bench control-plane`: the whole control plane beside Kubernetes' own, by the example `beside`;
+//! `cargo xtask bench cluster`: controllers and the service network, by their tests at full size.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use anyhow::{Context, Result, bail};
 
-use crate::{cache_dir, cargo, install, interop, root, target_dir};
+use crate::{cache_dir, cargo, cargo_test_with, install, interop, root, target_dir};
 
 /// Builds what is needed and runs the comparison; `--keelson FILE` names a program that was built already, `--go` adds
 /// the rows of etcd's Go client, everything else is the example's.
@@ -52,6 +53,15 @@ pub(crate) fn control_plane(arguments: &[&str]) -> Result<()> {
         bail!("the comparison ended with {status}; logs of what failed are in {}", dir.display());
     }
     remove(&dir)
+}
+
+/// Runs the tests that measure, or those named, at full size and one at a time.
+pub(crate) fn cluster(names: &[&str]) -> Result<()> {
+    const MEASURING: &[&str] = &["scale::", "many::among", "names::many", "ingress::under_load"];
+    install::ensure(install::FOR_TESTS)?;
+    let names = if names.is_empty() { MEASURING } else { names };
+    let targets = [&["--test", "*", "--", "--nocapture", "--test-threads=1"], names].concat();
+    cargo_test_with("measuring", &targets, &[("KEELSON_MEASURE", "1".as_ref())])
 }
 
 /// Our program as it is put to use, built if it isn't there: the first time takes most of an hour on two cores.

@@ -66,6 +66,7 @@ pub(crate) const FOR_TESTS: &[Need] = &[
     need("curl", "curl", "asks the HTTP endpoints"),
     need("mkfs.ext4", "e2fsprogs", "formats a volume"),
     need("faketime", "faketime", "sets clocks"),
+    need("wrk", "wrk", "puts load on an Ingress"),
 ];
 
 /// To measure the store beside etcd.
@@ -153,24 +154,28 @@ pub(crate) fn is_root() -> bool {
     std::fs::metadata("/proc/self").is_ok_and(|m| std::os::unix::fs::MetadataExt::uid(&m) == 0)
 }
 
-/// Debian's own kubectl, of an old version, unpacked into `dir` beside whatever kubectl is installed.
-/// Without Debian's archive it is left out.
-pub(crate) fn debian_kubectl(dir: &Path) -> Result<Option<PathBuf>> {
-    let program = dir.join("usr/bin/kubectl");
+/// Of an old version, beside whatever kubectl is installed.
+pub(crate) const OLD_KUBECTL: Need = need("usr/bin/kubectl", "kubernetes-client", "the oldest kubectl that is tested");
+/// Installed, it would be started, and take the port of Ingresses.
+pub(crate) const NGINX: Need = need("usr/sbin/nginx", "nginx", "what Ingresses are compared with");
+
+/// A program of Debian's, unpacked into `dir` and not installed. None without Debian's archive.
+pub(crate) fn unpacked(Need { looked_for, package, why }: &Need, dir: &Path) -> Result<Option<PathBuf>> {
+    let program = dir.join(looked_for);
     if program.is_file() {
         return Ok(Some(program));
     }
     if !on_path("apt-get") || !on_path("dpkg-deb") {
         return Ok(None);
     }
-    println!("fetching: kubernetes-client (the oldest kubectl that is tested)");
+    println!("fetching: {package} ({why})");
     std::fs::create_dir_all(dir).with_context(|| format!("making {}", dir.display()))?;
-    let fetched = Command::new("apt-get").args(["download", "kubernetes-client"]).current_dir(dir).status();
+    let fetched = Command::new("apt-get").args(["download", package]).current_dir(dir).status();
     if !fetched.context("running apt-get download")?.success() {
         apt_get(&["update"])?;
-        let again = Command::new("apt-get").args(["download", "kubernetes-client"]).current_dir(dir).status();
+        let again = Command::new("apt-get").args(["download", package]).current_dir(dir).status();
         if !again.context("running apt-get download")?.success() {
-            bail!("apt-get download kubernetes-client failed");
+            bail!("apt-get download {package} failed");
         }
     }
     let entries = std::fs::read_dir(dir).with_context(|| format!("reading {}", dir.display()))?;
@@ -178,7 +183,7 @@ pub(crate) fn debian_kubectl(dir: &Path) -> Result<Option<PathBuf>> {
     let archive = archive.context("apt-get download left no package")?;
     let status = Command::new("dpkg-deb").arg("-x").arg(&archive).arg(dir).status().context("running dpkg-deb")?;
     if !status.success() || !program.is_file() {
-        bail!("{} holds no kubectl", archive.display());
+        bail!("{} holds no {looked_for}", archive.display());
     }
     Ok(Some(program))
 }

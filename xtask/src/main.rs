@@ -28,6 +28,7 @@ cargo xtask bench store [ARGUMENTS]  the store beside Debian's etcd, row by row:
                               --go for rows of etcd's Go client
 cargo xtask bench control-plane [ARGUMENTS]  API and scheduler beside Kubernetes' own, row by row: --rows RE, --repeat N,
                               --list, --kubernetes DIR for its programs
+cargo xtask bench cluster [NAME…]  1,000 nodes with 30,000 pods, 10,000 Services, names and Ingresses; or the tests named
 cargo xtask bench stages [--keep]  what a write passes, stage by stage, beside the baselines that are kept
 cargo xtask instructions [--renew]  that what a write passes takes no more instructions than it did
 cargo xtask interop etcd [RE]  etcd's own tests against `keelson store`, those whose names match
@@ -63,6 +64,7 @@ fn run(arguments: &[String]) -> Result<()> {
         ["test", "--computing"] => computing(),
         ["bench", "store", rest @ ..] => bench::store(rest),
         ["bench", "control-plane", rest @ ..] => bench::control_plane(rest),
+        ["bench", "cluster", names @ ..] => bench::cluster(names),
         ["bench", "stages", rest @ ..] => stages::run(rest),
         ["instructions", rest @ ..] => instructions::run(rest),
         ["interop", "etcd"] => interop_etcd("."),
@@ -317,12 +319,23 @@ fn test() -> Result<()> {
 /// Runs the workspace's tests of some targets. Never the examples, which the lints look at: to compile them takes a quarter of an
 /// hour, and no test runs them.
 fn cargo_test(what: &str, targets: &[&str]) -> Result<()> {
+    cargo_test_with(what, targets, &[])
+}
+
+fn cargo_test_with(what: &str, targets: &[&str], more: &[(&str, &OsStr)]) -> Result<()> {
     // Beside the kubectls that are installed, the tests use Debian's.
-    let old = install::debian_kubectl(&target_dir().join("kubectl-debian"))?.unwrap_or_default();
+    let old = install::unpacked(&install::OLD_KUBECTL, &target_dir().join("kubectl-debian"))?.unwrap_or_default();
+    let nginx =
+        install::unpacked(&install::NGINX, &target_dir().join("nginx-debian"))?.unwrap_or_else(|| "nginx".into());
     let wrapper = root().join("xtask/rustc-for-tests");
     let kubernetes = install::kubernetes_folder(&cache_dir()).join("bin");
-    let environment = [("KEELSON_KUBECTLS", &old), ("KEELSON_KUBERNETES", &kubernetes), ("RUSTC_WRAPPER", &wrapper)];
-    let environment = environment.map(|(name, path)| (name, path.as_os_str()));
+    let environment = [
+        ("KEELSON_KUBECTLS", &old),
+        ("KEELSON_KUBERNETES", &kubernetes),
+        ("KEELSON_NGINX", &nginx),
+        ("RUSTC_WRAPPER", &wrapper),
+    ];
+    let environment = [&environment.map(|(name, path)| (name, path.as_os_str())), more].concat();
     cargo_with(what, &[&["test", "--release", "--locked", "--workspace"], targets].concat(), &environment)
 }
 

@@ -1,6 +1,5 @@
-//! A large cluster, measured. Each wants the machine for itself, so they run only when asked for:
-//!
-//!     cargo test --release -p keelson scale:: -- --ignored --nocapture --test-threads 1
+//! A cluster, measured: a large one by `cargo xtask bench cluster`, which gives each of these the machine for itself, and a
+//! hundredth of it among the other tests.
 
 use std::process::Command;
 use std::time::Duration;
@@ -12,17 +11,45 @@ use crate::cluster::{Cluster, Running, kill, pid, text};
 use crate::containers::{Machine, cluster_with_image};
 use crate::nodes::joined;
 
-const RUNS: usize = 5;
-/// Three rounds of heartbeats.
-const IDLE: Duration = Duration::from_secs(30);
-
-fn thousand_nodes(flags: &[&str]) -> Cluster {
-    let cluster = Cluster::new();
-    cluster.up_with("hollow", &[&["--nodes=1000"], flags].concat());
-    cluster
+struct Size {
+    nodes: u32,
+    /// Of 300 pods each.
+    deployments: u32,
+    /// Pods of the Deployment that is updated.
+    replaced: u32,
+    services: u16,
+    runs: usize,
+    rest: Duration,
 }
 
-/// Shows what `keelson bench rollout` comes to.
+impl Size {
+    fn asked_for() -> Self {
+        if std::env::var_os("KEELSON_MEASURE").is_none() {
+            return Self {
+                nodes: 10,
+                deployments: 1,
+                replaced: 100,
+                services: 100,
+                runs: 1,
+                rest: Duration::from_secs(2),
+            };
+        }
+        let three_heartbeats = Duration::from_secs(30);
+        Self { nodes: 1000, deployments: 100, replaced: 10_000, services: 10_000, runs: 5, rest: three_heartbeats }
+    }
+
+    fn cluster(&self, flags: &[&str]) -> Cluster {
+        let cluster = Cluster::new();
+        cluster.up_with("hollow", &[&[format!("--nodes={}", self.nodes).as_str()], flags].concat());
+        cluster
+    }
+
+    fn fill(&self, cluster: &Cluster) {
+        roll_out(cluster, &[&format!("--deployments={}", self.deployments)]);
+    }
+}
+
+/// Shows what `keelson bench rollout` comes to, which fails unless all pods become available.
 fn roll_out(cluster: &Cluster, flags: &[&str]) {
     let kubeconfig = format!("--kubeconfig={}", cluster.data().join("kubeconfig").display());
     let output = cluster.keelson_plain(&[&["bench", "rollout", "--keep", &kubeconfig], flags].concat());
@@ -40,37 +67,42 @@ fn ticks(cluster: &Cluster) -> u64 {
     cluster.state()["components"].as_array().expect("components").iter().map(of).sum()
 }
 
-fn rest(cluster: &Cluster, with: &str) {
-    let before = ticks(cluster);
-    std::thread::sleep(IDLE);
-    println!("1,000 nodes at rest with {with}: {} % of a core", (ticks(cluster) - before) / IDLE.as_secs());
+#[test]
+fn many_pods_become_available() {
+    let size = Size::asked_for();
+    (0..size.runs).for_each(|_| size.fill(&size.cluster(&[])));
 }
 
 #[test]
-#[ignore = "a measurement"]
-fn thirty_thousand_pods_become_available() {
-    (0..RUNS).for_each(|_| roll_out(&thousand_nodes(&[]), &[]));
+fn all_pods_of_a_large_deployment_are_replaced() {
+    let size = Size::asked_for();
+    roll_out(&size.cluster(&[]), &["--deployments=1", &format!("--replicas={}", size.replaced), "--update"]);
 }
 
 #[test]
-#[ignore = "a measurement"]
-fn ten_thousand_pods_are_replaced() {
-    roll_out(&thousand_nodes(&[]), &["--deployments=1", "--replicas=10000", "--update"]);
+fn at_rest_only_heartbeats_are_written() {
+    let size = Size::asked_for();
+    let cluster = size.cluster(&[]);
+    let rest = |with: &str| {
+        let before = ticks(&cluster);
+        std::thread::sleep(size.rest);
+        let share = (ticks(&cluster) - before) / size.rest.as_secs();
+        println!("{} nodes at rest {with} pods: {share} % of a core", size.nodes);
+    };
+    std::thread::sleep(size.rest);
+    rest("without");
+    size.fill(&cluster);
+    let versions = || cluster.ok(&["get", "pods,deployments", "-o=jsonpath={..resourceVersion}"]);
+    let before = versions();
+    std::thread::sleep(size.rest);
+    rest("with");
+    assert!(versions() == before, "pods or Deployments were written");
 }
 
 #[test]
-#[ignore = "a measurement"]
-fn nodes_at_rest_cost_little() {
-    let cluster = thousand_nodes(&[]);
-    rest(&cluster, "no pods");
-    roll_out(&cluster, &[]);
-    rest(&cluster, "30,000 pods");
-}
-
-#[test]
-#[ignore = "a measurement"]
-fn the_controllers_hold_thirty_thousand_pods_in_little_memory() {
-    let cluster = thousand_nodes(&["--server-arg=api-only"]);
+fn the_controllers_hold_many_pods_in_little_memory() {
+    let size = Size::asked_for();
+    let cluster = size.cluster(&["--server-arg=api-only"]);
     let start = |arguments: &[&str]| {
         let mut command = Command::new(env!("CARGO_BIN_EXE_keelson"));
         Running(
@@ -84,8 +116,8 @@ fn the_controllers_hold_thirty_thousand_pods_in_little_memory() {
     };
     let _scheduler = start(&["scheduler"]);
     let controllers = start(&["controllers", "--root-ca-file=pki/cluster-ca.crt"]);
-    roll_out(&cluster, &[]);
-    std::thread::sleep(IDLE);
+    size.fill(&cluster);
+    std::thread::sleep(size.rest);
     let status = std::fs::read_to_string(format!("/proc/{}/status", controllers.0.id())).expect("a process");
     let megabytes = |field: &str| {
         let kibibytes = status.lines().find_map(|line| line.strip_prefix(field)?.strip_suffix("kB"));
@@ -112,22 +144,22 @@ async fn make_service(client: &kube::Client, number: u16) {
 }
 
 #[test]
-#[ignore = "a measurement"]
-fn a_node_serves_ten_thousand_services_soon() {
+fn an_agent_that_begins_without_a_table_makes_it() {
+    let size = Size::asked_for();
     let _machine = Machine::take();
     let cluster = cluster_with_image();
     let far = joined(&cluster);
     tokio::runtime::Runtime::new().expect("a runtime").block_on(async {
         let client = cluster.client(None).await;
-        futures::stream::iter(0..10_000).for_each_concurrent(16, |number| make_service(&client, number)).await;
+        futures::stream::iter(0..size.services).for_each_concurrent(16, |number| make_service(&client, number)).await;
     });
     let made = || -> Vec<String> {
         let log = std::fs::read_to_string(format!("{}/logs/agent.log", far.data())).expect("a log");
         log.lines().filter_map(|line| Some(line.split_once("the table is made")?.1.to_owned())).collect()
     };
-    for _ in 0..RUNS {
+    for _ in 0..size.runs {
         // Until the others have come to rest, and the supervisor takes the next end for no series.
-        std::thread::sleep(IDLE / 2);
+        std::thread::sleep(size.rest / 2);
         let before = made().len();
         far.run("nft", &["delete", "table", "ip", "keelson"]);
         kill(pid(far.data().as_ref(), "agent"));

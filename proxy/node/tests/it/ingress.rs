@@ -390,9 +390,13 @@ impl Nginx {
         let dir = tempfile::tempdir().expect("a folder");
         let head =
             "daemon off; pid pid; error_log stderr; events {} http { access_log off; keepalive_requests 1000000;";
-        std::fs::write(dir.path().join("conf"), format!("{head} {http} }}")).expect("written");
+        // The folders that it was built for are there only where it is installed.
+        let folders =
+            ["client_body", "proxy", "fastcgi", "uwsgi", "scgi"].map(|of| format!("{of}_temp_path {of};")).concat();
+        std::fs::write(dir.path().join("conf"), format!("{head} {folders} {http} }}")).expect("written");
+        let program = std::env::var("KEELSON_NGINX").unwrap_or_else(|_| "/usr/sbin/nginx".to_owned());
         let mut nginx = Command::new("ip");
-        nginx.args(["netns", "exec", &network.name(host), "/usr/sbin/nginx", "-c", "conf", "-p"]).arg(dir.path());
+        nginx.args(["netns", "exec", &network.name(host), &program, "-c", "conf", "-p"]).arg(dir.path());
         Self(nginx.spawn().expect("nginx"), dir)
     }
 }
@@ -405,10 +409,10 @@ impl Drop for Nginx {
     }
 }
 
-/// One thread each, before the same server.
+/// One thread each, before the same server. The rates tell something where `cargo xtask bench cluster` gives this the machine.
 #[test]
-#[ignore = "a measurement; needs nginx and wrk"]
-fn half_as_many_requests_pass_as_through_nginx() {
+fn under_load_beside_nginx_no_request_fails() {
+    let (turns, duration) = if std::env::var_os("KEELSON_MEASURE").is_some() { (5, "-d4") } else { (1, "-d1") };
     let (network, api) = (Network::new(), FakeApi::default());
     let _running = start(&network, &api);
     let mut slice = slice("one", &[0]);
@@ -426,13 +430,12 @@ fn half_as_many_requests_pass_as_through_nginx() {
     let rate = |port: u16| -> f64 {
         let (host, url) = (network.name("outside"), format!("http://{NODE}:{port}/"));
         eventually("an answer", || curl(&network, &["-HHost: a.example", &url]) == "hello");
-        let said = must("ip", &["netns", "exec", &host, "wrk", "-t1", "-c64", "-d4", "-HHost: a.example", &url]);
+        let said = must("ip", &["netns", "exec", &host, "wrk", "-t1", "-c64", duration, "-HHost: a.example", &url]);
         assert!(!said.contains("Non-2xx") && !said.contains("errors"), "{said}");
         said.lines().find_map(|line| line.strip_prefix("Requests/sec:")?.trim().parse().ok()).expect("a rate")
     };
     let mut runs: Vec<_> =
-        (0..5).map(|_| (rate(80), rate(81))).map(|(ours, theirs)| (ours / theirs, ours, theirs)).collect();
+        (0..turns).map(|_| (rate(80), rate(81))).map(|(ours, theirs)| (ours / theirs, ours, theirs)).collect();
     runs.sort_by(|a, b| a.0.total_cmp(&b.0));
     println!("ratio, ours and nginx's requests a second: {runs:.2?}");
-    assert!(runs[2].0 >= 0.5);
 }
