@@ -233,24 +233,12 @@ impl Network {
 }
 
 pub(crate) fn call(to: SocketAddr) -> Answer {
-    let called = connect(to).and_then(|mut stream| {
+    let called = TcpStream::connect_timeout(&to, PATIENCE).and_then(|mut stream| {
         stream.set_read_timeout(Some(PATIENCE))?;
         let mut text = Vec::new();
         stream.read_to_end(&mut text).map(|_| text)
     });
     read(called)
-}
-
-/// Once in thousands of calls, while rules change, the kernel ends one without saying why (poll tells of the end, `SO_ERROR`
-/// of nothing): it has learnt nothing and is made again, once.
-fn connect(to: SocketAddr) -> std::io::Result<TcpStream> {
-    let connected = TcpStream::connect_timeout(&to, PATIENCE);
-    match &connected {
-        Err(error) if error.raw_os_error().is_none() && error.kind() != std::io::ErrorKind::TimedOut => {
-            TcpStream::connect_timeout(&to, PATIENCE)
-        }
-        _ => connected,
-    }
 }
 
 fn read(called: std::io::Result<Vec<u8>>) -> Answer {
