@@ -68,9 +68,8 @@ impl Fronts {
 /// Where an element may lead, from whichever client.
 fn endpoints(ruleset: &Ruleset, key: Key, verdict: &Verdict) -> BTreeSet<Place> {
     let mut found = BTreeSet::new();
-    if let (Key::Service(address, protocol, port), Verdict::Pick(_)) = (key, verdict) {
-        let numbered = |number| Key::Endpoint(address, protocol, port, number);
-        for (_, verdict) in ruleset.elements.range(numbered(0)..=numbered(u32::MAX)) {
+    if let (Verdict::Pick(_), Some(first), Some(last)) = (verdict, key.endpoint(0), key.endpoint(u32::MAX)) {
+        for (_, verdict) in ruleset.elements.range(first..=last) {
             if let Verdict::Dnat(address, port) = verdict {
                 found.insert((*address, *port));
             }
@@ -99,9 +98,13 @@ mod tests {
     use crate::ruleset::tests::node;
 
     fn ruleset(protocol: &str, node_port: Option<u16>, endpoints: u8) -> Ruleset {
+        with_policy("Cluster", protocol, node_port, endpoints)
+    }
+
+    fn with_policy(policy: &str, protocol: &str, node_port: Option<u16>, endpoints: u8) -> Ruleset {
         let service = json!({"metadata": {"namespace": "default", "name": "web"},
             "spec": {"type": if node_port.is_some() { "NodePort" } else { "ClusterIP" }, "clusterIP": "10.96.0.1",
-                "ports": [{"port": 53, "protocol": protocol, "nodePort": node_port}]}});
+                "externalTrafficPolicy": policy, "ports": [{"port": 53, "protocol": protocol, "nodePort": node_port}]}});
         let endpoints: Vec<Value> = (1..=endpoints).map(|last| json!({"addresses": [pod(last).0]})).collect();
         let slice = json!({"addressType": "IPv4", "endpoints": endpoints, "ports": [{"port": 5353, "protocol": protocol}],
             "metadata": {"namespace": "default", "name": "web", "labels": {"kubernetes.io/service-name": "web"}}});
@@ -115,12 +118,14 @@ mod tests {
 
     #[test]
     fn only_endpoints_may_answer() {
-        let (front, other) = (([10, 96, 0, 1].into(), 53), ([10, 96, 0, 1].into(), 54));
+        let other = ([10, 96, 0, 1].into(), 54);
         // By elements alone, by a rule for each, by a map in a rule.
-        for (node_port, endpoints) in [(None, 2), (Some(30_053), 2), (Some(30_053), 12)] {
-            let fronts = Fronts::opened(None, &ruleset("UDP", node_port, endpoints));
-            assert!((1..=endpoints).all(|last| !fronts.is_astray(front, pod(last))));
-            assert!(fronts.is_astray(front, front) && fronts.is_astray(front, pod(endpoints + 1)));
+        for (policy, endpoints) in [("Cluster", 2), ("Local", 2), ("Local", 12)] {
+            let fronts = Fronts::opened(None, &with_policy(policy, "UDP", Some(30_053), endpoints));
+            for front in [([10, 96, 0, 1].into(), 53), ([192, 168, 0, 1].into(), 30_053)] {
+                assert!((1..=endpoints).all(|last| !fronts.is_astray(front, pod(last))));
+                assert!(fronts.is_astray(front, front) && fronts.is_astray(front, pod(endpoints + 1)));
+            }
             assert!(!fronts.is_astray(other, other));
         }
     }

@@ -15,7 +15,7 @@ use k8s_openapi::api::discovery::v1::EndpointSlice;
 
 use crate::node::{Cidr, Node};
 use crate::observed::{self, Endpoint, Endpoints, Port, Protocol, Reason, ServiceName};
-use crate::pick::Pick;
+use crate::pick::{ENDPOINTS_MAX, Pick, Way};
 use crate::rule::{Action, Name, PortPath, Rule, Source};
 
 #[cfg(test)]
@@ -36,6 +36,8 @@ pub enum Key {
     RefusedService(IpAddr, Protocol, u16),
     /// A Service's address and port, and the number of one of its endpoints.
     Endpoint(IpAddr, Protocol, u16, u32),
+    /// A port of the node, and the number of one of its endpoints.
+    NodeEndpoint(Protocol, u16, u32),
 }
 
 impl Key {
@@ -48,6 +50,16 @@ impl Key {
             Self::RefusedNodePort(..) => "refused-node-ports",
             Self::RefusedService(..) => "refused-services",
             Self::Endpoint(..) => "endpoints",
+            Self::NodeEndpoint(..) => "node-endpoints",
+        }
+    }
+
+    /// The key of an endpoint that is drawn for those who call this, if this is a port.
+    pub(crate) fn endpoint(self, number: u32) -> Option<Self> {
+        match self {
+            Self::Service(address, protocol, port) => Some(Self::Endpoint(address, protocol, port, number)),
+            Self::NodePort(protocol, port) => Some(Self::NodeEndpoint(protocol, port, number)),
+            _ => None,
         }
     }
 }
@@ -61,6 +73,7 @@ impl fmt::Display for Key {
             }
             Self::NodePort(protocol, port) | Self::RefusedNodePort(protocol, port) => write!(f, "{protocol} . {port}"),
             Self::Endpoint(address, protocol, port, number) => write!(f, "{address} . {protocol} . {port} . {number}"),
+            Self::NodeEndpoint(protocol, port, number) => write!(f, "{protocol} . {port} . {number}"),
         }
     }
 }
@@ -122,7 +135,7 @@ impl Ruleset {
             Key::NodePort(protocol, port) | Key::RefusedNodePort(protocol, port) => {
                 are_free(&[Key::NodePort(protocol, port), Key::RefusedNodePort(protocol, port)])
             }
-            Key::Endpoint(..) => true,
+            Key::Endpoint(..) | Key::NodeEndpoint(..) => true,
         })
     }
 
@@ -220,6 +233,12 @@ fn shares(chains: Vec<Name>) -> Vec<Rule> {
     chains.into_iter().enumerate().map(|(index, chain)| Rule::new(source(index), Action::Goto(chain))).collect()
 }
 
+/// Rules that let only a load balancer's source ranges pass.
+fn firewall(port: &Port, path: &PortPath) -> Vec<Rule> {
+    let allowed = |range: &Cidr| Rule::new(Source::Range(*range), Action::Goto(path.external()));
+    port.ranges.iter().map(allowed).chain([Rule::new(Source::Any, Action::Drop)]).collect()
+}
+
 /// Which endpoints a port has.
 #[derive(Clone, Copy)]
 struct Has {
@@ -262,12 +281,27 @@ impl<'a> Builder<'a> {
         let (all, local) = (near(endpoints), usable(endpoints, |e| e.local));
         let has = Has { any: !all.is_empty(), local: !local.is_empty() };
         let by_address = self.cluster_ip(port, &path, has);
-        let from_outside = self.outside(port, &path, has);
-        let places = if port.internal_local { &local } else { &all };
-        let is_plain = by_address && !from_outside && port.affinity.is_none();
-        if let Some(pick) = Pick::among(places.len()).filter(|_| is_plain) {
-            return self.pick(port, pick, places);
+        let ways = self.ways_from_outside(port, &path, has);
+        let from_outside = !ways.is_empty();
+        let is_walled = ways.iter().any(|(_, chain)| *chain == path.firewall());
+        let tells_callers_apart = port.affinity.is_some() || is_walled || (from_outside && port.external_local);
+        if !tells_callers_apart && endpoints.len() <= ENDPOINTS_MAX {
+            if by_address {
+                let key = Key::Service(port.address, port.protocol, port.port);
+                self.pick(key, Way::ClusterIp, if port.internal_local { &local } else { &all });
+            }
+            for (key, _) in ways {
+                self.pick(key, if matches!(key, Key::NodePort(..)) { Way::NodePort } else { Way::External }, &all);
+            }
+            return;
         }
+        if is_walled {
+            self.ruleset.chains.insert(path.firewall(), firewall(port, &path));
+        }
+        if from_outside {
+            self.ruleset.chains.insert(path.external(), self.external(port, &path, has));
+        }
+        self.ruleset.elements.extend(ways.into_iter().map(|(key, chain)| (key, Verdict::Goto(chain))));
         // Even with the policy Local, what comes from pods and the node itself goes to all endpoints.
         let cluster_used = (by_address && !port.internal_local) || from_outside;
         let local_used = (by_address && port.internal_local) || (from_outside && port.external_local);
@@ -279,15 +313,12 @@ impl<'a> Builder<'a> {
         }
     }
 
-    /// Leads a port to its endpoints by elements alone.
-    fn pick(&mut self, port: &Port, pick: Pick, places: &[(IpAddr, u16)]) {
+    /// Leads one way to a port to its endpoints by elements alone, if it has any.
+    fn pick(&mut self, key: Key, way: Way, places: &[(IpAddr, u16)]) {
         let elements = &mut self.ruleset.elements;
-        elements.insert(Key::Service(port.address, port.protocol, port.port), Verdict::Pick(pick));
+        elements.extend(Pick::among(way, places.len()).map(|pick| (key, Verdict::Pick(pick))));
         for (number, (address, target)) in (0..).zip(places) {
-            elements.insert(
-                Key::Endpoint(port.address, port.protocol, port.port, number),
-                Verdict::Dnat(*address, *target),
-            );
+            elements.extend(key.endpoint(number).map(|key| (key, Verdict::Dnat(*address, *target))));
         }
     }
 
@@ -309,8 +340,8 @@ impl<'a> Builder<'a> {
         has.any
     }
 
-    /// Leads what comes from outside to its endpoints; whether something does, and there are any.
-    fn outside(&mut self, port: &'a Port, path: &PortPath, has: Has) -> bool {
+    /// Claims what the port is called by from outside, each with the chain that it would lead to. Without endpoints all are refused.
+    fn ways_from_outside(&mut self, port: &'a Port, path: &PortPath, has: Has) -> Vec<(Key, Name)> {
         let (protocol, number) = (port.protocol, port.port);
         let mut ways: Vec<(Key, Key, Name)> = Vec::new();
         if let Some(node_port) = port.node_port {
@@ -327,20 +358,9 @@ impl<'a> Builder<'a> {
         ways.retain(|(key, ..)| self.claim(*key, port));
         if !has.any {
             self.ruleset.elements.extend(ways.into_iter().map(|(_, refused, _)| (refused, Verdict::Member)));
-            return false;
+            return Vec::new();
         }
-        if ways.iter().any(|(_, _, chain)| *chain == path.firewall()) {
-            let allowed = |range: &Cidr| Rule::new(Source::Range(*range), Action::Goto(path.external()));
-            let mut rules: Vec<Rule> = port.ranges.iter().map(allowed).collect();
-            rules.push(Rule::new(Source::Any, Action::Drop));
-            self.ruleset.chains.insert(path.firewall(), rules);
-        }
-        if !ways.is_empty() {
-            self.ruleset.chains.insert(path.external(), self.external(port, path, has));
-        }
-        let is_used = !ways.is_empty();
-        self.ruleset.elements.extend(ways.into_iter().map(|(key, _, chain)| (key, Verdict::Goto(chain))));
-        is_used
+        ways.into_iter().map(|(key, _, chain)| (key, chain)).collect()
     }
 
     /// Whether the port may have that key; notes the conflict if another port has it.
@@ -354,7 +374,7 @@ impl<'a> Builder<'a> {
             Key::NodePort(protocol, number) | Key::RefusedNodePort(protocol, number) => {
                 format!("node port {number}/{protocol}")
             }
-            Key::ClusterIp(_) | Key::Endpoint(..) => key.to_string(),
+            Key::ClusterIp(_) | Key::Endpoint(..) | Key::NodeEndpoint(..) => key.to_string(),
         };
         let owner = format!("{}/{}", owner.0, owner.1);
         self.skipped.insert((port.service.clone(), Reason::Taken { what, owner }));

@@ -138,7 +138,10 @@ pub fn left_behind(old: &Ruleset, new: &Ruleset) -> BTreeSet<(IpAddr, u16)> {
     let picked = |ruleset: &Ruleset| -> BTreeSet<_> {
         let all = ruleset.elements.iter().filter_map(|element| match element {
             (Key::Endpoint(service, Protocol::Udp, number, _), Verdict::Dnat(address, port)) => {
-                Some(((*service, *number), (*address, *port)))
+                Some(((Some(*service), *number), (*address, *port)))
+            }
+            (Key::NodeEndpoint(Protocol::Udp, number, _), Verdict::Dnat(address, port)) => {
+                Some(((None, *number), (*address, *port)))
             }
             _ => None,
         });
@@ -240,6 +243,7 @@ fn reset(f: &mut fmt::Formatter<'_>, node: &Node) -> fmt::Result {
 	set refused-node-ports {{ type inet_proto . inet_service; }}
 	set refused-services {{ type {kind} . inet_proto . inet_service; }}
 	map endpoints {{ typeof {ip} daddr . meta l4proto . th dport . numgen random mod 1 : {ip} daddr . th dport; }}
+	map node-endpoints {{ typeof meta l4proto . th dport . numgen random mod 1 : {ip} daddr . th dport; }}
 	set hairpins {{ type {kind} . {kind}; size 65536; flags dynamic, timeout; timeout 1m; }}
 {picks}	chain services {{
 		{ip} daddr @cluster-ips {ip} saddr != {pods} meta mark set meta mark or {mark}

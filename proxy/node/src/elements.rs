@@ -94,6 +94,7 @@ fn put_element(bytes: &mut Vec<u8>, key: &Key, verdict: Option<&Verdict>) {
         Key::Endpoint(address, protocol, port, number) => {
             fields.address(address).protocol(protocol).port(port).and(&number.to_ne_bytes())
         }
+        Key::NodeEndpoint(protocol, port, number) => fields.protocol(protocol).port(port).and(&number.to_ne_bytes()),
     });
     match verdict {
         None | Some(Verdict::Member) => {}

@@ -62,30 +62,22 @@ fn check(spec: Value, endpoints: &str, expected: Expect) {
 }
 
 #[test]
-fn endpoints_share_the_connections() {
+fn each_way_to_a_port_draws_among_its_endpoints() {
     check(
-        json!({}),
+        json!({"externalIPs": ["192.0.2.7"], "internalTrafficPolicy": "Local"}),
         "2:here 3:there 4:there",
         expect![[r#"
-            add chain cluster/default/web/tcp/80
-            add chain endpoint/default/web/tcp/80/10.244.0.2/8080
-            add chain endpoint/default/web/tcp/80/10.244.0.3/8080
-            add chain endpoint/default/web/tcp/80/10.244.0.4/8080
-            add chain external/default/web/tcp/80
-            add rule cluster/default/web/tcp/80 numgen random mod 3 == 0 goto endpoint/default/web/tcp/80/10.244.0.2/8080
-            add rule cluster/default/web/tcp/80 numgen random mod 2 == 0 goto endpoint/default/web/tcp/80/10.244.0.3/8080
-            add rule cluster/default/web/tcp/80 goto endpoint/default/web/tcp/80/10.244.0.4/8080
-            add rule endpoint/default/web/tcp/80/10.244.0.2/8080 ip saddr 10.244.0.2 meta mark set meta mark or 0x4000
-            add rule endpoint/default/web/tcp/80/10.244.0.2/8080 meta l4proto tcp dnat to 10.244.0.2:8080
-            add rule endpoint/default/web/tcp/80/10.244.0.3/8080 ip saddr 10.244.0.3 meta mark set meta mark or 0x4000
-            add rule endpoint/default/web/tcp/80/10.244.0.3/8080 meta l4proto tcp dnat to 10.244.0.3:8080
-            add rule endpoint/default/web/tcp/80/10.244.0.4/8080 ip saddr 10.244.0.4 meta mark set meta mark or 0x4000
-            add rule endpoint/default/web/tcp/80/10.244.0.4/8080 meta l4proto tcp dnat to 10.244.0.4:8080
-            add rule external/default/web/tcp/80 meta mark set meta mark or 0x4000
-            add rule external/default/web/tcp/80 goto cluster/default/web/tcp/80
             add element cluster-ips { 10.96.0.1 }
-            add element services { 10.96.0.1 . tcp . 80 : goto cluster/default/web/tcp/80 }
-            add element node-ports { tcp . 30080 : goto external/default/web/tcp/80 }
+            add element services { 10.96.0.1 . tcp . 80 : goto pick/1 }
+            add element services { 192.0.2.7 . tcp . 80 : goto external-pick/4 }
+            add element node-ports { tcp . 30080 : goto node-pick/4 }
+            add element endpoints { 10.96.0.1 . tcp . 80 . 0 : 10.244.0.2 . 8080 }
+            add element endpoints { 192.0.2.7 . tcp . 80 . 0 : 10.244.0.2 . 8080 }
+            add element endpoints { 192.0.2.7 . tcp . 80 . 1 : 10.244.0.3 . 8080 }
+            add element endpoints { 192.0.2.7 . tcp . 80 . 2 : 10.244.0.4 . 8080 }
+            add element node-endpoints { tcp . 30080 . 0 : 10.244.0.2 . 8080 }
+            add element node-endpoints { tcp . 30080 . 1 : 10.244.0.3 . 8080 }
+            add element node-endpoints { tcp . 30080 . 2 : 10.244.0.4 . 8080 }
         "#]],
     );
 }
@@ -109,7 +101,7 @@ fn a_plain_service_has_no_chain() {
 #[test]
 fn many_endpoints_share_by_a_map() {
     let words: Vec<String> = (2..12).map(|number| format!("{number}:here")).collect();
-    let built = build(&node(false), &[service(json!({}))], &[slice(&words.join(" "))]);
+    let built = build(&node(false), &[service(json!({"externalTrafficPolicy": "Local"}))], &[slice(&words.join(" "))]);
     let path = PortPath::new(&("default".to_owned(), "web".to_owned()), Protocol::Tcp, 80);
     let rules: Vec<String> = built.ruleset.chains[&path.cluster()].iter().map(ToString::to_string).collect();
     expect!["numgen random mod 10 vmap { 0 : goto endpoint/default/web/tcp/80/10.244.0.2/8080, 1 : goto endpoint/default/web/tcp/80/10.244.0.3/8080, 2 : goto endpoint/default/web/tcp/80/10.244.0.4/8080, 3 : goto endpoint/default/web/tcp/80/10.244.0.5/8080, 4 : goto endpoint/default/web/tcp/80/10.244.0.6/8080, 5 : goto endpoint/default/web/tcp/80/10.244.0.7/8080, 6 : goto endpoint/default/web/tcp/80/10.244.0.8/8080, 7 : goto endpoint/default/web/tcp/80/10.244.0.9/8080, 8 : goto endpoint/default/web/tcp/80/10.244.0.10/8080, 9 : goto endpoint/default/web/tcp/80/10.244.0.11/8080 }"].assert_eq(&rules.join("\n"));
@@ -266,7 +258,8 @@ fn clients_stay_with_their_endpoint() {
 /// Without the bridge's help a neighbour's answer must come back through the node.
 #[test]
 fn neighbours_are_masqueraded_if_asked_for() {
-    let rules = |is_asked_for| script(&node(is_asked_for), &[service(json!({}))], &[slice("2:here 3:there")]);
+    let web = [service(json!({"externalTrafficPolicy": "Local"}))];
+    let rules = |is_asked_for| script(&node(is_asked_for), &web, &[slice("2:here 3:there")]);
     let (usual, asked_for) = (rules(false), rules(true));
     let more: Vec<&str> = asked_for.lines().filter(|line| !usual.contains(line)).collect();
     expect![
@@ -364,17 +357,11 @@ fn an_address_has_one_owner() {
     second.metadata.name = Some("zebra".to_owned());
     let services = [second, service(json!({}))];
     expect![[r#"
-        add chain cluster/default/web/tcp/80
-        add chain endpoint/default/web/tcp/80/10.244.0.2/8080
-        add chain external/default/web/tcp/80
-        add rule cluster/default/web/tcp/80 goto endpoint/default/web/tcp/80/10.244.0.2/8080
-        add rule endpoint/default/web/tcp/80/10.244.0.2/8080 ip saddr 10.244.0.2 meta mark set meta mark or 0x4000
-        add rule endpoint/default/web/tcp/80/10.244.0.2/8080 meta l4proto tcp dnat to 10.244.0.2:8080
-        add rule external/default/web/tcp/80 meta mark set meta mark or 0x4000
-        add rule external/default/web/tcp/80 goto cluster/default/web/tcp/80
         add element cluster-ips { 10.96.0.1 }
-        add element services { 10.96.0.1 . tcp . 80 : goto cluster/default/web/tcp/80 }
-        add element node-ports { tcp . 30080 : goto external/default/web/tcp/80 }
+        add element services { 10.96.0.1 . tcp . 80 : goto pick/1 }
+        add element node-ports { tcp . 30080 : goto node-pick/1 }
+        add element endpoints { 10.96.0.1 . tcp . 80 . 0 : 10.244.0.2 . 8080 }
+        add element node-endpoints { tcp . 30080 . 0 : 10.244.0.2 . 8080 }
         skipped default/zebra: 10.96.0.1:80/tcp belongs to default/web
         skipped default/zebra: node port 30080/tcp belongs to default/web
     "#]]
@@ -390,7 +377,7 @@ fn endpoints_with_special_addresses_are_left_out() {
         endpoint.addresses = vec![address.to_owned()];
     }
     let built = build(&node(false), &[service(json!({}))], &[special]);
-    assert!(built.ruleset.chains.is_empty());
+    assert_eq!(built, build(&node(false), &[service(json!({}))], []));
 }
 
 /// Each family's rules are made of what a Service and its slices have of that family.
@@ -444,6 +431,6 @@ fn special_addresses_of_ipv6_are_left_out() {
         let mut slice = slice("2:here");
         slice.address_type = "IPv6".to_owned();
         slice.endpoints.iter_mut().flatten().for_each(|endpoint| endpoint.addresses = vec![special.to_owned()]);
-        assert!(build(&node, [&web], [&slice]).ruleset.chains.is_empty(), "{special}");
+        assert_eq!(build(&node, [&web], [&slice]), build(&node, [&web], []), "{special}");
     }
 }

@@ -275,9 +275,14 @@ fn the_fixed_parts() {
         	set refused-node-ports { type inet_proto . inet_service; }
         	set refused-services { type ipv4_addr . inet_proto . inet_service; }
         	map endpoints { typeof ip daddr . meta l4proto . th dport . numgen random mod 1 : ip daddr . th dport; }
+        	map node-endpoints { typeof meta l4proto . th dport . numgen random mod 1 : ip daddr . th dport; }
         	set hairpins { type ipv4_addr . ipv4_addr; size 65536; flags dynamic, timeout; timeout 1m; }
         	chain pick/1 { dnat ip to ip daddr . meta l4proto . th dport . numgen random mod 1 map @endpoints; }
         	chain pick/2 { dnat ip to ip daddr . meta l4proto . th dport . numgen random mod 2 map @endpoints; dnat ip to ip daddr . meta l4proto . th dport . numgen random mod 1 map @endpoints; }
+        	chain external-pick/1 { meta mark set meta mark or 0x4000; goto pick/1; }
+        	chain external-pick/2 { meta mark set meta mark or 0x4000; goto pick/2; }
+        	chain node-pick/1 { meta mark set meta mark or 0x4000; dnat ip to meta l4proto . th dport . numgen random mod 1 map @node-endpoints; }
+        	chain node-pick/2 { meta mark set meta mark or 0x4000; dnat ip to meta l4proto . th dport . numgen random mod 2 map @node-endpoints; dnat ip to meta l4proto . th dport . numgen random mod 1 map @node-endpoints; }
         	chain services {
         		ip daddr @cluster-ips ip saddr != 10.244.0.0/16 meta mark set meta mark or 0x4000
         		ip daddr . meta l4proto . th dport vmap @services
@@ -330,6 +335,25 @@ fn an_endpoint_comes_and_another_goes() {
     .assert_eq(&between(&one(None, &[2, 3]), &one(None, &[3, 4])).to_string());
 }
 
+/// Also if only the node port has it no more, while the cluster IP still leads there.
+#[test]
+fn an_endpoint_of_udp_that_a_node_port_loses_is_left_behind() {
+    let with = |node_port| {
+        let (external_local, internal_local, endpoints) = (false, false, [(2, true, 0)].into());
+        let drawn = Drawn { address: 1, port: 0, node_port, external_local, internal_local, affinity: None, endpoints };
+        let (mut service, mut slice) = objects(1, &drawn);
+        service
+            .spec
+            .iter_mut()
+            .flat_map(|spec| spec.ports.iter_mut().flatten())
+            .for_each(|port| port.protocol = Some("UDP".into()));
+        slice.ports.iter_mut().flatten().for_each(|port| port.protocol = Some("UDP".into()));
+        build(&crate::ruleset::tests::node(false), [&service], [&slice]).ruleset
+    };
+    assert_eq!(left_behind(&with(Some(0)), &with(None)), [([10, 244, 0, 2].into(), 8080)].into());
+    assert_eq!(left_behind(&with(None), &with(Some(0))), [].into());
+}
+
 /// Who is remembered for an endpoint stays so when another endpoint goes.
 #[test]
 fn clients_outlive_their_neighbours() {
@@ -374,9 +398,14 @@ fn the_fixed_parts_of_ipv6() {
         	set refused-node-ports { type inet_proto . inet_service; }
         	set refused-services { type ipv6_addr . inet_proto . inet_service; }
         	map endpoints { typeof ip6 daddr . meta l4proto . th dport . numgen random mod 1 : ip6 daddr . th dport; }
+        	map node-endpoints { typeof meta l4proto . th dport . numgen random mod 1 : ip6 daddr . th dport; }
         	set hairpins { type ipv6_addr . ipv6_addr; size 65536; flags dynamic, timeout; timeout 1m; }
         	chain pick/1 { dnat ip6 to ip6 daddr . meta l4proto . th dport . numgen random mod 1 map @endpoints; }
         	chain pick/2 { dnat ip6 to ip6 daddr . meta l4proto . th dport . numgen random mod 2 map @endpoints; dnat ip6 to ip6 daddr . meta l4proto . th dport . numgen random mod 1 map @endpoints; }
+        	chain external-pick/1 { meta mark set meta mark or 0x4000; goto pick/1; }
+        	chain external-pick/2 { meta mark set meta mark or 0x4000; goto pick/2; }
+        	chain node-pick/1 { meta mark set meta mark or 0x4000; dnat ip6 to meta l4proto . th dport . numgen random mod 1 map @node-endpoints; }
+        	chain node-pick/2 { meta mark set meta mark or 0x4000; dnat ip6 to meta l4proto . th dport . numgen random mod 2 map @node-endpoints; dnat ip6 to meta l4proto . th dport . numgen random mod 1 map @node-endpoints; }
         	chain services {
         		ip6 daddr @cluster-ips ip6 saddr != fd00:10:244::/64 meta mark set meta mark or 0x4000
         		ip6 daddr . meta l4proto . th dport vmap @services

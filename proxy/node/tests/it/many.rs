@@ -10,9 +10,10 @@ fn plain(api: &FakeApi, pods: &[usize]) {
 }
 
 /// Waits until a pod's call is answered. Each try is short: a first packet that is lost is sent again only after a second.
+/// The kernel remembers those that came before the rules, and refuses who has such a port again: this pod makes no other calls.
 fn is_served(network: &Network) {
     let connects = || std::net::TcpStream::connect_timeout(&(WEB, 80).into(), Duration::from_millis(2)).is_ok();
-    network.inside(PODS[2], move || eventually("an answer", connects)).join().expect("a caller");
+    network.inside(PODS[1], move || eventually("an answer", connects)).join().expect("a caller");
 }
 
 #[test]
@@ -52,22 +53,35 @@ fn among_ten_thousand_services_endpoints_change_and_no_call_fails() {
     let (network, api) = (Network::new(), FakeApi::default());
     for number in 0..10_000 {
         let (name, [high, low]) = (format!("s{number}"), u16::to_be_bytes(number));
-        let ports = json!({"ports": [{"name": "tcp", "port": 80}]});
-        api.put(Kind::Service, service(&name, [10, 97, high, low].into(), None, ports));
+        let node_port = (number % 10 == 0).then_some(31_000 + number / 10);
+        let ports = json!({"ports": [{"name": "tcp", "port": 80, "nodePort": node_port}]});
+        api.put(Kind::Service, service(&name, [10, 97, high, low].into(), node_port, ports));
         let mut slice = slice(&name, &[]);
         slice["endpoints"] = (0..5).map(|at| json!({"addresses": [format!("10.{at}.{high}.{low}")]})).collect();
         api.put(Kind::EndpointSlice, slice);
     }
-    plain(&api, &[0]);
+    web(&api, &[0], json!({}));
     api.prepare_list(Kind::Service);
     api.prepare_list(Kind::EndpointSlice);
     let begun = Instant::now();
     let proxy = Proxy::start(&network, &api, Config { check_every: PATIENCE, ..config() }, || {});
     is_served(&network);
-    println!("10,000 Services of 5 endpoints are listed and served after {:?}", begun.elapsed());
+    println!(
+        "10,000 Services of 5 endpoints, 1,000 with node ports, are listed and served after {:?}",
+        begun.elapsed()
+    );
 
+    change_under_load(&network, &api, PODS[2], (WEB, 80));
+    change_under_load(&network, &api, "outside", (NODE, 30_080));
+    proxy.stop();
+}
+
+/// Changes the endpoints of `web` a hundred times, while it is called without a pause.
+fn change_under_load(network: &Network, api: &FakeApi, caller: &'static str, called: (IpAddr, u16)) {
+    api.put(Kind::EndpointSlice, slice("web", &[0]));
+    eventually("the first endpoint", || matches!(network.call(caller, called), Answer::From(pod, _) if pod == PODS[0]));
     let (heard, calls) = mpsc::sync_channel(0);
-    let load = network.inside(PODS[2], move || while heard.send(network::call((WEB, 80).into())).is_ok() {});
+    let load = network.inside(caller, move || while heard.send(network::call(called.into())).is_ok() {});
     let mut times = Vec::new();
     for turn in 1..=101 {
         let begun = Instant::now();
@@ -85,6 +99,8 @@ fn among_ten_thousand_services_endpoints_change_and_no_call_fails() {
     drop(calls);
     load.join().expect("a caller");
     times.sort();
-    println!("from a change in the API to the new endpoint's answer: median {:?}, longest {:?}", times[50], times[100]);
-    proxy.stop();
+    let [median, most, longest] = [50, 90, 100].map(|at| times[at]);
+    println!(
+        "{called:?}, from a change in the API to the new endpoint's answer: median {median:.1?}, 9 of 10 {most:.1?}, all {longest:.1?}"
+    );
 }
