@@ -70,7 +70,8 @@ impl Object {
 /// The graph: objects by uid, dependents by owner.
 #[derive(Debug, Default)]
 pub struct Graph {
-    objects: BTreeMap<String, Object>,
+    /// Boxed, as the nodes of a tree are half empty.
+    objects: BTreeMap<String, Box<Object>>,
     dependents: BTreeMap<String, BTreeSet<String>>,
 }
 
@@ -112,7 +113,7 @@ impl Graph {
         if object.waits(FOREGROUND) || object.waits(ORPHAN) {
             look.extend(self.dependents_of(&uid));
         }
-        self.objects.insert(uid.clone(), object);
+        self.objects.insert(uid.clone(), Box::new(object));
         if interesting {
             look.push(uid);
         }
@@ -147,9 +148,9 @@ impl Graph {
         let mut small = Graph::default();
         if let Some(object) = self.objects.get(uid) {
             for owner in object.owners.iter().filter_map(|o| self.objects.get(&o.uid)) {
-                small.observe(owner.clone());
+                small.observe(Object::clone(owner));
             }
-            small.observe(object.clone());
+            small.observe(Object::clone(object));
         }
         small
     }
@@ -187,7 +188,7 @@ impl Graph {
     /// Whom an object's reference means, if that is known and can be its owner (G6).
     fn owner(&self, object: &Object, reference: &OwnerReference) -> Option<&Object> {
         let is_near = |owner: &&Object| ["", &object.target.namespace].contains(&owner.target.namespace.as_str());
-        self.objects.get(&reference.uid).filter(is_near)
+        self.objects.get(&reference.uid).map(Box::as_ref).filter(is_near)
     }
 
     /// The event that tells of an owner in another namespace (G6), if the object names one. `now` is RFC 3339.
