@@ -12,6 +12,7 @@ pub mod account_token;
 pub mod attachment;
 pub mod autoscaler;
 pub mod bootstrap_token;
+pub mod bursts;
 pub mod certificate;
 pub mod cluster_info;
 pub mod cron_job;

@@ -255,7 +255,7 @@ async fn make(writer: &Writer, write: &Write, made: &mut Made) -> Result<bool, E
 }
 
 /// Pods that are made, or ended, at once.
-const TOGETHER_MAX: usize = 16;
+const TOGETHER_MAX: usize = 32;
 
 /// How many writes from the first on may be made in any order: those that make pods, or end them.
 fn alike(writes: &[Write]) -> usize {

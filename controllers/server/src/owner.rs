@@ -15,6 +15,7 @@ mod tests;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::time::{Duration, Instant};
 
+use controllers_core::bursts::Bursts;
 use controllers_core::graph::{Graph, Verdict};
 use controllers_core::node::zones::Zones;
 use controllers_core::queue::{Key, Queue, Workload};
@@ -75,6 +76,7 @@ pub(crate) struct Owner {
     unlisted: usize,
     held_back: BTreeSet<String>,
     queue: Queue,
+    bursts: Bursts,
     unseen: HashMap<Key, Unseen>,
     /// Why the last pods weren't made.
     failures: HashMap<Key, String>,
@@ -102,6 +104,7 @@ impl Owner {
             unlisted: kinds,
             held_back: BTreeSet::new(),
             queue: Queue::default(),
+            bursts: Bursts::default(),
             unseen: HashMap::new(),
             failures: HashMap::new(),
             renewals: node::Renewals::default(),
@@ -145,7 +148,7 @@ impl Owner {
         loop {
             while working.len() < WORKING_MAX {
                 let now = self.now_ms();
-                let Some(key) = self.queue.take(now) else { break };
+                let Some(key) = self.bursts.next_turn().or_else(|| self.queue.take(now)) else { break };
                 self.begin(key, &mut working);
             }
             let due = if working.len() < WORKING_MAX { self.queue.next_due() } else { None };
@@ -241,6 +244,7 @@ impl Owner {
 
     fn finish(&mut self, worked: Worked) {
         let now = self.now_ms();
+        self.bursts.done(&worked.key);
         // Who has made or ended pods may have more to do.
         let is_idle = worked.result.is_ok() && worked.made.created.is_empty() && worked.made.deleted.is_empty();
         let rest = self.rests.remove(&worked.key).filter(|_| is_idle);
@@ -461,7 +465,10 @@ impl Owner {
         }
     }
 
-    fn spawn(&self, key: Key, writes: Vec<Write>, again: Option<u64>, working: &mut JoinSet<Worked>) {
+    fn spawn(&mut self, key: Key, writes: Vec<Write>, again: Option<u64>, working: &mut JoinSet<Worked>) {
+        if !self.bursts.admit(&key, &writes) {
+            return;
+        }
         let mut writer = self.writer.clone();
         writer.subject = workloads::subject(&self.caches, &key);
         working.spawn(async move {
