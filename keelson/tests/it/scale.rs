@@ -12,7 +12,7 @@ use crate::containers::{Machine, cluster_with_image};
 use crate::nodes::joined;
 
 struct Size {
-    nodes: u32,
+    nodes: usize,
     /// Of 300 pods each.
     deployments: u32,
     /// Pods of the Deployment that is updated.
@@ -41,6 +41,9 @@ impl Size {
     fn cluster(&self, flags: &[&str]) -> Cluster {
         let cluster = Cluster::new();
         cluster.up_with("hollow", &[&[format!("--nodes={}", self.nodes).as_str()], flags].concat());
+        // `up` is ready with the first node.
+        let leases = ["get", "leases", "-n=kube-node-lease", "-o=name"];
+        cluster.until(&leases, |names| names.lines().count() == self.nodes);
         cluster
     }
 
@@ -114,7 +117,7 @@ fn the_controllers_hold_many_pods_in_little_memory() {
                 .expect("keelson"),
         )
     };
-    let _scheduler = start(&["scheduler"]);
+    let scheduler = start(&["scheduler"]);
     let controllers = start(&["controllers", "--root-ca-file=pki/cluster-ca.crt"]);
     size.fill(&cluster);
     std::thread::sleep(size.rest);
@@ -124,7 +127,10 @@ fn the_controllers_hold_many_pods_in_little_memory() {
         kibibytes.expect(field).trim().parse::<u64>().expect("a number") * 1024 / 1_000_000
     };
     println!("the controllers that made them: {} MB, at most {} MB", megabytes("VmRSS:"), megabytes("VmHWM:"));
-    assert!(megabytes("VmRSS:") <= 150);
+    let held = megabytes("VmRSS:");
+    // A cluster that is there when a test fails shows all its pods.
+    drop((controllers, scheduler, cluster));
+    assert!(held <= 150);
 }
 
 /// A Service and its five endpoints.
