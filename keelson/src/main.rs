@@ -190,10 +190,10 @@ pub(crate) fn member_settings(file: &std::path::Path) -> Result<(store_server::C
 fn allocation(command: &Command) -> Option<&'static str> {
     match command {
         Command::Agent(args) if args.hollow_nodes.is_none() => Some(memory::FRUGAL),
+        Command::Controllers(_) => Some(memory::SHARING),
         Command::Store(_)
         | Command::Server(_)
         | Command::Scheduler(_)
-        | Command::Controllers(_)
         | Command::Agent(_)
         | Command::Ingress(_) => Some(memory::BUSY),
         // What `up` and `join` start would inherit theirs.

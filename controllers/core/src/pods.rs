@@ -14,6 +14,7 @@ pub const BURST_MAX: usize = 500;
 
 /// Takes out of a pod what no controller looks at, which is most of it. What is left is never written back as a whole.
 pub fn trim(pod: &mut Pod) {
+    pod.metadata.owner_references.iter_mut().for_each(Vec::shrink_to_fit);
     if let Some(spec) = &mut pod.spec {
         for container in spec.containers.iter_mut().chain(spec.init_containers.iter_mut().flatten()) {
             let Container { name, ports, resources, restart_policy, .. } = std::mem::take(container);
@@ -21,6 +22,7 @@ pub fn trim(pod: &mut Pod) {
             *container = Container { name, ports, resources, restart_policy, ..Container::default() };
         }
         spec.containers.shrink_to_fit();
+        spec.tolerations.iter_mut().for_each(Vec::shrink_to_fit);
         if let Some(volumes) = &mut spec.volumes {
             let is_claimed = |volume: &Volume| volume.persistent_volume_claim.is_some() || volume.ephemeral.is_some();
             volumes.retain(|volume| is_claimed(volume) || volume_plugins::inline(volume, "").is_some());
@@ -29,6 +31,7 @@ pub fn trim(pod: &mut Pod) {
         (spec.topology_spread_constraints, spec.security_context, spec.ephemeral_containers) = (None, None, None);
     }
     let Some(status) = &mut pod.status else { return };
+    status.conditions.iter_mut().for_each(Vec::shrink_to_fit);
     for list in status.container_statuses.iter_mut().chain(&mut status.init_container_statuses) {
         for container in list.iter_mut() {
             let ContainerStatus { name, restart_count, state, .. } = std::mem::take(container);
