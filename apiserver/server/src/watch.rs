@@ -124,9 +124,7 @@ async fn open(app: Arc<App>, target: &Target, options: ListOptions, view: View) 
         app.storage.revision().await.map_err(read::storage_status)?
     };
     let source = source(&app, target.resource, &prefix, sent).await?;
-    let seconds =
-        options.timeout_seconds.unwrap_or_else(|| WATCH_SECONDS_MIN + rand::random::<u64>() % WATCH_SECONDS_MIN);
-    let deadline = Instant::now() + Duration::from_secs(seconds.min(24 * 3600));
+    let deadline = Instant::now() + lifetime(options.timeout_seconds, rand::random());
     let bookmark_at = next_bookmark(deadline).filter(|_| options.bookmarks);
     app.metrics.watchers.inc();
     let redefined = app.definitions.read().until_changed(target.resource);
@@ -425,5 +423,23 @@ async fn from_source(source: &mut Source) -> Step {
                 return Step::Progress(revision);
             }
         },
+    }
+}
+
+/// How long a watch lasts. By `chance`, those that began together don't all come again together.
+fn lifetime(asked_seconds: Option<u64>, chance: u64) -> Duration {
+    Duration::from_secs(asked_seconds.unwrap_or(WATCH_SECONDS_MIN + chance % WATCH_SECONDS_MIN).min(24 * 3600))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_watch_lasts_as_long_as_asked_or_30_to_60_minutes() {
+        let minutes: std::collections::BTreeSet<_> =
+            (0..10_000).map(|chance| lifetime(None, chance).as_secs() / 60).collect();
+        assert_eq!(minutes, (30..60).collect());
+        assert_eq!([5, u64::MAX].map(|asked| lifetime(Some(asked), 7).as_secs()), [5, 86_400]);
     }
 }

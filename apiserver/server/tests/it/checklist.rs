@@ -93,6 +93,22 @@ fn documents_are_fetched_once() {
     assert_eq!(told(&gnostic, "content-type"), "application/com.github.proto-openapi.spec.v2.v1.0+protobuf");
     // Field 1, text, `2.0`.
     assert_eq!(&gnostic.body()[..5], b"\x0a\x032.0");
+    let zipped =
+        [("accept", "application/com.github.proto-openapi.spec.v2@v1.0+protobuf"), ("accept-encoding", "gzip")];
+    let zipped = ask(&cluster, Method::GET, "/openapi/v2", &zipped, b"");
+    let mut unzipped = Vec::new();
+    std::io::copy(&mut flate2::read::GzDecoder::new(&zipped.body()[..]), &mut unzipped).expect("gzip");
+    assert!(unzipped == *gnostic.body());
+
+    let version =
+        json!({"name": "v1", "served": true, "storage": true, "schema": {"openAPIV3Schema": {"type": "object"}}});
+    let spec = json!({"group": "sea.example", "scope": "Cluster", "names": {"plural": "buoys", "kind": "Buoy"}, "versions": [version]});
+    let definition = json!({"metadata": {"name": "buoys.sea.example"}, "spec": spec});
+    post(&cluster, "/apis/apiextensions.k8s.io/v1/customresourcedefinitions", &definition);
+    crate::judges::until("who has the document gets the new one", || {
+        let answer = ask(&cluster, Method::GET, "/openapi/v2", &again, b"");
+        answer.status() == 200 && json_of(&answer)["definitions"].get("example.sea.v1.Buoy").is_some()
+    });
 }
 
 #[test]
