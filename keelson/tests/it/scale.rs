@@ -95,7 +95,7 @@ fn at_rest_only_heartbeats_are_written() {
     std::thread::sleep(size.rest);
     rest("without");
     size.fill(&cluster);
-    let versions = || cluster.ok(&["get", "pods,deployments", "-o=jsonpath={..resourceVersion}"]);
+    let versions = || cluster.ok(&["get", "pods,deployments", "-o=jsonpath={.items[*].metadata.resourceVersion}"]);
     let before = versions();
     std::thread::sleep(size.rest);
     rest("with");
