@@ -8,15 +8,11 @@
 //! Source: `CleanStaleEntries` in `pkg/proxy/conntrack/cleanup.go`.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::IpAddr;
 
+use crate::element::{Key, Place, Scope};
 use crate::node::Family;
 use crate::observed::Protocol;
-use crate::rule::Action;
-use crate::ruleset::{Key, Ruleset, Verdict};
-
-/// An address and a port.
-pub type Place = (IpAddr, u16);
+use crate::ruleset::Ruleset;
 
 /// Fronts with their endpoints.
 #[derive(Debug, Default, PartialEq, Eq)]
@@ -27,18 +23,12 @@ impl Fronts {
     ///
     /// O(elements), and nothing is allocated for other protocols.
     pub fn opened(old: Option<&Ruleset>, new: &Ruleset) -> Self {
-        let led = |key: &Key| old.and_then(|old| old.elements.get(key)).is_some_and(|was| *was != Verdict::Drop);
         let mut fronts = BTreeMap::new();
-        for (key, verdict) in &new.elements {
-            match *key {
-                Key::Service(address, Protocol::Udp, port) if *verdict != Verdict::Drop && !led(key) => {
-                    fronts.insert((address, port), endpoints(new, *key, verdict));
-                }
-                Key::NodePort(Protocol::Udp, port) if !led(key) => {
-                    let front = |address: &IpAddr| ((*address, port), endpoints(new, *key, verdict));
-                    fronts.extend(new.node.addresses.iter().map(front));
-                }
-                _ => {}
+        for key in new.elements.keys() {
+            let (Key::Service(Scope::Cluster, front) | Key::Affine(front)) = *key else { continue };
+            if front.protocol == Protocol::Udp && new.leads_on(front) && !old.is_some_and(|old| old.leads_on(front)) {
+                let addresses = front.address.map_or_else(|| new.node.addresses.clone(), |address| [address].into());
+                fronts.extend(addresses.into_iter().map(|address| ((address, front.port), new.endpoints(front))));
             }
         }
         Self(fronts)
@@ -65,31 +55,6 @@ impl Fronts {
     }
 }
 
-/// Where an element may lead, from whichever client.
-fn endpoints(ruleset: &Ruleset, key: Key, verdict: &Verdict) -> BTreeSet<Place> {
-    let mut found = BTreeSet::new();
-    if let (Verdict::Pick(_), Some(first), Some(last)) = (verdict, key.endpoint(0), key.endpoint(u32::MAX)) {
-        for (_, verdict) in ruleset.elements.range(first..=last) {
-            if let Verdict::Dnat(address, port) = verdict {
-                found.insert((*address, *port));
-            }
-        }
-    }
-    // Chains lead on in one direction only, or the kernel wouldn't take them.
-    let mut chains = if let Verdict::Goto(chain) = verdict { vec![chain] } else { Vec::new() };
-    while let Some(chain) = chains.pop() {
-        for rule in ruleset.chains.get(chain).into_iter().flatten() {
-            match &rule.action {
-                Action::Goto(next) => chains.push(next),
-                Action::Spread(next) => chains.extend(next),
-                Action::Dnat(_, address, port) => found.extend([(*address, *port)]),
-                Action::Masquerade | Action::Remember(..) | Action::Drop => {}
-            }
-        }
-    }
-    found
-}
-
 #[cfg(test)]
 mod tests {
     use serde_json::{Value, from_value, json};
@@ -98,13 +63,13 @@ mod tests {
     use crate::ruleset::tests::node;
 
     fn ruleset(protocol: &str, node_port: Option<u16>, endpoints: u8) -> Ruleset {
-        with_policy("Cluster", protocol, node_port, endpoints)
+        with_affinity("None", protocol, node_port, endpoints)
     }
 
-    fn with_policy(policy: &str, protocol: &str, node_port: Option<u16>, endpoints: u8) -> Ruleset {
+    fn with_affinity(affinity: &str, protocol: &str, node_port: Option<u16>, endpoints: u8) -> Ruleset {
         let service = json!({"metadata": {"namespace": "default", "name": "web"},
             "spec": {"type": if node_port.is_some() { "NodePort" } else { "ClusterIP" }, "clusterIP": "10.96.0.1",
-                "externalTrafficPolicy": policy, "ports": [{"port": 53, "protocol": protocol, "nodePort": node_port}]}});
+                "sessionAffinity": affinity, "ports": [{"port": 53, "protocol": protocol, "nodePort": node_port}]}});
         let endpoints: Vec<Value> = (1..=endpoints).map(|last| json!({"addresses": [pod(last).0]})).collect();
         let slice = json!({"addressType": "IPv4", "endpoints": endpoints, "ports": [{"port": 5353, "protocol": protocol}],
             "metadata": {"namespace": "default", "name": "web", "labels": {"kubernetes.io/service-name": "web"}}});
@@ -119,9 +84,8 @@ mod tests {
     #[test]
     fn only_endpoints_may_answer() {
         let other = ([10, 96, 0, 1].into(), 54);
-        // By elements alone, by a rule for each, by a map in a rule.
-        for (policy, endpoints) in [("Cluster", 2), ("Local", 2), ("Local", 12)] {
-            let fronts = Fronts::opened(None, &with_policy(policy, "UDP", Some(30_053), endpoints));
+        for (affinity, endpoints) in [("None", 2), ("ClientIP", 12)] {
+            let fronts = Fronts::opened(None, &with_affinity(affinity, "UDP", Some(30_053), endpoints));
             for front in [([10, 96, 0, 1].into(), 53), ([192, 168, 0, 1].into(), 30_053)] {
                 assert!((1..=endpoints).all(|last| !fronts.is_astray(front, pod(last))));
                 assert!(fronts.is_astray(front, front) && fronts.is_astray(front, pod(endpoints + 1)));

@@ -6,12 +6,14 @@
 //!
 //! What a packet meets (table `ip keelson`, or `ip6 keelson`, and nothing outside it):
 //! ```text
-//! prerouting, output ─► services ─┬─ clusterIP . protocol . port ──► pick/… ─► dnat by the map of all endpoints
-//!                                 ├─ the same, if more is asked ───► cluster/… or local/… ─► endpoint/… ─► dnat
-//!                                 └─ node's address, node port ────► external/… ─┘
+//! prerouting, output ─► services ─► source ranges ─► ports, node-ports ─┬─ pick/… ─► dnat by the map of endpoints
+//!                                       strangers, if kept local ─► local-… ┴─ stay ───► dnat by the client's tag
 //! input, forward, output: whatever still has a clusterIP as its destination is refused
 //! postrouting: what carries the mark 0x4000 is masqueraded
 //! ```
+//!
+//! These rules are fixed. Whatever a Service asks for is an [`element`] of a set or map, so that a change costs the same however
+//! many Services there are.
 //!
 //! Beside it stand the names of Services ([`dns`]), who may speak with whom ([`policy`]), and the way of HTTP requests
 //! ([`ingress`]).
@@ -22,7 +24,9 @@
 //!
 //! Source: KEP-3866 (nftables proxy), `pkg/proxy/nftables/proxier.go` and `pkg/proxy/topology.go`.
 
+pub mod affinity;
 pub mod dns;
+pub mod element;
 pub mod fronts;
 pub mod ingress;
 pub mod node;
@@ -30,8 +34,8 @@ pub mod observed;
 pub mod pick;
 pub mod policy;
 pub mod routes;
-pub mod rule;
 pub mod ruleset;
+pub mod table;
 pub mod transaction;
 
 pub use ruleset::build;

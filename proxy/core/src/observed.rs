@@ -63,7 +63,7 @@ pub enum Reason {
     /// Its namespace or name isn't a DNS label.
     #[error("its name is not a DNS label")]
     Name,
-    /// A port's number or protocol, or the time of affinity, can't be.
+    /// A port's number or protocol, the time of affinity or the number of endpoints can't be.
     #[error("{0}")]
     Value(String),
     /// Another Service has the address and port, or the node port.
@@ -167,7 +167,6 @@ pub(crate) fn ports(service: &Service, family: Family) -> Result<Vec<Port>, Reas
         let protocol = Protocol::read(port.protocol.as_deref()).ok_or_else(|| {
             Reason::Value(format!("protocol {:?} is unknown", port.protocol.as_deref().unwrap_or_default()))
         })?;
-        // Chains are named by it.
         let number = number_of(port.port, "port")?;
         if ports.iter().any(|p| (p.protocol, p.port) == (protocol, number)) {
             return Err(Reason::Value(format!("port {number}/{protocol} is there twice")));
@@ -212,7 +211,11 @@ fn ranges(spec: &ServiceSpec, family: Family) -> Vec<Cidr> {
         return Vec::new();
     }
     let ranges = texts.iter().filter_map(|text| text.parse().ok());
-    ranges.filter(|range: &Cidr| range.family() == family).collect()
+    let mut ranges: Vec<Cidr> = ranges.filter(|range: &Cidr| range.family() == family).collect();
+    // The kernel takes none that is within another.
+    ranges.sort();
+    ranges.dedup_by(|later, kept| kept.contains(later.first()));
+    ranges
 }
 
 /// All addresses of a family, which is no range: nothing is outside of it, and nft doesn't take it.

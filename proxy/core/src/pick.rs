@@ -2,8 +2,8 @@
 //!
 //! Problem. Whatever changes, nft reads all chains and the kernel walks them: with one for each endpoint, a change costs as much
 //!          as there are endpoints in the cluster.
-//! Idea.    Most ports treat all callers alike. Their endpoints are numbered elements of a map, once for each way to the port, and a few
-//!          fixed chains draw a number: below the next power of two, and again if there is no such endpoint.
+//! Idea.    Endpoints are numbered elements of a map, once for each front, and a few fixed chains draw a number: below the next
+//!          power of two, and again if there is no such endpoint.
 //!
 //! Invariants
 //!   P1  Every connection finds an endpoint, also while their number changes.
@@ -11,23 +11,13 @@
 
 use std::fmt;
 
-use crate::node::Family;
-use crate::rule::{Action, Rule, Source, header};
+use crate::element::Way;
 
 /// P2: each draw finds an endpoint more often than not.
 const DRAWS: usize = 8;
 const BITS_MAX: u32 = 16;
-/// Ports with more have chains of their own.
+/// Of more, only so many are called.
 pub(crate) const ENDPOINTS_MAX: usize = 1 << BITS_MAX;
-
-/// By what a port is called. All but the first are masqueraded, so that answers come back through this node.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Way {
-    ClusterIp,
-    /// An external IP, or a load balancer's.
-    External,
-    NodePort,
-}
 
 /// One of the chains that draw; `Display` is its name.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -51,54 +41,53 @@ impl Pick {
             bound => [bound; DRAWS].into_iter().chain([bound / 2, 1]).collect(),
         }
     }
-
-    fn rules(self, family: Family) -> String {
-        let ip = header(family);
-        let masquerade = Rule::new(Source::Any, Action::Masquerade);
-        let draws = |called: &str, map: &str| -> String {
-            let draw = |bound| format!("dnat {ip} to {called} . numgen random mod {bound} map @{map}; ");
-            self.draws().into_iter().map(draw).collect()
-        };
-        match self.way {
-            Way::ClusterIp => draws(&format!("{ip} daddr . meta l4proto . th dport"), "endpoints"),
-            Way::External => format!("{masquerade}; goto {}; ", Self { way: Way::ClusterIp, ..self }),
-            Way::NodePort => format!("{masquerade}; {}", draws("meta l4proto . th dport", "node-endpoints")),
-        }
-    }
 }
 
 impl fmt::Display for Pick {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let way = match self.way {
-            Way::ClusterIp => "",
-            Way::External => "external-",
-            Way::NodePort => "node-",
-        };
-        write!(f, "{way}pick/{}", 1_u32 << self.bits)
+        write!(f, "{}pick/{}", self.way, 1_u32 << self.bits)
     }
 }
 
-/// All these chains, a line each, for within a table's braces.
-pub(crate) fn chains(family: Family) -> String {
-    let of = |way| (0..=BITS_MAX).map(move |bits| Pick { way, bits });
-    let all = [Way::ClusterIp, Way::External, Way::NodePort].into_iter().flat_map(of);
-    all.map(|pick| format!("\tchain {pick} {{ {}}}\n", pick.rules(family))).collect()
+/// Below what to draw if it isn't known how many endpoints there are. Draws below larger bounds find one less often, but as
+/// evenly, so that fewer are needed of each.
+pub(crate) fn draws_among_any() -> impl Iterator<Item = u32> {
+    let times = |bits| if bits + 2 > BITS_MAX { DRAWS } else { DRAWS / 2 + 1 };
+    (2..=BITS_MAX).rev().flat_map(move |bits| vec![1 << bits; times(bits)]).chain([2, 1])
+}
+
+/// The maps and chains of one way, a line each, for within a table's braces.
+pub(crate) fn parts(way: Way, ip: &str) -> String {
+    let front = way.front(ip);
+    let draw = |bound| format!("dnat {ip} to {front} . numgen random mod {bound} map @{way}endpoints; ");
+    let chain =
+        |pick: Pick| format!("\tchain {pick} {{ {}}}\n", pick.draws().into_iter().map(draw).collect::<String>());
+    let chains: String = (0..=BITS_MAX).map(|bits| chain(Pick { way, bits })).collect();
+    format!(
+        "	map {way}services {{ typeof {front} : verdict; }}
+	map {way}endpoints {{ typeof {front} . numgen random mod 1 : {ip} daddr . th dport; }}
+{chains}"
+    )
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::element::Scope;
 
     /// P1, P2.
     #[test]
     fn all_get_nearly_the_same_share() {
-        for endpoints in 1..=1100_u32 {
-            let (mut left, mut first) = (1.0, 0.0);
-            for bound in Pick::among(Way::ClusterIp, endpoints as usize).expect("few").draws() {
-                first += left / f64::from(bound);
-                left *= 1.0 - f64::from(endpoints.min(bound)) / f64::from(bound);
+        let way = Way { by_node_port: false, scope: Scope::Cluster };
+        for endpoints in 1..=1_u32 << BITS_MAX {
+            for draws in [Pick::among(way, endpoints as usize).expect("few").draws(), draws_among_any().collect()] {
+                let (mut left, mut first) = (1.0, 0.0);
+                for bound in draws {
+                    first += left / f64::from(bound);
+                    left *= 1.0 - f64::from(endpoints.min(bound)) / f64::from(bound);
+                }
+                assert!(left == 0.0 && first * f64::from(endpoints) <= 1.0 + 1.0 / 256.0, "{endpoints}: {first}");
             }
-            assert!(left == 0.0 && first * f64::from(endpoints) <= 1.0 + 1.0 / 256.0, "{endpoints}: {first}");
         }
     }
 }

@@ -32,7 +32,7 @@ use k8s_openapi::api::networking::v1::NetworkPolicy;
 
 use crate::node::Family;
 use crate::observed::place;
-use crate::rule::{kind, named};
+use crate::table::kind;
 pub use objects::is_alike;
 use objects::{Member, select};
 use rules::{Rules, Side};
@@ -164,4 +164,9 @@ impl Table {
         }
         text
     }
+}
+
+/// An address as names have it, which can't have colons.
+fn named(address: IpAddr) -> String {
+    address.to_string().replace(':', ".")
 }

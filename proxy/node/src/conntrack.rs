@@ -10,7 +10,8 @@ use std::net::IpAddr;
 use std::os::fd::OwnedFd;
 
 use nix::sys::socket::SockProtocol;
-use proxy_core::fronts::{Fronts, Place};
+use proxy_core::element::Place;
+use proxy_core::fronts::Fronts;
 use proxy_core::node::Family;
 
 use crate::netlink::{self, NESTED, ask, attribute, find, message};

@@ -65,7 +65,7 @@ pub struct Config {
     pub keeps_routes: bool,
     /// Where load balancers ask whether this node is to get traffic, if anywhere.
     pub healthz_port: Option<u16>,
-    /// How long the first of several changes waits for the others.
+    /// How long changes are gathered for one transaction while they keep coming.
     pub coalesce: Duration,
     /// How often to look whether the table is still there: `nft flush ruleset` takes everybody's.
     pub check_every: Duration,
@@ -233,7 +233,7 @@ async fn keep_rules(
 pub async fn cleanup(config: &Config) -> Result<(), NftError> {
     routes::cleanup();
     let families = Family::ALL.into_iter().filter(|family| kernel::has(*family));
-    let removal = |family| [proxy_core::transaction::removal(family), proxy_core::policy::removal(family)].concat();
+    let removal = |family| [proxy_core::table::removal(family), proxy_core::policy::removal(family)].concat();
     nft::Nft::find(&config.nft_command)?.apply(families.map(removal).collect()).await
 }
 

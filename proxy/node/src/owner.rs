@@ -2,7 +2,7 @@
 //!
 //! Invariants
 //!   O1  `held` is what the kernel's tables hold, one of each family, or `None` if that isn't known.
-//!   O2  A change reaches the kernel `coalesce` after it is heard, unless the last try failed: then after a pause.
+//!   O2  A change reaches the kernel at once, but `coalesce` after the last at the earliest, and after a pause if that failed.
 //!   O3  A change of a Service or its endpoints costs what that Service does, however many others there are, unless two
 //!       claim one address.
 
@@ -150,6 +150,7 @@ impl Owner {
         checks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         // When to look at what differs; `None` while nothing does.
         let mut due: Option<Instant> = None;
+        let mut reconciled = Instant::now();
         let mut forgetting = JoinSet::new();
         // Even while the API is away: the last agent's table serves.
         self.health.set(BTreeMap::new());
@@ -184,13 +185,14 @@ impl Owner {
                 () = at(due) => {
                     due = self.reconcile().await;
                     self.name_all();
+                    reconciled = Instant::now();
                     false
                 }
                 _ = checks.tick() => self.check().await,
             };
             if changed && due.is_none() {
                 let wait = if self.changed.is_some() { self.coalesce } else { self.coalesce.max(self.took) };
-                due = Some(Instant::now() + wait);
+                due = Some(reconciled + wait);
             }
         }
     }
@@ -332,7 +334,8 @@ impl Owner {
             }
             self.healthy.retain(|_, health| health.service != service);
             self.healthy.extend(health);
-            for ((held, old), new) in self.held.iter_mut().flatten().zip(&before).zip(rulesets) {
+            for ((held, old), mut new) in self.held.iter_mut().flatten().zip(&before).zip(rulesets) {
+                new.periods.retain(|period| !held.periods.contains(period));
                 plan.add(old, &new);
                 held.replace(old, new);
             }
@@ -340,17 +343,17 @@ impl Owner {
         Some(plan)
     }
 
-    /// Hands transactions to the kernel, past nft where that can be done at once, or where there is no table that serves meanwhile.
-    async fn apply(&mut self, mut transactions: Vec<Transaction>, is_first: bool) -> Result<(), NftError> {
+    /// Hands transactions to the kernel, their elements past nft unless a table that serves would be without them meanwhile.
+    async fn apply(&mut self, mut transactions: Vec<Transaction>) -> Result<(), NftError> {
         let script = |transactions: &[Transaction]| transactions.iter().map(ToString::to_string).collect();
-        let has_rules = transactions.iter().flat_map(Transaction::commands).any(|command| command.element().is_none());
         let is_bare = std::mem::take(&mut self.is_bare);
-        let goes_past = self.elements.is_some() && (!has_rules || is_bare || is_first && self.tables().await? == 0);
+        let resets = transactions.iter().any(Transaction::resets);
+        let goes_past = self.elements.is_some() && (!resets || is_bare || self.tables().await? == 0);
         let Some(elements) = self.elements.as_mut().filter(|_| goes_past) else {
             return self.nft.apply(script(&transactions)).await;
         };
         let of_elements: Vec<Transaction> = transactions.iter_mut().map(Transaction::split_off_elements).collect();
-        if has_rules {
+        if !transactions.iter().all(Transaction::is_empty) {
             self.nft.apply(script(&transactions)).await?;
         }
         elements.apply(&of_elements).map_err(NftError::Elements)
@@ -370,7 +373,7 @@ impl Owner {
             return None;
         }
         self.health.change(|state| state.overdue_at = state.overdue_at.or(Some(begun + self.check_every * 2)));
-        match self.apply(transactions, is_first).await {
+        match self.apply(transactions).await {
             Ok(()) => {
                 let elapsed = begun.elapsed();
                 if is_first {
@@ -443,6 +446,8 @@ pub(crate) fn interrupted(kind: &str, error: &watcher::Error) -> bool {
 /// Waits for a time; for ever if there is none.
 pub(crate) async fn at(time: Option<Instant>) {
     match time {
+        // A timer would wait for its next tick.
+        Some(time) if time <= Instant::now() => {}
         Some(time) => sleep_until(time).await,
         None => std::future::pending().await,
     }

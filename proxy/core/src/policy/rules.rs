@@ -8,7 +8,7 @@ use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 use super::objects::{Member, select, select_namespaces};
 use crate::node::{Cidr, Family};
 use crate::observed::{Protocol, everybody};
-use crate::rule::kind;
+use crate::table::kind;
 
 /// A direction, as the selected pod sees it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]

@@ -1,7 +1,7 @@
 //! What is built for one Service each, as the script that adds it to an empty table.
 
 use expect_test::{Expect, expect};
-use serde_json::{Value, from_value, json};
+use serde_json::{Value as Json, from_value, json};
 
 use super::*;
 use crate::transaction::between;
@@ -18,7 +18,7 @@ pub(crate) fn node(masquerade_neighbours: bool) -> Node {
 }
 
 /// A Service `web` with one port `http`, changed by `spec`.
-fn service(spec: Value) -> Service {
+fn service(spec: Json) -> Service {
     let mut all = json!({"type": "NodePort", "clusterIP": "10.96.0.1", "clusterIPs": ["10.96.0.1"],
         "ports": [{"name": "http", "port": 80, "nodePort": 30080, "protocol": "TCP"}]});
     for (key, value) in spec.as_object().expect("an object") {
@@ -40,7 +40,7 @@ fn slice(endpoints: &str) -> EndpointSlice {
         };
         json!({"addresses": [format!("10.244.0.{}", number.expect("a number"))], "nodeName": node, "conditions": conditions})
     };
-    let endpoints: Vec<Value> = endpoints.split_whitespace().map(endpoint).collect();
+    let endpoints: Vec<Json> = endpoints.split_whitespace().map(endpoint).collect();
     from_value(json!({"addressType": "IPv4", "endpoints": endpoints,
         "metadata": {"namespace": "default", "name": "web-x", "labels": {"kubernetes.io/service-name": "web"}},
         "ports": [{"name": "http", "port": 8080, "protocol": "TCP"}]}))
@@ -57,7 +57,7 @@ fn script(node: &Node, services: &[Service], slices: &[EndpointSlice]) -> String
     text.replace("ip keelson ", "")
 }
 
-fn check(spec: Value, endpoints: &str, expected: Expect) {
+fn check(spec: Json, endpoints: &str, expected: Expect) {
     expected.assert_eq(&script(&node(false), &[service(spec)], &[slice(endpoints)]));
 }
 
@@ -68,22 +68,24 @@ fn each_way_to_a_port_draws_among_its_endpoints() {
         "2:here 3:there 4:there",
         expect![[r#"
             add element cluster-ips { 10.96.0.1 }
+            add element node-masqueraded { tcp . 30080 }
+            add element masqueraded { 192.0.2.7 . tcp . 80 }
+            add element node-services { tcp . 30080 : goto node-pick/4 }
             add element services { 10.96.0.1 . tcp . 80 : goto pick/1 }
-            add element services { 192.0.2.7 . tcp . 80 : goto external-pick/4 }
-            add element node-ports { tcp . 30080 : goto node-pick/4 }
+            add element services { 192.0.2.7 . tcp . 80 : goto pick/4 }
+            add element node-endpoints { tcp . 30080 . 0 : 10.244.0.2 . 8080 }
+            add element node-endpoints { tcp . 30080 . 1 : 10.244.0.3 . 8080 }
+            add element node-endpoints { tcp . 30080 . 2 : 10.244.0.4 . 8080 }
             add element endpoints { 10.96.0.1 . tcp . 80 . 0 : 10.244.0.2 . 8080 }
             add element endpoints { 192.0.2.7 . tcp . 80 . 0 : 10.244.0.2 . 8080 }
             add element endpoints { 192.0.2.7 . tcp . 80 . 1 : 10.244.0.3 . 8080 }
             add element endpoints { 192.0.2.7 . tcp . 80 . 2 : 10.244.0.4 . 8080 }
-            add element node-endpoints { tcp . 30080 . 0 : 10.244.0.2 . 8080 }
-            add element node-endpoints { tcp . 30080 . 1 : 10.244.0.3 . 8080 }
-            add element node-endpoints { tcp . 30080 . 2 : 10.244.0.4 . 8080 }
         "#]],
     );
 }
 
 #[test]
-fn a_plain_service_has_no_chain() {
+fn a_plain_service_is_its_address_and_its_endpoints() {
     check(
         json!({"type": "ClusterIP"}),
         "2:here 3:there 4:there",
@@ -97,14 +99,20 @@ fn a_plain_service_has_no_chain() {
     );
 }
 
-/// Beyond some endpoints a map is quicker than a rule each.
 #[test]
-fn many_endpoints_share_by_a_map() {
-    let words: Vec<String> = (2..12).map(|number| format!("{number}:here")).collect();
-    let built = build(&node(false), &[service(json!({"externalTrafficPolicy": "Local"}))], &[slice(&words.join(" "))]);
-    let path = PortPath::new(&("default".to_owned(), "web".to_owned()), Protocol::Tcp, 80);
-    let rules: Vec<String> = built.ruleset.chains[&path.cluster()].iter().map(ToString::to_string).collect();
-    expect!["numgen random mod 10 vmap { 0 : goto endpoint/default/web/tcp/80/10.244.0.2/8080, 1 : goto endpoint/default/web/tcp/80/10.244.0.3/8080, 2 : goto endpoint/default/web/tcp/80/10.244.0.4/8080, 3 : goto endpoint/default/web/tcp/80/10.244.0.5/8080, 4 : goto endpoint/default/web/tcp/80/10.244.0.6/8080, 5 : goto endpoint/default/web/tcp/80/10.244.0.7/8080, 6 : goto endpoint/default/web/tcp/80/10.244.0.8/8080, 7 : goto endpoint/default/web/tcp/80/10.244.0.9/8080, 8 : goto endpoint/default/web/tcp/80/10.244.0.10/8080, 9 : goto endpoint/default/web/tcp/80/10.244.0.11/8080 }"].assert_eq(&rules.join("\n"));
+fn ranges_wall_a_balancers_address_whether_or_not_it_has_endpoints() {
+    let ranges = ["10.1.0.0/16", "192.0.2.9/32", "10.0.0.0/8", "10.0.0.0/24"];
+    let mut web = service(json!({"type": "LoadBalancer", "loadBalancerSourceRanges": ranges}));
+    web.status = from_value(json!({"loadBalancer": {"ingress": [{"ip": "192.0.2.8"}]}})).ok();
+    expect![[r#"
+        add element cluster-ips { 10.96.0.1 }
+        add element node-refused { tcp . 30080 }
+        add element refused { 192.0.2.8 . tcp . 80 }
+        add element walled { 192.0.2.8 . tcp . 80 }
+        add element allowed { 192.0.2.8 . tcp . 80 . 10.0.0.0/8 }
+        add element allowed { 192.0.2.8 . tcp . 80 . 192.0.2.9/32 }
+    "#]]
+    .assert_eq(&script(&node(false), &[web], &[]));
 }
 
 #[test]
@@ -113,17 +121,17 @@ fn a_service_without_endpoints_is_refused() {
         json!({}),
         "",
         expect![[r#"
-        add element cluster-ips { 10.96.0.1 }
-        add element refused-node-ports { tcp . 30080 }
-    "#]],
+            add element cluster-ips { 10.96.0.1 }
+            add element node-refused { tcp . 30080 }
+        "#]],
     );
     check(
         json!({}),
         "2:here:unready",
         expect![[r#"
-        add element cluster-ips { 10.96.0.1 }
-        add element refused-node-ports { tcp . 30080 }
-    "#]],
+            add element cluster-ips { 10.96.0.1 }
+            add element node-refused { tcp . 30080 }
+        "#]],
     );
 }
 
@@ -156,45 +164,29 @@ fn external_policy_local_keeps_to_this_node() {
         local(),
         "2:here 3:there",
         expect![[r#"
-            add chain cluster/default/web/tcp/80
-            add chain endpoint/default/web/tcp/80/10.244.0.2/8080
-            add chain endpoint/default/web/tcp/80/10.244.0.3/8080
-            add chain external/default/web/tcp/80
-            add chain local/default/web/tcp/80
-            add rule cluster/default/web/tcp/80 numgen random mod 2 == 0 goto endpoint/default/web/tcp/80/10.244.0.2/8080
-            add rule cluster/default/web/tcp/80 goto endpoint/default/web/tcp/80/10.244.0.3/8080
-            add rule endpoint/default/web/tcp/80/10.244.0.2/8080 ip saddr 10.244.0.2 meta mark set meta mark or 0x4000
-            add rule endpoint/default/web/tcp/80/10.244.0.2/8080 meta l4proto tcp dnat to 10.244.0.2:8080
-            add rule endpoint/default/web/tcp/80/10.244.0.3/8080 ip saddr 10.244.0.3 meta mark set meta mark or 0x4000
-            add rule endpoint/default/web/tcp/80/10.244.0.3/8080 meta l4proto tcp dnat to 10.244.0.3:8080
-            add rule external/default/web/tcp/80 ip saddr 10.244.0.0/16 goto cluster/default/web/tcp/80
-            add rule external/default/web/tcp/80 fib saddr type local meta mark set meta mark or 0x4000
-            add rule external/default/web/tcp/80 fib saddr type local goto cluster/default/web/tcp/80
-            add rule external/default/web/tcp/80 goto local/default/web/tcp/80
-            add rule local/default/web/tcp/80 goto endpoint/default/web/tcp/80/10.244.0.2/8080
             add element cluster-ips { 10.96.0.1 }
-            add element services { 10.96.0.1 . tcp . 80 : goto cluster/default/web/tcp/80 }
-            add element node-ports { tcp . 30080 : goto external/default/web/tcp/80 }
+            add element node-kept-local { tcp . 30080 }
+            add element node-services { tcp . 30080 : goto node-pick/2 }
+            add element services { 10.96.0.1 . tcp . 80 : goto pick/2 }
+            add element node-local-services { tcp . 30080 : goto node-local-pick/1 }
+            add element node-endpoints { tcp . 30080 . 0 : 10.244.0.2 . 8080 }
+            add element node-endpoints { tcp . 30080 . 1 : 10.244.0.3 . 8080 }
+            add element endpoints { 10.96.0.1 . tcp . 80 . 0 : 10.244.0.2 . 8080 }
+            add element endpoints { 10.96.0.1 . tcp . 80 . 1 : 10.244.0.3 . 8080 }
+            add element node-local-endpoints { tcp . 30080 . 0 : 10.244.0.2 . 8080 }
         "#]],
     );
     check(
         local(),
         "3:there",
         expect![[r#"
-        add chain cluster/default/web/tcp/80
-        add chain endpoint/default/web/tcp/80/10.244.0.3/8080
-        add chain external/default/web/tcp/80
-        add rule cluster/default/web/tcp/80 goto endpoint/default/web/tcp/80/10.244.0.3/8080
-        add rule endpoint/default/web/tcp/80/10.244.0.3/8080 ip saddr 10.244.0.3 meta mark set meta mark or 0x4000
-        add rule endpoint/default/web/tcp/80/10.244.0.3/8080 meta l4proto tcp dnat to 10.244.0.3:8080
-        add rule external/default/web/tcp/80 ip saddr 10.244.0.0/16 goto cluster/default/web/tcp/80
-        add rule external/default/web/tcp/80 fib saddr type local meta mark set meta mark or 0x4000
-        add rule external/default/web/tcp/80 fib saddr type local goto cluster/default/web/tcp/80
-        add rule external/default/web/tcp/80 drop
-        add element cluster-ips { 10.96.0.1 }
-        add element services { 10.96.0.1 . tcp . 80 : goto cluster/default/web/tcp/80 }
-        add element node-ports { tcp . 30080 : goto external/default/web/tcp/80 }
-    "#]],
+            add element cluster-ips { 10.96.0.1 }
+            add element node-kept-local { tcp . 30080 }
+            add element node-services { tcp . 30080 : goto node-pick/1 }
+            add element services { 10.96.0.1 . tcp . 80 : goto pick/1 }
+            add element node-endpoints { tcp . 30080 . 0 : 10.244.0.3 . 8080 }
+            add element endpoints { 10.96.0.1 . tcp . 80 . 0 : 10.244.0.3 . 8080 }
+        "#]],
     );
 }
 
@@ -234,38 +226,18 @@ fn clients_stay_with_their_endpoint() {
             "sessionAffinityConfig": {"clientIP": {"timeoutSeconds": 60}}}),
         "2:here 3:there",
         expect![[r#"
-            add set clients60/default/web/tcp/80/10.244.0.2/8080 { type ipv4_addr; size 65535; flags dynamic, timeout; timeout 60s; }
-            add set clients60/default/web/tcp/80/10.244.0.3/8080 { type ipv4_addr; size 65535; flags dynamic, timeout; timeout 60s; }
-            add chain cluster/default/web/tcp/80
-            add chain endpoint/default/web/tcp/80/10.244.0.2/8080
-            add chain endpoint/default/web/tcp/80/10.244.0.3/8080
-            add rule cluster/default/web/tcp/80 ip saddr @clients60/default/web/tcp/80/10.244.0.2/8080 goto endpoint/default/web/tcp/80/10.244.0.2/8080
-            add rule cluster/default/web/tcp/80 ip saddr @clients60/default/web/tcp/80/10.244.0.3/8080 goto endpoint/default/web/tcp/80/10.244.0.3/8080
-            add rule cluster/default/web/tcp/80 numgen random mod 2 == 0 goto endpoint/default/web/tcp/80/10.244.0.2/8080
-            add rule cluster/default/web/tcp/80 goto endpoint/default/web/tcp/80/10.244.0.3/8080
-            add rule endpoint/default/web/tcp/80/10.244.0.2/8080 ip saddr 10.244.0.2 meta mark set meta mark or 0x4000
-            add rule endpoint/default/web/tcp/80/10.244.0.2/8080 update @clients60/default/web/tcp/80/10.244.0.2/8080 { ip saddr }
-            add rule endpoint/default/web/tcp/80/10.244.0.2/8080 meta l4proto tcp dnat to 10.244.0.2:8080
-            add rule endpoint/default/web/tcp/80/10.244.0.3/8080 ip saddr 10.244.0.3 meta mark set meta mark or 0x4000
-            add rule endpoint/default/web/tcp/80/10.244.0.3/8080 update @clients60/default/web/tcp/80/10.244.0.3/8080 { ip saddr }
-            add rule endpoint/default/web/tcp/80/10.244.0.3/8080 meta l4proto tcp dnat to 10.244.0.3:8080
+            add chain remember/60
+            flush chain remember/60
+            add rule remember/60 update @clients { ip saddr . ip daddr . meta l4proto . th dport timeout 60s : meta priority }
             add element cluster-ips { 10.96.0.1 }
-            add element services { 10.96.0.1 . tcp . 80 : goto cluster/default/web/tcp/80 }
+            add element affine { 10.96.0.1 . tcp . 80 }
+            add element periods { 10.96.0.1 . tcp . 80 : jump remember/60 }
+            add element tags { 10.96.0.1 . tcp . 80 . 0 : 890:4570 }
+            add element tags { 10.96.0.1 . tcp . 80 . 1 : 1d11:f590 }
+            add element tagged { 10.96.0.1 . tcp . 80 . 890:4570 : 10.244.0.2 . 8080 }
+            add element tagged { 10.96.0.1 . tcp . 80 . 1d11:f590 : 10.244.0.3 . 8080 }
         "#]],
     );
-}
-
-/// Without the bridge's help a neighbour's answer must come back through the node.
-#[test]
-fn neighbours_are_masqueraded_if_asked_for() {
-    let web = [service(json!({"externalTrafficPolicy": "Local"}))];
-    let rules = |is_asked_for| script(&node(is_asked_for), &web, &[slice("2:here 3:there")]);
-    let (usual, asked_for) = (rules(false), rules(true));
-    let more: Vec<&str> = asked_for.lines().filter(|line| !usual.contains(line)).collect();
-    expect![
-        "add rule endpoint/default/web/tcp/80/10.244.0.2/8080 ip saddr 10.244.0.0/16 meta mark set meta mark or 0x4000"
-    ]
-    .assert_eq(&more.join("\n"));
 }
 
 /// An endpoint that two slices have counts once; it is ready if either says so.
@@ -358,10 +330,11 @@ fn an_address_has_one_owner() {
     let services = [second, service(json!({}))];
     expect![[r#"
         add element cluster-ips { 10.96.0.1 }
+        add element node-masqueraded { tcp . 30080 }
+        add element node-services { tcp . 30080 : goto node-pick/1 }
         add element services { 10.96.0.1 . tcp . 80 : goto pick/1 }
-        add element node-ports { tcp . 30080 : goto node-pick/1 }
-        add element endpoints { 10.96.0.1 . tcp . 80 . 0 : 10.244.0.2 . 8080 }
         add element node-endpoints { tcp . 30080 . 0 : 10.244.0.2 . 8080 }
+        add element endpoints { 10.96.0.1 . tcp . 80 . 0 : 10.244.0.2 . 8080 }
         skipped default/zebra: 10.96.0.1:80/tcp belongs to default/web
         skipped default/zebra: node port 30080/tcp belongs to default/web
     "#]]
@@ -393,31 +366,36 @@ fn a_dual_stack_service_has_rules_in_both_tables() {
     let slices = [slice("2:here"), v6];
     let mut node = node(true);
     let first = script(&node, std::slice::from_ref(&web), &slices);
-    assert!(first.contains("dnat to 10.244.0.2:8080") && !first.contains("fd00"), "{first}");
+    assert!(first.contains(": 10.244.0.2 . 8080") && !first.contains("fd00"), "{first}");
     assert!(!first.contains("2001:db8"), "{first}");
     node.addresses = ["fd00::1".parse().expect("an address")].into();
     node.pods = "fd00:244::/64".parse().expect("a range");
     expect![[r#"
-        add set ip6 keelson clients60/default/web/tcp/80/fd00.244..2/8080 { type ipv6_addr; size 65535; flags dynamic, timeout; timeout 60s; }
-        add chain ip6 keelson cluster/default/web/tcp/80
-        add chain ip6 keelson endpoint/default/web/tcp/80/fd00.244..2/8080
-        add chain ip6 keelson external/default/web/tcp/80
-        add chain ip6 keelson firewall/default/web/tcp/80
-        add rule ip6 keelson cluster/default/web/tcp/80 ip6 saddr @clients60/default/web/tcp/80/fd00.244..2/8080 goto endpoint/default/web/tcp/80/fd00.244..2/8080
-        add rule ip6 keelson cluster/default/web/tcp/80 goto endpoint/default/web/tcp/80/fd00.244..2/8080
-        add rule ip6 keelson endpoint/default/web/tcp/80/fd00.244..2/8080 ip6 saddr fd00:244::2 meta mark set meta mark or 0x4000
-        add rule ip6 keelson endpoint/default/web/tcp/80/fd00.244..2/8080 ip6 saddr fd00:244::/64 meta mark set meta mark or 0x4000
-        add rule ip6 keelson endpoint/default/web/tcp/80/fd00.244..2/8080 update @clients60/default/web/tcp/80/fd00.244..2/8080 { ip6 saddr }
-        add rule ip6 keelson endpoint/default/web/tcp/80/fd00.244..2/8080 meta l4proto tcp dnat to [fd00:244::2]:8080
-        add rule ip6 keelson external/default/web/tcp/80 meta mark set meta mark or 0x4000
-        add rule ip6 keelson external/default/web/tcp/80 goto cluster/default/web/tcp/80
-        add rule ip6 keelson firewall/default/web/tcp/80 ip6 saddr 2001:db8:1::/48 goto external/default/web/tcp/80
-        add rule ip6 keelson firewall/default/web/tcp/80 drop
+        add chain ip6 keelson remember/60
+        flush chain ip6 keelson remember/60
+        add rule ip6 keelson remember/60 update @clients { jhash ip6 saddr . ip6 daddr . meta l4proto . th dport mod 4294967295 seed 1 . jhash ip6 saddr . ip6 daddr . meta l4proto . th dport mod 4294967295 seed 2 timeout 60s : meta priority }
         add element ip6 keelson cluster-ips { fd00:96::1 }
-        add element ip6 keelson services { 2001:db8::7 . tcp . 80 : goto external/default/web/tcp/80 }
-        add element ip6 keelson services { 2001:db8::8 . tcp . 80 : goto firewall/default/web/tcp/80 }
-        add element ip6 keelson services { fd00:96::1 . tcp . 80 : goto cluster/default/web/tcp/80 }
-        add element ip6 keelson node-ports { tcp . 30080 : goto external/default/web/tcp/80 }
+        add element ip6 keelson node-masqueraded { tcp . 30080 }
+        add element ip6 keelson masqueraded { 2001:db8::7 . tcp . 80 }
+        add element ip6 keelson masqueraded { 2001:db8::8 . tcp . 80 }
+        add element ip6 keelson walled { 2001:db8::8 . tcp . 80 }
+        add element ip6 keelson allowed { 2001:db8::8 . tcp . 80 . 2001:db8:1::/48 }
+        add element ip6 keelson node-affine { tcp . 30080 }
+        add element ip6 keelson affine { 2001:db8::7 . tcp . 80 }
+        add element ip6 keelson affine { 2001:db8::8 . tcp . 80 }
+        add element ip6 keelson affine { fd00:96::1 . tcp . 80 }
+        add element ip6 keelson node-periods { tcp . 30080 : jump remember/60 }
+        add element ip6 keelson periods { 2001:db8::7 . tcp . 80 : jump remember/60 }
+        add element ip6 keelson periods { 2001:db8::8 . tcp . 80 : jump remember/60 }
+        add element ip6 keelson periods { fd00:96::1 . tcp . 80 : jump remember/60 }
+        add element ip6 keelson node-tags { tcp . 30080 . 0 : ce01:8a60 }
+        add element ip6 keelson tags { 2001:db8::7 . tcp . 80 . 0 : ce01:8a60 }
+        add element ip6 keelson tags { 2001:db8::8 . tcp . 80 . 0 : ce01:8a60 }
+        add element ip6 keelson tags { fd00:96::1 . tcp . 80 . 0 : ce01:8a60 }
+        add element ip6 keelson node-tagged { tcp . 30080 . ce01:8a60 : fd00:244::2 . 8080 }
+        add element ip6 keelson tagged { 2001:db8::7 . tcp . 80 . ce01:8a60 : fd00:244::2 . 8080 }
+        add element ip6 keelson tagged { 2001:db8::8 . tcp . 80 . ce01:8a60 : fd00:244::2 . 8080 }
+        add element ip6 keelson tagged { fd00:96::1 . tcp . 80 . ce01:8a60 : fd00:244::2 . 8080 }
     "#]].assert_eq(&script(&node, &[web], &slices));
 }
 

@@ -7,7 +7,7 @@ use expect_test::expect;
 use k8s_openapi::api::core::v1::Service;
 use k8s_openapi::api::discovery::v1::EndpointSlice;
 use proptest::prelude::*;
-use serde_json::{Value, from_value, json};
+use serde_json::{from_value, json};
 
 use super::*;
 use crate::build;
@@ -16,14 +16,10 @@ use seeded_bugs::assert_noticed;
 /// What a transaction may leave out, or do for nothing.
 #[derive(Debug, Clone, Copy, PartialEq)]
 enum Bug {
-    /// Rules are added to those that were there.
-    ForgetsToFlush,
-    /// Chains that nothing leads to stay.
-    KeepsChains,
+    /// No chain is made for a new period.
+    ForgetsPeriods,
     /// Elements that nobody wants stay.
     KeepsElements,
-    /// Remembered clients of an endpoint that is gone stay.
-    KeepsClients,
     /// The table is made anew each time.
     BeginsAnew,
 }
@@ -31,63 +27,33 @@ enum Bug {
 impl Bug {
     fn leaves_out(self, command: &Command) -> bool {
         match self {
-            Self::ForgetsToFlush => matches!(command, Command::Flush(_)),
-            Self::KeepsChains => matches!(command, Command::DeleteChain(_)),
+            Self::ForgetsPeriods => matches!(command, Command::AddPeriod(_)),
             Self::KeepsElements => matches!(command, Command::DeleteElement(_)),
-            Self::KeepsClients => matches!(command, Command::DeleteClients(_)),
             Self::BeginsAnew => false,
         }
     }
 }
 
 /// The table as the kernel has it; each command is checked as the kernel does.
-#[derive(Debug, Default, PartialEq)]
+#[derive(Debug, Default)]
 struct Table {
     node: Option<Node>,
-    chains: BTreeMap<Name, Vec<Rule>>,
-    clients: BTreeMap<Name, u32>,
-    elements: BTreeMap<Key, Verdict>,
+    periods: BTreeSet<Period>,
+    elements: BTreeMap<Key, Value>,
 }
 
 impl Table {
-    fn exists(&self, name: &Name) -> bool {
-        self.chains.contains_key(name) || self.clients.contains_key(name)
-    }
-
-    fn in_use(&self, name: &Name) -> bool {
-        self.chains.values().flatten().any(|rule| rule.needs().any(|n| n == name))
-            || self.elements.values().any(|verdict| matches!(verdict, Verdict::Goto(chain) if chain == name))
-    }
-
     /// T1: panics where the kernel would refuse.
     fn apply(&mut self, command: &Command) {
         match command {
-            Command::Reset(node) => *self = Self { node: Some(node.clone()), ..Self::default() },
-            Command::AddClients(name, seconds) => {
-                assert_eq!(self.clients.insert(name.clone(), *seconds), None, "set {name} is there already");
-            }
-            Command::AddChain(name) => {
-                assert_eq!(self.chains.insert(name.clone(), Vec::new()), None, "chain {name} is there already");
-            }
-            Command::Flush(name) => self.chains.get_mut(name).expect("a chain to empty").clear(),
-            Command::AddRule(name, rule) => {
-                assert!(rule.needs().all(|n| self.exists(n)), "{rule} names what isn't there");
-                self.chains.get_mut(name).expect("a chain for the rule").push(rule.clone());
-            }
+            Command::Reset(node) => *self = Self { node: Some(Node::clone(node)), ..Self::default() },
+            Command::AddPeriod(period) => self.periods.extend([*period]),
             Command::DeleteElement(key) => assert!(self.elements.remove(key).is_some(), "no element {key}"),
-            Command::AddElement(key, verdict) => {
-                if let Verdict::Goto(chain) = verdict {
-                    assert!(self.chains.contains_key(chain), "{key} leads to {chain}, which isn't there");
+            Command::AddElement(key, value) => {
+                if let Value::Remember(chain) = value {
+                    assert!(self.periods.contains(chain), "{key} leads to {chain}, which isn't there");
                 }
-                assert_eq!(self.elements.insert(*key, verdict.clone()), None, "element {key} is there already");
-            }
-            Command::DeleteChain(name) => {
-                assert!(!self.in_use(name), "chain {name} is in use");
-                assert_eq!(self.chains.remove(name), Some(Vec::new()), "chain {name} isn't there, or has rules");
-            }
-            Command::DeleteClients(name) => {
-                assert!(!self.in_use(name), "set {name} is in use");
-                assert!(self.clients.remove(name).is_some(), "no set {name}");
+                assert_eq!(self.elements.insert(*key, *value), None, "element {key} is there already");
             }
         }
     }
@@ -143,7 +109,7 @@ fn objects(name: u8, drawn: &Drawn) -> (Service, EndpointSlice) {
         json!({"addresses": [format!("10.244.0.{number}")], "nodeName": if *local { "here" } else { "there" },
             "conditions": {"ready": *state == 0, "serving": *state <= 1, "terminating": *state == 1}})
     };
-    let endpoints: Vec<Value> = drawn.endpoints.iter().map(endpoint).collect();
+    let endpoints: Vec<_> = drawn.endpoints.iter().map(endpoint).collect();
     let slice = json!({"addressType": "IPv4", "endpoints": endpoints, "ports": [{"name": "", "port": 8080}],
         "metadata": {"namespace": "n", "name": format!("s{name}-x"),
             "labels": {"kubernetes.io/service-name": format!("s{name}")}}});
@@ -166,30 +132,11 @@ fn ruleset((services, masquerade_neighbours): &Cluster) -> Ruleset {
     built
 }
 
-/// R2: everything can be reached from an element.
-fn check_reachable(ruleset: &Ruleset) {
-    let mut reached: BTreeSet<Name> = BTreeSet::new();
-    let first = ruleset.elements.values().filter_map(|v| match v {
-        Verdict::Goto(chain) => Some(chain.clone()),
-        _ => None,
-    });
-    let mut waiting: Vec<Name> = first.collect();
-    while let Some(name) = waiting.pop() {
-        if reached.insert(name.clone()) {
-            let rules = ruleset.chains.get(&name).into_iter().flatten();
-            waiting.extend(rules.flat_map(|rule| rule.needs().cloned()));
-        }
-    }
-    let all: BTreeSet<Name> = ruleset.chains.keys().chain(ruleset.clients.keys()).cloned().collect();
-    assert_eq!(reached, all);
-}
-
 fn ends_like_a_fresh_table(clusters: Vec<Cluster>, bug: Option<Bug>) -> Result<(), TestCaseError> {
     let mut table = Table::default();
     let mut held: Option<Ruleset> = None;
     for cluster in &clusters {
         let wanted = ruleset(cluster);
-        check_reachable(&wanted);
         let transaction = match &held {
             Some(held) if bug != Some(Bug::BeginsAnew) => between(held, &wanted),
             _ => afresh(&wanted),
@@ -198,9 +145,7 @@ fn ends_like_a_fresh_table(clusters: Vec<Cluster>, bug: Option<Bug>) -> Result<(
             check_untouched(held, &wanted, &transaction);
         }
         table.apply_all(&transaction, bug);
-        let mut fresh = Table::default();
-        fresh.apply_all(&afresh(&wanted), None);
-        prop_assert_eq!(&table, &fresh);
+        prop_assert_eq!((table.node.as_ref(), &table.elements), (Some(&wanted.node), &wanted.elements));
         prop_assert!(between(&wanted, &wanted).is_empty());
         held = Some(wanted);
     }
@@ -210,17 +155,25 @@ fn ends_like_a_fresh_table(clusters: Vec<Cluster>, bug: Option<Bug>) -> Result<(
 proptest! {
     #![proptest_config(ProptestConfig { failure_persistence: None, ..ProptestConfig::with_cases(512) })]
 
-    /// T1, T2, T3, R1, R2: any way through any clusters ends like a table made afresh.
+    /// T1, T2, T3, R1: any way through any clusters ends like a table made afresh.
     #[test]
     fn small_steps_end_where_a_fresh_table_does(clusters in prop::collection::vec(cluster(), 1..6)) {
         ends_like_a_fresh_table(clusters, None)?;
     }
+
+    /// R2.
+    #[test]
+    fn other_endpoints_need_no_rule(service in drawn(), other in drawn()) {
+        let changed = Drawn { endpoints: other.endpoints, ..service.clone() };
+        let [old, new] = [service, changed].map(|service| ruleset(&([(0, service)].into(), false)));
+        prop_assert!(between(&old, &new).commands().iter().all(|command| command.element().is_some()));
+    }
 }
 
-/// What is left behind, added twice or done for nothing is found.
+/// What is left out, left behind or done for nothing is found.
 #[test]
 fn a_wrong_transaction_is_noticed() {
-    let bugs = [Bug::ForgetsToFlush, Bug::KeepsChains, Bug::KeepsElements, Bug::KeepsClients, Bug::BeginsAnew];
+    let bugs = [Bug::ForgetsPeriods, Bug::KeepsElements, Bug::BeginsAnew];
     assert_noticed(&bugs, &prop::collection::vec(cluster(), 1..6), ends_like_a_fresh_table);
 }
 
@@ -229,14 +182,9 @@ fn check_untouched(old: &Ruleset, new: &Ruleset, transaction: &Transaction) {
     for command in transaction.commands() {
         match command {
             Command::Reset(_) => panic!("the table is made anew"),
-            Command::Flush(name) | Command::AddRule(name, _) | Command::AddChain(name) | Command::DeleteChain(name) => {
-                assert_ne!(old.chains.get(name), new.chains.get(name), "{command:?}");
-            }
+            Command::AddPeriod(period) => assert!(!old.periods.contains(period), "{command:?}"),
             Command::AddElement(key, _) | Command::DeleteElement(key) => {
                 assert_ne!(old.elements.get(key), new.elements.get(key), "{command:?}");
-            }
-            Command::AddClients(name, _) | Command::DeleteClients(name) => {
-                assert_ne!(old.clients.get(name), new.clients.get(name), "{command:?}");
             }
         }
     }
@@ -256,9 +204,9 @@ fn one(affinity: Option<u8>, endpoints: &[u8]) -> Ruleset {
     ruleset(&([(1, drawn)].into(), false))
 }
 
-/// The script for a new table, with two of the chains that draw.
+/// The script for a new table, with one of the chains that draw.
 fn fixed(ruleset: &Ruleset) -> String {
-    let is_shown = |line: &&str| !line.contains("pick/") || line.contains("pick/1 ") || line.contains("pick/2 ");
+    let is_shown = |line: &&str| !(line.contains("pick/") || line.contains("draw { meta")) || line.contains(" pick/2 ");
     afresh(ruleset).to_string().split_inclusive('\n').filter(is_shown).collect()
 }
 
@@ -270,42 +218,127 @@ fn the_fixed_parts() {
         table ip keelson {
         	set cluster-ips { type ipv4_addr; }
         	set node-ips { type ipv4_addr; elements = { 192.168.0.1 }; }
-        	map services { type ipv4_addr . inet_proto . inet_service : verdict; }
-        	map node-ports { type inet_proto . inet_service : verdict; }
-        	set refused-node-ports { type inet_proto . inet_service; }
-        	set refused-services { type ipv4_addr . inet_proto . inet_service; }
+        	set walled { type ipv4_addr . inet_proto . inet_service; }
+        	set allowed { type ipv4_addr . inet_proto . inet_service . ipv4_addr; flags interval; }
+        	map clients { typeof ip saddr . ip daddr . meta l4proto . th dport : meta priority; size 262144; flags dynamic, timeout; }
+        	set refused { typeof ip daddr . meta l4proto . th dport; }
+        	set masqueraded { typeof ip daddr . meta l4proto . th dport; }
+        	set kept-local { typeof ip daddr . meta l4proto . th dport; }
+        	set affine { typeof ip daddr . meta l4proto . th dport; }
+        	map periods { typeof ip daddr . meta l4proto . th dport : verdict; }
+        	map services { typeof ip daddr . meta l4proto . th dport : verdict; }
         	map endpoints { typeof ip daddr . meta l4proto . th dport . numgen random mod 1 : ip daddr . th dport; }
-        	map node-endpoints { typeof meta l4proto . th dport . numgen random mod 1 : ip daddr . th dport; }
-        	set hairpins { type ipv4_addr . ipv4_addr; size 65536; flags dynamic, timeout; timeout 1m; }
-        	chain pick/1 { dnat ip to ip daddr . meta l4proto . th dport . numgen random mod 1 map @endpoints; }
         	chain pick/2 { dnat ip to ip daddr . meta l4proto . th dport . numgen random mod 2 map @endpoints; dnat ip to ip daddr . meta l4proto . th dport . numgen random mod 1 map @endpoints; }
-        	chain external-pick/1 { meta mark set meta mark or 0x4000; goto pick/1; }
-        	chain external-pick/2 { meta mark set meta mark or 0x4000; goto pick/2; }
-        	chain node-pick/1 { meta mark set meta mark or 0x4000; dnat ip to meta l4proto . th dport . numgen random mod 1 map @node-endpoints; }
-        	chain node-pick/2 { meta mark set meta mark or 0x4000; dnat ip to meta l4proto . th dport . numgen random mod 2 map @node-endpoints; dnat ip to meta l4proto . th dport . numgen random mod 1 map @node-endpoints; }
-        	chain services {
-        		ip daddr @cluster-ips ip saddr != 10.244.0.0/16 meta mark set meta mark or 0x4000
+        	map tags { typeof ip daddr . meta l4proto . th dport . numgen random mod 1 : meta priority; }
+        	map tagged { typeof ip daddr . meta l4proto . th dport . meta priority : ip daddr . th dport; }
+        	chain keep {
+        		ip daddr . meta l4proto . th dport vmap @periods
+        		dnat ip to ip daddr . meta l4proto . th dport . meta priority map @tagged
+        	}
+        	chain redraw {
+        		delete @clients { ip saddr . ip daddr . meta l4proto . th dport : meta priority }
+        		jump draw
+        		goto keep
+        	}
+        	chain stay {
+        		meta priority set ip saddr . ip daddr . meta l4proto . th dport map @clients jump keep
+        		jump redraw
+        		jump redraw
+        	}
+        	map local-services { typeof ip daddr . meta l4proto . th dport : verdict; }
+        	map local-endpoints { typeof ip daddr . meta l4proto . th dport . numgen random mod 1 : ip daddr . th dport; }
+        	map local-tags { typeof ip daddr . meta l4proto . th dport . numgen random mod 1 : meta priority; }
+        	map local-tagged { typeof ip daddr . meta l4proto . th dport . meta priority : ip daddr . th dport; }
+        	chain local-keep {
+        		ip daddr . meta l4proto . th dport vmap @periods
+        		dnat ip to ip daddr . meta l4proto . th dport . meta priority map @local-tagged
+        	}
+        	chain local-redraw {
+        		delete @clients { ip saddr . ip daddr . meta l4proto . th dport : meta priority }
+        		jump local-draw
+        		goto local-keep
+        	}
+        	chain local-stay {
+        		meta priority set ip saddr . ip daddr . meta l4proto . th dport map @clients jump local-keep
+        		jump local-redraw
+        		jump local-redraw
+        	}
+        	chain local-ports {
+        		fib saddr type local meta mark set meta mark or 0x4000 return
+        		ip daddr . meta l4proto . th dport vmap @local-services
+        		ip daddr . meta l4proto . th dport @affine jump local-stay
+        		drop
+        	}
+        	chain ports {
+        		ip daddr . meta l4proto . th dport @masqueraded meta mark set meta mark or 0x4000
+        		ip daddr . meta l4proto . th dport @kept-local ip saddr != 10.244.0.0/16 jump local-ports
         		ip daddr . meta l4proto . th dport vmap @services
-        		ip daddr @node-ips meta l4proto . th dport vmap @node-ports
+        		ip daddr . meta l4proto . th dport @affine jump stay
         	}
-        	chain nat-prerouting {
-        		type nat hook prerouting priority -100;
-        		jump services
+        	set node-refused { typeof meta l4proto . th dport; }
+        	set node-masqueraded { typeof meta l4proto . th dport; }
+        	set node-kept-local { typeof meta l4proto . th dport; }
+        	set node-affine { typeof meta l4proto . th dport; }
+        	map node-periods { typeof meta l4proto . th dport : verdict; }
+        	map node-services { typeof meta l4proto . th dport : verdict; }
+        	map node-endpoints { typeof meta l4proto . th dport . numgen random mod 1 : ip daddr . th dport; }
+        	map node-tags { typeof meta l4proto . th dport . numgen random mod 1 : meta priority; }
+        	map node-tagged { typeof meta l4proto . th dport . meta priority : ip daddr . th dport; }
+        	chain node-keep {
+        		meta l4proto . th dport vmap @node-periods
+        		dnat ip to meta l4proto . th dport . meta priority map @node-tagged
         	}
-        	chain nat-output {
-        		type nat hook output priority -100;
-        		jump services
+        	chain node-redraw {
+        		delete @clients { ip saddr . ip daddr . meta l4proto . th dport : meta priority }
+        		jump node-draw
+        		goto node-keep
         	}
+        	chain node-stay {
+        		meta priority set ip saddr . ip daddr . meta l4proto . th dport map @clients jump node-keep
+        		jump node-redraw
+        		jump node-redraw
+        	}
+        	map node-local-services { typeof meta l4proto . th dport : verdict; }
+        	map node-local-endpoints { typeof meta l4proto . th dport . numgen random mod 1 : ip daddr . th dport; }
+        	map node-local-tags { typeof meta l4proto . th dport . numgen random mod 1 : meta priority; }
+        	map node-local-tagged { typeof meta l4proto . th dport . meta priority : ip daddr . th dport; }
+        	chain node-local-keep {
+        		meta l4proto . th dport vmap @node-periods
+        		dnat ip to meta l4proto . th dport . meta priority map @node-local-tagged
+        	}
+        	chain node-local-redraw {
+        		delete @clients { ip saddr . ip daddr . meta l4proto . th dport : meta priority }
+        		jump node-local-draw
+        		goto node-local-keep
+        	}
+        	chain node-local-stay {
+        		meta priority set ip saddr . ip daddr . meta l4proto . th dport map @clients jump node-local-keep
+        		jump node-local-redraw
+        		jump node-local-redraw
+        	}
+        	chain node-local-ports {
+        		fib saddr type local meta mark set meta mark or 0x4000 return
+        		meta l4proto . th dport vmap @node-local-services
+        		meta l4proto . th dport @node-affine jump node-local-stay
+        		drop
+        	}
+        	chain node-ports {
+        		meta l4proto . th dport @node-masqueraded meta mark set meta mark or 0x4000
+        		meta l4proto . th dport @node-kept-local ip saddr != 10.244.0.0/16 jump node-local-ports
+        		meta l4proto . th dport vmap @node-services
+        		meta l4proto . th dport @node-affine jump node-stay
+        	}
+        	set hairpins { type ipv4_addr . ipv4_addr; size 65536; flags dynamic, timeout; timeout 1m; }
         	chain nat-postrouting {
         		type nat hook postrouting priority 100;
         		meta mark and 0x4000 != 0 meta mark set meta mark xor 0x4000 masquerade fully-random
-        		ip saddr 10.244.0.0/16 ct original ip daddr @cluster-ips update @hairpins { ip saddr . ip saddr }
+        		ct status dnat ip saddr 10.244.0.0/16 update @hairpins { ip saddr . ip saddr }
         		ct status dnat ip saddr . ip daddr @hairpins masquerade fully-random
         	}
         	chain refusals {
         		ip daddr @cluster-ips reject
-        		ip daddr @node-ips meta l4proto . th dport @refused-node-ports reject
-        		ip daddr . meta l4proto . th dport @refused-services reject
+        		ip daddr @node-ips meta l4proto . th dport @node-refused reject
+        		ip daddr . meta l4proto . th dport @refused reject
         	}
         	chain filter-input {
         		type filter hook input priority -90;
@@ -318,6 +351,20 @@ fn the_fixed_parts() {
         	chain filter-output {
         		type filter hook output priority -90;
         		ct state new jump refusals
+        	}
+        	chain services {
+        		ip daddr @cluster-ips ip saddr != 10.244.0.0/16 meta mark set meta mark or 0x4000
+        		ip daddr . meta l4proto . th dport @walled ip daddr . ip protocol . th dport . ip saddr != @allowed drop
+        		jump ports
+        		ip daddr @node-ips jump node-ports
+        	}
+        	chain nat-prerouting {
+        		type nat hook prerouting priority -100;
+        		jump services
+        	}
+        	chain nat-output {
+        		type nat hook output priority -100;
+        		jump services
         	}
         }
     "#]]
@@ -358,13 +405,12 @@ fn an_endpoint_of_udp_that_a_node_port_loses_is_left_behind() {
 #[test]
 fn clients_outlive_their_neighbours() {
     expect![[r#"
-        flush chain ip keelson cluster/n/s1/tcp/80
-        add rule ip keelson cluster/n/s1/tcp/80 ip saddr @clients60/n/s1/tcp/80/10.244.0.3/8080 goto endpoint/n/s1/tcp/80/10.244.0.3/8080
-        add rule ip keelson cluster/n/s1/tcp/80 goto endpoint/n/s1/tcp/80/10.244.0.3/8080
-        flush chain ip keelson endpoint/n/s1/tcp/80/10.244.0.2/8080
-        delete chain ip keelson endpoint/n/s1/tcp/80/10.244.0.2/8080
-        delete set ip keelson clients60/n/s1/tcp/80/10.244.0.2/8080
-    "#]].assert_eq(&between(&one(Some(60), &[2, 3]), &one(Some(60), &[3])).to_string());
+        delete element ip keelson tags { 10.96.0.1 . tcp . 80 . 0 }
+        delete element ip keelson tags { 10.96.0.1 . tcp . 80 . 1 }
+        delete element ip keelson tagged { 10.96.0.1 . tcp . 80 . 890:4570 }
+        add element ip keelson tags { 10.96.0.1 . tcp . 80 . 0 : 1d11:f590 }
+    "#]]
+    .assert_eq(&between(&one(Some(60), &[2, 3]), &one(Some(60), &[3])).to_string());
 }
 
 #[test]
@@ -374,76 +420,4 @@ fn the_last_endpoint_goes() {
         delete element ip keelson endpoints { 10.96.0.1 . tcp . 80 . 0 }
     "#]]
     .assert_eq(&between(&one(None, &[2]), &one(None, &[])).to_string());
-}
-
-/// The same parts, in a table of its own.
-#[test]
-fn the_fixed_parts_of_ipv6() {
-    let node = Node {
-        name: "here".to_owned(),
-        addresses: ["fd00::1".parse().expect("an address")].into(),
-        pods: "fd00:10:244::/64".parse().expect("a range"),
-        masquerade_neighbours: false,
-        zone: None,
-        dns: Some(("fd00::1".parse().expect("an address"), 40_053)),
-    };
-    expect![[r#"
-        add table ip6 keelson
-        delete table ip6 keelson
-        table ip6 keelson {
-        	set cluster-ips { type ipv6_addr; }
-        	set node-ips { type ipv6_addr; elements = { fd00::1 }; }
-        	map services { type ipv6_addr . inet_proto . inet_service : verdict; }
-        	map node-ports { type inet_proto . inet_service : verdict; }
-        	set refused-node-ports { type inet_proto . inet_service; }
-        	set refused-services { type ipv6_addr . inet_proto . inet_service; }
-        	map endpoints { typeof ip6 daddr . meta l4proto . th dport . numgen random mod 1 : ip6 daddr . th dport; }
-        	map node-endpoints { typeof meta l4proto . th dport . numgen random mod 1 : ip6 daddr . th dport; }
-        	set hairpins { type ipv6_addr . ipv6_addr; size 65536; flags dynamic, timeout; timeout 1m; }
-        	chain pick/1 { dnat ip6 to ip6 daddr . meta l4proto . th dport . numgen random mod 1 map @endpoints; }
-        	chain pick/2 { dnat ip6 to ip6 daddr . meta l4proto . th dport . numgen random mod 2 map @endpoints; dnat ip6 to ip6 daddr . meta l4proto . th dport . numgen random mod 1 map @endpoints; }
-        	chain external-pick/1 { meta mark set meta mark or 0x4000; goto pick/1; }
-        	chain external-pick/2 { meta mark set meta mark or 0x4000; goto pick/2; }
-        	chain node-pick/1 { meta mark set meta mark or 0x4000; dnat ip6 to meta l4proto . th dport . numgen random mod 1 map @node-endpoints; }
-        	chain node-pick/2 { meta mark set meta mark or 0x4000; dnat ip6 to meta l4proto . th dport . numgen random mod 2 map @node-endpoints; dnat ip6 to meta l4proto . th dport . numgen random mod 1 map @node-endpoints; }
-        	chain services {
-        		ip6 daddr @cluster-ips ip6 saddr != fd00:10:244::/64 meta mark set meta mark or 0x4000
-        		ip6 daddr . meta l4proto . th dport vmap @services
-        		ip6 daddr @node-ips meta l4proto . th dport vmap @node-ports
-        	}
-        	chain nat-prerouting {
-        		type nat hook prerouting priority -100;
-        		jump services
-        	}
-        	chain nat-output {
-        		type nat hook output priority -100;
-        		jump services
-        	}
-        	chain nat-postrouting {
-        		type nat hook postrouting priority 100;
-        		meta mark and 0x4000 != 0 meta mark set meta mark xor 0x4000 masquerade fully-random
-        		ip6 saddr fd00:10:244::/64 ct original ip6 daddr @cluster-ips update @hairpins { ip6 saddr . ip6 saddr }
-        		ct status dnat ip6 saddr . ip6 daddr @hairpins masquerade fully-random
-        	}
-        	chain refusals {
-        		ip6 daddr @cluster-ips reject
-        		ip6 daddr @node-ips meta l4proto . th dport @refused-node-ports reject
-        		ip6 daddr . meta l4proto . th dport @refused-services reject
-        	}
-        	chain filter-input {
-        		type filter hook input priority -90;
-        		ct state new jump refusals
-        		ct state new ip6 daddr fd00::1 meta l4proto { tcp, udp } th dport 40053 ct status & dnat == 0 reject
-        	}
-        	chain filter-forward {
-        		type filter hook forward priority -90;
-        		ct state new jump refusals
-        	}
-        	chain filter-output {
-        		type filter hook output priority -90;
-        		ct state new jump refusals
-        	}
-        }
-    "#]]
-    .assert_eq(&fixed(&build(&node, [], []).ruleset));
 }

@@ -88,7 +88,49 @@ fn policies_of_services_and_affinity_hold_by_ipv6() {
     assert_eq!(network.callees("node", (WEB6, 80)), answers(&[2], BRIDGE6));
     web(&api, &[0, 1, 2], json!({"sessionAffinity": "ClientIP"}));
     eventually("one endpoint for ever", || network.callees("pod1", (WEB6, 80)).len() == 1);
+    let route = ["-n", &network.name("outside"), "route", "add", "fd00:203::/64", "via", &NODE6.to_string()];
+    must("ip", &route);
+    for (range, is_open) in [("fd00:78::/64", false), ("fd00:77::/64", true)] {
+        let spec = json!({"type": "LoadBalancer", "clusterIPs": [WEB, WEB6], "loadBalancerSourceRanges": [range]});
+        let mut object = service("web", WEB, None, spec);
+        object["status"] = json!({"loadBalancer": {"ingress": [{"ip": EXTERNAL6}]}});
+        api.put(Kind::Service, object);
+        eventually(range, || network.nft(&["list", "set", "ip6", "keelson", "allowed"]).contains(range));
+        assert_eq!(matches!(network.call("outside", (EXTERNAL6, 80)), Answer::From(..)), is_open, "{range}");
+    }
     proxy.stop();
+}
+
+/// Elements of every set and map, in both tables.
+#[test]
+fn elements_are_the_same_whether_nft_writes_them_or_not() {
+    let written = [Vec::new(), vec!["/usr/sbin/nft".to_owned()]].map(|nft_command| {
+        let (network, api) = (Network::new(), FakeApi::default());
+        let proxy = Proxy::start(&network, &api, Config { nft_command, ..both() }, || {});
+        let listing = || crate::kernel::listing(&network.name("node"));
+        eventually("the tables", || network.nft(&["list", "tables"]).contains("ip6 keelson"));
+        let steps = [("Local", "ClientIP", 8), ("Local", "None", 16), ("Cluster", "None", 32)];
+        let listings = steps.map(|(policy, affinity, prefix)| {
+            let ranges = [format!("10.0.0.0/{prefix}"), format!("fd00::/{prefix}")];
+            let spec = json!({"type": "LoadBalancer", "clusterIPs": [WEB, WEB6], "externalTrafficPolicy": policy,
+                "sessionAffinity": affinity, "loadBalancerSourceRanges": ranges});
+            let mut object = service("web", WEB, Some(30_080), spec);
+            object["status"] = json!({"loadBalancer": {"ingress": [{"ip": "203.0.113.8"}, {"ip": EXTERNAL6}]}});
+            api.put(Kind::Service, object);
+            api.put(Kind::EndpointSlice, slice("web", &[0, 1, 2]));
+            api.put(Kind::EndpointSlice, slice6("web", &[0, 1]));
+            // Slices come in order, and so do Services: when the last of each is there, all are.
+            let last = IpAddr::from([10, 96, 1, prefix]);
+            api.put(Kind::Service, service("last", last, None, json!({})));
+            api.put(Kind::EndpointSlice, slice("last", &[0]));
+            let is_last = |element: &String| element.contains("endpoints") && element.contains(&format!("\"{last}\""));
+            eventually("the last", || listing().iter().any(is_last));
+            listing()
+        });
+        proxy.stop();
+        listings
+    });
+    assert_eq!(written[0], written[1]);
 }
 
 /// A policy's ranges are of one family; its labels mean pods by all of their addresses.

@@ -13,6 +13,9 @@ use serde_json::{Value, from_value, json};
 
 use crate::network::{NODE, NODE6, Network, must};
 
+/// Some within others, some side by side.
+const RANGES: [&str; 6] = ["10.0.0.0/8", "10.0.0.0/9", "10.128.0.0/9", "11.0.0.0/32", "fd00::/8", "fd00::1/128"];
+
 /// Numbers that look random and are the same in each run (splitmix64).
 struct Dice(u64);
 
@@ -54,11 +57,13 @@ fn cluster(dice: &mut Dice) -> [Ruleset; 2] {
         let address = dice.below(3) + 1;
         let service = json!({"metadata": {"namespace": "default", "name": name}, "spec": {
             "clusterIP": format!("10.96.0.{address}"), "clusterIPs": [format!("10.96.0.{address}"), format!("fd00:96::{address}")],
-            "type": dice.of(&["ClusterIP", "NodePort"]),
+            "type": dice.of(&["ClusterIP", "NodePort", "LoadBalancer"]),
+            "loadBalancerSourceRanges": ([(); 3].map(|()| dice.of(&RANGES))),
             "ports": [{"port": 80, "protocol": protocol, "nodePort": 30_000 + dice.below(2)}],
             "externalTrafficPolicy": dice.of(&["Local", "Cluster"]), "internalTrafficPolicy": dice.of(&["Local", "Cluster"]),
             "sessionAffinity": dice.of(&["ClientIP", "None"]),
-            "sessionAffinityConfig": {"clientIP": {"timeoutSeconds": dice.below(2) + 60}}}});
+            "sessionAffinityConfig": {"clientIP": {"timeoutSeconds": dice.below(2) + 60}}},
+            "status": {"loadBalancer": {"ingress": [{"ip": "192.0.2.8"}, {"ip": "2001:db8::8"}]}}});
         services.push(from_value(service).expect("a Service"));
         let endpoints: Vec<Value> = (0..dice.of(&[0, 1, 2, 3, 12]))
             .map(|_| json!({"addresses": [format!("10.244.0.{}", dice.below(20) + 2)], "nodeName": dice.of(&["here", "there"])}))
@@ -87,28 +92,17 @@ fn apply(namespace: &str, script: &str) {
     assert!(output.status.success(), "{}\nfor the script\n{script}", String::from_utf8_lossy(&output.stderr));
 }
 
-/// All that the kernel has, without its own numbers and in no order but that of rules in a chain.
-fn listing(namespace: &str) -> BTreeSet<String> {
+/// All elements that the kernel has, each with the name of its set.
+pub(crate) fn listing(namespace: &str) -> BTreeSet<String> {
     let text = must("ip", &["netns", "exec", namespace, "nft", "-j", "list", "ruleset"]);
-    let mut tree: Value = serde_json::from_str(&text).expect("JSON");
-    let mut position = 0;
-    let mut chain = Value::Null;
-    let mut parts = BTreeSet::new();
-    for part in tree["nftables"].as_array_mut().expect("a list") {
-        for object in part.as_object_mut().expect("an object").values_mut() {
-            object.as_object_mut().expect("an object").remove("handle");
-            if let Some(elements) = object.get_mut("elem").and_then(Value::as_array_mut) {
-                elements.sort_by_key(Value::to_string);
-            }
-        }
-        if let Some(rule) = part.get_mut("rule") {
-            position = if rule["chain"] == chain { position + 1 } else { 0 };
-            chain = rule["chain"].clone();
-            rule["position"] = position.into();
-        }
-        parts.insert(part.to_string());
+    let mut elements = BTreeSet::new();
+    for part in serde_json::from_str::<Value>(&text).expect("JSON")["nftables"].as_array().expect("a list") {
+        let set = part.get("set").unwrap_or(&part["map"]);
+        let all = set["elem"].as_array().into_iter().flatten();
+        elements.extend(all.map(|element| format!("{} {} {element}", set["family"], set["name"])));
     }
-    parts
+    assert!(!elements.is_empty(), "not even the node's address in {text}");
+    elements
 }
 
 #[test]

@@ -8,15 +8,19 @@ use nix::sys::socket::{AddressFamily, SockFlag, SockProtocol, SockType, socket};
 use serde_json::{Value, json};
 
 use crate::api::{FakeApi, Kind};
-use crate::network::{Answer, BRIDGE, NODE, Network, OUTSIDE, POD_PORT, PODS, pod_address};
+use crate::network::{Answer, BRIDGE, NODE, Network, OUTSIDE, POD_PORT, PODS, must, pod_address};
 use crate::{PATIENCE, Proxy, WEB, answers, config, eventually, is_up, service, slice, terminating, web};
 
 /// Addresses that are routed to the node, and nobody's own.
 const EXTERNAL: IpAddr = IpAddr::V4(Ipv4Addr::new(203, 0, 113, 7));
-const BALANCER: IpAddr = IpAddr::V4(Ipv4Addr::new(203, 0, 113, 8));
+pub(crate) const BALANCER: IpAddr = IpAddr::V4(Ipv4Addr::new(203, 0, 113, 8));
 const HEALTH: u16 = 32_100;
 
-fn balanced(api: &FakeApi, more: Value) {
+pub(crate) fn route_to_node(network: &Network) {
+    must("ip", &["-n", &network.name("outside"), "route", "add", "203.0.113.0/24", "via", &NODE.to_string()]);
+}
+
+pub(crate) fn balanced(api: &FakeApi, more: Value) {
     let mut object = service("web", WEB, Some(30_080), json!({"type": "LoadBalancer", "externalIPs": [EXTERNAL]}));
     for (key, value) in more.as_object().expect("an object") {
         object["spec"][key] = value.clone();
@@ -28,10 +32,7 @@ fn balanced(api: &FakeApi, more: Value) {
 #[test]
 fn addresses_from_outside_lead_to_the_endpoints() {
     let (network, api) = (Network::new(), FakeApi::default());
-    crate::network::must(
-        "ip",
-        &["-n", &network.name("outside"), "route", "add", "203.0.113.0/24", "via", &NODE.to_string()],
-    );
+    route_to_node(&network);
     api.put(Kind::EndpointSlice, slice("web", &[0, 1]));
     balanced(&api, json!({}));
     let proxy = Proxy::start(&network, &api, config(), || {});
@@ -49,6 +50,39 @@ fn addresses_from_outside_lead_to_the_endpoints() {
     api.delete(Kind::EndpointSlice, "web-1");
     eventually("a refusal", || network.call("outside", (EXTERNAL, 80)) == Answer::Refused);
     assert_eq!(network.call("outside", (BALANCER, 80)), Answer::Refused);
+    proxy.stop();
+}
+
+#[test]
+fn a_stranger_stays_with_a_local_endpoint_until_he_has_been_silent() {
+    let (network, api) = (Network::new(), FakeApi::default());
+    let spec = |seconds: u32| {
+        json!({"externalTrafficPolicy": "Local", "sessionAffinity": "ClientIP",
+            "sessionAffinityConfig": {"clientIP": {"timeoutSeconds": seconds}}})
+    };
+    let far_is = |pod: usize| {
+        let mut slice = slice("web", &[0, 1, 2]);
+        slice["endpoints"][pod]["nodeName"] = "another".into();
+        api.put(Kind::EndpointSlice, slice);
+    };
+    api.put(Kind::Service, service("web", WEB, Some(30_080), spec(600)));
+    far_is(2);
+    let proxy = Proxy::start(&network, &api, config(), || {});
+    is_up(&network);
+    let callees = || network.callees("outside", (NODE, 30_080));
+    let first = callees();
+    let own = (0..2).find(|pod| first == answers(&[*pod], OUTSIDE)).expect("one of the local ones");
+    // It is still an endpoint, but none for him.
+    far_is(own);
+    eventually("another, for good", || matches!(&callees()[..], [one] if *one != first[0]));
+    let remembered = || network.nft(&["list", "map", "ip", "keelson", "clients"]);
+    assert!(remembered().contains("timeout 10m"), "{}", remembered());
+    api.put(Kind::Service, service("web", WEB, Some(30_080), spec(1)));
+    eventually("that he is forgotten", || {
+        network.call("outside", (NODE, 30_080));
+        std::thread::sleep(Duration::from_millis(1100));
+        !remembered().contains("elements")
+    });
     proxy.stop();
 }
 
