@@ -225,13 +225,13 @@ fn new_replica_set(observed: &Observed, hash: &str, revision: i64, old: &[Arc<Re
             "selector": selector, "template": template}})
 }
 
-/// The revision on the Deployment itself, which `kubectl rollout` reads.
+/// The revision on the Deployment itself, which `kubectl rollout` reads. By way of the status, or it would begin a generation.
 fn annotate(deployment: &Deployment, revision_now: i64) -> Option<Write> {
     if revision(deployment.metadata.annotations.as_ref()) == revision_now {
         return None;
     }
     let patch = json!({"metadata": {"annotations": {REVISION: revision_now.to_string()}}});
-    Some(Write::Patch(Target::of::<Deployment>(&deployment.metadata), patch))
+    Some(Write::PatchStatus(Target::of::<Deployment>(&deployment.metadata), patch))
 }
 
 /// The current set follows what changes without a rollout. One that becomes current again, by an undo, gets the newest revision.

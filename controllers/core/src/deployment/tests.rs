@@ -85,7 +85,7 @@ impl World {
                     *set = Arc::new(from_value(tree).expect("a ReplicaSet"));
                 }
             }
-            Write::Patch(_, patch) => {
+            Write::PatchStatus(_, patch) => {
                 let mut tree = json(&*self.deployment);
                 merge(&mut tree, patch);
                 self.deployment = Arc::new(from_value(tree).expect("a Deployment"));
