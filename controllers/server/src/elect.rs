@@ -229,7 +229,7 @@ impl Candidate {
 }
 
 /// What panicked goes on to panic.
-fn end_of(result: Result<(), tokio::task::JoinError>) {
+pub(crate) fn end_of(result: Result<(), tokio::task::JoinError>) {
     if let Err(error) = result
         && error.is_panic()
     {

@@ -160,8 +160,10 @@ impl Owner {
                     0 => break,
                     _ => news.drain(..).for_each(|told| self.hear(told)),
                 },
-                Some(worked) = working.join_next() => if let Ok(worked) = worked {
-                    self.finish(worked);
+                Some(worked) = working.join_next() => match worked {
+                    Ok(worked) => self.finish(worked),
+                    // Its key would never be looked at again.
+                    Err(error) => crate::elect::end_of(Err(error)),
                 },
                 _ = nodes.tick() => self.look_at_nodes(),
                 _ = packing.tick() => self.caches.pods.pack(),
