@@ -15,6 +15,7 @@
 //! Source: `pkg/controller/garbagecollector` (graph.go, attemptToDeleteItem).
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference};
 use serde_json::{Value, json};
@@ -30,12 +31,12 @@ const ORPHAN: &str = "orphan";
 pub struct Object {
     /// Which object.
     pub target: Target,
-    /// Its uid.
-    pub uid: String,
+    /// Its uid, which all that name the object share.
+    pub uid: Arc<str>,
     /// Its resourceVersion.
     pub version: String,
-    /// Its owners.
-    pub owners: Vec<OwnerReference>,
+    /// Its owners. In the graph, siblings share them.
+    pub owners: Arc<[OwnerReference]>,
     /// Its finalizers.
     pub finalizers: Vec<String>,
     /// Whether it is being deleted.
@@ -61,7 +62,7 @@ impl Object {
 
     /// A list of the metadata replaced (G4).
     fn patch(&self, field: &str, list: Value) -> Write {
-        let mut patch = json!({"metadata": {"uid": self.uid, "resourceVersion": self.version}});
+        let mut patch = json!({"metadata": {"uid": *self.uid, "resourceVersion": self.version}});
         patch["metadata"][field] = list;
         Write::Patch(self.target.clone(), patch)
     }
@@ -71,11 +72,11 @@ impl Object {
 #[derive(Debug, Default)]
 pub struct Graph {
     /// Boxed, as the nodes of a tree are half empty.
-    objects: BTreeMap<String, Box<Object>>,
-    dependents: BTreeMap<String, BTreeSet<String>>,
+    objects: BTreeMap<Arc<str>, Box<Object>>,
+    dependents: BTreeMap<String, BTreeSet<Arc<str>>>,
 }
 
-fn unlink(dependents: &mut BTreeMap<String, BTreeSet<String>>, owner: &str, uid: &str) {
+fn unlink(dependents: &mut BTreeMap<String, BTreeSet<Arc<str>>>, owner: &str, uid: &str) {
     if dependents.get_mut(owner).is_some_and(|set| set.remove(uid) && set.is_empty()) {
         dependents.remove(owner);
     }
@@ -94,11 +95,14 @@ pub enum Verdict {
 
 impl Graph {
     /// Takes in an object's present state; returns the uids to look at.
-    pub fn observe(&mut self, object: Object) -> Vec<String> {
+    pub fn observe(&mut self, mut object: Object) -> Vec<String> {
+        if let Some(sibling) = self.sibling(&object).filter(|sibling| sibling.owners == object.owners) {
+            object.owners = sibling.owners.clone();
+        }
         let uid = object.uid.clone();
         let mut look = Vec::new();
         if let Some(old) = self.objects.get(&uid) {
-            for owner in &old.owners {
+            for owner in old.owners.iter() {
                 unlink(&mut self.dependents, &owner.uid, &uid);
                 // An owner in the foreground may have waited for this one (G5).
                 if !object.owners.contains(owner) {
@@ -106,7 +110,7 @@ impl Graph {
                 }
             }
         }
-        for owner in &object.owners {
+        for owner in object.owners.iter() {
             self.dependents.entry(owner.uid.clone()).or_default().insert(uid.clone());
         }
         let interesting = object.deleting || !object.owners.is_empty();
@@ -115,7 +119,7 @@ impl Graph {
         }
         self.objects.insert(uid.clone(), Box::new(object));
         if interesting {
-            look.push(uid);
+            look.push(uid.to_string());
         }
         look
     }
@@ -124,7 +128,7 @@ impl Graph {
     pub fn forget(&mut self, uid: &str) -> Vec<String> {
         let mut look = self.dependents_of(uid);
         if let Some(old) = self.objects.remove(uid) {
-            for owner in &old.owners {
+            for owner in old.owners.iter() {
                 unlink(&mut self.dependents, &owner.uid, uid);
                 // An owner in the foreground may have waited for this one.
                 look.push(owner.uid.clone());
@@ -133,8 +137,13 @@ impl Graph {
         look
     }
 
+    /// Some dependent of the object's first owner.
+    fn sibling(&self, object: &Object) -> Option<&Object> {
+        self.objects.get(self.dependents.get(&object.owners.first()?.uid)?.first()?).map(Box::as_ref)
+    }
+
     fn dependents_of(&self, uid: &str) -> Vec<String> {
-        self.dependents.get(uid).into_iter().flatten().cloned().collect()
+        self.dependents.get(uid).into_iter().flatten().map(ToString::to_string).collect()
     }
 
     /// The namespace of an object.
@@ -147,7 +156,7 @@ impl Graph {
     pub fn around(&self, uid: &str) -> Graph {
         let mut small = Graph::default();
         if let Some(object) = self.objects.get(uid) {
-            for owner in object.owners.iter().filter_map(|o| self.objects.get(&o.uid)) {
+            for owner in object.owners.iter().filter_map(|o| self.objects.get(&*o.uid)) {
                 small.observe(Object::clone(owner));
             }
             small.observe(Object::clone(object));
@@ -188,13 +197,13 @@ impl Graph {
     /// Whom an object's reference means, if that is known and can be its owner (G6).
     fn owner(&self, object: &Object, reference: &OwnerReference) -> Option<&Object> {
         let is_near = |owner: &&Object| ["", &object.target.namespace].contains(&owner.target.namespace.as_str());
-        self.objects.get(&reference.uid).map(Box::as_ref).filter(is_near)
+        self.objects.get(&*reference.uid).map(Box::as_ref).filter(is_near)
     }
 
     /// The event that tells of an owner in another namespace (G6), if the object names one. `now` is RFC 3339.
     pub fn misplaced(&self, uid: &str, now: &str) -> Option<Write> {
         let object = self.objects.get(uid)?;
-        let is_far = |one: &&OwnerReference| self.objects.contains_key(&one.uid) && self.owner(object, one).is_none();
+        let is_far = |one: &&OwnerReference| self.objects.contains_key(&*one.uid) && self.owner(object, one).is_none();
         let (owner, Target { api_version, kind, namespace, name }) =
             (object.owners.iter().find(is_far)?, &object.target);
         let message = format!(
@@ -240,15 +249,15 @@ impl Graph {
         } else {
             propagation
         };
-        Write::DeleteAt(object.target.clone(), object.uid.clone(), object.version.clone(), propagation)
+        Write::DeleteAt(object.target.clone(), object.uid.to_string(), object.version.clone(), propagation)
     }
 
     fn orphan(&self, owner: &Object) -> Vec<Write> {
         let mut writes: Vec<Write> = self
             .dependents_of(&owner.uid)
             .iter()
-            .filter_map(|uid| self.objects.get(uid))
-            .map(|dependent| dependent.without_owners(|reference| reference.uid == owner.uid))
+            .filter_map(|uid| self.objects.get(uid.as_str()))
+            .map(|dependent| dependent.without_owners(|reference| reference.uid == *owner.uid))
             .collect();
         writes.push(owner.without_finalizer(ORPHAN));
         writes
@@ -258,7 +267,7 @@ impl Graph {
     fn foreground(&self, owner: &Object) -> Verdict {
         let above = self.waiting_for(owner);
         let dependents =
-            self.dependents.get(&owner.uid).into_iter().flatten().filter(|uid| !above.contains(uid.as_str()));
+            self.dependents.get(&*owner.uid).into_iter().flatten().filter(|uid| !above.contains(uid.as_ref()));
         let mut dependents = dependents.filter_map(|uid| self.objects.get(uid));
         if dependents.any(|dependent| self.blocked_by(dependent).any(|blocked| blocked.uid == owner.uid)) {
             return Verdict::Keep;
@@ -276,7 +285,7 @@ impl Graph {
     fn waiting_for<'a>(&'a self, object: &'a Object) -> BTreeSet<&'a str> {
         let (mut found, mut next) = (BTreeSet::new(), vec![object]);
         while let Some(object) = next.pop() {
-            next.extend(self.blocked_by(object).filter(|owner| found.insert(owner.uid.as_str())));
+            next.extend(self.blocked_by(object).filter(|owner| found.insert(&*owner.uid)));
         }
         found
     }

@@ -1,6 +1,7 @@
 //! Watching the metadata of everything, for the owner graph.
 
 use std::collections::{HashMap, HashSet};
+use std::sync::Arc;
 use std::time::Duration;
 
 use controllers_core::graph::Object;
@@ -25,7 +26,7 @@ pub(crate) enum Change {
     /// An object is as it is now.
     Seen(Box<Object>),
     /// An object of this uid is gone.
-    Gone(String),
+    Gone(Arc<str>),
     /// Everything of one more kind was listed for the first time.
     Listed,
 }
@@ -79,8 +80,10 @@ pub(crate) fn start(writer: &Writer, told: &mpsc::Sender<Told>, shutdown: &Cance
     kinds
 }
 
-fn object(description: &ApiResource, seen: Metadata) -> Option<Object> {
+/// `known`: uids that are kept already.
+fn object(description: &ApiResource, seen: Metadata, known: [&HashSet<Arc<str>>; 2]) -> Option<Object> {
     let Metadata(metadata) = seen;
+    let uid = metadata.uid.as_deref()?;
     Some(Object {
         target: Target {
             api_version: description.api_version.clone(),
@@ -88,10 +91,9 @@ fn object(description: &ApiResource, seen: Metadata) -> Option<Object> {
             namespace: metadata.namespace.unwrap_or_default(),
             name: metadata.name?,
         },
-        uid: metadata.uid?,
+        uid: known.iter().find_map(|uids| uids.get(uid)).cloned().unwrap_or_else(|| uid.into()),
         version: metadata.resource_version.unwrap_or_default(),
-        // Without the room for more that reading left.
-        owners: metadata.owner_references.unwrap_or_default().as_slice().to_vec(),
+        owners: metadata.owner_references.unwrap_or_default().into(),
         finalizers: metadata.finalizers.unwrap_or_default(),
         deleting: metadata.deletion_timestamp.is_some(),
     })
@@ -165,7 +167,7 @@ async fn watch(api: Api<Metadata>, description: ApiResource, place: Place) {
                 if let Some(name) = seen.0.name.as_ref().filter(|_| defines) {
                     added.define(&place, &description.kind, name.clone()).await;
                 }
-                if let Some(object) = object(&description, seen) {
+                if let Some(object) = object(&description, seen, [&known, &missed]) {
                     known.insert(object.uid.clone());
                     missed.remove(&object.uid);
                     changes.push(Change::Seen(Box::new(object)));
@@ -176,8 +178,8 @@ async fn watch(api: Api<Metadata>, description: ApiResource, place: Place) {
                     added.watched.remove(name);
                 }
                 if let Some(uid) = seen.0.uid {
-                    known.remove(&uid);
-                    changes.push(Change::Gone(uid));
+                    known.remove(uid.as_str());
+                    changes.push(Change::Gone(uid.into()));
                 }
             }
         }

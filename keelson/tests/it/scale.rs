@@ -95,6 +95,8 @@ fn at_rest_only_heartbeats_are_written() {
     std::thread::sleep(size.rest);
     rest("without");
     size.fill(&cluster);
+    let generation = cluster.ok(&["get", "deployment", "bench-0", "-o=jsonpath={.metadata.generation}"]);
+    assert_eq!(generation, "1", "nobody has changed it");
     let versions = || cluster.ok(&["get", "pods,deployments", "-o=jsonpath={.items[*].metadata.resourceVersion}"]);
     let before = versions();
     std::thread::sleep(size.rest);
@@ -127,7 +129,7 @@ fn the_controllers_hold_many_pods_in_little_memory() {
         kibibytes.expect(field).trim().parse::<u64>().expect("a number") * 1024 / 1_000_000
     };
     println!("the controllers that made them: {} MB, at most {} MB", megabytes("VmRSS:"), megabytes("VmHWM:"));
-    let held = megabytes("VmRSS:");
+    let held = megabytes("VmHWM:");
     // A cluster that is there when a test fails shows all its pods.
     drop((controllers, scheduler, cluster));
     assert!(held <= 150);

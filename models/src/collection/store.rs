@@ -158,7 +158,7 @@ impl Object {
     pub(super) fn node(&self) -> controllers_core::graph::Object {
         controllers_core::graph::Object {
             target: self.kind.target(&self.name),
-            uid: self.uid.clone(),
+            uid: self.uid.as_str().into(),
             version: self.version.to_string(),
             owners: self.owners.iter().map(Owner::reference).collect(),
             finalizers: self.finalizers.clone(),
