@@ -87,6 +87,12 @@ fn delete(netlink: &OwnedFd, family: u8, filter: &[u8], is_stale: impl Fn(Place,
     Ok(())
 }
 
+/// Has the kernel delete all that the filter matches. While it lists, for 12 ms, its core handles no packet and runs no thread;
+/// this lets them in. Kernels before 6.12 take the filter's tuple for that of one connection, and refuse it as incomplete.
+fn flush(netlink: &OwnedFd, family: u8, filter: &[u8]) -> io::Result<()> {
+    ask(netlink, &message(DELETE, ACKNOWLEDGE, family, filter), |_| {})
+}
+
 /// Makes the kernel forget UDP connections to these fronts that none of their endpoints answers. One list for all.
 ///
 /// # Errors
@@ -104,7 +110,7 @@ pub(crate) fn forget_astray(fronts: &Fronts) -> io::Result<()> {
     delete(&netlink, family, &filter, |called, answering| fronts.is_astray(called, answering))
 }
 
-/// Makes the kernel forget UDP connections to these places. It takes microseconds for each, so nobody else is let in.
+/// Makes the kernel forget UDP connections to these places. It walks its whole table for each.
 ///
 /// # Errors
 /// What the kernel refuses.
@@ -118,7 +124,9 @@ pub(crate) fn forget(places: impl IntoIterator<Item = Place>) -> io::Result<()> 
         // Of IPv6 the kernel would list those that have another address (seen with 6.18).
         let by_address = if address.is_ipv4() { BY_ADDRESS } else { 0 };
         let filter = filter(&answered, by_address | BY_PROTOCOL | BY_PORT);
-        delete(&netlink, family, &filter, |_, answering| answering == (address, port))?;
+        if address.is_ipv6() || flush(&netlink, family, &filter).is_err() {
+            delete(&netlink, family, &filter, |_, answering| answering == (address, port))?;
+        }
     }
     Ok(())
 }

@@ -241,6 +241,21 @@ pub(crate) fn who(socket: &UdpSocket) -> Option<String> {
 }
 
 #[test]
+fn only_the_clients_of_an_endpoint_that_went_are_moved() {
+    let (network, api) = (Network::new(), FakeApi::default());
+    web(&api, &[1, 2], json!({}));
+    let proxy = Proxy::start(&network, &api, config(), || {});
+    is_up(&network);
+    let clients = (0..60).map(|_| steady(&network, "node", (WEB, 80)));
+    let (moved, kept): (Vec<_>, Vec<_>) = clients.partition(|client| who(client).as_deref() == Some("pod2"));
+    assert!(!moved.is_empty() && !kept.is_empty());
+    api.put(Kind::EndpointSlice, slice("web", &[0, 2]));
+    eventually("another endpoint", || moved.iter().all(|client| who(client).is_some_and(|pod| pod != "pod2")));
+    assert!(kept.iter().all(|client| who(client).as_deref() != Some("pod1")));
+    proxy.stop();
+}
+
+#[test]
 fn datagrams_find_a_service_that_came_after_them() {
     let (network, api) = (Network::new(), FakeApi::default());
     let proxy = Proxy::start(&network, &api, config(), || {});
