@@ -14,7 +14,7 @@ use crate::{cache_dir, cargo, cargo_test_with, install, interop, root, target_di
 pub(crate) fn store(arguments: &[&str]) -> Result<()> {
     install::ensure(install::FOR_COMPARISON)?;
     let (keelson, rest) = program("--keelson", arguments)?;
-    let keelson = keelson.map_or_else(built, Ok)?;
+    let keelson = keelson.map_or_else(|| built(&rest), Ok)?;
     cargo("building the driver", &["build", "--release", "--locked", "-p", "benches", "--example", "compare"])?;
     // Beside what is built: folders for temporary files are often in memory, where a sync costs nothing.
     let dir = target_dir().join(format!("bench-store-{}", std::process::id()));
@@ -40,7 +40,7 @@ pub(crate) fn control_plane(arguments: &[&str]) -> Result<()> {
     let (keelson, rest) = program("--keelson", arguments)?;
     let (kubernetes, rest) = program("--kubernetes", &rest)?;
     let kubernetes = kubernetes.map_or_else(|| install::kubernetes(&cache_dir()), Ok)?;
-    let keelson = keelson.map_or_else(built, Ok)?;
+    let keelson = keelson.map_or_else(|| built(&rest), Ok)?;
     cargo("building the driver", &["build", "--release", "--locked", "-p", "benches", "--example", "beside"])?;
     let dir = target_dir().join(format!("bench-control-plane-{}", std::process::id()));
     let mut run = Command::new(target_dir().join("release/examples/beside"));
@@ -65,9 +65,12 @@ pub(crate) fn cluster(names: &[&str]) -> Result<()> {
 }
 
 /// Our program as it is put to use, built if it isn't there: the first time takes most of an hour on two cores.
-fn built() -> Result<PathBuf> {
-    install::ensure(install::FOR_UP)?;
-    cargo("building", &["build", "--profile", "dist", "--locked", "-p", "keelson"])?;
+/// Who only asks for the driver's help doesn't wait for that.
+fn built(arguments: &[&str]) -> Result<PathBuf> {
+    if !arguments.iter().any(|word| matches!(*word, "--help" | "-h")) {
+        install::ensure(install::FOR_UP)?;
+        cargo("building", &["build", "--profile", "dist", "--locked", "-p", "keelson"])?;
+    }
     Ok(target_dir().join("dist/keelson"))
 }
 
