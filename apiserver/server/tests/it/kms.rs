@@ -3,6 +3,7 @@
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
 
 use apiserver_server::StoreConfig;
 use bytes::{BufMut as _, Bytes, BytesMut};
@@ -112,7 +113,7 @@ fn a_service_is_asked_for_a_seed_and_not_for_each_secret() {
     assert_eq!(opened.load(Ordering::Relaxed), 0, "it knows its own seed");
 
     // Another server over the same store has to ask, once.
-    let mut second = Cluster::told(&[("encryption", &file)], |config, place| {
+    let second = Cluster::told(&[("encryption", &file)], |config, place| {
         config.encryption = Some(place("encryption"));
         config.store = StoreConfig::Remote { endpoints: vec![first.store.clone()], tls: None };
     });
@@ -121,12 +122,13 @@ fn a_service_is_asked_for_a_seed_and_not_for_each_secret() {
     assert_eq!(read.count(), 3, "{list}");
     assert_eq!(opened.load(Ordering::Relaxed), 1);
 
-    // The service takes another key: what is written as it is moves to that.
+    // The service takes another key, of which a server hears within a minute: what is written as it is moves to that.
     key.store(7, Ordering::Relaxed);
-    second.restart();
-    let has_new_key = || stored(&first, "/registry/core/secrets/default/a").contains("\u{12}\u{2}k7");
-    assert!(!has_new_key());
     let merge = [("content-type", "application/merge-patch+json")];
-    assert_eq!(call(&second, Method::PATCH, &format!("{SECRETS}/a"), &merge, b"{}").0, StatusCode::OK);
-    assert!(has_new_key());
+    let has_moved = |_| {
+        std::thread::sleep(Duration::from_secs(1));
+        assert_eq!(call(&second, Method::PATCH, &format!("{SECRETS}/a"), &merge, b"{}").0, StatusCode::OK);
+        stored(&first, "/registry/core/secrets/default/a").contains("\u{12}\u{2}k7")
+    };
+    assert!((0..120).any(has_moved));
 }
