@@ -23,6 +23,7 @@ pub mod fairness;
 pub mod fence;
 pub mod fieldset;
 pub mod kinds;
+pub mod legacy_token;
 pub mod lifecycle;
 pub mod links;
 pub mod meta;

@@ -10,10 +10,10 @@ use api::cidr::Family;
 use api::resources::{self, Resource};
 use api::status::Status;
 use apiserver_core::fairness::schema;
-use apiserver_core::{lifecycle, meta};
+use apiserver_core::{legacy_token, lifecycle, meta};
 use serde_json::{Value, json};
 
-use crate::app::{App, moment};
+use crate::app::{App, moment, unix_now};
 use crate::router::Target;
 use crate::{create, write};
 
@@ -46,6 +46,9 @@ pub(crate) async fn run(app: &Arc<App>) -> Result<(), Status> {
     if app.access.is_some() {
         crate::roles::ensure(app).await?;
     }
+    let metadata = json!({"name": legacy_token::TRACKING, "namespace": "kube-system"});
+    let tracking = json!({"metadata": metadata, "data": {"since": legacy_token::day(unix_now())}});
+    ensure(app, ("", "v1", "configmaps"), tracking).await?;
     for_other_servers(app).await?;
     kubernetes_service(app).await
 }

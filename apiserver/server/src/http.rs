@@ -254,7 +254,7 @@ where
 
 /// Who sends a request: whom a proxy vouches for, whose certificate the connection has, or whose token it has.
 async fn authenticate(
-    app: &App,
+    app: &Arc<App>,
     certified: Option<User>,
     parts: &Parts,
     wanted: &Attributes<'_>,
@@ -331,9 +331,9 @@ async fn guarded<T>(most: Option<Duration>, answer: impl Future<Output = Result<
     })
 }
 
-async fn user_of_token(app: &App, headers: &HeaderMap) -> Option<User> {
+async fn user_of_token(app: &Arc<App>, headers: &HeaderMap) -> Option<User> {
     let token = authn::bearer(headers.get(header::AUTHORIZATION)?.to_str().ok()?)?;
-    Box::pin(app.tokens.user(&app.storage, token)).await
+    Box::pin(app.tokens.user(app, token)).await
 }
 
 async fn read_body<B>(body: B, account: &Account) -> Result<Bytes, Status>

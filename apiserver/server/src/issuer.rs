@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 
 use api::resources;
 use api::status::Status;
+use apiserver_core::legacy_token;
 use apiserver_core::token::{self, Needed};
 use apiserver_core::user::User;
 use jsonwebtoken::jwk::{Jwk, ThumbprintHash};
@@ -103,14 +104,27 @@ impl Issuer {
 
     /// What a token says, if it was signed here, holds now and is meant for one of `audiences`.
     fn claims(&self, token: &str, audiences: &[String]) -> Option<Value> {
-        let header = jsonwebtoken::decode_header(token).ok()?;
-        let fits =
-            |known: &&Known| known.algorithm == header.alg && header.kid.as_ref().is_none_or(|id| *id == known.id);
-        self.keys.iter().filter(fits).find_map(|known| {
-            let mut validation = Validation::new(known.algorithm);
+        self.signed(token, |validation| {
             validation.validate_nbf = true;
             validation.set_issuer(&[&self.url]);
             validation.set_audience(audiences);
+        })
+    }
+
+    /// What a token of a Secret says, if it was signed by a key that is known here.
+    pub(crate) fn legacy_claims(&self, token: &str) -> Option<Value> {
+        self.signed(token, |validation| {
+            validation.set_required_spec_claims(&["iss"]);
+            validation.set_issuer(&[legacy_token::ISSUER]);
+        })
+    }
+
+    fn signed(&self, token: &str, demand: impl Fn(&mut Validation)) -> Option<Value> {
+        let header = jsonwebtoken::decode_header(token).ok()?;
+        // The key's id isn't looked at: Kubernetes' programs have another for the same key, and there are few to try.
+        self.keys.iter().filter(|known| known.algorithm == header.alg).find_map(|known| {
+            let mut validation = Validation::new(known.algorithm);
+            demand(&mut validation);
             jsonwebtoken::decode::<Value>(token, &known.key, &validation).ok().map(|decoded| decoded.claims)
         })
     }

@@ -97,11 +97,11 @@ fn rules_status(app: &App, user: &User, spec: &Value) -> Result<Value, Status> {
     Ok(status)
 }
 
-async fn token_status(app: &App, spec: &Value) -> Value {
+async fn token_status(app: &Arc<App>, spec: &Value) -> Value {
     let token = meta::text(spec, "/token");
     let audiences: Vec<String> =
         meta::items(spec, "/audiences").iter().filter_map(Value::as_str).map(str::to_owned).collect();
-    match app.tokens.check(&app.storage, token, &audiences).await {
+    match app.tokens.check(app, token, &audiences).await {
         Some((user, audiences)) => json!({"authenticated": true, "user": user.to_json(), "audiences": audiences}),
         None => json!({"user": {}, "error": "invalid bearer token"}),
     }

@@ -3,6 +3,7 @@
 //! Source: apiserver `pkg/authentication/{request/bearertoken,token/union,token/cache}`.
 
 use std::num::NonZeroUsize;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use api::resources;
@@ -11,13 +12,13 @@ use apiserver_core::{bootstrap_token, storage_form};
 use lru::LruCache;
 use parking_lot::Mutex;
 
-use crate::app::unix_now;
+use crate::app::{App, unix_now};
 use crate::authn::StaticTokens;
 use crate::issuer::Issuer;
 use crate::oidc::Provider;
-use crate::read;
 use crate::remote::Remote;
 use crate::storage::Storage;
+use crate::{legacy_tokens, read};
 
 /// How long a token counts as good without another look.
 const TRUSTED: Duration = Duration::from_secs(10);
@@ -53,7 +54,7 @@ impl Tokens {
     }
 
     /// Whom a token proves to the API itself.
-    pub(crate) async fn user(&self, storage: &Storage, token: &str) -> Option<User> {
+    pub(crate) async fn user(&self, app: &Arc<App>, token: &str) -> Option<User> {
         if let Some(user) = self.fixed.user(token) {
             return Some(user);
         }
@@ -62,40 +63,38 @@ impl Tokens {
         {
             return Some(user.clone());
         }
-        let (user, _) = self.check(storage, token, &[]).await?;
+        let (user, _) = self.check(app, token, &[]).await?;
         self.trusted.lock().put(token.to_owned(), (user.clone(), Instant::now() + TRUSTED));
         Some(user)
     }
 
     /// Whom a token proves to one of `audiences`, and which of them it is meant for. No audiences: the API itself.
-    pub(crate) async fn check(
-        &self,
-        storage: &Storage,
-        token: &str,
-        audiences: &[String],
-    ) -> Option<(User, Vec<String>)> {
+    pub(crate) async fn check(&self, app: &Arc<App>, token: &str, audiences: &[String]) -> Option<(User, Vec<String>)> {
         let is_for_api = audiences.is_empty() || audiences.iter().any(|one| self.own_audiences().contains(one));
         let wanted = if audiences.is_empty() { self.own_audiences() } else { audiences };
         if let Some(issuer) = &self.issuer
-            && let Some(found) = issuer.check(storage, token, wanted).await
+            && let Some(found) = issuer.check(&app.storage, token, wanted).await
         {
             return Some(found);
         }
-        if is_for_api && let Some(user) = self.own(storage, token).await {
+        if is_for_api && let Some(user) = self.own(app, token).await {
             return Some((user, self.own_audiences().to_vec()));
         }
         self.remote.as_ref()?.user(token, wanted).await
     }
 
     /// Users of tokens that speak of no audiences of ours.
-    async fn own(&self, storage: &Storage, token: &str) -> Option<User> {
+    async fn own(&self, app: &Arc<App>, token: &str) -> Option<User> {
         if let Some(user) = self.fixed.user(token) {
             return Some(user);
         }
         if self.takes_bootstrap
             && let Some((id, secret)) = bootstrap_token::parse(token)
         {
-            return bootstrapping(storage, id, secret).await;
+            return bootstrapping(&app.storage, id, secret).await;
+        }
+        if let Some(user) = Box::pin(legacy_tokens::user(app, token)).await {
+            return Some(user);
         }
         let provider = self.provider.as_ref().filter(|provider| provider.made(token))?;
         match provider.user(token).await {

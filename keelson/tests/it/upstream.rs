@@ -7,6 +7,8 @@ use std::path::PathBuf;
 use std::process::Command;
 use std::time::Duration;
 
+use serde_json::json;
+
 use crate::cluster::{Cluster, Running};
 
 const OBJECTS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/upstream/objects.yaml");
@@ -50,6 +52,22 @@ fn writes(cluster: &Cluster) -> Vec<String> {
     lines
 }
 
+/// kube-controller-manager makes them in a form of its own.
+fn tokens_in_secrets_prove_their_account(cluster: &Cluster) {
+    let secret = |path: &str| cluster.ok(&["-n=t", "get", "secret", "token", &format!("-o=jsonpath={path}")]);
+    cluster.until(&["-n=t", "get", "secret", "token", "-o=jsonpath={.data.token}"], |token| !token.is_empty());
+    let token = cluster.ok(&["-n=t", "get", "secret", "token", "-o=go-template={{base64decode .data.token}}"]);
+    let review = json!({"apiVersion": "authentication.k8s.io/v1", "kind": "TokenReview", "spec": {"token": token}});
+    let file = cluster.data().join("review.json");
+    std::fs::write(&file, review.to_string()).expect("a file");
+    let proved = || cluster.ok(&["create", "-f", &file.to_string_lossy(), "-o=jsonpath={.status.user.username}"]);
+    assert_eq!(secret("{.metadata.labels}"), "");
+    assert_eq!(proved(), "system:serviceaccount:t:default");
+    assert!(secret("{.metadata.labels}").contains("kubernetes.io/legacy-token-last-used"));
+    cluster.ok(&["-n=t", "label", "secret", "token", "kubernetes.io/legacy-token-invalid-since=2026-01-01"]);
+    assert_eq!(proved(), "");
+}
+
 #[test]
 fn kubernetes_own_controllers_do_their_work_and_come_to_rest() {
     let cluster = Cluster::new();
@@ -69,6 +87,8 @@ fn kubernetes_own_controllers_do_their_work_and_come_to_rest() {
         let asked = format!("-n t get {what} -o jsonpath={path}");
         cluster.until(&asked.split(' ').collect::<Vec<_>>(), |shown| shown == wanted);
     }
+
+    tokens_in_secrets_prove_their_account(&cluster);
 
     // A controller that doesn't know again what it wrote writes for ever.
     let is_at_rest = (0..10).any(|_| {

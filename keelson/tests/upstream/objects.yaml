@@ -25,3 +25,8 @@ items:
 - {apiVersion: v1, kind: Pod, metadata: {name: g, namespace: t}, spec: {resourceClaims: [{name: g, resourceClaimTemplateName: g}], containers: [{name: c, image: i}]}}
 - {apiVersion: networking.k8s.io/v1, kind: ServiceCIDR, metadata: {name: more}, spec: {cidrs: [10.97.0.0/24]}}
 - {apiVersion: admissionregistration.k8s.io/v1, kind: ValidatingAdmissionPolicy, metadata: {name: v}, spec: {matchConstraints: {resourceRules: [{apiGroups: [apps], apiVersions: [v1], operations: [CREATE], resources: [deployments]}]}, validations: [{expression: "object.spec.replicaz < 5"}]}}
+---
+apiVersion: v1
+kind: Secret
+metadata: {name: token, namespace: t, annotations: {kubernetes.io/service-account.name: default}}
+type: kubernetes.io/service-account-token
