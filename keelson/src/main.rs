@@ -137,7 +137,13 @@ fn main() -> ExitCode {
 /// Reads the arguments; what to say of those that the store passes over.
 fn read(arguments: Vec<String>) -> Result<(Cli, Vec<String>)> {
     if arguments.get(1).map(String::as_str) != Some("store") {
-        return Ok((Cli::parse_from(arguments), Vec::new()));
+        let mut command = Cli::command();
+        let matches = command.try_get_matches_from_mut(arguments).unwrap_or_else(|error| error.exit());
+        let mut cli = Cli::from_arg_matches(&matches)?;
+        if let (Command::Server(args), Some((name, own))) = (&mut cli.command, matches.subcommand()) {
+            command.find_subcommand(name).into_iter().for_each(|server| args.keep_flags(server, own));
+        }
+        return Ok((cli, Vec::new()));
     }
     let (file, arguments) = store_file::take(arguments)?;
     let (given, words) = store_flags::sort_out(arguments)?;

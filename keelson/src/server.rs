@@ -6,6 +6,8 @@
 
 mod authentication;
 
+use std::collections::BTreeMap;
+use std::ffi::OsStr;
 use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -117,6 +119,20 @@ pub(crate) struct ServerArgs {
     /// Serve the API alone, without scheduler and controllers
     #[arg(long)]
     api_only: bool,
+    /// All of the above that have a value, as they were given or by default.
+    #[arg(skip)]
+    flags: BTreeMap<String, String>,
+}
+
+impl ServerArgs {
+    /// Keeps the flags that these were read from. They name the files of secrets, and hold none.
+    pub(crate) fn keep_flags(&mut self, command: &clap::Command, matches: &clap::ArgMatches) {
+        let given = |flag: &clap::Arg| {
+            let values = matches.try_get_raw(flag.get_id().as_str()).ok()??;
+            Some((flag.get_long()?.to_owned(), values.map(OsStr::to_string_lossy).collect::<Vec<_>>().join(",")))
+        };
+        self.flags = command.get_arguments().filter_map(given).collect();
+    }
 }
 
 fn authorization(text: &str) -> Result<Authorization, String> {
@@ -183,6 +199,7 @@ fn config(args: &ServerArgs, store: StoreConfig) -> Result<Config> {
         user_bytes_max: usize::from(args.max_mib_per_user) << 20,
         cache_bytes_max: usize::from(args.list_cache_mib) << 20,
         encryption: args.encryption_provider_config.clone(),
+        flags: args.flags.clone(),
         audit: args.audit_policy_file.clone().zip(args.audit_log_path.clone()).map(|(policy, file)| AuditLog {
             policy,
             file,

@@ -45,3 +45,4 @@ pub mod table;
 pub mod token;
 pub mod usage;
 pub mod user;
+pub mod zpages;

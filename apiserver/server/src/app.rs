@@ -31,6 +31,8 @@ use crate::webhooks::Line;
 pub(crate) struct App {
     pub(crate) config: Config,
     pub(crate) address: SocketAddr,
+    /// Seconds since the epoch.
+    pub(crate) started: i64,
     pub(crate) storage: Storage,
     pub(crate) hub: Arc<Hub>,
     pub(crate) tokens: Tokens,
@@ -101,6 +103,7 @@ impl App {
         Self {
             config,
             address,
+            started: unix_now(),
             storage,
             hub,
             tokens,

@@ -1,6 +1,6 @@
 //! What an apiserver is told at start.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -59,6 +59,8 @@ pub struct Config {
     pub cache_bytes_max: usize,
     /// An `EncryptionConfiguration`, which says what lies encrypted in the store. `None`: nothing.
     pub encryption: Option<PathBuf>,
+    /// The flags that all this was made of, for `/flagz`. Monitoring may read them.
+    pub flags: BTreeMap<String, String>,
     /// Where requests are noted; `None`: nowhere.
     pub audit: Option<AuditLog>,
 }

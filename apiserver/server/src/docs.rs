@@ -8,11 +8,12 @@ use apiserver_core::custom::Version;
 use apiserver_core::discovery::Customs;
 use apiserver_core::negotiate::{self, Discovery};
 use apiserver_core::options::Query;
-use apiserver_core::{discovery, openapi, usage};
+use apiserver_core::render::Rendered;
+use apiserver_core::{discovery, openapi, usage, zpages};
 use http::{HeaderValue, Method, Response, StatusCode, header};
 use serde_json::{Value, json};
 
-use crate::app::App;
+use crate::app::{App, unix_now};
 use crate::http::{Body, Call, gzip, reply, reply_status};
 use crate::router::unknown_path;
 
@@ -108,6 +109,11 @@ pub(crate) async fn answer(app: &Arc<App>, call: &Call) -> Result<Response<Body>
             let content_type = "application/openmetrics-text; version=1.0.0; charset=utf-8";
             Ok(reply(StatusCode::OK, content_type, app.metrics.render()))
         }
+        ["statusz"] => {
+            let version = VERSION.2.trim_start_matches('v');
+            zpages::statusz(call.header(header::ACCEPT), version, app.started, unix_now()).map(page)
+        }
+        ["flagz"] => zpages::flagz(call.header(header::ACCEPT), &app.config.flags).map(page),
         ["api"] => Ok(aggregated(app, call, true, &customs)
             .unwrap_or_else(|| json_reply(&discovery::core_versions(&app.advertised())))),
         ["apis"] => Ok(aggregated(app, call, false, &customs)
@@ -140,6 +146,10 @@ pub(crate) async fn answer(app: &Arc<App>, call: &Call) -> Result<Response<Body>
     }
 }
 
+fn page(rendered: Rendered) -> Response<Body> {
+    reply(StatusCode::OK, &rendered.content_type, rendered.body)
+}
+
 fn root(customs: Customs<'_>) -> Value {
     let mut paths = vec!["/api".to_owned(), "/api/v1".to_owned(), "/apis".to_owned()];
     for (group, versions) in discovery::groups(customs).iter().filter(|(g, _)| !g.is_empty()) {
@@ -147,7 +157,8 @@ fn root(customs: Customs<'_>) -> Value {
         paths.extend(versions.iter().map(|v| format!("/apis/{group}/{v}")));
     }
     paths.extend(
-        ["/healthz", "/livez", "/metrics", "/openapi/v2", "/openapi/v3", "/readyz", "/version"].map(str::to_owned),
+        ["/flagz", "/healthz", "/livez", "/metrics", "/openapi/v2", "/openapi/v3", "/readyz", "/statusz", "/version"]
+            .map(str::to_owned),
     );
     json!({"paths": paths})
 }

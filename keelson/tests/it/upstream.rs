@@ -72,6 +72,11 @@ fn tokens_in_secrets_prove_their_account(cluster: &Cluster) {
 fn kubernetes_own_controllers_do_their_work_and_come_to_rest() {
     let cluster = Cluster::new();
     cluster.up_with("hollow", &["--nodes=3", "--server-arg=api-only"]);
+    let own = cluster.ok(&["get", "--raw=/flagz"]);
+    for flag in ["api-only=true", "max-requests-inflight=400", "max-mutating-requests-inflight=200"] {
+        assert!(own.lines().any(|line| line == flag), "{own}");
+    }
+    assert!(cluster.ok(&["get", "--raw=/statusz"]).contains("Emulation version: 1.36"));
     let flags = [
         "--kube-api-qps=200",
         // Each by its own role, which must be there under the name that it knows.

@@ -169,6 +169,7 @@ impl Cluster {
             user_bytes_max: 256 << 20,
             cache_bytes_max: 64 << 20,
             encryption: None,
+            flags: Default::default(),
             audit: None,
         };
         change(&mut config);
