@@ -360,7 +360,8 @@ probed-otherwise:
   - {name: tls, run: httpd -p 80 -h /tmp; WAIT, readinessProbe: {httpGet: {port: 80, scheme: HTTPS}, initialDelaySeconds: 5, timeoutSeconds: 9}}
   steps: ["grpc} Readiness & tls} Readiness"]
 hook-by-tcp:
-  containers: [{run: WAIT, lifecycle: {postStart: {tcpSocket: {port: 1}}}}]
+  # The hook fails at once, so the signal may come before the trap is set, and be lost: then it ends by itself.
+  containers: [{run: "trap 'exit 0' TERM; sleep 15 & wait", lifecycle: {postStart: {tcpSocket: {port: 1}}}}]
   steps: [c/state/terminated]
 stop-by-tcp:
   metadata: {finalizers: [a.io/seen]}
