@@ -21,6 +21,10 @@ use crate::pick::{ENDPOINTS_MAX, Pick};
 #[cfg(test)]
 pub(crate) mod tests;
 
+/// Source ranges of one Service, each counted for every address and port that it is allowed at. The kernel's time for a set of
+/// ranges grows with the square of their number, and all other Services wait for it: 20,000 took 11 s.
+const RANGES_MAX: usize = 2048;
+
 /// What the table of one family holds beside its fixed parts.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Ruleset {
@@ -137,7 +141,8 @@ pub fn build<'a>(
     // R3: of two that claim one address, the first by name gets it.
     ports.sort_by(|a, b| (&a.service, a.protocol, a.port).cmp(&(&b.service, b.protocol, b.port)));
     let mut health: BTreeMap<u16, (ServiceName, BTreeSet<IpAddr>)> = BTreeMap::new();
-    let mut builder = Builder { ruleset: Ruleset::empty(node), owners: BTreeMap::new(), skipped };
+    let mut builder =
+        Builder { ruleset: Ruleset::empty(node), owners: BTreeMap::new(), ranges: BTreeMap::new(), skipped };
     for port in &ports {
         let slices = by_service.get(&port.service).map(Vec::as_slice).unwrap_or_default();
         let mut endpoints = observed::endpoints(&port.name, port.protocol, slices, Some(node));
@@ -159,6 +164,8 @@ pub fn build<'a>(
 struct Builder<'a> {
     ruleset: Ruleset,
     owners: BTreeMap<Front, &'a ServiceName>,
+    /// How many source ranges each Service has been allowed.
+    ranges: BTreeMap<&'a ServiceName, usize>,
     skipped: BTreeSet<(ServiceName, Reason)>,
 }
 
@@ -203,9 +210,21 @@ impl<'a> Builder<'a> {
         }
         for front in port.balancers.iter().filter(|address| !port.external.contains(address)).copied().map(at) {
             if self.external(port, front, &all, &local) && !port.ranges.is_empty() {
-                self.note(Key::Walled(front));
-                port.ranges.iter().for_each(|range| self.note(Key::Allowed(front, *range)));
+                self.wall(port, front);
             }
+        }
+    }
+
+    /// Closes a front to all but the port's source ranges. Those that are too many stay outside.
+    fn wall(&mut self, port: &'a Port, front: Front) {
+        let taken = self.ranges.entry(&port.service).or_default();
+        let (allowed, left_out) = port.ranges.split_at(port.ranges.len().min(RANGES_MAX - *taken));
+        *taken += allowed.len();
+        self.note(Key::Walled(front));
+        allowed.iter().for_each(|range| self.note(Key::Allowed(front, *range)));
+        if !left_out.is_empty() {
+            let reason = format!("only {RANGES_MAX} source ranges are let in, counted for each address and port");
+            self.skipped.insert((port.service.clone(), Reason::Value(reason)));
         }
     }
 

@@ -116,6 +116,17 @@ fn ranges_wall_a_balancers_address_whether_or_not_it_has_endpoints() {
 }
 
 #[test]
+fn ranges_that_are_too_many_stay_outside_the_wall() {
+    let ranges: Vec<String> = (0..1500).map(|n| format!("10.{}.{}.0/24", n / 256, n % 256)).collect();
+    let mut web = service(json!({"type": "LoadBalancer", "loadBalancerSourceRanges": ranges}));
+    let addresses = ["192.0.2.7", "192.0.2.8", "192.0.2.9"].map(|ip| json!({"ip": ip}));
+    web.status = from_value(json!({"loadBalancer": {"ingress": addresses}})).ok();
+    let script = script(&node(false), &[web], &[]);
+    assert_eq!((script.matches("element walled").count(), script.matches("element allowed").count()), (3, RANGES_MAX));
+    assert!(script.contains("skipped default/web: only 2048 source ranges are let in"));
+}
+
+#[test]
 fn a_service_without_endpoints_is_refused() {
     check(
         json!({}),
