@@ -44,7 +44,7 @@ fn holds(bounds: &Bounds, states: usize) -> Report {
 
 #[test]
 fn it_holds_with_a_power_cut_between_any_two_effects() {
-    let report = holds(&Bounds { audit: true, ..small() }, 1_063_058);
+    let report = holds(&Bounds { audit: true, ..small() }, 805_980);
     assert_eq!(report.seen, [p::COMMITS, p::ALL_APPLY, p::SUCCESSION, p::REPLACED]);
     assert!(report.audit.0 > 5_000, "{:?}", report.audit);
 }
@@ -52,43 +52,43 @@ fn it_holds_with_a_power_cut_between_any_two_effects() {
 /// Inputs come while steps wait for the disk: the order in which production works under load.
 #[test]
 fn it_holds_while_disks_stall() {
-    let report = holds(&Bounds { crashes: 0, stalls: 2, ..small() }, 507_763);
+    let report = holds(&Bounds { crashes: 0, stalls: 2, ..small() }, 408_843);
     assert_eq!(report.unseen, [""; 0]);
-    holds(&Bounds { terms: 1, timeouts: 1, proposals: 2, stalls: 2, ..small() }, 388_324);
+    holds(&Bounds { terms: 1, timeouts: 1, proposals: 2, stalls: 2, ..small() }, 262_893);
 }
 
 /// Heartbeats pass, a leader looks for its peers and steps down without them.
 #[test]
 fn it_holds_while_a_leader_s_time_passes() {
-    holds(&Bounds { terms: 1, timeouts: 1, beats: 2, ..small() }, 527_063);
+    holds(&Bounds { terms: 1, timeouts: 1, beats: 2, ..small() }, 337_148);
 }
 
 /// Each member is asked for reads, whoever leads, and the power is cut meanwhile.
 #[test]
 fn reads_see_what_was_committed_before_them() {
-    let report = holds(&Bounds { crashes: 0, reads: 1, audit: true, ..small() }, 992_758);
+    let report = holds(&Bounds { crashes: 0, reads: 1, audit: true, ..small() }, 417_250);
     assert_eq!(report.unseen, [""; 0]);
-    holds(&Bounds { terms: 1, timeouts: 1, reads: 1, ..small() }, 233_042);
+    holds(&Bounds { terms: 1, timeouts: 1, reads: 1, ..small() }, 64_925);
 }
 
 #[test]
 fn it_holds_while_messages_come_twice_and_overtake() {
-    holds(&Bounds { crashes: 0, duplicates: 1, overtakings: 1, ..small() }, 1_372_911);
+    holds(&Bounds { crashes: 0, duplicates: 1, overtakings: 1, ..small() }, 1_065_915);
 }
 
 /// Nobody waits in vain for the second leader: the first hands over to it.
 #[test]
 fn a_leader_hands_over() {
-    let report = holds(&Bounds { terms: 3, timeouts: 1, crashes: 0, transfers: 1, ..small() }, 6_708);
+    let report = holds(&Bounds { terms: 3, timeouts: 1, crashes: 0, transfers: 1, ..small() }, 4_235);
     assert!(report.seen.contains(&p::SUCCESSION));
-    holds(&Bounds { crashes: 0, transfers: 1, audit: true, ..small() }, 379_434);
+    holds(&Bounds { crashes: 0, transfers: 1, audit: true, ..small() }, 273_551);
 }
 
 /// A lone member takes a learner in, which needs a snapshot, and makes it a voter; or removes it, or takes in another.
 #[test]
 fn it_holds_while_a_cluster_grows() {
     let growing = Bounds { founders: Some(1), changes: 2, beats: 1, ..small() };
-    let report = holds(&growing, 1_422_886);
+    let report = holds(&growing, 1_337_928);
     assert_eq!(report.unseen, [""; 0]);
 }
 
@@ -97,7 +97,7 @@ fn it_holds_while_a_cluster_grows() {
 #[test]
 fn it_holds_while_a_single_voter_with_a_learner_loses_power() {
     let bounds = Bounds { founders: Some(1), changes: 1, beats: 1, crashes: 2, timeouts: 3, audit: true, ..small() };
-    holds(&bounds, 32_615);
+    holds(&bounds, 31_860);
     finds(
         Mutant::LeadBeforeDurable,
         bounds,
@@ -117,7 +117,7 @@ fn it_holds_while_a_single_voter_with_a_learner_loses_power() {
 #[test]
 fn a_single_voter_with_a_learner_survives_its_hazard() {
     let named = Bounds { scenario: Some(bounds::Scenario::SingleVoterLearner), ..small() };
-    let report = holds(&named, 821_422);
+    let report = holds(&named, 691_292);
     assert_eq!(report.unseen, [""; 0]);
     finds(
         Mutant::LeadBeforeDurable,
@@ -138,9 +138,9 @@ fn a_single_voter_with_a_learner_survives_its_hazard() {
 /// A follower sends on what it is asked for, to whoever leads by then.
 #[test]
 fn followers_send_proposals_on() {
-    let report = holds(&Bounds { proposals: 0, forwards: 1, crashes: 0, audit: true, ..small() }, 35_118);
+    let report = holds(&Bounds { proposals: 0, forwards: 1, crashes: 0, audit: true, ..small() }, 23_487);
     assert!(report.seen.contains(&p::FORWARDS));
-    holds(&Bounds { terms: 1, timeouts: 1, forwards: 1, ..small() }, 69_879);
+    holds(&Bounds { terms: 1, timeouts: 1, forwards: 1, ..small() }, 42_860);
 }
 
 #[test]
@@ -149,38 +149,38 @@ fn a_proposal_sent_on_twice_is_found() {
         Mutant::ProposeAgain,
         Bounds { proposals: 0, forwards: 1, crashes: 0, ..small() },
         &expect![[r#"
-        a proposal is committed once, 20 steps
-          20.  member 1 receives from 2: AppendResponse term 2 index 4
-               sends to 2: Append term 2 after 4@2 [] commit 4
-               applies f1@2
-               writes term 2 vote 1 commit 4
-    "#]],
+            a proposal is committed once, 18 steps
+              18.  member 1 receives from 2: AppendResponse term 2 index 4
+                   sends to 2: Append term 2 after 4@2 [] commit 4
+                   applies f1@2
+                   writes term 2 vote 1 commit 4
+        "#]],
     );
 }
 
 /// Whoever leads may be removed, with writes behind its removal.
 #[test]
 fn it_holds_while_members_leave() {
-    let report = holds(&Bounds { changes: 1, crashes: 0, audit: true, ..small() }, 646_165);
+    let report = holds(&Bounds { changes: 1, crashes: 0, audit: true, ..small() }, 496_948);
     assert_eq!(report.unseen, [""; 0]);
-    holds(&Bounds { founders: Some(2), changes: 1, beats: 1, crashes: 0, ..small() }, 40_203);
+    holds(&Bounds { founders: Some(2), changes: 1, beats: 1, crashes: 0, ..small() }, 32_448);
 }
 
 /// States apply at their own pace, and reads wait for them.
 #[test]
 fn it_holds_while_states_lag() {
-    let report = holds(&Bounds { lag: true, crashes: 0, audit: true, ..small() }, 408_800);
+    let report = holds(&Bounds { lag: true, crashes: 0, audit: true, ..small() }, 244_276);
     assert_eq!(report.seen, [p::COMMITS, p::ALL_APPLY, p::SUCCESSION, p::REPLACED]);
-    holds(&Bounds { lag: true, terms: 1, timeouts: 1, audit: true, ..small() }, 28_236);
+    holds(&Bounds { lag: true, terms: 1, timeouts: 1, audit: true, ..small() }, 15_212);
     let reads = Bounds { lag: true, terms: 1, timeouts: 1, reads: 1, crashes: 0, ..small() };
-    let report = holds(&reads, 126_091);
+    let report = holds(&reads, 28_548);
     assert!(report.seen.contains(&p::READ_ELSEWHERE));
     finds(
         Mutant::ReadBehind,
         reads,
         &expect![[r#"
-            a read sees all that was committed before it, 12 steps
-              12.  member 1 receives from 2: HeartbeatResponse term 2
+            a read sees all that was committed before it, 11 steps
+              11.  member 1 receives from 2: HeartbeatResponse term 2
                    answers the read from index 1 on
         "#]],
     );
@@ -191,7 +191,7 @@ fn it_holds_while_states_lag() {
 fn it_holds_while_a_member_needs_a_snapshot() {
     let bounds =
         Bounds { compactions: 1, drops: 1, terms: 1, timeouts: 1, beats: 1, crashes: 0, audit: true, ..small() };
-    let report = holds(&bounds, 59_664);
+    let report = holds(&bounds, 39_765);
     assert!(report.seen.contains(&p::INSTALLED));
 }
 
@@ -298,8 +298,8 @@ fn a_read_taken_for_an_earlier_one_is_found() {
         Mutant::SameBoot,
         Bounds { terms: 1, timeouts: 1, reads: 2, ..small() },
         &expect![[r#"
-            a read sees all that was committed before it, 20 steps
-              20.  member 2 receives from 1: ReadIndexResp term 2
+            a read sees all that was committed before it, 16 steps
+              16.  member 2 receives from 1: ReadIndexResp term 2
                    answers the read from index 2 on
         "#]],
     );
@@ -332,7 +332,7 @@ fn a_log_begun_behind_a_state_that_is_lost_is_found() {
 
 #[test]
 fn it_holds_with_two_power_cuts() {
-    holds(&Bounds { terms: 1, crashes: 2, ..small() }, 2_358_937);
+    holds(&Bounds { terms: 1, crashes: 2, ..small() }, 1_912_747);
 }
 
 /// What was synced stays; the frame behind it does as a whole or not at all.
@@ -426,6 +426,6 @@ fn states_of_five_are_the_same_whoever_is_who() {
 #[test]
 fn it_holds_with_five_members() {
     let bounds = Bounds { nodes: 5, terms: 1, timeouts: 1, crashes: 0, audit: true, in_flight: 8, ..small() };
-    let report = holds(&bounds, 8_995);
+    let report = holds(&bounds, 5_306);
     assert!(report.seen.contains(&p::ALL_APPLY));
 }

@@ -8,7 +8,7 @@
 //!
 //! Invariants
 //!   A1  A message that depends on unsynced state leaves only after its sync: what
-//!       followers say, and everything from a step that changed term or vote on, until that is durable.
+//!       followers answer, and everything from a step that changed term or vote on, until that is durable.
 //!   A2  Only entries that are committed and durable here are handed out to apply.
 //!   A3  Commit is persisted no later than what was applied under it.
 //!   A4  A read context is never used twice.
@@ -219,8 +219,17 @@ impl Replica {
             return;
         }
         self.gone.take_if(|gone| gone.peer == message.from);
+        if self.is_confirmed(&message) {
+            return self.answer_confirmed(message);
+        }
+        let is_notice = is_notice(&message);
+        let (committed, unsent) = (self.committed(), self.node.raft.msgs.len());
         // Local messages are never sent; a peer that forges one is ignored by raft-rs with an error.
         let _ = self.node.step(message);
+        // The same without news is a leader's question how far this log is, which it asks at each heartbeat until it knows.
+        if is_notice && self.committed() > committed {
+            self.node.raft.msgs.truncate(unsent);
+        }
     }
 
     /// The change of members at the index was applied to the state. Comes before [`Replica::applied`] of its index.
@@ -383,6 +392,7 @@ impl Replica {
         step.after = ready.take_persisted_messages();
         step.apply = ready.take_committed_entries();
         step.reads = ready.take_read_states();
+        self.hasten_read_requests(&mut step);
         self.hold_messages(&mut step);
         self.note_leader(&mut step);
         self.note_step(&step);
@@ -425,6 +435,11 @@ impl Replica {
             step.leader = Some((id, role == StateRole::Leader));
         }
     }
+}
+
+/// Whether a leader only says that all is committed which it has sent: then no answer to it could commit more.
+fn is_notice(message: &Message) -> bool {
+    message.msg_type == MessageType::MsgAppend && message.entries.is_empty() && message.index <= message.commit
 }
 
 /// Whether losing the message on its way must be reported, for the sender to go on.

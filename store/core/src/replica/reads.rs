@@ -1,12 +1,16 @@
 //! Linearizable reads: an index from the leader, then the wait until the state has applied it.
 //!
+//! To confirm is to say "I know no later term", after the reader has come. A follower says so by asking in its term. Among three
+//! voters it and the leader are a majority: its readers wait for one way there and back, and nobody else is asked.
+//!
 //! Invariant
 //!   R1  A reader is answered only after the state has applied an index that a majority confirmed after he asked.
+//! Source: Raft thesis §6.4.
 
 use raft::ReadState;
 use raft::eraftpb::{Message, MessageType};
 
-use super::Replica;
+use super::{Replica, Step};
 
 /// Ticks after which a read that got no index is asked for again.
 const RETRY_TICKS: u64 = 5;
@@ -38,9 +42,9 @@ impl<R> Reads<R> {
         self.waiting.push(reader);
     }
 
-    /// Adds a peer's request to the leader that this member is; gives any other message back.
+    /// Adds a peer's request to the leader that this member is, if others must be asked; gives any other message back.
     pub fn take(&mut self, replica: &Replica, message: Message) -> Option<Message> {
-        if message.msg_type != MessageType::MsgReadIndex || !replica.is_leader() {
+        if message.msg_type != MessageType::MsgReadIndex || !replica.is_leader() || replica.is_confirmed(&message) {
             return Some(message);
         }
         // One too many is lost as on its way.
@@ -113,6 +117,30 @@ impl<R> Reads<R> {
     /// Those who may read now (R1).
     pub fn ready(&mut self, applied: u64) -> Vec<R> {
         self.confirmed.extract_if(.., |(index, _)| *index <= applied).flat_map(|(_, readers)| readers).collect()
+    }
+}
+
+impl Replica {
+    /// A request for an index says in which term it is made, and promises nothing of the log: it doesn't wait for entries
+    /// that are being written.
+    pub(super) fn hasten_read_requests(&self, step: &mut Step) {
+        let requests = step.after.extract_if(.., |message| message.msg_type == MessageType::MsgReadIndex);
+        step.now.extend(requests.map(|request| Message { term: self.term(), ..request }));
+    }
+
+    /// Whether it is a request for an index to this leader, which its sender and this member are enough to confirm (R1).
+    pub(super) fn is_confirmed(&self, message: &Message) -> bool {
+        message.msg_type == MessageType::MsgReadIndex
+            && message.term == self.term()
+            && self.is_leader()
+            && self.indexes_reads()
+            && self.node.raft.prs().has_quorum(&[self.id(), message.from].into_iter().collect())
+    }
+
+    /// Gives such a request its index.
+    pub(super) fn answer_confirmed(&mut self, request: Message) {
+        let (from, to, index) = (self.id(), request.from, self.committed());
+        self.node.raft.msgs.push(Message { msg_type: MessageType::MsgReadIndexResp, from, to, index, ..request });
     }
 }
 

@@ -8,6 +8,7 @@ use std::collections::VecDeque;
 
 mod proposals;
 mod raft_rs;
+mod reads;
 
 struct Member {
     replica: Option<Replica>,
@@ -44,6 +45,14 @@ impl Cluster {
         };
         let mut cluster = Self { members: (0..size).map(member).collect(), wire: VecDeque::new(), boots: 0 };
         (1..=size).for_each(|id| cluster.start(id));
+        cluster
+    }
+
+    /// One that the first member leads.
+    fn elected(size: u64) -> Self {
+        let mut cluster = Self::new(size);
+        cluster.replica(1).campaign();
+        cluster.settle();
         cluster
     }
 
@@ -109,6 +118,16 @@ impl Cluster {
         self.member(id).replica = Some(replica);
     }
 
+    /// Delivers the oldest message for a member, whose disk stalls; returns what that one says at once, and to whom.
+    fn deliver(&mut self, to: u64) -> Vec<(MessageType, u64)> {
+        let place = self.wire.iter().position(|message| message.to == to).expect("a message");
+        let message = self.wire.remove(place).expect("it was found");
+        let before = self.wire.len();
+        self.replica(to).receive(message);
+        self.act(to, false);
+        self.wire.range(before..).map(|message| (message.msg_type, message.to)).collect()
+    }
+
     /// Delivers everything until nothing moves.
     fn settle(&mut self) {
         let size = self.members.len() as u64;
@@ -130,9 +149,7 @@ impl Cluster {
 
 #[test]
 fn commands_reach_every_member_in_one_order() {
-    let mut cluster = Cluster::new(3);
-    cluster.replica(1).campaign();
-    cluster.settle();
+    let mut cluster = Cluster::elected(3);
     assert!(cluster.replica(1).is_leader());
     cluster.replica(1).propose(b"a".to_vec()).expect("a leader");
     // A follower's proposal goes to the leader.
@@ -145,9 +162,7 @@ fn commands_reach_every_member_in_one_order() {
 
 #[test]
 fn what_was_committed_survives_the_leader_and_a_power_cut() {
-    let mut cluster = Cluster::new(3);
-    cluster.replica(1).campaign();
-    cluster.settle();
+    let mut cluster = Cluster::elected(3);
     cluster.replica(1).propose(b"a".to_vec()).expect("a leader");
     cluster.settle();
     cluster.crash(1);
@@ -211,82 +226,10 @@ fn a_single_voter_holds_its_messages_until_its_term_is_durable() {
     assert!(replica.poll().is_some_and(|step| step.now.iter().any(|message| message.to == 2)), "its term is durable");
 }
 
-#[test]
-fn a_read_waits_for_a_majority() {
-    let mut cluster = Cluster::new(3);
-    cluster.replica(1).campaign();
-    cluster.settle();
-    cluster.replica(1).propose(b"a".to_vec()).expect("a leader");
-    cluster.settle();
-    let first = cluster.replica(1).read_index();
-    assert!(cluster.replica(1).poll().is_some_and(|step| step.reads.is_empty()), "alone it can't know");
-    let second = cluster.replica(1).read_index();
-    assert_ne!(first, second, "A4");
-}
-
-/// Whoever comes while others are on their way to an index is asked for as soon as they have it, not at the next tick.
-#[test]
-fn a_reader_that_comes_meanwhile_is_next() {
-    let mut cluster = Cluster::new(3);
-    cluster.replica(1).campaign();
-    cluster.settle();
-    cluster.replica(1).propose(b"a".to_vec()).expect("a leader");
-    cluster.settle();
-    let mut reads = Reads::default();
-    reads.wait('a');
-    assert!(reads.is_due(cluster.replica(2)));
-    reads.ask(0, cluster.replica(2), |_| true);
-    reads.wait('b');
-    reads.ask(0, cluster.replica(2), |_| true);
-    assert!(!reads.is_due(cluster.replica(2)), "one at a time");
-    cluster.settle();
-    let index = cluster.replica(2).committed();
-    let confirmed: Vec<_> =
-        cluster.members[1].answered.iter().map(|context| ReadState { index, request_ctx: context.clone() }).collect();
-    reads.confirm(&confirmed);
-    assert_eq!(reads.ready(index), ['a']);
-    assert!(reads.is_due(cluster.replica(2)));
-    reads.ask(0, cluster.replica(2), |_| true);
-    assert!(!reads.is_due(cluster.replica(2)));
-}
-
-/// A new leader drops the reads that come before it has committed an entry of its term; whoever asks as soon as he
-/// knows of one is answered without waiting for any tick.
-#[test]
-fn reads_are_asked_for_once_a_new_leader_can_answer() {
-    let mut cluster = Cluster::new(3);
-    cluster.replica(1).campaign();
-    cluster.settle();
-    cluster.replica(1).transfer_to(2);
-    let (mut early, mut late) = ([const { None }; 3], [const { None }; 3]);
-    for _ in 0..1000 {
-        for id in 1..=3 {
-            let replica = cluster.replica(id);
-            let (at, elected) = (id as usize - 1, replica.term() == 2 && replica.leader() == 2);
-            let asked = if replica.indexes_reads() { &mut late[at] } else { &mut early[at] };
-            if elected && asked.is_none() {
-                *asked = Some(replica.read_index());
-            }
-            cluster.act(id, true);
-        }
-        let Some(message) = cluster.wire.pop_front() else { break };
-        cluster.replica(message.to).receive(message);
-    }
-    let answered = |cluster: &Cluster, at: usize, read: &Option<Vec<u8>>| {
-        read.as_ref().map(|context| cluster.members[at].answered.contains(context))
-    };
-    assert_eq!(answered(&cluster, 1, &early[1]), Some(false), "the new leader's own");
-    for (at, read) in late.iter().enumerate() {
-        assert_eq!(answered(&cluster, at, read), Some(true), "member {}", at + 1);
-    }
-}
-
 /// Who waits for what it sent to a leader must hear that this leader began anew, even if it never saw it gone.
 #[test]
 fn a_leader_that_is_elected_again_is_a_new_one() {
-    let mut cluster = Cluster::new(3);
-    cluster.replica(1).campaign();
-    cluster.settle();
+    let mut cluster = Cluster::elected(3);
     let replica = cluster.replica(2);
     for (term, told) in [(1, None), (2, Some((1, false))), (2, None)] {
         replica.receive(Message { msg_type: MessageType::MsgHeartbeat, from: 1, to: 2, term, ..Message::default() });
@@ -298,9 +241,7 @@ fn a_leader_that_is_elected_again_is_a_new_one() {
 /// A leader's end is told: another leads within few ticks, not after an election timeout.
 #[test]
 fn a_leader_whose_process_ended_is_followed_at_once() {
-    let mut cluster = Cluster::new(3);
-    cluster.replica(1).campaign();
-    cluster.settle();
+    let mut cluster = Cluster::elected(3);
     let hear = |cluster: &mut Cluster, told: &[u64]| {
         told.iter().for_each(|id| cluster.replica(*id).gone(1));
         for tick in 100..104 {
@@ -326,9 +267,7 @@ fn a_leader_whose_process_ended_is_followed_at_once() {
 /// and whoever receives it would end the connection, with all that was on its way.
 #[test]
 fn what_was_meant_for_a_deposed_leader_is_dropped() {
-    let mut cluster = Cluster::new(3);
-    cluster.replica(1).campaign();
-    cluster.settle();
+    let mut cluster = Cluster::elected(3);
     cluster.replica(2).propose(b"late".to_vec()).expect("a leader");
     cluster.replica(2).read_index();
     cluster.act(2, true);
@@ -346,9 +285,7 @@ fn what_was_meant_for_a_deposed_leader_is_dropped() {
 
 #[test]
 fn a_member_too_far_behind_asks_for_a_snapshot() {
-    let mut cluster = Cluster::new(3);
-    cluster.replica(1).campaign();
-    cluster.settle();
+    let mut cluster = Cluster::elected(3);
     cluster.crash(3);
     for n in 0..20 {
         cluster.replica(1).propose(vec![n]).expect("a leader");
@@ -459,9 +396,7 @@ fn who_installs_a_snapshot_does_not_stand() {
 /// A6: what was proposed behind its removal goes on with its successor.
 #[test]
 fn a_leader_that_is_removed_leads_no_more() {
-    let mut cluster = Cluster::new(3);
-    cluster.replica(1).campaign();
-    cluster.settle();
+    let mut cluster = Cluster::elected(3);
     let mut change = ConfChange { node_id: 1, ..ConfChange::default() };
     change.set_change_type(ConfChangeType::RemoveNode);
     cluster.replica(1).propose_members(&change).expect("a leader");
@@ -495,4 +430,27 @@ fn who_is_left_alone_does_not_stand_before_its_log_is_durable() {
     replica.persisted(step.number);
     (0..100).for_each(|_| replica.tick());
     assert!(replica.is_leader());
+}
+
+#[test]
+fn a_follower_answers_no_notice_of_commit_but_a_question_how_far_it_is() {
+    let mut cluster = Cluster::elected(3);
+    cluster.replica(1).propose(b"a".to_vec()).expect("a leader");
+    cluster.act(1, true);
+    for follower in [2, 3] {
+        cluster.deliver(follower);
+        cluster.act(follower, true);
+    }
+    assert_eq!(cluster.deliver(1), [(MessageType::MsgAppend, 2), (MessageType::MsgAppend, 3)]);
+    // The third's answer is lost.
+    cluster.wire.retain(|message| message.to != 1);
+    for follower in [2, 3] {
+        cluster.deliver(follower);
+        cluster.act(follower, true);
+        assert_eq!(cluster.commands(follower), ["a"]);
+    }
+    assert_eq!((cluster.wire.len(), cluster.replica(1).matched(3)), (0, Some(1)));
+    cluster.replica(1).tick();
+    cluster.settle();
+    assert_eq!(cluster.replica(1).matched(3), Some(2));
 }

@@ -13,16 +13,9 @@ fn appends(cluster: &Cluster) -> Vec<(u64, usize)> {
     appends.map(|message| (message.to, message.entries.len())).collect()
 }
 
-fn elected() -> Cluster {
-    let mut cluster = Cluster::new(3);
-    cluster.replica(1).campaign();
-    cluster.settle();
-    cluster
-}
-
 #[test]
 fn a_leader_sends_each_follower_one_message_with_its_own_and_its_peers_proposals() {
-    let mut cluster = elected();
+    let mut cluster = Cluster::elected(3);
     let mut forwarded = Proposals::default();
     forwarded.add(Bytes::from_static(b"c"), ());
     forwarded.add(Bytes::from_static(b"d"), ());
@@ -58,7 +51,7 @@ fn who_waits_is_told_that_nobody_leads() {
 
 #[test]
 fn what_is_not_for_a_leader_to_propose_is_given_back() {
-    let mut cluster = elected();
+    let mut cluster = Cluster::elected(3);
     let mut gathered: Proposals<()> = Proposals::default();
     let of_kind = |msg_type| Message { msg_type, ..Message::default() };
     let beat = of_kind(MessageType::MsgHeartbeat);
@@ -95,7 +88,7 @@ fn no_more_goes_together_than_fits() {
 
 #[test]
 fn behind_many_that_are_not_decided_others_are_held_but_not_for_long() {
-    let mut cluster = elected();
+    let mut cluster = Cluster::elected(3);
     let mut gathered = Proposals::default();
     let later = NOW + Duration::from_millis(3);
     for (many, is_held) in [(7, false), (8, true)] {
