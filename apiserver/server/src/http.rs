@@ -26,6 +26,7 @@ use http_body_util::combinators::UnsyncBoxBody;
 use http_body_util::{BodyExt, Full, StreamBody};
 use parking_lot::Mutex;
 use serde_json::Value;
+use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use crate::app::{App, fresh_uid};
@@ -65,6 +66,8 @@ pub(crate) struct Call {
     pub(crate) headers: HeaderMap,
     pub(crate) extensions: http::Extensions,
     pub(crate) body: Bytes,
+    /// By when it is answered, to the last byte, unless it is one that goes on.
+    pub(crate) deadline: Option<Instant>,
     pub(crate) remarks: Arc<Mutex<Remarks>>,
 }
 
@@ -199,8 +202,8 @@ where
     let account = app.accounts.of(&user.name)?;
     // What takes no seat is bounded by this alone, until it is answered.
     let _pending = is_stream(&wanted).then(|| account.hold(held::OPEN_BYTES));
-    let patience = patience(&wanted, &query)?;
-    let is_pretty = patience.is_some() && matches!(query.get("pretty"), Some("true" | "1"));
+    let deadline = patience(&wanted, &query)?.map(|patience| Instant::now() + patience);
+    let is_pretty = deadline.is_some() && matches!(query.get("pretty"), Some("true" | "1"));
     if is_pretty {
         parts.headers.remove(header::ACCEPT_ENCODING);
     }
@@ -218,7 +221,10 @@ where
                 remarks.lock().annotations.extend(access::annotations(&judged));
             }
             match judged {
-                Ok(_) => enter(&app, &user, &account, &wanted, &query, body).await,
+                Ok(_) => {
+                    let deadline = deadline.unwrap_or_else(|| Instant::now() + REQUEST_MAX);
+                    guarded(Some(deadline), pin!(enter(&app, &user, &account, &wanted, &query, body))).await
+                }
                 Err(status) => Err(status),
             }
         }
@@ -228,10 +234,22 @@ where
         Ok((body, seat)) => {
             let (method, headers, extensions, sent) = (parts.method, parts.headers, parts.extensions, body.clone());
             let (account, remarks) = (account.clone(), remarks.clone());
-            let call =
-                Call { user, account, method, path, place, query, raw_query, headers, extensions, body, remarks };
+            let call = Call {
+                user,
+                account,
+                method,
+                path,
+                place,
+                query,
+                raw_query,
+                headers,
+                extensions,
+                body,
+                deadline,
+                remarks,
+            };
             // Boxed: futures lie within each other, and each that is begun is copied with all the room that it may need.
-            let mut answered = guarded(patience, Box::pin(crate::router::route(app, call))).await;
+            let mut answered = guarded(deadline, Box::pin(crate::router::route(app, call))).await;
             // What is on its way to the client waits for nobody else.
             if let (Some(seat), Ok(response)) = (seat, &mut answered) {
                 seat.leave(response.headers_mut());
@@ -242,7 +260,7 @@ where
     let answered = match note {
         Some(note) => {
             let annotations = std::mem::take(&mut remarks.lock().annotations);
-            Box::pin(note.end(patience.is_none(), &sent, answered, annotations)).await
+            Box::pin(note.end(deadline.is_none(), &sent, answered, annotations)).await
         }
         None => answered,
     };
@@ -287,8 +305,7 @@ where
     B: http_body::Body<Data = Bytes> + Send,
     B::Error: Into<BoxError>,
 {
-    let reading = tokio::time::timeout(REQUEST_MAX, read_body(body, account)).await;
-    let body = reading.map_err(|_| Status::timeout("the body took too long to come", 0))??;
+    let body = read_body(body, account).await?;
     // Before the seat, which others can use meanwhile.
     app.heartbeats.gather(wanted).await;
     let limit = query.filled("limit").and_then(|limit| limit.parse().ok()).unwrap_or(0);
@@ -316,12 +333,12 @@ fn patience(wanted: &Attributes<'_>, query: &Query) -> Result<Option<Duration>, 
     Ok(Some(if asked.is_positive() { asked.unsigned_abs().min(REQUEST_MAX) } else { REQUEST_MAX }))
 }
 
-/// The answer, within the time, if there is one. A fault of ours is this request's alone.
-async fn guarded<T>(most: Option<Duration>, answer: impl Future<Output = Result<T, Status>>) -> Result<T, Status> {
+/// The answer, by the deadline, if there is one. A fault of ours is this request's alone.
+async fn guarded<T>(deadline: Option<Instant>, answer: impl Future<Output = Result<T, Status>>) -> Result<T, Status> {
     let answer = AssertUnwindSafe(answer).catch_unwind();
-    let answered = match most {
+    let answered = match deadline {
         None => answer.await,
-        Some(most) => tokio::time::timeout(most, answer)
+        Some(deadline) => tokio::time::timeout_at(deadline, answer)
             .await
             .map_err(|_| Status::timeout("Timeout: request did not complete within the allotted timeout", 0))?,
     };
@@ -409,8 +426,8 @@ mod tests {
     async fn a_panic_and_a_standstill_are_answered() {
         let code = |answered: Result<(), Status>| answered.map_err(|status| status.code());
         let panics = async { if true { panic!("a bug") } else { Ok(()) } };
-        let soon = Duration::from_millis(20);
-        assert_eq!(code(guarded(Some(REQUEST_MAX), panics).await), Err(500));
+        let soon = Instant::now() + Duration::from_millis(20);
+        assert_eq!(code(guarded(None, panics).await), Err(500));
         let hangs = async {
             tokio::time::sleep(REQUEST_MAX).await;
             Ok(())

@@ -1,11 +1,12 @@
 //! Lists, read and encoded page by page. In JSON and without a limit each page is sent while the next one is read; all
 //! others begin with what is known only at their end, and wait as encoded bytes that count against their user.
 //!
-//! Invariant: all pages are of one revision. If one can't be read the answer breaks off, it doesn't end early.
+//! Invariant: all pages are of one revision. If one can't be read, or isn't taken in time, the answer breaks off: it doesn't end early.
 //! A slow reader of JSON holds two pages, however long the list is.
 
 use std::io::Write as _;
 use std::sync::Arc;
+use std::task::Poll;
 
 use api::status::Status;
 use apiserver_core::negotiate::Encoding;
@@ -18,9 +19,10 @@ use flate2::write::GzEncoder;
 use http::{HeaderValue, Response, header};
 use http_body::Frame;
 use http_body_util::{BodyExt as _, StreamBody};
+use parking_lot::Mutex;
 use serde_json::Value;
 use tokio::sync::mpsc;
-use tokio_stream::wrappers::ReceiverStream;
+use tokio::time::Instant;
 
 use crate::app::App;
 use crate::held::Held;
@@ -33,9 +35,11 @@ const PAGE_BYTES: usize = 4 << 20;
 const FIRST_OBJECTS: i64 = 500;
 const OBJECTS_MAX: usize = 5000;
 
+type Piece = Result<Frame<Bytes>, BoxError>;
+
 /// Where an answer's bytes go, compressed if its reader takes that.
 struct Reader {
-    sender: mpsc::Sender<Result<Frame<Bytes>, BoxError>>,
+    sender: mpsc::Sender<Piece>,
     zipped: Option<GzEncoder<Vec<u8>>>,
     /// The page that the connection hasn't taken yet counts from the beginning: by the time that he stops reading, many
     /// more of his lists could have been let in.
@@ -145,14 +149,40 @@ pub(crate) async fn list(app: &Arc<App>, call: &Call, target: &Target) -> Result
     let (sender, receiver) = mpsc::channel(1);
     let is_zipped = accepts_gzip(&call.headers);
     let zipped = is_zipped.then(|| GzEncoder::new(Vec::new(), flate2::Compression::fast()));
-    tokio::spawn(send(pieces, pages, tail, Reader { sender, zipped, _held: held }));
+    let sending = send(pieces, pages, tail, Reader { sender, zipped, _held: held });
     let mut response = reply(http::StatusCode::OK, view.form.encoding.media_type(), Bytes::new());
-    *response.body_mut() = StreamBody::new(ReceiverStream::new(receiver)).boxed_unsync();
+    *response.body_mut() = in_time(sending, receiver, call.deadline);
     if is_zipped {
         response.headers_mut().insert(header::CONTENT_ENCODING, HeaderValue::from_static("gzip"));
         response.headers_mut().append(header::VARY, HeaderValue::from_static("Accept-Encoding"));
     }
     Ok(response)
+}
+
+/// A body of what is sent until the deadline. Then all is let go, also the piece that waits for a connection that takes none.
+fn in_time(
+    sending: impl Future<Output = ()> + Send + 'static,
+    pieces: mpsc::Receiver<Piece>,
+    deadline: Option<Instant>,
+) -> Body {
+    let pieces = Arc::new(Mutex::new(Some(pieces)));
+    let waiting = Arc::downgrade(&pieces);
+    tokio::spawn(async move {
+        let Some(deadline) = deadline else { return sending.await };
+        let mut sending = Box::pin(sending);
+        if tokio::time::timeout_at(deadline, &mut sending).await.is_err()
+            && let Some(pieces) = waiting.upgrade()
+        {
+            // In this order: the sender's end wakes the body, which would take it for the list's while it has the receiver.
+            let _pieces = pieces.lock().take();
+            drop(sending);
+        }
+    });
+    let pieces = futures::stream::poll_fn(move |context| match pieces.lock().as_mut() {
+        Some(pieces) => pieces.poll_recv(context),
+        None => Poll::Ready(Some(Err("the list wasn't read in time".into()))),
+    });
+    StreamBody::new(pieces).boxed_unsync()
 }
 
 async fn send(pieces: Vec<Bytes>, mut pages: Pages, tail: Bytes, mut reader: Reader) {

@@ -84,8 +84,14 @@ fn who_takes_all_starves_nobody_and_fills_no_memory() {
         let watches: Vec<_> = stream::iter(0..5000).map(|_| get(&mallory, WATCH)).buffer_unordered(64).collect().await;
         assert!(watches.iter().all(|watch| watch.status() == StatusCode::OK));
 
-        // Five gigabytes of lists, of which he reads nothing.
-        let storm = futures::future::join_all((0..500).map(|_| get(&mallory, MAPS)));
+        // Five gigabytes of lists, of which he reads nothing: JSON is sent page by page, protobuf waits whole.
+        let list = async |media: &str| {
+            let request = Request::get(MAPS).header("accept", media).body(Body::empty());
+            mallory.send(request.expect("a request")).await.expect("an answer")
+        };
+        let storm = futures::future::join_all(
+            ["application/json", "application/vnd.kubernetes.protobuf"].repeat(250).into_iter().map(list),
+        );
         let work = async {
             for number in 0..100 {
                 create(&alice, &format!("work-{number}"), 10).await;

@@ -1,6 +1,6 @@
-//! Requests that are passed on to somebody who never answers: what they keep from others, and for how long.
+//! Requests that wait, for somebody who never answers or for their own client: what they keep from others, and for how long.
 
-use std::io::{BufRead as _, BufReader, Write as _};
+use std::io::{BufRead as _, BufReader, Read as _, Write as _};
 use std::sync::mpsc;
 use std::time::Duration;
 
@@ -41,6 +41,15 @@ impl Asked {
         let mut connection = cluster.connect();
         write!(connection, "GET {path} HTTP/1.1\r\nHost: here\r\nAuthorization: Bearer s3cret\r\n{headers}\r\n")
             .expect("sent");
+        Self(BufReader::new(connection))
+    }
+
+    /// A creation of whose body only the beginning comes.
+    fn unfinished(cluster: &Cluster, query: &str, promised: usize, sent: usize) -> Self {
+        let mut connection = cluster.connect();
+        let headers = format!("Host: here\r\nAuthorization: Bearer s3cret\r\nContent-Length: {promised}");
+        write!(connection, "POST {MAPS}{query} HTTP/1.1\r\n{headers}\r\n\r\n").expect("sent");
+        connection.write_all(&vec![b' '; sent]).expect("sent");
         Self(BufReader::new(connection))
     }
 
@@ -123,4 +132,37 @@ fn a_priority_level_that_is_full_refuses_its_own_and_nobody_else() {
     assert!(Asked::get(&cluster, MAPS, "").head().starts_with("http/1.1 200"));
     assert!(first[0].head().starts_with("http/1.1 504"));
     assert!(Asked::get(&cluster, BOATS, "").head().starts_with("http/1.1 200"));
+}
+
+#[test]
+fn a_body_is_waited_for_while_there_is_time_and_room() {
+    let cluster = Cluster::told(&[], |config, _| config.user_bytes_max = 4 << 20);
+    cluster.trust_alice();
+    assert!(Asked::unfinished(&cluster, "?timeout=1s", 100, 99).head().starts_with("http/1.1 504"));
+    assert!(Asked::unfinished(&cluster, "", 100_000_000, (3 << 20) + 1).head().starts_with("http/1.1 413"));
+
+    // A byte less than she may hold, and no more until they are gone.
+    let slow = [2 << 20, (2 << 20) - 1].map(|sent| Asked::unfinished(&cluster, "", 3 << 20, sent));
+    until("her bodies aren't counted", || Asked::unfinished(&cluster, "", 1, 1).is_told_to_come_back());
+    drop(slow);
+    Caller::with_token(&cluster, "s3cret").until(MAPS, 200);
+}
+
+#[test]
+fn a_list_that_is_not_read_in_time_is_let_go_and_breaks_off() {
+    let cluster = Cluster::told(&[], |config, _| config.user_bytes_max = 16 << 20);
+    cluster.trust_alice();
+    // Several pages, of which a socket holds the first at most; in protobuf all of them wait.
+    let text = "x".repeat(20_000);
+    for number in 0..1200 {
+        post(&cluster, MAPS, &json!({"metadata": {"name": format!("m{number:04}")}, "data": {"text": text}}));
+    }
+    let protobuf = "Accept: application/vnd.kubernetes.protobuf\r\nConnection: close\r\n";
+    let mut unread = Asked::get(&cluster, &format!("{MAPS}?timeout=8s"), protobuf);
+    assert!(unread.head().starts_with("http/1.1 200"));
+    assert!(Asked::get(&cluster, "/api", "").is_told_to_come_back());
+    Caller::with_token(&cluster, "s3cret").until("/api", 200);
+    let mut rest = Vec::new();
+    let ended = unread.0.read_to_end(&mut rest);
+    assert!(!rest.ends_with(b"\r\n0\r\n\r\n"), "{} bytes seem whole: {ended:?}", rest.len());
 }
