@@ -56,6 +56,9 @@ struct Cli {
     /// Rows whose names match [default: all]
     #[arg(long)]
     rows: Option<Regex>,
+    /// Give kube-apiserver our store in etcd's place, so that an old etcd isn't held against it; the report is `same_store.md`
+    #[arg(long)]
+    same_store: bool,
     /// Only name the rows
     #[arg(long)]
     list: bool,
@@ -105,7 +108,10 @@ fn numbers(path: &Path) -> Result<Readings> {
 }
 
 async fn run(cli: &Cli) -> Result<()> {
-    let programs = [Program::Kubernetes(cli.kubernetes.clone()), Program::Keelson(cli.keelson.clone())];
+    let store = cli.same_store.then(|| cli.keelson.clone());
+    let programs =
+        [Program::Kubernetes { folder: cli.kubernetes.clone(), store }, Program::Keelson(cli.keelson.clone())];
+    let file = cli.out.join(if cli.same_store { "same_store" } else { "control_plane" });
     let wanted = |row: &&Row| cli.rows.as_ref().is_none_or(|rows| rows.is_match(row.name));
     let mut report = Report::new(&programs, cli.repeat)?;
     std::fs::create_dir_all(&cli.out).with_context(|| format!("making {}", cli.out.display()))?;
@@ -121,8 +127,8 @@ async fn run(cli: &Cli) -> Result<()> {
         }
         report.rows.push(compared);
         // After each row: what was measured isn't lost with what comes after.
-        std::fs::write(cli.out.join("control_plane.md"), report.markdown()?)?;
-        chart::draw(&report, &cli.out.join("control_plane.svg"))?;
+        std::fs::write(file.with_extension("md"), report.markdown()?)?;
+        chart::draw(&report, &file.with_extension("svg"))?;
     }
     ensure!(!report.rows.is_empty(), "no row matches");
     println!("\n{}", report.markdown()?);

@@ -26,8 +26,8 @@ pub(crate) const TOKEN: &str = "only-for-measuring";
 
 /// Whose control plane.
 pub(crate) enum Program {
-    /// The folder of Kubernetes' programs and etcd.
-    Kubernetes(PathBuf),
+    /// The folder of Kubernetes' programs and etcd; and our program, if its store stands in etcd's place.
+    Kubernetes { folder: PathBuf, store: Option<PathBuf> },
     /// Our program.
     Keelson(PathBuf),
 }
@@ -35,21 +35,26 @@ pub(crate) enum Program {
 impl Program {
     pub(crate) fn name(&self) -> &'static str {
         match self {
-            Self::Kubernetes(_) => "kubernetes",
+            Self::Kubernetes { .. } => "kubernetes",
             Self::Keelson(_) => "keelson",
         }
     }
 
     /// What it says of itself.
     pub(crate) fn version(&self) -> Result<String> {
-        let program = match self {
-            Self::Kubernetes(folder) => folder.join("kube-apiserver"),
-            Self::Keelson(program) => program.clone(),
+        let (folder, store) = match self {
+            Self::Kubernetes { folder, store } => (folder, store),
+            Self::Keelson(program) => return version(program),
         };
-        let told = std::process::Command::new(&program).arg("--version").output();
-        let told = told.with_context(|| format!("running {}", program.display()))?;
-        Ok(String::from_utf8_lossy(&told.stdout).trim().to_owned())
+        let store = store.clone().unwrap_or_else(|| folder.join("etcd"));
+        Ok(format!("{}, its store: {}", version(&folder.join("kube-apiserver"))?, version(&store)?))
     }
+}
+
+fn version(program: &Path) -> Result<String> {
+    let told = std::process::Command::new(program).arg("--version").output();
+    let told = told.with_context(|| format!("running {}", program.display()))?;
+    Ok(String::from_utf8_lossy(&told.stdout).lines().next().unwrap_or_default().to_owned())
 }
 
 /// A control plane that runs.
@@ -128,7 +133,7 @@ impl Plane {
         std::fs::write(dir.join("tokens.csv"), format!("{TOKEN},admin,admin,system:masters\n")).context("tokens")?;
         let mut plane = Self { dir: dir.to_owned(), kubeconfig, running: Vec::new() };
         match program {
-            Program::Kubernetes(programs) => plane.start_kubernetes(programs, &pki)?,
+            Program::Kubernetes { folder, store } => plane.start_kubernetes(folder, store.as_deref(), &pki)?,
             Program::Keelson(program) => plane.start_keelson(program, &pki, members)?,
         }
         plane.ready().await?;
@@ -152,10 +157,13 @@ impl Plane {
         Ok(())
     }
 
-    fn start_kubernetes(&mut self, programs: &Path, pki: &Pki) -> Result<()> {
+    fn start_kubernetes(&mut self, programs: &Path, store: Option<&Path>, pki: &Pki) -> Result<()> {
         let mut flags = member(&self.dir, 0, 1);
         flags.extend(member_tls(pki));
-        self.add("etcd", &programs.join("etcd"), &[], flags)?;
+        match store {
+            Some(ours) => self.add("store", ours, &["store"], flags)?,
+            None => self.add("etcd", &programs.join("etcd"), &[], flags)?,
+        }
         let mut flags = api(&self.dir, pki);
         flags.extend([
             ("etcd-servers", client_url(0)),
@@ -203,7 +211,7 @@ impl Plane {
                 self.add("scheduler", program, &["scheduler"], flags)
             }
             // As scheduler_perf has it: its client is bounded by the machine alone.
-            Program::Kubernetes(programs) => {
+            Program::Kubernetes { folder: programs, .. } => {
                 let file = self.dir.join("scheduler.yaml");
                 let connection = json!({"kubeconfig": self.kubeconfig, "qps": 5000, "burst": 5000});
                 let config = json!({"apiVersion": "kubescheduler.config.k8s.io/v1", "kind": "KubeSchedulerConfiguration",

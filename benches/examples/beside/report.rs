@@ -49,7 +49,7 @@ impl Report {
 
     pub(crate) fn markdown(&self) -> Result<String> {
         let mut out = String::from(
-            "# The control plane beside Kubernetes' own\n\nMade by `cargo xtask bench control-plane`. kube-apiserver has one etcd; \
+            "# The control plane beside Kubernetes' own\n\nMade by `cargo xtask bench control-plane`. kube-apiserver has a store of one member; \
              ours has its store's leader in its process, and with a scheduler, or where the row says so, two more members.\n\n",
         );
         for fact in &self.facts {

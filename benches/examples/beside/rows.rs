@@ -108,7 +108,7 @@ impl Row {
 
     /// The words of one program's load: Kubernetes' own stand in place of those from the same flag on.
     pub(crate) fn words(&self, program: &Program) -> impl Iterator<Item = &'static str> + use<> {
-        let own = if matches!(program, Program::Kubernetes(_)) { self.theirs } else { "" };
+        let own = if matches!(program, Program::Kubernetes { .. }) { self.theirs } else { "" };
         self.load.split(' ').take_while(move |word| !own.starts_with(word)).chain(own.split_ascii_whitespace())
     }
 
