@@ -163,7 +163,42 @@ fn is_the_librarys((mut object, patch): (Value, Value), bug: Option<Bug>) -> Res
     Ok(())
 }
 
+/// A pod, or with `directives` a patch of one, from so few names that the two meet.
+fn some_pod(directives: bool) -> impl Strategy<Value = Value> {
+    let named = |most| prop::collection::vec((0..4_u8, 0..3_u8), 0..most);
+    let once_each = |mut list: Vec<(u8, u8)>| {
+        let mut seen = std::collections::BTreeSet::new();
+        list.retain(|(name, _)| seen.insert(*name));
+        list.into_iter()
+    };
+    (named(5), named(4), named(4)).prop_map(move |(containers, env, labels)| {
+        let item = |field: &str, (name, value): (u8, u8)| match value {
+            0 if directives => json!({"name": name.to_string(), "$patch": "delete"}),
+            _ => json!({"name": name.to_string(), field: value.to_string()}),
+        };
+        let mut containers: Vec<Value> = once_each(containers).map(|one| item("image", one)).collect();
+        if let Some(first) = containers.first_mut().filter(|first| first.get("image").is_some()) {
+            first["env"] = once_each(env).map(|one| (one.0, one.1 + 1)).map(|one| item("value", one)).collect();
+        }
+        let finalizers: Vec<String> = once_each(labels.clone()).map(|(name, _)| name.to_string()).collect();
+        let label =
+            |(name, value): (u8, u8)| (name.to_string(), json!((value > 0 || !directives).then(|| value.to_string())));
+        let labels: serde_json::Map<String, Value> = once_each(labels).map(label).collect();
+        json!({"metadata": {"labels": labels, "finalizers": finalizers}, "spec": {"containers": containers}})
+    })
+}
+
 proptest! {
+    /// A client that doesn't know whether its patch arrived sends it again.
+    #[test]
+    fn a_strategic_patch_changes_nothing_the_second_time(mut pod in some_pod(false), patch in some_pod(true)) {
+        let ty = crate::schema::kind_type("", "v1", "Pod").expect("pods are known");
+        prop_assert_eq!(strategic(ty, &mut pod, &patch), Ok(()));
+        let once = pod.clone();
+        prop_assert_eq!(strategic(ty, &mut pod, &patch), Ok(()));
+        prop_assert_eq!(pod, once);
+    }
+
     /// Our merge patch is the library's.
     #[test]
     fn merge_patch_is_rfc_7396(case in (tree(), tree())) {

@@ -321,3 +321,42 @@ fn a_pod_has_the_priority_of_its_class_and_the_limits_of_its_namespace() {
         r#"pods "q" is forbidden: maximum memory usage per Container is 1Gi, but limit is 2Gi"#
     );
 }
+
+#[test]
+fn a_signers_anchors_are_published_by_who_may_attest_for_it() {
+    let cluster = Cluster::start();
+    let (alice, subject) = (Caller::with_token(&cluster, "s3cret"), json!({"kind": "User", "name": "alice"}));
+    let anchor = std::fs::read_to_string(cluster.dir.path().join("ca.crt")).expect("the CA");
+    let bundle = json!({"metadata": {"name": "a.io:s:b"}, "spec": {"signerName": "a.io/s", "trustBundle": anchor}});
+    let publish = || alice.post("/apis/certificates.k8s.io/v1beta1/clustertrustbundles", &bundle);
+    let group = "certificates.k8s.io";
+    let rules = [rule("create", group, "clustertrustbundles", &[]), rule("attest", group, "signers", &["b.io/*"])];
+    grant(&cluster, "publisher", subject.clone(), &rules);
+    let (code, refused) = publish();
+    assert!(code == 403 && refused.to_string().contains("not permitted to attest"), "{refused}");
+    grant(&cluster, "attester", subject, &[rule("attest", group, "signers", &["a.io/*"])]);
+    assert_eq!(publish().0, 201);
+}
+
+#[test]
+fn a_token_outlives_the_rotation_of_its_key_until_that_is_forgotten() {
+    let mut cluster = Cluster::start();
+    let accounts = "/api/v1/namespaces/default/serviceaccounts";
+    made(post(&cluster, accounts, &json!({"metadata": {"name": "robot"}})));
+    let issue =
+        |cluster: &Cluster| made(post(cluster, &format!("{accounts}/robot/token"), &json!({})))["status"].take();
+    let code = |cluster: &Cluster, issued: &Value| {
+        Caller::with_token(cluster, issued["token"].as_str().expect("a token")).get("/api").0
+    };
+    let old = issue(&cluster);
+
+    let keys = cluster.config.authentication.account_tokens.as_mut().expect("keys");
+    keys.other_keys = vec![std::mem::replace(&mut keys.signing_key, cluster.dir.path().join("node.key"))];
+    cluster.restart();
+    let new = issue(&cluster);
+    assert_eq!([code(&cluster, &old), code(&cluster, &new)], [200, 200]);
+
+    cluster.config.authentication.account_tokens.as_mut().expect("keys").other_keys.clear();
+    cluster.restart();
+    assert_eq!([code(&cluster, &old), code(&cluster, &new)], [401, 200]);
+}

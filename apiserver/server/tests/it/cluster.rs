@@ -28,7 +28,8 @@ pub(crate) struct Cluster {
     /// Where etcd listens.
     pub(crate) store: String,
     shutdown: CancellationToken,
-    config: Config,
+    /// What the next start is told.
+    pub(crate) config: Config,
     apiserver: Option<Apiserver>,
     etcd: Child,
 }

@@ -26,9 +26,9 @@ fn judge(review: &Value) -> Value {
     json!({"kind": "AdmissionReview", "apiVersion": "admission.k8s.io/v1", "response": response})
 }
 
-const GROUP: &str = "/apis/admissionregistration.k8s.io/v1";
+pub(crate) const GROUP: &str = "/apis/admissionregistration.k8s.io/v1";
 
-fn configure(cluster: &Cluster, resource: &str, name: &str, address: SocketAddr, policy: &str) {
+pub(crate) fn configure(cluster: &Cluster, resource: &str, name: &str, address: SocketAddr, policy: &str) {
     let bundle = STANDARD.encode(std::fs::read(cluster.dir.path().join("ca.crt")).expect("the CA"));
     let rules = json!([{"operations": ["*"], "apiGroups": [""], "apiVersions": ["v1"], "resources": ["configmaps"]}]);
     let hook = json!({"name": name, "rules": rules, "failurePolicy": policy, "sideEffects": "None",

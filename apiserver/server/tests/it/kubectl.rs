@@ -126,6 +126,12 @@ fn walk_through(kubectl: &Kubectl<'_>, ns: &str) {
         let strict = kubectl.fails(&format!("-n {ns} create --validate=strict -f -"), typo);
         assert!(strict.contains("unknown field \"dta\""), "{strict}");
         kubectl.ok(&format!("-n {ns} wait --for=jsonpath={{.spec.replicas}}=5 deploy/web --timeout=10s"));
+        // The newer ones ask both in protobuf; 1.27 knows a review that 1.36 doesn't serve any more.
+        assert!(
+            kubectl.ok("version --client").contains("v1.27.") || kubectl.ok("auth whoami").contains("system:masters")
+        );
+        kubectl.ok(&format!("-n {ns} create serviceaccount robot"));
+        assert_eq!(kubectl.ok(&format!("-n {ns} create token robot")).matches('.').count(), 2);
     }
     let taken = kubectl.fails(&format!("-n {ns} create cm settings"), "");
     assert!(taken.contains("configmaps \"settings\" already exists"), "{taken}");

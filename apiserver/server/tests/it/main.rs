@@ -11,6 +11,7 @@ mod custom;
 mod devices;
 mod elsewhere;
 mod eviction;
+mod faults;
 mod gated;
 mod identity;
 mod impersonation;

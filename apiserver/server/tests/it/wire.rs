@@ -335,7 +335,7 @@ fn a_reserved_address_is_nobodys() {
 
 #[test]
 fn a_revision_that_is_gone_is_expired() {
-    let cluster = Cluster::start();
+    let mut cluster = Cluster::start();
     let make = |name: &str| post(&cluster, MAPS, &json!({"metadata": {"name": name}})).1;
     let first = make("a")["metadata"]["resourceVersion"].as_str().expect("a version").to_owned();
     make("b");
@@ -357,6 +357,12 @@ fn a_revision_that_is_gone_is_expired() {
     let next = stale["metadata"]["continue"].as_str().expect("a token");
     let (status, rest) = get(&cluster, &format!("{MAPS}?limit=5&continue={next}"));
     assert_eq!((status, rest["items"].as_array().map(Vec::len)), (StatusCode::OK, Some(2)), "{rest}");
+    cluster.restart();
+    let (_, told) = get(&cluster, &format!("{MAPS}?watch=true&timeoutSeconds=5&resourceVersion={first}"));
+    assert_eq!(
+        json!([told["type"], told["object"]["code"], told["object"]["reason"]]),
+        json!(["ERROR", 410, "Expired"])
+    );
 }
 
 /// Of the oldest change that the store has, it doesn't know what was before.
