@@ -280,18 +280,31 @@ impl Walker {
             Element::MicroTime => return self.time(owner, value, true),
             Element::IntOrString => value.is_string() || value.as_i64().is_some_and(|n| i32::try_from(n).is_ok()),
             Element::FieldsV1 => value.is_object(),
-            Element::Raw
-            | Element::Json
-            | Element::SchemaOrArray(_)
-            | Element::SchemaOrBool(_)
-            | Element::SchemaOrStrings(_) => true,
-            Element::StringList => value.as_array().is_some_and(|l| l.iter().all(Value::is_string)),
+            Element::Raw | Element::Json => true,
+            Element::SchemaOrArray(ty) | Element::SchemaOrBool(ty) | Element::SchemaOrStrings(ty)
+                if value.is_object() =>
+            {
+                return self.silently(owner, Shape::One(Element::Ref(ty)), value);
+            }
+            Element::SchemaOrArray(ty) => return self.silently(owner, Shape::List(Element::Ref(ty)), value),
+            Element::SchemaOrBool(_) => value.is_boolean(),
+            Element::StringList | Element::SchemaOrStrings(_) => {
+                value.as_array().is_some_and(|l| l.iter().all(Value::is_string))
+            }
             Element::Ref(ty) => match value {
                 Value::Object(map) => return self.members(ty, map),
                 _ => false,
             },
         };
         if fits { Ok(()) } else { Err(self.number_error(owner, element, value)) }
+    }
+
+    /// Of a part that Go decodes by a method of its own, which is never strict: unknown fields go without a word.
+    fn silently(&mut self, owner: TypeId, shape: Shape, value: &mut Value) -> Result<(), DecodeError> {
+        let told = self.findings.len();
+        self.shape(owner, shape, value)?;
+        self.findings.truncate(told);
+        Ok(())
     }
 
     fn number_error(&self, owner: TypeId, element: Element, value: &Value) -> DecodeError {
@@ -386,7 +399,7 @@ fn zero(element: Element) -> Value {
         Element::Quantity => "0".into(),
         Element::Bool => false.into(),
         Element::Int32 | Element::Int64 | Element::Double | Element::IntOrString => 0.into(),
-        Element::StringList => Value::Array(Vec::new()),
+        Element::StringList | Element::SchemaOrStrings(_) => Value::Array(Vec::new()),
         Element::Ref(_) | Element::FieldsV1 => Value::Object(Map::new()),
         _ => Value::Null,
     }

@@ -40,7 +40,10 @@ fn visit(ty: TypeId, map: &mut Map<String, Value>) {
     map.extend(emptied.into_iter().map(|name| (name, "".into())));
     for (name, value) in map.iter_mut().filter(|(_, value)| value.is_object() || value.is_array()) {
         let Some(Field { shape, .. }) = ty.field(name) else { continue };
-        let Element::Ref(inner) = shape.element() else { continue };
+        let (Element::Ref(inner) | Element::SchemaOrArray(inner) | Element::SchemaOrBool(inner)) = shape.element()
+        else {
+            continue;
+        };
         match (shape, value) {
             (Shape::One(_), Value::Object(one)) => visit(inner, one),
             (Shape::List(_), Value::Array(list)) => {

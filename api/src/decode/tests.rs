@@ -140,3 +140,20 @@ fn resource_lists_keep_thousandths() {
         expect![[r#"{"spec":{"containers":[{"name":"c","resources":{"limits":{"cpu":"1m"}}}]}} []"#]],
     );
 }
+
+/// One such definition in the store, and no client of Go could list any.
+#[test]
+fn the_schema_of_a_lists_items_is_checked_like_any_other() {
+    let ty = crate::schema::kind_type("apiextensions.k8s.io", "v1", "CustomResourceDefinition");
+    let decode = |schema: &str| {
+        let text = format!(r#"{{"spec":{{"versions":[{{"schema":{{"openAPIV3Schema":{schema}}}}}]}}}}"#);
+        let decoded = json(text.as_bytes(), ty, Validation::Strict).ok()?;
+        Some(decoded.object["spec"]["versions"][0]["schema"]["openAPIV3Schema"].to_string())
+    };
+    for wrong in [r#"{"maxLength":"9"}"#, r#"[{"required":true}]"#, "9"] {
+        assert_eq!(decode(&format!(r#"{{"items":{wrong}}}"#)), None);
+        assert_eq!(decode(&format!(r#"{{"additionalProperties":{wrong}}}"#)), None);
+    }
+    assert_eq!(decode(r#"{"items":{"maxLength":9,"unknown":1}}"#).as_deref(), Some(r#"{"items":{"maxLength":9}}"#));
+    assert!(decode(r#"{"additionalProperties":true}"#).is_some());
+}
