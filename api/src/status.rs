@@ -172,10 +172,9 @@ impl Status {
     /// Tells one cause more.
     #[must_use]
     pub fn with_cause(mut self, cause: &Cause) -> Self {
-        let cause = json!({"reason": cause.reason, "message": cause.message, "field": cause.field});
         let causes = self.0.details.entry("causes").or_insert_with(|| json!([]));
         if let Some(causes) = causes.as_array_mut() {
-            causes.push(cause);
+            causes.push(cause.to_json());
         }
         self
     }
@@ -193,6 +192,24 @@ impl Status {
         let mut status = Self::new(422, "Invalid", message).about(group, kind, name);
         status.0.details.insert("causes".to_owned(), causes.iter().map(Cause::to_json).collect());
         status
+    }
+
+    /// One refusal of an invalid object with the faults that two checks have found. Of other refusals the first counts.
+    #[must_use]
+    pub fn and(mut self, other: &Self) -> Self {
+        fn parts(message: &str) -> Option<(&str, &str)> {
+            let (object, list) = message.split_once(" is invalid: ")?;
+            Some((object, list.strip_prefix('[').and_then(|list| list.strip_suffix(']')).unwrap_or(list)))
+        }
+        let Content { message, details, .. } = &mut *self.0;
+        if let Some(((object, first), (_, second))) = parts(message).zip(parts(&other.0.message))
+            && let Some((Value::Array(causes), Value::Array(more))) =
+                details.get_mut("causes").zip(other.0.details.get("causes"))
+        {
+            *message = format!("{object} is invalid: [{first}, {second}]");
+            causes.extend_from_slice(more);
+        }
+        self
     }
 
     /// 403: a namespace takes nothing more because it is to go. Clients tell it by its cause.
