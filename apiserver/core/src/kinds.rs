@@ -4,6 +4,7 @@
 
 pub mod certificate;
 mod claim;
+mod disabled;
 mod pod;
 mod secret;
 mod service;
@@ -172,6 +173,7 @@ pub(crate) fn normalize(resource: &Resource, object: &mut Value) {
 
 /// Changes a new object before defaults are applied.
 pub(crate) fn on_create(resource: &Resource, object: &mut Value) {
+    disabled::drop_fields(resource, &Value::Null, object);
     // Status is what controllers observe, not what clients ask for; a node's agent
     // however registers its node together with its state.
     if has_status(resource)
@@ -221,6 +223,7 @@ pub(crate) fn take_part(part: Part, old: &Value, new: &mut Value) {
 
 /// Changes a new version of an object before defaults are applied.
 pub(crate) fn on_update(resource: &Resource, part: Part, old: &Value, new: &mut Value) {
+    disabled::drop_fields(resource, old, new);
     match (resource.group, resource.name, part) {
         ("", "services", Part::Main) => service::keep_allocated(old, new),
         ("", "namespaces", Part::Main) => {

@@ -65,6 +65,11 @@ fn objects_are_selected_and_signers_guarded_alike() {
 }
 
 #[test]
+fn fields_of_features_that_are_off_are_dropped_alike() {
+    converse("disabled", 0);
+}
+
+#[test]
 fn fields_are_owned_alike() {
     converse("apply", 4);
 }
