@@ -17,6 +17,7 @@ pub const TRACKING: &str = "kube-apiserver-legacy-service-account-token-tracking
 pub const LAST_USED: &str = "kubernetes.io/legacy-token-last-used";
 /// The label of one that wasn't used for a year.
 const INVALID_SINCE: &str = "kubernetes.io/legacy-token-invalid-since";
+const GENERATED: &str = "Use tokens from the TokenRequest API or manually created secret-based tokens instead of auto-generated secret-based tokens.";
 
 /// What such a token says.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -50,10 +51,12 @@ impl<'a> Claims<'a> {
             && !meta::is_deleting(account)
     }
 
-    /// Whom it proves, unless its Secret was marked as long unused.
-    pub fn user(&self, secret: &Value) -> Option<User> {
+    /// Whom it proves, unless its Secret was marked as long unused. One that its account lists was generated, and will be cleaned up.
+    pub fn user(&self, secret: &Value, account: &Value) -> Option<User> {
         let is_valid = secret["metadata"]["labels"][INVALID_SINCE].as_str().is_none_or(str::is_empty);
-        is_valid.then(|| User::of_service_account(self.namespace, self.account, self.uid))
+        let warning =
+            meta::items(account, "/secrets").iter().any(|one| one["name"] == self.secret).then_some(GENERATED);
+        is_valid.then(|| User { warning, ..User::of_service_account(self.namespace, self.account, self.uid) })
     }
 }
 
@@ -85,7 +88,9 @@ mod tests {
         let going =
             json!({"metadata": {"uid": "u", "deletionTimestamp": "2026-01-01T00:00:00Z"}, "data": secret["data"]});
         assert!(!claims.hold("t", &going, &account) && !claims.hold("t", &secret, &going));
-        assert_eq!(claims.user(&secret).expect("valid").name, "system:serviceaccount:a:robot");
-        assert_eq!(claims.user(&json!({"metadata": {"labels": {INVALID_SINCE: day(0)}}})), None);
+        let user = claims.user(&secret, &account).expect("valid");
+        assert_eq!((user.name.as_str(), user.warning), ("system:serviceaccount:a:robot", None));
+        assert_eq!(claims.user(&secret, &json!({"secrets": [{"name": "s"}]})).expect("valid").warning, Some(GENERATED));
+        assert_eq!(claims.user(&json!({"metadata": {"labels": {INVALID_SINCE: day(0)}}}), &account), None);
     }
 }

@@ -21,6 +21,8 @@ pub struct User {
     pub groups: Vec<String>,
     /// What else the authenticator says, such as the pod that a token was made for.
     pub extra: BTreeMap<String, Vec<String>>,
+    /// What he is told about his credential with each answer.
+    pub warning: Option<&'static str>,
 }
 
 impl User {
@@ -30,7 +32,7 @@ impl User {
         if !groups.iter().any(|group| group == AUTHENTICATED) {
             groups.push(AUTHENTICATED.to_owned());
         }
-        Self { name: name.to_owned(), uid: String::new(), groups, extra: BTreeMap::new() }
+        Self { name: name.to_owned(), groups, ..Self::default() }
     }
 
     /// A ServiceAccount. Source: apiserver `pkg/authentication/serviceaccount/util.go`.

@@ -193,6 +193,7 @@ where
         None => Attributes::of_path(&of_path, &path),
     };
     let user = authenticate(&app, user, &parts, &wanted, place.as_ref()).await?;
+    remarks.lock().warnings.extend(user.warning.map(str::to_owned));
     let own = app.audit.is_some().then(|| user.clone());
     // Whoever may not act as another is refused below, so that this is noted as well.
     let (user, mode, refused) = match access::impersonated(&app, &user, &wanted, &parts.headers).await {

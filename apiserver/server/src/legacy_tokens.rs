@@ -33,7 +33,7 @@ pub(crate) async fn user(app: &Arc<App>, token: &str) -> Option<User> {
             tracing::warn!(%status, claims.namespace, claims.secret, "the use of a token wasn't noted in its Secret");
         }
     }
-    claims.user(&secret)
+    claims.user(&secret, &account)
 }
 
 async fn found(app: &App, target: &Target) -> Option<Value> {

@@ -58,6 +58,7 @@ fn subject(spec: &Value) -> User {
         uid: meta::text(spec, "/uid").to_owned(),
         groups: groups.collect(),
         extra: serde_json::from_value(spec["extra"].clone()).unwrap_or_default(),
+        warning: None,
     }
 }
 
