@@ -6,7 +6,7 @@
 
 use std::io::Write as _;
 use std::sync::Arc;
-use std::task::Poll;
+use std::task::{Poll, ready};
 
 use api::status::Status;
 use apiserver_core::negotiate::Encoding;
@@ -26,7 +26,7 @@ use tokio::time::Instant;
 
 use crate::app::App;
 use crate::held::Held;
-use crate::http::{Body, BoxError, Call, GZIP_BYTES_MIN, accepts_gzip, reply};
+use crate::http::{Body, Call, GZIP_BYTES_MIN, accepts_gzip, reply};
 use crate::router::{Target, view};
 use crate::{conversion, read};
 
@@ -35,7 +35,8 @@ const PAGE_BYTES: usize = 4 << 20;
 const FIRST_OBJECTS: i64 = 500;
 const OBJECTS_MAX: usize = 5000;
 
-type Piece = Result<Frame<Bytes>, BoxError>;
+/// `None` says that the list is complete. If its sender goes without saying so, for whatever reason, the answer breaks off.
+type Piece = Option<Bytes>;
 
 /// Where an answer's bytes go, compressed if its reader takes that.
 struct Reader {
@@ -58,8 +59,7 @@ impl Reader {
                 std::mem::take(zipped.get_mut()).into()
             }
         };
-        bytes.is_empty()
-            || (self.sender.send(Ok(Frame::data(bytes))).await.is_ok() && self.sender.reserve().await.is_ok())
+        bytes.is_empty() || (self.sender.send(Some(bytes)).await.is_ok() && self.sender.reserve().await.is_ok())
     }
 }
 
@@ -169,20 +169,17 @@ fn in_time(
     let waiting = Arc::downgrade(&pieces);
     tokio::spawn(async move {
         let Some(deadline) = deadline else { return sending.await };
-        let mut sending = Box::pin(sending);
-        if tokio::time::timeout_at(deadline, &mut sending).await.is_err()
+        if tokio::time::timeout_at(deadline, sending).await.is_err()
             && let Some(pieces) = waiting.upgrade()
         {
-            // In this order: the sender's end wakes the body, which would take it for the list's while it has the receiver.
-            let _pieces = pieces.lock().take();
-            drop(sending);
+            pieces.lock().take();
         }
     });
-    let pieces = futures::stream::poll_fn(move |context| match pieces.lock().as_mut() {
-        Some(pieces) => pieces.poll_recv(context),
-        None => Poll::Ready(Some(Err("the list wasn't read in time".into()))),
+    let pieces = futures::stream::poll_fn(move |context| {
+        let piece = ready!(pieces.lock().as_mut().map_or(Poll::Ready(None), |pieces| pieces.poll_recv(context)));
+        Poll::Ready(piece.map(|piece| piece.map(Frame::data)).ok_or_else(|| "the list broke off".into()).transpose())
     });
-    StreamBody::new(pieces).boxed_unsync()
+    StreamBody::new(futures::StreamExt::fuse(pieces)).boxed_unsync()
 }
 
 async fn send(pieces: Vec<Bytes>, mut pages: Pages, tail: Bytes, mut reader: Reader) {
@@ -200,10 +197,26 @@ async fn send(pieces: Vec<Bytes>, mut pages: Pages, tail: Bytes, mut reader: Rea
             }
             Err(error) => {
                 tracing::warn!(%error, resource = pages.target.resource.name, "a list broke off");
-                let _ = reader.sender.send(Err(error.into())).await;
                 return;
             }
         }
     }
     reader.send(tail, true).await;
+    // He may have gone.
+    let _ = reader.sender.send(None).await;
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_list_whose_sender_panics_does_not_look_complete() {
+        let (sender, pieces) = mpsc::channel(1);
+        let sending = async move {
+            sender.send(Some("a page".into())).await.expect("read");
+            panic!("a bug");
+        };
+        assert!(in_time(sending, pieces, None).collect().await.is_err());
+    }
 }
