@@ -14,8 +14,8 @@ mod structural;
 #[cfg(test)]
 mod tests;
 
-pub(crate) use definition::complete;
 pub use definition::{accept_names, left_versions, misnamed, validate};
+pub(crate) use definition::{complete, note_storage_version};
 
 use std::sync::Arc;
 

@@ -239,6 +239,7 @@ pub(crate) fn on_update(resource: &Resource, part: Part, old: &Value, new: &mut 
             }
         }
         ("", "persistentvolumeclaims", Part::Main) => claim::settle_sources(new, false),
+        (DEFINITIONS, _, Part::Main) => custom::note_storage_version(new),
         (CERTIFICATES, "certificatesigningrequests", part) => certificate::keep(part, old, new),
         _ => {}
     }

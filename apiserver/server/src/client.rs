@@ -122,7 +122,7 @@ async fn start_server(config: Config, shutdown: CancellationToken) -> Result<Api
     let gate = Gate { tokens, front_proxy, access, known, definitions, aggregation, seats, audit };
     let app = Arc::new(App::new(config, address, storage, hub, gate, kubelet_tls, shutdown.clone()));
     bootstrap::run(&app).await.map_err(|e: Status| StartError::Bootstrap(e.to_string()))?;
-    definitions::resume(&app);
+    tokio::spawn(definitions::look_after(app.clone()));
     tokio::spawn(aggregation::look_after(app.clone()));
     let serving = tokio::spawn(connections::serve(app.clone(), listener, server_tls, shutdown));
     Ok(Apiserver { app, serving })

@@ -96,6 +96,7 @@ async fn make(
         lifecycle::prepare_create(resource, &target.namespace, &now, &mut object)?;
         target.complete(None, &mut object)?;
         admission.validate(&Value::Null, &object).await?;
+        let defined = (resource.group == definitions::GROUP && !dry_run).then(|| meta::name(&object).to_owned());
         match (
             store(app, target, object, Entry { owned: owned.as_deref(), dry_run, beside: beside.take() }).await,
             &unnamed,
@@ -103,7 +104,12 @@ async fn make(
             (Err(status), Some(unnamed)) if status.is_already_exists() => {
                 (object, now) = (serde_json::from_slice(unnamed).map_err(|_| status)?, moment())
             }
-            (created, _) => return created,
+            (created, _) => {
+                if let Some(name) = defined {
+                    Box::pin(definitions::establish(app, &name)).await;
+                }
+                return created;
+            }
         }
     }
     Err(Status::already_exists(resource.group, resource.name, meta::called(&object)))
@@ -145,7 +151,6 @@ pub(crate) async fn insert(
     // Of all that were attempted: any of them may be the one that is there.
     let mut uids = Vec::new();
     claims::settle(app, resource, None, &mut object)?;
-    definitions::settle(app, resource, &mut object);
     for _ in 0..CONFLICTS_MAX {
         let beside = match beside.take() {
             None => admission::on_create(app, resource, &namespace, &name).await?,

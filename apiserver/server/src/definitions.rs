@@ -1,6 +1,8 @@
 //! Custom resources that are served: read from their definitions, and ended with them.
 //!
-//! Invariant D1: a definition that is being deleted goes only after its last object; until then it takes no new ones.
+//! Invariants
+//!   D1  A definition that is being deleted goes only after its last object; until then it takes no new ones.
+//!   D2  Names are accepted by a write of their own: its author may watch for that from the version that he was answered.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -26,6 +28,8 @@ use crate::{conversion, delete};
 pub(crate) const GROUP: &str = "apiextensions.k8s.io";
 /// Between looks at what is left of a definition's objects, whose own finalizers may take their time.
 const PAUSE: Duration = Duration::from_millis(200);
+/// Between looks at definitions that lack names.
+const NAMES_PAUSE: Duration = Duration::from_millis(500);
 
 /// What each definition serves, by its name.
 #[derive(Debug, Default)]
@@ -56,15 +60,18 @@ impl Definitions {
             return;
         };
         self.served.insert(name.to_owned(), custom::versions(definition));
-        self.names.insert(
-            name.to_owned(),
-            (definition["status"]["acceptedNames"].clone(), meta::has_condition(definition, "NamesAccepted")),
-        );
+        let accepted = &definition["status"]["acceptedNames"];
+        let has_all = *accepted == definition["spec"]["names"] && meta::has_condition(definition, "Established");
+        self.names.insert(name.to_owned(), (accepted.clone(), has_all));
         let (generation, over) = (&definition["metadata"]["generation"], CancellationToken::new());
         // Watchers of one that is being deleted see its objects go.
         if self.generations.get(name).is_none_or(|(known, ..)| known != generation && !meta::is_deleting(definition)) {
             self.generations.insert(name.to_owned(), (generation.clone(), over.clone(), over.drop_guard()));
         }
+    }
+
+    fn lacking_names(&self) -> Vec<String> {
+        self.names.iter().filter(|(_, (_, has_all))| !has_all).map(|(name, _)| name.clone()).collect()
     }
 
     /// What is cancelled when a custom resource's definition changes or goes.
@@ -130,18 +137,20 @@ pub(crate) async fn find(app: &App, group: &str, version: &str, plural: &str) ->
     Ok(custom::versions(&found).into_iter().find(|served| served.resource.version == version))
 }
 
-/// Gives a definition that is about to be stored those of its names that are free.
-pub(crate) fn settle(app: &App, resource: &Resource, definition: &mut Value) {
-    if resource.group != GROUP {
-        return;
-    }
-    let (known, own) = (app.definitions.read(), meta::name(definition).to_owned());
+/// Gives a definition those of its names that are free (D2). Its author is answered afterwards, and so can use it at once.
+pub(crate) async fn establish(app: &Arc<App>, own: &str) {
+    let Some(target) = definition(own) else { return };
     let is_beside = |name: &str| name != own && name.split('.').skip(1).eq(own.split('.').skip(1));
-    custom::accept_names(
-        definition,
-        known.names.iter().filter(|(name, _)| is_beside(name)).map(|(_, (names, _))| names),
-        &moment().now,
-    );
+    let accept = |old: &Value| {
+        let (known, mut new) = (app.definitions.read(), old.clone());
+        let others = known.names.iter().filter(|(name, _)| is_beside(name)).map(|(_, (names, _))| names);
+        custom::accept_names(&mut new, others, &moment().now);
+        Ok(new)
+    };
+    match write::overwrite(app, &target, write::Terms::default(), accept).await {
+        Err(error) if error.code() != 404 => tracing::warn!(%error, name = own, "giving a definition its names"),
+        _ => {}
+    }
 }
 
 /// All objects of a kind (`apiVersion`, `kind`), built in or not.
@@ -174,10 +183,17 @@ pub(crate) async fn objects(app: &App, kind: &Value, namespace: &str, reference:
     conversion::decode_all(app, &target, &listed.items).await
 }
 
-/// Goes on with the deletions that were under way when the last server ended.
-pub(crate) fn resume(app: &Arc<App>) {
+/// Goes on with the deletions that were under way when the last server ended. Then looks after definitions that lack names:
+/// another had them, or their server ended between its two writes.
+pub(crate) async fn look_after(app: Arc<App>) {
     for name in app.definitions.read().ending.clone() {
         tokio::spawn(end(app.clone(), name));
+    }
+    while app.shutdown.run_until_cancelled(tokio::time::sleep(NAMES_PAUSE)).await.is_some() {
+        let lacking = app.definitions.read().lacking_names();
+        for name in lacking {
+            establish(&app, &name).await;
+        }
     }
 }
 
@@ -192,21 +208,6 @@ pub(crate) async fn end(app: Arc<App>, name: String) {
         tokio::select! {
             () = app.shutdown.cancelled() => return,
             () = tokio::time::sleep(PAUSE) => {}
-        }
-    }
-    // Others may be waiting for its names, which are free once the copy has heard of it.
-    tokio::time::sleep(PAUSE).await;
-    let waiting: Vec<Target> = app
-        .definitions
-        .read()
-        .names
-        .iter()
-        .filter(|(_, (_, has_all))| !has_all)
-        .filter_map(|(name, _)| definition(name))
-        .collect();
-    for target in waiting {
-        if let Err(error) = write::modify(&app, &target, |old| Ok(old.clone())).await {
-            tracing::warn!(%error, name = target.name(), "giving a definition its names");
         }
     }
 }

@@ -113,7 +113,12 @@ pub(crate) async fn route(app: Arc<App>, mut call: Call) -> Result<Response<Body
     let is_of_seats = target.resource.group == apiserver_core::fairness::schema::GROUP
         && target.sub.is_none()
         && !call.method.is_safe();
+    let is_redefined = target.resource.group == definitions::GROUP && matches!(verb, "update" | "patch");
+    let redefined = is_redefined.then(|| target.name().to_owned());
     let result = dispatch(&app, call, target, verb).await;
+    if let Some(name) = redefined {
+        Box::pin(definitions::establish(&app, &name)).await;
+    }
     if is_of_seats && let Err(error) = Box::pin(crate::seats::note_dangling(&app)).await {
         tracing::warn!(%error, "noting whether flow schemas have their levels");
     }

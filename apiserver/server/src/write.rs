@@ -25,7 +25,7 @@ use crate::read::{is_native, storage_status};
 use crate::router::{Target, view};
 use crate::storage::{Change, StorageError, Stored, Together, Write};
 use crate::written::Written;
-use crate::{claims, conversion, create, definitions, managed, quotas};
+use crate::{claims, conversion, create, managed, quotas};
 
 /// How often a write is tried again after another writer came first. Each turn has a winner, so this is how many may write to
 /// one object at once; the request's deadline bounds it too.
@@ -176,7 +176,6 @@ pub(crate) async fn modify_with(
         };
         prepare(&old, &mut new, asked)?;
         claims::settle(app, resource, Some(&old), &mut new)?;
-        definitions::settle(app, resource, &mut new);
         if let Some(admission) = terms.admission {
             admission.validate(&old, &new).await?;
         }

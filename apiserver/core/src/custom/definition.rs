@@ -1,7 +1,6 @@
 //! The CustomResourceDefinition itself: what it must say, and what is said of it.
 //!
-//! Upstream's controllers accept names and establish a resource soon after its definition was written; here that is done in
-//! the write. Source: `apiextensions-apiserver/pkg/{apis/apiextensions/validation,controller/{status,establish}}`.
+//! Source: `apiextensions-apiserver/pkg/{apis/apiextensions/validation,controller/{status,establish}}`.
 
 use api::names;
 use api::status::Cause;
@@ -27,6 +26,13 @@ pub(crate) fn complete(definition: &mut Value) {
     if meta::at(definition, "/spec/conversion").is_none() && definition["spec"].is_object() {
         definition["spec"]["conversion"] = json!({"strategy": "None"});
     }
+    if meta::items(definition, "/status/storedVersions").is_empty() {
+        note_storage_version(definition);
+    }
+}
+
+/// From now on objects may be stored in the version that a definition names for it.
+pub(crate) fn note_storage_version(definition: &mut Value) {
     let mut stored: Vec<Value> = meta::items(definition, "/status/storedVersions").to_vec();
     let storage = meta::items(definition, "/spec/versions").iter().find(|version| version["storage"] == true);
     if let Some(name) = storage.map(|version| version["name"].clone()).filter(|name| !stored.contains(name)) {

@@ -2,6 +2,7 @@
 
 use std::time::{Duration, Instant};
 
+use apiserver_core::meta;
 use http::{Method, StatusCode};
 use serde_json::{Value, json};
 
@@ -183,4 +184,16 @@ fn a_watch_ends_when_its_definition_changes() {
     let reading = cluster.runtime.spawn(watch.into_body().collect_bytes());
     define(&DEFINITION.replace("default: 1", "default: 2"));
     crate::judges::until("the watch goes on", || reading.is_finished());
+}
+
+/// D2.
+#[test]
+fn who_watches_his_new_definition_sees_it_established() {
+    const ALL: &str = "/apis/apiextensions.k8s.io/v1/customresourcedefinitions";
+    let cluster = Cluster::start();
+    let made = post(&cluster, ALL, &serde_norway::from_str(DEFINITION).expect("YAML")).1;
+    assert_eq!(call(&cluster, Method::GET, BOATS, &[], b"").0, StatusCode::OK);
+    let since = format!("{ALL}?watch=1&timeoutSeconds=2&resourceVersion={}", meta::resource_version(&made));
+    let event = call(&cluster, Method::GET, &since, &[], b"").1;
+    assert!(meta::has_condition(&event["object"], "Established"), "{event}");
 }
