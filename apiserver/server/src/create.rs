@@ -93,8 +93,8 @@ async fn make(
     // A generated name that is taken is generated anew. Kept as text, which takes one allocation where a tree takes a hundred.
     let unnamed = meta::name(&object).is_empty().then(|| serde_json::to_vec(&object).unwrap_or_default());
     for _ in 0..NAMES_MAX {
-        lifecycle::prepare_create(resource, &target.namespace, &now, &mut object)?;
-        target.complete(None, &mut object)?;
+        let prepared = lifecycle::prepare_create(resource, &target.namespace, &now, &mut object);
+        target.complete(prepared, None, &mut object)?;
         admission.validate(&Value::Null, &object).await?;
         let defined = (resource.group == definitions::GROUP && !dry_run).then(|| meta::name(&object).to_owned());
         match (

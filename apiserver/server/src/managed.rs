@@ -89,8 +89,8 @@ pub(crate) fn prepare_update(
 ) -> Result<(), Status> {
     let (resource, part) = (target.resource, part(target));
     let said = if part == Part::Main { said(old, new) } else { None };
-    lifecycle::prepare_update(resource, part, old, new)?;
-    target.complete(Some(old), new)?;
+    let prepared = lifecycle::prepare_update(resource, part, old, new);
+    target.complete(prepared, Some(old), new)?;
     if let Some(known) = meta::at(old, "/metadata/managedFields") {
         meta::set(new, "managedFields", known.clone());
     }
@@ -232,8 +232,8 @@ async fn change(
     };
     let prepare = |old: &Value, new: &mut Value, _| {
         let owners = meta::take(new, "/metadata/managedFields");
-        lifecycle::prepare_update(resource, part(target), old, new)?;
-        target.complete(Some(old), new)?;
+        let prepared = lifecycle::prepare_update(resource, part(target), old, new);
+        target.complete(prepared, Some(old), new)?;
         kinds::stamp(resource, old, new, writer.now);
         if let Some(owners) = owners {
             meta::set(new, "managedFields", owners);

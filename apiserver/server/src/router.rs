@@ -71,9 +71,21 @@ impl Target {
         }
     }
 
-    /// Fills in a custom resource's defaults and checks it; `old` is what it was.
-    pub(crate) fn complete(&self, old: Option<&Value>, object: &mut Value) -> Result<(), Status> {
-        self.custom.as_ref().map_or(Ok(()), |custom| custom.complete(old, object))
+    /// Fills in a custom resource's defaults and checks it; `old` is what it was. Its faults are told together with those that
+    /// were found when it was `prepared`.
+    pub(crate) fn complete(
+        &self,
+        prepared: Result<(), Status>,
+        old: Option<&Value>,
+        object: &mut Value,
+    ) -> Result<(), Status> {
+        match (prepared, &self.custom) {
+            (Ok(()), Some(custom)) => custom.complete(old, object),
+            (Err(first), Some(custom)) if first.code() == 422 => {
+                Err(custom.complete(old, object).err().iter().fold(first, Status::and))
+            }
+            (prepared, _) => prepared,
+        }
     }
 
     /// The object's name; collections were routed elsewhere.
