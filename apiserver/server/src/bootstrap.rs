@@ -2,7 +2,7 @@
 //! its endpoints, the ranges of Services' addresses, the priority classes of system pods, how requests are sorted, roles.
 //!
 //! Created if missing, at every start; an existing object is left as it is, but
-//! for the address that leads to this server.
+//! for the address that leads to this server, and what says that it is to be kept up to date.
 
 use std::sync::Arc;
 
@@ -18,6 +18,8 @@ use crate::router::Target;
 use crate::{create, write};
 
 const NAMESPACES: [&str; 4] = ["default", "kube-system", "kube-public", "kube-node-lease"];
+/// Who changes a flow schema or a priority level of ours for good sets it to "false". Source: KEP-1040.
+const AUTOUPDATE: &str = "apf.kubernetes.io/autoupdate-spec";
 
 /// Makes what is missing.
 pub(crate) async fn run(app: &Arc<App>) -> Result<(), Status> {
@@ -39,8 +41,13 @@ pub(crate) async fn run(app: &Arc<App>) -> Result<(), Status> {
         let class = json!({"metadata": {"name": name}, "value": value, "description": description});
         ensure(app, ("scheduling.k8s.io", "v1", "priorityclasses"), class).await?;
     }
-    for (resource, object) in schema::defaults() {
-        ensure(app, (schema::GROUP, "v1", resource), object).await?;
+    for (resource, mut object) in schema::defaults() {
+        object["metadata"]["annotations"][AUTOUPDATE] = "true".into();
+        let at = (schema::GROUP, "v1", resource);
+        let kept = ensure(app, at, object.clone()).await?;
+        if kept["metadata"]["annotations"][AUTOUPDATE] == "true" {
+            replace(app, at, &kept, &object, &["spec"]).await?;
+        }
     }
     crate::seats::note_dangling(app).await?;
     if app.access.is_some() {
