@@ -31,6 +31,7 @@ mod running;
 mod security;
 mod seen;
 mod service;
+mod signature;
 mod slices;
 mod status;
 mod storage;

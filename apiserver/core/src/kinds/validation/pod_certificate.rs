@@ -5,17 +5,15 @@
 use api::{names, time};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use ring::signature::{self, UnparsedPublicKey, VerificationAlgorithm};
 use serde_json::Value;
-use x509_parser::oid_registry::OID_SIG_ED25519;
 use x509_parser::pem::parse_x509_pem;
 use x509_parser::prelude::{FromDer as _, SubjectPublicKeyInfo, X509CertificationRequest};
-use x509_parser::public_key::PublicKey;
 
 use super::causes::{Causes, Place};
 use super::certificate::{has_certificates, signer};
 use super::rules::Line;
 use super::rules::Rule::{Always, Bytes, Whole};
+use super::signature::{self, Kind};
 use crate::meta::{items, text};
 
 pub(super) const LINES: &[Line] = &[
@@ -72,32 +70,29 @@ fn proven_key(spec: &Value) -> Result<Vec<u8>, Fault> {
             let (_, stub) =
                 X509CertificationRequest::from_der(stub).map_err(|_| (STUB, "must be a valid PKCS#10 CSR"))?;
             let key = &stub.certification_request_info.subject_pki;
-            algorithm(key).map_err(|why| (STUB, why))?;
-            stub.verify_signature().map(|()| key.raw.to_vec()).map_err(|_| (STUB, "invalid signature"))
+            may_be_certified(key).map_err(|why| (STUB, why))?;
+            (signature::is_self_signed(&stub) == Some(true))
+                .then(|| key.raw.to_vec())
+                .ok_or((STUB, "invalid signature"))
         }
         [[], key @ [_, ..], proof @ [_, ..]] => {
             let (_, key) =
                 SubjectPublicKeyInfo::from_der(key).map_err(|_| (KEY, "must be a valid PKIX-serialized public key"))?;
-            let verifier = UnparsedPublicKey::new(algorithm(&key).map_err(|why| (KEY, why))?, &key.subject_public_key);
-            let verified = verifier.verify(text(spec, "/podUID").as_bytes(), proof);
-            verified
-                .map(|()| key.raw.to_vec())
-                .map_err(|_| ("spec.proofOfPossession", "could not verify proof-of-possession signature"))
+            may_be_certified(&key).map_err(|why| (KEY, why))?;
+            signature::proves(&key, text(spec, "/podUID").as_bytes(), proof)
+                .then(|| key.raw.to_vec())
+                .ok_or(("spec.proofOfPossession", "could not verify proof-of-possession signature"))
         }
         _ => Err(("spec", "exactly one of (stubPKCS10Request) or (pkixPublicKey, proofOfPossession) must be set")),
     }
 }
 
-/// How a key signs its proof, if it is one that may be certified. `ring` has no P-521, and of PSS only salts as long as the hash.
-fn algorithm(key: &SubjectPublicKeyInfo<'_>) -> Result<&'static dyn VerificationAlgorithm, &'static str> {
-    match key.parsed().as_ref().map(|parsed| (parsed, parsed.key_size())) {
-        Ok((PublicKey::EC(_), 256)) => Ok(&signature::ECDSA_P256_SHA256_ASN1),
-        Ok((PublicKey::EC(_), 384)) => Ok(&signature::ECDSA_P384_SHA256_ASN1),
-        Ok((PublicKey::EC(_), _)) => Err("elliptic public keys must use curve P256 or P384"),
-        Ok((PublicKey::RSA(_), 3072 | 4096)) => Ok(&signature::RSA_PSS_2048_8192_SHA256),
-        Ok((PublicKey::RSA(_), _)) => Err("RSA keys must have modulus size 3072 or 4096"),
-        _ if key.algorithm.algorithm == OID_SIG_ED25519 => Ok(&signature::ED25519),
-        _ => Err("unknown public key type; supported types are Ed25519, ECDSA, and RSA"),
+fn may_be_certified(key: &SubjectPublicKeyInfo<'_>) -> Result<(), &'static str> {
+    match Kind::of(key) {
+        Kind::P256 | Kind::P384 | Kind::P521 | Kind::Ed25519 | Kind::Rsa { bits: 3072 | 4096 } => Ok(()),
+        Kind::OtherCurve => Err("elliptic public keys must use curve P256, P384, or P521"),
+        Kind::Rsa { .. } => Err("RSA keys must have modulus size 3072 or 4096"),
+        Kind::Other => Err("unknown public key type; supported types are Ed25519, ECDSA, and RSA"),
     }
 }
 
@@ -161,4 +156,25 @@ fn issued(spec: &Value, status: &Value) -> Result<(), Fault> {
         (is_renewed_in_time, "status.beginRefreshAt", "must be 10 minutes or more after notBefore and before notAfter"),
     ];
     demands.into_iter().try_for_each(|(holds, field, why)| if holds { Ok(()) } else { Err((field, why)) })
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn keys_of_go_prove_themselves_both_ways() {
+        for line in include_str!("tests/signatures.txt").lines().skip(1) {
+            let [name, key, proof, stub] = line.split(' ').collect::<Vec<_>>()[..] else { panic!("{line}") };
+            let proven = |spec: Value| proven_key(&spec).is_ok_and(|found| STANDARD.encode(found) == key);
+            let of = |uid| json!({"pkixPublicKey": key, "proofOfPossession": proof, "podUID": uid});
+            assert!(proven(of("uid")) && !proven(of("another")), "{name}");
+            let mut forged = STANDARD.decode(stub).expect("base64");
+            *forged.last_mut().expect("a signature") ^= 1;
+            assert!(proven(json!({"stubPKCS10Request": stub})), "{name}");
+            assert!(!proven(json!({"stubPKCS10Request": STANDARD.encode(forged)})), "{name}");
+        }
+    }
 }
