@@ -82,9 +82,9 @@ pub fn may_be_replaced_unseen(resource: &Resource) -> bool {
 pub(crate) fn written_with_status(resource: &Resource) -> &'static [&'static str] {
     match (resource.group, resource.name) {
         ("apps", "deployments") | ("", "namespaces") => &["annotations", "finalizers"],
-        ("" | "apps" | "autoscaling" | "batch" | "policy", _) | ("networking.k8s.io", "ingresses") => {
-            &["annotations", "finalizers", "labels"]
-        }
+        ("" | "apps" | "autoscaling" | "batch" | "policy", _)
+        | ("networking.k8s.io", "ingresses")
+        | (CERTIFICATES, "certificatesigningrequests") => &["annotations", "finalizers", "labels"],
         _ => &[],
     }
 }
@@ -328,19 +328,7 @@ pub fn stamp(resource: &Resource, old: &Value, new: &mut Value, now: &str) {
             }
             stamp_taints(&mut new["spec"], now);
         }
-        (CERTIFICATES, "certificatesigningrequests") => {
-            for condition in new
-                .pointer_mut("/status/conditions")
-                .and_then(Value::as_array_mut)
-                .into_iter()
-                .flatten()
-                .filter_map(Value::as_object_mut)
-            {
-                for field in ["lastUpdateTime", "lastTransitionTime"] {
-                    condition.entry(field).or_insert_with(|| now.into());
-                }
-            }
-        }
+        (CERTIFICATES, "certificatesigningrequests") => certificate::stamp(old, new, now),
         _ => {}
     }
 }

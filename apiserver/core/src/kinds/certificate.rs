@@ -2,6 +2,8 @@
 //!
 //! Source: `pkg/registry/certificates/certificates/strategy.go`.
 
+use std::collections::HashMap;
+
 use api::status::Status;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -33,7 +35,35 @@ pub(super) fn keep(part: Part, old: &Value, new: &mut Value) {
         (Part::Main, _) => new["spec"] = old["spec"].clone(),
         (Part::Approval, Some(issued)) => new["status"]["certificate"] = issued.clone(),
         (Part::Approval, None) => drop(meta::take(new, "/status/certificate")),
-        _ => {}
+        _ => keep_decision(old, new),
+    }
+}
+
+fn conditions(request: &mut Value) -> impl Iterator<Item = &mut Value> {
+    let all = request.pointer_mut("/status/conditions").and_then(Value::as_array_mut);
+    all.into_iter().flatten().filter(|condition| condition.is_object())
+}
+
+/// A signer can't reword what an approver said.
+fn keep_decision(old: &Value, new: &mut Value) {
+    for ty in ["Approved", "Denied"] {
+        let said = meta::items(old, "/status/conditions").iter().filter(|condition| condition["type"] == ty);
+        conditions(new).filter(|condition| condition["type"] == ty).zip(said).for_each(|(is, was)| is.clone_from(was));
+    }
+}
+
+/// Gives conditions the times that they lack. One that is as it was has been so since then.
+pub(super) fn stamp(old: &Value, new: &mut Value, now: &str) {
+    let known: HashMap<_, _> =
+        meta::items(old, "/status/conditions").iter().map(|one| (meta::text(one, "/type"), one)).collect();
+    for condition in conditions(new) {
+        let same = known.get(meta::text(condition, "/type")).filter(|was| was["status"] == condition["status"]);
+        let since = same.and_then(|was| was["lastTransitionTime"].as_str()).unwrap_or(now).to_owned();
+        for (field, time) in [("lastUpdateTime", now), ("lastTransitionTime", &since)] {
+            if condition[field].is_null() {
+                condition[field] = time.into();
+            }
+        }
     }
 }
 

@@ -18,6 +18,7 @@ mod gated;
 mod in_tree;
 mod networking;
 mod node;
+mod pem;
 mod placement;
 mod platform;
 mod pod;
@@ -452,6 +453,8 @@ fn update(resource: &Resource, old: &Value, new: &Value, causes: &mut Causes) {
             }
             causes.extend(custom::left_versions(new));
         }
+        (super::CERTIFICATES, "certificatesigningrequests") => causes.excuse("spec.signerName"),
+        (super::CERTIFICATES, "clustertrustbundles") if old["spec"] == new["spec"] => causes.excuse("spec.trustBundle"),
         ("events.k8s.io", _) => node::event_update(old, new, causes),
         ("storage.k8s.io", name) => drivers::update(name, old, new, causes),
         ("scheduling.k8s.io", "priorityclasses") if old["value"] != new["value"] => {

@@ -1,18 +1,29 @@
-//! Requests for certificates.
+//! Requests for certificates, the names of their signers, and bundles of whom to trust.
 //!
 //! Source: `pkg/apis/certificates/validation/validation.go`.
 
+use std::collections::BTreeMap;
+
+use api::names;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use serde_json::Value;
+use x509_parser::parse_x509_certificate;
 use x509_parser::pem::Pem;
 
-use super::causes::Causes;
+use super::causes::{Causes, Place};
+use super::{Seen, pem};
 use crate::lifecycle::Part;
 use crate::meta::{self, items, text};
 
 /// Shortest life of a certificate, in seconds.
 const SECONDS_MIN: i64 = 600;
+const DOMAIN_BYTES_MAX: usize = 253;
+/// Room for `domain/namespace.name`.
+const SIGNER_BYTES_MAX: usize = 571;
+const BUNDLE_BYTES_MAX: usize = 1 << 20;
+/// Conditions that are true for ever once they are there.
+const DECISIONS: [&str; 3] = ["Approved", "Denied", "Failed"];
 /// What a key may be used for.
 const USAGES: [&str; 23] = [
     "any",
@@ -46,9 +57,16 @@ pub(super) fn check(spec: &Value, causes: &mut Causes) {
     }
     match text(spec, "/signerName") {
         "" => causes.required("spec.signerName", ""),
+        name @ "kubernetes.io/legacy-unknown" => {
+            causes.invalid(
+                "spec.signerName",
+                &name.into(),
+                "the legacy signerName is not allowed via this API version",
+            );
+        }
         name => signer(name, causes),
     }
-    let usages = items(spec, "/usages");
+    let (usages, mut seen) = (items(spec, "/usages"), Seen::new());
     if usages.is_empty() {
         causes.required("spec.usages", "");
     }
@@ -56,7 +74,7 @@ pub(super) fn check(spec: &Value, causes: &mut Causes) {
         let place = format!("spec.usages[{index}]");
         if !USAGES.contains(&usage) {
             causes.unsupported(place, usage, &USAGES);
-        } else if usages[..index].iter().any(|other| other == usage) {
+        } else if seen.again(usage) {
             causes.duplicate(place, usage);
         }
     }
@@ -67,13 +85,31 @@ pub(super) fn check(spec: &Value, causes: &mut Causes) {
 }
 
 pub(super) fn signer(name: &str, causes: &mut Causes) {
-    causes.invalid_text("spec.signerName", name, signer_name(name));
+    signer_at(name, &Place::OBJECT.field("spec.signerName"), causes);
 }
 
-/// Objections to the name of a signer.
-pub(super) fn signer_name(name: &str) -> Vec<String> {
-    let why = "must be a fully qualified domain and path of the form 'example.com/signer-name'";
-    Vec::from_iter((!name.contains('/')).then(|| why.to_owned()))
+/// The name of a signer: a domain and one step of a path.
+pub(super) fn signer_at(name: &str, place: &Place<'_>, causes: &mut Causes) {
+    let Some((domain, path)) = name.split_once('/').filter(|(_, path)| !path.contains('/')) else {
+        let why = "must be a fully qualified domain and path of the form 'example.com/signer-name'";
+        return causes.invalid(place, &name.into(), why);
+    };
+    if domain.len() > DOMAIN_BYTES_MAX {
+        causes.too_long(place, DOMAIN_BYTES_MAX);
+    }
+    causes.invalid_text(place, domain, first_bad_label(domain, names::dns1123_label));
+    if !domain.contains('.') {
+        causes.invalid(place, &domain.into(), "should be a domain with at least two segments separated by dots");
+    }
+    causes.invalid_text(place, path, first_bad_label(path, names::dns1123_subdomain));
+    if name.len() > SIGNER_BYTES_MAX {
+        causes.too_long(place, SIGNER_BYTES_MAX);
+    }
+}
+
+fn first_bad_label(name: &str, objections: fn(&str) -> Vec<String>) -> Vec<String> {
+    let Some(label) = name.split('.').find(|label| !objections(label).is_empty()) else { return Vec::new() };
+    objections(label).iter().map(|why| format!("validating label {label:?}: {why}")).collect()
 }
 
 pub(super) fn has_certificates(pem: &[u8]) -> bool {
@@ -86,17 +122,13 @@ pub(super) fn status(part: Part, old: &Value, new: &Value, causes: &mut Causes) 
     const FIELD: &str = "status.conditions";
     let find =
         |request: &Value, ty: &str| items(request, "/status/conditions").iter().position(|one| one["type"] == ty);
-    for ty in ["Approved", "Denied", "Failed"] {
+    conditions(new, causes);
+    for ty in DECISIONS {
         match (find(old, ty), find(new, ty)) {
             (Some(_), None) => causes.forbidden(FIELD, &format!("updates may not remove a condition of type {ty:?}")),
             (None, Some(_)) if part != Part::Approval && ty != "Failed" => {
                 causes.forbidden(FIELD, &format!("updates may not add a condition of type {ty:?}"))
             }
-            (_, Some(index)) if !meta::has_condition(new, ty) => causes.unsupported_value(
-                format_args!("{FIELD}[{index}].status"),
-                &new["status"]["conditions"][index]["status"],
-                &["True"],
-            ),
             _ => {}
         }
     }
@@ -105,29 +137,87 @@ pub(super) fn status(part: Part, old: &Value, new: &Value, causes: &mut Causes) 
     }
     match [old, new].map(|request| text(request, "/status/certificate")) {
         [was, is] if was == is => {}
-        ["", is] if has_certificates(&STANDARD.decode(is).unwrap_or_default()) => {}
-        ["", _] => causes.invalid(
-            "status.certificate",
-            &"<certificate data>".into(),
-            "must contain at least one CERTIFICATE PEM block",
-        ),
+        ["", is] => causes.invalid_text("status.certificate", "<certificate data>", Vec::from_iter(fault_of_chain(is))),
         _ => causes.forbidden("status.certificate", "updates may not modify existing certificate content"),
     }
+}
+
+fn conditions(request: &Value, causes: &mut Causes) {
+    let mut seen = Seen::new();
+    for (index, condition) in items(request, "/status/conditions").iter().enumerate() {
+        let (ty, place) = (text(condition, "/type"), Place::OBJECT.item("status.conditions", index));
+        if ty.is_empty() {
+            causes.required(place.field("type"), "");
+        }
+        let states: &[&str] = if DECISIONS.contains(&ty) { &["True"] } else { &["False", "True", "Unknown"] };
+        match text(condition, "/status") {
+            "" => causes.required(place.field("status"), ""),
+            state if !states.contains(&state) => causes.unsupported(place.field("status"), state, states),
+            _ => {}
+        }
+        if seen.again(ty) {
+            causes.duplicate(place.field("type"), ty);
+        }
+    }
+}
+
+fn fault_of_chain(base64: &str) -> Option<String> {
+    let blocks = pem::blocks(&String::from_utf8_lossy(&STANDARD.decode(base64).unwrap_or_default()));
+    if blocks.is_empty() {
+        return Some("must contain at least one CERTIFICATE PEM block".to_owned());
+    }
+    blocks.iter().find_map(|block| match block.label.as_str() {
+        "CERTIFICATE" if block.has_headers => Some("no PEM block headers are permitted".to_owned()),
+        "CERTIFICATE" => parse_x509_certificate(&block.content).err().map(|_| "x509: malformed certificate".to_owned()),
+        other => Some(format!("only CERTIFICATE PEM blocks are allowed, found {other:?}")),
+    })
 }
 
 /// A signer's bundle is named after it, and no other looks as if it were.
 pub(super) fn bundle(bundle: &Value, causes: &mut Causes) {
     let (name, of) = (meta::name(bundle), text(bundle, "/spec/signerName"));
     let prefix = format!("{of}/").replace('/', ":");
-    let why = if of.is_empty() {
-        name.contains(':').then(|| r#"ClusterTrustBundle without signer name must not have ":" in its name"#.to_owned())
-    } else {
-        signer(of, causes);
-        (!name.starts_with(&prefix))
-            .then(|| format!("ClusterTrustBundle for signerName {of} must be named with prefix {prefix}"))
+    let objections = match (of, name.strip_prefix(&prefix)) {
+        _ if name.is_empty() => Vec::new(),
+        ("", _) if name.contains(':') => {
+            vec![r#"ClusterTrustBundle without signer name must not have ":" in its name"#.to_owned()]
+        }
+        ("", _) => names::dns1123_subdomain(name),
+        (_, Some(own)) => names::dns1123_subdomain(own),
+        (_, None) => vec![format!("ClusterTrustBundle for signerName {of} must be named with prefix {prefix}")],
     };
-    causes.invalid_text("metadata.name", name, Vec::from_iter(why));
-    if !has_certificates(text(bundle, "/spec/trustBundle").as_bytes()) {
-        causes.invalid("spec.trustBundle", &"<value omitted>".into(), "at least one trust anchor must be provided");
+    causes.invalid_text("metadata.name", name, objections);
+    if !of.is_empty() {
+        signer(of, causes);
     }
+    match text(bundle, "/spec/trustBundle") {
+        all if all.len() > BUNDLE_BYTES_MAX => causes.too_long("spec.trustBundle", BUNDLE_BYTES_MAX),
+        all => causes.invalid_text("spec.trustBundle", "<value omitted>", anchors(&pem::blocks(all))),
+    }
+}
+
+/// Objections to what should be certificates of authorities, each once.
+fn anchors(blocks: &[pem::Block]) -> Vec<String> {
+    let (mut objections, mut places) = (Vec::new(), BTreeMap::<_, Vec<_>>::new());
+    for (index, block) in blocks.iter().enumerate() {
+        let why = if block.label != "CERTIFICATE" {
+            &format!("has bad block type: {}", block.label)
+        } else if block.has_headers {
+            "has PEM block headers"
+        } else {
+            places.entry(&block.content).or_default().push(index.to_string());
+            match parse_x509_certificate(&block.content) {
+                Ok(([], anchor)) if anchor.is_ca() => continue,
+                Ok(([], _)) => "does not have the CA bit set",
+                _ => "does not parse as X.509",
+            }
+        };
+        objections.push(format!("entry {index} {why}"));
+    }
+    if places.is_empty() {
+        objections.push("at least one trust anchor must be provided".to_owned());
+    }
+    let repeated = places.values().filter(|indices| indices.len() > 1);
+    objections.extend(repeated.map(|indices| format!("duplicate trust anchor (indices [{}])", indices.join(" "))));
+    objections
 }

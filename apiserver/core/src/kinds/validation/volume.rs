@@ -171,7 +171,7 @@ pub(super) fn trust_bundle(source: &Value, place: &Place<'_>, causes: &mut Cause
         }
         (None, Some(signer)) => match signer.as_str().unwrap_or("") {
             "" => causes.required(place.field("signerName"), "must be a valid signer name"),
-            name => causes.invalid_text(place.field("signerName"), name, super::certificate::signer_name(name)),
+            name => super::certificate::signer_at(name, &place.field("signerName"), causes),
         },
     }
 }
