@@ -238,7 +238,7 @@ pub(crate) fn on_update(resource: &Resource, part: Part, old: &Value, new: &mut 
                 new["status"]["qosClass"] = class.clone();
             }
         }
-        ("", "persistentvolumeclaims", Part::Main) => claim::settle_sources(new, false),
+        ("", "persistentvolumeclaims", Part::Main) => claim::settle_sources(new, old["spec"]["dataSource"].is_null()),
         (DEFINITIONS, _, Part::Main) => custom::note_storage_version(new),
         (CERTIFICATES, "certificatesigningrequests", part) => certificate::keep(part, old, new),
         _ => {}

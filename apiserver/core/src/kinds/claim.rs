@@ -4,16 +4,22 @@ use serde_json::Value;
 
 use crate::meta;
 
+/// The annotation that came before `storageClassName`.
+pub(super) const CLASS: &str = "volume.beta.kubernetes.io/storage-class";
+/// The one that came before a volume's `mountOptions`.
+pub(super) const MOUNT_OPTIONS: &str = "volume.beta.kubernetes.io/mount-options";
+
 /// What a claim's content may come from by the older of its two fields.
 const KNOWN: [(&str, &str); 2] = [("", "PersistentVolumeClaim"), ("snapshot.storage.k8s.io", "VolumeSnapshot")];
 
 /// A claim says by two fields where its content comes from: one that says it by one of them says it by both, and the older
 /// one knows volumes and snapshots alone. What is changed later isn't forgotten, but refused.
 /// Source: `pkg/api/persistentvolumeclaim/util.go` DropDisabledFields, NormalizeDataSources.
-pub(super) fn settle_sources(claim: &mut Value, is_new: bool) {
+pub(super) fn settle_sources(claim: &mut Value, had_none: bool) {
     let Some(spec) = claim.get_mut("spec").and_then(Value::as_object_mut) else { return };
     let is_known = |source: &Value| KNOWN.contains(&(meta::text(source, "/apiGroup"), meta::text(source, "/kind")));
-    if is_new && spec.get("dataSource").is_some_and(|source| !is_known(source)) {
+    if had_none && !spec.contains_key("dataSourceRef") && spec.get("dataSource").is_some_and(|source| !is_known(source))
+    {
         spec.remove("dataSource");
     }
     match (spec.get("dataSource").cloned(), spec.get("dataSourceRef").cloned()) {

@@ -26,6 +26,7 @@ mod pod_certificate;
 mod pod_status;
 mod policies;
 mod policy;
+mod quota;
 mod resources;
 mod rules;
 mod running;
@@ -436,7 +437,7 @@ fn update(resource: &Resource, old: &Value, new: &Value, causes: &mut Causes) {
         ("storage.k8s.io", "storageclasses") => storage::class_update(old, new, causes),
         ("apps", "statefulsets") => workload::stateful_set_update(old, new, causes),
         ("batch", "jobs") => batch::job_update(old, new, causes),
-        ("", "resourcequotas") => storage::quota_update(old, new, causes),
+        ("", "resourcequotas") => quota::update(old, new, causes),
         ("rbac.authorization.k8s.io", _) if old["roleRef"] != new["roleRef"] => {
             causes.invalid("roleRef", &new["roleRef"], "cannot change roleRef");
         }

@@ -2,13 +2,15 @@
 //!
 //! Source: `pkg/apis/storage/validation/validation.go`.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use api::names;
 use api::quantity::Quantity;
 use serde_json::Value;
 
 use super::causes::{Causes, Place};
 use super::rules::Line;
-use super::rules::Rule::{Always, Must, Of, Selector, Text, Whole};
+use super::rules::Rule::{Always, Must, Of, Selector, Whole};
 use super::seen::Seen;
 use super::volume;
 use crate::meta::{at, items, string_map, text};
@@ -28,14 +30,22 @@ pub(super) const LINES: &[Line] = &[
     ("VolumeAttachmentSpec", "nodeName", Always(names::dns1123_subdomain)),
     ("VolumeAttachmentSpec", "", Whole(attachment)),
     ("VolumeAttributesClass", "driverName", Must("")),
-    ("VolumeAttributesClass", "driverName", Text(names::qualified_name)),
+    ("VolumeAttributesClass", "", Whole(|class, _, causes| provisioner(class, "driverName", causes))),
     ("VolumeAttributesClass", "parameters", Must("must contain at least one key/value pair")),
+    ("VolumeAttributesClass", "", Whole(parameters)),
+    ("StorageClass", "", Whole(|class, _, causes| provisioner(class, "provisioner", causes))),
+    ("StorageClass", "", Whole(parameters)),
     ("StorageClass", "", Whole(topologies)),
 ];
 
 const NAME_BYTES_MAX: usize = 63;
 const NODE_ID_BYTES_MAX: usize = 256;
 const TOKEN_SECONDS_MIN: i64 = 600;
+const TOKEN_SECONDS_MAX: i64 = 1 << 32;
+const PARAMETERS_MAX: usize = 512;
+/// Of all keys and values that a driver is given or tells.
+const MAP_BYTES_MAX: usize = 256 * 1024;
+const ERROR_BYTES_MAX: usize = 1024;
 
 /// An element is told to be a duplicate if one before it is the same by what is compared.
 fn duplicates<'a>(list: &'a [Value], key: impl Fn(&'a Value) -> &'a str) -> impl Iterator<Item = (usize, &'a str)> {
@@ -66,14 +76,16 @@ fn driver(spec: &Value, place: &Place<'_>, causes: &mut Causes) {
         causes.duplicate(place.item("tokenRequests", index).field("audience"), audience);
     }
     for (index, request) in requests.iter().enumerate() {
-        if let Some(seconds) = request["expirationSeconds"].as_i64().filter(|seconds| *seconds < TOKEN_SECONDS_MIN) {
-            let place = place.item("tokenRequests", index);
-            causes.invalid(
-                place.field("expirationSeconds"),
-                &seconds.into(),
-                "may not specify a duration less than 10 minutes",
-            );
-        }
+        let why = match request["expirationSeconds"].as_i64() {
+            Some(..TOKEN_SECONDS_MIN) => "may not specify a duration less than 10 minutes",
+            Some(seconds) if seconds > TOKEN_SECONDS_MAX => "may not specify a duration larger than 2^32 seconds",
+            _ => continue,
+        };
+        causes.invalid(
+            place.item("tokenRequests", index).field("expirationSeconds"),
+            &request["expirationSeconds"],
+            why,
+        );
     }
 }
 
@@ -140,16 +152,54 @@ pub(super) fn new_attachment(spec: &Value, causes: &mut Causes) {
     }
 }
 
+pub(super) fn attachment_status(status: &Value, causes: &mut Causes) {
+    let place = Place::OBJECT.field("status");
+    if bytes(status, "/attachmentMetadata") > MAP_BYTES_MAX {
+        causes.too_long(place.field("attachmentMetadata"), MAP_BYTES_MAX);
+    }
+    for (error, place) in ["attachError", "detachError"].map(|field| (&status[field], place.field(field))) {
+        if text(error, "/message").len() > ERROR_BYTES_MAX {
+            // Kubernetes tells the other bound.
+            causes.too_long(place.field("message"), MAP_BYTES_MAX);
+        }
+        super::rules::within(&place.field("errorCode"), error["errorCode"].as_i64(), 0, i32::MAX.into(), causes);
+    }
+}
+
+fn bytes(part: &Value, map: &str) -> usize {
+    string_map(part, map).map(|(key, value)| key.len() + value.len()).sum()
+}
+
+fn provisioner(class: &Value, field: &str, causes: &mut Causes) {
+    if let Some(name) = class[field].as_str().filter(|name| !name.is_empty()).map(str::to_lowercase) {
+        causes.invalid_text(field, &name, names::qualified_name(&name));
+    }
+}
+
+fn parameters(class: &Value, _: &Place<'_>, causes: &mut Causes) {
+    if string_map(class, "/parameters").count() > PARAMETERS_MAX {
+        return causes.too_long("parameters", PARAMETERS_MAX);
+    }
+    if class["parameters"].get("").is_some() {
+        causes.invalid("parameters", &"".into(), "field can not be empty.");
+    }
+    if bytes(class, "/parameters") > MAP_BYTES_MAX {
+        causes.too_long("parameters", MAP_BYTES_MAX);
+    }
+}
+
 /// Where volumes of a class may be.
 fn topologies(class: &Value, place: &Place<'_>, causes: &mut Causes) {
-    let terms = items(class, "/allowedTopologies");
+    let (terms, mut seen) = (items(class, "/allowedTopologies"), Seen::new());
     for (index, term) in terms.iter().enumerate() {
         let of_term = place.item("allowedTopologies", index);
+        let expressions = items(term, "/matchLabelExpressions");
+        let values = |one| items(one, "/values").iter().map(Value::as_str).collect::<BTreeSet<_>>();
+        let meaning: BTreeMap<_, _> = expressions.iter().map(|one| (text(one, "/key"), values(one))).collect();
         // Kubernetes takes one that says nothing for the same as nothing before it.
-        if terms[..index].contains(term) || items(term, "/matchLabelExpressions").is_empty() {
+        if seen.again(meaning) || expressions.is_empty() {
             causes.duplicate(of_term.field("matchLabelExpressions"), "");
         }
-        let expressions = items(term, "/matchLabelExpressions");
         for (index, key) in duplicates(expressions, |one| text(one, "/key")) {
             causes.duplicate(of_term.item("matchLabelExpressions", index).field("key"), key);
         }
@@ -180,9 +230,10 @@ pub(super) fn update(kind: &str, old: &Value, new: &Value, causes: &mut Causes) 
         }
         "csinodes" => {
             // A driver may come and go, not change while it is there.
-            let known = items(old, "/spec/drivers");
+            let known: BTreeMap<_, _> =
+                items(old, "/spec/drivers").iter().map(|one| (text(one, "/name"), one)).collect();
             let is_changed = |driver: &&Value| {
-                let before = known.iter().find(|one| one["name"] == driver["name"]);
+                let before = known.get(text(driver, "/name")).copied();
                 before.is_some_and(|before| before != *driver && !only_count_differs(before, driver))
             };
             for driver in items(new, "/spec/drivers").iter().filter(is_changed) {

@@ -11,7 +11,7 @@ use super::rules::Rule::{
 };
 use super::{
     batch, container, devices, drivers, flowcontrol, gated, in_tree, networking, node, placement, pod, pod_certificate,
-    policies, policy, security, service, slices, storage, volume, webhook,
+    policies, policy, quota, security, service, slices, storage, volume, webhook,
 };
 
 /// The rules of each group's types, whatever their version.
@@ -230,6 +230,7 @@ const STORAGE: &[Line] = &[
     ("PersistentVolumeClaimSpec", "storageClassName", Text(storage::class_or_none)),
     ("PersistentVolumeClaimSpec", "volumeMode", Of(VOLUME_MODES)),
     ("PersistentVolumeClaimSpec", "volumeAttributesClassName", Text(storage::class_or_none)),
+    ("PersistentVolume", "", Whole(storage::mount_options)),
     ("PersistentVolumeSpec", "", Whole(storage::volume)),
     ("PersistentVolumeSpec", "persistentVolumeReclaimPolicy", Of(&["Delete", "Recycle", "Retain"])),
     ("PersistentVolumeSpec", "storageClassName", Text(names::dns1123_subdomain)),
@@ -242,9 +243,9 @@ const STORAGE: &[Line] = &[
     ("CSIPersistentVolumeSource", "volumeHandle", Must("")),
     ("CSIPersistentVolumeSource", "", Whole(volume::secrets)),
     ("VolumeNodeAffinity", "required", Must("must specify required node constraints")),
-    ("ScopedResourceSelectorRequirement", "", Whole(storage::scope)),
-    ("ResourceQuotaSpec", "", Whole(storage::quota)),
-    ("LimitRangeSpec", "", Whole(storage::limits)),
+    ("ScopedResourceSelectorRequirement", "", Whole(quota::scope)),
+    ("ResourceQuotaSpec", "", Whole(quota::spec)),
+    ("LimitRangeSpec", "", Whole(quota::limits)),
 ];
 
 const OTHERS: &[Line] = &[

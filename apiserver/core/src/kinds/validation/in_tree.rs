@@ -33,6 +33,7 @@ pub(super) const LINES: &[Line] = &[
     ("ScaleIOVolumeSource", "system", Must("")),
     ("ScaleIOVolumeSource", "volumeName", Must("")),
     ("ISCSIVolumeSource", "", Whole(iscsi)),
+    ("PersistentVolume", "", Whole(portal)),
     ("FCVolumeSource", "", Whole(fibre_channel)),
     ("GCEPersistentDiskVolumeSource", "", Whole(partition)),
     ("AWSElasticBlockStoreVolumeSource", "", Whole(partition)),
@@ -94,8 +95,13 @@ fn iscsi(source: &Value, place: &Place<'_>, causes: &mut Causes) {
         }
         _ => {}
     }
-    if !is_of_pod(place) && has_long_interface("", source) {
-        causes.invalid(place.field("targetportal"), &source["targetPortal"], LONG_INTERFACE);
+}
+
+/// Of a PersistentVolume whose interface would have too long a name, Kubernetes blames the portal.
+fn portal(volume: &Value, _: &Place<'_>, causes: &mut Causes) {
+    let source = &volume["spec"]["iscsi"];
+    if has_long_interface(text(volume, "/metadata/name"), source) {
+        causes.invalid("spec.iscsi.targetportal", &source["targetPortal"], LONG_INTERFACE);
     }
 }
 

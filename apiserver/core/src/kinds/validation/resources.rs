@@ -44,7 +44,10 @@ fn is_whole(name: &str) -> bool {
 /// A name that quotas know.
 pub(super) fn is_of_quota(name: &str) -> bool {
     let amount = name.strip_prefix("requests.").or_else(|| name.strip_prefix("limits.")).unwrap_or(name);
-    COUNTED.contains(&name) || OF_CONTAINERS.contains(&amount) || name == "requests.storage" || is_huge_page(amount)
+    COUNTED.contains(&name)
+        || OF_CONTAINERS.contains(&amount)
+        || name == "requests.storage"
+        || is_huge_page(amount) && !name.starts_with("limits.")
 }
 
 /// The name of any resource.

@@ -3,13 +3,14 @@
 //! Source: `ValidatePodStatusUpdate`, `ValidateNodeResources`, `ValidateDeploymentStatus` and their like.
 
 use api::names;
-use api::quantity::Quantity;
 use api::resources::Resource;
 use api::schema::Element;
 use serde_json::Value;
 
 use super::causes::{Causes, Place};
-use super::{Seen, certificate, devices, gated, pod_certificate, pod_status, resources, rules};
+use super::{
+    Seen, certificate, devices, drivers, gated, pod_certificate, pod_status, quota, resources, rules, storage,
+};
 use crate::lifecycle::Part;
 use crate::meta::{self, items, string_map, text};
 
@@ -38,7 +39,8 @@ pub(super) fn check(resource: &Resource, part: Part, old: &Value, new: &Value, c
         ("batch", "jobs") => job(old, new, causes),
         ("", "services") | ("networking.k8s.io", "ingresses") => balancer(new, causes),
         ("policy", _) => conditions(status, &Place::OBJECT.field("status"), causes),
-        ("", "resourcequotas" | "persistentvolumeclaims") => amounts(status, causes),
+        ("", "resourcequotas") => quota::amounts(status, &Place::OBJECT.field("status"), causes),
+        ("", "persistentvolumeclaims") => storage::claim_status(status, causes),
         ("", "namespaces") => {
             let (phase, how) = if meta::is_deleting(new) { ("Terminating", "not empty") } else { ("Active", "empty") };
             if status["phase"] != phase {
@@ -49,11 +51,7 @@ pub(super) fn check(resource: &Resource, part: Part, old: &Value, new: &Value, c
                 );
             }
         }
-        ("storage.k8s.io", "volumeattachments") => {
-            for error in ["attachError", "detachError"] {
-                causes.not_negative(format_args!("status.{error}.errorCode"), status[error]["errorCode"].as_i64());
-            }
-        }
+        ("storage.k8s.io", "volumeattachments") => drivers::attachment_status(status, causes),
         (crate::kinds::CERTIFICATES, "certificatesigningrequests") => certificate::status(part, old, new, causes),
         (crate::kinds::CERTIFICATES, "podcertificaterequests") => {
             conditions(status, &Place::OBJECT.field("status"), causes);
@@ -88,10 +86,7 @@ pub(super) fn check(resource: &Resource, part: Part, old: &Value, new: &Value, c
 pub(super) fn node(node: &Value, causes: &mut Causes) {
     for side in ["capacity", "allocatable"] {
         for (name, amount) in string_map(node, &["/status/", side].concat()) {
-            if amount.parse::<Quantity>().is_ok_and(|amount| amount.sign() < 0) {
-                let why = "must be greater than or equal to 0";
-                causes.invalid(format_args!("status.{side}.{name}"), &amount.into(), why);
-            }
+            resources::amount(name, amount, &Place::OBJECT.field("status").field(side).field(name), causes);
         }
     }
 }
@@ -231,25 +226,6 @@ fn balancer(object: &Value, causes: &mut Causes) {
         if let Some(name) = one["hostname"].as_str() {
             causes.invalid_text(format_args!("{FIELD}[{index}].hostname"), name, names::dns1123_subdomain(name));
         }
-    }
-}
-
-/// What a quota allows and has counted, or what a claim has and is getting.
-fn amounts(status: &Value, causes: &mut Causes) {
-    const GROWING: &[&str] = &[
-        "ControllerResizeInProgress",
-        "ControllerResizeInfeasible",
-        "NodeResizeInProgress",
-        "NodeResizeInfeasible",
-        "NodeResizePending",
-    ];
-    for side in ["/hard", "/used", "/capacity", "/allocatedResources"] {
-        for (name, amount) in string_map(status, side) {
-            resources::amount(name, amount, &Place::OBJECT.field("status").key(&side[1..], name), causes);
-        }
-    }
-    for (name, _) in string_map(status, "/allocatedResourceStatuses").filter(|(_, state)| !GROWING.contains(state)) {
-        causes.unsupported("status.allocatedResourceStatuses", name, GROWING);
     }
 }
 

@@ -3,15 +3,16 @@
 //! Source: `pkg/apis/core/validation/validation.go` ValidatePersistentVolume, ValidatePersistentVolumeClaim,
 //! `pkg/apis/storage/validation/validation.go`.
 
-use std::collections::BTreeSet;
+use std::path::Path;
 
-use api::names;
 use api::quantity::Quantity;
+use api::{names, usage};
 use serde_json::{Value, json};
 
 use super::causes::{Causes, Place};
 use super::resources;
-use crate::meta::{at, items, string_map, text};
+use crate::kinds::claim::{CLASS, MOUNT_OPTIONS};
+use crate::meta::{at, items, string_map, take, text};
 
 const ACCESS_MODES: &[&str] = &["ReadOnlyMany", "ReadWriteMany", "ReadWriteOnce", "ReadWriteOncePod"];
 
@@ -50,7 +51,9 @@ fn access_modes(spec: &Value, missing: &str, place: &Place<'_>, causes: &mut Cau
     for mode in modes.iter().filter(|mode| !ACCESS_MODES.contains(mode)) {
         causes.unsupported(place, mode, ACCESS_MODES);
     }
-    if modes.contains(&"ReadWriteOncePod") && modes.iter().any(|mode| *mode != "ReadWriteOncePod") {
+    if modes.contains(&"ReadWriteOncePod")
+        && modes.iter().any(|mode| *mode != "ReadWriteOncePod" && ACCESS_MODES.contains(mode))
+    {
         causes.forbidden(place, "may not use ReadWriteOncePod with other access modes");
     }
 }
@@ -62,14 +65,17 @@ fn size(text: &str, place: &Place<'_>, causes: &mut Causes) {
     }
 }
 
+fn not_negative(text: &str, place: &Place<'_>, causes: &mut Causes) {
+    if let Some(amount) = text.parse::<Quantity>().ok().filter(|amount| amount.sign() < 0) {
+        causes.invalid(place, &amount.value().into(), "must be a valid resource quantity");
+    }
+}
+
 /// What is asked for, by a claim or by what makes claims.
 pub(super) fn claim(spec: &Value, place: &Place<'_>, causes: &mut Causes) {
     let is_other = |source: &Value| {
-        spec.get("dataSourceRef").is_some_and(|other| {
-            ["apiGroup", "kind", "name"]
-                .iter()
-                .any(|field| text(source, &["/", field].concat()) != text(other, &["/", field].concat()))
-        })
+        spec.get("dataSourceRef")
+            .is_some_and(|other| ["apiGroup", "kind", "name"].iter().any(|field| source[field] != other[field]))
     };
     if let Some(source) = spec.get("dataSource").filter(|source| is_other(source)) {
         causes.invalid(place, source, "must match dataSourceRef");
@@ -104,22 +110,24 @@ pub(super) fn claim_update(old: &Value, new: &Value, causes: &mut Causes) {
     let is_bound = text(old, "/status/phase") == "Bound";
     causes.excuse("spec.dataSource.apiGroup");
     causes.excuse("spec.dataSourceRef.apiGroup");
+    let gets_class = class_update_of_claim(old, new, causes);
+    let free = [
+        ("/volumeAttributesClassName", is_bound),
+        ("/volumeName", text(old, "/spec/volumeName").is_empty()),
+        ("/storageClassName", gets_class),
+    ];
     let fixed = |claim: &Value| {
         let mut spec = claim["spec"].clone();
-        let is_free = |field: &str| old["spec"].get(field).is_none_or(|value| value.is_null() || value == "");
-        if let Some(spec) = spec.as_object_mut() {
-            if is_bound {
-                spec.remove("volumeAttributesClassName");
-                let resources = spec.get_mut("resources").and_then(|one| one.get_mut("requests"));
-                if let Some(requests) = resources.and_then(Value::as_object_mut) {
-                    requests.remove("storage");
-                }
-            }
-            for field in ["volumeName", "storageClassName"].into_iter().filter(|field| is_free(field)) {
-                spec.remove(field);
-            }
+        for (field, _) in free.iter().filter(|(_, is_free)| *is_free) {
+            take(&mut spec, field);
         }
-        spec
+        // An amount may be spelt otherwise.
+        let resources = take(&mut spec, "/resources").unwrap_or_default();
+        let [mut requests, limits] = ["/requests", "/limits"].map(|side| usage::amounts(&resources, side));
+        if is_bound {
+            requests.remove("storage");
+        }
+        (spec, requests, limits)
     };
     if fixed(old) != fixed(new) {
         let why =
@@ -134,6 +142,53 @@ pub(super) fn claim_update(old: &Value, new: &Value, causes: &mut Causes) {
     // One that couldn't grow as asked may ask for less, as long as it is more than there is.
     if now < was && now <= amount(old, "/status/capacity/storage") {
         causes.forbidden("spec.resources.requests.storage", "field can not be less than status.capacity");
+    }
+    let [was, is] = [old, new].map(|claim| claim["spec"]["volumeAttributesClassName"].as_str());
+    if was != is && is.is_none_or(str::is_empty) && at(old, "/status/currentVolumeAttributesClassName").is_some() {
+        let none = if is.is_none() { "nil" } else { "empty string" };
+        let why = format!("update to {none} is forbidden when status.currentVolumeAttributesClassName is not nil");
+        causes.forbidden("spec.volumeAttributesClassName", &why);
+    }
+}
+
+/// Whether a claim without a class gets one that it may. An annotation that names one stays until the field says the same.
+fn class_update_of_claim(old: &Value, new: &Value, causes: &mut Causes) -> bool {
+    let [was, is] = [old, new].map(|claim| claim["metadata"]["annotations"][CLASS].as_str());
+    let gets_class =
+        old["spec"]["storageClassName"].is_null() && was.is_none_or(|was| new["spec"]["storageClassName"] == was);
+    let is_moved = gets_class && is.is_none();
+    if was.unwrap_or("") != is.unwrap_or("") && !is_moved {
+        causes.invalid(format_args!("metadata.annotations.{CLASS}"), &is.unwrap_or("").into(), "field is immutable");
+    }
+    gets_class
+}
+
+/// What a claim has and is getting.
+pub(super) fn claim_status(status: &Value, causes: &mut Causes) {
+    const GROWING: &[&str] = &[
+        "ControllerResizeInProgress",
+        "ControllerResizeInfeasible",
+        "NodeResizeInProgress",
+        "NodeResizeInfeasible",
+        "NodeResizePending",
+    ];
+    let place = Place::OBJECT.field("status");
+    for side in ["/capacity", "/allocatedResources"] {
+        for (name, amount) in string_map(status, side) {
+            not_negative(amount, &place.key(&side[1..], name), causes);
+        }
+    }
+    for side in ["/allocatedResources", "/allocatedResourceStatuses"] {
+        for (name, _) in string_map(status, side) {
+            let (objections, place) = (names::qualified_name(name), place.field(&side[1..]));
+            if objections.is_empty() && resources::is_native(name) && name != "storage" {
+                causes.unsupported(place, name, &["storage"]);
+            }
+            causes.invalid_text(place, name, objections);
+        }
+    }
+    for (name, _) in string_map(status, "/allocatedResourceStatuses").filter(|(_, state)| !GROWING.contains(state)) {
+        causes.unsupported(place.field("allocatedResourceStatuses"), name, GROWING);
     }
 }
 
@@ -181,9 +236,7 @@ pub(super) fn volume(spec: &Value, place: &Place<'_>, causes: &mut Causes) {
     }
     for (name, amount) in sizes {
         size(amount, &place.key("capacity", name), causes);
-        if let Some(amount) = amount.parse::<Quantity>().ok().filter(|amount| amount.sign() < 0) {
-            causes.invalid(place.key("capacity", name), &amount.value().into(), "must be a valid resource quantity");
-        }
+        not_negative(amount, &place.key("capacity", name), causes);
     }
     one_source(spec, place, causes);
     match spec["volumeAttributesClassName"].as_str() {
@@ -199,9 +252,23 @@ pub(super) fn volume(spec: &Value, place: &Place<'_>, causes: &mut Causes) {
     if spec.get("local").is_some() && spec.get("nodeAffinity").is_none() {
         causes.required(place.field("nodeAffinity"), "Local volume requires node affinity");
     }
-    if text(spec, "/hostPath/path") == "/" && text(spec, "/persistentVolumeReclaimPolicy") == "Recycle" {
+    if Path::new(text(spec, "/hostPath/path")) == Path::new("/")
+        && text(spec, "/persistentVolumeReclaimPolicy") == "Recycle"
+    {
         let why = "may not be 'recycle' for a hostPath mount of '/'";
         causes.forbidden(place.field("persistentVolumeReclaimPolicy"), why);
+    }
+}
+
+/// Only the drivers of its time know the annotation that came before `mountOptions`.
+pub(super) fn mount_options(volume: &Value, _: &Place<'_>, causes: &mut Causes) {
+    const OTHERS: [&str; 9] =
+        ["hostPath", "flocker", "fc", "flexVolume", "portworxVolume", "scaleIO", "local", "storageos", "csi"];
+    if volume["metadata"]["annotations"].get(MOUNT_OPTIONS).is_some()
+        && OTHERS.iter().any(|source| volume["spec"].get(source).is_some())
+    {
+        let why = "may not specify mount options for this volume type";
+        causes.forbidden(format_args!("metadata.annotations.{MOUNT_OPTIONS}"), why);
     }
 }
 
@@ -263,10 +330,6 @@ pub(super) fn class(class: &Value, _: &Place<'_>, causes: &mut Causes) {
     if !matches!(policy, "" | "Delete" | "Retain") {
         causes.unsupported("reclaimPolicy", policy, &["Delete", "Retain"]);
     }
-    let provisioner = text(class, "/provisioner").to_lowercase();
-    if !provisioner.is_empty() {
-        causes.invalid_text("provisioner", text(class, "/provisioner"), names::qualified_name(&provisioner));
-    }
 }
 
 pub(super) fn class_update(old: &Value, new: &Value, causes: &mut Causes) {
@@ -280,145 +343,7 @@ pub(super) fn class_update(old: &Value, new: &Value, causes: &mut Causes) {
     }
 }
 
-/// Pods that a quota may be about.
-const SCOPES: [&str; 7] = [
-    "Terminating",
-    "NotTerminating",
-    "BestEffort",
-    "NotBestEffort",
-    "PriorityClass",
-    "CrossNamespacePodAffinity",
-    "VolumeAttributesClass",
-];
-
-/// What a namespace may use.
-pub(super) fn quota(spec: &Value, place: &Place<'_>, causes: &mut Causes) {
-    for (name, amount) in string_map(spec, "/hard") {
-        let place = place.key("hard", name);
-        if resources::name(name, &place, causes) && !name.contains('/') && !resources::is_of_quota(name) {
-            causes.invalid(place, &name.into(), "must be a standard resource for quota");
-        }
-        resources::amount(name, amount, &place, causes);
-    }
-    let scopes = items(spec, "/scopes");
-    let has = |scope: &str| scopes.iter().any(|one| one == scope);
-    for _ in scopes.iter().filter(|scope| !SCOPES.iter().any(|known| *scope == known)) {
-        causes.invalid(place.field("scopes"), &spec["scopes"], "unsupported scope");
-    }
-    for (one, other) in [("BestEffort", "NotBestEffort"), ("Terminating", "NotTerminating")] {
-        if has(one) && has(other) {
-            causes.invalid(place.field("scopes"), &spec["scopes"], "conflicting scopes");
-        }
-    }
-}
-
-/// What a quota is about stays.
-pub(super) fn quota_update(old: &Value, new: &Value, causes: &mut Causes) {
-    let scopes = |quota: &Value| items(quota, "/spec/scopes").iter().map(ToString::to_string).collect::<BTreeSet<_>>();
-    if scopes(old) != scopes(new) {
-        causes.invalid("spec.scopes", &new["spec"]["scopes"], "field is immutable");
-    }
-}
-
-/// Which pods a quota counts.
-pub(super) fn scope(one: &Value, place: &Place<'_>, causes: &mut Causes) {
-    // Kubernetes names the list for its elements.
-    let at_list = place.above();
-    let (scope, operator) = (text(one, "/scopeName"), text(one, "/operator"));
-    if !SCOPES.contains(&scope) {
-        causes.invalid(format_args!("{at_list}.scopeName"), &scope.into(), "unsupported scope");
-    }
-    match operator {
-        "In" | "NotIn" if items(one, "/values").is_empty() => {
-            let why = "must be at least one value when `operator` is 'In' or 'NotIn' for scope selector";
-            causes.required(format_args!("{at_list}.values"), why);
-        }
-        "In" | "NotIn" | "Exists" | "DoesNotExist" => {}
-        _ => causes.invalid(format_args!("{at_list}.operator"), &operator.into(), "not a valid selector operator"),
-    }
-}
-
 /// Objections to a class of volumes; none at all may be asked for.
 pub(super) fn class_or_none(name: &str) -> Vec<String> {
     if name.is_empty() { Vec::new() } else { names::dns1123_subdomain(name) }
-}
-
-/// What each of a namespace's pods, containers or claims may use.
-pub(super) fn limits(spec: &Value, place: &Place<'_>, causes: &mut Causes) {
-    let all = items(spec, "/limits");
-    for (index, one) in all.iter().enumerate() {
-        let (kind, place) = (text(one, "/type"), place.item("limits", index));
-        causes.invalid_text(place.field("type"), kind, names::qualified_name(kind));
-        if names::qualified_name(kind).is_empty()
-            && !kind.contains('/')
-            && !matches!(kind, "Pod" | "Container" | "PersistentVolumeClaim" | "")
-        {
-            causes.invalid(place.field("type"), &kind.into(), "must be a standard limit type or fully qualified");
-        }
-        if all[..index].iter().any(|other| text(other, "/type") == kind) {
-            causes.duplicate(place.field("type"), kind);
-        }
-        for side in ["max", "min", "default", "defaultRequest", "maxLimitRequestRatio"] {
-            let path = ["/", side].concat();
-            if kind == "Pod" && side.starts_with("default") && one.get(side).is_some() {
-                causes.forbidden(place.field(side), "may not be specified when `type` is 'Pod'");
-                continue;
-            }
-            for (name, _) in string_map(one, &path) {
-                let place = place.key(side, name);
-                if matches!(kind, "Pod" | "Container") {
-                    resources::name_of_container(name, &place, causes);
-                } else {
-                    resources::name(name, &place, causes);
-                }
-            }
-        }
-        in_order(one, &place, causes);
-        ratios(one, &place, causes);
-    }
-}
-
-/// How many times what is asked for the limit may be: at least once, and no more than the limits allow.
-fn ratios(one: &Value, place: &Place<'_>, causes: &mut Causes) {
-    for (name, text) in string_map(one, "/maxLimitRequestRatio") {
-        let (Ok(ratio), place) = (text.parse::<Quantity>(), place.key("maxLimitRequestRatio", name)) else { continue };
-        let milli = |quantity: &Quantity| quantity.milli_value() as f64;
-        if milli(&ratio) < 1000.0 {
-            causes.invalid(place, &text.into(), &format!("ratio {text} is less than 1"));
-        }
-        let amount = |side: &str| one[side].get(name)?.as_str()?.parse::<Quantity>().ok();
-        if let Some((most, least)) = amount("max").zip(amount("min")) {
-            let allowed = milli(&most) / milli(&least);
-            if milli(&ratio) / 1000.0 > allowed {
-                let why = format!("ratio {text} is greater than max/min = {allowed:.6}");
-                causes.invalid(place, &text.into(), &why);
-            }
-        }
-    }
-}
-
-/// Two amounts of a limit, which of the fields is blamed if the first is more, with whose value, and what they are called.
-type Pair = (&'static str, &'static str, &'static str, bool, &'static str, &'static str);
-
-/// The least, what is asked for if nothing is said, what is allowed then, and the most.
-fn in_order(one: &Value, place: &Place<'_>, causes: &mut Causes) {
-    const PAIRS: [Pair; 6] = [
-        ("min", "max", "min", false, "min value", "max value"),
-        ("min", "defaultRequest", "defaultRequest", true, "min value", "default request value"),
-        ("defaultRequest", "max", "defaultRequest", false, "default request value", "max value"),
-        ("defaultRequest", "default", "defaultRequest", false, "default request value", "default limit value"),
-        ("min", "default", "default", false, "min value", "default value"),
-        ("default", "max", "default", true, "default value", "max value"),
-    ];
-    for (less, more, blamed, is_second_told, less_told, more_told) in PAIRS {
-        for (name, low) in string_map(one, &["/", less].concat()) {
-            let Some(high) = one[more].get(name).and_then(Value::as_str) else { continue };
-            let (Ok(least), Ok(most)) = (low.parse::<Quantity>(), high.parse::<Quantity>()) else { continue };
-            if least > most {
-                let value = if is_second_told { high } else { low };
-                let why = format!("{less_told} {low} is greater than {more_told} {high}");
-                causes.invalid(place.key(blamed, name), &value.into(), &why);
-            }
-        }
-    }
 }
