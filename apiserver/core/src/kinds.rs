@@ -2,6 +2,7 @@
 //!
 //! Source: the strategies in Kubernetes' `pkg/registry/*/*/strategy.go`.
 
+mod address;
 pub mod certificate;
 mod claim;
 mod disabled;

@@ -4,6 +4,8 @@
 //! chosen, kept and released is decided here.
 //! Source: `pkg/registry/core/service` alloc.go.
 
+use std::collections::{HashMap, HashSet};
+
 use serde_json::{Value, json};
 
 use crate::meta;
@@ -13,6 +15,11 @@ mod ranges;
 
 pub use families::{settle, wanted_cluster_ips};
 pub use ranges::Ranges;
+
+/// The annotation that keeps traffic within its zone.
+pub(super) const TOPOLOGY_MODE: &str = "service.kubernetes.io/topology-mode";
+/// Its former name.
+pub(super) const TOPOLOGY_HINTS: &str = "service.kubernetes.io/topology-aware-hints";
 
 fn kind(service: &Value) -> &str {
     match meta::text(service, "/spec/type") {
@@ -95,7 +102,7 @@ pub(super) fn keep_allocated(old: &Value, new: &mut Value) {
 }
 
 fn is_reached_from_outside(service: &Value) -> bool {
-    opens_nodes(service) || !meta::items(service, "/spec/externalIPs").is_empty()
+    opens_nodes(service) || kind(service) == "ClusterIP" && !meta::items(service, "/spec/externalIPs").is_empty()
 }
 
 fn is_balanced(service: &Value) -> bool {
@@ -130,18 +137,20 @@ fn leave_behind(old: &Value, new: &mut Value) {
 
 /// A port keeps its node port by its name, for as long as the type has any.
 fn keep_node_ports(old: &Value, new: &mut Value) {
-    let (is_open, held) = (opens_nodes(new), meta::items(old, "/spec/ports"));
-    let is_kept = is_open && new["spec"].get("allocateLoadBalancerNodePorts").is_none_or(|given| given == true);
-    let said: Vec<Value> = meta::items(new, "/spec/ports").iter().map(|port| port["nodePort"].clone()).collect();
+    let number = |port: &Value| port["nodePort"].as_i64().filter(|number| *number != 0);
+    let [held, said] = [old, &*new]
+        .map(|service| meta::items(service, "/spec/ports").iter().filter_map(number).collect::<HashSet<_>>());
+    let by_name: HashMap<&str, i64> = meta::items(old, "/spec/ports")
+        .iter()
+        .filter_map(|port| Some((meta::text(port, "/name"), number(port)?)))
+        .collect();
+    let is_kept =
+        opens_nodes(new) && new["spec"].get("allocateLoadBalancerNodePorts").is_none_or(|given| given == true);
+    let is_closed = opens_nodes(old) && !opens_nodes(new) && said.is_subset(&held);
     for port in new.pointer_mut("/spec/ports").and_then(Value::as_array_mut).into_iter().flatten() {
-        let own = port.get("nodePort").filter(|own| *own != 0);
-        let before =
-            held.iter().find(|other| other.get("name") == port.get("name")).and_then(|other| other.get("nodePort"));
-        match (own, before) {
-            (None, Some(before)) if is_kept && !said.contains(before) => port["nodePort"] = before.clone(),
-            (Some(own), _) if !is_open && held.iter().any(|other| other["nodePort"] == *own) => {
-                drop(meta::take(port, "/nodePort"))
-            }
+        match (number(port), by_name.get(meta::text(port, "/name")).copied()) {
+            (None, Some(before)) if is_kept && !said.contains(&before) => port["nodePort"] = before.into(),
+            (Some(_), _) if is_closed => drop(meta::take(port, "/nodePort")),
             _ => {}
         }
     }
@@ -152,7 +161,8 @@ pub(super) fn finish(service: &mut Value) {
     let ip = meta::text(service, "/spec/clusterIP").to_owned();
     if is_external(service) {
         meta::take(service, "/spec/internalTrafficPolicy");
-    } else if !ip.is_empty() && meta::items(service, "/spec/clusterIPs").is_empty() {
+    }
+    if !ip.is_empty() && meta::items(service, "/spec/clusterIPs").is_empty() {
         service["spec"]["clusterIPs"] = json!([ip]);
     }
 }

@@ -89,6 +89,7 @@ pub(crate) fn created(resource: &Resource, object: &Value) -> Result<(), Status>
             causes.invalid("metadata.name", &meta::name(object).into(), "must not contain dots");
         }
         ("scheduling.k8s.io", "priorityclasses") => policy::preemption(object, &mut causes),
+        ("networking.k8s.io", "ingresses") => networking::new_ingress(object, &mut causes),
         ("storage.k8s.io", "volumeattachments") => drivers::new_attachment(&object["spec"], &mut causes),
         (super::DEFINITIONS, "customresourcedefinitions") => causes.extend(custom::misnamed(object)),
         _ => {}
@@ -227,7 +228,7 @@ fn without_volume(object: &Value, causes: &mut Causes) {
 fn name_rule(resource: &Resource) -> fn(&str) -> Vec<String> {
     match (resource.group, resource.name) {
         ("", "namespaces" | "services") => names::dns1123_label,
-        ("networking.k8s.io", "ipaddresses") => names::address,
+        ("networking.k8s.io", "ipaddresses") => networking::canonical_address,
         ("rbac.authorization.k8s.io" | "apiregistration.k8s.io", _)
         | ("certificates.k8s.io", _)
         | ("policy", _)

@@ -11,6 +11,7 @@ use api::status::Cause;
 use serde_json::{Value, json};
 
 use super::{is_external, kind};
+use crate::kinds::validation::Seen;
 use crate::meta;
 
 const SINGLE: &str = "SingleStack";
@@ -62,7 +63,8 @@ pub(super) fn link(old: &Value, new: &mut Value) {
         // A client that knows the one field only.
         new["spec"]["clusterIPs"] = json!([now]);
     }
-    for field in LINKED {
+    // Where no address fixes the families, they are chosen anew.
+    for field in LINKED.into_iter().filter(|field| *field != "ipFamilies" || before != NONE) {
         if new["spec"].get(field).is_none_or(Value::is_null) && old["spec"].get(field).is_some() {
             new["spec"][field] = old["spec"][field].clone();
         }
@@ -97,11 +99,9 @@ impl Stack {
             Some(first) if first != address => faults.invalid(field, &all, "first value must match `clusterIP`"),
             _ => {}
         }
-        if let [first, second, ..] = self.families.as_slice()
-            && first == second
-        {
-            let message = format!("Duplicate value: {second:?}");
-            faults.0.push(Cause::new("FieldValueDuplicate", "spec.ipFamilies[1]".to_owned(), message));
+        let mut seen = Seen::new();
+        if let Some((index, name)) = self.families.iter().enumerate().find(|(_, name)| seen.again(*name)) {
+            faults.0.push(Cause::worded(format!("spec.ipFamilies[{index}]"), format!("Duplicate value: {name:?}")));
         }
         if self.is_headless() {
             if self.addresses.len() > 1 {

@@ -6,8 +6,8 @@ use api::names;
 
 use super::rules::Line;
 use super::rules::Rule::{
-    Always, Bytes, Filled, Labels, Mode, Must, NotNegative, Of, One, OptionalPort, Port, PortOrName, Selector, Text,
-    Whole, Within,
+    Always, Bytes, Filled, Labels, Mode, Most, Must, NotNegative, Of, One, OptionalPort, Port, PortOrName, Selector,
+    Text, Whole, Within,
 };
 use super::{
     batch, container, devices, drivers, flowcontrol, gated, in_tree, networking, node, placement, pod, pod_certificate,
@@ -201,6 +201,7 @@ const VOLUMES: &[Line] = &[
 ];
 
 const SERVICES: &[Line] = &[
+    ("Service", "", Whole(service::annotations)),
     ("ServiceSpec", "type", Of(&["ClusterIP", "ExternalName", "LoadBalancer", "NodePort"])),
     ("ServiceSpec", "selector", Labels),
     ("ServiceSpec", "internalTrafficPolicy", Of(&["Cluster", "Local"])),
@@ -304,7 +305,6 @@ const NETWORKS: &[Line] = &[
     ("IngressTLS", "hosts", Text(networking::tls_host)),
     ("IngressTLS", "secretName", Text(names::dns1123_subdomain)),
     ("HTTPIngressPath", "", Whole(networking::path)),
-    ("IngressBackend", "", Whole(networking::backend)),
     ("IngressServiceBackend", "name", Must("")),
     ("IngressServiceBackend", "name", Text(names::dns1123_label)),
     ("ServiceBackendPort", "name", Text(names::port_name)),
@@ -314,17 +314,22 @@ const NETWORKS: &[Line] = &[
     ("IngressClassSpec", "", Whole(networking::controller)),
     ("IngressClassParametersReference", "apiGroup", Text(names::dns1123_subdomain)),
     ("IngressClassParametersReference", "kind", Must("")),
+    ("IngressClassParametersReference", "kind", Text(names::path_segment)),
     ("IngressClassParametersReference", "name", Must("")),
+    ("IngressClassParametersReference", "name", Text(names::path_segment)),
     ("IngressClassParametersReference", "scope", One(&["Cluster", "Namespace"])),
     ("IngressClassParametersReference", "namespace", Text(names::dns1123_label)),
     ("IngressClassParametersReference", "", Whole(networking::parameters)),
     ("ParentReference", "group", Text(names::dns1123_subdomain)),
     ("ParentReference", "resource", Must("")),
+    ("ParentReference", "resource", Text(names::path_segment)),
     ("ParentReference", "name", Must("")),
+    ("ParentReference", "name", Text(names::path_segment)),
+    ("ParentReference", "namespace", Text(names::path_segment)),
     ("NetworkPolicySpec", "podSelector", Selector),
     ("NetworkPolicySpec", "", Whole(networking::network_policy)),
     ("NetworkPolicyPort", "protocol", Of(&["TCP", "UDP", "SCTP"])),
-    ("NetworkPolicyPort", "endPort", Port),
+    ("NetworkPolicyPort", "endPort", Within(1, 65535)),
     ("NetworkPolicyPort", "port", OptionalPort),
     ("NetworkPolicyPort", "", Whole(networking::ports)),
     ("NetworkPolicyPeer", "podSelector", Selector),
@@ -336,7 +341,7 @@ const NETWORKS: &[Line] = &[
     ("IPBlock", "", Whole(networking::ip_block)),
     ("IPAddressSpec", "parentRef", Must("")),
     ("ServiceCIDRSpec", "cidrs", Must("at least one CIDR required")),
-    ("ServiceCIDRSpec", "cidrs", Text(names::network)),
+    ("ServiceCIDRSpec", "cidrs", Text(networking::canonical_network)),
     ("ServiceCIDRSpec", "", Whole(networking::families)),
 ];
 
@@ -365,9 +370,14 @@ const ENDPOINTS: &[Line] = &[
     ("EndpointSlice", "addressType", Must("")),
     ("EndpointSlice", "addressType", Of(&["FQDN", "IPv4", "IPv6"])),
     ("EndpointSlice", "", Whole(networking::slice)),
+    ("EndpointSlice", "endpoints", Most(1000)),
+    ("EndpointSlice", "ports", Most(20_000)),
+    ("EndpointHints", "forZones", Most(8)),
+    ("EndpointHints", "forNodes", Most(8)),
     ("ForZone", "name", Text(names::label_value)),
     ("ForNode", "name", Always(names::dns1123_subdomain)),
     ("Endpoint", "addresses", Must("must contain at least 1 address")),
+    ("Endpoint", "addresses", Most(100)),
     ("Endpoint", "hostname", Text(names::dns1123_label)),
     ("Endpoint", "nodeName", Text(names::dns1123_subdomain)),
     ("EndpointPort", "name", Text(label_or_none)),

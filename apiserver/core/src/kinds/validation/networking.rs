@@ -1,4 +1,4 @@
-//! Ingresses and network policies.
+//! Ingresses, network policies, endpoints and ranges of addresses.
 //!
 //! Source: `pkg/apis/networking/validation/validation.go`.
 
@@ -9,6 +9,7 @@ use serde_json::Value;
 
 use super::causes::{Causes, Place};
 use super::seen::Seen;
+use crate::kinds::address;
 use crate::meta::{at, items, text};
 
 /// The longest name of a controller.
@@ -22,15 +23,29 @@ pub(super) fn ingress(spec: &Value, place: &Place<'_>, causes: &mut Causes) {
     if items(spec, "/rules").is_empty() && at(spec, "/defaultBackend").is_none() {
         causes.invalid(place, &spec["rules"], "either `defaultBackend` or `rules` must be specified");
     }
+    if let Some(one) = spec.get("defaultBackend") {
+        backend(one, &place.field("defaultBackend"), causes);
+    }
     for (index, rule) in items(spec, "/rules").iter().enumerate() {
         let (host, place) = (text(rule, "/host"), place.item("rules", index));
-        if host.parse::<IpAddr>().is_ok() {
+        if address::read(host).is_some() {
             causes.invalid(place.field("host"), &host.into(), "must be a DNS name, not an IP address");
         }
         causes.invalid_text(place.field("host"), host, self::host(host));
         if at(rule, "/http").is_some() && items(rule, "/http/paths").is_empty() {
             causes.required(place.field("http").field("paths"), "");
         }
+    }
+}
+
+/// A new Ingress doesn't name two classes.
+pub(super) fn new_ingress(ingress: &Value, causes: &mut Causes) {
+    const CLASS: &str = "kubernetes.io/ingress.class";
+    if let Some(noted) = ingress["metadata"]["annotations"].get(CLASS)
+        && at(ingress, "/spec/ingressClassName").is_some_and(|named| named != noted)
+    {
+        let why = "must match `ingressClassName` when both are specified";
+        causes.invalid(format_args!("annotations.{CLASS}"), noted, why);
     }
 }
 
@@ -52,7 +67,7 @@ pub(super) fn path(one: &Value, place: &Place<'_>, causes: &mut Causes) {
     let (kind, path, at_path) = (text(one, "/pathType"), text(one, "/path"), place.field("path"));
     match kind {
         "" if one.get("pathType").is_none() => {
-            causes.required(place.field("pathType"), "pathType must be specified");
+            return causes.required(place.field("pathType"), "pathType must be specified");
         }
         "Exact" | "Prefix" => {
             if !path.starts_with('/') {
@@ -71,9 +86,10 @@ pub(super) fn path(one: &Value, place: &Place<'_>, causes: &mut Causes) {
         "ImplementationSpecific" => {}
         _ => causes.unsupported(place.field("pathType"), kind, &["Exact", "ImplementationSpecific", "Prefix"]),
     }
+    backend(&one["backend"], &place.field("backend"), causes);
 }
 
-pub(super) fn backend(one: &Value, place: &Place<'_>, causes: &mut Causes) {
+fn backend(one: &Value, place: &Place<'_>, causes: &mut Causes) {
     let why = match (one.get("service"), one.get("resource")) {
         (None, None) => "resource or service backend is required",
         (Some(_), Some(_)) => "cannot set both resource and service backends",
@@ -106,7 +122,9 @@ fn object(reference: &Value, place: &Place<'_>, causes: &mut Causes) {
 /// Of each family of addresses there is one range at the most.
 pub(super) fn families(spec: &Value, place: &Place<'_>, causes: &mut Causes) {
     let all: Vec<bool> = items(spec, "/cidrs").iter().filter_map(|one| Some(network(one.as_str()?)?.2)).collect();
-    if all.len() > 2 || (all.len() == 2 && all[0] == all[1]) {
+    if all.len() > 2 {
+        causes.invalid(place.field("cidrs"), spec, "may only hold up to 2 values");
+    } else if all.len() == 2 && all[0] == all[1] {
         let why = "may specify no more than one IP for each IP family, i.e 192.168.0.0/24 and 2001:db8::/64";
         causes.invalid(place.field("cidrs"), &spec["cidrs"], why);
     }
@@ -179,8 +197,13 @@ fn holds((whole, bits, is_v4): (u128, u32, bool), (part, longer, part_is_v4): (u
 
 /// Objections to a name such as `example.com/controller`.
 pub(super) fn domain_path(name: &str) -> Vec<String> {
+    const NO_PATH: &str = r"Invalid path (regex used for validation is '[A-Za-z0-9/\-._~%!$&'()*+,;=:]+')";
     match name.split_once('/') {
-        Some((domain, path)) if !domain.is_empty() && !path.is_empty() => names::dns1123_subdomain(domain),
+        Some((domain, path)) if !domain.is_empty() && !path.is_empty() => {
+            let is_path =
+                path.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"/-._~%!$&'()*+,;=:".contains(&byte));
+            names::dns1123_subdomain(domain).into_iter().chain((!is_path).then(|| NO_PATH.to_owned())).collect()
+        }
         _ => vec!["must be a domain-prefixed path (such as \"acme.io/foo\")".to_owned()],
     }
 }
@@ -214,13 +237,17 @@ pub(super) fn subset(subset: &Value, place: &Place<'_>, causes: &mut Causes) {
 
 /// Addresses of a slice are all of its family, and its ports have names of their own.
 pub(super) fn slice(slice: &Value, place: &Place<'_>, causes: &mut Causes) {
-    let is_name = text(slice, "/addressType") == "FQDN";
+    let family = text(slice, "/addressType");
     for (index, endpoint) in items(slice, "/endpoints").iter().enumerate() {
         let place = place.item("endpoints", index);
         for (index, address) in items(endpoint, "/addresses").iter().filter_map(Value::as_str).enumerate() {
-            let objections = if is_name { names::dns1123_subdomain(address) } else { names::address(address) };
-            causes.invalid_text(place.item("addresses", index), address, objections);
-            let family = text(slice, "/addressType");
+            let own = place.item("addresses", index);
+            match family {
+                "FQDN" => domain(address, &own, causes),
+                "IPv4" => causes.invalid_text(own, address, names::address(address)),
+                "IPv6" => causes.invalid_text(own, address, canonical_address(address)),
+                _ => {}
+            }
             if matches!((family, address.parse()), ("IPv4", Ok(IpAddr::V6(_))) | ("IPv6", Ok(IpAddr::V4(_)))) {
                 causes.invalid(place.field("addresses"), &address.into(), &format!("must be an {family} address"));
             }
@@ -240,6 +267,39 @@ pub(super) fn slice(slice: &Value, place: &Place<'_>, causes: &mut Causes) {
     }
 }
 
+/// A fully qualified name, with or without its last dot.
+fn domain(name: &str, place: &Place<'_>, causes: &mut Causes) {
+    if name.is_empty() {
+        return causes.required(place, "");
+    }
+    let name = name.strip_suffix('.').unwrap_or(name);
+    let objections = names::dns1123_subdomain(name);
+    if !objections.is_empty() {
+        causes.invalid(place, &name.into(), &objections.join(","));
+    } else if !name.contains('.') {
+        causes.invalid(place, &name.into(), "should be a domain with at least two segments separated by dots");
+    } else {
+        name.split('.').for_each(|label| causes.invalid_text(place, label, names::dns1123_label(label)));
+    }
+}
+
+/// Objections to an address in a field that knows one spelling of each.
+pub(super) fn canonical_address(text: &str) -> Vec<String> {
+    or_misspelt(names::address(text), text)
+}
+
+/// The same of a range.
+pub(super) fn canonical_network(text: &str) -> Vec<String> {
+    or_misspelt(names::network(text), text)
+}
+
+fn or_misspelt(mut objections: Vec<String>, text: &str) -> Vec<String> {
+    if objections.is_empty() {
+        objections.extend(address::respelt(text).map(|right| format!("must be in canonical form ({right:?})")));
+    }
+    objections
+}
+
 /// Objections to an endpoint, which Kubernetes reads twice.
 pub(super) fn endpoint(address: &str) -> Vec<String> {
     if address.parse::<IpAddr>().is_ok() { Vec::new() } else { vec!["must be a valid IP address".to_owned()] }
@@ -247,6 +307,9 @@ pub(super) fn endpoint(address: &str) -> Vec<String> {
 
 /// Endpoints, or a slice of them, lead neither to each node itself nor to its cloud's metadata.
 pub(super) fn reachable(object: &Value, causes: &mut Causes) {
+    if object["addressType"] == "FQDN" {
+        return;
+    }
     for list in ["subsets", "endpoints"] {
         for (index, group) in object[list].as_array().into_iter().flatten().enumerate() {
             let place = Place::OBJECT.item(list, index);
@@ -266,11 +329,12 @@ pub(super) fn reachable(object: &Value, causes: &mut Causes) {
 /// Services have addresses of a ServiceCIDR's ranges; one of the other family may be added.
 pub(super) fn ranges_update(old: &Value, new: &Value, causes: &mut Causes) {
     let (was, now) = (items(old, "/spec/cidrs"), items(new, "/spec/cidrs"));
-    if now.len() <= was.len() {
+    let is_widened = (was.len(), now.len()) == (1, 2);
+    if !is_widened {
         causes.excuse("spec.cidrs");
     }
-    if now.len() < was.len() {
-        causes.invalid("spec.cidrs", &new["spec"]["cidrs"], "field is immutable");
+    if !is_widened && now.len() != was.len() {
+        return causes.invalid("spec.cidrs", &new["spec"]["cidrs"], "field is immutable");
     }
     for (index, (_, range)) in was.iter().zip(now).enumerate().filter(|(_, (was, now))| was != now) {
         causes.invalid(format_args!("spec.cidrs[{index}]"), range, "field is immutable");

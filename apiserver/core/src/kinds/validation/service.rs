@@ -10,10 +10,33 @@ use serde_json::Value;
 use super::causes::{Causes, Place};
 use super::fields::PROTOCOLS;
 use super::seen::Seen;
+use crate::kinds::service::{TOPOLOGY_HINTS, TOPOLOGY_MODE};
 use crate::meta::{items, text};
 
 /// Longest time for which a client keeps its endpoint, in seconds: a day.
 const AFFINITY_SECONDS_MAX: i64 = 86400;
+
+/// Annotations that came before a field, or before another.
+pub(super) fn annotations(service: &Value, _: &Place<'_>, causes: &mut Causes) {
+    const RANGES: &str = "service.beta.kubernetes.io/load-balancer-source-ranges";
+    let (all, place) = (&service["metadata"]["annotations"], |key| Place::OBJECT.key("metadata.annotations", key));
+    if let (Some(hints), Some(mode)) = (all.get(TOPOLOGY_HINTS), all.get(TOPOLOGY_MODE))
+        && hints != mode
+    {
+        let why = format!("must match annotations[{TOPOLOGY_HINTS}] when both are specified");
+        causes.invalid(place(TOPOLOGY_MODE), mode, &why);
+    }
+    if let Some(ranges) = all[RANGES].as_str().map(str::trim)
+        && items(service, "/spec/loadBalancerSourceRanges").is_empty()
+    {
+        if service["spec"]["type"] != "LoadBalancer" {
+            causes.forbidden(place(RANGES), "may only be used when `type` is 'LoadBalancer'");
+        }
+        for range in ranges.split(',').map(str::trim).filter(|_| !ranges.is_empty()) {
+            causes.invalid_text(place(RANGES), range, names::network(range));
+        }
+    }
+}
 
 pub(super) fn check(spec: &Value, place: &Place<'_>, causes: &mut Causes) {
     let kind = text(spec, "/type");
@@ -53,7 +76,8 @@ pub(super) fn check(spec: &Value, place: &Place<'_>, causes: &mut Causes) {
         causes.invalid_text(place.item("LoadBalancerSourceRanges", index), range, names::network(range));
     }
     let (policy, at_policy) = (text(spec, "/externalTrafficPolicy"), place.field("externalTrafficPolicy"));
-    let is_outside = matches!(kind, "LoadBalancer" | "NodePort") || !items(spec, "/externalIPs").is_empty();
+    let is_outside =
+        matches!(kind, "LoadBalancer" | "NodePort") || kind == "ClusterIP" && !items(spec, "/externalIPs").is_empty();
     if !policy.is_empty() && !is_outside {
         causes.invalid(at_policy, &policy.into(), "may only be set for externally-accessible services");
     } else if !matches!(policy, "" | "Cluster" | "Local") {
@@ -161,8 +185,15 @@ fn ports(spec: &Value, is_headless: bool, place: &Place<'_>, causes: &mut Causes
 pub(super) fn update(old: &Value, new: &Value, causes: &mut Causes) {
     let held = text(old, "/spec/clusterIP");
     let is_external = [old, new].iter().any(|service| text(service, "/spec/type") == "ExternalName");
-    if !held.is_empty() && !is_external && text(new, "/spec/clusterIP") != held {
+    // What is no address at all is refused as such, when the families are settled.
+    let asked = text(new, "/spec/clusterIP");
+    if !held.is_empty() && !is_external && asked != held && (asked == "None" || asked.parse::<IpAddr>().is_ok()) {
         causes.invalid("spec.clusterIPs[0]", &new["spec"]["clusterIPs"], "may not change once set");
+    }
+    if let [Some(was), Some(is)] = [old, new].map(|service| items(service, "/spec/clusterIPs").get(1))
+        && was != is
+    {
+        causes.invalid("spec.clusterIPs[1]", &new["spec"]["clusterIPs"], "may not change once set");
     }
     let health = [old, new].map(|service| service["spec"]["healthCheckNodePort"].as_i64().unwrap_or(0));
     if health[0] != health[1] && health.iter().all(|port| *port != 0) {

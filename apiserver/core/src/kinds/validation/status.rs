@@ -225,6 +225,10 @@ fn balancer(object: &Value, causes: &mut Causes) {
         }
         if let Some(name) = one["hostname"].as_str() {
             causes.invalid_text(format_args!("{FIELD}[{index}].hostname"), name, names::dns1123_subdomain(name));
+            if crate::kinds::address::read(name).is_some() {
+                let why = "must be a DNS name, not an IP address";
+                causes.invalid(format_args!("{FIELD}[{index}].hostname"), &name.into(), why);
+            }
         }
     }
 }

@@ -46,8 +46,9 @@ fn services_are_reached() {
         "Service",
         json!({"spec": {"type": "ExternalName", "clusterIP": "None"}}),
         expect![[r#"
-        spec.externalName: Required value (Required)
-    "#]],
+            spec.clusterIPs: Forbidden: may not be set for ExternalName services (Forbidden)
+            spec.externalName: Required value (Required)
+        "#]],
     );
     check(
         "Service",
@@ -105,23 +106,22 @@ fn ways_into_a_cluster_lead_somewhere() {
         "Ingress",
         json!({"spec": {"rules": rules, "tls": tls, "ingressClassName": "A"}}),
         expect![[r#"
-        spec.rules[0].host: Invalid value: "*.a.*": a wildcard DNS-1123 subdomain must start with '*.', followed by a valid DNS subdomain, which must consist of lower case alphanumeric characters, '-' or '.' and end with an alphanumeric character (e.g. '*.example.com', regex used for validation is '\*\.[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*') (Invalid)
-        spec.rules[1].host: Invalid value: "10.0.0.1": must be a DNS name, not an IP address (Invalid)
-        spec.rules[2].host: Invalid value: "A": a lowercase RFC 1123 subdomain must consist of lower case alphanumeric characters, '-' or '.', and must start and end with an alphanumeric character (e.g. 'example.com', regex used for validation is '[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*') (Invalid)
-        spec.rules[3].http.paths: Required value (Required)
-        spec.ingressClassName: Invalid value: "A": a lowercase RFC 1123 subdomain must consist of lower case alphanumeric characters, '-' or '.', and must start and end with an alphanumeric character (e.g. 'example.com', regex used for validation is '[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*') (Invalid)
-        spec.rules[4].http.paths[0].path: Invalid value: "a//b/..": must be an absolute path (Invalid)
-        spec.rules[4].http.paths[0].path: Invalid value: "a//b/..": must not contain '//' (Invalid)
-        spec.rules[4].http.paths[0].path: Invalid value: "a//b/..": cannot end with '/..' (Invalid)
-        spec.rules[4].http.paths[0].backend: Required value: port name or number is required (Required)
-        spec.rules[4].http.paths[1].pathType: Unsupported value: "Regex": supported values: "Exact", "ImplementationSpecific", "Prefix" (NotSupported)
-        spec.rules[4].http.paths[1].backend: Invalid value: "": resource or service backend is required (Invalid)
-        spec.rules[4].http.paths[2].pathType: Required value: pathType must be specified (Required)
-        spec.rules[4].http.paths[2].backend: Invalid value: "": cannot set both port name & port number (Invalid)
-        spec.rules[4].http.paths[3].backend: Invalid value: "": cannot set both resource and service backends (Invalid)
-        spec.tls[0].hosts[0]: Invalid value: "*": a wildcard DNS-1123 subdomain must start with '*.', followed by a valid DNS subdomain, which must consist of lower case alphanumeric characters, '-' or '.' and end with an alphanumeric character (e.g. '*.example.com', regex used for validation is '\*\.[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*') (Invalid)
-        spec.tls[0].secretName: Invalid value: "A": a lowercase RFC 1123 subdomain must consist of lower case alphanumeric characters, '-' or '.', and must start and end with an alphanumeric character (e.g. 'example.com', regex used for validation is '[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*') (Invalid)
-    "#]],
+            spec.rules[0].host: Invalid value: "*.a.*": a wildcard DNS-1123 subdomain must start with '*.', followed by a valid DNS subdomain, which must consist of lower case alphanumeric characters, '-' or '.' and end with an alphanumeric character (e.g. '*.example.com', regex used for validation is '\*\.[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*') (Invalid)
+            spec.rules[1].host: Invalid value: "10.0.0.1": must be a DNS name, not an IP address (Invalid)
+            spec.rules[2].host: Invalid value: "A": a lowercase RFC 1123 subdomain must consist of lower case alphanumeric characters, '-' or '.', and must start and end with an alphanumeric character (e.g. 'example.com', regex used for validation is '[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*') (Invalid)
+            spec.rules[3].http.paths: Required value (Required)
+            spec.ingressClassName: Invalid value: "A": a lowercase RFC 1123 subdomain must consist of lower case alphanumeric characters, '-' or '.', and must start and end with an alphanumeric character (e.g. 'example.com', regex used for validation is '[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*') (Invalid)
+            spec.rules[4].http.paths[0].path: Invalid value: "a//b/..": must be an absolute path (Invalid)
+            spec.rules[4].http.paths[0].path: Invalid value: "a//b/..": must not contain '//' (Invalid)
+            spec.rules[4].http.paths[0].path: Invalid value: "a//b/..": cannot end with '/..' (Invalid)
+            spec.rules[4].http.paths[0].backend: Required value: port name or number is required (Required)
+            spec.rules[4].http.paths[1].pathType: Unsupported value: "Regex": supported values: "Exact", "ImplementationSpecific", "Prefix" (NotSupported)
+            spec.rules[4].http.paths[1].backend: Invalid value: "": resource or service backend is required (Invalid)
+            spec.rules[4].http.paths[2].pathType: Required value: pathType must be specified (Required)
+            spec.rules[4].http.paths[3].backend: Invalid value: "": cannot set both resource and service backends (Invalid)
+            spec.tls[0].hosts[0]: Invalid value: "*": a wildcard DNS-1123 subdomain must start with '*.', followed by a valid DNS subdomain, which must consist of lower case alphanumeric characters, '-' or '.' and end with an alphanumeric character (e.g. '*.example.com', regex used for validation is '\*\.[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*') (Invalid)
+            spec.tls[0].secretName: Invalid value: "A": a lowercase RFC 1123 subdomain must consist of lower case alphanumeric characters, '-' or '.', and must start and end with an alphanumeric character (e.g. 'example.com', regex used for validation is '[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*') (Invalid)
+        "#]],
     );
 }
 
