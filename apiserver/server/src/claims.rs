@@ -46,7 +46,7 @@ fn shown(service: &Value, ip: &str) -> Option<SideKey> {
 }
 
 /// A number is held for all protocols at once, under the usual one.
-fn port_key(port: u16) -> String {
+fn port_key(port: i64) -> String {
     format!("/registry/claims/nodeports/TCP/{port}")
 }
 
@@ -99,7 +99,7 @@ pub(crate) async fn fill(
         let ip = free_ip(app, family).await?;
         kinds::set_cluster_ip(object, index, &ip);
     }
-    let mut own: Vec<u16> = kinds::node_ports(object).into_iter().map(|(_, port)| port).collect();
+    let mut own: Vec<i64> = kinds::node_ports(object).into_iter().map(|(_, port)| port).collect();
     while let Some(field) = kinds::next_node_port(object) {
         let port = free_port(app, &own).await?;
         own.push(port);
@@ -131,7 +131,7 @@ fn check_ranges(app: &App, old: Option<&Value>, service: &Value) -> Result<(), S
     for (field, port) in
         kinds::node_ports(service).into_iter().filter(|(_, port)| held.iter().all(|(_, own)| own != port))
     {
-        if !(first..=last).contains(&port) {
+        if !(i64::from(first)..=i64::from(last)).contains(&port) {
             let why = format!(
                 "Invalid value: {port}: provided port is not in the valid range. The range of valid ports is {first}-{last}"
             );
@@ -189,10 +189,10 @@ async fn taken(app: &App) -> Result<HashSet<IpAddr>, Status> {
 }
 
 /// The lowest ports are left to those who name theirs, for as long as there are others (KEP-3668).
-async fn free_port(app: &App, own: &[u16]) -> Result<u16, Status> {
+async fn free_port(app: &App, own: &[i64]) -> Result<i64, Status> {
     let (first, last) = app.config.node_ports;
     let drawn = first.saturating_add(((last - first) / 32).clamp(16, 128)).min(last)..=last;
-    for port in (0..TRIES_MAX).map(|_| rand::random_range(drawn.clone())).chain((first..=last).rev()) {
+    for port in (0..TRIES_MAX).map(|_| rand::random_range(drawn.clone())).chain((first..=last).rev()).map(i64::from) {
         if !own.contains(&port) && is_free(app, &port_key(port)).await? {
             return Ok(port);
         }

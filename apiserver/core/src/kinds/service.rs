@@ -51,8 +51,8 @@ pub fn set_cluster_ip(service: &mut Value, index: usize, ip: &str) {
 }
 
 /// The node ports the service holds, whatever their protocol: each with its field.
-pub fn node_ports(service: &Value) -> Vec<(String, u16)> {
-    let port = |number: &Value| u16::try_from(number.as_u64()?).ok().filter(|port| *port != 0 && opens_nodes(service));
+pub fn node_ports(service: &Value) -> Vec<(String, i64)> {
+    let port = |number: &Value| number.as_i64().filter(|port| *port != 0 && opens_nodes(service));
     let ports = meta::items(service, "/spec/ports")
         .iter()
         .enumerate()
