@@ -82,7 +82,7 @@ pub fn may_be_replaced_unseen(resource: &Resource) -> bool {
 /// Source: `PrepareForUpdate` of each kind's status strategy.
 pub(crate) fn written_with_status(resource: &Resource) -> &'static [&'static str] {
     match (resource.group, resource.name) {
-        ("apps", "deployments") | ("", "namespaces") => &["annotations", "finalizers"],
+        ("apps", "deployments") => &["annotations", "finalizers"],
         ("" | "apps" | "autoscaling" | "batch" | "policy", _)
         | ("networking.k8s.io", "ingresses")
         | (CERTIFICATES, "certificatesigningrequests") => &["annotations", "finalizers", "labels"],

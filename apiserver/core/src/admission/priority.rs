@@ -8,7 +8,8 @@ use serde_json::Value;
 use crate::meta;
 
 /// Classes that are there without being stored; bootstrapping stores them as well.
-const SYSTEM: [(&str, i64); 2] = [("system-cluster-critical", 2_000_000_000), ("system-node-critical", 2_000_001_000)];
+pub(crate) const SYSTEM: [(&str, i64); 2] =
+    [("system-cluster-critical", 2_000_000_000), ("system-node-critical", 2_000_001_000)];
 
 fn number(class: &Value) -> i64 {
     class.get("value").and_then(Value::as_i64).unwrap_or(0)

@@ -60,8 +60,15 @@ pub(super) use seen::Seen;
 /// Finalizers whose names need no domain.
 const FINALIZERS: [&str; 3] = ["kubernetes", "orphan", "foregroundDeletion"];
 
-/// Groups whose objects may have others.
-const EXTENSIONS: [&str; 3] = ["admissionregistration.k8s.io", super::DEFINITIONS, crate::aggregation::GROUP];
+/// Groups whose objects may have others, as the older kind of events may.
+const ANY_FINALIZERS: [&str; 6] = [
+    "coordination.k8s.io",
+    "node.k8s.io",
+    "policy",
+    "admissionregistration.k8s.io",
+    super::DEFINITIONS,
+    crate::aggregation::GROUP,
+];
 
 /// Largest size of all annotations together.
 const ANNOTATION_BYTES_MAX: usize = 256 * 1024;
@@ -88,7 +95,7 @@ pub(crate) fn created(resource: &Resource, object: &Value) -> Result<(), Status>
         ("apps", "statefulsets") if meta::name(object).contains('.') => {
             causes.invalid("metadata.name", &meta::name(object).into(), "must not contain dots");
         }
-        ("scheduling.k8s.io", "priorityclasses") => policy::preemption(object, &mut causes),
+        ("scheduling.k8s.io", "priorityclasses") => policy::new_priority_class(object, &mut causes),
         ("networking.k8s.io", "ingresses") => networking::new_ingress(object, &mut causes),
         ("storage.k8s.io", "volumeattachments") => drivers::new_attachment(&object["spec"], &mut causes),
         (super::DEFINITIONS, "customresourcedefinitions") => causes.extend(custom::misnamed(object)),
@@ -163,7 +170,6 @@ fn content(resource: &Resource, object: &Value, causes: &mut Causes) {
         ("", "replicationcontrollers") => workload::controller(object, causes),
         ("batch", "jobs") => batch::job(object, causes),
         ("batch", "cronjobs") => batch::cron_job(object, causes),
-        ("scheduling.k8s.io", "priorityclasses") => policy::priority_class(object, causes),
         ("rbac.authorization.k8s.io", "roles" | "clusterroles") => {
             policy::role(object, causes);
             policy::aggregation(object, causes);
@@ -229,6 +235,7 @@ fn name_rule(resource: &Resource) -> fn(&str) -> Vec<String> {
     match (resource.group, resource.name) {
         ("", "namespaces" | "services") => names::dns1123_label,
         ("networking.k8s.io", "ipaddresses") => networking::canonical_address,
+        ("coordination.k8s.io", "leasecandidates") => names::config_map_key,
         ("rbac.authorization.k8s.io" | "apiregistration.k8s.io", _)
         | ("certificates.k8s.io", _)
         | ("policy", _)
@@ -263,7 +270,10 @@ fn metadata(resource: &Resource, object: &Value, causes: &mut Causes) {
             "finalizer orphan and foregroundDeletion cannot be both set",
         );
     }
-    if resource.custom.is_none() && !EXTENSIONS.contains(&resource.group) {
+    if resource.custom.is_none()
+        && !ANY_FINALIZERS.contains(&resource.group)
+        && (resource.group, resource.name) != ("", "events")
+    {
         for (index, finalizer) in meta::finalizers(object).into_iter().enumerate() {
             if !finalizer.contains('/') && !FINALIZERS.contains(&finalizer) {
                 let why = "name is neither a standard finalizer name nor is it fully qualified";
@@ -369,16 +379,7 @@ fn secret(secret: &Value, causes: &mut Causes) {
             &[]
         }
         "kubernetes.io/dockercfg" => &[".dockercfg"],
-        "kubernetes.io/dockerconfigjson" => {
-            if let Some(config) = secret["data"][".dockerconfigjson"].as_str() {
-                let read = STANDARD.decode(config).unwrap_or_default();
-                if let Err(why) = serde_json::from_slice::<serde::de::IgnoredAny>(&read) {
-                    let hidden = "<secret contents redacted>".into();
-                    causes.invalid("data[.dockerconfigjson]", &hidden, &why.to_string());
-                }
-            }
-            &[".dockerconfigjson"]
-        }
+        "kubernetes.io/dockerconfigjson" => &[".dockerconfigjson"],
         "kubernetes.io/ssh-auth" => &["ssh-privatekey"],
         "kubernetes.io/tls" => &["tls.crt", "tls.key"],
         // Either is enough.
@@ -387,6 +388,20 @@ fn secret(secret: &Value, causes: &mut Causes) {
     };
     for key in needed.iter().filter(|key| !has(key)) {
         causes.required(format_args!("data[{key}]"), "");
+    }
+    if let [key @ (".dockercfg" | ".dockerconfigjson")] = needed
+        && let Some(config) = secret["data"][key].as_str()
+    {
+        let read = STANDARD.decode(config).unwrap_or_default();
+        // An error about a type would repeat the content.
+        let why = match serde_json::from_str::<Option<BTreeMap<String, serde::de::IgnoredAny>>>(
+            &String::from_utf8_lossy(&read),
+        ) {
+            Ok(_) => return,
+            Err(why) if why.is_data() => "must be a JSON object".to_owned(),
+            Err(why) => why.to_string(),
+        };
+        causes.invalid(format_args!("data[{key}]"), &"<secret contents redacted>".into(), &why);
     }
 }
 

@@ -250,6 +250,7 @@ const STORAGE: &[Line] = &[
 ];
 
 const OTHERS: &[Line] = &[
+    ("Node", "", Whole(node::annotations)),
     ("NodeSpec", "", Whole(node::spec)),
     ("Event", "", Whole(node::event)),
     ("NamespaceSpec", "", Whole(node::finalizers)),

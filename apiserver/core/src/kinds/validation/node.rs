@@ -11,7 +11,7 @@ const OLDEST: &str = "OldestEmulationVersion";
 
 pub(super) fn spec(spec: &Value, place: &Place<'_>, causes: &mut Causes) {
     // Kubernetes blames a field of the metadata.
-    placement::taints(items(spec, "/taints"), &Place::OBJECT.field("metadata"), causes);
+    placement::taints(items(spec, "/taints"), "taints", &Place::OBJECT.field("metadata"), causes);
     let networks = items(spec, "/podCIDRs");
     for (index, network) in networks.iter().filter_map(Value::as_str).enumerate() {
         causes.invalid_text(place.item("podCIDRs", index), network, names::network(network));
@@ -20,6 +20,29 @@ pub(super) fn spec(spec: &Value, place: &Place<'_>, causes: &mut Causes) {
     if families.len() > 2 || matches!(families[..], [first, second] if first == second) {
         let why = "may specify no more than one CIDR for each IP family";
         causes.invalid(place.field("podCIDRs"), &spec["podCIDRs"], why);
+    }
+}
+
+/// What kept pods away before there were fields for it.
+pub(super) fn annotations(node: &Value, _: &Place<'_>, causes: &mut Causes) {
+    const TAINTS: &str = "scheduler.alpha.kubernetes.io/taints";
+    const AVOIDED: &str = "scheduler.alpha.kubernetes.io/preferAvoidPods";
+    let place = Place::OBJECT.field("metadata.annotations");
+    let json =
+        |key: &str| node["metadata"]["annotations"][key].as_str().filter(|json| !json.is_empty()).unwrap_or("null");
+    match serde_json::from_str::<Option<Vec<Value>>>(json(TAINTS)) {
+        Ok(taints) => placement::taints(&taints.unwrap_or_default(), TAINTS, &place, causes),
+        Err(why) => causes.invalid(place, &TAINTS.into(), &why.to_string()),
+    }
+    match serde_json::from_str(json(AVOIDED)) {
+        Ok(avoided) => {
+            for (index, one) in items(&avoided, "/preferAvoidPods").iter().enumerate() {
+                if one["podSignature"]["podController"].is_null() {
+                    causes.required(place.item(AVOIDED, index).field("PodSignature"), "");
+                }
+            }
+        }
+        Err(why) => causes.invalid(place.field("AvoidPods"), &AVOIDED.into(), &why.to_string()),
     }
 }
 
@@ -60,7 +83,7 @@ pub(super) fn finalizers_by_index(namespace: &Value, causes: &mut Causes) {
 
 fn finalizer(name: &Value, place: &Place<'_>, causes: &mut Causes) {
     let text = name.as_str().unwrap_or("");
-    if !text.contains('/') && text != "kubernetes" {
+    if !text.contains('/') && !super::FINALIZERS.contains(&text) {
         causes.invalid(place, name, "name is neither a standard finalizer name nor is it fully qualified");
     }
     causes.invalid_text(place, text, names::qualified_name(text));
@@ -68,6 +91,20 @@ fn finalizer(name: &Value, place: &Place<'_>, causes: &mut Causes) {
 
 /// Longest words of an event.
 const WORD_CHARS_MAX: usize = 128;
+const MESSAGE_CHARS_MAX: usize = 1024;
+
+/// What only the older kind of events may say, by its names in the newer and in the older.
+const OUTDATED: [(&str, &str); 4] = [
+    ("deprecatedCount", "count"),
+    ("deprecatedFirstTimestamp", "firstTimestamp"),
+    ("deprecatedLastTimestamp", "lastTimestamp"),
+    ("deprecatedSource", "source"),
+];
+
+/// A field, unless it is a part with nothing in it.
+fn said<'a>(event: &'a Value, field: &str) -> Option<&'a Value> {
+    event.get(field).filter(|value| value.as_object().is_none_or(|part| !part.is_empty()))
+}
 
 /// An event of the newer kind says when, what, and who tells it.
 /// Source: `pkg/apis/core/validation/events.go`.
@@ -80,12 +117,8 @@ pub(super) fn new_event(event: &Value, causes: &mut Causes) {
     if !matches!(kind, "Normal" | "Warning") {
         causes.invalid("type", &"".into(), &format!("has invalid value: {kind}"));
     }
-    for (field, told) in [
-        ("deprecatedCount", "count"),
-        ("deprecatedFirstTimestamp", "firstTimestamp"),
-        ("deprecatedLastTimestamp", "lastTimestamp"),
-    ] {
-        if event.get(field).is_some() {
+    for (field, told) in OUTDATED {
+        if said(event, field).is_some() {
             causes.invalid(told, &"".into(), "needs to be unset");
         }
     }
@@ -104,6 +137,9 @@ fn reporter(event: &Value, field: &str, causes: &mut Causes) {
         causes.required(field, "");
     }
     causes.invalid_text(field, reporter, names::qualified_name(reporter));
+    if ["/message", "/note"].iter().any(|field| text(event, field).len() > MESSAGE_CHARS_MAX) {
+        causes.invalid("message", &"".into(), &format!("can have at most {MESSAGE_CHARS_MAX} characters"));
+    }
     for field in ["reportingInstance", "action", "reason"] {
         match text(event, &["/", field].concat()) {
             "" => causes.required(field, ""),
@@ -128,12 +164,16 @@ fn series(event: &Value, causes: &mut Causes) {
 
 /// What an event is about, and who told it, stays.
 pub(super) fn event_update(old: &Value, new: &Value, causes: &mut Causes) {
-    // One that was written by the older API needn't say all of this.
+    // One that was written by the older API needn't say all of this, and may have any name.
+    causes.excuse("metadata.name");
     if new.get("eventTime").is_some() {
         reporter(new, "reportingController", causes);
     }
     if old.get("series") != new.get("series") {
         series(new, causes);
+    }
+    for (field, told) in OUTDATED.into_iter().filter(|(field, _)| said(old, field) != said(new, field)) {
+        causes.invalid(told, &new[field], "field is immutable");
     }
     for (field, told) in [
         ("eventTime", "eventTime"),
@@ -169,7 +209,9 @@ pub(super) fn lease(spec: &Value, place: &Place<'_>, causes: &mut Causes) {
 
 /// How a leader is chosen: in Kubernetes' own way, or in one with a domain.
 fn strategy(name: &str, spec: &Place<'_>, causes: &mut Causes) {
-    if name != OLDEST && !name.contains('/') {
+    if name.contains('/') {
+        causes.invalid_text(spec.field("strategy").field("strategy"), name, names::qualified_name(name));
+    } else if name != OLDEST {
         causes.unsupported(spec.field("strategy").field("strategy"), name, &[OLDEST]);
     }
 }
@@ -198,7 +240,10 @@ pub(super) fn candidate(spec: &Value, place: &Place<'_>, causes: &mut Causes) {
             causes.invalid(place.field(field), &spec[field], "must be a valid semantic version");
             return None;
         }
-        version.split(['.', '-', '+']).take(3).map(|number| number.parse().ok()).collect::<Option<Vec<u64>>>()
+        let numbers: Option<Vec<u64>> =
+            version.split(['.', '-', '+']).take(3).map(|number| number.parse().ok()).collect();
+        let is_released = !version.split('+').next()?.contains('-');
+        Some((numbers?, is_released))
     });
     if binary < emulated && spec["binaryVersion"] != "" {
         causes.invalid(

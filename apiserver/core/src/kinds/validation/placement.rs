@@ -193,7 +193,8 @@ pub(super) fn spreads(spec: &Value, place: &Place<'_>, causes: &mut Causes) {
 pub(super) fn of_runtime(scheduling: &Value, place: &Place<'_>, causes: &mut Causes) {
     let all = items(scheduling, "/tolerations");
     let mut seen = Seen::new();
-    for (index, one) in all.iter().enumerate().filter(|(_, one)| seen.again(*one)) {
+    let taints = |one| ["/key", "/operator", "/value", "/effect"].map(|field| text(one, field));
+    for (index, one) in all.iter().enumerate().filter(|(_, one)| seen.again(taints(*one))) {
         causes.duplicate(place.item("tolerations", index), one.clone());
     }
 }
@@ -226,10 +227,10 @@ pub(super) fn toleration(one: &Value, place: &Place<'_>, causes: &mut Causes) {
 }
 
 /// Taints of a node, told apart by key and effect.
-pub(super) fn taints(taints: &[Value], place: &Place<'_>, causes: &mut Causes) {
+pub(super) fn taints(taints: &[Value], list: &str, place: &Place<'_>, causes: &mut Causes) {
     let mut seen = Seen::new();
     for (index, taint) in taints.iter().enumerate() {
-        let place = place.item("taints", index);
+        let place = place.item(list, index);
         let (key, value, effect) = (text(taint, "/key"), text(taint, "/value"), text(taint, "/effect"));
         causes.invalid_text(place.field("key"), key, names::qualified_name(key));
         let objections = names::label_value(value);

@@ -9,13 +9,12 @@ use serde_json::Value;
 use super::causes::{Causes, Place};
 use super::resources;
 use super::workload::share;
+use crate::admission::priority;
 use crate::meta::{self, items, text};
 
 /// What users may give; higher ones are the system's.
 const PRIORITY_MAX: i64 = 1_000_000_000;
 const SYSTEM: &str = "system-";
-/// Priority classes that every cluster has.
-const SYSTEM_CLASSES: [&str; 2] = ["system-cluster-critical", "system-node-critical"];
 
 /// How many pods must be left, or may be missing.
 pub(super) fn budget(spec: &Value, place: &Place<'_>, causes: &mut Causes) {
@@ -166,7 +165,7 @@ pub(super) fn scaling(rules: &Value, place: &Place<'_>, causes: &mut Causes) {
 }
 
 /// Whether pods of a new class evict others.
-pub(super) fn preemption(object: &Value, causes: &mut Causes) {
+fn preemption(object: &Value, causes: &mut Causes) {
     const WORDS: &[&str] = &["PreemptLowerPriority", "Never"];
     if object["preemptionPolicy"] == "" {
         causes.required("preemptionPolicy", "");
@@ -175,16 +174,21 @@ pub(super) fn preemption(object: &Value, causes: &mut Causes) {
     }
 }
 
-pub(super) fn priority_class(object: &Value, causes: &mut Causes) {
+pub(super) fn new_priority_class(object: &Value, causes: &mut Causes) {
+    const RESERVED: &str = "priority class names with 'system-' prefix are reserved for system use only";
     let (name, value) = (meta::name(object), object["value"].as_i64().unwrap_or(0));
-    if SYSTEM_CLASSES.contains(&name) {
-        return;
-    }
+    preemption(object, causes);
     if name.starts_with(SYSTEM) {
-        causes
-            .forbidden("metadata.name", "priority class names with 'system-' prefix are reserved for system use only");
-    }
-    if value > PRIORITY_MAX {
+        let why = match priority::SYSTEM.iter().find(|(known, _)| *known == name) {
+            None => format!("{name} is not a known system priority class"),
+            Some((_, own)) if *own != value => format!("value of {name} PriorityClass must be {own}"),
+            Some(_) if object["globalDefault"] == true => {
+                format!("globalDefault of {name} PriorityClass must be false")
+            }
+            Some(_) => return,
+        };
+        causes.forbidden("metadata.name", &format!("{RESERVED}. error: {why}"));
+    } else if value > PRIORITY_MAX {
         causes.forbidden("value", &format!("maximum allowed value of a user defined priority is {PRIORITY_MAX}"));
     }
 }
@@ -203,6 +207,10 @@ pub(super) fn role(object: &Value, causes: &mut Causes) {
         if !is_empty("nonResourceURLs") {
             if is_namespaced {
                 let why = "namespaced rules cannot apply to non-resource URLs";
+                causes.invalid(format_args!("{place}.nonResourceURLs"), &rule["nonResourceURLs"], why);
+            }
+            if !["apiGroups", "resources", "resourceNames"].into_iter().all(is_empty) {
+                let why = "rules cannot apply to both regular resources and non-resource URLs";
                 causes.invalid(format_args!("{place}.nonResourceURLs"), &rule["nonResourceURLs"], why);
             }
             continue;
@@ -244,8 +252,9 @@ pub(super) fn binding(object: &Value, causes: &mut Causes) {
     if !kinds.contains(&kind) {
         causes.unsupported("roleRef.kind", kind, kinds);
     }
-    if text(object, "/roleRef/name").is_empty() {
-        causes.required("roleRef.name", "");
+    match text(object, "/roleRef/name") {
+        "" => causes.required("roleRef.name", ""),
+        name => causes.invalid_text("roleRef.name", name, names::path_segment(name)),
     }
     for (index, subject) in items(object, "/subjects").iter().enumerate() {
         let place = format!("subjects[{index}]");
@@ -257,14 +266,17 @@ pub(super) fn binding(object: &Value, causes: &mut Causes) {
                 causes.unsupported(format_args!("{place}.apiGroup"), text(subject, "/apiGroup"), &[RBAC]);
             }
             "User" | "Group" => {}
-            // A RoleBinding's is its own.
-            "ServiceAccount" if text(subject, "/namespace").is_empty() && meta::namespace(object).is_empty() => {
-                causes.required(format_args!("{place}.namespace"), "");
-            }
             "ServiceAccount" => {
                 let name = text(subject, "/name");
                 let objections = if name.is_empty() { Vec::new() } else { names::dns1123_subdomain(name) };
                 causes.invalid_text(format_args!("{place}.name"), name, objections);
+                if !text(subject, "/apiGroup").is_empty() {
+                    causes.unsupported(format_args!("{place}.apiGroup"), text(subject, "/apiGroup"), &[""]);
+                }
+                // A RoleBinding's is its own.
+                if text(subject, "/namespace").is_empty() && meta::namespace(object).is_empty() {
+                    causes.required(format_args!("{place}.namespace"), "");
+                }
             }
             other => causes.unsupported(format_args!("{place}.kind"), other, &["ServiceAccount", "User", "Group"]),
         }

@@ -85,12 +85,8 @@ pub(super) fn amount(name: &str, text: &str, place: &Place<'_>, causes: &mut Cau
 
 /// What a runtime takes beside its containers.
 pub(super) fn overhead(overhead: &Value, place: &Place<'_>, causes: &mut Causes) {
-    for (resource, text) in string_map(overhead, "/podFixed") {
-        // Kubernetes reads it as limits.
-        let place = place.key("limits", resource);
-        name_of_container(resource, &place, causes);
-        amount(resource, text, &place, causes);
-    }
+    // Kubernetes reads it as limits.
+    requirements(&serde_json::json!({"limits": overhead["podFixed"]}), place, causes);
 }
 
 /// What is asked for and what is allowed at most.

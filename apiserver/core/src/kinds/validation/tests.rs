@@ -281,9 +281,8 @@ fn policies_make_sense() {
         "PriorityClass",
         json!({"metadata": {"name": "system-x"}, "value": 2_000_000_000}),
         expect![[r#"
-        metadata.name: Forbidden: priority class names with 'system-' prefix are reserved for system use only (Forbidden)
-        value: Forbidden: maximum allowed value of a user defined priority is 1000000000 (Forbidden)
-    "#]],
+            metadata.name: Forbidden: priority class names with 'system-' prefix are reserved for system use only. error: system-x is not a known system priority class (Forbidden)
+        "#]],
     );
     check(
         "RuntimeClass",
