@@ -82,6 +82,7 @@ impl<'a> Attributes<'a> {
     pub fn narrowed(mut self, selector: &str) -> Self {
         if matches!(self.verb, "list" | "watch" | "deletecollection")
             && self.name.is_empty()
+            && !selector.is_empty()
             && let Ok(selector) = fields::parse(selector)
         {
             self.name = selector.required("metadata.name").unwrap_or("").to_owned().into();
@@ -107,6 +108,7 @@ impl<'a> Attributes<'a> {
                     subresource: text("/resourceAttributes/subresource"),
                     namespace: text("/resourceAttributes/namespace"),
                     name: text("/resourceAttributes/name").into(),
+                    of_node: Self::required_node(&spec["resourceAttributes"]).unwrap_or("").into(),
                     ..Self::default()
                 }
                 .narrowed(text("/resourceAttributes/fieldSelector/rawSelector")),
@@ -116,6 +118,17 @@ impl<'a> Attributes<'a> {
             }
             _ => None,
         }
+    }
+
+    /// The one node to which the requirements of a review's field selector narrow a collection.
+    fn required_node(asked: &Value) -> Option<&str> {
+        if !matches!(meta::text(asked, "/verb"), "list" | "watch" | "deletecollection") {
+            return None;
+        }
+        meta::items(asked, "/fieldSelector/requirements").iter().find_map(|one| match meta::items(one, "/values") {
+            [node] if one["key"] == "spec.nodeName" && one["operator"] == "In" => node.as_str(),
+            _ => None,
+        })
     }
 
     /// `pods`, or `pods/log`.

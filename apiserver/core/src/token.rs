@@ -67,13 +67,15 @@ impl Wanted {
             None => None,
             Some(reference) => {
                 let kind = meta::text(reference, "/kind");
-                let resource = match (meta::text(reference, "/apiVersion"), kind) {
-                    ("v1", "Pod") => "pods",
-                    ("v1", "Node") => "nodes",
-                    ("v1", "Secret") => "secrets",
-                    (version, _) => {
+                let version = meta::text(reference, "/apiVersion");
+                let (group, version) = version.split_once('/').unwrap_or(("", version));
+                let resource = match (group, kind) {
+                    ("", "Pod") => "pods",
+                    ("", "Node") => "nodes",
+                    ("", "Secret") => "secrets",
+                    _ => {
                         return Err(Status::bad_request(format!(
-                            "cannot bind token to object of type {version}, Kind={kind}"
+                            "cannot bind token to object of type {group}/{version}, Kind={kind}"
                         )));
                     }
                 };

@@ -132,6 +132,7 @@ pub(crate) async fn make_token(app: &Arc<App>, call: &Call, target: &Target) -> 
         return Err(Status::service_unavailable("this server was given no key to sign tokens with"));
     };
     let mut request = Admission::of(app, call, target, "CREATE").sent(body::object(call, target)?).await?;
+    lifecycle::set_namespace(target.resource, &target.namespace, &mut request)?;
     if !["", target.name()].contains(&meta::name(&request)) {
         let why =
             format!("Invalid value: {:?}: must match the service account name if specified", meta::name(&request));
@@ -147,6 +148,12 @@ pub(crate) async fn make_token(app: &Arc<App>, call: &Call, target: &Target) -> 
     let account = find(app, "serviceaccounts", &target.namespace, target.name());
     let (account, bound) = tokio::join!(account, find_bound(app, &target.namespace, &wanted));
     let account = account?.ok_or_else(|| target.not_found())?;
+    let (meant, found) = (meta::uid(&request), meta::uid(&account));
+    if !["", found].contains(&meant) {
+        let why =
+            format!("the UID in the token request ({meant}) does not match the UID of the service account ({found})");
+        return Err(Status::conflict("authentication.k8s.io", sub.kind, target.name(), &why));
+    }
     let (object, runs_on) = bound?;
     if let Some(node) = node::name_of(&call.user).filter(|_| app.admits(Plugin::NodeRestriction)) {
         entitled::token(app, (&call.user, node), target, &wanted, object.as_ref()).await?;
