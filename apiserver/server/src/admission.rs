@@ -179,6 +179,8 @@ impl<'a> Admission<'a> {
         if target.sub.is_none() {
             call.warn(kinds::warnings::of(target.resource, old, new));
             call.warn(target.custom.iter().flat_map(|custom| custom.warnings(old, new)));
+        } else {
+            call.warn(kinds::warnings::of_status(target.resource, new));
         }
         entitled::check(app, call, target, old, new).await?;
         match node::name_of(&call.user).filter(|_| app.admits(Plugin::NodeRestriction)) {

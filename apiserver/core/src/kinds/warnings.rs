@@ -2,6 +2,8 @@
 //!
 //! Source: `WarningsOnCreate` and `WarningsOnUpdate` of each kind's strategy; `pkg/api/{pod,service,node}/warnings.go`.
 
+mod cluster;
+
 use std::collections::HashMap;
 
 use api::names;
@@ -13,6 +15,8 @@ use serde_json::Value;
 
 use super::validation::Seen;
 use crate::meta::{self, items, string_map, text};
+
+pub use cluster::of_status;
 
 /// Labels of nodes, and what is said of each.
 const OUTDATED_LABELS: [(&str, &str); 6] = [
@@ -70,6 +74,7 @@ pub fn of(resource: &Resource, old: &Value, new: &Value) -> Vec<String> {
             out.extend(meta::at(new, path).into_iter().flat_map(|pod| items(pod, "/spec/volumes")).filter_map(volume));
         }
     }
+    cluster::of(resource, old.is_null(), new, &mut out);
     match (resource.group, resource.name) {
         ("", "services") => service(&new["spec"], &mut out),
         ("", "persistentvolumes") => {
