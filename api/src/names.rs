@@ -294,26 +294,37 @@ pub fn address(text: &str) -> Vec<String> {
     let why = match text.parse() {
         Ok(IpAddr::V6(ip)) if ip.to_ipv4_mapped().is_some() => "must not be an IPv4-mapped IPv6 address",
         Ok(_) => return Vec::new(),
+        Err(_) if has_leading_zeros(text) => "must not have leading 0s",
         Err(_) => "must be a valid IP address, (e.g. 10.9.8.7 or 2001:db8::ffff)",
     };
     vec![why.to_owned()]
 }
 
+/// Whether it would be an address of IPv4 without them. Some programs read such numbers as octal (KEP-4858).
+fn has_leading_zeros(text: &str) -> bool {
+    let is_byte = |part: &str| part.parse::<u8>().is_ok() && !part.starts_with('+');
+    text.split('.').count() == 4 && text.split('.').all(is_byte) && text.parse::<IpAddr>().is_err()
+}
+
 /// Objections to a range of addresses.
 #[must_use]
 pub fn network(text: &str) -> Vec<String> {
-    let beyond = text.split_once('/').and_then(|(ip, prefix)| {
-        let (bits, width) = match ip.parse().ok()? {
-            IpAddr::V4(ip) => (u128::from(ip.to_bits()) << 96, 32),
-            IpAddr::V6(ip) => (ip.to_bits(), 128),
-        };
-        Some(bits.unbounded_shl(prefix.parse().ok().filter(|prefix| *prefix <= width)?))
-    });
-    match beyond {
-        Some(0) => Vec::new(),
-        Some(_) => vec!["must not have bits set beyond the prefix length".to_owned()],
-        None => vec!["must be a valid CIDR value, (e.g. 10.9.8.0/24 or 2001:db8::/64)".to_owned()],
-    }
+    let (ip, prefix) = text.split_once('/').unwrap_or((text, ""));
+    let beyond = |bits: u128, length: u32| {
+        if bits.unbounded_shl(length) == 0 { "" } else { "must not have bits set beyond the prefix length" }
+    };
+    let why = match (ip.parse(), prefix.parse().ok().filter(|_| !prefix.starts_with('+'))) {
+        (_, Some(_)) if has_leading_zeros(ip) || prefix.len() > 1 && prefix.starts_with('0') => {
+            "must not have leading 0s in IP or prefix length"
+        }
+        (Ok(IpAddr::V6(ip)), Some(..=128)) if ip.to_ipv4_mapped().is_some() => {
+            "must not have an IPv4-mapped IPv6 address"
+        }
+        (Ok(IpAddr::V4(ip)), Some(length @ ..=32)) => beyond(u128::from(ip.to_bits()) << 96, length),
+        (Ok(IpAddr::V6(ip)), Some(length @ ..=128)) => beyond(ip.to_bits(), length),
+        _ => "must be a valid CIDR value, (e.g. 10.9.8.0/24 or 2001:db8::/64)",
+    };
+    Vec::from_iter((!why.is_empty()).then(|| why.to_owned()))
 }
 
 /// `base` and five characters chosen by `random`; a long base is cut to leave room.
