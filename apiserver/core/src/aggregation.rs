@@ -135,6 +135,28 @@ pub fn identity(user: &User) -> Vec<(String, String)> {
     headers
 }
 
+/// Why nothing answers behind an APIService's Service, if that or its EndpointSlices tell: a reason and what is amiss.
+pub fn unbacked(reference: &Value, service: Option<&Value>, slices: &[Value]) -> Option<(&'static str, String)> {
+    let told = format!("service/{} in {}", meta::text(reference, "/name"), reference["namespace"]);
+    let Some(service) = service else { return Some(("ServiceNotFound", format!("{told} is not present"))) };
+    if service["spec"]["type"] != "ClusterIP" {
+        return None;
+    }
+    let Some(port) = meta::items(service, "/spec/ports").iter().find(|port| port["port"] == reference["port"]) else {
+        return Some(("ServicePortError", format!("{told} is not listening on port {}", reference["port"])));
+    };
+    if slices.is_empty() {
+        return Some(("EndpointsNotFound", format!("cannot find endpointslices for {told}")));
+    }
+    let name = meta::text(port, "/name");
+    let is_ready = |slice: &Value| {
+        meta::items(slice, "/ports").iter().any(|port| meta::text(port, "/name") == name)
+            && meta::items(slice, "/endpoints").iter().any(|one| one["conditions"]["ready"] != false)
+    };
+    let why = format!("endpointslices for {told} have no addresses with port name {name:?}");
+    (!slices.iter().any(is_ready)).then_some(("MissingEndpoints", why))
+}
+
 /// The status of an APIService that does its work, or why not: a reason and what happened. `None` if it says so already.
 pub fn status(service: &Value, judged: Result<(), (&str, String)>, now: &str) -> Option<Value> {
     let (status, reason, message) = match judged {

@@ -280,7 +280,17 @@ async fn list(
     group: &str,
     version: &str,
 ) -> Result<Vec<&'static Resource>, (&'static str, String)> {
-    let to = reach(app, service).await.map_err(|why| ("ServiceNotFound", why))?;
+    let reference = &service["spec"]["service"];
+    let fault = match proxy::with_slices(app, meta::text(reference, "/namespace"), meta::text(reference, "/name")).await
+    {
+        Ok((found, slices)) => aggregation::unbacked(reference, Some(&found), &slices),
+        Err(status) if status.code() == 404 => aggregation::unbacked(reference, None, &[]),
+        Err(status) => Some(("ServiceAccessError", status.to_string())),
+    };
+    if let Some(fault) = fault {
+        return Err(fault);
+    }
+    let to = reach(app, service).await.map_err(|why| ("FailedDiscoveryCheck", why))?;
     let path = format!("/apis/{group}/{version}");
     let failed = |why: String| {
         let place = format!("https://{}{path}", to.address);

@@ -142,16 +142,24 @@ async fn node(app: &App, named: &Named<'_>) -> Result<Destination, Status> {
     }
 }
 
-/// One of a service's endpoints that take requests.
-async fn service(app: &App, namespace: &str, named: &Named<'_>) -> Result<Destination, Status> {
+/// A service and its EndpointSlices.
+pub(crate) async fn with_slices(app: &App, namespace: &str, name: &str) -> Result<(Value, Vec<Value>), Status> {
     let (Some(services), Some(slices)) =
         (resources::find("", "v1", "services"), resources::find("discovery.k8s.io", "v1", "endpointslices"))
     else {
         return Err(Status::internal("the schema has no services"));
     };
-    let target = Target::of(services, namespace, named.name);
+    let target = Target::of(services, namespace, name);
     let found = app.storage.get(&target.key()).await.map_err(storage_status)?.ok_or_else(|| target.not_found())?;
-    let service = read::decode(services, &found)?;
+    let query = Query::parse(&format!("labelSelector=kubernetes.io/service-name%3D{name}"));
+    let listed = read::collect(app, &Target::of(slices, namespace, ""), &ListOptions::parse(&query, false)?).await?;
+    let slices = listed.items.iter().map(|found| read::decode(slices, found)).collect::<Result<_, _>>()?;
+    Ok((read::decode(services, &found)?, slices))
+}
+
+/// One of a service's endpoints that take requests.
+async fn service(app: &App, namespace: &str, named: &Named<'_>) -> Result<Destination, Status> {
+    let (service, slices) = with_slices(app, namespace, named.name).await?;
     let ports = meta::items(&service, "/spec/ports");
     // A number is the service's own; endpoints know its name.
     let port = match named.port.parse::<u64>() {
@@ -162,9 +170,6 @@ async fn service(app: &App, namespace: &str, named: &Named<'_>) -> Result<Destin
             meta::text(port.ok_or_else(|| Status::service_unavailable(none()))?, "/name")
         }
     };
-    let query = Query::parse(&format!("labelSelector=kubernetes.io/service-name%3D{}", named.name));
-    let listed = read::collect(app, &Target::of(slices, namespace, ""), &ListOptions::parse(&query, false)?).await?;
-    let slices: Vec<Value> = listed.items.iter().map(|found| read::decode(slices, found)).collect::<Result<_, _>>()?;
     let ready: Vec<(&str, u16)> = slices.iter().flat_map(|slice| ready(slice, port)).collect();
     if ready.is_empty() {
         return Err(Status::service_unavailable(format!("no endpoints available for service {:?}", named.name)));

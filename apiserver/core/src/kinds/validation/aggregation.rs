@@ -33,9 +33,16 @@ pub(super) fn check(service: &Value, causes: &mut Causes) {
         }
     }
     let Some(server) = spec.get("service") else {
-        for field in ["caBundle", "insecureSkipTLSVerify"].into_iter().filter(|field| spec.get(*field).is_some()) {
-            let why = format!("local APIServices may not have {field}");
-            causes.invalid(format_args!("spec.{field}"), &spec[field], &why);
+        if let Some(bundle) = spec["caBundle"].as_str() {
+            let size = format!("{} bytes", super::decoded_len(bundle));
+            causes.invalid("spec.caBundle", &size.into(), "local APIServices may not have a caBundle");
+        }
+        if spec["insecureSkipTLSVerify"] == true {
+            causes.invalid(
+                "spec.insecureSkipTLSVerify",
+                &true.into(),
+                "local APIServices may not have insecureSkipTLSVerify",
+            );
         }
         return;
     };
@@ -48,5 +55,13 @@ pub(super) fn check(service: &Value, causes: &mut Causes) {
     }
     if spec["insecureSkipTLSVerify"] == true && spec.get("caBundle").is_some() {
         causes.invalid("spec.insecureSkipTLSVerify", &true.into(), "may not be true if caBundle is present");
+    }
+}
+
+pub(super) fn status(status: &Value, causes: &mut Causes) {
+    const STATES: &[&str] = &["True", "False", "Unknown"];
+    let states = meta::items(status, "/conditions").iter().map(|condition| text(condition, "/status"));
+    for (index, state) in states.enumerate().filter(|(_, state)| !STATES.contains(state)) {
+        causes.unsupported(format_args!("status.conditions[{index}].status"), state, STATES);
     }
 }
