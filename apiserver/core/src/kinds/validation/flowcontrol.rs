@@ -32,13 +32,14 @@ pub(super) const LINES: &[Line] = &[
     ("ResourcePolicyRule", "", Whole(resources)),
     ("NonResourcePolicyRule", "verbs", Must("verbs must contain at least one value")),
     ("NonResourcePolicyRule", "nonResourceURLs", Must("nonResourceURLs must contain at least one value")),
-    ("NonResourcePolicyRule", "nonResourceURLs", Text(url)),
+    ("NonResourcePolicyRule", "", Whole(urls)),
     ("NonResourcePolicyRule", "", Whole(verbs)),
     ("PriorityLevelConfigurationSpec", "type", One(&["Exempt", "Limited"])),
     ("PriorityLevelConfigurationSpec", "", Whole(level)),
     ("LimitedPriorityLevelConfiguration", "lendablePercent", Within(0, 100)),
     ("LimitedPriorityLevelConfiguration", "", Whole(shares)),
     ("ExemptPriorityLevelConfiguration", "lendablePercent", Within(0, 100)),
+    ("ExemptPriorityLevelConfiguration", "", Whole(shares)),
     ("LimitResponse", "type", One(&["Queue", "Reject"])),
     ("LimitResponse", "", Whole(response)),
     ("QueuingConfiguration", "", Whole(queues)),
@@ -82,6 +83,17 @@ fn any_or_account(name: &str) -> Vec<String> {
     if name == "*" { Vec::new() } else { names::dns1123_subdomain(name) }
 }
 
+fn urls(rule: &Value, place: &Place<'_>, causes: &mut Causes) {
+    let all = items(rule, "/nonResourceURLs");
+    if all.len() > 1 && all.iter().any(|one| one == "*") {
+        let why = "if '*' is present, must not specify other non-resource URLs";
+        return causes.invalid(place.field("nonResourceURLs"), &all.into(), why);
+    }
+    for (index, one) in all.iter().filter_map(Value::as_str).enumerate() {
+        causes.invalid_text(place.item("nonResourceURLs", index), one, url(one));
+    }
+}
+
 fn url(url: &str) -> Vec<String> {
     match url {
         "" => vec!["must not be empty".to_owned()],
@@ -89,7 +101,7 @@ fn url(url: &str) -> Vec<String> {
         url if !url.starts_with('/') => vec!["must start with slash".to_owned()],
         url if url.contains(' ') => vec!["must not contain white-space".to_owned()],
         url if url.contains("//") => vec!["must not contain double slash".to_owned()],
-        url if url.trim_end_matches('*').contains('*') => {
+        url if url.strip_suffix("/*").unwrap_or(url).contains('*') => {
             vec!["wildcard can only do suffix matching".to_owned()]
         }
         _ => Vec::new(),
@@ -126,7 +138,8 @@ fn resources(rule: &Value, place: &Place<'_>, causes: &mut Causes) {
         let why = "resource rules that are not cluster scoped must supply at least one namespace";
         causes.required(place.field("namespaces"), why);
     }
-    for (index, name) in namespaces.iter().filter_map(Value::as_str).enumerate().filter(|(_, name)| *name != "*") {
+    let is_any = namespaces.iter().any(|name| name == "*");
+    for (index, name) in namespaces.iter().filter_map(Value::as_str).enumerate().filter(|_| !is_any) {
         for objection in names::dns1123_label(name) {
             let why = format!("each member of this list must be '*' or a DNS-1123 label; {objection}");
             causes.invalid(place.item("namespaces", index), &name.into(), &why);
@@ -135,12 +148,12 @@ fn resources(rule: &Value, place: &Place<'_>, causes: &mut Causes) {
 }
 
 fn level(spec: &Value, place: &Place<'_>, causes: &mut Causes) {
-    match (text(spec, "/type"), spec.get("limited"), spec.get("exempt")) {
-        ("Limited", None, _) => causes.required(place.field("limited"), "must not be empty when type is Limited"),
-        ("Limited", _, Some(_)) => {
-            causes.forbidden(place.field("exempt"), "must be nil if the type is Limited");
-        }
-        ("Exempt", Some(_), _) => causes.forbidden(place.field("limited"), "must be nil if the type is not Limited"),
+    if spec["type"] == "Limited" && spec.get("exempt").is_some() {
+        causes.forbidden(place.field("exempt"), "must be nil if the type is Limited");
+    }
+    match (text(spec, "/type"), spec.get("limited")) {
+        ("Limited", None) => causes.required(place.field("limited"), "must not be empty when type is Limited"),
+        ("Exempt", Some(_)) => causes.forbidden(place.field("limited"), "must be nil if the type is not Limited"),
         _ => {}
     }
 }
@@ -191,13 +204,27 @@ fn queues(config: &Value, place: &Place<'_>, causes: &mut Causes) {
 
 /// Bits that it takes to draw so many of so many in order. Source: `shufflesharding.RequiredEntropyBits`.
 fn entropy_bits(deck: i64, hand: i64) -> f64 {
-    // Each draw has more than half a bit once the deck has two: sixty bits are reached long before the hand's end.
-    (deck - hand + 1..=deck).rev().take(1000).map(|cards| (cards as f64).log2()).sum::<f64>().ceil()
+    ((deck as f64).log2() * hand as f64).ceil()
 }
 
 /// Without these, administrators could be locked out and some requests would have no level.
 pub(super) fn mandatory(resource: &Resource, object: &Value, causes: &mut Causes) {
     let name = text(object, "/metadata/name");
+    let spec = &object["spec"];
+    if name != "exempt" && spec["matchingPrecedence"] == 1 {
+        causes.invalid(
+            "spec.matchingPrecedence",
+            &1.into(),
+            "only the schema named 'exempt' may have matchingPrecedence 1",
+        );
+    }
+    if resource.name != "flowschemas" && (name == "exempt") != (spec["type"] == "Exempt") {
+        causes.invalid("spec.type", &spec["type"], "must be 'Exempt' if and only if `name` is 'exempt'");
+        if name == "exempt" {
+            let why = "spec of 'exempt' except the 'spec.exempt' field must equal the fixed value";
+            causes.invalid("spec", spec, why);
+        }
+    }
     // What the exempt level lends may be set.
     if name != "catch-all" && (name, resource.name) != ("exempt", "flowschemas") {
         return;
