@@ -26,7 +26,7 @@ use kube_cel::cel::parser::{Expression, Parser};
 use parking_lot::Mutex;
 
 pub(crate) use self::eval::Scope;
-pub(crate) use self::types::Type;
+pub(crate) use self::types::{Type, has_type};
 pub(crate) use self::value::{Made, Val};
 
 /// In Kubernetes' units: reading a variable or a field costs one.

@@ -8,6 +8,7 @@ mod check;
 pub mod conversion;
 mod definition;
 pub(crate) mod format;
+mod keywords;
 mod rules;
 pub mod schema;
 mod structural;
@@ -15,7 +16,7 @@ mod structural;
 mod tests;
 
 pub use definition::{accept_names, left_versions, misnamed, validate};
-pub(crate) use definition::{complete, note_storage_version};
+pub(crate) use definition::{complete, kind_name, note_storage_version};
 
 use std::sync::Arc;
 
@@ -217,6 +218,7 @@ impl Version {
             causes.push(Cause::worded("<nil>", UNCHECKED));
         }
         if causes.is_empty() {
+            schema::round(object);
             return Ok(());
         }
         Err(Status::invalid(self.resource.group, self.resource.kind, meta::name(object), causes))

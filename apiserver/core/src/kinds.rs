@@ -16,7 +16,7 @@ mod workload;
 pub(crate) use pod::APP_ARMOR;
 pub use pod::bind;
 pub use service::{Ranges, cluster_ips, next_node_port, node_ports, set_cluster_ip, settle, wanted_cluster_ips};
-pub(crate) use validation::{changed, created};
+pub(crate) use validation::{Seen, changed, created, embedded};
 
 use api::resources::Resource;
 use serde_json::{Value, json};

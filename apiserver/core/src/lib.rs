@@ -43,6 +43,7 @@ pub mod storage_form;
 pub mod stored;
 pub mod table;
 pub mod token;
+mod url;
 pub mod usage;
 pub mod user;
 pub mod zpages;

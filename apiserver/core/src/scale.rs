@@ -74,10 +74,18 @@ pub fn replicas_path(resource: &Resource) -> &'static str {
 
 /// What of a custom resource a Scale could not show.
 pub(crate) fn faults(resource: &Resource, object: &Value) -> impl Iterator<Item = Cause> {
-    custom(resource).into_iter().flat_map(|scale| [scale.spec, scale.status]).filter_map(|path| {
-        let wrong = meta::at(object, path)
-            .filter(|replicas| replicas.as_u64().is_none_or(|replicas| i32::try_from(replicas).is_err()))?;
-        Some(Cause::worded(path.replace('/', "."), format!("Invalid value: {wrong}: should be a non-negative integer")))
+    let paths = custom(resource)
+        .into_iter()
+        .flat_map(|scale| [(scale.spec, true), (scale.status, true), (scale.selector, false)]);
+    paths.filter(|(path, _)| !path.is_empty()).filter_map(|(path, is_count)| {
+        let value = meta::at(object, path)?;
+        let why = match (is_count, value.as_u64().map(i32::try_from)) {
+            (true, None) => "should be a non-negative integer",
+            (true, Some(Err(_))) => "should be less than or equal to 2147483647",
+            (false, _) if !value.is_string() => "should be a string",
+            _ => return None,
+        };
+        Some(Cause::worded(path.replace('/', "."), format!("Invalid value: {value}: {why}")))
     })
 }
 

@@ -14,6 +14,7 @@ use super::types::{self, Type, Use, undeclared};
 use super::value::TYPES;
 use super::value::Val;
 use super::{Macro, descend, functions, ident, parse, parts};
+use crate::custom::schema::EITHER;
 use crate::{meta, pattern};
 
 /// What has no bound of its own has that of a request.
@@ -39,6 +40,7 @@ impl<'a> Known<'a> {
         let size = match ty.name {
             _ if schema.is_null() || schema.get("enum").is_some() => 1.0,
             "string" => most("maxLength").map_or(REQUEST_BYTES - 2.0, |characters| characters * 4.0),
+            "dyn" if schema[EITHER] == true => most("maxLength").unwrap_or(REQUEST_BYTES - 2.0),
             "list" => most("maxItems").unwrap_or_else(|| occurrences(&schema["items"]) - 1.0),
             "map" => most("maxProperties")
                 .unwrap_or_else(|| REQUEST_BYTES / (bytes_min(&schema["additionalProperties"]) + 6.0) - 1.0),
@@ -233,7 +235,7 @@ fn call<'a>(call: &CallExpr, variables: Variables<'_, 'a>) -> Result<Known<'a>, 
         _ => {}
     }
     let cost = args.iter().map(|arg| arg.cost).sum::<f64>() + cost(&name, &args);
-    Ok(if name == "_[_]" { Known::of(ty, cost) } else { Known { ty, size: 1.0, cost } })
+    Ok(if name == "_[_]" { Known::of(ty, cost) } else { Known { ty, size: size(&name, &args), cost } })
 }
 
 /// The list that `format` gets, whose values may be of any types that its text takes.
@@ -273,6 +275,19 @@ fn fits(template: &str, values: &[Known<'_>]) -> Result<(), String> {
     Ok(())
 }
 
+/// Of a call's value.
+fn size(name: &str, args: &[Known<'_>]) -> f64 {
+    match (name, args) {
+        ("_+_", [one, other]) if matches!(one.ty.name, "string" | "list") => one.size + other.size,
+        // CEL for Go knows no bound of it.
+        ("string", [number]) if matches!(number.ty.name, "int" | "uint" | "double") => u64::MAX as f64,
+        ("_?_:_", [_, then, otherwise]) => then.size.max(otherwise.size),
+        ("lowerAscii" | "upperAscii" | "substring" | "trim" | "replace" | "find", [text, ..])
+        | ("split", [text, _]) => text.size,
+        _ => 1.0,
+    }
+}
+
 /// Of a call, beyond that of all its arguments.
 fn cost(name: &str, args: &[Known<'_>]) -> f64 {
     let passed = |text: &Known<'_>| (text.size / 10.0).floor().max(1.0);
@@ -281,8 +296,21 @@ fn cost(name: &str, args: &[Known<'_>]) -> f64 {
         ("_&&_" | "_||_", _) => 0.0,
         ("_==_" | "_!=_" | "_<_" | "_<=_" | "_>_" | "_>=_", [one, other]) => (one.size.min(other.size) / 10.0).floor(),
         ("@in", [_, list]) if list.ty.name == "list" => list.size,
-        ("matches", [text, pattern]) => passed(text) * (pattern.size / 4.0).ceil(),
+        ("matches" | "find" | "findAll", [text, pattern, ..]) => passed(text) * (pattern.size / 4.0).ceil(),
         ("contains", [text, part]) => passed(text) * passed(part),
+        ("startsWith" | "endsWith", [_, part]) => passed(part),
+        ("_+_", [one, other]) if one.ty.name == "string" => ((one.size + other.size) / 10.0).ceil(),
+        ("isSorted" | "sum" | "min" | "max" | "indexOf" | "lastIndexOf", [list, ..]) if list.ty.name == "list" => {
+            let element = Known::of(list.ty.inner(), 0.0);
+            list.size * if element.ty.name == "string" { passed(&element) } else { 1.0 }
+        }
+        ("lowerAscii" | "upperAscii" | "substring" | "trim" | "indexOf" | "lastIndexOf", [text, ..])
+        | ("url" | "ip" | "isIP" | "cidr" | "isCIDR" | "quantity" | "isQuantity" | "semver" | "isSemver", [text]) => {
+            passed(text)
+        }
+        ("split" | "replace" | "ip.isCanonical", [text, ..]) => (text.size / 5.0).floor(),
+        ("sets.contains" | "sets.intersects", [one, other]) => one.size * other.size,
+        ("sets.equivalent", [one, other]) => 2.0 * one.size * other.size,
         _ => 1.0,
     }
 }

@@ -101,6 +101,14 @@ impl Meter {
         }
         Ok(match (name, &args[..]) {
             ("!_", [value]) => Val::plain(!value.holds()?),
+            ("_==_", [whole, Val::Plain(plain)]) if whole.is_structured() && *plain != Cel::Null => {
+                return Err(NO_OVERLOAD.to_owned());
+            }
+            ("@in", [key, map]) | ("_[?_]", [map, key])
+                if map.is_structured() && map.type_name() == "map" && key.as_str().is_none() =>
+            {
+                return Err(NO_OVERLOAD.to_owned());
+            }
             ("_==_" | "_!=_", [one, other]) => Val::plain(self.equal(one, other)? == (name == "_==_")),
             ("@in", [key, map]) if map.type_name() == "map" => Val::plain(map.at(key).is_some()),
             ("@in", [element, list]) => Val::plain(self.is_in(element, list)?),

@@ -9,6 +9,7 @@ use std::sync::LazyLock;
 use serde_json::Value;
 
 use super::value::unescaped;
+use crate::custom::schema::{EITHER, EMBEDDED};
 use crate::meta;
 
 /// Parts of a type that are told apart: each `.map(x, {x: x})` would double them.
@@ -72,6 +73,21 @@ pub(super) fn result<'a>(name: &str, used: Use, arguments: &[Type<'a>]) -> Resul
     })
 }
 
+/// Whether expressions see the values of a schema: not those that may be anything, nor lists and maps of them.
+pub(crate) fn has_type(schema: &Value) -> bool {
+    match meta::text(schema, "/type") {
+        "" => schema[EITHER] == true,
+        "array" => has_type(&schema["items"]),
+        _ => schema.get("additionalProperties").filter(|values| values.is_object()).is_none_or(has_type),
+    }
+}
+
+/// Whether it is a resource's and leaves out some of what all have: then expressions see just that of it.
+fn is_implicit(schema: &Value) -> bool {
+    let common = ["/apiVersion", "/kind", "/metadata/properties/name", "/metadata/properties/generateName"];
+    schema[EMBEDDED] == true && common.iter().any(|path| meta::at(&schema["properties"], path).is_none())
+}
+
 pub(super) fn undeclared(name: &str) -> String {
     format!("undeclared reference to '{name}' (in container '')")
 }
@@ -118,7 +134,7 @@ impl<'a> Type<'a> {
     /// Source: apiserver `pkg/cel/common/schemas.go`.
     pub(crate) fn of(schema: &'a Value) -> Self {
         let ty = match (meta::text(schema, "/type"), meta::text(schema, "/format")) {
-            _ if schema["x-kubernetes-int-or-string"] == true => Self::DYN,
+            _ if schema[EITHER] == true => Self::DYN,
             ("boolean", _) => Self::named("bool"),
             ("integer", _) => Self::named("int"),
             ("number", _) => Self::named("double"),
@@ -175,15 +191,27 @@ impl<'a> Type<'a> {
             _ if self.is_any() => Ok(Self::ANY),
             "dyn" | "_" | "map" => Ok(self.inner()),
             "optional" => Ok(Self::generic("optional", [self.inner().field(name)?])),
-            "object" => match self.schema["properties"].get(&*unescaped(name)) {
-                // Resources have these whatever their schemas say.
-                _ if name == "metadata" => Ok(Self::DYN),
-                None if matches!(name, "apiVersion" | "kind") => Ok(Self::named("string")),
-                property => property.map(Self::of).ok_or_else(undefined),
+            "object" => match name {
+                "metadata" if is_implicit(self.schema) => Ok(Self::named("Metadata")),
+                "apiVersion" | "kind" if is_implicit(self.schema) => Ok(Self::named("string")),
+                _ => {
+                    let property = self.schema["properties"].get(&*unescaped(name));
+                    property.filter(|property| has_type(property)).map(Self::of).ok_or_else(undefined)
+                }
             },
+            "Device" => {
+                result(name, Use::Field, std::slice::from_ref(self)).map(Self::of_device).map_err(|_| undefined())
+            }
             _ if self.may_be_null() => result(name, Use::Field, std::slice::from_ref(self)).map_err(|_| undefined()),
             _ => Err(format!("type '{self}' does not support field selection")),
         }
+    }
+
+    /// With the bound that a device's maps have.
+    fn of_device(self) -> Self {
+        static ENTRIES: LazyLock<Value> = LazyLock::new(|| serde_json::json!({"maxProperties": 32}));
+        let schema = if self.name == "map" { &*ENTRIES } else { self.schema };
+        Self { name: self.name, parameters: self.parameters.into_iter().map(Self::of_device).collect(), schema }
     }
 
     fn may_be_null(&self) -> bool {

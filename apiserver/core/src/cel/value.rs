@@ -136,6 +136,11 @@ impl<'a> Val<'a> {
         }
     }
 
+    /// Whether it is a list or a map that has a schema: those fail at an operand of another type, where others say no.
+    pub(super) fn is_structured(&self) -> bool {
+        matches!(self, Self::Json(Value::Array(_) | Value::Object(_), schema) if !schema.is_null())
+    }
+
     /// Whether it is a list whose order means nothing.
     pub(super) fn is_unordered(&self) -> bool {
         matches!(self, Self::Json(_, schema) if matches!(schema["x-kubernetes-list-type"].as_str(), Some("set" | "map")))

@@ -2,14 +2,15 @@
 //!
 //! Source: `kube-openapi/pkg/validation`, `apiextensions-apiserver/pkg/apiserver/{validation,schema/listtype}`.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 
 use api::status::Cause;
 use serde_json::Value;
 
 use super::format;
-use super::schema::{below, is, member, with_past};
-use crate::pattern;
+use super::schema::{self, EITHER, EMBEDDED, below, is, member, with_past};
+use crate::meta::{items, text};
+use crate::{kinds, pattern};
 
 /// What is wrong with a value at a path. What is as it was in `old` may stay so, whatever the schema has become (KEP-4008).
 pub(super) fn faults(schema: &Value, value: &Value, old: Option<&Value>, path: &str) -> Vec<Cause> {
@@ -22,20 +23,11 @@ struct Checker {
     causes: Vec<Cause>,
 }
 
-fn shown(value: &Value) -> String {
-    match value {
-        Value::Object(_) => "\"object\"".to_owned(),
-        Value::Array(_) => "\"array\"".to_owned(),
-        Value::Null => "\"null\"".to_owned(),
-        scalar => scalar.to_string(),
-    }
-}
-
 fn type_of(value: &Value) -> &'static str {
     match value {
         Value::Null => "null",
         Value::Bool(_) => "boolean",
-        Value::Number(number) if number.is_f64() && number.as_f64().is_some_and(|n| n.fract() != 0.0) => "number",
+        Value::Number(number) if number.is_f64() && schema::whole(number).is_none() => "number",
         Value::Number(_) => "integer",
         Value::String(_) => "string",
         Value::Array(_) => "array",
@@ -59,15 +51,21 @@ impl Checker {
 
     /// `spec.n: Invalid value: 7: spec.n in body should be …`
     fn invalid(&mut self, path: &str, value: &Value, why: &str) {
-        self.tell("FieldValueInvalid", path, format!("Invalid value: {}: {path} in body {why}", shown(value)));
+        self.tell("FieldValueInvalid", path, format!("Invalid value: {value}: {path} in body {why}"));
     }
 
     fn value(&mut self, schema: &Value, value: &Value, old: Option<&Value>, path: &str) {
-        if old == Some(value) || value.is_null() && is(schema, "nullable") {
+        if old == Some(value) {
             return;
         }
-        if !self.has_type(schema, value, path) {
+        let is_typed = !(value.is_null() && is(schema, "nullable")) && self.has_type(schema, value, path);
+        self.listed(items(schema, "/enum"), value, path);
+        if !is_typed {
             return;
+        }
+        if is(schema, EMBEDDED) {
+            let found = kinds::embedded(value).into_iter();
+            self.causes.extend(found.map(|cause| if path.is_empty() { cause } else { cause.below(path) }));
         }
         match value {
             Value::Object(map) => self.members(schema, map, old, path),
@@ -76,19 +74,28 @@ impl Checker {
             Value::Number(_) => self.number(schema, value, path),
             _ => {}
         }
-        if let Some(Value::Array(allowed)) = schema.get("enum")
-            && !allowed.contains(value)
-        {
-            let all: Vec<String> = allowed.iter().map(shown).collect();
-            let message = format!("Unsupported value: {}: supported values: {}", shown(value), all.join(", "));
-            self.tell("FieldValueNotSupported", path, message);
-        }
         self.junctors(schema, value, path);
+    }
+
+    fn listed(&mut self, allowed: &[Value], value: &Value, path: &str) {
+        let is_it = |one: &Value| one == value || (one.is_f64() || value.is_f64()) && one.as_f64() == value.as_f64();
+        if !allowed.is_empty() && !allowed.iter().any(is_it) {
+            let quoted = |one: &Value| if one.is_string() { one.to_string() } else { format!("{:?}", one.to_string()) };
+            let all = Vec::from_iter(allowed.iter().map(quoted)).join(", ");
+            self.tell("FieldValueNotSupported", path, format!("Unsupported value: {value}: supported values: {all}"));
+        }
+    }
+
+    fn at_most(&mut self, most: Option<usize>, count: usize, path: &str) {
+        if let Some(most) = most.filter(|most| count > *most) {
+            let what = if most == 1 { "item" } else { "items" };
+            self.tell("FieldValueTooMany", path, format!("Too many: {count}: must have at most {most} {what}"));
+        }
     }
 
     fn has_type(&mut self, schema: &Value, value: &Value, path: &str) -> bool {
         let found = type_of(value);
-        if is(schema, "x-kubernetes-int-or-string") {
+        if is(schema, EITHER) {
             if !matches!(found, "integer" | "string") {
                 self.wrong_type(path, value, "integer,string");
             }
@@ -110,29 +117,27 @@ impl Checker {
 
     fn members(&mut self, schema: &Value, map: &serde_json::Map<String, Value>, old: Option<&Value>, path: &str) {
         let place = |name: &str| below(path, name);
-        let of_resources = ["apiVersion", "kind"].into_iter().filter(|_| is(schema, "x-kubernetes-embedded-resource"));
-        for name in schema["required"].as_array().into_iter().flatten().filter_map(Value::as_str).chain(of_resources) {
+        for name in schema["required"].as_array().into_iter().flatten().filter_map(Value::as_str) {
             if !map.contains_key(name) {
                 self.tell("FieldValueRequired", &place(name), "Required value".to_owned());
             }
         }
-        if let Some(most) = count(schema, "maxProperties").filter(|most| map.len() > *most) {
-            self.tell("FieldValueTooMany", path, format!("Too many: {}: must have at most {most} items", map.len()));
-        }
+        self.at_most(count(schema, "maxProperties"), map.len(), path);
         if let Some(least) = count(schema, "minProperties").filter(|least| map.len() < *least) {
             self.invalid(path, &map.len().into(), &format!("should have at least {least} properties"));
         }
         for (name, inner) in map {
             if let Some(known) = member(schema, name) {
                 self.value(known, inner, old.and_then(|old| old.get(name)), &place(name));
+            } else if schema["additionalProperties"] == false {
+                let why = format!("Invalid value: {name:?}: {path}.{name} in body is a forbidden property");
+                self.tell("FieldValueInvalid", path, why);
             }
         }
     }
 
     fn elements(&mut self, schema: &Value, list: &[Value], old: Option<&Value>, path: &str) {
-        if let Some(most) = count(schema, "maxItems").filter(|most| list.len() > *most) {
-            self.tell("FieldValueTooMany", path, format!("Too many: {}: must have at most {most} items", list.len()));
-        }
+        self.at_most(count(schema, "maxItems"), list.len(), path);
         if let Some(least) = count(schema, "minItems").filter(|least| list.len() < *least) {
             self.invalid(path, &list.len().into(), &format!("should have at least {least} items"));
         }
@@ -155,10 +160,10 @@ impl Checker {
             }
             _ => None,
         };
-        let mut seen = BTreeSet::new();
+        let mut seen = BTreeMap::new();
         for (index, element) in list.iter().enumerate() {
             let Some(identity) = identity(element) else { return };
-            if !seen.insert(identity.clone()) {
+            if *seen.entry(identity.clone()).and_modify(|times| *times += 1).or_insert(1) == 2 {
                 self.tell("FieldValueDuplicate", &format!("{path}[{index}]"), format!("Duplicate value: {identity}"));
             }
         }
@@ -168,17 +173,15 @@ impl Checker {
         let length = text.chars().count();
         if let Some(most) = count(schema, "maxLength").filter(|most| length > *most) {
             self.tell("FieldValueTooLong", path, format!("Too long: may not be more than {most} bytes"));
-        }
-        if let Some(least) = count(schema, "minLength").filter(|least| length < *least) {
+        } else if let Some(least) = count(schema, "minLength").filter(|least| length < *least) {
             self.invalid(path, value, &format!("should be at least {least} chars long"));
-        }
-        if let Some(pattern) = schema.get("pattern").and_then(Value::as_str)
+        } else if let Some(pattern) = schema.get("pattern").and_then(Value::as_str)
             && !pattern::compile(pattern).is_ok_and(|regex| regex.is_match(text))
         {
             self.invalid(path, value, &format!("should match '{pattern}'"));
         }
         let format = schema.get("format").and_then(Value::as_str).unwrap_or("");
-        if !format::holds(format, text) {
+        if format::test(format).is_some_and(|holds| !holds(text)) {
             self.tell(
                 "FieldValueTypeInvalid",
                 path,
@@ -210,9 +213,9 @@ impl Checker {
             self.invalid(path, value, &format!("should be a multiple of {}", shown(factor)));
         }
         let format = schema.get("format").and_then(Value::as_str).unwrap_or("");
-        let outgrown = match format {
-            "int32" if value.as_i64().is_none_or(|n| i32::try_from(n).is_err()) => "integer",
-            "float" if found.abs() > f64::from(f32::MAX) => "number",
+        let outgrown = match (text(schema, "/type"), format) {
+            (ty @ "integer", "int32") if i32::try_from(found as i64).is_err() => ty,
+            (ty @ "number", "float") if found.abs() > f64::from(f32::MAX) => ty,
             _ => return,
         };
         // Kubernetes names the field, and blames none.
@@ -229,6 +232,7 @@ impl Checker {
             let failed: Vec<Vec<Cause>> = failed.filter(|faults| !faults.is_empty()).collect();
             let kept = branches.len() - failed.len();
             let why = match (junctor, kept, failed.len()) {
+                ("allOf", 0, 1..) => "must validate all the schemas (allOf). None validated".to_owned(),
                 ("allOf", _, 1..) => "must validate all the schemas (allOf)".to_owned(),
                 ("anyOf", 0, 1..) => "must validate at least one schema (anyOf)".to_owned(),
                 ("oneOf", 0, 1..) => "must validate one and only one schema (oneOf). Found none valid".to_owned(),

@@ -2,12 +2,15 @@
 //!
 //! Source: `apiextensions-apiserver/pkg/{apis/apiextensions/validation,controller/{status,establish}}`.
 
+use std::collections::HashSet;
+
 use api::names;
 use api::status::Cause;
 use serde_json::{Value, json};
 
-use super::structural;
-use crate::meta;
+use super::{keywords, schema, structural};
+use crate::kinds::Seen;
+use crate::{meta, url};
 
 /// Fills in what follows from a definition's names and versions.
 pub(crate) fn complete(definition: &mut Value) {
@@ -87,11 +90,15 @@ fn conversion(spec: &Value, causes: &mut Vec<Cause>) {
         let why =
             "cannot set to true, set x-kubernetes-preserve-unknown-fields to true in spec.versions[*].schema instead";
         refuse("preserveUnknownFields", &format!("Invalid value: true: {why}"));
-        if is_hooked {
+        if schema::all_of(spec).any(|part| !part["default"].is_null()) {
             refuse(
-                "conversion.strategy",
-                r#"Invalid value: "Webhook": must be None if spec.preserveUnknownFields is true"#,
+                "preserveUnknownFields",
+                "Invalid value: true: must be false in order to use defaults in the schema",
             );
+        }
+        if let Some(strategy) = spec["conversion"].get("strategy").filter(|strategy| *strategy != "None") {
+            let why = format!("Invalid value: {strategy}: must be None if spec.preserveUnknownFields is true");
+            refuse("conversion.strategy", &why);
         }
     }
     for (field, told) in [
@@ -99,6 +106,7 @@ fn conversion(spec: &Value, causes: &mut Vec<Cause>) {
         ("conversionReviewVersions", "conversion.conversionReviewVersions"),
     ] {
         match (is_hooked, spec["conversion"]["webhook"].get(field).filter(|said| **said != json!([]))) {
+            (true, None) if field != "clientConfig" => refuse(told, "Required value"),
             (true, None) => refuse(told, "Required value: required when strategy is set to Webhook"),
             (false, Some(_)) => refuse(told, "Forbidden: should not be set when strategy is not set to Webhook"),
             _ => {}
@@ -123,12 +131,7 @@ pub fn validate(definition: &Value) -> Vec<Cause> {
     let mut causes = Vec::new();
     let text = |path: &str| meta::text(definition, path);
     let group = text("/spec/group");
-    let approved =
-        meta::string_map(definition, "/metadata/annotations").any(|(k, _)| k == "api-approved.kubernetes.io");
-    if (group.ends_with(".k8s.io") || group.ends_with(".kubernetes.io")) && !approved {
-        let why = "Required value: protected groups must have approval annotation \"api-approved.kubernetes.io\", see https://github.com/kubernetes/enhancements/pull/1111";
-        causes.push(cause("FieldValueRequired", "metadata.annotations[api-approved.kubernetes.io]", why));
-    }
+    causes.extend(unapproved(definition));
     if group.is_empty() {
         causes.push(cause("FieldValueRequired", "spec.group", "Required value"));
     } else {
@@ -146,10 +149,31 @@ pub fn validate(definition: &Value) -> Vec<Cause> {
     causes
 }
 
+/// Who defines something in one of Kubernetes' own groups says where that was agreed on.
+fn unapproved(definition: &Value) -> Option<Cause> {
+    const KEY: &str = "api-approved.kubernetes.io";
+    let group = format!(".{}", meta::text(definition, "/spec/group"));
+    let must = format!("protected groups must have approval annotation {KEY:?}");
+    let why = match definition["metadata"]["annotations"][KEY].as_str().unwrap_or("") {
+        _ if !group.ends_with(".k8s.io") && !group.ends_with(".kubernetes.io") => return None,
+        "" => format!("Required value: {must}"),
+        said if said.starts_with("unapproved") => return None,
+        said if url::parse(said).is_ok_and(|url| !url.scheme.is_empty() && !url.host.is_empty()) => return None,
+        said => format!("Invalid value: {said:?}: {must} with either a URL or a reason starting with \"unapproved\""),
+    };
+    let why = format!("{why}, see https://github.com/kubernetes/enhancements/pull/1111");
+    Some(Cause::worded(format!("metadata.annotations[{KEY}]"), why))
+}
+
+/// Objections to the name of a kind, which may have capitals.
+pub(crate) fn kind_name(kind: &str) -> Vec<String> {
+    let why = names::dns1035_label(&kind.to_lowercase()).join(",");
+    Vec::from_iter((!why.is_empty()).then(|| format!("may have mixed case, but should otherwise match: {why}")))
+}
+
 fn invalid(place: impl Into<String>, value: &str, objections: Vec<String>, causes: &mut Vec<Cause>) {
-    let place = place.into();
-    for objection in objections {
-        causes.push(cause("FieldValueInvalid", place.clone(), format!("Invalid value: {value:?}: {objection}")));
+    if !objections.is_empty() {
+        causes.push(Cause::worded(place, format!("Invalid value: {value:?}: {}", objections.join(","))));
     }
 }
 
@@ -163,19 +187,20 @@ fn choice(place: &str, value: &str, words: &[&str], causes: &mut Vec<Cause>) {
     }
 }
 
-/// What objects of the kind are called. Kinds may have capitals.
+/// What objects of the kind are called.
 fn words(all: &Value, causes: &mut Vec<Cause>) {
     for field in ["plural", "singular", "kind", "listKind"] {
         let (value, place) = (meta::text(all, &["/", field].concat()), format!("spec.names.{field}"));
         if value.is_empty() {
             causes.push(cause("FieldValueRequired", place, "Required value"));
         } else if field.to_lowercase().ends_with("kind") {
-            let objections = names::dns1035_label(&value.to_lowercase()).into_iter();
-            let told = objections.map(|why| format!("may have mixed case, but should otherwise match: {why}"));
-            invalid(place, value, told.collect(), causes);
+            invalid(place, value, kind_name(value), causes);
         } else {
             invalid(place, value, names::dns1035_label(value), causes);
         }
+    }
+    if let Some(kind) = all["kind"].as_str().filter(|kind| !kind.is_empty() && all["listKind"] == *kind) {
+        invalid("spec.names.listKind", kind, vec!["kind and listKind may not be the same".to_owned()], causes);
     }
     for field in ["shortNames", "categories"] {
         for (index, word) in meta::items(all, &["/", field].concat()).iter().filter_map(Value::as_str).enumerate() {
@@ -197,6 +222,18 @@ fn versions(definition: &Value, causes: &mut Vec<Cause>) {
         let why = "Invalid value: null: must have at least one stored version";
         causes.push(cause("FieldValueInvalid", "status.storedVersions", why));
     }
+    let mut seen = Seen::new();
+    let repeated: Vec<&Value> = versions.iter().filter(|version| seen.again(&version["name"])).collect();
+    causes.extend(repeated.first().map(|_| all("must contain unique version names")));
+    if let Some(version) = repeated.iter().find(|version| version["storage"] == true) {
+        let (stored, name) = (&definition["status"]["storedVersions"], meta::text(version, "/name"));
+        let why = format!("Invalid value: {stored}: must have the storage version {name}");
+        causes.push(Cause::worded("status.storedVersions", why));
+    }
+    // What all versions have alike is the definition's own in the first form that Kubernetes had of it, which it blames.
+    let mut alike = vec!["additionalPrinterColumns", "subresources", "selectableFields", "schema"];
+    alike.retain(|field| versions.iter().all(|other| other[field] == versions[0][field]));
+    let has_status = |version: &Value| meta::at(version, "/subresources/status").is_some();
     for (index, version) in versions.iter().enumerate() {
         let place = format!("spec.versions[{index}]");
         let name = meta::text(version, "/name");
@@ -205,13 +242,8 @@ fn versions(definition: &Value, causes: &mut Vec<Cause>) {
             // The first is the definition's own as well.
             invalid("spec.version", name, names::dns1035_label(name), causes);
         }
-        if versions[..index].iter().any(|other| meta::text(other, "/name") == name) {
-            causes.push(all("must contain unique version names"));
-        }
         deprecation(version, &place, causes);
-        // What all versions have alike is the definition's own in the first form that Kubernetes had of it, which it blames.
-        let is_alike = |field: &str| versions.iter().all(|other| other[field] == versions[0][field]);
-        let of = |field: &str| match is_alike(field) {
+        let of = |field: &str| match alike.contains(&field) {
             // It is blamed once.
             true if index > 0 => None,
             true => Some("spec"),
@@ -230,16 +262,13 @@ fn versions(definition: &Value, causes: &mut Vec<Cause>) {
             causes.push(cause("FieldValueRequired", format!("{place}.schema.openAPIV3Schema"), "Required value"));
             continue;
         };
-        let place = match of("schema") {
+        let (place, has_status) = match of("schema") {
             None => continue,
-            Some("spec") => "spec.validation.openAPIV3Schema".to_owned(),
-            Some(place) => format!("{place}.schema.openAPIV3Schema"),
+            Some("spec") => ("spec.validation.openAPIV3Schema".to_owned(), versions.iter().any(has_status)),
+            Some(place) => (format!("{place}.schema.openAPIV3Schema"), has_status(version)),
         };
-        let root = meta::text(schema, "/type");
-        if meta::at(version, "/subresources/status").is_some() && !matches!(root, "" | "object") {
-            let why =
-                "only \"object\" is allowed as the type at the root of the schema if the status subresource is enabled";
-            invalid(format!("{place}.type"), root, vec![why.to_owned()], causes);
+        if has_status {
+            causes.extend(keywords::beside_status(schema, &place));
         }
         structural::check(schema, &place, causes);
     }
@@ -247,35 +276,46 @@ fn versions(definition: &Value, causes: &mut Vec<Cause>) {
 
 /// Fields that clients may select by are there, and hold one value each.
 fn selectable(version: &Value, place: &str, causes: &mut Vec<Cause>) {
+    const FIELDS_MAX: usize = 8;
     let fields = meta::items(version, "/selectableFields");
     if !fields.is_empty() && version.get("schema").is_none() {
         return invalid(place, "", vec!["may only be set when validations.schema is included".to_owned()], causes);
     }
-    let paths: Vec<&str> = fields.iter().map(|field| meta::text(field, "/jsonPath")).collect();
-    for (index, path) in paths.iter().enumerate() {
+    let mut known = HashSet::new();
+    for (index, path) in fields.iter().map(|field| meta::text(field, "/jsonPath")).enumerate() {
         let place = format!("{place}[{index}].jsonPath");
-        if path.is_empty() {
-            causes.push(cause("FieldValueRequired", place, "Required value"));
-            continue;
-        }
-        if paths[..index].contains(path) {
-            causes.push(cause("FieldValueDuplicate", place, format!("Duplicate value: {path:?}")));
-            continue;
-        }
-        let Some(steps) = path.strip_prefix('.') else {
-            invalid(place, path, vec![format!("is an invalid path: expected [ or . but got: {path}")], causes);
-            continue;
-        };
-        let schema = meta::at(version, "/schema/openAPIV3Schema");
-        let found = schema.and_then(|root| steps.split('.').try_fold(root, |at, step| at["properties"].get(step)));
-        let why = match found {
-            None => "is an invalid path: does not refer to a valid field",
-            Some(field) if !matches!(meta::text(field, "/type"), "string" | "boolean" | "integer") => {
-                "must point to a field of type string, boolean or integer. Enum string fields and strings with formats are allowed."
+        let mut refuse = |why: &str| invalid(&place, path, vec![why.to_owned()], causes);
+        match selected(&version["schema"]["openAPIV3Schema"], path) {
+            _ if path.is_empty() => causes.push(Cause::worded(place, "Required value")),
+            Err(why) => refuse(&format!("is an invalid path: {why}")),
+            Ok(field) => {
+                if path.split('.').nth(1) == Some("metadata") {
+                    refuse("must not point to fields in metadata");
+                }
+                if !matches!(meta::text(field, "/type"), "string" | "boolean" | "integer") {
+                    refuse(
+                        "must point to a field of type string, boolean or integer. Enum string fields and strings with formats are allowed.",
+                    );
+                }
+                if !known.insert(path) {
+                    causes.push(Cause::worded(place, format!("Duplicate value: {path:?}")));
+                }
             }
-            Some(_) => continue,
-        };
-        invalid(place, path, vec![why.to_owned()], causes);
+        }
+    }
+    if known.len() > FIELDS_MAX {
+        causes.push(Cause::worded(place, format!("Too many: {}: must have at most {FIELDS_MAX} items", known.len())));
+    }
+}
+
+/// The schema at a path such as `.a.b`.
+fn selected<'a>(root: &'a Value, path: &str) -> Result<&'a Value, String> {
+    let mut steps = path.split('.');
+    match steps.next().unwrap_or("") {
+        _ if path.contains('[') => Err("array notation is not allowed".to_owned()),
+        "" if path.ends_with('.') => Err("unexpected end of JSON path".to_owned()),
+        "" => steps.try_fold(root, schema::member).ok_or_else(|| "does not refer to a valid field".to_owned()),
+        first => Err(format!("expected [ or . but got: {first}")),
     }
 }
 
@@ -308,7 +348,10 @@ fn deprecation(version: &Value, place: &str, causes: &mut Vec<Cause>) {
     let why = match warning.len() {
         _ if version["deprecated"] != true => "can only be set for deprecated versions".to_owned(),
         0 => "must not be an empty string".to_owned(),
-        1..=WARNING_BYTES_MAX => return,
+        1..=WARNING_BYTES_MAX => {
+            let Some(index) = warning.find(|c: char| c.is_control() || c.is_whitespace() && c != ' ') else { return };
+            format!("must only contain printable UTF-8 characters; non-printable character found at index {index}")
+        }
         _ => format!("must be <= {WARNING_BYTES_MAX} characters long"),
     };
     invalid(format!("{place}.deprecationWarning"), warning, vec![why], causes);
@@ -349,7 +392,8 @@ fn scale(version: &Value, place: &str, causes: &mut Vec<Cause>) {
             continue;
         };
         if value.starts_with('.') && !under.iter().any(|part| value.starts_with(&format!("{part}."))) {
-            invalid(&place, value, vec![format!("should be a json path under {}", under.join(" or "))], causes);
+            let either = if under.len() > 1 { "either " } else { "" };
+            invalid(&place, value, vec![format!("should be a json path under {either}{}", under.join(" or "))], causes);
         }
         path(value, place, causes);
     }

@@ -1,44 +1,171 @@
-//! Formats of strings. Source: kube-openapi `pkg/validation/strfmt`.
+//! Formats of strings, as lax and as strict as Kubernetes has them. Source: kube-openapi `pkg/validation/strfmt`.
 
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+use std::collections::BTreeSet;
+use std::net::Ipv6Addr;
 
 use api::names;
-use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD;
-use jiff::{SignedDuration, Span, SpanRelativeTo};
+use jiff::SignedDuration;
+use serde_json::Value;
 
-use crate::pattern;
+use super::schema;
+use crate::{meta, pattern, url};
 
-/// A duration as Go writes it, or with days and weeks.
+/// Nanoseconds, their abbreviations, and how their word begins.
+const UNITS: [(i64, &[&str], &str); 8] = [
+    (1, &["ns"], "nano"),
+    (1_000, &["us", "µs", "μs"], "micro"),
+    (1_000_000, &["ms"], "milli"),
+    (SECOND, &["s"], "sec"),
+    (60 * SECOND, &["m"], "min"),
+    (3_600 * SECOND, &["h", "hr"], "hour"),
+    (86_400 * SECOND, &["d"], "day"),
+    (604_800 * SECOND, &["w", "wk"], "week"),
+];
+const SECOND: i64 = 1_000_000_000;
+
+/// A duration as Go writes it, or else the sum of all whole numbers in a text that have a unit.
 pub(crate) fn duration(text: &str) -> Option<SignedDuration> {
-    if text == "0" {
+    if matches!(text, "0" | "+0" | "-0") {
         return Some(SignedDuration::ZERO);
     }
-    text.parse::<Span>().ok()?.to_duration(SpanRelativeTo::days_are_24_hours()).ok()
+    let is_go = is_like(text, r"[+-]?((\d+\.?\d*|\.\d+)([nuµμm]?s|m|h))+");
+    let terms = pattern::compile(if is_go { r"(\d*)(\.\d*|)([a-zµμ]+)" } else { r"(\d+)()\s*([A-Za-zµ]+)" }).ok()?;
+    let mut sum = None;
+    for (_, [whole, fraction, unit]) in terms.captures_iter(text).map(|term| term.extract()) {
+        let unit = unit.to_lowercase();
+        let Some((each, ..)) = UNITS.iter().find(|(_, short, long)| short.contains(&&*unit) || unit.starts_with(long))
+        else {
+            continue;
+        };
+        let whole = if whole.is_empty() { 0 } else { each.checked_mul(whole.parse().ok()?)? };
+        let fraction = (fraction.parse().unwrap_or(0.0) * *each as f64).round() as i64;
+        sum = Some(whole.checked_add(fraction)?.checked_add(sum.unwrap_or(0))?);
+    }
+    sum.map(|sum| SignedDuration::from_nanos(if is_go && text.starts_with('-') { -sum } else { sum }))
 }
 
-/// Whether a text has a format. Every text has those that only say how it is shown, and those that are unknown.
-pub(super) fn holds(format: &str, text: &str) -> bool {
-    let is_like = |like: &str| pattern::compile(&format!("(?i)^(?:{like})$")).is_ok_and(|regex| regex.is_match(text));
-    match format {
-        "date-time" | "datetime" => api::time::parse(text).is_ok(),
-        "date" => text.parse::<jiff::civil::Date>().is_ok(),
-        "duration" => duration(text).is_some(),
-        "ipv4" => text.parse::<Ipv4Addr>().is_ok(),
-        "ipv6" => text.parse::<Ipv6Addr>().is_ok(),
-        "cidr" => text.split_once('/').is_some_and(|(ip, bits)| {
-            matches!((ip.parse(), bits.parse::<u8>()), (Ok(IpAddr::V4(_)), Ok(..=32)) | (Ok(IpAddr::V6(_)), Ok(..=128)))
-        }),
-        "byte" => STANDARD.decode(text).is_ok(),
-        "k8s-short-name" => names::dns1123_label(text).is_empty(),
-        "k8s-long-name" => names::dns1123_subdomain(text).is_empty(),
-        "hostname" => names::dns1123_subdomain(&text.replace(char::is_alphabetic, "a")).is_empty(),
-        "uuid" | "uuid3" | "uuid4" | "uuid5" => is_like("[0-9a-f]{8}(-?[0-9a-f]{4}){3}-?[0-9a-f]{12}"),
-        "mac" => is_like(r"[0-9a-f]{2}([:-][0-9a-f]{2}){5,19}|[0-9a-f]{4}(\.[0-9a-f]{4}){2,9}"),
-        "email" => is_like(r".+@[^@\s]+"),
-        "uri" => is_like("(/|[a-z][a-z0-9+.-]*:).*"),
-        "hexcolor" => is_like("#?([0-9a-f]{3}){1,2}"),
-        "bsonobjectid" => is_like("[0-9a-f]{24}"),
-        _ => true,
+/// What the author of a definition is told of the formats that he adds and that mean nothing.
+pub(crate) fn unrecognized(old: &Value, new: &Value) -> Vec<String> {
+    let [before, after] = [old, new].map(|definition| {
+        let texts = schema::all_of(&definition["spec"]).filter(|part| part["type"] == "string");
+        let formats = texts.map(|part| meta::text(part, "/format"));
+        BTreeSet::from_iter(formats.filter(|format| !format.is_empty() && test(format).is_none()))
+    });
+    after.difference(&before).map(|format| format!("unrecognized format {format:?}")).collect()
+}
+
+/// What tells whether a text has a format, if that is known.
+pub(super) fn test(format: &str) -> Option<fn(&str) -> bool> {
+    Some(match format.replace('-', "").as_str() {
+        "datetime" => is_time,
+        "date" => is_date,
+        "duration" => |text| duration(text).is_some(),
+        "ipv4" => |text| text.contains('.') && address_bits(text).is_some(),
+        "ipv6" => |text| address_bits(text) == Some(128),
+        "cidr" => |text| {
+            text.split_once('/').is_some_and(|(ip, bits)| octet(bits).is_some() && octet(bits) <= address_bits(ip))
+        },
+        "byte" => |text| text.len().is_multiple_of(4) && is_like(text, "[A-Za-z0-9+/]+={0,2}"),
+        "k8sshortname" => |text| names::dns1123_label(text).is_empty(),
+        "k8slongname" => |text| names::dns1123_subdomain(text).is_empty(),
+        "hostname" => is_host,
+        "uuid" => |text| is_uuid(text, ".*"),
+        "uuid3" => |text| is_uuid(text, ".{12}3.*"),
+        "uuid4" => |text| is_uuid(text, ".{12}4...[89abAB].*"),
+        "uuid5" => |text| is_uuid(text, ".{12}5...[89abAB].*"),
+        "mac" => is_mac,
+        "email" => |text| is_like(text.trim(), r#"(.*<)?([^@\s]+|".+")@[^@\s]+( +\(.*\))?"#),
+        "uri" => {
+            |text| url::parse(text).is_ok_and(|url| !url.scheme.is_empty() || text.starts_with('/') || text == "*")
+        }
+        "hexcolor" => |text| is_like(text, "#?([0-9a-fA-F]{3}){1,2}"),
+        "rgbcolor" => is_color,
+        "bsonobjectid" => |text| is_like(text, "[0-9a-fA-F]{24}"),
+        "isbn" => |text| is_isbn10(text) || is_isbn13(text),
+        "isbn10" => is_isbn10,
+        "isbn13" => is_isbn13,
+        "creditcard" => is_card,
+        "ssn" => |text| is_like(text, r"\d{3}[- ]\d\d[- ]\d{4}"),
+        "password" => |_| true,
+        _ => return None,
+    })
+}
+
+fn is_like(text: &str, like: &str) -> bool {
+    pattern::compile(&format!("^(?:{like})$")).is_ok_and(|regex| regex.is_match(text))
+}
+
+fn is_date(text: &str) -> bool {
+    text.split('-').map(str::len).eq([4, 2, 2]) && text.parse::<jiff::civil::Date>().is_ok()
+}
+
+fn is_time(text: &str) -> bool {
+    let clock = r"([01]\d|2[0-3])(:[0-5]\d){2}(.\d+)?([zZ]|[+-]\d\d:\d\d)";
+    text.split_once(['T', 't']).is_some_and(|(date, time)| is_date(date) && is_like(time, clock))
+}
+
+/// It may have zeros before it.
+fn octet(text: &str) -> Option<u8> {
+    text.parse().ok().filter(|_| !text.starts_with('+'))
+}
+
+fn address_bits(text: &str) -> Option<u8> {
+    let is_short = text.split('.').map(|part| octet(part).is_some()).eq([true; 4]);
+    if is_short { Some(32) } else { text.parse::<Ipv6Addr>().ok().map(|_| 128) }
+}
+
+/// The last of several labels is a word; an only one may have a dash in second place alone.
+fn is_host(text: &str) -> bool {
+    let like = r"@-?@*|(@(-*@)*\.)+\pL{2,}".replace('@', r"(\d|\pL|\pS)");
+    text.len() <= 255 && text.split('.').all(|label| label.len() <= 63) && is_like(text, &like)
+}
+
+fn is_uuid(text: &str, digits: &str) -> bool {
+    is_like(text, "(?i)[0-9a-f]{8}(-?[0-9a-f]{4}){3}-?[0-9a-f]{12}") && is_like(&text.replace('-', ""), digits)
+}
+
+fn is_mac(text: &str) -> bool {
+    let shape = text.replace(|c: char| c.is_ascii_hexdigit(), "0");
+    matches!(shape.matches('0').count(), 12 | 16 | 40) && is_like(&shape, r"00(:00)+|00(-00)+|0000(\.0000)+")
+}
+
+fn is_color(text: &str) -> bool {
+    let is_share = |part: &str| octet(part).is_some_and(|share| share.to_string() == part);
+    let shares = text.strip_prefix("rgb(").and_then(|rest| rest.strip_suffix(')'));
+    shares.is_some_and(|all| all.split(',').map(str::trim).map(is_share).eq([true; 3]))
+}
+
+/// The sum of a number's digits, each weighed by its place from the right; `X` is ten.
+fn checksum(number: &str, weigh: fn(u32, u32) -> u32) -> u32 {
+    number.chars().rev().zip(0..).map(|(digit, place)| weigh(digit.to_digit(10).unwrap_or(10), place)).sum()
+}
+
+fn is_isbn10(text: &str) -> bool {
+    let number = text.replace([' ', '-'], "");
+    is_like(&number, r"\d{9}[0-9X]") && checksum(&number, |digit, place| digit * (place + 1)).is_multiple_of(11)
+}
+
+fn is_isbn13(text: &str) -> bool {
+    let number = text.replace([' ', '-'], "");
+    is_like(&number, r"\d{13}") && checksum(&number, |digit, place| digit * (1 + place % 2 * 2)).is_multiple_of(10)
+}
+
+/// Luhn's check; who issued it isn't looked at.
+fn is_card(text: &str) -> bool {
+    let number = text.replace(|c: char| !c.is_ascii_digit(), "");
+    let weigh = |digit, place| if place % 2 == 1 { digit * 2 % 10 + digit / 5 } else { digit };
+    (13..=16).contains(&number.len()) && checksum(&number, weigh).is_multiple_of(10)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::duration;
+
+    #[test]
+    fn durations_add_up() {
+        for (text, millis) in [("-1.5m.5s", -90_500), ("1 day, 2 Seconds", 86_402_000), ("1ms1m", 60_001)] {
+            assert_eq!(duration(text).map(|sum| sum.as_millis()), Some(millis), "{text}");
+        }
+        assert_eq!(duration("9999999999h"), None);
     }
 }

@@ -2,11 +2,13 @@
 //!
 //! Source: `apiextensions-apiserver/pkg/apiserver/schema/cel`; KEP-2876, KEP-4008 (ratcheting).
 
+use std::collections::HashSet;
+
 use api::status::Cause;
 use serde_json::Value;
 
-use super::schema::{self, below, member};
-
+use super::keywords::Blamed;
+use super::schema::{self, below, member, says};
 use crate::cel::{self, Scope, Type, Val, check};
 use crate::meta::{items, text};
 
@@ -79,7 +81,7 @@ impl<'a> Judge<'a> {
     fn rule(&mut self, rule: &Value, schema: &'a Value, (value, old): (&'a Value, Option<&'a Value>), path: &str) {
         let expression = text(rule, "/rule").trim();
         let is_transition = cel::mentions(expression, "oldSelf");
-        if self.of_ratcheted != (!is_transition && old == Some(value)) {
+        if expression.is_empty() || self.of_ratcheted != (!is_transition && old == Some(value)) {
             return;
         }
         match (is_transition, old.map(|old| Val::of(old, schema))) {
@@ -128,84 +130,136 @@ fn blamed(schema: &Value, path: &str, steps: &str) -> Option<String> {
         None if steps.is_empty() => return Some(path.to_owned()),
         None => steps.strip_prefix("['")?.split_once("']")?,
     };
+    let name = &name.replace(r"\'", "'").replace(r"\\", r"\");
     blamed(member(schema, name)?, &step(schema, path, name), rest)
 }
 
-/// Refuses rules that can't be compiled, or may cost too much.
-pub(super) fn check(schema: &Value, place: &str, causes: &mut Vec<Cause>) {
-    let cost = check_part(schema, place, Some(1.0), None, causes);
-    causes.extend(too_costly(
-        "x-kubernetes-validations estimated rule cost total for entire OpenAPIv3 schema",
-        cost / SCHEMA_COST_MAX,
-        place,
-    ));
-}
-
-/// Returns what a part's rules may cost. It occurs so many `times` at most, and `within` a list whose elements have no identity.
-fn check_part(schema: &Value, place: &str, times: Option<f64>, within: Option<&str>, causes: &mut Vec<Cause>) -> f64 {
-    let mut total = 0.0;
+/// What can be said of one schema's rules without compiling them.
+pub(super) fn check_form(schema: &Value, place: &str, causes: &mut Vec<Cause>) {
+    const BLANK: &str = "must be non-empty if specified";
+    const BROKEN: &str = "must not contain line breaks";
+    let has_lines = |text: &str| text.contains(['\n', '\r']);
     for (index, rule) in items(schema, RULES).iter().enumerate() {
-        let place = format!("{place}.x-kubernetes-validations[{index}]");
-        let cost =
-            check_rule(rule, schema, &place, within, causes) * times.unwrap_or_else(|| check::occurrences(schema));
-        causes.extend(too_costly("estimated rule cost", cost / cel::COST_MAX as f64, &format!("{place}.rule")));
-        total += cost;
-    }
-    let (each, within) = match text(schema, "/type") {
-        "array" => {
-            (schema["maxItems"].as_f64(), within.or(Some(place).filter(|_| schema["x-kubernetes-list-type"] != "map")))
+        let at = &mut Blamed { schema: rule, place: &format!("{place}.x-kubernetes-validations[{index}]"), causes };
+        let is_blank = |field: &str| says(rule, field) && text(&rule[field], "").trim().is_empty();
+        match ["/rule", "/message"].map(|field| text(rule, field).trim()) {
+            ["", _] => at.required("rule", "rule is not specified"),
+            _ if is_blank("message") => at.invalid("message", BLANK),
+            [_, message] if has_lines(message) => at.invalid("message", BROKEN),
+            [rule, ""] if has_lines(rule) => {
+                at.required("message", "message must be specified if rule contains line breaks")
+            }
+            _ => {}
         }
-        _ if schema["additionalProperties"].is_object() => (schema["maxProperties"].as_f64(), within),
-        _ => (Some(1.0), within),
-    };
-    let times = times.zip(each).map(|(times, each)| times * each);
-    total
-        + schema::parts(schema, place)
-            .map(|(inner, place)| check_part(inner, &place, times, within, causes))
-            .sum::<f64>()
+        if is_blank("messageExpression") {
+            at.required("messageExpression", &format!("messageExpression {BLANK}"));
+        }
+        at.among("reason", &REASONS.map(|(reason, _)| reason));
+        let path = text(rule, "/fieldPath");
+        let is_astray = blamed(schema, "", path).is_none();
+        for (is_wrong, why) in
+            [(is_blank("fieldPath"), BLANK), (has_lines(path), BROKEN), (is_astray, "must be a valid path")]
+        {
+            if is_wrong {
+                at.invalid("fieldPath", why);
+            }
+        }
+    }
 }
 
-fn check_rule(rule: &Value, schema: &Value, place: &str, within: Option<&str>, causes: &mut Vec<Cause>) -> f64 {
-    if let Some(reason) = rule.get("reason").filter(|reason| REASONS.iter().all(|(known, _)| reason != known)) {
-        let all = REASONS.map(|(known, _)| format!("{known:?}")).join(", ");
-        causes.push(Cause::worded(
-            format!("{place}.reason"),
-            format!("Unsupported value: {reason}: supported values: {all}"),
-        ));
-    }
-    let mut refuse = |field: &str, why: &str| {
-        causes.push(Cause::worded(format!("{place}.{field}"), format!("Invalid value: {}: {why}", rule[field])))
-    };
-    if blamed(schema, "", text(rule, "/fieldPath")).is_none() {
-        refuse("fieldPath", "must be a valid path");
-    }
-    match (cel::mentions(text(rule, "/rule"), "oldSelf"), within) {
-        (true, Some(list)) => {
-            refuse("rule", &format!("oldSelf cannot be used on the uncorrelatable portion of the schema within {list}"))
+/// Refuses rules that can't be compiled, or may cost too much. Those at the places that are `unsound` have no types to go by.
+pub(super) fn check(schema: &Value, place: &str, unsound: &HashSet<String>, causes: &mut Vec<Cause>) {
+    const BLAMED_MAX: usize = 4;
+    let mut compiler = Compiler { unsound, costs: Vec::new(), causes };
+    compiler.part(schema, place, Some(1.0), None);
+    let mut costs = compiler.costs;
+    let factor = costs.iter().map(|(cost, _)| cost).sum::<f64>() / SCHEMA_COST_MAX;
+    let what = "x-kubernetes-validations estimated rule cost total for entire OpenAPIv3 schema";
+    let Some(refusal) = too_costly(what, factor, place) else { return };
+    costs.retain(|(cost, _)| *cost >= SCHEMA_COST_MAX / 100.0);
+    costs.sort_by(|(one, _), (other, _)| other.total_cmp(one));
+    let why = "Forbidden: contributed to estimated rule cost total exceeding cost limit for entire OpenAPIv3 schema";
+    causes.extend(costs.into_iter().take(BLAMED_MAX).map(|(_, place)| Cause::worded(place, why)).chain([refusal]));
+}
+
+struct Compiler<'a> {
+    unsound: &'a HashSet<String>,
+    /// Of each expression, with its place.
+    costs: Vec<(f64, String)>,
+    causes: &'a mut Vec<Cause>,
+}
+
+impl Compiler<'_> {
+    /// A part occurs so many `times` at most, and `within` a list whose elements have no identity.
+    fn part(&mut self, schema: &Value, place: &str, times: Option<f64>, within: Option<&str>) {
+        let rules = items(schema, RULES);
+        if !rules.is_empty() && !self.unsound.contains(place) {
+            self.rules(schema, &format!("{place}.x-kubernetes-validations"), times, within);
         }
-        (false, _) if rule.get("optionalOldSelf").is_some() => {
-            refuse("optionalOldSelf", "may not be set if oldSelf is not used in rule")
-        }
-        _ => {}
+        let (each, within) = match text(schema, "/type") {
+            "array" => (
+                schema["maxItems"].as_f64(),
+                within.or(Some(place).filter(|_| schema["x-kubernetes-list-type"] != "map")),
+            ),
+            _ if schema["additionalProperties"].is_object() => (schema["maxProperties"].as_f64(), within),
+            _ => (Some(1.0), within),
+        };
+        let times = times.zip(each).map(|(times, each)| times * each);
+        schema::parts(schema, place).for_each(|(inner, place)| self.part(inner, &place, times, within));
     }
-    let past =
-        if rule["optionalOldSelf"] == true { Type::generic("optional", [Type::of(schema)]) } else { Type::of(schema) };
-    let mut compile = |field: &str, what: &str, ty: &str| {
-        let compiled =
-            check::expression(rule[field].as_str()?, &[("self", Type::of(schema)), ("oldSelf", past.clone())]);
-        let known = compiled.map_err(|why| refuse(field, &why)).ok()?;
-        if !known.ty.may_be(&[ty]) {
-            refuse(field, &format!("{what} must evaluate to a {ty}"));
+
+    fn rules(&mut self, schema: &Value, place: &str, times: Option<f64>, within: Option<&str>) {
+        if !cel::has_type(schema) {
+            let why = "Internal error: internal error: failed to construct type information for x-kubernetes-validations rules: \
+                unable to convert structural schema to CEL declarations";
+            return self.causes.push(Cause::new("InternalError", place, why));
         }
-        Some(known.cost)
-    };
-    compile("messageExpression", "messageExpression", "string");
-    compile("rule", "cel expression", "bool").unwrap_or(0.0)
+        let times = times.unwrap_or_else(|| check::occurrences(schema));
+        for (index, rule) in items(schema, RULES).iter().enumerate() {
+            let place = &format!("{place}[{index}]");
+            let is_compiled = self.expression(rule, "rule", schema, times, place);
+            if is_compiled && says(rule, "messageExpression") {
+                self.expression(rule, "messageExpression", schema, 1.0, place);
+            }
+            let at = &mut Blamed { schema: rule, place, causes: self.causes };
+            match (is_compiled && cel::mentions(text(rule, "/rule"), "oldSelf"), within) {
+                (true, Some(list)) => {
+                    let why =
+                        format!("oldSelf cannot be used on the uncorrelatable portion of the schema within {list}");
+                    at.invalid("rule", &why);
+                }
+                (false, _) if rule.get("optionalOldSelf").is_some() => {
+                    at.invalid("optionalOldSelf", "may not be set if oldSelf is not used in rule");
+                }
+                _ => {}
+            }
+        }
+    }
+
+    /// Whether a field of a rule compiles.
+    fn expression(&mut self, rule: &Value, field: &str, schema: &Value, times: f64, place: &str) -> bool {
+        let (own, place) = (Type::of(schema), format!("{place}.{field}"));
+        let past = if rule["optionalOldSelf"] == true { Type::generic("optional", [own.clone()]) } else { own.clone() };
+        let (what, ty) = if field == "rule" { ("cel expression", "bool") } else { (field, "string") };
+        let why = match check::expression(text(&rule[field], ""), &[("self", own), ("oldSelf", past)]) {
+            Ok(known) if known.ty.may_be(&[ty]) && !known.ty.is_any() => {
+                let cost = known.cost * times;
+                self.causes.extend(too_costly(&format!("estimated {field} cost"), cost / cel::COST_MAX as f64, &place));
+                self.costs.push((cost, place));
+                return true;
+            }
+            Ok(_) => format!("{what} must evaluate to a {ty}"),
+            Err(why) => why,
+        };
+        self.causes.push(Cause::worded(place, format!("Invalid value: {rule}: {why}")));
+        false
+    }
 }
 
 fn too_costly(what: &str, factor: f64, place: &str) -> Option<Cause> {
     const ADVICE: &str = "try simplifying the rule, or adding maxItems, maxProperties, and maxLength where arrays, maps, and strings are declared";
-    let shown = if factor > 100.0 { "more than 100".to_owned() } else { format!("{factor:.1}") };
+    let digits = if factor < 1.5 { 6 } else { 1 };
+    let shown = if factor > 100.0 { "more than 100".to_owned() } else { format!("{factor:.digits$}") };
     (factor > 1.0)
         .then(|| Cause::worded(place, format!("Forbidden: {what} exceeds budget by factor of {shown}x ({ADVICE})")))
 }

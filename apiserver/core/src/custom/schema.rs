@@ -5,13 +5,27 @@
 use std::collections::HashMap;
 
 use api::decode::{self, DecodeError, Validation};
-use serde_json::Value;
+use serde_json::{Number, Value};
 
 /// What every object has, whatever its schema says.
-const OF_OBJECTS: [&str; 3] = ["apiVersion", "kind", "metadata"];
+pub(super) const OF_OBJECTS: [&str; 3] = ["apiVersion", "kind", "metadata"];
+pub(super) const OPEN: &str = "x-kubernetes-preserve-unknown-fields";
+pub(crate) const EMBEDDED: &str = "x-kubernetes-embedded-resource";
+pub(crate) const EITHER: &str = "x-kubernetes-int-or-string";
 
 pub(super) fn is(schema: &Value, extension: &str) -> bool {
     schema.get(extension) == Some(&Value::Bool(true))
+}
+
+/// Whether a keyword is there, and is neither false nor empty.
+pub(super) fn says(schema: &Value, word: &str) -> bool {
+    match &schema[word] {
+        Value::Null => false,
+        _ if matches!(word, "default" | "not" | "items" | "additionalItems" | "additionalProperties") => true,
+        Value::Array(list) => !list.is_empty(),
+        Value::Object(map) => !map.is_empty(),
+        other => other != false && other != "",
+    }
 }
 
 /// The schema of a member of an object: its own, or that of all others.
@@ -29,6 +43,30 @@ pub(super) fn parts<'a>(schema: &'a Value, place: &str) -> impl Iterator<Item = 
         .map(move |(name, inner)| (inner, format!("{place}.properties[{name}]")));
     let others = ["additionalProperties", "items"].into_iter().filter(|part| schema[part].is_object());
     named.chain(others.map(move |part| (&schema[part], format!("{place}.{part}"))))
+}
+
+/// The schemas that narrow one's values, with their places.
+pub(super) fn branches<'a>(schema: &'a Value, place: &str) -> impl Iterator<Item = (&'a Value, String)> {
+    let listed = ["allOf", "anyOf", "oneOf"].into_iter().flat_map(move |junctor| {
+        let all = schema[junctor].as_array().into_iter().flatten().enumerate();
+        all.map(move |(index, branch)| (branch, format!("{place}.{junctor}[{index}]")))
+    });
+    listed.chain(schema.get("not").map(|branch| (branch, format!("{place}.not"))))
+}
+
+/// A schema and all within it.
+pub(super) fn all(schema: &Value) -> impl Iterator<Item = &Value> {
+    let mut left = vec![schema];
+    std::iter::from_fn(move || {
+        let next = left.pop()?;
+        left.extend(parts(next, "").chain(branches(next, "")).map(|(inner, _)| inner));
+        Some(next)
+    })
+}
+
+/// Those of all versions in a definition's `spec`.
+pub(super) fn all_of(spec: &Value) -> impl Iterator<Item = &Value> {
+    crate::meta::items(spec, "/versions").iter().flat_map(|version| all(&version["schema"]["openAPIV3Schema"]))
 }
 
 pub(super) fn below(path: &str, name: &str) -> String {
@@ -51,14 +89,26 @@ pub(super) fn with_past<'a>(
 /// Removes what the schema doesn't know, and notes in `gone` what is to be told of that. The metadata of a resource is
 /// what it is of every kind.
 pub(super) fn prune(schema: &Value, value: &mut Value, path: &str, gone: &mut Vec<String>) -> Result<(), DecodeError> {
-    if let (Value::Array(list), Some(items)) = (&mut *value, schema.get("items")) {
-        return list
-            .iter_mut()
-            .enumerate()
-            .try_for_each(|(index, inner)| prune(items, inner, &format!("{path}[{index}]"), gone));
+    prune_part(schema, false, value, path, gone)
+}
+
+/// The elements of a list that `is_open` are so too.
+fn prune_part(
+    schema: &Value,
+    is_open: bool,
+    value: &mut Value,
+    path: &str,
+    gone: &mut Vec<String>,
+) -> Result<(), DecodeError> {
+    let is_open = is_open || is(schema, OPEN);
+    if let Value::Array(list) = value {
+        let mut nested = list.iter_mut().enumerate().filter(|(_, inner)| inner.is_object() || inner.is_array());
+        return nested.try_for_each(|(index, inner)| {
+            prune_part(&schema["items"], is_open, inner, &format!("{path}[{index}]"), gone)
+        });
     }
     let Value::Object(map) = value else { return Ok(()) };
-    let is_resource = path.is_empty() || is(schema, "x-kubernetes-embedded-resource");
+    let is_resource = path.is_empty() || is(schema, EMBEDDED);
     let is_common = |name: &str| is_resource && OF_OBJECTS.contains(&name);
     if is_resource
         && let Some(metadata) = map.get_mut("metadata").filter(|metadata| !metadata.is_null())
@@ -67,16 +117,16 @@ pub(super) fn prune(schema: &Value, value: &mut Value, path: &str, gone: &mut Ve
         let unknown = decode::check(ty, metadata, Validation::Warn)?;
         gone.extend(unknown.iter().map(|told| told.replacen('"', &format!("\"{}.", below(path, "metadata")), 1)));
     }
-    let keeps = is(schema, "x-kubernetes-preserve-unknown-fields") || schema["additionalProperties"] == true;
+    let others = schema.get("additionalProperties");
     map.retain(|name, _| {
-        let stays = keeps || is_common(name) || member(schema, name).is_some();
+        let stays = is_open || others.is_some() || is_common(name) || member(schema, name).is_some();
         gone.extend((!stays).then(|| format!("unknown field {:?}", below(path, name))));
         stays
     });
     for (name, inner) in
         map.iter_mut().filter(|(name, inner)| !is_common(name) && (inner.is_object() || inner.is_array()))
     {
-        if let Some(known) = member(schema, name) {
+        if let Some(known) = member(schema, name).or(others) {
             prune(known, inner, &below(path, name), gone)?;
         }
     }
@@ -103,6 +153,26 @@ pub(super) fn fill(schema: &Value, value: &mut Value) {
             });
         }
         Value::Array(list) => list.iter_mut().for_each(|inner| fill(&schema["items"], inner)),
+        _ => {}
+    }
+}
+
+/// The integer that a number such as `2.0` is exactly.
+pub(super) fn whole(number: &Number) -> Option<i64> {
+    const EXACT_MAX: f64 = (1_u64 << f64::MANTISSA_DIGITS) as f64;
+    number.as_f64().filter(|number| number.fract() == 0.0 && number.abs() < EXACT_MAX).map(|number| number as i64)
+}
+
+/// Writes `2.0` as Go does, or its clients couldn't read it into an integer.
+pub(super) fn round(value: &mut Value) {
+    match value {
+        Value::Number(number) => {
+            if let Some(whole) = whole(number) {
+                *number = whole.into();
+            }
+        }
+        Value::Object(map) => map.values_mut().for_each(round),
+        Value::Array(list) => list.iter_mut().for_each(round),
         _ => {}
     }
 }

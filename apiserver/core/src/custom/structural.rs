@@ -1,282 +1,196 @@
 //! Whether a schema is a structural one: it says of every part what type it has.
 //!
-//! Source: `apiextensions-apiserver/pkg/apiserver/schema/{validation,complete}.go`,
-//! `pkg/apis/apiextensions/validation/validation.go`.
+//! Source: `apiextensions-apiserver/pkg/apiserver/schema/{validation,complete,defaulting/validation}.go`.
 
 use api::status::Cause;
-use serde_json::Value;
+use serde_json::{Value, json};
 
-use super::schema::{self, is};
+use super::keywords::{self, Blamed, KEYS, LIST_TYPE, MAP_TYPE};
+use super::schema::{self, EITHER, EMBEDDED, OPEN, is, says};
 use super::{check, rules};
-use crate::meta::items;
+use crate::meta::{self, text};
 use crate::pattern;
 
-const TYPES: [&str; 6] = ["array", "boolean", "integer", "number", "object", "string"];
-const MAP_TYPE: &str = "x-kubernetes-map-type";
-const OPEN: &str = "x-kubernetes-preserve-unknown-fields";
-const EMBEDDED: &str = "x-kubernetes-embedded-resource";
-const LIST_TYPES: [&str; 3] = ["atomic", "set", "map"];
-
-/// Whose part a schema is of: what upstream says if it has no type.
-#[derive(Clone, Copy)]
-enum Part {
-    Root,
-    Field,
-    Item,
-}
+/// What only the structure may say, and how a branch must leave it.
+const OF_STRUCTURE: [(&[&str], &str); 3] = [
+    (&["type", "title", "description", KEYS, "x-kubernetes-validations"], "empty"),
+    (&["default", LIST_TYPE, MAP_TYPE], "undefined"),
+    (&["nullable", OPEN, EMBEDDED, EITHER], "false"),
+];
 
 /// What is wrong with the schema at a place.
 pub(super) fn check(schema: &Value, place: &str, causes: &mut Vec<Cause>) {
+    let unsound = keywords::check(schema, place, causes);
+    if schema::all(schema).any(keywords::is_foreign) {
+        return;
+    }
+    if schema::all(schema).any(|part| says(part, "$schema")) {
+        return causes.push(Cause::worded(place, r#"Invalid value: "": OpenAPIV3Schema 'schema' is not supported"#));
+    }
     let before = causes.len();
-    Checker { causes }.part(schema, Part::Root, place);
-    // Rules and defaults are typed by the schema.
+    root(&mut Blamed { schema, place, causes });
+    part(schema, "at the root", place, causes);
+    // Rules and defaults are typed by the schema, to which the object itself is as an embedded one.
+    let schema = &mut schema.clone();
+    meta::put(schema, &["/", EMBEDDED].concat(), true.into());
     if causes.len() == before {
-        rules::check(schema, place, causes);
+        rules::check(schema, place, &unsound, causes);
     }
     if causes.len() == before {
-        defaults(schema, place, causes);
+        defaults(schema, false, place, causes);
     }
 }
 
-/// A default is what its schema asks for.
-fn defaults(schema: &Value, place: &str, causes: &mut Vec<Cause>) {
+fn root(blamed: &mut Blamed<'_>) {
+    let (schema, place) = (blamed.schema, blamed.place);
+    if !matches!(text(schema, "/type"), "" | "object") {
+        blamed.invalid("type", "must be object at the root");
+    }
+    if says(schema, "additionalProperties") {
+        blamed.forbidden("additionalProperties", "must not be used at the root");
+    }
+    resource(blamed);
+    let metadata = &schema["properties"]["metadata"];
+    let is_harmless = |word: &str| matches!(word, "type" | "properties" | "default" | "example" | "externalDocs");
+    if names(metadata).any(|word| says(metadata, word) && !is_harmless(word))
+        || names(&metadata["properties"]).any(|name| name != "name" && name != "generateName")
+    {
+        let why = "must not specify anything other than name and generateName, but metadata is implicitly specified";
+        blamed.forbidden("properties[metadata]", why);
+    }
+    for (branch, at) in schema::branches(schema, place) {
+        covers((schema, place), (branch, &at), blamed.causes);
+    }
+}
+
+fn names(object: &Value) -> impl Iterator<Item = &str> {
+    object.as_object().into_iter().flat_map(|all| all.keys()).map(String::as_str)
+}
+
+/// What all objects have has the type that it has in all.
+fn resource(blamed: &mut Blamed<'_>) {
+    for (name, ty) in [("apiVersion", "string"), ("kind", "string"), ("metadata", "object")] {
+        if let Some(common) = blamed.schema["properties"].get(name).filter(|common| common["type"] != ty) {
+            blamed.invalid_as(
+                &format!("properties[{name}].type"),
+                &text(common, "/type").into(),
+                &format!("must be {ty}"),
+            );
+        }
+    }
+}
+
+/// A branch speaks only of parts that the structure has. Kubernetes asks that of the root's branches alone.
+fn covers((schema, place): (&Value, &str), (branch, at): (&Value, &str), causes: &mut Vec<Cause>) {
+    if schema.is_null() {
+        return causes.push(Cause::worded(place, format!("Required value: because it is defined in {at}")));
+    }
+    schema::branches(branch, at).for_each(|(inner, at)| covers((schema, place), (inner, &at), causes));
+    let named = names(&branch["properties"])
+        .map(|name| (format!("properties[{name}]"), [schema, branch].map(|one| &one["properties"][name])));
+    for (step, [known, inner]) in
+        named.chain(branch.get("items").map(|inner| ("items".to_owned(), [&schema["items"], inner])))
+    {
+        covers((known, &format!("{place}.{step}")), (inner, &format!("{at}.{step}")), causes);
+    }
+}
+
+/// `whose` is told of it if it has no type, which only what may be anything can do without.
+fn part(schema: &Value, whose: &str, place: &str, causes: &mut Vec<Cause>) {
+    let blamed = &mut Blamed { schema, place, causes };
+    if is(schema, EMBEDDED) {
+        embedded(blamed);
+    } else if !says(schema, "type") && !is(schema, EITHER) && !is(schema, OPEN) {
+        blamed.required("type", &format!("must not be empty {whose}"));
+    }
+    if schema["type"] == "array" && !says(schema, "items") {
+        blamed.required("items", "must be specified");
+    }
+    for word in [OPEN, EMBEDDED].into_iter().filter(|word| is(schema, EITHER) && is(schema, word)) {
+        blamed.invalid(word, &format!("must be false if {EITHER} is true"));
+    }
+    // "Integer or string" may be written as two branches, in these two places.
+    let mut either = vec![&schema["anyOf"], &schema["allOf"][0]["anyOf"]];
+    either.retain(|both| both.is_array() && **both == json!([{"type": "integer"}, {"type": "string"}]));
+    values(blamed, &Vec::from_iter(either.iter().flat_map(|both| [&both[0], &both[1]])));
+    for (inner, place) in schema::parts(schema, place) {
+        let whose = if place.ends_with(".items") { "for specified array items" } else { "for specified object fields" };
+        part(inner, whose, &place, causes);
+    }
+}
+
+fn embedded(blamed: &mut Blamed<'_>) {
+    blamed.must_be("type", "object", (EMBEDDED, "true"));
+    if says(blamed.schema, "additionalProperties") {
+        blamed.forbidden("additionalProperties", &format!("must not be used if {EMBEDDED} is set"));
+    }
+    if !is(blamed.schema, OPEN) && !says(blamed.schema, "properties") {
+        blamed.required("properties", &format!("must not be empty if {EMBEDDED} is true without {OPEN}"));
+    }
+    resource(blamed);
+}
+
+/// What narrows values: a pattern, and all branches but those that are `excused`.
+fn values(blamed: &mut Blamed<'_>, excused: &[&Value]) {
+    if let Some(Err(why)) = blamed.schema["pattern"].as_str().map(pattern::compile) {
+        blamed.invalid("pattern", &format!("must be a valid regular expression, but isn't: {why}"));
+    }
+    for (inner, place) in schema::branches(blamed.schema, blamed.place) {
+        if !excused.iter().any(|one| std::ptr::eq(*one, inner)) {
+            branch(inner, excused, &place, blamed.causes);
+        }
+    }
+}
+
+/// A branch says nothing of structure.
+fn branch(schema: &Value, excused: &[&Value], place: &str, causes: &mut Vec<Cause>) {
+    let blamed = &mut Blamed { schema, place, causes };
+    for (words, how) in OF_STRUCTURE {
+        for word in words.iter().filter(|word| says(schema, word)) {
+            blamed.forbidden(word, &format!("must be {how} to be structural"));
+        }
+    }
+    if schema.get("additionalProperties").is_some_and(|others| others != false) {
+        blamed.forbidden("additionalProperties", "must be undefined to be structural");
+    }
+    if schema["properties"].get("metadata").is_some() {
+        blamed.forbidden("properties[metadata]", "must not be specified in a nested context");
+    }
+    values(blamed, excused);
+    members(schema, place).for_each(|(inner, place)| branch(inner, &[], &place, causes));
+}
+
+/// The parts of a schema but for a map's values, in which Kubernetes looks neither at defaults nor at branches.
+fn members<'a>(schema: &'a Value, place: &str) -> impl Iterator<Item = (&'a Value, String)> {
+    schema::parts(schema, place).filter(|(_, place)| !place.ends_with(".additionalProperties"))
+}
+
+/// A default is what its schema asks for. Metadata has fields that no schema needs to name.
+fn defaults(schema: &Value, is_metadata: bool, place: &str, causes: &mut Vec<Cause>) {
     if let Some(default) = schema.get("default").filter(|default| !default.is_null()) {
-        let (mut found, mut unknown) = (check::faults(schema, default, None, ""), Vec::new());
-        if schema::prune(schema, &mut default.clone(), place, &mut unknown).is_err() || !unknown.is_empty() {
+        let (mut found, mut pruned) = (check::faults(schema, default, None, ""), default.clone());
+        if let Some(object) = pruned.as_object_mut().filter(|_| is(schema, EMBEDDED)) {
+            object.remove("metadata");
+        }
+        let mut unknown = Vec::new();
+        if !is_metadata && (schema::prune(schema, &mut pruned, place, &mut unknown).is_err() || !unknown.is_empty()) {
             found.push(Cause::worded("", format!("Invalid value: {default}: must not have unknown fields")));
         }
         if found.is_empty() {
             found = rules::broken(schema, default, None);
         }
+        if found.is_empty() {
+            found = rules::broken(schema, default, Some(default));
+        }
         causes.extend(found.into_iter().map(|cause| cause.below(&format!("{place}.default"))));
     }
-    schema::parts(schema, place).for_each(|(inner, place)| defaults(inner, &place, causes));
-}
-
-struct Checker<'a> {
-    causes: &'a mut Vec<Cause>,
-}
-
-fn listed(words: &[&str]) -> String {
-    let words: Vec<String> = words.iter().map(|word| format!("{word:?}")).collect();
-    words.join(", ")
-}
-
-impl Checker<'_> {
-    fn required(&mut self, place: String, why: &str) {
-        self.causes.push(Cause::new("FieldValueRequired", place, format!("Required value: {why}")));
-    }
-
-    fn forbidden(&mut self, place: String, why: &str) {
-        self.causes.push(Cause::worded(place, format!("Forbidden: {why}")));
-    }
-
-    fn invalid(&mut self, place: String, value: &Value, why: &str) {
-        self.causes.push(Cause::new("FieldValueInvalid", place, format!("Invalid value: {value}: {why}")));
-    }
-
-    fn unsupported(&mut self, place: String, value: &str, words: &[&str]) {
-        let why = format!("Unsupported value: {value:?}: supported values: {}", listed(words));
-        self.causes.push(Cause::new("FieldValueNotSupported", place, why));
-    }
-
-    fn part(&mut self, schema: &Value, part: Part, place: &str) {
-        self.kind(schema, part, place);
-        self.list(schema, place);
-        self.keywords(schema, place);
-        self.object(schema, part, place);
-        self.junctors(schema, place);
-        for (index, rule) in items(schema, "/x-kubernetes-validations").iter().enumerate() {
-            if rule["rule"].as_str().unwrap_or("").trim().is_empty() {
-                self.required(format!("{place}.x-kubernetes-validations[{index}].rule"), "rule is not specified");
-            }
-        }
-        let part = if schema.get("items").is_some() { Part::Item } else { Part::Field };
-        schema::parts(schema, place).for_each(|(inner, place)| self.part(inner, part, &place));
-    }
-
-    /// The type, which only parts that may be anything don't have.
-    fn kind(&mut self, schema: &Value, part: Part, place: &str) {
-        let (kind, at_kind) = (schema["type"].as_str().unwrap_or(""), format!("{place}.type"));
-        let is_open = is(schema, "x-kubernetes-int-or-string") || is(schema, "x-kubernetes-preserve-unknown-fields");
-        match part {
-            Part::Root if kind.is_empty() && is_open => {}
-            Part::Root if kind.is_empty() => return self.required(at_kind, "must not be empty at the root"),
-            Part::Root if kind != "object" => self.invalid(at_kind.clone(), &kind.into(), "must be object at the root"),
-            Part::Field if kind.is_empty() && !is_open => {
-                return self.required(at_kind, "must not be empty for specified object fields");
-            }
-            Part::Item if kind.is_empty() && !is_open => {
-                return self.required(at_kind, "must not be empty for specified array items");
-            }
-            _ => {}
-        }
-        if !kind.is_empty() && !TYPES.contains(&kind) {
-            self.unsupported(at_kind, kind, &TYPES);
-        }
-        if kind == "array" && schema.get("items").is_none() {
-            self.required(format!("{place}.items"), "must be specified");
-        }
-    }
-
-    /// How the elements of a list are told apart.
-    fn list(&mut self, schema: &Value, place: &str) {
-        let (how, keys) = (schema["x-kubernetes-list-type"].as_str(), items(schema, "/x-kubernetes-list-map-keys"));
-        let (at_how, at_keys) =
-            (format!("{place}.x-kubernetes-list-type"), format!("{place}.x-kubernetes-list-map-keys"));
-        if let Some(how) = how {
-            match schema["type"].as_str().unwrap_or("") {
-                "array" => {}
-                "" => self.required(format!("{place}.type"), "must be array if x-kubernetes-list-type is specified"),
-                kind => {
-                    let why = "must be array if x-kubernetes-list-type is specified";
-                    self.invalid(format!("{place}.type"), &kind.into(), why);
-                }
-            }
-            if !LIST_TYPES.contains(&how) {
-                self.unsupported(at_how.clone(), how, &LIST_TYPES);
-            }
-        }
-        if how == Some("set") && schema["items"]["type"] == "object" && schema["items"][MAP_TYPE] != "atomic" {
-            let why = "must be atomic as item of a list with x-kubernetes-list-type=set";
-            self.invalid(format!("{place}.items.{MAP_TYPE}"), &schema["items"][MAP_TYPE], why);
-        }
-        if how != Some("map") {
-            let why = "must be map if x-kubernetes-list-map-keys is non-empty";
-            match how {
-                _ if keys.is_empty() => {}
-                None => self.required(at_how, why),
-                Some(how) => self.invalid(at_how, &how.into(), why),
-            }
-            return;
-        }
-        if keys.is_empty() {
-            return self.required(at_keys, "must not be empty if x-kubernetes-list-type is map");
-        }
-        let Some(element) = schema.get("items") else {
-            return self.required(format!("{place}.items"), "must have a schema if x-kubernetes-list-type is map");
-        };
-        if element["type"] != "object" {
-            let why = "must be object if parent array's x-kubernetes-list-type is map";
-            return self.invalid(format!("{place}.items.type"), &element["type"].as_str().unwrap_or("").into(), why);
-        }
-        if (1..keys.len()).any(|index| keys[..index].contains(&keys[index])) {
-            self.invalid(at_keys.clone(), &keys.into(), "must not contain duplicate entries");
-        }
-        self.keys(element, keys, place, &at_keys);
-    }
-
-    /// The fields by which elements are told apart are there in each.
-    fn keys(&mut self, element: &Value, keys: &[Value], place: &str, at_keys: &str) {
-        for key in keys.iter().filter_map(Value::as_str) {
-            let Some(property) = element["properties"].get(key) else {
-                return self.invalid(at_keys.to_owned(), &keys.into(), "entries must all be names of item properties");
-            };
-            let is_required = items(element, "/required").iter().any(|name| name == key);
-            if !is_required && property.get("default").is_none() && property["type"].is_string() {
-                let why = "this property is in x-kubernetes-list-map-keys, so it must have a default or be a required property";
-                self.required(format!("{place}.items.properties[{key}].default"), why);
-            }
-        }
-    }
-
-    /// What JSON Schema has and Kubernetes hasn't.
-    fn keywords(&mut self, schema: &Value, place: &str) {
-        for word in ["$ref", "id", "additionalItems", "definitions", "dependencies", "patternProperties"] {
-            if schema.get(word).is_some() {
-                self.forbidden(format!("{place}.{word}"), &format!("{word} is not supported"));
-            }
-        }
-        if schema["uniqueItems"] == true {
-            let why = "uniqueItems cannot be set to true since the runtime complexity becomes quadratic";
-            self.forbidden(format!("{place}.uniqueItems"), why);
-        }
-        if schema["items"].is_array() {
-            self.forbidden(format!("{place}.items"), "items must be a schema object and not an array");
-        }
-        if let Some(Err(why)) = schema["pattern"].as_str().map(pattern::compile) {
-            self.invalid(
-                format!("{place}.pattern"),
-                &schema["pattern"],
-                &format!("must be a valid regular expression, but isn't: {why}"),
-            );
-        }
-    }
-
-    /// What is said of an object's members.
-    fn object(&mut self, schema: &Value, part: Part, place: &str) {
-        let (properties, at) = (&schema["properties"], |word: &str| format!("{place}.{word}"));
-        let has_properties = properties.as_object().is_some_and(|all| !all.is_empty());
-        if has_properties && schema.get("additionalProperties").is_some_and(|others| others != true) {
-            self.forbidden(at("additionalProperties"), "additionalProperties and properties are mutual exclusive");
-        }
-        if schema[OPEN] == false {
-            self.invalid(at(OPEN), &false.into(), "must be true or undefined");
-        }
-        for (extension, is_used, how) in
-            [(MAP_TYPE, schema.get(MAP_TYPE).is_some(), "specified"), (EMBEDDED, is(schema, EMBEDDED), "true")]
-        {
-            let why = || format!("must be object if {extension} is {how}");
-            match schema["type"].as_str().unwrap_or("") {
-                _ if !is_used => {}
-                "object" => {}
-                "" => self.required(at("type"), &why()),
-                _ => self.invalid(at("type"), &schema["type"], &why()),
-            }
-        }
-        if let Some(how) = schema[MAP_TYPE].as_str().filter(|how| !matches!(*how, "atomic" | "granular")) {
-            self.unsupported(at(MAP_TYPE), how, &["atomic", "granular"]);
-        }
-        if is(schema, EMBEDDED) && !is(schema, OPEN) && !has_properties {
-            self.required(at("properties"), &format!("must not be empty if {EMBEDDED} is true without {OPEN}"));
-        }
-        if !matches!(part, Part::Root) {
-            return;
-        }
-        for (name, ty) in [("apiVersion", "string"), ("kind", "string"), ("metadata", "object")] {
-            if let Some(common) = properties.get(name).filter(|common| common["type"] != ty) {
-                self.invalid(format!("{place}.properties[{name}].type"), &common["type"], &format!("must be {ty}"));
-            }
-        }
-        if properties["metadata"]["properties"]
-            .as_object()
-            .into_iter()
-            .flatten()
-            .any(|(name, _)| name != "name" && name != "generateName")
-        {
-            let why =
-                "must not specify anything other than name and generateName, but metadata is implicitly specified";
-            self.forbidden(at("properties[metadata]"), why);
-        }
-    }
-
-    /// Alternatives narrow values, and say nothing of their structure; but "integer or string" is written as two.
-    fn junctors(&mut self, schema: &Value, place: &str) {
-        let either = serde_json::json!([{"type": "integer"}, {"type": "string"}]);
-        for junctor in ["allOf", "anyOf", "oneOf"].into_iter().filter(|junctor| schema[junctor] != either) {
-            for (index, branch) in schema[junctor].as_array().into_iter().flatten().enumerate() {
-                let place = format!("{place}.{junctor}[{index}]");
-                for (word, how) in [
-                    ("type", "empty"),
-                    ("description", "empty"),
-                    ("default", "undefined"),
-                    ("x-kubernetes-validations", "empty"),
-                ] {
-                    if branch.get(word).is_some() {
-                        self.forbidden(format!("{place}.{word}"), &format!("must be {how} to be structural"));
-                    }
-                }
-                self.keywords(branch, &place);
-                self.junctors(branch, &place);
-            }
-        }
+    for (inner, place) in members(schema, place) {
+        defaults(inner, is_metadata || is(schema, EMBEDDED) && place.ends_with("[metadata]"), &place, causes);
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
-
     use super::*;
 
     fn faults(schema: Value) -> Vec<String> {

@@ -12,6 +12,7 @@ mod certificate;
 mod container;
 mod devices;
 mod drivers;
+mod extension;
 mod fields;
 mod flowcontrol;
 mod gated;
@@ -55,7 +56,8 @@ use crate::lifecycle::Part;
 use crate::meta::{self, at, items, string_map, text};
 use crate::{custom, storage_form};
 
-pub(super) use seen::Seen;
+pub(crate) use extension::embedded;
+pub(crate) use seen::Seen;
 
 /// Finalizers whose names need no domain.
 const FINALIZERS: [&str; 3] = ["kubernetes", "orphan", "foregroundDeletion"];
@@ -462,12 +464,7 @@ fn update(resource: &Resource, old: &Value, new: &Value, causes: &mut Causes) {
             causes.invalid("data", &new["data"], "field is immutable");
         }
         (super::DEFINITIONS, "customresourcedefinitions") => {
-            for pointer in ["/spec/group", "/spec/scope", "/spec/names/plural", "/spec/names/kind"] {
-                if at(old, pointer) != at(new, pointer) {
-                    let field = pointer.trim_start_matches('/').replace('/', ".");
-                    causes.invalid(field, at(new, pointer).unwrap_or(&Value::Null), "field is immutable");
-                }
-            }
+            extension::definition_update(old, new, causes);
             causes.extend(custom::left_versions(new));
         }
         (super::CERTIFICATES, "certificatesigningrequests") => causes.excuse("spec.signerName"),

@@ -124,6 +124,7 @@ pub fn of(resource: &Resource, old: &Value, new: &Value) -> Vec<String> {
         {
             out.push("spec.serviceAccountTokenInSecrets is unset; if supported by this CSI driver, set to true to prevent possible logging of tokens in volume attributes".to_owned());
         }
+        (super::DEFINITIONS, _) => out.extend(crate::custom::format::unrecognized(old, new)),
         _ if resource.custom.is_some() => finalizers(old, new, &mut out),
         _ => {}
     }

@@ -82,6 +82,7 @@ impl Display for Place<'_> {
 const BYTES_MAX: usize = 1 << 20;
 
 /// What is wrong with an object, in order of discovery, and what its parts must know of the whole.
+#[derive(Default)]
 pub(super) struct Causes {
     found: Vec<Cause>,
     bytes: usize,
@@ -194,6 +195,11 @@ impl Causes {
         if self.bytes <= BYTES_MAX {
             self.found.retain(|cause| !cause.field().starts_with(field));
         }
+    }
+
+    /// For somebody else to refuse with.
+    pub(super) fn into_found(self) -> Vec<Cause> {
+        self.found
     }
 
     /// Adds what was found elsewhere.

@@ -1,0 +1,65 @@
+//! What custom resources have in common with Kubernetes' own kinds: fields that stay, and metadata.
+//!
+//! Source: apiextensions-apiserver `pkg/apis/apiextensions/validation`, `pkg/apiserver/schema/objectmeta`.
+
+use api::names;
+use api::status::Cause;
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use serde_json::Value;
+use x509_parser::pem::Pem;
+
+use super::causes::{Causes, Place};
+use super::placement;
+use crate::meta::{self, at, items, text};
+
+/// A definition keeps its name; once it is served, also what its objects are stored by, and a converter that can be trusted.
+pub(super) fn definition_update(old: &Value, new: &Value, causes: &mut Causes) {
+    const BUNDLE: &str = "/spec/conversion/webhook/clientConfig/caBundle";
+    let is_served = meta::has_condition(old, "Established");
+    let of_storage = ["/spec/scope", "/spec/names/kind"].into_iter().filter(|_| is_served);
+    for pointer in of_storage.chain(["/spec/group", "/spec/names/plural"]) {
+        if at(old, pointer) != at(new, pointer) {
+            let field = pointer.trim_start_matches('/').replace('/', ".");
+            causes.invalid(field, &text(new, pointer).into(), "field is immutable");
+        }
+    }
+    if is_served && is_usable(text(old, BUNDLE)) && !is_usable(text(new, BUNDLE)) {
+        let why = "unable to load root certificates: unable to parse bytes as PEM block";
+        causes.invalid("spec.conversion.webhookClientConfig.caBundle", &text(new, BUNDLE).into(), why);
+    }
+}
+
+fn is_usable(bundle: &str) -> bool {
+    let pem = STANDARD.decode(bundle).unwrap_or_default();
+    pem.is_empty() || Pem::iter_from_buffer(&pem).flatten().any(|block| block.parse_x509().is_ok())
+}
+
+/// What is wrong with the type and the metadata of an object within a custom one. It needs no name.
+pub(crate) fn embedded(object: &Value) -> Vec<Cause> {
+    let mut causes = Causes::default();
+    for (field, value) in ["apiVersion", "kind"].map(|field| (field, &object[field])) {
+        match value.as_str() {
+            None if value.is_null() => causes.required(field, ""),
+            None => causes.invalid(field, value, "must be a string"),
+            Some("") => causes.invalid(field, value, "must not be empty"),
+            Some(kind) if field == "kind" => causes.invalid_text(field, kind, crate::custom::kind_name(kind)),
+            Some(version) if version.matches('/').count() > 1 => {
+                causes.invalid(field, value, &format!("unexpected GroupVersion string: {version}"));
+            }
+            Some(_) => {}
+        }
+    }
+    let (name, namespace, place) = (meta::name(object), meta::namespace(object), Place::OBJECT.field("metadata"));
+    causes.invalid_text(place.field("name"), name, names::path_segment(name));
+    if !namespace.is_empty() {
+        causes.invalid_text(place.field("namespace"), namespace, names::dns1123_label(namespace));
+    }
+    placement::labels(at(object, "/metadata/labels"), &place.field("labels"), &mut causes);
+    super::annotations(object, &place.field("annotations"), &mut causes);
+    super::owners(items(object, "/metadata/ownerReferences"), &place.field("ownerReferences"), &mut causes);
+    for finalizer in meta::finalizers(object) {
+        causes.invalid_text(place.field("finalizers"), finalizer, names::qualified_name(finalizer));
+    }
+    causes.into_found()
+}
