@@ -5,6 +5,7 @@
 mod address;
 pub mod certificate;
 mod claim;
+mod device;
 mod disabled;
 mod pod;
 mod secret;
@@ -242,6 +243,7 @@ pub(crate) fn on_update(resource: &Resource, part: Part, old: &Value, new: &mut 
         ("", "persistentvolumeclaims", Part::Main) => claim::settle_sources(new, old["spec"]["dataSource"].is_null()),
         (DEFINITIONS, _, Part::Main) => custom::note_storage_version(new),
         (CERTIFICATES, "certificatesigningrequests", part) => certificate::keep(part, old, new),
+        ("resource.k8s.io", "resourceclaims", Part::Status) => device::forget_returned(old, new),
         _ => {}
     }
 }

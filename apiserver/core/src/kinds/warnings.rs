@@ -124,6 +124,10 @@ pub fn of(resource: &Resource, old: &Value, new: &Value) -> Vec<String> {
         {
             out.push("spec.serviceAccountTokenInSecrets is unset; if supported by this CSI driver, set to true to prevent possible logging of tokens in volume attributes".to_owned());
         }
+        ("resource.k8s.io", "resourceslices") if text(new, "/spec/driver").contains(char::is_uppercase) => {
+            let driver = &new["spec"]["driver"];
+            out.push(format!("spec.driver: driver names should be lowercase; {driver} contains uppercase characters"));
+        }
         (super::DEFINITIONS, _) => out.extend(crate::custom::format::unrecognized(old, new)),
         _ if resource.custom.is_some() => finalizers(old, new, &mut out),
         _ => {}

@@ -14,7 +14,8 @@ use super::rules::Rule::{Always, Bytes, Most, Must, Of, Text, Whole};
 use super::seen::Seen;
 use super::{slices, volume};
 use crate::cel::{Type, check};
-use crate::meta::{items, text};
+use crate::kinds::device::{allocated, id};
+use crate::meta::{self, items, text};
 
 pub(super) const LINES: &[Line] = &[
     ("DeviceClaim", "", Whole(claim)),
@@ -39,12 +40,16 @@ pub(super) const LINES: &[Line] = &[
     ("ExactDeviceRequest", "selectors", Most(32)),
     ("DeviceSubRequest", "selectors", Most(32)),
     ("DeviceAllocationResult", "results", Most(32)),
+    ("DeviceAllocationResult", "config", Most(64)),
+    ("DeviceConstraint", "requests", Most(32)),
+    ("DeviceClaimConfiguration", "requests", Most(32)),
+    ("DeviceAllocationConfiguration", "requests", Most(32)),
     ("ResourceClaimStatus", "reservedFor", Most(256)),
     ("DeviceRequestAllocationResult", "", Whole(slices::binding)),
     ("DeviceToleration", "key", Text(names::qualified_name)),
     ("DeviceToleration", "operator", Of(&["Equal", "Exists"])),
-    ("DeviceToleration", "value", Text(names::label_value)),
-    ("DeviceToleration", "effect", Of(&["NoExecute", "NoSchedule"])),
+    ("DeviceToleration", "", Whole(toleration)),
+    ("DeviceToleration", "effect", Of(&["NoExecute", "NoSchedule", "None"])),
     ("DeviceClassSpec", "extendedResourceName", Text(extended_name)),
     ("DeviceAllocationConfiguration", "opaque", Must("")),
     ("DeviceAllocationConfiguration", "source", Must("")),
@@ -56,6 +61,8 @@ pub(super) const LINES: &[Line] = &[
     ("AllocatedDeviceStatus", "device", Always(names::dns1123_label)),
     ("AllocatedDeviceStatus", "conditions", Most(8)),
     ("AllocatedDeviceStatus", "", Whole(driver)),
+    ("AllocatedDeviceStatus", "shareID", Text(uuid)),
+    ("AllocatedDeviceStatus", "", Whole(|status, place, causes| opaque(status, "data", place, causes))),
     ("NetworkDeviceData", "interfaceName", Bytes(256)),
     ("NetworkDeviceData", "hardwareAddress", Bytes(128)),
     ("NetworkDeviceData", "ips", Most(16)),
@@ -66,9 +73,10 @@ pub(super) const LINES: &[Line] = &[
     ("DeviceClaimConfiguration", "opaque", Must("")),
     ("DeviceClassConfiguration", "opaque", Must("")),
     ("OpaqueDeviceConfiguration", "driver", Must("")),
-    ("OpaqueDeviceConfiguration", "driver", Always(names::dns1123_subdomain)),
+    ("OpaqueDeviceConfiguration", "driver", Always(volume::driver)),
     ("OpaqueDeviceConfiguration", "parameters", Must("")),
     ("OpaqueDeviceConfiguration", "", Whole(driver)),
+    ("OpaqueDeviceConfiguration", "", Whole(|config, place, causes| opaque(config, "parameters", place, causes))),
     ("DeviceRequestAllocationResult", "driver", Must("")),
     ("DeviceRequestAllocationResult", "driver", Always(volume::driver)),
     ("DeviceRequestAllocationResult", "pool", Must("")),
@@ -82,6 +90,7 @@ pub(super) const LINES: &[Line] = &[
 const MODES: &[&str] = &["All", "ExactCount"];
 const SUBREQUESTS_MAX: usize = 8;
 const DRIVER_BYTES_MAX: usize = 63;
+const OPAQUE_BYTES_MAX: usize = 10 * 1024;
 const IDENTIFIER_BYTES_MAX: usize = 32;
 
 /// Names of a list's elements that an element before them has.
@@ -95,7 +104,7 @@ pub(super) fn twice(all: &[Value]) -> impl Iterator<Item = (usize, &str)> {
 fn claim(devices: &Value, place: &Place<'_>, causes: &mut Causes) {
     let requests = items(devices, "/requests");
     for (index, name) in twice(requests) {
-        causes.duplicate(place.item("requests", index).field("name"), name);
+        causes.duplicate(place.item("requests", index), name);
     }
     let known = request_names(requests);
     about_requests(devices, "constraints", &known, place, causes);
@@ -132,7 +141,8 @@ fn request_names(requests: &[Value]) -> HashSet<String> {
 }
 
 fn request_name(name: &str, known: &HashSet<String>, place: &Place<'_>, causes: &mut Causes) {
-    for part in name.split('/') {
+    let has_parts = name.matches('/').count() < 2;
+    for part in name.split('/').filter(|_| has_parts) {
         causes.invalid_text(place, part, names::dns1123_label(part));
     }
     if !known.contains(name) {
@@ -156,7 +166,7 @@ fn request(request: &Value, place: &Place<'_>, causes: &mut Causes) {
         _ => {}
     }
     for (index, name) in twice(subrequests) {
-        causes.duplicate(place.item("firstAvailable", index).field("name"), name);
+        causes.duplicate(place.item("firstAvailable", index), name);
     }
 }
 
@@ -166,6 +176,24 @@ fn count(request: &Value, place: &Place<'_>, causes: &mut Causes) {
         causes.invalid(place.field("count"), &count.into(), "must be greater than zero");
     } else if mode == "All" && count != 0 {
         causes.invalid(place.field("count"), &count.into(), "must not be specified when allocationMode is 'All'");
+    }
+}
+
+fn toleration(toleration: &Value, place: &Place<'_>, causes: &mut Causes) {
+    let (value, place) = (text(toleration, "/value"), place.field("value"));
+    match text(toleration, "/operator") {
+        "Exists" if !value.is_empty() => causes.invalid(place, &value.into(), "must be empty for operator `Exists`"),
+        "Equal" => causes.invalid_text(place, value, names::label_value(value)),
+        _ => {}
+    }
+}
+
+/// What only a driver understands is a small object.
+fn opaque(part: &Value, field: &str, place: &Place<'_>, causes: &mut Causes) {
+    match &part[field] {
+        value if value.to_string().len() > OPAQUE_BYTES_MAX => causes.too_long(place.field(field), OPAQUE_BYTES_MAX),
+        Value::Null | Value::Object(_) => {}
+        _ => causes.invalid(place.field(field), &"<value omitted>".into(), "must be a valid JSON object"),
     }
 }
 
@@ -223,7 +251,10 @@ fn constraint(constraint: &Value, place: &Place<'_>, causes: &mut Causes) {
         .into_iter()
         .filter_map(|field| Some((field, constraint[field].as_str()?)));
     let Some((field, name)) = named.next() else {
-        return causes.required(place, r#"exactly one of "matchAttribute" or "distinctAttribute" is required"#);
+        return causes.required(
+            place,
+            r#"exactly one of "matchAttribute" or "distinctAttribute" is required, but multiple fields are set"#,
+        );
     };
     if !name.is_empty() && !name.contains('/') {
         causes.invalid(place.field(field), &name.into(), "must include a domain");
@@ -237,7 +268,14 @@ pub(super) fn qualified_name(name: &str, place: &Place<'_>, causes: &mut Causes)
         return causes.required(place, "name required");
     }
     let (domain, identifier) = name.split_once('/').map_or((None, name), |(domain, rest)| (Some(domain), rest));
+    // Kubernetes overlooks a name with several slashes.
+    if identifier.contains('/') {
+        return;
+    }
     if let Some(domain) = domain {
+        if domain.len() > DRIVER_BYTES_MAX {
+            causes.too_long(place, DRIVER_BYTES_MAX);
+        }
         causes.invalid_text(place, domain, volume::driver(domain));
     }
     causes.invalid_text(place, identifier, names::c_identifier(identifier));
@@ -265,7 +303,14 @@ pub(super) fn status(old: &Value, new: &Value, causes: &mut Causes) {
     of_drivers(new, causes);
     let (users, mut seen) = (items(new, "/status/reservedFor"), Seen::new());
     for (index, user) in users.iter().enumerate().filter(|(_, user)| seen.again(&user["uid"])) {
-        causes.duplicate(format_args!("status.reservedFor[{index}].uid"), user["uid"].clone());
+        causes.duplicate(format_args!("status.reservedFor[{index}]"), user["uid"].clone());
+    }
+    if meta::is_deleting(new) && new["status"].get("allocation").is_some() {
+        let known: HashSet<&Value> = items(old, "/status/reservedFor").iter().collect();
+        if !users.iter().all(|user| known.contains(user)) {
+            let why = "new entries may not be added while `deallocationRequested` or `deletionTimestamp` are set";
+            causes.forbidden("status.reservedFor", why);
+        }
     }
     match [old, new].map(|claim| claim["status"].get("allocation")) {
         [_, None] if !users.is_empty() => {
@@ -278,11 +323,7 @@ pub(super) fn status(old: &Value, new: &Value, causes: &mut Causes) {
 
 /// Drivers speak once of each device, and only of those that the claim has.
 fn of_drivers(claim: &Value, causes: &mut Causes) {
-    fn id(device: &Value) -> [&str; 4] {
-        ["/driver", "/pool", "/device", "/shareID"].map(|field| text(device, field))
-    }
-    let given: HashSet<_> = items(claim, "/status/allocation/devices/results").iter().map(id).collect();
-    let mut seen = Seen::new();
+    let (given, mut seen) = (allocated(claim), Seen::new());
     for (index, device) in items(claim, "/status/devices").iter().enumerate() {
         let place = Place::OBJECT.item("status.devices", index);
         slices::pool_name(text(device, "/pool"), &place.field("pool"), causes);
@@ -290,7 +331,7 @@ fn of_drivers(claim: &Value, causes: &mut Causes) {
             causes.invalid(place, &id(device).into(), "must be an allocated device in the claim");
         }
         if seen.again(id(device)) {
-            causes.duplicate(place.field("deviceID"), id(device));
+            causes.duplicate(place, id(device));
         }
         super::status::conditions(device, &place, causes);
     }
@@ -300,14 +341,20 @@ fn of_drivers(claim: &Value, causes: &mut Causes) {
 fn addresses(data: &Value, place: &Place<'_>, causes: &mut Causes) {
     let mut seen = Seen::new();
     for (index, address) in items(data, "/ips").iter().filter_map(Value::as_str).enumerate() {
-        if !address.split_once('/').is_some_and(|(ip, bits)| ip.parse::<IpAddr>().is_ok() && bits.parse::<u8>().is_ok())
-        {
-            let why = "must be a valid address in CIDR form, (e.g. 10.9.8.7/24 or 2001:db8::1/64)";
-            causes.invalid(place.item("ips", index), &address.into(), why);
-        }
+        causes.invalid_text(place.item("ips", index), address, interface(address));
         if seen.again(address) {
             causes.duplicate(place.item("ips", index), address);
         }
+    }
+}
+
+fn interface(address: &str) -> Vec<String> {
+    let read = address.split_once('/').and_then(|(ip, bits)| ip.parse::<IpAddr>().ok().zip(bits.parse::<u8>().ok()));
+    let read = read.filter(|(ip, bits)| *bits <= if ip.is_ipv4() { 32 } else { 128 });
+    match read.map(|(ip, bits)| format!("{ip}/{bits}")) {
+        Some(canonical) if canonical == address => Vec::new(),
+        Some(canonical) => vec![format!("must be in canonical form ({canonical:?})")],
+        None => vec!["must be a valid address in CIDR form, (e.g. 10.9.8.7/24 or 2001:db8::1/64)".to_owned()],
     }
 }
 
@@ -318,6 +365,10 @@ fn extended_name(name: &str) -> Vec<String> {
 }
 
 fn uuid(text: &str) -> Vec<String> {
+    // Without dashes, with them, in braces, and as a URN.
+    if !matches!(text.len(), 32 | 36 | 38 | 45) {
+        return vec![format!("error validating uid: invalid UUID length: {}", text.len())];
+    }
     let is_hex = text.bytes().all(|byte| matches!(byte, b'0'..=b'9' | b'a'..=b'f' | b'-'));
     let is_valid = is_hex && text.split('-').map(str::len).eq([8, 4, 4, 4, 12]);
     Vec::from_iter((!is_valid).then(|| "uid must be in RFC 4122 normalized form, `xxxxxxxx-xxxx-xxxx-xxxx-xxxxxxxxxxxx` with lowercase hexadecimal characters".to_owned()))

@@ -9,12 +9,12 @@ use serde_json::Value;
 use super::causes::{Causes, Place};
 use super::rules::Line;
 use super::rules::Rule::{Always, Filled, Most, Must, Text, Whole};
-use super::{Seen, devices};
+use super::{Seen, devices, volume};
 use crate::meta::{items, string_map, text};
 
 pub(super) const LINES: &[Line] = &[
     ("ResourceSliceSpec", "driver", Must("")),
-    ("ResourceSliceSpec", "driver", Always(names::dns1123_subdomain)),
+    ("ResourceSliceSpec", "driver", Always(volume::driver)),
     ("ResourceSliceSpec", "", Whole(slice)),
     ("ResourcePool", "name", Must("")),
     ("ResourcePool", "", Whole(pool)),
@@ -23,6 +23,9 @@ pub(super) const LINES: &[Line] = &[
     ("DeviceTaint", "key", Always(names::qualified_name)),
     ("DeviceTaint", "value", Text(names::label_value)),
     ("DeviceTaint", "effect", Filled(&["NoExecute", "NoSchedule", "None"])),
+    ("DeviceTaintSelector", "driver", Text(volume::driver)),
+    ("DeviceTaintSelector", "device", Text(names::dns1123_label)),
+    ("DeviceTaintSelector", "", Whole(tainted)),
     ("ResourceSliceSpec", "sharedCounters", Most(8)),
     ("Device", "taints", Most(16)),
     ("Device", "consumesCounters", Most(2)),
@@ -58,7 +61,12 @@ fn slice(spec: &Value, place: &Place<'_>, causes: &mut Causes) {
         causes,
     );
     if spec.get("nodeSelector").is_some() && items(spec, "/nodeSelector/nodeSelectorTerms").len() != 1 {
-        causes.invalid_part(place.field("nodeSelector.nodeSelectorTerms"), "must have exactly one node selector term");
+        let terms = &spec["nodeSelector"]["nodeSelectorTerms"];
+        causes.invalid(
+            place.field("nodeSelector.nodeSelectorTerms"),
+            terms,
+            "must have exactly one node selector term",
+        );
     }
     let (all, sets) = (items(spec, "/devices"), items(spec, "/sharedCounters"));
     if !all.is_empty() && !sets.is_empty() {
@@ -72,7 +80,7 @@ fn slice(spec: &Value, place: &Place<'_>, causes: &mut Causes) {
     }
     for (list, named) in [("devices", all), ("sharedCounters", sets)] {
         for (index, name) in devices::twice(named) {
-            causes.duplicate(place.item(list, index).field("name"), name);
+            causes.duplicate(place.item(list, index), name);
         }
     }
     for (index, device) in all.iter().enumerate() {
@@ -116,6 +124,22 @@ pub(super) fn pool_name(name: &str, place: &Place<'_>, causes: &mut Causes) {
     }
 }
 
+/// Which devices a rule taints.
+fn tainted(selector: &Value, place: &Place<'_>, causes: &mut Causes) {
+    for field in ["driver", "pool"].into_iter().filter(|field| selector[field] == "") {
+        causes.required(place.field(field), "");
+    }
+    devices::driver(selector, place, causes);
+    pool_name(text(selector, "/pool"), &place.field("pool"), causes);
+}
+
+/// A name as it is blamed: without its middle if it is longer than any may be.
+fn shortened(name: &str) -> String {
+    const BYTES_MAX: usize = 96;
+    let ends = || Some([name.get(..BYTES_MAX / 2 - 1)?, name.get(name.len() + 2 - BYTES_MAX / 2..)?].join("..."));
+    (name.len() > BYTES_MAX).then(ends).flatten().unwrap_or_else(|| name.to_owned())
+}
+
 fn pool(pool: &Value, place: &Place<'_>, causes: &mut Causes) {
     pool_name(text(pool, "/name"), &place.field("name"), causes);
     if let Some(generation) = pool["generation"].as_i64().filter(|generation| *generation < 0) {
@@ -139,7 +163,8 @@ fn device(device: &Value, place: &Place<'_>, causes: &mut Causes) {
     }
     attributes(device, place, causes);
     for (name, capacity) in entries("capacity") {
-        let place = place.key("capacity", name);
+        let key = shortened(name);
+        let place = place.key("capacity", &key);
         devices::qualified_name(name, &place, causes);
         match (capacity.get("requestPolicy"), place.field("requestPolicy")) {
             (None, _) => {}
@@ -264,15 +289,15 @@ fn ranged(range: &Value, usual: Quantity, whole: Quantity, place: &Place<'_>, ca
 /// An attribute has one value, of whatever type.
 fn attributes(device: &Value, place: &Place<'_>, causes: &mut Causes) {
     for (name, attribute) in device["attributes"].as_object().into_iter().flatten() {
-        let place = place.key("attributes", name);
+        let key = shortened(name);
+        let place = place.key("attributes", &key);
         devices::qualified_name(name, &place, causes);
         match attribute.as_object().map_or(0, serde_json::Map::len) {
             0 => causes.required(place, "exactly one value must be specified"),
             1 => {}
             _ => causes.invalid(place, attribute, "exactly one value must be specified"),
         }
-        for (field, value) in string_map(device, &format!("/attributes/{}", name.replace('~', "~0").replace('/', "~1")))
-        {
+        for (field, value) in string_map(attribute, "") {
             if value.len() > ATTRIBUTE_BYTES_MAX {
                 causes.too_long(place.field(field), ATTRIBUTE_BYTES_MAX);
             }

@@ -71,6 +71,7 @@ pub(super) fn check(resource: &Resource, part: Part, old: &Value, new: &Value, c
         (crate::fairness::schema::GROUP, _) => typed(status, causes),
         ("internal.apiserver.k8s.io", _) => gated::versions(status, causes),
         (crate::aggregation::GROUP, _) => super::aggregation::status(status, causes),
+        ("resource.k8s.io", "devicetaintrules") => conditions(status, &Place::OBJECT.field("status"), causes),
         ("resource.k8s.io", "resourceclaims") => {
             if let Some(Element::Ref(ty)) =
                 resource.ty.and_then(|ty| ty.field("status")).map(|field| field.shape.element())
