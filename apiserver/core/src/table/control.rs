@@ -4,7 +4,7 @@ use api::quantity::Quantity;
 use serde_json::Value;
 
 use super::cells::{NONE, UNKNOWN, UNSET, bool_text, condition, duration, joined, map_cell, number, or, reference};
-use crate::meta::{at, items, text};
+use crate::meta::{at, items, string_map, text};
 
 /// Targets of an autoscaler that are shown.
 const TARGETS_SHOWN: usize = 2;
@@ -12,6 +12,21 @@ const TARGETS_SHOWN: usize = 2;
 /// A number, or `<none>`.
 fn scalar(object: &Value, pointer: &str) -> Value {
     at(object, pointer).cloned().unwrap_or(NONE.into())
+}
+
+/// A selector as Go's generated `String` prints it.
+fn go_selector(selector: &Value) -> String {
+    let requirement = |one: &Value| {
+        let values: Vec<&str> = items(one, "/values").iter().filter_map(Value::as_str).collect();
+        let (key, operator, values) = (text(one, "/key"), text(one, "/operator"), values.join(" "));
+        format!("LabelSelectorRequirement{{Key:{key},Operator:{operator},Values:[{values}],}},")
+    };
+    let labels: String =
+        string_map(selector, "/matchLabels").flat_map(|(key, value)| [key, ": ", value, ","]).collect();
+    let others: String = items(selector, "/matchExpressions").iter().map(requirement).collect();
+    format!(
+        "&LabelSelector{{MatchLabels:map[string]string{{{labels}}},MatchExpressions:[]LabelSelectorRequirement{{{others}}},}}"
+    )
 }
 
 /// The condition that holds and came last.
@@ -151,7 +166,7 @@ pub(super) fn cell(kind: &str, column: &str, object: &Value) -> Value {
             if text(object, "/spec/paramRef/name").is_empty()
                 && object["spec"]["paramRef"].get("selector").is_some() =>
         {
-            super::cells::selector_cell(object, "/spec/paramRef/selector")
+            go_selector(&object["spec"]["paramRef"]["selector"]).into()
         }
         (_, "ParamRef") => reference(&object["spec"]["paramRef"], ["", "", "namespace", "name"], UNSET),
         ("CertificateSigningRequest" | "ClusterTrustBundle", "SignerName") => {

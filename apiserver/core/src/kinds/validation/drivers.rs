@@ -222,9 +222,12 @@ pub(super) fn update(kind: &str, old: &Value, new: &Value, causes: &mut Causes) 
     let is_immutable = "field is immutable";
     match kind {
         "csidrivers" => {
-            for field in ["attachRequired", "volumeLifecycleModes"] {
+            // Kubernetes misspells the first.
+            for (field, told) in
+                [("attachRequired", "attachedRequired"), ("volumeLifecycleModes", "volumeLifecycleModes")]
+            {
                 if old["spec"][field] != new["spec"][field] {
-                    causes.invalid(format_args!("spec.{field}"), &new["spec"][field], is_immutable);
+                    causes.invalid(format_args!("spec.{told}"), &new["spec"][field], is_immutable);
                 }
             }
         }

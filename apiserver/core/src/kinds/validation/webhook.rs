@@ -2,6 +2,8 @@
 //!
 //! Source: `pkg/apis/admissionregistration/validation/validation.go`.
 
+use std::collections::HashSet;
+
 use api::names;
 use serde_json::Value;
 
@@ -12,6 +14,8 @@ use crate::meta::{items, text};
 const OPERATIONS: &[&str] = &["*", "CONNECT", "CREATE", "DELETE", "UPDATE"];
 /// Longest time to answer, in seconds.
 const TIMEOUT_SECONDS_MAX: i64 = 30;
+/// Told of one path: each repeats it.
+const PATH_FAULTS_MAX: usize = 16;
 
 pub(super) fn check(hook: &Value, place: &Place<'_>, causes: &mut Causes) {
     fully_qualified(text(hook, "/name"), &place.field("name"), causes);
@@ -63,38 +67,52 @@ fn review_versions(hook: &Value, list: &str, place: &Place<'_>, causes: &mut Cau
 
 /// Where a webhook is: a URL, or a Service of the cluster.
 fn client(config: &Value, place: &Place<'_>, causes: &mut Causes) {
-    const DESIRED: &str = "desired format: https://host[/path]";
-    if config.get("url").is_some() == config.get("service").is_some() {
-        causes.required(place, "exactly one of url or service is required");
+    match (config["url"].as_str(), config.get("service")) {
+        (Some(text), None) => url(text, &place.field("url"), causes),
+        (None, Some(reference)) => service(reference, &place.field("service"), causes),
+        _ => causes.required(place, "exactly one of url or service is required"),
     }
-    if let Some(url) = config["url"].as_str() {
-        let place = place.field("url");
-        let (scheme, rest) = url.split_once("://").unwrap_or(("", ""));
-        if scheme != "https" {
-            causes.invalid(place, &scheme.into(), &format!("'https' is the only allowed URL scheme; {DESIRED}"));
-        }
-        if rest.split('/').next().unwrap_or("").is_empty() {
-            causes.invalid(place, &"".into(), &format!("host must be specified; {DESIRED}"));
-        }
-        for (mark, told) in
-            [('#', "fragments are not permitted in the URL"), ('?', "query parameters are not permitted in the URL")]
-        {
-            if let Some((_, part)) = rest.split_once(mark) {
-                causes.invalid(place, &part.into(), told);
-            }
+}
+
+fn url(text: &str, place: &Place<'_>, causes: &mut Causes) {
+    const DESIRED: &str = "; desired format: https://host[/path]";
+    let url = match crate::url::parse(text) {
+        Ok(url) => url,
+        Err(why) => return causes.required(place, &format!("url must be a valid URL: parse {text:?}: {why}{DESIRED}")),
+    };
+    for (is_wrong, part, why, advice) in [
+        (!url.scheme.eq_ignore_ascii_case("https"), url.scheme, "'https' is the only allowed URL scheme", DESIRED),
+        (url.host.is_empty(), "", "host must be specified", DESIRED),
+        (url.user.is_some(), url.user.unwrap_or(""), "user information is not permitted in the URL", ""),
+        (!url.fragment.is_empty(), url.fragment, "fragments are not permitted in the URL", ""),
+        (!url.query.is_empty(), url.query, "query parameters are not permitted in the URL", ""),
+    ] {
+        if is_wrong {
+            causes.invalid(place, &part.into(), &[why, advice].concat());
         }
     }
-    let Some(service) = config.get("service") else { return };
-    let place = place.field("service");
-    for field in ["name", "namespace"].into_iter().filter(|field| text(service, &["/", field].concat()).is_empty()) {
-        causes.required(place.field(field), "");
+}
+
+fn service(service: &Value, place: &Place<'_>, causes: &mut Causes) {
+    // Kubernetes blames each for the other.
+    for (field, told) in [("/namespace", "name"), ("/name", "namespace")] {
+        if text(service, field).is_empty() {
+            causes.required(place.field(told), "");
+        }
     }
     if let Some(port) = service["port"].as_i64().filter(|port| !(1..=65535).contains(port)) {
         causes.invalid(place.field("port"), &port.into(), "port is not valid: must be between 1 and 65535, inclusive");
     }
-    if let Some(path) = service["path"].as_str().filter(|path| !path.is_empty() && !path.starts_with('/')) {
-        causes.invalid(place.field("path"), &path.into(), "must start with a '/'");
+    let (path, place) = (&service["path"], place.field("path"));
+    let mut letters = text(service, "/path").chars();
+    if letters.next().is_some_and(|first| first != '/') {
+        causes.invalid(place, path, "must start with a '/'");
     }
+    let faults = letters.as_str().split_terminator('/').enumerate().flat_map(|(index, step)| match step {
+        "" => vec![format!("segment[{index}] may not be empty")],
+        step => names::dns1123_subdomain(step).iter().map(|why| format!("segment[{index}]: {why}")).collect(),
+    });
+    faults.take(PATH_FAULTS_MAX).for_each(|why| causes.invalid(place, path, &why));
 }
 
 /// A name with a domain of at least two labels.
@@ -112,8 +130,11 @@ fn fully_qualified(name: &str, place: &Place<'_>, causes: &mut Causes) {
 /// What a webhook is asked about.
 pub(super) fn rule(rule: &Value, place: &Place<'_>, causes: &mut Causes) {
     let mut seen = Seen::new();
-    for (index, name) in items(rule, "/resourceNames").iter().enumerate().filter(|(_, name)| seen.again(*name)) {
-        causes.duplicate(place.item("resourceNames", index), name.clone());
+    for (index, name) in items(rule, "/resourceNames").iter().filter_map(Value::as_str).enumerate() {
+        causes.invalid_text(place.item("resourceNames", index), name, names::path_segment(name));
+        if seen.again(name) {
+            causes.duplicate(place.item("resourceNames", index), name);
+        }
     }
     let what = [("operations", "operations"), ("apiGroups", "API groups"), ("apiVersions", "API versions")];
     for (field, told) in what {
@@ -135,18 +156,36 @@ pub(super) fn rule(rule: &Value, place: &Place<'_>, causes: &mut Causes) {
             causes.required(place.item(field, index), "");
         }
     }
-    if items(rule, "/resources").is_empty() {
+    resources(items(rule, "/resources"), place, causes);
+}
+
+/// None is named that a wildcard before it stands for.
+fn resources(all: &[Value], place: &Place<'_>, causes: &mut Causes) {
+    let (names, mut earlier) = (all.iter().filter_map(Value::as_str), HashSet::new());
+    if all.is_empty() {
         causes.required(place.field("resources"), "");
+    }
+    for (index, name) in names.clone().enumerate() {
+        let Some((resource, sub)) = name.split_once('/') else { continue };
+        for (resource, sub) in [(resource, "*"), ("*", sub)].into_iter().filter(|wide| earlier.contains(wide)) {
+            let why = format!("if '{resource}/{sub}' is present, must not specify {name}");
+            causes.invalid(place.item("resources", index), &name.into(), &why);
+        }
+        earlier.insert((resource, sub));
+    }
+    if all.len() > 1 && earlier.contains(&("*", "*")) {
+        causes.invalid(place.field("resources"), &all.into(), "if '*/*' is present, must not specify other resources");
+    }
+    let mut plain = names.filter(|name| !name.is_empty() && !name.contains('/'));
+    if plain.next_back() != Some("*") && plain.any(|name| name == "*") {
+        let why = "if '*' is present, must not specify other resources without subresources";
+        causes.invalid(place.field("resources"), &all.into(), why);
     }
 }
 
 /// Each webhook has a name of its own.
 pub(super) fn all(configuration: &Value, place: &Place<'_>, causes: &mut Causes) {
-    let hooks = items(configuration, "/webhooks");
-    for (index, hook) in hooks.iter().enumerate() {
-        let name = text(hook, "/name");
-        if !name.is_empty() && hooks[..index].iter().any(|other| text(other, "/name") == name) {
-            causes.duplicate(place.item("webhooks", index).field("name"), name);
-        }
+    for (index, name) in super::devices::twice(items(configuration, "/webhooks")) {
+        causes.duplicate(place.item("webhooks", index).field("name"), name);
     }
 }
