@@ -99,6 +99,11 @@ fn rare_faults_of_the_clusters_own_kinds_are_refused_alike() {
     converse("faults-of-cluster", 6);
 }
 
+#[test]
+fn rare_faults_of_extensions_are_refused_alike() {
+    converse("faults-of-extensions", 10);
+}
+
 fn converse(name: &str, reworded_max: usize) {
     let script = std::fs::read_to_string(folder().join(name).with_extension("talk")).expect("a talk");
     compare(name, &[], reworded_max, async |server| talk::answers(server, &script).await);
