@@ -52,7 +52,7 @@ pub fn way<'a>(pod: &Value, budgets: &'a [Value]) -> Result<Way<'a>, Status> {
     let Some(budget) = counting.next() else { return Ok(Way::Free) };
     if counting.next().is_some() {
         let why = "This pod has more than one PodDisruptionBudget, which the eviction subresource does not support.";
-        return Err(Status::internal(why));
+        return Err(Status::untyped(why));
     }
     let is_ready = condition(pod, "Ready").is_some_and(|ready| ready["status"] == "True");
     let healthy = number(budget, "/status/currentHealthy");

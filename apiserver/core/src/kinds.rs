@@ -235,11 +235,7 @@ pub(crate) fn on_update(resource: &Resource, part: Part, old: &Value, new: &mut 
             }
         }
         ("", "pods", Part::Main) => pod::keep_admitted(old, new),
-        ("", "pods", Part::Status) if meta::text(new, "/status/qosClass").is_empty() => {
-            if let Some(class) = meta::at(old, "/status/qosClass") {
-                new["status"]["qosClass"] = class.clone();
-            }
-        }
+        ("", "pods", Part::Status) => pod::keep_observed(old, new),
         ("", "persistentvolumeclaims", Part::Main) => claim::settle_sources(new, old["spec"]["dataSource"].is_null()),
         (DEFINITIONS, _, Part::Main) => custom::note_storage_version(new),
         (CERTIFICATES, "certificatesigningrequests", part) => certificate::keep(part, old, new),

@@ -1,5 +1,7 @@
 //! Pods: quality of service, binding, graceful deletion.
 
+use std::collections::HashMap;
+
 use api::quantity::Quantity;
 use api::status::{Cause, Status};
 use serde_json::{Value, json};
@@ -20,9 +22,14 @@ pub(super) fn on_create(object: &mut Value) {
 
 /// How annotations begin that name a container's AppArmor profile, as they did before there was a field.
 pub(crate) const APP_ARMOR: &str = "container.apparmor.security.beta.kubernetes.io/";
+/// The same of seccomp, and the one for a whole pod.
+pub(super) const SECCOMP: &str = "container.seccomp.security.alpha.kubernetes.io/";
+pub(super) const SECCOMP_OF_POD: &str = "seccomp.security.alpha.kubernetes.io/pod";
+/// Longest name of a profile on a node.
+pub(super) const PROFILE_BYTES_MAX: usize = 4095;
 
 /// The field that such an annotation stands for.
-pub(super) fn app_armor_profile(annotation: &str) -> Option<Value> {
+pub(super) fn profile(annotation: &str) -> Option<Value> {
     match annotation {
         "runtime/default" => Some(json!({"type": "RuntimeDefault"})),
         "unconfined" => Some(json!({"type": "Unconfined"})),
@@ -30,15 +37,23 @@ pub(super) fn app_armor_profile(annotation: &str) -> Option<Value> {
     }
 }
 
+/// A container gets the field for its annotation, if that makes a valid one and says more than the pod's.
 fn app_armor(pod: &mut Value) {
-    let named = |(key, value): (&str, &str)| Some((key.strip_prefix(APP_ARMOR)?.to_owned(), app_armor_profile(value)?));
-    for (name, profile) in meta::string_map(pod, "/metadata/annotations").filter_map(named).collect::<Vec<_>>() {
-        for list in ["/spec/containers", "/spec/initContainers"] {
-            let mut containers = pod.pointer_mut(list).and_then(Value::as_array_mut).into_iter().flatten();
-            if let Some(container) =
-                containers.find(|one| one["name"] == name && one["securityContext"]["appArmorProfile"].is_null())
+    let is_valid = |name: &str| (1..=PROFILE_BYTES_MAX).contains(&name.len()) && name.trim() == name;
+    let mut named: HashMap<String, Value> = meta::string_map(pod, "/metadata/annotations")
+        .filter_map(|(key, value)| Some((key.strip_prefix(APP_ARMOR)?.to_owned(), profile(value)?)))
+        .filter(|(_, own)| own["localhostProfile"].as_str().is_none_or(is_valid))
+        .filter(|(_, own)| *own != pod["spec"]["securityContext"]["appArmorProfile"])
+        .collect();
+    if named.is_empty() || meta::text(pod, "/spec/os/name") == "windows" {
+        return;
+    }
+    for list in ["/spec/containers", "/spec/initContainers"] {
+        for one in pod.pointer_mut(list).and_then(Value::as_array_mut).into_iter().flatten() {
+            if let Some(own) = named.remove(meta::text(one, "/name"))
+                && meta::at(one, "/securityContext/appArmorProfile").is_none()
             {
-                container["securityContext"]["appArmorProfile"] = profile.clone();
+                meta::put(one, "/securityContext/appArmorProfile", own);
             }
         }
     }
@@ -110,6 +125,27 @@ pub(super) fn keep_admitted(old: &Value, new: &mut Value) {
     }
 }
 
+/// What writers of a status leave out because they are older than the field stays as it was.
+pub(super) fn keep_observed(old: &Value, new: &mut Value) {
+    const GENERATION: &str = "observedGeneration";
+    let keep = |old: &Value, new: &mut Value, field: &str| {
+        if let Some(known) = old.get(field).filter(|_| new.get(field).is_none_or(api::schema::is_zero)) {
+            new[field] = known.clone();
+        }
+    };
+    keep(&old["status"], &mut new["status"], "qosClass");
+    keep(&old["status"], &mut new["status"], GENERATION);
+    let all = new["status"].get_mut("conditions").and_then(Value::as_array_mut);
+    let Some(all) = all.filter(|all| all.iter().any(|one| one.get(GENERATION).is_none())) else { return };
+    let known: HashMap<_, _> =
+        meta::items(old, "/status/conditions").iter().map(|one| (meta::text(one, "/type"), one)).collect();
+    for one in all {
+        if let Some(was) = known.get(meta::text(one, "/type")).copied() {
+            keep(was, one, GENERATION);
+        }
+    }
+}
+
 /// Takes the containers that were added for debugging.
 pub(super) fn take_ephemeral(taken: &mut Value, new: &Value) {
     match new.pointer("/spec/ephemeralContainers") {
@@ -127,11 +163,12 @@ pub(super) fn take_resources(taken: &mut Value, new: &Value) {
     }
     for list in ["containers", "initContainers"] {
         let theirs = meta::items(new, &["/spec/", list].concat());
-        let Some(own) = taken["spec"].get_mut(list).and_then(Value::as_array_mut) else { continue };
-        if own.len() != theirs.len() || own.iter().zip(theirs).any(|(own, new)| own["name"] != new["name"]) {
-            *own = theirs.to_vec();
+        let own = meta::items(taken, &["/spec/", list].concat());
+        if !own.iter().map(|one| &one["name"]).eq(theirs.iter().map(|one| &one["name"])) {
+            taken["spec"][list] = theirs.into();
             continue;
         }
+        let Some(own) = taken["spec"].get_mut(list).and_then(Value::as_array_mut) else { continue };
         for (own, new) in own.iter_mut().zip(theirs) {
             for field in ["resources", "resizePolicy"] {
                 match new.get(field) {

@@ -6,6 +6,7 @@
 //! Source: Kubernetes' `pkg/apis/*/validation` and apimachinery `pkg/api/validation/objectmeta.go`.
 
 mod aggregation;
+mod alike;
 mod batch;
 mod causes;
 mod certificate;
@@ -23,6 +24,7 @@ mod pem;
 mod placement;
 mod platform;
 mod pod;
+mod pod_annotations;
 mod pod_certificate;
 mod pod_status;
 mod policies;
@@ -253,12 +255,11 @@ fn metadata(resource: &Resource, object: &Value, causes: &mut Causes) {
     } else {
         causes.invalid_text(place.field("name"), name, name_rule(resource)(name));
     }
-    // What comes behind it makes a dash at its end fine.
     let beginning = meta::field(object, "generateName");
     if !beginning.is_empty() {
-        let whole = beginning.strip_suffix('-').map_or_else(|| beginning.to_owned(), |start| [start, "a"].concat());
-        causes.invalid_text(place.field("generateName"), beginning, name_rule(resource)(&whole));
+        causes.invalid_text(place.field("generateName"), beginning, name_rule(resource)(&continued(beginning)));
     }
+    causes.not_negative(place.field("generation"), object["metadata"]["generation"].as_i64());
     placement::labels(at(object, "/metadata/labels"), &place.field("labels"), causes);
     annotations(object, &place.field("annotations"), causes);
     owners(items(object, "/metadata/ownerReferences"), &place.field("ownerReferences"), causes);
@@ -285,6 +286,17 @@ fn metadata(resource: &Resource, object: &Value, causes: &mut Causes) {
     }
 }
 
+/// A name that so begins: what comes behind it makes a dash at its end fine. Kubernetes overlooks the letter before that too.
+fn continued(beginning: &str) -> String {
+    let start = beginning.strip_suffix('-').and_then(|start| start.strip_suffix(|last: char| last.is_ascii()));
+    start.map_or_else(|| beginning.to_owned(), |start| [start, "a"].concat())
+}
+
+/// The group and the version in an `apiVersion`.
+fn group_version(both: &str) -> Option<(&str, &str)> {
+    Some(both.split_once('/').unwrap_or(("", both))).filter(|(_, version)| !version.contains('/'))
+}
+
 /// The annotations of an object or of a template, blamed as a whole.
 fn annotations(object: &Value, place: &Place<'_>, causes: &mut Causes) {
     let mut size = 0;
@@ -300,17 +312,16 @@ fn annotations(object: &Value, place: &Place<'_>, causes: &mut Causes) {
 fn owners(owners: &[Value], place: &Place<'_>, causes: &mut Causes) {
     let mut controller: Option<String> = None;
     for owner in owners {
-        for (field, why) in [
-            ("apiVersion", "version must not be empty"),
-            ("kind", "must not be empty"),
-            ("name", "must not be empty"),
-            ("uid", "must not be empty"),
-        ] {
-            if text(owner, &["/", field].concat()).is_empty() {
-                causes.invalid(place.field(field), &"".into(), why);
-            }
+        let both = text(owner, "/apiVersion");
+        let (group, version) = group_version(both).unwrap_or_default();
+        if version.is_empty() {
+            causes.invalid(place.field("apiVersion"), &both.into(), "version must not be empty");
         }
-        if owner["kind"] == "Event" && owner["apiVersion"] == "v1" {
+        for field in ["kind", "name", "uid"].into_iter().filter(|field| owner[field].as_str().is_none_or(str::is_empty))
+        {
+            causes.invalid(place.field(field), &"".into(), "must not be empty");
+        }
+        if (group, version, text(owner, "/kind")) == ("", "v1", "Event") {
             causes.invalid(place, owner, "/v1, Kind=Event is disallowed from being an owner");
         }
         if owner["controller"] != true {

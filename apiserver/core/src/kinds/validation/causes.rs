@@ -173,6 +173,11 @@ impl Causes {
         }
     }
 
+    /// Whether no more is noted, so that a long message needn't be made.
+    pub(super) fn is_full(&self) -> bool {
+        self.bytes > BYTES_MAX
+    }
+
     /// Volumes of pods that have faults: where their pod is, and which of its volumes it is.
     pub(super) fn volumes(&self) -> Vec<(String, usize)> {
         let of_field = |field: &str| {

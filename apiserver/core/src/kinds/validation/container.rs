@@ -19,7 +19,7 @@ pub(super) fn check(one: &Value, place: &Place<'_>, causes: &mut Causes) {
             continue;
         }
         causes.invalid_text(place, name, names::port_name(name));
-        if names.again(name) {
+        if names.again(name) && names::port_name(name).is_empty() {
             causes.duplicate(place, name);
         }
     }
@@ -39,6 +39,11 @@ pub(super) fn check(one: &Value, place: &Place<'_>, causes: &mut Causes) {
     }
     probes(one, place, causes);
     resize_policy(one, &place.field("resizePolicy"), causes);
+}
+
+/// Kubernetes takes the name of what variables come from for the beginning of one.
+pub(super) fn source_name(name: &str) -> Vec<String> {
+    names::dns1123_subdomain(&super::continued(name))
 }
 
 fn probes(one: &Value, place: &Place<'_>, causes: &mut Causes) {
@@ -137,11 +142,15 @@ const IN_VARIABLES: &[&str] = &[
 const IN_FILES: &[&str] =
     &["metadata.annotations", "metadata.labels", "metadata.name", "metadata.namespace", "metadata.uid"];
 /// Paths that a pod has, but shows only elsewhere or to selectors.
-const ELSEWHERE: [&str; 4] = ["spec.restartPolicy", "spec.schedulerName", "status.phase", "spec.host"];
+const ELSEWHERE: [&str; 3] = ["spec.restartPolicy", "spec.schedulerName", "status.phase"];
 
 /// A field that a pod shows to its own containers.
 pub(super) fn field_ref(field: &Value, shown: Shown, place: &Place<'_>, causes: &mut Causes) {
-    let path = text(field, "/fieldPath");
+    let path = match text(field, "/fieldPath") {
+        // As it was called before 1.0.
+        "spec.host" => "spec.nodeName",
+        path => path,
+    };
     let words = if shown == Shown::InFile { IN_FILES } else { IN_VARIABLES };
     let version = text(field, "/apiVersion");
     if path.is_empty() {
@@ -155,19 +164,19 @@ pub(super) fn field_ref(field: &Value, shown: Shown, place: &Place<'_>, causes: 
                 causes.invalid_text(place, &key.to_lowercase(), names::qualified_name(&key.to_lowercase()))
             }
             "metadata.labels" => causes.invalid_text(place, key, names::qualified_name(key)),
-            _ => unknown_path(path, place, causes),
+            _ => unknown_path(path, "does not support subscript", place, causes),
         }
     } else if !words.contains(&path) {
         if IN_FILES.iter().chain(IN_VARIABLES).chain(&ELSEWHERE).any(|known| *known == path) {
             causes.unsupported(place.field("fieldPath"), path, words);
         } else {
-            unknown_path(path, place, causes);
+            unknown_path(path, "not supported", place, causes);
         }
     }
 }
 
-fn unknown_path(path: &str, place: &Place<'_>, causes: &mut Causes) {
-    let why = format!("error converting fieldPath: field label not supported: {path}");
+fn unknown_path(path: &str, how: &str, place: &Place<'_>, causes: &mut Causes) {
+    let why = format!("error converting fieldPath: field label {how}: {path}");
     causes.invalid(place.field("fieldPath"), &path.into(), &why);
 }
 

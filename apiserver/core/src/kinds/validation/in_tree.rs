@@ -2,7 +2,10 @@
 //!
 //! Source: `pkg/apis/core/validation/validation.go`.
 
+use std::sync::LazyLock;
+
 use api::names;
+use regex::Regex;
 use serde_json::Value;
 
 use super::causes::{Causes, Place};
@@ -23,6 +26,7 @@ pub(super) const LINES: &[Line] = &[
     ("GlusterfsVolumeSource", "endpoints", Must("")),
     ("GlusterfsVolumeSource", "path", Must("")),
     ("FlexVolumeSource", "driver", Must("")),
+    ("FlexVolumeSource", "", Whole(flex)),
     ("AzureFileVolumeSource", "secretName", Must("")),
     ("AzureFileVolumeSource", "shareName", Must("")),
     ("AzureDiskVolumeSource", "diskName", Must("")),
@@ -76,14 +80,19 @@ pub(super) fn name_of_iscsi(volume: &Value, place: &Place<'_>, causes: &mut Caus
 
 /// Source of the names' forms: RFC 3720 §3.2.6.
 fn iscsi(source: &Value, place: &Place<'_>, causes: &mut Causes) {
+    const FORMS: &str =
+        r"^eui.[[:alnum:]]{16}$|^naa.[[:alnum:]]{32}$|iqn\.[0-9]{4}-[0-9]{2}\.[[:alnum:].-]+:[^,;*&$|[:space:]]+$";
+    static FORM: LazyLock<Regex> = LazyLock::new(|| Regex::new(FORMS).expect("a pattern"));
     let why =
         if is_of_pod(place) { "must be valid format starting with iqn, eui, or naa" } else { "must be valid format" };
     for (told, name) in
         [("iqn", source.get("iqn").filter(|name| *name != "")), ("initiatorname", source.get("initiatorName"))]
     {
-        let is_known = |name: &str| ["iqn", "eui", "naa"].iter().any(|start| name.starts_with(start));
-        if let Some(name) = name.filter(|name| !name.as_str().is_some_and(is_known)) {
-            causes.invalid(place.field(told), name, why);
+        let Some(name) = name.and_then(Value::as_str) else { continue };
+        if !["iqn", "eui", "naa"].iter().any(|start| name.starts_with(start)) {
+            causes.invalid(place.field(told), &name.into(), why);
+        } else if !FORM.is_match(name) {
+            causes.invalid(place.field(told), &name.into(), "must be valid format");
         }
     }
     match source.get("secretRef") {
@@ -155,7 +164,19 @@ fn secret(source: &Value, place: &Place<'_>, causes: &mut Causes) {
     }
 }
 
+fn flex(source: &Value, place: &Place<'_>, causes: &mut Causes) {
+    for (key, _) in crate::meta::string_map(source, "/options") {
+        let domain = format!(".{}", key.split('/').next().unwrap_or(key).to_lowercase());
+        if domain.ends_with(".kubernetes.io") || domain.ends_with(".k8s.io") {
+            causes.invalid(place.key("options", key), &key.into(), "kubernetes.io and k8s.io namespaces are reserved");
+        }
+    }
+}
+
 fn flocker(source: &Value, place: &Place<'_>, causes: &mut Causes) {
+    if text(source, "/datasetName").contains('/') {
+        causes.invalid(place.field("datasetName"), &source["datasetName"], "must not contain '/'");
+    }
     match ["/datasetName", "/datasetUUID"].map(|field| text(source, field).is_empty()) {
         [true, true] => causes.required(place, "one of datasetName and datasetUUID is required"),
         [false, false] => {
@@ -167,7 +188,7 @@ fn flocker(source: &Value, place: &Place<'_>, causes: &mut Causes) {
 
 fn quobyte(source: &Value, place: &Place<'_>, causes: &mut Causes) {
     let registry = text(source, "/registry");
-    if !registry.is_empty() && !registry.split(',').all(|one| one.contains(':')) {
+    if !registry.is_empty() && !registry.split(',').all(|one| one.matches(':').count() == 1 || one.contains("]:")) {
         causes.invalid(place.field("registry"), &registry.into(), REGISTRY);
     }
     if text(source, "/tenant").len() > 64 {

@@ -2,6 +2,8 @@
 //!
 //! Source: `pkg/apis/core/validation/validation.go`, apimachinery `pkg/apis/meta/v1/validation`.
 
+use std::collections::HashMap;
+
 use api::names;
 use serde_json::Value;
 
@@ -126,10 +128,30 @@ pub(super) fn pod_term(term: &Value, place: &Place<'_>, causes: &mut Causes) {
     topology_key(text(term, "/topologyKey"), &place.field("topologyKey"), causes);
     label_keys(term, "matchLabelKeys", place, causes);
     label_keys(term, "mismatchLabelKeys", place, causes);
-    // By the time this is asked, they are among the selector's expressions as well.
-    let mut seen = Seen::new();
-    for (index, key) in items(term, "/matchLabelKeys").iter().enumerate().filter(|(_, key)| seen.again(*key)) {
-        causes.invalid(format_args!("{place}[{index}]"), key, "exists in both matchLabelKeys and labelSelector");
+    keys_apart(term, place, causes);
+}
+
+/// Nothing else selects by a key whose value is to be the pod's own. A pod has got one expression for it by now.
+fn keys_apart(term: &Value, place: &Place<'_>, causes: &mut Causes) {
+    let keys: HashMap<&Value, usize> = items(term, "/matchLabelKeys").iter().zip(0..).collect();
+    let (selector, mut seen) = (&term["labelSelector"], Seen::new());
+    for one in items(selector, "/matchExpressions") {
+        if let Some(index) = keys.get(&one["key"])
+            && (seen.again(index) || selector["matchLabels"].get(text(one, "/key")).is_some())
+        {
+            causes.invalid(
+                format_args!("{place}[{index}]"),
+                &one["key"],
+                "exists in both matchLabelKeys and labelSelector",
+            );
+        }
+    }
+    for (key, index) in items(term, "/mismatchLabelKeys").iter().filter_map(|key| keys.get_key_value(key)) {
+        causes.invalid(
+            place.item("matchLabelKeys", *index),
+            key,
+            "exists in both matchLabelKeys and mismatchLabelKeys",
+        );
     }
 }
 
@@ -173,17 +195,17 @@ pub(super) fn spread(one: &Value, place: &Place<'_>, causes: &mut Causes) {
         }
     }
     label_keys(one, "matchLabelKeys", place, causes);
+    keys_apart(one, place, causes);
 }
 
 /// Constraints differ in what pods are spread over, or in what is done about it.
 pub(super) fn spreads(spec: &Value, place: &Place<'_>, causes: &mut Causes) {
     let all = items(spec, "/topologySpreadConstraints");
     let pair = |one: &Value| format!("{{{}, {}}}", text(one, "/topologyKey"), text(one, "/whenUnsatisfiable"));
-    let mut seen = Seen::new();
-    for pair in all.iter().map(pair) {
-        if seen.again(pair.clone()) {
-            // Kubernetes blames the first of them.
-            let place = place.item("topologySpreadConstraints", 0);
+    let mut seen = HashMap::new();
+    for (index, pair) in all.iter().map(pair).enumerate() {
+        if let Some(earlier) = seen.insert(pair.clone(), index) {
+            let place = place.item("topologySpreadConstraints", earlier);
             causes.duplicate(place.field("{topologyKey, whenUnsatisfiable}"), pair);
         }
     }

@@ -2,27 +2,36 @@
 //!
 //! Source: `pkg/apis/core/validation/validation.go` ValidatePodSpec.
 
-use std::collections::{HashMap, HashSet};
+use std::cell::LazyCell;
+use std::collections::{BTreeSet, HashMap, HashSet};
 
 use api::names;
 use serde_json::Value;
 
 use super::causes::{Causes, Place};
 use super::seen::Seen;
-use super::{placement, volume};
-use crate::kinds::pod::{APP_ARMOR, app_armor_profile};
+use super::{placement, pod_annotations, volume};
 use crate::meta::{self, items, text};
 
-pub(super) const LISTS: [&str; 3] = ["containers", "initContainers", "ephemeralContainers"];
+const LISTS: [&str; 3] = ["containers", "initContainers", "ephemeralContainers"];
 /// Name servers and search domains that a resolver takes.
 const NAME_SERVERS_MAX: usize = 3;
 const SEARCH_DOMAINS_MAX: usize = 32;
 const SEARCH_BYTES_MAX: usize = 2048;
 
+/// All containers of the spec at `place`, and where each is.
+pub(super) fn containers<'a>(spec: &'a Value, place: &'a Place<'a>) -> impl Iterator<Item = (&'a Value, Place<'a>)> {
+    LISTS.into_iter().flat_map(move |list| {
+        spec[list].as_array().into_iter().flatten().enumerate().map(move |(index, one)| (one, place.item(list, index)))
+    })
+}
+
 /// What makes pods labels them. Kubernetes blames the template for its metadata.
 pub(super) fn template(template: &Value, place: &Place<'_>, causes: &mut Causes) {
     placement::labels(meta::at(template, "/metadata/labels"), &place.field("labels"), causes);
     super::annotations(template, &place.field("annotations"), causes);
+    pod_annotations::check(template, place, causes);
+    pod_annotations::profiles(template, &place.field("spec"), causes);
     if !items(template, "/spec/ephemeralContainers").is_empty() {
         let why = "ephemeral containers not allowed in pod template";
         causes.forbidden(place.field("spec").field("ephemeralContainers"), why);
@@ -36,18 +45,21 @@ pub(super) fn spec(spec: &Value, place: &Place<'_>, causes: &mut Causes) {
     placement::spreads(spec, place, causes);
     names_of_containers(spec, place, causes);
     let volumes = items(spec, "/volumes").iter().rev().map(|volume| (text(volume, "/name"), volume)).collect();
+    let names = |list| items(spec, list).iter().map(|one| text(one, "/name")).filter(|name| !name.is_empty());
+    let promised = names("/resourceClaims").collect();
+    let targets = LazyCell::new(|| names("/containers").chain(names("/initContainers")).collect::<HashSet<_>>());
     for list in LISTS {
         for (index, one) in items(spec, &["/", list].concat()).iter().enumerate() {
             let place = place.item(list, index);
             mounts(one, &volumes, &place, causes);
             devices(one, &volumes, &place, causes);
             env_files(one, &volumes, &place, causes);
-            claims(one, spec, &place, causes);
+            claims(one, &promised, &place, causes);
             of_its_pod(one, spec, &place, causes);
             match list {
                 "containers" => restart(one, &place, causes),
                 "initContainers" => before_others(one, &place, causes),
-                _ => for_debugging(one, spec, &place, causes),
+                _ => for_debugging(one, &targets, &place, causes),
             }
         }
     }
@@ -78,12 +90,10 @@ fn named_once(spec: &Value, list: &str, place: &Place<'_>, causes: &mut Causes) 
 /// Each container has a name of its own, whatever list it is in.
 fn names_of_containers(spec: &Value, place: &Place<'_>, causes: &mut Causes) {
     let mut seen = Seen::new();
-    for list in LISTS {
-        for (index, one) in items(spec, &["/", list].concat()).iter().enumerate() {
-            let name = text(one, "/name");
-            if !name.is_empty() && seen.again(name) {
-                causes.duplicate(place.item(list, index).field("name"), name);
-            }
+    for (one, place) in containers(spec, place) {
+        let name = text(one, "/name");
+        if !name.is_empty() && seen.again(name) {
+            causes.duplicate(place.field("name"), name);
         }
     }
 }
@@ -159,6 +169,11 @@ fn read_only(mount: &Value, place: &Place<'_>, causes: &mut Causes) {
 
 fn devices(one: &Value, volumes: &Volumes<'_>, place: &Place<'_>, causes: &mut Causes) {
     let all = items(one, "/volumeDevices");
+    if all.is_empty() {
+        return;
+    }
+    let of_mounts = |field| items(one, "/volumeMounts").iter().map(|one| text(one, field)).collect::<HashSet<_>>();
+    let (mounts, mount_paths) = (of_mounts("/name"), of_mounts("/mountPath"));
     let (mut names, mut paths) = (Seen::new(), Seen::new());
     for (index, device) in all.iter().enumerate() {
         let (name, path, place) =
@@ -187,6 +202,12 @@ fn devices(one: &Value, volumes: &Volumes<'_>, place: &Place<'_>, causes: &mut C
         if !volume::stays(path).is_empty() {
             causes.invalid(at_path, &path.into(), "can not contain backsteps ('..')");
         }
+        if mounts.contains(name) {
+            causes.invalid(at_name, &name.into(), "must not already exist in volumeMounts");
+        }
+        if mount_paths.contains(path) {
+            causes.invalid(at_path, &path.into(), "must not already exist as a path in volumeMounts");
+        }
     }
 }
 
@@ -207,27 +228,26 @@ fn env_files(one: &Value, volumes: &Volumes<'_>, place: &Place<'_>, causes: &mut
     }
 }
 
-/// A container uses what its pod was promised.
-fn claims(one: &Value, spec: &Value, place: &Place<'_>, causes: &mut Causes) {
-    let names = items(spec, "/resourceClaims").iter().map(|claim| text(claim, "/name"));
-    let mut known: Vec<&str> = names.filter(|name| !name.is_empty()).collect();
-    known.sort_unstable();
-    let mut seen = Seen::new();
+/// A container uses what its pod was promised: a whole claim, or some of its requests.
+fn claims(one: &Value, known: &BTreeSet<&str>, place: &Place<'_>, causes: &mut Causes) {
+    let (mut seen, mut names) = (HashSet::new(), Seen::new());
     for (index, claim) in items(one, "/resources/claims").iter().enumerate() {
-        let (name, of_resources) = (text(claim, "/name"), place.field("resources"));
-        let place = of_resources.item("claims", index);
-        if seen.again((name, text(claim, "/request"))) {
-            causes.duplicate(place, name);
-        }
+        let (name, request, place) =
+            (text(claim, "/name"), text(claim, "/request"), place.item("resources.claims", index));
         if name.is_empty() {
             causes.required(place, "");
-        } else if !known.contains(&name) {
-            let list = if known.is_empty() { " which is empty".to_owned() } else { format!(": {}", known.join(", ")) };
-            causes.not_found_because(
-                place,
-                name,
-                &format!("must be one of the names in pod.spec.resourceClaims{list}"),
-            );
+            continue;
+        }
+        if names.again(name) && request.is_empty() || seen.contains(&(name, "")) {
+            causes.duplicate(place, name);
+        } else if !seen.insert((name, request)) {
+            causes.duplicate(place, format!("{name}/{request}"));
+        }
+        if !known.contains(name) && !causes.is_full() {
+            let all = Vec::from_iter(known.iter().copied()).join(", ");
+            let lead = if known.is_empty() { " which is empty" } else { ": " };
+            let why = format!("must be one of the names in pod.spec.resourceClaims{lead}{all}");
+            causes.not_found_because(place, name, &why);
         }
     }
 }
@@ -243,6 +263,9 @@ fn of_its_pod(one: &Value, spec: &Value, place: &Place<'_>, causes: &mut Causes)
     if one["securityContext"]["procMount"] == "Unmasked" && spec["hostUsers"] != false {
         let why = "`hostUsers` must be false to use `Unmasked`";
         causes.invalid(place.field("securityContext").field("procMount"), &"Unmasked".into(), why);
+    }
+    if spec["hostUsers"] == false && !items(one, "/volumeDevices").is_empty() {
+        causes.forbidden(place.field("volumeDevices"), "when `hostUsers` is false");
     }
     let Some(grace) = spec["terminationGracePeriodSeconds"].as_i64() else { return };
     for hook in ["postStart", "preStop"] {
@@ -299,17 +322,16 @@ const NOT_FOR_DEBUGGING: [&str; 9] = [
     "lifecycle",
 ];
 
-fn for_debugging(one: &Value, spec: &Value, place: &Place<'_>, causes: &mut Causes) {
+fn for_debugging(one: &Value, targets: &HashSet<&str>, place: &Place<'_>, causes: &mut Causes) {
     const WHY: &str = "cannot be set for an Ephemeral Container";
     let target = text(one, "/targetContainerName");
-    let mut others = ["/containers", "/initContainers"].into_iter().flat_map(|list| items(spec, list));
-    if !target.is_empty() && !others.any(|other| text(other, "/name") == target) {
+    if !target.is_empty() && !targets.contains(target) {
         causes.not_found(place.field("targetContainerName"), target);
     }
     let is_set = |field: &&&str| match one.get(**field) {
         None | Some(Value::Null) => false,
         Some(Value::Array(list)) => !list.is_empty(),
-        Some(Value::Object(map)) => !map.is_empty(),
+        Some(Value::Object(map)) => **field != "resources" || !map.is_empty(),
         Some(_) => true,
     };
     for field in NOT_FOR_DEBUGGING.iter().filter(is_set) {
@@ -356,6 +378,12 @@ fn on_host(spec: &Value, place: &Place<'_>, causes: &mut Causes) {
                 }
             }
         }
+    }
+    for field in ["setHostnameAsFQDN", "hostNetwork"]
+        .into_iter()
+        .filter(|field| is(field) && spec.get("hostnameOverride").is_some())
+    {
+        causes.forbidden(place.field("hostnameOverride"), &format!("may not be specified when {field} is true"));
     }
     if is("hostPID") && is("shareProcessNamespace") {
         let why = "ShareProcessNamespace and HostPID cannot both be enabled";
@@ -422,13 +450,10 @@ fn gates(spec: &Value, place: &Place<'_>, causes: &mut Causes) {
 
 /// What a template may leave for later.
 fn not_of_templates(spec: &Value, place: &Place<'_>, causes: &mut Causes) {
-    for list in LISTS {
-        for (index, one) in items(spec, &["/", list].concat()).iter().enumerate() {
-            let image = text(one, "/image");
-            if image.trim() != image {
-                let why = "must not have leading or trailing whitespace";
-                causes.invalid(place.item(list, index).field("image"), &image.into(), why);
-            }
+    for (one, place) in containers(spec, place) {
+        let image = text(one, "/image");
+        if image.trim() != image {
+            causes.invalid(place.field("image"), &image.into(), "must not have leading or trailing whitespace");
         }
     }
     if !text(spec, "/serviceAccountName").is_empty() {
@@ -452,32 +477,14 @@ pub(super) fn created(pod: &Value, causes: &mut Causes) {
     if !text(pod, "/spec/nodeName").is_empty() && !items(pod, "/spec/schedulingGates").is_empty() {
         causes.forbidden("spec.nodeName", "cannot be set until all schedulingGates have been cleared");
     }
-    for (key, value) in meta::string_map(pod, "/metadata/annotations") {
-        let mut refuse =
-            |shown: &str, why: &str| causes.invalid(format_args!("metadata.annotations[{key}]"), &shown.into(), why);
-        match (key, key.strip_prefix(APP_ARMOR)) {
-            ("controller.kubernetes.io/pod-deletion-cost", _) if value.parse::<i32>().is_err() => {
-                refuse(value, "must be a 32bit integer")
-            }
-            ("kubernetes.io/config.mirror", _) if text(pod, "/spec/nodeName").is_empty() => {
-                refuse(value, "must set spec.nodeName if mirror pod annotation is set")
-            }
-            (_, Some(name)) => {
-                if !LISTS
-                    .iter()
-                    .filter_map(|list| pod["spec"][list].as_array())
-                    .flatten()
-                    .any(|one| one["name"] == name)
-                {
-                    refuse(name, "container not found");
-                }
-                if !value.is_empty() && app_armor_profile(value).is_none() {
-                    refuse(value, &format!("invalid AppArmor profile name: {value:?}"));
-                }
-            }
-            _ => {}
-        }
+    if pod["metadata"]["annotations"].get(pod_annotations::MIRROR).is_some()
+        && !items(pod, "/spec/resourceClaims").is_empty()
+    {
+        causes.forbidden("[]", "static pods do not support resource claims");
     }
+    pod_annotations::check(pod, &Place::OBJECT.field("metadata"), causes);
+    pod_annotations::profiles(pod, &Place::OBJECT.field("spec"), causes);
+    volume::own_claims(pod, causes);
 }
 
 /// A claim is there already or made from a template.

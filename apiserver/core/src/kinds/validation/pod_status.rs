@@ -8,13 +8,19 @@ use api::names;
 use serde_json::Value;
 
 use super::causes::{Causes, Place};
-use super::{Seen, rules};
+use super::{Seen, pod_annotations, rules};
 use crate::meta::{items, string_map, text};
 
-pub(super) fn check(old: &Value, status: &Value, causes: &mut Causes) {
+pub(super) fn check(old: &Value, new: &Value, causes: &mut Causes) {
+    pod_annotations::update(old, new, causes);
+    let status = &new["status"];
+    observed(status, "status", causes);
     let node = text(status, "/nominatedNodeName");
-    if !node.is_empty() {
+    if !node.is_empty() && node != text(old, "/status/nominatedNodeName") {
         causes.invalid_text("status.nominatedNodeName", node, names::dns1123_subdomain(node));
+        if !text(old, "/spec/nodeName").is_empty() {
+            causes.forbidden("status.nominatedNodeName", "may not be set on pods that are already bound to a node");
+        }
     }
     for list in ["podIPs", "hostIPs"] {
         let all = status[list].as_array().map_or(&[][..], Vec::as_slice);
@@ -41,10 +47,7 @@ pub(super) fn check(old: &Value, status: &Value, causes: &mut Causes) {
     for (index, condition) in items(status, "/conditions").iter().enumerate() {
         let ty = text(condition, "/type");
         causes.invalid_text(format_args!("status.conditions[{index}].Type"), ty, names::qualified_name(ty));
-        causes.not_negative(
-            format_args!("status.conditions[{index}].observedGeneration"),
-            condition["observedGeneration"].as_i64(),
-        );
+        observed(condition, format_args!("status.conditions[{index}]"), causes);
     }
     revived(old, status, causes);
     claims(old, status, causes);
@@ -52,35 +55,64 @@ pub(super) fn check(old: &Value, status: &Value, causes: &mut Causes) {
     if let Some(extended) = status.get("extendedResourceClaimStatus") {
         extended_claim(&asked, extended, causes);
     }
-    for list in ["containerStatuses", "initContainerStatuses"] {
+    let of_status = Place::OBJECT.field("status");
+    for list in ["containerStatuses", "initContainerStatuses", "ephemeralContainerStatuses"] {
         for (index, one) in status[list].as_array().into_iter().flatten().enumerate() {
-            container(&asked, one, &Place::OBJECT.field("status").item(list, index), causes);
+            let place = of_status.item(list, index);
+            container(&asked, one, &place, causes);
+            if list == "ephemeralContainerStatuses" && !items(one, "/allocatedResourcesStatus").is_empty() {
+                causes.forbidden(place.field("allocatedResourcesStatus"), "must not be specified in container status");
+            }
         }
     }
 }
 
-/// A container that ended and isn't to be restarted stays ended.
-fn revived(old: &Value, status: &Value, causes: &mut Causes) {
-    let policy = text(old, "/spec/restartPolicy");
-    let has_own_rules = || {
-        items(old, "/spec/containers").iter().any(|one| one.get("restartPolicy").is_some())
-            || items(old, "/spec/initContainers").iter().any(|one| one.get("restartPolicyRules").is_some())
-    };
-    if policy == "Always" || has_own_rules() {
-        return;
+fn observed(part: &Value, place: impl std::fmt::Display, causes: &mut Causes) {
+    if let Some(generation) = part["observedGeneration"].as_i64().filter(|generation| *generation < 0) {
+        causes.invalid(
+            format_args!("{place}.observedGeneration"),
+            &generation.into(),
+            "must be a non-negative integer",
+        );
     }
-    let is_over =
-        |one: &&Value| one["state"].get("terminated").is_some_and(|end| policy == "Never" || end["exitCode"] == 0);
-    let over: HashSet<&Value> =
-        items(old, "/status/containerStatuses").iter().filter(is_over).map(|one| &one["name"]).collect();
-    for (index, one) in items(status, "/containerStatuses").iter().enumerate() {
-        if over.contains(&one["name"]) && one["state"].get("terminated").is_none() {
-            causes.forbidden(
-                format_args!("status.containerStatuses[{index}].state"),
-                "may not be transitioned to non-terminated state",
-            );
+}
+
+/// A container that ended and isn't to be restarted stays ended. Init containers needn't: they run again in a new sandbox.
+fn revived(old: &Value, status: &Value, causes: &mut Causes) {
+    let has_ended = |one: &Value| one["state"].get("terminated").is_some();
+    for (list, policy) in
+        [("/containerStatuses", text(old, "/spec/restartPolicy")), ("/ephemeralContainerStatuses", "Never")]
+    {
+        let before = items(&old["status"], list);
+        if !before.iter().any(has_ended) || may_all_restart(old) {
+            continue;
+        }
+        let specs: HashMap<_, _> = items(old, "/spec/containers").iter().map(|one| (&one["name"], one)).collect();
+        let alive: HashSet<_> =
+            items(status, list).iter().filter(|one| !has_ended(one)).map(|one| &one["name"]).collect();
+        for (index, was) in before.iter().enumerate().filter(|(_, was)| has_ended(was) && alive.contains(&was["name"]))
+        {
+            let spec = specs.get(&was["name"]).copied().unwrap_or(&Value::Null);
+            if !restarts(spec, policy, &was["state"]["terminated"]["exitCode"]) {
+                let why = "may not be transitioned to non-terminated state";
+                causes.forbidden(format_args!("status.{}[{index}].state", &list[1..]), why);
+            }
         }
     }
+}
+
+fn may_all_restart(pod: &Value) -> bool {
+    let all = items(pod, "/spec/containers").iter().chain(items(pod, "/spec/initContainers"));
+    all.flat_map(|one| items(one, "/restartPolicyRules")).any(|rule| rule["action"] == "RestartAllContainers")
+}
+
+/// Whether a container begins anew after an exit code: by a rule, by its policy, or else by its pod's.
+fn restarts(container: &Value, of_pod: &str, code: &Value) -> bool {
+    let applies = |rule| items(rule, "/exitCodes/values").contains(code) == (text(rule, "/exitCodes/operator") == "In");
+    let policy = container["restartPolicy"].as_str().unwrap_or(of_pod);
+    policy == "Always"
+        || policy == "OnFailure" && *code != 0
+        || items(container, "/restartPolicyRules").iter().any(applies)
 }
 
 /// What each container asks for: resources by their names, and `claim:NAME[/REQUEST]`.

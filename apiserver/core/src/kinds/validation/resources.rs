@@ -66,7 +66,10 @@ pub(super) fn name_of_container(one: &str, place: &Place<'_>, causes: &mut Cause
     let is_fine = name(one, place, causes);
     if !one.contains('/') && !OF_CONTAINERS.contains(&one) && !is_huge_page(one) {
         causes.invalid(place, &one.into(), "must be a standard resource for containers");
-    } else if is_fine && !is_native(one) && one.starts_with("requests.") {
+    } else if is_fine
+        && !is_native(one)
+        && (one.starts_with("requests.") || !names::qualified_name(&["requests.", one].concat()).is_empty())
+    {
         causes.invalid(place, &one.into(), "doesn't follow extended resource name standard");
     }
 }
@@ -98,11 +101,7 @@ pub(super) fn requirements(one: &Value, place: &Place<'_>, causes: &mut Causes) 
             if !OF_CONTAINERS.contains(&resource) {
                 name_of_container(resource, &place, causes);
             }
-            let page = resource.strip_prefix("hugepages-").and_then(|size| size.parse::<Quantity>().ok());
-            if amount(resource, text, &place, causes)
-                .zip(page)
-                .is_some_and(|(amount, page)| amount.value().checked_rem(page.value()) != Some(0))
-            {
+            if amount(resource, text, &place, causes).is_some_and(|amount| !fills_pages(resource, amount)) {
                 causes.invalid(place, &text.into(), &format!("{text} is not positive integer multiple of {resource}"));
             }
         }
@@ -137,16 +136,33 @@ pub(super) fn requirements(one: &Value, place: &Place<'_>, causes: &mut Causes) 
     }
 }
 
+/// Whether it is a number of whole pages, if the resource is pages.
+fn fills_pages(resource: &str, amount: Quantity) -> bool {
+    let Some(size) = resource.strip_prefix("hugepages-") else { return true };
+    size.parse::<Quantity>()
+        .is_ok_and(|page| page.milli_value() % 1000 == 0 && page.value() > 0 && amount.value() % page.value() == 0)
+}
+
 /// What the pod asks for as a whole is enough for its containers.
 pub(super) fn of_pod(spec: &Value, place: &Place<'_>, causes: &mut Causes) {
+    if let Some(overhead) = spec.get("overhead") {
+        requirements(&serde_json::json!({"limits": overhead}), &place.field("overhead"), causes);
+    }
     let Some(whole) = spec.get("resources").filter(|whole| !whole.is_null()) else { return };
     let place = place.field("resources");
-    if whole.get("claims").is_some() {
-        causes.forbidden(place.field("claims"), "claims cannot be set for Resources at pod-level");
+    if spec["os"]["name"] == "windows" {
+        return causes.forbidden(place, "may not be set for a windows pod");
     }
-    let limits = usage::amounts(whole, "/limits");
-    for name in limits.keys().filter(|name| !matches!(name.as_str(), "cpu" | "memory") && !is_huge_page(name)) {
-        causes.unsupported(place.key("limits", name), name, &["cpu", "hugepages-", "memory"]);
+    if whole.get("claims").is_some() {
+        causes.forbidden(place.field("claims"), "claims may not be set for Resources at pod-level");
+    }
+    let (limits, asked) = (usage::amounts(whole, "/limits"), usage::amounts(whole, "/requests"));
+    // A request may only be the default from its limit.
+    let own = asked.keys().filter(|name| !limits.contains_key(*name)).map(|name| ("requests", name));
+    for (side, name) in limits.keys().map(|name| ("limits", name)).chain(own) {
+        if !matches!(name.as_str(), "cpu" | "memory") && !is_huge_page(name) {
+            causes.unsupported(place.key(side, name), name, &["cpu", "hugepages-", "memory"]);
+        }
     }
     for (index, container) in items(spec, "/containers").iter().enumerate() {
         for (name, own) in usage::amounts(container, "/resources/limits") {
@@ -164,11 +180,12 @@ pub(super) fn of_pod(spec: &Value, place: &Place<'_>, causes: &mut Causes) {
         spec.remove("resources");
         spec.remove("overhead");
     }
-    let asked = usage::amounts(whole, "/requests");
-    for (name, sum) in usage::of_pod(&parts, "requests") {
-        if let Some(asked) = asked.get(&name).filter(|asked| **asked < sum) {
-            let why = format!("must be greater than or equal to aggregate container requests of {sum}");
-            causes.invalid(place.key("requests", &name), &asked.to_string().into(), &why);
+    for (side, all) in [("requests", &asked), ("limits", &limits)] {
+        for (name, sum) in usage::of_pod(&parts, side) {
+            if let Some(own) = all.get(&name).filter(|own| **own < sum && (side == "requests" || is_huge_page(&name))) {
+                let why = format!("must be greater than or equal to aggregate container {side} of {sum}");
+                causes.invalid(place.key(side, &name), &own.to_string().into(), &why);
+            }
         }
     }
 }

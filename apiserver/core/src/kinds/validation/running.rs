@@ -4,13 +4,15 @@
 //! Source: `pkg/apis/core/validation/validation.go` ValidatePodUpdate, ValidatePodEphemeralContainersUpdate,
 //! ValidatePodResize.
 
-use serde_json::Value;
+use std::collections::{HashMap, HashSet};
 
+use serde_json::{Value, json};
+
+use super::alike::alike;
 use super::causes::{Causes, Place};
+use super::pod_annotations::{self, MIRROR};
 use crate::kinds::pod::qos_class;
 use crate::meta::{at, items, string_map, text};
-
-const MIRROR: &str = "kubernetes.io/config.mirror";
 
 fn is_static(pod: &Value) -> bool {
     pod["metadata"]["annotations"].get(MIRROR).is_some()
@@ -18,25 +20,35 @@ fn is_static(pod: &Value) -> bool {
 
 /// A pod may change its images and little else; one that waits for its gates also where it may go.
 pub(super) fn update(old: &Value, new: &Value, causes: &mut Causes) {
-    if old["metadata"]["annotations"][MIRROR] != new["metadata"]["annotations"][MIRROR] {
-        let what = if is_static(old) { "remove or update" } else { "add" };
-        let why = format!("may not {what} mirror pod annotation");
-        causes.forbidden(format_args!("metadata.annotations[{MIRROR}]"), &why);
-    }
+    pod_annotations::update(old, new, causes);
+    super::volume::own_claims(new, causes);
     for list in ["containers", "initContainers"] {
         let path = ["/spec/", list].concat();
         if items(old, &path).len() != items(new, &path).len() {
             return causes.forbidden(format_args!("spec.{list}"), "pod updates may not add or remove containers");
         }
     }
-    deadline(&old["spec"], &new["spec"], causes);
+    // A pod's time may only become shorter.
+    const DEADLINE: &str = "spec.activeDeadlineSeconds";
+    match [old, new].map(|pod| pod["spec"]["activeDeadlineSeconds"].as_i64()) {
+        [_, Some(now)] if !(0..=i32::MAX.into()).contains(&now) => {
+            return causes.invalid(DEADLINE, &now.into(), "must be between 0 and 2147483647, inclusive");
+        }
+        [Some(was), Some(now)] if now > was => {
+            return causes.invalid(DEADLINE, &now.into(), "must be less than or equal to previous value");
+        }
+        [Some(_), None] => {
+            causes.invalid(DEADLINE, &Value::Null, "must not update from a positive integer to nil value")
+        }
+        _ => {}
+    }
     tolerations(old, new, causes);
     gates(old, new, causes);
     let is_gated = !items(old, "/spec/schedulingGates").is_empty();
     if is_gated {
         only_narrowed(old, new, causes);
     }
-    if fixed(old, is_gated) != fixed(new, is_gated) {
+    if !alike("core.v1.PodSpec", &fixed(old, is_gated), &fixed(new, is_gated)) {
         let why = "pod updates may not change fields other than `spec.containers[*].image`,`spec.initContainers[*].image`,`spec.activeDeadlineSeconds`,`spec.tolerations` (only additions to existing tolerations),`spec.terminationGracePeriodSeconds` (allow it to be set to 1 if it was previously negative)";
         causes.forbidden("spec", why);
     }
@@ -59,25 +71,14 @@ fn fixed(pod: &Value, is_gated: bool) -> Value {
     if is_gated {
         map.remove("nodeSelector");
         let affinity = map.get_mut("affinity").and_then(Value::as_object_mut);
-        if affinity.is_some_and(|affinity| affinity.remove("nodeAffinity").is_some() && affinity.is_empty()) {
+        if affinity.is_some_and(|affinity| {
+            affinity.remove("nodeAffinity");
+            affinity.is_empty()
+        }) {
             map.remove("affinity");
         }
     }
     spec
-}
-
-/// A pod's time may only become shorter.
-fn deadline(old: &Value, new: &Value, causes: &mut Causes) {
-    const FIELD: &str = "spec.activeDeadlineSeconds";
-    match (old["activeDeadlineSeconds"].as_i64(), new["activeDeadlineSeconds"].as_i64()) {
-        (Some(was), Some(now)) if now > was => {
-            causes.invalid(FIELD, &now.into(), "must be less than or equal to previous value");
-        }
-        (Some(_), None) => {
-            causes.invalid(FIELD, &Value::Null, "must not update from a positive integer to nil value");
-        }
-        _ => {}
-    }
 }
 
 fn tolerations(old: &Value, new: &Value, causes: &mut Causes) {
@@ -88,7 +89,7 @@ fn tolerations(old: &Value, new: &Value, causes: &mut Causes) {
         }
         one
     };
-    let now: Vec<Value> = items(new, "/spec/tolerations").iter().map(without_time).collect();
+    let now: HashSet<Value> = items(new, "/spec/tolerations").iter().map(without_time).collect();
     if items(old, "/spec/tolerations").iter().any(|one| !now.contains(&without_time(one))) {
         let why = "existing toleration can not be modified except its tolerationSeconds";
         causes.forbidden("spec.tolerations", why);
@@ -96,9 +97,9 @@ fn tolerations(old: &Value, new: &Value, causes: &mut Causes) {
 }
 
 fn gates(old: &Value, new: &Value, causes: &mut Causes) {
-    let known = items(old, "/spec/schedulingGates");
+    let known: HashSet<&Value> = items(old, "/spec/schedulingGates").iter().collect();
     for (index, gate) in items(new, "/spec/schedulingGates").iter().enumerate() {
-        if !known.iter().any(|one| one["name"] == gate["name"]) {
+        if !known.contains(gate) {
             let why = format!("only deletion is allowed, but found new scheduling gate '{}'", text(gate, "/name"));
             causes.forbidden(format_args!("spec.schedulingGates[{index}].name"), &why);
         }
@@ -123,7 +124,7 @@ fn only_narrowed(old: &Value, new: &Value, causes: &mut Causes) {
         return causes.invalid(field, at(new, TERMS).unwrap_or(&Value::Null), why);
     }
     for (index, (was, now)) in was.iter().zip(now).enumerate() {
-        let keeps = |list: &str| items(was, list).iter().all(|one| items(now, list).contains(one));
+        let keeps = |list: &str| items(now, list).starts_with(items(was, list));
         if !keeps("/matchExpressions") || !keeps("/matchFields") {
             let why = "only additions are allowed (no mutations or deletions)";
             causes.invalid(format_args!("{field}[{index}]"), now, why);
@@ -135,12 +136,13 @@ fn only_narrowed(old: &Value, new: &Value, causes: &mut Causes) {
 pub(super) fn ephemeral(old: &Value, new: &Value, causes: &mut Causes) {
     const FIELD: &str = "spec.ephemeralContainers";
     if is_static(old) {
-        return causes.forbidden("", "static pods do not support ephemeral containers");
+        return causes.forbidden("[]", "static pods do not support ephemeral containers");
     }
-    let all = items(new, "/spec/ephemeralContainers");
+    let all: HashMap<_, _> =
+        items(new, "/spec/ephemeralContainers").iter().map(|one| (text(one, "/name"), one)).collect();
     for was in items(old, "/spec/ephemeralContainers") {
         let name = text(was, "/name");
-        match all.iter().find(|one| text(one, "/name") == name) {
+        match all.get(name).copied() {
             None => causes.forbidden(FIELD, &format!("existing ephemeral containers {name:?} may not be removed\n")),
             Some(now) if now != was => {
                 causes.forbidden(FIELD, &format!("existing ephemeral containers {name:?} may not be changed\n"));
@@ -153,14 +155,14 @@ pub(super) fn ephemeral(old: &Value, new: &Value, causes: &mut Causes) {
 /// Processor time and memory change while a container runs; all else would take a new pod.
 pub(super) fn resize(old: &Value, new: &Value, causes: &mut Causes) {
     if is_static(old) {
-        return causes.forbidden("", "static pods cannot be resized");
+        return causes.forbidden("[]", "static pods cannot be resized");
     }
     if text(old, "/spec/os/name") == "windows" {
-        return causes.forbidden("", "windows pods cannot be resized");
+        return causes.forbidden("[]", "windows pods cannot be resized");
     }
     let (before, after) = (qos_class(old), qos_class(new));
     if before != after {
-        causes.invalid("spec", &after.into(), "Pod QOS Class may not change as a result of resizing");
+        causes.invalid("spec", &before.into(), "Pod QOS Class may not change as a result of resizing");
     }
     let running = items(old, "/status/containerStatuses").iter().find(|one| at(one, "/state/running").is_some());
     if running.is_some_and(|one| one.get("resources").is_none()) {
@@ -171,12 +173,17 @@ pub(super) fn resize(old: &Value, new: &Value, causes: &mut Causes) {
     for list in ["containers", "initContainers"] {
         let path = ["/spec/", list].concat();
         let (was, now) = (items(old, &path), items(new, &path));
-        if was.len() != now.len() || was.iter().zip(now).any(|(was, now)| was["name"] != now["name"]) {
+        if was.len() != now.len() {
             causes.forbidden(place.field(list), &format!("{list} may not be added or removed on resize"));
             continue;
         }
         for (index, (was, now)) in was.iter().zip(now).enumerate() {
-            amounts(&was["resources"], &now["resources"], &place.item(list, index), causes);
+            let place = place.item(list, index);
+            if was["name"] == now["name"] {
+                amounts(&was["resources"], &now["resources"], &place, causes);
+            } else {
+                causes.forbidden(place.field("name"), &format!("{list} may not be renamed or reordered on resize"));
+            }
         }
     }
 }
@@ -188,11 +195,13 @@ fn amounts(was: &Value, now: &Value, place: &Place<'_>, causes: &mut Causes) {
         if string_map(was, &path).any(|(name, _)| now[side].get(name).is_none()) {
             causes.forbidden(place.field(side), &format!("resource {side} cannot be removed"));
         }
-        let is_other = |name: &str| !matches!(name, "cpu" | "memory");
-        if string_map(now, &path)
-            .any(|(name, amount)| is_other(name) && was[side].get(name).is_none_or(|o| o != amount))
-        {
-            causes.forbidden("spec", "only cpu and memory resources are mutable");
-        }
+    }
+    let fixed = |all: &Value| {
+        let others =
+            |side| string_map(all, side).filter(|(name, _)| !matches!(*name, "cpu" | "memory")).collect::<Value>();
+        json!({"requests": others("/requests"), "limits": others("/limits"), "claims": all["claims"]})
+    };
+    if !alike("core.v1.ResourceRequirements", &fixed(was), &fixed(now)) {
+        causes.forbidden("spec", "only cpu and memory resources are mutable");
     }
 }

@@ -17,13 +17,16 @@ use crate::meta::{self, items, string_map, text};
 pub(super) fn check(resource: &Resource, part: Part, old: &Value, new: &Value, causes: &mut Causes) {
     let status = &new["status"];
     if matches!(resource.group, "" | "apps" | "autoscaling" | "batch" | "policy") {
-        let is_counted = |field: &str| (resource.group, field) != ("autoscaling", "observedGeneration");
+        let is_counted = |field: &str| {
+            field != "observedGeneration"
+                || !matches!(resource.kind, "HorizontalPodAutoscaler" | "Pod" | "PodDisruptionBudget")
+        };
         for (field, count) in status.as_object().into_iter().flatten().filter(|(field, _)| is_counted(field)) {
             causes.not_negative(format_args!("status.{field}"), count.as_i64());
         }
     }
     match (resource.group, resource.name) {
-        ("", "pods") => pod_status::check(old, status, causes),
+        ("", "pods") => pod_status::check(old, new, causes),
         ("", "nodes") => {
             node(new, causes);
             let mut seen = Seen::new();

@@ -2,13 +2,15 @@
 //!
 //! Source: `pkg/apis/core/validation/validation.go` ValidateVolumes.
 
+use std::collections::HashSet;
+
 use api::names;
 use serde_json::Value;
 
 use super::causes::{Causes, Place};
 use super::container::{self, Shown};
 use super::{Seen, placement};
-use crate::meta::{at, items, text};
+use crate::meta::{self, at, items, text};
 
 /// Where a volume's content may come from, in the order in which Kubernetes looks.
 const SOURCES: [&str; 30] = [
@@ -47,8 +49,9 @@ const SOURCES: [&str; 30] = [
 pub(super) const HOST_PATH_TYPES: &[&str] =
     &["", "BlockDevice", "CharDevice", "Directory", "DirectoryOrCreate", "File", "FileOrCreate", "Socket"];
 
-/// Shortest life of a projected token, in seconds.
+/// Shortest and longest life of a projected token, in seconds.
 const TOKEN_SECONDS_MIN: i64 = 600;
+const TOKEN_SECONDS_MAX: i64 = 1 << 32;
 
 pub(super) fn of_pod(volume: &Value, place: &Place<'_>, causes: &mut Causes) {
     let mut own = SOURCES.iter().filter(|source| volume.get(**source).is_some_and(|value| !value.is_null()));
@@ -59,6 +62,33 @@ pub(super) fn of_pod(volume: &Value, place: &Place<'_>, causes: &mut Causes) {
         causes.forbidden(place.field(source), "may not specify more than 1 volume type");
     }
     super::in_tree::name_of_iscsi(volume, place, causes);
+}
+
+/// The claims that are made for a pod's ephemeral volumes can have their names, and serve those volumes alone.
+pub(super) fn own_claims(pod: &Value, causes: &mut Causes) {
+    let (volumes, mut made) = (items(pod, "/spec/volumes").iter().enumerate(), HashSet::new());
+    for (index, volume) in volumes.clone().filter(|(_, volume)| volume.get("ephemeral").is_some()) {
+        let (of_pod, name) = (meta::name(pod), text(volume, "/name"));
+        if of_pod.is_empty() || name.is_empty() || causes.is_full() {
+            continue;
+        }
+        let claim = format!("{of_pod}-{name}");
+        for why in names::dns1123_subdomain(&claim) {
+            causes.invalid(
+                format_args!("spec.volumes[{index}].name"),
+                &name.into(),
+                &format!("PVC name {claim:?}: {why}"),
+            );
+        }
+        made.insert(claim);
+    }
+    for (index, volume) in volumes {
+        let claim = text(volume, "/persistentVolumeClaim/claimName");
+        if made.contains(claim) {
+            let why = "must not reference a PVC that gets created for an ephemeral volume";
+            causes.invalid(format_args!("spec.volumes[{index}].persistentVolumeClaim.claimName"), &claim.into(), why);
+        }
+    }
 }
 
 pub(super) fn empty_dir(source: &Value, place: &Place<'_>, causes: &mut Causes) {
@@ -133,6 +163,10 @@ pub(super) fn projected(volume: &Value, place: &Place<'_>, causes: &mut Causes) 
                 let why = "may not specify a duration less than 10 minutes";
                 causes.invalid(at_token.field("expirationSeconds"), &seconds.into(), why);
             }
+            if token["expirationSeconds"].as_i64() > Some(TOKEN_SECONDS_MAX) {
+                let why = "may not specify a duration larger than 2^32 seconds";
+                causes.invalid(at_token.field("expirationSeconds"), &token["expirationSeconds"], why);
+            }
             // Kubernetes blames the volume.
             match text(token, "/path") {
                 "" => causes.required(place.field("path"), ""),
@@ -161,6 +195,13 @@ pub(super) fn trust_bundle(source: &Value, place: &Place<'_>, causes: &mut Cause
         (None, None) => causes.required(place, "either name or signerName must be specified"),
         (Some(_), Some(_)) => causes.invalid(place, source, "only one of name and signerName may be used"),
         (Some(name), None) => {
+            if let Some(selector) = source.get("labelSelector") {
+                causes.invalid(
+                    place.field("labelSelector"),
+                    selector,
+                    "labelSelector must be unset if name is specified",
+                );
+            }
             if name.is_empty() {
                 causes.required(place.field("name"), "must be a valid object name");
             }
@@ -191,6 +232,11 @@ pub(super) fn claim_template(template: &Value, place: &Place<'_>, causes: &mut C
     let place = place.field("metadata");
     placement::labels(at(template, "/metadata/labels"), &place.field("labels"), causes);
     super::annotations(template, &place.field("annotations"), causes);
+    for (field, value) in meta::metadata(template).into_iter().flatten() {
+        if !matches!(field.as_str(), "labels" | "annotations") && !value.is_null() {
+            causes.forbidden(place.field(field), "cannot be set");
+        }
+    }
 }
 
 /// Secrets that a driver works with, each of some namespace.

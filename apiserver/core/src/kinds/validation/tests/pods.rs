@@ -177,26 +177,28 @@ fn mounts_are_of_volumes_that_there_are() {
         "Pod",
         pod(json!({"volumes": volumes, "containers": one})),
         expect![[r#"
-        spec.containers[0].volumeMounts[0].name: Invalid value: "v": must not already exist in volumeDevices (Invalid)
-        spec.containers[0].volumeMounts[1].name: Not found: "x" (NotFound)
-        spec.containers[0].volumeMounts[1].mountPath: Invalid value: "/a": must be unique (Invalid)
-        spec.containers[0].volumeMounts[2].mountPath: Required value (Required)
-        spec.containers[0].volumeMounts[2].name: Invalid value: "v": must not already exist in volumeDevices (Invalid)
-        spec.containers[0].volumeMounts[2].mountPath: Invalid value: "": must not already exist as a path in volumeDevices (Invalid)
-        spec.containers[0].volumeMounts.subPath: Invalid value: "../b": must not contain '..' (Invalid)
-        spec.containers[0].volumeMounts[3].name: Invalid value: "v": must not already exist in volumeDevices (Invalid)
-        spec.containers[0].volumeMounts.mountPropagation: Forbidden: Bidirectional mount propagation is available only to privileged containers (Forbidden)
-        spec.containers[0].volumeMounts.recursiveReadOnly: Forbidden: may only be specified when readOnly is true (Forbidden)
-        spec.containers[0].volumeMounts.recursiveReadOnly: Forbidden: may only be specified when mountPropagation is None or not specified (Forbidden)
-        spec.containers[0].volumeMounts[4].name: Invalid value: "v": must not already exist in volumeDevices (Invalid)
-        spec.containers[0].volumeMounts.subPathExpr: Invalid value: "/b": must be a relative path (Invalid)
-        spec.containers[0].volumeMounts[4].subPathExpr: Invalid value: "/b": subPathExpr and subPath are mutually exclusive (Invalid)
-        spec.containers[0].volumeMounts.mountPropagation: Unsupported value: "Up": supported values: "Bidirectional", "HostToContainer", "None" (NotSupported)
-        spec.containers[0].volumeDevices[0].name: Invalid value: "v": can only use volume source type of PersistentVolumeClaim or Ephemeral for block mode (Invalid)
-        spec.containers[0].volumeDevices[0].devicePath: Invalid value: "/dev/../x": can not contain backsteps ('..') (Invalid)
-        spec.containers[0].volumeDevices[1].name: Not found: "y" (NotFound)
-        spec.containers[0].volumeDevices[1].devicePath: Required value (Required)
-    "#]],
+            spec.containers[0].volumeMounts[0].name: Invalid value: "v": must not already exist in volumeDevices (Invalid)
+            spec.containers[0].volumeMounts[1].name: Not found: "x" (NotFound)
+            spec.containers[0].volumeMounts[1].mountPath: Invalid value: "/a": must be unique (Invalid)
+            spec.containers[0].volumeMounts[2].mountPath: Required value (Required)
+            spec.containers[0].volumeMounts[2].name: Invalid value: "v": must not already exist in volumeDevices (Invalid)
+            spec.containers[0].volumeMounts[2].mountPath: Invalid value: "": must not already exist as a path in volumeDevices (Invalid)
+            spec.containers[0].volumeMounts.subPath: Invalid value: "../b": must not contain '..' (Invalid)
+            spec.containers[0].volumeMounts[3].name: Invalid value: "v": must not already exist in volumeDevices (Invalid)
+            spec.containers[0].volumeMounts.mountPropagation: Forbidden: Bidirectional mount propagation is available only to privileged containers (Forbidden)
+            spec.containers[0].volumeMounts.recursiveReadOnly: Forbidden: may only be specified when readOnly is true (Forbidden)
+            spec.containers[0].volumeMounts.recursiveReadOnly: Forbidden: may only be specified when mountPropagation is None or not specified (Forbidden)
+            spec.containers[0].volumeMounts[4].name: Invalid value: "v": must not already exist in volumeDevices (Invalid)
+            spec.containers[0].volumeMounts.subPathExpr: Invalid value: "/b": must be a relative path (Invalid)
+            spec.containers[0].volumeMounts[4].subPathExpr: Invalid value: "/b": subPathExpr and subPath are mutually exclusive (Invalid)
+            spec.containers[0].volumeMounts.mountPropagation: Unsupported value: "Up": supported values: "Bidirectional", "HostToContainer", "None" (NotSupported)
+            spec.containers[0].volumeDevices[0].name: Invalid value: "v": can only use volume source type of PersistentVolumeClaim or Ephemeral for block mode (Invalid)
+            spec.containers[0].volumeDevices[0].devicePath: Invalid value: "/dev/../x": can not contain backsteps ('..') (Invalid)
+            spec.containers[0].volumeDevices[0].name: Invalid value: "v": must not already exist in volumeMounts (Invalid)
+            spec.containers[0].volumeDevices[1].name: Not found: "y" (NotFound)
+            spec.containers[0].volumeDevices[1].devicePath: Required value (Required)
+            spec.containers[0].volumeDevices[1].devicePath: Invalid value: "": must not already exist as a path in volumeMounts (Invalid)
+        "#]],
     );
 }
 

@@ -17,14 +17,14 @@ fn a_pod_changes_its_images_and_little_else() {
         expect!["fine"],
     );
     let old = pod(json!({"spec": {"activeDeadlineSeconds": 5, "tolerations": [{"key": "a", "operator": "Exists"}]}}));
-    let change = json!({"spec": {"activeDeadlineSeconds": 6, "tolerations": [], "schedulingGates": [{"name": "g"}], "hostname": "h"}});
+    let change = json!({"spec": {"activeDeadlineSeconds": null, "tolerations": [], "schedulingGates": [{"name": "g"}], "hostname": "h"}});
     check_update(
         "Pod",
         old.clone(),
         Part::Main,
         change,
         expect![[r#"
-            spec.activeDeadlineSeconds: Invalid value: 6: must be less than or equal to previous value (Invalid)
+            spec.activeDeadlineSeconds: Invalid value: null: must not update from a positive integer to nil value (Invalid)
             spec.tolerations: Forbidden: existing toleration can not be modified except its tolerationSeconds (Forbidden)
             spec.schedulingGates[0].name: Forbidden: only deletion is allowed, but found new scheduling gate 'g' (Forbidden)
             spec: Forbidden: pod updates may not change fields other than `spec.containers[*].image`,`spec.initContainers[*].image`,`spec.activeDeadlineSeconds`,`spec.tolerations` (only additions to existing tolerations),`spec.terminationGracePeriodSeconds` (allow it to be set to 1 if it was previously negative) (Forbidden)
@@ -48,6 +48,7 @@ fn a_pod_changes_its_images_and_little_else() {
         mirror,
         expect![[r#"
             metadata.annotations[kubernetes.io/config.mirror]: Forbidden: may not add mirror pod annotation (Forbidden)
+            metadata.annotations[kubernetes.io/config.mirror]: Invalid value: "x": must set spec.nodeName if mirror pod annotation is set (Invalid)
         "#]],
     );
 }
@@ -94,7 +95,7 @@ fn a_pod_gets_other_amounts_of_what_it_has() {
     after(
         json!({"requests": {"cpu": "1", "memory": "1Gi"}, "limits": {"cpu": "1", "memory": "1Gi"}}),
         expect![[r#"
-            spec: Invalid value: "Guaranteed": Pod QOS Class may not change as a result of resizing (Invalid)
+            spec: Invalid value: "Burstable": Pod QOS Class may not change as a result of resizing (Invalid)
         "#]],
     );
     let deaf = json!({"status": {"containerStatuses": [{"state": {"running": {}}}]}});
