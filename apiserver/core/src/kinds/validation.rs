@@ -18,6 +18,7 @@ mod fields;
 mod flowcontrol;
 mod gated;
 mod in_tree;
+mod job_status;
 mod networking;
 mod node;
 mod pem;
@@ -89,18 +90,16 @@ pub(crate) fn created(resource: &Resource, object: &Value) -> Result<(), Status>
         return created(stored, &converted(resource, stored, object));
     }
 
-    let mut causes = Causes::of(resource, object);
+    let mut causes = Causes::of(resource);
     metadata(resource, object, &mut causes);
     content(resource, object, &mut causes);
     match (resource.group, resource.name) {
         ("", "pods") => pod::created(object, &mut causes),
         ("", "nodes") => node::created(object, &mut causes),
         ("events.k8s.io", _) => node::new_event(object, &mut causes),
-        ("apps", "statefulsets") if meta::name(object).contains('.') => {
-            causes.invalid("metadata.name", &meta::name(object).into(), "must not contain dots");
-        }
         ("scheduling.k8s.io", "priorityclasses") => policy::new_priority_class(object, &mut causes),
         ("networking.k8s.io", "ingresses") => networking::new_ingress(object, &mut causes),
+        ("apps", "statefulsets") => workload::stateful_set_name(meta::name(object), &mut causes),
         ("storage.k8s.io", "volumeattachments") => drivers::new_attachment(&object["spec"], &mut causes),
         (super::DEFINITIONS, "customresourcedefinitions") => causes.extend(custom::misnamed(object)),
         _ => {}
@@ -117,7 +116,7 @@ pub(crate) fn changed(resource: &Resource, part: Part, old: &Value, new: &Value)
         return changed(stored, part, &converted(resource, stored, old), &converted(resource, stored, new));
     }
 
-    let mut causes = Causes::of(resource, new);
+    let mut causes = Causes::of(resource);
     metadata(resource, new, &mut causes);
     new_finalizers(old, new, &mut causes);
     match part {
@@ -159,6 +158,8 @@ fn converted(from: &Resource, to: &Resource, object: &Value) -> Value {
 
 fn content(resource: &Resource, object: &Value, causes: &mut Causes) {
     if let Some(ty) = resource.ty {
+        let completed = (resource.kind == "StatefulSet").then(|| workload::as_its_pods_are(object));
+        let object = completed.as_ref().unwrap_or(object);
         rules::check(ty, object, &Place::OBJECT, causes);
         without_volume(object, causes);
     }
@@ -195,6 +196,8 @@ fn content(resource: &Resource, object: &Value, causes: &mut Causes) {
         ("apps", "controllerrevisions") => {
             if object.get("data").is_none_or(Value::is_null) {
                 causes.required("data", "data is mandatory");
+            } else if !object["data"].is_object() {
+                causes.required("data", "data must be a valid JSON object");
             }
             causes.not_negative("revision", object["revision"].as_i64());
         }
@@ -467,6 +470,10 @@ fn update(resource: &Resource, old: &Value, new: &Value, causes: &mut Causes) {
         ("apps", "statefulsets") => workload::stateful_set_update(old, new, causes),
         ("batch", "jobs") => batch::job_update(old, new, causes),
         ("", "resourcequotas") => quota::update(old, new, causes),
+        ("batch", "cronjobs") if old["spec"]["timeZone"] == new["spec"]["timeZone"] => causes.excuse("spec.timeZone"),
+        ("autoscaling", _) if old["spec"]["scaleTargetRef"] == new["spec"]["scaleTargetRef"] => {
+            causes.excuse("spec.scaleTargetRef")
+        }
         ("rbac.authorization.k8s.io", _) if old["roleRef"] != new["roleRef"] => {
             causes.invalid("roleRef", &new["roleRef"], "cannot change roleRef");
         }

@@ -46,11 +46,12 @@ pub(super) fn note_templates(set: &mut Value) {
     }
 }
 
-/// Counts a DaemonSet's templates; its author can't. Source: `pkg/registry/apps/daemonset/strategy.go`.
+/// Counts a DaemonSet's templates; its author only says where to begin. Source: `pkg/registry/apps/daemonset/strategy.go`.
 pub(super) fn count_templates(old: Option<&Value>, new: &mut Value) {
-    let known = old.and_then(|old| old["metadata"]["annotations"].get(TEMPLATES)?.as_str()?.parse::<i64>().ok());
-    let is_changed = old.is_none_or(|old| old["spec"]["template"] != new["spec"]["template"]);
-    let count = known.unwrap_or(0) + i64::from(is_changed || known.is_none());
+    let known =
+        old.unwrap_or(new)["metadata"]["annotations"][TEMPLATES].as_str().and_then(|count| count.parse::<i64>().ok());
+    let is_changed = old.is_some_and(|old| old["spec"]["template"] != new["spec"]["template"]);
+    let count = known.unwrap_or(0).saturating_add(is_changed.into()).max(1);
     new["metadata"]["annotations"][TEMPLATES] = count.to_string().into();
 }
 

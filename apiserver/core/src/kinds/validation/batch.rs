@@ -9,8 +9,9 @@ use api::names;
 use api::selector::labels;
 use serde_json::{Value, json};
 
+use super::alike::alike;
 use super::causes::{Causes, Place};
-use super::placement;
+use super::{Seen, placement};
 use crate::kinds::workload;
 use crate::meta::{self, at, items, string_map, text};
 
@@ -18,6 +19,8 @@ use crate::meta::{self, at, items, string_map, text};
 const CRON_NAME_MAX: usize = 52;
 /// Pods of an indexed Job that run at once.
 const PARALLEL_MAX: i64 = 100_000;
+/// The same, and indexes that may fail, if it has more completions than that and counts failures by index.
+const OF_HUGE_MAX: i64 = 10_000;
 /// The longest name of who manages a Job.
 const MANAGER_BYTES_MAX: usize = 63;
 /// Rules of a Job about its pods' failures, and values of one of them.
@@ -39,12 +42,8 @@ pub(super) fn spec(spec: &Value, place: &Place<'_>, causes: &mut Causes) {
         if !is_set("completions") {
             causes.required(place.field("completions"), "when completion mode is Indexed");
         }
-        // Which of so many have failed wouldn't fit into its status.
-        if is_set("backoffLimitPerIndex") && !is_set("maxFailedIndexes") && number("completions") > Some(PARALLEL_MAX) {
-            causes.required(
-                place.field("maxFailedIndexes"),
-                &format!("must be specified when completions is above {PARALLEL_MAX}"),
-            );
+        if is_set("backoffLimitPerIndex") && number("completions") > Some(PARALLEL_MAX) {
+            huge(spec, place, causes);
         }
         if let Some(many) = number("parallelism").filter(|many| *many > PARALLEL_MAX) {
             let why = format!("must be less than or equal to {PARALLEL_MAX} when completion mode is Indexed");
@@ -107,6 +106,24 @@ pub(super) fn spec(spec: &Value, place: &Place<'_>, causes: &mut Causes) {
     }
 }
 
+/// Which of so many indexes have failed must fit into a status.
+fn huge(spec: &Value, place: &Place<'_>, causes: &mut Causes) {
+    if spec["maxFailedIndexes"].is_null() {
+        let why = format!("must be specified when completions is above {PARALLEL_MAX}");
+        causes.required(place.field("maxFailedIndexes"), &why);
+    }
+    for field in
+        ["parallelism", "maxFailedIndexes"].into_iter().filter(|field| spec[field].as_i64() > Some(OF_HUGE_MAX))
+    {
+        let when = format!("when completions are above {PARALLEL_MAX} and used with backoff limit per index");
+        causes.invalid(
+            place.field(field),
+            &spec[field],
+            &format!("must be less than or equal to {OF_HUGE_MAX} {when}"),
+        );
+    }
+}
+
 /// When enough pods have succeeded.
 fn successes(spec: &Value, place: &Place<'_>, causes: &mut Causes) {
     let Some(policy) = at(spec, "/successPolicy").filter(|_| text(spec, "/completionMode") == "Indexed") else {
@@ -125,8 +142,8 @@ fn successes(spec: &Value, place: &Place<'_>, causes: &mut Causes) {
         if indexes.is_none() && count.is_none() {
             causes.required(place, "at least one of succeededCount or succeededIndexes must be specified");
         }
-        let known = indexes.map(|indexes| match count_indexes(indexes, all) {
-            Ok(known) => known,
+        let known = indexes.map(|indexes| match ranges(indexes, all) {
+            Ok(known) => known.iter().map(|(first, last)| last - first + 1).sum::<i64>(),
             Err(why) => {
                 let why = format!("error parsing succeededIndexes: {why}");
                 causes.invalid(place.field("succeededIndexes"), &indexes.into(), &why);
@@ -148,28 +165,25 @@ fn successes(spec: &Value, place: &Place<'_>, causes: &mut Causes) {
     }
 }
 
-/// How many indexes a text such as `1,3-5` names, all below a number and in order.
-fn count_indexes(text: &str, all: i64) -> Result<i64, String> {
-    let (mut count, mut last) = (0, -1);
-    let read = |text: &str| {
-        text.parse::<i64>()
-            .ok()
-            .filter(|_| !text.starts_with(['-', '+']))
-            .ok_or_else(|| format!("cannot convert string to integer for index: {text:?}"))
+/// The first and the last index of each range in a text such as `1,3-5`, all rising and below `end`.
+pub(super) fn ranges(text: &str, end: i64) -> Result<Vec<(i64, i64)>, String> {
+    const PARTS: &str = "violates the requirement that an index interval can have at most two parts separated by '-'";
+    let mut previous = -1;
+    let mut read = |part: &str| match part.parse::<i64>() {
+        Err(_) => Err(format!("cannot convert string to integer for index: {part:?}")),
+        Ok(index) if index >= end => Err(format!("too large index: {part:?}")),
+        Ok(index) if index <= previous => Err(format!("non-increasing order, previous: {previous}, current: {index}")),
+        Ok(index) => {
+            previous = index;
+            Ok(index)
+        }
     };
-    for part in text.split(',').filter(|_| !text.is_empty()) {
-        let (first, end) = part.split_once('-').unwrap_or((part, part));
-        let (from, to) = (read(first)?, read(end)?);
-        if from <= last || to < from {
-            return Err(format!("non-increasing order, previous: {}, current: {}", last.max(from), from.min(to)));
-        }
-        if let Some(large) = [(from, first), (to, end)].iter().find(|(index, _)| *index >= all) {
-            return Err(format!("too large index: {:?}", large.1));
-        }
-        count += to - from + 1;
-        last = to;
-    }
-    Ok(count)
+    let range = |range: &str| match range.split_once('-') {
+        None => read(range).map(|only| (only, only)),
+        Some((_, rest)) if rest.contains('-') => Err(format!("the fragment {range:?} {PARTS}")),
+        Some((first, last)) => Ok((read(first)?, read(last)?)),
+    };
+    text.split(',').filter(|_| !text.is_empty()).map(range).collect()
 }
 
 fn word(value: &str, place: impl Display, words: &[&str], causes: &mut Causes) {
@@ -187,7 +201,7 @@ fn failures(spec: &Value, place: &Place<'_>, causes: &mut Causes) {
     if rules.len() > FAILURE_RULES_MAX {
         causes.too_many(place.field("rules"), rules.len(), FAILURE_RULES_MAX);
     }
-    for (index, rule) in rules.iter().enumerate() {
+    for (index, rule) in rules.iter().enumerate().take(FAILURE_RULES_MAX) {
         let place = place.item("rules", index);
         let action = text(rule, "/action");
         word(action, place.field("action"), &["Count", "FailIndex", "FailJob", "Ignore"], causes);
@@ -234,12 +248,13 @@ fn exit_codes(codes: &Value, spec: &Value, place: &Place<'_>, causes: &mut Cause
     } else if values.len() > EXIT_CODES_MAX {
         causes.too_many(of_list, values.len(), EXIT_CODES_MAX);
     }
+    let mut seen = Seen::new();
     for (index, value) in values.iter().enumerate() {
         let place = place.item("values", index);
         if operator == "In" && *value == 0 {
             causes.invalid(place, &0.into(), "must not be 0 for the In operator");
         }
-        if values[..index].contains(value) {
+        if seen.again(value) {
             causes.duplicate(place, *value);
         }
     }
@@ -275,6 +290,15 @@ pub(super) fn job(object: &Value, causes: &mut Causes) {
     if object["spec"]["manualSelector"] != true && !object["spec"]["selector"].is_null() {
         chosen(object, causes);
     }
+    if object["spec"]["completionMode"] == "Indexed"
+        && let Some(all @ 1..) = object["spec"]["completions"].as_i64()
+    {
+        let host = format!("{}-{}", meta::name(object), all - 1);
+        if !names::dns1123_label(&host).is_empty() {
+            let why = format!("will not able to create pod with invalid DNS label: {host}");
+            causes.invalid("metadata.name", &meta::name(object).into(), &why);
+        }
+    }
     let selector = at(object, "/spec/selector");
     match selector {
         None => causes.required("spec.selector", ""),
@@ -303,18 +327,24 @@ pub(super) fn cron_job(object: &Value, causes: &mut Causes) {
     } else if let Err(why) = Schedule::read(when) {
         causes.invalid("spec.schedule", &when.into(), &why);
     }
-    let zone = text(spec, "/timeZone");
-    if spec["timeZone"] == "" {
-        causes.invalid("spec.timeZone", &"".into(), "timeZone must be nil or non-empty string");
-    } else if !zone.is_empty() && jiff::tz::TimeZone::get(zone).is_err() {
-        causes.invalid("spec.timeZone", &zone.into(), &format!("unknown time zone {zone}"));
-    }
     let job = &spec["jobTemplate"]["spec"];
     if let Some(selector) = at(job, "/selector") {
         causes.invalid("spec.jobTemplate.spec.selector", selector, "`selector` will be auto-generated");
     }
     if job["manualSelector"] == true {
         causes.unsupported_value("spec.jobTemplate.spec.manualSelector", &true.into(), &["nil", "false"]);
+    }
+}
+
+/// Objections to the name of a time zone, in which case matters.
+pub(super) fn time_zone(name: &str) -> Vec<String> {
+    match name {
+        "" => vec!["timeZone must be nil or non-empty string".to_owned()],
+        "Local" => {
+            vec!["timeZone must be an explicit time zone as defined in https://www.iana.org/time-zones".to_owned()]
+        }
+        _ if jiff::tz::TimeZone::get(name).is_ok_and(|zone| zone.iana_name() == Some(name)) => Vec::new(),
+        _ => vec![format!("unknown time zone {name}")],
     }
 }
 
@@ -346,6 +376,10 @@ fn template(spec: &Value, is_free: bool) -> Value {
 /// What a Job was asked to do stays; how many at once, and how often it may fail, may change.
 pub(super) fn job_update(old: &Value, new: &Value, causes: &mut Causes) {
     let (was, now) = (&old["spec"], &new["spec"]);
+    // One that began without the newer labels needn't get them.
+    if workload::job_labels(old).iter().any(|(label, _)| was["template"]["metadata"]["labels"].get(label).is_none()) {
+        causes.excuse("spec.template.metadata.labels[batch.kubernetes.io/");
+    }
     if was["completions"] != now["completions"] {
         // An indexed Job grows and shrinks as a whole.
         let (is_indexed, is_whole) = (now["completionMode"] == "Indexed", now["completions"] == now["parallelism"]);
@@ -366,7 +400,7 @@ pub(super) fn job_update(old: &Value, new: &Value, causes: &mut Causes) {
     // Queues fit a Job to the room that they found for it, while it has no pods (KEP-2926, KEP-5440).
     let has_stopped = old["status"]["startTime"].is_null() || crate::meta::has_condition(old, "Suspended");
     let is_free = was["suspend"] == true && has_stopped && old["status"]["active"].as_i64().unwrap_or(0) == 0;
-    if template(was, is_free) != template(now, is_free) {
+    if !alike("core.v1.PodTemplateSpec", &template(was, is_free), &template(now, is_free)) {
         let (field, part) = if is_free {
             ("spec.template.spec", &now["template"]["spec"])
         } else {

@@ -88,15 +88,12 @@ pub(super) struct Causes {
     bytes: usize,
     /// Whether it is a pod rather than something that makes pods.
     pub(super) is_pod: bool,
-    /// Volumes that its pods have besides those they name: of a StatefulSet's claims.
-    pub(super) claims: Vec<String>,
 }
 
 impl Causes {
     /// Nothing is wrong yet.
-    pub(super) fn of(resource: &Resource, object: &Value) -> Self {
-        let claims = meta::items(object, "/spec/volumeClaimTemplates").iter().map(|one| meta::name(one).to_owned());
-        Self { found: Vec::new(), bytes: 0, is_pod: resource.kind == "Pod", claims: claims.collect() }
+    pub(super) fn of(resource: &Resource) -> Self {
+        Self { found: Vec::new(), bytes: 0, is_pod: resource.kind == "Pod" }
     }
 
     fn add(&mut self, reason: &'static str, field: impl Display, what: &str, detail: &str) {

@@ -111,7 +111,7 @@ fn mounts(one: &Value, volumes: &Volumes<'_>, place: &Place<'_>, causes: &mut Ca
         if name.is_empty() {
             causes.required(place.field("name"), "");
         }
-        if !volumes.contains_key(name) && !causes.claims.iter().any(|claim| claim == name) {
+        if !volumes.contains_key(name) {
             causes.not_found(place.field("name"), name);
         }
         if path.is_empty() {
@@ -186,7 +186,7 @@ fn devices(one: &Value, volumes: &Volumes<'_>, place: &Place<'_>, causes: &mut C
             causes.invalid(at_name, &name.into(), "must be unique");
         }
         match volumes.get(name) {
-            None if !causes.claims.iter().any(|claim| claim == name) => causes.not_found(at_name, name),
+            None => causes.not_found(at_name, name),
             Some(volume) if volume.get("persistentVolumeClaim").or(volume.get("ephemeral")).is_none() => {
                 let why = "can only use volume source type of PersistentVolumeClaim or Ephemeral for block mode";
                 causes.invalid(at_name, &name.into(), why);

@@ -25,6 +25,14 @@ pub(super) fn check(resource: &Resource, part: Part, old: &Value, new: &Value, c
             causes.not_negative(format_args!("status.{field}"), count.as_i64());
         }
     }
+    if resource.group == "apps"
+        && let Some(was) = old["status"]["collisionCount"].as_i64()
+    {
+        let now = status["collisionCount"].as_i64().unwrap_or(0);
+        if now < was {
+            causes.invalid("status.collisionCount", &now.into(), "cannot be decremented");
+        }
+    }
     match (resource.group, resource.name) {
         ("", "pods") => pod_status::check(old, new, causes),
         ("", "nodes") => {
@@ -37,9 +45,9 @@ pub(super) fn check(resource: &Resource, part: Part, old: &Value, new: &Value, c
             }
         }
         ("apps", "deployments" | "replicasets" | "statefulsets") | ("", "replicationcontrollers") => {
-            replicas(status, causes)
+            replicas(resource.kind, status, causes)
         }
-        ("batch", "jobs") => job(old, new, causes),
+        ("batch", "jobs") => super::job_status::check(old, new, causes),
         ("", "services") | ("networking.k8s.io", "ingresses") => balancer(new, causes),
         ("policy", _) => conditions(status, &Place::OBJECT.field("status"), causes),
         ("", "resourcequotas") => quota::amounts(status, &Place::OBJECT.field("status"), causes),
@@ -97,117 +105,18 @@ pub(super) fn node(node: &Value, causes: &mut Causes) {
 }
 
 /// How many pods there are, and how many of them are up to something.
-fn replicas(status: &Value, causes: &mut Causes) {
+fn replicas(kind: &str, status: &Value, causes: &mut Causes) {
     const PARTS: [&str; 5] =
         ["updatedReplicas", "readyReplicas", "availableReplicas", "fullyLabeledReplicas", "currentReplicas"];
     for (part, whole, told) in PARTS.map(|part| (part, "replicas", "status.replicas")).into_iter().chain([(
         "availableReplicas",
         "readyReplicas",
-        "readyReplicas",
+        if kind == "StatefulSet" { "status.readyReplicas" } else { "readyReplicas" },
     )]) {
         if status[part].as_i64() > status[whole].as_i64().or(Some(0)) {
             causes.invalid(format_args!("status.{part}"), &status[part], &format!("cannot be greater than {told}"));
         }
     }
-}
-
-/// A Job's end stays, and each pod is counted once.
-fn job(old: &Value, new: &Value, causes: &mut Causes) {
-    let (status, mut seen) = (&new["status"], Seen::new());
-    if status["ready"].as_i64() > status["active"].as_i64().or(Some(0)) {
-        causes.invalid("status.ready", &status["ready"], "cannot set more ready pods than active");
-    }
-    // An indexed Job that shrinks forgets the successes of the indexes that it loses.
-    let may_shrink =
-        new["spec"]["completionMode"] == "Indexed" && new["spec"]["completions"] == new["spec"]["parallelism"];
-    for counter in ["failed", "succeeded"].into_iter().filter(|counter| !(may_shrink && *counter == "succeeded")) {
-        let [was, is] = [old, new].map(|job| job["status"][counter].as_i64().unwrap_or(0));
-        if is < was {
-            causes.invalid(
-                format_args!("status.{counter}"),
-                &is.into(),
-                &format!("cannot decrease the {counter} counter"),
-            );
-        }
-    }
-    for end in ["Complete", "Failed", "FailureTarget"]
-        .into_iter()
-        .filter(|end| meta::has_condition(old, end) && !meta::has_condition(new, end))
-    {
-        causes.invalid_part("status.conditions", &format!("cannot disable the terminal {end}=True condition"));
-    }
-    job_end(new, causes);
-    for list in ["completedIndexes", "failedIndexes"].into_iter().filter(|list| old["status"][list] != status[list]) {
-        if let Some(why) =
-            status[list].as_str().and_then(|all| indexes(all, new["spec"]["completions"].as_u64().unwrap_or(0)).err())
-        {
-            causes.invalid(format_args!("status.{list}"), &status[list], &format!("error parsing {list}: {why}"));
-        }
-    }
-    for list in ["succeeded", "failed"] {
-        for (index, uid) in status["uncountedTerminatedPods"][list].as_array().into_iter().flatten().enumerate() {
-            let field = format_args!("status.uncountedTerminatedPods.{list}[{index}]");
-            if uid == "" {
-                causes.invalid(field, uid, "must not be empty");
-            } else if seen.again(uid) {
-                causes.duplicate(field, uid.clone());
-            }
-        }
-    }
-}
-
-/// Whoever runs a Job tells its end as Kubernetes' own controller does (KEP-4368).
-fn job_end(job: &Value, causes: &mut Causes) {
-    let (status, has) = (&job["status"], |ty| meta::has_condition(job, ty));
-    for (last, first, told) in [
-        ("Complete", "SuccessCriteriaMet", "the SuccessCriteriaMet=true"),
-        ("Failed", "FailureTarget", "the FailureTarget=true"),
-    ] {
-        if has(last) && !has(first) {
-            causes.invalid_part(
-                "status.conditions",
-                &format!("cannot set {last}=True condition without {told} condition"),
-            );
-        }
-    }
-    match (has("Complete"), status.get("completionTime")) {
-        (true, None) => causes.required("status.completionTime", "completionTime is required for Complete jobs"),
-        (false, Some(time)) => causes.invalid(
-            "status.completionTime",
-            time,
-            "cannot set completionTime when there is no Complete=True condition",
-        ),
-        _ => {}
-    }
-    if !has("Complete") && !has("Failed") {
-        return;
-    }
-    for count in ["active", "terminating"].into_iter().filter(|count| status[count].as_i64() > Some(0)) {
-        causes.invalid(
-            format_args!("status.{count}"),
-            &status[count],
-            &format!("{count}>0 is invalid for finished job"),
-        );
-    }
-    // One that is suspended may end without ever having begun.
-    if status.get("startTime").is_none() && job["spec"]["suspend"] != true {
-        causes.required("status.startTime", "startTime is required for finished job");
-    }
-}
-
-/// Why a text isn't rising indexes and ranges of them, such as `1,3-5`, all below `end`.
-fn indexes(all: &str, end: u64) -> Result<(), String> {
-    let mut last = None;
-    for part in all.split(',').filter(|_| !all.is_empty()).flat_map(|range| range.splitn(2, '-')) {
-        let index: u64 = part.parse().map_err(|_| format!("cannot convert string to integer for index: {part:?}"))?;
-        if index >= end {
-            return Err(format!("too large index: {part:?}"));
-        }
-        if let Some(last) = last.replace(index).filter(|last| *last >= index) {
-            return Err(format!("non-increasing order, previous: {last}, current: {index}"));
-        }
-    }
-    Ok(())
 }
 
 /// Where a Service or an Ingress is reached from outside.

@@ -2,14 +2,17 @@
 //!
 //! Source: `pkg/apis/apps/validation/validation.go`, `pkg/apis/core/validation/validation.go` for controllers of replicas.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use api::names;
 use api::resources::Resource;
 use api::selector::labels;
-use serde_json::Value;
+use serde_json::{Value, json};
 
+use super::alike::alike;
 use super::causes::{Causes, Place};
 use super::placement;
-use crate::meta::{at, string_map, text};
+use crate::meta::{self, at, items, string_map, text};
 
 const TEMPLATE_LABELS: &str = "spec.template.metadata.labels";
 const MISMATCH: &str = "`selector` does not match template `labels`";
@@ -55,7 +58,7 @@ pub(super) fn check(resource: &Resource, object: &Value, causes: &mut Causes) {
             }
         }
     }
-    runs_on(resource.kind, spec, causes);
+    runs_on(if resource.kind == "Deployment" { "ReplicaSet" } else { resource.kind }, spec, causes);
     match resource.kind {
         "Deployment" => deployment(spec, causes),
         "StatefulSet" => stateful_set(spec, causes),
@@ -64,11 +67,7 @@ pub(super) fn check(resource: &Resource, object: &Value, causes: &mut Causes) {
     }
 }
 
-fn own_pods(
-    object: &Value,
-    selects: impl Fn(&std::collections::BTreeMap<String, String>) -> bool,
-    causes: &mut Causes,
-) {
+fn own_pods(object: &Value, selects: impl Fn(&BTreeMap<String, String>) -> bool, causes: &mut Causes) {
     let pointer = "/spec/template/metadata/labels";
     let labels = string_map(object, pointer).map(|(key, value)| (key.to_owned(), value.to_owned())).collect();
     if !selects(&labels) {
@@ -122,12 +121,12 @@ pub(super) fn share(value: Option<&Value>, place: &Place<'_>, causes: &mut Cause
 }
 
 fn percentage(value: Option<&Value>) -> Option<i64> {
-    value?.as_str()?.strip_suffix('%')?.parse().ok()
+    value?.as_str()?.strip_suffix('%').filter(|digits| !digits.starts_with(['+', '-']))?.parse().ok()
 }
 
 /// Whether it is none, as a number or as a percentage; what isn't there is none.
 fn is_none(value: Option<&Value>) -> bool {
-    percentage(value).or_else(|| value.and_then(Value::as_i64)).unwrap_or(0) == 0
+    percentage(value).or_else(|| value?.as_i64()).or_else(|| value?.as_str()?.parse().ok()).unwrap_or(0) == 0
 }
 
 fn deployment(spec: &Value, causes: &mut Causes) {
@@ -158,17 +157,27 @@ fn deployment(spec: &Value, causes: &mut Causes) {
     }
 }
 
-fn stateful_set(spec: &Value, causes: &mut Causes) {
-    // Each claim is a volume of the pods, and is blamed as that.
-    for (index, claim) in crate::meta::items(spec, "/volumeClaimTemplates").iter().enumerate() {
-        let field = |name: &str| format!("spec.template.spec.volumes[{index}].{name}");
-        match text(claim, "/metadata/name") {
-            "" => ["name", "persistentVolumeClaim.claimName"]
-                .into_iter()
-                .for_each(|name| causes.required(field(name), "")),
-            name => causes.invalid_text(field("name"), name, names::dns1123_label(name)),
-        }
+/// Its pods' hosts are named after it. What isn't even a subdomain was told of already.
+pub(super) fn stateful_set_name(name: &str, causes: &mut Causes) {
+    if names::dns1123_subdomain(name).is_empty() {
+        causes.invalid_text("metadata.name", name, names::dns1123_label(name));
     }
+}
+
+/// A StatefulSet as its template is judged: its controller names the hosts, and each claim is a volume, instead of any of that name.
+pub(super) fn as_its_pods_are(set: &Value) -> Value {
+    const VOLUMES: &str = "/spec/template/spec/volumes";
+    let claims: BTreeSet<&str> = items(set, "/spec/volumeClaimTemplates").iter().map(meta::name).collect();
+    let of_claims = claims.iter().map(|name| json!({"name": name, "persistentVolumeClaim": {"claimName": name}}));
+    let others = items(set, VOLUMES).iter().filter(|volume| !claims.contains(text(volume, "/name")));
+    let mut completed = set.clone();
+    meta::put(&mut completed, VOLUMES, of_claims.chain(others.cloned()).collect());
+    meta::take(&mut completed, "/spec/template/spec/hostname");
+    meta::take(&mut completed, "/spec/template/spec/subdomain");
+    completed
+}
+
+fn stateful_set(spec: &Value, causes: &mut Causes) {
     let management = text(spec, "/podManagementPolicy");
     if !matches!(management, "" | "OrderedReady" | "Parallel") {
         let why = "must be 'OrderedReady' or 'Parallel'";
@@ -242,11 +251,14 @@ const OF_STATEFUL_SETS: [&str; 7] = [
 pub(super) fn stateful_set_update(old: &Value, new: &Value, causes: &mut Causes) {
     causes.excuse("spec.serviceName");
     causes.excuse("spec.volumeClaimTemplates");
-    let fields = |object: &Value| -> Vec<String> {
-        object["spec"].as_object().into_iter().flatten().map(|(name, _)| name.clone()).collect()
+    let fixed = |set: &Value| -> Value {
+        let fields = set["spec"].as_object().into_iter().flatten();
+        fields
+            .filter(|(name, _)| !OF_STATEFUL_SETS.contains(&name.as_str()))
+            .map(|(name, part)| (name, part.clone()))
+            .collect()
     };
-    let fixed = |name: &&String| !OF_STATEFUL_SETS.contains(&name.as_str());
-    if fields(old).iter().chain(&fields(new)).filter(fixed).any(|name| old["spec"].get(name) != new["spec"].get(name)) {
+    if !alike("apps.v1.StatefulSetSpec", &fixed(old), &fixed(new)) {
         let why = "updates to statefulset spec for fields other than 'replicas', 'ordinals', 'template', 'updateStrategy', 'revisionHistoryLimit', 'persistentVolumeClaimRetentionPolicy' and 'minReadySeconds' are forbidden";
         causes.forbidden("spec", why);
     }

@@ -233,21 +233,21 @@ fn what_runs_at_times_says_when() {
         "CronJob",
         spec(json!({"schedule": "often", "timeZone": "Mars/Base", "concurrencyPolicy": "Any"})),
         expect![[r#"
-        spec.concurrencyPolicy: Unsupported value: "Any": supported values: "Allow", "Forbid", "Replace" (NotSupported)
-        spec.schedule: Invalid value: "often": expected exactly 5 fields, found 1: [often] (Invalid)
-        spec.timeZone: Invalid value: "Mars/Base": unknown time zone Mars/Base (Invalid)
-    "#]],
+            spec.timeZone: Invalid value: "Mars/Base": unknown time zone Mars/Base (Invalid)
+            spec.concurrencyPolicy: Unsupported value: "Any": supported values: "Allow", "Forbid", "Replace" (NotSupported)
+            spec.schedule: Invalid value: "often": expected exactly 5 fields, found 1: [often] (Invalid)
+        "#]],
     );
     let template = json!({"spec": {"selector": {}, "manualSelector": true}});
     check(
         "CronJob",
         spec(json!({"schedule": "", "timeZone": "", "jobTemplate": template})),
         expect![[r#"
-        spec.schedule: Required value (Required)
-        spec.timeZone: Invalid value: "": timeZone must be nil or non-empty string (Invalid)
-        spec.jobTemplate.spec.selector: Invalid value: {}: `selector` will be auto-generated (Invalid)
-        spec.jobTemplate.spec.manualSelector: Unsupported value: true: supported values: "nil", "false" (NotSupported)
-    "#]],
+            spec.timeZone: Invalid value: "": timeZone must be nil or non-empty string (Invalid)
+            spec.schedule: Required value (Required)
+            spec.jobTemplate.spec.selector: Invalid value: {}: `selector` will be auto-generated (Invalid)
+            spec.jobTemplate.spec.manualSelector: Unsupported value: true: supported values: "nil", "false" (NotSupported)
+        "#]],
     );
     check(
         "CronJob",
