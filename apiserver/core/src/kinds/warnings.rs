@@ -3,11 +3,10 @@
 //! Source: `WarningsOnCreate` and `WarningsOnUpdate` of each kind's strategy; `pkg/api/{pod,service,node}/warnings.go`.
 
 mod cluster;
-
-use std::collections::HashMap;
+mod files;
+mod template;
 
 use api::names;
-use api::quantity::Quantity;
 use api::resources::Resource;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -29,15 +28,6 @@ const OUTDATED_LABELS: [(&str, &str); 6] = [
     ),
     ("failure-domain.beta.kubernetes.io/zone", r#"deprecated since v1.17; use "topology.kubernetes.io/zone" instead"#),
     ("node-role.kubernetes.io/master", r#"use "node-role.kubernetes.io/control-plane" instead"#),
-];
-/// How annotations of pods begin.
-const OUTDATED_ANNOTATIONS: [(&str, &str); 3] = [
-    (
-        "scheduler.alpha.kubernetes.io/critical-pod",
-        r#"non-functional in v1.16+; use the "priorityClassName" field instead"#,
-    ),
-    ("seccomp.security.alpha.kubernetes.io/pod", r#"non-functional in v1.27+; use the "seccompProfile" field instead"#),
-    (super::APP_ARMOR, r#"deprecated since v1.30; use the "appArmorProfile" field instead"#),
 ];
 /// The names are those that Kubernetes tells.
 const OUTDATED_VOLUMES: [(&str, &str); 9] = [
@@ -65,13 +55,16 @@ pub fn of(resource: &Resource, old: &Value, new: &Value) -> Vec<String> {
             let used = if path.is_empty() { "the Pod's hostname" } else { "Pod names and hostnames" };
             out.push(format!("metadata.name: this is used in {used}, which can result in surprising behavior; a DNS label is recommended: [{}]", objections.join(" ")));
         }
-        // Of a pod that is there, nothing of this could be mended.
+        // Of a pod that is there, nothing of this could be mended. Kubernetes looks at a ReplicationController as it was before.
         if old.is_null() || !path.is_empty() && old["metadata"]["generation"] != new["metadata"]["generation"] {
             let place: String = path.split('/').skip(1).flat_map(|step| [step, "."]).collect();
-            let placed =
-                |told: String| format!("{place}{}", told.replace(" with spec.", &format!(" with {place}spec.")));
-            out.extend(meta::at(new, path).into_iter().flat_map(pod).map(placed));
-            out.extend(meta::at(new, path).into_iter().flat_map(|pod| items(pod, "/spec/volumes")).filter_map(volume));
+            let made =
+                meta::at(if resource.kind == "ReplicationController" && !old.is_null() { old } else { new }, path)
+                    .unwrap_or(&Value::Null);
+            let all = pod(made).into_iter().chain(template::of(made, &place));
+            out.extend(all.map(|told| format!("{place}{told}")));
+            out.extend(items(made, "/spec/volumes").iter().flat_map(files::of));
+            out.extend(template::of_maker(new));
         }
     }
     cluster::of(resource, old.is_null(), new, &mut out);
@@ -180,14 +173,6 @@ fn repeated<'a>(list: &'a [Value], field: &str) -> impl Iterator<Item = (usize, 
 fn pod(pod: &Value) -> Vec<String> {
     let spec = &pod["spec"];
     let mut out = placement(spec);
-    for (key, _) in string_map(pod, "/metadata/annotations") {
-        out.extend(
-            OUTDATED_ANNOTATIONS
-                .iter()
-                .filter(|(start, _)| key.starts_with(start))
-                .map(|(_, told)| format!("metadata.annotations[{key}]: {told}")),
-        );
-    }
     for (index, volume) in items(spec, "/volumes").iter().enumerate() {
         out.extend(outdated_source(volume).map(|told| format!("spec.volumes[{index}].{told}")));
     }
@@ -205,19 +190,14 @@ fn pod(pod: &Value) -> Vec<String> {
     out.extend(
         secrets
             .iter()
-            .position(|secret| text(secret, "/name").is_empty())
-            .map(|index| format!("spec.imagePullSecrets[{index}].name: invalid empty name \"\"")),
+            .enumerate()
+            .filter(|(_, secret)| text(secret, "/name").is_empty())
+            .map(|(index, _)| format!("spec.imagePullSecrets[{index}].name: invalid empty name \"\"")),
     );
     out.extend(
         repeated(items(spec, "/hostAliases"), "/ip")
             .map(|(index, ip)| format!("spec.hostAliases[{index}].ip: duplicate ip {ip:?}")),
     );
-    for list in ["/initContainers", "/containers"] {
-        for (index, one) in items(spec, list).iter().enumerate() {
-            out.extend(container(one).map(|told| format!("spec.{}[{index}].{told}", &list[1..])));
-        }
-    }
-    ports(spec, &mut out);
     out
 }
 
@@ -273,65 +253,4 @@ fn parts<'a>(spec: &'a Value, way: &[&str]) -> Vec<(String, &'a Value)> {
         one => vec![(format!("{place}.{field}"), one)],
     };
     parts(spec, before).into_iter().flat_map(step).collect()
-}
-
-fn ports(spec: &Value, out: &mut Vec<String>) {
-    let mut seen = HashMap::new();
-    for (place, port) in parts(spec, &["containers", "ports"]) {
-        let ([name, protocol, address], number) =
-            (["/name", "/protocol", "/hostIP"].map(|field| text(port, field)), &port["containerPort"]);
-        if !address.is_empty() && port["hostPort"].is_null() {
-            let shown =
-                format!("{{Name:{name} HostPort:0 ContainerPort:{number} Protocol:{protocol} HostIP:{address}}}");
-            out.push(format!("{place}: hostIP set without hostPort: {shown}"));
-        }
-        if let Some(other) = seen.insert((number, protocol, &port["hostPort"], address), place.clone()) {
-            out.push(format!("{place}: duplicate port definition with {other}"));
-        }
-    }
-}
-
-fn container(container: &Value) -> impl Iterator<Item = String> {
-    let hiding = repeated(items(container, "/env"), "/name").map(|(index, name)| {
-        format!("env[{index}]: hides previous definition of {name:?}, which may be dropped when using apply")
-    });
-    let bytes = ["limits", "requests"].into_iter().flat_map(|side| [(side, "memory"), (side, "ephemeral-storage")]);
-    hiding.chain(bytes.filter_map(|(side, name)| {
-        let amount = container["resources"][side][name].as_str().filter(|amount| amount.ends_with('m'))?;
-        (amount.parse::<Quantity>().ok()?.milli_value() % 1000 != 0).then(|| {
-            format!("resources.{side}[{name}]: fractional byte value {amount:?} is invalid, must be an integer")
-        })
-    }))
-}
-
-fn volume(volume: &Value) -> Option<String> {
-    let (name, sources) = (&volume["name"], items(volume, "/projected/sources"));
-    if sources.iter().any(|source| source.as_object().is_some_and(serde_json::Map::is_empty)) {
-        return Some(format!("volume {name} (Projected) has no sources provided"));
-    }
-    let mut seen = HashMap::new();
-    let mut all = sources.iter().chain([volume]).flat_map(files);
-    let (path, source, earlier) = all.find_map(|(path, source)| Some((path, source, seen.insert(path, source)?)))?;
-    let [source, earlier] =
-        [source, earlier].map(|(kind, of)| of.map_or_else(|| kind.to_owned(), |of| format!("{kind} {of}")));
-    Some(if sources.is_empty() {
-        format!("volume {name} ({source}): overlapping paths: {path:?} with {path:?}")
-    } else {
-        format!("volume {name} (Projected): overlapping paths: {path:?} ({earlier}) with {path:?} ({source})")
-    })
-}
-
-/// The files that a volume or a source of one names, each with the kind and the name of what it is made of.
-fn files(of: &Value) -> impl Iterator<Item = (&str, (&'static str, Option<&Value>))> {
-    let kinds = [
-        ("configMap", "ConfigMap"),
-        ("secret", "Secret"),
-        ("downwardAPI", "DownwardAPI"),
-        ("serviceAccountToken", "ServiceAccountToken"),
-    ];
-    kinds.into_iter().flat_map(|(field, kind)| {
-        let source = &of[field];
-        let paths = items(source, "/items").iter().chain([source]).filter_map(|file| file["path"].as_str());
-        paths.map(move |path| (path, (kind, source.get("name").or(source.get("secretName")))))
-    })
 }
