@@ -166,6 +166,7 @@ pub(crate) fn normalize(resource: &Resource, object: &mut Value) {
         }
         ("", "pods") => pod::normalize(object),
         ("apps", "daemonsets") => workload::note_templates(object),
+        ("autoscaling", _) if resource.version != "v1" => storage_form::forget_carried(object, "/"),
         ("", "namespaces") if !meta::name(object).is_empty() => {
             object["metadata"]["labels"]["kubernetes.io/metadata.name"] = meta::name(object).into()
         }
@@ -206,7 +207,7 @@ pub(crate) fn on_create(resource: &Resource, object: &mut Value) {
                 workload::know_own_pods(object);
             }
         }
-        ("autoscaling", _) => storage_form::forget_status(object),
+        ("autoscaling", _) => storage_form::forget_carried(object, "/status"),
         (aggregation::GROUP, "apiservices") => object["status"] = aggregation::first_status(object),
         _ => {}
     }

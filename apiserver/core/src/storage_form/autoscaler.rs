@@ -33,6 +33,19 @@ const FIELDS: [(&str, &str, &str); 14] = [
     ("", "/current/averageValue", "/currentAverageValue"),
     ("", "/current/averageUtilization", "/currentAverageUtilization"),
 ];
+/// Amounts of a source that `v1` writes even if there are none.
+const ZEROS: [(&str, &str, &str); 6] = [
+    ("metrics", "object", "targetValue"),
+    ("current-metrics", "object", "currentValue"),
+    ("current-metrics", "external", "currentValue"),
+    ("current-metrics", "pods", "currentAverageValue"),
+    ("current-metrics", "resource", "currentAverageValue"),
+    ("current-metrics", "containerResource", "currentAverageValue"),
+];
+/// Fields in the order of Go's types; the others follow by their names.
+const ORDER: &str = "type status lastTransitionTime reason kind name target metricName metricSelector targetValue \
+    currentValue targetAverageUtilization currentAverageUtilization targetAverageValue currentAverageValue selector \
+    matchLabels ScaleUp StabilizationWindowSeconds SelectPolicy Type Value";
 
 pub(super) fn to_v1(object: &mut Value) {
     let cpu = |metric: &Value, side: &str| {
@@ -56,15 +69,51 @@ pub(super) fn to_v1(object: &mut Value) {
             other => with_initials(other.unwrap_or_default(), str::make_ascii_uppercase),
         };
         if !carried.is_null() && carried != json!([]) {
-            object["metadata"]["annotations"][[ANNOTATION, name].concat()] = carried.to_string().into();
+            object["metadata"]["annotations"][[ANNOTATION, name].concat()] = written(&with_zeros(name, carried)).into();
         }
     }
 }
 
-/// Removes what annotations carry of a status.
-pub(crate) fn forget_status(object: &mut Value) {
+/// What an annotation carries, with the fields that Go never leaves out.
+fn with_zeros(name: &str, mut carried: Value) -> Value {
+    let fill = |part: Option<&mut Value>, field: &str, zero: Value| {
+        if let Some(Value::Object(part)) = part {
+            part.entry(field).or_insert(zero);
+        }
+    };
+    for one in carried.as_array_mut().into_iter().flatten() {
+        for (_, source, field) in ZEROS.iter().filter(|(of, ..)| *of == name) {
+            fill(one.get_mut(source), field, "0".into());
+        }
+        fill((name == "conditions").then_some(one), "lastTransitionTime", Value::Null);
+    }
+    for way in ["ScaleUp", "ScaleDown"] {
+        for field in ["StabilizationWindowSeconds", "Tolerance"] {
+            fill(carried.get_mut(way), field, Value::Null);
+        }
+    }
+    carried
+}
+
+fn written(part: &Value) -> String {
+    match part {
+        Value::Array(list) => format!("[{}]", list.iter().map(written).collect::<Vec<_>>().join(",")),
+        Value::Object(map) => {
+            let mut fields = Vec::from_iter(map);
+            fields.sort_by_cached_key(|(name, _)| ORDER.split(' ').take_while(|known| *known != name.as_str()).count());
+            let field = |(name, inner): (&String, &Value)| {
+                format!("{name:?}:{}", if name == "matchLabels" { inner.to_string() } else { written(inner) })
+            };
+            format!("{{{}}}", fields.into_iter().map(field).collect::<Vec<_>>().join(","))
+        }
+        other => other.to_string(),
+    }
+}
+
+/// Removes the annotations that carry what is `below` a path.
+pub(crate) fn forget_carried(object: &mut Value, below: &str) {
     let Some(annotations) = object.pointer_mut("/metadata/annotations").and_then(Value::as_object_mut) else { return };
-    for (name, _) in CARRIED.iter().filter(|(_, path)| path.starts_with("/status")) {
+    for (name, _) in CARRIED.iter().filter(|(_, path)| path.starts_with(below)) {
         annotations.remove(&[ANNOTATION, name].concat());
     }
     if annotations.is_empty() {
@@ -77,7 +126,11 @@ pub(super) fn to_v2(object: &mut Value) {
     for (name, path) in CARRIED {
         let annotations = object.pointer_mut("/metadata/annotations").and_then(Value::as_object_mut);
         let text = annotations.and_then(|all| all.remove(&[ANNOTATION, name].concat()));
-        let Some(carried) = text.and_then(|text| serde_json::from_str(text.as_str()?).ok()) else { continue };
+        let Some(carried) =
+            text.and_then(|text| serde_json::from_str(text.as_str()?).ok()).filter(|all| !api::schema::is_zero(all))
+        else {
+            continue;
+        };
         put(
             object,
             path,
@@ -108,6 +161,9 @@ fn metric(mut metric: Value, list: &str, is_to_v2: bool) -> Value {
     let other_side = if list.starts_with("/spec") { "/current" } else { "/target" };
     for (kind, source) in metric.as_object_mut().into_iter().flatten().filter(|(_, source)| source.is_object()) {
         let mut given = source.take();
+        if given["targetValue"] == "0" && given.get("averageValue").is_some() {
+            take(&mut given, "/targetValue");
+        }
         let fields = FIELDS.iter().filter(|(of, v2, _)| (of.is_empty() || of == kind) && !v2.starts_with(other_side));
         for (from, to) in fields.map(|(_, v2, v1)| if is_to_v2 { (v1, v2) } else { (v2, v1) }) {
             if let Some(value) = take(&mut given, from) {
