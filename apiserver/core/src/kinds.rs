@@ -239,6 +239,8 @@ pub(crate) fn on_update(resource: &Resource, part: Part, old: &Value, new: &mut 
         ("", "pods", Part::Status) => pod::keep_observed(old, new),
         ("", "persistentvolumeclaims", Part::Main) => claim::settle_sources(new, old["spec"]["dataSource"].is_null()),
         (DEFINITIONS, _, Part::Main) => custom::note_storage_version(new),
+        ("autoscaling", _, Part::Main) => storage_form::keep_carried(old, new, "/status"),
+        ("autoscaling", _, Part::Status) => storage_form::keep_carried(old, new, "/spec"),
         (CERTIFICATES, "certificatesigningrequests", part) => certificate::keep(part, old, new),
         ("resource.k8s.io", "resourceclaims", Part::Status) => device::forget_returned(old, new),
         _ => {}

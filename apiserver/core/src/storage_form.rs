@@ -5,7 +5,7 @@
 
 mod autoscaler;
 
-pub(crate) use autoscaler::forget_carried;
+pub(crate) use autoscaler::{forget_carried, keep_carried};
 
 use api::resources::{self, Resource};
 use serde_json::{Map, Value};

@@ -121,6 +121,16 @@ pub(crate) fn forget_carried(object: &mut Value, below: &str) {
     }
 }
 
+/// Makes them what they were: a write to the status can't change the spec, nor the other way round.
+pub(crate) fn keep_carried(old: &Value, new: &mut Value, below: &str) {
+    forget_carried(new, below);
+    for key in CARRIED.iter().filter(|(_, path)| path.starts_with(below)).map(|(name, _)| [ANNOTATION, name].concat()) {
+        if let Some(carried) = old["metadata"]["annotations"].get(&key) {
+            new["metadata"]["annotations"][key] = carried.clone();
+        }
+    }
+}
+
 pub(super) fn to_v2(object: &mut Value) {
     let ty = api::schema::kind_type("autoscaling", "v2", "HorizontalPodAutoscaler");
     for (name, path) in CARRIED {
