@@ -33,18 +33,15 @@ pub(crate) async fn evict(app: &Arc<App>, call: &Call, target: &Target) -> Resul
     Admission::of(app, call, target, "CREATE").sent(eviction).await?;
     // What is deleted is the pod itself.
     let pod = Target::of(target.resource, &target.namespace, target.name());
-    for _ in 0..TRIES_MAX {
+    for tries_left in (0..TRIES_MAX).rev() {
         match evict_once(app, &pod, &options).await {
-            Err(status) if status.code() == 409 && options.resource_version.is_none() => {}
-            evicted => {
-                evicted?;
-                let done =
-                    json!({"kind": "Status", "apiVersion": "v1", "metadata": {}, "status": "Success", "code": 201});
-                return Ok(reply_outcome(StatusCode::CREATED, &done, call.header(header::ACCEPT)));
-            }
+            Ok(()) => break,
+            Err(status) if status.code() == 409 && options.resource_version.is_none() && tries_left > 0 => {}
+            Err(status) => return Err(status),
         }
     }
-    Err(Status::conflict("", "pods", target.name(), "the pod is being changed too often; try again"))
+    let done = json!({"kind": "Status", "apiVersion": "v1", "metadata": {}, "status": "Success", "code": 201});
+    Ok(reply_outcome(StatusCode::CREATED, &done, call.header(header::ACCEPT)))
 }
 
 async fn budgets(app: &App, namespace: &str) -> Result<Vec<Value>, Status> {
