@@ -95,6 +95,11 @@ fn webhooks_and_policies_are_asked_alike() {
 }
 
 #[test]
+fn rare_faults_of_pods_and_workloads_are_refused_alike() {
+    converse("faults-of-pods", 1);
+}
+
+#[test]
 fn rare_faults_of_the_clusters_own_kinds_are_refused_alike() {
     converse("faults-of-cluster", 6);
 }
