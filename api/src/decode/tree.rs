@@ -13,7 +13,7 @@ const DUPLICATES_MAX: usize = 100;
 
 /// Parses `bytes`; the second result holds the paths of duplicate keys.
 pub(super) fn parse(bytes: &[u8]) -> Result<(Value, Vec<String>), serde_json::Error> {
-    let notes = Notes(RefCell::default());
+    let notes = Notes::default();
     let mut deserializer = serde_json::Deserializer::from_slice(bytes);
     let value = Seed(&notes).deserialize(&mut deserializer)?;
     deserializer.end()?;
@@ -22,7 +22,7 @@ pub(super) fn parse(bytes: &[u8]) -> Result<(Value, Vec<String>), serde_json::Er
 
 /// The same for one YAML document.
 pub(super) fn parse_yaml(bytes: &[u8]) -> Result<(Value, Vec<String>), serde_norway::Error> {
-    let notes = Notes(RefCell::default());
+    let notes = Notes { yaml: bytes, ..Notes::default() };
     let mut value = Seed(&notes).deserialize(serde_norway::Deserializer::from_slice(bytes))?;
     merge_keys(&mut value);
     Ok((value, notes.paths()))
@@ -44,35 +44,46 @@ fn merge_keys(value: &mut Value) {
     }
 }
 
-/// Paths of duplicate keys, such as `.spec.ports[0].name`. Hardly any document has one: so a path begins where the key is, and
-/// grows on the way back to the document's start.
-struct Notes(RefCell<Vec<String>>);
+#[derive(Default)]
+struct Notes<'a> {
+    /// Paths of duplicate keys, such as `.spec.ports[0].name`. Hardly any document has one: so a path begins where the key is, and
+    /// grows on the way back to the document's start.
+    duplicates: RefCell<Vec<String>>,
+    /// The document, if it is YAML.
+    yaml: &'a [u8],
+}
 
-impl Notes {
+impl Notes<'_> {
+    /// Whether a text that the parser lends from the document is YAML without quotes; it tells that in no other way.
+    fn is_plain(&self, lent: &str) -> bool {
+        let before = self.yaml.get(..lent.as_ptr().addr().wrapping_sub(self.yaml.as_ptr().addr()));
+        before.is_some_and(|before| !matches!(before, [] | [.., b'"' | b'\'']) && !before.ends_with(b"!!str "))
+    }
+
     fn within<T>(&self, step: impl Display, read: impl FnOnce() -> T) -> T {
-        let before = self.0.borrow().len();
+        let before = self.duplicates.borrow().len();
         let result = read();
-        for path in &mut self.0.borrow_mut()[before..] {
+        for path in &mut self.duplicates.borrow_mut()[before..] {
             path.insert_str(0, &step.to_string());
         }
         result
     }
 
     fn duplicate(&self, key: &str) {
-        let mut duplicates = self.0.borrow_mut();
+        let mut duplicates = self.duplicates.borrow_mut();
         if duplicates.len() < DUPLICATES_MAX {
             duplicates.push(format!(".{key}"));
         }
     }
 
     fn paths(self) -> Vec<String> {
-        let paths = self.0.into_inner();
+        let paths = self.duplicates.into_inner();
         paths.into_iter().map(|path| path.trim_start_matches('.').to_owned()).collect()
     }
 }
 
 #[derive(Clone, Copy)]
-struct Seed<'a>(&'a Notes);
+struct Seed<'a>(&'a Notes<'a>);
 
 impl<'de> DeserializeSeed<'de> for Seed<'_> {
     type Value = Value;
@@ -107,6 +118,11 @@ impl<'de> Visitor<'de> for Seed<'_> {
 
     fn visit_str<E>(self, value: &str) -> Result<Value, E> {
         Ok(value.into())
+    }
+
+    fn visit_borrowed_str<E>(self, value: &'de str) -> Result<Value, E> {
+        let older = if self.0.is_plain(value) { crate::yaml::older_meaning(value) } else { None };
+        Ok(older.unwrap_or_else(|| value.into()))
     }
 
     fn visit_string<E>(self, value: String) -> Result<Value, E> {
