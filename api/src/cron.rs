@@ -149,18 +149,19 @@ impl Clock {
 
 /// A duration as Go writes it, in seconds; none is shorter than one.
 fn every(text: &str) -> Option<Schedule> {
-    let is_plain = !text.is_empty() && text.bytes().all(|byte| b"0123456789.hmsnu".contains(&byte));
+    let is_plain = !text.is_empty() && text.bytes().all(|byte| b"+-0123456789.hmsnu".contains(&byte));
     let pause = text.parse::<SignedDuration>().ok().filter(|_| is_plain)?;
     Some(Schedule::Every(pause.as_secs().max(1)))
 }
 
 fn field(text: &str, least: u32, most: u32, names: &[&str]) -> Result<Field, String> {
     let mut field = Field::default();
-    for part in text.split(',') {
+    for part in text.split(',').filter(|part| !part.is_empty()) {
         let range = range(part, least, most, names)?;
         field = Field { bits: field.bits | range.bits, is_any: field.is_any || range.is_any };
     }
-    Ok(field)
+    // Its next time would be looked for minute by minute, for years.
+    if field.bits == 0 { Err(format!("no value in {text}")) } else { Ok(field) }
 }
 
 fn range(part: &str, least: u32, most: u32, names: &[&str]) -> Result<Field, String> {

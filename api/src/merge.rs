@@ -51,7 +51,11 @@ impl PatchError {
 /// # Errors
 /// See [`PatchError`]; the object is then unchanged.
 pub fn json_patch(object: &mut Value, patch: &[u8]) -> Result<(), PatchError> {
-    let steps: Vec<Value> = serde_json::from_slice(patch).map_err(|e| PatchError::Syntax(e.to_string()))?;
+    let mut steps: Vec<Value> = serde_json::from_slice(patch).map_err(|e| PatchError::Syntax(e.to_string()))?;
+    // Go's `omitempty` leaves a null out, and its library doesn't miss it.
+    for step in steps.iter_mut().filter_map(Value::as_object_mut) {
+        step.entry("value").or_insert(Value::Null);
+    }
     let patch: json_patch::Patch =
         serde_json::from_value(steps.into()).map_err(|e| PatchError::Rejected(e.to_string()))?;
     if patch.0.len() > OPERATIONS_MAX {

@@ -112,19 +112,30 @@ pub(super) fn of_pod(spec: &mut Map<String, Value>) {
             }
         }
     }
-    if spec.get("resources").is_some_and(|whole| whole.get("limits").is_some()) {
-        request_as_a_whole(spec);
+    if spec.get("resources").is_some_and(|whole| whole.get("limits").or(whole.get("requests")).is_some()) {
+        as_a_whole(spec);
     }
 }
 
-/// A pod with limits of its own asks for what its containers do, or else for those limits (KEP-2837).
-fn request_as_a_whole(spec: &mut Map<String, Value>) {
+/// A pod with resources of its own has its containers' huge pages. With limits it asks for what its containers do, or else for
+/// those limits (KEP-2837).
+fn as_a_whole(spec: &mut Map<String, Value>) {
     let parts = json!({"spec": {"containers": spec.get("containers"), "initContainers": spec.get("initContainers")}});
     let Some(whole) = child(spec, "resources") else { return };
+    for (name, sum) in crate::usage::of_pod(&parts, "limits") {
+        if name.starts_with("hugepages-")
+            && whole.get("requests").is_none_or(|asked| asked.get(&name).is_none())
+            && let Some(limits) = child(whole, "limits")
+        {
+            set(limits, &name, sum.to_string());
+        }
+    }
     let asked = crate::usage::of_pod(&parts, "requests")
         .into_iter()
         .filter(|(name, _)| matches!(name.as_str(), "cpu" | "memory"));
-    if let Some(requests) = child(whole, "requests") {
+    if whole.contains_key("limits")
+        && let Some(requests) = child(whole, "requests")
+    {
         asked.for_each(|(name, sum)| set(requests, &name, sum.to_string()));
     }
     request_limits(whole);
