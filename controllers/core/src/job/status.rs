@@ -81,7 +81,8 @@ pub(super) fn write(work: &Work<'_>, tally: &Tally<'_>, verdict: Option<&Verdict
         ..old.clone()
     };
     tally.write(work.spec, &mut new);
-    if new.start_time.is_none() && !is_suspended(work.spec) {
+    // The API takes no end without a start, nor one before it.
+    if new.start_time.is_none() && (!is_suspended(work.spec) || verdict.is_some()) {
         new.start_time = Some(now.clone());
     }
     let mut conditions = new.conditions.take().unwrap_or_default();
@@ -93,7 +94,7 @@ pub(super) fn write(work: &Work<'_>, tally: &Tally<'_>, verdict: Option<&Verdict
         let is_rest = work.active.is_empty() && work.ending.is_empty() && tally.is_settled();
         if is_told && is_rest && !work.observed.is_behind {
             set(&mut conditions, last, true, why, &now);
-            new.completion_time = verdict.is_success.then_some(now);
+            new.completion_time = new.start_time.clone().max(Some(now)).filter(|_| verdict.is_success);
         }
     } else if is_suspended(work.spec) {
         if set(&mut conditions, SUSPENDED, true, ("JobSuspended", "Job suspended"), &now) {

@@ -90,7 +90,9 @@ impl<'a> Tally<'a> {
     fn sort_out(&mut self, spec: &JobSpec, pods: &[&'a Arc<Pod>], tracked: &[&'a Arc<Pod>]) {
         let of = |pod: &Pod| index_of(pod).filter(|index| *index < spec.completions.unwrap_or(0));
         for pod in tracked.iter().filter(|pod| phase(pod) == "Succeeded") {
-            of(pod).into_iter().for_each(|index| self.completed.insert(index));
+            // One that was being deleted may have failed its index before it succeeded.
+            let is_open = |index: &i32| self.failed_indexes.as_ref().is_none_or(|failed| !failed.contains(*index));
+            of(pod).filter(is_open).into_iter().for_each(|index| self.completed.insert(index));
         }
         let (Some(limit), Some(failed)) = (spec.backoff_limit_per_index, &mut self.failed_indexes) else { return };
         let failures = tracked.iter().filter(|pod| has_failed(spec, pod)).filter_map(|pod| Some((of(pod)?, *pod)));

@@ -383,3 +383,21 @@ proptest! {
         prop_assert_eq!(world.told(), format!("{completions} {failed} {COMPLETE}"));
     }
 }
+
+#[test]
+fn an_index_that_has_failed_does_not_complete_as_well() {
+    let mut world = World::new(&json!({"completionMode": "Indexed", "completions": 2, "backoffLimitPerIndex": 0}));
+    world.rest();
+    world.job = merged(&*world.job, &json!({"status": {"failedIndexes": "0"}}));
+    world.end(Some(0), 0);
+    assert_eq!(world.status()["completedIndexes"], Value::Null);
+}
+
+#[test]
+fn a_job_that_ends_while_it_is_suspended_has_a_start() {
+    let mut world = World::new(&json!({"suspend": true}));
+    world.rest();
+    world.job = merged(&*world.job, &json!({"status": {"succeeded": 1}}));
+    world.rest();
+    assert!(ended_at(&world.job).is_some() && world.status()["startTime"].is_string(), "{}", world.status());
+}

@@ -7,7 +7,7 @@ use serde_json::Value;
 use super::Seen;
 use super::batch::ranges;
 use super::causes::Causes;
-use crate::meta::{has_condition, items, text};
+use crate::meta::{has_condition, items};
 
 const WILL_SUCCEED: &str = "SuccessCriteriaMet";
 const WILL_FAIL: &str = "FailureTarget";
@@ -20,11 +20,6 @@ pub(super) fn check(old: &Value, new: &Value, causes: &mut Causes) {
     if has_condition(new, "Complete") || has_condition(new, "Failed") {
         ended(new, causes);
     }
-}
-
-/// Whether another controller than the cluster's own runs it.
-fn is_foreign(job: &Value) -> bool {
-    !matches!(text(job, "/spec/managedBy"), "" | "kubernetes.io/job-controller")
 }
 
 /// Each pod is counted once, and for good.
@@ -121,8 +116,7 @@ fn indexes(old: &Value, new: &Value, causes: &mut Causes) {
             causes.invalid(format_args!("status.{list}"), all, &format!("error parsing {list}: {why}"));
         }
     }
-    // Our controller counts a pod that is being deleted as failed, and may yet see it succeed.
-    if is_changed && is_foreign(new) {
+    if is_changed {
         let mut all = ["completedIndexes", "failedIndexes"].map(|list| read(list).unwrap_or_default()).concat();
         all.sort_unstable();
         if let Some((_, (index, _))) = all.iter().zip(all.iter().skip(1)).find(|((_, last), (next, _))| next <= last) {
@@ -145,8 +139,8 @@ fn ended(job: &Value, causes: &mut Causes) {
     if !items(uncounted, "/succeeded").is_empty() || !items(uncounted, "/failed").is_empty() {
         causes.invalid("status.uncountedTerminatedPods", uncounted, "must be empty for finished job");
     }
-    // One that is suspended ends without a start if it has nothing to do, or if our controller took its start back.
-    let needs_no_start = job["spec"]["suspend"] == true && (job["spec"]["completions"] == 0 || !is_foreign(job));
+    // One that is suspended ends without a start if it has nothing to do.
+    let needs_no_start = job["spec"]["suspend"] == true && job["spec"]["completions"] == 0;
     if status.get("startTime").is_none() && !needs_no_start {
         causes.required("status.startTime", "startTime is required for finished job");
     }
