@@ -43,7 +43,7 @@ pub(super) fn check(one: &Value, place: &Place<'_>, causes: &mut Causes) {
 
 /// Kubernetes takes the name of what variables come from for the beginning of one.
 pub(super) fn source_name(name: &str) -> Vec<String> {
-    names::dns1123_subdomain(&super::continued(name))
+    names::dns1123_subdomain(&super::metadata::continued(name))
 }
 
 fn probes(one: &Value, place: &Place<'_>, causes: &mut Causes) {

@@ -56,8 +56,8 @@ pub(crate) fn embedded(object: &Value) -> Vec<Cause> {
         causes.invalid_text(place.field("namespace"), namespace, names::dns1123_label(namespace));
     }
     placement::labels(at(object, "/metadata/labels"), &place.field("labels"), &mut causes);
-    super::annotations(object, &place.field("annotations"), &mut causes);
-    super::owners(items(object, "/metadata/ownerReferences"), &place.field("ownerReferences"), &mut causes);
+    super::metadata::annotations(object, &place.field("annotations"), &mut causes);
+    super::metadata::owners(items(object, "/metadata/ownerReferences"), &place.field("ownerReferences"), &mut causes);
     for finalizer in meta::finalizers(object) {
         causes.invalid_text(place.field("finalizers"), finalizer, names::qualified_name(finalizer));
     }

@@ -83,7 +83,7 @@ pub(super) fn finalizers_by_index(namespace: &Value, causes: &mut Causes) {
 
 fn finalizer(name: &Value, place: &Place<'_>, causes: &mut Causes) {
     let text = name.as_str().unwrap_or("");
-    if !text.contains('/') && !super::FINALIZERS.contains(&text) {
+    if !text.contains('/') && !super::metadata::FINALIZERS.contains(&text) {
         causes.invalid(place, name, "name is neither a standard finalizer name nor is it fully qualified");
     }
     causes.invalid_text(place, text, names::qualified_name(text));

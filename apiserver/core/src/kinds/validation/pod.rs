@@ -29,7 +29,7 @@ pub(super) fn containers<'a>(spec: &'a Value, place: &'a Place<'a>) -> impl Iter
 /// What makes pods labels them. Kubernetes blames the template for its metadata.
 pub(super) fn template(template: &Value, place: &Place<'_>, causes: &mut Causes) {
     placement::labels(meta::at(template, "/metadata/labels"), &place.field("labels"), causes);
-    super::annotations(template, &place.field("annotations"), causes);
+    super::metadata::annotations(template, &place.field("annotations"), causes);
     pod_annotations::check(template, place, causes);
     pod_annotations::profiles(template, &place.field("spec"), causes);
     if !items(template, "/spec/ephemeralContainers").is_empty() {

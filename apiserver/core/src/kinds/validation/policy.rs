@@ -29,7 +29,7 @@ pub(super) fn budget(spec: &Value, place: &Place<'_>, causes: &mut Causes) {
 pub(super) fn autoscaler(spec: &Value, place: &Place<'_>, causes: &mut Causes) {
     let (least, most) = (spec["minReplicas"].as_i64(), spec["maxReplicas"].as_i64().unwrap_or(0));
     let of_group = text(spec, "/scaleTargetRef/apiVersion");
-    if matches!(super::group_version(of_group), Some(("", _)))
+    if matches!(super::metadata::group_version(of_group), Some(("", _)))
         && text(spec, "/scaleTargetRef/kind") != "ReplicationController"
     {
         let place = place.field("scaleTargetRef");
@@ -54,7 +54,9 @@ pub(super) fn autoscaler(spec: &Value, place: &Place<'_>, causes: &mut Causes) {
 
 /// Objections to the group and version of what an autoscaler refers to.
 pub(super) fn api_version(both: &str) -> Vec<String> {
-    Vec::from_iter(super::group_version(both).is_none().then(|| format!("unexpected GroupVersion string: {both}")))
+    Vec::from_iter(
+        super::metadata::group_version(both).is_none().then(|| format!("unexpected GroupVersion string: {both}")),
+    )
 }
 
 /// What an autoscaler goes by: the type names the only source.

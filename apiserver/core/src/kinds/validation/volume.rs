@@ -231,7 +231,7 @@ pub(super) fn secret(source: &Value, place: &Place<'_>, causes: &mut Causes) {
 pub(super) fn claim_template(template: &Value, place: &Place<'_>, causes: &mut Causes) {
     let place = place.field("metadata");
     placement::labels(at(template, "/metadata/labels"), &place.field("labels"), causes);
-    super::annotations(template, &place.field("annotations"), causes);
+    super::metadata::annotations(template, &place.field("annotations"), causes);
     for (field, value) in meta::metadata(template).into_iter().flatten() {
         if !matches!(field.as_str(), "labels" | "annotations") && !value.is_null() {
             causes.forbidden(place.field(field), "cannot be set");

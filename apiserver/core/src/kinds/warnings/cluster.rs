@@ -55,7 +55,12 @@ pub(super) fn of(resource: &Resource, is_new: bool, object: &Value, out: &mut Ve
         }
         ("", "persistentvolumeclaims") => {
             out.extend(replaced(CLASS, "v1.8", "storageClassName"));
-            out.extend(["requests", "limits"].into_iter().filter_map(|side| fraction(object, side)));
+            for side in ["requests", "limits"] {
+                out.extend(
+                    super::template::fractions(&object["spec"]["resources"][side])
+                        .map(|told| format!("spec.resources.{side}{told}")),
+                );
+            }
         }
         ("", "persistentvolumes") => {
             out.extend(replaced(CLASS, "v1.8", "storageClassName"));
@@ -92,7 +97,7 @@ fn from_root<'a>(object: &'a Value, way: &[&str]) -> Vec<(String, &'a Value)> {
     parts(object, way).into_iter().map(|(place, part)| (place.replacen("spec.", "", 1), part)).collect()
 }
 
-fn misspelt(place: &str, written: &Value) -> Option<String> {
+pub(super) fn misspelt(place: &str, written: &Value) -> Option<String> {
     let right = address::respelt(written.as_str()?)?;
     Some(if right.contains(':') {
         let what = if right.contains('/') { "CIDR value" } else { "address" };
@@ -100,13 +105,6 @@ fn misspelt(place: &str, written: &Value) -> Option<String> {
     } else {
         let fate = "will be considered invalid in a future Kubernetes release";
         format!("{place}: non-standard IP address {written} {fate}: use {right:?}")
-    })
-}
-
-fn fraction(claim: &Value, side: &str) -> Option<String> {
-    let amount = claim["spec"]["resources"][side]["storage"].as_str().filter(|amount| amount.ends_with('m'))?;
-    (amount.parse::<Quantity>().ok()?.milli_value() % 1000 != 0).then(|| {
-        format!("spec.resources.{side}[storage]: fractional byte value {amount:?} is invalid, must be an integer")
     })
 }
 

@@ -3,7 +3,6 @@
 //! Source: `pkg/api/{pod,job}/warnings.go`.
 
 use std::collections::HashMap;
-use std::net::IpAddr;
 
 use api::quantity::Quantity;
 use serde_json::Value;
@@ -43,11 +42,7 @@ pub(super) fn of(pod: &Value, above: &str) -> Vec<String> {
     for (place, written) in
         [["dnsConfig", "nameservers"], ["hostAliases", "ip"]].iter().flat_map(|way| parts(spec, way))
     {
-        if let Some(Ok(address)) = written.as_str().map(str::parse::<IpAddr>)
-            && *written != address.to_string().as_str()
-        {
-            out.push(format!("{place}: IPv6 address {written} should be in RFC 5952 canonical format (\"{address}\")"));
-        }
+        out.extend(super::cluster::misspelt(&place, written));
     }
     ports(spec, above, &mut out);
     out
@@ -110,7 +105,7 @@ fn resources(place: &str, owner: &Value, out: &mut Vec<String>) {
     }
 }
 
-fn fractions(amounts: &Value) -> impl Iterator<Item = String> {
+pub(super) fn fractions(amounts: &Value) -> impl Iterator<Item = String> {
     ["memory", "ephemeral-storage", "storage"].into_iter().filter_map(|name| {
         let amount = amounts[name].as_str().filter(|amount| amount.ends_with('m'))?;
         (amount.parse::<Quantity>().ok()?.milli_value() % 1000 != 0)
