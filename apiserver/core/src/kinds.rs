@@ -30,6 +30,8 @@ const DEFINITIONS: &str = "apiextensions.k8s.io";
 pub const CERTIFICATES: &str = "certificates.k8s.io";
 /// Keeps a definition until its objects are gone.
 pub const CLEANUP: &str = "customresourcecleanup.apiextensions.k8s.io";
+/// Bytes of causes beyond which no more are noted. Each repeats the keys on its way, so that those of one request could fill any memory.
+pub(crate) const CAUSES_BYTES_MAX: usize = 1 << 20;
 
 /// Whether the resource has a status subresource, so that main writes leave status alone.
 pub fn has_status(resource: &Resource) -> bool {

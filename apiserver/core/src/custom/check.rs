@@ -14,13 +14,36 @@ use crate::{kinds, pattern};
 
 /// What is wrong with a value at a path. What is as it was in `old` may stay so, whatever the schema has become (KEP-4008).
 pub(super) fn faults(schema: &Value, value: &Value, old: Option<&Value>, path: &str) -> Vec<Cause> {
-    let mut checker = Checker { causes: Vec::new() };
+    let mut checker = Checker { causes: Faults::default() };
     checker.value(schema, value, old, path);
-    checker.causes
+    checker.causes.found
+}
+
+/// Causes and their bytes, up to [`kinds::CAUSES_BYTES_MAX`].
+#[derive(Default)]
+pub(super) struct Faults {
+    pub(super) found: Vec<Cause>,
+    bytes: usize,
+}
+
+impl Faults {
+    pub(super) fn is_full(&self) -> bool {
+        self.bytes > kinds::CAUSES_BYTES_MAX
+    }
+
+    pub(super) fn extend(&mut self, found: impl IntoIterator<Item = Cause>) {
+        for cause in found {
+            if self.is_full() {
+                return;
+            }
+            self.bytes += cause.to_string().len();
+            self.found.push(cause);
+        }
+    }
 }
 
 struct Checker {
-    causes: Vec<Cause>,
+    causes: Faults,
 }
 
 fn type_of(value: &Value) -> &'static str {
@@ -46,7 +69,7 @@ fn count(schema: &Value, name: &str) -> Option<usize> {
 impl Checker {
     fn tell(&mut self, reason: &'static str, path: &str, message: String) {
         let path = if path.is_empty() { "<nil>" } else { path };
-        self.causes.push(Cause::new(reason, path, message));
+        self.causes.extend([Cause::new(reason, path, message)]);
     }
 
     /// `spec.n: Invalid value: 7: spec.n in body should be …`
@@ -55,7 +78,7 @@ impl Checker {
     }
 
     fn value(&mut self, schema: &Value, value: &Value, old: Option<&Value>, path: &str) {
-        if old == Some(value) {
+        if old == Some(value) || self.causes.is_full() {
             return;
         }
         let is_typed = !(value.is_null() && is(schema, "nullable")) && self.has_type(schema, value, path);

@@ -7,6 +7,7 @@ use std::collections::HashSet;
 use api::status::Cause;
 use serde_json::Value;
 
+use super::check::Faults;
 use super::keywords::Blamed;
 use super::schema::{self, below, member, says};
 use crate::cel::{self, Scope, Type, Val, check};
@@ -42,14 +43,14 @@ struct Judge<'a> {
     /// Whether it asks the rules that [`ratcheted`] is about, or all others.
     of_ratcheted: bool,
     scope: Scope<'a>,
-    causes: Vec<Cause>,
+    causes: Faults,
 }
 
 impl<'a> Judge<'a> {
     fn run(of_ratcheted: bool, schema: &'a Value, value: &'a Value, old: Option<&'a Value>) -> Vec<Cause> {
-        let mut judge = Self { of_ratcheted, scope: Scope::new(), causes: Vec::new() };
+        let mut judge = Self { of_ratcheted, scope: Scope::new(), causes: Faults::default() };
         judge.value(schema, value, old, "");
-        judge.causes
+        judge.causes.found
     }
 
     fn value(&mut self, schema: &'a Value, value: &'a Value, old: Option<&'a Value>, path: &str) {
@@ -115,7 +116,7 @@ impl<'a> Judge<'a> {
             Err(error) => (None, format!("{}: {error} evaluating rule: {}", invalid(), said.unwrap_or(expression))),
         };
         let place = place.as_deref().unwrap_or(path);
-        self.causes.push(Cause::worded(if place.is_empty() { "<nil>" } else { place }, why));
+        self.causes.extend([Cause::worded(if place.is_empty() { "<nil>" } else { place }, why)]);
     }
 }
 
@@ -212,7 +213,7 @@ impl Compiler<'_> {
         if !cel::has_type(schema) {
             let why = "Internal error: internal error: failed to construct type information for x-kubernetes-validations rules: \
                 unable to convert structural schema to CEL declarations";
-            return self.causes.push(Cause::new("InternalError", place, why));
+            return self.causes.extend([Cause::new("InternalError", place, why)]);
         }
         let times = times.unwrap_or_else(|| check::occurrences(schema));
         for (index, rule) in items(schema, RULES).iter().enumerate() {
@@ -251,7 +252,7 @@ impl Compiler<'_> {
             Ok(_) => format!("{what} must evaluate to a {ty}"),
             Err(why) => why,
         };
-        self.causes.push(Cause::worded(place, format!("Invalid value: {rule}: {why}")));
+        self.causes.extend([Cause::worded(place, format!("Invalid value: {rule}: {why}"))]);
         false
     }
 }

@@ -118,3 +118,13 @@ fn a_definition_that_cannot_be_served_is_refused() {
     let unparsed = definition(json!({"type": "object", "x-kubernetes-validations": [{"rule": "self.a =="}]}));
     assert!(validate(&unparsed).iter().any(|cause| cause.to_string().contains("compilation failed")));
 }
+
+#[test]
+fn faults_below_a_long_key_do_not_fill_the_memory() {
+    let element = json!({"type": "integer", "minimum": 1, "x-kubernetes-validations": [{"rule": "self > 0"}]});
+    let schema = json!({"type": "object", "additionalProperties": {"type": "array", "items": element}});
+    let object = json!({"k".repeat(100_000): vec![0; 1000]});
+    for found in [check::faults(&schema, &object, None, ""), rules::broken(&schema, &object, None)] {
+        assert!((1..20).contains(&found.len()), "{} causes", found.len());
+    }
+}

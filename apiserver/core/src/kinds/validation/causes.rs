@@ -8,6 +8,7 @@ use api::resources::Resource;
 use api::status::{Cause, Status};
 use serde_json::Value;
 
+use crate::kinds::CAUSES_BYTES_MAX;
 use crate::meta;
 
 /// A part's way from its object's root. It is written only if the part is blamed.
@@ -78,9 +79,6 @@ impl Display for Place<'_> {
     }
 }
 
-/// Bytes of causes beyond which no more are noted. Each repeats the keys on its way, so that those of one request could fill any memory.
-const BYTES_MAX: usize = 1 << 20;
-
 /// What is wrong with an object, in order of discovery, and what its parts must know of the whole.
 #[derive(Default)]
 pub(super) struct Causes {
@@ -97,7 +95,7 @@ impl Causes {
     }
 
     fn add(&mut self, reason: &'static str, field: impl Display, what: &str, detail: &str) {
-        if self.bytes > BYTES_MAX {
+        if self.bytes > CAUSES_BYTES_MAX {
             return;
         }
         let message = if detail.is_empty() { what.to_owned() } else { format!("{what}: {detail}") };
@@ -172,7 +170,7 @@ impl Causes {
 
     /// Whether no more is noted, so that a long message needn't be made.
     pub(super) fn is_full(&self) -> bool {
-        self.bytes > BYTES_MAX
+        self.bytes > CAUSES_BYTES_MAX
     }
 
     /// Volumes of pods that have faults: where their pod is, and which of its volumes it is.
@@ -194,7 +192,7 @@ impl Causes {
     /// Takes back what was found in a field that can't change: its author may be told that, and could mend nothing else.
     pub(super) fn excuse(&mut self, field: &str) {
         // Not if they have kept others from being noted.
-        if self.bytes <= BYTES_MAX {
+        if self.bytes <= CAUSES_BYTES_MAX {
             self.found.retain(|cause| !cause.field().starts_with(field));
         }
     }
