@@ -93,11 +93,11 @@ pub fn drop_repeated_owners(object: &mut Value) -> Option<String> {
 /// 400 for a namespace that contradicts the path, 422 for invalid content.
 pub fn prepare_create(resource: &Resource, namespace: &str, moment: &Moment, object: &mut Value) -> Result<(), Status> {
     set_namespace(resource, namespace, object)?;
-    if !meta::resource_version(object).is_empty() {
+    if meta::resource_version(object).parse::<u64>().is_ok_and(|version| version != 0) {
         return Err(Status::untyped("resourceVersion should not be set on objects to be created"));
     }
     generate_name(object, &moment.random);
-    for field in ["deletionTimestamp", "deletionGracePeriodSeconds", "selfLink", "managedFields"] {
+    for field in ["deletionTimestamp", "deletionGracePeriodSeconds", "selfLink", "managedFields", "resourceVersion"] {
         meta::unset(object, field);
     }
     meta::set(object, "uid", moment.uid.as_str());

@@ -160,6 +160,8 @@ fn root(customs: Customs<'_>) -> Value {
         ["/flagz", "/healthz", "/livez", "/metrics", "/openapi/v2", "/openapi/v3", "/readyz", "/statusz", "/version"]
             .map(str::to_owned),
     );
+    paths.extend(["/.well-known/openid-configuration", "/openid/v1/jwks"].map(str::to_owned));
+    paths.sort();
     json!({"paths": paths})
 }
 

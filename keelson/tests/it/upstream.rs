@@ -64,6 +64,12 @@ fn tokens_in_secrets_prove_their_account(cluster: &Cluster) {
     assert_eq!(secret("{.metadata.labels}"), "");
     assert_eq!(proved(), "system:serviceaccount:t:default");
     assert!(secret("{.metadata.labels}").contains("kubernetes.io/legacy-token-last-used"));
+    cluster.ok(&["-n=t", "patch", "serviceaccount", "default", r#"-p={"secrets": [{"name": "token"}]}"#]);
+    let server = cluster.ok(&["config", "view", "-o=jsonpath={.clusters[0].cluster.server}"]);
+    let mut curl = Command::new("curl");
+    curl.args(["-ksi", "--oauth2-bearer", &token, &format!("{server}/api")]);
+    let answer = crate::cluster::text(&curl.output().expect("curl runs"));
+    assert!(answer.contains("instead of auto-generated secret-based tokens"), "{answer}");
     cluster.ok(&["-n=t", "label", "secret", "token", "kubernetes.io/legacy-token-invalid-since=2026-01-01"]);
     assert_eq!(proved(), "");
 }

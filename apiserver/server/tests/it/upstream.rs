@@ -55,6 +55,11 @@ fn requests_are_read_alike() {
 }
 
 #[test]
+fn odd_requests_are_read_alike() {
+    converse("corners", 8);
+}
+
+#[test]
 fn kinds_behave_alike() {
     converse("kinds", 8);
 }

@@ -1,5 +1,7 @@
 //! The Pod Security Standards: each check, from the version of Kubernetes that brought it.
 
+use std::collections::BTreeSet;
+
 use serde_json::Value;
 
 use super::{Demand, Level};
@@ -37,9 +39,11 @@ fn is(value: &Value, path: &str, wanted: bool) -> bool {
 
 /// What a pod or a template asks for beyond a demand: reasons, each with who does what.
 pub(super) fn faults(pod: &Value, demand: Demand) -> Vec<(String, String)> {
-    let mut faults = Vec::new();
-    let mut tell =
-        |reason: &str, detail: Option<String>| faults.extend(detail.map(|detail| (reason.to_owned(), detail)));
+    let mut faults: Vec<(String, String)> = Vec::new();
+    let mut tell = |reason: &str, detail: Option<String>| match (faults.last_mut(), detail) {
+        (Some((last, told)), Some(more)) if last == reason => told.push_str(&format!("; {more}")),
+        (_, detail) => faults.extend(detail.map(|detail| (reason.to_owned(), detail))),
+    };
     if demand.level >= Level::Baseline {
         tell("forbidden AppArmor profile", app_armor(pod));
         baseline(&pod["spec"], demand, &mut tell);
@@ -69,6 +73,20 @@ fn restricts(demand: Demand, spec: &Value, since: u32) -> bool {
 /// Whether root in the pod is nobody on its node (KEP-127).
 fn has_own_users(demand: Demand, spec: &Value) -> bool {
     demand.minor >= 35 && spec["hostUsers"] == false
+}
+
+fn se_linux(spec: &Value) -> Option<String> {
+    const TYPES: [&str; 4] = ["container_t", "container_init_t", "container_kvm_t", "container_engine_t"];
+    fn forbidden<'a>(part: &'a Value, field: &str) -> Option<&'a str> {
+        let word = part["securityContext"]["seLinuxOptions"][field].as_str().filter(|word| !word.is_empty());
+        word.filter(|word| field != "type" || !TYPES.contains(word))
+    }
+    let setters = setters(spec, |part| ["type", "user", "role"].iter().any(|field| forbidden(part, field).is_some()))?;
+    let all = |field| BTreeSet::from_iter(containers(spec).chain([spec]).filter_map(|part| forbidden(part, field)));
+    let fixed = ["user", "role"].into_iter().filter(|field| !all(field).is_empty());
+    let what: Vec<_> =
+        who("type", all("type")).into_iter().chain(fixed.map(|field| format!("{field} may not be set"))).collect();
+    Some(format!("{setters} set forbidden securityContext.seLinuxOptions: {}", what.join("; ")))
 }
 
 fn app_armor(pod: &Value) -> Option<String> {
@@ -158,14 +176,7 @@ fn baseline(spec: &Value, demand: Demand, tell: &mut impl FnMut(&str, Option<Str
     let unmasked = those(spec, |container| !matches!(text(container, &context("procMount")), "" | "Default"));
     let unmasked = unmasked.filter(|_| demand.level == Level::Restricted || !has_own_users(demand, spec));
     tell("procMount", unmasked.map(|who| format!("{who} must not set securityContext.procMount to \"Unmasked\"")));
-    let labels = ["", "container_t", "container_init_t", "container_kvm_t", "container_engine_t"];
-    let is_labelled = |value: &Value| {
-        !labels.contains(&text(value, &context("seLinuxOptions/type")))
-            || !text(value, &context("seLinuxOptions/user")).is_empty()
-            || !text(value, &context("seLinuxOptions/role")).is_empty()
-    };
-    let labelled = setters(spec, is_labelled);
-    tell("seLinuxOptions", labelled.map(|who| format!("{who} set forbidden securityContext.seLinuxOptions")));
+    tell("seLinuxOptions", se_linux(spec));
     if !restricts(demand, spec, 19) {
         let is_unconfined = |value: &Value| text(value, &context("seccompProfile/type")) == "Unconfined";
         let open = setters(spec, is_unconfined);

@@ -8,11 +8,10 @@ use api::names;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use serde_json::Value;
-use x509_parser::parse_x509_certificate;
-use x509_parser::pem::Pem;
+use x509_parser::prelude::{FromDer as _, Pem, X509CertificationRequest, parse_x509_certificate, parse_x509_pem};
 
 use super::causes::{Causes, Place};
-use super::{Seen, pem};
+use super::{Seen, pem, signature};
 use crate::lifecycle::Part;
 use crate::meta::{self, items, text};
 
@@ -54,6 +53,8 @@ const USAGES: [&str; 23] = [
 pub(super) fn check(spec: &Value, causes: &mut Causes) {
     if crate::kinds::certificate::subject(spec).is_none() {
         causes.invalid("spec.request", &spec["request"], "PEM block type must be CERTIFICATE REQUEST");
+    } else if is_self_signed(spec) == Some(false) {
+        causes.invalid("spec.request", &spec["request"], "its signature is not by its key");
     }
     match text(spec, "/signerName") {
         "" => causes.required("spec.signerName", ""),
@@ -82,6 +83,12 @@ pub(super) fn check(spec: &Value, causes: &mut Causes) {
         let why = "may not specify a duration less than 600 seconds (10 minutes)";
         causes.invalid("spec.expirationSeconds", &seconds.into(), why);
     }
+}
+
+/// `None` leaves the question to the signer.
+fn is_self_signed(spec: &Value) -> Option<bool> {
+    let (_, pem) = parse_x509_pem(&STANDARD.decode(text(spec, "/request")).ok()?).ok()?;
+    signature::is_self_signed(&X509CertificationRequest::from_der(&pem.contents).ok()?.1)
 }
 
 pub(super) fn signer(name: &str, causes: &mut Causes) {
