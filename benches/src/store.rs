@@ -177,7 +177,6 @@ pub async fn measure<T>(args: &Args, look: impl Fn() -> T) -> Result<(Outcome, T
         }
         load::prepare(&load, &channels).await.context("writing the keys to work on")?;
     }
-    let origin = Instant::now();
     let watching = match args.workload {
         // As many connections again.
         Workload::Watch | Workload::FanOut => unopened(args)?,
@@ -186,7 +185,7 @@ pub async fn measure<T>(args: &Args, look: impl Fn() -> T) -> Result<(Outcome, T
     };
     let watchers = match args.workload {
         Workload::Watch => None,
-        Workload::FanOut => Some(Watchers::of_all(&load, &watching, args, origin).await?),
+        Workload::FanOut => Some(Watchers::of_all(&load, &watching, args).await?),
         _ if args.watchers == 0 => None,
         _ => Some(Watchers::of_shares(&load, &watching, args).await?),
     };
@@ -195,7 +194,7 @@ pub async fn measure<T>(args: &Args, look: impl Fn() -> T) -> Result<(Outcome, T
     let progress = (!args.quiet).then(|| tokio::spawn(report::progress(Arc::clone(&load), begun)));
     let measured = match args.workload {
         Workload::Watch => watch::run(&load, &channels[0], &watching, args.clients).await,
-        Workload::FanOut => fan_out::run(&load, &channels, args.rate, origin).await,
+        Workload::FanOut => fan_out::run(&load, &channels, args.rate).await,
         _ => load::run(&load, &channels, args.clients).await,
     };
     if let Some(progress) = progress {
@@ -208,8 +207,12 @@ pub async fn measure<T>(args: &Args, look: impl Fn() -> T) -> Result<(Outcome, T
         // At a rate, what isn't there in time isn't waited for.
         let paced = args.workload == Workload::FanOut;
         let (goal, patience) = if paced { (0, Duration::ZERO) } else { (load.written(), watchers::LAG_MAX) };
-        let (events, delivered) = watchers.finish(goal, patience).await?;
+        let (events, mut delivered) = watchers.finish(goal, patience).await?;
         outcome.events = events;
+        if !paced {
+            // Here operations are what is counted, and events are timed apart from them.
+            std::mem::swap(&mut outcome.event_latencies, &mut delivered.latencies);
+        }
         measured.add(&delivered);
     }
     outcome.take(&measured);

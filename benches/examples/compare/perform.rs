@@ -34,6 +34,7 @@ const ATTEMPT_MAX: Duration = Duration::from_secs(10);
 
 /// What one repetition came to; what wasn't measured is 0.
 #[derive(Default, Clone, Serialize, Deserialize)]
+#[serde(default)]
 pub(crate) struct Readings {
     pub(crate) per_second: f64,
     pub(crate) writes_per_second: f64,
@@ -41,6 +42,7 @@ pub(crate) struct Readings {
     pub(crate) p50: f64,
     pub(crate) p99: f64,
     pub(crate) p999: f64,
+    pub(crate) event_p99: f64,
     pub(crate) worst_p999: f64,
     pub(crate) took: f64,
     /// MiB.
@@ -132,6 +134,7 @@ async fn load(cluster: &Cluster, args: &Args) -> Result<Readings> {
         p50: outcome.latency(0.5),
         p99: outcome.latency(0.99),
         p999: outcome.latency(0.999),
+        event_p99: outcome.event_latency(0.99),
         resident: after.resident,
         anonymous: after.anonymous,
         disk: disk(cluster),

@@ -71,7 +71,8 @@ const MANY_CLIENTS: &[Figure] = &[must(RATE, 3.0), must(P99, 1.0 / 0.35)];
 const READS: &[Figure] = &[must(RATE, 2.5), P99];
 const SERIALIZABLE: &[Figure] = &[must(RATE, 2.0), P99];
 const LIST: &[Figure] = &[P50, must(RATE, 3.0)];
-const MIXED: &[Figure] = &[must(RATE, 4.0), must(P99, 1.0 / 0.3)];
+const MIXED: &[Figure] =
+    &[must(RATE, 4.0), P99, must(less("p99 from a write to its event", "ms", |r| r.event_p99), 1.0 / 0.3)];
 const LATENCY: &[Figure] = &[must(P50, 2.0), P99];
 const EVENTS: &[Figure] = &[DELIVERED, WRITES, P99];
 const MANY_EVENTS: &[Figure] = &[must(DELIVERED, 5.0), WRITES, P99];

@@ -14,17 +14,16 @@ use super::load::Load;
 use super::operation::Operator;
 use super::report::Measured;
 use super::rpc::Channel;
-use super::watchers::stamp;
 
 /// Writes for the load's time, so many times a second; what failed.
-pub(super) async fn run(load: &Arc<Load>, channels: &[Channel], rate: u32, origin: Instant) -> Result<Measured> {
+pub(super) async fn run(load: &Arc<Load>, channels: &[Channel], rate: u32) -> Result<Measured> {
     let deadline = Instant::now() + load.time;
     let between = Duration::from_secs(1) * load.clients / rate;
     let mut writers = JoinSet::new();
     for (number, channel) in (0..load.clients).zip(channels.iter().cycle()) {
         let first = Instant::now() + between * number / load.clients;
         let operator = Operator::new(Arc::clone(load), channel, number);
-        writers.spawn(write(Arc::clone(load), operator, (first, between, deadline), origin));
+        writers.spawn(write(Arc::clone(load), operator, (first, between, deadline)));
     }
     let mut failures = Measured::new();
     while let Some(writer) = writers.join_next().await {
@@ -37,7 +36,6 @@ async fn write(
     load: Arc<Load>,
     mut operator: Operator,
     (first, between, deadline): (Instant, Duration, Instant),
-    origin: Instant,
 ) -> Measured {
     let mut failures = Measured::new();
     let mut ticks = tokio::time::interval_at(first.into(), between.max(Duration::from_micros(1)));
@@ -47,9 +45,7 @@ async fn write(
         if tick.into_std() >= deadline || Instant::now() >= deadline || load.take().is_none() {
             return failures;
         }
-        let (number, mut value) = (operator.random_key(), operator.value());
-        stamp(&mut value, origin);
-        match tokio::time::timeout(OPERATION_MAX, operator.put_value(number, value)).await {
+        match tokio::time::timeout(OPERATION_MAX, operator.put()).await {
             Ok(Ok(())) => {}
             Ok(Err(error)) => {
                 failures.fail(format!("writing: {error}"));

@@ -37,6 +37,8 @@ pub(super) struct Load {
     pub(super) keys: Keys,
     pub(super) total: u64,
     pub(super) time: Duration,
+    /// Each value begins with the time since then at which it was sent.
+    pub(super) origin: Instant,
     value_size: usize,
     taken: AtomicU64,
     written: AtomicU64,
@@ -58,6 +60,7 @@ impl Load {
             keys,
             total,
             time: Duration::from_secs(args.seconds),
+            origin: Instant::now(),
             value_size: args.value_size as usize,
             taken: AtomicU64::new(0),
             written: AtomicU64::new(0),

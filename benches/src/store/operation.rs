@@ -10,6 +10,7 @@ use super::load::Load;
 use super::rpc::messages::{Compare, Counted, Decided, Put, Range, Step, Txn, Written};
 use super::rpc::page::Page;
 use super::rpc::{Caller, Channel, Error, Rpc};
+use super::watchers::stamp;
 
 /// Of so many operations of the mixed workload one is a write.
 const MIXED_WRITE_OF: u32 = 5;
@@ -43,25 +44,17 @@ impl Operator {
 
     pub(super) async fn put(&mut self) -> Result<(), Error> {
         let number = self.load.keys.random(&mut self.rng);
-        let value = self.load.keys.value(&mut self.rng);
-        self.put_value(number, value).await
-    }
-
-    pub(super) async fn put_value(&mut self, number: u32, value: Vec<u8>) -> Result<(), Error> {
-        let put = Put { key: self.load.keys.key(number), value };
+        let put = Put { key: self.load.keys.key(number), value: self.value() };
         let answer: Written = self.caller.ask(Rpc::Put, &put).await?;
         self.load.acknowledge(number, answer.revision());
         Ok(())
     }
 
-    /// A value for [`Self::put_value`].
-    pub(super) fn value(&mut self) -> Vec<u8> {
-        self.load.keys.value(&mut self.rng)
-    }
-
-    /// A key for [`Self::put_value`].
-    pub(super) fn random_key(&mut self) -> u32 {
-        self.load.keys.random(&mut self.rng)
+    /// A value that is sent now.
+    fn value(&mut self) -> Vec<u8> {
+        let mut value = self.load.keys.value(&mut self.rng);
+        stamp(&mut value, self.load.origin);
+        value
     }
 
     async fn get(&mut self) -> Result<(), Error> {
@@ -76,7 +69,7 @@ impl Operator {
     /// If nobody made the key before, make it.
     async fn create(&mut self, taken: u64) -> Result<(), Error> {
         let number = u32::try_from(taken).map_err(|_| Error::Wrong("more keys than there can be"))?;
-        let (key, value) = (self.load.keys.key(number), self.load.keys.value(&mut self.rng));
+        let (key, value) = (self.load.keys.key(number), self.value());
         let compare = vec![Compare::revision_is(key.clone(), 0)];
         let txn = Txn { compare, success: vec![Step::put(Put { key, value })], ..Txn::default() };
         let answer: Decided = self.caller.ask(Rpc::Txn, &txn).await?;
@@ -94,7 +87,7 @@ impl Operator {
         let first = self.number % all;
         let share = (all - first - 1) / clients + 1;
         let number = first + clients * self.rng.random_range(0..share);
-        let (key, value) = (self.load.keys.key(number), self.load.keys.value(&mut self.rng));
+        let (key, value) = (self.load.keys.key(number), self.value());
         let known = self.load.keys.acknowledged(number);
         let read = Range { key: key.clone(), ..Range::default() };
         let txn = Txn {

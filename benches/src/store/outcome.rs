@@ -38,6 +38,7 @@ pub struct Outcome {
     /// Failures by kind.
     pub errors: BTreeMap<String, u64>,
     pub(super) latencies: Histogram<u64>,
+    pub(super) event_latencies: Histogram<u64>,
 }
 
 impl Outcome {
@@ -55,6 +56,7 @@ impl Outcome {
             client_cpu,
             errors: BTreeMap::new(),
             latencies: Measured::new().latencies,
+            event_latencies: Measured::new().latencies,
         }
     }
 
@@ -78,6 +80,12 @@ impl Outcome {
         self.latencies.value_at_quantile(quantile) as f64 / 1000.0
     }
 
+    /// The same of the times from sending a write until a watcher beside the load has its event.
+    #[must_use]
+    pub fn event_latency(&self, quantile: f64) -> f64 {
+        self.event_latencies.value_at_quantile(quantile) as f64 / 1000.0
+    }
+
     /// One object, on one line.
     #[must_use]
     pub fn json(&self) -> String {
@@ -96,6 +104,7 @@ impl Outcome {
             "p99_ms": self.latency(0.99),
             "p99.9_ms": self.latency(0.999),
             "max_ms": self.latency(1.0),
+            "event_p99_ms": self.event_latency(0.99),
             "client_cpu_seconds": self.client_cpu.as_secs_f64(),
             "errors": self.errors,
         })

@@ -88,6 +88,13 @@ impl Outcome {
         if self.events > 0 {
             println!("{} events for {} watchers", self.events, args.watchers);
         }
+        if !self.event_latencies.is_empty() {
+            println!(
+                "from a write to its event: p50 {}  p99 {}",
+                ms(self.event_latency(0.5)),
+                ms(self.event_latency(0.99))
+            );
+        }
         if done > 0 {
             self.print_latencies();
             let each = self.client_cpu.as_secs_f64() / done as f64;

@@ -14,11 +14,10 @@ use super::operation::{Operator, after_prefix};
 use super::report::Measured;
 use super::rpc::Channel;
 use super::rpc::watching::Stream;
-use super::watchers::{LAG_MAX, sent_at, since, stamp, watch_all};
+use super::watchers::{LAG_MAX, sent_at, since, watch_all};
 
 /// Runs watchers until they have seen every write.
 pub(super) async fn run(load: &Arc<Load>, channel: &Channel, watched: &[Channel], watchers: u16) -> Result<Measured> {
-    let origin = Instant::now();
     // How many writes there were, once that is known.
     let (written, _) = watch::channel(None);
     let mut tasks = JoinSet::new();
@@ -26,9 +25,9 @@ pub(super) async fn run(load: &Arc<Load>, channel: &Channel, watched: &[Channel]
         let all = (load.keys.prefix().to_vec(), after_prefix(load.keys.prefix()));
         let stream = tokio::time::timeout(OPERATION_MAX, watch_all(channel, turn, vec![all])).await;
         let stream = stream.context("a watch isn't established")??;
-        tasks.spawn(watcher(Arc::clone(load), stream, origin, written.subscribe()));
+        tasks.spawn(watcher(Arc::clone(load), stream, written.subscribe()));
     }
-    let (count, mut all) = writer(load, Operator::new(Arc::clone(load), channel, 0), origin).await;
+    let (count, mut all) = writer(load, Operator::new(Arc::clone(load), channel, 0)).await;
     written.send_replace(Some(count));
     while let Some(result) = tasks.join_next().await {
         all.add(&result?);
@@ -36,14 +35,12 @@ pub(super) async fn run(load: &Arc<Load>, channel: &Channel, watched: &[Channel]
     Ok(all)
 }
 
-/// Writes one after the other; each value begins with the time at which it was sent.
-async fn writer(load: &Load, mut operator: Operator, origin: Instant) -> (u64, Measured) {
+/// Writes one after the other.
+async fn writer(load: &Load, mut operator: Operator) -> (u64, Measured) {
     let (mut measured, mut count) = (Measured::new(), 0);
     let deadline = Instant::now() + load.time;
     while Instant::now() < deadline && load.take().is_some() {
-        let (number, mut value) = (operator.random_key(), operator.value());
-        stamp(&mut value, origin);
-        match tokio::time::timeout(OPERATION_MAX, operator.put_value(number, value)).await {
+        match tokio::time::timeout(OPERATION_MAX, operator.put()).await {
             Ok(Ok(())) => count += 1,
             // Made or not: nobody can say how many events to wait for, so the run ends here.
             Ok(Err(error)) => {
@@ -59,18 +56,13 @@ async fn writer(load: &Load, mut operator: Operator, origin: Instant) -> (u64, M
     (count, measured)
 }
 
-async fn watcher(
-    load: Arc<Load>,
-    mut stream: Stream,
-    origin: Instant,
-    mut written: watch::Receiver<Option<u64>>,
-) -> Measured {
+async fn watcher(load: Arc<Load>, mut stream: Stream, mut written: watch::Receiver<Option<u64>>) -> Measured {
     let (mut measured, mut seen) = (Measured::new(), 0u64);
     let mut goal = None;
     while goal.is_none_or(|goal| seen < goal) {
         let (mut events, mut now) = (0, None);
         let event = |value: &[u8]| {
-            let now = *now.get_or_insert_with(|| since(origin));
+            let now = *now.get_or_insert_with(|| since(load.origin));
             if let Some(sent) = sent_at(value) {
                 events += 1;
                 measured.record(Duration::from_nanos(now.saturating_sub(sent)));

@@ -43,19 +43,19 @@ impl Watchers {
             let end = if number + 1 == watchers { after_prefix(load.keys.prefix()) } else { bound(number + 1) };
             (bound(number), end)
         };
-        Self::open(channels, args, None, share).await
+        Self::open(channels, args, load.origin, share).await
     }
 
-    /// Each watches all keys. Values begin with the time since `origin` at which they were sent.
-    pub(super) async fn of_all(load: &Load, channels: &[Channel], args: &Args, origin: Instant) -> Result<Self> {
+    /// Each watches all keys.
+    pub(super) async fn of_all(load: &Load, channels: &[Channel], args: &Args) -> Result<Self> {
         let all = |_| (load.keys.prefix().to_vec(), after_prefix(load.keys.prefix()));
-        Self::open(channels, args, Some(origin), all).await
+        Self::open(channels, args, load.origin, all).await
     }
 
     async fn open(
         channels: &[Channel],
         args: &Args,
-        origin: Option<Instant>,
+        origin: Instant,
         range: impl Fn(u64) -> (Vec<u8>, Vec<u8>),
     ) -> Result<Self> {
         let (stop, _) = watch::channel(false);
@@ -131,18 +131,12 @@ async fn established(stream: &mut Stream) -> Result<()> {
     canceled.map_or(Ok(()), |why| bail!("{why}"))
 }
 
-async fn read(
-    mut stream: Stream,
-    origin: Option<Instant>,
-    seen: Arc<AtomicU64>,
-    mut stop: watch::Receiver<bool>,
-) -> Measured {
+async fn read(mut stream: Stream, origin: Instant, seen: Arc<AtomicU64>, mut stop: watch::Receiver<bool>) -> Measured {
     let mut measured = Measured::new();
     loop {
         let (mut events, mut now, mut canceled) = (0, None, Vec::new());
         let event = |value: &[u8]| {
             events += 1;
-            let Some(origin) = origin else { return };
             let now = *now.get_or_insert_with(|| since(origin));
             if let Some(sent) = sent_at(value) {
                 measured.record(Duration::from_nanos(now.saturating_sub(sent)));

@@ -19,7 +19,7 @@ async fn counted(keys: &[&str]) -> (u64, Measured) {
     let stream = watch_all(&channel, 0, ranges(keys)).await.expect("watchers");
     let (stop, stopped) = watch::channel(false);
     let seen = Arc::new(AtomicU64::new(0));
-    let reading = tokio::spawn(read(stream, Some(Instant::now()), Arc::clone(&seen), stopped));
+    let reading = tokio::spawn(read(stream, Instant::now(), Arc::clone(&seen), stopped));
     tokio::time::sleep(Duration::from_millis(200)).await;
     stop.send_replace(true);
     let measured = reading.await.expect("it stops when told");
