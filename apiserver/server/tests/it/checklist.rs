@@ -232,7 +232,7 @@ fn writes_are_tried_and_checked_as_asked() {
     let (status, named) = post(&cluster, MAPS, &json!({"metadata": {"generateName": "web-"}}));
     let name = named["metadata"]["name"].as_str().expect("a name");
     assert!(status == 201 && name.starts_with("web-") && name.len() == 9, "{name}");
-    let yaml = ask(&cluster, Method::POST, MAPS, &[("content-type", "application/yaml")], b"metadata:\n  name: y\n");
+    let yaml = ask(&cluster, Method::POST, MAPS, &[("content-type", "application/yaml")], b"metadata:\n  name: z\n");
     assert_eq!(yaml.status(), 201);
 }
 
