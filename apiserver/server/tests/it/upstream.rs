@@ -36,7 +36,7 @@ fn folder() -> PathBuf {
 
 #[test]
 fn objects_are_completed_and_refused_alike() {
-    compare("variations", &["ServiceAccount", "TaintNodesByCondition"], 460, variations::answers);
+    compare("variations", &["ServiceAccount", "TaintNodesByCondition"], 365, variations::answers);
 }
 
 #[test]
@@ -61,7 +61,7 @@ fn odd_requests_are_read_alike() {
 
 #[test]
 fn kinds_behave_alike() {
-    converse("kinds", 8);
+    converse("kinds", 7);
 }
 
 #[test]
@@ -81,12 +81,12 @@ fn fields_are_owned_alike() {
 
 #[test]
 fn custom_resources_behave_alike() {
-    converse("custom", 27);
+    converse("custom", 20);
 }
 
 #[test]
 fn users_may_do_the_same() {
-    converse("access", 7);
+    converse("access", 6);
 }
 
 #[test]
