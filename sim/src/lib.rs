@@ -24,8 +24,6 @@ mod queue;
 mod run;
 mod state;
 mod stream;
-#[cfg(test)]
-mod tests;
 mod watchers;
 mod world;
 

@@ -1,5 +1,7 @@
 //! The program as its users run it.
 
+mod seeds;
+
 use std::process::{Command, Output};
 
 fn sim(arguments: &str) -> (Output, String) {

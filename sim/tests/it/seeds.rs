@@ -1,4 +1,6 @@
-use super::*;
+//! Whole runs: those that hold, and those of mutants.
+
+use sim::{Mutant, Report, Workload, run};
 
 #[test]
 fn what_a_seed_does_it_does_again() {
@@ -18,7 +20,7 @@ fn what_a_seed_does_to_pods_it_does_again() {
 
 #[test]
 fn seeds_of_the_corpus_hold() {
-    for line in include_str!("../corpus.txt").lines().filter(|line| !line.starts_with('#')) {
+    for line in include_str!("../../corpus.txt").lines().filter(|line| !line.starts_with('#')) {
         let mut words = line.split_whitespace();
         let seed = words.next().and_then(|seed| seed.parse().ok()).expect("a seed");
         let members = words.next().and_then(|members| members.parse().ok());
