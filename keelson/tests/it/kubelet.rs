@@ -38,7 +38,7 @@ const STEP_MAX: Duration = Duration::from_secs(60);
 type Stories = BTreeMap<String, Vec<Facts>>;
 
 fn file(name: &str) -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/kubelet").join(name)
+    Path::new("tests/kubelet").join(name)
 }
 
 #[test]

@@ -11,7 +11,7 @@ use serde_json::json;
 
 use crate::cluster::{Cluster, Running};
 
-const OBJECTS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/upstream/objects.yaml");
+const OBJECTS: &str = "tests/upstream/objects.yaml";
 
 /// What is asked for in the namespace, and what it comes to.
 const OUTCOMES: [(&str, &str, &str); 10] = [

@@ -17,7 +17,7 @@ mod variations;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 use std::io::BufReader;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use flate2::Compression;
 use flate2::read::GzDecoder;
@@ -31,7 +31,7 @@ use crate::cluster::Cluster;
 type Answers = BTreeMap<String, Facts>;
 
 fn folder() -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/upstream")
+    PathBuf::from("tests/upstream")
 }
 
 #[test]
