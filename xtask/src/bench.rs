@@ -7,7 +7,8 @@ use std::process::Command;
 
 use anyhow::{Context, Result, bail};
 
-use crate::{cache_dir, cargo, cargo_test_with, install, interop, root, target_dir};
+use crate::test::cargo_test;
+use crate::{cache_dir, cargo, install, interop, root, target_dir};
 
 /// Builds what is needed and runs the comparison; `--keelson FILE` names a program that was built already, `--go` adds
 /// the rows of etcd's Go client, everything else is the example's.
@@ -61,7 +62,7 @@ pub(crate) fn cluster(names: &[&str]) -> Result<()> {
     install::ensure(install::FOR_TESTS)?;
     let names = if names.is_empty() { MEASURING } else { names };
     let targets = [&["--test", "*", "--", "--nocapture", "--test-threads=1"], names].concat();
-    cargo_test_with("measuring", &targets, &[("KEELSON_MEASURE", "1".as_ref())])
+    cargo_test("measuring", &targets, &[("KEELSON_MEASURE", "1".as_ref())])
 }
 
 /// Our program as it is put to use, built if it isn't there: the first time takes most of an hour on two cores.

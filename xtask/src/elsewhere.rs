@@ -2,7 +2,8 @@
 
 use anyhow::Result;
 
-use crate::{cargo_test, install, root};
+use crate::test::cargo_test;
+use crate::{install, root};
 
 /// The tests of what pods ask of a node. The record of kubelet's pods isn't among them: it has the words of one runtime.
 pub(crate) const OF_PODS: &[&str] = &[
@@ -45,5 +46,9 @@ pub(crate) fn test(settings: &[Setting], names: &[&str]) -> Result<()> {
     }
     let runner = format!("target.x86_64-unknown-linux-gnu.runner={scripts:?}");
     // Of the workspace, to have what the other tests have built.
-    cargo_test("tests elsewhere", &[&["--config", &runner, "--test", "it", "--", "--test-threads=1"], names].concat())
+    cargo_test(
+        "tests elsewhere",
+        &[&["--config", &runner, "--test", "it", "--", "--test-threads=1"], names].concat(),
+        &[],
+    )
 }

@@ -10,20 +10,23 @@ mod interop;
 mod kubernetes;
 mod layout;
 mod stages;
+mod test;
 mod tidy;
 
 use std::ffi::OsStr;
 use std::path::{Path, PathBuf};
-use std::process::{Command, ExitCode, Stdio};
+use std::process::{Command, ExitCode};
 use std::time::Instant;
 
-use anyhow::{Context, Result, anyhow, bail};
+use anyhow::{Context, Result, bail};
 
 use elsewhere::Setting::{Cgroup2, Containerd2};
 use interop::Member;
 
 const HELP: &str = "cargo xtask up [ARGUMENTS]    install what is missing, build, run `keelson up ARGUMENTS`
-cargo xtask test [--computing]  everything that CI checks; or only unit tests, lints, instructions, loom, runs by chance, fuzzing
+cargo xtask test              everything that CI checks: whole clusters, and beside them the next two
+cargo xtask test --parts      the integration tests of each part, and those of etcd and its Rust client
+cargo xtask test --computing  fuzzing, unit tests, lints, instructions, loom, runs by chance
 cargo xtask bench store [ARGUMENTS]  the store beside Debian's etcd, row by row: --rows RE, --repeat N, --quick, --list,
                               --go for rows of etcd's Go client
 cargo xtask bench control-plane [ARGUMENTS]  API and scheduler beside Kubernetes' own, row by row: --rows RE, --repeat N,
@@ -60,8 +63,9 @@ fn run(arguments: &[String]) -> Result<()> {
     let words: Vec<&str> = arguments.iter().map(String::as_str).collect();
     match words.as_slice() {
         ["up", rest @ ..] => up(rest),
-        ["test"] => test(),
-        ["test", "--computing"] => computing(),
+        ["test"] => test::all(),
+        ["test", "--computing"] => test::computing(),
+        ["test", "--parts"] => test::parts(),
         ["bench", "store", rest @ ..] => bench::store(rest),
         ["bench", "control-plane", rest @ ..] => bench::control_plane(rest),
         ["bench", "cluster", names @ ..] => bench::cluster(names),
@@ -124,12 +128,9 @@ fn cargo(what: &str, arguments: &[&str]) -> Result<()> {
     cargo_with(what, arguments, &[])
 }
 
-/// Runs cargo on the workspace; shows what and how long.
-fn cargo_with(what: &str, arguments: &[&str], environment: &[(&str, &OsStr)]) -> Result<()> {
-    println!("== {what}");
-    let begun = Instant::now();
-    let cargo = std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into());
-    let mut command = Command::new(cargo);
+/// cargo, for the workspace and its build folder.
+fn cargo_command() -> Command {
+    let mut command = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
     // What cargo told this program of itself would reach the build scripts below. Some (ring's) watch it, and would run
     // anew, with all above them, each time builds from here and by hand follow each other.
     for (name, _) in std::env::vars_os() {
@@ -137,13 +138,15 @@ fn cargo_with(what: &str, arguments: &[&str], environment: &[(&str, &OsStr)]) ->
             command.env_remove(name);
         }
     }
-    let status = command
-        .args(arguments)
-        .current_dir(root())
-        .env("CARGO_TARGET_DIR", target_dir())
-        .envs(environment.iter().copied())
-        .status()
-        .context("running cargo")?;
+    command.current_dir(root()).env("CARGO_TARGET_DIR", target_dir());
+    command
+}
+
+/// Runs cargo on the workspace; shows what and how long.
+fn cargo_with(what: &str, arguments: &[&str], environment: &[(&str, &OsStr)]) -> Result<()> {
+    println!("== {what}");
+    let begun = Instant::now();
+    let status = cargo_command().args(arguments).envs(environment.iter().copied()).status().context("running cargo")?;
     if !status.success() {
         bail!("{what} failed: cargo {}", arguments.join(" "));
     }
@@ -250,35 +253,6 @@ fn interop_kubernetes(arguments: &[&str]) -> Result<()> {
     if status.success() { Ok(()) } else { bail!("Kubernetes' control plane on the store: {status}") }
 }
 
-/// Three minutes of seeds that nobody tried before, on a core each: whole clusters, and the replica's model. A failure tells the
-/// command that comes to it again.
-fn by_chance() -> Result<()> {
-    println!("== by chance");
-    let begun = Instant::now();
-    let mut running = Vec::new();
-    for (program, arguments) in [("sim", "--seconds 180"), ("models", "walk replica --seconds 180")] {
-        let path = target_dir().join("release").join(program);
-        let mut command = Command::new(&path);
-        command.args(arguments.split(' ')).stdout(Stdio::piped());
-        running.push((program, command.spawn().with_context(|| format!("running {}", path.display()))?));
-    }
-    let mut failed = Vec::new();
-    for (program, child) in running {
-        let ended = child.wait_with_output().with_context(|| format!("waiting for {program}"))?;
-        let said = String::from_utf8_lossy(&ended.stdout);
-        // All of a failure; of what holds the seed and the end.
-        let lines: Vec<&str> = said.lines().collect();
-        let shown = if ended.status.success() { 12 } else { lines.len() };
-        let from = lines.len().saturating_sub(shown);
-        lines.iter().take(1).chain(&lines[from..]).for_each(|line| println!("{program}: {line}"));
-        if !ended.status.success() {
-            failed.push(program);
-        }
-    }
-    println!("== by chance: {:.0} s", begun.elapsed().as_secs_f64());
-    if failed.is_empty() { Ok(()) } else { bail!("by chance, {} failed", failed.join(" and ")) }
-}
-
 /// `--mutant` damages what is compared: then each target must fail.
 fn fuzz(arguments: &[&str]) -> Result<()> {
     let mut plan = fuzz::Plan { seconds: 60, target: None, mutant: false };
@@ -295,74 +269,4 @@ fn fuzz(arguments: &[&str]) -> Result<()> {
         }
     }
     fuzz::run(&root(), &cache_dir(), &plan)
-}
-
-fn test() -> Result<()> {
-    install::ensure(install::FOR_TESTS)?;
-    cargo("formatting", &["fmt", "--all", "--check"])?;
-    println!("== tidy");
-    tidy::check(&root())?;
-    cargo_test("building tests", &["--lib", "--bins", "--tests", "--no-run"])?;
-    let mut integration = vec!["--test", "*"];
-    if install::conda().is_some() {
-        install::kubernetes(&cache_dir())?;
-    } else {
-        println!("== left out: Kubernetes' own controllers over the API, which take micromamba or conda to fetch");
-        integration.extend(["--", "--skip", "upstream::kubernetes_own"]);
-    }
-    beside_computing(|| cargo_test("integration tests", &integration))?;
-    // The tests' build made the program; built alone it would have other features, and take minutes again.
-    rust_clients_tests()?;
-    etcds_tests(".")
-}
-
-/// Runs the workspace's tests of some targets. Never the examples, which the lints look at: to compile them takes a quarter of an
-/// hour, and no test runs them.
-fn cargo_test(what: &str, targets: &[&str]) -> Result<()> {
-    cargo_test_with(what, targets, &[])
-}
-
-fn cargo_test_with(what: &str, targets: &[&str], more: &[(&str, &OsStr)]) -> Result<()> {
-    // Beside the kubectls that are installed, the tests use Debian's.
-    let old = install::unpacked(&install::OLD_KUBECTL, &target_dir().join("kubectl-debian"))?.unwrap_or_default();
-    let nginx =
-        install::unpacked(&install::NGINX, &target_dir().join("nginx-debian"))?.unwrap_or_else(|| "nginx".into());
-    let wrapper = root().join("xtask/rustc-for-tests");
-    let kubernetes = install::kubernetes_folder(&cache_dir()).join("bin");
-    let environment = [
-        ("KEELSON_KUBECTLS", &old),
-        ("KEELSON_KUBERNETES", &kubernetes),
-        ("KEELSON_NGINX", &nginx),
-        ("RUSTC_WRAPPER", &wrapper),
-    ];
-    let environment = [&environment.map(|(name, path)| (name, path.as_os_str())), more].concat();
-    cargo_with(what, &[&["test", "--release", "--locked", "--workspace"], targets].concat(), &environment)
-}
-
-/// The checks that only compute.
-fn computing() -> Result<()> {
-    cargo_test("unit tests", &["--lib", "--bins"])?;
-    cargo("lints", &["clippy", "--release", "--locked", "--workspace", "--all-targets", "--", "-D", "warnings"])?;
-    println!("== instructions");
-    instructions::run(&[])?;
-    // What threads share, on loom's locks: in every order of their steps.
-    cargo("loom", &["test", "--release", "--locked", "-p", "store-shared", "--features", "loom"])?;
-    by_chance()?;
-    // First that each target can fail.
-    for mutant in [true, false] {
-        fuzz::run(&root(), &cache_dir(), &fuzz::Plan { seconds: 20, target: None, mutant })?;
-    }
-    Ok(())
-}
-
-/// Gives [`computing`] the cores that tests leave which mostly wait. What it says is shown afterwards.
-fn beside_computing(waiting: impl FnOnce() -> Result<()>) -> Result<()> {
-    let path = target_dir().join("computing.log");
-    let log = std::fs::File::create(&path).with_context(|| format!("making {}", path.display()))?;
-    let mut other = Command::new("nice");
-    other.arg("-n19").arg(std::env::current_exe()?).args(["test", "--computing"]).stdout(log.try_clone()?).stderr(log);
-    let mut other = other.spawn().context("running nice")?;
-    let (waited, status) = (waiting(), other.wait()?);
-    println!("== meanwhile\n{}", String::from_utf8_lossy(&std::fs::read(&path)?));
-    if status.success() { waited } else { waited.and(Err(anyhow!("`cargo xtask test --computing` failed"))) }
 }
