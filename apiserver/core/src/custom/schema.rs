@@ -13,6 +13,11 @@ pub(super) const OPEN: &str = "x-kubernetes-preserve-unknown-fields";
 pub(crate) const EMBEDDED: &str = "x-kubernetes-embedded-resource";
 pub(crate) const EITHER: &str = "x-kubernetes-int-or-string";
 
+/// The type of an object's `metadata`, whatever its schema says.
+pub(crate) fn metadata_type() -> Option<api::schema::TypeId> {
+    api::schema::type_named("io.k8s.apimachinery.pkg.apis.meta.v1.ObjectMeta")
+}
+
 pub(super) fn is(schema: &Value, extension: &str) -> bool {
     schema.get(extension) == Some(&Value::Bool(true))
 }
@@ -112,7 +117,7 @@ fn prune_part(
     let is_common = |name: &str| is_resource && OF_OBJECTS.contains(&name);
     if is_resource
         && let Some(metadata) = map.get_mut("metadata").filter(|metadata| !metadata.is_null())
-        && let Some(ty) = api::schema::type_named("io.k8s.apimachinery.pkg.apis.meta.v1.ObjectMeta")
+        && let Some(ty) = metadata_type()
     {
         let unknown = decode::check(ty, metadata, Validation::Warn)?;
         gone.extend(unknown.iter().map(|told| told.replacen('"', &format!("\"{}.", below(path, "metadata")), 1)));

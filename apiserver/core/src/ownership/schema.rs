@@ -3,6 +3,8 @@
 use api::schema::{Element, Field, ListType, Presence, Shape, TypeId};
 use serde_json::{Map, Value};
 
+use crate::custom::schema::{EMBEDDED, metadata_type};
+
 /// How what stands at a place is owned.
 #[derive(Debug, Clone, Copy)]
 pub enum Schema<'a> {
@@ -16,7 +18,9 @@ pub enum Schema<'a> {
     Values,
     /// Element by element, which are told apart by key fields.
     Keyed(Element, &'static [&'static str]),
-    /// As the JSON schema of a custom resource says.
+    /// A whole custom object: as its JSON schema says, and its `metadata` as every kind's.
+    CustomObject(&'a Value),
+    /// A part of one, as its JSON schema says.
     Custom(&'a Value),
     /// Nobody knows: objects field by field, all else as a whole.
     Free,
@@ -61,7 +65,9 @@ impl<'a> Schema<'a> {
     pub(super) fn has_members(self) -> bool {
         match self {
             Schema::Type(_) | Schema::Map(_) | Schema::Free => true,
-            Schema::Custom(schema) => extension(schema, "x-kubernetes-map-type") != "atomic",
+            Schema::Custom(schema) | Schema::CustomObject(schema) => {
+                extension(schema, "x-kubernetes-map-type") != "atomic"
+            }
             Schema::Whole | Schema::Values | Schema::Keyed(..) => false,
         }
     }
@@ -77,7 +83,8 @@ impl<'a> Schema<'a> {
             })),
             Schema::Map(element) => Some(free(of_element(element))),
             Schema::Free => Some(free(Schema::Free)),
-            Schema::Custom(schema) => custom_member(schema, name),
+            Schema::CustomObject(schema) => custom_member(schema, name, true),
+            Schema::Custom(schema) => custom_member(schema, name, schema[EMBEDDED] == true),
             Schema::Whole | Schema::Values | Schema::Keyed(..) => None,
         }
     }
@@ -132,11 +139,14 @@ fn extension<'a>(schema: &'a Value, name: &str) -> &'a str {
 }
 
 /// Source: `kube-openapi/pkg/schemaconv`.
-fn custom_member<'a>(schema: &'a Value, name: &str) -> Option<Member<'a>> {
+fn custom_member<'a>(schema: &'a Value, name: &str, is_object: bool) -> Option<Member<'a>> {
     if extension(schema, "x-kubernetes-map-type") == "atomic" {
         return None;
     }
     let member = |schema, is_named| Some(Member { schema, is_named, is_always_there: false });
+    if is_object && name == "metadata" {
+        return member(Schema::of_type(metadata_type()), true);
+    }
     if let Some(property) = schema.get("properties").and_then(|properties| properties.get(name)) {
         return member(Schema::Custom(property), true);
     }
