@@ -23,6 +23,7 @@ pub mod created;
 pub mod last_applied;
 pub mod managers;
 mod merge;
+pub mod nulls;
 pub mod schema;
 pub mod set;
 #[cfg(test)]
@@ -185,6 +186,10 @@ pub fn apply(
     let mut merged = live.clone();
     merge::into(schema, &mut merged, applied);
     prune(schema, &mut merged, &after, &before);
+    if nulls::exist(applied) {
+        // They take the places that were emptied just now.
+        merge::into(schema, &mut merged, applied);
+    }
     let difference = compare::objects(schema, live, &merged);
     let changed = difference.modified.union(&difference.added);
     let others = after.iter().filter(|(manager, _)| *manager != writer.manager);

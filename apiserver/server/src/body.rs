@@ -6,6 +6,7 @@ use api::resources::Resource;
 use api::schema::TypeId;
 use api::status::{Cause, Status};
 use apiserver_core::negotiate::{self, Encoding};
+use apiserver_core::ownership::nulls;
 use apiserver_core::{lifecycle, meta};
 use http::header;
 use serde_json::{Value, json};
@@ -177,6 +178,7 @@ pub(crate) fn applied(call: &Call, target: &Target) -> Result<Value, Status> {
         return Err(Status::bad_request("invalid object type: what is applied must say its apiVersion and kind"));
     }
     check_kind(resource, &mut object)?;
+    let with_nulls = (target.subresource() != "scale" && nulls::exist(&object)).then(|| object.clone());
     let known = decode::object(&mut object, resource.ty, Validation::Strict)
         .and_then(|_| prune(target, &mut object, Validation::Strict));
     known.map_err(|error| match error {
@@ -198,7 +200,18 @@ pub(crate) fn applied(call: &Call, target: &Target) -> Result<Value, Status> {
     } else {
         check_identity(target, &mut object)?;
     }
+    with_nulls.iter().for_each(|said| nulls::restore(target.schema(), said, &mut object));
     Ok(object)
+}
+
+/// Takes the nulls that were applied out of the object that came of it.
+pub(crate) fn drop_nulls(target: &Target, object: &mut Value) -> Result<(), Status> {
+    if nulls::exist(object) {
+        decode::object(object, target.resource.ty, Validation::Ignore)
+            .and_then(|_| prune(target, object, Validation::Ignore))
+            .map_err(|error| untyped(target, &error.to_string()))?;
+    }
+    Ok(())
 }
 
 /// The refusal of what is applied and doesn't fit its schema.

@@ -200,6 +200,7 @@ pub(crate) async fn apply(
         ownership::apply(target.schema(), &Value::Null, &wanted, &mut owners, writer, true)
             .map_err(|conflicts| conflicts.to_status())?;
         others.iter().for_each(|(name, value)| object[name] = value.clone());
+        body::drop_nulls(target, &mut object)?;
         match create::instead(app, call, target, object, Some(&owners)).await {
             Err(status) if status.is_already_exists() => {}
             made => return Ok((StatusCode::CREATED, made?)),
@@ -226,6 +227,7 @@ async fn change(
         ownership::begin(target.schema(), &live, &mut owners, &writer.manager.api_version, writer.now);
         let merged = apply_with_annotation(target.schema(), &live, wanted, &mut owners, writer, force);
         let mut merged = merged.map_err(|conflicts| conflicts.to_status())?;
+        body::drop_nulls(target, &mut merged)?;
         lifecycle::check_kept(resource, &["uid"], old, &merged)?;
         managers::write(&mut merged, &owners);
         Ok(merged)

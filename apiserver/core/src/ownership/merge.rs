@@ -31,6 +31,8 @@ pub(super) fn into(schema: Schema<'_>, live: &mut Value, applied: &Value) {
             }
             _ => *live = applied.clone(),
         },
+        // What is in it has owners of its own.
+        Value::Null if has_parts(schema, live) => {}
         _ => *live = applied.clone(),
     }
 }
@@ -101,6 +103,10 @@ pub(super) fn remove(schema: Schema<'_>, value: &mut Value, before: &Set, owned:
         }
         _ => {}
     }
+}
+
+fn has_parts(schema: Schema<'_>, value: &Value) -> bool {
+    !is_empty(value) && (value.is_object() && schema.has_members() || value.is_array() && schema.elements().is_some())
 }
 
 fn is_empty(value: &Value) -> bool {

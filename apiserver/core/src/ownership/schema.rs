@@ -113,6 +113,7 @@ impl Keys<'_> {
     /// The step that leads to an element.
     pub(super) fn step(self, element: &Value) -> String {
         let mut keys: Map<String, Value> = Map::new();
+        let said = |name: &str| element.get(name).filter(|key| !key.is_null()).cloned();
         match self {
             Keys::Value => return format!("v:{element}"),
             Keys::Named([name]) => return format!("k:{{\"{name}\":{}}}", element.get(*name).unwrap_or(&Value::Null)),
@@ -120,13 +121,13 @@ impl Keys<'_> {
                 for name in names {
                     // The one key that the API has a default for.
                     let default = || if *name == "protocol" { "TCP".into() } else { Value::Null };
-                    keys.insert((*name).to_owned(), element.get(*name).cloned().unwrap_or_else(default));
+                    keys.insert((*name).to_owned(), said(name).unwrap_or_else(default));
                 }
             }
             Keys::Custom(names, schema) => {
                 for name in names.iter().filter_map(Value::as_str) {
                     let default = || schema["properties"][name]["default"].clone();
-                    keys.insert(name.to_owned(), element.get(name).cloned().unwrap_or_else(default));
+                    keys.insert(name.to_owned(), said(name).unwrap_or_else(default));
                 }
             }
         }
