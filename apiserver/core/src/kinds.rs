@@ -83,7 +83,7 @@ pub fn may_be_replaced_unseen(resource: &Resource) -> bool {
 /// What of its metadata is written together with an object's status. Of the older kinds something is, and programs count on it:
 /// flannel and Calico annotate nodes and pods that way, and kube-controller-manager notes a Deployment's revision.
 /// Source: `PrepareForUpdate` of each kind's status strategy.
-pub(crate) fn written_with_status(resource: &Resource) -> &'static [&'static str] {
+pub fn written_with_status(resource: &Resource) -> &'static [&'static str] {
     match (resource.group, resource.name) {
         ("apps", "deployments") => &["annotations", "finalizers"],
         ("" | "apps" | "autoscaling" | "batch" | "policy", _)

@@ -204,8 +204,7 @@ pub fn apply(
         owned.set = owned.set.minus(&changed).minus(&difference.removed);
     }
     after.retain(|_, owned| !owned.set.is_empty());
-    let is_changed = merged != *live || !managers::same_fields(&after, managers);
-    if let Some(owned) = after.get_mut(writer.manager).filter(|_| is_changed) {
+    if let Some(owned) = after.get_mut(writer.manager).filter(|_| merged != *live) {
         owned.time = writer.now.to_owned();
     }
     *managers = after;

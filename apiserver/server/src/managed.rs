@@ -188,7 +188,12 @@ pub(crate) async fn apply(
     };
     let Value::Object(applied) = applied else { return Err(body::untyped(target, "it is no object")) };
     let (wanted, others): (Map<_, _>, Map<_, _>) = applied.into_iter().partition(|(name, _)| is_own(name));
-    let wanted = Value::Object(wanted);
+    let mut wanted = Value::Object(wanted);
+    if is_status && target.custom.is_none() {
+        let written = kinds::written_with_status(target.resource);
+        let lost = ["annotations", "finalizers", "labels"].into_iter().filter(|field| !written.contains(field));
+        lost.for_each(|field| meta::unset(&mut wanted, field));
+    }
     for _ in 0..TRIES {
         match change(app, call, target, writer, &wanted).await {
             Err(status) if status == target.not_found() && target.sub.is_none() => {}

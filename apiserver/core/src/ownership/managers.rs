@@ -57,11 +57,6 @@ pub struct Owned {
 /// All managers of an object.
 pub type Managers = BTreeMap<Manager, Owned>;
 
-/// Whether the same managers own the same fields.
-pub(super) fn same_fields(one: &Managers, other: &Managers) -> bool {
-    one.len() == other.len() && one.iter().zip(other).all(|((a, x), (b, y))| a == b && x.set == y.set)
-}
-
 /// The managers of an object.
 pub fn read(object: &Value) -> Managers {
     let entry = |entry: &Value| {

@@ -308,7 +308,9 @@ proptest! {
         first.apply("b", &other, false).expect("independent");
         second.apply("b", &other, false).expect("new");
         second.apply("a", &one, false).expect("independent");
-        prop_assert_eq!(&first.managers, &second.managers);
+        // Not their times: who comes second and changes nothing has none.
+        let fields = |stored: &Stored| Vec::from_iter(stored.managers.iter().map(|(who, owned)| (who.clone(), owned.set.clone())));
+        prop_assert_eq!(fields(&first), fields(&second));
         prop_assert_eq!(compare::objects(deployments(), &first.object, &second.object), Difference::default());
     }
 }
