@@ -59,7 +59,11 @@ pub(super) fn beside_status(root: &Value, place: &str) -> Option<Cause> {
         let why = format!("Invalid value: {}: only \"object\" is allowed as the type {WHEN}", root["type"]);
         return Some(Cause::worded(format!("{place}.type"), why));
     }
-    let is_tied = OTHERS.split(' ').chain(FOREIGN).chain([EMBEDDED, EITHER, MAP_TYPE]).any(|word| says(root, word));
+    let is_tied = OTHERS
+        .split(' ')
+        .chain(FOREIGN)
+        .chain([EMBEDDED, EITHER, MAP_TYPE, LIST_TYPE, KEYS])
+        .any(|word| says(root, word));
     is_tied.then(|| Cause::worded(place, format!("Invalid value: {root}: only [{ALLOWED}] fields are allowed {WHEN}")))
 }
 

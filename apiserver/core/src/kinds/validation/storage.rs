@@ -11,6 +11,7 @@ use serde_json::{Value, json};
 
 use super::causes::{Causes, Place};
 use super::resources;
+use super::volume::one_source;
 use crate::kinds::claim::{CLASS, MOUNT_OPTIONS};
 use crate::meta::{at, items, string_map, take, text};
 
@@ -211,21 +212,12 @@ fn inline_volume(spec: &Value, place: &Place<'_>, causes: &mut Causes) {
     }
 }
 
-fn one_source(spec: &Value, place: &Place<'_>, causes: &mut Causes) {
-    let mut own = SOURCES.iter().filter(|source| spec.get(**source).is_some_and(|value| !value.is_null()));
-    if own.next().is_none() {
-        causes.required(place, "must specify a volume type");
-    }
-    for source in own {
-        causes.forbidden(place.field(source), "may not specify more than 1 volume type");
-    }
-}
-
 pub(super) fn volume(spec: &Value, place: &Place<'_>, causes: &mut Causes) {
     access_modes(spec, "", place, causes);
     if place.to_string().ends_with("inlineVolumeSpec") {
         inline_volume(spec, place, causes);
-        return one_source(spec, place, causes);
+        one_source(&SOURCES, spec, place, causes);
+        return;
     }
     let sizes: Vec<(&str, &str)> = string_map(spec, "/capacity").collect();
     if sizes.is_empty() {
@@ -238,7 +230,7 @@ pub(super) fn volume(spec: &Value, place: &Place<'_>, causes: &mut Causes) {
         size(amount, &place.key("capacity", name), causes);
         not_negative(amount, &place.key("capacity", name), causes);
     }
-    one_source(spec, place, causes);
+    let source = one_source(&SOURCES, spec, place, causes);
     match spec["volumeAttributesClassName"].as_str() {
         None => {}
         Some("") => causes.required(place.field("volumeAttributesClassName"), "an empty string is disallowed"),
@@ -249,7 +241,7 @@ pub(super) fn volume(spec: &Value, place: &Place<'_>, causes: &mut Causes) {
     if spec.get("volumeAttributesClassName").is_some() && spec.get("csi").is_none() {
         causes.required(place.field("csi"), "has to be specified when using volumeAttributesClassName");
     }
-    if spec.get("local").is_some() && spec.get("nodeAffinity").is_none() {
+    if source == Some("local") && spec.get("nodeAffinity").is_none() {
         causes.required(place.field("nodeAffinity"), "Local volume requires node affinity");
     }
     if Path::new(text(spec, "/hostPath/path")) == Path::new("/")

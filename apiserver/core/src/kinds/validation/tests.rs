@@ -195,7 +195,6 @@ fn storage_has_a_size_and_a_way_to_use_it() {
         json!({"spec": spec}),
         expect![[r#"
         spec.local: Forbidden: may not specify more than 1 volume type (Forbidden)
-        spec.nodeAffinity: Required value: Local volume requires node affinity (Required)
         spec.persistentVolumeReclaimPolicy: Unsupported value: "Keep": supported values: "Delete", "Recycle", "Retain" (NotSupported)
         spec.hostPath.path: Invalid value: "/a/../b": must not contain '..' (Invalid)
         spec.local.path: Required value (Required)

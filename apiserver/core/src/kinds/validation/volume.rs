@@ -23,11 +23,12 @@ const SOURCES: [&str; 30] = [
     "nfs",
     "iscsi",
     "glusterfs",
+    "flocker",
     "persistentVolumeClaim",
     "rbd",
     "cinder",
     "cephfs",
-    "flocker",
+    "quobyte",
     "downwardAPI",
     "fc",
     "flexVolume",
@@ -35,12 +36,11 @@ const SOURCES: [&str; 30] = [
     "azureFile",
     "vsphereVolume",
     "photonPersistentDisk",
+    "portworxVolume",
     "azureDisk",
     "storageos",
-    "quobyte",
-    "portworxVolume",
-    "scaleIO",
     "projected",
+    "scaleIO",
     "csi",
     "ephemeral",
     "image",
@@ -54,14 +54,32 @@ const TOKEN_SECONDS_MIN: i64 = 600;
 const TOKEN_SECONDS_MAX: i64 = 1 << 32;
 
 pub(super) fn of_pod(volume: &Value, place: &Place<'_>, causes: &mut Causes) {
-    let mut own = SOURCES.iter().filter(|source| volume.get(**source).is_some_and(|value| !value.is_null()));
-    if own.next().is_none() {
+    one_source(&SOURCES, volume, place, causes);
+    super::in_tree::name_of_iscsi(volume, place, causes);
+}
+
+/// The first of the sources that a volume has; it may have no other.
+pub(super) fn one_source<'s>(
+    sources: &[&'s str],
+    volume: &Value,
+    place: &Place<'_>,
+    causes: &mut Causes,
+) -> Option<&'s str> {
+    let mut own = sources.iter().copied().filter(|source| !volume[*source].is_null());
+    let first = own.next();
+    if first.is_none() {
         causes.required(place, "must specify a volume type");
     }
     for source in own {
-        causes.forbidden(place.field(source), "may not specify more than 1 volume type");
+        // As Kubernetes spells them here.
+        let blamed = match source {
+            "cephfs" => "cephFS",
+            "downwardAPI" => "downwarAPI",
+            source => source,
+        };
+        causes.forbidden(place.field(blamed), "may not specify more than 1 volume type");
     }
-    super::in_tree::name_of_iscsi(volume, place, causes);
+    first
 }
 
 /// The claims that are made for a pod's ephemeral volumes can have their names, and serve those volumes alone.
