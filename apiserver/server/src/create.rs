@@ -6,7 +6,7 @@ use api::resources::Resource;
 use api::status::Status;
 use apiserver_core::authorization::Attributes;
 use apiserver_core::ownership::{Managers, Operation, Writer};
-use apiserver_core::{fence, lifecycle, meta, storage_form};
+use apiserver_core::{fence, kinds, lifecycle, meta, storage_form};
 use bytes::Bytes;
 use http::{Response, StatusCode};
 use serde_json::Value;
@@ -82,6 +82,7 @@ async fn make(
         return Err(Status::forbidden(resource.group, resource.name, meta::called(&object), why));
     }
     let mut beside = admission::on_create(app, resource, &target.namespace, meta::called(&object)).await?;
+    let inherits_labels = kinds::inherits_labels(resource, &object);
     target.default(&mut object);
     let manager = managed::manager(call, target, Operation::Update)?;
     let owned = owners.map_or_else(
@@ -90,6 +91,9 @@ async fn make(
     );
     let admission = Admission::of(app, call, target, "CREATE");
     admission.mutate(&Value::Null, &mut object).await?;
+    if inherits_labels {
+        kinds::inherit_labels_anew(&mut object);
+    }
     // A generated name that is taken is generated anew. Kept as text, which takes one allocation where a tree takes a hundred.
     let unnamed = meta::name(&object).is_empty().then(|| serde_json::to_vec(&object).unwrap_or_default());
     for _ in 0..NAMES_MAX {

@@ -36,6 +36,19 @@ pub(super) fn know_own_pods(job: &mut Value) {
     }
 }
 
+/// Whether it is a new Job that its defaults will give its template's labels.
+pub fn inherits_labels(resource: &Resource, object: &Value) -> bool {
+    (resource.group, resource.name) == ("batch", "jobs")
+        && meta::string_map(object, "/metadata/labels").next().is_none()
+}
+
+/// Such a Job also gets those that are generated for its pods, unless admission gave it others: in Kubernetes both have one map.
+pub fn inherit_labels_anew(job: &mut Value) {
+    if job["metadata"]["labels"] == job["spec"]["template"]["metadata"]["labels"] {
+        meta::unset(job, "labels");
+    }
+}
+
 /// How often a DaemonSet's template changed, which Kubernetes counts in a field of old that is an annotation now.
 const TEMPLATES: &str = "deprecated.daemonset.template.generation";
 
