@@ -145,8 +145,25 @@ pub fn validate(definition: &Value) -> Vec<Cause> {
     choice("spec.conversion.strategy", text("/spec/conversion/strategy"), &["None", "Webhook"], &mut causes);
     conversion(&definition["spec"], &mut causes);
     words(&definition["spec"]["names"], &mut causes);
-    versions(definition, &mut causes);
+    if places_bytes(&definition["spec"]["versions"], 0) > PLACES_BYTES_MAX {
+        let why = "Too long: the schemas have too many parts below names that are too long";
+        causes.push(cause("FieldValueTooLong", "spec.versions", why));
+    } else {
+        versions(definition, &mut causes);
+    }
     causes
+}
+
+/// The ways to all parts of a definition, written out. Each fault repeats its way, so many below one long name would fill the memory.
+const PLACES_BYTES_MAX: usize = 128 << 20;
+
+/// Of a part whose own way has so many bytes, and of all in it.
+fn places_bytes(part: &Value, own: usize) -> usize {
+    own + match part {
+        Value::Object(map) => map.iter().map(|(name, inner)| places_bytes(inner, own + name.len() + 1)).sum(),
+        Value::Array(list) => list.iter().map(|inner| places_bytes(inner, own + "[0]".len())).sum(),
+        _ => 0,
+    }
 }
 
 /// Who defines something in one of Kubernetes' own groups says where that was agreed on.

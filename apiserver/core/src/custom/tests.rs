@@ -128,3 +128,12 @@ fn faults_below_a_long_key_do_not_fill_the_memory() {
         assert!((1..20).contains(&found.len()), "{} causes", found.len());
     }
 }
+
+#[test]
+fn many_faults_below_one_long_name_are_refused_in_few_words() {
+    let untyped: serde_json::Map<String, Value> = (0..2000).map(|name| (format!("p{name}"), json!({}))).collect();
+    let schema =
+        json!({"type": "object", "properties": {"n".repeat(100_000): {"type": "object", "properties": untyped}}});
+    let causes = validate(&json!({"spec": {"versions": [{"name": "v1", "schema": {"openAPIV3Schema": schema}}]}}));
+    assert!(causes.len() < 20 && causes.iter().any(|cause| cause.reason() == "FieldValueTooLong"));
+}

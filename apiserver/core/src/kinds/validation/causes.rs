@@ -204,7 +204,13 @@ impl Causes {
 
     /// Adds what was found elsewhere.
     pub(super) fn extend(&mut self, found: impl IntoIterator<Item = Cause>) {
-        self.found.extend(found);
+        for cause in found {
+            if self.is_full() {
+                return;
+            }
+            self.bytes += cause.to_string().len();
+            self.found.push(cause);
+        }
     }
 
     /// Refuses the object if anything was found.
