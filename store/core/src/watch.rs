@@ -6,7 +6,7 @@
 //! while [`Cursor::is_behind`] it looks whether the cursor [`Cursor::is_overtaken`] by compaction, then reads a slice,
 //! then looks again, for what was read while compaction came may have holes; then it says what was [`Cursor::given`].
 //! Watchers of one stream that stand at the same place share it ([`Cursors`]) and are given their turns together: what
-//! is recent is [`Heard`] for all of them at once.
+//! is recent is [`Heard`] for all of them at once. A stream has turns only when a change concerns it ([`Bells`]).
 //!
 //! Invariants
 //!   W1  A watcher is given each matching change once, in order of revision, and a
@@ -17,11 +17,13 @@
 //! Source: etcd `server/storage/mvcc/watchable_store.go`.
 
 mod audience;
+mod bells;
 mod cursors;
 mod heard;
 mod ring;
 
 pub use audience::Audience;
+pub use bells::{Bells, Quiet};
 pub use cursors::Cursors;
 pub use heard::Heard;
 pub use ring::{LOOKED_AT_MAX, Ring, Slice, Told};
@@ -78,6 +80,13 @@ impl Cursor {
     pub fn given(&mut self, reached: i64) {
         assert!(reached + 1 >= self.next, "W1: a cursor at {} can't go back to {reached}", self.next);
         self.next = reached + 1;
+    }
+
+    /// Moves on over revisions that had nothing for it, if it stands among them.
+    pub fn pass(&mut self, quiet: Quiet) {
+        if self.next > quiet.after && self.is_behind(quiet.to) {
+            self.given(quiet.to);
+        }
     }
 
     /// Whether it may be told that it has all up to a revision (W3). Not one that begins later: its client has seen

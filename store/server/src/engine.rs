@@ -14,6 +14,7 @@
 //!   E3  A failed disk stops the member: nothing is acknowledged on its word.
 
 mod apply;
+mod bell;
 mod divergence;
 mod flush;
 mod leader;
@@ -41,14 +42,14 @@ use store_core::auth::tokens::Tokens;
 use store_core::errors::RequestError;
 use store_core::lease::Renewal;
 use store_core::membership::Members;
-use store_core::mvcc::{Answer, Change};
+use store_core::mvcc::Answer;
 use store_core::replica::{Replica, Timing};
-use store_core::watch::{Ring, Told};
+use store_core::watch::{Bells, Ring};
 use store_core::wire::peer_answer;
 use store_shared::{Bound, Published, Waiting};
 use tokio::runtime::Handle;
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
-use tokio::sync::{oneshot, watch};
+use tokio::sync::{Notify, oneshot, watch};
 use tokio_util::sync::{CancellationToken, DropGuard};
 
 use crate::admission::Admission;
@@ -59,6 +60,7 @@ use crate::slow::Slow;
 use crate::state::{Received, State, StateError};
 use crate::trace::{Trace, TraceError};
 use crate::wal::{self, Wal, WalError};
+pub(crate) use bell::Bell;
 use owner::OwnerTiming;
 use requests::{Answering, WAITING_BYTES_MAX, WAITING_MAX};
 pub(crate) use snapshots::Copied;
@@ -211,6 +213,7 @@ pub(crate) struct Engine {
     position: watch::Sender<Position>,
     revision: watch::Sender<i64>,
     ring: Published<Ring>,
+    bells: Mutex<Bells<Arc<Notify>>>,
     /// Bytes of the requests that wait.
     waiting_bytes: Arc<tokio::sync::Semaphore>,
     /// What large answers hold.
@@ -337,6 +340,7 @@ impl Engine {
             position: watch::Sender::new(Position::default()),
             revision: watch::Sender::new(revision),
             ring: Published::new(Ring::new(revision)),
+            bells: Mutex::new(Bells::new(revision)),
             waiting_bytes: Arc::new(tokio::sync::Semaphore::new(WAITING_BYTES_MAX)),
             admission: Admission::new(config.max_answer_bytes),
             watchers: Arc::new(tokio::sync::Semaphore::new(WATCHERS_MAX)),
@@ -424,25 +428,6 @@ impl Engine {
             done = collected.wait_for(|to| *to >= revision) => done.map(drop).map_err(|_| RequestError::Stopped),
             _ = ended.wait_for(Option::is_some) => Err(RequestError::Stopped),
         }
-    }
-
-    /// Publishes applied changes to watchers.
-    fn publish(&self, changes: Vec<Change>, revision: i64) {
-        self.metrics.watching.events.inc_by(changes.len() as u64);
-        let kept = self.ring.read().kept().clone();
-        let told = changes.into_iter().map(|change| Arc::new(Told::new(change, &kept))).collect();
-        let tell = || {
-            self.revision.send_if_modified(|now| std::mem::replace(now, revision) != revision);
-        };
-        self.ring.publish(|ring| ring.push(told), tell);
-    }
-
-    /// Forgets everything recent, after a snapshot replaced the state.
-    fn restart_ring(&self, revision: i64) {
-        let tell = || {
-            self.revision.send_replace(revision);
-        };
-        self.ring.publish(|ring| *ring = Ring::new(revision), tell);
     }
 }
 

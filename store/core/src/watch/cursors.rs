@@ -6,7 +6,7 @@
 
 use std::collections::BTreeMap;
 
-use super::Cursor;
+use super::{Cursor, Quiet};
 
 /// The cursors of watchers, by their numbers. Who they are is the caller's to know: whoever doesn't stand apart goes along.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
@@ -72,6 +72,13 @@ impl Cursors {
     /// As [`Cursor::given`].
     pub fn given_together(&mut self, reached: i64) {
         self.together.given(reached);
+    }
+
+    /// All move on over revisions that had nothing for them.
+    pub fn pass(&mut self, quiet: Quiet) {
+        if quiet.after < quiet.to {
+            self.apart.values_mut().chain([&mut self.together]).for_each(|cursor| cursor.pass(quiet));
+        }
     }
 
     /// Who is where the others are goes along again, if he `may`.

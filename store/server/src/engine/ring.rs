@@ -4,12 +4,35 @@ use std::sync::Arc;
 
 use store_core::errors::RequestError;
 use store_core::mvcc::Change;
-use store_core::watch::{Slice, Told};
+use store_core::watch::{Ring, Slice, Told};
 use store_core::wire::KeyValue;
 
 use super::Engine;
 
 impl Engine {
+    /// Publishes applied changes to watchers.
+    pub(super) fn publish(&self, changes: Vec<Change>, revision: i64) {
+        self.metrics.watching.events.inc_by(changes.len() as u64);
+        let kept = self.ring.read().kept().clone();
+        let told: Vec<_> = changes.into_iter().map(|change| Arc::new(Told::new(change, &kept))).collect();
+        let tell = || {
+            let bells = self.bells.lock().publish(told.iter().map(|told| (told.at.main, &told.key()[..])), revision);
+            bells.iter().for_each(|bell| bell.notify_one());
+            self.revision.send_if_modified(|now| std::mem::replace(now, revision) != revision);
+        };
+        self.ring.publish(|ring| ring.push(told.clone()), tell);
+    }
+
+    /// Forgets everything recent, after a snapshot replaced the state.
+    pub(super) fn restart_ring(&self, revision: i64) {
+        let tell = || {
+            let bells = self.bells.lock().publish_unseen(revision);
+            bells.iter().for_each(|bell| bell.notify_one());
+            self.revision.send_replace(revision);
+        };
+        self.ring.publish(|ring| *ring = Ring::new(revision), tell);
+    }
+
     /// Wanted changes of the revisions `from..=to` that the ring holds; `None` if it doesn't reach back that far.
     pub(crate) fn recent(
         &self,

@@ -1,6 +1,6 @@
 //! Watch: each watcher is a cursor into what was published.
 //!
-//! A stream serves its watchers in turn: whenever there is a new revision, each
+//! A stream serves its watchers in turn: whenever a change concerns one of them, each
 //! reads on from its cursor, from the ring of recent changes or from disk. Nothing
 //! is queued for a slow client beyond a bounded number of bytes: its cursor just stays
 //! behind, and only once there is room is a slice read for it.
@@ -41,6 +41,7 @@ use tonic::{Request, Response, Status, Streaming};
 use super::services::watch_server::Watch;
 use super::{Service, status};
 use crate::auth::{Credentials, guard};
+use crate::engine::Bell;
 pub(crate) use answer::Answer;
 use answer::{Counted, Gone, Outbox};
 
@@ -111,6 +112,7 @@ struct Serving {
     particular: BTreeSet<i64>,
     audience: Audience,
     cursors: Cursors,
+    bell: Bell,
     /// By which users and roles it was decided that those who go along may read (W4).
     decided: (bool, u64),
     next_id: i64,
@@ -139,14 +141,15 @@ impl Watch for Service {
         let leaderless = self.leaderless(request.metadata());
         let credentials = guard::caller(&request).credentials;
         let counted = Counted::new(&watching.streams, 1);
-        let service = self.clone();
+        let (service, bell) = (self.clone(), Bell::new(&self.engine));
         let serving = Serving {
             service,
             credentials,
             watchers: BTreeMap::new(),
             particular: BTreeSet::new(),
             audience: Audience::default(),
-            cursors: Cursors::new(*self.engine.revisions().borrow()),
+            cursors: Cursors::new(bell.published()),
+            bell,
             decided: decided(&self.engine.state.auth()),
             next_id: 0,
             out,
@@ -162,7 +165,6 @@ impl Watch for Service {
 impl Serving {
     async fn run(mut self, mut requests: Streaming<WatchRequest>, leaderless: impl Future<Output = RequestError>) {
         let mut leaderless = std::pin::pin!(leaderless);
-        let mut revisions = self.service.engine.revisions();
         let mut failed = self.service.engine.ended.subscribe();
         let every = self.service.config.watch_progress_notify_interval;
         let mut progress = tokio::time::interval_at(tokio::time::Instant::now() + every, every);
@@ -179,10 +181,7 @@ impl Serving {
                     Err(_) => return,
                 },
                 () = self.out.closed(), if !asks => return,
-                Ok(()) = revisions.changed() => {
-                    revisions.mark_unchanged();
-                    self.feed().await.map(drop)
-                }
+                () = self.bell.rung() => self.feed().await.map(drop),
                 _ = progress.tick() => self.tell_progress().await,
                 error = &mut leaderless => {
                     let _ = self.out.send(Err(status(error))).await;
@@ -204,7 +203,7 @@ impl Serving {
     }
 
     fn published(&self) -> i64 {
-        *self.service.engine.revisions().borrow()
+        self.bell.published()
     }
 
     fn compacted(&self) -> i64 {
@@ -274,6 +273,7 @@ impl Serving {
             decided,
             _place: (place, counted),
         };
+        self.cursors.pass(self.bell.watch(&request.key, &request.range_end));
         self.audience.add(&request.key, &request.range_end, watch_id);
         self.cursors.add(watch_id, Cursor::new(request.start_revision, published));
         if !watcher.is_alike() || watcher.wanted.kinds != Kinds::ALL {
@@ -281,7 +281,7 @@ impl Serving {
         }
         self.watchers.insert(watch_id, watcher);
         self.send(Answer { header, watch_id, created: true, ..Answer::default() }).await?;
-        self.feed_one(watch_id, self.published()).await
+        self.feed().await.map(drop)
     }
 
     /// Why a watcher can't be, in etcd's words.
@@ -322,6 +322,7 @@ impl Serving {
     fn forget(&mut self, id: i64) -> bool {
         let Some(watcher) = self.watchers.remove(&id) else { return false };
         self.audience.remove(&watcher.wanted.key, &watcher.wanted.range_end, id);
+        self.bell.unwatch(&watcher.wanted.key, &watcher.wanted.range_end);
         self.cursors.remove(id);
         self.particular.remove(&id);
         true

@@ -437,3 +437,33 @@ async fn what_was_before_is_told_or_the_watcher_ends() {
     }
     assert!(told > 0 && ended > 0, "{told} were told everything, {ended} were overtaken");
 }
+
+/// Nothing wakes its stream while other keys are written, so its cursor is behind compaction when its own change comes.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_watcher_that_slept_through_a_compaction_goes_on() {
+    let cluster = Cluster::started(1).await;
+    let server = Server::connect(&cluster.url(0)).await;
+    let (requests, receiver) = mpsc::channel(1);
+    let mut answers = server.watch(receiver).await;
+    let mut next = async || {
+        tokio::time::timeout(PATIENCE, answers.message()).await.expect("in time").expect("a response").expect("one")
+    };
+    let put = async |key: &'static str| {
+        server.call(Call::Put(PutRequest { key: key.into(), ..Default::default() })).await.expect("a put")
+    };
+    for key in ["first", "second"] {
+        requests.send(creates(key.to_owned())).await.expect("room");
+        let answer = next().await;
+        assert!(answer.created, "{answer:?}");
+        for _ in 0..3 {
+            put("other").await;
+        }
+        let compaction = CompactionRequest { revision: server.revision().await, physical: true };
+        server.call(Call::Compact(compaction)).await.expect("a compaction");
+    }
+    for (id, key) in (0..).zip(["first", "second"]) {
+        put(key).await;
+        let answer = next().await;
+        assert_eq!((answer.watch_id, answer.canceled, answer.events.len()), (id, false, 1), "{answer:?}");
+    }
+}

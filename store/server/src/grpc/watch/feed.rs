@@ -47,7 +47,8 @@ fn encoded(engine: &Engine, slice: Slice, prev_kv_above: Option<i64>) -> Encoded
 impl Serving {
     /// Gives every watcher what is published now, and no more (W6); returns up to where that is.
     pub(super) async fn feed(&mut self) -> Result<i64, Gone> {
-        let to = self.published();
+        let (quiet, to) = self.bell.ask();
+        self.cursors.pass(quiet);
         if !self.is_decided() {
             self.scatter();
         }
