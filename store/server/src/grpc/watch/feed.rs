@@ -44,6 +44,18 @@ fn encoded(engine: &Engine, slice: Slice, prev_kv_above: Option<i64>) -> Encoded
     Some((events, slice.reached))
 }
 
+/// Whether what was before a slice's events is little and in memory: then a thread that may block would cost more than all else.
+fn is_at_hand(engine: &Engine, slice: &Slice) -> bool {
+    let mut bytes = 0;
+    slice.events.iter().filter(|told| !told.creates).all(|told| {
+        let Some(event) = told.with_before(|| engine.state.before_at_once(told.key(), told.at.main)) else {
+            return false;
+        };
+        bytes += event.len();
+        bytes <= 3 * SLICE_BYTES_MAX
+    })
+}
+
 impl Serving {
     /// Gives every watcher what is published now, and no more (W6); returns up to where that is.
     pub(super) async fn feed(&mut self) -> Result<i64, Gone> {
@@ -189,7 +201,9 @@ impl Serving {
         let recent = engine.recent(from, to, SLICE_BYTES_MAX, |key, is_deletion| wanted.matches(key, is_deletion));
         let prev_kv_above = watcher.prev_kv_above;
         match recent {
-            Some(slice) if prev_kv_above.is_none() || slice.events.is_empty() => Ok(encoded(engine, slice, None)),
+            Some(slice) if prev_kv_above.is_none() || is_at_hand(engine, &slice) => {
+                Ok(encoded(engine, slice, prev_kv_above))
+            }
             recent => {
                 let engine = engine.clone();
                 // Old changes and older values come from disk.
