@@ -53,6 +53,7 @@ const fn less(what: &'static str, unit: &'static str, of: fn(&Readings) -> f64) 
 const RATE: Figure = more("throughput", "/s", |r| r.per_second);
 const P50: Figure = less("p50", "ms", |r| r.p50);
 const P99: Figure = less("p99", "ms", |r| r.p99);
+const EVENT_P99: Figure = less("p99 from a write to its event", "ms", |r| r.event_p99);
 const RSS: Figure = less("RSS of the largest member", "MiB", |r| r.resident);
 const ANON: Figure = less("anonymous memory of the largest member", "MiB", |r| r.anonymous);
 const DELIVERED: Figure = more("events delivered", "/s", |r| r.per_second);
@@ -71,8 +72,8 @@ const MANY_CLIENTS: &[Figure] = &[must(RATE, 3.0), must(P99, 1.0 / 0.35)];
 const READS: &[Figure] = &[must(RATE, 2.5), P99];
 const SERIALIZABLE: &[Figure] = &[must(RATE, 2.0), P99];
 const LIST: &[Figure] = &[P50, must(RATE, 3.0)];
-const MIXED: &[Figure] =
-    &[must(RATE, 4.0), P99, must(less("p99 from a write to its event", "ms", |r| r.event_p99), 1.0 / 0.3)];
+const MIXED: &[Figure] = &[must(RATE, 4.0), P99, must(EVENT_P99, 1.0 / 0.3)];
+const WATCHED: &[Figure] = &[RATE, EVENT_P99];
 const LATENCY: &[Figure] = &[must(P50, 2.0), P99];
 const EVENTS: &[Figure] = &[DELIVERED, WRITES, P99];
 const MANY_EVENTS: &[Figure] = &[must(DELIVERED, 5.0), WRITES, P99];
@@ -97,10 +98,10 @@ fn timed(words: &str) -> String {
     format!("{words} --seconds {SECONDS} --total 1000000000")
 }
 
-fn fan_out(watchers: u32) -> String {
+fn fan_out(watchers: u32, value_bytes: u32) -> String {
     let connections = watchers.div_ceil(500).max(4);
     timed(&format!(
-        "fan-out --watchers {watchers} --rate 1000 --clients 32 --value-size 64 --connections {connections}"
+        "fan-out --watchers {watchers} --rate 1000 --clients 32 --value-size {value_bytes} --connections {connections}"
     ))
 }
 
@@ -122,7 +123,11 @@ pub(crate) fn scenarios() -> Vec<Scenario> {
         load("list-paged", 3, timed("list --page 500"), LIST),
         load("mixed-watchers/1000", 3, timed("mixed --clients 64 --watchers 1000"), MIXED),
         load("event-latency", 3, timed("watch"), LATENCY),
-        load("fan-out/10000", 3, fan_out(10_000), MANY_EVENTS),
+        load("fan-out/10000", 3, fan_out(10_000, 1024), MANY_EVENTS),
+        load("fan-out-64-bytes/10000", 3, fan_out(10_000, 64), MANY_EVENTS),
+        // As three kube-apiservers watch: a stream for each kind.
+        load("streams/300", 3, timed("put --clients 1 --watchers 300 --watchers-per-stream 1 --prev-kv"), WATCHED),
+        load("ranges/10000", 3, timed("put --clients 64 --watchers 10000 --watchers-per-stream 10000"), WATCHED),
         load("memory-after-puts/400000", 3, "put --clients 256 --total 400000 --seconds 300", MEMORY),
         load("memory-of-keys/1000000", 3, "put --prepare --key-space 1000000 --clients 64 --total 1000", MEMORY),
         Scenario {
@@ -155,7 +160,7 @@ pub(crate) fn scenarios() -> Vec<Scenario> {
         let words = format!("put --prepare --key-space {keys} --value-size 128 --clients 256");
         Scenario { long: keys > 1_000_000, ..load(format!("keys/{keys}"), 3, timed(&words), GROWTH) }
     }));
-    all.extend([1, 10, 100, 1000].map(|n| load(format!("watchers/{n}"), 3, fan_out(n), EVENTS)));
+    all.extend([1, 10, 100, 1000].map(|n| load(format!("watchers/{n}"), 3, fan_out(n, 64), EVENTS)));
     all.extend([1, 3, 5].map(|n| load(format!("members/{n}"), n, put(256), LOAD)));
     all
 }

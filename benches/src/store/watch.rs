@@ -23,7 +23,7 @@ pub(super) async fn run(load: &Arc<Load>, channel: &Channel, watched: &[Channel]
     let mut tasks = JoinSet::new();
     for (turn, channel) in watched.iter().cycle().enumerate().take(usize::from(watchers)) {
         let all = (load.keys.prefix().to_vec(), after_prefix(load.keys.prefix()));
-        let stream = tokio::time::timeout(OPERATION_MAX, watch_all(channel, turn, vec![all])).await;
+        let stream = tokio::time::timeout(OPERATION_MAX, watch_all(channel, turn, vec![all], false)).await;
         let stream = stream.context("a watch isn't established")??;
         tasks.spawn(watcher(Arc::clone(load), stream, written.subscribe()));
     }

@@ -67,7 +67,8 @@ impl Watchers {
                 break;
             }
             let ranges = (first..last).map(|number| range(u64::from(number)));
-            let stream = tokio::time::timeout(OPERATION_MAX, watch_all(channel, turn, ranges.collect())).await;
+            let stream =
+                tokio::time::timeout(OPERATION_MAX, watch_all(channel, turn, ranges.collect(), args.prev_kv)).await;
             let stream = stream.context("watches aren't established")??;
             reading.spawn(read(stream, origin, Arc::clone(&seen), stop.subscribe()));
             first = last;
@@ -100,9 +101,14 @@ impl Watchers {
 }
 
 /// Opens a stream, at the member whose turn it is if it is there, and watches each range on it.
-pub(super) async fn watch_all(channel: &Channel, turn: usize, ranges: Vec<(Vec<u8>, Vec<u8>)>) -> Result<Stream> {
+pub(super) async fn watch_all(
+    channel: &Channel,
+    turn: usize,
+    ranges: Vec<(Vec<u8>, Vec<u8>)>,
+    prev_kv: bool,
+) -> Result<Stream> {
     let count = ranges.len();
-    let mut ranges = ranges.into_iter().map(|(key, end)| Create { key, end });
+    let mut ranges = ranges.into_iter().map(|(key, end)| Create { key, end, prev_kv });
     let first = ranges.next().context("no range to watch")?;
     let mut stream = channel.caller(turn).watch(first).await?;
     // Each is answered before the next is asked for: no write may come before all are there.

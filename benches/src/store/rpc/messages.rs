@@ -94,6 +94,8 @@ pub(in crate::store) struct Create {
     pub(in crate::store) key: Vec<u8>,
     #[prost(bytes = "vec", tag = "2")]
     pub(in crate::store) end: Vec<u8>,
+    #[prost(bool, tag = "6")]
+    pub(in crate::store) prev_kv: bool,
 }
 
 /// What is asked of a stream of watchers.

@@ -16,7 +16,7 @@ fn ranges(keys: &[&str]) -> Vec<(Vec<u8>, Vec<u8>)> {
 /// Reads what such keys are answered with until that ends, or for a while; events seen.
 async fn counted(keys: &[&str]) -> (u64, Measured) {
     let channel = channel(&[member().await.0]);
-    let stream = watch_all(&channel, 0, ranges(keys)).await.expect("watchers");
+    let stream = watch_all(&channel, 0, ranges(keys), false).await.expect("watchers");
     let (stop, stopped) = watch::channel(false);
     let seen = Arc::new(AtomicU64::new(0));
     let reading = tokio::spawn(read(stream, Instant::now(), Arc::clone(&seen), stopped));
@@ -53,7 +53,7 @@ async fn no_watcher_is_missing_at_the_beginning() {
         (&["fail", "a"], "watch 1 isn't established: ResourceExhausted: too many"),
         (&["end", "a"], "watch 1 isn't established: the stream ended"),
     ] {
-        let error = watch_all(&channel, 0, ranges(keys)).await.err().expect(why);
+        let error = watch_all(&channel, 0, ranges(keys), false).await.err().expect(why);
         assert_eq!(format!("{error:#}"), why);
     }
 }
@@ -64,7 +64,7 @@ async fn streams_begin_with_the_member_whose_turn_it_is() {
     let channel = channel(&[a, b]);
     let mut streams = Vec::new();
     for (turn, expected) in [(0, (1, 0)), (2, (1, 0)), (1, (1, 1)), (3, (1, 1))] {
-        streams.push(watch_all(&channel, turn, ranges(&["a"])).await.expect("a watcher"));
+        streams.push(watch_all(&channel, turn, ranges(&["a"]), false).await.expect("a watcher"));
         assert_eq!((at_a.load(Ordering::Relaxed), at_b.load(Ordering::Relaxed)), expected, "turn {turn}");
     }
 }

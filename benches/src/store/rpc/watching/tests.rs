@@ -176,7 +176,7 @@ pub(in crate::store) fn channel(endpoints: &[String]) -> Channel {
 }
 
 fn create(key: &str, end: &str) -> Create {
-    Create { key: key.into(), end: end.into() }
+    Create { key: key.into(), end: end.into(), prev_kv: false }
 }
 
 async fn open(channel: &Channel, key: &str, end: &str) -> Result<Stream, Error> {
