@@ -216,6 +216,8 @@ fn prune(schema: Schema<'_>, merged: &mut Value, managers: &Managers, before: &S
     if before.is_empty() {
         return;
     }
-    let owned = managers.values().fold(Set::default(), |all, owned| all.union(&owned.set));
+    let mut owned = managers.values().fold(Set::default(), |all, owned| all.union(&owned.set));
+    // It holds the object's identity, which nobody owns, and must not go with its last owned label.
+    owned.below.entry("f:metadata".to_owned()).or_default().here = true;
     merge::remove(schema, merged, before, &owned);
 }
