@@ -17,7 +17,8 @@ fn annotation(object: &Value) -> Option<&str> {
     meta::string_map(object, "/metadata/annotations").find(|(key, _)| *key == ANNOTATION).map(|(_, text)| text)
 }
 
-/// As [`apply`]; kubectl may change what it applied before by itself, and its annotation is kept true.
+/// As [`apply`]; kubectl may change what it applied before by itself unless somebody has changed it since, and
+/// its annotation is kept true.
 ///
 /// # Errors
 /// See [`apply`].
@@ -35,7 +36,9 @@ pub fn apply_with_annotation(
         Ok(merged) => merged,
         Err(conflicts) => {
             let before: Value = serde_json::from_str(before).unwrap_or_default();
-            if let Some(left) = conflicts.except(&compare::fields(schema, &before)) {
+            let since = compare::objects(schema, &before, live);
+            let still_his = compare::fields(schema, &before).minus(&since.modified).minus(&since.removed);
+            if let Some(left) = conflicts.except(&still_his) {
                 return Err(left);
             }
             apply(schema, live, applied, managers, writer, true)?
