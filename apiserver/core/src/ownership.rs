@@ -181,6 +181,9 @@ pub fn apply(
         if now == *writer.manager { now } else { manager }
     };
     let mut after: Managers = managers.iter().map(|(manager, owned)| (same(manager.clone()), owned.clone())).collect();
+    if matches!(schema, Schema::CustomObject(_)) {
+        after.values_mut().for_each(|owned| follow_schema(schema, &mut owned.set));
+    }
     let owned = after.entry(writer.manager.clone()).or_default();
     let before = std::mem::replace(&mut owned.set, wanted);
     let mut merged = live.clone();
@@ -209,6 +212,21 @@ pub fn apply(
     }
     *managers = after;
     Ok(merged)
+}
+
+/// A definition may have made a map or list atomic: who owned a part of it owns it whole. Source: `typed/reconcile_schema.go`.
+fn follow_schema(schema: Schema<'_>, set: &mut Set) {
+    set.below.retain(|step, below| {
+        let inner = match step.strip_prefix("f:") {
+            Some(name) => schema.member(name).map(|member| member.schema),
+            None => schema.elements().map(|(element, _)| element),
+        };
+        match inner {
+            Some(inner) => follow_schema(inner, below),
+            None => set.here = true,
+        }
+        inner.is_some()
+    });
 }
 
 /// Removes what its author applied last time (`before`) and nobody owns now (O4).
