@@ -105,7 +105,7 @@ fn members(schema: Schema<'_>, old: Option<&Value>, new: Option<&Value>, differe
         let before = old.and_then(|old| old.get(name)).or_else(|| nothing(is_old));
         let now = new.and_then(|new| new.get(name)).or_else(|| nothing(is_new));
         let is_nothing = |value: Option<&Value>| value.is_some_and(|value| !value.is_object() && is_zero(value));
-        if before != now && !(is_nothing(before) && is_nothing(now)) {
+        if before != now && !(member.is_always_there && is_nothing(before) && is_nothing(now)) {
             descend(difference, format!("f:{name}"), |below| places(member.schema, before, now, below));
         }
     }
