@@ -121,12 +121,13 @@ impl Rule {
 
     /// Whether whoever has this rule has all that a single one of [`Self::breakdown`] gives.
     pub(in crate::authorization) fn covers(&self, single: &Rule) -> bool {
-        let names = self.names.is_empty() || (!single.names.is_empty() && has_all(&self.names, &single.names));
+        // Among names `*` is a name like any other.
+        let has_names = !single.names.is_empty() && single.names.iter().all(|name| has(&self.names, name));
         has_all(&self.verbs, &single.verbs)
             && has_all(&self.groups, &single.groups)
             && single.resources.iter().all(|resource| has_resource(&self.resources, resource))
             && single.urls.iter().all(|url| has_url(&self.urls, url))
-            && names
+            && (self.names.is_empty() || has_names)
     }
 }
 
