@@ -54,7 +54,8 @@ fn check_said(quota: &Value, resource: &Resource, pod: &Value) -> Result<(), Sta
         }
     }
     // What the pod says as a whole is enough.
-    if missing.is_empty() || meta::at(pod, "/spec/resources").is_some() {
+    let is_said = |side| meta::string_map(pod, side).next().is_some();
+    if missing.is_empty() || is_said("/spec/resources/requests") || is_said("/spec/resources/limits") {
         return Ok(());
     }
     let all: Vec<String> = missing.iter().map(|(name, who)| format!("{name} for: {}", who.join(","))).collect();
