@@ -89,8 +89,7 @@ pub(crate) fn prepare_update(
 ) -> Result<(), Status> {
     let (resource, part) = (target.resource, part(target));
     let said = if part == Part::Main { said(old, new) } else { None };
-    let prepared = lifecycle::prepare_update(resource, part, old, new);
-    target.complete(prepared, Some(old), new)?;
+    complete(target, old, new)?;
     if let Some(known) = meta::at(old, "/metadata/managedFields") {
         meta::set(new, "managedFields", known.clone());
     }
@@ -116,6 +115,14 @@ pub(crate) fn prepare_update(
         (None, _) => {}
     }
     Ok(())
+}
+
+/// Completes and checks a new version.
+fn complete(target: &Target, old: &Value, new: &mut Value) -> Result<(), Status> {
+    // Before generations are counted: to leave out what has its default is no change.
+    target.custom.iter().for_each(|custom| custom.fill(new));
+    let prepared = lifecycle::prepare_update(target.resource, part(target), old, new);
+    target.complete(prepared, Some(old), new)
 }
 
 fn note(difference: &Difference, writer: Writer<'_>, new: &mut Value) {
@@ -239,8 +246,7 @@ async fn change(
     };
     let prepare = |old: &Value, new: &mut Value, _| {
         let owners = meta::take(new, "/metadata/managedFields");
-        let prepared = lifecycle::prepare_update(resource, part(target), old, new);
-        target.complete(prepared, Some(old), new)?;
+        complete(target, old, new)?;
         kinds::stamp(resource, old, new, writer.now);
         if let Some(owners) = owners {
             meta::set(new, "managedFields", owners);
