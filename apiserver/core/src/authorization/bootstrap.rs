@@ -137,7 +137,7 @@ pub fn completed(found: &Value, wanted: &Value) -> Option<Value> {
         meta::items(wanted, "/subjects").iter().filter(|subject| !is_there(subject)).cloned().collect()
     } else {
         let own = Rule::all_of(found);
-        let lacks = |rule: &Rule| rule.breakdown().iter().any(|one| !own.iter().any(|known| known.covers(one)));
+        let lacks = |rule: &Rule| rule.breakdown().any(|one| !own.iter().any(|known| known.covers(&one)));
         Rule::all_of(wanted).iter().filter(|rule| lacks(rule)).map(Rule::to_json).collect()
     };
     if missing.is_empty() {

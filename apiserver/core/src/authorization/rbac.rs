@@ -72,6 +72,11 @@ pub struct Policy {
     bindings: HashMap<String, Bindings>,
 }
 
+/// Rights that are looked at when roles are given away. The next counts as lacking: a role of more takes the right to `escalate`.
+const SINGLE_RULES_MAX: usize = 100_000;
+/// Lacking rights that are told.
+const TOLD_MAX: usize = 1_000;
+
 /// A rule that a user has, and from whom.
 struct Held<'a> {
     rule: &'a Rule,
@@ -155,8 +160,13 @@ impl Policy {
     /// What rules would give that a user doesn't have himself in the namespace (R2); nothing: he may give them away.
     pub fn uncovered(&self, user: &User, namespace: &str, given: &[Rule]) -> Vec<Rule> {
         let own = self.rules_for(user, namespace);
-        let single = given.iter().flat_map(Rule::breakdown);
-        rule::compact(single.filter(|one| !own.iter().any(|rule| rule.covers(one))))
+        let lacks = |one: &Rule| !own.iter().any(|rule| rule.covers(one));
+        let mut single = given.iter().filter(|whole| lacks(whole)).flat_map(Rule::breakdown);
+        let mut lacking: Vec<Rule> = single.by_ref().take(SINGLE_RULES_MAX).filter(lacks).take(TOLD_MAX).collect();
+        if lacking.is_empty() {
+            lacking.extend(single.next());
+        }
+        rule::compact(lacking.into_iter())
     }
 }
 

@@ -95,38 +95,33 @@ impl Rule {
     }
 
     /// The same in rules of one verb, group, resource and name, or of one verb and path each.
-    pub fn breakdown(&self) -> Vec<Rule> {
-        let mut out = Vec::new();
-        let names: Vec<Vec<String>> =
-            if self.names.is_empty() { vec![Vec::new()] } else { self.names.iter().map(|n| vec![n.clone()]).collect() };
-        for verb in &self.verbs {
-            let verbs = vec![verb.clone()];
-            out.extend(self.urls.iter().map(|url| Rule {
-                verbs: verbs.clone(),
-                urls: vec![url.clone()],
-                ..Rule::default()
-            }));
-            for (group, resource) in self.groups.iter().flat_map(|g| self.resources.iter().map(move |r| (g, r))) {
-                out.extend(names.iter().map(|names| Rule {
-                    verbs: verbs.clone(),
+    pub fn breakdown(&self) -> impl Iterator<Item = Rule> {
+        // One at a time: a rule of a few KiB has billions.
+        self.verbs.iter().flat_map(move |verb| {
+            let of_verb = move || Rule { verbs: vec![verb.clone()], ..Rule::default() };
+            let of_paths = self.urls.iter().map(move |url| Rule { urls: vec![url.clone()], ..of_verb() });
+            let kinds =
+                self.groups.iter().flat_map(|group| self.resources.iter().map(move |resource| (group, resource)));
+            of_paths.chain(kinds.flat_map(move |(group, resource)| {
+                let names = self.names.chunks(1).chain(self.names.is_empty().then_some(&[][..]));
+                names.map(move |names| Rule {
                     groups: vec![group.clone()],
                     resources: vec![resource.clone()],
-                    names: names.clone(),
-                    urls: Vec::new(),
-                }));
-            }
-        }
-        out
+                    names: names.to_vec(),
+                    ..of_verb()
+                })
+            }))
+        })
     }
 
-    /// Whether whoever has this rule has all that a single one of [`Self::breakdown`] gives.
-    pub(in crate::authorization) fn covers(&self, single: &Rule) -> bool {
+    /// Whether whoever has this rule has all that another gives.
+    pub(in crate::authorization) fn covers(&self, other: &Rule) -> bool {
         // Among names `*` is a name like any other.
-        let has_names = !single.names.is_empty() && single.names.iter().all(|name| has(&self.names, name));
-        has_all(&self.verbs, &single.verbs)
-            && has_all(&self.groups, &single.groups)
-            && single.resources.iter().all(|resource| has_resource(&self.resources, resource))
-            && single.urls.iter().all(|url| has_url(&self.urls, url))
+        let has_names = !other.names.is_empty() && other.names.iter().all(|name| has(&self.names, name));
+        has_all(&self.verbs, &other.verbs)
+            && has_all(&self.groups, &other.groups)
+            && other.resources.iter().all(|resource| has_resource(&self.resources, resource))
+            && other.urls.iter().all(|url| has_url(&self.urls, url))
             && (self.names.is_empty() || has_names)
     }
 }

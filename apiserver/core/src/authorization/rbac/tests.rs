@@ -85,3 +85,11 @@ fn nobody_gives_away_what_he_has_not() {
     let paths = json!([{"verbs": ["get"], "nonResourceURLs": ["/logs/x", "/*"]}]);
     assert_eq!(uncovered(paths), [r#"{NonResourceURLs:["/*"], Verbs:["get"]}"#]);
 }
+
+#[test]
+fn a_rule_of_a_billion_rights_is_refused_without_listing_them() {
+    let many: Vec<String> = (0..1000).map(|number| number.to_string()).collect();
+    let role = json!({"rules": [{"verbs": many, "apiGroups": many, "resources": many}]});
+    let missing = policy().uncovered(&User::authenticated("eve", ["dev".to_owned()]), "", &Rule::all_of(&role));
+    assert_eq!(missing.len(), TOLD_MAX);
+}
