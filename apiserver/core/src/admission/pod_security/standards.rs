@@ -75,14 +75,18 @@ fn has_own_users(demand: Demand, spec: &Value) -> bool {
     demand.minor >= 35 && spec["hostUsers"] == false
 }
 
-fn se_linux(spec: &Value) -> Option<String> {
-    const TYPES: [&str; 4] = ["container_t", "container_init_t", "container_kvm_t", "container_engine_t"];
-    fn forbidden<'a>(part: &'a Value, field: &str) -> Option<&'a str> {
-        let word = part["securityContext"]["seLinuxOptions"][field].as_str().filter(|word| !word.is_empty());
-        word.filter(|word| field != "type" || !TYPES.contains(word))
+fn se_linux(spec: &Value, demand: Demand) -> Option<String> {
+    fn forbidden<'a>(part: &'a Value, field: &str, demand: Demand) -> Option<&'a str> {
+        match (field, part["securityContext"]["seLinuxOptions"][field].as_str()?) {
+            (_, "") | ("type", "container_t" | "container_init_t" | "container_kvm_t") => None,
+            ("type", "container_engine_t") if demand.minor >= 31 => None,
+            (_, word) => Some(word),
+        }
     }
-    let setters = setters(spec, |part| ["type", "user", "role"].iter().any(|field| forbidden(part, field).is_some()))?;
-    let all = |field| BTreeSet::from_iter(containers(spec).chain([spec]).filter_map(|part| forbidden(part, field)));
+    let setters =
+        setters(spec, |part| ["type", "user", "role"].iter().any(|field| forbidden(part, field, demand).is_some()))?;
+    let all =
+        |field| BTreeSet::from_iter(containers(spec).chain([spec]).filter_map(|part| forbidden(part, field, demand)));
     let fixed = ["user", "role"].into_iter().filter(|field| !all(field).is_empty());
     let what: Vec<_> =
         who("type", all("type")).into_iter().chain(fixed.map(|field| format!("{field} may not be set"))).collect();
@@ -123,19 +127,20 @@ const CAPABILITIES: [&str; 13] = [
     "SYS_CHROOT",
 ];
 
-const SYSCTLS: [&str; 12] = [
-    "kernel.shm_rmid_forced",
-    "net.ipv4.ip_local_port_range",
-    "net.ipv4.tcp_syncookies",
-    "net.ipv4.ping_group_range",
-    "net.ipv4.ip_unprivileged_port_start",
-    "net.ipv4.ip_local_reserved_ports",
-    "net.ipv4.tcp_keepalive_time",
-    "net.ipv4.tcp_fin_timeout",
-    "net.ipv4.tcp_keepalive_intvl",
-    "net.ipv4.tcp_keepalive_probes",
-    "net.ipv4.tcp_rmem",
-    "net.ipv4.tcp_wmem",
+/// Each with the minor version that first allowed it.
+const SYSCTLS: [(&str, u32); 12] = [
+    ("kernel.shm_rmid_forced", 0),
+    ("net.ipv4.ip_local_port_range", 0),
+    ("net.ipv4.tcp_syncookies", 0),
+    ("net.ipv4.ping_group_range", 0),
+    ("net.ipv4.ip_unprivileged_port_start", 0),
+    ("net.ipv4.ip_local_reserved_ports", 27),
+    ("net.ipv4.tcp_keepalive_time", 29),
+    ("net.ipv4.tcp_fin_timeout", 29),
+    ("net.ipv4.tcp_keepalive_intvl", 29),
+    ("net.ipv4.tcp_keepalive_probes", 29),
+    ("net.ipv4.tcp_rmem", 32),
+    ("net.ipv4.tcp_wmem", 32),
 ];
 
 fn baseline(spec: &Value, demand: Demand, tell: &mut impl FnMut(&str, Option<String>)) {
@@ -176,7 +181,7 @@ fn baseline(spec: &Value, demand: Demand, tell: &mut impl FnMut(&str, Option<Str
     let unmasked = those(spec, |container| !matches!(text(container, &context("procMount")), "" | "Default"));
     let unmasked = unmasked.filter(|_| demand.level == Level::Restricted || !has_own_users(demand, spec));
     tell("procMount", unmasked.map(|who| format!("{who} must not set securityContext.procMount to \"Unmasked\"")));
-    tell("seLinuxOptions", se_linux(spec));
+    tell("seLinuxOptions", se_linux(spec, demand));
     if !restricts(demand, spec, 19) {
         let is_unconfined = |value: &Value| text(value, &context("seccompProfile/type")) == "Unconfined";
         let open = setters(spec, is_unconfined);
@@ -184,7 +189,8 @@ fn baseline(spec: &Value, demand: Demand, tell: &mut impl FnMut(&str, Option<Str
         tell("seccompProfile", open.map(|who| format!("{who} {why}")));
     }
     let sysctls = items(spec, "/securityContext/sysctls").iter().map(|sysctl| text(sysctl, "/name"));
-    let forbidden: Vec<&str> = sysctls.filter(|name| !SYSCTLS.contains(name)).collect();
+    let is_safe = |name: &str| SYSCTLS.iter().any(|(safe, since)| *safe == name && demand.minor >= *since);
+    let forbidden: Vec<&str> = sysctls.filter(|name| !is_safe(name)).collect();
     tell("forbidden sysctls", (!forbidden.is_empty()).then(|| forbidden.join(", ")));
     let is_host_process = |value: &Value| is(value, &context("windowsOptions/hostProcess"), true);
     let hosts = setters(spec, is_host_process);
