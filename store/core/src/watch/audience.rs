@@ -1,85 +1,86 @@
 //! Who watches what.
 //!
 //! Problem. Of many watchers most don't care for a change, and to ask each of them costs as much as to tell one.
-//! Idea.    Of ranges that don't overlap, only the last that begins at or before a key can hold it. So ranges lie in layers, each
-//!          in the first where it overlaps none, and a change costs one search a layer. Keys and prefixes take about as many layers
-//!          as they are nested deep; ranges that all overlap take one each.
-
-use std::collections::BTreeMap;
-use std::ops::Bound::{Included, Unbounded};
+//! Idea.    Ranges are kept in an interval tree, as by etcd: a change finds those that hold its key.
+//!
+//! Source: etcd `server/storage/mvcc/watcher_group.go`.
 
 use bytes::Bytes;
+use rb_interval_map::{Interval, IntervalMap};
 
-use crate::mvcc::in_range;
-
-/// Ranges that don't overlap, by their first keys.
-#[derive(Debug, Default)]
-struct Layer(BTreeMap<Bytes, Watched>);
-
-#[derive(Debug)]
-struct Watched {
-    range_end: Bytes,
-    watchers: Vec<i64>,
+/// A place between keys.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+struct Edge {
+    /// Behind all keys.
+    is_end: bool,
+    key: Bytes,
+    /// Right behind the key, and not before it.
+    is_behind: bool,
 }
 
-impl Layer {
-    fn holding(&self, key: &[u8]) -> Option<&Watched> {
-        let (first, watched) = self.0.range::<[u8], _>((Unbounded, Included(key))).next_back()?;
-        in_range(key, first, &watched.range_end).then_some(watched)
+impl Edge {
+    fn before(key: &Bytes) -> Self {
+        Self { is_end: false, key: key.clone(), is_behind: false }
     }
 
-    fn has_room(&self, key: &Bytes, range_end: &Bytes) -> bool {
-        let next = self.0.range::<Bytes, _>(key..).next();
-        self.holding(key).is_none() && next.is_none_or(|(first, _)| !in_range(first, key, range_end))
+    fn behind(key: &Bytes) -> Self {
+        Self { is_behind: true, ..Self::before(key) }
     }
 
-    fn watchers(&mut self, key: &Bytes, range_end: &Bytes) -> Option<&mut Vec<i64>> {
-        self.0.get_mut(key).filter(|watched| watched.range_end == range_end).map(|watched| &mut watched.watchers)
+    /// The end of etcd's range of a key and an end.
+    fn of(key: &Bytes, range_end: &Bytes) -> Self {
+        match range_end.as_ref() {
+            b"" => Self::behind(key),
+            b"\0" => Self { is_end: true, key: Bytes::new(), is_behind: false },
+            _ => Self::before(range_end),
+        }
     }
 }
 
 /// Watchers by their ranges.
 #[derive(Debug, Default)]
 pub struct Audience {
-    layers: Vec<Layer>,
+    ranges: IntervalMap<Edge, Vec<i64>>,
 }
 
 impl Audience {
-    /// A watcher comes, which watches etcd's range of `key` and `range_end`; not an empty one.
+    /// A watcher comes, which watches etcd's range of `key` and `range_end`.
+    ///
+    /// # Panics
+    /// If the range is empty: who asks for one is refused.
     pub fn add(&mut self, key: &Bytes, range_end: &Bytes, watcher: i64) {
-        if let Some(same) = self.layers.iter_mut().find_map(|layer| layer.watchers(key, range_end)) {
-            return same.push(watcher);
-        }
-        let watched = Watched { range_end: range_end.clone(), watchers: vec![watcher] };
-        match self.layers.iter_mut().find(|layer| layer.has_room(key, range_end)) {
-            Some(layer) => drop(layer.0.insert(key.clone(), watched)),
-            None => self.layers.push(Layer([(key.clone(), watched)].into())),
+        let range = Interval::new(Edge::before(key), Edge::of(key, range_end));
+        match self.ranges.get_mut(&range) {
+            Some(same) => same.push(watcher),
+            None => drop(self.ranges.insert(range, vec![watcher])),
         }
     }
 
     /// The same watcher goes.
     pub fn remove(&mut self, key: &Bytes, range_end: &Bytes, watcher: i64) {
-        self.layers.retain_mut(|layer| {
-            let Some(same) = layer.watchers(key, range_end) else { return true };
-            same.retain(|other| *other != watcher);
-            if same.is_empty() {
-                layer.0.remove(key);
-            }
-            !layer.0.is_empty()
-        });
+        let range = Interval::new(Edge::before(key), Edge::of(key, range_end));
+        let Some(same) = self.ranges.get_mut(&range) else { return };
+        same.retain(|other| *other != watcher);
+        if same.is_empty() {
+            self.ranges.remove(&range);
+        }
     }
 
     /// Who watches a key: those of one range together, in no order.
-    pub fn of<'a>(&'a self, key: &[u8], mut each: impl FnMut(&'a [i64])) {
-        self.layers.iter().filter_map(|layer| layer.holding(key)).for_each(|watched| each(&watched.watchers));
+    pub fn of<'a>(&'a self, key: &Bytes, mut each: impl FnMut(&'a [i64])) {
+        let range = Interval::new(Edge::before(key), Edge::behind(key));
+        self.ranges.find_all_overlap(&range).into_iter().for_each(|(_, watchers)| each(watchers));
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use std::collections::BTreeMap;
+
     use proptest::prelude::*;
 
     use super::*;
+    use crate::mvcc::in_range;
 
     fn key() -> impl Strategy<Value = Bytes> {
         proptest::collection::vec(0u8..3, 1..4).prop_map(Bytes::from)
@@ -88,17 +89,6 @@ mod tests {
     fn range() -> impl Strategy<Value = (Bytes, Bytes)> {
         let end = prop_oneof![Just(Bytes::new()), Just(Bytes::from_static(b"\0")), key()];
         (key(), end).prop_filter("not empty", |(key, end)| end.is_empty() || end == "\0" || key < end)
-    }
-
-    #[test]
-    fn ten_thousand_keys_below_their_prefixes_take_two_searches() {
-        let mut audience = Audience::default();
-        for watcher in 0..10_000 {
-            let kind = watcher % 100;
-            audience.add(&format!("/{kind}/{watcher}").into(), &Bytes::new(), watcher);
-            audience.add(&format!("/{kind}/").into(), &format!("/{kind}0").into(), -watcher - 1);
-        }
-        assert_eq!(audience.layers.len(), 2);
     }
 
     proptest! {

@@ -112,7 +112,7 @@ impl<B: Clone> Bells<B> {
     }
 
     /// Takes revision and key of each change up to `to`, in order; returns the bells to ring.
-    pub fn publish<'a>(&mut self, changes: impl IntoIterator<Item = (i64, &'a [u8])>, to: i64) -> Vec<B> {
+    pub fn publish<'a>(&mut self, changes: impl IntoIterator<Item = (i64, &'a Bytes)>, to: i64) -> Vec<B> {
         let (mut bells, mut ranges) = (Vec::new(), BTreeSet::new());
         for (revision, key) in changes {
             self.audience.of(key, |numbers| {
@@ -150,15 +150,18 @@ mod tests {
             bells.watch(stream, &key.into(), &KEY_ALONE);
             stream
         });
-        assert_eq!(bells.publish([(2, &b"lease"[..]), (3, b"pod"), (4, b"pod")], 4), ["pod"]);
-        assert!(bells.publish([(5, &b"pod"[..])], 5).is_empty(), "it is awake");
+        assert_eq!(
+            bells.publish([(2, &Bytes::from("lease")), (3, &Bytes::from("pod")), (4, &Bytes::from("pod"))], 4),
+            ["pod"]
+        );
+        assert!(bells.publish([(5, &Bytes::from("pod"))], 5).is_empty(), "it is awake");
         assert_eq!(
             [pods, nodes].map(|stream| bells.ask(stream)),
             [Quiet { after: 1, to: 2 }, Quiet { after: 1, to: 5 }]
         );
         bells.close(pods);
         bells.unwatch(nodes, &"node".into(), &KEY_ALONE);
-        assert!(bells.publish([(6, &b"pod"[..]), (6, b"node")], 6).is_empty());
+        assert!(bells.publish([(6, &Bytes::from("pod")), (6, &Bytes::from("node"))], 6).is_empty());
     }
 
     #[derive(Debug, Clone, Copy)]
@@ -190,7 +193,7 @@ mod tests {
                     assert_eq!(due(&history, watcher), before, "B1");
                 });
                 match act {
-                    Act::Put => is_rung |= !bells.publish([(published + 1, &key[..])], published + 1).is_empty(),
+                    Act::Put => is_rung |= !bells.publish([(published + 1, &key)], published + 1).is_empty(),
                     Act::PutBySnapshot => is_rung |= !bells.publish_unseen(published + 1).is_empty(),
                     Act::Watch => {
                         pass(bells.watch(stream, &key, &KEY_ALONE));

@@ -16,7 +16,7 @@ impl Engine {
         let kept = self.ring.read().kept().clone();
         let told: Vec<_> = changes.into_iter().map(|change| Arc::new(Told::new(change, &kept))).collect();
         let tell = || {
-            let bells = self.bells.lock().publish(told.iter().map(|told| (told.at.main, &told.key()[..])), revision);
+            let bells = self.bells.lock().publish(told.iter().map(|told| (told.at.main, told.key())), revision);
             bells.iter().for_each(|bell| bell.notify_one());
             self.revision.send_if_modified(|now| std::mem::replace(now, revision) != revision);
         };
