@@ -13,7 +13,8 @@
 //!       revision is never split over two slices.
 //!   W2  A cursor behind the compacted revision ends, and isn't given anything more.
 //!   W3  Progress is told only when the watcher has been given all up to it, and no more.
-//! Checked by: models/src/watch.rs, with compaction, snapshots and clients that go on elsewhere.
+//! Checked by: models/src/watch.rs, with compaction, snapshots and clients that go on elsewhere; [`Bells`] only by its
+//! own property test.
 //! Source: etcd `server/storage/mvcc/watchable_store.go`.
 
 mod audience;
