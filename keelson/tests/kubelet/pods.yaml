@@ -870,13 +870,13 @@ resized:
   - 'kubectl patch pod resized --subresource=resize -p {"spec":{"containers":[{"name":"c","resources":{"limits":{"memory":"96Mi"}}}]}}'
   - restartCount = 1 & c/ready = true
 # Now and then kubelet removes an evicted pod's container before it has read the exit, and tells of a lost one. These two are
-# recorded from runs in which it didn't.
+# recorded from runs in which it didn't. They write in the background: a shell runs its trap only when its command has ended.
 overflowing:
   volumes: [{name: v, emptyDir: {sizeLimit: 1Mi}}]
-  containers: [{run: "trap 'exit 1' TERM; seq 999999 > /v/a; sleep 999 & wait", volumeMounts: [{name: v, mountPath: /v}]}]
+  containers: [{run: "trap 'exit 1' TERM; seq 999999 > /v/a & sleep 999 & wait", volumeMounts: [{name: v, mountPath: /v}]}]
   steps: [Evicted & c/state/terminated]
 writing:
-  containers: [{run: "trap 'exit 1' TERM; seq 999999 > /a; sleep 999 & wait", resources: {limits: {ephemeral-storage: 1Mi}}}]
+  containers: [{run: "trap 'exit 1' TERM; seq 999999 > /a & sleep 999 & wait", resources: {limits: {ephemeral-storage: 1Mi}}}]
   steps: [Evicted & c/state/terminated]
 resized-too-small:
   containers: [{run: "a=$(seq 1500000); echo full; WAIT", resources: {limits: {memory: 128Mi}, requests: {memory: 1Mi}}}]
