@@ -37,6 +37,11 @@ struct Places {
     cargo: std::ffi::OsString,
 }
 
+/// Where the targets are built.
+pub(crate) fn target_dir(cache: &Path) -> PathBuf {
+    cache.join("fuzz/target")
+}
+
 /// Builds the targets and runs them.
 ///
 /// # Errors
@@ -47,7 +52,7 @@ pub(crate) fn run(root: &Path, cache: &Path, plan: &Plan<'_>) -> Result<()> {
     let targets = targets(&places, plan)?;
     let begun = Instant::now();
     println!("== fuzzing: building {} targets", targets.len());
-    let programs = build(&places, plan)?;
+    let programs = build(root, &places, &target_dir(cache), plan)?;
     println!("== fuzzing: built after {:.0} s", begun.elapsed().as_secs_f64());
     let mut failed = Vec::new();
     for some in targets.chunks(AT_ONCE) {
@@ -84,21 +89,24 @@ fn targets(places: &Places, plan: &Plan<'_>) -> Result<Vec<String>> {
 }
 
 /// Builds by cargo-fuzz, without a sanitizer: there is no unsafe code to look at, and stable Rust has none.
-fn build(places: &Places, plan: &Plan<'_>) -> Result<PathBuf> {
+fn build(root: &Path, places: &Places, built: &Path, plan: &Plan<'_>) -> Result<PathBuf> {
     let tools = places.cache.join("tools");
-    let built = places.cache.join("target");
     if !tools.join("bin/cargo-fuzz").exists() {
         let mut install = Command::new(&places.cargo);
         install.args(["install", "cargo-fuzz", "--locked", "--version", CARGO_FUZZ, "--root"]).arg(&tools);
         must(install.env("CARGO_TARGET_DIR", places.cache.join("tools-target")))?;
     }
+    // Cargo knows the cores by their absolute paths, as they lie outside this workspace: each checkout would have its own builds.
+    let checkout = places.cache.join("checkout");
+    must(Command::new("ln").arg("-sfn").arg(root).arg(&checkout))?;
     let mut build = Command::new(tools.join("bin/cargo-fuzz"));
-    build.args(["fuzz", "build", "--sanitizer=none", "--fuzz-dir"]).arg(&places.fuzz).arg("--target-dir").arg(&built);
+    build.args(["fuzz", "build", "--sanitizer=none", "--fuzz-dir"]).arg(checkout.join("fuzz"));
+    build.arg("--target-dir").arg(built);
     if plan.mutant {
         build.args(["--features", "mutant"]);
     }
     must(build.current_dir(&places.fuzz).env_remove("CARGO_TARGET_DIR"))?;
-    let triple = std::fs::read_dir(&built)?.filter_map(Result::ok).map(|entry| entry.path().join("release"));
+    let triple = std::fs::read_dir(built)?.filter_map(Result::ok).map(|entry| entry.path().join("release"));
     let found = triple.into_iter().find(|folder| folder.join("peers").exists());
     found.with_context(|| format!("cargo-fuzz built nothing in {}", built.display()))
 }

@@ -9,6 +9,7 @@ mod instructions;
 mod interop;
 mod kubernetes;
 mod layout;
+mod reuse;
 mod stages;
 mod test;
 mod tidy;

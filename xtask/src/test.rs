@@ -14,6 +14,7 @@ use std::time::Instant;
 use anyhow::{Context as _, Result, bail, ensure};
 use serde_json::Value;
 
+use crate::reuse::Builds;
 use crate::{
     cache_dir, cargo, cargo_command, cargo_with, etcds_tests, fuzz, install, instructions, must, root,
     rust_clients_tests, target_dir, tidy,
@@ -41,11 +42,17 @@ pub(crate) fn all() -> Result<()> {
         println!("== left out: Kubernetes' own controllers over the API, which take micromamba or conda to fetch");
         &["--skip", "upstream::kubernetes_own"]
     };
-    let clusters = build_suites()?.into_iter().find(Suite::runs_clusters).context("no tests of clusters were built")?;
+    let builds = Builds { root: root(), folders: vec![target_dir(), fuzz::target_dir(&cache_dir())] };
+    println!("== {} files and folders have changed since the last run", builds.adopt()?);
+    let suites = build_suites();
+    // Already now: a run that is broken off keeps most of what it built.
+    builds.note()?;
+    let clusters = suites?.into_iter().find(Suite::runs_clusters).context("no tests of clusters were built")?;
+    println!("== built after {:.0} s", begun.elapsed().as_secs_f64());
     let lanes = [Lane::start("parts", 0)?, Lane::start("computing", 19)?];
     let outcome = each([clusters.run(left_out)].into_iter().chain(lanes.into_iter().map(Lane::finish)));
     println!("== all: {:.0} s", begun.elapsed().as_secs_f64());
-    outcome
+    each([outcome, builds.note()])
 }
 
 /// The integration tests of all other crates, and others' tests of the store.

@@ -37,7 +37,8 @@ pub(crate) fn etcd_client(root: &Path, cache: &Path, keelson: &Path) -> Result<(
     remove(&work)?;
     std::fs::create_dir_all(&work).with_context(|| format!("making {}", work.display()))?;
     let source = work.join("source");
-    must(Command::new("cp").arg("-r").arg(&packaged).arg(&source))?;
+    // With their times, by which cargo sees that it has built them before.
+    must(Command::new("cp").arg("-a").arg(&packaged).arg(&source))?;
     let built = cache.join("interop/etcd-client-target");
     println!("== the tests of {}", name.display());
     must(
