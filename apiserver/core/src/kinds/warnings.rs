@@ -4,6 +4,7 @@
 
 mod cluster;
 mod files;
+mod key_pair;
 mod template;
 
 use api::names;
@@ -95,17 +96,9 @@ pub fn of(resource: &Resource, old: &Value, new: &Value) -> Vec<String> {
             }
         }
         ("", "secrets") if new["type"] == "kubernetes.io/tls" => {
-            let is_pem = |key: &str| {
-                STANDARD
-                    .decode(new["data"][key].as_str().unwrap_or(""))
-                    .is_ok_and(|text| memchr::memmem::find(&text, b"-----BEGIN ").is_some())
-            };
-            out.extend(
-                [("tls.crt", "certificate"), ("tls.key", "key")]
-                    .iter()
-                    .find(|(key, _)| !is_pem(key))
-                    .map(|(_, what)| format!("tls: failed to find any PEM data in {what} input")),
-            );
+            let [certificate, key] =
+                ["/data/tls.crt", "/data/tls.key"].map(|place| STANDARD.decode(text(new, place)).unwrap_or_default());
+            out.extend(key_pair::check(&certificate, &key).err());
         }
         ("apps", "statefulsets") if new["spec"]["revisionHistoryLimit"].as_i64().is_some_and(i64::is_negative) => {
             out.push("spec.revisionHistoryLimit: a negative value retains all historical revisions; a value >= 0 is recommended".to_owned());

@@ -60,6 +60,11 @@ fn odd_requests_are_read_alike() {
 }
 
 #[test]
+fn keys_are_held_against_certificates_alike() {
+    converse("keys", 0);
+}
+
+#[test]
 fn kinds_behave_alike() {
     converse("kinds", 7);
 }
