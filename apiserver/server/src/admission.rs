@@ -412,7 +412,7 @@ async fn fetch(app: &App, group: &str, resource: &str, namespace: &str, name: &s
 const LASTING: [&str; 3] = ["default", "kube-system", "kube-public"];
 
 /// Refuses a deletion that its author may not make.
-pub(crate) async fn check_delete(app: &App, user: &User, target: &Target) -> Result<(), Status> {
+pub(crate) fn check_delete(app: &App, user: &User, target: &Target, object: &Value) -> Result<(), Status> {
     if (target.resource.group, target.resource.name) == ("", "namespaces") && LASTING.contains(&target.name()) {
         return Err(Status::forbidden("", "namespaces", target.name(), "this namespace may not be deleted"));
     }
@@ -420,6 +420,5 @@ pub(crate) async fn check_delete(app: &App, user: &User, target: &Target) -> Res
         priority::check_class(target.name(), &Value::Null, std::iter::empty())?;
     }
     let Some(node) = node::name_of(user).filter(|_| app.admits(Plugin::NodeRestriction)) else { return Ok(()) };
-    let found = app.storage.get(&target.key()).await.map_err(storage_status)?.ok_or_else(|| target.not_found())?;
-    node_restriction::delete(node, target.resource, &read::decode(target.resource, &found)?)
+    node_restriction::delete(node, target.resource, object)
 }

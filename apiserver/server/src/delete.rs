@@ -48,14 +48,7 @@ async fn remove_for(
     target: &Target,
     options: &DeleteOptions,
 ) -> Result<(Value, bool), Status> {
-    admission::check_delete(app, &call.user, target).await?;
-    if let Some(judges) = Judges::of(app, call, target, "DELETE") {
-        let found = app.storage.get(&target.key()).await.map_err(storage_status)?.ok_or_else(|| target.not_found())?;
-        let old = conversion::decode(app, target, &found).await?;
-        judges.mutate(&old, &mut Value::Null).await?;
-        judges.validate(&old, &Value::Null).await?;
-    }
-    let removed = remove(app, target, options).await?;
+    let removed = remove_by(app, Some(call), target, options).await?;
     if target.resource.group == definitions::GROUP {
         tokio::spawn(definitions::end(app.clone(), target.name().to_owned()));
     }
@@ -72,14 +65,43 @@ fn delete_options(call: &Call, target: &Target) -> Result<DeleteOptions, Status>
     Ok(options)
 }
 
-/// Deletes an object or marks it; returns it, and whether it is gone.
+/// What a deletion does to an object as it is now, if all who have a say in a user's `call` agree to that.
+async fn decide(
+    app: &Arc<App>,
+    call: Option<&Call>,
+    target: &Target,
+    options: &DeleteOptions,
+    old: &Value,
+) -> Result<Deletion, Status> {
+    call.iter().try_for_each(|call| admission::check_delete(app, &call.user, target, old))?;
+    let deletion = lifecycle::decide_delete(target.resource, options, &moment(), old)?;
+    // To that they have agreed already.
+    let is_pending = deletion == Deletion::Nothing && meta::deletion_grace(old).is_some_and(i64::is_positive);
+    if let Some(judges) = call.filter(|_| !is_pending).and_then(|call| Judges::of(app, call, target, "DELETE")) {
+        judges.mutate(old, &mut Value::Null).await?;
+        judges.validate(old, &Value::Null).await?;
+    }
+    Ok(deletion)
+}
+
+/// Deletes an object or marks it, and asks nobody; returns it, and whether it is gone.
 pub(crate) async fn remove(app: &Arc<App>, target: &Target, options: &DeleteOptions) -> Result<(Value, bool), Status> {
+    remove_by(app, None, target, options).await
+}
+
+/// The version that is deleted is the one that was judged: if another comes between, that is judged anew.
+async fn remove_by(
+    app: &Arc<App>,
+    call: Option<&Call>,
+    target: &Target,
+    options: &DeleteOptions,
+) -> Result<(Value, bool), Status> {
     let (resource, key) = (target.resource, target.key());
     let mut found = app.storage.get(&key).await.map_err(storage_status)?;
     for _ in 0..CONFLICTS_MAX {
         let current = found.take().ok_or_else(|| target.not_found())?;
         let old = conversion::decode(app, target, &current).await?;
-        let (change, mut result) = match lifecycle::decide_delete(resource, options, &moment(), &old)? {
+        let (change, mut result) = match decide(app, call, target, options, &old).await? {
             Deletion::Nothing => return Ok((old, false)),
             Deletion::Remove => (Change::Delete, old.clone()),
             Deletion::Mark(marked) => {

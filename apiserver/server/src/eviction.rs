@@ -29,12 +29,11 @@ pub(crate) async fn evict(app: &Arc<App>, call: &Call, target: &Target) -> Resul
         return Err(Status::bad_request("name in URL does not match name in Eviction object"));
     }
     let options = DeleteOptions::parse(&call.query, eviction.get("deleteOptions"))?;
-    admission::check_delete(app, &call.user, target).await?;
     Admission::of(app, call, target, "CREATE").sent(eviction).await?;
     // What is deleted is the pod itself.
     let pod = Target::of(target.resource, &target.namespace, target.name());
     for tries_left in (0..TRIES_MAX).rev() {
-        match evict_once(app, &pod, &options).await {
+        match evict_once(app, call, &pod, &options).await {
             Ok(()) => break,
             Err(status) if status.code() == 409 && options.resource_version.is_none() && tries_left > 0 => {}
             Err(status) => return Err(status),
@@ -51,9 +50,10 @@ async fn budgets(app: &App, namespace: &str) -> Result<Vec<Value>, Status> {
     listed.items.iter().map(|found| read::decode(resource, found)).collect()
 }
 
-async fn evict_once(app: &Arc<App>, target: &Target, options: &DeleteOptions) -> Result<(), Status> {
+async fn evict_once(app: &Arc<App>, call: &Call, target: &Target, options: &DeleteOptions) -> Result<(), Status> {
     let found = app.storage.get(&target.key()).await.map_err(storage_status)?.ok_or_else(|| target.not_found())?;
     let pod = read::decode(target.resource, &found)?;
+    admission::check_delete(app, &call.user, target, &pod)?;
     apiserver_core::lifecycle::check_preconditions(target.resource, options, &pod)?;
     let budgets = budgets(app, &target.namespace).await?;
     let now = moment().now;

@@ -1,11 +1,13 @@
 //! Webhooks and policies: what a cluster's owner adds to its rules.
 
 use std::net::SocketAddr;
+use std::sync::mpsc;
 use std::time::{Duration, Instant};
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use http::{Method, StatusCode};
+use parking_lot::Mutex;
 use serde_json::{Value, json};
 
 use crate::cluster::Cluster;
@@ -29,8 +31,13 @@ fn judge(review: &Value) -> Value {
 pub(crate) const GROUP: &str = "/apis/admissionregistration.k8s.io/v1";
 
 pub(crate) fn configure(cluster: &Cluster, resource: &str, name: &str, address: SocketAddr, policy: &str) {
+    configure_for(cluster, "*", resource, name, address, policy);
+}
+
+fn configure_for(cluster: &Cluster, operation: &str, resource: &str, name: &str, address: SocketAddr, policy: &str) {
     let bundle = STANDARD.encode(std::fs::read(cluster.dir.path().join("ca.crt")).expect("the CA"));
-    let rules = json!([{"operations": ["*"], "apiGroups": [""], "apiVersions": ["v1"], "resources": ["configmaps"]}]);
+    let rules =
+        json!([{"operations": [operation], "apiGroups": [""], "apiVersions": ["v1"], "resources": ["configmaps"]}]);
     let hook = json!({"name": name, "rules": rules, "failurePolicy": policy, "sideEffects": "None",
         "admissionReviewVersions": ["v1"], "clientConfig": {"url": format!("https://{address}/"), "caBundle": bundle}});
     let (status, made) =
@@ -82,6 +89,41 @@ fn webhooks_change_and_refuse_what_is_written() {
     let closed = format!("{GROUP}/validatingwebhookconfigurations/closed.sea.example");
     assert_eq!(call(&cluster, Method::DELETE, &closed, &[], b"").0, StatusCode::OK);
     until("the open one refuses", || call(&cluster, Method::DELETE, &path, &[], b"").0 == StatusCode::OK);
+}
+
+#[test]
+fn a_deletion_is_judged_again_if_its_object_changes_meanwhile() {
+    let cluster = Cluster::start();
+    let (asked, is_asked) = mpsc::channel();
+    let (go_on, may_go_on) = mpsc::channel::<()>();
+    let may_go_on = Mutex::new(may_go_on);
+    let address = outside::serve(cluster.dir.path(), move |_, review| {
+        let request = &review["request"];
+        if request["dryRun"] != true {
+            _ = asked.send(());
+            _ = may_go_on.lock().recv();
+        }
+        let allowed = request["oldObject"]["metadata"]["labels"]["keep"].is_null();
+        let response = json!({"uid": request["uid"], "allowed": allowed});
+        json!({"kind": "AdmissionReview", "apiVersion": "admission.k8s.io/v1", "response": response})
+    });
+    post(&cluster, MAPS, &json!({"metadata": {"name": "kept", "labels": {"keep": "yes"}}}));
+    post(&cluster, MAPS, &json!({"metadata": {"name": "late"}}));
+    let hooks = "validatingwebhookconfigurations";
+    configure_for(&cluster, "DELETE", hooks, "keep.sea.example", address, "Fail");
+    let delete = |name: &str| call(&cluster, Method::DELETE, &format!("{MAPS}/{name}"), &[], b"").0.as_u16();
+    until("the webhook isn't asked", || delete("kept?dryRun=All") == 400);
+
+    std::thread::scope(|scope| {
+        let deleting = scope.spawn(|| delete("late"));
+        is_asked.recv().expect("a review");
+        let (media, label) = ([("content-type", "application/merge-patch+json")], json!({"labels": {"keep": "yes"}}));
+        let label = json!({"metadata": label}).to_string();
+        let (labelled, _) = call(&cluster, Method::PATCH, &format!("{MAPS}/late"), &media, label.as_bytes());
+        drop(go_on);
+        assert_eq!(labelled, StatusCode::OK);
+        assert_eq!(deleting.join().expect("an answer"), 400);
+    });
 }
 
 #[test]
