@@ -96,7 +96,12 @@ impl Act<'_> {
             labels::from_label_selector(selector).is_ok_and(|selector| selector.matches(&labels.collect()))
         };
         let is_namespace = (self.resource.group, self.resource.name) == ("", "namespaces");
-        let place = if is_namespace { self.object() } else { self.namespace_object };
+        let place = match is_namespace {
+            // Who may only write its status can change its labels, and mustn't leave a selector that way.
+            true if !self.subresource.is_empty() => self.old,
+            true => self.object(),
+            false => self.namespace_object,
+        };
         (place.is_null() || selects(by.get("namespaceSelector"), place))
             && [self.old, self.new].iter().any(|object| !object.is_null() && selects(by.get("objectSelector"), object))
     }
