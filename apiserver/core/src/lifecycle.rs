@@ -344,8 +344,9 @@ pub fn decide_delete(
         if grace == 0 && !held {
             return Ok(Deletion::Remove);
         }
-        // L2: a grace period can only be shortened.
-        if grace >= remaining && !wanted {
+        // L2: a grace period can only be shortened. What is on its way otherwise than by finalizers takes no other policy.
+        let is_on_its_way = remaining > 0 || kinds::holds_itself(resource, object);
+        if grace >= remaining && (is_on_its_way || !wanted) {
             return Ok(Deletion::Nothing);
         }
         set_deletion(&mut marked, moment, grace.min(remaining));

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use api::status::Status;
 use apiserver_core::lifecycle::{self, Deletion};
 use apiserver_core::options::{DeleteOptions, ListOptions};
+use apiserver_core::page::Continue;
 use apiserver_core::{kinds, meta, render};
 use futures::StreamExt as _;
 use http::{Response, StatusCode, header};
@@ -149,24 +150,25 @@ async fn remove_by(
     ))
 }
 
-/// `DELETE` of a collection: each object that matches, several side by side.
+/// `DELETE` of a collection: each object that matches, several side by side. They are shown as they were listed.
 pub(crate) async fn delete_collection(app: &Arc<App>, call: &Call, target: &Target) -> Result<Response<Body>, Status> {
     let (view, options) = (view(call, target, "deletecollection")?, delete_options(call, target)?);
     let list_options = ListOptions::parse(&call.query, false)?;
     read::check_fields(target.resource, &list_options)?;
     let listed = read::collect(app, target, &list_options).await?;
-    let (revision, options) = (listed.revision, &options);
+    let next = listed.next.as_ref().map(Continue::encode);
+    let (metadata, options) = (render::list_metadata(listed.revision, next, listed.remaining), &options);
     let deleting = futures::stream::iter(listed.items).map(async |item| {
-        let one = target.one(&read::decode(target.resource, &item)?);
-        remove_for(app, call, &one, options).await
+        let object = conversion::decode(app, target, &item).await?;
+        match remove_for(app, call, &target.one(&object), options).await {
+            // But for the case that somebody else was faster.
+            Err(status) if status.code() != 404 => Err(status),
+            _ => Ok(object),
+        }
     });
     let (mut deleting, mut list) = (deleting.buffered(AT_ONCE), render::List::new(target.resource, view));
-    while let Some(deleted) = deleting.next().await {
-        match deleted {
-            // Somebody else was faster.
-            Err(status) if status.code() == 404 => {}
-            deleted => list.push(deleted?.0)?,
-        }
+    while let Some(listed) = deleting.next().await {
+        list.push(listed?)?;
     }
-    crate::list::whole(list, view, render::list_metadata(revision, None, None))
+    crate::list::whole(list, view, metadata)
 }

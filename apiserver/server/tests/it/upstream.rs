@@ -65,6 +65,11 @@ fn keys_are_held_against_certificates_alike() {
 }
 
 #[test]
+fn deletions_are_judged_and_answered_alike() {
+    converse("deletions", 0);
+}
+
+#[test]
 fn kinds_behave_alike() {
     converse("kinds", 7);
 }
