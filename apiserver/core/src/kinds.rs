@@ -250,6 +250,11 @@ pub(crate) fn on_update(resource: &Resource, part: Part, old: &Value, new: &mut 
     }
 }
 
+/// Whether the server amends a new version: puts back what its writer left out or may not change, or counts something in it.
+pub fn amends_updates(resource: &Resource) -> bool {
+    matches!((resource.group, resource.name), ("", "namespaces" | "services") | ("apps", "daemonsets"))
+}
+
 /// Fields that follow from others, after defaults were applied.
 pub(crate) fn finish(resource: &Resource, object: &mut Value) {
     match (resource.group, resource.name) {

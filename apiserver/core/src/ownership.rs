@@ -63,18 +63,14 @@ fn yield_changes(managers: &mut Managers, difference: &Difference) {
     }
 }
 
-/// Gives whoever wrote an object before its fields were known all that is in it.
+/// Gives whoever wrote an object before its fields were known all of it that the first to apply it can write.
 /// Source: `managedfields/internal/skipnonapplied.go`.
-pub fn begin(schema: Schema<'_>, live: &Value, managers: &mut Managers, api_version: &str, now: &str) {
-    if managers.is_empty() && !live.is_null() {
-        let manager = Manager {
-            operation: Operation::Update,
-            name: BEFORE_FIRST_APPLY.to_owned(),
-            api_version: api_version.to_owned(),
-            subresource: String::new(),
-        };
-        update(schema, &Value::Null, live, managers, Writer { manager: &manager, now });
-    }
+pub fn begin(schema: Schema<'_>, writable: &Value, first: Writer<'_>) -> Managers {
+    let manager =
+        Manager { operation: Operation::Update, name: BEFORE_FIRST_APPLY.to_owned(), ..first.manager.clone() };
+    let mut managers = Managers::new();
+    update(schema, &Value::Null, writable, &mut managers, Writer { manager: &manager, ..first });
+    managers
 }
 
 /// Who owns what after a write that isn't an apply: the writer has what it changed.

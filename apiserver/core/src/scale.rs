@@ -5,6 +5,7 @@ use api::status::{Cause, Status};
 use serde_json::{Value, json};
 
 use crate::meta;
+use crate::ownership::{Manager, Operation, managers};
 
 /// The Scale of a workload. Source: `autoscaling/v1` ScaleStatus.
 pub fn scale_of(resource: &Resource, object: &Value) -> Value {
@@ -65,6 +66,23 @@ pub fn with_scale(resource: &Resource, object: &Value, scale: &Value) -> Result<
         meta::set(&mut changed, field, meta::field(scale, field));
     }
     Ok(changed)
+}
+
+/// Corrects what was noted of a manager who wrote a Scale, as if he had written the workload.
+///
+/// He has no time. And unless he applied, he has the replicas only if somebody had them before, and they aren't none, which a Scale
+/// can't tell from saying nothing. So whoever applies the workload next meets no conflict after `kubectl scale --replicas=0`.
+/// Source: `managedfields/scalehandler.go`.
+pub fn settle_owner(resource: &Resource, manager: &Manager, old: &Value, new: &mut Value) {
+    let (path, mut owners) = (replicas_path(resource), managers::read(new));
+    let was_owned = || managers::read(old).values().any(|owned| owned.set.has_field(path));
+    let is_none = meta::at(new, path).is_none_or(|replicas| replicas == 0);
+    if manager.operation == Operation::Update && meta::at(old, path) != meta::at(new, path) && (is_none || !was_owned())
+    {
+        owners.remove(manager);
+    }
+    owners.entry(manager.clone()).and_modify(|owned| owned.time.clear());
+    managers::write(new, &owners);
 }
 
 /// Where a workload says how many replicas it wants.

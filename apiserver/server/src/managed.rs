@@ -9,7 +9,7 @@ use apiserver_core::lifecycle::{self, Part};
 use apiserver_core::ownership::compare::Difference;
 use apiserver_core::ownership::last_applied::apply_with_annotation;
 use apiserver_core::ownership::{self, Manager, Operation, Writer, changed, compare, created, managers, twice};
-use apiserver_core::{kinds, meta, options};
+use apiserver_core::{kinds, meta, options, scale};
 use http::{StatusCode, header};
 use serde_json::{Map, Value, json};
 
@@ -78,8 +78,8 @@ fn said(old: &Value, new: &Value) -> Option<ownership::Managers> {
     (is_reset || !said.is_empty()).then_some(said)
 }
 
-/// Makes a new version of an object ready to be stored, and notes whose fields changed. If judges changed it, its author
-/// answers only for what he `asked` for.
+/// Makes a new version of an object ready to be stored, and notes whose fields changed. If judges changed it, or the server
+/// does, its author answers only for what he `asked` for.
 pub(crate) fn prepare_update(
     target: &Target,
     manager: Option<&Manager>,
@@ -89,11 +89,14 @@ pub(crate) fn prepare_update(
 ) -> Result<(), Status> {
     let (resource, part) = (target.resource, part(target));
     let said = if part == Part::Main { said(old, new) } else { None };
+    if asked.is_none() && part == Part::Main && kinds::amends_updates(resource) {
+        target.default(asked.insert(new.clone()));
+    }
     complete(target, old, new)?;
     if let Some(known) = meta::at(old, "/metadata/managedFields") {
         meta::set(new, "managedFields", known.clone());
     }
-    if said.is_none() && !lifecycle::differs(old, new) {
+    if said.is_none() && asked.is_none() && !lifecycle::differs(old, new) {
         return Ok(());
     }
     let now = moment().now;
@@ -114,6 +117,12 @@ pub(crate) fn prepare_update(
         ),
         (None, _) => {}
     }
+    if let Some(manager) = manager.filter(|manager| manager.subresource == "scale") {
+        scale::settle_owner(resource, manager, old, new);
+    }
+    if asked.is_some() {
+        keep_times(old, new);
+    }
     Ok(())
 }
 
@@ -127,7 +136,7 @@ fn complete(target: &Target, old: &Value, new: &mut Value) -> Result<(), Status>
 
 fn note(difference: &Difference, writer: Writer<'_>, new: &mut Value) {
     let Some(Value::Array(list)) = meta::metadata_mut(new).get_mut("managedFields") else { return };
-    if !changed::note(list, difference, writer) {
+    if !changed::note(list, difference, writer) || list.is_empty() {
         let mut owners = managers::read(new);
         ownership::keep_few(&mut owners);
         managers::write(new, &owners);
@@ -147,10 +156,11 @@ pub(crate) enum Owners<'a> {
 }
 
 impl<'a> Owners<'a> {
-    /// What a request needs: only who names them can mean them.
-    pub(crate) fn of(call: &Call, manager: &'a Manager) -> Self {
+    /// What a request needs: only who names them can mean them. And most writers own just what is stored of their change.
+    pub(crate) fn of(call: &Call, target: &Target, manager: &'a Manager) -> Self {
         let is_named = memchr::memmem::find(&call.body, b"managedFields").is_some();
-        if is_named { Self::Within } else { Self::Noted(manager) }
+        let is_amended = target.sub.is_none() && kinds::amends_updates(target.resource);
+        if is_named || is_amended || target.subresource() == "scale" { Self::Within } else { Self::Noted(manager) }
     }
 
     /// Brings what was left out of `old` up to date for `new`. Returns it if it is still to be put in, as it is.
@@ -187,20 +197,10 @@ pub(crate) async fn apply(
     if let Some(why) = twice::objection(target.schema(), &applied) {
         return Err(body::untyped(target, &why));
     }
-    // Each of the two ways writes its own part.
-    let is_status = matches!(part(target), Part::Status | Part::Approval);
-    let is_own = |name: &str| {
-        matches!(name, "apiVersion" | "kind" | "metadata")
-            || (name == "status" && kinds::has_status(target.resource)) == is_status
-    };
-    let Value::Object(applied) = applied else { return Err(body::untyped(target, "it is no object")) };
-    let (wanted, others): (Map<_, _>, Map<_, _>) = applied.into_iter().partition(|(name, _)| is_own(name));
-    let mut wanted = Value::Object(wanted);
-    if is_status && target.custom.is_none() {
-        let written = kinds::written_with_status(target.resource);
-        let lost = ["annotations", "finalizers", "labels"].into_iter().filter(|field| !written.contains(field));
-        lost.for_each(|field| meta::unset(&mut wanted, field));
+    if !applied.is_object() {
+        return Err(body::untyped(target, "it is no object"));
     }
+    let (wanted, others) = divide(target, applied);
     for _ in 0..TRIES {
         match change(app, call, target, writer, &wanted).await {
             Err(status) if status == target.not_found() && target.sub.is_none() => {}
@@ -222,6 +222,24 @@ pub(crate) async fn apply(
     Err(Status::conflict(target.resource.group, target.resource.name, target.name(), why))
 }
 
+/// What of an object is written by way of the target, and its other members: status and the rest each have their own way.
+fn divide(target: &Target, object: Value) -> (Value, Map<String, Value>) {
+    let is_status = matches!(part(target), Part::Status | Part::Approval);
+    let is_own = |name: &str| {
+        matches!(name, "apiVersion" | "kind" | "metadata")
+            || (name == "status" && kinds::has_status(target.resource)) == is_status
+    };
+    let Value::Object(members) = object else { return (object, Map::new()) };
+    let (own, others) = members.into_iter().partition(|(name, _)| is_own(name));
+    let mut own = Value::Object(own);
+    if is_status && target.custom.is_none() {
+        let written = kinds::written_with_status(target.resource);
+        let fields = ["annotations", "finalizers", "labels", "ownerReferences"].into_iter();
+        fields.filter(|field| !written.contains(field)).for_each(|field| meta::unset(&mut own, field));
+    }
+    (own, others)
+}
+
 async fn change(
     app: &Arc<App>,
     call: &Call,
@@ -236,7 +254,9 @@ async fn change(
         let mut owners = managers::read(old);
         let mut live = old.clone();
         meta::unset(&mut live, "managedFields");
-        ownership::begin(target.schema(), &live, &mut owners, &writer.manager.api_version, writer.now);
+        if owners.is_empty() {
+            owners = ownership::begin(target.schema(), &divide(target, live.clone()).0, writer);
+        }
         let merged = apply_with_annotation(target.schema(), &live, wanted, &mut owners, writer, force);
         let mut merged = merged.map_err(|conflicts| conflicts.to_status())?;
         body::drop_nulls(target, &mut merged)?;
@@ -251,13 +271,16 @@ async fn change(
         if let Some(owners) = owners {
             meta::set(new, "managedFields", owners);
         }
+        if target.subresource() == "scale" {
+            scale::settle_owner(resource, writer.manager, old, new);
+        }
         keep_times(old, new);
         Ok(())
     };
     modify_with(app, target, terms, merge, prepare).await
 }
 
-/// What is applied may differ from what is stored and come to the same, by defaults. Then nobody has written.
+/// What is asked for may differ from what is stored and come to the same, by defaults. Then nobody has written.
 /// Source: `fieldmanager.IgnoreManagedFieldsTimestampsTransformer`.
 fn keep_times(old: &Value, new: &mut Value) {
     fn is_same_but(one: &Value, other: &Value, fields: &[&str]) -> bool {

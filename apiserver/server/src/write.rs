@@ -108,7 +108,7 @@ pub(crate) async fn modify_for(
         dry_run: call.options()?.dry_run,
         known: None,
         admission: Some(&admission),
-        owners: Owners::of(call, &manager),
+        owners: Owners::of(call, target, &manager),
     };
     let prepare =
         |old: &Value, new: &mut Value, asked| managed::prepare_update(target, Some(&manager), old, new, asked);

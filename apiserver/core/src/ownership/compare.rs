@@ -25,6 +25,11 @@ fn is_empty_map(value: &Value) -> bool {
     value.as_object().is_some_and(serde_json::Map::is_empty)
 }
 
+/// Whether a member that is always there holds what it would if nobody had written it.
+pub(super) fn is_unsaid(schema: Schema<'_>, value: &Value) -> bool {
+    if value.is_object() { is_empty_map(value) && !schema.has_members() } else { is_zero(value) }
+}
+
 /// The fields that an object holds, as whoever applies it owns them.
 pub fn fields(schema: Schema<'_>, value: &Value) -> Set {
     let mut set = Set::default();
@@ -84,6 +89,10 @@ fn places(schema: Schema<'_>, old: Option<&Value>, new: Option<&Value>, differen
             (_, None) => difference.removed.here = true,
             _ => difference.modified.here = true,
         }
+        // Where anything may stand, a map may become something else, or the reverse: its members go, or come.
+        if schema.has_members() {
+            members(schema, old, new, difference);
+        }
         return;
     }
     difference.added.here = old.is_none();
@@ -104,7 +113,7 @@ fn members(schema: Schema<'_>, old: Option<&Value>, new: Option<&Value>, differe
         let nothing = |is_there: bool| (is_there && member.is_always_there).then_some(&NOTHING);
         let before = old.and_then(|old| old.get(name)).or_else(|| nothing(is_old));
         let now = new.and_then(|new| new.get(name)).or_else(|| nothing(is_new));
-        let is_nothing = |value: Option<&Value>| value.is_some_and(|value| !value.is_object() && is_zero(value));
+        let is_nothing = |value: Option<&Value>| value.is_some_and(|value| is_unsaid(member.schema, value));
         if before != now && !(member.is_always_there && is_nothing(before) && is_nothing(now)) {
             descend(difference, format!("f:{name}"), |below| places(member.schema, before, now, below));
         }

@@ -5,9 +5,9 @@
 
 use std::ops::Range;
 
-use api::schema::is_zero;
 use serde_json::Value;
 
+use super::compare::is_unsaid;
 use super::managers::{Manager, Operation};
 use super::schema::{Keys, Schema};
 use super::set::IDENTITY;
@@ -86,7 +86,7 @@ fn metadata(schema: Schema<'_>, metadata: &Value, out: &mut String) {
 fn member(schema: Schema<'_>, was_there: bool, name: &str, value: &Value, out: &mut String) {
     let Some(member) = schema.member(name) else { return };
     let was_there = was_there && member.is_always_there;
-    if was_there && !value.is_object() && is_zero(value) {
+    if was_there && is_unsaid(member.schema, value) {
         return;
     }
     let start = out.len();

@@ -35,6 +35,12 @@ impl Set {
         !self.here && self.below.is_empty()
     }
 
+    /// Whether it holds the field at a path of names, such as `/spec/replicas`.
+    pub(crate) fn has_field(&self, path: &str) -> bool {
+        let place = path.split('/').skip(1).try_fold(self, |set, name| set.below.get(&format!("f:{name}")));
+        place.is_some_and(|set| set.here)
+    }
+
     /// Puts in what belongs to it below a step.
     pub(super) fn insert(&mut self, step: String, below: Set) {
         if !below.is_empty() {
