@@ -94,7 +94,7 @@ fn a_damaged_value_that_is_handed_on_is_found() {
 /// changes while nobody watches is never changed again.
 #[test]
 fn rare_mutants_of_pods_are_found() {
-    for (mutant, seed) in [(Mutant::SameUid, 74), (Mutant::ForgetVanished, 247), (Mutant::ForgetOrphans, 22)] {
+    for (mutant, seed) in [(Mutant::SameUid, 156), (Mutant::ForgetVanished, 247), (Mutant::ForgetOrphans, 22)] {
         assert!(!run(Workload::Pods, seed, None, Some(mutant)).violations.is_empty(), "{mutant:?}");
     }
 }
