@@ -1,5 +1,7 @@
 //! One client who takes all that he can get: others are served, he is told to come back, and memory has its bounds.
 
+use std::collections::BTreeSet;
+
 use futures::{AsyncBufReadExt as _, StreamExt as _, stream};
 use http::{Request, Response, StatusCode};
 use kube::Client;
@@ -98,11 +100,14 @@ fn who_takes_all_starves_nobody_and_fills_no_memory() {
             }
         };
         let (lists, ()) = tokio::join!(storm, work);
-        let refused: Vec<_> = lists.iter().filter(|list| list.status() == StatusCode::TOO_MANY_REQUESTS).collect();
+        let (unread, refused): (Vec<_>, Vec<_>) = lists.iter().partition(|list| list.status() == StatusCode::OK);
         let peak = peak_mib(&cluster);
         println!("{} of {} lists were refused; {peak} MiB at most", refused.len(), lists.len());
         assert!(peak < RESIDENT_MIB_MAX, "{peak} MiB");
-        assert!(lists.len() - refused.len() <= UNREAD_LISTS_MAX);
+        assert!(unread.len() <= UNREAD_LISTS_MAX, "{} lists wait for him", unread.len());
+        // On a machine that is busy with more, the store doesn't get to all of those that had seats in time.
+        let codes: BTreeSet<u16> = refused.iter().map(|list| list.status().as_u16()).collect();
+        assert!(codes == [429].into() || codes == [429, 503].into(), "{codes:?}");
         assert!(refused.iter().all(|list| list.headers().contains_key("retry-after")));
         assert_eq!(get(&alice, MAPS).await.status(), StatusCode::OK);
     });
