@@ -9,7 +9,7 @@ use std::time::Instant;
 
 use anyhow::{Context as _, Result, bail};
 
-use crate::must;
+use crate::{builder, must};
 
 /// The version of cargo-fuzz that is installed if there is none.
 const CARGO_FUZZ: &str = "0.13.2";
@@ -99,7 +99,7 @@ fn build(root: &Path, places: &Places, built: &Path, plan: &Plan<'_>) -> Result<
     // Cargo knows the cores by their absolute paths, as they lie outside this workspace: each checkout would have its own builds.
     let checkout = places.cache.join("checkout");
     must(Command::new("ln").arg("-sfn").arg(root).arg(&checkout))?;
-    let mut build = Command::new(tools.join("bin/cargo-fuzz"));
+    let mut build = builder(tools.join("bin/cargo-fuzz"));
     build.args(["fuzz", "build", "--sanitizer=none", "--fuzz-dir"]).arg(checkout.join("fuzz"));
     build.arg("--target-dir").arg(built);
     if plan.mutant {

@@ -131,7 +131,14 @@ fn cargo(what: &str, arguments: &[&str]) -> Result<()> {
 
 /// cargo, for the workspace and its build folder.
 fn cargo_command() -> Command {
-    let mut command = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
+    let mut command = builder(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
+    command.current_dir(root()).env("CARGO_TARGET_DIR", target_dir());
+    command
+}
+
+/// A program that runs cargo, as if it were started by hand.
+fn builder(program: impl AsRef<OsStr>) -> Command {
+    let mut command = Command::new(program);
     // What cargo told this program of itself would reach the build scripts below. Some (ring's) watch it, and would run
     // anew, with all above them, each time builds from here and by hand follow each other.
     for (name, _) in std::env::vars_os() {
@@ -139,7 +146,6 @@ fn cargo_command() -> Command {
             command.env_remove(name);
         }
     }
-    command.current_dir(root()).env("CARGO_TARGET_DIR", target_dir());
     command
 }
 
