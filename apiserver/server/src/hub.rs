@@ -85,7 +85,7 @@ pub(crate) struct Change {
 
 impl Change {
     /// Bytes that it takes, with its frame.
-    fn size(&self) -> usize {
+    pub(crate) fn size(&self) -> usize {
         let bytes = |state: &Option<State>| state.as_ref().map_or(0, |s| s.bytes.len());
         self.key.len() + 2 * bytes(&self.now) + bytes(&self.before)
     }

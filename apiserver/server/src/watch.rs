@@ -7,6 +7,7 @@
 //!   W4  Whoever doesn't read holds a page of what was there, and a place among what happens since.
 
 mod frames;
+mod history;
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -26,15 +27,17 @@ use http_body::Frame;
 use http_body_util::{BodyExt, StreamBody};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
+use tokio_util::task::AbortOnDropHandle;
 
 use self::frames::{bookmark, columns_once, frame, gathered, plain_json, straight};
+use self::history::History;
 use crate::app::App;
+use crate::held::Account;
 use crate::http::{Body, BoxError, Call};
-use crate::hub::{self, Change, Next, Start, State, Subscription};
+use crate::hub::{Change, Next, Start, State, Subscription};
 use crate::read::{self, collection_prefix};
 use crate::router::{Target, view};
-use crate::storage::{StorageError, Stored};
-use crate::vault::Vault;
+use crate::storage::Stored;
 use crate::{conversion, websocket};
 
 /// A bookmark a minute, and one shortly before the end, from which the next watch starts. Source: `cacheWatcher.nextBookmarkTime`.
@@ -50,7 +53,7 @@ const PAGE_OBJECTS_MAX: i64 = 1000;
 /// Where changes come from.
 enum Source {
     Live(Subscription),
-    History { stream: Box<etcd_client::WatchStream>, queue: VecDeque<Arc<Change>>, vault: Vault },
+    History(Box<History>),
 }
 
 /// Marks requests from within the process.
@@ -60,6 +63,7 @@ pub(crate) struct Near;
 /// A watch being served.
 struct Watch {
     app: Arc<App>,
+    account: Account,
     target: Target,
     options: ListOptions,
     view: View,
@@ -88,7 +92,7 @@ pub(crate) async fn watch(app: &Arc<App>, call: &Call, target: &Target) -> Resul
     let view = view(call, target, "watch")?;
     let options = ListOptions::parse(&call.query, true)?;
     read::check_fields(target.resource, &options)?;
-    let mut watch = open(app.clone(), target, options, view).await?;
+    let mut watch = open(app.clone(), call.account.clone(), target, options, view).await?;
     watch.is_near = call.extensions.get::<Near>().is_some();
     let frames = futures::stream::unfold(Box::new(watch), async |mut watch| Some((watch.next().await?, watch)));
     let frames = if matches!(view.form.shape, Shape::Table(_)) { columns_once(frames).boxed() } else { frames.boxed() };
@@ -106,7 +110,13 @@ pub(crate) async fn watch(app: &Arc<App>, call: &Call, target: &Target) -> Resul
     Ok(response)
 }
 
-async fn open(app: Arc<App>, target: &Target, options: ListOptions, view: View) -> Result<Watch, Status> {
+async fn open(
+    app: Arc<App>,
+    account: Account,
+    target: &Target,
+    options: ListOptions,
+    view: View,
+) -> Result<Watch, Status> {
     let mut prefix = collection_prefix(target);
     if let Some(name) = &target.name {
         prefix.push_str(name);
@@ -123,13 +133,14 @@ async fn open(app: Arc<App>, target: &Target, options: ListOptions, view: View) 
     } else {
         app.storage.revision().await.map_err(read::storage_status)?
     };
-    let source = source(&app, target.resource, &prefix, sent).await?;
+    let source = source(&app, &account, target.resource, &prefix, sent).await?;
     let deadline = Instant::now() + lifetime(options.timeout_seconds, rand::random());
     let bookmark_at = next_bookmark(deadline).filter(|_| options.bookmarks);
     app.metrics.watchers.inc();
     let redefined = app.definitions.read().until_changed(target.resource);
     Ok(Watch {
         app,
+        account,
         redefined,
         target: target.clone(),
         options,
@@ -181,15 +192,28 @@ async fn page(
     Ok((listed.revision, Some(ListOptions { limit, continue_token: Some(next.encode()), ..options })))
 }
 
-async fn source(app: &App, resource: &'static Resource, prefix: &str, after: i64) -> Result<Source, Status> {
+async fn source(
+    app: &App,
+    account: &Account,
+    resource: &'static Resource,
+    prefix: &str,
+    after: i64,
+) -> Result<Source, Status> {
     match app.hub.subscribe(&storage_form::prefix(resource), after) {
         Start::Live(subscription) => Ok(Source::Live(subscription)),
         Start::History => {
-            let stream = app.storage.watch(prefix, after + 1).await.map_err(read::storage_status)?;
-            let (queue, vault) = (VecDeque::new(), app.storage.vault.clone());
-            Ok(Source::History { stream: Box::new(stream), queue, vault })
+            let history = History::open(app.storage.clone(), account.clone(), prefix.to_owned(), after).await?;
+            Ok(Source::History(Box::new(history)))
         }
     }
+}
+
+/// Does something in a task of its own. A watch stands still wherever it is once its client takes no more; that must not be
+/// in the middle of an answer of the store's.
+async fn to_its_end<T: Send + 'static>(
+    work: impl Future<Output = Result<T, Status>> + Send + 'static,
+) -> Result<T, Status> {
+    AbortOnDropHandle::new(tokio::spawn(work)).await.map_err(Status::internal)?
 }
 
 impl Drop for Watch {
@@ -217,8 +241,14 @@ impl Watch {
                 return Some(bytes);
             }
             let Some(options) = self.rest.take() else { break };
-            match page(&self.app, &self.target, self.view, options, &mut self.initial).await {
-                Ok((_, rest)) => self.rest = rest,
+            let (app, target, view) = (self.app.clone(), self.target.clone(), self.view);
+            let reading = async move {
+                let mut frames = VecDeque::new();
+                let (_, rest) = page(&app, &target, view, options, &mut frames).await?;
+                Ok((frames, rest))
+            };
+            match to_its_end(reading).await {
+                Ok(read) => (self.initial, self.rest) = read,
                 Err(status) => return self.fail(&status),
             }
         }
@@ -239,13 +269,15 @@ impl Watch {
                     return self.fail(&Status::expired("The resourceVersion for the provided watch is too old."));
                 }
                 // The store has what the hub couldn't keep for so slow a reader.
-                Step::Behind => match source(&self.app, self.target.resource, &self.prefix, self.sent).await {
-                    Ok(source) => {
-                        self.source = source;
-                        None
+                Step::Behind => {
+                    match source(&self.app, &self.account, self.target.resource, &self.prefix, self.sent).await {
+                        Ok(source) => {
+                            self.source = source;
+                            None
+                        }
+                        Err(status) => return self.fail(&status),
                     }
-                    Err(status) => return self.fail(&status),
-                },
+                }
                 Step::End => return None,
             };
             if sent.is_some() {
@@ -257,7 +289,7 @@ impl Watch {
 
     /// Gives up a watch of its own on the store, between two revisions, as soon as the hub has what comes next.
     fn rejoin(&mut self) {
-        if matches!(&self.source, Source::History { queue, .. } if queue.is_empty())
+        if matches!(&self.source, Source::History(history) if history.is_between())
             && let Start::Live(subscription) =
                 self.app.hub.subscribe(&storage_form::prefix(self.target.resource), self.sent)
         {
@@ -399,30 +431,7 @@ async fn from_source(source: &mut Source) -> Step {
             Next::Lagged => Step::Behind,
             Next::Closed => Step::Expired,
         },
-        Source::History { stream, queue, vault } => loop {
-            if let Some(change) = queue.pop_front() {
-                return Step::Change(change);
-            }
-            let response = match stream.message().await {
-                Ok(Some(response)) => response,
-                // The client resumes at the revision it has seen.
-                Ok(None) | Err(_) => return Step::End,
-            };
-            match hub::check(&response) {
-                Err(StorageError::Compacted) => return Step::Expired,
-                Err(_) => return Step::End,
-                Ok(()) => {}
-            }
-            if hub::learn(response.events(), vault).await.is_err() {
-                return Step::End;
-            }
-            let Ok(changes) = hub::changes(response.events(), vault) else { return Step::Expired };
-            queue.extend(changes.into_iter().map(Arc::new));
-            let revision = response.header().map_or(0, |h| h.revision());
-            if queue.is_empty() && !response.created() {
-                return Step::Progress(revision);
-            }
-        },
+        Source::History(history) => history.next().await,
     }
 }
 

@@ -1,6 +1,7 @@
 //! Requests that wait, for somebody who never answers or for their own client: what they keep from others, and for how long.
 
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};
+use std::ops::Range;
 use std::sync::mpsc;
 use std::time::Duration;
 
@@ -165,4 +166,45 @@ fn a_list_that_is_not_read_in_time_is_let_go_and_breaks_off() {
     let mut rest = Vec::new();
     let ended = unread.0.read_to_end(&mut rest);
     assert!(!rest.ends_with(b"\r\n0\r\n\r\n"), "{} bytes seem whole: {ended:?}", rest.len());
+}
+
+/// Makes so many ConfigMaps of 900 kB, and returns the last one's version.
+fn make_large(cluster: &Cluster, numbers: Range<usize>) -> String {
+    let make = |number| {
+        let map = json!({"metadata": {"name": format!("m{number:04}")}, "data": {"text": "x".repeat(900_000)}});
+        let (code, made) = post(cluster, MAPS, &map);
+        assert_eq!(code, 201, "{number}: {}", made["message"]);
+        made["metadata"]["resourceVersion"].as_str().expect("a version").to_owned()
+    };
+    numbers.map(make).last().expect("some are made")
+}
+
+/// The numbers of the ConfigMaps that a watch tells of, up to the last.
+fn heard_until(mut watch: Asked, last: usize) -> Vec<usize> {
+    let (mut heard, mut line) = (Vec::new(), String::new());
+    while heard.last() != Some(&last) {
+        line.clear();
+        assert!(watch.0.read_line(&mut line).expect("an event") > 0, "it ended behind {heard:?}");
+        // The other lines are the lengths of chunks.
+        if let Ok(event @ Value::Object(_)) = serde_json::from_str(&line) {
+            let name = event["object"]["metadata"]["name"].as_str().unwrap_or_else(|| panic!("{event}"));
+            heard.push(name[1..].parse().expect("a number"));
+        }
+    }
+    heard
+}
+
+/// All requests share a connection to the store, and with it the bytes that may be on their way.
+#[test]
+fn watchers_of_the_past_who_do_not_read_hold_nobody_up_and_miss_nothing() {
+    let cluster = Cluster::start();
+    cluster.trust_alice();
+    let first = make_large(&cluster, 0..1);
+    make_large(&cluster, 1..20);
+    let mut watches = [(); 4].map(|()| Asked::get(&cluster, &format!("{MAPS}?watch=1&resourceVersion={first}"), ""));
+    watches.iter_mut().for_each(|watch| assert!(watch.head().starts_with("http/1.1 200")));
+    make_large(&cluster, 20..40);
+    for watch in watches {
+        assert_eq!(heard_until(watch, 39), Vec::from_iter(1..40));
+    }
 }

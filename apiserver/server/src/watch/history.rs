@@ -1,0 +1,137 @@
+//! Changes that the hub no longer has, from a watch of one's own on the store.
+//!
+//! Problem. All requests share a connection to the store, and what one of its streams leaves unread counts against all of them
+//!          (RFC 9113 §5.2): three watchers who don't read would stop every write, and the hub.
+//! Idea.    A task reads the stream as fast as it comes. Once too much waits for the watcher, it gives the stream up; he takes
+//!          what there is, and asks anew from there.
+//!
+//! Invariant
+//!   Y1  The stream is read or closed, whatever its watcher does.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::time::Duration;
+
+use api::status::Status;
+use etcd_client::{WatchResponse, WatchStream};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
+use tokio::time::{Instant, sleep_until};
+use tokio_util::task::AbortOnDropHandle;
+
+use super::{Step, to_its_end};
+use crate::held::{Account, Held};
+use crate::hub;
+use crate::read::storage_status;
+use crate::storage::{Storage, StorageError};
+use crate::vault::Vault;
+
+/// What may wait for one watcher, but for the store's last answer.
+const WAITING_BYTES_MAX: usize = 4 << 20;
+/// What an answer counts as beside its changes.
+const ANSWER_BYTES: usize = 256;
+/// What the first answer counts as before it has come, and for how long: thousands of watches could be let in meanwhile.
+const EXPECTED_BYTES: usize = 1 << 20;
+const EXPECTED_WITHIN: Duration = Duration::from_secs(1);
+
+/// A watch on the store.
+pub(super) struct History {
+    /// Bounded by [`WAITING_BYTES_MAX`].
+    answers: mpsc::UnboundedReceiver<Answer>,
+    begun: Option<Answer>,
+    _reader: AbortOnDropHandle<()>,
+}
+
+/// What an answer of the store means for the watcher; it is of whole revisions, and has a step at least.
+struct Answer {
+    steps: VecDeque<Step>,
+    _counted: (Held, Option<OwnedSemaphorePermit>),
+}
+
+impl History {
+    /// Watches the keys under `prefix` behind a revision, on a user's account.
+    ///
+    /// # Errors
+    /// 429 if he holds too much; 503 without a store.
+    pub(super) async fn open(storage: Storage, account: Account, prefix: String, after: i64) -> Result<Self, Status> {
+        let mut expected = account.hold(0);
+        expected.grow_alone(EXPECTED_BYTES)?;
+        to_its_end(async move {
+            let stream = storage.watch(&prefix, after + 1).await.map_err(storage_status)?;
+            let (sender, answers) = mpsc::unbounded_channel();
+            let reader = tokio::spawn(read(stream, storage.vault.clone(), account, expected, sender));
+            Ok(Self { answers, begun: None, _reader: AbortOnDropHandle::new(reader) })
+        })
+        .await
+    }
+
+    /// Whether the watcher stands between two revisions.
+    pub(super) fn is_between(&self) -> bool {
+        self.begun.is_none()
+    }
+
+    /// Waits for what is next. Cancel-safe.
+    pub(super) async fn next(&mut self) -> Step {
+        if self.begun.is_none() {
+            self.begun = self.answers.recv().await;
+        }
+        let step = self.begun.as_mut().and_then(|answer| answer.steps.pop_front());
+        self.begun.take_if(|answer| answer.steps.is_empty());
+        // Without one, the stream was given up.
+        step.unwrap_or(Step::Behind)
+    }
+}
+
+/// Y1. It says at least one thing, so that who asks anew has come further.
+async fn read(
+    mut stream: WatchStream,
+    vault: Vault,
+    account: Account,
+    expected: Held,
+    answers: mpsc::UnboundedSender<Answer>,
+) {
+    let room = Arc::new(Semaphore::new(WAITING_BYTES_MAX));
+    let (mut expected, lapses) = (Some(expected), Instant::now() + EXPECTED_WITHIN);
+    loop {
+        let message = tokio::select! {
+            message = stream.message() => message,
+            () = sleep_until(lapses), if expected.is_some() => {
+                expected = None;
+                continue;
+            }
+        };
+        let steps = match message {
+            Ok(Some(response)) if response.created() && !response.canceled() => continue,
+            Ok(Some(response)) => steps(&response, &vault).await,
+            // The client resumes at the revision it has seen.
+            Ok(None) | Err(_) => [Step::End].into(),
+        };
+        expected = None;
+        let size = |step: &Step| if let Step::Change(change) = step { change.size() } else { 0 };
+        let bytes = ANSWER_BYTES + steps.iter().map(size).sum::<usize>();
+        let place = u32::try_from(bytes).ok().and_then(|bytes| room.clone().try_acquire_many_owned(bytes).ok());
+        let held = account.hold(bytes);
+        let is_full = place.is_none() || account.check().is_err();
+        let is_last = matches!(steps.back(), Some(Step::End | Step::Expired));
+        if answers.send(Answer { steps, _counted: (held, place) }).is_err() || is_last || is_full {
+            return;
+        }
+    }
+}
+
+async fn steps(response: &WatchResponse, vault: &Vault) -> VecDeque<Step> {
+    match hub::check(response) {
+        Err(StorageError::Compacted) => return [Step::Expired].into(),
+        Err(_) => return [Step::End].into(),
+        Ok(()) => {}
+    }
+    if hub::learn(response.events(), vault).await.is_err() {
+        return [Step::End].into();
+    }
+    let Ok(changes) = hub::changes(response.events(), vault) else { return [Step::Expired].into() };
+    if !changes.is_empty() {
+        return changes.into_iter().map(Arc::new).map(Step::Change).collect();
+    }
+    // Beside events, be they unreadable, the header says how far the store is, not the watch.
+    let last = response.events().last().and_then(|event| Some(event.kv()?.mod_revision()));
+    [Step::Progress(last.or(response.header().map(|header| header.revision())).unwrap_or(0))].into()
+}
