@@ -304,7 +304,7 @@ async fn check_resize(app: &App, old: &Value, new: &Value) -> Result<(), Status>
 async fn survey(app: &App, namespace: &Value) -> Result<Vec<String>, Status> {
     let (pods, options) = (crate::binding::pods()?, ListOptions::parse(&Query::parse("limit=3000"), false)?);
     let listed = read::collect(app, &Target::of(pods, meta::name(namespace), ""), &options).await?;
-    Ok(pod_security::survey(namespace, listed.items.iter().filter_map(|pod| read::decode(pods, pod).ok())))
+    Ok(pod_security::survey(namespace, listed.iter().filter_map(|pod| read::decode(pods, pod).ok())))
 }
 
 /// What the plugins give a new object. A second time they add only what is missing.

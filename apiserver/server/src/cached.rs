@@ -9,19 +9,19 @@ use apiserver_core::cache::Ticket;
 
 use crate::app::App;
 use crate::hub::Hub;
-use crate::read::prefix_end;
-use crate::storage::{Page, Storage, StorageError, Stored};
+use crate::read::{bytes_of, prefix_end};
+use crate::storage::{Bounds, Page, Storage, StorageError, Stored};
 
 /// How long a page waits for the watch to come as far as the store. It never does if the last write wasn't an apiserver's.
 const PATIENCE: Duration = Duration::from_millis(5);
 const FILL_OBJECTS: i64 = 250;
 
-/// As [`Storage::list`], of the collection that has this prefix.
+/// As [`Storage::page`], of the collection that has this prefix.
 pub(crate) async fn page(
     app: &App,
     prefix: &str,
     [start, end]: [&str; 2],
-    limit: i64,
+    bounds: Bounds,
     revision: i64,
 ) -> Result<Page, StorageError> {
     if app.hub.cache.read().has(prefix) {
@@ -29,26 +29,25 @@ pub(crate) async fn page(
         // If it doesn't come so far the cache says so.
         let _ = tokio::time::timeout(PATIENCE, app.hub.reach(revision)).await;
         if let Some(mut objects) = app.hub.cache.read().range(prefix, start, end, revision) {
-            let wanted = objects.by_ref().take(limit as usize);
-            let items: Vec<_> = wanted
-                .map(|(key, revision, value)| Stored {
-                    key: key.to_owned(),
-                    value: value.clone(),
-                    revision,
-                    is_stale: false,
-                })
-                .collect();
+            let (mut items, mut bytes) = (Vec::new(), 0);
+            while items.len() < bounds.objects
+                && bytes < bounds.bytes
+                && let Some((key, revision, value)) = objects.next()
+            {
+                bytes += value.len();
+                items.push(Stored { key: key.to_owned(), value: value.clone(), revision, is_stale: false });
+            }
             let rest = objects.count();
             app.metrics.cached_pages.inc();
             return Ok(Page { count: (items.len() + rest) as i64, more: rest > 0, items, revision });
         }
     }
-    app.storage.list(start, end, limit, revision).await
+    app.storage.page([start, end], bounds, revision).await
 }
 
 /// Notes a list by its first page, and has its collection taken in if it is time for that.
 pub(crate) fn listed(app: &App, prefix: &str, first: &Page) {
-    let read: usize = first.items.iter().map(|item| item.value.len()).sum();
+    let read = bytes_of(&first.items);
     if let Some(ticket) = app.hub.cache.write().listed(prefix, read / first.items.len().max(1) * first.count as usize) {
         tokio::spawn(fill(app.hub.clone(), app.storage.clone(), prefix.to_owned(), ticket));
     }

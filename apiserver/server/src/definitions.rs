@@ -180,7 +180,7 @@ pub(crate) async fn objects(app: &App, kind: &Value, namespace: &str, reference:
         options.labels = selector.map_err(|error| Status::bad_request(error.to_string()))?;
     }
     let listed = read::collect(app, &target, &options).await?;
-    conversion::decode_all(app, &target, &listed.items).await
+    conversion::decode_all(app, &target, &listed).await
 }
 
 /// Goes on with the deletions that were under way when the last server ended. Then looks after definitions that lack names:
@@ -228,14 +228,14 @@ async fn end_once(app: &Arc<App>, name: &str) -> Result<bool, Status> {
         let all = Target { custom: Some(version.clone()), ..Target::of(version.resource, "", "") };
         let options = ListOptions::parse(&Query::default(), false)?;
         let listed = read::collect(app, &all, &options).await?;
-        for item in &listed.items {
+        for item in &listed {
             let object = read::decode(version.resource, item)?;
             match delete::remove(app, &all.one(&object), &DeleteOptions::default()).await {
                 Err(status) if status.code() != 404 => return Err(status),
                 _ => {}
             }
         }
-        if !listed.items.is_empty() {
+        if !listed.is_empty() {
             return Ok(false);
         }
     }

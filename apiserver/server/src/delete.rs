@@ -5,7 +5,6 @@ use std::sync::Arc;
 use api::status::Status;
 use apiserver_core::lifecycle::{self, Deletion};
 use apiserver_core::options::{DeleteOptions, ListOptions};
-use apiserver_core::page::Continue;
 use apiserver_core::{kinds, meta, render};
 use futures::StreamExt as _;
 use http::{Response, StatusCode, header};
@@ -15,7 +14,7 @@ use crate::app::{App, moment};
 use crate::http::{Body, Call, reply_outcome};
 use crate::judges::Judges;
 use crate::quotas::Adjusted;
-use crate::read::{self, answer_object, storage_status};
+use crate::read::{self, PAGE_BYTES, Pages, answer_object, storage_status};
 use crate::router::{Target, view};
 use crate::storage::{Change, StorageError, Write};
 use crate::write::{CONFLICTS_MAX, encode};
@@ -155,20 +154,22 @@ pub(crate) async fn delete_collection(app: &Arc<App>, call: &Call, target: &Targ
     let (view, options) = (view(call, target, "deletecollection")?, delete_options(call, target)?);
     let list_options = ListOptions::parse(&call.query, false)?;
     read::check_fields(target.resource, &list_options)?;
-    let listed = read::collect(app, target, &list_options).await?;
-    let next = listed.next.as_ref().map(Continue::encode);
-    let (metadata, options) = (render::list_metadata(listed.revision, next, listed.remaining), &options);
-    let deleting = futures::stream::iter(listed.items).map(async |item| {
-        let object = conversion::decode(app, target, &item).await?;
-        match remove_for(app, call, &target.one(&object), options).await {
-            // But for the case that somebody else was faster.
-            Err(status) if status.code() != 404 => Err(status),
-            _ => Ok(object),
+    let (mut pages, mut held) = (Pages::of(target, &list_options, PAGE_BYTES)?, call.account.hold(0));
+    let (mut list, options) = (render::List::new(target.resource, view), &options);
+    while let Some(items) = pages.next(app).await? {
+        held.grow_alone(read::bytes_of(&items))?;
+        let deleting = futures::stream::iter(items).map(async |item| {
+            let object = conversion::decode(app, target, &item).await?;
+            match remove_for(app, call, &target.one(&object), options).await {
+                // But for the case that somebody else was faster.
+                Err(status) if status.code() != 404 => Err(status),
+                _ => Ok(object),
+            }
+        });
+        let mut deleting = deleting.buffered(AT_ONCE);
+        while let Some(listed) = deleting.next().await {
+            list.push(listed?)?;
         }
-    });
-    let (mut deleting, mut list) = (deleting.buffered(AT_ONCE), render::List::new(target.resource, view));
-    while let Some(listed) = deleting.next().await {
-        list.push(listed?)?;
     }
-    crate::list::whole(list, view, metadata)
+    crate::list::whole(list, view, pages.metadata())
 }

@@ -47,7 +47,7 @@ async fn budgets(app: &App, namespace: &str) -> Result<Vec<Value>, Status> {
     let Some(resource) = resources::find("policy", "v1", "poddisruptionbudgets") else { return Ok(Vec::new()) };
     let options = ListOptions::parse(&Query::default(), false)?;
     let listed = read::collect(app, &Target::of(resource, namespace, ""), &options).await?;
-    listed.items.iter().map(|found| read::decode(resource, found)).collect()
+    listed.iter().map(|found| read::decode(resource, found)).collect()
 }
 
 async fn evict_once(app: &Arc<App>, call: &Call, target: &Target, options: &DeleteOptions) -> Result<(), Status> {

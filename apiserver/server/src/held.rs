@@ -111,6 +111,11 @@ impl Held {
         }
     }
 
+    /// Counts so much from now on, whether there is room or not.
+    pub(crate) fn set(&mut self, bytes: usize) {
+        *self = self.account.hold(bytes);
+    }
+
     /// Makes it last for as long as anybody has a part of `bytes`.
     pub(crate) fn along_with(self, bytes: Bytes) -> Bytes {
         Bytes::from_owner(Lying { bytes, _held: self })

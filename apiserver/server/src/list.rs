@@ -11,8 +11,6 @@ use std::task::{Poll, ready};
 use api::status::Status;
 use apiserver_core::negotiate::Encoding;
 use apiserver_core::options::{ListOptions, VersionMatch};
-use apiserver_core::page::Continue;
-use apiserver_core::render;
 use apiserver_core::render::{List, View};
 use bytes::Bytes;
 use flate2::write::GzEncoder;
@@ -27,13 +25,9 @@ use tokio::time::Instant;
 use crate::app::App;
 use crate::held::Held;
 use crate::http::{Body, Call, GZIP_BYTES_MIN, accepts_gzip, reply};
+use crate::read::{PAGE_BYTES, Pages, bytes_of};
 use crate::router::{Target, view};
 use crate::{conversion, read};
-
-/// What a page is to take; how many objects that is follows from the last one.
-const PAGE_BYTES: usize = 4 << 20;
-const FIRST_OBJECTS: i64 = 500;
-const OBJECTS_MAX: usize = 5000;
 
 /// `None` says that the list is complete. If its sender goes without saying so, for whatever reason, the answer breaks off.
 type Piece = Option<Bytes>;
@@ -64,40 +58,22 @@ impl Reader {
 }
 
 /// A list that is being read.
-struct Pages {
+struct Listing {
     app: Arc<App>,
-    target: Target,
+    pages: Pages,
     list: List,
-    /// How to ask for the next page; `None` behind the last one.
-    next: Option<ListOptions>,
-    /// Objects that are still wanted.
-    wanted: i64,
-    metadata: Value,
 }
 
-impl Pages {
+impl Listing {
     async fn next(&mut self) -> Result<Option<Bytes>, Status> {
-        let Some(options) = self.next.take() else { return Ok(None) };
-        let listed = read::collect(&self.app, &self.target, &options).await?;
-        let size: usize = listed.items.iter().map(|item| item.value.len() + 64).sum();
-        self.list.reserve(size);
-        if read::is_native(self.target.resource) {
-            listed.items.iter().try_for_each(|item| self.list.push_stored(&item.value, item.revision))?;
+        let Some(items) = self.pages.next(&self.app).await? else { return Ok(None) };
+        let target = &self.pages.target;
+        self.list.reserve(bytes_of(&items) + 64 * items.len());
+        if read::is_native(target.resource) {
+            items.iter().try_for_each(|item| self.list.push_stored(&item.value, item.revision))?;
         } else {
-            conversion::decode_all(&self.app, &self.target, &listed.items)
-                .await?
-                .into_iter()
-                .try_for_each(|object| self.list.push(object))?;
-        }
-        self.wanted -= listed.items.len() as i64;
-        let continue_token = listed.next.as_ref().map(Continue::encode);
-        if continue_token.is_some() && self.wanted > 0 {
-            let limit = self.wanted.min((PAGE_BYTES * listed.items.len() / size.max(1)).clamp(1, OBJECTS_MAX) as i64);
-            // Each page is of the first one's revision.
-            self.next = Some(ListOptions { limit, continue_token, ..options });
-            self.metadata = render::list_metadata(listed.revision, None, None);
-        } else {
-            self.metadata = render::list_metadata(listed.revision, continue_token, listed.remaining);
+            let objects = conversion::decode_all(&self.app, target, &items).await?;
+            objects.into_iter().try_for_each(|object| self.list.push(object))?;
         }
         Ok(Some(self.list.take()))
     }
@@ -114,42 +90,34 @@ pub(crate) fn whole(mut list: List, view: View, metadata: Value) -> Result<Respo
 pub(crate) async fn list(app: &Arc<App>, call: &Call, target: &Target) -> Result<Response<Body>, Status> {
     let (view, mut options) = (view(call, target, "list")?, ListOptions::parse(&call.query, false)?);
     read::check_fields(target.resource, &options)?;
-    let wanted = if options.limit == 0 { i64::MAX } else { options.limit };
     let is_streamed = options.limit == 0 && view.form.encoding == Encoding::Json;
     // Kubernetes' own rule: a page of a given revision without a match is exact.
     if options.limit > 0 && options.resource_version > Some(0) {
         options.version_match.get_or_insert(VersionMatch::Exact);
     }
-    let next = Some(ListOptions { limit: wanted.min(FIRST_OBJECTS), ..options });
-    let mut pages = Pages {
-        app: app.clone(),
-        target: target.clone(),
-        list: List::new(target.resource, view),
-        next,
-        wanted,
-        metadata: Value::Null,
-    };
-    let (mut pieces, mut held) = (Vec::new(), call.account.hold(0));
-    while (pieces.is_empty() || !is_streamed)
-        && let Some(page) = pages.next().await?
+    let pages = Pages::of(target, &options, PAGE_BYTES)?;
+    let mut listing = Listing { app: app.clone(), pages, list: List::new(target.resource, view) };
+    let (mut pieces, mut bytes, mut held) = (Vec::new(), 0, call.account.hold(0));
+    while (bytes < GZIP_BYTES_MIN || !is_streamed)
+        && let Some(page) = listing.next().await?
     {
         held.grow_alone(page.len())?;
+        bytes += page.len();
         pieces.push(page);
     }
-    let bytes = pieces.iter().map(Bytes::len).sum();
-    let [head, tail] = pages.list.frame(pages.metadata.take(), bytes)?;
+    let [head, tail] = listing.list.frame(listing.pages.metadata(), bytes)?;
     pieces.insert(0, head);
-    if pages.next.is_none() && bytes < GZIP_BYTES_MIN {
+    if listing.pages.is_done() && bytes < GZIP_BYTES_MIN {
         pieces.push(tail);
         return Ok(reply(http::StatusCode::OK, view.form.encoding.media_type(), pieces.concat()));
     }
-    if pages.next.is_some() {
+    if !listing.pages.is_done() {
         held.grow(PAGE_BYTES.saturating_sub(bytes))?;
     }
     let (sender, receiver) = mpsc::channel(1);
     let is_zipped = accepts_gzip(&call.headers);
     let zipped = is_zipped.then(|| GzEncoder::new(Vec::new(), flate2::Compression::fast()));
-    let sending = send(pieces, pages, tail, Reader { sender, zipped, _held: held });
+    let sending = send(pieces, listing, tail, Reader { sender, zipped, _held: held });
     let mut response = reply(http::StatusCode::OK, view.form.encoding.media_type(), Bytes::new());
     *response.body_mut() = in_time(sending, receiver, call.deadline);
     if is_zipped {
@@ -182,13 +150,13 @@ fn in_time(
     StreamBody::new(futures::StreamExt::fuse(pieces)).boxed_unsync()
 }
 
-async fn send(pieces: Vec<Bytes>, mut pages: Pages, tail: Bytes, mut reader: Reader) {
+async fn send(pieces: Vec<Bytes>, mut listing: Listing, tail: Bytes, mut reader: Reader) {
     for piece in pieces {
         if !reader.send(piece, false).await {
             return;
         }
     }
-    while let Some(page) = pages.next().await.transpose() {
+    while let Some(page) = listing.next().await.transpose() {
         match page {
             Ok(page) => {
                 if !reader.send(page, false).await {
@@ -196,7 +164,7 @@ async fn send(pieces: Vec<Bytes>, mut pages: Pages, tail: Bytes, mut reader: Rea
                 }
             }
             Err(error) => {
-                tracing::warn!(%error, resource = pages.target.resource.name, "a list broke off");
+                tracing::warn!(%error, resource = listing.pages.target.resource.name, "a list broke off");
                 return;
             }
         }

@@ -153,7 +153,7 @@ pub(crate) async fn with_slices(app: &App, namespace: &str, name: &str) -> Resul
     let found = app.storage.get(&target.key()).await.map_err(storage_status)?.ok_or_else(|| target.not_found())?;
     let query = Query::parse(&format!("labelSelector=kubernetes.io/service-name%3D{name}"));
     let listed = read::collect(app, &Target::of(slices, namespace, ""), &ListOptions::parse(&query, false)?).await?;
-    let slices = listed.items.iter().map(|found| read::decode(slices, found)).collect::<Result<_, _>>()?;
+    let slices = listed.iter().map(|found| read::decode(slices, found)).collect::<Result<_, _>>()?;
     Ok((read::decode(services, &found)?, slices))
 }
 

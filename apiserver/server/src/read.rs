@@ -14,12 +14,17 @@ use serde_json::Value;
 use crate::app::App;
 use crate::http::{Body, Call, reply};
 use crate::router::{Target, view};
-use crate::storage::{Page, StorageError, Stored};
+use crate::storage::{Bounds, Page, StorageError, Stored};
 use crate::written::Written;
 use crate::{cached, conversion};
 
-/// Objects read from the store at once, however many are asked for.
-const PAGE_OBJECTS_MAX: i64 = 1000;
+/// What a page is to take, unless its reader says otherwise.
+pub(crate) const PAGE_BYTES: usize = 4 << 20;
+/// How many objects a page is asked for follows from the last one; for the first, each is taken to be of this size.
+const USUAL_OBJECT_BYTES: usize = 8 << 10;
+const PAGE_OBJECTS_MAX: usize = 5000;
+/// A page that turns out so many times as large as it was to be isn't taken: fewer objects are asked for.
+const PAGE_EXCESS_MAX: usize = 4;
 
 /// The Status of a store's refusal that has no better meaning in the request at hand.
 pub(crate) fn storage_status(error: StorageError) -> Status {
@@ -27,6 +32,7 @@ pub(crate) fn storage_status(error: StorageError) -> Status {
         StorageError::Conflict(_) | StorageError::Fenced(_) | StorageError::Moved => {
             Status::internal("an unguarded request met a conflict".to_owned())
         }
+        StorageError::Excessive => Status::internal(error),
         StorageError::Compacted => page::expired(None),
         StorageError::Future => Status::timeout("Too large resource version", 1),
         StorageError::TooLarge => Status::request_entity_too_large("the object is larger than the store takes"),
@@ -116,103 +122,158 @@ pub(crate) fn check_fields(resource: &Resource, options: &ListOptions) -> Result
     Ok(())
 }
 
-/// What a list found.
-pub(crate) struct Listed {
-    pub(crate) items: Vec<Stored>,
-    pub(crate) revision: i64,
-    pub(crate) next: Option<Continue>,
-    pub(crate) remaining: Option<i64>,
+/// All that is asked for of a collection at once, for the server's own needs.
+pub(crate) async fn collect(app: &App, target: &Target, options: &ListOptions) -> Result<Vec<Stored>, Status> {
+    let (mut pages, mut all) = (Pages::of(target, options, PAGE_BYTES)?, Vec::new());
+    while let Some(page) = pages.next(app).await? {
+        all.extend(page);
+    }
+    Ok(all)
 }
 
-/// Reads a collection: pages from the store until the limit is reached or all is seen.
-pub(crate) async fn collect(app: &App, target: &Target, options: &ListOptions) -> Result<Listed, Status> {
-    let (collection, prefix) = (storage_form::prefix(target.resource), collection_prefix(target));
-    // Nodes, and `kubectl wait`, ask for single objects this way: the others aren't read.
-    let is_in_one_place = !target.resource.namespaced || !target.namespace.is_empty();
-    let name = target.name.as_deref().or(options.fields.required("metadata.name")).filter(|_| is_in_one_place);
-    let end = name.map_or_else(|| prefix_end(&prefix), |name| format!("{prefix}{name}\0"));
-    let token = options.continue_token.as_deref().map(Continue::decode).transpose()?;
-    let mut revision = match (&token, options.version_match, options.resource_version) {
-        (Some(token), _, _) => token.revision.max(0),
-        (None, Some(VersionMatch::Exact), Some(version)) => version,
-        _ => 0,
-    };
-    let mut start = match &token {
-        Some(token) => format!("{prefix}{}", token.start),
-        None => format!("{prefix}{}", name.unwrap_or("")),
-    };
-    let mut listed = Listed { items: Vec::new(), revision: 0, next: None, remaining: None };
-    let selects = !options.labels.is_everything() || !options.fields.is_everything();
-    loop {
-        let wanted = options.limit.saturating_sub(listed.items.len() as i64);
-        let size = if options.limit > 0 && !selects { wanted.min(PAGE_OBJECTS_MAX) } else { PAGE_OBJECTS_MAX };
-        let page =
-            cached::page(app, &collection, [&start, &end], size, revision).await.map_err(|error| match error {
-                StorageError::Compacted => page::expired(token.as_ref()),
-                other => storage_status(other),
-            })?;
-        revision = page.revision;
-        listed.revision = revision;
-        if let (None, Some(least)) = (&token, options.resource_version)
-            && least > revision
+/// A collection that is being read: pages of one revision, until the limit is reached or all is seen.
+pub(crate) struct Pages {
+    pub(crate) target: Target,
+    options: ListOptions,
+    token: Option<Continue>,
+    prefix: String,
+    /// What is left to read.
+    start: String,
+    end: String,
+    /// 0 before the first page of the newest.
+    revision: i64,
+    /// Objects that are still wanted; 0 at the end.
+    wanted: usize,
+    /// Objects in the range behind those that were looked at.
+    left: i64,
+    page_bytes: usize,
+    page_objects: usize,
+}
+
+impl Pages {
+    /// Each is to take `page_bytes`, and takes [`PAGE_EXCESS_MAX`] times as much at most, or is one object.
+    pub(crate) fn of(target: &Target, options: &ListOptions, page_bytes: usize) -> Result<Self, Status> {
+        let prefix = collection_prefix(target);
+        // Nodes, and `kubectl wait`, ask for single objects this way: the others aren't read.
+        let is_in_one_place = !target.resource.namespaced || !target.namespace.is_empty();
+        let name = target.name.as_deref().or(options.fields.required("metadata.name")).filter(|_| is_in_one_place);
+        let token = options.continue_token.as_deref().map(Continue::decode).transpose()?;
+        Ok(Self {
+            target: target.clone(),
+            options: options.clone(),
+            start: format!("{prefix}{}", token.as_ref().map_or(name.unwrap_or(""), |token| &token.start)),
+            end: name.map_or_else(|| prefix_end(&prefix), |name| format!("{prefix}{name}\0")),
+            revision: match (&token, options.version_match, options.resource_version) {
+                (Some(token), _, _) => token.revision.max(0),
+                (None, Some(VersionMatch::Exact), Some(version)) => version,
+                _ => 0,
+            },
+            wanted: usize::try_from(options.limit).ok().filter(|limit| *limit > 0).unwrap_or(usize::MAX),
+            left: 0,
+            page_bytes,
+            page_objects: page_bytes / USUAL_OBJECT_BYTES,
+            prefix,
+            token,
+        })
+    }
+
+    /// Of all pages; known once there was one.
+    pub(crate) fn revision(&self) -> i64 {
+        self.revision
+    }
+
+    /// Whether there is no further page.
+    pub(crate) fn is_done(&self) -> bool {
+        self.wanted == 0
+    }
+
+    /// The list's `metadata`; how to go on is said once the last page was read.
+    pub(crate) fn metadata(&self) -> Value {
+        let goes_on = self.is_done() && self.left > 0;
+        let next = || Continue { revision: self.revision, start: self.start[self.prefix.len()..].to_owned() }.encode();
+        render::list_metadata(
+            self.revision,
+            goes_on.then(next),
+            (goes_on && !selects(&self.options)).then_some(self.left),
+        )
+    }
+
+    /// The next page's matching objects, which may be none.
+    pub(crate) async fn next(&mut self, app: &App) -> Result<Option<Vec<Stored>>, Status> {
+        if self.is_done() {
+            return Ok(None);
+        }
+        let page = self.read(app).await?;
+        let bytes = bytes_of(&page.items);
+        self.page_objects = (self.page_bytes * page.items.len() / bytes.max(1)).clamp(1, PAGE_OBJECTS_MAX);
+        (self.revision, self.left) = (page.revision, page.count);
+        let is_last = !page.more || page.items.is_empty();
+        let taken = self.take(app, page.items).await?;
+        if is_last && self.wanted > 0 {
+            (self.wanted, self.left) = (0, 0);
+        }
+        Ok(Some(taken))
+    }
+
+    async fn read(&self, app: &App) -> Result<Page, Status> {
+        let Self { target, token, .. } = self;
+        let collection = storage_form::prefix(target.resource);
+        let objects = if selects(&self.options) { self.page_objects } else { self.page_objects.min(self.wanted) };
+        let bounds = Bounds { objects, bytes: PAGE_EXCESS_MAX * self.page_bytes };
+        let page = cached::page(app, &collection, [&self.start, &self.end], bounds, self.revision).await;
+        let page = page.map_err(|error| match error {
+            StorageError::Compacted => page::expired(token.as_ref()),
+            other => storage_status(other),
+        })?;
+        if let (None, Some(least)) = (token, self.options.resource_version)
+            && least > page.revision
         {
-            return Err(Status::too_large_version(least, revision));
+            return Err(Status::too_large_version(least, page.revision));
         }
-        let (more, count, read) = (page.more, page.count, page.items.len());
-        if start == prefix {
+        if self.start == self.prefix {
             cached::listed(app, &collection, &page);
-            app.seats.note_size(target.resource.group, target.resource.name, &target.namespace, count);
+            app.seats.note_size(target.resource.group, target.resource.name, &target.namespace, page.count);
         }
-        let looked = take(app, target, options, page, &mut listed).await?;
-        let Some(last) = looked.last else { break };
-        start = format!("{last}\0");
-        let full = options.limit > 0 && listed.items.len() as i64 >= options.limit;
-        if full && (more || looked.count < read) {
-            listed.next = Some(Continue { revision, start: start[prefix.len()..].to_owned() });
-            listed.remaining = (!selects).then_some(count - looked.count as i64);
-        }
-        if full || !more {
-            break;
-        }
+        Ok(page)
     }
-    Ok(listed)
-}
 
-/// How far into a page a list got.
-struct Looked {
-    count: usize,
-    last: Option<String>,
-}
-
-/// Adds a page's matching objects, up to the limit.
-async fn take(
-    app: &App,
-    target: &Target,
-    options: &ListOptions,
-    page: Page,
-    listed: &mut Listed,
-) -> Result<Looked, Status> {
-    let selects = !options.labels.is_everything() || !options.fields.is_everything();
-    let shown = match selects && conversion::is_seen_otherwise(target) {
-        true => Some(Box::pin(conversion::decode_all(app, target, &page.items)).await?),
-        false => None,
-    };
-    let mut looked = Looked { count: 0, last: None };
-    for (at, item) in page.items.into_iter().enumerate() {
-        if options.limit > 0 && listed.items.len() as i64 >= options.limit {
-            break;
-        }
-        looked.count += 1;
-        looked.last = Some(item.key.clone());
-        let is_wanted = match &shown {
-            Some(shown) => fieldset::matches(target.resource, options, &shown[at]),
-            None => !selects || is_selected(target.resource, options, &item)?,
+    /// Those that match, up to the limit.
+    async fn take(&mut self, app: &App, mut items: Vec<Stored>) -> Result<Vec<Stored>, Status> {
+        let Self { target, options, .. } = &*self;
+        let shown = match selects(&self.options) && conversion::is_seen_otherwise(target) {
+            true => Some(Box::pin(conversion::decode_all(app, target, &items)).await?),
+            false => None,
         };
-        if is_wanted {
-            listed.items.push(item);
+        let (mut matches, mut wanted) = (Vec::with_capacity(items.len()), self.wanted);
+        while wanted > 0
+            && let Some(item) = items.get(matches.len())
+        {
+            let is_match = match &shown {
+                Some(shown) => fieldset::matches(target.resource, options, &shown[matches.len()]),
+                None => !selects(&self.options) || is_selected(target.resource, options, item)?,
+            };
+            wanted -= usize::from(is_match);
+            matches.push(is_match);
         }
+        items.truncate(matches.len());
+        if let Some(last) = items.last() {
+            self.start = format!("{}\0", last.key);
+        }
+        (self.wanted, self.left) = (wanted, self.left - items.len() as i64);
+        let mut matches = matches.into_iter();
+        items.retain(|_| matches.next() == Some(true));
+        Ok(items)
     }
-    Ok(looked)
+}
+
+/// Whether there is any selector.
+pub(crate) fn selects(options: &ListOptions) -> bool {
+    !options.labels.is_everything() || !options.fields.is_everything()
+}
+
+/// What objects take, as they are stored.
+pub(crate) fn bytes_of(items: &[Stored]) -> usize {
+    items.iter().map(|item| item.value.len()).sum()
 }
 
 /// Decodes as little of an object as it takes to tell.

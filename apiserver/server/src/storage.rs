@@ -41,7 +41,7 @@ const RETRY_MOST: Duration = Duration::from_millis(500);
 /// How long a read waits for the watch to come as far as the store; then the store is asked.
 const KNOWN_WITHIN: Duration = Duration::from_millis(5);
 const KNOWN_PAUSE: Duration = Duration::from_millis(1);
-/// Largest answer taken from the store: a page of 500 objects of the largest size fits.
+/// Largest answer taken from the store, unless less is said.
 const ANSWER_BYTES_MAX: usize = 2 << 30;
 
 /// An object's bytes as stored.
@@ -63,6 +63,13 @@ pub(crate) struct Page {
     /// Objects in the range, from the page's start, regardless of the limit.
     pub(crate) count: i64,
     pub(crate) more: bool,
+}
+
+/// How much a page may have. One object is given whatever its size.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Bounds {
+    pub(crate) objects: usize,
+    pub(crate) bytes: usize,
 }
 
 /// A key that is written or removed together with an object, such as a claimed cluster IP.
@@ -160,7 +167,7 @@ impl Storage {
 
     /// Reads one object, linearizably.
     pub(crate) async fn get(&self, key: &str) -> Result<Option<Stored>, StorageError> {
-        let page = self.range(key, None).await?;
+        let page = self.range(key, None, ANSWER_BYTES_MAX).await?;
         Ok(page.items.into_iter().next())
     }
 
@@ -171,7 +178,7 @@ impl Storage {
 
     /// Reads one object that further writes will ask for.
     pub(crate) async fn get_to_guess(&self, key: &str) -> Result<Option<Stored>, StorageError> {
-        let mut page = self.range(key, None).await?;
+        let mut page = self.range(key, None, ANSWER_BYTES_MAX).await?;
         let found = page.items.pop();
         match &found {
             Some(found) => self.recent.remember(key, &found.value, found.revision, page.revision),
@@ -212,8 +219,8 @@ impl Storage {
 
     /// A revision, if the store can be read at it; for 0 its current one.
     pub(crate) async fn confirm(&self, revision: i64) -> Result<i64, StorageError> {
-        let page =
-            self.range("/registry/revision", Some(GetOptions::new().with_count_only().with_revision(revision))).await?;
+        let options = GetOptions::new().with_count_only().with_revision(revision);
+        let page = self.range("/registry/revision", Some(options), ANSWER_BYTES_MAX).await?;
         Ok(if revision == 0 { page.revision } else { revision })
     }
 
@@ -221,17 +228,41 @@ impl Storage {
     ///
     /// `revision` 0 reads linearizably at the newest revision.
     pub(crate) async fn list(&self, start: &str, end: &str, limit: i64, revision: i64) -> Result<Page, StorageError> {
+        self.list_within([start, end], limit, revision, ANSWER_BYTES_MAX).await
+    }
+
+    /// The same within bounds. etcd's API has none of bytes: an answer that announces more is broken off, and less is asked for.
+    pub(crate) async fn page(&self, range: [&str; 2], bounds: Bounds, revision: i64) -> Result<Page, StorageError> {
+        const FEWER_BY: i64 = 8;
+        let mut limit = i64::try_from(bounds.objects).unwrap_or(i64::MAX);
+        while limit > 1 {
+            match self.list_within(range, limit, revision, bounds.bytes).await {
+                Err(StorageError::Excessive) => limit /= FEWER_BY,
+                answered => return answered,
+            }
+        }
+        self.list_within(range, 1, revision, ANSWER_BYTES_MAX).await
+    }
+
+    async fn list_within(
+        &self,
+        [start, end]: [&str; 2],
+        limit: i64,
+        revision: i64,
+        bytes_max: usize,
+    ) -> Result<Page, StorageError> {
         let options = GetOptions::new().with_range(end.as_bytes()).with_limit(limit).with_revision(revision);
-        let mut page = self.range(start, Some(options)).await?;
+        let mut page = self.range(start, Some(options), bytes_max).await?;
         if revision != 0 {
             page.revision = revision;
         }
         Ok(page)
     }
 
-    async fn range(&self, key: &str, options: Option<GetOptions>) -> Result<Page, StorageError> {
+    async fn range(&self, key: &str, options: Option<GetOptions>, bytes_max: usize) -> Result<Page, StorageError> {
         let get = |client: &Client| {
-            let (mut kv, key, options) = (kv(client), key.to_owned(), options.clone());
+            let mut kv = client.kv_client().max_decoding_message_size(bytes_max);
+            let (key, options) = (key.to_owned(), options.clone());
             async move { kv.get(key, options).await }
         };
         let mut response = self.retry(get).await?;

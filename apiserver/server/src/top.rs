@@ -52,7 +52,7 @@ pub(crate) async fn answer(app: &Arc<App>, call: &Call, place: &ResourcePath) ->
     let listed =
         read::collect(app, &Target::of(resource, place.namespace.as_deref().unwrap_or(""), ""), &options).await?;
     let mut wanted = Vec::new();
-    for found in &listed.items {
+    for found in &listed {
         let object = read::decode(resource, found)?;
         if place.name.as_deref().is_none_or(|name| name == meta::name(&object)) {
             wanted.push(object);

@@ -6,10 +6,10 @@
 //!   W3  A watch that can't go on ends with an ERROR event (410), never with a gap.
 //!   W4  Whoever doesn't read holds a page of what was there, and a place among what happens since.
 
+mod beginning;
 mod frames;
 mod history;
 
-use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -29,6 +29,7 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 
+use self::beginning::Beginning;
 use self::frames::{bookmark, columns_once, frame, gathered, plain_json, straight};
 use self::history::History;
 use crate::app::App;
@@ -45,10 +46,6 @@ const BOOKMARK_EVERY: Duration = Duration::from_secs(60);
 const BOOKMARK_BEFORE_END: Duration = Duration::from_secs(2);
 /// Watches without a timeout of their own end after 30 to 60 minutes.
 const WATCH_SECONDS_MIN: u64 = 1800;
-/// Of what was there at the beginning: objects in the first page, and bytes that each page is to take.
-const FIRST_OBJECTS: i64 = 100;
-const PAGE_BYTES: i64 = 1 << 20;
-const PAGE_OBJECTS_MAX: i64 = 1000;
 
 /// Where changes come from.
 enum Source {
@@ -69,10 +66,8 @@ struct Watch {
     view: View,
     prefix: String,
     source: Source,
-    /// Encoded events that go out before the source is asked.
-    initial: VecDeque<Bytes>,
-    /// How to ask for what else was there at the beginning.
-    rest: Option<ListOptions>,
+    /// What goes out before the source is asked.
+    beginning: Option<Box<Beginning>>,
     /// Whether it is from within the process.
     is_near: bool,
     /// Whether it shows objects as they are stored, so that others' frames are its own.
@@ -122,12 +117,9 @@ async fn open(
         prefix.push_str(name);
     }
     let from_state = options.initial_events.unwrap_or(matches!(options.resource_version, None | Some(0)));
-    let (mut initial, mut rest) = (VecDeque::new(), None);
+    let mut beginning = None;
     let sent = if from_state {
-        let first = ListOptions { limit: FIRST_OBJECTS, continue_token: None, ..options.clone() };
-        let (revision, more) = page(&app, target, view, first, &mut initial).await?;
-        rest = more;
-        revision
+        beginning.insert(Beginning::read(&app, &account, target, &options, view).await?).revision()
     } else if let Some(version @ 1..) = options.resource_version {
         version
     } else {
@@ -147,8 +139,7 @@ async fn open(
         view,
         prefix,
         source,
-        initial,
-        rest,
+        beginning,
         is_near: false,
         shares_frames: view.form.shape == Shape::Object && read::is_native(target.resource),
         sent,
@@ -161,35 +152,6 @@ async fn open(
 fn next_bookmark(deadline: Instant) -> Option<Instant> {
     let now = Instant::now();
     deadline.checked_sub(BOOKMARK_BEFORE_END).filter(|last| *last > now).map(|last| last.min(now + BOOKMARK_EVERY))
-}
-
-/// Encodes a page of what is there, and how to ask for the next one. Behind the last one stands a bookmark, if that is wanted.
-async fn page(
-    app: &Arc<App>,
-    target: &Target,
-    view: View,
-    options: ListOptions,
-    frames: &mut VecDeque<Bytes>,
-) -> Result<(i64, Option<ListOptions>), Status> {
-    let listed = read::collect(app, target, &options).await?;
-    let bytes: usize = listed.items.iter().map(|item| item.value.len()).sum();
-    let straight = |item: &Stored| straight(target.resource, view, "ADDED", &item.value, item.revision);
-    match listed.items.iter().map(straight).collect::<Option<Vec<_>>>() {
-        Some(all) => frames.extend(all),
-        None => {
-            for object in conversion::decode_all(app, target, &listed.items).await? {
-                frames.push_back(frame(target.resource, view, "ADDED", object)?);
-            }
-        }
-    }
-    let Some(next) = listed.next else {
-        if options.initial_events == Some(true) && options.bookmarks {
-            frames.push_back(bookmark(target.resource, view, listed.revision, true)?);
-        }
-        return Ok((listed.revision, None));
-    };
-    let limit = (PAGE_BYTES * listed.items.len() as i64 / (bytes as i64).max(1)).clamp(1, PAGE_OBJECTS_MAX);
-    Ok((listed.revision, Some(ListOptions { limit, continue_token: Some(next.encode()), ..options })))
 }
 
 async fn source(
@@ -236,19 +198,13 @@ enum Step {
 impl Watch {
     /// The next bytes to send; `None` ends the stream.
     async fn next(&mut self) -> Option<Bytes> {
-        loop {
-            if let Some(bytes) = self.initial.pop_front() {
+        while let Some(beginning) = &mut self.beginning {
+            if let Some(bytes) = beginning.next() {
                 return Some(bytes);
             }
-            let Some(options) = self.rest.take() else { break };
-            let (app, target, view) = (self.app.clone(), self.target.clone(), self.view);
-            let reading = async move {
-                let mut frames = VecDeque::new();
-                let (_, rest) = page(&app, &target, view, options, &mut frames).await?;
-                Ok((frames, rest))
-            };
-            match to_its_end(reading).await {
-                Ok(read) => (self.initial, self.rest) = read,
+            let Some(beginning) = self.beginning.take().filter(|beginning| !beginning.is_done()) else { break };
+            match to_its_end(beginning.read_on(self.app.clone())).await {
+                Ok(beginning) => self.beginning = Some(beginning),
                 Err(status) => return self.fail(&status),
             }
         }
@@ -333,7 +289,7 @@ impl Watch {
         if !self.covers(&change.key) {
             return None;
         }
-        let selects = !self.options.labels.is_everything() || !self.options.fields.is_everything();
+        let selects = read::selects(&self.options);
         let [before, now] = if selects && conversion::is_seen_otherwise(&self.target) {
             match Box::pin(selected_as_shown(&self.app, &self.target, &self.options, change)).await {
                 Ok(states) => states,

@@ -25,6 +25,9 @@ pub(crate) enum StorageError {
     /// The store refuses so large a request.
     #[error("the object is too large for the store")]
     TooLarge,
+    /// The answer is larger than was allowed for; ask for less.
+    #[error("the store's answer is too large")]
+    Excessive,
     /// Outcome unknown or store out of reach; try again later.
     #[error("store: {0}")]
     Unavailable(String),
@@ -45,6 +48,9 @@ impl From<EtcdError> for StorageError {
             StorageError::Future
         } else if message.contains("request is too large") {
             StorageError::TooLarge
+        } else if message.contains("decoded message length too large") {
+            // Said by the client, as soon as it has read the length.
+            StorageError::Excessive
         } else if is_passing(status) {
             StorageError::Unavailable(message.to_owned())
         } else {
