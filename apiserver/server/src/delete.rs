@@ -18,7 +18,7 @@ use crate::read::{self, PAGE_BYTES, Pages, answer_object, storage_status};
 use crate::router::{Target, view};
 use crate::storage::{Change, StorageError, Write};
 use crate::write::{CONFLICTS_MAX, encode};
-use crate::{admission, body, claims, conversion, definitions, quotas};
+use crate::{admission, body, claims, conversion, definitions, large, quotas};
 
 /// Objects of a collection that are deleted side by side.
 const AT_ONCE: usize = 16;
@@ -100,6 +100,7 @@ async fn remove_by(
     let mut found = app.storage.get(&key).await.map_err(storage_status)?;
     for _ in 0..CONFLICTS_MAX {
         let current = found.take().ok_or_else(|| target.not_found())?;
+        large::meet(current.value.len()).await?;
         let old = conversion::decode(app, target, &current).await?;
         let (change, mut result) = match decide(app, call, target, options, &old).await? {
             Deletion::Nothing => return Ok((old, false)),
@@ -154,7 +155,7 @@ pub(crate) async fn delete_collection(app: &Arc<App>, call: &Call, target: &Targ
     let (view, options) = (view(call, target, "deletecollection")?, delete_options(call, target)?);
     let list_options = ListOptions::parse(&call.query, false)?;
     read::check_fields(target.resource, &list_options)?;
-    let (mut pages, mut held) = (Pages::of(target, &list_options, PAGE_BYTES)?, call.account.hold(0));
+    let (mut pages, mut held) = (Pages::in_turn(target, &list_options, PAGE_BYTES).await?, call.account.hold(0));
     let (mut list, options) = (render::List::new(target.resource, view), &options);
     while let Some(items) = pages.next(app).await? {
         held.grow_alone(read::bytes_of(&items))?;

@@ -15,10 +15,14 @@ use serde_json::{Value, json};
 
 use crate::app::{App, unix_now};
 use crate::http::{Body, Call, gzip, reply, reply_status};
+use crate::large;
 use crate::router::unknown_path;
 
 /// The Kubernetes version the API is of.
 pub(crate) const VERSION: (&str, &str, &str) = ("1", "36", "v1.36.0");
+
+/// About what a document of OpenAPI takes; it is made for each who asks.
+const OPENAPI_BYTES: usize = 512 << 10;
 
 /// Paths that are answered without credentials.
 pub(crate) fn is_public(path: &str) -> bool {
@@ -96,6 +100,9 @@ pub(crate) async fn answer(app: &Arc<App>, call: &Call) -> Result<Response<Body>
         return Err(Status::method_not_allowed_generic());
     }
     let parts: Vec<&str> = call.path.trim_matches('/').split('/').collect();
+    if let ["openapi", "v2"] | ["openapi", "v3", _, ..] = parts[..] {
+        large::meet(OPENAPI_BYTES).await?;
+    }
     let (customs, schemas) = {
         let definitions = app.definitions.read();
         let own = definitions.resources().into_iter().chain(usage::served());

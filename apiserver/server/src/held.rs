@@ -17,6 +17,7 @@ use http::Response;
 use http_body::{Frame, SizeHint};
 use http_body_util::BodyExt as _;
 use parking_lot::Mutex;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use crate::http::{Body, BoxError};
 
@@ -26,12 +27,18 @@ pub(crate) const OPEN_BYTES: usize = 8 << 10;
 const COUNTED_BYTES_MIN: usize = 64 << 10;
 /// Users remembered though they hold nothing.
 const USERS_KEPT_MAX: usize = 1024;
+/// A user has a turn for [large work](crate::large) for so much that he may hold, and two at least.
+const BYTES_A_TURN: usize = 32 << 20;
 
-/// What one user holds, and may hold. Answers that were being made when that was reached come on top.
+/// What one user holds, and may hold. Answers that were being made when that was reached come on top. Clones share it.
 #[derive(Debug, Clone)]
-pub(crate) struct Account {
-    bytes: Arc<AtomicUsize>,
+pub(crate) struct Account(Arc<Balance>);
+
+#[derive(Debug)]
+struct Balance {
+    bytes: AtomicUsize,
     bytes_max: usize,
+    turns: Arc<Semaphore>,
 }
 
 /// Who holds how much.
@@ -62,19 +69,24 @@ impl Accounts {
             return account.check().map(|()| account.clone());
         }
         if users.len() >= USERS_KEPT_MAX {
-            users.retain(|_, account| Arc::strong_count(&account.bytes) > 1);
+            users.retain(|_, account| Arc::strong_count(&account.0) > 1);
         }
-        let account = Account { bytes: Arc::default(), bytes_max: self.bytes_max };
+        let turns = Arc::new(Semaphore::new(turns_of(self.bytes_max)));
+        let account = Account(Arc::new(Balance { bytes: 0.into(), bytes_max: self.bytes_max, turns }));
         users.insert(user.to_owned(), account.clone());
         Ok(account)
     }
+}
+
+fn turns_of(bytes_max: usize) -> usize {
+    (bytes_max / BYTES_A_TURN).max(2)
 }
 
 impl Account {
     /// # Errors
     /// 429 if it holds too much.
     pub(crate) fn check(&self) -> Result<(), Status> {
-        if self.bytes.load(Ordering::Relaxed) < self.bytes_max {
+        if self.0.bytes.load(Ordering::Relaxed) < self.0.bytes_max {
             return Ok(());
         }
         let why = "this user has too many unread answers, unfinished requests or open watches; finish or close some";
@@ -82,8 +94,22 @@ impl Account {
     }
 
     pub(crate) fn hold(&self, bytes: usize) -> Held {
-        self.bytes.fetch_add(bytes, Ordering::Relaxed);
+        self.0.bytes.fetch_add(bytes, Ordering::Relaxed);
         Held { account: self.clone(), bytes }
+    }
+
+    /// So many of his turns, one at least and half of all at most, if they are free and nobody waits for them.
+    pub(crate) fn free_turns(&self, count: usize) -> Option<OwnedSemaphorePermit> {
+        self.0.turns.clone().try_acquire_many_owned(self.share(count)).ok()
+    }
+
+    /// The same once they are free. Never `None`: nobody closes the semaphore.
+    pub(crate) async fn turns(&self, count: usize) -> Option<OwnedSemaphorePermit> {
+        self.0.turns.clone().acquire_many_owned(self.share(count)).await.ok()
+    }
+
+    fn share(&self, turns: usize) -> u32 {
+        u32::try_from(turns.clamp(1, turns_of(self.0.bytes_max) / 2)).unwrap_or(1)
     }
 }
 
@@ -94,7 +120,7 @@ impl Held {
     /// 429 if that is too much.
     pub(crate) fn grow(&mut self, bytes: usize) -> Result<(), Status> {
         self.bytes += bytes;
-        self.account.bytes.fetch_add(bytes, Ordering::Relaxed);
+        self.account.0.bytes.fetch_add(bytes, Ordering::Relaxed);
         self.account.check()
     }
 
@@ -104,7 +130,7 @@ impl Held {
     /// 429 if the user holds too much, and much of it elsewhere.
     pub(crate) fn grow_alone(&mut self, bytes: usize) -> Result<(), Status> {
         let grown = self.grow(bytes);
-        if self.account.bytes.load(Ordering::Relaxed) < self.bytes + self.account.bytes_max / 2 {
+        if self.account.0.bytes.load(Ordering::Relaxed) < self.bytes + self.account.0.bytes_max / 2 {
             Ok(())
         } else {
             grown
@@ -124,7 +150,7 @@ impl Held {
 
 impl Drop for Held {
     fn drop(&mut self) {
-        self.account.bytes.fetch_sub(self.bytes, Ordering::Relaxed);
+        self.account.0.bytes.fetch_sub(self.bytes, Ordering::Relaxed);
     }
 }
 

@@ -33,7 +33,7 @@ use crate::app::{App, fresh_uid};
 use crate::front_proxy::Vouches;
 use crate::held::{self, Account};
 use crate::seats::Seat;
-use crate::{access, authn};
+use crate::{access, authn, large};
 
 /// Largest request body, as in Kubernetes.
 pub(crate) const BODY_BYTES_MAX: usize = 3 * 1024 * 1024;
@@ -162,8 +162,8 @@ where
     headers.extend(id.map(|id| (AUDIT_ID, id)));
     headers.entry(header::CACHE_CONTROL).or_insert(HeaderValue::from_static("no-cache, private"));
     warn(headers, &remarks.lock().warnings);
-    let mut response = if gzip { compress(response).await } else { response };
     match response.extensions_mut().remove::<Account>() {
+        Some(account) if gzip => held::counted(compress(response, &account).await, &account),
         Some(account) => held::counted(response, &account),
         None => response,
     }
@@ -202,7 +202,8 @@ where
     };
     let account = app.accounts.of(&user.name)?;
     // What takes no seat is bounded by this alone, until it is answered.
-    let _pending = is_stream(&wanted).then(|| account.hold(held::OPEN_BYTES));
+    let is_stream = is_stream(&wanted);
+    let _pending = is_stream.then(|| account.hold(held::OPEN_BYTES));
     let deadline = patience(&wanted, &query)?.map(|patience| Instant::now() + patience);
     let is_pretty = deadline.is_some() && matches!(query.get("pretty"), Some("true" | "1"));
     if is_pretty {
@@ -249,12 +250,7 @@ where
                 deadline,
                 remarks,
             };
-            // Boxed: futures lie within each other, and each that is begun is copied with all the room that it may need.
-            let mut answered = guarded(deadline, Box::pin(crate::router::route(app, call))).await;
-            // What is on its way to the client waits for nobody else.
-            if let (Some(seat), Ok(response)) = (seat, &mut answered) {
-                seat.leave(response.headers_mut());
-            }
+            let answered = route(app, call, seat, is_stream).await;
             (sent, answered)
         }
     };
@@ -269,6 +265,26 @@ where
         response.extensions_mut().insert(account);
         if is_pretty { indented(response) } else { response }
     })
+}
+
+/// The answer to a request that was let in.
+async fn route(app: Arc<App>, call: Call, seat: Option<Seat>, is_stream: bool) -> Result<Response<Body>, Status> {
+    let (account, deadline, bytes) = (call.account.clone(), call.deadline, call.body.len());
+    // Boxed: futures lie within each other, and each that is begun is copied with all the room that it may need.
+    let routed = Box::pin(crate::router::route(app, call));
+    if is_stream {
+        return guarded(deadline, routed).await;
+    }
+    let worked = async {
+        large::meet(bytes).await?;
+        routed.await
+    };
+    let (mut answered, seat) = large::request(account, seat, guarded(deadline, worked)).await;
+    // What is on its way to the client waits for nobody else.
+    if let (Some(seat), Ok(response)) = (seat, &mut answered) {
+        seat.leave(response.headers_mut());
+    }
+    answered
 }
 
 /// Who sends a request: whom a proxy vouches for, whose certificate the connection has, or whose token it has.
@@ -394,7 +410,7 @@ pub(crate) fn accepts_gzip(headers: &HeaderMap) -> bool {
 }
 
 /// Compresses a large answer whose bytes are all there; streams go as they are.
-async fn compress(response: Response<Body>) -> Response<Body> {
+async fn compress(response: Response<Body>, account: &Account) -> Response<Body> {
     use http_body::Body as _;
     let size = response.body().size_hint().exact().unwrap_or(0);
     if size < GZIP_BYTES_MIN as u64 || response.headers().contains_key(header::CONTENT_ENCODING) {
@@ -404,7 +420,9 @@ async fn compress(response: Response<Body>) -> Response<Body> {
     let Ok(collected) = body.collect().await else {
         return Response::from_parts(parts, full(Bytes::new()));
     };
-    let zipped = gzip(&collected.to_bytes());
+    let bytes = collected.to_bytes();
+    let _waiting = account.hold(bytes.len());
+    let zipped = Box::pin(large::compute(account, bytes.len(), || gzip(&bytes))).await;
     parts.headers.insert(header::CONTENT_ENCODING, HeaderValue::from_static("gzip"));
     parts.headers.append(header::VARY, HeaderValue::from_static("Accept-Encoding"));
     Response::from_parts(parts, full(zipped))

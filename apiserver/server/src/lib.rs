@@ -39,6 +39,7 @@ mod issuer;
 mod judges;
 mod kms;
 mod kubelet;
+mod large;
 mod legacy_tokens;
 mod list;
 mod managed;

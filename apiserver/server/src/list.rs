@@ -23,11 +23,11 @@ use tokio::sync::mpsc;
 use tokio::time::Instant;
 
 use crate::app::App;
-use crate::held::Held;
+use crate::held::{Account, Held};
 use crate::http::{Body, Call, GZIP_BYTES_MIN, accepts_gzip, reply};
 use crate::read::{PAGE_BYTES, Pages, bytes_of};
 use crate::router::{Target, view};
-use crate::{conversion, read};
+use crate::{conversion, large, read};
 
 /// `None` says that the list is complete. If its sender goes without saying so, for whatever reason, the answer breaks off.
 type Piece = Option<Bytes>;
@@ -36,6 +36,7 @@ type Piece = Option<Bytes>;
 struct Reader {
     sender: mpsc::Sender<Piece>,
     zipped: Option<GzEncoder<Vec<u8>>>,
+    account: Account,
     /// The page that the connection hasn't taken yet counts from the beginning: by the time that he stops reading, many
     /// more of his lists could have been let in.
     _held: Held,
@@ -47,10 +48,13 @@ impl Reader {
         let bytes = match &mut self.zipped {
             None => bytes,
             Some(zipped) => {
-                // Writing to memory can't fail.
-                let _ = zipped.write_all(&bytes);
-                let _ = if is_last { zipped.try_finish() } else { Ok(()) };
-                std::mem::take(zipped.get_mut()).into()
+                let zip = || {
+                    // Writing to memory can't fail.
+                    let _ = zipped.write_all(&bytes);
+                    let _ = if is_last { zipped.try_finish() } else { Ok(()) };
+                    std::mem::take(zipped.get_mut()).into()
+                };
+                large::compute(&self.account, bytes.len(), zip).await
             }
         };
         bytes.is_empty() || (self.sender.send(Some(bytes)).await.is_ok() && self.sender.reserve().await.is_ok())
@@ -95,7 +99,7 @@ pub(crate) async fn list(app: &Arc<App>, call: &Call, target: &Target) -> Result
     if options.limit > 0 && options.resource_version > Some(0) {
         options.version_match.get_or_insert(VersionMatch::Exact);
     }
-    let pages = Pages::of(target, &options, PAGE_BYTES)?;
+    let pages = Pages::in_turn(target, &options, PAGE_BYTES).await?;
     let mut listing = Listing { app: app.clone(), pages, list: List::new(target.resource, view) };
     let (mut pieces, mut bytes, mut held) = (Vec::new(), 0, call.account.hold(0));
     while (bytes < GZIP_BYTES_MIN || !is_streamed)
@@ -117,7 +121,7 @@ pub(crate) async fn list(app: &Arc<App>, call: &Call, target: &Target) -> Result
     let (sender, receiver) = mpsc::channel(1);
     let is_zipped = accepts_gzip(&call.headers);
     let zipped = is_zipped.then(|| GzEncoder::new(Vec::new(), flate2::Compression::fast()));
-    let sending = send(pieces, listing, tail, Reader { sender, zipped, _held: held });
+    let sending = send(pieces, listing, tail, Reader { sender, zipped, account: call.account.clone(), _held: held });
     let mut response = reply(http::StatusCode::OK, view.form.encoding.media_type(), Bytes::new());
     *response.body_mut() = in_time(sending, receiver, call.deadline);
     if is_zipped {
@@ -156,7 +160,9 @@ async fn send(pieces: Vec<Bytes>, mut listing: Listing, tail: Bytes, mut reader:
             return;
         }
     }
-    while let Some(page) = listing.next().await.transpose() {
+    while !listing.pages.is_done()
+        && let Some(page) = large::part(&reader.account, listing.next()).await.transpose()
+    {
         match page {
             Ok(page) => {
                 if !reader.send(page, false).await {

@@ -16,7 +16,7 @@ use crate::http::{Body, Call, reply};
 use crate::router::{Target, view};
 use crate::storage::{Bounds, Page, StorageError, Stored};
 use crate::written::Written;
-use crate::{cached, conversion};
+use crate::{cached, conversion, large};
 
 /// What a page is to take, unless its reader says otherwise.
 pub(crate) const PAGE_BYTES: usize = 4 << 20;
@@ -81,6 +81,7 @@ pub(crate) async fn get(app: &Arc<App>, call: &Call, target: &Target) -> Result<
     }
     let found = app.storage.get_known(&target.key()).await.map_err(storage_status)?;
     let found = found.ok_or_else(|| target.not_found())?;
+    large::meet(found.value.len()).await?;
     if is_native(target.resource) {
         return Written::Stored(found.value, found.revision).answer(target.resource, view, StatusCode::OK);
     }
@@ -152,7 +153,7 @@ pub(crate) struct Pages {
 
 impl Pages {
     /// Each is to take `page_bytes`, and takes [`PAGE_EXCESS_MAX`] times as much at most, or is one object.
-    pub(crate) fn of(target: &Target, options: &ListOptions, page_bytes: usize) -> Result<Self, Status> {
+    fn of(target: &Target, options: &ListOptions, page_bytes: usize) -> Result<Self, Status> {
         let prefix = collection_prefix(target);
         // Nodes, and `kubectl wait`, ask for single objects this way: the others aren't read.
         let is_in_one_place = !target.resource.namespaced || !target.namespace.is_empty();
@@ -175,6 +176,18 @@ impl Pages {
             prefix,
             token,
         })
+    }
+
+    /// The same for a client, who waits for his turn unless he asks for one object.
+    ///
+    /// # Errors
+    /// 429 if it doesn't come.
+    pub(crate) async fn in_turn(target: &Target, options: &ListOptions, page_bytes: usize) -> Result<Self, Status> {
+        let pages = Self::of(target, options, page_bytes)?;
+        if pages.end == prefix_end(&pages.prefix) {
+            large::expect_pages().await?;
+        }
+        Ok(pages)
     }
 
     /// Of all pages; known once there was one.
@@ -205,6 +218,7 @@ impl Pages {
         }
         let page = self.read(app).await?;
         let bytes = bytes_of(&page.items);
+        large::meet(bytes).await?;
         self.page_objects = (self.page_bytes * page.items.len() / bytes.max(1)).clamp(1, PAGE_OBJECTS_MAX);
         (self.revision, self.left) = (page.revision, page.count);
         let is_last = !page.more || page.items.is_empty();

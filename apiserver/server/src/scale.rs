@@ -14,7 +14,7 @@ use crate::http::{Body, Call};
 use crate::read::{answer_object, storage_status};
 use crate::router::{Target, view};
 use crate::write::modify_for;
-use crate::{conversion, managed};
+use crate::{conversion, large, managed};
 
 /// `GET`, `PUT` or `PATCH` of `…/scale`.
 pub(crate) async fn answer(app: &Arc<App>, call: &Call, target: &Target, verb: &str) -> Result<Response<Body>, Status> {
@@ -28,7 +28,9 @@ pub(crate) async fn answer(app: &Arc<App>, call: &Call, target: &Target, verb: &
         "patch" => patch(app, call, target).await?,
         _ => {
             let found = app.storage.get(&target.key()).await.map_err(storage_status)?;
-            conversion::decode(app, target, &found.ok_or_else(|| target.not_found())?).await?
+            let found = found.ok_or_else(|| target.not_found())?;
+            large::meet(found.value.len()).await?;
+            conversion::decode(app, target, &found).await?
         }
     };
     if meta::at(&workload, replicas_path(resource)).is_none() {

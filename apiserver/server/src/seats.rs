@@ -23,7 +23,7 @@ use crate::storage::StorageError;
 use crate::{definitions, write};
 
 /// The patience of requests, as in Kubernetes.
-const WAIT_MAX: Duration = Duration::from_secs(15);
+pub(crate) const WAIT_MAX: Duration = Duration::from_secs(15);
 /// A list takes a seat for as many objects, and no more than so many seats. Source: `request/width.go`, `list_work_estimator.go`.
 const OBJECTS_A_SEAT: i64 = 100;
 const WIDTH_MAX: i64 = 10;
@@ -64,7 +64,8 @@ pub(crate) struct Seats {
 pub(crate) struct Seat {
     hall: Arc<Mutex<Hall>>,
     turn: Turn,
-    width: u32,
+    /// `None` once it is vacated.
+    width: Option<u32>,
     schemas: Arc<RwLock<Schemas>>,
 }
 
@@ -78,13 +79,20 @@ impl Seat {
             }
         }
     }
+
+    /// Frees it, though its request goes on.
+    pub(crate) fn vacate(&mut self) {
+        if let Some(width) = self.width.take() {
+            let mut hall = self.hall.lock();
+            let called = hall.seats.leave(&self.turn, width);
+            hall.call(called);
+        }
+    }
 }
 
 impl Drop for Seat {
     fn drop(&mut self) {
-        let mut hall = self.hall.lock();
-        let called = hall.seats.leave(&self.turn, self.width);
-        hall.call(called);
+        self.vacate();
     }
 }
 
@@ -162,19 +170,17 @@ impl Seats {
         let turn = self.schemas.read().turn(user, wanted);
         let (verdict, width, ticket, called) = self.arrive(&turn, self.wants(wanted, limit));
         match verdict {
-            Verdict::Run => {
-                return Ok(Some(Seat { hall: self.hall.clone(), turn, width, schemas: self.schemas.clone() }));
-            }
+            Verdict::Run => {}
             Verdict::Refuse => return Err(too_many()),
-            Verdict::Wait => {}
+            Verdict::Wait => {
+                let mut waiting = Waiting { hall: &self.hall, turn: &turn, width, ticket, is_called: false };
+                waiting.is_called = matches!(tokio::time::timeout(self.patience, called).await, Ok(Ok(())));
+                if !waiting.is_called {
+                    return Err(too_many());
+                }
+            }
         }
-        let mut waiting = Waiting { hall: &self.hall, turn: &turn, width, ticket, is_called: false };
-        waiting.is_called = matches!(tokio::time::timeout(self.patience, called).await, Ok(Ok(())));
-        if !waiting.is_called {
-            return Err(too_many());
-        }
-        drop(waiting);
-        Ok(Some(Seat { hall: self.hall.clone(), turn, width, schemas: self.schemas.clone() }))
+        Ok(Some(Seat { hall: self.hall.clone(), turn, width: Some(width), schemas: self.schemas.clone() }))
     }
 
     fn arrive(&self, turn: &Turn, wants: u32) -> (Verdict, u32, u64, oneshot::Receiver<()>) {
@@ -228,7 +234,7 @@ pub(crate) async fn note_dangling(app: &Arc<App>) -> Result<(), Status> {
     Ok(())
 }
 
-fn too_many() -> Status {
+pub(crate) fn too_many() -> Status {
     Status::too_many_requests("Too many requests, please try again later.", 1)
 }
 

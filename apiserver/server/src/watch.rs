@@ -39,7 +39,7 @@ use crate::hub::{Change, Next, Start, State, Subscription};
 use crate::read::{self, collection_prefix};
 use crate::router::{Target, view};
 use crate::storage::Stored;
-use crate::{conversion, websocket};
+use crate::{conversion, large, websocket};
 
 /// A bookmark a minute, and one shortly before the end, from which the next watch starts. Source: `cacheWatcher.nextBookmarkTime`.
 const BOOKMARK_EVERY: Duration = Duration::from_secs(60);
@@ -171,7 +171,7 @@ async fn source(
 }
 
 /// Does something in a task of its own. A watch stands still wherever it is once its client takes no more; that must not be
-/// in the middle of an answer of the store's.
+/// in the middle of an answer of the store's, nor with a turn of its user's.
 async fn to_its_end<T: Send + 'static>(
     work: impl Future<Output = Result<T, Status>> + Send + 'static,
 ) -> Result<T, Status> {
@@ -203,7 +203,7 @@ impl Watch {
                 return Some(bytes);
             }
             let Some(beginning) = self.beginning.take().filter(|beginning| !beginning.is_done()) else { break };
-            match to_its_end(beginning.read_on(self.app.clone())).await {
+            match to_its_end(beginning.read_on(self.app.clone(), self.account.clone())).await {
                 Ok(beginning) => self.beginning = Some(beginning),
                 Err(status) => return self.fail(&status),
             }
@@ -285,6 +285,7 @@ impl Watch {
 
     /// Encodes a change as this watcher sees it; `None` if it doesn't.
     async fn change(&mut self, change: &Change) -> Option<Bytes> {
+        let is_between = change.revision > self.sent;
         self.sent = self.sent.max(change.revision);
         if !self.covers(&change.key) {
             return None;
@@ -317,19 +318,35 @@ impl Watch {
             return Some(known.clone());
         }
         let value = if is_lean { stored::without_owners(&state.bytes) } else { state.bytes.clone() };
-        if let Some(frame) = straight(resource, self.view, kind, &value, revision) {
+        let is_large = shared.is_none() && value.len() >= large::BYTES_MIN;
+        if !is_large && let Some(frame) = straight(resource, self.view, kind, &value, revision) {
             return Some(shared.map_or(&frame, |shared| shared.get_or_init(|| frame.clone())).clone());
         }
-        let object = conversion::decode(
-            &self.app,
-            &self.target,
-            &Stored { key: change.key.clone(), value, revision, is_stale: false },
-        )
-        .await;
+        let found = Stored { key: change.key.clone(), value, revision, is_stale: false };
+        let frame = match is_large {
+            true => Box::pin(self.large_frame(kind, found, is_between)).await,
+            false => own_frame(&self.app, &self.target, self.view, kind, &found).await,
+        };
         // What can't be shown isn't left out.
-        object
-            .and_then(|object| frame(resource, self.view, kind, object))
-            .map_or_else(|status| self.fail(&status), Some)
+        frame.map_or_else(|status| self.fail(&status), Some)
+    }
+
+    /// A large frame that no other watcher shares is made in its user's turn. If he has no room for it the watch ends, but only
+    /// where it can be taken up again: between two revisions.
+    async fn large_frame(&self, kind: &'static str, found: Stored, is_between: bool) -> Result<Bytes, Status> {
+        let (app, target, view, account) = (self.app.clone(), self.target.clone(), self.view, self.account.clone());
+        to_its_end(async move {
+            let making = async {
+                if is_between {
+                    account.check()?;
+                }
+                large::meet(found.value.len()).await?;
+                let frame = own_frame(&app, &target, view, kind, &found).await?;
+                Ok(account.hold(frame.len()).along_with(frame))
+            };
+            large::part(&account, making).await
+        })
+        .await
     }
 
     fn covers(&self, key: &str) -> bool {
@@ -350,6 +367,13 @@ impl Watch {
         let Ok(mut object) = serde_json::from_slice(&state.bytes) else { return false };
         storage_form::convert(stored_as, self.target.resource, &mut object);
         fieldset::matches(self.target.resource, &self.options, &object)
+    }
+}
+
+async fn own_frame(app: &App, target: &Target, view: View, kind: &str, found: &Stored) -> Result<Bytes, Status> {
+    match straight(target.resource, view, kind, &found.value, found.revision) {
+        Some(frame) => Ok(frame),
+        None => frame(target.resource, view, kind, conversion::decode(app, target, found).await?),
     }
 }
 

@@ -13,6 +13,7 @@ use rustls::ClientConfig;
 use serde_json::Value;
 
 use crate::app::App;
+use crate::large;
 use crate::outgoing::{self, Destination, Sender};
 use crate::read;
 use crate::tls::{self, Trust};
@@ -58,7 +59,7 @@ pub(crate) async fn ask(app: &App, hook: &Value, review: &Value) -> Result<Value
     let sent = Box::pin(send(app, config, &query, review));
     // In Go's words, which Kubernetes' conformance tests look for.
     let late = |_| Err(format!("failed to call webhook: Post \"{}{query}\": context deadline exceeded", url(config)));
-    tokio::time::timeout(Duration::from_secs(seconds), sent).await.unwrap_or_else(late)
+    large::wait_for(tokio::time::timeout(Duration::from_secs(seconds), sent)).await.unwrap_or_else(late)
 }
 
 /// A `clientConfig` as people know it.

@@ -25,7 +25,7 @@ use crate::read::{is_native, storage_status};
 use crate::router::{Target, view};
 use crate::storage::{Change, StorageError, Stored, Together, Write};
 use crate::written::Written;
-use crate::{claims, conversion, create, managed, quotas};
+use crate::{claims, conversion, create, large, managed, quotas};
 
 /// How often a write is tried again after another writer came first. Each turn has a winner, so this is how many may write to
 /// one object at once; the request's deadline bounds it too.
@@ -164,6 +164,7 @@ pub(crate) async fn modify_with(
         || !is_native(resource);
     let mut turn = async |current: Option<Stored>| -> Result<Turn, Status> {
         let current = current.ok_or_else(|| target.not_found())?;
+        large::meet(current.value.len()).await?;
         let parts = if is_whole { None } else { stored::decode_apart(&current.value, current.revision) };
         let (old, apart) = match parts {
             Some(parts) => parts,

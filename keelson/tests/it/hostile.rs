@@ -1,12 +1,10 @@
 //! One client who takes all that he can get: others are served, he is told to come back, and memory has its bounds.
 
-use std::collections::BTreeSet;
-
 use futures::{AsyncBufReadExt as _, StreamExt as _, stream};
 use http::{Request, Response, StatusCode};
 use kube::Client;
 use kube::client::Body;
-use serde_json::json;
+use serde_json::{Value, json};
 
 use crate::cluster::Cluster;
 
@@ -47,6 +45,10 @@ async fn post(client: &Client, body: Vec<u8>) -> kube::Result<StatusCode> {
 async fn create(client: &Client, name: &str, bytes: usize) {
     let map = json!({"metadata": {"name": name}, "data": {"text": "x".repeat(bytes)}});
     assert_eq!(post(client, map.to_string().into()).await.expect("an answer"), StatusCode::CREATED);
+}
+
+fn is_told_to_come_back(answer: &Response<Body>) -> bool {
+    answer.status() == StatusCode::TOO_MANY_REQUESTS && answer.headers().contains_key("retry-after")
 }
 
 /// The most that the control plane has had in memory.
@@ -105,13 +107,58 @@ fn who_takes_all_starves_nobody_and_fills_no_memory() {
         println!("{} of {} lists were refused; {peak} MiB at most", refused.len(), lists.len());
         assert!(peak < RESIDENT_MIB_MAX, "{peak} MiB");
         assert!(unread.len() <= UNREAD_LISTS_MAX, "{} lists wait for him", unread.len());
-        // On a machine that is busy with more, the store doesn't get to all of those that had seats in time.
-        let codes: BTreeSet<u16> = refused.iter().map(|list| list.status().as_u16()).collect();
-        assert!(codes == [429].into() || codes == [429, 503].into(), "{codes:?}");
-        assert!(refused.iter().all(|list| list.headers().contains_key("retry-after")));
+        assert!(refused.into_iter().all(is_told_to_come_back));
         assert_eq!(get(&alice, MAPS).await.status(), StatusCode::OK);
     });
     // His connections are gone with their runtime.
     drop(runtime);
     cluster.until(&["--as=mallory", "get", "configmap", "work-0", "-o", "name"], |name| name.contains("work-0"));
+}
+
+#[test]
+fn watches_that_begin_with_much_and_are_not_read_fill_no_memory() {
+    let (cluster, runtime) = start();
+    runtime.block_on(async {
+        let (mallory, alice) = (cluster.client(Some("mallory")).await, cluster.client(Some("alice")).await);
+        for number in 0..100 {
+            create(&alice, &format!("large-{number}"), 500_000).await;
+        }
+        let path = format!("{MAPS}?watch=1");
+        let watches = futures::future::join_all((0..200).map(|_| get(&mallory, &path))).await;
+        let (unread, refused): (Vec<_>, Vec<_>) = watches.iter().partition(|watch| watch.status() == StatusCode::OK);
+        let peak = peak_mib(&cluster);
+        println!("{} of {} watches were let in; {peak} MiB at most", unread.len(), watches.len());
+        assert!(peak < RESIDENT_MIB_MAX, "{peak} MiB");
+        assert!(!unread.is_empty() && refused.into_iter().all(is_told_to_come_back));
+        create(&alice, "work", 10).await;
+    });
+}
+
+/// How many reads of alice's are answered, one after the other, for each of mallory's patches, which he sends at once.
+async fn reads_a_patch(cluster: &Cluster, media: &str, patch: &Value) -> usize {
+    const PATCHES: usize = 24;
+    let (mallory, alice) = (cluster.client(Some("mallory")).await, cluster.client(Some("alice")).await);
+    let path = format!("{MAPS}/target");
+    let send = async |_| {
+        let request = Request::patch(format!("{path}?dryRun=All&fieldManager=m")).header("content-type", media);
+        let request = request.body(patch.to_string().into_bytes().into()).expect("a request");
+        let answer = mallory.send(request).await.expect("an answer");
+        assert!(answer.status() == StatusCode::OK || is_told_to_come_back(&answer), "{}", answer.status());
+    };
+    let reads = stream::repeat(()).then(async |()| assert_eq!(get(&alice, &path).await.status(), StatusCode::OK));
+    reads.take_until(futures::future::join_all((0..PATCHES).map(send))).count().await / PATCHES
+}
+
+/// Were they done on the threads that serve all, each of her reads would wait for many of them.
+#[test]
+fn requests_that_compute_for_long_starve_nobody() {
+    let (cluster, runtime) = start();
+    runtime.block_on(async {
+        create(&cluster.client(None).await, "target", 10).await;
+        let data: Value = (0..40_000).map(|number| (format!("k{number}"), "")).collect();
+        let large = json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "target"}, "data": data});
+        let reads = reads_a_patch(&cluster, "application/apply-patch+yaml", &large).await;
+        println!("{reads} reads for each large patch");
+        assert!(reads >= 2);
+    });
 }

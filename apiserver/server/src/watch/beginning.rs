@@ -10,11 +10,11 @@ use bytes::Bytes;
 
 use super::frames::{bookmark, frame, straight};
 use crate::app::App;
-use crate::conversion;
 use crate::held::{Account, Held};
 use crate::read::{self, Pages, selects};
 use crate::router::Target;
 use crate::storage::Stored;
+use crate::{conversion, large};
 
 /// What a page is to take.
 const PAGE_BYTES: usize = 1 << 20;
@@ -44,7 +44,8 @@ impl Beginning {
     ) -> Result<Box<Self>, Status> {
         // Of what selectors are shown little is kept as a rule, and each page costs the store a count of the rest.
         let page_bytes = if selects(options) { read::PAGE_BYTES } else { PAGE_BYTES };
-        let pages = Pages::of(target, &ListOptions { limit: 0, continue_token: None, ..options.clone() }, page_bytes)?;
+        let options = ListOptions { limit: 0, continue_token: None, ..options.clone() };
+        let pages = Pages::in_turn(target, &options, page_bytes).await?;
         let is_marked = options.initial_events == Some(true) && options.bookmarks;
         let mut this = Box::new(Self { pages, view, frames: VecDeque::new(), is_marked, held: account.hold(0) });
         this.encode_page(app).await?;
@@ -53,8 +54,8 @@ impl Beginning {
     }
 
     /// Reads the next page.
-    pub(super) async fn read_on(mut self: Box<Self>, app: Arc<App>) -> Result<Box<Self>, Status> {
-        self.encode_page(&app).await?;
+    pub(super) async fn read_on(mut self: Box<Self>, app: Arc<App>, account: Account) -> Result<Box<Self>, Status> {
+        large::part(&account, self.encode_page(&app)).await?;
         self.held.set(self.bytes());
         Ok(self)
     }

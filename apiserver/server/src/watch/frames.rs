@@ -105,11 +105,14 @@ pub(super) fn bookmark(resource: &Resource, view: View, revision: i64, initial_e
 
 /// Of a watch's tables only the first says what its columns are.
 pub(super) fn columns_once(frames: impl Stream<Item = Bytes>) -> impl Stream<Item = Bytes> {
-    frames.enumerate().map(|(index, frame)| match serde_json::from_slice::<Value>(&frame) {
-        Ok(mut event) if index > 0 && event["object"]["kind"] == "Table" => {
-            event["object"]["columnDefinitions"].take();
-            format!("{event}\n").into()
-        }
-        _ => frame,
-    })
+    frames.enumerate().map(|(index, frame)| without_columns(&frame).filter(|_| index > 0).unwrap_or(frame))
+}
+
+/// The columns stand before all that an object could say, and in a text its quotation marks would be escaped.
+fn without_columns(frame: &[u8]) -> Option<Bytes> {
+    const COLUMNS: &[u8] = br#""columnDefinitions":"#;
+    let (before, columns) = frame.split_at(memchr::memmem::find(frame, COLUMNS)? + COLUMNS.len());
+    let mut values = serde_json::Deserializer::from_slice(columns).into_iter::<Value>();
+    values.next()?.ok()?;
+    Some([before, b"null", &columns[values.byte_offset()..]].concat().into())
 }

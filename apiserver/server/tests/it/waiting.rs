@@ -6,6 +6,7 @@ use std::sync::mpsc;
 use std::time::Duration;
 
 use apiserver_server::Config;
+use http::Method;
 use serde_json::{Value, json};
 
 use crate::access::Caller;
@@ -13,7 +14,7 @@ use crate::aggregated::put_behind;
 use crate::cluster::{Cluster, Connection};
 use crate::judges::until;
 use crate::outside;
-use crate::wire::{MAPS, post};
+use crate::wire::{MAPS, call, post};
 
 const BOATS: &str = "/apis/sea.example/v1/namespaces/default/boats";
 
@@ -207,4 +208,24 @@ fn watchers_of_the_past_who_do_not_read_hold_nobody_up_and_miss_nothing() {
     for watch in watches {
         assert_eq!(heard_until(watch, 39), Vec::from_iter(1..40));
     }
+}
+
+#[test]
+fn large_objects_are_read_a_few_at_a_time() {
+    let cluster = Cluster::told(&[], |config, _| config.user_bytes_max = 32 << 20);
+    cluster.trust_alice();
+    make_large(&cluster, 0..40);
+    let mut unread = Asked::get(&cluster, MAPS, "");
+    assert!(unread.head().starts_with("http/1.1 200"));
+    assert!(Asked::get(&cluster, "/api", "").head().starts_with("http/1.1 200"), "she holds a page, not all of them");
+
+    let ask = |method, query: &str| call(&cluster, method, &format!("{MAPS}?{query}"), &[], b"").1;
+    let count = |list: &Value| list["items"].as_array().map(Vec::len);
+    let first = ask(Method::GET, "limit=25");
+    assert_eq!((count(&first), &first["metadata"]["remainingItemCount"]), (Some(25), &json!(15)));
+    let rest = ask(Method::GET, &format!("continue={}", first["metadata"]["continue"].as_str().expect("a token")));
+    assert_eq!((count(&rest), &rest["items"][0]["metadata"]["name"]), (Some(15), &json!("m0025")));
+    assert_eq!(heard_until(Asked::get(&cluster, &format!("{MAPS}?watch=1"), ""), 39), Vec::from_iter(0..40));
+    drop(unread);
+    assert_eq!([Method::DELETE, Method::GET].map(|method| count(&ask(method, ""))), [Some(40), Some(0)]);
 }

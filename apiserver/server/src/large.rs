@@ -1,0 +1,157 @@
+//! Work on much data: each user has a few turns for it, and it is done aside.
+//!
+//! Problem. A task keeps its thread until it waits. To decode, check and merge a megabyte of small fields takes a second, and its
+//!          trees forty times the memory; seats let hundreds in. With sixty such patches under way others waited for seconds,
+//!          and of five hundred lists the store answered none in time.
+//! Idea.    A request says when it meets many bytes, or is about to read a page of who knows how many. It then waits for one of
+//!          its user's turns, without its seat. From there on its thread leaves the runtime whenever it computes: the kernel
+//!          shares the cores between it and the threads that serve everybody else. Small requests meet nothing of this.
+//!
+//! Invariants
+//!   L1  No request waits for a turn while it has one, so none waits for ever.
+//!   L2  Who waits for a turn has no seat; who has a turn waits for no client, and for a webhook no longer than a second.
+
+use std::cell::{Cell, RefCell};
+use std::future::poll_fn;
+use std::pin::pin;
+use std::time::Duration;
+
+use api::status::Status;
+use tokio::runtime::{Handle, RuntimeFlavor};
+use tokio::sync::OwnedSemaphorePermit;
+use tokio::time::timeout;
+
+use crate::held::{Account, OPEN_BYTES};
+use crate::seats::{self, Seat};
+
+/// Less than this takes some milliseconds at the worst.
+pub(crate) const BYTES_MIN: usize = 32 << 10;
+/// A request takes a turn for so many bytes, and half of its user's at most.
+const BYTES_A_TURN: usize = 256 << 10;
+/// A turn is given up after so long a wait for a webhook: that may be down, or need a turn of the same user's.
+const WEBHOOK_PATIENCE: Duration = Duration::from_secs(1);
+
+tokio::task_local! {
+    static WORK: Work;
+}
+
+/// How things stand with a request.
+struct Work {
+    account: Account,
+    seat: RefCell<Option<Seat>>,
+    /// L1: it asks once.
+    has_asked: Cell<bool>,
+    turn: Cell<Option<OwnedSemaphorePermit>>,
+    is_aside: Cell<bool>,
+}
+
+/// Does a user's request, which may [`meet`] many bytes. Its seat is given back with the outcome.
+pub(crate) async fn request<T>(
+    account: Account,
+    seat: Option<Seat>,
+    work: impl Future<Output = T>,
+) -> (T, Option<Seat>) {
+    run(Work::new(account, seat, None), work).await
+}
+
+/// Does a part of an answer that is under way. It waits for its turn as long as that takes: it can't be refused any more.
+pub(crate) async fn part<T>(account: &Account, work: impl Future<Output = T>) -> T {
+    let turn = account.turns(1).await;
+    run(Work::new(account.clone(), None, turn), work).await.0
+}
+
+/// The same of a part that only computes, on so many bytes.
+pub(crate) async fn compute<T>(account: &Account, bytes: usize, work: impl FnOnce() -> T) -> T {
+    if bytes < BYTES_MIN {
+        return work();
+    }
+    let aside = async {
+        step_aside().await;
+        work()
+    };
+    part(account, aside).await
+}
+
+async fn run<T>(state: Work, work: impl Future<Output = T>) -> (T, Option<Seat>) {
+    let mut work = pin!(work);
+    let polled = poll_fn(|context| {
+        let is_aside = WORK.with(|state| state.is_aside.get());
+        let polled = match is_aside {
+            true => tokio::task::block_in_place(|| work.as_mut().poll(context)),
+            false => work.as_mut().poll(context),
+        };
+        polled.map(|outcome| (outcome, WORK.with(|state| state.seat.take())))
+    });
+    WORK.scope(state, polled).await
+}
+
+impl Work {
+    fn new(account: Account, seat: Option<Seat>, turn: Option<OwnedSemaphorePermit>) -> Self {
+        let has_asked = turn.is_some().into();
+        Self { account, seat: seat.into(), has_asked, turn: turn.into(), is_aside: false.into() }
+    }
+}
+
+/// The request is about to work on so many bytes. What the server does by itself has no turns, and goes on at once.
+///
+/// # Errors
+/// 429 if its turn doesn't come in time, or its user holds too much by then.
+pub(crate) async fn meet(bytes: usize) -> Result<(), Status> {
+    if bytes < BYTES_MIN {
+        return Ok(());
+    }
+    take_turn(bytes).await?;
+    step_aside().await;
+    Ok(())
+}
+
+async fn step_aside() {
+    let has_threads = Handle::current().runtime_flavor() == RuntimeFlavor::MultiThread;
+    if has_threads && WORK.try_with(|state| state.is_aside.replace(true)) == Ok(false) {
+        // It is aside from the next time that it is polled.
+        tokio::task::yield_now().await;
+    }
+}
+
+/// The request is about to read pages, whose size it will only know when they are here.
+///
+/// # Errors
+/// As [`meet`].
+pub(crate) async fn expect_pages() -> Result<(), Status> {
+    take_turn(0).await
+}
+
+async fn take_turn(bytes: usize) -> Result<(), Status> {
+    let asks = WORK.try_with(|state| (!state.has_asked.replace(true)).then(|| state.account.clone()));
+    let Ok(Some(account)) = asks else { return Ok(()) };
+    let turns = bytes / BYTES_A_TURN;
+    let turn = match account.free_turns(turns) {
+        Some(turn) => Some(turn),
+        None => {
+            WORK.with(|state| state.seat.borrow_mut().as_mut().map(Seat::vacate));
+            let mut waiting = account.hold(0);
+            waiting.grow(OPEN_BYTES + bytes)?;
+            let turn = timeout(seats::WAIT_MAX, account.turns(turns)).await.map_err(|_| seats::too_many())?;
+            drop(waiting);
+            // Those before it may have been answered and not read.
+            account.check()?;
+            turn
+        }
+    };
+    WORK.with(|state| state.turn.set(turn));
+    Ok(())
+}
+
+/// Waits for a webhook (L2).
+pub(crate) async fn wait_for<T>(answer: impl Future<Output = T>) -> T {
+    let mut answer = pin!(answer);
+    if let Ok(answer) = timeout(WEBHOOK_PATIENCE, answer.as_mut()).await {
+        return answer;
+    }
+    // The server's own requests have none.
+    let _ = WORK.try_with(|state| state.turn.take());
+    answer.await
+}
+
+#[cfg(test)]
+mod tests;

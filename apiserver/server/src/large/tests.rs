@@ -1,0 +1,68 @@
+use std::future::pending;
+
+use futures::FutureExt as _;
+use tokio::sync::oneshot;
+use tokio::task::JoinHandle;
+
+use super::*;
+use crate::held::Accounts;
+
+/// What gives a user two turns.
+const SMALL_ACCOUNT: usize = 1 << 20;
+
+/// A request that has met so many bytes, and goes on with something.
+async fn under_way(account: &Account, bytes: usize, rest: impl Future<Output = ()> + Send + 'static) -> JoinHandle<()> {
+    let (tell, told) = oneshot::channel();
+    let work = async move {
+        meet(bytes).await.expect("a turn");
+        tell.send(()).expect("the test waits");
+        rest.await;
+    };
+    let running = tokio::spawn(request(account.clone(), None, work).map(drop));
+    told.await.expect("it has its turn");
+    running
+}
+
+/// The code of a request that meets so many bytes and is done.
+async fn code(account: &Account, bytes: usize) -> u16 {
+    request(account.clone(), None, meet(bytes)).await.0.map_or_else(|status| status.code(), |()| 200)
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn others_are_served_while_it_computes() {
+    let eve = Accounts::new(SMALL_ACCOUNT).of("eve").expect("room");
+    let (serve, served) = std::sync::mpsc::channel();
+    let computes = async move { served.recv_timeout(Duration::from_secs(30)).expect("the only worker was kept") };
+    let large = under_way(&eve, BYTES_MIN, computes).await;
+    tokio::spawn(async move { serve.send(()) });
+    large.await.expect("no panic");
+}
+
+#[tokio::test]
+async fn who_has_used_his_turns_waits_with_what_is_large_and_with_nothing_else() {
+    let accounts = Accounts::new(SMALL_ACCOUNT);
+    let [eve, bob] = ["eve", "bob"].map(|user| accounts.of(user).expect("room"));
+    let (first, _second) = (under_way(&eve, BYTES_MIN, pending()).await, under_way(&eve, BYTES_MIN, pending()).await);
+    assert_eq!(code(&eve, BYTES_MIN - 1).await, 200);
+    assert_eq!(code(&bob, BYTES_MIN).await, 200);
+    assert!(timeout(Duration::from_millis(20), code(&eve, BYTES_MIN)).await.is_err());
+    assert_eq!(code(&eve, SMALL_ACCOUNT).now_or_never(), Some(429), "what waits is counted");
+    let (waited, ()) = tokio::join!(code(&eve, BYTES_MIN), async { first.abort() });
+    assert_eq!(waited, 200);
+}
+
+/// L1, as when the objects of a collection are deleted side by side.
+#[tokio::test]
+async fn a_request_takes_one_turn_however_often_it_asks() {
+    let eve = Accounts::new(SMALL_ACCOUNT).of("eve").expect("room");
+    let often = futures::future::try_join_all([BYTES_MIN; 5].map(meet));
+    assert!(request(eve, None, often).await.0.is_ok());
+}
+
+#[tokio::test]
+async fn a_webhook_that_hangs_keeps_no_turn() {
+    let eve = Accounts::new(SMALL_ACCOUNT).of("eve").expect("room");
+    let hanging = || under_way(&eve, BYTES_MIN, wait_for(pending()));
+    let _both = (hanging().await, hanging().await);
+    assert_eq!(code(&eve, BYTES_MIN).await, 200);
+}
