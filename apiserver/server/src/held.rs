@@ -3,7 +3,7 @@
 //! Problem. Seats bound the work that is done at once, not what waits for a client: bodies that he sends slowly, answers that
 //!          he doesn't read, watches that he leaves open. Over many connections or streams he would fill the memory.
 //! Idea.    All three are counted for their user while they are here. Whoever holds too much is refused until he has let go
-//!          of some; others don't notice.
+//!          of some, and his answers go on only as they are read; others don't notice.
 
 use std::collections::HashMap;
 use std::pin::Pin;
@@ -13,6 +13,7 @@ use std::task::{Context, Poll, ready};
 
 use api::status::Status;
 use bytes::Bytes;
+use futures::task::AtomicWaker;
 use http::Response;
 use http_body::{Frame, SizeHint};
 use http_body_util::BodyExt as _;
@@ -23,8 +24,8 @@ use crate::http::{Body, BoxError};
 
 /// What an answer that goes on is counted as, such as a watch: its task and its stream.
 pub(crate) const OPEN_BYTES: usize = 8 << 10;
-/// Smaller pieces aren't counted: connections don't take many of them before they are read.
-const COUNTED_BYTES_MIN: usize = 64 << 10;
+/// What a connection keeps for a piece of an answer beside its bytes.
+const PIECE_BYTES: usize = 256;
 /// Users remembered though they hold nothing.
 const USERS_KEPT_MAX: usize = 1024;
 /// A user has a turn for [large work](crate::large) for so much that he may hold, and two at least.
@@ -83,10 +84,14 @@ fn turns_of(bytes_max: usize) -> usize {
 }
 
 impl Account {
+    fn has_room(&self) -> bool {
+        self.0.bytes.load(Ordering::Relaxed) < self.0.bytes_max
+    }
+
     /// # Errors
     /// 429 if it holds too much.
     pub(crate) fn check(&self) -> Result<(), Status> {
-        if self.0.bytes.load(Ordering::Relaxed) < self.0.bytes_max {
+        if self.has_room() {
             return Ok(());
         }
         let why = "this user has too many unread answers, unfinished requests or open watches; finish or close some";
@@ -165,14 +170,60 @@ impl AsRef<[u8]> for Lying {
     }
 }
 
-/// The answer, counted.
-pub(crate) fn counted(response: Response<Body>, account: &Account) -> Response<Body> {
-    response.map(|body| Counted { body, open: account.hold(OPEN_BYTES) }.boxed_unsync())
+/// The answer, counted. A client within the process, who `is_near`, keeps the pieces that he has read, and isn't waited for.
+pub(crate) fn counted(response: Response<Body>, account: &Account, is_near: bool) -> Response<Body> {
+    let unread = Unread { open: account.hold(OPEN_BYTES), pieces: 0.into(), sender: AtomicWaker::new() };
+    response.map(|body| Counted { body, unread: Arc::new(unread), is_near }.boxed_unsync())
 }
 
 struct Counted {
     body: Body,
+    unread: Arc<Unread>,
+    is_near: bool,
+}
+
+/// An answer's pieces that the connection has taken and not sent. It would take 400 KiB of them, for each of thousands of streams.
+struct Unread {
     open: Held,
+    pieces: AtomicUsize,
+    sender: AtomicWaker,
+}
+
+struct Piece {
+    bytes: Bytes,
+    of: Arc<Unread>,
+}
+
+impl Unread {
+    /// While its user holds too much, no piece follows before those that lie here are gone.
+    fn must_wait(&self, context: &Context<'_>) -> bool {
+        if self.open.account.has_room() {
+            return false;
+        }
+        self.sender.register(context.waker());
+        self.pieces.load(Ordering::Acquire) > 0
+    }
+
+    fn add(self: &Arc<Self>, bytes: Bytes) -> Bytes {
+        self.pieces.fetch_add(1, Ordering::Relaxed);
+        self.open.account.0.bytes.fetch_add(PIECE_BYTES + bytes.len(), Ordering::Relaxed);
+        Bytes::from_owner(Piece { bytes, of: self.clone() })
+    }
+}
+
+impl AsRef<[u8]> for Piece {
+    fn as_ref(&self) -> &[u8] {
+        &self.bytes
+    }
+}
+
+impl Drop for Piece {
+    fn drop(&mut self) {
+        self.of.open.account.0.bytes.fetch_sub(PIECE_BYTES + self.bytes.len(), Ordering::Relaxed);
+        if self.of.pieces.fetch_sub(1, Ordering::Release) == 1 {
+            self.of.sender.wake();
+        }
+    }
 }
 
 impl http_body::Body for Counted {
@@ -180,14 +231,11 @@ impl http_body::Body for Counted {
     type Error = BoxError;
 
     fn poll_frame(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, BoxError>>> {
+        if !self.is_near && self.unread.must_wait(context) {
+            return Poll::Pending;
+        }
         let frame = ready!(Pin::new(&mut self.body).poll_frame(context));
-        let lie = |bytes: Bytes| {
-            if bytes.len() < COUNTED_BYTES_MIN {
-                return bytes;
-            }
-            self.open.account.hold(bytes.len()).along_with(bytes)
-        };
-        Poll::Ready(frame.map(|frame| frame.map(|frame| frame.map_data(lie))))
+        Poll::Ready(frame.map(|frame| frame.map(|frame| frame.map_data(|bytes| self.unread.add(bytes)))))
     }
 
     fn is_end_stream(&self) -> bool {
@@ -201,12 +249,15 @@ impl http_body::Body for Counted {
 
 #[cfg(test)]
 mod tests {
+    use futures::FutureExt as _;
+    use http_body_util::StreamBody;
+
     use super::*;
     use crate::http::full;
 
     async fn hand_over(accounts: &Accounts, user: &str, size: usize) -> Result<Bytes, u16> {
         let account = accounts.of(user).map_err(|status| status.code())?;
-        let mut body = counted(Response::new(full(vec![0; size])), &account).into_body();
+        let mut body = counted(Response::new(full(vec![0; size])), &account, false).into_body();
         let frame = body.frame().await.expect("a frame").expect("no error");
         Ok(frame.into_data().expect("data"))
     }
@@ -225,6 +276,21 @@ mod tests {
         drop(rest);
         assert!(hand_over(&accounts, "slow", 1).await.is_ok());
         drop(second);
+    }
+
+    #[tokio::test]
+    async fn small_pieces_count_too_and_beyond_the_bound_follow_only_those_that_were_read() {
+        let account = Accounts::new(64 << 10).of("slow").expect("room");
+        let endless = || {
+            let pieces = futures::stream::repeat_with(|| Ok(Frame::data(Bytes::from(vec![0; 1000]))));
+            counted(Response::new(StreamBody::new(pieces).boxed_unsync()), &account, false).into_body()
+        };
+        let (mut stuck, mut read) = (endless(), endless());
+        let unread: Vec<_> = std::iter::from_fn(|| stuck.frame().now_or_never()).take(100).collect();
+        assert!((30..64).contains(&unread.len()) && account.check().is_err(), "{}", unread.len());
+        assert!((0..100).all(|_| read.frame().now_or_never().is_some()), "what he reads goes on");
+        let (next, ()) = tokio::join!(stuck.frame(), async { drop(unread) });
+        assert!(next.is_some());
     }
 
     #[tokio::test]

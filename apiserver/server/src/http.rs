@@ -33,6 +33,7 @@ use crate::app::{App, fresh_uid};
 use crate::front_proxy::Vouches;
 use crate::held::{self, Account};
 use crate::seats::Seat;
+use crate::watch::Near;
 use crate::{access, authn, large};
 
 /// Largest request body, as in Kubernetes.
@@ -152,6 +153,7 @@ where
     let (gzip, accept) = (accepts_gzip(&parts.headers), parts.headers.get(header::ACCEPT).cloned());
     let id = parts.headers.get(AUDIT_ID).cloned().or_else(|| fresh_uid().try_into().ok());
     parts.headers.extend(id.clone().map(|id| (AUDIT_ID, id)));
+    let is_near = parts.extensions.get::<Near>().is_some();
     let remarks = Arc::<Mutex<Remarks>>::default();
     // The router has a guard of its own, within the audit log's view; this one is for all around it.
     let answered = guarded(None, pin!(respond(app, user, (parts, body), &remarks))).await;
@@ -163,8 +165,8 @@ where
     headers.entry(header::CACHE_CONTROL).or_insert(HeaderValue::from_static("no-cache, private"));
     warn(headers, &remarks.lock().warnings);
     match response.extensions_mut().remove::<Account>() {
-        Some(account) if gzip => held::counted(compress(response, &account).await, &account),
-        Some(account) => held::counted(response, &account),
+        Some(account) if gzip => held::counted(compress(response, &account).await, &account, is_near),
+        Some(account) => held::counted(response, &account, is_near),
         None => response,
     }
 }
