@@ -30,7 +30,7 @@ use crate::router::Target;
 use crate::storage::StorageError;
 use crate::tls::{self, Trust};
 use crate::write::{Terms, overwrite};
-use crate::{bootstrap, delete, proxy, webhooks};
+use crate::{bootstrap, delete, large, proxy, webhooks};
 
 /// Between looks at what changed, and at everything.
 const SOON: Duration = Duration::from_millis(250);
@@ -148,7 +148,7 @@ pub(crate) async fn pass(app: &App, mut call: Call, service: &Value) -> Result<R
     let to = reach(app, service).await.map_err(unavailable)?;
     let path = proxy::path_and_query(&call.path, &call.raw_query);
     let headers = headers(&call.user, passed_on(&call.headers));
-    outgoing::forward(app, &mut call, (&to, &path), headers, unavailable).await
+    large::wait_for(outgoing::forward(app, &mut call, (&to, &path), headers, unavailable)).await
 }
 
 /// Looks after the other servers until shutdown: whether they answer, and what they have.

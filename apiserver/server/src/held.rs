@@ -21,6 +21,7 @@ use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use crate::http::{Body, BoxError};
+use crate::large::Debt;
 
 /// What an answer that goes on is counted as, such as a watch: its task and its stream.
 pub(crate) const OPEN_BYTES: usize = 8 << 10;
@@ -40,6 +41,7 @@ struct Balance {
     bytes: AtomicUsize,
     bytes_max: usize,
     turns: Arc<Semaphore>,
+    debt: Debt,
 }
 
 /// Who holds how much.
@@ -73,7 +75,8 @@ impl Accounts {
             users.retain(|_, account| Arc::strong_count(&account.0) > 1);
         }
         let turns = Arc::new(Semaphore::new(turns_of(self.bytes_max)));
-        let account = Account(Arc::new(Balance { bytes: 0.into(), bytes_max: self.bytes_max, turns }));
+        let account =
+            Account(Arc::new(Balance { bytes: 0.into(), bytes_max: self.bytes_max, turns, debt: Debt::default() }));
         users.insert(user.to_owned(), account.clone());
         Ok(account)
     }
@@ -101,6 +104,10 @@ impl Account {
     pub(crate) fn hold(&self, bytes: usize) -> Held {
         self.0.bytes.fetch_add(bytes, Ordering::Relaxed);
         Held { account: self.clone(), bytes }
+    }
+
+    pub(crate) fn debt(&self) -> &Debt {
+        &self.0.debt
     }
 
     /// So many of his turns, one at least and half of all at most, if they are free and nobody waits for them.

@@ -277,16 +277,12 @@ async fn route(app: Arc<App>, call: Call, seat: Option<Seat>, is_stream: bool) -
     if is_stream {
         return guarded(deadline, routed).await;
     }
-    let worked = async {
-        large::meet(bytes).await?;
-        routed.await
-    };
-    let (mut answered, seat) = large::request(account, seat, guarded(deadline, worked)).await;
+    let (mut response, seat) = guarded(deadline, large::request(&account, seat, bytes, routed)).await?;
     // What is on its way to the client waits for nobody else.
-    if let (Some(seat), Ok(response)) = (seat, &mut answered) {
+    if let Some(seat) = seat {
         seat.leave(response.headers_mut());
     }
-    answered
+    Ok(response)
 }
 
 /// Who sends a request: whom a proxy vouches for, whose certificate the connection has, or whose token it has.

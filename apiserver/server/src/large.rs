@@ -5,22 +5,26 @@
 //!          and of five hundred lists the store answered none in time.
 //! Idea.    A request says when it meets many bytes, or is about to read a page of who knows how many. It then waits for one of
 //!          its user's turns, without its seat. From there on its thread leaves the runtime whenever it computes: the kernel
-//!          shares the cores between it and the threads that serve everybody else. Small requests meet nothing of this.
+//!          shares the cores between it and the threads that serve everybody else. Small requests meet nothing of this,
+//!          unless their user's have been found to compute for long ([`debt`]): then all of his are taken for large.
 //!
 //! Invariants
 //!   L1  No request waits for a turn while it has one, so none waits for ever.
-//!   L2  Who waits for a turn has no seat; who has a turn waits for no client, and for a webhook no longer than a second.
+//!   L2  Who waits for a turn has no seat; who has a turn waits for no client, and for another server no longer than a second.
+
+mod debt;
 
 use std::cell::{Cell, RefCell};
 use std::future::poll_fn;
 use std::pin::pin;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use api::status::Status;
 use tokio::runtime::{Handle, RuntimeFlavor};
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::timeout;
 
+pub(crate) use self::debt::Debt;
 use crate::held::{Account, OPEN_BYTES};
 use crate::seats::{self, Seat};
 
@@ -28,8 +32,8 @@ use crate::seats::{self, Seat};
 pub(crate) const BYTES_MIN: usize = 32 << 10;
 /// A request takes a turn for so many bytes, and half of its user's at most.
 const BYTES_A_TURN: usize = 256 << 10;
-/// A turn is given up after so long a wait for a webhook: that may be down, or need a turn of the same user's.
-const WEBHOOK_PATIENCE: Duration = Duration::from_secs(1);
+/// A turn is given up after so long a wait for a webhook or an aggregated server: that may be down, or need a turn of the same user's.
+const PATIENCE: Duration = Duration::from_secs(1);
 
 tokio::task_local! {
     static WORK: Work;
@@ -37,27 +41,41 @@ tokio::task_local! {
 
 /// How things stand with a request.
 struct Work {
-    account: Account,
     seat: RefCell<Option<Seat>>,
+    account: Account,
     /// L1: it asks once.
     has_asked: Cell<bool>,
     turn: Cell<Option<OwnedSemaphorePermit>>,
-    is_aside: Cell<bool>,
+    /// It has met many bytes: what it computes from there on isn't held against its user's small requests.
+    is_large: Cell<bool>,
 }
 
-/// Does a user's request, which may [`meet`] many bytes. Its seat is given back with the outcome.
+/// Does a user's request with a body of so many `bytes`; it may [`meet`] more. Its seat is given back with the outcome. Who needs
+/// none is exempt from fairness, and runs up no debt.
+///
+/// # Errors
+/// As [`meet`], and the request's own.
 pub(crate) async fn request<T>(
-    account: Account,
+    account: &Account,
     seat: Option<Seat>,
-    work: impl Future<Output = T>,
-) -> (T, Option<Seat>) {
-    run(Work::new(account, seat, None), work).await
+    bytes: usize,
+    work: impl Future<Output = Result<T, Status>>,
+) -> Result<(T, Option<Seat>), Status> {
+    let debt = seat.as_ref().map(|_| account.debt());
+    let work = async {
+        meet(bytes).await?;
+        if debt.is_some_and(|debt| debt.is_due(Instant::now())) {
+            take_turn(0).await?;
+        }
+        Ok((work.await?, WORK.with(|state| state.seat.take())))
+    };
+    run(Work::new(account, seat, None), debt, work).await
 }
 
 /// Does a part of an answer that is under way. It waits for its turn as long as that takes: it can't be refused any more.
 pub(crate) async fn part<T>(account: &Account, work: impl Future<Output = T>) -> T {
     let turn = account.turns(1).await;
-    run(Work::new(account.clone(), None, turn), work).await.0
+    run(Work::new(account, None, turn), None, work).await
 }
 
 /// The same of a part that only computes, on so many bytes.
@@ -65,30 +83,36 @@ pub(crate) async fn compute<T>(account: &Account, bytes: usize, work: impl FnOnc
     if bytes < BYTES_MIN {
         return work();
     }
-    let aside = async {
-        step_aside().await;
-        work()
-    };
-    part(account, aside).await
+    let _turn = account.turns(1).await;
+    aside(work)
 }
 
-async fn run<T>(state: Work, work: impl Future<Output = T>) -> (T, Option<Seat>) {
+async fn run<T>(state: Work, debt: Option<&Debt>, work: impl Future<Output = T>) -> T {
     let mut work = pin!(work);
     let polled = poll_fn(|context| {
-        let is_aside = WORK.with(|state| state.is_aside.get());
-        let polled = match is_aside {
-            true => tokio::task::block_in_place(|| work.as_mut().poll(context)),
-            false => work.as_mut().poll(context),
-        };
-        polled.map(|outcome| (outcome, WORK.with(|state| state.seat.take())))
+        let mut poll = || work.as_mut().poll(context);
+        if WORK.with(|state| state.is_large.get()) {
+            return aside(poll);
+        }
+        let Some(debt) = debt else { return poll() };
+        let now = Instant::now();
+        if debt.is_due(now) { aside(|| debt.measure(Instant::now(), poll)) } else { debt.measure(now, poll) }
     });
     WORK.scope(state, polled).await
 }
 
+/// Another thread serves this one's tasks meanwhile, if the runtime has others.
+fn aside<T>(work: impl FnOnce() -> T) -> T {
+    match Handle::current().runtime_flavor() {
+        RuntimeFlavor::MultiThread => tokio::task::block_in_place(work),
+        _ => work(),
+    }
+}
+
 impl Work {
-    fn new(account: Account, seat: Option<Seat>, turn: Option<OwnedSemaphorePermit>) -> Self {
+    fn new(account: &Account, seat: Option<Seat>, turn: Option<OwnedSemaphorePermit>) -> Self {
         let has_asked = turn.is_some().into();
-        Self { account, seat: seat.into(), has_asked, turn: turn.into(), is_aside: false.into() }
+        Self { seat: seat.into(), account: account.clone(), has_asked, turn: turn.into(), is_large: false.into() }
     }
 }
 
@@ -101,16 +125,11 @@ pub(crate) async fn meet(bytes: usize) -> Result<(), Status> {
         return Ok(());
     }
     take_turn(bytes).await?;
-    step_aside().await;
-    Ok(())
-}
-
-async fn step_aside() {
-    let has_threads = Handle::current().runtime_flavor() == RuntimeFlavor::MultiThread;
-    if has_threads && WORK.try_with(|state| state.is_aside.replace(true)) == Ok(false) {
+    if WORK.try_with(|state| state.is_large.replace(true)) == Ok(false) {
         // It is aside from the next time that it is polled.
         tokio::task::yield_now().await;
     }
+    Ok(())
 }
 
 /// The request is about to read pages, whose size it will only know when they are here.
@@ -142,10 +161,10 @@ async fn take_turn(bytes: usize) -> Result<(), Status> {
     Ok(())
 }
 
-/// Waits for a webhook (L2).
+/// Waits for another server (L2).
 pub(crate) async fn wait_for<T>(answer: impl Future<Output = T>) -> T {
     let mut answer = pin!(answer);
-    if let Ok(answer) = timeout(WEBHOOK_PATIENCE, answer.as_mut()).await {
+    if let Ok(answer) = timeout(PATIENCE, answer.as_mut()).await {
         return answer;
     }
     // The server's own requests have none.

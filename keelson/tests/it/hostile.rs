@@ -160,5 +160,11 @@ fn requests_that_compute_for_long_starve_nobody() {
         let reads = reads_a_patch(&cluster, "application/apply-patch+yaml", &large).await;
         println!("{reads} reads for each large patch");
         assert!(reads >= 2);
+        // Less than a kilobyte, which doubles a list eighteen times.
+        let mut doubling = vec![json!({"op": "copy", "from": "/x", "path": "/x/-"}); 19];
+        doubling[0] = json!({"op": "add", "path": "/x", "value": [0, 0, 0, 0]});
+        let reads = reads_a_patch(&cluster, "application/json-patch+json", &doubling.into()).await;
+        println!("{reads} reads for each small one");
+        assert!(reads >= 2);
     });
 }

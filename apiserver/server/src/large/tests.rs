@@ -13,19 +13,20 @@ const SMALL_ACCOUNT: usize = 1 << 20;
 /// A request that has met so many bytes, and goes on with something.
 async fn under_way(account: &Account, bytes: usize, rest: impl Future<Output = ()> + Send + 'static) -> JoinHandle<()> {
     let (tell, told) = oneshot::channel();
+    let account = account.clone();
     let work = async move {
-        meet(bytes).await.expect("a turn");
         tell.send(()).expect("the test waits");
         rest.await;
+        Ok(())
     };
-    let running = tokio::spawn(request(account.clone(), None, work).map(drop));
+    let running = tokio::spawn(async move { drop(request(&account, None, bytes, work).await) });
     told.await.expect("it has its turn");
     running
 }
 
 /// The code of a request that meets so many bytes and is done.
 async fn code(account: &Account, bytes: usize) -> u16 {
-    request(account.clone(), None, meet(bytes)).await.0.map_or_else(|status| status.code(), |()| 200)
+    request(account, None, 0, meet(bytes)).await.map_or_else(|status| status.code(), |_| 200)
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
@@ -56,7 +57,7 @@ async fn who_has_used_his_turns_waits_with_what_is_large_and_with_nothing_else()
 async fn a_request_takes_one_turn_however_often_it_asks() {
     let eve = Accounts::new(SMALL_ACCOUNT).of("eve").expect("room");
     let often = futures::future::try_join_all([BYTES_MIN; 5].map(meet));
-    assert!(request(eve, None, often).await.0.is_ok());
+    assert!(request(&eve, None, 0, often).await.is_ok());
 }
 
 #[tokio::test]
