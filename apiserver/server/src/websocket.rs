@@ -24,7 +24,7 @@ const BASE64: &str = "base64.binary.k8s.io";
 const TOKEN: &str = "base64url.bearer.authorization.k8s.io.";
 /// A watcher has nothing to say.
 const READ_BYTES_MAX: usize = 4096;
-/// What a connection that is upgraded counts as.
+/// What a connection that is upgraded counts as, beside its largest message.
 const HELD_BYTES: usize = 32 << 10;
 
 /// Makes an `Authorization` header of a token among the protocols, so that it isn't passed on with them.
@@ -81,11 +81,19 @@ fn serve(
     messages: BoxStream<'static, Message>,
 ) -> Result<Response<Body>, Status> {
     let upgraded = Upgraded::default();
-    let held = (call.account.hold(HELD_BYTES), upgraded.0.clone().drop_guard());
+    let open = (call.account.hold(HELD_BYTES), upgraded.0.clone().drop_guard());
+    // A message is copied into a buffer, which stays as large. Who has no room for that is cut off, and may come again.
+    let (mut buffer, mut largest) = (call.account.hold(0), 0);
+    let messages = messages.take_while(move |message| {
+        let more = message.len().saturating_sub(largest);
+        largest += more;
+        std::future::ready(more == 0 || buffer.grow_alone(2 * more).is_ok())
+    });
     tokio::spawn(async move {
-        let (Ok(connection), _held) = (upgrade.await, held) else { return };
+        let (Ok(connection), _open) = (upgrade.await, open) else { return };
         let bounds = WebSocketConfig::default()
             .read_buffer_size(READ_BYTES_MAX)
+            .write_buffer_size(HELD_BYTES / 2)
             .max_frame_size(Some(READ_BYTES_MAX))
             .max_message_size(Some(READ_BYTES_MAX));
         let (out, heard) =

@@ -46,3 +46,13 @@ fn a_connection_is_complete_in_the_audit_log_when_it_ends() {
     let last = noted(&cluster, 3).pop().expect("events");
     assert_eq!([&last["verb"], &last["stage"]], ["watch", "ResponseComplete"]);
 }
+
+#[test]
+fn the_largest_message_of_each_connection_counts_against_its_user() {
+    let cluster = Cluster::told(&[], |config, _| config.user_bytes_max = 8 << 20);
+    cluster.trust_alice();
+    let mut sockets = [(); 10].map(|()| watch(&cluster, "s3cret").expect("a watch"));
+    post(&cluster, MAPS, &json!({"metadata": {"name": "a"}, "data": {"text": "x".repeat(1_000_000)}}));
+    let told = sockets.each_mut().map(|socket| socket.read().is_ok_and(|message| message.is_text()));
+    assert!(told.contains(&true) && told.contains(&false), "{told:?}");
+}
