@@ -61,8 +61,8 @@ async fn health(app: &App, endpoint: &str, check: &str, query: &Query) -> Respon
     let mut checks = vec![("ping", true)];
     checks.extend((endpoint == "readyz").then(|| ("shutdown", !app.shutdown.is_cancelled())));
     if endpoint != "livez" || check == "etcd" {
-        let store = tokio::time::timeout(std::time::Duration::from_secs(2), app.storage.revision()).await;
-        checks.push(("etcd", matches!(store, Ok(Ok(_)))));
+        let store = tokio::time::timeout(std::time::Duration::from_secs(2), app.storage.answers()).await;
+        checks.push(("etcd", store == Ok(true)));
     }
     if !check.is_empty() {
         let Some((_, ok)) = checks.iter().find(|(name, _)| *name == check) else {

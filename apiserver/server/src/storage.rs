@@ -136,6 +136,7 @@ pub(crate) struct Storage {
     members: Arc<Members>,
     pub(crate) recent: Arc<Recent>,
     now: Arc<Shared>,
+    probes: Arc<Shared>,
     /// Whether the store is a member in this process: to ask it how far it is costs little.
     is_near: bool,
     /// What takes transactions without HTTP.
@@ -154,6 +155,7 @@ impl Storage {
             members: Members::connect(config).await?,
             recent: Arc::new(Recent::new()),
             now: Arc::default(),
+            probes: Arc::default(),
             is_near: matches!(config, StoreConfig::Member { .. }),
             txn,
             vault,
@@ -215,6 +217,11 @@ impl Storage {
     /// The store's current revision.
     pub(crate) async fn revision(&self) -> Result<i64, StorageError> {
         self.confirm(0).await
+    }
+
+    /// Whether the store answers. Anybody may ask that, without credentials or a seat: one question serves all who wait.
+    pub(crate) async fn answers(&self) -> bool {
+        self.probes.ask(|| self.revision()).await.is_some()
     }
 
     /// A revision, if the store can be read at it; for 0 its current one.
