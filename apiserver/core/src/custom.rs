@@ -18,7 +18,7 @@ mod tests;
 pub use definition::{accept_names, left_versions, misnamed, validate};
 pub(crate) use definition::{complete, kind_name, note_storage_version};
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use api::decode::DecodeError;
 use api::resources::{self, Column, Custom, Resource, Scale};
@@ -47,6 +47,8 @@ pub struct Version {
     pub warning: Option<String>,
     /// Who converts its objects to and from other versions; `None`: all versions have the same fields.
     pub conversion: Option<Value>,
+    /// Of all that OpenAPI says of it, once that was asked for.
+    pub(crate) digest: OnceLock<u64>,
 }
 
 fn leaked(text: &str) -> &'static str {
@@ -159,6 +161,7 @@ fn version(definition: &Value, version: &Value, stored: Option<&'static Resource
         schema,
         warning,
         conversion: conversion::webhook(definition),
+        digest: OnceLock::new(),
     }
 }
 

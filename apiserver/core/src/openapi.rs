@@ -2,7 +2,7 @@
 //!
 //! kubectl reads them for `explain`, for client-side validation before 1.27's
 //! server-side one, and for the merge keys that `apply` patches by. They are made
-//! when asked for and not kept: an immutable hash lets clients cache them.
+//! when asked for: an immutable hash lets clients cache them.
 //!
 //! Invariant: every `$ref` in a document points into the same document.
 
@@ -30,13 +30,23 @@ const REVISION: &str = "3";
 
 /// The hash in a document's URL and ETag: it changes when the program's documents may have, and with the custom resources in it.
 pub fn hash(document: &str, customs: &[Arc<Version>]) -> String {
-    let schemas: Vec<String> = customs.iter().map(|version| version.schema.to_string()).collect();
-    let document = [document, &schemas.concat()].concat();
-    let mut hash = 0xcbf2_9ce4_8422_2325_u64;
-    for byte in [env!("CARGO_PKG_VERSION"), REVISION, &document].join("\0").bytes() {
-        hash = (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3);
-    }
-    format!("{hash:016X}")
+    let digest = |version: &Arc<Version>| {
+        // Names, scope and subresources make its paths.
+        let all = || format!("{:?}{:?}{}", version.resource, version.subresources, version.schema);
+        version.digest.get_or_init(|| fnv(all().bytes())).to_be_bytes()
+    };
+    let own = [env!("CARGO_PKG_VERSION"), REVISION, document].join("\0");
+    format!("{:016X}", fnv(own.bytes().chain(customs.iter().flat_map(digest))))
+}
+
+/// The [`hash`] of a group version's document.
+pub fn v3_hash(group: &str, version: &str, customs: &[Arc<Version>]) -> String {
+    hash(&format!("{group}/{version}"), &custom::of_group_version(group, version, customs))
+}
+
+/// FNV-1a, which is the same in every process: several servers answer one client.
+fn fnv(bytes: impl Iterator<Item = u8>) -> u64 {
+    bytes.fold(0xcbf2_9ce4_8422_2325, |hash, byte| (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3))
 }
 
 fn path_of(group: &str, version: &str) -> String {
@@ -50,8 +60,7 @@ pub fn v3_index(customs: &[Arc<Version>]) -> Value {
     for (group, versions) in discovery::groups(&resources) {
         for version in versions {
             let path = path_of(group, version);
-            let own = custom::of_group_version(group, version, customs);
-            let url = format!("/openapi/v3/{path}?hash={}", hash(&format!("{group}/{version}"), &own));
+            let url = format!("/openapi/v3/{path}?hash={}", v3_hash(group, version, customs));
             paths.insert(path, json!({"serverRelativeURL": url}));
         }
     }

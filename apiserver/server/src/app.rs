@@ -15,6 +15,7 @@ use crate::aggregation::Aggregation;
 use crate::audit::Audit;
 use crate::config::Config;
 use crate::definitions::Definitions;
+use crate::docs::Swagger;
 use crate::front_proxy::FrontProxies;
 use crate::heartbeats::Heartbeats;
 use crate::held::Accounts;
@@ -44,6 +45,7 @@ pub(crate) struct App {
     pub(crate) definitions: Arc<RwLock<Definitions>>,
     /// Other servers behind this one.
     pub(crate) aggregation: Aggregation,
+    pub(crate) swagger: Swagger,
     /// Proxies that say who is asking.
     pub(crate) front_proxy: Option<FrontProxies>,
     pub(crate) kubelet_tls: Option<Arc<rustls::ClientConfig>>,
@@ -112,6 +114,7 @@ impl App {
             known,
             definitions,
             aggregation,
+            swagger: Swagger::default(),
             kubelet_tls,
             metrics,
             looks: Looks::default(),

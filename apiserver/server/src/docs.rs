@@ -1,28 +1,27 @@
 //! Everything that isn't a resource: health, version, metrics, discovery, OpenAPI.
 
+mod schemas;
+
 use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
 use std::sync::Arc;
 
 use api::status::Status;
-use apiserver_core::custom::Version;
 use apiserver_core::discovery::Customs;
 use apiserver_core::negotiate::{self, Discovery};
 use apiserver_core::options::Query;
 use apiserver_core::render::Rendered;
 use apiserver_core::{discovery, openapi, usage, zpages};
+use bytes::Bytes;
 use http::{HeaderValue, Method, Response, StatusCode, header};
 use serde_json::{Value, json};
 
+pub(crate) use self::schemas::Swagger;
 use crate::app::{App, unix_now};
-use crate::http::{Body, Call, gzip, reply, reply_status};
-use crate::large;
+use crate::http::{Body, Call, accepts_gzip, gzip, reply, reply_status};
 use crate::router::unknown_path;
 
 /// The Kubernetes version the API is of.
 pub(crate) const VERSION: (&str, &str, &str) = ("1", "36", "v1.36.0");
-
-/// About what a document of OpenAPI takes; it is made for each who asks.
-const OPENAPI_BYTES: usize = 512 << 10;
 
 /// Paths that are answered without credentials.
 pub(crate) fn is_public(path: &str) -> bool {
@@ -100,9 +99,6 @@ pub(crate) async fn answer(app: &Arc<App>, call: &Call) -> Result<Response<Body>
         return Err(Status::method_not_allowed_generic());
     }
     let parts: Vec<&str> = call.path.trim_matches('/').split('/').collect();
-    if let ["openapi", "v2"] | ["openapi", "v3", _, ..] = parts[..] {
-        large::meet(OPENAPI_BYTES).await?;
-    }
     let (customs, schemas) = {
         let definitions = app.definitions.read();
         let own = definitions.resources().into_iter().chain(usage::served());
@@ -138,7 +134,7 @@ pub(crate) async fn answer(app: &Arc<App>, call: &Call) -> Result<Response<Body>
             let issuer = app.tokens.issuer.as_ref().ok_or_else(unknown_path)?;
             Ok(reply(StatusCode::OK, "application/jwk-set+json", issuer.key_set().to_string()))
         }
-        ["openapi", "v2"] => openapi_v2(call, &schemas, &app.aggregation.documents()),
+        ["openapi", "v2"] => app.swagger.answer(call, &schemas, &app.aggregation.documents()).await,
         ["openapi", "v3"] => {
             let mut index = openapi::v3_index(&schemas);
             for group_version in app.aggregation.group_versions() {
@@ -147,8 +143,8 @@ pub(crate) async fn answer(app: &Arc<App>, call: &Call) -> Result<Response<Body>
             }
             Ok(json_reply(&index))
         }
-        ["openapi", "v3", "api", version] => openapi_v3(call, "", version, &schemas),
-        ["openapi", "v3", "apis", group, version] => openapi_v3(call, group, version, &schemas),
+        ["openapi", "v3", "api", version] => schemas::v3(call, "", version, &schemas).await,
+        ["openapi", "v3", "apis", group, version] => schemas::v3(call, group, version, &schemas).await,
         _ => Err(unknown_path()),
     }
 }
@@ -182,56 +178,45 @@ fn aggregated(app: &App, call: &Call, core: bool, customs: Customs<'_>) -> Optio
     }
     let document = document.to_string();
     let etag = format!("{:x}", BuildHasherDefault::<DefaultHasher>::new().hash_one(&document));
-    Some(tagged(call, &content_type, || document.into(), &etag, false))
+    let tag = Tag { call, content_type: &content_type, etag: &etag };
+    Some(tag.unmodified().unwrap_or_else(|| tag.answer(tag.encode(document.into()), false)))
 }
 
-/// A document that clients keep: it is made only for those who haven't got it.
-fn tagged(
-    call: &Call,
-    content_type: &str,
-    bytes: impl FnOnce() -> Vec<u8>,
-    etag: &str,
-    for_ever: bool,
-) -> Response<Body> {
-    let quoted = format!("\"{etag}\"");
-    if call.header(header::IF_NONE_MATCH) == quoted {
-        return reply(StatusCode::NOT_MODIFIED, content_type, Vec::new());
-    }
-    let zipped = call.header(header::ACCEPT_ENCODING).contains("gzip");
-    let body = if zipped { gzip(&bytes()) } else { bytes() };
-    let mut response = reply(StatusCode::OK, content_type, body);
-    let headers = response.headers_mut();
-    if zipped {
-        headers.insert(header::CONTENT_ENCODING, HeaderValue::from_static("gzip"));
-    }
-    if let Ok(etag) = HeaderValue::from_str(&quoted) {
-        headers.insert(header::ETAG, etag);
-    }
-    headers.insert(header::VARY, HeaderValue::from_static("Accept, Accept-Encoding"));
-    let cache = if for_ever { "public, immutable, max-age=31536000" } else { "no-cache, private" };
-    headers.insert(header::CACHE_CONTROL, HeaderValue::from_static(cache));
-    response
+/// A document that clients keep, and who asks for it.
+struct Tag<'a> {
+    call: &'a Call,
+    content_type: &'a str,
+    etag: &'a str,
 }
 
-/// Clients ask with an `@` before the version, which Go's own parser of media types
-/// refuses in an answer: upstream answers with a dot.
-const GNOSTIC: &str = "application/com.github.proto-openapi.spec.v2.v1.0+protobuf";
-
-fn openapi_v2(call: &Call, customs: &[Arc<Version>], others: &[Arc<Value>]) -> Result<Response<Body>, Status> {
-    let others_text: String = others.iter().map(|part| part.to_string()).collect();
-    let etag = openapi::hash(&["v2", &others_text].concat(), customs);
-    // kubectl before 1.29 takes nothing but the protobuf form.
-    if call.header(header::ACCEPT).contains("application/com.github.proto-openapi.spec.v2") {
-        return Ok(tagged(call, GNOSTIC, || openapi::v2_protobuf(customs, others), &etag, false));
+impl Tag<'_> {
+    /// The answer for who has it already.
+    fn unmodified(&self) -> Option<Response<Body>> {
+        let has_it = self.call.header(header::IF_NONE_MATCH) == format!("\"{}\"", self.etag);
+        has_it.then(|| reply(StatusCode::NOT_MODIFIED, self.content_type, Vec::new()))
     }
-    Ok(tagged(call, "application/json", || openapi::v2(customs, others).to_string().into_bytes(), &etag, false))
-}
 
-fn openapi_v3(call: &Call, group: &str, version: &str, customs: &[Arc<Version>]) -> Result<Response<Body>, Status> {
-    let document = openapi::v3(group, version, customs).ok_or_else(unknown_path)?;
-    let own: Vec<Arc<Version>> =
-        customs.iter().filter(|c| (c.resource.group, c.resource.version) == (group, version)).cloned().collect();
-    let etag = openapi::hash(&format!("{group}/{version}"), &own);
-    let hashed = call.query.get("hash").is_some_and(|h| h == etag);
-    Ok(tagged(call, "application/json", || document.to_string().into_bytes(), &etag, hashed))
+    fn is_zipped(&self) -> bool {
+        accepts_gzip(&self.call.headers)
+    }
+
+    /// The document as he takes it.
+    fn encode(&self, document: Vec<u8>) -> Bytes {
+        if self.is_zipped() { gzip(&document) } else { document }.into()
+    }
+
+    fn answer(&self, encoded: Bytes, for_ever: bool) -> Response<Body> {
+        let mut response = reply(StatusCode::OK, self.content_type, encoded);
+        let headers = response.headers_mut();
+        if self.is_zipped() {
+            headers.insert(header::CONTENT_ENCODING, HeaderValue::from_static("gzip"));
+        }
+        if let Ok(etag) = HeaderValue::from_str(&format!("\"{}\"", self.etag)) {
+            headers.insert(header::ETAG, etag);
+        }
+        headers.insert(header::VARY, HeaderValue::from_static("Accept, Accept-Encoding"));
+        let cache = if for_ever { "public, immutable, max-age=31536000" } else { "no-cache, private" };
+        headers.insert(header::CACHE_CONTROL, HeaderValue::from_static(cache));
+        response
+    }
 }

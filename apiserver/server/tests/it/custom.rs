@@ -7,6 +7,7 @@ use http::{Method, StatusCode};
 use serde_json::{Value, json};
 
 use crate::cluster::Cluster;
+use crate::judges;
 use crate::kubectl::Kubectl;
 use crate::programs::kubectls;
 use crate::wire::{MAPS, call, post};
@@ -196,4 +197,23 @@ fn who_watches_his_new_definition_sees_it_established() {
     let since = format!("{ALL}?watch=1&timeoutSeconds=2&resourceVersion={}", meta::resource_version(&made));
     let event = call(&cluster, Method::GET, &since, &[], b"").1;
     assert!(meta::has_condition(&event["object"], "Established"), "{event}");
+}
+
+/// Clients keep a document for as long as its address is the same.
+#[test]
+fn a_definition_that_changes_anything_but_its_schema_changes_its_document_too() {
+    let cluster = Cluster::start();
+    let definitions = "/apis/apiextensions.k8s.io/v1/customresourcedefinitions";
+    let definition: Value = serde_norway::from_str(&DEFINITION.replace("      status: {}\n", "")).expect("YAML");
+    assert_eq!(post(&cluster, definitions, &definition).0, StatusCode::CREATED);
+    let get = |path: &str| call(&cluster, Method::GET, path, &[], b"").1;
+    let address = || get("/openapi/v3")["paths"]["apis/sea.example/v1"]["serverRelativeURL"].take();
+    let has = |path: &str| get("/openapi/v2")["paths"].get(BOATS.replace("default", "{namespace}") + path).is_some();
+    judges::until("it isn't told of", || has("/{name}"));
+    let before = address();
+    let status = br#"[{"op": "add", "path": "/spec/versions/0/subresources/status", "value": {}}]"#;
+    let media = [("content-type", "application/json-patch+json")];
+    call(&cluster, Method::PATCH, &format!("{definitions}/boats.sea.example"), &media, status);
+    judges::until("its status isn't told of", || has("/{name}/status"));
+    assert!(before.is_string() && address() != before);
 }
