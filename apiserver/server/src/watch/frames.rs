@@ -12,6 +12,7 @@ use futures::stream::BoxStream;
 use futures::{Stream, StreamExt as _};
 use serde_json::{Value, json};
 
+use crate::app::unix_now;
 use crate::read;
 
 /// No more events are added to a piece of so many bytes: a record of TLS is full then.
@@ -84,7 +85,8 @@ pub(super) fn plain_json(view: View) -> View {
 
 /// An event's frame: JSON lines, or length-prefixed protobuf.
 pub(super) fn frame(resource: &Resource, view: View, kind: &str, object: Value) -> Result<Bytes, Status> {
-    let object = render::shaped(resource, view, object);
+    // Ages are of the event's time, not of the request's.
+    let object = render::shaped(resource, View { now: unix_now(), ..view }, object);
     if view.form.encoding != Encoding::Protobuf {
         let mut out = json!({"type": kind, "object": object}).to_string();
         out.push('\n');

@@ -180,17 +180,19 @@ fn make_large(cluster: &Cluster, numbers: Range<usize>) -> String {
     numbers.map(make).last().expect("some are made")
 }
 
+fn next_event(watch: &mut Asked) -> Value {
+    // The other lines are the lengths of chunks.
+    let mut lines = (&mut watch.0).lines().map(|line| serde_json::from_str(&line.expect("a line")));
+    lines.find_map(|event| event.ok().filter(Value::is_object)).expect("the watch goes on")
+}
+
 /// The numbers of the ConfigMaps that a watch tells of, up to the last.
 fn heard_until(mut watch: Asked, last: usize) -> Vec<usize> {
-    let (mut heard, mut line) = (Vec::new(), String::new());
+    let mut heard = Vec::new();
     while heard.last() != Some(&last) {
-        line.clear();
-        assert!(watch.0.read_line(&mut line).expect("an event") > 0, "it ended behind {heard:?}");
-        // The other lines are the lengths of chunks.
-        if let Ok(event @ Value::Object(_)) = serde_json::from_str(&line) {
-            let name = event["object"]["metadata"]["name"].as_str().unwrap_or_else(|| panic!("{event}"));
-            heard.push(name[1..].parse().expect("a number"));
-        }
+        let event = next_event(&mut watch);
+        let name = event["object"]["metadata"]["name"].as_str().unwrap_or_else(|| panic!("{event}"));
+        heard.push(name[1..].parse().expect("a number"));
     }
     heard
 }
@@ -228,4 +230,25 @@ fn large_objects_are_read_a_few_at_a_time() {
     assert_eq!(heard_until(Asked::get(&cluster, &format!("{MAPS}?watch=1"), ""), 39), Vec::from_iter(0..40));
     drop(unread);
     assert_eq!([Method::DELETE, Method::GET].map(|method| count(&ask(method, ""))), [Some(40), Some(0)]);
+}
+
+/// `kubectl get --watch`.
+#[test]
+fn a_watched_table_has_its_columns_once_and_ages_as_they_are_at_each_event() {
+    let cluster = Cluster::start();
+    cluster.trust_alice();
+    let table = "Accept: application/json;as=Table;v=v1;g=meta.k8s.io\r\n";
+    let mut watch = Asked::get(&cluster, &format!("{MAPS}?watch=1"), table);
+    assert!(watch.head().starts_with("http/1.1 200"));
+    // What is made two seconds behind the moment that ages are told of has none.
+    std::thread::sleep(Duration::from_secs(2));
+    let mut told_of = |name: &str| {
+        post(&cluster, MAPS, &json!({"metadata": {"name": name}}));
+        next_event(&mut watch)["object"].take()
+    };
+    let (first, mut second) = (told_of("a"), told_of("b"));
+    assert_eq!(first["columnDefinitions"][2]["name"], "Age");
+    assert_eq!((second["columnDefinitions"].take(), &second["kind"]), (Value::Null, &json!("Table")));
+    assert!(second["metadata"]["resourceVersion"].is_string(), "{second}");
+    assert!(second["rows"][0]["cells"][2].as_str().is_some_and(|age| age.ends_with('s')), "{second}");
 }
