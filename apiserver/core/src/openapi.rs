@@ -4,6 +4,8 @@
 //! server-side one, and for the merge keys that `apply` patches by. They are made
 //! when asked for: an immutable hash lets clients cache them.
 //!
+//! They are held against kube-apiserver's (`apiserver/server/tests/it/upstream/openapi.rs`).
+//!
 //! Invariant: every `$ref` in a document points into the same document.
 
 mod custom;
@@ -16,9 +18,10 @@ mod schemas;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use api::schema::TypeId;
+use api::resources;
 use serde_json::{Map, Value, json};
 
+use self::operations::Served;
 use crate::custom::Version;
 use crate::discovery;
 
@@ -26,7 +29,7 @@ pub use merged::part;
 pub(crate) use schemas::Dialect;
 
 /// Bumped when the documents change though the table doesn't.
-const REVISION: &str = "3";
+const REVISION: &str = "4";
 
 /// The hash in a document's URL and ETag: it changes when the program's documents may have, and with the custom resources in it.
 pub fn hash(document: &str, customs: &[Arc<Version>]) -> String {
@@ -56,8 +59,8 @@ fn path_of(group: &str, version: &str) -> String {
 /// `GET /openapi/v3`: where the documents of the group versions are.
 pub fn v3_index(customs: &[Arc<Version>]) -> Value {
     let mut paths = Map::new();
-    let resources: Vec<_> = customs.iter().map(|version| version.resource).collect();
-    for (group, versions) in discovery::groups(&resources) {
+    let custom: Vec<_> = customs.iter().map(|version| version.resource).collect();
+    for (group, versions) in discovery::groups(&custom) {
         for version in versions {
             let path = path_of(group, version);
             let url = format!("/openapi/v3/{path}?hash={}", v3_hash(group, version, customs));
@@ -69,29 +72,20 @@ pub fn v3_index(customs: &[Arc<Version>]) -> Value {
 
 /// `GET /openapi/v3/…`: the document of a group version; `None` if it isn't served.
 pub fn v3(group: &str, version: &str, customs: &[Arc<Version>]) -> Option<Value> {
-    let mut roots = BTreeSet::new();
     let own = custom::of_group_version(group, version, customs);
-    let paths = operations::paths(group, version, Dialect::V3, &mut roots);
-    let mut paths = if own.is_empty() { paths? } else { paths.unwrap_or_default() };
-    let mut schemas = schemas::closure(&custom::roots(&own, roots), Dialect::V3);
-    custom::add(&own, Dialect::V3, &mut paths, &mut schemas);
-    Some(json!({"openapi": "3.0.0", "info": {"title": "Kubernetes", "version": "v1.36.0"},
-        "paths": paths, "components": {"schemas": schemas}}))
+    let (paths, schemas) = parts([(group, version)], &own, Dialect::V3);
+    let components = json!({"schemas": schemas, "securitySchemes": {"BearerToken": bearer()}});
+    (!paths.is_empty()).then(|| json!({"openapi": "3.0.0", "info": info(), "paths": paths, "components": components}))
 }
 
 /// `GET /openapi/v2` as JSON, with the [`part`]s of other servers.
 pub fn v2(customs: &[Arc<Version>], others: &[Arc<Value>]) -> Value {
-    let mut roots: BTreeSet<TypeId> = BTreeSet::new();
-    let mut paths = Map::new();
-    for (group, versions) in discovery::groups(&[]) {
-        for version in versions {
-            paths.extend(operations::paths(group, version, Dialect::V2, &mut roots).unwrap_or_default());
-        }
-    }
-    let mut definitions = schemas::closure(&custom::roots(customs, roots), Dialect::V2);
-    custom::add(customs, Dialect::V2, &mut paths, &mut definitions);
-    let mut document = json!({"swagger": "2.0", "info": {"title": "Kubernetes", "version": "v1.36.0"},
-        "paths": paths, "definitions": definitions});
+    let groups = discovery::groups(&[]);
+    let all = groups.iter().flat_map(|(group, versions)| versions.iter().map(move |version| (*group, *version)));
+    let (paths, definitions) = parts(all, customs, Dialect::V2);
+    let mut document = json!({"swagger": "2.0", "info": info(),
+        "securityDefinitions": {"BearerToken": bearer()}, "security": [{"BearerToken": []}]});
+    (document["paths"], document["definitions"]) = (paths.into(), definitions.into());
     others.iter().for_each(|part| merged::add(&mut document, part));
     document
 }
@@ -99,6 +93,35 @@ pub fn v2(customs: &[Arc<Version>], others: &[Arc<Value>]) -> Value {
 /// `GET /openapi/v2` as gnostic protobuf.
 pub fn v2_protobuf(customs: &[Arc<Version>], others: &[Arc<Value>]) -> Vec<u8> {
     gnostic::document(&v2(customs, others))
+}
+
+/// The paths of some group versions of Kubernetes' own and of custom resources, and the schemas that they refer to.
+fn parts<'a>(
+    group_versions: impl IntoIterator<Item = (&'a str, &'a str)>,
+    customs: &[Arc<Version>],
+    dialect: Dialect,
+) -> (Map<String, Value>, Map<String, Value>) {
+    let (mut paths, mut bodies, mut listed) = (Map::new(), BTreeSet::new(), Vec::new());
+    let all = group_versions.into_iter().flat_map(|(group, version)| resources::of_group_version(group, version));
+    for resource in all.filter(|resource| discovery::is_served(resource)) {
+        let of = resources::find(resource.group, resource.version, resource.name);
+        let Some((ty, of)) = resource.ty.zip(of) else { continue };
+        Served { resource, of, body: ty.full_name(), list: schemas::list_name(ty) }.add_to(&mut paths, dialect);
+        bodies.insert(ty);
+        listed.extend(resource.has_verb("list").then_some(ty));
+    }
+    bodies.extend(customs.iter().flat_map(|version| &version.subresources).filter_map(|sub| sub.ty));
+    let mut schemas = schemas::closure(bodies, &listed, dialect);
+    customs.iter().for_each(|version| custom::add(version, dialect, &mut paths, &mut schemas));
+    (paths, schemas)
+}
+
+fn info() -> Value {
+    json!({"title": "Kubernetes", "version": "v1.36.0"})
+}
+
+fn bearer() -> Value {
+    json!({"type": "apiKey", "description": "Bearer Token authentication", "name": "authorization", "in": "header"})
 }
 
 #[cfg(test)]

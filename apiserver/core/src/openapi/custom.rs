@@ -1,107 +1,109 @@
 //! Custom resources in the documents: their own schemas, under names made from group, version and kind.
 //!
-//! Source: `apiextensions-apiserver/pkg/controller/openapi/builder`.
+//! Source: `apiextensions-apiserver/pkg/controller/openapi/builder`, and `v2/conversion.go` beside it.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use api::schema::{TypeId, type_named};
+use api::schema::TypeId;
 use serde_json::{Map, Value, json};
 
-use super::operations;
-use super::schemas::{Dialect, list_name, reference};
+use super::operations::Served;
+use super::schemas::{self, Dialect, METADATA, open_reference};
 use crate::custom::Version;
+use crate::custom::schema::EMBEDDED;
+use crate::meta;
 
-const METADATA: &str = "io.k8s.apimachinery.pkg.apis.meta.v1.ObjectMeta";
+const INT_OR_STRING: &str = "x-kubernetes-int-or-string";
+const PRESERVE: &str = "x-kubernetes-preserve-unknown-fields";
 
 /// Those of one group version.
 pub(super) fn of_group_version(group: &str, version: &str, customs: &[Arc<Version>]) -> Vec<Arc<Version>> {
     customs.iter().filter(|c| (c.resource.group, c.resource.version) == (group, version)).cloned().collect()
 }
 
-/// Types of the table that their schemas refer to, beside others.
-pub(super) fn roots(customs: &[Arc<Version>], mut roots: BTreeSet<TypeId>) -> BTreeSet<TypeId> {
-    if !customs.is_empty() {
-        roots.extend(type_named(METADATA));
-        roots.extend(customs.iter().flat_map(|version| &version.subresources).filter_map(|sub| sub.ty));
+/// Adds the paths and schemas of a custom resource to a document's.
+pub(super) fn add(version: &Version, dialect: Dialect, paths: &mut Map<String, Value>, all: &mut Map<String, Value>) {
+    let of = version.resource;
+    let Some(custom) = &of.custom else { return };
+    // `example.sea.v1.Boat` for a Boat of `sea.example/v1`.
+    let name = |kind: &str| of.group.rsplit('.').chain([of.version, kind]).collect::<Vec<_>>().join(".");
+    for resource in [of].into_iter().chain(version.subresources.iter().copied()) {
+        let body = resource.ty.map_or_else(|| name(of.kind), TypeId::full_name);
+        Served { resource, of, body, list: name(custom.list_kind) }.add_to(paths, dialect);
     }
-    roots
-}
-
-/// `example.sea.v1.Boat` for a Boat of `sea.example/v1`.
-fn name(version: &Version) -> String {
-    let group: Vec<&str> = version.resource.group.split('.').rev().collect();
-    format!("{}.{}.{}", group.join("."), version.resource.version, version.resource.kind)
-}
-
-/// Adds paths and schemas of custom resources to a document's.
-pub(super) fn add(
-    customs: &[Arc<Version>],
-    dialect: Dialect,
-    paths: &mut Map<String, Value>,
-    schemas: &mut Map<String, Value>,
-) {
-    for version in customs {
-        let name = name(version);
-        let mut bodies = vec![(version.resource, name.clone())];
-        bodies.extend(version.subresources.iter().map(|sub| (*sub, sub.ty.map_or(name.clone(), TypeId::full_name))));
-        paths.extend(operations::of_resources(&bodies, dialect));
-        schemas.insert(list_name(&name), list(version, &name, dialect));
-        schemas.insert(name, schema(version, dialect));
+    let kinds = |kind: &str| vec![schemas::kind(of.group, of.version, kind)];
+    let mut object = object(&version.schema, dialect);
+    object["x-kubernetes-group-version-kind"] = kinds(of.kind).into();
+    let list = schemas::list(&name(of.kind), kinds(custom.list_kind), dialect);
+    for (kind, mut schema) in [(of.kind, object), (custom.list_kind, list)] {
+        if !custom.selectable.is_empty() {
+            let fields = custom.selectable.iter().map(|(field, _)| json!({"fieldPath": field}));
+            schema["x-kubernetes-selectable-fields"] = fields.collect();
+        }
+        all.insert(name(kind), schema);
     }
 }
 
-fn kind(version: &Version, kind: &str) -> Value {
-    json!([{"group": version.resource.group, "version": version.resource.version, "kind": kind}])
-}
-
-fn schema(version: &Version, dialect: Dialect) -> Value {
-    let kinds = kind(version, version.resource.kind);
-    if dialect == Dialect::V2 && is_free(&version.schema) {
-        return json!({"type": "object", "x-kubernetes-preserve-unknown-fields": true, "x-kubernetes-group-version-kind": kinds});
+fn object(schema: &Value, dialect: Dialect) -> Value {
+    if dialect == Dialect::V2 && is_free(schema) {
+        return json!({"type": "object", PRESERVE: true});
     }
-    let (mut schema, metadata) = match dialect {
-        Dialect::V2 => (as_v2(&version.schema), reference(METADATA, dialect)),
-        Dialect::V3 => (version.schema.clone(), json!({"allOf": [reference(METADATA, dialect)]})),
-    };
-    schema["properties"]["apiVersion"] = json!({"type": "string"});
-    schema["properties"]["kind"] = json!({"type": "string"});
-    schema["properties"]["metadata"] = metadata;
-    schema["x-kubernetes-group-version-kind"] = kinds;
+    let mut schema = schema.clone();
+    publish(&mut schema, dialect);
+    add_own_fields(&mut schema, dialect);
     schema
 }
 
+/// Those that every object has.
+fn add_own_fields(schema: &mut Value, dialect: Dialect) {
+    schema["properties"]["apiVersion"] = json!({"type": "string"});
+    schema["properties"]["kind"] = json!({"type": "string"});
+    schema["properties"]["metadata"] = open_reference(METADATA, dialect);
+}
+
 fn is_free(schema: &Value) -> bool {
-    let set = |name: &str| schema.get(name).and_then(Value::as_bool) == Some(true);
-    ["nullable", "x-kubernetes-int-or-string", "x-kubernetes-preserve-unknown-fields"].into_iter().any(set)
+    ["nullable", INT_OR_STRING, PRESERVE].into_iter().any(|name| schema[name] == true)
 }
 
-/// What version 2 can say of a structural schema, and what clients of that time check objects by: a value
-/// that may be null, of two types or of any form has no type there, lest they refuse what the server takes.
-fn as_v2(schema: &Value) -> Value {
-    let free = is_free(schema);
-    let mut out = Map::new();
-    for (name, value) in schema.as_object().into_iter().flatten() {
-        let value = match name.as_str() {
-            "description" => value.clone(),
-            _ if name.starts_with("x-kubernetes-") && name != "x-kubernetes-validations" => value.clone(),
-            _ if free => continue,
-            "type" | "format" | "required" => value.clone(),
-            "items" => as_v2(value),
-            "additionalProperties" if value.is_object() => as_v2(value),
-            "properties" => {
-                value.as_object().into_iter().flatten().map(|(name, inner)| (name.clone(), as_v2(inner))).collect()
-            }
-            _ => continue,
-        };
-        out.insert(name.clone(), value);
+/// Spells out what Kubernetes' extensions imply, for clients that don't know them.
+fn publish(schema: &mut Value, dialect: Dialect) {
+    if !schema.is_object() {
+        return;
     }
-    Value::Object(out)
+    let is_closed = dialect == Dialect::V3 || !is_free(schema);
+    if dialect == Dialect::V2 {
+        loosen(schema);
+    } else if schema[INT_OR_STRING] == true && schema.get("anyOf").is_none() {
+        schema["anyOf"] = json!([{"type": "integer"}, {"type": "string"}]);
+    }
+    for (keyword, inner) in schema.as_object_mut().into_iter().flatten() {
+        match keyword.as_str() {
+            "items" | "additionalProperties" => publish(inner, dialect),
+            "properties" => inner.as_object_mut().into_iter().flatten().for_each(|(_, one)| publish(one, dialect)),
+            _ => {}
+        }
+    }
+    if schema[EMBEDDED] == true && is_closed {
+        add_own_fields(schema, dialect);
+        let own = ["kind", "apiVersion"].map(Value::from);
+        let others = meta::items(schema, "/required").iter().filter(|name| !own.contains(name));
+        schema["required"] = others.chain(&own).cloned().collect();
+    }
 }
 
-fn list(version: &Version, name: &str, dialect: Dialect) -> Value {
-    let kinds = kind(version, &format!("{}List", version.resource.kind));
-    json!({"type": "object", "required": ["items"], "x-kubernetes-group-version-kind": kinds,
-        "properties": {"apiVersion": {"type": "string"}, "kind": {"type": "string"}, "metadata": {"type": "object"},
-            "items": {"type": "array", "items": reference(name, dialect)}}})
+/// What version 2 can say of a schema, and what clients of that time check objects by: a value that may be null, of two types
+/// or of any form has no type there and isn't required, lest they refuse what the server takes.
+fn loosen(schema: &mut Value) {
+    let may_be_null =
+        |name: &str| schema["properties"].get(name).unwrap_or(&schema["additionalProperties"])["nullable"] == true;
+    let required = meta::items(schema, "/required").iter().filter(|name| !name.as_str().is_some_and(may_be_null));
+    let (required, is_free) = (required.cloned().collect::<Vec<_>>(), is_free(schema));
+    let Some(keywords) = schema.as_object_mut() else { return };
+    keywords.retain(|keyword, value| match keyword.as_str() {
+        "allOf" | "anyOf" | "oneOf" | "not" | "nullable" | "default" | "required" => false,
+        "type" | "items" | "properties" => !is_free,
+        "additionalProperties" => !is_free && value.is_object(),
+        _ => true,
+    });
+    keywords.extend((!required.is_empty() && !is_free).then(|| ("required".to_owned(), required.into())));
 }

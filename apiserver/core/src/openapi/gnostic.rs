@@ -1,7 +1,7 @@
 //! OpenAPI v2 in gnostic's protobuf form, which kubectl before 1.29 insists on.
 //!
-//! Field numbers are those of gnostic's `openapiv2/OpenAPIv2.proto`; only what
-//! our own v2 document holds is written.
+//! Field numbers are those of gnostic's `openapiv2/OpenAPIv2.proto`; what its readers
+//! don't look at, such as bounds of values, is left out.
 
 use serde_json::{Map, Value};
 
@@ -48,21 +48,23 @@ impl Message {
         }
     }
 
-    /// `x-…` members as NamedAny with YAML values; JSON is YAML.
+    /// `x-…` members as NamedAny.
     fn extensions(&mut self, field: u64, object: &Value) {
         for (name, value) in members(object).filter(|(name, _)| name.starts_with("x-")) {
-            let mut any = Message::default();
-            any.bytes(2, value.to_string().as_bytes());
-            let mut named = Message::default();
-            named.bytes(1, name.as_bytes());
-            named.message(2, any);
-            self.message(field, named);
+            self.message(field, named(name, any(value)));
         }
     }
 }
 
 fn members(object: &Value) -> impl Iterator<Item = (&String, &Value)> {
     object.as_object().into_iter().flat_map(Map::iter)
+}
+
+/// Any value, as YAML; JSON is YAML.
+fn any(value: &Value) -> Message {
+    let mut out = Message::default();
+    out.bytes(2, value.to_string().as_bytes());
+    out
 }
 
 /// `NamedX { name = 1; value = 2 }`.
@@ -96,7 +98,9 @@ pub(super) fn document(v2: &Value) -> Vec<u8> {
 
 fn path_item(item: &Value) -> Message {
     let mut out = Message::default();
-    for (method, field) in [("get", 2), ("put", 3), ("post", 4), ("delete", 5), ("patch", 8)] {
+    for (method, field) in
+        [("get", 2), ("put", 3), ("post", 4), ("delete", 5), ("options", 6), ("head", 7), ("patch", 8)]
+    {
         if let Some(operation) = item.get(method) {
             out.message(field, operation_message(operation));
         }
@@ -174,6 +178,9 @@ fn schema_message(schema: &Value) -> Message {
     out.text(2, schema, "format");
     out.text(4, schema, "description");
     out.texts(19, schema, "required");
+    for value in schema.get("enum").and_then(Value::as_array).into_iter().flatten() {
+        out.message(20, any(value));
+    }
     if let Some(additional) = schema.get("additionalProperties") {
         out.message(21, oneof(1, schema_message(additional)));
     }

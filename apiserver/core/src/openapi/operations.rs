@@ -1,140 +1,84 @@
-//! Paths and operations of the served resources.
+//! Paths and operations of the served resources. Generators of clients name their functions by these.
+//!
+//! Absences: the deprecated paths under `/watch`, and those of discovery.
+//! Source: apiserver `pkg/endpoints/installer.go` registerResourceHandlers, `pkg/endpoints/openapi/openapi.go`.
 
-use std::collections::BTreeSet;
-
-use api::resources::{self, Resource};
-use api::schema::TypeId;
+use api::resources::Resource;
 use serde_json::{Map, Value, json};
 
-use super::schemas::{Dialect, list_name, reference};
-use crate::discovery;
+use super::schemas::{DELETE_OPTIONS, Dialect, PATCH, STATUS, reference};
+use crate::kinds;
 
-/// The paths of a group version of Kubernetes' own; `None` if nothing of it is served.
-/// Adds the types that the operations refer to.
-pub(super) fn paths(
-    group: &str,
-    version: &str,
-    dialect: Dialect,
-    types: &mut BTreeSet<TypeId>,
-) -> Option<Map<String, Value>> {
-    let served = resources::of_group_version(group, version).filter(|r| discovery::is_served(r));
-    let bodies: Vec<(&Resource, String)> = served
-        .filter_map(|resource| {
-            types.insert(resource.ty?);
-            Some((resource, resource.ty?.full_name()))
-        })
-        .collect();
-    let out = of_resources(&bodies, dialect);
-    (!out.is_empty()).then_some(out)
+/// A resource or subresource, and the names of its schemas.
+pub(super) struct Served<'a> {
+    pub(super) resource: &'a Resource,
+    /// The resource itself, if that is a subresource of it.
+    pub(super) of: &'a Resource,
+    pub(super) body: String,
+    pub(super) list: String,
 }
 
-/// The paths of resources of one group version, each with the name of its body's schema.
-pub(super) fn of_resources(bodies: &[(&Resource, String)], dialect: Dialect) -> Map<String, Value> {
-    let mut out = Map::new();
-    for (resource, body) in bodies {
-        let (group, version) = (resource.group, resource.version);
-        let root = if group.is_empty() { format!("/api/{version}") } else { format!("/apis/{group}/{version}") };
-        let scope = if resource.namespaced { "/namespaces/{namespace}" } else { "" };
-        let collection = format!("{root}{scope}/{}", resource.name);
-        let place = match resource.subresource {
-            Some(sub) => format!("{collection}/{{name}}/{sub}"),
-            None => format!("{collection}/{{name}}"),
-        };
-        if resource.subresource.is_none() {
-            merge(&mut out, collection, operations(resource, body, dialect, &COLLECTION_VERBS));
-        }
-        let verbs: &[_] = if resource.subresource.is_some() { &SUB_VERBS } else { &OBJECT_VERBS };
-        merge(&mut out, place, operations(resource, body, dialect, verbs));
-    }
-    out
+/// What an HTTP method does at a path.
+struct Action {
+    method: &'static str,
+    /// As discovery has it.
+    verb: &'static str,
+    /// As `x-kubernetes-action` has it.
+    name: &'static str,
+    /// How its `operationId` begins.
+    id: &'static str,
+    query: &'static str,
+    /// Codes of success beside 200.
+    codes: &'static [&'static str],
 }
 
-fn merge(out: &mut Map<String, Value>, path: String, mut item: Map<String, Value>) {
-    if item.is_empty() {
-        return;
-    }
-    let mut parameters = Vec::new();
-    for name in ["name", "namespace"] {
-        if path.contains(&format!("{{{name}}}")) {
-            parameters.push(name);
-        }
-    }
-    let dialect = if item.values().any(|op| op.get("produces").is_some()) { Dialect::V2 } else { Dialect::V3 };
-    if !parameters.is_empty() {
-        let list: Vec<Value> = parameters.iter().map(|name| parameter("path", name, true, dialect)).collect();
-        item.insert("parameters".into(), list.into());
-    }
-    out.insert(path, item.into());
-}
+const WRITE_QUERY: &str = "dryRun fieldManager fieldValidation";
+const LIST: Action = Action {
+    method: "get",
+    verb: "list",
+    name: "list",
+    id: "list",
+    query: "allowWatchBookmarks continue fieldSelector labelSelector limit resourceVersion resourceVersionMatch \
+        sendInitialEvents timeoutSeconds watch",
+    codes: &[],
+};
+const CREATE: Action =
+    Action { method: "post", verb: "create", name: "post", id: "create", query: WRITE_QUERY, codes: &["201", "202"] };
+const DELETE_ALL: Action = Action {
+    method: "delete",
+    verb: "deletecollection",
+    name: "deletecollection",
+    id: "delete",
+    query: "continue dryRun fieldSelector gracePeriodSeconds labelSelector limit orphanDependents propagationPolicy \
+        resourceVersion resourceVersionMatch sendInitialEvents timeoutSeconds",
+    codes: &[],
+};
+const GET: Action = Action { method: "get", verb: "get", name: "get", id: "read", query: "", codes: &[] };
+const UPDATE: Action =
+    Action { method: "put", verb: "update", name: "put", id: "replace", query: WRITE_QUERY, codes: &["201"] };
+const CHANGE: Action = Action {
+    method: "patch",
+    verb: "patch",
+    name: "patch",
+    id: "patch",
+    query: "dryRun fieldManager fieldValidation force",
+    codes: &["201"],
+};
+const DELETE: Action = Action {
+    method: "delete",
+    verb: "delete",
+    name: "delete",
+    id: "delete",
+    query: "dryRun gracePeriodSeconds orphanDependents propagationPolicy",
+    codes: &["202"],
+};
+const LOG: Action = Action {
+    query: "container follow insecureSkipTLSVerifyBackend limitBytes previous sinceSeconds stream tailLines timestamps",
+    ..GET
+};
 
-/// (HTTP method, verb in the table, action in the OpenAPI extension).
-type Verb = (&'static str, &'static str, &'static str);
-const COLLECTION_VERBS: [Verb; 3] =
-    [("get", "list", "list"), ("post", "create", "post"), ("delete", "deletecollection", "deletecollection")];
-const OBJECT_VERBS: [Verb; 4] =
-    [("get", "get", "get"), ("put", "update", "put"), ("patch", "patch", "patch"), ("delete", "delete", "delete")];
-const SUB_VERBS: [Verb; 4] =
-    [("get", "get", "get"), ("put", "update", "put"), ("patch", "patch", "patch"), ("post", "create", "post")];
-
-fn operations(resource: &Resource, name: &str, dialect: Dialect, verbs: &[Verb]) -> Map<String, Value> {
-    let mut out = Map::new();
-    for (method, verb, action) in verbs {
-        if resource.has_verb(verb) {
-            out.insert((*method).to_owned(), operation(resource, name, dialect, method, action));
-        }
-    }
-    out
-}
-
-fn operation(resource: &Resource, name: &str, dialect: Dialect, method: &str, action: &str) -> Value {
-    let (group, version) =
-        (resource.kind_group.unwrap_or(resource.group), resource.kind_version.unwrap_or(resource.version));
-    let answer = if action == "list" { list_name(name) } else { name.to_owned() };
-    let kind = json!({"group": group, "version": version, "kind": resource.kind});
-    let sub = resource.subresource.map(capital).unwrap_or_default();
-    let id = format!(
-        "{action}{}{}{}{sub}",
-        capital(resource.group.split('.').next().unwrap_or("")),
-        capital(resource.version),
-        resource.kind
-    );
-    let mut parameters: Vec<Value> =
-        query_parameters(action).iter().map(|name| parameter("query", name, false, dialect)).collect();
-    let body = matches!(method, "post" | "put" | "patch");
-    // kubectl merges strategically where this says that it can, which takes a type.
-    let patches = if resource.ty.is_some() { &PATCH_MEDIA[..] } else { &PATCH_MEDIA[..3] };
-    let media = if method == "patch" { patches } else { &MEDIA[..] };
-    let mut out = json!({"operationId": id, "tags": [format!("{}_{}", resource.group, resource.version)],
-        "x-kubernetes-action": action, "x-kubernetes-group-version-kind": kind});
-    match dialect {
-        Dialect::V2 => {
-            if body {
-                parameters.push(
-                    json!({"in": "body", "name": "body", "required": true, "schema": body_schema(method, name, dialect)}),
-                );
-            }
-            out["consumes"] = if method == "patch" { json!(patches) } else { json!(["*/*"]) };
-            out["produces"] = json!(MEDIA);
-            out["responses"] = json!({"200": {"description": "OK", "schema": reference(&answer, dialect)}});
-        }
-        Dialect::V3 => {
-            if body {
-                let content: Map<String, Value> = media
-                    .iter()
-                    .map(|m| ((*m).to_owned(), json!({"schema": body_schema(method, name, dialect)})))
-                    .collect();
-                out["requestBody"] = json!({"content": content, "required": true});
-            }
-            let content = json!({"application/json": {"schema": reference(&answer, dialect)}});
-            out["responses"] = json!({"200": {"description": "OK", "content": content}});
-        }
-    }
-    if !parameters.is_empty() {
-        out["parameters"] = parameters.into();
-    }
-    out
-}
-
+const ANY: &str = "*/*";
+/// Of each, the last takes a type of the table.
 const MEDIA: [&str; 3] = ["application/json", "application/yaml", "application/vnd.kubernetes.protobuf"];
 const PATCH_MEDIA: [&str; 4] = [
     "application/apply-patch+yaml",
@@ -142,59 +86,221 @@ const PATCH_MEDIA: [&str; 4] = [
     "application/merge-patch+json",
     "application/strategic-merge-patch+json",
 ];
+const WATCH_MEDIA: [&str; 2] = ["application/json;stream=watch", "application/vnd.kubernetes.protobuf;stream=watch"];
 
-fn body_schema(method: &str, name: &str, dialect: Dialect) -> Value {
-    if method == "patch" { json!({"type": "object"}) } else { reference(name, dialect) }
+/// An operation, in no dialect yet.
+struct Operation {
+    method: &'static str,
+    action: &'static str,
+    id: String,
+    query: Vec<&'static str>,
+    consumes: Vec<&'static str>,
+    /// Its schema, and whether it is required.
+    body: Option<(Value, bool)>,
+    produces: Vec<&'static str>,
+    answer: Value,
+    codes: &'static [&'static str],
 }
 
-fn query_parameters(action: &str) -> &'static [&'static str] {
-    match action {
-        "list" => &[
-            "allowWatchBookmarks",
-            "continue",
-            "fieldSelector",
-            "labelSelector",
-            "limit",
-            "resourceVersion",
-            "resourceVersionMatch",
-            "sendInitialEvents",
-            "timeoutSeconds",
-            "watch",
-        ],
-        "post" | "put" => &["dryRun", "fieldManager", "fieldValidation"],
-        "patch" => &["dryRun", "fieldManager", "fieldValidation", "force"],
-        "delete" => &["dryRun", "gracePeriodSeconds", "orphanDependents", "propagationPolicy"],
-        "deletecollection" => &[
-            "continue",
-            "dryRun",
-            "fieldSelector",
-            "gracePeriodSeconds",
-            "labelSelector",
-            "limit",
-            "propagationPolicy",
-        ],
-        _ => &[],
+impl Served<'_> {
+    /// Adds its paths to a document's.
+    pub(super) fn add_to(&self, paths: &mut Map<String, Value>, dialect: Dialect) {
+        let Resource { group, version, name, namespaced, subresource, .. } = *self.resource;
+        let root = if group.is_empty() { format!("/api/{version}") } else { format!("/apis/{group}/{version}") };
+        let collection = format!("{root}{}/{name}", if namespaced { "/namespaces/{namespace}" } else { "" });
+        let what = format!(
+            "{}{}{}",
+            if namespaced { "Namespaced" } else { "" },
+            self.of.kind,
+            subresource.map_or_else(String::new, capital)
+        );
+        let of = |actions: &[Action], what: &str| -> Vec<Operation> {
+            let served = actions.iter().filter(|action| self.resource.has_verb(action.verb));
+            served.map(|action| self.operation(action, what, dialect)).collect()
+        };
+        let mut add = |path: String, operations: Vec<Operation>| {
+            if !operations.is_empty() {
+                let item = self.item(&path, &operations, dialect);
+                paths.insert(path, item);
+            }
+        };
+        let one = format!("{collection}/{{name}}");
+        match subresource {
+            None => {
+                add(collection, of(&[LIST, CREATE, DELETE_ALL], &what));
+                add(one, of(&[GET, UPDATE, CHANGE, DELETE], &what));
+                if namespaced {
+                    add(format!("{root}/{name}"), of(&[LIST], &format!("{}ForAllNamespaces", self.of.kind)));
+                }
+            }
+            Some("log") => add(format!("{one}/log"), of(&[LOG], &what)),
+            Some("proxy") => {
+                add(format!("{one}/proxy"), self.connections(&what));
+                add(format!("{one}/proxy/{{path}}"), self.connections(&format!("{what}WithPath")));
+            }
+            Some(sub @ ("attach" | "exec" | "portforward")) => add(format!("{one}/{sub}"), self.connections(&what)),
+            Some(sub) => add(format!("{one}/{sub}"), of(&[GET, UPDATE, CHANGE, CREATE], &what)),
+        }
+    }
+
+    /// `rbacAuthorization` of `rbac.authorization.k8s.io`.
+    fn group_name(&self) -> String {
+        let group = self.resource.group.strip_suffix(".k8s.io").unwrap_or(self.resource.group);
+        let mut words = if group.is_empty() { "core" } else { group }.split(['.', '-']);
+        words.next().map(str::to_owned).into_iter().chain(words.map(capital)).collect()
+    }
+
+    fn id(&self, verb: &str, what: &str) -> String {
+        format!("{verb}{}{}{what}", capital(&self.group_name()), capital(self.resource.version))
+    }
+
+    fn operation(&self, action: &Action, what: &str, dialect: Dialect) -> Operation {
+        let is_built_in = self.of.custom.is_none();
+        let known = |media: &[&'static str]| media[..media.len() - usize::from(!is_built_in)].to_vec();
+        let named = |name: &str| reference(name, dialect);
+        let mut operation = Operation {
+            method: action.method,
+            action: action.name,
+            id: self
+                .id(action.id, &format!("{}{what}", if action.verb == DELETE_ALL.verb { "Collection" } else { "" })),
+            query: action.query.split_whitespace().chain(["pretty"]).collect(),
+            // kubectl merges strategically where this says that it can.
+            consumes: match action.method {
+                "patch" => known(&PATCH_MEDIA),
+                _ if is_built_in => vec![ANY],
+                _ => known(&MEDIA),
+            },
+            body: match action.method {
+                "post" | "put" => Some((named(&self.body), true)),
+                "patch" => Some((named(PATCH), true)),
+                "delete" => Some((named(DELETE_OPTIONS), false)),
+                _ => None,
+            },
+            produces: known(&MEDIA),
+            answer: named(match action.verb {
+                "list" => &self.list,
+                "delete" if kinds::is_shown_when_gone(self.resource) => &self.body,
+                "delete" | "deletecollection" => STATUS,
+                _ => &self.body,
+            }),
+            codes: action.codes,
+        };
+        if action.verb == "list" && is_built_in {
+            operation.produces.extend(WATCH_MEDIA);
+        }
+        if self.resource.subresource == Some("log") {
+            operation.produces.push("text/plain");
+            operation.answer = json!({"type": "string"});
+        }
+        operation
+    }
+
+    /// Of a subresource that connects to somebody else.
+    fn connections(&self, what: &str) -> Vec<Operation> {
+        let (methods, query) = match self.resource.subresource {
+            Some("attach") => ("get post", "container stderr stdin stdout tty"),
+            Some("exec") => ("get post", "command container stderr stdin stdout tty"),
+            Some("portforward") => ("get post", "ports"),
+            _ => ("get put post delete options head patch", "path"),
+        };
+        let connection = |method| Operation {
+            method,
+            action: "connect",
+            id: self.id("connect", &format!("{}{what}", capital(method))),
+            query: query.split(' ').collect(),
+            consumes: vec![ANY],
+            body: None,
+            produces: vec![ANY],
+            answer: json!({"type": "string"}),
+            codes: &[],
+        };
+        methods.split(' ').map(connection).collect()
+    }
+
+    fn item(&self, path: &str, operations: &[Operation], dialect: Dialect) -> Value {
+        // Of a custom resource's `scale` Kubernetes says the resource's own kind.
+        let named = if self.of.custom.is_some() { self.of } else { self.resource };
+        let Resource { group, version, kind_group, kind_version, kind, .. } = *named;
+        let kind =
+            json!({"group": kind_group.unwrap_or(group), "version": kind_version.unwrap_or(version), "kind": kind});
+        let mut item = Map::new();
+        for operation in operations {
+            let mut written = match dialect {
+                Dialect::V2 => operation.as_v2(),
+                Dialect::V3 => operation.as_v3(),
+            };
+            written["operationId"] = operation.id.clone().into();
+            written["tags"] = json!([format!("{}_{version}", self.group_name())]);
+            written["x-kubernetes-action"] = operation.action.into();
+            written["x-kubernetes-group-version-kind"] = kind.clone();
+            item.insert(operation.method.to_owned(), written);
+        }
+        let names = path.split('/').filter_map(|part| part.strip_prefix('{')?.strip_suffix('}'));
+        let parameters: Vec<Value> = names.map(|name| parameter("path", name, dialect)).collect();
+        item.extend((!parameters.is_empty()).then(|| ("parameters".to_owned(), parameters.into())));
+        item.into()
     }
 }
 
-fn parameter(place: &str, name: &str, required: bool, dialect: Dialect) -> Value {
+impl Operation {
+    fn as_v2(&self) -> Value {
+        let mut parameters = self.parameters(Dialect::V2);
+        if let Some((schema, is_required)) = &self.body {
+            parameters.push(required(json!({"in": "body", "name": "body", "schema": schema}), *is_required));
+        }
+        json!({"consumes": self.consumes, "produces": self.produces, "schemes": ["https"], "parameters": parameters,
+            "responses": self.responses("schema", &self.answer)})
+    }
+
+    fn as_v3(&self) -> Value {
+        let content = |media: &[&str], schema: &Value| -> Value {
+            media.iter().map(|media| (*media, json!({"schema": schema}))).collect()
+        };
+        let responses = self.responses("content", &content(&self.produces, &self.answer));
+        let mut out = json!({"parameters": self.parameters(Dialect::V3), "responses": responses});
+        if let Some((schema, is_required)) = &self.body {
+            out["requestBody"] = required(json!({"content": content(&self.consumes, schema)}), *is_required);
+        }
+        out
+    }
+
+    fn parameters(&self, dialect: Dialect) -> Vec<Value> {
+        self.query.iter().map(|name| parameter("query", name, dialect)).collect()
+    }
+
+    fn responses(&self, field: &str, answer: &Value) -> Value {
+        let mut responses = json!({"401": {"description": "Unauthorized"}});
+        for (code, description) in [("200", "OK"), ("201", "Created"), ("202", "Accepted")] {
+            if code == "200" || self.codes.contains(&code) {
+                responses[code] = json!({"description": description, field: answer});
+            }
+        }
+        responses
+    }
+}
+
+fn required(mut part: Value, is_required: bool) -> Value {
+    if is_required {
+        part["required"] = true.into();
+    }
+    part
+}
+
+fn parameter(place: &str, name: &str, dialect: Dialect) -> Value {
     let ty = match name {
-        "limit" | "timeoutSeconds" | "gracePeriodSeconds" => "integer",
-        "watch" | "allowWatchBookmarks" | "sendInitialEvents" | "force" | "orphanDependents" => "boolean",
+        "gracePeriodSeconds" | "limit" | "limitBytes" | "ports" | "sinceSeconds" | "tailLines" | "timeoutSeconds" => {
+            "integer"
+        }
+        "allowWatchBookmarks" | "force" | "orphanDependents" | "sendInitialEvents" | "watch" => "boolean",
+        "follow" | "insecureSkipTLSVerifyBackend" | "previous" | "timestamps" => "boolean",
+        "stderr" | "stdin" | "stdout" | "tty" => "boolean",
         _ => "string",
     };
-    let mut out = json!({"in": place, "name": name});
-    if required {
-        out["required"] = true.into();
-    }
-    match dialect {
-        Dialect::V2 => {
-            out["type"] = ty.into();
-            out["uniqueItems"] = true.into();
-        }
-        Dialect::V3 => out["schema"] = json!({"type": ty, "uniqueItems": true}),
-    }
-    out
+    let out = match dialect {
+        Dialect::V2 => json!({"in": place, "name": name, "type": ty, "uniqueItems": true}),
+        Dialect::V3 => json!({"in": place, "name": name, "schema": {"type": ty, "uniqueItems": true}}),
+    };
+    required(out, place == "path")
 }
 
 fn capital(text: &str) -> String {

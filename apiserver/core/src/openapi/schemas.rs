@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use api::schema::{Element, Field, ListType, Shape, TypeId};
+use api::schema::{Element, Field, ListType, Presence, Shape, TypeId, type_named};
 use serde_json::{Map, Value, json};
 
 use super::descriptions::Descriptions;
@@ -23,15 +23,28 @@ impl Dialect {
     }
 }
 
-/// Types without fields that kubectl knows by name.
+/// Allowed values and defaults by type and field, which the table doesn't have. Source: the documents of kube-apiserver 1.34, which
+/// takes them from markers in Go's comments; a device's taint has had the effect `None` since.
+const VALUES: &str = include_str!("values.json");
+
+/// Types that all operations or objects refer to.
+pub(super) const DELETE_OPTIONS: &str = "io.k8s.apimachinery.pkg.apis.meta.v1.DeleteOptions";
+pub(super) const METADATA: &str = "io.k8s.apimachinery.pkg.apis.meta.v1.ObjectMeta";
+pub(super) const STATUS: &str = "io.k8s.apimachinery.pkg.apis.meta.v1.Status";
+const LIST_METADATA: &str = "io.k8s.apimachinery.pkg.apis.meta.v1.ListMeta";
+
+/// Types without fields, which clients know by name.
+pub(super) const PATCH: &str = "io.k8s.apimachinery.pkg.apis.meta.v1.Patch";
 const QUANTITY: &str = "io.k8s.apimachinery.pkg.api.resource.Quantity";
 const TIME: &str = "io.k8s.apimachinery.pkg.apis.meta.v1.Time";
 const MICRO_TIME: &str = "io.k8s.apimachinery.pkg.apis.meta.v1.MicroTime";
 const INT_OR_STRING: &str = "io.k8s.apimachinery.pkg.util.intstr.IntOrString";
+const FIELDS: &str = "io.k8s.apimachinery.pkg.apis.meta.v1.FieldsV1";
+const RAW: &str = "io.k8s.apimachinery.pkg.runtime.RawExtension";
 
 /// Name of the list type of a kind, which the table doesn't hold.
-pub(crate) fn list_name(name: &str) -> String {
-    format!("{name}List")
+pub(super) fn list_name(ty: TypeId) -> String {
+    format!("{}List", ty.full_name())
 }
 
 /// A reference to a type.
@@ -39,10 +52,18 @@ pub(crate) fn reference(name: &str, dialect: Dialect) -> Value {
     json!({"$ref": format!("{}{name}", dialect.prefix())})
 }
 
-/// The schemas of the types and of all that they refer to.
-pub(crate) fn closure(roots: &BTreeSet<TypeId>, dialect: Dialect) -> Map<String, Value> {
-    let mut seen: BTreeSet<TypeId> = roots.clone();
-    let mut todo: Vec<TypeId> = roots.iter().copied().collect();
+/// The same with room for more beside it: in version 3 the siblings of a reference are ignored.
+pub(super) fn open_reference(name: &str, dialect: Dialect) -> Value {
+    match dialect {
+        Dialect::V2 => reference(name, dialect),
+        Dialect::V3 => json!({"allOf": [reference(name, dialect)]}),
+    }
+}
+
+/// The schemas of some types, of all that they and any operation refer to, and of the lists of those that are `listed`.
+pub(super) fn closure(mut seen: BTreeSet<TypeId>, listed: &[TypeId], dialect: Dialect) -> Map<String, Value> {
+    seen.extend([DELETE_OPTIONS, METADATA, STATUS, LIST_METADATA].into_iter().filter_map(type_named));
+    let mut todo: Vec<TypeId> = seen.iter().copied().collect();
     while let Some(ty) = todo.pop() {
         for field in ty.fields() {
             if let Some(inner) = referred(field.shape.element())
@@ -52,28 +73,47 @@ pub(crate) fn closure(roots: &BTreeSet<TypeId>, dialect: Dialect) -> Map<String,
             }
         }
     }
-    let texts = Descriptions::read();
-    let mut out: Map<String, Value> = seen.iter().map(|ty| (ty.full_name(), schema(*ty, dialect, &texts))).collect();
-    for ty in roots.iter().filter(|ty| ty.field("metadata").is_some()) {
-        out.entry(list_name(&ty.full_name())).or_insert_with(|| list(*ty, dialect));
+    // The file is part of the program, and a test reads it.
+    let (texts, values) = (Descriptions::read(), serde_json::from_str(VALUES).unwrap_or_default());
+    let mut out: Map<String, Value> =
+        seen.iter().map(|ty| (ty.full_name(), schema(*ty, dialect, &texts, &values))).collect();
+    for ty in listed {
+        let kinds = ty.gvks().iter().map(|[group, version, name]| kind(group, version, &format!("{name}List")));
+        let mut list = list(&ty.full_name(), kinds.collect(), dialect);
+        if dialect == Dialect::V3 {
+            list["properties"]["metadata"]["default"] = json!({});
+        }
+        out.insert(list_name(*ty), list);
     }
-    for (name, format) in
-        [(TIME, "date-time"), (MICRO_TIME, "date-time"), (QUANTITY, ""), (INT_OR_STRING, "int-or-string")]
-    {
-        out.entry(name.to_owned()).or_insert_with(|| scalar(format, dialect));
+    for name in [TIME, MICRO_TIME, QUANTITY, INT_OR_STRING, PATCH, FIELDS, RAW] {
+        out.insert(name.to_owned(), described(fieldless(name, dialect), texts.of_type(name)));
     }
     out
 }
 
-fn scalar(format: &str, dialect: Dialect) -> Value {
-    match (format, dialect) {
-        ("", Dialect::V2) => json!({"type": "string"}),
-        ("", Dialect::V3) => json!({"oneOf": [{"type": "string"}, {"type": "number"}]}),
-        ("int-or-string", Dialect::V3) => {
+fn fieldless(name: &str, dialect: Dialect) -> Value {
+    match (name, dialect) {
+        (TIME | MICRO_TIME, _) => json!({"type": "string", "format": "date-time"}),
+        (QUANTITY, Dialect::V2) => json!({"type": "string"}),
+        (QUANTITY, Dialect::V3) => json!({"oneOf": [{"type": "string"}, {"type": "number"}]}),
+        (INT_OR_STRING, Dialect::V2) => json!({"type": "string", "format": "int-or-string"}),
+        (INT_OR_STRING, Dialect::V3) => {
             json!({"oneOf": [{"type": "integer"}, {"type": "string"}], "format": "int-or-string"})
         }
-        (format, _) => json!({"type": "string", "format": format}),
+        _ => json!({"type": "object"}),
     }
+}
+
+fn described(mut schema: Value, text: Option<&Value>) -> Value {
+    if let Some(text) = text {
+        schema["description"] = text.clone();
+    }
+    schema
+}
+
+/// An entry of `x-kubernetes-group-version-kind`.
+pub(super) fn kind(group: &str, version: &str, kind: &str) -> Value {
+    json!({"group": group, "version": version, "kind": kind})
 }
 
 fn referred(element: Element) -> Option<TypeId> {
@@ -85,11 +125,13 @@ fn referred(element: Element) -> Option<TypeId> {
     }
 }
 
-fn schema(ty: TypeId, dialect: Dialect, texts: &Descriptions) -> Value {
+fn schema(ty: TypeId, dialect: Dialect, texts: &Descriptions, values: &Value) -> Value {
     let (name, mut out) = (ty.full_name(), Map::new());
-    out.extend(texts.of_type(&name).map(|text| ("description".to_owned(), text.clone())));
-    let properties: Map<String, Value> =
-        ty.fields().iter().map(|f| (f.name.to_owned(), property(f, dialect, texts.of_field(&name, f.name)))).collect();
+    let property = |field: &Field| {
+        let schema = property(field, dialect, &values[format!("{name} {}", field.name)]);
+        (field.name.to_owned(), described(schema, texts.of_field(&name, field.name)))
+    };
+    let properties: Map<String, Value> = ty.fields().iter().map(property).collect();
     out.insert("type".into(), "object".into());
     if !properties.is_empty() {
         out.insert("properties".into(), properties.into());
@@ -103,46 +145,57 @@ fn schema(ty: TypeId, dialect: Dialect, texts: &Descriptions) -> Value {
         .gvks()
         .iter()
         .filter(|[group, _, _]| *group != "*")
-        .map(|[group, version, kind]| json!({"group": group, "version": version, "kind": kind}))
+        .map(|[group, version, name]| kind(group, version, name))
         .collect();
     if !kinds.is_empty() {
         out.insert("x-kubernetes-group-version-kind".into(), kinds.into());
     }
-    out.into()
+    if ty.is_atomic() {
+        out.insert("x-kubernetes-map-type".into(), "atomic".into());
+    }
+    described(out.into(), texts.of_type(&name))
 }
 
-fn list(ty: TypeId, dialect: Dialect) -> Value {
-    let kinds: Vec<Value> = ty
-        .gvks()
-        .iter()
-        .map(|[group, version, kind]| json!({"group": group, "version": version, "kind": format!("{kind}List")}))
-        .collect();
-    json!({"type": "object", "required": ["items"], "properties": {
-            "apiVersion": {"type": "string"}, "kind": {"type": "string"},
-            "metadata": {"type": "object"},
-            "items": {"type": "array", "items": reference(&ty.full_name(), dialect)}},
-        "x-kubernetes-group-version-kind": kinds})
+/// A list of what has the schema of this name.
+pub(super) fn list(name: &str, kinds: Vec<Value>, dialect: Dialect) -> Value {
+    json!({"type": "object", "required": ["items"], "x-kubernetes-group-version-kind": kinds, "properties": {
+        "apiVersion": {"type": "string"}, "kind": {"type": "string"},
+        "metadata": open_reference(LIST_METADATA, dialect),
+        "items": {"type": "array", "items": reference(name, dialect)}}})
 }
 
-fn property(field: &Field, dialect: Dialect, text: Option<&Value>) -> Value {
+/// `values` is its entry of [`VALUES`], or null.
+fn property(field: &Field, dialect: Dialect, values: &Value) -> Value {
+    let mut element = one(field.shape.element(), dialect);
+    if let Some(allowed) = values.get("enum") {
+        element["enum"] = allowed.clone();
+    }
     let mut schema = match field.shape {
-        Shape::One(element) => one(element, dialect),
-        Shape::List(element) => json!({"type": "array", "items": one(element, dialect)}),
-        Shape::Map(element) => json!({"type": "object", "additionalProperties": one(element, dialect)}),
+        Shape::One(_) if dialect == Dialect::V3 && element.get("$ref").is_some() => json!({"allOf": [element]}),
+        Shape::One(_) => element,
+        Shape::List(_) => json!({"type": "array", "items": element}),
+        Shape::Map(_) => json!({"type": "object", "additionalProperties": element}),
     };
-    let mut extensions = extensions(field);
-    extensions.extend(text.map(|text| ("description".to_owned(), text.clone())));
-    if extensions.is_empty() {
-        return schema;
+    // Who merges keyed lists by this document needs the defaults of their keys. Version 2 has none, as in Kubernetes.
+    if let Some(default) = values.get("default").cloned().or_else(|| zero(field)).filter(|_| dialect == Dialect::V3) {
+        schema["default"] = default;
     }
-    // Siblings of a $ref are ignored in v3: the reference goes into an allOf.
-    if dialect == Dialect::V3 && schema.get("$ref").is_some() {
-        schema = json!({"allOf": [schema]});
-    }
-    if let Some(map) = schema.as_object_mut() {
-        map.extend(extensions);
+    for (name, value) in extensions(field) {
+        schema[name] = value;
     }
     schema
+}
+
+/// What Go writes for a field that nobody set, if it writes any.
+fn zero(field: &Field) -> Option<Value> {
+    match field.shape {
+        _ if field.presence != Presence::Always => None,
+        Shape::One(Element::String) => Some("".into()),
+        Shape::One(Element::Bool) => Some(false.into()),
+        Shape::One(Element::Int32 | Element::Int64 | Element::Double) => Some(0.into()),
+        Shape::One(Element::Ref(_)) => Some(json!({})),
+        _ => None,
+    }
 }
 
 fn extensions(field: &Field) -> Map<String, Value> {
@@ -189,7 +242,8 @@ fn one(element: Element, dialect: Dialect) -> Value {
         Element::Time => reference(TIME, dialect),
         Element::MicroTime => reference(MICRO_TIME, dialect),
         Element::IntOrString => reference(INT_OR_STRING, dialect),
-        Element::Raw | Element::FieldsV1 => json!({"type": "object"}),
+        Element::Raw => reference(RAW, dialect),
+        Element::FieldsV1 => reference(FIELDS, dialect),
         Element::Json | Element::SchemaOrArray(_) | Element::SchemaOrBool(_) | Element::SchemaOrStrings(_) => json!({}),
         Element::StringList => json!({"type": "array", "items": {"type": "string"}}),
         Element::Ref(ty) => reference(&ty.full_name(), dialect),

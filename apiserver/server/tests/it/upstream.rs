@@ -1,5 +1,5 @@
 //! The same answers as kube-apiserver's, thousands of times: to [`variations`] of every kind, to [`expressions`], of its
-//! [`roles`], and in [`talk`]s.
+//! [`roles`] and its [`openapi`] documents, and in [`talk`]s.
 //!
 //! All that kube-apiserver 1.34 said, with the features that are on in 1.36, is in `tests/upstream/answers`. What a program
 //! acts on must be the same: codes, reasons, the fields that are blamed, objects, warnings. Where it isn't,
@@ -9,6 +9,7 @@
 
 mod answer;
 mod expressions;
+mod openapi;
 mod roles;
 mod server;
 mod talk;
@@ -47,6 +48,14 @@ fn expressions_mean_the_same() {
 #[test]
 fn a_new_cluster_has_the_same_roles() {
     compare("roles", &[], 0, roles::answers);
+}
+
+#[test]
+fn the_api_describes_itself_alike() {
+    let (theirs, mut ours) = both("openapi", &[], openapi::answers);
+    // 1.36 has more kinds and fields.
+    ours.retain(|case, _| theirs.contains_key(case));
+    hold("openapi", &theirs, &ours, 0);
 }
 
 #[test]
@@ -129,8 +138,13 @@ fn converse(name: &str, reworded_max: usize) {
     compare(name, &[], reworded_max, async |server| talk::answers(server, &script).await);
 }
 
-/// Holds our answers against those that were recorded; so many may differ in their wording alone.
 fn compare(name: &str, plugins_off: &[&str], reworded_max: usize, ask: impl AsyncFn(&Server) -> Answers) {
+    let (theirs, ours) = both(name, plugins_off, ask);
+    hold(name, &theirs, &ours, reworded_max);
+}
+
+/// The answers that were recorded, and ours.
+fn both(name: &str, plugins_off: &[&str], ask: impl AsyncFn(&Server) -> Answers) -> (Answers, Answers) {
     // It came after 1.34.
     let off = plugins_off.iter().chain(&["PodResizeValidator"]).map(|name| name.parse().expect("a plugin")).collect();
     let cluster = Cluster::told(&[], |config, _| config.plugins_off = off);
@@ -143,15 +157,18 @@ fn compare(name: &str, plugins_off: &[&str], reworded_max: usize, ask: impl Asyn
     }
     let recorded = BufReader::new(GzDecoder::new(File::open(file).expect("recorded answers")));
     let theirs: Answers = serde_json::from_reader(recorded).expect("answers");
-    let ours = cluster.runtime.block_on(async { ask(&Server::ours(&cluster).await).await });
+    (theirs, cluster.runtime.block_on(async { ask(&Server::ours(&cluster).await).await }))
+}
 
+/// Holds our answers against theirs; so many may differ in their wording alone.
+fn hold(name: &str, theirs: &Answers, ours: &Answers, reworded_max: usize) {
     let listed = std::fs::read_to_string(folder().join("differences.txt")).expect("a list");
     let listed: Vec<&str> = listed.lines().filter_map(|line| line.strip_prefix(name)?.strip_prefix(": ")).collect();
     let mut outdated: BTreeSet<&str> = listed.iter().copied().collect();
     let (mut unexplained, mut explained, mut reworded) = (0, 0, 0);
     let unasked = Facts::from(["not asked".to_owned()]);
     for case in theirs.keys().chain(ours.keys()).collect::<BTreeSet<_>>() {
-        let [theirs, ours] = [&theirs, &ours].map(|answers| answers.get(case).unwrap_or(&unasked));
+        let [theirs, ours] = [theirs, ours].map(|answers| answers.get(case).unwrap_or(&unasked));
         let (words, mut facts): (Vec<_>, Vec<_>) =
             theirs.symmetric_difference(ours).partition(|fact| fact.starts_with(WORDS));
         let is_other = !facts.is_empty();
