@@ -98,7 +98,7 @@ pub(super) fn frame(resource: &Resource, view: View, kind: &str, object: Value) 
 
 pub(super) fn bookmark(resource: &Resource, view: View, revision: i64, initial_end: bool) -> Result<Bytes, Status> {
     let mut object = json!({"kind": resource.kind, "apiVersion": resource.api_version(),
-        "metadata": {"resourceVersion": revision.to_string(), "creationTimestamp": null}});
+        "metadata": {"resourceVersion": revision.to_string()}});
     if initial_end {
         object["metadata"]["annotations"] = json!({"k8s.io/initial-events-end": "true"});
     }
