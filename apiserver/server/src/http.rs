@@ -21,7 +21,7 @@ use bytes::Bytes;
 use futures::{FutureExt as _, TryStreamExt as _, stream};
 use http::request::Parts;
 use http::{HeaderMap, HeaderName, HeaderValue, Method, Request, Response, StatusCode, header};
-use http_body::Frame;
+use http_body::{Body as _, Frame};
 use http_body_util::combinators::UnsyncBoxBody;
 use http_body_util::{BodyExt, Full, StreamBody};
 use parking_lot::Mutex;
@@ -153,6 +153,7 @@ where
     let (gzip, accept) = (accepts_gzip(&parts.headers), parts.headers.get(header::ACCEPT).cloned());
     let id = parts.headers.get(AUDIT_ID).cloned().or_else(|| fresh_uid().try_into().ok());
     parts.headers.extend(id.clone().map(|id| (AUDIT_ID, id)));
+    let is_head = parts.method == Method::HEAD;
     let is_near = parts.extensions.get::<Near>().is_some();
     let remarks = Arc::<Mutex<Remarks>>::default();
     // The router has a guard of its own, within the audit log's view; this one is for all around it.
@@ -165,10 +166,19 @@ where
     headers.entry(header::CACHE_CONTROL).or_insert(HeaderValue::from_static("no-cache, private"));
     warn(headers, &remarks.lock().warnings);
     match response.extensions_mut().remove::<Account>() {
+        _ if is_head => without_body(response),
         Some(account) if gzip => held::counted(compress(response, &account).await, &account, is_near),
         Some(account) => held::counted(response, &account, is_near),
         None => response,
     }
+}
+
+/// The answer to `HEAD`. hyper sees to that in HTTP/1 alone; in HTTP/2 a body is a fault of the protocol (RFC 9113 §8.1.1).
+fn without_body(mut response: Response<Body>) -> Response<Body> {
+    if let Some(length @ 1..) = response.body().size_hint().exact() {
+        response.headers_mut().insert(header::CONTENT_LENGTH, length.into());
+    }
+    response.map(|_| full(Bytes::new()))
 }
 
 async fn respond<B>(
@@ -409,7 +419,6 @@ pub(crate) fn accepts_gzip(headers: &HeaderMap) -> bool {
 
 /// Compresses a large answer whose bytes are all there; streams go as they are.
 async fn compress(response: Response<Body>, account: &Account) -> Response<Body> {
-    use http_body::Body as _;
     let size = response.body().size_hint().exact().unwrap_or(0);
     if size < GZIP_BYTES_MIN as u64 || response.headers().contains_key(header::CONTENT_ENCODING) {
         return response;

@@ -501,3 +501,18 @@ fn a_watch_to_which_nothing_happens_is_told_how_far_the_rest_has_come() {
     assert_eq!([&event["type"], &last["type"]], ["BOOKMARK"; 2], "{text}");
     assert!(version(&event["object"]) >= version(&other), "{event} {other}");
 }
+
+#[test]
+fn a_head_has_no_body_in_either_version_of_http() {
+    let cluster = Cluster::start();
+    for version in ["--http1.1", "--http2"] {
+        let mut curl = std::process::Command::new("curl");
+        let asked =
+            curl.args(["-skI", version, &format!("https://{}/readyz", cluster.address)]).output().expect("curl");
+        let head = String::from_utf8_lossy(&asked.stdout);
+        assert!(
+            asked.status.success() && head.contains(" 200") && head.contains("content-length: 2"),
+            "{version}: {head}"
+        );
+    }
+}
