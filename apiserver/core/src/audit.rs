@@ -217,10 +217,12 @@ impl Entry<'_> {
             event["objectRef"] = reference(place, &sent);
         }
         let status = match &answered {
-            failure if failure["kind"] == "Status" => {
-                let mut status = failure.clone();
+            told if told["kind"] == "Status" => {
+                let mut status = told.clone();
                 if let Some(status) = status.as_object_mut() {
                     status.retain(|field, _| !matches!(field.as_str(), "kind" | "apiVersion"));
+                    // That of a deletion that succeeded has none.
+                    status.entry("code").or_insert(self.code.into());
                 }
                 status
             }

@@ -167,6 +167,9 @@ pub(crate) async fn make_token(app: &Arc<App>, call: &Call, target: &Target) -> 
     meta::set(&mut request, "uid", meta::uid(&account));
     request["spec"]["audiences"] = json!(wanted.audiences);
     request["spec"]["expirationSeconds"] = wanted.seconds.into();
+    // Requests that are made with it have the same among their user's extras (KEP-4193).
+    let issued = ("authentication.kubernetes.io/issued-credential-id".to_owned(), format!("JTI={id}"));
+    call.remarks.lock().annotations.extend([issued]);
     let ends = api::time::format_seconds(now + wanted.seconds).unwrap_or_default();
     request["status"] = json!({"token": issuer.sign(&claims)?, "expirationTimestamp": ends});
     answer_object(sub, view(call, target, "create")?, StatusCode::CREATED, request)

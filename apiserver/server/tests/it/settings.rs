@@ -192,3 +192,18 @@ fn an_event_goes_with_its_lease() {
     });
     assert_eq!(call(&cluster, Method::GET, &format!("{events}/e"), &[], b"").0, StatusCode::NOT_FOUND);
 }
+
+#[test]
+fn the_audit_log_tells_of_a_deletion_that_succeeded_and_of_the_token_that_was_issued() {
+    let cluster = audited(POLICY);
+    let accounts = "/api/v1/namespaces/default/serviceaccounts";
+    post(&cluster, accounts, &json!({"metadata": {"name": "a"}}));
+    post(&cluster, &format!("{accounts}/a/token"), &json!({"spec": {}}));
+    post(&cluster, SECRETS, &json!({"metadata": {"name": "s"}}));
+    call(&cluster, Method::DELETE, &format!("{SECRETS}/s"), &[], b"");
+    let events = noted(&cluster, 4);
+    let [_, token, _, deletion] = events.as_slice() else { panic!("{events:?}") };
+    let issued = token["annotations"]["authentication.kubernetes.io/issued-credential-id"].as_str();
+    assert!(issued.is_some_and(|id| id.starts_with("JTI=")), "{token}");
+    assert_eq!((&deletion["verb"], &deletion["responseStatus"]["code"]), (&json!("delete"), &json!(200)));
+}
