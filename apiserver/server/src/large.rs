@@ -62,9 +62,11 @@ pub(crate) async fn request<T>(
     work: impl Future<Output = Result<T, Status>>,
 ) -> Result<(T, Option<Seat>), Status> {
     let debt = seat.as_ref().map(|_| account.debt());
+    // A controller in debt would lose its lease behind its own requests.
+    let is_urgent = seat.as_ref().is_some_and(Seat::is_urgent);
     let work = async {
         meet(bytes).await?;
-        if debt.is_some_and(|debt| debt.is_due(Instant::now())) {
+        if !is_urgent && debt.is_some_and(|debt| debt.is_due(Instant::now())) {
             take_turn(0).await?;
         }
         Ok((work.await?, WORK.with(|state| state.seat.take())))

@@ -80,6 +80,11 @@ impl Seat {
         }
     }
 
+    /// Whether it is of a level for what must not be late: the leases of who leads, and of nodes.
+    pub(crate) fn is_urgent(&self) -> bool {
+        matches!(self.turn.level.as_str(), "leader-election" | "node-high")
+    }
+
     /// Frees it, though its request goes on.
     pub(crate) fn vacate(&mut self) {
         if let Some(width) = self.width.take() {
