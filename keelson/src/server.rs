@@ -75,7 +75,8 @@ pub(crate) struct ServerArgs {
     /// See --max-requests-inflight
     #[arg(long, default_value_t = 200)]
     max_mutating_requests_inflight: u32,
-    /// MiB that one user may hold by unread answers, unfinished requests and open watches; beyond, he is answered 429
+    /// MiB that one user may hold by unread answers, unfinished requests and open watches; beyond, he is answered 429.
+    /// For each 32 of them he has one list or large object worked on at a time
     #[arg(long, default_value_t = 256, value_parser = clap::value_parser!(u16).range(16..))]
     max_mib_per_user: u16,
     /// MiB for collections that are often listed; those that don't fit are read from the store
