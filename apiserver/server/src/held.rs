@@ -3,7 +3,7 @@
 //! Problem. Seats bound the work that is done at once, not what waits for a client: bodies that he sends slowly, answers that
 //!          he doesn't read, watches that he leaves open. Over many connections or streams he would fill the memory.
 //! Idea.    All three are counted for their user while they are here. Whoever holds too much is refused until he has let go
-//!          of some, and his answers go on only as they are read; others don't notice.
+//!          of some; well before that his answers go on only as they are read. Others don't notice.
 
 use std::collections::HashMap;
 use std::pin::Pin;
@@ -18,7 +18,7 @@ use http::Response;
 use http_body::{Frame, SizeHint};
 use http_body_util::BodyExt as _;
 use parking_lot::Mutex;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, SemaphorePermit};
 
 use crate::http::{Body, BoxError};
 use crate::large::Debt;
@@ -31,6 +31,10 @@ const PIECE_BYTES: usize = 256;
 const USERS_KEPT_MAX: usize = 1024;
 /// A user has a turn for [large work](crate::large) for so much that he may hold, and two at least.
 const BYTES_A_TURN: usize = 32 << 20;
+/// What is expected of an answer that is on its way from the store.
+const EXPECTED_BYTES: usize = 2 << 20;
+/// From one part in so many of his bound on, a user's answers go on only as he reads them: watchers who lag shouldn't get him refused.
+const PACED_FROM: usize = 4;
 
 /// What one user holds, and may hold. Answers that were being made when that was reached come on top. Clones share it.
 #[derive(Debug, Clone)]
@@ -41,6 +45,7 @@ struct Balance {
     bytes: AtomicUsize,
     bytes_max: usize,
     turns: Arc<Semaphore>,
+    expected: Semaphore,
     debt: Debt,
 }
 
@@ -74,9 +79,13 @@ impl Accounts {
         if users.len() >= USERS_KEPT_MAX {
             users.retain(|_, account| Arc::strong_count(&account.0) > 1);
         }
-        let turns = Arc::new(Semaphore::new(turns_of(self.bytes_max)));
-        let account =
-            Account(Arc::new(Balance { bytes: 0.into(), bytes_max: self.bytes_max, turns, debt: Debt::default() }));
+        let account = Account(Arc::new(Balance {
+            bytes: 0.into(),
+            bytes_max: self.bytes_max,
+            turns: Arc::new(Semaphore::new(turns_of(self.bytes_max))),
+            expected: Semaphore::new(self.bytes_max.div_ceil(EXPECTED_BYTES)),
+            debt: Debt::default(),
+        }));
         users.insert(user.to_owned(), account.clone());
         Ok(account)
     }
@@ -87,14 +96,14 @@ fn turns_of(bytes_max: usize) -> usize {
 }
 
 impl Account {
-    fn has_room(&self) -> bool {
-        self.0.bytes.load(Ordering::Relaxed) < self.0.bytes_max
+    fn bytes(&self) -> usize {
+        self.0.bytes.load(Ordering::Relaxed)
     }
 
     /// # Errors
     /// 429 if it holds too much.
     pub(crate) fn check(&self) -> Result<(), Status> {
-        if self.has_room() {
+        if self.bytes() < self.0.bytes_max {
             return Ok(());
         }
         let why = "this user has too many unread answers, unfinished requests or open watches; finish or close some";
@@ -104,6 +113,11 @@ impl Account {
     pub(crate) fn hold(&self, bytes: usize) -> Held {
         self.0.bytes.fetch_add(bytes, Ordering::Relaxed);
         Held { account: self.clone(), bytes }
+    }
+
+    /// Waits until he may expect another answer of the store's, which can only be counted when it has come. Never `None`.
+    pub(crate) async fn expect(&self) -> Option<SemaphorePermit<'_>> {
+        self.0.expected.acquire().await.ok()
     }
 
     pub(crate) fn debt(&self) -> &Debt {
@@ -142,11 +156,7 @@ impl Held {
     /// 429 if the user holds too much, and much of it elsewhere.
     pub(crate) fn grow_alone(&mut self, bytes: usize) -> Result<(), Status> {
         let grown = self.grow(bytes);
-        if self.account.0.bytes.load(Ordering::Relaxed) < self.bytes + self.account.0.bytes_max / 2 {
-            Ok(())
-        } else {
-            grown
-        }
+        if self.account.bytes() < self.bytes + self.account.0.bytes_max / 2 { Ok(()) } else { grown }
     }
 
     /// Counts so much from now on, whether there is room or not.
@@ -202,9 +212,10 @@ struct Piece {
 }
 
 impl Unread {
-    /// While its user holds too much, no piece follows before those that lie here are gone.
+    /// While its user holds much, no piece follows before those that lie here are gone.
     fn must_wait(&self, context: &Context<'_>) -> bool {
-        if self.open.account.has_room() {
+        let account = &self.open.account;
+        if account.bytes() < account.0.bytes_max / PACED_FROM {
             return false;
         }
         self.sender.register(context.waker());
@@ -286,15 +297,15 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn small_pieces_count_too_and_beyond_the_bound_follow_only_those_that_were_read() {
-        let account = Accounts::new(64 << 10).of("slow").expect("room");
+    async fn small_pieces_count_too_and_stop_following_unread_ones_before_he_is_refused() {
+        let account = Accounts::new(256 << 10).of("slow").expect("room");
         let endless = || {
             let pieces = futures::stream::repeat_with(|| Ok(Frame::data(Bytes::from(vec![0; 1000]))));
             counted(Response::new(StreamBody::new(pieces).boxed_unsync()), &account, false).into_body()
         };
         let (mut stuck, mut read) = (endless(), endless());
         let unread: Vec<_> = std::iter::from_fn(|| stuck.frame().now_or_never()).take(100).collect();
-        assert!((30..64).contains(&unread.len()) && account.check().is_err(), "{}", unread.len());
+        assert!((30..64).contains(&unread.len()) && account.check().is_ok(), "{}", unread.len());
         assert!((0..100).all(|_| read.frame().now_or_never().is_some()), "what he reads goes on");
         let (next, ()) = tokio::join!(stuck.frame(), async { drop(unread) });
         assert!(next.is_some());

@@ -125,7 +125,7 @@ async fn open(
     } else {
         app.storage.revision().await.map_err(read::storage_status)?
     };
-    let source = source(&app, &account, target.resource, &prefix, sent).await?;
+    let source = source(&app, &account, target.resource, &prefix, sent);
     let deadline = Instant::now() + lifetime(options.timeout_seconds, rand::random());
     let bookmark_at = next_bookmark(deadline).filter(|_| options.bookmarks);
     app.metrics.watchers.inc();
@@ -154,18 +154,11 @@ fn next_bookmark(deadline: Instant) -> Option<Instant> {
     deadline.checked_sub(BOOKMARK_BEFORE_END).filter(|last| *last > now).map(|last| last.min(now + BOOKMARK_EVERY))
 }
 
-async fn source(
-    app: &App,
-    account: &Account,
-    resource: &'static Resource,
-    prefix: &str,
-    after: i64,
-) -> Result<Source, Status> {
+fn source(app: &App, account: &Account, resource: &'static Resource, prefix: &str, after: i64) -> Source {
     match app.hub.subscribe(&storage_form::prefix(resource), after) {
-        Start::Live(subscription) => Ok(Source::Live(subscription)),
+        Start::Live(subscription) => Source::Live(subscription),
         Start::History => {
-            let history = History::open(app.storage.clone(), account.clone(), prefix.to_owned(), after).await?;
-            Ok(Source::History(Box::new(history)))
+            Source::History(Box::new(History::open(app.storage.clone(), account.clone(), prefix.to_owned(), after)))
         }
     }
 }
@@ -192,6 +185,7 @@ enum Step {
     /// The source has lost what comes next; it is elsewhere.
     Behind,
     Expired,
+    Failed(Status),
     End,
 }
 
@@ -226,14 +220,10 @@ impl Watch {
                 }
                 // The store has what the hub couldn't keep for so slow a reader.
                 Step::Behind => {
-                    match source(&self.app, &self.account, self.target.resource, &self.prefix, self.sent).await {
-                        Ok(source) => {
-                            self.source = source;
-                            None
-                        }
-                        Err(status) => return self.fail(&status),
-                    }
+                    self.source = source(&self.app, &self.account, self.target.resource, &self.prefix, self.sent);
+                    None
                 }
+                Step::Failed(status) => return self.fail(&status),
                 Step::End => return None,
             };
             if sent.is_some() {

@@ -13,12 +13,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use api::status::Status;
-use etcd_client::{WatchResponse, WatchStream};
+use etcd_client::WatchResponse;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 use tokio::time::{Instant, sleep_until};
 use tokio_util::task::AbortOnDropHandle;
 
-use super::{Step, to_its_end};
+use super::Step;
 use crate::held::{Account, Held};
 use crate::hub;
 use crate::read::storage_status;
@@ -29,9 +29,8 @@ use crate::vault::Vault;
 const WAITING_BYTES_MAX: usize = 4 << 20;
 /// What an answer counts as beside its changes.
 const ANSWER_BYTES: usize = 256;
-/// What the first answer counts as before it has come, and for how long: thousands of watches could be let in meanwhile.
-const EXPECTED_BYTES: usize = 1 << 20;
-const EXPECTED_WITHIN: Duration = Duration::from_secs(1);
+/// For so long a new stream is expected to bring much. Thousands that were opened at once would, before any of it is counted.
+const EXPECTED_WITHIN: Duration = Duration::from_millis(250);
 
 /// A watch on the store.
 pub(super) struct History {
@@ -49,19 +48,15 @@ struct Answer {
 
 impl History {
     /// Watches the keys under `prefix` behind a revision, on a user's account.
-    ///
-    /// # Errors
-    /// 429 if he holds too much; 503 without a store.
-    pub(super) async fn open(storage: Storage, account: Account, prefix: String, after: i64) -> Result<Self, Status> {
-        let mut expected = account.hold(0);
-        expected.grow_alone(EXPECTED_BYTES)?;
-        to_its_end(async move {
-            let stream = storage.watch(&prefix, after + 1).await.map_err(storage_status)?;
-            let (sender, answers) = mpsc::unbounded_channel();
-            let reader = tokio::spawn(read(stream, storage.vault.clone(), account, expected, sender));
-            Ok(Self { answers, begun: None, _reader: AbortOnDropHandle::new(reader) })
-        })
-        .await
+    pub(super) fn open(storage: Storage, account: Account, prefix: String, after: i64) -> Self {
+        let (sender, answers) = mpsc::unbounded_channel();
+        let reader = tokio::spawn(async move {
+            if let Err(status) = read(&storage, &account, &prefix, after, &sender).await {
+                // He may have gone.
+                let _ = sender.send(Answer { steps: [Step::Failed(status)].into(), _counted: (account.hold(0), None) });
+            }
+        });
+        Self { answers, begun: None, _reader: AbortOnDropHandle::new(reader) }
     }
 
     /// Whether the watcher stands between two revisions.
@@ -82,15 +77,20 @@ impl History {
 }
 
 /// Y1. It says at least one thing, so that who asks anew has come further.
+///
+/// # Errors
+/// 429 if the user holds too much; 503 without a store.
 async fn read(
-    mut stream: WatchStream,
-    vault: Vault,
-    account: Account,
-    expected: Held,
-    answers: mpsc::UnboundedSender<Answer>,
-) {
-    let room = Arc::new(Semaphore::new(WAITING_BYTES_MAX));
-    let (mut expected, lapses) = (Some(expected), Instant::now() + EXPECTED_WITHIN);
+    storage: &Storage,
+    account: &Account,
+    prefix: &str,
+    after: i64,
+    answers: &mpsc::UnboundedSender<Answer>,
+) -> Result<(), Status> {
+    let mut expected = account.expect().await;
+    account.check()?;
+    let mut stream = storage.watch(prefix, after + 1).await.map_err(storage_status)?;
+    let (room, lapses) = (Arc::new(Semaphore::new(WAITING_BYTES_MAX)), Instant::now() + EXPECTED_WITHIN);
     loop {
         let message = tokio::select! {
             message = stream.message() => message,
@@ -101,7 +101,7 @@ async fn read(
         };
         let steps = match message {
             Ok(Some(response)) if response.created() && !response.canceled() => continue,
-            Ok(Some(response)) => steps(&response, &vault).await,
+            Ok(Some(response)) => steps(&response, &storage.vault).await,
             // The client resumes at the revision it has seen.
             Ok(None) | Err(_) => [Step::End].into(),
         };
@@ -113,7 +113,7 @@ async fn read(
         let is_full = place.is_none() || account.check().is_err();
         let is_last = matches!(steps.back(), Some(Step::End | Step::Expired));
         if answers.send(Answer { steps, _counted: (held, place) }).is_err() || is_last || is_full {
-            return;
+            return Ok(());
         }
     }
 }

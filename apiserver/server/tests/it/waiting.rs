@@ -5,6 +5,7 @@ use std::ops::Range;
 use std::sync::mpsc;
 use std::time::Duration;
 
+use apiserver_core::meta;
 use apiserver_server::Config;
 use http::Method;
 use serde_json::{Value, json};
@@ -251,4 +252,19 @@ fn a_watched_table_has_its_columns_once_and_ages_as_they_are_at_each_event() {
     assert_eq!((second["columnDefinitions"].take(), &second["kind"]), (Value::Null, &json!("Table")));
     assert!(second["metadata"]["resourceVersion"].is_string(), "{second}");
     assert!(second["rows"][0]["cells"][2].as_str().is_some_and(|age| age.ends_with('s')), "{second}");
+}
+
+/// As after a restart of the server.
+#[test]
+fn many_watches_of_one_user_are_taken_up_from_the_past_at_once() {
+    let cluster = Cluster::told(&[], |config, _| config.user_bytes_max = 16 << 20);
+    cluster.trust_alice();
+    let make = |name: &str| post(&cluster, MAPS, &json!({"metadata": {"name": name}})).1;
+    let path = format!("{MAPS}?watch=1&resourceVersion={}", meta::resource_version(&make("m0")));
+    // The hub begins behind this, and so they are of the past, though nothing has happened to their kind.
+    post(&cluster, "/api/v1/namespaces", &json!({"metadata": {"name": "other"}}));
+    let mut watches: Vec<Asked> = (0..50).map(|_| Asked::get(&cluster, &path, "")).collect();
+    watches.iter_mut().for_each(|watch| assert!(watch.head().starts_with("http/1.1 200")));
+    make("m1");
+    assert!(watches.into_iter().all(|watch| heard_until(watch, 1) == [1]));
 }
