@@ -4,6 +4,9 @@
 //!          he doesn't read, watches that he leaves open. Over many connections or streams he would fill the memory.
 //! Idea.    All three are counted for their user while they are here. Whoever holds too much is refused until he has let go
 //!          of some; well before that his answers go on only as they are read. Others don't notice.
+//!
+//! His account also has what else is bounded for each user: his turns and his debt ([`crate::large`]), and the answers that he
+//! may expect of the store.
 
 use std::collections::HashMap;
 use std::pin::Pin;
