@@ -56,6 +56,8 @@ async fn who_has_used_his_turns_waits_with_what_is_large_and_with_nothing_else()
 #[tokio::test]
 async fn a_request_takes_one_turn_however_often_it_asks() {
     let eve = Accounts::new(SMALL_ACCOUNT).of("eve").expect("room");
+    // One turn is left: a second could only be waited for.
+    let _other = under_way(&eve, BYTES_MIN, pending()).await;
     let often = futures::future::try_join_all([BYTES_MIN; 5].map(meet));
     assert!(request(&eve, None, 0, often).await.is_ok());
 }
