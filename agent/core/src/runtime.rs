@@ -115,6 +115,20 @@ impl ObservedPod {
         }
         map
     }
+
+    /// Whether a stop or a removal is still to happen. containerd answers the stop of a container whose task is gone at once,
+    /// and shows it as running until it has got round to its exit, seconds later.
+    pub fn awaits(&self, action: &Action) -> bool {
+        let container = |id: &str| self.containers.iter().find(|one| one.id == id);
+        let sandbox = |id: &str| self.sandboxes.iter().find(|one| one.id == id);
+        match action {
+            Action::StopContainer { id, .. } => container(id).is_some_and(|one| one.state == ContainerState::Running),
+            Action::RemoveContainer { id, .. } => container(id).is_some(),
+            Action::StopSandbox { id } => sandbox(id).is_some_and(|one| one.ready),
+            Action::RemoveSandbox { id } => sandbox(id).is_some(),
+            _ => false,
+        }
+    }
 }
 
 /// Which probe of a container.

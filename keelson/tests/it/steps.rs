@@ -1,7 +1,7 @@
 //! An agent that is killed at every step of a pod's life: before each call that changes something in the runtime, and after it,
-//! before the agent learns what came of it.
+//! before the agent learns what came of it. And one whose runtime says that a step is done before it is.
 //!
-//! The test stands between agent and runtime. Who the agent is told to talk to passes its calls on, and kills it in between.
+//! The test stands between agent and runtime. Who the agent is told to talk to passes its calls on, and meddles in between.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -12,6 +12,7 @@ use std::time::{Duration, Instant};
 
 use futures::StreamExt as _;
 use hyper::body::Incoming;
+use hyper::client::conn::http2::SendRequest;
 use hyper::{Request, Response, service::service_fn};
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use k8s_openapi::api::core::v1::Pod;
@@ -19,6 +20,7 @@ use kube::api::Api;
 use kube::config::{KubeConfigOptions, Kubeconfig};
 use kube::runtime::watcher::{Config, Event, watcher};
 use tokio::net::{UnixListener, UnixStream};
+use tokio::runtime::Runtime;
 
 use crate::cluster::{Cluster, free_port, kill, signal};
 use crate::containers::{Machine, cluster_with_image};
@@ -43,6 +45,8 @@ struct Steps {
     done: Vec<String>,
     before: BTreeSet<(String, usize)>,
     after: BTreeSet<(String, usize)>,
+    /// When the agent was told of a stop that hadn't happened.
+    feigned: Vec<Instant>,
 }
 
 impl Steps {
@@ -51,8 +55,18 @@ impl Steps {
     }
 }
 
+/// So many stops are answered without effect.
+const FEIGNED: usize = 3;
+
+#[derive(Clone, Copy)]
+enum Meddling {
+    Kill,
+    FeignStops,
+}
+
 #[derive(Clone)]
 struct Between {
+    meddling: Meddling,
     runtime: PathBuf,
     /// The agent's process.
     agent: Arc<AtomicI32>,
@@ -87,13 +101,36 @@ impl Between {
 
     async fn pass(
         self,
-        mut calls: hyper::client::conn::http2::SendRequest<Incoming>,
+        mut calls: SendRequest<Incoming>,
         request: Request<Incoming>,
     ) -> hyper::Result<Response<Incoming>> {
         let name = request.uri().path().rsplit('/').next().unwrap_or_default().to_owned();
         if !STEPS.contains(&name.as_str()) {
             return calls.send_request(request).await;
         }
+        match self.meddling {
+            Meddling::Kill => self.kill_around(name, calls, request).await,
+            Meddling::FeignStops => calls.send_request(self.feign(&name, request)).await,
+        }
+    }
+
+    fn feign(&self, name: &str, mut request: Request<Incoming>) -> Request<Incoming> {
+        let mut steps = self.steps.lock().expect("whole");
+        if name == "StopContainer" && steps.feigned.len() < FEIGNED {
+            steps.feigned.push(Instant::now());
+            // It takes the same fields, and whatever it answers reads as the empty answer to a stop.
+            let harmless = request.uri().to_string().replace(name, "ContainerStatus");
+            *request.uri_mut() = harmless.parse().expect("an address");
+        }
+        request
+    }
+
+    async fn kill_around(
+        self,
+        name: String,
+        mut calls: SendRequest<Incoming>,
+        request: Request<Incoming>,
+    ) -> hyper::Result<Response<Incoming>> {
         let step = (name.clone(), self.steps.lock().expect("whole").count(&name));
         let is_deadly = step.1 < DEADLY;
         if is_deadly && self.steps.lock().expect("whole").before.insert(step.clone()) {
@@ -123,6 +160,21 @@ struct Agent {
 }
 
 impl Agent {
+    /// The cluster's own is stopped: it stays, and does nothing until it is told to go on.
+    fn instead_of(cluster: &Cluster, meddling: Meddling, runtime: &Runtime) -> Self {
+        let (supervised, socket) = (cluster.pid("agent"), cluster.dir.path().join("between.sock"));
+        let between = Between {
+            meddling,
+            runtime: cluster.data().join("containerd/containerd.sock"),
+            agent: Arc::default(),
+            steps: Arc::default(),
+        };
+        let command = arguments(supervised, free_port(), &socket);
+        signal("-STOP", supervised);
+        runtime.spawn(between.clone().serve(socket));
+        Self { command, log: cluster.data().join("logs/meddled-agent.log"), between }
+    }
+
     fn start(&self) -> Child {
         let log = std::fs::OpenOptions::new().create(true).append(true).open(&self.log).expect("a log");
         let mut command = Command::new(&self.command[0]);
@@ -185,6 +237,8 @@ async fn phases(kubeconfig: PathBuf, seen: Arc<Mutex<Vec<String>>>) {
     }
 }
 
+const READY: &str = "{.status.conditions[?(@.type=='Ready')].status}";
+
 fn get(cluster: &Cluster, path: &str) -> String {
     let path = format!("jsonpath={path}");
     cluster.ok(&["get", "pod", "life", "--ignore-not-found", "-o", &path]).trim().to_owned()
@@ -194,24 +248,13 @@ fn get(cluster: &Cluster, path: &str) -> String {
 fn a_pod_lives_once_whenever_its_agent_is_killed() {
     let _machine = Machine::take();
     let cluster = cluster_with_image();
-    let (supervised, socket) = (cluster.pid("agent"), cluster.dir.path().join("between.sock"));
-    let between = Between {
-        runtime: cluster.data().join("containerd/containerd.sock"),
-        agent: Arc::default(),
-        steps: Arc::default(),
-    };
-    let command = arguments(supervised, free_port(), &socket);
-    // It stays, and does nothing.
-    signal("-STOP", supervised);
-    let (runtime, seen) = (tokio::runtime::Runtime::new().expect("a runtime"), Arc::default());
-    runtime.spawn(between.clone().serve(socket));
+    let (runtime, seen) = (Runtime::new().expect("a runtime"), Arc::default());
     runtime.spawn(phases(cluster.data().join("kubeconfig"), Arc::clone(&seen)));
-    let agent = Agent { command, log: cluster.data().join("logs/killed-agent.log"), between: between.clone() };
-    let mut child = agent.start();
+    let agent = Agent::instead_of(&cluster, Meddling::Kill, &runtime);
+    let (mut child, between) = (agent.start(), &agent.between);
 
     cluster.feed(&["apply", "-f", "-"], POD);
-    let ready = "{.status.conditions[?(@.type=='Ready')].status}";
-    agent.live(&mut child, "the pod doesn't run", || get(&cluster, ready) == "True");
+    agent.live(&mut child, "the pod doesn't run", || get(&cluster, READY) == "True");
     let uid = get(&cluster, "{.metadata.uid}");
     let notes = cluster.data().join("agent/pods").join(&uid).join("volumes/kubernetes.io~empty-dir/notes/begun");
     assert_eq!(std::fs::read_to_string(notes).expect("notes"), "first\nmain\n", "each ran once");
@@ -235,5 +278,28 @@ fn a_pod_lives_once_whenever_its_agent_is_killed() {
     assert_eq!(String::from_utf8_lossy(&containers.expect("ctr").stdout).trim(), "");
     assert!(!cluster.data().join("agent/pods").join(&uid).exists());
     println!("killed {} times: {:?}", steps.before.len() + steps.after.len(), steps.done);
-    signal("-CONT", supervised);
+    signal("-CONT", cluster.pid("agent"));
+}
+
+/// containerd does so when it has put off the exit of a container whose shim died, as it may with the pod's sandbox.
+#[test]
+fn a_stop_that_is_answered_but_has_not_happened_is_not_asked_for_again_at_once() {
+    let _machine = Machine::take();
+    let cluster = cluster_with_image();
+    let runtime = Runtime::new().expect("a runtime");
+    let agent = Agent::instead_of(&cluster, Meddling::FeignStops, &runtime);
+    let mut child = agent.start();
+    cluster.feed(&["apply", "-f", "-"], POD);
+    agent.live(&mut child, "the pod doesn't run", || get(&cluster, READY) == "True");
+
+    cluster.ok(&["delete", "pod", "life", "--wait=false"]);
+    agent.live(&mut child, "the pod doesn't go", || get(&cluster, "{.metadata.uid}").is_empty());
+    let _ = child.kill();
+    let _ = child.wait();
+    signal("-CONT", cluster.pid("agent"));
+    let feigned = agent.between.steps.lock().expect("whole").feigned.clone();
+    let pauses: Vec<Duration> = feigned.windows(2).map(|two| two[1] - two[0]).collect();
+    assert_eq!(feigned.len(), FEIGNED);
+    // A slow machine only makes them longer.
+    assert!(pauses.iter().all(|pause| *pause > Duration::from_millis(500)), "{pauses:?}");
 }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Instant;
 
-use agent_core::runtime::{Action, ObservedPod};
+use agent_core::runtime::{Action, ObservedPod, Outcome};
 use futures::future::OptionFuture;
 use k8s_openapi::api::core::v1::Pod;
 use tokio::sync::{Mutex, Semaphore, mpsc};
@@ -60,9 +60,14 @@ pub(super) async fn perform(
     // The semaphores are never closed.
     let _permit = OptionFuture::from(permits.map(Semaphore::acquire)).await;
     let uid = pod.metadata.uid.clone().unwrap_or_default();
-    let outcome = hands.perform(&pod, &observed, &action).await;
+    let mut outcome = hands.perform(&pod, &observed, &action).await;
     let changes = !matches!(action, Action::Probe { .. } | Action::PrepareVolumes | Action::EnsureImage { .. });
     let seen = if changes { shared.look(&hands.cri, &uid).await } else { None };
+    // Taken for done, it would be planned again at once, a thousand times a second.
+    if outcome == Outcome::Done && seen.as_ref().is_some_and(|(_, now)| now.awaits(&action)) {
+        tracing::debug!(pod = pod.metadata.name, ?action, "the runtime has answered, but shows no change");
+        outcome = Outcome::failed("NoEffect", "the runtime has answered, but shows no change");
+    }
     // The owner only goes at shutdown.
     let _ = inbox.send(Told::Done { uid, action, outcome, seen }).await;
 }
