@@ -64,6 +64,7 @@ pub(crate) const FOR_TESTS: &[Need] = &[
     need("etcd", "etcd-server", "is the store that the apiserver's tests run on"),
     need("etcdctl", "etcd-client", "is what the store's tests use it with"),
     need("curl", "curl", "asks the HTTP endpoints"),
+    need("openssl", "openssl", "makes a client's certificate as users do"),
     need("mkfs.ext4", "e2fsprogs", "formats a volume"),
     need("faketime", "faketime", "sets clocks"),
     need("wrk", "wrk", "puts load on an Ingress"),

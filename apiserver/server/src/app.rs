@@ -13,10 +13,10 @@ use crate::access::Access;
 use crate::admission::Known;
 use crate::aggregation::Aggregation;
 use crate::audit::Audit;
+use crate::certificates::Certificates;
 use crate::config::Config;
 use crate::definitions::Definitions;
 use crate::docs::Swagger;
-use crate::front_proxy::FrontProxies;
 use crate::heartbeats::Heartbeats;
 use crate::held::Accounts;
 use crate::hub::Hub;
@@ -46,9 +46,7 @@ pub(crate) struct App {
     /// Other servers behind this one.
     pub(crate) aggregation: Aggregation,
     pub(crate) swagger: Swagger,
-    /// Proxies that say who is asking.
-    pub(crate) front_proxy: Option<FrontProxies>,
-    pub(crate) kubelet_tls: Option<Arc<rustls::ClientConfig>>,
+    pub(crate) certificates: Certificates,
     pub(crate) metrics: Metrics,
     /// What nodes used when they were last asked.
     pub(crate) looks: Looks,
@@ -70,7 +68,7 @@ pub(crate) struct App {
 /// What requests are judged by: who is let in, what with, and what for.
 pub(crate) struct Gate {
     pub(crate) tokens: Tokens,
-    pub(crate) front_proxy: Option<FrontProxies>,
+    pub(crate) certificates: Certificates,
     pub(crate) access: Option<Access>,
     pub(crate) known: Arc<RwLock<Known>>,
     pub(crate) definitions: Arc<RwLock<Definitions>>,
@@ -96,12 +94,11 @@ impl App {
         storage: Storage,
         hub: Arc<Hub>,
         gate: Gate,
-        kubelet_tls: Option<Arc<rustls::ClientConfig>>,
         shutdown: CancellationToken,
     ) -> Self {
         let metrics = Metrics::new();
         let accounts = Accounts::new(config.user_bytes_max);
-        let Gate { tokens, front_proxy, access, known, definitions, aggregation, seats, audit } = gate;
+        let Gate { tokens, certificates, access, known, definitions, aggregation, seats, audit } = gate;
         Self {
             config,
             address,
@@ -109,13 +106,12 @@ impl App {
             storage,
             hub,
             tokens,
-            front_proxy,
+            certificates,
             access,
             known,
             definitions,
             aggregation,
             swagger: Swagger::default(),
-            kubelet_tls,
             metrics,
             looks: Looks::default(),
             seats,

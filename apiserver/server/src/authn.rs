@@ -10,6 +10,9 @@ use apiserver_core::user::User;
 use sha2::{Digest as _, Sha256};
 use x509_parser::prelude::{FromDer, X509Certificate};
 
+/// The part of a certificate's subject that is its user's uid, 1.3.6.1.4.1.57683.2. Source: `AllowParsingUserUIDFromCertAuth`.
+const UID: &[u8] = &[0x2b, 6, 1, 4, 1, 0x83, 0xc2, 0x53, 2];
+
 /// Tokens that a file gives to users.
 pub(crate) struct StaticTokens {
     tokens: HashMap<String, User>,
@@ -61,16 +64,19 @@ fn token_line(line: &str) -> Option<(String, User)> {
     Some((token.to_owned(), user))
 }
 
-/// The user a verified client certificate names; `None` if it names nobody.
+/// The user whom a client's certificate names; `None` if it names nobody. Of several common names Go takes the last.
 pub(crate) fn certificate_user(der: &[u8]) -> Option<User> {
     let (_, cert) = X509Certificate::from_der(der).ok()?;
     let subject = cert.subject();
-    let name = subject.iter_common_name().next()?.as_str().ok()?;
-    if name.is_empty() {
-        return None;
-    }
+    let name = subject.iter_common_name().last()?.as_str().ok().filter(|name| !name.is_empty())?;
     let groups = subject.iter_organization().filter_map(|o| o.as_str().ok()).map(str::to_owned);
-    let mut user = User::authenticated(name, groups);
+    let uids: Vec<_> = subject.iter_attributes().filter(|part| part.attr_type().as_bytes() == UID).collect();
+    let uid = match uids[..] {
+        [] => "",
+        [uid] => uid.as_str().ok().filter(|uid| !uid.is_empty())?,
+        _ => return None,
+    };
+    let mut user = User::authenticated(name, groups).with_uid(uid);
     let print = format!("{:x}", Sha256::digest(der));
     user.extra.insert("authentication.kubernetes.io/credential-id".to_owned(), vec![format!("X509SHA256={print}")]);
     Some(user)

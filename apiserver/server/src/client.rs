@@ -18,10 +18,10 @@ use crate::aggregation::{self, Aggregation};
 use crate::app::{App, Gate};
 use crate::audit::Audit;
 use crate::authn::StaticTokens;
+use crate::certificates::{self, Certificates, Contents};
 use crate::config::{Authentication, Authorization, Config, ConfigError};
 use crate::definitions::{self, Definitions};
 use crate::follow::Follower;
-use crate::front_proxy::FrontProxies;
 use crate::http::{self, BoxError};
 use crate::hub::Hub;
 use crate::issuer::Issuer;
@@ -85,11 +85,8 @@ pub fn start(config: Config, shutdown: CancellationToken) -> BoxFuture<'static, 
 
 async fn start_server(config: Config, shutdown: CancellationToken) -> Result<Apiserver, StartError> {
     config.validate()?;
-    let server_tls = tls::server(&config)?;
-    let kubelet_tls = config.kubelet.as_ref().map(tls::kubelet).transpose()?;
+    let (files, certificates) = (Contents::read(&config).await, Certificates::read(&config)?);
     let tokens = tokens(&config.authentication).await?;
-    let front_proxy = config.authentication.front_proxy.clone();
-    let front_proxy = front_proxy.map(|proxy| FrontProxies::new(proxy, &config.client_ca)).transpose()?;
     let outside = match &config.authorization_webhook {
         None => None,
         Some(webhook) => Some(Judge::new(webhook).await?),
@@ -119,12 +116,13 @@ async fn start_server(config: Config, shutdown: CancellationToken) -> Result<Api
     let aggregation = Aggregation::follow(follower.clone()).await.map_err(unread)?;
     let seats = Seats::follow(config.requests_max, follower.clone()).await.map_err(unread)?;
     let known = Known::follow(follower).await.map_err(unread)?;
-    let gate = Gate { tokens, front_proxy, access, known, definitions, aggregation, seats, audit };
-    let app = Arc::new(App::new(config, address, storage, hub, gate, kubelet_tls, shutdown.clone()));
+    let gate = Gate { tokens, certificates, access, known, definitions, aggregation, seats, audit };
+    let app = Arc::new(App::new(config, address, storage, hub, gate, shutdown.clone()));
     bootstrap::run(&app).await.map_err(|e: Status| StartError::Bootstrap(e.to_string()))?;
     tokio::spawn(definitions::look_after(app.clone()));
     tokio::spawn(aggregation::look_after(app.clone()));
-    let serving = tokio::spawn(connections::serve(app.clone(), listener, server_tls, shutdown));
+    tokio::spawn(certificates::look_after(app.clone(), files));
+    let serving = tokio::spawn(connections::serve(app.clone(), listener, shutdown));
     Ok(Apiserver { app, serving })
 }
 

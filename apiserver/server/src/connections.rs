@@ -9,7 +9,6 @@ use std::time::Duration;
 use http::Request;
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use hyper_util::server::conn::auto;
-use rustls::ServerConfig;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{Semaphore, watch};
 use tokio_rustls::TlsAcceptor;
@@ -17,7 +16,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::app::App;
 use crate::audit::Peer;
-use crate::authn;
+use crate::certificates::{Proven, Shown};
 use crate::front_proxy::Vouches;
 use crate::http::{BoxError, answer, holding};
 
@@ -30,8 +29,7 @@ const DRAIN_MAX: Duration = Duration::from_secs(3);
 const IDLE_MAX: Duration = Duration::from_secs(90);
 
 /// Accepts connections until shutdown, then lets open requests end for a short while.
-pub(crate) async fn serve(app: Arc<App>, listener: TcpListener, tls: Arc<ServerConfig>, shutdown: CancellationToken) {
-    let acceptor = TlsAcceptor::from(tls);
+pub(crate) async fn serve(app: Arc<App>, listener: TcpListener, shutdown: CancellationToken) {
     let slots = Arc::new(Semaphore::new(CONNECTIONS_MAX));
     let tracker = tokio_util::task::TaskTracker::new();
     loop {
@@ -49,10 +47,10 @@ pub(crate) async fn serve(app: Arc<App>, listener: TcpListener, tls: Arc<ServerC
                 continue;
             }
         };
-        let (app, acceptor, shutdown) = (app.clone(), acceptor.clone(), shutdown.clone());
+        let (app, shutdown) = (app.clone(), shutdown.clone());
         tracker.spawn(async move {
             let _slot = slot;
-            if let Err(error) = connection(app, acceptor, stream, peer, shutdown).await {
+            if let Err(error) = connection(app, stream, peer, shutdown).await {
                 tracing::debug!(%peer, %error, "connection ended");
             }
         });
@@ -63,27 +61,24 @@ pub(crate) async fn serve(app: Arc<App>, listener: TcpListener, tls: Arc<ServerC
 
 async fn connection(
     app: Arc<App>,
-    acceptor: TlsAcceptor,
     stream: TcpStream,
     peer: SocketAddr,
     shutdown: CancellationToken,
 ) -> Result<(), BoxError> {
     stream.set_nodelay(true)?;
-    let stream = tokio::time::timeout(HANDSHAKE_MAX, acceptor.accept(stream)).await??;
-    let shown = stream.get_ref().1.peer_certificates().unwrap_or_default();
-    let (user, vouches) = match &app.front_proxy {
-        None => (shown.first().and_then(|cert| authn::certificate_user(cert)), false),
-        Some(proxy) => proxy.judge(shown),
-    };
+    let handshake = TlsAcceptor::from(app.certificates.server()).accept(stream);
+    let stream = tokio::time::timeout(HANDSHAKE_MAX, handshake).await??;
+    let shown = Shown::new(stream.get_ref().1.peer_certificates());
     // Each request has a receiver until its answer has ended.
     let requests = watch::Sender::new(0_u64);
     let begun = requests.clone();
     let service = hyper::service::service_fn(move |mut request: Request<hyper::body::Incoming>| {
         request.extensions_mut().insert(Peer(peer));
+        let Proven { user, vouches } = shown.proven(&app);
         if vouches {
             request.extensions_mut().insert(Vouches);
         }
-        let (app, user) = (app.clone(), user.clone());
+        let app = app.clone();
         begun.send_modify(|count| *count += 1);
         let open = begun.subscribe();
         async move { Ok::<_, std::convert::Infallible>(answer(app, user, request).await.map(|body| holding(body, open))) }

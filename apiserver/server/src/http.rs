@@ -30,7 +30,7 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use crate::app::{App, fresh_uid};
-use crate::front_proxy::Vouches;
+use crate::front_proxy::{self, Vouches};
 use crate::held::{self, Account};
 use crate::seats::Seat;
 use crate::watch::Near;
@@ -303,7 +303,8 @@ async fn authenticate(
     wanted: &Attributes<'_>,
     place: Option<&ResourcePath>,
 ) -> Result<User, Status> {
-    let vouched = parts.extensions.get::<Vouches>().and_then(|_| app.front_proxy.as_ref()?.user(&parts.headers));
+    let proxy = parts.extensions.get::<Vouches>().and(app.config.authentication.front_proxy.as_ref());
+    let vouched = proxy.and_then(|proxy| front_proxy::user(proxy, &parts.headers));
     if let Some(user) = vouched.or(certified) {
         return Ok(user);
     }

@@ -42,8 +42,8 @@ impl Agent {
     /// With this server's certificate for agents.
     pub(crate) fn destination(&self, app: &App) -> Result<Destination, Status> {
         let tls = app
-            .kubelet_tls
-            .clone()
+            .certificates
+            .kubelet()
             .ok_or_else(|| Status::internal("this server has no client certificate for node agents".to_owned()))?;
         Ok(Destination { host: self.host.clone(), address: self.address(), tls: Some(tls) })
     }

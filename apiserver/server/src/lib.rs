@@ -16,6 +16,7 @@ mod binding;
 mod body;
 mod bootstrap;
 mod cached;
+mod certificates;
 mod claims;
 mod client;
 mod compact;

@@ -6,7 +6,6 @@ use std::sync::Arc;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::crypto::CryptoProvider;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
-use rustls::server::WebPkiClientVerifier;
 use rustls::server::danger::ClientCertVerifier;
 use rustls::{ClientConfig, DigitallySignedStruct, RootCertStore, ServerConfig, SignatureScheme};
 
@@ -40,7 +39,8 @@ fn read(path: &Path) -> Result<Vec<u8>, TlsError> {
     std::fs::read(path).map_err(|source| TlsError::Read { path: path.display().to_string(), source })
 }
 
-fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, TlsError> {
+/// Those of a file; there is one at least.
+pub(crate) fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, TlsError> {
     let pem = read(path)?;
     let certs: Vec<_> = rustls_pemfile::certs(&mut pem.as_slice()).filter_map(Result::ok).collect();
     if certs.is_empty() {
@@ -67,19 +67,9 @@ fn settings(error: impl std::fmt::Display) -> TlsError {
     TlsError::Settings(error.to_string())
 }
 
-/// The server's side: client certificates are asked for and checked if shown,
-/// not demanded, so that a bearer token may serve instead.
-pub(crate) fn server(config: &Config) -> Result<Arc<ServerConfig>, TlsError> {
+/// The server's side; `verifier` looks at what clients show.
+pub(crate) fn server(config: &Config, verifier: Arc<dyn ClientCertVerifier>) -> Result<Arc<ServerConfig>, TlsError> {
     let provider = Arc::new(rustls::crypto::ring::default_provider());
-    let mut authorities = roots(&config.client_ca)?;
-    // Whose certificate it is is looked at once it was shown.
-    if let Some(proxy) = &config.authentication.front_proxy {
-        authorities.roots.extend(roots(&proxy.ca)?.roots);
-    }
-    let verifier = WebPkiClientVerifier::builder_with_provider(Arc::new(authorities), provider.clone())
-        .allow_unauthenticated()
-        .build()
-        .map_err(settings)?;
     let mut server = ServerConfig::builder_with_provider(provider)
         .with_safe_default_protocol_versions()
         .map_err(settings)?
@@ -88,12 +78,6 @@ pub(crate) fn server(config: &Config) -> Result<Arc<ServerConfig>, TlsError> {
         .map_err(settings)?;
     server.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
     Ok(Arc::new(server))
-}
-
-/// Checks certificates of clients by one CA alone.
-pub(crate) fn of_authority(ca: &Path) -> Result<Arc<dyn ClientCertVerifier>, TlsError> {
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
-    WebPkiClientVerifier::builder_with_provider(Arc::new(roots(ca)?), provider).build().map_err(settings)
 }
 
 /// By whose certificates another server is known.

@@ -63,6 +63,7 @@ fn certify(dir: &Path, name: &str) -> Issuer<'static, KeyPair> {
     params.distinguished_name.push(DnType::CommonName, format!("test-{name}"));
     let ca = params.self_signed(&key).expect("a CA");
     std::fs::write(dir.join(format!("{name}.crt")), ca.pem()).expect("write");
+    std::fs::write(dir.join(format!("{name}.key")), key.serialize_pem()).expect("write");
     Issuer::from_ca_cert_pem(&ca.pem(), key).expect("an issuer")
 }
 
@@ -217,11 +218,18 @@ impl Cluster {
         self.dir.path().join("kubeconfig")
     }
 
-    /// A connection without a certificate, for who speaks HTTP himself.
-    pub(crate) fn connect(&self) -> Connection {
+    pub(crate) fn roots(&self) -> RootCertStore {
         let mut roots = RootCertStore::empty();
         roots.add(CertificateDer::from_pem_file(self.dir.path().join("ca.crt")).expect("PEM")).expect("a CA");
-        let tls = ClientConfig::builder().with_root_certificates(roots).with_no_client_auth();
+        roots
+    }
+
+    /// A connection without a certificate, for who speaks HTTP himself.
+    pub(crate) fn connect(&self) -> Connection {
+        self.connect_with(ClientConfig::builder().with_root_certificates(self.roots()).with_no_client_auth())
+    }
+
+    pub(crate) fn connect_with(&self, tls: ClientConfig) -> Connection {
         let tls = ClientConnection::new(Arc::new(tls), self.address.ip().into()).expect("TLS");
         let stream = TcpStream::connect(self.address).expect("a connection");
         stream.set_read_timeout(Some(Duration::from_secs(30))).expect("a timeout");

@@ -3,6 +3,7 @@
 mod access;
 mod aggregated;
 mod binding;
+mod certificates;
 mod checklist;
 mod cluster;
 mod conversion;

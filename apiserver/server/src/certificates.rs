@@ -1,0 +1,161 @@
+//! Certificates as their files are now, and whom a client's proves now.
+//!
+//! Problem. A connection lasts for days; certificates expire meanwhile, and are renewed, and authorities are withdrawn. And who
+//!          is refused within the handshake gets no 401, upon which client-go would fetch new credentials or try its token.
+//! Idea.    The handshake only proves that the client has the key of what he shows. That is judged for each request; a
+//!          verdict is kept until a certificate that it rests on expires, or a file changes.
+//!
+//! Source: apiserver `pkg/authentication/request/x509`, `pkg/server/dynamiccertificates`.
+
+mod authorities;
+
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicI64, Ordering};
+use std::time::Duration;
+
+use apiserver_core::user::User;
+use parking_lot::{Mutex, RwLock};
+use rustls::pki_types::CertificateDer;
+use rustls::{ClientConfig, ServerConfig};
+
+use self::authorities::{Authorities, KeyHolder};
+use crate::app::{App, unix_now};
+use crate::config::Config;
+use crate::tls::{self, TlsError};
+use crate::{authn, front_proxy};
+
+/// Between looks at the files.
+const LOOK_EVERY: Duration = Duration::from_secs(2);
+
+/// What the files said when they were last of use.
+pub(crate) struct Certificates {
+    now: RwLock<Arc<Reading>>,
+    /// The second in which the log last said why one was refused: anybody can make it say so.
+    told_at: AtomicI64,
+}
+
+/// One reading of all files.
+struct Reading {
+    server: Arc<ServerConfig>,
+    kubelet: Option<Arc<ClientConfig>>,
+    clients: Authorities,
+    /// Of the proxies that say who is asking.
+    proxies: Authorities,
+}
+
+/// What the files hold; `None` of those that can't be read.
+#[derive(PartialEq, Eq)]
+pub(crate) struct Contents(Vec<Option<Vec<u8>>>);
+
+/// What a client showed in his handshake, his own certificate first.
+pub(crate) struct Shown {
+    chain: Vec<CertificateDer<'static>>,
+    last: Mutex<Option<Verdict>>,
+}
+
+/// Whom a certificate proves.
+#[derive(Clone, Default)]
+pub(crate) struct Proven {
+    pub(crate) user: Option<User>,
+    /// Whether he may say who is asking.
+    pub(crate) vouches: bool,
+}
+
+struct Verdict {
+    proven: Proven,
+    by: Arc<Reading>,
+    /// The last second for which it holds.
+    until: i64,
+}
+
+impl Contents {
+    /// To be read before the files are used: what changes in between is then seen as a change.
+    pub(crate) async fn read(config: &Config) -> Self {
+        let mut files: Vec<&PathBuf> = vec![&config.tls_cert, &config.tls_key, &config.client_ca];
+        files.extend(config.authentication.front_proxy.iter().map(|proxy| &proxy.ca));
+        files.extend(config.kubelet.iter().flat_map(|client| [&client.cert, &client.key, &client.ca]));
+        let mut contents = Vec::with_capacity(files.len());
+        for file in files {
+            contents.push(tokio::fs::read(file).await.ok());
+        }
+        Self(contents)
+    }
+}
+
+impl Reading {
+    fn of(config: &Config) -> Result<Arc<Self>, TlsError> {
+        let clients = Authorities::read(&config.client_ca)?;
+        let proxies = config.authentication.front_proxy.as_ref().map(|proxy| Authorities::read(&proxy.ca));
+        let proxies = proxies.transpose()?.unwrap_or_default();
+        let server = tls::server(config, Arc::new(KeyHolder::new([&clients, &proxies])))?;
+        let kubelet = config.kubelet.as_ref().map(tls::kubelet).transpose()?;
+        Ok(Arc::new(Self { server, kubelet, clients, proxies }))
+    }
+}
+
+impl Certificates {
+    pub(crate) fn read(config: &Config) -> Result<Self, TlsError> {
+        Ok(Self { now: Reading::of(config)?.into(), told_at: AtomicI64::new(0) })
+    }
+
+    /// For a new connection of a client's.
+    pub(crate) fn server(&self) -> Arc<ServerConfig> {
+        self.now.read().server.clone()
+    }
+
+    /// For a new connection to a node's agent, if this server has a certificate for them.
+    pub(crate) fn kubelet(&self) -> Option<Arc<ClientConfig>> {
+        self.now.read().kubelet.clone()
+    }
+}
+
+/// Follows the files until shutdown. While they are of no use, as between the writing of a certificate and of its key, the last
+/// that were go on.
+pub(crate) async fn look_after(app: Arc<App>, mut known: Contents) {
+    while app.shutdown.run_until_cancelled(tokio::time::sleep(LOOK_EVERY)).await.is_some() {
+        let contents = Contents::read(&app.config).await;
+        if contents == known {
+            continue;
+        }
+        known = contents;
+        match Reading::of(&app.config) {
+            Ok(reading) => {
+                *app.certificates.now.write() = reading;
+                tracing::info!("files of certificates have changed, and were read anew");
+            }
+            Err(error) => {
+                tracing::warn!(error = &error as &dyn std::error::Error, "going on with the earlier certificates");
+            }
+        }
+    }
+}
+
+impl Shown {
+    pub(crate) fn new(chain: Option<&[CertificateDer<'static>]>) -> Self {
+        Self { chain: chain.unwrap_or_default().to_vec(), last: Mutex::default() }
+    }
+
+    /// Whom it proves at this moment.
+    pub(crate) fn proven(&self, app: &App) -> Proven {
+        let Some(own) = self.chain.first() else { return Proven::default() };
+        let (reading, now, mut last) = (app.certificates.now.read().clone(), unix_now(), self.last.lock());
+        if let Some(last) = last.as_ref().filter(|last| now <= last.until && Arc::ptr_eq(&last.by, &reading)) {
+            return last.proven.clone();
+        }
+        let user = authn::certificate_user(own);
+        let as_client = reading.clients.verify(&self.chain, now);
+        let is_named = app.config.authentication.front_proxy.as_ref();
+        let is_named = is_named.is_some_and(|proxy| front_proxy::is_named(proxy, user.as_ref()));
+        let as_proxy = is_named.then(|| reading.proxies.verify(&self.chain, now).ok()).flatten();
+        if let (Err(why), None) = (&as_client, as_proxy)
+            && app.certificates.told_at.swap(now, Ordering::Relaxed) != now
+        {
+            tracing::warn!(name = user.as_ref().map(|user| &user.name), why, "a client's certificate proves nobody");
+        }
+        // One that is refused may only be early.
+        let until = as_client.iter().chain(&as_proxy).copied().min().unwrap_or(now);
+        let proven = Proven { user: user.filter(|_| as_client.is_ok()), vouches: as_proxy.is_some() };
+        last.insert(Verdict { proven, by: reading, until }).proven.clone()
+    }
+}

@@ -1,0 +1,176 @@
+//! Clients' certificates, good and bad; what becomes of connections when they expire, and when files change.
+
+use std::io::{BufRead as _, BufReader, Read as _, Write as _};
+use std::process::Command;
+use std::sync::Arc;
+use std::time::{Duration, SystemTime};
+
+use rcgen::{CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose as Usage, Issuer, KeyPair};
+use rustls::pki_types::pem::PemObject as _;
+use rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use rustls::sign::{CertifiedKey, SingleCertAndKey};
+use rustls::version::{TLS12, TLS13};
+use rustls::{ClientConfig, SupportedProtocolVersion};
+use serde_json::Value;
+
+use crate::cluster::{Cluster, Connection, authority};
+use crate::judges::until;
+
+const REFUSED: &str = "401";
+
+fn read(cluster: &Cluster, file: &str) -> String {
+    std::fs::read_to_string(cluster.dir.path().join(file)).expect(file)
+}
+
+fn write(cluster: &Cluster, file: &str, text: &str) {
+    std::fs::write(cluster.dir.path().join(file), text).expect(file);
+}
+
+/// Writes `NAME.crt` and `NAME.key`, signed by the cluster's CA.
+fn issue(cluster: &Cluster, name: &str, change: impl FnOnce(&mut CertificateParams)) {
+    let ca = KeyPair::from_pem(&read(cluster, "ca.key")).expect("a key");
+    let ca = Issuer::from_ca_cert_pem(&read(cluster, "ca.crt"), ca).expect("a CA");
+    let (mut params, key) = (CertificateParams::default(), KeyPair::generate().expect("a key"));
+    params.distinguished_name = DistinguishedName::new();
+    params.distinguished_name.push(DnType::CommonName, name);
+    params.extended_key_usages = vec![Usage::ClientAuth];
+    change(&mut params);
+    write(cluster, &format!("{name}.crt"), &params.signed_by(&key, &ca).expect("signed").pem());
+    write(cluster, &format!("{name}.key"), &key.serialize_pem());
+}
+
+/// The same by the recipe that is everywhere, which makes a certificate of version 1.
+fn issue_by_openssl(cluster: &Cluster, name: &str, subject: &str, ca: &str) {
+    let script = format!(
+        "openssl req -new -newkey rsa:2048 -nodes -keyout {name}.key -subj {subject} |
+         openssl x509 -req -CA {ca}.crt -CAkey {ca}.key -set_serial 1 -days 1 -out {name}.crt"
+    );
+    let made = Command::new("sh").args(["-c", &script]).current_dir(cluster.dir.path()).output().expect("a shell");
+    assert!(made.status.success(), "{made:?}");
+}
+
+/// A connection of who shows one's certificate, and signs with one's key.
+fn showing(cluster: &Cluster, [shown, signer]: [&str; 2], version: &'static SupportedProtocolVersion) -> Connection {
+    let certificate = CertificateDer::from_pem_slice(read(cluster, &format!("{shown}.crt")).as_bytes()).expect("PEM");
+    let key = PrivateKeyDer::from_pem_slice(read(cluster, &format!("{signer}.key")).as_bytes()).expect("PEM");
+    let key = rustls::crypto::ring::sign::any_supported_type(&key).expect("a key");
+    let identity = Arc::new(SingleCertAndKey::from(CertifiedKey::new(vec![certificate], key)));
+    let tls = ClientConfig::builder_with_protocol_versions(&[version]).with_root_certificates(cluster.roots());
+    cluster.connect_with(tls.with_client_cert_resolver(identity))
+}
+
+fn connect(cluster: &Cluster, name: &str) -> Connection {
+    showing(cluster, [name, name], &TLS13)
+}
+
+/// The name and uid that the server knows a connection by, with these further headers; or its code.
+fn who(connection: &mut Connection, headers: &str) -> std::io::Result<String> {
+    let head = format!("Host: a\r\nContent-Type: application/json\r\nContent-Length: 2\r\n{headers}");
+    write!(connection, "POST /apis/authentication.k8s.io/v1/selfsubjectreviews HTTP/1.1\r\n{head}\r\n{{}}")?;
+    let mut answer = BufReader::new(connection);
+    let mut head = String::new();
+    while !head.ends_with("\r\n\r\n") {
+        if answer.read_line(&mut head)? == 0 {
+            return Err(std::io::ErrorKind::UnexpectedEof.into());
+        }
+    }
+    let length = head.lines().find_map(|line| line.strip_prefix("content-length: ")?.parse().ok()).expect("a length");
+    let body: Value = serde_json::from_reader(answer.take(length))?;
+    let told = ["username", "uid"].map(|part| body["status"]["userInfo"][part].as_str()).into_iter().flatten();
+    Ok(if body["code"].is_null() { told.collect::<Vec<_>>().join(" ") } else { body["code"].to_string() })
+}
+
+fn name_of(connection: &mut Connection) -> String {
+    who(connection, "").expect("an answer")
+}
+
+/// As kube-apiserver 1.34 answers.
+#[test]
+fn a_certificate_that_proves_nobody_is_answered_401_unless_a_token_does() {
+    let (cluster, hour) = (Cluster::start(), Duration::from_secs(3600));
+    authority(cluster.dir.path(), "foreign");
+    issue(&cluster, "expired", |it| it.not_after = (SystemTime::now() - hour).into());
+    issue(&cluster, "early", |it| it.not_before = (SystemTime::now() + hour).into());
+    issue(&cluster, "of-a-server", |it| it.extended_key_usages = vec![Usage::ServerAuth]);
+    // Another CA of the same name.
+    let mut twin = CertificateParams::default();
+    let key = KeyPair::generate().expect("a key");
+    twin.distinguished_name.push(DnType::CommonName, "test-ca");
+    twin.is_ca = rcgen::IsCa::Ca(rcgen::BasicConstraints::Unconstrained);
+    write(&cluster, "twin.crt", &twin.self_signed(&key).expect("a CA").pem());
+    write(&cluster, "twin.key", &key.serialize_pem());
+    issue_by_openssl(&cluster, "forged", "/CN=forged", "twin");
+    for name in ["foreign", "expired", "early", "of-a-server", "forged"] {
+        let mut connection = connect(&cluster, name);
+        assert_eq!(name_of(&mut connection), REFUSED, "{name}");
+        assert_eq!(who(&mut connection, "Authorization: Bearer s3cret\r\n").expect("an answer"), "alice u1");
+    }
+}
+
+/// As kube-apiserver 1.34 answers.
+#[test]
+fn certificates_that_go_takes_are_taken_and_read_as_it_does() {
+    let cluster = Cluster::start();
+    issue(&cluster, "any", |it| it.extended_key_usages = vec![Usage::Any]);
+    issue(&cluster, "bare", |it| it.extended_key_usages.clear());
+    issue(&cluster, "known", |it| it.distinguished_name.push(DnType::from_oid(&[1, 3, 6, 1, 4, 1, 57683, 2]), "u-7"));
+    issue_by_openssl(&cluster, "old", "/CN=first/CN=last", "ca");
+    for (name, user) in [("any", "any"), ("bare", "bare"), ("known", "known u-7"), ("old", "last")] {
+        for version in [&TLS12, &TLS13] {
+            assert_eq!(name_of(&mut showing(&cluster, [name, name], version)), user);
+        }
+    }
+}
+
+#[test]
+fn who_shows_a_certificate_must_have_its_key() {
+    let cluster = Cluster::start();
+    for version in [&TLS12, &TLS13] {
+        let answer = who(&mut showing(&cluster, ["admin", "node"], version), "");
+        assert!(answer.is_err(), "{answer:?}");
+    }
+}
+
+#[test]
+fn a_connection_does_not_outlast_its_certificate() {
+    let cluster = Cluster::start();
+    // A slow machine may need a longer one to get in with.
+    let entered = [2, 5, 9].into_iter().find_map(|seconds| {
+        issue(&cluster, "brief", |it| it.not_after = (SystemTime::now() + Duration::from_secs(seconds)).into());
+        let mut connection = connect(&cluster, "brief");
+        (name_of(&mut connection) == "brief").then_some(connection)
+    });
+    let mut connection = entered.expect("it is good at first");
+    until("it has expired", || name_of(&mut connection) == REFUSED);
+}
+
+#[test]
+fn authorities_come_and_go_and_the_servers_certificate_is_renewed_while_it_runs() {
+    let cluster = Cluster::told(&[], |config, place| {
+        config.client_ca = place("clients.crt");
+        std::fs::copy(place("ca.crt"), &config.client_ca).expect("copied");
+    });
+    authority(cluster.dir.path(), "next");
+    let (mut old, mut next) = (connect(&cluster, "admin"), connect(&cluster, "next"));
+    assert_eq!([name_of(&mut old), name_of(&mut next)], ["admin", REFUSED]);
+    write(&cluster, "clients.crt", &read(&cluster, "next-ca.crt"));
+    until("the next CA is believed", || name_of(&mut next) == "next");
+    assert_eq!(name_of(&mut old), REFUSED);
+
+    let served = || {
+        let mut connection = connect(&cluster, "next");
+        assert_eq!(name_of(&mut connection), "next");
+        connection.conn.peer_certificates().expect("shown")[0].clone()
+    };
+    let first = served();
+    issue(&cluster, "renewed", |it| {
+        it.extended_key_usages = vec![Usage::ServerAuth];
+        it.subject_alt_names = vec![rcgen::SanType::IpAddress(cluster.address.ip())];
+    });
+    write(&cluster, "server.crt", &read(&cluster, "renewed.crt"));
+    // Long enough for the server to see a certificate whose key is still to come.
+    std::thread::sleep(Duration::from_secs(3));
+    assert_eq!(served(), first);
+    write(&cluster, "server.key", &read(&cluster, "renewed.key"));
+    until("the renewed one is shown", || served() != first);
+}
