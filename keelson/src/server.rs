@@ -75,6 +75,10 @@ pub(crate) struct ServerArgs {
     /// See --max-requests-inflight
     #[arg(long, default_value_t = 200)]
     max_mutating_requests_inflight: u32,
+    /// Connections that are served at once, and no more than three quarters of the files that may be open. For a further one, the
+    /// oldest of the user who has most is closed; those without credentials count as one user's
+    #[arg(long, default_value_t = 65_536, value_parser = clap::value_parser!(u32).range(16..))]
+    max_connections: u32,
     /// MiB that one user may hold by unread answers, unfinished requests and open watches; beyond, he is answered 429.
     /// For each 32 of them he has one list or large object worked on at a time
     #[arg(long, default_value_t = 256, value_parser = clap::value_parser!(u16).range(16..))]
@@ -162,6 +166,12 @@ fn remote_store(args: &ServerArgs) -> Result<StoreConfig> {
     Ok(StoreConfig::Remote { endpoints: args.store.clone(), tls })
 }
 
+/// The other descriptors are for the store, webhooks, nodes and logs.
+fn connections_max(asked: u32) -> Result<usize> {
+    let (files, _) = rlimit::Resource::NOFILE.get().context("asking how many files may be open")?;
+    Ok(usize::try_from(u64::from(asked).min(files / 4 * 3))?)
+}
+
 fn config(args: &ServerArgs, store: StoreConfig) -> Result<Config> {
     let kubelet = match (&args.kubelet_cert_file, &args.kubelet_key_file) {
         (Some(cert), Some(key)) => {
@@ -197,6 +207,7 @@ fn config(args: &ServerArgs, store: StoreConfig) -> Result<Config> {
         event_ttl: 3600,
         compact_every: args.etcd_compaction_interval,
         requests_max: args.max_requests_inflight.saturating_add(args.max_mutating_requests_inflight),
+        connections_max: connections_max(args.max_connections)?,
         user_bytes_max: usize::from(args.max_mib_per_user) << 20,
         cache_bytes_max: usize::from(args.list_cache_mib) << 20,
         encryption: args.encryption_provider_config.clone(),

@@ -122,7 +122,7 @@ async fn start_server(config: Config, shutdown: CancellationToken) -> Result<Api
     tokio::spawn(definitions::look_after(app.clone()));
     tokio::spawn(aggregation::look_after(app.clone()));
     tokio::spawn(certificates::look_after(app.clone(), files));
-    let serving = tokio::spawn(connections::serve(app.clone(), listener, shutdown));
+    let serving = tokio::spawn(connections::serve(app.clone(), listener));
     Ok(Apiserver { app, serving })
 }
 

@@ -53,6 +53,8 @@ pub struct Config {
     pub compact_every: Duration,
     /// Requests that are answered at once; more wait, or are told to come back.
     pub requests_max: u32,
+    /// Connections that are served at once; for a further one, one of who has most is closed.
+    pub connections_max: usize,
     /// Bytes that one user may hold by unread answers, unfinished requests and open watches.
     pub user_bytes_max: usize,
     /// Bytes for collections that are often listed.

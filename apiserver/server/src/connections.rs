@@ -1,106 +1,127 @@
 //! Connections: TLS, who is at the other end, and when they are closed.
 //!
-//! Bounds: their number, the time of a handshake, the time without a request.
+//! Bounds: their number ([`crowd`]), the time of a handshake, the size of a request's head, the time without a request.
 
+mod crowd;
+
+use std::convert::Infallible;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
 use http::Request;
-use hyper_util::rt::{TokioExecutor, TokioIo};
+use hyper::body::Incoming;
+use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use hyper_util::server::conn::auto;
+use nix::errno::Errno;
 use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::{Semaphore, watch};
+use tokio::sync::watch;
 use tokio_rustls::TlsAcceptor;
 use tokio_util::sync::CancellationToken;
 
+use self::crowd::Crowd;
+pub(crate) use self::crowd::Place;
 use crate::app::App;
 use crate::audit::Peer;
 use crate::certificates::{Proven, Shown};
 use crate::front_proxy::Vouches;
-use crate::http::{BoxError, answer, holding};
+use crate::http::{BoxError, Upgraded, answer, holding};
 
-/// Connections served at once; further ones wait in the kernel's backlog.
-const CONNECTIONS_MAX: usize = 1 << 16;
 const HANDSHAKE_MAX: Duration = Duration::from_secs(10);
+/// Of a request's path and headers: long selectors, and tokens that name many groups. Anybody can make a connection hold as much.
+const HEAD_BYTES_MAX: u32 = 128 << 10;
 /// How long open requests may go on once the server is told to stop.
 const DRAIN_MAX: Duration = Duration::from_secs(3);
 /// A connection that had no request for so long is closed, as in Kubernetes.
 const IDLE_MAX: Duration = Duration::from_secs(90);
 
 /// Accepts connections until shutdown, then lets open requests end for a short while.
-pub(crate) async fn serve(app: Arc<App>, listener: TcpListener, shutdown: CancellationToken) {
-    let slots = Arc::new(Semaphore::new(CONNECTIONS_MAX));
-    let tracker = tokio_util::task::TaskTracker::new();
-    loop {
-        let Ok(slot) = slots.clone().acquire_owned().await else { break };
-        let accepted = tokio::select! {
-            () = shutdown.cancelled() => break,
-            accepted = listener.accept() => accepted,
-        };
+pub(crate) async fn serve(app: Arc<App>, listener: TcpListener) {
+    let (crowd, tracker) = (Crowd::new(app.config.connections_max), tokio_util::task::TaskTracker::new());
+    while let Some(accepted) = app.shutdown.run_until_cancelled(listener.accept()).await {
         let (stream, peer) = match accepted {
             Ok(accepted) => accepted,
             Err(error) => {
                 // Out of descriptors, or a connection that died in the backlog: go on, but don't spin.
                 tracing::warn!(%error, "accepting a connection");
+                if error.raw_os_error() == Some(Errno::EMFILE as i32) {
+                    crowd.make_room();
+                }
                 tokio::time::sleep(Duration::from_millis(50)).await;
                 continue;
             }
         };
-        let (app, shutdown) = (app.clone(), shutdown.clone());
+        let (app, place) = (app.clone(), crowd.admit());
         tracker.spawn(async move {
-            let _slot = slot;
-            if let Err(error) = connection(app, stream, peer, shutdown).await {
+            if let Some(Err(error)) = place.evicted.run_until_cancelled(connection(app, &place, stream, peer)).await {
                 tracing::debug!(%peer, %error, "connection ended");
             }
         });
     }
+    // Who comes now is to try another server at once.
+    drop(listener);
     tracker.close();
     let _ = tokio::time::timeout(DRAIN_MAX, tracker.wait()).await;
 }
 
-async fn connection(
-    app: Arc<App>,
-    stream: TcpStream,
-    peer: SocketAddr,
-    shutdown: CancellationToken,
-) -> Result<(), BoxError> {
+async fn connection(app: Arc<App>, place: &Arc<Place>, stream: TcpStream, peer: SocketAddr) -> Result<(), BoxError> {
     stream.set_nodelay(true)?;
     let handshake = TlsAcceptor::from(app.certificates.server()).accept(stream);
     let stream = tokio::time::timeout(HANDSHAKE_MAX, handshake).await??;
     let shown = Shown::new(stream.get_ref().1.peer_certificates());
+    let is_http2 = stream.get_ref().1.alpn_protocol() == Some(b"h2");
     // Each request has a receiver until its answer has ended.
     let requests = watch::Sender::new(0_u64);
-    let begun = requests.clone();
-    let service = hyper::service::service_fn(move |mut request: Request<hyper::body::Incoming>| {
-        request.extensions_mut().insert(Peer(peer));
+    let service = hyper::service::service_fn(|mut request: Request<Incoming>| {
         let Proven { user, vouches } = shown.proven(&app);
+        request.extensions_mut().insert(Peer(peer));
+        request.extensions_mut().insert(place.clone());
         if vouches {
             request.extensions_mut().insert(Vouches);
         }
-        let app = app.clone();
-        begun.send_modify(|count| *count += 1);
-        let open = begun.subscribe();
-        async move { Ok::<_, std::convert::Infallible>(answer(app, user, request).await.map(|body| holding(body, open))) }
+        requests.send_modify(|count| *count += 1);
+        let (app, place, open) = (app.clone(), place.clone(), requests.subscribe());
+        async move {
+            let response = answer(app, user, request).await;
+            if let Some(Upgraded(ended)) = response.extensions().get() {
+                tokio::spawn(keep_for_stream(place, ended.clone()));
+            }
+            Ok::<_, Infallible>(response.map(|body| holding(body, open)))
+        }
     });
-    let mut builder = auto::Builder::new(TokioExecutor::new());
-    builder
-        .http2()
-        .max_concurrent_streams(1000)
-        .keep_alive_interval(Some(Duration::from_secs(30)))
-        .timer(hyper_util::rt::TokioTimer::new());
-    builder.http1().timer(hyper_util::rt::TokioTimer::new());
+    let builder = builder();
     let connection = builder.serve_connection_with_upgrades(TokioIo::new(stream), service);
     tokio::pin!(connection);
     tokio::select! {
         result = connection.as_mut() => return result,
-        _ = shutdown.run_until_cancelled(idle(&requests, IDLE_MAX)) => connection.as_mut().graceful_shutdown(),
+        _ = app.shutdown.run_until_cancelled(idle(&requests, IDLE_MAX)) => {}
+        // A client would go on using it, with the certificate that has expired. Source: apiserver `filters/authentication.go`.
+        () = place.refused.cancelled(), if is_http2 => {}
     }
+    connection.as_mut().graceful_shutdown();
     // A request may have been on its way.
     tokio::select! {
         result = connection => result,
         () = idle(&requests, IDLE_MAX) => Ok(()),
     }
+}
+
+fn builder() -> auto::Builder<TokioExecutor> {
+    let mut builder = auto::Builder::new(TokioExecutor::new());
+    builder
+        .http2()
+        .max_concurrent_streams(1000)
+        .max_header_list_size(HEAD_BYTES_MAX)
+        .keep_alive_interval(Some(Duration::from_secs(30)))
+        .timer(TokioTimer::new());
+    builder.http1().max_buf_size(HEAD_BYTES_MAX as usize).timer(TokioTimer::new());
+    builder
+}
+
+/// A connection that speaks another protocol from now on has its place until it has ended, and ends if it loses that.
+async fn keep_for_stream(place: Arc<Place>, ended: CancellationToken) {
+    ended.run_until_cancelled(place.evicted.cancelled()).await;
+    ended.cancel();
 }
 
 /// Returns when no request is open and none has begun for a period.

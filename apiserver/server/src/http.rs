@@ -30,6 +30,7 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use crate::app::{App, fresh_uid};
+use crate::connections::Place;
 use crate::front_proxy::{self, Vouches};
 use crate::held::{self, Account};
 use crate::seats::Seat;
@@ -50,7 +51,7 @@ pub(crate) type BoxError = Box<dyn std::error::Error + Send + Sync>;
 /// Any answer's body.
 pub(crate) type Body = UnsyncBoxBody<Bytes, BoxError>;
 
-/// Goes with an answer that switches protocols; cancelled when its connection has ended.
+/// Goes with an answer that switches protocols; cancelled when its connection has ended, or is to.
 #[derive(Clone, Default)]
 pub(crate) struct Upgraded(pub(crate) CancellationToken);
 
@@ -213,9 +214,9 @@ where
         own => (user, None, own.err()),
     };
     let account = app.accounts.of(&user.name)?;
-    // What takes no seat is bounded by this alone, until it is answered.
+    // What waits for its body, or takes no seat, is bounded by this alone.
+    let _pending = account.hold(held::OPEN_BYTES + head_bytes(&parts));
     let is_stream = is_stream(&wanted);
-    let _pending = is_stream.then(|| account.hold(held::OPEN_BYTES));
     let deadline = patience(&wanted, &query)?.map(|patience| Instant::now() + patience);
     let is_pretty = deadline.is_some() && matches!(query.get("pretty"), Some("true" | "1"));
     if is_pretty {
@@ -279,6 +280,12 @@ where
     })
 }
 
+/// What is kept of a request's head: its query as it came, as text, and parsed.
+fn head_bytes(parts: &Parts) -> usize {
+    let headers = parts.headers.iter().map(|(name, value)| name.as_str().len() + value.len());
+    3 * parts.uri.path_and_query().map_or(0, |path| path.as_str().len()) + headers.sum::<usize>()
+}
+
 /// The answer to a request that was let in.
 async fn route(app: Arc<App>, call: Call, seat: Option<Seat>, is_stream: bool) -> Result<Response<Body>, Status> {
     let (account, deadline, bytes) = (call.account.clone(), call.deadline, call.body.len());
@@ -305,10 +312,14 @@ async fn authenticate(
 ) -> Result<User, Status> {
     let proxy = parts.extensions.get::<Vouches>().and(app.config.authentication.front_proxy.as_ref());
     let vouched = proxy.and_then(|proxy| front_proxy::user(proxy, &parts.headers));
-    if let Some(user) = vouched.or(certified) {
-        return Ok(user);
+    let user = match vouched.or(certified) {
+        None => user_of_token(app, &parts.headers).await,
+        known => known,
+    };
+    if let Some(connection) = parts.extensions.get::<Arc<Place>>() {
+        connection.note(user.as_ref().map(|user| user.name.as_str()));
     }
-    if let Some(user) = user_of_token(app, &parts.headers).await {
+    if let Some(user) = user {
         return Ok(user);
     }
     let (refusal, nobody) = (Status::unauthorized("Unauthorized"), User::default());

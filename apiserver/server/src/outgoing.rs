@@ -207,8 +207,9 @@ fn switched(app: &App, client: OnUpgrade, response: Response<hyper::body::Incomi
     let (other, shutdown) = (hyper::upgrade::on(response), app.shutdown.clone());
     let Upgraded(ended) = answer.extensions_mut().get_or_insert_default::<Upgraded>().clone();
     tokio::spawn(async move {
-        let _open = (ended.drop_guard(), held);
+        let _open = (ended.drop_guard_ref(), held);
         tokio::select! {
+            () = ended.cancelled() => {}
             () = shutdown.cancelled() => {}
             result = join(client, other) => if let Err(error) = result {
                 tracing::debug!(%error, "a stream ended");

@@ -33,7 +33,7 @@ use self::beginning::Beginning;
 use self::frames::{bookmark, columns_once, frame, gathered, plain_json, straight};
 use self::history::History;
 use crate::app::App;
-use crate::held::Account;
+use crate::held::{Account, Held};
 use crate::http::{Body, BoxError, Call};
 use crate::hub::{Change, Next, Start, State, Subscription};
 use crate::read::{self, collection_prefix};
@@ -46,6 +46,9 @@ const BOOKMARK_EVERY: Duration = Duration::from_secs(60);
 const BOOKMARK_BEFORE_END: Duration = Duration::from_secs(2);
 /// Watches without a timeout of their own end after 30 to 60 minutes.
 const WATCH_SECONDS_MIN: u64 = 1800;
+/// A byte of a selector takes up to so many when it is parsed; those of a query of the usual length are within what any answer counts as.
+const SELECTOR_GROWTH: usize = 48;
+const QUERY_BYTES_USUAL: usize = 256;
 
 /// Where changes come from.
 enum Source {
@@ -63,6 +66,7 @@ struct Watch {
     account: Account,
     target: Target,
     options: ListOptions,
+    _selectors: Held,
     view: View,
     prefix: String,
     source: Source,
@@ -87,7 +91,9 @@ pub(crate) async fn watch(app: &Arc<App>, call: &Call, target: &Target) -> Resul
     let view = view(call, target, "watch")?;
     let options = ListOptions::parse(&call.query, true)?;
     read::check_fields(target.resource, &options)?;
-    let mut watch = open(app.clone(), call.account.clone(), target, options, view).await?;
+    let mut selectors = call.account.hold(0);
+    selectors.grow(SELECTOR_GROWTH * call.raw_query.len().saturating_sub(QUERY_BYTES_USUAL))?;
+    let mut watch = open(app.clone(), call.account.clone(), target, (options, selectors), view).await?;
     watch.is_near = call.extensions.get::<Near>().is_some();
     let frames = futures::stream::unfold(Box::new(watch), async |mut watch| Some((watch.next().await?, watch)));
     let frames = if matches!(view.form.shape, Shape::Table(_)) { columns_once(frames).boxed() } else { frames.boxed() };
@@ -109,7 +115,7 @@ async fn open(
     app: Arc<App>,
     account: Account,
     target: &Target,
-    options: ListOptions,
+    (options, selectors): (ListOptions, Held),
     view: View,
 ) -> Result<Watch, Status> {
     let mut prefix = collection_prefix(target);
@@ -136,6 +142,7 @@ async fn open(
         redefined,
         target: target.clone(),
         options,
+        _selectors: selectors,
         view,
         prefix,
         source,

@@ -81,7 +81,7 @@ fn serve(
     messages: BoxStream<'static, Message>,
 ) -> Result<Response<Body>, Status> {
     let upgraded = Upgraded::default();
-    let open = (call.account.hold(HELD_BYTES), upgraded.0.clone().drop_guard());
+    let (held, ended) = (call.account.hold(HELD_BYTES), upgraded.0.clone());
     // A message is copied into a buffer, which stays as large. Who has no room for that is cut off, and may come again.
     let (mut buffer, mut largest) = (call.account.hold(0), 0);
     let messages = messages.take_while(move |message| {
@@ -90,7 +90,8 @@ fn serve(
         std::future::ready(more == 0 || buffer.grow_alone(2 * more).is_ok())
     });
     tokio::spawn(async move {
-        let (Ok(connection), _open) = (upgrade.await, open) else { return };
+        let _open = (ended.drop_guard_ref(), held);
+        let Ok(connection) = upgrade.await else { return };
         let bounds = WebSocketConfig::default()
             .read_buffer_size(READ_BYTES_MAX)
             .write_buffer_size(HELD_BYTES / 2)
@@ -101,6 +102,7 @@ fn serve(
         // Reading answers pings, and notices the end.
         tokio::select! {
             _ = messages.map(Ok).forward(out) => {}
+            () = ended.cancelled() => {}
             _ = heard.try_for_each(async |_| Ok(())) => {}
         }
     });

@@ -168,6 +168,7 @@ impl Cluster {
             event_ttl: 3600,
             compact_every: Duration::from_secs(300),
             requests_max: 600,
+            connections_max: 1 << 16,
             user_bytes_max: 256 << 20,
             cache_bytes_max: 64 << 20,
             encryption: None,

@@ -6,6 +6,7 @@ mod binding;
 mod certificates;
 mod checklist;
 mod cluster;
+mod connections;
 mod conversion;
 mod crowds;
 mod custom;

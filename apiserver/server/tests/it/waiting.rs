@@ -144,9 +144,9 @@ fn a_body_is_waited_for_while_there_is_time_and_room() {
     assert!(Asked::unfinished(&cluster, "?timeout=1s", 100, 99).head().starts_with("http/1.1 504"));
     assert!(Asked::unfinished(&cluster, "", 100_000_000, (3 << 20) + 1).head().starts_with("http/1.1 413"));
 
-    // A byte less than she may hold, and no more until they are gone.
-    let slow = [2 << 20, (2 << 20) - 1].map(|sent| Asked::unfinished(&cluster, "", 3 << 20, sent));
-    until("her bodies aren't counted", || Asked::unfinished(&cluster, "", 1, 1).is_told_to_come_back());
+    // With their heads they are more than she may hold.
+    let mut slow = [(); 2].map(|()| Asked::unfinished(&cluster, "?timeout=8s", 3 << 20, 2 << 20));
+    assert!(slow.iter_mut().rev().any(Asked::is_told_to_come_back), "her bodies aren't counted");
     drop(slow);
     Caller::with_token(&cluster, "s3cret").until(MAPS, 200);
 }

@@ -9,7 +9,7 @@ use crate::cluster::{Cluster, Connection};
 use crate::settings::{audited, noted};
 use crate::wire::{MAPS, post};
 
-fn watch(cluster: &Cluster, token: &str) -> Result<WebSocket<Connection>, String> {
+pub(crate) fn watch(cluster: &Cluster, token: &str) -> Result<WebSocket<Connection>, String> {
     let request = ClientRequestBuilder::new(format!("wss://{}{MAPS}?watch=1", cluster.address).parse().expect("a URI"))
         .with_sub_protocol(format!("base64url.bearer.authorization.k8s.io.{}", URL_SAFE_NO_PAD.encode(token)))
         .with_sub_protocol("binary.k8s.io");

@@ -1,0 +1,153 @@
+//! Room for connections: when there is none, who has most loses his oldest.
+//!
+//! Problem. Connections cost their client nothing and need no credentials. If further ones had to wait, whoever opens them all
+//!          would keep everybody else out. A bound for each address would hit all who come through one balancer.
+//! Idea.    A connection is of the first user who proves himself on it; those on which none has are all nobody's. A newcomer
+//!          is always let in, at the cost of who has most. Nobody has a bound while there is room.
+
+use std::collections::{BTreeMap, HashMap};
+use std::sync::{Arc, OnceLock};
+
+use parking_lot::Mutex;
+use tokio_util::sync::CancellationToken;
+
+/// A user's name; `None` is nobody.
+type Holder = Option<Arc<str>>;
+
+/// The connections of a server.
+pub(super) struct Crowd {
+    max: usize,
+    present: Mutex<Present>,
+}
+
+#[derive(Default)]
+struct Present {
+    /// Of each holder what ends his connections, by their numbers; none of these is empty.
+    held: HashMap<Holder, BTreeMap<u64, CancellationToken>>,
+    count: usize,
+    last_number: u64,
+    evictions: u64,
+}
+
+/// A connection's room; it is free again when this is dropped.
+pub(crate) struct Place {
+    crowd: Arc<Crowd>,
+    number: u64,
+    user: OnceLock<Arc<str>>,
+    /// Cancelled when the room is needed.
+    pub(super) evicted: CancellationToken,
+    /// Cancelled when a request on it has proven nobody.
+    pub(super) refused: CancellationToken,
+}
+
+impl Present {
+    fn insert(&mut self, holder: Holder, number: u64, evicted: CancellationToken) {
+        self.held.entry(holder).or_default().insert(number, evicted);
+        self.count += 1;
+    }
+
+    fn remove(&mut self, holder: &Holder, number: u64) -> Option<CancellationToken> {
+        let his = self.held.get_mut(holder)?;
+        let evicted = his.remove(&number)?;
+        if his.is_empty() {
+            self.held.remove(holder);
+        }
+        self.count -= 1;
+        Some(evicted)
+    }
+
+    fn evict(&mut self) -> Option<()> {
+        let (holder, his) = self.held.iter().max_by_key(|(holder, his)| (his.len(), holder.is_none()))?;
+        let (holder, oldest) = (holder.clone(), *his.keys().next()?);
+        self.evictions += 1;
+        // Ever more seldom, for anybody can bring it about.
+        if self.evictions.is_power_of_two() {
+            let (user, his, so_far) = (holder.as_deref().unwrap_or("(nobody)"), his.len(), self.evictions);
+            tracing::warn!(user, his, so_far, "there is no room for a connection: closing one of who has most");
+        }
+        self.remove(&holder, oldest).map(|evicted| evicted.cancel())
+    }
+}
+
+impl Crowd {
+    pub(super) fn new(max: usize) -> Arc<Self> {
+        Arc::new(Self { max, present: Mutex::default() })
+    }
+
+    /// Room for a newcomer.
+    pub(super) fn admit(self: &Arc<Self>) -> Arc<Place> {
+        let mut present = self.present.lock();
+        if present.count >= self.max {
+            present.evict();
+        }
+        present.last_number += 1;
+        let (number, evicted) = (present.last_number, CancellationToken::new());
+        present.insert(None, number, evicted.clone());
+        Arc::new(Place {
+            crowd: self.clone(),
+            number,
+            user: OnceLock::new(),
+            evicted,
+            refused: CancellationToken::new(),
+        })
+    }
+
+    /// The process has no descriptor left, though there would be room.
+    pub(super) fn make_room(&self) {
+        self.present.lock().evict();
+    }
+}
+
+impl Place {
+    /// A request on it has proven this user, or nobody.
+    pub(crate) fn note(&self, user: Option<&str>) {
+        let Some(user) = user else { return self.refused.cancel() };
+        self.user.get_or_init(|| {
+            let (user, mut present) = (Arc::<str>::from(user), self.crowd.present.lock());
+            if let Some(evicted) = present.remove(&None, self.number) {
+                present.insert(Some(user.clone()), self.number, evicted);
+            }
+            user
+        });
+    }
+}
+
+impl Drop for Place {
+    fn drop(&mut self) {
+        self.crowd.present.lock().remove(&self.user.take(), self.number);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn open(crowd: &Arc<Crowd>, user: Option<&str>, count: usize) -> Vec<Arc<Place>> {
+        (0..count).map(|_| crowd.admit()).inspect(|place| place.note(user)).collect()
+    }
+
+    fn stay(places: &[Arc<Place>]) -> Vec<bool> {
+        places.iter().map(|place| !place.evicted.is_cancelled()).collect()
+    }
+
+    #[test]
+    fn who_has_most_makes_room_with_his_oldest() {
+        let crowd = Crowd::new(6);
+        let (bob, eve) = (open(&crowd, Some("bob"), 1), open(&crowd, Some("eve"), 6));
+        assert_eq!((stay(&bob), stay(&eve)), (vec![true], vec![false, true, true, true, true, true]));
+        let strangers = open(&crowd, None, 1000);
+        let left = [&bob, &eve, &strangers].map(|places| stay(places).into_iter().filter(|stays| *stays).count());
+        assert_eq!(left, [1, 2, 3]);
+        drop((bob, eve, strangers));
+        let present = crowd.present.lock();
+        assert_eq!((present.count, present.held.len()), (0, 0));
+    }
+
+    #[test]
+    fn one_that_was_evicted_does_not_come_back_by_proving_somebody() {
+        let crowd = Crowd::new(1);
+        let (first, _second) = (crowd.admit(), crowd.admit());
+        first.note(Some("bob"));
+        assert_eq!(crowd.present.lock().count, 1);
+    }
+}

@@ -1,0 +1,99 @@
+//! Too many connections, and what each may bring along.
+
+use std::io::{Read as _, Write as _};
+use std::net::TcpStream;
+use std::process::Command;
+use std::time::Duration;
+
+use serde_json::json;
+
+use crate::access::Caller;
+use crate::cluster::{Cluster, Connection};
+use crate::kubectl::Kubectl;
+use crate::programs::kubectls;
+use crate::websocket::watch;
+use crate::wire::{MAPS, post};
+
+const ROOM: usize = 16;
+
+fn crowded() -> Cluster {
+    let tokens = "his,bob,u2,system:masters\nhers,eve,u3,system:masters\n";
+    Cluster::told(&[("users", tokens)], |config, place| {
+        config.authentication.token_file = Some(place("users"));
+        config.connections_max = ROOM;
+    })
+}
+
+#[test]
+fn strangers_who_take_all_connections_keep_nobody_out_and_cost_nobody_his() {
+    let cluster = crowded();
+    let mut watching = watch(&cluster, "his").expect("a watch");
+    let mut strangers: Vec<_> = (0..5 * ROOM).map(|_| TcpStream::connect(cluster.address).expect("room")).collect();
+    // Before any of their handshakes has taken too long.
+    assert_eq!(Caller::with_token(&cluster, "hers").send(&["--max-time", "8"], MAPS).0, 200);
+    strangers[0].set_read_timeout(Some(Duration::from_secs(1))).expect("a timeout");
+    assert_eq!(strangers[0].read(&mut [0]).ok(), Some(0), "the oldest is closed");
+    post(&cluster, MAPS, &json!({"metadata": {"name": "a"}}));
+    assert!(watching.read().is_ok_and(|message| message.is_text()));
+}
+
+#[test]
+fn a_user_who_takes_all_connections_loses_his_oldest_though_they_are_upgraded() {
+    let cluster = crowded();
+    let mut his = watch(&cluster, "his").expect("a watch");
+    let mut hers: Vec<_> = (0..2 * ROOM).map(|_| watch(&cluster, "hers").expect("a watch")).collect();
+    assert!(hers[0].read().is_err());
+    post(&cluster, MAPS, &json!({"metadata": {"name": "a"}}));
+    assert!(his.read().is_ok() && hers[2 * ROOM - 1].read().is_ok());
+}
+
+#[test]
+fn after_a_401_a_client_of_http2_is_to_connect_anew() {
+    let cluster = Cluster::start();
+    let connections = |token: &str| {
+        let url = format!("https://{}/api", cluster.address);
+        let mut curl = Command::new("curl");
+        curl.args(["-sk", "--http2", "--rate", "2/s", "-w", "%{num_connects}", "--oauth2-bearer", token]);
+        String::from_utf8(curl.args([["-o", "/dev/null", &url]; 2].concat()).output().expect("curl").stdout)
+    };
+    assert_eq!([connections("s3cret"), connections("guessed")], ["10", "11"].map(|text| Ok(text.to_owned())));
+}
+
+fn long_selector() -> String {
+    (0..5000).fold("a!=v".to_owned(), |all, number| format!("{all},a!={number}"))
+}
+
+#[test]
+fn kubectl_may_select_by_thousands_of_values() {
+    let cluster = Cluster::start();
+    let kubectl = Kubectl { program: kubectls().remove(0), cluster: &cluster };
+    let selector = &long_selector()[..30_000];
+    let selector = selector.rsplit_once(',').expect("parts").0;
+    assert!(kubectl.ok(&format!("get namespaces -l {selector}")).contains("kube-system"));
+}
+
+fn begin(cluster: &Cluster, request: &str, headers: &str) -> Connection {
+    let mut connection = cluster.connect();
+    write!(connection, "{request} HTTP/1.1\r\nHost: a\r\nAuthorization: Bearer s3cret\r\n{headers}\r\n").expect("sent");
+    connection
+}
+
+#[test]
+fn the_heads_of_requests_that_go_on_count_against_their_user() {
+    let cluster = Cluster::told(&[], |config, _| config.user_bytes_max = 4 << 20);
+    cluster.trust_alice();
+    let alice = Caller::with_token(&cluster, "s3cret");
+    let without_body = format!("Content-Length: 10\r\nPadding: {}\r\n", "x".repeat(100_000));
+    let unfinished = [(); 50].map(|()| begin(&cluster, &format!("POST {MAPS}"), &without_body));
+    alice.until(MAPS, 429);
+    drop(unfinished);
+    alice.until(MAPS, 200);
+
+    let request = format!("GET {MAPS}?watch=1&labelSelector={}", long_selector());
+    let watches = [(); 5].map(|()| {
+        let (mut connection, mut line) = (begin(&cluster, &request, ""), [0; 12]);
+        connection.read_exact(&mut line).expect("an answer");
+        (connection, line)
+    });
+    assert_eq!([&watches[0].1, &watches[4].1], [b"HTTP/1.1 200", b"HTTP/1.1 429"]);
+}
