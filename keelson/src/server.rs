@@ -89,6 +89,9 @@ pub(crate) struct ServerArgs {
     /// How often the store's history is compacted; 0 leaves that to the store
     #[arg(long, default_value = "5m", value_parser = crate::store_args::duration)]
     etcd_compaction_interval: Duration,
+    /// How long to serve on after being told to end, while /readyz fails and the `kubernetes` Service leads to the other servers
+    #[arg(long, default_value = "0s", value_parser = crate::store_args::duration)]
+    shutdown_delay_duration: Duration,
     /// What lies encrypted in the store, and by which keys: an `EncryptionConfiguration`
     #[arg(long, value_name = "FILE")]
     encryption_provider_config: Option<PathBuf>,
@@ -206,6 +209,8 @@ fn config(args: &ServerArgs, store: StoreConfig) -> Result<Config> {
         node_ports: (30000, 32767),
         event_ttl: 3600,
         compact_every: args.etcd_compaction_interval,
+        upkeep_every: Duration::from_secs(10),
+        shutdown_delay: args.shutdown_delay_duration,
         requests_max: args.max_requests_inflight.saturating_add(args.max_mutating_requests_inflight),
         connections_max: connections_max(args.max_connections)?,
         user_bytes_max: usize::from(args.max_mib_per_user) << 20,

@@ -196,7 +196,8 @@ async fn register(app: &Arc<App>) -> Result<(), Status> {
     };
     for (group, version) in missing {
         let is_custom = customs.iter().any(|resource| (resource.group, resource.version) == (group, version));
-        bootstrap::ensure(app, (GROUP, "v1", "apiservices"), aggregation::local(group, version, is_custom)).await?;
+        let service = aggregation::local(group, version, is_custom);
+        bootstrap::ensure(app, (GROUP, "v1", "apiservices"), bootstrap::SERVER, service).await?;
     }
     let Some(resource) = resources::find(GROUP, "v1", "apiservices") else { return Ok(()) };
     for name in left {

@@ -61,6 +61,9 @@ pub(crate) struct App {
     pub(crate) turns: Turns,
     /// To webhooks, and not in use.
     pub(crate) lines: Mutex<Vec<Line>>,
+    /// It was told to end.
+    pub(crate) leaving: CancellationToken,
+    /// It ends, after clients were led away.
     pub(crate) shutdown: CancellationToken,
     event_lease: Mutex<EventLease>,
 }
@@ -94,7 +97,7 @@ impl App {
         storage: Storage,
         hub: Arc<Hub>,
         gate: Gate,
-        shutdown: CancellationToken,
+        [leaving, shutdown]: [CancellationToken; 2],
     ) -> Self {
         let metrics = Metrics::new();
         let accounts = Accounts::new(config.user_bytes_max);
@@ -120,6 +123,7 @@ impl App {
             audit,
             turns: Turns::default(),
             lines: Mutex::default(),
+            leaving,
             shutdown,
             event_lease: Mutex::default(),
         }

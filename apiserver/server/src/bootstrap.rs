@@ -1,31 +1,119 @@
-//! Objects every cluster has: the first namespaces, the `kubernetes` Service and
-//! its endpoints, the ranges of Services' addresses, the priority classes of system pods, how requests are sorted, roles.
+//! Objects every cluster has: the first namespaces, the `kubernetes` Service and its [`endpoints`], the ranges of Services'
+//! addresses, the priority classes of system pods, how requests are sorted, roles; and what servers say of themselves.
 //!
-//! Created if missing, at every start; an existing object is left as it is, but
-//! for the address that leads to this server, and what says that it is to be kept up to date.
+//! They are made before the first request is answered, and come back if they are deleted, as in Kubernetes; but roles only with
+//! the next start. One that is there is left as it is, but for what says that it is to be kept up to date.
+
+mod endpoints;
+mod identity;
+mod trust;
 
 use std::sync::Arc;
+use std::time::Duration;
 
-use api::cidr::Family;
 use api::resources::{self, Resource};
 use api::status::Status;
 use apiserver_core::fairness::schema;
-use apiserver_core::{legacy_token, lifecycle, meta};
+use apiserver_core::{legacy_token, meta};
 use serde_json::{Value, json};
 
-use crate::app::{App, moment, unix_now};
+use self::endpoints::Presence;
+use self::identity::Identity;
+use crate::app::{App, unix_now};
+use crate::create::by_server as create;
+use crate::read::{self, storage_status};
 use crate::router::Target;
-use crate::{create, write};
+use crate::write;
 
+/// Who owns the fields of most of these.
+pub(crate) const SERVER: &str = "kube-apiserver";
+const FLOW_PRODUCER: &str = "api-priority-and-fairness-config-producer-v1";
 const NAMESPACES: [&str; 4] = ["default", "kube-system", "kube-public", "kube-node-lease"];
 /// Who changes a flow schema or a priority level of ours for good sets it to "false". Source: KEP-1040.
 const AUTOUPDATE: &str = "apf.kubernetes.io/autoupdate-spec";
+/// What is seldom lost is looked for in one of so many rounds.
+const ROUNDS_FOR_ALL: u64 = 6;
+/// How long a server that ends tries to say so.
+const FAREWELL_MAX: Duration = Duration::from_secs(1);
+
+/// Group, version and resource.
+type At = (&'static str, &'static str, &'static str);
+
+/// What a server goes on saying of itself.
+pub(crate) struct Upkeep {
+    presence: Presence,
+    identity: Identity,
+}
 
 /// Makes what is missing.
-pub(crate) async fn run(app: &Arc<App>) -> Result<(), Status> {
-    for name in NAMESPACES {
-        ensure(app, ("", "v1", "namespaces"), json!({"metadata": {"name": name}})).await?;
+pub(crate) async fn run(app: &Arc<App>) -> Result<Upkeep, Status> {
+    namespaces(app).await?;
+    priority_classes(app).await?;
+    flow_control(app).await?;
+    if app.access.is_some() {
+        crate::roles::ensure(app).await?;
     }
+    let metadata = json!({"name": legacy_token::TRACKING, "namespace": "kube-system"});
+    let tracking = json!({"metadata": metadata, "data": {"since": legacy_token::day(unix_now())}});
+    ensure(app, ("", "v1", "configmaps"), SERVER, tracking).await?;
+    trust::publish(app).await?;
+    kubernetes_service(app).await?;
+    let mut upkeep = Upkeep { presence: Presence::default(), identity: Identity::new() };
+    upkeep.presence.renew(app).await?;
+    endpoints::reconcile(app).await?;
+    // A host's name may be none that a label can hold; that is no reason not to serve.
+    tell("this server's Lease", upkeep.identity.renew(app).await);
+    Ok(upkeep)
+}
+
+impl Upkeep {
+    /// Keeps it all there until the server is told to end; then leads clients away from it.
+    pub(crate) async fn look_after(mut self, app: &Arc<App>) {
+        let rounds = async {
+            for round in 1_u64.. {
+                tokio::time::sleep(app.config.upkeep_every).await;
+                self.round(app, round.is_multiple_of(ROUNDS_FOR_ALL)).await;
+            }
+        };
+        app.leaving.run_until_cancelled(rounds).await;
+        let why = match tokio::time::timeout(FAREWELL_MAX, self.presence.withdraw(app)).await {
+            Ok(Ok(())) => return,
+            Ok(Err(status)) => status.to_string(),
+            Err(late) => late.to_string(),
+        };
+        tracing::info!(why, "this server stays among the API's endpoints until its lease has run out");
+    }
+
+    /// No part waits for another to succeed.
+    async fn round(&mut self, app: &Arc<App>, is_for_all: bool) {
+        tell("this server's key", self.presence.renew(app).await);
+        tell("the endpoints of the Service kubernetes", endpoints::reconcile(app).await);
+        tell("the Service kubernetes", kubernetes_service(app).await);
+        tell("this server's Lease", self.identity.renew(app).await);
+        tell("the CAs that other servers are told of", trust::publish(app).await);
+        if is_for_all {
+            tell("the system's namespaces", namespaces(app).await);
+            tell("flow schemas and priority levels", flow_control(app).await);
+            tell("the Leases of other servers", identity::sweep(app).await);
+        }
+    }
+}
+
+fn tell(what: &str, outcome: Result<(), Status>) {
+    if let Err(error) = outcome {
+        tracing::warn!(%error, "keeping {what} up to date");
+    }
+}
+
+async fn namespaces(app: &Arc<App>) -> Result<(), Status> {
+    for name in NAMESPACES {
+        ensure(app, ("", "v1", "namespaces"), SERVER, json!({"metadata": {"name": name}})).await?;
+    }
+    Ok(())
+}
+
+/// Nobody may delete these.
+async fn priority_classes(app: &Arc<App>) -> Result<(), Status> {
     for (name, value, description) in [
         (
             "system-cluster-critical",
@@ -39,116 +127,71 @@ pub(crate) async fn run(app: &Arc<App>) -> Result<(), Status> {
         ),
     ] {
         let class = json!({"metadata": {"name": name}, "value": value, "description": description});
-        ensure(app, ("scheduling.k8s.io", "v1", "priorityclasses"), class).await?;
+        ensure(app, ("scheduling.k8s.io", "v1", "priorityclasses"), SERVER, class).await?;
     }
+    Ok(())
+}
+
+async fn flow_control(app: &Arc<App>) -> Result<(), Status> {
     for (resource, mut object) in schema::defaults() {
         object["metadata"]["annotations"][AUTOUPDATE] = "true".into();
-        let at = (schema::GROUP, "v1", resource);
-        let kept = ensure(app, at, object.clone()).await?;
-        if kept["metadata"]["annotations"][AUTOUPDATE] == "true" {
-            replace(app, at, &kept, &object, &["spec"]).await?;
-        }
+        let spec = object["spec"].clone();
+        // What the exempt level lends and counts as is the administrator's to say, and nothing else of it can be changed.
+        let restore = |kept: &mut Value| {
+            if kept["metadata"]["annotations"][AUTOUPDATE] == "true" && spec["type"] != "Exempt" {
+                kept["spec"] = spec.clone();
+            }
+        };
+        keep(app, (schema::GROUP, "v1", resource), FLOW_PRODUCER, object, restore).await?;
     }
-    crate::seats::note_dangling(app).await?;
-    if app.access.is_some() {
-        crate::roles::ensure(app).await?;
-    }
-    let metadata = json!({"name": legacy_token::TRACKING, "namespace": "kube-system"});
-    let tracking = json!({"metadata": metadata, "data": {"since": legacy_token::day(unix_now())}});
-    ensure(app, ("", "v1", "configmaps"), tracking).await?;
-    for_other_servers(app).await?;
-    kubernetes_service(app).await
-}
-
-/// How servers behind this one know their callers: the CAs of clients, and of this server as a proxy.
-/// Source: `pkg/controlplane/controller/clusterauthenticationtrust`.
-async fn for_other_servers(app: &Arc<App>) -> Result<(), Status> {
-    let read = |file: &std::path::Path| {
-        std::fs::read_to_string(file).map_err(|error| Status::internal(format!("{}: {error}", file.display())))
-    };
-    let mut data = json!({"client-ca-file": read(&app.config.client_ca)?});
-    if let Some(proxy) = &app.config.authentication.front_proxy {
-        let list = |names: &[String]| json!(names).to_string();
-        data["requestheader-client-ca-file"] = read(&proxy.ca)?.into();
-        data["requestheader-allowed-names"] = list(&proxy.names).into();
-        data["requestheader-username-headers"] = list(&proxy.user_headers).into();
-        data["requestheader-group-headers"] = list(&proxy.group_headers).into();
-        data["requestheader-extra-headers-prefix"] = list(&proxy.extra_prefixes).into();
-    }
-    let metadata = json!({"name": "extension-apiserver-authentication", "namespace": "kube-system"});
-    let map = json!({"metadata": metadata, "data": data});
-    let kept = ensure(app, ("", "v1", "configmaps"), map.clone()).await?;
-    replace(app, ("", "v1", "configmaps"), &kept, &map, &["data"]).await
-}
-
-/// Brings fields of an object that is there up to date.
-async fn replace(
-    app: &Arc<App>,
-    at: (&str, &str, &str),
-    kept: &Value,
-    wanted: &Value,
-    fields: &[&str],
-) -> Result<(), Status> {
-    if fields.iter().all(|field| kept[*field] == wanted[*field]) {
-        return Ok(());
-    }
-    let change = |old: &Value| {
-        let mut new = old.clone();
-        fields.iter().for_each(|field| new[*field] = wanted[*field].clone());
-        Ok(new)
-    };
-    write::modify(app, &target(at, wanted)?, change).await.map(drop)
+    crate::seats::note_dangling(app).await
 }
 
 async fn kubernetes_service(app: &Arc<App>) -> Result<(), Status> {
+    let networks: Vec<String> = app.config.service_networks.iter().map(ToString::to_string).collect();
+    let ranges = json!({"metadata": {"name": "kubernetes"}, "spec": {"cidrs": networks}});
+    ensure(app, ("networking.k8s.io", "v1", "servicecidrs"), SERVER, ranges).await?;
     let first = app.config.service_networks.first().and_then(|network| network.nth(1)).map(|ip| ip.to_string());
     let labels = json!({"component": "apiserver", "provider": "kubernetes"});
     let service = json!({"metadata": {"name": "kubernetes", "namespace": "default", "labels": labels},
         "spec": {"type": "ClusterIP", "clusterIP": first,
             "ports": [{"name": "https", "port": 443, "protocol": "TCP", "targetPort": app.address.port()}]}});
-    ensure(app, ("", "v1", "services"), service).await?;
-    let networks: Vec<String> = app.config.service_networks.iter().map(ToString::to_string).collect();
-    let ranges = json!({"metadata": {"name": "kubernetes"}, "spec": {"cidrs": networks}});
-    ensure(app, ("networking.k8s.io", "v1", "servicecidrs"), ranges).await?;
-    let slice = json!({"metadata": {"name": "kubernetes", "namespace": "default",
-            "labels": {"kubernetes.io/service-name": "kubernetes"}},
-        "addressType": Family::of(app.config.advertise).name(),
-        "endpoints": [{"addresses": [app.config.advertise.to_string()], "conditions": {"ready": true}}],
-        "ports": [{"name": "https", "port": app.address.port(), "protocol": "TCP"}]});
-    let slices = ("discovery.k8s.io", "v1", "endpointslices");
-    let kept = ensure(app, slices, slice.clone()).await?;
-    replace(app, slices, &kept, &slice, &["endpoints", "ports"]).await?;
-    // The same for those who know nothing newer. Nobody needs to copy it into slices.
-    let subsets = json!([{"addresses": [{"ip": app.config.advertise.to_string()}],
-        "ports": [{"name": "https", "port": app.address.port(), "protocol": "TCP"}]}]);
-    let metadata = json!({"name": "kubernetes", "namespace": "default",
-        "labels": {"endpointslice.kubernetes.io/skip-mirror": "true"}});
-    let (old, endpoints) = (("", "v1", "endpoints"), json!({"metadata": metadata, "subsets": subsets}));
-    let kept = ensure(app, old, endpoints.clone()).await?;
-    replace(app, old, &kept, &endpoints, &["subsets"]).await
+    ensure(app, ("", "v1", "services"), SERVER, service).await.map(drop)
 }
 
-fn find(at: (&str, &str, &str)) -> Result<&'static Resource, Status> {
+fn find(at: At) -> Result<&'static Resource, Status> {
     resources::find(at.0, at.1, at.2).ok_or_else(|| Status::internal(format!("the schema has no {}", at.2)))
 }
 
-fn target(at: (&str, &str, &str), object: &Value) -> Result<Target, Status> {
-    Ok(Target::of(find(at)?, meta::namespace(object), meta::name(object)))
+async fn stored(app: &App, target: &Target) -> Result<Option<Value>, Status> {
+    let found = app.storage.get(&target.key()).await.map_err(storage_status)?;
+    found.map(|found| read::decode(target.resource, &found)).transpose()
 }
 
-/// Creates the object unless it exists; returns what is stored.
-pub(crate) async fn ensure(app: &Arc<App>, at: (&str, &str, &str), mut object: Value) -> Result<Value, Status> {
-    let target = target(at, &object)?;
-    let found = app.storage.get(&target.key()).await.map_err(crate::read::storage_status)?;
-    if let Some(found) = found {
-        return crate::read::decode(target.resource, &found);
+/// Creates the object unless it exists; returns the one that was there.
+pub(crate) async fn ensure(app: &App, at: At, manager: &str, object: Value) -> Result<Option<Value>, Status> {
+    let target = Target::of(find(at)?, meta::namespace(&object), meta::name(&object));
+    if let Some(found) = stored(app, &target).await? {
+        return Ok(Some(found));
     }
-    object["kind"] = target.resource.kind.into();
-    object["apiVersion"] = target.resource.api_version().into();
-    lifecycle::prepare_create(target.resource, &target.namespace, &moment(), &mut object)?;
-    match create::insert(app, target.resource, object.clone(), create::Entry::default()).await {
-        // Another server started at the same time. A Service is refused for its address then, not its name.
-        Err(_) if matches!(app.storage.get(&target.key()).await, Ok(Some(_))) => Ok(object),
-        created => created?.object(target.resource),
+    match create(app, &target, manager, object).await {
+        Ok(_) => Ok(None),
+        // Another server may have come first. A Service is refused for its address then, not its name.
+        Err(status) => stored(app, &target).await?.map(Some).ok_or(status),
     }
+}
+
+/// The same; one that was there is amended.
+async fn keep(app: &Arc<App>, at: At, manager: &str, object: Value, amend: impl Fn(&mut Value)) -> Result<(), Status> {
+    let Some(kept) = ensure(app, at, manager, object).await? else { return Ok(()) };
+    let amended = |old: &Value| {
+        let mut new = old.clone();
+        amend(&mut new);
+        new
+    };
+    if amended(&kept) != kept {
+        let target = Target::of(find(at)?, meta::namespace(&kept), meta::name(&kept));
+        write::modify(app, &target, |old| Ok(amended(old))).await?;
+    }
+    Ok(())
 }

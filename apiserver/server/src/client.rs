@@ -83,8 +83,11 @@ pub fn start(config: Config, shutdown: CancellationToken) -> BoxFuture<'static, 
     Box::pin(start_server(config, shutdown))
 }
 
-async fn start_server(config: Config, shutdown: CancellationToken) -> Result<Apiserver, StartError> {
+async fn start_server(config: Config, leaving: CancellationToken) -> Result<Apiserver, StartError> {
     config.validate()?;
+    let shutdown = CancellationToken::new();
+    // What was begun ends too if the start fails, or is given up.
+    let running = shutdown.clone().drop_guard();
     let (files, certificates) = (Contents::read(&config).await, Certificates::read(&config)?);
     let tokens = tokens(&config.authentication).await?;
     let outside = match &config.authorization_webhook {
@@ -117,12 +120,18 @@ async fn start_server(config: Config, shutdown: CancellationToken) -> Result<Api
     let seats = Seats::follow(config.requests_max, follower.clone()).await.map_err(unread)?;
     let known = Known::follow(follower).await.map_err(unread)?;
     let gate = Gate { tokens, certificates, access, known, definitions, aggregation, seats, audit };
-    let app = Arc::new(App::new(config, address, storage, hub, gate, shutdown.clone()));
-    bootstrap::run(&app).await.map_err(|e: Status| StartError::Bootstrap(e.to_string()))?;
+    let app = Arc::new(App::new(config, address, storage, hub, gate, [leaving, shutdown]));
+    let upkeep = bootstrap::run(&app).await.map_err(|e: Status| StartError::Bootstrap(e.to_string()))?;
     tokio::spawn(definitions::look_after(app.clone()));
     tokio::spawn(aggregation::look_after(app.clone()));
     tokio::spawn(certificates::look_after(app.clone(), files));
     let serving = tokio::spawn(connections::serve(app.clone(), listener));
+    let kept = app.clone();
+    tokio::spawn(async move {
+        let _running = running;
+        upkeep.look_after(&kept).await;
+        tokio::time::sleep(kept.config.shutdown_delay).await;
+    });
     Ok(Apiserver { app, serving })
 }
 

@@ -51,6 +51,10 @@ pub struct Config {
     pub event_ttl: i64,
     /// How often the store's history is compacted, each time up to the time before; zero: never.
     pub compact_every: Duration,
+    /// How often the server says that it lives, and looks for the objects that every cluster has. Kubernetes takes 10 s.
+    pub upkeep_every: Duration,
+    /// How long it serves on once it is told to end and says that it isn't ready, so that balancers can notice.
+    pub shutdown_delay: Duration,
     /// Requests that are answered at once; more wait, or are told to come back.
     pub requests_max: u32,
     /// Connections that are served at once; for a further one, one of who has most is closed.
@@ -259,6 +263,9 @@ impl Config {
         }
         if self.requests_max < 1 {
             return refuse("requests at once", "at least one is needed");
+        }
+        if self.upkeep_every.is_zero() {
+            return refuse("time between rounds of upkeep", "must be more than nothing");
         }
         if self.event_ttl < 1 {
             return refuse("event TTL", "must be at least a second");

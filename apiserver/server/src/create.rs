@@ -5,7 +5,7 @@ use std::sync::Arc;
 use api::resources::Resource;
 use api::status::Status;
 use apiserver_core::authorization::Attributes;
-use apiserver_core::ownership::{Managers, Operation, Writer};
+use apiserver_core::ownership::{Manager, Managers, Operation, Writer};
 use apiserver_core::{fence, kinds, lifecycle, meta, storage_form};
 use bytes::Bytes;
 use http::{Response, StatusCode};
@@ -119,9 +119,20 @@ async fn make(
     Err(Status::already_exists(resource.group, resource.name, meta::called(&object)))
 }
 
+/// Creates an object that the server needs itself: nobody admits it, and its fields are a `manager`'s.
+pub(crate) async fn by_server(app: &App, target: &Target, manager: &str, mut object: Value) -> Result<Written, Status> {
+    let (resource, now, api_version) = (target.resource, moment(), target.resource.api_version());
+    (object["kind"], object["apiVersion"]) = (resource.kind.into(), api_version.as_str().into());
+    target.default(&mut object);
+    let manager =
+        Manager { operation: Operation::Update, name: manager.to_owned(), api_version, subresource: String::new() };
+    let owned = managed::of_created(target, Writer { manager: &manager, now: &now.now }, &mut object);
+    lifecycle::prepare_create(resource, &target.namespace, &now, &mut object)?;
+    insert(app, resource, object, Entry { owned: owned.as_deref(), dry_run: false, beside: None }).await
+}
+
 /// On what terms an object is stored.
-#[derive(Default)]
-pub(crate) struct Entry<'a> {
+struct Entry<'a> {
     /// Its `managedFields`.
     owned: Option<&'a str>,
     dry_run: bool,
@@ -143,7 +154,7 @@ async fn store(app: &App, target: &Target, mut object: Value, entry: Entry<'_>) 
 }
 
 /// Stores a prepared object.
-pub(crate) async fn insert(
+async fn insert(
     app: &App,
     resource: &'static Resource,
     mut object: Value,

@@ -58,7 +58,7 @@ fn json_reply(document: &Value) -> Response<Body> {
 /// Health checks: `ping` is this process, `etcd` is the store behind it.
 async fn health(app: &App, endpoint: &str, check: &str, query: &Query) -> Response<Body> {
     let mut checks = vec![("ping", true)];
-    checks.extend((endpoint == "readyz").then(|| ("shutdown", !app.shutdown.is_cancelled())));
+    checks.extend((endpoint == "readyz").then(|| ("shutdown", !app.leaving.is_cancelled())));
     if endpoint != "livez" || check == "etcd" {
         let store = tokio::time::timeout(std::time::Duration::from_secs(2), app.storage.answers()).await;
         checks.push(("etcd", store == Ok(true)));

@@ -6,12 +6,12 @@ use std::sync::Arc;
 use api::resources;
 use api::status::Status;
 use apiserver_core::authorization::bootstrap;
-use apiserver_core::{lifecycle, meta, storage_form};
+use apiserver_core::{meta, storage_form};
 use futures::stream::{self, TryStreamExt as _};
 use serde_json::Value;
 
 use crate::access::RBAC;
-use crate::app::{App, moment};
+use crate::app::App;
 use crate::read::{self, prefix_end, storage_status};
 use crate::router::Target;
 use crate::{create, write};
@@ -43,9 +43,7 @@ pub(crate) async fn ensure(app: &Arc<App>) -> Result<(), Status> {
 }
 
 async fn bring(app: &Arc<App>, target: Target, wanted: Value) -> Result<(), Status> {
-    let mut object = wanted.clone();
-    lifecycle::prepare_create(target.resource, &target.namespace, &moment(), &mut object)?;
-    match create::insert(app, target.resource, object, create::Entry::default()).await {
+    match create::by_server(app, &target, crate::bootstrap::SERVER, wanted.clone()).await {
         Err(status) if status.is_already_exists() => {}
         created => return created.map(drop),
     }

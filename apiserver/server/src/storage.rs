@@ -12,6 +12,7 @@
 //!       what the first attempt made; so each attempt makes another object ([`Storage::create`]).
 
 mod error;
+mod leases;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -375,15 +376,6 @@ impl Storage {
         let mut seen = write.beside.iter().map(|seen| seen.revision).chain(write.together.iter().map(|t| t.expected));
         let stands = seen.all(|seen| revision() == seen);
         Ok(Err(Refused { found: object, fence, stands }))
-    }
-
-    /// Grants a lease of `seconds`.
-    pub(crate) async fn grant_lease(&self, seconds: i64) -> Result<i64, StorageError> {
-        let grant = |client: &Client| {
-            let mut leases = client.lease_client();
-            async move { leases.grant(seconds, None).await }
-        };
-        Ok(self.retry(grant).await?.id())
     }
 
     /// Drops history before `revision`. Compacting twice is no error.

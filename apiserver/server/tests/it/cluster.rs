@@ -167,6 +167,9 @@ impl Cluster {
             node_ports: (30000, 32767),
             event_ttl: 3600,
             compact_every: Duration::from_secs(300),
+            // Never, within a test: some count what is asked of the store.
+            upkeep_every: Duration::from_secs(3600),
+            shutdown_delay: Duration::ZERO,
             requests_max: 600,
             connections_max: 1 << 16,
             user_bytes_max: 256 << 20,

@@ -28,6 +28,7 @@ mod running;
 mod scheduling;
 mod settings;
 mod unanswered;
+mod upkeep;
 mod upstream;
 mod waiting;
 mod websocket;

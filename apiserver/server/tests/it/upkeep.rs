@@ -1,0 +1,180 @@
+//! What servers do by themselves: several over one store, and objects that come back.
+
+use std::net::{IpAddr, SocketAddr};
+use std::time::Duration;
+
+use apiserver_server::{Apiserver, Config, start};
+use http::{Method, StatusCode};
+use serde_json::{Value, json};
+use tokio::runtime::Runtime;
+use tokio_util::sync::CancellationToken;
+
+use crate::access::Caller;
+use crate::cluster::{Cluster, authority};
+use crate::judges::until;
+use crate::wire::{call, post};
+
+const SLICE: &str = "/apis/discovery.k8s.io/v1/namespaces/default/endpointslices/kubernetes";
+const ENDPOINTS: &str = "/api/v1/namespaces/default/endpoints/kubernetes";
+const TRUST: &str = "/api/v1/namespaces/kube-system/configmaps/extension-apiserver-authentication";
+const LEASES: &str = "/apis/coordination.k8s.io/v1/namespaces/kube-system/leases";
+const FLOWS: &str = "/apis/flowcontrol.apiserver.k8s.io/v1";
+
+/// A further server over a cluster's store, at `127.0.0.N` and the same port. To drop it is its crash.
+struct Other {
+    apiserver: Apiserver,
+    shutdown: CancellationToken,
+    runtime: Runtime,
+}
+
+impl Other {
+    fn start(cluster: &Cluster, number: u8, change: impl FnOnce(&mut Config)) -> Self {
+        let advertise = IpAddr::from([127, 0, 0, number]);
+        let listen = SocketAddr::new(advertise, cluster.address.port());
+        let mut config = Config { listen, advertise, ..cluster.config.clone() };
+        change(&mut config);
+        let (runtime, shutdown) = (Runtime::new().expect("a runtime"), CancellationToken::new());
+        Self { apiserver: runtime.block_on(start(config, shutdown.clone())).expect("a server"), shutdown, runtime }
+    }
+
+    fn end(self) {
+        self.shutdown.cancel();
+        self.runtime.block_on(self.apiserver.join());
+    }
+}
+
+fn diligent() -> Cluster {
+    Cluster::told(&[], |config, _| config.upkeep_every = Duration::from_millis(200))
+}
+
+fn get(cluster: &Cluster, path: &str) -> Value {
+    call(cluster, Method::GET, path, &[], b"").1
+}
+
+fn merge(cluster: &Cluster, path: &str, patch: &Value) {
+    let headers = [("content-type", "application/merge-patch+json")];
+    let (code, answer) = call(cluster, Method::PATCH, path, &headers, patch.to_string().as_bytes());
+    assert_eq!(code, StatusCode::OK, "{answer}");
+}
+
+/// Whether both forms of the endpoints lead to the servers of these numbers.
+fn leads_to(cluster: &Cluster, numbers: &[u8]) -> bool {
+    let all = |list: &Value, pointer: &str| -> Vec<Value> {
+        list.as_array().into_iter().flatten().filter_map(|one| one.pointer(pointer).cloned()).collect()
+    };
+    let wanted: Vec<Value> = numbers.iter().map(|number| format!("127.0.0.{number}").into()).collect();
+    all(&get(cluster, SLICE)["endpoints"], "/addresses/0") == wanted
+        && all(&get(cluster, ENDPOINTS)["subsets"][0]["addresses"], "/ip") == wanted
+}
+
+#[test]
+fn a_server_is_among_the_endpoints_from_its_start_to_its_end() {
+    let cluster = Cluster::start();
+    let [second, third] = std::thread::scope(|scope| {
+        let cluster = &cluster;
+        [2, 3].map(|number| scope.spawn(move || Other::start(cluster, number, |_| {}))).map(|it| it.join().expect("up"))
+    });
+    assert!(leads_to(&cluster, &[1, 2, 3]), "{}", get(&cluster, SLICE));
+    second.end();
+    assert!(leads_to(&cluster, &[1, 3]), "{}", get(&cluster, SLICE));
+    third.end();
+}
+
+#[test]
+fn a_server_that_crashes_is_taken_out_by_the_others_and_one_that_lives_is_not() {
+    let cluster = diligent();
+    let [crashing, _living] = [2, 3].map(|number| Other::start(&cluster, number, |_| {}));
+    until("all are there", || leads_to(&cluster, &[1, 2, 3]));
+    drop(crashing);
+    until("it is gone", || leads_to(&cluster, &[1, 3]));
+}
+
+#[test]
+fn a_server_that_is_to_end_says_so_and_serves_on_for_as_long_as_it_was_told() {
+    let mut cluster = Cluster::start();
+    let other = Other::start(&cluster, 2, |config| config.shutdown_delay = Duration::from_secs(3600));
+    other.shutdown.cancel();
+    until("clients are led away", || leads_to(&cluster, &[1]));
+    cluster.address = other.apiserver.address();
+    let admin = Caller::with_certificate(&cluster, "admin");
+    assert_eq!(["/readyz", "/livez", SLICE].map(|path| admin.send(&["-k"], path).0), [500, 200, 200]);
+}
+
+#[test]
+fn what_every_cluster_has_comes_back() {
+    let cluster = diligent();
+    let (schema, level) =
+        (format!("{FLOWS}/flowschemas/catch-all"), format!("{FLOWS}/prioritylevelconfigurations/exempt"));
+    let (service, namespace) = ("/api/v1/namespaces/default/services/kubernetes", "/api/v1/namespaces/kube-node-lease");
+    let all = [
+        service,
+        SLICE,
+        ENDPOINTS,
+        TRUST,
+        &schema,
+        &level,
+        "/apis/networking.k8s.io/v1/servicecidrs/kubernetes",
+        namespace,
+    ];
+    let uid = |path: &str| get(&cluster, path)["metadata"]["uid"].as_str().map(str::to_owned);
+    let before = all.map(uid);
+    all.iter().for_each(|path| assert!(call(&cluster, Method::DELETE, path, &[], b"").0.is_success(), "{path}"));
+    let emptied = br#"{"metadata": {"name": "kube-node-lease"}, "spec": {"finalizers": []}}"#;
+    call(&cluster, Method::PUT, &format!("{namespace}/finalize"), &[("content-type", "application/json")], emptied);
+    for (path, before) in all.into_iter().zip(before) {
+        until(path, || uid(path).is_some_and(|now| Some(now) != before));
+        let owners = get(&cluster, path)["metadata"]["managedFields"].take();
+        assert!(owners[0]["fieldsV1"].is_object(), "{path}");
+    }
+    assert_eq!(get(&cluster, service)["spec"]["clusterIP"], "10.96.0.1");
+}
+
+#[test]
+fn a_change_of_how_requests_are_sorted_is_undone_unless_it_is_said_to_last() {
+    let cluster = diligent();
+    let [exempt, lasting, passing] =
+        ["prioritylevelconfigurations/exempt", "flowschemas/probes", "flowschemas/global-default"]
+            .map(|name| format!("{FLOWS}/{name}"));
+    merge(&cluster, &exempt, &json!({"spec": {"exempt": {"lendablePercent": 7}}}));
+    let metadata = json!({"annotations": {"apf.kubernetes.io/autoupdate-spec": "false"}});
+    merge(&cluster, &lasting, &json!({"metadata": metadata, "spec": {"matchingPrecedence": 7}}));
+    // Twice, so that a whole round lies between.
+    for _ in 0..2 {
+        merge(&cluster, &passing, &json!({"spec": {"matchingPrecedence": 7}}));
+        until("it is undone", || get(&cluster, &passing)["spec"]["matchingPrecedence"] == 9900);
+    }
+    assert_eq!(get(&cluster, &lasting)["spec"]["matchingPrecedence"], 7);
+    assert_eq!(get(&cluster, &exempt)["spec"]["exempt"]["lendablePercent"], 7);
+}
+
+#[test]
+fn a_server_renews_its_lease_and_deletes_those_of_servers_long_gone() {
+    let cluster = diligent();
+    let own = get(&cluster, LEASES)["items"][0].take();
+    let spec = json!({"leaseDurationSeconds": 3600, "renewTime": "2020-01-01T00:00:00.000000Z"});
+    for (name, labels) in [("of-another", &Value::Null), ("gone", &own["metadata"]["labels"])] {
+        let lease = json!({"metadata": {"name": name, "labels": labels}, "spec": spec});
+        assert_eq!(post(&cluster, LEASES, &lease).0, StatusCode::CREATED);
+    }
+    until("it is deleted", || get(&cluster, &format!("{LEASES}/gone"))["code"] == 404);
+    assert_eq!(get(&cluster, LEASES)["items"][1]["metadata"]["name"], "of-another");
+    until("its own is renewed", || get(&cluster, LEASES)["items"][0]["spec"]["renewTime"] != own["spec"]["renewTime"]);
+    assert_eq!(get(&cluster, LEASES)["items"][0]["metadata"]["uid"], own["metadata"]["uid"]);
+}
+
+#[test]
+fn servers_with_different_authorities_tell_of_all_and_come_to_rest() {
+    let cluster = diligent();
+    authority(cluster.dir.path(), "next");
+    let _other = Other::start(&cluster, 2, |config| config.client_ca = cluster.dir.path().join("next-ca.crt"));
+    let first = get(&cluster, TRUST);
+    let files =
+        ["ca.crt", "next-ca.crt"].map(|file| std::fs::read_to_string(cluster.dir.path().join(file)).expect(file));
+    assert_eq!(first["data"]["client-ca-file"], files.concat());
+    // Each round ends with a look at the CAs, behind a new time in the Lease.
+    for _ in 0..6 {
+        let lease = get(&cluster, LEASES)["items"].take();
+        until("another round", || get(&cluster, LEASES)["items"] != lease);
+    }
+    assert_eq!(get(&cluster, TRUST), first);
+}
