@@ -41,7 +41,7 @@ use crate::pods::Told;
 use crate::probes::Probed;
 use crate::tls;
 use crate::volumes::usage::{self, Measured};
-use access::{Access, User};
+use access::Access;
 
 /// Connections at once; more wait to be accepted.
 const CONNECTIONS_MAX: usize = 1000;
@@ -145,8 +145,7 @@ async fn serve(stream: TcpStream, acceptor: TlsAcceptor, router: Router) {
         Err(_) => return tracing::debug!("a client took too long to say who it is"),
     };
     let certificate = stream.get_ref().1.peer_certificates().and_then(<[_]>::first);
-    let certified = certificate.and_then(tls::subject).map(|(name, groups)| User { name, groups, ..User::default() });
-    let service = TowerToHyperService::new(router.layer(Extension(certified)));
+    let service = TowerToHyperService::new(router.layer(Extension(certificate.and_then(tls::certified))));
     let server = auto::Builder::new(TokioExecutor::new());
     if let Err(error) = server.serve_connection_with_upgrades(TokioIo::new(stream), service).await {
         tracing::debug!(error = &*error as &dyn std::error::Error, "a connection ended");

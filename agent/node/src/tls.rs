@@ -86,13 +86,24 @@ fn server(serving: &Serving) -> Result<Arc<ServerConfig>, TlsError> {
     Ok(Arc::new(config))
 }
 
-/// Whose certificate this is, once it was verified: the common name, and the organisations, which are groups.
-pub(crate) fn subject(certificate: &CertificateDer<'_>) -> Option<(String, Vec<String>)> {
+/// Whose a certificate is, and how long: its connection may last longer.
+#[derive(Clone)]
+pub(crate) struct Certified {
+    /// The common name; of several the last, as in Go.
+    pub(crate) name: String,
+    /// The organisations.
+    pub(crate) groups: Vec<String>,
+    /// The last second, since the epoch.
+    pub(crate) until: i64,
+}
+
+/// What a certificate says, once it was verified.
+pub(crate) fn certified(certificate: &CertificateDer<'_>) -> Option<Certified> {
     let (_, parsed) = x509_parser::parse_x509_certificate(certificate).ok()?;
     let subject = parsed.subject();
-    let name = subject.iter_common_name().next()?.as_str().ok()?.to_owned();
+    let name = subject.iter_common_name().last()?.as_str().ok()?.to_owned();
     let groups = subject.iter_organization().filter_map(|group| group.as_str().ok().map(str::to_owned)).collect();
-    Some((name, groups))
+    Some(Certified { name, groups, until: parsed.validity().not_after.timestamp() })
 }
 
 /// TLS that believes any certificate: a probe asks whether a pod answers, not who it is; and who joins a cluster looks at what

@@ -1,12 +1,27 @@
 //! What a node and its pods show of who they are, and ask of others.
 
+use std::path::Path;
 use std::process::Command;
+use std::time::{Duration, SystemTime};
 
+use rcgen::{CertificateParams, DnType, Issuer, KeyPair};
 use serde_json::{Value, json};
 
 use crate::cluster::text;
 use crate::containers::{Machine, cluster_with_image};
 use crate::limits::{REST, run, shows};
+
+/// Writes `brief.crt` and `brief.key` of one of the masters.
+fn issue_for(pki: &Path, time: Duration) {
+    let read = |file: &str| std::fs::read_to_string(pki.join(file)).expect(file);
+    let ca = KeyPair::from_pem(&read("cluster-ca.key")).expect("a key");
+    let ca = Issuer::from_ca_cert_pem(&read("cluster-ca.crt"), ca).expect("a CA");
+    let (mut params, key) = (CertificateParams::default(), KeyPair::generate().expect("a key"));
+    params.distinguished_name.push(DnType::OrganizationName, "system:masters");
+    params.not_after = (SystemTime::now() + time).into();
+    std::fs::write(pki.join("brief.crt"), params.signed_by(&key, &ca).expect("signed").pem()).expect("written");
+    std::fs::write(pki.join("brief.key"), key.serialize_pem()).expect("written");
+}
 
 #[test]
 fn a_node_knows_clients_by_certificates_and_shows_its_own_as_it_is_renewed() {
@@ -21,6 +36,12 @@ fn a_node_knows_clients_by_certificates_and_shows_its_own_as_it_is_renewed() {
     };
     let by = |user: &str| ask(&["--cert", &format!("{user}.crt"), "--key", &format!("{user}.key")]);
     assert_eq!([ask(&[]), by("proxy"), by("admin"), by("store-client")], ["401", "403", "200", "000"]);
+
+    // Nine requests on one connection, a second apart.
+    issue_for(&pki, Duration::from_secs(6));
+    let first = format!("https://127.0.0.1:{port}/pods?[1-8]");
+    let codes = ask(&["--cert", "brief.crt", "--key", "brief.key", "--rate", "1/s", &first, "-o", "/dev/null"]);
+    assert!(codes.starts_with("200") && codes.ends_with("401"), "{codes}");
 
     let subject = || ask(&["-v"]).lines().find(|line| line.contains("subject:")).expect("a certificate").to_owned();
     let old = subject();

@@ -27,6 +27,7 @@ use parking_lot::Mutex;
 
 use super::Refusal;
 use crate::config::CLIENT_NAME;
+use crate::tls::Certified;
 
 /// Answers that are remembered; the one asked for least lately goes.
 const ANSWERS_MAX: NonZeroUsize = NonZeroUsize::new(4096).expect("not zero");
@@ -37,11 +38,11 @@ const NO_LASTS: Duration = Duration::from_secs(30);
 
 /// Who asks.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
-pub(super) struct User {
-    pub(super) name: String,
-    pub(super) uid: String,
-    pub(super) groups: Vec<String>,
-    pub(super) extra: BTreeMap<String, Vec<String>>,
+struct User {
+    name: String,
+    uid: String,
+    groups: Vec<String>,
+    extra: BTreeMap<String, Vec<String>>,
 }
 
 /// A user, the verb and the part of the node.
@@ -183,7 +184,9 @@ pub(super) async fn guard(
     request: Request,
     next: Next,
 ) -> Result<Response, Refusal> {
-    let certified = request.extensions().get::<Option<User>>().cloned().flatten();
+    let certified = request.extensions().get::<Option<Certified>>().cloned().flatten();
+    let certified = certified.filter(|shown| shown.until >= jiff::Timestamp::now().as_second());
+    let certified = certified.map(|Certified { name, groups, .. }| User { name, groups, ..User::default() });
     let token =
         request.headers().get(header::AUTHORIZATION).and_then(|value| value.to_str().ok()?.strip_prefix("Bearer "));
     let (token, asked) = (token.map(str::to_owned), asked_for(request.method(), request.uri().path()));
