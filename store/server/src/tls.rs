@@ -219,10 +219,10 @@ pub(crate) fn tell_refused(error: &std::io::Error, what: &'static str) {
     }
 }
 
-/// The name in a client's certificate. There is none unless certificates are demanded and checked.
+/// The name in a client's certificate; of several the last, as in Go. There is none unless certificates are demanded and checked.
 pub(crate) fn common_name(shown: Option<&[CertificateDer<'_>]>) -> Option<Arc<str>> {
     let (_, certificate) = x509_parser::parse_x509_certificate(shown?.first()?).ok()?;
-    let name = certificate.subject().iter_common_name().next()?.as_str().ok()?;
+    let name = certificate.subject().iter_common_name().last()?.as_str().ok()?;
     Some(name.into())
 }
 
