@@ -122,6 +122,12 @@ pub(crate) struct ServerArgs {
     /// Range of cluster IPs, or one of IPv4 and one of IPv6, separated by a comma; Services that don't ask get one of the first
     #[arg(long, alias = "service-network", default_value = "10.96.0.0/16", value_delimiter = ',')]
     service_cluster_ip_range: Vec<Cidr>,
+    /// First and last port that Services are given on all nodes
+    #[arg(long, value_name = "FIRST-LAST", default_value = "30000-32767", value_parser = port_range)]
+    service_node_port_range: (u16, u16),
+    /// How long an Event is kept
+    #[arg(long, default_value = "1h", value_parser = crate::store_args::duration)]
+    event_ttl: Duration,
     #[command(flatten)]
     controllers: crate::controllers::Settings,
     /// Serve the API alone, without scheduler and controllers
@@ -149,6 +155,11 @@ fn authorization(text: &str) -> Result<Authorization, String> {
         "AlwaysAllow" => Ok(Authorization::AlwaysAllow),
         other => Err(format!("{other:?} is neither Node,RBAC nor AlwaysAllow")),
     }
+}
+
+fn port_range(text: &str) -> Result<(u16, u16), String> {
+    let range = text.split_once('-').and_then(|(first, last)| first.parse().ok().zip(last.parse().ok()));
+    range.ok_or_else(|| format!("{text:?} is no range of ports such as 30000-32767"))
 }
 
 pub(crate) fn read(path: &Path) -> Result<String> {
@@ -206,8 +217,8 @@ fn config(args: &ServerArgs, store: StoreConfig) -> Result<Config> {
         store,
         scheduler: None,
         service_networks: args.service_cluster_ip_range.clone(),
-        node_ports: (30000, 32767),
-        event_ttl: 3600,
+        node_ports: args.service_node_port_range,
+        event_ttl: u32::try_from(args.event_ttl.as_secs()).context("--event-ttl")?.into(),
         compact_every: args.etcd_compaction_interval,
         upkeep_every: Duration::from_secs(10),
         shutdown_delay: args.shutdown_delay_duration,

@@ -87,7 +87,7 @@ struct EventLease {
     granted: i64,
 }
 
-/// Seconds for which one lease is given to new events.
+/// Seconds for which one lease is given to new events, at most; so much longer than its time may one last.
 const LEASE_SHARED_SECONDS: i64 = 60;
 
 impl App {
@@ -136,14 +136,14 @@ impl App {
 
     /// The lease that a new event is stored under.
     pub(crate) async fn event_lease(&self) -> Result<i64, StorageError> {
-        let now = unix_now();
+        let (now, shared) = (unix_now(), LEASE_SHARED_SECONDS.min(self.config.event_ttl / 20 + 1));
         {
             let lease = self.event_lease.lock();
-            if lease.id != 0 && now - lease.granted < LEASE_SHARED_SECONDS {
+            if lease.id != 0 && now - lease.granted < shared {
                 return Ok(lease.id);
             }
         }
-        let id = self.storage.grant_lease(self.config.event_ttl + LEASE_SHARED_SECONDS).await?;
+        let id = self.storage.grant_lease(self.config.event_ttl + shared).await?;
         *self.event_lease.lock() = EventLease { id, granted: now };
         Ok(id)
     }
