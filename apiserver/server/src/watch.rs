@@ -22,6 +22,7 @@ use apiserver_core::{fieldset, storage_form, stored};
 use bytes::Bytes;
 use futures::StreamExt as _;
 use futures::future::OptionFuture;
+use futures::stream::BoxStream;
 use http::{Response, StatusCode, header};
 use http_body::Frame;
 use http_body_util::{BodyExt, StreamBody};
@@ -93,10 +94,15 @@ pub(crate) async fn watch(app: &Arc<App>, call: &Call, target: &Target) -> Resul
     read::check_fields(target.resource, &options)?;
     let mut selectors = call.account.hold(0);
     selectors.grow(SELECTOR_GROWTH * call.raw_query.len().saturating_sub(QUERY_BYTES_USUAL))?;
-    let mut watch = open(app.clone(), call.account.clone(), target, (options, selectors), view).await?;
-    watch.is_near = call.extensions.get::<Near>().is_some();
-    let frames = futures::stream::unfold(Box::new(watch), async |mut watch| Some((watch.next().await?, watch)));
-    let frames = if matches!(view.form.shape, Shape::Table(_)) { columns_once(frames).boxed() } else { frames.boxed() };
+    let frames = match open(app.clone(), call.account.clone(), target, (options, selectors), view).await {
+        Ok(watch) => frames(watch, call.extensions.get::<Near>().is_some()),
+        // A version that is still to come: kube-apiserver finds that out when the watch has begun. Told so by a code with
+        // `Retry-After`, client-go would ask ten times more before it starts over.
+        Err(status) if status.code() == 504 => {
+            futures::stream::iter([frame(target.resource, plain_json(view), "ERROR", status.to_json())?]).boxed()
+        }
+        Err(status) => return Err(status),
+    };
     if let Some(upgrade) = websocket::asked(call) {
         return websocket::watch(call, upgrade, frames);
     }
@@ -109,6 +115,13 @@ pub(crate) async fn watch(app: &Arc<App>, call: &Call, target: &Target) -> Resul
     response.headers_mut().insert(header::CONTENT_TYPE, http::HeaderValue::from_static(content_type));
     *response.status_mut() = StatusCode::OK;
     Ok(response)
+}
+
+fn frames(mut watch: Watch, is_near: bool) -> BoxStream<'static, Bytes> {
+    watch.is_near = is_near;
+    let is_table = matches!(watch.view.form.shape, Shape::Table(_));
+    let frames = futures::stream::unfold(Box::new(watch), async |mut watch| Some((watch.next().await?, watch)));
+    if is_table { columns_once(frames).boxed() } else { frames.boxed() }
 }
 
 async fn open(
