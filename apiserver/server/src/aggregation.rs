@@ -84,11 +84,8 @@ impl Services {
 async fn reach(app: &App, service: &Value) -> Result<Destination, String> {
     let bundle = STANDARD.decode(meta::text(service, "/spec/caBundle"));
     let bundle = bundle.map_err(|error| format!("caBundle: {error}"))?;
-    let trust = match service["spec"]["insecureSkipTLSVerify"] == true {
-        true => Trust::Anyone,
-        false if bundle.is_empty() => Trust::System,
-        false => tls::authorities(&bundle),
-    };
+    let trust =
+        if service["spec"]["insecureSkipTLSVerify"] == true { Trust::Anyone } else { Trust::of_bundle(&bundle) };
     let identity = app.config.proxy_client.as_ref().map(|(cert, key)| -> (&Path, &Path) { (cert, key) });
     let tls = tls::client(trust, identity).map_err(|error| error.to_string())?;
     webhooks::of_service(app, &service["spec"]["service"], Some(tls)).await

@@ -7,8 +7,6 @@
 //!
 //! Source: apiserver `pkg/authentication/request/x509`, `pkg/server/dynamiccertificates`.
 
-mod authorities;
-
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
@@ -19,10 +17,9 @@ use parking_lot::{Mutex, RwLock};
 use rustls::pki_types::CertificateDer;
 use rustls::{ClientConfig, ServerConfig};
 
-use self::authorities::{Authorities, KeyHolder};
 use crate::app::{App, unix_now};
 use crate::config::Config;
-use crate::tls::{self, TlsError};
+use crate::tls::{self, Authorities, Role, TlsError};
 use crate::{authn, front_proxy};
 
 /// Between looks at the files.
@@ -88,7 +85,7 @@ impl Reading {
         let clients = Authorities::read(&config.client_ca)?;
         let proxies = config.authentication.front_proxy.as_ref().map(|proxy| Authorities::read(&proxy.ca));
         let proxies = proxies.transpose()?.unwrap_or_default();
-        let server = tls::server(config, Arc::new(KeyHolder::new([&clients, &proxies])))?;
+        let server = tls::server(config, [&clients, &proxies])?;
         let kubelet = config.kubelet.as_ref().map(tls::kubelet).transpose()?;
         Ok(Arc::new(Self { server, kubelet, clients, proxies }))
     }
@@ -138,20 +135,20 @@ impl Shown {
 
     /// Whom it proves at this moment.
     pub(crate) fn proven(&self, app: &App) -> Proven {
-        let Some(own) = self.chain.first() else { return Proven::default() };
+        let Some((own, others)) = self.chain.split_first() else { return Proven::default() };
         let (reading, now, mut last) = (app.certificates.now.read().clone(), unix_now(), self.last.lock());
         if let Some(last) = last.as_ref().filter(|last| now <= last.until && Arc::ptr_eq(&last.by, &reading)) {
             return last.proven.clone();
         }
         let user = authn::certificate_user(own);
-        let as_client = reading.clients.verify(&self.chain, now);
+        let as_client = reading.clients.verify(own, others, Role::Client, now);
         let is_named = app.config.authentication.front_proxy.as_ref();
         let is_named = is_named.is_some_and(|proxy| front_proxy::is_named(proxy, user.as_ref()));
-        let as_proxy = is_named.then(|| reading.proxies.verify(&self.chain, now).ok()).flatten();
+        let as_proxy = is_named.then(|| reading.proxies.verify(own, others, Role::Client, now).ok()).flatten();
         if let (Err(why), None) = (&as_client, as_proxy)
             && app.certificates.told_at.swap(now, Ordering::Relaxed) != now
         {
-            tracing::warn!(name = user.as_ref().map(|user| &user.name), why, "a client's certificate proves nobody");
+            tracing::warn!(name = user.as_ref().map(|user| &user.name), %why, "a client's certificate proves nobody");
         }
         // One that is refused may only be early.
         let until = as_client.iter().chain(&as_proxy).copied().min().unwrap_or(now);

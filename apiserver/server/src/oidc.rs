@@ -18,7 +18,7 @@ use tokio::sync::Mutex;
 
 use crate::config::{ConfigError, OidcProvider};
 use crate::outgoing::{self, Destination};
-use crate::tls;
+use crate::tls::{self, Trust};
 
 /// Keys are fetched again after this at the earliest, whatever keys tokens name.
 const AGAIN: Duration = Duration::from_secs(10);
@@ -52,7 +52,7 @@ impl Provider {
             algorithm.ok_or_else(|| refuse(format!("{name:?} is no algorithm by which a provider signs")))
         };
         let algorithms = settings.algorithms.iter().map(named).collect::<Result<_, _>>()?;
-        let tls = tls::client(tls::trust(settings.ca.as_deref()).map_err(|error| refuse(error.to_string()))?, None);
+        let tls = tls::client(Trust::of_file(settings.ca.as_deref()).map_err(|error| refuse(error.to_string()))?, None);
         Ok(Self {
             claims: settings.claims.clone(),
             client: settings.client.clone(),

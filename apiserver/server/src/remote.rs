@@ -4,18 +4,25 @@
 //! Source: apiserver `pkg/util/webhook`, `plugin/pkg/{authenticator/token,authorizer}/webhook`.
 
 use std::num::NonZeroUsize;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use apiserver_core::authorization::Attributes;
 use apiserver_core::meta;
 use apiserver_core::user::User;
 use http::Request;
+use hyper_rustls::{FixedServerNameResolver, HttpsConnectorBuilder};
+use hyper_util::client::legacy;
+use hyper_util::rt::TokioExecutor;
+use kube::client::ConfigExt as _;
 use kube::config::{KubeConfigOptions, Kubeconfig};
 use lru::LruCache;
 use parking_lot::Mutex;
 use serde_json::{Value, json};
 
 use crate::config::{ConfigError, Webhook};
+use crate::http::BoxError;
+use crate::tls::Trust;
 
 const ANSWER_MAX: Duration = Duration::from_secs(30);
 /// Answers that are remembered.
@@ -30,6 +37,24 @@ pub(crate) struct Remote {
     version: String,
 }
 
+/// As kube would make it, but that certificates are judged as all others here.
+fn client(config: &kube::Config) -> Result<kube::Client, BoxError> {
+    let mut tls = config.rustls_client_config()?;
+    if let Some(authorities) = config.root_cert.clone().filter(|_| !config.accept_invalid_certs) {
+        tls.dangerous().set_certificate_verifier(Arc::new(Trust::among(authorities.into_iter().map(Into::into))));
+    }
+    let mut connector = HttpsConnectorBuilder::new().with_tls_config(tls).https_or_http();
+    if let Some(name) = config.tls_server_name.clone() {
+        connector = connector.with_server_name_resolver(FixedServerNameResolver::new(name.try_into()?));
+    }
+    let service = tower::ServiceBuilder::new()
+        .layer(config.base_uri_layer())
+        .option_layer(config.auth_layer()?)
+        .map_err(BoxError::from)
+        .service(legacy::Client::builder(TokioExecutor::new()).build(connector.enable_http1().build()));
+    Ok(kube::Client::new(service, ""))
+}
+
 impl Remote {
     pub(crate) async fn new(setting: &'static str, webhook: &Webhook) -> Result<Self, ConfigError> {
         let refuse =
@@ -41,7 +66,7 @@ impl Remote {
         let mut parts = std::mem::take(&mut config.cluster_url).into_parts();
         parts.path_and_query = Some(http::uri::PathAndQuery::from_static("/"));
         config.cluster_url = http::Uri::from_parts(parts).map_err(|error| refuse(&error))?;
-        let client = kube::Client::try_from(config).map_err(|error| refuse(&error))?;
+        let client = client(&config).map_err(|error| refuse(&error))?;
         Ok(Self { client, path, version: webhook.version.clone() })
     }
 

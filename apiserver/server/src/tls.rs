@@ -1,14 +1,18 @@
-//! TLS material: the server's own, and the client's towards node agents.
+//! TLS: as a server, and as a client of nodes, webhooks and other servers.
+
+mod authorities;
+mod handshake;
 
 use std::path::Path;
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 
-use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
-use rustls::crypto::CryptoProvider;
-use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
-use rustls::server::danger::ClientCertVerifier;
-use rustls::{ClientConfig, DigitallySignedStruct, RootCertStore, ServerConfig, SignatureScheme};
+use rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use rustls::sign::{CertifiedKey, SingleCertAndKey};
+use rustls::{ClientConfig, ServerConfig};
 
+pub(crate) use self::authorities::{Authorities, Role};
+use self::handshake::AnyClient;
+pub(crate) use self::handshake::Trust;
 use crate::config::{Config, KubeletClient};
 
 /// A certificate or key that can't be used.
@@ -39,8 +43,7 @@ fn read(path: &Path) -> Result<Vec<u8>, TlsError> {
     std::fs::read(path).map_err(|source| TlsError::Read { path: path.display().to_string(), source })
 }
 
-/// Those of a file; there is one at least.
-pub(crate) fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, TlsError> {
+fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, TlsError> {
     let pem = read(path)?;
     let certs: Vec<_> = rustls_pemfile::certs(&mut pem.as_slice()).filter_map(Result::ok).collect();
     if certs.is_empty() {
@@ -55,114 +58,73 @@ fn key(path: &Path) -> Result<PrivateKeyDer<'static>, TlsError> {
     key.ok_or_else(|| TlsError::Empty { path: path.display().to_string(), what: "private key" })
 }
 
-fn roots(path: &Path) -> Result<RootCertStore, TlsError> {
-    let mut roots = RootCertStore::empty();
-    for cert in certificates(path)? {
-        roots.add(cert).map_err(|e| TlsError::Settings(format!("{}: {e}", path.display())))?;
-    }
-    Ok(roots)
-}
-
 fn settings(error: impl std::fmt::Display) -> TlsError {
     TlsError::Settings(error.to_string())
 }
 
-/// The server's side; `verifier` looks at what clients show.
-pub(crate) fn server(config: &Config, verifier: Arc<dyn ClientCertVerifier>) -> Result<Arc<ServerConfig>, TlsError> {
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
-    let mut server = ServerConfig::builder_with_provider(provider)
+/// A certificate and its key. rustls would refuse one of version 1 when it holds them against each other.
+fn identity(cert: &Path, own: &Path) -> Result<Arc<SingleCertAndKey>, TlsError> {
+    let chain = certificates(cert)?;
+    let signer = rustls::crypto::ring::sign::any_supported_type(&key(own)?).map_err(settings)?;
+    let shown = chain.first().and_then(|der| authorities::parse(der)).map(|it| it.tbs_certificate.subject_pki.raw);
+    if shown.is_none() || shown != signer.public_key().as_deref() {
+        return Err(settings(format!("{} isn't the key of {}", own.display(), cert.display())));
+    }
+    Ok(Arc::new(CertifiedKey::new(chain, signer).into()))
+}
+
+/// The server's side. Clients are asked for a certificate of these authorities; a token may serve instead.
+pub(crate) fn server(config: &Config, asked_for: [&Authorities; 2]) -> Result<Arc<ServerConfig>, TlsError> {
+    let mut server = ServerConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()))
         .with_safe_default_protocol_versions()
         .map_err(settings)?
-        .with_client_cert_verifier(verifier)
-        .with_single_cert(certificates(&config.tls_cert)?, key(&config.tls_key)?)
-        .map_err(settings)?;
+        .with_client_cert_verifier(Arc::new(AnyClient(asked_for.into_iter().flat_map(Authorities::names).collect())))
+        .with_cert_resolver(identity(&config.tls_cert, &config.tls_key)?);
     server.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
     Ok(Arc::new(server))
 }
 
-/// By whose certificates another server is known.
-pub(crate) enum Trust {
-    /// Those that these authorities signed.
-    Authorities(RootCertStore),
-    /// Those that the system trusts.
-    System,
-    /// Any: what is asked is known by its address alone.
-    Anyone,
-}
-
 /// The client's side towards node agents.
 pub(crate) fn kubelet(client: &KubeletClient) -> Result<Arc<ClientConfig>, TlsError> {
-    self::client(Trust::Authorities(roots(&client.ca)?), Some((&client.cert, &client.key)))
+    self::client(Trust::of_file(Some(&client.ca))?, Some((&client.cert, &client.key)))
 }
 
 /// The client's side, with a certificate of its own if one is given.
-pub(crate) fn client(trust: Trust, identity: Option<(&Path, &Path)>) -> Result<Arc<ClientConfig>, TlsError> {
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
-    let builder = ClientConfig::builder_with_provider(provider.clone()).with_safe_default_protocol_versions();
-    let builder = builder.map_err(settings)?;
-    let builder = match trust {
-        Trust::Anyone => builder.dangerous().with_custom_certificate_verifier(Arc::new(AnyCertificate(provider))),
-        Trust::System => builder.with_root_certificates(store(rustls_native_certs::load_native_certs().certs)),
-        Trust::Authorities(roots) => builder.with_root_certificates(roots),
-    };
-    let config = match identity {
+pub(crate) fn client(trust: Trust, own: Option<(&Path, &Path)>) -> Result<Arc<ClientConfig>, TlsError> {
+    let builder = ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()))
+        .with_safe_default_protocol_versions()
+        .map_err(settings)?
+        .dangerous()
+        .with_custom_certificate_verifier(Arc::new(trust));
+    Ok(Arc::new(match own {
         None => builder.with_no_client_auth(),
-        Some((cert, own)) => builder.with_client_auth_cert(certificates(cert)?, key(own)?).map_err(settings)?,
-    };
-    Ok(Arc::new(config))
+        Some((cert, key)) => builder.with_client_cert_resolver(identity(cert, key)?),
+    }))
 }
 
-/// The authorities of a file, or, without one, the system's.
-pub(crate) fn trust(file: Option<&Path>) -> Result<Trust, TlsError> {
-    file.map_or(Ok(Trust::System), |file| roots(file).map(Trust::Authorities))
-}
-
-/// Authorities in PEM.
-pub(crate) fn authorities(mut pem: &[u8]) -> Trust {
-    Trust::Authorities(store(rustls_pemfile::certs(&mut pem).filter_map(Result::ok)))
-}
-
-fn store(certificates: impl IntoIterator<Item = CertificateDer<'static>>) -> RootCertStore {
-    let mut roots = RootCertStore::empty();
-    roots.add_parsable_certificates(certificates);
-    roots
-}
-
-/// Takes whatever certificate is shown, but not that another server shows it: who signs the handshake must have its key.
-#[derive(Debug)]
-struct AnyCertificate(Arc<CryptoProvider>);
-
-impl ServerCertVerifier for AnyCertificate {
-    fn verify_server_cert(
-        &self,
-        _: &CertificateDer<'_>,
-        _: &[CertificateDer<'_>],
-        _: &ServerName<'_>,
-        _: &[u8],
-        _: UnixTime,
-    ) -> Result<ServerCertVerified, rustls::Error> {
-        Ok(ServerCertVerified::assertion())
+impl Trust {
+    /// The authorities of a file, or, without one, the system's.
+    pub(crate) fn of_file(file: Option<&Path>) -> Result<Self, TlsError> {
+        file.map_or_else(|| Ok(Self::system()), |file| Ok(Self::Authorities(Authorities::read(file)?.into())))
     }
 
-    fn verify_tls12_signature(
-        &self,
-        message: &[u8],
-        cert: &CertificateDer<'_>,
-        signed: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        rustls::crypto::verify_tls12_signature(message, cert, signed, &self.0.signature_verification_algorithms)
+    /// Those of a `caBundle`, in PEM, or, if it is empty, the system's.
+    pub(crate) fn of_bundle(mut pem: &[u8]) -> Self {
+        if pem.is_empty() {
+            return Self::system();
+        }
+        Self::among(rustls_pemfile::certs(&mut pem).filter_map(Result::ok))
     }
 
-    fn verify_tls13_signature(
-        &self,
-        message: &[u8],
-        cert: &CertificateDer<'_>,
-        signed: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        rustls::crypto::verify_tls13_signature(message, cert, signed, &self.0.signature_verification_algorithms)
+    /// Those among these that can be read.
+    pub(crate) fn among(certificates: impl IntoIterator<Item = CertificateDer<'static>>) -> Self {
+        Self::Authorities(Authorities::among(certificates).into())
     }
 
-    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.0.signature_verification_algorithms.supported_schemes()
+    /// Read once, as by Go: they are hundreds of files.
+    fn system() -> Self {
+        static SYSTEM: LazyLock<Arc<Authorities>> =
+            LazyLock::new(|| Authorities::among(rustls_native_certs::load_native_certs().certs).into());
+        Self::Authorities(SYSTEM.clone())
     }
 }

@@ -73,8 +73,7 @@ fn url(config: &Value) -> String {
 pub(crate) async fn place(app: &App, config: &Value) -> Result<(Destination, String), String> {
     let bundle = base64::engine::general_purpose::STANDARD.decode(meta::text(config, "/caBundle"));
     let bundle = bundle.map_err(|error| format!("caBundle: {error}"))?;
-    let trust = if bundle.is_empty() { Trust::System } else { tls::authorities(&bundle) };
-    let tls = Some(tls::client(trust, None).map_err(|error| error.to_string())?);
+    let tls = Some(tls::client(Trust::of_bundle(&bundle), None).map_err(|error| error.to_string())?);
     let url = meta::text(config, "/url");
     if !url.is_empty() {
         if !url.starts_with("https://") {

@@ -1,20 +1,26 @@
-//! Clients' certificates, good and bad; what becomes of connections when they expire, and when files change.
+//! Certificates of clients and of webhooks, good and bad; what becomes of connections when they expire, and when files change.
 
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};
+use std::path::Path;
 use std::process::Command;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use http::Method;
 use rcgen::{CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose as Usage, Issuer, KeyPair};
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::version::{TLS12, TLS13};
 use rustls::{ClientConfig, SupportedProtocolVersion};
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use crate::cluster::{Cluster, Connection, authority};
-use crate::judges::until;
+use crate::judges::{GROUP, until};
+use crate::outside;
+use crate::wire::{MAPS, call};
 
 const REFUSED: &str = "401";
 
@@ -39,14 +45,24 @@ fn issue(cluster: &Cluster, name: &str, change: impl FnOnce(&mut CertificatePara
     write(cluster, &format!("{name}.key"), &key.serialize_pem());
 }
 
+fn shell(dir: &Path, script: &str) {
+    let made = Command::new("sh").args(["-ec", script]).current_dir(dir).output().expect("a shell");
+    assert!(made.status.success(), "{made:?}");
+}
+
 /// The same by the recipe that is everywhere, which makes a certificate of version 1.
 fn issue_by_openssl(cluster: &Cluster, name: &str, subject: &str, ca: &str) {
     let script = format!(
         "openssl req -new -newkey rsa:2048 -nodes -keyout {name}.key -subj {subject} |
          openssl x509 -req -CA {ca}.crt -CAkey {ca}.key -set_serial 1 -days 1 -out {name}.crt"
     );
-    let made = Command::new("sh").args(["-c", &script]).current_dir(cluster.dir.path()).output().expect("a shell");
-    assert!(made.status.success(), "{made:?}");
+    shell(cluster.dir.path(), &script);
+}
+
+/// Writes `server.crt`, which is its own `ca.crt` unless the arguments name another, by the other recipe.
+pub(crate) fn own_authority(dir: &Path, arguments: &str) {
+    let key = "-newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -keyout server.key";
+    shell(dir, &format!("openssl req -x509 {key} -subj /CN=own {arguments} -out server.crt; cp server.crt ca.crt"));
 }
 
 /// A connection of who shows one's certificate, and signs with one's key.
@@ -173,4 +189,49 @@ fn authorities_come_and_go_and_the_servers_certificate_is_renewed_while_it_runs(
     assert_eq!(served(), first);
     write(&cluster, "server.key", &read(&cluster, "renewed.key"));
     until("the renewed one is shown", || served() != first);
+}
+
+/// As kube-apiserver 1.34 does.
+#[test]
+fn a_webhook_may_be_its_own_authority_but_not_somebody_elses() {
+    let cluster = Cluster::start();
+    let (here, home) = ("-addext subjectAltName=IP:127.0.0.1", cluster.dir.path().display());
+    let by_cluster = format!("{here} -CA {home}/ca.crt -CAkey {home}/ca.key");
+    let for_clients = format!("{here} -addext extendedKeyUsage=clientAuth");
+    // How its certificate is made, whether the bundle is that certificate or the cluster's CA, and what comes of it.
+    let cases = [
+        (here, true, "denied the request"),
+        (&by_cluster, true, "denied the request"),
+        (&by_cluster, false, "denied the request"),
+        (here, false, "certificate signed by unknown authority"),
+        (&for_clients, true, "incompatible key usage"),
+        ("-addext subjectAltName=IP:127.0.0.9", true, "not valid for name"),
+    ];
+    for (number, (arguments, is_bundle, outcome)) in cases.into_iter().enumerate() {
+        let dir = tempfile::tempdir().expect("a folder");
+        own_authority(dir.path(), arguments);
+        let address = outside::serve(dir.path(), |_, review| {
+            let response = json!({"uid": review["request"]["uid"], "allowed": false});
+            json!({"kind": review["kind"], "apiVersion": review["apiVersion"], "response": response})
+        });
+        let bundle =
+            std::fs::read(if is_bundle { dir.path() } else { cluster.dir.path() }.join("ca.crt")).expect("PEM");
+        let name = format!("case-{number}.example.com");
+        let hook = json!({"name": name, "sideEffects": "None", "admissionReviewVersions": ["v1"],
+            "rules": [{"operations": ["CREATE"], "apiGroups": [""], "apiVersions": ["v1"], "resources": ["configmaps"]}],
+            "clientConfig": {"url": format!("https://{address}/"), "caBundle": STANDARD.encode(bundle)}});
+        let hooks = json!({"apiVersion": "admissionregistration.k8s.io/v1", "kind": "ValidatingWebhookConfiguration",
+            "metadata": {"name": "one"}, "webhooks": [hook]});
+        let send = |method, path: String, media, body: &Value| {
+            call(&cluster, method, &path, &[("content-type", media)], body.to_string().as_bytes()).1["message"]
+                .to_string()
+        };
+        let path = format!("{GROUP}/validatingwebhookconfigurations/one?fieldManager=test");
+        send(Method::PATCH, path, "application/apply-patch+yaml", &hooks);
+        let told = || {
+            send(Method::POST, format!("{MAPS}?dryRun=All"), "application/json", &json!({"metadata": {"name": "a"}}))
+        };
+        until("it is asked", || told().contains(&name));
+        assert!(told().contains(outcome), "{}", told());
+    }
 }

@@ -11,6 +11,7 @@ use jsonwebtoken::{Algorithm, EncodingKey, Header};
 use serde_json::{Value, json};
 
 use crate::access::Caller;
+use crate::certificates::own_authority;
 use crate::cluster::Cluster;
 use crate::outside;
 use crate::wire::{MAPS, post};
@@ -78,9 +79,9 @@ fn a_provider_of_identities_is_believed_about_its_own() {
     }
 }
 
-fn kubeconfig(place: &dyn Fn(&str) -> std::path::PathBuf, url: &str) -> Webhook {
-    let file = place("webhook.kubeconfig");
-    let cluster = json!({"server": url, "certificate-authority": place("ca.crt")});
+fn kubeconfig(dir: &Path, url: &str) -> Webhook {
+    let file = dir.join("webhook.kubeconfig");
+    let cluster = json!({"server": url, "certificate-authority": dir.join("ca.crt")});
     let config = json!({"apiVersion": "v1", "kind": "Config", "current-context": "w", "clusters": [{"name": "w", "cluster": cluster}],
         "users": [{"name": "w", "user": {}}], "contexts": [{"name": "w", "context": {"cluster": "w", "user": "w"}}]});
     std::fs::write(&file, config.to_string()).expect("written");
@@ -106,9 +107,11 @@ fn outsider(asked: &Parts, review: &Value) -> Value {
 
 #[test]
 fn who_is_asked_outside_knows_users_and_what_they_may_do() {
-    let cluster = Cluster::told(&[], |config, place| {
-        let address = outside::serve(place("").as_path(), outsider);
-        let webhook = kubeconfig(place, &format!("https://{address}/ask"));
+    let dir = tempfile::tempdir().expect("a folder");
+    own_authority(dir.path(), "-addext subjectAltName=IP:127.0.0.1");
+    let cluster = Cluster::told(&[], |config, _| {
+        let address = outside::serve(dir.path(), outsider);
+        let webhook = kubeconfig(dir.path(), &format!("https://{address}/ask"));
         config.authentication.webhook = Some(webhook.clone());
         config.authorization_webhook = Some(webhook);
     });
