@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use api::status::Status;
 use bytes::Bytes;
+use http::uri::Authority;
 use http::{HeaderMap, HeaderName, Method, Request, Response, StatusCode, Uri, header};
 use http_body_util::{BodyExt, Full, Limited};
 use hyper::client::conn::http1::{self, SendRequest};
@@ -33,7 +34,7 @@ pub(crate) const REFUSAL_BYTES_MAX: usize = 64 * 1024;
 
 /// Where a request goes.
 pub(crate) struct Destination {
-    /// What the other side's certificate is for, and the `Host` that it is told.
+    /// The `Host` that the other side is told, as in a URL. Without its port it is what its certificate is for.
     pub(crate) host: String,
     /// `ADDRESS:PORT`.
     pub(crate) address: String,
@@ -49,11 +50,15 @@ impl Destination {
         let port = uri.port_u16().unwrap_or(if is_https { 443 } else { 80 });
         let path = uri.path_and_query().map_or("/", |path| path.as_str()).to_owned();
         let to = Self {
-            host: host.trim_matches(['[', ']']).to_owned(),
+            host: uri.port().map_or_else(|| host.to_owned(), |port| format!("{host}:{port}")),
             address: format!("{host}:{port}"),
             tls: tls.filter(|_| is_https),
         };
         Ok((to, path))
+    }
+
+    pub(crate) fn server_name(&self) -> Result<ServerName<'static>, BoxError> {
+        Ok(self.host.parse::<Authority>()?.host().trim_matches(['[', ']']).to_owned().try_into()?)
     }
 }
 
@@ -66,7 +71,7 @@ pub(crate) async fn connect(to: &Destination) -> Result<Sender, String> {
         let stream = TcpStream::connect(&to.address).await.map_err(|error| at("dial tcp", &error))?;
         stream.set_nodelay(true).map_err(|error| at("dial tcp", &error))?;
         let Some(tls) = &to.tls else { return begin(stream).await.map_err(|error| at("http to", &error)) };
-        let name = ServerName::try_from(to.host.clone()).map_err(|error| at("naming", &error))?;
+        let name = to.server_name().map_err(|error| at("naming", &error))?;
         let stream = TlsConnector::from(tls.clone()).connect(name, stream).await;
         begin(stream.map_err(|error| at("tls to", &error))?).await.map_err(|error| at("http to", &error))
     };

@@ -202,6 +202,14 @@ mod tests {
     }
 
     #[test]
+    fn a_pod_that_speaks_https_has_a_name_to_be_greeted_by() {
+        for address in ["10.244.0.2", "fd00::2"] {
+            let name = at(address, 8443, true).expect("allowed").server_name().expect("a name");
+            assert_eq!(name.to_str(), address);
+        }
+    }
+
+    #[test]
     fn this_host_is_out_of_reach() {
         for address in ["127.0.0.1", "::1", "169.254.169.254", "0.0.0.0", "", "web"] {
             assert!(at(address, 80, false).is_err(), "{address}");

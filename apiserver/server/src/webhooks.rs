@@ -107,7 +107,7 @@ pub(crate) async fn of_service(
         ip if ip.contains(':') => format!("[{ip}]:{port}"),
         ip => format!("{ip}:{port}"),
     };
-    Ok(Destination { host: format!("{name}.{namespace}.svc"), address, tls })
+    Ok(Destination { host: format!("{name}.{namespace}.svc:{port}"), address, tls })
 }
 
 async fn send(app: &App, config: &Value, query: &str, review: &Value) -> Result<Value, String> {

@@ -28,17 +28,16 @@ fn provider(dir: &Path) -> (String, EncodingKey) {
     let key = EncodingKey::from_ec_pem(pem.as_bytes()).expect("a key");
     let mut jwk = serde_json::to_value(Jwk::from_encoding_key(&key, Algorithm::ES256).expect("a key")).expect("JSON");
     jwk["kid"] = "k1".into();
-    let own = std::sync::Arc::new(std::sync::OnceLock::new());
-    let url = own.clone();
     let address = outside::serve(dir, move |asked, _| match asked.uri.path() {
         "/.well-known/openid-configuration" => {
-            let url: &String = url.get().expect("told");
+            // As Keycloak does.
+            let url = format!("https://{}", asked.headers["host"].to_str().expect("text"));
             json!({"issuer": url, "jwks_uri": format!("{url}/keys")})
         }
         "/keys" => json!({"keys": [jwk]}),
         other => panic!("{other} is asked for"),
     });
-    (own.get_or_init(|| format!("https://{address}")).clone(), key)
+    (format!("https://{address}"), key)
 }
 
 fn token(key: &EncodingKey, claims: &Value) -> String {
