@@ -10,6 +10,8 @@ use apiserver_core::user::User;
 use sha2::{Digest as _, Sha256};
 use x509_parser::prelude::{FromDer, X509Certificate};
 
+/// What a user's `extra` calls that by which he has proven himself.
+pub(crate) const CREDENTIAL_ID: &str = "authentication.kubernetes.io/credential-id";
 /// The part of a certificate's subject that is its user's uid, 1.3.6.1.4.1.57683.2. Source: `AllowParsingUserUIDFromCertAuth`.
 const UID: &[u8] = &[0x2b, 6, 1, 4, 1, 0x83, 0xc2, 0x53, 2];
 
@@ -78,7 +80,7 @@ pub(crate) fn certificate_user(der: &[u8]) -> Option<User> {
     };
     let mut user = User::authenticated(name, groups).with_uid(uid);
     let print = format!("{:x}", Sha256::digest(der));
-    user.extra.insert("authentication.kubernetes.io/credential-id".to_owned(), vec![format!("X509SHA256={print}")]);
+    user.extra.insert(CREDENTIAL_ID.to_owned(), vec![format!("X509SHA256={print}")]);
     Some(user)
 }
 

@@ -1,6 +1,7 @@
 //! Tokens of an OpenID Connect provider, checked by the keys that it shows.
 //!
-//! Keys are fetched when a token names one that isn't known, and not more often than that allows.
+//! Keys are fetched when none that is known has signed a token, and not more often than [`AGAIN`] allows: anybody can bring such a
+//! token. Those whose keys are known don't wait for that.
 //! Source: OpenID Connect Discovery 1.0; apiserver `plugin/pkg/authenticator/token/oidc`.
 
 use std::sync::Arc;
@@ -10,12 +11,15 @@ use apiserver_core::oidc::Claims;
 use apiserver_core::user::User;
 use bytes::Bytes;
 use http::{HeaderMap, Method, StatusCode};
-use jsonwebtoken::jwk::JwkSet;
-use jsonwebtoken::{Algorithm, DecodingKey, Validation};
+use jsonwebtoken::errors::ErrorKind;
+use jsonwebtoken::jwk::Jwk;
+use jsonwebtoken::{Algorithm, DecodingKey, Header, Validation};
+use parking_lot::RwLock;
 use rustls::ClientConfig;
 use serde_json::Value;
 use tokio::sync::Mutex;
 
+use crate::authn::CREDENTIAL_ID;
 use crate::config::{ConfigError, OidcProvider};
 use crate::outgoing::{self, Destination};
 use crate::tls::{self, Trust};
@@ -24,13 +28,8 @@ use crate::tls::{self, Trust};
 const AGAIN: Duration = Duration::from_secs(10);
 const ANSWER_MAX: Duration = Duration::from_secs(10);
 const ANSWER_BYTES_MAX: usize = 1 << 20;
-
-/// What the provider showed, and when it was asked last.
-#[derive(Default)]
-struct Keys {
-    set: Option<Arc<JwkSet>>,
-    asked: Option<Instant>,
-}
+/// How far a provider's clock may be ahead. A token's end has no such grace.
+const EARLY_SECONDS_MAX: u64 = 60;
 
 /// A provider, and how its tokens are read.
 pub(crate) struct Provider {
@@ -38,7 +37,28 @@ pub(crate) struct Provider {
     client: String,
     algorithms: Vec<Algorithm>,
     tls: Arc<ClientConfig>,
-    keys: Mutex<Keys>,
+    keys: RwLock<Arc<[Jwk]>>,
+    /// When they were asked for last; locked meanwhile.
+    asked: Mutex<Option<Instant>>,
+}
+
+/// Claims are looked at once the signature is found good.
+fn is_of_claims(fault: &ErrorKind) -> bool {
+    matches!(
+        fault,
+        ErrorKind::ExpiredSignature
+            | ErrorKind::ImmatureSignature
+            | ErrorKind::InvalidAudience
+            | ErrorKind::InvalidIssuer
+            | ErrorKind::MissingRequiredClaim(_)
+    )
+}
+
+/// By this the audit log tells a user's tokens apart.
+fn with_credential(mut user: User, claims: &Value) -> User {
+    let id = claims["jti"].as_str().filter(|id| !id.is_empty());
+    user.extra.extend(id.map(|id| (CREDENTIAL_ID.to_owned(), vec![format!("JTI={id}")])));
+    user
 }
 
 impl Provider {
@@ -58,7 +78,8 @@ impl Provider {
             client: settings.client.clone(),
             algorithms,
             tls: tls.map_err(|error| refuse(error.to_string()))?,
-            keys: Mutex::default(),
+            keys: RwLock::default(),
+            asked: Mutex::default(),
         })
     }
 
@@ -77,42 +98,50 @@ impl Provider {
         if !self.algorithms.contains(&header.alg) {
             return Err(format!("it is signed by {:?}", header.alg));
         }
-        let keys = self.keys(header.kid.as_deref()).await?;
+        if let Some(judged) = self.judge(token, &header) {
+            return judged;
+        }
+        self.refresh().await?;
+        self.judge(token, &header).unwrap_or_else(|| Err("no key of the provider's has signed it".to_owned()))
+    }
+
+    /// `None` if none of the keys that are known has signed it.
+    fn judge(&self, token: &str, header: &Header) -> Option<Result<User, String>> {
         let mut validation = Validation::new(header.alg);
         validation.validate_nbf = true;
+        // The leeway is for both ends; the other setting takes it back from one.
+        (validation.leeway, validation.reject_tokens_expiring_in_less_than) = (EARLY_SECONDS_MAX, EARLY_SECONDS_MAX);
         validation.set_issuer(&[&self.claims.issuer]);
         validation.set_audience(&[&self.client]);
-        let mut why = "the provider has no such key".to_owned();
-        for jwk in keys.keys.iter().filter(|jwk| header.kid.is_none() || jwk.common.key_id == header.kid) {
-            let decoded =
-                DecodingKey::from_jwk(jwk).and_then(|key| jsonwebtoken::decode::<Value>(token, &key, &validation));
-            match decoded {
-                Ok(decoded) => return self.claims.user(&decoded.claims),
-                Err(error) => why = error.to_string(),
+        validation.set_required_spec_claims(&["exp", "iss", "aud"]);
+        let keys = self.keys.read().clone();
+        let named = keys.iter().filter(|jwk| header.kid.is_none() || jwk.common.key_id == header.kid);
+        named.filter_map(|jwk| DecodingKey::from_jwk(jwk).ok()).find_map(|key| {
+            match jsonwebtoken::decode::<Value>(token, &key, &validation) {
+                Ok(decoded) => {
+                    Some(self.claims.user(&decoded.claims).map(|user| with_credential(user, &decoded.claims)))
+                }
+                Err(error) => is_of_claims(error.kind()).then(|| Err(error.to_string())),
             }
-        }
-        Err(why)
+        })
     }
 
-    /// The provider's keys, the one of this id among them if it has it.
-    async fn keys(&self, id: Option<&str>) -> Result<Arc<JwkSet>, String> {
+    async fn refresh(&self) -> Result<(), String> {
         // Whoever comes meanwhile waits for the same answer.
-        let mut keys = self.keys.lock().await;
-        let has = |set: &&Arc<JwkSet>| id.is_none_or(|id| set.find(id).is_some());
-        if let Some(set) = keys.set.as_ref().filter(has) {
-            return Ok(set.clone());
+        let mut asked = self.asked.lock().await;
+        if asked.is_some_and(|asked| asked.elapsed() < AGAIN) {
+            return Ok(());
         }
-        if keys.asked.is_some_and(|asked| asked.elapsed() < AGAIN) {
-            return keys.set.clone().ok_or_else(|| "the provider's keys couldn't be fetched".to_owned());
-        }
-        keys.asked = Some(Instant::now());
+        *asked = Some(Instant::now());
         let fetched = tokio::time::timeout(ANSWER_MAX, self.fetch()).await;
-        let set = Arc::new(fetched.map_err(|_| format!("no answer within {ANSWER_MAX:?}"))??);
-        keys.set = Some(set.clone());
-        Ok(set)
+        // One that has taken long isn't followed by the next at once.
+        *asked = Some(Instant::now());
+        *self.keys.write() = fetched.map_err(|_| format!("no answer within {ANSWER_MAX:?}"))??;
+        Ok(())
     }
 
-    async fn fetch(&self) -> Result<JwkSet, String> {
+    /// Keys of kinds that aren't known here are left out.
+    async fn fetch(&self) -> Result<Arc<[Jwk]>, String> {
         let issuer = self.claims.issuer.trim_end_matches('/');
         let about = self.get(&format!("{issuer}/.well-known/openid-configuration")).await?;
         let about: Value = serde_json::from_slice(&about).map_err(|error| error.to_string())?;
@@ -120,7 +149,9 @@ impl Provider {
             return Err(format!("{issuer} calls itself {}", about["issuer"]));
         }
         let keys = self.get(about["jwks_uri"].as_str().ok_or("it names no jwks_uri")?).await?;
-        serde_json::from_slice(&keys).map_err(|error| format!("its keys: {error}"))
+        let keys: Value = serde_json::from_slice(&keys).map_err(|error| format!("its keys: {error}"))?;
+        let keys = keys["keys"].as_array().ok_or("its keys are no list")?;
+        Ok(keys.iter().filter_map(|key| serde_json::from_value(key.clone()).ok()).collect())
     }
 
     async fn get(&self, url: &str) -> Result<Bytes, String> {

@@ -1,6 +1,7 @@
 //! Users whom others know: a provider of identities, a webhook, a proxy in front; and nodes that begin.
 
 use std::path::Path;
+use std::sync::Arc;
 
 use apiserver_server::{Authentication, Claims, FrontProxy, OidcProvider, Webhook};
 use base64::Engine as _;
@@ -8,6 +9,7 @@ use base64::engine::general_purpose::STANDARD;
 use http::request::Parts;
 use jsonwebtoken::jwk::Jwk;
 use jsonwebtoken::{Algorithm, EncodingKey, Header};
+use parking_lot::Mutex;
 use serde_json::{Value, json};
 
 use crate::access::Caller;
@@ -22,60 +24,101 @@ fn who(caller: &Caller<'_>) -> Value {
     caller.post(ME, &json!({})).1["status"]["userInfo"].take()
 }
 
-/// A provider: its URL, and what makes its tokens.
-fn provider(dir: &Path) -> (String, EncodingKey) {
-    let pem = rcgen::KeyPair::generate().expect("a key").serialize_pem();
-    let key = EncodingKey::from_ec_pem(pem.as_bytes()).expect("a key");
-    let mut jwk = serde_json::to_value(Jwk::from_encoding_key(&key, Algorithm::ES256).expect("a key")).expect("JSON");
-    jwk["kid"] = "k1".into();
+/// A cluster that believes a provider of identities.
+struct Believer {
+    cluster: Cluster,
+    issuer: String,
+    /// What the provider signs with, and shows under the id `k1`.
+    key: Arc<Mutex<EncodingKey>>,
+}
+
+fn fresh_key() -> EncodingKey {
+    EncodingKey::from_ec_pem(rcgen::KeyPair::generate().expect("a key").serialize_pem().as_bytes()).expect("a key")
+}
+
+fn provide(dir: &Path, key: Arc<Mutex<EncodingKey>>) -> String {
     let address = outside::serve(dir, move |asked, _| match asked.uri.path() {
         "/.well-known/openid-configuration" => {
             // As Keycloak does.
             let url = format!("https://{}", asked.headers["host"].to_str().expect("text"));
             json!({"issuer": url, "jwks_uri": format!("{url}/keys")})
         }
-        "/keys" => json!({"keys": [jwk]}),
+        "/keys" => {
+            let mut jwk = json!(Jwk::from_encoding_key(&key.lock(), Algorithm::ES256).expect("a key"));
+            jwk["kid"] = "k1".into();
+            json!({"keys": [{"kty": "EC", "crv": "secp256k1", "x": "AA", "y": "AA"}, jwk]})
+        }
         other => panic!("{other} is asked for"),
     });
-    (format!("https://{address}"), key)
+    format!("https://{address}")
 }
 
-fn token(key: &EncodingKey, claims: &Value) -> String {
-    let header = Header { kid: Some("k1".to_owned()), ..Header::new(Algorithm::ES256) };
-    jsonwebtoken::encode(&header, claims, key).expect("signed")
+impl Believer {
+    fn start() -> Self {
+        let (key, mut issuer) = (Arc::new(Mutex::new(fresh_key())), String::new());
+        let cluster = Cluster::told(&[], |config, place| {
+            issuer = provide(place("").as_path(), key.clone());
+            let claims = Claims {
+                issuer: issuer.clone(),
+                username: "name".to_owned(),
+                username_prefix: Some("corp:".to_owned()),
+                groups: "teams".to_owned(),
+                groups_prefix: "corp:".to_owned(),
+                required: Vec::new(),
+            };
+            let (client, algorithms) = ("cluster".to_owned(), vec!["ES256".to_owned()]);
+            config.authentication.oidc = Some(OidcProvider { claims, client, ca: Some(place("ca.crt")), algorithms });
+        });
+        Self { cluster, issuer, key }
+    }
+
+    /// Ann's token, with its claims changed so.
+    fn token(&self, key: &EncodingKey, change: &Value) -> String {
+        let mut claims =
+            json!({"iss": self.issuer, "aud": "cluster", "exp": now() + 600, "name": "ann", "teams": ["ops"]});
+        api::merge::merge_patch(&mut claims, change);
+        let header = Header { kid: Some("k1".to_owned()), ..Header::new(Algorithm::ES256) };
+        jsonwebtoken::encode(&header, &claims, key).expect("signed")
+    }
+
+    fn code(&self, key: &EncodingKey, change: &Value) -> u16 {
+        Caller::with_token(&self.cluster, &self.token(key, change)).get("/api").0
+    }
+}
+
+fn now() -> u64 {
+    std::time::UNIX_EPOCH.elapsed().expect("a clock").as_secs()
 }
 
 #[test]
 fn a_provider_of_identities_is_believed_about_its_own() {
-    let mut made = None;
-    let cluster = Cluster::told(&[], |config, place| {
-        let (issuer, key) = provider(place("").as_path());
-        let claims = Claims {
-            issuer: issuer.clone(),
-            username: "name".to_owned(),
-            username_prefix: Some("corp:".to_owned()),
-            groups: "teams".to_owned(),
-            groups_prefix: "corp:".to_owned(),
-            required: Vec::new(),
-        };
-        let (client, algorithms) = ("cluster".to_owned(), vec!["ES256".to_owned()]);
-        config.authentication.oidc = Some(OidcProvider { claims, client, ca: Some(place("ca.crt")), algorithms });
-        made = Some((issuer, key));
-    });
-    let (issuer, key) = made.expect("a provider");
-    let ends = std::time::UNIX_EPOCH.elapsed().expect("a clock").as_secs() + 600;
-    let claims = |audience: &str| json!({"iss": issuer, "aud": audience, "exp": ends, "name": "ann", "teams": ["ops"]});
-    let ann = token(&key, &claims("cluster"));
-    let user = who(&Caller::with_token(&cluster, &ann));
+    let believer = Believer::start();
+    let (cluster, key) = (&believer.cluster, believer.key.lock().clone());
+    let ann = believer.token(&key, &json!({}));
+    let user = who(&Caller::with_token(cluster, &ann));
     assert_eq!(user, json!({"username": "corp:ann", "groups": ["corp:ops", "system:authenticated"]}));
     let review = json!({"spec": {"token": ann}});
-    let (_, reviewed) = post(&cluster, "/apis/authentication.k8s.io/v1/tokenreviews", &review);
+    let (_, reviewed) = post(cluster, "/apis/authentication.k8s.io/v1/tokenreviews", &review);
     assert_eq!(reviewed["status"]["user"]["username"], "corp:ann", "{reviewed}");
 
-    let other = EncodingKey::from_ec_pem(rcgen::KeyPair::generate().expect("a key").serialize_pem().as_bytes());
-    for wrong in [token(&key, &claims("another")), token(&other.expect("a key"), &claims("cluster"))] {
-        assert_eq!(Caller::with_token(&cluster, &wrong).get("/api").0, 401);
+    let told = who(&Caller::with_token(cluster, &believer.token(&key, &json!({"jti": "7"}))));
+    assert_eq!(told["extra"], json!({"authentication.kubernetes.io/credential-id": ["JTI=7"]}));
+    assert_eq!(believer.code(&key, &json!({"nbf": now() + 50})), 200);
+    assert_eq!(believer.code(&fresh_key(), &json!({})), 401);
+    let untimely = [json!({"exp": now() - 2}), json!({"exp": 1}), json!({"exp": null}), json!({"nbf": now() + 200})];
+    for wrong in untimely.into_iter().chain([json!({"aud": "another"}), json!({"aud": null}), json!({"aud": 7})]) {
+        assert_eq!(believer.code(&key, &wrong), 401, "{wrong}");
     }
+}
+
+#[test]
+fn a_providers_new_key_is_fetched_though_it_has_the_old_ones_id() {
+    let believer = Believer::start();
+    let (old, new) = (believer.key.lock().clone(), fresh_key());
+    assert_eq!(believer.code(&old, &json!({})), 200);
+    *believer.key.lock() = new.clone();
+    Caller::with_token(&believer.cluster, &believer.token(&new, &json!({}))).until("/api", 200);
+    assert_eq!(believer.code(&old, &json!({})), 401);
 }
 
 fn kubeconfig(dir: &Path, url: &str) -> Webhook {
