@@ -68,6 +68,7 @@ pub(crate) const FOR_TESTS: &[Need] = &[
     need("mkfs.ext4", "e2fsprogs", "formats a volume"),
     need("faketime", "faketime", "sets clocks"),
     need("wrk", "wrk", "puts load on an Ingress"),
+    need("h2load", "nghttp2-client", "floods the API with requests"),
 ];
 
 /// To measure the store beside etcd.

@@ -1,22 +1,26 @@
 //! Connections: TLS, who is at the other end, and when they are closed.
 //!
-//! Bounds: their number ([`crowd`]), the time of a handshake, the size of a request's head, the time without a request.
+//! Bounds: their number ([`crowd`]), the time of a handshake, the size of a request's head, the time without a request;
+//! what each user may begin before others have their turn ([`turnstile`]).
 
 mod crowd;
+mod turnstile;
 
 use std::convert::Infallible;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use http::Request;
+use http::{HeaderValue, Request, Response, header};
 use hyper::body::Incoming;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use hyper_util::server::conn::auto;
 use nix::errno::Errno;
+use rustls::server::Acceptor;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
-use tokio_rustls::TlsAcceptor;
+use tokio_rustls::LazyConfigAcceptor;
+use tokio_rustls::server::TlsStream;
 use tokio_util::sync::CancellationToken;
 
 use self::crowd::Crowd;
@@ -25,7 +29,9 @@ use crate::app::App;
 use crate::audit::Peer;
 use crate::certificates::{Proven, Shown};
 use crate::front_proxy::Vouches;
-use crate::http::{BoxError, Upgraded, answer, holding};
+use crate::held::OPEN_BYTES;
+use crate::http::{Body, BoxError, Upgraded, answer, head_bytes, holding, reply_status};
+use crate::seats;
 
 const HANDSHAKE_MAX: Duration = Duration::from_secs(10);
 /// Of a request's path and headers: long selectors, and tokens that name many groups. Anybody can make a connection hold as much.
@@ -66,8 +72,7 @@ pub(crate) async fn serve(app: Arc<App>, listener: TcpListener) {
 
 async fn connection(app: Arc<App>, place: &Arc<Place>, stream: TcpStream, peer: SocketAddr) -> Result<(), BoxError> {
     stream.set_nodelay(true)?;
-    let handshake = TlsAcceptor::from(app.certificates.server()).accept(stream);
-    let stream = tokio::time::timeout(HANDSHAKE_MAX, handshake).await??;
+    let stream = tokio::time::timeout(HANDSHAKE_MAX, Box::pin(handshake(&app, place, stream))).await??;
     let shown = Shown::new(stream.get_ref().1.peer_certificates());
     let is_http2 = stream.get_ref().1.alpn_protocol() == Some(b"h2");
     // Each request has a receiver until its answer has ended.
@@ -80,8 +85,14 @@ async fn connection(app: Arc<App>, place: &Arc<Place>, stream: TcpStream, peer: 
             request.extensions_mut().insert(Vouches);
         }
         requests.send_modify(|count| *count += 1);
+        // A newcomer doesn't wait behind strangers: he has had his turn for the handshake.
+        let is_first = *requests.borrow() == 1;
         let (app, place, open) = (app.clone(), place.clone(), requests.subscribe());
         async move {
+            let bytes = OPEN_BYTES + head_bytes(request.uri(), request.headers());
+            if !is_first && place.requests().pass_with(bytes, app.config.user_bytes_max).await.is_err() {
+                return Ok(send_away(&place, is_http2));
+            }
             let response = answer(app, user, request).await;
             if let Some(Upgraded(ended)) = response.extensions().get() {
                 tokio::spawn(keep_for_stream(place, ended.clone()));
@@ -104,6 +115,21 @@ async fn connection(app: Arc<App>, place: &Arc<Place>, stream: TcpStream, peer: 
         result = connection => result,
         () = idle(&requests, IDLE_MAX) => Ok(()),
     }
+}
+
+async fn handshake(app: &App, place: &Place, stream: TcpStream) -> std::io::Result<TlsStream<TcpStream>> {
+    let greeted = LazyConfigAcceptor::new(Acceptor::default(), stream).await?;
+    // What costs is the answer to that.
+    place.handshakes().pass().await;
+    greeted.into_stream(app.certificates.server()).await
+}
+
+/// Refuses a request at once. If its connection stayed, these refusals would be the flood.
+fn send_away(place: &Place, is_http2: bool) -> Response<Body> {
+    place.refused.cancel();
+    let mut response = reply_status(&seats::too_many(), "");
+    response.headers_mut().extend((!is_http2).then(|| (header::CONNECTION, HeaderValue::from_static("close"))));
+    response
 }
 
 fn builder() -> auto::Builder<TokioExecutor> {

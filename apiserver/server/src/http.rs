@@ -215,7 +215,7 @@ where
     };
     let account = app.accounts.of(&user.name)?;
     // What waits for its body, or takes no seat, is bounded by this alone.
-    let _pending = account.hold(held::OPEN_BYTES + head_bytes(&parts));
+    let _pending = account.hold(held::OPEN_BYTES + head_bytes(&parts.uri, &parts.headers));
     let is_stream = is_stream(&wanted);
     let deadline = patience(&wanted, &query)?.map(|patience| Instant::now() + patience);
     let is_pretty = deadline.is_some() && matches!(query.get("pretty"), Some("true" | "1"));
@@ -281,9 +281,9 @@ where
 }
 
 /// What is kept of a request's head: its query as it came, as text, and parsed.
-fn head_bytes(parts: &Parts) -> usize {
-    let headers = parts.headers.iter().map(|(name, value)| name.as_str().len() + value.len());
-    3 * parts.uri.path_and_query().map_or(0, |path| path.as_str().len()) + headers.sum::<usize>()
+pub(crate) fn head_bytes(uri: &http::Uri, headers: &HeaderMap) -> usize {
+    let headers = headers.iter().map(|(name, value)| name.as_str().len() + value.len());
+    3 * uri.path_and_query().map_or(0, |path| path.as_str().len()) + headers.sum::<usize>()
 }
 
 /// The answer to a request that was let in.

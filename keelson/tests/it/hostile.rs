@@ -5,8 +5,9 @@ use http::{Request, Response, StatusCode};
 use kube::Client;
 use kube::client::Body;
 use serde_json::{Value, json};
+use tokio::process::Command;
 
-use crate::cluster::Cluster;
+use crate::cluster::{Cluster, text};
 
 const MAPS: &str = "/api/v1/namespaces/default/configmaps";
 const WATCH: &str = "/api/v1/namespaces/default/configmaps?watch=1&fieldSelector=metadata.name%3Dnews";
@@ -167,4 +168,35 @@ fn requests_that_compute_for_long_starve_nobody() {
         println!("{reads} reads for each small one");
         assert!(reads >= 2);
     });
+}
+
+/// All of them are refused, and none costs more than some microseconds; but each step of hers would wait for all that are there.
+#[test]
+fn a_flood_of_cheap_requests_starves_nobody() {
+    let (cluster, runtime) = start();
+    cluster.ok(&["create", "serviceaccount", "mallory"]);
+    let token = cluster.ok(&["create", "token", "mallory"]);
+    let server = cluster.ok(&["config", "view", "-o", "jsonpath={.clusters[0].cluster.server}"]);
+    let (connections, streams, rounds) = (16, 1000, 8);
+    let reads = runtime.block_on(async {
+        let alice = cluster.client(Some("alice")).await;
+        create(&alice, "target", 10).await;
+        let mut flood = Command::new("h2load");
+        flood.args([
+            format!("-c{connections}"),
+            format!("-m{streams}"),
+            format!("-n{}", rounds * connections * streams),
+        ]);
+        flood.args(["-T120", "-H", &format!("authorization: Bearer {}", token.trim()), &format!("{server}{MAPS}")]);
+        let flood = async {
+            let told = text(&flood.kill_on_drop(true).output().await.expect("h2load"));
+            assert!(told.contains(&format!(" {} 4xx", rounds * connections * streams)), "{told}");
+        };
+        let path = format!("{MAPS}/target");
+        let reads = stream::repeat(()).then(async |()| assert_eq!(get(&alice, &path).await.status(), StatusCode::OK));
+        reads.take_until(flood).count().await
+    });
+    println!("{reads} reads while all of his streams were used {rounds} times");
+    // Some 120 a round; without the turnstile 12 to 22.
+    assert!(reads >= 35 * rounds);
 }

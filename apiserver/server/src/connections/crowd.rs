@@ -11,6 +11,13 @@ use std::sync::{Arc, OnceLock};
 use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 
+use super::turnstile::Turnstile;
+
+/// What begins in a round of the runtime, for each holder. A handshake takes ten times as long as a request, and a thousand of
+/// these may follow it.
+const REQUESTS_A_ROUND: usize = 16;
+const HANDSHAKES_A_ROUND: usize = 2;
+
 /// A user's name; `None` is nobody.
 type Holder = Option<Arc<str>>;
 
@@ -18,12 +25,17 @@ type Holder = Option<Arc<str>>;
 pub(super) struct Crowd {
     max: usize,
     present: Mutex<Present>,
+    handshakes: Turnstile,
+    /// For requests on connections that are nobody's.
+    strangers: Turnstile,
 }
 
 #[derive(Default)]
 struct Present {
     /// Of each holder what ends his connections, by their numbers; none of these is empty.
     held: HashMap<Holder, BTreeMap<u64, CancellationToken>>,
+    /// Of each user who holds any.
+    turnstiles: HashMap<Arc<str>, Arc<Turnstile>>,
     count: usize,
     last_number: u64,
     evictions: u64,
@@ -33,10 +45,10 @@ struct Present {
 pub(crate) struct Place {
     crowd: Arc<Crowd>,
     number: u64,
-    user: OnceLock<Arc<str>>,
+    user: OnceLock<(Arc<str>, Arc<Turnstile>)>,
     /// Cancelled when the room is needed.
     pub(super) evicted: CancellationToken,
-    /// Cancelled when a request on it has proven nobody.
+    /// Cancelled when a request on it has proven nobody, or found no room to wait in.
     pub(super) refused: CancellationToken,
 }
 
@@ -51,6 +63,7 @@ impl Present {
         let evicted = his.remove(&number)?;
         if his.is_empty() {
             self.held.remove(holder);
+            holder.iter().for_each(|user| drop(self.turnstiles.remove(user)));
         }
         self.count -= 1;
         Some(evicted)
@@ -71,7 +84,8 @@ impl Present {
 
 impl Crowd {
     pub(super) fn new(max: usize) -> Arc<Self> {
-        Arc::new(Self { max, present: Mutex::default() })
+        let (handshakes, strangers) = (Turnstile::new(HANDSHAKES_A_ROUND), Turnstile::new(REQUESTS_A_ROUND));
+        Arc::new(Self { max, present: Mutex::default(), handshakes, strangers })
     }
 
     /// Room for a newcomer.
@@ -104,17 +118,28 @@ impl Place {
         let Some(user) = user else { return self.refused.cancel() };
         self.user.get_or_init(|| {
             let (user, mut present) = (Arc::<str>::from(user), self.crowd.present.lock());
-            if let Some(evicted) = present.remove(&None, self.number) {
-                present.insert(Some(user.clone()), self.number, evicted);
-            }
-            user
+            let fresh = || Arc::new(Turnstile::new(REQUESTS_A_ROUND));
+            let Some(evicted) = present.remove(&None, self.number) else { return (user, fresh()) };
+            present.insert(Some(user.clone()), self.number, evicted);
+            let turnstile = present.turnstiles.entry(user.clone()).or_insert_with(fresh).clone();
+            (user, turnstile)
         });
+    }
+
+    /// That of all handshakes.
+    pub(super) fn handshakes(&self) -> &Turnstile {
+        &self.crowd.handshakes
+    }
+
+    /// That of its holder's requests.
+    pub(super) fn requests(&self) -> &Turnstile {
+        self.user.get().map_or(&self.crowd.strangers, |(_, turnstile)| turnstile)
     }
 }
 
 impl Drop for Place {
     fn drop(&mut self) {
-        self.crowd.present.lock().remove(&self.user.take(), self.number);
+        self.crowd.present.lock().remove(&self.user.take().map(|(user, _)| user), self.number);
     }
 }
 
@@ -140,7 +165,7 @@ mod tests {
         assert_eq!(left, [1, 2, 3]);
         drop((bob, eve, strangers));
         let present = crowd.present.lock();
-        assert_eq!((present.count, present.held.len()), (0, 0));
+        assert_eq!((present.count, present.held.len(), present.turnstiles.len()), (0, 0, 0));
     }
 
     #[test]
