@@ -24,7 +24,7 @@ use serde_json::Value;
 
 use crate::app::{App, moment};
 use crate::follow::{Follower, Seen};
-use crate::http::{Body, Call};
+use crate::http::{Body, Call, reply};
 use crate::outgoing::{self, Destination, passed_on};
 use crate::router::Target;
 use crate::storage::StorageError;
@@ -145,7 +145,13 @@ pub(crate) async fn pass(app: &App, mut call: Call, service: &Value) -> Result<R
     let to = reach(app, service).await.map_err(unavailable)?;
     let path = proxy::path_and_query(&call.path, &call.raw_query);
     let headers = headers(&call.user, passed_on(&call.headers));
-    large::wait_for(outgoing::forward(app, &mut call, (&to, &path), headers, unavailable)).await
+    let answer = large::wait_for(outgoing::forward(app, &mut call, (&to, &path), headers, unavailable)).await?;
+    // Clients would follow, with their credentials (CVE-2022-3172).
+    if answer.status().is_redirection() && answer.headers().contains_key(header::LOCATION) {
+        let why = "the backend attempted to redirect this request, which is not permitted\n";
+        return Ok(reply(StatusCode::BAD_GATEWAY, "text/plain; charset=utf-8", why));
+    }
+    Ok(answer)
 }
 
 /// Looks after the other servers until shutdown: whether they answer, and what they have.

@@ -55,6 +55,16 @@ pub(crate) type Body = UnsyncBoxBody<Bytes, BoxError>;
 #[derive(Clone, Default)]
 pub(crate) struct Upgraded(pub(crate) CancellationToken);
 
+/// Goes with a request to a proxy: its body, which is passed on as it comes and may be of any size.
+#[derive(Clone)]
+pub(crate) struct Unread(Arc<Mutex<Option<Body>>>);
+
+impl Unread {
+    pub(crate) fn take(&self) -> Option<Body> {
+        self.0.lock().take()
+    }
+}
+
 /// A request, read and authenticated.
 pub(crate) struct Call {
     pub(crate) user: User,
@@ -147,7 +157,7 @@ fn warn(headers: &mut HeaderMap, warnings: &[String]) {
 /// Reads, authenticates and answers a request. Also the in-process client's way in.
 pub(crate) async fn answer<B>(app: Arc<App>, user: Option<User>, request: Request<B>) -> Response<Body>
 where
-    B: http_body::Body<Data = Bytes> + Send,
+    B: http_body::Body<Data = Bytes> + Send + 'static,
     B::Error: Into<BoxError>,
 {
     let (mut parts, body) = request.into_parts();
@@ -189,7 +199,7 @@ async fn respond<B>(
     remarks: &Arc<Mutex<Remarks>>,
 ) -> Result<Response<Body>, Status>
 where
-    B: http_body::Body<Data = Bytes> + Send,
+    B: http_body::Body<Data = Bytes> + Send + 'static,
     B::Error: Into<BoxError>,
 {
     let path = percent_encoding::percent_decode_str(parts.uri.path()).decode_utf8();
@@ -228,6 +238,12 @@ where
     if let Some(note) = &note {
         note.write(Stage::RequestReceived).await;
     }
+    let body = if wanted.subresource == "proxy" {
+        parts.extensions.insert(Unread(Arc::new(Mutex::new(Some(body.map_err(Into::into).boxed_unsync())))));
+        None
+    } else {
+        Some(body)
+    };
     let entered = match refused {
         Some(status) => Err(status),
         None => {
@@ -336,13 +352,16 @@ async fn enter<B>(
     account: &Account,
     wanted: &Attributes<'_>,
     query: &Query,
-    body: B,
+    body: Option<B>,
 ) -> Result<(Bytes, Option<Seat>), Status>
 where
     B: http_body::Body<Data = Bytes> + Send,
     B::Error: Into<BoxError>,
 {
-    let body = read_body(body, account).await?;
+    let body = match body {
+        Some(body) => read_body(body, account).await?,
+        None => Bytes::new(),
+    };
     // Before the seat, which others can use meanwhile.
     app.heartbeats.gather(wanted).await;
     let limit = query.filled("limit").and_then(|limit| limit.parse().ok()).unwrap_or(0);

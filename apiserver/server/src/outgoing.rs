@@ -2,15 +2,20 @@
 //!
 //! Bounds: the time to connect; a connection that is opened for a client counts as his memory. What flows after an upgrade is
 //! carried byte for byte.
+//!
+//! Whoever is at the other end isn't trusted: his answer is never held whole, and he can't send a client who wants to upgrade
+//! elsewhere, with the client's credentials (CVE-2020-8559).
 
+use std::collections::HashSet;
 use std::sync::Arc;
 use std::time::Duration;
 
 use api::status::Status;
 use bytes::Bytes;
 use http::uri::Authority;
-use http::{HeaderMap, HeaderName, Method, Request, Response, StatusCode, Uri, header};
-use http_body_util::{BodyExt, Full, Limited};
+use http::{HeaderMap, HeaderName, HeaderValue, Method, Request, Response, StatusCode, Uri, header};
+use http_body::Body as _;
+use http_body_util::{BodyExt, BodyStream, Limited, StreamBody};
 use hyper::client::conn::http1::{self, SendRequest};
 use hyper::upgrade::OnUpgrade;
 use hyper_util::rt::TokioIo;
@@ -21,14 +26,16 @@ use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 
 use crate::app::App;
+use crate::audit::Peer;
 use crate::held::Held;
-use crate::http::{Body, BoxError, Call, Upgraded, full, holding};
+use crate::http::{Body, BoxError, Call, Unread, Upgraded, full, holding};
 
 const CONNECT_MAX: Duration = Duration::from_secs(5);
 /// Copied at a time in each direction of an upgraded connection.
 const COPY_BYTES: usize = 16 * 1024;
 /// What a connection that is passed on counts as: those copies, and the buffers of TLS and HTTP at both ends.
 const CONNECTION_BYTES: usize = 4 * COPY_BYTES;
+const FORWARDED_FOR: HeaderName = HeaderName::from_static("x-forwarded-for");
 /// Of an answer that refuses an upgrade.
 pub(crate) const REFUSAL_BYTES_MAX: usize = 64 * 1024;
 
@@ -62,7 +69,7 @@ impl Destination {
     }
 }
 
-pub(crate) type Sender = SendRequest<Full<Bytes>>;
+pub(crate) type Sender = SendRequest<Body>;
 
 /// Opens a connection; or says why there is none.
 pub(crate) async fn connect(to: &Destination) -> Result<Sender, String> {
@@ -73,7 +80,9 @@ pub(crate) async fn connect(to: &Destination) -> Result<Sender, String> {
         let Some(tls) = &to.tls else { return begin(stream).await.map_err(|error| at("http to", &error)) };
         let name = to.server_name().map_err(|error| at("naming", &error))?;
         let stream = TlsConnector::from(tls.clone()).connect(name, stream).await;
-        begin(stream.map_err(|error| at("tls to", &error))?).await.map_err(|error| at("http to", &error))
+        // So rustls introduces what a verifier has said in its own words.
+        let refused = |error: std::io::Error| at("tls to", &error.to_string().trim_start_matches("unexpected error: "));
+        begin(stream.map_err(refused)?).await.map_err(|error| at("http to", &error))
     };
     let opened = tokio::time::timeout(CONNECT_MAX, Box::pin(open)).await;
     opened.map_err(|_| format!("dial tcp {}: no answer within {CONNECT_MAX:?}", to.address))?
@@ -107,17 +116,19 @@ pub(crate) async fn ask_whole(
     body: Bytes,
     most: usize,
 ) -> Result<Response<Bytes>, String> {
-    ask_over(&mut connect(to).await?, to, request(to, method, path, headers, body)?, most).await
+    ask_over(&mut connect(to).await?, to, request(to, method, path, headers, full(body))?, most).await
 }
 
 /// The same over a connection that is open.
 pub(crate) async fn ask_over(
     sender: &mut Sender,
     to: &Destination,
-    request: Request<Full<Bytes>>,
+    mut request: Request<Body>,
     most: usize,
 ) -> Result<Response<Bytes>, String> {
     let at = |error: &dyn std::fmt::Display| format!("asking {}: {error}", to.address);
+    // Some firewalls refuse who has none.
+    request.headers_mut().entry(header::USER_AGENT).or_insert(HeaderValue::from_static("keelson"));
     sender.ready().await.map_err(|error| at(&error))?;
     let response = sender.send_request(request).await;
     let (parts, body) = response.map_err(|error| at(&error))?.into_parts();
@@ -130,9 +141,9 @@ pub(crate) fn request(
     method: Method,
     path: &str,
     headers: HeaderMap,
-    body: Bytes,
-) -> Result<Request<Full<Bytes>>, String> {
-    let request = Request::builder().method(method).uri(path).header(header::HOST, &to.host).body(Full::new(body));
+    body: Body,
+) -> Result<Request<Body>, String> {
+    let request = Request::builder().method(method).uri(path).header(header::HOST, &to.host).body(body);
     let mut request = request.map_err(|error| format!("{path:?} can't be asked for: {error}"))?;
     request.headers_mut().extend(headers);
     Ok(request)
@@ -155,13 +166,22 @@ fn is_ours(name: &HeaderName) -> bool {
     ours.contains(name) || ["impersonate-", "x-remote-"].iter().any(|prefix| name.as_str().starts_with(prefix))
 }
 
-/// A client's headers as another server may see them.
+/// Headers as they go on from one connection to another. Source: RFC 9110 §7.6.1.
 pub(crate) fn passed_on(from: &HeaderMap) -> HeaderMap {
-    let mut headers = HeaderMap::new();
-    for (name, value) in from.iter().filter(|(name, _)| !is_ours(name)) {
-        headers.append(name, value.clone());
-    }
-    headers
+    let named = from.get_all(header::CONNECTION).iter().filter_map(|names| names.to_str().ok());
+    let named: HashSet<HeaderName> =
+        named.flat_map(|names| names.split(',')).filter_map(|it| it.trim().parse().ok()).collect();
+    let others = from.iter().filter(|(name, _)| !is_ours(name) && !named.contains(*name));
+    others.map(|(name, value)| (name.clone(), value.clone())).collect()
+}
+
+/// Adds the client's address to those that he says the request came by.
+fn note_client(headers: &mut HeaderMap, call: &Call) {
+    let Some(Peer(peer)) = call.extensions.get() else { return };
+    let own = peer.ip().to_canonical().to_string();
+    let said = headers.get_all(FORWARDED_FOR).iter().map(HeaderValue::as_bytes);
+    let all = said.chain([own.as_bytes()]).collect::<Vec<_>>().join(&b", "[..]);
+    headers.extend(HeaderValue::try_from(all).ok().map(|all| (FORWARDED_FOR, all)));
 }
 
 /// Passes a request on, with these headers, and its answer back; upgraded if both sides want that.
@@ -183,19 +203,32 @@ pub(crate) async fn forward(
             headers.extend(call.headers.get(&name).map(|value| (name, value.clone())));
         }
     }
-    let request = request(to, call.method.clone(), path, headers, call.body.clone()).map_err(&unreachable)?;
+    note_client(&mut headers, call);
+    let body = call.extensions.get().and_then(Unread::take).unwrap_or_else(|| full(call.body.clone()));
+    let request = request(to, call.method.clone(), path, headers, body).map_err(&unreachable)?;
     let response = connect(to).await.map_err(&unreachable)?.send_request(request).await;
     let response = response.map_err(|error| unreachable(format!("asking {}: {error}", to.address)))?;
     match client {
         Some(client) if response.status() == StatusCode::SWITCHING_PROTOCOLS => {
             Ok(switched(app, client, response, held))
         }
-        Some(_) => Ok(refused(response).await),
-        None => {
-            let (parts, body) = response.into_parts();
-            Ok(answer(parts.status, &parts.headers, holding(body.map_err(Into::into).boxed_unsync(), held)))
+        Some(_) if response.status().as_u16() < 400 => {
+            Err(unreachable(format!("invalid upgrade response: status code {}", response.status().as_u16())))
         }
+        Some(_) => Ok(refused(response).await),
+        None => Ok(streamed(response, &call.method, held)),
     }
+}
+
+/// Its length is told to the client alone: what knows of one here, such as compression, takes a body to be in memory.
+fn streamed(response: Response<hyper::body::Incoming>, method: &Method, held: Held) -> Response<Body> {
+    let (parts, body) = response.into_parts();
+    let has_length = method == Method::HEAD || body.size_hint().exact().is_some_and(|length| length > 0);
+    let length = parts.headers.get(header::CONTENT_LENGTH).filter(|_| has_length).cloned();
+    let body = StreamBody::new(BodyStream::new(body)).map_err(Into::into).boxed_unsync();
+    let mut answer = answer(parts.status, &parts.headers, holding(body, held));
+    answer.headers_mut().extend(length.map(|length| (header::CONTENT_LENGTH, length)));
+    answer
 }
 
 fn answer(status: StatusCode, headers: &HeaderMap, body: Body) -> Response<Body> {

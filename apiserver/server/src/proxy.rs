@@ -59,8 +59,11 @@ pub(crate) fn path_and_query(path: &str, raw_query: &str) -> String {
     format!("{}{query}", utf8_percent_encode(path, IN_PATH))
 }
 
-/// Any method on `…/{pods,services,nodes}/[SCHEME:]NAME[:PORT]/proxy/…`.
+/// The usual methods on `…/{pods,services,nodes}/[SCHEME:]NAME[:PORT]/proxy/…`.
 pub(crate) async fn pass(app: &Arc<App>, mut call: Call, target: &Target) -> Result<Response<Body>, Status> {
+    if !matches!(call.method.as_str(), "GET" | "HEAD" | "OPTIONS" | "POST" | "PUT" | "PATCH" | "DELETE") {
+        return Err(Status::method_not_allowed_generic());
+    }
     if target.rest.is_empty() && call.method == Method::GET && !call.path.ends_with('/') {
         // What a page refers to by relative links must lie below it.
         return moved(&path_and_query(&format!("{}/", call.path), &call.raw_query));

@@ -13,6 +13,7 @@ use rustls::ClientConfig;
 use serde_json::Value;
 
 use crate::app::App;
+use crate::http::full;
 use crate::large;
 use crate::outgoing::{self, Destination, Sender};
 use crate::read;
@@ -39,8 +40,10 @@ pub(crate) struct Line {
 impl Line {
     async fn ask(&mut self, query: &str, review: Bytes) -> Result<Response<Bytes>, String> {
         let json = HeaderValue::from_static("application/json");
-        let headers = [(header::CONTENT_TYPE, json.clone()), (header::ACCEPT, json)].into_iter().collect();
-        let request = outgoing::request(&self.to, Method::POST, &format!("{}{query}", self.path), headers, review)?;
+        let agent = (header::USER_AGENT, HeaderValue::from_static("kube-apiserver-admission"));
+        let headers = [(header::CONTENT_TYPE, json.clone()), (header::ACCEPT, json), agent].into_iter().collect();
+        let request =
+            outgoing::request(&self.to, Method::POST, &format!("{}{query}", self.path), headers, full(review))?;
         outgoing::ask_over(&mut self.sender, &self.to, request, ANSWER_BYTES_MAX).await
     }
 }

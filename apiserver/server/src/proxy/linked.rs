@@ -56,6 +56,7 @@ pub(super) fn below(mut response: Response<Body>, shown: Shown) -> Response<Body
     }
     let (mut parts, body) = response.into_parts();
     parts.headers.remove(header::CONTENT_ENCODING);
+    parts.headers.remove(header::CONTENT_LENGTH);
     let page = Page { body, packed, pages: Pages::new(shown), piece: Bytes::new(), has_ended: false };
     Response::from_parts(parts, page.boxed_unsync())
 }

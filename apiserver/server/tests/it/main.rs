@@ -14,6 +14,7 @@ mod devices;
 mod elsewhere;
 mod eviction;
 mod faults;
+mod forwarded;
 mod gated;
 mod identity;
 mod impersonation;

@@ -1,0 +1,70 @@
+//! Requests that are passed on, to another server or a pod: what gets through, and what must not.
+
+use serde_json::{Value, json};
+
+use crate::access::Caller;
+use crate::aggregated::put_behind;
+use crate::cluster::Cluster;
+use crate::outside;
+
+const BOATS: &str = "/apis/sea.example/v1/namespaces/default/boats";
+
+/// A cluster with a server behind it that tells what it got.
+fn before_a_mirror() -> Cluster {
+    let cluster = Cluster::start();
+    let address = outside::serve(cluster.dir.path(), |asked, body| match asked.uri.path().rsplit('/').next() {
+        Some("moved") => json!({"@location": "https://elsewhere.example/"}),
+        Some("large") => "x".repeat(1 << 20).into(),
+        _ => {
+            let headers = asked.headers.iter().map(|(name, value)| (name.as_str(), value.to_str().ok()));
+            json!({"resources": [], "headers": headers.collect::<Value>(), "got": body.as_str().map(str::len)})
+        }
+    });
+    put_behind(&cluster, address.port());
+    Caller::with_certificate(&cluster, "admin").until(BOATS, 200);
+    cluster
+}
+
+#[test]
+fn the_other_side_cannot_send_a_client_elsewhere() {
+    let cluster = before_a_mirror();
+    let (admin, path) = (Caller::with_certificate(&cluster, "admin"), format!("{BOATS}/moved"));
+    assert_eq!(admin.get(&path).0, 502);
+    let (code, refusal) = admin.send(&["--http1.1", "-H", "Connection: Upgrade", "-H", "Upgrade: SPDY/3.1"], &path);
+    assert!(code == 503 && refusal.to_string().contains("invalid upgrade response"), "{code} {refusal}");
+}
+
+/// To compress it, it would be held whole, however large.
+#[test]
+fn an_answer_is_passed_on_as_it_is() {
+    let cluster = before_a_mirror();
+    let head = cluster.dir.path().join("head").display().to_string();
+    for version in ["--http1.1", "--http2"] {
+        let arguments = [version, "-H", "Accept-Encoding: gzip", "-D", &head];
+        let (_, body) = Caller::with_certificate(&cluster, "admin").send(&arguments, &format!("{BOATS}/large"));
+        let head = std::fs::read_to_string(&head).expect("written");
+        assert!(head.contains("content-length: 1048578") && body.as_str().map(str::len) == Some(1 << 20), "{head}");
+    }
+}
+
+#[test]
+fn a_proxy_takes_a_body_of_any_size() {
+    let cluster = before_a_mirror();
+    let file = cluster.dir.path().join("upload");
+    std::fs::write(&file, json!("x".repeat(5_000_000)).to_string()).expect("written");
+    for version in ["--http1.1", "--http2"] {
+        let arguments = [version, "--data-binary", &format!("@{}", file.display())];
+        let (_, told) = Caller::with_certificate(&cluster, "admin").send(&arguments, &format!("{BOATS}/b/proxy/files"));
+        assert_eq!(told["got"], 5_000_000, "{told}");
+    }
+}
+
+#[test]
+fn the_other_side_is_told_where_a_request_came_from_and_nothing_of_its_connection() {
+    let cluster = before_a_mirror();
+    let said = ["X-Forwarded-For: 192.0.2.1", "Connection: X-Hop, X-Remote-User", "X-Hop: 1"].map(|one| ["-H", one]);
+    let (_, told) =
+        Caller::with_certificate(&cluster, "admin").send(&[&["--http1.1"][..], &said.concat()].concat(), BOATS);
+    let got = ["x-forwarded-for", "x-hop", "x-remote-user"].map(|name| told["headers"][name].as_str());
+    assert_eq!(got, [Some("192.0.2.1, 127.0.0.1"), None, Some("admin")]);
+}
