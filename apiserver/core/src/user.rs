@@ -6,6 +6,9 @@ use serde_json::{Value, json};
 
 /// The group of everybody who proved who he is.
 pub const AUTHENTICATED: &str = "system:authenticated";
+/// Who has proven nothing, and his group.
+pub(crate) const ANONYMOUS: &str = "system:anonymous";
+pub(crate) const UNAUTHENTICATED: &str = "system:unauthenticated";
 /// The group that may do everything.
 pub const MASTERS: &str = "system:masters";
 const SERVICE_ACCOUNT: &str = "system:serviceaccount:";
@@ -26,10 +29,11 @@ pub struct User {
 }
 
 impl User {
-    /// A user that proved who it is.
+    /// A user that proved who it is; unless who says so, such as a proxy in front, says that he is nobody.
+    /// Source: apiserver `pkg/authentication/group/authenticated_group_adder.go`.
     pub fn authenticated(name: &str, groups: impl IntoIterator<Item = String>) -> Self {
         let mut groups: Vec<String> = groups.into_iter().collect();
-        if !groups.iter().any(|group| group == AUTHENTICATED) {
+        if name != ANONYMOUS && !groups.iter().any(|group| [AUTHENTICATED, UNAUTHENTICATED].contains(&group.as_str())) {
             groups.push(AUTHENTICATED.to_owned());
         }
         Self { name: name.to_owned(), groups, ..Self::default() }

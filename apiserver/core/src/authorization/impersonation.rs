@@ -8,11 +8,9 @@ use api::names;
 use api::status::Status;
 
 use super::Attributes;
-use crate::user::{self, AUTHENTICATED, MASTERS, User};
+use crate::user::{self, ANONYMOUS, AUTHENTICATED, MASTERS, UNAUTHENTICATED, User};
 
 const GROUP: &str = "authentication.k8s.io";
-const ANONYMOUS: &str = "system:anonymous";
-const UNAUTHENTICATED: &str = "system:unauthenticated";
 
 /// A way to act as another.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -184,6 +184,8 @@ fn a_proxy_in_front_says_who_is_asking_and_nobody_else_does() {
     let (_, by_admin) = Caller::with_certificate(&cluster, "admin").send(&me, ME);
     assert_eq!(by_admin["status"]["userInfo"]["username"], "admin", "whoever isn't a proxy speaks for himself");
     assert_eq!(Caller::with_certificate(&cluster, "front").get("/api").0, 401, "a proxy alone is nobody");
+    let stranger = ["-H", "X-Remote-User: system:anonymous", "-H", "X-Remote-Group: system:unauthenticated"];
+    assert_eq!(Caller::with_certificate(&cluster, "front").send(&stranger, "/api").0, 403, "nor is whom it calls so");
 }
 
 #[test]
