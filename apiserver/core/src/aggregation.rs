@@ -63,7 +63,7 @@ pub fn name(group: &str, version: &str) -> String {
 pub fn local(group: &str, version: &str, is_custom: bool) -> Value {
     let of_group = GROUPS.iter().find(|(name, _)| *name == group).map_or(LATER, |(_, priority)| *priority);
     let of_version = match version {
-        _ if version.contains("alpha") => 1,
+        _ if version.contains("alpha") || group.is_empty() => 1,
         _ if version.contains("beta") => 9,
         "v1" => 15,
         _ => 30,

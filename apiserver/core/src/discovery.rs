@@ -218,8 +218,10 @@ fn aggregated_version(group: &str, version: &str, customs: Customs<'_>) -> Value
     json!({"version": version, "freshness": "Current", "resources": list})
 }
 
+/// Of a built-in resource group and version are told only if they aren't its own; client-go shows its users the difference.
 fn response_kind(resource: &Resource) -> Value {
-    let (group, version) =
-        (resource.kind_group.unwrap_or(resource.group), resource.kind_version.unwrap_or(resource.version));
+    let is_built_in = resources::find(resource.group, resource.version, resource.name).is_some();
+    let own = if is_built_in { ("", "") } else { (resource.group, resource.version) };
+    let (group, version) = (resource.kind_group.unwrap_or(own.0), resource.kind_version.unwrap_or(own.1));
     json!({"group": group, "version": version, "kind": resource.kind})
 }
