@@ -29,6 +29,8 @@ pub struct Attributes<'a> {
     pub verb: &'a str,
     /// API group; empty for the core group.
     pub group: &'a str,
+    /// Of the API; empty if it isn't known. Only who is asked outside may care.
+    pub version: &'a str,
     /// Plural name.
     pub resource: &'a str,
     /// Such as `status`; empty if none.
@@ -49,7 +51,8 @@ impl<'a> Attributes<'a> {
         if !self.path.is_empty() {
             return json!({"nonResourceAttributes": {"path": self.path, "verb": self.verb}});
         }
-        let mut asked = json!({"verb": self.verb, "version": "*", "resource": self.resource});
+        let version = if self.version.is_empty() { "*" } else { self.version };
+        let mut asked = json!({"verb": self.verb, "version": version, "resource": self.resource});
         let others = [("group", self.group), ("subresource", self.subresource), ("namespace", self.namespace)];
         for (field, value) in others.into_iter().chain([("name", &*self.name)]).filter(|(_, value)| !value.is_empty()) {
             asked[field] = value.into();
@@ -63,6 +66,7 @@ impl<'a> Attributes<'a> {
         let mut wanted = Self {
             verb: path.verb(method, query),
             group: &path.group,
+            version: &path.version,
             resource: &path.resource,
             subresource: path.subresource.as_deref().unwrap_or(""),
             namespace: path.namespace.as_deref().unwrap_or(""),
@@ -104,6 +108,7 @@ impl<'a> Attributes<'a> {
                 Self {
                     verb: text("/resourceAttributes/verb"),
                     group: text("/resourceAttributes/group"),
+                    version: text("/resourceAttributes/version"),
                     resource: text("/resourceAttributes/resource"),
                     subresource: text("/resourceAttributes/subresource"),
                     namespace: text("/resourceAttributes/namespace"),

@@ -21,7 +21,7 @@ use tokio::sync::SetOnce;
 
 use crate::app::App;
 use crate::follow::{Follower, Seen};
-use crate::remote::Judge;
+use crate::remote::Remote;
 use crate::storage::StorageError;
 
 pub(crate) const RBAC: &str = "rbac.authorization.k8s.io";
@@ -35,7 +35,7 @@ pub(crate) struct Access {
     /// They take all pods to know, which only nodes wait for.
     relations: Arc<SetOnce<Arc<RwLock<Relations>>>>,
     /// Somebody outside, who is asked last.
-    outside: Option<Judge>,
+    outside: Option<Remote>,
 }
 
 fn kinds(names: &[(&str, &str)]) -> Vec<&'static Resource> {
@@ -60,7 +60,7 @@ fn take_need(relations: &mut Relations, seen: &Seen<'_>) {
 
 impl Access {
     /// Reads the roles, and begins to read what nodes' pods need; both are kept up to date from then on.
-    pub(crate) async fn new(follower: Follower, outside: Option<Judge>) -> Result<Self, StorageError> {
+    pub(crate) async fn new(follower: Follower, outside: Option<Remote>) -> Result<Self, StorageError> {
         let roles = ["clusterroles", "clusterrolebindings", "roles", "rolebindings"].map(|name| (RBAC, name));
         let policy = follower.clone().follow(kinds(&roles), take_role).await?;
         let related = [
@@ -113,23 +113,39 @@ pub(crate) fn judge(app: &App, user: &User, wanted: &Attributes<'_>) -> Result<S
     app.access.as_ref().map_or_else(|| Ok(String::new()), |access| access.judge(user, wanted))
 }
 
+/// Why somebody isn't let do something.
+pub(crate) enum Denial {
+    Forbidden(String),
+    /// Who is outside has given no answer of use. A client gives up upon 403, and tries again upon 500.
+    Unanswered(String),
+}
+
+impl Denial {
+    fn refusal(self, user: &User, wanted: &Attributes<'_>) -> Status {
+        match self {
+            Self::Forbidden(why) => wanted.refusal(user, &why),
+            Self::Unanswered(why) => Status::internal(why),
+        }
+    }
+}
+
 /// Why a user may do this, or why not; who is outside is asked if nobody here allows it.
-pub(crate) async fn judge_or_ask(app: &App, user: &User, wanted: &Attributes<'_>) -> Result<String, String> {
+pub(crate) async fn judge_or_ask(app: &App, user: &User, wanted: &Attributes<'_>) -> Result<String, Denial> {
     let Some(access) = &app.access else { return Ok(String::new()) };
     match (access.judge_informed(user, wanted).await, &access.outside) {
         (Err(_), Some(outside)) => Box::pin(outside.judge(user, wanted)).await,
-        (judged, _) => judged,
+        (judged, _) => judged.map_err(Denial::Forbidden),
     }
 }
 
 /// Refuses what a user may not do.
 pub(crate) async fn demand(app: &App, user: &User, wanted: &Attributes<'_>) -> Result<(), Status> {
-    judge_or_ask(app, user, wanted).await.map(drop).map_err(|why| wanted.refusal(user, &why))
+    judge_or_ask(app, user, wanted).await.map(drop).map_err(|denial| denial.refusal(user, wanted))
 }
 
 /// Refuses a request that its user may not make; else returns why he may.
 pub(crate) async fn authorize(app: &App, user: &User, wanted: &Attributes<'_>) -> Result<String, Status> {
-    let why = judge_or_ask(app, user, wanted).await.map_err(|why| wanted.refusal(user, &why))?;
+    let why = judge_or_ask(app, user, wanted).await.map_err(|denial| denial.refusal(user, wanted))?;
     if let Some(verb) = further_verb(wanted) {
         demand(app, user, &Attributes { verb, ..wanted.clone() }).await?;
     }

@@ -26,7 +26,7 @@ use crate::http::{self, BoxError};
 use crate::hub::Hub;
 use crate::issuer::Issuer;
 use crate::oidc::Provider;
-use crate::remote::{Judge, Remote};
+use crate::remote::Remote;
 use crate::seats::Seats;
 use crate::storage::{Storage, StorageError};
 use crate::tokens::Tokens;
@@ -92,7 +92,7 @@ async fn start_server(config: Config, leaving: CancellationToken) -> Result<Apis
     let tokens = tokens(&config.authentication).await?;
     let outside = match &config.authorization_webhook {
         None => None,
-        Some(webhook) => Some(Judge::new(webhook).await?),
+        Some(webhook) => Some(Remote::new("authorization webhook", webhook).await?),
     };
     let listener = TcpListener::bind(config.listen)
         .await

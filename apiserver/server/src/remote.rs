@@ -19,7 +19,10 @@ use kube::config::{KubeConfigOptions, Kubeconfig};
 use lru::LruCache;
 use parking_lot::Mutex;
 use serde_json::{Value, json};
+use sha2::{Digest as _, Sha256};
+use tokio::time::sleep;
 
+use crate::access::Denial;
 use crate::config::{ConfigError, Webhook};
 use crate::http::BoxError;
 use crate::tls::Trust;
@@ -29,13 +32,43 @@ const ANSWER_MAX: Duration = Duration::from_secs(30);
 const REMEMBERED_MAX: NonZeroUsize = NonZeroUsize::new(4096).expect("more than nothing");
 const ALLOWED_FOR: Duration = Duration::from_secs(5 * 60);
 const REFUSED_FOR: Duration = Duration::from_secs(30);
+/// A client goes on with a bad token; each of his requests would be a question.
+const NOBODYS_FOR: Duration = Duration::from_secs(10);
+/// Before he is asked again who says that he can't just now. Source: `DefaultAuthWebhookRetryBackoff`.
+const PAUSES_MS: [u64; 4] = [500, 750, 1125, 1690];
 
 /// One who answers reviews.
 pub(crate) struct Remote {
     client: kube::Client,
     path: String,
     version: String,
+    /// By the digest of its question what a status said, and until when it holds.
+    remembered: Mutex<LruCache<[u8; 32], (Value, Instant)>>,
 }
+
+/// A kind of review.
+struct Question {
+    group: &'static str,
+    kind: &'static str,
+    /// The member of its status that says yes or no.
+    verdict: &'static str,
+    /// How long a yes and a no are remembered.
+    lasts: [Duration; 2],
+}
+
+/// A good token is remembered with all others.
+const WHOSE: Question = Question {
+    group: "authentication.k8s.io",
+    kind: "TokenReview",
+    verdict: "authenticated",
+    lasts: [Duration::ZERO, NOBODYS_FOR],
+};
+const MAY_HE: Question = Question {
+    group: "authorization.k8s.io",
+    kind: "SubjectAccessReview",
+    verdict: "allowed",
+    lasts: [ALLOWED_FOR, REFUSED_FOR],
+};
 
 /// As kube would make it, but that certificates are judged as all others here.
 fn client(config: &kube::Config) -> Result<kube::Client, BoxError> {
@@ -67,29 +100,57 @@ impl Remote {
         parts.path_and_query = Some(http::uri::PathAndQuery::from_static("/"));
         config.cluster_url = http::Uri::from_parts(parts).map_err(|error| refuse(&error))?;
         let client = client(&config).map_err(|error| refuse(&error))?;
-        Ok(Self { client, path, version: webhook.version.clone() })
+        Ok(Self {
+            client,
+            path,
+            version: webhook.version.clone(),
+            remembered: Mutex::new(LruCache::new(REMEMBERED_MAX)),
+        })
     }
 
-    /// Sends a review; what its status says.
-    async fn ask(&self, group: &str, kind: &str, spec: Value) -> Result<Value, String> {
-        let review = json!({"apiVersion": format!("{group}/{}", self.version), "kind": kind, "spec": spec});
-        let request = Request::post(&self.path).header(http::header::CONTENT_TYPE, "application/json");
-        let request = request.body(review.to_string().into_bytes()).map_err(|error| error.to_string())?;
-        let answer = tokio::time::timeout(ANSWER_MAX, self.client.request::<Value>(request)).await;
-        let answer = answer.map_err(|_| format!("no answer within {ANSWER_MAX:?}"))?;
-        Ok(answer.map_err(|error| error.to_string())?["status"].take())
-    }
-
-    /// Whose a token is, and which of `audiences` it is meant for. One who doesn't speak of audiences means all.
-    pub(crate) async fn user(&self, token: &str, audiences: &[String]) -> Option<(User, Vec<String>)> {
-        let asked = json!({"token": token, "audiences": audiences});
-        let status = match self.ask("authentication.k8s.io", "TokenReview", asked).await {
-            Ok(status) => status,
-            Err(why) => {
-                tracing::warn!(why, "asking whose a token is");
-                return None;
+    /// What the status of a review says.
+    async fn ask(&self, question: &Question, spec: Value) -> Result<Value, String> {
+        let version = format!("{}/{}", question.group, self.version);
+        let review = json!({"apiVersion": version, "kind": question.kind, "spec": spec}).to_string();
+        let digest = Sha256::digest(&review).into();
+        if let Some((status, _)) = self.remembered.lock().get(&digest).filter(|(_, until)| Instant::now() < *until) {
+            return Ok(status.clone());
+        }
+        let answer = tokio::time::timeout(ANSWER_MAX, self.send(&review)).await;
+        let answer =
+            answer.map_err(|_| format!("no answer within {ANSWER_MAX:?}"))?.map_err(|error| error.to_string())?;
+        let status = &answer["status"];
+        let is_of_kind = answer.is_object() && (answer["kind"].is_null() || answer["kind"] == question.kind);
+        let lasts = match &status[question.verdict] {
+            Value::Bool(true) if is_of_kind => question.lasts[0],
+            Value::Bool(false) | Value::Null if is_of_kind && (status.is_object() || status.is_null()) => {
+                question.lasts[1]
             }
+            _ => return Err(format!("the answer is no {}", question.kind)),
         };
+        self.remembered.lock().put(digest, (status.clone(), Instant::now() + lasts));
+        Ok(status.clone())
+    }
+
+    async fn send(&self, review: &str) -> kube::Result<Value> {
+        let mut pauses = PAUSES_MS.into_iter().map(Duration::from_millis);
+        loop {
+            let request = Request::post(&self.path).header(http::header::CONTENT_TYPE, "application/json");
+            let answer = self.client.request(request.body(review.into()).map_err(kube::Error::HttpError)?).await;
+            match (&answer, pauses.next()) {
+                (Err(kube::Error::Api(status)), Some(pause)) if matches!(status.code, 429 | 500 | 504) => {
+                    sleep(pause).await
+                }
+                _ => return answer,
+            }
+        }
+    }
+
+    /// Whose a token is, and which of the `wanted` audiences it is meant for; one at least, if any is wanted. Who doesn't speak of
+    /// audiences means the API's `own`.
+    pub(crate) async fn user(&self, token: &str, wanted: &[String], own: &[String]) -> Option<(User, Vec<String>)> {
+        let status = self.ask(&WHOSE, json!({"token": token, "audiences": wanted})).await;
+        let status = status.inspect_err(|why| tracing::warn!(why, "asking whose a token is")).ok()?;
         if status["authenticated"] != true {
             return None;
         }
@@ -100,52 +161,35 @@ impl Remote {
         user.uid = meta::text(&status, "/user/uid").to_owned();
         let extra = status["user"]["extra"].as_object().into_iter().flatten();
         user.extra = extra.map(|(key, value)| (key.clone(), strings(value))).collect();
-        let meant = strings(&status["audiences"]);
-        let meant = audiences.iter().filter(|one| meant.is_empty() || meant.contains(one)).cloned().collect();
-        (!user.name.is_empty()).then_some((user, meant))
-    }
-}
-
-type Remembered = LruCache<String, (Result<String, String>, Instant)>;
-
-/// One who is asked what a user may do when nobody here allows it.
-pub(crate) struct Judge {
-    remote: Remote,
-    remembered: Mutex<Remembered>,
-}
-
-impl Judge {
-    pub(crate) async fn new(webhook: &Webhook) -> Result<Self, ConfigError> {
-        let remote = Remote::new("authorization webhook", webhook).await?;
-        Ok(Self { remote, remembered: Mutex::new(LruCache::new(REMEMBERED_MAX)) })
+        let said = strings(&status["audiences"]);
+        let said = if said.is_empty() { own } else { &said };
+        let meant: Vec<String> = wanted.iter().filter(|one| said.contains(one)).cloned().collect();
+        (!user.name.is_empty() && (wanted.is_empty() || !meant.is_empty())).then_some((user, meant))
     }
 
     /// Why a user may do this, or why not.
-    pub(crate) async fn judge(&self, user: &User, wanted: &Attributes<'_>) -> Result<String, String> {
+    pub(crate) async fn judge(&self, user: &User, wanted: &Attributes<'_>) -> Result<String, Denial> {
         let mut spec = wanted.to_review();
         spec["user"] = user.name.as_str().into();
         // The first version of the API called them so.
-        spec[if self.remote.version == "v1beta1" { "group" } else { "groups" }] = json!(user.groups);
+        spec[if self.version == "v1beta1" { "group" } else { "groups" }] = json!(user.groups);
         if !user.uid.is_empty() {
             spec["uid"] = user.uid.as_str().into();
         }
         if !user.extra.is_empty() {
             spec["extra"] = json!(user.extra);
         }
-        let question = spec.to_string();
-        if let Some((judged, until)) = self.remembered.lock().get(&question)
-            && Instant::now() < *until
-        {
-            return judged.clone();
-        }
-        let status = self.remote.ask("authorization.k8s.io", "SubjectAccessReview", spec).await.map_err(|why| {
+        let status = self.ask(&MAY_HE, spec).await.map_err(|why| {
             tracing::warn!(why, "asking what a user may do");
-            format!("webhook: {why}")
+            Denial::Unanswered(format!("webhook: {why}"))
         })?;
         let reason = meta::text(&status, "/reason").to_owned();
-        let (judged, time) =
-            if status["allowed"] == true { (Ok(reason), ALLOWED_FOR) } else { (Err(reason), REFUSED_FOR) };
-        self.remembered.lock().put(question, (judged.clone(), Instant::now() + time));
-        judged
+        match (status["allowed"] == true, status["denied"] == true) {
+            (true, true) => {
+                Err(Denial::Unanswered("webhook subject access review returned both allow and deny response".into()))
+            }
+            (true, false) => Ok(reason),
+            (false, _) => Err(Denial::Forbidden(reason)),
+        }
     }
 }

@@ -64,13 +64,14 @@ fn subject(spec: &Value) -> User {
 
 async fn access_status(app: &App, resource: &Resource, user: &User, review: &Value) -> Result<Value, Status> {
     let wanted = apiserver_core::review::asked(resource, review)?;
-    let (allowed, reason) = match access::judge_or_ask(app, user, &wanted).await {
-        Ok(why) => (true, why),
-        Err(why) => (false, why),
+    let (allowed, member, why) = match access::judge_or_ask(app, user, &wanted).await {
+        Ok(why) => (true, "reason", why),
+        Err(access::Denial::Forbidden(why)) => (false, "reason", why),
+        Err(access::Denial::Unanswered(why)) => (false, "evaluationError", why),
     };
     let mut status = json!({"allowed": allowed});
-    if !reason.is_empty() {
-        status["reason"] = reason.into();
+    if !why.is_empty() {
+        status[member] = why.into();
     }
     Ok(status)
 }

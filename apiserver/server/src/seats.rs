@@ -267,6 +267,7 @@ mod tests {
     const LIST: Attributes<'static> = Attributes {
         verb: "list",
         group: "",
+        version: "v1",
         resource: "pods",
         subresource: "",
         namespace: "n",

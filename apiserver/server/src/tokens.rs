@@ -80,7 +80,7 @@ impl Tokens {
         if is_for_api && let Some(user) = self.own(app, token).await {
             return Some((user, self.own_audiences().to_vec()));
         }
-        self.remote.as_ref()?.user(token, wanted).await
+        self.remote.as_ref()?.user(token, wanted, self.own_audiences()).await
     }
 
     /// Users of tokens that speak of no audiences of ours.

@@ -80,6 +80,9 @@ pub fn answered(name: &str, review: &Value, answer: &Value, remarks: &mut Remark
     let (request, Some(response)) = (&review["request"], answer.get("response")) else {
         return broken("webhook response was absent");
     };
+    if !matches!(response["allowed"], Value::Bool(_) | Value::Null) {
+        return broken("response.allowed is neither true nor false");
+    }
     let patch = meta::text(response, "/patch");
     // The older version asks less of an answer.
     if review["apiVersion"] == "admission.k8s.io/v1" {
@@ -213,6 +216,7 @@ mod tests {
             (status.code(), status.to_string().as_str()),
             (418, r#"admission webhook "w.example" denied the request: no"#)
         );
+        assert!(matches!(read(json!({"uid": "id", "allowed": "true"})), Err(Refusal::Broken(_))));
         assert!(matches!(read(json!({"uid": "other", "allowed": true})), Err(Refusal::Broken(_))));
     }
 

@@ -13,7 +13,7 @@ const BOATS: &str = "/apis/sea.example/v1/namespaces/default/boats";
 fn before_a_mirror() -> Cluster {
     let cluster = Cluster::start();
     let address = outside::serve(cluster.dir.path(), |asked, body| match asked.uri.path().rsplit('/').next() {
-        Some("moved") => json!({"@location": "https://elsewhere.example/"}),
+        Some("moved") => json!({"@code": 302}),
         Some("large") => "x".repeat(1 << 20).into(),
         _ => {
             let headers = asked.headers.iter().map(|(name, value)| (name.as_str(), value.to_str().ok()));

@@ -2,6 +2,7 @@
 
 use std::path::Path;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 use apiserver_server::{Authentication, Claims, FrontProxy, OidcProvider, Webhook};
 use base64::Engine as _;
@@ -162,6 +163,57 @@ fn who_is_asked_outside_knows_users_and_what_they_may_do() {
     assert_eq!((guest.get(MAPS).0, guest.get("/api/v1/nodes").0), (200, 403));
     assert_eq!(guest.post(MAPS, &json!({"metadata": {"name": "m"}})).0, 403);
     assert_eq!(Caller::with_token(&cluster, "nobodys").get("/api").0, 401);
+}
+
+/// A cluster whose webhook answers as the token, or the object's name, says; and how often it was asked.
+fn told_by_name() -> (Cluster, Arc<AtomicUsize>) {
+    let asked = Arc::new(AtomicUsize::new(0));
+    let counted = asked.clone();
+    let answer = move |_: &Parts, review: &Value| {
+        let (spec, number) = (&review["spec"], counted.fetch_add(1, Ordering::Relaxed));
+        let mut status = json!({"authenticated": true, "user": {"username": "guest"}, "allowed": true});
+        match spec["token"].as_str().or(spec["resourceAttributes"]["name"].as_str()).unwrap_or_default() {
+            "busy" if number % 2 == 0 => return json!({"@code": 500}),
+            "away" => return json!({"@code": 503}),
+            "list" => return json!([1]),
+            "pod" => return json!({"kind": "Pod", "status": status}),
+            "no" => status = json!({}),
+            "for-another" => status["audiences"] = json!(["another"]),
+            "both" => status["denied"] = true.into(),
+            "of-v1" => status["allowed"] = (spec["resourceAttributes"]["version"] == "v1").into(),
+            _ => {}
+        }
+        json!({"status": status})
+    };
+    let cluster = Cluster::told(&[], |config, place| {
+        let webhook = kubeconfig(&place(""), &format!("https://{}/", outside::serve(&place(""), answer)));
+        (config.authentication.webhook, config.authorization_webhook) = (Some(webhook.clone()), Some(webhook));
+    });
+    (cluster, asked)
+}
+
+/// As kube-apiserver 1.34 does.
+#[test]
+fn who_is_asked_outside_about_a_token_is_believed_only_for_its_audience() {
+    let (cluster, asked) = told_by_name();
+    let code = |token| Caller::with_token(&cluster, token).get("/api").0;
+    assert_eq!(["busy", "no", "no"].map(code), [200, 401, 401]);
+    assert_eq!(asked.load(Ordering::Relaxed), 3, "twice for the first, and a no is remembered");
+    assert_eq!(["for-another", "away", "list", "pod"].map(code), [401; 4]);
+    let is_for_another = |token: &str| {
+        let review = json!({"spec": {"token": token, "audiences": ["another"]}});
+        post(&cluster, "/apis/authentication.k8s.io/v1/tokenreviews", &review).1["status"]["authenticated"] == true
+    };
+    assert_eq!(["for-another", "plain"].map(is_for_another), [true, false]);
+}
+
+/// As kube-apiserver 1.34 does.
+#[test]
+fn who_is_asked_outside_about_a_right_and_gives_no_answer_has_not_forbidden_it() {
+    let (cluster, _) = told_by_name();
+    let code = |name| Caller::with_token(&cluster, "s3cret").get(&format!("{MAPS}/{name}")).0;
+    assert_eq!(["busy", "of-v1", "no"].map(code), [404, 404, 403]);
+    assert_eq!(["away", "list", "pod", "both"].map(code), [500; 4]);
 }
 
 #[test]

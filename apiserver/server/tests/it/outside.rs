@@ -15,7 +15,7 @@ use serde_json::Value;
 use tokio_rustls::TlsAcceptor;
 
 /// Answers a request, which has its sender's address and certificate as extensions, and its body. Null: never.
-/// A member `@location` makes a redirection of it.
+/// With a member `@code` that is all, and a `Location`.
 type Answer = dyn Fn(&Parts, &Value) -> Value + Send + Sync;
 
 fn acceptor(dir: &Path) -> TlsAcceptor {
@@ -52,10 +52,10 @@ async fn reply(
     let asked = serde_json::from_slice(&body).unwrap_or_default();
     match answer(&parts, &asked) {
         Value::Null => std::future::pending().await,
-        answered if answered["@location"].is_string() => {
-            let moved =
-                Response::builder().status(302).header("location", answered["@location"].as_str().unwrap_or(""));
-            Ok(moved.body(Full::default()).expect("an answer"))
+        answered if answered["@code"].is_u64() => {
+            let code = answered["@code"].to_string();
+            let head = Response::builder().status(code.as_str()).header("location", "https://elsewhere.example/");
+            Ok(head.body(Full::default()).expect("an answer"))
         }
         answered => Ok(Response::new(Full::new(answered.to_string().into()))),
     }
