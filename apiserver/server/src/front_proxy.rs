@@ -20,10 +20,11 @@ pub(crate) fn is_named(proxy: &FrontProxy, user: Option<&User>) -> bool {
 /// Who is asking, as the headers say.
 pub(crate) fn user(proxy: &FrontProxy, headers: &HeaderMap) -> Option<User> {
     let texts = |name: &String| -> Vec<String> {
-        headers.get_all(name.as_str()).iter().filter_map(|value| value.to_str().ok()).map(str::to_owned).collect()
+        let all = headers.get_all(name.as_str()).iter();
+        all.filter_map(|value| str::from_utf8(value.as_bytes()).ok()).map(str::to_owned).collect()
     };
     let name = proxy.user_headers.iter().flat_map(texts).find(|name| !name.is_empty())?;
-    let mut user = User::authenticated(&name, proxy.group_headers.iter().flat_map(texts));
+    let mut user = User::authenticated(&name, proxy.group_headers.iter().flat_map(texts).filter(|it| !it.is_empty()));
     for header in headers.keys() {
         let mut prefixes = proxy.extra_prefixes.iter().map(|prefix| prefix.to_lowercase());
         if let Some(key) = prefixes.find_map(|prefix| header.as_str().strip_prefix(&prefix)) {

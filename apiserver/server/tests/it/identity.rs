@@ -228,10 +228,10 @@ fn a_proxy_in_front_says_who_is_asking_and_nobody_else_does() {
             extra_prefixes: vec!["X-Remote-Extra-".to_owned()],
         });
     });
-    let said = ["-H", "X-Remote-User: bob", "-H", "X-Remote-Group: dev", "-H", "X-Remote-Extra-Scopes: read"];
+    let said = ["-H", "X-Remote-User: jörg", "-H", "X-Remote-Group: dev", "-H", "X-Remote-Extra-Scopes: read"];
     let me = [&said[..], &["-H", "Content-Type: application/json", "-d", "{}"]].concat();
     let (_, by_proxy) = Caller::with_certificate(&cluster, "front").send(&me, ME);
-    let user = json!({"username": "bob", "groups": ["dev", "system:authenticated"], "extra": {"scopes": ["read"]}});
+    let user = json!({"username": "jörg", "groups": ["dev", "system:authenticated"], "extra": {"scopes": ["read"]}});
     assert_eq!(by_proxy["status"]["userInfo"], user);
     let (_, by_admin) = Caller::with_certificate(&cluster, "admin").send(&me, ME);
     assert_eq!(by_admin["status"]["userInfo"]["username"], "admin", "whoever isn't a proxy speaks for himself");
