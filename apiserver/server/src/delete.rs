@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use api::resources;
 use api::status::Status;
 use apiserver_core::lifecycle::{self, Deletion};
 use apiserver_core::options::{DeleteOptions, ListOptions};
@@ -52,7 +53,22 @@ async fn remove_for(
     if target.resource.group == definitions::GROUP {
         tokio::spawn(definitions::end(app.clone(), target.name().to_owned()));
     }
+    if removed.1 && !options.dry_run && claims::may_claim(target.resource) {
+        Box::pin(remove_endpoints(app, target)).await;
+    }
     Ok(removed)
+}
+
+/// Those of a Service that is gone; nobody owns the ones that were made by hand. Source: the Service registry's `afterDelete`.
+async fn remove_endpoints(app: &Arc<App>, service: &Target) {
+    let Some(endpoints) = resources::find("", "v1", "endpoints") else { return };
+    let target = Target::of(endpoints, &service.namespace, service.name());
+    match remove(app, &target, &DeleteOptions::default()).await {
+        Err(error) if error.code() != 404 => {
+            tracing::warn!(%error, key = target.key(), "deleting a Service's Endpoints")
+        }
+        _ => {}
+    }
 }
 
 fn delete_options(call: &Call, target: &Target) -> Result<DeleteOptions, Status> {

@@ -107,9 +107,9 @@ fn what_every_cluster_has_comes_back() {
         (format!("{FLOWS}/flowschemas/catch-all"), format!("{FLOWS}/prioritylevelconfigurations/exempt"));
     let (service, namespace) = ("/api/v1/namespaces/default/services/kubernetes", "/api/v1/namespaces/kube-node-lease");
     let all = [
-        service,
         SLICE,
         ENDPOINTS,
+        service,
         TRUST,
         &schema,
         &level,

@@ -304,13 +304,6 @@ fn ranges_give_all_their_addresses_and_more_can_be_added() {
     let ranges = "/apis/networking.k8s.io/v1/servicecidrs";
     let more = json!({"metadata": {"name": "more"}, "spec": {"cidrs": ["10.200.0.0/24"]}});
     assert_eq!(post(&cluster, ranges, &more).0, StatusCode::CREATED);
-    assert_eq!(post(&cluster, services, &service("f")).0, StatusCode::INTERNAL_SERVER_ERROR, "it isn't ready yet");
-    // As its controller says it.
-    let ready = json!({"type": "Ready", "status": "True", "reason": "", "message": "", "lastTransitionTime": "2026-01-01T00:00:00Z"});
-    let told = json!({"status": {"conditions": [ready]}}).to_string();
-    let merge = [("content-type", "application/merge-patch+json")];
-    let (status, told) = call(&cluster, Method::PATCH, &format!("{ranges}/more/status"), &merge, told.as_bytes());
-    assert_eq!(status, StatusCode::OK, "{told}");
     let mut given = String::new();
     until("an address of the range that was added", || {
         let (status, made) = post(&cluster, services, &service("f"));

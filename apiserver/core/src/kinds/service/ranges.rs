@@ -15,10 +15,10 @@ use crate::meta;
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Ranges(Vec<Cidr>);
 
-/// Whether Services may get addresses of a ServiceCIDR.
+/// Whether Services may get addresses of a ServiceCIDR. One of which no controller has said anything gives them.
 fn gives(range: &Value) -> bool {
-    let is_ready = |condition: &Value| condition["type"] == "Ready" && condition["status"] == "True";
-    !meta::is_deleting(range) && meta::items(range, "/status/conditions").iter().any(is_ready)
+    let is_unready = |condition: &Value| condition["type"] == "Ready" && condition["status"] != "True";
+    !meta::is_deleting(range) && !meta::items(range, "/status/conditions").iter().any(is_unready)
 }
 
 /// The offsets that a range gives: neither its first address nor, of IPv4, the one for all.
