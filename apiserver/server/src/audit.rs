@@ -238,8 +238,12 @@ impl Log {
     fn write(&mut self, line: &str) -> std::io::Result<()> {
         if self.bytes > 0 && self.bytes + line.len() as u64 >= self.settings.bytes_max {
             self.file.flush()?;
-            self.put_aside()?;
-            *self = Self::open(&self.settings)?;
+            // Somebody may have moved or deleted it. That must not cost every line from now on.
+            if let Err(error) = self.put_aside() {
+                tracing::warn!(%error, file = %self.settings.file.display(), "a full audit log can't be put aside");
+            }
+            // If it is still the full one, that is tried again after as much more.
+            *self = Self { bytes: 0, ..Self::open(&self.settings)? };
         }
         self.bytes += line.len() as u64 + 1;
         writeln!(self.file, "{line}")
@@ -300,5 +304,17 @@ mod tests {
         all.sort();
         let texts: Vec<String> = all.iter().map(|path| std::fs::read_to_string(path).expect("a log")).collect();
         assert_eq!(texts, ["notes\n", "third\n", "fourth\n", "fifth\n"]);
+    }
+
+    #[test]
+    fn a_log_that_was_taken_away_is_begun_anew() {
+        let dir = tempfile::tempdir().expect("a folder");
+        let file = dir.path().join("audit.log");
+        let settings = AuditLog { policy: PathBuf::new(), file: file.clone(), bytes_max: 10, backups_max: 2 };
+        let mut log = Log::open(&settings).expect("a log");
+        log.write("first").expect("written");
+        std::fs::remove_file(&file).expect("deleted");
+        log.write("second").and_then(|()| log.file.flush()).expect("written");
+        assert_eq!(std::fs::read_to_string(&file).expect("a log"), "second\n");
     }
 }
