@@ -6,12 +6,12 @@ use crate::sync::Mutex;
 
 /// Everybody whose request is on its way, by number; `T` is how they are told.
 ///
-/// Requests begin and are given up on many threads; one thread answers them, another learns that leaders change. What an
-/// older leader was given, and the next one doesn't have, will never be answered.
+/// Requests begin and are given up on many threads; one thread answers them, another proposes them and learns that leaders
+/// change. What an older leader was given, and the next one doesn't have, will never be answered.
 ///
 /// Invariants
 ///   Q1  Whoever begins is handed out once, to be told, or gives up: never both, and never twice.
-///   Q2  [`Waiting::take_older`] hands out all that began before the last change of leaders, and nobody who began after it.
+///   Q2  [`Waiting::take_older`] hands out all that were proposed before the last change of leaders, and no other.
 ///   Q3  [`Waiting::close`] hands out all that began, and nobody begins any more: nobody waits for who has ended.
 #[derive(Debug)]
 pub struct Waiting<T> {
@@ -23,8 +23,8 @@ pub struct Waiting<T> {
 struct Table<T> {
     /// Changes of leaders so far.
     leaders: u64,
-    /// Each with the changes of leaders before it began.
-    waiters: HashMap<u64, (T, u64)>,
+    /// Each with the changes of leaders before it was proposed, once it is.
+    waiters: HashMap<u64, (T, Option<u64>)>,
     is_closed: bool,
 }
 
@@ -56,9 +56,19 @@ impl<T> Waiting<T> {
         if table.waiters.len() >= self.max {
             return Err(Refused::Full);
         }
+        table.waiters.insert(number, (told, None));
+        Ok(table.leaders)
+    }
+
+    /// These are given to who leads now. That may be another than when they began.
+    pub fn proposed(&self, numbers: impl IntoIterator<Item = u64>) {
+        let mut table = self.table.lock();
         let leaders = table.leaders;
-        table.waiters.insert(number, (told, leaders));
-        Ok(leaders)
+        for number in numbers {
+            if let Some((_, proposed)) = table.waiters.get_mut(&number) {
+                *proposed = Some(leaders);
+            }
+        }
     }
 
     /// Takes one out, to be told or because it gave up.
@@ -77,12 +87,13 @@ impl<T> Waiting<T> {
         self.table.lock().leaders
     }
 
-    /// Takes out all that began before the last change of leaders (Q2).
+    /// Takes out all that were proposed before the last change of leaders (Q2).
     #[must_use]
     pub fn take_older(&self) -> Vec<T> {
         let mut table = self.table.lock();
         let leaders = table.leaders;
-        table.waiters.extract_if(|_, (_, began)| *began < leaders).map(|(_, (told, _))| told).collect()
+        let older = table.waiters.extract_if(|_, (_, proposed)| proposed.is_some_and(|then| then < leaders));
+        older.map(|(_, (told, _))| told).collect()
     }
 
     /// Takes out all, for good (Q3).
@@ -124,6 +135,7 @@ mod tests {
             let changes = {
                 let waiting = Arc::clone(&waiting);
                 thread::spawn(move || {
+                    waiting.proposed([1]);
                     waiting.leader_changed();
                     waiting.take_older().len()
                 })
@@ -135,20 +147,26 @@ mod tests {
         });
     }
 
-    /// Q2: who begins beside a change of leaders is handed out exactly if it was told that it began before.
+    /// Q2: who begins beside a change of leaders, before or after it, is the new leader's.
     #[test]
     fn the_older_ones_are_handed_out_and_no_other() {
         in_every_order(|| {
-            let waiting = Arc::new(Waiting::new(1));
+            let waiting = Arc::new(Waiting::new(2));
+            waiting.begin(1, "older").expect("room");
+            waiting.proposed([1]);
             let begins = {
                 let waiting = Arc::clone(&waiting);
-                thread::spawn(move || waiting.begin(1, ()).expect("room"))
+                thread::spawn(move || waiting.begin(2, "newer").expect("room"))
             };
             waiting.leader_changed();
-            let older = waiting.take_older().len();
-            let began = begins.join().expect("no panic");
-            assert_eq!((older, waiting.len()), if began == 0 { (1, 0) } else { (0, 1) });
-            assert_eq!(waiting.begin(2, ()), if began == 0 { Ok(1) } else { Err(Refused::Full) });
+            assert_eq!(waiting.take_older(), ["older"]);
+            begins.join().expect("no panic");
+            waiting.proposed([2]);
+            assert!(waiting.take_older().is_empty());
+            waiting.leader_changed();
+            assert_eq!(waiting.begin(3, "not proposed"), Ok(2));
+            assert_eq!(waiting.begin(4, "too many"), Err(Refused::Full));
+            assert_eq!(waiting.take_older(), ["newer"]);
         });
     }
 

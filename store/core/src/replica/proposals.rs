@@ -85,6 +85,12 @@ impl<T> Proposals<T> {
         self.entries.is_empty()
     }
 
+    /// Who waits for what has gathered.
+    #[must_use]
+    pub fn waiting(&self) -> &[T] {
+        &self.waiting
+    }
+
     /// Until when what has gathered is held for what the leader proposed before it; `None` if it isn't.
     #[must_use]
     pub fn held_until(&self, replica: &Replica, now: Duration) -> Option<Duration> {

@@ -66,6 +66,8 @@ pub(super) struct Owner {
     building: bool,
     /// The tick from which on nobody needed the copy of the state that is offered.
     copy_idle_since: u64,
+    /// Who leads, 0 for nobody, and in which term, as those who wait know it.
+    reign: (u64, u64),
     /// The term of a leader from which on older requests are decided, while some may not be.
     undecided: Option<u64>,
     /// The state that belongs to the snapshot given to raft just now.
@@ -106,6 +108,7 @@ impl Owner {
             grace: election_timeout,
             building: false,
             copy_idle_since: 0,
+            reign: (0, 0),
             undecided: None,
             received: None,
             hard_state,
@@ -170,11 +173,7 @@ impl Owner {
                 self.proposals.add(command, request_id);
                 self.propose_if_full();
             }
-            Input::ProposeMembers { change, request_id } => {
-                if self.replica.propose_members(&change).is_err() {
-                    self.engine.dropped(request_id);
-                }
-            }
+            Input::ProposeMembers { change, request_id } => self.propose_members(&change, request_id),
             Input::Members { change, members } => self.members_changed(change, *members),
             Input::Removed => self.leave(),
             Input::Wiped => {
@@ -458,19 +457,11 @@ impl Owner {
         if leader != 0 {
             self.engine.metrics.leader_changes.inc();
         }
-        self.engine.leader_changed();
-        self.undecided = (leader != 0).then(|| self.replica.term());
+        self.note_reign();
         self.decide_older();
         self.lessor.resign();
         self.take_over_leases();
         self.reads.ask_again();
-    }
-
-    /// With a new leader's first entry all is decided that was in the logs of leaders before it: the rest isn't waited for.
-    fn decide_older(&mut self) {
-        if self.undecided.take_if(|term| *term <= self.replica.applied_term()).is_some() {
-            self.engine.fail_older();
-        }
     }
 }
 

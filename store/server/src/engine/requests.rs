@@ -172,11 +172,6 @@ impl Engine {
         }
     }
 
-    /// Another leads, or nobody: what was proposed before may be lost or made.
-    pub(super) fn leader_changed(&self) {
-        self.waiting.leader_changed();
-    }
-
     /// All that leaders before this one had in their logs is decided: who still waits for them won't learn his outcome.
     /// That it was lost isn't sure: it may be on its way to a leader yet.
     pub(super) fn fail_older(&self) {

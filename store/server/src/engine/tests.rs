@@ -1,8 +1,10 @@
 //! The engine with its threads and a disk, without sockets.
 
 use futures::future::join_all;
+use prost::Message as _;
+use raft::eraftpb::{Entry, MessageType};
 use store_core::auth::Asker;
-use store_core::wire::{CompactionRequest, PutRequest, command::Request};
+use store_core::wire::{Command, CompactionRequest, PutRequest, command::Request};
 
 use super::threads::Running;
 use super::*;
@@ -11,7 +13,7 @@ use crate::peers::Peers;
 /// Keys enough for several slices.
 const KEYS: usize = 2_500;
 
-/// A member alone, with its threads.
+/// A member with its threads, which reaches no other.
 struct Alone {
     engine: Arc<Engine>,
     running: Running,
@@ -20,8 +22,19 @@ struct Alone {
 
 impl Alone {
     async fn started() -> Self {
+        Self::started_with(Config::default()).await
+    }
+
+    /// One of three; the test speaks for the others.
+    async fn follower() -> Self {
+        let mut config = Config { election_timeout: Duration::from_secs(50), ..Config::default() };
+        config.initial_cluster.extend(["a", "b"].map(|name| (name.to_owned(), vec![format!("http://{name}:2380")])));
+        Self::started_with(config).await
+    }
+
+    async fn started_with(config: Config) -> Self {
         let dir = tempfile::tempdir().expect("a folder");
-        let config = Config { data_dir: dir.path().to_path_buf(), ..Config::default() };
+        let config = Config { data_dir: dir.path().to_path_buf(), ..config };
         let state = open_state(config.data_dir.clone()).await.expect("a state");
         let identity = crate::identity::find(&config, &state, None).await.expect("a founder");
         let opened = open(config, state, identity, 1).await.expect("opened");
@@ -34,6 +47,35 @@ impl Alone {
     async fn put(&self, key: String, value: &'static str) -> Outcome {
         let put = PutRequest { key: key.into(), value: value.into(), ..PutRequest::default() };
         self.engine.propose(&Asker::Nobody, Request::Put(put)).await
+    }
+
+    /// The leader of a term adds a committed entry behind all that is applied; returns its index. The two others take turns.
+    fn append(&self, term: u64, data: Bytes) -> u64 {
+        let (index, log_term) = self.engine.state.applied().expect("a position");
+        let members = self.engine.state.members();
+        let mut others = members.iter().map(|member| member.id).filter(|id| *id != self.engine.id);
+        self.engine.tell(Input::Message(Box::new(Message {
+            msg_type: MessageType::MsgAppend,
+            from: others.nth(usize::from(term.is_multiple_of(2))).expect("two others"),
+            to: self.engine.id,
+            entries: vec![Entry { term, index: index + 1, data, ..Entry::default() }].into(),
+            commit: index + 1,
+            term,
+            log_term,
+            index,
+            ..Message::default()
+        })));
+        index + 1
+    }
+
+    /// Waits until an entry is applied, and the owner has taken what was sent to it by then.
+    async fn settled(&self, index: u64) {
+        while self.engine.applied() < index {
+            tokio::task::yield_now().await;
+        }
+        let (reply, taken) = oneshot::channel();
+        self.engine.tell(Input::Progress { peer: self.engine.id, reply });
+        taken.await.expect("an owner");
     }
 
     async fn stop(self) {
@@ -73,6 +115,43 @@ async fn requests_under_way_are_bounded_in_bytes() {
     drop(all);
     assert!(alone.put("k".to_owned(), "v").await.is_ok());
     assert_eq!(alone.engine.waiting_bytes.available_permits(), WAITING_BYTES_MAX);
+    alone.stop().await;
+}
+
+fn put_command(request_id: u64) -> Bytes {
+    let put = PutRequest { key: "k".into(), ..PutRequest::default() };
+    Command { request_id, request: Some(Request::Put(put)), ..Command::default() }.encode_to_vec().into()
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn what_went_to_an_earlier_leader_is_not_waited_for() {
+    let alone = Alone::follower().await;
+    let begun = alone.append(2, Bytes::new());
+    alone.settled(begun).await;
+    let asked = alone.engine.until_applied(7, || Input::Propose { command: put_command(7), request_id: Some(7) });
+    let mut asked = Box::pin(asked);
+    assert!(futures::poll!(&mut asked).is_pending());
+    alone.settled(begun).await;
+    alone.append(3, Bytes::new());
+    let told = tokio::time::timeout(alone.engine.patience() / 2, asked).await;
+    assert_eq!(told.expect("long before its time is up").0, Err(RequestError::LeaderFailed));
+    alone.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_request_that_a_new_leader_overtakes_goes_to_him_and_is_answered() {
+    let alone = Alone::follower().await;
+    let begun = alone.append(2, Bytes::new());
+    alone.settled(begun).await;
+    let overtaken = || {
+        alone.append(3, Bytes::new());
+        Input::Propose { command: put_command(7), request_id: Some(7) }
+    };
+    let ((outcome, _), ()) = tokio::join!(alone.engine.until_applied(7, overtaken), async {
+        alone.settled(begun + 1).await;
+        alone.append(3, put_command(7));
+    });
+    assert!(outcome.is_ok(), "{outcome:?}");
     alone.stop().await;
 }
 

@@ -7,17 +7,17 @@ use crate::cluster::Cluster;
 
 const WRITERS: usize = 32;
 
-/// Puts until the member has gone: what it acknowledged, and what it didn't.
+/// Puts until the member has gone: what it acknowledged, what it didn't, and why.
 async fn write(
     mut client: etcd_client::Client,
     writer: usize,
     begun: tokio::sync::mpsc::Sender<()>,
-) -> (Vec<String>, String) {
+) -> (Vec<String>, String, Error) {
     let mut acknowledged = Vec::new();
     loop {
         let key = format!("k{writer:02}-{}", acknowledged.len());
-        if client.put(key.as_str(), "v", None).await.is_err() {
-            return (acknowledged, key);
+        if let Err(why) = client.put(key.as_str(), "v", None).await {
+            return (acknowledged, key, why);
         }
         acknowledged.push(key);
         if acknowledged.len() == 10 {
@@ -41,11 +41,12 @@ async fn nobody_is_left_in_doubt(stops_leader: bool) {
     cluster.stop(stopped).await;
     let mut reader = cluster.client((stopped + 1) % 3).await;
     for writer in writers {
-        let (acknowledged, refused) = writer.await.expect("no panic");
+        let (acknowledged, refused, why) = writer.await.expect("no panic");
         for key in acknowledged {
             assert_eq!(reader.get(key.as_str(), None).await.expect("a read").count(), 1, "{key} was acknowledged");
         }
-        assert_eq!(reader.get(refused.as_str(), None).await.expect("a read").count(), 0, "{refused} was refused");
+        let made = reader.get(refused.as_str(), None).await.expect("a read").count();
+        assert_eq!(made, 0, "{refused} was refused: {why}");
     }
 }
 
