@@ -213,18 +213,21 @@ fn apply(engine: &Arc<Engine>, entries: &[Entry]) -> Result<Option<(i64, i64)>, 
 }
 
 /// Tells who waits. Many are told by a thread of theirs: each costs this one more than the thread that goes on with it.
-fn answer(engine: &Arc<Engine>, answers: Vec<(u64, Outcome)>, applying: Duration) {
-    let are_few = answers.len() <= ANSWERS_FEW;
-    let tell = move |engine: &Engine| {
-        for (request_id, outcome) in answers {
-            engine.answer(request_id, outcome, applying);
+fn answer(engine: &Engine, answers: Vec<(u64, Outcome)>, applying: Duration) {
+    // Taken out by this thread: when the owner hears that a new leader's entry is applied, it gives up who is still there.
+    let waiter = |(request_id, outcome)| Some((engine.waiting.take(request_id)?, outcome));
+    let waiters: Vec<_> = answers.into_iter().filter_map(waiter).collect();
+    let are_few = waiters.len() <= ANSWERS_FEW;
+    let tell = move || {
+        for (told, outcome) in waiters {
+            // The client may have gone.
+            let _ = told.send(Some((outcome, applying)));
         }
     };
     if are_few {
-        return tell(engine);
+        return tell();
     }
-    let engine = engine.clone();
-    engine.clone().runtime.spawn(async move { tell(&engine) });
+    engine.runtime.spawn(async move { tell() });
 }
 
 /// Tells the owner, and who gives out tokens, what a command changed for them.

@@ -157,13 +157,6 @@ impl Engine {
         self.waiting.len()
     }
 
-    pub(super) fn answer(&self, request_id: u64, outcome: Outcome, applying: Duration) {
-        if let Some(told) = self.waiting.take(request_id) {
-            // The client may have gone.
-            let _ = told.send(Some((outcome, applying)));
-        }
-    }
-
     /// A request's command didn't get into the log.
     pub(super) fn dropped(&self, request_id: u64) {
         if let Some(told) = self.waiting.take(request_id) {

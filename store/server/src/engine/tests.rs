@@ -49,23 +49,31 @@ impl Alone {
         self.engine.propose(&Asker::Nobody, Request::Put(put)).await
     }
 
-    /// The leader of a term adds a committed entry behind all that is applied; returns its index. The two others take turns.
-    fn append(&self, term: u64, data: Bytes) -> u64 {
+    /// The leader of a term adds committed entries behind all that is applied; returns the last one's index.
+    /// The two others take turns.
+    fn append(&self, term: u64, entries: impl IntoIterator<Item = (u64, Bytes)>) -> u64 {
         let (index, log_term) = self.engine.state.applied().expect("a position");
-        let members = self.engine.state.members();
+        let entry = |((term, data), index)| Entry { term, index, data, ..Entry::default() };
+        let entries: Vec<Entry> = entries.into_iter().zip(index + 1..).map(entry).collect();
+        let (last, members) = (index + entries.len() as u64, self.engine.state.members());
         let mut others = members.iter().map(|member| member.id).filter(|id| *id != self.engine.id);
         self.engine.tell(Input::Message(Box::new(Message {
             msg_type: MessageType::MsgAppend,
             from: others.nth(usize::from(term.is_multiple_of(2))).expect("two others"),
             to: self.engine.id,
-            entries: vec![Entry { term, index: index + 1, data, ..Entry::default() }].into(),
-            commit: index + 1,
+            entries: entries.into(),
+            commit: last,
             term,
             log_term,
             index,
             ..Message::default()
         })));
-        index + 1
+        last
+    }
+
+    /// A term begins, with an empty entry.
+    fn elect(&self, term: u64) -> u64 {
+        self.append(term, [(term, Bytes::new())])
     }
 
     /// Waits until an entry is applied, and the owner has taken what was sent to it by then.
@@ -123,16 +131,20 @@ fn put_command(request_id: u64) -> Bytes {
     Command { request_id, request: Some(Request::Put(put)), ..Command::default() }.encode_to_vec().into()
 }
 
+fn put_proposal(request_id: u64) -> Input {
+    Input::Propose { command: put_command(request_id), request_id: Some(request_id) }
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn what_went_to_an_earlier_leader_is_not_waited_for() {
     let alone = Alone::follower().await;
-    let begun = alone.append(2, Bytes::new());
+    let begun = alone.elect(2);
     alone.settled(begun).await;
-    let asked = alone.engine.until_applied(7, || Input::Propose { command: put_command(7), request_id: Some(7) });
+    let asked = alone.engine.until_applied(7, || put_proposal(7));
     let mut asked = Box::pin(asked);
     assert!(futures::poll!(&mut asked).is_pending());
     alone.settled(begun).await;
-    alone.append(3, Bytes::new());
+    alone.elect(3);
     let told = tokio::time::timeout(alone.engine.patience() / 2, asked).await;
     assert_eq!(told.expect("long before its time is up").0, Err(RequestError::LeaderFailed));
     alone.stop().await;
@@ -141,17 +153,35 @@ async fn what_went_to_an_earlier_leader_is_not_waited_for() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_request_that_a_new_leader_overtakes_goes_to_him_and_is_answered() {
     let alone = Alone::follower().await;
-    let begun = alone.append(2, Bytes::new());
+    let begun = alone.elect(2);
     alone.settled(begun).await;
     let overtaken = || {
-        alone.append(3, Bytes::new());
-        Input::Propose { command: put_command(7), request_id: Some(7) }
+        alone.elect(3);
+        put_proposal(7)
     };
     let ((outcome, _), ()) = tokio::join!(alone.engine.until_applied(7, overtaken), async {
         alone.settled(begun + 1).await;
-        alone.append(3, put_command(7));
+        alone.append(3, [(3, put_command(7))]);
     });
     assert!(outcome.is_ok(), "{outcome:?}");
+    alone.stop().await;
+}
+
+/// Many are told by a task of their runtime, which here can't run until the member has done with them.
+#[tokio::test]
+async fn what_an_earlier_leader_committed_is_answered_however_busy_its_clients_are() {
+    let alone = Alone::follower().await;
+    let begun = alone.elect(2);
+    alone.settled(begun).await;
+    let mut asked = join_all((1..=8).map(|id| alone.engine.until_applied(id, move || put_proposal(id))));
+    assert!(futures::poll!(&mut asked).is_pending());
+    alone.settled(begun).await;
+    alone.append(3, (1..=8).map(|id| (2, put_command(id))).chain([(3, Bytes::new())]));
+    while alone.engine.pending() == 8 {
+        std::thread::yield_now();
+    }
+    let refused: Vec<_> = asked.await.into_iter().filter_map(|(outcome, _)| outcome.err()).collect();
+    assert_eq!(refused, []);
     alone.stop().await;
 }
 
