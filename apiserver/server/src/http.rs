@@ -33,6 +33,7 @@ use crate::app::{App, fresh_uid};
 use crate::connections::Place;
 use crate::front_proxy::{self, Vouches};
 use crate::held::{self, Account};
+use crate::read::storage_status;
 use crate::seats::Seat;
 use crate::watch::Near;
 use crate::{access, authn, large};
@@ -328,9 +329,10 @@ async fn authenticate(
 ) -> Result<User, Status> {
     let proxy = parts.extensions.get::<Vouches>().and(app.config.authentication.front_proxy.as_ref());
     let vouched = proxy.and_then(|proxy| front_proxy::user(proxy, &parts.headers));
-    let user = match vouched.or(certified) {
-        None => user_of_token(app, &parts.headers).await,
-        known => known,
+    let token = || authn::bearer(parts.headers.get(header::AUTHORIZATION)?.to_str().ok()?);
+    let user = match (vouched.or(certified), token()) {
+        (None, Some(token)) => Box::pin(app.tokens.user(app, token)).await.map_err(storage_status)?,
+        (known, _) => known,
     };
     if let Some(connection) = parts.extensions.get::<Arc<Place>>() {
         connection.note(user.as_ref().map(|user| user.name.as_str()));
@@ -402,11 +404,6 @@ async fn guarded<T>(deadline: Option<Instant>, answer: impl Future<Output = Resu
     answered.unwrap_or_else(|_| {
         Err(Status::internal("This request caused apiserver to panic. Look in the logs for details."))
     })
-}
-
-async fn user_of_token(app: &Arc<App>, headers: &HeaderMap) -> Option<User> {
-    let token = authn::bearer(headers.get(header::AUTHORIZATION)?.to_str().ok()?)?;
-    Box::pin(app.tokens.user(app, token)).await
 }
 
 async fn read_body<B>(body: B, account: &Account) -> Result<Bytes, Status>

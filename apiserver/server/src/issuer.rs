@@ -4,10 +4,9 @@
 
 use std::path::{Path, PathBuf};
 
-use api::resources;
 use api::status::Status;
 use apiserver_core::legacy_token;
-use apiserver_core::token::{self, Needed};
+use apiserver_core::token;
 use apiserver_core::user::User;
 use jsonwebtoken::jwk::{Jwk, ThumbprintHash};
 use jsonwebtoken::{Algorithm, DecodingKey, EncodingKey, Header, Validation};
@@ -15,8 +14,8 @@ use serde_json::{Value, json};
 
 use crate::app::unix_now;
 use crate::config::AccountTokens;
-use crate::read;
-use crate::storage::Storage;
+use crate::storage::{Storage, StorageError};
+use crate::tokens::look_up;
 
 /// A key that can't be used.
 #[derive(Debug, thiserror::Error)]
@@ -135,12 +134,13 @@ impl Issuer {
         storage: &Storage,
         token: &str,
         audiences: &[String],
-    ) -> Option<(User, Vec<String>)> {
-        let claims = self.claims(token, audiences)?;
-        let (user, needed) = token::user(&claims)?;
+    ) -> Result<Option<(User, Vec<String>)>, StorageError> {
+        let Some(claims) = self.claims(token, audiences) else { return Ok(None) };
+        let Some((user, needed)) = token::user(&claims) else { return Ok(None) };
         for needed in &needed {
-            if !is_there(storage, needed).await? {
-                return None;
+            let found = look_up(storage, needed.resource, &needed.namespace, &needed.name).await?;
+            if !needed.is_met(found.as_ref(), unix_now()) {
+                return Ok(None);
             }
         }
         let meant = |audience: &&String| match claims.get("aud") {
@@ -148,7 +148,7 @@ impl Issuer {
             Some(one) => one == audience.as_str(),
             None => false,
         };
-        Some((user, audiences.iter().filter(meant).cloned().collect()))
+        Ok(Some((user, audiences.iter().filter(meant).cloned().collect())))
     }
 
     /// `/openid/v1/jwks`: what others check tokens with.
@@ -165,15 +165,6 @@ impl Issuer {
             "response_types_supported": ["id_token"], "subject_types_supported": ["public"],
             "id_token_signing_alg_values_supported": algorithms})
     }
-}
-
-/// Whether what a token needs is still there; `None` if the store doesn't say.
-async fn is_there(storage: &Storage, needed: &Needed) -> Option<bool> {
-    let resource = resources::find("", "v1", needed.resource)?;
-    let key = apiserver_core::storage_form::key(resource, &needed.namespace, &needed.name);
-    let found = storage.get(&key).await.ok()?;
-    let object = found.and_then(|found| read::decode(resource, &found).ok());
-    Some(needed.is_met(object.as_ref(), unix_now()))
 }
 
 #[cfg(test)]

@@ -9,21 +9,24 @@ use serde_json::Value;
 
 use crate::app::{App, unix_now};
 use crate::router::Target;
-use crate::{read, write};
+use crate::storage::StorageError;
+use crate::tokens::look_up;
+use crate::write;
 
 /// Whom a token proves to the API itself, if it is one of these.
-pub(crate) async fn user(app: &Arc<App>, token: &str) -> Option<User> {
-    let claims = app.tokens.issuer.as_ref()?.legacy_claims(token)?;
-    let claims = Claims::read(&claims)?;
-    let named = |resource, name| Some(Target::of(resources::find("", "v1", resource)?, claims.namespace, name));
-    let (place, account) = (named("secrets", claims.secret)?, named("serviceaccounts", claims.account)?);
-    let (secret, account) = (found(app, &place).await?, found(app, &account).await?);
-    if !claims.hold(token, &secret, &account) {
-        return None;
-    }
+pub(crate) async fn user(app: &Arc<App>, token: &str) -> Result<Option<User>, StorageError> {
+    let claims = app.tokens.issuer.as_ref().and_then(|issuer| issuer.legacy_claims(token));
+    let Some(claims) = claims.as_ref().and_then(Claims::read) else { return Ok(None) };
+    let secret = look_up(&app.storage, "secrets", claims.namespace, claims.secret).await?;
+    let account = look_up(&app.storage, "serviceaccounts", claims.namespace, claims.account).await?;
+    let held = secret.zip(account).filter(|(secret, account)| claims.hold(token, secret, account));
+    let Some((secret, account)) = held else { return Ok(None) };
     // Of one that is refused as long unused too: that tells the administrator who still needs it.
     let today = legacy_token::day(unix_now());
-    if secret["metadata"]["labels"][LAST_USED] != today {
+    if secret["metadata"]["labels"][LAST_USED] != today
+        && let Some(secrets) = resources::find("", "v1", "secrets")
+    {
+        let place = Target::of(secrets, claims.namespace, claims.secret);
         let noted = |old: &Value| {
             let mut new = old.clone();
             new["metadata"]["labels"][LAST_USED] = today.as_str().into();
@@ -33,9 +36,5 @@ pub(crate) async fn user(app: &Arc<App>, token: &str) -> Option<User> {
             tracing::warn!(%status, claims.namespace, claims.secret, "the use of a token wasn't noted in its Secret");
         }
     }
-    claims.user(&secret, &account)
-}
-
-async fn found(app: &App, target: &Target) -> Option<Value> {
-    read::decode(target.resource, &app.storage.get(&target.key()).await.ok()??).ok()
+    Ok(claims.user(&secret, &account))
 }

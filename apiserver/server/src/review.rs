@@ -4,21 +4,22 @@
 
 use std::sync::Arc;
 
-use api::resources::{self, Resource};
+use api::resources::Resource;
 use api::status::{Cause, Status};
 use apiserver_core::admission::Plugin;
 use apiserver_core::authorization::node;
 use apiserver_core::token::{self, Making, Wanted};
 use apiserver_core::user::User;
-use apiserver_core::{lifecycle, meta, storage_form};
+use apiserver_core::{lifecycle, meta};
 use http::{Response, StatusCode};
 use serde_json::{Value, json};
 
 use crate::admission::Admission;
 use crate::app::{App, fresh_uid, moment, unix_now};
 use crate::http::{Body, Call};
-use crate::read::{self, answer_object, storage_status};
+use crate::read::{answer_object, storage_status};
 use crate::router::{Target, view};
+use crate::tokens;
 use crate::{access, body, entitled};
 
 /// Whether objects of the resource are questions.
@@ -39,7 +40,7 @@ pub(crate) async fn answer(app: &Arc<App>, call: &Call, target: &Target) -> Resu
         "tokenreviews" if meta::text(&spec, "/token").is_empty() => {
             return Err(Status::bad_request("token is required for TokenReview in authentication"));
         }
-        "tokenreviews" => token_status(app, &spec).await,
+        "tokenreviews" => token_status(app, &spec).await?,
         "selfsubjectrulesreviews" => rules_status(app, &call.user, &spec)?,
         "selfsubjectaccessreviews" => access_status(app, resource, &call.user, &review).await?,
         _ => access_status(app, resource, &subject(&spec), &review).await?,
@@ -99,20 +100,18 @@ fn rules_status(app: &App, user: &User, spec: &Value) -> Result<Value, Status> {
     Ok(status)
 }
 
-async fn token_status(app: &Arc<App>, spec: &Value) -> Value {
+async fn token_status(app: &Arc<App>, spec: &Value) -> Result<Value, Status> {
     let token = meta::text(spec, "/token");
     let audiences: Vec<String> =
         meta::items(spec, "/audiences").iter().filter_map(Value::as_str).map(str::to_owned).collect();
-    match app.tokens.check(app, token, &audiences).await {
+    Ok(match app.tokens.check(app, token, &audiences).await.map_err(storage_status)? {
         Some((user, audiences)) => json!({"authenticated": true, "user": user.to_json(), "audiences": audiences}),
         None => json!({"user": {}, "error": "invalid bearer token"}),
-    }
+    })
 }
 
 async fn find(app: &App, resource: &str, namespace: &str, name: &str) -> Result<Option<Value>, Status> {
-    let Some(resource) = resources::find("", "v1", resource) else { return Ok(None) };
-    let found = app.storage.get(&storage_form::key(resource, namespace, name)).await.map_err(storage_status)?;
-    found.map(|found| read::decode(resource, &found)).transpose()
+    tokens::look_up(&app.storage, resource, namespace, name).await.map_err(storage_status)
 }
 
 /// The object that a token is to be bound to, and, if that is a pod, its node.

@@ -1,5 +1,7 @@
 //! Bearer tokens: who takes them, one after the other, and for how long what was found is believed.
 //!
+//! A token that can't be looked up isn't thereby a bad one: that is the store's error, upon which clients try again.
+//!
 //! Source: apiserver `pkg/authentication/{request/bearertoken,token/union,token/cache}`.
 
 use std::num::NonZeroUsize;
@@ -11,13 +13,14 @@ use apiserver_core::user::User;
 use apiserver_core::{bootstrap_token, storage_form};
 use lru::LruCache;
 use parking_lot::Mutex;
+use serde_json::Value;
 
 use crate::app::{App, unix_now};
 use crate::authn::StaticTokens;
 use crate::issuer::Issuer;
 use crate::oidc::Provider;
 use crate::remote::Remote;
-use crate::storage::Storage;
+use crate::storage::{Storage, StorageError};
 use crate::{legacy_tokens, read};
 
 /// How long a token counts as good without another look.
@@ -54,68 +57,76 @@ impl Tokens {
     }
 
     /// Whom a token proves to the API itself.
-    pub(crate) async fn user(&self, app: &Arc<App>, token: &str) -> Option<User> {
+    pub(crate) async fn user(&self, app: &Arc<App>, token: &str) -> Result<Option<User>, StorageError> {
         if let Some(user) = self.fixed.user(token) {
-            return Some(user);
+            return Ok(Some(user));
         }
         if let Some((user, until)) = self.trusted.lock().get(token)
             && Instant::now() < *until
         {
-            return Some(user.clone());
+            return Ok(Some(user.clone()));
         }
-        let (user, _) = self.check(app, token, &[]).await?;
+        let Some((user, _)) = self.check(app, token, &[]).await? else { return Ok(None) };
         self.trusted.lock().put(token.to_owned(), (user.clone(), Instant::now() + TRUSTED));
-        Some(user)
+        Ok(Some(user))
     }
 
     /// Whom a token proves to one of `audiences`, and which of them it is meant for. No audiences: the API itself.
-    pub(crate) async fn check(&self, app: &Arc<App>, token: &str, audiences: &[String]) -> Option<(User, Vec<String>)> {
+    pub(crate) async fn check(
+        &self,
+        app: &Arc<App>,
+        token: &str,
+        audiences: &[String],
+    ) -> Result<Option<(User, Vec<String>)>, StorageError> {
         let is_for_api = audiences.is_empty() || audiences.iter().any(|one| self.own_audiences().contains(one));
         let wanted = if audiences.is_empty() { self.own_audiences() } else { audiences };
         if let Some(issuer) = &self.issuer
-            && let Some(found) = issuer.check(&app.storage, token, wanted).await
+            && let Some(found) = issuer.check(&app.storage, token, wanted).await?
         {
-            return Some(found);
+            return Ok(Some(found));
         }
-        if is_for_api && let Some(user) = self.own(app, token).await {
-            return Some((user, self.own_audiences().to_vec()));
+        if is_for_api && let Some(user) = self.own(app, token).await? {
+            return Ok(Some((user, self.own_audiences().to_vec())));
         }
-        self.remote.as_ref()?.user(token, wanted, self.own_audiences()).await
+        let Some(remote) = &self.remote else { return Ok(None) };
+        Ok(remote.user(token, wanted, self.own_audiences()).await)
     }
 
     /// Users of tokens that speak of no audiences of ours.
-    async fn own(&self, app: &Arc<App>, token: &str) -> Option<User> {
+    async fn own(&self, app: &Arc<App>, token: &str) -> Result<Option<User>, StorageError> {
         if let Some(user) = self.fixed.user(token) {
-            return Some(user);
+            return Ok(Some(user));
         }
         if self.takes_bootstrap
             && let Some((id, secret)) = bootstrap_token::parse(token)
         {
             return bootstrapping(&app.storage, id, secret).await;
         }
-        if let Some(user) = Box::pin(legacy_tokens::user(app, token)).await {
-            return Some(user);
+        if let Some(user) = Box::pin(legacy_tokens::user(app, token)).await? {
+            return Ok(Some(user));
         }
-        let provider = self.provider.as_ref().filter(|provider| provider.made(token))?;
-        match provider.user(token).await {
-            Ok(user) => Some(user),
-            Err(why) => {
-                tracing::debug!(why, "a token of the OpenID provider proves nobody");
-                None
-            }
-        }
+        let Some(provider) = self.provider.as_ref().filter(|provider| provider.made(token)) else { return Ok(None) };
+        let user = provider.user(token).await;
+        Ok(user.inspect_err(|why| tracing::debug!(why, "a token of the OpenID provider proves nobody")).ok())
     }
 }
 
-async fn bootstrapping(storage: &Storage, id: &str, secret: &str) -> Option<User> {
-    let secrets = resources::find("", "v1", "secrets")?;
-    let key = storage_form::key(secrets, bootstrap_token::NAMESPACE, &bootstrap_token::secret_name(id));
-    let kept = read::decode(secrets, &storage.get(&key).await.ok()??).ok()?;
-    match bootstrap_token::user(id, secret, &kept, unix_now()) {
-        Ok(user) => Some(user),
-        Err(why) => {
-            tracing::debug!(id, why, "a bootstrap token proves nobody");
-            None
-        }
-    }
+async fn bootstrapping(storage: &Storage, id: &str, secret: &str) -> Result<Option<User>, StorageError> {
+    let kept = look_up(storage, "secrets", bootstrap_token::NAMESPACE, &bootstrap_token::secret_name(id)).await?;
+    let Some(kept) = kept else { return Ok(None) };
+    let user = bootstrap_token::user(id, secret, &kept, unix_now());
+    Ok(user.inspect_err(|why| tracing::debug!(id, why, "a bootstrap token proves nobody")).ok())
+}
+
+/// An object of the core group that a token rests on.
+pub(crate) async fn look_up(
+    storage: &Storage,
+    resource: &str,
+    namespace: &str,
+    name: &str,
+) -> Result<Option<Value>, StorageError> {
+    let Some(resource) = resources::find("", "v1", resource) else { return Ok(None) };
+    let found = storage.get(&storage_form::key(resource, namespace, name)).await?;
+    let found = found.map(|found| read::decode(resource, &found)).transpose();
+    found.map_err(|status| StorageError::Other(status.to_string()))
 }

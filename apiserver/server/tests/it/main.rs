@@ -21,6 +21,7 @@ mod impersonation;
 mod judges;
 mod kms;
 mod kubectl;
+mod outages;
 mod outside;
 mod programs;
 mod quotas;

@@ -1,4 +1,4 @@
-//! A relay between an apiserver and its store that loses an answer.
+//! A relay between an apiserver and its store that loses an answer, or the store.
 
 use std::io::{Read as _, Write as _};
 use std::net::{Ipv4Addr, Shutdown, SocketAddr, TcpListener, TcpStream};
@@ -18,6 +18,7 @@ enum Mood {
 #[derive(Debug)]
 struct State {
     mood: Mood,
+    store: SocketAddr,
     /// Who is connected: ends of clients and of the store.
     connected: Vec<TcpStream>,
 }
@@ -32,16 +33,15 @@ pub(crate) struct Relay {
 impl Relay {
     /// Starts a relay to an URL such as `http://127.0.0.1:2379`.
     pub(crate) fn start(store: &str) -> Self {
-        let store: SocketAddr = store.trim_start_matches("http://").parse().expect("an address");
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).expect("a free port");
         let url = format!("http://{}", listener.local_addr().expect("bound"));
-        let state = State { mood: Mood::Open, connected: Vec::new() };
+        let state = State { mood: Mood::Open, store: address(store), connected: Vec::new() };
         let relay = Self { url, state: Arc::new(Mutex::new(state)) };
         let accepting = relay.clone();
         std::thread::spawn(move || {
             for client in listener.incoming().map_while(Result::ok) {
                 // Whoever isn't let in finds the connection closed.
-                let _ = accepting.connect(client, store);
+                let _ = accepting.connect(client);
             }
         });
         relay
@@ -58,20 +58,29 @@ impl Relay {
 
     /// Whoever waits for a lost answer is cut off; whoever comes from now on is let in.
     pub(crate) fn open(&self) {
+        self.cut(Mood::Open);
+    }
+
+    /// Everybody is cut off, and nobody is let in.
+    pub(crate) fn close(&self) {
+        self.cut(Mood::Lose);
+    }
+
+    fn cut(&self, mood: Mood) {
         let mut state = self.state();
-        state.mood = Mood::Open;
+        state.mood = mood;
         for stream in state.connected.drain(..) {
             // It may have gone by itself.
             let _ = stream.shutdown(Shutdown::Both);
         }
     }
 
-    fn connect(&self, client: TcpStream, store: SocketAddr) -> std::io::Result<()> {
+    fn connect(&self, client: TcpStream) -> std::io::Result<()> {
         let mut state = self.state();
         if state.mood == Mood::Lose {
             return Ok(());
         }
-        let server = TcpStream::connect(store)?;
+        let server = TcpStream::connect(state.store)?;
         state.connected.extend([client.try_clone()?, server.try_clone()?]);
         let (to_client, from_server) = (client.try_clone()?, server.try_clone()?);
         let (asking, answering) = (self.clone(), self.clone());
@@ -88,6 +97,10 @@ impl Relay {
         }
         true
     }
+}
+
+fn address(url: &str) -> SocketAddr {
+    url.trim_start_matches("http://").parse().expect("an address")
 }
 
 /// Copies what `passes` until one side ends; the rest is lost.
