@@ -368,6 +368,9 @@ impl Hub {
         while let Some(response) = stream.message().await? {
             check(&response)?;
             let revision = response.header().map_or(0, |h| h.revision());
+            if response.created() && revision < self.progress() {
+                self.check_past(storage).await?;
+            }
             learn(response.events(), &storage.vault).await?;
             let changes = changes(response.events(), &storage.vault)?;
             // The header of a batch may be ahead of its events while the stream
@@ -388,13 +391,31 @@ impl Hub {
         Ok(())
     }
 
-    /// The hub's place was compacted away: every subscriber must start anew (H2).
+    /// A member knows less than the hub. Either it lags, or the store was restored from a backup: then a watch on it would say
+    /// nothing until it had come as far again, and roles that it never had would hold.
+    async fn check_past(&self, storage: &Storage) -> Result<(), StorageError> {
+        let (known, now) = (self.progress(), storage.revision().await?);
+        if now >= known {
+            return Ok(());
+        }
+        let advice = "restore with --bump-revision and --mark-compacted, or restart all that use the API";
+        tracing::error!(
+            known,
+            now,
+            "the store has gone back in time; this server begins anew, others may not: {advice}"
+        );
+        Err(StorageError::Compacted)
+    }
+
+    /// The hub's place is gone: every subscriber must start anew (H2).
     async fn restart(&self, storage: &Storage) {
         if let Ok(revision) = storage.revision().await {
             storage.recent.clear(revision);
             self.cache.write().clear(revision);
-            self.topics.lock().clear();
+            // In this order: who is told comes again at once, and his topic begins where the hub stands.
+            let mut topics = self.topics.lock();
             self.progress.send_replace(revision);
+            topics.clear();
         }
     }
 }

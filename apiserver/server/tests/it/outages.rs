@@ -1,9 +1,37 @@
 //! A store that is away, has gone back in time, or holds what can't be read.
 
+use std::io::{BufRead as _, BufReader, Write as _};
+
 use serde_json::json;
 
 use crate::access::{Caller, robot_on};
-use crate::cluster::Cluster;
+use crate::cluster::{Cluster, Connection};
+use crate::wire::{MAPS, post};
+
+/// A watch of alice's that has begun.
+pub(crate) struct Watch(BufReader<Connection>);
+
+impl Watch {
+    pub(crate) fn open(cluster: &Cluster, path: &str) -> Self {
+        let mut connection = cluster.connect();
+        write!(connection, "GET {path} HTTP/1.1\r\nHost: a\r\nAuthorization: Bearer s3cret\r\n\r\n").expect("sent");
+        let mut watch = Self(BufReader::new(connection));
+        assert_eq!(watch.line("HTTP/").trim(), "HTTP/1.1 200 OK");
+        watch
+    }
+
+    fn line(&mut self, begin: &str) -> String {
+        let mut lines = (&mut self.0).lines().map(|line| line.expect("more, in time"));
+        lines.find(|line| line.starts_with(begin)).expect("no end before it")
+    }
+
+    /// Of the next event: its object's name, or the code of its error.
+    pub(crate) fn next(&mut self) -> String {
+        let event: serde_json::Value = serde_json::from_str(&self.line("{")).expect("an event");
+        let object = &event["object"];
+        object["metadata"]["name"].as_str().map_or_else(|| object["code"].to_string(), str::to_owned)
+    }
+}
 
 #[test]
 fn without_a_store_a_token_is_not_called_bad() {
@@ -19,4 +47,18 @@ fn without_a_store_a_token_is_not_called_bad() {
     assert_eq!(Caller::with_token(&cluster, "made.up.token").get("/api").0, 401);
     relay.open();
     robot.until("/api", 200);
+}
+
+#[test]
+fn a_store_that_has_gone_back_is_followed_from_where_it_is() {
+    let ((cluster, relay), backup) = (Cluster::behind_a_relay(), Cluster::start());
+    for _ in 0..50 {
+        post(&cluster, MAPS, &json!({"metadata": {"generateName": "lost-"}}));
+    }
+    cluster.trust_alice();
+    let mut watch = Watch::open(&cluster, "/api/v1/secrets?watch=true");
+    relay.lead_to(&backup.store);
+    assert_eq!(watch.next(), "410");
+    Caller::with_token(&cluster, "s3cret").until("/api/v1/nodes", 403);
+    cluster.trust_alice();
 }

@@ -66,6 +66,12 @@ impl Relay {
         self.cut(Mood::Lose);
     }
 
+    /// Everybody is cut off, and finds another store when he comes again.
+    pub(crate) fn lead_to(&self, store: &str) {
+        self.state().store = address(store);
+        self.open();
+    }
+
     fn cut(&self, mood: Mood) {
         let mut state = self.state();
         state.mood = mood;
