@@ -7,7 +7,8 @@
 //!
 //! Invariants
 //!   H1  A subscriber sees each event of its topic after its start exactly once, in revision order.
-//!   H2  A subscriber that falls behind the tail is told ([`Next::Lagged`]), never skipped ahead.
+//!   H2  A subscriber that falls behind the tail is told ([`Next::Lagged`]), never skipped ahead; so is one of whose topic a
+//!       change can't be decrypted ([`Next::Closed`]). Other topics go on.
 //!   H3  `progress` is never ahead of what topics were given.
 //!   H4  However many subscribers don't read, a topic keeps [`BACKLOG_BYTES_MAX`] at most.
 
@@ -103,6 +104,7 @@ pub(crate) async fn learn(events: &[etcd_client::Event], vault: &Vault) -> Resul
 /// # Errors
 /// [`StorageError::Compacted`] if one doesn't say what was before it: compaction took that, and who watches couldn't be
 /// told right, of a deletion not at all. Source: kube-apiserver `etcd3/watcher.go`, which ends such a watch as well.
+/// [`StorageError::Other`] if one can't be decrypted.
 pub(crate) fn changes(events: &[etcd_client::Event], vault: &Vault) -> Result<Vec<Change>, StorageError> {
     events.iter().filter_map(|event| change(event, vault).transpose()).collect()
 }
@@ -117,17 +119,29 @@ fn change(event: &etcd_client::Event, vault: &Vault) -> Result<Option<Change>, S
         let opened = vault.open(kv.key(), Bytes::copy_from_slice(kv.value()), kv.mod_revision());
         opened.map(|stored| State::new(stored.value))
     };
-    let now = (event.event_type() == EventType::Put).then(|| state(kv)).transpose();
-    let (now, before) = match (now, event.prev_kv().map(state).transpose()) {
-        (Ok(now), Ok(before)) => (now, before),
-        // Whoever reads it is told; the other objects' watchers must not wait for it.
-        (Err(error), _) | (_, Err(error)) => {
-            tracing::error!(%error, "a change is shown to nobody");
-            return Ok(None);
-        }
-    };
+    let now = (event.event_type() == EventType::Put).then(|| state(kv)).transpose()?;
+    let before = event.prev_kv().map(state).transpose()?;
     let key = String::from_utf8_lossy(kv.key()).into_owned();
     Ok(Some(Change { key, revision: kv.mod_revision(), now, before, ..Change::default() }))
+}
+
+/// The changes that can be read, and the keys of the others. A key management service that is away stops no other resource.
+async fn readable(events: &[etcd_client::Event], vault: &Vault) -> Result<(Vec<Change>, Vec<String>), StorageError> {
+    if let Err(error) = learn(events, vault).await {
+        tracing::warn!(%error, "asking for the keys of changes");
+    }
+    let (mut changes, mut unread) = (Vec::with_capacity(events.len()), Vec::new());
+    for event in events {
+        match change(event, vault) {
+            Ok(change) => changes.extend(change),
+            Err(StorageError::Compacted) => return Err(StorageError::Compacted),
+            Err(error) => {
+                tracing::error!(%error, "a change can't be shown; the watches of its resource end");
+                unread.extend(event.kv().map(|kv| String::from_utf8_lossy(kv.key()).into_owned()));
+            }
+        }
+    }
+    Ok((changes, unread))
 }
 
 /// A change in a topic's tail.
@@ -218,7 +232,7 @@ pub(crate) enum Next {
     Change(Arc<Change>),
     /// The subscriber was too slow; it must list and watch anew.
     Lagged,
-    /// The hub was stopped.
+    /// The topic has a gap, and begins anew.
     Closed,
 }
 
@@ -323,8 +337,12 @@ impl Hub {
         topic.subscribe(after).map_or(Start::History, Start::Live)
     }
 
-    fn publish(&self, changes: Vec<Change>, revision: i64) {
-        let topics = self.topics.lock();
+    /// Hands on all that happened up to a revision; topics with an `unread` key begin anew behind it.
+    fn publish(&self, changes: Vec<Change>, unread: &[String], revision: i64) {
+        let mut topics = self.topics.lock();
+        for topic in unread.iter().filter_map(|key| topic_of(key)) {
+            topics.remove(topic);
+        }
         let mut touched: Vec<&Topic> = Vec::new();
         for change in changes {
             if let Some(topic) = topic_of(&change.key).and_then(|t| topics.get(t)) {
@@ -371,14 +389,13 @@ impl Hub {
             if response.created() && revision < self.progress() {
                 self.check_past(storage).await?;
             }
-            learn(response.events(), &storage.vault).await?;
-            let changes = changes(response.events(), &storage.vault)?;
+            let (changes, unread) = readable(response.events(), &storage.vault).await?;
             // The header of a batch may be ahead of its events while the stream
             // catches up: only events, or a response without any, move progress.
             let last = response.events().last().and_then(etcd_client::Event::kv);
             let reached = last.map_or(if response.created() { 0 } else { revision }, |kv| kv.mod_revision());
             let states = changes.iter().map(|c| (c.key.as_str(), c.revision, c.now.as_ref().map(|now| &now.bytes)));
-            if changes.len() == response.events().len() {
+            if unread.is_empty() {
                 storage.recent.take(states.clone(), reached);
                 self.cache.write().take(states, reached);
             } else {
@@ -386,7 +403,7 @@ impl Hub {
                 storage.recent.clear(reached);
                 self.cache.write().clear(reached);
             }
-            self.publish(changes, reached);
+            self.publish(changes, &unread, reached);
         }
         Ok(())
     }

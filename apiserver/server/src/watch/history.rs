@@ -111,7 +111,7 @@ async fn read(
         let place = u32::try_from(bytes).ok().and_then(|bytes| room.clone().try_acquire_many_owned(bytes).ok());
         let held = account.hold(bytes);
         let is_full = place.is_none() || account.check().is_err();
-        let is_last = matches!(steps.back(), Some(Step::End | Step::Expired));
+        let is_last = matches!(steps.back(), Some(Step::End | Step::Expired | Step::Failed(_)));
         if answers.send(Answer { steps, _counted: (held, place) }).is_err() || is_last || is_full {
             return Ok(());
         }
@@ -124,14 +124,11 @@ async fn steps(response: &WatchResponse, vault: &Vault) -> VecDeque<Step> {
         Err(_) => return [Step::End].into(),
         Ok(()) => {}
     }
-    if hub::learn(response.events(), vault).await.is_err() {
-        return [Step::End].into();
+    let read = hub::learn(response.events(), vault).await.and_then(|()| hub::changes(response.events(), vault));
+    match read {
+        Err(StorageError::Compacted) => [Step::Expired].into(),
+        Err(error) => [Step::Failed(storage_status(error))].into(),
+        Ok(changes) if changes.is_empty() => [Step::Progress(response.header().map_or(0, |it| it.revision()))].into(),
+        Ok(changes) => changes.into_iter().map(Arc::new).map(Step::Change).collect(),
     }
-    let Ok(changes) = hub::changes(response.events(), vault) else { return [Step::Expired].into() };
-    if !changes.is_empty() {
-        return changes.into_iter().map(Arc::new).map(Step::Change).collect();
-    }
-    // Beside events, be they unreadable, the header says how far the store is, not the watch.
-    let last = response.events().last().and_then(|event| Some(event.kv()?.mod_revision()));
-    [Step::Progress(last.or(response.header().map(|header| header.revision())).unwrap_or(0))].into()
 }

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use apiserver_server::StoreConfig;
@@ -15,8 +15,9 @@ use prost::Message as _;
 use serde_json::json;
 
 use crate::cluster::Cluster;
+use crate::outages::Watch;
 use crate::settings::stored;
-use crate::wire::{call, post};
+use crate::wire::{MAPS, call, post};
 
 const SECRETS: &str = "/api/v1/namespaces/default/secrets";
 
@@ -53,9 +54,13 @@ struct Plugin {
     opened: AtomicUsize,
     /// The number of its key.
     key: AtomicUsize,
+    is_away: AtomicBool,
 }
 
 async fn serve(request: Request<Incoming>, plugin: Arc<Plugin>) -> Result<Response<Body>, hyper::Error> {
+    if plugin.is_away.load(Ordering::Relaxed) {
+        return Ok(Response::builder().status(503).body(Body::default()).expect("an answer"));
+    }
     let method = request.uri().path().to_owned();
     plugin.opened.fetch_add(usize::from(method.ends_with("Decrypt")), Ordering::Relaxed);
     let body = request.into_body().collect().await?.to_bytes();
@@ -97,11 +102,42 @@ fn configuration(socket: &Path) -> String {
         .to_string()
 }
 
+/// Another server over the same store.
+fn beside(first: &Cluster, file: &str) -> Cluster {
+    Cluster::told(&[("encryption", file)], |config, place| {
+        config.encryption = Some(place("encryption"));
+        config.store = StoreConfig::Remote { endpoints: vec![first.store.clone()], tls: None };
+    })
+}
+
+#[test]
+fn a_secret_that_cannot_be_read_is_not_left_out_and_stops_nothing_else() {
+    let dir = tempfile::tempdir().expect("a folder");
+    let socket = dir.path().join("kms.sock");
+    let (plugin, file) = (plugin(&socket), configuration(&socket));
+    let first = Cluster::told(&[("encryption", &file)], |config, place| config.encryption = Some(place("encryption")));
+    let second = beside(&first, &file);
+    first.trust_alice();
+    let [mut secrets, mut maps] = [SECRETS, MAPS].map(|path| Watch::open(&first, &format!("{path}?watch=true")));
+
+    plugin.is_away.store(true, Ordering::Relaxed);
+    for path in [SECRETS, MAPS] {
+        assert_eq!(post(&second, path, &json!({"metadata": {"name": "a"}})).0, StatusCode::CREATED);
+    }
+    assert_eq!(maps.next(), "a");
+    // The second if a write came between its list and its place in the hub, so that it watches the store itself.
+    assert!(["410", "503"].contains(&secrets.next().as_str()));
+    let from_before = || Watch::open(&first, &format!("{SECRETS}?watch=true&resourceVersion=1")).next();
+    assert_eq!(from_before(), "503");
+    plugin.is_away.store(false, Ordering::Relaxed);
+    assert_eq!(from_before(), "a");
+}
+
 #[test]
 fn a_service_is_asked_for_a_seed_and_not_for_each_secret() {
     let dir = tempfile::tempdir().expect("a folder");
     let socket = dir.path().join("kms.sock");
-    let Plugin { opened, key } = &*plugin(&socket);
+    let Plugin { opened, key, .. } = &*plugin(&socket);
     let file = configuration(&socket);
     let first = Cluster::told(&[("encryption", &file)], |config, place| config.encryption = Some(place("encryption")));
     for name in ["a", "b", "c"] {
@@ -113,10 +149,7 @@ fn a_service_is_asked_for_a_seed_and_not_for_each_secret() {
     assert_eq!(opened.load(Ordering::Relaxed), 0, "it knows its own seed");
 
     // Another server over the same store has to ask, once.
-    let second = Cluster::told(&[("encryption", &file)], |config, place| {
-        config.encryption = Some(place("encryption"));
-        config.store = StoreConfig::Remote { endpoints: vec![first.store.clone()], tls: None };
-    });
+    let second = beside(&first, &file);
     let (_, list) = call(&second, Method::GET, SECRETS, &[], b"");
     let read = list["items"].as_array().into_iter().flatten().filter(|one| one["data"]["password"] == "aHVudGVyMg==");
     assert_eq!(read.count(), 3, "{list}");
