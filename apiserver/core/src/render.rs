@@ -88,7 +88,7 @@ pub fn straight(resource: &Resource, form: Form, bytes: &[u8], revision: i64) ->
         return None;
     }
     let mut served = BytesMut::new();
-    stored::write_served(bytes, revision, &mut served);
+    stored::write_served(bytes, revision, &mut served).ok()?;
     if form.encoding == Encoding::Json {
         return Some(served.freeze());
     }

@@ -85,7 +85,7 @@ pub fn encode(object: &Value, api_version: &str, kind: &str, managed_fields: Opt
 /// # Errors
 /// If the bytes are not a JSON object: the store was written by something else.
 pub fn decode(stored: &[u8], revision: i64) -> Result<Value, serde_json::Error> {
-    let mut object: Value = serde_json::from_slice(stored)?;
+    let mut object = Value::Object(serde_json::from_slice(stored)?);
     meta::set(&mut object, "resourceVersion", revision.to_string());
     Ok(object)
 }
@@ -123,13 +123,24 @@ fn metadata_start(stored: &[u8]) -> Option<usize> {
 }
 
 /// Appends the object as it is served: stored bytes with the resourceVersion spliced in.
-pub fn write_served(stored: &[u8], revision: i64, out: &mut BytesMut) {
+///
+/// # Errors
+/// As [`decode`], for bytes that don't begin as an object does.
+pub fn write_served(stored: &[u8], revision: i64, out: &mut BytesMut) -> Result<(), serde_json::Error> {
     out.reserve(stored.len() + 48);
-    write_item(stored, revision, true, out);
+    write_item(stored, revision, true, out)
 }
 
 /// The same as an item of a list, where built-in kinds don't say their kind and version.
-pub fn write_item(stored: &[u8], revision: i64, is_typed: bool, out: &mut impl bytes::BufMut) {
+///
+/// # Errors
+/// As [`write_served`].
+pub fn write_item(
+    stored: &[u8],
+    revision: i64,
+    is_typed: bool,
+    out: &mut impl BufMut,
+) -> Result<(), serde_json::Error> {
     match metadata_start(stored) {
         Some(at) => {
             // Who wrote it in another order may have put more than kind and version first.
@@ -142,11 +153,9 @@ pub fn write_item(stored: &[u8], revision: i64, is_typed: bool, out: &mut impl b
             out.put_slice(&stored[at..]);
         }
         // Not ours by form, yet JSON: take the long way.
-        None => match decode(stored, revision) {
-            Ok(object) => out.put_slice(object.to_string().as_bytes()),
-            Err(_) => out.put_slice(b"null"),
-        },
+        None => out.put_slice(decode(stored, revision)?.to_string().as_bytes()),
     }
+    Ok(())
 }
 
 /// Stored bytes without `managedFields`, of which informers have no use and which cost them as much as a third of an object.
@@ -223,7 +232,7 @@ mod tests {
         let stored = encode(&object, "v1", "Pod", None);
         assert!(stored.starts_with(br#"{"kind":"Pod","apiVersion":"v1","metadata":{"name":"p","labels""#));
         let mut out = BytesMut::new();
-        write_served(&stored, 42, &mut out);
+        write_served(&stored, 42, &mut out).expect("an object");
         let spliced: Value = serde_json::from_slice(&out).expect("valid JSON");
         assert_eq!(spliced, decode(&stored, 42).expect("valid JSON"));
         assert_eq!(meta::resource_version(&spliced), "42");

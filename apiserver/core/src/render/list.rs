@@ -37,16 +37,19 @@ impl List {
     /// # Errors
     /// 500 if the bytes are no such object.
     pub fn push_stored(&mut self, bytes: &[u8], revision: i64) -> Result<(), Status> {
+        let name = self.resource.name;
+        let damaged =
+            |why| Status::internal(format!("one of the stored {name}, of revision {revision}, is no object: {why}"));
         if self.view.is_plain() {
             self.separate();
-            stored::write_item(bytes, revision, self.resource.custom.is_some(), &mut self.items);
-            return Ok(());
+            return stored::write_item(bytes, revision, self.resource.custom.is_some(), &mut self.items)
+                .map_err(damaged);
         }
         if self.view.form.encoding != Encoding::Protobuf {
-            return self.push(stored::decode(bytes, revision).map_err(Status::internal)?);
+            return self.push(stored::decode(bytes, revision).map_err(damaged)?);
         }
         let (mut served, mut message) = (BytesMut::new(), Vec::with_capacity(bytes.len()));
-        stored::write_served(bytes, revision, &mut served);
+        stored::write_served(bytes, revision, &mut served).map_err(damaged)?;
         protobuf::transcode(self.item_type()?, &served, &mut message).map_err(Status::internal)?;
         protobuf::list_item(&message, &mut self.items);
         Ok(())

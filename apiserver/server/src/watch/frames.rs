@@ -49,7 +49,7 @@ pub(super) fn straight(
     match (view.form.encoding, view.form.shape) {
         (Encoding::Json, Shape::PartialMetadata(version)) => metadata_frame(kind, bytes, revision, version),
         _ if !read::is_native(resource) => None,
-        (Encoding::Json, Shape::Object) => Some(spliced(kind, bytes, revision)),
+        (Encoding::Json, Shape::Object) => spliced(kind, bytes, revision),
         _ => Some(api::protobuf::watch_frame(kind, &render::straight(resource, view.form, bytes, revision)?).into()),
     }
 }
@@ -63,11 +63,11 @@ fn begin_frame(kind: &str, size: usize) -> BytesMut {
 }
 
 /// The JSON frame of a change, spliced from stored bytes.
-fn spliced(kind: &str, bytes: &[u8], revision: i64) -> Bytes {
+fn spliced(kind: &str, bytes: &[u8], revision: i64) -> Option<Bytes> {
     let mut out = begin_frame(kind, bytes.len());
-    stored::write_served(bytes, revision, &mut out);
+    stored::write_served(bytes, revision, &mut out).ok()?;
     out.put_slice(b"}\n");
-    out.freeze()
+    Some(out.freeze())
 }
 
 /// The same with the object's metadata alone; the garbage collector watches everything so.

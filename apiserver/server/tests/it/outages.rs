@@ -62,3 +62,19 @@ fn a_store_that_has_gone_back_is_followed_from_where_it_is() {
     Caller::with_token(&cluster, "s3cret").until("/api/v1/nodes", 403);
     cluster.trust_alice();
 }
+
+#[test]
+fn what_is_no_object_is_an_error_and_not_null() {
+    let cluster = Cluster::start();
+    cluster.trust_alice();
+    let mut watch = Watch::open(&cluster, &format!("{MAPS}?watch=true"));
+    for damaged in ["garbage", "[]"] {
+        cluster.runtime.block_on(async {
+            let mut store = etcd_client::Client::connect([&cluster.store], None).await.expect("etcd");
+            store.put("/registry/core/configmaps/default/bad", damaged, None).await.expect("stored");
+        });
+        let read = |path: &str| Caller::with_token(&cluster, "s3cret").get(&format!("{MAPS}{path}")).0;
+        assert_eq!(["/bad", "", "?limit=5"].map(read), [500; 3], "{damaged}");
+    }
+    assert_eq!(watch.next(), "500");
+}
