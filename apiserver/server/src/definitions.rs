@@ -3,6 +3,7 @@
 //! Invariants
 //!   D1  A definition that is being deleted goes only after its last object; until then it takes no new ones.
 //!   D2  Names are accepted by a write of their own: its author may watch for that from the version that he was answered.
+//!   D3  One server gives no name to two definitions, however many are made at once.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -38,6 +39,8 @@ pub(crate) struct Definitions {
     ending: Vec<String>,
     /// The `acceptedNames` of each, and whether those are all that it wants.
     names: BTreeMap<String, (Value, bool)>,
+    /// The `acceptedNames` that were given here and aren't yet seen to be stored (D3).
+    given: BTreeMap<String, Value>,
     /// The generation of each, and what is cancelled when that is over.
     generations: BTreeMap<String, (Value, CancellationToken, DropGuard)>,
 }
@@ -56,6 +59,7 @@ impl Definitions {
         let Some(definition) = definition else {
             self.served.remove(name);
             self.names.remove(name);
+            self.given.remove(name);
             self.generations.remove(name);
             return;
         };
@@ -63,10 +67,26 @@ impl Definitions {
         let accepted = &definition["status"]["acceptedNames"];
         let has_all = *accepted == definition["spec"]["names"] && meta::has_condition(definition, "Established");
         self.names.insert(name.to_owned(), (accepted.clone(), has_all));
+        if self.given.get(name) == Some(accepted) {
+            self.given.remove(name);
+        }
         let (generation, over) = (&definition["metadata"]["generation"], CancellationToken::new());
         // Watchers of one that is being deleted see its objects go.
         if self.generations.get(name).is_none_or(|(known, ..)| known != generation && !meta::is_deleting(definition)) {
             self.generations.insert(name.to_owned(), (generation.clone(), over.clone(), over.drop_guard()));
+        }
+    }
+
+    /// Gives a definition those of its names that no other of its group has, or is about to have.
+    fn give_names(&mut self, own: &str, definition: &mut Value) {
+        let is_beside = |name: &str| name != own && name.split('.').skip(1).eq(own.split('.').skip(1));
+        let stored = self.names.iter().map(|(name, (names, _))| (name, names));
+        let others = stored.chain(&self.given).filter(|(name, _)| is_beside(name)).map(|(_, names)| names);
+        let before = definition["status"]["acceptedNames"].clone();
+        custom::accept_names(definition, others, &moment().now);
+        let accepted = &definition["status"]["acceptedNames"];
+        if *accepted != before || self.given.contains_key(own) {
+            self.given.insert(own.to_owned(), accepted.clone());
         }
     }
 
@@ -140,16 +160,16 @@ pub(crate) async fn find(app: &App, group: &str, version: &str, plural: &str) ->
 /// Gives a definition those of its names that are free (D2). Its author is answered afterwards, and so can use it at once.
 pub(crate) async fn establish(app: &Arc<App>, own: &str) {
     let Some(target) = definition(own) else { return };
-    let is_beside = |name: &str| name != own && name.split('.').skip(1).eq(own.split('.').skip(1));
     let accept = |old: &Value| {
-        let (known, mut new) = (app.definitions.read(), old.clone());
-        let others = known.names.iter().filter(|(name, _)| is_beside(name)).map(|(_, (names, _))| names);
-        custom::accept_names(&mut new, others, &moment().now);
+        let mut new = old.clone();
+        app.definitions.write().give_names(own, &mut new);
         Ok(new)
     };
-    match write::overwrite(app, &target, write::Terms::default(), accept).await {
-        Err(error) if error.code() != 404 => tracing::warn!(%error, name = own, "giving a definition its names"),
-        _ => {}
+    if let Err(error) = write::overwrite(app, &target, write::Terms::default(), accept).await {
+        app.definitions.write().given.remove(own);
+        if error.code() != 404 {
+            tracing::warn!(%error, name = own, "giving a definition its names");
+        }
     }
 }
 

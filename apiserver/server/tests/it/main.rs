@@ -25,6 +25,7 @@ mod outages;
 mod outside;
 mod programs;
 mod quotas;
+mod races;
 mod relay;
 mod running;
 mod scheduling;

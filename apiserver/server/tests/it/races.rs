@@ -1,0 +1,47 @@
+//! Many clients want the same at once.
+
+use http::{Method, StatusCode};
+use serde_json::json;
+
+use crate::cluster::Cluster;
+use crate::judges::until;
+use crate::wire::{call, post};
+
+/// What eight got who began together.
+fn at_once<T: Send>(each: impl Fn(usize) -> T + Sync) -> Vec<T> {
+    let (start, each) = (&std::sync::Barrier::new(8), &each);
+    std::thread::scope(|scope| {
+        let begin = |number| {
+            scope.spawn(move || {
+                start.wait();
+                each(number)
+            })
+        };
+        let all: Vec<_> = (0..8).map(begin).collect();
+        all.into_iter().map(|one| one.join().expect("no panic")).collect()
+    })
+}
+
+#[test]
+fn of_definitions_that_want_one_kind_one_has_it_at_a_time() {
+    const DEFINITIONS: &str = "/apis/apiextensions.k8s.io/v1/customresourcedefinitions";
+    let cluster = Cluster::start();
+    at_once(|number| {
+        let schema = json!({"openAPIV3Schema": {"type": "object"}});
+        let versions = json!([{"name": "v1", "served": true, "storage": true, "schema": schema}]);
+        let names = json!({"plural": format!("boats{number}"), "kind": "Boat"});
+        let spec = json!({"group": "sea.example", "scope": "Cluster", "names": names, "versions": versions});
+        let definition = json!({"metadata": {"name": format!("boats{number}.sea.example")}, "spec": spec});
+        assert_eq!(post(&cluster, DEFINITIONS, &definition).0, StatusCode::CREATED);
+    });
+    let holders = || -> Vec<String> {
+        let (_, all) = call(&cluster, Method::GET, DEFINITIONS, &[], b"");
+        let all = all["items"].as_array().into_iter().flatten();
+        let holding = all.filter(|one| one["status"]["acceptedNames"]["kind"] == "Boat");
+        holding.filter_map(|one| one["metadata"]["name"].as_str().map(str::to_owned)).collect()
+    };
+    let first = holders();
+    assert_eq!(first.len(), 1, "{first:?}");
+    call(&cluster, Method::DELETE, &format!("{DEFINITIONS}/{}", first[0]), &[], b"");
+    until("the kind doesn't go to one other", || matches!(&holders()[..], [next] if *next != first[0]));
+}
