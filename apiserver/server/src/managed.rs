@@ -17,12 +17,9 @@ use crate::admission::Admission;
 use crate::app::{App, moment};
 use crate::http::Call;
 use crate::router::Target;
-use crate::write::{Terms, modify_with, part};
+use crate::write::{COMINGS_MAX, Terms, comes_and_goes, modify_with, part};
 use crate::written::Written;
 use crate::{body, create};
-
-/// Times that an object may come and go while it is applied.
-const TRIES: usize = 4;
 
 /// Who writes: the request's `fieldManager` or, if it has none, its client.
 pub(crate) fn manager(call: &Call, target: &Target, operation: Operation) -> Result<Manager, Status> {
@@ -201,7 +198,7 @@ pub(crate) async fn apply(
         return Err(body::untyped(target, "it is no object"));
     }
     let (wanted, others) = divide(target, applied);
-    for _ in 0..TRIES {
+    for _ in 0..COMINGS_MAX {
         match change(app, call, target, writer, &wanted).await {
             Err(status) if status == target.not_found() && target.sub.is_none() => {}
             changed => return Ok((StatusCode::OK, changed?)),
@@ -218,8 +215,7 @@ pub(crate) async fn apply(
             made => return Ok((StatusCode::CREATED, made?)),
         }
     }
-    let why = "it comes and goes while it is applied; try again";
-    Err(Status::conflict(target.resource.group, target.resource.name, target.name(), why))
+    Err(comes_and_goes(target))
 }
 
 /// What of an object is written by way of the target, and its other members: status and the rest each have their own way.

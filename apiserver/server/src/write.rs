@@ -58,6 +58,9 @@ pub(crate) fn part(target: &Target) -> Part {
     }
 }
 
+/// Times that others may make and delete an object under a write that would change or make it.
+pub(crate) const COMINGS_MAX: usize = 64;
+
 /// `PUT` of an object or its status.
 pub(crate) async fn update(app: &Arc<App>, call: &Call, target: &Target) -> Result<Response<Body>, Status> {
     let (resource, view) = (target.resource, view(call, target, "update")?);
@@ -71,18 +74,24 @@ pub(crate) async fn update(app: &Arc<App>, call: &Call, target: &Target) -> Resu
         }
         Ok(received.clone())
     };
-    match modify_for(app, call, target, replace).await {
-        Err(status)
-            if status == target.not_found() && target.sub.is_none() && kinds::is_created_by_update(resource) =>
-        {
-            Box::pin(create::instead(app, call, target, received, None)).await?.answer(
-                resource,
-                view,
-                StatusCode::CREATED,
-            )
+    let may_create = target.sub.is_none() && kinds::is_created_by_update(resource);
+    for _ in 0..COMINGS_MAX {
+        match modify_for(app, call, target, replace).await {
+            Err(status) if may_create && status == target.not_found() => {}
+            updated => return updated?.answer(resource, view, StatusCode::OK),
         }
-        updated => updated?.answer(resource, view, StatusCode::OK),
+        match Box::pin(create::instead(app, call, target, received.clone(), None)).await {
+            Err(status) if status.is_already_exists() => {}
+            made => return made?.answer(resource, view, StatusCode::CREATED),
+        }
     }
+    Err(comes_and_goes(target))
+}
+
+/// The answer after [`COMINGS_MAX`] tries.
+pub(crate) fn comes_and_goes(target: &Target) -> Status {
+    let why = "it comes and goes while it is written; try again";
+    Status::conflict(target.resource.group, target.resource.name, target.name(), why)
 }
 
 /// `PATCH` of an object or its status.

@@ -45,3 +45,16 @@ fn of_definitions_that_want_one_kind_one_has_it_at_a_time() {
     call(&cluster, Method::DELETE, &format!("{DEFINITIONS}/{}", first[0]), &[], b"");
     until("the kind doesn't go to one other", || matches!(&holders()[..], [next] if *next != first[0]));
 }
+
+#[test]
+fn who_loses_the_race_to_make_an_object_by_an_update_updates_it() {
+    let cluster = Cluster::start();
+    for name in ["a", "b", "c", "d"] {
+        let path = format!("/api/v1/namespaces/default/endpoints/{name}");
+        let body = json!({"metadata": {"name": name}}).to_string();
+        let put = |_| call(&cluster, Method::PUT, &path, &[("content-type", "application/json")], body.as_bytes()).0;
+        let mut codes = at_once(put);
+        codes.retain(|code| *code != StatusCode::OK);
+        assert_eq!(codes, [StatusCode::CREATED]);
+    }
+}
