@@ -232,21 +232,37 @@ impl<'a> WriteOptions<'a> {
     }
 }
 
-/// Refuses bounds of a container's log that leave nothing of it.
+/// The query for a container's log as its node is asked: what was understood, and nothing else. Source: `LogLocation`.
 ///
 /// # Errors
 /// 400 or 422.
-pub fn check_log(pod: &str, query: &Query) -> Result<(), Status> {
-    let mut causes = Vec::new();
+pub fn for_log(pod: &str, query: &Query) -> Result<String, Status> {
+    let (mut causes, mut asked) = (Vec::new(), form_urlencoded::Serializer::new(String::new()));
+    let flags = ["follow", "previous", "timestamps"].into_iter().filter(|name| query.flag(name));
+    asked.extend_pairs(flags.map(|name| (name, "true")));
     for (name, least, how) in [
         ("tailLines", 0, "greater than or equal to"),
         ("limitBytes", 1, "greater than"),
         ("sinceSeconds", 1, "greater than"),
     ] {
-        let wrong = query.number(name)?.filter(|number| *number < least);
-        causes.extend(wrong.map(|number| Cause::worded(name, format!("Invalid value: {number}: must be {how} 0"))));
+        let Some(number) = query.number(name)? else { continue };
+        if number < least {
+            causes.push(Cause::worded(name, format!("Invalid value: {number}: must be {how} 0")));
+        }
+        asked.append_pair(name, &number.to_string());
     }
-    if causes.is_empty() { Ok(()) } else { Err(Status::invalid("", "PodLogOptions", pod, causes)) }
+    if let Some(text) = query.filled("sinceTime") {
+        let time: jiff::Timestamp = text.parse().map_err(|why| Status::bad_request(format!("parsing time: {why}")))?;
+        asked.append_pair("sinceTime", &format!("{time:.0}"));
+        if query.filled("sinceSeconds").is_some() {
+            causes.push(Cause::worded("", "Forbidden: at most one of `sinceTime` or `sinceSeconds` may be specified"));
+        }
+    }
+    // `PodLogsQuerySplitStreams` is off.
+    if query.get("stream").is_some() {
+        causes.push(Cause::worded("stream", "Forbidden: may not be specified"));
+    }
+    if causes.is_empty() { Ok(asked.finish()) } else { Err(Status::invalid("", "PodLogOptions", pod, causes)) }
 }
 
 /// What happens to dependents of a deleted object.

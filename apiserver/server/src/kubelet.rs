@@ -1,6 +1,7 @@
 //! Logs, exec, attach and forwarded ports: requests passed on to the agent of the pod's node.
 //!
-//! The apiserver shows its own client certificate.
+//! The apiserver shows its own client certificate. A log is text, whatever its node says of it: a container writes it, and a
+//! browser would run it with the rights of who reads it.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,7 +18,7 @@ use crate::http::{Body, Call, full};
 use crate::outgoing::{self, Destination, REFUSAL_BYTES_MAX};
 use crate::read::{self, storage_status};
 use crate::router::Target;
-use crate::websocket;
+use crate::{tls, websocket};
 
 /// For answers that are read here.
 const ANSWER_MAX: Duration = Duration::from_secs(10);
@@ -61,46 +62,56 @@ struct Place {
     container: Option<String>,
 }
 
-/// `GET …/pods/NAME/log`, and `GET` or `POST …/pods/NAME/{exec,attach,portforward}`, upgraded.
+/// `GET` or `POST …/pods/NAME/{exec,attach,portforward}`, upgraded.
 pub(crate) async fn stream(
     app: &Arc<App>,
     mut call: Call,
     target: &Target,
     what: &str,
 ) -> Result<Response<Body>, Status> {
-    if what == "containerLogs" {
-        options::check_log(target.name(), &call.query)?;
-    }
-    let place = match place(app, &call, target).await? {
-        Some(place) => place,
-        None if what == "containerLogs" => {
-            return Response::builder().status(StatusCode::NO_CONTENT).body(full("")).map_err(Status::internal);
-        }
-        None => return Err(Status::bad_request(format!("pod {} does not have a host assigned", target.name()))),
-    };
+    let unbound = || Status::bad_request(format!("pod {} does not have a host assigned", target.name()));
+    let place = place(app, &call, target).await?.ok_or_else(unbound)?;
     let upgrade = call.header(header::UPGRADE).to_ascii_lowercase();
-    if what != "containerLogs" && !matches!(upgrade.as_str(), "websocket" | "spdy/3.1") {
+    if !matches!(upgrade.as_str(), "websocket" | "spdy/3.1") {
         let asked = if upgrade.is_empty() { "no upgrade" } else { &upgrade };
         return Err(Status::bad_request(format!(
             "{what} is served over WebSocket and SPDY/3.1, and the request asked for {asked}"
         )));
     }
-
-    let query = if what == "containerLogs" { call.raw_query.clone() } else { options::for_kubelet(&call.query) };
-    let path = agent_path(what, target, &place, &query);
+    let path = agent_path(what, target, &place, &options::for_kubelet(&call.query));
     let (to, headers) = (place.agent.destination(app)?, outgoing::passed_on(&call.headers));
+    outgoing::forward(app, &mut call, (&to, &path), headers, |why| place.agent.unreachable(&why)).await
+}
+
+/// `GET …/pods/NAME/log`.
+pub(crate) async fn log(app: &Arc<App>, mut call: Call, target: &Target) -> Result<Response<Body>, Status> {
+    let query = options::for_log(target.name(), &call.query)?;
+    let Some(place) = place(app, &call, target).await? else {
+        return Response::builder().status(StatusCode::NO_CONTENT).body(full("")).map_err(Status::internal);
+    };
+    let (path, mut to) = (agent_path("containerLogs", target, &place, &query), place.agent.destination(app)?);
+    // For who wants to know why a node's certificate has expired. Source: KEP-1295.
+    if call.query.flag("insecureSkipTLSVerifyBackend") {
+        to.tls = to.tls.as_deref().map(tls::believing);
+    }
     // Agents serve logs plainly.
-    let socket = if what == "containerLogs" && upgrade == "websocket" { call.extensions.remove() } else { None };
-    let answer = outgoing::forward(app, &mut call, (&to, &path), headers, |why| place.agent.unreachable(&why)).await?;
+    let socket = call.extensions.remove().filter(|_| call.header(header::UPGRADE).eq_ignore_ascii_case("websocket"));
+    let unreachable = |why| place.agent.unreachable(&why);
+    let answer = outgoing::forward(app, &mut call, (&to, &path), HeaderMap::new(), unreachable).await?;
+    if !answer.status().is_success() {
+        return Err(refusal(answer, target.name()).await);
+    }
     match socket {
-        _ if what == "containerLogs" && !answer.status().is_success() => Err(refusal(answer).await),
         Some(socket) => websocket::log(&call, socket, answer.into_body()),
-        None => Ok(answer),
+        None => {
+            let head = Response::builder().header(header::CONTENT_TYPE, "text/plain");
+            head.body(answer.into_body()).map_err(Status::internal)
+        }
     }
 }
 
 /// Why an agent gives no log. It says that plainly, and clients show only a `Status`. Source: `GenericHttpResponseChecker`.
-async fn refusal(answer: Response<Body>) -> Status {
+async fn refusal(answer: Response<Body>, pod: &str) -> Status {
     let code = answer.status();
     let body = Limited::new(answer.into_body().map_err(std::io::Error::other).boxed_unsync(), REFUSAL_BYTES_MAX);
     let bytes =
@@ -108,7 +119,11 @@ async fn refusal(answer: Response<Body>) -> Status {
     let why = bytes.map_or_else(|| code.to_string(), |bytes| String::from_utf8_lossy(&bytes).trim_end().to_owned());
     match code {
         StatusCode::BAD_REQUEST => Status::bad_request(why),
+        StatusCode::UNAUTHORIZED => Status::unauthorized(format!("the pod's node doesn't know this server: {why}")),
+        StatusCode::FORBIDDEN => Status::forbidden("", "pods/log", pod, &why),
         StatusCode::NOT_FOUND => Status::not_found_generic(why),
+        StatusCode::TOO_MANY_REQUESTS => Status::too_many_requests(why, 1),
+        StatusCode::SERVICE_UNAVAILABLE => Status::service_unavailable(why),
         _ => Status::internal(why),
     }
 }
@@ -147,7 +162,7 @@ pub(crate) fn agent(node: &Value) -> Result<Agent, Status> {
         let addresses = meta::items(node, "/status/addresses");
         addresses.iter().find(|a| meta::text(a, "/type") == ty).map(|a| meta::text(a, "/address").to_owned())
     };
-    let host = address("InternalIP").or_else(|| address("Hostname"));
+    let host = ["InternalIP", "Hostname", "InternalDNS", "ExternalIP", "ExternalDNS"].into_iter().find_map(address);
     let host = host.ok_or_else(|| Status::internal(format!("node {} has no address", meta::name(node))))?;
     let port = node.pointer("/status/daemonEndpoints/kubeletEndpoint/Port").and_then(Value::as_u64);
     let port = port.and_then(|p| u16::try_from(p).ok()).filter(|p| *p != 0).unwrap_or(10250);
@@ -167,24 +182,19 @@ pub(crate) async fn get(app: &App, agent: &Agent, path: &str) -> Result<Bytes, S
 
 /// The container that is meant. Source: `pkg/registry/core/pod/strategy.go` podContainer checks.
 fn container(pod: &Value, asked: Option<&str>) -> Result<String, Status> {
-    let lists = ["/spec/containers", "/spec/initContainers", "/spec/ephemeralContainers"];
-    let names =
-        |pointer: &str| meta::items(pod, pointer).iter().map(|c| meta::text(c, "/name").to_owned()).collect::<Vec<_>>();
-    if let Some(asked) = asked {
-        if lists.iter().any(|l| names(l).iter().any(|n| n == asked)) {
-            return Ok(asked.to_owned());
+    let lists = ["/spec/initContainers", "/spec/containers", "/spec/ephemeralContainers"];
+    let names: Vec<_> =
+        lists.iter().flat_map(|list| meta::items(pod, list)).map(|one| meta::text(one, "/name")).collect();
+    match (asked, meta::items(pod, "/spec/containers")) {
+        (Some(asked), _) if names.contains(&asked) => Ok(asked.to_owned()),
+        (Some(asked), _) => {
+            Err(Status::bad_request(format!("container {asked} is not valid for pod {}", meta::name(pod))))
         }
-        return Err(Status::bad_request(format!("container {asked} is not valid for pod {}", meta::name(pod))));
-    }
-    let default = pod["metadata"]["annotations"]["kubectl.kubernetes.io/default-container"].as_str().unwrap_or("");
-    let main = names(lists[0]);
-    match main.as_slice() {
-        [only] => Ok(only.clone()),
-        many if many.iter().any(|n| n == default) => Ok(default.to_owned()),
-        many => Err(Status::bad_request(format!(
+        (None, [only]) => Ok(meta::text(only, "/name").to_owned()),
+        (None, _) => Err(Status::bad_request(format!(
             "a container name must be specified for pod {}, choose one of: [{}]",
             meta::name(pod),
-            many.join(" ")
+            names.join(" ")
         ))),
     }
 }

@@ -239,7 +239,7 @@ async fn dispatch_sub(
         ("binding", "create") => binding::bind(app, &call, &target).await,
         ("eviction", "create") => eviction::evict(app, &call, &target).await,
         ("finalize", "update") => write::update(app, &call, &target).await,
-        ("log", "get") => kubelet::stream(app, call, &target, "containerLogs").await,
+        ("log", "get") => kubelet::log(app, call, &target).await,
         ("exec", "get" | "create") => kubelet::stream(app, call, &target, "exec").await,
         ("attach", "get" | "create") => kubelet::stream(app, call, &target, "attach").await,
         ("portforward", "get" | "create") => kubelet::stream(app, call, &target, "portForward").await,

@@ -102,6 +102,14 @@ pub(crate) fn client(trust: Trust, own: Option<(&Path, &Path)>) -> Result<Arc<Cl
     }))
 }
 
+/// The same client, who takes any server's certificate. It resumes no sessions: they would be the other's too.
+pub(crate) fn believing(client: &ClientConfig) -> Arc<ClientConfig> {
+    let mut believing = client.clone();
+    believing.dangerous().set_certificate_verifier(Arc::new(Trust::Anyone));
+    believing.resumption = rustls::client::Resumption::disabled();
+    Arc::new(believing)
+}
+
 impl Trust {
     /// The authorities of a file, or, without one, the system's.
     pub(crate) fn of_file(file: Option<&Path>) -> Result<Self, TlsError> {

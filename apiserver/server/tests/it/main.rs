@@ -21,6 +21,7 @@ mod impersonation;
 mod judges;
 mod kms;
 mod kubectl;
+mod logs;
 mod outages;
 mod outside;
 mod programs;
