@@ -8,15 +8,15 @@
 //! Source: apiserver `pkg/storage/value/encrypt/aes`, `EncryptionConfiguration`. Absences: CBC and secretbox, which authenticate
 //! less or need another library; the first version of key management services.
 
+mod configuration;
 mod envelope;
 
-use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD;
+use std::time::Duration;
+
 use bytes::Bytes;
-use ring::aead::{AES_128_GCM, AES_256_GCM, Aad, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
+use ring::aead::{Aad, LessSafeKey, NONCE_LEN, Nonce};
 use serde_json::Value;
 
-use crate::meta;
 use envelope::Envelopes;
 pub use envelope::{Sealed, Seed};
 
@@ -62,48 +62,6 @@ pub struct Opened {
     pub is_stale: bool,
 }
 
-fn key(key: &Value, place: &str) -> Result<(String, LessSafeKey), String> {
-    let name = meta::text(key, "/name");
-    if name.is_empty() || name.contains(':') {
-        return Err(format!("{place}: a key needs a name, without colons"));
-    }
-    let secret = STANDARD.decode(meta::text(key, "/secret"));
-    let secret = secret.map_err(|error| format!("{place}: the secret of key {name:?} is not base64: {error}"))?;
-    let algorithm = match secret.len() {
-        16 => &AES_128_GCM,
-        32 => &AES_256_GCM,
-        length => return Err(format!("{place}: key {name:?} has {length} bytes: 16 or 32 are needed")),
-    };
-    let unbound = UnboundKey::new(algorithm, &secret).map_err(|_| format!("{place}: key {name:?} is of no use"))?;
-    Ok((name.to_owned(), LessSafeKey::new(unbound)))
-}
-
-fn provider(provider: &Value, place: &str) -> Result<Provider, String> {
-    let (kind, settings) =
-        provider.as_object().and_then(|map| map.iter().next()).ok_or_else(|| format!("{place} is empty"))?;
-    match kind.as_str() {
-        "identity" => Ok(Provider::Identity),
-        "aesgcm" => {
-            let keys: Result<Vec<_>, String> =
-                meta::items(settings, "/keys").iter().map(|one| key(one, place)).collect();
-            let keys = keys?;
-            if keys.is_empty() { Err(format!("{place}: aesgcm needs a key")) } else { Ok(Provider::Gcm(keys)) }
-        }
-        "kms" => {
-            let text = |field: &str| meta::text(settings, field);
-            let (name, endpoint) = (text("/name"), text("/endpoint"));
-            if text("/apiVersion") != "v2" {
-                return Err(format!("{place}: of kms only apiVersion v2 is offered"));
-            }
-            if name.is_empty() || name.contains(':') || endpoint.is_empty() {
-                return Err(format!("{place}: kms needs a name, without colons, and an endpoint"));
-            }
-            Ok(Provider::Kms(Box::new(Envelopes::new(name, endpoint))))
-        }
-        other => Err(format!("{place}: {other} isn't offered: use aesgcm or kms")),
-    }
-}
-
 /// The group and plural of a stored object's key, as `EncryptionConfiguration` writes them.
 fn resource_of(key: &str) -> Option<(&str, &str)> {
     let (group, rest) = key.strip_prefix("/registry/")?.split_once('/')?;
@@ -120,23 +78,9 @@ impl Encryption {
     /// Reads an `EncryptionConfiguration`.
     ///
     /// # Errors
-    /// What can't be, and where.
+    /// What can't be, and where; also what would leave objects in the open that its author takes for encrypted.
     pub fn parse(configuration: &Value) -> Result<Self, String> {
-        if meta::text(configuration, "/kind") != "EncryptionConfiguration" {
-            return Err("it is no EncryptionConfiguration".to_owned());
-        }
-        let rule = |(at, rule): (usize, &Value)| {
-            let place = |number: usize| format!("resources[{at}].providers[{number}]");
-            let providers = meta::items(rule, "/providers").iter().enumerate();
-            let providers: Result<Vec<_>, _> = providers.map(|(number, one)| provider(one, &place(number))).collect();
-            let resources =
-                meta::items(rule, "/resources").iter().filter_map(Value::as_str).map(str::to_owned).collect();
-            match providers? {
-                none if none.is_empty() => Err(format!("resources[{at}] has no providers")),
-                providers => Ok(Rule { resources, providers }),
-            }
-        };
-        meta::items(configuration, "/resources").iter().enumerate().map(rule).collect::<Result<_, _>>().map(Self)
+        configuration::rules(configuration).map(Self)
     }
 
     fn providers(&self, key: &str) -> &[Provider] {
@@ -152,9 +96,9 @@ impl Encryption {
         })
     }
 
-    /// Names and endpoints of the key management services.
-    pub fn endpoints(&self) -> impl Iterator<Item = (&str, &str)> {
-        self.services().map(|service| (service.name.as_str(), service.endpoint.as_str()))
+    /// Names and endpoints of the key management services, and how long each may take.
+    pub fn endpoints(&self) -> impl Iterator<Item = (&str, &str, Duration)> {
+        self.services().map(|service| (service.name.as_str(), service.endpoint.as_str(), service.timeout))
     }
 
     /// The key by which a service sealed the seed that is in use; `None` before the first.
@@ -244,6 +188,8 @@ impl Encryption {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use base64::Engine as _;
+    use base64::engine::general_purpose::STANDARD;
     use serde_json::json;
 
     const SECRET: &str = "/registry/core/secrets/default/s";
@@ -286,16 +232,5 @@ mod tests {
             assert_eq!(is_meant(pattern, ("", "secrets")), is_it, "{pattern}");
         }
         assert!(is_meant("*.apps", ("apps", "deployments")) && is_meant("deployments.apps", ("apps", "deployments")));
-    }
-
-    #[test]
-    fn a_faulty_configuration_says_where() {
-        let parse = |provider: Value| {
-            let rules = json!([{"resources": ["secrets"], "providers": [provider]}]);
-            Encryption::parse(&json!({"kind": "EncryptionConfiguration", "resources": rules})).err().unwrap_or_default()
-        };
-        let short = parse(json!({"aesgcm": {"keys": [{"name": "a", "secret": "YWJj"}]}}));
-        assert_eq!(short, r#"resources[0].providers[0]: key "a" has 3 bytes: 16 or 32 are needed"#);
-        assert!(parse(json!({"kms": {}})).ends_with("of kms only apiVersion v2 is offered"));
     }
 }

@@ -18,8 +18,6 @@ use tonic_prost::ProstCodec;
 
 use crate::app::fresh_uid;
 
-const ANSWER_MAX: Duration = Duration::from_secs(10);
-
 #[derive(Clone, PartialEq, prost::Message)]
 struct StatusRequest {}
 
@@ -75,7 +73,7 @@ pub(crate) struct Kms(Channel);
 
 impl Kms {
     /// Takes the service's `unix://` address; it is connected to when it is asked.
-    pub(crate) fn new(endpoint: &str) -> Result<Self, String> {
+    pub(crate) fn new(endpoint: &str, timeout: Duration) -> Result<Self, String> {
         let path = endpoint.strip_prefix("unix://").filter(|path| !path.is_empty());
         let path = PathBuf::from(path.ok_or_else(|| format!("the endpoint {endpoint:?} is no unix:// address"))?);
         let connector = tower::service_fn(move |_: Uri| {
@@ -83,7 +81,7 @@ impl Kms {
             async move { UnixStream::connect(path).await.map(TokioIo::new) }
         });
         // The address is never used: the connector knows where to go.
-        let endpoint = Endpoint::from_static("http://kms.invalid").timeout(ANSWER_MAX);
+        let endpoint = Endpoint::from_static("http://kms.invalid").timeout(timeout);
         Ok(Self(endpoint.connect_with_connector_lazy(connector)))
     }
 

@@ -35,8 +35,8 @@ impl Vault {
         let refuse = |why: String| ConfigError::of(SETTING, format!("{}: {why}", file.display()));
         let encryption = Encryption::parse(&read_yaml(SETTING, file)?).map_err(refuse)?;
         let mut services = HashMap::new();
-        for (name, endpoint) in encryption.endpoints() {
-            let service = Kms::new(endpoint).map_err(|why| refuse(format!("kms {name:?}: {why}")))?;
+        for (name, endpoint, timeout) in encryption.endpoints() {
+            let service = Kms::new(endpoint, timeout).map_err(|why| refuse(format!("kms {name:?}: {why}")))?;
             services.insert(name.to_owned(), service);
         }
         let keys = Keys { encryption, services };

@@ -5,6 +5,7 @@
 //! Source: apiserver `pkg/storage/value/encrypt/envelope/kmsv2`; KEP-3299.
 
 use std::collections::HashMap;
+use std::time::Duration;
 
 use bytes::Bytes;
 use parking_lot::RwLock;
@@ -61,6 +62,8 @@ pub(super) struct Envelopes {
     pub(super) name: String,
     /// Where the service is.
     pub(super) endpoint: String,
+    /// How long it may take.
+    pub(super) timeout: Duration,
     seeds: RwLock<Seeds>,
 }
 
@@ -78,8 +81,8 @@ fn key(seed: &Seed, info: &[u8]) -> Option<LessSafeKey> {
 }
 
 impl Envelopes {
-    pub(super) fn new(name: &str, endpoint: &str) -> Self {
-        Self { name: name.to_owned(), endpoint: endpoint.to_owned(), seeds: RwLock::default() }
+    pub(super) fn new(name: &str, endpoint: &str, timeout: Duration) -> Self {
+        Self { name: name.to_owned(), endpoint: endpoint.to_owned(), timeout, seeds: RwLock::default() }
     }
 
     fn read(&self, stored: &[u8]) -> Option<Envelope> {
@@ -159,7 +162,7 @@ mod tests {
 
     #[test]
     fn a_value_is_read_once_the_service_has_read_its_seed() {
-        let here = Envelopes::new("vault", "unix:///run/kms.sock");
+        let here = Envelopes::new("vault", "unix:///run/kms.sock", Duration::ZERO);
         assert_eq!(here.seal(PLACE, b"value", &UNIQUE), None, "nobody knows a seed yet");
         here.take([1; 32], sealed("k1", b"one"), true);
         let stored = here.seal(PLACE, b"value", &UNIQUE).expect("sealed");
@@ -170,7 +173,7 @@ mod tests {
         here.take([2; 32], sealed("k2", b"two"), true);
         assert_eq!(here.open(PLACE, &stored), Some((Bytes::from_static(b"value"), true)));
 
-        let elsewhere = Envelopes::new("vault", "");
+        let elsewhere = Envelopes::new("vault", "", Duration::ZERO);
         assert_eq!(elsewhere.open(PLACE, &stored), None);
         assert_eq!(elsewhere.unread(&stored), Some(sealed("k1", b"one")));
         elsewhere.take([1; 32], sealed("k1", b"one"), false);
