@@ -59,7 +59,8 @@ fn json_reply(document: &Value) -> Response<Body> {
 async fn health(app: &App, endpoint: &str, check: &str, query: &Query) -> Response<Body> {
     let mut checks = vec![("ping", true)];
     checks.extend((endpoint == "readyz").then(|| ("shutdown", !app.leaving.is_cancelled())));
-    if endpoint != "livez" || check == "etcd" {
+    let is_excluded = |name: &str| query.all("exclude").any(|excluded| excluded == name);
+    if check == "etcd" || (check.is_empty() && endpoint != "livez" && !is_excluded("etcd")) {
         let store = tokio::time::timeout(std::time::Duration::from_secs(2), app.storage.answers()).await;
         checks.push(("etcd", store == Ok(true)));
     }
@@ -70,7 +71,7 @@ async fn health(app: &App, endpoint: &str, check: &str, query: &Query) -> Respon
         let code = if *ok { StatusCode::OK } else { StatusCode::INTERNAL_SERVER_ERROR };
         return reply(code, "text/plain; charset=utf-8", if *ok { "ok" } else { "failed" });
     }
-    checks.retain(|(name, _)| query.all("exclude").all(|excluded| excluded != *name));
+    checks.retain(|(name, _)| !is_excluded(name));
     let healthy = checks.iter().all(|(_, ok)| *ok);
     let mut text = String::new();
     if query.get("verbose").is_some() || !healthy {
