@@ -2,6 +2,7 @@
 //!
 //! Source: `apiextensions-apiserver/pkg/apiserver/conversion/webhook_converter.go`.
 
+use api::names;
 use serde_json::{Value, json};
 
 use crate::meta;
@@ -41,17 +42,35 @@ pub fn answered(objects: &[&Value], api_version: &str, id: &str, answer: &Value)
             let got = (&converted["apiVersion"], &converted["kind"]);
             return Err(format!("returned an invalid converted object: {}, Kind={}", got.0, got.1));
         }
+        // Or objects that come back in another order would be shown, and stored, with each other's contents.
+        let is_other = |field: &&str| meta::field(converted, field) != meta::field(original, field);
+        if let Some(field) = ["name", "namespace", "uid"].into_iter().find(is_other) {
+            let (was, is) = (meta::field(original, field), meta::field(converted, field));
+            return Err(format!("returned an invalid object: must have the same {field}: {was} != {is}"));
+        }
         let mut kept = converted.clone();
         kept["metadata"] = original["metadata"].clone();
         for field in ["labels", "annotations"] {
-            match converted["metadata"].get(field) {
-                Some(value) => meta::set(&mut kept, field, value.clone()),
-                None => meta::unset(&mut kept, field),
+            match &converted["metadata"][field] {
+                Value::Null => meta::unset(&mut kept, field),
+                same if *same == original["metadata"][field] => {}
+                other if are_valid(field, other) => meta::set(&mut kept, field, other.clone()),
+                _ => return Err(format!("returned invalid metadata.{field}")),
             }
         }
         Ok(kept)
     };
     converted.iter().zip(objects).map(one).collect()
+}
+
+/// Whether these could be an object's `labels`, or its `annotations`.
+fn are_valid(field: &str, all: &Value) -> bool {
+    let is_valid = |(key, value): (&String, &Value)| match (field, value.as_str()) {
+        (_, None) => false,
+        ("labels", Some(value)) => names::qualified_name(key).is_empty() && names::label_value(value).is_empty(),
+        (_, Some(_)) => names::qualified_name(&key.to_lowercase()).is_empty(),
+    };
+    all.as_object().is_some_and(|all| all.iter().all(is_valid))
 }
 
 #[cfg(test)]
@@ -65,10 +84,21 @@ mod tests {
             let response = json!({"uid": "i", "result": {"status": "Success"}, "convertedObjects": [converted]});
             answered(&[&boat], "sea.example/v2", "i", &json!({"response": response}))
         };
-        let other =
-            json!({"apiVersion": "sea.example/v2", "kind": "Boat", "metadata": {"name": "b", "labels": {"x": "y"}}});
-        let kept = answer(other.clone()).expect("converted").remove(0);
-        assert_eq!(kept["metadata"], json!({"name": "a", "uid": "u", "labels": {"x": "y"}}));
+        let with =
+            |metadata: Value| answer(json!({"apiVersion": "sea.example/v2", "kind": "Boat", "metadata": metadata}));
+        let kept =
+            with(json!({"name": "a", "uid": "u", "finalizers": ["f"], "labels": {"x": "y"}})).expect("converted");
+        assert_eq!(kept[0]["metadata"], json!({"name": "a", "uid": "u", "labels": {"x": "y"}}));
+        for (metadata, why) in [
+            (json!({"name": "b", "uid": "u"}), "same name: a != b"),
+            (json!({"name": "a", "uid": "u", "namespace": "n"}), "same namespace"),
+            (json!({"name": "a"}), "same uid"),
+            (json!({"name": "a", "uid": "u", "labels": {"x": 1}}), "metadata.labels"),
+            (json!({"name": "a", "uid": "u", "labels": {"x": "y z"}}), "metadata.labels"),
+            (json!({"name": "a", "uid": "u", "annotations": {"x y": ""}}), "metadata.annotations"),
+        ] {
+            assert!(with(metadata).expect_err(why).contains(why), "{why}");
+        }
         assert!(answer(boat.clone()).expect_err("the same version").contains("invalid converted object"));
         assert!(answered(&[&boat], "sea.example/v2", "j", &json!({"response": {"uid": "i"}})).is_err());
     }
