@@ -32,6 +32,7 @@ pub mod oidc;
 pub mod openapi;
 pub mod options;
 pub mod ownership;
+pub mod packing;
 pub mod page;
 mod pattern;
 pub mod render;

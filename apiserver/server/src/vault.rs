@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use apiserver_core::encryption::{Encryption, Sealed, is_sealed};
+use apiserver_core::packing;
 use bytes::Bytes;
 use tokio_util::sync::CancellationToken;
 
@@ -89,21 +90,25 @@ impl Vault {
 
     /// A value as it is to lie under a key.
     pub(crate) fn seal(&self, key: &str, value: &Bytes) -> Bytes {
-        self.0.as_ref().map_or_else(|| value.clone(), |keys| keys.encryption.seal(key, value, rand::random()))
+        let value = packing::pack(key, value);
+        match &self.0 {
+            None => value,
+            Some(keys) => keys.encryption.seal(key, &value, rand::random()),
+        }
     }
 
     /// An object that was found.
     pub(crate) fn open(&self, key: &[u8], value: Bytes, revision: i64) -> Result<Stored, StorageError> {
         let key = String::from_utf8_lossy(key).into_owned();
-        let Some(keys) = &self.0 else {
-            if is_sealed(&value) {
-                let why = "it is encrypted: start the server with the --encryption-provider-config that wrote it";
-                return Err(StorageError::Other(format!("{key} can't be read: {why}")));
+        let opened = match &self.0 {
+            Some(keys) => keys.encryption.open(&key, value).map(|opened| (opened.bytes, opened.is_stale)),
+            None if is_sealed(&value) => {
+                Err("it is encrypted: start the server with the --encryption-provider-config that wrote it".to_owned())
             }
-            return Ok(Stored { key, value, revision, is_stale: false });
+            None => Ok((value, false)),
         };
-        match keys.encryption.open(&key, value) {
-            Ok(opened) => Ok(Stored { key, value: opened.bytes, revision, is_stale: opened.is_stale }),
+        match opened.and_then(|(value, is_stale)| Ok((packing::unpack(value)?, is_stale))) {
+            Ok((value, is_stale)) => Ok(Stored { key, value, revision, is_stale }),
             Err(why) => Err(StorageError::Other(format!("{key} can't be read: {why}"))),
         }
     }

@@ -31,6 +31,7 @@ mod relay;
 mod running;
 mod scheduling;
 mod settings;
+mod sizes;
 mod unanswered;
 mod upkeep;
 mod upstream;
