@@ -115,7 +115,7 @@ async fn carry_out(
     let now = moment().now;
     let known = fence::known(binding)?;
     let change = |pod: &Value| kinds::bind(pod, binding, &now);
-    let terms = Terms { dry_run, known, admission: None, owners: Owners::Kept };
+    let terms = Terms { dry_run, known, owners: Owners::Kept, ..Terms::default() };
     let bound = overwrite(app, pod, terms, change).await?;
     // Whoever tells what he knows learns that this is known as well.
     let metadata = if dry_run { json!({}) } else { json!({"resourceVersion": bound.version()}) };

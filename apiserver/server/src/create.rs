@@ -102,7 +102,13 @@ async fn make(
         admission.validate(&Value::Null, &object).await?;
         let defined = (resource.group == definitions::GROUP && !dry_run).then(|| meta::name(&object).to_owned());
         match (
-            store(app, target, object, Entry { owned: owned.as_deref(), dry_run, beside: beside.take() }).await,
+            store(
+                app,
+                target,
+                object,
+                Entry { owned: owned.as_deref(), is_apply: owners.is_some(), dry_run, beside: beside.take() },
+            )
+            .await,
             &unnamed,
         ) {
             (Err(status), Some(unnamed)) if status.is_already_exists() => {
@@ -128,13 +134,16 @@ pub(crate) async fn by_server(app: &App, target: &Target, manager: &str, mut obj
         Manager { operation: Operation::Update, name: manager.to_owned(), api_version, subresource: String::new() };
     let owned = managed::of_created(target, Writer { manager: &manager, now: &now.now }, &mut object);
     lifecycle::prepare_create(resource, &target.namespace, &now, &mut object)?;
-    insert(app, resource, object, Entry { owned: owned.as_deref(), dry_run: false, beside: None }).await
+    insert(app, resource, object, Entry { owned: owned.as_deref(), is_apply: false, dry_run: false, beside: None })
+        .await
 }
 
 /// On what terms an object is stored.
 struct Entry<'a> {
     /// Its `managedFields`.
     owned: Option<&'a str>,
+    /// Unless it is, they are left out of what is too large with them.
+    is_apply: bool,
     dry_run: bool,
     /// Its namespace, if that was looked at already.
     beside: Option<SeenAt>,
@@ -160,7 +169,7 @@ async fn insert(
     mut object: Value,
     entry: Entry<'_>,
 ) -> Result<Written, Status> {
-    let Entry { owned, dry_run, mut beside } = entry;
+    let Entry { mut owned, is_apply, dry_run, mut beside } = entry;
     let (name, namespace) = (meta::name(&object).to_owned(), meta::namespace(&object).to_owned());
     let key = storage_form::key(resource, &namespace, &name);
     // Of all that were attempted: any of them may be the one that is there.
@@ -222,6 +231,10 @@ async fn insert(
             // The namespace or a quota was changed meanwhile: whether there is still room is asked again.
             Err(StorageError::Moved) => {
                 object = unclaimed.unwrap_or_else(|| unwritten(resource, &value, owned));
+            }
+            Err(StorageError::TooLarge) if owned.is_some() && !is_apply => {
+                object = unclaimed.unwrap_or_else(|| unwritten(resource, &value, owned));
+                owned = None;
             }
             Err(other) => return Err(storage_status(other)),
         }

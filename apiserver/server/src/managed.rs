@@ -245,7 +245,8 @@ async fn change(
 ) -> Result<Written, Status> {
     let (resource, force, admission) =
         (target.resource, call.query.flag("force"), Admission::of(app, call, target, "UPDATE"));
-    let terms = Terms { dry_run: call.options()?.dry_run, admission: Some(&admission), ..Terms::default() };
+    let terms =
+        Terms { dry_run: call.options()?.dry_run, admission: Some(&admission), is_apply: true, ..Terms::default() };
     let merge = |old: &Value| {
         let mut owners = managers::read(old);
         let mut live = old.clone();

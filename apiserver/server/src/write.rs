@@ -118,6 +118,7 @@ pub(crate) async fn modify_for(
         known: None,
         admission: Some(&admission),
         owners: Owners::of(call, target, &manager),
+        is_apply: false,
     };
     let prepare =
         |old: &Value, new: &mut Value, asked| managed::prepare_update(target, Some(&manager), old, new, asked);
@@ -134,6 +135,8 @@ pub(crate) struct Terms<'a> {
     /// `None` if it is the server's own.
     pub(crate) admission: Option<&'a Admission<'a>>,
     pub(crate) owners: Owners<'a>,
+    /// It is an apply, which means nothing without `managedFields`. Any other write does without if it is too large with them.
+    pub(crate) is_apply: bool,
 }
 
 /// Reads an object, changes it and commits; again if another writer came between.
@@ -203,11 +206,11 @@ pub(crate) async fn modify_with(
             meta::set(&mut new, "resourceVersion", meta::resource_version(&old));
             return Ok(Turn::Unwritten(with_owners(new, apart)));
         }
-        let (fenced, together) = (fence.clone(), quotas.writes.clone());
+        let along = (fence.clone(), quotas.writes.clone());
         let committed = match conversion::to_store(app, target, &new).await? {
-            None => commit(app, resource, &current, old, (new, apart), fenced, together).await,
+            None => commit(app, resource, &current, old, (new, apart), along, terms.is_apply).await,
             Some((native, stored)) => {
-                let committed = commit(app, native, &current, old, (stored, apart), fenced, together).await;
+                let committed = commit(app, native, &current, old, (stored, apart), along, terms.is_apply).await;
                 committed.map(|written| {
                     meta::set(&mut new, "resourceVersion", written.version());
                     Written::Tree(new)
@@ -277,13 +280,13 @@ async fn commit(
     current: &Stored,
     old: Value,
     (new, apart): (Value, Option<&str>),
-    fence: Option<Fence>,
-    together: Vec<Together>,
+    (fence, together): (Option<Fence>, Vec<Together>),
+    needs_owners: bool,
 ) -> Result<Written, StorageError> {
     let (held, kept) = (claims::held(resource, &old), claims::held(resource, &new));
     let finished = lifecycle::is_finished(resource, &new);
     let lease = if resource.name == "events" && !finished { app.event_lease().await? } else { 0 };
-    let value = if finished { Bytes::new() } else { encode_managed(resource, &new, apart) };
+    let mut value = if finished { Bytes::new() } else { encode_managed(resource, &new, apart) };
     let write = Write {
         key: current.key.clone(),
         expected: current.revision,
@@ -297,7 +300,15 @@ async fn commit(
     // What is gone isn't stored any more: it is shown as it was at last.
     let last = finished.then(|| with_owners(new, apart));
     drop(old);
-    let revision = app.storage.write(write).await?;
+    let again = (!needs_owners && value.len() >= large::BYTES_MIN).then(|| Box::new(write.clone()));
+    let revision = match (app.storage.write(write).await, again) {
+        (Err(StorageError::TooLarge), Some(mut write)) => {
+            value = stored::without_owners(&value);
+            write.change = Change::Put { value: value.clone(), lease };
+            Box::pin(app.storage.write(*write)).await?
+        }
+        (written, _) => written?,
+    };
     Ok(match last {
         None => Written::Stored(value, revision),
         Some(mut last) => {

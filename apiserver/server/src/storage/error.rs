@@ -46,7 +46,7 @@ impl From<EtcdError> for StorageError {
             StorageError::Compacted
         } else if message.contains("required revision is a future revision") {
             StorageError::Future
-        } else if message.contains("request is too large") {
+        } else if message.contains("request is too large") || message.contains("received message larger than max") {
             StorageError::TooLarge
         } else if message.contains("decoded message length too large") {
             // Said by the client, as soon as it has read the length.

@@ -3,7 +3,7 @@
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use http::{Method, StatusCode};
-use serde_json::json;
+use serde_json::{Value, json};
 
 use crate::cluster::Cluster;
 use crate::outages::Watch;
@@ -21,4 +21,26 @@ fn a_megabyte_of_data_fits_however_json_spells_it() {
         assert!(call(&cluster, Method::GET, path, &[], b"").1["items"][0]["data"]["a"] == data, "{path}");
         assert_eq!(watch.next(), "large");
     }
+}
+
+/// Each name stands in the object and among what its author owns.
+#[test]
+fn what_is_too_large_with_its_owners_is_stored_without_unless_it_is_applied() {
+    const CLASSES: &str = "/apis/node.k8s.io/v1/runtimeclasses";
+    let cluster = Cluster::start();
+    let send = |method, path: &str, form, (name, count)| {
+        let labels: Value = (0..count).map(|number| (format!("{number:060}"), "")).collect();
+        let object = json!({"kind": "RuntimeClass", "apiVersion": "node.k8s.io/v1", "handler": "h",
+            "metadata": {"name": name, "labels": labels}});
+        let path = format!("{CLASSES}{path}?fieldManager=m");
+        let (code, told) = call(&cluster, method, &path, &[("content-type", form)], object.to_string().as_bytes());
+        (code.as_u16(), told["metadata"]["managedFields"].is_array())
+    };
+    let (plain, apply) = ("application/json", "application/apply-patch+yaml");
+    assert_eq!(send(Method::POST, "", plain, ("made", 15_000)), (201, false));
+    assert_eq!(send(Method::POST, "", plain, ("grown", 1)), (201, true));
+    assert_eq!(send(Method::PATCH, "/grown", apply, ("grown", 15_000)), (413, false));
+    assert_eq!(send(Method::PATCH, "/grown", "application/merge-patch+json", ("grown", 15_000)), (200, false));
+    assert_eq!(send(Method::PATCH, "/applied", apply, ("applied", 15_000)), (413, false));
+    assert_eq!(send(Method::POST, "", plain, ("huge", 35_000)), (413, false));
 }
