@@ -10,7 +10,7 @@ use rustls::pki_types::ServerName;
 use store_core::membership::Members;
 use store_core::peers::{Frame, Greeting, Purpose, Reception, Written};
 use store_core::wire::Membership;
-use tokio::io::BufWriter;
+use tokio::io::{AsyncReadExt as _, BufWriter};
 use tokio::net::TcpStream;
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
@@ -118,6 +118,10 @@ impl Line {
                     Err(mpsc::error::TryRecvError::Empty) => {
                         write_gathered(&mut stream, &mut written).await?;
                         tokio::select! {
+                            biased;
+                            // The peer says nothing here but that it has gone. To learn that by writing would cost two frames,
+                            // and those that followers have for each other are votes, and writes for a new leader.
+                            heard = stream.read_u8() => return heard.and(Err(wrong("the peer speaks out of turn"))),
                             frame = queue.recv() => frame,
                             _ = pings.tick() => Some(Frame::Ping(self.engine.metrics.peers.ping())),
                         }

@@ -280,6 +280,28 @@ impl Cluster {
         etcd_client::Client::connect([self.url(at)], Some(options)).await.expect("a client")
     }
 
+    pub(crate) async fn id(&self, at: usize) -> u64 {
+        self.client(at).await.status().await.expect("a status").header().expect("a header").member_id()
+    }
+
+    /// Lets a member lead, once it can, and waits until all who run know it: what one of them sends to the leader before
+    /// may be lost.
+    pub(crate) async fn hand_over(&self, to: usize) {
+        eventually("a hand-over", async || {
+            let leader = self.wait_for_leader().await;
+            let status = self.client(to).await.status().await?;
+            let id = status.header().map_or(0, etcd_client::ResponseHeader::member_id);
+            if leader != to {
+                self.client(leader).await.move_leader(id).await?;
+            }
+            for at in (0..self.members.len()).filter(|at| self.members[*at].running.is_some()) {
+                self.client(at).await.get("any", None).await?;
+            }
+            Ok::<_, etcd_client::Error>(())
+        })
+        .await;
+    }
+
     /// The place of the leader, as the running members say; waits until they know.
     pub(crate) async fn wait_for_leader(&self) -> usize {
         let deadline = tokio::time::Instant::now() + Duration::from_secs(20);

@@ -7,7 +7,6 @@ use etcd_client::GetOptions;
 use store_server::ServeError;
 
 use crate::cluster::{Cluster, eventually};
-use crate::membership::id_of;
 
 /// A member's files of a kind, oldest first.
 fn files(dir: &Path, extension: &str) -> Vec<PathBuf> {
@@ -131,7 +130,7 @@ async fn a_leader_whose_disk_hangs_hands_over() {
     volumes[leader].hang();
     // Followers are enough to commit it; the leader can't apply it.
     eventually("a put", || async { cluster.client(others[0]).await.put("first", "v", None).await }).await;
-    let successors = [id_of(&cluster, others[0]).await, id_of(&cluster, others[1]).await];
+    let successors = [cluster.id(others[0]).await, cluster.id(others[1]).await];
     eventually("another leader", || async {
         let led_by = cluster.client(others[0]).await.status().await.map_err(|e| e.to_string())?.leader();
         if successors.contains(&led_by) { Ok(()) } else { Err(format!("{led_by:x} leads")) }

@@ -28,11 +28,6 @@ fn change_values(data_dir: &Path) {
     db.flush_cf(values).expect("flushed");
 }
 
-async fn id(cluster: &Cluster, at: usize) -> u64 {
-    let status = cluster.client(at).await.status().await.expect("a status");
-    status.header().map_or(0, ResponseHeader::member_id)
-}
-
 /// Until a member knows that another is wrong, and nobody else.
 async fn wait_for_alarm(cluster: &Cluster, at: usize, odd: u64) {
     eventually("the alarm", async || {
@@ -61,18 +56,13 @@ async fn put_many(cluster: &Cluster, at: usize) -> Result<(), etcd_client::Error
 async fn a_leader_that_differs_ends_and_the_majority_says_why() {
     let mut cluster = Cluster::started(3).await;
     let odd = cluster.wait_for_leader().await;
-    let (other, odd_id) = ((odd + 1) % 3, id(&cluster, odd).await);
+    let (other, odd_id) = ((odd + 1) % 3, cluster.id(odd).await);
     cluster.client(other).await.put("a", "1", None).await.expect("a put");
     cluster.client(odd).await.get("a", None).await.expect("applied there, too");
     cluster.stop(odd).await;
     change_values(&cluster.members[odd].config.data_dir);
     cluster.start(odd);
-    // It leads again, once it has caught up.
-    eventually("the odd one leads", async || {
-        let leader = cluster.wait_for_leader().await;
-        if leader == odd { Ok(()) } else { cluster.client(leader).await.move_leader(odd_id).await.map(drop) }
-    })
-    .await;
+    cluster.hand_over(odd).await;
     // What is different does no harm until a command reads it.
     let txn = Txn::new()
         .when([Compare::value("a", CompareOp::Equal, "1")])
@@ -110,7 +100,7 @@ async fn a_leader_that_differs_ends_and_the_majority_says_why() {
 async fn what_changed_on_disk_is_found_by_compaction() {
     let mut cluster = Cluster::started(3).await;
     let odd = (cluster.wait_for_leader().await + 1) % 3;
-    let (other, odd_id) = ((odd + 1) % 3, id(&cluster, odd).await);
+    let (other, odd_id) = ((odd + 1) % 3, cluster.id(odd).await);
     cluster.client(other).await.put("a", "1", None).await.expect("a put");
     cluster.client(odd).await.get("a", None).await.expect("applied there, too");
     cluster.stop(odd).await;

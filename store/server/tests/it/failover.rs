@@ -92,8 +92,7 @@ async fn a_member_that_was_away_for_long_is_sent_the_state() {
 async fn writes_under_way_outlive_a_hand_over() {
     let cluster = Cluster::started(3).await;
     let leader = cluster.wait_for_leader().await;
-    let next = cluster.client((leader + 1) % 3).await.status().await.expect("a status");
-    let next = next.header().expect("a header").member_id();
+    let next = cluster.id((leader + 1) % 3).await;
     let client = cluster.client(leader).await;
     let (begun, mut all_begun) = tokio::sync::mpsc::channel(16);
     let stop = tokio_util::sync::CancellationToken::new();
@@ -120,6 +119,31 @@ async fn writes_under_way_outlive_a_hand_over() {
     for writer in writers {
         writer.await.expect("no write failed");
     }
+}
+
+async fn metric(cluster: &Cluster, at: usize, name: &str) -> Option<u64> {
+    let (_, metrics) = page(&cluster.url(at), "/metrics").await;
+    metrics.lines().find_map(|line| line.strip_prefix(name)?.trim().parse().ok())
+}
+
+/// Followers have nothing to say to each other. What they say first is a vote, and then what their clients write.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn nothing_is_sent_over_the_connection_to_a_member_that_has_gone() {
+    let mut cluster = Cluster::started(3).await;
+    let leader = cluster.wait_for_leader().await;
+    let (stays, goes) = ((leader + 1) % 3, (leader + 2) % 3);
+    let (local, remote) = (cluster.id(stays).await, cluster.id(goes).await);
+    let active = format!("etcd_network_active_peers{{Local=\"{local:x}\",Remote=\"{remote:x}\"}}");
+    let sent = format!("etcd_network_peer_sent_bytes_total{{To=\"{remote:x}\"}}");
+    let connected = async |cluster: &Cluster, wanted| {
+        let found = metric(cluster, stays, &active).await;
+        if found == Some(wanted) { Ok(()) } else { Err(format!("{found:?}")) }
+    };
+    eventually("a connection", || connected(&cluster, 1)).await;
+    cluster.stop(goes).await;
+    let before = metric(&cluster, stays, &sent).await.expect("a metric");
+    eventually("its end", || connected(&cluster, 0)).await;
+    assert_eq!(metric(&cluster, stays, &sent).await, Some(before));
 }
 
 /// More than the leader keeps of its log for anybody.
@@ -158,9 +182,7 @@ async fn leave_behind(cluster: &Cluster, link: &Link, leader: usize) -> i64 {
 }
 
 async fn snapshots_received(cluster: &Cluster, at: usize) -> u64 {
-    let (_, metrics) = page(&cluster.url(at), "/metrics").await;
-    let name = "etcd_snap_db_save_total_duration_seconds_count ";
-    metrics.lines().find_map(|line| line.strip_prefix(name)?.parse().ok()).expect("a metric")
+    metric(cluster, at, "etcd_snap_db_save_total_duration_seconds_count").await.expect("a metric")
 }
 
 /// A member that falls behind while it serves, and is sent the state on a connection that breaks in the middle: its
@@ -174,7 +196,7 @@ async fn watchers_of_a_member_that_is_sent_the_state_miss_nothing() {
         if leader != behind {
             return Ok(leader);
         }
-        let next = crate::membership::id_of(&cluster, 0).await;
+        let next = cluster.id(0).await;
         cluster.client(behind).await.move_leader(next).await.map_err(|error| error.to_string())?;
         Err("it moves".to_owned())
     })

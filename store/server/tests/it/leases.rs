@@ -20,11 +20,9 @@ async fn left(cluster: &Cluster, at: usize) -> i64 {
 }
 
 async fn hand_over(cluster: &Cluster) -> usize {
-    let leader = cluster.wait_for_leader().await;
-    let next = (leader + 1) % 3;
-    let id = cluster.client(next).await.status().await.expect("a status").header().expect("a header").member_id();
-    cluster.client(leader).await.move_leader(id).await.expect("moved");
-    cluster.wait_for_leader().await
+    let next = (cluster.wait_for_leader().await + 1) % 3;
+    cluster.hand_over(next).await;
+    next
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

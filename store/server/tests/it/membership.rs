@@ -12,11 +12,6 @@ use tonic::Code;
 use crate::cluster::{Cluster, eventually};
 use crate::differential::server::Server;
 
-pub(crate) async fn id_of(cluster: &Cluster, at: usize) -> u64 {
-    let status = cluster.client(at).await.status().await.expect("a status");
-    status.header().expect("a header").member_id()
-}
-
 async fn add_learner(cluster: &Cluster, through: usize, joiner: usize) -> u64 {
     let added = eventually("adding a learner", || async {
         let options = MemberAddOptions::new().with_is_learner();
@@ -63,7 +58,7 @@ async fn a_learner_joins_and_votes_and_the_leader_goes() {
 
     let promoted = eventually("promoting", || async { cluster.client(stay[1]).await.member_promote(id).await }).await;
     assert!(promoted.members().iter().all(|m| !m.is_learner()));
-    let old = id_of(&cluster, leader).await;
+    let old = cluster.id(leader).await;
     eventually("removing the leader", || async { cluster.client(stay[0]).await.member_remove(old).await }).await;
     let ended = cluster.end(leader).await;
     assert!(matches!(ended, Err(ServeError::Removed)), "{ended:?}");
@@ -122,7 +117,7 @@ async fn a_wiped_member_comes_back_only_as_a_new_one() {
     let leader = cluster.wait_for_leader().await;
     let (wiped, other) = ((leader + 1) % 3, (leader + 2) % 3);
     cluster.client(leader).await.put("k", "v", None).await.expect("a put");
-    let id = id_of(&cluster, wiped).await;
+    let id = cluster.id(wiped).await;
     for joins_existing in [false, true] {
         cluster.stop(wiped).await;
         std::fs::remove_dir_all(&cluster.members[wiped].config.data_dir).expect("wiped");
@@ -140,14 +135,14 @@ async fn a_wiped_member_comes_back_only_as_a_new_one() {
     cluster.start(wiped);
     let read = eventually("a read", || async { cluster.client(wiped).await.get("k", None).await }).await;
     assert_eq!(read.kvs()[0].value(), b"w");
-    assert_ne!(id_of(&cluster, wiped).await, id);
+    assert_ne!(cluster.id(wiped).await, id);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn what_the_cluster_cannot_bear_is_refused() {
     let cluster = Cluster::started(1).await;
     let mut client = cluster.client(0).await;
-    let own = id_of(&cluster, 0).await;
+    let own = cluster.id(0).await;
     let peer = cluster.peer_url(0);
     let refused = |result: Result<(), etcd_client::Error>| result.expect_err("refused").to_string();
     let text = refused(client.member_add([peer], None).await.map(|_| ()));
@@ -177,7 +172,7 @@ async fn leadership_is_handed_over() {
     let cluster = Cluster::started(3).await;
     let leader = cluster.wait_for_leader().await;
     let next = (leader + 1) % 3;
-    let target = id_of(&cluster, next).await;
+    let target = cluster.id(next).await;
     let not_leader = cluster.client(next).await.move_leader(target).await.expect_err("not the leader");
     assert!(not_leader.to_string().contains("not leader"), "{not_leader}");
     cluster.client(leader).await.move_leader(target).await.expect("moved");
@@ -208,7 +203,7 @@ async fn an_unhealthy_cluster_keeps_its_members() {
     let mut cluster = Cluster::started(3).await;
     let leader = cluster.wait_for_leader().await;
     let (away, other) = ((leader + 1) % 3, (leader + 2) % 3);
-    let (away_id, other_id) = (id_of(&cluster, away).await, id_of(&cluster, other).await);
+    let (away_id, other_id) = (cluster.id(away).await, cluster.id(other).await);
     cluster.stop(away).await;
     let mut client = cluster.client(leader).await;
     let unhealthy = |result: Result<(), etcd_client::Error>| match result.expect_err("refused") {
