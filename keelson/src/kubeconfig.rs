@@ -4,8 +4,8 @@ use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use hyper_rustls::{FixedServerNameResolver, HttpsConnectorBuilder};
-use hyper_util::client::legacy::connect::HttpConnector;
+use hyper_rustls::{FixedServerNameResolver, HttpsConnector, HttpsConnectorBuilder};
+use hyper_util::client::legacy::{self, connect::HttpConnector};
 use hyper_util::rt::{TokioExecutor, TokioTimer};
 use kube::client::ConfigExt as _;
 use kube::client::retry::RetryPolicy;
@@ -22,10 +22,10 @@ const CONNECTION_WINDOW: u32 = 64 * STREAM_WINDOW;
 
 /// A client for the current context of a file, with a connection for each request that is under way.
 pub(crate) async fn client(path: &Path) -> Result<kube::Client> {
-    kube::Client::try_from(read(path).await?).with_context(|| format!("a client by {}", path.display()))
+    over_http1(read(path).await?).with_context(|| format!("a client by {}", path.display()))
 }
 
-/// The same with one connection for all requests, which is given up when the other end falls silent. For a node: a hundred pods
+/// The same with one connection for all requests, which is given up soon when the other end falls silent. For a node: a hundred pods
 /// that start would leave a hundred connections, and a heartbeat sent to a machine that has lost its power would wait for ever.
 pub(crate) async fn multiplexed(path: &Path) -> Result<kube::Client> {
     over_http2(&read(path).await?).with_context(|| format!("a client by {}", path.display()))
@@ -37,24 +37,42 @@ async fn read(path: &Path) -> Result<kube::Config> {
     config.with_context(|| format!("what {} says", path.display()))
 }
 
-/// What kube builds, which offers only HTTP/1.
+/// What kube builds has no TCP keepalive: its watches would listen for five minutes to a machine that is gone.
+fn over_http1(config: kube::Config) -> Result<kube::Client> {
+    if config.proxy_url.is_some() {
+        return Ok(config.try_into()?);
+    }
+    let connector = config.rustls_https_connector_with_connector(tcp(&config))?;
+    client_over(&config, legacy::Client::builder(TokioExecutor::new()).build(connector))
+}
+
+/// What kube builds offers only HTTP/1.
 fn over_http2(config: &kube::Config) -> Result<kube::Client> {
     ensure!(config.proxy_url.is_none(), "the API can't be reached through a proxy: name its host in NO_PROXY");
-    let mut tcp = HttpConnector::new();
-    tcp.enforce_http(false);
-    tcp.set_nodelay(true);
-    tcp.set_connect_timeout(config.connect_timeout);
     let mut tls = HttpsConnectorBuilder::new().with_tls_config(config.rustls_client_config()?).https_or_http();
     if let Some(name) = &config.tls_server_name {
         tls = tls.with_server_name_resolver(FixedServerNameResolver::new(name.clone().try_into()?));
     }
-    let http = hyper_util::client::legacy::Client::builder(TokioExecutor::new())
+    let http = legacy::Client::builder(TokioExecutor::new())
         .timer(TokioTimer::new())
         .http2_keep_alive_interval(PING_AFTER)
         .http2_keep_alive_timeout(PING_WITHIN)
         .http2_initial_stream_window_size(STREAM_WINDOW)
         .http2_initial_connection_window_size(CONNECTION_WINDOW)
-        .build(tls.enable_http1().enable_http2().wrap_connector(tcp));
+        .build(tls.enable_http1().enable_http2().wrap_connector(tcp(config)));
+    client_over(config, http)
+}
+
+fn tcp(config: &kube::Config) -> HttpConnector {
+    let mut tcp = transport::tcp::connector();
+    tcp.set_connect_timeout(config.connect_timeout);
+    tcp
+}
+
+fn client_over(
+    config: &kube::Config,
+    http: legacy::Client<HttpsConnector<HttpConnector>, kube::client::Body>,
+) -> Result<kube::Client> {
     let service = ServiceBuilder::new()
         .layer(config.base_uri_layer())
         .retry(RetryPolicy::server_retry())

@@ -137,8 +137,8 @@ async fn accept(listener: TcpListener, mut tls: tls::Renewed, router: Router, sh
 }
 
 async fn serve(stream: TcpStream, acceptor: TlsAcceptor, router: Router) {
-    // A prompt should not wait for more to send.
-    let _ = stream.set_nodelay(true);
+    // A socket that refuses still works.
+    let _ = transport::tcp::tend(&stream);
     let stream = match tokio::time::timeout(HANDSHAKE_MAX, acceptor.accept(stream)).await {
         Ok(Ok(stream)) => stream,
         Ok(Err(error)) => return tracing::debug!(%error, "a client was refused"),

@@ -71,7 +71,7 @@ pub(crate) async fn serve(app: Arc<App>, listener: TcpListener) {
 }
 
 async fn connection(app: Arc<App>, place: &Arc<Place>, stream: TcpStream, peer: SocketAddr) -> Result<(), BoxError> {
-    stream.set_nodelay(true)?;
+    transport::tcp::tend(&stream)?;
     let stream = tokio::time::timeout(HANDSHAKE_MAX, Box::pin(handshake(&app, place, stream))).await??;
     let shown = Shown::new(stream.get_ref().1.peer_certificates());
     let is_http2 = stream.get_ref().1.alpn_protocol() == Some(b"h2");

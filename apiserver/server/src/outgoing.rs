@@ -76,7 +76,7 @@ pub(crate) async fn connect(to: &Destination) -> Result<Sender, String> {
     let open = async {
         let at = |what: &str, error: &dyn std::fmt::Display| format!("{what} {}: {error}", to.address);
         let stream = TcpStream::connect(&to.address).await.map_err(|error| at("dial tcp", &error))?;
-        stream.set_nodelay(true).map_err(|error| at("dial tcp", &error))?;
+        transport::tcp::tend(&stream).map_err(|error| at("dial tcp", &error))?;
         let Some(tls) = &to.tls else { return begin(stream).await.map_err(|error| at("http to", &error)) };
         let name = to.server_name().map_err(|error| at("naming", &error))?;
         let stream = TlsConnector::from(tls.clone()).connect(name, stream).await;

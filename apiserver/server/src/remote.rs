@@ -84,7 +84,10 @@ fn client(config: &kube::Config) -> Result<kube::Client, BoxError> {
         .layer(config.base_uri_layer())
         .option_layer(config.auth_layer()?)
         .map_err(BoxError::from)
-        .service(legacy::Client::builder(TokioExecutor::new()).build(connector.enable_http1().build()));
+        .service(
+            legacy::Client::builder(TokioExecutor::new())
+                .build(connector.enable_http1().wrap_connector(transport::tcp::connector())),
+        );
     Ok(kube::Client::new(service, ""))
 }
 

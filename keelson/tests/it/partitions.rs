@@ -88,6 +88,29 @@ fn clients_see_one_store_whatever_fails() {
     among_clients(members, move |members| run(members, seed, rounds));
 }
 
+/// TCP would keep them for a quarter of an hour, and try again only every two minutes once the way is free; those that the member
+/// only reads from it would keep for ever.
+#[test]
+fn a_member_that_is_cut_off_gives_up_its_connections_and_makes_new_ones() {
+    let folder = tempfile::tempdir().expect("a folder");
+    among_clients(Members::start(folder.path()), async |members| {
+        let victim = (leader().await + 1) % MEMBERS;
+        let has = async |wanted| {
+            let deadline = Instant::now() + PATIENCE;
+            while members.network.connections(victim, 2380) != wanted {
+                assert!(Instant::now() < deadline, "m{victim} doesn't come to have {wanted} connections with peers");
+                sleep(Duration::from_millis(200)).await;
+            }
+        };
+        has(2 * (MEMBERS - 1)).await;
+        members.network.isolate(victim);
+        has(0).await;
+        members.network.heal();
+        has(2 * (MEMBERS - 1)).await;
+        agreement().await;
+    });
+}
+
 /// Runs a scenario where the clients are.
 fn among_clients<F: Future<Output = ()>>(members: Members, scenario: impl FnOnce(Members) -> F + Send + 'static) {
     let hub = members.network.name("hub");
@@ -175,10 +198,7 @@ async fn suffer(members: &mut Members, record: &Arc<Record>, fault: Fault, victi
     match fault {
         Fault::Kill | Fault::KillLeader => members.kill(victim),
         Fault::Pause => members.signal(victim, Signal::SIGSTOP),
-        Fault::CutOff | Fault::CutOffLeader => others.iter().for_each(|other| {
-            members.network.cut(*other, victim);
-            members.network.cut(victim, *other);
-        }),
+        Fault::CutOff | Fault::CutOffLeader => members.network.isolate(victim),
         Fault::Mute => others.iter().for_each(|other| members.network.cut(victim, *other)),
         Fault::Deaf => others.iter().for_each(|other| members.network.cut(*other, victim)),
         Fault::DiskFull => members.fill(victim),

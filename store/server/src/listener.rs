@@ -68,8 +68,8 @@ impl Listener {
         match self {
             Self::Tcp(listener) => {
                 let (stream, _) = listener.accept().await?;
-                // Latency matters more than full packets; a socket that refuses still works.
-                let _ = stream.set_nodelay(true);
+                // A socket that refuses still works.
+                let _ = transport::tcp::tend(&stream);
                 Ok(Box::new(stream))
             }
             Self::Unix(listener, _) => Ok(Box::new(listener.accept().await?.0)),

@@ -130,6 +130,22 @@ impl Network {
         must("ip", &["netns", "exec", &self.member(to), "nft", &rule]);
     }
 
+    /// Nothing arrives between a member and the others any more.
+    pub(super) fn isolate(&self, member: usize) {
+        for other in (0..MEMBERS).filter(|other| *other != member) {
+            self.cut(other, member);
+            self.cut(member, other);
+        }
+    }
+
+    /// The connections of a member's system that are open, from or to a port.
+    pub(super) fn connections(&self, member: usize, port: u16) -> usize {
+        let filter = format!("sport = :{port} or dport = :{port}");
+        let listed =
+            Command::new("ss").args(["-N", &self.member(member), "-Htn", "state", "established", &filter]).output();
+        String::from_utf8_lossy(&listed.expect("ss, of iproute2").stdout).lines().count()
+    }
+
     /// Everything arrives again.
     pub(super) fn heal(&self) {
         for member in 0..MEMBERS {

@@ -106,9 +106,8 @@ fn join_cookies(headers: &mut HeaderMap) {
 
 impl Forwarder {
     pub(super) fn new(shared: Arc<Shared>, secure: bool) -> Self {
-        let mut connector = HttpConnector::new();
+        let mut connector = transport::tcp::connector();
         connector.set_connect_timeout(Some(CONNECT_MAX));
-        connector.set_nodelay(true);
         let mut builder = Client::builder(TokioExecutor::new());
         builder.pool_timer(TokioTimer::new()).pool_idle_timeout(IDLE_MAX);
         let http1 = builder.pool_max_idle_per_host(IDLE_CONNECTIONS_MAX).build(connector);

@@ -36,7 +36,7 @@ impl Connections {
             return Ok(sender.clone());
         }
         let stream = timeout(CONNECT_MAX, TcpStream::connect(endpoint)).await??;
-        stream.set_nodelay(true)?;
+        transport::tcp::tend(&stream)?;
         let mut builder = Builder::new(TokioExecutor::new());
         builder.timer(TokioTimer::new()).keep_alive_interval(SILENCE_MAX);
         let (sender, connection) = builder.handshake(TokioIo::new(stream)).await.map_err(io::Error::other)?;

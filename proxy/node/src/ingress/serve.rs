@@ -84,8 +84,8 @@ async fn accept(
             (Arc::clone(&http), Arc::clone(&forwarder), tls.clone(), closing.watcher());
         tokio::spawn(async move {
             let _place = place;
-            // Small answers don't wait for more.
-            let _ = stream.set_nodelay(true);
+            // A socket that refuses still works.
+            let _ = transport::tcp::tend(&stream);
             let service = service_fn(move |request| {
                 let forwarder = Arc::clone(&forwarder);
                 async move { forwarder.forward(request, client).await }

@@ -12,7 +12,7 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 
-use super::dial::GREET_MAX;
+use super::dial::{GREET_MAX, SILENCE_MAX};
 use super::frame::{read_frame, read_greeting, write_bytes, write_reception};
 use super::{PeerTls, Peers, transfer};
 use crate::engine::Input;
@@ -53,7 +53,7 @@ pub(super) async fn serve(listener: TcpListener, tls: Option<PeerTls>, peers: Ar
 }
 
 async fn accept(stream: TcpStream, tls: Option<PeerTls>, peers: &Arc<Peers>) -> std::io::Result<()> {
-    stream.set_nodelay(true)?;
+    transport::tcp::tend_closely(&stream, SILENCE_MAX)?;
     match tls {
         None => receive(stream, peers).await,
         Some(tls) => {

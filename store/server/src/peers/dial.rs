@@ -26,6 +26,8 @@ const DIAL_PAUSE: Duration = Duration::from_millis(100);
 const PING_EVERY: Duration = Duration::from_secs(4);
 /// How long connecting and greeting may take.
 pub(super) const GREET_MAX: Duration = Duration::from_secs(2);
+/// How long a peer may take nothing of what it is sent; then it is dialled anew. Source: etcd `rafthttp.DefaultConnWriteTimeout`.
+pub(super) const SILENCE_MAX: Duration = Duration::from_secs(5);
 /// Messages that are sent together, one more at most.
 const TOGETHER_BYTES: usize = 64 << 10;
 /// Members as they are told to one that joins.
@@ -142,16 +144,21 @@ pub(super) async fn greet(
     tls: Option<ClientTls>,
     greeting: &Greeting,
 ) -> std::io::Result<(Connection, Reception)> {
-    let mut stream = connect(url, tls).await?;
+    let mut stream = connect(url, tls, greeting.purpose).await?;
     write_greeting(&mut stream, greeting).await?;
     let reception = read_reception(&mut stream).await?;
     Ok((stream, reception))
 }
 
-async fn connect(url: &str, tls: Option<ClientTls>) -> std::io::Result<Connection> {
+async fn connect(url: &str, tls: Option<ClientTls>, purpose: Purpose) -> std::io::Result<Connection> {
     let (secure, address) = url_parts(url).map_err(std::io::Error::other)?;
     let stream = TcpStream::connect(address).await?;
-    stream.set_nodelay(true)?;
+    if purpose == Purpose::Snapshot {
+        // Who takes one waits for his disk, and all would have to be sent again.
+        transport::tcp::tend(&stream)?;
+    } else {
+        transport::tcp::tend_closely(&stream, SILENCE_MAX)?;
+    }
     let stream: Box<dyn Stream> = match (secure, tls) {
         (false, _) => Box::new(stream),
         (true, None) => return Err(std::io::Error::other("the peer wants TLS and none is configured")),

@@ -1,0 +1,3 @@
+//! What all of Keelson's connections have in common, whatever is spoken over them.
+
+pub mod tcp;
