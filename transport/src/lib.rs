@@ -1,3 +1,4 @@
 //! What all of Keelson's connections have in common, whatever is spoken over them.
 
 pub mod tcp;
+pub mod tls;

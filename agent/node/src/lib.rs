@@ -57,5 +57,5 @@ pub use keyring::Providers as CredentialProviders;
 pub use log_folders::sweep_logs;
 pub use run::{Isolator, RunError, run};
 pub use stop::{StopError, end_orphans, stop_all};
-pub use tls::{TlsError, unverified};
+pub use transport::tls::TlsError;
 pub use volumes::mounts::{unmount_all, unmount_below, unmount_within};

@@ -69,7 +69,7 @@ pub(crate) struct Shared {
 pub enum ServeError {
     /// The certificates are of no use.
     #[error(transparent)]
-    Tls(#[from] tls::TlsError),
+    Tls(#[from] transport::tls::TlsError),
     /// The port isn't free.
     #[error("port {port} for logs and exec is not free: stop what uses it, or choose another")]
     Port {

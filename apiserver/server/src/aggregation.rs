@@ -21,6 +21,7 @@ use base64::engine::general_purpose::STANDARD;
 use http::{HeaderMap, HeaderName, HeaderValue, Method, Response, StatusCode, header};
 use parking_lot::{Mutex, RwLock};
 use serde_json::Value;
+use transport::tls::{self, Trust};
 
 use crate::app::{App, moment};
 use crate::follow::{Follower, Seen};
@@ -28,7 +29,6 @@ use crate::http::{Body, Call, reply};
 use crate::outgoing::{self, Destination, passed_on};
 use crate::router::Target;
 use crate::storage::StorageError;
-use crate::tls::{self, Trust};
 use crate::write::{Terms, overwrite};
 use crate::{bootstrap, delete, large, proxy, webhooks};
 

@@ -16,10 +16,10 @@ use apiserver_core::user::User;
 use parking_lot::{Mutex, RwLock};
 use rustls::pki_types::CertificateDer;
 use rustls::{ClientConfig, ServerConfig};
+use transport::tls::{self, Authorities, Clients, Role, TlsError, Trust};
 
 use crate::app::{App, unix_now};
 use crate::config::Config;
-use crate::tls::{self, Authorities, Role, TlsError};
 use crate::{authn, front_proxy};
 
 /// Between looks at the files.
@@ -85,8 +85,10 @@ impl Reading {
         let clients = Authorities::read(&config.client_ca)?;
         let proxies = config.authentication.front_proxy.as_ref().map(|proxy| Authorities::read(&proxy.ca));
         let proxies = proxies.transpose()?.unwrap_or_default();
-        let server = tls::server(config, [&clients, &proxies])?;
-        let kubelet = config.kubelet.as_ref().map(tls::kubelet).transpose()?;
+        let server = tls::server(Clients::unjudged(&[&clients, &proxies]), (&config.tls_cert, &config.tls_key))?;
+        let kubelet =
+            config.kubelet.as_ref().map(|it| tls::client(Trust::of_file(Some(&it.ca))?, Some((&it.cert, &it.key))));
+        let kubelet = kubelet.transpose()?;
         Ok(Arc::new(Self { server, kubelet, clients, proxies }))
     }
 }

@@ -32,7 +32,7 @@ use crate::storage::{Storage, StorageError};
 use crate::tokens::Tokens;
 use crate::vault::Vault;
 use crate::watch::Near;
-use crate::{bootstrap, compact, connections, tls};
+use crate::{bootstrap, compact, connections};
 
 /// How long the store may take to answer for the first time.
 const STORE_WAIT: Duration = Duration::from_secs(60);
@@ -45,7 +45,7 @@ pub enum StartError {
     Config(#[from] ConfigError),
     /// A certificate or key can't be used.
     #[error(transparent)]
-    Tls(#[from] tls::TlsError),
+    Tls(#[from] transport::tls::TlsError),
     /// The token file can't be used.
     #[error("token file: {0}")]
     Tokens(String),

@@ -18,7 +18,7 @@ use crate::http::{Body, Call, full};
 use crate::outgoing::{self, Destination, REFUSAL_BYTES_MAX};
 use crate::read::{self, storage_status};
 use crate::router::Target;
-use crate::{tls, websocket};
+use crate::websocket;
 
 /// For answers that are read here.
 const ANSWER_MAX: Duration = Duration::from_secs(10);
@@ -92,7 +92,7 @@ pub(crate) async fn log(app: &Arc<App>, mut call: Call, target: &Target) -> Resu
     let (path, mut to) = (agent_path("containerLogs", target, &place, &query), place.agent.destination(app)?);
     // For who wants to know why a node's certificate has expired. Source: KEP-1295.
     if call.query.flag("insecureSkipTLSVerifyBackend") {
-        to.tls = to.tls.as_deref().map(tls::believing);
+        to.tls = to.tls.as_deref().map(transport::tls::believing);
     }
     // Agents serve logs plainly.
     let socket = call.extensions.remove().filter(|_| call.header(header::UPGRADE).eq_ignore_ascii_case("websocket"));

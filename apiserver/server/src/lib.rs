@@ -61,7 +61,6 @@ mod scheduler;
 mod seats;
 mod shared;
 mod storage;
-mod tls;
 mod tokens;
 mod top;
 mod vault;
@@ -77,4 +76,4 @@ pub use config::{
     KubeletClient, MemberCalls, MemberTxn, OidcProvider, Plugin, StoreConfig, StoreTls, Webhook,
 };
 pub use scheduler::{Asked, QUESTIONS_PATH};
-pub use tls::TlsError;
+pub use transport::tls::TlsError;

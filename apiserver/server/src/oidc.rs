@@ -18,11 +18,11 @@ use parking_lot::RwLock;
 use rustls::ClientConfig;
 use serde_json::Value;
 use tokio::sync::Mutex;
+use transport::tls::{self, Trust};
 
 use crate::authn::CREDENTIAL_ID;
 use crate::config::{ConfigError, OidcProvider};
 use crate::outgoing::{self, Destination};
-use crate::tls::{self, Trust};
 
 /// Keys are fetched again after this at the earliest, whatever keys tokens name.
 const AGAIN: Duration = Duration::from_secs(10);

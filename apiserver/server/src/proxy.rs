@@ -16,13 +16,13 @@ use http::header::{self, HeaderMap, HeaderName, HeaderValue};
 use http::{Method, Response, StatusCode};
 use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
 use serde_json::Value;
+use transport::tls::{self, Trust};
 
 use crate::app::{App, host_port};
 use crate::http::{Body, Call, reply};
 use crate::outgoing::{self, Destination};
 use crate::read::{self, storage_status};
 use crate::router::Target;
-use crate::tls::{self, Trust};
 use crate::{kubelet, outgoing::passed_on};
 
 /// What can't stand in a path as it is.

@@ -21,11 +21,11 @@ use parking_lot::Mutex;
 use serde_json::{Value, json};
 use sha2::{Digest as _, Sha256};
 use tokio::time::sleep;
+use transport::tls::Trust;
 
 use crate::access::Denial;
 use crate::config::{ConfigError, Webhook};
 use crate::http::BoxError;
-use crate::tls::Trust;
 
 const ANSWER_MAX: Duration = Duration::from_secs(30);
 /// Answers that are remembered.

@@ -11,13 +11,13 @@ use bytes::Bytes;
 use http::{HeaderValue, Method, Response, header};
 use rustls::ClientConfig;
 use serde_json::Value;
+use transport::tls::{self, Trust};
 
 use crate::app::App;
 use crate::http::full;
 use crate::large;
 use crate::outgoing::{self, Destination, Sender};
 use crate::read;
-use crate::tls::{self, Trust};
 
 /// Largest answer: an object and a patch of it.
 const ANSWER_BYTES_MAX: usize = 2 * crate::http::BODY_BYTES_MAX;

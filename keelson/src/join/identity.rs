@@ -72,7 +72,8 @@ fn shown(server: &str) -> Result<Vec<CertificateDer<'static>>> {
     socket.set_read_timeout(Some(HANDSHAKE_MAX))?;
     socket.set_write_timeout(Some(HANDSHAKE_MAX))?;
     let name = ServerName::try_from(host.to_owned()).with_context(|| format!("{host} is no host"))?;
-    let mut connection = rustls::ClientConnection::new(agent_node::unverified(), name)?;
+    let mut connection =
+        rustls::ClientConnection::new(transport::tls::client(transport::tls::Trust::Anyone, None)?, name)?;
     while connection.is_handshaking() {
         connection.complete_io(&mut socket).with_context(unreachable)?;
     }

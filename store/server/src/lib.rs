@@ -47,7 +47,7 @@ pub use peers::JoinError;
 pub use restore::{BackupStatus, RestoreOptions, restore, status as backup_status};
 pub use state::StateError;
 pub use store_core::wire::{ImportProgress, KeyValue};
-pub use tls::TlsError;
+pub use transport::tls::TlsError;
 pub use wal::WalError;
 
 /// Why a member doesn't run, or ended.

@@ -1,61 +1,26 @@
 //! TLS from PEM files, which are read again when they change: certificates are renewed while the
 //! member runs.
 
-mod names;
-
 use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
 
 use parking_lot::Mutex;
-
-use rustls::client::WebPkiServerVerifier;
 use rustls::crypto::CryptoProvider;
-use rustls::pki_types::{CertificateDer, CertificateRevocationListDer, PrivateKeyDer};
-use rustls::server::WebPkiClientVerifier;
-use rustls::{ClientConfig, RootCertStore, ServerConfig, SupportedProtocolVersion};
+use rustls::pki_types::CertificateDer;
+use rustls::{ClientConfig, ServerConfig, SupportedProtocolVersion};
+use transport::tls::{Authorities, Clients, Restrictions, TlsError, Trust, identity};
 
 use crate::config::{Tls, TlsVersion};
 use crate::peers::PeerTls;
 
-/// A certificate, key or CA that can't be used.
-#[derive(Debug, thiserror::Error)]
-#[error("{0}")]
-pub struct TlsError(String);
-
-fn read(path: &Path) -> Result<Vec<u8>, TlsError> {
-    std::fs::read(path).map_err(|e| TlsError(format!("{}: {e}", path.display())))
-}
-
 fn wrong(error: impl std::fmt::Display) -> TlsError {
-    TlsError(error.to_string())
+    TlsError::Settings(error.to_string())
 }
 
-fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, TlsError> {
-    let pem = read(path)?;
-    let certs: Vec<_> = rustls_pemfile::certs(&mut pem.as_slice()).filter_map(Result::ok).collect();
-    if certs.is_empty() { Err(TlsError(format!("{} holds no certificate", path.display()))) } else { Ok(certs) }
-}
-
-fn key(path: &Path) -> Result<PrivateKeyDer<'static>, TlsError> {
-    let pem = read(path)?;
-    let found = rustls_pemfile::private_key(&mut pem.as_slice()).ok().flatten();
-    found.ok_or_else(|| TlsError(format!("{} holds no private key", path.display())))
-}
-
-fn roots(path: &Path) -> Result<RootCertStore, TlsError> {
-    let mut store = RootCertStore::empty();
-    for cert in certificates(path)? {
-        store.add(cert).map_err(wrong)?;
-    }
-    Ok(store)
-}
-
-fn pair(tls: &Tls) -> Result<Option<(Vec<CertificateDer<'static>>, PrivateKeyDer<'static>)>, TlsError> {
-    match (&tls.cert_file, &tls.key_file) {
-        (Some(cert), Some(file)) => Ok(Some((certificates(cert)?, key(file)?))),
-        _ => Ok(None),
-    }
+/// The files of the certificate and its key.
+fn pair(tls: &Tls) -> Option<(&Path, &Path)> {
+    tls.cert_file.as_deref().zip(tls.key_file.as_deref())
 }
 
 /// How often the files are looked at, at most.
@@ -124,7 +89,7 @@ impl<C> Reloading<C> {
 
 /// Towards clients; `None` without a certificate.
 pub(crate) fn for_clients(tls: &Tls) -> Result<Option<ServerTls>, TlsError> {
-    if pair(tls)?.is_none() {
+    if pair(tls).is_none() {
         return Ok(None);
     }
     let build = |tls: &Tls| {
@@ -137,28 +102,20 @@ pub(crate) fn for_clients(tls: &Tls) -> Result<Option<ServerTls>, TlsError> {
 
 /// Both sides between peers; `None` without a certificate.
 pub(crate) fn for_peers(tls: &Tls) -> Result<Option<PeerTls>, TlsError> {
-    if pair(tls)?.is_none() {
+    if pair(tls).is_none() {
         return Ok(None);
     }
     Ok(Some(PeerTls { server: Reloading::new(tls, server)?, client: Reloading::new(tls, client)? }))
 }
 
-fn needed_pair(tls: &Tls) -> Result<(Vec<CertificateDer<'static>>, PrivateKeyDer<'static>), TlsError> {
-    pair(tls)?.ok_or_else(|| TlsError("a certificate and its key are needed".to_owned()))
+fn needed_pair(tls: &Tls) -> Result<(&Path, &Path), TlsError> {
+    pair(tls).ok_or_else(|| wrong("a certificate and its key are needed"))
 }
 
-/// The lists of revoked certificates, in PEM's form or one in DER's as CAs publish it; none without a file.
-fn revoked(tls: &Tls) -> Result<Vec<CertificateRevocationListDer<'static>>, TlsError> {
-    let Some(path) = &tls.crl_file else { return Ok(Vec::new()) };
-    let bytes = read(path)?;
-    if x509_parser::parse_x509_crl(&bytes).is_ok_and(|(rest, _)| rest.is_empty()) {
-        return Ok(vec![bytes.into()]);
-    }
-    let lists: Result<Vec<_>, _> = rustls_pemfile::crls(&mut bytes.as_slice()).collect();
-    match lists {
-        Ok(lists) if !lists.is_empty() => Ok(lists),
-        _ => Err(TlsError(format!("{} holds no list of revoked certificates, in PEM or DER", path.display()))),
-    }
+/// Whose certificates are taken, of who dials and of who is dialled.
+fn authorities(ca: &Path, tls: &Tls) -> Result<Authorities, TlsError> {
+    let restrictions = Restrictions::new(tls.crl_file.as_deref(), &tls.allowed_cns, &tls.allowed_hostnames)?;
+    Ok(Authorities::read(ca)?.restricted(restrictions))
 }
 
 fn versions(tls: &Tls) -> Vec<&'static SupportedProtocolVersion> {
@@ -179,7 +136,7 @@ fn provider(tls: &Tls) -> Result<Arc<CryptoProvider>, TlsError> {
     let is_named = |named: &str, name: &str| name == named || name.strip_suffix("_SHA256") == Some(named);
     for named in &tls.cipher_suites {
         if !known.iter().any(|name| is_named(named, name)) {
-            return Err(TlsError(format!("--cipher-suites: {named} isn't offered; there are {}", known.join(", "))));
+            return Err(wrong(format!("--cipher-suites: {named} isn't offered; there are {}", known.join(", "))));
         }
     }
     if !tls.cipher_suites.is_empty() {
@@ -191,24 +148,17 @@ fn provider(tls: &Tls) -> Result<Arc<CryptoProvider>, TlsError> {
 }
 
 fn server(tls: &Tls) -> Result<ServerConfig, TlsError> {
-    let (certs, key) = needed_pair(tls)?;
-    let provider = provider(tls)?;
+    let (cert, key) = needed_pair(tls)?;
     let builder =
-        ServerConfig::builder_with_provider(provider.clone()).with_protocol_versions(&versions(tls)).map_err(wrong)?;
+        ServerConfig::builder_with_provider(provider(tls)?).with_protocol_versions(&versions(tls)).map_err(wrong)?;
     let builder = match &tls.trusted_ca_file {
-        Some(ca) => {
-            let verifier = WebPkiClientVerifier::builder_with_provider(Arc::new(roots(ca)?), provider)
-                .with_crls(revoked(tls)?)
-                // A list is one CA's; of others' certificates it says nothing.
-                .allow_unknown_revocation_status();
-            builder.with_client_cert_verifier(names::of_clients(verifier.build().map_err(wrong)?, tls)?)
-        }
+        Some(ca) => builder.with_client_cert_verifier(Arc::new(Clients::demanded(authorities(ca, tls)?))),
         None if tls.client_cert_auth => {
-            return Err(TlsError("client certificates are demanded, but no trusted CA is named".to_owned()));
+            return Err(wrong("client certificates are demanded, but no trusted CA is named"));
         }
         None => builder.with_no_client_auth(),
     };
-    builder.with_single_cert(certs, key).map_err(wrong)
+    Ok(builder.with_cert_resolver(identity(cert, key)?))
 }
 
 /// Says why somebody's handshake failed; who just went away isn't worth a line.
@@ -219,33 +169,24 @@ pub(crate) fn tell_refused(error: &std::io::Error, what: &'static str) {
     }
 }
 
-/// The name in a client's certificate; of several the last, as in Go. There is none unless certificates are demanded and checked.
+/// The name in a client's certificate. There is none unless certificates are demanded and checked.
 pub(crate) fn common_name(shown: Option<&[CertificateDer<'_>]>) -> Option<Arc<str>> {
-    let (_, certificate) = x509_parser::parse_x509_certificate(shown?.first()?).ok()?;
-    let name = certificate.subject().iter_common_name().last()?.as_str().ok()?;
-    Some(name.into())
+    transport::tls::common_name(shown?.first()?).map(Into::into)
 }
 
 fn client(tls: &Tls) -> Result<ClientConfig, TlsError> {
     let Some(ca) = &tls.trusted_ca_file else {
-        return Err(TlsError("peers use TLS, but no trusted CA is named".to_owned()));
+        return Err(wrong("peers use TLS, but no trusted CA is named"));
     };
-    let (certs, key) = match (&tls.dial_cert_file, &tls.dial_key_file) {
-        (Some(cert), Some(file)) => (certificates(cert)?, key(file)?),
-        _ => needed_pair(tls)?,
-    };
-    let provider = provider(tls)?;
-    let verifier = WebPkiServerVerifier::builder_with_provider(Arc::new(roots(ca)?), provider.clone())
-        .with_crls(revoked(tls)?)
-        .allow_unknown_revocation_status();
-    ClientConfig::builder_with_provider(provider)
+    let dialling = tls.dial_cert_file.as_deref().zip(tls.dial_key_file.as_deref());
+    let (cert, key) = dialling.map_or_else(|| needed_pair(tls), Ok)?;
+    Ok(ClientConfig::builder_with_provider(provider(tls)?)
         .with_protocol_versions(&versions(tls))
         .map_err(wrong)?
-        // The library's word for a verifier of one's own; this one asks for more than the library's.
+        // The library's word for a verifier of one's own.
         .dangerous()
-        .with_custom_certificate_verifier(names::of_servers(verifier.build().map_err(wrong)?, tls)?)
-        .with_client_auth_cert(certs, key)
-        .map_err(wrong)
+        .with_custom_certificate_verifier(Arc::new(Trust::Authorities(authorities(ca, tls)?.into())))
+        .with_client_cert_resolver(identity(cert, key)?))
 }
 
 #[cfg(test)]

@@ -95,7 +95,9 @@ async fn once(url: &Url, headers: HeaderMap, most: Duration) -> Result<(Parts, B
         return ask(stream, &ends, request).await;
     }
     let name = host.trim_matches(['[', ']']).to_owned().try_into()?;
-    let secured = tokio_rustls::TlsConnector::from(crate::tls::unverified()).connect(name, stream).await;
+    // A probe asks whether a pod answers, not who it is. Source: kubelet `prober`, which sets `InsecureSkipVerify`.
+    let anyone = transport::tls::client(transport::tls::Trust::Anyone, None)?;
+    let secured = tokio_rustls::TlsConnector::from(anyone).connect(name, stream).await;
     let secured = secured.map_err(|error| match error.get_ref().and_then(|inner| inner.downcast_ref()) {
         Some(rustls::Error::InvalidMessage(rustls::InvalidMessage::InvalidContentType)) => io::Error::other(NO_TLS),
         _ => error,

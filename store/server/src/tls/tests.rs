@@ -31,6 +31,7 @@ impl Authority {
         params.distinguished_name.push(DnType::CommonName, name);
         let ca = params.self_signed(&key).expect("a CA");
         std::fs::write(dir.path().join("ca.crt"), ca.pem()).expect("written");
+        std::fs::write(dir.path().join("ca.key"), key.serialize_pem()).expect("written");
         Self { issuer: Issuer::from_ca_cert_pem(&ca.pem(), key).expect("an issuer"), dir }
     }
 
@@ -136,7 +137,7 @@ async fn whom_the_ca_has_revoked_is_refused() {
     // One in this CA's name that it hasn't signed lets nobody in.
     let forged = Tls { crl_file: Some(forger.revoke(&[9])), ..plain };
     let refused = between(&forged, &bad).await.expect_err("forged");
-    assert!(refused.contains("BadSignature"), "{refused}");
+    assert!(refused.contains("InvalidCrlSignature"), "{refused}");
 }
 
 #[tokio::test]
@@ -166,12 +167,8 @@ async fn only_those_names_are_let_in() {
 async fn a_trusted_ca_makes_for_demanded_certificates() {
     let ca = Authority::new();
     let tls = ca.certificate("server", 1, "here");
-    let nobody = || {
-        let provider = provider(&Tls::default()).expect("suites");
-        let builder = ClientConfig::builder_with_provider(provider).with_protocol_versions(&versions(&tls));
-        let roots = roots(&ca.path("ca.crt")).expect("a CA");
-        builder.expect("versions").with_root_certificates(roots).with_no_client_auth()
-    };
+    let trust = || Trust::of_file(Some(&ca.path("ca.crt"))).expect("a CA");
+    let nobody = || Arc::unwrap_or_clone(transport::tls::client(trust(), None).expect("a client"));
     let refused = shake(server(&tls).expect("a server"), nobody()).await.expect_err("no certificate");
     assert!(refused.contains("NoCertificatesPresented") || refused.contains("no certificates"), "{refused}");
     let open = Tls { trusted_ca_file: None, ..tls.clone() };
@@ -240,14 +237,37 @@ async fn one_that_signed_its_own_is_trusted_by_who_has_it() {
     let both = own(&dirs[1], "here", &[ClientAuth, ServerAuth], 2100);
     assert!(between(&both, &both).await.is_ok());
     let refused = between(&good, &both).await.expect_err("not the trusted one");
-    assert!(refused.contains("UnknownIssuer") || refused.contains("CaUsedAsEndEntity"), "{refused}");
+    assert!(refused.contains("unknown authority"), "{refused}");
     for (tls, why) in [
         (own(&dirs[2], "there", &[], 2100), "not valid for name"),
-        (own(&dirs[3], "here", &[ClientAuth], 2100), "CaUsedAsEndEntity"),
-        // Which of its faults the library finds first is its own matter.
-        (own(&dirs[4], "here", &[], 2020), "invalid peer certificate"),
+        (own(&dirs[3], "here", &[ClientAuth], 2100), "incompatible key usage"),
+        (own(&dirs[4], "here", &[], 2020), "has expired"),
     ] {
         let refused = between(&tls, &tls).await.expect_err(why);
         assert!(refused.starts_with("client: ") && refused.contains(why), "{why}: {refused}");
+    }
+}
+
+/// What `openssl x509 -req` makes unless it is told otherwise. Such a one names no host, so it is good for clients alone.
+#[tokio::test]
+async fn a_certificate_of_version_1_is_taken_from_the_ca_and_not_from_its_namesake() {
+    let (ca, forger) = (Authority::new(), Authority::new());
+    let server = ca.certificate("server", 1, "here");
+    let issued_by = |by: &Authority| {
+        let recipe = "openssl req -new -newkey rsa:2048 -nodes -keyout old.key -subj /CN=ann |
+                      openssl x509 -req -CA ca.crt -CAkey ca.key -set_serial 2 -days 1 -out old.crt";
+        let made =
+            std::process::Command::new("sh").args(["-c", recipe]).current_dir(&by.dir).output().expect("a shell");
+        assert!(made.status.success(), "{}", String::from_utf8_lossy(&made.stderr));
+        Tls { cert_file: Some(by.path("old.crt")), key_file: Some(by.path("old.key")), ..server.clone() }
+    };
+    let ann = issued_by(&ca);
+    assert_eq!(name(between(&server, &ann).await), Ok(Some("ann".to_owned())));
+    assert!(between(&server, &issued_by(&forger)).await.is_err_and(|refused| refused.starts_with("server: ")));
+    for strict in [
+        Tls { crl_file: Some(ca.revoke(&[2])), ..server.clone() },
+        Tls { allowed_cns: vec!["bob".to_owned()], ..server.clone() },
+    ] {
+        assert!(between(&strict, &ann).await.is_err_and(|refused| refused.starts_with("server: ")));
     }
 }

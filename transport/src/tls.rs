@@ -1,7 +1,8 @@
-//! TLS: as a server, and as a client of nodes, webhooks and other servers.
+//! TLS from PEM files. Certificates are judged as by Go, for which the recipes that make them are written.
 
 mod authorities;
 mod handshake;
+mod restrictions;
 
 use std::path::Path;
 use std::sync::{Arc, LazyLock};
@@ -10,10 +11,9 @@ use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::{ClientConfig, ServerConfig};
 
-pub(crate) use self::authorities::{Authorities, Role};
-use self::handshake::AnyClient;
-pub(crate) use self::handshake::Trust;
-use crate::config::{Config, KubeletClient};
+pub use self::authorities::{Authorities, Distrust, Role};
+pub use self::handshake::{Clients, Trust};
+pub use self::restrictions::{Restrictions, common_name};
 
 /// A certificate or key that can't be used.
 #[derive(Debug, thiserror::Error)]
@@ -63,7 +63,10 @@ fn settings(error: impl std::fmt::Display) -> TlsError {
 }
 
 /// A certificate and its key. rustls would refuse one of version 1 when it holds them against each other.
-fn identity(cert: &Path, own: &Path) -> Result<Arc<SingleCertAndKey>, TlsError> {
+///
+/// # Errors
+/// If a file can't be read, or the key is another's.
+pub fn identity(cert: &Path, own: &Path) -> Result<Arc<SingleCertAndKey>, TlsError> {
     let chain = certificates(cert)?;
     let signer = rustls::crypto::ring::sign::any_supported_type(&key(own)?).map_err(settings)?;
     let shown = chain.first().and_then(|der| authorities::parse(der)).map(|it| it.tbs_certificate.subject_pki.raw);
@@ -73,24 +76,25 @@ fn identity(cert: &Path, own: &Path) -> Result<Arc<SingleCertAndKey>, TlsError> 
     Ok(Arc::new(CertifiedKey::new(chain, signer).into()))
 }
 
-/// The server's side. Clients are asked for a certificate of these authorities; a token may serve instead.
-pub(crate) fn server(config: &Config, asked_for: [&Authorities; 2]) -> Result<Arc<ServerConfig>, TlsError> {
+/// The server's side, for HTTP/2 and HTTP/1.1.
+///
+/// # Errors
+/// As [`identity`].
+pub fn server(clients: Clients, (cert, key): (&Path, &Path)) -> Result<Arc<ServerConfig>, TlsError> {
     let mut server = ServerConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()))
         .with_safe_default_protocol_versions()
         .map_err(settings)?
-        .with_client_cert_verifier(Arc::new(AnyClient(asked_for.into_iter().flat_map(Authorities::names).collect())))
-        .with_cert_resolver(identity(&config.tls_cert, &config.tls_key)?);
+        .with_client_cert_verifier(Arc::new(clients))
+        .with_cert_resolver(identity(cert, key)?);
     server.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
     Ok(Arc::new(server))
 }
 
-/// The client's side towards node agents.
-pub(crate) fn kubelet(client: &KubeletClient) -> Result<Arc<ClientConfig>, TlsError> {
-    self::client(Trust::of_file(Some(&client.ca))?, Some((&client.cert, &client.key)))
-}
-
 /// The client's side, with a certificate of its own if one is given.
-pub(crate) fn client(trust: Trust, own: Option<(&Path, &Path)>) -> Result<Arc<ClientConfig>, TlsError> {
+///
+/// # Errors
+/// As [`identity`].
+pub fn client(trust: Trust, own: Option<(&Path, &Path)>) -> Result<Arc<ClientConfig>, TlsError> {
     let builder = ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()))
         .with_safe_default_protocol_versions()
         .map_err(settings)?
@@ -103,7 +107,8 @@ pub(crate) fn client(trust: Trust, own: Option<(&Path, &Path)>) -> Result<Arc<Cl
 }
 
 /// The same client, who takes any server's certificate. It resumes no sessions: they would be the other's too.
-pub(crate) fn believing(client: &ClientConfig) -> Arc<ClientConfig> {
+#[must_use]
+pub fn believing(client: &ClientConfig) -> Arc<ClientConfig> {
     let mut believing = client.clone();
     believing.dangerous().set_certificate_verifier(Arc::new(Trust::Anyone));
     believing.resumption = rustls::client::Resumption::disabled();
@@ -112,12 +117,16 @@ pub(crate) fn believing(client: &ClientConfig) -> Arc<ClientConfig> {
 
 impl Trust {
     /// The authorities of a file, or, without one, the system's.
-    pub(crate) fn of_file(file: Option<&Path>) -> Result<Self, TlsError> {
+    ///
+    /// # Errors
+    /// As [`Authorities::read`].
+    pub fn of_file(file: Option<&Path>) -> Result<Self, TlsError> {
         file.map_or_else(|| Ok(Self::system()), |file| Ok(Self::Authorities(Authorities::read(file)?.into())))
     }
 
     /// Those of a `caBundle`, in PEM, or, if it is empty, the system's.
-    pub(crate) fn of_bundle(mut pem: &[u8]) -> Self {
+    #[must_use]
+    pub fn of_bundle(mut pem: &[u8]) -> Self {
         if pem.is_empty() {
             return Self::system();
         }
@@ -125,7 +134,7 @@ impl Trust {
     }
 
     /// Those among these that can be read.
-    pub(crate) fn among(certificates: impl IntoIterator<Item = CertificateDer<'static>>) -> Self {
+    pub fn among(certificates: impl IntoIterator<Item = CertificateDer<'static>>) -> Self {
         Self::Authorities(Authorities::among(certificates).into())
     }
 

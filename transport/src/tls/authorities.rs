@@ -11,17 +11,20 @@ use rustls::crypto::{WebPkiSupportedAlgorithms, ring};
 use rustls::pki_types::{
     CertificateDer, SignatureVerificationAlgorithm, SubjectPublicKeyInfoDer, TrustAnchor, UnixTime,
 };
-use webpki::{EndEntityCert, Error, KeyUsage, RawPublicKeyEntity};
+use webpki::{EndEntityCert, Error, KeyUsage, RawPublicKeyEntity, RevocationOptionsBuilder, UnknownStatusPolicy};
 use x509_parser::prelude::{FromDer as _, X509Certificate};
 
-use super::TlsError;
+use super::{Restrictions, TlsError};
 
 /// `anyExtendedKeyUsage`, 2.5.29.37.0. Source: RFC 5280 §4.2.1.12.
 const ANY_USAGE: &[u8] = &[0x55, 0x1d, 0x25, 0x00];
 
 /// Those who are trusted.
 #[derive(Debug, Default)]
-pub(crate) struct Authorities(Vec<Authority>);
+pub struct Authorities {
+    all: Vec<Authority>,
+    restrictions: Restrictions,
+}
 
 #[derive(Debug)]
 struct Authority {
@@ -34,23 +37,33 @@ struct Authority {
 }
 
 /// As what a certificate is shown.
-#[derive(Clone, Copy)]
-pub(crate) enum Role {
+#[derive(Debug, Clone, Copy)]
+pub enum Role {
+    /// By who dials.
     Client,
+    /// By who is dialled.
     Server,
 }
 
 /// Why a certificate isn't believed; in Go's words, which people search for.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum Distrust {
+pub enum Distrust {
+    /// It can't be read.
     #[error("x509: malformed certificate")]
     Malformed,
+    /// Its time is another.
     #[error("x509: certificate has expired or is not yet valid: it is good from {0} to {1}")]
     Untimely(String, String),
+    /// Nobody who is trusted has signed it.
     #[error("x509: certificate signed by unknown authority")]
     UnknownAuthority,
+    /// It is for the other [`Role`].
     #[error("x509: certificate specifies an incompatible key usage")]
     Usage,
+    /// It has none of the names that [`Restrictions`] ask for.
+    #[error("x509: certificate has none of the allowed names")]
+    Name,
+    /// Something about its chain, or it is revoked.
     #[error("x509: {0}")]
     Other(Error),
 }
@@ -109,18 +122,28 @@ impl Authority {
 
 impl Authorities {
     /// Those of a file, which must have some, and nothing that is unreadable.
-    pub(crate) fn read(file: &Path) -> Result<Self, TlsError> {
+    ///
+    /// # Errors
+    /// If it hasn't.
+    pub fn read(file: &Path) -> Result<Self, TlsError> {
         let all: Option<_> = super::certificates(file)?.into_iter().map(Authority::of).collect();
-        all.map(Self).ok_or_else(|| TlsError::Settings(format!("{}: a certificate can't be read", file.display())))
+        let all = all.ok_or_else(|| TlsError::Settings(format!("{}: a certificate can't be read", file.display())))?;
+        Ok(Self { all, ..Self::default() })
     }
 
     /// Those among some certificates that can be read.
     pub(super) fn among(certificates: impl IntoIterator<Item = CertificateDer<'static>>) -> Self {
-        Self(certificates.into_iter().filter_map(Authority::of).collect())
+        Self { all: certificates.into_iter().filter_map(Authority::of).collect(), ..Self::default() }
+    }
+
+    /// The same, but not for all that they have signed.
+    #[must_use]
+    pub fn restricted(self, restrictions: Restrictions) -> Self {
+        Self { restrictions, ..self }
     }
 
     pub(super) fn names(&self) -> impl Iterator<Item = DistinguishedName> {
-        self.0.iter().map(|one| one.subject.clone().into())
+        self.all.iter().map(|one| one.subject.clone().into())
     }
 
     /// The last second up to which a certificate, with the `others` that came with it, is surely as good as it is `now`. Whose
@@ -128,7 +151,7 @@ impl Authorities {
     ///
     /// # Errors
     /// Why it isn't good.
-    pub(crate) fn verify(
+    pub fn verify(
         &self,
         der: &CertificateDer<'_>,
         others: &[CertificateDer<'_>],
@@ -145,10 +168,15 @@ impl Authorities {
         if !role.is_of(&own) {
             return Err(Distrust::Usage);
         }
-        let current = || self.0.iter().filter(|one| is_within(one.period, now));
+        if !self.restrictions.allow_name(der) {
+            return Err(Distrust::Name);
+        }
+        let current = || self.all.iter().filter(|one| is_within(one.period, now));
         let anchors: Vec<TrustAnchor<'_>> = current().map(|one| one.anchor.clone()).collect();
-        match find_path(der, others, &anchors, role, now) {
+        match self.find_path(der, others, &anchors, role, now) {
             Ok(()) => {}
+            // Only along a path is it known that nothing is revoked.
+            Err(error) if !self.restrictions.revoked.is_empty() => return Err(Distrust::Other(error)),
             Err(_) if current().any(|one| one.der == *der) => {}
             Err(Error::UnsupportedCertVersion | Error::CaUsedAsEndEntity)
                 if current().any(|one| one.has_signed(&own)) => {}
@@ -161,24 +189,31 @@ impl Authorities {
         let ends = others.chain(current().map(|one| one.period)).map(|(_, last)| last);
         Ok(ends.filter(|last| *last >= now).fold(period(&own).1, i64::min))
     }
-}
 
-fn find_path(
-    own: &CertificateDer<'_>,
-    others: &[CertificateDer<'_>],
-    anchors: &[TrustAnchor<'_>],
-    role: Role,
-    now: i64,
-) -> Result<(), Error> {
-    let (own, now) =
-        (EndEntityCert::try_from(own)?, UnixTime::since_unix_epoch(Duration::from_secs(now.unsigned_abs())));
-    let good_for = |usage| own.verify_for_usage(algorithms().all, anchors, others, now, usage, None, None).map(drop);
-    let usage = match role {
-        Role::Client => KeyUsage::client_auth(),
-        Role::Server => KeyUsage::server_auth(),
-    };
-    good_for(usage).or_else(|error| match error {
-        Error::RequiredEkuNotFoundContext(_) => good_for(KeyUsage::required_if_present(ANY_USAGE)),
-        other => Err(other),
-    })
+    fn find_path(
+        &self,
+        own: &CertificateDer<'_>,
+        others: &[CertificateDer<'_>],
+        anchors: &[TrustAnchor<'_>],
+        role: Role,
+        now: i64,
+    ) -> Result<(), Error> {
+        let (own, now) =
+            (EndEntityCert::try_from(own)?, UnixTime::since_unix_epoch(Duration::from_secs(now.unsigned_abs())));
+        let lists: Vec<_> = self.restrictions.revoked.iter().collect();
+        // A list is one authority's; of others' certificates it says nothing.
+        let revoked = RevocationOptionsBuilder::new(&lists)
+            .ok()
+            .map(|it| it.with_status_policy(UnknownStatusPolicy::Allow).build());
+        let good_for =
+            |usage| own.verify_for_usage(algorithms().all, anchors, others, now, usage, revoked, None).map(drop);
+        let usage = match role {
+            Role::Client => KeyUsage::client_auth(),
+            Role::Server => KeyUsage::server_auth(),
+        };
+        good_for(usage).or_else(|error| match error {
+            Error::RequiredEkuNotFoundContext(_) => good_for(KeyUsage::required_if_present(ANY_USAGE)),
+            other => Err(other),
+        })
+    }
 }
