@@ -18,6 +18,7 @@ mod tests;
 pub use definition::{accept_names, left_versions, misnamed, validate};
 pub(crate) use definition::{complete, kind_name, note_storage_version};
 
+use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
 
 use api::decode::DecodeError;
@@ -33,6 +34,8 @@ use crate::meta;
 const UNCHECKED: &str = "Invalid value: null: some validation rules were not checked because the object was invalid; \
     correct the existing errors to complete validation";
 
+type Schemas = BTreeMap<String, Arc<Value>>;
+
 /// One version of a custom resource, as it is served.
 #[derive(Debug)]
 pub struct Version {
@@ -41,7 +44,9 @@ pub struct Version {
     /// Those of `status` and `scale`, if it has them.
     pub subresources: Vec<&'static Resource>,
     /// `openAPIV3Schema`.
-    pub schema: Value,
+    pub schema: Arc<Value>,
+    /// That of each version of its definition, served or not, by `apiVersion`.
+    schemas: Arc<Schemas>,
     has_rules: bool,
     /// What clients are told if the version is about to go.
     pub warning: Option<String>,
@@ -63,8 +68,13 @@ pub fn versions(definition: &Value) -> Vec<Arc<Version>> {
     let all = meta::items(definition, "/spec/versions");
     let stored =
         all.iter().find(|version| version["storage"] == true).map(|version| resource(definition, version, None));
+    let schema = |version: &Value| {
+        let name = format!("{}/{}", meta::text(definition, "/spec/group"), meta::text(version, "/name"));
+        (name, Arc::new(version["schema"]["openAPIV3Schema"].clone()))
+    };
+    let schemas = Arc::new(all.iter().map(schema).collect());
     let served = all.iter().filter(|version| version["served"] == true);
-    served.map(|version| Arc::new(self::version(definition, version, stored))).collect()
+    served.map(|version| Arc::new(self::version(definition, version, stored, &schemas))).collect()
 }
 
 fn resource(definition: &Value, version: &Value, storage: Option<&'static Resource>) -> &'static Resource {
@@ -139,13 +149,12 @@ fn subresource(of: &'static Resource, name: &'static str) -> &'static Resource {
     })
 }
 
-fn version(definition: &Value, version: &Value, stored: Option<&'static Resource>) -> Version {
+fn version(definition: &Value, version: &Value, stored: Option<&'static Resource>, schemas: &Arc<Schemas>) -> Version {
     let resource = resource(definition, version, stored);
     let (has_status, has_scale) =
         resource.custom.as_ref().map_or((false, false), |custom| (custom.has_status, custom.scale.is_some()));
     let subresources = [("status", has_status), ("scale", has_scale)];
-    let schema = meta::at(version, "/schema/openAPIV3Schema").cloned().unwrap_or_default();
-
+    let schema = schemas.get(&resource.api_version()).cloned().unwrap_or_default();
     let warning = (version["deprecated"] == true).then(|| match meta::text(version, "/deprecationWarning") {
         "" => deprecation(definition, resource),
         text => text.to_owned(),
@@ -159,6 +168,7 @@ fn version(definition: &Value, version: &Value, stored: Option<&'static Resource
             .collect(),
         has_rules: rules::exist(&schema),
         schema,
+        schemas: schemas.clone(),
         warning,
         conversion: conversion::webhook(definition),
         digest: OnceLock::new(),
@@ -196,6 +206,18 @@ impl Version {
     /// Fills in the schema's defaults.
     pub fn fill(&self, object: &mut Value) {
         schema::fill(&self.schema, object);
+    }
+
+    /// Makes an object of any version what the schema of that version has it be today: pruned, and with its defaults. One of a
+    /// version that is no more is taken for one of this.
+    ///
+    /// # Errors
+    /// If its metadata is none.
+    pub fn conform(&self, object: &mut Value) -> Result<(), DecodeError> {
+        let own = self.schemas.get(meta::text(object, "/apiVersion")).unwrap_or(&self.schema);
+        schema::prune(own, object, "", &mut Vec::new())?;
+        schema::fill(own, object);
+        Ok(())
     }
 
     /// What the author of a change is warned of: rules that are broken by what he left as it was.

@@ -1,14 +1,22 @@
-//! Custom resources whose versions a webhook converts into each other.
+//! Objects in another version than they are stored in.
 //!
-//! Objects are stored as they were last written, each in the version that was the stored one then. Whoever reads or
-//! writes another version goes through here.
+//! Custom objects are stored as they were last written, each in the version that was the stored one then, and by the schema that
+//! it had then. A webhook converts them, or they only get another `apiVersion`.
+//!
+//! ```text
+//!   written ─► converted ─► pruned and defaulted as the stored version ─► store
+//!   store ─► pruned and defaulted as the version it is of ─► converted ─► pruned as the one that is asked for ─► read
+//! ```
+//! The answer to a write has gone both ways: it is what a reader will see.
+//!
+//! Source: `apiextensions-apiserver/pkg/apiserver/customresource_handler.go`, `schemaCoercingDecoder` and `…Converter`.
 
 use std::slice;
 
 use api::resources::Resource;
 use api::status::Status;
 use apiserver_core::custom::{Version, conversion};
-use apiserver_core::{meta, storage_form, stored};
+use apiserver_core::{meta, storage_form};
 use serde_json::Value;
 
 use crate::app::{App, fresh_uid};
@@ -16,10 +24,7 @@ use crate::read;
 use crate::router::Target;
 use crate::storage::Stored;
 use crate::webhooks;
-
-fn converted(target: &Target) -> Option<&Version> {
-    target.custom.as_deref().filter(|custom| custom.conversion.is_some())
-}
+use crate::written::Written;
 
 /// Whether selectors may find other values in an object than its stored bytes have: a webhook converts it, or it lacks defaults.
 pub(crate) fn is_seen_otherwise(target: &Target) -> bool {
@@ -36,14 +41,21 @@ pub(crate) async fn decode(app: &App, target: &Target, found: &Stored) -> Result
 
 /// The same of many objects, which are asked for together.
 pub(crate) async fn decode_all(app: &App, target: &Target, found: &[Stored]) -> Result<Vec<Value>, Status> {
-    let mut objects = in_version(app, target, found).await?;
-    // They were written by another schema, perhaps.
-    if let Some(custom) = target.custom.as_ref().filter(|_| !read::is_native(target.resource)) {
-        for object in &mut objects {
-            custom.prune(object).map_err(Status::internal)?;
-            custom.fill(object);
-        }
+    let Some(custom) = target.custom.as_ref().filter(|_| is_seen_otherwise(target)) else {
+        return found.iter().map(|found| read::decode(target.resource, found)).collect();
+    };
+    show(app, custom, found.iter().map(read::as_stored).collect::<Result<_, _>>()?).await
+}
+
+/// Stored objects as a reader of this version sees them.
+async fn show(app: &App, custom: &Version, mut objects: Vec<Value>) -> Result<Vec<Value>, Status> {
+    objects.iter_mut().try_for_each(|object| custom.conform(object)).map_err(Status::internal)?;
+    let version = custom.resource.api_version();
+    if objects.iter().all(|object| object["apiVersion"] == version) {
+        return Ok(objects);
     }
+    let mut objects = bring(app, custom, objects, custom.resource).await?;
+    objects.iter_mut().try_for_each(|object| custom.prune(object).map(drop)).map_err(Status::internal)?;
     Ok(objects)
 }
 
@@ -55,22 +67,11 @@ pub(crate) async fn convert(
     from: &Resource,
     to: &Resource,
 ) -> Result<Value, Status> {
-    if let Some(custom) = converted(target) {
+    if let Some(custom) = &target.custom {
         return Ok(bring(app, custom, vec![object], to).await?.remove(0));
     }
     storage_form::convert(from, to, &mut object);
     Ok(object)
-}
-
-async fn in_version(app: &App, target: &Target, found: &[Stored]) -> Result<Vec<Value>, Status> {
-    let Some(custom) = converted(target) else {
-        return found.iter().map(|found| read::decode(target.resource, found)).collect();
-    };
-    let decode = |found: &Stored| {
-        let decoded = stored::decode(&found.value, found.revision);
-        decoded.map_err(|error| Status::internal(format!("stored object {} is not JSON: {error}", found.key)))
-    };
-    bring(app, custom, found.iter().map(decode).collect::<Result<_, _>>()?, target.resource).await
 }
 
 /// An object of the target's version as it is to be stored, and the version for that; `None` if it is stored as it is.
@@ -80,15 +81,29 @@ pub(crate) async fn to_store(
     object: &Value,
 ) -> Result<Option<(&'static Resource, Value)>, Status> {
     let native = storage_form::storage_resource(target.resource);
-    let Some(custom) = converted(target).filter(|_| !std::ptr::eq(native, target.resource)) else { return Ok(None) };
-    Ok(Some((native, bring(app, custom, vec![object.clone()], native).await?.remove(0))))
+    let Some(custom) = target.custom.as_ref().filter(|_| !std::ptr::eq(native, target.resource)) else {
+        return Ok(None);
+    };
+    let mut stored = bring(app, custom, vec![object.clone()], native).await?.remove(0);
+    custom.conform(&mut stored).map_err(Status::internal)?;
+    Ok(Some((native, stored)))
+}
+
+/// What became of that which [`to_store`] made, in the target's version.
+pub(crate) async fn back(app: &App, target: &Target, written: Written) -> Result<Written, Status> {
+    let Some(custom) = &target.custom else { return Ok(written) };
+    let stored = written.object(storage_form::storage_resource(target.resource))?;
+    Ok(Written::Tree(show(app, custom, vec![stored]).await?.remove(0)))
 }
 
 /// Converts those that are of another version, in one question.
 async fn bring(app: &App, custom: &Version, mut objects: Vec<Value>, to: &Resource) -> Result<Vec<Value>, Status> {
     let version = to.api_version();
     let others: Vec<usize> = (0..objects.len()).filter(|index| objects[*index]["apiVersion"] != version).collect();
-    let Some(hook) = custom.conversion.as_ref().filter(|_| !others.is_empty()) else { return Ok(objects) };
+    let Some(hook) = custom.conversion.as_ref().filter(|_| !others.is_empty()) else {
+        others.into_iter().for_each(|index| objects[index]["apiVersion"] = version.as_str().into());
+        return Ok(objects);
+    };
     let asked: Vec<&Value> = others.iter().map(|index| &objects[*index]).collect();
     let id = fresh_uid();
     let answer = webhooks::ask(app, hook, &conversion::review(hook, &asked, &version, &id)).await;

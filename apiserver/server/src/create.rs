@@ -150,16 +150,13 @@ struct Entry<'a> {
 }
 
 /// Stores a prepared object of the target's version; see [`insert`].
-async fn store(app: &App, target: &Target, mut object: Value, entry: Entry<'_>) -> Result<Written, Status> {
-    let Some((native, stored)) = conversion::to_store(app, target, &object).await? else {
-        return insert(app, target.resource, object, entry).await;
-    };
-    let owned = entry.owned;
-    let created = insert(app, native, stored, entry).await?.object(native)?;
-    for field in ["uid", "resourceVersion"] {
-        meta::set(&mut object, field, meta::field(&created, field));
+async fn store(app: &App, target: &Target, object: Value, entry: Entry<'_>) -> Result<Written, Status> {
+    match conversion::to_store(app, target, &object).await? {
+        None => insert(app, target.resource, object, entry).await,
+        Some((native, stored)) => {
+            Box::pin(conversion::back(app, target, insert(app, native, stored, entry).await?)).await
+        }
     }
-    Ok(Written::Tree(managed::with_owners(object, owned)))
 }
 
 /// Stores a prepared object.

@@ -43,10 +43,15 @@ pub(crate) fn storage_status(error: StorageError) -> Status {
     }
 }
 
+/// Decodes what is stored, in the version that it is of.
+pub(crate) fn as_stored(found: &Stored) -> Result<Value, Status> {
+    let decoded = stored::decode(&found.value, found.revision);
+    decoded.map_err(|error| Status::internal(format!("stored object {} is not JSON: {error}", found.key)))
+}
+
 /// Decodes what is stored, in the version that was asked for.
 pub(crate) fn decode(resource: &'static Resource, found: &Stored) -> Result<Value, Status> {
-    let mut object = stored::decode(&found.value, found.revision)
-        .map_err(|e| Status::internal(format!("stored object {} is not JSON: {e}", found.key)))?;
+    let mut object = as_stored(found)?;
     storage_form::convert(storage_form::storage_resource(resource), resource, &mut object);
     Ok(object)
 }

@@ -21,7 +21,7 @@ use crate::app::App;
 use crate::body::{self, Patch};
 use crate::http::{Body, Call};
 use crate::managed::{Owners, with_owners};
-use crate::read::{is_native, storage_status};
+use crate::read::{self, is_native, storage_status};
 use crate::router::{Target, view};
 use crate::storage::{Change, StorageError, Stored, Together, Write};
 use crate::written::Written;
@@ -192,7 +192,13 @@ pub(crate) async fn modify_with(
         if let Some(admission) = terms.admission {
             admission.validate(&old, &new).await?;
         }
-        if !lifecycle::differs(&old, &new) && !is_outdated(resource, &current) {
+        let converted = conversion::to_store(app, target, &new).await?;
+        let (is_converted, (written_as, mut new)) = (converted.is_some(), converted.unwrap_or((resource, new)));
+        let shown = async |written| match is_converted {
+            true => Box::pin(conversion::back(app, target, written)).await,
+            false => Ok(written),
+        };
+        if !is_news(target, &current, &old, &new)? {
             return Ok(Turn::Unwritten(with_owners(old, apart)));
         }
         let apart = apart.and_then(|json| terms.owners.carry(target, json, &old, &mut new));
@@ -204,21 +210,11 @@ pub(crate) async fn modify_with(
         let quotas = quotas::adjust(app, resource, Some(&old), left).await?;
         if terms.dry_run {
             meta::set(&mut new, "resourceVersion", meta::resource_version(&old));
-            return Ok(Turn::Unwritten(with_owners(new, apart)));
+            return Ok(Turn::Unwritten(shown(Written::Tree(with_owners(new, apart))).await?.object(resource)?));
         }
         let along = (fence.clone(), quotas.writes.clone());
-        let committed = match conversion::to_store(app, target, &new).await? {
-            None => commit(app, resource, &current, old, (new, apart), along, terms.is_apply).await,
-            Some((native, stored)) => {
-                let committed = commit(app, native, &current, old, (stored, apart), along, terms.is_apply).await;
-                committed.map(|written| {
-                    meta::set(&mut new, "resourceVersion", written.version());
-                    Written::Tree(new)
-                })
-            }
-        };
-        match committed {
-            Ok(written) => Ok(Turn::Written(written)),
+        match commit(app, written_as, &current, old, (new, apart), along, terms.is_apply).await {
+            Ok(written) => Ok(shown(written).await.map_or_else(Turn::Failed, Turn::Written)),
             Err(StorageError::Moved) => Ok(Turn::Overtaken(Some(current))),
             Err(StorageError::Conflict(now)) => Ok(Turn::Overtaken(now)),
             Err(StorageError::Fenced(revision)) => Ok(Turn::Failed(fence.map_or_else(
@@ -257,9 +253,17 @@ pub(crate) async fn modify_with(
     Err(Status::conflict(resource.group, resource.name, target.name(), why))
 }
 
-/// Whether an object is stored under an older key or in an older version: writing it as it is migrates it.
-fn is_outdated(resource: &'static Resource, current: &Stored) -> bool {
-    current.is_stale || !stored::is_of(&current.value, &storage_form::storage_resource(resource).api_version())
+/// Whether a write changes what is stored. One that changes nothing for readers migrates an object that lies under an older key,
+/// in an older version, or as an older schema had it.
+fn is_news(target: &Target, current: &Stored, old: &Value, new: &Value) -> Result<bool, Status> {
+    if current.is_stale {
+        return Ok(true);
+    }
+    if conversion::is_seen_otherwise(target) {
+        return Ok(lifecycle::differs(&read::as_stored(current)?, new));
+    }
+    let version = storage_form::storage_resource(target.resource).api_version();
+    Ok(lifecycle::differs(old, new) || !stored::is_of(&current.value, &version))
 }
 
 /// What became of one attempt to change an object.
@@ -269,7 +273,7 @@ enum Turn {
     Unwritten(Value),
     /// Another writer came first; here is what is stored now.
     Overtaken(Option<Stored>),
-    /// The store refused it, or didn't answer: it may have been written, and mustn't be made again (A2).
+    /// The store refused it, or somebody didn't answer: it may have been written, and mustn't be made again (A2).
     Failed(Status),
 }
 

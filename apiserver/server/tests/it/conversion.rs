@@ -69,6 +69,7 @@ fn an_object_is_read_and_written_in_either_version() {
     let (status, patched) = call(&cluster, Method::PATCH, &format!("{}/old", BOATS[1]), &merge, patch);
     assert_eq!((status, &patched["spec"]["rig"]["sails"]), (StatusCode::OK, &json!(4)), "{patched}");
     assert_ne!(patched["metadata"]["resourceVersion"], made["metadata"]["resourceVersion"]);
+    assert_eq!(call(&cluster, Method::PATCH, &format!("{}/old", BOATS[1]), &merge, patch).1, patched, "nothing new");
 
     // From now on they are stored as version 2; those that are there stay as they are until they are written.
     let stored = definition(&cluster, "v2");
