@@ -32,7 +32,8 @@ pub(crate) fn manager(call: &Call, target: &Target, operation: Operation) -> Res
             ));
         }
         None => {
-            let program = call.header(header::USER_AGENT).split('/').next().unwrap_or("");
+            let program =
+                call.header(header::USER_AGENT).split('/').next().filter(|name| !name.is_empty()).unwrap_or("unknown");
             program.chars().filter(|c| !c.is_control()).take(options::MANAGER_BYTES_MAX).collect()
         }
     };
