@@ -54,16 +54,18 @@ pub(crate) fn bearer(header: &str) -> Option<&str> {
     scheme.eq_ignore_ascii_case("bearer").then(|| token.trim())
 }
 
+/// As in Kubernetes, what follows the groups' column says nothing.
 fn token_line(line: &str) -> Option<(String, User)> {
-    let mut parts = line.splitn(4, ',');
-    let (token, name, uid) = (parts.next()?.trim(), parts.next()?.trim(), parts.next()?.trim());
-    if token.is_empty() || name.is_empty() {
+    let mut reader = csv::ReaderBuilder::new().has_headers(false).trim(csv::Trim::All).from_reader(line.as_bytes());
+    let columns = reader.records().next()?.ok()?;
+    let (token, name, uid) = (columns.get(0)?, columns.get(1)?, columns.get(2)?);
+    let groups = columns.get(3).unwrap_or("");
+    // A quotation mark that doesn't begin its column, as behind a blank, would be part of a name.
+    if token.is_empty() || name.is_empty() || groups.contains('"') {
         return None;
     }
-    let groups = parts.next().unwrap_or("").trim().trim_matches('"');
-    let groups = groups.split(',').map(str::trim).filter(|g| !g.is_empty()).map(str::to_owned);
-    let user = User::authenticated(name, groups).with_uid(uid);
-    Some((token.to_owned(), user))
+    let groups = groups.split(',').map(str::trim).filter(|group| !group.is_empty()).map(str::to_owned);
+    Some((token.to_owned(), User::authenticated(name, groups).with_uid(uid)))
 }
 
 /// The user whom a client's certificate names; `None` if it names nobody. Of several common names Go takes the last.
@@ -97,6 +99,15 @@ mod tests {
         assert_eq!(alice.groups, ["ops", "dev", "system:authenticated"]);
         assert!(tokens.user("other").is_none());
         assert!(bearer("Basic s3cret").is_none());
+    }
+
+    #[test]
+    fn columns_are_those_of_csv() {
+        let tokens = StaticTokens::new("\"t\",\"Doe, Jo\",u1,ops,system:masters").expect("valid file");
+        let jo = tokens.user("t").expect("known token");
+        assert_eq!(jo.name, "Doe, Jo");
+        assert_eq!(jo.groups, ["ops", "system:authenticated"]);
+        assert!(StaticTokens::new("t,jo,u1, \"ops,dev\"").is_err());
     }
 
     #[test]
