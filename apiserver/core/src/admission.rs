@@ -38,6 +38,8 @@ pub struct Remarks {
     pub warnings: Vec<String>,
     /// For the audit log.
     pub annotations: BTreeMap<String, String>,
+    /// For metrics: how long admission webhooks were waited for.
+    pub with_webhooks: std::time::Duration,
 }
 
 /// A plugin that can be switched off.

@@ -40,6 +40,14 @@ pub struct Turn {
     pub flow: String,
 }
 
+impl Turn {
+    /// The name of the flow schema that has sorted it.
+    #[must_use]
+    pub fn schema(&self) -> &str {
+        self.flow.split('/').next().unwrap_or_default()
+    }
+}
+
 /// What a request is to do.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Verdict {

@@ -99,9 +99,9 @@ impl App {
         gate: Gate,
         [leaving, shutdown]: [CancellationToken; 2],
     ) -> Self {
-        let metrics = Metrics::new();
         let accounts = Accounts::new(config.user_bytes_max);
         let Gate { tokens, certificates, access, known, definitions, aggregation, seats, audit } = gate;
+        let metrics = Metrics::new(seats.rejected.clone());
         Self {
             config,
             address,

@@ -111,7 +111,7 @@ pub(crate) async fn answer(app: &Arc<App>, call: &Call) -> Result<Response<Body>
         [""] => Ok(json_reply(&root(&customs))),
         ["metrics"] => {
             let content_type = "application/openmetrics-text; version=1.0.0; charset=utf-8";
-            Ok(reply(StatusCode::OK, content_type, app.metrics.render()))
+            Ok(reply(StatusCode::OK, content_type, Box::pin(crate::metrics::render(app)).await))
         }
         ["statusz"] => {
             let version = VERSION.2.trim_start_matches('v');

@@ -79,6 +79,7 @@ pub(crate) struct Call {
     pub(crate) headers: HeaderMap,
     pub(crate) extensions: http::Extensions,
     pub(crate) body: Bytes,
+    pub(crate) received: Instant,
     /// By when it is answered, to the last byte, unless it is one that goes on.
     pub(crate) deadline: Option<Instant>,
     pub(crate) remarks: Arc<Mutex<Remarks>>,
@@ -203,6 +204,7 @@ where
     B: http_body::Body<Data = Bytes> + Send + 'static,
     B::Error: Into<BoxError>,
 {
+    let received = Instant::now();
     let path = percent_encoding::percent_decode_str(parts.uri.path()).decode_utf8();
     let path = path.map_err(|_| Status::bad_request("the path is not UTF-8"))?.into_owned();
     if crate::docs::is_public(&path) {
@@ -227,8 +229,8 @@ where
     let account = app.accounts.of(&user.name)?;
     // What waits for its body, or takes no seat, is bounded by this alone.
     let _pending = account.hold(held::OPEN_BYTES + head_bytes(&parts.uri, &parts.headers));
-    let is_stream = is_stream(&wanted);
-    let deadline = patience(&wanted, &query)?.map(|patience| Instant::now() + patience);
+    let is_stream = is_stream(wanted.subresource);
+    let deadline = patience(&wanted, &query)?.map(|patience| received + patience);
     let is_pretty = deadline.is_some() && matches!(query.get("pretty"), Some("true" | "1"));
     if is_pretty {
         parts.headers.remove(header::ACCEPT_ENCODING);
@@ -277,6 +279,7 @@ where
                 headers,
                 extensions,
                 body,
+                received,
                 deadline,
                 remarks,
             };
@@ -368,20 +371,20 @@ where
     app.heartbeats.gather(wanted).await;
     let limit = query.filled("limit").and_then(|limit| limit.parse().ok()).unwrap_or(0);
     // Whoever is at a stream's other end may never begin his answer, and would keep the seat.
-    let seat = if is_stream(wanted) { None } else { app.seats.take(user, wanted, limit).await? };
+    let seat = if is_stream(wanted.subresource) { None } else { app.seats.take(user, wanted, limit).await? };
     // While it waited, those before it may have been answered and not read.
     account.check()?;
     Ok((body, seat))
 }
 
-/// Whether a request is a connection to somebody else. Source: kube-apiserver's `LongRunningFunc`.
-fn is_stream(wanted: &Attributes<'_>) -> bool {
-    matches!(wanted.subresource, "attach" | "exec" | "log" | "portforward" | "proxy")
+/// Whether a subresource is a connection to somebody else. Source: kube-apiserver's `LongRunningFunc`.
+pub(crate) fn is_stream(subresource: &str) -> bool {
+    matches!(subresource, "attach" | "exec" | "log" | "portforward" | "proxy")
 }
 
 /// How long a request may take; `None` if it may go on for as long as its client likes.
 fn patience(wanted: &Attributes<'_>, query: &Query) -> Result<Option<Duration>, Status> {
-    if wanted.verb == "watch" || is_stream(wanted) {
+    if wanted.verb == "watch" || is_stream(wanted.subresource) {
         return Ok(None);
     }
     let Some(text) = query.filled("timeout").filter(|text| *text != "0") else { return Ok(Some(REQUEST_MAX)) };

@@ -5,6 +5,7 @@
 
 use std::borrow::Cow;
 use std::sync::{Arc, OnceLock};
+use std::time::Instant;
 
 use api::decode::{self, Validation};
 use api::resources::Resource;
@@ -187,7 +188,7 @@ impl<'a> Judges<'a> {
             (self.convert(was, target.resource, shown).await?, self.convert(is, target.resource, shown).await?);
         let (act, mut changed) = (Act { shown, ..self.act(&was, &is) }, None);
         match judge {
-            Judge::Webhook(hook) => changed = self.ask(hook, &act).await?,
+            Judge::Webhook(hook) => changed = self.waiting_for(self.ask(hook, "admit", &act)).await?,
             Judge::Policy(policy, binding) => {
                 for params in self.params(policy, binding, &act).await? {
                     let schema = if target.custom.is_some() { target.schema() } else { Schema::of_type(shown.ty) };
@@ -241,7 +242,8 @@ impl<'a> Judges<'a> {
             for judge in policies {
                 self.validate_by(judge, &old, &new).await?;
             }
-            join_all(hooks.iter().map(|judge| self.validate_by(judge, &old, &new))).await.into_iter().collect()
+            let asked = join_all(hooks.iter().map(|judge| self.validate_by(judge, &old, &new)));
+            self.waiting_for(asked).await.into_iter().collect()
         })
     }
 
@@ -251,7 +253,7 @@ impl<'a> Judges<'a> {
             (self.convert(Cow::Borrowed(old), own, shown).await?, self.convert(Cow::Borrowed(new), own, shown).await?);
         let act = Act { shown, ..self.act(&old, &new) };
         match judge {
-            Judge::Webhook(hook) => self.ask(hook, &act).await.map(drop),
+            Judge::Webhook(hook) => self.ask(hook, "validating", &act).await.map(drop),
             Judge::Policy(policy, binding) => {
                 let all = self.params(policy, binding, &act).await?;
                 all.iter()
@@ -260,22 +262,35 @@ impl<'a> Judges<'a> {
         }
     }
 
-    /// What a webhook makes of the object, if it changes it.
-    async fn ask(&self, hook: &Value, act: &Act<'_>) -> Result<Option<Value>, Status> {
+    /// The time that webhooks take isn't this server's.
+    async fn waiting_for<T>(&self, webhooks: impl Future<Output = T>) -> T {
+        let begun = Instant::now();
+        let answered = webhooks.await;
+        self.call.remarks.lock().with_webhooks += begun.elapsed();
+        answered
+    }
+
+    /// What a webhook of a kind, as metrics call it, makes of the object, if it changes it.
+    async fn ask(&self, hook: &Value, kind: &str, act: &Act<'_>) -> Result<Option<Value>, Status> {
         if !webhook::is_asked(hook, act)? {
             return Ok(None);
         }
         let (name, review) = (meta::text(hook, "/name"), webhook::review(hook, act, &fresh_uid()));
+        let begun = Instant::now();
         let answer = webhooks::ask(self.app, hook, &review).await.map_err(Refusal::Broken);
-        match answer.and_then(|answer| webhook::answered(name, &review, &answer, &mut self.call.remarks.lock())) {
-            Ok(changed) => Ok(changed),
-            Err(Refusal::Denied(status)) => Err(status),
-            Err(Refusal::Broken(why)) if webhook::fails_open(hook) => {
-                tracing::debug!(name, why, "a webhook was passed over");
-                Ok(None)
-            }
-            Err(Refusal::Broken(why)) => Err(webhook::unanswered(name, &why)),
-        }
+        let verdict =
+            match answer.and_then(|answer| webhook::answered(name, &review, &answer, &mut self.call.remarks.lock())) {
+                Ok(changed) => Ok(changed),
+                Err(Refusal::Denied(status)) => Err(status),
+                Err(Refusal::Broken(why)) if webhook::fails_open(hook) => {
+                    tracing::debug!(name, why, "a webhook was passed over");
+                    self.app.metrics.webhook_passed_over(name, kind);
+                    Ok(None)
+                }
+                Err(Refusal::Broken(why)) => Err(webhook::unanswered(name, &why)),
+            };
+        self.app.metrics.webhook_called([name, kind, self.operation], verdict.is_err(), begun.elapsed());
+        verdict
     }
 
     /// The objects that a binding gives its policy as parameters; null if it takes none.

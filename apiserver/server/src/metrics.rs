@@ -1,49 +1,125 @@
-//! Counters of the apiserver, in Prometheus' text form under upstream's names.
+//! What the apiserver measures, under the names and labels that dashboards and alerts for kube-apiserver ask for.
+//!
+//! Bounds: labels name only what is served or configured, never what a client says.
+//!
+//! Source: apiserver `pkg/endpoints/metrics`, `pkg/admission/metrics`, `pkg/util/flowcontrol/metrics`.
 
-use prometheus_client::encoding::{EncodeLabelSet, text};
+mod requests;
+
+use std::time::Duration;
+
+use api::resources::{self, Resource};
+use apiserver_core::{discovery, storage_form};
+use futures::{StreamExt as _, stream};
+use prometheus_client::encoding::text;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
+use prometheus_client::metrics::histogram::Histogram;
 use prometheus_client::registry::Registry;
 
-/// Labels of a request.
-#[derive(Debug, Clone, Hash, PartialEq, Eq, EncodeLabelSet)]
-pub(crate) struct RequestLabels {
-    pub(crate) verb: &'static str,
-    pub(crate) resource: String,
-    pub(crate) code: u16,
+use self::requests::Requests;
+pub(crate) use self::requests::Watching;
+use crate::app::App;
+use crate::docs::VERSION;
+use crate::read::prefix_end;
+
+/// How long a scrape waits for the store: what it tells is needed most when that is away.
+const COUNTING_MAX: Duration = Duration::from_secs(2);
+const COUNTED_AT_ONCE: usize = 16;
+const WEBHOOK_SECONDS: [f64; 8] = [0.005, 0.025, 0.1, 0.5, 1.0, 2.5, 10.0, 25.0];
+
+/// Of what is seldom counted.
+pub(crate) type Labels = Vec<(&'static str, String)>;
+
+pub(crate) fn labels(pairs: &[(&'static str, &str)]) -> Labels {
+    pairs.iter().map(|(name, value)| (*name, (*value).to_owned())).collect()
 }
 
-/// The counters.
+/// All series.
 pub(crate) struct Metrics {
     registry: Registry,
-    requests: Family<RequestLabels, Counter>,
-    pub(crate) watchers: Gauge,
+    pub(crate) requests: Requests,
     pub(crate) cached_pages: Counter,
+    webhooks: Family<Labels, Histogram>,
+    /// It only grows; the name of a counter would have to end with `_total`.
+    passed_over: Family<Labels, Gauge>,
+    deprecated: Family<Labels, Gauge>,
 }
 
 impl Metrics {
-    pub(crate) fn new() -> Self {
+    /// `rejected` are the requests that got no seat.
+    pub(crate) fn new(rejected: Family<Labels, Counter>) -> Self {
         let mut registry = Registry::default();
-        let requests = Family::<RequestLabels, Counter>::default();
-        let watchers = Gauge::default();
-        registry.register("apiserver_request", "Requests by verb, resource and answer code", requests.clone());
-        registry.register("apiserver_longrunning_requests", "Watches being served", watchers.clone());
-        let cached_pages = Counter::default();
-        registry.register("apiserver_cache_list", "Pages of lists that were served from memory", cached_pages.clone());
-        Self { registry, requests, watchers, cached_pages }
+        let (major, minor, git) = VERSION;
+        let build = Family::<Labels, Gauge>::default();
+        build.get_or_create(&labels(&[("major", major), ("minor", minor), ("git_version", git)])).set(1);
+        registry.register("kubernetes_build_info", "The version of the API that is served", build);
+        registry.register("apiserver_flowcontrol_rejected_requests", "Requests that got no seat", rejected);
+        let mut new = Self {
+            requests: Requests::new(&mut registry),
+            registry,
+            cached_pages: Counter::default(),
+            webhooks: Family::new_with_constructor(|| Histogram::new(WEBHOOK_SECONDS)),
+            passed_over: Family::default(),
+            deprecated: Family::default(),
+        };
+        let registry = &mut new.registry;
+        registry.register(
+            "apiserver_cache_list",
+            "Pages of lists that were served from memory",
+            new.cached_pages.clone(),
+        );
+        let name = "apiserver_admission_webhook_admission_duration_seconds";
+        registry.register(name, "Calls of admission webhooks", new.webhooks.clone());
+        let name = "apiserver_admission_webhook_fail_open_count";
+        registry.register(name, "Webhooks that failed, and were passed over", new.passed_over.clone());
+        let name = "apiserver_requested_deprecated_apis";
+        registry.register(name, "Deprecated resources that were asked for", new.deprecated.clone());
+        new
     }
 
-    /// Counts an answered request. `resource` comes from the table, so that labels stay few.
-    pub(crate) fn count(&self, verb: &'static str, resource: &str, code: u16) {
-        let labels = RequestLabels { verb, resource: resource.to_owned(), code };
-        self.requests.get_or_create(&labels).inc();
+    /// A webhook was called. `kind` is `admit` for one that may change objects, else `validating`.
+    pub(crate) fn webhook_called(&self, [name, kind, operation]: [&str; 3], is_rejected: bool, took: Duration) {
+        let rejected = if is_rejected { "true" } else { "false" };
+        let labels = labels(&[("name", name), ("operation", operation), ("rejected", rejected), ("type", kind)]);
+        self.webhooks.get_or_create(&labels).observe(took.as_secs_f64());
     }
 
-    pub(crate) fn render(&self) -> String {
-        let mut out = String::new();
-        // Writing to a string can't fail.
-        let _ = text::encode(&mut out, &self.registry);
-        out
+    pub(crate) fn webhook_passed_over(&self, name: &str, kind: &str) {
+        self.passed_over.get_or_create(&labels(&[("name", name), ("type", kind)])).inc();
     }
+
+    pub(crate) fn asked_for_deprecated(&self, &Resource { group, version, name, .. }: &Resource, subresource: &str) {
+        let pairs = [("group", group), ("resource", name), ("subresource", subresource), ("version", version)];
+        self.deprecated.get_or_create(&labels(&pairs)).set(1);
+    }
+}
+
+/// The answer to a scrape.
+pub(crate) async fn render(app: &App) -> String {
+    let (mut counted, mut out) = (Registry::default(), String::new());
+    counted.register("apiserver_storage_objects", "Objects in the store", objects(app).await);
+    // Writing to a string can't fail.
+    let _ = text::encode_registry(&mut out, &counted).and_then(|()| text::encode(&mut out, &app.metrics.registry));
+    out
+}
+
+/// How many each resource has. What can't be counted in time is left out.
+async fn objects(app: &App) -> Family<Labels, Gauge> {
+    let mut all = app.definitions.read().resources();
+    all.extend(resources::all().iter().filter(|resource| discovery::is_served(resource)));
+    all.retain(|resource| resource.subresource.is_none() && resource.has_verb("watch"));
+    let mut stored: Vec<_> = all.into_iter().map(storage_form::storage_resource).collect();
+    stored.sort_by_key(|resource| (resource.group, resource.name));
+    stored.dedup_by_key(|resource| (resource.group, resource.name));
+    let counts = Family::<Labels, Gauge>::default();
+    let count = async |resource: &'static Resource| {
+        let (prefix, name) = (storage_form::prefix(resource), format!("{}.{}", resource.name, resource.group));
+        if let Ok(count) = app.storage.count(&prefix, &prefix_end(&prefix)).await {
+            counts.get_or_create(&labels(&[("resource", name.trim_end_matches('.'))])).set(count);
+        }
+    };
+    let _ = tokio::time::timeout(COUNTING_MAX, stream::iter(stored).for_each_concurrent(COUNTED_AT_ONCE, count)).await;
+    counts
 }

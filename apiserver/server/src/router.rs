@@ -120,8 +120,12 @@ pub(crate) async fn route(app: Arc<App>, mut call: Call) -> Result<Response<Body
     }
     let verb = path.verb(call.method.as_str(), &call.query);
     let target = resolve(&app, path).await?;
-    let name = target.resource.name;
-    call.warn(target.custom.as_ref().map_or_else(|| outdated(target.resource), |custom| custom.warning.clone()));
+    let measured = app.metrics.requests.begin(&call, &target, verb);
+    if let Some(why) = target.custom.as_ref().map_or_else(|| outdated(target.resource), |custom| custom.warning.clone())
+    {
+        app.metrics.asked_for_deprecated(target.resource, target.subresource());
+        call.warn([why]);
+    }
     let is_of_seats = target.resource.group == apiserver_core::fairness::schema::GROUP
         && target.sub.is_none()
         && !call.method.is_safe();
@@ -134,8 +138,7 @@ pub(crate) async fn route(app: Arc<App>, mut call: Call) -> Result<Response<Body
     if is_of_seats && let Err(error) = Box::pin(crate::seats::note_dangling(&app)).await {
         tracing::warn!(%error, "noting whether flow schemas have their levels");
     }
-    let code = result.as_ref().map_or_else(Status::code, |response| response.status().as_u16());
-    app.metrics.count(verb, name, code);
+    measured.answered(result.as_ref().map_or_else(Status::code, |response| response.status().as_u16()));
     result
 }
 

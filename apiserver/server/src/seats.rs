@@ -13,11 +13,14 @@ use apiserver_core::meta;
 use apiserver_core::user::User;
 use http::HeaderMap;
 use parking_lot::{Mutex, RwLock};
+use prometheus_client::metrics::counter::Counter;
+use prometheus_client::metrics::family::Family;
 use serde_json::{Value, json};
 use tokio::sync::oneshot;
 
 use crate::app::{App, moment};
 use crate::follow::{Follower, Seen};
+use crate::metrics::{Labels, labels};
 use crate::router::{Target, unknown_path};
 use crate::storage::StorageError;
 use crate::{definitions, write};
@@ -58,6 +61,7 @@ pub(crate) struct Seats {
     hall: Arc<Mutex<Hall>>,
     /// Objects of large collections, as lists found them.
     sizes: Arc<RwLock<HashMap<String, i64>>>,
+    pub(crate) rejected: Family<Labels, Counter>,
 }
 
 /// A request's seat; it is free again when this is dropped.
@@ -140,7 +144,7 @@ impl Seats {
     }
 
     fn new(all: u32, patience: Duration, schemas: Arc<RwLock<Schemas>>) -> Self {
-        Self { all, patience, schemas, hall: Arc::default(), sizes: Arc::default() }
+        Self { all, patience, schemas, hall: Arc::default(), sizes: Arc::default(), rejected: Family::default() }
     }
 
     /// Notes how many objects a collection has.
@@ -176,16 +180,22 @@ impl Seats {
         let (verdict, width, ticket, called) = self.arrive(&turn, self.wants(wanted, limit));
         match verdict {
             Verdict::Run => {}
-            Verdict::Refuse => return Err(too_many()),
+            Verdict::Refuse => return Err(self.reject(&turn, "queue-full")),
             Verdict::Wait => {
                 let mut waiting = Waiting { hall: &self.hall, turn: &turn, width, ticket, is_called: false };
                 waiting.is_called = matches!(tokio::time::timeout(self.patience, called).await, Ok(Ok(())));
                 if !waiting.is_called {
-                    return Err(too_many());
+                    return Err(self.reject(&turn, "time-out"));
                 }
             }
         }
         Ok(Some(Seat { hall: self.hall.clone(), turn, width: Some(width), schemas: self.schemas.clone() }))
+    }
+
+    fn reject(&self, turn: &Turn, reason: &str) -> Status {
+        let pairs = [("flow_schema", turn.schema()), ("priority_level", &turn.level), ("reason", reason)];
+        self.rejected.get_or_create(&labels(&pairs)).inc();
+        too_many()
     }
 
     fn arrive(&self, turn: &Turn, wants: u32) -> (Verdict, u32, u64, oneshot::Receiver<()>) {
@@ -310,6 +320,8 @@ mod tests {
         let _held = seats.take(&eve, &LIST, 0).await.expect("a seat");
         let refused = seats.take(&eve, &LIST, 0).await.err().expect("nobody leaves");
         assert_eq!((refused.code(), refused.retry_after_seconds()), (429, Some(1)));
+        let whose = [("flow_schema", "global-default"), ("priority_level", "global-default"), ("reason", "time-out")];
+        assert_eq!(seats.rejected.get_or_create(&labels(&whose)).get(), 1);
         // Those who lead don't notice.
         let scheduler = User::authenticated("system:kube-scheduler", []);
         let lease = Attributes { verb: "update", group: "coordination.k8s.io", resource: "leases", ..LIST };

@@ -232,6 +232,12 @@ impl Storage {
         Ok(if revision == 0 { page.revision } else { revision })
     }
 
+    /// How many keys `[start, end)` has.
+    pub(crate) async fn count(&self, start: &str, end: &str) -> Result<i64, StorageError> {
+        let options = GetOptions::new().with_range(end.as_bytes()).with_count_only();
+        Ok(self.range(start, Some(options), ANSWER_BYTES_MAX).await?.count)
+    }
+
     /// Reads `[start, end)` in key order, at most `limit` objects (0: all).
     ///
     /// `revision` 0 reads linearizably at the newest revision.

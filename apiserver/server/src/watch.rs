@@ -37,6 +37,7 @@ use crate::app::App;
 use crate::held::{Account, Held};
 use crate::http::{Body, BoxError, Call};
 use crate::hub::{Change, Next, Start, State, Subscription};
+use crate::metrics::Watching;
 use crate::read::{self, collection_prefix};
 use crate::router::{Target, view};
 use crate::storage::Stored;
@@ -68,6 +69,7 @@ struct Watch {
     target: Target,
     options: ListOptions,
     _selectors: Held,
+    _counted: Watching,
     view: View,
     prefix: String,
     source: Source,
@@ -147,7 +149,7 @@ async fn open(
     let source = source(&app, &account, target.resource, &prefix, sent);
     let deadline = Instant::now() + lifetime(options.timeout_seconds, rand::random());
     let bookmark_at = next_bookmark(deadline).filter(|_| options.bookmarks);
-    app.metrics.watchers.inc();
+    let counted = app.metrics.requests.watch(target);
     let redefined = app.definitions.read().until_changed(target.resource);
     Ok(Watch {
         app,
@@ -156,6 +158,7 @@ async fn open(
         target: target.clone(),
         options,
         _selectors: selectors,
+        _counted: counted,
         view,
         prefix,
         source,
@@ -189,12 +192,6 @@ async fn to_its_end<T: Send + 'static>(
     work: impl Future<Output = Result<T, Status>> + Send + 'static,
 ) -> Result<T, Status> {
     AbortOnDropHandle::new(tokio::spawn(work)).await.map_err(Status::internal)?
-}
-
-impl Drop for Watch {
-    fn drop(&mut self) {
-        self.app.metrics.watchers.dec();
-    }
 }
 
 /// What a step of a watch waits for.

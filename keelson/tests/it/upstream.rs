@@ -44,10 +44,13 @@ fn start(cluster: &Cluster, program: &str, flags: &[&str]) -> Running {
 /// How often what keeps pods was written, and their revisions.
 fn writes(cluster: &Cluster) -> Vec<String> {
     let kinds = ["deployments", "replicasets", "daemonsets", "statefulsets", "controllerrevisions", "endpointslices"];
-    let is_write = |line: &&str| ["create", "update", "patch", "delete"].iter().any(|verb| line.contains(verb));
+    let verbs = ["POST", "PUT", "PATCH", "APPLY", "DELETE"];
+    let is_write =
+        |line: &&str| line.starts_with("apiserver_request_total") && verbs.iter().any(|verb| line.contains(verb));
     let metrics = cluster.ok(&["get", "--raw", "/metrics"]);
     let lines = metrics.lines().filter(is_write).filter(|line| kinds.iter().any(|kind| line.contains(kind)));
     let mut lines: Vec<String> = lines.map(str::to_owned).collect();
+    assert!(!lines.is_empty(), "{metrics}");
     lines.sort();
     lines
 }

@@ -116,8 +116,7 @@ impl Schemas {
 
     /// The uids of a turn's schema and level, by which a client is told of them.
     pub fn uids(&self, turn: &Turn) -> [&str; 2] {
-        [turn.flow.split('/').next().and_then(|name| self.schemas.get(name)), self.levels.get(&turn.level)]
-            .map(|object| object.map_or("", meta::uid))
+        [self.schemas.get(turn.schema()), self.levels.get(&turn.level)].map(|object| object.map_or("", meta::uid))
     }
 
     /// What each level may do if there are so many seats: each has its shares of them.

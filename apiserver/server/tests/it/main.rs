@@ -22,6 +22,7 @@ mod judges;
 mod kms;
 mod kubectl;
 mod logs;
+mod metrics;
 mod outages;
 mod outside;
 mod programs;

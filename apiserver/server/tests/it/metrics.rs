@@ -1,0 +1,75 @@
+//! What Prometheus is told.
+
+use http::{Method, StatusCode};
+use serde_json::json;
+
+use crate::cluster::Cluster;
+use crate::judges::until;
+use crate::outages::Watch;
+use crate::wire::{MAPS, call, post};
+
+const SECRETS: &str = "/api/v1/namespaces/default/secrets";
+
+/// The sum of those series of a name that have these labels, given as `a=b,c=d`.
+fn sum(cluster: &Cluster, name: &str, labels: &str) -> f64 {
+    let page = call(cluster, Method::GET, "/metrics", &[], b"").1;
+    let series = page.as_str().expect("text").lines().filter_map(|line| line.strip_prefix(name)?.strip_prefix('{'));
+    let value = |series: &str| {
+        let (has, value) = series.split_once("} ").expect("labels and a value");
+        let has = has.replace('"', "");
+        labels.split(',').all(|one| has.split(',').any(|it| it == one)).then(|| value.parse::<f64>().expect("a number"))
+    };
+    series.filter_map(value).sum()
+}
+
+#[test]
+fn requests_and_objects_are_counted_as_dashboards_for_kubernetes_ask() {
+    let cluster = Cluster::start();
+    cluster.trust_alice();
+    let watch = Watch::open(&cluster, &format!("{SECRETS}?watch=true"));
+    for path in [SECRETS, SECRETS, &format!("{SECRETS}?dryRun=All")] {
+        post(&cluster, path, &json!({"metadata": {"name": "a"}}));
+    }
+    for path in [SECRETS, "/api/v1/endpoints", "/api/v1/made-up"] {
+        call(&cluster, Method::GET, path, &[], b"");
+    }
+    let watches = || sum(&cluster, "apiserver_longrunning_requests", "verb=WATCH,resource=secrets,scope=namespace");
+    assert_eq!(watches(), 1.0);
+    for (name, labels, wanted) in [
+        ("request_total", "verb=POST,resource=secrets,code=201,component=apiserver,group=,version=v1", 1.0),
+        ("request_total", "verb=POST,resource=secrets,code=409,dry_run=", 1.0),
+        ("request_total", "verb=POST,resource=secrets,code=409,dry_run=All", 1.0),
+        ("request_total", "resource=made-up", 0.0),
+        ("request_duration_seconds_count", "verb=POST,resource=secrets,scope=resource", 3.0),
+        ("request_sli_duration_seconds_bucket", "verb=LIST,resource=secrets,scope=namespace,le=30.0", 1.0),
+        ("requested_deprecated_apis", "resource=endpoints", 1.0),
+    ] {
+        assert_eq!(sum(&cluster, &format!("apiserver_{name}"), labels), wanted, "{name} {labels}");
+    }
+    drop(watch);
+    until("the watch's end", || watches() == 0.0);
+    until("a count", || sum(&cluster, "apiserver_storage_objects", "resource=secrets") == 1.0);
+}
+
+#[test]
+fn a_webhook_that_is_passed_over_is_told_of_and_its_time_is_not_the_servers() {
+    let cluster = Cluster::start();
+    // It takes connections and says nothing.
+    let silent = std::net::TcpListener::bind("127.0.0.1:0").expect("a port");
+    let hook = json!({"name": "silent.a.io", "sideEffects": "None", "admissionReviewVersions": ["v1"],
+        "failurePolicy": "Ignore", "timeoutSeconds": 1,
+        "clientConfig": {"url": format!("https://{}", silent.local_addr().expect("an address"))},
+        "rules": [{"operations": ["CREATE"], "apiGroups": [""], "apiVersions": ["v1"], "resources": ["configmaps"]}]});
+    let configurations = "/apis/admissionregistration.k8s.io/v1/validatingwebhookconfigurations";
+    let made = post(&cluster, configurations, &json!({"metadata": {"name": "a"}, "webhooks": [hook]}));
+    assert_eq!(made.0, StatusCode::CREATED, "{}", made.1);
+    until("a call", || {
+        assert_eq!(post(&cluster, MAPS, &json!({"metadata": {"generateName": "a"}})).0, StatusCode::CREATED);
+        sum(&cluster, "apiserver_admission_webhook_fail_open_count", "name=silent.a.io,type=validating") == 1.0
+    });
+    let its =
+        sum(&cluster, "apiserver_admission_webhook_admission_duration_seconds_sum", "name=silent.a.io,rejected=false");
+    let [all, own] = ["duration", "sli_duration"]
+        .map(|which| sum(&cluster, &format!("apiserver_request_{which}_seconds_sum"), "verb=POST,resource=configmaps"));
+    assert!(its > 0.0 && own + its <= all, "{own} s and the webhook's {its} s are more than {all} s");
+}
