@@ -117,12 +117,9 @@ fn check_ranges(app: &App, old: Option<&Value>, service: &Value) -> Result<(), S
     let held = old.map(kinds::cluster_ips).unwrap_or_default();
     for ip in kinds::cluster_ips(service).into_iter().filter(|ip| !held.contains(ip)) {
         let address = ip.parse::<IpAddr>().ok();
-        let ranges = address.map(|address| ranges(app, Family::of(address)));
-        if !address.zip(ranges.as_ref()).is_some_and(|(address, ranges)| ranges.contains(address)) {
-            let range = ranges.map(|ranges| ranges.to_string()).unwrap_or_default();
-            let why = format!(
-                "Invalid value: [{ip:?}]: failed to allocate IP {ip}: the provided IP ({ip}) is not in the valid range. The range of valid IPs is {range}"
-            );
+        if !address.is_some_and(|address| ranges(app, Family::of(address)).contains(address)) {
+            let why = "the provided network does not match the current range";
+            let why = format!("Invalid value: [{ip:?}]: failed to allocate IP {ip}: {why}");
             return Err(invalid(service, "spec.clusterIPs", why));
         }
     }

@@ -80,7 +80,7 @@ fn deletions_are_judged_and_answered_alike() {
 
 #[test]
 fn kinds_behave_alike() {
-    converse("kinds", 7);
+    converse("kinds", 6);
 }
 
 #[test]

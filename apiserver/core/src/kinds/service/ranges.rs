@@ -2,7 +2,6 @@
 //!
 //! Source: KEP-1880 (several ranges); KEP-3070 (a part of each is left to those who choose an address themselves).
 
-use std::fmt;
 use std::net::IpAddr;
 use std::ops::Range;
 
@@ -57,9 +56,11 @@ impl Ranges {
         self.0.is_empty()
     }
 
-    /// Whether an address is of one of them.
+    /// Whether one of them gives an address.
     pub fn contains(&self, address: IpAddr) -> bool {
-        self.0.iter().any(|range| range.contains(address))
+        let is_left_out =
+            |range: Cidr| [0, offsets(range).end].into_iter().any(|offset| range.nth(offset) == Some(address));
+        self.0.iter().any(|range| range.contains(address) && !is_left_out(*range))
     }
 
     /// An address by chance, each as likely as any other; `None` if there are none.
@@ -82,13 +83,6 @@ impl Ranges {
         let starts = self.0.iter().map(|range| (range, offsets(*range).start..drawn(*range).start));
         let mut all = ends.chain(starts).flat_map(|(range, offsets)| offsets.filter_map(|offset| range.nth(offset)));
         all.find(|ip| !is_taken(ip))
-    }
-}
-
-impl fmt::Display for Ranges {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let all: Vec<String> = self.0.iter().map(ToString::to_string).collect();
-        f.write_str(&all.join(", "))
     }
 }
 
@@ -119,9 +113,18 @@ mod tests {
             added("10.1.0.0/24", "True"),
         ];
         let ranges = Ranges::of(Family::V4, &cidrs(&["10.1.0.0/24", "fd01::/112"]), objects.iter());
-        assert_eq!(ranges.to_string(), "10.1.0.0/24, 10.2.0.0/24");
+        assert_eq!(ranges.0, cidrs(&["10.1.0.0/24", "10.2.0.0/24"]));
         assert!(ranges.contains("10.2.0.9".parse().expect("an address")));
         assert!(!ranges.contains("10.3.0.9".parse().expect("an address")));
+    }
+
+    #[test]
+    fn nobody_gets_the_address_of_a_network_or_for_all_unless_a_wider_range_gives_it() {
+        let gives = |all: &[&str], address: &str| Ranges(cidrs(all)).contains(address.parse().expect("an address"));
+        let ends = ["10.1.0.0", "10.1.0.1", "10.1.0.14", "10.1.0.15"];
+        assert_eq!(ends.map(|address| gives(&["10.1.0.0/28"], address)), [false, true, true, false]);
+        assert!(gives(&["10.1.0.0/28", "10.1.0.0/27"], "10.1.0.15"));
+        assert_eq!(["fd00::", "fd00::f"].map(|address| gives(&["fd00::/124"], address)), [false, true]);
     }
 
     #[test]
