@@ -64,6 +64,20 @@ pub(crate) fn parts() -> Result<()> {
     each([ours, rust_clients_tests(), etcds_tests(".")])
 }
 
+/// The integration tests of the crate in a folder, so many times, while their threads are held up at random (`xtask/jitter.c`).
+pub(crate) fn jittered(folder: &str, rounds: &str, arguments: &[&str]) -> Result<()> {
+    let rounds: u32 = rounds.parse().with_context(|| format!("{rounds:?} is no number of rounds"))?;
+    install::ensure(install::FOR_TESTS)?;
+    let suite = build_suites()?.into_iter().find(|suite| suite.folder.ends_with(folder));
+    let suite = suite.with_context(|| format!("{folder} has no integration tests; store/server has, for one"))?;
+    let library = target_dir().join("jitter.so");
+    must(Command::new("cc").args(["-O2", "-shared", "-fPIC", "-o"]).arg(&library).arg(root().join("xtask/jitter.c")))?;
+    each((1..=rounds).map(|round| {
+        println!("== round {round} of {rounds}");
+        must(suite.command(arguments)?.env("LD_PRELOAD", &library)).with_context(|| format!("round {round}"))
+    }))
+}
+
 /// The checks that only compute.
 pub(crate) fn computing() -> Result<()> {
     // First, as it has a build folder of its own: the lane of the parts needs the lock of the other at its start.
@@ -131,9 +145,13 @@ impl Suite {
     fn run(&self, arguments: &[&str]) -> Result<()> {
         let what = format!("integration tests of {}", self.folder.display());
         println!("== {what}");
+        must(&mut self.command(arguments)?).context(what)
+    }
+
+    fn command(&self, arguments: &[&str]) -> Result<Command> {
         let mut command = Command::new(&self.program);
-        command.args(arguments).current_dir(&self.folder).env("CARGO_MANIFEST_DIR", &self.folder);
-        must(command.envs(environment()?)).context(what)
+        command.args(arguments).current_dir(&self.folder).env("CARGO_MANIFEST_DIR", &self.folder).envs(environment()?);
+        Ok(command)
     }
 }
 
