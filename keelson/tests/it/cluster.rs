@@ -19,11 +19,6 @@ pub(crate) struct Cluster {
 /// As many lines of each log's end are shown if a test fails.
 const LINES_TOLD: usize = 30;
 
-/// Between the ports that `up` chooses for itself and those that the kernel gives to clients.
-pub(crate) fn free_port() -> u16 {
-    crate::ports::free_port(30_000..32_700)
-}
-
 pub(crate) fn text(output: &Output) -> String {
     format!("{}{}", String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr))
 }
@@ -31,7 +26,7 @@ pub(crate) fn text(output: &Output) -> String {
 impl Cluster {
     pub(crate) fn new() -> Self {
         let dir = tempfile::tempdir().expect("a folder");
-        Self { dir, port: free_port(), kubectl: PathBuf::from("kubectl") }
+        Self { dir, port: crate::ports::free_port(), kubectl: PathBuf::from("kubectl") }
     }
 
     pub(crate) fn data(&self) -> PathBuf {

@@ -8,7 +8,8 @@ use std::time::{Duration, Instant};
 
 use serde_json::json;
 
-use crate::cluster::{Cluster, Running, free_port, kill, signal, text};
+use crate::cluster::{Cluster, Running, kill, signal, text};
+use crate::ports::free_port;
 
 /// Applies maps one by one; once a few are acknowledged `disturb` happens. Returns those acknowledged and the longest gap.
 fn write_through(

@@ -67,7 +67,7 @@ impl Members {
     fn start(more: &[&str]) -> Self {
         // Beside what is built: folders for temporary files are often in memory, where a sync takes no time.
         let folder = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a folder");
-        let url = |_| format!("http://127.0.0.1:{}", crate::ports::free_port(20_000..32_000));
+        let url = |_| format!("http://127.0.0.1:{}", crate::ports::free_port());
         let (clients, peers): (Vec<_>, Vec<_>) = (0..3).map(|at| (url(at), url(at))).unzip();
         let cluster: Vec<String> = peers.iter().enumerate().map(|(at, url)| format!("m{at}={url}")).collect();
         let member = |at: usize| {

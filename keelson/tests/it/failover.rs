@@ -15,7 +15,7 @@ struct Members(Vec<(String, Child)>);
 
 impl Members {
     fn start(folder: &std::path::Path) -> Self {
-        let url = |_| format!("http://127.0.0.1:{}", crate::ports::free_port(20_000..32_000));
+        let url = |_| format!("http://127.0.0.1:{}", crate::ports::free_port());
         let (clients, peers): (Vec<_>, Vec<_>) = (0..3).map(|at| (url(at), url(at))).unzip();
         let founders: Vec<String> = peers.iter().enumerate().map(|(at, url)| format!("m{at}={url}")).collect();
         let member = |at: usize| {

@@ -56,7 +56,7 @@ impl Drop for Member {
 impl Member {
     /// One alone, on ports of its own; and its client URL.
     pub(crate) fn start(dir: &Path, flags: &[&str]) -> (Self, String) {
-        let url = || format!("http://127.0.0.1:{}", crate::ports::free_port(20_000..32_000));
+        let url = || format!("http://127.0.0.1:{}", crate::ports::free_port());
         let (client, peer) = (url(), url());
         let data = dir.join("store").display().to_string();
         let urls = [
@@ -190,7 +190,7 @@ fn flags_of_kubeadm_are_understood() {
 #[test]
 fn a_configuration_file_says_everything() {
     let dir = tempfile::tempdir().expect("a folder");
-    let url = || format!("http://127.0.0.1:{}", crate::ports::free_port(20_000..32_000));
+    let url = || format!("http://127.0.0.1:{}", crate::ports::free_port());
     let (client, peer, data) = (url(), url(), dir.path().join("store"));
     let settings = format!(
         "# This is the configuration file.\nname: 'by-file'\ndata-dir: {}\nwal-dir:\nsnapshot-count: 10000\n\
@@ -235,7 +235,7 @@ fn a_configuration_file_says_everything() {
 #[test]
 fn a_member_runs_by_variables_alone() {
     let dir = tempfile::tempdir().expect("a folder");
-    let url = || format!("http://127.0.0.1:{}", crate::ports::free_port(20_000..32_000));
+    let url = || format!("http://127.0.0.1:{}", crate::ports::free_port());
     let (client, peer) = (url(), url());
     let child = Command::new(env!("CARGO_BIN_EXE_keelson"))
         .arg("store")

@@ -4,7 +4,8 @@ use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
 
-use crate::cluster::{Running, free_port, signal, text};
+use crate::cluster::{Running, signal, text};
+use crate::ports::free_port;
 
 /// Debian's `nobody`.
 const NOBODY: u32 = 65534;

@@ -291,7 +291,7 @@ async fn an_empty_etcd_and_one_with_users_are_imported() {
 #[test]
 fn a_wrong_url_is_named() {
     let dir = tempfile::tempdir().expect("a folder");
-    let port = crate::ports::free_port(20_000..32_000);
+    let port = crate::ports::free_port();
     for (url, why) in
         [(format!("http://127.0.0.1:{port}"), "doesn't answer"), ("127.0.0.1:1".to_owned(), "is not a URL")]
     {

@@ -6,9 +6,10 @@ use std::time::{Duration, Instant};
 
 use serde_json::json;
 
-use crate::cluster::{Cluster, Running, free_port, signal, text};
+use crate::cluster::{Cluster, Running, signal, text};
 use crate::containers::{Machine, cluster_with_image, demo_archive};
 use crate::limits::shows;
+use crate::ports::free_port;
 
 /// The one user of the registry, with bcrypt's hash of `secret`.
 const USERS: &str = "team:$2b$04$qzPM54nclmR45Cb/iZR0cuOYIi041qf0i6QagittwREjq1YZhS2KS\n";

@@ -62,7 +62,7 @@ fn users_and_roles_are_saved_and_restored() {
     let dir = tempfile::tempdir().expect("a folder");
     let path = |name: &str| dir.path().join(name).display().to_string();
     let [ca, cert, key] = &certificates(dir.path());
-    let url = format!("https://127.0.0.1:{}", crate::ports::free_port(20_000..32_000));
+    let url = format!("https://127.0.0.1:{}", crate::ports::free_port());
     let tls = ["--cert-file", cert, "--key-file", key, "--trusted-ca-file", ca, "--client-cert-auth"];
     let listens = ["--listen-client-urls", &url];
     let (member, _) = Member::start(dir.path(), &[&tls[..], &listens].concat());
@@ -91,7 +91,7 @@ fn users_and_roles_are_saved_and_restored() {
     let parts: Vec<&str> = status.trim().split(", ").collect();
     assert_eq!((parts.len(), parts[1], parts[2]), (4, "3", "2"), "hash, revision, keys, bytes: {status}");
 
-    let (peer, restored) = (format!("http://127.0.0.1:{}", crate::ports::free_port(20_000..32_000)), path("restored"));
+    let (peer, restored) = (format!("http://127.0.0.1:{}", crate::ports::free_port()), path("restored"));
     let restore = ["snapshot", "restore", &file, "--data-dir", &restored, "--initial-advertise-peer-urls", &peer];
     let said = refused(&[&restore[..], &["--bump-revision", "1000000"]].concat());
     assert!(said.contains("--mark-compacted"), "{said}");
@@ -99,7 +99,7 @@ fn users_and_roles_are_saved_and_restored() {
     assert!(said.contains("restored 2 keys at revision 1000003"), "{said}");
     assert!(refused(&restore).contains(&restored), "a folder is made once");
     let flags = ["--data-dir", &restored, "--initial-advertise-peer-urls", &peer, "--listen-peer-urls", &peer];
-    let client = format!("http://127.0.0.1:{}", crate::ports::free_port(20_000..32_000));
+    let client = format!("http://127.0.0.1:{}", crate::ports::free_port());
     let urls = ["--listen-client-urls", &client, "--advertise-client-urls", &client];
     let _member = Member::of(&[&flags[..], &urls].concat());
     let ask = |who: &[&str], command: &[&str]| etcdctl(&[&["--endpoints", &client], who].concat(), command, "");
@@ -124,7 +124,7 @@ fn a_folder_in_use_is_refused() {
     let access = ["--endpoints", client.as_str()];
     assert_eq!(etcdctl(&access, &["put", "k", "v"], ""), (true, "OK\n".to_owned()));
     let data = dir.path().join("store").display().to_string();
-    let url = || format!("http://127.0.0.1:{}", crate::ports::free_port(20_000..32_000));
+    let url = || format!("http://127.0.0.1:{}", crate::ports::free_port());
     let (other, peer) = (url(), url());
     let urls = ["--listen-client-urls", &other, "--listen-peer-urls", &peer];
     let said = refused(&[&["--data-dir", &data][..], &urls].concat());

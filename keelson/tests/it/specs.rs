@@ -6,8 +6,9 @@ use std::time::{Duration, Instant};
 
 use serde_json::json;
 
-use crate::cluster::{Running, free_port, kubectls};
+use crate::cluster::{Running, kubectls};
 use crate::containers::{Machine, cluster_with_image};
+use crate::ports::free_port;
 use crate::troubles::SmallDisk;
 
 /// What an HTTP server at the address answers.

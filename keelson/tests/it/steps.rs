@@ -22,8 +22,9 @@ use kube::runtime::watcher::{Config, Event, watcher};
 use tokio::net::{UnixListener, UnixStream};
 use tokio::runtime::Runtime;
 
-use crate::cluster::{Cluster, free_port, kill, signal};
+use crate::cluster::{Cluster, kill, signal};
 use crate::containers::{Machine, cluster_with_image};
+use crate::ports::free_port;
 
 /// Calls that change something.
 const STEPS: [&str; 7] = [

@@ -15,9 +15,9 @@ use super::{Places, Suite};
 
 /// What a test may take; the slowest waits for its members' timeouts.
 const TEST_MAX: &str = "150s";
-/// A test's ports begin here, apart from those that the system hands out itself, and each runner has a thousand.
-const FIRST_PORT: usize = 20_000;
-const PORTS: usize = 1000;
+/// A test's ports begin here, between those of `keelson up` and those that the system hands out, and each runner has so many.
+const FIRST_PORT: usize = 28_000;
+const PORTS: usize = 500;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Outcome {

@@ -1,6 +1,6 @@
 //! An apiserver over Debian's etcd, in a folder that goes with the test.
 
-use std::net::{Ipv4Addr, SocketAddr, TcpListener, TcpStream};
+use std::net::{Ipv4Addr, SocketAddr, TcpStream};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::sync::Arc;
@@ -17,6 +17,7 @@ use tokio::runtime::Runtime;
 use tokio_util::sync::CancellationToken;
 
 use crate::access::Caller;
+use crate::ports::free_port;
 use crate::relay::Relay;
 use crate::wire::post;
 
@@ -35,10 +36,6 @@ pub(crate) struct Cluster {
 }
 
 pub(crate) type Connection = StreamOwned<ClientConnection, TcpStream>;
-
-pub(crate) fn free_port() -> u16 {
-    TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).and_then(|l| l.local_addr()).expect("a free port").port()
-}
 
 fn issue(issuer: &Issuer<'_, KeyPair>, dir: &Path, name: &str, user: &str, group: &str, server: bool) {
     let mut params = CertificateParams::default();

@@ -25,6 +25,8 @@ mod logs;
 mod metrics;
 mod outages;
 mod outside;
+#[path = "../../../../store/server/tests/it/ports.rs"]
+mod ports;
 mod programs;
 mod quotas;
 mod races;

@@ -9,7 +9,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 fn free_url() -> String {
-    format!("http://127.0.0.1:{}", crate::ports::free_port(20_000..32_000))
+    format!("http://127.0.0.1:{}", crate::ports::free_port())
 }
 
 /// A program that ends with the value.

@@ -6,7 +6,8 @@ use std::process::{Child, Command};
 
 use serde_json::json;
 
-use crate::cluster::{Cluster, free_port, signal};
+use crate::cluster::{Cluster, signal};
+use crate::ports::free_port;
 
 /// Kubelet sets switches of the kernel and writes below `/var`. Here it can't: only what it mounts for pods is shared.
 const CONFINED: &str = r#"mount --bind "$0" "$0" && mount --make-shared "$0" && exec unshare --mount --propagation unchanged sh -ec '

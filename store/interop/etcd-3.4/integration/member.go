@@ -61,7 +61,7 @@ var (
 )
 
 // firstPort begins the ports that this process may use. Those below the ones that the system
-// hands out itself are free of strangers; the runner tells each process a thousand of its own.
+// hands out itself are free of strangers; the runner tells each process some of its own.
 func firstPort() int {
 	if port, err := strconv.Atoi(os.Getenv("KEELSON_INTEROP_PORTS")); err == nil {
 		return port

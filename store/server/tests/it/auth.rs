@@ -30,7 +30,7 @@ impl Drop for Etcd {
 impl Etcd {
     pub(crate) fn start() -> Self {
         let dir = tempfile::tempdir().expect("a folder");
-        let url = || format!("http://127.0.0.1:{}", crate::ports::free_port(20_000..32_000));
+        let url = || format!("http://127.0.0.1:{}", crate::ports::free_port());
         let (client, peer) = (url(), url());
         let process = Command::new("etcd")
             .arg("--data-dir")

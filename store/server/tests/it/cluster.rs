@@ -15,10 +15,7 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 
-/// Below those that the kernel gives to clients.
-fn free_port() -> u16 {
-    crate::ports::free_port(20_000..32_000)
-}
+use crate::ports::free_port;
 
 fn peer_url() -> String {
     format!("https://127.0.0.1:{}", free_port())

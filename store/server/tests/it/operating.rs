@@ -58,7 +58,7 @@ async fn health_says_what_works_and_what_does_not() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn metrics_have_a_port_of_their_own() {
     let mut cluster = Cluster::new(1);
-    let url = format!("http://127.0.0.1:{}", crate::ports::free_port(20_000..32_000));
+    let url = format!("http://127.0.0.1:{}", crate::ports::free_port());
     cluster.members[0].config.listen_metrics_urls = vec![url.clone()];
     cluster.start(0);
     cluster.wait_for_leader().await;

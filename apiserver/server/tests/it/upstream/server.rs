@@ -11,7 +11,8 @@ use kube::config::Kubeconfig;
 use serde_json::Value;
 
 use super::answer::Answer;
-use crate::cluster::{Cluster, free_port};
+use crate::cluster::Cluster;
+use crate::ports::free_port;
 
 /// What is on in 1.36 and is still alpha in 1.34.
 const GATES: &str = "AllBeta ClearingNominatedNodeNameAfterBinding ContainerRestartRules DRAConsumableCapacity \

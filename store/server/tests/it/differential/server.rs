@@ -241,7 +241,7 @@ pub(crate) struct Etcd {
 
 impl Etcd {
     pub(crate) fn start(dir: TempDir) -> Self {
-        let [client, peer] = [(); 2].map(|()| format!("http://127.0.0.1:{}", crate::ports::free_port(20_000..32_000)));
+        let [client, peer] = [(); 2].map(|()| format!("http://127.0.0.1:{}", crate::ports::free_port()));
         let process = Command::new("etcd")
             .arg("--data-dir")
             .arg(dir.path().join("etcd"))
