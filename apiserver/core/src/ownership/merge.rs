@@ -37,8 +37,8 @@ pub(super) fn into(schema: Schema<'_>, live: &mut Value, applied: &Value) {
     }
 }
 
-/// The elements of both: those that were applied in their order, each of the others before the next common one that it was
-/// before, and before what is new.
+/// The elements of both: those that were applied in their order, and each of the others as early as it can be: before what is new,
+/// and before the next common one, unless it stood behind that.
 fn lists(schema: Schema<'_>, old: Vec<(String, Value)>, new: &[(String, &Value)]) -> Vec<Value> {
     let named: BTreeSet<&str> = new.iter().map(|(step, _)| step.as_str()).collect();
     let mut known: BTreeMap<String, Value> = BTreeMap::new();
@@ -51,19 +51,14 @@ fn lists(schema: Schema<'_>, old: Vec<(String, Value)>, new: &[(String, &Value)]
             order.push((step, Some(value)));
         }
     }
-    let mut out = Vec::new();
-    let mut rest = order.into_iter().peekable();
+    let common: Vec<&String> = new.iter().map(|(step, _)| step).filter(|step| known.contains_key(*step)).collect();
+    let (mut common, mut rest, mut out) = (common.into_iter().peekable(), order.into_iter().peekable(), Vec::new());
     for (step, change) in new {
-        out.extend(std::iter::from_fn(|| rest.next_if(|(_, value)| value.is_some())?.1));
-        if known.contains_key(step) {
-            // Up to the place where this one was, if that is still ahead.
-            let is_ahead = rest.clone().any(|(other, _)| other == *step);
-            while let Some((other, value)) = rest.next_if(|_| is_ahead) {
-                out.extend(value);
-                if other == *step {
-                    break;
-                }
-            }
+        while let Some((_, value)) = rest.next_if(|(other, _)| common.peek() != Some(&other)) {
+            out.extend(value);
+        }
+        if common.next_if_eq(&step).is_some() {
+            rest.next();
         }
         let mut merged = known.remove(step).unwrap_or(Value::Null);
         into(schema, &mut merged, change);

@@ -125,6 +125,8 @@ fn applied_elements_keep_their_order_and_others_their_place() {
     let mut live = finalizers(&["a", "b", "c", "d"]);
     merge::into(deployments(), &mut live, &finalizers(&["x", "c", "b"]));
     assert_eq!(live["metadata"]["finalizers"], json!(["a", "x", "c", "d", "b"]));
+    merge::into(deployments(), &mut live, &finalizers(&["y", "c", "a"]));
+    assert_eq!(live["metadata"]["finalizers"], json!(["x", "y", "c", "d", "b", "a"]));
 }
 
 #[test]
