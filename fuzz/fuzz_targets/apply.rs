@@ -5,7 +5,7 @@
 
 use api::schema::kind_type;
 use apiserver_core::ownership::schema::Schema;
-use apiserver_core::ownership::{Manager, Operation, Writer, apply, managers, merge_into, twice};
+use apiserver_core::ownership::{Manager, Operation, Writer, apply, managers, merge_into, typed};
 use fuzz::same;
 use libfuzzer_sys::fuzz_target;
 use serde_json::Value;
@@ -16,7 +16,7 @@ fuzz_target!(|bytes: &[u8]| {
         return;
     };
     let schema = Schema::of_type(kind_type("", "v1", "Pod"));
-    if twice::objection(schema, &applied).is_some() {
+    if typed::objection(schema, &applied).is_some() {
         return;
     }
     let mut owners = managers::read(&live);

@@ -28,7 +28,7 @@ pub mod schema;
 pub mod set;
 #[cfg(test)]
 mod tests;
-pub mod twice;
+pub mod typed;
 
 use std::collections::BTreeMap;
 

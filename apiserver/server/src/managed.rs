@@ -8,7 +8,7 @@ use api::status::Status;
 use apiserver_core::lifecycle::{self, Part};
 use apiserver_core::ownership::compare::Difference;
 use apiserver_core::ownership::last_applied::apply_with_annotation;
-use apiserver_core::ownership::{self, Manager, Operation, Writer, changed, compare, created, managers, twice};
+use apiserver_core::ownership::{self, Manager, Operation, Writer, changed, compare, created, managers, typed};
 use apiserver_core::{kinds, meta, options, scale};
 use http::{StatusCode, header};
 use serde_json::{Map, Value, json};
@@ -192,7 +192,7 @@ pub(crate) async fn apply(
 ) -> Result<(StatusCode, Written), Status> {
     let (manager, now) = (manager(call, target, Operation::Apply)?, moment().now);
     let writer = Writer { manager: &manager, now: &now };
-    if let Some(why) = twice::objection(target.schema(), &applied) {
+    if let Some(why) = typed::objection(target.schema(), &applied) {
         return Err(body::untyped(target, &why));
     }
     if !applied.is_object() {
