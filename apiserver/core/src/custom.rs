@@ -203,6 +203,12 @@ impl Version {
         schema::prune(&self.schema, object, "", &mut gone).map(|()| gone)
     }
 
+    /// Removes the nulls that the schema has no use for. Those that are applied stay, and are refused: to take one for nothing would
+    /// remove all that its author had there.
+    pub fn drop_nulls(&self, object: &mut Value) {
+        schema::drop_nulls(&self.schema, object);
+    }
+
     /// Fills in the schema's defaults.
     pub fn fill(&self, object: &mut Value) {
         schema::fill(&self.schema, object);
@@ -216,6 +222,7 @@ impl Version {
     pub fn conform(&self, object: &mut Value) -> Result<(), DecodeError> {
         let own = self.schemas.get(meta::text(object, "/apiVersion")).unwrap_or(&self.schema);
         schema::prune(own, object, "", &mut Vec::new())?;
+        schema::drop_nulls(own, object);
         schema::fill(own, object);
         Ok(())
     }

@@ -5,6 +5,7 @@ use api::merge;
 use api::resources::Resource;
 use api::schema::TypeId;
 use api::status::{Cause, Status};
+use apiserver_core::custom::Version;
 use apiserver_core::negotiate::{self, Encoding};
 use apiserver_core::ownership::nulls;
 use apiserver_core::{lifecycle, meta};
@@ -57,12 +58,19 @@ pub(crate) fn object(call: &Call, target: &Target) -> Result<Value, Status> {
     Ok(object)
 }
 
-/// Removes what a custom resource's schema doesn't know; returns what is to be told of it.
+/// Removes what a custom resource's schema doesn't know, and the nulls that it has no use for; returns what is to be told of that.
 pub(crate) fn prune(target: &Target, object: &mut Value, validation: Validation) -> Result<Vec<String>, DecodeError> {
-    let Some(custom) = target.custom.as_ref().filter(|_| target.subresource() != "scale") else {
-        return Ok(Vec::new());
-    };
-    decode::judge(custom.prune(object)?, validation)
+    custom(target).into_iter().for_each(|custom| custom.drop_nulls(object));
+    prune_but_nulls(target, object, validation)
+}
+
+fn prune_but_nulls(target: &Target, object: &mut Value, validation: Validation) -> Result<Vec<String>, DecodeError> {
+    custom(target).map_or(Ok(Vec::new()), |custom| decode::judge(custom.prune(object)?, validation))
+}
+
+/// The custom resource that a body is an object of.
+fn custom(target: &Target) -> Option<&Version> {
+    target.custom.as_deref().filter(|_| target.subresource() != "scale")
 }
 
 /// A body that says what it is must be what the path says; one that doesn't is told.
@@ -180,7 +188,7 @@ pub(crate) fn applied(call: &Call, target: &Target) -> Result<Value, Status> {
     check_kind(resource, &mut object)?;
     let with_nulls = (target.subresource() != "scale" && nulls::exist(&object)).then(|| object.clone());
     let known = decode::object(&mut object, resource.ty, Validation::Strict)
-        .and_then(|_| prune(target, &mut object, Validation::Strict));
+        .and_then(|_| prune_but_nulls(target, &mut object, Validation::Strict));
     known.map_err(|error| match error {
         DecodeError::Strict(unknown) => {
             let told = unknown
@@ -204,12 +212,16 @@ pub(crate) fn applied(call: &Call, target: &Target) -> Result<Value, Status> {
     Ok(object)
 }
 
-/// Takes the nulls that were applied out of the object that came of it.
+/// Takes the nulls that were applied out of the object that came of it; of a custom one, those of its metadata, and
+/// one in place of its whole status.
 pub(crate) fn drop_nulls(target: &Target, object: &mut Value) -> Result<(), Status> {
     if nulls::exist(object) {
         decode::object(object, target.resource.ty, Validation::Ignore)
-            .and_then(|_| prune(target, object, Validation::Ignore))
+            .and_then(|_| prune_but_nulls(target, object, Validation::Ignore))
             .map_err(|error| untyped(target, &error.to_string()))?;
+    }
+    if target.subresource() == "status" && object["status"].is_null() {
+        meta::take(object, "/status");
     }
     Ok(())
 }

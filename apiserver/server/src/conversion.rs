@@ -55,7 +55,10 @@ async fn show(app: &App, custom: &Version, mut objects: Vec<Value>) -> Result<Ve
         return Ok(objects);
     }
     let mut objects = bring(app, custom, objects, custom.resource).await?;
-    objects.iter_mut().try_for_each(|object| custom.prune(object).map(drop)).map_err(Status::internal)?;
+    for object in &mut objects {
+        custom.prune(object).map_err(Status::internal)?;
+        custom.drop_nulls(object);
+    }
     Ok(objects)
 }
 

@@ -138,7 +138,8 @@ fn prune_part(
     Ok(())
 }
 
-/// Gives what is missing its default, and so within defaults. A null counts as missing where it isn't allowed.
+/// Gives what is missing its default, and so within defaults. A null counts as missing where it isn't allowed, and stays
+/// if there is no default.
 pub(super) fn fill(schema: &Value, value: &mut Value) {
     if value.is_null() && !is(schema, "nullable") {
         *value = schema["default"].clone();
@@ -150,14 +151,26 @@ pub(super) fn fill(schema: &Value, value: &mut Value) {
                     map.insert(name.clone(), default.clone());
                 }
             }
-            map.retain(|name, inner| {
-                member(schema, name).is_none_or(|known| {
-                    fill(known, inner);
-                    !inner.is_null() || is(known, "nullable")
-                })
-            });
+            for (name, inner) in map {
+                member(schema, name).into_iter().for_each(|known| fill(known, inner));
+            }
         }
         Value::Array(list) => list.iter_mut().for_each(|inner| fill(&schema["items"], inner)),
+        _ => {}
+    }
+}
+
+/// Removes the members that are null, may not be, and have no default to take their place.
+pub(super) fn drop_nulls(schema: &Value, value: &mut Value) {
+    match value {
+        Value::Object(map) => map.retain(|name, inner| {
+            let may_have_any = inner.is_null() || inner.is_object() || inner.is_array();
+            may_have_any.then(|| member(schema, name)).flatten().is_none_or(|known| {
+                drop_nulls(known, inner);
+                !inner.is_null() || is(known, "nullable") || says(known, "default")
+            })
+        }),
+        Value::Array(list) => list.iter_mut().for_each(|inner| drop_nulls(&schema["items"], inner)),
         _ => {}
     }
 }

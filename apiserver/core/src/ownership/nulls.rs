@@ -1,7 +1,7 @@
 //! A null that is applied is an opinion: its author owns the field, and wants no value in it.
 //!
 //! Everywhere else a null is a field that isn't there, and decoding drops it. So it is put back for the merge, and what comes of
-//! that is decoded once more.
+//! that is decoded once more. A custom object keeps its nulls, and its schema judges them.
 
 use serde_json::Value;
 
