@@ -50,7 +50,7 @@ fn type_of(value: &Value) -> &'static str {
     match value {
         Value::Null => "null",
         Value::Bool(_) => "boolean",
-        Value::Number(number) if number.is_f64() && schema::whole(number).is_none() => "number",
+        Value::Number(number) if !number.is_i64() && schema::whole(number).is_none() => "number",
         Value::Number(_) => "integer",
         Value::String(_) => "string",
         Value::Array(_) => "array",
