@@ -2,6 +2,7 @@
 //!
 //! Source: `kube-openapi/pkg/validation`, `apiextensions-apiserver/pkg/apiserver/{validation,schema/listtype}`.
 
+use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 use api::status::Cause;
@@ -14,9 +15,7 @@ use crate::{kinds, pattern};
 
 /// What is wrong with a value at a path. What is as it was in `old` may stay so, whatever the schema has become (KEP-4008).
 pub(super) fn faults(schema: &Value, value: &Value, old: Option<&Value>, path: &str) -> Vec<Cause> {
-    let mut checker = Checker { causes: Faults::default() };
-    checker.value(schema, value, old, path);
-    checker.causes.found
+    Checker::of(schema, value, old, path).causes.found
 }
 
 /// Causes and their bytes, up to [`kinds::CAUSES_BYTES_MAX`].
@@ -44,6 +43,8 @@ impl Faults {
 
 struct Checker {
     causes: Faults,
+    /// How many values were held against a schema.
+    looks: usize,
 }
 
 fn type_of(value: &Value) -> &'static str {
@@ -67,6 +68,12 @@ fn count(schema: &Value, name: &str) -> Option<usize> {
 }
 
 impl Checker {
+    fn of(schema: &Value, value: &Value, old: Option<&Value>, path: &str) -> Self {
+        let mut checker = Self { causes: Faults::default(), looks: 0 };
+        checker.value(schema, value, old, path);
+        checker
+    }
+
     fn tell(&mut self, reason: &'static str, path: &str, message: String) {
         let path = if path.is_empty() { "<nil>" } else { path };
         self.causes.extend([Cause::new(reason, path, message)]);
@@ -81,6 +88,7 @@ impl Checker {
         if old == Some(value) || self.causes.is_full() {
             return;
         }
+        self.looks += 1;
         let is_typed = !(value.is_null() && is(schema, "nullable")) && self.has_type(schema, value, path);
         self.listed(items(schema, "/enum"), value, path);
         if !is_typed {
@@ -251,8 +259,8 @@ impl Checker {
         for junctor in ["allOf", "anyOf", "oneOf", "not"] {
             let Some(branches) = schema.get(junctor) else { continue };
             let branches = branches.as_array().map_or(std::slice::from_ref(branches), Vec::as_slice);
-            let failed = branches.iter().map(|branch| faults(branch, value, None, path));
-            let failed: Vec<Vec<Cause>> = failed.filter(|faults| !faults.is_empty()).collect();
+            let failed = branches.iter().map(|branch| Self::of(branch, value, None, path));
+            let failed: Vec<Self> = failed.filter(|branch| !branch.causes.found.is_empty()).collect();
             let kept = branches.len() - failed.len();
             let why = match (junctor, kept, failed.len()) {
                 ("allOf", 0, 1..) => "must validate all the schemas (allOf). None validated".to_owned(),
@@ -266,11 +274,15 @@ impl Checker {
                 _ => continue,
             };
             self.tell("FieldValueInvalid", "", format!("Invalid value: \"\": {path:?} {why}"));
-            // Of alternatives, the nearest is told.
-            if junctor == "allOf" {
-                self.causes.extend(failed.concat());
-            } else if kept == 0 {
-                self.causes.extend(failed.into_iter().min_by_key(Vec::len).unwrap_or_default());
+            // Of alternatives, the first of those that have most to say of the value is told.
+            let told = match (junctor, kept) {
+                ("allOf", _) => failed,
+                (_, 0) => Vec::from_iter(failed.into_iter().min_by_key(|branch| Reverse(branch.looks))),
+                _ => continue,
+            };
+            for branch in told {
+                self.looks += branch.looks;
+                self.causes.extend(branch.causes.found);
             }
         }
     }

@@ -100,7 +100,7 @@ fn fields_are_owned_alike() {
 
 #[test]
 fn custom_resources_behave_alike() {
-    converse("custom", 20);
+    converse("custom", 28);
 }
 
 #[test]
