@@ -16,7 +16,7 @@ mod structural;
 mod tests;
 
 pub use definition::{accept_names, left_versions, misnamed, validate};
-pub(crate) use definition::{complete, kind_name, note_storage_version};
+pub(crate) use definition::{finish, kind_name, normalize, note_storage_version};
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};

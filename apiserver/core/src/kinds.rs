@@ -168,6 +168,7 @@ pub(crate) fn normalize(resource: &Resource, object: &mut Value) {
             endpoints.for_each(|endpoint| drop(meta::take(endpoint, "/deprecatedTopology")));
         }
         ("", "pods") => pod::normalize(object),
+        (DEFINITIONS, _) => custom::normalize(object),
         ("apps", "daemonsets") => workload::note_templates(object),
         ("autoscaling", _) if resource.version != "v1" => storage_form::forget_carried(object, "/"),
         ("", "namespaces") if !meta::name(object).is_empty() => {
@@ -263,7 +264,7 @@ pub(crate) fn finish(resource: &Resource, object: &mut Value) {
             let secrets = object.get_mut("secrets").and_then(Value::as_array_mut).into_iter().flatten();
             secrets.filter_map(Value::as_object_mut).for_each(|secret| secret.retain(|field, _| field == "name"));
         }
-        (DEFINITIONS, "customresourcedefinitions") => custom::complete(object),
+        (DEFINITIONS, "customresourcedefinitions") => custom::finish(object),
         ("apps" | "batch" | "", _) => workload::finish(resource, object),
         _ => {}
     }

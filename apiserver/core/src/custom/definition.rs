@@ -12,8 +12,8 @@ use super::{keywords, schema, structural};
 use crate::kinds::Seen;
 use crate::{meta, url};
 
-/// Fills in what follows from a definition's names and versions.
-pub(crate) fn complete(definition: &mut Value) {
+/// Fills in what follows from a definition's names, and that nobody converts its objects.
+pub(crate) fn normalize(definition: &mut Value) {
     let kind = meta::text(definition, "/spec/names/kind").to_owned();
     if let Some(names) = definition.pointer_mut("/spec/names").and_then(Value::as_object_mut) {
         let missing = |names: &serde_json::Map<String, Value>, field: &str| {
@@ -26,9 +26,16 @@ pub(crate) fn complete(definition: &mut Value) {
             names.insert("listKind".to_owned(), format!("{kind}List").into());
         }
     }
-    if meta::at(definition, "/spec/conversion").is_none() && definition["spec"].is_object() {
-        definition["spec"]["conversion"] = json!({"strategy": "None"});
+    if meta::at(definition, "/spec/conversion").is_none()
+        && let Some(whole) = definition.as_object_mut()
+        && let Value::Object(spec) = whole.entry("spec").or_insert_with(|| json!({}))
+    {
+        spec.insert("conversion".to_owned(), json!({"strategy": "None"}));
     }
+}
+
+/// Gives a definition the status that it begins with.
+pub(crate) fn finish(definition: &mut Value) {
     if meta::items(definition, "/status/storedVersions").is_empty() {
         note_storage_version(definition);
     }

@@ -27,7 +27,8 @@ fn schema() -> Value {
 
 fn served() -> Vec<Arc<Version>> {
     let mut definition = definition(schema());
-    complete(&mut definition);
+    normalize(&mut definition);
+    finish(&mut definition);
     accept_names(&mut definition, std::iter::empty(), "2026-01-01T00:00:00Z");
     assert_eq!(validate(&definition), []);
     versions(&definition)
