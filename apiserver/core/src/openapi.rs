@@ -21,6 +21,7 @@ use std::sync::Arc;
 use api::resources;
 use serde_json::{Map, Value, json};
 
+use self::descriptions::Descriptions;
 use self::operations::Served;
 use crate::custom::Version;
 use crate::discovery;
@@ -29,7 +30,7 @@ pub use merged::part;
 pub(crate) use schemas::Dialect;
 
 /// Bumped when the documents change though the table doesn't.
-const REVISION: &str = "4";
+const REVISION: &str = "5";
 
 /// The hash in a document's URL and ETag: it changes when the program's documents may have, and with the custom resources in it.
 pub fn hash(document: &str, customs: &[Arc<Version>]) -> String {
@@ -111,8 +112,9 @@ fn parts<'a>(
         listed.extend(resource.has_verb("list").then_some(ty));
     }
     bodies.extend(customs.iter().flat_map(|version| &version.subresources).filter_map(|sub| sub.ty));
-    let mut schemas = schemas::closure(bodies, &listed, dialect);
-    customs.iter().for_each(|version| custom::add(version, dialect, &mut paths, &mut schemas));
+    let texts = Descriptions::read();
+    let mut schemas = schemas::closure(bodies, &listed, dialect, &texts);
+    customs.iter().for_each(|version| custom::add(version, dialect, &texts, &mut paths, &mut schemas));
     (paths, schemas)
 }
 

@@ -8,7 +8,7 @@ use api::decode::{self, DecodeError, Validation};
 use serde_json::{Number, Value};
 
 /// What every object has, whatever its schema says.
-pub(super) const OF_OBJECTS: [&str; 3] = ["apiVersion", "kind", "metadata"];
+pub(crate) const OF_OBJECTS: [&str; 3] = ["apiVersion", "kind", "metadata"];
 pub(super) const OPEN: &str = "x-kubernetes-preserve-unknown-fields";
 pub(crate) const EMBEDDED: &str = "x-kubernetes-embedded-resource";
 pub(crate) const EITHER: &str = "x-kubernetes-int-or-string";

@@ -7,10 +7,11 @@ use std::sync::Arc;
 use api::schema::TypeId;
 use serde_json::{Map, Value, json};
 
+use super::descriptions::Descriptions;
 use super::operations::Served;
 use super::schemas::{self, Dialect, METADATA, open_reference};
 use crate::custom::Version;
-use crate::custom::schema::EMBEDDED;
+use crate::custom::schema::{EMBEDDED, OF_OBJECTS};
 use crate::meta;
 
 const INT_OR_STRING: &str = "x-kubernetes-int-or-string";
@@ -22,7 +23,13 @@ pub(super) fn of_group_version(group: &str, version: &str, customs: &[Arc<Versio
 }
 
 /// Adds the paths and schemas of a custom resource to a document's.
-pub(super) fn add(version: &Version, dialect: Dialect, paths: &mut Map<String, Value>, all: &mut Map<String, Value>) {
+pub(super) fn add(
+    version: &Version,
+    dialect: Dialect,
+    texts: &Descriptions,
+    paths: &mut Map<String, Value>,
+    all: &mut Map<String, Value>,
+) {
     let of = version.resource;
     let Some(custom) = &of.custom else { return };
     // `example.sea.v1.Boat` for a Boat of `sea.example/v1`.
@@ -33,6 +40,13 @@ pub(super) fn add(version: &Version, dialect: Dialect, paths: &mut Map<String, V
     }
     let kinds = |kind: &str| vec![schemas::kind(of.group, of.version, kind)];
     let mut object = object(&version.schema, dialect);
+    // They are the same of every kind.
+    for field in OF_OBJECTS {
+        let said = texts.of_field("io.k8s.api.core.v1.Pod", field);
+        if let Some((own, said)) = object.pointer_mut(&format!("/properties/{field}")).zip(said) {
+            own["description"] = said.clone();
+        }
+    }
     object["x-kubernetes-group-version-kind"] = kinds(of.kind).into();
     let list = schemas::list(&name(of.kind), kinds(custom.list_kind), dialect);
     for (kind, mut schema) in [(of.kind, object), (custom.list_kind, list)] {
@@ -45,8 +59,8 @@ pub(super) fn add(version: &Version, dialect: Dialect, paths: &mut Map<String, V
 }
 
 fn object(schema: &Value, dialect: Dialect) -> Value {
-    if dialect == Dialect::V2 && is_free(schema) {
-        return json!({"type": "object", PRESERVE: true});
+    if dialect == Dialect::V2 && schema[PRESERVE] == true {
+        return json!({"type": "object"});
     }
     let mut schema = schema.clone();
     publish(&mut schema, dialect);
@@ -61,16 +75,12 @@ fn add_own_fields(schema: &mut Value, dialect: Dialect) {
     schema["properties"]["metadata"] = open_reference(METADATA, dialect);
 }
 
-fn is_free(schema: &Value) -> bool {
-    ["nullable", INT_OR_STRING, PRESERVE].into_iter().any(|name| schema[name] == true)
-}
-
 /// Spells out what Kubernetes' extensions imply, for clients that don't know them.
 fn publish(schema: &mut Value, dialect: Dialect) {
     if !schema.is_object() {
         return;
     }
-    let is_closed = dialect == Dialect::V3 || !is_free(schema);
+    let is_closed = dialect == Dialect::V3 || schema[PRESERVE] != true;
     if dialect == Dialect::V2 {
         loosen(schema);
     } else if schema[INT_OR_STRING] == true && schema.get("anyOf").is_none() {
@@ -91,19 +101,21 @@ fn publish(schema: &mut Value, dialect: Dialect) {
     }
 }
 
-/// What version 2 can say of a schema, and what clients of that time check objects by: a value that may be null, of two types
-/// or of any form has no type there and isn't required, lest they refuse what the server takes.
+/// What version 2 can say of a schema, and what clients of that time check objects by: a value that may be null, or a map or list of
+/// any form, has no type there, and the first isn't required, lest they refuse what the server takes.
 fn loosen(schema: &mut Value) {
     let may_be_null =
         |name: &str| schema["properties"].get(name).unwrap_or(&schema["additionalProperties"])["nullable"] == true;
     let required = meta::items(schema, "/required").iter().filter(|name| !name.as_str().is_some_and(may_be_null));
-    let (required, is_free) = (required.cloned().collect::<Vec<_>>(), is_free(schema));
+    let required: Vec<Value> = required.cloned().collect();
+    let (is_nullable, is_open) = (schema["nullable"] == true, schema[PRESERVE] == true);
     let Some(keywords) = schema.as_object_mut() else { return };
     keywords.retain(|keyword, value| match keyword.as_str() {
         "allOf" | "anyOf" | "oneOf" | "not" | "nullable" | "default" | "required" => false,
-        "type" | "items" | "properties" => !is_free,
-        "additionalProperties" => !is_free && value.is_object(),
+        "type" => !(is_nullable || is_open && (value == "object" || value == "array")),
+        "items" | "properties" => !(is_nullable || is_open),
+        "additionalProperties" => value.is_object(),
         _ => true,
     });
-    keywords.extend((!required.is_empty() && !is_free).then(|| ("required".to_owned(), required.into())));
+    keywords.extend((!required.is_empty()).then(|| ("required".to_owned(), required.into())));
 }

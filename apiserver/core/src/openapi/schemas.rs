@@ -61,7 +61,12 @@ pub(super) fn open_reference(name: &str, dialect: Dialect) -> Value {
 }
 
 /// The schemas of some types, of all that they and any operation refer to, and of the lists of those that are `listed`.
-pub(super) fn closure(mut seen: BTreeSet<TypeId>, listed: &[TypeId], dialect: Dialect) -> Map<String, Value> {
+pub(super) fn closure(
+    mut seen: BTreeSet<TypeId>,
+    listed: &[TypeId],
+    dialect: Dialect,
+    texts: &Descriptions,
+) -> Map<String, Value> {
     seen.extend([DELETE_OPTIONS, METADATA, STATUS, LIST_METADATA].into_iter().filter_map(type_named));
     let mut todo: Vec<TypeId> = seen.iter().copied().collect();
     while let Some(ty) = todo.pop() {
@@ -74,9 +79,9 @@ pub(super) fn closure(mut seen: BTreeSet<TypeId>, listed: &[TypeId], dialect: Di
         }
     }
     // The file is part of the program, and a test reads it.
-    let (texts, values) = (Descriptions::read(), serde_json::from_str(VALUES).unwrap_or_default());
+    let values = serde_json::from_str(VALUES).unwrap_or_default();
     let mut out: Map<String, Value> =
-        seen.iter().map(|ty| (ty.full_name(), schema(*ty, dialect, &texts, &values))).collect();
+        seen.iter().map(|ty| (ty.full_name(), schema(*ty, dialect, texts, &values))).collect();
     for ty in listed {
         let kinds = ty.gvks().iter().map(|[group, version, name]| kind(group, version, &format!("{name}List")));
         let mut list = list(&ty.full_name(), kinds.collect(), dialect);

@@ -33,6 +33,9 @@ spec:
               name: {type: string, nullable: true}
               depth: {x-kubernetes-int-or-string: true}
               cargo: {type: object, x-kubernetes-preserve-unknown-fields: true, properties: {a: {type: string}}}
+              motto: {type: string, x-kubernetes-preserve-unknown-fields: true}
+              hold: {type: object, x-kubernetes-preserve-unknown-fields: true, additionalProperties: {type: string}}
+              keel: {type: object, nullable: true, required: [a], properties: {a: {type: string}}}
               free: {type: array, items: {x-kubernetes-preserve-unknown-fields: true}}
               crew: {type: array, maxItems: 5, x-kubernetes-list-type: set, items: {type: string}}
               marks: {type: object, additionalProperties: {type: string, nullable: true}}
