@@ -9,6 +9,7 @@ pub mod conversion;
 mod definition;
 pub(crate) mod format;
 mod keywords;
+mod outline;
 mod rules;
 pub mod schema;
 mod structural;
@@ -26,15 +27,18 @@ use api::resources::{self, Column, Custom, Resource, Scale};
 use api::status::{Cause, Status};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use bytes::Bytes;
 use ring::digest::{SHA256, digest};
 use serde_json::Value;
 
-use crate::meta;
+use self::outline::{Outline, Steps};
+use crate::{meta, stored};
 
 const UNCHECKED: &str = "Invalid value: null: some validation rules were not checked because the object was invalid; \
     correct the existing errors to complete validation";
 
-type Schemas = BTreeMap<String, Arc<Value>>;
+/// By `apiVersion`, each with its outline once that was needed.
+type Schemas = BTreeMap<String, (Arc<Value>, OnceLock<Outline>)>;
 
 /// One version of a custom resource, as it is served.
 #[derive(Debug)]
@@ -45,8 +49,10 @@ pub struct Version {
     pub subresources: Vec<&'static Resource>,
     /// `openAPIV3Schema`.
     pub schema: Arc<Value>,
-    /// That of each version of its definition, served or not, by `apiVersion`.
+    /// That of each version of its definition, served or not.
     schemas: Arc<Schemas>,
+    /// Its definition's.
+    pub generation: i64,
     has_rules: bool,
     /// What clients are told if the version is about to go.
     pub warning: Option<String>,
@@ -70,7 +76,7 @@ pub fn versions(definition: &Value) -> Vec<Arc<Version>> {
         all.iter().find(|version| version["storage"] == true).map(|version| resource(definition, version, None));
     let schema = |version: &Value| {
         let name = format!("{}/{}", meta::text(definition, "/spec/group"), meta::text(version, "/name"));
-        (name, Arc::new(version["schema"]["openAPIV3Schema"].clone()))
+        (name, (Arc::new(version["schema"]["openAPIV3Schema"].clone()), OnceLock::new()))
     };
     let schemas = Arc::new(all.iter().map(schema).collect());
     let served = all.iter().filter(|version| version["served"] == true);
@@ -154,7 +160,7 @@ fn version(definition: &Value, version: &Value, stored: Option<&'static Resource
     let (has_status, has_scale) =
         resource.custom.as_ref().map_or((false, false), |custom| (custom.has_status, custom.scale.is_some()));
     let subresources = [("status", has_status), ("scale", has_scale)];
-    let schema = schemas.get(&resource.api_version()).cloned().unwrap_or_default();
+    let schema = schemas.get(&resource.api_version()).map(|(schema, _)| schema.clone()).unwrap_or_default();
     let warning = (version["deprecated"] == true).then(|| match meta::text(version, "/deprecationWarning") {
         "" => deprecation(definition, resource),
         text => text.to_owned(),
@@ -169,6 +175,7 @@ fn version(definition: &Value, version: &Value, stored: Option<&'static Resource
         has_rules: rules::exist(&schema),
         schema,
         schemas: schemas.clone(),
+        generation: definition["metadata"]["generation"].as_i64().unwrap_or(0),
         warning,
         conversion: conversion::webhook(definition),
         digest: OnceLock::new(),
@@ -220,11 +227,26 @@ impl Version {
     /// # Errors
     /// If its metadata is none.
     pub fn conform(&self, object: &mut Value) -> Result<(), DecodeError> {
-        let own = self.schemas.get(meta::text(object, "/apiVersion")).unwrap_or(&self.schema);
+        let own = self.schemas.get(meta::text(object, "/apiVersion")).map_or(&self.schema, |(schema, _)| schema);
         schema::prune(own, object, "", &mut Vec::new())?;
         schema::drop_nulls(own, object);
         schema::fill(own, object);
         Ok(())
+    }
+
+    /// Stored bytes of any version as those of this one, if they need nothing but its `apiVersion`: no webhook, no pruning, no defaults.
+    pub fn as_served(&self, bytes: &Bytes) -> Option<Bytes> {
+        let (stored_as, own) = (stored::api_version(bytes)?, self.resource.api_version());
+        let fits = |version: &str, steps| {
+            let known = self.schemas.get(version);
+            known.is_some_and(|(schema, outline)| outline.get_or_init(|| Outline::of(schema)).fits(bytes, steps))
+        };
+        if stored_as == own {
+            return fits(&own, Steps::PruningAndDefaulting).then(|| bytes.clone());
+        }
+        let is_enough =
+            self.conversion.is_none() && fits(stored_as, Steps::PruningAndDefaulting) && fits(&own, Steps::Pruning);
+        is_enough.then(|| stored::with_api_version(bytes, &own))?
     }
 
     /// What the author of a change is warned of: rules that are broken by what he left as it was.

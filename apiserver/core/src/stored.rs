@@ -8,6 +8,8 @@
 //!   S1  `metadata` is the third key and is never empty (it has a name).
 //!   S2  No `metadata.resourceVersion` in stored bytes.
 
+use std::ops::Range;
+
 use crate::{meta, sparse};
 use bytes::{BufMut, Bytes, BytesMut};
 use memchr::memmem;
@@ -188,10 +190,23 @@ pub fn write_metadata(stored: &[u8], revision: i64, api_version: &str, out: &mut
     true
 }
 
-/// Whether bytes are stored in a version.
-pub fn is_of(stored: &[u8], api_version: &str) -> bool {
-    memmem::find(&stored[..metadata_start(stored).unwrap_or(stored.len())], format!("{api_version:?}").as_bytes())
-        .is_some()
+/// Where the text of their `apiVersion` stands in stored bytes.
+fn api_version_range(stored: &[u8]) -> Option<Range<usize>> {
+    const OPEN: &[u8] = b"\"apiVersion\":\"";
+    let head = &stored[..metadata_start(stored).unwrap_or(stored.len())];
+    let start = memmem::find(head, OPEN)? + OPEN.len();
+    Some(start..start + memchr::memchr(b'"', &head[start..])?)
+}
+
+/// The version that bytes are stored in; `None` if they are in another form.
+pub fn api_version(stored: &[u8]) -> Option<&str> {
+    str::from_utf8(&stored[api_version_range(stored)?]).ok()
+}
+
+/// The same bytes with another `apiVersion`; `None` if they are in another form.
+pub(crate) fn with_api_version(stored: &[u8], api_version: &str) -> Option<Bytes> {
+    let Range { start, end } = api_version_range(stored)?;
+    Some([&stored[..start], api_version.as_bytes(), &stored[end..]].concat().into())
 }
 
 #[cfg(test)]

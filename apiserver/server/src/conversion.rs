@@ -7,7 +7,8 @@
 //!   written ─► converted ─► pruned and defaulted as the stored version ─► store
 //!   store ─► pruned and defaulted as the version it is of ─► converted ─► pruned as the one that is asked for ─► read
 //! ```
-//! The answer to a write has gone both ways: it is what a reader will see.
+//! The answer to a write has gone both ways: it is what a reader will see. Most objects are changed by none of that, and are
+//! read as the bytes that they are.
 //!
 //! Source: `apiextensions-apiserver/pkg/apiserver/customresource_handler.go`, `schemaCoercingDecoder` and `…Converter`.
 
@@ -16,7 +17,9 @@ use std::slice;
 use api::resources::Resource;
 use api::status::Status;
 use apiserver_core::custom::{Version, conversion};
+use apiserver_core::options::ListOptions;
 use apiserver_core::{meta, storage_form};
+use bytes::Bytes;
 use serde_json::Value;
 
 use crate::app::{App, fresh_uid};
@@ -26,9 +29,44 @@ use crate::storage::Stored;
 use crate::webhooks;
 use crate::written::Written;
 
-/// Whether selectors may find other values in an object than its stored bytes have: a webhook converts it, or it lacks defaults.
+/// Whether an object may be other than its stored bytes say: a webhook converts it, or it lacks defaults.
 pub(crate) fn is_seen_otherwise(target: &Target) -> bool {
     target.custom.is_some() && !read::is_native(target.resource)
+}
+
+/// Whether that may go for what selectors look at. No schema changes names or labels.
+pub(crate) fn is_selected_otherwise(target: &Target, options: &ListOptions) -> bool {
+    let has_webhook = target.custom.as_ref().is_some_and(|custom| custom.conversion.is_some());
+    read::selects(options)
+        && is_seen_otherwise(target)
+        && (has_webhook || options.fields.fields().any(|field| !field.starts_with("metadata.")))
+}
+
+/// Stored bytes as those of the target's version, if that takes no decoding.
+pub(crate) fn as_served(target: &Target, bytes: &Bytes) -> Option<Bytes> {
+    if read::is_native(target.resource) { Some(bytes.clone()) } else { target.custom.as_ref()?.as_served(bytes) }
+}
+
+/// A stored object on its way to a reader.
+pub(crate) enum Shown {
+    /// What could be made of its bytes.
+    Straight(Bytes),
+    /// In the target's version.
+    Decoded(Value),
+}
+
+/// What `straight` makes of each object; those that it makes nothing of are decoded together.
+pub(crate) async fn straight_or_decoded(
+    app: &App,
+    target: &Target,
+    found: &[Stored],
+    straight: impl Fn(&Stored) -> Option<Bytes>,
+) -> Result<Vec<Shown>, Status> {
+    let made: Vec<Option<Bytes>> = found.iter().map(straight).collect();
+    let others: Vec<Stored> =
+        found.iter().zip(&made).filter(|(_, made)| made.is_none()).map(|(one, _)| one.clone()).collect();
+    let mut decoded = decode_all(app, target, &others).await?.into_iter().map(Shown::Decoded);
+    Ok(made.into_iter().filter_map(|made| made.map(Shown::Straight).or_else(|| decoded.next())).collect())
 }
 
 /// Decodes what is stored, in the target's version.

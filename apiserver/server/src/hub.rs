@@ -67,6 +67,9 @@ impl State {
     }
 }
 
+/// A version of a custom resource, and the generation of its definition.
+pub(crate) type Edition = (&'static str, i64);
+
 /// One change of one object.
 #[derive(Debug, Default)]
 pub(crate) struct Change {
@@ -82,6 +85,8 @@ pub(crate) struct Change {
     pub(crate) lean: OnceLock<Bytes>,
     /// The frame in protobuf.
     pub(crate) protobuf: OnceLock<Bytes>,
+    /// The JSON frame of a custom object that isn't served as it is stored, for all who watch it as the first did.
+    pub(crate) shown: OnceLock<(Edition, Bytes)>,
 }
 
 impl Change {

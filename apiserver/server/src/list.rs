@@ -23,6 +23,7 @@ use tokio::sync::mpsc;
 use tokio::time::Instant;
 
 use crate::app::App;
+use crate::conversion::Shown;
 use crate::held::{Account, Held};
 use crate::http::{Body, Call, GZIP_BYTES_MIN, accepts_gzip, reply};
 use crate::read::{PAGE_BYTES, Pages, bytes_of};
@@ -73,11 +74,14 @@ impl Listing {
         let Some(items) = self.pages.next(&self.app).await? else { return Ok(None) };
         let target = &self.pages.target;
         self.list.reserve(bytes_of(&items) + 64 * items.len());
-        if read::is_native(target.resource) {
-            items.iter().try_for_each(|item| self.list.push_stored(&item.value, item.revision))?;
-        } else {
-            let objects = conversion::decode_all(&self.app, target, &items).await?;
-            objects.into_iter().try_for_each(|object| self.list.push(object))?;
+        let shown = conversion::straight_or_decoded(&self.app, target, &items, |item| {
+            conversion::as_served(target, &item.value)
+        });
+        for (shown, item) in shown.await?.into_iter().zip(&items) {
+            match shown {
+                Shown::Straight(bytes) => self.list.push_stored(&bytes, item.revision)?,
+                Shown::Decoded(object) => self.list.push(object)?,
+            }
         }
         Ok(Some(self.list.take()))
     }

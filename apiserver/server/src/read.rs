@@ -15,7 +15,6 @@ use crate::app::App;
 use crate::http::{Body, Call, reply};
 use crate::router::{Target, view};
 use crate::storage::{Bounds, Page, StorageError, Stored};
-use crate::written::Written;
 use crate::{cached, conversion, large};
 
 /// What a page is to take, unless its reader says otherwise.
@@ -87,8 +86,10 @@ pub(crate) async fn get(app: &Arc<App>, call: &Call, target: &Target) -> Result<
     let found = app.storage.get_known(&target.key()).await.map_err(storage_status)?;
     let found = found.ok_or_else(|| target.not_found())?;
     large::meet(found.value.len()).await?;
-    if is_native(target.resource) {
-        return Written::Stored(found.value, found.revision).answer(target.resource, view, StatusCode::OK);
+    if let Some(bytes) = conversion::as_served(target, &found.value)
+        && let Some(body) = render::straight(target.resource, view.form, &bytes, found.revision)
+    {
+        return Ok(reply(StatusCode::OK, view.form.encoding.media_type(), body));
     }
     answer_object(target.resource, view, StatusCode::OK, conversion::decode(app, target, &found).await?)
 }
@@ -259,7 +260,7 @@ impl Pages {
     /// Those that match, up to the limit.
     async fn take(&mut self, app: &App, mut items: Vec<Stored>) -> Result<Vec<Stored>, Status> {
         let Self { target, options, .. } = &*self;
-        let shown = match selects(&self.options) && conversion::is_seen_otherwise(target) {
+        let shown = match conversion::is_selected_otherwise(target, options) {
             true => Some(Box::pin(conversion::decode_all(app, target, &items)).await?),
             false => None,
         };
@@ -297,7 +298,7 @@ pub(crate) fn bytes_of(items: &[Stored]) -> usize {
 
 /// Decodes as little of an object as it takes to tell.
 fn is_selected(resource: &'static Resource, options: &ListOptions, item: &Stored) -> Result<bool, Status> {
-    if is_native(resource) {
+    if is_native(resource) || resource.custom.is_some() {
         let glanced = || Some(fieldset::matches(resource, options, &fieldset::glance(resource, &item.value)?));
         if let Some(is_selected) = fieldset::evident(resource, options, &item.value).or_else(glanced) {
             return Ok(is_selected);

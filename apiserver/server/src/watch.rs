@@ -10,7 +10,7 @@ mod beginning;
 mod frames;
 mod history;
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use api::resources::Resource;
@@ -36,7 +36,7 @@ use self::history::History;
 use crate::app::App;
 use crate::held::{Account, Held};
 use crate::http::{Body, BoxError, Call};
-use crate::hub::{Change, Next, Start, State, Subscription};
+use crate::hub::{Change, Edition, Next, Start, State, Subscription};
 use crate::metrics::Watching;
 use crate::read::{self, collection_prefix};
 use crate::router::{Target, view};
@@ -298,7 +298,7 @@ impl Watch {
             return None;
         }
         let selects = read::selects(&self.options);
-        let [before, now] = if selects && conversion::is_seen_otherwise(&self.target) {
+        let [before, now] = if conversion::is_selected_otherwise(&self.target, &self.options) {
             match Box::pin(selected_as_shown(&self.app, &self.target, &self.options, change)).await {
                 Ok(states) => states,
                 Err(status) => return self.fail(&status),
@@ -312,30 +312,45 @@ impl Watch {
             (Some(_), Some(now)) => ("MODIFIED", now),
             (Some(before), None) => ("DELETED", before),
         };
-        let (resource, revision) = (self.target.resource, change.revision);
-        // A frame is the same for every watcher that sees this kind of change in this form.
-        let is_lean = self.is_near && self.view.is_plain();
+        // What can't be shown isn't left out.
+        self.frame_of(change, kind, state, is_between).await.map_or_else(|status| self.fail(&status), Some)
+    }
+
+    /// A frame is the same for every watcher that sees this kind of change in this form, and is made by the first.
+    async fn frame_of(
+        &self,
+        change: &Change,
+        kind: &'static str,
+        state: &State,
+        is_between: bool,
+    ) -> Result<Bytes, Status> {
+        let (is_lean, is_usual) = (self.is_near && self.view.is_plain(), kind == usual_kind(change));
         let shared = match self.view.form.encoding {
             Encoding::Protobuf => &change.protobuf,
             _ if is_lean => &change.lean,
             _ => &change.frame,
         };
-        let shared = Some(shared).filter(|_| self.shares_frames && kind == usual_kind(change));
-        if let Some(known) = shared.and_then(|shared| shared.get()) {
-            return Some(known.clone());
+        let shared = Some(shared).filter(|_| self.shares_frames && is_usual);
+        let edition = self.edition().filter(|_| shared.is_none() && is_usual && !is_lean);
+        let shown = || change.shown.get().filter(|(of, _)| Some(*of) == edition).map(|(_, frame)| frame);
+        if let Some(known) = shared.map_or_else(shown, OnceLock::get) {
+            return Ok(known.clone());
         }
         let value = if is_lean { stored::without_owners(&state.bytes) } else { state.bytes.clone() };
-        let is_large = shared.is_none() && value.len() >= large::BYTES_MIN;
-        if !is_large && let Some(frame) = straight(resource, self.view, kind, &value, revision) {
-            return Some(shared.map_or(&frame, |shared| shared.get_or_init(|| frame.clone())).clone());
+        let found = Stored { key: change.key.clone(), value, revision: change.revision, is_stale: false };
+        if shared.is_none() && found.value.len() >= large::BYTES_MIN {
+            return Box::pin(self.large_frame(kind, found, is_between)).await;
         }
-        let found = Stored { key: change.key.clone(), value, revision, is_stale: false };
-        let frame = match is_large {
-            true => Box::pin(self.large_frame(kind, found, is_between)).await,
-            false => own_frame(&self.app, &self.target, self.view, kind, &found).await,
-        };
-        // What can't be shown isn't left out.
-        frame.map_or_else(|status| self.fail(&status), Some)
+        let frame = own_frame(&self.app, &self.target, self.view, kind, &found).await?;
+        if let Some(edition) = edition {
+            change.shown.get_or_init(|| (edition, frame.clone()));
+        }
+        Ok(shared.map_or(&frame, |shared| shared.get_or_init(|| frame.clone())).clone())
+    }
+
+    fn edition(&self) -> Option<Edition> {
+        let custom = self.target.custom.as_ref().filter(|_| self.view.is_plain())?;
+        Some((custom.resource.version, custom.generation))
     }
 
     /// A large frame that no other watcher shares is made in its user's turn. If he has no room for it the watch ends, but only
@@ -363,12 +378,13 @@ impl Watch {
 
     fn matches(&self, state: &State) -> bool {
         let stored_as = storage_form::storage_resource(self.target.resource);
-        if std::ptr::eq(stored_as, self.target.resource) {
+        // Only names and labels are asked for here of a custom object in another version.
+        if std::ptr::eq(stored_as, self.target.resource) || self.target.custom.is_some() {
             let evident = || fieldset::evident(self.target.resource, &self.options, &state.bytes);
             if let Some(matches) = state.has_had_few_looks().then(evident).flatten() {
                 return matches;
             }
-            let glance = state.glance(self.target.resource);
+            let glance = state.glance(stored_as);
             return glance.is_some_and(|object| fieldset::matches(self.target.resource, &self.options, object));
         }
         let Ok(mut object) = serde_json::from_slice(&state.bytes) else { return false };
@@ -378,7 +394,7 @@ impl Watch {
 }
 
 async fn own_frame(app: &App, target: &Target, view: View, kind: &str, found: &Stored) -> Result<Bytes, Status> {
-    match straight(target.resource, view, kind, &found.value, found.revision) {
+    match straight(target, view, kind, &found.value, found.revision) {
         Some(frame) => Ok(frame),
         None => frame(target.resource, view, kind, conversion::decode(app, target, found).await?),
     }

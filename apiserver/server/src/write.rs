@@ -263,7 +263,7 @@ fn is_news(target: &Target, current: &Stored, old: &Value, new: &Value) -> Resul
         return Ok(lifecycle::differs(&read::as_stored(current)?, new));
     }
     let version = storage_form::storage_resource(target.resource).api_version();
-    Ok(lifecycle::differs(old, new) || !stored::is_of(&current.value, &version))
+    Ok(lifecycle::differs(old, new) || stored::api_version(&current.value) != Some(&version))
 }
 
 /// What became of one attempt to change an object.

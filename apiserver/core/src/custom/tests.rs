@@ -138,3 +138,18 @@ fn many_faults_below_one_long_name_are_refused_in_few_words() {
     let causes = validate(&json!({"spec": {"versions": [{"name": "v1", "schema": {"openAPIV3Schema": schema}}]}}));
     assert!(causes.len() < 20 && causes.iter().any(|cause| cause.reason() == "FieldValueTooLong"));
 }
+
+#[test]
+fn bytes_are_served_as_they_are_unless_the_schema_would_change_them() {
+    let served = served();
+    let bytes = |spec: &Value, version: &str| stored::encode(&boat(spec.clone()), version, "Boat", None);
+    let whole = json!({"sails": 2, "masts": 1, "crew": [{"role": "cook", "size": 1}], "notes": {"any": [null]}});
+    for version in &served {
+        let as_served = |spec: Value| version.as_served(&bytes(&spec, "sea.example/v1"));
+        assert_eq!(as_served(whole.clone()), Some(bytes(&whole, &version.resource.api_version())));
+        assert_eq!(as_served(json!({"sails": 2})), None, "a default is missing");
+        assert_eq!(as_served(json!({"masts": 1, "crew": [{"size": 1, "age": 3}]})), None, "a field is unknown");
+        assert_eq!(as_served(json!({"masts": 1, "name": null})), None);
+        assert_eq!(version.as_served(&bytes(&whole, "sea.example/v0")), None, "nobody knows that schema");
+    }
+}

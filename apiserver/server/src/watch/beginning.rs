@@ -10,6 +10,7 @@ use bytes::Bytes;
 
 use super::frames::{bookmark, frame, straight};
 use crate::app::App;
+use crate::conversion::Shown;
 use crate::held::{Account, Held};
 use crate::read::{self, Pages, selects};
 use crate::router::Target;
@@ -82,14 +83,12 @@ impl Beginning {
     async fn encode_page(&mut self, app: &App) -> Result<(), Status> {
         let items = self.pages.next(app).await?.unwrap_or_default();
         let (target, view) = (&self.pages.target, self.view);
-        let straight = |item: &Stored| straight(target.resource, view, "ADDED", &item.value, item.revision);
-        match items.iter().map(straight).collect::<Option<Vec<_>>>() {
-            Some(all) => self.frames.extend(all),
-            None => {
-                for object in conversion::decode_all(app, target, &items).await? {
-                    self.frames.push_back(frame(target.resource, view, "ADDED", object)?);
-                }
-            }
+        let straight = |item: &Stored| straight(target, view, "ADDED", &item.value, item.revision);
+        for shown in conversion::straight_or_decoded(app, target, &items, straight).await? {
+            self.frames.push_back(match shown {
+                Shown::Straight(frame) => frame,
+                Shown::Decoded(object) => frame(target.resource, view, "ADDED", object)?,
+            });
         }
         if self.is_done() && self.is_marked {
             self.frames.push_back(bookmark(target.resource, view, self.revision(), true)?);

@@ -13,7 +13,8 @@ use futures::{Stream, StreamExt as _};
 use serde_json::{Value, json};
 
 use crate::app::unix_now;
-use crate::read;
+use crate::conversion;
+use crate::router::Target;
 
 /// No more events are added to a piece of so many bytes: a record of TLS is full then.
 const GATHERED_BYTES: usize = 16 << 10;
@@ -39,18 +40,16 @@ pub(super) fn gathered(frames: BoxStream<'static, Bytes>) -> impl Stream<Item = 
 }
 
 /// The frame of stored bytes without a tree of them; `None` if it needs one.
-pub(super) fn straight(
-    resource: &'static Resource,
-    view: View,
-    kind: &str,
-    bytes: &[u8],
-    revision: i64,
-) -> Option<Bytes> {
+pub(super) fn straight(target: &Target, view: View, kind: &str, bytes: &Bytes, revision: i64) -> Option<Bytes> {
+    let served = || conversion::as_served(target, bytes);
     match (view.form.encoding, view.form.shape) {
         (Encoding::Json, Shape::PartialMetadata(version)) => metadata_frame(kind, bytes, revision, version),
-        _ if !read::is_native(resource) => None,
-        (Encoding::Json, Shape::Object) => spliced(kind, bytes, revision),
-        _ => Some(api::protobuf::watch_frame(kind, &render::straight(resource, view.form, bytes, revision)?).into()),
+        (Encoding::Json, Shape::Object) => spliced(kind, &served()?, revision),
+        (Encoding::Protobuf, Shape::Object) => {
+            let object = render::straight(target.resource, view.form, &served()?, revision)?;
+            Some(api::protobuf::watch_frame(kind, &object).into())
+        }
+        _ => None,
     }
 }
 

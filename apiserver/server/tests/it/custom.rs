@@ -217,3 +217,60 @@ fn a_definition_that_changes_anything_but_its_schema_changes_its_document_too() 
     judges::until("its status isn't told of", || has("/{name}/status"));
     assert!(before.is_string() && address() != before);
 }
+
+/// Some objects can be handed on as they are stored and some can't, and watchers share what they can.
+#[test]
+fn after_an_upgrade_each_reader_sees_each_object_by_his_version() {
+    let cluster = Cluster::start();
+    let get = |path: &str| call(&cluster, Method::GET, path, &[], b"").1;
+    let define = |versions: &[(&str, Value)]| {
+        let mut definition: Value = serde_norway::from_str(DEFINITION).expect("YAML");
+        let version = |(name, spec): &(&str, Value)| {
+            let schema = json!({"type": "object", "properties": {"spec": {"type": "object", "properties": spec}}});
+            json!({"name": name, "served": true, "storage": *name == "v1", "schema": {"openAPIV3Schema": schema}})
+        };
+        definition["spec"]["versions"] = versions.iter().map(version).collect();
+        let path = "/apis/apiextensions.k8s.io/v1/customresourcedefinitions/boats.sea.example?fieldManager=test";
+        let media = [("content-type", "application/apply-patch+yaml")];
+        let (status, said) = call(&cluster, Method::PATCH, path, &media, definition.to_string().as_bytes());
+        assert!(status.is_success(), "{said}");
+    };
+    let launch = |name: &str, spec: Value| {
+        let metadata = json!({"name": name, "labels": {"name": name}});
+        let boat = json!({"apiVersion": "sea.example/v1", "kind": "Boat", "metadata": metadata, "spec": spec});
+        assert_eq!(post(&cluster, BOATS, &boat).0, StatusCode::CREATED);
+    };
+    let (number, two) = (json!({"type": "integer"}), json!({"type": "integer", "default": 2}));
+    define(&[("v1", json!({"sails": number, "oars": number}))]);
+    let start = meta::resource_version(&get(BOATS)).to_owned();
+    launch("a", json!({"sails": 1}));
+    launch("b", json!({}));
+    launch("c", json!({"sails": 3, "oars": 4}));
+    define(&[("v1", json!({"sails": two, "oars": number})), ("v2", json!({"sails": number}))]);
+    judges::until("v2 isn't served", || get("/apis/sea.example/v2")["kind"] == "APIResourceList");
+
+    // Those within the process get frames of their own.
+    let outsider = cluster.runtime.block_on(async {
+        let file = kube::config::Kubeconfig::read_from(cluster.kubeconfig()).expect("a kubeconfig");
+        kube::Client::try_from(file).expect("a client")
+    });
+    let watched = |path: String| -> Vec<Value> {
+        let request = http::Request::get(path + "&watch=1&timeoutSeconds=1").body(Vec::new()).expect("a request");
+        let lines = cluster.runtime.block_on(outsider.request_text(request)).expect("events");
+        lines.lines().map(|line| serde_json::from_str::<Value>(line).expect("JSON")["object"].take()).collect()
+    };
+    for (version, last) in [("v1", json!({"sails": 3, "oars": 4})), ("v2", json!({"sails": 3}))] {
+        let boats = BOATS.replace("v1", version);
+        let listed = meta::items(&get(&boats), "/items").to_vec();
+        assert_eq!(
+            Vec::from_iter(listed.iter().map(|boat| &boat["spec"])),
+            [&json!({"sails": 1}), &json!({"sails": 2}), &last]
+        );
+        assert!(listed.iter().all(|boat| boat["apiVersion"] == format!("sea.example/{version}")));
+        assert_eq!(["a", "b", "c"].map(|name| get(&format!("{boats}/{name}"))), listed[..]);
+        assert_eq!(meta::items(&get(&format!("{boats}?labelSelector=name!%3Da")), "/items"), &listed[1..]);
+        assert_eq!(watched(format!("{boats}?resourceVersion=0")), listed);
+        assert_eq!(watched(format!("{boats}?resourceVersion={start}")), listed);
+        assert_eq!(watched(format!("{boats}?resourceVersion={start}&labelSelector=name!%3Da")), listed[1..]);
+    }
+}
