@@ -4,6 +4,7 @@ pub mod indent;
 mod list;
 
 use api::resources::Resource;
+use api::schema::{TypeId, kind_type};
 use api::status::Status;
 use bytes::{Bytes, BytesMut};
 use serde_json::{Map, Value, json};
@@ -13,6 +14,8 @@ use crate::table::{self, Include};
 use crate::{meta, stored};
 
 pub use list::List;
+
+const PARTIAL: &str = "PartialObjectMetadata";
 
 /// An answer's bytes and what they are.
 #[derive(Debug, Clone)]
@@ -84,17 +87,27 @@ pub fn list_metadata(revision: i64, continue_token: Option<String>, remaining: O
 
 /// An object that is stored as it is served, encoded without a tree; `None` if its form needs one.
 pub fn straight(resource: &Resource, form: Form, bytes: &[u8], revision: i64) -> Option<Bytes> {
-    if form.shape != Shape::Object || form.encoding == Encoding::Yaml {
-        return None;
-    }
     let mut served = BytesMut::new();
-    stored::write_served(bytes, revision, &mut served).ok()?;
+    match (form.encoding, form.shape) {
+        (Encoding::Yaml, _) | (_, Shape::Table(_)) => return None,
+        (_, Shape::Object) => stored::write_served(bytes, revision, &mut served).ok()?,
+        (_, Shape::PartialMetadata(version)) => stored::write_metadata(bytes, revision, version, &mut served)?,
+    }
     if form.encoding == Encoding::Json {
         return Some(served.freeze());
     }
     let mut message = Vec::with_capacity(served.len());
-    api::protobuf::transcode(resource.ty?, &served, &mut message).ok()?;
-    Some(api::protobuf::encode_envelope(&resource.api_version(), resource.kind, &message).into())
+    api::protobuf::transcode(message_type(resource, form.shape)?, &served, &mut message).ok()?;
+    let (api_version, kind) = match form.shape {
+        Shape::PartialMetadata(version) => (format!("meta.k8s.io/{version}"), PARTIAL),
+        _ => (resource.api_version(), resource.kind),
+    };
+    Some(api::protobuf::encode_envelope(&api_version, kind, &message).into())
+}
+
+/// What one object is in protobuf.
+fn message_type(resource: &Resource, shape: Shape) -> Option<TypeId> {
+    if shape == Shape::Object { resource.ty } else { kind_type("meta.k8s.io", "v1", PARTIAL) }
 }
 
 /// Encodes a tree.

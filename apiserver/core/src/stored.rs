@@ -172,22 +172,20 @@ pub fn without_owners(stored: &Bytes) -> Bytes {
     [&stored[..begin], &stored[list + owners.get().len()..]].concat().into()
 }
 
-/// Appends the object's metadata as `PartialObjectMetadata` of this `apiVersion`, without decoding it. Returns whether that was
-/// possible: the bytes may be in another form.
-pub fn write_metadata(stored: &[u8], revision: i64, api_version: &str, out: &mut BytesMut) -> bool {
-    let Some(at) = metadata_start(stored) else { return false };
-    let mut rest = serde_json::Deserializer::from_slice(&stored[at - 1..]).into_iter::<&RawValue>();
-    let Some(Ok(metadata)) = rest.next() else { return false };
-    out.reserve(metadata.get().len() + 128);
-    out.put_slice(b"{\"kind\":\"PartialObjectMetadata\",\"apiVersion\":\"");
-    out.put_slice(api_version.as_bytes());
+/// Appends the object's metadata as `PartialObjectMetadata` of a version, such as `v1`, without decoding it. `None`, and nothing
+/// appended, if the bytes are in another form.
+pub fn write_metadata(stored: &[u8], revision: i64, version: &str, out: &mut impl BufMut) -> Option<()> {
+    let at = metadata_start(stored)?;
+    let metadata = serde_json::Deserializer::from_slice(&stored[at - 1..]).into_iter::<&RawValue>().next()?.ok()?;
+    out.put_slice(b"{\"kind\":\"PartialObjectMetadata\",\"apiVersion\":\"meta.k8s.io/");
+    out.put_slice(version.as_bytes());
     out.put_slice(b"\",\"metadata\":{\"resourceVersion\":\"");
     out.put_slice(revision.to_string().as_bytes());
     out.put_slice(b"\",");
     // S1: it has a name at least.
     out.put_slice(&metadata.get().as_bytes()[1..]);
     out.put_u8(b'}');
-    true
+    Some(())
 }
 
 /// Where the text of their `apiVersion` stands in stored bytes.
@@ -252,10 +250,10 @@ mod tests {
         assert_eq!(spliced, decode(&stored, 42).expect("valid JSON"));
         assert_eq!(meta::resource_version(&spliced), "42");
         out.clear();
-        assert!(write_metadata(&stored, 42, "meta.k8s.io/v1", &mut out));
+        write_metadata(&stored, 42, "v1", &mut out).expect("an object");
         let metadata: Value = serde_json::from_slice(&out).expect("valid JSON");
         assert_eq!(metadata["metadata"], spliced["metadata"]);
         assert_eq!(metadata.as_object().map(serde_json::Map::len), Some(3));
-        assert!(!write_metadata(b"{}", 42, "meta.k8s.io/v1", &mut out));
+        assert_eq!(write_metadata(b"{}", 42, "v1", &mut out), None);
     }
 }

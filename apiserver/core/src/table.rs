@@ -59,24 +59,26 @@ pub fn column_definitions(resource: &Resource) -> Value {
 
 /// The row of one object. `now`: seconds since the epoch, for ages.
 pub fn row(resource: &Resource, object: &Value, now: i64, include: Include, version: &str) -> Value {
-    let columns = columns::columns(resource.kind);
-    let cells: Vec<Value> = if let Some(custom) = &resource.custom {
-        custom::cells(&custom.columns, object, now)
-    } else if columns.is_empty() {
-        vec![meta::name(object).into(), meta::field(object, "creationTimestamp").into()]
-    } else {
-        columns.iter().map(|c| cells::cell(resource.kind, c.name, object, now)).collect()
-    };
-    let object = match include {
+    let included = match include {
         Include::None => Value::Null,
         Include::Object => object.clone(),
         Include::Metadata => partial(object, version),
     };
-    let mut row = json!({"cells": cells});
-    if !object.is_null() {
-        row["object"] = object;
+    Value::from_iter([("cells", cells_of(resource, object, now).into()), ("object", included)])
+}
+
+pub(crate) fn cells_of(resource: &Resource, object: &Value, now: i64) -> Vec<Value> {
+    match (&resource.custom, columns::columns(resource.kind)) {
+        (Some(custom), _) => custom::cells(&custom.columns, object, now),
+        (None, []) => vec![meta::name(object).into(), meta::field(object, "creationTimestamp").into()],
+        (None, columns) => columns.iter().map(|c| cells::cell(resource.kind, c.name, object, now)).collect(),
     }
-    row
+}
+
+/// Whether a cell may show something of `managedFields`.
+pub(crate) fn shows_owners(resource: &Resource) -> bool {
+    let mut columns = resource.custom.iter().flat_map(|custom| &custom.columns);
+    columns.any(|column| column.path.contains("managedFields") || column.path.contains(".."))
 }
 
 /// An object's metadata alone, as PartialObjectMetadata.

@@ -36,10 +36,14 @@ pub(crate) fn is_seen_otherwise(target: &Target) -> bool {
 
 /// Whether that may go for what selectors look at. No schema changes names or labels.
 pub(crate) fn is_selected_otherwise(target: &Target, options: &ListOptions) -> bool {
-    let has_webhook = target.custom.as_ref().is_some_and(|custom| custom.conversion.is_some());
     read::selects(options)
         && is_seen_otherwise(target)
-        && (has_webhook || options.fields.fields().any(|field| !field.starts_with("metadata.")))
+        && (has_webhook(target) || options.fields.fields().any(|field| !field.starts_with("metadata.")))
+}
+
+/// Whether the target's versions differ as only a webhook knows.
+pub(crate) fn has_webhook(target: &Target) -> bool {
+    target.custom.as_ref().is_some_and(|custom| custom.conversion.is_some())
 }
 
 /// Stored bytes as those of the target's version, if that takes no decoding.

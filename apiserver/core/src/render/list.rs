@@ -2,14 +2,15 @@
 
 use api::protobuf;
 use api::resources::Resource;
-use api::schema::{TypeId, kind_type};
+use api::schema::TypeId;
 use api::status::Status;
-use bytes::{BufMut as _, Bytes, BytesMut};
+use bytes::{BufMut as _, Bytes};
 use serde_json::{Value, json};
 
-use super::{View, list_kind, table_document};
+use super::{View, list_kind, message_type, table_document};
 use crate::negotiate::{Encoding, Shape};
-use crate::{stored, table};
+use crate::stored;
+use crate::table::{self, Include};
 
 /// A list that is being written.
 #[derive(Debug)]
@@ -40,19 +41,47 @@ impl List {
         let name = self.resource.name;
         let damaged =
             |why| Status::internal(format!("one of the stored {name}, of revision {revision}, is no object: {why}"));
-        if self.view.is_plain() {
-            self.separate();
-            return stored::write_item(bytes, revision, self.resource.custom.is_some(), &mut self.items)
-                .map_err(damaged);
-        }
-        if self.view.form.encoding != Encoding::Protobuf {
+        let mut served = Vec::new();
+        let is_spliced = match (self.view.form.encoding, self.view.form.shape) {
+            (Encoding::Json, Shape::Object) => {
+                self.separate();
+                let is_typed = self.resource.custom.is_some();
+                return stored::write_item(bytes, revision, is_typed, &mut self.items).map_err(damaged);
+            }
+            (Encoding::Yaml, _) => false,
+            (_, Shape::Object) => {
+                served.reserve(bytes.len() + 64);
+                stored::write_item(bytes, revision, true, &mut served).map(|()| true).map_err(damaged)?
+            }
+            (_, Shape::PartialMetadata(version)) => {
+                stored::write_metadata(bytes, revision, version, &mut served).is_some()
+            }
+            (_, Shape::Table(version)) => self.write_row(bytes, revision, version, &mut served).is_some(),
+        };
+        if !is_spliced {
             return self.push(stored::decode(bytes, revision).map_err(damaged)?);
         }
-        let (mut served, mut message) = (BytesMut::new(), Vec::with_capacity(bytes.len()));
-        stored::write_served(bytes, revision, &mut served).map_err(damaged)?;
-        protobuf::transcode(self.item_type()?, &served, &mut message).map_err(Status::internal)?;
-        protobuf::list_item(&message, &mut self.items);
+        self.separate();
+        if self.view.form.encoding == Encoding::Json {
+            self.items.put_slice(&served);
+        } else {
+            let mut message = Vec::with_capacity(served.len());
+            protobuf::transcode(self.item_type()?, &served, &mut message).map_err(Status::internal)?;
+            protobuf::list_item(&message, &mut self.items);
+        }
         Ok(())
+    }
+
+    /// The row that kubectl asks for, whose metadata is handed on: who owns what would be most of the tree.
+    fn write_row(&self, bytes: &[u8], revision: i64, version: &str, out: &mut Vec<u8>) -> Option<()> {
+        if self.view.include != Include::Metadata || table::shows_owners(self.resource) {
+            return None;
+        }
+        let (object, _) = stored::decode_apart(bytes, revision)?;
+        out.put_slice(b"{\"cells\":");
+        serde_json::to_writer(&mut *out, &table::cells_of(self.resource, &object, self.view.now)).ok()?;
+        out.put_slice(b",\"object\":");
+        stored::write_metadata(bytes, revision, version, out).map(|()| out.push(b'}'))
     }
 
     /// Adds an object.
@@ -89,11 +118,7 @@ impl List {
     }
 
     fn item_type(&self) -> Result<TypeId, Status> {
-        let ty = if self.view.form.shape == Shape::Object {
-            self.resource.ty
-        } else {
-            kind_type("meta.k8s.io", "v1", "PartialObjectMetadata")
-        };
+        let ty = message_type(self.resource, self.view.form.shape);
         ty.ok_or_else(|| Status::not_acceptable(format!("{} has no protobuf form", self.resource.kind)))
     }
 
@@ -140,5 +165,44 @@ impl List {
                 ]
             }
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::negotiate::Form;
+
+    #[test]
+    fn what_is_spliced_is_what_a_tree_would_give() {
+        let maps = api::resources::find("", "v1", "configmaps").expect("a resource");
+        let owners = json!([{"manager": "m", "fieldsV1": {"f:data": {}}}]);
+        let object =
+            json!({"metadata": {"name": "a", "labels": {"b": "c"}, "managedFields": owners}, "data": {"d": "e"}});
+        let bytes = stored::encode(&object, "v1", "ConfigMap", None);
+        for (encoding, shape) in [
+            (Encoding::Json, Shape::Object),
+            (Encoding::Json, Shape::PartialMetadata("v1")),
+            (Encoding::Json, Shape::Table("v1")),
+            (Encoding::Protobuf, Shape::Object),
+            (Encoding::Protobuf, Shape::PartialMetadata("v1")),
+        ] {
+            let view = View { form: Form { encoding, shape }, include: Include::Metadata, now: 0 };
+            let [mut spliced, mut decoded] = [(); 2].map(|()| List::new(maps, view));
+            for revision in [7, 8] {
+                spliced.push_stored(&bytes, revision).expect("an object");
+                decoded.push(stored::decode(&bytes, revision).expect("JSON")).expect("an object");
+            }
+            let read = |mut list: List| {
+                let items = list.take();
+                let [head, tail] = list.frame(json!({}), items.len()).expect("a frame");
+                let whole = [head, items, tail].concat();
+                match encoding {
+                    Encoding::Json => serde_json::from_slice(&whole).expect("JSON"),
+                    _ => protobuf::decode_object(&whole).expect("protobuf"),
+                }
+            };
+            assert_eq!(read(spliced), read(decoded), "{encoding:?} {shape:?}");
+        }
     }
 }

@@ -41,16 +41,22 @@ pub(super) fn gathered(frames: BoxStream<'static, Bytes>) -> impl Stream<Item = 
 
 /// The frame of stored bytes without a tree of them; `None` if it needs one.
 pub(super) fn straight(target: &Target, view: View, kind: &str, bytes: &Bytes, revision: i64) -> Option<Bytes> {
-    let served = || conversion::as_served(target, bytes);
-    match (view.form.encoding, view.form.shape) {
-        (Encoding::Json, Shape::PartialMetadata(version)) => metadata_frame(kind, bytes, revision, version),
-        (Encoding::Json, Shape::Object) => spliced(kind, &served()?, revision),
-        (Encoding::Protobuf, Shape::Object) => {
-            let object = render::straight(target.resource, view.form, &served()?, revision)?;
-            Some(api::protobuf::watch_frame(kind, &object).into())
-        }
-        _ => None,
+    // Only a webhook could change metadata. The garbage collector watches that of everything, in JSON, and is to need none.
+    let is_as_stored = matches!(view.form.shape, Shape::PartialMetadata(_))
+        && (view.form.encoding == Encoding::Json || !conversion::has_webhook(target));
+    let served = if is_as_stored { bytes.clone() } else { conversion::as_served(target, bytes)? };
+    if view.is_plain() {
+        let mut out = begin_frame(kind, served.len());
+        stored::write_served(&served, revision, &mut out).ok()?;
+        return Some(end_frame(out));
     }
+    let object = render::straight(target.resource, view.form, &served, revision)?;
+    if view.form.encoding == Encoding::Protobuf {
+        return Some(api::protobuf::watch_frame(kind, &object).into());
+    }
+    let mut out = begin_frame(kind, object.len());
+    out.put_slice(&object);
+    Some(end_frame(out))
 }
 
 fn begin_frame(kind: &str, size: usize) -> BytesMut {
@@ -61,20 +67,9 @@ fn begin_frame(kind: &str, size: usize) -> BytesMut {
     out
 }
 
-/// The JSON frame of a change, spliced from stored bytes.
-fn spliced(kind: &str, bytes: &[u8], revision: i64) -> Option<Bytes> {
-    let mut out = begin_frame(kind, bytes.len());
-    stored::write_served(bytes, revision, &mut out).ok()?;
+fn end_frame(mut out: BytesMut) -> Bytes {
     out.put_slice(b"}\n");
-    Some(out.freeze())
-}
-
-/// The same with the object's metadata alone; the garbage collector watches everything so.
-fn metadata_frame(kind: &str, bytes: &[u8], revision: i64, version: &str) -> Option<Bytes> {
-    let mut out = begin_frame(kind, 0);
-    let is_written = stored::write_metadata(bytes, revision, &format!("meta.k8s.io/{version}"), &mut out);
-    out.put_slice(b"}\n");
-    is_written.then(|| out.freeze())
+    out.freeze()
 }
 
 /// Errors are a Status, whatever shape objects take.
