@@ -2,7 +2,7 @@
 //!
 //! kubectl reads them for `explain`, for client-side validation before 1.27's
 //! server-side one, and for the merge keys that `apply` patches by. They are made
-//! when asked for: an immutable hash lets clients cache them.
+//! when first asked for, and an immutable hash lets clients keep them.
 //!
 //! They are held against kube-apiserver's (`apiserver/server/tests/it/upstream/openapi.rs`).
 //!

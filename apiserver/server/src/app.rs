@@ -16,7 +16,7 @@ use crate::audit::Audit;
 use crate::certificates::Certificates;
 use crate::config::Config;
 use crate::definitions::Definitions;
-use crate::docs::Swagger;
+use crate::docs::Kept;
 use crate::heartbeats::Heartbeats;
 use crate::held::Accounts;
 use crate::hub::Hub;
@@ -45,7 +45,7 @@ pub(crate) struct App {
     pub(crate) definitions: Arc<RwLock<Definitions>>,
     /// Other servers behind this one.
     pub(crate) aggregation: Aggregation,
-    pub(crate) swagger: Swagger,
+    pub(crate) documents: Kept,
     pub(crate) certificates: Certificates,
     pub(crate) metrics: Metrics,
     /// What nodes used when they were last asked.
@@ -114,7 +114,7 @@ impl App {
             known,
             definitions,
             aggregation,
-            swagger: Swagger::default(),
+            documents: Kept::default(),
             metrics,
             looks: Looks::default(),
             seats,

@@ -1,8 +1,7 @@
 //! Everything that isn't a resource: health, version, metrics, discovery, OpenAPI.
 
-mod schemas;
+mod kept;
 
-use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
 use std::sync::Arc;
 
 use api::status::Status;
@@ -11,13 +10,12 @@ use apiserver_core::negotiate::{self, Discovery};
 use apiserver_core::options::Query;
 use apiserver_core::render::Rendered;
 use apiserver_core::{discovery, openapi, usage, zpages};
-use bytes::Bytes;
-use http::{HeaderValue, Method, Response, StatusCode, header};
+use http::{Method, Response, StatusCode, header};
 use serde_json::{Value, json};
 
-pub(crate) use self::schemas::Swagger;
+pub(crate) use self::kept::Kept;
 use crate::app::{App, unix_now};
-use crate::http::{Body, Call, accepts_gzip, gzip, reply, reply_status};
+use crate::http::{Body, Call, reply, reply_status};
 use crate::router::unknown_path;
 
 /// The Kubernetes version the API is of.
@@ -118,10 +116,14 @@ pub(crate) async fn answer(app: &Arc<App>, call: &Call) -> Result<Response<Body>
             zpages::statusz(call.header(header::ACCEPT), version, app.started, unix_now()).map(page)
         }
         ["flagz"] => zpages::flagz(call.header(header::ACCEPT), &app.config.flags).map(page),
-        ["api"] => Ok(aggregated(app, call, true, &customs)
-            .unwrap_or_else(|| json_reply(&discovery::core_versions(&app.advertised())))),
-        ["apis"] => Ok(aggregated(app, call, false, &customs)
-            .unwrap_or_else(|| json_reply(&discovery::group_list(&customs, &app.aggregation.unavailable())))),
+        [root @ ("api" | "apis")] => {
+            let (core, silent) = (*root == "api", app.aggregation.unavailable());
+            match negotiate::discovery(call.header(header::ACCEPT)) {
+                Discovery::Aggregated(version) => app.documents.discovery(call, core, version, &customs, &silent).await,
+                _ if core => Ok(json_reply(&discovery::core_versions(&app.advertised()))),
+                _ => Ok(json_reply(&discovery::group_list(&customs, &silent))),
+            }
+        }
         ["api", version] => discovery::resource_list("", version, &[]).map(|d| json_reply(&d)).ok_or_else(unknown_path),
         ["apis", group] => discovery::group(group, &customs).map(|d| json_reply(&d)).ok_or_else(unknown_path),
         ["apis", group, version] => {
@@ -135,7 +137,7 @@ pub(crate) async fn answer(app: &Arc<App>, call: &Call) -> Result<Response<Body>
             let issuer = app.tokens.issuer.as_ref().ok_or_else(unknown_path)?;
             Ok(reply(StatusCode::OK, "application/jwk-set+json", issuer.key_set().to_string()))
         }
-        ["openapi", "v2"] => app.swagger.answer(call, &schemas, &app.aggregation.documents()).await,
+        ["openapi", "v2"] => app.documents.v2(call, &schemas, &app.aggregation.documents()).await,
         ["openapi", "v3"] => {
             let mut index = openapi::v3_index(&schemas);
             for group_version in app.aggregation.group_versions() {
@@ -144,8 +146,8 @@ pub(crate) async fn answer(app: &Arc<App>, call: &Call) -> Result<Response<Body>
             }
             Ok(json_reply(&index))
         }
-        ["openapi", "v3", "api", version] => schemas::v3(call, "", version, &schemas).await,
-        ["openapi", "v3", "apis", group, version] => schemas::v3(call, group, version, &schemas).await,
+        ["openapi", "v3", "api", version] => app.documents.v3(call, "", version, &schemas).await,
+        ["openapi", "v3", "apis", group, version] => app.documents.v3(call, group, version, &schemas).await,
         _ => Err(unknown_path()),
     }
 }
@@ -167,57 +169,4 @@ fn root(customs: Customs<'_>) -> Value {
     paths.extend(["/.well-known/openid-configuration", "/openid/v1/jwks"].map(str::to_owned));
     paths.sort();
     json!({"paths": paths})
-}
-
-/// The aggregated document, for clients that ask for it.
-fn aggregated(app: &App, call: &Call, core: bool, customs: Customs<'_>) -> Option<Response<Body>> {
-    let Discovery::Aggregated(version) = negotiate::discovery(call.header(header::ACCEPT)) else { return None };
-    let content_type = format!("application/json;g=apidiscovery.k8s.io;v={version};as=APIGroupDiscoveryList");
-    let mut document = discovery::aggregated(core, version, customs);
-    for (group, version) in app.aggregation.unavailable().iter().filter(|_| !core) {
-        discovery::mark_stale(&mut document, group, version);
-    }
-    let document = document.to_string();
-    let etag = format!("{:x}", BuildHasherDefault::<DefaultHasher>::new().hash_one(&document));
-    let tag = Tag { call, content_type: &content_type, etag: &etag };
-    Some(tag.unmodified().unwrap_or_else(|| tag.answer(tag.encode(document.into()), false)))
-}
-
-/// A document that clients keep, and who asks for it.
-struct Tag<'a> {
-    call: &'a Call,
-    content_type: &'a str,
-    etag: &'a str,
-}
-
-impl Tag<'_> {
-    /// The answer for who has it already.
-    fn unmodified(&self) -> Option<Response<Body>> {
-        let has_it = self.call.header(header::IF_NONE_MATCH) == format!("\"{}\"", self.etag);
-        has_it.then(|| reply(StatusCode::NOT_MODIFIED, self.content_type, Vec::new()))
-    }
-
-    fn is_zipped(&self) -> bool {
-        accepts_gzip(&self.call.headers)
-    }
-
-    /// The document as he takes it.
-    fn encode(&self, document: Vec<u8>) -> Bytes {
-        if self.is_zipped() { gzip(&document) } else { document }.into()
-    }
-
-    fn answer(&self, encoded: Bytes, for_ever: bool) -> Response<Body> {
-        let mut response = reply(StatusCode::OK, self.content_type, encoded);
-        let headers = response.headers_mut();
-        if self.is_zipped() {
-            headers.insert(header::CONTENT_ENCODING, HeaderValue::from_static("gzip"));
-        }
-        if let Ok(etag) = HeaderValue::from_str(&format!("\"{}\"", self.etag)) {
-            headers.insert(header::ETAG, etag);
-        }
-        headers.insert(header::VARY, HeaderValue::from_static("Accept, Accept-Encoding"));
-        let cache = if for_ever { "public, immutable, max-age=31536000" } else { "no-cache, private" };
-        headers.insert(header::CACHE_CONTROL, HeaderValue::from_static(cache));
-        response
-    }
 }

@@ -1,0 +1,186 @@
+//! Documents that take long to make and seldom change: those of OpenAPI, and aggregated discovery.
+//!
+//! Helm and every fresh kubectl ask for them at each run, and with hundreds of definitions they take milliseconds to seconds. Each is
+//! made by the first who asks after a change, and kept zipped, as nearly all clients take it.
+
+use std::collections::HashMap;
+use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher, Hash};
+use std::io::Read as _;
+use std::sync::Arc;
+
+use api::status::Status;
+use apiserver_core::custom::Version;
+use apiserver_core::discovery::{self, Customs};
+use apiserver_core::openapi;
+use bytes::Bytes;
+use http::{HeaderValue, Response, StatusCode, header};
+use parking_lot::Mutex;
+use serde_json::Value;
+
+use crate::http::{Body, Call, accepts_gzip, gzip, reply};
+use crate::large;
+use crate::router::unknown_path;
+
+/// About what making a document of OpenAPI takes, at the least.
+const DOCUMENT_BYTES: usize = 512 << 10;
+/// All go when they take more than this beside the newest: those of groups that are gone would stay for ever.
+const KEPT_BYTES_MAX: usize = 16 << 20;
+const JSON: &str = "application/json";
+/// Clients ask with an `@` before the version, which Go's own parser of media types
+/// refuses in an answer: upstream answers with a dot.
+const GNOSTIC: &str = "application/com.github.proto-openapi.spec.v2.v1.0+protobuf";
+
+#[derive(Clone)]
+struct Document {
+    /// Changes with what it is made of.
+    source: String,
+    etag: String,
+    zipped: Bytes,
+    /// Unzipped.
+    bytes: usize,
+}
+
+impl Document {
+    fn new(source: &str, etag: &str, text: &[u8]) -> Self {
+        // A copy has no room to spare.
+        let zipped = Bytes::copy_from_slice(&gzip(text));
+        Self { source: source.to_owned(), etag: etag.to_owned(), zipped, bytes: text.len() }
+    }
+}
+
+/// The documents that were asked for.
+#[derive(Default)]
+pub(crate) struct Kept {
+    /// By name and media type.
+    all: Mutex<HashMap<(String, String), Document>>,
+    /// Version 2 is one document of everything: one makes it for all who ask meanwhile.
+    making_v2: tokio::sync::Mutex<()>,
+}
+
+impl Kept {
+    fn get(&self, name: &str, content_type: &str, source: &str) -> Option<Document> {
+        self.all.lock().get(&(name.to_owned(), content_type.to_owned())).filter(|kept| kept.source == source).cloned()
+    }
+
+    fn keep(&self, name: &str, content_type: &str, document: Document) -> Document {
+        let mut all = self.all.lock();
+        if all.values().map(|kept| kept.zipped.len()).sum::<usize>() > KEPT_BYTES_MAX {
+            all.clear();
+        }
+        all.insert((name.to_owned(), content_type.to_owned()), document.clone());
+        document
+    }
+
+    /// `GET /api` (`core`) or `/apis` in a `version` of the aggregated form. `silent` are groups and versions of other servers that
+    /// don't answer.
+    pub(super) async fn discovery(
+        &self,
+        call: &Call,
+        core: bool,
+        version: &str,
+        customs: Customs<'_>,
+        silent: &[(String, String)],
+    ) -> Result<Response<Body>, Status> {
+        let name = if core { "api" } else { "apis" };
+        let content_type = format!("application/json;g=apidiscovery.k8s.io;v={version};as=APIGroupDiscoveryList");
+        // A resource never changes, and no other takes its place in memory.
+        let source = hash((Vec::from_iter(customs.iter().map(|resource| std::ptr::from_ref(*resource))), silent));
+        let document = self.get(name, &content_type, &source).unwrap_or_else(|| {
+            let mut document = discovery::aggregated(core, version, customs);
+            for (group, version) in silent.iter().filter(|_| !core) {
+                discovery::mark_stale(&mut document, group, version);
+            }
+            let text = document.to_string();
+            self.keep(name, &content_type, Document::new(&source, &hash(&text), text.as_bytes()))
+        });
+        answer(call, &content_type, document).await
+    }
+
+    /// `GET /openapi/v2`, with the parts of other servers.
+    pub(super) async fn v2(
+        &self,
+        call: &Call,
+        customs: &[Arc<Version>],
+        others: &[Arc<Value>],
+    ) -> Result<Response<Body>, Status> {
+        let others_text: String = others.iter().map(|part| part.to_string()).collect();
+        let etag = openapi::hash(&["v2", &others_text].concat(), customs);
+        // kubectl before 1.29 takes nothing but the protobuf form.
+        let is_protobuf = call.header(header::ACCEPT).contains("application/com.github.proto-openapi.spec.v2");
+        let content_type = if is_protobuf { GNOSTIC } else { JSON };
+        if let Some(answer) = unmodified(call, content_type, &etag) {
+            return Ok(answer);
+        }
+        large::meet(DOCUMENT_BYTES).await?;
+        let making = self.making_v2.lock().await;
+        let document = self.get("v2", content_type, &etag).unwrap_or_else(|| {
+            let text = match is_protobuf {
+                true => openapi::v2_protobuf(customs, others),
+                false => openapi::v2(customs, others).to_string().into_bytes(),
+            };
+            self.keep("v2", content_type, Document::new(&etag, &etag, &text))
+        });
+        drop(making);
+        answer(call, content_type, document).await
+    }
+
+    /// `GET /openapi/v3/…`: of one group version.
+    pub(super) async fn v3(
+        &self,
+        call: &Call,
+        group: &str,
+        version: &str,
+        customs: &[Arc<Version>],
+    ) -> Result<Response<Body>, Status> {
+        let (name, etag) = (format!("{group}/{version}"), openapi::v3_hash(group, version, customs));
+        if let Some(answer) = unmodified(call, JSON, &etag) {
+            return Ok(answer);
+        }
+        let document = match self.get(&name, JSON, &etag) {
+            Some(kept) => kept,
+            None => {
+                large::meet(DOCUMENT_BYTES).await?;
+                let text = openapi::v3(group, version, customs).ok_or_else(unknown_path)?.to_string();
+                self.keep(&name, JSON, Document::new(&etag, &etag, text.as_bytes()))
+            }
+        };
+        answer(call, JSON, document).await
+    }
+}
+
+fn hash(value: impl Hash) -> String {
+    format!("{:x}", BuildHasherDefault::<DefaultHasher>::new().hash_one(value))
+}
+
+/// The answer for who has a document already.
+fn unmodified(call: &Call, content_type: &str, etag: &str) -> Option<Response<Body>> {
+    let has_it = call.header(header::IF_NONE_MATCH) == format!("\"{etag}\"");
+    has_it.then(|| reply(StatusCode::NOT_MODIFIED, content_type, Vec::new()))
+}
+
+/// A document as its reader takes it.
+async fn answer(call: &Call, content_type: &str, document: Document) -> Result<Response<Body>, Status> {
+    let Document { etag, zipped, bytes, .. } = document;
+    if let Some(answer) = unmodified(call, content_type, &etag) {
+        return Ok(answer);
+    }
+    let mut response = if accepts_gzip(&call.headers) {
+        let mut response = reply(StatusCode::OK, content_type, zipped);
+        response.headers_mut().insert(header::CONTENT_ENCODING, HeaderValue::from_static("gzip"));
+        response
+    } else {
+        large::meet(bytes).await?;
+        let mut text = Vec::with_capacity(bytes);
+        flate2::read::GzDecoder::new(&zipped[..]).read_to_end(&mut text).map_err(Status::internal)?;
+        reply(StatusCode::OK, content_type, text)
+    };
+    let headers = response.headers_mut();
+    if let Ok(etag) = HeaderValue::from_str(&format!("\"{etag}\"")) {
+        headers.insert(header::ETAG, etag);
+    }
+    headers.insert(header::VARY, HeaderValue::from_static("Accept, Accept-Encoding"));
+    let is_for_ever = call.query.get("hash") == Some(&etag);
+    let cache = if is_for_ever { "public, immutable, max-age=31536000" } else { "no-cache, private" };
+    headers.insert(header::CACHE_CONTROL, HeaderValue::from_static(cache));
+    Ok(response)
+}
