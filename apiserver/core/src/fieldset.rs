@@ -8,9 +8,9 @@ use std::sync::LazyLock;
 use api::resources::Resource;
 use serde_json::Value;
 
-use crate::meta;
 use crate::options::ListOptions;
 use crate::sparse::Fields;
+use crate::{meta, stored};
 
 /// The selectable fields of a resource besides name and namespace, as (selector, pointer).
 fn extra(resource: &Resource) -> &[(&'static str, &'static str)] {
@@ -141,12 +141,16 @@ pub fn matches(resource: &Resource, options: &ListOptions, object: &Value) -> bo
 }
 
 /// What [`matches`] says, if that follows from what an object's JSON doesn't contain: a pod without the word `Failed` hasn't
-/// failed, and one without `nodeName` has no node. Searching takes a fraction of what a [`glance`] does.
+/// failed, and one without `nodeName` has no node. Or from its labels, which stand near its beginning. Either takes
+/// a fraction of what a [`glance`] does.
 pub fn evident(resource: &Resource, options: &ListOptions, json: &[u8]) -> Option<bool> {
     // Of other characters JSON has several spellings.
     let is_plain = |text: &str| text.bytes().all(|byte| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'.'));
     let lacks = |text: &str| is_plain(text) && memchr::memmem::find(json, text.as_bytes()).is_none();
-    let mut all_hold = options.labels.is_everything();
+    if !options.labels.is_everything() && !options.labels.matches(&stored::labels(json)?) {
+        return Some(false);
+    }
+    let mut all_hold = true;
     for (field, value, must_have) in options.fields.terms() {
         let has = if value == absent(field) {
             lacks(pointer(resource, field)?.rsplit('/').next()?).then_some(true)
@@ -172,7 +176,7 @@ mod tests {
     fn what_is_evident_is_what_decoding_finds() {
         let pods = api::resources::find("", "v1", "pods").expect("pods");
         let objects = [
-            json!({"metadata": {"name": "p"}, "status": {"phase": "Pending"}}),
+            json!({"metadata": {"name": "p"}, "spec": {"metadata": {"labels": {"nodeName": "n2"}}}, "status": {"phase": "Pending"}}),
             json!({"metadata": {"name": "Failed", "labels": {"nodeName": "n1"}}, "spec": {"hostNetwork": false}}),
             json!({"metadata": {"name": "a\"b"}, "spec": {"nodeName": "n1", "hostNetwork": true}, "status": {"phase": "Failed"}}),
         ];
@@ -186,7 +190,7 @@ mod tests {
         let terms: Vec<String> = terms.iter().flat_map(|term| [term.to_string(), term.replace('=', "!=")]).collect();
         let mut told = [0, 0];
         for both in terms.iter().flat_map(|one| terms.iter().map(move |other| format!("{one},{other}"))) {
-            for labels in ["", "nodeName"] {
+            for labels in ["", "nodeName", "!nodeName", "nodeName%3Dn2"] {
                 let query = Query::parse(&format!("labelSelector={labels}&fieldSelector={}", both.replace('=', "%3D")));
                 let options = ListOptions::parse(&query, false).expect("selectors");
                 for object in &objects {

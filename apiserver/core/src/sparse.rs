@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 use std::fmt;
 
-use serde::de::{DeserializeSeed, Deserializer, IgnoredAny, MapAccess, Visitor};
+use serde::de::{DeserializeOwned, DeserializeSeed, Deserializer, IgnoredAny, MapAccess, Visitor};
 use serde_json::value::RawValue;
 use serde_json::{Map, Value};
 
@@ -126,6 +126,39 @@ impl<'de> Visitor<'de> for But<'_> {
             }
         }
         Ok((Value::Object(kept), apart))
+    }
+}
+
+/// A member of the object that some JSON begins with, or its default if there is none; what follows it isn't read.
+/// `None` if it is no object, or the member no `T`.
+pub(crate) fn first_member<T: DeserializeOwned + Default>(json: &[u8], name: &str) -> Option<T> {
+    let mut found = None;
+    // The decoder complains of what was left unread.
+    let _ = serde_json::Deserializer::from_slice(json).deserialize_map(Until { name, found: &mut found });
+    found
+}
+
+struct Until<'a, T> {
+    name: &'a str,
+    found: &'a mut Option<T>,
+}
+
+impl<'de, T: DeserializeOwned + Default> Visitor<'de> for Until<'_, T> {
+    type Value = ();
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("an object")
+    }
+
+    fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<(), A::Error> {
+        *self.found = Some(loop {
+            match map.next_key()? {
+                None => break T::default(),
+                Some(Name(name)) if name == self.name => break map.next_value()?,
+                Some(_) => map.next_value::<IgnoredAny>()?,
+            };
+        });
+        Ok(())
     }
 }
 

@@ -8,6 +8,7 @@
 //!   S1  `metadata` is the third key and is never empty (it has a name).
 //!   S2  No `metadata.resourceVersion` in stored bytes.
 
+use std::collections::BTreeMap;
 use std::ops::Range;
 
 use crate::{meta, sparse};
@@ -113,6 +114,11 @@ pub fn is_deleting(stored: &[u8]) -> Option<bool> {
     }
     let object: Object = serde_json::from_slice(stored).ok()?;
     Some(object.metadata.deletion_timestamp.is_some())
+}
+
+/// The labels of stored bytes, of which nothing behind these is read. `None` if they are in another form.
+pub(crate) fn labels(stored: &[u8]) -> Option<BTreeMap<String, String>> {
+    sparse::first_member(&stored[metadata_start(stored)? - 1..], "labels")
 }
 
 /// Where the stored bytes' metadata begins, just behind its brace.
