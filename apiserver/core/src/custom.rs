@@ -210,6 +210,12 @@ impl Version {
         schema::prune(&self.schema, object, "", &mut gone).map(|()| gone)
     }
 
+    /// Removes what is applied into a map whose schema says nothing of its members, such as the `metadata` of many a pod template.
+    /// Any other field that the schema doesn't know is refused. Source: `kube-openapi/pkg/schemaconv`, where such a map takes all.
+    pub fn empty_bare(&self, applied: &mut Value) {
+        schema::empty_bare(&self.schema, true, applied);
+    }
+
     /// Removes the nulls that the schema has no use for. Those that are applied stay, and are refused: to take one for nothing would
     /// remove all that its author had there.
     pub fn drop_nulls(&self, object: &mut Value) {

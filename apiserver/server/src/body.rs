@@ -186,6 +186,7 @@ pub(crate) fn applied(call: &Call, target: &Target) -> Result<Value, Status> {
         return Err(Status::bad_request("invalid object type: what is applied must say its apiVersion and kind"));
     }
     check_kind(resource, &mut object)?;
+    custom(target).into_iter().for_each(|custom| custom.empty_bare(&mut object));
     let with_nulls = (target.subresource() != "scale" && nulls::exist(&object)).then(|| object.clone());
     let known = decode::object(&mut object, resource.ty, Validation::Strict)
         .and_then(|_| prune_but_nulls(target, &mut object, Validation::Strict));

@@ -138,6 +138,28 @@ fn prune_part(
     Ok(())
 }
 
+/// Empties the maps below a schema of which it names no member and allows none. Pruning would too, and tell of it.
+pub(super) fn empty_bare(schema: &Value, is_root: bool, value: &mut Value) {
+    let is_bare = |part: &Value| {
+        part["type"] == "object"
+            && !["properties", "additionalProperties", OPEN, EMBEDDED].iter().any(|word| says(part, word))
+    };
+    let below = |known: &Value, inner: &mut Value| match inner {
+        Value::Object(map) if is_bare(known) => map.clear(),
+        _ => empty_bare(known, false, inner),
+    };
+    match value {
+        Value::Object(map) => {
+            for (name, inner) in map.iter_mut().filter(|(_, inner)| inner.is_object() || inner.is_array()) {
+                let is_own_metadata = name == "metadata" && (is_root || is(schema, EMBEDDED));
+                member(schema, name).filter(|_| !is_own_metadata).into_iter().for_each(|known| below(known, inner));
+            }
+        }
+        Value::Array(list) if !is(schema, OPEN) => list.iter_mut().for_each(|inner| below(&schema["items"], inner)),
+        _ => {}
+    }
+}
+
 /// Gives what is missing its default, and so within defaults. A null counts as missing where it isn't allowed, and stays
 /// if there is no default.
 pub(super) fn fill(schema: &Value, value: &mut Value) {
