@@ -4,6 +4,7 @@
 //! Objects are as large as a usual pod is as it is served, 5 KB; they are taken away at the end.
 
 pub(crate) mod connection;
+mod custom;
 pub(crate) mod objects;
 mod watch;
 
@@ -35,10 +36,33 @@ pub enum Workload {
     List,
     /// Reads all of --objects pods at once.
     ListAll,
+    /// Lists --objects pods by a label that none has.
+    Select,
     /// Has each client watch, and told of --rate changes a second.
     Watch,
     /// Applies a Deployment by server-side apply, each time with another image.
     Apply,
+}
+
+/// What answers are asked for as.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
+pub enum Form {
+    /// As most tools do.
+    Json,
+    /// As Kubernetes' own programs do.
+    Protobuf,
+    /// As kubectl does.
+    Table,
+}
+
+impl Form {
+    fn media_type(self) -> &'static str {
+        match self {
+            Self::Json => "application/json",
+            Self::Protobuf => "application/vnd.kubernetes.protobuf",
+            Self::Table => "application/json;as=Table;v=v1;g=meta.k8s.io",
+        }
+    }
 }
 
 /// How much of what.
@@ -59,6 +83,12 @@ pub struct Args {
     /// Pods that are there before the clock starts
     #[arg(long, default_value_t = 1000, value_parser = clap::value_parser!(u64).range(1..=1_000_000))]
     pub objects: u64,
+    /// In place of pods, and of what is watched, objects of a definition that is made for it and changed once
+    #[arg(long)]
+    pub custom: bool,
+    /// What answers are asked for as; watchers get JSON
+    #[arg(long, value_enum, default_value_t = Form::Json)]
+    pub form: Form,
     /// Changes a second that watchers are told of
     #[arg(long, default_value_t = 100, value_parser = clap::value_parser!(u64).range(1..=100_000))]
     pub rate: u64,
@@ -139,15 +169,19 @@ async fn run_and_print(args: &Args) -> Result<()> {
 }
 
 async fn measure(place: &Arc<Place>, args: &Args) -> Result<Outcome> {
+    if args.custom {
+        ensure!(args.workload != Workload::Apply, "only Deployments are applied: leave out --custom");
+        custom::define(&mut Connection::open(place).await?).await.context("defining a custom resource")?;
+    }
     if args.workload == Workload::Watch {
         return watch::run(place, args).await;
     }
-    let needs_objects = matches!(args.workload, Workload::Get | Workload::List | Workload::ListAll);
+    let needs_objects = matches!(args.workload, Workload::Get | Workload::List | Workload::ListAll | Workload::Select);
     if needs_objects {
-        println!("making {} pods", args.objects);
-        let ask = |args: &Args, number: u64| objects::create(&args.namespace, "there", number);
+        println!("making {} objects", args.objects);
+        let ask = |args: &Args, number: u64| objects::create(args, "there", number);
         let limits = (args.objects, Duration::from_secs(3600));
-        load(place, args, limits, ask).await.context("making the pods that are read")?;
+        load(place, args, limits, ask).await.context("making the objects that are read")?;
     }
     load(place, args, (args.total, Duration::from_secs(args.seconds)), objects::request).await
 }
@@ -161,7 +195,7 @@ async fn load(
 ) -> Result<Outcome> {
     let mut connections = Vec::new();
     for _ in 0..args.clients {
-        connections.push(Connection::open(place).await.context("connecting")?);
+        connections.push(Connection::open(place).await.context("connecting")?.accepting(args.form.media_type()));
     }
     let (next, begun) = (Arc::new(AtomicU64::new(0)), Instant::now());
     let mut clients = JoinSet::new();
@@ -195,7 +229,7 @@ async fn load(
 
 async fn clear(place: &Arc<Place>, args: &Args) -> Result<()> {
     let mut connection = Connection::open(place).await?;
-    for path in objects::collections(&args.namespace) {
+    for path in objects::leftovers(args) {
         let delete = objects::Request { method: Method::DELETE, path, media: "", body: Vec::new() };
         let answer = connection.ask(&delete).await?;
         ensure!(answer.status == StatusCode::OK, "{}: {}", delete.path, answer.status);

@@ -50,15 +50,27 @@ const fn by_wrk(name: &'static str, words: &'static str, members: usize, figures
     Row { wrk: Some(words), ..row(name, "api get --objects 1000 --total 1", members, figures) }
 }
 
+const fn watchers(name: &'static str, load: &'static str) -> Row {
+    const CPU: Figure =
+        Figure { what: "CPU an event", unit: "µs", key: "computed_us", more_is_better: false, must: 1.0 };
+    // At 1,000 changes a second Kubernetes ends the watches that it can't keep up with.
+    Row { theirs: "--rate 50", ..row(name, load, 1, &[CPU]) }
+}
+
 const fn workload(name: &'static str, load: &'static str, theirs: &'static str, figures: &'static [Figure]) -> Row {
     Row { name, load, theirs, wrk: None, members: 3, figures }
 }
 
-pub(crate) const ROWS: [Row; 19] = [
+pub(crate) const ROWS: [Row; 25] = [
     row("create pods, 32 clients", "api create --clients 32 --seconds 10", 1, &[rate(4.0)]),
     row("create pods, our store three members", "api create --clients 32 --seconds 10", 3, &[rate(2.5)]),
     row("read a pod, 32 clients", "api get --clients 32 --seconds 10", 1, &[rate(6.0)]),
     row("list 500 pods, 8 clients", "api list --clients 8 --seconds 10", 1, &[rate(5.0)]),
+    row("list 500 pods in protobuf", "api list --clients 8 --seconds 5 --form protobuf", 1, &[rate(1.0)]),
+    row("list 500 pods as a table", "api list --clients 8 --seconds 5 --form table", 1, &[rate(1.0)]),
+    row("select none of 1,000 pods by a label", "api select --clients 8 --seconds 5", 1, &[rate(1.0)]),
+    row("create custom objects, 32 clients", "api create --custom --clients 32 --seconds 5", 1, &[rate(1.0)]),
+    row("list 500 custom objects", "api list --custom --clients 8 --seconds 5", 1, &[rate(1.0)]),
     by_wrk("wrk: create pods, 32 connections", "create 32", 1, &[rate(4.0)]),
     by_wrk("wrk: create, our store three members", "create 32", 3, &[rate(2.5)]),
     by_wrk("wrk: read a pod, 32 connections", "get 32", 1, &[rate(6.0)]),
@@ -71,15 +83,8 @@ pub(crate) const ROWS: [Row; 19] = [
         &[Figure { what: "median", unit: "ms", key: "p50_ms", more_is_better: false, must: 5.0 }, MEMORY],
     ),
     row("apply a Deployment, 32 clients", "api apply --clients 32 --seconds 10", 1, &[rate(1.0)]),
-    Row {
-        name: "1,000 watchers of 1,000/s, theirs of 50/s",
-        load: "api watch --clients 1000 --seconds 5 --rate 1000",
-        // At 1,000 changes a second it ends the watches that it can't keep up with.
-        theirs: "--rate 50",
-        wrk: None,
-        members: 1,
-        figures: &[Figure { what: "CPU an event", unit: "µs", key: "computed_us", more_is_better: false, must: 1.0 }],
-    },
+    watchers("1,000 watchers of 1,000/s, theirs of 50/s", "api watch --clients 1000 --seconds 5 --rate 1000"),
+    watchers("as many watchers of custom objects", "api watch --custom --clients 1000 --seconds 5 --rate 1000"),
     // Kubernetes has as many as it takes in the time.
     row(
         "start after kill -9",

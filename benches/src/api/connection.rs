@@ -5,7 +5,7 @@ use std::sync::Arc;
 use anyhow::{Context as _, Result, ensure};
 use bytes::Bytes;
 use futures::FutureExt as _;
-use http::{HeaderMap, Request, Response, StatusCode, Uri, header};
+use http::{HeaderMap, HeaderValue, Request, Response, StatusCode, Uri, header};
 use http_body_util::{BodyExt as _, Full};
 use hyper::body::Incoming;
 use hyper::client::conn::http1::{self, SendRequest};
@@ -77,6 +77,12 @@ impl Connection {
         let (sender, connection) = http1::handshake(TokioIo::new(stream)).await?;
         tokio::spawn(connection);
         Ok(Self { sender, headers: place.headers().await? })
+    }
+
+    /// Asks for all further answers in a media type.
+    pub(crate) fn accepting(mut self, media: &'static str) -> Self {
+        self.headers.insert(header::ACCEPT, HeaderValue::from_static(media));
+        self
     }
 
     fn request(&self, path: &str) -> http::request::Builder {

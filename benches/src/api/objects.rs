@@ -5,10 +5,11 @@ use std::sync::LazyLock;
 use http::Method;
 use serde_json::json;
 
-use super::{Args, Workload};
+use super::{Args, Workload, custom};
 
 /// A label of all that is made here.
 const LABEL: &str = "bench=api";
+pub(super) const APPLY: &str = "application/apply-patch+yaml";
 
 pub(crate) struct Request {
     pub(crate) method: Method,
@@ -18,25 +19,34 @@ pub(crate) struct Request {
     pub(crate) body: Vec<u8>,
 }
 
-fn pods(namespace: &str) -> String {
-    format!("/api/v1/namespaces/{namespace}/pods")
+/// Where objects of a kind of the core group are, or the custom ones that stand for them.
+fn collection(args: &Args, plural: &str) -> String {
+    let namespace = &args.namespace;
+    if args.custom { custom::collection(namespace) } else { format!("/api/v1/namespaces/{namespace}/{plural}") }
+}
+
+fn pods(args: &Args) -> String {
+    collection(args, "pods")
 }
 
 fn deployments(namespace: &str) -> String {
     format!("/apis/apps/v1/namespaces/{namespace}/deployments")
 }
 
-pub(super) fn maps(namespace: &str) -> String {
-    format!("/api/v1/namespaces/{namespace}/configmaps")
+pub(super) fn maps(args: &Args) -> String {
+    collection(args, "configmaps")
 }
 
 const MADE: &str = "made-at-";
 
 /// Makes a small map that says when it was made.
-pub(super) fn map(namespace: &str, number: u64, micros: u64) -> Request {
+pub(super) fn map(args: &Args, number: u64, micros: u64) -> Request {
     let metadata = json!({"name": format!("bench-{number}"), "labels": {"bench": "api"}});
-    let body = json!({"metadata": metadata, "data": {"when": format!("{MADE}{micros:020}")}}).to_string();
-    Request { method: Method::POST, path: maps(namespace), media: "application/json", body: body.into_bytes() }
+    let mut map = json!({"metadata": metadata, "data": {"when": format!("{MADE}{micros:020}")}});
+    if args.custom {
+        (map["apiVersion"], map["kind"]) = (custom::API_VERSION.into(), custom::KIND.into());
+    }
+    Request { method: Method::POST, path: maps(args), media: "application/json", body: map.to_string().into_bytes() }
 }
 
 /// When the maps in these bytes were made.
@@ -46,9 +56,12 @@ pub(super) fn times(bytes: &[u8]) -> impl Iterator<Item = u64> {
     found.into_iter()
 }
 
-/// The objects that may be left, to delete them.
-pub(super) fn collections(namespace: &str) -> [String; 3] {
-    [pods(namespace), deployments(namespace), maps(namespace)].map(|path| format!("{path}?labelSelector={LABEL}"))
+/// What may be left, to delete it.
+pub(super) fn leftovers(args: &Args) -> Vec<String> {
+    if args.custom {
+        return vec![custom::DEFINITION.to_owned()];
+    }
+    [pods(args), deployments(&args.namespace), maps(args)].map(|path| format!("{path}?labelSelector={LABEL}")).into()
 }
 
 /// A pod of 5 KB as it is served, but for its name: the client should cost little itself.
@@ -72,10 +85,14 @@ pub fn pod(name: &str) -> String {
     POD.replacen(NAME, name, 1)
 }
 
-/// Makes a pod.
-pub(super) fn create(namespace: &str, name: &str, number: u64) -> Request {
-    let body = pod(&format!("{name}-{number}")).into_bytes();
-    Request { method: Method::POST, path: pods(namespace), media: "application/json", body }
+/// Makes a pod, or a custom object like it.
+pub(super) fn create(args: &Args, name: &str, number: u64) -> Request {
+    let mut body = pod(&format!("{name}-{number}"));
+    if args.custom {
+        let typed = |version: &str, kind: &str| format!(r#"{{"apiVersion":"{version}","kind":"{kind}","#);
+        body = body.replacen(&typed("v1", "Pod"), &typed(custom::API_VERSION, custom::KIND), 1);
+    }
+    Request { method: Method::POST, path: pods(args), media: "application/json", body: body.into_bytes() }
 }
 
 fn apply(namespace: &str, clients: u16, number: u64) -> Request {
@@ -89,25 +106,26 @@ fn apply(namespace: &str, clients: u16, number: u64) -> Request {
     Request {
         method: Method::PATCH,
         path: format!("{}/{name}?fieldManager=bench&force=true", deployments(namespace)),
-        media: "application/apply-patch+yaml",
+        media: APPLY,
         body: deployment.to_string().into_bytes(),
     }
 }
 
-fn read(path: String) -> Request {
+pub(super) fn read(path: String) -> Request {
     Request { method: Method::GET, path, media: "", body: Vec::new() }
 }
 
 /// The request of a number.
 pub(super) fn request(args: &Args, number: u64) -> Request {
-    let (namespace, there) = (&args.namespace, pods(&args.namespace));
+    let (namespace, there) = (&args.namespace, pods(args));
     match args.workload {
-        Workload::Create => create(namespace, "new", number),
+        Workload::Create => create(args, "new", number),
         Workload::Get => read(format!("{there}/there-{}", number % args.objects)),
         Workload::List => read(format!("{there}?limit=500")),
         Workload::ListAll => read(there),
+        Workload::Select => read(format!("{there}?labelSelector=app%3Dother")),
         // It asks by itself.
-        Workload::Watch => read(maps(namespace)),
+        Workload::Watch => read(maps(args)),
         Workload::Apply => apply(namespace, args.clients, number),
     }
 }

@@ -63,7 +63,7 @@ async fn change(
         }
         let due = begun + Duration::from_secs_f64(number as f64 / args.rate as f64);
         tokio::time::sleep_until(due.into()).await;
-        let answer = connection.ask(&objects::map(&args.namespace, number, micros())).await?;
+        let answer = connection.ask(&objects::map(&args, number, micros())).await?;
         ensure!(answer.status.is_success(), "the API answered {}", answer.status);
     }
 }
@@ -80,8 +80,8 @@ fn computed(pid: u32) -> Result<f64> {
 pub(super) async fn run(place: &Arc<Place>, args: &Args) -> Result<Outcome> {
     let changes = (args.rate * args.seconds).min(args.total);
     let mut connection = Connection::open(place).await?;
-    let revision = connection.revision(&objects::maps(&args.namespace)).await?;
-    let path = format!("{}?watch=true&resourceVersion={revision}", objects::maps(&args.namespace));
+    let revision = connection.revision(&objects::maps(args)).await?;
+    let path = format!("{}?watch=true&resourceVersion={revision}", objects::maps(args));
     let mut watchers = JoinSet::new();
     for index in 0..args.clients {
         let connection = Connection::open(place).await.context("connecting")?;
