@@ -1,6 +1,6 @@
 //! Leases and changes of leader.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use etcd_client::{LeaseTimeToLiveOptions, PutOptions};
 
@@ -25,6 +25,31 @@ async fn hand_over(cluster: &Cluster) -> usize {
     next
 }
 
+/// Waits until the log says that at most so many seconds are left. No call tells of a checkpoint, but each is an entry.
+async fn wait_for_checkpoint_of(cluster: &Cluster, seconds: i64) {
+    let leader = cluster.wait_for_leader().await;
+    // Members tell their names in entries too, whenever they have come up.
+    eventually("the members' names", || async {
+        let list = cluster.client(leader).await.member_list().await.map_err(|e| e.to_string())?;
+        let unnamed = list.members().iter().filter(|member| member.client_urls().is_empty()).count();
+        if unnamed == 0 { Ok(()) } else { Err(format!("{unnamed} have not told theirs")) }
+    })
+    .await;
+    eventually("the lease's time to pass", || async {
+        let left = left(cluster, leader).await;
+        if left < seconds { Ok(()) } else { Err(format!("{left} s are left")) }
+    })
+    .await;
+    let status = || async { cluster.client(leader).await.status().await.map_err(|e| e.to_string()) };
+    let logged = eventually("a status", status).await.raft_index();
+    eventually("a checkpoint", || async {
+        // The next one may have been on its way already.
+        let applied = status().await?.raft_applied_index();
+        if applied >= logged + 2 { Ok(()) } else { Err(format!("{applied} after {logged}")) }
+    })
+    .await;
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_lease_goes_on_from_its_checkpoint_and_a_renewal_counts() {
     let mut cluster = Cluster::new(3);
@@ -36,22 +61,18 @@ async fn a_lease_goes_on_from_its_checkpoint_and_a_renewal_counts() {
     let mut client = cluster.client(leader).await;
     client.lease_grant(TTL, Some(etcd_client::LeaseGrantOptions::new().with_id(LEASE))).await.expect("a lease");
     client.put("k", "v", Some(PutOptions::new().with_lease(LEASE))).await.expect("a put");
-    // Each checkpoint is a command in the log, and nothing else is: four of them stand for four seconds.
-    let before = client.status().await.expect("a status").raft_applied_index();
-    eventually("checkpoints", || async {
-        let applied = cluster.client(leader).await.status().await.map_err(|e| e.to_string())?.raft_applied_index();
-        if applied >= before + 4 { Ok(()) } else { Err(format!("{applied} after {before}")) }
-    })
-    .await;
+    wait_for_checkpoint_of(&cluster, TTL - 4).await;
     let leader = hand_over(&cluster).await;
     // One second is given for the change itself.
-    assert!((1..TTL - 2).contains(&left(&cluster, leader).await), "a new leader goes on from the checkpoint");
+    let seconds = left(&cluster, leader).await;
+    assert!((1..TTL - 2).contains(&seconds), "a new leader goes on from the checkpoint, not with {seconds} s");
+    let renewed = Instant::now();
     let (mut keeper, mut answers) = client.lease_keep_alive(LEASE).await.expect("a stream");
     keeper.keep_alive().await.expect("asked");
     assert_eq!(answers.message().await.expect("an answer").expect("not the end").ttl(), TTL);
     // The renewal took the checkpoint back; at most a newer one is there.
-    let renewed = std::time::Instant::now();
     let leader = hand_over(&cluster).await;
+    let seconds = left(&cluster, leader).await;
     let least = TTL - i64::try_from(renewed.elapsed().as_secs()).expect("a short test") - 1;
-    assert!(left(&cluster, leader).await >= least, "a renewal isn't forgotten");
+    assert!(seconds >= least, "a renewal isn't forgotten: {seconds} s are left, less than {least}");
 }
