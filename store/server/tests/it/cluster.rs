@@ -107,6 +107,19 @@ pub(crate) struct Cluster {
     tls: Tls,
 }
 
+/// A member's threads would go on beside all later tests, dial ports that others have by then, and be in RocksDB while the
+/// process's end takes that apart.
+impl Drop for Cluster {
+    fn drop(&mut self) {
+        let running = self.members.iter_mut().filter_map(|member| member.running.take());
+        let (tokens, tasks): (Vec<_>, Vec<_>) = running.unzip();
+        tokens.iter().for_each(CancellationToken::cancel);
+        // How they end is what `stop` asks; a test that has failed is to say why.
+        let ended = tokio::time::timeout(Duration::from_secs(30), futures::future::join_all(tasks));
+        let _ = tokio::task::block_in_place(|| tokio::runtime::Handle::current().block_on(ended));
+    }
+}
+
 /// Tries until it works: members that start, connect or catch up refuse for a while.
 pub(crate) async fn eventually<T, E, F>(what: &str, attempt: impl Fn() -> F) -> T
 where
