@@ -233,6 +233,8 @@ async fn pieces_are_of_one_revision_whatever_happens_meanwhile() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_stream_that_needs_a_leader_ends_without_one() {
     let mut cluster = Cluster::started(3).await;
+    // That one leads doesn't mean that this one has heard of it.
+    eventually("a read", || async { cluster.client(0).await.get("any", None).await }).await;
     let server = Server::connect(&cluster.url(0)).await;
     let open = |needs_leader: bool| {
         let server = server.clone();
@@ -249,9 +251,9 @@ async fn a_stream_that_needs_a_leader_ends_without_one() {
         }
     };
     let ((_keep, mut with), (_keep_too, mut without)) = (open(true).await, open(false).await);
+    let begun = Instant::now();
     cluster.stop(1).await;
     cluster.stop(2).await;
-    let begun = Instant::now();
     let ended = next(&mut with).await.expect_err("ended");
     assert_eq!((ended.code(), ended.message()), (Code::Unavailable, "etcdserver: no leader"));
     // Three election timeouts of a second; a moment for the leader to notice.
