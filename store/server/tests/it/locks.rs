@@ -1,5 +1,7 @@
 //! Locks and elections as services.
 
+use std::time::Duration;
+
 use etcd_client::{GetOptions, LockOptions, ProclaimOptions, ResignOptions};
 
 use crate::cluster::{Cluster, eventually};
@@ -26,6 +28,25 @@ async fn a_lock_is_held_by_one_and_goes_to_the_next() {
     assert!(!waiting.is_finished());
     client.unlock(first.key()).await.expect("unlocked");
     let held = waiting.await.expect("no panic").expect("the lock");
+    assert_eq!(places(&cluster, 1).await, [held.key()]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn who_gives_up_while_his_place_is_being_made_leaves_none_behind() {
+    let cluster = Cluster::started(1).await;
+    let mut client = cluster.client(0).await;
+    let lease = async |client: &mut etcd_client::Client| {
+        Some(LockOptions::new().with_lease(client.lease_grant(600, None).await.expect("a lease").id()))
+    };
+    let options = lease(&mut client).await;
+    let held = client.lock("l", options).await.expect("the lock");
+    // Each goes a little later than the last: some before their place is in the log, some after it is applied, some between.
+    for patience in (0..200).map(|number| Duration::from_micros(10 * number)) {
+        let (options, mut impatient) = (lease(&mut client).await, client.clone());
+        let waiting = tokio::spawn(async move { impatient.lock("l", options).await });
+        std::thread::sleep(patience);
+        waiting.abort();
+    }
     assert_eq!(places(&cluster, 1).await, [held.key()]);
 }
 
