@@ -1,16 +1,21 @@
 //! The audit log: a line of JSON for each request that its policy wants to know of (`apiserver_core::audit`).
 //!
-//! Lines go to one writer through a queue; while that is full, requests wait: none goes unwritten.
+//! Lines go to one writer through a queue; while that is full, requests wait.
+//!
+//! Invariants
+//!   A1  A request that was taken up is noted as complete, also if its client hangs up: what he wrote may be in the store.
+//!   A2  None is taken up while the queue is full, so the lines that wait for it are no more than the requests that were open.
 
-use std::collections::BTreeMap;
 use std::fs::{File, OpenOptions};
 use std::io::{BufWriter, Write as _};
 use std::net::SocketAddr;
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use api::decode::{self, Validation};
 use api::status::Status;
+use apiserver_core::admission::Remarks;
 use apiserver_core::audit::{Entry, Level, Policy, Stage, Wanted};
 use apiserver_core::authorization::Attributes;
 use apiserver_core::authorization::impersonation::Mode;
@@ -22,7 +27,10 @@ use http::request::Parts;
 use http::{HeaderMap, Response, header};
 use http_body::Body as _;
 use http_body_util::BodyExt as _;
+use parking_lot::Mutex;
 use serde_json::Value;
+use tokio::runtime::Handle;
+use tokio::sync::mpsc::error::TrySendError;
 use tokio::sync::{mpsc, oneshot};
 
 use crate::config::{AuditLog, ConfigError, read_yaml};
@@ -54,10 +62,14 @@ pub(crate) struct Note {
     headers: HeaderMap,
     place: Option<ResourcePath>,
     received: String,
-    /// What was sent and answered, the code and the annotations: empty before the answer.
-    bodies: [Value; 2],
+    /// What was sent and answered, and the code: empty until they are known.
+    sent: Bytes,
+    shown: Value,
     code: u16,
-    annotations: BTreeMap<String, String>,
+    /// What authorizers and admission have said so far.
+    remarks: Arc<Mutex<Remarks>>,
+    /// It was taken up, and its last line isn't in the queue yet (A1).
+    is_owed: bool,
 }
 
 fn now() -> String {
@@ -114,21 +126,34 @@ impl Audit {
             headers: parts.headers.clone(),
             place: place.cloned(),
             received: now(),
-            bodies: Default::default(),
+            sent: Bytes::new(),
+            shown: Value::Null,
             code: 0,
-            annotations: BTreeMap::new(),
+            remarks: Arc::default(),
+            is_owed: false,
         })
     }
 }
 
 impl Note {
+    /// Takes the request up, once there is room (A2).
+    pub(crate) async fn take_up(&mut self, remarks: &Arc<Mutex<Remarks>>) {
+        // Only to wait: a place that was kept would be everybody's loss for as long as this client likes.
+        drop(self.lines.reserve().await);
+        self.write(Stage::RequestReceived).await;
+        (self.remarks, self.is_owed) = (remarks.clone(), true);
+    }
+
+    /// Notes its body.
+    pub(crate) fn sent(&mut self, body: &Bytes) {
+        self.sent = body.clone();
+    }
+
     /// Writes how it went, and passes the answer on.
     pub(crate) async fn end(
         mut self,
         is_stream: bool,
-        sent: &Bytes,
         answered: Result<Response<Body>, Status>,
-        annotations: BTreeMap<String, String>,
     ) -> Result<Response<Body>, Status> {
         let (code, shown, answered) = match answered {
             Err(status) => (status.code(), status.to_json(), Err(status)),
@@ -137,7 +162,7 @@ impl Note {
                 (response.status().as_u16(), shown, Ok(response))
             }
         };
-        (self.bodies, self.code, self.annotations) = ([tree(sent, &self.headers), shown], code, annotations);
+        (self.shown, self.code) = (shown, code);
         if is_stream {
             self.write(Stage::ResponseStarted).await;
         }
@@ -151,12 +176,12 @@ impl Note {
                     if let Some(Upgraded(ended)) = upgraded {
                         ended.cancelled().await;
                     }
-                    self.write(Stage::ResponseComplete).await;
+                    self.complete().await;
                 });
                 Ok(response.map(|body| holding(body, ended)))
             }
             whole => {
-                self.write(Stage::ResponseComplete).await;
+                self.complete().await;
                 whole
             }
         }
@@ -164,14 +189,25 @@ impl Note {
 
     /// Writes that nobody is known by its credentials.
     pub(crate) async fn refuse(mut self, status: &Status) {
-        (self.bodies[1], self.code) = (status.to_json(), status.code());
+        (self.shown, self.code) = (status.to_json(), status.code());
         self.write(Stage::ResponseStarted).await;
     }
 
-    /// Writes what is known of it, unless the policy omits the stage.
-    pub(crate) async fn write(&self, stage: Stage) {
+    async fn complete(mut self) {
+        self.write(Stage::ResponseComplete).await;
+        self.is_owed = false;
+    }
+
+    async fn write(&self, stage: Stage) {
+        if let Some(line) = self.line(stage) {
+            send(&self.lines, line).await;
+        }
+    }
+
+    /// What is known of it, unless the policy omits the stage.
+    fn line(&self, stage: Stage) -> Option<String> {
         if !self.wanted.has(stage) {
-            return;
+            return None;
         }
         let [agent, id] = ["user-agent", "audit-id"]
             .map(|name| self.headers.get(name).and_then(|value| value.to_str().ok()).unwrap_or(""));
@@ -179,7 +215,7 @@ impl Note {
             wanted: self.wanted,
             id,
             stage,
-            annotations: self.annotations.clone(),
+            annotations: self.remarks.lock().annotations.clone(),
             uri: &self.uri,
             verb: &self.verb,
             user: &self.user,
@@ -187,13 +223,11 @@ impl Note {
             address: &self.address,
             agent,
             place: self.place.as_ref(),
-            bodies: self.bodies.clone(),
+            bodies: [tree(&self.sent, &self.headers), self.shown.clone()],
             code: self.code,
             times: [&self.received, &now()],
         };
-        if self.lines.send(entry.to_json().to_string()).await.is_err() {
-            tracing::error!(uri = self.uri, "the audit log has ended: a request goes unwritten");
-        }
+        Some(entry.to_json().to_string())
     }
 
     /// The object that an answer holds, if it is wanted and all there: streams go as they are.
@@ -205,6 +239,35 @@ impl Note {
         let bytes = body.collect().await.map(|body| body.to_bytes()).unwrap_or_default();
         let shown = tree(&bytes, &parts.headers);
         (Response::from_parts(parts, full(bytes)), shown)
+    }
+}
+
+/// A1. hyper drops a request whose client has gone, wherever it waits.
+impl Drop for Note {
+    fn drop(&mut self) {
+        if !self.is_owed {
+            return;
+        }
+        if self.code == 0 {
+            // As kube-apiserver has it.
+            let status = Status::timeout("Timeout: request did not complete within the allotted timeout", 0);
+            (self.shown, self.code) = (status.to_json(), status.code());
+        }
+        let Some(line) = self.line(Stage::ResponseComplete) else { return };
+        match (self.lines.try_send(line), Handle::try_current()) {
+            (Ok(()), _) => {}
+            (Err(TrySendError::Full(line)), Ok(runtime)) => {
+                let lines = self.lines.clone();
+                runtime.spawn(async move { send(&lines, line).await });
+            }
+            _ => tracing::error!(uri = self.uri, "the server ends: a request goes unwritten in the audit log"),
+        }
+    }
+}
+
+async fn send(lines: &mpsc::Sender<String>, line: String) {
+    if lines.send(line).await.is_err() {
+        tracing::error!("the audit log has ended: a request goes unwritten");
     }
 }
 
@@ -282,7 +345,31 @@ impl Log {
 
 #[cfg(test)]
 mod tests {
+    use futures::FutureExt as _;
+    use serde_json::json;
+
     use super::*;
+
+    /// A1, A2.
+    #[tokio::test]
+    async fn who_goes_while_the_queue_is_full_is_noted_unless_nothing_was_done_for_him() {
+        let policy = Policy::parse(&json!({"kind": "Policy", "rules": [{"level": "Metadata"}]})).expect("a policy");
+        let (lines, mut queue) = mpsc::channel(1);
+        let (audit, remarks) = (Audit { policy, lines }, Arc::default());
+        let [mut first, mut second] = ["/first", "/second"].map(|path| {
+            let (parts, ()) = http::Request::get(path).body(()).expect("a request").into_parts();
+            audit.begin(&User::default(), None, &Attributes::of_path("get", path), &parts, None).expect("wanted")
+        });
+        first.take_up(&remarks).await;
+        assert_eq!(second.take_up(&remarks).now_or_never(), None);
+        drop((first, second, audit));
+        let mut noted = Vec::new();
+        while let Some(line) = queue.recv().await {
+            let event: Value = serde_json::from_str(&line).expect("JSON");
+            noted.push(json!([event["requestURI"], event["stage"], event["responseStatus"]["code"]]));
+        }
+        assert_eq!(json!(noted), json!([["/first", "RequestReceived", null], ["/first", "ResponseComplete", 504]]));
+    }
 
     #[test]
     fn a_full_log_is_put_aside_and_the_oldest_go() {

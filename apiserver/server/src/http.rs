@@ -10,7 +10,6 @@ use std::time::Duration;
 
 use api::status::Status;
 use apiserver_core::admission::Remarks;
-use apiserver_core::audit::Stage;
 use apiserver_core::authorization::Attributes;
 use apiserver_core::options::{Query, WriteOptions};
 use apiserver_core::render::indent::Indenter;
@@ -236,10 +235,10 @@ where
         parts.headers.remove(header::ACCEPT_ENCODING);
     }
     let audited = app.audit.as_ref().zip(own.as_ref());
-    let note = audited
+    let mut note = audited
         .and_then(|(audit, own)| audit.begin(own, mode.map(|mode| (&user, mode)), &wanted, &parts, place.as_ref()));
-    if let Some(note) = &note {
-        note.write(Stage::RequestReceived).await;
+    if let Some(note) = &mut note {
+        Box::pin(note.take_up(remarks)).await;
     }
     let body = if wanted.subresource == "proxy" {
         parts.extensions.insert(Unread(Arc::new(Mutex::new(Some(body.map_err(Into::into).boxed_unsync())))));
@@ -263,10 +262,11 @@ where
             }
         }
     };
-    let (sent, answered) = match entered {
-        Err(status) => (Bytes::new(), Err(status)),
+    let answered = match entered {
+        Err(status) => Err(status),
         Ok((body, seat)) => {
-            let (method, headers, extensions, sent) = (parts.method, parts.headers, parts.extensions, body.clone());
+            note.iter_mut().for_each(|note| note.sent(&body));
+            let (method, headers, extensions) = (parts.method, parts.headers, parts.extensions);
             let (account, remarks) = (account.clone(), remarks.clone());
             let call = Call {
                 user,
@@ -283,15 +283,11 @@ where
                 deadline,
                 remarks,
             };
-            let answered = route(app, call, seat, is_stream).await;
-            (sent, answered)
+            route(app, call, seat, is_stream).await
         }
     };
     let answered = match note {
-        Some(note) => {
-            let annotations = std::mem::take(&mut remarks.lock().annotations);
-            Box::pin(note.end(deadline.is_none(), &sent, answered, annotations)).await
-        }
+        Some(note) => Box::pin(note.end(deadline.is_none(), answered)).await,
         None => answered,
     };
     answered.map(|mut response| {

@@ -1,5 +1,6 @@
 //! What an apiserver may be told besides where it serves: what it encrypts, what it notes.
 
+use std::path::PathBuf;
 use std::process::Command;
 
 use apiserver_server::AuditLog;
@@ -95,11 +96,13 @@ rules:
 - {level: RequestResponse, namespaces: [default], verbs: [create, delete]}
 ";
 
+/// By the file `policy` of a cluster's folder.
+pub(crate) fn audit_log(place: &dyn Fn(&str) -> PathBuf) -> Option<AuditLog> {
+    Some(AuditLog { policy: place("policy"), file: place("audit.log"), bytes_max: 1 << 24, backups_max: 1 })
+}
+
 pub(crate) fn audited(policy: &str) -> Cluster {
-    Cluster::told(&[("policy", policy)], |config, place| {
-        config.audit =
-            Some(AuditLog { policy: place("policy"), file: place("audit.log"), bytes_max: 1 << 24, backups_max: 1 });
-    })
+    Cluster::told(&[("policy", policy)], |config, place| config.audit = audit_log(place))
 }
 
 /// The audit log, once it has so many events.

@@ -1,5 +1,6 @@
-//! Writes whose answer is lost between the store and the apiserver.
+//! Writes whose answer is lost between the store and the apiserver, or whose client doesn't wait for it.
 
+use std::io::Write as _;
 use std::time::{Duration, Instant};
 
 use etcd_client::{Client, GetOptions};
@@ -7,7 +8,9 @@ use http::StatusCode;
 use serde_json::{Value, json};
 
 use crate::cluster::Cluster;
+use crate::judges::until;
 use crate::relay::Relay;
+use crate::settings::{audit_log, noted};
 use crate::wire::{MAPS, post};
 
 /// The store itself, without the relay.
@@ -16,13 +19,17 @@ struct Store<'a>(&'a Cluster);
 impl Store<'_> {
     /// Key and UID of the configuration map of this name, if it is there.
     fn find(&self, name: &str) -> Option<(String, String)> {
+        self.object(name).map(|(key, object)| (key, object["metadata"]["uid"].as_str().expect("a uid").to_owned()))
+    }
+
+    fn object(&self, name: &str) -> Option<(String, Value)> {
         self.0.runtime.block_on(async {
             let mut client = Client::connect([&self.0.store], None).await.expect("etcd");
             let all = client.get("/registry/", Some(GetOptions::new().with_prefix())).await.expect("a list");
             let key = |kv: &etcd_client::KeyValue| String::from_utf8_lossy(kv.key()).into_owned();
             let found = all.kvs().iter().find(|kv| key(kv).ends_with(&format!("/{name}")))?;
             let object = apiserver_core::stored::decode(found.value(), found.mod_revision()).expect("an object");
-            Some((key(found), object["metadata"]["uid"].as_str().expect("a uid").to_owned()))
+            Some((key(found), object))
         })
     }
 
@@ -70,4 +77,42 @@ fn a_creation_without_an_answer_makes_no_object_twice() {
     assert_ne!(made["metadata"]["uid"], uid.as_str(), "an object that was deleted doesn't come back");
     let (_, now) = Store(&cluster).find("deleted-meanwhile").expect("there");
     assert_eq!(made["metadata"]["uid"], now.as_str());
+}
+
+/// A cluster that notes what alice does, once it is over.
+fn watching_alice() -> (Cluster, Relay) {
+    let (mut cluster, relay) = Cluster::behind_a_relay();
+    let policy = "{kind: Policy, omitStages: [RequestReceived], rules: [{level: Request, users: [alice], verbs: [create, delete]}]}";
+    std::fs::write(cluster.dir.path().join("policy"), policy).expect("write");
+    cluster.config.audit = audit_log(&|name| cluster.dir.path().join(name));
+    cluster.restart();
+    cluster.trust_alice();
+    (cluster, relay)
+}
+
+/// Alice sends a request, and hangs up as soon as the store has done it. Returns what is noted of that.
+fn hang_up(cluster: &Cluster, request: &str, body: &str, is_done: impl Fn(&Store) -> bool) -> Value {
+    let mut connection = cluster.connect();
+    let headers = "Host: h\r\nAuthorization: Bearer s3cret\r\nContent-Type: application/json";
+    write!(connection, "{request} HTTP/1.1\r\n{headers}\r\nContent-Length: {}\r\n\r\n{body}", body.len())
+        .expect("sent");
+    until("it never came to the store", || is_done(&Store(cluster)));
+    drop(connection);
+    noted(cluster, 1).remove(0)
+}
+
+#[test]
+fn who_hangs_up_is_in_the_audit_log_with_what_he_sent() {
+    let (cluster, relay) = watching_alice();
+    relay.lose("unseen");
+    let (request, map) = (format!("POST {MAPS}"), r#"{"metadata": {"name": "unseen"}}"#);
+    let event = hang_up(&cluster, &request, map, |store| store.find("unseen").is_some());
+    relay.open();
+    let told = [
+        "/stage",
+        "/responseStatus/code",
+        "/requestObject/metadata/name",
+        "/annotations/authorization.k8s.io~1decision",
+    ];
+    assert_eq!(json!(told.map(|path| event.pointer(path))), json!(["ResponseComplete", 504, "unseen", "allow"]));
 }
