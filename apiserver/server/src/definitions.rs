@@ -2,6 +2,7 @@
 //!
 //! Invariants
 //!   D1  A definition that is being deleted goes only after its last object; until then it takes no new ones.
+//!       Every server that sees it so deletes them: who asked for it may have hung up, and his server may have ended.
 //!   D2  Names are accepted by a write of their own: its author may watch for that from the version that he was answered.
 //!   D3  One server gives no name to two definitions, however many are made at once.
 
@@ -16,6 +17,8 @@ use apiserver_core::options::{DeleteOptions, ListOptions, Query};
 use apiserver_core::{kinds, meta};
 use parking_lot::RwLock;
 use serde_json::Value;
+use tokio::sync::Notify;
+use tokio::task::JoinHandle;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
 use crate::app::{App, moment};
@@ -36,7 +39,10 @@ const NAMES_PAUSE: Duration = Duration::from_millis(500);
 #[derive(Debug, Default)]
 pub(crate) struct Definitions {
     served: BTreeMap<String, Vec<Arc<Version>>>,
-    ending: Vec<String>,
+    /// Those that are being deleted, and whether each still waits for its objects to go.
+    ending: BTreeMap<String, bool>,
+    /// Told when there is one more of these.
+    one_ends: Arc<Notify>,
     /// The `acceptedNames` of each, and whether those are all that it wants.
     names: BTreeMap<String, (Value, bool)>,
     /// The `acceptedNames` that were given here and aren't yet seen to be stored (D3).
@@ -52,9 +58,10 @@ impl Definitions {
     }
 
     fn set(&mut self, name: &str, definition: Option<&Value>) {
-        self.ending.retain(|ending| ending != name);
-        if definition.is_some_and(meta::is_deleting) {
-            self.ending.push(name.to_owned());
+        self.ending.remove(name);
+        if let Some(ending) = definition.filter(|definition| meta::is_deleting(definition)) {
+            self.ending.insert(name.to_owned(), meta::finalizers(ending).contains(&kinds::CLEANUP));
+            self.one_ends.notify_one();
         }
         let Some(definition) = definition else {
             self.served.remove(name);
@@ -129,7 +136,7 @@ impl Definitions {
 
     /// Whether the resource's definition is being deleted (D1).
     pub(crate) fn is_ending(&self, resource: &Resource) -> bool {
-        resource.custom.is_some() && self.ending.contains(&format!("{}.{}", resource.name, resource.group))
+        resource.custom.is_some() && self.ending.contains_key(&format!("{}.{}", resource.name, resource.group))
     }
 
     /// Reads all definitions; what they serve is kept up to date from then on.
@@ -203,13 +210,20 @@ pub(crate) async fn objects(app: &App, kind: &Value, namespace: &str, reference:
     conversion::decode_all(app, &target, &listed).await
 }
 
-/// Goes on with the deletions that were under way when the last server ended. Then looks after definitions that lack names:
-/// another had them, or their server ended between its two writes.
+/// Ends the definitions that are being deleted (D1), and looks after those that lack names: another had them, or the second
+/// of their two writes was never made.
 pub(crate) async fn look_after(app: Arc<App>) {
-    for name in app.definitions.read().ending.clone() {
-        tokio::spawn(end(app.clone(), name));
-    }
-    while app.shutdown.run_until_cancelled(tokio::time::sleep(NAMES_PAUSE)).await.is_some() {
+    let (one_ends, mut ends) = (app.definitions.read().one_ends.clone(), BTreeMap::<_, JoinHandle<()>>::new());
+    loop {
+        ends.retain(|_, task| !task.is_finished());
+        for (name, _) in app.definitions.read().ending.iter().filter(|(_, waits)| **waits) {
+            ends.entry(name.clone()).or_insert_with(|| tokio::spawn(end(app.clone(), name.clone())));
+        }
+        tokio::select! {
+            () = app.shutdown.cancelled() => return,
+            () = one_ends.notified() => continue,
+            () = tokio::time::sleep(NAMES_PAUSE) => {}
+        }
         let lacking = app.definitions.read().lacking_names();
         for name in lacking {
             establish(&app, &name).await;
@@ -218,7 +232,7 @@ pub(crate) async fn look_after(app: Arc<App>) {
 }
 
 /// Deletes the objects of a definition, then lets it go (D1).
-pub(crate) async fn end(app: Arc<App>, name: String) {
+async fn end(app: Arc<App>, name: String) {
     loop {
         match end_once(&app, &name).await {
             Ok(true) => break,

@@ -19,7 +19,7 @@ use crate::read::{self, PAGE_BYTES, Pages, answer_object, storage_status};
 use crate::router::{Target, view};
 use crate::storage::{Change, StorageError, Write};
 use crate::write::{CONFLICTS_MAX, encode};
-use crate::{admission, body, claims, conversion, definitions, large, quotas};
+use crate::{admission, body, claims, conversion, large, quotas};
 
 /// Objects of a collection that are deleted side by side.
 const AT_ONCE: usize = 16;
@@ -50,9 +50,6 @@ async fn remove_for(
     options: &DeleteOptions,
 ) -> Result<(Value, bool), Status> {
     let removed = remove_by(app, Some(call), target, options).await?;
-    if target.resource.group == definitions::GROUP {
-        tokio::spawn(definitions::end(app.clone(), target.name().to_owned()));
-    }
     if removed.1 && !options.dry_run && claims::may_claim(target.resource) {
         Box::pin(remove_endpoints(app, target)).await;
     }

@@ -4,14 +4,14 @@ use std::io::Write as _;
 use std::time::{Duration, Instant};
 
 use etcd_client::{Client, GetOptions};
-use http::StatusCode;
+use http::{Method, StatusCode};
 use serde_json::{Value, json};
 
 use crate::cluster::Cluster;
 use crate::judges::until;
 use crate::relay::Relay;
 use crate::settings::{audit_log, noted};
-use crate::wire::{MAPS, post};
+use crate::wire::{MAPS, call, post};
 
 /// The store itself, without the relay.
 struct Store<'a>(&'a Cluster);
@@ -115,4 +115,22 @@ fn who_hangs_up_is_in_the_audit_log_with_what_he_sent() {
         "/annotations/authorization.k8s.io~1decision",
     ];
     assert_eq!(json!(told.map(|path| event.pointer(path))), json!(["ResponseComplete", 504, "unseen", "allow"]));
+}
+
+#[test]
+fn a_definition_goes_though_who_deleted_it_has_hung_up() {
+    const DEFINITIONS: &str = "/apis/apiextensions.k8s.io/v1/customresourcedefinitions";
+    let (cluster, relay) = watching_alice();
+    let version =
+        json!({"name": "v1", "served": true, "storage": true, "schema": {"openAPIV3Schema": {"type": "object"}}});
+    let spec =
+        json!({"group": "a.io", "scope": "Cluster", "names": {"plural": "bs", "kind": "B"}, "versions": [version]});
+    assert_eq!(post(&cluster, DEFINITIONS, &json!({"metadata": {"name": "bs.a.io"}, "spec": spec})).0, 201);
+    relay.lose("deletionTimestamp");
+    let path = format!("{DEFINITIONS}/bs.a.io");
+    hang_up(&cluster, &format!("DELETE {path}"), "", |store| {
+        store.object("bs.a.io").is_some_and(|(_, definition)| definition["metadata"]["deletionTimestamp"].is_string())
+    });
+    relay.open();
+    until("it stays", || call(&cluster, Method::GET, &path, &[], b"").0 == 404);
 }
