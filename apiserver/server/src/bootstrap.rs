@@ -56,13 +56,9 @@ pub(crate) async fn run(app: &Arc<App>) -> Result<Upkeep, Status> {
     let metadata = json!({"name": legacy_token::TRACKING, "namespace": "kube-system"});
     let tracking = json!({"metadata": metadata, "data": {"since": legacy_token::day(unix_now())}});
     ensure(app, ("", "v1", "configmaps"), SERVER, tracking).await?;
-    trust::publish(app).await?;
-    kubernetes_service(app).await?;
     let mut upkeep = Upkeep { presence: Presence::default(), identity: Identity::new() };
-    upkeep.presence.renew(app).await?;
-    endpoints::reconcile(app).await?;
-    // A host's name may be none that a label can hold; that is no reason not to serve.
-    tell("this server's Lease", upkeep.identity.renew(app).await);
+    // What fails of this is tried again, and is no reason not to serve: over a store that is full, somebody has to make room.
+    upkeep.round(app, false).await;
     Ok(upkeep)
 }
 
@@ -87,8 +83,8 @@ impl Upkeep {
     /// No part waits for another to succeed.
     async fn round(&mut self, app: &Arc<App>, is_for_all: bool) {
         tell("this server's key", self.presence.renew(app).await);
-        tell("the endpoints of the Service kubernetes", endpoints::reconcile(app).await);
         tell("the Service kubernetes", kubernetes_service(app).await);
+        tell("the endpoints of the Service kubernetes", endpoints::reconcile(app).await);
         tell("this server's Lease", self.identity.renew(app).await);
         tell("the CAs that other servers are told of", trust::publish(app).await);
         if is_for_all {

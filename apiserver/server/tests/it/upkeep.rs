@@ -4,6 +4,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 use apiserver_server::{Apiserver, Config, start};
+use etcd_client::{AlarmAction, AlarmType};
 use http::{Method, StatusCode};
 use serde_json::{Value, json};
 use tokio::runtime::Runtime;
@@ -12,12 +13,13 @@ use tokio_util::sync::CancellationToken;
 use crate::access::Caller;
 use crate::cluster::{Cluster, authority};
 use crate::judges::until;
-use crate::wire::{call, post};
+use crate::wire::{MAPS, call, post};
 
 const SLICE: &str = "/apis/discovery.k8s.io/v1/namespaces/default/endpointslices/kubernetes";
 const ENDPOINTS: &str = "/api/v1/namespaces/default/endpoints/kubernetes";
 const TRUST: &str = "/api/v1/namespaces/kube-system/configmaps/extension-apiserver-authentication";
 const LEASES: &str = "/apis/coordination.k8s.io/v1/namespaces/kube-system/leases";
+const RANGES: &str = "/apis/networking.k8s.io/v1/servicecidrs/kubernetes";
 const FLOWS: &str = "/apis/flowcontrol.apiserver.k8s.io/v1";
 
 /// A further server over a cluster's store, at `127.0.0.N` and the same port. To drop it is its crash.
@@ -106,16 +108,7 @@ fn what_every_cluster_has_comes_back() {
     let (schema, level) =
         (format!("{FLOWS}/flowschemas/catch-all"), format!("{FLOWS}/prioritylevelconfigurations/exempt"));
     let (service, namespace) = ("/api/v1/namespaces/default/services/kubernetes", "/api/v1/namespaces/kube-node-lease");
-    let all = [
-        SLICE,
-        ENDPOINTS,
-        service,
-        TRUST,
-        &schema,
-        &level,
-        "/apis/networking.k8s.io/v1/servicecidrs/kubernetes",
-        namespace,
-    ];
+    let all = [SLICE, ENDPOINTS, service, TRUST, &schema, &level, RANGES, namespace];
     let uid = |path: &str| get(&cluster, path)["metadata"]["uid"].as_str().map(str::to_owned);
     let before = all.map(uid);
     all.iter().for_each(|path| assert!(call(&cluster, Method::DELETE, path, &[], b"").0.is_success(), "{path}"));
@@ -177,4 +170,25 @@ fn servers_with_different_authorities_tell_of_all_and_come_to_rest() {
         until("another round", || get(&cluster, LEASES)["items"] != lease);
     }
     assert_eq!(get(&cluster, TRUST), first);
+}
+
+/// Or nobody could make room.
+#[test]
+fn a_server_starts_over_a_store_that_is_full() {
+    let mut cluster = diligent();
+    assert_eq!(post(&cluster, MAPS, &json!({"metadata": {"name": "large"}})).0, StatusCode::CREATED);
+    let alarm = |cluster: &Cluster, action| {
+        cluster.runtime.block_on(async {
+            let mut store = etcd_client::Client::connect([&cluster.store], None).await.expect("etcd");
+            store.alarm(action, AlarmType::Nospace, None).await.expect("an alarm");
+        });
+    };
+    alarm(&cluster, AlarmAction::Activate);
+    cluster.restart();
+    let refused = post(&cluster, MAPS, &json!({"metadata": {"name": "more"}})).1;
+    assert!(refused["message"].as_str().is_some_and(|why| why.contains("database space exceeded")), "{refused}");
+    assert_eq!(get(&cluster, &format!("{MAPS}/large"))["kind"], "ConfigMap");
+    alarm(&cluster, AlarmAction::Deactivate);
+    let port = cluster.address.port();
+    until("it never comes among the endpoints", || get(&cluster, SLICE)["ports"][0]["port"] == port);
 }
