@@ -16,7 +16,9 @@ mod workload;
 
 pub(crate) use pod::APP_ARMOR;
 pub use pod::bind;
-pub use service::{Ranges, cluster_ips, next_node_port, node_ports, set_cluster_ip, settle, wanted_cluster_ips};
+pub use service::{
+    FIRST_RANGES, Ranges, cluster_ips, next_node_port, node_ports, set_cluster_ip, settle, wanted_cluster_ips,
+};
 pub(crate) use validation::{Seen, changed, created, embedded};
 pub use workload::{inherit_labels_anew, inherits_labels};
 

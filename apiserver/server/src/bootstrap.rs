@@ -14,7 +14,7 @@ use std::time::Duration;
 use api::resources::{self, Resource};
 use api::status::Status;
 use apiserver_core::fairness::schema;
-use apiserver_core::{legacy_token, meta};
+use apiserver_core::{kinds, legacy_token, meta};
 use serde_json::{Value, json};
 
 use self::endpoints::Presence;
@@ -83,6 +83,7 @@ impl Upkeep {
     /// No part waits for another to succeed.
     async fn round(&mut self, app: &Arc<App>, is_for_all: bool) {
         tell("this server's key", self.presence.renew(app).await);
+        tell("the ServiceCIDR kubernetes", service_ranges(app).await);
         tell("the Service kubernetes", kubernetes_service(app).await);
         tell("the endpoints of the Service kubernetes", endpoints::reconcile(app).await);
         tell("this server's Lease", self.identity.renew(app).await);
@@ -143,10 +144,22 @@ async fn flow_control(app: &Arc<App>) -> Result<(), Status> {
     crate::seats::note_dangling(app).await
 }
 
+/// The first ServiceCIDR has the ranges that the first server was told, and a second family once one is told of that.
+/// Source: `pkg/controlplane/controller/defaultservicecidr`.
+async fn service_ranges(app: &Arc<App>) -> Result<(), Status> {
+    let told: Vec<Value> = app.config.service_networks.iter().map(|network| network.to_string().into()).collect();
+    let ranges = json!({"metadata": {"name": kinds::FIRST_RANGES}, "spec": {"cidrs": told}});
+    let extend = |kept: &mut Value| match meta::items(kept, "/spec/cidrs") {
+        has if told.starts_with(has) => kept["spec"]["cidrs"] = told.clone().into(),
+        _ => tracing::warn!(
+            has = %kept["spec"]["cidrs"],
+            "the ServiceCIDR kubernetes isn't what --service-cluster-ip-range says; it counts until it is deleted"
+        ),
+    };
+    keep(app, ("networking.k8s.io", "v1", "servicecidrs"), SERVER, ranges, extend).await
+}
+
 async fn kubernetes_service(app: &Arc<App>) -> Result<(), Status> {
-    let networks: Vec<String> = app.config.service_networks.iter().map(ToString::to_string).collect();
-    let ranges = json!({"metadata": {"name": "kubernetes"}, "spec": {"cidrs": networks}});
-    ensure(app, ("networking.k8s.io", "v1", "servicecidrs"), SERVER, ranges).await?;
     let first = app.config.service_networks.first().and_then(|network| network.nth(1)).map(|ip| ip.to_string());
     let labels = json!({"component": "apiserver", "provider": "kubernetes"});
     let service = json!({"metadata": {"name": "kubernetes", "namespace": "default", "labels": labels},

@@ -14,7 +14,7 @@ mod families;
 mod ranges;
 
 pub use families::{settle, wanted_cluster_ips};
-pub use ranges::Ranges;
+pub use ranges::{FIRST_RANGES, Ranges};
 
 /// The annotation that keeps traffic within its zone.
 pub(super) const TOPOLOGY_MODE: &str = "service.kubernetes.io/topology-mode";

@@ -20,6 +20,7 @@ const ENDPOINTS: &str = "/api/v1/namespaces/default/endpoints/kubernetes";
 const TRUST: &str = "/api/v1/namespaces/kube-system/configmaps/extension-apiserver-authentication";
 const LEASES: &str = "/apis/coordination.k8s.io/v1/namespaces/kube-system/leases";
 const RANGES: &str = "/apis/networking.k8s.io/v1/servicecidrs/kubernetes";
+const SERVICES: &str = "/api/v1/namespaces/default/services";
 const FLOWS: &str = "/apis/flowcontrol.apiserver.k8s.io/v1";
 
 /// A further server over a cluster's store, at `127.0.0.N` and the same port. To drop it is its crash.
@@ -170,6 +171,41 @@ fn servers_with_different_authorities_tell_of_all_and_come_to_rest() {
         until("another round", || get(&cluster, LEASES)["items"] != lease);
     }
     assert_eq!(get(&cluster, TRUST), first);
+}
+
+fn restart_with(cluster: &mut Cluster, ranges: &[&str]) {
+    cluster.config.service_networks = ranges.iter().map(|range| range.parse().expect("a range")).collect();
+    cluster.restart();
+}
+
+#[test]
+fn a_cluster_that_becomes_dual_stack_says_so() {
+    let mut cluster = Cluster::start();
+    restart_with(&mut cluster, &["10.96.0.0/16", "fd00::/112"]);
+    assert_eq!(get(&cluster, RANGES)["spec"]["cidrs"], json!(["10.96.0.0/16", "fd00::/112"]));
+}
+
+/// As Kubernetes' documentation has it: "Kubernetes Default ServiceCIDR Reconfiguration".
+#[test]
+fn another_range_counts_once_the_first_one_is_deleted() {
+    let mut cluster = diligent();
+    let is_given = |cluster: &Cluster, ip: &str| {
+        let service = json!({"metadata": {"name": "s"}, "spec": {"clusterIP": ip, "ports": [{"port": 80}]}});
+        post(cluster, &format!("{SERVICES}?dryRun=All"), &service).0 == StatusCode::CREATED
+    };
+    let given = |cluster: &Cluster| ["10.96.0.7", "10.200.0.7"].map(|ip| is_given(cluster, ip));
+    restart_with(&mut cluster, &["10.200.0.0/16"]);
+    assert_eq!(given(&cluster), [true, false]);
+    // Its own Service can't be made again yet, and it starts none the less.
+    let own = format!("{SERVICES}/kubernetes");
+    assert!(call(&cluster, Method::DELETE, &own, &[], b"").0.is_success());
+    cluster.restart();
+    merge(&cluster, RANGES, &json!({"metadata": {"finalizers": ["example.com/in-use"]}}));
+    assert!(call(&cluster, Method::DELETE, RANGES, &[], b"").0.is_success());
+    until("a range that is being deleted gives addresses", || given(&cluster) == [false, false]);
+    merge(&cluster, RANGES, &json!({"metadata": {"finalizers": null}}));
+    until("its own Service stays away", || get(&cluster, &own)["spec"]["clusterIP"] == "10.200.0.1");
+    assert_eq!(given(&cluster), [false, true]);
 }
 
 /// Or nobody could make room.

@@ -1,4 +1,4 @@
-//! Where Services' addresses come from: the ranges that the cluster was started with, and those that ServiceCIDRs add.
+//! Where Services' addresses come from: the ranges of ServiceCIDRs, and until the first is there those that a server was told.
 //!
 //! Source: KEP-1880 (several ranges); KEP-3070 (a part of each is left to those who choose an address themselves).
 
@@ -10,6 +10,9 @@ use serde_json::Value;
 
 use crate::meta;
 
+/// The name of the ServiceCIDR that servers make of the ranges that they are told.
+pub const FIRST_RANGES: &str = "kubernetes";
+
 /// The ranges of one family.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Ranges(Vec<Cidr>);
@@ -18,6 +21,10 @@ pub struct Ranges(Vec<Cidr>);
 fn gives(range: &Value) -> bool {
     let is_unready = |condition: &Value| condition["type"] == "Ready" && condition["status"] != "True";
     !meta::is_deleting(range) && !meta::items(range, "/status/conditions").iter().any(is_unready)
+}
+
+fn cidrs(range: &Value) -> impl Iterator<Item = Cidr> {
+    meta::items(range, "/spec/cidrs").iter().filter_map(|text| text.as_str()?.parse().ok())
 }
 
 /// The offsets that a range gives: neither its first address nor, of IPv4, the one for all.
@@ -38,12 +45,14 @@ fn length(offsets: &Range<u128>) -> u128 {
 }
 
 impl Ranges {
-    /// Those of a family, of what the cluster was started with and of all ServiceCIDRs.
-    pub fn of<'a>(family: Family, started_with: &[Cidr], added: impl Iterator<Item = &'a Value>) -> Self {
-        let added = added.filter(|range| gives(range)).flat_map(|range| meta::items(range, "/spec/cidrs"));
-        let added = added.filter_map(|text| text.as_str()?.parse().ok());
+    /// Those of a family, of all ServiceCIDRs. What a server was `started_with` stands in while [`FIRST_RANGES`] has none of it.
+    pub fn of<'a>(family: Family, started_with: &[Cidr], all: impl Iterator<Item = &'a Value> + Clone) -> Self {
+        let first = all.clone().filter(|range| meta::name(range) == FIRST_RANGES);
+        let stands_in = !first.flat_map(cidrs).any(|range| range.family() == family);
         let mut ranges = Vec::new();
-        for range in started_with.iter().copied().chain(added) {
+        for range in
+            started_with.iter().copied().filter(|_| stands_in).chain(all.filter(|it| gives(it)).flat_map(cidrs))
+        {
             if range.family() == family && !ranges.contains(&range) {
                 ranges.push(range);
             }
