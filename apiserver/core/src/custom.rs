@@ -4,6 +4,7 @@
 //! [`schema`] that takes the place of a type. Everything else treats both alike.
 //! Source: `k8s.io/apiextensions-apiserver`.
 
+mod approval;
 mod check;
 pub mod conversion;
 mod definition;
@@ -16,8 +17,8 @@ mod structural;
 #[cfg(test)]
 mod tests;
 
+pub(crate) use definition::{BUNDLE, finish, has_usable_bundle, kind_name, normalize, note_storage_version};
 pub use definition::{accept_names, left_versions, misnamed, validate};
-pub(crate) use definition::{finish, kind_name, normalize, note_storage_version};
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};

@@ -6,11 +6,17 @@ use std::collections::HashSet;
 
 use api::names;
 use api::status::Cause;
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
 use serde_json::{Value, json};
+use x509_parser::pem::Pem;
 
-use super::{keywords, schema, structural};
+use super::{approval, keywords, schema, structural};
 use crate::kinds::Seen;
-use crate::{meta, url};
+use crate::meta;
+
+/// Where the CAs of its converter stand.
+pub(crate) const BUNDLE: &str = "/spec/conversion/webhook/clientConfig/caBundle";
 
 /// Fills in what follows from a definition's names, and that nobody converts its objects.
 pub(crate) fn normalize(definition: &mut Value) {
@@ -52,7 +58,7 @@ pub(crate) fn note_storage_version(definition: &mut Value) {
 }
 
 /// Accepts those of a definition's names that no other of its group has among its `acceptedNames`. It is served from when
-/// all are.
+/// all are, and its converter can be trusted.
 pub fn accept_names<'a>(definition: &mut Value, others: impl Iterator<Item = &'a Value> + Clone, now: &str) {
     const RESOURCES: &[&str] = &["plural", "singular", "shortNames"];
     const KINDS: &[&str] = &["kind", "listKind"];
@@ -76,17 +82,23 @@ pub fn accept_names<'a>(definition: &mut Value, others: impl Iterator<Item = &'a
     definition["status"]["acceptedNames"] = accepted;
     let (reason, message) = conflict.clone().unwrap_or(("NoConflicts", "no conflicts found".to_owned()));
     meta::set_condition(definition, ("NamesAccepted", conflict.is_none()), reason, &message, now);
-    if conflict.is_none() {
-        meta::set_condition(
-            definition,
-            ("Established", true),
-            "InitialNamesAccepted",
-            "the initial names have been accepted",
-            now,
-        );
-    } else if !meta::has_condition(definition, "Established") {
-        meta::set_condition(definition, ("Established", false), "NotAccepted", "not all names are accepted", now);
+    let (is_established, reason, message) = match conflict {
+        Some(_) => (false, "NotAccepted", "not all names are accepted"),
+        None if !has_usable_bundle(definition) => {
+            (false, "InvalidCABundle", "The conversion webhook CABundle is invalid")
+        }
+        None => (true, "InitialNamesAccepted", "the initial names have been accepted"),
+    };
+    if is_established || !meta::has_condition(definition, "Established") {
+        meta::set_condition(definition, ("Established", is_established), reason, message, now);
     }
+    approval::note(definition, now);
+}
+
+/// Whether its converter can be trusted by what it says: manifests come with a blank, for an injector to fill in.
+pub(crate) fn has_usable_bundle(definition: &Value) -> bool {
+    let pem = STANDARD.decode(meta::text(definition, BUNDLE)).unwrap_or_default();
+    pem.is_empty() || Pem::iter_from_buffer(&pem).flatten().any(|block| block.parse_x509().is_ok())
 }
 
 /// Who converts is said if, and only if, somebody does.
@@ -138,7 +150,7 @@ pub fn validate(definition: &Value) -> Vec<Cause> {
     let mut causes = Vec::new();
     let text = |path: &str| meta::text(definition, path);
     let group = text("/spec/group");
-    causes.extend(unapproved(definition));
+    causes.extend(approval::check(definition));
     if group.is_empty() {
         causes.push(cause("FieldValueRequired", "spec.group", "Required value"));
     } else {
@@ -171,22 +183,6 @@ fn places_bytes(part: &Value, own: usize) -> usize {
         Value::Array(list) => list.iter().map(|inner| places_bytes(inner, own + "[0]".len())).sum(),
         _ => 0,
     }
-}
-
-/// Who defines something in one of Kubernetes' own groups says where that was agreed on.
-fn unapproved(definition: &Value) -> Option<Cause> {
-    const KEY: &str = "api-approved.kubernetes.io";
-    let group = format!(".{}", meta::text(definition, "/spec/group"));
-    let must = format!("protected groups must have approval annotation {KEY:?}");
-    let why = match definition["metadata"]["annotations"][KEY].as_str().unwrap_or("") {
-        _ if !group.ends_with(".k8s.io") && !group.ends_with(".kubernetes.io") => return None,
-        "" => format!("Required value: {must}"),
-        said if said.starts_with("unapproved") => return None,
-        said if url::parse(said).is_ok_and(|url| !url.scheme.is_empty() && !url.host.is_empty()) => return None,
-        said => format!("Invalid value: {said:?}: {must} with either a URL or a reason starting with \"unapproved\""),
-    };
-    let why = format!("{why}, see https://github.com/kubernetes/enhancements/pull/1111");
-    Some(Cause::worded(format!("metadata.annotations[{KEY}]"), why))
 }
 
 /// Objections to the name of a kind, which may have capitals.

@@ -153,3 +153,40 @@ fn bytes_are_served_as_they_are_unless_the_schema_would_change_them() {
         assert_eq!(version.as_served(&bytes(&whole, "sea.example/v0")), None, "nobody knows that schema");
     }
 }
+
+/// Each as `type=status reason: message`, once its names were looked at.
+fn conditions(definition: &mut Value) -> Vec<String> {
+    accept_names(definition, std::iter::empty(), "2027-01-01T00:00:00Z");
+    let shown = |one| {
+        let [ty, status, reason, message] =
+            ["/type", "/status", "/reason", "/message"].map(|path| meta::text(one, path));
+        format!("{ty}={status} {reason}: {message}")
+    };
+    meta::items(definition, "/status/conditions").iter().map(shown).collect()
+}
+
+#[test]
+fn a_definition_is_served_once_its_converter_can_be_trusted_and_from_then_on() {
+    let mut definition = definition(schema());
+    for (bundle, established) in [
+        ("Cg==", "Established=False InvalidCABundle: The conversion webhook CABundle is invalid"),
+        ("", "Established=True InitialNamesAccepted: the initial names have been accepted"),
+        ("Cg==", "Established=True InitialNamesAccepted: the initial names have been accepted"),
+    ] {
+        meta::put(&mut definition, BUNDLE, bundle.into());
+        assert_eq!(conditions(&mut definition), ["NamesAccepted=True NoConflicts: no conflicts found", established]);
+    }
+}
+
+#[test]
+fn a_definition_in_a_group_of_kubernetes_shows_whether_it_was_approved() {
+    let mut definition = definition(schema());
+    definition["spec"]["group"] = "sea.k8s.io".into();
+    for (said, shown) in [
+        ("unapproved yet", r#"False UnapprovedAnnotation: not approved: "unapproved yet""#),
+        ("https://a.b/c", "True ApprovedAnnotation: approved in https://a.b/c"),
+    ] {
+        definition["metadata"]["annotations"]["api-approved.kubernetes.io"] = said.into();
+        assert_eq!(conditions(&mut definition)[2..], [format!("KubernetesAPIApprovalPolicyConformant={shown}")]);
+    }
+}

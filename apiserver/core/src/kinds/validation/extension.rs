@@ -4,18 +4,15 @@
 
 use api::names;
 use api::status::Cause;
-use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD;
 use serde_json::Value;
-use x509_parser::pem::Pem;
 
 use super::causes::{Causes, Place};
 use super::placement;
+use crate::custom::{BUNDLE, has_usable_bundle};
 use crate::meta::{self, at, items, text};
 
 /// A definition keeps its name; once it is served, also what its objects are stored by, and a converter that can be trusted.
 pub(super) fn definition_update(old: &Value, new: &Value, causes: &mut Causes) {
-    const BUNDLE: &str = "/spec/conversion/webhook/clientConfig/caBundle";
     let is_served = meta::has_condition(old, "Established");
     let of_storage = ["/spec/scope", "/spec/names/kind"].into_iter().filter(|_| is_served);
     for pointer in of_storage.chain(["/spec/group", "/spec/names/plural"]) {
@@ -24,15 +21,10 @@ pub(super) fn definition_update(old: &Value, new: &Value, causes: &mut Causes) {
             causes.invalid(field, &text(new, pointer).into(), "field is immutable");
         }
     }
-    if is_served && is_usable(text(old, BUNDLE)) && !is_usable(text(new, BUNDLE)) {
+    if is_served && has_usable_bundle(old) && !has_usable_bundle(new) {
         let why = "unable to load root certificates: unable to parse bytes as PEM block";
         causes.invalid("spec.conversion.webhookClientConfig.caBundle", &text(new, BUNDLE).into(), why);
     }
-}
-
-fn is_usable(bundle: &str) -> bool {
-    let pem = STANDARD.decode(bundle).unwrap_or_default();
-    pem.is_empty() || Pem::iter_from_buffer(&pem).flatten().any(|block| block.parse_x509().is_ok())
 }
 
 /// What is wrong with the type and the metadata of an object within a custom one. It needs no name.
