@@ -140,14 +140,34 @@ pub fn matches(resource: &Resource, options: &ListOptions, object: &Value) -> bo
     labels_match && options.fields.matches(|field| value(resource, object, field))
 }
 
+/// The labels that one selector was last held against, as JSON, and whether they matched. Neighbours in a collection, such as
+/// the pods of a ReplicaSet, have the same.
+#[derive(Debug, Default)]
+pub struct LastLabels<'a>(Option<(&'a str, bool)>);
+
+impl<'a> LastLabels<'a> {
+    fn matches(&mut self, options: &ListOptions, json: &'a [u8]) -> Option<bool> {
+        let labels = stored::labels(json)?;
+        if self.0.is_none_or(|(last, _)| last != labels) {
+            self.0 = Some((labels, options.labels.matches(&serde_json::from_str(labels).ok()?)));
+        }
+        self.0.map(|(_, matches)| matches)
+    }
+}
+
 /// What [`matches`] says, if that follows from what an object's JSON doesn't contain: a pod without the word `Failed` hasn't
 /// failed, and one without `nodeName` has no node. Or from its labels, which stand near its beginning. Either takes
 /// a fraction of what a [`glance`] does.
-pub fn evident(resource: &Resource, options: &ListOptions, json: &[u8]) -> Option<bool> {
+pub fn evident<'a>(
+    resource: &Resource,
+    options: &ListOptions,
+    json: &'a [u8],
+    last: &mut LastLabels<'a>,
+) -> Option<bool> {
     // Of other characters JSON has several spellings.
     let is_plain = |text: &str| text.bytes().all(|byte| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'.'));
     let lacks = |text: &str| is_plain(text) && memchr::memmem::find(json, text.as_bytes()).is_none();
-    if !options.labels.is_everything() && !options.labels.matches(&stored::labels(json)?) {
+    if !options.labels.is_everything() && !last.matches(options, json)? {
         return Some(false);
     }
     let mut all_hold = true;
@@ -188,13 +208,14 @@ mod tests {
             "metadata.name=a\"b",
         ];
         let terms: Vec<String> = terms.iter().flat_map(|term| [term.to_string(), term.replace('=', "!=")]).collect();
-        let mut told = [0, 0];
+        let (texts, mut told) = (objects.each_ref().map(Value::to_string), [0, 0]);
         for both in terms.iter().flat_map(|one| terms.iter().map(move |other| format!("{one},{other}"))) {
             for labels in ["", "nodeName", "!nodeName", "nodeName%3Dn2"] {
                 let query = Query::parse(&format!("labelSelector={labels}&fieldSelector={}", both.replace('=', "%3D")));
                 let options = ListOptions::parse(&query, false).expect("selectors");
-                for object in &objects {
-                    let Some(evident) = evident(pods, &options, object.to_string().as_bytes()) else { continue };
+                let mut last = LastLabels::default();
+                for (object, json) in objects.iter().zip(&texts).flat_map(|twice| [twice; 2]) {
+                    let Some(evident) = evident(pods, &options, json.as_bytes(), &mut last) else { continue };
                     assert_eq!(evident, matches(pods, &options, object), "{both} of {object}");
                     told[usize::from(evident)] += 1;
                 }

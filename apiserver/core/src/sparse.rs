@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 use std::fmt;
 
-use serde::de::{DeserializeOwned, DeserializeSeed, Deserializer, IgnoredAny, MapAccess, Visitor};
+use serde::de::{DeserializeSeed, Deserializer, IgnoredAny, MapAccess, Visitor};
 use serde_json::value::RawValue;
 use serde_json::{Map, Value};
 
@@ -129,21 +129,20 @@ impl<'de> Visitor<'de> for But<'_> {
     }
 }
 
-/// A member of the object that some JSON begins with, or its default if there is none; what follows it isn't read.
-/// `None` if it is no object, or the member no `T`.
-pub(crate) fn first_member<T: DeserializeOwned + Default>(json: &[u8], name: &str) -> Option<T> {
+/// A member of the object that some JSON begins with, if it has that; what follows it isn't read. `None` if it is no object.
+pub(crate) fn first_member<'a>(json: &'a [u8], name: &str) -> Option<Option<&'a RawValue>> {
     let mut found = None;
     // The decoder complains of what was left unread.
     let _ = serde_json::Deserializer::from_slice(json).deserialize_map(Until { name, found: &mut found });
     found
 }
 
-struct Until<'a, T> {
+struct Until<'a, 'de> {
     name: &'a str,
-    found: &'a mut Option<T>,
+    found: &'a mut Option<Option<&'de RawValue>>,
 }
 
-impl<'de, T: DeserializeOwned + Default> Visitor<'de> for Until<'_, T> {
+impl<'de> Visitor<'de> for Until<'_, 'de> {
     type Value = ();
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -153,8 +152,8 @@ impl<'de, T: DeserializeOwned + Default> Visitor<'de> for Until<'_, T> {
     fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<(), A::Error> {
         *self.found = Some(loop {
             match map.next_key()? {
-                None => break T::default(),
-                Some(Name(name)) if name == self.name => break map.next_value()?,
+                None => break None,
+                Some(Name(name)) if name == self.name => break Some(map.next_value()?),
                 Some(_) => map.next_value::<IgnoredAny>()?,
             };
         });

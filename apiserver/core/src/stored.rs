@@ -8,7 +8,6 @@
 //!   S1  `metadata` is the third key and is never empty (it has a name).
 //!   S2  No `metadata.resourceVersion` in stored bytes.
 
-use std::collections::BTreeMap;
 use std::ops::Range;
 
 use crate::{meta, sparse};
@@ -116,9 +115,10 @@ pub fn is_deleting(stored: &[u8]) -> Option<bool> {
     Some(object.metadata.deletion_timestamp.is_some())
 }
 
-/// The labels of stored bytes, of which nothing behind these is read. `None` if they are in another form.
-pub(crate) fn labels(stored: &[u8]) -> Option<BTreeMap<String, String>> {
-    sparse::first_member(&stored[metadata_start(stored)? - 1..], "labels")
+/// The labels of stored bytes as the JSON that they are; nothing behind them is read. `None` if the bytes are in another form.
+pub(crate) fn labels(stored: &[u8]) -> Option<&str> {
+    let found = sparse::first_member(&stored[metadata_start(stored)? - 1..], "labels")?;
+    Some(found.map_or("{}", RawValue::get))
 }
 
 /// Where the stored bytes' metadata begins, just behind its brace.
@@ -126,8 +126,7 @@ fn metadata_start(stored: &[u8]) -> Option<usize> {
     const OPEN: &[u8] = b"\"metadata\":{";
     // kind and apiVersion come first and are short: metadata opens early or the form is another.
     let head = &stored[..stored.len().min(256)];
-    let at = head.windows(OPEN.len()).position(|w| w == OPEN)?;
-    Some(at + OPEN.len())
+    memchr::memchr_iter(b'{', head).map(|at| at + 1).find(|behind| head[..*behind].ends_with(OPEN))
 }
 
 /// Appends the object as it is served: stored bytes with the resourceVersion spliced in.

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use api::resources::Resource;
 use api::status::Status;
+use apiserver_core::fieldset::LastLabels;
 use apiserver_core::options::{ListOptions, VersionMatch, parse_version};
 use apiserver_core::page::{self, Continue};
 use apiserver_core::render::{self, View};
@@ -265,12 +266,13 @@ impl Pages {
             false => None,
         };
         let (mut matches, mut wanted) = (Vec::with_capacity(items.len()), self.wanted);
+        let mut selection = Selection::new(target.resource, options);
         while wanted > 0
             && let Some(item) = items.get(matches.len())
         {
             let is_match = match &shown {
                 Some(shown) => fieldset::matches(target.resource, options, &shown[matches.len()]),
-                None => !selects(&self.options) || is_selected(target.resource, options, item)?,
+                None => !selects(options) || selection.has(item)?,
             };
             wanted -= usize::from(is_match);
             matches.push(is_match);
@@ -296,13 +298,34 @@ pub(crate) fn bytes_of(items: &[Stored]) -> usize {
     items.iter().map(|item| item.value.len()).sum()
 }
 
-/// Decodes as little of an object as it takes to tell.
-fn is_selected(resource: &'static Resource, options: &ListOptions, item: &Stored) -> Result<bool, Status> {
-    if is_native(resource) || resource.custom.is_some() {
-        let glanced = || Some(fieldset::matches(resource, options, &fieldset::glance(resource, &item.value)?));
-        if let Some(is_selected) = fieldset::evident(resource, options, &item.value).or_else(glanced) {
-            return Ok(is_selected);
+/// Which objects of a page are meant.
+struct Selection<'a> {
+    resource: &'static Resource,
+    options: &'a ListOptions,
+    /// Whether what selectors look at is stored as they know it.
+    is_as_stored: bool,
+    last: LastLabels<'a>,
+}
+
+impl<'a> Selection<'a> {
+    fn new(resource: &'static Resource, options: &'a ListOptions) -> Self {
+        Self {
+            resource,
+            options,
+            is_as_stored: is_native(resource) || resource.custom.is_some(),
+            last: LastLabels::default(),
         }
     }
-    Ok(fieldset::matches(resource, options, &decode(resource, item)?))
+
+    /// Decodes as little of an object as it takes to tell.
+    fn has(&mut self, item: &'a Stored) -> Result<bool, Status> {
+        let (resource, options) = (self.resource, self.options);
+        if self.is_as_stored {
+            let glanced = || Some(fieldset::matches(resource, options, &fieldset::glance(resource, &item.value)?));
+            if let Some(has) = fieldset::evident(resource, options, &item.value, &mut self.last).or_else(glanced) {
+                return Ok(has);
+            }
+        }
+        Ok(fieldset::matches(resource, options, &decode(resource, item)?))
+    }
 }

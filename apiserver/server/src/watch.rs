@@ -380,7 +380,8 @@ impl Watch {
         let stored_as = storage_form::storage_resource(self.target.resource);
         // Only names and labels are asked for here of a custom object in another version.
         if std::ptr::eq(stored_as, self.target.resource) || self.target.custom.is_some() {
-            let evident = || fieldset::evident(self.target.resource, &self.options, &state.bytes);
+            let evident =
+                || fieldset::evident(self.target.resource, &self.options, &state.bytes, &mut Default::default());
             if let Some(matches) = state.has_had_few_looks().then(evident).flatten() {
                 return matches;
             }
