@@ -2,12 +2,23 @@
 //!
 //! Source: `apiextensions-apiserver/pkg/registry/customresource/tableconvertor`.
 
+use std::collections::HashMap;
+use std::sync::{Arc, LazyLock};
+
 use api::resources::Column;
+use parking_lot::RwLock;
 use serde_json::{Value, json};
 use serde_json_path::JsonPath;
 
 use super::cells;
 use crate::meta;
+
+/// `None` for a text that is no path.
+type Parsed = Option<Arc<JsonPath>>;
+
+/// Paths by their text. All go when they are too many.
+static PARSED: LazyLock<RwLock<HashMap<&str, Parsed>>> = LazyLock::new(RwLock::default);
+const PARSED_MAX: usize = 1024;
 
 /// The columns, name first; age if the definition has none of its own.
 pub(super) fn definitions(columns: &[Column]) -> Value {
@@ -34,7 +45,7 @@ pub(super) fn cells(columns: &[Column], object: &Value, now: i64) -> Vec<Value> 
 }
 
 fn cell(column: &Column, object: &Value, now: i64) -> Value {
-    let found = JsonPath::parse(&standard(column.path)).ok().and_then(|path| path.query(object).first());
+    let found = parsed(column.path).and_then(|path| path.query(object).first());
     match (column.ty, found) {
         (_, None | Some(Value::Null)) => Value::Null,
         ("date", Some(Value::String(time))) => cells::since(time, now).into(),
@@ -45,6 +56,18 @@ fn cell(column: &Column, object: &Value, now: i64) -> Value {
         ("boolean", Some(value)) => value.as_bool().into(),
         _ => Value::Null,
     }
+}
+
+fn parsed(text: &'static str) -> Parsed {
+    if let Some(known) = PARSED.read().get(text) {
+        return known.clone();
+    }
+    let (path, mut all) = (JsonPath::parse(&standard(text)).ok().map(Arc::new), PARSED.write());
+    if all.len() >= PARSED_MAX {
+        all.clear();
+    }
+    all.insert(text, path.clone());
+    path
 }
 
 /// kubectl's JSONPath in the form of RFC 9535: it begins at the root, and names with escaped dots stand in brackets.
