@@ -11,6 +11,7 @@ use std::time::Duration;
 use api::resources::{self, Resource};
 use apiserver_core::{discovery, storage_form};
 use futures::{StreamExt as _, stream};
+use process_metrics::Process;
 use prometheus_client::encoding::text;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
@@ -100,6 +101,10 @@ impl Metrics {
 pub(crate) async fn render(app: &App) -> String {
     let (mut counted, mut out) = (Registry::default(), String::new());
     counted.register("apiserver_storage_objects", "Objects in the store", objects(app).await);
+    let process = Process::default();
+    process.register(&mut counted);
+    // It counts open files, which are as many as connections.
+    let _ = tokio::task::spawn_blocking(move || process.look()).await;
     // Writing to a string can't fail.
     let _ = text::encode_registry(&mut out, &counted).and_then(|()| text::encode(&mut out, &app.metrics.registry));
     out

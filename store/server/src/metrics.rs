@@ -7,7 +7,6 @@
 mod grpc;
 mod health;
 mod peers;
-mod process;
 mod watching;
 
 use prometheus_client::encoding::text;
@@ -92,7 +91,7 @@ struct Gauges {
     bytes_on_disk: Gauge,
     bytes_live: Gauge,
     quota: Gauge,
-    process: process::Process,
+    process: process_metrics::Process,
 }
 
 impl Gauges {
@@ -115,6 +114,7 @@ impl Gauges {
             registry.register(name, help, gauge.clone());
         }
         self.process.register(registry);
+        self.process.register_as_etcd(registry);
     }
 
     fn set(&self, now: &Now) {

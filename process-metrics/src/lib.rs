@@ -10,8 +10,9 @@ use prometheus_client::registry::Registry;
 const TICKS: f64 = 100.0;
 const PAGE_BYTES: i64 = 4096;
 
-#[derive(Default)]
-pub(super) struct Process {
+/// This process's series. They say what they did at the last [`Process::look`].
+#[derive(Debug, Default)]
+pub struct Process {
     resident: Gauge,
     virtual_memory: Gauge,
     open_files: Gauge,
@@ -21,19 +22,24 @@ pub(super) struct Process {
 }
 
 impl Process {
-    pub(super) fn register(&self, registry: &mut Registry) {
+    /// Adds them to a registry, as `process_*`.
+    pub fn register(&self, registry: &mut Registry) {
         registry.register("process_resident_memory_bytes", "Resident memory", self.resident.clone());
         registry.register("process_virtual_memory_bytes", "Virtual memory", self.virtual_memory.clone());
         registry.register("process_open_fds", "Open files", self.open_files.clone());
         registry.register("process_max_fds", "Files that may be open", self.max_files.clone());
-        registry.register("os_fd_used", "Open files", self.open_files.clone());
-        registry.register("os_fd_limit", "Files that may be open", self.max_files.clone());
         registry.register("process_cpu_seconds", "CPU time of user and system", self.cpu.clone());
         registry.register("process_start_time_seconds", "Start, in seconds since 1970", self.started.clone());
     }
 
+    /// Adds those that etcd has under names of its own too.
+    pub fn register_as_etcd(&self, registry: &mut Registry) {
+        registry.register("os_fd_used", "Open files", self.open_files.clone());
+        registry.register("os_fd_limit", "Files that may be open", self.max_files.clone());
+    }
+
     /// Looks again; what the kernel doesn't tell stays as it was.
-    pub(super) fn look(&self) {
+    pub fn look(&self) {
         let read = |path: &str| std::fs::read_to_string(path).unwrap_or_default();
         let stat = read("/proc/self/stat");
         // Fields behind the name, which may hold blanks itself.
