@@ -114,22 +114,8 @@ impl Caller {
         Ok((answer.kvs.pop(), answer.header))
     }
 
-    /// Takes a place at the queue's end, or finds the one that the lease has already. A new one is given up if the caller goes
-    /// meanwhile: it would hold up all behind it for as long as his lease is kept alive.
+    /// Takes a place at the queue's end, or finds the one that the lease has already.
     pub(super) async fn queue(&self, prefix: &Bytes, lease: i64, value: Bytes) -> Result<Place, Status> {
-        let (caller, prefix) = (self.clone(), prefix.clone());
-        // A task of its own: what is proposed can't be called back, only undone once it is applied.
-        let taken = tokio::spawn(async move {
-            let place = caller.take_place(&prefix, lease, value).await?;
-            let new = place.found.is_none().then(|| place.clone());
-            Ok::<_, Status>((place, GivenUp { caller, place: new }))
-        });
-        let (place, mut left_alone) = taken.await.map_err(|_| stopped())??;
-        left_alone.place = None;
-        Ok(place)
-    }
-
-    async fn take_place(&self, prefix: &Bytes, lease: i64, value: Bytes) -> Result<Place, Status> {
         let lease = if lease == 0 { self.grant().await? } else { lease };
         let key: Bytes = [prefix, format!("{lease:x}").as_bytes()].concat().into();
         let put = PutRequest { key: key.clone(), value, lease, ..PutRequest::default() };
@@ -153,9 +139,10 @@ impl Caller {
         Ok(self.service.lease_grant(self.request(request)).await?.into_inner().id)
     }
 
-    /// Waits until nobody stands before a place. It is given up if the caller goes meanwhile.
+    /// Waits until nobody stands before a place. It is given up if the caller goes while somebody does. Not sooner, as in etcd:
+    /// he may ask again with his lease, and be told that he holds the very key that is being deleted.
     pub(super) async fn wait_for_turn(&self, prefix: &Bytes, place: &Place) -> Result<(), Status> {
-        let mut left_alone = GivenUp { caller: self.clone(), place: Some(place.clone()) };
+        let mut left_alone = GivenUp { caller: self, place: None };
         loop {
             let request = RangeRequest {
                 key: prefix.clone(),
@@ -172,6 +159,7 @@ impl Caller {
                 left_alone.place = None;
                 return Ok(());
             };
+            left_alone.place = Some(place);
             self.wait_until_gone(&before).await?;
         }
     }
@@ -203,15 +191,15 @@ fn stopped() -> Status {
 }
 
 /// Takes a place back that nobody waits at any more.
-struct GivenUp {
-    caller: Caller,
-    place: Option<Place>,
+struct GivenUp<'a> {
+    caller: &'a Caller,
+    place: Option<&'a Place>,
 }
 
-impl Drop for GivenUp {
+impl Drop for GivenUp<'_> {
     fn drop(&mut self) {
-        let Some(Place { key, created, .. }) = self.place.take() else { return };
-        let caller = self.caller.clone();
+        let Some(place) = self.place else { return };
+        let (caller, key, created) = (self.caller.clone(), place.key.clone(), place.created);
         tokio::spawn(async move {
             let delete = DeleteRangeRequest { key: key.clone(), ..DeleteRangeRequest::default() };
             let (compare, success) = (vec![created_at(&key, created)], vec![op(Op::RequestDeleteRange(delete))]);

@@ -23,6 +23,11 @@ async fn a_lock_is_held_by_one_and_goes_to_the_next() {
     places(&cluster, 2).await;
     let giving_up = tokio::spawn(async move { third.lock("l", None).await });
     places(&cluster, 3).await;
+    // He waits once his member has applied his key and read who is before him: sooner than it does this, twice over.
+    for _ in 0..2 {
+        cluster.client(2).await.put("later", "", None).await.expect("a put");
+        cluster.client(2).await.get("later", None).await.expect("a read");
+    }
     giving_up.abort();
     places(&cluster, 2).await;
     assert!(!waiting.is_finished());
@@ -32,22 +37,20 @@ async fn a_lock_is_held_by_one_and_goes_to_the_next() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn who_gives_up_while_his_place_is_being_made_leaves_none_behind() {
+async fn who_gives_up_on_a_free_lock_and_asks_again_keeps_what_he_is_given() {
     let cluster = Cluster::started(1).await;
     let mut client = cluster.client(0).await;
-    let lease = async |client: &mut etcd_client::Client| {
-        Some(LockOptions::new().with_lease(client.lease_grant(600, None).await.expect("a lease").id()))
-    };
-    let options = lease(&mut client).await;
-    let held = client.lock("l", options).await.expect("the lock");
     // Each goes a little later than the last: some before their place is in the log, some after it is applied, some between.
-    for patience in (0..200).map(|number| Duration::from_micros(10 * number)) {
-        let (options, mut impatient) = (lease(&mut client).await, client.clone());
-        let waiting = tokio::spawn(async move { impatient.lock("l", options).await });
-        std::thread::sleep(patience);
-        waiting.abort();
+    for number in 0..200 {
+        let lease = client.lease_grant(600, None).await.expect("a lease").id();
+        let (options, mut impatient) = (move || Some(LockOptions::new().with_lease(lease)), client.clone());
+        let first = tokio::spawn(async move { impatient.lock(number.to_string(), options()).await });
+        std::thread::sleep(Duration::from_micros(10 * number));
+        first.abort();
+        let held = client.lock(number.to_string(), options()).await.expect("the lock");
+        client.put("later", "", None).await.expect("a put");
+        assert_eq!(client.get(held.key(), None).await.expect("a read").count(), 1, "lock {number} was taken from him");
     }
-    assert_eq!(places(&cluster, 1).await, [held.key()]);
 }
 
 /// The keys of the lock's queue, once there are so many.
