@@ -135,7 +135,9 @@ pub fn claims(
         }
     }
     let mut ends = making.unix + wanted.seconds;
-    if wanted.seconds == MOUNTED_SECONDS && wanted.audiences == making.own_audiences {
+    // Without a pod whose end ends it, nothing but its time would.
+    let is_mounted = wanted.seconds == MOUNTED_SECONDS && own.get("pod").is_some();
+    if is_mounted && wanted.audiences == making.own_audiences {
         own["warnafter"] = ends.into();
         ends = making.unix + EXTENDED;
     }
@@ -256,11 +258,14 @@ mod tests {
     /// Clients that read a mounted token once go on for a year, and are told to read it again.
     #[test]
     fn a_mounted_token_outlives_its_hour() {
-        let claims = made(json!({"spec": {"expirationSeconds": MOUNTED_SECONDS}}), None).expect("valid");
+        let mut request = json!({"spec": {"expirationSeconds": MOUNTED_SECONDS}});
+        assert_eq!(made(request.clone(), None).expect("valid")["exp"], NOW + MOUNTED_SECONDS, "it is no pod's");
+        request["spec"]["boundObjectRef"] = json!({"kind": "Pod", "apiVersion": "v1", "name": "p"});
+        let claims = made(request.clone(), Some(&pod())).expect("valid");
         assert_eq!(claims["exp"], NOW + EXTENDED);
         assert_eq!(claims["kubernetes.io"]["warnafter"], NOW + MOUNTED_SECONDS);
-        let elsewhere = json!({"spec": {"expirationSeconds": MOUNTED_SECONDS, "audiences": ["vault"]}});
-        assert_eq!(made(elsewhere, None).expect("valid")["exp"], NOW + MOUNTED_SECONDS);
+        request["spec"]["audiences"] = json!(["vault"]);
+        assert_eq!(made(request, Some(&pod())).expect("valid")["exp"], NOW + MOUNTED_SECONDS);
     }
 
     #[test]
