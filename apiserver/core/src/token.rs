@@ -86,6 +86,13 @@ impl Wanted {
         let audiences = strings(meta::items(request, "/spec/audiences"));
         Ok(Self { audiences: if audiences.is_empty() { own_audiences.to_vec() } else { audiences }, seconds, bound })
     }
+
+    /// Makes it hold for so many seconds at most; returns a warning if more were asked for.
+    pub fn shorten(&mut self, most: i64) -> Option<String> {
+        let asked = self.seconds;
+        self.seconds = asked.min(most);
+        (asked > most).then(|| format!("requested expiration of {asked} seconds shortened to {most} seconds"))
+    }
 }
 
 /// Who makes tokens, when, and how this one is called.
@@ -95,6 +102,8 @@ pub struct Making<'a> {
     pub issuer: &'a str,
     /// Who takes tokens of the API itself.
     pub own_audiences: &'a [String],
+    /// Whether a mounted token outlives its hour.
+    pub extends: bool,
     /// Now, in seconds since the epoch.
     pub unix: i64,
     /// A fresh id.
@@ -137,7 +146,7 @@ pub fn claims(
     let mut ends = making.unix + wanted.seconds;
     // Without a pod whose end ends it, nothing but its time would.
     let is_mounted = wanted.seconds == MOUNTED_SECONDS && own.get("pod").is_some();
-    if is_mounted && wanted.audiences == making.own_audiences {
+    if making.extends && is_mounted && wanted.audiences.iter().all(|one| making.own_audiences.contains(one)) {
         own["warnafter"] = ends.into();
         ends = making.unix + EXTENDED;
     }
@@ -220,7 +229,7 @@ mod tests {
 
     fn made(request: Value, object: Option<&Value>) -> Result<Value, Status> {
         let audiences = ["https://api".to_owned()];
-        let making = Making { issuer: "https://api", own_audiences: &audiences, unix: NOW, id: "j" };
+        let making = Making { issuer: "https://api", own_audiences: &audiences, extends: true, unix: NOW, id: "j" };
         claims(&account(), &Wanted::of(&request, &audiences)?, object, None, making)
     }
 

@@ -154,8 +154,31 @@ pub struct AccountTokens {
     pub signing_key: PathBuf,
     /// Further keys whose tokens are good: earlier ones, and those of other servers. Public or private, PEM.
     pub other_keys: Vec<PathBuf>,
-    /// URL that names who made them.
-    pub issuer: String,
+    /// URLs that name who made them. New ones name the first; the others are those of earlier times.
+    pub issuers: Vec<String>,
+    /// Whom those must be meant for that the API itself takes; empty: the issuers.
+    pub audiences: Vec<String>,
+    /// Where others are told to fetch the keys; `None`: at this server's own address.
+    pub keys_url: Option<String>,
+    /// How long one may hold, whatever is asked for; an hour at least.
+    pub lifetime_max: Option<Duration>,
+    /// Whether one that is mounted in a pod holds for a year, for programs that read it but once.
+    pub extends_mounted: bool,
+}
+
+impl AccountTokens {
+    fn validate(&self) -> Result<(), ConfigError> {
+        if self.issuers.is_empty() || self.issuers.iter().chain(&self.audiences).any(String::is_empty) {
+            return refuse("issuers and audiences of service accounts", "must not be empty");
+        }
+        if self.keys_url.as_ref().is_some_and(|url| !url.starts_with("https://")) {
+            return refuse("URL of service accounts' keys", "must begin with https://");
+        }
+        if self.lifetime_max.is_some_and(|most| most < Duration::from_secs(3600)) {
+            return refuse("longest time of a service account's token", "must be an hour at least");
+        }
+        Ok(())
+    }
 }
 
 /// How the apiserver shows itself to node agents.
@@ -258,9 +281,7 @@ impl Config {
         if first == 0 || first > last {
             return refuse("node ports", format!("{first}-{last} is not a range"));
         }
-        if self.authentication.account_tokens.as_ref().is_some_and(|tokens| tokens.issuer.is_empty()) {
-            return refuse("service account issuer", "must not be empty");
-        }
+        self.authentication.account_tokens.as_ref().map_or(Ok(()), AccountTokens::validate)?;
         if self.requests_max < 1 {
             return refuse("requests at once", "at least one is needed");
         }

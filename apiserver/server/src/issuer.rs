@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use api::status::Status;
 use apiserver_core::legacy_token;
-use apiserver_core::token;
+use apiserver_core::token::{self, Making};
 use apiserver_core::user::User;
 use jsonwebtoken::jwk::{Jwk, ThumbprintHash};
 use jsonwebtoken::{Algorithm, DecodingKey, EncodingKey, Header, Validation};
@@ -36,8 +36,8 @@ struct Known {
 
 /// Makes and checks tokens.
 pub(crate) struct Issuer {
-    pub(crate) url: String,
-    /// Who takes the API's own tokens: the issuer itself.
+    settings: AccountTokens,
+    /// Who takes the API's own tokens.
     pub(crate) audiences: Vec<String>,
     key: EncodingKey,
     /// The first is the signing key's.
@@ -90,7 +90,22 @@ impl Issuer {
         for path in &settings.other_keys {
             keys.push(other_key(path)?);
         }
-        Ok(Self { url: settings.issuer.clone(), audiences: vec![settings.issuer.clone()], key, keys })
+        let audiences = if settings.audiences.is_empty() { &settings.issuers } else { &settings.audiences };
+        Ok(Self { settings: settings.clone(), audiences: audiences.clone(), key, keys })
+    }
+
+    fn url(&self) -> &str {
+        self.settings.issuers.first().map_or("", String::as_str)
+    }
+
+    /// How long a token may hold.
+    pub(crate) fn seconds_max(&self) -> i64 {
+        self.settings.lifetime_max.and_then(|most| most.as_secs().try_into().ok()).unwrap_or(i64::MAX)
+    }
+
+    /// For a token of this id that is made at this second.
+    pub(crate) fn making<'a>(&'a self, unix: i64, id: &'a str) -> Making<'a> {
+        Making { issuer: self.url(), own_audiences: &self.audiences, extends: self.settings.extends_mounted, unix, id }
     }
 
     /// Signs what a token says.
@@ -105,7 +120,7 @@ impl Issuer {
     fn claims(&self, token: &str, audiences: &[String]) -> Option<Value> {
         self.signed(token, |validation| {
             validation.validate_nbf = true;
-            validation.set_issuer(&[&self.url]);
+            validation.set_issuer(&self.settings.issuers);
             validation.set_audience(audiences);
         })
     }
@@ -161,7 +176,8 @@ impl Issuer {
         let mut algorithms: Vec<String> = self.keys.iter().map(|known| format!("{:?}", known.algorithm)).collect();
         algorithms.sort();
         algorithms.dedup();
-        json!({"issuer": self.url, "jwks_uri": format!("https://{server}/openid/v1/jwks"),
+        let keys = self.settings.keys_url.clone().unwrap_or_else(|| format!("https://{server}/openid/v1/jwks"));
+        json!({"issuer": self.url(), "jwks_uri": keys,
             "response_types_supported": ["id_token"], "subject_types_supported": ["public"],
             "id_token_signing_alg_values_supported": algorithms})
     }
@@ -179,7 +195,15 @@ mod tests {
             std::fs::write(dir.join(format!("{name}.pub")), pair.public_key_pem()).expect("written");
         }
         let other_keys = others.iter().map(|other| dir.join(other)).collect();
-        let settings = AccountTokens { signing_key: path, other_keys, issuer: "https://api".to_owned() };
+        let settings = AccountTokens {
+            signing_key: path,
+            other_keys,
+            issuers: vec!["https://api".to_owned()],
+            audiences: Vec::new(),
+            keys_url: None,
+            lifetime_max: None,
+            extends_mounted: true,
+        };
         Issuer::new(&settings).expect("an issuer")
     }
 

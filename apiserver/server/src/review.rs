@@ -8,7 +8,7 @@ use api::resources::Resource;
 use api::status::{Cause, Status};
 use apiserver_core::admission::Plugin;
 use apiserver_core::authorization::node;
-use apiserver_core::token::{self, Making, Wanted};
+use apiserver_core::token::{self, Wanted};
 use apiserver_core::user::User;
 use apiserver_core::{lifecycle, meta};
 use http::{Response, StatusCode};
@@ -143,7 +143,8 @@ pub(crate) async fn make_token(app: &Arc<App>, call: &Call, target: &Target) -> 
             vec![Cause::worded("metadata.name", why)],
         ));
     }
-    let wanted = Wanted::of(&request, &issuer.audiences)?;
+    let mut wanted = Wanted::of(&request, &issuer.audiences)?;
+    call.warn(wanted.shorten(issuer.seconds_max()));
     // A pod's start waits for this: what can be read together is.
     let account = find(app, "serviceaccounts", &target.namespace, target.name());
     let (account, bound) = tokio::join!(account, find_bound(app, &target.namespace, &wanted));
@@ -160,8 +161,7 @@ pub(crate) async fn make_token(app: &Arc<App>, call: &Call, target: &Target) -> 
     }
     let now = unix_now();
     let id = fresh_uid();
-    let making = Making { issuer: &issuer.url, own_audiences: &issuer.audiences, unix: now, id: &id };
-    let claims = token::claims(&account, &wanted, object.as_ref(), runs_on.as_ref(), making)?;
+    let claims = token::claims(&account, &wanted, object.as_ref(), runs_on.as_ref(), issuer.making(now, &id))?;
     request["metadata"] =
         json!({"name": target.name(), "namespace": target.namespace, "creationTimestamp": moment().now});
     meta::set(&mut request, "uid", meta::uid(&account));

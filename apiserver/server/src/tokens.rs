@@ -78,15 +78,17 @@ impl Tokens {
         token: &str,
         audiences: &[String],
     ) -> Result<Option<(User, Vec<String>)>, StorageError> {
-        let is_for_api = audiences.is_empty() || audiences.iter().any(|one| self.own_audiences().contains(one));
         let wanted = if audiences.is_empty() { self.own_audiences() } else { audiences };
         if let Some(issuer) = &self.issuer
             && let Some(found) = issuer.check(&app.storage, token, wanted).await?
         {
             return Ok(Some(found));
         }
-        if is_for_api && let Some(user) = self.own(app, token).await? {
-            return Ok(Some((user, self.own_audiences().to_vec())));
+        let meant: Vec<String> = self.own_audiences().iter().filter(|one| wanted.contains(one)).cloned().collect();
+        if (audiences.is_empty() || !meant.is_empty())
+            && let Some(user) = self.own(app, token).await?
+        {
+            return Ok(Some((user, meant)));
         }
         let Some(remote) = &self.remote else { return Ok(None) };
         Ok(remote.user(token, wanted, self.own_audiences()).await)

@@ -1,9 +1,10 @@
 //! How users prove who they are: kube-apiserver's flags for it.
 
 use std::path::PathBuf;
+use std::time::Duration;
 
 use apiserver_server::{AccountTokens, Authentication, Claims, FrontProxy, OidcProvider, Webhook};
-use clap::Args;
+use clap::{ArgAction, Args};
 
 /// The flags.
 #[derive(Debug, Clone, Args)]
@@ -17,9 +18,21 @@ pub(crate) struct AuthenticationArgs {
     /// Further keys whose tokens are good, such as the last one after a change; may be given several times
     #[arg(long, value_name = "FILE", requires = "service_account_signing_key_file")]
     service_account_key_file: Vec<PathBuf>,
-    /// Who made the tokens of service accounts, as a URL
+    /// Who made the tokens of service accounts, as a URL. If it is given several times, new tokens name the first and all are good
     #[arg(long, value_name = "URL", default_value = "https://kubernetes.default.svc.cluster.local")]
-    service_account_issuer: String,
+    service_account_issuer: Vec<String>,
+    /// Whom a token must be meant for if the API itself is to take it, separated by commas; without them the issuers
+    #[arg(long, value_name = "NAMES", value_delimiter = ',', requires = "service_account_signing_key_file")]
+    api_audiences: Vec<String>,
+    /// Where others are told to fetch the keys of service accounts; without it at this server's own address
+    #[arg(long, value_name = "URL")]
+    service_account_jwks_uri: Option<String>,
+    /// How long a token of a service account may hold, whatever is asked for; an hour at least
+    #[arg(long, value_name = "TIME", value_parser = crate::store_args::duration)]
+    service_account_max_token_expiration: Option<Duration>,
+    /// Whether a token that is mounted in a pod holds for a year, for programs that read it but once
+    #[arg(long, value_name = "BOOL", default_value_t = true, action = ArgAction::Set)]
+    service_account_extend_token_expiration: bool,
     /// Let nodes that begin use the bootstrap tokens in Secrets of kube-system
     #[arg(long)]
     enable_bootstrap_token_auth: bool,
@@ -110,7 +123,11 @@ impl AuthenticationArgs {
             account_tokens: self.service_account_signing_key_file.clone().map(|signing_key| AccountTokens {
                 signing_key,
                 other_keys: self.service_account_key_file.clone(),
-                issuer: self.service_account_issuer.clone(),
+                issuers: self.service_account_issuer.clone(),
+                audiences: self.api_audiences.clone(),
+                keys_url: self.service_account_jwks_uri.clone(),
+                lifetime_max: self.service_account_max_token_expiration,
+                extends_mounted: self.service_account_extend_token_expiration,
             }),
             bootstrap_tokens: self.enable_bootstrap_token_auth,
             oidc: self.oidc(),

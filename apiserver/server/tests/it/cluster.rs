@@ -148,7 +148,11 @@ impl Cluster {
                 account_tokens: Some(AccountTokens {
                     signing_key: path("accounts.key"),
                     other_keys: Vec::new(),
-                    issuer: "https://kubernetes.default.svc.cluster.local".to_owned(),
+                    issuers: vec!["https://kubernetes.default.svc.cluster.local".to_owned()],
+                    audiences: Vec::new(),
+                    keys_url: None,
+                    lifetime_max: None,
+                    extends_mounted: true,
                 }),
                 ..Authentication::default()
             },
