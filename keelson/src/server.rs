@@ -69,6 +69,9 @@ pub(crate) struct ServerArgs {
     /// Admission plugins to switch off, separated by commas
     #[arg(long, value_delimiter = ',')]
     disable_admission_plugins: Vec<Plugin>,
+    /// What Pod Security demands of namespaces without labels, and who is exempt: an `AdmissionConfiguration`
+    #[arg(long, value_name = "FILE")]
+    admission_control_config_file: Option<PathBuf>,
     /// Requests that are answered at once, together with --max-mutating-requests-inflight; flow schemas say who comes first
     #[arg(long, default_value_t = 400)]
     max_requests_inflight: u32,
@@ -212,6 +215,7 @@ fn config(args: &ServerArgs, store: StoreConfig) -> Result<Config> {
             .copied()
             .chain((!args.authentication.has_account_tokens()).then_some(Plugin::ServiceAccount))
             .collect(),
+        admission: args.admission_control_config_file.clone(),
         kubelet,
         proxy_client: args.proxy_client_cert_file.clone().zip(args.proxy_client_key_file.clone()),
         store,

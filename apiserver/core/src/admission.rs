@@ -6,6 +6,7 @@
 
 pub mod act;
 pub mod authorizer;
+pub mod configuration;
 pub mod default_class;
 mod expression;
 pub mod limit_ranger;

@@ -42,6 +42,7 @@ pub mod scale;
 pub mod sparse;
 pub mod storage_form;
 pub mod stored;
+mod strict;
 pub mod table;
 pub mod token;
 mod url;

@@ -3,14 +3,16 @@
 //! Each plugin decides in `apiserver_core::admission`; here it is given what it looks at, in upstream's order.
 
 use std::collections::{BTreeMap, HashMap};
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
 use api::resources::{self, Resource};
 use api::status::Status;
+use apiserver_core::admission::pod_security::PodSecurity;
 use apiserver_core::admission::{
-    Plugin, check_admin_access, check_growth, check_template, default_class, limit_ranger, node_restriction,
-    pod_security, priority, protect, resize, runtime_class, service_account, taint, tolerate, topology,
+    Plugin, check_admin_access, check_growth, check_template, configuration, default_class, limit_ranger,
+    node_restriction, priority, protect, resize, runtime_class, service_account, taint, tolerate, topology,
 };
 use apiserver_core::authorization::node;
 use apiserver_core::lifecycle;
@@ -20,6 +22,7 @@ use apiserver_core::{kinds, meta, storage_form, stored};
 use serde_json::Value;
 
 use crate::app::App;
+use crate::config::{ConfigError, read_yaml};
 use crate::follow::{Follower, Seen};
 use crate::http::Call;
 use crate::judges::Judges;
@@ -96,6 +99,13 @@ impl Known {
             kinds.iter().chain(&JUDGES).filter_map(|(group, name)| resources::find(group, "v1", name)).collect();
         follower.follow(kinds, Self::take).await
     }
+}
+
+/// What an `AdmissionConfiguration` tells PodSecurity. Paths in it begin at its own folder.
+pub(crate) fn read_settings(file: &Path) -> Result<PodSecurity, ConfigError> {
+    let further = |path: &str| read_yaml("path", &file.with_file_name(path)).map_err(|error| error.to_string());
+    configuration::pod_security(&read_yaml("admission", file)?, further)
+        .map_err(|why| ConfigError::of("admission", format!("{}: {why}", file.display())))
 }
 
 /// Checks that the namespace exists and isn't being emptied. It must be as returned when the object is written.
@@ -195,7 +205,7 @@ impl<'a> Admission<'a> {
         }
         if (target.resource.group, target.resource.name) == ("", "namespaces")
             && app.admits(Plugin::PodSecurity)
-            && pod_security::check_labels(old, new)?
+            && app.pod_security.check_labels(old, new, &mut call.remarks.lock())?
         {
             call.warn(Box::pin(survey(app, new)).await?);
         }
@@ -271,7 +281,13 @@ impl<'a> Admission<'a> {
             _ => {}
         }
         if app.admits(Plugin::PodSecurity) {
-            pod_security::admit(resource, old, new, namespace, &mut self.call.remarks.lock())?;
+            app.pod_security.admit(
+                &self.call.user.name,
+                resource,
+                (old, new),
+                namespace,
+                &mut self.call.remarks.lock(),
+            )?;
         }
         Ok(())
     }
@@ -304,7 +320,7 @@ async fn check_resize(app: &App, old: &Value, new: &Value) -> Result<(), Status>
 async fn survey(app: &App, namespace: &Value) -> Result<Vec<String>, Status> {
     let (pods, options) = (crate::binding::pods()?, ListOptions::parse(&Query::parse("limit=3000"), false)?);
     let listed = read::collect(app, &Target::of(pods, meta::name(namespace), ""), &options).await?;
-    Ok(pod_security::survey(namespace, listed.iter().filter_map(|pod| read::decode(pods, pod).ok())))
+    Ok(app.pod_security.survey(namespace, listed.iter().filter_map(|pod| read::decode(pods, pod).ok())))
 }
 
 /// What the plugins give a new object. A second time they add only what is missing.

@@ -35,6 +35,8 @@ pub struct Config {
     pub authorization_webhook: Option<Webhook>,
     /// Admission plugins that are off.
     pub plugins_off: BTreeSet<Plugin>,
+    /// An `AdmissionConfiguration`, which says what Pod Security demands of namespaces without labels, and who is exempt.
+    pub admission: Option<PathBuf>,
     /// Client certificate and key shown to node agents, and the CA their certificates are checked with; PEM.
     pub kubelet: Option<KubeletClient>,
     /// Client certificate and key shown to other servers behind this one, PEM.

@@ -160,6 +160,7 @@ impl Cluster {
             authorization: Authorization::NodeAndRoles,
             // No controller makes the accounts that pods would need, nor looks after nodes.
             plugins_off: [Plugin::ServiceAccount, Plugin::TaintNodesByCondition].into(),
+            admission: None,
             kubelet: None,
             proxy_client: None,
             store: StoreConfig::Remote { endpoints: vec![endpoint], tls: None },
