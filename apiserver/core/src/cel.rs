@@ -1,4 +1,4 @@
-//! CEL, the language of policies and of custom resources' rules.
+//! CEL, the language of policies, of custom resources' rules and of claims' mappings.
 //!
 //! The parser and the functions are those of the crates `cel` and `kube-cel`. Their interpreter counts no cost, copies an
 //! object with each step into it and lacks some of Kubernetes' macros, so expressions are walked here: by [`check`] when
@@ -99,10 +99,27 @@ fn ident(expression: &Expression) -> Option<&str> {
 
 /// Whether an expression speaks of a variable.
 pub(crate) fn mentions(text: &str, variable: &str) -> bool {
-    fn within(expression: &Expression, variable: &str) -> bool {
-        ident(expression) == Some(variable) || parts(expression).into_iter().any(|part| within(part, variable))
+    text.contains(variable) && has_part(text, &|part| ident(part) == Some(variable))
+}
+
+/// Whether an expression has `variable.field` or `variable.?field`.
+pub(crate) fn selects(text: &str, variable: &str, field: &str) -> bool {
+    let is_field = |name: &Expression| functions::literal(name).is_ok_and(|name| name.as_str() == Some(field));
+    let is_meant = |part: &Expression| match &part.expr {
+        Expr::Select(select) => ident(&select.operand) == Some(variable) && select.field == field,
+        Expr::Call(call) if call.func_name == "_?._" => {
+            matches!(&call.args[..], [of, name] if ident(of) == Some(variable) && is_field(name))
+        }
+        _ => false,
+    };
+    text.contains(field) && has_part(text, &is_meant)
+}
+
+fn has_part(text: &str, is_meant: &dyn Fn(&Expression) -> bool) -> bool {
+    fn within(expression: &Expression, is_meant: &dyn Fn(&Expression) -> bool) -> bool {
+        is_meant(expression) || parts(expression).into_iter().any(|part| within(part, is_meant))
     }
-    text.contains(variable) && parse(text).is_ok_and(|parsed| within(&parsed, variable))
+    parse(text).is_ok_and(|parsed| within(&parsed, is_meant))
 }
 
 /// A macro that the parser takes for a call, such as `over.all(key, value, body)`.

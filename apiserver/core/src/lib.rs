@@ -11,6 +11,7 @@
 pub mod admission;
 pub mod aggregation;
 pub mod audit;
+pub mod authentication;
 pub mod authorization;
 pub mod bootstrap_token;
 pub mod cache;
@@ -28,7 +29,6 @@ pub mod lifecycle;
 pub mod links;
 pub mod meta;
 pub mod negotiate;
-pub mod oidc;
 pub mod openapi;
 pub mod options;
 pub mod ownership;

@@ -11,6 +11,8 @@ pub(crate) const ANONYMOUS: &str = "system:anonymous";
 pub(crate) const UNAUTHENTICATED: &str = "system:unauthenticated";
 /// The group that may do everything.
 pub const MASTERS: &str = "system:masters";
+/// What a user's `extra` calls that by which he has proven himself.
+pub const CREDENTIAL_ID: &str = "authentication.kubernetes.io/credential-id";
 const SERVICE_ACCOUNT: &str = "system:serviceaccount:";
 
 /// An authenticated user.
@@ -37,6 +39,11 @@ impl User {
             groups.push(AUTHENTICATED.to_owned());
         }
         Self { name: name.to_owned(), groups, ..Self::default() }
+    }
+
+    /// Who has proven nothing.
+    pub fn anonymous() -> Self {
+        Self::authenticated(ANONYMOUS, [UNAUTHENTICATED.to_owned()])
     }
 
     /// A ServiceAccount. Source: apiserver `pkg/authentication/serviceaccount/util.go`.

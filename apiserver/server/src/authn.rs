@@ -1,19 +1,62 @@
 //! Who is asking: client certificates, proxies that vouch for others, and static bearer tokens; all tokens are the [`crate::tokens`]'s.
 //!
-//! A request without either is refused, but for the health and version paths.
+//! A request without any is refused, unless the settings take strangers at its path. Health and the version are answered before this.
 //! Source: Kubernetes "Authenticating": a certificate's CN is the user, its
 //! O fields are the groups; token file format of `--token-auth-file`.
 
 use std::collections::HashMap;
+use std::sync::Arc;
 
-use apiserver_core::user::User;
+use api::status::Status;
+use apiserver_core::authorization::Attributes;
+use apiserver_core::request::ResourcePath;
+use apiserver_core::user::{CREDENTIAL_ID, User};
+use http::header;
+use http::request::Parts;
 use sha2::{Digest as _, Sha256};
 use x509_parser::prelude::{FromDer, X509Certificate};
 
-/// What a user's `extra` calls that by which he has proven himself.
-pub(crate) const CREDENTIAL_ID: &str = "authentication.kubernetes.io/credential-id";
+use crate::app::App;
+use crate::certificates::Unproven;
+use crate::connections::Place;
+use crate::front_proxy::{self, Vouches};
+use crate::read::storage_status;
+
 /// The part of a certificate's subject that is its user's uid, 1.3.6.1.4.1.57683.2. Source: `AllowParsingUserUIDFromCertAuth`.
 const UID: &[u8] = &[0x2b, 6, 1, 4, 1, 0x83, 0xc2, 0x53, 2];
+
+/// Who sends a request: whom a proxy vouches for, whose certificate the connection has, or whose token it has.
+pub(crate) async fn authenticate(
+    app: &Arc<App>,
+    certified: Option<User>,
+    parts: &Parts,
+    wanted: &Attributes<'_>,
+    place: Option<&ResourcePath>,
+) -> Result<User, Status> {
+    let proxy = parts.extensions.get::<Vouches>().and(app.config.authentication.front_proxy.as_ref());
+    let vouched = proxy.and_then(|proxy| front_proxy::user(proxy, &parts.headers));
+    let token = || bearer(parts.headers.get(header::AUTHORIZATION)?.to_str().ok()?);
+    let user = match (vouched.or(certified), token()) {
+        (None, Some(token)) => Box::pin(app.tokens.user(app, token)).await.map_err(storage_status)?,
+        (known, _) => known,
+    };
+    if let Some(connection) = parts.extensions.get::<Arc<Place>>() {
+        connection.note(user.as_ref().map(|user| user.name.as_str()));
+    }
+    if let Some(user) = user {
+        return Ok(user);
+    }
+    // Credentials that fail get their 401, upon which clients fetch new ones.
+    let has_tried = token().is_some() || parts.extensions.get::<Unproven>().is_some();
+    if !has_tried && app.tokens.believed.takes_strangers(parts.uri.path()) == Some(true) {
+        return Ok(User::anonymous());
+    }
+    let (refusal, nobody) = (Status::unauthorized("Unauthorized"), User::default());
+    if let Some(note) = app.audit.as_ref().and_then(|audit| audit.begin(&nobody, None, wanted, parts, place)) {
+        Box::pin(note.refuse(&refusal)).await;
+    }
+    Err(refusal)
+}
 
 /// Tokens that a file gives to users.
 pub(crate) struct StaticTokens {
@@ -49,7 +92,7 @@ impl StaticTokens {
 }
 
 /// The token in an `Authorization` header.
-pub(crate) fn bearer(header: &str) -> Option<&str> {
+fn bearer(header: &str) -> Option<&str> {
     let (scheme, token) = header.split_once(' ')?;
     scheme.eq_ignore_ascii_case("bearer").then(|| token.trim())
 }

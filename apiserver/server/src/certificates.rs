@@ -23,7 +23,7 @@ use crate::config::Config;
 use crate::{authn, front_proxy};
 
 /// Between looks at the files.
-const LOOK_EVERY: Duration = Duration::from_secs(2);
+pub(crate) const LOOK_EVERY: Duration = Duration::from_secs(2);
 
 /// What the files said when they were last of use.
 pub(crate) struct Certificates {
@@ -58,6 +58,10 @@ pub(crate) struct Proven {
     /// Whether he may say who is asking.
     pub(crate) vouches: bool,
 }
+
+/// Marks requests whose sender has shown a certificate that proves nobody.
+#[derive(Clone, Copy)]
+pub(crate) struct Unproven;
 
 struct Verdict {
     proven: Proven,
@@ -133,6 +137,10 @@ pub(crate) async fn look_after(app: Arc<App>, mut known: Contents) {
 impl Shown {
     pub(crate) fn new(chain: Option<&[CertificateDer<'static>]>) -> Self {
         Self { chain: chain.unwrap_or_default().to_vec(), last: Mutex::default() }
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.chain.is_empty()
     }
 
     /// Whom it proves at this moment.

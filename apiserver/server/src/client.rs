@@ -19,13 +19,13 @@ use crate::app::{App, Gate};
 use crate::audit::Audit;
 use crate::authn::StaticTokens;
 use crate::certificates::{self, Certificates, Contents};
-use crate::config::{Authentication, Authorization, Config, ConfigError};
+use crate::config::{Authentication, Authorization, Config, ConfigError, Providers};
 use crate::definitions::{self, Definitions};
 use crate::follow::Follower;
 use crate::http::{self, BoxError};
 use crate::hub::Hub;
 use crate::issuer::Issuer;
-use crate::oidc::Provider;
+use crate::providers::{self, Believed};
 use crate::remote::Remote;
 use crate::seats::Seats;
 use crate::storage::{Storage, StorageError};
@@ -126,6 +126,9 @@ async fn start_server(config: Config, leaving: CancellationToken) -> Result<Apis
     tokio::spawn(definitions::look_after(app.clone()));
     tokio::spawn(aggregation::look_after(app.clone()));
     tokio::spawn(certificates::look_after(app.clone(), files));
+    if let Some(Providers::File(file)) = &app.config.authentication.providers {
+        tokio::spawn(providers::look_after(app.clone(), file.clone()));
+    }
     let serving = tokio::spawn(connections::serve(app.clone(), listener));
     let kept = app.clone();
     tokio::spawn(async move {
@@ -147,12 +150,11 @@ async fn tokens(settings: &Authentication) -> Result<Tokens, StartError> {
     let fixed = StaticTokens::new(&text).map_err(|e| StartError::Tokens(e.to_string()))?;
     let issuer = settings.account_tokens.as_ref().map(Issuer::new).transpose();
     let issuer = issuer.map_err(|e| StartError::Keys(Box::new(e)))?;
-    let provider = settings.oidc.as_ref().map(Provider::new).transpose()?;
     let remote = match &settings.webhook {
         None => None,
         Some(webhook) => Some(Remote::new("token webhook", webhook).await?),
     };
-    Ok(Tokens::new(fixed, issuer, settings.bootstrap_tokens, provider, remote))
+    Ok(Tokens::new(fixed, issuer, settings.bootstrap_tokens, Believed::read(settings)?, remote))
 }
 
 /// Waits for a store that is still electing its leader.

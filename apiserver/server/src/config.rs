@@ -9,12 +9,11 @@ pub use api::cidr::Cidr;
 use api::cidr::Family;
 use api::decode::{self, Validation};
 pub use apiserver_core::admission::Plugin;
-pub use apiserver_core::oidc::Claims;
 use bytes::Bytes;
 use serde_json::Value;
 use tower::util::BoxCloneSyncService;
 
-/// Settings of an apiserver. Read once; nothing is looked up later.
+/// Settings of an apiserver. Read once; only files of certificates and of providers are looked at again.
 #[derive(Debug, Clone)]
 pub struct Config {
     /// Address and port to serve HTTPS on.
@@ -82,19 +81,38 @@ pub struct Authentication {
     pub account_tokens: Option<AccountTokens>,
     /// Whether nodes that begin may use the tokens in Secrets of `kube-system`.
     pub bootstrap_tokens: bool,
-    /// A provider whose users are known here.
-    pub oidc: Option<OidcProvider>,
+    /// Providers whose users are known here.
+    pub providers: Option<Providers>,
     /// Who is asked whose a token is when nobody here knows it.
     pub webhook: Option<Webhook>,
     /// Proxies that say in headers who is asking.
     pub front_proxy: Option<FrontProxy>,
 }
 
+/// Where it is said which providers of identities are believed.
+#[derive(Debug, Clone)]
+pub enum Providers {
+    /// There is one, whose claims are taken as they are.
+    One(Box<OidcProvider>),
+    /// In an `AuthenticationConfiguration`, which may change while the server runs.
+    File(PathBuf),
+}
+
 /// An OpenID Connect provider.
 #[derive(Debug, Clone)]
 pub struct OidcProvider {
-    /// What its tokens make of a user.
-    pub claims: Claims,
+    /// Its URL, which tokens name as their issuer.
+    pub issuer: String,
+    /// The claim that is the user's name.
+    pub username: String,
+    /// Put before it; `None`: `ISSUER#`, unless the claim is `email`. So no provider can name the cluster's own users.
+    pub username_prefix: Option<String>,
+    /// The claim that holds his groups; empty if none does.
+    pub groups: String,
+    /// Put before each.
+    pub groups_prefix: String,
+    /// Claims that must be there with this value.
+    pub required: Vec<(String, String)>,
     /// Whom its tokens must be meant for.
     pub client: String,
     /// CA of its certificate, PEM; `None`: the system's.

@@ -27,7 +27,7 @@ use self::crowd::Crowd;
 pub(crate) use self::crowd::Place;
 use crate::app::App;
 use crate::audit::Peer;
-use crate::certificates::{Proven, Shown};
+use crate::certificates::{Proven, Shown, Unproven};
 use crate::front_proxy::Vouches;
 use crate::held::OPEN_BYTES;
 use crate::http::{Body, BoxError, Upgraded, answer, head_bytes, holding, reply_status};
@@ -83,6 +83,9 @@ async fn connection(app: Arc<App>, place: &Arc<Place>, stream: TcpStream, peer: 
         request.extensions_mut().insert(place.clone());
         if vouches {
             request.extensions_mut().insert(Vouches);
+        }
+        if user.is_none() && !shown.is_empty() {
+            request.extensions_mut().insert(Unproven);
         }
         requests.send_modify(|count| *count += 1);
         // A newcomer doesn't wait behind strangers: he has had his turn for the handshake.

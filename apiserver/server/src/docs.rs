@@ -21,7 +21,7 @@ use crate::router::unknown_path;
 /// The Kubernetes version the API is of.
 pub(crate) const VERSION: (&str, &str, &str) = ("1", "36", "v1.36.0");
 
-/// Paths that are answered without credentials.
+/// Paths that are answered without credentials, unless the settings say otherwise.
 pub(crate) fn is_public(path: &str) -> bool {
     let first = path.trim_start_matches('/').split('/').next().unwrap_or("");
     matches!(first, "livez" | "readyz" | "healthz" | "version")
@@ -96,6 +96,9 @@ pub(crate) fn elsewhere(app: &App, path: &str) -> Option<Arc<Value>> {
 pub(crate) async fn answer(app: &Arc<App>, call: &Call) -> Result<Response<Body>, Status> {
     if !matches!(call.method, Method::GET | Method::HEAD) {
         return Err(Status::method_not_allowed_generic());
+    }
+    if is_public(&call.path) {
+        return Ok(public(app, &call.method, &call.path, &call.raw_query).await);
     }
     let parts: Vec<&str> = call.path.trim_matches('/').split('/').collect();
     let (customs, schemas) = {

@@ -29,10 +29,7 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use crate::app::{App, fresh_uid};
-use crate::connections::Place;
-use crate::front_proxy::{self, Vouches};
 use crate::held::{self, Account};
-use crate::read::storage_status;
 use crate::seats::Seat;
 use crate::watch::Near;
 use crate::{access, authn, large};
@@ -206,7 +203,7 @@ where
     let received = Instant::now();
     let path = percent_encoding::percent_decode_str(parts.uri.path()).decode_utf8();
     let path = path.map_err(|_| Status::bad_request("the path is not UTF-8"))?.into_owned();
-    if crate::docs::is_public(&path) {
+    if crate::docs::is_public(&path) && app.tokens.believed.takes_strangers(&path) != Some(false) {
         return Ok(crate::docs::public(&app, &parts.method, &path, parts.uri.query().unwrap_or("")).await);
     }
     crate::websocket::take_token(&mut parts.headers);
@@ -217,7 +214,7 @@ where
         Some(place) => Attributes::of_request(parts.method.as_str(), place, &query),
         None => Attributes::of_path(&of_path, &path),
     };
-    let user = authenticate(&app, user, &parts, &wanted, place.as_ref()).await?;
+    let user = authn::authenticate(&app, user, &parts, &wanted, place.as_ref()).await?;
     remarks.lock().warnings.extend(user.warning.map(str::to_owned));
     let own = app.audit.is_some().then(|| user.clone());
     // Whoever may not act as another is refused below, so that this is noted as well.
@@ -316,34 +313,6 @@ async fn route(app: Arc<App>, call: Call, seat: Option<Seat>, is_stream: bool) -
         seat.leave(response.headers_mut());
     }
     Ok(response)
-}
-
-/// Who sends a request: whom a proxy vouches for, whose certificate the connection has, or whose token it has.
-async fn authenticate(
-    app: &Arc<App>,
-    certified: Option<User>,
-    parts: &Parts,
-    wanted: &Attributes<'_>,
-    place: Option<&ResourcePath>,
-) -> Result<User, Status> {
-    let proxy = parts.extensions.get::<Vouches>().and(app.config.authentication.front_proxy.as_ref());
-    let vouched = proxy.and_then(|proxy| front_proxy::user(proxy, &parts.headers));
-    let token = || authn::bearer(parts.headers.get(header::AUTHORIZATION)?.to_str().ok()?);
-    let user = match (vouched.or(certified), token()) {
-        (None, Some(token)) => Box::pin(app.tokens.user(app, token)).await.map_err(storage_status)?,
-        (known, _) => known,
-    };
-    if let Some(connection) = parts.extensions.get::<Arc<Place>>() {
-        connection.note(user.as_ref().map(|user| user.name.as_str()));
-    }
-    if let Some(user) = user {
-        return Ok(user);
-    }
-    let (refusal, nobody) = (Status::unauthorized("Unauthorized"), User::default());
-    if let Some(note) = app.audit.as_ref().and_then(|audit| audit.begin(&nobody, None, wanted, parts, place)) {
-        Box::pin(note.refuse(&refusal)).await;
-    }
-    Err(refusal)
 }
 
 /// Lets a request in: its body is here, and there is a seat for it.

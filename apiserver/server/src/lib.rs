@@ -4,7 +4,7 @@
 //! network. Objects live in any etcd v3 store.
 //!
 //! Absences: no handler decides what an object may be; no request is answered
-//! without credentials but for health and version, nor without its user being allowed it.
+//! without credentials but for health and version, or where the settings say so, nor without its user being allowed it.
 
 mod access;
 mod admission;
@@ -48,6 +48,7 @@ mod members;
 mod metrics;
 mod oidc;
 mod outgoing;
+mod providers;
 mod proxy;
 mod quotas;
 mod read;
@@ -72,8 +73,8 @@ mod written;
 
 pub use client::{Apiserver, StartError, start};
 pub use config::{
-    AccountTokens, AuditLog, Authentication, Authorization, Cidr, Claims, Config, ConfigError, FrontProxy,
-    KubeletClient, MemberCalls, MemberTxn, OidcProvider, Plugin, StoreConfig, StoreTls, Webhook,
+    AccountTokens, AuditLog, Authentication, Authorization, Cidr, Config, ConfigError, FrontProxy, KubeletClient,
+    MemberCalls, MemberTxn, OidcProvider, Plugin, Providers, StoreConfig, StoreTls, Webhook,
 };
 pub use scheduler::{Asked, QUESTIONS_PATH};
 pub use transport::tls::TlsError;

@@ -7,7 +7,7 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use apiserver_core::oidc::Claims;
+use apiserver_core::authentication::{Authenticator, Issuer};
 use apiserver_core::user::User;
 use bytes::Bytes;
 use http::{HeaderMap, Method, StatusCode};
@@ -18,10 +18,8 @@ use parking_lot::RwLock;
 use rustls::ClientConfig;
 use serde_json::Value;
 use tokio::sync::Mutex;
-use transport::tls::{self, Trust};
+use transport::tls::{self, TlsError, Trust};
 
-use crate::authn::CREDENTIAL_ID;
-use crate::config::{ConfigError, OidcProvider};
 use crate::outgoing::{self, Destination};
 
 /// Keys are fetched again after this at the earliest, whatever keys tokens name.
@@ -33,8 +31,7 @@ const EARLY_SECONDS_MAX: u64 = 60;
 
 /// A provider, and how its tokens are read.
 pub(crate) struct Provider {
-    claims: Claims,
-    client: String,
+    pub(crate) authenticator: Authenticator,
     algorithms: Vec<Algorithm>,
     tls: Arc<ClientConfig>,
     keys: RwLock<Arc<[Jwk]>>,
@@ -54,39 +51,19 @@ fn is_of_claims(fault: &ErrorKind) -> bool {
     )
 }
 
-/// By this the audit log tells a user's tokens apart.
-fn with_credential(mut user: User, claims: &Value) -> User {
-    let id = claims["jti"].as_str().filter(|id| !id.is_empty());
-    user.extra.extend(id.map(|id| (CREDENTIAL_ID.to_owned(), vec![format!("JTI={id}")])));
-    user
-}
-
 impl Provider {
-    pub(crate) fn new(settings: &OidcProvider) -> Result<Self, ConfigError> {
-        let refuse = |why: String| ConfigError::of("OIDC", why);
-        if !settings.claims.issuer.starts_with("https://") {
-            return Err(refuse(format!("the issuer {:?} is no https URL", settings.claims.issuer)));
-        }
-        let named = |name: &String| {
-            let algorithm = name.parse::<Algorithm>().ok().filter(|_| !name.starts_with("HS"));
-            algorithm.ok_or_else(|| refuse(format!("{name:?} is no algorithm by which a provider signs")))
-        };
-        let algorithms = settings.algorithms.iter().map(named).collect::<Result<_, _>>()?;
-        let tls = tls::client(Trust::of_file(settings.ca.as_deref()).map_err(|error| refuse(error.to_string()))?, None);
-        Ok(Self {
-            claims: settings.claims.clone(),
-            client: settings.client.clone(),
-            algorithms,
-            tls: tls.map_err(|error| refuse(error.to_string()))?,
-            keys: RwLock::default(),
-            asked: Mutex::default(),
-        })
-    }
-
-    /// Whether a token says that it is this provider's: others are somebody else's business.
-    pub(crate) fn made(&self, token: &str) -> bool {
-        jsonwebtoken::dangerous::insecure_decode::<Value>(token)
-            .is_ok_and(|decoded| decoded.claims["iss"] == self.claims.issuer.as_str())
+    /// It begins with the keys of the one that it replaces, if that had them from the same place: it may be away just now.
+    pub(crate) fn new(
+        authenticator: Authenticator,
+        algorithms: &[Algorithm],
+        earlier: Option<&Self>,
+    ) -> Result<Self, TlsError> {
+        let issuer = &authenticator.issuer;
+        let tls = tls::client(Trust::of_bundle(issuer.certificate_authority.as_bytes()), None)?;
+        let source = |of: &Issuer| (of.discovery(), of.certificate_authority.clone());
+        let same = earlier.filter(|earlier| source(&earlier.authenticator.issuer) == source(issuer));
+        let keys = same.map(|same| same.keys.read().clone()).unwrap_or_default();
+        Ok(Self { authenticator, algorithms: algorithms.to_vec(), tls, keys: keys.into(), asked: Mutex::default() })
     }
 
     /// Whom a token proves.
@@ -111,16 +88,14 @@ impl Provider {
         validation.validate_nbf = true;
         // The leeway is for both ends; the other setting takes it back from one.
         (validation.leeway, validation.reject_tokens_expiring_in_less_than) = (EARLY_SECONDS_MAX, EARLY_SECONDS_MAX);
-        validation.set_issuer(&[&self.claims.issuer]);
-        validation.set_audience(&[&self.client]);
+        validation.set_issuer(&[&self.authenticator.issuer.url]);
+        validation.set_audience(&self.authenticator.issuer.audiences);
         validation.set_required_spec_claims(&["exp", "iss", "aud"]);
         let keys = self.keys.read().clone();
         let named = keys.iter().filter(|jwk| header.kid.is_none() || jwk.common.key_id == header.kid);
         named.filter_map(|jwk| DecodingKey::from_jwk(jwk).ok()).find_map(|key| {
             match jsonwebtoken::decode::<Value>(token, &key, &validation) {
-                Ok(decoded) => {
-                    Some(self.claims.user(&decoded.claims).map(|user| with_credential(user, &decoded.claims)))
-                }
+                Ok(decoded) => Some(self.authenticator.user(&decoded.claims)),
                 Err(error) => is_of_claims(error.kind()).then(|| Err(error.to_string())),
             }
         })
@@ -142,11 +117,11 @@ impl Provider {
 
     /// Keys of kinds that aren't known here are left out.
     async fn fetch(&self) -> Result<Arc<[Jwk]>, String> {
-        let issuer = self.claims.issuer.trim_end_matches('/');
-        let about = self.get(&format!("{issuer}/.well-known/openid-configuration")).await?;
+        let issuer = &self.authenticator.issuer;
+        let about = self.get(&issuer.discovery()).await?;
         let about: Value = serde_json::from_slice(&about).map_err(|error| error.to_string())?;
-        if about["issuer"] != self.claims.issuer.as_str() {
-            return Err(format!("{issuer} calls itself {}", about["issuer"]));
+        if about["issuer"] != issuer.url {
+            return Err(format!("{} calls itself {}", issuer.url, about["issuer"]));
         }
         let keys = self.get(about["jwks_uri"].as_str().ok_or("it names no jwks_uri")?).await?;
         let keys: Value = serde_json::from_slice(&keys).map_err(|error| format!("its keys: {error}"))?;

@@ -18,7 +18,7 @@ use serde_json::Value;
 use crate::app::{App, unix_now};
 use crate::authn::StaticTokens;
 use crate::issuer::Issuer;
-use crate::oidc::Provider;
+use crate::providers::Believed;
 use crate::remote::Remote;
 use crate::storage::{Storage, StorageError};
 use crate::{legacy_tokens, read};
@@ -35,7 +35,7 @@ pub(crate) struct Tokens {
     pub(crate) issuer: Option<Issuer>,
     /// Whether nodes that begin have tokens.
     pub(crate) takes_bootstrap: bool,
-    pub(crate) provider: Option<Provider>,
+    pub(crate) believed: Believed,
     pub(crate) remote: Option<Remote>,
     trusted: Mutex<LruCache<String, (User, Instant)>>,
 }
@@ -45,10 +45,10 @@ impl Tokens {
         fixed: StaticTokens,
         issuer: Option<Issuer>,
         takes_bootstrap: bool,
-        provider: Option<Provider>,
+        believed: Believed,
         remote: Option<Remote>,
     ) -> Self {
-        Self { fixed, issuer, takes_bootstrap, provider, remote, trusted: Mutex::new(LruCache::new(REMEMBERED_MAX)) }
+        Self { fixed, issuer, takes_bootstrap, believed, remote, trusted: Mutex::new(LruCache::new(REMEMBERED_MAX)) }
     }
 
     /// Who takes the API's own tokens.
@@ -107,9 +107,7 @@ impl Tokens {
         if let Some(user) = Box::pin(legacy_tokens::user(app, token)).await? {
             return Ok(Some(user));
         }
-        let Some(provider) = self.provider.as_ref().filter(|provider| provider.made(token)) else { return Ok(None) };
-        let user = provider.user(token).await;
-        Ok(user.inspect_err(|why| tracing::debug!(why, "a token of the OpenID provider proves nobody")).ok())
+        Ok(self.believed.user(token).await)
     }
 }
 

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use apiserver_server::{AccountTokens, Authentication, Claims, FrontProxy, OidcProvider, Webhook};
+use apiserver_server::{AccountTokens, Authentication, FrontProxy, OidcProvider, Providers, Webhook};
 use clap::{ArgAction, Args};
 
 /// The flags.
@@ -36,6 +36,13 @@ pub(crate) struct AuthenticationArgs {
     /// Let nodes that begin use the bootstrap tokens in Secrets of kube-system
     #[arg(long)]
     enable_bootstrap_token_auth: bool,
+    /// Providers of identities, how their claims make users, and where strangers are let in: an `AuthenticationConfiguration`,
+    /// which may change while the server runs; instead of --oidc-…
+    #[arg(long, value_name = "FILE", conflicts_with_all = [
+        "oidc_issuer_url", "oidc_username_claim", "oidc_username_prefix", "oidc_groups_claim", "oidc_groups_prefix",
+        "oidc_required_claim", "oidc_ca_file", "oidc_signing_algs",
+    ])]
+    authentication_config: Option<PathBuf>,
     /// An OpenID Connect provider whose users are known here, by the URL that its tokens name
     #[arg(long, value_name = "URL", requires = "oidc_client_id")]
     oidc_issuer_url: Option<String>,
@@ -102,18 +109,20 @@ impl AuthenticationArgs {
         self.service_account_signing_key_file.is_some()
     }
 
-    fn oidc(&self) -> Option<OidcProvider> {
+    fn oidc(&self) -> Option<Providers> {
         let (issuer, client) = (self.oidc_issuer_url.clone()?, self.oidc_client_id.clone()?);
         let without_dash = |prefix: &String| if prefix == "-" { String::new() } else { prefix.clone() };
-        let claims = Claims {
+        Some(Providers::One(Box::new(OidcProvider {
             issuer,
             username: self.oidc_username_claim.clone(),
             username_prefix: self.oidc_username_prefix.as_ref().map(without_dash),
             groups: self.oidc_groups_claim.clone(),
             groups_prefix: self.oidc_groups_prefix.clone(),
             required: self.oidc_required_claim.clone(),
-        };
-        Some(OidcProvider { claims, client, ca: self.oidc_ca_file.clone(), algorithms: self.oidc_signing_algs.clone() })
+            client,
+            ca: self.oidc_ca_file.clone(),
+            algorithms: self.oidc_signing_algs.clone(),
+        })))
     }
 
     /// What they say together.
@@ -130,7 +139,7 @@ impl AuthenticationArgs {
                 extends_mounted: self.service_account_extend_token_expiration,
             }),
             bootstrap_tokens: self.enable_bootstrap_token_auth,
-            oidc: self.oidc(),
+            providers: self.authentication_config.clone().map(Providers::File).or_else(|| self.oidc()),
             webhook: webhook(
                 self.authentication_token_webhook_config_file.as_ref(),
                 &self.authentication_token_webhook_version,

@@ -21,6 +21,10 @@ impl<'a> Caller<'a> {
         Self { cluster, credentials: vec!["-H".to_owned(), format!("Authorization: Bearer {token}")] }
     }
 
+    pub(crate) fn stranger(cluster: &'a Cluster) -> Self {
+        Self { cluster, credentials: Vec::new() }
+    }
+
     pub(crate) fn with_certificate(cluster: &'a Cluster, name: &str) -> Self {
         let file = |kind: &str| cluster.dir.path().join(format!("{name}.{kind}")).display().to_string();
         Self { cluster, credentials: vec!["--cert".to_owned(), file("crt"), "--key".to_owned(), file("key")] }

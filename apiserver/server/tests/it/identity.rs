@@ -4,9 +4,10 @@ use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use apiserver_server::{Authentication, Claims, FrontProxy, OidcProvider, Webhook};
+use apiserver_server::{Authentication, FrontProxy, OidcProvider, Providers, Webhook};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use http::Method;
 use http::request::Parts;
 use jsonwebtoken::jwk::Jwk;
 use jsonwebtoken::{Algorithm, EncodingKey, Header};
@@ -16,13 +17,14 @@ use serde_json::{Value, json};
 use crate::access::Caller;
 use crate::certificates::own_authority;
 use crate::cluster::Cluster;
+use crate::judges::until;
 use crate::outside;
-use crate::wire::{MAPS, post};
+use crate::wire::{MAPS, call, post};
 
 const ME: &str = "/apis/authentication.k8s.io/v1/selfsubjectreviews";
 
 fn who(caller: &Caller<'_>) -> Value {
-    caller.post(ME, &json!({})).1["status"]["userInfo"].take()
+    caller.post(ME, &json!({})).1["status"]["userInfo"].clone()
 }
 
 /// A cluster that believes a provider of identities.
@@ -59,18 +61,40 @@ impl Believer {
         let (key, mut issuer) = (Arc::new(Mutex::new(fresh_key())), String::new());
         let cluster = Cluster::told(&[], |config, place| {
             issuer = provide(place("").as_path(), key.clone());
-            let claims = Claims {
+            let flags = OidcProvider {
                 issuer: issuer.clone(),
                 username: "name".to_owned(),
                 username_prefix: Some("corp:".to_owned()),
                 groups: "teams".to_owned(),
                 groups_prefix: "corp:".to_owned(),
                 required: Vec::new(),
+                client: "cluster".to_owned(),
+                ca: Some(place("ca.crt")),
+                algorithms: vec!["ES256".to_owned()],
             };
-            let (client, algorithms) = ("cluster".to_owned(), vec!["ES256".to_owned()]);
-            config.authentication.oidc = Some(OidcProvider { claims, client, ca: Some(place("ca.crt")), algorithms });
+            config.authentication.providers = Some(Providers::One(Box::new(flags)));
         });
         Self { cluster, issuer, key }
+    }
+
+    /// The same, by a file that [`Self::tell`] changes.
+    fn by_file() -> Self {
+        let mut believer = Self::start();
+        believer.tell(&json!({}));
+        believer.cluster.config.authentication.providers =
+            Some(Providers::File(believer.cluster.dir.path().join("users")));
+        believer.cluster.restart();
+        believer
+    }
+
+    fn tell(&self, change: &Value) {
+        let dir = self.cluster.dir.path();
+        let authority = std::fs::read_to_string(dir.join("ca.crt")).expect("a CA");
+        let mut one = json!({"issuer": {"url": self.issuer, "audiences": ["cluster"], "certificateAuthority": authority},
+            "claimMappings": {"username": {"claim": "name", "prefix": "corp:"}}});
+        api::merge::merge_patch(&mut one, change);
+        let said = json!({"kind": "AuthenticationConfiguration", "jwt": [one]});
+        std::fs::write(dir.join("users"), said.to_string()).expect("written");
     }
 
     /// Ann's token, with its claims changed so.
@@ -120,6 +144,47 @@ fn a_providers_new_key_is_fetched_though_it_has_the_old_ones_id() {
     *believer.key.lock() = new.clone();
     Caller::with_token(&believer.cluster, &believer.token(&new, &json!({}))).until("/api", 200);
     assert_eq!(believer.code(&old, &json!({})), 401);
+}
+
+#[test]
+fn a_file_of_providers_is_followed_while_it_is_of_use() {
+    let believer = Believer::by_file();
+    let key = believer.key.lock().clone();
+    // Each is new, so none is remembered.
+    let name = || who(&Caller::with_token(&believer.cluster, &believer.token(&key, &json!({}))))["username"].take();
+    assert_eq!(name(), "corp:ann");
+    // From now on who asks the provider gets a key that has signed nothing.
+    *believer.key.lock() = fresh_key();
+    believer.tell(&json!({"claimMappings": {"username": {"prefix": "firm:"}}}));
+    until("the file isn't read again, or the keys are lost", || name() == "firm:ann");
+    believer.tell(&json!({"claimMappings": {"username": {"prefix": null}}}));
+    let (code, _) = call(&believer.cluster, Method::GET, &format!("{MAPS}?watch=1&timeoutSeconds=3"), &[], b"");
+    assert_eq!((code.as_u16(), name()), (200, json!("firm:ann")), "a look later");
+    believer.tell(&json!({"issuer": {"audiences": ["another"]}}));
+    until("a file that was mended isn't read", || name().is_null());
+}
+
+/// As kube-apiserver 1.34 does.
+#[test]
+fn strangers_are_let_in_where_the_settings_say_and_as_roles_allow() {
+    let said = "{kind: AuthenticationConfiguration, anonymous: {enabled: true, conditions: [{path: /livez}, {path: /openid/v1/jwks}]}}";
+    let cluster = Cluster::told(&[("users", said)], |config, place| {
+        crate::cluster::authority(&place(""), "other");
+        config.authentication.providers = Some(Providers::File(place("users")));
+    });
+    let (stranger, keys) = (Caller::stranger(&cluster), "/openid/v1/jwks");
+    assert_eq!(
+        ["/livez", "/readyz", "/version", "/api", keys].map(|path| stranger.get(path).0),
+        [200, 401, 401, 401, 403]
+    );
+    assert_eq!(Caller::with_token(&cluster, "s3cret").get("/readyz"), (200, "ok".into()));
+    let binding = json!({"metadata": {"name": "keys"}, "subjects": [{"kind": "Group", "name": "system:unauthenticated"}],
+        "roleRef": {"kind": "ClusterRole", "name": "system:service-account-issuer-discovery"}});
+    post(&cluster, "/apis/rbac.authorization.k8s.io/v1/clusterrolebindings", &binding);
+    stranger.until(keys, 200);
+    assert_eq!(stranger.get("/.well-known/openid-configuration").0, 401, "the role alone isn't enough");
+    let failed = [Caller::with_token(&cluster, "guessed"), Caller::with_certificate(&cluster, "other")];
+    assert_eq!(failed.map(|caller| caller.get(keys).0), [401; 2], "who has tried is no stranger");
 }
 
 fn kubeconfig(dir: &Path, url: &str) -> Webhook {
