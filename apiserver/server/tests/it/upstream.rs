@@ -1,5 +1,5 @@
 //! The same answers as kube-apiserver's, thousands of times: to [`variations`] of every kind, to [`expressions`], of its
-//! [`roles`] and its [`openapi`] documents, and in [`talk`]s.
+//! [`roles`] and its [`openapi`] documents, and in [`talk`]s, one of them under other [`settings`].
 //!
 //! All that kube-apiserver 1.34 said, with the features that are on in 1.36, is in `tests/upstream/answers`. What a program
 //! acts on must be the same: codes, reasons, the fields that are blamed, objects, warnings. Where it isn't,
@@ -12,14 +12,16 @@ mod expressions;
 mod openapi;
 mod roles;
 mod server;
+mod settings;
 mod talk;
 mod variations;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 use std::io::BufReader;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
+use apiserver_server::Config;
 use flate2::Compression;
 use flate2::read::GzDecoder;
 use flate2::write::GzEncoder;
@@ -52,7 +54,7 @@ fn a_new_cluster_has_the_same_roles() {
 
 #[test]
 fn the_api_describes_itself_alike() {
-    let (theirs, mut ours) = both("openapi", &[], openapi::answers);
+    let (theirs, mut ours) = both("openapi", &[], as_it_is, openapi::answers);
     // 1.36 has more kinds and fields.
     ours.retain(|case, _| theirs.contains_key(case));
     hold("openapi", &theirs, &ours, 0);
@@ -133,24 +135,43 @@ fn rare_faults_of_extensions_are_refused_alike() {
     converse("faults-of-extensions", 10);
 }
 
+#[test]
+fn settings_mean_the_same() {
+    let (theirs, ours) = both("settings", &["ServiceAccount"], settings::tell, settings::answers);
+    hold("settings", &theirs, &ours, 0);
+}
+
 fn converse(name: &str, reworded_max: usize) {
     let script = std::fs::read_to_string(folder().join(name).with_extension("talk")).expect("a talk");
     compare(name, &[], reworded_max, async |server| talk::answers(server, &script).await);
 }
 
 fn compare(name: &str, plugins_off: &[&str], reworded_max: usize, ask: impl AsyncFn(&Server) -> Answers) {
-    let (theirs, ours) = both(name, plugins_off, ask);
+    let (theirs, ours) = both(name, plugins_off, as_it_is, ask);
     hold(name, &theirs, &ours, reworded_max);
 }
 
-/// The answers that were recorded, and ours.
-fn both(name: &str, plugins_off: &[&str], ask: impl AsyncFn(&Server) -> Answers) -> (Answers, Answers) {
+fn as_it_is(_: &mut Config, _: &Path) -> &'static str {
+    ""
+}
+
+/// The answers that were recorded, and ours. `tell` changes our settings, and returns kube-apiserver's flags for the same.
+fn both(
+    name: &str,
+    plugins_off: &[&str],
+    tell: fn(&mut Config, &Path) -> &'static str,
+    ask: impl AsyncFn(&Server) -> Answers,
+) -> (Answers, Answers) {
     // It came after 1.34.
     let off = plugins_off.iter().chain(&["PodResizeValidator"]).map(|name| name.parse().expect("a plugin")).collect();
-    let cluster = Cluster::told(&[], |config, _| config.plugins_off = off);
+    let mut flags = "";
+    let cluster = Cluster::told(&[], |config, place| {
+        config.plugins_off = off;
+        flags = tell(config, &place(""));
+    });
     let file = folder().join("answers").join(name).with_extension("json.gz");
     if let Some(programs) = std::env::var_os("KEELSON_RECORD") {
-        let kubernetes = Kubernetes::start(programs.as_ref(), cluster.dir.path(), plugins_off);
+        let kubernetes = Kubernetes::start(programs.as_ref(), cluster.dir.path(), plugins_off, flags);
         let theirs = cluster.runtime.block_on(async { ask(&kubernetes.server(&cluster).await).await });
         let zipped = GzEncoder::new(File::create(&file).expect("writable"), Compression::best());
         serde_json::to_writer_pretty(std::io::BufWriter::new(zipped), &theirs).expect("writable");

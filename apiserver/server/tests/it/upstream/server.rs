@@ -66,7 +66,7 @@ pub(super) struct Kubernetes {
 }
 
 impl Kubernetes {
-    pub(super) fn start(programs: &Path, dir: &Path, plugins_off: &[&str]) -> Self {
+    pub(super) fn start(programs: &Path, dir: &Path, plugins_off: &[&str], flags: &str) -> Self {
         let start = |name: &str, arguments: String| {
             let mut command = Command::new(programs.join(name));
             command.current_dir(dir).args(arguments.split_whitespace()).stderr(Stdio::null()).spawn().expect(name)
@@ -80,7 +80,7 @@ impl Kubernetes {
             --service-account-key-file=server.crt --service-account-signing-key-file=server.key
             --service-account-issuer=https://kubernetes.default.svc.cluster.local --authorization-mode=Node,RBAC
             --service-cluster-ip-range=10.96.0.0/16 --allow-privileged --feature-gates={gates}=true
-            --runtime-config=api/all=true --enable-admission-plugins=NodeRestriction --disable-admission-plugins={off}"
+            --runtime-config=api/all=true --enable-admission-plugins=NodeRestriction --disable-admission-plugins={off} {flags}"
         );
         Self { port, processes: [start("etcd", etcd), start("kube-apiserver", apiserver)] }
     }

@@ -6,6 +6,8 @@
 //! SETTLE                        until the server acts on what was written
 //! HOOK path {response}          what the webhook at $hook/path answers from here on; its CA is $ca
 //! ASKED [show=…]                what webhooks were asked since the last time
+//! SIGN name=… {claims}          $… is a token with these claims, signed by the server's key, that holds for an hour
+//! CLAIMS 'token                 who made it for whom, and how long it holds
 //! ```
 //!
 //! Verbs are HTTP's, the patches MERGE, JSON, STRATEGIC and APPLY, and EDIT, which reads, merges and replaces. Options:
@@ -24,7 +26,7 @@ use regex::{Captures, Regex};
 use serde_json::{Value, json};
 
 use super::answer::{Answer, Facts};
-use super::{Answers, Server};
+use super::{Answers, Server, settings};
 use crate::outside;
 
 /// Webhooks of admission and of conversion.
@@ -146,6 +148,11 @@ pub(super) async fn answers(server: &Server, script: &str) -> Answers {
                 hooks.lock().responses.insert(step.path.to_owned(), step.tree());
                 continue;
             }
+            "SIGN" => {
+                names.extend(step.all("name").map(|name| (name.to_owned(), settings::sign(&server.dir, step.tree()))));
+                continue;
+            }
+            "CLAIMS" => Answer { body: settings::claims(&step.body[1..]), ..Answer::default() },
             "ASKED" => Answer { body: std::mem::take(&mut hooks.lock().asked).into(), ..Answer::default() },
             _ => step.ask(server).await,
         };

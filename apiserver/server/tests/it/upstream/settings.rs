@@ -1,0 +1,79 @@
+//! Both servers are told the same of providers of identities, of service accounts' tokens and of Pod Security.
+
+use std::path::Path;
+use std::time::{Duration, UNIX_EPOCH};
+
+use apiserver_server::{AccountTokens, Config, Providers};
+use jsonwebtoken::jwk::Jwk;
+use jsonwebtoken::{Algorithm, EncodingKey, Header};
+use serde_json::{Value, json};
+
+use super::{Answers, Server, folder, talk};
+use crate::outside;
+
+const FLAGS: &str = "--authentication-config=authentication.yaml --admission-control-config-file=admission.yaml
+    --service-account-issuer=https://before.example --api-audiences=api,cluster --service-account-max-token-expiration=2h
+    --service-account-jwks-uri=https://keys.example/jwks";
+
+pub(super) fn tell(config: &mut Config, dir: &Path) -> &'static str {
+    let provider = provide(dir);
+    let authority = Value::from(read(&dir.join("ca.crt"))).to_string();
+    for name in ["authentication.yaml", "admission.yaml"] {
+        let text =
+            read(&folder().join("settings").join(name)).replace("$provider", &provider).replace("$ca", &authority);
+        std::fs::write(dir.join(name), text).expect("written");
+    }
+    std::fs::write(dir.join("provider"), provider).expect("written");
+    config.admission = Some(dir.join("admission.yaml"));
+    config.authentication.providers = Some(Providers::File(dir.join("authentication.yaml")));
+    config.authentication.account_tokens = Some(AccountTokens {
+        signing_key: dir.join("server.key"),
+        other_keys: Vec::new(),
+        issuers: ["https://kubernetes.default.svc.cluster.local", "https://before.example"].map(str::to_owned).into(),
+        audiences: ["api", "cluster"].map(str::to_owned).into(),
+        keys_url: Some("https://keys.example/jwks".to_owned()),
+        lifetime_max: Some(Duration::from_secs(7200)),
+        extends_mounted: true,
+    });
+    FLAGS
+}
+
+pub(super) async fn answers(server: &Server) -> Answers {
+    let (provider, script) = (read(&server.dir.join("provider")), read(&folder().join("settings.talk")));
+    talk::answers(server, &format!("LET provider {provider}\n{script}")).await
+}
+
+fn read(file: &Path) -> String {
+    std::fs::read_to_string(file).expect("a file")
+}
+
+fn key(dir: &Path) -> EncodingKey {
+    EncodingKey::from_ec_pem(read(&dir.join("server.key")).as_bytes()).expect("a key")
+}
+
+/// The URL below which each path is an issuer. That at `/inner` calls itself otherwise.
+fn provide(dir: &Path) -> String {
+    let keys = json!({"keys": [Jwk::from_encoding_key(&key(dir), Algorithm::ES256).expect("a key")]});
+    let address = outside::serve(dir, move |asked, _| {
+        let url = format!("https://{}", asked.headers["host"].to_str().expect("text"));
+        let issuer = match asked.uri.path().trim_end_matches("/.well-known/openid-configuration") {
+            "/keys" => return keys.clone(),
+            "/inner" => "https://outer.example".to_owned(),
+            path => format!("{url}{path}"),
+        };
+        json!({"issuer": issuer, "jwks_uri": format!("{url}/keys")})
+    });
+    format!("https://{address}")
+}
+
+pub(super) fn sign(dir: &Path, mut claims: Value) -> String {
+    let now = UNIX_EPOCH.elapsed().expect("a clock").as_secs();
+    (claims["nbf"], claims["exp"]) = (now.into(), (now + 3600).into());
+    jsonwebtoken::encode(&Header::new(Algorithm::ES256), &claims, &key(dir)).expect("signed")
+}
+
+pub(super) fn claims(token: &str) -> Value {
+    let claims = jsonwebtoken::dangerous::insecure_decode::<Value>(token).expect("a token").claims;
+    let lasts = claims["exp"].as_i64().zip(claims["iat"].as_i64()).map(|(end, begin)| end - begin);
+    json!({"iss": claims["iss"], "aud": claims["aud"], "lasts": lasts})
+}
