@@ -19,10 +19,11 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use api::resources;
+use api::schema::type_named;
 use serde_json::{Map, Value, json};
 
 use self::descriptions::Descriptions;
-use self::operations::Served;
+use self::operations::{Listing, Served};
 use crate::custom::Version;
 use crate::discovery;
 
@@ -30,7 +31,7 @@ pub use merged::part;
 pub(crate) use schemas::Dialect;
 
 /// Bumped when the documents change though the table doesn't.
-const REVISION: &str = "5";
+const REVISION: &str = "6";
 
 /// The hash in a document's URL and ETag: it changes when the program's documents may have, and with the custom resources in it.
 pub fn hash(document: &str, customs: &[Arc<Version>]) -> String {
@@ -74,7 +75,9 @@ pub fn v3_index(customs: &[Arc<Version>]) -> Value {
 /// `GET /openapi/v3/…`: the document of a group version; `None` if it isn't served.
 pub fn v3(group: &str, version: &str, customs: &[Arc<Version>]) -> Option<Value> {
     let own = custom::of_group_version(group, version, customs);
-    let (paths, schemas) = parts([(group, version)], &own, Dialect::V3);
+    let is_built_in =
+        discovery::groups(&[]).iter().any(|(known, versions)| *known == group && versions.contains(&version));
+    let (paths, schemas) = parts(is_built_in.then_some((group, version)), Vec::new(), &own, Dialect::V3);
     let components = json!({"schemas": schemas, "securitySchemes": {"BearerToken": bearer()}});
     (!paths.is_empty()).then(|| json!({"openapi": "3.0.0", "info": info(), "paths": paths, "components": components}))
 }
@@ -83,7 +86,8 @@ pub fn v3(group: &str, version: &str, customs: &[Arc<Version>]) -> Option<Value>
 pub fn v2(customs: &[Arc<Version>], others: &[Arc<Value>]) -> Value {
     let groups = discovery::groups(&[]);
     let all = groups.iter().flat_map(|(group, versions)| versions.iter().map(move |version| (*group, *version)));
-    let (paths, definitions) = parts(all, customs, Dialect::V2);
+    let listings = groups.iter().map(|(group, _)| Listing::of_versions(group)).chain(Listing::of_server()).collect();
+    let (paths, definitions) = parts(all, listings, customs, Dialect::V2);
     let mut document = json!({"swagger": "2.0", "info": info(),
         "securityDefinitions": {"BearerToken": bearer()}, "security": [{"BearerToken": []}]});
     (document["paths"], document["definitions"]) = (paths.into(), definitions.into());
@@ -96,14 +100,18 @@ pub fn v2_protobuf(customs: &[Arc<Version>], others: &[Arc<Value>]) -> Vec<u8> {
     gnostic::document(&v2(customs, others))
 }
 
-/// The paths of some group versions of Kubernetes' own and of custom resources, and the schemas that they refer to.
+/// The paths of some group versions of Kubernetes' own, of further listings and of custom resources, and the schemas that they refer to.
 fn parts<'a>(
     group_versions: impl IntoIterator<Item = (&'a str, &'a str)>,
+    mut listings: Vec<Listing>,
     customs: &[Arc<Version>],
     dialect: Dialect,
 ) -> (Map<String, Value>, Map<String, Value>) {
     let (mut paths, mut bodies, mut listed) = (Map::new(), BTreeSet::new(), Vec::new());
-    let all = group_versions.into_iter().flat_map(|(group, version)| resources::of_group_version(group, version));
+    let all = group_versions.into_iter().flat_map(|(group, version)| {
+        listings.push(Listing::of_resources(group, version));
+        resources::of_group_version(group, version)
+    });
     for resource in all.filter(|resource| discovery::is_served(resource)) {
         let of = resources::find(resource.group, resource.version, resource.name);
         let Some((ty, of)) = resource.ty.zip(of) else { continue };
@@ -111,6 +119,8 @@ fn parts<'a>(
         bodies.insert(ty);
         listed.extend(resource.has_verb("list").then_some(ty));
     }
+    bodies.extend(listings.iter().filter_map(|listing| type_named(listing.answer)));
+    listings.into_iter().for_each(|listing| listing.add_to(&mut paths, dialect));
     bodies.extend(customs.iter().flat_map(|version| &version.subresources).filter_map(|sub| sub.ty));
     let texts = Descriptions::read();
     let mut schemas = schemas::closure(bodies, &listed, dialect, &texts);

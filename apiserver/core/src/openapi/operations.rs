@@ -1,6 +1,6 @@
-//! Paths and operations of the served resources. Generators of clients name their functions by these.
+//! Paths and operations of the served resources and of discovery. Generators of clients name their functions by these.
 //!
-//! Absences: the deprecated paths under `/watch`, and those of discovery.
+//! Absences: the deprecated paths under `/watch`.
 //! Source: apiserver `pkg/endpoints/installer.go` registerResourceHandlers, `pkg/endpoints/openapi/openapi.go`.
 
 use api::resources::Resource;
@@ -106,7 +106,7 @@ impl Served<'_> {
     /// Adds its paths to a document's.
     pub(super) fn add_to(&self, paths: &mut Map<String, Value>, dialect: Dialect) {
         let Resource { group, version, name, namespaced, subresource, .. } = *self.resource;
-        let root = if group.is_empty() { format!("/api/{version}") } else { format!("/apis/{group}/{version}") };
+        let root = format!("/{}", super::path_of(group, version));
         let collection = format!("{root}{}/{name}", if namespaced { "/namespaces/{namespace}" } else { "" });
         let what = format!(
             "{}{}{}",
@@ -143,15 +143,8 @@ impl Served<'_> {
         }
     }
 
-    /// `rbacAuthorization` of `rbac.authorization.k8s.io`.
-    fn group_name(&self) -> String {
-        let group = self.resource.group.strip_suffix(".k8s.io").unwrap_or(self.resource.group);
-        let mut words = if group.is_empty() { "core" } else { group }.split(['.', '-']);
-        words.next().map(str::to_owned).into_iter().chain(words.map(capital)).collect()
-    }
-
     fn id(&self, verb: &str, what: &str) -> String {
-        format!("{verb}{}{}{what}", capital(&self.group_name()), capital(self.resource.version))
+        format!("{verb}{}{}{what}", capital(&group_name(self.resource.group)), capital(self.resource.version))
     }
 
     fn operation(&self, action: &Action, what: &str, dialect: Dialect) -> Operation {
@@ -225,12 +218,7 @@ impl Served<'_> {
             json!({"group": kind_group.unwrap_or(group), "version": kind_version.unwrap_or(version), "kind": kind});
         let mut item = Map::new();
         for operation in operations {
-            let mut written = match dialect {
-                Dialect::V2 => operation.as_v2(),
-                Dialect::V3 => operation.as_v3(),
-            };
-            written["operationId"] = operation.id.clone().into();
-            written["tags"] = json!([format!("{}_{version}", self.group_name())]);
+            let mut written = operation.written(&format!("{}_{version}", group_name(group)), dialect);
             written["x-kubernetes-action"] = operation.action.into();
             written["x-kubernetes-group-version-kind"] = kind.clone();
             item.insert(operation.method.to_owned(), written);
@@ -242,7 +230,81 @@ impl Served<'_> {
     }
 }
 
+/// A path of discovery.
+pub(super) struct Listing {
+    path: String,
+    tag: String,
+    id: String,
+    /// The name of its answer's type.
+    pub(super) answer: &'static str,
+}
+
+impl Listing {
+    /// Of a group version's resources.
+    pub(super) fn of_resources(group: &str, version: &str) -> Self {
+        let name = group_name(group);
+        Self {
+            path: format!("/{}/", super::path_of(group, version)),
+            tag: format!("{name}_{version}"),
+            id: format!("get{}{}APIResources", capital(&name), capital(version)),
+            answer: "io.k8s.apimachinery.pkg.apis.meta.v1.APIResourceList",
+        }
+    }
+
+    /// Of a group's versions.
+    pub(super) fn of_versions(group: &str) -> Self {
+        let tag = group_name(group);
+        if group.is_empty() {
+            return Self::fixed(
+                "/api/",
+                &tag,
+                "getCoreAPIVersions",
+                "io.k8s.apimachinery.pkg.apis.meta.v1.APIVersions",
+            );
+        }
+        let (path, id) = (format!("/apis/{group}/"), format!("get{}APIGroup", capital(&tag)));
+        Self { path, tag, id, answer: "io.k8s.apimachinery.pkg.apis.meta.v1.APIGroup" }
+    }
+
+    /// Of all groups, and of the server's version.
+    pub(super) fn of_server() -> [Self; 2] {
+        [
+            Self::fixed("/apis/", "apis", "getAPIVersions", "io.k8s.apimachinery.pkg.apis.meta.v1.APIGroupList"),
+            Self::fixed("/version/", "version", "getCodeVersion", "io.k8s.apimachinery.pkg.version.Info"),
+        ]
+    }
+
+    fn fixed(path: &str, tag: &str, id: &str, answer: &'static str) -> Self {
+        Self { path: path.to_owned(), tag: tag.to_owned(), id: id.to_owned(), answer }
+    }
+
+    /// Adds it to a document's paths. It is answered in JSON alone, and says so.
+    pub(super) fn add_to(self, paths: &mut Map<String, Value>, dialect: Dialect) {
+        let operation = Operation {
+            method: GET.method,
+            action: GET.name,
+            id: self.id,
+            query: Vec::new(),
+            consumes: MEDIA[..1].to_vec(),
+            body: None,
+            produces: MEDIA[..1].to_vec(),
+            answer: reference(self.answer, dialect),
+            codes: &[],
+        };
+        paths.insert(self.path, json!({"get": operation.written(&self.tag, dialect)}));
+    }
+}
+
 impl Operation {
+    fn written(&self, tag: &str, dialect: Dialect) -> Value {
+        let mut written = match dialect {
+            Dialect::V2 => self.as_v2(),
+            Dialect::V3 => self.as_v3(),
+        };
+        (written["operationId"], written["tags"]) = (self.id.as_str().into(), json!([tag]));
+        written
+    }
+
     fn as_v2(&self) -> Value {
         let mut parameters = self.parameters(Dialect::V2);
         if let Some((schema, is_required)) = &self.body {
@@ -301,6 +363,13 @@ fn parameter(place: &str, name: &str, dialect: Dialect) -> Value {
         Dialect::V3 => json!({"in": place, "name": name, "schema": {"type": ty, "uniqueItems": true}}),
     };
     required(out, place == "path")
+}
+
+/// `rbacAuthorization` of `rbac.authorization.k8s.io`.
+fn group_name(group: &str) -> String {
+    let group = group.strip_suffix(".k8s.io").unwrap_or(group);
+    let mut words = if group.is_empty() { "core" } else { group }.split(['.', '-']);
+    words.next().map(str::to_owned).into_iter().chain(words.map(capital)).collect()
 }
 
 fn capital(text: &str) -> String {

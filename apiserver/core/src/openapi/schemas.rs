@@ -42,6 +42,13 @@ const INT_OR_STRING: &str = "io.k8s.apimachinery.pkg.util.intstr.IntOrString";
 const FIELDS: &str = "io.k8s.apimachinery.pkg.apis.meta.v1.FieldsV1";
 const RAW: &str = "io.k8s.apimachinery.pkg.runtime.RawExtension";
 
+/// Parts of a definition's schema that may be any JSON, as far as OpenAPI can say.
+const SCHEMA: &str = "io.k8s.apiextensions-apiserver.pkg.apis.apiextensions.v1.JSONSchemaProps";
+const JSON: &str = "io.k8s.apiextensions-apiserver.pkg.apis.apiextensions.v1.JSON";
+const OR_ARRAY: &str = "io.k8s.apiextensions-apiserver.pkg.apis.apiextensions.v1.JSONSchemaPropsOrArray";
+const OR_BOOL: &str = "io.k8s.apiextensions-apiserver.pkg.apis.apiextensions.v1.JSONSchemaPropsOrBool";
+const OR_STRINGS: &str = "io.k8s.apiextensions-apiserver.pkg.apis.apiextensions.v1.JSONSchemaPropsOrStringArray";
+
 /// Name of the list type of a kind, which the table doesn't hold.
 pub(super) fn list_name(ty: TypeId) -> String {
     format!("{}List", ty.full_name())
@@ -92,6 +99,10 @@ pub(super) fn closure(
     }
     for name in [TIME, MICRO_TIME, QUANTITY, INT_OR_STRING, PATCH, FIELDS, RAW] {
         out.insert(name.to_owned(), described(fieldless(name, dialect), texts.of_type(name)));
+    }
+    if out.contains_key(SCHEMA) {
+        let any = |name: &str| (name.to_owned(), described(json!({}), texts.of_type(name)));
+        out.extend([JSON, OR_ARRAY, OR_BOOL, OR_STRINGS].map(any));
     }
     out
 }
@@ -249,7 +260,10 @@ fn one(element: Element, dialect: Dialect) -> Value {
         Element::IntOrString => reference(INT_OR_STRING, dialect),
         Element::Raw => reference(RAW, dialect),
         Element::FieldsV1 => reference(FIELDS, dialect),
-        Element::Json | Element::SchemaOrArray(_) | Element::SchemaOrBool(_) | Element::SchemaOrStrings(_) => json!({}),
+        Element::Json => reference(JSON, dialect),
+        Element::SchemaOrArray(_) => reference(OR_ARRAY, dialect),
+        Element::SchemaOrBool(_) => reference(OR_BOOL, dialect),
+        Element::SchemaOrStrings(_) => reference(OR_STRINGS, dialect),
         Element::StringList => json!({"type": "array", "items": {"type": "string"}}),
         Element::Ref(ty) => reference(&ty.full_name(), dialect),
     }

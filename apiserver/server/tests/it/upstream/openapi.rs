@@ -81,8 +81,10 @@ fn note_schemas(dialect: &str, schemas: &Value, answers: &mut Answers) {
 }
 
 fn note_operations(dialect: &str, document: &Value, answers: &mut Answers) {
-    // Ours has no paths of discovery, and none under `/watch`.
-    let is_wanted = |path: &str| is_stable(path) && !path.ends_with('/') && !path.contains("/watch/");
+    let is_group = |path: &str| path.ends_with('/') && path.matches('/').count() <= 3 && !path.starts_with("/.");
+    // Ours has no paths under `/watch`, and none of the keys of service accounts.
+    let is_wanted =
+        |path: &str| is_group(path) || is_stable(path) && path.starts_with("/api") && !path.contains("/watch/");
     for (path, item) in members(&document["paths"]).filter(|(path, _)| is_wanted(path)) {
         for (method, operation) in members(item).filter(|(method, _)| *method != "parameters") {
             let mut all = facts(operation, &["parameters"]);
