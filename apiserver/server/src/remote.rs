@@ -4,6 +4,7 @@
 //! Source: apiserver `pkg/util/webhook`, `plugin/pkg/{authenticator/token,authorizer}/webhook`.
 
 use std::num::NonZeroUsize;
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -42,6 +43,8 @@ pub(crate) struct Remote {
     client: kube::Client,
     path: String,
     version: String,
+    /// Read for each question, and not by kube, which would send its last line break too.
+    token_file: Option<PathBuf>,
     /// By the digest of its question what a status said, and until when it holds.
     remembered: Mutex<LruCache<[u8; 32], (Value, Instant)>>,
 }
@@ -102,13 +105,22 @@ impl Remote {
         let mut parts = std::mem::take(&mut config.cluster_url).into_parts();
         parts.path_and_query = Some(http::uri::PathAndQuery::from_static("/"));
         config.cluster_url = http::Uri::from_parts(parts).map_err(|error| refuse(&error))?;
-        let client = client(&config).map_err(|error| refuse(&error))?;
-        Ok(Self {
-            client,
+        let token_file = config.auth_info.token_file.take().filter(|_| config.auth_info.token.is_none());
+        let remote = Self {
+            client: client(&config).map_err(|error| refuse(&error))?,
             path,
             version: webhook.version.clone(),
+            token_file: token_file.map(PathBuf::from),
             remembered: Mutex::new(LruCache::new(REMEMBERED_MAX)),
-        })
+        };
+        remote.token().await.map_err(|why| refuse(&why))?;
+        Ok(remote)
+    }
+
+    async fn token(&self) -> Result<Option<String>, String> {
+        let Some(file) = &self.token_file else { return Ok(None) };
+        let text = tokio::fs::read_to_string(file).await.map_err(|error| format!("{}: {error}", file.display()))?;
+        Ok(Some(text.trim().to_owned()))
     }
 
     /// What the status of a review says.
@@ -119,7 +131,8 @@ impl Remote {
         if let Some((status, _)) = self.remembered.lock().get(&digest).filter(|(_, until)| Instant::now() < *until) {
             return Ok(status.clone());
         }
-        let answer = tokio::time::timeout(ANSWER_MAX, self.send(&review)).await;
+        let token = self.token().await?;
+        let answer = tokio::time::timeout(ANSWER_MAX, self.send(&review, token.as_deref())).await;
         let answer =
             answer.map_err(|_| format!("no answer within {ANSWER_MAX:?}"))?.map_err(|error| error.to_string())?;
         let status = &answer["status"];
@@ -135,10 +148,13 @@ impl Remote {
         Ok(status.clone())
     }
 
-    async fn send(&self, review: &str) -> kube::Result<Value> {
+    async fn send(&self, review: &str, token: Option<&str>) -> kube::Result<Value> {
         let mut pauses = PAUSES_MS.into_iter().map(Duration::from_millis);
         loop {
-            let request = Request::post(&self.path).header(http::header::CONTENT_TYPE, "application/json");
+            let mut request = Request::post(&self.path).header(http::header::CONTENT_TYPE, "application/json");
+            if let Some(token) = token {
+                request = request.header(http::header::AUTHORIZATION, format!("Bearer {token}"));
+            }
             let answer = self.client.request(request.body(review.into()).map_err(kube::Error::HttpError)?).await;
             match (&answer, pauses.next()) {
                 (Err(kube::Error::Api(status)), Some(pause)) if matches!(status.code, 429 | 500 | 504) => {

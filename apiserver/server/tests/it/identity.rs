@@ -189,16 +189,17 @@ fn strangers_are_let_in_where_the_settings_say_and_as_roles_allow() {
 
 fn kubeconfig(dir: &Path, url: &str) -> Webhook {
     let file = dir.join("webhook.kubeconfig");
+    std::fs::write(dir.join("webhook.token"), "ours\n").expect("written");
     let cluster = json!({"server": url, "certificate-authority": dir.join("ca.crt")});
     let config = json!({"apiVersion": "v1", "kind": "Config", "current-context": "w", "clusters": [{"name": "w", "cluster": cluster}],
-        "users": [{"name": "w", "user": {}}], "contexts": [{"name": "w", "context": {"cluster": "w", "user": "w"}}]});
+        "users": [{"name": "w", "user": {"tokenFile": "webhook.token"}}], "contexts": [{"name": "w", "context": {"cluster": "w", "user": "w"}}]});
     std::fs::write(&file, config.to_string()).expect("written");
     Webhook { kubeconfig: file, version: "v1".to_owned() }
 }
 
 /// Knows the token `theirs`, and allows its user to read config maps.
 fn outsider(asked: &Parts, review: &Value) -> Value {
-    assert_eq!(asked.uri.path(), "/ask");
+    assert_eq!((asked.uri.path(), asked.headers["authorization"].as_bytes()), ("/ask", &b"Bearer ours"[..]));
     let spec = &review["spec"];
     let status = match review["kind"].as_str() {
         Some("TokenReview") if spec["token"] == "theirs" => {
