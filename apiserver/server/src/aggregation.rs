@@ -144,6 +144,9 @@ pub(crate) async fn pass(app: &App, mut call: Call, service: &Value) -> Result<R
     let unavailable = |why: String| Status::service_unavailable(format!("{}: {why}", meta::name(service)));
     let to = reach(app, service).await.map_err(unavailable)?;
     let path = proxy::path_and_query(&call.path, &call.raw_query);
+    if let Some(proxy) = &app.config.authentication.front_proxy {
+        crate::front_proxy::clear(proxy, &mut call.headers);
+    }
     let headers = headers(&call.user, passed_on(&call.headers));
     let answer = large::wait_for(outgoing::forward(app, &mut call, (&to, &path), headers, unavailable)).await?;
     // Clients would follow, with their credentials (CVE-2022-3172).

@@ -3,7 +3,7 @@
 //! Source: apiserver `pkg/authentication/request/headerrequest`.
 
 use apiserver_core::user::User;
-use http::HeaderMap;
+use http::{HeaderMap, HeaderName};
 use percent_encoding::percent_decode_str;
 
 use crate::config::FrontProxy;
@@ -15,6 +15,18 @@ pub(crate) struct Vouches;
 /// Whether a proxy may be called as this certificate's user is.
 pub(crate) fn is_named(proxy: &FrontProxy, user: Option<&User>) -> bool {
     proxy.names.is_empty() || user.is_some_and(|user| proxy.names.contains(&user.name))
+}
+
+/// Takes away what a client has written into the headers that proxies are believed by. Servers behind this one believe it by the
+/// same, whatever they are called.
+pub(crate) fn clear(proxy: &FrontProxy, headers: &mut HeaderMap) {
+    let is_believed = |name: &&HeaderName| {
+        let mut whole = proxy.user_headers.iter().chain(&proxy.group_headers);
+        whole.any(|one| one.eq_ignore_ascii_case(name.as_str()))
+            || proxy.extra_prefixes.iter().any(|prefix| name.as_str().starts_with(&prefix.to_lowercase()))
+    };
+    let believed: Vec<HeaderName> = headers.keys().filter(is_believed).cloned().collect();
+    believed.iter().for_each(|name| drop(headers.remove(name)));
 }
 
 /// Who is asking, as the headers say.

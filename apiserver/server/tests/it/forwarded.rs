@@ -1,5 +1,6 @@
 //! Requests that are passed on, to another server or a pod: what gets through, and what must not.
 
+use apiserver_server::FrontProxy;
 use serde_json::{Value, json};
 
 use crate::access::Caller;
@@ -11,7 +12,16 @@ const BOATS: &str = "/apis/sea.example/v1/namespaces/default/boats";
 
 /// A cluster with a server behind it that tells what it got.
 fn before_a_mirror() -> Cluster {
-    let cluster = Cluster::start();
+    let cluster = Cluster::told(&[], |config, place| {
+        let names = |name: &str| vec![name.to_owned()];
+        config.authentication.front_proxy = Some(FrontProxy {
+            ca: place("ca.crt"),
+            names: names("front"),
+            user_headers: names("X-Corp-User"),
+            group_headers: names("X-Corp-Group"),
+            extra_prefixes: names("X-Corp-Extra-"),
+        });
+    });
     let address = outside::serve(cluster.dir.path(), |asked, body| match asked.uri.path().rsplit('/').next() {
         Some("moved") => json!({"@code": 302}),
         Some("large") => "x".repeat(1 << 20).into(),
@@ -67,4 +77,15 @@ fn the_other_side_is_told_where_a_request_came_from_and_nothing_of_its_connectio
         Caller::with_certificate(&cluster, "admin").send(&[&["--http1.1"][..], &said.concat()].concat(), BOATS);
     let got = ["x-forwarded-for", "x-hop", "x-remote-user"].map(|name| told["headers"][name].as_str());
     assert_eq!(got, [Some("192.0.2.1, 127.0.0.1"), None, Some("admin")]);
+}
+
+/// The other side is told to believe these headers of whoever has this server's certificate.
+#[test]
+fn a_client_cannot_tell_the_other_side_who_he_is() {
+    let cluster = before_a_mirror();
+    let names = ["x-corp-user", "x-corp-group", "x-corp-extra-scopes", "x-remote-extra-scopes", "x-corp-other"];
+    let said = names.map(|name| format!("{name}: root"));
+    let said: Vec<&str> = said.iter().flat_map(|one| ["-H", one]).collect();
+    let (_, told) = Caller::with_certificate(&cluster, "admin").send(&said, BOATS);
+    assert_eq!(names.map(|name| told["headers"][name].as_str()), [None, None, None, None, Some("root")]);
 }
