@@ -15,6 +15,7 @@ use apiserver_core::options::{ListOptions, Query};
 use http::header::{self, HeaderMap, HeaderName, HeaderValue};
 use http::{Method, Response, StatusCode};
 use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
+use rand::seq::SliceRandom as _;
 use serde_json::Value;
 use transport::tls::{self, Trust};
 
@@ -23,10 +24,14 @@ use crate::http::{Body, Call, reply};
 use crate::outgoing::{self, Destination};
 use crate::read::{self, storage_status};
 use crate::router::Target;
+use crate::tokens::look_up;
 use crate::{kubelet, outgoing::passed_on};
 
 /// What can't stand in a path as it is.
 const IN_PATH: &AsciiSet = &CONTROLS.add(b' ').add(b'"').add(b'#').add(b'%').add(b'<').add(b'>').add(b'?').add(b'`');
+
+/// Of a service, for one request.
+const ENDPOINTS_TRIED_MAX: usize = 16;
 
 /// What a proxied name says: `[SCHEME:]NAME[:PORT]`.
 struct Named<'a> {
@@ -105,6 +110,7 @@ fn note_origin(headers: &mut HeaderMap, call: &Call) {
 
 fn at(address: &str, port: u16, is_https: bool) -> Result<Destination, Status> {
     let ip: IpAddr = address.parse().map_err(|_| Status::bad_request("address not allowed"))?;
+    let ip = ip.to_canonical();
     let is_link_local = match ip {
         IpAddr::V4(ip) => ip.is_link_local(),
         IpAddr::V6(ip) => ip.is_unicast_link_local(),
@@ -160,7 +166,8 @@ pub(crate) async fn with_slices(app: &App, namespace: &str, name: &str) -> Resul
     Ok((read::decode(services, &found)?, slices))
 }
 
-/// One of a service's endpoints that take requests.
+/// One of a service's endpoints that take requests, and are pods. Whoever may write slices can name any address, and this server
+/// reaches networks that he doesn't.
 async fn service(app: &App, namespace: &str, named: &Named<'_>) -> Result<Destination, Status> {
     let (service, slices) = with_slices(app, namespace, named.name).await?;
     let ports = meta::items(&service, "/spec/ports");
@@ -173,21 +180,25 @@ async fn service(app: &App, namespace: &str, named: &Named<'_>) -> Result<Destin
             meta::text(port.ok_or_else(|| Status::service_unavailable(none()))?, "/name")
         }
     };
-    let ready: Vec<(&str, u16)> = slices.iter().flat_map(|slice| ready(slice, port)).collect();
-    if ready.is_empty() {
-        return Err(Status::service_unavailable(format!("no endpoints available for service {:?}", named.name)));
+    let mut ready: Vec<_> = slices.iter().flat_map(|slice| ready(slice, port)).collect();
+    ready.shuffle(&mut rand::rng());
+    for (address, port, pod) in ready.into_iter().take(ENDPOINTS_TRIED_MAX) {
+        let pod = look_up(&app.storage, "pods", meta::text(pod, "/namespace"), meta::text(pod, "/name")).await;
+        let pod = pod.map_err(storage_status)?.unwrap_or_default();
+        if meta::items(&pod, "/status/podIPs").iter().any(|own| own["ip"] == address) {
+            return at(address, port, named.is_https);
+        }
     }
-    let (address, port) = ready[rand::random_range(0..ready.len())];
-    at(address, port, named.is_https)
+    Err(Status::service_unavailable(format!("no endpoints available for service {:?}", named.name)))
 }
 
-/// Addresses of a slice that take requests at the port of that name.
-fn ready<'a>(slice: &'a Value, port: &str) -> impl Iterator<Item = (&'a str, u16)> {
+/// Addresses of a slice that take requests at the port of that name, each with the pod whose it is said to be.
+fn ready<'a>(slice: &'a Value, port: &str) -> impl Iterator<Item = (&'a str, u16, &'a Value)> {
     let number = meta::items(slice, "/ports").iter().find(|one| meta::text(one, "/name") == port);
     let number = number.and_then(|one| u16::try_from(one["port"].as_u64()?).ok());
     let endpoints = meta::items(slice, "/endpoints").iter().filter(|one| one["conditions"]["ready"] != false);
-    let addresses = endpoints.filter_map(|one| one["addresses"].get(0)?.as_str());
-    addresses.filter_map(move |address| Some((address, number?)))
+    let of_pods = endpoints.filter(|one| one["targetRef"]["kind"] == "Pod");
+    of_pods.filter_map(move |one| Some((one["addresses"].get(0)?.as_str()?, number?, &one["targetRef"])))
 }
 
 #[cfg(test)]

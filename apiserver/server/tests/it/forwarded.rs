@@ -1,12 +1,14 @@
 //! Requests that are passed on, to another server or a pod: what gets through, and what must not.
 
 use apiserver_server::FrontProxy;
+use http::Method;
 use serde_json::{Value, json};
 
 use crate::access::Caller;
 use crate::aggregated::put_behind;
 use crate::cluster::Cluster;
 use crate::outside;
+use crate::wire::{call, post};
 
 const BOATS: &str = "/apis/sea.example/v1/namespaces/default/boats";
 
@@ -88,4 +90,33 @@ fn a_client_cannot_tell_the_other_side_who_he_is() {
     let said: Vec<&str> = said.iter().flat_map(|one| ["-H", one]).collect();
     let (_, told) = Caller::with_certificate(&cluster, "admin").send(&said, BOATS);
     assert_eq!(names.map(|name| told["headers"][name].as_str()), [None, None, None, None, Some("root")]);
+}
+
+/// The address is one that is never dialled: it is refused in other words once it has been chosen.
+#[test]
+fn a_service_leads_the_proxy_to_pods_alone() {
+    const ADDRESS: &str = "239.1.1.1";
+    let (cluster, ns) = (Cluster::start(), "/api/v1/namespaces/default");
+    for (name, ip) in [("there", ADDRESS), ("elsewhere", "239.1.1.2")] {
+        let pod = json!({"metadata": {"name": name}, "spec": {"containers": [{"name": "c", "image": "i"}]}});
+        post(&cluster, &format!("{ns}/pods"), &pod);
+        let (status, merge) = (json!({"status": {"podIP": ip}}), [("content-type", "application/merge-patch+json")]);
+        call(&cluster, Method::PATCH, &format!("{ns}/pods/{name}/status"), &merge, status.to_string().as_bytes());
+    }
+    let answer = |(name, kind): (&str, &str)| {
+        post(
+            &cluster,
+            &format!("{ns}/services"),
+            &json!({"metadata": {"name": name}, "spec": {"ports": [{"port": 80}]}}),
+        );
+        let endpoint =
+            json!({"addresses": [ADDRESS], "targetRef": {"kind": kind, "namespace": "default", "name": name}});
+        let slice = json!({"metadata": {"name": name, "labels": {"kubernetes.io/service-name": name}},
+            "addressType": "IPv4", "ports": [{"port": 80}], "endpoints": [endpoint]});
+        let made = post(&cluster, "/apis/discovery.k8s.io/v1/namespaces/default/endpointslices", &slice);
+        assert_eq!(made.0.as_u16(), 201, "{}", made.1);
+        call(&cluster, Method::GET, &format!("{ns}/services/{name}/proxy/"), &[], b"").0.as_u16()
+    };
+    let targets = [("nothing", ""), ("gone", "Pod"), ("elsewhere", "Pod"), ("there", "Pod")];
+    assert_eq!(targets.map(answer), [503, 503, 503, 400]);
 }
