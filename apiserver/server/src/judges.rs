@@ -77,8 +77,9 @@ impl<'a> Judges<'a> {
         target: &'a Target,
         operation: &'static str,
     ) -> Option<Box<Self>> {
-        // What judges can't be judged: nobody could mend it.
-        if target.resource.group == GROUP || !app.known.read().has_judges() {
+        // Nobody could mend a judge who refuses that. So policies are judged by nobody, and webhooks by policies alone.
+        let is_judge = target.resource.group == GROUP;
+        if is_judge && !target.resource.name.ends_with("webhookconfigurations") || !app.known.read().has_judges() {
             return None;
         }
         let versions = if target.custom.is_some() {
@@ -101,7 +102,7 @@ impl<'a> Judges<'a> {
                     let hooks =
                         known.all(configurations, "").flat_map(|configuration| meta::items(configuration, "/webhooks"));
                     bound
-                        .chain(hooks.filter(|hook| is_named(hook, "/rules")).cloned().map(Judge::Webhook))
+                        .chain(hooks.filter(|hook| !is_judge && is_named(hook, "/rules")).cloned().map(Judge::Webhook))
                         .collect::<Vec<_>>()
                 },
             );
