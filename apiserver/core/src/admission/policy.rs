@@ -8,7 +8,11 @@ use serde_json::{Value, json};
 
 use super::act::Act;
 use super::{Remarks, expression};
+use crate::cel::Scope;
 use crate::meta;
+
+/// Of what a policy notes in the audit log under one key.
+const ANNOTATION_CHARS_MAX: usize = 10 * 1024;
 
 /// Whether a binding makes its policy count for a write, and in which version of the resource.
 pub fn concerns(policy: &Value, binding: &Value, act: &Act<'_>) -> Option<&'static Resource> {
@@ -59,11 +63,36 @@ pub fn judge(
             }
         }
     }
+    let noted = annotate(policy, &mut scope, remarks);
+    answer(policy, binding, act, &faults, remarks)?;
+    // Whatever the binding says: the write would be missing from the log.
+    noted.or_else(|why| if fails_open { Ok(()) } else { Err(denial(policy, binding, act, &why, "")) })
+}
+
+/// Notes what a policy has for the audit log; tells of the first expression that fails.
+fn annotate(policy: &Value, scope: &mut Scope<'_>, remarks: &mut Remarks) -> Result<(), String> {
+    let mut noted = Ok(());
     for annotation in meta::items(policy, "/spec/auditAnnotations") {
         let key = format!("{}/{}", meta::name(policy), meta::text(annotation, "/key"));
-        remarks.annotations.extend(scope.message(annotation["valueExpression"].as_str()).map(|value| (key, value)));
+        let text = meta::text(annotation, "/valueExpression").trim();
+        match scope.run(text) {
+            Ok(made) => {
+                let value = made.as_str().map(str::trim).filter(|value| !value.is_empty());
+                remarks.annotations.extend(value.map(|value| (key, format!("{value:.ANNOTATION_CHARS_MAX$}"))));
+            }
+            Err(error) => noted = noted.and(Err(expression::failed(text, &error))),
+        }
     }
-    answer(policy, binding, act, &faults, remarks)
+    noted
+}
+
+fn whose(policy: &Value, binding: &Value) -> String {
+    format!("ValidatingAdmissionPolicy '{}' with binding '{}'", meta::name(policy), meta::name(binding))
+}
+
+fn denial(policy: &Value, binding: &Value, act: &Act<'_>, message: &str, reason: &str) -> Status {
+    let why = format!("{} denied request: {message}", whose(policy, binding));
+    Status::refused_by_policy(act.resource.group, act.resource.name, act.name, &why, reason)
 }
 
 /// Does what a binding says about faults: each with its validation's index, a message and a reason.
@@ -77,8 +106,8 @@ fn answer(
     let Some((index, message, reason)) = faults.first() else { return Ok(()) };
     let actions = meta::items(binding, "/spec/validationActions");
     let does = |action: &str| actions.iter().any(|known| known == action);
-    let whose = format!("ValidatingAdmissionPolicy '{}' with binding '{}'", meta::name(policy), meta::name(binding));
     if does("Warn") {
+        let whose = whose(policy, binding);
         remarks
             .warnings
             .extend(faults.iter().map(|(_, message, _)| format!("Validation failed for {whose}: {message}")));
@@ -91,14 +120,5 @@ fn answer(
             .entry("validation.policy.admission.k8s.io/validation_failure".to_owned())
             .or_insert(failure.to_string());
     }
-    if !does("Deny") {
-        return Ok(());
-    }
-    Err(Status::refused_by_policy(
-        act.resource.group,
-        act.resource.name,
-        act.name,
-        &format!("{whose} denied request: {message}"),
-        reason,
-    ))
+    if does("Deny") { Err(denial(policy, binding, act, message, reason)) } else { Ok(()) }
 }
