@@ -196,9 +196,7 @@ impl<'a> Admission<'a> {
         match node::name_of(&call.user).filter(|_| app.admits(Plugin::NodeRestriction)) {
             Some(node) if old.is_null() => {
                 node_restriction::create(node, target.resource, new)?;
-                if (target.resource.group, target.resource.name) == (kinds::CERTIFICATES, "podcertificaterequests") {
-                    Box::pin(vouch(app, target, new)).await?;
-                }
+                Box::pin(vouch(app, node, target, new)).await?;
             }
             Some(node) => node_restriction::update(node, target.resource, old, new)?,
             None => {}
@@ -293,12 +291,19 @@ impl<'a> Admission<'a> {
     }
 }
 
-async fn vouch(app: &App, target: &Target, request: &Value) -> Result<(), Status> {
-    let named = |resource, namespace, field| fetch(app, "", resource, namespace, meta::text(request, field));
-    let node = named("nodes", "", "/spec/nodeName").await?.unwrap_or_default();
-    let pod = named("pods", &target.namespace, "/spec/podName").await?.unwrap_or_default();
-    let account = named("serviceaccounts", &target.namespace, "/spec/serviceAccountName").await?.unwrap_or_default();
-    node_restriction::vouch(target.resource, request, [&node, &pod, &account])
+/// Holds what a node creates against the objects that it names.
+async fn vouch(app: &App, node: &str, target: &Target, new: &Value) -> Result<(), Status> {
+    let (resource, namespace) = (target.resource, &target.namespace);
+    let stored = async |of, namespace, name| fetch(app, "", of, namespace, name).await.map(Option::unwrap_or_default);
+    match (resource.group, resource.name) {
+        ("", "pods") => node_restriction::owned_by(resource, new, &stored("nodes", "", node).await?),
+        (kinds::CERTIFICATES, "podcertificaterequests") => {
+            let pod = stored("pods", namespace, meta::text(new, "/spec/podName")).await?;
+            let account = stored("serviceaccounts", namespace, meta::text(new, "/spec/serviceAccountName")).await?;
+            node_restriction::vouch(resource, new, [&stored("nodes", "", node).await?, &pod, &account])
+        }
+        _ => Ok(()),
+    }
 }
 
 async fn check_resize(app: &App, old: &Value, new: &Value) -> Result<(), Status> {

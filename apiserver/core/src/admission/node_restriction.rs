@@ -26,6 +26,14 @@ const OWN_LABELS: [&str; 10] = [
     "failure-domain.beta.kubernetes.io/region",
 ];
 
+/// Sources of volumes that need the API, though they entitle a node to no object; and what they need.
+const OF_THE_API: [(&str, &str); 4] = [
+    ("csi", "csidrivers (via CSI volumes)"),
+    ("glusterfs", "endpoints (via glusterFS volumes)"),
+    ("clusterTrustBundle", "clustertrustbundles"),
+    ("podCertificate", "podcertificates"),
+];
+
 fn refuse(resource: &Resource, name: &str, why: &str) -> Result<(), Status> {
     Err(Status::forbidden(resource.group, resource.name, name, why))
 }
@@ -185,10 +193,40 @@ fn labels(node: &str, resource: &Resource, old: &Value, new: &Value) -> Result<(
 
 /// A mirror pod is its node's, so that no controller adopts it, and needs nothing of the API.
 fn mirror(node: &str, resource: &Resource, pod: &Value) -> Result<(), Status> {
-    let is_owned = matches!(meta::items(pod, "/metadata/ownerReferences"), [owner] if owner["kind"] == "Node" && owner["name"] == node && owner["controller"] == true);
-    let mut why = (!is_owned).then(|| "can only create pods with an owner reference set to itself".to_owned());
-    node::references(pod, |what, _| why = Some(format!("can not create pods that reference {what}")));
+    let is_node = |owner: &Value| {
+        owner["apiVersion"] == "v1" && owner["kind"] == "Node" && owner["name"] == node && owner["controller"] == true
+    };
+    let mut why = match meta::items(pod, "/metadata/ownerReferences") {
+        [owner] if is_node(owner) && owner["blockOwnerDeletion"] == true => {
+            Some("must not set blockOwnerDeletion on an owner reference".to_owned())
+        }
+        [owner] if is_node(owner) => None,
+        _ => Some("can only create pods with an owner reference set to itself".to_owned()),
+    };
+    let mut refer = |what: &str| why = Some(format!("can not create pods that reference {what}"));
+    node::references(pod, |what, _| refer(what));
+    for volume in meta::items(pod, "/spec/volumes") {
+        let sources = meta::items(volume, "/projected/sources").iter().chain([volume]);
+        let is_there = |source: &Value| OF_THE_API.into_iter().find(|(field, _)| source.get(field).is_some());
+        sources.filter_map(is_there).for_each(|(_, what)| refer(what));
+    }
     why.map_or(Ok(()), |why| refuse(resource, meta::name(pod), &format!("node {node:?} {why}")))
+}
+
+/// Whether the owner of a mirror pod is its Node as that is stored; null if none is. Controllers know their pods by the uid alone:
+/// a ReplicaSet that is named so would count the pod, and end one that runs.
+///
+/// # Errors
+/// 403, or 404 without a Node.
+pub fn owned_by(resource: &Resource, pod: &Value, node: &Value) -> Result<(), Status> {
+    let (owner, uid) = (&pod["metadata"]["ownerReferences"][0], meta::uid(node));
+    match (meta::text(owner, "/name"), meta::text(owner, "/uid")) {
+        (name, _) if node.is_null() => Err(Status::not_found("", "nodes", name)),
+        (name, said) if said != uid => {
+            refuse(resource, meta::name(pod), &format!("node {name} UID mismatch: expected {said} got {uid}"))
+        }
+        _ => Ok(()),
+    }
 }
 
 #[cfg(test)]
@@ -212,7 +250,8 @@ mod tests {
         let mut mirror = mine;
         mirror["metadata"]["annotations"] = json!({"kubernetes.io/config.mirror": "x"});
         assert!(create("n1", pods, &mirror).is_err(), "a controller could adopt it");
-        mirror["metadata"]["ownerReferences"] = json!([{"kind": "Node", "name": "n1", "controller": true}]);
+        mirror["metadata"]["ownerReferences"] =
+            json!([{"apiVersion": "v1", "kind": "Node", "name": "n1", "controller": true}]);
         assert!(create("n1", pods, &mirror).is_ok() && create("n2", pods, &mirror).is_err());
     }
 
