@@ -2,10 +2,11 @@
 //!
 //! Source: `plugin/pkg/admission/limitranger/admission.go`.
 
+use api::quantity::Quantity;
 use api::resources::Resource;
 use api::status::Status;
 use api::usage::{Amounts, amounts, of_pod};
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use crate::meta;
 
@@ -65,7 +66,10 @@ pub fn check<'a>(resource: &Resource, object: &Value, ranges: impl Iterator<Item
                 }
             }
             ("Pod", "pods") => {
-                within(item, "Pod", &of_pod(object, "requests"), &of_pod(object, "limits"), &mut faults);
+                // What its runtime takes isn't its author's to choose.
+                let mut own = json!({"spec": object["spec"]});
+                meta::take(&mut own, "/spec/overhead");
+                within(item, "Pod", &of_pod(&own, "requests"), &of_pod(&own, "limits"), &mut faults);
             }
             ("PersistentVolumeClaim", "persistentvolumeclaims") => {
                 let requests = amounts(object, "/spec/resources/requests");
@@ -85,24 +89,17 @@ pub fn check<'a>(resource: &Resource, object: &Value, ranges: impl Iterator<Item
 }
 
 fn within(item: &Value, kind: &str, requests: &Amounts, limits: &Amounts, faults: &mut Vec<String>) {
+    // Of a pod both count: a container without a limit adds to its request alone.
+    let sides = |name: &String| [("request", requests.get(name).copied()), ("limit", limits.get(name).copied())];
     for (name, least) in amounts(item, "/min") {
-        match requests.get(&name).or_else(|| limits.get(&name)) {
-            None => faults.push(format!("minimum {name} usage per {kind} is {least}.  No request is specified")),
-            Some(asked) if *asked < least => {
-                faults.push(format!("minimum {name} usage per {kind} is {least}, but request is {asked}"));
-            }
-            Some(_) => {}
-        }
+        let fault = breach(sides(&name), |asked| asked < least);
+        faults.extend(fault.map(|fault| format!("minimum {name} usage per {kind} is {least}{fault}")));
     }
     for (name, most) in amounts(item, "/max") {
-        match limits.get(&name) {
-            None => faults.push(format!("maximum {name} usage per {kind} is {most}.  No limit is specified")),
-            Some(asked) if *asked > most => {
-                let side = if kind == "PersistentVolumeClaim" { "request" } else { "limit" };
-                faults.push(format!("maximum {name} usage per {kind} is {most}, but {side} is {asked}"));
-            }
-            Some(_) => {}
-        }
+        let [request, limit] = sides(&name);
+        let sides = if kind == "PersistentVolumeClaim" { [request, limit] } else { [limit, request] };
+        let fault = breach(sides, |asked| asked > most);
+        faults.extend(fault.map(|fault| format!("maximum {name} usage per {kind} is {most}{fault}")));
     }
     for (name, most) in amounts(item, "/maxLimitRequestRatio") {
         let why = match [requests, limits].map(|side| side.get(&name).map_or(0, |amount| amount.milli_value())) {
@@ -115,10 +112,20 @@ fn within(item: &Value, kind: &str, requests: &Amounts, limits: &Amounts, faults
     }
 }
 
+/// How the sentence ends that tells of a bound which isn't kept. The first side must be given.
+fn breach(sides: [(&str, Option<Quantity>); 2], is_beyond: impl Fn(Quantity) -> bool) -> Option<String> {
+    if let (side, None) = sides[0] {
+        return Some(format!(".  No {side} is specified"));
+    }
+    let beyond = |(side, asked): (&str, Option<Quantity>)| {
+        asked.filter(|asked| is_beyond(*asked)).map(|asked| format!(", but {side} is {asked}"))
+    };
+    sides.into_iter().find_map(beyond)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
-    use serde_json::json;
 
     fn pods() -> &'static Resource {
         api::resources::find("", "v1", "pods").expect("a resource")
