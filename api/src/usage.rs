@@ -154,6 +154,13 @@ pub fn is_of_extended_resources(claim: &Value) -> bool {
     claim["metadata"]["annotations"][OF_EXTENDED_RESOURCES] == "true"
 }
 
+/// The StorageClass of a claim; empty if it has none. The annotation that came before the field outweighs it, as for provisioners.
+#[must_use]
+pub fn class_of_claim(claim: &Value) -> &str {
+    let older = claim["metadata"]["annotations"]["volume.beta.kubernetes.io/storage-class"].as_str();
+    older.unwrap_or_else(|| text(claim, "/spec/storageClassName"))
+}
+
 /// What an object takes of its namespace's quotas. `classes` are all DeviceClasses; only claims need them.
 #[must_use]
 pub fn of_object(kind: Kind<'_>, object: &Value, classes: &[Value]) -> Amounts {
@@ -183,7 +190,7 @@ pub fn of_object(kind: Kind<'_>, object: &Value, classes: &[Value]) -> Amounts {
             let mut most = amounts(object, "/spec/resources/requests");
             widen(&mut most, &amounts(object, "/status/allocatedResources"));
             let asked = most.get("storage").copied();
-            let class = text(object, "/spec/storageClassName");
+            let class = class_of_claim(object);
             let of_class = |what: &str| format!("{class}.storageclass.storage.k8s.io/{what}");
             all.extend(asked.map(|asked| ("requests.storage".to_owned(), asked)));
             if !class.is_empty() {

@@ -175,7 +175,7 @@ pub fn check_growth<'a>(old: &Value, new: &Value, class: impl Fn(&str) -> Option
     if meta::text(old, "/status/phase") != "Bound" {
         return refused("Only bound persistent volume claims can be expanded");
     }
-    let class = class(meta::text(new, "/spec/storageClassName"));
+    let class = class(api::usage::class_of_claim(new));
     if class.is_none_or(|class| class["allowVolumeExpansion"] != true) {
         return refused(
             "only dynamically provisioned pvc can be resized and the storageclass that provisions the pvc must support resize",
