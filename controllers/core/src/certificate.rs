@@ -3,6 +3,8 @@
 //!
 //! Source: `pkg/controller/certificates/{approver/sarapprove.go,signer/signer.go,cleaner/cleaner.go,certificate_controller_utils.go}`, `pkg/apis/certificates/helpers.go`.
 
+use std::net::IpAddr;
+
 use k8s_openapi::api::certificates::v1::CertificateSigningRequest;
 use k8s_openapi::api::core::v1::Node;
 use serde_json::{Value, json};
@@ -80,6 +82,18 @@ pub fn recognise(request: &CertificateSigningRequest, subject: &Subject, node: O
         }
         _ => None,
     }
+}
+
+/// Whether clients may take a host for the API, which is at these `addresses`. A node writes its own addresses, and the authority
+/// that signs for them is the one that the API is known by: with such a certificate it could collect the tokens of others.
+pub fn is_of_the_api(host: &str, addresses: &[IpAddr]) -> bool {
+    if let Ok(address) = host.parse::<IpAddr>().map(|address| address.to_canonical()) {
+        return address.is_loopback() || addresses.contains(&address);
+    }
+    let host = host.trim_end_matches('.').to_ascii_lowercase();
+    ["localhost", "kubernetes", "kubernetes.default"].contains(&host.as_str())
+        || format!("{host}.").starts_with("kubernetes.default.svc.")
+        || host.contains('*')
 }
 
 /// Approves a request whose maker may ask for such.
@@ -225,6 +239,17 @@ mod tests {
         assert_eq!((serves("192.0.2.1"), serves("192.0.2.9")), (Some("selfnodeserver"), None));
         assert_eq!(recognise(CLIENT, "client auth", "x", subject(PROXY, &[], &[])), Some("nodeproxy"));
         assert_eq!(recognise(CLIENT, "client auth", "jane", subject("jane", &["dev"], &[])), None);
+    }
+
+    #[test]
+    fn the_api_is_known_by_its_addresses_and_its_service_however_they_are_written() {
+        let is = |host| is_of_the_api(host, &[[10, 96, 0, 1].into()]);
+        for host in
+            ["10.96.0.1", "::ffff:10.96.0.1", "::1", "Kubernetes.", "kubernetes.default.svc.corp", "*.default.svc"]
+        {
+            assert!(is(host), "{host}");
+        }
+        assert_eq!(["10.96.0.2", "kubernetes-1", "kubernetes.corp.example"].map(is), [false; 3]);
     }
 
     #[test]

@@ -4,16 +4,19 @@
 mod tests;
 mod x509;
 
+use std::net::IpAddr;
 use std::sync::Arc;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use controllers_core::certificate;
+use controllers_core::endpoint_slice::SERVICE_NAME;
 use controllers_core::queue::Key;
 use k8s_openapi::api::authorization::v1::SubjectAccessReview;
 use k8s_openapi::api::certificates::v1::CertificateSigningRequest;
-use k8s_openapi::api::core::v1::Node;
-use kube::api::PostParams;
+use k8s_openapi::api::core::v1::{Node, Service};
+use k8s_openapi::api::discovery::v1::EndpointSlice;
+use kube::api::{ListParams, PostParams};
 use kube::{Api, Client};
 use rcgen::{CertificateParams, ExtendedKeyUsagePurpose, IsCa, KeyUsagePurpose};
 use serde_json::json;
@@ -73,12 +76,39 @@ pub(crate) async fn approve(
         let waits = certificate::node_of(&subject).is_some() && unix - made < NODE_COMES_IN;
         return Worked { key, made: Made::default(), result: Ok(()), again: waits.then_some(1000) };
     };
-    let (made, result) = match may(&writer.client, &request, what).await {
+    let (made, result) = match is_due(&writer.client, &request, &subject.hosts, what).await {
         Ok(true) => execute(&writer, &[certificate::approve(&request, &now)]).await,
         Ok(false) => (Made::default(), Ok(())),
         Err(error) => (Made::default(), Err(error.into())),
     };
     Worked { key, made, result, again: None }
+}
+
+/// Whether a request that was recognised as `what` is approved without a person.
+async fn is_due(
+    client: &Client,
+    request: &CertificateSigningRequest,
+    hosts: &[String],
+    what: &str,
+) -> Result<bool, kube::Error> {
+    let addresses = if hosts.is_empty() { Vec::new() } else { addresses_of_the_api(client).await? };
+    if let Some(host) = hosts.iter().find(|host| certificate::is_of_the_api(host, &addresses)) {
+        let (name, by) = (&request.metadata.name, &request.spec.username);
+        tracing::warn!(name, by, host, "a certificate is asked for by which the API is known: a person must decide");
+        return Ok(false);
+    }
+    may(client, request, what).await
+}
+
+/// Those of the `kubernetes` Service, and those that it leads to.
+async fn addresses_of_the_api(client: &Client) -> Result<Vec<IpAddr>, kube::Error> {
+    let service = Api::<Service>::namespaced(client.clone(), "default").get("kubernetes").await?;
+    let own = ListParams::default().labels(&format!("{SERVICE_NAME}=kubernetes"));
+    let slices = Api::<EndpointSlice>::namespaced(client.clone(), "default").list(&own).await?;
+    let servers =
+        slices.into_iter().flat_map(|slice| slice.endpoints).flatten().flat_map(|endpoint| endpoint.addresses);
+    let all = service.spec.and_then(|spec| spec.cluster_ips).into_iter().flatten().chain(servers);
+    Ok(all.filter_map(|address| address.parse().ok()).collect())
 }
 
 /// Whether the maker of a request may create such a part of requests.

@@ -4,6 +4,10 @@ use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
 
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use serde_json::json;
+
 use crate::cluster::{Running, signal, text};
 use crate::ports::free_port;
 
@@ -245,6 +249,35 @@ fn who_asks_for_a_certificate_gets_one_when_it_is_approved() {
     curl.args(["-sk", "--cert", &place("jane.crt"), "--key", &place("jane.key"), &format!("{server}/api/v1/nodes")]);
     let said = text(&curl.output().expect("curl"));
     assert!(said.contains(r#"User \"jane\" cannot list resource \"nodes\""#), "{said}");
+}
+
+#[test]
+fn a_node_gets_no_certificate_to_pass_for_the_api_by_saying_that_it_is_there() {
+    let user = Unprivileged::with_nodes(1);
+    let found = |kind, path| user.kubectl(&["get", kind, "kubernetes", "-o", &format!("jsonpath={{{path}}}")]);
+    let (service, server) = (found("service", ".spec.clusterIP"), found("endpointslice", ".endpoints[0].addresses[0]"));
+    let hosts = [service.trim(), server.trim(), "kubernetes.default.svc", "192.0.2.99"];
+    let addresses = hosts.map(|host| json!({"type": "InternalIP", "address": host}));
+    let mut items = vec![
+        json!({"apiVersion": "v1", "kind": "Node", "metadata": {"name": "rogue"}, "status": {"addresses": addresses}}),
+    ];
+    for (number, host) in hosts.into_iter().enumerate() {
+        let mut wanted = rcgen::CertificateParams::new([host.to_owned()]).expect("a host");
+        wanted.distinguished_name.push(rcgen::DnType::CommonName, "system:node:rogue");
+        wanted.distinguished_name.push(rcgen::DnType::OrganizationName, "system:nodes");
+        let asked =
+            wanted.serialize_request(&rcgen::KeyPair::generate().expect("a key")).and_then(|request| request.pem());
+        let spec = json!({"signerName": "kubernetes.io/kubelet-serving", "usages": ["digital signature", "server auth"],
+            "request": STANDARD.encode(asked.expect("a request"))});
+        items.push(json!({"apiVersion": "certificates.k8s.io/v1", "kind": "CertificateSigningRequest",
+            "metadata": {"name": format!("r{number}")}, "spec": spec}));
+    }
+    let file = user.dir.path().join("rogue.json").display().to_string();
+    std::fs::write(&file, json!({"apiVersion": "v1", "kind": "List", "items": items}).to_string()).expect("a file");
+    user.kubectl(&["create", "-f", &file, "--validate=false", "--as=system:node:rogue", "--as-group=system:nodes"]);
+    // The others were asked for before it.
+    user.until_some(&["get", "csr", "r3", "-o", "jsonpath={.status.certificate}"]);
+    assert_eq!(user.kubectl(&["get", "csr", "r0", "r1", "r2"]).matches("Pending").count(), 3);
 }
 
 /// A pod that takes all CPUs of a node. Without a priority class it is as important as any.
