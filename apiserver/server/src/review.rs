@@ -144,7 +144,11 @@ pub(crate) async fn make_token(app: &Arc<App>, call: &Call, target: &Target) -> 
         ));
     }
     let mut wanted = Wanted::of(&request, &issuer.audiences)?;
-    call.warn(wanted.shorten(issuer.seconds_max()));
+    // The controllers fill Secrets this way. Such a token is never renewed, and in Kubernetes it has no end.
+    let is_of_secret = wanted.bound.as_ref().is_some_and(|bound| bound.resource == "secrets");
+    if !is_of_secret || call.user.name != "system:kube-controller-manager" {
+        call.warn(wanted.shorten(issuer.seconds_max()));
+    }
     // A pod's start waits for this: what can be read together is.
     let account = find(app, "serviceaccounts", &target.namespace, target.name());
     let (account, bound) = tokio::join!(account, find_bound(app, &target.namespace, &wanted));

@@ -3,6 +3,7 @@
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
 
 use apiserver_server::{Authentication, FrontProxy, OidcProvider, Providers, Webhook};
 use base64::Engine as _;
@@ -318,4 +319,29 @@ fn a_node_begins_by_a_token() {
     let user = who(&Caller::with_token(&cluster, "abcdef.0123456789abcdef"));
     assert_eq!(user["username"], "system:bootstrap:abcdef", "{user}");
     assert_eq!(Caller::with_token(&cluster, "abcdef.0123456789abcdee").get("/api").0, 401);
+}
+
+#[test]
+fn only_the_controllers_get_a_token_for_a_secret_that_outlasts_the_bound() {
+    let cluster = Cluster::told(&[], |config, _| {
+        config.authentication.account_tokens.as_mut().expect("tokens").lifetime_max = Some(Duration::from_secs(3600));
+    });
+    let ns = "/api/v1/namespaces/default";
+    for resource in ["serviceaccounts", "secrets"] {
+        post(&cluster, &format!("{ns}/{resource}"), &json!({"metadata": {"name": "a"}}));
+    }
+    let lasts = |(user, bound): (&str, Value)| {
+        let headers =
+            [("content-type", "application/json"), ("impersonate-user", user), ("impersonate-group", "system:masters")];
+        let request = json!({"spec": {"expirationSeconds": 9000, "boundObjectRef": bound}}).to_string();
+        let (_, mut made) =
+            call(&cluster, Method::POST, &format!("{ns}/serviceaccounts/a/token"), &headers, request.as_bytes());
+        made["spec"]["expirationSeconds"].take()
+    };
+    let (controllers, secret) =
+        ("system:kube-controller-manager", json!({"apiVersion": "v1", "kind": "Secret", "name": "a"}));
+    assert_eq!(
+        [(controllers, secret.clone()), (controllers, Value::Null), ("ann", secret)].map(lasts),
+        [9000, 3600, 3600]
+    );
 }
