@@ -12,6 +12,7 @@ mod expression;
 pub mod limit_ranger;
 pub mod mutation;
 pub mod node_restriction;
+pub mod params;
 pub mod pod_security;
 pub mod policy;
 pub mod priority;

@@ -13,7 +13,7 @@ use api::status::Status;
 use apiserver_core::admission::act::{self, Act};
 use apiserver_core::admission::authorizer::Authorizer;
 use apiserver_core::admission::webhook::{self, Refusal};
-use apiserver_core::admission::{mutation, policy};
+use apiserver_core::admission::{mutation, params, policy};
 use apiserver_core::ownership::schema::Schema;
 use apiserver_core::{meta, scale, storage_form};
 use futures::future::{BoxFuture, join_all};
@@ -296,32 +296,13 @@ impl<'a> Judges<'a> {
 
     /// The objects that a binding gives its policy as parameters; null if it takes none.
     async fn params(&self, policy: &Value, binding: &Value, act: &Act<'_>) -> Result<Vec<Value>, Status> {
-        let (Some(kind), Some(reference)) = (policy["spec"].get("paramKind"), binding["spec"].get("paramRef")) else {
-            return Ok(vec![Value::Null]);
+        let Some(kind) = policy["spec"].get("paramKind") else { return Ok(vec![Value::Null]) };
+        let Some(of_kind) = definitions::of_kind(self.app, kind) else { return params::unknown_kind(policy, act) };
+        let Some(reference) = binding["spec"].get("paramRef") else { return Ok(vec![Value::Null]) };
+        let found = match params::namespace(of_kind.resource, reference, act) {
+            Ok(namespace) => Ok(definitions::objects(self.app, kind, namespace, reference).await?),
+            Err(why) => Err(why),
         };
-        let found =
-            definitions::objects(self.app, kind, reference["namespace"].as_str().unwrap_or(act.namespace), reference)
-                .await?;
-        if found.is_empty()
-            && reference["parameterNotFoundAction"] != "Allow"
-            && policy["spec"]["failurePolicy"] != "Ignore"
-        {
-            let whose = format!(
-                "{} '{}' with binding '{}'",
-                meta::text(policy, "/kind"),
-                meta::name(policy),
-                meta::name(binding)
-            );
-            let why =
-                "failed to configure binding: no params found for policy binding with `Deny` parameterNotFoundAction";
-            return Err(Status::refused_by_policy(
-                act.resource.group,
-                act.resource.name,
-                act.name,
-                &format!("{whose} denied request: {why}"),
-                "",
-            ));
-        }
-        Ok(found)
+        params::given(policy, binding, act, found)
     }
 }
