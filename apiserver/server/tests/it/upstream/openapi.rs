@@ -49,7 +49,11 @@ pub(super) async fn answers(server: &Server) -> Answers {
     assert_eq!(made.code, 201, "{}", made.body);
     server.settle().await;
     server.settle().await;
-    let get = async |path: &str| server.json("GET", path, &Value::Null).await.body;
+    let get = async |path: &str| match server.json("GET", path, &Value::Null).await.body {
+        // kube-apiserver calls its index plain text.
+        Value::String(text) => serde_json::from_str(&text).expect(path),
+        document => document,
+    };
     let (mut answers, v2) = (Answers::new(), get("/openapi/v2").await);
     note_schemas("v2", &v2["definitions"], &mut answers);
     note_operations("v2", &v2, &mut answers);
@@ -59,6 +63,7 @@ pub(super) async fn answers(server: &Server) -> Answers {
         note_schemas("v3", &v3["components"]["schemas"], &mut answers);
         note_operations("v3", &v3, &mut answers);
     }
+    assert!(answers.contains_key("v3 io.k8s.api.core.v1.Pod"), "no document of version 3 was read");
     answers
 }
 
