@@ -167,9 +167,21 @@ pub(crate) fn away(seconds: u64) -> u64 {
     std::env::var("KEELSON_AWAY_SECONDS").map_or(seconds, |told| told.parse().expect("a number"))
 }
 
-/// Ends a process of this test's own cluster, as a crash would.
+/// Ends a process of this test's own cluster, as a crash would, and waits for the end: a signal is only sent, and
+/// ports and locks are held until the last thread has got a turn to die.
 pub(crate) fn kill(pid: i64) {
     signal("-KILL", pid);
+    let deadline = Instant::now() + Duration::from_secs(60);
+    while has_living_thread(pid) {
+        assert!(Instant::now() < deadline, "process {pid} outlives SIGKILL");
+        std::thread::sleep(Duration::from_millis(1));
+    }
+}
+
+fn has_living_thread(pid: i64) -> bool {
+    let threads = std::fs::read_dir(format!("/proc/{pid}/task")).into_iter().flatten().flatten();
+    let mut statuses = threads.filter_map(|thread| std::fs::read_to_string(thread.path().join("status")).ok());
+    statuses.any(|status| !status.contains("State:\tZ"))
 }
 
 pub(crate) fn signal(name: &str, pid: i64) {
