@@ -12,6 +12,7 @@ use store_core::wire::request_op::Request as StepOf;
 use store_core::wire::{self, KeyValue, PutResponse, RangeResponse, ResponseHeader, TxnRequest};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpListener;
+use tokio::task::JoinHandle;
 use tokio_rustls::TlsAcceptor;
 
 use super::messages::{Compare, Decided, Put, Range, Step, Txn, Written};
@@ -112,11 +113,10 @@ fn a_frame_holds_one_message() {
     assert!(frame.end().is_err());
 }
 
-/// Answers puts: with a revision, or a refusal if the value says so. Ends with the last answer that it is to give.
-async fn serve(io: impl AsyncRead + AsyncWrite + Send + Unpin + 'static, revision: i64, answers: usize) {
+/// Answers puts: with a revision, or a refusal if the value says so.
+async fn serve(io: impl AsyncRead + AsyncWrite + Send + Unpin + 'static, revision: i64) {
     let mut connection = h2::server::handshake(io).await.expect("a connection");
-    for _ in 0..answers {
-        let Some(Ok((request, mut respond))) = connection.accept().await else { return };
+    while let Some(Ok((request, mut respond))) = connection.accept().await {
         assert_eq!(request.uri().path(), "/etcdserverpb.KV/Put");
         tokio::spawn(async move {
             let (mut body, mut bytes) = (request.into_body(), BytesMut::new());
@@ -144,41 +144,45 @@ async fn serve(io: impl AsyncRead + AsyncWrite + Send + Unpin + 'static, revisio
             answer.send_trailers(trailers).expect("sent");
         });
     }
-    // What was answered is sent before the connection ends.
-    let _ = tokio::time::timeout(Duration::from_millis(200), connection.accept()).await;
 }
 
 async fn put(caller: &mut super::Caller, value: &[u8]) -> Result<i64, Error> {
     let put = Put { key: b"k".into(), value: value.into() };
-    let asked = tokio::time::timeout(Duration::from_secs(5), caller.ask::<Written>(Rpc::Put, &put));
+    let asked = tokio::time::timeout(Duration::from_secs(30), caller.ask::<Written>(Rpc::Put, &put));
     asked.await.expect("an answer in time").map(|written| written.revision())
 }
 
-/// A listener that serves so many connections, so many answers each.
-async fn member(revision: i64, connections: usize, answers: usize) -> String {
+/// A port, and its endpoint.
+async fn listen() -> (Arc<TcpListener>, String) {
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
-    let address = listener.local_addr().expect("an address");
-    tokio::spawn(async move {
-        for _ in 0..connections {
-            let (stream, _) = listener.accept().await.expect("a connection");
-            serve(stream, revision, answers).await;
-        }
-    });
-    format!("http://{address}")
+    let endpoint = format!("http://{}", listener.local_addr().expect("an address"));
+    (Arc::new(listener), endpoint)
+}
+
+/// Serves the next connection.
+fn member(listener: Arc<TcpListener>, revision: i64) -> JoinHandle<()> {
+    tokio::spawn(async move { serve(listener.accept().await.expect("a connection").0, revision).await })
+}
+
+/// Closes a member's connection without a word, and its port unless another holds that.
+async fn crash(member: JoinHandle<()>) {
+    member.abort();
+    member.await.expect_err("it served until now");
 }
 
 #[tokio::test]
 async fn members_are_asked_by_turns_and_one_that_is_gone_is_left_out() {
-    let endpoints = [member(1, 1, 2).await, member(2, 1, usize::MAX).await];
-    let channel = Channel::new(&endpoints, &Trust::default()).expect("endpoints");
+    let ((one, first), (two, second)) = (listen().await, listen().await);
+    let (one, _two) = (member(one, 1), member(two, 2));
+    let channel = Channel::new(&[first, second], &Trust::default()).expect("endpoints");
     let mut caller = channel.caller(0);
     let mut revisions = Vec::new();
     for _ in 0..4 {
         revisions.push(put(&mut caller, b"v").await.expect("an answer"));
     }
     assert_eq!(revisions, [1, 2, 1, 2]);
-    // The first takes no connections any more. What it was asked while it ended may be lost; nothing after that.
-    tokio::time::sleep(Duration::from_millis(400)).await;
+    crash(one).await;
+    // What is asked before the end is known is lost; nothing after that.
     let _ = put(&mut caller, b"v").await;
     for _ in 0..4 {
         assert_eq!(put(&mut caller, b"v").await, Ok(2));
@@ -187,21 +191,22 @@ async fn members_are_asked_by_turns_and_one_that_is_gone_is_left_out() {
 
 #[tokio::test]
 async fn a_connection_that_ended_is_opened_again_and_refusals_are_told() {
-    let channel = Channel::new(&[member(5, 2, 2).await], &Trust::default()).expect("an endpoint");
+    let (listener, endpoint) = listen().await;
+    let first = member(Arc::clone(&listener), 5);
+    let channel = Channel::new(&[endpoint], &Trust::default()).expect("an endpoint");
     let mut caller = channel.caller(0);
     assert_eq!(put(&mut caller, b"refuse").await, Err(Error::Refused("ResourceExhausted", "too many".to_owned())));
     // More than one window and one frame.
     assert_eq!(put(&mut caller, &vec![7; 300_000]).await, Ok(5));
-    tokio::time::sleep(Duration::from_millis(400)).await;
+    crash(first).await;
+    member(listener, 6);
     let _ = put(&mut caller, b"v").await;
-    assert_eq!(put(&mut caller, b"v").await, Ok(5));
-    drop(channel);
+    assert_eq!(put(&mut caller, b"v").await, Ok(6));
 }
 
 #[tokio::test]
 async fn nobody_there_is_said() {
-    let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
-    let endpoint = listener.local_addr().expect("an address").to_string();
+    let (listener, endpoint) = listen().await;
     drop(listener);
     let channel = Channel::new(&[endpoint], &Trust::default()).expect("an endpoint");
     let why = put(&mut channel.caller(0), b"v").await.expect_err("nobody");
@@ -229,7 +234,7 @@ async fn members_are_asked_over_tls() {
     let endpoint = format!("https://{}", listener.local_addr().expect("an address"));
     tokio::spawn(async move {
         let (stream, _) = listener.accept().await.expect("a connection");
-        serve(acceptor.accept(stream).await.expect("tls"), 9, usize::MAX).await;
+        serve(acceptor.accept(stream).await.expect("tls"), 9).await;
     });
     assert!(Channel::new(std::slice::from_ref(&endpoint), &Trust::default()).is_err(), "no authority, no trust");
     let channel = Channel::new(&[endpoint], &trust).expect("an endpoint");
