@@ -71,7 +71,7 @@ struct One {
 
 type Acts = Arc<Mutex<Vec<(&'static str, Reign)>>>;
 
-fn start(name: &'static str, store: &Shared, acting: &Acts) -> One {
+fn start(name: &'static str, timing: Timing, store: &Shared, acting: &Acts) -> One {
     let (shutdown, acting) = (CancellationToken::new(), acting.clone());
     let act = move |reign: Reign, stop: CancellationToken| {
         let acting = acting.clone();
@@ -82,7 +82,7 @@ fn start(name: &'static str, store: &Shared, acting: &Acts) -> One {
         }
     };
     let (client, token) = (client(store), shutdown.clone());
-    One { shutdown, task: tokio::spawn(async move { run(client, LeaseName::of("one"), TIMING, token, act).await }) }
+    One { shutdown, task: tokio::spawn(async move { run(client, LeaseName::of("one"), timing, token, act).await }) }
 }
 
 /// Waits until exactly this one acts, and may.
@@ -100,6 +100,17 @@ async fn acts(name: &str, acting: &Acts) -> Reign {
     panic!("{name} doesn't act");
 }
 
+/// Waits until nobody acts.
+async fn none_acts(acting: &Acts) {
+    for _ in 0..1000 {
+        if acting.lock().expect("a lock").is_empty() {
+            return;
+        }
+        tokio::time::sleep(Duration::from_millis(10)).await;
+    }
+    panic!("somebody acts on");
+}
+
 fn lease(store: &Shared) -> Value {
     store.lock().expect("a lock").lease.clone().expect("a lease")["spec"].clone()
 }
@@ -108,7 +119,7 @@ fn lease(store: &Shared) -> Value {
 #[tokio::test]
 async fn one_acts_and_hands_over_when_it_ends() {
     let (store, acting) = (Shared::default(), Acts::default());
-    let one = start("one", &store, &acting);
+    let one = start("one", TIMING, &store, &acting);
     let reign = acts("one", &acting).await;
     assert_eq!(lease(&store)["leaseTransitions"], 0);
     assert!(lease(&store)["renewTime"].as_str().is_some_and(|t| t.ends_with('Z') && t.len() == 27), "microseconds");
@@ -118,7 +129,7 @@ async fn one_acts_and_hands_over_when_it_ends() {
         labelled["metadata"]["labels"] = json!({"a": "b"});
         store.put(labelled);
     }
-    let two = start("two", &store, &acting);
+    let two = start("two", TIMING, &store, &acting);
     tokio::time::sleep(Duration::from_millis(1500)).await;
     acts("one", &acting).await;
     one.shutdown.cancel();
@@ -137,11 +148,11 @@ async fn one_acts_and_hands_over_when_it_ends() {
 #[tokio::test]
 async fn who_cannot_renew_stops_and_is_a_candidate_again() {
     let (store, acting) = (Shared::default(), Acts::default());
-    let one = start("one", &store, &acting);
+    let one = start("one", TIMING, &store, &acting);
     let reign = acts("one", &acting).await;
     store.lock().expect("a lock").is_down = true;
-    tokio::time::sleep(Duration::from_millis(900)).await;
-    assert!(!reign.may_act() && acting.lock().expect("a lock").is_empty());
+    none_acts(&acting).await;
+    assert!(!reign.may_act());
     store.lock().expect("a lock").is_down = false;
     acts("one", &acting).await;
     assert!(!reign.may_act(), "an old reign is over for good");
@@ -153,7 +164,9 @@ async fn who_cannot_renew_stops_and_is_a_candidate_again() {
 #[tokio::test]
 async fn who_is_overtaken_stops() {
     let (store, acting) = (Shared::default(), Acts::default());
-    let one = start("one", &store, &acting);
+    // A reign that would outlast the test.
+    let long = Timing { lease_duration_ms: 600_000, renew_deadline_ms: 300_000, ..TIMING };
+    let one = start("one", long, &store, &acting);
     let reign = acts("one", &acting).await;
     {
         let mut store = store.lock().expect("a lock");
@@ -161,8 +174,8 @@ async fn who_is_overtaken_stops() {
         taken["spec"]["holderIdentity"] = "another".into();
         store.put(taken);
     }
-    tokio::time::sleep(Duration::from_millis(400)).await;
-    assert!(!reign.may_act() && acting.lock().expect("a lock").is_empty());
+    none_acts(&acting).await;
+    assert!(!reign.may_act());
     one.shutdown.cancel();
     one.task.await.expect("it ends");
     assert_eq!(lease(&store)["holderIdentity"], "another", "what it doesn't hold it doesn't release");
