@@ -13,14 +13,17 @@ fn ranges(keys: &[&str]) -> Vec<(Vec<u8>, Vec<u8>)> {
     keys.iter().map(|key| (key.as_bytes().to_vec(), b"\0".to_vec())).collect()
 }
 
-/// Reads what such keys are answered with until that ends, or for a while; events seen.
-async fn counted(keys: &[&str]) -> (u64, Measured) {
+/// Reads what such keys are answered with until that ends, or until so many events have come; events seen.
+async fn counted(keys: &[&str], enough: u64) -> (u64, Measured) {
     let channel = channel(&[member().await.0]);
     let stream = watch_all(&channel, 0, ranges(keys), false).await.expect("watchers");
     let (stop, stopped) = watch::channel(false);
-    let seen = Arc::new(AtomicU64::new(0));
-    let reading = tokio::spawn(read(stream, Instant::now(), Arc::clone(&seen), stopped));
-    tokio::time::sleep(Duration::from_millis(200)).await;
+    let (seen, begun) = (Arc::new(AtomicU64::new(0)), Instant::now());
+    let reading = tokio::spawn(read(stream, begun, Arc::clone(&seen), stopped));
+    while !reading.is_finished() && seen.load(Ordering::Relaxed) < enough {
+        assert!(begun.elapsed() < Duration::from_secs(30), "neither events nor an end");
+        tokio::time::sleep(Duration::from_millis(1)).await;
+    }
     stop.send_replace(true);
     let measured = reading.await.expect("it stops when told");
     (seen.load(Ordering::Relaxed), measured)
@@ -28,7 +31,7 @@ async fn counted(keys: &[&str]) -> (u64, Measured) {
 
 #[tokio::test]
 async fn each_event_and_each_watcher_that_is_cancelled_counts() {
-    let (seen, measured) = counted(&["overtaken"]).await;
+    let (seen, measured) = counted(&["overtaken"], 2).await;
     // Of the two events one has a time.
     assert_eq!((seen, measured.done()), (2, 1));
     let failures: Vec<_> = measured.errors.into_iter().collect();
@@ -37,9 +40,9 @@ async fn each_event_and_each_watcher_that_is_cancelled_counts() {
 
 #[tokio::test]
 async fn what_came_before_an_end_counts() {
-    let (seen, measured) = counted(&["nonsense"]).await;
+    let (seen, measured) = counted(&["nonsense"], u64::MAX).await;
     assert_eq!((seen, measured.done(), measured.failed()), (1, 1, 1));
-    let (seen, measured) = counted(&["end"]).await;
+    let (seen, measured) = counted(&["end"], u64::MAX).await;
     assert_eq!((seen, measured.done(), measured.errors.get("a watch ended")), (0, 0, Some(&1)));
 }
 
