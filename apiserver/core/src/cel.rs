@@ -11,8 +11,10 @@
 
 mod as_go;
 pub(crate) mod check;
+mod estimate;
 mod eval;
 mod functions;
+mod size;
 #[cfg(test)]
 mod tests;
 mod types;
@@ -26,6 +28,7 @@ use kube_cel::cel::parser::{Expression, Parser};
 use parking_lot::Mutex;
 
 pub(crate) use self::eval::Scope;
+pub(crate) use self::size::occurrences;
 pub(crate) use self::types::{Type, has_type};
 pub(crate) use self::value::{Made, Val};
 

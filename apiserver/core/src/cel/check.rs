@@ -1,24 +1,20 @@
 //! What can be said of an expression before it runs: names, types and the most that it may cost. That is told to whoever
 //! writes it, not to those whose writes it judges later.
 //!
-//! Of sizes less is inferred than by CEL for Go. What isn't known is taken to be right and small: nothing is refused that
-//! Kubernetes takes, and what slips through meets its error or its limit when it runs.
-//! Source: cel-go `checker/cost.go`, apiserver `pkg/cel/common/schemas.go`.
+//! A type that isn't inferred is taken to be right: what slips through meets its error when it runs.
+//! Source: the CEL language definition, "Gradual Type Checking"; cel-go `checker/cost.go`.
 
-use kube_cel::cel::common::ast::{CallExpr, ComprehensionExpr, EntryExpr, Expr};
+use kube_cel::cel::common::ast::{CallExpr, ComprehensionExpr, EntryExpr, Expr, SelectExpr};
+use kube_cel::cel::objects::Value as Cel;
 use kube_cel::cel::parser::Expression;
-use serde_json::Value;
 
+use super::estimate::{self, Call, LIST, MAP, OBJECT};
 use super::functions::Meter;
+use super::size::{KEYS, Path, Size, UNBOUNDED, VALUES};
 use super::types::{self, Type, Use, undeclared};
-use super::value::TYPES;
-use super::value::Val;
+use super::value::{TYPES, Val};
 use super::{Macro, descend, functions, ident, parse, parts};
-use crate::custom::schema::EITHER;
-use crate::{meta, pattern};
-
-/// What has no bound of its own has that of a request.
-const REQUEST_BYTES: f64 = 3.0 * 1024.0 * 1024.0;
+use crate::pattern;
 
 /// Among the variables, it allows `cel.bind`.
 pub(crate) const BINDINGS: (&str, Type<'static>) = ("cel", Type::named("Bindings"));
@@ -27,171 +23,206 @@ pub(crate) const BINDINGS: (&str, Type<'static>) = ("cel", Type::named("Bindings
 #[derive(Clone)]
 pub(crate) struct Known<'a> {
     pub(crate) ty: Type<'a>,
-    /// Its elements or bytes at most.
-    size: f64,
+    pub(super) size: Size,
     /// Of making it, at most.
     pub(crate) cost: f64,
 }
 
 impl<'a> Known<'a> {
-    /// As large as its schema lets it be.
-    fn of(ty: Type<'a>, cost: f64) -> Self {
-        let (schema, most) = (ty.schema, |bound: &str| ty.schema[bound].as_f64());
-        let size = match ty.name {
-            _ if schema.is_null() || schema.get("enum").is_some() => 1.0,
-            "string" => most("maxLength").map_or(REQUEST_BYTES - 2.0, |characters| characters * 4.0),
-            "dyn" if schema[EITHER] == true => most("maxLength").unwrap_or(REQUEST_BYTES - 2.0),
-            "list" => most("maxItems").unwrap_or_else(|| occurrences(&schema["items"]) - 1.0),
-            "map" => most("maxProperties")
-                .unwrap_or_else(|| REQUEST_BYTES / (bytes_min(&schema["additionalProperties"]) + 6.0) - 1.0),
-            _ => 1.0,
-        };
-        Self { ty, size, cost }
+    fn new(ty: Type<'a>, size: Size, cost: f64) -> Self {
+        Self { ty, size, cost: cost.min(UNBOUNDED) }
+    }
+
+    /// A variable: to read it costs one.
+    fn variable(ty: Type<'a>, size: Size) -> Self {
+        Self::new(ty, size, 1.0)
+    }
+
+    /// Its size at most.
+    pub(super) fn most(&self) -> f64 {
+        self.size.most.unwrap_or(if self.ty.is_scalar() { 1.0 } else { UNBOUNDED })
     }
 }
 
-/// How many values of a schema fit into a request.
-pub(crate) fn occurrences(schema: &Value) -> f64 {
-    (REQUEST_BYTES / (bytes_min(schema) + 1.0)).floor()
-}
-
-fn bytes_min(schema: &Value) -> f64 {
-    let required = meta::items(schema, "/required")
-        .iter()
-        .filter_map(Value::as_str)
-        .map(|name| (name, &schema["properties"][name]));
-    let members = required
-        .filter(|(_, member)| member.get("default").is_none())
-        .map(|(name, member)| name.len() as f64 + bytes_min(member) + 4.0);
-    match (meta::text(schema, "/type"), meta::text(schema, "/format")) {
-        ("boolean", _) => 4.0,
-        ("integer" | "number" | "", _) => 1.0,
-        (_, "duration") => 3.0,
-        (_, "date") => 12.0,
-        (_, "date-time") => 21.0,
-        _ => 2.0 + members.sum::<f64>(),
-    }
-}
-
-/// What is known of an expression that may speak of these variables.
+/// What is known of an expression that may speak of these variables. Sizes are those of the first one's parts.
 ///
 /// # Errors
 /// Why it can't be compiled.
 pub(crate) fn expression<'a>(text: &str, variables: &[(&str, Type<'a>)]) -> Result<Known<'a>, String> {
-    walk(&*parse(text)?, variables).map_err(|why| format!("compilation failed: {why}"))
+    let mut names = Names { root: variables.first().map_or(Type::DYN, |(_, ty)| ty.clone()), variables: Vec::new() };
+    names.variables = variables.iter().map(|(name, ty)| (*name, names.global(name, ty.clone()))).collect();
+    walk(&*parse(text)?, &names).map_err(|why| format!("compilation failed: {why}"))
 }
 
-type Variables<'v, 'a> = &'v [(&'v str, Type<'a>)];
+/// What an expression may speak of.
+struct Names<'v, 'a> {
+    root: Type<'a>,
+    /// The innermost is the last.
+    variables: Vec<(&'v str, Known<'a>)>,
+}
 
-fn walk<'a>(expression: &Expression, variables: Variables<'_, 'a>) -> Result<Known<'a>, String> {
-    let variable =
-        |name: &str| variables.iter().rfind(|(known, _)| *known == name).map(|(_, ty)| Known::of(ty.clone(), 1.0));
+impl<'v, 'a> Names<'v, 'a> {
+    fn find(&self, name: &str) -> Option<&Known<'a>> {
+        self.variables.iter().rfind(|(known, _)| *known == name).map(|(_, known)| known)
+    }
+
+    fn with(&self, more: impl IntoIterator<Item = (&'v str, Known<'a>)>) -> Self {
+        Self { root: self.root.clone(), variables: self.variables.iter().cloned().chain(more).collect() }
+    }
+
+    fn at(&self, path: Path) -> Size {
+        Size { most: path.most(&self.root), path, ..Size::default() }
+    }
+
+    fn global(&self, name: &str, ty: Type<'a>) -> Known<'a> {
+        Known::variable(ty, self.at(Path::default().then(name)))
+    }
+
+    /// The variables of a loop: an index or a key, and a value.
+    fn entries(&self, over: &Known<'a>) -> Result<[Known<'a>; 2], String> {
+        let (step, key, value) = match &expect(over.ty.clone(), &["list", "map"])?.parameters[..] {
+            [key, value] => (KEYS, key.clone(), value.clone()),
+            [element] => ("@indices", Type::named("int"), element.clone()),
+            _ => (KEYS, Type::DYN, Type::DYN),
+        };
+        let entry = |ty, step, side: usize| {
+            let most = over.size.entries.map(|entries| entries[side]);
+            Known::variable(ty, Size { most, path: over.size.path.then(step), ..Size::default() })
+        };
+        Ok([entry(key, step, 0), entry(value, VALUES, 1)])
+    }
+
+    /// The variable of a loop that has only one.
+    fn element(&self, over: &Known<'a>) -> Result<Known<'a>, String> {
+        let [mut key, value] = self.entries(over)?;
+        if over.ty.name == "list" {
+            return Ok(value);
+        }
+        key.size.path = over.size.path.then(KEYS);
+        Ok(key)
+    }
+
+    /// Of a loop whose body has been walked, which may have changed a field's [`Path`].
+    fn turns(&self, over: &Known<'a>, range: &Expression) -> f64 {
+        if matches!(range.expr, Expr::Select(_)) {
+            over.size.path.most(&self.root).unwrap_or(UNBOUNDED)
+        } else {
+            over.most()
+        }
+    }
+}
+
+fn walk<'a>(expression: &Expression, names: &Names<'_, 'a>) -> Result<Known<'a>, String> {
     descend(|| match &expression.expr {
-        Expr::Literal(_) => functions::literal(expression).map(|value| Known {
-            ty: Type::named(value.type_name()),
-            size: value.len().max(1) as f64,
-            cost: 0.0,
+        Expr::Literal(_) => functions::literal(expression).map(|value| {
+            let characters = value.as_str().map(|text| text.chars().count() as f64);
+            let others = if value.type_name() == "bytes" { value.len() as f64 } else { 1.0 };
+            let size = Size { least: characters.unwrap_or(0.0), ..Size::up_to(characters.unwrap_or(others)) };
+            Known::new(Type::named(value.type_name()), size, 0.0)
         }),
-        Expr::Ident(name) => match variable(name.trim_start_matches('.')) {
-            None if TYPES.contains(&name.as_str()) => Ok(Known::of(Type::named("type"), 0.0)),
-            known => known.ok_or_else(|| undeclared(name)),
+        Expr::Ident(name) => match names.find(name.trim_start_matches('.')).cloned() {
+            Some(mut known) => {
+                known.size.most = known.size.path.most(&names.root).or(known.size.most);
+                Ok(known)
+            }
+            None if TYPES.contains(&name.as_str()) => Ok(names.global(name, Type::named("type"))),
+            None => Err(undeclared(name)),
         },
-        Expr::Select(select) if functions::well_known(&select.operand, &select.field).is_some() => {
-            Ok(Known::of(Type::named("type"), 0.0))
-        }
-        Expr::Select(select) => {
-            let of = walk(&select.operand, variables)?;
-            // A variable's name may have a dot, as those of policies do.
-            let whole = ident(&select.operand).and_then(|name| variable(&format!("{name}.{}", select.field)));
-            let field = whole.map_or_else(|| of.ty.field(&select.field), |known| Ok(known.ty))?;
-            Ok(Known::of(
-                if select.test { Type::named("bool") } else { field },
-                of.cost + f64::from(!select.test && !of.ty.is_dyn()),
-            ))
-        }
-        Expr::Call(call) => Macro::of(call).map_or_else(|| self::call(call, variables), |it| expand(&it, variables)),
-        Expr::Comprehension(all) => fold(all, variables),
+        Expr::Select(select) => self::select(select, names),
+        Expr::Call(call) => Macro::of(call).map_or_else(|| self::call(call, names), |it| expand(&it, names)),
+        Expr::Comprehension(all) => fold(all, names),
         Expr::List(list) => {
             let elements =
                 list.elements.iter().enumerate().map(|(index, one)| (one, list.optional_indices.contains(&index)));
-            let all = alike(elements, variables)?;
-            Ok(Known { ty: Type::generic("list", [all.ty]), ..all })
+            let each = alike(elements, names)?;
+            let size = Size { entries: Some([1.0, each.most()]), ..Size::up_to(list.elements.len() as f64) };
+            Ok(Known::new(Type::generic("list", [each.ty]), size, LIST + each.cost))
         }
         Expr::Map(map) => {
             let entries = map
                 .entries
                 .iter()
                 .filter_map(|one| if let EntryExpr::MapEntry(entry) = &one.expr { Some(entry) } else { None });
-            let keys = alike(entries.clone().map(|entry| (&entry.key, false)), variables)?;
-            let values = alike(entries.map(|entry| (&entry.value, entry.optional)), variables)?;
-            Ok(Known { ty: Type::generic("map", [keys.ty, values.ty]), size: keys.size, cost: keys.cost + values.cost })
+            let keys = alike(entries.clone().map(|entry| (&entry.key, false)), names)?;
+            let values = alike(entries.map(|entry| (&entry.value, entry.optional)), names)?;
+            let size = Size { entries: Some([keys.most(), values.most()]), ..Size::up_to(map.entries.len() as f64) };
+            Ok(Known::new(Type::generic("map", [keys.ty, values.ty]), size, MAP + keys.cost + values.cost))
         }
-        Expr::Struct(_) | Expr::Unspecified => mixed(expression, variables),
+        // An object that is written out may have fields of any types.
+        Expr::Struct(_) | Expr::Unspecified => {
+            let costs = parts(expression).into_iter().map(|part| walk(part, names).map(|known| known.cost));
+            Ok(Known::new(Type::DYN, Size::default(), OBJECT + costs.sum::<Result<f64, _>>()?))
+        }
     })
 }
 
-/// What the elements of a literal have in common; some are `?optional`.
+fn select<'a>(SelectExpr { operand, field, test }: &SelectExpr, names: &Names<'_, 'a>) -> Result<Known<'a>, String> {
+    if functions::well_known(operand, field).is_some() {
+        return Ok(names.global(field, Type::named("type")));
+    }
+    let of = walk(operand, names)?;
+    // A variable's name may have a dot, as those of policies do.
+    let whole = ident(operand).and_then(|name| names.find(&format!("{name}.{field}")));
+    let ty = whole.map_or_else(|| of.ty.field(field), |known| Ok(known.ty.clone()))?;
+    if *test {
+        return Ok(Known::new(Type::named("bool"), Size::default(), of.cost));
+    }
+    let is_free = of.ty.is_dyn() || of.ty.name == "optional";
+    Ok(Known::new(ty, names.at(of.size.path.then(field)), of.cost + f64::from(!is_free)))
+}
+
+/// The type and the size of each element of a literal, and the cost of all; some are `?optional`.
 fn alike<'a, 'e>(
     elements: impl Iterator<Item = (&'e Expression, bool)>,
-    variables: Variables<'_, 'a>,
+    names: &Names<'_, 'a>,
 ) -> Result<Known<'a>, String> {
-    let mut all = Known { ty: Type::OPEN, size: 0.0, cost: 0.0 };
+    let mut all = Known::new(Type::OPEN, Size::up_to(0.0), 0.0);
     for (element, is_optional) in elements {
-        let Known { ty, cost, .. } = walk(element, variables)?;
-        let ty = if is_optional { expect(ty, &["optional"])?.inner() } else { ty };
+        let one = walk(element, names)?;
+        let size = Size::up_to(all.most().max(one.most()));
+        let ty = if is_optional { expect(one.ty, &["optional"])?.inner() } else { one.ty };
         let is_mixed = all.ty.is_any() && !ty.is_dyn() || ty.is_any() && !all.ty.is_dyn();
         let joined = all.ty.join(&ty).filter(|_| !is_mixed);
         let joined = joined.ok_or_else(|| format!("expected type '{}' but found '{ty}'", all.ty))?;
-        all = Known { ty: joined, size: all.size + 1.0, cost: all.cost + cost };
+        all = Known::new(joined, size, all.cost + one.cost);
     }
     Ok(all)
-}
-
-/// An object that is written out, whose fields may be of any types.
-fn mixed<'a>(literal: &Expression, variables: Variables<'_, 'a>) -> Result<Known<'a>, String> {
-    let costs = parts(literal).into_iter().map(|part| walk(part, variables).map(|known| known.cost));
-    Ok(Known::of(Type::DYN, costs.sum::<Result<_, _>>()?))
 }
 
 fn expect<'a>(ty: Type<'a>, names: &[&str]) -> Result<Type<'a>, String> {
     if ty.may_be(names) { Ok(ty) } else { Err(format!("expected type '{}' but found '{ty}'", names.join("' or '"))) }
 }
 
-/// The indexes or keys of what a loop goes over, and its values.
-fn entries<'a>(over: &Type<'a>) -> Result<[Type<'a>; 2], String> {
-    Ok(match &expect(over.clone(), &["list", "map"])?.parameters[..] {
-        [key, value] => [key.clone(), value.clone()],
-        [element] => [Type::named("int"), element.clone()],
-        _ => [Type::DYN; 2],
-    })
-}
-
-fn fold<'a>(all: &ComprehensionExpr, variables: Variables<'_, 'a>) -> Result<Known<'a>, String> {
-    let over = walk(&all.iter_range, variables)?;
-    let [key, value] = entries(&over.ty)?;
-    let element = if over.ty.name == "map" { key } else { value };
-    let within =
-        [variables, &[(&all.accu_var, walk(&all.accu_init, variables)?.ty), (&all.iter_var, element)]].concat();
+/// What the parser makes of `all`, `exists`, `exists_one`, `map` and `filter`.
+fn fold<'a>(all: &ComprehensionExpr, names: &Names<'_, 'a>) -> Result<Known<'a>, String> {
+    let (over, begun) = (walk(&all.iter_range, names)?, walk(&all.accu_init, names)?);
+    let gathered = (&*all.accu_var, Known::variable(begun.ty, begun.size));
+    let within = names.with([gathered, (&all.iter_var, names.element(&over)?)]);
     let (condition, step) = (walk(&all.loop_cond, &within)?, walk(&all.loop_step, &within)?);
-    let ty = walk(&all.result, &[(&all.accu_var, step.ty)])?.ty;
-    Ok(Known { ty, size: over.size, cost: over.cost + over.size * (condition.cost + step.cost) })
+    let result = walk(&all.result, &names.with([(&*all.accu_var, Known::variable(step.ty, Size::default()))]))?;
+    let turns = names.turns(&over, &all.iter_range);
+    let size = Size { entries: step.size.entries, ..Size::up_to(if result.ty.name == "list" { turns } else { 1.0 }) };
+    Ok(Known::new(result.ty, size, over.cost + begun.cost + turns * (condition.cost + step.cost) + result.cost))
 }
 
-fn expand<'a>(it: &Macro<'_>, variables: Variables<'_, 'a>) -> Result<Known<'a>, String> {
-    let over = walk(it.over, variables)?;
-    let (turns, [key, value]) = match it.name {
-        "bind" if !variables.iter().any(|(name, _)| *name == BINDINGS.0) => return Err(undeclared(BINDINGS.0)),
-        "bind" => (1.0, [Type::DYN, over.ty.clone()]),
-        "optMap" | "optFlatMap" => (1.0, [Type::DYN, expect(over.ty.clone(), &["optional"])?.inner()]),
-        _ => (over.size, entries(&over.ty)?),
+fn expand<'a>(it: &Macro<'_>, names: &Names<'_, 'a>) -> Result<Known<'a>, String> {
+    let over = walk(it.over, names)?;
+    let variables = match it.name {
+        "bind" if names.find(BINDINGS.0).is_none() => return Err(undeclared(BINDINGS.0)),
+        "bind" => vec![Known::variable(over.ty.clone(), over.size.clone())],
+        "optMap" | "optFlatMap" => {
+            vec![Known::variable(expect(over.ty.clone(), &["optional"])?.inner(), Size::default())]
+        }
+        "sortBy" => vec![names.element(&over)?],
+        _ => names.entries(&over)?.into(),
     };
-    let within: Vec<_> =
-        variables.iter().cloned().chain(it.variables.iter().rev().copied().zip([value, key.clone()])).collect();
-    let Known { ty: made, cost: mut turn, .. } = walk(it.body, &within)?;
-    if let Some(filter) = it.filter {
-        let filter = walk(filter, &within)?;
-        turn += expect(filter.ty, &["bool"]).map(|_| filter.cost)?;
-    }
+    let key = variables[0].ty.clone();
+    let within = names.with(it.variables.iter().copied().zip(variables));
+    let filter = it.filter.map(|filter| walk(filter, &within)).transpose()?;
+    let filter = filter.map_or(Ok(0.0), |filter| expect(filter.ty, &["bool"]).map(|_| filter.cost))?;
+    let body = walk(it.body, &within)?;
+    let turns = if it.name == "sortBy" { over.most() } else { names.turns(&over, it.over) };
+    let ((cost, size), made) = (estimate::of_macro(it.name, &over, turns, filter, &body), body.ty);
     let ty = match it.name {
         "bind" => made,
         "optMap" => Type::generic("optional", [made]),
@@ -204,16 +235,16 @@ fn expand<'a>(it: &Macro<'_>, variables: Variables<'_, 'a>) -> Result<Known<'a>,
         "transformMapEntry" => expect(made, &["map"])?,
         _ => expect(made, &["bool"]).map(|_| Type::named("bool"))?,
     };
-    Ok(Known { ty, size: 1.0, cost: over.cost + turns * turn })
+    Ok(Known::new(ty, size, over.cost + cost))
 }
 
-fn call<'a>(call: &CallExpr, variables: Variables<'_, 'a>) -> Result<Known<'a>, String> {
-    let (name, target) = functions::resolve(call, |name| variables.iter().any(|(known, _)| *known == name));
+fn call<'a>(call: &CallExpr, names: &Names<'_, 'a>) -> Result<Known<'a>, String> {
+    let (name, target) = functions::resolve(call, |name| names.find(name).is_some());
     let known = |arg: &Expression| {
         if name == "format" && matches!(arg.expr, Expr::List(_)) {
-            formatted(target, arg, variables)
+            formatted(target, arg, names)
         } else {
-            walk(arg, variables)
+            walk(arg, names)
         }
     };
     let args = target.into_iter().chain(&call.args).map(known).collect::<Result<Vec<_>, _>>()?;
@@ -234,22 +265,26 @@ fn call<'a>(call: &CallExpr, variables: Variables<'_, 'a>) -> Result<Known<'a>, 
         }
         _ => {}
     }
-    let cost = args.iter().map(|arg| arg.cost).sum::<f64>() + cost(&name, &args);
-    Ok(if name == "_[_]" { Known::of(ty, cost) } else { Known { ty, size: size(&name, &args), cost } })
+    let numbers: Vec<_> = target.into_iter().chain(&call.args).map(number).collect();
+    let (cost, size) =
+        Call { name: &name, is_method: target.is_some(), args: &args, numbers: &numbers, root: &names.root }.estimate();
+    Ok(Known::new(ty, size, args.iter().map(|arg| arg.cost).sum::<f64>() + cost))
+}
+
+/// The whole number that is written out there.
+fn number(expression: &Expression) -> Option<f64> {
+    let literal = matches!(expression.expr, Expr::Literal(_)).then(|| functions::literal(expression))?;
+    if let Ok(Val::Plain(Cel::Int(number))) = literal { Some(number as f64) } else { None }
 }
 
 /// The list that `format` gets, whose values may be of any types that its text takes.
-fn formatted<'a>(
-    text: Option<&Expression>,
-    list: &Expression,
-    variables: Variables<'_, 'a>,
-) -> Result<Known<'a>, String> {
-    let values = parts(list).into_iter().map(|part| walk(part, variables)).collect::<Result<Vec<_>, _>>()?;
+fn formatted<'a>(text: Option<&Expression>, list: &Expression, names: &Names<'_, 'a>) -> Result<Known<'a>, String> {
+    let values = parts(list).into_iter().map(|part| walk(part, names)).collect::<Result<Vec<_>, _>>()?;
     let text = text.filter(|text| matches!(text.expr, Expr::Literal(_))).map(functions::literal).transpose()?;
     if let Some(template) = text.as_ref().and_then(Val::as_str) {
         fits(template, &values)?;
     }
-    Ok(Known::of(Type::DYN, values.iter().map(|value| value.cost).sum()))
+    Ok(Known::new(Type::DYN, Size::default(), LIST + values.iter().map(|value| value.cost).sum::<f64>()))
 }
 
 /// Whether a text has one clause, such as `%.2f`, for each value, and of its type. Source: cel-go `ext/formatting.go`.
@@ -273,44 +308,4 @@ fn fits(template: &str, values: &[Known<'_>]) -> Result<(), String> {
         expect(value.ty.clone(), takes)?;
     }
     Ok(())
-}
-
-/// Of a call's value.
-fn size(name: &str, args: &[Known<'_>]) -> f64 {
-    match (name, args) {
-        ("_+_", [one, other]) if matches!(one.ty.name, "string" | "list") => one.size + other.size,
-        // CEL for Go knows no bound of it.
-        ("string", [number]) if matches!(number.ty.name, "int" | "uint" | "double") => u64::MAX as f64,
-        ("_?_:_", [_, then, otherwise]) => then.size.max(otherwise.size),
-        ("lowerAscii" | "upperAscii" | "substring" | "trim" | "replace" | "find", [text, ..])
-        | ("split", [text, _]) => text.size,
-        _ => 1.0,
-    }
-}
-
-/// Of a call, beyond that of all its arguments.
-fn cost(name: &str, args: &[Known<'_>]) -> f64 {
-    let passed = |text: &Known<'_>| (text.size / 10.0).floor().max(1.0);
-    match (name, args) {
-        ("_?_:_", [_, then, otherwise]) => -then.cost.min(otherwise.cost),
-        ("_&&_" | "_||_", _) => 0.0,
-        ("_==_" | "_!=_" | "_<_" | "_<=_" | "_>_" | "_>=_", [one, other]) => (one.size.min(other.size) / 10.0).floor(),
-        ("@in", [_, list]) if list.ty.name == "list" => list.size,
-        ("matches" | "find" | "findAll", [text, pattern, ..]) => passed(text) * (pattern.size / 4.0).ceil(),
-        ("contains", [text, part]) => passed(text) * passed(part),
-        ("startsWith" | "endsWith", [_, part]) => passed(part),
-        ("_+_", [one, other]) if one.ty.name == "string" => ((one.size + other.size) / 10.0).ceil(),
-        ("isSorted" | "sum" | "min" | "max" | "indexOf" | "lastIndexOf", [list, ..]) if list.ty.name == "list" => {
-            let element = Known::of(list.ty.inner(), 0.0);
-            list.size * if element.ty.name == "string" { passed(&element) } else { 1.0 }
-        }
-        ("lowerAscii" | "upperAscii" | "substring" | "trim" | "indexOf" | "lastIndexOf", [text, ..])
-        | ("url" | "ip" | "isIP" | "cidr" | "isCIDR" | "quantity" | "isQuantity" | "semver" | "isSemver", [text]) => {
-            passed(text)
-        }
-        ("split" | "replace" | "ip.isCanonical", [text, ..]) => (text.size / 5.0).floor(),
-        ("sets.contains" | "sets.intersects", [one, other]) => one.size * other.size,
-        ("sets.equivalent", [one, other]) => 2.0 * one.size * other.size,
-        _ => 1.0,
-    }
 }

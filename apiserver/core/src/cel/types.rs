@@ -199,19 +199,15 @@ impl<'a> Type<'a> {
                     property.filter(|property| has_type(property)).map(Self::of).ok_or_else(undefined)
                 }
             },
-            "Device" => {
-                result(name, Use::Field, std::slice::from_ref(self)).map(Self::of_device).map_err(|_| undefined())
-            }
             _ if self.may_be_null() => result(name, Use::Field, std::slice::from_ref(self)).map_err(|_| undefined()),
             _ => Err(format!("type '{self}' does not support field selection")),
         }
     }
 
-    /// With the bound that a device's maps have.
-    fn of_device(self) -> Self {
-        static ENTRIES: LazyLock<Value> = LazyLock::new(|| serde_json::json!({"maxProperties": 32}));
-        let schema = if self.name == "map" { &*ENTRIES } else { self.schema };
-        Self { name: self.name, parameters: self.parameters.into_iter().map(Self::of_device).collect(), schema }
+    /// Whether all its values have one size.
+    pub(super) fn is_scalar(&self) -> bool {
+        matches!(self.name, "bool" | "int" | "uint" | "double" | "Duration" | "Timestamp")
+            || self.name == "optional" && self.inner().is_scalar()
     }
 
     fn may_be_null(&self) -> bool {

@@ -215,7 +215,7 @@ impl Compiler<'_> {
                 unable to convert structural schema to CEL declarations";
             return self.causes.extend([Cause::new("InternalError", place, why)]);
         }
-        let times = times.unwrap_or_else(|| check::occurrences(schema));
+        let times = times.unwrap_or_else(|| cel::occurrences(schema));
         for (index, rule) in items(schema, RULES).iter().enumerate() {
             let place = &format!("{place}[{index}]");
             let is_compiled = self.expression(rule, "rule", schema, times, place);

@@ -1,4 +1,4 @@
-//! The same answers as kube-apiserver's, thousands of times: to [`variations`] of every kind, to [`expressions`], of its
+//! The same answers as kube-apiserver's, thousands of times: to [`variations`] of every kind, to [`expressions`] and their [`costs`], of its
 //! [`roles`] and its [`openapi`] documents, and in [`talk`]s, one of them under other [`settings`].
 //!
 //! All that kube-apiserver 1.34 said, with the features that are on in 1.36, is in `tests/upstream/answers`. What a program
@@ -8,6 +8,7 @@
 //! `KEELSON_RECORD=FOLDER`, a folder with `kube-apiserver` and `etcd`, records the answers anew.
 
 mod answer;
+mod costs;
 mod expressions;
 mod openapi;
 mod roles;
@@ -45,6 +46,15 @@ fn objects_are_completed_and_refused_alike() {
 #[test]
 fn expressions_mean_the_same() {
     compare("expressions", &[], 0, expressions::answers);
+}
+
+#[test]
+fn rules_are_estimated_to_cost_the_same() {
+    let (mut theirs, mut ours) = both("costs", &[], as_it_is, costs::answers);
+    // Which rules are refused is compared above.
+    theirs.retain(|_, facts| !facts.is_empty());
+    ours.retain(|case, _| theirs.contains_key(case));
+    hold("costs", &theirs, &ours, 0);
 }
 
 #[test]

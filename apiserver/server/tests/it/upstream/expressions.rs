@@ -6,7 +6,7 @@ use futures::{StreamExt as _, stream};
 use regex::Regex;
 use serde_json::{Value, json};
 
-use super::answer::Facts;
+use super::answer::{Answer, Facts};
 use super::server::Server;
 use super::{Answers, folder};
 
@@ -15,7 +15,7 @@ const OTHERS: &str =
     "0 (-1) 9 1.5 1u '' 'a' true null self.numbers self.texts self.map self.part self.span self.either";
 
 /// What `self` is.
-fn schema() -> Value {
+pub(super) fn schema() -> Value {
     let (integer, text) =
         (json!({"type": "integer"}), |format| json!({"type": "string", "format": format, "maxLength": 30}));
     let list = |items: &Value| json!({"type": "array", "items": items, "maxItems": 3});
@@ -37,14 +37,15 @@ fn schema() -> Value {
     })
 }
 
+pub(super) fn lines(corpus: &str) -> Vec<String> {
+    let corpus = std::fs::read_to_string(folder().join(corpus)).expect("a corpus");
+    corpus.lines().filter(|line| !line.is_empty() && !line.starts_with('#')).map(str::to_owned).collect()
+}
+
 /// What a server makes of every expression.
 pub(super) async fn answers(server: &Server) -> Answers {
-    let (corpus, operand) = (
-        std::fs::read_to_string(folder().join("expressions.txt")).expect("a corpus"),
-        Regex::new(OPERAND).expect("a pattern"),
-    );
-    let mut all = Vec::new();
-    for line in corpus.lines().filter(|line| !line.is_empty() && !line.starts_with('#')) {
+    let (operand, mut all) = (Regex::new(OPERAND).expect("a pattern"), Vec::new());
+    for line in &lines("expressions.txt") {
         all.push(line.to_owned());
         for found in operand.find_iter(line) {
             all.extend(OTHERS.split(' ').map(|other| [&line[..found.start()], other, &line[found.end()..]].concat()));
@@ -55,15 +56,19 @@ pub(super) async fn answers(server: &Server) -> Answers {
     asked.buffer_unordered(8).collect().await
 }
 
-async fn outcome(server: &Server, rule: &str) -> &'static str {
-    let mut schema = schema();
-    schema["x-kubernetes-validations"] = json!([{"rule": rule}]);
+/// Tries to make a definition whose objects have such a `spec`.
+pub(super) async fn define(server: &Server, schema: &Value) -> Answer {
     let version = json!({"name": "v1", "served": true, "storage": true,
         "schema": {"openAPIV3Schema": {"type": "object", "properties": {"spec": schema}}}});
     let definition = json!({"metadata": {"name": "rules.sea.example"},
         "spec": {"group": "sea.example", "scope": "Cluster", "names": {"plural": "rules", "kind": "Rule"}, "versions": [version]}});
-    let answer =
-        server.json("POST", "/apis/apiextensions.k8s.io/v1/customresourcedefinitions?dryRun=All", &definition).await;
+    server.json("POST", "/apis/apiextensions.k8s.io/v1/customresourcedefinitions?dryRun=All", &definition).await
+}
+
+async fn outcome(server: &Server, rule: &str) -> &'static str {
+    let mut schema = schema();
+    schema["x-kubernetes-validations"] = json!([{"rule": rule}]);
+    let answer = define(server, &schema).await;
     let signs = [
         ("rule: Invalid", "is refused"),
         ("rule compile error", "is refused"),
