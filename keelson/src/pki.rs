@@ -59,6 +59,8 @@ pub(crate) const FRONT_PROXY: &str = "front-proxy-client";
 
 /// The Ingress controller's name.
 pub(crate) const INGRESS: &str = "keelson:ingress";
+/// Who may ask nodes anything, and the API next to nothing: a node can name the API's address as its own.
+const KUBELET_ADMINS: &str = "keelson:kubelet-api-admins";
 
 /// What the certificates are made out to.
 #[derive(Debug, Clone)]
@@ -121,7 +123,7 @@ pub(crate) fn ensure(dir: &Path, names: &Names) -> Result<Pki> {
     Ok(Pki {
         apiserver,
         admin: cluster.issue(dir, "admin", client("kubernetes-admin", &["system:masters"]))?,
-        kubelet_client: cluster.issue(dir, "kubelet-client", client(agent_node::CLIENT_NAME, &["system:masters"]))?,
+        kubelet_client: cluster.issue(dir, "kubelet-client", client(agent_node::CLIENT_NAME, &[KUBELET_ADMINS]))?,
         node: cluster.issue(dir, "node", client(&user, &["system:nodes"]))?,
         proxy: cluster.issue(dir, "proxy", client("system:kube-proxy", &[]))?,
         ingress: cluster.issue(dir, "ingress", client(INGRESS, &[]))?,

@@ -42,6 +42,19 @@ fn write_through(
 }
 
 #[test]
+fn the_certificate_that_nodes_are_shown_opens_nodes_alone() {
+    let cluster = Cluster::new();
+    cluster.up("none");
+    let flags = [("certificate", "crt"), ("key", "key")]
+        .map(|(flag, file)| format!("--client-{flag}={}/pki/kubelet-client.{file}", cluster.data().display()));
+    let config = format!("--kubeconfig={}/kubeconfig", cluster.data().display());
+    cluster.ok(&[&config, "config", "set-credentials", "shown", &flags[0], &flags[1]]);
+    let may = |what: &[&str]| cluster.kubectl(&[&["--user=shown", "auth", "can-i", "get"], what].concat()).status;
+    assert!(may(&["nodes", "--subresource=proxy"]).success());
+    assert!(!may(&["secrets"]).success());
+}
+
+#[test]
 fn a_cluster_survives_whatever_is_killed() {
     let cluster = Cluster::new();
     let shown = cluster.up("none");
