@@ -89,25 +89,11 @@ pub fn update(node: &str, resource: &Resource, old: &Value, new: &Value) -> Resu
         ("", "pods") if changes("/status/resourceClaimStatuses") || changes("/status/extendedResourceClaimStatus") => {
             refuse(resource, name, &format!("node {node:?} cannot update resource claim statuses"))
         }
-        ("", "persistentvolumeclaims")
-            if [
-                "/status/phase",
-                "/status/accessModes",
-                "/metadata/labels",
-                "/metadata/annotations",
-                "/metadata/finalizers",
-            ]
-            .into_iter()
-            .any(changes) =>
-        {
-            refuse(
-                resource,
-                name,
-                &format!(
-                    "node {node:?} is not allowed to update fields other than status.quantity and status.conditions"
-                ),
-            )
-        }
+        ("", "persistentvolumeclaims") if beside_size(old) != beside_size(new) => refuse(
+            resource,
+            name,
+            &format!("node {node:?} is not allowed to update fields other than status.quantity and status.conditions"),
+        ),
         ("", "pods") => own_pod(node, resource, old, "update pod status for"),
         ("", "nodes") if name != node => {
             refuse(resource, name, &format!("node {node:?} is not allowed to modify node {name:?}"))
@@ -121,6 +107,18 @@ pub fn update(node: &str, resource: &Resource, old: &Value, new: &Value) -> Resu
         ("", "nodes") => labels(node, resource, old, new),
         _ => Ok(()),
     }
+}
+
+/// A claim without what a node says of a volume that grows, and what each write changes.
+fn beside_size(claim: &Value) -> Value {
+    let (mut claim, status) =
+        (claim.clone(), ["capacity", "conditions", "allocatedResources", "allocatedResourceStatuses"]);
+    for (part, fields) in [("status", &status[..]), ("metadata", &["resourceVersion", "managedFields"])] {
+        if let Some(Value::Object(part)) = claim.get_mut(part) {
+            part.retain(|field, _| !fields.contains(&field.as_str()));
+        }
+    }
+    claim
 }
 
 /// Whether `node` may delete or evict the pod.

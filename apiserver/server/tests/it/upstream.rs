@@ -117,7 +117,7 @@ fn custom_resources_behave_alike() {
 
 #[test]
 fn users_may_do_the_same() {
-    converse("access", 6);
+    converse("access", 5);
 }
 
 #[test]

@@ -30,7 +30,7 @@ static VOLATILE: LazyLock<[(Regex, &str); 12]> = LazyLock::new(|| {
         (r#"= "([0-9]+[smhdy]){1,2}"( in a table)"#, "is an age"),
         // Go's own way to write objects, and what they differ in.
         (r"value: [\[{].*[\]}](: |$)", "value: …$1"),
-        (r"(?s)\s*\n@@.*|\s+$", ""),
+        (r"(?s)(\s*\n|: )@@.*|\s+$", ""),
     ]
     .map(|(pattern, instead)| (Regex::new(pattern).expect("a pattern"), instead))
 });
