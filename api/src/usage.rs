@@ -66,7 +66,28 @@ fn widen(most: &mut Amounts, other: &Amounts) {
 /// before them beside the sidecars that were started by then. What the pod says as a whole counts instead.
 #[must_use]
 pub fn of_pod(pod: &Value, side: &str) -> Amounts {
-    let of = |container: &Value| amounts(container, &format!("/resources/{side}"));
+    together(pod, side, |container| amounts(container, &format!("/resources/{side}")))
+}
+
+/// The same, but a container that is being made smaller counts with what it still has. Source: KEP-1287.
+fn held_by_pod(pod: &Value, side: &str) -> Amounts {
+    let place = format!("/resources/{side}");
+    let statuses = ["/status/containerStatuses", "/status/initContainerStatuses"].map(|list| items(pod, list));
+    let statuses: BTreeMap<_, _> =
+        statuses.into_iter().flatten().map(|status| (text(status, "/name"), status)).collect();
+    together(pod, side, |container| {
+        let mut most = amounts(container, &place);
+        if let Some(status) = statuses.get(text(container, "/name")) {
+            widen(&mut most, &amounts(status, &place));
+            if side == "requests" {
+                widen(&mut most, &amounts(status, "/allocatedResources"));
+            }
+        }
+        most
+    })
+}
+
+fn together(pod: &Value, side: &str, of: impl Fn(&Value) -> Amounts) -> Amounts {
     let mut sum = Amounts::new();
     items(pod, "/spec/containers").iter().for_each(|container| add(&mut sum, &of(container)));
     let (mut sidecars, mut before) = (Amounts::new(), Amounts::new());
@@ -171,7 +192,9 @@ pub fn of_object(kind: Kind<'_>, object: &Value, classes: &[Value]) -> Amounts {
         all.insert(kind.1.to_owned(), count(ONE));
     }
     match kind {
-        ("", "pods") if !has_ended => all.extend(quota_names(&of_pod(object, "requests"), &of_pod(object, "limits"))),
+        ("", "pods") if !has_ended => {
+            all.extend(quota_names(&held_by_pod(object, "requests"), &held_by_pod(object, "limits")))
+        }
         ("", "services") => {
             let ports = items(object, "/spec/ports");
             let with_node_port = ports.iter().filter(|port| port["nodePort"].as_i64().unwrap_or(0) != 0).count();

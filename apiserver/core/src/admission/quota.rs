@@ -7,7 +7,7 @@
 //! Invariants
 //!   Q1  What `status.used` says is what the objects in the store use, at every revision, from when a controller has counted;
 //!       anew, if a DeviceClass became another extended resource.
-//!   Q2  No write takes more than a quota has left; one that takes nothing is never refused.
+//!   Q2  No write takes more than a quota has left; one that takes nothing is never refused, nor a node that tells what a pod has.
 //! Source: apiserver `pkg/admission/plugin/resourcequota/controller.go`, `pkg/quota/v1/evaluator/core/pods.go`.
 
 use std::collections::BTreeMap;
@@ -82,7 +82,9 @@ pub fn adjust(
     if taken.is_empty() {
         return Ok(None);
     }
-    let (mut used, hard) = (amounts(quota, "/status/used"), amounts(quota, "/status/hard"));
+    let is_told = resource.name == "pods" && old.zip(new).is_some_and(|(old, new)| old["spec"] == new["spec"]);
+    let hard = if is_told { Amounts::new() } else { amounts(quota, "/status/hard") };
+    let mut used = amounts(quota, "/status/used");
     if let Some((name, _)) =
         taken.iter().find(|(name, more)| more.sign() > 0 && hard.contains_key(*name) && !used.contains_key(*name))
     {
@@ -152,6 +154,24 @@ mod tests {
         assert_eq!(freed["status"]["used"], json!({"pods": "1", "requests.cpu": "700m"}));
         assert_eq!(write_pod(&freed, Some(&ended), None), Ok(None), "it takes nothing any more");
         assert_eq!(write_pod(&after, Some(&small), None).expect("never refused"), Some(freed));
+    }
+
+    /// Q1, Q2.
+    #[test]
+    fn a_pod_that_is_made_smaller_counts_until_it_is() {
+        let quota = quota(json!({"limits.memory": "2Gi"}), json!({"limits.memory": "2Gi"}));
+        let limited = |asked: &str, has: &str| {
+            let mut pod = pod(json!({"limits": {"memory": asked}}));
+            pod["status"] = json!({"containerStatuses": [{"name": "c", "resources": {"limits": {"memory": has}}}]});
+            pod
+        };
+        let used = |old: Value, new: Value| {
+            let after = write_pod(&quota, Some(&old), Some(&new)).expect("not refused");
+            after.map(|quota| quota["status"]["used"]["limits.memory"].clone())
+        };
+        assert_eq!(used(limited("2Gi", "2Gi"), limited("1Gi", "2Gi")), None);
+        assert_eq!(used(limited("1Gi", "2Gi"), limited("1Gi", "1Gi")), Some("1Gi".into()));
+        assert_eq!(used(limited("1Gi", "1Gi"), limited("1Gi", "2Gi")), Some("3Gi".into()), "it had grown in between");
     }
 
     #[test]
