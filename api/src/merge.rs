@@ -135,10 +135,15 @@ fn nesting(value: &Value) -> usize {
     1 + deepest.unwrap_or(0)
 }
 
-/// Applies a JSON merge patch (RFC 7396).
+/// Applies a JSON merge patch (RFC 7396). As by Go's library, and unlike the RFC, objects within its lists lose their nulls too.
 pub fn merge_patch(object: &mut Value, patch: &Value) {
     let Value::Object(changes) = patch else {
-        *object = patch.clone();
+        let made_of = |patch| {
+            let mut made = Value::Null;
+            merge_patch(&mut made, patch);
+            made
+        };
+        *object = patch.as_array().map_or_else(|| patch.clone(), |list| list.iter().map(made_of).collect());
         return;
     };
     if !object.is_object() {

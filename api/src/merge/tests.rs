@@ -145,6 +145,18 @@ fn without_nulls(patch: &Value) -> Value {
     Value::Object(some.map(|(key, value)| (key.clone(), without_nulls(value))).collect())
 }
 
+/// A patch as Go reads it: no object within a list has a null.
+fn as_go_reads(patch: &Value, is_in_list: bool) -> Value {
+    match patch {
+        Value::Array(list) => list.iter().map(|one| as_go_reads(one, true)).collect(),
+        Value::Object(members) => {
+            let some = members.iter().filter(|(_, value)| !(is_in_list && value.is_null()));
+            some.map(|(key, value)| (key.clone(), as_go_reads(value, is_in_list))).collect()
+        }
+        _ => patch.clone(),
+    }
+}
+
 /// The library's merge.
 fn merge_of_the_library(object: &mut Value, patch: &Value, bug: Option<Bug>) {
     match (bug, object.as_object_mut(), patch.as_object()) {
@@ -157,7 +169,7 @@ fn merge_of_the_library(object: &mut Value, patch: &Value, bug: Option<Bug>) {
 
 fn is_the_librarys((mut object, patch): (Value, Value), bug: Option<Bug>) -> Result<(), TestCaseError> {
     let mut reference = object.clone();
-    merge_of_the_library(&mut reference, &patch, bug);
+    merge_of_the_library(&mut reference, &as_go_reads(&patch, false), bug);
     merge_patch(&mut object, &patch);
     prop_assert_eq!(object, reference);
     Ok(())
@@ -199,7 +211,7 @@ proptest! {
         prop_assert_eq!(pod, once);
     }
 
-    /// Our merge patch is the library's.
+    /// Our merge patch is the library's, but for nulls within lists.
     #[test]
     fn merge_patch_is_rfc_7396(case in (tree(), tree())) {
         is_the_librarys(case, None)?;
