@@ -22,6 +22,28 @@ use crate::options::Query;
 use crate::request::ResourcePath;
 use crate::user::User;
 
+/// Why somebody isn't let do something.
+#[derive(Debug, Clone)]
+pub enum Denial {
+    /// Nobody allows it.
+    Forbidden(String),
+    /// Who is asked outside is against it.
+    Denied(String),
+    /// He has given no answer of use. A client gives up upon 403, and tries again upon 500.
+    Unanswered(String),
+}
+
+impl Denial {
+    /// What the user is answered.
+    #[must_use]
+    pub fn refusal(self, user: &User, wanted: &Attributes<'_>) -> Status {
+        match self {
+            Self::Forbidden(why) | Self::Denied(why) => wanted.refusal(user, &why),
+            Self::Unanswered(why) => Status::internal(why),
+        }
+    }
+}
+
 /// What somebody wants to do: to a resource, or else with a path.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Attributes<'a> {

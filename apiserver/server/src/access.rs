@@ -8,10 +8,10 @@ use std::time::Duration;
 
 use api::resources::{self, Resource};
 use api::status::Status;
-use apiserver_core::authorization::Attributes;
 use apiserver_core::authorization::impersonation::Mode;
 use apiserver_core::authorization::node::{self, Relations};
 use apiserver_core::authorization::rbac::{Policy, Rule};
+use apiserver_core::authorization::{Attributes, Denial};
 use apiserver_core::meta;
 use apiserver_core::user::User;
 use http::HeaderMap;
@@ -113,27 +113,16 @@ pub(crate) fn judge(app: &App, user: &User, wanted: &Attributes<'_>) -> Result<S
     app.access.as_ref().map_or_else(|| Ok(String::new()), |access| access.judge(user, wanted))
 }
 
-/// Why somebody isn't let do something.
-pub(crate) enum Denial {
-    Forbidden(String),
-    /// Who is outside has given no answer of use. A client gives up upon 403, and tries again upon 500.
-    Unanswered(String),
-}
-
-impl Denial {
-    fn refusal(self, user: &User, wanted: &Attributes<'_>) -> Status {
-        match self {
-            Self::Forbidden(why) => wanted.refusal(user, &why),
-            Self::Unanswered(why) => Status::internal(why),
-        }
-    }
+/// Who is asked last, if anybody is.
+pub(crate) fn outside(app: &App) -> Option<&Remote> {
+    app.access.as_ref()?.outside.as_ref()
 }
 
 /// Why a user may do this, or why not; who is outside is asked if nobody here allows it.
 pub(crate) async fn judge_or_ask(app: &App, user: &User, wanted: &Attributes<'_>) -> Result<String, Denial> {
     let Some(access) = &app.access else { return Ok(String::new()) };
     match (access.judge_informed(user, wanted).await, &access.outside) {
-        (Err(_), Some(outside)) => Box::pin(outside.judge(user, wanted)).await,
+        (Err(_), Some(outside)) => Box::pin(outside.judge(user, wanted.to_review())).await,
         (judged, _) => judged.map_err(Denial::Forbidden),
     }
 }

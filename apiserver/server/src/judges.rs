@@ -3,6 +3,8 @@
 //! Each sees the object in the version that his rules name, and a Scale if that is what is written.
 //! Source: apiserver `pkg/admission/plugin/webhook/{mutating,validating}/dispatcher.go`.
 
+mod questions;
+
 use std::borrow::Cow;
 use std::sync::{Arc, OnceLock};
 use std::time::Instant;
@@ -13,16 +15,17 @@ use api::status::Status;
 use apiserver_core::admission::act::{self, Act};
 use apiserver_core::admission::authorizer::Authorizer;
 use apiserver_core::admission::webhook::{self, Refusal};
-use apiserver_core::admission::{mutation, params, policy};
+use apiserver_core::admission::{Remarks, mutation, params, policy};
 use apiserver_core::ownership::schema::Schema;
 use apiserver_core::{meta, scale, storage_form};
 use futures::future::{BoxFuture, join_all};
 use serde_json::Value;
 
+use self::questions::Questions;
 use crate::app::{App, fresh_uid};
 use crate::http::Call;
 use crate::router::Target;
-use crate::{access, admission, body, conversion, definitions, webhooks};
+use crate::{admission, body, conversion, definitions, webhooks};
 
 pub(crate) const GROUP: &str = "admissionregistration.k8s.io";
 
@@ -65,6 +68,7 @@ pub(crate) struct Judges<'a> {
     /// Read when it is first needed.
     namespace: OnceLock<Value>,
     authorizer: Authorizer,
+    questions: Arc<Questions>,
     mutating: Vec<Judge>,
     validating: Vec<Judge>,
 }
@@ -109,8 +113,9 @@ impl<'a> Judges<'a> {
         if mutating.is_empty() && validating.is_empty() {
             return None;
         }
-        let asked = app.clone();
-        let authorizer = Authorizer(Arc::new(move |user, wanted| access::judge(&asked, user, wanted)));
+        let questions = Arc::new(Questions::new(app.clone()));
+        let asked = questions.clone();
+        let authorizer = Authorizer(Arc::new(move |user, wanted| asked.judge(user, wanted)));
         Some(Box::new(Self {
             app,
             call,
@@ -120,6 +125,7 @@ impl<'a> Judges<'a> {
             versions,
             namespace: OnceLock::new(),
             authorizer,
+            questions,
             mutating,
             validating,
         }))
@@ -193,13 +199,9 @@ impl<'a> Judges<'a> {
             Judge::Policy(policy, binding) => {
                 for params in self.params(policy, binding, &act).await? {
                     let schema = if target.custom.is_some() { target.schema() } else { Schema::of_type(shown.ty) };
-                    changed = Some(mutation::change(
-                        policy,
-                        binding,
-                        &Act { new: changed.as_ref().unwrap_or(&is), ..act },
-                        &params,
-                        schema,
-                    )?);
+                    let act = Act { new: changed.as_ref().unwrap_or(&is), ..act };
+                    let change = || mutation::change(policy, binding, &act, &params, schema);
+                    changed = Some(self.questions.settle(change).await?);
                 }
             }
         }
@@ -257,8 +259,19 @@ impl<'a> Judges<'a> {
             Judge::Webhook(hook) => self.ask(hook, "validating", &act).await.map(drop),
             Judge::Policy(policy, binding) => {
                 let all = self.params(policy, binding, &act).await?;
-                all.iter()
-                    .try_for_each(|params| policy::judge(policy, binding, &act, params, &mut self.call.remarks.lock()))
+                let judge = || {
+                    let mut remarks = Remarks::default();
+                    let verdict =
+                        all.iter().try_for_each(|params| policy::judge(policy, binding, &act, params, &mut remarks));
+                    (verdict, remarks)
+                };
+                let (verdict, Remarks { warnings, annotations, .. }) = self.questions.settle(judge).await;
+                let mut remarks = self.call.remarks.lock();
+                remarks.warnings.extend(warnings);
+                for (key, value) in annotations {
+                    remarks.annotations.entry(key).or_insert(value);
+                }
+                verdict
             }
         }
     }
@@ -273,7 +286,7 @@ impl<'a> Judges<'a> {
 
     /// What a webhook of a kind, as metrics call it, makes of the object, if it changes it.
     async fn ask(&self, hook: &Value, kind: &str, act: &Act<'_>) -> Result<Option<Value>, Status> {
-        if !webhook::is_asked(hook, act)? {
+        if !self.questions.settle(|| webhook::is_asked(hook, act)).await? {
             return Ok(None);
         }
         let (name, review) = (meta::text(hook, "/name"), webhook::review(hook, act, &fresh_uid()));

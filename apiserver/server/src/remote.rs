@@ -8,7 +8,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use apiserver_core::authorization::Attributes;
+use apiserver_core::authorization::Denial;
 use apiserver_core::meta;
 use apiserver_core::user::User;
 use http::Request;
@@ -24,7 +24,6 @@ use sha2::{Digest as _, Sha256};
 use tokio::time::sleep;
 use transport::tls::Trust;
 
-use crate::access::Denial;
 use crate::config::{ConfigError, Webhook};
 use crate::http::BoxError;
 
@@ -186,9 +185,8 @@ impl Remote {
         (!user.name.is_empty() && (wanted.is_empty() || !meant.is_empty())).then_some((user, meant))
     }
 
-    /// Why a user may do this, or why not.
-    pub(crate) async fn judge(&self, user: &User, wanted: &Attributes<'_>) -> Result<String, Denial> {
-        let mut spec = wanted.to_review();
+    /// Why a user may do what the `spec` of a review says, or why not.
+    pub(crate) async fn judge(&self, user: &User, mut spec: Value) -> Result<String, Denial> {
         spec["user"] = user.name.as_str().into();
         // The first version of the API called them so.
         spec[if self.version == "v1beta1" { "group" } else { "groups" }] = json!(user.groups);
@@ -208,7 +206,8 @@ impl Remote {
                 Err(Denial::Unanswered("webhook subject access review returned both allow and deny response".into()))
             }
             (true, false) => Ok(reason),
-            (false, _) => Err(Denial::Forbidden(reason)),
+            (false, true) => Err(Denial::Denied(reason)),
+            (false, false) => Err(Denial::Forbidden(reason)),
         }
     }
 }

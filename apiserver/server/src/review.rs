@@ -7,7 +7,7 @@ use std::sync::Arc;
 use api::resources::Resource;
 use api::status::{Cause, Status};
 use apiserver_core::admission::Plugin;
-use apiserver_core::authorization::node;
+use apiserver_core::authorization::{Denial, node};
 use apiserver_core::token::{self, Wanted};
 use apiserver_core::user::User;
 use apiserver_core::{lifecycle, meta};
@@ -65,12 +65,12 @@ fn subject(spec: &Value) -> User {
 
 async fn access_status(app: &App, resource: &Resource, user: &User, review: &Value) -> Result<Value, Status> {
     let wanted = apiserver_core::review::asked(resource, review)?;
-    let (allowed, member, why) = match access::judge_or_ask(app, user, &wanted).await {
-        Ok(why) => (true, "reason", why),
-        Err(access::Denial::Forbidden(why)) => (false, "reason", why),
-        Err(access::Denial::Unanswered(why)) => (false, "evaluationError", why),
+    let (mut status, member, why) = match access::judge_or_ask(app, user, &wanted).await {
+        Ok(why) => (json!({"allowed": true}), "reason", why),
+        Err(Denial::Forbidden(why)) => (json!({"allowed": false}), "reason", why),
+        Err(Denial::Denied(why)) => (json!({"allowed": false, "denied": true}), "reason", why),
+        Err(Denial::Unanswered(why)) => (json!({"allowed": false}), "evaluationError", why),
     };
-    let mut status = json!({"allowed": allowed});
     if !why.is_empty() {
         status[member] = why.into();
     }
@@ -91,11 +91,14 @@ fn rules_status(app: &App, user: &User, spec: &Value) -> Result<Value, Status> {
     let shown = |rules: Vec<apiserver_core::authorization::rbac::Rule>| -> Value {
         rules.iter().map(|rule| rule.to_json()).collect()
     };
-    let is_node = node::name_of(user).is_some();
+    let silent = [node::name_of(user).map(|_| "node"), access::outside(app).map(|_| "webhook")].into_iter().flatten();
+    let silent: Vec<_> = silent.map(|who| format!("{who} authorizer does not support user rule resolution")).collect();
     let mut status =
-        json!({"resourceRules": shown(resources), "nonResourceRules": shown(paths), "incomplete": is_node});
-    if is_node {
-        status["evaluationError"] = "node authorizer does not support user rule resolution".into();
+        json!({"resourceRules": shown(resources), "nonResourceRules": shown(paths), "incomplete": !silent.is_empty()});
+    match &silent[..] {
+        [] => {}
+        [one] => status["evaluationError"] = one.as_str().into(),
+        all => status["evaluationError"] = format!("[{}]", all.join(", ")).into(),
     }
     Ok(status)
 }

@@ -9,11 +9,11 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use super::act::Act;
-use crate::authorization::Attributes;
+use crate::authorization::{Attributes, Denial};
 use crate::cel::{Scope, Val};
 use crate::user::User;
 
-type Judge = dyn Fn(&User, &Attributes<'_>) -> Result<String, String> + Send + Sync;
+type Judge = dyn Fn(&User, &Attributes<'_>) -> Result<String, Denial> + Send + Sync;
 
 /// Who says what users may do: why they may, or why not.
 #[derive(Clone)]
@@ -57,13 +57,16 @@ fn check<'a>(act: &Act<'_>, asked: &Val<'_>, verb: &str) -> Val<'a> {
             .narrowed(fields);
     let account = account.split_once('/').map(|(namespace, name)| User::of_service_account(namespace, name, ""));
     let judged = act.authorizer.0(account.as_ref().unwrap_or(act.user), &wanted);
-    let (allowed, Ok(reason) | Err(reason)) = (judged.is_ok(), judged);
-    // Whoever is asked here always knows.
+    let allowed = judged.is_ok();
+    let (reason, error) = match judged {
+        Ok(reason) | Err(Denial::Forbidden(reason) | Denial::Denied(reason)) => (reason, String::new()),
+        Err(Denial::Unanswered(error)) => (String::new(), error),
+    };
     step([
         ("allowed", Val::plain(allowed)),
         ("reason", Val::plain(reason)),
-        ("errored", Val::plain(false)),
-        ("error", Val::plain("")),
+        ("errored", Val::plain(!error.is_empty())),
+        ("error", Val::plain(error)),
     ])
 }
 

@@ -71,14 +71,19 @@ mod tests {
 
     use super::*;
     use crate::admission::authorizer::Authorizer;
+    use crate::authorization::{Attributes, Denial};
     use crate::user::User;
 
     fn changed(mutations: Value, conditions: Value) -> Result<Value, Status> {
         let pods = api::resources::find("", "v1", "pods").expect("pods");
         let pod = json!({"metadata": {"name": "p", "labels": {"a": "1"}}, "spec": {"containers": [{"name": "c", "image": "i"}]}});
         let user = User::authenticated("ann", []);
-        let may = |user: &User, wanted: &crate::authorization::Attributes<'_>| {
-            if user.name == "ann" && wanted.verb == "mark" { Ok(String::new()) } else { Err("no".to_owned()) }
+        let may = |user: &User, wanted: &Attributes<'_>| {
+            if user.name == "ann" && wanted.verb == "mark" {
+                Ok(String::new())
+            } else {
+                Err(Denial::Forbidden("no".to_owned()))
+            }
         };
         let authorizer = Authorizer(Arc::new(may));
         let act = Act {

@@ -138,9 +138,11 @@ mod tests {
     use super::*;
     use crate::admission::authorizer::Authorizer;
     use crate::admission::policy;
+    use crate::authorization::Denial;
     use crate::user::User;
 
-    static NOBODY: LazyLock<Authorizer> = LazyLock::new(|| Authorizer(Arc::new(|_, _| Err(String::new()))));
+    static NOBODY: LazyLock<Authorizer> =
+        LazyLock::new(|| Authorizer(Arc::new(|_, _| Err(Denial::Forbidden(String::new())))));
 
     fn act<'a>(user: &'a User, new: &'a Value, namespace: &'a Value) -> Act<'a> {
         let resource = api::resources::find("apps", "v1", "deployments").expect("a resource");

@@ -18,7 +18,7 @@ use serde_json::{Value, json};
 use crate::access::Caller;
 use crate::certificates::own_authority;
 use crate::cluster::Cluster;
-use crate::judges::until;
+use crate::judges::{GROUP, until};
 use crate::outside;
 use crate::wire::{MAPS, call, post};
 
@@ -246,6 +246,7 @@ fn told_by_name() -> (Cluster, Arc<AtomicUsize>) {
             "pod" => return json!({"kind": "Pod", "status": status}),
             "no" => status = json!({}),
             "for-another" => status["audiences"] = json!(["another"]),
+            "never" => status = json!({"denied": true}),
             "both" => status["denied"] = true.into(),
             "of-v1" => status["allowed"] = (spec["resourceAttributes"]["version"] == "v1").into(),
             _ => {}
@@ -281,6 +282,44 @@ fn who_is_asked_outside_about_a_right_and_gives_no_answer_has_not_forbidden_it()
     let code = |name| Caller::with_token(&cluster, "s3cret").get(&format!("{MAPS}/{name}")).0;
     assert_eq!(["busy", "of-v1", "no"].map(code), [404, 404, 403]);
     assert_eq!(["away", "list", "pod", "both"].map(code), [500; 4]);
+}
+
+#[test]
+fn reviews_tell_of_who_is_asked_outside() {
+    let (cluster, _) = told_by_name();
+    let review = |kind: &str, spec: Value| {
+        let path = format!("/apis/authorization.k8s.io/v1/selfsubject{kind}reviews");
+        Caller::with_token(&cluster, "s3cret").post(&path, &json!({"spec": spec})).1["status"].take()
+    };
+    let may = |name| review("access", json!({"resourceAttributes": {"verb": "get", "resource": "pods", "name": name}}));
+    assert_eq!(["no", "never"].map(may), [json!({"allowed": false}), json!({"allowed": false, "denied": true})]);
+    assert_eq!(review("rules", json!({"namespace": "default"}))["incomplete"], true);
+}
+
+#[test]
+fn a_policy_asks_who_is_outside_too() {
+    let (cluster, _) = told_by_name();
+    let check = |name: &str| format!("authorizer.group('').resource('boats').name({name}).check('sail')");
+    let (first, second) = (check("'yes'"), check("object.data.boat"));
+    let rules =
+        json!([{"operations": ["CREATE"], "apiGroups": [""], "apiVersions": ["v1"], "resources": ["configmaps"]}]);
+    let validations = json!([{"expression": format!("{first}.allowed() ? variables.may.allowed() : false"),
+        "messageExpression": "variables.may.errored() ? 'nobody knows' : 'he may not'"}]);
+    let policy = json!({"matchConstraints": {"resourceRules": rules}, "validations": validations,
+        "variables": [{"name": "may", "expression": second}]});
+    let binding = json!({"policyName": "p", "validationActions": ["Deny"]});
+    for (resource, spec) in [("policies", policy), ("policybindings", binding)] {
+        let object = json!({"metadata": {"name": "p"}, "spec": spec});
+        let (code, made) = post(&cluster, &format!("{GROUP}/validatingadmission{resource}"), &object);
+        assert_eq!(code, 201, "{made}");
+    }
+    let told = |boat: &str| {
+        let map = json!({"metadata": {"generateName": "m"}, "data": {"boat": boat}});
+        let (_, answer) = Caller::with_token(&cluster, "s3cret").post(MAPS, &map);
+        answer["message"].as_str().and_then(|said| said.rsplit(": ").next()).map(str::to_owned)
+    };
+    until("the policy doesn't count", || told("no").as_deref() == Some("he may not"));
+    assert_eq!((told("mine"), told("away").as_deref()), (None, Some("nobody knows")));
 }
 
 #[test]

@@ -1,0 +1,65 @@
+//! What expressions ask of `authorizer` in one write.
+//!
+//! Problem. Expressions are evaluated without waiting, and a webhook that authorizes takes its time.
+//! Idea.    A question that only he can answer is noted and fails. Then he is asked, and all is evaluated again.
+
+use std::sync::Arc;
+
+use apiserver_core::authorization::{Attributes, Denial};
+use apiserver_core::user::User;
+use parking_lot::Mutex;
+use serde_json::Value;
+
+use crate::app::App;
+use crate::{access, large};
+
+/// An answer may lead to a further question. The cost that a policy may have pays for 28.
+const ROUNDS_MAX: usize = 28;
+
+pub(super) struct Questions {
+    app: Arc<App>,
+    noted: Mutex<Vec<Question>>,
+}
+
+#[derive(Clone)]
+struct Question {
+    user: User,
+    wanted: Value,
+    answer: Option<Result<String, Denial>>,
+}
+
+impl Questions {
+    pub(super) fn new(app: Arc<App>) -> Self {
+        Self { app, noted: Mutex::default() }
+    }
+
+    /// Why a user may do this, or why not, as far as that is known by now.
+    pub(super) fn judge(&self, user: &User, wanted: &Attributes<'_>) -> Result<String, Denial> {
+        let judged = access::judge(&self.app, user, wanted).map_err(Denial::Forbidden);
+        if judged.is_ok() || access::outside(&self.app).is_none() {
+            return judged;
+        }
+        let (wanted, mut noted) = (wanted.to_review(), self.noted.lock());
+        let answer = match noted.iter().find(|one| one.wanted == wanted && one.user == *user) {
+            Some(known) => known.answer.clone(),
+            None => {
+                noted.push(Question { user: user.clone(), wanted, answer: None });
+                None
+            }
+        };
+        answer.unwrap_or_else(|| Err(Denial::Unanswered("webhook: one question led to too many others".to_owned())))
+    }
+
+    /// What comes of expressions when all that they ask has been answered.
+    pub(super) async fn settle<T>(&self, evaluate: impl Fn() -> T) -> T {
+        let mut made = evaluate();
+        for _ in 0..ROUNDS_MAX {
+            let open = self.noted.lock().iter().cloned().enumerate().find(|(_, one)| one.answer.is_none());
+            let Some(((at, question), outside)) = open.zip(access::outside(&self.app)) else { break };
+            let answer = large::wait_for(Box::pin(outside.judge(&question.user, question.wanted))).await;
+            self.noted.lock()[at].answer = Some(answer);
+            made = evaluate();
+        }
+        made
+    }
+}
