@@ -1,4 +1,5 @@
 //! What all of Keelson's connections have in common, whatever is spoken over them.
 
+pub mod idle;
 pub mod tcp;
 pub mod tls;

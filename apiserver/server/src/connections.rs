@@ -18,10 +18,10 @@ use hyper_util::server::conn::auto;
 use nix::errno::Errno;
 use rustls::server::Acceptor;
 use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::watch;
 use tokio_rustls::LazyConfigAcceptor;
 use tokio_rustls::server::TlsStream;
 use tokio_util::sync::CancellationToken;
+use transport::idle::Requests;
 
 use self::crowd::Crowd;
 pub(crate) use self::crowd::Place;
@@ -30,7 +30,7 @@ use crate::audit::Peer;
 use crate::certificates::{Proven, Shown, Unproven};
 use crate::front_proxy::Vouches;
 use crate::held::OPEN_BYTES;
-use crate::http::{Body, BoxError, Upgraded, answer, head_bytes, holding, reply_status};
+use crate::http::{Body, BoxError, Upgraded, answer, head_bytes, reply_status};
 use crate::seats;
 
 const HANDSHAKE_MAX: Duration = Duration::from_secs(10);
@@ -75,8 +75,7 @@ async fn connection(app: Arc<App>, place: &Arc<Place>, stream: TcpStream, peer: 
     let stream = tokio::time::timeout(HANDSHAKE_MAX, Box::pin(handshake(&app, place, stream))).await??;
     let shown = Shown::new(stream.get_ref().1.peer_certificates());
     let is_http2 = stream.get_ref().1.alpn_protocol() == Some(b"h2");
-    // Each request has a receiver until its answer has ended.
-    let requests = watch::Sender::new(0_u64);
+    let requests = Requests::default();
     let service = hyper::service::service_fn(|mut request: Request<Incoming>| {
         let Proven { user, vouches } = shown.proven(&app);
         request.extensions_mut().insert(Peer(peer));
@@ -87,37 +86,27 @@ async fn connection(app: Arc<App>, place: &Arc<Place>, stream: TcpStream, peer: 
         if user.is_none() && !shown.is_empty() {
             request.extensions_mut().insert(Unproven);
         }
-        requests.send_modify(|count| *count += 1);
+        let (app, place, open) = (app.clone(), place.clone(), requests.begin());
         // A newcomer doesn't wait behind strangers: he has had his turn for the handshake.
-        let is_first = *requests.borrow() == 1;
-        let (app, place, open) = (app.clone(), place.clone(), requests.subscribe());
+        let is_first = requests.count() == 1;
         async move {
             let bytes = OPEN_BYTES + head_bytes(request.uri(), request.headers());
             if !is_first && place.requests().pass_with(bytes, app.config.user_bytes_max).await.is_err() {
-                return Ok(send_away(&place, is_http2));
+                return Ok(open.until_end_of(send_away(&place, is_http2)));
             }
             let response = answer(app, user, request).await;
             if let Some(Upgraded(ended)) = response.extensions().get() {
                 tokio::spawn(keep_for_stream(place, ended.clone()));
             }
-            Ok::<_, Infallible>(response.map(|body| holding(body, open)))
+            Ok::<_, Infallible>(open.until_end_of(response))
         }
     });
     let builder = builder();
     let connection = builder.serve_connection_with_upgrades(TokioIo::new(stream), service);
     tokio::pin!(connection);
-    tokio::select! {
-        result = connection.as_mut() => return result,
-        _ = app.shutdown.run_until_cancelled(idle(&requests, IDLE_MAX)) => {}
-        // A client would go on using it, with the certificate that has expired. Source: apiserver `filters/authentication.go`.
-        () = place.refused.cancelled(), if is_http2 => {}
-    }
-    connection.as_mut().graceful_shutdown();
-    // A request may have been on its way.
-    tokio::select! {
-        result = connection => result,
-        () = idle(&requests, IDLE_MAX) => Ok(()),
-    }
+    // A client would go on using it, with the certificate that has expired. Source: apiserver `filters/authentication.go`.
+    let refused = async { if is_http2 { place.refused.cancelled().await } else { std::future::pending().await } };
+    requests.serve(connection, IDLE_MAX, app.shutdown.run_until_cancelled(refused)).await
 }
 
 async fn handshake(app: &App, place: &Place, stream: TcpStream) -> std::io::Result<TlsStream<TcpStream>> {
@@ -151,29 +140,4 @@ fn builder() -> auto::Builder<TokioExecutor> {
 async fn keep_for_stream(place: Arc<Place>, ended: CancellationToken) {
     ended.run_until_cancelled(place.evicted.cancelled()).await;
     ended.cancel();
-}
-
-/// Returns when no request is open and none has begun for a period.
-async fn idle(requests: &watch::Sender<u64>, period: Duration) {
-    loop {
-        let begun = *requests.borrow();
-        tokio::time::sleep(period).await;
-        if requests.receiver_count() == 0 && *requests.borrow() == begun {
-            return;
-        }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[tokio::test]
-    async fn a_connection_with_a_watch_is_not_idle() {
-        let (requests, watching) = watch::channel(1);
-        let period = Duration::from_millis(1);
-        assert!(tokio::time::timeout(20 * period, idle(&requests, period)).await.is_err());
-        drop(watching);
-        assert!(tokio::time::timeout(IDLE_MAX, idle(&requests, period)).await.is_ok());
-    }
 }
