@@ -1,6 +1,5 @@
 //! One request: to an endpoint, and its answer back.
 
-use std::convert::Infallible;
 use std::error::Error;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -16,6 +15,7 @@ use hyper_util::client::legacy::Client;
 use hyper_util::client::legacy::connect::HttpConnector;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use proxy_core::ingress::{Backend, has_dot_segment};
+use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::timeout;
 
 use super::Shared;
@@ -43,6 +43,14 @@ const OF_CONNECTION: [HeaderName; 5] = [
     TRANSFER_ENCODING,
     UPGRADE,
 ];
+
+/// Who has sent a request.
+#[derive(Clone)]
+pub(super) struct Caller {
+    pub(super) address: SocketAddr,
+    /// Among those who are connected. He keeps it when his connection changes its protocol.
+    pub(super) place: Arc<OwnedSemaphorePermit>,
+}
 
 /// Sends requests on.
 pub(super) struct Forwarder {
@@ -115,38 +123,34 @@ impl Forwarder {
     }
 
     /// Answers a request. Whatever fails behind is an answer too.
-    pub(super) async fn forward(
-        &self,
-        mut request: Request<Incoming>,
-        client: SocketAddr,
-    ) -> Result<Response<Body>, Infallible> {
+    pub(super) async fn forward(&self, mut request: Request<Incoming>, client: Caller) -> Response<Body> {
         let turns = self.shared.turns.load_full();
         // HTTP/2 names the host in the address.
         let authority = request.uri().authority().and_then(|authority| authority.as_str().parse().ok());
         let Some(host) = request.headers().get(HOST).cloned().or(authority) else {
-            return Ok(plain(StatusCode::BAD_REQUEST, "no host is named\n"));
+            return plain(StatusCode::BAD_REQUEST, "no host is named\n");
         };
         if has_dot_segment(request.uri().path()) {
-            return Ok(plain(StatusCode::BAD_REQUEST, "the path has . or .. for a part\n"));
+            return plain(StatusCode::BAD_REQUEST, "the path has . or .. for a part\n");
         }
         let Some(backend) = turns.routes.find(host.to_str().unwrap_or_default(), request.uri().path()) else {
-            return Ok(plain(StatusCode::NOT_FOUND, "no ingress has this host and path\n"));
+            return plain(StatusCode::NOT_FOUND, "no ingress has this host and path\n");
         };
         let upgrade = upgrade(request.headers());
         let from_client = upgrade.is_some().then(|| hyper::upgrade::on(&mut request));
-        self.prepare(request.headers_mut(), &host, client, upgrade);
+        self.prepare(request.headers_mut(), &host, client.address, upgrade);
         let mut response = match timeout(ANSWER_MAX, self.send(backend, turns.next(backend), request)).await {
             Ok(Ok(response)) => response,
-            Ok(Err(status)) => return Ok(plain(status, "the service doesn't answer\n")),
-            Err(_) => return Ok(plain(StatusCode::GATEWAY_TIMEOUT, "the service takes too long to answer\n")),
+            Ok(Err(status)) => return plain(status, "the service doesn't answer\n"),
+            Err(_) => return plain(StatusCode::GATEWAY_TIMEOUT, "the service takes too long to answer\n"),
         };
         if let Some(from_client) = from_client.filter(|_| response.status() == StatusCode::SWITCHING_PROTOCOLS) {
-            tokio::spawn(join(from_client, hyper::upgrade::on(&mut response)));
+            tokio::spawn(join(from_client, hyper::upgrade::on(&mut response), client.place));
         } else {
             strip(response.headers_mut());
         }
         response.headers_mut().entry(SERVER).or_insert(OWN_NAME);
-        Ok(response.map(Either::Left))
+        response.map(Either::Left)
     }
 
     fn prepare(&self, headers: &mut HeaderMap, host: &HeaderValue, client: SocketAddr, upgrade: Option<HeaderValue>) {
@@ -240,7 +244,11 @@ impl Forwarder {
 }
 
 /// Passes on what both sides say, until one ends.
-async fn join(client: hyper::upgrade::OnUpgrade, endpoint: hyper::upgrade::OnUpgrade) {
+async fn join(
+    client: hyper::upgrade::OnUpgrade,
+    endpoint: hyper::upgrade::OnUpgrade,
+    _place: Arc<OwnedSemaphorePermit>,
+) {
     let (client, endpoint) = match tokio::try_join!(client, endpoint) {
         Ok(both) => both,
         Err(error) => {

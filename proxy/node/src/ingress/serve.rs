@@ -1,25 +1,28 @@
 //! A port on which requests come.
 
+use std::convert::Infallible;
 use std::net::SocketAddr;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use hyper_util::server::conn::auto::Builder;
-use hyper_util::server::graceful::GracefulShutdown;
+use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::Semaphore;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::{sleep, timeout};
 use tokio_rustls::TlsAcceptor;
 use tokio_util::sync::CancellationToken;
+use transport::idle::Requests;
 
-use super::forward::Forwarder;
+use super::forward::{Caller, Forwarder};
 use super::{Shared, certificates};
 
 /// Clients that are connected at a time, on each port.
-const CONNECTIONS_MAX: usize = 10_000;
-/// How long a client may take to say what it wants.
+const CONNECTIONS_MAX: u32 = 10_000;
+/// How long a client may take to say what it wants, at first and after each answer.
 const HEAD_MAX: Duration = Duration::from_secs(30);
 /// How long it may take to agree on keys.
 const HANDSHAKE_MAX: Duration = Duration::from_secs(10);
@@ -55,20 +58,15 @@ pub(super) async fn run(shared: Arc<Shared>, address: SocketAddr, secure: bool, 
         }
     };
     tracing::info!(%address, secure, "serving ingresses");
-    accept(listener, Arc::new(Forwarder::new(shared, secure)), tls, shutdown).await;
+    accept(listener, Forwarder::new(shared, secure), tls, shutdown).await;
 }
 
-async fn accept(
-    listener: TcpListener,
-    forwarder: Arc<Forwarder>,
-    tls: Option<TlsAcceptor>,
-    shutdown: CancellationToken,
-) {
+async fn accept(listener: TcpListener, forwarder: Forwarder, tls: Option<TlsAcceptor>, shutdown: CancellationToken) {
     let mut http = Builder::new(TokioExecutor::new());
     http.http1().timer(TokioTimer::new()).header_read_timeout(HEAD_MAX);
     http.http2().timer(TokioTimer::new()).max_concurrent_streams(STREAMS_MAX);
-    let (http, closing) = (Arc::new(http), GracefulShutdown::new());
-    let places = Arc::new(Semaphore::new(CONNECTIONS_MAX));
+    let port = Arc::new(Port { http, forwarder, tls, shutdown: shutdown.clone() });
+    let places = Arc::new(Semaphore::new(CONNECTIONS_MAX as usize));
     while let Some(accepted) = shutdown.run_until_cancelled(listener.accept()).await {
         let (stream, client) = match accepted {
             Ok(accepted) => accepted,
@@ -80,33 +78,46 @@ async fn accept(
         };
         // Closed at once, if all places are taken.
         let Ok(place) = Arc::clone(&places).try_acquire_owned() else { continue };
-        let (http, forwarder, tls, watcher) =
-            (Arc::clone(&http), Arc::clone(&forwarder), tls.clone(), closing.watcher());
-        tokio::spawn(async move {
-            let _place = place;
-            // A socket that refuses still works.
-            let _ = transport::tcp::tend(&stream);
-            let service = service_fn(move |request| {
-                let forwarder = Arc::clone(&forwarder);
-                async move { forwarder.forward(request, client).await }
-            });
-            let ended = match tls {
-                None => {
-                    watcher.watch(http.serve_connection_with_upgrades(TokioIo::new(stream), service).into_owned()).await
-                }
-                Some(tls) => {
-                    let Some(stream) = shake(&tls, stream).await else { return };
-                    watcher.watch(http.serve_connection_with_upgrades(TokioIo::new(stream), service).into_owned()).await
-                }
-            };
-            if let Err(error) = ended {
-                tracing::debug!(%error, %client, "a client's connection ended");
-            }
-        });
+        tokio::spawn(Arc::clone(&port).connection(stream, client, place));
     }
     drop(listener);
     // Who takes longer is cut off.
-    let _ = timeout(CLOSING_MAX, closing.shutdown()).await;
+    let _ = timeout(CLOSING_MAX, places.acquire_many(CONNECTIONS_MAX)).await;
+}
+
+/// What the connections of a port share.
+struct Port {
+    http: Builder<TokioExecutor>,
+    forwarder: Forwarder,
+    tls: Option<TlsAcceptor>,
+    shutdown: CancellationToken,
+}
+
+impl Port {
+    async fn connection(self: Arc<Self>, stream: TcpStream, address: SocketAddr, place: OwnedSemaphorePermit) {
+        // A socket that refuses still works.
+        let _ = transport::tcp::tend(&stream);
+        let client = Caller { address, place: Arc::new(place) };
+        match &self.tls {
+            None => self.serve(stream, client).await,
+            Some(tls) => {
+                let Some(stream) = shake(tls, stream).await else { return };
+                self.serve(stream, client).await;
+            }
+        }
+    }
+
+    async fn serve(self: &Arc<Self>, stream: impl AsyncRead + AsyncWrite + Send + Unpin + 'static, client: Caller) {
+        let requests = Requests::default();
+        let service = service_fn(|request| {
+            let (port, client, open) = (Arc::clone(self), client.clone(), requests.begin());
+            async move { Ok::<_, Infallible>(open.until_end_of(port.forwarder.forward(request, client).await)) }
+        });
+        let connection = pin!(self.http.serve_connection_with_upgrades(TokioIo::new(stream), service));
+        if let Err(error) = requests.serve(connection, HEAD_MAX, self.shutdown.cancelled()).await {
+            tracing::debug!(%error, client = %client.address, "a client's connection ended");
+        }
+    }
 }
 
 async fn shake(tls: &TlsAcceptor, stream: TcpStream) -> Option<tokio_rustls::server::TlsStream<TcpStream>> {

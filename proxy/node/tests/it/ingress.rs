@@ -439,3 +439,15 @@ fn under_load_beside_nginx_no_request_fails() {
     runs.sort_by(|a, b| a.0.total_cmp(&b.0));
     println!("ratio, ours and nginx's requests a second: {runs:.2?}");
 }
+
+#[test]
+fn a_client_who_says_nothing_loses_his_place() {
+    let (network, api) = (Network::new(), FakeApi::default());
+    let _running = start(&network, &api);
+    ingress(&api, "none");
+    eventually("an answer", || who(&network, "http://a.example/") == "pod1");
+    let connected = network.inside("outside", || TcpStream::connect((NODE, 80)));
+    let mut stream = connected.join().expect("a thread").expect("a server");
+    stream.set_read_timeout(Some(Duration::from_secs(90))).expect("a timeout");
+    assert_eq!(stream.read(&mut [0]).expect("an end"), 0);
+}
