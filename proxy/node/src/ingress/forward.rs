@@ -8,7 +8,7 @@ use std::time::Duration;
 use http_body_util::{Either, Full};
 use hyper::body::{Body as _, Bytes, Incoming};
 use hyper::header::{
-    CONNECTION, COOKIE, HOST, HeaderMap, HeaderName, HeaderValue, SERVER, TE, TRANSFER_ENCODING, UPGRADE,
+    CONNECTION, COOKIE, FORWARDED, HOST, HeaderMap, HeaderName, HeaderValue, SERVER, TE, TRANSFER_ENCODING, UPGRADE,
 };
 use hyper::{Request, Response, StatusCode, Uri, Version};
 use hyper_util::client::legacy::Client;
@@ -44,6 +44,14 @@ const OF_CONNECTION: [HeaderName; 5] = [
     UPGRADE,
 ];
 
+/// What endpoints believe of a proxy, and this one doesn't say. To programs behind CGI `Proxy` names theirs (CVE-2016-5385).
+const OF_PROXIES: [HeaderName; 4] = [
+    FORWARDED,
+    HeaderName::from_static("x-forwarded-port"),
+    HeaderName::from_static("x-forwarded-scheme"),
+    HeaderName::from_static("proxy"),
+];
+
 /// Who has sent a request.
 #[derive(Clone)]
 pub(super) struct Caller {
@@ -77,11 +85,14 @@ fn plain(status: StatusCode, text: &'static str) -> Response<Body> {
     response
 }
 
-/// The protocol that client and endpoint want to speak from here on, such as `websocket`.
+/// The protocol that client and endpoint want to speak from here on, such as `websocket`. Not HTTP/2: its requests would
+/// reach any path of the endpoint, and say of themselves what they like.
 fn upgrade(headers: &HeaderMap) -> Option<HeaderValue> {
     let asks = headers.get_all(CONNECTION).iter().filter_map(|value| value.to_str().ok());
     let asks = asks.flat_map(|value| value.split(',')).any(|word| word.trim().eq_ignore_ascii_case("upgrade"));
-    headers.get(UPGRADE).filter(|_| asks).cloned()
+    let is_http2 =
+        |offered: &HeaderValue| offered.as_bytes().to_ascii_lowercase().windows(3).any(|part| part == b"h2c");
+    headers.get(UPGRADE).filter(|offered| asks && !is_http2(offered)).cloned()
 }
 
 fn strip(headers: &mut HeaderMap) {
@@ -161,6 +172,9 @@ impl Forwarder {
         }
         headers.insert(HOST, host.clone());
         // Clients may write what they like into these; only what this server saw is passed on.
+        for name in OF_PROXIES {
+            headers.remove(name);
+        }
         if let Ok(address) = HeaderValue::from_str(&client.ip().to_canonical().to_string()) {
             headers.insert("x-forwarded-for", address.clone());
             headers.insert("x-real-ip", address);

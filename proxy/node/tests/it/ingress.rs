@@ -451,3 +451,15 @@ fn a_client_who_says_nothing_loses_his_place() {
     stream.set_read_timeout(Some(Duration::from_secs(90))).expect("a timeout");
     assert_eq!(stream.read(&mut [0]).expect("an end"), 0);
 }
+
+#[test]
+fn a_client_neither_speaks_for_the_proxy_nor_gets_past_it() {
+    let (network, api) = (Network::new(), FakeApi::default());
+    let _running = start(&network, &api);
+    ingress(&api, "none");
+    eventually("an answer", || who(&network, "http://a.example/") == "pod1");
+    let said = ["Forwarded: for=10.0.0.1", "X-Forwarded-Scheme: https", "Proxy: elsewhere", "Upgrade: H2C"];
+    let arguments: Vec<_> = said.iter().chain(&["Connection: upgrade"]).flat_map(|field| ["-H", field]).collect();
+    let heard = curl(&network, &[&arguments[..], &["http://a.example/"]].concat());
+    assert!(heard.starts_with("pod1 heard") && !said.iter().any(|one| heard.contains(&one.to_lowercase())), "{heard}");
+}
