@@ -16,6 +16,7 @@ mod tunnel;
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::path::PathBuf;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -24,6 +25,7 @@ use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use axum::routing::{any, get, put};
 use axum::{Extension, Router, middleware};
+use hyper::service::{Service as _, service_fn};
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use hyper_util::server::conn::auto;
 use hyper_util::service::TowerToHyperService;
@@ -33,6 +35,7 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{Semaphore, mpsc};
 use tokio_rustls::TlsAcceptor;
 use tokio_util::sync::CancellationToken;
+use transport::idle::Requests;
 
 use crate::config::Serving;
 use crate::cri::{CONTAINER_NAME, Cri, CriError, POD_NAME, POD_NAMESPACE, POD_UID};
@@ -47,6 +50,8 @@ use access::Access;
 const CONNECTIONS_MAX: usize = 1000;
 /// How long a client may take to prove who it is.
 const HANDSHAKE_MAX: Duration = Duration::from_secs(10);
+/// How long a connection may go without a request. Any pod can open one.
+const IDLE_MAX: Duration = Duration::from_secs(30);
 
 /// What handlers ask.
 #[derive(Clone)]
@@ -146,8 +151,13 @@ async fn serve(stream: TcpStream, acceptor: TlsAcceptor, router: Router) {
     };
     let certificate = stream.get_ref().1.peer_certificates().and_then(<[_]>::first);
     let service = TowerToHyperService::new(router.layer(Extension(certificate.and_then(tls::certified))));
-    let server = auto::Builder::new(TokioExecutor::new());
-    if let Err(error) = server.serve_connection_with_upgrades(TokioIo::new(stream), service).await {
+    let (server, requests) = (auto::Builder::new(TokioExecutor::new()), Requests::default());
+    let counted = service_fn(|request| {
+        let (open, answer) = (requests.begin(), service.call(request));
+        async move { answer.await.map(|response| open.until_end_of(response)) }
+    });
+    let connection = pin!(server.serve_connection_with_upgrades(TokioIo::new(stream), counted));
+    if let Err(error) = requests.serve(connection, IDLE_MAX, std::future::pending::<()>()).await {
         tracing::debug!(error = &*error as &dyn std::error::Error, "a connection ended");
     }
 }

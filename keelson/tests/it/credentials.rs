@@ -1,7 +1,7 @@
 //! What a node and its pods show of who they are, and ask of others.
 
 use std::path::Path;
-use std::process::Command;
+use std::process::{Command, Stdio};
 use std::time::{Duration, SystemTime};
 
 use rcgen::{CertificateParams, DnType, Issuer, KeyPair};
@@ -29,6 +29,8 @@ fn a_node_knows_clients_by_certificates_and_shows_its_own_as_it_is_renewed() {
     let cluster = cluster_with_image();
     let (pki, port) =
         (cluster.data().join("pki"), cluster.ok(&["get", "nodes", "-o", "jsonpath={..kubeletEndpoint.Port}"]));
+    let silent = ["90", "openssl", "s_client", "-quiet", "-connect", &format!("127.0.0.1:{port}")];
+    let silent = Command::new("timeout").args(silent).stderr(Stdio::piped()).spawn().expect("openssl");
     let ask = |more: &[&str]| {
         let mut curl = Command::new("curl");
         curl.current_dir(&pki).args(["-sk", "--max-time", "10", "-o", "/dev/null", "-w", "%{http_code}"]).args(more);
@@ -49,6 +51,9 @@ fn a_node_knows_clients_by_certificates_and_shows_its_own_as_it_is_renewed() {
     assert_eq!(subject(), old, "half a pair is none");
     std::fs::copy(pki.join("apiserver.crt"), pki.join("agent.crt")).expect("copied");
     assert_ne!(subject(), old);
+
+    let ended = silent.wait_with_output().expect("an end");
+    assert!(text(&ended).contains("depth=0") && ended.status.code() != Some(124), "who asks nothing keeps his place");
 }
 
 #[test]
