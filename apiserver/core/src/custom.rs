@@ -19,6 +19,7 @@ mod tests;
 
 pub(crate) use definition::{BUNDLE, finish, has_usable_bundle, kind_name, normalize, note_storage_version};
 pub use definition::{accept_names, left_versions, misnamed, validate};
+pub(crate) use rules::is_of_cost;
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};

@@ -257,6 +257,13 @@ impl Compiler<'_> {
     }
 }
 
+/// Whether rules are blamed for nothing but what they may cost.
+pub(crate) fn is_of_cost(cause: &Cause) -> bool {
+    let told = cause.to_string();
+    let why = told.strip_prefix(cause.field()).unwrap_or_default();
+    why.starts_with(": Forbidden: ") && why.contains(" estimated ")
+}
+
 fn too_costly(what: &str, factor: f64, place: &str) -> Option<Cause> {
     const ADVICE: &str = "try simplifying the rule, or adding maxItems, maxProperties, and maxLength where arrays, maps, and strings are declared";
     let digits = if factor < 1.5 { 6 } else { 1 };

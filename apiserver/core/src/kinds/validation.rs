@@ -348,6 +348,10 @@ fn update(resource: &Resource, old: &Value, new: &Value, causes: &mut Causes) {
         (super::DEFINITIONS, "customresourcedefinitions") => {
             extension::definition_update(old, new, causes);
             causes.extend(custom::left_versions(new));
+            // Prices may have risen since its rules were let in.
+            if old["spec"]["versions"] == new["spec"]["versions"] {
+                causes.excuse_those(custom::is_of_cost);
+            }
         }
         (super::CERTIFICATES, "certificatesigningrequests") => causes.excuse("spec.signerName"),
         (super::CERTIFICATES, "clustertrustbundles") if old["spec"] == new["spec"] => causes.excuse("spec.trustBundle"),

@@ -191,9 +191,13 @@ impl Causes {
 
     /// Takes back what was found in a field that can't change: its author may be told that, and could mend nothing else.
     pub(super) fn excuse(&mut self, field: &str) {
+        self.excuse_those(|cause| cause.field().starts_with(field));
+    }
+
+    pub(super) fn excuse_those(&mut self, is_excused: impl Fn(&Cause) -> bool) {
         // Not if they have kept others from being noted.
         if self.bytes <= CAUSES_BYTES_MAX {
-            self.found.retain(|cause| !cause.field().starts_with(field));
+            self.found.retain(|cause| !is_excused(cause));
         }
     }
 

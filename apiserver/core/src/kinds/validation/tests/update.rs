@@ -314,3 +314,20 @@ fn what_was_stored_under_laxer_rules_can_be_let_go_and_not_changed() {
     assert_eq!(change(json!({"finalizers": null})), "fine");
     assert!(change(json!({"finalizers": null, "labels": {"a": "b"}})).starts_with("spec.cinder.secretRef.namespace"));
 }
+
+#[test]
+fn a_definition_keeps_rules_that_have_become_too_costly() {
+    let ruled = |rule: &str| {
+        let list = json!({"type": "array", "items": {"type": "string"}, "x-kubernetes-validations": [{"rule": rule}]});
+        let schema = json!({"openAPIV3Schema": {"type": "object", "properties": {"spec": list}}});
+        json!({"spec": {"versions": [{"name": "v1", "served": true, "storage": true, "schema": schema}]}})
+    };
+    let named = json!({"metadata": {"name": "boats.sea.example"},
+        "spec": {"group": "sea.example", "scope": "Cluster", "names": {"plural": "boats", "kind": "Boat"}}});
+    let (definitions, mut old) = (resource("CustomResourceDefinition"), merged(named, &ruled("true")));
+    prepare_create(definitions, "", &moment(), &mut old).expect("a definition");
+    let old = merged(old, &ruled("self.all(x, x.contains('a'))"));
+    let told = |change: Value| causes(prepare_update(definitions, Part::Main, &old, &mut merged(old.clone(), &change)));
+    assert_eq!(told(json!({"metadata": {"labels": {"a": "b"}}})), "fine");
+    assert!(told(ruled("self.all(x, x.contains('b'))")).contains("exceeds budget"));
+}
