@@ -19,6 +19,7 @@ const AFFINITY_SECONDS_DEFAULT: u32 = 10_800;
 /// A day, the longest that the API allows.
 const AFFINITY_SECONDS_MAX: u32 = 86_400;
 
+const OLDER_RANGES: &str = "service.beta.kubernetes.io/load-balancer-source-ranges";
 /// Where names are asked for.
 const DNS_PORT: u16 = 53;
 
@@ -156,7 +157,7 @@ pub(crate) fn ports(service: &Service, family: Family) -> Result<Vec<Port>, Reas
     let affinity = affinity(spec)?;
     let is_balanced = spec.type_.as_deref() == Some("LoadBalancer");
     let balancers = if is_balanced { balancers(service, family) } else { Vec::new() };
-    let ranges = if is_balanced { ranges(spec, family) } else { Vec::new() };
+    let ranges = if is_balanced { ranges(&service.metadata, spec, family) } else { Vec::new() };
     let external_local = spec.external_traffic_policy.as_deref() == Some("Local");
     let health = spec.health_check_node_port.filter(|port| is_balanced && external_local && *port != 0);
     let health = health.map(|port| number_of(port, "healthCheckNodePort")).transpose()?;
@@ -204,9 +205,13 @@ fn balancers(service: &Service, family: Family) -> Vec<IpAddr> {
     addresses_of(family, as_sent.filter_map(|ingress| ingress.ip.as_deref())).collect()
 }
 
-/// None if one of them is everybody.
-fn ranges(spec: &ServiceSpec, family: Family) -> Vec<Cidr> {
-    let texts: Vec<&str> = spec.load_balancer_source_ranges.iter().flatten().map(|text| text.trim()).collect();
+/// None if one of them is everybody. kube-proxy leaves the annotation that came before the field to the balancer, which is this.
+fn ranges(metadata: &ObjectMeta, spec: &ServiceSpec, family: Family) -> Vec<Cidr> {
+    let mut texts: Vec<&str> = spec.load_balancer_source_ranges.iter().flatten().map(|text| text.trim()).collect();
+    let older = metadata.annotations.as_ref().and_then(|all| all.get(OLDER_RANGES));
+    if let Some(older) = older.filter(|_| texts.is_empty()) {
+        texts.extend(older.split(',').map(str::trim));
+    }
     if texts.contains(&everybody(family)) {
         return Vec::new();
     }

@@ -116,6 +116,20 @@ fn ranges_wall_a_balancers_address_whether_or_not_it_has_endpoints() {
 }
 
 #[test]
+fn the_older_annotation_walls_it_too_unless_the_field_does() {
+    let walled = |field: &[&str], older: &str| {
+        let mut web = service(json!({"type": "LoadBalancer", "loadBalancerSourceRanges": field}));
+        web.status = from_value(json!({"loadBalancer": {"ingress": [{"ip": "192.0.2.8"}]}})).ok();
+        web.metadata.annotations =
+            from_value(json!({"service.beta.kubernetes.io/load-balancer-source-ranges": older})).ok();
+        script(&node(false), &[web], &[])
+    };
+    let ranges = ["10.0.0.0/8", "192.0.2.9/32"];
+    assert_eq!(walled(&[], &ranges.join(", ")), walled(&ranges, "172.16.0.0/12"));
+    assert!(walled(&ranges, "").contains("walled") && !walled(&[], "").contains("walled"));
+}
+
+#[test]
 fn ranges_that_are_too_many_stay_outside_the_wall() {
     let ranges: Vec<String> = (0..1500).map(|n| format!("10.{}.{}.0/24", n / 256, n % 256)).collect();
     let mut web = service(json!({"type": "LoadBalancer", "loadBalancerSourceRanges": ranges}));
