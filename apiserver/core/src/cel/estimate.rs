@@ -96,6 +96,7 @@ impl Call<'_, '_> {
             ("url" | "jsonpatch.escapeKey" | "lowerAscii" | "upperAscii" | "substring" | "trim", _) => {
                 (passed(text), text)
             }
+            ("split", _) if self.number(2).is_some_and(|limit| limit < 0.0) => (passed(2.0 * text), UNBOUNDED),
             ("split", _) => (passed(2.0 * text), self.number(2).unwrap_or(text)),
             ("find" | "findAll", [pattern, ..]) => (matched(text, pattern.most()), text),
             ("replace", [old, new, ..]) => {
