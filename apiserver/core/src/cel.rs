@@ -6,7 +6,8 @@
 //!
 //! Invariants
 //!   E1  No expression exhausts the stack.
-//!   E2  An evaluation ends when it has cost [`CALL_COST_MAX`], and those of one scope when they have cost [`COST_MAX`].
+//!   E2  An evaluation ends when it has cost [`CALL_COST_MAX`], and those of one scope when they have cost [`COST_MAX`]; or
+//!       when they have done as much work that nobody charges for.
 //! Source: the CEL language definition; apiserver `pkg/cel`, `pkg/apis/cel/config.go`.
 
 mod as_go;
@@ -14,6 +15,7 @@ pub(crate) mod check;
 mod estimate;
 mod eval;
 mod functions;
+mod meter;
 mod size;
 #[cfg(test)]
 mod tests;

@@ -9,11 +9,11 @@ use kube_cel::cel::objects::Value as Cel;
 use kube_cel::cel::parser::Expression;
 
 use super::estimate::{self, Call, LIST, MAP, OBJECT};
-use super::functions::Meter;
+use super::meter::Meter;
 use super::size::{KEYS, Path, Size, UNBOUNDED, VALUES};
 use super::types::{self, Type, Use, undeclared};
 use super::value::{TYPES, Val};
-use super::{Macro, descend, functions, ident, parse, parts};
+use super::{CALL_COST_MAX, Macro, descend, functions, ident, parse, parts};
 use crate::pattern;
 
 /// Among the variables, it allows `cel.bind`.
@@ -261,7 +261,7 @@ fn call<'a>(call: &CallExpr, names: &Names<'_, 'a>) -> Result<Known<'a>, String>
     match (&*name, text, &last) {
         ("matches" | "find" | "findAll", Some(text), _) => drop(pattern::compile(text)?),
         ("bool" | "double" | "duration" | "int" | "timestamp" | "uint", _, Some(value)) => {
-            drop(Meter(usize::MAX).apply(&name, false, vec![value.clone()])?)
+            drop(Meter::allowing(CALL_COST_MAX).apply(&name, false, vec![value.clone()])?)
         }
         _ => {}
     }

@@ -4,13 +4,13 @@
 //! Source: cel-go `checker/cost.go`, `ext/{lists,sets,comprehensions}.go`; apiserver `pkg/cel/library/cost.go`.
 
 use super::check::Known;
+use super::meter;
 use super::size::{Size, UNBOUNDED, VALUES};
 use super::types::Type;
 
-/// Of making a list, a map and an object, whatever is in them.
-pub(super) const LIST: f64 = 10.0;
-pub(super) const MAP: f64 = 30.0;
-pub(super) const OBJECT: f64 = 40.0;
+pub(super) const LIST: f64 = meter::LIST as f64;
+pub(super) const MAP: f64 = meter::MAP as f64;
+pub(super) const OBJECT: f64 = meter::OBJECT as f64;
 /// Of passing a character.
 const CHARACTER: f64 = 0.1;
 /// What a named format counts as: a pattern of so many characters.

@@ -1,16 +1,25 @@
 //! Evaluation: variables, logic and loops. An error is a value that `&&` and `||` may do without.
+//!
+//! What is charged follows the program that CEL for Go would make. A path, such as `self.a[0].?b`, costs one, and one for each step
+//! that is taken. What is constant is made beforehand there, and costs nothing. Source: cel-go `interpreter/{planner,decorators}.go`.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
-use kube_cel::cel::common::ast::{CallExpr, ComprehensionExpr, EntryExpr, Expr, IdedEntryExpr, SelectExpr};
+use kube_cel::cel::common::ast::{CallExpr, ComprehensionExpr, EntryExpr, Expr, IdedEntryExpr, ListExpr, SelectExpr};
 use kube_cel::cel::objects::Value as Cel;
 use kube_cel::cel::parser::Expression;
 use serde_json::Value;
 
-use super::functions::{self, Meter, STEP};
+use super::functions;
+use super::meter::{self, ELEMENT, LIST, MAP, Meter, OBJECT};
 use super::value::{NO_OVERLOAD, TYPES};
 use super::{CALL_COST_MAX, COST_MAX, Macro, Made, Val, descend, ident, parse};
+
+/// The operators that are steps of a path.
+const STEPS: [&str; 3] = ["_[_]", "_[?_]", "_?._"];
+/// Conversions that aren't named as one of [`TYPES`].
+const FOLDED: [&str; 3] = ["duration", "dyn", "timestamp"];
 
 /// Methods of the caller's, by name and with their receiver first; `None` of all others.
 type Methods<'a> = Box<dyn Fn(&str, &[Val<'a>]) -> Option<Val<'a>> + 'a>;
@@ -22,13 +31,13 @@ pub(crate) struct Scope<'a> {
     pub(crate) methods: Option<Methods<'a>>,
     /// Of the expression at hand.
     meter: Meter,
-    /// Of all together, in the meter's units.
-    left: usize,
+    /// Of all together.
+    left: Meter,
 }
 
 impl<'a> Scope<'a> {
     pub(crate) fn new() -> Self {
-        Self { variables: Vec::new(), methods: None, meter: Meter(STEP), left: COST_MAX * STEP }
+        Self { variables: Vec::new(), methods: None, meter: Meter::allowing(0), left: Meter::allowing(COST_MAX) }
     }
 
     /// Sets a variable. If it is an error, that is told to whoever reads it.
@@ -39,16 +48,16 @@ impl<'a> Scope<'a> {
 
     /// Whether the last expression ended because of its cost.
     pub(crate) fn is_spent(&self) -> bool {
-        self.meter.0 == 0
+        self.meter.is_spent
     }
 
     pub(crate) fn run(&mut self, text: &str) -> Made<'a> {
-        let (parsed, allowed) = (parse(text)?, self.left.min(CALL_COST_MAX * STEP));
-        self.meter = Meter(allowed);
+        let parsed = parse(text)?;
+        self.meter = self.left.lend(Meter::allowing(CALL_COST_MAX));
         let made = self.eval(&parsed);
-        self.left -= allowed - self.meter.0;
+        self.left.take_back(self.meter);
         // This error is none that an operator may do without.
-        self.meter.spend(0).and(made)
+        self.meter.charge(0).and(made)
     }
 
     pub(crate) fn holds(&mut self, text: &str) -> Result<bool, String> {
@@ -79,25 +88,42 @@ impl<'a> Scope<'a> {
     }
 
     fn eval(&mut self, expression: &Expression) -> Made<'a> {
-        self.meter.spend(if matches!(expression.expr, Expr::Ident(_) | Expr::Select(_)) { STEP } else { 1 })?;
+        self.meter.charge(usize::from(is_path(expression)))?;
+        self.follow(expression)
+    }
+
+    /// Evaluates what is a part of a path, or a branch of a choice: there a path costs only its steps.
+    fn follow(&mut self, expression: &Expression) -> Made<'a> {
+        self.meter.work(1)?;
         descend(|| match &expression.expr {
             Expr::Ident(name) => self.variable(name.trim_start_matches('.')),
             Expr::Select(select) => self.select(select),
             Expr::Call(call) => self.call(call),
             Expr::Comprehension(all) => self.fold(all),
-            Expr::List(list) => {
-                let mut made = Vec::new();
-                for (index, element) in list.elements.iter().enumerate() {
-                    made.extend(self.element(element, list.optional_indices.contains(&index))?);
-                }
-                Ok(Val::List(made.into()))
-            }
-            Expr::Map(map) => self.map(&map.entries),
+            Expr::List(list) => self.construct(LIST, |scope| scope.list(list)),
+            Expr::Map(map) => self.construct(MAP, |scope| scope.map(&map.entries)),
             // Such as `Object.spec{replicas: 1}`: its fields are checked when it is merged.
-            Expr::Struct(object) => self.map(&object.entries),
+            Expr::Struct(object) => self.meter.charge(OBJECT).and_then(|()| self.map(&object.entries)),
             Expr::Literal(_) => functions::literal(expression),
             Expr::Unspecified => Err(NO_OVERLOAD.to_owned()),
         })
+    }
+
+    /// What is made, and what that has cost.
+    fn costing<T>(&mut self, make: impl FnOnce(&mut Self) -> T) -> (T, usize) {
+        let before = self.meter.cost;
+        (make(self), before - self.meter.cost)
+    }
+
+    /// Makes something at a price, unless it is constant: which it is if its parts cost nothing.
+    fn construct(&mut self, price: usize, make: impl FnOnce(&mut Self) -> Made<'a>) -> Made<'a> {
+        let (made, cost) = self.costing(make);
+        self.meter.charge(if cost > 0 { price } else { 0 }).and(made)
+    }
+
+    /// Pays for a step of a path, unless it is an optional one that leads nowhere.
+    fn step(&mut self, made: Made<'a>) -> Made<'a> {
+        self.meter.charge(usize::from(!matches!(made, Ok(Val::Optional(None))))).and(made)
     }
 
     fn variable(&mut self, name: &str) -> Made<'a> {
@@ -117,20 +143,29 @@ impl<'a> Scope<'a> {
         if ident(operand) == Some("variables")
             && let Some(value) = self.find(&format!("variables.{field}"))
         {
-            return if *test { Ok(Val::plain(true)) } else { value.clone() };
+            let made = if *test { Ok(Val::plain(true)) } else { value.clone() };
+            return self.step(made);
         }
         if let Some(ty) = functions::well_known(operand, field) {
             return Ok(Val::Type(ty));
         }
-        let (found, is_optional) = match self.eval(operand)? {
+        let (found, is_optional) = match self.follow(operand)? {
             Val::Optional(of) => (of.and_then(|of| of.field(field)), true),
             of => (of.field(field), false),
         };
-        match found {
+        self.step(match found {
             found if *test => Ok(Val::plain(found.is_some())),
             found if is_optional => Ok(Val::optional(found)),
             found => found.ok_or_else(|| format!("no such key: {field}")),
+        })
+    }
+
+    fn list(&mut self, list: &ListExpr) -> Made<'a> {
+        let mut made = Vec::new();
+        for (index, element) in list.elements.iter().enumerate() {
+            made.extend(self.element(element, list.optional_indices.contains(&index))?);
         }
+        Ok(Val::List(made.into()))
     }
 
     /// `None` for `?element` that has no value.
@@ -150,7 +185,7 @@ impl<'a> Scope<'a> {
                     (Val::plain(field.field.as_str()), self.element(&field.value, field.optional)?)
                 }
             };
-            self.meter.spend(key.len())?;
+            self.meter.work(key.len())?;
             if let Some(value) = value {
                 made.insert(key.key()?, value);
             }
@@ -165,11 +200,11 @@ impl<'a> Scope<'a> {
         match (call.func_name.as_str(), call.target.as_deref(), &call.args[..]) {
             ("_?_:_", _, [condition, then, otherwise]) => {
                 let holds = self.eval(condition)?.holds()?;
-                self.eval(if holds { then } else { otherwise })
+                self.follow(if holds { then } else { otherwise })
             }
             (name @ ("_&&_" | "_||_"), _, sides) => decide(name == "_||_", sides.iter().map(|side| self.eval(side))),
             ("@not_strictly_false", _, [value]) => {
-                self.meter.spend(STEP)?;
+                self.meter.charge(1)?;
                 Ok(Val::plain(self.eval(value).and_then(|value| value.holds()) != Ok(false)))
             }
             (name @ ("or" | "orValue"), Some(optional), [other]) => match self.eval(optional)? {
@@ -177,15 +212,33 @@ impl<'a> Scope<'a> {
                 Val::Optional(Some(value)) if name == "orValue" => Ok(Rc::unwrap_or_clone(value)),
                 value => Ok(value),
             },
-            _ => {
-                let (name, target) = functions::resolve(call, |name| self.find(name).is_some());
-                let args =
-                    target.into_iter().chain(&call.args).map(|arg| self.eval(arg)).collect::<Result<Vec<_>, _>>()?;
-                self.meter.spend(functions::cost(&name, &args))?;
-                let own = self.methods.as_ref().and_then(|methods| methods(&name, &args));
-                own.map_or_else(|| self.meter.apply(&name, target.is_some(), args), Ok)
+            (name, None, [of, key]) if STEPS.contains(&name) => {
+                let args = vec![self.follow(of)?, self.follow(key)?];
+                let made = self.meter.apply(name, false, args);
+                self.step(made)
             }
+            _ => self.function(call),
         }
+    }
+
+    fn function(&mut self, call: &CallExpr) -> Made<'a> {
+        let (name, target) = functions::resolve(call, |name| self.find(name).is_some());
+        let (mut args, mut is_constant) = (Vec::new(), false);
+        for arg in target.into_iter().chain(&call.args) {
+            let (made, cost) = self.costing(|scope| scope.eval(arg));
+            args.push(made);
+            is_constant = cost == 0;
+        }
+        let args = match args.into_iter().collect::<Result<Vec<_>, _>>() {
+            Ok(args) => args,
+            Err(error) => return self.meter.charge(1).and(Err(error)),
+        };
+        // A constant is converted beforehand, and a constant list that is searched is made a set.
+        if !(is_constant && (TYPES.contains(&&*name) || FOLDED.contains(&&*name) || is_search(call, &args))) {
+            self.meter.call(&name, target.is_some(), &args)?;
+        }
+        let own = self.methods.as_ref().and_then(|methods| methods(&name, &args));
+        own.map_or_else(|| self.meter.apply(&name, target.is_some(), args), Ok)
     }
 
     /// What the parser makes of `all`, `exists`, `exists_one`, `map` and `filter`.
@@ -202,9 +255,9 @@ impl<'a> Scope<'a> {
     }
 
     fn expand(&mut self, it: &Macro<'_>) -> Made<'a> {
-        let over = self.eval(it.over)?;
-        let [only] = it.variables[..] else { return self.by_pairs(it, &over) };
-        match (it.name, over) {
+        let (over, cost) = self.costing(|scope| scope.eval(it.over));
+        let [only] = it.variables[..] else { return self.by_pairs(it, &over?) };
+        match (it.name, over?) {
             ("bind", value) => self.with([(only, Ok(value))], it.body),
             ("sortBy", list) => {
                 let mut keyed = Vec::new();
@@ -212,14 +265,19 @@ impl<'a> Scope<'a> {
                     let key = self.with([(only, Ok(element.clone()))], it.body)?;
                     keyed.push((self.meter.for_library(&key, 0)?, element));
                 }
+                let first = keyed.first().map(|(key, _)| Val::of_library(key));
+                // The keys are gathered by a loop.
+                self.meter.charge(3 + keyed.len() * (2 + LIST) + meter::sorted(keyed.len(), first.as_ref()))?;
                 if keyed.iter().any(|(key, _)| key.partial_cmp(&keyed[0].0).is_none()) {
                     return Err(NO_OVERLOAD.to_owned());
                 }
                 keyed.sort_by(|(one, _), (other, _)| Cel::partial_cmp(one, other).unwrap_or(std::cmp::Ordering::Equal));
                 Ok(Val::List(Rc::new(keyed.into_iter().map(|(_, element)| element).collect())))
             }
-            (_, Val::Optional(None)) => Ok(Val::Optional(None)),
+            (_, Val::Optional(None)) => self.meter.charge(2).map(|()| Val::Optional(None)),
             (name, Val::Optional(Some(value))) => {
+                // It is made twice there: to ask whether it has a value, and to take that.
+                self.meter.charge(cost + 2 + usize::from(name == "optMap"))?;
                 let made = self.with([(only, Ok(Rc::unwrap_or_clone(value)))], it.body)?;
                 Ok(if name == "optMap" { Val::optional(Some(made)) } else { made })
             }
@@ -227,23 +285,38 @@ impl<'a> Scope<'a> {
         }
     }
 
-    /// Loops with two variables.
+    /// A turn of a loop with two variables.
+    fn turn(&mut self, it: &Macro<'_>, (key, value): &(Val<'a>, Val<'a>), of: &Expression) -> Made<'a> {
+        self.meter.work(ELEMENT)?;
+        self.with([(it.variables[0], Ok(key.clone())), (it.variables[1], Ok(value.clone()))], of)
+    }
+
+    /// Such a loop costs what the one does that it stands for, which reads what it has gathered in each turn and at its end.
     fn by_pairs(&mut self, it: &Macro<'_>, over: &Val<'a>) -> Made<'a> {
-        let mut turn = |(key, value): &(Val<'a>, Val<'a>), of| {
-            self.meter.spend(STEP)?;
-            self.with([(it.variables[0], Ok(key.clone())), (it.variables[1], Ok(value.clone()))], of)
-        };
-        if matches!(it.name, "all" | "exists") {
-            return decide(it.name == "exists", over.entries()?.map(|pair| turn(&pair, it.body)));
+        self.meter.charge(1)?;
+        if !matches!(it.name, "all" | "exists") {
+            return self.gather(it, over);
         }
+        let (is_exists, mut pairs) = (it.name == "exists", over.entries()?);
+        let asking = 2 + usize::from(is_exists);
+        let turn = |pair| self.meter.charge(asking + 1).and_then(|()| self.turn(it, &pair, it.body));
+        let verdict = decide(is_exists, pairs.by_ref().map(turn));
+        self.meter.charge(pairs.next().map_or(0, |_| asking)).and(verdict)
+    }
+
+    fn gather(&mut self, it: &Macro<'_>, over: &Val<'a>) -> Made<'a> {
         let (mut list, mut map) = (Vec::new(), BTreeMap::new());
         for pair in over.entries()? {
             if let Some(filter) = it.filter
-                && !turn(&pair, filter)?.holds()?
+                && !self.turn(it, &pair, filter)?.holds()?
             {
                 continue;
             }
-            let made = turn(&pair, it.body)?;
+            let made = self
+                .construct(if it.name == "transformList" { LIST } else { 0 }, |scope| scope.turn(it, &pair, it.body))?;
+            if it.name.starts_with("transform") || made.holds()? {
+                self.meter.charge(2 + usize::from(it.name == "transformMap"))?;
+            }
             match it.name {
                 "transformMap" => drop(map.insert(pair.0.key()?, made)),
                 "transformMapEntry" => {
@@ -257,13 +330,40 @@ impl<'a> Scope<'a> {
                 _ => {}
             }
         }
-        self.meter.spend(map.len())?;
+        self.meter.work(map.len())?;
         Ok(match it.name {
             "transformList" => Val::List(list.into()),
             "transformMap" | "transformMapEntry" => Val::Map(map.into()),
-            _ => Val::plain(list.len() == 1),
+            _ => self.meter.charge(1).map(|()| Val::plain(list.len() == 1))?,
         })
     }
+}
+
+/// Whether it is a path that costs one by itself: a type's name doesn't, nor a test for presence, nor what begins with a choice.
+fn is_path(expression: &Expression) -> bool {
+    let (mut part, mut has_steps) = (expression, false);
+    loop {
+        part = match &part.expr {
+            Expr::Select(select) if select.test || functions::well_known(&select.operand, &select.field).is_some() => {
+                return false;
+            }
+            Expr::Select(select) => &select.operand,
+            Expr::Call(CallExpr { func_name, args, .. }) => match (func_name.as_str(), &args[..]) {
+                (name, [of, _]) if STEPS.contains(&name) => of,
+                (name, _) => return has_steps && name != "_?_:_",
+            },
+            Expr::Ident(name) => return !TYPES.contains(&name.as_str()),
+            _ => return has_steps,
+        };
+        has_steps = true;
+    }
+}
+
+/// Whether it looks for something in a list that is written out, of what has no parts.
+fn is_search(call: &CallExpr, args: &[Val<'_>]) -> bool {
+    call.func_name == "@in"
+        && matches!(&call.args[..], [_, Expression { expr: Expr::List(_), .. }])
+        && matches!(args, [_, Val::List(list)] if list.iter().all(|element| matches!(element, Val::Plain(_))))
 }
 
 /// `decisive` as soon as one is; else the first error, else the opposite.

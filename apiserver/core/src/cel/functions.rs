@@ -1,4 +1,4 @@
-//! Operators and functions, and what they cost. Those that need no look at a value's parts are the libraries'.
+//! Operators and functions. Those that need no look at a value's parts are the libraries'.
 
 use std::borrow::Cow;
 use std::collections::HashMap;
@@ -12,6 +12,7 @@ use kube_cel::cel::parser::Expression;
 use kube_cel::cel::{Context, ExecutionError};
 use serde_json::Value;
 
+use super::meter::{ELEMENT, Meter};
 use super::types::{self, Type, Use};
 use super::value::NO_OVERLOAD;
 use super::{Made, Val, as_go, descend, ident};
@@ -19,13 +20,8 @@ use crate::pattern;
 
 static LIBRARY: LazyLock<Context<'static>> = LazyLock::new(|| Context::default().with_all());
 
-/// One of Kubernetes' units of cost, in those of a [`Meter`]: passing a byte or an element costs a tenth of it.
-pub(super) const STEP: usize = 10;
 /// Of values that leave an expression, as of JSON that is read.
 const NESTING_MAX: usize = 128;
-
-/// What may still be spent.
-pub(super) struct Meter(pub(super) usize);
 
 pub(super) fn literal<'a>(literal: &Expression) -> Made<'a> {
     LIBRARY.resolve(literal).map(Val::Plain).map_err(|error| error.to_string())
@@ -61,38 +57,15 @@ pub(super) fn library(name: &str, is_method: bool, args: Vec<Cel>) -> Result<Cel
     scope.resolve(&Expression { id: 0, expr: Expr::Call(CallExpr { func_name: name.to_owned(), target, args: names }) })
 }
 
-/// What a call costs beyond passing its arguments. It is paid before: some make much more than they are given.
-pub(super) fn cost(name: &str, args: &[Val<'_>]) -> usize {
-    let more = match (name, args) {
-        ("check", _) => 350_000 * STEP,
-        ("lists.range", [Val::Plain(Cel::Int(count))]) => usize::try_from(*count).unwrap_or(0).saturating_mul(STEP),
-        ("matches" | "find" | "findAll", [text, pattern, ..]) => (text.len() + STEP) * pattern.len().div_ceil(4),
-        ("distinct", [list]) => list.len() * list.len(),
-        ("sets.contains" | "sets.equivalent" | "sets.intersects" | "join", [one, other]) => one.len() * other.len(),
-        ("replace", [text, old, new, ..]) => {
-            text.as_str().zip(old.as_str()).map_or(0, |(text, old)| text.matches(old).count() * new.len())
-        }
-        // Characters are counted many at a time.
-        ("size", [text]) => text.as_str().map_or(0, |text| text.len() / 64),
-        _ => 0,
-    };
-    more.saturating_add(STEP)
-}
-
 impl Meter {
-    pub(super) fn spend(&mut self, cost: usize) -> Result<(), String> {
-        self.0 = self.0.saturating_sub(cost);
-        if self.0 == 0 { Err("operation cancelled: actual cost limit exceeded".to_owned()) } else { Ok(()) }
-    }
-
     pub(super) fn apply<'a>(&mut self, name: &str, is_method: bool, mut args: Vec<Val<'a>>) -> Made<'a> {
         if let [text, other] = &args[..]
             && let Some((text, other)) = text.as_str().zip(other.as_str())
         {
             match name {
                 "matches" => return Ok(Val::plain(pattern::compile(other)?.is_match(text))),
-                "startsWith" => return self.spend(other.len()).map(|()| Val::plain(text.starts_with(other))),
-                "endsWith" => return self.spend(other.len()).map(|()| Val::plain(text.ends_with(other))),
+                "startsWith" => return Ok(Val::plain(text.starts_with(other))),
+                "endsWith" => return Ok(Val::plain(text.ends_with(other))),
                 _ => {}
             }
         }
@@ -134,7 +107,7 @@ impl Meter {
             ("first", [list]) => Val::optional(list.at(&Val::plain(0))),
             ("last", [list]) => Val::optional(list.at(&Val::plain(list.len() as i64 - 1))),
             ("optional.unwrap" | "unwrapOpt", [list]) => {
-                self.spend(list.len())?;
+                self.work(list.len())?;
                 let present = |(_, element)| {
                     if let Val::Optional(value) = element { value.map(Rc::unwrap_or_clone) } else { None }
                 };
@@ -164,12 +137,12 @@ impl Meter {
         let mut all = match list {
             Val::List(own) if Rc::strong_count(&own) == 1 => own,
             shared => {
-                self.spend(shared.len() * STEP)?;
+                self.work(shared.len() * ELEMENT)?;
                 Rc::new(shared.entries()?.map(|(_, element)| element).collect())
             }
         };
         for (_, element) in more.entries()? {
-            self.spend(STEP)?;
+            self.work(ELEMENT)?;
             if !(is_set && self.is_in(&element, &Val::List(all.clone()))?) {
                 Rc::make_mut(&mut all).push(element);
             }
@@ -187,11 +160,11 @@ impl Meter {
     }
 
     fn equal<'a>(&mut self, one: &Val<'a>, other: &Val<'a>) -> Result<bool, String> {
-        self.spend(1)?;
+        self.work(1)?;
         if one.len() != other.len() {
             return Ok(false);
         }
-        self.spend(one.len() / STEP)?;
+        self.work(one.len() / 16)?;
         Ok(match (one, other) {
             (Val::Plain(one), Val::Plain(other)) => one == other,
             (Val::Type(one), Val::Type(other)) => one == other,
@@ -214,7 +187,7 @@ impl Meter {
 
     /// A copy in the libraries' form.
     pub(super) fn for_library(&mut self, value: &Val<'_>, nesting: usize) -> Result<Cel, String> {
-        self.spend(1 + value.len())?;
+        self.work(1 + value.as_str().map_or(value.len(), |text| text.len() / 2))?;
         if nesting > NESTING_MAX {
             return Err(format!("a value may be nested {NESTING_MAX} levels deep"));
         }

@@ -29,15 +29,31 @@ fn what_takes_too_long_or_too_much_is_ended() {
         doubled("[1]", "x + x"),
         doubled("'aa'", "x.replace('a', x)"),
         doubled("1", "[x, x]") + ".all(x, x == x)",
+        doubled("1", "[x, x]") + ".indexOf(1)",
     ] {
         let mut scope = Scope::new();
         assert!(scope.run(&costly).is_err() && scope.is_spent(), "{costly:.50}");
     }
 }
 
+/// To find their prices, the characters of a megabyte would be counted many thousand times.
+#[test]
+fn what_is_cheap_to_ask_for_is_not_long_to_price() {
+    let text = Val::plain("a".repeat(1 << 20));
+    for (rule, is_spent) in [
+        ("lists.range(50000).all(i, text.matches(''))", true),
+        ("lists.range(50000).map(i, text).join() != ''", true),
+        ("lists.range(50000).all(i, optional.of(text) != optional.of('a'))", false),
+    ] {
+        let mut scope = Scope::new();
+        scope.set("text", Ok(text.clone()));
+        assert_eq!((scope.holds(rule).is_err(), scope.is_spent()), (is_spent, is_spent), "{rule}");
+    }
+}
+
 #[test]
 fn expressions_share_a_budget_and_lists_grow_in_place() {
     let mut scope = Scope::new();
-    let runs = (0..100).take_while(|_| scope.holds("lists.range(99999).map(x, x).size() > 0") == Ok(true)).count();
+    let runs = (0..100).take_while(|_| scope.holds("lists.range(49999).map(x, x).size() > 0") == Ok(true)).count();
     assert!((10..30).contains(&runs), "{runs}");
 }

@@ -50,11 +50,12 @@ fn expressions_mean_the_same() {
 
 #[test]
 fn rules_are_estimated_to_cost_the_same() {
-    let (mut theirs, mut ours) = both("costs", &[], as_it_is, costs::answers);
-    // Which rules are refused is compared above.
-    theirs.retain(|_, facts| !facts.is_empty());
-    ours.retain(|case, _| theirs.contains_key(case));
-    hold("costs", &theirs, &ours, 0);
+    compare_costs("costs", costs::answers);
+}
+
+#[test]
+fn rules_cost_the_same_when_they_run() {
+    compare_costs("running-costs", costs::counted);
 }
 
 #[test]
@@ -159,6 +160,14 @@ fn converse(name: &str, reworded_max: usize) {
 fn compare(name: &str, plugins_off: &[&str], reworded_max: usize, ask: impl AsyncFn(&Server) -> Answers) {
     let (theirs, ours) = both(name, plugins_off, as_it_is, ask);
     hold(name, &theirs, &ours, reworded_max);
+}
+
+/// Of the rules that have a cost there: which are refused is compared by [`expressions`].
+fn compare_costs(name: &str, ask: impl AsyncFn(&Server) -> Answers) {
+    let (mut theirs, mut ours) = both(name, &[], as_it_is, ask);
+    theirs.retain(|_, facts| !facts.is_empty());
+    ours.retain(|case, _| theirs.contains_key(case));
+    hold(name, &theirs, &ours, 0);
 }
 
 fn as_it_is(_: &mut Config, _: &Path) -> &'static str {
