@@ -1,5 +1,6 @@
 //! What all of Keelson's connections have in common, whatever is spoken over them.
 
 pub mod idle;
+pub mod paced;
 pub mod tcp;
 pub mod tls;

@@ -1,7 +1,7 @@
 //! Connections: TLS, who is at the other end, and when they are closed.
 //!
 //! Bounds: their number ([`crowd`]), the time of a handshake, the size of a request's head, the time without a request;
-//! what each user may begin before others have their turn ([`turnstile`]).
+//! what each user may begin ([`turnstile`]) and send ([`transport::paced`]) before others have their turn.
 
 mod crowd;
 mod turnstile;
@@ -22,6 +22,7 @@ use tokio_rustls::LazyConfigAcceptor;
 use tokio_rustls::server::TlsStream;
 use tokio_util::sync::CancellationToken;
 use transport::idle::Requests;
+use transport::paced::{Paced, pace};
 
 use self::crowd::Crowd;
 pub(crate) use self::crowd::Place;
@@ -57,7 +58,7 @@ pub(crate) async fn serve(app: Arc<App>, listener: TcpListener) {
                 continue;
             }
         };
-        let (app, place) = (app.clone(), crowd.admit());
+        let (app, place) = (app.clone(), crowd.admit(peer.ip()));
         tracker.spawn(async move {
             if let Some(Err(error)) = place.evicted.run_until_cancelled(connection(app, &place, stream, peer)).await {
                 tracing::debug!(%peer, %error, "connection ended");
@@ -109,10 +110,11 @@ async fn connection(app: Arc<App>, place: &Arc<Place>, stream: TcpStream, peer: 
     requests.serve(connection, IDLE_MAX, app.shutdown.run_until_cancelled(refused)).await
 }
 
-async fn handshake(app: &App, place: &Place, stream: TcpStream) -> std::io::Result<TlsStream<TcpStream>> {
-    let greeted = LazyConfigAcceptor::new(Acceptor::default(), stream).await?;
+async fn handshake(app: &App, place: &Arc<Place>, stream: TcpStream) -> std::io::Result<TlsStream<Paced>> {
+    let own = place.clone();
+    let greeted = LazyConfigAcceptor::new(Acceptor::default(), pace(stream, move || own.reads())).await?;
     // What costs is the answer to that.
-    place.handshakes().pass().await;
+    place.await_handshake().await;
     greeted.into_stream(app.certificates.server()).await
 }
 

@@ -1,7 +1,7 @@
 //! Too many connections, and what each may bring along.
 
-use std::io::{Read as _, Write as _};
-use std::net::TcpStream;
+use std::io::{BufRead as _, BufReader, Read as _, Write as _};
+use std::net::{Shutdown, TcpStream};
 use std::process::Command;
 use std::time::Duration;
 
@@ -57,6 +57,34 @@ fn after_a_401_a_client_of_http2_is_to_connect_anew() {
         String::from_utf8(curl.args([["-o", "/dev/null", &url]; 2].concat()).output().expect("curl").stdout)
     };
     assert_eq!([connections("s3cret"), connections("guessed")], ["10", "11"].map(|text| Ok(text.to_owned())));
+}
+
+/// None of them is a request, and no credentials are needed for them.
+#[test]
+fn a_flood_of_frames_starves_nobody() {
+    let cluster = Cluster::start();
+    let (mut connections, megabytes): (Vec<_>, _) = ((0..32).map(|_| cluster.connect()).collect(), 8);
+    let settings = [&b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"[..], &[0, 0, 0, 4, 0, 0, 0, 0, 0]].concat();
+    let unknown = [0, 0, 0, 99, 0, 0, 0, 0, 0].repeat((1 << 20) / 9);
+    let flood = |connection: &mut Connection| {
+        connection.write_all(&settings).expect("sent");
+        (0..megabytes).for_each(|_| connection.write_all(&unknown).expect("sent"));
+        connection.sock.shutdown(Shutdown::Write).expect("open");
+        // It ends when all has been read, without the courtesies of TLS.
+        let _ = connection.read_to_end(&mut Vec::new());
+    };
+    let (mut alice, mut answers) = (BufReader::new(cluster.connect()), 0);
+    std::thread::scope(|scope| {
+        let floods: Vec<_> = connections.iter_mut().map(|one| scope.spawn(|| flood(one))).collect();
+        while !floods.iter().all(|flood| flood.is_finished()) {
+            let asking = b"HEAD /version HTTP/1.1\r\nHost: a\r\nAuthorization: Bearer s3cret\r\n\r\n";
+            alice.get_mut().write_all(asking).expect("sent");
+            assert!(alice.by_ref().lines().any(|line| line.expect("an answer").is_empty()));
+            answers += 1;
+        }
+    });
+    println!("{answers} answers while {} MiB were read", 32 * megabytes);
+    assert!(answers >= 32 * megabytes);
 }
 
 fn long_selector() -> String {
