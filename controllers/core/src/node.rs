@@ -214,24 +214,20 @@ fn with_conditions(pod: &Pod, new: Vec<Value>) -> Option<Write> {
     Some(Write::PatchStatus(Target::of::<Pod>(&pod.metadata), patch))
 }
 
-/// How long a pod may stay under a NoExecute taint; `None` for ever.
+/// How long a pod may stay under a NoExecute taint; `None` for ever. The first toleration that fits it says so.
+/// Source: `GetMatchingTolerations` in `pkg/apis/core/v1/helper`.
 fn tolerated(pod: &Pod, taint: &Taint) -> Option<i64> {
-    let tolerations = pod.spec.iter().flat_map(|s| s.tolerations.iter().flatten());
-    let mut matching = tolerations
-        .filter(|t| {
-            let key = t.key.as_deref().unwrap_or("");
-            let effect = t.effect.as_deref().unwrap_or("");
-            let exists = t.operator.as_deref() == Some("Exists");
-            (effect.is_empty() || effect == taint.effect)
-                && (key == taint.key || (key.is_empty() && exists))
-                && (exists || t.value.as_deref().unwrap_or("") == taint.value.as_deref().unwrap_or(""))
-        })
-        .peekable();
-    if matching.peek().is_none() {
-        // Upstream's admission has every pod that doesn't say otherwise tolerate ill health for a while.
-        return Some(if is_of_health(taint) { EVICT_AFTER_SECONDS } else { 0 });
-    }
-    matching.map(|t| t.toleration_seconds).min_by_key(|s| s.unwrap_or(i64::MAX)).flatten()
+    let mut tolerations = pod.spec.iter().flat_map(|s| s.tolerations.iter().flatten());
+    let first = tolerations.find(|t| {
+        let key = t.key.as_deref().unwrap_or("");
+        let effect = t.effect.as_deref().unwrap_or("");
+        let exists = t.operator.as_deref() == Some("Exists");
+        (effect.is_empty() || effect == taint.effect)
+            && (key == taint.key || (key.is_empty() && exists))
+            && (exists || t.value.as_deref().unwrap_or("") == taint.value.as_deref().unwrap_or(""))
+    });
+    // Upstream's admission has every pod that doesn't say otherwise tolerate ill health for a while.
+    first.map_or(Some(if is_of_health(taint) { EVICT_AFTER_SECONDS } else { 0 }), |first| first.toleration_seconds)
 }
 
 /// Whether a pod has been under a NoExecute taint for as long as it tolerates it.
@@ -397,6 +393,8 @@ mod tests {
         let a_while = || json!([{"key": "repair", "tolerationSeconds": 60}]);
         let [Write::Patch(_, dated)] = &look(&spec, a_while(), 0)[..] else { panic!("its time begins") };
         assert_eq!([59, 60].map(|later| look(&dated["spec"], a_while(), later).len()), [0, 2]);
+        let for_ever_first = json!([{"operator": "Exists"}, {"key": "repair", "tolerationSeconds": 60}]);
+        assert_eq!(look(&dated["spec"], for_ever_first, 60), []);
     }
 
     #[test]
