@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use crate::names;
 
@@ -100,6 +100,19 @@ impl Selector {
     #[must_use]
     pub fn is_everything(&self) -> bool {
         self.0.is_empty()
+    }
+
+    /// As the `matchExpressions` of a `LabelSelector`, which has no words for `>` and `<`: without these it means more objects.
+    #[must_use]
+    pub fn to_expressions(&self) -> Vec<Value> {
+        let expression = |Requirement { key, operator, values }: &Requirement| match operator {
+            Operator::Equals | Operator::In => Some(json!({"key": key, "operator": "In", "values": values})),
+            Operator::NotEquals | Operator::NotIn => Some(json!({"key": key, "operator": "NotIn", "values": values})),
+            Operator::Exists => Some(json!({"key": key, "operator": "Exists"})),
+            Operator::DoesNotExist => Some(json!({"key": key, "operator": "DoesNotExist"})),
+            Operator::GreaterThan | Operator::LessThan => None,
+        };
+        self.0.iter().filter_map(expression).collect()
     }
 
     /// Whether an object with these labels is meant.

@@ -10,6 +10,7 @@ pub mod devices;
 pub mod impersonation;
 pub mod node;
 pub mod rbac;
+mod selector;
 
 use std::borrow::Cow;
 
@@ -17,6 +18,7 @@ use api::selector::fields;
 use api::status::Status;
 use serde_json::{Value, json};
 
+pub use self::selector::Selector;
 use crate::meta;
 use crate::options::Query;
 use crate::request::ResourcePath;
@@ -63,8 +65,16 @@ pub struct Attributes<'a> {
     pub name: Cow<'a, str>,
     /// The node that a field selector narrows a list of pods to; empty if none.
     pub of_node: Cow<'a, str>,
+    /// By which fields objects are picked. Only who is asked outside may care.
+    pub fields: Selector<'a>,
+    /// By which labels.
+    pub labels: Selector<'a>,
     /// The path, if no resource is meant; else empty.
     pub path: &'a str,
+}
+
+fn heeds_selectors(verb: &str) -> bool {
+    matches!(verb, "list" | "watch" | "deletecollection")
 }
 
 impl<'a> Attributes<'a> {
@@ -78,6 +88,11 @@ impl<'a> Attributes<'a> {
         let others = [("group", self.group), ("subresource", self.subresource), ("namespace", self.namespace)];
         for (field, value) in others.into_iter().chain([("name", &*self.name)]).filter(|(_, value)| !value.is_empty()) {
             asked[field] = value.into();
+        }
+        for (field, all) in [("fieldSelector", self.fields.of_fields()), ("labelSelector", self.labels.of_labels())] {
+            if !all.is_empty() {
+                asked[field] = json!({"requirements": all});
+            }
         }
         json!({"resourceAttributes": asked})
     }
@@ -99,14 +114,18 @@ impl<'a> Attributes<'a> {
         if (wanted.group, wanted.resource) == ("", "namespaces") && wanted.namespace.is_empty() {
             wanted.namespace = name;
         }
-        wanted.narrowed(query.get("fieldSelector").unwrap_or(""))
+        let [fields, labels] = ["fieldSelector", "labelSelector"].map(|name| query.get(name).unwrap_or(""));
+        if heeds_selectors(wanted.verb) {
+            [wanted.fields, wanted.labels] = [fields, labels].map(|text| Selector::Text(text.to_owned().into()));
+        }
+        wanted.narrowed(fields)
     }
 
     /// The same of the objects that a field selector picks: a list of one object by its name is as good as reading it. Other verbs
     /// don't heed a selector.
     #[must_use]
     pub fn narrowed(mut self, selector: &str) -> Self {
-        if matches!(self.verb, "list" | "watch" | "deletecollection")
+        if heeds_selectors(self.verb)
             && self.name.is_empty()
             && !selector.is_empty()
             && let Ok(selector) = fields::parse(selector)
@@ -136,7 +155,9 @@ impl<'a> Attributes<'a> {
                     namespace: text("/resourceAttributes/namespace"),
                     name: text("/resourceAttributes/name").into(),
                     of_node: Self::required_node(&spec["resourceAttributes"]).unwrap_or("").into(),
-                    ..Self::default()
+                    fields: Selector::of_review(&spec["resourceAttributes"]["fieldSelector"]),
+                    labels: Selector::of_review(&spec["resourceAttributes"]["labelSelector"]),
+                    path: "",
                 }
                 .narrowed(text("/resourceAttributes/fieldSelector/rawSelector")),
             ),
@@ -149,7 +170,7 @@ impl<'a> Attributes<'a> {
 
     /// The one node to which the requirements of a review's field selector narrow a collection.
     fn required_node(asked: &Value) -> Option<&str> {
-        if !matches!(meta::text(asked, "/verb"), "list" | "watch" | "deletecollection") {
+        if !heeds_selectors(meta::text(asked, "/verb")) {
             return None;
         }
         meta::items(asked, "/fieldSelector/requirements").iter().find_map(|one| match meta::items(one, "/values") {

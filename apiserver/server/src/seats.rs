@@ -283,6 +283,8 @@ mod tests {
         namespace: "n",
         name: std::borrow::Cow::Borrowed(""),
         of_node: std::borrow::Cow::Borrowed(""),
+        fields: apiserver_core::authorization::Selector::Requirements(&[]),
+        labels: apiserver_core::authorization::Selector::Requirements(&[]),
         path: "",
     };
 

@@ -9,7 +9,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use super::act::Act;
-use crate::authorization::{Attributes, Denial};
+use crate::authorization::{Attributes, Denial, Selector};
 use crate::cel::{Scope, Val};
 use crate::user::User;
 
@@ -48,13 +48,24 @@ fn step<'a>(members: impl IntoIterator<Item = (&'a str, Val<'a>)>) -> Val<'a> {
 }
 
 fn check<'a>(act: &Act<'_>, asked: &Val<'_>, verb: &str) -> Val<'a> {
-    let names = ["group", "resource", "subresource", "namespace", "name", "path", "fieldSelector", "serviceAccount"];
+    let names = [
+        "group",
+        "resource",
+        "subresource",
+        "namespace",
+        "name",
+        "path",
+        "fieldSelector",
+        "labelSelector",
+        "serviceAccount",
+    ];
     let said = names.map(|name| asked.field(name));
-    let [group, resource, subresource, namespace, name, path, fields, account] =
+    let [group, resource, subresource, namespace, name, path, fields, labels, account] =
         said.each_ref().map(|said| said.as_ref().and_then(Val::as_str).unwrap_or(""));
-    let wanted =
+    let mut wanted =
         Attributes { verb, group, resource, subresource, namespace, name: name.into(), path, ..Attributes::default() }
             .narrowed(fields);
+    [wanted.fields, wanted.labels] = [fields, labels].map(|text| Selector::Text(text.into()));
     let account = account.split_once('/').map(|(namespace, name)| User::of_service_account(namespace, name, ""));
     let judged = act.authorizer.0(account.as_ref().unwrap_or(act.user), &wanted);
     let allowed = judged.is_ok();

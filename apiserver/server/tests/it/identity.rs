@@ -188,7 +188,7 @@ fn strangers_are_let_in_where_the_settings_say_and_as_roles_allow() {
     assert_eq!(failed.map(|caller| caller.get(keys).0), [401; 2], "who has tried is no stranger");
 }
 
-fn kubeconfig(dir: &Path, url: &str) -> Webhook {
+pub(crate) fn kubeconfig(dir: &Path, url: &str) -> Webhook {
     let file = dir.join("webhook.kubeconfig");
     std::fs::write(dir.join("webhook.token"), "ours\n").expect("written");
     let cluster = json!({"server": url, "certificate-authority": dir.join("ca.crt")});

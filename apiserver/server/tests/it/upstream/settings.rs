@@ -1,4 +1,4 @@
-//! Both servers are told the same of providers of identities, of service accounts' tokens and of Pod Security.
+//! Both servers are told the same of providers of identities, of service accounts' tokens, of who authorizes and of admission.
 
 use std::path::Path;
 use std::time::{Duration, UNIX_EPOCH};
@@ -9,11 +9,13 @@ use jsonwebtoken::{Algorithm, EncodingKey, Header};
 use serde_json::{Value, json};
 
 use super::{Answers, Server, folder, talk};
+use crate::identity::kubeconfig;
 use crate::outside;
 
 const FLAGS: &str = "--authentication-config=authentication.yaml --admission-control-config-file=admission.yaml
     --service-account-issuer=https://before.example --api-audiences=api,cluster --service-account-max-token-expiration=2h
-    --service-account-jwks-uri=https://keys.example/jwks";
+    --service-account-jwks-uri=https://keys.example/jwks --authorization-mode=Webhook
+    --authorization-webhook-config-file=webhook.kubeconfig --authorization-webhook-version=v1";
 
 pub(super) fn tell(config: &mut Config, dir: &Path) -> &'static str {
     let provider = provide(dir);
@@ -24,6 +26,7 @@ pub(super) fn tell(config: &mut Config, dir: &Path) -> &'static str {
         std::fs::write(dir.join(name), text).expect("written");
     }
     std::fs::write(dir.join("provider"), provider).expect("written");
+    config.authorization_webhook = Some(kubeconfig(dir, &authorize(dir)));
     config.admission = Some(dir.join("admission.yaml"));
     config.authentication.providers = Some(Providers::File(dir.join("authentication.yaml")));
     config.authentication.account_tokens = Some(AccountTokens {
@@ -62,6 +65,17 @@ fn provide(dir: &Path) -> String {
             path => format!("{url}{path}"),
         };
         json!({"issuer": issuer, "jwks_uri": format!("{url}/keys")})
+    });
+    format!("https://{address}")
+}
+
+/// The URL of who allows nothing, and gives `asker` his question as the reason.
+fn authorize(dir: &Path) -> String {
+    let address = outside::serve(dir, |_, review| {
+        let mut asked = review["spec"]["resourceAttributes"].clone();
+        asked.sort_all_objects();
+        let reason = if review["spec"]["user"] == "asker" { asked.to_string() } else { String::new() };
+        json!({"apiVersion": review["apiVersion"], "kind": review["kind"], "status": {"allowed": false, "reason": reason}})
     });
     format!("https://{address}")
 }
