@@ -69,7 +69,7 @@ pub(crate) struct ServerArgs {
     /// Admission plugins to switch off, separated by commas
     #[arg(long, value_delimiter = ',')]
     disable_admission_plugins: Vec<Plugin>,
-    /// What Pod Security demands of namespaces without labels, and who is exempt: an `AdmissionConfiguration`
+    /// What Pod Security demands of namespaces without labels, and the credentials for webhooks: an `AdmissionConfiguration`
     #[arg(long, value_name = "FILE")]
     admission_control_config_file: Option<PathBuf>,
     /// Requests that are answered at once, together with --max-mutating-requests-inflight; flow schemas say who comes first

@@ -39,39 +39,61 @@ pub enum TlsError {
     Settings(String),
 }
 
-fn read(path: &Path) -> Result<Vec<u8>, TlsError> {
-    std::fs::read(path).map_err(|source| TlsError::Read { path: path.display().to_string(), source })
+/// Certificates or a key, and what errors call them.
+pub struct Pem {
+    /// A file's path, or a field's place.
+    pub name: String,
+    /// The text.
+    pub bytes: Vec<u8>,
 }
 
-fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, TlsError> {
-    let pem = read(path)?;
-    let certs: Vec<_> = rustls_pemfile::certs(&mut pem.as_slice()).filter_map(Result::ok).collect();
-    if certs.is_empty() {
-        return Err(TlsError::Empty { path: path.display().to_string(), what: "certificate" });
+impl Pem {
+    /// That of a file.
+    ///
+    /// # Errors
+    /// If it can't be read.
+    pub fn read(path: &Path) -> Result<Self, TlsError> {
+        let name = path.display().to_string();
+        let bytes = std::fs::read(path).map_err(|source| TlsError::Read { path: name.clone(), source })?;
+        Ok(Self { name, bytes })
     }
-    Ok(certs)
-}
 
-fn key(path: &Path) -> Result<PrivateKeyDer<'static>, TlsError> {
-    let pem = read(path)?;
-    let key = rustls_pemfile::private_key(&mut pem.as_slice()).ok().flatten();
-    key.ok_or_else(|| TlsError::Empty { path: path.display().to_string(), what: "private key" })
+    fn certificates(&self) -> Result<Vec<CertificateDer<'static>>, TlsError> {
+        let certs: Vec<_> = rustls_pemfile::certs(&mut self.bytes.as_slice()).filter_map(Result::ok).collect();
+        if certs.is_empty() {
+            return Err(TlsError::Empty { path: self.name.clone(), what: "certificate" });
+        }
+        Ok(certs)
+    }
+
+    fn key(&self) -> Result<PrivateKeyDer<'static>, TlsError> {
+        let key = rustls_pemfile::private_key(&mut self.bytes.as_slice()).ok().flatten();
+        key.ok_or_else(|| TlsError::Empty { path: self.name.clone(), what: "private key" })
+    }
 }
 
 fn settings(error: impl std::fmt::Display) -> TlsError {
     TlsError::Settings(error.to_string())
 }
 
-/// A certificate and its key. rustls would refuse one of version 1 when it holds them against each other.
+/// A certificate and its key, from files.
 ///
 /// # Errors
 /// If a file can't be read, or the key is another's.
 pub fn identity(cert: &Path, own: &Path) -> Result<Arc<SingleCertAndKey>, TlsError> {
-    let chain = certificates(cert)?;
-    let signer = rustls::crypto::ring::sign::any_supported_type(&key(own)?).map_err(settings)?;
+    pair(&Pem::read(cert)?, &Pem::read(own)?)
+}
+
+/// A certificate and its key. rustls would refuse one of version 1 when it holds them against each other.
+///
+/// # Errors
+/// If one of them isn't there, or the key is another's.
+pub fn pair(cert: &Pem, own: &Pem) -> Result<Arc<SingleCertAndKey>, TlsError> {
+    let chain = cert.certificates()?;
+    let signer = rustls::crypto::ring::sign::any_supported_type(&own.key()?).map_err(settings)?;
     let shown = chain.first().and_then(|der| authorities::parse(der)).map(|it| it.tbs_certificate.subject_pki.raw);
     if shown.is_none() || shown != signer.public_key().as_deref() {
-        return Err(settings(format!("{} isn't the key of {}", own.display(), cert.display())));
+        return Err(settings(format!("{} isn't the key of {}", own.name, cert.name)));
     }
     Ok(Arc::new(CertifiedKey::new(chain, signer).into()))
 }

@@ -29,6 +29,7 @@ use crate::judges::Judges;
 use crate::read::storage_status;
 use crate::router::Target;
 use crate::storage::{Seen as SeenAt, StorageError, Stored};
+use crate::webhooks::Credentials;
 use crate::{entitled, read};
 
 /// A namespace's default account is made by a controller: so often it is looked for, and with these pauses.
@@ -101,11 +102,26 @@ impl Known {
     }
 }
 
-/// What an `AdmissionConfiguration` tells PodSecurity. Paths in it begin at its own folder.
-pub(crate) fn read_settings(file: &Path) -> Result<PodSecurity, ConfigError> {
-    let further = |path: &str| read_yaml("path", &file.with_file_name(path)).map_err(|error| error.to_string());
-    configuration::pod_security(&read_yaml("admission", file)?, further)
-        .map_err(|why| ConfigError::of("admission", format!("{}: {why}", file.display())))
+/// What plugins were told for the whole cluster.
+#[derive(Default)]
+pub(crate) struct Plugins {
+    pod_security: PodSecurity,
+    pub(crate) mutating: Credentials,
+    pub(crate) validating: Credentials,
+}
+
+impl Plugins {
+    /// Reads an `AdmissionConfiguration`. Paths in it begin at its own folder.
+    pub(crate) fn read(file: &Path) -> Result<Self, ConfigError> {
+        let refuse = |file: &Path, why| ConfigError::of("admission", format!("{}: {why}", file.display()));
+        let further = |path: &str| read_yaml("path", &file.with_file_name(path)).map_err(|error| error.to_string());
+        let told = configuration::settings(&read_yaml("admission", file)?, further).map_err(|why| refuse(file, why))?;
+        let [mutating, validating] = [told.mutating, told.validating].map(|path| {
+            let Some(path) = path.map(|path| file.with_file_name(path)) else { return Ok(Credentials::default()) };
+            Credentials::read(&path).map_err(|why| refuse(&path, why))
+        });
+        Ok(Self { pod_security: told.pod_security, mutating: mutating?, validating: validating? })
+    }
 }
 
 /// Checks that the namespace exists and isn't being emptied. It must be as returned when the object is written.
@@ -203,7 +219,7 @@ impl<'a> Admission<'a> {
         }
         if (target.resource.group, target.resource.name) == ("", "namespaces")
             && app.admits(Plugin::PodSecurity)
-            && app.pod_security.check_labels(old, new, &mut call.remarks.lock())?
+            && app.plugins.pod_security.check_labels(old, new, &mut call.remarks.lock())?
         {
             call.warn(Box::pin(survey(app, new)).await?);
         }
@@ -279,7 +295,7 @@ impl<'a> Admission<'a> {
             _ => {}
         }
         if app.admits(Plugin::PodSecurity) {
-            app.pod_security.admit(
+            app.plugins.pod_security.admit(
                 &self.call.user.name,
                 resource,
                 (old, new),
@@ -325,7 +341,7 @@ async fn check_resize(app: &App, old: &Value, new: &Value) -> Result<(), Status>
 async fn survey(app: &App, namespace: &Value) -> Result<Vec<String>, Status> {
     let (pods, options) = (crate::binding::pods()?, ListOptions::parse(&Query::parse("limit=3000"), false)?);
     let listed = read::collect(app, &Target::of(pods, meta::name(namespace), ""), &options).await?;
-    Ok(app.pod_security.survey(namespace, listed.iter().filter_map(|pod| read::decode(pods, pod).ok())))
+    Ok(app.plugins.pod_security.survey(namespace, listed.iter().filter_map(|pod| read::decode(pods, pod).ok())))
 }
 
 /// What the plugins give a new object. A second time they add only what is missing.

@@ -5,13 +5,12 @@ use std::sync::Arc;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use apiserver_core::admission::Plugin;
-use apiserver_core::admission::pod_security::PodSecurity;
 use apiserver_core::lifecycle::Moment;
 use parking_lot::{Mutex, RwLock};
 use tokio_util::sync::CancellationToken;
 
 use crate::access::Access;
-use crate::admission::Known;
+use crate::admission::{Known, Plugins};
 use crate::aggregation::Aggregation;
 use crate::audit::Audit;
 use crate::certificates::Certificates;
@@ -42,7 +41,7 @@ pub(crate) struct App {
     pub(crate) access: Option<Access>,
     /// What admission looks at.
     pub(crate) known: Arc<RwLock<Known>>,
-    pub(crate) pod_security: PodSecurity,
+    pub(crate) plugins: Plugins,
     /// Custom resources.
     pub(crate) definitions: Arc<RwLock<Definitions>>,
     /// Other servers behind this one.
@@ -76,7 +75,7 @@ pub(crate) struct Gate {
     pub(crate) certificates: Certificates,
     pub(crate) access: Option<Access>,
     pub(crate) known: Arc<RwLock<Known>>,
-    pub(crate) pod_security: PodSecurity,
+    pub(crate) plugins: Plugins,
     pub(crate) definitions: Arc<RwLock<Definitions>>,
     pub(crate) aggregation: Aggregation,
     pub(crate) seats: Seats,
@@ -103,7 +102,7 @@ impl App {
         [leaving, shutdown]: [CancellationToken; 2],
     ) -> Self {
         let accounts = Accounts::new(config.user_bytes_max);
-        let Gate { tokens, certificates, access, known, pod_security, definitions, aggregation, seats, audit } = gate;
+        let Gate { tokens, certificates, access, known, plugins, definitions, aggregation, seats, audit } = gate;
         let metrics = Metrics::new(seats.rejected.clone());
         Self {
             config,
@@ -115,7 +114,7 @@ impl App {
             certificates,
             access,
             known,
-            pod_security,
+            plugins,
             definitions,
             aggregation,
             documents: Kept::default(),

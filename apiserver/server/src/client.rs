@@ -13,7 +13,7 @@ use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 
 use crate::access::Access;
-use crate::admission::{self, Known};
+use crate::admission::{Known, Plugins};
 use crate::aggregation::{self, Aggregation};
 use crate::app::{App, Gate};
 use crate::audit::Audit;
@@ -90,7 +90,7 @@ async fn start_server(config: Config, leaving: CancellationToken) -> Result<Apis
     let running = shutdown.clone().drop_guard();
     let (files, certificates) = (Contents::read(&config).await, Certificates::read(&config)?);
     let tokens = tokens(&config.authentication).await?;
-    let pod_security = config.admission.as_deref().map(admission::read_settings).transpose()?.unwrap_or_default();
+    let plugins = config.admission.as_deref().map(Plugins::read).transpose()?.unwrap_or_default();
     let outside = match &config.authorization_webhook {
         None => None,
         Some(webhook) => Some(Remote::new("authorization webhook", webhook).await?),
@@ -120,7 +120,7 @@ async fn start_server(config: Config, leaving: CancellationToken) -> Result<Apis
     let aggregation = Aggregation::follow(follower.clone()).await.map_err(unread)?;
     let seats = Seats::follow(config.requests_max, follower.clone()).await.map_err(unread)?;
     let known = Known::follow(follower).await.map_err(unread)?;
-    let gate = Gate { tokens, certificates, access, known, pod_security, definitions, aggregation, seats, audit };
+    let gate = Gate { tokens, certificates, access, known, plugins, definitions, aggregation, seats, audit };
     let app = Arc::new(App::new(config, address, storage, hub, gate, [leaving, shutdown]));
     let upkeep = bootstrap::run(&app).await.map_err(|e: Status| StartError::Bootstrap(e.to_string()))?;
     tokio::spawn(definitions::look_after(app.clone()));

@@ -10,6 +10,7 @@ use api::cidr::Family;
 use api::decode::{self, Validation};
 pub use apiserver_core::admission::Plugin;
 use bytes::Bytes;
+use kube::config::Kubeconfig;
 use serde_json::Value;
 use tower::util::BoxCloneSyncService;
 
@@ -34,7 +35,7 @@ pub struct Config {
     pub authorization_webhook: Option<Webhook>,
     /// Admission plugins that are off.
     pub plugins_off: BTreeSet<Plugin>,
-    /// An `AdmissionConfiguration`, which says what Pod Security demands of namespaces without labels, and who is exempt.
+    /// An `AdmissionConfiguration`, which says what Pod Security demands of namespaces without labels, and what webhooks are shown.
     pub admission: Option<PathBuf>,
     /// Client certificate and key shown to node agents, and the CA their certificates are checked with; PEM.
     pub kubelet: Option<KubeletClient>,
@@ -268,6 +269,11 @@ pub(crate) fn read_yaml(setting: &'static str, file: &Path) -> Result<Value, Con
     let refuse = |why: &dyn std::fmt::Display| ConfigError::of(setting, format!("{}: {why}", file.display()));
     let bytes = std::fs::read(file).map_err(|error| refuse(&error))?;
     decode::yaml(&bytes, None, Validation::Ignore).map(|read| read.object).map_err(|error| refuse(&error))
+}
+
+/// Of a fault only the first line is told: the others quote the file, with its secrets.
+pub(crate) fn read_kubeconfig(file: &Path) -> Result<Kubeconfig, String> {
+    Kubeconfig::read_from(file).map_err(|error| error.to_string().lines().take(1).collect())
 }
 
 fn refuse(setting: &'static str, why: impl Into<String>) -> Result<(), ConfigError> {

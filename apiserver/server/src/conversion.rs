@@ -151,7 +151,8 @@ async fn bring(app: &App, custom: &Version, mut objects: Vec<Value>, to: &Resour
     };
     let asked: Vec<&Value> = others.iter().map(|index| &objects[*index]).collect();
     let id = fresh_uid();
-    let answer = webhooks::ask(app, hook, &conversion::review(hook, &asked, &version, &id)).await;
+    let answer =
+        webhooks::ask(app, webhooks::Sort::Converting, hook, &conversion::review(hook, &asked, &version, &id)).await;
     let converted = answer.and_then(|answer| conversion::answered(&asked, &version, &id, &answer)).map_err(|why| {
         let from = meta::text(asked[0], "/apiVersion");
         Status::untyped(format!("conversion webhook for {from}, Kind={} failed: {why}", to.kind))

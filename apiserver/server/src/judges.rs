@@ -25,6 +25,7 @@ use self::questions::Questions;
 use crate::app::{App, fresh_uid};
 use crate::http::Call;
 use crate::router::Target;
+use crate::webhooks::Sort;
 use crate::{admission, body, conversion, definitions, webhooks};
 
 pub(crate) const GROUP: &str = "admissionregistration.k8s.io";
@@ -195,7 +196,7 @@ impl<'a> Judges<'a> {
             (self.convert(was, target.resource, shown).await?, self.convert(is, target.resource, shown).await?);
         let (act, mut changed) = (Act { shown, ..self.act(&was, &is) }, None);
         match judge {
-            Judge::Webhook(hook) => changed = self.waiting_for(self.ask(hook, "admit", &act)).await?,
+            Judge::Webhook(hook) => changed = self.waiting_for(self.ask(hook, Sort::Mutating, &act)).await?,
             Judge::Policy(policy, binding) => {
                 for params in self.params(policy, binding, &act).await? {
                     let schema = if target.custom.is_some() { target.schema() } else { Schema::of_type(shown.ty) };
@@ -256,7 +257,7 @@ impl<'a> Judges<'a> {
             (self.convert(Cow::Borrowed(old), own, shown).await?, self.convert(Cow::Borrowed(new), own, shown).await?);
         let act = Act { shown, ..self.act(&old, &new) };
         match judge {
-            Judge::Webhook(hook) => self.ask(hook, "validating", &act).await.map(drop),
+            Judge::Webhook(hook) => self.ask(hook, Sort::Validating, &act).await.map(drop),
             Judge::Policy(policy, binding) => {
                 let all = self.params(policy, binding, &act).await?;
                 let judge = || {
@@ -284,14 +285,15 @@ impl<'a> Judges<'a> {
         answered
     }
 
-    /// What a webhook of a kind, as metrics call it, makes of the object, if it changes it.
-    async fn ask(&self, hook: &Value, kind: &str, act: &Act<'_>) -> Result<Option<Value>, Status> {
+    /// What a webhook makes of the object, if it changes it.
+    async fn ask(&self, hook: &Value, sort: Sort, act: &Act<'_>) -> Result<Option<Value>, Status> {
         if !self.questions.settle(|| webhook::is_asked(hook, act)).await? {
             return Ok(None);
         }
         let (name, review) = (meta::text(hook, "/name"), webhook::review(hook, act, &fresh_uid()));
-        let begun = Instant::now();
-        let answer = webhooks::ask(self.app, hook, &review).await.map_err(Refusal::Broken);
+        // As metrics call it.
+        let (kind, begun) = (if sort == Sort::Mutating { "admit" } else { "validating" }, Instant::now());
+        let answer = webhooks::ask(self.app, sort, hook, &review).await.map_err(Refusal::Broken);
         let verdict =
             match answer.and_then(|answer| webhook::answered(name, &review, &answer, &mut self.call.remarks.lock())) {
                 Ok(changed) => Ok(changed),

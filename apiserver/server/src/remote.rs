@@ -16,7 +16,7 @@ use hyper_rustls::{FixedServerNameResolver, HttpsConnectorBuilder};
 use hyper_util::client::legacy;
 use hyper_util::rt::TokioExecutor;
 use kube::client::ConfigExt as _;
-use kube::config::{KubeConfigOptions, Kubeconfig};
+use kube::config::KubeConfigOptions;
 use lru::LruCache;
 use parking_lot::Mutex;
 use serde_json::{Value, json};
@@ -24,7 +24,7 @@ use sha2::{Digest as _, Sha256};
 use tokio::time::sleep;
 use transport::tls::Trust;
 
-use crate::config::{ConfigError, Webhook};
+use crate::config::{ConfigError, Webhook, read_kubeconfig};
 use crate::http::BoxError;
 
 const ANSWER_MAX: Duration = Duration::from_secs(30);
@@ -97,7 +97,7 @@ impl Remote {
     pub(crate) async fn new(setting: &'static str, webhook: &Webhook) -> Result<Self, ConfigError> {
         let refuse =
             |why: &dyn std::fmt::Display| ConfigError::of(setting, format!("{}: {why}", webhook.kubeconfig.display()));
-        let read = Kubeconfig::read_from(&webhook.kubeconfig).map_err(|error| refuse(&error))?;
+        let read = read_kubeconfig(&webhook.kubeconfig).map_err(|error| refuse(&error))?;
         let config = kube::Config::from_custom_kubeconfig(read, &KubeConfigOptions::default()).await;
         let mut config = config.map_err(|error| refuse(&error))?;
         let path = config.cluster_url.path_and_query().map_or("/", |path| path.as_str()).to_owned();

@@ -1,5 +1,7 @@
 //! Calls to admission webhooks: a review out, an answer back. Connections are kept: a handshake costs more than all else.
 
+mod credentials;
+
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -8,11 +10,13 @@ use apiserver_core::admission::webhook;
 use apiserver_core::{meta, storage_form};
 use base64::Engine as _;
 use bytes::Bytes;
-use http::{HeaderValue, Method, Response, header};
+use http::{HeaderMap, HeaderValue, Method, Response, header};
 use rustls::ClientConfig;
 use serde_json::Value;
 use transport::tls::{self, Trust};
 
+pub(crate) use self::credentials::Credentials;
+use self::credentials::Shown;
 use crate::app::App;
 use crate::http::full;
 use crate::large;
@@ -28,38 +32,63 @@ const PORT: u64 = 443;
 const KEPT_MAX: usize = 256;
 const AGE_MAX: Duration = Duration::from_secs(30);
 
+/// What a webhook is for. Each sort is shown credentials of its own.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Sort {
+    Mutating,
+    Validating,
+    Converting,
+}
+
 /// A connection to where a `clientConfig` points.
 pub(crate) struct Line {
+    sort: Sort,
     config: Value,
     to: Destination,
     path: String,
+    authorization: Option<HeaderValue>,
     sender: Sender,
     opened: Instant,
 }
 
 impl Line {
+    async fn open(app: &App, sort: Sort, config: &Value) -> Result<Self, String> {
+        let (mut to, path) = place(app, config).await?;
+        let Shown { authorization, certificate } = match sort {
+            Sort::Mutating => app.plugins.mutating.shown_to(&to.host).await?,
+            Sort::Validating => app.plugins.validating.shown_to(&to.host).await?,
+            Sort::Converting => Shown::default(),
+        };
+        if let Some((tls, certificate)) = to.tls.as_mut().zip(certificate) {
+            Arc::make_mut(tls).client_auth_cert_resolver = certificate;
+        }
+        let sender = outgoing::connect(&to).await?;
+        Ok(Self { sort, config: config.clone(), to, path, authorization, sender, opened: Instant::now() })
+    }
+
     async fn ask(&mut self, query: &str, review: Bytes) -> Result<Response<Bytes>, String> {
         let json = HeaderValue::from_static("application/json");
         let agent = (header::USER_AGENT, HeaderValue::from_static("kube-apiserver-admission"));
-        let headers = [(header::CONTENT_TYPE, json.clone()), (header::ACCEPT, json), agent].into_iter().collect();
+        let mut headers = HeaderMap::from_iter([(header::CONTENT_TYPE, json.clone()), (header::ACCEPT, json), agent]);
+        headers.extend(self.authorization.clone().map(|shown| (header::AUTHORIZATION, shown)));
         let request =
             outgoing::request(&self.to, Method::POST, &format!("{}{query}", self.path), headers, full(review))?;
         outgoing::ask_over(&mut self.sender, &self.to, request, ANSWER_BYTES_MAX).await
     }
 }
 
-fn kept(app: &App, config: &Value) -> Option<Line> {
+fn kept(app: &App, sort: Sort, config: &Value) -> Option<Line> {
     let mut lines = app.lines.lock();
     lines.retain(|line| !line.sender.is_closed() && line.opened.elapsed() < AGE_MAX);
-    let at = lines.iter().rposition(|line| line.config == *config)?;
+    let at = lines.iter().rposition(|line| line.sort == sort && line.config == *config)?;
     Some(lines.remove(at))
 }
 
 /// Sends a review; the answer, or why there is none.
-pub(crate) async fn ask(app: &App, hook: &Value, review: &Value) -> Result<Value, String> {
+pub(crate) async fn ask(app: &App, sort: Sort, hook: &Value, review: &Value) -> Result<Value, String> {
     let (config, seconds) = (&hook["clientConfig"], webhook::seconds(hook));
     let query = format!("?timeout={seconds}s");
-    let sent = Box::pin(send(app, config, &query, review));
+    let sent = Box::pin(send(app, sort, config, &query, review));
     // In Go's words, which Kubernetes' conformance tests look for.
     let late = |_| Err(format!("failed to call webhook: Post \"{}{query}\": context deadline exceeded", url(config)));
     large::wait_for(tokio::time::timeout(Duration::from_secs(seconds), sent)).await.unwrap_or_else(late)
@@ -73,7 +102,7 @@ fn url(config: &Value) -> String {
 }
 
 /// Where a `clientConfig` points, and the path there.
-pub(crate) async fn place(app: &App, config: &Value) -> Result<(Destination, String), String> {
+async fn place(app: &App, config: &Value) -> Result<(Destination, String), String> {
     let bundle = base64::engine::general_purpose::STANDARD.decode(meta::text(config, "/caBundle"));
     let bundle = bundle.map_err(|error| format!("caBundle: {error}"))?;
     let tls = Some(tls::client(Trust::of_bundle(&bundle), None).map_err(|error| error.to_string())?);
@@ -113,17 +142,15 @@ pub(crate) async fn of_service(
     Ok(Destination { host: format!("{name}.{namespace}.svc:{port}"), address, tls })
 }
 
-async fn send(app: &App, config: &Value, query: &str, review: &Value) -> Result<Value, String> {
+async fn send(app: &App, sort: Sort, config: &Value, query: &str, review: &Value) -> Result<Value, String> {
     let review = Bytes::from(review.to_string());
     // The other side may just have closed one that was kept. Webhooks have no side effects that can't be repeated.
-    let (answer, line) = if let Some(mut line) = kept(app, config)
+    let (answer, line) = if let Some(mut line) = kept(app, sort, config)
         && let Ok(answer) = line.ask(query, review.clone()).await
     {
         (answer, line)
     } else {
-        let (to, path) = place(app, config).await?;
-        let mut line =
-            Line { sender: outgoing::connect(&to).await?, config: config.clone(), to, path, opened: Instant::now() };
+        let mut line = Line::open(app, sort, config).await?;
         (line.ask(query, review).await?, line)
     };
     let (code, body, address) = (answer.status(), answer.body(), &line.to.address);

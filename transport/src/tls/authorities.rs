@@ -14,7 +14,7 @@ use rustls::pki_types::{
 use webpki::{EndEntityCert, Error, KeyUsage, RawPublicKeyEntity, RevocationOptionsBuilder, UnknownStatusPolicy};
 use x509_parser::prelude::{FromDer as _, X509Certificate};
 
-use super::{Restrictions, TlsError};
+use super::{Pem, Restrictions, TlsError};
 
 /// `anyExtendedKeyUsage`, 2.5.29.37.0. Source: RFC 5280 §4.2.1.12.
 const ANY_USAGE: &[u8] = &[0x55, 0x1d, 0x25, 0x00];
@@ -126,7 +126,7 @@ impl Authorities {
     /// # Errors
     /// If it hasn't.
     pub fn read(file: &Path) -> Result<Self, TlsError> {
-        let all: Option<_> = super::certificates(file)?.into_iter().map(Authority::of).collect();
+        let all: Option<_> = Pem::read(file)?.certificates()?.into_iter().map(Authority::of).collect();
         let all = all.ok_or_else(|| TlsError::Settings(format!("{}: a certificate can't be read", file.display())))?;
         Ok(Self { all, ..Self::default() })
     }

@@ -10,7 +10,7 @@ use rustls::server::ParsedCertificate;
 use webpki::{CertRevocationList, OwnedCertRevocationList};
 
 use super::authorities::parse;
-use super::{TlsError, read, settings};
+use super::{Pem, TlsError, settings};
 
 /// None, by default.
 #[derive(Debug, Default)]
@@ -28,7 +28,7 @@ pub fn common_name(der: &CertificateDer<'_>) -> Option<String> {
 
 /// In PEM's form, or one in DER's as authorities publish it.
 fn revocation_lists(path: &Path) -> Result<Vec<CertRevocationList<'static>>, TlsError> {
-    let bytes = read(path)?;
+    let bytes = Pem::read(path)?.bytes;
     let empty =
         || TlsError::Empty { path: path.display().to_string(), what: "list of revoked certificates, in PEM or DER" };
     let lists = if x509_parser::parse_x509_crl(&bytes).is_ok_and(|(rest, _)| rest.is_empty()) {

@@ -8,6 +8,9 @@ use serde_json::Value;
 use super::pod_security::PodSecurity;
 use crate::strict;
 
+/// The plugins that take settings.
+const TOLD: [&str; 3] = ["PodSecurity", "MutatingAdmissionWebhook", "ValidatingAdmissionWebhook"];
+
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Configuration {
@@ -24,23 +27,48 @@ struct Entry {
     configuration: Option<Value>,
 }
 
-/// What a file tells PodSecurity. `read` gives the object in a further file that it names.
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields, rename_all = "camelCase")]
+struct OfWebhooks {
+    kube_config_file: String,
+}
+
+/// What plugins are told.
+#[derive(Debug, Default, PartialEq)]
+pub struct Settings {
+    /// Its defaults and exemptions.
+    pub pod_security: PodSecurity,
+    /// The path of a kubeconfig, whose users are what webhooks that change objects are shown.
+    pub mutating: Option<String>,
+    /// The same for those that only judge them.
+    pub validating: Option<String>,
+}
+
+/// What a file tells plugins. `read` gives the object in a further file that it names.
 ///
 /// # Errors
 /// Where it is at fault. Settings of other plugins are refused: who wrote them would believe that they hold.
-pub fn pod_security(file: &Value, read: impl Fn(&str) -> Result<Value, String>) -> Result<PodSecurity, String> {
+pub fn settings(file: &Value, read: impl Fn(&str) -> Result<Value, String>) -> Result<Settings, String> {
     let Configuration { plugins } = strict::read("AdmissionConfiguration", file)?;
-    strict::each("plugins", &plugins, |Entry { name, .. }, earlier| {
-        strict::demand(name == "PodSecurity", &format!(": {name:?} takes no settings here, only PodSecurity does"))?;
-        strict::demand(earlier.is_empty(), ": PodSecurity is named twice")
+    strict::each("plugins", &plugins, |Entry { name, path, configuration }, earlier| {
+        strict::demand(TOLD.contains(&&**name), &format!(": {name:?} takes no settings here, only {TOLD:?} do"))?;
+        strict::demand(earlier.iter().all(|one| one.name != *name), &format!(": {name} is named twice"))?;
+        strict::demand(configuration.is_some() || !path.is_empty(), ": give a configuration or a path")
     })?;
-    let told = match plugins.into_iter().next() {
-        None => return Ok(PodSecurity::default()),
-        Some(Entry { configuration: Some(told), .. }) => told,
-        Some(Entry { path, .. }) if path.is_empty() => return Err("plugins[0]: give a configuration or a path".into()),
-        Some(Entry { path, .. }) => read(&path)?,
-    };
-    PodSecurity::read(&told).map_err(|fault| format!("PodSecurity: {fault}"))
+    let mut settings = Settings::default();
+    for Entry { name, path, configuration } in plugins {
+        let (told, at) = (configuration.map_or_else(|| read(&path), Ok)?, |fault| format!("{name}: {fault}"));
+        match &*name {
+            "PodSecurity" => settings.pod_security = PodSecurity::read(&told).map_err(at)?,
+            "MutatingAdmissionWebhook" => settings.mutating = Some(kubeconfig(&told).map_err(at)?),
+            _ => settings.validating = Some(kubeconfig(&told).map_err(at)?),
+        }
+    }
+    Ok(settings)
+}
+
+fn kubeconfig(told: &Value) -> Result<String, String> {
+    strict::read("WebhookAdmissionConfiguration", told).map(|OfWebhooks { kube_config_file }| kube_config_file)
 }
 
 #[cfg(test)]
@@ -50,7 +78,7 @@ mod tests {
 
     fn read(plugins: Value) -> Result<PodSecurity, String> {
         let other = |path: &str| Ok(json!({"kind": "PodSecurityConfiguration", "defaults": {"enforce": path}}));
-        pod_security(&json!({"kind": "AdmissionConfiguration", "plugins": plugins}), other)
+        settings(&json!({"kind": "AdmissionConfiguration", "plugins": plugins}), other).map(|all| all.pod_security)
     }
 
     fn told(mut configuration: Value) -> Value {
@@ -73,6 +101,7 @@ mod tests {
             (json!([twice, twice]), "plugins[1]: PodSecurity is named twice"),
             (json!([{"name": "PodSecurity"}]), "give a configuration or a path"),
             (json!([{"name": "PodSecurity", "configuration": {}}]), "it is no PodSecurityConfiguration"),
+            (json!([{"name": "MutatingAdmissionWebhook", "path": "a"}]), "it is no WebhookAdmissionConfiguration"),
             (told(json!({"default": {}})), "unknown field `default`"),
             (told(json!({"defaults": {"enforced": "baseline"}})), "defaults.enforced: is none of"),
             (told(json!({"defaults": {"warn": "Baseline"}})), "defaults.warn: must be one of"),

@@ -20,10 +20,10 @@ const FLAGS: &str = "--authentication-config=authentication.yaml --admission-con
 pub(super) fn tell(config: &mut Config, dir: &Path) -> &'static str {
     let provider = provide(dir);
     let authority = Value::from(read(&dir.join("ca.crt"))).to_string();
-    for name in ["authentication.yaml", "admission.yaml"] {
+    for name in ["authentication.yaml", "admission.yaml", "mutating.yaml", "validating.yaml"] {
         let text =
             read(&folder().join("settings").join(name)).replace("$provider", &provider).replace("$ca", &authority);
-        std::fs::write(dir.join(name), text).expect("written");
+        std::fs::write(dir.join(name), text.replace("$dir", &dir.to_string_lossy())).expect("written");
     }
     std::fs::write(dir.join("provider"), provider).expect("written");
     config.authorization_webhook = Some(kubeconfig(dir, &authorize(dir)));

@@ -20,9 +20,10 @@ use std::sync::Arc;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use http::request::Builder;
+use http::request::{Builder, Parts};
 use parking_lot::Mutex;
 use regex::{Captures, Regex};
+use rustls::pki_types::CertificateDer;
 use serde_json::{Value, json};
 
 use super::answer::{Answer, Facts};
@@ -37,9 +38,14 @@ struct Hooks {
 }
 
 impl Hooks {
-    fn answer(&mut self, path: &str, review: &Value) -> Value {
-        let request = &review["request"];
-        self.asked.push(json!({path: request, "version": review["apiVersion"]}));
+    fn answer(&mut self, head: &Parts, review: &Value) -> Value {
+        let (path, request) = (head.uri.path(), &review["request"]);
+        let mut asked = json!({path: request, "version": review["apiVersion"]});
+        if let Some(shown) = head.headers.get("authorization") {
+            let has_certificate = head.extensions.get().is_some_and(Option::<Vec<CertificateDer<'static>>>::is_some);
+            asked["shown"] = json!([shown.to_str().ok(), has_certificate]);
+        }
+        self.asked.push(asked);
         let mut response = json!({"uid": request["uid"], "allowed": true, "result": {"status": "Success"}});
         if let Value::Array(mut objects) = request["objects"].clone() {
             objects.iter_mut().for_each(|object| object["apiVersion"] = request["desiredAPIVersion"].clone());
@@ -126,7 +132,7 @@ impl<'a> Step<'a> {
 pub(super) async fn answers(server: &Server, script: &str) -> Answers {
     let hooks = Arc::new(Mutex::new(Hooks::default()));
     let answering = hooks.clone();
-    let address = outside::serve(&server.dir, move |head, review| answering.lock().answer(head.uri.path(), review));
+    let address = outside::serve(&server.dir, move |head, review| answering.lock().answer(head, review));
     let authority = STANDARD.encode(std::fs::read(server.dir.join("ca.crt")).expect("the CA"));
     let mut names = BTreeMap::from([("hook".to_owned(), format!("https://{address}")), ("ca".to_owned(), authority)]);
     let (mut answers, named) = (Answers::new(), Regex::new(r"\$([a-zA-Z0-9]+)").expect("a pattern"));

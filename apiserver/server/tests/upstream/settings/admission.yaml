@@ -10,3 +10,7 @@ plugins:
       usernames: [root]
       namespaces: [kube-system, free, open, plain]
       runtimeClasses: [kata]
+- name: MutatingAdmissionWebhook
+  configuration: {kind: WebhookAdmissionConfiguration, apiVersion: apiserver.config.k8s.io/v1, kubeConfigFile: $dir/mutating.yaml}
+- name: ValidatingAdmissionWebhook
+  configuration: {kind: WebhookAdmissionConfiguration, apiVersion: apiserver.config.k8s.io/v1, kubeConfigFile: $dir/validating.yaml}
