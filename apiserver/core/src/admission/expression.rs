@@ -9,6 +9,9 @@ use super::authorizer;
 use crate::cel::{Scope, Val};
 use crate::meta;
 
+/// Of all `matchConditions` of one webhook or policy.
+const CONDITIONS_COST_MAX: usize = 2_500_000;
+
 /// What expressions can name: the write, its [`Act::to_json`], and a policy's parameters, which are null if it has none.
 pub(super) fn scope<'a>(act: &Act<'a>, request: &'a Value, params: &'a Value) -> Scope<'a> {
     let mut scope = Scope::new();
@@ -26,10 +29,9 @@ pub(super) fn scope<'a>(act: &Act<'a>, request: &'a Value, params: &'a Value) ->
 }
 
 /// Adds a policy's variables, each of which may name earlier ones.
-pub(super) fn define(scope: &mut Scope<'_>, policy: &Value) {
+pub(super) fn define<'a>(scope: &mut Scope<'a>, policy: &'a Value) {
     for variable in meta::items(policy, "/spec/variables") {
-        let value = scope.run(meta::text(variable, "/expression"));
-        scope.set(&format!("variables.{}", meta::text(variable, "/name")), value);
+        scope.define(meta::text(variable, "/name"), meta::text(variable, "/expression"));
     }
 }
 
@@ -42,6 +44,7 @@ pub(super) fn meets(of: &Value, act: &Act<'_>, params: &Value) -> Result<bool, S
     }
     let request = act.to_json();
     let (mut scope, mut verdict) = (scope(act, &request, params), Ok(true));
+    scope.allow(CONDITIONS_COST_MAX);
     for expression in conditions.iter().map(|condition| meta::text(condition, "/expression")) {
         match scope.holds(expression) {
             Ok(true) => {}

@@ -3,7 +3,7 @@
 //! What is charged follows the program that CEL for Go would make. A path, such as `self.a[0].?b`, costs one, and one for each step
 //! that is taken. What is constant is made beforehand there, and costs nothing. Source: cel-go `interpreter/{planner,decorators}.go`.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashMap};
 use std::rc::Rc;
 
 use kube_cel::cel::common::ast::{CallExpr, ComprehensionExpr, EntryExpr, Expr, IdedEntryExpr, ListExpr, SelectExpr};
@@ -20,14 +20,26 @@ use super::{CALL_COST_MAX, COST_MAX, Macro, Made, Val, descend, ident, parse};
 const STEPS: [&str; 3] = ["_[_]", "_[?_]", "_?._"];
 /// Conversions that aren't named as one of [`TYPES`].
 const FOLDED: [&str; 3] = ["duration", "dyn", "timestamp"];
+/// How the error of a variable begins.
+const OF_VARIABLE: &str = "composited variable";
 
 /// Methods of the caller's, by name and with their receiver first; `None` of all others.
 type Methods<'a> = Box<dyn Fn(&str, &[Val<'a>]) -> Option<Val<'a>> + 'a>;
+
+/// An expression that is evaluated when it is first read.
+enum Defined<'a> {
+    Unread(&'a str),
+    Read(Made<'a>),
+}
 
 /// What expressions can name, and what they may still cost.
 pub(crate) struct Scope<'a> {
     /// The innermost is the last.
     variables: Vec<(String, Made<'a>)>,
+    /// How many of them the caller has set.
+    given: usize,
+    /// The fields of `variables`.
+    defined: HashMap<&'a str, Defined<'a>>,
     pub(crate) methods: Option<Methods<'a>>,
     /// Of the expression at hand.
     meter: Meter,
@@ -37,13 +49,25 @@ pub(crate) struct Scope<'a> {
 
 impl<'a> Scope<'a> {
     pub(crate) fn new() -> Self {
-        Self { variables: Vec::new(), methods: None, meter: Meter::allowing(0), left: Meter::allowing(COST_MAX) }
+        let (meter, left) = (Meter::allowing(0), Meter::allowing(COST_MAX));
+        Self { variables: Vec::new(), given: 0, defined: HashMap::new(), methods: None, meter, left }
+    }
+
+    /// Allows its expressions this cost together, not [`COST_MAX`].
+    pub(crate) fn allow(&mut self, cost: usize) {
+        self.left = Meter::allowing(cost);
+    }
+
+    /// Defines `variables.NAME`.
+    pub(crate) fn define(&mut self, name: &'a str, text: &'a str) {
+        self.defined.insert(name, Defined::Unread(text));
     }
 
     /// Sets a variable. If it is an error, that is told to whoever reads it.
     pub(crate) fn set(&mut self, name: &str, value: Made<'a>) {
         self.variables.retain(|(known, _)| known != name);
         self.variables.push((name.to_owned(), value));
+        self.given = self.variables.len();
     }
 
     /// Whether the last expression ended because of its cost.
@@ -141,10 +165,10 @@ impl<'a> Scope<'a> {
 
     fn select(&mut self, SelectExpr { operand, field, test }: &SelectExpr) -> Made<'a> {
         if ident(operand) == Some("variables")
-            && let Some(value) = self.find(&format!("variables.{field}"))
+            && self.find("variables").is_none()
+            && let Some(value) = self.read(field)
         {
-            let made = if *test { Ok(Val::plain(true)) } else { value.clone() };
-            return self.step(made);
+            return self.step(if *test { value.and(Ok(Val::plain(true))) } else { value });
         }
         if let Some(ty) = functions::well_known(operand, field) {
             return Ok(Val::Type(ty));
@@ -158,6 +182,30 @@ impl<'a> Scope<'a> {
             found if is_optional => Ok(Val::optional(found)),
             found => found.ok_or_else(|| format!("no such key: {field}")),
         })
+    }
+
+    /// The value of `variables.NAME`. It is an expression of its own, with its own limit, that knows nothing of its reader's loops.
+    fn read(&mut self, name: &str) -> Option<Made<'a>> {
+        let text = match self.defined.get(name)? {
+            Defined::Read(made) => return Some(made.clone()),
+            Defined::Unread(text) => *text,
+        };
+        *self.defined.get_mut(name)? = Defined::Read(Err(format!("variable {name:?} is defined by itself")));
+        let (of_loops, readers) = (self.variables.split_off(self.given), self.meter);
+        self.left.take_back(readers);
+        // Only the innermost is named: a chain of them may be long.
+        let named = |error: String| {
+            if error.starts_with(OF_VARIABLE) {
+                error
+            } else {
+                format!("{OF_VARIABLE} {name:?} fails to evaluate: {error}")
+            }
+        };
+        let made = self.run(text).map_err(named);
+        self.meter = self.left.lend(readers);
+        self.variables.extend(of_loops);
+        *self.defined.get_mut(name)? = Defined::Read(made.clone());
+        Some(made)
     }
 
     fn list(&mut self, list: &ListExpr) -> Made<'a> {

@@ -60,7 +60,7 @@ impl Meter {
 
     /// Takes a part of it away, as much as there is.
     pub(super) fn lend(&mut self, most: Self) -> Self {
-        let lent = Self { cost: self.cost.min(most.cost), work: self.work.min(most.work), is_spent: false };
+        let lent = Self { cost: self.cost.min(most.cost), work: self.work.min(most.work), ..most };
         (self.cost, self.work) = (self.cost - lent.cost, self.work - lent.work);
         lent
     }

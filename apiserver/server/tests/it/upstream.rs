@@ -128,7 +128,7 @@ fn plugins_admit_alike() {
 
 #[test]
 fn webhooks_and_policies_are_asked_alike() {
-    converse("judges", 20);
+    converse("judges", 21);
 }
 
 #[test]
