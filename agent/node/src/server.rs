@@ -31,11 +31,12 @@ use hyper_util::server::conn::auto;
 use hyper_util::service::TowerToHyperService;
 use k8s_cri::v1 as cri;
 use kube::Client;
-use tokio::net::{TcpListener, TcpStream};
+use tokio::net::TcpListener;
 use tokio::sync::{Semaphore, mpsc};
 use tokio_rustls::TlsAcceptor;
 use tokio_util::sync::CancellationToken;
 use transport::idle::Requests;
+use transport::paced::{Paced, Turns, pace};
 
 use crate::config::Serving;
 use crate::cri::{CONTAINER_NAME, Cri, CriError, POD_NAME, POD_NAMESPACE, POD_UID};
@@ -115,7 +116,7 @@ pub(crate) async fn start(serving: &Serving, has_v6: bool, shared: Shared) -> Re
 }
 
 async fn accept(listener: TcpListener, mut tls: tls::Renewed, router: Router, shutdown: CancellationToken) {
-    let permits = Arc::new(Semaphore::new(CONNECTIONS_MAX));
+    let (permits, turns) = (Arc::new(Semaphore::new(CONNECTIONS_MAX)), Turns::default());
     loop {
         // The semaphore is never closed.
         let Ok(permit) = permits.clone().acquire_owned().await else { return };
@@ -130,6 +131,11 @@ async fn accept(listener: TcpListener, mut tls: tls::Renewed, router: Router, sh
                 }
             },
         };
+        // A socket that refuses still works.
+        let _ = transport::tcp::tend(&stream);
+        // Any pod can reach this port, and probes and heartbeats have the same threads.
+        let turns = turns.clone();
+        let stream = pace(stream, move || turns.clone());
         let (acceptor, router, shutdown) = (TlsAcceptor::from(tls.config()), router.clone(), shutdown.clone());
         tokio::spawn(async move {
             tokio::select! {
@@ -141,9 +147,7 @@ async fn accept(listener: TcpListener, mut tls: tls::Renewed, router: Router, sh
     }
 }
 
-async fn serve(stream: TcpStream, acceptor: TlsAcceptor, router: Router) {
-    // A socket that refuses still works.
-    let _ = transport::tcp::tend(&stream);
+async fn serve(stream: Paced, acceptor: TlsAcceptor, router: Router) {
     let stream = match tokio::time::timeout(HANDSHAKE_MAX, acceptor.accept(stream)).await {
         Ok(Ok(stream)) => stream,
         Ok(Err(error)) => return tracing::debug!(%error, "a client was refused"),

@@ -16,6 +16,7 @@ use tokio::time::{sleep, timeout};
 use tokio_rustls::TlsAcceptor;
 use tokio_util::sync::CancellationToken;
 use transport::idle::Requests;
+use transport::paced::{Paced, Turns, pace};
 
 use super::forward::{Caller, Forwarder};
 use super::{Shared, certificates};
@@ -65,7 +66,7 @@ async fn accept(listener: TcpListener, forwarder: Forwarder, tls: Option<TlsAcce
     let mut http = Builder::new(TokioExecutor::new());
     http.http1().timer(TokioTimer::new()).header_read_timeout(HEAD_MAX);
     http.http2().timer(TokioTimer::new()).max_concurrent_streams(STREAMS_MAX);
-    let port = Arc::new(Port { http, forwarder, tls, shutdown: shutdown.clone() });
+    let port = Arc::new(Port { http, forwarder, tls, turns: Turns::default(), shutdown: shutdown.clone() });
     let places = Arc::new(Semaphore::new(CONNECTIONS_MAX as usize));
     while let Some(accepted) = shutdown.run_until_cancelled(listener.accept()).await {
         let (stream, client) = match accepted {
@@ -90,6 +91,8 @@ struct Port {
     http: Builder<TokioExecutor>,
     forwarder: Forwarder,
     tls: Option<TlsAcceptor>,
+    /// Anybody can reach it, and the cluster's names are answered on the same threads.
+    turns: Turns,
     shutdown: CancellationToken,
 }
 
@@ -97,6 +100,8 @@ impl Port {
     async fn connection(self: Arc<Self>, stream: TcpStream, address: SocketAddr, place: OwnedSemaphorePermit) {
         // A socket that refuses still works.
         let _ = transport::tcp::tend(&stream);
+        let turns = self.turns.clone();
+        let stream = pace(stream, move || turns.clone());
         let client = Caller { address, place: Arc::new(place) };
         match &self.tls {
             None => self.serve(stream, client).await,
@@ -120,7 +125,7 @@ impl Port {
     }
 }
 
-async fn shake(tls: &TlsAcceptor, stream: TcpStream) -> Option<tokio_rustls::server::TlsStream<TcpStream>> {
+async fn shake(tls: &TlsAcceptor, stream: Paced) -> Option<tokio_rustls::server::TlsStream<Paced>> {
     let shaken = timeout(HANDSHAKE_MAX, tls.accept(stream)).await.ok()?;
     shaken.inspect_err(|error| tracing::debug!(%error, "a client and this server don't agree")).ok()
 }
