@@ -13,11 +13,23 @@ use std::time::Duration;
 
 use hyper_util::client::legacy::connect::HttpConnector;
 use socket2::{SockRef, TcpKeepalive};
+use tokio::net::{TcpListener, ToSocketAddrs};
 
 /// Silence before the first probe, and between probes.
 const PROBE_EVERY: Duration = Duration::from_secs(15);
 /// Probes without an answer that end a connection.
 const PROBES: u32 = 9;
+
+/// Listens, and lets as many wait to be accepted as the system allows (`net.core.somaxconn`). With tokio's 128 the others of a crowd
+/// would be ignored, and try again after a second.
+///
+/// # Errors
+/// If the address can't be had.
+pub async fn listen(address: impl ToSocketAddrs) -> io::Result<TcpListener> {
+    let listener = TcpListener::bind(address).await?;
+    SockRef::from(&listener).listen(i32::MAX)?;
+    Ok(listener)
+}
 
 /// Sets up a connection: what is written leaves at once, and it ends after 150 s of silence.
 ///
@@ -61,6 +73,15 @@ mod tests {
     use std::net::{TcpListener, TcpStream};
 
     use super::*;
+
+    #[tokio::test]
+    async fn a_crowd_may_wait_to_be_accepted() {
+        let listener = listen("127.0.0.1:0").await.expect("a port");
+        let address = listener.local_addr().expect("an address");
+        for _ in 0..500 {
+            TcpStream::connect_timeout(&address, Duration::from_secs(10)).expect("room");
+        }
+    }
 
     #[test]
     fn who_reads_nothing_is_given_up() {

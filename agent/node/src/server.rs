@@ -94,7 +94,7 @@ pub(crate) async fn start(serving: &Serving, has_v6: bool, shared: Shared) -> Re
     let everywhere = if has_v6 { IpAddr::V6(Ipv6Addr::UNSPECIFIED) } else { IpAddr::V4(Ipv4Addr::UNSPECIFIED) };
     let address = SocketAddr::new(everywhere, serving.port);
     let listener =
-        TcpListener::bind(address).await.map_err(|source| ServeError::Port { port: serving.port, source })?;
+        transport::tcp::listen(address).await.map_err(|source| ServeError::Port { port: serving.port, source })?;
     let access = Arc::new(Access::new(shared.client.clone(), &shared.node));
     let router = Router::new()
         .route("/healthz", get(|| async { "ok" }))

@@ -8,7 +8,6 @@ use ::http::{Request, Response};
 use api::status::Status;
 use apiserver_core::user::{MASTERS, User};
 use futures::future::BoxFuture;
-use tokio::net::TcpListener;
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 
@@ -95,7 +94,7 @@ async fn start_server(config: Config, leaving: CancellationToken) -> Result<Apis
         None => None,
         Some(webhook) => Some(Remote::new("authorization webhook", webhook).await?),
     };
-    let listener = TcpListener::bind(config.listen)
+    let listener = transport::tcp::listen(config.listen)
         .await
         .map_err(|source| StartError::Listen { address: config.listen, source })?;
     let address = listener.local_addr().map_err(|source| StartError::Listen { address: config.listen, source })?;

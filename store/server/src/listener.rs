@@ -35,7 +35,7 @@ pub(crate) async fn listen(url: &str) -> Result<(bool, Listener), ServeError> {
     let failed = |source| ServeError::Listen { url: url.to_owned(), source };
     match place(url)? {
         Place::Tcp { secure, address } => {
-            Ok((secure, Listener::Tcp(TcpListener::bind(address).await.map_err(failed)?)))
+            Ok((secure, Listener::Tcp(transport::tcp::listen(address).await.map_err(failed)?)))
         }
         Place::Unix { secure, path } => {
             remove_leftover(&path).map_err(failed)?;

@@ -46,7 +46,7 @@ pub(super) async fn run(shared: Arc<Shared>, address: SocketAddr, secure: bool, 
     };
     let mut is_told = false;
     let listener = loop {
-        match TcpListener::bind(address).await {
+        match transport::tcp::listen(address).await {
             Ok(listener) => break listener,
             Err(error) if !is_told => {
                 tracing::warn!(%error, %address, "ingresses aren't served here until the port is free");
