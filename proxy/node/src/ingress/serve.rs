@@ -91,7 +91,7 @@ struct Port {
     http: Builder<TokioExecutor>,
     forwarder: Forwarder,
     tls: Option<TlsAcceptor>,
-    /// Anybody can reach it, and the cluster's names are answered on the same threads.
+    /// Anybody can reach it, and a flood of his would hold up every other client.
     turns: Turns,
     shutdown: CancellationToken,
 }
