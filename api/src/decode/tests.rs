@@ -96,6 +96,13 @@ fn values_take_their_canonical_form() {
 }
 
 #[test]
+fn numbers_keep_their_last_digit() {
+    for number in ["9.204938554384977", "0.0009522444552911937"] {
+        assert_eq!(serde_json::from_str::<Value>(number).expect("JSON").to_string(), number);
+    }
+}
+
+#[test]
 fn yaml_is_read_too() {
     let ty = crate::schema::kind_type("", "v1", "ConfigMap");
     let decoded = yaml(b"kind: ConfigMap\ndata:\n  a: \"1\"\n", ty, Validation::Strict).expect("valid");
