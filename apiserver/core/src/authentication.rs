@@ -6,12 +6,12 @@ mod claims;
 #[cfg(test)]
 mod tests;
 
+use expressions::url;
 use serde::Deserialize;
 use serde_json::Value;
 
 use self::claims::{ClaimRule, Mappings, UserRule};
 use crate::strict::{self, demand};
-use crate::url;
 use crate::user::User;
 
 /// As in Kubernetes.

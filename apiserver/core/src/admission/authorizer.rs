@@ -8,9 +8,10 @@ use std::fmt;
 use std::rc::Rc;
 use std::sync::Arc;
 
+use expressions::{Scope, Val};
+
 use super::act::Act;
 use crate::authorization::{Attributes, Denial, Selector};
-use crate::cel::{Scope, Val};
 use crate::user::User;
 
 type Judge = dyn Fn(&User, &Attributes<'_>) -> Result<String, Denial> + Send + Sync;

@@ -2,11 +2,11 @@
 //!
 //! Source: apiserver `pkg/admission/plugin/cel`.
 
+use expressions::{Scope, Val};
 use serde_json::Value;
 
 use super::act::Act;
 use super::authorizer;
-use crate::cel::{Scope, Val};
 use crate::meta;
 
 /// Of all `matchConditions` of one webhook or policy.
@@ -14,7 +14,7 @@ const CONDITIONS_COST_MAX: usize = 2_500_000;
 
 /// What expressions can name: the write, its [`Act::to_json`], and a policy's parameters, which are null if it has none.
 pub(super) fn scope<'a>(act: &Act<'a>, request: &'a Value, params: &'a Value) -> Scope<'a> {
-    let mut scope = Scope::new();
+    let mut scope = Scope::default();
     for (name, value) in [
         ("object", act.new),
         ("oldObject", act.old),

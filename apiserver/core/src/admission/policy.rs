@@ -4,11 +4,11 @@
 
 use api::resources::Resource;
 use api::status::Status;
+use expressions::Scope;
 use serde_json::{Value, json};
 
 use super::act::Act;
 use super::{Remarks, expression};
-use crate::cel::Scope;
 use crate::meta;
 
 /// Of what a policy notes in the audit log under one key.

@@ -3,10 +3,10 @@
 //! Source: apiserver `plugin/pkg/authenticator/token/oidc/oidc.go`.
 
 use api::names;
+use expressions::{Scope, Type, Val, check};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use crate::cel::{self, Scope, Type, Val, check};
 use crate::strict::{self, demand};
 use crate::user::{CREDENTIAL_ID, User};
 
@@ -59,7 +59,7 @@ pub(super) struct UserRule {
 impl Mappings {
     /// The user, in no groups but those that the claims give him.
     pub(super) fn user(&self, claims: &Value, rules: &[ClaimRule]) -> Result<User, String> {
-        let (seen, mut scope) = (as_go_reads(claims), Scope::new());
+        let (seen, mut scope) = (as_go_reads(claims), Scope::default());
         scope.set("claims", Ok(Val::of(&seen, &Value::Null)));
         rules.iter().try_for_each(|rule| rule.hold(claims, &mut scope))?;
         let name = self.username.text("username", claims, &mut scope)?;
@@ -96,10 +96,11 @@ impl Mappings {
         strict::each(".claimMappings.extra", &self.extra, Extra::check)?;
         let others =
             self.extra.iter().map(|extra| &extra.value_expression).chain(rules.iter().map(|rule| &rule.expression));
-        let is_verified =
-            others.chain([&self.username.expression]).any(|text| cel::selects(text, "claims", "email_verified"));
+        let is_verified = others
+            .chain([&self.username.expression])
+            .any(|text| expressions::selects(text, "claims", "email_verified"));
         demand(
-            is_verified || !cel::selects(&self.username.expression, "claims", "email"),
+            is_verified || !expressions::selects(&self.username.expression, "claims", "email"),
             ".claimMappings.username.expression: takes claims.email, and no expression looks at claims.email_verified",
         )
     }
@@ -180,7 +181,7 @@ impl ClaimRule {
 impl UserRule {
     pub(super) fn hold(rules: &[Self], user: &User) -> Result<(), String> {
         let seen = json!({"username": user.name, "uid": user.uid, "groups": user.groups, "extra": user.extra});
-        let mut scope = Scope::new();
+        let mut scope = Scope::default();
         scope.set("user", Ok(Val::of(&seen, &Value::Null)));
         rules.iter().try_for_each(|rule| hold(&rule.expression, &rule.message, &mut scope))
     }

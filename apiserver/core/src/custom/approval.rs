@@ -3,9 +3,10 @@
 //! Source: KEP-2337; `apiextensions-apiserver/pkg/controller/apiapproval`.
 
 use api::status::Cause;
+use expressions::url;
 use serde_json::Value;
 
-use crate::{meta, url};
+use crate::meta;
 
 const KEY: &str = "api-approved.kubernetes.io";
 

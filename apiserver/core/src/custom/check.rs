@@ -6,12 +6,13 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 use api::status::Cause;
+use expressions::pattern;
 use serde_json::Value;
 
 use super::format;
 use super::schema::{self, EITHER, EMBEDDED, below, is, member, with_past};
+use crate::kinds;
 use crate::meta::{items, text};
-use crate::{kinds, pattern};
 
 /// What is wrong with a value at a path. What is as it was in `old` may stay so, whatever the schema has become (KEP-4008).
 pub(super) fn faults(schema: &Value, value: &Value, old: Option<&Value>, path: &str) -> Vec<Cause> {

@@ -4,45 +4,12 @@ use std::collections::BTreeSet;
 use std::net::Ipv6Addr;
 
 use api::names;
-use jiff::SignedDuration;
+use expressions::pattern::is_like;
+use expressions::{duration, url};
 use serde_json::Value;
 
 use super::schema;
-use crate::{meta, pattern, url};
-
-/// Nanoseconds, their abbreviations, and how their word begins.
-const UNITS: [(i64, &[&str], &str); 8] = [
-    (1, &["ns"], "nano"),
-    (1_000, &["us", "µs", "μs"], "micro"),
-    (1_000_000, &["ms"], "milli"),
-    (SECOND, &["s"], "sec"),
-    (60 * SECOND, &["m"], "min"),
-    (3_600 * SECOND, &["h", "hr"], "hour"),
-    (86_400 * SECOND, &["d"], "day"),
-    (604_800 * SECOND, &["w", "wk"], "week"),
-];
-const SECOND: i64 = 1_000_000_000;
-
-/// A duration as Go writes it, or else the sum of all whole numbers in a text that have a unit.
-pub(crate) fn duration(text: &str) -> Option<SignedDuration> {
-    if matches!(text, "0" | "+0" | "-0") {
-        return Some(SignedDuration::ZERO);
-    }
-    let is_go = is_like(text, r"[+-]?((\d+\.?\d*|\.\d+)([nuµμm]?s|m|h))+");
-    let terms = pattern::compile(if is_go { r"(\d*)(\.\d*|)([a-zµμ]+)" } else { r"(\d+)()\s*([A-Za-zµ]+)" }).ok()?;
-    let mut sum = None;
-    for (_, [whole, fraction, unit]) in terms.captures_iter(text).map(|term| term.extract()) {
-        let unit = unit.to_lowercase();
-        let Some((each, ..)) = UNITS.iter().find(|(_, short, long)| short.contains(&&*unit) || unit.starts_with(long))
-        else {
-            continue;
-        };
-        let whole = if whole.is_empty() { 0 } else { each.checked_mul(whole.parse().ok()?)? };
-        let fraction = (fraction.parse().unwrap_or(0.0) * *each as f64).round() as i64;
-        sum = Some(whole.checked_add(fraction)?.checked_add(sum.unwrap_or(0))?);
-    }
-    sum.map(|sum| SignedDuration::from_nanos(if is_go && text.starts_with('-') { -sum } else { sum }))
-}
+use crate::meta;
 
 /// What the author of a definition is told of the formats that he adds and that mean nothing.
 pub(crate) fn unrecognized(old: &Value, new: &Value) -> Vec<String> {
@@ -59,7 +26,7 @@ pub(super) fn test(format: &str) -> Option<fn(&str) -> bool> {
     Some(match format.replace('-', "").as_str() {
         "datetime" => is_time,
         "date" => is_date,
-        "duration" => |text| duration(text).is_some(),
+        "duration" => |text| duration::parse(text).is_some(),
         "ipv4" => |text| text.contains('.') && address_bits(text).is_some(),
         "ipv6" => |text| address_bits(text) == Some(128),
         "cidr" => |text| {
@@ -89,10 +56,6 @@ pub(super) fn test(format: &str) -> Option<fn(&str) -> bool> {
         "password" => |_| true,
         _ => return None,
     })
-}
-
-fn is_like(text: &str, like: &str) -> bool {
-    pattern::compile(&format!("^(?:{like})$")).is_ok_and(|regex| regex.is_match(text))
 }
 
 fn is_date(text: &str) -> bool {
@@ -155,17 +118,4 @@ fn is_card(text: &str) -> bool {
     let number = text.replace(|c: char| !c.is_ascii_digit(), "");
     let weigh = |digit, place| if place % 2 == 1 { digit * 2 % 10 + digit / 5 } else { digit };
     (13..=16).contains(&number.len()) && checksum(&number, weigh).is_multiple_of(10)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::duration;
-
-    #[test]
-    fn durations_add_up() {
-        for (text, millis) in [("-1.5m.5s", -90_500), ("1 day, 2 Seconds", 86_402_000), ("1ms1m", 60_001)] {
-            assert_eq!(duration(text).map(|sum| sum.as_millis()), Some(millis), "{text}");
-        }
-        assert_eq!(duration("9999999999h"), None);
-    }
 }

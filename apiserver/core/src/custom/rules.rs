@@ -5,12 +5,12 @@
 use std::collections::HashSet;
 
 use api::status::Cause;
+use expressions::{Scope, Type, Val, check};
 use serde_json::Value;
 
 use super::check::Faults;
 use super::keywords::Blamed;
 use super::schema::{self, below, member, says};
-use crate::cel::{self, Scope, Type, Val, check};
 use crate::meta::{items, text};
 
 const RULES: &str = "/x-kubernetes-validations";
@@ -48,7 +48,7 @@ struct Judge<'a> {
 
 impl<'a> Judge<'a> {
     fn run(of_ratcheted: bool, schema: &'a Value, value: &'a Value, old: Option<&'a Value>) -> Vec<Cause> {
-        let mut judge = Self { of_ratcheted, scope: Scope::new(), causes: Faults::default() };
+        let mut judge = Self { of_ratcheted, scope: Scope::default(), causes: Faults::default() };
         judge.value(schema, value, old, "");
         judge.causes.found
     }
@@ -81,7 +81,7 @@ impl<'a> Judge<'a> {
 
     fn rule(&mut self, rule: &Value, schema: &'a Value, (value, old): (&'a Value, Option<&'a Value>), path: &str) {
         let expression = text(rule, "/rule").trim();
-        let is_transition = cel::mentions(expression, "oldSelf");
+        let is_transition = expressions::mentions(expression, "oldSelf");
         if expression.is_empty() || self.of_ratcheted != (!is_transition && old == Some(value)) {
             return;
         }
@@ -210,12 +210,12 @@ impl Compiler<'_> {
     }
 
     fn rules(&mut self, schema: &Value, place: &str, times: Option<f64>, within: Option<&str>) {
-        if !cel::has_type(schema) {
+        if !expressions::has_type(schema) {
             let why = "Internal error: internal error: failed to construct type information for x-kubernetes-validations rules: \
                 unable to convert structural schema to CEL declarations";
             return self.causes.extend([Cause::new("InternalError", place, why)]);
         }
-        let times = times.unwrap_or_else(|| cel::occurrences(schema));
+        let times = times.unwrap_or_else(|| expressions::occurrences(schema));
         for (index, rule) in items(schema, RULES).iter().enumerate() {
             let place = &format!("{place}[{index}]");
             let is_compiled = self.expression(rule, "rule", schema, times, place);
@@ -223,7 +223,7 @@ impl Compiler<'_> {
                 self.expression(rule, "messageExpression", schema, 1.0, place);
             }
             let at = &mut Blamed { schema: rule, place, causes: self.causes };
-            match (is_compiled && cel::mentions(text(rule, "/rule"), "oldSelf"), within) {
+            match (is_compiled && expressions::mentions(text(rule, "/rule"), "oldSelf"), within) {
                 (true, Some(list)) => {
                     let why =
                         format!("oldSelf cannot be used on the uncorrelatable portion of the schema within {list}");
@@ -245,7 +245,11 @@ impl Compiler<'_> {
         let why = match check::expression(text(&rule[field], ""), &[("self", own), ("oldSelf", past)]) {
             Ok(known) if known.ty.may_be(&[ty]) && !known.ty.is_any() => {
                 let cost = known.cost * times;
-                self.causes.extend(too_costly(&format!("estimated {field} cost"), cost / cel::COST_MAX as f64, &place));
+                self.causes.extend(too_costly(
+                    &format!("estimated {field} cost"),
+                    cost / expressions::COST_MAX as f64,
+                    &place,
+                ));
                 self.costs.push((cost, place));
                 return true;
             }

@@ -5,13 +5,12 @@
 use std::collections::HashMap;
 
 use api::decode::{self, DecodeError, Validation};
+pub(crate) use expressions::schema::{EITHER, EMBEDDED, member};
 use serde_json::{Number, Value};
 
 /// What every object has, whatever its schema says.
 pub(crate) const OF_OBJECTS: [&str; 3] = ["apiVersion", "kind", "metadata"];
 pub(super) const OPEN: &str = "x-kubernetes-preserve-unknown-fields";
-pub(crate) const EMBEDDED: &str = "x-kubernetes-embedded-resource";
-pub(crate) const EITHER: &str = "x-kubernetes-int-or-string";
 
 /// The type of an object's `metadata`, whatever its schema says.
 pub(crate) fn metadata_type() -> Option<api::schema::TypeId> {
@@ -31,12 +30,6 @@ pub(super) fn says(schema: &Value, word: &str) -> bool {
         Value::Object(map) => !map.is_empty(),
         other => other != false && other != "",
     }
-}
-
-/// The schema of a member of an object: its own, or that of all others.
-pub(crate) fn member<'a>(schema: &'a Value, name: &str) -> Option<&'a Value> {
-    let own = schema.get("properties").and_then(|properties| properties.get(name));
-    own.or_else(|| schema.get("additionalProperties").filter(|others| others.is_object()))
 }
 
 /// The schemas right below one, with their places in a definition.

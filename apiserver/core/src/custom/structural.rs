@@ -3,13 +3,13 @@
 //! Source: `apiextensions-apiserver/pkg/apiserver/schema/{validation,complete,defaulting/validation}.go`.
 
 use api::status::Cause;
+use expressions::pattern;
 use serde_json::{Value, json};
 
 use super::keywords::{self, Blamed, KEYS, LIST_TYPE, MAP_TYPE};
 use super::schema::{self, EITHER, EMBEDDED, OPEN, is, says};
 use super::{check, rules};
 use crate::meta::{self, text};
-use crate::pattern;
 
 /// What only the structure may say, and how a branch must leave it.
 const OF_STRUCTURE: [(&[&str], &str); 3] = [

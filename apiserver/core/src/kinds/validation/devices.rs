@@ -6,6 +6,7 @@ use std::collections::HashSet;
 use std::net::IpAddr;
 
 use api::names;
+use expressions::{Type, check};
 use serde_json::Value;
 
 use super::causes::{Causes, Place};
@@ -13,7 +14,6 @@ use super::rules::Line;
 use super::rules::Rule::{Always, Bytes, Most, Must, Of, Text, Whole};
 use super::seen::Seen;
 use super::{slices, volume};
-use crate::cel::{Type, check};
 use crate::kinds::device::{allocated, id};
 use crate::meta::{self, items, text};
 
@@ -234,7 +234,7 @@ fn selector(selector: &Value, place: &Place<'_>, causes: &mut Causes) {
         ))
     } else {
         match check::expression(expression, &[("device", Type::named("Device")), check::BINDINGS]) {
-            Ok(known) if known.cost > crate::cel::CALL_COST_MAX as f64 => {
+            Ok(known) if known.cost > expressions::CALL_COST_MAX as f64 => {
                 return causes.forbidden(place, "too complex, exceeds cost limit");
             }
             Ok(known) => (!known.ty.may_be(&["bool"]))

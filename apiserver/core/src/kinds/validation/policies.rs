@@ -3,13 +3,13 @@
 //! Source: `pkg/apis/admissionregistration/validation/validation.go`.
 
 use api::names;
+use expressions::{Type, check};
 use serde_json::Value;
 
 use super::Seen;
 use super::causes::{Causes, Place};
 use super::rules::Line;
 use super::rules::Rule::{Filled, Must, Of, Selector, Text, Whole};
-use crate::cel::{Type, check};
 use crate::meta::{items, text};
 
 pub(super) const LINES: &[Line] = &[

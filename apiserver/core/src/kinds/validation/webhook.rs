@@ -76,7 +76,7 @@ fn client(config: &Value, place: &Place<'_>, causes: &mut Causes) {
 
 fn url(text: &str, place: &Place<'_>, causes: &mut Causes) {
     const DESIRED: &str = "; desired format: https://host[/path]";
-    let url = match crate::url::parse(text) {
+    let url = match expressions::url::parse(text) {
         Ok(url) => url,
         Err(why) => return causes.required(place, &format!("url must be a valid URL: parse {text:?}: {why}{DESIRED}")),
     };

@@ -9,32 +9,36 @@ use base64::engine::general_purpose::STANDARD;
 use kube_cel::cel::objects::{Key, OptionalValue, Value as Cel};
 use serde_json::Value;
 
-use super::functions;
-use crate::custom::schema::member;
+use crate::functions;
+use crate::schema::member;
 
 /// A value, or why there is none.
-pub(crate) type Made<'a> = Result<Val<'a>, String>;
+pub type Made<'a> = Result<Val<'a>, String>;
 
-pub(super) const NO_OVERLOAD: &str = "no such overload";
+pub(crate) const NO_OVERLOAD: &str = "no such overload";
 /// Names that stand for types.
-pub(super) const TYPES: [&str; 11] =
+pub(crate) const TYPES: [&str; 11] =
     ["bool", "bytes", "double", "int", "list", "map", "null_type", "optional_type", "string", "type", "uint"];
 
-/// Cheap to clone.
+/// What an expression makes or is given. Cheap to clone.
 #[derive(Debug, Clone)]
-pub(crate) enum Val<'a> {
+pub enum Val<'a> {
     /// What has no parts: numbers, texts, times, quantities.
     Plain(Cel),
     /// A text, list or map of an object, and its schema, which is null if there is none.
     Json(&'a Value, &'a Value),
+    /// A list that was made.
     List(Rc<Vec<Self>>),
+    /// A map or an object that was made.
     Map(Rc<BTreeMap<Key, Self>>),
+    /// A value or none.
     Optional(Option<Rc<Self>>),
+    /// A type, by its name.
     Type(&'static str),
 }
 
 /// The property that a field's name stands for. Source: apiserver `pkg/cel/escaping.go`.
-pub(super) fn unescaped(field: &str) -> Cow<'_, str> {
+pub(crate) fn unescaped(field: &str) -> Cow<'_, str> {
     if !field.contains("__") {
         return field.into();
     }
@@ -49,15 +53,18 @@ pub(super) fn unescaped(field: &str) -> Cow<'_, str> {
 }
 
 impl<'a> Val<'a> {
-    pub(crate) fn plain(value: impl Into<Cel>) -> Self {
+    /// A number, a text or a truth.
+    pub fn plain(value: impl Into<Cel>) -> Self {
         Self::Plain(value.into())
     }
 
-    pub(crate) fn optional(value: Option<Self>) -> Self {
+    /// `optional.of(value)` or `optional.none()`.
+    pub fn optional(value: Option<Self>) -> Self {
         Self::Optional(value.map(Rc::new))
     }
 
-    pub(crate) fn of(value: &'a Value, schema: &'a Value) -> Self {
+    /// A part of an object; `schema` is null if it has none.
+    pub fn of(value: &'a Value, schema: &'a Value) -> Self {
         let plain = match value {
             Value::Null => Some(Cel::Null),
             Value::Bool(flag) => Some(Cel::Bool(*flag)),
@@ -72,7 +79,7 @@ impl<'a> Val<'a> {
         plain.map_or(Self::Json(value, schema), Self::Plain)
     }
 
-    pub(super) fn of_library(value: &Cel) -> Self {
+    pub(crate) fn of_library(value: &Cel) -> Self {
         match value {
             Cel::List(list) => Self::List(Rc::new(list.iter().map(Self::of_library).collect())),
             Cel::Map(map) => {
@@ -85,7 +92,8 @@ impl<'a> Val<'a> {
         }
     }
 
-    pub(crate) fn as_str(&self) -> Option<&str> {
+    /// The text that it is.
+    pub fn as_str(&self) -> Option<&str> {
         match self {
             Self::Plain(Cel::String(text)) => Some(text),
             Self::Json(value, _) => value.as_str(),
@@ -97,7 +105,7 @@ impl<'a> Val<'a> {
         if let Self::Plain(Cel::Bool(holds)) = self { Ok(*holds) } else { Err(NO_OVERLOAD.to_owned()) }
     }
 
-    pub(super) fn key(&self) -> Result<Key, String> {
+    pub(crate) fn key(&self) -> Result<Key, String> {
         match self {
             Self::Plain(plain) => plain.clone().try_into().ok(),
             other => other.as_str().map(Key::from),
@@ -105,7 +113,7 @@ impl<'a> Val<'a> {
         .ok_or_else(|| "unsupported key type".to_owned())
     }
 
-    pub(super) fn type_name(&self) -> &'static str {
+    pub(crate) fn type_name(&self) -> &'static str {
         match self {
             Self::Json(Value::Array(_), _) | Self::List(_) => "list",
             Self::Json(Value::Object(_), _) | Self::Map(_) => "map",
@@ -125,7 +133,7 @@ impl<'a> Val<'a> {
     }
 
     /// Elements, or bytes; 0 of what has neither.
-    pub(super) fn len(&self) -> usize {
+    pub(crate) fn len(&self) -> usize {
         match self {
             Self::Json(Value::Array(list), _) => list.len(),
             Self::Json(Value::Object(map), _) => map.len(),
@@ -137,17 +145,17 @@ impl<'a> Val<'a> {
     }
 
     /// Whether it is a list or a map that has a schema: those fail at an operand of another type, where others say no.
-    pub(super) fn is_structured(&self) -> bool {
+    pub(crate) fn is_structured(&self) -> bool {
         matches!(self, Self::Json(Value::Array(_) | Value::Object(_), schema) if !schema.is_null())
     }
 
     /// Whether it is a list whose order means nothing.
-    pub(super) fn is_unordered(&self) -> bool {
+    pub(crate) fn is_unordered(&self) -> bool {
         matches!(self, Self::Json(_, schema) if matches!(schema["x-kubernetes-list-type"].as_str(), Some("set" | "map")))
     }
 
     /// A member, if it is there. To an object that has a schema, one that is null isn't.
-    pub(crate) fn field(&self, name: &str) -> Option<Self> {
+    pub fn field(&self, name: &str) -> Option<Self> {
         match self {
             Self::Json(value, schema) if schema.get("properties").is_some() => {
                 let name = unescaped(name);
@@ -163,7 +171,7 @@ impl<'a> Val<'a> {
     }
 
     /// What stands at an index or under a key.
-    pub(super) fn at(&self, key: &Self) -> Option<Self> {
+    pub(crate) fn at(&self, key: &Self) -> Option<Self> {
         match (self, key) {
             (Self::Json(Value::Array(list), schema), Self::Plain(Cel::Int(index))) => {
                 Some(Self::of(list.get(usize::try_from(*index).ok()?)?, &schema["items"]))
@@ -179,7 +187,7 @@ impl<'a> Val<'a> {
     }
 
     /// Indexes or keys, each with its value.
-    pub(super) fn entries(&self) -> Result<impl Iterator<Item = (Self, Self)>, String> {
+    pub(crate) fn entries(&self) -> Result<impl Iterator<Item = (Self, Self)>, String> {
         let keys: Box<dyn Iterator<Item = Cel>> = match self {
             Self::Json(Value::Array(_), _) | Self::List(_) => Box::new((0..).map(Cel::Int)),
             Self::Json(Value::Object(map), _) => Box::new(map.keys().map(|key| key.as_str().into())),
@@ -194,7 +202,7 @@ fn formatted(format: &str, text: &str) -> Option<Cel> {
     let read = |function, text: &str| functions::library(function, false, vec![text.into()]).ok();
     match format {
         "byte" => STANDARD.decode(text).ok().map(|bytes| Cel::Bytes(bytes.into())),
-        "duration" => read("duration", &format!("{}ns", crate::custom::format::duration(text)?.as_nanos())),
+        "duration" => read("duration", &format!("{}ns", crate::duration::parse(text)?.as_nanos())),
         "date-time" => read("timestamp", text),
         "date" => read("timestamp", &format!("{text}T00:00:00Z")),
         _ => None,

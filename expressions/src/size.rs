@@ -9,36 +9,36 @@ use std::rc::Rc;
 
 use serde_json::Value;
 
-use super::types::{Type, has_type};
-use crate::meta;
+use crate::schema::{listed, type_and_format};
+use crate::types::{Type, has_type};
 
 /// Of what has no known bound; no size or cost is larger.
-pub(super) const UNBOUNDED: f64 = u64::MAX as f64;
+pub(crate) const UNBOUNDED: f64 = u64::MAX as f64;
 /// What lies in an object and has no bound of its own has that of a request.
 const REQUEST_BYTES: f64 = 3.0 * 1024.0 * 1024.0;
 
 /// Steps of a [`Path`] that are no field's name.
-pub(super) const KEYS: &str = "@keys";
-pub(super) const VALUES: &str = "@values";
+pub(crate) const KEYS: &str = "@keys";
+pub(crate) const VALUES: &str = "@values";
 
 /// What is known of a value's size: its elements, or the characters or bytes of a text.
 #[derive(Clone, Default)]
-pub(super) struct Size {
-    pub(super) most: Option<f64>,
+pub(crate) struct Size {
+    pub(crate) most: Option<f64>,
     /// Of a text that is written out; else zero, where CEL for Go may know more.
-    pub(super) least: f64,
+    pub(crate) least: f64,
     /// Of each key and of each value at most, if they were put together by the expression.
-    pub(super) entries: Option<[f64; 2]>,
-    pub(super) path: Path,
+    pub(crate) entries: Option<[f64; 2]>,
+    pub(crate) path: Path,
 }
 
 impl Size {
-    pub(super) fn up_to(most: f64) -> Self {
+    pub(crate) fn up_to(most: f64) -> Self {
         Self { most: Some(most.min(UNBOUNDED)), ..Self::default() }
     }
 
     /// The entries of a collection that has those of both.
-    pub(super) fn entries_with(&self, other: &Self) -> Option<[f64; 2]> {
+    pub(crate) fn entries_with(&self, other: &Self) -> Option<[f64; 2]> {
         let ([key, value], [other_key, other_value]) = self.entries.zip(other.entries)?;
         Some([key.max(other_key), value.max(other_value)])
     }
@@ -49,13 +49,13 @@ impl Size {
 /// It grows as a slice of Go's does, in place unless its length is a power of two. So two paths that go on from the same one may share
 /// their next step, and in `self.a.all(x, x.b.all(y, x.c))` the inner loop is taken to have as many turns as `x.c` is large.
 #[derive(Clone, Default)]
-pub(super) struct Path {
+pub(crate) struct Path {
     steps: Rc<RefCell<Vec<String>>>,
     len: usize,
 }
 
 impl Path {
-    pub(super) fn then(&self, step: &str) -> Self {
+    pub(crate) fn then(&self, step: &str) -> Self {
         let is_full = self.len == 0 || self.len.is_power_of_two();
         let steps = if is_full { Rc::new(self.steps.borrow()[..self.len].to_vec().into()) } else { self.steps.clone() };
         let mut all = steps.borrow_mut();
@@ -66,12 +66,12 @@ impl Path {
         Self { steps: steps.clone(), len: self.len + 1 }
     }
 
-    pub(super) fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.len == 0
     }
 
     /// The bound of what it leads to within `root`, the type of `self` or of `device`.
-    pub(super) fn most(&self, root: &Type<'_>) -> Option<f64> {
+    pub(crate) fn most(&self, root: &Type<'_>) -> Option<f64> {
         let steps = self.steps.borrow();
         let steps: Vec<&str> = steps[..self.len].iter().map(String::as_str).collect();
         if root.name == "Device" {
@@ -107,7 +107,7 @@ fn within_device(steps: &[&str]) -> Option<f64> {
 fn most(ty: &Type<'_>) -> f64 {
     let (schema, room) = (ty.schema, REQUEST_BYTES - 2.0);
     let told = |bound: &str| schema[bound].as_f64().map(|bound| bound.max(0.0));
-    let longest = || meta::items(schema, "/enum").iter().map(|one| one.as_str().map_or(0, str::len)).max();
+    let longest = || listed(schema, "enum").iter().map(|one| one.as_str().map_or(0, str::len)).max();
     match ty.name {
         "string" | "dyn" => {
             told("maxLength").map(|chars| chars * 4.0).or(longest().map(|bytes| bytes as f64)).unwrap_or(room)
@@ -124,19 +124,17 @@ fn most(ty: &Type<'_>) -> f64 {
 }
 
 /// How many values of a schema fit into a request.
-pub(crate) fn occurrences(schema: &Value) -> f64 {
+pub fn occurrences(schema: &Value) -> f64 {
     (REQUEST_BYTES / (bytes_min(schema) + 1.0)).floor()
 }
 
 fn bytes_min(schema: &Value) -> f64 {
-    let required = meta::items(schema, "/required")
-        .iter()
-        .filter_map(Value::as_str)
-        .map(|name| (name, &schema["properties"][name]));
+    let required =
+        listed(schema, "required").iter().filter_map(Value::as_str).map(|name| (name, &schema["properties"][name]));
     let members = required
         .filter(|(_, member)| has_type(member) && member.get("default").is_none())
         .map(|(name, member)| name.len() as f64 + bytes_min(member) + 4.0);
-    match (meta::text(schema, "/type"), meta::text(schema, "/format")) {
+    match type_and_format(schema) {
         ("boolean", _) => 4.0,
         ("integer" | "number" | "", _) => 1.0,
         (_, "duration") => 3.0,

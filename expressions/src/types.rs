@@ -8,9 +8,8 @@ use std::sync::LazyLock;
 
 use serde_json::Value;
 
-use super::value::unescaped;
-use crate::custom::schema::{EITHER, EMBEDDED};
-use crate::meta;
+use crate::schema::{EITHER, EMBEDDED, type_and_format};
+use crate::value::unescaped;
 
 /// Parts of a type that are told apart: each `.map(x, {x: x})` would double them.
 const PARTS_MAX: usize = 16;
@@ -20,16 +19,16 @@ const CLASSES: [(&str, &str); 3] =
 
 /// Such as `map(string, int)`.
 #[derive(Debug, Clone)]
-pub(crate) struct Type<'a> {
-    pub(super) name: &'static str,
-    pub(super) parameters: Vec<Self>,
+pub struct Type<'a> {
+    pub(crate) name: &'static str,
+    pub(crate) parameters: Vec<Self>,
     /// Null unless it is that of a part of an object.
-    pub(super) schema: &'a Value,
+    pub(crate) schema: &'a Value,
 }
 
 /// How a name is used.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Use {
+pub(crate) enum Use {
     Function,
     /// Its receiver is the first argument.
     Method,
@@ -64,7 +63,7 @@ static SIGNATURES: LazyLock<HashMap<&str, Vec<Signature>>> = LazyLock::new(|| {
 });
 
 /// The type of a call's or a field's value.
-pub(super) fn result<'a>(name: &str, used: Use, arguments: &[Type<'a>]) -> Result<Type<'a>, String> {
+pub(crate) fn result<'a>(name: &str, used: Use, arguments: &[Type<'a>]) -> Result<Type<'a>, String> {
     let known = SIGNATURES.get(name).ok_or_else(|| undeclared(name))?;
     let fitting = known.iter().filter(|one| one.used == used).filter_map(|one| one.apply(arguments));
     fitting.reduce(|one, other| one.join(&other).unwrap_or(Type::DYN)).ok_or_else(|| {
@@ -74,8 +73,8 @@ pub(super) fn result<'a>(name: &str, used: Use, arguments: &[Type<'a>]) -> Resul
 }
 
 /// Whether expressions see the values of a schema: not those that may be anything, nor lists and maps of them.
-pub(crate) fn has_type(schema: &Value) -> bool {
-    match meta::text(schema, "/type") {
+pub fn has_type(schema: &Value) -> bool {
+    match type_and_format(schema).0 {
         "" => schema[EITHER] == true,
         "array" => has_type(&schema["items"]),
         _ => schema.get("additionalProperties").filter(|values| values.is_object()).is_none_or(has_type),
@@ -85,10 +84,10 @@ pub(crate) fn has_type(schema: &Value) -> bool {
 /// Whether it is a resource's and leaves out some of what all have: then expressions see just that of it.
 fn is_implicit(schema: &Value) -> bool {
     let common = ["/apiVersion", "/kind", "/metadata/properties/name", "/metadata/properties/generateName"];
-    schema[EMBEDDED] == true && common.iter().any(|path| meta::at(&schema["properties"], path).is_none())
+    schema[EMBEDDED] == true && common.iter().any(|path| schema["properties"].pointer(path).is_none())
 }
 
-pub(super) fn undeclared(name: &str) -> String {
+pub(crate) fn undeclared(name: &str) -> String {
     format!("undeclared reference to '{name}' (in container '')")
 }
 
@@ -115,25 +114,26 @@ impl Signature {
 
 impl<'a> Type<'a> {
     /// What may be anything, or has a type that isn't inferred here.
-    pub(crate) const DYN: Self = Self::named("dyn");
+    pub const DYN: Self = Self::named("dyn");
     /// What may be anything to Kubernetes too. Its schema is the one that allows all.
-    pub(crate) const ANY: Self = Self { name: "dyn", parameters: Vec::new(), schema: &Value::Bool(true) };
+    pub const ANY: Self = Self { name: "dyn", parameters: Vec::new(), schema: &Value::Bool(true) };
     /// Of the elements of what is empty: it becomes whatever it meets.
-    pub(super) const OPEN: Self = Self::named("_");
+    pub(crate) const OPEN: Self = Self::named("_");
 
     /// One without parameters.
-    pub(crate) const fn named(name: &'static str) -> Self {
+    pub const fn named(name: &'static str) -> Self {
         Self { name, parameters: Vec::new(), schema: &Value::Null }
     }
 
-    pub(crate) fn generic(name: &'static str, parameters: impl IntoIterator<Item = Self>) -> Self {
+    /// One with parameters, such as `list`.
+    pub fn generic(name: &'static str, parameters: impl IntoIterator<Item = Self>) -> Self {
         let bounded = parameters.into_iter().map(|one| if one.parts() > PARTS_MAX { Self::DYN } else { one });
         Self { name, parameters: bounded.collect(), schema: &Value::Null }
     }
 
-    /// Source: apiserver `pkg/cel/common/schemas.go`.
-    pub(crate) fn of(schema: &'a Value) -> Self {
-        let ty = match (meta::text(schema, "/type"), meta::text(schema, "/format")) {
+    /// That of a schema's values. Source: apiserver `pkg/cel/common/schemas.go`.
+    pub fn of(schema: &'a Value) -> Self {
+        let ty = match type_and_format(schema) {
             _ if schema[EITHER] == true => Self::DYN,
             ("boolean", _) => Self::named("bool"),
             ("integer", _) => Self::named("int"),
@@ -166,26 +166,26 @@ impl<'a> Type<'a> {
         1 + self.parameters.iter().map(Self::parts).sum::<usize>()
     }
 
-    pub(super) fn is_dyn(&self) -> bool {
+    pub(crate) fn is_dyn(&self) -> bool {
         matches!(self.name, "dyn" | "_")
     }
 
     /// Whether it is [`Self::ANY`], or a number or a text as the object pleases: that won't do where a type has to be exact.
-    pub(crate) fn is_any(&self) -> bool {
+    pub fn is_any(&self) -> bool {
         self.name == "dyn" && !self.schema.is_null()
     }
 
     /// Whether it may be one of these.
-    pub(crate) fn may_be(&self, names: &[&str]) -> bool {
+    pub fn may_be(&self, names: &[&str]) -> bool {
         self.is_dyn() || names.contains(&self.name)
     }
 
     /// What it holds: a list's elements, a map's values.
-    pub(super) fn inner(&self) -> Self {
+    pub(crate) fn inner(&self) -> Self {
         self.parameters.last().cloned().unwrap_or(Self::DYN)
     }
 
-    pub(super) fn field(&self, name: &str) -> Result<Self, String> {
+    pub(crate) fn field(&self, name: &str) -> Result<Self, String> {
         let undefined = || format!("undefined field '{name}'");
         match self.name {
             _ if self.is_any() => Ok(Self::ANY),
@@ -205,7 +205,7 @@ impl<'a> Type<'a> {
     }
 
     /// Whether all its values have one size.
-    pub(super) fn is_scalar(&self) -> bool {
+    pub(crate) fn is_scalar(&self) -> bool {
         matches!(self.name, "bool" | "int" | "uint" | "double" | "Duration" | "Timestamp")
             || self.name == "optional" && self.inner().is_scalar()
     }
@@ -215,7 +215,7 @@ impl<'a> Type<'a> {
     }
 
     /// The type of what is either; `None` if nothing is.
-    pub(super) fn join(&self, other: &Self) -> Option<Self> {
+    pub(crate) fn join(&self, other: &Self) -> Option<Self> {
         for (one, other) in [(self, other), (other, self)] {
             if one.name == "_" || other.name == "dyn" || one.name == "null_type" && other.may_be_null() {
                 return Some(other.clone());

@@ -13,9 +13,11 @@ use regex::Regex;
 static KNOWN: LazyLock<Mutex<HashMap<String, Arc<Regex>>>> = LazyLock::new(Mutex::default);
 const KNOWN_MAX: usize = 1024;
 
+/// A pattern that is ready to match.
+///
 /// # Errors
 /// Why it is none.
-pub(crate) fn compile(pattern: &str) -> Result<Arc<Regex>, String> {
+pub fn compile(pattern: &str) -> Result<Arc<Regex>, String> {
     if let Some(regex) = KNOWN.lock().get(pattern) {
         return Ok(regex.clone());
     }
@@ -26,6 +28,11 @@ pub(crate) fn compile(pattern: &str) -> Result<Arc<Regex>, String> {
     }
     known.insert(pattern.to_owned(), regex.clone());
     Ok(regex)
+}
+
+/// Whether a whole text is like a pattern.
+pub fn is_like(text: &str, like: &str) -> bool {
+    compile(&format!("^(?:{like})$")).is_ok_and(|regex| regex.is_match(text))
 }
 
 /// The same expression for the `regex` crate.

@@ -10,17 +10,17 @@ use std::sync::LazyLock;
 
 use kube_cel::cel::objects::Value as Cel;
 
-use super::functions::library;
-use super::{Val, descend};
+use crate::functions::library;
+use crate::{Val, descend};
 
 /// Steps of work that are allowed for each unit of cost. A step is a look at a value, or at a few bytes.
 const STEPS: usize = 10;
 /// The work of putting a value into a list, where it takes memory.
-pub(super) const ELEMENT: usize = STEPS;
+pub(crate) const ELEMENT: usize = STEPS;
 /// The costs of making a list, a map and an object, whatever is in them.
-pub(super) const LIST: usize = 10;
-pub(super) const MAP: usize = 30;
-pub(super) const OBJECT: usize = 40;
+pub(crate) const LIST: usize = 10;
+pub(crate) const MAP: usize = 30;
+pub(crate) const OBJECT: usize = 40;
 
 /// Named formats, each with the length of the pattern that it counts as.
 const FORMATS: [(&str, usize); 13] = [
@@ -46,43 +46,43 @@ static PATTERNS: LazyLock<Vec<(Cel, usize)>> = LazyLock::new(|| {
 
 /// What is left of both accounts.
 #[derive(Clone, Copy)]
-pub(super) struct Meter {
-    pub(super) cost: usize,
+pub(crate) struct Meter {
+    pub(crate) cost: usize,
     work: usize,
     /// More was asked for than was left.
-    pub(super) is_spent: bool,
+    pub(crate) is_spent: bool,
 }
 
 impl Meter {
-    pub(super) fn allowing(cost: usize) -> Self {
+    pub(crate) fn allowing(cost: usize) -> Self {
         Self { cost, work: cost * STEPS, is_spent: false }
     }
 
     /// Takes a part of it away, as much as there is.
-    pub(super) fn lend(&mut self, most: Self) -> Self {
+    pub(crate) fn lend(&mut self, most: Self) -> Self {
         let lent = Self { cost: self.cost.min(most.cost), work: self.work.min(most.work), ..most };
         (self.cost, self.work) = (self.cost - lent.cost, self.work - lent.work);
         lent
     }
 
-    pub(super) fn take_back(&mut self, rest: Self) {
+    pub(crate) fn take_back(&mut self, rest: Self) {
         (self.cost, self.work) = (self.cost + rest.cost, self.work + rest.work);
     }
 
-    pub(super) fn charge(&mut self, cost: usize) -> Result<(), String> {
+    pub(crate) fn charge(&mut self, cost: usize) -> Result<(), String> {
         self.is_spent |= cost > self.cost;
         self.cost = self.cost.saturating_sub(cost);
         self.work(0)
     }
 
-    pub(super) fn work(&mut self, steps: usize) -> Result<(), String> {
+    pub(crate) fn work(&mut self, steps: usize) -> Result<(), String> {
         self.is_spent |= steps > self.work;
         self.work = self.work.saturating_sub(steps);
         if self.is_spent { Err("operation cancelled: actual cost limit exceeded".to_owned()) } else { Ok(()) }
     }
 
     /// Pays for a call before it is made: some make much more than they are given. The receiver is the first argument.
-    pub(super) fn call(&mut self, name: &str, is_method: bool, args: &[Val<'_>]) -> Result<(), String> {
+    pub(crate) fn call(&mut self, name: &str, is_method: bool, args: &[Val<'_>]) -> Result<(), String> {
         // First, as it takes work to find a price.
         self.work(overlooked(name, args))?;
         let cost = match (name, args) {
@@ -204,7 +204,7 @@ fn listed(elements: usize) -> usize {
 }
 
 /// Each of so many is compared with each, by keys such as this one.
-pub(super) fn sorted(elements: usize, key: Option<&Val<'_>>) -> usize {
+pub(crate) fn sorted(elements: usize, key: Option<&Val<'_>>) -> usize {
     let pairs = elements * elements;
     listed(2 * pairs + if key.is_some_and(is_text) { pairs / 10 } else { 0 })
 }

@@ -11,10 +11,10 @@ use kube_cel::cel::objects::Value as Cel;
 use kube_cel::cel::parser::Expression;
 use serde_json::Value;
 
-use super::functions;
-use super::meter::{self, ELEMENT, LIST, MAP, Meter, OBJECT};
-use super::value::{NO_OVERLOAD, TYPES};
-use super::{CALL_COST_MAX, COST_MAX, Macro, Made, Val, descend, ident, parse};
+use crate::functions;
+use crate::meter::{self, ELEMENT, LIST, MAP, Meter, OBJECT};
+use crate::value::{NO_OVERLOAD, TYPES};
+use crate::{CALL_COST_MAX, COST_MAX, Macro, Made, Val, descend, ident, parse};
 
 /// The operators that are steps of a path.
 const STEPS: [&str; 3] = ["_[_]", "_[?_]", "_?._"];
@@ -33,49 +33,56 @@ enum Defined<'a> {
 }
 
 /// What expressions can name, and what they may still cost.
-pub(crate) struct Scope<'a> {
+pub struct Scope<'a> {
     /// The innermost is the last.
     variables: Vec<(String, Made<'a>)>,
     /// How many of them the caller has set.
     given: usize,
     /// The fields of `variables`.
     defined: HashMap<&'a str, Defined<'a>>,
-    pub(crate) methods: Option<Methods<'a>>,
+    /// They are asked before the libraries.
+    pub methods: Option<Methods<'a>>,
     /// Of the expression at hand.
     meter: Meter,
     /// Of all together.
     left: Meter,
 }
 
-impl<'a> Scope<'a> {
-    pub(crate) fn new() -> Self {
+impl Default for Scope<'_> {
+    fn default() -> Self {
         let (meter, left) = (Meter::allowing(0), Meter::allowing(COST_MAX));
         Self { variables: Vec::new(), given: 0, defined: HashMap::new(), methods: None, meter, left }
     }
+}
 
+impl<'a> Scope<'a> {
     /// Allows its expressions this cost together, not [`COST_MAX`].
-    pub(crate) fn allow(&mut self, cost: usize) {
+    pub fn allow(&mut self, cost: usize) {
         self.left = Meter::allowing(cost);
     }
 
     /// Defines `variables.NAME`.
-    pub(crate) fn define(&mut self, name: &'a str, text: &'a str) {
+    pub fn define(&mut self, name: &'a str, text: &'a str) {
         self.defined.insert(name, Defined::Unread(text));
     }
 
     /// Sets a variable. If it is an error, that is told to whoever reads it.
-    pub(crate) fn set(&mut self, name: &str, value: Made<'a>) {
+    pub fn set(&mut self, name: &str, value: Made<'a>) {
         self.variables.retain(|(known, _)| known != name);
         self.variables.push((name.to_owned(), value));
         self.given = self.variables.len();
     }
 
     /// Whether the last expression ended because of its cost.
-    pub(crate) fn is_spent(&self) -> bool {
+    pub fn is_spent(&self) -> bool {
         self.meter.is_spent
     }
 
-    pub(crate) fn run(&mut self, text: &str) -> Made<'a> {
+    /// The value of an expression.
+    ///
+    /// # Errors
+    /// Why it has none: it is malformed, fails, or costs too much.
+    pub fn run(&mut self, text: &str) -> Made<'a> {
         let parsed = parse(text)?;
         self.meter = self.left.lend(Meter::allowing(CALL_COST_MAX));
         let made = self.eval(&parsed);
@@ -84,17 +91,25 @@ impl<'a> Scope<'a> {
         self.meter.charge(0).and(made)
     }
 
-    pub(crate) fn holds(&mut self, text: &str) -> Result<bool, String> {
+    /// Whether an expression is true.
+    ///
+    /// # Errors
+    /// As [`Self::run`], or if it is neither true nor false.
+    pub fn holds(&mut self, text: &str) -> Result<bool, String> {
         self.run(text)?.holds()
     }
 
     /// The one line of text that an expression makes; `None` if it makes none.
-    pub(crate) fn message(&mut self, text: Option<&str>) -> Option<String> {
+    pub fn message(&mut self, text: Option<&str>) -> Option<String> {
         let made = self.run(text?).ok()?;
         made.as_str().map(str::trim).filter(|line| !line.is_empty() && !line.contains('\n')).map(str::to_owned)
     }
 
-    pub(crate) fn json(&mut self, text: &str) -> Result<Value, String> {
+    /// The value of an expression as JSON.
+    ///
+    /// # Errors
+    /// As [`Self::run`], or if it has no such form.
+    pub fn json(&mut self, text: &str) -> Result<Value, String> {
         let made = self.run(text)?;
         functions::json(&self.meter.for_library(&made, 0)?)
     }

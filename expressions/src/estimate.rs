@@ -3,31 +3,31 @@
 //! Reading a variable or a field and a call that does little cost one. Where a type is `dyn`, the dearest overload counts.
 //! Source: cel-go `checker/cost.go`, `ext/{lists,sets,comprehensions}.go`; apiserver `pkg/cel/library/cost.go`.
 
-use super::check::Known;
-use super::meter;
-use super::size::{Size, UNBOUNDED, VALUES};
-use super::types::Type;
+use crate::check::Known;
+use crate::meter;
+use crate::size::{Size, UNBOUNDED, VALUES};
+use crate::types::Type;
 
-pub(super) const LIST: f64 = meter::LIST as f64;
-pub(super) const MAP: f64 = meter::MAP as f64;
-pub(super) const OBJECT: f64 = meter::OBJECT as f64;
+pub(crate) const LIST: f64 = meter::LIST as f64;
+pub(crate) const MAP: f64 = meter::MAP as f64;
+pub(crate) const OBJECT: f64 = meter::OBJECT as f64;
 /// Of passing a character.
 const CHARACTER: f64 = 0.1;
 /// What a named format counts as: a pattern of so many characters.
 const FORMAT_PATTERN: f64 = 128.0;
 
 /// A cost, and the size of what is made for it.
-pub(super) type Estimate = (f64, Size);
+pub(crate) type Estimate = (f64, Size);
 
 /// A call whose arguments are known.
-pub(super) struct Call<'c, 'a> {
-    pub(super) name: &'c str,
-    pub(super) is_method: bool,
+pub(crate) struct Call<'c, 'a> {
+    pub(crate) name: &'c str,
+    pub(crate) is_method: bool,
     /// The receiver is the first.
-    pub(super) args: &'c [Known<'a>],
+    pub(crate) args: &'c [Known<'a>],
     /// The value of each that is a whole number written out.
-    pub(super) numbers: &'c [Option<f64>],
-    pub(super) root: &'c Type<'a>,
+    pub(crate) numbers: &'c [Option<f64>],
+    pub(crate) root: &'c Type<'a>,
 }
 
 fn passed(characters: f64) -> f64 {
@@ -54,7 +54,7 @@ fn sorted(elements: f64, key: &Type<'_>) -> Estimate {
 
 impl Call<'_, '_> {
     /// Beyond the cost of all its arguments.
-    pub(super) fn estimate(&self) -> Estimate {
+    pub(crate) fn estimate(&self) -> Estimate {
         let made = self.of_operator().or_else(|| self.of_text()).or_else(|| self.of_list());
         made.unwrap_or_else(|| (self.of_others(), Size::default()))
     }
@@ -186,7 +186,7 @@ impl Call<'_, '_> {
 }
 
 /// Of a macro, beyond the cost of what it goes `over`: CEL for Go prices the loop or the binding that it stands for.
-pub(super) fn of_macro(name: &str, over: &Known<'_>, turns: f64, filter: f64, body: &Known<'_>) -> Estimate {
+pub(crate) fn of_macro(name: &str, over: &Known<'_>, turns: f64, filter: f64, body: &Known<'_>) -> Estimate {
     // The turns, and a look at what they gathered.
     let looped = |beside_body: f64| turns * (filter + body.cost + beside_body) + 1.0;
     // A turn reads the list, makes one of one element, and adds that.

@@ -3,18 +3,24 @@
 //! Source: `net/url` Parse.
 
 /// The parts of a URL as they were written; those that it lacks are empty.
-pub(crate) struct Url<'a> {
-    pub(crate) scheme: &'a str,
-    pub(crate) user: Option<&'a str>,
+pub struct Url<'a> {
+    /// Without its colon.
+    pub scheme: &'a str,
+    /// With his password.
+    pub user: Option<&'a str>,
     /// With its port.
-    pub(crate) host: &'a str,
-    pub(crate) query: &'a str,
-    pub(crate) fragment: &'a str,
+    pub host: &'a str,
+    /// Without its question mark.
+    pub query: &'a str,
+    /// Without its hash.
+    pub fragment: &'a str,
 }
 
+/// Takes a URL apart.
+///
 /// # Errors
 /// Why it is none, in Go's words.
-pub(crate) fn parse(text: &str) -> Result<Url<'_>, String> {
+pub fn parse(text: &str) -> Result<Url<'_>, String> {
     let (rest, fragment) = text.split_once('#').unwrap_or((text, ""));
     if rest.contains(|c: char| c.is_ascii_control()) {
         return Err("net/url: invalid control character in URL".to_owned());

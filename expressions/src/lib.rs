@@ -1,4 +1,5 @@
-//! CEL, the language of policies, of custom resources' rules and of claims' mappings.
+//! CEL, the language of policies, of custom resources' rules, of claims' mappings and of devices' selectors; and what it reads as
+//! Go does, as fields of objects do too: [`pattern`]s, [`url`]s and [`duration`]s.
 //!
 //! The parser and the functions are those of the crates `cel` and `kube-cel`. Their interpreter counts no cost, copies an
 //! object with each step into it and lacks some of Kubernetes' macros, so expressions are walked here: by [`check`] when
@@ -11,15 +12,19 @@
 //! Source: the CEL language definition; apiserver `pkg/cel`, `pkg/apis/cel/config.go`.
 
 mod as_go;
-pub(crate) mod check;
+pub mod check;
+pub mod duration;
 mod estimate;
 mod eval;
 mod functions;
 mod meter;
+pub mod pattern;
+pub mod schema;
 mod size;
 #[cfg(test)]
 mod tests;
 mod types;
+pub mod url;
 mod value;
 
 use std::collections::HashMap;
@@ -29,14 +34,15 @@ use kube_cel::cel::common::ast::{CallExpr, EntryExpr, Expr};
 use kube_cel::cel::parser::{Expression, Parser};
 use parking_lot::Mutex;
 
-pub(crate) use self::eval::Scope;
-pub(crate) use self::size::occurrences;
-pub(crate) use self::types::{Type, has_type};
-pub(crate) use self::value::{Made, Val};
+pub use self::eval::Scope;
+pub use self::size::occurrences;
+pub use self::types::{Type, has_type};
+pub use self::value::{Made, Val};
 
-/// In Kubernetes' units: reading a variable or a field costs one.
-pub(crate) const CALL_COST_MAX: usize = 1_000_000;
-pub(crate) const COST_MAX: usize = 10_000_000;
+/// What one evaluation may cost, in Kubernetes' units: reading a variable or a field costs one.
+pub const CALL_COST_MAX: usize = 1_000_000;
+/// What all that judge one write may cost.
+pub const COST_MAX: usize = 10_000_000;
 /// The limits of CEL for Go.
 const BYTES_MAX: usize = 100_000;
 const DEPTH_MAX: usize = 250;
@@ -103,12 +109,12 @@ fn ident(expression: &Expression) -> Option<&str> {
 }
 
 /// Whether an expression speaks of a variable.
-pub(crate) fn mentions(text: &str, variable: &str) -> bool {
+pub fn mentions(text: &str, variable: &str) -> bool {
     text.contains(variable) && has_part(text, &|part| ident(part) == Some(variable))
 }
 
 /// Whether an expression has `variable.field` or `variable.?field`.
-pub(crate) fn selects(text: &str, variable: &str, field: &str) -> bool {
+pub fn selects(text: &str, variable: &str, field: &str) -> bool {
     let is_field = |name: &Expression| functions::literal(name).is_ok_and(|name| name.as_str() == Some(field));
     let is_meant = |part: &Expression| match &part.expr {
         Expr::Select(select) => ident(&select.operand) == Some(variable) && select.field == field,

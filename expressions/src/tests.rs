@@ -8,12 +8,12 @@ fn no_expression_exhausts_a_small_stack() {
     let nested = |open: &str, close: &str, times: usize| format!("{}1{}", open.repeat(times), close.repeat(times));
     let asking = move || {
         for fine in [chain("+1", 240), nested("(", ")", 30), nested("false ? 0 : ", "", 60)] {
-            assert!(check::expression(&fine, &[]).is_ok() && Scope::new().run(&fine).is_ok(), "{fine}");
+            assert!(check::expression(&fine, &[]).is_ok() && Scope::default().run(&fine).is_ok(), "{fine}");
         }
         for deep in
             [chain("+1", 20_000), chain("[0]", 20_000), nested("(", ")", 5_000), nested("true ? 0 : ", "", 5_000)]
         {
-            assert!(Scope::new().run(&deep).is_err(), "{deep:.30}");
+            assert!(Scope::default().run(&deep).is_err(), "{deep:.30}");
         }
     };
     std::thread::Builder::new().stack_size(256 << 10).spawn(asking).expect("a thread").join().expect("no panic");
@@ -31,7 +31,7 @@ fn what_takes_too_long_or_too_much_is_ended() {
         doubled("1", "[x, x]") + ".all(x, x == x)",
         doubled("1", "[x, x]") + ".indexOf(1)",
     ] {
-        let mut scope = Scope::new();
+        let mut scope = Scope::default();
         assert!(scope.run(&costly).is_err() && scope.is_spent(), "{costly:.50}");
     }
 }
@@ -45,7 +45,7 @@ fn what_is_cheap_to_ask_for_is_not_long_to_price() {
         ("lists.range(50000).map(i, text).join() != ''", true),
         ("lists.range(50000).all(i, optional.of(text) != optional.of('a'))", false),
     ] {
-        let mut scope = Scope::new();
+        let mut scope = Scope::default();
         scope.set("text", Ok(text.clone()));
         assert_eq!((scope.holds(rule).is_err(), scope.is_spent()), (is_spent, is_spent), "{rule}");
     }
@@ -53,7 +53,7 @@ fn what_is_cheap_to_ask_for_is_not_long_to_price() {
 
 #[test]
 fn expressions_share_a_budget_and_lists_grow_in_place() {
-    let mut scope = Scope::new();
+    let mut scope = Scope::default();
     let runs = (0..100).take_while(|_| scope.holds("lists.range(49999).map(x, x).size() > 0") == Ok(true)).count();
     assert!((10..30).contains(&runs), "{runs}");
 }

@@ -8,24 +8,25 @@ use kube_cel::cel::common::ast::{CallExpr, ComprehensionExpr, EntryExpr, Expr, S
 use kube_cel::cel::objects::Value as Cel;
 use kube_cel::cel::parser::Expression;
 
-use super::estimate::{self, Call, LIST, MAP, OBJECT};
-use super::meter::Meter;
-use super::size::{KEYS, Path, Size, UNBOUNDED, VALUES};
-use super::types::{self, Type, Use, undeclared};
-use super::value::{TYPES, Val};
-use super::{CALL_COST_MAX, Macro, descend, functions, ident, parse, parts};
+use crate::estimate::{self, Call, LIST, MAP, OBJECT};
+use crate::meter::Meter;
+use crate::size::{KEYS, Path, Size, UNBOUNDED, VALUES};
+use crate::types::{self, Type, Use, undeclared};
+use crate::value::{TYPES, Val};
+use crate::{CALL_COST_MAX, Macro, descend, functions, ident, parse, parts};
 use crate::pattern;
 
 /// Among the variables, it allows `cel.bind`.
-pub(crate) const BINDINGS: (&str, Type<'static>) = ("cel", Type::named("Bindings"));
+pub const BINDINGS: (&str, Type<'static>) = ("cel", Type::named("Bindings"));
 
 /// What is known of a value.
 #[derive(Clone)]
-pub(crate) struct Known<'a> {
-    pub(crate) ty: Type<'a>,
-    pub(super) size: Size,
+pub struct Known<'a> {
+    /// Its type.
+    pub ty: Type<'a>,
+    pub(crate) size: Size,
     /// Of making it, at most.
-    pub(crate) cost: f64,
+    pub cost: f64,
 }
 
 impl<'a> Known<'a> {
@@ -39,7 +40,7 @@ impl<'a> Known<'a> {
     }
 
     /// Its size at most.
-    pub(super) fn most(&self) -> f64 {
+    pub(crate) fn most(&self) -> f64 {
         self.size.most.unwrap_or(if self.ty.is_scalar() { 1.0 } else { UNBOUNDED })
     }
 }
@@ -48,7 +49,7 @@ impl<'a> Known<'a> {
 ///
 /// # Errors
 /// Why it can't be compiled.
-pub(crate) fn expression<'a>(text: &str, variables: &[(&str, Type<'a>)]) -> Result<Known<'a>, String> {
+pub fn expression<'a>(text: &str, variables: &[(&str, Type<'a>)]) -> Result<Known<'a>, String> {
     let mut names = Names { root: variables.first().map_or(Type::DYN, |(_, ty)| ty.clone()), variables: Vec::new() };
     names.variables = variables.iter().map(|(name, ty)| (*name, names.global(name, ty.clone()))).collect();
     walk(&*parse(text)?, &names).map_err(|why| format!("compilation failed: {why}"))

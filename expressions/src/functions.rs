@@ -12,10 +12,10 @@ use kube_cel::cel::parser::Expression;
 use kube_cel::cel::{Context, ExecutionError};
 use serde_json::Value;
 
-use super::meter::{ELEMENT, Meter};
-use super::types::{self, Type, Use};
-use super::value::NO_OVERLOAD;
-use super::{Made, Val, as_go, descend, ident};
+use crate::meter::{ELEMENT, Meter};
+use crate::types::{self, Type, Use};
+use crate::value::NO_OVERLOAD;
+use crate::{Made, Val, as_go, descend, ident};
 use crate::pattern;
 
 static LIBRARY: LazyLock<Context<'static>> = LazyLock::new(|| Context::default().with_all());
@@ -23,18 +23,18 @@ static LIBRARY: LazyLock<Context<'static>> = LazyLock::new(|| Context::default()
 /// Of values that leave an expression, as of JSON that is read.
 const NESTING_MAX: usize = 128;
 
-pub(super) fn literal<'a>(literal: &Expression) -> Made<'a> {
+pub(crate) fn literal<'a>(literal: &Expression) -> Made<'a> {
     LIBRARY.resolve(literal).map(Val::Plain).map_err(|error| error.to_string())
 }
 
 /// The type that `google.protobuf.NAME` is.
-pub(super) fn well_known(package: &Expression, name: &str) -> Option<&'static str> {
+pub(crate) fn well_known(package: &Expression, name: &str) -> Option<&'static str> {
     let is_googles = matches!(&package.expr, Expr::Select(select) if ident(&select.operand) == Some("google"));
     ["Duration", "Timestamp"].into_iter().find(|known| is_googles && *known == name)
 }
 
 /// A call's function and receiver: `sets.contains(a, b)` has none, unless `sets` is a variable.
-pub(super) fn resolve(
+pub(crate) fn resolve(
     call: &CallExpr,
     mut is_variable: impl FnMut(&str) -> bool,
 ) -> (Cow<'_, str>, Option<&Expression>) {
@@ -47,7 +47,7 @@ pub(super) fn resolve(
 }
 
 /// Calls a function of the libraries; of a method, the first argument is the receiver.
-pub(super) fn library(name: &str, is_method: bool, args: Vec<Cel>) -> Result<Cel, ExecutionError> {
+pub(crate) fn library(name: &str, is_method: bool, args: Vec<Cel>) -> Result<Cel, ExecutionError> {
     let (mut scope, mut names) = (LIBRARY.new_inner_scope(), Vec::new());
     for (index, arg) in args.into_iter().enumerate() {
         scope.add_variable_from_value(index.to_string(), arg);
@@ -58,7 +58,7 @@ pub(super) fn library(name: &str, is_method: bool, args: Vec<Cel>) -> Result<Cel
 }
 
 impl Meter {
-    pub(super) fn apply<'a>(&mut self, name: &str, is_method: bool, mut args: Vec<Val<'a>>) -> Made<'a> {
+    pub(crate) fn apply<'a>(&mut self, name: &str, is_method: bool, mut args: Vec<Val<'a>>) -> Made<'a> {
         if let [text, other] = &args[..]
             && let Some((text, other)) = text.as_str().zip(other.as_str())
         {
@@ -186,7 +186,7 @@ impl Meter {
     }
 
     /// A copy in the libraries' form.
-    pub(super) fn for_library(&mut self, value: &Val<'_>, nesting: usize) -> Result<Cel, String> {
+    pub(crate) fn for_library(&mut self, value: &Val<'_>, nesting: usize) -> Result<Cel, String> {
         self.work(1 + value.as_str().map_or(value.len(), |text| text.len() / 2))?;
         if nesting > NESTING_MAX {
             return Err(format!("a value may be nested {NESTING_MAX} levels deep"));
@@ -219,7 +219,7 @@ fn index<'a>(operator: &str, of: &Val<'a>, key: &Val<'a>) -> Made<'a> {
 }
 
 /// What a value is in JSON.
-pub(super) fn json(value: &Cel) -> Result<Value, String> {
+pub(crate) fn json(value: &Cel) -> Result<Value, String> {
     Ok(match value {
         Cel::Null => Value::Null,
         Cel::Bool(value) => (*value).into(),

@@ -7,11 +7,11 @@ use jiff::tz::TimeZone;
 use jiff::{Timestamp, Zoned};
 use kube_cel::cel::Value as Cel;
 
-use super::functions::library;
-use super::value::{Made, NO_OVERLOAD, Val};
+use crate::functions::library;
+use crate::value::{Made, NO_OVERLOAD, Val};
 
 /// `None` if the libraries are right.
-pub(super) fn call<'a>(name: &str, args: &[Cel]) -> Option<Made<'a>> {
+pub(crate) fn call<'a>(name: &str, args: &[Cel]) -> Option<Made<'a>> {
     let theirs = |name, is_method, arg: Cel| library(name, is_method, vec![arg]).map_err(|error| error.to_string());
     let made: Result<Cel, String> = match (name, args) {
         ("duration", [same @ Cel::Duration(_)]) | ("timestamp", [same @ Cel::Timestamp(_)]) => Ok(same.clone()),

@@ -1,0 +1,52 @@
+//! Durations as schemas have them. Source: kube-openapi `pkg/validation/strfmt/duration.go`.
+
+use jiff::SignedDuration;
+
+use crate::pattern;
+
+/// Nanoseconds, their abbreviations, and how their word begins.
+const UNITS: [(i64, &[&str], &str); 8] = [
+    (1, &["ns"], "nano"),
+    (1_000, &["us", "µs", "μs"], "micro"),
+    (1_000_000, &["ms"], "milli"),
+    (SECOND, &["s"], "sec"),
+    (60 * SECOND, &["m"], "min"),
+    (3_600 * SECOND, &["h", "hr"], "hour"),
+    (86_400 * SECOND, &["d"], "day"),
+    (604_800 * SECOND, &["w", "wk"], "week"),
+];
+const SECOND: i64 = 1_000_000_000;
+
+/// A duration as Go writes it, or else the sum of all whole numbers in a text that have a unit.
+pub fn parse(text: &str) -> Option<SignedDuration> {
+    if matches!(text, "0" | "+0" | "-0") {
+        return Some(SignedDuration::ZERO);
+    }
+    let is_go = pattern::is_like(text, r"[+-]?((\d+\.?\d*|\.\d+)([nuµμm]?s|m|h))+");
+    let terms = pattern::compile(if is_go { r"(\d*)(\.\d*|)([a-zµμ]+)" } else { r"(\d+)()\s*([A-Za-zµ]+)" }).ok()?;
+    let mut sum = None;
+    for (_, [whole, fraction, unit]) in terms.captures_iter(text).map(|term| term.extract()) {
+        let unit = unit.to_lowercase();
+        let Some((each, ..)) = UNITS.iter().find(|(_, short, long)| short.contains(&&*unit) || unit.starts_with(long))
+        else {
+            continue;
+        };
+        let whole = if whole.is_empty() { 0 } else { each.checked_mul(whole.parse().ok()?)? };
+        let fraction = (fraction.parse().unwrap_or(0.0) * *each as f64).round() as i64;
+        sum = Some(whole.checked_add(fraction)?.checked_add(sum.unwrap_or(0))?);
+    }
+    sum.map(|sum| SignedDuration::from_nanos(if is_go && text.starts_with('-') { -sum } else { sum }))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::parse;
+
+    #[test]
+    fn durations_add_up() {
+        for (text, millis) in [("-1.5m.5s", -90_500), ("1 day, 2 Seconds", 86_402_000), ("1ms1m", 60_001)] {
+            assert_eq!(parse(text).map(|sum| sum.as_millis()), Some(millis), "{text}");
+        }
+        assert_eq!(parse("9999999999h"), None);
+    }
+}
