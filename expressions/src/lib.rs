@@ -21,6 +21,7 @@ mod meter;
 pub mod pattern;
 pub mod schema;
 mod size;
+mod source;
 #[cfg(test)]
 mod tests;
 mod types;
@@ -58,10 +59,11 @@ fn parse(text: &str) -> Result<Arc<Expression>, String> {
     if text.len() > BYTES_MAX {
         return Err(format!("compilation failed: it has more than {BYTES_MAX} bytes"));
     }
+    let source = source::without_double_signs(text);
     // E1. Unoptimised, the parser takes 140 KiB for each of the 96 brackets that it allows, and 1.4 KiB for each link of a chain.
     let parsed = stacker::grow((32 << 20) + 4096 * text.len(), || {
         // The parser panics on some of what it refuses, such as too many brackets.
-        match std::panic::catch_unwind(|| Parser::default().enable_optional_syntax(true).parse(text)) {
+        match std::panic::catch_unwind(|| Parser::default().enable_optional_syntax(true).parse(&source)) {
             Ok(Ok(parsed)) if depth(&parsed) <= DEPTH_MAX => Ok(Arc::new(parsed)),
             Ok(Ok(_)) => Err("compilation failed: max recursion depth exceeded".to_owned()),
             Ok(Err(error)) => Err(format!("compilation failed: {error}")),

@@ -57,3 +57,12 @@ fn expressions_share_a_budget_and_lists_grow_in_place() {
     let runs = (0..100).take_while(|_| scope.holds("lists.range(49999).map(x, x).size() > 0") == Ok(true)).count();
     assert!((10..30).contains(&runs), "{runs}");
 }
+
+/// The parser would read the innermost 2^40 times.
+#[test]
+fn signs_within_each_other_are_read_once() {
+    let nested =
+        |signs: &str, innermost: &str| format!("{}{innermost}{}", format!("{signs}(").repeat(40), ")".repeat(40));
+    assert_eq!(Scope::default().holds(&nested("!!", "true")), Ok(true));
+    assert_eq!(Scope::default().holds(&(nested("- -", "1") + " == 1")), Ok(true));
+}
