@@ -10,14 +10,14 @@ use kube_cel::cel::parser::Expression;
 
 use crate::estimate::{self, Call, LIST, MAP, OBJECT};
 use crate::meter::Meter;
+use crate::pattern;
 use crate::size::{KEYS, Path, Size, UNBOUNDED, VALUES};
 use crate::types::{self, Type, Use, undeclared};
 use crate::value::{TYPES, Val};
 use crate::{CALL_COST_MAX, Macro, descend, functions, ident, parse, parts};
-use crate::pattern;
 
 /// Among the variables, it allows `cel.bind`.
-pub const BINDINGS: (&str, Type<'static>) = ("cel", Type::named("Bindings"));
+const BINDINGS: (&str, Type<'static>) = ("cel", Type::named("Bindings"));
 
 /// What is known of a value.
 #[derive(Clone)]
@@ -53,6 +53,17 @@ pub fn expression<'a>(text: &str, variables: &[(&str, Type<'a>)]) -> Result<Know
     let mut names = Names { root: variables.first().map_or(Type::DYN, |(_, ty)| ty.clone()), variables: Vec::new() };
     names.variables = variables.iter().map(|(name, ty)| (*name, names.global(name, ty.clone()))).collect();
     walk(&*parse(text)?, &names).map_err(|why| format!("compilation failed: {why}"))
+}
+
+/// What is known of an expression that selects devices.
+///
+/// # Errors
+/// Why it can't be compiled, or is no question.
+pub fn selector(text: &str) -> Result<Known<'static>, String> {
+    match expression(text, &[("device", Type::named("Device")), BINDINGS])? {
+        known if known.ty.may_be(&["bool"]) => Ok(known),
+        known => Err(format!("must evaluate to bool or the unknown type, not {}", known.ty)),
+    }
 }
 
 /// What an expression may speak of.

@@ -13,10 +13,10 @@ use kube_cel::cel::{Context, ExecutionError};
 use serde_json::Value;
 
 use crate::meter::{ELEMENT, Meter};
+use crate::pattern;
 use crate::types::{self, Type, Use};
 use crate::value::NO_OVERLOAD;
 use crate::{Made, Val, as_go, descend, ident};
-use crate::pattern;
 
 static LIBRARY: LazyLock<Context<'static>> = LazyLock::new(|| Context::default().with_all());
 
@@ -83,6 +83,7 @@ impl Meter {
                 return Err(NO_OVERLOAD.to_owned());
             }
             ("_==_" | "_!=_", [one, other]) => Val::plain(self.equal(one, other)? == (name == "_==_")),
+            ("@in", [key, Val::Domains(map)]) => Val::plain(key.key().is_ok_and(|key| map.contains_key(&key))),
             ("@in", [key, map]) if map.type_name() == "map" => Val::plain(map.at(key).is_some()),
             ("@in", [element, list]) => Val::plain(self.is_in(element, list)?),
             ("_[_]" | "_[?_]" | "_?._", [of, key]) => index(name, of, key)?,

@@ -31,6 +31,8 @@ pub enum Val<'a> {
     List(Rc<Vec<Self>>),
     /// A map or an object that was made.
     Map(Rc<BTreeMap<Key, Self>>),
+    /// A device's attributes or capacities: a map of maps in which any other key leads to an empty one.
+    Domains(Rc<BTreeMap<Key, Self>>),
     /// A value or none.
     Optional(Option<Rc<Self>>),
     /// A type, by its name.
@@ -61,6 +63,19 @@ impl<'a> Val<'a> {
     /// `optional.of(value)` or `optional.none()`.
     pub fn optional(value: Option<Self>) -> Self {
         Self::Optional(value.map(Rc::new))
+    }
+
+    /// A map or an object with these members.
+    pub fn map<'n>(members: impl IntoIterator<Item = (&'n str, Self)>) -> Self {
+        Self::Map(Rc::new(members.into_iter().map(|(name, value)| (name.into(), value)).collect()))
+    }
+
+    /// What a function such as `quantity` or `semver` makes of a text.
+    ///
+    /// # Errors
+    /// Why the text is no such thing.
+    pub fn read(function: &str, text: &str) -> Made<'a> {
+        functions::library(function, false, vec![text.into()]).map(Self::Plain).map_err(|error| error.to_string())
     }
 
     /// A part of an object; `schema` is null if it has none.
@@ -116,7 +131,7 @@ impl<'a> Val<'a> {
     pub(crate) fn type_name(&self) -> &'static str {
         match self {
             Self::Json(Value::Array(_), _) | Self::List(_) => "list",
-            Self::Json(Value::Object(_), _) | Self::Map(_) => "map",
+            Self::Json(Value::Object(_), _) | Self::Map(_) | Self::Domains(_) => "map",
             Self::Json(..) | Self::Plain(Cel::String(_)) => "string",
             Self::Optional(_) => "optional_type",
             Self::Type(_) => "type",
@@ -138,7 +153,7 @@ impl<'a> Val<'a> {
             Self::Json(Value::Array(list), _) => list.len(),
             Self::Json(Value::Object(map), _) => map.len(),
             Self::List(list) => list.len(),
-            Self::Map(map) => map.len(),
+            Self::Map(map) | Self::Domains(map) => map.len(),
             Self::Plain(Cel::Bytes(bytes)) => bytes.len(),
             other => other.as_str().map_or(0, str::len),
         }
@@ -166,6 +181,7 @@ impl<'a> Val<'a> {
             }
             Self::Json(value, schema) => value.get(name).map(|inner| Self::of(inner, &schema["additionalProperties"])),
             Self::Map(map) => map.get(&Key::from(name)).cloned(),
+            Self::Domains(_) => self.at(&Self::plain(name)),
             _ => None,
         }
     }
@@ -182,6 +198,9 @@ impl<'a> Val<'a> {
                 Some(Self::of(value.get(name)?, member(schema, name).unwrap_or(&Value::Null)))
             }
             (Self::Map(map), key) => map.get(&key.key().ok()?).cloned(),
+            (Self::Domains(map), key) => {
+                Some(map.get(&key.key().ok()?).cloned().unwrap_or_else(|| Self::Map(Rc::default())))
+            }
             _ => None,
         }
     }
@@ -191,7 +210,7 @@ impl<'a> Val<'a> {
         let keys: Box<dyn Iterator<Item = Cel>> = match self {
             Self::Json(Value::Array(_), _) | Self::List(_) => Box::new((0..).map(Cel::Int)),
             Self::Json(Value::Object(map), _) => Box::new(map.keys().map(|key| key.as_str().into())),
-            Self::Map(map) => Box::new(map.keys().map(Cel::from)),
+            Self::Map(map) | Self::Domains(map) => Box::new(map.keys().map(Cel::from)),
             _ => return Err(NO_OVERLOAD.to_owned()),
         };
         Ok(keys.map(Self::Plain).map_while(|key| self.at(&key).map(|value| (key, value))))

@@ -44,10 +44,6 @@ const METHODS: [&str; 14] = [
     "error",
 ];
 
-fn step<'a>(members: impl IntoIterator<Item = (&'a str, Val<'a>)>) -> Val<'a> {
-    Val::Map(Rc::new(members.into_iter().map(|(name, value)| (name.into(), value)).collect()))
-}
-
 fn check<'a>(act: &Act<'_>, asked: &Val<'_>, verb: &str) -> Val<'a> {
     let names = [
         "group",
@@ -74,7 +70,7 @@ fn check<'a>(act: &Act<'_>, asked: &Val<'_>, verb: &str) -> Val<'a> {
         Ok(reason) | Err(Denial::Forbidden(reason) | Denial::Denied(reason)) => (reason, String::new()),
         Err(Denial::Unanswered(error)) => (String::new(), error),
     };
-    step([
+    Val::map([
         ("allowed", Val::plain(allowed)),
         ("reason", Val::plain(reason)),
         ("errored", Val::plain(!error.is_empty())),
@@ -91,8 +87,10 @@ pub(super) fn add<'a>(scope: &mut Scope<'a>, &act: &Act<'a>) {
         ("namespace", act.namespace),
         ("name", act.name),
     ];
-    scope
-        .set("authorizer", Ok(step([("requestResource", step(asked.map(|(name, value)| (name, Val::plain(value)))))])));
+    scope.set(
+        "authorizer",
+        Ok(Val::map([("requestResource", Val::map(asked.map(|(name, value)| (name, Val::plain(value)))))])),
+    );
     scope.methods = Some(Box::new(move |name, args| match args {
         _ if !METHODS.contains(&name) => None,
         [decision] => decision.field(name),

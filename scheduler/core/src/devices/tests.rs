@@ -238,6 +238,23 @@ fn resources_may_be_devices() {
     );
 }
 
+/// The first is how the API's reference tells to write them.
+#[test]
+fn selectors_speak_all_of_the_language() {
+    let mut all = Devices::default();
+    all.set(devices(&["slice", "s", "node=a", "x=m"])).unwrap();
+    for (text, suits) in [
+        ("cel.bind(ours, device.attributes['d'], ours.model == 'm')", true),
+        ("device.attributes['d'].?colour.orValue('grey') == 'grey'", true),
+        ("device.attributes['d'].exists(name, value, value == 'm')", true),
+        ("device.capacity['d'].memory.isLessThan(quantity('2Gi'))", true),
+        ("has(device.attributes[device.driver + '.example'].model)", false),
+        ("'elsewhere' in device.attributes", false),
+    ] {
+        assert_eq!(all.judge(text).map(|()| all.suits(text, "s", 0)), Ok(suits), "{text}");
+    }
+}
+
 #[test]
 fn an_expression_that_cannot_be_asked_is_told() {
     let selector = |text: &str| {
@@ -251,11 +268,13 @@ fn an_expression_that_cannot_be_asked_is_told() {
     };
     assert_eq!(selector("device.driver == 'd'"), Ok(true));
     assert_eq!(selector("has(device.attributes['elsewhere'].model)"), Ok(true));
-    let errors = [selector("device.driver =="), selector("device.driver"), selector("device.attributes['d'].nothing")];
+    let costly = "lists.range(2000).all(a, lists.range(2000).all(b, true))";
+    let errors = ["device.driver ==", "device.driver", "device.attributes['d'].nothing", costly].map(selector);
     expect![[r#"
-        selector "device.driver ==" can't be read: ERROR: <input>:1:17: Syntax error: mismatched input '<EOF>' expecting {'[', '{', '(', '.', '-', '!', 'true', 'false', 'null', NUM_FLOAT, NUM_INT, NUM_UINT, STRING, BYTES, IDENTIFIER}
+        selector "device.driver ==" can't be read: compilation failed: ERROR: <input>:1:17: Syntax error: mismatched input '<EOF>' expecting {'[', '{', '(', '.', '-', '!', 'true', 'false', 'null', NUM_FLOAT, NUM_INT, NUM_UINT, STRING, BYTES, IDENTIFIER}
         | device.driver ==
         | ................^
-        selector "device.driver" on device x: it is neither true nor false
-        selector "device.attributes['d'].nothing" on device x: No such key: nothing"#]].assert_eq(&errors.map(|error| error.unwrap_err()).join("\n"));
+        selector "device.driver" can't be read: must evaluate to bool or the unknown type, not string
+        selector "device.attributes['d'].nothing" on device x: no such key: nothing
+        selector "lists.range(2000).all(a, lists.range(2000).all(b, true))" on device x: operation cancelled: actual cost limit exceeded"#]].assert_eq(&errors.map(|error| error.unwrap_err()).join("\n"));
 }

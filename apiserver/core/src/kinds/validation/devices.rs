@@ -6,7 +6,7 @@ use std::collections::HashSet;
 use std::net::IpAddr;
 
 use api::names;
-use expressions::{Type, check};
+use expressions::{CALL_COST_MAX, check};
 use serde_json::Value;
 
 use super::causes::{Causes, Place};
@@ -199,50 +199,17 @@ fn opaque(part: &Value, field: &str, place: &Place<'_>, causes: &mut Causes) {
 
 /// The longest expression. Source: `CELSelectorExpressionMaxLength`.
 const BYTES_MAX: usize = 10 * 1024;
-/// Brackets within each other, alternatives, and words: the scheduler's parser goes down the stack for each, and one that ends takes the
-/// process with it. With half as many again it does, where a thread has 2 MiB and the program isn't optimised.
-const BRACKETS_MAX: usize = 10;
-const ALTERNATIVES_MAX: usize = 30;
-const WORDS_MAX: usize = 1000;
-
-/// Whether a parser could exhaust its stack by the expression.
-fn is_deep(expression: &str) -> bool {
-    let (mut open, mut most, mut alternatives, mut words, mut is_within) = (0_usize, 0, 0, 0, false);
-    for byte in expression.bytes() {
-        match byte {
-            b'(' | b'[' | b'{' => open += 1,
-            b')' | b']' | b'}' => open = open.saturating_sub(1),
-            b'?' => alternatives += 1,
-            _ => {}
-        }
-        most = most.max(open);
-        let is_word = byte.is_ascii_alphanumeric() || byte == b'_';
-        words += usize::from(is_word && !is_within);
-        is_within = is_word;
-    }
-    most > BRACKETS_MAX || alternatives > ALTERNATIVES_MAX || words > WORDS_MAX
-}
 
 fn selector(selector: &Value, place: &Place<'_>, causes: &mut Causes) {
     let (expression, place) = (text(selector, "/expression"), place.field("expression"));
     if expression.len() > BYTES_MAX {
         return causes.too_long(place, BYTES_MAX);
     }
-    let why = if is_deep(expression) {
-        Some(format!(
-            "compilation failed: more than {BRACKETS_MAX} brackets within each other, {ALTERNATIVES_MAX} alternatives or {WORDS_MAX} words"
-        ))
-    } else {
-        match check::expression(expression, &[("device", Type::named("Device")), check::BINDINGS]) {
-            Ok(known) if known.cost > expressions::CALL_COST_MAX as f64 => {
-                return causes.forbidden(place, "too complex, exceeds cost limit");
-            }
-            Ok(known) => (!known.ty.may_be(&["bool"]))
-                .then(|| format!("must evaluate to bool or the unknown type, not {}", known.ty)),
-            Err(why) => Some(why),
-        }
-    };
-    causes.invalid_text(place, expression, Vec::from_iter(why));
+    match check::selector(expression) {
+        Ok(known) if known.cost > CALL_COST_MAX as f64 => causes.forbidden(place, "too complex, exceeds cost limit"),
+        Ok(_) => {}
+        Err(why) => causes.invalid_text(place, expression, vec![why]),
+    }
 }
 
 /// Devices of a constraint agree in an attribute, or differ in it; it has a domain.
