@@ -1,24 +1,53 @@
 //! Functions to which the libraries answer otherwise than CEL for Go, or not at all.
 //!
-//! Each was found by `apiserver/server/tests/upstream/expressions.txt`.
+//! Each was found by `apiserver/server/tests/upstream/{expressions,odd-expressions}.txt`.
+
+use std::ops::RangeInclusive;
 
 use jiff::fmt::temporal::DateTimeParser;
 use jiff::tz::TimeZone;
 use jiff::{Timestamp, Zoned};
 use kube_cel::cel::Value as Cel;
 
+use crate::formatting;
 use crate::functions::library;
+use crate::url::{self, Url};
 use crate::value::{Made, NO_OVERLOAD, Val};
+
+const OVERFLOW: &str = "integer overflow";
+/// The years 1 to 9999, from 1970.
+const SECONDS: RangeInclusive<i64> = -62_135_596_800..=253_402_300_799;
 
 /// `None` if the libraries are right.
 pub(crate) fn call<'a>(name: &str, args: &[Cel]) -> Option<Made<'a>> {
     let theirs = |name, is_method, arg: Cel| library(name, is_method, vec![arg]).map_err(|error| error.to_string());
     let made: Result<Cel, String> = match (name, args) {
-        ("duration", [same @ Cel::Duration(_)]) | ("timestamp", [same @ Cel::Timestamp(_)]) => Ok(same.clone()),
+        ("duration", [same @ Cel::Duration(_)])
+        | ("timestamp", [same @ Cel::Timestamp(_)])
+        | ("bytes", [same @ Cel::Bytes(_)]) => Ok(same.clone()),
         ("int", [Cel::Timestamp(time)]) => Ok(time.timestamp().into()),
         ("int", [Cel::Duration(span)]) => Ok(span.num_nanoseconds()?.into()),
         ("string", [Cel::Duration(span)]) => Ok(format!("{}s", span.as_seconds_f64()).into()),
-        ("string", [Cel::Timestamp(time)]) => Ok(time.to_rfc3339().replace("+00:00", "Z").into()),
+        ("string", [Cel::Timestamp(time)]) => Ok(without_zeros(&time.to_rfc3339()).replace("+00:00", "Z").into()),
+        ("string", [Cel::Float(number)]) => Ok(formatting::shortest(*number).into()),
+        ("string", [Cel::Bytes(bytes)]) if str::from_utf8(bytes).is_err() => {
+            Err("invalid UTF-8 in bytes, cannot convert to string".to_owned())
+        }
+        ("int", [Cel::Float(number)]) if number.abs() >= i64::MAX as f64 => Err(OVERFLOW.to_owned()),
+        ("-_", [Cel::Int(i64::MIN)]) => Err(OVERFLOW.to_owned()),
+        ("_+_", [span @ Cel::Duration(_), time @ Cel::Timestamp(_)]) => {
+            (time.clone() + span.clone()).map_err(|error| error.to_string())
+        }
+        ("sum", [Cel::List(spans)]) if matches!(spans.first(), Some(Cel::Duration(_))) => spans[1..]
+            .iter()
+            .try_fold(spans[0].clone(), |sum, span| sum + span.clone())
+            .map_err(|error| error.to_string()),
+        ("isInteger", [amount]) if theirs("asInteger", true, amount.clone()).is_err() => {
+            theirs(name, true, amount.clone()).map(|_| false.into())
+        }
+        ("optional.ofNonZeroValue", [Cel::Timestamp(time)]) if time.timestamp() == *SECONDS.start() => {
+            return Some(Ok(Val::optional(None)));
+        }
         ("timestamp", [Cel::Int(seconds)]) => {
             theirs(name, false, Timestamp::from_second(*seconds).ok()?.to_string().into())
         }
@@ -29,10 +58,9 @@ pub(crate) fn call<'a>(name: &str, args: &[Cel]) -> Option<Made<'a>> {
         ("split", [Cel::String(text), Cel::String(by)]) if by.is_empty() => {
             Ok(text.chars().map(String::from).collect::<Vec<_>>().into())
         }
+        ("indexOf" | "lastIndexOf", [_, Cel::String(part), from @ Cel::Int(_)]) if part.is_empty() => Ok(from.clone()),
         ("indexOf" | "lastIndexOf", [_, _, Cel::Int(from @ ..0)]) => Err(format!("index out of range: {from}")),
-        ("lastIndexOf", [Cel::String(text), Cel::String(part), Cel::Int(from)])
-            if !part.is_empty() && *from >= text.chars().count() as i64 =>
-        {
+        ("lastIndexOf", [Cel::String(text), _, Cel::Int(from)]) if *from >= text.chars().count() as i64 => {
             Ok(Cel::Int(-1))
         }
         ("lists.range", [Cel::Int(..0)]) => Ok(Vec::<Cel>::new().into()),
@@ -40,27 +68,45 @@ pub(crate) fn call<'a>(name: &str, args: &[Cel]) -> Option<Made<'a>> {
             let known = theirs(name, false, format.clone()).ok().filter(|known| *known != Cel::Null);
             return Some(Ok(Val::optional(known.map(Val::Plain))));
         }
-        // A URL is its text: the library's forgets a port that is its scheme's own.
-        ("url", [text @ Cel::String(_)]) => theirs(name, false, text.clone()).map(|_| text.clone()),
-        ("getHost", [Cel::String(url)]) => Ok(host(url).into()),
-        ("getPort", [Cel::String(url)]) => Ok(host(url)
-            .rsplit_once(':')
-            .map(|(_, port)| port)
-            .filter(|port| !port.ends_with(']'))
-            .unwrap_or("")
-            .into()),
-        ("getScheme" | "getHostname" | "getEscapedPath" | "getQuery", [url]) => {
-            theirs("url", false, url.clone()).and_then(|url| theirs(name, true, url))
+        // A URL is its text: the library's is the WHATWG's, which mends and completes what Go's leaves alone.
+        ("isURL", [Cel::String(text)]) => Ok(url::is_of_request(text).into()),
+        ("url", [Cel::String(text)]) if url::is_of_request(text) => url::parse(text).map(|_| args[0].clone()),
+        ("url", [Cel::String(text)]) => Err(format!("URL parse error during conversion from string: {text:.256}")),
+        ("getScheme" | "getHost" | "getHostname" | "getPort" | "getEscapedPath" | "getQuery", [Cel::String(text)]) => {
+            url::parse(text).map(|url| of_url(name, &url))
         }
         _ => return None,
     };
     Some(made.map(|made| Val::of_library(&made)))
 }
 
-/// With its port.
-fn host(url: &str) -> &str {
-    let rest = url.split_once(':').and_then(|(_, rest)| rest.strip_prefix("//")).filter(|_| !url.starts_with('/'));
-    rest.and_then(|rest| rest.split(['/', '?', '#']).next()?.rsplit('@').next()).unwrap_or("")
+/// An error for a time or a duration that Go's types can't hold.
+pub(crate) fn within_range(made: Val<'_>) -> Made<'_> {
+    match &made {
+        Val::Plain(Cel::Duration(span)) if span.num_nanoseconds().is_none() => Err(OVERFLOW.to_owned()),
+        Val::Plain(Cel::Timestamp(time)) if !SECONDS.contains(&time.timestamp()) => {
+            Err("timestamp overflow".to_owned())
+        }
+        _ => Ok(made),
+    }
+}
+
+/// A time without those that end its fraction.
+fn without_zeros(time: &str) -> String {
+    let Some(zone) = time.rfind(['+', '-']).filter(|_| time.contains('.')) else { return time.to_owned() };
+    [time[..zone].trim_end_matches('0'), &time[zone..]].concat()
+}
+
+fn of_url(function: &str, url: &Url<'_>) -> Cel {
+    let (name, port) = url.name_and_port();
+    match function {
+        "getScheme" => url.scheme.to_ascii_lowercase().into(),
+        "getHost" => url.host.into(),
+        "getHostname" => name.into(),
+        "getPort" => port.into(),
+        "getEscapedPath" => url.escaped_path().into(),
+        _ => url.parameters().into(),
+    }
 }
 
 /// By its name or its offset.
@@ -68,6 +114,9 @@ fn zone(given: &[Cel]) -> Result<TimeZone, String> {
     match given {
         [] => Ok(TimeZone::UTC),
         [Cel::String(name)] if name.is_empty() => Ok(TimeZone::UTC),
+        [Cel::String(offset)] if offset.starts_with(|c: char| c.is_ascii_digit()) => {
+            zone(&[format!("+{offset}").into()])
+        }
         [Cel::String(name)] => DateTimeParser::new().parse_time_zone(name.as_str()).map_err(|error| error.to_string()),
         _ => Err(NO_OVERLOAD.to_owned()),
     }

@@ -50,7 +50,8 @@ impl<'a> Known<'a> {
 /// # Errors
 /// Why it can't be compiled.
 pub fn expression<'a>(text: &str, variables: &[(&str, Type<'a>)]) -> Result<Known<'a>, String> {
-    let mut names = Names { root: variables.first().map_or(Type::DYN, |(_, ty)| ty.clone()), variables: Vec::new() };
+    let root = variables.first().map_or(Type::DYN, |(_, ty)| ty.clone());
+    let mut names = Names { root, variables: Vec::new(), may_mix: false };
     names.variables = variables.iter().map(|(name, ty)| (*name, names.global(name, ty.clone()))).collect();
     walk(&*parse(text)?, &names).map_err(|why| format!("compilation failed: {why}"))
 }
@@ -71,6 +72,8 @@ struct Names<'v, 'a> {
     root: Type<'a>,
     /// The innermost is the last.
     variables: Vec<(&'v str, Known<'a>)>,
+    /// Within what `format` gets, the elements of a list or a map needn't be alike.
+    may_mix: bool,
 }
 
 impl<'v, 'a> Names<'v, 'a> {
@@ -79,7 +82,7 @@ impl<'v, 'a> Names<'v, 'a> {
     }
 
     fn with(&self, more: impl IntoIterator<Item = (&'v str, Known<'a>)>) -> Self {
-        Self { root: self.root.clone(), variables: self.variables.iter().cloned().chain(more).collect() }
+        Self { root: self.root.clone(), variables: self.variables.iter().cloned().chain(more).collect(), ..*self }
     }
 
     fn at(&self, path: Path) -> Size {
@@ -194,7 +197,7 @@ fn alike<'a, 'e>(
         let size = Size::up_to(all.most().max(one.most()));
         let ty = if is_optional { expect(one.ty, &["optional"])?.inner() } else { one.ty };
         let is_mixed = all.ty.is_any() && !ty.is_dyn() || ty.is_any() && !all.ty.is_dyn();
-        let joined = all.ty.join(&ty).filter(|_| !is_mixed);
+        let joined = all.ty.join(&ty).filter(|_| !is_mixed).or(names.may_mix.then_some(Type::DYN));
         let joined = joined.ok_or_else(|| format!("expected type '{}' but found '{ty}'", all.ty))?;
         all = Known::new(joined, size, all.cost + one.cost);
     }
@@ -291,6 +294,7 @@ fn number(expression: &Expression) -> Option<f64> {
 
 /// The list that `format` gets, whose values may be of any types that its text takes.
 fn formatted<'a>(text: Option<&Expression>, list: &Expression, names: &Names<'_, 'a>) -> Result<Known<'a>, String> {
+    let names = &Names { may_mix: true, ..names.with([]) };
     let values = parts(list).into_iter().map(|part| walk(part, names)).collect::<Result<Vec<_>, _>>()?;
     let text = text.filter(|text| matches!(text.expr, Expr::Literal(_))).map(functions::literal).transpose()?;
     if let Some(template) = text.as_ref().and_then(Val::as_str) {

@@ -20,6 +20,8 @@ use crate::{Made, Val, as_go, descend, ident};
 
 static LIBRARY: LazyLock<Context<'static>> = LazyLock::new(|| Context::default().with_all());
 
+/// The libraries' own types.
+const OPAQUE: [&str; 5] = ["net.IP", "net.CIDR", "kubernetes.Format", "kubernetes.Quantity", "kubernetes.Semver"];
 /// Of values that leave an expression, as of JSON that is read.
 const NESTING_MAX: usize = 128;
 
@@ -27,8 +29,11 @@ pub(crate) fn literal<'a>(literal: &Expression) -> Made<'a> {
     LIBRARY.resolve(literal).map(Val::Plain).map_err(|error| error.to_string())
 }
 
-/// The type that `google.protobuf.NAME` is.
+/// The type that `google.protobuf.NAME` or `net.NAME` is.
 pub(crate) fn well_known(package: &Expression, name: &str) -> Option<&'static str> {
+    if ident(package) == Some("net") {
+        return OPAQUE.into_iter().find(|known| known.strip_prefix("net.") == Some(name));
+    }
     let is_googles = matches!(&package.expr, Expr::Select(select) if ident(&select.operand) == Some("google"));
     ["Duration", "Timestamp"].into_iter().find(|known| is_googles && *known == name)
 }
@@ -93,6 +98,9 @@ impl Meter {
             ("size", [sized]) if matches!(sized.type_name(), "list" | "map" | "string") => {
                 Val::plain(sized.as_str().map_or(sized.len(), |text| text.chars().count()) as i64)
             }
+            ("type", [Val::Plain(Cel::Opaque(value))]) => {
+                Val::Type(OPAQUE.into_iter().find(|ty| *ty == value.runtime_type_name()).ok_or(NO_OVERLOAD)?)
+            }
             ("type", [value]) => Val::Type(value.type_name()),
             ("dyn", [value]) | ("bool", [value @ Val::Plain(Cel::Bool(_))]) => value.clone(),
             ("bool", [text]) => Val::plain(match text.as_str() {
@@ -114,7 +122,15 @@ impl Meter {
                 };
                 Val::List(Rc::new(list.entries()?.filter_map(present).collect()))
             }
-            _ => self.by_library(name, is_method, &args)?,
+            ("sum", [Val::Json(Value::Array(none), schema)])
+                if none.is_empty() && schema["items"]["format"] == "duration" =>
+            {
+                Val::read("duration", "0s")?
+            }
+            ("format", [template, values]) if values.type_name() == "list" => {
+                Val::plain(self.formatted(template.as_str().ok_or(NO_OVERLOAD)?, values)?)
+            }
+            _ => as_go::within_range(self.by_library(name, is_method, &args)?)?,
         })
     }
 

@@ -16,6 +16,7 @@ pub mod check;
 pub mod duration;
 mod estimate;
 mod eval;
+mod formatting;
 mod functions;
 mod meter;
 pub mod pattern;

@@ -2,6 +2,19 @@
 //!
 //! Source: `net/url` Parse.
 
+use std::collections::HashMap;
+
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, percent_encode};
+
+/// What is escaped in a path.
+const ESCAPED: &AsciiSet = &{
+    let (mut escaped, mut kept) = (NON_ALPHANUMERIC.union(AsciiSet::EMPTY), "-_.~$&+,/:;=@".as_bytes());
+    while let [first, rest @ ..] = kept {
+        (escaped, kept) = (escaped.remove(*first), rest);
+    }
+    escaped
+};
+
 /// The parts of a URL as they were written; those that it lacks are empty.
 pub struct Url<'a> {
     /// Without its colon.
@@ -10,10 +23,48 @@ pub struct Url<'a> {
     pub user: Option<&'a str>,
     /// With its port.
     pub host: &'a str,
+    /// Empty unless a slash begins it, or there is no scheme.
+    pub path: &'a str,
     /// Without its question mark.
     pub query: &'a str,
     /// Without its hash.
     pub fragment: &'a str,
+}
+
+impl Url<'_> {
+    /// Those of its host; an address of IPv6 without its brackets.
+    pub(crate) fn name_and_port(&self) -> (&str, &str) {
+        let (name, port) = self.host.rsplit_once(':').filter(|_| !self.host.ends_with(']')).unwrap_or((self.host, ""));
+        (name.trim_start_matches('[').trim_end_matches(']'), port)
+    }
+
+    /// Its path as it was written, if that needs no more escapes.
+    pub(crate) fn escaped_path(&self) -> String {
+        if self.path.bytes().all(|byte| byte.is_ascii_graphic() && !br#""<>\^`{|}"#.contains(&byte)) {
+            return self.path.to_owned();
+        }
+        percent_encode(&Vec::from_iter(percent_decode_str(self.path)), ESCAPED).to_string()
+    }
+
+    /// The values of each name in its query, but those that are malformed.
+    pub(crate) fn parameters(&self) -> HashMap<String, Vec<String>> {
+        let mut all = HashMap::<_, Vec<_>>::new();
+        let sound = self.query.split('&').filter(|pair| !pair.contains(';') && bad_escape(pair).is_none());
+        for (name, value) in sound.flat_map(|pair| form_urlencoded::parse(pair.as_bytes())) {
+            all.entry(name.into_owned()).or_default().push(value.into_owned());
+        }
+        all
+    }
+}
+
+/// Whether a request may name it: it has a scheme, or is an absolute path. Source: `ParseRequestURI`.
+pub fn is_of_request(text: &str) -> bool {
+    // A hash begins no fragment there: like a caret it may stand in a path, and not in a host.
+    let whole = text.replace('#', "^");
+    match whole.strip_prefix('/') {
+        Some(path) => parse(&format!("/./{path}")).is_ok(),
+        None => text == "*" || parse(&whole).is_ok_and(|url| !url.scheme.is_empty()),
+    }
 }
 
 /// Takes a URL apart.
@@ -37,11 +88,24 @@ pub fn parse(text: &str) -> Result<Url<'_>, String> {
     if let Some(stray) = host.matches([' ', '\\', '^', '`', '{', '|', '}']).next() {
         return Err(format!("invalid character {stray:?} in host name"));
     }
-    let is_byte = |escape: &&str| escape.bytes().take(2).filter(u8::is_ascii_hexdigit).count() == 2;
-    match rest.split('%').skip(1).find(|escape| rest.starts_with('/') && !is_byte(escape)) {
-        Some(escape) => Err(format!("invalid URL escape \"%{escape:.2}\"")),
-        None => Ok(Url { scheme, user, host, query, fragment }),
+    let may_be_users = |c: char| c.is_ascii_alphanumeric() || "-._:~!$&'()*+,;=%@".contains(c);
+    if user.is_some_and(|user| !user.chars().all(may_be_users)) {
+        return Err("net/url: invalid userinfo".to_owned());
     }
+    if let Some(escape) = bad_escape(rest).filter(|_| rest.starts_with('/')) {
+        return Err(format!("invalid URL escape \"%{escape:.2}\""));
+    }
+    let path = match rest.strip_prefix("//") {
+        Some(behind) => &behind[authority.len()..],
+        None if scheme.is_empty() || rest.starts_with('/') => rest,
+        None => "",
+    };
+    Ok(Url { scheme, user, host, path, query, fragment })
+}
+
+/// What follows the first percent sign that no byte follows.
+fn bad_escape(text: &str) -> Option<&str> {
+    text.split('%').skip(1).find(|escape| escape.bytes().take(2).filter(u8::is_ascii_hexdigit).count() != 2)
 }
 
 fn is_scheme(text: &str) -> bool {

@@ -186,13 +186,21 @@ impl<'a> Val<'a> {
         }
     }
 
+    /// The place in a list that it is, whichever type of number it has.
+    fn index(&self) -> Option<usize> {
+        match *self {
+            Self::Plain(Cel::Int(index)) => index.try_into().ok(),
+            Self::Plain(Cel::UInt(index)) => index.try_into().ok(),
+            Self::Plain(Cel::Float(index)) => (index >= 0.0 && index.fract() == 0.0).then_some(index as usize),
+            _ => None,
+        }
+    }
+
     /// What stands at an index or under a key.
     pub(crate) fn at(&self, key: &Self) -> Option<Self> {
         match (self, key) {
-            (Self::Json(Value::Array(list), schema), Self::Plain(Cel::Int(index))) => {
-                Some(Self::of(list.get(usize::try_from(*index).ok()?)?, &schema["items"]))
-            }
-            (Self::List(list), Self::Plain(Cel::Int(index))) => list.get(usize::try_from(*index).ok()?).cloned(),
+            (Self::Json(Value::Array(list), schema), _) => Some(Self::of(list.get(key.index()?)?, &schema["items"])),
+            (Self::List(list), _) => list.get(key.index()?).cloned(),
             (Self::Json(value, schema), key) => {
                 let name = key.as_str()?;
                 Some(Self::of(value.get(name)?, member(schema, name).unwrap_or(&Value::Null)))

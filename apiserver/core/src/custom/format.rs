@@ -42,9 +42,7 @@ pub(super) fn test(format: &str) -> Option<fn(&str) -> bool> {
         "uuid5" => |text| is_uuid(text, ".{12}5...[89abAB].*"),
         "mac" => is_mac,
         "email" => |text| is_like(text.trim(), r#"(.*<)?([^@\s]+|".+")@[^@\s]+( +\(.*\))?"#),
-        "uri" => {
-            |text| url::parse(text).is_ok_and(|url| !url.scheme.is_empty() || text.starts_with('/') || text == "*")
-        }
+        "uri" => url::is_of_request,
         "hexcolor" => |text| is_like(text, "#?([0-9a-fA-F]{3}){1,2}"),
         "rgbcolor" => is_color,
         "bsonobjectid" => |text| is_like(text, "[0-9a-fA-F]{24}"),

@@ -1,4 +1,5 @@
-//! CEL: each line of `tests/upstream/expressions.txt`, and each again with every operand replaced in turn by others.
+//! CEL: each line of `tests/upstream/expressions.txt`, and each again with every operand replaced in turn by others; and those of
+//! `odd-expressions.txt` as they are.
 //!
 //! An expression is sent as the rule of a definition that has a default, so one request has it checked and evaluated.
 
@@ -44,7 +45,7 @@ pub(super) fn lines(corpus: &str) -> Vec<String> {
 
 /// What a server makes of every expression.
 pub(super) async fn answers(server: &Server) -> Answers {
-    let (operand, mut all) = (Regex::new(OPERAND).expect("a pattern"), Vec::new());
+    let (operand, mut all) = (Regex::new(OPERAND).expect("a pattern"), lines("odd-expressions.txt"));
     for line in &lines("expressions.txt") {
         all.push(line.to_owned());
         for found in operand.find_iter(line) {
