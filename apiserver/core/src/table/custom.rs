@@ -70,23 +70,25 @@ fn parsed(text: &'static str) -> Parsed {
     path
 }
 
-/// kubectl's JSONPath in the form of RFC 9535: it begins at the root, and names with escaped dots stand in brackets.
+/// kubectl's JSONPath in the form of RFC 9535: it begins at the root, and names stand in brackets, where they may have any letters.
 fn standard(path: &str) -> String {
     let mut out = "$".to_owned();
     let (mut name, mut in_brackets) = (String::new(), 0);
+    let path = path.trim().replace("[]", "[*]");
     let mut chars = path.chars().peekable();
-    let flush = |name: &mut String, out: &mut String| {
-        if name.contains('.') {
-            out.push_str(&format!("['{name}']"));
-        } else if !name.is_empty() {
-            out.push_str(&format!(".{name}"));
-        }
-        name.clear();
+    let flush = |name: &mut String, out: &mut String| match std::mem::take(name).as_str() {
+        "" => {}
+        "*" => out.push_str("[*]"),
+        name => out.push_str(&json!([name]).to_string()),
     };
     while let Some(char) = chars.next() {
         match char {
             '\\' if in_brackets == 0 => name.extend(chars.next()),
-            '.' if in_brackets == 0 => flush(&mut name, &mut out),
+            '\\' if chars.peek() == Some(&'.') => {}
+            '.' if in_brackets == 0 => {
+                flush(&mut name, &mut out);
+                out.extend(chars.next_if_eq(&'.').map(|_| ".."));
+            }
             '[' => {
                 flush(&mut name, &mut out);
                 in_brackets += 1;
@@ -110,7 +112,7 @@ mod tests {
 
     #[test]
     fn cells_are_found_by_path_and_shown_by_type() {
-        let object = json!({"metadata": {"name": "b", "annotations": {"a.b/c": "x"}, "creationTimestamp": "2027-01-15T08:00:00Z"},
+        let object = json!({"metadata": {"name": "b", "annotations": {"a.b/c": "x", "d-e": "y"}, "creationTimestamp": "2027-01-15T08:00:00Z"},
             "spec": {"size": 3, "parts": ["a"]}, "status": {"conditions": [{"type": "Ready", "status": "True"}]}});
         let shown = |path: &'static str, ty: &'static str| {
             cell(&Column { name: "", ty, format: "", description: "", priority: 0, path }, &object, 1_800_000_060)
@@ -119,6 +121,10 @@ mod tests {
         assert_eq!(shown(".spec.parts", "string"), r#"["a"]"#);
         assert_eq!(shown(".status.conditions[?(@.type==\"Ready\")].status", "string"), "True");
         assert_eq!(shown(r".metadata.annotations.a\.b/c", "string"), "x");
+        assert_eq!(shown(r".metadata.annotations['a\.b/c']", "string"), "x");
+        assert_eq!(shown(".metadata.annotations.d-e", "string"), "y");
+        assert_eq!(shown(".status..type", "string"), "Ready");
+        assert_eq!(shown(".status.conditions[].status", "string"), "True");
         assert_eq!(shown(".metadata.creationTimestamp", "date"), "60s");
         assert_eq!(shown(".spec.nothing", "string"), Value::Null);
         assert_eq!(cells(&[], &object, 1_800_000_060), ["b", "60s"]);
