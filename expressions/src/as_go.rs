@@ -8,11 +8,12 @@ use jiff::fmt::temporal::DateTimeParser;
 use jiff::tz::TimeZone;
 use jiff::{Timestamp, Zoned};
 use kube_cel::cel::Value as Cel;
+use percent_encoding::percent_decode_str;
 
-use crate::formatting;
 use crate::functions::library;
 use crate::url::{self, Url};
 use crate::value::{Made, NO_OVERLOAD, Val};
+use crate::{duration, format, formatting, meter};
 
 const OVERFLOW: &str = "integer overflow";
 /// The years 1 to 9999, from 1970.
@@ -68,6 +69,15 @@ pub(crate) fn call<'a>(name: &str, args: &[Cel]) -> Option<Made<'a>> {
             let known = theirs(name, false, format.clone()).ok().filter(|known| *known != Cel::Null);
             return Some(Ok(Val::optional(known.map(Val::Plain))));
         }
+        ("validate", [named, Cel::String(text)]) => {
+            let faults = format::faults(meter::format_of(named)?.0, text);
+            return Some(Ok(Val::optional((!faults.is_empty()).then(|| Val::of_library(&faults.into())))));
+        }
+        ("semver" | "isSemver", [Cel::String(text), Cel::Bool(true)]) => theirs(name, false, completed(text).into()),
+        ("duration", [Cel::String(text)]) => match duration::of_go(text) {
+            Some(span) => theirs(name, false, format!("{}ns", span.as_nanos()).into()),
+            None => Err("type conversion error from 'string' to 'google.protobuf.Duration'".to_owned()),
+        },
         // A URL is its text: the library's is the WHATWG's, which mends and completes what Go's leaves alone.
         ("isURL", [Cel::String(text)]) => Ok(url::is_of_request(text).into()),
         ("url", [Cel::String(text)]) if url::is_of_request(text) => url::parse(text).map(|_| args[0].clone()),
@@ -97,12 +107,25 @@ fn without_zeros(time: &str) -> String {
     [time[..zone].trim_end_matches('0'), &time[zone..]].concat()
 }
 
+/// A version without its `v` and zeros before its numbers, and with three of these.
+fn completed(version: &str) -> String {
+    let plain = |part: &str| match part.trim_start_matches('0') {
+        rest if part.len() > 1 && !rest.starts_with(|c: char| c.is_ascii_digit()) => format!("0{rest}"),
+        rest if part.len() > 1 => rest.to_owned(),
+        _ => part.to_owned(),
+    };
+    let mut parts: Vec<_> = version.strip_prefix('v').unwrap_or(version).splitn(3, '.').map(plain).collect();
+    parts.resize(3, "0".to_owned());
+    parts.join(".")
+}
+
 fn of_url(function: &str, url: &Url<'_>) -> Cel {
-    let (name, port) = url.name_and_port();
+    let ((name, port), decoded) =
+        (url.name_and_port(), |text| percent_decode_str(text).decode_utf8_lossy().into_owned());
     match function {
         "getScheme" => url.scheme.to_ascii_lowercase().into(),
-        "getHost" => url.host.into(),
-        "getHostname" => name.into(),
+        "getHost" => decoded(url.host).into(),
+        "getHostname" => decoded(name).into(),
         "getPort" => port.into(),
         "getEscapedPath" => url.escaped_path().into(),
         _ => url.parameters().into(),

@@ -17,12 +17,21 @@ const UNITS: [(i64, &[&str], &str); 8] = [
 ];
 const SECOND: i64 = 1_000_000_000;
 
-/// A duration as Go writes it, or else the sum of all whole numbers in a text that have a unit.
-pub fn parse(text: &str) -> Option<SignedDuration> {
+fn is_of_go(text: &str) -> bool {
+    pattern::is_like(text, r"[+-]?(0|((\d+\.?\d*|\.\d+)([nuµμm]?s|m|h))+)")
+}
+
+/// A duration as Go writes it.
+pub(crate) fn of_go(text: &str) -> Option<SignedDuration> {
+    parse(text).filter(|_| is_of_go(text))
+}
+
+/// The same, or else the sum of all whole numbers in a text that have a unit.
+pub(crate) fn parse(text: &str) -> Option<SignedDuration> {
     if matches!(text, "0" | "+0" | "-0") {
         return Some(SignedDuration::ZERO);
     }
-    let is_go = pattern::is_like(text, r"[+-]?((\d+\.?\d*|\.\d+)([nuµμm]?s|m|h))+");
+    let is_go = is_of_go(text);
     let terms = pattern::compile(if is_go { r"(\d*)(\.\d*|)([a-zµμ]+)" } else { r"(\d+)()\s*([A-Za-zµ]+)" }).ok()?;
     let mut sum = None;
     for (_, [whole, fraction, unit]) in terms.captures_iter(text).map(|term| term.extract()) {

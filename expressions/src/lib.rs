@@ -1,5 +1,5 @@
 //! CEL, the language of policies, of custom resources' rules, of claims' mappings and of devices' selectors; and what it reads as
-//! Go does, as fields of objects do too: [`pattern`]s, [`url`]s and [`duration`]s.
+//! Go does, as fields of objects do too: [`pattern`]s, [`url`]s and [`format`]s.
 //!
 //! The parser and the functions are those of the crates `cel` and `kube-cel`. Their interpreter counts no cost, copies an
 //! object with each step into it and lacks some of Kubernetes' macros, so expressions are walked here: by [`check`] when
@@ -13,9 +13,10 @@
 
 mod as_go;
 pub mod check;
-pub mod duration;
+mod duration;
 mod estimate;
 mod eval;
+pub mod format;
 mod formatting;
 mod functions;
 mod meter;
@@ -60,7 +61,7 @@ fn parse(text: &str) -> Result<Arc<Expression>, String> {
     if text.len() > BYTES_MAX {
         return Err(format!("compilation failed: it has more than {BYTES_MAX} bytes"));
     }
-    let source = source::without_double_signs(text);
+    let source = source::without_double_signs(text)?;
     // E1. Unoptimised, the parser takes 140 KiB for each of the 96 brackets that it allows, and 1.4 KiB for each link of a chain.
     let parsed = stacker::grow((32 << 20) + 4096 * text.len(), || {
         // The parser panics on some of what it refuses, such as too many brackets.

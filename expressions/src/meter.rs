@@ -38,11 +38,14 @@ const FORMATS: [(&str, usize); 13] = [
     ("date", 71),
     ("datetime", 71),
 ];
-/// The same by their values.
-static PATTERNS: LazyLock<Vec<(Cel, usize)>> = LazyLock::new(|| {
-    let named = |(name, pattern): (&str, _)| Some((library("format.named", false, vec![name.into()]).ok()?, pattern));
-    FORMATS.into_iter().filter_map(named).collect()
-});
+/// The library's values of them.
+static FORMAT_VALUES: LazyLock<[Option<Cel>; FORMATS.len()]> =
+    LazyLock::new(|| FORMATS.map(|(name, _)| library("format.named", false, vec![name.into()]).ok()));
+
+/// The line of [`FORMATS`] that a value stands for.
+pub(crate) fn format_of(value: &Cel) -> Option<(&'static str, usize)> {
+    FORMAT_VALUES.iter().position(|known| known.as_ref() == Some(value)).map(|at| FORMATS[at])
+}
 
 /// What is left of both accounts.
 #[derive(Clone, Copy)]
@@ -222,9 +225,7 @@ fn of_others(name: &str, args: &[Val<'_>]) -> usize {
             let masked = if name == "containsCIDR" { passed(bytes) + 1 } else { 0 };
             passed(2 * bytes) + masked + if is_text(other) && !is_dyn(other) { passed(size(other)) } else { 0 }
         }
-        ("validate", [Val::Plain(format), text]) => {
-            matched(text, PATTERNS.iter().find(|(known, _)| known == format).map_or(0, |(_, pattern)| *pattern))
-        }
+        ("validate", [Val::Plain(format), text]) => matched(text, format_of(format).map_or(0, |(_, pattern)| pattern)),
         _ => 1,
     }
 }

@@ -31,7 +31,7 @@ pub fn compile(pattern: &str) -> Result<Arc<Regex>, String> {
 }
 
 /// Whether a whole text is like a pattern.
-pub fn is_like(text: &str, like: &str) -> bool {
+pub(crate) fn is_like(text: &str, like: &str) -> bool {
     compile(&format!("^(?:{like})$")).is_ok_and(|regex| regex.is_match(text))
 }
 
@@ -41,6 +41,10 @@ pub(crate) fn translated(pattern: &str) -> String {
     while !rest.is_empty() {
         if let Some(class) = rest.strip_prefix('[') {
             rest = self::class(class, &mut out);
+        } else if let Some((_, group)) = rest.strip_prefix("(?P<").and_then(|named| named.split_once('>')) {
+            // Go lets groups share a name, and nobody asks for one.
+            out.push('(');
+            rest = group;
         } else if let Some(quoted) = rest.strip_prefix(r"\Q") {
             let letters;
             (letters, rest) = quoted.split_once(r"\E").unwrap_or((quoted, ""));
@@ -101,9 +105,17 @@ fn token(rest: &mut &str, is_letter: bool) -> String {
             Some('S') => r"[^\t\n\f\r ]".to_owned(),
             Some(c @ ('p' | 'P' | 'x')) if chars.as_str().starts_with('{') => {
                 let name: String = chars.by_ref().take_while(|c| *c != '}').collect();
-                format!(r"\{c}{name}}}")
+                match name.strip_prefix("{^") {
+                    Some(name) => format!(r"\{}{{{name}}}", if c == 'p' { 'P' } else { 'p' }),
+                    None => format!(r"\{c}{name}}}"),
+                }
             }
             Some('x') => format!(r"\x{}", chars.by_ref().take(2).collect::<String>()),
+            Some(c @ '0'..='7') if c == '0' || chars.as_str().starts_with(|next: char| next.is_digit(8)) => {
+                let digits = rest[1..].chars().take(3).map_while(|digit| digit.to_digit(8));
+                chars = rest[1 + digits.clone().count()..].chars();
+                format!(r"\x{{{:x}}}", digits.fold(0, |code, digit| code * 8 + digit))
+            }
             Some(c) if c.is_ascii_alphanumeric() => format!(r"\{c}"),
             Some(c) => letter(c),
             None => r"\".to_owned(),
@@ -128,6 +140,7 @@ mod tests {
             (r"^[]a-c-]+$", "]b-", "d"),
             (r"^[^[:digit:]\x00-\x20]\p{L}\Q.*\E$", "aä.*", "1ä.*"),
             (r"^[+--]\d$", ",1", ",١"),
+            (r"^(?P<n>\141)(?P<n>[\0-\12])\p{^L}$", "a\n1", "a\nb"),
         ] {
             let regex = compile(pattern).expect(pattern);
             assert!(regex.is_match(matched) && !regex.is_match(other), "{pattern}");

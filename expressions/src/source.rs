@@ -6,7 +6,10 @@
 //! Source: the CEL language definition, "Syntax"; cel-go `parser/parser.go`.
 
 /// The same expression without two signs in a row.
-pub(crate) fn without_double_signs(text: &str) -> String {
+///
+/// # Errors
+/// If it has a name in backticks, which the parser takes and Kubernetes doesn't.
+pub(crate) fn without_double_signs(text: &str) -> Result<String, String> {
     let (mut out, mut rest) = (String::with_capacity(text.len()), text);
     // Where the sign stands that the next would cancel, and whether a `-` would be a subtraction.
     let (mut sign, mut is_after_operand) = (None::<usize>, false);
@@ -16,6 +19,9 @@ pub(crate) fn without_double_signs(text: &str) -> String {
         if token.starts_with("//") || token.trim().is_empty() {
             out.push_str(token);
             continue;
+        }
+        if token == "`" {
+            return Err("compilation failed: unsupported syntax: '`'".to_owned());
         }
         let is_sign = matches!(token, "!" | "-") && !is_after_operand;
         match sign.take() {
@@ -30,7 +36,7 @@ pub(crate) fn without_double_signs(text: &str) -> String {
         }
         is_after_operand = token != "in" && token.ends_with(|c| is_letter(c) || ")]}'\"".contains(c));
     }
-    out
+    Ok(out)
 }
 
 fn is_letter(c: char) -> bool {
@@ -80,7 +86,7 @@ mod tests {
             ("'''a'!!''' // it's\n + --é", "'''a'!!''' // it's\n +   é"),
             ("'!!", "'!!"),
         ] {
-            assert_eq!(without_double_signs(text), meant);
+            assert_eq!(without_double_signs(text).as_deref(), Ok(meant));
         }
     }
 }

@@ -58,7 +58,7 @@ impl Url<'_> {
 }
 
 /// Whether a request may name it: it has a scheme, or is an absolute path. Source: `ParseRequestURI`.
-pub fn is_of_request(text: &str) -> bool {
+pub(crate) fn is_of_request(text: &str) -> bool {
     // A hash begins no fragment there: like a caret it may stand in a path, and not in a host.
     let whole = text.replace('#', "^");
     match whole.strip_prefix('/') {
@@ -87,6 +87,11 @@ pub fn parse(text: &str) -> Result<Url<'_>, String> {
     }
     if let Some(stray) = host.matches([' ', '\\', '^', '`', '{', '|', '}']).next() {
         return Err(format!("invalid character {stray:?} in host name"));
+    }
+    // Only what isn't ASCII may be escaped in a host, and the sign before a zone.
+    let hides = |escape: &&str| escape.starts_with(|c| ('0'..'8').contains(&c)) && !escape.starts_with("25");
+    if let Some(escape) = host.split('%').skip(1).find(hides) {
+        return Err(format!("invalid URL escape \"%{escape:.2}\""));
     }
     let may_be_users = |c: char| c.is_ascii_alphanumeric() || "-._:~!$&'()*+,;=%@".contains(c);
     if user.is_some_and(|user| !user.chars().all(may_be_users)) {

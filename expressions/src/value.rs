@@ -186,7 +186,7 @@ impl<'a> Val<'a> {
         }
     }
 
-    /// The place in a list that it is, whichever type of number it has.
+    /// The place in a list that it is. A list that was made takes any type of number.
     fn index(&self) -> Option<usize> {
         match *self {
             Self::Plain(Cel::Int(index)) => index.try_into().ok(),
@@ -199,7 +199,9 @@ impl<'a> Val<'a> {
     /// What stands at an index or under a key.
     pub(crate) fn at(&self, key: &Self) -> Option<Self> {
         match (self, key) {
-            (Self::Json(Value::Array(list), schema), _) => Some(Self::of(list.get(key.index()?)?, &schema["items"])),
+            (Self::Json(Value::Array(list), schema), Self::Plain(Cel::Int(_))) => {
+                Some(Self::of(list.get(key.index()?)?, &schema["items"]))
+            }
             (Self::List(list), _) => list.get(key.index()?).cloned(),
             (Self::Json(value, schema), key) => {
                 let name = key.as_str()?;

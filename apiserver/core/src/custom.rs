@@ -8,7 +8,6 @@ mod approval;
 mod check;
 pub mod conversion;
 mod definition;
-pub(crate) mod format;
 mod keywords;
 mod outline;
 mod rules;

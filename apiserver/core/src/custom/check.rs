@@ -6,10 +6,9 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 use api::status::Cause;
-use expressions::pattern;
+use expressions::{format, pattern};
 use serde_json::Value;
 
-use super::format;
 use super::schema::{self, EITHER, EMBEDDED, below, is, member, with_past};
 use crate::kinds;
 use crate::meta::{items, text};

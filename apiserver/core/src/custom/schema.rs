@@ -2,7 +2,7 @@
 //!
 //! Source: `apiextensions-apiserver/pkg/apiserver/schema/{pruning,defaulting}`.
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 
 use api::decode::{self, DecodeError, Validation};
 pub(crate) use expressions::schema::{EITHER, EMBEDDED, member};
@@ -65,6 +65,16 @@ pub(super) fn all(schema: &Value) -> impl Iterator<Item = &Value> {
 /// Those of all versions in a definition's `spec`.
 pub(super) fn all_of(spec: &Value) -> impl Iterator<Item = &Value> {
     crate::meta::items(spec, "/versions").iter().flat_map(|version| all(&version["schema"]["openAPIV3Schema"]))
+}
+
+/// What the author of a definition is told of the formats that he adds and that mean nothing.
+pub(crate) fn unrecognized_formats(old: &Value, new: &Value) -> Vec<String> {
+    let [before, after] = [old, new].map(|definition| {
+        let texts = all_of(&definition["spec"]).filter(|part| part["type"] == "string");
+        let formats = texts.map(|part| crate::meta::text(part, "/format"));
+        BTreeSet::from_iter(formats.filter(|format| !format.is_empty() && expressions::format::test(format).is_none()))
+    });
+    after.difference(&before).map(|format| format!("unrecognized format {format:?}")).collect()
 }
 
 pub(super) fn below(path: &str, name: &str) -> String {

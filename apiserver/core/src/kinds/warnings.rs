@@ -114,7 +114,7 @@ pub fn of(resource: &Resource, old: &Value, new: &Value) -> Vec<String> {
             let driver = &new["spec"]["driver"];
             out.push(format!("spec.driver: driver names should be lowercase; {driver} contains uppercase characters"));
         }
-        (super::DEFINITIONS, _) => out.extend(crate::custom::format::unrecognized(old, new)),
+        (super::DEFINITIONS, _) => out.extend(crate::custom::schema::unrecognized_formats(old, new)),
         _ if resource.custom.is_some() => finalizers(old, new, &mut out),
         _ => {}
     }

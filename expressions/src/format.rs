@@ -1,28 +1,36 @@
 //! Formats of strings, as lax and as strict as Kubernetes has them. Source: kube-openapi `pkg/validation/strfmt`.
 
-use std::collections::BTreeSet;
 use std::net::Ipv6Addr;
 
 use api::names;
-use expressions::pattern::is_like;
-use expressions::{duration, url};
-use serde_json::Value;
 
-use super::schema;
-use crate::meta;
+use crate::pattern::is_like;
+use crate::{duration, url};
 
-/// What the author of a definition is told of the formats that he adds and that mean nothing.
-pub(crate) fn unrecognized(old: &Value, new: &Value) -> Vec<String> {
-    let [before, after] = [old, new].map(|definition| {
-        let texts = schema::all_of(&definition["spec"]).filter(|part| part["type"] == "string");
-        let formats = texts.map(|part| meta::text(part, "/format"));
-        BTreeSet::from_iter(formats.filter(|format| !format.is_empty() && test(format).is_none()))
-    });
-    after.difference(&before).map(|format| format!("unrecognized format {format:?}")).collect()
+/// What is wrong with a text that should have one of the formats that expressions name. Source: apiserver `pkg/cel/library/format.go`.
+pub(crate) fn faults(named: &str, text: &str) -> Vec<String> {
+    let unless = |holds: bool, why: &str| Vec::from_iter((!holds).then(|| why.to_owned()));
+    if let Some(whole) = named.strip_suffix("Prefix") {
+        // It may end in a dash, and what stands before that isn't looked at.
+        let stem = text.strip_suffix('-').and_then(|stem| stem.get(..stem.len().checked_sub(1)?));
+        return faults(whole, &stem.map_or_else(|| text.to_owned(), |stem| format!("{stem}a")));
+    }
+    match named {
+        "dns1123Label" => names::dns1123_label(text),
+        "dns1123Subdomain" => names::dns1123_subdomain(text),
+        "dns1035Label" => names::dns1035_label(text),
+        "qualifiedName" => names::qualified_name(text),
+        "labelValue" => names::label_value(text),
+        "uri" => unless(url::is_of_request(text), &format!("parse {text:?}: invalid URI for request")),
+        "uuid" => unless(is_uuid(text, ".*"), "does not match the UUID format"),
+        "byte" => unless(is_base64(text), "invalid base64"),
+        "date" => unless(is_date(text), "invalid date"),
+        _ => unless(is_time(text), "invalid datetime"),
+    }
 }
 
-/// What tells whether a text has a format, if that is known.
-pub(super) fn test(format: &str) -> Option<fn(&str) -> bool> {
+/// What tells whether a text has a format of schemas, if that is known.
+pub fn test(format: &str) -> Option<fn(&str) -> bool> {
     Some(match format.replace('-', "").as_str() {
         "datetime" => is_time,
         "date" => is_date,
@@ -32,7 +40,7 @@ pub(super) fn test(format: &str) -> Option<fn(&str) -> bool> {
         "cidr" => |text| {
             text.split_once('/').is_some_and(|(ip, bits)| octet(bits).is_some() && octet(bits) <= address_bits(ip))
         },
-        "byte" => |text| text.len().is_multiple_of(4) && is_like(text, "[A-Za-z0-9+/]+={0,2}"),
+        "byte" => is_base64,
         "k8sshortname" => |text| names::dns1123_label(text).is_empty(),
         "k8slongname" => |text| names::dns1123_subdomain(text).is_empty(),
         "hostname" => is_host,
@@ -41,7 +49,7 @@ pub(super) fn test(format: &str) -> Option<fn(&str) -> bool> {
         "uuid4" => |text| is_uuid(text, ".{12}4...[89abAB].*"),
         "uuid5" => |text| is_uuid(text, ".{12}5...[89abAB].*"),
         "mac" => is_mac,
-        "email" => |text| is_like(text.trim(), r#"(.*<)?([^@\s]+|".+")@[^@\s]+( +\(.*\))?"#),
+        "email" => |text| is_like(text.trim(), r#"(.*<)?([^@\s()<>\[\]:;,"\\]+|".+")@[^@\s/:]+( +\(.*\))?"#),
         "uri" => url::is_of_request,
         "hexcolor" => |text| is_like(text, "#?([0-9a-fA-F]{3}){1,2}"),
         "rgbcolor" => is_color,
@@ -54,6 +62,10 @@ pub(super) fn test(format: &str) -> Option<fn(&str) -> bool> {
         "password" => |_| true,
         _ => return None,
     })
+}
+
+fn is_base64(text: &str) -> bool {
+    text.len().is_multiple_of(4) && is_like(text, "[A-Za-z0-9+/]+={0,2}")
 }
 
 fn is_date(text: &str) -> bool {
