@@ -88,12 +88,14 @@ pub fn form(accept: &str) -> Option<Form> {
     first_form(accept, |_, _| true)
 }
 
-/// As [`form`], among those that a resource has for a verb. Only built-in kinds have protobuf, and no stream is YAML.
+/// As [`form`], among those that a resource has for a verb. Only built-in kinds have protobuf, no stream is YAML, and what can
+/// only be sent, such as a review, is no Table.
 pub fn form_of(accept: &str, resource: &Resource, verb: &str) -> Option<Form> {
     let is_list = matches!(verb, "list" | "deletecollection");
     first_form(accept, |clause, form| match (form.encoding, form.shape) {
         (Encoding::Yaml, _) if verb == "watch" => false,
         (Encoding::Protobuf, Shape::Object) => resource.ty.is_some(),
+        (_, Shape::Table(_)) => verb != "create" || resource.has_verb("get"),
         (_, Shape::PartialMetadata(_)) => {
             verb.starts_with("delete") || (clause.param("as") == Some("PartialObjectMetadataList")) == is_list
         }
