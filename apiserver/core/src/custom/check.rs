@@ -246,7 +246,7 @@ impl Checker {
         let format = schema.get("format").and_then(Value::as_str).unwrap_or("");
         let outgrown = match (text(schema, "/type"), format) {
             (ty @ "integer", "int32") if i32::try_from(found as i64).is_err() => ty,
-            (ty @ "number", "float") if found.abs() > f64::from(f32::MAX) => ty,
+            (ty @ "number", "float") if (found as f32).is_infinite() => ty,
             _ => return,
         };
         // Kubernetes names the field, and blames none.

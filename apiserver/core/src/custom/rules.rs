@@ -68,8 +68,13 @@ impl<'a> Judge<'a> {
                     self.value(known, inner, old.and_then(|old| old.get(name)), &step(schema, path, name));
                 }
             }
-            // Elements that can't be told from each other have no rules about their past.
-            Value::Array(_) if old == Some(value) && schema["x-kubernetes-list-type"] != "map" => {}
+            // Elements that can't be told from each other have no rules about their past, and are as they were if all are.
+            Value::Array(list) if old == Some(value) && schema["x-kubernetes-list-type"] != "map" => {
+                let asked = if self.of_ratcheted { &list[..] } else { &[] };
+                for (index, inner) in asked.iter().enumerate() {
+                    self.value(&schema["items"], inner, Some(inner), &format!("{path}[{index}]"));
+                }
+            }
             Value::Array(list) => {
                 for (index, (inner, old)) in schema::with_past(schema, list, old).enumerate() {
                     self.value(&schema["items"], inner, old, &format!("{path}[{index}]"));

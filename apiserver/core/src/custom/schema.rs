@@ -70,11 +70,19 @@ pub(super) fn all_of(spec: &Value) -> impl Iterator<Item = &Value> {
 /// What the author of a definition is told of the formats that he adds and that mean nothing.
 pub(crate) fn unrecognized_formats(old: &Value, new: &Value) -> Vec<String> {
     let [before, after] = [old, new].map(|definition| {
-        let texts = all_of(&definition["spec"]).filter(|part| part["type"] == "string");
-        let formats = texts.map(|part| crate::meta::text(part, "/format"));
-        BTreeSet::from_iter(formats.filter(|format| !format.is_empty() && expressions::format::test(format).is_none()))
+        let idle = all_of(&definition["spec"]).filter(|part| !has_known_format(part));
+        BTreeSet::from_iter(idle.map(|part| crate::meta::text(part, "/format")))
     });
     after.difference(&before).map(|format| format!("unrecognized format {format:?}")).collect()
+}
+
+/// Whether its format, if it has any, is one of its type.
+fn has_known_format(schema: &Value) -> bool {
+    match ["/type", "/format"].map(|keyword| crate::meta::text(schema, keyword)) {
+        [_, ""] | ["integer", "int32" | "int64"] | ["number", "float" | "double"] => true,
+        ["" | "string", format] => expressions::format::test(format).is_some(),
+        _ => false,
+    }
 }
 
 pub(super) fn below(path: &str, name: &str) -> String {

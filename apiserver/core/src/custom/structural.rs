@@ -7,8 +7,9 @@ use expressions::pattern;
 use serde_json::{Value, json};
 
 use super::keywords::{self, Blamed, KEYS, LIST_TYPE, MAP_TYPE};
-use super::schema::{self, EITHER, EMBEDDED, OPEN, is, says};
+use super::schema::{self, EITHER, EMBEDDED, OF_OBJECTS, OPEN, is, says};
 use super::{check, rules};
+use crate::kinds;
 use crate::meta::{self, text};
 
 /// What only the structure may say, and how a branch must leave it.
@@ -37,7 +38,7 @@ pub(super) fn check(schema: &Value, place: &str, causes: &mut Vec<Cause>) {
         rules::check(schema, place, &unsound, causes);
     }
     if causes.len() == before {
-        defaults(schema, false, place, causes);
+        defaults(schema, None, place, causes);
     }
 }
 
@@ -165,16 +166,18 @@ fn members<'a>(schema: &'a Value, place: &str) -> impl Iterator<Item = (&'a Valu
     schema::parts(schema, place).filter(|(_, place)| !place.ends_with(".additionalProperties"))
 }
 
-/// A default is what its schema asks for. Metadata has fields that no schema needs to name.
-fn defaults(schema: &Value, is_metadata: bool, place: &str, causes: &mut Vec<Cause>) {
+/// Makes of a default the object in whose kind, version or metadata it would stand.
+type Surround<'a> = &'a dyn Fn(Value) -> Value;
+
+/// A default is what its schema asks for.
+fn defaults(schema: &Value, surround: Option<Surround<'_>>, place: &str, causes: &mut Vec<Cause>) {
     if let Some(default) = schema.get("default").filter(|default| !default.is_null()) {
-        let (mut found, mut pruned) = (check::faults(schema, default, None, ""), default.clone());
-        if let Some(object) = pruned.as_object_mut().filter(|_| is(schema, EMBEDDED)) {
-            object.remove("metadata");
-        }
-        let mut unknown = Vec::new();
-        if !is_metadata && (schema::prune(schema, &mut pruned, place, &mut unknown).is_err() || !unknown.is_empty()) {
-            found.push(Cause::worded("", format!("Invalid value: {default}: must not have unknown fields")));
+        let mut found = match surround {
+            Some(surround) => Vec::from_iter(spoils_object(default, surround)),
+            None => Vec::from_iter(has_unknown_fields(schema, default)),
+        };
+        if found.is_empty() || surround.is_none() {
+            found.extend(check::faults(schema, default, None, ""));
         }
         if found.is_empty() {
             found = rules::broken(schema, default, None);
@@ -184,8 +187,46 @@ fn defaults(schema: &Value, is_metadata: bool, place: &str, causes: &mut Vec<Cau
         }
         causes.extend(found.into_iter().map(|cause| cause.below(&format!("{place}.default"))));
     }
-    for (inner, place) in members(schema, place) {
-        defaults(inner, is_metadata || is(schema, EMBEDDED) && place.ends_with("[metadata]"), &place, causes);
+    for (inner, below) in members(schema, place) {
+        let name = below[place.len()..].strip_prefix(".properties[").and_then(|name| name.strip_suffix(']'));
+        let around = |value: Value| {
+            let part = name.map_or_else(|| json!([value]), |name| json!({name: value}));
+            surround.iter().fold(part, |part, surround| surround(part))
+        };
+        let is_common = is(schema, EMBEDDED) && name.is_some_and(|name| OF_OBJECTS.contains(&name));
+        defaults(inner, (is_common || surround.is_some()).then_some(&around), &below, causes);
+    }
+}
+
+fn spoils_object(default: &Value, surround: Surround<'_>) -> Option<Cause> {
+    let mut object = json!({"apiVersion": "validation/v1", "kind": "Validation"});
+    api::merge::merge_patch(&mut object, &surround(default.clone()));
+    let why = match schema::prune(&Value::Null, &mut object, "", &mut Vec::new()) {
+        Ok(()) => kinds::embedded(&object).first()?.to_string(),
+        Err(error) => error.to_string(),
+    };
+    Some(Cause::worded("", format!("Invalid value: {default}: must result in valid metadata: {why}")))
+}
+
+/// Metadata has fields that no schema needs to name, and those that it hasn't are dropped when the default is used.
+fn has_unknown_fields(schema: &Value, default: &Value) -> Option<Cause> {
+    let (mut pruned, mut unknown) = (default.clone(), Vec::new());
+    if let Err(error) = schema::prune(schema, &mut default.clone(), "default", &mut Vec::new()) {
+        return Some(Cause::worded("metadata", format!("Invalid value: {default}: {error}")));
+    }
+    drop_metadata(schema, &mut pruned);
+    schema::prune(schema, &mut pruned, "default", &mut unknown).ok()?;
+    unknown.first().map(|_| Cause::worded("", format!("Invalid value: {default}: must not have unknown fields")))
+}
+
+fn drop_metadata(schema: &Value, value: &mut Value) {
+    match value {
+        Value::Object(map) => map.retain(|name, inner| {
+            schema::member(schema, name).into_iter().for_each(|known| drop_metadata(known, inner));
+            name != "metadata" || !is(schema, EMBEDDED)
+        }),
+        Value::Array(list) => list.iter_mut().for_each(|inner| drop_metadata(&schema["items"], inner)),
+        _ => {}
     }
 }
 

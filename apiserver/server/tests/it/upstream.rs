@@ -113,7 +113,7 @@ fn fields_are_owned_alike() {
 
 #[test]
 fn custom_resources_behave_alike() {
-    converse("custom", 28);
+    converse("custom", 29);
 }
 
 #[test]
