@@ -108,6 +108,14 @@ pub(crate) const FOR_INTEROP: &[Need] = &[
 /// To build Kubernetes.
 pub(crate) const FOR_KUBERNETES: &[Need] = &[need("go", "golang-go", "compiles Kubernetes")];
 
+/// What the images of its conformance tests take from this machine.
+pub(crate) const FOR_CONFORMANCE: &[Need] = &[
+    need("curl", "curl", "asks Services"),
+    need("dig", "bind9-dnsutils", "asks for their names"),
+    need("/usr/bin/nc.openbsd", "netcat-openbsd", "sends them datagrams"),
+    need("etcd", "etcd-server", "is the store of an aggregated server"),
+];
+
 fn on_path(program: &str) -> bool {
     let path = std::env::var_os("PATH").unwrap_or_default();
     let dirs = std::env::split_paths(&path).chain(["/usr/sbin", "/sbin"].map(PathBuf::from));

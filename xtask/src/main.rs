@@ -40,6 +40,7 @@ cargo xtask interop etcd [RE]  etcd's own tests against `keelson store`, those w
 cargo xtask interop etcd-client  the tests of Rust's client against `keelson store`
 cargo xtask interop functional [--etcd] [RE]  etcd's functional tester, 15 minutes of disasters, cases whose names match
 cargo xtask interop kubernetes [ARGUMENTS]  Kubernetes' control plane on `keelson store`, 15 minutes of churn
+cargo xtask interop conformance [RE]  the conformance tests of Kubernetes 1.20 on two nodes, half an hour; those whose names match
 cargo xtask interop cgroup2 [NAME…]  the tests of pods' limits, or those named, on a kernel with cgroups v2, emulated
 cargo xtask interop containerd2 [NAME…]  the tests of what pods ask of a node, or those named, on Debian 14's containerd
 cargo xtask interop systemd   the tests of what only some machines offer, AppArmor and systemd among it, on that containerd and that kernel
@@ -79,6 +80,8 @@ fn run(arguments: &[String]) -> Result<()> {
         ["interop", "etcd-client"] => interop_etcd_client(),
         ["interop", "functional", rest @ ..] => interop_functional(rest),
         ["interop", "kubernetes", rest @ ..] => interop_kubernetes(rest),
+        ["interop", "conformance"] => interop_conformance(""),
+        ["interop", "conformance", regex] => interop_conformance(regex),
         ["interop", "cgroup2"] => elsewhere::test(&[Cgroup2], &["limits::", "shares::"]),
         ["interop", "cgroup2", names @ ..] => elsewhere::test(&[Cgroup2], names),
         ["interop", "containerd2"] => elsewhere::test(&[Containerd2], elsewhere::OF_PODS),
@@ -260,6 +263,18 @@ fn interop_kubernetes(arguments: &[&str]) -> Result<()> {
     let status = run.args(arguments.iter().filter(|a| **a != "--etcd")).status().context("running the driver")?;
     println!("== report, chart and logs: {}", dir.display());
     if status.success() { Ok(()) } else { bail!("Kubernetes' control plane on the store: {status}") }
+}
+
+fn interop_conformance(regex: &str) -> Result<()> {
+    for needs in [install::FOR_UP, install::FOR_CONTAINERS, install::FOR_KUBERNETES, install::FOR_CONFORMANCE] {
+        install::ensure(needs)?;
+    }
+    cargo("building", &["build", "--release", "--locked", "-p", "keelson"])?;
+    let (source, programs) = kubernetes::tests(&cache_dir())?;
+    let kubectl = install::unpacked(&install::OLD_KUBECTL, &target_dir().join("kubectl-debian"))?;
+    let kubectl = kubectl.context("the tests drive Debian 12's kubectl, and this machine has no apt to fetch it")?;
+    let keelson = target_dir().join("release/keelson");
+    must(Command::new(root().join("xtask/conformance/run")).args([keelson, kubectl, source, programs]).arg(regex))
 }
 
 /// `--mutant` damages what is compared: then each target must fail.
