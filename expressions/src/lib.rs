@@ -49,6 +49,8 @@ pub const COST_MAX: usize = 10_000_000;
 /// The limits of CEL for Go.
 const BYTES_MAX: usize = 100_000;
 const DEPTH_MAX: usize = 250;
+/// Faults of syntax that are told: each is shown below its whole line, and each byte may be one.
+const FAULTS_MAX: usize = 3;
 
 /// Expressions that were read, by their text. All go when they are too many: then somebody writes policies all day.
 static PARSED: LazyLock<Mutex<HashMap<String, Arc<Expression>>>> = LazyLock::new(Mutex::default);
@@ -68,7 +70,10 @@ fn parse(text: &str) -> Result<Arc<Expression>, String> {
         match std::panic::catch_unwind(|| Parser::default().enable_optional_syntax(true).parse(&source)) {
             Ok(Ok(parsed)) if depth(&parsed) <= DEPTH_MAX => Ok(Arc::new(parsed)),
             Ok(Ok(_)) => Err("compilation failed: max recursion depth exceeded".to_owned()),
-            Ok(Err(error)) => Err(format!("compilation failed: {error}")),
+            Ok(Err(mut faults)) => {
+                faults.errors.truncate(FAULTS_MAX);
+                Err(format!("compilation failed: {faults}"))
+            }
             Err(_) => Err("compilation failed: it is malformed or nested too deeply".to_owned()),
         }
     })?;

@@ -66,3 +66,9 @@ fn signs_within_each_other_are_read_once() {
     assert_eq!(Scope::default().holds(&nested("!!", "true")), Ok(true));
     assert_eq!(Scope::default().holds(&(nested("- -", "1") + " == 1")), Ok(true));
 }
+
+#[test]
+fn nonsense_is_refused_in_few_words() {
+    let told = Scope::default().run(&"#".repeat(10_000)).expect_err("nonsense");
+    assert!(told.len() < 100_000, "{} bytes", told.len());
+}
