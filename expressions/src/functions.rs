@@ -2,6 +2,7 @@
 
 use std::borrow::Cow;
 use std::collections::HashMap;
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::rc::Rc;
 use std::sync::LazyLock;
 
@@ -59,7 +60,10 @@ pub(crate) fn library(name: &str, is_method: bool, args: Vec<Cel>) -> Result<Cel
         names.push(Expression { id: 0, expr: Expr::Ident(index.to_string()) });
     }
     let target = is_method.then(|| Box::new(names.remove(0)));
-    scope.resolve(&Expression { id: 0, expr: Expr::Call(CallExpr { func_name: name.to_owned(), target, args: names }) })
+    let call = Expression { id: 0, expr: Expr::Call(CallExpr { func_name: name.to_owned(), target, args: names }) };
+    // Their sums and quantities don't look out for overflow. They change nothing that outlives the call.
+    let made = catch_unwind(AssertUnwindSafe(|| scope.resolve(&call)));
+    made.unwrap_or_else(|_| Err(ExecutionError::function_error(name, "overflow")))
 }
 
 impl Meter {

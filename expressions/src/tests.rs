@@ -72,3 +72,10 @@ fn nonsense_is_refused_in_few_words() {
     let told = Scope::default().run(&"#".repeat(10_000)).expect_err("nonsense");
     assert!(told.len() < 100_000, "{} bytes", told.len());
 }
+
+#[test]
+fn what_overflows_in_a_library_is_an_error() {
+    for rule in ["[9223372036854775807, 1].sum()", "quantity('9e36').add(quantity('1n'))"] {
+        assert!(Scope::default().run(rule).is_err(), "{rule}");
+    }
+}
