@@ -4,13 +4,15 @@
 //! A type that isn't inferred is taken to be right: what slips through meets its error when it runs.
 //! Source: the CEL language definition, "Gradual Type Checking"; cel-go `checker/cost.go`.
 
+use std::cell::RefCell;
+use std::rc::Rc;
+
 use kube_cel::cel::common::ast::{CallExpr, ComprehensionExpr, EntryExpr, Expr, SelectExpr};
 use kube_cel::cel::objects::Value as Cel;
 use kube_cel::cel::parser::Expression;
 
 use crate::estimate::{self, Call, LIST, MAP, OBJECT};
 use crate::meter::Meter;
-use crate::pattern;
 use crate::size::{KEYS, Path, Size, UNBOUNDED, VALUES};
 use crate::types::{self, Type, Use, undeclared};
 use crate::value::{TYPES, Val};
@@ -51,7 +53,8 @@ impl<'a> Known<'a> {
 /// Why it can't be compiled.
 pub fn expression<'a>(text: &str, variables: &[(&str, Type<'a>)]) -> Result<Known<'a>, String> {
     let root = variables.first().map_or(Type::DYN, |(_, ty)| ty.clone());
-    let mut names = Names { root, variables: Vec::new(), may_mix: false };
+    let mut names =
+        Names { root, variables: Vec::new(), may_mix: false, meter: Rc::new(Meter::allowing(CALL_COST_MAX).into()) };
     names.variables = variables.iter().map(|(name, ty)| (*name, names.global(name, ty.clone()))).collect();
     walk(&*parse(text)?, &names).map_err(|why| format!("compilation failed: {why}"))
 }
@@ -74,6 +77,8 @@ struct Names<'v, 'a> {
     variables: Vec<(&'v str, Known<'a>)>,
     /// Within what `format` gets, the elements of a list or a map needn't be alike.
     may_mix: bool,
+    /// For what is done beforehand: patterns are compiled, and constants converted.
+    meter: Rc<RefCell<Meter>>,
 }
 
 impl<'v, 'a> Names<'v, 'a> {
@@ -82,7 +87,12 @@ impl<'v, 'a> Names<'v, 'a> {
     }
 
     fn with(&self, more: impl IntoIterator<Item = (&'v str, Known<'a>)>) -> Self {
-        Self { root: self.root.clone(), variables: self.variables.iter().cloned().chain(more).collect(), ..*self }
+        Self {
+            root: self.root.clone(),
+            variables: self.variables.iter().cloned().chain(more).collect(),
+            meter: self.meter.clone(),
+            ..*self
+        }
     }
 
     fn at(&self, path: Path) -> Size {
@@ -274,9 +284,9 @@ fn call<'a>(call: &CallExpr, names: &Names<'_, 'a>) -> Result<Known<'a>, String>
     };
     // What would fail each time is refused now.
     match (&*name, text, &last) {
-        ("matches" | "find" | "findAll", Some(text), _) => drop(pattern::compile(text)?),
+        ("matches" | "find" | "findAll", Some(text), _) => drop(names.meter.borrow_mut().compiled(text)?),
         ("bool" | "double" | "duration" | "int" | "timestamp" | "uint", _, Some(value)) => {
-            drop(Meter::allowing(CALL_COST_MAX).apply(&name, false, vec![value.clone()])?)
+            drop(names.meter.borrow_mut().apply(&name, false, vec![value.clone()])?)
         }
         _ => {}
     }

@@ -32,9 +32,11 @@ pub(crate) fn parse(text: &str) -> Option<SignedDuration> {
         return Some(SignedDuration::ZERO);
     }
     let is_go = is_of_go(text);
-    let terms = pattern::compile(if is_go { r"(\d*)(\.\d*|)([a-zµμ]+)" } else { r"(\d+)()\s*([A-Za-zµ]+)" }).ok()?;
+    let terms = pattern::compile(if is_go { r"\d*(\.\d*)?[a-zµμ]+" } else { r"\d+\s*[A-Za-zµ]+" }).ok()?;
     let mut sum = None;
-    for (_, [whole, fraction, unit]) in terms.captures_iter(text).map(|term| term.extract()) {
+    for term in terms.find_iter(text).map(|term| &text[term.range()]) {
+        let (number, unit) = term.split_at(term.find(char::is_alphabetic)?);
+        let (whole, fraction) = number.trim_end().split_at(number.find('.').unwrap_or(number.trim_end().len()));
         let unit = unit.to_lowercase();
         let Some((each, ..)) = UNITS.iter().find(|(_, short, long)| short.contains(&&*unit) || unit.starts_with(long))
         else {

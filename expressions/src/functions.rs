@@ -14,7 +14,6 @@ use kube_cel::cel::{Context, ExecutionError};
 use serde_json::Value;
 
 use crate::meter::{ELEMENT, Meter};
-use crate::pattern;
 use crate::types::{self, Type, Use};
 use crate::value::NO_OVERLOAD;
 use crate::{Made, Val, as_go, descend, ident};
@@ -72,14 +71,12 @@ impl Meter {
             && let Some((text, other)) = text.as_str().zip(other.as_str())
         {
             match name {
-                "matches" => return Ok(Val::plain(pattern::compile(other)?.is_match(text))),
+                "matches" => return Ok(Val::plain(self.compiled(other)?.is_match(text))),
+                "find" => return Ok(Val::plain(self.matches(text, other, 1)?.concat())),
                 "startsWith" => return Ok(Val::plain(text.starts_with(other))),
                 "endsWith" => return Ok(Val::plain(text.ends_with(other))),
                 _ => {}
             }
-        }
-        if let ("find" | "findAll", [_, pattern, ..]) = (name, &mut args[..]) {
-            *pattern = Val::plain(pattern::translated(pattern.as_str().ok_or(NO_OVERLOAD)?));
         }
         Ok(match (name, &args[..]) {
             ("!_", [value]) => Val::plain(!value.holds()?),
@@ -102,6 +99,16 @@ impl Meter {
             ("size", [sized]) if matches!(sized.type_name(), "list" | "map" | "string") => {
                 Val::plain(sized.as_str().map_or(sized.len(), |text| text.chars().count()) as i64)
             }
+            ("findAll", [text, pattern, most @ ..]) => {
+                let (text, pattern) = text.as_str().zip(pattern.as_str()).ok_or(NO_OVERLOAD)?;
+                let most = match most {
+                    [] => usize::MAX,
+                    [Val::Plain(Cel::Int(most))] => usize::try_from(*most).unwrap_or(usize::MAX),
+                    _ => return Err(NO_OVERLOAD.to_owned()),
+                };
+                Val::List(Rc::new(self.matches(text, pattern, most)?.into_iter().map(Val::plain).collect()))
+            }
+            ("find", _) => return Err(NO_OVERLOAD.to_owned()),
             ("type", [Val::Plain(Cel::Opaque(value))]) => {
                 Val::Type(OPAQUE.into_iter().find(|ty| *ty == value.runtime_type_name()).ok_or(NO_OVERLOAD)?)
             }

@@ -12,6 +12,7 @@
 //! Source: the CEL language definition; apiserver `pkg/cel`, `pkg/apis/cel/config.go`.
 
 mod as_go;
+mod cache;
 pub mod check;
 mod duration;
 mod estimate;
@@ -30,13 +31,12 @@ mod types;
 pub mod url;
 mod value;
 
-use std::collections::HashMap;
 use std::sync::{Arc, LazyLock};
 
 use kube_cel::cel::common::ast::{CallExpr, EntryExpr, Expr};
 use kube_cel::cel::parser::{Expression, Parser};
-use parking_lot::Mutex;
 
+use self::cache::Cache;
 pub use self::eval::Scope;
 pub use self::size::occurrences;
 pub use self::types::{Type, has_type};
@@ -52,13 +52,14 @@ const DEPTH_MAX: usize = 250;
 /// Faults of syntax that are told: each is shown below its whole line, and each byte may be one.
 const FAULTS_MAX: usize = 3;
 
-/// Expressions that were read, by their text. All go when they are too many: then somebody writes policies all day.
-static PARSED: LazyLock<Mutex<HashMap<String, Arc<Expression>>>> = LazyLock::new(Mutex::default);
-const PARSED_MAX: usize = 4096;
+/// Expressions that were read.
+static PARSED: LazyLock<Cache<Expression>> = LazyLock::new(|| Cache::new(256 << 20));
+/// The memory that a byte of one's text may become.
+const BYTES_EACH: usize = 128;
 
 fn parse(text: &str) -> Result<Arc<Expression>, String> {
-    if let Some(parsed) = PARSED.lock().get(text) {
-        return Ok(parsed.clone());
+    if let Some(parsed) = PARSED.get(text) {
+        return Ok(parsed);
     }
     if text.len() > BYTES_MAX {
         return Err(format!("compilation failed: it has more than {BYTES_MAX} bytes"));
@@ -68,7 +69,7 @@ fn parse(text: &str) -> Result<Arc<Expression>, String> {
     let parsed = stacker::grow((32 << 20) + 4096 * text.len(), || {
         // The parser panics on some of what it refuses, such as too many brackets.
         match std::panic::catch_unwind(|| Parser::default().enable_optional_syntax(true).parse(&source)) {
-            Ok(Ok(parsed)) if depth(&parsed) <= DEPTH_MAX => Ok(Arc::new(parsed)),
+            Ok(Ok(parsed)) if depth(&parsed) <= DEPTH_MAX => Ok(parsed),
             Ok(Ok(_)) => Err("compilation failed: max recursion depth exceeded".to_owned()),
             Ok(Err(mut faults)) => {
                 faults.errors.truncate(FAULTS_MAX);
@@ -77,12 +78,7 @@ fn parse(text: &str) -> Result<Arc<Expression>, String> {
             Err(_) => Err("compilation failed: it is malformed or nested too deeply".to_owned()),
         }
     })?;
-    let mut known = PARSED.lock();
-    if known.len() >= PARSED_MAX {
-        known.clear();
-    }
-    known.insert(text.to_owned(), parsed.clone());
-    Ok(parsed)
+    Ok(PARSED.keep(text, parsed, BYTES_EACH * text.len()))
 }
 
 /// E1: a step down an expression or a value.

@@ -234,6 +234,7 @@ fn of_others(name: &str, args: &[Val<'_>]) -> usize {
 fn overlooked(name: &str, args: &[Val<'_>]) -> usize {
     match (name, args) {
         ("matches", [text, pattern]) => (text.len() + 1) * (pattern.len() / 4 + 1) / 2,
+        ("indexOf" | "lastIndexOf", [text, part, ..]) if is_text(text) => text.len() * part.len() / 256,
         ("replace", [text, old, new, ..]) => {
             text.as_str().zip(old.as_str()).map_or(0, |(text, old)| text.matches(old).count() * new.len())
         }

@@ -1,33 +1,70 @@
 //! Regular expressions as Go reads them.
 //!
-//! RE2 takes for letters what the `regex` crate refuses or gives a meaning, and its `\w`, `\d` and `\s` are ASCII.
+//! RE2 takes for letters what Rust's syntax refuses or gives a meaning, and its `\w`, `\d` and `\s` are ASCII.
 //! Source: `regexp/syntax`.
 
-use std::collections::HashMap;
 use std::sync::{Arc, LazyLock};
 
-use parking_lot::Mutex;
-use regex::Regex;
+use regex_automata::Match;
+use regex_automata::meta::{Config, Regex};
+use regex_automata::nfa::thompson::WhichCaptures;
 
-/// Those that were compiled, by their text. All go when they are too many.
-static KNOWN: LazyLock<Mutex<HashMap<String, Arc<Regex>>>> = LazyLock::new(Mutex::default);
-const KNOWN_MAX: usize = 1024;
+use crate::cache::Cache;
+use crate::meter::Meter;
+
+static KNOWN: LazyLock<Cache<Regex>> = LazyLock::new(|| Cache::new(256 << 20));
+/// The longest pattern, and the most classes of Unicode in one: each is some kilobytes before anything is compiled.
+const TEXT_BYTES_MAX: usize = 100_000;
+const CLASSES_MAX: usize = 1000;
+/// The largest automaton that is made fast, which takes one for reading backwards too; and the largest at all. Go counts a class as
+/// one step, here `\pL` has hundreds of states, and may be repeated a thousand times.
+const FAST_BYTES_MAX: usize = 1 << 20;
+const BYTES_MAX: usize = 32 << 20;
+/// What a fast one remembers of its searches.
+const SEARCH_BYTES: usize = 256 << 10;
 
 /// A pattern that is ready to match.
 ///
 /// # Errors
 /// Why it is none.
 pub fn compile(pattern: &str) -> Result<Arc<Regex>, String> {
-    if let Some(regex) = KNOWN.lock().get(pattern) {
-        return Ok(regex.clone());
+    if let Some(known) = KNOWN.get(pattern) {
+        return Ok(known);
     }
-    let regex = Arc::new(Regex::new(&translated(pattern)).map_err(|error| error.to_string())?);
-    let mut known = KNOWN.lock();
-    if known.len() >= KNOWN_MAX {
-        known.clear();
+    if pattern.len() > TEXT_BYTES_MAX || [r"\p", r"\P"].iter().any(|class| pattern.matches(class).count() > CLASSES_MAX)
+    {
+        return Err("error parsing regexp: expression too large".to_owned());
     }
-    known.insert(pattern.to_owned(), regex.clone());
-    Ok(regex)
+    let (text, plain) = (translated(pattern), Config::new().which_captures(WhichCaptures::Implicit).dfa(false));
+    let fast = plain.clone().nfa_size_limit(Some(FAST_BYTES_MAX)).hybrid_cache_capacity(SEARCH_BYTES);
+    let large = plain.nfa_size_limit(Some(BYTES_MAX)).hybrid(false).onepass(false);
+    let build = |config| {
+        let built = Regex::builder().configure(config).build(&text);
+        built.map_err(|error| {
+            error.syntax_error().map_or("error parsing regexp: expression too large".to_owned(), ToString::to_string)
+        })
+    };
+    let regex = build(fast).or_else(|_| build(large))?;
+    let bytes = regex.memory_usage() + SEARCH_BYTES;
+    Ok(KNOWN.keep(pattern, regex, bytes))
+}
+
+impl Meter {
+    /// Kubernetes charges nothing for compiling, and an expression can compute as many patterns as it likes.
+    pub(crate) fn compiled(&mut self, pattern: &str) -> Result<Arc<Regex>, String> {
+        KNOWN.get(pattern).map(Ok).unwrap_or_else(|| {
+            let compiled = compile(pattern);
+            self.work(compiled.as_ref().map_or(BYTES_MAX, |regex| regex.memory_usage()) / 16).and(compiled)
+        })
+    }
+
+    /// The first so many matches.
+    pub(crate) fn matches<'t>(&mut self, text: &'t str, pattern: &str, most: usize) -> Result<Vec<&'t str>, String> {
+        let regex = self.compiled(pattern)?;
+        // To know where one ends, all that follows may have been read.
+        let taken = |found: Match| self.work(1 + (text.len() - found.start()) / 256).map(|()| &text[found.range()]);
+        regex.find_iter(text).take(most).map(taken).collect()
+    }
 }
 
 /// Whether a whole text is like a pattern.
@@ -35,8 +72,8 @@ pub(crate) fn is_like(text: &str, like: &str) -> bool {
     compile(&format!("^(?:{like})$")).is_ok_and(|regex| regex.is_match(text))
 }
 
-/// The same expression for the `regex` crate.
-pub(crate) fn translated(pattern: &str) -> String {
+/// The same expression in Rust's syntax.
+fn translated(pattern: &str) -> String {
     let (mut out, mut rest) = (String::new(), pattern);
     while !rest.is_empty() {
         if let Some(class) = rest.strip_prefix('[') {
@@ -48,13 +85,18 @@ pub(crate) fn translated(pattern: &str) -> String {
         } else if let Some(quoted) = rest.strip_prefix(r"\Q") {
             let letters;
             (letters, rest) = quoted.split_once(r"\E").unwrap_or((quoted, ""));
-            out.push_str(&regex::escape(letters));
+            out.extend(letters.chars().map(letter));
         } else {
             let is_letter = rest.strip_prefix('{').is_some_and(|counts| !is_repetition(counts));
             out.push_str(&token(&mut rest, is_letter));
         }
     }
     out
+}
+
+/// What matches a character and nothing else.
+fn letter(c: char) -> String {
+    if r"\.+*?()|[]{}^$#&-~".contains(c) { format!(r"\{c}") } else { c.to_string() }
 }
 
 fn is_repetition(counts: &str) -> bool {
@@ -94,7 +136,6 @@ fn class<'a>(mut rest: &'a str, out: &mut String) -> &'a str {
 /// Takes an escape or a character; `is_letter`: that stands for itself.
 fn token(rest: &mut &str, is_letter: bool) -> String {
     let mut chars = rest.chars();
-    let letter = |c: char| regex::escape(&c.to_string());
     let token = match chars.next() {
         Some('\\') => match chars.next() {
             Some('d') => "[0-9]".to_owned(),
@@ -141,6 +182,7 @@ mod tests {
             (r"^[^[:digit:]\x00-\x20]\p{L}\Q.*\E$", "aä.*", "1ä.*"),
             (r"^[+--]\d$", ",1", ",١"),
             (r"^(?P<n>\141)(?P<n>[\0-\12])\p{^L}$", "a\n1", "a\nb"),
+            (r"^[\p{L}\p{Z}\p{N}_.:/=+\-@]{1,1000}$", "é 1", "é?"),
         ] {
             let regex = compile(pattern).expect(pattern);
             assert!(regex.is_match(matched) && !regex.is_match(other), "{pattern}");

@@ -30,6 +30,9 @@ fn what_takes_too_long_or_too_much_is_ended() {
         doubled("'aa'", "x.replace('a', x)"),
         doubled("1", "[x, x]") + ".all(x, x == x)",
         doubled("1", "[x, x]") + ".indexOf(1)",
+        r"lists.range(9999).exists(i, ''.matches('\\pL{999}' + string(i)))".to_owned(),
+        format!("'{}'.findAll('a*b|a')", "a".repeat(90_000)),
+        format!("['{}'].map(a, (a + a + a).indexOf(a + 'b'))", "a".repeat(90_000)),
     ] {
         let mut scope = Scope::default();
         assert!(scope.run(&costly).is_err() && scope.is_spent(), "{costly:.50}");
