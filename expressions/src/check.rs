@@ -7,9 +7,9 @@
 use std::cell::RefCell;
 use std::rc::Rc;
 
-use kube_cel::cel::common::ast::{CallExpr, ComprehensionExpr, EntryExpr, Expr, SelectExpr};
+use cel::common::ast::{CallExpr, ComprehensionExpr, EntryExpr, Expr, SelectExpr};
+use cel::parser::Expression;
 use kube_cel::cel::objects::Value as Cel;
-use kube_cel::cel::parser::Expression;
 
 use crate::estimate::{self, Call, LIST, MAP, OBJECT};
 use crate::meter::Meter;

@@ -6,9 +6,9 @@
 use std::collections::{BTreeMap, HashMap};
 use std::rc::Rc;
 
-use kube_cel::cel::common::ast::{CallExpr, ComprehensionExpr, EntryExpr, Expr, IdedEntryExpr, ListExpr, SelectExpr};
+use cel::common::ast::{CallExpr, ComprehensionExpr, EntryExpr, Expr, IdedEntryExpr, ListExpr, SelectExpr};
+use cel::parser::Expression;
 use kube_cel::cel::objects::Value as Cel;
-use kube_cel::cel::parser::Expression;
 use serde_json::Value;
 
 use crate::functions;

@@ -6,10 +6,11 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::rc::Rc;
 use std::sync::LazyLock;
 
+use cel::common::ast::{CallExpr, Expr, LiteralValue};
+use cel::parser::Expression;
 use kube_cel::KubeCelExt as _;
-use kube_cel::cel::common::ast::{CallExpr, Expr};
+use kube_cel::cel::common::ast as theirs;
 use kube_cel::cel::objects::{Map, Value as Cel};
-use kube_cel::cel::parser::Expression;
 use kube_cel::cel::{Context, ExecutionError};
 use serde_json::Value;
 
@@ -26,7 +27,16 @@ const OPAQUE: [&str; 5] = ["net.IP", "net.CIDR", "kubernetes.Format", "kubernete
 const NESTING_MAX: usize = 128;
 
 pub(crate) fn literal<'a>(literal: &Expression) -> Made<'a> {
-    LIBRARY.resolve(literal).map(Val::Plain).map_err(|error| error.to_string())
+    let Expr::Literal(literal) = &literal.expr else { return Err(NO_OVERLOAD.to_owned()) };
+    Ok(Val::Plain(match literal {
+        LiteralValue::Boolean(flag) => Cel::Bool(*flag.inner()),
+        LiteralValue::Bytes(bytes) => Cel::Bytes(bytes.inner().to_vec().into()),
+        LiteralValue::Double(number) => Cel::Float(*number.inner()),
+        LiteralValue::Int(number) => Cel::Int(*number.inner()),
+        LiteralValue::Null => Cel::Null,
+        LiteralValue::String(text) => text.inner().into(),
+        LiteralValue::UInt(number) => Cel::UInt(*number.inner()),
+    }))
 }
 
 /// The type that `google.protobuf.NAME` or `net.NAME` is.
@@ -56,10 +66,11 @@ pub(crate) fn library(name: &str, is_method: bool, args: Vec<Cel>) -> Result<Cel
     let (mut scope, mut names) = (LIBRARY.new_inner_scope(), Vec::new());
     for (index, arg) in args.into_iter().enumerate() {
         scope.add_variable_from_value(index.to_string(), arg);
-        names.push(Expression { id: 0, expr: Expr::Ident(index.to_string()) });
+        names.push(theirs::IdedExpr { id: 0, expr: theirs::Expr::Ident(index.to_string()) });
     }
     let target = is_method.then(|| Box::new(names.remove(0)));
-    let call = Expression { id: 0, expr: Expr::Call(CallExpr { func_name: name.to_owned(), target, args: names }) };
+    let call = theirs::CallExpr { func_name: name.to_owned(), target, args: names };
+    let call = theirs::IdedExpr { id: 0, expr: theirs::Expr::Call(call) };
     // Their sums and quantities don't look out for overflow. They change nothing that outlives the call.
     let made = catch_unwind(AssertUnwindSafe(|| scope.resolve(&call)));
     made.unwrap_or_else(|_| Err(ExecutionError::function_error(name, "overflow")))

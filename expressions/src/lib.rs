@@ -1,7 +1,7 @@
 //! CEL, the language of policies, of custom resources' rules, of claims' mappings and of devices' selectors; and what it reads as
 //! Go does, as fields of objects do too: [`pattern`]s, [`url`]s and [`format`]s.
 //!
-//! The parser and the functions are those of the crates `cel` and `kube-cel`. Their interpreter counts no cost, copies an
+//! The parser is that of the crate `cel`, the functions are those of `kube-cel` and of the older `cel` that it has. Their interpreter counts no cost, copies an
 //! object with each step into it and lacks some of Kubernetes' macros, so expressions are walked here: by [`check`] when
 //! they are written, by [`Scope`] when they are asked, over [`Val`]s that borrow from the object.
 //!
@@ -24,7 +24,6 @@ mod meter;
 pub mod pattern;
 pub mod schema;
 mod size;
-mod source;
 #[cfg(test)]
 mod tests;
 mod types;
@@ -33,8 +32,8 @@ mod value;
 
 use std::sync::{Arc, LazyLock};
 
-use kube_cel::cel::common::ast::{CallExpr, EntryExpr, Expr};
-use kube_cel::cel::parser::{Expression, Parser};
+use cel::common::ast::{CallExpr, EntryExpr, Expr};
+use cel::parser::{Expression, Parser};
 
 use self::cache::Cache;
 pub use self::eval::Scope;
@@ -64,15 +63,18 @@ fn parse(text: &str) -> Result<Arc<Expression>, String> {
     if text.len() > BYTES_MAX {
         return Err(format!("compilation failed: it has more than {BYTES_MAX} bytes"));
     }
-    let source = source::without_double_signs(text)?;
-    // E1. Unoptimised, the parser takes 140 KiB for each of the 96 brackets that it allows, and 1.4 KiB for each link of a chain.
-    let parsed = stacker::grow((32 << 20) + 4096 * text.len(), || {
+    // E1. Unoptimised, the parser takes 140 KiB for each bracket that it allows, and 1.4 KiB for each link of a chain.
+    let parsed = stacker::grow((64 << 20) + 4096 * text.len(), || {
+        let parser = || Parser::default().enable_optional_syntax(true).max_recursion_depth(DEPTH_MAX as u16);
         // The parser panics on some of what it refuses, such as too many brackets.
-        match std::panic::catch_unwind(|| Parser::default().enable_optional_syntax(true).parse(&source)) {
+        match std::panic::catch_unwind(|| parser().parse(text)) {
             Ok(Ok(parsed)) if depth(&parsed) <= DEPTH_MAX => Ok(parsed),
             Ok(Ok(_)) => Err("compilation failed: max recursion depth exceeded".to_owned()),
             Ok(Err(mut faults)) => {
                 faults.errors.truncate(FAULTS_MAX);
+                // To point so far into a line, it would ask for a width at which formatting panics.
+                let far = faults.errors.iter_mut().filter(|fault| fault.pos.1 > u16::MAX as isize);
+                far.for_each(|fault| fault.source_info = None);
                 Err(format!("compilation failed: {faults}"))
             }
             Err(_) => Err("compilation failed: it is malformed or nested too deeply".to_owned()),

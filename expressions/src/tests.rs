@@ -61,19 +61,21 @@ fn expressions_share_a_budget_and_lists_grow_in_place() {
     assert!((10..30).contains(&runs), "{runs}");
 }
 
-/// The parser would read the innermost 2^40 times.
+/// An older parser would read the innermost 2^40 times.
 #[test]
 fn signs_within_each_other_are_read_once() {
     let nested =
         |signs: &str, innermost: &str| format!("{}{innermost}{}", format!("{signs}(").repeat(40), ")".repeat(40));
     assert_eq!(Scope::default().holds(&nested("!!", "true")), Ok(true));
     assert_eq!(Scope::default().holds(&(nested("- -", "1") + " == 1")), Ok(true));
+    assert!(Scope::default().holds(&nested("!#!", "true")).is_err());
 }
 
 #[test]
 fn nonsense_is_refused_in_few_words() {
     let told = Scope::default().run(&"#".repeat(10_000)).expect_err("nonsense");
     assert!(told.len() < 100_000, "{} bytes", told.len());
+    assert!(Scope::default().run(&(" ".repeat(90_000) + "#")).is_err());
 }
 
 #[test]
