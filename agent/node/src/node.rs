@@ -14,6 +14,7 @@ use agent_core::registration::Registration;
 use jiff::Timestamp;
 use k8s_openapi::api::coordination::v1::Lease;
 use k8s_openapi::api::core::v1::Node;
+use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use kube::api::{Patch, PatchParams, PostParams};
 use kube::{Api, Client};
@@ -211,16 +212,36 @@ async fn register(client: &Client, node: &Described, health: &Health) -> Result<
         }
         Err(error) => return Err(error),
     };
-    let keeps_addresses = keeps_addresses(node, &found);
+    let others = Others::of(node, health, &found);
     let old = found.status.and_then(|s| s.conditions).unwrap_or_default();
     let old: Vec<Value> = old.iter().filter_map(|c| serde_json::to_value(c).ok()).collect();
-    report(client, node, health, &old, keeps_addresses).await
+    report(client, node, health, &old, &others).await
 }
 
-/// Whether somebody who knows better said how the node is reached.
-fn keeps_addresses(node: &Described, shown: &Node) -> bool {
-    let addresses = shown.status.as_ref().and_then(|status| status.addresses.as_ref());
-    node.registration.has_cloud && addresses.is_some_and(|addresses| !addresses.is_empty())
+/// What others wrote into the node's status.
+#[derive(Default)]
+struct Others {
+    /// Somebody who knows better said how the node is reached.
+    keeps_addresses: bool,
+    /// Resources that were put into its capacity, or taken out, and whose allocatable amounts have yet to follow.
+    allocatable: BTreeMap<String, Option<Quantity>>,
+}
+
+impl Others {
+    /// Source: kubelet `nodestatus.MachineInfo`.
+    fn of(node: &Described, health: &Health, shown: &Node) -> Self {
+        let Some(status) = &shown.status else { return Self::default() };
+        let none = BTreeMap::new();
+        let [capacity, allocatable] = [&status.capacity, &status.allocatable].map(|all| all.as_ref().unwrap_or(&none));
+        let extended = capacity.keys().chain(allocatable.keys()).filter(|name| name.contains('/'));
+        let behind = extended
+            .filter(|name| !health.devices.contains_key(*name) && capacity.get(*name) != allocatable.get(*name));
+        Self {
+            keeps_addresses: node.registration.has_cloud
+                && status.addresses.as_ref().is_some_and(|all| !all.is_empty()),
+            allocatable: behind.map(|name| (name.clone(), capacity.get(name).cloned())).collect(),
+        }
+    }
 }
 
 /// Writes the status; returns the conditions written.
@@ -229,10 +250,13 @@ async fn report(
     node: &Described,
     health: &Health,
     old: &[Value],
-    keeps_addresses: bool,
+    others: &Others,
 ) -> Result<Vec<Value>, kube::Error> {
     let mut status = node.status(health, old, Timestamp::now());
-    if keeps_addresses && let Some(status) = status.as_object_mut() {
+    others.allocatable.iter().for_each(|(name, amount)| status["allocatable"][name] = json!(amount));
+    if others.keeps_addresses
+        && let Some(status) = status.as_object_mut()
+    {
         status.remove("addresses");
     }
     // Conditions that others keep stay. Addresses would be merged too, by their type, which those of two families share.
@@ -327,17 +351,20 @@ impl Kept {
     /// Writes what the node object doesn't say as it is; makes the object again if it is gone.
     pub(crate) async fn report(&mut self, client: &Client, health: Health) {
         let found = Api::<Node>::all(client.clone()).get_opt(&self.node.name).await;
-        let keeps_addresses = match &found {
-            Ok(Some(shown)) => keeps_addresses(&self.node, shown),
-            _ => self.node.registration.has_cloud,
+        let others = match &found {
+            Ok(Some(shown)) => Others::of(&self.node, &health, shown),
+            _ => Others { keeps_addresses: self.node.registration.has_cloud, ..Others::default() },
         };
         // Who can't be asked shows nothing new.
         let shown = found.map_or(Shown::AsWritten, |found| shown(found.as_ref(), &self.conditions));
-        let is_due = self.said_at.elapsed() >= REPORT_EVERY || health != self.said || shown == Shown::Otherwise;
+        let is_due = self.said_at.elapsed() >= REPORT_EVERY
+            || health != self.said
+            || shown == Shown::Otherwise
+            || !others.allocatable.is_empty();
         let written = match shown {
             // As kubelet does.
             Shown::Gone => register(client, &self.node, &health).await,
-            _ if is_due => report(client, &self.node, &health, &self.conditions, keeps_addresses).await,
+            _ if is_due => report(client, &self.node, &health, &self.conditions, &others).await,
             _ => return,
         };
         match written {

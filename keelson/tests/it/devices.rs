@@ -136,3 +136,21 @@ fn who_asks_for_a_device_gets_one_that_works() {
     shows(&cluster, "early", "{.status.reason}", "UnexpectedAdmissionError");
     cluster.until(&["get", "nodes", "-o", AMOUNTS], |amounts| amounts == "0 0");
 }
+
+/// As Kubernetes' documentation has it: "Advertise Extended Resources for a Node".
+#[test]
+fn what_is_written_into_a_nodes_capacity_is_given_to_pods() {
+    let _machine = Machine::take();
+    let cluster = cluster_with_image();
+    let node = crate::nodes::near(&cluster);
+    let advertise = |amount: &str| {
+        let patch = format!(r#"--patch={{"status": {{"capacity": {{"example.org/lamp": {amount}}}}}}}"#);
+        cluster.ok(&["patch", "node", &node, "--subresource=status", "--type=merge", &patch]);
+    };
+    advertise("1");
+    cluster.feed(&["apply", "-f", "-"], &reader("one"));
+    cluster.until(&["get", "nodes", "-o", AMOUNTS], |amounts| amounts == "1 1");
+    cluster.until(&["get", "pod", "one", "-o", "jsonpath={.status.phase}"], |phase| phase == "Running");
+    advertise("null");
+    cluster.until(&["get", "nodes", "-o", AMOUNTS], str::is_empty);
+}
