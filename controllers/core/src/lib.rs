@@ -37,6 +37,7 @@ pub mod node;
 pub mod owner;
 pub mod pod_gc;
 pub mod pods;
+pub mod policy_status;
 pub mod protection;
 pub mod queue;
 pub mod quota;

@@ -73,6 +73,8 @@ pub enum Key {
     DeviceClaim(String, String),
     /// A range of Services' addresses.
     ServiceRange(String),
+    /// A ValidatingAdmissionPolicy.
+    Policy(String),
     /// The Services that want a load balancer at this port.
     Port(i32),
     /// A namespace.

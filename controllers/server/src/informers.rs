@@ -10,8 +10,10 @@ use std::sync::Arc;
 use controllers_core::endpoint_slice::{SERVICE_NAME, weighs_zones};
 use controllers_core::queue::{Key, Workload};
 use controllers_core::{
-    account_token, bootstrap_token, cluster_info, deployment, load_balancer, namespace, pod_gc, pods, volume,
+    account_token, bootstrap_token, cluster_info, deployment, load_balancer, namespace, pod_gc, pods, policy_status,
+    volume,
 };
+use k8s_openapi::api::admissionregistration::v1::ValidatingAdmissionPolicy;
 use k8s_openapi::api::apps::v1::{Deployment, ReplicaSet};
 use k8s_openapi::api::certificates::v1::CertificateSigningRequest;
 use k8s_openapi::api::coordination::v1::Lease;
@@ -74,6 +76,7 @@ pub(crate) struct Caches {
     pub(crate) service_ranges: Cache<ServiceCIDR>,
     pub(crate) device_claims: Cache<ResourceClaim>,
     pub(crate) claim_templates: Cache<ResourceClaimTemplate>,
+    pub(crate) policies: Cache<ValidatingAdmissionPolicy>,
 }
 
 impl Caches {
@@ -266,6 +269,12 @@ pub(crate) fn start(informers: &Informers) -> Caches {
         }),
         service_ranges: informers
             .watch::<ServiceCIDR>(Watched::all(), |range| vec![Key::ServiceRange(place(&range.metadata).1)]),
+        policies: informers.watch::<ValidatingAdmissionPolicy>(
+            Watched { is_optional: true, ..Watched::all() },
+            |policy| {
+                Vec::from_iter(policy_status::is_unchecked(policy).then(|| Key::Policy(place(&policy.metadata).1)))
+            },
+        ),
         certificates: informers.watch::<CertificateSigningRequest>(Watched::all(), |request| {
             let name = place(&request.metadata).1;
             vec![Key::Certificate(name.clone()), Key::CertificateAge(name)]

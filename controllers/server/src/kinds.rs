@@ -45,6 +45,12 @@ async fn get(client: &Client, path: &str) -> Result<Option<Value>, ExecuteError>
     }
 }
 
+/// All CustomResourceDefinitions.
+pub(crate) async fn definitions(client: &Client) -> Result<Vec<Value>, ExecuteError> {
+    let mut list: Value = client.request(Request::get(DEFINITIONS).body(Vec::new())?).await?;
+    Ok(list.get_mut("items").and_then(Value::as_array_mut).map(std::mem::take).unwrap_or_default())
+}
+
 impl Kinds {
     /// Takes in a CustomResourceDefinition: all its versions, each as the one that is stored. `None` if it isn't served yet.
     fn learn(&self, definition: &Value) -> Option<Custom> {
@@ -125,8 +131,7 @@ impl Kinds {
 
     /// Reads all definitions.
     pub(crate) async fn read_all(&self, client: &Client) -> Result<Vec<Custom>, ExecuteError> {
-        let list: Value = client.request(Request::get(DEFINITIONS).body(Vec::new())?).await?;
-        Ok(list["items"].as_array().into_iter().flatten().filter_map(|definition| self.learn(definition)).collect())
+        Ok(definitions(client).await?.iter().filter_map(|definition| self.learn(definition)).collect())
     }
 
     /// Whether objects of a kind live in namespaces; `None` if nobody serves it.

@@ -21,6 +21,7 @@ mod informers;
 mod kinds;
 mod metadata;
 mod owner;
+mod policies;
 mod quotas;
 mod service_ranges;
 mod sign;

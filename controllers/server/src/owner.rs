@@ -38,6 +38,7 @@ use crate::contact::Contact;
 use crate::device_claims;
 use crate::execute::{ExecuteError, Made, Writer, execute};
 use crate::informers::{Caches, Told};
+use crate::policies;
 use crate::quotas;
 use crate::service_ranges;
 use crate::sign;
@@ -424,6 +425,10 @@ impl Owner {
                     let all = self.caches.service_ranges.all();
                     working.spawn(service_ranges::keep(writer, key, range, all, self.clock()));
                 }
+                None => self.spawn(key, Vec::new(), None, working),
+            },
+            Key::Policy(name) => match self.caches.policies.get("", name) {
+                Some(policy) => _ = working.spawn(policies::check(writer, key, policy)),
                 None => self.spawn(key, Vec::new(), None, working),
             },
             Key::Volume(name) => {

@@ -33,6 +33,7 @@ mod node_shutdown;
 mod nodes;
 mod offers;
 mod partitions;
+mod policies;
 #[path = "../../../store/server/tests/it/ports.rs"]
 mod ports;
 #[path = "../../../apiserver/server/tests/it/programs.rs"]

@@ -485,6 +485,7 @@ impl Owner {
             | Key::AttributesClass(_)
             | Key::PodGroup(..)
             | Key::ServiceRange(_)
+            | Key::Policy(_)
             | Key::Port(_)
             | Key::Quota(..)
             | Key::Certificate(_)

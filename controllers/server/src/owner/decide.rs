@@ -120,6 +120,7 @@ impl Owner {
             | Key::Claim(..)
             | Key::Volume(_)
             | Key::ServiceRange(_)
+            | Key::Policy(_)
             | Key::DeviceClaim(..)
             | Key::Quota(..)
             | Key::AccountToken(..)
