@@ -135,6 +135,10 @@ pub fn reconcile(
     for one in attachments.iter().filter(|one| one.spec.node_name == *node && one.metadata.deletion_timestamp.is_none())
     {
         let Some(name) = one.metadata.name.as_ref().filter(|name| !wanted.contains_key(*name)) else { continue };
+        // Somebody else made it, of a volume that nobody knows: it is his to end.
+        if !name.starts_with("csi-") && attached(one, &volume).is_none() {
+            continue;
+        }
         let since_ms = before.get(name).copied().unwrap_or(observed.now_ms);
         held.insert(name.clone(), since_ms);
         if observed.may_let_go(one, attached(one, &volume), since_ms) {
@@ -249,6 +253,14 @@ mod tests {
         assert!(matches!(&writes[..], [Write::Create(event)] if event["reason"] == "FailedAttachVolume"), "{writes:?}");
         let writes = look(&observed(Some("ReadWriteMany"), json!([]), &[("other", "m")]));
         assert!(matches!(&writes[..], [Write::Create(made)] if made["kind"] == "VolumeAttachment"), "{writes:?}");
+    }
+
+    #[test]
+    fn of_a_volume_that_is_gone_only_its_own_attachment_is_ended() {
+        let ended =
+            |name: &str| reconcile(&observed(None, json!([]), &[(name, "n")]), &mut Unwanted::default(), |_| None);
+        assert!(matches!(&ended(&own_name())[..], [Write::Delete(..)]));
+        assert_eq!(ended("by-hand"), []);
     }
 
     /// A2.
