@@ -7,6 +7,7 @@
 //! Invariants
 //!   S1  `metadata` is the third key and is never empty (it has a name).
 //!   S2  No `metadata.resourceVersion` in stored bytes.
+//!   S3  They are nested [`NESTING_MAX`] levels deep at most.
 
 use std::ops::Range;
 
@@ -19,6 +20,8 @@ use serde::ser::{Serialize, SerializeMap as _, Serializer};
 use serde_json::Value;
 use serde_json::value::RawValue;
 
+/// Levels of objects and lists in each other. `serde_json` reads 127, and a list, a table or a review lies around an object.
+pub const NESTING_MAX: usize = 120;
 /// Bytes that a usual object takes at most: room is made for it at once.
 const USUAL_BYTES: usize = 2048;
 /// Who owns what of a new object takes about such a part of it.
@@ -80,6 +83,32 @@ pub fn encode(object: &Value, api_version: &str, kind: &str, managed_fields: Opt
     }
     out.push(b'}');
     out.into()
+}
+
+/// S3. No bound on requests sees to it: `managedFields` are deeper than their object, and protobuf brings JSON in pieces.
+pub fn is_too_deep(json: &[u8]) -> bool {
+    let (mut depth, mut rest) = (0_usize, json);
+    while let [byte, behind @ ..] = rest {
+        rest = if *byte == b'"' { behind_text(behind) } else { behind };
+        match byte {
+            b'{' | b'[' if depth == NESTING_MAX => return true,
+            b'{' | b'[' => depth += 1,
+            b'}' | b']' => depth = depth.saturating_sub(1),
+            _ => {}
+        }
+    }
+    false
+}
+
+/// What follows the string that has begun.
+fn behind_text(mut json: &[u8]) -> &[u8] {
+    while let Some(at) = memchr::memchr2(b'"', b'\\', json) {
+        if json[at] == b'"' {
+            return &json[at + 1..];
+        }
+        json = json.get(at + 2..).unwrap_or_default();
+    }
+    &[]
 }
 
 /// Decodes stored bytes and puts the resourceVersion in.
@@ -224,6 +253,13 @@ mod tests {
         assert_eq!(is_deleting(&stored(json!({"name": "n"}))), Some(false));
         assert_eq!(is_deleting(&stored(json!({"name": "n", "deletionTimestamp": "t"}))), Some(true));
         assert_eq!(is_deleting(b"no object"), None);
+    }
+
+    #[test]
+    fn brackets_in_texts_are_no_levels() {
+        let nested = |levels| (0..levels).fold(json!("{["), |inner, _| json!({"]}\"\\": inner})).to_string();
+        assert!(!is_too_deep(nested(NESTING_MAX).as_bytes()));
+        assert!(is_too_deep(nested(NESTING_MAX + 1).as_bytes()));
     }
 
     #[test]

@@ -307,6 +307,9 @@ impl Storage {
     }
 
     async fn commit(&self, mut write: Write, again: impl FnMut(&mut Change)) -> Result<i64, StorageError> {
+        if matches!(&write.change, Change::Put { value, .. } if apiserver_core::stored::is_too_deep(value)) {
+            return Err(StorageError::TooDeep);
+        }
         let committed = self.commit_once(&mut write, again).await;
         match (&committed, &write.change) {
             (Ok(revision), Change::Put { value, .. }) => self.recent.remember(&write.key, value, *revision, *revision),
