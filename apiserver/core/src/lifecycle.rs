@@ -337,21 +337,23 @@ pub fn decide_delete(
         all.push(own.to_owned());
         meta::set(&mut marked, "finalizers", all);
     }
-    let grace = kinds::grace(resource, options.grace_period_seconds, object);
     let held = !meta::finalizers(&marked).is_empty() || kinds::holds_itself(resource, object);
     if meta::is_deleting(object) {
+        // L2: a grace period can only be shortened, and only by who names another.
         let remaining = meta::deletion_grace(object).unwrap_or(0);
+        let grace = options.grace_period_seconds.map_or(remaining, |asked| asked.min(remaining));
         if grace == 0 && !held {
             return Ok(Deletion::Remove);
         }
-        // L2: a grace period can only be shortened. What is on its way otherwise than by finalizers takes no other policy.
+        // What is on its way otherwise than by finalizers takes no other policy.
         let is_on_its_way = remaining > 0 || kinds::holds_itself(resource, object);
-        if grace >= remaining && (is_on_its_way || !wanted) {
+        if grace == remaining && (is_on_its_way || !wanted) {
             return Ok(Deletion::Nothing);
         }
-        set_deletion(&mut marked, moment, grace.min(remaining));
+        set_deletion(&mut marked, moment, grace);
         return Ok(Deletion::Mark(Box::new(marked)));
     }
+    let grace = kinds::grace(resource, options.grace_period_seconds, object);
     if grace == 0 && !held {
         return Ok(Deletion::Remove);
     }
