@@ -156,13 +156,14 @@ pub(crate) struct Admission<'a> {
     pub(crate) app: &'a Arc<App>,
     pub(crate) call: &'a Call,
     pub(crate) target: &'a Target,
+    operation: &'static str,
     /// `None` if nobody outside has a say: then that costs nothing.
     judges: Option<Box<Judges<'a>>>,
 }
 
 impl<'a> Admission<'a> {
     pub(crate) fn of(app: &'a Arc<App>, call: &'a Call, target: &'a Target, operation: &'static str) -> Self {
-        Self { app, call, target, judges: Judges::of(app, call, target, operation) }
+        Self { app, call, target, operation, judges: Judges::of(app, call, target, operation) }
     }
 
     pub(crate) fn has_judges(&self) -> bool {
@@ -171,9 +172,16 @@ impl<'a> Admission<'a> {
 
     /// Has what is sent to a subresource judged, though it isn't stored; returns what the judges made of it.
     pub(crate) async fn sent(&self, mut sent: Value) -> Result<Value, Status> {
+        let Target { resource, namespace, .. } = self.target;
+        if self.operation == "CREATE"
+            && self.app.known.read().get("namespaces", "", namespace).is_some_and(meta::is_deleting)
+        {
+            let name = self.target.name.as_deref().unwrap_or(meta::name(&sent));
+            return Err(Status::terminating(resource.group, resource.name, name, namespace));
+        }
         if let Some(judges) = &self.judges {
             if sent.get("metadata").is_some() {
-                lifecycle::set_namespace(self.target.resource, &self.target.namespace, &mut sent)?;
+                lifecycle::set_namespace(resource, namespace, &mut sent)?;
             }
             judges.mutate(&Value::Null, &mut sent).await?;
             judges.validate(&Value::Null, &sent).await?;

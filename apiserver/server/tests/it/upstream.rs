@@ -132,6 +132,11 @@ fn webhooks_and_policies_are_asked_alike() {
 }
 
 #[test]
+fn a_namespace_that_ends_takes_as_little() {
+    converse("endings", 0);
+}
+
+#[test]
 fn rare_faults_of_pods_and_workloads_are_refused_alike() {
     converse("faults-of-pods", 1);
 }
