@@ -130,7 +130,9 @@ impl<'a> Attributes<'a> {
             && !selector.is_empty()
             && let Ok(selector) = fields::parse(selector)
         {
-            self.name = selector.required("metadata.name").unwrap_or("").to_owned().into();
+            // The right to delete a collection isn't given by names.
+            let name = selector.required("metadata.name").filter(|_| self.verb != "deletecollection");
+            self.name = name.unwrap_or("").to_owned().into();
             self.of_node = selector.required("spec.nodeName").unwrap_or("").to_owned().into();
         }
         self

@@ -22,6 +22,7 @@ use tokio::sync::SetOnce;
 use crate::app::App;
 use crate::follow::{Follower, Seen};
 use crate::remote::Remote;
+use crate::router::Target;
 use crate::storage::StorageError;
 
 pub(crate) const RBAC: &str = "rbac.authorization.k8s.io";
@@ -212,10 +213,11 @@ async fn demand_mode(app: &App, own: &User, mode: Mode, asked: &User, wanted: &A
 pub(crate) async fn check_grant(
     app: &App,
     user: &User,
-    resource: &Resource,
+    target: &Target,
     old: &Value,
     new: &Value,
 ) -> Result<(), Status> {
+    let resource = target.resource;
     let Some(access) = app.access.as_ref().filter(|_| !user.is_master()) else {
         return Ok(());
     };
@@ -233,7 +235,8 @@ pub(crate) async fn check_grant(
     let (verb, asked, name) = if is_binding {
         ("bind", role(meta::text(new, "/roleRef/kind")), meta::text(new, "/roleRef/name"))
     } else {
-        ("escalate", resource.name, meta::name(new))
+        // As for `create`, a POST has no name.
+        ("escalate", resource.name, target.name())
     };
     let wanted =
         Attributes { verb, group: RBAC, resource: asked, namespace, name: name.into(), ..Attributes::default() };

@@ -21,7 +21,7 @@ use crate::{access, definitions, judges};
 pub(crate) async fn check(app: &App, call: &Call, target: &Target, old: &Value, new: &Value) -> Result<(), Status> {
     let user = &call.user;
     match target.resource.group {
-        access::RBAC => Box::pin(access::check_grant(app, user, target.resource, old, new)).await,
+        access::RBAC => Box::pin(access::check_grant(app, user, target, old, new)).await,
         kinds::CERTIFICATES => Box::pin(signer(app, user, target, old, new)).await,
         judges::GROUP => Box::pin(parameters(app, user, target, old, new)).await,
         "resource.k8s.io" if (target.resource.name, target.subresource()) == ("resourceclaims", "status") => {
