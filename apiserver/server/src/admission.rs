@@ -173,11 +173,16 @@ impl<'a> Admission<'a> {
     /// Has what is sent to a subresource judged, though it isn't stored; returns what the judges made of it.
     pub(crate) async fn sent(&self, mut sent: Value) -> Result<Value, Status> {
         let Target { resource, namespace, .. } = self.target;
-        if self.operation == "CREATE"
-            && self.app.known.read().get("namespaces", "", namespace).is_some_and(meta::is_deleting)
-        {
+        if self.operation == "CREATE" {
             let name = self.target.name.as_deref().unwrap_or(meta::name(&sent));
-            return Err(Status::terminating(resource.group, resource.name, name, namespace));
+            let seems_to_end = self.app.known.read().get("namespaces", "", namespace).is_some_and(meta::is_deleting);
+            if seems_to_end {
+                // It may have been made anew a moment ago.
+                Box::pin(on_create(self.app, resource, namespace, name)).await?;
+            }
+            if let Some(node) = restricted(self.app, &self.call.user) {
+                node_restriction::part(node, resource, self.target.subresource(), name)?;
+            }
         }
         if let Some(judges) = &self.judges {
             if sent.get("metadata").is_some() {
@@ -217,12 +222,15 @@ impl<'a> Admission<'a> {
             call.warn(kinds::warnings::of_status(target.resource, new));
         }
         entitled::check(app, call, target, old, new).await?;
-        match node::name_of(&call.user).filter(|_| app.admits(Plugin::NodeRestriction)) {
+        match restricted(app, &call.user) {
             Some(node) if old.is_null() => {
                 node_restriction::create(node, target.resource, new)?;
                 Box::pin(vouch(app, node, target, new)).await?;
             }
-            Some(node) => node_restriction::update(node, target.resource, old, new)?,
+            Some(node) => {
+                node_restriction::part(node, target.resource, target.subresource(), target.name())?;
+                node_restriction::update(node, target.resource, old, new)?;
+            }
             None => {}
         }
         if (target.resource.group, target.resource.name) == ("", "namespaces")
@@ -464,6 +472,10 @@ pub(crate) fn check_delete(app: &App, user: &User, target: &Target, object: &Val
     if (target.resource.group, target.resource.name) == ("scheduling.k8s.io", "priorityclasses") {
         priority::check_class(target.name(), &Value::Null, std::iter::empty())?;
     }
-    let Some(node) = node::name_of(user).filter(|_| app.admits(Plugin::NodeRestriction)) else { return Ok(()) };
-    node_restriction::delete(node, target.resource, object)
+    restricted(app, user).map_or(Ok(()), |node| node_restriction::delete(node, target.resource, object))
+}
+
+/// The node that a user is, if nodes are kept to what is theirs.
+pub(crate) fn restricted<'a>(app: &App, user: &'a User) -> Option<&'a str> {
+    node::name_of(user).filter(|_| app.admits(Plugin::NodeRestriction))
 }

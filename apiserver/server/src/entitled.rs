@@ -5,7 +5,6 @@ use api::status::{Cause, Status};
 use api::usage::{OF_EXTENDED_RESOURCES, is_of_extended_resources};
 use apiserver_core::admission::node_restriction;
 use apiserver_core::authorization::{Attributes, devices};
-use apiserver_core::token::Wanted;
 use apiserver_core::user::User;
 use apiserver_core::{kinds, meta};
 use http::Method;
@@ -162,41 +161,38 @@ pub(crate) async fn token(
     app: &App,
     (user, node): (&User, &str),
     account: &Target,
-    wanted: &Wanted,
+    request: &Value,
     pod: Option<&Value>,
 ) -> Result<(), Status> {
     let refuse = |why: &str| Err(Status::forbidden("", "serviceaccounts", account.name(), why));
-    let Some((pod, bound)) = pod.zip(wanted.bound.as_ref()) else {
-        return refuse("node requested token not bound to a pod");
-    };
-    if bound.uid.is_empty() {
+    let Some(pod) = pod else { return refuse("node requested token not bound to a pod") };
+    if meta::text(request, "/spec/boundObjectRef/uid").is_empty() {
         return refuse("node requested token with a pod binding without a uid");
     }
     if !node_restriction::is_on(node, pod) {
         return refuse("node requested token bound to a pod scheduled on a different node");
     }
-    for audience in wanted.audiences.iter().filter(|audience| !app.tokens.own_audiences().contains(audience)) {
-        if !names_audience(app, pod, audience).await?
-            && !may(
-                app,
-                user,
-                "request-serviceaccounts-token-audience",
-                ["", audience, &account.namespace, account.name()],
-            )
-            .await
-        {
-            return refuse(&format!("audience {audience:?} not found in pod spec volume"));
-        }
+    // Who is shown a token of two audiences could use it at the other. The empty one is the API's own.
+    let audience = match meta::items(request, "/spec/audiences") {
+        [] => "",
+        [one] => one.as_str().unwrap_or(""),
+        _ => return refuse("node may only request 0 or 1 audiences"),
+    };
+    let asked = ["", audience, &account.namespace, account.name()];
+    if names_audience(app, pod, audience).await?
+        || may(app, user, "request-serviceaccounts-token-audience", asked).await
+    {
+        return Ok(());
     }
-    Ok(())
+    refuse(&format!("audience {audience:?} not found in pod spec volume"))
 }
 
 async fn names_audience(app: &App, pod: &Value, audience: &str) -> Result<bool, Status> {
+    let is_it = |token: &Value| meta::text(token, "/audience") == audience;
     for volume in meta::items(pod, "/spec/volumes") {
-        if meta::items(volume, "/projected/sources")
-            .iter()
-            .any(|source| source["serviceAccountToken"]["audience"] == audience)
-        {
+        let mut tokens =
+            meta::items(volume, "/projected/sources").iter().filter_map(|it| it.get("serviceAccountToken"));
+        if tokens.any(is_it) {
             return Ok(true);
         }
         let own = volume.get("ephemeral").map(|_| format!("{}-{}", meta::name(pod), meta::text(volume, "/name")));
@@ -205,7 +201,7 @@ async fn names_audience(app: &App, pod: &Value, audience: &str) -> Result<bool, 
         let bound = find(app, "", "persistentvolumes", "", meta::text(&claim, "/spec/volumeName")).await?;
         let driver = meta::text(bound.as_ref().map_or(volume, |bound| &bound["spec"]), "/csi/driver");
         let driver = find(app, "storage.k8s.io", "csidrivers", "", driver).await?.unwrap_or_default();
-        if meta::items(&driver, "/spec/tokenRequests").iter().any(|request| request["audience"] == audience) {
+        if meta::items(&driver, "/spec/tokenRequests").iter().any(is_it) {
             return Ok(true);
         }
     }

@@ -6,7 +6,6 @@ use std::sync::Arc;
 
 use api::resources::Resource;
 use api::status::{Cause, Status};
-use apiserver_core::admission::Plugin;
 use apiserver_core::authorization::{Denial, node};
 use apiserver_core::token::{self, Wanted};
 use apiserver_core::user::User;
@@ -14,7 +13,7 @@ use apiserver_core::{lifecycle, meta};
 use http::{Response, StatusCode};
 use serde_json::{Value, json};
 
-use crate::admission::Admission;
+use crate::admission::{Admission, restricted};
 use crate::app::{App, fresh_uid, moment, unix_now};
 use crate::http::{Body, Call};
 use crate::read::{answer_object, storage_status};
@@ -163,8 +162,8 @@ pub(crate) async fn make_token(app: &Arc<App>, call: &Call, target: &Target) -> 
         return Err(Status::conflict("authentication.k8s.io", sub.kind, target.name(), &why));
     }
     let (object, runs_on) = bound?;
-    if let Some(node) = node::name_of(&call.user).filter(|_| app.admits(Plugin::NodeRestriction)) {
-        entitled::token(app, (&call.user, node), target, &wanted, object.as_ref()).await?;
+    if let Some(node) = restricted(app, &call.user) {
+        entitled::token(app, (&call.user, node), target, &request, object.as_ref()).await?;
     }
     let now = unix_now();
     let id = fresh_uid();

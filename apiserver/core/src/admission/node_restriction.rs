@@ -64,12 +64,47 @@ pub fn create(node: &str, resource: &Resource, object: &Value) -> Result<(), Sta
         (_, "certificatesigningrequests") if certificate::is_for_another_node(object, node) => {
             refuse(resource, name, &format!("can only create a node CSR with CN=system:node:{node}"))
         }
-        ("", "nodes") if name != node => {
-            refuse(resource, name, &format!("node {node:?} is not allowed to modify node {name:?}"))
+        ("", "nodes") if name == node => labels(node, resource, &Value::Null, object),
+        _ => own(node, resource, object),
+    }
+}
+
+/// Refuses to write what isn't the node's own, of the kinds that nodes have to do with. Roles that are given to all nodes would
+/// allow it.
+fn own(node: &str, resource: &Resource, object: &Value) -> Result<(), Status> {
+    let name = meta::name(object);
+    let why = match (resource.group, resource.name) {
+        ("", "nodes") if name != node => format!("node {node:?} is not allowed to modify node {name:?}"),
+        ("", "persistentvolumeclaims") => format!("node {node:?} may only update PVC status"),
+        ("coordination.k8s.io", "leases") if meta::namespace(object) != node::LEASES => {
+            format!("can only access leases in the {:?} system namespace", node::LEASES)
         }
-        ("", "nodes") => labels(node, resource, &Value::Null, object),
-        ("coordination.k8s.io", "leases") | ("storage.k8s.io", "csinodes") if name != node => {
-            refuse(resource, name, "can only access node lease with the same name as the requesting node")
+        ("coordination.k8s.io", "leases") if name != node => {
+            "can only access node lease with the same name as the requesting node".to_owned()
+        }
+        ("storage.k8s.io", "csinodes") if name != node => {
+            "can only access CSINode with the same name as the requesting node".to_owned()
+        }
+        ("resource.k8s.io", "resourceslices") if !is_on(node, object) => {
+            "can only access ResourceSlice with the same NodeName as the requesting node".to_owned()
+        }
+        _ => return Ok(()),
+    };
+    refuse(resource, name, &why)
+}
+
+/// Whether `node` may write a part of an object at all; `subresource` is empty for the object itself. A container that it added
+/// to a pod of its own would entitle it to any Secret.
+///
+/// # Errors
+/// 403 that says why not.
+pub fn part(node: &str, resource: &Resource, subresource: &str, name: &str) -> Result<(), Status> {
+    match (resource.group, resource.name, subresource) {
+        ("", "pods", "status" | "eviction") | ("", "persistentvolumeclaims", "status") => Ok(()),
+        // Kubernetes leaves this way to a pod's binding open.
+        ("", "bindings", _) => refuse(resource, name, &format!("node {node:?} may not bind pods")),
+        ("", "pods" | "persistentvolumeclaims", _) => {
+            refuse(resource, name, &format!("node {node:?} may only update the status of {}", resource.name))
         }
         _ => Ok(()),
     }
@@ -94,10 +129,9 @@ pub fn update(node: &str, resource: &Resource, old: &Value, new: &Value) -> Resu
             name,
             &format!("node {node:?} is not allowed to update fields other than status.quantity and status.conditions"),
         ),
+        ("", "persistentvolumeclaims") => Ok(()),
         ("", "pods") => own_pod(node, resource, old, "update pod status for"),
-        ("", "nodes") if name != node => {
-            refuse(resource, name, &format!("node {node:?} is not allowed to modify node {name:?}"))
-        }
+        ("", "nodes") if name != node => own(node, resource, old),
         ("", "nodes") if changes("/spec/taints") => {
             refuse(resource, name, &format!("node {node:?} is not allowed to modify taints"))
         }
@@ -105,7 +139,7 @@ pub fn update(node: &str, resource: &Resource, old: &Value, new: &Value) -> Resu
             refuse(resource, name, &format!("node {node:?} is not allowed to modify ownerReferences"))
         }
         ("", "nodes") => labels(node, resource, old, new),
-        _ => Ok(()),
+        _ => own(node, resource, old),
     }
 }
 
@@ -121,12 +155,15 @@ fn beside_size(claim: &Value) -> Value {
     claim
 }
 
-/// Whether `node` may delete or evict the pod.
+/// Whether `node` may delete the object, or evict it.
 ///
 /// # Errors
 /// 403 that says why not.
 pub fn delete(node: &str, resource: &Resource, object: &Value) -> Result<(), Status> {
-    if (resource.group, resource.name) == ("", "pods") { own_pod(node, resource, object, "delete") } else { Ok(()) }
+    match (resource.group, resource.name) {
+        ("", "pods") => own_pod(node, resource, object, "delete"),
+        _ => own(node, resource, object),
+    }
 }
 
 /// Whether a node's PodCertificateRequest is true to the node, the pod and the account that it names; those are null if they
@@ -241,6 +278,7 @@ mod tests {
         let (pods, mine) = (find("pods"), json!({"metadata": {"name": "p"}, "spec": {"nodeName": "n1"}}));
         assert!(update("n1", pods, &mine, &mine).is_ok() && delete("n1", pods, &mine).is_ok());
         assert!(update("n2", pods, &mine, &mine).is_err() && delete("n2", pods, &mine).is_err());
+        assert!(part("n1", find("bindings"), "", "p").is_err(), "it would take another's pod");
         assert!(create("n1", pods, &mine).is_err(), "it isn't the copy of a static pod");
         let mut relabelled = mine.clone();
         relabelled["metadata"]["labels"]["app"] = "bank".into();

@@ -24,7 +24,8 @@ use crate::user::User;
 
 const GROUP: &str = "system:nodes";
 const USER: &str = "system:node:";
-const LEASES: &str = "kube-node-lease";
+/// The namespace of nodes' leases.
+pub(crate) const LEASES: &str = "kube-node-lease";
 
 /// What all nodes may do.
 static RULES: LazyLock<Vec<Rule>> = LazyLock::new(|| {

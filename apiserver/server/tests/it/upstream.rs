@@ -137,6 +137,11 @@ fn a_namespace_that_ends_takes_as_little() {
 }
 
 #[test]
+fn a_node_with_more_rights_is_restricted_alike() {
+    converse("nodes", 8);
+}
+
+#[test]
 fn rare_faults_of_pods_and_workloads_are_refused_alike() {
     converse("faults-of-pods", 1);
 }
