@@ -185,6 +185,10 @@ pub fn class_of_claim(claim: &Value) -> &str {
 /// What an object takes of its namespace's quotas. `classes` are all DeviceClasses; only claims need them.
 #[must_use]
 pub fn of_object(kind: Kind<'_>, object: &Value, classes: &[Value]) -> Amounts {
+    // They go with their leases, which no quota would notice. Kubernetes doesn't count them either.
+    if matches!(kind, ("" | "events.k8s.io", "events")) {
+        return Amounts::new();
+    }
     let count = |number: i64| Quantity::new(number, Format::DecimalSi);
     let mut all = Amounts::from([(count_name(kind), count(ONE))]);
     let has_ended = kind == ("", "pods") && matches!(text(object, "/status/phase"), "Succeeded" | "Failed");

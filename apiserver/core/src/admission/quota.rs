@@ -7,7 +7,7 @@
 //! Invariants
 //!   Q1  What `status.used` says is what the objects in the store use, at every revision, from when a controller has counted;
 //!       anew, if a DeviceClass became another extended resource.
-//!   Q2  No write takes more than a quota has left; one that takes nothing is never refused, nor a node that tells what a pod has.
+//!   Q2  No write takes more than a quota has left; one that takes nothing is never refused, nor who tells what a pod or volume has.
 //! Source: apiserver `pkg/admission/plugin/resourcequota/controller.go`, `pkg/quota/v1/evaluator/core/pods.go`.
 
 use std::collections::BTreeMap;
@@ -82,7 +82,8 @@ pub fn adjust(
     if taken.is_empty() {
         return Ok(None);
     }
-    let is_told = resource.name == "pods" && old.zip(new).is_some_and(|(old, new)| old["spec"] == new["spec"]);
+    let is_told = matches!(resource.name, "pods" | "persistentvolumeclaims")
+        && old.zip(new).is_some_and(|(old, new)| old["spec"] == new["spec"]);
     let hard = if is_told { Amounts::new() } else { amounts(quota, "/status/hard") };
     let mut used = amounts(quota, "/status/used");
     if let Some((name, _)) =

@@ -43,11 +43,25 @@ pub fn admit(pod: &mut Value, class: Option<&Value>) -> Result<(), Status> {
         }
         pod["spec"]["nodeSelector"][key] = value.into();
     }
-    let known = meta::items(pod, "/spec/tolerations");
-    let missing = meta::items(class, "/scheduling/tolerations").iter().filter(|one| !known.contains(one));
-    let missing: Vec<Value> = missing.cloned().collect();
-    append(&mut pod["spec"], "tolerations", missing);
+    for wanted in meta::items(class, "/scheduling/tolerations") {
+        if !meta::items(pod, "/spec/tolerations").iter().any(|own| covers(own, wanted)) {
+            if let Some(Value::Array(all)) = pod["spec"].get_mut("tolerations") {
+                all.retain(|own| !covers(wanted, own));
+            }
+            append(&mut pod["spec"], "tolerations", vec![wanted.clone()]);
+        }
+    }
     Ok(())
+}
+
+/// Whether one toleration makes another needless. Source: `pkg/util/tolerations` isSuperset.
+fn covers(wide: &Value, narrow: &Value) -> bool {
+    let is_same = |field| meta::text(wide, field) == meta::text(narrow, field);
+    let is_same_or_any = |field| is_same(field) || meta::text(wide, field).is_empty();
+    let seconds = |of: &Value| of["tolerationSeconds"].as_i64().unwrap_or(i64::MAX);
+    let takes_value = wide["operator"] == "Exists" || narrow["operator"] == "Equal" && is_same("/value");
+    wide == narrow
+        || is_same_or_any("/key") && is_same_or_any("/effect") && takes_value && seconds(wide) >= seconds(narrow)
 }
 
 #[cfg(test)]

@@ -56,7 +56,9 @@ pub fn admit(pod: &mut Value, account: &Value, random: [u8; 5]) {
 /// # Errors
 /// 403.
 pub fn check(pod: &Value, account: &Value) -> Result<(), Status> {
-    let is_strict = account["metadata"]["annotations"]["kubernetes.io/enforce-mountable-secrets"] == "true";
+    let said = account["metadata"]["annotations"]["kubernetes.io/enforce-mountable-secrets"].as_str();
+    // Go's `ParseBool`.
+    let is_strict = matches!(said, Some("1" | "t" | "T" | "true" | "True" | "TRUE"));
     if !is_strict && !is_mirror(pod) {
         return Ok(());
     }

@@ -123,7 +123,7 @@ fn users_may_do_the_same() {
 
 #[test]
 fn plugins_admit_alike() {
-    converse("admission", 3);
+    converse("admission", 4);
 }
 
 #[test]
