@@ -66,12 +66,14 @@ pub enum DecodeError {
     Strict(Vec<String>),
 }
 
-/// Decodes JSON. Without a type only the syntax is checked.
+/// Decodes JSON. Without a type only the syntax is checked. Bytes that aren't UTF-8 become U+FFFD.
 ///
 /// # Errors
 /// See [`DecodeError`].
 pub fn json(bytes: &[u8], ty: Option<TypeId>, validation: Validation) -> Result<Decoded, DecodeError> {
-    let (object, duplicates) = tree::parse(bytes).map_err(|e| DecodeError::Syntax(e.to_string()))?;
+    let (object, duplicates) = tree::parse(bytes)
+        .or_else(|_| tree::parse(String::from_utf8_lossy(bytes).as_bytes()))
+        .map_err(|e| DecodeError::Syntax(e.to_string()))?;
     finish(bytes, object, duplicates, ty, validation)
 }
 

@@ -82,8 +82,8 @@ pub fn decode_envelope(bytes: &[u8]) -> Result<Envelope<'_>, ProtobufError> {
                 let mut meta = read::Reader::new(reader.bytes()?);
                 while let Some((tag, wire)) = meta.key()? {
                     match (tag, wire) {
-                        (1, 2) => envelope.api_version = read::text(meta.bytes()?)?,
-                        (2, 2) => envelope.kind = read::text(meta.bytes()?)?,
+                        (1, 2) => envelope.api_version = read::text(meta.bytes()?),
+                        (2, 2) => envelope.kind = read::text(meta.bytes()?),
                         _ => meta.skip(wire)?,
                     }
                 }

@@ -103,6 +103,17 @@ fn numbers_keep_their_last_digit() {
 }
 
 #[test]
+fn a_letter_that_was_cut_loses_nothing_but_itself() {
+    let event = serde_json::json!({"apiVersion": "v1", "kind": "Event", "message": "paid in €"});
+    let cut = |bytes: Vec<u8>| Vec::from_iter(bytes.into_iter().map(|byte| if byte == 0xac { b'.' } else { byte }));
+    let in_json = json(&cut(event.to_string().into()), None, Validation::Strict).expect("JSON").object;
+    let bytes = cut(crate::protobuf::encode_object(&event).expect("an event"));
+    for read in [in_json, crate::protobuf::decode_object(&bytes).expect("protobuf")] {
+        assert_eq!(read["message"], "paid in \u{fffd}.");
+    }
+}
+
+#[test]
 fn yaml_is_read_too() {
     let ty = crate::schema::kind_type("", "v1", "ConfigMap");
     let decoded = yaml(b"kind: ConfigMap\ndata:\n  a: \"1\"\n", ty, Validation::Strict).expect("valid");

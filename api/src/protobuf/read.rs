@@ -65,8 +65,9 @@ impl<'a> Reader<'a> {
     }
 }
 
-pub(super) fn text(bytes: &[u8]) -> Result<String, ProtobufError> {
-    std::str::from_utf8(bytes).map(str::to_owned).map_err(|_| ProtobufError::Utf8)
+/// Go's strings are any bytes, and programs cut messages in the middle of a letter. Its JSON has U+FFFD there too.
+pub(super) fn text(bytes: &[u8]) -> String {
+    str::from_utf8(bytes).map_or_else(|_| String::from_utf8_lossy(bytes).into_owned(), str::to_owned)
 }
 
 fn is_absent(field: &Field, value: &Value) -> bool {
@@ -136,7 +137,7 @@ fn read_field(
                 match tag {
                     1 => {
                         expect(wire, 2, 1)?;
-                        key = text(entry.bytes()?)?;
+                        key = text(entry.bytes()?);
                     }
                     2 => value = element(field, kind, wire, &mut entry, depth)?,
                     _ => entry.skip(wire)?,
@@ -187,7 +188,7 @@ fn element(
     }
     let bytes = reader.bytes()?;
     match kind {
-        Element::String => Ok(text(bytes)?.into()),
+        Element::String => Ok(text(bytes).into()),
         Element::Bytes => Ok(STANDARD.encode(bytes).into()),
         Element::Quantity => Ok(wrapped_text(bytes, 1)?.unwrap_or_else(|| "0".to_owned()).into()),
         Element::Time | Element::MicroTime => read_time(kind, bytes),
@@ -207,7 +208,7 @@ fn element(
             let mut list = Vec::new();
             each(bytes, |tag, inner| {
                 if tag == 1 {
-                    list.push(text(inner)?.into());
+                    list.push(text(inner).into());
                 }
                 Ok(())
             })?;
@@ -216,7 +217,7 @@ fn element(
         Element::SchemaOrArray(ty) => {
             schema_or(ty, bytes, depth, |inner| message(ty, inner, depth + 1).map(Value::Object))
         }
-        Element::SchemaOrStrings(ty) => schema_or(ty, bytes, depth, |inner| text(inner).map(Value::String)),
+        Element::SchemaOrStrings(ty) => schema_or(ty, bytes, depth, |inner| Ok(text(inner).into())),
         Element::SchemaOrBool(ty) => {
             let mut schema = None;
             let allows = numbers(bytes)?.0 != 0;
@@ -263,7 +264,7 @@ fn wrapped_text(bytes: &[u8], wanted: u64) -> Result<Option<String>, ProtobufErr
     let mut found = None;
     each(bytes, |tag, inner| {
         if tag == wanted {
-            found = Some(text(inner)?);
+            found = Some(text(inner));
         }
         Ok(())
     })?;

@@ -181,6 +181,14 @@ fn requests_are_noted_at_each_stage_and_by_who_sent_them() {
 }
 
 #[test]
+fn a_byte_that_is_no_letter_hides_nothing_from_the_audit_log() {
+    let cluster = audited(POLICY);
+    let body = b"{\"metadata\": {\"name\": \"m\"}, \"data\": {\"a\": \"\xff\"}}";
+    call(&cluster, Method::POST, "/api/v1/namespaces/default/configmaps", &[], body);
+    assert_eq!(noted(&cluster, 1)[0]["requestObject"]["data"]["a"], "\u{fffd}");
+}
+
+#[test]
 fn an_event_goes_with_its_lease() {
     let cluster = Cluster::start();
     let events = "/api/v1/namespaces/default/events";
