@@ -83,14 +83,28 @@ pub fn json(bytes: &[u8], ty: Option<TypeId>, validation: Validation) -> Result<
 /// See [`DecodeError`].
 pub fn yaml(bytes: &[u8], ty: Option<TypeId>, validation: Validation) -> Result<Decoded, DecodeError> {
     // JSON is YAML, and is read much faster as what it is.
-    if bytes.iter().find(|b| !b.is_ascii_whitespace()) == Some(&b'{')
-        && let Ok((object, duplicates)) = tree::parse(bytes)
-    {
-        return finish(bytes, object, duplicates, ty, validation);
-    }
-    let (object, duplicates) = tree::parse_yaml(bytes)
-        .map_err(|e| DecodeError::Syntax(format!("error converting YAML to JSON: yaml: {e}")))?;
+    let may_be_json = bytes.iter().find(|b| !b.is_ascii_whitespace()) == Some(&b'{');
+    let read = may_be_json.then(|| tree::parse(bytes).ok()).flatten().map_or_else(|| tree::parse_yaml(bytes), Ok);
+    let (mut object, duplicates) =
+        read.map_err(|e| DecodeError::Syntax(format!("error converting YAML to JSON: yaml: {e}")))?;
+    whole_numbers(&mut object);
     finish(bytes, object, duplicates, ty, validation)
+}
+
+/// Makes `2` of `2.0`. So does Go with what it reads into maps before it decodes it: YAML, a strategic patch, the values of CEL.
+pub fn whole_numbers(value: &mut Value) {
+    /// Up to here a double holds every integer.
+    const EXACT_MAX: f64 = (1_u64 << f64::MANTISSA_DIGITS) as f64;
+    match value {
+        Value::Object(map) => map.values_mut().for_each(whole_numbers),
+        Value::Array(list) => list.iter_mut().for_each(whole_numbers),
+        Value::Number(number) if number.is_f64() => {
+            if let Some(whole) = number.as_f64().filter(|it| it.fract() == 0.0 && it.abs() <= EXACT_MAX) {
+                *value = (whole as i64).into();
+            }
+        }
+        _ => {}
+    }
 }
 
 fn finish(

@@ -143,7 +143,11 @@ impl<'a> Patch<'a> {
             ("application/apply-patch+yaml", _) => return Ok(None),
             ("application/json-patch+json", _) => Way::Json,
             ("application/merge-patch+json", _) => Way::Merge(tree()?),
-            ("application/strategic-merge-patch+json", Some(ty)) => Way::Strategic(ty, tree()?),
+            ("application/strategic-merge-patch+json", Some(ty)) => {
+                let mut patch = tree()?;
+                decode::whole_numbers(&mut patch);
+                Way::Strategic(ty, patch)
+            }
             (_, Some(_)) => return Err(unsupported(&format!("{PATCH_TYPES}, application/strategic-merge-patch+json"))),
             (_, None) => return Err(unsupported(PATCH_TYPES)),
         };
