@@ -110,11 +110,10 @@ pub fn whole_numbers(value: &mut Value) {
 fn finish(
     bytes: &[u8],
     mut object: Value,
-    duplicates: Vec<String>,
+    mut findings: Vec<String>,
     ty: Option<TypeId>,
     validation: Validation,
 ) -> Result<Decoded, DecodeError> {
-    let mut findings: Vec<String> = duplicates.into_iter().map(|path| format!("duplicate field {path:?}")).collect();
     findings.extend(self::object(&mut object, ty, Validation::Warn)?);
     sort(&mut findings, bytes);
     let warnings = judge(findings, validation)?;

@@ -132,7 +132,8 @@ fn yaml_duplicates_are_found_too() {
     let ty = crate::schema::kind_type("", "v1", "ConfigMap");
     let text = b"kind: ConfigMap\ndata:\n  a: x\ndata:\n  b: y\n  b: z\n";
     let error = yaml(text, ty, Validation::Strict).expect_err("refused");
-    assert_eq!(error.to_string(), r#"strict decoding error: duplicate field "data", duplicate field "data.b""#);
+    let told = r#"line 4: key "data" already set in map, line 6: key "b" already set in map"#;
+    assert_eq!(error.to_string(), format!("strict decoding error: {told}"));
     assert_eq!(
         yaml(text, ty, Validation::Ignore).expect("dropped").object.to_string(),
         r#"{"data":{"b":"z"},"kind":"ConfigMap"}"#

@@ -2,22 +2,24 @@
 //!
 //! The last of two equal keys wins, as in Go. Both parsers bound the depth at 128.
 
+use std::borrow::Cow;
 use std::cell::RefCell;
 use std::fmt::{self, Display};
 
+use serde::Deserialize;
 use serde::de::{DeserializeSeed, Deserializer, MapAccess, SeqAccess, Visitor};
 use serde_json::{Map, Number, Value};
 
 /// As many are told of; Kubernetes stops there too.
 const DUPLICATES_MAX: usize = 100;
 
-/// Parses `bytes`; the second result holds the paths of duplicate keys.
+/// Parses `bytes`; the second result tells of duplicate keys.
 pub(super) fn parse(bytes: &[u8]) -> Result<(Value, Vec<String>), serde_json::Error> {
     let notes = Notes::default();
     let mut deserializer = serde_json::Deserializer::from_slice(bytes);
     let value = Seed(&notes).deserialize(&mut deserializer)?;
     deserializer.end()?;
-    Ok((value, notes.paths()))
+    Ok((value, notes.findings()))
 }
 
 /// The same for one YAML document.
@@ -25,7 +27,7 @@ pub(super) fn parse_yaml(bytes: &[u8]) -> Result<(Value, Vec<String>), serde_nor
     let notes = Notes { yaml: bytes, ..Notes::default() };
     let mut value = Seed(&notes).deserialize(serde_norway::Deserializer::from_slice(bytes))?;
     merge_keys(&mut value);
-    Ok((value, notes.paths()))
+    Ok((value, notes.findings()))
 }
 
 /// YAML 1.1's `<<`: a map has the members of those that it names, unless it has its own.
@@ -49,15 +51,22 @@ struct Notes<'a> {
     /// Paths of duplicate keys, such as `.spec.ports[0].name`. Hardly any document has one: so a path begins where the key is, and
     /// grows on the way back to the document's start.
     duplicates: RefCell<Vec<String>>,
+    /// In YAML they are told by their lines instead.
+    lines: RefCell<Vec<String>>,
     /// The document, if it is YAML.
     yaml: &'a [u8],
 }
 
 impl Notes<'_> {
-    /// Whether a text that the parser lends from the document is YAML without quotes; it tells that in no other way.
+    /// The YAML before a text that the parser lends from the document; it tells in no other way where a text stands.
+    fn before(&self, lent: &str) -> Option<&[u8]> {
+        self.yaml.get(..lent.as_ptr().addr().wrapping_sub(self.yaml.as_ptr().addr()))
+    }
+
+    /// Whether such a text is without quotes.
     fn is_plain(&self, lent: &str) -> bool {
-        let before = self.yaml.get(..lent.as_ptr().addr().wrapping_sub(self.yaml.as_ptr().addr()));
-        before.is_some_and(|before| !matches!(before, [] | [.., b'"' | b'\'']) && !before.ends_with(b"!!str "))
+        self.before(lent)
+            .is_some_and(|before| !matches!(before, [] | [.., b'"' | b'\'']) && !before.ends_with(b"!!str "))
     }
 
     fn within<T>(&self, step: impl Display, read: impl FnOnce() -> T) -> T {
@@ -70,17 +79,27 @@ impl Notes<'_> {
     }
 
     fn duplicate(&self, key: &str) {
-        let mut duplicates = self.duplicates.borrow_mut();
-        if duplicates.len() < DUPLICATES_MAX {
-            duplicates.push(format!(".{key}"));
+        let (mut paths, mut lines) = (self.duplicates.borrow_mut(), self.lines.borrow_mut());
+        if paths.len() + lines.len() == DUPLICATES_MAX {
+            return;
+        }
+        match self.before(key).map(|before| before.split(|byte| *byte == b'\n').count()) {
+            Some(line) => lines.push(format!("line {line}: key {key:?} already set in map")),
+            None => paths.push(format!(".{key}")),
         }
     }
 
-    fn paths(self) -> Vec<String> {
-        let paths = self.duplicates.into_inner();
-        paths.into_iter().map(|path| path.trim_start_matches('.').to_owned()).collect()
+    fn findings(self) -> Vec<String> {
+        let paths = self.duplicates.into_inner().into_iter();
+        let paths = paths.map(|path| format!("duplicate field {:?}", path.trim_start_matches('.')));
+        paths.chain(self.lines.into_inner()).collect()
     }
 }
+
+/// Lent from the document, unless it has escapes.
+#[derive(Deserialize)]
+#[serde(transparent)]
+struct Key<'a>(#[serde(borrow)] Cow<'a, str>);
 
 #[derive(Clone, Copy)]
 struct Seed<'a>(&'a Notes<'a>);
@@ -146,12 +165,12 @@ impl<'de> Visitor<'de> for Seed<'_> {
 
     fn visit_map<A: MapAccess<'de>>(self, mut access: A) -> Result<Value, A::Error> {
         let mut map = Map::new();
-        while let Some(key) = access.next_key::<String>()? {
-            if map.contains_key(&key) {
+        while let Some(Key(key)) = access.next_key()? {
+            if map.contains_key(&*key) {
                 self.0.duplicate(&key);
             }
             let value = self.0.within(format_args!(".{key}"), || access.next_value_seed(self))?;
-            map.insert(key, value);
+            map.insert(key.into_owned(), value);
         }
         Ok(map.into())
     }
