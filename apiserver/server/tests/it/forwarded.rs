@@ -120,3 +120,10 @@ fn a_service_leads_the_proxy_to_pods_alone() {
     let targets = [("nothing", ""), ("gone", "Pod"), ("elsewhere", "Pod"), ("there", "Pod")];
     assert_eq!(targets.map(answer), [503, 503, 503, 400]);
 }
+
+#[test]
+fn a_proxys_root_is_below_its_slash_for_who_reads() {
+    let (cluster, root) = (Cluster::start(), "/api/v1/namespaces/default/pods/none/proxy");
+    let code = |method| crate::wire::call(&cluster, method, root, &[], b"").0.as_u16();
+    assert_eq!([http::Method::GET, http::Method::HEAD, http::Method::POST].map(code), [301, 301, 404]);
+}
