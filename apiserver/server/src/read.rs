@@ -243,10 +243,14 @@ impl Pages {
         let objects = if selects(&self.options) { self.page_objects } else { self.page_objects.min(self.wanted) };
         let bounds = Bounds { objects, bytes: PAGE_EXCESS_MAX * self.page_bytes };
         let page = cached::page(app, &collection, [&self.start, &self.end], bounds, self.revision).await;
-        let page = page.map_err(|error| match error {
-            StorageError::Compacted => page::expired(token.as_ref()),
-            other => storage_status(other),
-        })?;
+        let page = match page {
+            Err(StorageError::Compacted) => return Err(page::expired(token.as_ref())),
+            Err(StorageError::Future) => {
+                let current = app.storage.revision().await.map_err(storage_status)?;
+                return Err(Status::too_large_version(self.revision, current));
+            }
+            read => read.map_err(storage_status)?,
+        };
         if let (None, Some(least)) = (token, self.options.resource_version)
             && least > page.revision
         {

@@ -47,7 +47,8 @@ impl Beginning {
         let page_bytes = if selects(options) { read::PAGE_BYTES } else { PAGE_BYTES };
         let options = ListOptions { limit: 0, continue_token: None, ..options.clone() };
         let pages = Pages::in_turn(target, &options, page_bytes).await?;
-        let is_marked = options.initial_events == Some(true) && options.bookmarks;
+        // Also for who didn't ask for these events in so many words.
+        let is_marked = options.bookmarks;
         let mut this = Box::new(Self { pages, view, frames: VecDeque::new(), is_marked, held: account.hold(0) });
         this.encode_page(app).await?;
         this.held.grow_alone(this.bytes())?;

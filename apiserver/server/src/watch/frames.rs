@@ -7,6 +7,7 @@ use api::status::Status;
 use apiserver_core::negotiate::{Encoding, Form, Shape};
 use apiserver_core::render::{self, View};
 use apiserver_core::stored;
+use apiserver_core::table::Include;
 use bytes::{BufMut, Bytes, BytesMut};
 use futures::stream::BoxStream;
 use futures::{Stream, StreamExt as _};
@@ -90,11 +91,13 @@ pub(super) fn frame(resource: &Resource, view: View, kind: &str, object: Value) 
     Ok(api::protobuf::watch_frame(kind, &raw).into())
 }
 
-pub(super) fn bookmark(resource: &Resource, view: View, revision: i64, initial_end: bool) -> Result<Bytes, Status> {
+pub(super) fn bookmark(resource: &Resource, mut view: View, revision: i64, initial_end: bool) -> Result<Bytes, Status> {
     let mut object = json!({"kind": resource.kind, "apiVersion": resource.api_version(),
         "metadata": {"resourceVersion": revision.to_string()}});
     if initial_end {
         object["metadata"]["annotations"] = json!({"k8s.io/initial-events-end": "true"});
+        // A row of cells alone couldn't say so.
+        view.include = Include::Metadata;
     }
     frame(resource, view, "BOOKMARK", object)
 }

@@ -38,6 +38,7 @@ mod sizes;
 mod unanswered;
 mod upkeep;
 mod upstream;
+mod versions;
 mod waiting;
 mod websocket;
 mod wire;
