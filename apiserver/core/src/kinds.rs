@@ -19,7 +19,7 @@ pub use pod::bind;
 pub use service::{
     FIRST_RANGES, Ranges, cluster_ips, next_node_port, node_ports, set_cluster_ip, settle, wanted_cluster_ips,
 };
-pub(crate) use validation::{Seen, changed, created, embedded};
+pub(crate) use validation::{ANNOTATION_BYTES_MAX, Seen, changed, created, embedded};
 pub use workload::{inherit_labels_anew, inherits_labels};
 
 use api::resources::Resource;

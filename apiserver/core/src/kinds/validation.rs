@@ -61,6 +61,7 @@ use crate::meta::{self, at, items, string_map, text};
 use crate::{custom, storage_form};
 
 pub(crate) use extension::embedded;
+pub(crate) use metadata::ANNOTATION_BYTES_MAX;
 pub(crate) use seen::Seen;
 
 /// Largest size of all values of a ConfigMap or Secret together. Source: `pkg/apis/core/types.go` MaxSecretSize.

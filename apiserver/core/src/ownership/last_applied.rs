@@ -8,6 +8,7 @@ use serde_json::Value;
 use super::managers::Managers;
 use super::schema::Schema;
 use super::{Conflicts, Writer, apply, compare};
+use crate::kinds::ANNOTATION_BYTES_MAX;
 use crate::meta;
 
 const ANNOTATION: &str = "kubectl.kubernetes.io/last-applied-configuration";
@@ -45,9 +46,24 @@ pub fn apply_with_annotation(
         }
     };
     if annotation(&merged).is_some() {
-        merged["metadata"]["annotations"][ANNOTATION] = format!("{applied}\n").into();
+        note(&mut merged, applied.clone());
     }
     Ok(merged)
+}
+
+/// Without the annotation, if that would be too large: it is why people change over.
+fn note(merged: &mut Value, mut applied: Value) {
+    let forget = |object: &mut Value| {
+        if let Some(Value::Object(all)) = meta::metadata_mut(object).get_mut("annotations") {
+            all.remove(ANNOTATION);
+        }
+    };
+    forget(&mut applied);
+    merged["metadata"]["annotations"][ANNOTATION] = format!("{applied}\n").into();
+    let bytes = meta::string_map(merged, "/metadata/annotations").map(|(key, value)| key.len() + value.len());
+    if bytes.sum::<usize>() > ANNOTATION_BYTES_MAX {
+        forget(merged);
+    }
 }
 
 #[cfg(test)]
@@ -79,5 +95,7 @@ mod tests {
         let merged = apply("kubectl", &map("2")).expect("its own field");
         assert_eq!(merged["data"]["a"], "2");
         assert_eq!(annotation(&merged), Some(format!("{}\n", map("2")).as_str()));
+        let large = apply("kubectl", &map(&"x".repeat(ANNOTATION_BYTES_MAX))).expect("its own field");
+        assert_eq!(annotation(&large), None);
     }
 }

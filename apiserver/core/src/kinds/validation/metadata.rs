@@ -24,7 +24,7 @@ const ANY_FINALIZERS: [&str; 6] = [
 ];
 
 /// Largest size of all annotations together.
-const ANNOTATION_BYTES_MAX: usize = 256 * 1024;
+pub(crate) const ANNOTATION_BYTES_MAX: usize = 256 * 1024;
 
 fn name_rule(resource: &Resource) -> fn(&str) -> Vec<String> {
     match (resource.group, resource.name) {
