@@ -120,17 +120,35 @@ fn members(schema: Schema<'_>, old: Option<&Value>, new: Option<&Value>, differe
     }
 }
 
-fn by_step<'a>(keys: Keys<'_>, list: Option<&'a Value>) -> BTreeMap<String, &'a Value> {
-    let list = list.and_then(Value::as_array).into_iter().flatten();
-    list.map(|element| (keys.step(element), element)).collect()
+/// Of lists that weren't applied, several elements may have one key: two variables of one name.
+fn by_step<'a>(keys: Keys<'_>, list: Option<&'a Value>) -> BTreeMap<String, Vec<&'a Value>> {
+    let mut all: BTreeMap<_, Vec<_>> = BTreeMap::new();
+    for element in list.and_then(Value::as_array).into_iter().flatten() {
+        all.entry(keys.step(element)).or_default().push(element);
+    }
+    all
 }
 
 fn elements(schema: Schema<'_>, keys: Keys<'_>, old: Option<&Value>, new: Option<&Value>, difference: &mut Difference) {
     let (old, new) = (by_step(keys, old), by_step(keys, new));
     for step in new.keys().chain(old.keys().filter(|step| !new.contains_key(*step))) {
-        let (before, now) = (old.get(step).copied(), new.get(step).copied());
+        let [before, now] = [&old, &new].map(|all| all.get(step).map_or(&[][..], Vec::as_slice));
         if before != now {
-            descend(difference, step.clone(), |below| places(schema, before, now, below));
+            descend(difference, step.clone(), |below| namesakes(schema, before, now, below));
         }
     }
+}
+
+/// Compares the elements of one key. Several are owned together, as a whole.
+fn namesakes(schema: Schema<'_>, old: &[&Value], new: &[&Value], difference: &mut Difference) {
+    if old.len() > 1 && new.len() > 1 {
+        difference.modified.here = true;
+        return;
+    }
+    let [before, now] = [old, new].map(|all| all.first().copied().filter(|_| all.len() == 1));
+    if before.or(now).is_some() {
+        places(schema, before, now, difference);
+    }
+    difference.removed.here |= old.len() > 1;
+    difference.added.here |= new.len() > 1;
 }

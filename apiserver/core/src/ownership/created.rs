@@ -7,7 +7,7 @@ use std::ops::Range;
 
 use serde_json::Value;
 
-use super::compare::is_unsaid;
+use super::compare::{self, is_unsaid};
 use super::managers::{Manager, Operation};
 use super::schema::{Keys, Schema};
 use super::set::IDENTITY;
@@ -138,8 +138,9 @@ fn place(schema: Schema<'_>, was_there: bool, value: &Value, out: &mut String) -
                 step(keys, inner, out);
                 let own = start..out.len();
                 if seen.iter().any(|other| out[other.clone()] == out[own.clone()]) {
-                    out.truncate(start);
-                    continue;
+                    out.truncate(itself);
+                    with_namesakes(schema, value, out);
+                    break;
                 }
                 seen.push(own);
                 out.push(':');
@@ -157,6 +158,14 @@ fn place(schema: Schema<'_>, was_there: bool, value: &Value, out: &mut String) -
         return !was_there;
     }
     close(begun, out)
+}
+
+/// Appends the elements of a list that has a key twice. That is rare, and takes the long way.
+fn with_namesakes(schema: Schema<'_>, list: &Value, out: &mut String) {
+    for (step, below) in &compare::objects(schema, &Value::Null, list).added.below {
+        text(step, out);
+        out.push_str(&format!(":{},", below.to_json()));
+    }
 }
 
 fn leaf(begun: usize, out: &mut String) -> bool {

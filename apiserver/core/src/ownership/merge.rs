@@ -45,7 +45,8 @@ fn lists(schema: Schema<'_>, old: Vec<(String, Value)>, new: &[(String, &Value)]
     let mut order: Vec<(String, Option<Value>)> = Vec::new();
     for (step, value) in old {
         if named.contains(step.as_str()) {
-            known.entry(step.clone()).or_insert(value);
+            // Of several with one key nothing stays.
+            known.entry(step.clone()).and_modify(|first| *first = Value::Null).or_insert(value);
             order.push((step, None));
         } else {
             order.push((step, Some(value)));
