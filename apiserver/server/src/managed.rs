@@ -45,7 +45,7 @@ pub(crate) fn manager(call: &Call, target: &Target, operation: Operation) -> Res
 pub(crate) fn of_created(target: &Target, writer: Writer<'_>, object: &mut Value) -> Option<String> {
     let status = kinds::has_status(target.resource).then(|| meta::take(object, "/status")).flatten();
     // One that is restored brings its owners along.
-    let mut owners = managers::read(object);
+    let mut owners = brought(object);
     let owned = if owners.is_empty() {
         created::managed_fields(target.schema(), object, writer.manager, writer.now)
     } else {
@@ -65,6 +65,11 @@ pub(crate) fn as_json(owners: &ownership::Managers) -> Option<String> {
     meta::at(&object, "/metadata/managedFields").map(Value::to_string)
 }
 
+/// The owners that a client's object names.
+fn brought(object: &Value) -> ownership::Managers {
+    if managers::are_well_formed(object) { managers::read(object) } else { ownership::Managers::new() }
+}
+
 /// What a client says of owners, if that isn't what he read: he may have them forgotten by an empty one.
 fn said(old: &Value, new: &Value) -> Option<ownership::Managers> {
     let list = meta::items(new, "/metadata/managedFields");
@@ -72,7 +77,7 @@ fn said(old: &Value, new: &Value) -> Option<ownership::Managers> {
         return None;
     }
     let is_reset = [json!([]), json!([{}])].contains(&new["metadata"]["managedFields"]);
-    let said = managers::read(new);
+    let said = brought(new);
     (is_reset || !said.is_empty()).then_some(said)
 }
 

@@ -74,6 +74,20 @@ pub fn read(object: &Value) -> Managers {
     meta::items(object, "/metadata/managedFields").iter().filter_map(entry).collect()
 }
 
+/// Whether the `managedFields` that a client or a webhook has written can be read. If not, they are passed over as a whole.
+pub fn are_well_formed(object: &Value) -> bool {
+    fn has_steps(fields: &Value) -> bool {
+        let is_step = |step: &str| step == "." || step.as_bytes().get(1) == Some(&b':');
+        fields.as_object().is_some_and(|all| all.iter().all(|(step, below)| is_step(step) && has_steps(below)))
+    }
+    meta::items(object, "/metadata/managedFields").iter().all(|entry| {
+        matches!(meta::text(entry, "/operation"), "Apply" | "Update")
+            && !meta::text(entry, "/apiVersion").is_empty()
+            && entry["fieldsType"] == "FieldsV1"
+            && entry.get("fieldsV1").is_none_or(has_steps)
+    })
+}
+
 /// Writes the managers into an object's metadata.
 pub fn write(object: &mut Value, managers: &Managers) {
     if managers.is_empty() {

@@ -142,6 +142,11 @@ fn a_node_with_more_rights_is_restricted_alike() {
 }
 
 #[test]
+fn owners_that_clients_name_count_alike() {
+    converse("owners", 0);
+}
+
+#[test]
 fn rare_faults_of_pods_and_workloads_are_refused_alike() {
     converse("faults-of-pods", 1);
 }
