@@ -271,6 +271,14 @@ impl Status {
         status
     }
 
+    /// 403: a mutating policy couldn't do its work.
+    #[must_use]
+    pub fn failed_policy(group: &str, resource: &str, name: &str, why: &str, reason: &str) -> Self {
+        let mut status = Self::refused_by_policy(group, resource, name, why, reason);
+        (status.0.code, status.0.message) = (403, why.to_owned());
+        status
+    }
+
     /// A refusal in the words of an admission webhook, which `told` it as a Status.
     #[must_use]
     pub fn refused_by_webhook(told: &Value, message: impl Into<String>) -> Self {

@@ -9,6 +9,7 @@ use std::collections::BTreeMap;
 use serde_json::{Value, json};
 
 pub use self::policy::{Level, Policy, Stage, Wanted};
+use crate::admission::webhook;
 use crate::authorization::impersonation::Mode;
 use crate::meta;
 use crate::request::ResourcePath;
@@ -49,7 +50,8 @@ pub struct Entry<'a> {
 
 impl Entry<'_> {
     /// An Event of `audit.k8s.io/v1`.
-    pub fn to_json(self) -> Value {
+    pub fn to_json(mut self) -> Value {
+        self.annotations.retain(|key, _| self.wanted.level >= Level::Request || !key.starts_with(webhook::PATCHES));
         let mut event = json!({"kind": "Event", "apiVersion": "audit.k8s.io/v1", "level": format!("{:?}", self.wanted.level),
             "auditID": self.id, "stage": format!("{:?}", self.stage), "requestURI": self.uri, "verb": self.verb,
             "user": self.user.to_json()});

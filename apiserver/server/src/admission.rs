@@ -188,7 +188,8 @@ impl<'a> Admission<'a> {
             if sent.get("metadata").is_some() {
                 lifecycle::set_namespace(resource, namespace, &mut sent)?;
             }
-            judges.mutate(&Value::Null, &mut sent).await?;
+            let again = judges.mutate(&Value::Null, &mut sent).await?;
+            judges.mutate_again(again, &Value::Null, &mut sent).await?;
             judges.validate(&Value::Null, &sent).await?;
         }
         Ok(sent)
@@ -204,12 +205,13 @@ impl<'a> Admission<'a> {
         let Some(judges) = &self.judges else { return Ok(None) };
         self.target.default(new);
         let asked = new.clone();
-        judges.mutate(old, new).await?;
-        if *new == asked {
-            return Ok(None);
+        let again = judges.mutate(old, new).await?;
+        if *new != asked {
+            // A container that was added needs its token and its limits too.
+            complete(new).await?;
         }
-        // A container that was added needs its token and its limits too.
-        complete(new).await.map(|()| Some(asked))
+        judges.mutate_again(again, old, new).await?;
+        Ok((*new != asked).then_some(asked))
     }
 
     /// Refuses a valid object that its author may not write, as it is to be stored.

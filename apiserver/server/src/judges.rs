@@ -3,25 +3,25 @@
 //! Each sees the object in the version that his rules name, and a Scale if that is what is written.
 //! Source: apiserver `pkg/admission/plugin/webhook/{mutating,validating}/dispatcher.go`.
 
+mod mutating;
 mod questions;
 
 use std::borrow::Cow;
 use std::sync::{Arc, OnceLock};
 use std::time::Instant;
 
-use api::decode::{self, Validation};
 use api::resources::Resource;
 use api::status::Status;
 use apiserver_core::admission::act::{self, Act};
 use apiserver_core::admission::authorizer::Authorizer;
-use apiserver_core::admission::webhook::{self, Refusal};
-use apiserver_core::admission::{Remarks, mutation, params, policy};
-use apiserver_core::ownership::schema::Schema;
+use apiserver_core::admission::webhook::{self, Place, Refusal};
+use apiserver_core::admission::{Remarks, params, policy};
 use apiserver_core::{meta, scale, storage_form};
 use futures::future::{BoxFuture, join_all};
 use serde_json::Value;
 
 use self::questions::Questions;
+use crate::admission::Known;
 use crate::app::{App, fresh_uid};
 use crate::http::Call;
 use crate::router::Target;
@@ -35,26 +35,47 @@ type Policies = (&'static str, &'static str);
 pub(crate) const MUTATING: Policies = ("mutatingadmissionpolicies", "mutatingadmissionpolicybindings");
 pub(crate) const VALIDATING: Policies = ("validatingadmissionpolicies", "validatingadmissionpolicybindings");
 
-enum Judge {
-    /// With a binding that makes it count.
-    Policy(Value, Value),
-    Webhook(Value),
+/// A policy, with a binding that makes it count.
+struct Bound {
+    policy: Value,
+    binding: Value,
 }
 
-impl Judge {
-    fn concerns(&self, act: &Act<'_>) -> Option<&'static Resource> {
-        match self {
-            Self::Policy(policy, binding) => policy::concerns(policy, binding, act),
-            Self::Webhook(hook) => webhook::concerns(hook, act),
-        }
+/// A webhook, and where it stands among all of its sort.
+struct Hook {
+    settings: Value,
+    configuration: String,
+    index: usize,
+}
+
+/// Those of one sort whose rules name a write.
+struct Panel {
+    policies: Vec<Bound>,
+    hooks: Vec<Hook>,
+}
+
+impl Panel {
+    /// `is_named` is given a policy or a webhook, and where its rules are.
+    fn of(
+        known: &Known,
+        (policies, bindings): Policies,
+        hooks: &'static str,
+        is_named: impl Fn(&Value, &str) -> bool,
+    ) -> Self {
+        let bound = known.all(bindings, "").filter_map(|binding| {
+            let policy = known.get(policies, "", meta::text(binding, "/spec/policyName"))?;
+            let bound = || Bound { policy: policy.clone(), binding: binding.clone() };
+            is_named(policy, "/spec/matchConstraints/resourceRules").then(bound)
+        });
+        let hooks = known.all(hooks, "").flat_map(|of| meta::items(of, "/webhooks").iter().map(move |hook| (of, hook)));
+        let hooks = hooks.enumerate().filter(|(_, (_, hook))| is_named(hook, "/rules")).map(|(index, (of, hook))| {
+            Hook { settings: hook.clone(), configuration: meta::name(of).to_owned(), index }
+        });
+        Self { policies: bound.collect(), hooks: hooks.collect() }
     }
 
-    fn is_reinvoked(&self) -> bool {
-        let settings = match self {
-            Self::Policy(policy, _) => &policy["spec"],
-            Self::Webhook(hook) => hook,
-        };
-        settings["reinvocationPolicy"] == "IfNeeded"
+    fn is_empty(&self) -> bool {
+        self.policies.is_empty() && self.hooks.is_empty()
     }
 }
 
@@ -70,8 +91,8 @@ pub(crate) struct Judges<'a> {
     namespace: OnceLock<Value>,
     authorizer: Authorizer,
     questions: Arc<Questions>,
-    mutating: Vec<Judge>,
-    validating: Vec<Judge>,
+    mutating: Panel,
+    validating: Panel,
 }
 
 impl<'a> Judges<'a> {
@@ -96,21 +117,11 @@ impl<'a> Judges<'a> {
         let is_named = |of: &Value, rules: &str| {
             act::may_mean(meta::items(of, rules), operation, target.resource.name, target.subresource())
         };
-        let [mutating, validating] =
-            [(MUTATING, "mutatingwebhookconfigurations"), (VALIDATING, "validatingwebhookconfigurations")].map(
-                |((policies, bindings), configurations)| {
-                    let bound = known.all(bindings, "").filter_map(|binding| {
-                        let policy = known.get(policies, "", meta::text(binding, "/spec/policyName"))?;
-                        is_named(policy, "/spec/matchConstraints/resourceRules")
-                            .then(|| Judge::Policy(policy.clone(), binding.clone()))
-                    });
-                    let hooks =
-                        known.all(configurations, "").flat_map(|configuration| meta::items(configuration, "/webhooks"));
-                    bound
-                        .chain(hooks.filter(|hook| !is_judge && is_named(hook, "/rules")).cloned().map(Judge::Webhook))
-                        .collect::<Vec<_>>()
-                },
-            );
+        let mut mutating = Panel::of(&known, MUTATING, "mutatingwebhookconfigurations", is_named);
+        let mut validating = Panel::of(&known, VALIDATING, "validatingwebhookconfigurations", is_named);
+        if is_judge {
+            (mutating.hooks, validating.hooks) = (Vec::new(), Vec::new());
+        }
         if mutating.is_empty() && validating.is_empty() {
             return None;
         }
@@ -168,57 +179,20 @@ impl<'a> Judges<'a> {
         }
     }
 
-    /// Lets policies, then webhooks change the object, one after another; each sees what the last one made. Those that want to
-    /// be asked again if another changed something later are, once. Boxed: it is large and seldom needed.
-    pub(crate) fn mutate<'b>(&'b self, old: &'b Value, new: &'b mut Value) -> BoxFuture<'b, Result<(), Status>> {
-        Box::pin(async move {
-            self.find_namespace().await?;
-            let mut again = Vec::new();
-            for judge in &self.mutating {
-                if self.mutate_by(judge, old, new).await? && judge.is_reinvoked() {
-                    again.push((judge, new.clone()));
-                }
-            }
-            for (judge, seen) in again {
-                if seen != *new {
-                    self.mutate_by(judge, old, new).await?;
-                }
-            }
-            Ok(())
-        })
+    /// In which version a judge is to see a write, if it `concerns` him.
+    fn meant(
+        &self,
+        old: &Value,
+        new: &Value,
+        concerns: impl FnOnce(&Act<'_>) -> Option<&'static Resource>,
+    ) -> Option<&'static Resource> {
+        concerns(&self.act(&self.subject(old), &self.subject(new)))
     }
 
-    /// Whether it concerned him.
-    async fn mutate_by(&self, judge: &Judge, old: &Value, new: &mut Value) -> Result<bool, Status> {
-        let (target, [was, is]) = (self.target, [old, new].map(|object| self.subject(object)));
-        let Some(shown) = judge.concerns(&self.act(&was, &is)) else { return Ok(false) };
-        let (was, is) =
-            (self.convert(was, target.resource, shown).await?, self.convert(is, target.resource, shown).await?);
-        let (act, mut changed) = (Act { shown, ..self.act(&was, &is) }, None);
-        match judge {
-            Judge::Webhook(hook) => changed = self.waiting_for(self.ask(hook, Sort::Mutating, &act)).await?,
-            Judge::Policy(policy, binding) => {
-                for params in self.params(policy, binding, &act).await? {
-                    let schema = if target.custom.is_some() { target.schema() } else { Schema::of_type(shown.ty) };
-                    let act = Act { new: changed.as_ref().unwrap_or(&is), ..act };
-                    let change = || mutation::change(policy, binding, &act, &params, schema);
-                    changed = Some(self.questions.settle(change).await?);
-                }
-            }
-        }
-        let Some(mut changed) = changed.filter(|_| !is.is_null()) else { return Ok(true) };
-        // What comes back is read as a body would be.
-        let sent_as = target.sub.filter(|sub| sub.kind != shown.kind).unwrap_or(shown);
-        decode::object(&mut changed, sent_as.ty, Validation::Ignore).map_err(Status::internal)?;
-        let mut changed = self.convert(Cow::Owned(changed), shown, target.resource).await?.into_owned();
-        if target.subresource() == "scale" {
-            changed = scale::with_scale(target.resource, new, &changed)?;
-        } else if sent_as.kind == shown.kind {
-            body::prune(target, &mut changed, Validation::Ignore).map_err(Status::internal)?;
-            target.default(&mut changed);
-        }
-        *new = changed;
-        Ok(true)
+    /// What is there and what is to be, as he sees them.
+    async fn show<'b>(&self, shown: &Resource, old: &'b Value, new: &'b Value) -> Result<[Cow<'b, Value>; 2], Status> {
+        let own = self.target.resource;
+        Ok([self.convert(self.subject(old), own, shown).await?, self.convert(self.subject(new), own, shown).await?])
     }
 
     async fn convert<'b>(
@@ -233,48 +207,62 @@ impl<'a> Judges<'a> {
         conversion::convert(self.app, self.target, object.into_owned(), from, to).await.map(Cow::Owned)
     }
 
-    /// Asks those that may refuse the write: policies, then all webhooks at once. The first refusal counts.
+    /// Asks those that may refuse the write: all policies, then all webhooks at once. The first refusal counts.
     pub(crate) fn validate<'b>(&'b self, old: &'b Value, new: &'b Value) -> BoxFuture<'b, Result<(), Status>> {
         Box::pin(async move {
             self.find_namespace().await?;
-            let (old, mut new) = (self.subject(old), self.subject(new));
+            let mut new = Cow::Borrowed(new);
             if self.operation == "UPDATE" {
-                meta::set(new.to_mut(), "resourceVersion", meta::resource_version(&old));
+                meta::set(new.to_mut(), "resourceVersion", meta::resource_version(old));
             }
-            let (policies, hooks) =
-                self.validating.split_at(self.validating.partition_point(|judge| matches!(judge, Judge::Policy(..))));
-            for judge in policies {
-                self.validate_by(judge, &old, &new).await?;
+            let (new, mut verdict) = (&*new, Ok(()));
+            // Later ones still warn, and write into the audit log.
+            for bound in &self.validating.policies {
+                verdict = verdict.and(self.validate_by(bound, old, new).await);
             }
-            let asked = join_all(hooks.iter().map(|judge| self.validate_by(judge, &old, &new)));
-            self.waiting_for(asked).await.into_iter().collect()
+            verdict?;
+            let hooks = self.validating.hooks.iter();
+            let meant = hooks
+                .filter_map(|hook| Some((hook, self.meant(old, new, |act| webhook::concerns(&hook.settings, act))?)));
+            let asked =
+                meant.enumerate().map(|(index, (hook, shown))| self.ask_to_validate(hook, index, shown, [old, new]));
+            self.waiting_for(join_all(asked)).await.into_iter().collect()
         })
     }
 
-    async fn validate_by(&self, judge: &Judge, old: &Value, new: &Value) -> Result<(), Status> {
-        let (own, Some(shown)) = (self.target.resource, judge.concerns(&self.act(old, new))) else { return Ok(()) };
-        let (old, new) =
-            (self.convert(Cow::Borrowed(old), own, shown).await?, self.convert(Cow::Borrowed(new), own, shown).await?);
+    async fn validate_by(&self, Bound { policy, binding }: &Bound, old: &Value, new: &Value) -> Result<(), Status> {
+        let Some(shown) = self.meant(old, new, |act| policy::concerns(policy, binding, act)) else { return Ok(()) };
+        let [old, new] = self.show(shown, old, new).await?;
         let act = Act { shown, ..self.act(&old, &new) };
-        match judge {
-            Judge::Webhook(hook) => self.ask(hook, Sort::Validating, &act).await.map(drop),
-            Judge::Policy(policy, binding) => {
-                let all = self.params(policy, binding, &act).await?;
-                let judge = || {
-                    let mut remarks = Remarks::default();
-                    let verdict =
-                        all.iter().try_for_each(|params| policy::judge(policy, binding, &act, params, &mut remarks));
-                    (verdict, remarks)
-                };
-                let (verdict, Remarks { warnings, annotations, .. }) = self.questions.settle(judge).await;
-                let mut remarks = self.call.remarks.lock();
-                remarks.warnings.extend(warnings);
-                for (key, value) in annotations {
-                    remarks.annotations.entry(key).or_insert(value);
-                }
-                verdict
-            }
+        let all = self.params(policy, binding, &act).await?;
+        let judge = || {
+            let mut remarks = Remarks::default();
+            let verdict = all.iter().try_for_each(|params| policy::judge(policy, binding, &act, params, &mut remarks));
+            (verdict, remarks)
+        };
+        let (verdict, Remarks { warnings, annotations, .. }) = self.questions.settle(judge).await;
+        let mut remarks = self.call.remarks.lock();
+        remarks.warnings.extend(warnings);
+        for (key, value) in annotations {
+            remarks.annotations.entry(key).or_insert(value);
         }
+        verdict
+    }
+
+    async fn ask_to_validate(
+        &self,
+        hook: &Hook,
+        index: usize,
+        shown: &'static Resource,
+        [old, new]: [&Value; 2],
+    ) -> Result<(), Status> {
+        let [old, new] = self.show(shown, old, new).await?;
+        let act = Act { shown, ..self.act(&old, &new) };
+        if self.questions.settle(|| webhook::is_asked(&hook.settings, &act)).await? {
+            let place = Place { configuration: &hook.configuration, is_mutating: false, round: 0, index };
+            self.ask(&hook.settings, place, &act).await?;
+        }
+        Ok(())
     }
 
     /// The time that webhooks take isn't this server's.
@@ -286,25 +274,26 @@ impl<'a> Judges<'a> {
     }
 
     /// What a webhook makes of the object, if it changes it.
-    async fn ask(&self, hook: &Value, sort: Sort, act: &Act<'_>) -> Result<Option<Value>, Status> {
-        if !self.questions.settle(|| webhook::is_asked(hook, act)).await? {
-            return Ok(None);
-        }
-        let (name, review) = (meta::text(hook, "/name"), webhook::review(hook, act, &fresh_uid()));
-        // As metrics call it.
-        let (kind, begun) = (if sort == Sort::Mutating { "admit" } else { "validating" }, Instant::now());
+    async fn ask(&self, hook: &Value, place: Place<'_>, act: &Act<'_>) -> Result<Option<Value>, Status> {
+        let (name, review, begun) =
+            (meta::text(hook, "/name"), webhook::review(hook, act, &fresh_uid()), Instant::now());
+        // The latter as metrics call it.
+        let (sort, kind) = if place.is_mutating { (Sort::Mutating, "admit") } else { (Sort::Validating, "validating") };
         let answer = webhooks::ask(self.app, sort, hook, &review).await.map_err(Refusal::Broken);
-        let verdict =
-            match answer.and_then(|answer| webhook::answered(name, &review, &answer, &mut self.call.remarks.lock())) {
-                Ok(changed) => Ok(changed),
-                Err(Refusal::Denied(status)) => Err(status),
-                Err(Refusal::Broken(why)) if webhook::fails_open(hook) => {
-                    tracing::debug!(name, why, "a webhook was passed over");
-                    self.app.metrics.webhook_passed_over(name, kind);
-                    Ok(None)
-                }
-                Err(Refusal::Broken(why)) => Err(webhook::unanswered(name, &why)),
-            };
+        let mut remarks = self.call.remarks.lock();
+        let answered = answer.and_then(|answer| webhook::answered(name, place, &review, &answer, &mut remarks));
+        place.note_call(name, matches!(&answered, Ok(Some(patched)) if patched != act.new), &mut remarks);
+        let verdict = match answered {
+            Ok(changed) => Ok(changed),
+            Err(Refusal::Denied(status)) => Err(status),
+            Err(Refusal::Broken(why)) if webhook::fails_open(hook) => {
+                tracing::debug!(name, why, "a webhook was passed over");
+                self.app.metrics.webhook_passed_over(name, kind);
+                place.note_passed_over(name, &mut remarks);
+                Ok(None)
+            }
+            Err(Refusal::Broken(why)) => Err(webhook::unanswered(name, &why)),
+        };
         self.app.metrics.webhook_called([name, kind, self.operation], verdict.is_err(), begun.elapsed());
         verdict
     }

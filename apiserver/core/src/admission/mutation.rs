@@ -2,64 +2,122 @@
 //!
 //! Source: apiserver `pkg/admission/plugin/policy/mutating`; KEP-3962.
 
+use api::decode::{self, DecodeError, Validation};
 use api::merge;
+use api::resources::Resource;
 use api::status::Status;
 use serde_json::Value;
 
 use super::act::Act;
 use super::expression;
-use crate::meta;
-use crate::ownership::{self, schema::Schema};
+use crate::custom::Version;
+use crate::ownership::schema::Schema;
+use crate::ownership::{self, typed};
+use crate::{lifecycle, meta};
 
-/// The object as a policy makes it, with the parameters that its binding names (null without any).
+/// The kind of what a policy is shown.
+#[derive(Clone, Copy)]
+pub enum Kind<'a> {
+    /// That of a resource of Kubernetes' own, or of a subresource that takes another.
+    Own(&'static Resource),
+    /// That of a definition.
+    Custom(&'a Version),
+}
+
+impl<'a> Kind<'a> {
+    fn schema(self) -> Schema<'a> {
+        match self {
+            Self::Own(resource) => Schema::of_type(resource.ty),
+            Self::Custom(version) => Schema::CustomObject(&version.schema),
+        }
+    }
+
+    /// Refuses fields that it doesn't have.
+    fn check(self, object: &mut Value) -> Result<(), DecodeError> {
+        match self {
+            Self::Own(resource) => decode::object(object, resource.ty, Validation::Strict).map(drop),
+            Self::Custom(version) => {
+                version.empty_bare(object);
+                decode::judge(version.prune(object)?, Validation::Strict).map(drop)
+            }
+        }
+    }
+
+    fn default(self, object: &mut Value) {
+        match self {
+            Self::Own(resource) if resource.subresource.is_none() => lifecycle::default(resource, object),
+            Self::Own(_) => {}
+            Self::Custom(version) => version.fill(object),
+        }
+    }
+}
+
+/// The object as a policy makes it, with the parameters that its binding names (null without any); `None` if its conditions
+/// don't hold. Of one that may fail, just the mutations that do are left out.
 ///
 /// # Errors
-/// What the policy couldn't do, unless it may fail.
+/// What the policy couldn't do, unless it may fail; 500 for a patch after which the object isn't of its kind.
 pub fn change(
     policy: &Value,
     binding: &Value,
     act: &Act<'_>,
     params: &Value,
-    schema: Schema<'_>,
-) -> Result<Value, Status> {
-    let fails_open = meta::text(policy, "/spec/failurePolicy") == "Ignore";
-    match changed(policy, act, params, schema) {
-        Ok(new) => Ok(new),
-        Err(_) if fails_open => Ok(act.new.clone()),
-        Err(why) => {
-            let why =
-                format!("policy '{}' with binding '{}' denied request: {why}", meta::name(policy), meta::name(binding));
-            Err(Status::refused_by_policy(act.resource.group, act.resource.name, act.name, &why, ""))
+    kind: Kind<'_>,
+) -> Result<Option<Value>, Status> {
+    let fail = |why: String| {
+        if meta::text(policy, "/spec/failurePolicy") == "Ignore" {
+            return Ok(());
         }
+        let why =
+            format!("policy '{}' with binding '{}' denied request: {why}", meta::name(policy), meta::name(binding));
+        Err(Status::failed_policy(act.resource.group, act.resource.name, act.name, &why, "Invalid"))
+    };
+    if !expression::meets(&policy["spec"], act, params).or_else(|why| fail(why).map(|()| false))? {
+        return Ok(None);
     }
+    let mut new = act.new.clone();
+    for mutation in meta::items(policy, "/spec/mutations") {
+        // Each sees what the last one made, with its defaults.
+        match mutated(policy, mutation, &Act { new: &new, ..*act }, params, kind) {
+            Ok(made) => new = made,
+            Err(why) => fail(why)?,
+        }
+        if matches!(kind, Kind::Own(_)) {
+            kind.check(&mut new).map_err(Status::internal)?;
+        }
+        kind.default(&mut new);
+    }
+    Ok(Some(new))
 }
 
-fn changed(policy: &Value, act: &Act<'_>, params: &Value, schema: Schema<'_>) -> Result<Value, String> {
-    let mut new = act.new.clone();
-    if !expression::meets(&policy["spec"], act, params)? {
-        return Ok(new);
+/// What one mutation makes of the object.
+fn mutated(policy: &Value, mutation: &Value, act: &Act<'_>, params: &Value, kind: Kind<'_>) -> Result<Value, String> {
+    let is_patch = meta::text(mutation, "/patchType") == "JSONPatch";
+    let text = meta::text(mutation, if is_patch { "/jsonPatch/expression" } else { "/applyConfiguration/expression" });
+    let (mut new, request) = (act.new.clone(), act.to_json());
+    let mut scope = expression::scope(act, &request, params);
+    expression::define(&mut scope, policy);
+    let mut made = scope.json(text).map_err(|error| expression::failed(text, &error))?;
+    decode::whole_numbers(&mut made);
+    if is_patch {
+        return match merge::json_patch(&mut new, made.to_string().as_bytes()) {
+            // A test is the condition of its patch.
+            Ok(()) | Err(merge::PatchError::Test(_)) => Ok(new),
+            Err(error) => Err(format!("JSON Patch: {error}")),
+        };
     }
-    for mutation in meta::items(policy, "/spec/mutations") {
-        // Each sees what the last one made.
-        let (before, request) = (new.clone(), act.to_json());
-        let mut scope = expression::scope(&Act { new: &before, ..*act }, &request, params);
-        expression::define(&mut scope, policy);
-        let of = |error: String| format!("evaluating a mutation: {error}");
-        if meta::text(mutation, "/patchType") == "JSONPatch" {
-            let patch = scope.json(meta::text(mutation, "/jsonPatch/expression")).map_err(of)?;
-            match merge::json_patch(&mut new, patch.to_string().as_bytes()) {
-                // A test is the condition of its patch.
-                Ok(()) | Err(merge::PatchError::Test(_)) => {}
-                Err(error) => return Err(of(error.to_string())),
-            }
-        } else {
-            let applied = scope.json(meta::text(mutation, "/applyConfiguration/expression")).map_err(of)?;
-            if !applied.is_object() {
-                return Err(of("an apply configuration is an object".to_owned()));
-            }
-            ownership::merge_into(schema, &mut new, &applied);
-        }
+    let untyped = |why: String| format!("error applying patch: failed to convert patch object to typed object: {why}");
+    if !made.is_object() {
+        return Err(untyped("it is no object".to_owned()));
     }
+    kind.check(&mut made).map_err(|error| untyped(error.to_string()))?;
+    typed::objection(kind.schema(), &made).map_or(Ok(()), |why| Err(untyped(why)))?;
+    // What others have put there would be lost without a word.
+    if let Some(place) = typed::first_atomic(kind.schema(), &made) {
+        let why = "may not mutate atomic arrays, maps or structs";
+        return Err(format!("error applying patch: invalid ApplyConfiguration: {why}: {place}"));
+    }
+    ownership::merge_into(kind.schema(), &mut new, &made);
     Ok(new)
 }
 
@@ -103,7 +161,8 @@ mod tests {
         };
         let policy = json!({"metadata": {"name": "x"}, "spec": {"matchConditions": conditions, "mutations": mutations,
             "variables": [{"name": "who", "expression": "request.userInfo.username"}]}});
-        change(&policy, &json!({"metadata": {"name": "y"}}), &act, &Value::Null, Schema::of_type(pods.ty))
+        change(&policy, &json!({"metadata": {"name": "y"}}), &act, &Value::Null, Kind::Own(pods))
+            .map(|changed| changed.unwrap_or_else(|| pod.clone()))
     }
 
     #[test]

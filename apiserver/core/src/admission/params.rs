@@ -58,6 +58,11 @@ fn lack(policy: &Value, act: &Act<'_>, told: &str) -> Result<Vec<Value>, Status>
     if policy["spec"]["failurePolicy"] == "Ignore" {
         return Ok(Vec::new());
     }
-    let why = format!("{} '{}' {told}", meta::text(policy, "/kind"), meta::name(policy));
-    Err(Status::refused_by_policy(act.resource.group, act.resource.name, act.name, &why, ""))
+    let (Resource { group, name: resource, .. }, name) = (act.resource, meta::name(policy));
+    Err(match meta::text(policy, "/kind") {
+        "MutatingAdmissionPolicy" => {
+            Status::failed_policy(group, resource, act.name, &format!("policy '{name}' {told}"), "Forbidden")
+        }
+        kind => Status::refused_by_policy(group, resource, act.name, &format!("{kind} '{name}' {told}"), ""),
+    })
 }

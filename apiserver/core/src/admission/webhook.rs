@@ -62,6 +62,42 @@ pub fn review(webhook: &Value, act: &Act<'_>, id: &str) -> Value {
     review
 }
 
+/// Of the keys under which the audit log has patches. They may tell as much as the object does.
+pub(crate) const PATCHES: &str = "patch.webhook.admission.k8s.io";
+
+/// Where a webhook stands among those that are asked of a write. The audit log goes by it.
+#[derive(Debug, Clone, Copy)]
+pub struct Place<'a> {
+    /// The name of its configuration.
+    pub configuration: &'a str,
+    /// Whether it may change the object.
+    pub is_mutating: bool,
+    /// 1 if it is asked again, else 0.
+    pub round: usize,
+    /// Among all that may change objects; or among those that may refuse this one.
+    pub index: usize,
+}
+
+impl Place<'_> {
+    fn note(self, domain: &str, value: String, remarks: &mut Remarks) {
+        remarks.annotations.insert(format!("{domain}/round_{}_index_{}", self.round, self.index), value);
+    }
+
+    /// Notes that it was asked, if it may change the object, and whether it did.
+    pub fn note_call(self, name: &str, has_changed: bool, remarks: &mut Remarks) {
+        if self.is_mutating {
+            let told = json!({"configuration": self.configuration, "webhook": name, "mutated": has_changed});
+            self.note("mutation.webhook.admission.k8s.io", told.to_string(), remarks);
+        }
+    }
+
+    /// Notes that it failed and the write went on.
+    pub fn note_passed_over(self, name: &str, remarks: &mut Remarks) {
+        let sort = if self.is_mutating { "mutation" } else { "validating" };
+        self.note(&format!("failed-open.{sort}.webhook.admission.k8s.io"), name.to_owned(), remarks);
+    }
+}
+
 /// Why a webhook's answer doesn't let a write through.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Refusal {
@@ -75,7 +111,13 @@ pub enum Refusal {
 ///
 /// # Errors
 /// See [`Refusal`].
-pub fn answered(name: &str, review: &Value, answer: &Value, remarks: &mut Remarks) -> Result<Option<Value>, Refusal> {
+pub fn answered(
+    name: &str,
+    place: Place<'_>,
+    review: &Value,
+    answer: &Value,
+    remarks: &mut Remarks,
+) -> Result<Option<Value>, Refusal> {
     let broken = |why: &str| Err(Refusal::Broken(format!("received invalid webhook response: {why}")));
     let (request, Some(response)) = (&review["request"], answer.get("response")) else {
         return broken("webhook response was absent");
@@ -92,8 +134,12 @@ pub fn answered(name: &str, review: &Value, answer: &Value, remarks: &mut Remark
         if response["uid"] != request["uid"] {
             return broken(&format!("expected response.uid={}, got {}", request["uid"], response["uid"]));
         }
-        if !patch.is_empty() && response["patchType"] != "JSONPatch" {
-            return broken("webhook returned response.patch but not response.patchType");
+        match (place.is_mutating, !patch.is_empty(), response["patchType"].as_str()) {
+            (_, false, None) | (true, true, Some("JSONPatch")) => {}
+            (true, true, _) => return broken("webhook returned response.patch but not response.patchType"),
+            (true, false, _) => return broken("webhook returned response.patchType but not response.patch"),
+            (false, true, _) => return broken("validating webhook may not return response.patch"),
+            (false, false, _) => return broken("validating webhook may not return response.patchType"),
         }
     }
     remarks.warnings.extend(meta::items(response, "/warnings").iter().filter_map(Value::as_str).map(str::to_owned));
@@ -106,14 +152,24 @@ pub fn answered(name: &str, review: &Value, answer: &Value, remarks: &mut Remark
     let Ok(patch) = base64::engine::general_purpose::STANDARD.decode(patch) else {
         return broken("response.patch is not base64");
     };
-    if matches!(patch.trim_ascii(), b"" | b"null" | b"[]") {
+    if !place.is_mutating || matches!(patch.trim_ascii(), b"" | b"null" | b"[]") {
         return Ok(None);
     }
-    let mut object = request["object"].clone();
-    merge::json_patch(&mut object, &patch).map_err(|error| {
-        Refusal::Denied(Status::internal(format!("the patch of admission webhook {name:?}: {error}")))
-    })?;
+    let Ok(steps) = serde_json::from_slice::<Vec<Value>>(&patch) else { return broken("response.patch is no list") };
+    let object = patched(name, &request["object"], &patch).map_err(Refusal::Denied)?;
+    let told = json!({"configuration": place.configuration, "webhook": name, "patch": steps, "patchType": "JSONPatch"});
+    place.note(PATCHES, told.to_string(), remarks);
     Ok(Some(object))
+}
+
+fn patched(name: &str, shown: &Value, patch: &[u8]) -> Result<Value, Status> {
+    let (mut object, whose) = (shown.clone(), format!("the patch of admission webhook {name:?}"));
+    merge::json_patch(&mut object, patch).map_err(|error| Status::internal(format!("{whose}: {error}")))?;
+    let is_changed = |field: &&str| object.get(field).is_some_and(|said| *said != shown[field]);
+    match ["kind", "apiVersion"].into_iter().find(is_changed) {
+        Some(field) => Err(Status::untyped(format!("{whose} changes the object's {field}"))),
+        None => Ok(object),
+    }
 }
 
 fn denial(name: &str, status: &Value) -> Status {
@@ -201,7 +257,14 @@ mod tests {
             let answer = json!({"kind": "AdmissionReview", "apiVersion": "admission.k8s.io/v1", "response": response});
             let (review, mut remarks) =
                 (review(&json!({"admissionReviewVersions": ["v1"]}), &act, "id"), Remarks::default());
-            answered("w.example", &review, &answer, &mut remarks).map(|object| (object, remarks.warnings))
+            answered(
+                "w.example",
+                Place { configuration: "c", is_mutating: true, round: 0, index: 0 },
+                &review,
+                &answer,
+                &mut remarks,
+            )
+            .map(|object| (object, remarks.warnings))
         };
         let patch =
             base64::engine::general_purpose::STANDARD.encode(r#"[{"op":"replace","path":"/spec/replicas","value":2}]"#);

@@ -28,6 +28,23 @@ pub fn objection(schema: Schema<'_>, object: &Value) -> Option<String> {
     }
 }
 
+/// The first list, map or struct in an object that is owned as a whole, as `.spec.tolerations`.
+#[must_use]
+pub fn first_atomic(schema: Schema<'_>, value: &Value) -> Option<String> {
+    match (value, schema.elements()) {
+        (Value::Object(map), _) if schema.has_members() => map.iter().find_map(|(name, inner)| {
+            let member = schema.member(name).filter(|member| member.is_named)?;
+            Some(format!(".{name}{}", first_atomic(member.schema, inner)?))
+        }),
+        (Value::Array(list), Some((element, _))) => list
+            .iter()
+            .enumerate()
+            .find_map(|(index, inner)| Some(format!("[{index}]{}", first_atomic(element, inner)?))),
+        (Value::Object(_) | Value::Array(_), _) => Some(String::new()),
+        _ => None,
+    }
+}
+
 #[derive(Default)]
 struct Walk {
     place: String,

@@ -19,7 +19,7 @@ use crate::wire::{MAPS, call, post};
 fn judge(review: &Value) -> Value {
     let request = &review["request"];
     let mut response = json!({"uid": request["uid"], "allowed": request["name"] != "bad", "warnings": ["seen"]});
-    if request["operation"] != "DELETE" {
+    if request["operation"] != "DELETE" && response["allowed"] == true {
         let labels =
             json!([{"op": "add", "path": "/metadata/labels", "value": {"by": request["userInfo"]["username"]}}]);
         response["patchType"] = "JSONPatch".into();
@@ -292,4 +292,31 @@ fn a_namespace_is_exempt_by_its_labels_from_its_first_moment() {
             assert_eq!(write(&format!("/api/v1/namespaces/{young}/configmaps")), 201);
         }
     });
+}
+
+#[test]
+fn the_audit_log_tells_what_webhooks_did_and_their_patches_only_beside_the_object() {
+    let rules = "[{level: Metadata, namespaces: [default]}, {level: Request, namespaces: [kube-public]}]";
+    let cluster = audited(&format!("{{kind: Policy, omitStages: [RequestReceived], rules: {rules}}}"));
+    let address = outside::serve(cluster.dir.path(), |_, review| judge(review));
+    configure(&cluster, "mutatingwebhookconfigurations", "away.sea.example", ([127, 0, 0, 1], 1).into(), "Ignore");
+    configure(&cluster, "mutatingwebhookconfigurations", "label.sea.example", address, "Fail");
+    let mut count = 0;
+    let mut make = |path: &str| {
+        count += 1;
+        post(&cluster, path, &json!({"metadata": {"generateName": "m"}})).1["metadata"]["labels"]["by"] == "test"
+    };
+    until("the webhook isn't asked", || make(MAPS));
+    make("/api/v1/namespaces/kube-public/configmaps");
+    let events = noted(&cluster, count);
+    let [.., brief, whole] = &events[..] else { panic!("{events:?}") };
+    let told = |event: &Value, what: &str, index: u8| {
+        event["annotations"][format!("{what}.webhook.admission.k8s.io/round_0_index_{index}")]
+            .as_str()
+            .map(str::to_owned)
+    };
+    assert_eq!(told(brief, "failed-open.mutation", 0).as_deref(), Some("away.sea.example"));
+    let mutated = r#"{"configuration":"label.sea.example","mutated":true,"webhook":"label.sea.example"}"#;
+    assert_eq!((told(brief, "mutation", 1).as_deref(), told(brief, "patch", 1)), (Some(mutated), None));
+    assert!(told(whole, "patch", 1).is_some_and(|patch| patch.contains("/metadata/labels")), "{whole}");
 }

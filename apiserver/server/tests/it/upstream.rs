@@ -147,6 +147,11 @@ fn owners_that_clients_name_count_alike() {
 }
 
 #[test]
+fn policies_and_webhooks_change_alike() {
+    converse("mutations", 3);
+}
+
+#[test]
 fn rare_faults_of_pods_and_workloads_are_refused_alike() {
     converse("faults-of-pods", 1);
 }
