@@ -17,6 +17,7 @@ use apiserver_core::admission::{
 use apiserver_core::authorization::node;
 use apiserver_core::lifecycle;
 use apiserver_core::options::{ListOptions, Query};
+use apiserver_core::ownership::managers;
 use apiserver_core::user::User;
 use apiserver_core::{kinds, meta, storage_form, stored};
 use serde_json::Value;
@@ -26,6 +27,7 @@ use crate::config::{ConfigError, read_yaml};
 use crate::follow::{Follower, Seen};
 use crate::http::Call;
 use crate::judges::Judges;
+use crate::managed::{self, with_owners};
 use crate::read::storage_status;
 use crate::router::Target;
 use crate::storage::{Seen as SeenAt, StorageError, Stored};
@@ -212,6 +214,23 @@ impl<'a> Admission<'a> {
         }
         judges.mutate_again(again, old, new).await?;
         Ok((*new != asked).then_some(asked))
+    }
+
+    /// As [`Self::mutate`], of a new object whose `managedFields` are apart. Judges see them, and may change them.
+    pub(crate) async fn mutate_new(&self, new: &mut Value, owned: &mut Option<String>) -> Result<(), Status> {
+        if self.has_judges() {
+            *new = with_owners(new.take(), owned.as_deref());
+        }
+        if self.mutate(&Value::Null, new).await?.is_some() && managers::are_well_formed(new) {
+            *owned = managed::as_json(&managers::read(new));
+        }
+        Ok(())
+    }
+
+    /// As [`Self::validate`], of such an object.
+    pub(crate) async fn validate_new(&self, new: &Value, owned: Option<&str>) -> Result<(), Status> {
+        let whole = self.has_judges().then(|| with_owners(new.clone(), owned));
+        self.validate(&Value::Null, whole.as_ref().unwrap_or(new)).await
     }
 
     /// Refuses a valid object that its author may not write, as it is to be stored.

@@ -85,12 +85,14 @@ async fn make(
     let inherits_labels = kinds::inherits_labels(resource, &object);
     target.default(&mut object);
     let manager = managed::manager(call, target, Operation::Update)?;
-    let owned = owners.map_or_else(
+    let mut owned = owners.map_or_else(
         || managed::of_created(target, Writer { manager: &manager, now: &now.now }, &mut object),
         managed::as_json,
     );
     let admission = Admission::of(app, call, target, "CREATE");
-    admission.mutate(&Value::Null, &mut object).await?;
+    admission.mutate_new(&mut object, &mut owned).await?;
+    // A Service is judged with the addresses and ports that it is to have.
+    let later = claims::may_claim(resource).then_some(&admission);
     if inherits_labels {
         kinds::inherit_labels_anew(&mut object);
     }
@@ -99,14 +101,22 @@ async fn make(
     for _ in 0..NAMES_MAX {
         let prepared = lifecycle::prepare_create(resource, &target.namespace, &now, &mut object);
         target.complete(prepared, None, &mut object)?;
-        admission.validate(&Value::Null, &object).await?;
+        if later.is_none() {
+            admission.validate_new(&object, owned.as_deref()).await?;
+        }
         let defined = (resource.group == definitions::GROUP && !dry_run).then(|| meta::name(&object).to_owned());
         match (
             store(
                 app,
                 target,
                 object,
-                Entry { owned: owned.as_deref(), is_apply: owners.is_some(), dry_run, beside: beside.take() },
+                Entry {
+                    owned: owned.as_deref(),
+                    is_apply: owners.is_some(),
+                    dry_run,
+                    beside: beside.take(),
+                    admission: later,
+                },
             )
             .await,
             &unnamed,
@@ -134,8 +144,13 @@ pub(crate) async fn by_server(app: &App, target: &Target, manager: &str, mut obj
         Manager { operation: Operation::Update, name: manager.to_owned(), api_version, subresource: String::new() };
     let owned = managed::of_created(target, Writer { manager: &manager, now: &now.now }, &mut object);
     lifecycle::prepare_create(resource, &target.namespace, &now, &mut object)?;
-    insert(app, resource, object, Entry { owned: owned.as_deref(), is_apply: false, dry_run: false, beside: None })
-        .await
+    insert(
+        app,
+        resource,
+        object,
+        Entry { owned: owned.as_deref(), is_apply: false, dry_run: false, beside: None, admission: None },
+    )
+    .await
 }
 
 /// On what terms an object is stored.
@@ -147,6 +162,8 @@ struct Entry<'a> {
     dry_run: bool,
     /// Its namespace, if that was looked at already.
     beside: Option<SeenAt>,
+    /// Who is still to judge it, once it has what it claims.
+    admission: Option<&'a Admission<'a>>,
 }
 
 /// Stores a prepared object of the target's version; see [`insert`].
@@ -166,7 +183,7 @@ async fn insert(
     mut object: Value,
     entry: Entry<'_>,
 ) -> Result<Written, Status> {
-    let Entry { mut owned, is_apply, dry_run, mut beside } = entry;
+    let Entry { mut owned, is_apply, dry_run, mut beside, admission } = entry;
     let (name, namespace) = (meta::name(&object).to_owned(), meta::namespace(&object).to_owned());
     let key = storage_form::key(resource, &namespace, &name);
     // Of all that were attempted: any of them may be the one that is there.
@@ -180,6 +197,9 @@ async fn insert(
         let unclaimed = claims::may_claim(resource).then(|| object.clone());
         if unclaimed.is_some() {
             Box::pin(claims::fill(app, resource, None, &mut object)).await?;
+        }
+        if let Some(admission) = admission {
+            Box::pin(admission.validate_new(&object, owned)).await?;
         }
         let claim = claims::held(resource, &object);
         let quotas = quotas::adjust(app, resource, None, Some(&object)).await?;

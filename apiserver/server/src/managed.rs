@@ -81,6 +81,13 @@ fn said(old: &Value, new: &Value) -> Option<ownership::Managers> {
     (is_reset || !said.is_empty()).then_some(said)
 }
 
+/// Judges see an object's owners though its author has left them out.
+pub(crate) fn show_owners(old: &Value, new: &mut Value) {
+    if let [Some(known), None] = [old, new].map(|object| meta::at(object, "/metadata/managedFields").cloned()) {
+        meta::set(new, "managedFields", known);
+    }
+}
+
 /// Makes a new version of an object ready to be stored, and notes whose fields changed. If judges changed it, or the server
 /// does, its author answers only for what he `asked` for.
 pub(crate) fn prepare_update(
@@ -91,6 +98,11 @@ pub(crate) fn prepare_update(
     mut asked: Option<Value>,
 ) -> Result<(), Status> {
     let (resource, part) = (target.resource, part(target));
+    let has_owners = |object: &Value| meta::at(object, "/metadata/managedFields").is_some();
+    // A judge who removes them means it; a client may just not know of them.
+    if asked.as_ref().is_some_and(has_owners) && !has_owners(new) {
+        meta::set(new, "managedFields", json!([]));
+    }
     let said = if part == Part::Main { said(old, new) } else { None };
     if asked.is_none() && part == Part::Main && kinds::amends_updates(resource) {
         target.default(asked.insert(new.clone()));

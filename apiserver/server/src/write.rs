@@ -183,12 +183,18 @@ pub(crate) async fn modify_with(
             None => (conversion::decode(app, target, &current).await?, None),
         };
         let mut new = change(&old)?;
+        if !terms.is_apply && terms.admission.is_some_and(Admission::has_judges) {
+            managed::show_owners(&old, &mut new);
+        }
         let asked = match terms.admission {
             Some(admission) => admission.mutate(&old, &mut new).await?,
             None => None,
         };
         prepare(&old, &mut new, asked)?;
         claims::settle(app, resource, Some(&old), &mut new)?;
+        if claims::may_claim(resource) {
+            Box::pin(claims::fill(app, resource, Some(&old), &mut new)).await?;
+        }
         if let Some(admission) = terms.admission {
             admission.validate(&old, &new).await?;
         }
@@ -202,9 +208,6 @@ pub(crate) async fn modify_with(
             return Ok(Turn::Unwritten(with_owners(old, apart)));
         }
         let apart = apart.and_then(|json| terms.owners.carry(target, json, &old, &mut new));
-        if claims::may_claim(resource) {
-            Box::pin(claims::fill(app, resource, Some(&old), &mut new)).await?;
-        }
         let fence = fence::of_write(resource, Some(&old), &new, terms.known);
         let left = (!lifecycle::is_finished(resource, &new)).then_some(&new);
         let quotas = quotas::adjust(app, resource, Some(&old), left).await?;

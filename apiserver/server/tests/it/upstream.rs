@@ -152,6 +152,11 @@ fn policies_and_webhooks_change_alike() {
 }
 
 #[test]
+fn judges_see_owners_and_addresses_alike() {
+    converse("shown", 0);
+}
+
+#[test]
 fn rare_faults_of_pods_and_workloads_are_refused_alike() {
     converse("faults-of-pods", 1);
 }
