@@ -5,6 +5,7 @@
 mod policy;
 
 use std::collections::BTreeMap;
+use std::net::IpAddr;
 
 use serde_json::{Value, json};
 
@@ -32,8 +33,8 @@ pub struct Entry<'a> {
     pub user: &'a User,
     /// Whom he acted as, if that is another, and how.
     pub impersonated: Option<&'a (User, Mode)>,
-    /// Where he is; empty within the server.
-    pub address: &'a str,
+    /// Where he is, behind those that he says the request came by; none within the server.
+    pub addresses: &'a [IpAddr],
     /// His program.
     pub agent: &'a str,
     /// The resource, if one was meant.
@@ -61,8 +62,8 @@ impl Entry<'_> {
                 event["authenticationMetadata"] = json!({"impersonationConstraint": constraint});
             }
         }
-        if !self.address.is_empty() {
-            event["sourceIPs"] = json!([self.address]);
+        if !self.addresses.is_empty() {
+            event["sourceIPs"] = json!(self.addresses);
         }
         event["userAgent"] = self.agent.into();
         let [sent, answered] = self.bodies.map(|body| bare(body, self.wanted.omit_managed_fields));
@@ -148,7 +149,7 @@ mod tests {
             verb: "create",
             user: &user,
             impersonated: None,
-            address: "10.0.0.1",
+            addresses: &[],
             agent: "kubectl",
             place: place.as_ref(),
             bodies: [object.clone(), object],

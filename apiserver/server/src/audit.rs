@@ -8,7 +8,7 @@
 
 use std::fs::{File, OpenOptions};
 use std::io::{BufWriter, Write as _};
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -58,7 +58,7 @@ pub(crate) struct Note {
     user: User,
     impersonated: Option<(User, Mode)>,
     uri: String,
-    address: String,
+    addresses: Vec<IpAddr>,
     headers: HeaderMap,
     place: Option<ResourcePath>,
     received: String,
@@ -75,6 +75,19 @@ pub(crate) struct Note {
 fn now() -> String {
     let now = jiff::Timestamp::now();
     api::time::format_micros(now.as_second(), now.subsec_nanosecond()).unwrap_or_default()
+}
+
+/// The way that a request came. Only the last address is more than its sender's word. Source: apimachinery `net.SourceIPs`.
+fn addresses(parts: &Parts) -> Vec<IpAddr> {
+    let said = |name: &str| {
+        let text = parts.headers.get(name).and_then(|value| value.to_str().ok()).unwrap_or("");
+        text.split(',').filter_map(|one| one.trim().parse::<IpAddr>().ok())
+    };
+    let mut all: Vec<_> = said("x-forwarded-for").collect();
+    all.extend(said("x-real-ip").next().filter(|real| !all.contains(real)));
+    let peer = parts.extensions.get::<Peer>().map(|peer| peer.0.ip().to_canonical());
+    all.extend(peer.filter(|peer| all.last() != Some(peer)));
+    all
 }
 
 /// The object that bytes are; null if they are none.
@@ -122,9 +135,14 @@ impl Audit {
             user: own.clone(),
             impersonated: acted.map(|(user, mode)| (user.clone(), mode)),
             uri: parts.uri.path_and_query().map(ToString::to_string).unwrap_or_default(),
-            address: parts.extensions.get::<Peer>().map(|peer| peer.0.ip().to_string()).unwrap_or_default(),
+            addresses: addresses(parts),
             headers: parts.headers.clone(),
-            place: place.cloned(),
+            // As authorizers see it: a selector may name the object, and a namespace is in itself.
+            place: place.map(|place| ResourcePath {
+                name: Some(wanted.name.to_string()).filter(|name| !name.is_empty()),
+                namespace: Some(wanted.namespace.to_owned()),
+                ..place.clone()
+            }),
             received: now(),
             sent: Bytes::new(),
             shown: Value::Null,
@@ -220,7 +238,7 @@ impl Note {
             verb: &self.verb,
             user: &self.user,
             impersonated: self.impersonated.as_ref(),
-            address: &self.address,
+            addresses: &self.addresses,
             agent,
             place: self.place.as_ref(),
             bodies: [tree(&self.sent, &self.headers), self.shown.clone()],

@@ -125,6 +125,7 @@ pub(crate) async fn route(app: Arc<App>, mut call: Call) -> Result<Response<Body
     {
         app.metrics.asked_for_deprecated(target.resource, target.subresource());
         call.warn([why]);
+        call.remarks.lock().annotations.insert("k8s.io/deprecated".to_owned(), "true".to_owned());
     }
     let is_of_seats = target.resource.group == apiserver_core::fairness::schema::GROUP
         && target.sub.is_none()

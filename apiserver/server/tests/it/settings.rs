@@ -218,3 +218,13 @@ fn the_audit_log_tells_of_a_deletion_that_succeeded_and_of_the_token_that_was_is
     assert!(issued.is_some_and(|id| id.starts_with("JTI=")), "{token}");
     assert_eq!((&deletion["verb"], &deletion["responseStatus"]["code"]), (&json!("delete"), &json!(200)));
 }
+
+#[test]
+fn the_audit_log_tells_what_was_meant_by_which_way_and_that_it_is_deprecated() {
+    let cluster = audited("{kind: Policy, omitStages: [RequestReceived], rules: [{level: Metadata, verbs: [list]}]}");
+    let way = ["-H", "X-Forwarded-For: 192.0.2.1, nobody, 192.0.2.2", "-H", "X-Real-Ip: 192.0.2.1"];
+    Caller::with_certificate(&cluster, "admin").send(&way, "/api/v1/endpoints?fieldSelector=metadata.name%3Da");
+    let event = &noted(&cluster, 1)[0];
+    assert_eq!(event["sourceIPs"], json!(["192.0.2.1", "192.0.2.2", "127.0.0.1"]));
+    assert_eq!([&event["objectRef"]["name"], &event["annotations"]["k8s.io/deprecated"]], ["a", "true"]);
+}
