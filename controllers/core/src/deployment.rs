@@ -47,19 +47,20 @@ pub struct Observed {
 #[derive(Debug, Clone)]
 struct Step {
     set: Arc<ReplicaSet>,
-    replicas: i32,
+    replicas: i64,
 }
 
-fn replicas(set: &ReplicaSet) -> i32 {
-    set.spec.as_ref().and_then(|s| s.replicas).unwrap_or(1)
+/// Counts are widened as they are read: each may be `i32::MAX`, and they are added up.
+fn replicas(set: &ReplicaSet) -> i64 {
+    set.spec.as_ref().and_then(|s| s.replicas).unwrap_or(1).into()
 }
 
-fn wanted(deployment: &Deployment) -> i32 {
-    deployment.spec.as_ref().and_then(|s| s.replicas).unwrap_or(1)
+fn wanted(deployment: &Deployment) -> i64 {
+    deployment.spec.as_ref().and_then(|s| s.replicas).unwrap_or(1).into()
 }
 
-fn available(set: &ReplicaSet) -> i32 {
-    set.status.as_ref().and_then(|s| s.available_replicas).unwrap_or(0)
+fn available(set: &ReplicaSet) -> i64 {
+    set.status.as_ref().and_then(|s| s.available_replicas).unwrap_or(0).into()
 }
 
 fn revision(annotations: Option<&std::collections::BTreeMap<String, String>>) -> i64 {
@@ -67,7 +68,7 @@ fn revision(annotations: Option<&std::collections::BTreeMap<String, String>>) ->
 }
 
 /// The bounds of a rollout: (maxSurge, maxUnavailable). Both zero would stand still.
-fn bounds(deployment: &Deployment) -> (i32, i32) {
+fn bounds(deployment: &Deployment) -> (i64, i64) {
     let Some(spec) = &deployment.spec else { return (0, 0) };
     let total = spec.replicas.unwrap_or(1);
     let rolling = spec.strategy.as_ref().and_then(|s| s.rolling_update.as_ref());
@@ -78,7 +79,7 @@ fn bounds(deployment: &Deployment) -> (i32, i32) {
     let quarter = IntOrString::String("25%".to_owned());
     let surge = scaled(rolling.and_then(|r| r.max_surge.as_ref()).unwrap_or(&quarter), total, true);
     let unavailable = scaled(rolling.and_then(|r| r.max_unavailable.as_ref()).unwrap_or(&quarter), total, false);
-    if surge == 0 && unavailable == 0 { (0, 1) } else { (surge, unavailable.min(total)) }
+    if surge == 0 && unavailable == 0 { (0, 1) } else { (surge.into(), unavailable.min(total).into()) }
 }
 
 /// The name of the Deployment's template.
@@ -128,8 +129,9 @@ pub fn reconcile(observed: &Observed) -> Vec<Write> {
                     writes.push(write);
                     return writes;
                 }
-                writes.push(Write::Create(new_replica_set(observed, &hash, newest + 1, &own)));
-                writes.extend(annotate(deployment, newest + 1));
+                let next = newest.saturating_add(1);
+                writes.push(Write::Create(new_replica_set(observed, &hash, next, &own)));
+                writes.extend(annotate(deployment, next));
             }
             None
         }
@@ -202,9 +204,9 @@ fn copied(deployment: &Deployment) -> serde_json::Map<String, Value> {
 fn new_replica_set(observed: &Observed, hash: &str, revision: i64, old: &[Arc<ReplicaSet>]) -> Value {
     let deployment = &observed.deployment;
     let spec = deployment.spec.clone().unwrap_or_default();
-    let wanted = spec.replicas.unwrap_or(1);
+    let wanted = wanted(deployment);
     let (surge, _) = bounds(deployment);
-    let existing: i32 = old.iter().map(|set| replicas(set)).sum();
+    let existing: i64 = old.iter().map(|set| replicas(set)).sum();
     let first = if is_recreate(deployment) { wanted } else { (wanted + surge - existing).clamp(0, wanted) };
     let mut annotations = copied(deployment);
     annotations.insert(REVISION.into(), revision.to_string().into());
@@ -238,7 +240,7 @@ fn annotate(deployment: &Deployment, revision_now: i64) -> Option<Write> {
 fn keep_current(deployment: &Deployment, set: &ReplicaSet, newest: i64) -> Vec<Write> {
     let has = set.metadata.annotations.as_ref();
     let own = revision(has);
-    let now = if own < newest { newest + 1 } else { own.max(1) };
+    let now = if own < newest { newest.saturating_add(1) } else { own.max(1) };
     let mut annotations = copied(deployment);
     annotations.insert(REVISION.into(), now.to_string().into());
     annotations.retain(|key, value| has.and_then(|has| has.get(key)).map(String::as_str) != value.as_str());
@@ -293,9 +295,9 @@ fn shrink_for_recreate(observed: &Observed, old: &[Arc<ReplicaSet>]) -> Vec<Writ
 }
 
 /// D1, D2: the new set grows into the surge, then old sets shrink as availability allows.
-fn roll_step(deployment: &Deployment, wanted: i32, new: &mut Step, old: &mut [Step]) {
+fn roll_step(deployment: &Deployment, wanted: i64, new: &mut Step, old: &mut [Step]) {
     let (surge, unavailable) = bounds(deployment);
-    let total: i32 = new.replicas + old.iter().map(|s| s.replicas).sum::<i32>();
+    let total: i64 = new.replicas + old.iter().map(|s| s.replicas).sum::<i64>();
     if new.replicas > wanted {
         new.replicas = wanted;
         return;
@@ -316,7 +318,7 @@ fn roll_step(deployment: &Deployment, wanted: i32, new: &mut Step, old: &mut [St
         step.replicas -= idle;
         room -= idle;
     }
-    let all_available: i32 = available(&new.set) + old.iter().map(|s| available(&s.set)).sum::<i32>();
+    let all_available: i64 = available(&new.set) + old.iter().map(|s| available(&s.set)).sum::<i64>();
     let mut spare = (all_available - floor).max(0).min(room);
     for step in old.iter_mut() {
         let take = step.replicas.min(spare);
@@ -326,10 +328,10 @@ fn roll_step(deployment: &Deployment, wanted: i32, new: &mut Step, old: &mut [St
 }
 
 /// Whether `replicas` changed since the sets were last sized, in the middle of a rollout.
-fn was_scaled<'a>(wanted: i32, steps: impl Iterator<Item = &'a Step>) -> bool {
+fn was_scaled<'a>(wanted: i64, steps: impl Iterator<Item = &'a Step>) -> bool {
     let active = steps.filter(|step| step.replicas > 0);
     active
-        .filter_map(|step| step.set.metadata.annotations.as_ref()?.get(DESIRED)?.parse::<i32>().ok())
+        .filter_map(|step| step.set.metadata.annotations.as_ref()?.get(DESIRED)?.parse::<i64>().ok())
         .any(|desired| desired != wanted)
 }
 
@@ -346,16 +348,15 @@ fn scale<'a>(deployment: &Deployment, steps: impl Iterator<Item = &'a mut Step>)
 }
 
 /// Spreads so many replicas over sets that aren't empty, in proportion to their sizes.
-fn scale_proportionally(allowed: i32, mut steps: Vec<&mut Step>) {
-    let total: i32 = steps.iter().map(|s| s.replicas).sum();
+fn scale_proportionally(allowed: i64, mut steps: Vec<&mut Step>) {
+    let total: i64 = steps.iter().map(|s| s.replicas).sum();
     let mut rest = allowed - total;
     steps.sort_by_key(|s| -s.replicas);
     for step in &mut steps {
         // Of what all might have when it got its size: one of them may have been scaled already.
-        let noted = step.set.metadata.annotations.as_ref().and_then(|all| all.get(MAX)?.parse::<i32>().ok());
-        let exact =
-            f64::from(step.replicas) * f64::from(allowed) / f64::from(noted.filter(|max| *max > 0).unwrap_or(total));
-        let share = (exact.round() as i32 - step.replicas).clamp(rest.min(0), rest.max(0));
+        let noted = step.set.metadata.annotations.as_ref().and_then(|all| all.get(MAX)?.parse::<i64>().ok());
+        let exact = step.replicas as f64 * allowed as f64 / noted.filter(|max| *max > 0).unwrap_or(total) as f64;
+        let share = (exact.round() as i64 - step.replicas).clamp(rest.min(0), rest.max(0));
         step.replicas += share;
         rest -= share;
     }

@@ -54,7 +54,7 @@ pub fn controllers<'a>(budget: &PodDisruptionBudget, pods: &'a [Arc<Pod>]) -> BT
 /// Pods that there should be, and how many of them must be healthy.
 fn wanted(observed: &Observed, counted: usize) -> (i32, i32) {
     let Some(spec) = &observed.budget.spec else { return (0, 0) };
-    let all = observed.scales.values().sum::<i32>();
+    let all = observed.scales.values().copied().fold(0, i32::saturating_add);
     match (&spec.max_unavailable, &spec.min_available) {
         (Some(most), _) => (all, (all - scaled(most, all, true)).max(0)),
         (None, Some(IntOrString::Int(least))) => (i32::try_from(counted).unwrap_or(i32::MAX), *least),

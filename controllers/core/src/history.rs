@@ -64,9 +64,10 @@ pub(crate) fn newest<O: Resource>(
     template["$patch"] = "replace".into();
     let data = json!({"spec": {"template": template}});
     let latest = own.iter().map(|revision| revision.revision).max().unwrap_or(0);
+    let next = latest.saturating_add(1);
     let equal = own.iter().filter(|revision| revision.data.as_ref().is_some_and(|known| known.0 == data));
     let Some(known) = equal.max_by_key(|revision| revision.revision) else {
-        let (revision, collisions) = record::<O>(subject, data, latest + 1, all);
+        let (revision, collisions) = record::<O>(subject, data, next, all);
         let write = Some(Write::Create(json(&revision)));
         return Newest { revision: Arc::new(revision), write, collisions };
     };
@@ -75,9 +76,9 @@ pub(crate) fn newest<O: Resource>(
     }
     // H1.
     let metadata = json!({"uid": known.metadata.uid, "resourceVersion": known.metadata.resource_version});
-    let patch = json!({"metadata": metadata, "revision": latest + 1});
+    let patch = json!({"metadata": metadata, "revision": next});
     let write = Some(Write::Patch(Target::of::<ControllerRevision>(&known.metadata), patch));
-    let revision = ControllerRevision { revision: latest + 1, ..ControllerRevision::clone(known) };
+    let revision = ControllerRevision { revision: next, ..ControllerRevision::clone(known) };
     Newest { revision: Arc::new(revision), write, collisions: subject.collisions }
 }
 
@@ -93,7 +94,7 @@ fn record<O: Resource>(
     let mut hash = hash::short(&text, collisions);
     // H2.
     while is_taken(&format!("{owner}-{hash}")) {
-        collisions += 1;
+        collisions = collisions.wrapping_add(1);
         hash = hash::short(&text, collisions);
     }
     let mut labels = subject.template.metadata.as_ref().and_then(|m| m.labels.clone()).unwrap_or_default();

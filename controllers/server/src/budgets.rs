@@ -8,7 +8,7 @@ use serde_json::Value;
 
 use crate::execute::{ExecuteError, Writer, execute};
 use crate::informers::Caches;
-use crate::owner::Worked;
+use crate::owner::{Worked, after};
 
 /// Nobody tells when a controller gets a scale: it is asked for again after this.
 const NO_SCALE_PAUSE_MS: u64 = 30_000;
@@ -35,8 +35,7 @@ pub(crate) async fn keep(
     }
     let (write, again) = disruption::reconcile(&seen);
     let (made, result) = execute(&writer, write.as_slice()).await;
-    let again = again.and_then(|seconds| u64::try_from(seconds).ok()).map(|seconds| seconds * 1000);
-    Worked { key, made, result, again }
+    Worked { key, made, result, again: after(again) }
 }
 
 /// How many pods a controller wants, by its UID; a ReplicaSet wants what its Deployment does. Nothing if it is gone or has no scale: then

@@ -68,6 +68,11 @@ pub(crate) struct Worked {
     pub(crate) again: Option<u64>,
 }
 
+/// A controller's seconds as [`Worked::again`] has them. An object may ask for any time; a day from now it is asked again.
+pub(crate) fn after(seconds: Option<i64>) -> Option<u64> {
+    seconds.map(|seconds| seconds.clamp(1, 24 * 3600).unsigned_abs() * 1000)
+}
+
 pub(crate) struct Owner {
     writer: Writer,
     config: Config,

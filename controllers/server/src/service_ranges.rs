@@ -10,7 +10,7 @@ use kube::api::ListParams;
 use kube::{Api, Client};
 
 use crate::execute::{ExecuteError, Made, Writer, execute};
-use crate::owner::Worked;
+use crate::owner::{Worked, after};
 
 /// Addresses read at once.
 const PAGE: u32 = 5_000;
@@ -43,5 +43,5 @@ pub(crate) async fn keep(
     };
     let (writes, again) = service_range::reconcile(&Observed { range, all, addresses, now, unix });
     let (made, result) = execute(&writer, &writes).await;
-    Worked { key, made, result, again: again.and_then(|s| u64::try_from(s).ok()).map(|s| s * 1000) }
+    Worked { key, made, result, again: after(again) }
 }

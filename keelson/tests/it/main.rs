@@ -14,6 +14,7 @@ mod dual_stack;
 mod durability;
 mod endings;
 mod extended;
+mod extremes;
 mod failover;
 mod failures;
 mod flags;

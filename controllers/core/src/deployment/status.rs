@@ -9,20 +9,21 @@ use super::{Observed, available, bounds, replicas};
 use crate::replica_set::FAILURE;
 use crate::write::{Write, json};
 
-fn count(sets: &[Arc<ReplicaSet>], field: impl Fn(&ReplicaSet) -> i32) -> i32 {
-    sets.iter().map(|set| field(set)).sum()
+fn count(sets: &[Arc<ReplicaSet>], field: impl Fn(&ReplicaSet) -> i64) -> i64 {
+    // A status holds no more.
+    sets.iter().map(|set| field(set)).sum::<i64>().min(i32::MAX.into())
 }
 
-pub(super) fn made(set: &ReplicaSet) -> i32 {
-    set.status.as_ref().map_or(0, |s| s.replicas)
+pub(super) fn made(set: &ReplicaSet) -> i64 {
+    set.status.as_ref().map_or(0, |s| s.replicas.into())
 }
 
-fn ready(set: &ReplicaSet) -> i32 {
-    set.status.as_ref().and_then(|s| s.ready_replicas).unwrap_or(0)
+fn ready(set: &ReplicaSet) -> i64 {
+    set.status.as_ref().and_then(|s| s.ready_replicas).unwrap_or(0).into()
 }
 
-fn terminating(set: &ReplicaSet) -> i32 {
-    set.status.as_ref().and_then(|s| s.terminating_replicas).unwrap_or(0)
+fn terminating(set: &ReplicaSet) -> i64 {
+    set.status.as_ref().and_then(|s| s.terminating_replicas).unwrap_or(0).into()
 }
 
 /// The status write, if the status changed.
@@ -30,7 +31,7 @@ pub(super) fn write(observed: &Observed, sets: &[Arc<ReplicaSet>], new: Option<&
     let deployment = &observed.deployment;
     let old = json(&deployment.status.clone().unwrap_or_default());
     let (total, up, avail) = (count(sets, made), count(sets, ready), count(sets, available));
-    let wanted = deployment.spec.as_ref().and_then(|s| s.replicas).unwrap_or(1);
+    let wanted = super::wanted(deployment);
     let mut status =
         json!({"observedGeneration": deployment.metadata.generation, "terminatingReplicas": count(sets, terminating)});
     let updated = new.map_or(0, |set| made(set));
@@ -108,7 +109,7 @@ fn failure(sets: &[Arc<ReplicaSet>], new: Option<&Arc<ReplicaSet>>) -> Option<De
     })
 }
 
-fn available_condition(observed: &Observed, avail: i32, wanted: i32) -> Option<DeploymentCondition> {
+fn available_condition(observed: &Observed, avail: i64, wanted: i64) -> Option<DeploymentCondition> {
     let (_, unavailable) = bounds(&observed.deployment);
     Some(if avail >= wanted - unavailable {
         condition(

@@ -44,13 +44,13 @@ impl World {
     }
 
     /// One look; the sizes after it.
-    fn look(&mut self) -> Vec<i32> {
+    fn look(&mut self) -> Vec<i64> {
         self.writes().iter().for_each(|write| self.apply(write));
         self.sizes()
     }
 
     /// Scales it; the sizes after one look.
-    fn scale(&mut self, replicas: i32) -> Vec<i32> {
+    fn scale(&mut self, replicas: i64) -> Vec<i64> {
         self.change(&json!({"spec": {"replicas": replicas}}));
         self.look()
     }
@@ -110,12 +110,12 @@ impl World {
         }
     }
 
-    fn sizes(&self) -> Vec<i32> {
+    fn sizes(&self) -> Vec<i64> {
         self.sets.iter().map(|s| replicas(s)).collect()
     }
 
     /// Runs until nothing is written; checks D1 and D2 at each step.
-    fn run(&mut self, broken: &str) -> Vec<Vec<i32>> {
+    fn run(&mut self, broken: &str) -> Vec<Vec<i64>> {
         let mut steps = Vec::new();
         for _ in 0..50 {
             let writes = self.writes();
@@ -129,10 +129,10 @@ impl World {
                 steps.push(self.sizes());
             }
             let (surge, unavailable) = bounds(&self.deployment);
-            let wanted = self.deployment.spec.as_ref().and_then(|s| s.replicas).unwrap_or(1);
-            assert!(self.sizes().iter().sum::<i32>() <= wanted + surge, "D1: {steps:?}");
-            let before: i32 = self.sets.iter().map(|s| available(s).min(replicas(s))).sum();
-            let was: i32 = self.sets.iter().map(|s| available(s)).sum();
+            let wanted = wanted(&self.deployment);
+            assert!(self.sizes().iter().sum::<i64>() <= wanted + surge, "D1: {steps:?}");
+            let before: i64 = self.sets.iter().map(|s| available(s).min(replicas(s))).sum();
+            let was: i64 = self.sets.iter().map(|s| available(s)).sum();
             assert!(before >= (wanted - unavailable).min(was), "D2: {steps:?}");
             self.settle(broken);
         }
@@ -152,6 +152,15 @@ fn a_first_rollout_goes_straight_up() {
     assert_eq!(status.available_replicas, Some(4));
     let progressing = existing_reason(&world, "Progressing");
     assert_eq!(progressing, "NewReplicaSetAvailable");
+}
+
+#[test]
+fn the_largest_numbers_roll_out_like_any() {
+    let most = i64::from(i32::MAX);
+    let mut world = World::running(json!({"replicas": most, "strategy": {"rollingUpdate": {"maxSurge": most}}}));
+    Arc::make_mut(&mut world.sets[0]).metadata.annotations = Some([(REVISION.into(), i64::MAX.to_string())].into());
+    world.set_image("i:3");
+    assert_eq!(world.run("").last(), Some(&vec![0, most]));
 }
 
 fn existing_reason(world: &World, ty: &str) -> String {

@@ -45,8 +45,8 @@ pub(super) fn indexed(job: &Job, spec: &JobSpec, index: i32, tally: &Tally<'_>) 
         let (mut failures, mut ignored) = last.map_or((0, 0), |last| (noted(last, FAILURES), noted(last, IGNORED)));
         match last.map(|last| meaning(spec, last)) {
             None => {}
-            Some(Meaning::Ignored) => ignored += 1,
-            Some(_) => failures += 1,
+            Some(Meaning::Ignored) => ignored = ignored.saturating_add(1),
+            Some(_) => failures = failures.saturating_add(1),
         }
         pod["metadata"]["annotations"][FAILURES] = failures.to_string().into();
         if ignored > 0 {

@@ -111,7 +111,8 @@ impl<'a> Tally<'a> {
             if self.completed.contains(index) || failed.contains(index) || tried.contains(&index) {
                 continue;
             }
-            let age = |pod: &Pod| (noted(pod, FAILURES) + noted(pod, IGNORED), crate::pods::ended_at(pod));
+            let age =
+                |pod: &Pod| (noted(pod, FAILURES).saturating_add(noted(pod, IGNORED)), crate::pods::ended_at(pod));
             let last = self.last_failed.entry(index).or_insert(pod);
             if age(last) <= age(pod) {
                 *last = pod;

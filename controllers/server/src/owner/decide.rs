@@ -11,7 +11,7 @@ use controllers_core::{
 use k8s_openapi::api::apps::v1::ReplicaSet;
 use k8s_openapi::api::core::v1::{Namespace, Pod};
 
-use super::Owner;
+use super::{Owner, after};
 use crate::cache::Place;
 use crate::informers::{has_pods, place};
 use crate::workloads::{self, Unshown};
@@ -36,7 +36,6 @@ impl Owner {
     /// The writes that a key's controller asks for, and after how long to look again.
     pub(super) fn decide(&mut self, key: &Key) -> (Vec<Write>, Option<u64>) {
         let (now, unix) = self.clock();
-        let seconds = |left: Option<i64>| left.and_then(|s| u64::try_from(s.max(1)).ok()).map(|s| s * 1000);
         match key {
             Key::Deployment(ns, name) => {
                 let Some(deployment) = self.caches.deployments.get(ns, name) else { return (Vec::new(), None) };
@@ -50,7 +49,7 @@ impl Owner {
                 };
                 let pods_remain = sets.iter().filter(remains).filter_map(|set| set.metadata.name.clone()).collect();
                 let observed = deployment::Observed { deployment, sets, pods_remain, now, unix };
-                (deployment::reconcile(&observed), seconds(deployment::next_look(&observed)))
+                (deployment::reconcile(&observed), after(deployment::next_look(&observed)))
             }
             Key::ReplicaSet(ns, name) => {
                 let Some(set) = self.caches.replica_sets.get(ns, name) else {
@@ -62,7 +61,7 @@ impl Owner {
                 let (creating, deleting) = self.unshown(key, &pods);
                 let failure = self.failures.get(key).cloned();
                 let observed = replica_set::Observed { set, pods, creating, deleting, failure, now: unix };
-                (replica_set::reconcile(&observed), seconds(replica_set::next_look(&observed)))
+                (replica_set::reconcile(&observed), after(replica_set::next_look(&observed)))
             }
             Key::Service(ns, name) => (self.of_service(ns, name, &now), None),
             Key::Port(port) => {
@@ -81,12 +80,12 @@ impl Owner {
                 if write.is_some() {
                     self.queue.add(Key::ClusterInfo, self.now_ms());
                 }
-                (write.into_iter().collect(), seconds(again))
+                (write.into_iter().collect(), after(again))
             }
             Key::CertificateAge(name) => {
                 let Some(request) = self.caches.certificates.get("", name) else { return (Vec::new(), None) };
                 let (write, again) = certificate::clean(&request, sign::expires(&request), unix);
-                (write.into_iter().collect(), seconds(again))
+                (write.into_iter().collect(), after(again))
             }
             Key::Workload(kind, ns, name) => {
                 // A CronJob has Jobs.
@@ -94,7 +93,7 @@ impl Owner {
                 let unshown = self.unshown(key, &pods);
                 let failure = self.failures.get(key).cloned();
                 let (writes, again) = workloads::decide(&self.caches, (*kind, ns, name), pods, unshown, failure, unix);
-                (writes, seconds(again))
+                (writes, after(again))
             }
             Key::PodDevices(ns, name) => {
                 let pod = self.caches.pods.get(ns, name);
