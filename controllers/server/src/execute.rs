@@ -22,6 +22,8 @@ pub(crate) enum ExecuteError {
     Request(#[from] http::Error),
     #[error("{0}")]
     Api(#[from] Box<kube::Error>),
+    #[error("its controller panicked")]
+    Panicked,
     #[error("another process leads, or may")]
     Deposed,
     #[error("the object isn't there any more as it was shown, or is being deleted")]

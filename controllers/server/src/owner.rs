@@ -7,43 +7,36 @@
 //!   O3  When it has ended, it asks for nothing more.
 //!   O4  Nothing is collected or let go before all kinds were listed: who depends on an object may not have been shown yet.
 //!   O5  A look costs what its own objects do, and the more they are, the less often it is taken.
+//!   O6  A fault of a controller's own is that of one key, which backs off. Its object stays, so a new process would meet it too.
 
 mod decide;
 #[cfg(test)]
 mod tests;
+mod work;
 
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::{BTreeSet, HashMap};
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::time::{Duration, Instant};
 
 use controllers_core::bursts::Bursts;
 use controllers_core::graph::{Graph, Verdict};
 use controllers_core::node::zones::Zones;
-use controllers_core::queue::{Key, Queue, Workload};
+use controllers_core::queue::{Key, Queue};
 use controllers_core::unseen::Unseen;
-use controllers_core::{
-    Write, attachment, certificate, device_claim, disruption, ipam, node, pod_gc, protection, volume,
-};
+use controllers_core::{attachment, ipam, node, pod_gc};
+use futures::FutureExt as _;
 use jiff::Timestamp;
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
-use crate::Config;
-use crate::ask::{Owners, ask_for, check_owners, empty_namespace, end_orphans, keep_token, release};
-use crate::autoscalers::{self, Memories};
-use crate::balancers;
-use crate::budgets;
+use crate::autoscalers::Memories;
 use crate::cache::Place;
 use crate::contact::Contact;
-use crate::device_claims;
-use crate::execute::{ExecuteError, Made, Writer, execute};
+use crate::execute::{ExecuteError, Made, Writer};
 use crate::informers::{Caches, Told};
-use crate::policies;
-use crate::quotas;
-use crate::service_ranges;
-use crate::sign;
-use crate::volumes;
-use crate::workloads::{self, Faces};
+use crate::workloads::Faces;
+use crate::{Config, balancers};
 
 /// Keys worked on at once.
 const WORKING_MAX: usize = 16;
@@ -56,8 +49,6 @@ const SHOWN_PER_MS: usize = 2;
 const REST_MAX_MS: usize = 500;
 /// Pods that nobody looked at for so long are packed.
 const PACK_EVERY: Duration = Duration::from_secs(1);
-/// An object whose owner is there and wasn't shown yet is looked at again after this.
-const UNSHOWN_PAUSE_MS: u64 = 5_000;
 
 /// What working on a key came to.
 pub(crate) struct Worked {
@@ -294,204 +285,22 @@ impl Owner {
     /// Begins to work on a key; returns how many objects it was shown.
     fn begin(&mut self, key: Key, working: &mut JoinSet<Worked>) -> usize {
         let before = self.caches.shown();
-        self.work(key.clone(), working);
+        let work = catch_unwind(AssertUnwindSafe(|| self.work(key.clone())));
         let shown = self.caches.shown() - before;
-        self.rests.insert(key, (shown / SHOWN_PER_MS).min(REST_MAX_MS) as u64);
+        self.rests.insert(key.clone(), (shown / SHOWN_PER_MS).min(REST_MAX_MS) as u64);
+        match work {
+            Ok(Some(work)) => {
+                working.spawn(AssertUnwindSafe(work).catch_unwind().map(|done| done.unwrap_or_else(|_| panicked(key))));
+            }
+            Ok(None) => {}
+            Err(_) => self.finish(panicked(key)),
+        }
         shown
     }
+}
 
-    fn work(&mut self, key: Key, working: &mut JoinSet<Worked>) {
-        let writer = self.writer.clone();
-        match &key {
-            Key::Object(uid) => {
-                let verdict = self.graph.look(uid);
-                match verdict {
-                    Verdict::Keep => self.spawn(key, Vec::new(), None, working),
-                    Verdict::Act(writes) => self.spawn(key, writes, None, working),
-                    Verdict::Check(owners) => {
-                        // G2: the API says who is gone; the graph may have changed by then, so it decides again here.
-                        let object_namespace = self.graph.namespace_of(uid).unwrap_or_default();
-                        let decide = self.graph.around(uid);
-                        let (warning, uid) = (self.graph.misplaced(uid, &self.clock().0), uid.clone());
-                        working.spawn(async move {
-                            // Nothing depends on an event.
-                            let _ = execute(&writer, warning.as_slice()).await;
-                            let checked = check_owners(&writer, &owners, &object_namespace).await;
-                            let (made, result, again) = match checked {
-                                Err(error) => (Made::default(), Err(error), None),
-                                Ok(Owners { gone, is_one_there }) => match decide.after_check(&uid, &gone) {
-                                    Verdict::Act(writes) => {
-                                        let (made, result) = execute(&writer, &writes).await;
-                                        (made, result, None)
-                                    }
-                                    // G5: an owner that goes before it was ever shown leaves no trace in the graph.
-                                    _ => (Made::default(), Ok(()), is_one_there.then_some(UNSHOWN_PAUSE_MS)),
-                                },
-                            };
-                            Worked { key, made, result, again }
-                        });
-                    }
-                }
-            }
-            Key::Namespace(name) => {
-                let Some(namespace) = self.caches.namespaces.get("", name) else {
-                    return self.spawn(key, Vec::new(), None, working);
-                };
-                if namespace.metadata.deletion_timestamp.is_some() {
-                    let now = self.clock().0;
-                    working.spawn(async move { empty_namespace(writer, key, &namespace, &now).await });
-                    return;
-                }
-                let writes = self.furnish(&namespace, name);
-                self.spawn(key, writes, None, working);
-            }
-            Key::Workload(Workload::Autoscaler, namespace, name) => {
-                let Some(autoscaler) = self.caches.workloads.autoscalers.get(namespace, name) else {
-                    return self.spawn(key, Vec::new(), None, working);
-                };
-                let pods = self.caches.pods.clone();
-                working.spawn(autoscalers::keep(writer, key, autoscaler, pods, self.memories.clone()));
-            }
-            Key::ReplicaSet(namespace, _) | Key::Workload(_, namespace, _) => {
-                let doubted = self.doubted(&key, namespace);
-                if doubted.is_empty() {
-                    let (writes, again) = self.decide(&key);
-                    return self.spawn(key, writes, again, working);
-                }
-                let namespace = namespace.clone();
-                working.spawn(async move {
-                    let (made, result) = ask_for(&writer.client, (&namespace, &key), doubted).await;
-                    Worked { key, made, result, again: Some(0) }
-                });
-            }
-            Key::Certificate(name) => {
-                let request = self.caches.certificates.get("", name);
-                if let Some(request) = request.clone().filter(|request| certificate::is_undecided(request)) {
-                    let nodes = self.caches.nodes.clone();
-                    working.spawn(sign::approve(writer, key, request, nodes, self.clock()));
-                    return;
-                }
-                match request.filter(|request| certificate::waits(request)).zip(self.config.authority.clone()) {
-                    Some((request, authority)) => {
-                        working.spawn(sign::sign(writer, key, authority, request, self.clock().0));
-                    }
-                    None => self.spawn(key, Vec::new(), None, working),
-                }
-            }
-            Key::AccountToken(namespace, name) => {
-                let Some(secret) = self.caches.account_tokens.get(namespace, name) else {
-                    return self.spawn(key, Vec::new(), None, working);
-                };
-                let root_ca = self.config.root_ca.clone();
-                working.spawn(async move {
-                    Worked {
-                        key,
-                        made: Made::default(),
-                        result: keep_token(&writer, &secret, &root_ca).await,
-                        again: None,
-                    }
-                });
-            }
-            Key::Quota(namespace, name) => {
-                let (namespace, name) = (namespace.clone(), name.clone());
-                working.spawn(quotas::keep(writer, key, namespace, name));
-            }
-            Key::Claim(namespace, name) => {
-                let pods = self.caches.pods.at(&[Place::Claim(namespace.clone(), name.clone())]);
-                let claim = self.caches.claims.get(namespace, name);
-                match claim {
-                    Some(claim) if protection::claim(&claim, &pods).is_some() => {
-                        working.spawn(release(writer, key, claim));
-                    }
-                    Some(claim) => {
-                        let seen = volumes::seen(&self.caches, claim, pods, self.clock().0);
-                        working.spawn(volumes::keep_claim(writer, key, seen));
-                    }
-                    None => {
-                        // Nothing else says to a volume that its claim is gone.
-                        let now = self.now_ms();
-                        let left = volumes::left_by(&self.caches, namespace, name);
-                        left.into_iter().for_each(|volume| self.queue.add(volume, now));
-                        let own = volume::ephemeral(name, &pods);
-                        self.spawn(key, own.into_iter().collect(), None, working);
-                    }
-                }
-            }
-            Key::DeviceClaim(namespace, name) => match self.caches.device_claims.get(namespace, name) {
-                Some(claim) => {
-                    let pods = device_claim::users(&claim).into_iter();
-                    let pods = pods.filter_map(|(pod, _)| self.caches.pods.get(namespace, pod)).collect();
-                    working.spawn(device_claims::free(writer, key, claim, pods));
-                }
-                None => self.spawn(key, Vec::new(), None, working),
-            },
-            Key::ServiceRange(name) => match self.caches.service_ranges.get("", name) {
-                Some(range) => {
-                    let all = self.caches.service_ranges.all();
-                    working.spawn(service_ranges::keep(writer, key, range, all, self.clock()));
-                }
-                None => self.spawn(key, Vec::new(), None, working),
-            },
-            Key::Policy(name) => match self.caches.policies.get("", name) {
-                Some(policy) => _ = working.spawn(policies::check(writer, key, policy)),
-                None => self.spawn(key, Vec::new(), None, working),
-            },
-            Key::Volume(name) => {
-                let Some(volume) = self.caches.volumes.get("", name) else {
-                    return self.spawn(key, Vec::new(), None, working);
-                };
-                let claim = volume::claimant(&volume).and_then(|(ns, name, _)| self.caches.claims.get(ns, name));
-                working.spawn(volumes::keep_volume(writer, key, volume, claim, self.clock().0));
-            }
-            Key::Budget(namespace, name) => {
-                let Some(budget) = self.caches.budgets.get(namespace, name) else {
-                    return self.spawn(key, Vec::new(), None, working);
-                };
-                let (now, unix) = self.clock();
-                let selector = budget.spec.as_ref().and_then(|spec| spec.selector.as_ref()?.match_labels.clone());
-                let pods = match selector.filter(|labels| !labels.is_empty()) {
-                    Some(labels) => self.caches.pods.selected(namespace, &labels),
-                    None => self.caches.pods.of_namespace(namespace),
-                };
-                let seen = disruption::Observed { budget, pods, scales: BTreeMap::new(), now, unix };
-                working.spawn(budgets::keep(writer, self.caches.clone(), key, seen));
-            }
-            Key::Node(name) if self.caches.nodes.get("", name).is_none() => {
-                self.renewals.forget(name);
-                self.jumps.forget(name);
-                let pods = self.caches.pods.at(&[Place::Node(name.clone())]);
-                let (name, now, now_ms) = (name.clone(), self.clock().0, self.now_ms());
-                let free = volumes::attachments(&self.caches, &mut self.unwanted, &name, (now.clone(), now_ms));
-                working.spawn(async move {
-                    let (made, mut result) = end_orphans(&writer, &name, &pods, &now).await;
-                    if result.is_ok() {
-                        result = execute(&writer, &free).await.1;
-                    }
-                    Worked { key, made, result, again: None }
-                });
-            }
-            _ => {
-                let (writes, again) = self.decide(&key);
-                self.spawn(key, writes, again, working);
-            }
-        }
-    }
-
-    fn spawn(&mut self, key: Key, writes: Vec<Write>, again: Option<u64>, working: &mut JoinSet<Worked>) {
-        if !self.bursts.admit(&key, &writes) {
-            return;
-        }
-        let mut writer = self.writer.clone();
-        writer.subject = workloads::subject(&self.caches, &key);
-        working.spawn(async move {
-            let (made, result) = execute(&writer, &writes).await;
-            Worked { key, made, result, again }
-        });
-    }
-
-    /// Pods that a ReplicaSet made and that aren't shown though they should be.
-    fn doubted(&self, key: &Key, namespace: &str) -> Vec<String> {
-        let now = self.now_ms();
-        self.unseen.get(key).map_or_else(Vec::new, |u| u.doubted(&workloads::pods(&self.caches, namespace, key), now))
-    }
+/// O6. The panic itself was reported by its hook.
+fn panicked(key: Key) -> Worked {
+    tracing::error!(?key, "a controller panicked over this object, and goes on with the others; please report that");
+    Worked { key, made: Made::default(), result: Err(ExecuteError::Panicked), again: None }
 }

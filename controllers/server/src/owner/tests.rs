@@ -1,5 +1,6 @@
 use std::convert::Infallible;
 
+use controllers_core::queue::Workload;
 use kube::client::Body;
 use serde_json::{Value, json};
 use tokio_util::task::TaskTracker;
@@ -52,16 +53,14 @@ fn application(resource: &str, name: &str) -> Vec<Value> {
     }
 }
 
-/// How many objects each controller is shown for the first of so many applications.
-async fn costs(applications: usize) -> Vec<(Key, usize)> {
-    // An API in which nothing ever happens.
+/// Over an API in which nothing ever happens, and that has these objects of each resource.
+async fn owner(objects: impl Fn(&str) -> Vec<Value> + Copy + Send + 'static) -> Owner {
     let api = tower::service_fn(move |request: http::Request<Body>| async move {
         if request.method() != http::Method::GET || request.uri().query().is_some_and(|query| query.contains("watch")) {
             std::future::pending::<()>().await;
         }
         let resource = request.uri().path().rsplit('/').next().unwrap_or_default();
-        let items: Vec<Value> = (0..applications).flat_map(|at| application(resource, &format!("app{at}"))).collect();
-        let list = json!({"metadata": {"resourceVersion": "1"}, "items": items});
+        let list = json!({"metadata": {"resourceVersion": "1"}, "items": objects(resource)});
         Ok::<_, Infallible>(http::Response::new(Body::from(list.to_string().into_bytes())))
     });
     let (client, (told, _inbox)) = (kube::Client::new(api, "a"), mpsc::channel(crate::INBOX_MAX));
@@ -71,7 +70,14 @@ async fn costs(applications: usize) -> Vec<(Key, usize)> {
     informers.unlisted.close();
     tokio::time::timeout(Duration::from_secs(60), informers.unlisted.wait()).await.expect("all lists can be read");
     let writer = Writer { client, reign: Reign::without_end(), kinds: Default::default(), subject: None };
-    let mut owner = Owner::new(writer, Config { balanced_by_nodes: Some(Vec::new()), ..Config::default() }, caches, 0);
+    Owner::new(writer, Config { balanced_by_nodes: Some(Vec::new()), ..Config::default() }, caches, 0)
+}
+
+/// How many objects each controller is shown for the first of so many applications.
+async fn costs(applications: usize) -> Vec<(Key, usize)> {
+    let all =
+        move |resource: &str| (0..applications).flat_map(|at| application(resource, &format!("app{at}"))).collect();
+    let mut owner = owner(all).await;
     let own = [Key::Deployment, Key::ReplicaSet, Key::Service, Key::Budget].map(|key| key("a".into(), "app0".into()));
     let workloads =
         [Workload::StatefulSet, Workload::Job, Workload::CronJob, Workload::ReplicationController, Workload::DaemonSet];
@@ -96,4 +102,20 @@ async fn a_look_costs_the_same_however_large_the_cluster() {
     };
     let expected = few.into_iter().map(|(key, shown)| (key.clone(), shown + if has_nodes(&key) { 498 } else { 0 }));
     assert_eq!(costs(500).await, expected.collect::<Vec<_>>());
+}
+
+/// O6. No API takes fewer than no replicas, and the controller doesn't reckon with them.
+#[tokio::test]
+async fn a_key_whose_controller_panics_backs_off() {
+    let mut owner = owner(|resource| match resource {
+        "deployments" => vec![json!({"metadata": {"namespace": "a", "name": "d"}, "spec": {"replicas": -1}})],
+        _ => Vec::new(),
+    })
+    .await;
+    let (key, mut working) = (Key::Deployment("a".into(), "d".into()), JoinSet::new());
+    owner.queue.add(key.clone(), 0);
+    let taken = owner.queue.take(0).expect("it is due");
+    owner.begin(taken, &mut working);
+    assert!(working.is_empty());
+    assert_eq!([0, u64::MAX / 2].map(|now| owner.queue.take(now)), [None, Some(key)]);
 }
