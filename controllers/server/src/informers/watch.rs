@@ -7,6 +7,8 @@ use std::time::Duration;
 
 use controllers_core::queue::Key;
 use futures::StreamExt as _;
+use futures::stream::BoxStream;
+use kube::api::{ApiResource, DynamicObject};
 use kube::runtime::watcher::{self, Event, watcher};
 use kube::{Api, Client, Resource};
 use serde::de::DeserializeOwned;
@@ -83,7 +85,8 @@ impl Informers {
         keys: Keys<K>,
     ) -> impl Future<Output = ()> + use<K> {
         let config = watcher::Config::default().fields(&watched.fields);
-        let mut events = watcher(Api::<K>::all(self.client.clone()), config).boxed();
+        let client = self.client.clone();
+        let mut events = watcher(Api::<K>::all(client.clone()), config.clone()).boxed();
         let (told, mut unlisted) = (self.told.clone(), Some(self.unlisted.token()));
         async move {
             let (mut concerned, mut missed) = (BTreeSet::new(), BTreeSet::new());
@@ -117,6 +120,11 @@ impl Informers {
                     {
                         return;
                     }
+                    Err(error) if is_unreadable(&error) => {
+                        tracing::debug!(%error, "objects are read one by one from now on");
+                        events = one_by_one(client.clone(), config.clone());
+                        tokio::time::sleep(PAUSE).await;
+                    }
                     Err(error) => {
                         tracing::debug!(%error, "a watch was interrupted");
                         tokio::time::sleep(PAUSE).await;
@@ -131,6 +139,35 @@ impl Informers {
             }
         }
     }
+}
+
+/// kube takes an event that it can't read for a Status without a code.
+fn is_unreadable(error: &watcher::Error) -> bool {
+    let (watcher::Error::InitialListFailed(error) | watcher::Error::WatchFailed(error)) = error else { return false };
+    matches!(error, kube::Error::SerdeError(_)) || matches!(error, kube::Error::Api(status) if status.code == 0)
+}
+
+/// The slow way to watch, by which an object that can't be read, such as one with a date at the end of the year 9999, doesn't
+/// fail its whole list.
+fn one_by_one<K: Kind>(client: Client, config: watcher::Config) -> BoxStream<'static, watcher::Result<Event<K>>> {
+    let read = |object: DynamicObject| {
+        let text = serde_json::to_string(&object).unwrap_or_default();
+        let read = serde_json::from_str(&text).inspect_err(|error| {
+            let (kind, (namespace, name)) = (K::kind(&()), place(&object.metadata));
+            tracing::warn!(%error, %kind, namespace, name, "an object can't be read, and is passed over");
+        });
+        read.ok()
+    };
+    let typed = move |event| match event {
+        Event::Init => Some(Event::Init),
+        Event::InitDone => Some(Event::InitDone),
+        Event::InitApply(object) => read(object).map(Event::InitApply),
+        Event::Apply(object) => read(object).map(Event::Apply),
+        // Its name is all that is needed.
+        Event::Delete(object) => read(DynamicObject { data: serde_json::json!({}), ..object }).map(Event::Delete),
+    };
+    let events = watcher(Api::<DynamicObject>::all_with(client, &ApiResource::erase::<K>(&())), config);
+    events.filter_map(move |event| std::future::ready(event.map(typed).transpose())).boxed()
 }
 
 type Keys<K> = Box<dyn Fn(&K) -> Vec<Key> + Send + Sync>;

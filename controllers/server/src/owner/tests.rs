@@ -119,3 +119,15 @@ async fn a_key_whose_controller_panics_backs_off() {
     assert!(working.is_empty());
     assert_eq!([0, u64::MAX / 2].map(|now| owner.queue.take(now)), [None, Some(key)]);
 }
+
+#[tokio::test]
+async fn an_object_that_cannot_be_read_hides_no_other() {
+    let pod =
+        |name: &str, start: &str| json!({"metadata": {"namespace": "a", "name": name}, "status": {"startTime": start}});
+    let owner = owner(move |resource| match resource {
+        "pods" => vec![pod("never", "9999-12-31T23:59:59Z"), pod("now", "2026-01-01T00:00:00Z")],
+        _ => Vec::new(),
+    })
+    .await;
+    assert_eq!(["never", "now"].map(|name| owner.caches.pods.get("a", name).is_some()), [false, true]);
+}
