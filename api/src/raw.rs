@@ -7,6 +7,9 @@
 
 use serde_json::Value;
 
+/// How keys begin that `serde_json` takes for its own: an object that has one first is read as something else, or not at all.
+pub const RESERVED: &str = "$serde_json::private::";
+
 /// What `json.Marshal` makes of a value, whose objects are maps: members are sorted by name.
 pub fn spell(value: &Value) -> String {
     let mut text = String::new();

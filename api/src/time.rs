@@ -4,6 +4,9 @@
 
 use jiff::Timestamp;
 
+/// In seconds since 1970. RFC 3339 can't write what lies before, though a zone may lead there.
+const YEAR_ZERO: i64 = -62_167_219_200;
+
 /// Why a text is no time; the message is Go's.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("parsing time {0:?} as \"2006-01-02T15:04:05Z07:00\": cannot parse {0:?} as \"2006\"")]
@@ -37,14 +40,15 @@ pub fn parse(text: &str) -> Result<(i64, i32), TimeError> {
 /// `2004-01-01T01:01:01Z`; nothing if out of the calendar's range.
 #[must_use]
 pub fn format_seconds(seconds: i64) -> Option<String> {
-    let at = Timestamp::from_second(seconds).ok()?;
+    let at = Timestamp::from_second(seconds).ok().filter(|_| seconds >= YEAR_ZERO)?;
     Some(at.strftime("%Y-%m-%dT%H:%M:%SZ").to_string())
 }
 
 /// `2004-01-01T01:01:01.000001Z`; nothing if out of the calendar's range.
 #[must_use]
 pub fn format_micros(seconds: i64, nanos: i32) -> Option<String> {
-    let at = Timestamp::new(seconds, nanos).ok()?;
+    let at =
+        Timestamp::new(seconds, nanos).ok().filter(|at| at.as_nanosecond() >= i128::from(YEAR_ZERO) * 1_000_000_000)?;
     Some(at.strftime("%Y-%m-%dT%H:%M:%S.%6fZ").to_string())
 }
 

@@ -7,8 +7,10 @@ use std::cell::RefCell;
 use std::fmt::{self, Display};
 
 use serde::Deserialize;
-use serde::de::{DeserializeSeed, Deserializer, MapAccess, SeqAccess, Visitor};
+use serde::de::{DeserializeSeed, Deserializer, Error as _, MapAccess, SeqAccess, Visitor};
 use serde_json::{Map, Number, Value};
+
+use crate::raw::RESERVED;
 
 /// As many are told of; Kubernetes stops there too.
 const DUPLICATES_MAX: usize = 100;
@@ -166,6 +168,9 @@ impl<'de> Visitor<'de> for Seed<'_> {
     fn visit_map<A: MapAccess<'de>>(self, mut access: A) -> Result<Value, A::Error> {
         let mut map = Map::new();
         while let Some(Key(key)) = access.next_key()? {
+            if key.starts_with(RESERVED) {
+                return Err(A::Error::custom(format_args!("no key may begin with {RESERVED}")));
+            }
             if map.contains_key(&*key) {
                 self.0.duplicate(&key);
             }

@@ -143,6 +143,9 @@ fn read_field(
                     _ => entry.skip(wire)?,
                 }
             }
+            if key.starts_with(crate::raw::RESERVED) {
+                return Err(ProtobufError::Value(field.name.to_owned()));
+            }
             let slot = out.entry(field.name).or_insert_with(|| Value::Object(Map::new()));
             if let Value::Object(map) = slot {
                 map.insert(key, value);

@@ -7,11 +7,12 @@
 //! Invariants
 //!   S1  `metadata` is the third key and is never empty (it has a name).
 //!   S2  No `metadata.resourceVersion` in stored bytes.
-//!   S3  They are nested [`NESTING_MAX`] levels deep at most.
+//!   S3  They can be read again: see [`objection`].
 
 use std::ops::Range;
 
 use crate::{meta, sparse};
+use api::raw::RESERVED;
 use bytes::{BufMut, Bytes, BytesMut};
 use memchr::memmem;
 use serde::Deserialize;
@@ -21,7 +22,7 @@ use serde_json::Value;
 use serde_json::value::RawValue;
 
 /// Levels of objects and lists in each other. `serde_json` reads 127, and a list, a table or a review lies around an object.
-pub const NESTING_MAX: usize = 120;
+const NESTING_MAX: usize = 120;
 /// Bytes that a usual object takes at most: room is made for it at once.
 const USUAL_BYTES: usize = 2048;
 /// Who owns what of a new object takes about such a part of it.
@@ -85,19 +86,25 @@ pub fn encode(object: &Value, api_version: &str, kind: &str, managed_fields: Opt
     out.into()
 }
 
-/// S3. No bound on requests sees to it: `managedFields` are deeper than their object, and protobuf brings JSON in pieces.
-pub fn is_too_deep(json: &[u8]) -> bool {
+/// S3: why JSON couldn't be read again. Reading requests doesn't see to it: `managedFields` are deeper than their object,
+/// protobuf brings JSON in pieces, and a patch's path makes keys.
+pub fn objection(json: &[u8]) -> Option<String> {
     let (mut depth, mut rest) = (0_usize, json);
     while let [byte, behind @ ..] = rest {
         rest = if *byte == b'"' { behind_text(behind) } else { behind };
         match byte {
-            b'{' | b'[' if depth == NESTING_MAX => return true,
+            b'"' if behind.starts_with(RESERVED.as_bytes()) && rest.starts_with(b":") => {
+                return Some(format!("no key may begin with {RESERVED}"));
+            }
+            b'{' | b'[' if depth == NESTING_MAX => {
+                return Some(format!("an object may be nested {NESTING_MAX} levels deep, its managedFields included"));
+            }
             b'{' | b'[' => depth += 1,
             b'}' | b']' => depth = depth.saturating_sub(1),
             _ => {}
         }
     }
-    false
+    None
 }
 
 /// What follows the string that has begun.
@@ -258,8 +265,8 @@ mod tests {
     #[test]
     fn brackets_in_texts_are_no_levels() {
         let nested = |levels| (0..levels).fold(json!("{["), |inner, _| json!({"]}\"\\": inner})).to_string();
-        assert!(!is_too_deep(nested(NESTING_MAX).as_bytes()));
-        assert!(is_too_deep(nested(NESTING_MAX + 1).as_bytes()));
+        assert_eq!(objection(nested(NESTING_MAX).as_bytes()), None);
+        assert!(objection(nested(NESTING_MAX + 1).as_bytes()).is_some());
     }
 
     #[test]

@@ -29,8 +29,11 @@ fn read(call: &Call, ty: Option<TypeId>, validation: Validation) -> Result<Resul
     Ok(match negotiate::body_encoding(call.header(header::CONTENT_TYPE)).ok_or_else(|| unsupported(MEDIA_TYPES))? {
         Encoding::Json => decode::json(&call.body, ty, validation),
         Encoding::Yaml => decode::yaml(&call.body, ty, validation),
+        // Quantities are any text there, and numbers of any size.
         Encoding::Protobuf => match api::protobuf::decode_object(&call.body) {
-            Ok(object) => Ok(Decoded { object, warnings: Vec::new() }),
+            Ok(mut object) => {
+                decode::object(&mut object, ty, Validation::Ignore).map(|warnings| Decoded { object, warnings })
+            }
             Err(error) => Err(DecodeError::Syntax(error.to_string())),
         },
     })

@@ -33,7 +33,7 @@ pub(crate) fn storage_status(error: StorageError) -> Status {
             Status::internal("an unguarded request met a conflict".to_owned())
         }
         StorageError::Excessive => Status::internal(error),
-        StorageError::TooDeep => Status::bad_request(error.to_string()),
+        StorageError::Unreadable(why) => Status::bad_request(why),
         StorageError::Compacted => page::expired(None),
         StorageError::Future => Status::timeout("Too large resource version", 1),
         StorageError::TooLarge => Status::request_entity_too_large("the object is larger than the store takes"),

@@ -307,8 +307,10 @@ impl Storage {
     }
 
     async fn commit(&self, mut write: Write, again: impl FnMut(&mut Change)) -> Result<i64, StorageError> {
-        if matches!(&write.change, Change::Put { value, .. } if apiserver_core::stored::is_too_deep(value)) {
-            return Err(StorageError::TooDeep);
+        if let Change::Put { value, .. } = &write.change
+            && let Some(why) = apiserver_core::stored::objection(value)
+        {
+            return Err(StorageError::Unreadable(why));
         }
         let committed = self.commit_once(&mut write, again).await;
         match (&committed, &write.change) {

@@ -26,8 +26,8 @@ pub(crate) enum StorageError {
     #[error("the object is too large for the store")]
     TooLarge,
     /// It could not be read again.
-    #[error("an object may be nested {} levels deep, its managedFields included", apiserver_core::stored::NESTING_MAX)]
-    TooDeep,
+    #[error("{0}")]
+    Unreadable(String),
     /// The answer is larger than was allowed for; ask for less.
     #[error("the store's answer is too large")]
     Excessive,

@@ -36,6 +36,7 @@ mod scheduling;
 mod settings;
 mod sizes;
 mod unanswered;
+mod unreadable;
 mod upkeep;
 mod upstream;
 mod versions;

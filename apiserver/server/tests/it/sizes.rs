@@ -44,21 +44,3 @@ fn what_is_too_large_with_its_owners_is_stored_without_unless_it_is_applied() {
     assert_eq!(send(Method::PATCH, "/applied", apply, ("applied", 15_000)), (413, false));
     assert_eq!(send(Method::POST, "", plain, ("huge", 35_000)), (413, false));
 }
-
-/// One that is stored and can't be read can't be deleted either, and fails everybody's lists.
-#[test]
-fn however_deep_an_object_is_it_is_refused_or_can_be_listed_and_deleted() {
-    const REVISIONS: &str = "/apis/apps/v1/namespaces/default/controllerrevisions";
-    const PROTOBUF: &str = "application/vnd.kubernetes.protobuf";
-    let cluster = Cluster::start();
-    for (levels, code) in [(119, 201), (120, 400), (127, 400)] {
-        let data = (0..levels).fold(json!(1), |inner, _| json!({"a": inner}));
-        let object =
-            json!({"apiVersion": "apps/v1", "kind": "ControllerRevision", "metadata": {"name": "r"}, "data": data});
-        let body = api::protobuf::encode_object(&object).expect("a revision");
-        assert_eq!(call(&cluster, Method::POST, REVISIONS, &[("content-type", PROTOBUF)], &body).0, code);
-        assert_eq!(call(&cluster, Method::GET, REVISIONS, &[("accept", PROTOBUF)], b"").0, StatusCode::OK);
-        let (code, deleted) = call(&cluster, Method::DELETE, REVISIONS, &[], b"");
-        assert!(code == StatusCode::OK && deleted["items"].is_array(), "{deleted}");
-    }
-}

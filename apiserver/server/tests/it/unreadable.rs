@@ -1,0 +1,68 @@
+//! What nobody could read again isn't stored: it would fail everybody's lists, and couldn't be deleted.
+
+use http::{Method, StatusCode};
+use serde_json::{Value, json};
+
+use crate::cluster::Cluster;
+use crate::wire::{call, post};
+
+const TEMPLATES: &str = "/api/v1/namespaces/default/podtemplates";
+const RESERVED: &str = "$serde_json::private::RawValue";
+
+fn template(volume: Value) -> Value {
+    let mut object = json!({"apiVersion": "v1", "kind": "PodTemplate", "metadata": {"name": "t"},
+        "template": {"spec": {"containers": [{"name": "c", "image": "i"}], "volumes": [volume]}}});
+    object["template"]["spec"]["volumes"][0]["name"] = "v".into();
+    object
+}
+
+fn post_protobuf(cluster: &Cluster, object: &Value) -> u16 {
+    let body = api::protobuf::encode_object(object).expect("a template");
+    call(cluster, Method::POST, TEMPLATES, &[("content-type", "application/vnd.kubernetes.protobuf")], &body).0.as_u16()
+}
+
+#[test]
+fn a_key_that_the_parser_takes_for_its_own_comes_in_by_no_way() {
+    let cluster = Cluster::start();
+    let with = |key: &str| template(json!({"csi": {"driver": "a.io", "volumeAttributes": {key: RESERVED}}}));
+    assert_eq!(post(&cluster, TEMPLATES, &with(RESERVED)).0, 400);
+    assert_eq!(post_protobuf(&cluster, &with(RESERVED)), 400);
+    assert_eq!(post(&cluster, TEMPLATES, &with("plain")).0, 201);
+    let path = format!("/template/spec/volumes/0/csi/volumeAttributes/{RESERVED}");
+    let (form, patch) =
+        ([("content-type", "application/json-patch+json")], json!([{"op": "add", "path": path, "value": "x"}]));
+    assert_eq!(call(&cluster, Method::PATCH, &format!("{TEMPLATES}/t"), &form, patch.to_string().as_bytes()).0, 400);
+}
+
+#[test]
+fn no_zone_leads_before_the_year_zero() {
+    let (cluster, mut object) = (Cluster::start(), template(json!({})));
+    for (time, code) in [("0000-01-01T00:00:00+01:00", 400), ("0000-01-01T01:00:00+01:00", 201)] {
+        object["template"]["metadata"]["creationTimestamp"] = time.into();
+        assert_eq!(post(&cluster, TEMPLATES, &object).0, code);
+    }
+}
+
+#[test]
+fn protobuf_is_held_to_what_json_is() {
+    let cluster = Cluster::start();
+    let limited = |size: &str| template(json!({"emptyDir": {"sizeLimit": size}}));
+    assert_eq!(["junk", "1Gi"].map(|size| post_protobuf(&cluster, &limited(size))), [400, 201]);
+}
+
+#[test]
+fn however_deep_an_object_is_it_is_refused_or_can_be_listed_and_deleted() {
+    const REVISIONS: &str = "/apis/apps/v1/namespaces/default/controllerrevisions";
+    const PROTOBUF: &str = "application/vnd.kubernetes.protobuf";
+    let cluster = Cluster::start();
+    for (levels, code) in [(119, 201), (120, 400), (127, 400)] {
+        let data = (0..levels).fold(json!(1), |inner, _| json!({"a": inner}));
+        let object =
+            json!({"apiVersion": "apps/v1", "kind": "ControllerRevision", "metadata": {"name": "r"}, "data": data});
+        let body = api::protobuf::encode_object(&object).expect("a revision");
+        assert_eq!(call(&cluster, Method::POST, REVISIONS, &[("content-type", PROTOBUF)], &body).0, code);
+        assert_eq!(call(&cluster, Method::GET, REVISIONS, &[("accept", PROTOBUF)], b"").0, StatusCode::OK);
+        let (code, deleted) = call(&cluster, Method::DELETE, REVISIONS, &[], b"");
+        assert!(code == StatusCode::OK && deleted["items"].is_array(), "{deleted}");
+    }
+}
