@@ -95,19 +95,20 @@ fn group_document(name: &str, versions: &[&str]) -> Value {
 
 /// `GET /apis`. `silent` are groups and versions of other servers that don't answer, and may never have said what they serve.
 pub fn group_list(customs: Customs<'_>, silent: &[(String, String)]) -> Value {
-    let mut all: Vec<(&str, Vec<&str>)> = groups(customs);
-    silent.iter().for_each(|(group, version)| add(&mut all, group, version));
-    let groups: Vec<Value> = all
-        .iter()
-        .filter(|(name, _)| !name.is_empty())
-        .map(|(name, versions)| group_document(name, versions))
-        .collect();
+    let groups: Vec<Value> = named(customs, silent).map(|(name, versions)| group_document(name, &versions)).collect();
     json!({"kind": "APIGroupList", "apiVersion": "v1", "groups": groups})
 }
 
+/// All groups but the core one, with their versions.
+fn named<'a>(customs: Customs<'_>, silent: &'a [(String, String)]) -> impl Iterator<Item = (&'a str, Vec<&'a str>)> {
+    let mut all: Vec<(&str, Vec<&str>)> = groups(customs);
+    silent.iter().for_each(|(group, version)| add(&mut all, group, version));
+    all.into_iter().filter(|(name, _)| !name.is_empty())
+}
+
 /// `GET /apis/GROUP`; `None` if the group isn't served.
-pub fn group(name: &str, customs: Customs<'_>) -> Option<Value> {
-    let (name, versions) = groups(customs).into_iter().find(|(n, _)| *n == name && !n.is_empty())?;
+pub fn group(name: &str, customs: Customs<'_>, silent: &[(String, String)]) -> Option<Value> {
+    let (name, versions) = named(customs, silent).find(|(known, _)| *known == name)?;
     let mut document = group_document(name, &versions);
     document["kind"] = "APIGroup".into();
     document["apiVersion"] = "v1".into();

@@ -89,7 +89,7 @@ pub fn may_be_replaced_unseen(resource: &Resource) -> bool {
 pub fn written_with_status(resource: &Resource) -> &'static [&'static str] {
     match (resource.group, resource.name) {
         ("apps", "deployments") => &["annotations", "finalizers"],
-        ("" | "apps" | "autoscaling" | "batch" | "policy", _)
+        ("" | "apps" | "autoscaling" | "batch" | "policy" | DEFINITIONS, _)
         | ("networking.k8s.io", "ingresses")
         | (CERTIFICATES, "certificatesigningrequests") => &["annotations", "finalizers", "labels"],
         _ => &[],
@@ -245,6 +245,11 @@ pub(crate) fn on_update(resource: &Resource, part: Part, old: &Value, new: &mut 
         ("", "pods", Part::Status) => pod::keep_observed(old, new),
         ("", "persistentvolumeclaims", Part::Main) => claim::settle_sources(new, old["spec"]["dataSource"].is_null()),
         (DEFINITIONS, _, Part::Main) => custom::note_storage_version(new),
+        (aggregation::GROUP, _, Part::Main)
+            if aggregation::remote(old).is_some() && aggregation::remote(new).is_none() =>
+        {
+            new["status"] = aggregation::first_status(new)
+        }
         ("autoscaling", _, Part::Main) => storage_form::keep_carried(old, new, "/status"),
         ("autoscaling", _, Part::Status) => storage_form::keep_carried(old, new, "/spec"),
         (CERTIFICATES, "certificatesigningrequests", part) => certificate::keep(part, old, new),

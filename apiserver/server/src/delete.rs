@@ -57,7 +57,7 @@ async fn remove_for(
 }
 
 /// Those of a Service that is gone; nobody owns the ones that were made by hand. Source: the Service registry's `afterDelete`.
-async fn remove_endpoints(app: &Arc<App>, service: &Target) {
+pub(crate) async fn remove_endpoints(app: &Arc<App>, service: &Target) {
     let Some(endpoints) = resources::find("", "v1", "endpoints") else { return };
     let target = Target::of(endpoints, &service.namespace, service.name());
     match remove(app, &target, &DeleteOptions::default()).await {

@@ -128,7 +128,9 @@ pub(crate) async fn answer(app: &Arc<App>, call: &Call) -> Result<Response<Body>
             }
         }
         ["api", version] => discovery::resource_list("", version, &[]).map(|d| json_reply(&d)).ok_or_else(unknown_path),
-        ["apis", group] => discovery::group(group, &customs).map(|d| json_reply(&d)).ok_or_else(unknown_path),
+        ["apis", group] => discovery::group(group, &customs, &app.aggregation.unavailable())
+            .map(|d| json_reply(&d))
+            .ok_or_else(unknown_path),
         ["apis", group, version] => {
             discovery::resource_list(group, version, &customs).map(|d| json_reply(&d)).ok_or_else(unknown_path)
         }

@@ -69,6 +69,10 @@ pub(crate) async fn pass(app: &Arc<App>, mut call: Call, target: &Target) -> Res
     if !matches!(call.method.as_str(), "GET" | "HEAD" | "OPTIONS" | "POST" | "PUT" | "PATCH" | "DELETE") {
         return Err(Status::method_not_allowed_generic());
     }
+    // Whoever is at the other end would do it in earnest.
+    if !matches!(call.method, Method::GET | Method::HEAD) && call.query.get("dryRun").is_some() {
+        return Err(Status::bad_request("dryRun is not supported"));
+    }
     if target.rest.is_empty() && matches!(call.method, Method::GET | Method::HEAD) && !call.path.ends_with('/') {
         // What a page refers to by relative links must lie below it.
         return moved(&path_and_query(&format!("{}/", call.path), &call.raw_query));

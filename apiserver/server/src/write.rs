@@ -25,7 +25,7 @@ use crate::read::{self, is_native, storage_status};
 use crate::router::{Target, view};
 use crate::storage::{Change, StorageError, Stored, Together, Write};
 use crate::written::Written;
-use crate::{claims, conversion, create, large, managed, quotas};
+use crate::{claims, conversion, create, delete, large, managed, quotas};
 
 /// How often a write is tried again after another writer came first. Each turn has a winner, so this is how many may write to
 /// one object at once; the request's deadline bounds it too.
@@ -209,15 +209,22 @@ pub(crate) async fn modify_with(
         }
         let apart = apart.and_then(|json| terms.owners.carry(target, json, &old, &mut new));
         let fence = fence::of_write(resource, Some(&old), &new, terms.known);
-        let left = (!lifecycle::is_finished(resource, &new)).then_some(&new);
-        let quotas = quotas::adjust(app, resource, Some(&old), left).await?;
+        let is_finished = lifecycle::is_finished(resource, &new);
+        let quotas = quotas::adjust(app, resource, Some(&old), (!is_finished).then_some(&new)).await?;
         if terms.dry_run {
             meta::set(&mut new, "resourceVersion", meta::resource_version(&old));
             return Ok(Turn::Unwritten(shown(Written::Tree(with_owners(new, apart))).await?.object(resource)?));
         }
         let along = (fence.clone(), quotas.writes.clone());
         match commit(app, written_as, &current, old, (new, apart), along, terms.is_apply).await {
-            Ok(written) => Ok(shown(written).await.map_or_else(Turn::Failed, Turn::Written)),
+            Ok(written) => {
+                if is_finished && claims::may_claim(resource) {
+                    // Its namespace's turn at the quotas, which the next deletion needs.
+                    drop(quotas);
+                    Box::pin(delete::remove_endpoints(app, target)).await;
+                }
+                Ok(shown(written).await.map_or_else(Turn::Failed, Turn::Written))
+            }
             Err(StorageError::Moved) => Ok(Turn::Overtaken(Some(current))),
             Err(StorageError::Conflict(now)) => Ok(Turn::Overtaken(now)),
             Err(StorageError::Fenced(revision)) => Ok(Turn::Failed(fence.map_or_else(

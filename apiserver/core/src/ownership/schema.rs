@@ -120,8 +120,8 @@ impl Keys<'_> {
             Keys::Named(names) => {
                 for name in names {
                     // The one key that the API has a default for.
-                    let default = || if *name == "protocol" { "TCP".into() } else { Value::Null };
-                    keys.insert((*name).to_owned(), said(name).unwrap_or_else(default));
+                    let key = said(name).or_else(|| (*name == "protocol").then(|| "TCP".into()));
+                    keys.extend(key.map(|key| ((*name).to_owned(), key)));
                 }
             }
             Keys::Custom(names, schema) => {

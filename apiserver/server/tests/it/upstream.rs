@@ -157,6 +157,11 @@ fn judges_see_owners_and_addresses_alike() {
 }
 
 #[test]
+fn objects_live_alike() {
+    converse("stories", 0);
+}
+
+#[test]
 fn rare_faults_of_pods_and_workloads_are_refused_alike() {
     converse("faults-of-pods", 1);
 }

@@ -181,6 +181,9 @@ pub(super) fn resize(old: &Value, new: &Value, causes: &mut Causes) {
             let place = place.item(list, index);
             if was["name"] == now["name"] {
                 amounts(&was["resources"], &now["resources"], &place, causes);
+                if items(was, "/resizePolicy") != items(now, "/resizePolicy") {
+                    causes.forbidden("spec", "only cpu and memory resources are mutable");
+                }
             } else {
                 causes.forbidden(place.field("name"), &format!("{list} may not be renamed or reordered on resize"));
             }
