@@ -181,7 +181,9 @@ fn note_client(headers: &mut HeaderMap, call: &Call) {
     let own = peer.ip().to_canonical().to_string();
     let said = headers.get_all(FORWARDED_FOR).iter().map(HeaderValue::as_bytes);
     let all = said.chain([own.as_bytes()]).collect::<Vec<_>>().join(&b", "[..]);
-    headers.extend(HeaderValue::try_from(all).ok().map(|all| (FORWARDED_FOR, all)));
+    if let Ok(all) = HeaderValue::try_from(all) {
+        headers.insert(FORWARDED_FOR, all);
+    }
 }
 
 /// Passes a request on, with these headers, and its answer back; upgraded if both sides want that.

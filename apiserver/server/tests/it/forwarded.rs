@@ -28,7 +28,8 @@ fn before_a_mirror() -> Cluster {
         Some("moved") => json!({"@code": 302}),
         Some("large") => "x".repeat(1 << 20).into(),
         _ => {
-            let headers = asked.headers.iter().map(|(name, value)| (name.as_str(), value.to_str().ok()));
+            // Of a header that comes twice, the first.
+            let headers = asked.headers.keys().map(|name| (name.as_str(), asked.headers[name].to_str().ok()));
             json!({"resources": [], "headers": headers.collect::<Value>(), "got": body.as_str().map(str::len)})
         }
     });
