@@ -39,6 +39,12 @@ pub(super) struct Ask {
 }
 
 impl Ask {
+    /// How many devices it may get; one that asks for none is a step of the search all the same.
+    pub(super) fn devices_max(&self) -> usize {
+        let most = |request: &Request| request.count.map_or(RESULTS_MAX, |count| count.min(RESULTS_MAX));
+        self.requests.iter().filter_map(|alternatives| alternatives.iter().map(most).max()).sum::<usize>().max(1)
+    }
+
     pub(super) fn expressions(&self) -> impl Iterator<Item = &String> {
         self.requests.iter().flatten().flat_map(|request| &request.selectors)
     }

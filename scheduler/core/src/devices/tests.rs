@@ -115,6 +115,35 @@ fn what_is_taken_is_taken_once() {
     );
 }
 
+#[test]
+fn a_claim_that_is_named_twice_has_its_devices_once() {
+    check(
+        "node a
+         slice s node=a x=m y=m
+         kind any
+         devices one any
+         try p device=one device=one",
+        expect![[r#"
+            p: a(r=s/x)
+        "#]],
+    );
+}
+
+/// On a thread as small as the tests have.
+#[test]
+fn as_many_claims_as_a_pod_may_have_fit_on_the_stack() {
+    let (mut all, node) = (Devices::default(), Node::read(&node(&["a"])).unwrap());
+    let mut set = |line: &str| all.set(devices(&line.split(' ').collect::<Vec<_>>())).map(drop).unwrap();
+    ["slice s node=a shared= x=m", "kind any"].into_iter().for_each(&mut set);
+    (0..=wanted::DEVICES_MAX).for_each(|number| set(&format!("devices c{number} any take=0")));
+    let with = |claims: usize| {
+        let words = ["p".to_owned()].into_iter().chain((0..claims).map(|number| format!("device=c{number}")));
+        pod(&words.collect::<Vec<_>>().iter().map(String::as_str).collect::<Vec<_>>())
+    };
+    assert_eq!(all.want(&with(wanted::DEVICES_MAX)).unwrap().unwrap().fits(&all, &node), Ok(()));
+    assert!(all.want(&with(wanted::DEVICES_MAX + 1)).is_err());
+}
+
 /// D2.
 #[test]
 fn claims_share_what_a_device_has() {

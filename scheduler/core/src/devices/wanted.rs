@@ -1,6 +1,7 @@
 //! What a pod's claims ask of its node.
 
 use std::borrow::Cow;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use api::quantity::QuantityError;
@@ -21,6 +22,8 @@ use crate::volumes::ObjectRef;
 
 /// Pods that a claim may be reserved for.
 const RESERVED_MAX: usize = 256;
+/// Devices that one pod may be given at once. The search takes stack for each.
+pub(super) const DEVICES_MAX: usize = 512;
 
 /// Why a node can't have a pod's devices.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -102,6 +105,9 @@ impl Devices {
                 asks.push(self.ask(place, claim).map_err(objection)?);
             }
         }
+        if asks.iter().map(Ask::devices_max).sum::<usize>() > DEVICES_MAX {
+            return Err(objection(format!("its claims ask for more than {DEVICES_MAX} devices")));
+        }
         // Before any is judged: a pod needs all of its own together.
         if self.verdicts.len() > EXPRESSIONS_MAX {
             self.verdicts.clear();
@@ -120,7 +126,7 @@ impl Devices {
     /// Why it can't have one of them.
     fn claims_of(&self, pod: &Pod, named: &[PodResourceClaim]) -> Result<Vec<(String, Arc<Claim>)>, String> {
         let (namespace, uid) = (pod.metadata.namespace.as_deref().unwrap_or_default(), pod.metadata.uid.as_deref());
-        let mut claims = Vec::new();
+        let (mut claims, mut seen) = (Vec::new(), BTreeSet::new());
         for claim in named {
             if let Some((name, is_own)) = name_of(pod, claim)? {
                 let place = format!("{namespace}/{name}");
@@ -133,7 +139,10 @@ impl Devices {
                     let pod = crate::state::place(pod);
                     return Err(format!("ResourceClaim {place} was not created for pod {pod} (pod is not owner)"));
                 }
-                claims.push((place, known));
+                // One claim may be named twice, and has its devices once.
+                if seen.insert(name) {
+                    claims.push((place, known));
+                }
             }
         }
         Ok(claims)
