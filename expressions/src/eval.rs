@@ -61,6 +61,11 @@ impl<'a> Scope<'a> {
         self.left = Meter::allowing(cost);
     }
 
+    /// What of that is left. Work that nobody charges for counts too, if it was more.
+    pub fn left(&self) -> usize {
+        self.left.least()
+    }
+
     /// Defines `variables.NAME`.
     pub fn define(&mut self, name: &'a str, text: &'a str) {
         self.defined.insert(name, Defined::Unread(text));

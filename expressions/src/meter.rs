@@ -61,6 +61,11 @@ impl Meter {
         Self { cost, work: cost * STEPS, is_spent: false }
     }
 
+    /// The cost that is left, or what the work that is left stands for.
+    pub(crate) fn least(&self) -> usize {
+        self.cost.min(self.work / STEPS)
+    }
+
     /// Takes a part of it away, as much as there is.
     pub(crate) fn lend(&mut self, most: Self) -> Self {
         let lent = Self { cost: self.cost.min(most.cost), work: self.work.min(most.work), ..most };

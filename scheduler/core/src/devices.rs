@@ -249,11 +249,12 @@ impl Devices {
         (slices, is_whole)
     }
 
-    /// Finds out what an expression says of all devices of which that isn't known.
+    /// Finds out what an expression says of all devices of which that isn't known, as far as the cost that is `left` goes. What
+    /// was found out stays so.
     ///
     /// # Errors
     /// Why it can't be asked.
-    fn judge(&mut self, expression: &str) -> Result<(), String> {
+    fn judge(&mut self, expression: &str, left: &mut usize) -> Result<(), String> {
         let known = self.verdicts.get(expression);
         if known.is_some_and(|known| known.len() == self.slices.len()) {
             return Ok(());
@@ -262,7 +263,7 @@ impl Devices {
         let selector = selector::Selector::read(expression)?;
         for (name, slice) in &self.slices {
             if !known.contains_key(name) {
-                let suits = slice.devices.iter().map(|device| selector.suits(device));
+                let suits = slice.devices.iter().map(|device| selector.suits(device, left));
                 known.insert(name.clone(), suits.collect::<Result<_, _>>()?);
             }
         }

@@ -13,6 +13,9 @@ use k8s_openapi::api::resource::v1::DeviceAttribute;
 
 use super::stored::Device;
 
+/// Of showing a device to an expression, in the units of CEL.
+const FACTS_COST: usize = 10;
+
 /// An expression that can be asked.
 pub(super) struct Selector<'a>(&'a str);
 
@@ -21,14 +24,17 @@ impl<'a> Selector<'a> {
         check::selector(text).map(|_| Self(text)).map_err(|why| format!("selector {text:?} can't be read: {why}"))
     }
 
-    /// Whether a device is as it says.
+    /// Whether a device is as it says. What that costs is taken from what is `left`.
     ///
     /// # Errors
     /// If that can't be said, or costs too much.
-    pub(super) fn suits(&self, device: &Device) -> Result<bool, String> {
+    pub(super) fn suits(&self, device: &Device, left: &mut usize) -> Result<bool, String> {
         let mut scope = Scope::default();
+        scope.allow(left.saturating_sub(FACTS_COST));
         scope.set("device", facts(device));
-        scope.holds(self.0).map_err(|why| format!("selector {:?} on device {}: {why}", self.0, device.id.device))
+        let holds = scope.holds(self.0);
+        *left = scope.left();
+        holds.map_err(|why| format!("selector {:?} on device {}: {why}", self.0, device.id.device))
     }
 }
 

@@ -280,7 +280,7 @@ fn selectors_speak_all_of_the_language() {
         ("has(device.attributes[device.driver + '.example'].model)", false),
         ("'elsewhere' in device.attributes", false),
     ] {
-        assert_eq!(all.judge(text).map(|()| all.suits(text, "s", 0)), Ok(suits), "{text}");
+        assert_eq!(all.judge(text, &mut 1_000_000).map(|()| all.suits(text, "s", 0)), Ok(suits), "{text}");
     }
 }
 
@@ -306,4 +306,18 @@ fn an_expression_that_cannot_be_asked_is_told() {
         selector "device.driver" can't be read: must evaluate to bool or the unknown type, not string
         selector "device.attributes['d'].nothing" on device x: no such key: nothing
         selector "lists.range(2000).all(a, lists.range(2000).all(b, true))" on device x: operation cancelled: actual cost limit exceeded"#]].assert_eq(&errors.map(|error| error.unwrap_err()).join("\n"));
+}
+
+#[test]
+fn selectors_share_one_budget_and_go_on_where_it_ended() {
+    let mut all = Devices::default();
+    for name in ["s", "t", "u"] {
+        all.set(devices(&["slice", name, "node=a", "x=m"])).unwrap();
+    }
+    let text = "[1, 2, 3, 4, 5, 6, 7, 8, 9].all(n, device.driver == 'd')";
+    let mut left = 1000;
+    all.clone().judge(text, &mut left).unwrap();
+    let for_two = (1000 - left) * 2 / 3;
+    assert!(all.judge(text, &mut { for_two }).is_err());
+    assert_eq!(all.judge(text, &mut { for_two }), Ok(()));
 }

@@ -113,8 +113,10 @@ impl Devices {
             self.verdicts.clear();
         }
         let parts = extended.iter().flat_map(|extended| &extended.parts);
+        // All other pods wait meanwhile.
+        let mut left = ::expressions::COST_MAX;
         for expression in asks.iter().flat_map(Ask::expressions).chain(parts.flat_map(|part| &part.request.selectors)) {
-            self.judge(expression).map_err(objection)?;
+            self.judge(expression, &mut left).map_err(objection)?;
         }
         let is_any = !claims.is_empty() || extended.is_some();
         Ok(is_any.then_some(Wanted { uid, name, claims, asks, extended }))
