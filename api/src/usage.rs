@@ -93,7 +93,8 @@ fn together(pod: &Value, side: &str, of: impl Fn(&Value) -> Amounts) -> Amounts 
     let (mut sidecars, mut before) = (Amounts::new(), Amounts::new());
     for container in items(pod, "/spec/initContainers") {
         let own = of(container);
-        let mut then = sidecars.clone();
+        // Of all else the sidecars need no more now than they will.
+        let mut then: Amounts = own.keys().filter_map(|name| Some((name.clone(), *sidecars.get(name)?))).collect();
         add(&mut then, &own);
         widen(&mut before, &then);
         if text(container, "/restartPolicy") == "Always" {

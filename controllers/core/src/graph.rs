@@ -102,10 +102,11 @@ impl Graph {
         let uid = object.uid.clone();
         let mut look = Vec::new();
         if let Some(old) = self.objects.get(&uid) {
+            let kept: BTreeMap<_, _> = object.owners.iter().map(|owner| (&owner.uid, owner)).collect();
             for owner in old.owners.iter() {
                 unlink(&mut self.dependents, &owner.uid, &uid);
                 // An owner in the foreground may have waited for this one (G5).
-                if !object.owners.contains(owner) {
+                if kept.get(&owner.uid) != Some(&owner) {
                     look.push(owner.uid.clone());
                 }
             }

@@ -260,9 +260,10 @@ fn containers(spec: &PodSpec, defaults: &List) -> Result<List, ResourceError> {
         if is_sidecar(one) {
             add(&mut sum, &list);
             add(&mut sidecars, &list);
-            raise(&mut starting, &sidecars);
         } else {
-            add(&mut list, &sidecars);
+            // Of all else the sidecars need no more now than they will.
+            let beside = list.keys().filter_map(|name| Some((name.clone(), *sidecars.get(name)?))).collect();
+            add(&mut list, &beside);
             raise(&mut starting, &list);
         }
     }

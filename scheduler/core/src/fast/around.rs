@@ -69,6 +69,8 @@ type Effects = Box<[(usize, i64)]>;
 #[derive(Debug, Clone, Default)]
 pub(super) struct Around {
     sums: Vec<Sum>,
+    /// Their numbers, by role and topology.
+    numbers: BTreeMap<(Role, usize), usize>,
     /// By the groups' numbers.
     effects: Vec<Option<Effects>>,
     /// Sums by the order of constraints or terms, or in that of their finding.
@@ -128,8 +130,7 @@ impl Around {
     /// The number of a sum, a new one if there is none.
     fn sum(&mut self, ledger: &mut Ledger, role: Role, key: &str) -> usize {
         let topology = ledger.topology(key);
-        let known = self.sums.iter().position(|sum| sum.role == role && sum.topology == topology);
-        known.unwrap_or_else(|| {
+        *self.numbers.entry((role, topology)).or_insert_with(|| {
             self.sums.push(Sum { role, topology, by_domain: Vec::new(), total: 0 });
             self.sums.len() - 1
         })

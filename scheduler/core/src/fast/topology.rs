@@ -44,43 +44,47 @@ impl Topology {
 
 /// Topologies that somebody asked for.
 #[derive(Debug, Clone, Default)]
-pub(super) struct Topologies(Vec<Topology>);
+pub(super) struct Topologies {
+    all: Vec<Topology>,
+    by_key: Map<String, usize>,
+}
 
 impl Topologies {
     /// The number of a key's topology, made from all nodes if it is new.
     pub(super) fn of<'a>(&mut self, key: &str, nodes: impl Iterator<Item = (Slot, &'a Labels)>) -> usize {
-        if let Some(known) = self.0.iter().position(|topology| topology.key == key) {
-            return known;
+        if let Some(known) = self.by_key.get(key) {
+            return *known;
         }
         let domains = Map::from_iter([(String::new(), EMPTY)]);
         let mut topology = Topology { key: key.to_owned(), domains, of: Vec::new() };
         nodes.for_each(|(node, labels)| topology.set(node, Some(labels)));
-        self.0.push(topology);
-        self.0.len() - 1
+        self.by_key.insert(key.to_owned(), self.all.len());
+        self.all.push(topology);
+        self.all.len() - 1
     }
 
     /// A node came, has other labels or went.
     pub(super) fn set(&mut self, node: Slot, labels: Option<&Labels>) {
-        self.0.iter_mut().for_each(|topology| topology.set(node, labels));
+        self.all.iter_mut().for_each(|topology| topology.set(node, labels));
     }
 
     /// In which domain each node is, as far as there are nodes.
     pub(super) fn domains(&self, topology: usize) -> &[Domain] {
-        &self.0[topology].of
+        &self.all[topology].of
     }
 
     /// In which domain a node is.
     pub(super) fn domain(&self, topology: usize, node: Slot) -> Domain {
-        self.0[topology].of.get(node as usize).copied().unwrap_or(NONE)
+        self.all[topology].of.get(node as usize).copied().unwrap_or(NONE)
     }
 
     /// Forgets all if there are too many keys, or too many values that no node has any more. To be called between
     /// decisions. Whether it did: the numbers stand for others from now on.
     pub(super) fn recycle(&mut self, nodes: usize) -> bool {
         let stale = |topology: &Topology| topology.domains.len() > 2 * nodes + 1024;
-        let forgets = self.0.len() > KEYS_MAX || self.0.iter().any(stale);
+        let forgets = self.all.len() > KEYS_MAX || self.all.iter().any(stale);
         if forgets {
-            self.0.clear();
+            *self = Self::default();
         }
         forgets
     }
