@@ -97,7 +97,8 @@ pub fn reconcile(observed: &Observed) -> Vec<Write> {
             changes = work.roll();
         }
         writes.extend(changes.off.into_iter().take(BURST_MAX).map(|pod| pods::delete(pod)));
-        writes.extend(changes.on.into_iter().take(BURST_MAX).map(|node| Write::Create(work.pod(node))));
+        let burst = if changes.on.len() > 1 { pods::burst(&spec.template) } else { 1 };
+        writes.extend(changes.on.into_iter().take(burst).map(|node| Write::Create(work.pod(node))));
         let is_used = |old: &ControllerRevision| {
             history::name(old) == history::name(&revision)
                 || own.iter().any(|pod| pods::label(pod, HASH) == history::label(old, HASH))

@@ -242,7 +242,7 @@ impl<'a> Work<'a> {
         }
         let ending = if tally::waits_for_end(self.spec) { count(&self.ending) } else { 0 };
         let missing = usize::try_from(wanted.saturating_sub(active).saturating_sub(ending)).unwrap_or(0);
-        if missing == 0 { Step::default() } else { self.fill(tally, missing.min(BURST_MAX)) }
+        if missing == 0 { Step::default() } else { self.fill(tally, missing.min(pods::burst(&self.spec.template))) }
     }
 
     /// Active pods that are to go: those whose index another has, or nobody wants, and then the least useful.

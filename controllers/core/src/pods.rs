@@ -11,6 +11,14 @@ use crate::write::{Propagation, Target, Write, json};
 
 /// Pods created or deleted by one reconcile.
 pub const BURST_MAX: usize = 500;
+/// Of the pods that one reconcile creates, as JSON. They are all in memory at once, as trees up to ten times that.
+const BURST_BYTES_MAX: usize = 4 << 20;
+
+/// How many pods of a template one reconcile creates.
+pub(crate) fn burst(template: &impl serde::Serialize) -> usize {
+    let bytes = serde_json::to_vec(template).map_or(1, |json| json.len());
+    (BURST_BYTES_MAX / bytes).clamp(1, BURST_MAX)
+}
 
 /// Takes out of a pod what no controller looks at, which is most of it. What is left is never written back as a whole.
 pub fn trim(pod: &mut Pod) {

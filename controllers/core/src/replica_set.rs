@@ -150,8 +150,8 @@ fn scale<O: Resource>(asked: &Wanted<'_>, seen: &Seen<'_>, active: &[&Arc<Pod>])
     let alive = active.len() - active.iter().filter(leaving).count();
     let expected = alive + seen.creating;
     if expected < wanted {
-        let count = (wanted - expected).min(BURST_MAX);
         let pod = pods::from_template::<O>(asked.metadata, asked.template);
+        let count = (wanted - expected).min(pods::burst(&pod));
         return vec![Write::Create(pod); count];
     }
     // Deletions wait until earlier creations are seen, or a pod too many might go.

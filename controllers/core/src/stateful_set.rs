@@ -10,6 +10,7 @@
 mod claims;
 mod status;
 
+use std::cell::LazyCell;
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
@@ -136,12 +137,12 @@ impl<'a> Work<'a> {
 
     /// What is to be done now: first pods that are missing, then those that are too many, then those of old templates.
     fn step(&self) -> Vec<Write> {
-        let mut writes = Vec::new();
+        let (mut writes, burst) = (Vec::new(), LazyCell::new(|| pods::burst(self.spec)));
         for ordinal in self.wanted.clone() {
             let (needed, is_settled) = self.fill(ordinal);
             writes.extend(needed);
             // S2.
-            if (self.is_ordered() && !is_settled) || writes.len() >= BURST_MAX {
+            if (self.is_ordered() && !is_settled) || (!writes.is_empty() && writes.len() >= *burst) {
                 return writes;
             }
         }

@@ -39,6 +39,15 @@ fn missing_pods_are_made() {
 }
 
 #[test]
+fn of_large_pods_few_are_made_at_a_time() {
+    let mut large = set(500);
+    let template = Arc::make_mut(&mut large).spec.as_mut().and_then(|spec| spec.template.as_mut()?.spec.as_mut());
+    template.expect("a template").containers[0].args = Some(vec!["a".repeat(1_000_000)]);
+    let made = |set| look(set, Vec::new()).iter().filter(|write| write.starts_with("create")).count();
+    assert_eq!([set(500), large].map(made), [500, 4]);
+}
+
+#[test]
 fn of_too_many_the_unready_goes_first() {
     let pods = vec![pod("a", true, Some("set")), pod("b", false, Some("set"))];
     assert_eq!(look(set(1), pods), ["delete b", "status 2"]);
