@@ -133,6 +133,10 @@ impl Table {
                 line(format_args!("add set {table} {set} {{ type {kind}; }}"));
                 line(format_args!("add element {table} {set} {{ {elements} }}"));
             }
+            for (inner, rules) in &rules.chains {
+                line(format_args!("add chain {table} {inner}"));
+                rules.iter().for_each(|rule| line(format_args!("add rule {table} {inner} {rule}")));
+            }
             for rule in &rules.rules {
                 line(format_args!("add rule {table} {chain} {rule}"));
             }

@@ -10,6 +10,11 @@ use crate::node::{Cidr, Family};
 use crate::observed::{Protocol, everybody};
 use crate::table::kind;
 
+/// Exceptions that are conditions of their own; more are one set. The kernel takes a rule of 62 such at most.
+const EXCEPTIONS_MAX: usize = 16;
+/// Pairs of a peer and a port that get a rule each; with more, the ports are a chain of their own.
+const PAIRS_MAX: usize = 64;
+
 /// A direction, as the selected pod sees it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Side {
@@ -65,6 +70,8 @@ impl Side {
 #[derive(Debug, Default)]
 pub(super) struct Rules {
     pub(super) rules: Vec<String>,
+    /// Chains that they jump to, with their rules.
+    pub(super) chains: Vec<(String, Vec<String>)>,
     /// Name, type, elements.
     pub(super) sets: Vec<(String, String, String)>,
 }
@@ -93,6 +100,11 @@ impl Rules {
                 Side::Egress => members.iter().collect(),
             };
             let ports = rules.ports(family, &set, ports.unwrap_or_default(), &called);
+            if whom.len() * ports.len() > PAIRS_MAX {
+                rules.rules.extend(whom.iter().map(|whom| format!("{whom}jump {set}")));
+                rules.chains.push((set, ports.iter().map(|port| format!("{port}accept")).collect()));
+                continue;
+            }
             for whom in &whom {
                 rules.rules.extend(ports.iter().map(|port| format!("{whom}{port}accept")));
             }
@@ -169,8 +181,15 @@ fn block((side, family): (Side, Family), block: &IPBlock) -> Option<String> {
     let read = |text: &str| text.parse().ok().filter(|range: &Cidr| range.family() == family);
     let mut text =
         if block.cidr == everybody(family) { String::new() } else { format!("{field} {} ", read(&block.cidr)?) };
-    for except in block.except.iter().flatten().filter_map(|except| read(except)) {
-        text += &format!("{field} != {except} ");
+    let mut exceptions: Vec<Cidr> = block.except.iter().flatten().filter_map(|except| read(except)).collect();
+    if exceptions.len() <= EXCEPTIONS_MAX {
+        text.extend(exceptions.iter().map(|except| format!("{field} != {except} ")));
+    } else {
+        // A set's ranges mustn't overlap. Two ranges are apart, or the first in this order holds the other.
+        exceptions.sort();
+        exceptions.dedup_by(|inner, outer| outer.contains(inner.first()));
+        let all: Vec<String> = exceptions.iter().map(ToString::to_string).collect();
+        text += &format!("{field} != {{ {} }} ", all.join(", "));
     }
     Some(text)
 }

@@ -167,6 +167,14 @@ fn blocks_have_exceptions() {
     );
 }
 
+#[test]
+fn many_peers_and_many_ports_are_added_not_multiplied() {
+    let peers: Value = (0..100).map(|number| json!({"ipBlock": {"cidr": format!("192.0.2.{number}/32")}})).collect();
+    let ports: Value = (1..=100).map(|port| json!({"port": port})).collect();
+    let text = text(&[policy(json!({"podSelector": {}, "ingress": [{"from": peers, "ports": ports}]}))], &pods());
+    assert_eq!(text.lines().filter(|line| line.starts_with("add rule ingress/default/p/0")).count(), 200);
+}
+
 /// P4; and who is done, or has the node's address, is nobody's peer.
 #[test]
 fn order_is_nothing_and_the_dead_are_nobody() {

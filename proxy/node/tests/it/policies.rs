@@ -95,6 +95,27 @@ fn a_pod_reaches_only_what_is_allowed() {
     proxy.stop();
 }
 
+/// The kernel bounds a rule, and a table that it refuses is everybody's.
+#[test]
+fn a_policy_with_hundreds_of_exceptions_and_ports_means_the_same() {
+    let (network, api) = (Network::new(), FakeApi::default());
+    let proxy = start(&network, &api);
+    let overlapping =
+        (0..200).map(|number| format!("10.244.{}.{}/{}", 100 + number / 2, number % 2 * 128, 24 + number % 2));
+    let except: Vec<String> = overlapping.chain([format!("{}/32", pod_address(1))]).collect();
+    let ports: Vec<Value> = (8000..8200).map(|port| json!({"port": port})).collect();
+    policy(
+        &api,
+        "out",
+        json!({"podSelector": {"matchLabels": {"app": "client"}}, "policyTypes": ["Egress"],
+        "egress": [{"to": [{"ipBlock": {"cidr": "10.244.0.0/16", "except": except}}], "ports": ports}]}),
+    );
+    eventually("an exception", || network.call("pod1", pod(1)) == Answer::Lost);
+    assert_eq!(network.call("pod1", pod(2)), from(2, pod_address(0)));
+    assert_eq!(network.call_udp("pod1", pod(2)), Answer::Lost);
+    proxy.stop();
+}
+
 /// Who is connected when a policy comes stays so.
 #[test]
 fn connections_outlive_a_denial() {
