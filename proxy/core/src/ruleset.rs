@@ -4,6 +4,7 @@
 //!   R1  Every period that an element names is in the ruleset.
 //!   R2  Periods and source ranges don't depend on endpoints: when these change, only elements of hash tables do.
 //!   R3  The same objects give the same ruleset, in whatever order they come.
+//!   R4  No Service takes another's cluster IP and port by naming them as external.
 //! Checked by: ruleset/tests.rs, transaction/tests.rs.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -138,11 +139,14 @@ pub fn build<'a>(
             }
         }
     }
-    // R3: of two that claim one address, the first by name gets it.
+    // R3: of two that claim one address, the first by name gets it; but a cluster IP is its Service's (R4).
     ports.sort_by(|a, b| (&a.service, a.protocol, a.port).cmp(&(&b.service, b.protocol, b.port)));
     let mut health: BTreeMap<u16, (ServiceName, BTreeSet<IpAddr>)> = BTreeMap::new();
     let mut builder =
         Builder { ruleset: Ruleset::empty(node), owners: BTreeMap::new(), ranges: BTreeMap::new(), skipped };
+    for port in &ports {
+        builder.owners.entry(port.front(port.address)).or_insert(&port.service);
+    }
     for port in &ports {
         let slices = by_service.get(&port.service).map(Vec::as_slice).unwrap_or_default();
         let mut endpoints = observed::endpoints(&port.name, port.protocol, slices, Some(node));
@@ -159,6 +163,12 @@ pub fn build<'a>(
     }
     let health = health.into_iter().map(|(number, (service, local))| (number, Health { service, local: local.len() }));
     Built { ruleset: builder.ruleset, skipped: builder.skipped, health: health.collect() }
+}
+
+impl Port {
+    fn front(&self, address: IpAddr) -> Front {
+        Front { address: Some(address), protocol: self.protocol, port: self.port }
+    }
 }
 
 struct Builder<'a> {
@@ -202,7 +212,7 @@ impl<'a> Builder<'a> {
             local.truncate(ENDPOINTS_MAX);
         }
         self.ruleset.periods.extend(port.affinity.map(Period));
-        let at = |address| Front { address: Some(address), protocol: port.protocol, port: port.port };
+        let at = |address| port.front(address);
         self.cluster_ip(port, at(port.address), &all, &local);
         let node_port = port.node_port.map(|number| Front { address: None, protocol: port.protocol, port: number });
         for front in node_port.into_iter().chain(port.external.iter().copied().map(at)) {
@@ -230,7 +240,8 @@ impl<'a> Builder<'a> {
 
     /// Leads the Service's own address to its endpoints. Without any it is refused, being still the Service's at the filter.
     fn cluster_ip(&mut self, port: &'a Port, front: Front, all: &[Place], local: &[Place]) {
-        if !self.claim(front, port) {
+        // It was set aside before any other was claimed.
+        if self.owners.get(&front) != Some(&&port.service) && !self.claim(front, port) {
             return;
         }
         self.note(Key::ClusterIp(port.address));

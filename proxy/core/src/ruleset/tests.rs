@@ -366,6 +366,23 @@ fn an_address_has_one_owner() {
     .assert_eq(&script(&node(false), &services, &[slice("2:here")]));
 }
 
+/// R4.
+#[test]
+fn a_cluster_ip_stays_its_services_whoever_names_it() {
+    let mut thief = service(json!({"type": "ClusterIP", "clusterIPs": ["10.96.0.2"], "externalIPs": ["10.96.0.1"]}));
+    thief.metadata.name = Some("aardvark".to_owned());
+    let text = script(&node(false), &[thief, service(json!({}))], &[slice("2:here")]);
+    assert!(text.ends_with("skipped default/aardvark: 10.96.0.1:80/tcp belongs to default/web\n"), "{text}");
+}
+
+#[test]
+fn a_service_with_too_many_external_addresses_for_its_ports_is_not_served() {
+    let ports: Json = (1..=200).map(|port| json!({"port": port})).collect();
+    let addresses: Json = (1..=200).map(|number| format!("192.0.2.{number}")).collect();
+    let built = build(&node(false), &[service(json!({"ports": ports, "externalIPs": addresses}))], []);
+    assert_eq!((built.ruleset.elements.len(), built.skipped.len()), (0, 1));
+}
+
 /// Endpoints that would reach the node itself, or everybody.
 #[test]
 fn endpoints_with_special_addresses_are_left_out() {
