@@ -3,21 +3,56 @@
 //! `$$` is a dollar sign; a reference to an unknown name stays as it stands.
 //! Source: Kubernetes `third_party/forked/golang/expansion/expand.go`.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Replaces each `$(NAME)` in `text` by what `lookup` says.
+/// Of a container's variables and arguments together. Linux starts no program with more.
+const BYTES_MAX: usize = 6 << 20;
+
+/// The bytes that a container's variables and arguments have taken. Each variable may be twice the one before.
+#[derive(Debug, Default)]
+pub struct Taken(usize);
+
+impl Taken {
+    /// Counts so many more.
+    ///
+    /// # Errors
+    /// That they are too many.
+    pub fn add(&mut self, bytes: usize) -> Result<(), String> {
+        self.0 = self.0.saturating_add(bytes);
+        if self.0 > BYTES_MAX {
+            Err(format!("variables and arguments come to more than {BYTES_MAX} bytes"))
+        } else {
+            Ok(())
+        }
+    }
+
+    /// Counts what [`expand`] would make of a text, without making it.
+    ///
+    /// # Errors
+    /// As [`Self::add`].
+    pub fn add_expanded<'a>(&mut self, text: &str, lookup: impl Fn(&str) -> Option<&'a str>) -> Result<(), String> {
+        let values = Cell::new(0);
+        let around = expand(text, |name| {
+            values.set(values.get() + lookup(name)?.len());
+            Some("")
+        });
+        self.add(around.len() + values.get())
+    }
+}
+
+/// Replaces each `$(NAME)` in `text` by what `lookup` says. Whoever doesn't trust the text asks [`Taken`] first.
 pub fn expand<'a>(text: &str, lookup: impl Fn(&str) -> Option<&'a str>) -> String {
     let mut out = String::with_capacity(text.len());
-    let mut rest = text;
+    // No reference ends behind the last bracket, and each that begins there would look through all that is left.
+    let (mut rest, end) = text.split_at(text.rfind(')').map_or(0, |at| at + 1));
     while let Some(at) = rest.find('$') {
         let (before, from) = rest.split_at(at);
         out.push_str(before);
         let tail = from.strip_prefix('$').unwrap_or("");
         rest = expand_one(tail, &mut out, &lookup);
     }
-    out.push_str(rest);
-    out
+    out + rest + &end.replace("$$", "$")
 }
 
 /// The same where each reference must have a value: an empty one would widen a path. Source: `ExpandContainerVolumeMounts`.
@@ -137,6 +172,7 @@ mod tests {
             ("$(B)", "$(B)"),
             ("[$(EMPTY)]", "[]"),
             ("$(A", "$(A"),
+            ("$(A)$$$(A", "1$$(A"),
             ("end$", "end$"),
             ("$A", "$A"),
         ] {

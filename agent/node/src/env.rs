@@ -8,7 +8,7 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use agent_core::amounts::Amounts;
-use agent_core::env::{expand, of_file, quoted};
+use agent_core::env::{Taken, expand, of_file, quoted};
 use agent_core::resources;
 use k8s_openapi::api::core::v1::{
     ConfigMap, Container, EnvVarSource, FileKeySelector, ObjectFieldSelector, Pod, ResourceFieldSelector, Secret,
@@ -136,29 +136,36 @@ async fn resolve(
         }
         None => services(client, pod).await?,
     };
-    let mut env = Variables::new();
+    let (mut env, mut taken) = (Variables::new(), Taken::default());
     for source in container.env_from.iter().flatten() {
-        let prefix = source.prefix.as_deref().unwrap_or_default();
+        let mut found = Variables::new();
         if let Some(reference) = &source.config_map_ref {
             let map = config_map(client, namespace, &reference.name, reference.optional).await?;
-            env.extend(
-                map.and_then(|m| m.data).unwrap_or_default().into_iter().map(|(k, v)| (format!("{prefix}{k}"), v)),
-            );
+            found.extend(map.and_then(|m| m.data).unwrap_or_default());
         }
         if let Some(reference) = &source.secret_ref {
-            let secret = secret(client, namespace, &reference.name, reference.optional).await?;
-            for (key, value) in secret.and_then(|s| s.data).unwrap_or_default() {
-                env.insert(format!("{prefix}{key}"), String::from_utf8_lossy(&value.0).into_owned());
-            }
+            let data = secret(client, namespace, &reference.name, reference.optional).await?.and_then(|s| s.data);
+            found
+                .extend(data.into_iter().flatten().map(|(key, value)| (key, String::from_utf8_lossy(&value.0).into())));
+        }
+        for (key, value) in found {
+            let name = format!("{}{key}", source.prefix.as_deref().unwrap_or_default());
+            taken.add(name.len() + value.len()).map_err(EnvError::Wrong)?;
+            env.insert(name, value);
         }
     }
     for variable in container.env.iter().flatten() {
         let value = match (&variable.value, &variable.value_from) {
             (Some(text), _) if !text.is_empty() => {
                 let lookup = |name: &str| env.get(name).or_else(|| services.get(name)).map(String::as_str);
+                taken.add_expanded(text, lookup).map_err(EnvError::Wrong)?;
                 Some(expand(text, lookup))
             }
-            (_, Some(source)) => value_from(client, pod, container, source, facts).await?,
+            (_, Some(source)) => {
+                let value = value_from(client, pod, container, source, facts).await?;
+                taken.add(value.as_ref().map_or(0, String::len)).map_err(EnvError::Wrong)?;
+                value
+            }
             _ => Some(String::new()),
         };
         if let Some(value) = value {
@@ -167,6 +174,11 @@ async fn resolve(
     }
     for (name, value) in services {
         env.entry(name).or_insert(value);
+    }
+    // These are expanded when the container is made.
+    let paths = container.volume_mounts.iter().flatten().filter_map(|mount| mount.sub_path_expr.as_ref());
+    for text in container.command.iter().chain(&container.args).flatten().chain(paths) {
+        taken.add_expanded(text, |name| env.get(name).map(String::as_str)).map_err(EnvError::Wrong)?;
     }
     Ok(env)
 }
@@ -407,6 +419,23 @@ mod tests {
         assert_eq!(known.resolve(&client, &pod, &container, &facts).await.expect("variables"), BTreeMap::new());
         let another = Pod::default();
         assert!(matches!(known.resolve(&client, &another, &container, &facts).await, Err(EnvError::Silent)));
+    }
+
+    #[tokio::test]
+    async fn variables_that_double_each_other_end_before_the_memory_does() {
+        let unasked = |_: http::Request<kube::client::Body>| async {
+            Err::<http::Response<kube::client::Body>, _>(std::io::Error::other("nothing is to be asked"))
+        };
+        let client = Client::new(tower::service_fn(unasked), "default");
+        let facts = Facts { host_ips: &[], pod_ips: &[], allocatable: Amounts::default(), data_dir: Path::new("") };
+        for (doublings, arguments, fits) in [(20, 1, true), (20, 10, false), (60, 0, false)] {
+            let values = ["x"].into_iter().chain(std::iter::repeat_n("$(V)$(V)", doublings));
+            let env: Vec<_> = values.map(|value| serde_json::json!({"name": "V", "value": value})).collect();
+            let container = serde_json::json!({"env": env, "args": vec!["$(V)"; arguments]});
+            let container = serde_json::from_value(container).expect("a container");
+            let resolved = resolve(&client, &Pod::default(), &container, &facts, Some(Variables::new())).await;
+            assert_eq!(resolved.is_ok(), fits, "{doublings} doublings, {arguments} arguments");
+        }
     }
 
     #[test]

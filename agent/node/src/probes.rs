@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use agent_core::env::expand;
+use agent_core::env::{Taken, expand};
 use agent_core::probe;
 use agent_core::runtime::ProbeKind;
 use k8s_cri::v1 as cri;
@@ -79,6 +79,8 @@ pub(crate) async fn run(
                 .rfind(|one| one.name == name)
                 .map(|one| one.value.as_deref().unwrap_or_default())
         };
+        let mut taken = Taken::default();
+        exec.command.iter().flatten().try_for_each(|word| taken.add_expanded(word, lookup)).map_err(Miss::Failed)?;
         let command: Vec<_> = exec.command.iter().flatten().map(|word| expand(word, lookup)).collect();
         return self::exec(cri, id, &command, most).await.map(|()| None);
     }

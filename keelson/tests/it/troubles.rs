@@ -206,8 +206,8 @@ fn a_pod_that_takes_all_harms_only_itself() {
 
     let next = start(&cluster, "next", &server("next", 1000));
     assert_eq!(answers(&next, Duration::from_secs(1)).len(), 1);
-    let reason = ["get", "pod", "wordy", "-o", "jsonpath={.status.containerStatuses[0].state.waiting.reason}"];
-    cluster.until(&reason, |reason| reason == "CrashLoopBackOff");
+    let why = ["get", "pod", "wordy", "-o", "jsonpath={.status.containerStatuses[0].state.waiting.message}"];
+    cluster.until(&why, |why| why.contains("variables and arguments come to more than"));
     assert_eq!(answers(&calm, Duration::from_secs(40).saturating_sub(begun.elapsed())).len(), 1);
     assert!(cluster.ok(&["logs", "bomb", "--limit-bytes=10000"]).contains("can't fork"), "it has gone off");
     let io = cluster.ok(&["exec", "noise", "--", "cat", "/proc/1/io"]);
