@@ -107,12 +107,32 @@ pub(crate) struct Place {
     pub(crate) users: Option<Range>,
 }
 
+/// Of a pod's labels and annotations, as far as its sandbox gets them. A runtime lists all sandboxes in one message of 16 MiB at
+/// most, and without that list nothing is seen of any pod.
+const LABELS_BYTES_MAX: usize = 8 << 10;
+const ANNOTATIONS_BYTES_MAX: usize = 32 << 10;
+/// What protobuf puts around an entry of a map.
+const ENTRY_BYTES: usize = 8;
+
+/// As many entries as fit, the smallest first: what runtimes and networks go by is small.
+fn smallest(all: Option<&BTreeMap<String, String>>, bytes_max: usize) -> HashMap<String, String> {
+    let bytes = |(key, value): &(&String, &String)| key.len() + value.len() + ENTRY_BYTES;
+    let mut all: Vec<_> = all.into_iter().flatten().collect();
+    all.sort_by_key(bytes);
+    let mut taken = 0;
+    let fitting = all.into_iter().take_while(|entry| {
+        taken += bytes(entry);
+        taken <= bytes_max
+    });
+    fitting.map(|(key, value)| (key.clone(), value.clone())).collect()
+}
+
 /// A pod's sandbox.
 pub(crate) fn sandbox(pod: &Pod, place: Place, node: &NodeFacts) -> cri::PodSandboxConfig {
     let (namespace, name, uid) = name_of(pod);
     let default = PodSpec::default();
     let spec = pod.spec.as_ref().unwrap_or(&default);
-    let mut labels: HashMap<String, String> = pod.metadata.labels.clone().unwrap_or_default().into_iter().collect();
+    let mut labels = smallest(pod.metadata.labels.as_ref(), LABELS_BYTES_MAX);
     for (key, value) in [(POD_NAME, name), (POD_NAMESPACE, namespace), (POD_UID, uid)] {
         labels.insert(key.to_owned(), value.to_owned());
     }
@@ -132,7 +152,7 @@ pub(crate) fn sandbox(pod: &Pod, place: Place, node: &NodeFacts) -> cri::PodSand
         }),
         port_mappings: ports(spec),
         labels,
-        annotations: pod.metadata.annotations.clone().unwrap_or_default().into_iter().collect(),
+        annotations: smallest(pod.metadata.annotations.as_ref(), ANNOTATIONS_BYTES_MAX),
         linux: Some(cri::LinuxPodSandboxConfig {
             cgroup_parent: node.group_driver.of_pod(uid),
             security_context: Some(security::of_sandbox(spec, place.users)),

@@ -78,6 +78,8 @@ impl Hands {
         self.pre_stop(pod, observed, name, id, grace_seconds).await;
         let spent = i64::try_from(begun.elapsed().as_secs()).unwrap_or(i64::MAX);
         let timeout = if grace_seconds > 0 { grace_seconds.saturating_sub(spent).max(GRACE_SECONDS_MIN) } else { 0 };
+        // gRPC can't say a deadline of any length, and Go no such duration.
+        let timeout = timeout.min(i32::MAX.into());
         let request = cri::StopContainerRequest { container_id: id.to_owned(), timeout };
         let mut call = tonic::Request::new(request);
         call.set_timeout(Duration::from_secs(timeout.unsigned_abs()) + Duration::from_secs(60));

@@ -196,3 +196,13 @@ fn a_sandbox_is_told_its_size_and_has_the_runtimes_profile() {
     let profile = linux.security_context.and_then(|context| context.seccomp).expect("a profile").profile_type();
     assert_eq!((sizes, profile), ([64, 1], cri::security_profile::ProfileType::RuntimeDefault));
 }
+
+#[test]
+fn a_sandbox_gets_the_small_ones_of_too_many_labels_and_annotations() {
+    let mut pod = pod(json!({"containers": []}));
+    pod.metadata.labels = Some((0..6000).map(|number| (format!("{number:060}"), String::new())).collect());
+    pod.metadata.annotations = Some([("a".into(), "x".repeat(200_000)), ("z".into(), "small".into())].into());
+    let config = sandbox(&pod, place(), &node());
+    assert_eq!(config.annotations.keys().collect::<Vec<_>>(), ["z"]);
+    assert!(config.labels.len() < 200 && config.labels[POD_UID] == "u");
+}
