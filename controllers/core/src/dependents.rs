@@ -46,6 +46,8 @@ pub(crate) fn claim<'a, O: Resource, K: Metadata<Ty = ObjectMeta> + 'a>(
 
 fn adopt<O: Resource, K: Resource>(owner: &ObjectMeta, metadata: &ObjectMeta) -> Write {
     let mut owners = metadata.owner_references.clone().unwrap_or_default();
+    // Who owned it without controlling it is named once.
+    owners.retain(|other| Some(&other.uid) != owner.uid.as_ref());
     owners.push(controlled_by::<O>(owner));
     own::<K>(metadata, &json(&owners))
 }

@@ -30,7 +30,7 @@ fn it_holds_while_somebody_takes_owners_off() {
 /// Of two owners one is deleted: the pod stays, whichever way.
 #[test]
 fn it_holds_while_one_of_two_owners_goes() {
-    let report = holds(&Bounds { shared: true, recreations: 0, ..small() }, 7_478);
+    let report = holds(&Bounds { shared: true, recreations: 0, ..small() }, 9_376);
     assert_eq!(report.seen, [p::WAITED, p::UNCONFIRMED, p::TAKEN_OFF]);
 }
 

@@ -71,6 +71,15 @@ fn an_orphan_is_adopted_and_counts() {
 }
 
 #[test]
+fn a_set_that_adopts_what_it_owns_is_named_once() {
+    let mut owned = Pod::clone(&pod("p", true, Some("set")));
+    owned.metadata.owner_references.iter_mut().flatten().for_each(|owner| owner.controller = None);
+    let writes = look(set(1), vec![Arc::new(owned)]);
+    assert_eq!(writes[1].matches(r#""uid":"set""#).count(), 1, "{writes:?}");
+    assert!(writes[1].contains(r#""controller":true"#), "{writes:?}");
+}
+
+#[test]
 fn a_creation_not_seen_yet_is_not_repeated() {
     let observed = Observed { set: set(2), pods: vec![], creating: 2, deleting: Vec::new(), failure: None, now: 0 };
     assert!(reconcile(&observed).is_empty());
