@@ -1,7 +1,11 @@
 //! What the targets share.
 //!
-//! Each target feeds a decoder with bytes and says what must hold of what comes out. Built with the feature `mutant`,
-//! each compares with something wrong, so that a run must fail.
+//! Each target feeds a decoder with bytes and says what must hold of what comes out. With `FUZZ_MUTANT` in the
+//! environment no comparison holds, so that a run must fail.
+
+use std::sync::LazyLock;
+
+static IS_MUTANT: LazyLock<bool> = LazyLock::new(|| std::env::var_os("FUZZ_MUTANT").is_some());
 
 /// Splits the input: one byte chooses, the rest is read.
 #[must_use]
@@ -12,7 +16,7 @@ pub fn choose(bytes: &[u8]) -> Option<(usize, &[u8])> {
 /// Says that two ways came to the same.
 ///
 /// # Panics
-/// If they didn't, with both; and always, built as a mutant.
+/// If they didn't, with both; and always, run as a mutant.
 pub fn same<T: PartialEq + std::fmt::Debug>(one: &T, other: &T, what: &str) {
-    assert!(one == other && !cfg!(feature = "mutant"), "{what}:\n{one:?}\n{other:?}");
+    assert!(one == other && !*IS_MUTANT, "{what}:\n{one:?}\n{other:?}");
 }

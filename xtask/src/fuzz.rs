@@ -34,7 +34,6 @@ struct Places {
     fuzz: PathBuf,
     /// Where it is built, and finds are kept.
     cache: PathBuf,
-    cargo: std::ffi::OsString,
 }
 
 /// Where the targets are built.
@@ -47,13 +46,10 @@ pub(crate) fn target_dir(cache: &Path) -> PathBuf {
 /// # Errors
 /// If one fails: its input and the command that repeats it are told.
 pub(crate) fn run(root: &Path, cache: &Path, plan: &Plan<'_>) -> Result<()> {
-    let cargo = std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into());
-    let places = Places { fuzz: root.join("fuzz"), cache: cache.join("fuzz"), cargo };
+    let places = Places { fuzz: root.join("fuzz"), cache: cache.join("fuzz") };
     let targets = targets(&places, plan)?;
     let begun = Instant::now();
-    println!("== fuzzing: building {} targets", targets.len());
-    let programs = build(root, &places, &target_dir(cache), plan)?;
-    println!("== fuzzing: built after {:.0} s", begun.elapsed().as_secs_f64());
+    let programs = build(root, cache)?;
     let mut failed = Vec::new();
     for some in targets.chunks(AT_ONCE) {
         let mut running = Vec::new();
@@ -88,25 +84,26 @@ fn targets(places: &Places, plan: &Plan<'_>) -> Result<Vec<String>> {
     Ok(names)
 }
 
-/// Builds by cargo-fuzz, without a sanitizer: there is no unsafe code to look at, and stable Rust has none.
-fn build(root: &Path, places: &Places, built: &Path, plan: &Plan<'_>) -> Result<PathBuf> {
-    let tools = places.cache.join("tools");
+/// Builds by cargo-fuzz, without a sanitizer: there is no unsafe code to look at, and stable Rust has none. Returns the folder of
+/// the programs.
+pub(crate) fn build(root: &Path, cache: &Path) -> Result<PathBuf> {
+    println!("== building the fuzz targets");
+    let begun = Instant::now();
+    let (tools, built) = (cache.join("fuzz/tools"), target_dir(cache));
     if !tools.join("bin/cargo-fuzz").exists() {
-        let mut install = Command::new(&places.cargo);
-        install.args(["install", "cargo-fuzz", "--locked", "--version", CARGO_FUZZ, "--root"]).arg(&tools);
-        must(install.env("CARGO_TARGET_DIR", places.cache.join("tools-target")))?;
+        let mut install = builder(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
+        // Unoptimised: all it does is to run cargo.
+        install.args(["install", "cargo-fuzz", "--debug", "--locked", "--version", CARGO_FUZZ, "--root"]).arg(&tools);
+        must(install.env("CARGO_TARGET_DIR", cache.join("fuzz/tools-target")))?;
     }
     // Cargo knows the cores by their absolute paths, as they lie outside this workspace: each checkout would have its own builds.
-    let checkout = places.cache.join("checkout");
+    let checkout = cache.join("fuzz/checkout");
     must(Command::new("ln").arg("-sfn").arg(root).arg(&checkout))?;
     let mut build = builder(tools.join("bin/cargo-fuzz"));
     build.args(["fuzz", "build", "--sanitizer=none", "--fuzz-dir"]).arg(checkout.join("fuzz"));
-    build.arg("--target-dir").arg(built);
-    if plan.mutant {
-        build.args(["--features", "mutant"]);
-    }
-    must(build.current_dir(&places.fuzz).env_remove("CARGO_TARGET_DIR"))?;
-    let triple = std::fs::read_dir(built)?.filter_map(Result::ok).map(|entry| entry.path().join("release"));
+    must(build.arg("--target-dir").arg(&built).current_dir(root.join("fuzz")).env_remove("CARGO_TARGET_DIR"))?;
+    println!("== building the fuzz targets: {:.0} s", begun.elapsed().as_secs_f64());
+    let triple = std::fs::read_dir(&built)?.filter_map(Result::ok).map(|entry| entry.path().join("release"));
     let found = triple.into_iter().find(|folder| folder.join("peers").exists());
     found.with_context(|| format!("cargo-fuzz built nothing in {}", built.display()))
 }
@@ -123,6 +120,9 @@ fn start(places: &Places, programs: &Path, target: &str, plan: &Plan<'_>) -> Res
     let mut command = Command::new(programs.join(target));
     command.args(LIMITS).arg(format!("-artifact_prefix={}/", failures.display()));
     command.arg(format!("-max_total_time={}", plan.seconds)).args([&finds, &corpus]);
+    if plan.mutant {
+        command.env("FUZZ_MUTANT", "1");
+    }
     let child = command.stdout(Stdio::null()).stderr(output).spawn();
     Ok((child.with_context(|| format!("starting {target}"))?, log))
 }
