@@ -28,6 +28,7 @@ const HELP: &str = "cargo xtask up [ARGUMENTS]    install what is missing, build
 cargo xtask test              everything that CI checks: whole clusters, and beside them the next two
 cargo xtask test --parts      the integration tests of each part, and those of etcd and its Rust client
 cargo xtask test --computing  fuzzing, unit tests, lints, instructions, loom, runs by chance
+cargo xtask test --fuzz-targets  only builds what is fuzzed
 cargo xtask test --jitter FOLDER ROUNDS [ARGUMENTS]  one crate's integration tests, their threads held up at random: finds races
 cargo xtask bench store [ARGUMENTS]  the store beside Debian's etcd, row by row: --rows RE, --repeat N, --quick, --list,
                               --go for rows of etcd's Go client
@@ -68,6 +69,7 @@ fn run(arguments: &[String]) -> Result<()> {
         ["up", rest @ ..] => up(rest),
         ["test"] => test::all(),
         ["test", "--computing"] => test::computing(),
+        ["test", "--fuzz-targets"] => fuzz::build(&root(), &cache_dir()).map(drop),
         ["test", "--parts"] => test::parts(),
         ["test", "--jitter", folder, rounds, rest @ ..] => test::jittered(folder, rounds, rest),
         ["bench", "store", rest @ ..] => bench::store(rest),

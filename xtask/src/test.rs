@@ -3,7 +3,8 @@
 //! Problem. Half of the checks wait, for containers and for timeouts, and half of them compute. One after the other they take two
 //!          hours of two slow cores.
 //! Idea.    Only what the integration tests need is built first. Then three lanes run side by side: whole clusters, the parts, and
-//!          at the lowest priority all that computes, with its builds.
+//!          at the lowest priority all that computes, with its builds. The first build ends in a chain of large crates, one after
+//!          the other: the core that it leaves idle builds the fuzz targets.
 
 use std::ffi::OsStr;
 use std::fs::File;
@@ -44,15 +45,21 @@ pub(crate) fn all() -> Result<()> {
     };
     let builds = Builds { root: root(), folders: vec![target_dir(), fuzz::target_dir(&cache_dir())] };
     println!("== {} files and folders have changed since the last run", builds.adopt()?);
+    let fuzz_targets = Lane::start("fuzz-targets", 19)?;
     let suites = build_suites();
     // Already now: a run that is broken off keeps most of what it built.
-    builds.note()?;
-    let clusters = suites?.into_iter().find(Suite::runs_clusters).context("no tests of clusters were built")?;
+    let noted = builds.note();
     println!("== built after {:.0} s", begun.elapsed().as_secs_f64());
-    let lanes = [Lane::start("parts", 0)?, Lane::start("computing", 19)?];
-    let outcome = each([clusters.run(left_out)].into_iter().chain(lanes.into_iter().map(Lane::finish)));
+    let outcome = each([noted, suites.and_then(|suites| side_by_side(suites, left_out)), fuzz_targets.finish()]);
     println!("== all: {:.0} s", begun.elapsed().as_secs_f64());
     each([outcome, builds.note()])
+}
+
+/// The three lanes; `left_out` are arguments for the tests of clusters.
+fn side_by_side(suites: Vec<Suite>, left_out: &[&str]) -> Result<()> {
+    let clusters = suites.into_iter().find(Suite::runs_clusters).context("no tests of clusters were built")?;
+    let lanes = [Lane::start("parts", 0)?, Lane::start("computing", 19)?];
+    each([clusters.run(left_out)].into_iter().chain(lanes.into_iter().map(Lane::finish)))
 }
 
 /// The integration tests of all other crates, and others' tests of the store.
