@@ -3,14 +3,15 @@
 use std::path::Path;
 use std::time::Duration;
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result};
 use hyper_rustls::{FixedServerNameResolver, HttpsConnector, HttpsConnectorBuilder};
-use hyper_util::client::legacy::{self, connect::HttpConnector};
+use hyper_util::client::legacy;
 use hyper_util::rt::{TokioExecutor, TokioTimer};
 use kube::client::ConfigExt as _;
 use kube::client::retry::RetryPolicy;
 use kube::config::{KubeConfigOptions, Kubeconfig};
 use tower::{BoxError, ServiceBuilder};
+use transport::proxy::{self, Connector, Proxy};
 
 /// A connection that was silent for so long is asked whether it lives, and has so long to answer. Together they are less than a
 /// node's lease has left when it is renewed. Source: client-go's health check of HTTP/2, which takes 30 and 15 s.
@@ -22,7 +23,7 @@ const CONNECTION_WINDOW: u32 = 64 * STREAM_WINDOW;
 
 /// A client for the current context of a file, with a connection for each request that is under way.
 pub(crate) async fn client(path: &Path) -> Result<kube::Client> {
-    over_http1(read(path).await?).with_context(|| format!("a client by {}", path.display()))
+    over_http1(&read(path).await?).with_context(|| format!("a client by {}", path.display()))
 }
 
 /// The same with one connection for all requests, which is given up soon when the other end falls silent. For a node: a hundred pods
@@ -38,17 +39,13 @@ async fn read(path: &Path) -> Result<kube::Config> {
 }
 
 /// What kube builds has no TCP keepalive: its watches would listen for five minutes to a machine that is gone.
-fn over_http1(config: kube::Config) -> Result<kube::Client> {
-    if config.proxy_url.is_some() {
-        return Ok(config.try_into()?);
-    }
-    let connector = config.rustls_https_connector_with_connector(tcp(&config))?;
-    client_over(&config, legacy::Client::builder(TokioExecutor::new()).build(connector))
+fn over_http1(config: &kube::Config) -> Result<kube::Client> {
+    let connector = config.rustls_https_connector_with_connector(tcp(config))?;
+    client_over(config, legacy::Client::builder(TokioExecutor::new()).build(connector))
 }
 
 /// What kube builds offers only HTTP/1.
 fn over_http2(config: &kube::Config) -> Result<kube::Client> {
-    ensure!(config.proxy_url.is_none(), "the API can't be reached through a proxy: name its host in NO_PROXY");
     let mut tls = HttpsConnectorBuilder::new().with_tls_config(config.rustls_client_config()?).https_or_http();
     if let Some(name) = &config.tls_server_name {
         tls = tls.with_server_name_resolver(FixedServerNameResolver::new(name.clone().try_into()?));
@@ -63,15 +60,15 @@ fn over_http2(config: &kube::Config) -> Result<kube::Client> {
     client_over(config, http)
 }
 
-fn tcp(config: &kube::Config) -> HttpConnector {
+fn tcp(config: &kube::Config) -> Connector {
     let mut tcp = transport::tcp::connector();
     tcp.set_connect_timeout(config.connect_timeout);
-    tcp
+    proxy::connector(tcp, Proxy::of_kubeconfig(&config.cluster_url, config.proxy_url.as_ref()))
 }
 
 fn client_over(
     config: &kube::Config,
-    http: legacy::Client<HttpsConnector<HttpConnector>, kube::client::Body>,
+    http: legacy::Client<HttpsConnector<Connector>, kube::client::Body>,
 ) -> Result<kube::Client> {
     let service = ServiceBuilder::new()
         .layer(config.base_uri_layer())

@@ -2,5 +2,6 @@
 
 pub mod idle;
 pub mod paced;
+pub mod proxy;
 pub mod tcp;
 pub mod tls;

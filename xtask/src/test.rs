@@ -158,6 +158,8 @@ impl Suite {
     fn command(&self, arguments: &[&str]) -> Result<Command> {
         let mut command = Command::new(&self.program);
         command.args(arguments).current_dir(&self.folder).env("CARGO_MANIFEST_DIR", &self.folder).envs(environment()?);
+        // Tests speak to this machine alone, though not always by its loopback address.
+        command.env_remove("HTTPS_PROXY").env_remove("https_proxy");
         Ok(command)
     }
 }

@@ -46,7 +46,7 @@ impl Agent {
             .certificates
             .kubelet()
             .ok_or_else(|| Status::internal("this server has no client certificate for node agents".to_owned()))?;
-        Ok(Destination { host: self.address(), address: self.address(), tls: Some(tls) })
+        Ok(Destination { host: self.address(), address: self.address(), tls: Some(tls), proxy: None })
     }
 
     /// The answer to a request that didn't reach it.

@@ -24,6 +24,7 @@ use rustls::pki_types::ServerName;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
+use transport::proxy::Proxy;
 
 use crate::app::App;
 use crate::audit::Peer;
@@ -47,6 +48,8 @@ pub(crate) struct Destination {
     pub(crate) address: String,
     /// `None`: plain HTTP.
     pub(crate) tls: Option<Arc<ClientConfig>>,
+    /// Only what a URL names may have one: nodes, pods and Services are within the cluster.
+    pub(crate) proxy: Option<Proxy>,
 }
 
 impl Destination {
@@ -60,6 +63,7 @@ impl Destination {
             host: uri.port().map_or_else(|| host.to_owned(), |port| format!("{host}:{port}")),
             address: format!("{host}:{port}"),
             tls: tls.filter(|_| is_https),
+            proxy: Proxy::to(&uri),
         };
         Ok((to, path))
     }
@@ -75,8 +79,7 @@ pub(crate) type Sender = SendRequest<Body>;
 pub(crate) async fn connect(to: &Destination) -> Result<Sender, String> {
     let open = async {
         let at = |what: &str, error: &dyn std::fmt::Display| format!("{what} {}: {error}", to.address);
-        let stream = TcpStream::connect(&to.address).await.map_err(|error| at("dial tcp", &error))?;
-        transport::tcp::tend(&stream).map_err(|error| at("dial tcp", &error))?;
+        let stream = dial(to).await.map_err(|error| at("dial tcp", &error))?;
         let Some(tls) = &to.tls else { return begin(stream).await.map_err(|error| at("http to", &error)) };
         let name = to.server_name().map_err(|error| at("naming", &error))?;
         let stream = TlsConnector::from(tls.clone()).connect(name, stream).await;
@@ -86,6 +89,16 @@ pub(crate) async fn connect(to: &Destination) -> Result<Sender, String> {
     };
     let opened = tokio::time::timeout(CONNECT_MAX, Box::pin(open)).await;
     opened.map_err(|_| format!("dial tcp {}: no answer within {CONNECT_MAX:?}", to.address))?
+}
+
+async fn dial(to: &Destination) -> std::io::Result<TcpStream> {
+    if let Some(proxy) = to.proxy.clone() {
+        let server = to.address.parse().map_err(std::io::Error::other)?;
+        return Ok(proxy.tunnel(transport::tcp::connector(), server).await?.into_inner());
+    }
+    let stream = TcpStream::connect(&to.address).await?;
+    transport::tcp::tend(&stream)?;
+    Ok(stream)
 }
 
 async fn begin(stream: impl AsyncRead + AsyncWrite + Send + Unpin + 'static) -> hyper::Result<Sender> {

@@ -125,7 +125,7 @@ fn at(address: &str, port: u16, is_https: bool) -> Result<Destination, Status> {
     }
     let tls = is_https.then(|| tls::client(Trust::Anyone, None)).transpose().map_err(Status::internal)?;
     let address = host_port(address, port);
-    Ok(Destination { host: address.clone(), address, tls })
+    Ok(Destination { host: address.clone(), address, tls, proxy: None })
 }
 
 async fn pod(app: &App, target: &Target, named: &Named<'_>) -> Result<Destination, Status> {

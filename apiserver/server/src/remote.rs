@@ -22,6 +22,7 @@ use parking_lot::Mutex;
 use serde_json::{Value, json};
 use sha2::{Digest as _, Sha256};
 use tokio::time::sleep;
+use transport::proxy::{self, Proxy};
 use transport::tls::Trust;
 
 use crate::config::{ConfigError, Webhook, read_kubeconfig};
@@ -82,14 +83,13 @@ fn client(config: &kube::Config) -> Result<kube::Client, BoxError> {
     if let Some(name) = config.tls_server_name.clone() {
         connector = connector.with_server_name_resolver(FixedServerNameResolver::new(name.try_into()?));
     }
+    let proxy = Proxy::of_kubeconfig(&config.cluster_url, config.proxy_url.as_ref());
+    let tcp = proxy::connector(transport::tcp::connector(), proxy);
     let service = tower::ServiceBuilder::new()
         .layer(config.base_uri_layer())
         .option_layer(config.auth_layer()?)
         .map_err(BoxError::from)
-        .service(
-            legacy::Client::builder(TokioExecutor::new())
-                .build(connector.enable_http1().wrap_connector(transport::tcp::connector())),
-        );
+        .service(legacy::Client::builder(TokioExecutor::new()).build(connector.enable_http1().wrap_connector(tcp)));
     Ok(kube::Client::new(service, ""))
 }
 

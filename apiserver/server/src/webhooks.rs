@@ -139,7 +139,7 @@ pub(crate) async fn of_service(
         ip if ip.contains(':') => format!("[{ip}]:{port}"),
         ip => format!("{ip}:{port}"),
     };
-    Ok(Destination { host: format!("{name}.{namespace}.svc:{port}"), address, tls })
+    Ok(Destination { host: format!("{name}.{namespace}.svc:{port}"), address, tls, proxy: None })
 }
 
 async fn send(app: &App, sort: Sort, config: &Value, query: &str, review: &Value) -> Result<Value, String> {

@@ -39,6 +39,7 @@ mod policies;
 mod ports;
 #[path = "../../../apiserver/server/tests/it/programs.rs"]
 mod programs;
+mod proxied;
 mod quotas;
 mod registry;
 mod rights;
