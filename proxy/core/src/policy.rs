@@ -15,6 +15,7 @@
 //!   P2  A selected pod is reached by, and reaches, what one of its policies allows, itself, and its node.
 //!   P3  Connections that exist go on: only the first packet is judged.
 //!   P4  The same objects give the same text, in whatever order they come.
+//!   P5  What one namespace's policies cost is bounded. Its youngest that are beyond that isolate, and allow nothing.
 //! Checked by: policy/tests.rs; proxy/node/tests against the kernel.
 //!
 //! Each family of addresses has its own table. Neighbours on one bridge find each other by ICMPv6, which no policy means.
@@ -28,16 +29,18 @@ use std::fmt::Write as _;
 use std::net::IpAddr;
 
 use k8s_openapi::api::core::v1::{Namespace, Pod};
-use k8s_openapi::api::networking::v1::NetworkPolicy;
+use k8s_openapi::api::networking::v1::{NetworkPolicy, NetworkPolicySpec};
 
 use crate::node::Family;
 use crate::observed::place;
 use crate::table::kind;
+use budget::{Budget, Spent};
 pub use objects::is_alike;
-use objects::{Member, select};
-use rules::{Rules, Side};
+use objects::{Choice, Member, Members};
+use rules::{Rules, Sets, Side, Writer};
 pub use starting::Starting;
 
+mod budget;
 mod objects;
 mod rules;
 mod starting;
@@ -62,61 +65,85 @@ pub fn removal(family: Family) -> String {
     format!("add table {table}\ndelete table {table}\n")
 }
 
+/// A family's table.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Script {
+    /// For nft.
+    pub text: String,
+    /// Namespace and name of the policies of which a direction allows nothing (P5).
+    pub too_costly: BTreeSet<(String, String)>,
+}
+
 /// The script that makes a family's table for the pods of one node, whatever it held.
 ///
-/// O(policies + pods · peers of policies that concern this node).
+/// O(policies + pods + what the peers of policies that concern this node select from).
 pub fn script<'a>(
     node: &str,
     family: Family,
     policies: impl IntoIterator<Item = &'a NetworkPolicy>,
     pods: impl IntoIterator<Item = &'a Pod>,
     namespaces: impl IntoIterator<Item = &'a Namespace>,
-) -> String {
-    let members = objects::members(node, family, pods, namespaces);
-    let mut named: Vec<_> = policies.into_iter().map(|policy| (place(&policy.metadata), policy)).collect();
-    named.sort_by_key(|(place, _)| *place);
-    let mut table = Table { family, rules: Vec::new(), pods: BTreeMap::new() };
-    for (index, ((namespace, name), policy)) in named.into_iter().enumerate() {
-        let Some(spec) = &policy.spec else { continue };
-        let here = |member: &&Member| member.is_here && member.namespace == namespace;
-        let selected: Vec<&Member> = select(spec.pod_selector.as_ref(), members.iter().filter(here));
-        if selected.is_empty() {
-            continue;
-        }
-        let short: String = name.chars().take(NAME_BYTES_MAX).collect();
-        let types = spec.policy_types.as_deref().unwrap_or_default();
-        let is_for = |side: Side| match side {
-            _ if !types.is_empty() => types.iter().any(|kind| kind == side.kind()),
-            Side::Ingress => true,
-            Side::Egress => spec.egress.is_some(),
-        };
-        for side in [Side::Ingress, Side::Egress].into_iter().filter(|side| is_for(*side)) {
-            let chain = format!("{}/{namespace}/{short}/{index}", side.name());
-            let rules = Rules::of((side, family), &chain, spec, namespace, &selected, &members);
-            selected.iter().for_each(|pod| table.add(side, pod.address, &chain));
-            table.rules.push((chain, rules));
-        }
+) -> Script {
+    let members = Members::new(node, family, pods, namespaces);
+    let mut policies: Vec<&NetworkPolicy> = policies.into_iter().collect();
+    policies.sort_by_key(|policy| {
+        let metadata = &policy.metadata;
+        (&metadata.namespace, &metadata.creation_timestamp, &metadata.name)
+    });
+    let (mut table, mut sets, pods) = (Table::default(), Sets::new(), members.all().count());
+    for policies in policies.chunk_by(|a, b| a.metadata.namespace == b.metadata.namespace) {
+        let namespace = policies.first().map_or("", |policy| place(&policy.metadata).0);
+        let here: Vec<&Member<'_>> = members.of(namespace).iter().filter(|member| member.is_here).collect();
+        let mut writer = Writer { family, namespace, members: &members, sets: &mut sets, budget: Budget::among(pods) };
+        policies.iter().enumerate().for_each(|(index, policy)| table.add(&mut writer, index, policy, &here));
     }
-    table.to_script()
+    Script { text: table.to_script(family, &sets), too_costly: table.too_costly }
 }
 
-/// What the table is made of.
+/// The directions in which a policy isolates.
+fn sides(spec: &NetworkPolicySpec) -> impl Iterator<Item = Side> {
+    let types = spec.policy_types.as_deref().unwrap_or_default();
+    [Side::Ingress, Side::Egress].into_iter().filter(move |side| match side {
+        _ if !types.is_empty() => types.iter().any(|kind| kind == side.kind()),
+        Side::Ingress => true,
+        Side::Egress => spec.egress.is_some(),
+    })
+}
+
+/// What the table is made of, beside its sets.
+#[derive(Default)]
 struct Table {
-    family: Family,
     /// Chains of policies.
     rules: Vec<(String, Rules)>,
     /// The chains that judge a pod's traffic, by direction and address.
     pods: BTreeMap<(Side, IpAddr), BTreeSet<String>>,
+    too_costly: BTreeSet<(String, String)>,
 }
 
 impl Table {
-    fn add(&mut self, side: Side, pod: IpAddr, chain: &str) {
-        self.pods.entry((side, pod)).or_default().insert(chain.to_owned());
+    /// Adds the policy that is the `index`th of its namespace, whose pods on this node are `here`.
+    fn add(&mut self, writer: &mut Writer<'_>, index: usize, policy: &NetworkPolicy, here: &[&Member<'_>]) {
+        let Some(spec) = policy.spec.as_ref().filter(|_| !here.is_empty()) else { return };
+        let choice = Choice::of(spec.pod_selector.as_ref());
+        let selected: Vec<&Member<'_>> = here.iter().copied().filter(|pod| choice.means(pod.labels)).collect();
+        let (namespace, name) = place(&policy.metadata);
+        let short: String = name.chars().take(NAME_BYTES_MAX).collect();
+        for side in sides(spec).filter(|_| !selected.is_empty()) {
+            let chain = format!("{}/{namespace}/{short}/{index}", side.name());
+            let rules = writer.rules(side, &chain, spec, &selected);
+            for pod in &selected {
+                self.pods.entry((side, pod.address)).or_default().extend(rules.is_ok().then(|| chain.clone()));
+            }
+            match rules {
+                Ok(rules) => self.rules.push((chain, rules)),
+                Err(Spent) => self.too_costly.extend([(namespace.to_owned(), name.to_owned())]),
+            }
+        }
     }
 
     /// Everything is made before it is named.
-    fn to_script(&self) -> String {
-        let (family, table) = (self.family, table(self.family));
+    fn to_script(&self, family: Family, sets: &Sets) -> String {
+        let table = table(family);
         let mut text = removal(family);
         if self.pods.is_empty() {
             return text;
@@ -127,12 +154,12 @@ impl Table {
             text.push('\n');
         };
         line(format_args!("add table {table}"));
+        for ((kind, elements), set) in sets {
+            line(format_args!("add set {table} {set} {{ type {kind}; }}"));
+            line(format_args!("add element {table} {set} {{ {elements} }}"));
+        }
         for (chain, rules) in &self.rules {
             line(format_args!("add chain {table} {chain}"));
-            for (set, kind, elements) in &rules.sets {
-                line(format_args!("add set {table} {set} {{ type {kind}; }}"));
-                line(format_args!("add element {table} {set} {{ {elements} }}"));
-            }
             for (inner, rules) in &rules.chains {
                 line(format_args!("add chain {table} {inner}"));
                 rules.iter().for_each(|rule| line(format_args!("add rule {table} {inner} {rule}")));

@@ -7,6 +7,7 @@
 //!   I1  Who asks for a pod that is about to start is answered once the kernel holds what the known policies say of it. Source:
 //!       Kubernetes' "Network Policies", "Pod lifecycle".
 
+use std::collections::BTreeSet;
 use std::pin::pin;
 use std::time::Duration;
 
@@ -17,12 +18,12 @@ use kube::runtime::WatchStreamExt as _;
 use kube::runtime::watcher::{self, Event, watcher};
 use kube::{Api, Client};
 use proxy_core::node::{Family, Node};
-use proxy_core::policy;
+use proxy_core::policy::{self, Script};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, MissedTickBehavior, interval};
 use tokio_util::sync::CancellationToken;
 
-use crate::mirror::{Mirror, place};
+use crate::mirror::{Mirror, Place, place};
 use crate::nft::Nft;
 use crate::owner::{FIRST_PAUSE, LONGEST_PAUSE, at, interrupted, word};
 use crate::{Config, RunError, Start};
@@ -44,6 +45,8 @@ pub(crate) struct Policies {
     is_forbidden: bool,
     /// The scripts that the kernel took last, one of each family; `None` if what it holds isn't known.
     held: Option<Vec<String>>,
+    /// Policies of which the log has said so.
+    too_costly: BTreeSet<Place>,
     pause: Duration,
 }
 
@@ -88,6 +91,7 @@ impl Policies {
             waiting: Vec::new(),
             is_forbidden: false,
             held: None,
+            too_costly: BTreeSet::new(),
             pause: FIRST_PAUSE,
         }
     }
@@ -190,12 +194,19 @@ impl Policies {
     }
 
     /// A family's table as it should be; `None` as long as not all is known.
-    fn script(&self, family: Family) -> Option<String> {
+    fn script(&self, family: Family) -> Option<Script> {
         if !self.has_any() {
-            return self.policies.all().map(|_| policy::removal(family));
+            return self.policies.all().map(|_| Script { text: policy::removal(family), too_costly: BTreeSet::new() });
         }
         let (policies, pods, namespaces) = (self.policies.all()?, self.pods.all()?, self.namespaces.all()?);
         Some(policy::script(&self.node, family, policies, self.starting.over(pods), namespaces))
+    }
+
+    fn tell_of(&mut self, too_costly: BTreeSet<Place>) {
+        for (namespace, name) in too_costly.difference(&self.too_costly) {
+            tracing::warn!(namespace, name, "a policy allows nothing: its namespace needs fewer rules and peers");
+        }
+        self.too_costly = too_costly;
     }
 
     /// Brings the tables in step, all at once; when to try again, if that fails.
@@ -205,7 +216,9 @@ impl Policies {
             self.starting = policy::Starting::default();
         }
         self.starting.follow(|pod| self.pods.get(&place(pod)));
-        let scripts: Vec<String> = self.families.iter().map(|family| self.script(*family)).collect::<Option<_>>()?;
+        let scripts: Vec<Script> = self.families.iter().map(|family| self.script(*family)).collect::<Option<_>>()?;
+        self.tell_of(scripts.iter().flat_map(|script| script.too_costly.clone()).collect());
+        let scripts: Vec<String> = scripts.into_iter().map(|script| script.text).collect();
         self.is_forbidden = false;
         if self.held.as_ref() == Some(&scripts) {
             self.release();

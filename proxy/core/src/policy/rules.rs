@@ -1,11 +1,13 @@
 //! The rules of one policy in one direction.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
 
 use k8s_openapi::api::networking::v1::{IPBlock, NetworkPolicyPeer, NetworkPolicyPort, NetworkPolicySpec};
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 
-use super::objects::{Member, select, select_namespaces};
+use super::budget::{Budget, Spent};
+use super::objects::{Choice, Member, Members};
 use crate::node::{Cidr, Family};
 use crate::observed::{Protocol, everybody};
 use crate::table::kind;
@@ -14,6 +16,8 @@ use crate::table::kind;
 const EXCEPTIONS_MAX: usize = 16;
 /// Pairs of a peer and a port that get a rule each; with more, the ports are a chain of their own.
 const PAIRS_MAX: usize = 64;
+/// What it costs to sort an address in among others, and to write it down.
+const LOOKS_TO_SPELL: usize = 2;
 
 /// A direction, as the selected pod sees it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -66,87 +70,104 @@ impl Side {
     }
 }
 
-/// Rules that accept, and the sets that they name.
+/// Rules that accept.
 #[derive(Debug, Default)]
 pub(super) struct Rules {
     pub(super) rules: Vec<String>,
     /// Chains that they jump to, with their rules.
     pub(super) chains: Vec<(String, Vec<String>)>,
-    /// Name, type, elements.
-    pub(super) sets: Vec<(String, String, String)>,
 }
 
-impl Rules {
-    pub(super) fn of(
-        (side, family): (Side, Family),
+/// Names of sets by their type and elements. Many policies mean the same pods, and share the set of the first.
+pub(super) type Sets = BTreeMap<(String, String), String>;
+
+/// Writes the rules of one namespace's policies.
+pub(super) struct Writer<'a> {
+    pub(super) family: Family,
+    pub(super) namespace: &'a str,
+    pub(super) members: &'a Members<'a>,
+    pub(super) sets: &'a mut Sets,
+    pub(super) budget: Budget,
+}
+
+impl Writer<'_> {
+    pub(super) fn rules(
+        &mut self,
+        side: Side,
         chain: &str,
         spec: &NetworkPolicySpec,
-        namespace: &str,
-        selected: &[&Member],
-        members: &[Member],
-    ) -> Self {
-        let mut rules = Self::default();
+        selected: &[&Member<'_>],
+    ) -> Result<Rules, Spent> {
+        // Each pod's chain jumps here.
+        self.budget.rules(selected.len())?;
         let (ingress, egress) = (spec.ingress.iter().flatten(), spec.egress.iter().flatten());
         let allowed: Vec<_> = match side {
             Side::Ingress => ingress.map(|rule| (rule.from.as_deref(), rule.ports.as_deref())).collect(),
             Side::Egress => egress.map(|rule| (rule.to.as_deref(), rule.ports.as_deref())).collect(),
         };
+        let mut rules = Rules::default();
         for (index, (peers, ports)) in allowed.into_iter().enumerate() {
-            let set = format!("{chain}/{index}");
-            let whom = rules.whom((side, family), &set, peers.unwrap_or_default(), namespace, members);
-            // Named ports are those of whoever is called.
-            let called: Vec<&Member> = match side {
-                Side::Ingress => selected.to_vec(),
-                Side::Egress => members.iter().collect(),
-            };
-            let ports = rules.ports(family, &set, ports.unwrap_or_default(), &called);
-            if whom.len() * ports.len() > PAIRS_MAX {
-                rules.rules.extend(whom.iter().map(|whom| format!("{whom}jump {set}")));
-                rules.chains.push((set, ports.iter().map(|port| format!("{port}accept")).collect()));
-                continue;
+            let name = format!("{chain}/{index}");
+            let whom = self.whom(side, &name, peers.unwrap_or_default())?;
+            let ports = self.ports(side, &name, ports.unwrap_or_default(), selected)?;
+            let mut then: Vec<String> = ports.iter().map(|port| format!("{port}accept")).collect();
+            if whom.len() * then.len() > PAIRS_MAX {
+                self.budget.rules(then.len())?;
+                let jump = vec![format!("jump {name}")];
+                rules.chains.push((name, std::mem::replace(&mut then, jump)));
             }
-            for whom in &whom {
-                rules.rules.extend(ports.iter().map(|port| format!("{whom}{port}accept")));
+            for rule in whom.iter().flat_map(|whom| then.iter().map(move |then| format!("{whom}{then}"))) {
+                self.budget.rule(&rule)?;
+                rules.rules.push(rule);
             }
         }
-        rules
+        Ok(rules)
     }
 
     /// Conditions on the other's address, one of which must hold; without peers there is none.
-    fn whom(
-        &mut self,
-        (side, family): (Side, Family),
-        set: &str,
-        peers: &[NetworkPolicyPeer],
-        namespace: &str,
-        members: &[Member],
-    ) -> Vec<String> {
+    fn whom(&mut self, side: Side, name: &str, peers: &[NetworkPolicyPeer]) -> Result<Vec<String>, Spent> {
         if peers.is_empty() {
-            return vec![String::new()];
+            return Ok(vec![String::new()]);
         }
-        let blocks = peers.iter().filter_map(|peer| block((side, family), peer.ip_block.as_ref()?));
-        let mut whom: Vec<String> = blocks.collect();
-        let of_peer = |peer: &NetworkPolicyPeer| -> Vec<&Member> {
-            let pods = peer.pod_selector.as_ref();
-            match &peer.namespace_selector {
-                _ if peer.ip_block.is_some() => Vec::new(),
-                Some(selector) => select(pods, select_namespaces(selector, members).into_iter()),
-                None => select(pods, members.iter().filter(|member| member.namespace == namespace)),
+        let (mut whom, mut addresses) = (Vec::new(), BTreeSet::new());
+        for peer in peers {
+            match &peer.ip_block {
+                Some(range) => whom.extend(block((side, self.family), range)),
+                None => addresses.extend(self.addresses(peer)?),
+            }
+        }
+        if !addresses.is_empty() {
+            let set = self.set(name, kind(self.family).to_owned(), addresses.iter().map(ToString::to_string))?;
+            whom.push(format!("{} @{set} ", side.other(self.family)));
+        }
+        Ok(whom)
+    }
+
+    /// Of the pods that a peer's selectors mean.
+    fn addresses(&mut self, peer: &NetworkPolicyPeer) -> Result<Vec<IpAddr>, Spent> {
+        let namespaces = match &peer.namespace_selector {
+            None => vec![self.members.of(self.namespace)],
+            Some(selector) => {
+                let (choice, all) = (Choice::of(Some(selector)), self.members.by_namespace());
+                self.budget.looks(choice.looks * all.len())?;
+                all.filter(|(labels, _)| choice.means(labels)).map(|(_, pods)| pods).collect()
             }
         };
-        let addresses: BTreeSet<_> = peers.iter().flat_map(of_peer).map(|member| member.address).collect();
-        if !addresses.is_empty() {
-            let elements: Vec<String> = addresses.iter().map(ToString::to_string).collect();
-            self.sets.push((set.to_owned(), kind(family).to_owned(), elements.join(", ")));
-            whom.push(format!("{} @{set} ", side.other(family)));
-        }
-        whom
+        let choice = Choice::of(peer.pod_selector.as_ref());
+        self.budget.looks(choice.looks * namespaces.iter().map(|pods| pods.len()).sum::<usize>())?;
+        Ok(namespaces.into_iter().flatten().filter(|pod| choice.means(pod.labels)).map(|pod| pod.address).collect())
     }
 
     /// Conditions on the port that is called, one of which must hold; without ports there is none.
-    fn ports(&mut self, family: Family, set: &str, ports: &[NetworkPolicyPort], called: &[&Member]) -> Vec<String> {
+    fn ports(
+        &mut self,
+        side: Side,
+        name: &str,
+        ports: &[NetworkPolicyPort],
+        selected: &[&Member<'_>],
+    ) -> Result<Vec<String>, Spent> {
         if ports.is_empty() {
-            return vec![String::new()];
+            return Ok(vec![String::new()]);
         }
         let mut conditions = Vec::new();
         for (index, port) in ports.iter().enumerate() {
@@ -157,21 +178,46 @@ impl Rules {
                     let last = port.end_port.filter(|last| last > first).map(|last| format!("-{last}"));
                     conditions.push(format!("{protocol} dport {first}{} ", last.unwrap_or_default()));
                 }
-                Some(IntOrString::String(name)) => {
-                    let place = |pod: &&Member| Some((pod.address, pod.port(name, protocol)?));
-                    let places: BTreeSet<_> = called.iter().filter_map(place).collect();
-                    if places.is_empty() {
-                        continue;
-                    }
-                    let elements: Vec<String> = places.iter().map(|(pod, port)| format!("{pod} . {port}")).collect();
-                    let set = format!("{set}/{index}");
-                    let called = Side::Ingress.own(family);
-                    conditions.push(format!("meta l4proto {protocol} {called} . th dport @{set} "));
-                    self.sets.push((set, format!("{} . inet_service", kind(family)), elements.join(", ")));
+                Some(IntOrString::String(port)) => {
+                    // Named ports are those of whoever is called.
+                    let called = match side {
+                        Side::Ingress => selected.to_vec(),
+                        Side::Egress => self.members.all().collect(),
+                    };
+                    conditions.extend(self.named_port(&format!("{name}/{index}"), (port, protocol), &called)?);
                 }
             }
         }
-        conditions
+        Ok(conditions)
+    }
+
+    /// The condition for a port that some pods know by a name; `None` if none does.
+    fn named_port(
+        &mut self,
+        name: &str,
+        (port, protocol): (&str, Protocol),
+        called: &[&Member<'_>],
+    ) -> Result<Option<String>, Spent> {
+        self.budget.looks(called.len())?;
+        let places: BTreeSet<_> =
+            called.iter().filter_map(|pod| Some((pod.address, pod.port(port, protocol)?))).collect();
+        if places.is_empty() {
+            return Ok(None);
+        }
+        let elements = places.iter().map(|(pod, port)| format!("{pod} . {port}"));
+        let set = self.set(name, format!("{} . inet_service", kind(self.family)), elements)?;
+        Ok(Some(format!("meta l4proto {protocol} {} . th dport @{set} ", Side::Ingress.own(self.family))))
+    }
+
+    /// The name of the set of these elements, which is `name` if there was none.
+    fn set(&mut self, name: &str, kind: String, elements: impl Iterator<Item = String>) -> Result<String, Spent> {
+        let elements: Vec<String> = elements.collect();
+        self.budget.looks(LOOKS_TO_SPELL * elements.len())?;
+        let content = (kind, elements.join(", "));
+        if !self.sets.contains_key(&content) {
+            self.budget.set(&content.1)?;
+        }
+        Ok(self.sets.entry(content).or_insert_with(|| name.to_owned()).clone())
     }
 }
 

@@ -41,7 +41,7 @@ fn text(policies: &[NetworkPolicy], pods: &[Pod]) -> String {
 }
 
 fn text_of(family: Family, policies: &[NetworkPolicy], pods: &[Pod]) -> String {
-    let text = script("here", family, policies, pods, &[namespace("default"), namespace("other")]);
+    let text = script("here", family, policies, pods, &[namespace("default"), namespace("other")]).text;
     text.replace(&format!("{} ", table(family)), "")
 }
 
@@ -108,13 +108,13 @@ fn peers_are_chosen_by_labels_of_pods_and_namespaces() {
             {"from": [{"namespaceSelector": {}}]},
             {"from": [{"podSelector": {"matchLabels": {"app": "nobody"}}}]}]}),
         expect![[r#"
-            add chain ingress/default/p/0
+            add set ingress/default/p/0/2 { type ipv4_addr; }
+            add element ingress/default/p/0/2 { 10.244.0.2, 10.244.0.3, 10.244.0.4, 10.244.1.2, 10.244.1.3 }
             add set ingress/default/p/0/0 { type ipv4_addr; }
             add element ingress/default/p/0/0 { 10.244.0.2, 10.244.1.2 }
             add set ingress/default/p/0/1 { type ipv4_addr; }
             add element ingress/default/p/0/1 { 10.244.1.3 }
-            add set ingress/default/p/0/2 { type ipv4_addr; }
-            add element ingress/default/p/0/2 { 10.244.0.2, 10.244.0.3, 10.244.0.4, 10.244.1.2, 10.244.1.3 }
+            add chain ingress/default/p/0
             add rule ingress/default/p/0 ip saddr @ingress/default/p/0/0 accept
             add rule ingress/default/p/0 ip saddr @ingress/default/p/0/1 accept
             add rule ingress/default/p/0 ip saddr @ingress/default/p/0/2 accept
@@ -131,19 +131,19 @@ fn ports_may_be_numbers_ranges_and_names() {
                 {"port": "http"}, {"port": "none"}, {"protocol": "SCTP"}]}],
             "egress": [{"to": [{"podSelector": {"matchLabels": {"app": "web"}}}], "ports": [{"port": "http"}]}]}),
         expect![[r#"
-            add chain ingress/default/p/0
+            add set egress/default/p/0/0 { type ipv4_addr; }
+            add element egress/default/p/0/0 { 10.244.0.2, 10.244.1.2 }
+            add set egress/default/p/0/0/0 { type ipv4_addr . inet_service; }
+            add element egress/default/p/0/0/0 { 10.244.0.2 . 8080, 10.244.0.3 . 8080, 10.244.0.4 . 8080, 10.244.1.2 . 8080, 10.244.1.3 . 8080 }
             add set ingress/default/p/0/0/3 { type ipv4_addr . inet_service; }
             add element ingress/default/p/0/0/3 { 10.244.0.3 . 8080 }
+            add chain ingress/default/p/0
             add rule ingress/default/p/0 tcp dport 80 accept
             add rule ingress/default/p/0 udp dport 53 accept
             add rule ingress/default/p/0 tcp dport 1000-2000 accept
             add rule ingress/default/p/0 meta l4proto tcp ip daddr . th dport @ingress/default/p/0/0/3 accept
             add rule ingress/default/p/0 meta l4proto sctp accept
             add chain egress/default/p/0
-            add set egress/default/p/0/0 { type ipv4_addr; }
-            add element egress/default/p/0/0 { 10.244.0.2, 10.244.1.2 }
-            add set egress/default/p/0/0/0 { type ipv4_addr . inet_service; }
-            add element egress/default/p/0/0/0 { 10.244.0.2 . 8080, 10.244.0.3 . 8080, 10.244.0.4 . 8080, 10.244.1.2 . 8080, 10.244.1.3 . 8080 }
             add rule egress/default/p/0 ip daddr @egress/default/p/0/0 meta l4proto tcp ip daddr . th dport @egress/default/p/0/0/0 accept
             add rule to/10.244.0.3 jump ingress/default/p/0
             add rule from/10.244.0.3 jump egress/default/p/0
@@ -173,6 +173,66 @@ fn many_peers_and_many_ports_are_added_not_multiplied() {
     let ports: Value = (1..=100).map(|port| json!({"port": port})).collect();
     let text = text(&[policy(json!({"podSelector": {}, "ingress": [{"from": peers, "ports": ports}]}))], &pods());
     assert_eq!(text.lines().filter(|line| line.starts_with("add rule ingress/default/p/0")).count(), 200);
+}
+
+#[test]
+fn policies_that_mean_the_same_pods_share_a_set() {
+    let ours = policy(json!({"podSelector": {}, "ingress": [{"from": [{"namespaceSelector": {}}]}]}));
+    let mut theirs = ours.clone();
+    theirs.metadata.namespace = Some("other".to_owned());
+    let text = text(&[ours, theirs], &pods());
+    assert_eq!(text.matches("add set").count(), 1, "{text}");
+    assert!(text.contains("add rule ingress/other/p/0 ip saddr @ingress/default/p/0/0 accept"), "{text}");
+}
+
+/// P5.
+#[test]
+fn a_policy_that_costs_too_much_isolates_and_harms_neither_older_ones_nor_other_namespaces() {
+    let allowing = |namespace: &str, name: &str, year: u32, peers: Value| -> NetworkPolicy {
+        let made = format!("{year}-01-01T00:00:00Z");
+        from_value(json!({"metadata": {"namespace": namespace, "name": name, "creationTimestamp": made},
+            "spec": {"podSelector": {"matchLabels": {"app": if name == "old" { "db" } else { "web" }}},
+                "ingress": [{"from": peers}]}}))
+        .expect("a NetworkPolicy")
+    };
+    // So large a selector is asked of each pod.
+    let values: Vec<String> = (0..40_000).map(|number| format!("v{number}")).collect();
+    let costly =
+        json!([{"podSelector": {"matchExpressions": [{"key": "app", "operator": "NotIn", "values": values}]}}]);
+    let policies = [
+        allowing("default", "costly", 2021, costly),
+        allowing("default", "old", 2020, json!([])),
+        allowing("other", "young", 2022, json!([])),
+    ];
+    let crowd = (0..1000).map(|at| pod("default", &format!("p{at} 10.245.{}.{} there app=a", at / 250, at % 250)));
+    let pods: Vec<Pod> = pods().into_iter().chain(crowd).collect();
+    let Script { text, too_costly } = script("here", Family::V4, &policies, &pods, []);
+    assert_eq!(too_costly, BTreeSet::from([("default".to_owned(), "costly".to_owned())]));
+    let text = text.replace("add rule ip keelson-policies ", "");
+    expect![[r#"
+        to/10.244.0.2 ip saddr 10.244.0.2 accept
+        to/10.244.0.2 drop
+        to/10.244.0.3 ip saddr 10.244.0.3 accept
+        to/10.244.0.3 jump ingress/default/old/0
+        to/10.244.0.3 drop
+        to/10.244.0.4 ip saddr 10.244.0.4 accept
+        to/10.244.0.4 jump ingress/other/young/0
+        to/10.244.0.4 drop
+    "#]]
+    .assert_eq(&text.split_inclusive('\n').filter(|line| line.starts_with("to/")).collect::<String>());
+}
+
+/// P5: the kernel's time grows with the square of their number.
+#[test]
+fn sets_without_names_are_counted_too() {
+    let except: Vec<String> = (0..17).map(|number| format!("10.{number}.0.0/16")).collect();
+    let ports: Value = (1..=64).map(|port| json!({"port": port})).collect();
+    let rule = json!({"from": [{"ipBlock": {"cidr": "10.0.0.0/8", "except": except}}], "ports": ports});
+    let is_too_costly = |rules: usize| {
+        let policy = policy(json!({"podSelector": {}, "ingress": vec![&rule; rules]}));
+        !script("here", Family::V4, [&policy], &pods(), []).too_costly.is_empty()
+    };
+    assert_eq!([50, 150].map(is_too_costly), [false, true]);
 }
 
 /// P4; and who is done, or has the node's address, is nobody's peer.
@@ -210,11 +270,11 @@ fn each_family_has_its_table() {
         add table ip6 keelson-policies
         delete table ip6 keelson-policies
         add table ip6 keelson-policies
-        add chain ingress/default/p/0
         add set ingress/default/p/0/0 { type ipv6_addr; }
         add element ingress/default/p/0/0 { fd00:244::2 }
         add set ingress/default/p/0/0/0 { type ipv6_addr . inet_service; }
         add element ingress/default/p/0/0/0 { fd00:244::2 . 8080 }
+        add chain ingress/default/p/0
         add rule ingress/default/p/0 ip6 saddr @ingress/default/p/0/0 meta l4proto tcp ip6 daddr . th dport @ingress/default/p/0/0/0 accept
         add rule ingress/default/p/0 ip6 saddr != 2001:db8::/32 accept
         add rule ingress/default/p/0 ip6 saddr fd00::/8 accept
