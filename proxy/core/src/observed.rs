@@ -2,9 +2,10 @@
 //!
 //! Nothing that comes out of here can break a script: names are checked, addresses and numbers are typed.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::net::IpAddr;
+use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::{Service, ServiceSpec};
 use k8s_openapi::api::discovery::v1::EndpointSlice;
@@ -93,8 +94,8 @@ pub(crate) struct Port {
     pub(crate) external: Vec<IpAddr>,
     /// Those of load balancers.
     pub(crate) balancers: Vec<IpAddr>,
-    /// Who may call these; everybody if there are none.
-    pub(crate) ranges: Vec<Cidr>,
+    /// Who may call these; everybody if there are none. Shared: one Service has room for 15,000 ports and 40,000 ranges.
+    pub(crate) ranges: Arc<[Cidr]>,
     /// Where load balancers ask whether this node has endpoints.
     pub(crate) health: Option<u16>,
     /// internalTrafficPolicy is Local.
@@ -159,7 +160,7 @@ pub(crate) fn ports(service: &Service, family: Family) -> Result<Vec<Port>, Reas
     let affinity = affinity(spec)?;
     let is_balanced = spec.type_.as_deref() == Some("LoadBalancer");
     let balancers = if is_balanced { balancers(service, family) } else { Vec::new() };
-    let ranges = if is_balanced { ranges(&service.metadata, spec, family) } else { Vec::new() };
+    let ranges: Arc<[Cidr]> = if is_balanced { ranges(&service.metadata, spec, family).into() } else { Arc::default() };
     let external_local = spec.external_traffic_policy.as_deref() == Some("Local");
     let health = spec.health_check_node_port.filter(|port| is_balanced && external_local && *port != 0);
     let health = health.map(|port| number_of(port, "healthCheckNodePort")).transpose()?;
@@ -168,13 +169,13 @@ pub(crate) fn ports(service: &Service, family: Family) -> Result<Vec<Port>, Reas
     if spec.ports.as_ref().map_or(0, Vec::len) * spec.external_ips.as_ref().map_or(0, Vec::len) > EXTERNAL_FRONTS_MAX {
         return Err(Reason::Value(format!("its ports at its external addresses are more than {EXTERNAL_FRONTS_MAX}")));
     }
-    let mut ports: Vec<Port> = Vec::new();
+    let (mut ports, mut numbers) = (Vec::new(), BTreeSet::new());
     for port in spec.ports.iter().flatten() {
         let protocol = Protocol::read(port.protocol.as_deref()).ok_or_else(|| {
             Reason::Value(format!("protocol {:?} is unknown", port.protocol.as_deref().unwrap_or_default()))
         })?;
         let number = number_of(port.port, "port")?;
-        if ports.iter().any(|p| (p.protocol, p.port) == (protocol, number)) {
+        if !numbers.insert((protocol, number)) {
             return Err(Reason::Value(format!("port {number}/{protocol} is there twice")));
         }
         let node_port = port.node_port.filter(|n| has_node_ports && *n != 0);
@@ -187,7 +188,7 @@ pub(crate) fn ports(service: &Service, family: Family) -> Result<Vec<Port>, Reas
             node_port: node_port.map(|n| number_of(n, "nodePort")).transpose()?,
             external: addresses_of(family, spec.external_ips.iter().flatten().map(String::as_str)).collect(),
             balancers: balancers.clone(),
-            ranges: ranges.clone(),
+            ranges: Arc::clone(&ranges),
             health,
             internal_local: spec.internal_traffic_policy.as_deref() == Some("Local"),
             external_local,
