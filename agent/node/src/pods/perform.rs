@@ -1,9 +1,12 @@
 //! Carrying out what was decided of a pod, with a look at what came of it.
 
+use std::panic::AssertUnwindSafe;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Instant;
 
 use agent_core::runtime::{Action, ObservedPod, Outcome};
+use futures::FutureExt as _;
 use futures::future::OptionFuture;
 use k8s_openapi::api::core::v1::Pod;
 use tokio::sync::{Mutex, Semaphore, mpsc};
@@ -60,7 +63,7 @@ pub(super) async fn perform(
     // The semaphores are never closed.
     let _permit = OptionFuture::from(permits.map(Semaphore::acquire)).await;
     let uid = pod.metadata.uid.clone().unwrap_or_default();
-    let mut outcome = hands.perform(&pod, &observed, &action).await;
+    let mut outcome = despite_panics(pin!(hands.perform(&pod, &observed, &action))).await;
     let changes = !matches!(action, Action::Probe { .. } | Action::PrepareVolumes | Action::EnsureImage { .. });
     let seen = if changes { shared.look(&hands.cri, &uid).await } else { None };
     // Taken for done, it would be planned again at once, a thousand times a second.
@@ -70,4 +73,21 @@ pub(super) async fn perform(
     }
     // The owner only goes at shutdown.
     let _ = inbox.send(Told::Done { uid, action, outcome, seen }).await;
+}
+
+/// An action that panics has failed, and is tried again like any other: without an outcome its pod would wait for ever, even to end.
+async fn despite_panics(action: impl Future<Output = Outcome>) -> Outcome {
+    let outcome = AssertUnwindSafe(action).catch_unwind().await;
+    outcome.unwrap_or_else(|_| Outcome::failed("InternalError", "a fault of the node's agent; its log says where"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn an_action_that_panics_has_failed() {
+        assert_eq!(despite_panics(async { Outcome::Done }).await, Outcome::Done);
+        assert!(matches!(despite_panics(async { panic!("a fault") }).await, Outcome::Failed { .. }));
+    }
 }
