@@ -2,7 +2,8 @@
 //!
 //! Each plugin decides in `apiserver_core::admission`; here it is given what it looks at, in upstream's order.
 
-use std::collections::{BTreeMap, HashMap};
+mod known;
+
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
@@ -22,87 +23,21 @@ use apiserver_core::user::User;
 use apiserver_core::{kinds, meta, storage_form, stored};
 use serde_json::Value;
 
+pub(crate) use self::known::Known;
 use crate::app::App;
 use crate::config::{ConfigError, read_yaml};
-use crate::follow::{Follower, Seen};
 use crate::http::Call;
 use crate::judges::Judges;
 use crate::managed::{self, with_owners};
 use crate::read::storage_status;
 use crate::router::Target;
-use crate::storage::{Seen as SeenAt, StorageError, Stored};
+use crate::storage::{Seen, Stored};
 use crate::webhooks::Credentials;
 use crate::{entitled, read};
 
 /// A namespace's default account is made by a controller: so often it is looked for, and with these pauses.
 const ACCOUNT_TRIES: u32 = 20;
 const ACCOUNT_PAUSE: Duration = Duration::from_millis(100);
-
-/// What gives somebody outside a say: webhooks, and policies that are bound.
-const JUDGES: [(&str, &str); 4] = [
-    ("admissionregistration.k8s.io", "mutatingwebhookconfigurations"),
-    ("admissionregistration.k8s.io", "validatingwebhookconfigurations"),
-    ("admissionregistration.k8s.io", "mutatingadmissionpolicybindings"),
-    ("admissionregistration.k8s.io", "validatingadmissionpolicybindings"),
-];
-
-/// The objects that admission looks at, by resource and namespace, then by name.
-#[derive(Debug, Default)]
-pub(crate) struct Known(HashMap<(&'static str, String), BTreeMap<String, Value>>);
-
-impl Known {
-    fn take(&mut self, seen: &Seen<'_>) {
-        let place = (seen.resource.name, seen.namespace.to_owned());
-        let object = seen.now.and_then(|bytes| match seen.resource.name {
-            // There are many of them, and they change often: only where they are is kept.
-            "nodes" => topology::of_node(bytes),
-            _ => serde_json::from_slice(bytes).ok(),
-        });
-        let objects = self.0.entry(place.clone()).or_default();
-        match object {
-            Some(object) => objects.insert(seen.name.to_owned(), object),
-            None => objects.remove(seen.name),
-        };
-        if objects.is_empty() {
-            self.0.remove(&place);
-        }
-    }
-
-    /// Whether somebody outside has a say in writes.
-    pub(crate) fn has_judges(&self) -> bool {
-        JUDGES.iter().any(|(_, resource)| self.0.contains_key(&(*resource, String::new())))
-    }
-
-    pub(crate) fn all(&self, resource: &'static str, namespace: &str) -> impl Iterator<Item = &Value> + Clone {
-        self.0.get(&(resource, namespace.to_owned())).into_iter().flat_map(BTreeMap::values)
-    }
-
-    pub(crate) fn get(&self, resource: &'static str, namespace: &str, name: &str) -> Option<&Value> {
-        self.0.get(&(resource, namespace.to_owned()))?.get(name)
-    }
-
-    /// Reads all there is to know; it is kept up to date from then on.
-    pub(crate) async fn follow(follower: Follower) -> Result<Arc<parking_lot::RwLock<Self>>, StorageError> {
-        let kinds = [
-            ("", "serviceaccounts"),
-            ("", "limitranges"),
-            ("", "resourcequotas"),
-            ("", "namespaces"),
-            ("", "nodes"),
-            ("scheduling.k8s.io", "priorityclasses"),
-            ("storage.k8s.io", "storageclasses"),
-            ("networking.k8s.io", "ingressclasses"),
-            ("networking.k8s.io", "servicecidrs"),
-            ("node.k8s.io", "runtimeclasses"),
-            ("resource.k8s.io", "deviceclasses"),
-            ("admissionregistration.k8s.io", "mutatingadmissionpolicies"),
-            ("admissionregistration.k8s.io", "validatingadmissionpolicies"),
-        ];
-        let kinds =
-            kinds.iter().chain(&JUDGES).filter_map(|(group, name)| resources::find(group, "v1", name)).collect();
-        follower.follow(kinds, Self::take).await
-    }
-}
 
 /// What plugins were told for the whole cluster.
 #[derive(Default)]
@@ -133,7 +68,7 @@ pub(crate) async fn on_create(
     resource: &Resource,
     namespace: &str,
     name: &str,
-) -> Result<Option<SeenAt>, Status> {
+) -> Result<Option<Seen>, Status> {
     if !resource.namespaced {
         return Ok(None);
     }
@@ -143,14 +78,14 @@ pub(crate) async fn on_create(
     let key = storage_form::key(namespaces, "", namespace);
     let takes = |found: &Stored| stored::is_deleting(&found.value) == Some(false);
     if let Some(guess) = app.storage.guess(&key).filter(takes) {
-        return Ok(Some(SeenAt { key, revision: guess.revision }));
+        return Ok(Some(Seen { key, revision: guess.revision }));
     }
     let found = app.storage.get_to_guess(&key).await.map_err(storage_status)?;
     let found = found.ok_or_else(|| Status::not_found("", "namespaces", namespace))?;
     if !takes(&found) {
         return Err(Status::terminating(resource.group, resource.name, name, namespace));
     }
-    Ok(Some(SeenAt { key, revision: found.revision }))
+    Ok(Some(Seen { key, revision: found.revision }))
 }
 
 /// One write on its way in. Everybody who may change it has his turn before anybody who may refuse it looks.
