@@ -11,6 +11,7 @@ use std::time::Duration;
 use api::status::Status;
 use apiserver_core::admission::Remarks;
 use apiserver_core::authorization::Attributes;
+use apiserver_core::fairness::Turn;
 use apiserver_core::options::{Query, WriteOptions};
 use apiserver_core::render::indent::Indenter;
 use apiserver_core::request::{self, ResourcePath};
@@ -30,7 +31,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::app::{App, fresh_uid};
 use crate::held::{self, Account};
-use crate::seats::Seat;
+use crate::seats::{Seat, Sorted};
 use crate::watch::Near;
 use crate::{access, authn, large};
 
@@ -164,14 +165,15 @@ where
     parts.headers.extend(id.clone().map(|id| (AUDIT_ID, id)));
     let is_head = parts.method == Method::HEAD;
     let is_near = parts.extensions.get::<Near>().is_some();
-    let remarks = Arc::<Mutex<Remarks>>::default();
+    let (remarks, mut sorted) = (Arc::<Mutex<Remarks>>::default(), Sorted::default());
     // The router has a guard of its own, within the audit log's view; this one is for all around it.
-    let answered = guarded(None, pin!(respond(app, user, (parts, body), &remarks))).await;
+    let answered = guarded(None, pin!(respond(app, user, (parts, body), &remarks, &mut sorted))).await;
     let mut response = answered.unwrap_or_else(|status| {
         reply_status(&status, accept.as_ref().and_then(|accept| accept.to_str().ok()).unwrap_or(""))
     });
     let headers = response.headers_mut();
     headers.extend(id.map(|id| (AUDIT_ID, id)));
+    headers.extend(sorted.into_iter().flatten());
     headers.entry(header::CACHE_CONTROL).or_insert(HeaderValue::from_static("no-cache, private"));
     warn(headers, &remarks.lock().warnings);
     match response.extensions_mut().remove::<Account>() {
@@ -195,6 +197,7 @@ async fn respond<B>(
     user: Option<User>,
     (mut parts, body): (Parts, B),
     remarks: &Arc<Mutex<Remarks>>,
+    sorted: &mut Sorted,
 ) -> Result<Response<Body>, Status>
 where
     B: http_body::Body<Data = Bytes> + Send + 'static,
@@ -246,6 +249,8 @@ where
     let entered = match refused {
         Some(status) => Err(status),
         None => {
+            // Whoever is at a stream's other end may never begin his answer, and would keep the seat.
+            let turn = if is_stream { None } else { app.seats.sort(&user, &wanted, sorted) };
             let judged = access::authorize(&app, &user, &wanted).await;
             if note.is_some() {
                 remarks.lock().annotations.extend(access::annotations(&judged));
@@ -253,7 +258,7 @@ where
             match judged {
                 Ok(_) => {
                     let deadline = deadline.unwrap_or_else(|| Instant::now() + REQUEST_MAX);
-                    guarded(Some(deadline), pin!(enter(&app, &user, &account, &wanted, &query, body))).await
+                    guarded(Some(deadline), pin!(enter(&app, turn, &account, &wanted, &query, body))).await
                 }
                 Err(status) => Err(status),
             }
@@ -307,18 +312,14 @@ async fn route(app: Arc<App>, call: Call, seat: Option<Seat>, is_stream: bool) -
     if is_stream {
         return guarded(deadline, routed).await;
     }
-    let (mut response, seat) = guarded(deadline, large::request(&account, seat, bytes, routed)).await?;
-    // What is on its way to the client waits for nobody else.
-    if let Some(seat) = seat {
-        seat.leave(response.headers_mut());
-    }
-    Ok(response)
+    // The seat is free before the answer leaves: what is on its way to the client waits for nobody else.
+    guarded(deadline, large::request(&account, seat, bytes, routed)).await
 }
 
 /// Lets a request in: its body is here, and there is a seat for it.
 async fn enter<B>(
     app: &App,
-    user: &User,
+    turn: Option<Turn>,
     account: &Account,
     wanted: &Attributes<'_>,
     query: &Query,
@@ -335,8 +336,10 @@ where
     // Before the seat, which others can use meanwhile.
     app.heartbeats.gather(wanted).await;
     let limit = query.filled("limit").and_then(|limit| limit.parse().ok()).unwrap_or(0);
-    // Whoever is at a stream's other end may never begin his answer, and would keep the seat.
-    let seat = if is_stream(wanted.subresource) { None } else { app.seats.take(user, wanted, limit).await? };
+    let seat = match turn {
+        Some(turn) => Some(app.seats.take(turn, wanted, limit).await?),
+        None => None,
+    };
     // While it waited, those before it may have been answered and not read.
     account.check()?;
     Ok((body, seat))

@@ -60,7 +60,7 @@ pub(crate) async fn request<T>(
     seat: Option<Seat>,
     bytes: usize,
     work: impl Future<Output = Result<T, Status>>,
-) -> Result<(T, Option<Seat>), Status> {
+) -> Result<T, Status> {
     let debt = seat.as_ref().map(|_| account.debt());
     // A controller in debt would lose its lease behind its own requests.
     let is_urgent = seat.as_ref().is_some_and(Seat::is_urgent);
@@ -69,7 +69,7 @@ pub(crate) async fn request<T>(
         if !is_urgent && debt.is_some_and(|debt| debt.is_due(Instant::now())) {
             take_turn(0).await?;
         }
-        Ok((work.await?, WORK.with(|state| state.seat.take())))
+        work.await
     };
     run(Work::new(account, seat, None), debt, work).await
 }

@@ -11,7 +11,7 @@ use apiserver_core::fairness::schema::{self, Schemas};
 use apiserver_core::fairness::{Turn, Verdict};
 use apiserver_core::meta;
 use apiserver_core::user::User;
-use http::HeaderMap;
+use http::{HeaderName, HeaderValue};
 use parking_lot::{Mutex, RwLock};
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
@@ -30,6 +30,11 @@ pub(crate) const WAIT_MAX: Duration = Duration::from_secs(15);
 /// A list takes a seat for as many objects, and no more than so many seats. Source: `request/width.go`, `list_work_estimator.go`.
 const OBJECTS_A_SEAT: i64 = 100;
 const WIDTH_MAX: i64 = 10;
+
+/// The headers that tell a client as what his request was taken, whatever the answer is: the uids of its schema and its level.
+pub(crate) type Sorted = [Option<(HeaderName, HeaderValue)>; 2];
+const SCHEMA: HeaderName = HeaderName::from_static("x-kubernetes-pf-flowschema-uid");
+const LEVEL: HeaderName = HeaderName::from_static("x-kubernetes-pf-prioritylevel-uid");
 
 #[derive(Default)]
 struct Hall {
@@ -70,20 +75,9 @@ pub(crate) struct Seat {
     turn: Turn,
     /// `None` once it is vacated.
     width: Option<u32>,
-    schemas: Arc<RwLock<Schemas>>,
 }
 
 impl Seat {
-    /// Frees it, and tells the client as what his request was taken.
-    pub(crate) fn leave(self, headers: &mut HeaderMap) {
-        let names = ["x-kubernetes-pf-flowschema-uid", "x-kubernetes-pf-prioritylevel-uid"];
-        for (name, uid) in names.into_iter().zip(self.schemas.read().uids(&self.turn)) {
-            if let Ok(uid) = uid.parse() {
-                headers.insert(name, uid);
-            }
-        }
-    }
-
     /// Whether it is of a level for what must not be late: the leases of who leads, and of nodes.
     pub(crate) fn is_urgent(&self) -> bool {
         matches!(self.turn.level.as_str(), "leader-election" | "node-high")
@@ -170,13 +164,18 @@ impl Seats {
         u32::try_from((objects / OBJECTS_A_SEAT).clamp(1, WIDTH_MAX)).unwrap_or(1)
     }
 
+    /// Whose turn a request is; `None` if it takes no seat.
+    pub(crate) fn sort(&self, user: &User, wanted: &Attributes<'_>, told: &mut Sorted) -> Option<Turn> {
+        let schemas = self.schemas.read();
+        let turn = schemas.turn(user, wanted);
+        let [schema, level] = schemas.uids(&turn);
+        *told = [(SCHEMA, schema), (LEVEL, level)].map(|(name, uid)| Some((name, uid.parse().ok()?)));
+        // The schema `exempt` says so too, once it is there.
+        (!user.is_master()).then_some(turn)
+    }
+
     /// A seat for a request; `limit` is that of a list, 0 for none. Waits if others come first.
-    pub(crate) async fn take(&self, user: &User, wanted: &Attributes<'_>, limit: i64) -> Result<Option<Seat>, Status> {
-        // The schema `exempt`, which is always there, says so.
-        if user.is_master() {
-            return Ok(None);
-        }
-        let turn = self.schemas.read().turn(user, wanted);
+    pub(crate) async fn take(&self, turn: Turn, wanted: &Attributes<'_>, limit: i64) -> Result<Seat, Status> {
         let (verdict, width, ticket, called) = self.arrive(&turn, self.wants(wanted, limit));
         match verdict {
             Verdict::Run => {}
@@ -189,7 +188,7 @@ impl Seats {
                 }
             }
         }
-        Ok(Some(Seat { hall: self.hall.clone(), turn, width: Some(width), schemas: self.schemas.clone() }))
+        Ok(Seat { hall: self.hall.clone(), turn, width: Some(width) })
     }
 
     fn reject(&self, turn: &Turn, reason: &str) -> Status {
@@ -288,21 +287,26 @@ mod tests {
         path: "",
     };
 
+    async fn take(seats: &Seats, user: &User, wanted: &Attributes<'_>) -> Result<Seat, Status> {
+        let turn = seats.sort(user, wanted, &mut Sorted::default()).expect("counted");
+        seats.take(turn, wanted, 0).await
+    }
+
     #[tokio::test]
     async fn a_storm_keeps_others_waiting_for_one_request_at_most() {
         let seats = seats(WAIT_MAX);
         let (eve, bob) = (User::authenticated("eve", []), User::authenticated("bob", []));
-        let first = seats.take(&eve, &LIST, 0).await.expect("a seat").expect("counted");
+        let first = take(&seats, &eve, &LIST).await.expect("a seat");
         let storm: Vec<_> = (0..20)
             .map(|_| {
                 let (seats, eve) = (seats.clone(), eve.clone());
-                tokio::spawn(async move { seats.take(&eve, &LIST, 0).await.map(drop) })
+                tokio::spawn(async move { take(&seats, &eve, &LIST).await.map(drop) })
             })
             .collect();
         tokio::task::yield_now().await;
         let waits = tokio::spawn({
             let seats = seats.clone();
-            async move { seats.take(&bob, &LIST, 0).await.map(|seat| (seat, tokio::time::Instant::now())) }
+            async move { take(&seats, &bob, &LIST).await.map(|seat| (seat, tokio::time::Instant::now())) }
         });
         tokio::time::sleep(Duration::from_millis(20)).await;
         drop(first);
@@ -319,15 +323,15 @@ mod tests {
     async fn who_waits_too_long_is_told_to_come_back() {
         let seats = seats(Duration::from_millis(50));
         let eve = User::authenticated("eve", []);
-        let _held = seats.take(&eve, &LIST, 0).await.expect("a seat");
-        let refused = seats.take(&eve, &LIST, 0).await.err().expect("nobody leaves");
+        let _held = take(&seats, &eve, &LIST).await.expect("a seat");
+        let refused = take(&seats, &eve, &LIST).await.err().expect("nobody leaves");
         assert_eq!((refused.code(), refused.retry_after_seconds()), (429, Some(1)));
         let whose = [("flow_schema", "global-default"), ("priority_level", "global-default"), ("reason", "time-out")];
         assert_eq!(seats.rejected.get_or_create(&labels(&whose)).get(), 1);
         // Those who lead don't notice.
         let scheduler = User::authenticated("system:kube-scheduler", []);
         let lease = Attributes { verb: "update", group: "coordination.k8s.io", resource: "leases", ..LIST };
-        assert!(seats.take(&scheduler, &lease, 0).await.is_ok());
+        assert!(take(&seats, &scheduler, &lease).await.is_ok());
     }
 
     #[test]
