@@ -108,7 +108,7 @@ impl<'a> Admission<'a> {
     }
 
     /// Has what is sent to a subresource judged, though it isn't stored; returns what the judges made of it.
-    pub(crate) async fn sent(&self, mut sent: Value) -> Result<Value, Status> {
+    pub(crate) async fn sent(&self, sent: Value) -> Result<Value, Status> {
         let Target { resource, namespace, .. } = self.target;
         if self.operation == "CREATE" {
             let name = self.target.name.as_deref().unwrap_or(meta::name(&sent));
@@ -121,9 +121,14 @@ impl<'a> Admission<'a> {
                 node_restriction::part(node, resource, self.target.subresource(), name)?;
             }
         }
+        self.judged(sent).await
+    }
+
+    /// What webhooks and policies alone make of something that isn't stored.
+    pub(crate) async fn judged(&self, mut sent: Value) -> Result<Value, Status> {
         if let Some(judges) = &self.judges {
             if sent.get("metadata").is_some() {
-                lifecycle::set_namespace(resource, namespace, &mut sent)?;
+                lifecycle::set_namespace(self.target.resource, &self.target.namespace, &mut sent)?;
             }
             let again = judges.mutate(&Value::Null, &mut sent).await?;
             judges.mutate_again(again, &Value::Null, &mut sent).await?;

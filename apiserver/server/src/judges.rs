@@ -26,7 +26,7 @@ use crate::app::{App, fresh_uid};
 use crate::http::Call;
 use crate::router::Target;
 use crate::webhooks::Sort;
-use crate::{admission, body, conversion, definitions, webhooks};
+use crate::{admission, body, conversion, definitions, review, webhooks};
 
 pub(crate) const GROUP: &str = "admissionregistration.k8s.io";
 
@@ -121,6 +121,10 @@ impl<'a> Judges<'a> {
         let mut validating = Panel::of(&known, VALIDATING, "validatingwebhookconfigurations", is_named);
         if is_judge {
             (mutating.hooks, validating.hooks) = (Vec::new(), Vec::new());
+        }
+        // Source: `pkg/kubeapiserver/admission/exclusion`.
+        if review::is_review(target.resource) {
+            (mutating.policies, validating.policies) = (Vec::new(), Vec::new());
         }
         if mutating.is_empty() && validating.is_empty() {
             return None;

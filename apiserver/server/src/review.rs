@@ -33,6 +33,8 @@ pub(crate) async fn answer(app: &Arc<App>, call: &Call, target: &Target) -> Resu
     if resource.namespaced {
         lifecycle::set_namespace(resource, &target.namespace, &mut review)?;
     }
+    // A namespace that ends may still be asked about.
+    let mut review = Admission::of(app, call, target, "CREATE").judged(review).await?;
     let spec = review.get("spec").cloned().unwrap_or_default();
     review["status"] = match resource.name {
         "selfsubjectreviews" => json!({"userInfo": call.user.to_json()}),
