@@ -15,6 +15,7 @@ pub mod resources;
 
 pub mod decode;
 pub mod defaults;
+pub mod equality;
 pub mod merge;
 pub mod protobuf;
 pub mod raw;

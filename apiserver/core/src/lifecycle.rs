@@ -12,6 +12,7 @@
 
 use std::collections::HashSet;
 
+use api::equality;
 use api::resources::Resource;
 use api::status::{Cause, Status};
 use serde_json::{Map, Value};
@@ -281,9 +282,16 @@ fn reset(old: &Map<String, Value>, new: &mut Map<String, Value>, is_reset: impl 
 fn bump_generation(resource: &Resource, old: &Value, new: &mut Value) {
     let has_status = kinds::has_status(resource);
     let is_apart = |name: &str| matches!(name, "metadata" | "kind" | "apiVersion") || (has_status && name == "status");
+    // Of a built-in kind, an amount may be written otherwise, and a list be empty or absent.
+    let means_the_same = |name: &str| {
+        let (was, is) = (&old[name], &new[name]);
+        let is_none = |list: &Value| list.as_array().map_or(list.is_null(), Vec::is_empty);
+        let field = resource.ty.and_then(|ty| ty.field(name));
+        field.is_some_and(|field| is_none(was) && is_none(is) || equality::alike_as(field.shape, was, is))
+    };
     let changed = {
         let mut names = [old, &*new].into_iter().filter_map(Value::as_object).flat_map(Map::keys);
-        names.any(|name| !is_apart(name) && old.get(name) != new.get(name))
+        names.any(|name| !is_apart(name) && old.get(name) != new.get(name) && !means_the_same(name))
     };
     if changed || kinds::desired_metadata(resource).is_some_and(|path| meta::at(old, path) != meta::at(new, path)) {
         meta::set(new, "generation", old["metadata"]["generation"].as_i64().unwrap_or(0).saturating_add(1));

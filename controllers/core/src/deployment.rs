@@ -177,7 +177,7 @@ fn old_pods_remain(observed: &Observed, old: &[Arc<ReplicaSet>]) -> bool {
     })
 }
 
-/// The set whose template is the Deployment's, the label that names the hash aside.
+/// The set whose template is the Deployment's, the label that names the hash and the spelling of amounts aside.
 fn is_current(deployment: &Deployment, set: &ReplicaSet, hash: &str) -> bool {
     let labelled = set.metadata.labels.as_ref().and_then(|l| l.get(HASH));
     if labelled.map(String::as_str) == Some(hash) {
@@ -191,7 +191,11 @@ fn is_current(deployment: &Deployment, set: &ReplicaSet, hash: &str) -> bool {
         tree
     };
     let wanted = template(deployment.spec.as_ref().map(|s| &s.template));
-    wanted == template(set.spec.as_ref().and_then(|s| s.template.as_ref()))
+    api::equality::alike(
+        "core.v1.PodTemplateSpec",
+        &wanted,
+        &template(set.spec.as_ref().and_then(|s| s.template.as_ref())),
+    )
 }
 
 /// The annotations that a Deployment gives its current set.

@@ -2,6 +2,8 @@
 //!
 //! Source: `plugin/pkg/admission/runtimeclass`, `staging/…/component-helpers/node/util/runtimeclass`.
 
+use api::equality::alike_as;
+use api::schema::{Element, Shape};
 use api::status::Status;
 use serde_json::Value;
 
@@ -27,7 +29,7 @@ pub fn admit(pod: &mut Value, class: Option<&Value>) -> Result<(), Status> {
         };
     };
     let overhead = meta::at(class, "/overhead/podFixed");
-    if own.is_some() && own.as_ref() != overhead {
+    if own.is_some_and(|own| !alike_as(Shape::Map(Element::Quantity), &own, overhead.unwrap_or(&Value::Null))) {
         return Err(refused(pod, "Pod's Overhead doesn't match RuntimeClass's defined Overhead"));
     }
     if let Some(overhead) = overhead {

@@ -6,7 +6,6 @@
 //! Source: Kubernetes' `pkg/apis/*/validation`.
 
 mod aggregation;
-mod alike;
 mod batch;
 mod causes;
 mod certificate;

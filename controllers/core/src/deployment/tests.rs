@@ -407,3 +407,16 @@ fn a_name_that_is_taken_is_given_up_for_another() {
         assert_eq!(world.deployment.status.as_ref().and_then(|status| status.collision_count), Some(1));
     }
 }
+
+#[test]
+fn an_amount_that_is_written_otherwise_rolls_nothing_out() {
+    let asking = |memory: &str| {
+        let container = json!({"name": "c", "image": "i:2", "resources": {"limits": {"memory": memory}}});
+        json!({"template": {"metadata": {"labels": {"app": "web"}}, "spec": {"containers": [container]}}})
+    };
+    let mut world = World::running(asking("1Gi"));
+    world.change(&json!({"spec": asking("1073741824")}));
+    assert_eq!(world.look(), [4]);
+    world.change(&json!({"spec": asking("1G")}));
+    assert_eq!(world.look().len(), 2);
+}

@@ -5,11 +5,11 @@
 use std::fmt::Display;
 
 use api::cron::Schedule;
+use api::equality::alike;
 use api::names;
 use api::selector::labels;
 use serde_json::{Value, json};
 
-use super::alike::alike;
 use super::causes::{Causes, Place};
 use super::{Seen, placement};
 use crate::kinds::workload;

@@ -6,9 +6,9 @@
 
 use std::collections::{HashMap, HashSet};
 
+use api::equality::alike;
 use serde_json::{Value, json};
 
-use super::alike::alike;
 use super::causes::{Causes, Place};
 use super::pod_annotations::{self, MIRROR};
 use crate::kinds::pod::qos_class;

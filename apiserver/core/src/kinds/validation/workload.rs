@@ -4,12 +4,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use api::equality::alike;
 use api::names;
 use api::resources::Resource;
 use api::selector::labels;
 use serde_json::{Value, json};
 
-use super::alike::alike;
 use super::causes::{Causes, Place};
 use super::placement;
 use crate::meta::{self, at, items, string_map, text};
