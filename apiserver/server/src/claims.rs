@@ -78,6 +78,11 @@ pub(crate) fn settle(app: &App, resource: &Resource, old: Option<&Value>, object
     let families: Vec<Family> = app.config.service_networks.iter().map(|network| network.family()).collect();
     let settled = kinds::settle(old, object, &families);
     settled.map_err(|causes| Status::invalid("", "Service", meta::name(object), causes))?;
+    if let Some((field, port)) = kinds::port_of_health_too(object)
+        && old.and_then(kinds::port_of_health_too).is_none()
+    {
+        return Err(allocated(object, &field, port));
+    }
     check_ranges(app, old, object)
 }
 
@@ -110,6 +115,10 @@ pub(crate) async fn fill(
 
 fn invalid(object: &Value, field: &str, message: String) -> Status {
     Status::invalid("", "Service", meta::name(object), vec![Cause::new("FieldValueInvalid", field, message)])
+}
+
+fn allocated(service: &Value, field: &str, port: i64) -> Status {
+    invalid(service, field, format!("Invalid value: {port}: provided port is already allocated"))
 }
 
 /// What a Service has already stays its own, though the ranges be others now.
@@ -201,9 +210,7 @@ async fn free_port(app: &App, own: &[i64]) -> Result<i64, Status> {
 fn taken_by_another(service: &Value, key: &str) -> Status {
     let what = key.rsplit('/').next().unwrap_or("");
     match kinds::node_ports(service).into_iter().find(|(_, port)| port_key(*port) == key) {
-        Some((field, _)) => {
-            invalid(service, &field, format!("Invalid value: {what}: provided port is already allocated"))
-        }
+        Some((field, port)) => allocated(service, &field, port),
         None => invalid(
             service,
             "spec.clusterIPs",

@@ -60,6 +60,12 @@ pub fn node_ports(service: &Value) -> Vec<(String, i64)> {
     ports.chain(port(&service["spec"][HEALTH]).map(|port| (format!("spec.{HEALTH}"), port))).collect()
 }
 
+/// One of them that is the port of its health check too: one of the two would never be answered.
+pub fn port_of_health_too(service: &Value) -> Option<(String, i64)> {
+    let mut ports = node_ports(service).into_iter();
+    ports.find(|(field, port)| !field.ends_with(HEALTH) && service["spec"][HEALTH] == *port)
+}
+
 const HEALTH: &str = "healthCheckNodePort";
 
 fn opens_nodes(service: &Value) -> bool {
