@@ -68,6 +68,43 @@ pub fn with_scale(resource: &Resource, object: &Value, scale: &Value) -> Result<
     Ok(changed)
 }
 
+/// The workload whose Scale a patch has changed.
+///
+/// # Errors
+/// The patch's; as [`with_scale`]; 400 if a custom object had no number and is given none.
+pub fn patched(
+    resource: &Resource,
+    object: &Value,
+    patch: impl FnOnce(&Value) -> Result<Value, Status>,
+) -> Result<Value, Status> {
+    // There is something to replace, and it shows if nobody does.
+    const NONE: i32 = i32::MIN;
+    let mut scale = scale_of(resource, object);
+    if meta::at(object, replicas_path(resource)).is_none() {
+        scale["spec"]["replicas"] = NONE.into();
+    }
+    let scale = patch(&scale)?;
+    if scale["spec"]["replicas"] == NONE { Err(without_number(resource)) } else { with_scale(resource, object, &scale) }
+}
+
+/// Who applies a Scale without the replicas that he owned means none, not the workload's default.
+///
+/// # Errors
+/// 400 if a custom object had no number and is given none.
+pub fn settle_applied(resource: &Resource, old: &Value, new: &mut Value) -> Result<(), Status> {
+    let path = replicas_path(resource);
+    if meta::at(new, path).is_none() {
+        meta::at(old, path).ok_or_else(|| without_number(resource))?;
+        meta::put(new, path, 0.into());
+    }
+    Ok(())
+}
+
+fn without_number(resource: &Resource) -> Status {
+    let path = replicas_path(resource).replace('/', ".");
+    Status::bad_request(format!("the spec replicas field {path:?} cannot be empty"))
+}
+
 /// Corrects what was noted of a manager who wrote a Scale, as if he had written the workload.
 ///
 /// He has no time. And unless he applied, he has the replicas only if somebody had them before, and they aren't none, which a Scale

@@ -275,6 +275,9 @@ async fn change(
         let merged = apply_with_annotation(target.schema(), &live, wanted, &mut owners, writer, force);
         let mut merged = merged.map_err(|conflicts| conflicts.to_status())?;
         body::drop_nulls(target, &mut merged)?;
+        if target.subresource() == "scale" {
+            scale::settle_applied(resource, old, &mut merged)?;
+        }
         lifecycle::check_kept(resource, &["uid"], old, &merged)?;
         managers::write(&mut merged, &owners);
         Ok(merged)

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use api::status::Status;
 use apiserver_core::meta;
-use apiserver_core::scale::{replicas_path, scale_of, with_scale};
+use apiserver_core::scale::{patched, replicas_path, scale_of, with_scale};
 use http::{Response, StatusCode};
 use serde_json::{Value, json};
 
@@ -52,11 +52,10 @@ async fn patch(app: &Arc<App>, call: &Call, target: &Target) -> Result<Value, St
         let mut workload = json!({"apiVersion": resource.api_version(), "kind": resource.kind, "metadata": {}});
         let scale = body::applied(call, target)?;
         if meta::at(&scale, "/spec/replicas").is_some() {
+            meta::set(&mut workload, "name", target.name());
             workload = with_scale(resource, &workload, &scale)?;
         }
         return managed::apply(app, call, target, workload).await?.1.object(resource);
     };
-    modify_for(app, call, target, |old| with_scale(resource, old, &patch.onto(&scale_of(resource, old))?))
-        .await?
-        .object(resource)
+    modify_for(app, call, target, |old| patched(resource, old, |scale| patch.onto(scale))).await?.object(resource)
 }

@@ -112,6 +112,11 @@ fn fields_are_owned_alike() {
 }
 
 #[test]
+fn a_scale_without_replicas_means_the_same() {
+    converse("scale", 0);
+}
+
+#[test]
 fn custom_resources_behave_alike() {
     converse("custom", 29);
 }
