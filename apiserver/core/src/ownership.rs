@@ -29,6 +29,7 @@ pub mod set;
 #[cfg(test)]
 mod tests;
 pub mod typed;
+pub mod versions;
 
 use std::collections::BTreeMap;
 

@@ -8,7 +8,9 @@ use api::status::Status;
 use apiserver_core::lifecycle::{self, Part};
 use apiserver_core::ownership::compare::Difference;
 use apiserver_core::ownership::last_applied::apply_with_annotation;
-use apiserver_core::ownership::{self, Manager, Operation, Writer, changed, compare, created, managers, typed};
+use apiserver_core::ownership::{
+    self, Manager, Operation, Writer, changed, compare, created, managers, typed, versions,
+};
 use apiserver_core::{kinds, meta, options, scale};
 use http::{StatusCode, header};
 use serde_json::{Map, Value, json};
@@ -132,6 +134,7 @@ pub(crate) fn prepare_update(
         ),
         (None, _) => {}
     }
+    versions::yield_changes(resource, old, new);
     if let Some(manager) = manager.filter(|manager| manager.subresource == "scale") {
         scale::settle_owner(resource, manager, old, new);
     }
@@ -175,7 +178,11 @@ impl<'a> Owners<'a> {
     pub(crate) fn of(call: &Call, target: &Target, manager: &'a Manager) -> Self {
         let is_named = memchr::memmem::find(&call.body, b"managedFields").is_some();
         let is_amended = target.sub.is_none() && kinds::amends_updates(target.resource);
-        if is_named || is_amended || target.subresource() == "scale" { Self::Within } else { Self::Noted(manager) }
+        if is_named || is_amended || target.subresource() == "scale" || versions::differ(target.resource) {
+            Self::Within
+        } else {
+            Self::Noted(manager)
+        }
     }
 
     /// Brings what was left out of `old` up to date for `new`. Returns it if it is still to be put in, as it is.
@@ -280,7 +287,10 @@ async fn change(
         }
         lifecycle::check_kept(resource, &["uid"], old, &merged)?;
         managers::write(&mut merged, &owners);
-        Ok(merged)
+        match versions::yield_changes(resource, old, &mut merged) {
+            Some(conflicts) if !force => Err(conflicts.to_status()),
+            _ => Ok(merged),
+        }
     };
     let prepare = |old: &Value, new: &mut Value, _| {
         let owners = meta::take(new, "/metadata/managedFields");
