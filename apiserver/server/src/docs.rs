@@ -53,15 +53,30 @@ fn json_reply(document: &Value) -> Response<Body> {
     reply(StatusCode::OK, "application/json", document.to_string())
 }
 
-/// Health checks: `ping` is this process, `etcd` is the store behind it.
-async fn health(app: &App, endpoint: &str, check: &str, query: &Query) -> Response<Body> {
+/// An endpoint's checks and whether each passes: `ping` is this process, `etcd` is the store behind it.
+async fn checks(app: &App, endpoint: &str, asks_store: bool) -> Vec<(&'static str, bool)> {
     let mut checks = vec![("ping", true)];
     checks.extend((endpoint == "readyz").then(|| ("shutdown", !app.leaving.is_cancelled())));
-    let is_excluded = |name: &str| query.all("exclude").any(|excluded| excluded == name);
-    if check == "etcd" || (check.is_empty() && endpoint != "livez" && !is_excluded("etcd")) {
+    if asks_store {
         let store = tokio::time::timeout(std::time::Duration::from_secs(2), app.storage.answers()).await;
         checks.push(("etcd", store == Ok(true)));
     }
+    checks
+}
+
+/// The checks of readiness as metrics, which monitoring that was made for Kubernetes scrapes. Source: KEP-3466.
+async fn indicators(app: &App) -> Response<Body> {
+    let mut text = "# TYPE kubernetes_healthcheck gauge\n".to_owned();
+    for (name, ok) in checks(app, "readyz", true).await {
+        text += &format!("kubernetes_healthcheck{{name=\"{name}\",type=\"readyz\"}} {}\n", u8::from(ok));
+    }
+    reply(StatusCode::OK, "text/plain; version=0.0.4; charset=utf-8", text)
+}
+
+async fn health(app: &App, endpoint: &str, check: &str, query: &Query) -> Response<Body> {
+    let is_excluded = |name: &str| query.all("exclude").any(|excluded| excluded == name);
+    let asks_store = check == "etcd" || (check.is_empty() && endpoint != "livez" && !is_excluded("etcd"));
+    let mut checks = checks(app, endpoint, asks_store).await;
     if !check.is_empty() {
         let Some((_, ok)) = checks.iter().find(|(name, _)| *name == check) else {
             return reply_status(&unknown_path(), "");
@@ -114,6 +129,7 @@ pub(crate) async fn answer(app: &Arc<App>, call: &Call) -> Result<Response<Body>
             let content_type = "application/openmetrics-text; version=1.0.0; charset=utf-8";
             Ok(reply(StatusCode::OK, content_type, Box::pin(crate::metrics::render(app)).await))
         }
+        ["metrics", "slis"] => Ok(Box::pin(indicators(app)).await),
         ["statusz"] => {
             let version = VERSION.2.trim_start_matches('v');
             zpages::statusz(call.header(header::ACCEPT), version, app.started, unix_now()).map(page)
@@ -171,7 +187,7 @@ fn root(customs: Customs<'_>) -> Value {
         ["/flagz", "/healthz", "/livez", "/metrics", "/openapi/v2", "/openapi/v3", "/readyz", "/statusz", "/version"]
             .map(str::to_owned),
     );
-    paths.extend(["/.well-known/openid-configuration", "/openid/v1/jwks"].map(str::to_owned));
+    paths.extend(["/.well-known/openid-configuration", "/openid/v1/jwks", "/metrics/slis"].map(str::to_owned));
     paths.sort();
     json!({"paths": paths})
 }

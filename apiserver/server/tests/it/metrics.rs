@@ -57,6 +57,15 @@ fn requests_and_objects_are_counted_as_dashboards_for_kubernetes_ask() {
 }
 
 #[test]
+fn the_checks_of_readiness_are_metrics_too() {
+    let page = call(&Cluster::start(), Method::GET, "/metrics/slis", &[], b"").1;
+    assert!(
+        page.as_str().expect("text").contains("kubernetes_healthcheck{name=\"etcd\",type=\"readyz\"} 1\n"),
+        "{page}"
+    );
+}
+
+#[test]
 fn a_webhook_that_is_passed_over_is_told_of_and_its_time_is_not_the_servers() {
     let cluster = Cluster::start();
     // It takes connections and says nothing.
