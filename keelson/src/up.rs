@@ -107,9 +107,15 @@ async fn foreground(layout: &Layout, args: &UpArgs) -> Result<()> {
     let ready = async {
         ready::wait(layout, &cluster.networks, chosen != Chosen::None && !args.node.has_foreign_cni()).await?;
         let seconds = begun.elapsed().as_secs_f64();
-        Ok(format!("ready in {seconds:.1} s\nexport KUBECONFIG={}", layout.kubeconfig().display()))
+        Ok(format!("ready in {seconds:.1} s\nexport KUBECONFIG={}", as_word(&layout.kubeconfig().to_string_lossy())))
     };
     watch_over(layout, Work { plan, port: args.port, containers }, ready).await
+}
+
+/// A text as a shell takes it for one word.
+fn as_word(text: &str) -> String {
+    let is_plain = text.chars().all(|c| c.is_alphanumeric() || "/._-".contains(c));
+    if is_plain { text.to_owned() } else { format!("'{}'", text.replace('\'', r"'\''")) }
 }
 
 /// Removes a folder that `up` made, and nothing else.
@@ -125,5 +131,13 @@ pub(crate) fn purge(layout: &Layout) -> Result<()> {
         // The folder is a disk of its own, and empty now.
         Err(error) if error.kind() == std::io::ErrorKind::ResourceBusy => Ok(()),
         removed => removed.with_context(|| format!("removing {}", layout.root.display())),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn a_path_can_be_pasted_into_a_shell() {
+        assert_eq!(["/a/b.c", "/ann's $x"].map(super::as_word), ["/a/b.c", r"'/ann'\''s $x'"]);
     }
 }
