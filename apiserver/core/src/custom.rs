@@ -202,6 +202,11 @@ impl Version {
         self.subresources.iter().copied().find(|resource| resource.subresource == Some(name))
     }
 
+    /// `openAPIV3Schema` of any `apiVersion` that its definition has.
+    pub fn schema_of(&self, version: &str) -> Option<&Value> {
+        self.schemas.get(version).map(|(schema, _)| &**schema)
+    }
+
     /// Removes what the schema doesn't know; returns what strict decoding says of that.
     ///
     /// # Errors
@@ -234,7 +239,7 @@ impl Version {
     /// # Errors
     /// If its metadata is none.
     pub fn conform(&self, object: &mut Value) -> Result<(), DecodeError> {
-        let own = self.schemas.get(meta::text(object, "/apiVersion")).map_or(&self.schema, |(schema, _)| schema);
+        let own = self.schema_of(meta::text(object, "/apiVersion")).unwrap_or(&self.schema);
         schema::prune(own, object, "", &mut Vec::new())?;
         schema::drop_nulls(own, object);
         schema::fill(own, object);

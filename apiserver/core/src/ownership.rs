@@ -115,10 +115,20 @@ pub fn keep_few(managers: &mut Managers) {
 }
 
 /// Fields that an apply would change although others own them.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Conflicts(BTreeMap<Manager, Set>);
 
 impl Conflicts {
+    /// Whether there are none.
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// Adds those with other managers.
+    pub fn extend(&mut self, more: Self) {
+        self.0.extend(more.0);
+    }
+
     /// All fields at issue.
     pub fn fields(&self) -> Set {
         self.0.values().fold(Set::default(), |all, set| all.union(set))
@@ -172,12 +182,8 @@ pub fn apply(
     force: bool,
 ) -> Result<Value, Conflicts> {
     let wanted = compare::fields(schema, applied).without_identity();
-    // Who applies is the same in every version.
-    let same = |manager: Manager| {
-        let now = Manager { api_version: writer.manager.api_version.clone(), ..manager.clone() };
-        if now == *writer.manager { now } else { manager }
-    };
-    let mut after: Managers = managers.iter().map(|(manager, owned)| (same(manager.clone()), owned.clone())).collect();
+    let same = |manager: &Manager| if manager.is(writer.manager) { writer.manager.clone() } else { manager.clone() };
+    let mut after: Managers = managers.iter().map(|(manager, owned)| (same(manager), owned.clone())).collect();
     if matches!(schema, Schema::CustomObject(_)) {
         after.values_mut().for_each(|owned| follow_schema(schema, &mut owned.set));
     }
@@ -185,7 +191,9 @@ pub fn apply(
     let before = std::mem::replace(&mut owned.set, wanted);
     let mut merged = live.clone();
     merge::into(schema, &mut merged, applied);
-    prune(schema, &mut merged, &after, &before);
+    if !before.is_empty() {
+        prune(schema, &mut merged, &before, versions::owned_by(&after, |_| true));
+    }
     if nulls::exist(applied) {
         // They take the places that were emptied just now.
         merge::into(schema, &mut merged, applied);
@@ -226,12 +234,8 @@ fn follow_schema(schema: Schema<'_>, set: &mut Set) {
     });
 }
 
-/// Removes what its author applied last time (`before`) and nobody owns now (O4).
-fn prune(schema: Schema<'_>, merged: &mut Value, managers: &Managers, before: &Set) {
-    if before.is_empty() {
-        return;
-    }
-    let mut owned = managers.values().fold(Set::default(), |all, owned| all.union(&owned.set));
+/// Removes what its author applied last time (`before`) and isn't `owned` now (O4).
+pub fn prune(schema: Schema<'_>, merged: &mut Value, before: &Set, mut owned: Set) {
     // It holds the object's identity, which nobody owns, and must not go with its last owned label.
     owned.below.entry("f:metadata".to_owned()).or_default().here = true;
     merge::remove(schema, merged, before, &owned);

@@ -191,7 +191,13 @@ pub(crate) async fn ensure(app: &App, at: At, manager: &str, object: Value) -> R
 }
 
 /// The same; one that was there is amended.
-async fn keep(app: &Arc<App>, at: At, manager: &str, object: Value, amend: impl Fn(&mut Value)) -> Result<(), Status> {
+async fn keep(
+    app: &Arc<App>,
+    at: At,
+    manager: &str,
+    object: Value,
+    amend: impl Fn(&mut Value) + Sync,
+) -> Result<(), Status> {
     let Some(kept) = ensure(app, at, manager, object).await? else { return Ok(()) };
     let amended = |old: &Value| {
         let mut new = old.clone();

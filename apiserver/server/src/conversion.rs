@@ -96,7 +96,7 @@ async fn show(app: &App, custom: &Version, mut objects: Vec<Value>) -> Result<Ve
     if objects.iter().all(|object| object["apiVersion"] == version) {
         return Ok(objects);
     }
-    let mut objects = bring(app, custom, objects, custom.resource).await?;
+    let mut objects = bring(app, custom, objects, &version).await?;
     for object in &mut objects {
         custom.prune(object).map_err(Status::internal)?;
         custom.drop_nulls(object);
@@ -113,7 +113,7 @@ pub(crate) async fn convert(
     to: &Resource,
 ) -> Result<Value, Status> {
     if let Some(custom) = &target.custom {
-        return Ok(bring(app, custom, vec![object], to).await?.remove(0));
+        return Ok(bring(app, custom, vec![object], &to.api_version()).await?.remove(0));
     }
     storage_form::convert(from, to, &mut object);
     Ok(object)
@@ -129,7 +129,7 @@ pub(crate) async fn to_store(
     let Some(custom) = target.custom.as_ref().filter(|_| !std::ptr::eq(native, target.resource)) else {
         return Ok(None);
     };
-    let mut stored = bring(app, custom, vec![object.clone()], native).await?.remove(0);
+    let mut stored = bring(app, custom, vec![object.clone()], &native.api_version()).await?.remove(0);
     custom.conform(&mut stored).map_err(Status::internal)?;
     Ok(Some((native, stored)))
 }
@@ -141,21 +141,25 @@ pub(crate) async fn back(app: &App, target: &Target, written: Written) -> Result
     Ok(Written::Tree(show(app, custom, vec![stored]).await?.remove(0)))
 }
 
-/// Converts those that are of another version, in one question.
-async fn bring(app: &App, custom: &Version, mut objects: Vec<Value>, to: &Resource) -> Result<Vec<Value>, Status> {
-    let version = to.api_version();
+/// Converts those that are of another `apiVersion`, in one question.
+pub(crate) async fn bring(
+    app: &App,
+    custom: &Version,
+    mut objects: Vec<Value>,
+    version: &str,
+) -> Result<Vec<Value>, Status> {
     let others: Vec<usize> = (0..objects.len()).filter(|index| objects[*index]["apiVersion"] != version).collect();
     let Some(hook) = custom.conversion.as_ref().filter(|_| !others.is_empty()) else {
-        others.into_iter().for_each(|index| objects[index]["apiVersion"] = version.as_str().into());
+        others.into_iter().for_each(|index| objects[index]["apiVersion"] = version.into());
         return Ok(objects);
     };
     let asked: Vec<&Value> = others.iter().map(|index| &objects[*index]).collect();
     let id = fresh_uid();
     let answer =
-        webhooks::ask(app, webhooks::Sort::Converting, hook, &conversion::review(hook, &asked, &version, &id)).await;
-    let converted = answer.and_then(|answer| conversion::answered(&asked, &version, &id, &answer)).map_err(|why| {
+        webhooks::ask(app, webhooks::Sort::Converting, hook, &conversion::review(hook, &asked, version, &id)).await;
+    let converted = answer.and_then(|answer| conversion::answered(&asked, version, &id, &answer)).map_err(|why| {
         let from = meta::text(asked[0], "/apiVersion");
-        Status::untyped(format!("conversion webhook for {from}, Kind={} failed: {why}", to.kind))
+        Status::untyped(format!("conversion webhook for {from}, Kind={} failed: {why}", custom.resource.kind))
     })?;
     for (index, converted) in others.into_iter().zip(converted) {
         objects[index] = converted;

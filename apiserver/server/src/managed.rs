@@ -1,27 +1,23 @@
-//! Whose fields a write changes, and server-side apply.
+//! Whose fields a write changes, and server-side [`apply`].
 //!
 //! What becomes of an object is decided in `apiserver_core::ownership`.
 
-use std::sync::Arc;
+mod apply;
+pub(crate) mod versions;
 
 use api::status::Status;
 use apiserver_core::lifecycle::{self, Part};
 use apiserver_core::ownership::compare::Difference;
-use apiserver_core::ownership::last_applied::apply_with_annotation;
-use apiserver_core::ownership::{
-    self, Manager, Operation, Writer, changed, compare, created, managers, typed, versions,
-};
+use apiserver_core::ownership::{self, Manager, Managers, Operation, Writer, changed, compare, created, managers};
 use apiserver_core::{kinds, meta, options, scale};
-use http::{StatusCode, header};
-use serde_json::{Map, Value, json};
+use http::header;
+use serde_json::{Value, json};
 
-use crate::admission::Admission;
-use crate::app::{App, moment};
+pub(crate) use self::apply::{Applied, apply};
+use crate::app::moment;
 use crate::http::Call;
 use crate::router::Target;
-use crate::write::{COMINGS_MAX, Terms, comes_and_goes, modify_with, part};
-use crate::written::Written;
-use crate::{body, create};
+use crate::write::part;
 
 /// Who writes: the request's `fieldManager` or, if it has none, its client.
 pub(crate) fn manager(call: &Call, target: &Target, operation: Operation) -> Result<Manager, Status> {
@@ -61,19 +57,19 @@ pub(crate) fn of_created(target: &Target, writer: Writer<'_>, object: &mut Value
 }
 
 /// As `managedFields`.
-pub(crate) fn as_json(owners: &ownership::Managers) -> Option<String> {
+pub(crate) fn as_json(owners: &Managers) -> Option<String> {
     let mut object = Value::Null;
     managers::write(&mut object, owners);
     meta::at(&object, "/metadata/managedFields").map(Value::to_string)
 }
 
 /// The owners that a client's object names.
-fn brought(object: &Value) -> ownership::Managers {
-    if managers::are_well_formed(object) { managers::read(object) } else { ownership::Managers::new() }
+fn brought(object: &Value) -> Managers {
+    if managers::are_well_formed(object) { managers::read(object) } else { Managers::new() }
 }
 
 /// What a client says of owners, if that isn't what he read: he may have them forgotten by an empty one.
-fn said(old: &Value, new: &Value) -> Option<ownership::Managers> {
+fn said(old: &Value, new: &Value) -> Option<Managers> {
     let list = meta::items(new, "/metadata/managedFields");
     if list == meta::items(old, "/metadata/managedFields") {
         return None;
@@ -134,7 +130,6 @@ pub(crate) fn prepare_update(
         ),
         (None, _) => {}
     }
-    versions::yield_changes(resource, old, new);
     if let Some(manager) = manager.filter(|manager| manager.subresource == "scale") {
         scale::settle_owner(resource, manager, old, new);
     }
@@ -178,7 +173,7 @@ impl<'a> Owners<'a> {
     pub(crate) fn of(call: &Call, target: &Target, manager: &'a Manager) -> Self {
         let is_named = memchr::memmem::find(&call.body, b"managedFields").is_some();
         let is_amended = target.sub.is_none() && kinds::amends_updates(target.resource);
-        if is_named || is_amended || target.subresource() == "scale" || versions::differ(target.resource) {
+        if is_named || is_amended || target.subresource() == "scale" || versions::differ(target) {
             Self::Within
         } else {
             Self::Noted(manager)
@@ -205,107 +200,6 @@ pub(crate) fn with_owners(mut object: Value, apart: Option<&str>) -> Value {
         meta::set(&mut object, "managedFields", owners);
     }
     object
-}
-
-/// Server-side apply of an object of the target's kind.
-pub(crate) async fn apply(
-    app: &Arc<App>,
-    call: &Call,
-    target: &Target,
-    applied: Value,
-) -> Result<(StatusCode, Written), Status> {
-    let (manager, now) = (manager(call, target, Operation::Apply)?, moment().now);
-    let writer = Writer { manager: &manager, now: &now };
-    if let Some(why) = typed::objection(target.schema(), &applied) {
-        return Err(body::untyped(target, &why));
-    }
-    if !applied.is_object() {
-        return Err(body::untyped(target, "it is no object"));
-    }
-    let (wanted, others) = divide(target, applied);
-    for _ in 0..COMINGS_MAX {
-        match change(app, call, target, writer, &wanted).await {
-            Err(status) if status == target.not_found() && target.sub.is_none() => {}
-            changed => return Ok((StatusCode::OK, changed?)),
-        }
-        let (mut owners, mut object) = (ownership::Managers::new(), wanted.clone());
-        body::check_identity(target, &mut object)?;
-        // There is nobody to be in conflict with.
-        ownership::apply(target.schema(), &Value::Null, &wanted, &mut owners, writer, true)
-            .map_err(|conflicts| conflicts.to_status())?;
-        others.iter().for_each(|(name, value)| object[name] = value.clone());
-        body::drop_nulls(target, &mut object)?;
-        match create::instead(app, call, target, object, Some(&owners)).await {
-            Err(status) if status.is_already_exists() => {}
-            made => return Ok((StatusCode::CREATED, made?)),
-        }
-    }
-    Err(comes_and_goes(target))
-}
-
-/// What of an object is written by way of the target, and its other members: status and the rest each have their own way.
-fn divide(target: &Target, object: Value) -> (Value, Map<String, Value>) {
-    let is_status = matches!(part(target), Part::Status | Part::Approval);
-    let is_own = |name: &str| {
-        matches!(name, "apiVersion" | "kind" | "metadata")
-            || (name == "status" && kinds::has_status(target.resource)) == is_status
-    };
-    let Value::Object(members) = object else { return (object, Map::new()) };
-    let (own, others) = members.into_iter().partition(|(name, _)| is_own(name));
-    let mut own = Value::Object(own);
-    if is_status && target.custom.is_none() {
-        let written = kinds::written_with_status(target.resource);
-        let fields = ["annotations", "finalizers", "labels", "ownerReferences"].into_iter();
-        fields.filter(|field| !written.contains(field)).for_each(|field| meta::unset(&mut own, field));
-    }
-    (own, others)
-}
-
-async fn change(
-    app: &Arc<App>,
-    call: &Call,
-    target: &Target,
-    writer: Writer<'_>,
-    wanted: &Value,
-) -> Result<Written, Status> {
-    let (resource, force, admission) =
-        (target.resource, call.query.flag("force"), Admission::of(app, call, target, "UPDATE"));
-    let terms =
-        Terms { dry_run: call.options()?.dry_run, admission: Some(&admission), is_apply: true, ..Terms::default() };
-    let merge = |old: &Value| {
-        let mut owners = managers::read(old);
-        let mut live = old.clone();
-        meta::unset(&mut live, "managedFields");
-        if owners.is_empty() {
-            owners = ownership::begin(target.schema(), &divide(target, live.clone()).0, writer);
-        }
-        let merged = apply_with_annotation(target.schema(), &live, wanted, &mut owners, writer, force);
-        let mut merged = merged.map_err(|conflicts| conflicts.to_status())?;
-        body::drop_nulls(target, &mut merged)?;
-        if target.subresource() == "scale" {
-            scale::settle_applied(resource, old, &mut merged)?;
-        }
-        lifecycle::check_kept(resource, &["uid"], old, &merged)?;
-        managers::write(&mut merged, &owners);
-        match versions::yield_changes(resource, old, &mut merged) {
-            Some(conflicts) if !force => Err(conflicts.to_status()),
-            _ => Ok(merged),
-        }
-    };
-    let prepare = |old: &Value, new: &mut Value, _| {
-        let owners = meta::take(new, "/metadata/managedFields");
-        complete(target, old, new)?;
-        kinds::stamp(resource, old, new, writer.now);
-        if let Some(owners) = owners {
-            meta::set(new, "managedFields", owners);
-        }
-        if target.subresource() == "scale" {
-            scale::settle_owner(resource, writer.manager, old, new);
-        }
-        keep_times(old, new);
-        Ok(())
-    };
-    modify_with(app, target, terms, merge, prepare).await
 }
 
 /// What is asked for may differ from what is stored and come to the same, by defaults. Then nobody has written.

@@ -20,7 +20,8 @@ use crate::admission::Admission;
 use crate::app::App;
 use crate::body::{self, Patch};
 use crate::http::{Body, Call};
-use crate::managed::{Owners, with_owners};
+use crate::managed::versions::{self, Versions};
+use crate::managed::{Applied, Owners, with_owners};
 use crate::read::{self, is_native, storage_status};
 use crate::router::{Target, view};
 use crate::storage::{Change, StorageError, Stored, Together, Write};
@@ -109,7 +110,7 @@ pub(crate) async fn modify_for(
     app: &Arc<App>,
     call: &Call,
     target: &Target,
-    change: impl FnMut(&Value) -> Result<Value, Status>,
+    mut change: impl FnMut(&Value) -> Result<Value, Status> + Send,
 ) -> Result<Written, Status> {
     let (manager, admission) =
         (managed::manager(call, target, Operation::Update)?, Admission::of(app, call, target, "UPDATE"));
@@ -118,11 +119,10 @@ pub(crate) async fn modify_for(
         known: None,
         admission: Some(&admission),
         owners: Owners::of(call, target, &manager),
-        is_apply: false,
     };
     let prepare =
         |old: &Value, new: &mut Value, asked| managed::prepare_update(target, Some(&manager), old, new, asked);
-    modify_with(app, target, terms, change, prepare).await
+    modify_with(app, target, terms, Edit::Made(&mut change), prepare).await
 }
 
 /// On what terms a change is made.
@@ -135,18 +135,24 @@ pub(crate) struct Terms<'a> {
     /// `None` if it is the server's own.
     pub(crate) admission: Option<&'a Admission<'a>>,
     pub(crate) owners: Owners<'a>,
-    /// It is an apply, which means nothing without `managedFields`. Any other write does without if it is too large with them.
-    pub(crate) is_apply: bool,
+}
+
+/// How a new version comes from the stored one.
+pub(crate) enum Edit<'a> {
+    /// Its author makes it, and owns what differs. If it is too large with its `managedFields`, it does without.
+    Made(&'a mut (dyn FnMut(&Value) -> Result<Value, Status> + Send)),
+    /// It is merged by who owns what, and means nothing without them.
+    Applied(Applied<'a>),
 }
 
 /// Reads an object, changes it and commits; again if another writer came between.
 pub(crate) async fn modify(
     app: &Arc<App>,
     target: &Target,
-    change: impl FnMut(&Value) -> Result<Value, Status>,
+    mut change: impl FnMut(&Value) -> Result<Value, Status> + Send,
 ) -> Result<Written, Status> {
     let prepare = |old: &Value, new: &mut Value, _| managed::prepare_update(target, None, old, new, None);
-    modify_with(app, target, Terms::default(), change, prepare).await
+    modify_with(app, target, Terms::default(), Edit::Made(&mut change), prepare).await
 }
 
 /// As [`modify`], of what no client could change that way: it is stored unchecked.
@@ -154,9 +160,9 @@ pub(crate) async fn overwrite(
     app: &Arc<App>,
     target: &Target,
     terms: Terms<'_>,
-    change: impl FnMut(&Value) -> Result<Value, Status>,
+    mut change: impl FnMut(&Value) -> Result<Value, Status> + Send,
 ) -> Result<Written, Status> {
-    modify_with(app, target, terms, change, |_, _, _| Ok(())).await
+    modify_with(app, target, terms, Edit::Made(&mut change), |_, _, _| Ok(())).await
 }
 
 /// As [`modify`], with a preparation of the caller's. That is also given what was asked for, if judges changed it.
@@ -164,10 +170,10 @@ pub(crate) async fn modify_with(
     app: &Arc<App>,
     target: &Target,
     terms: Terms<'_>,
-    mut change: impl FnMut(&Value) -> Result<Value, Status>,
+    mut edit: Edit<'_>,
     prepare: impl Fn(&Value, &mut Value, Option<Value>) -> Result<(), Status>,
 ) -> Result<Written, Status> {
-    let (resource, key) = (target.resource, target.key());
+    let (resource, key, is_apply) = (target.resource, target.key(), matches!(edit, Edit::Applied(_)));
     // Webhooks and conversions are shown all of an object; what the server claims for it is nobody's.
     let is_whole = matches!(terms.owners, Owners::Within)
         || terms.admission.is_some_and(Admission::has_judges)
@@ -182,8 +188,11 @@ pub(crate) async fn modify_with(
             Some(parts) => parts,
             None => (conversion::decode(app, target, &current).await?, None),
         };
-        let mut new = change(&old)?;
-        if !terms.is_apply && terms.admission.is_some_and(Admission::has_judges) {
+        let mut new = match &mut edit {
+            Edit::Made(change) => change(&old)?,
+            Edit::Applied(applied) => Box::pin(applied.onto(app, target, &old)).await?,
+        };
+        if !is_apply && terms.admission.is_some_and(Admission::has_judges) {
             managed::show_owners(&old, &mut new);
         }
         let asked = match terms.admission {
@@ -191,6 +200,9 @@ pub(crate) async fn modify_with(
             None => None,
         };
         prepare(&old, &mut new, asked)?;
+        if !is_apply && versions::differ(target) {
+            Box::pin(Versions { app, target }.note(&old, &mut new)).await;
+        }
         claims::settle(app, resource, Some(&old), &mut new)?;
         if claims::may_claim(resource) {
             Box::pin(claims::fill(app, resource, Some(&old), &mut new)).await?;
@@ -216,7 +228,7 @@ pub(crate) async fn modify_with(
             return Ok(Turn::Unwritten(shown(Written::Tree(with_owners(new, apart))).await?.object(resource)?));
         }
         let along = (fence.clone(), quotas.writes.clone());
-        match commit(app, written_as, &current, old, (new, apart), along, terms.is_apply).await {
+        match commit(app, written_as, &current, old, (new, apart), along, is_apply).await {
             Ok(written) => {
                 if is_finished && claims::may_claim(resource) {
                     // Its namespace's turn at the quotas, which the next deletion needs.

@@ -32,6 +32,11 @@ pub struct Manager {
 }
 
 impl Manager {
+    /// Whether it is the same as one who applies: that he is in every version.
+    pub fn is(&self, applier: &Self) -> bool {
+        (self.operation, &self.name, &self.subresource) == (applier.operation, &applier.name, &applier.subresource)
+    }
+
     /// As conflicts name it.
     pub(super) fn shown(&self) -> String {
         let mut out = format!("{:?}", self.name);

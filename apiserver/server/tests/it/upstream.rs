@@ -152,6 +152,11 @@ fn owners_that_clients_name_count_alike() {
 }
 
 #[test]
+fn owners_of_different_versions_meet_alike() {
+    converse("versions", 0);
+}
+
+#[test]
 fn policies_and_webhooks_change_alike() {
     converse("mutations", 3);
 }

@@ -18,6 +18,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use apiserver_core::meta;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use http::request::{Builder, Parts};
@@ -48,7 +49,12 @@ impl Hooks {
         self.asked.push(asked);
         let mut response = json!({"uid": request["uid"], "allowed": true, "result": {"status": "Success"}});
         if let Value::Array(mut objects) = request["objects"].clone() {
-            objects.iter_mut().for_each(|object| object["apiVersion"] = request["desiredAPIVersion"].clone());
+            for object in &mut objects {
+                object["apiVersion"] = request["desiredAPIVersion"].clone();
+                if path == "/rename" {
+                    rename(object);
+                }
+            }
             response["convertedObjects"] = objects.into();
         }
         api::merge::merge_patch(&mut response, self.responses.get(path).unwrap_or(&json!({})));
@@ -57,6 +63,22 @@ impl Hooks {
             response["patchType"] = "JSONPatch".into();
         }
         json!({"kind": review["kind"], "apiVersion": review["apiVersion"], "response": response})
+    }
+}
+
+/// Gives the fields of a boat the names that they have in its version.
+fn rename(boat: &mut Value) {
+    const NAMES: [[&str; 2]; 3] =
+        [["/spec/sails", "/spec/rig/sails"], ["/spec/crew", "/spec/hands"], ["/spec/ports", "/spec/calls"]];
+    let is_older = boat["apiVersion"] == "sea.example/v1";
+    for [older, newer] in NAMES {
+        let (from, to) = if is_older { (newer, older) } else { (older, newer) };
+        if let Some(value) = meta::take(boat, from) {
+            meta::put(boat, to, value);
+        }
+    }
+    if is_older {
+        meta::take(boat, "/spec/rig");
     }
 }
 
