@@ -12,6 +12,7 @@
 //!   P4  Every queue is bounded; who finds it full is refused at once.
 //! Source: KEP-1040. Unlike there, flows have queues of their own, and seats are lent at once, not every ten seconds.
 
+pub mod census;
 pub mod schema;
 
 use std::collections::{BTreeMap, VecDeque};

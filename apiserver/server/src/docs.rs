@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use api::status::Status;
 use apiserver_core::discovery::Customs;
+use apiserver_core::fairness::census;
 use apiserver_core::negotiate::{self, Discovery};
 use apiserver_core::options::Query;
 use apiserver_core::render::Rendered;
@@ -134,6 +135,10 @@ pub(crate) async fn answer(app: &Arc<App>, call: &Call) -> Result<Response<Body>
             let version = VERSION.2.trim_start_matches('v');
             zpages::statusz(call.header(header::ACCEPT), version, app.started, unix_now()).map(page)
         }
+        ["debug", "api_priority_and_fairness", "dump_priority_levels"] => {
+            Ok(plain(census::levels(&app.seats.census())))
+        }
+        ["debug", "api_priority_and_fairness", "dump_queues"] => Ok(plain(census::queues(&app.seats.census()))),
         ["flagz"] => zpages::flagz(call.header(header::ACCEPT), &app.config.flags).map(page),
         [root @ ("api" | "apis")] => {
             let (core, silent) = (*root == "api", app.aggregation.unavailable());
@@ -171,6 +176,10 @@ pub(crate) async fn answer(app: &Arc<App>, call: &Call) -> Result<Response<Body>
         ["openapi", "v3", "apis", group, version] => app.documents.v3(call, group, version, &schemas).await,
         _ => Err(unknown_path()),
     }
+}
+
+fn plain(text: String) -> Response<Body> {
+    reply(StatusCode::OK, "text/plain; charset=utf-8", text)
 }
 
 fn page(rendered: Rendered) -> Response<Body> {

@@ -9,6 +9,7 @@ mod requests;
 use std::time::Duration;
 
 use api::resources::{self, Resource};
+use apiserver_core::fairness::census::Census;
 use apiserver_core::{discovery, storage_form};
 use futures::{StreamExt as _, stream};
 use process_metrics::Process;
@@ -101,6 +102,7 @@ impl Metrics {
 pub(crate) async fn render(app: &App) -> String {
     let (mut counted, mut out) = (Registry::default(), String::new());
     counted.register("apiserver_storage_objects", "Objects in the store", objects(app).await);
+    register_seats(&app.seats.census(), &mut counted);
     let process = Process::default();
     process.register(&mut counted);
     // It counts open files, which are as many as connections.
@@ -108,6 +110,23 @@ pub(crate) async fn render(app: &App) -> String {
     // Writing to a string can't fail.
     let _ = text::encode_registry(&mut out, &counted).and_then(|()| text::encode(&mut out, &app.metrics.registry));
     out
+}
+
+/// What priority levels may use, and use now. A flow schema without requests has no series.
+fn register_seats(all: &[Census], registry: &mut Registry) {
+    let [shares, running, waiting]: [Family<Labels, Gauge>; 3] = Default::default();
+    for Census { level, share, queues, .. } in all {
+        shares.get_or_create(&labels(&[("priority_level", level)])).set(share.unwrap_or(0).into());
+        for queue in queues {
+            let whose = labels(&[("flow_schema", &queue.schema), ("priority_level", level)]);
+            running.get_or_create(&whose).inc_by(queue.running as i64);
+            waiting.get_or_create(&whose).inc_by(queue.waiting as i64);
+        }
+    }
+    let registry = registry.sub_registry_with_prefix("apiserver_flowcontrol");
+    registry.register("nominal_limit_seats", "A priority level's share of the seats", shares);
+    registry.register("current_executing_requests", "Requests that have seats", running);
+    registry.register("current_inqueue_requests", "Requests that wait for seats", waiting);
 }
 
 /// How many each resource has. What can't be counted in time is left out.

@@ -7,12 +7,13 @@ use std::time::Duration;
 use api::resources;
 use api::status::Status;
 use apiserver_core::authorization::Attributes;
+use apiserver_core::fairness::census::Census;
 use apiserver_core::fairness::schema::{self, Schemas};
 use apiserver_core::fairness::{Turn, Verdict};
 use apiserver_core::meta;
 use apiserver_core::user::User;
 use http::{HeaderName, HeaderValue};
-use parking_lot::{Mutex, RwLock};
+use parking_lot::{Mutex, MutexGuard, RwLock};
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 use serde_json::{Value, json};
@@ -197,13 +198,24 @@ impl Seats {
         too_many()
     }
 
-    fn arrive(&self, turn: &Turn, wants: u32) -> (Verdict, u32, u64, oneshot::Receiver<()>) {
+    /// Who has seats, and who waits.
+    pub(crate) fn census(&self) -> Vec<Census> {
+        self.hall().seats.census()
+    }
+
+    /// With the levels as they are now.
+    fn hall(&self) -> MutexGuard<'_, Hall> {
         let mut hall = self.hall.lock();
         let version = self.schemas.read().version();
         if hall.version != version {
             hall.seats.set(self.all, self.schemas.read().limits(self.all));
             hall.version = version;
         }
+        hall
+    }
+
+    fn arrive(&self, turn: &Turn, wants: u32) -> (Verdict, u32, u64, oneshot::Receiver<()>) {
+        let mut hall = self.hall();
         let width = hall.seats.width(&turn.level, wants);
         hall.ticket += 1;
         let (ticket, (call, called)) = (hall.ticket, oneshot::channel());

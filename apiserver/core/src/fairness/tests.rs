@@ -19,6 +19,25 @@ fn seats() -> Seats {
     seats
 }
 
+#[test]
+fn a_storm_shows_with_whose_it_is() {
+    let mut seats = seats();
+    for ticket in 0..9 {
+        seats.arrive(&turn("low", "default/eve\n"), 1, ticket);
+    }
+    seats.arrive(&turn("low", "default/bob"), 1, 9);
+    let all = seats.census();
+    expect_test::expect![[r#"
+        PriorityLevelName, ActiveQueues, IsIdle, WaitingRequests, ExecutingRequests, SeatsInUse, NominalSeats
+        high,              0,            true,   0,               0,                 0,          6
+        low,               2,            false,  4,               6,                 6,          4
+        PriorityLevelName, FlowSchemaName, FlowDistinguisher, PendingRequests, ExecutingRequests
+        low,               default,        bob,               1,               0
+        low,               default,        eve\n,             3,               6
+    "#]]
+    .assert_eq(&(census::levels(&all) + &census::queues(&all)));
+}
+
 /// P2.
 #[test]
 fn nobody_takes_what_a_level_keeps_for_itself() {

@@ -57,6 +57,26 @@ fn requests_and_objects_are_counted_as_dashboards_for_kubernetes_ask() {
 }
 
 #[test]
+fn who_has_a_seat_is_told() {
+    let cluster = Cluster::start();
+    // The request that asks has one itself. Eve is given all rights, but isn't exempt as a master is.
+    let binding = json!({"metadata": {"name": "all"}, "subjects": [{"kind": "User", "name": "eve"}],
+        "roleRef": {"kind": "ClusterRole", "name": "cluster-admin"}});
+    let made = post(&cluster, "/apis/rbac.authorization.k8s.io/v1/clusterrolebindings", &binding);
+    assert_eq!(made.0, StatusCode::CREATED, "{}", made.1);
+    let shows = |path: &str, line: &str| {
+        let page = call(&cluster, Method::GET, path, &[("impersonate-user", "eve")], b"").1;
+        page.as_str().is_some_and(|page| page.lines().any(|shown| shown.replace(' ', "").starts_with(line)))
+    };
+    until("her seat", || {
+        shows("/debug/api_priority_and_fairness/dump_queues", "global-default,global-default,eve,0,1")
+    });
+    assert!(shows("/debug/api_priority_and_fairness/dump_priority_levels", "global-default,1,false,0,1,1,"));
+    let whose = r#"{flow_schema="global-default",priority_level="global-default"}"#;
+    assert!(shows("/metrics", &format!("apiserver_flowcontrol_current_executing_requests{whose}1")));
+}
+
+#[test]
 fn the_checks_of_readiness_are_metrics_too() {
     let page = call(&Cluster::start(), Method::GET, "/metrics/slis", &[], b"").1;
     assert!(
