@@ -7,6 +7,7 @@ pub mod certificate;
 mod claim;
 mod device;
 mod disabled;
+mod event;
 mod pod;
 mod secret;
 mod service;
@@ -14,6 +15,7 @@ mod validation;
 pub mod warnings;
 mod workload;
 
+pub(crate) use event::show_unset_times;
 pub(crate) use pod::APP_ARMOR;
 pub use pod::bind;
 pub use service::{
@@ -268,6 +270,7 @@ pub fn amends_updates(resource: &Resource) -> bool {
 pub(crate) fn finish(resource: &Resource, object: &mut Value) {
     match (resource.group, resource.name) {
         ("", "services") => service::finish(object),
+        ("" | "events.k8s.io", "events") => show_unset_times(resource, object),
         ("", "serviceaccounts") => {
             let secrets = object.get_mut("secrets").and_then(Value::as_array_mut).into_iter().flatten();
             secrets.filter_map(Value::as_object_mut).for_each(|secret| secret.retain(|field, _| field == "name"));

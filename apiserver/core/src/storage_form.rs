@@ -77,6 +77,9 @@ pub fn convert(from: &Resource, to: &Resource, object: &mut Value) {
     // Ignore mode prunes unknown fields and refuses nothing but wrong types, which were checked before.
     let _ = api::decode::check(ty, object, api::decode::Validation::Ignore);
     api::defaults::apply(ty, object);
+    if to.name == "events" {
+        crate::kinds::show_unset_times(to, object);
+    }
 }
 
 fn rename<'a>(object: &mut Value, pairs: impl Iterator<Item = (&'a str, &'a str)>) {

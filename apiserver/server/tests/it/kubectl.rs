@@ -154,3 +154,27 @@ fn walk_through(kubectl: &Kubectl<'_>, ns: &str) {
     kubectl.ok_with("delete -f - --wait=true --timeout=20s", &manifest);
     assert!(kubectl.ok(&format!("-n {ns} get deploy,svc")).contains("No resources"));
 }
+
+#[test]
+fn events_are_sorted_by_a_time_that_none_of_them_has() {
+    let cluster = Cluster::start();
+    let kubectl = Kubectl { program: kubectls().pop().expect("a kubectl"), cluster: &cluster };
+    let event = r#"{"apiVersion": "events.k8s.io/v1", "kind": "Event", "metadata": {"name": "seen"}, "type": "Normal",
+        "eventTime": "2026-01-01T00:00:00.000000Z", "reportingController": "a.io/b", "reportingInstance": "c",
+        "action": "Look", "reason": "Seen", "regarding": {"kind": "Node", "name": "n"}}"#;
+    // One alone isn't sorted.
+    for event in [event, &event.replace("seen", "other")] {
+        kubectl.ok_with("create -f -", event);
+    }
+    for sorted in ["events --sort-by=.lastTimestamp", "events.events.k8s.io --sort-by=.deprecatedLastTimestamp"] {
+        let shown = kubectl.ok(&format!("get {sorted}"));
+        assert!(shown.contains("Seen"), "{sorted}: {shown}");
+    }
+    // The nulls are no change of what can't change, nor any at all.
+    let version = || kubectl.ok("get events seen -o jsonpath={.metadata.resourceVersion}");
+    let before = version();
+    for resource in ["events", "events.events.k8s.io"] {
+        kubectl.ok(&format!("patch {resource} seen --type=merge -p {{}}"));
+    }
+    assert_eq!(version(), before);
+}

@@ -101,15 +101,15 @@ const OUTDATED: [(&str, &str); 4] = [
     ("deprecatedSource", "source"),
 ];
 
-/// A field, unless it is a part with nothing in it.
+/// A field, unless it is null or a part with nothing in it.
 fn said<'a>(event: &'a Value, field: &str) -> Option<&'a Value> {
-    event.get(field).filter(|value| value.as_object().is_none_or(|part| !part.is_empty()))
+    event.get(field).filter(|value| !value.is_null() && value.as_object().is_none_or(|part| !part.is_empty()))
 }
 
 /// An event of the newer kind says when, what, and who tells it.
 /// Source: `pkg/apis/core/validation/events.go`.
 pub(super) fn new_event(event: &Value, causes: &mut Causes) {
-    if event.get("eventTime").is_none() {
+    if said(event, "eventTime").is_none() {
         causes.required("eventTime", "");
     }
     reporter(event, "reportingController", causes);
@@ -166,7 +166,7 @@ fn series(event: &Value, causes: &mut Causes) {
 pub(super) fn event_update(old: &Value, new: &Value, causes: &mut Causes) {
     // One that was written by the older API needn't say all of this, and may have any name.
     causes.excuse("metadata.name");
-    if new.get("eventTime").is_some() {
+    if said(new, "eventTime").is_some() {
         reporter(new, "reportingController", causes);
     }
     if old.get("series") != new.get("series") {
@@ -186,7 +186,7 @@ pub(super) fn event_update(old: &Value, new: &Value, causes: &mut Causes) {
         ("type", "type"),
         ("note", "message"),
     ] {
-        if old.get(field) != new.get(field) {
+        if old[field] != new[field] {
             // A text that nobody set is an empty one.
             let unset = if matches!(field, "eventTime" | "regarding" | "related") { Value::Null } else { "".into() };
             causes.invalid(told, new.get(field).unwrap_or(&unset), "field is immutable");
@@ -219,7 +219,7 @@ fn strategy(name: &str, spec: &Place<'_>, causes: &mut Causes) {
 /// An event is beside what it is about; one about what has no namespace is in the default one.
 pub(super) fn event(event: &Value, place: &Place<'_>, causes: &mut Causes) {
     let (own, about) = (crate::meta::namespace(event), text(event, "/involvedObject/namespace"));
-    let is_placed = match (about, event.get("eventTime")) {
+    let is_placed = match (about, said(event, "eventTime")) {
         ("", time) => own == "default" || own == "kube-system" && time.is_some(),
         (_, time) => own == about || time.is_some(),
     };
@@ -227,7 +227,7 @@ pub(super) fn event(event: &Value, place: &Place<'_>, causes: &mut Causes) {
         let of_object = place.field("involvedObject");
         causes.invalid(of_object.field("namespace"), &about.into(), "does not match event.namespace");
     }
-    if event.get("eventTime").is_some() {
+    if said(event, "eventTime").is_some() {
         reporter(event, "reportingComponent", causes);
     }
 }
