@@ -292,11 +292,14 @@ pub struct DeleteOptions {
 }
 
 impl DeleteOptions {
-    /// Reads the options; a body outweighs the query, as in Kubernetes.
+    /// Reads the options. Beside a body the query doesn't count, as in Kubernetes; but who asks there only to try loses nothing.
     ///
     /// # Errors
     /// 400 or 422 for values that can't be understood.
     pub fn parse(query: &Query, body: Option<&Value>) -> Result<Self, Status> {
+        let body_dry = body.into_iter().flat_map(|body| meta::items(body, "/dryRun")).filter_map(Value::as_str);
+        let dry_run = dry_run("DeleteOptions", body_dry.chain(query.all("dryRun")))?;
+        let query = if body.is_some() { &Query::default() } else { query };
         let body_text = |pointer: &str| body.and_then(|b| meta::at(b, pointer)).and_then(Value::as_str);
         let policy = body_text("/propagationPolicy").or_else(|| query.filled("propagationPolicy"));
         let orphan = body.and_then(|b| b.get("orphanDependents")).and_then(Value::as_bool);
@@ -319,7 +322,6 @@ impl DeleteOptions {
                 return Err(Status::invalid_options("DeleteOptions", &why));
             }
         };
-        let body_dry = body.into_iter().flat_map(|body| meta::items(body, "/dryRun")).filter_map(Value::as_str);
         let grace = match body.and_then(|b| b.get("gracePeriodSeconds")).and_then(Value::as_i64) {
             Some(grace) => Some(grace),
             None => query.number("gracePeriodSeconds")?,
@@ -330,7 +332,7 @@ impl DeleteOptions {
             propagation,
             uid: body_text("/preconditions/uid").map(str::to_owned),
             resource_version: body_text("/preconditions/resourceVersion").map(str::to_owned),
-            dry_run: dry_run("DeleteOptions", body_dry.chain(query.all("dryRun")))?,
+            dry_run,
         })
     }
 }

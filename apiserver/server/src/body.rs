@@ -261,7 +261,9 @@ pub(crate) fn options(call: &Call, operation: &str) -> Value {
         "DELETE" => ("DeleteOptions", delete_options(call).ok().flatten().unwrap_or_default()),
         _ => return Value::Null,
     };
-    let said = |name| call.query.filled(name);
+    // Judges are shown what is done: beside a deletion's body, only this of the query counts.
+    let has_body = !options.is_null();
+    let said = |name| call.query.filled(name).filter(|_| !has_body || name == "dryRun");
     let all = [
         ("kind", json!(kind)),
         ("apiVersion", json!("meta.k8s.io/v1")),
