@@ -8,9 +8,17 @@ use api::status::Status;
 use apiserver_core::legacy_token;
 use apiserver_core::token::{self, Making};
 use apiserver_core::user::User;
-use jsonwebtoken::jwk::{Jwk, ThumbprintHash};
-use jsonwebtoken::{Algorithm, DecodingKey, EncodingKey, Header, Validation};
+use base64::Engine as _;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use jsonwebtoken::errors::ErrorKind;
+use jsonwebtoken::jwk::Jwk;
+use jsonwebtoken::{Algorithm, DecodingKey, DecodingKeyKind, EncodingKey, Header, Validation};
+use pkcs1::der::Encode as _;
+use pkcs1::{RsaPublicKey, UintRef};
+use rustls::pki_types::alg_id;
+use rustls::sign::public_key_to_spki;
 use serde_json::{Value, json};
+use sha2::{Digest as _, Sha256};
 
 use crate::app::unix_now;
 use crate::config::AccountTokens;
@@ -46,12 +54,26 @@ pub(crate) struct Issuer {
 
 fn known(path: &Path, jwk: &Jwk, algorithm: Algorithm) -> Result<Known, KeyError> {
     let wrong = |error| KeyError::Form(path.to_owned(), error);
-    let id = jwk.thumbprint(ThumbprintHash::SHA256).map_err(wrong)?;
+    let key = DecodingKey::from_jwk(jwk).map_err(wrong)?;
+    let id = key_id(&key).map_err(|_| wrong(ErrorKind::InvalidKeyFormat.into()))?;
     let mut shown = serde_json::to_value(jwk).unwrap_or_default();
     shown["use"] = "sig".into();
     shown["kid"] = id.as_str().into();
     shown["alg"] = format!("{algorithm:?}").into();
-    Ok(Known { id, algorithm, key: DecodingKey::from_jwk(jwk).map_err(wrong)?, shown })
+    Ok(Known { id, algorithm, key, shown })
+}
+
+/// The digest of its SubjectPublicKeyInfo. Whoever checks tokens looks a key up by this, so it is the one that Kubernetes gives the
+/// same key. Source: `keyIDFromPublicKey`.
+fn key_id(key: &DecodingKey) -> pkcs1::der::Result<String> {
+    let info = match key.kind() {
+        DecodingKeyKind::SecretOrDer(point) => public_key_to_spki(&alg_id::ECDSA_P256, point),
+        DecodingKeyKind::RsaModulusExponent { n, e } => {
+            let numbers = RsaPublicKey { modulus: UintRef::new(n)?, public_exponent: UintRef::new(e)? };
+            public_key_to_spki(&alg_id::RSA_ENCRYPTION, numbers.to_der()?)
+        }
+    };
+    Ok(URL_SAFE_NO_PAD.encode(Sha256::digest(info)))
 }
 
 fn read_pem(path: &Path) -> Result<Vec<u8>, KeyError> {
@@ -135,7 +157,7 @@ impl Issuer {
 
     fn signed(&self, token: &str, demand: impl Fn(&mut Validation)) -> Option<Value> {
         let header = jsonwebtoken::decode_header(token).ok()?;
-        // The key's id isn't looked at: Kubernetes' programs have another for the same key, and there are few to try.
+        // The key's id isn't looked at: older tokens have none or another, and there are few keys to try.
         self.keys.iter().filter(|known| known.algorithm == header.alg).find_map(|known| {
             let mut validation = Validation::new(known.algorithm);
             demand(&mut validation);
@@ -205,6 +227,22 @@ mod tests {
             extends_mounted: true,
         };
         Issuer::new(&settings).expect("an issuer")
+    }
+
+    #[test]
+    fn a_key_is_known_by_the_digest_that_kubernetes_takes() {
+        let dir = tempfile::tempdir().expect("a folder");
+        let openssl = |words: &str| {
+            let mut command = std::process::Command::new("openssl");
+            command.args(words.split(' ')).current_dir(dir.path()).output().expect("openssl").stdout
+        };
+        for sort in ["RSA", "EC -pkeyopt ec_paramgen_curve:P-256"] {
+            openssl(&format!("genpkey -out key -algorithm {sort}"));
+            openssl("pkey -in key -pubout -out public");
+            let id = URL_SAFE_NO_PAD.encode(Sha256::digest(openssl("pkey -in key -pubout -outform DER")));
+            let shown = issuer(dir.path(), "key", &["public"]).key_set();
+            assert_eq!([&shown["keys"][0]["kid"], &shown["keys"][1]["kid"]], [id.as_str(); 2], "{sort}");
+        }
     }
 
     /// Rotation: what the old key signed is good as long as the old key is known.
