@@ -44,6 +44,13 @@ fn strings(list: &[Value]) -> Vec<String> {
     list.iter().filter_map(Value::as_str).map(str::to_owned).collect()
 }
 
+/// Gives a TokenRequest the lifetime that it has if it names none, for admission to see.
+pub fn default(request: &mut Value) {
+    if meta::at(request, "/spec/expirationSeconds").is_none() {
+        meta::put(request, "/spec/expirationSeconds", HOUR.into());
+    }
+}
+
 impl Wanted {
     /// Reads a TokenRequest; one without audiences is meant for the API itself.
     ///

@@ -7,6 +7,8 @@ use std::sync::Arc;
 use api::resources::Resource;
 use api::status::{Cause, Status};
 use apiserver_core::authorization::{Denial, node};
+use apiserver_core::ownership::schema::Schema;
+use apiserver_core::ownership::{Manager, Operation, created};
 use apiserver_core::token::{self, Wanted};
 use apiserver_core::user::User;
 use apiserver_core::{lifecycle, meta};
@@ -19,7 +21,7 @@ use crate::http::{Body, Call};
 use crate::read::{answer_object, storage_status};
 use crate::router::{Target, view};
 use crate::tokens;
-use crate::{access, body, entitled};
+use crate::{access, body, entitled, managed};
 
 /// Whether objects of the resource are questions.
 pub(crate) fn is_review(resource: &Resource) -> bool {
@@ -33,6 +35,7 @@ pub(crate) async fn answer(app: &Arc<App>, call: &Call, target: &Target) -> Resu
     if resource.namespaced {
         lifecycle::set_namespace(resource, &target.namespace, &mut review)?;
     }
+    note_owner(call, target, &mut review)?;
     // A namespace that ends may still be asked about.
     let mut review = Admission::of(app, call, target, "CREATE").judged(review).await?;
     let spec = review.get("spec").cloned().unwrap_or_default();
@@ -46,10 +49,24 @@ pub(crate) async fn answer(app: &Arc<App>, call: &Call, target: &Target) -> Resu
         "selfsubjectaccessreviews" => access_status(app, resource, &call.user, &review).await?,
         _ => access_status(app, resource, &subject(&spec), &review).await?,
     };
-    if resource.name == "selfsubjectreviews" {
-        meta::set(&mut review, "creationTimestamp", moment().now);
+    // These two are answered with a new object.
+    match resource.name {
+        "selfsubjectreviews" => review["metadata"] = json!({"creationTimestamp": moment().now}),
+        "selfsubjectrulesreviews" => review["metadata"] = json!({}),
+        _ => {}
     }
     answer_object(resource, view(call, target, "create")?, StatusCode::CREATED, review)
+}
+
+/// A question's fields are its author's, as those of anything that is created.
+fn note_owner(call: &Call, target: &Target, question: &mut Value) -> Result<(), Status> {
+    let resource = target.sub.unwrap_or(target.resource);
+    let manager = managed::manager(call, target, Operation::Update)?;
+    let manager = Manager { api_version: meta::text(question, "/apiVersion").to_owned(), ..manager };
+    let owned = created::managed_fields(Schema::of_type(resource.ty), question, &manager, &moment().now);
+    meta::metadata_mut(question).remove("managedFields");
+    *question = managed::with_owners(question.take(), owned.as_deref());
+    Ok(())
 }
 
 /// The user that a review is about, as its author describes him.
@@ -135,7 +152,10 @@ pub(crate) async fn make_token(app: &Arc<App>, call: &Call, target: &Target) -> 
     let Some(issuer) = &app.tokens.issuer else {
         return Err(Status::service_unavailable("this server was given no key to sign tokens with"));
     };
-    let mut request = Admission::of(app, call, target, "CREATE").sent(body::object(call, target)?).await?;
+    let mut request = body::object(call, target)?;
+    token::default(&mut request);
+    note_owner(call, target, &mut request)?;
+    let mut request = Admission::of(app, call, target, "CREATE").sent(request).await?;
     lifecycle::set_namespace(target.resource, &target.namespace, &mut request)?;
     if !["", target.name()].contains(&meta::name(&request)) {
         let why =
@@ -170,8 +190,10 @@ pub(crate) async fn make_token(app: &Arc<App>, call: &Call, target: &Target) -> 
     let now = unix_now();
     let id = fresh_uid();
     let claims = token::claims(&account, &wanted, object.as_ref(), runs_on.as_ref(), issuer.making(now, &id))?;
+    let owners = meta::take(&mut request, "/metadata/managedFields");
     request["metadata"] =
         json!({"name": target.name(), "namespace": target.namespace, "creationTimestamp": moment().now});
+    owners.into_iter().for_each(|owners| meta::set(&mut request, "managedFields", owners));
     meta::set(&mut request, "uid", meta::uid(&account));
     request["spec"]["audiences"] = json!(wanted.audiences);
     request["spec"]["expirationSeconds"] = wanted.seconds.into();
