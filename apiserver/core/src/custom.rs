@@ -53,6 +53,8 @@ pub struct Version {
     /// That of each version of its definition, served or not.
     schemas: Arc<Schemas>,
     /// Its definition's.
+    pub uid: String,
+    /// Its definition's.
     pub generation: i64,
     has_rules: bool,
     /// What clients are told if the version is about to go.
@@ -176,6 +178,7 @@ fn version(definition: &Value, version: &Value, stored: Option<&'static Resource
         has_rules: rules::exist(&schema),
         schema,
         schemas: schemas.clone(),
+        uid: meta::uid(definition).to_owned(),
         generation: definition["metadata"]["generation"].as_i64().unwrap_or(0),
         warning,
         conversion: conversion::webhook(definition),

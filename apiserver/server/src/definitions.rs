@@ -5,6 +5,7 @@
 //!       Every server that sees it so deletes them: who asked for it may have hung up, and his server may have ended.
 //!   D2  Names are accepted by a write of their own: its author may watch for that from the version that he was answered.
 //!   D3  One server gives no name to two definitions, however many are made at once.
+//!   D4  No watch outlives the schema by which it prunes: an informer would keep objects without their new fields, and write them so.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -47,8 +48,22 @@ pub(crate) struct Definitions {
     names: BTreeMap<String, (Value, bool)>,
     /// The `acceptedNames` that were given here and aren't yet seen to be stored (D3).
     given: BTreeMap<String, Value>,
-    /// The generation of each, and what is cancelled when that is over.
-    generations: BTreeMap<String, (Value, CancellationToken, DropGuard)>,
+    generations: BTreeMap<String, Generation>,
+}
+
+/// A definition as it is for a while.
+#[derive(Debug)]
+struct Generation {
+    uid: String,
+    number: i64,
+    /// Cancels when it is dropped.
+    over: DropGuard,
+}
+
+impl Generation {
+    fn new(uid: &str, number: i64) -> Self {
+        Self { uid: uid.to_owned(), number, over: CancellationToken::new().drop_guard() }
+    }
 }
 
 impl Definitions {
@@ -77,10 +92,11 @@ impl Definitions {
         if self.given.get(name) == Some(accepted) {
             self.given.remove(name);
         }
-        let (generation, over) = (&definition["metadata"]["generation"], CancellationToken::new());
+        let (uid, number) = (meta::uid(definition), definition["metadata"]["generation"].as_i64().unwrap_or(0));
         // Watchers of one that is being deleted see its objects go.
-        if self.generations.get(name).is_none_or(|(known, ..)| known != generation && !meta::is_deleting(definition)) {
-            self.generations.insert(name.to_owned(), (generation.clone(), over.clone(), over.drop_guard()));
+        let is_over = |known: &Generation| known.uid != uid || known.number != number && !meta::is_deleting(definition);
+        if self.generations.get(name).is_none_or(is_over) {
+            self.generations.insert(name.to_owned(), Generation::new(uid, number));
         }
     }
 
@@ -101,19 +117,27 @@ impl Definitions {
         self.names.iter().filter(|(_, (_, has_all))| !has_all).map(|(name, _)| name.clone()).collect()
     }
 
-    /// What is cancelled when a custom resource's definition changes or goes.
-    pub(crate) fn until_changed(&self, resource: &Resource) -> Option<CancellationToken> {
-        self.generations.get(&format!("{}.{}", resource.name, resource.group)).map(|(_, over, _)| over.clone())
+    /// What is cancelled once a version is no longer as its definition says (D4), which may be already. The version may also be of
+    /// a definition that was read from the store, and isn't known here yet.
+    pub(crate) fn until_changed(&mut self, version: &Version) -> CancellationToken {
+        let known = self.generations.entry(name_of(version.resource));
+        let over =
+            known.or_insert_with(|| Generation::new(&version.uid, version.generation)).over.token().child_token();
+        if self.supersedes(version) {
+            over.cancel();
+        }
+        over
+    }
+
+    /// Whether objects may be written by another schema than a version's. Not so if its definition is only gone.
+    pub(crate) fn supersedes(&self, version: &Version) -> bool {
+        let known = self.generations.get(&name_of(version.resource));
+        known.is_some_and(|known| known.uid != version.uid || known.number > version.generation)
     }
 
     /// The versions that a custom resource is served in.
     pub(crate) fn versions(&self, resource: &Resource) -> Vec<&'static Resource> {
-        self.served
-            .get(&format!("{}.{}", resource.name, resource.group))
-            .into_iter()
-            .flatten()
-            .map(|version| version.resource)
-            .collect()
+        self.served.get(&name_of(resource)).into_iter().flatten().map(|version| version.resource).collect()
     }
 
     /// All versions that are served.
@@ -136,7 +160,7 @@ impl Definitions {
 
     /// Whether the resource's definition is being deleted (D1).
     pub(crate) fn is_ending(&self, resource: &Resource) -> bool {
-        resource.custom.is_some() && self.ending.contains_key(&format!("{}.{}", resource.name, resource.group))
+        resource.custom.is_some() && self.ending.contains_key(&name_of(resource))
     }
 
     /// Reads all definitions; what they serve is kept up to date from then on.
@@ -144,6 +168,11 @@ impl Definitions {
         let kinds = resources::find(GROUP, "v1", "customresourcedefinitions").into_iter().collect();
         follower.follow(kinds, Self::take).await
     }
+}
+
+/// What a custom resource's definition is called.
+fn name_of(resource: &Resource) -> String {
+    format!("{}.{}", resource.name, resource.group)
 }
 
 fn definition(name: &str) -> Option<Target> {
@@ -283,5 +312,44 @@ async fn end_once(app: &Arc<App>, name: &str) -> Result<bool, Status> {
     match write::overwrite(app, &target, write::Terms::default(), release).await {
         Err(status) if status.code() != 404 => Err(status),
         _ => Ok(true),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    const NAME: &str = "boats.sea.example";
+
+    fn boats(generation: i64) -> Value {
+        json!({"metadata": {"name": NAME, "generation": generation},
+            "spec": {"group": "sea.example", "names": {"plural": "boats"}, "versions": [{"name": "v1", "served": true}]},
+            "status": {"conditions": [{"type": "Established", "status": "True"}]}})
+    }
+
+    /// D4.
+    #[test]
+    fn a_watch_ends_with_its_schema_whenever_it_asks_for_that() {
+        let (mut definitions, first) = (Definitions::default(), custom::versions(&boats(1)).remove(0));
+        let early = definitions.until_changed(&first);
+        definitions.set(NAME, Some(&boats(1)));
+        let in_time = definitions.until_changed(&first);
+        assert!(!early.is_cancelled() && !in_time.is_cancelled());
+        definitions.set(NAME, Some(&boats(2)));
+        let late = definitions.until_changed(&first);
+        assert_eq!([early, in_time, late].map(|over| over.is_cancelled()), [true; 3]);
+        assert!(!definitions.until_changed(&custom::versions(&boats(2))[0]).is_cancelled());
+    }
+
+    #[test]
+    fn one_that_is_made_anew_is_another_though_of_the_same_generation() {
+        let (mut definitions, first) = (Definitions::default(), custom::versions(&boats(1)).remove(0));
+        let (of_the_gone, mut anew) = (definitions.until_changed(&first), boats(1));
+        assert!(!definitions.supersedes(&first), "its last objects are still seen to go");
+        meta::set(&mut anew, "uid", "other");
+        definitions.set(NAME, Some(&anew));
+        assert!(of_the_gone.is_cancelled() && definitions.supersedes(&first));
     }
 }

@@ -133,6 +133,7 @@ async fn open(
     (options, selectors): (ListOptions, Held),
     view: View,
 ) -> Result<Watch, Status> {
+    let redefined = target.custom.as_ref().map(|custom| app.definitions.write().until_changed(custom));
     let mut prefix = collection_prefix(target);
     if let Some(name) = &target.name {
         prefix.push_str(name);
@@ -150,7 +151,6 @@ async fn open(
     let deadline = Instant::now() + lifetime(options.timeout_seconds, rand::random());
     let bookmark_at = next_bookmark(deadline).filter(|_| options.bookmarks);
     let counted = app.metrics.requests.watch(target);
-    let redefined = app.definitions.read().until_changed(target.resource);
     Ok(Watch {
         app,
         account,
@@ -209,6 +209,10 @@ enum Step {
 impl Watch {
     /// The next bytes to send; `None` ends the stream.
     async fn next(&mut self) -> Option<Bytes> {
+        if self.beginning.is_some() && self.is_superseded() {
+            self.beginning = None;
+            return self.fail(&Status::expired("the definition of this resource has changed"));
+        }
         while let Some(beginning) = &mut self.beginning {
             if let Some(bytes) = beginning.next() {
                 return Some(bytes);
@@ -222,6 +226,7 @@ impl Watch {
         while !self.ended {
             self.rejoin();
             let sent = match self.step().await {
+                Step::Change(_) if self.is_superseded() => return None,
                 Step::Change(change) => self.change(&change).await,
                 Step::Progress(revision) => {
                     self.sent = self.sent.max(revision);
@@ -248,6 +253,12 @@ impl Watch {
             }
         }
         None
+    }
+
+    /// Whether what has just been read may have fields that this watch would prune.
+    fn is_superseded(&self) -> bool {
+        self.redefined.as_ref().is_some_and(CancellationToken::is_cancelled)
+            && self.target.custom.as_ref().is_some_and(|custom| self.app.definitions.read().supersedes(custom))
     }
 
     /// Gives up a watch of its own on the store, between two revisions, as soon as the hub has what comes next.
