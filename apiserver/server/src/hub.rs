@@ -387,7 +387,7 @@ impl Hub {
     }
 
     async fn feed_once(&self, storage: &Storage) -> Result<(), StorageError> {
-        let mut stream = storage.watch(ROOT, self.progress() + 1).await?;
+        let (mut stream, _) = storage.watch(ROOT, self.progress() + 1).await?;
         while let Some(response) = stream.message().await? {
             check(&response)?;
             let revision = response.header().map_or(0, |h| h.revision());

@@ -13,6 +13,7 @@
 
 mod error;
 mod leases;
+mod watches;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -22,7 +23,7 @@ use bytes::Bytes;
 use etcd_client::proto::{PbTxnRequest, PbTxnResponse};
 use etcd_client::{
     Client, Compare, CompareOp, DeleteOptions, Error as EtcdError, GetOptions, KvClient, PutOptions, Txn, TxnOp,
-    TxnOpResponse, TxnResponse, WatchOptions, WatchStream,
+    TxnOpResponse, TxnResponse,
 };
 use prost::Message as _;
 use tokio::time::{Instant, sleep};
@@ -399,17 +400,6 @@ impl Storage {
             Ok(_) | Err(StorageError::Compacted) => Ok(()),
             Err(error) => Err(error),
         }
-    }
-
-    /// Watches all keys under `prefix` from `revision` on (inclusive).
-    pub(crate) async fn watch(&self, prefix: &str, revision: i64) -> Result<WatchStream, StorageError> {
-        let options =
-            WatchOptions::new().with_prefix().with_start_revision(revision).with_prev_key().with_progress_notify();
-        let watch = |client: &Client| {
-            let mut watches = client.watch_client().max_decoding_message_size(ANSWER_BYTES_MAX);
-            async move { watches.watch(prefix, Some(options)).await }
-        };
-        self.members.ask(watch).await
     }
 
     /// Repeats a read-only or idempotent call while the store can't be reached.

@@ -1,5 +1,6 @@
 //! `keelson up` as a person uses it: real processes, real kubectl, real containers, kill -9.
 
+mod bookmarks;
 mod claims;
 mod clocks;
 mod cloud;

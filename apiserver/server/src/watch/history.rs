@@ -5,8 +5,11 @@
 //! Idea.    A task reads the stream as fast as it comes. Once too much waits for the watcher, it gives the stream up; he takes
 //!          what there is, and asks anew from there.
 //!
-//! Invariant
+//! Invariants
 //!   Y1  The stream is read or closed, whatever its watcher does.
+//!   Y2  A watcher whose keys are quiet comes as far as the hub all the same: the store is asked how far he is. Else his bookmarks
+//!       would stand still until compaction has passed them. An older etcd says that by itself, every ten minutes.
+//!   Y3  While the store is away he waits, as the hub's watchers do.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -15,7 +18,7 @@ use std::time::Duration;
 use api::status::Status;
 use etcd_client::WatchResponse;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
-use tokio::time::{Instant, sleep_until};
+use tokio::time::{Instant, sleep, timeout_at};
 use tokio_util::task::AbortOnDropHandle;
 
 use super::Step;
@@ -31,6 +34,8 @@ const WAITING_BYTES_MAX: usize = 4 << 20;
 const ANSWER_BYTES: usize = 256;
 /// For so long a new stream is expected to bring much. Thousands that were opened at once would, before any of it is counted.
 const EXPECTED_WITHIN: Duration = Duration::from_millis(250);
+/// Between questions to a stream that is silent (Y2), and between tries to open one (Y3).
+const AGAIN: Duration = Duration::from_secs(1);
 
 /// A watch on the store.
 pub(super) struct History {
@@ -76,10 +81,10 @@ impl History {
     }
 }
 
-/// Y1. It says at least one thing, so that who asks anew has come further.
+/// Y1. It says at least one thing, or pauses, so that who asks anew doesn't spin.
 ///
 /// # Errors
-/// 429 if the user holds too much; 503 without a store.
+/// 429 if the user holds too much; what the store refuses.
 async fn read(
     storage: &Storage,
     account: &Account,
@@ -89,21 +94,24 @@ async fn read(
 ) -> Result<(), Status> {
     let mut expected = account.expect().await;
     account.check()?;
-    let mut stream = storage.watch(prefix, after + 1).await.map_err(storage_status)?;
-    let (room, lapses) = (Arc::new(Semaphore::new(WAITING_BYTES_MAX)), Instant::now() + EXPECTED_WITHIN);
+    let (mut stream, may_be_asked) = match storage.watch(prefix, after + 1).await {
+        Err(StorageError::Unavailable(_)) => return pause(expected).await,
+        opened => opened.map_err(storage_status)?,
+    };
+    let (room, mut silent_at) = (Arc::new(Semaphore::new(WAITING_BYTES_MAX)), Instant::now() + EXPECTED_WITHIN);
     loop {
-        let message = tokio::select! {
-            message = stream.message() => message,
-            () = sleep_until(lapses), if expected.is_some() => {
-                expected = None;
-                continue;
+        let Ok(message) = timeout_at(silent_at, stream.message()).await else {
+            (expected, silent_at) = (None, Instant::now() + AGAIN);
+            if may_be_asked {
+                // If the stream is broken, reading it says so.
+                let _ = stream.request_progress().await;
             }
+            continue;
         };
         let steps = match message {
             Ok(Some(response)) if response.created() && !response.canceled() => continue,
             Ok(Some(response)) => steps(&response, &storage.vault).await,
-            // The client resumes at the revision it has seen.
-            Ok(None) | Err(_) => [Step::End].into(),
+            Ok(None) | Err(_) => return pause(expected).await,
         };
         expected = None;
         let size = |step: &Step| if let Step::Change(change) = step { change.size() } else { 0 };
@@ -116,6 +124,13 @@ async fn read(
             return Ok(());
         }
     }
+}
+
+/// Y3. Others may expect something meanwhile.
+async fn pause(expected: impl Send) -> Result<(), Status> {
+    drop(expected);
+    sleep(AGAIN).await;
+    Ok(())
 }
 
 async fn steps(response: &WatchResponse, vault: &Vault) -> VecDeque<Step> {

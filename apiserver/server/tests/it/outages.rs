@@ -2,11 +2,13 @@
 
 use std::io::{BufRead as _, BufReader, Write as _};
 
-use serde_json::json;
+use serde_json::{Value, json};
 
 use crate::access::{Caller, robot_on};
 use crate::cluster::{Cluster, Connection};
 use crate::wire::{MAPS, post};
+
+const TEMPLATES: &str = "/api/v1/namespaces/default/podtemplates";
 
 /// A watch of alice's that has begun.
 pub(crate) struct Watch(BufReader<Connection>);
@@ -77,4 +79,32 @@ fn what_is_no_object_is_an_error_and_not_null() {
         assert_eq!(["/bad", "", "?limit=5"].map(read), [500; 3], "{damaged}");
     }
     assert_eq!(watch.next(), "500");
+}
+
+#[test]
+fn a_watch_of_the_stores_history_outlasts_its_absence() {
+    let (cluster, relay) = Cluster::behind_a_relay();
+    cluster.trust_alice();
+    let template = |name: &str| {
+        let template =
+            json!({"metadata": {"name": name}, "template": {"spec": {"containers": [{"name": "c", "image": "i"}]}}});
+        post(&cluster, TEMPLATES, &template).1
+    };
+    let from = template("first")["metadata"]["resourceVersion"].take();
+    template("missed");
+    // The hub has kept nothing of a kind that nobody watches, and is further by now.
+    let later = post(&cluster, MAPS, &json!({"metadata": {"name": "later"}})).1["metadata"]["resourceVersion"].take();
+    let path = |collection: &str, from: &Value| {
+        format!("{collection}?watch=true&resourceVersion={}", from.as_str().expect("a version"))
+    };
+    let mut maps = Watch::open(&cluster, &path(MAPS, &later));
+    post(&cluster, MAPS, &json!({"metadata": {"name": "last"}}));
+    assert_eq!(maps.next(), "last");
+    let mut open = Watch::open(&cluster, &path(TEMPLATES, &from));
+    assert_eq!(open.next(), "missed");
+    relay.close();
+    let mut meanwhile = Watch::open(&cluster, &path(TEMPLATES, &from));
+    relay.open();
+    template("news");
+    assert_eq!([open.next(), meanwhile.next(), meanwhile.next()], ["news", "missed", "news"]);
 }
