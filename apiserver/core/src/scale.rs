@@ -1,6 +1,7 @@
 //! The `scale` subresource: replicas of a workload, whatever its kind.
 
 use api::resources::{Resource, Scale};
+use api::selector::labels;
 use api::status::{Cause, Status};
 use serde_json::{Value, json};
 
@@ -16,7 +17,7 @@ pub fn scale_of(resource: &Resource, object: &Value) -> Value {
     let replicas = |pointer: &str| object.pointer(pointer).and_then(Value::as_i64).unwrap_or(0);
     let (spec, status, selector) = match custom(resource) {
         Some(scale) => (scale.spec, scale.status, meta::text(object, scale.selector).to_owned()),
-        None => ("/spec/replicas", "/status/replicas", selector_text(object)),
+        None => ("/spec/replicas", "/status/replicas", selector_text(resource, object)),
     };
     json!({"kind": "Scale", "apiVersion": "autoscaling/v1", "metadata": metadata,
         "spec": {"replicas": replicas(spec)}, "status": {"replicas": replicas(status), "selector": selector}})
@@ -28,21 +29,10 @@ fn custom(resource: &Resource) -> Option<&Scale> {
 }
 
 /// The selector in text form. A ReplicationController's is a plain map.
-fn selector_text(object: &Value) -> String {
-    let plain = meta::string_map(object, "/spec/selector").map(|(k, v)| format!("{k}={v}"));
-    let labels = meta::string_map(object, "/spec/selector/matchLabels").map(|(k, v)| format!("{k}={v}"));
-    let mut parts: Vec<String> = plain.chain(labels).collect();
-    for expression in meta::items(object, "/spec/selector/matchExpressions") {
-        let values: Vec<&str> = meta::items(expression, "/values").iter().filter_map(Value::as_str).collect();
-        let key = meta::text(expression, "/key");
-        parts.push(match meta::text(expression, "/operator") {
-            "In" => format!("{key} in ({})", values.join(",")),
-            "NotIn" => format!("{key} notin ({})", values.join(",")),
-            "Exists" => key.to_owned(),
-            _ => format!("!{key}"),
-        });
-    }
-    parts.join(",")
+fn selector_text(resource: &Resource, object: &Value) -> String {
+    let selector = &object["spec"]["selector"];
+    let selector = if resource.group.is_empty() { &json!({"matchLabels": selector}) } else { selector };
+    labels::from_label_selector(selector).map(|selector| selector.to_string()).unwrap_or_default()
 }
 
 /// Puts a Scale's replicas into the workload.

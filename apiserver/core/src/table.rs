@@ -7,6 +7,7 @@
 mod cells;
 mod control;
 mod custom;
+mod network;
 mod pod;
 mod workload;
 
@@ -16,7 +17,7 @@ use api::columns::{self, Column};
 use api::resources::Resource;
 use serde_json::{Value, json};
 
-use crate::meta;
+use crate::{meta, storage_form};
 
 /// How much of each object a table row carries.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -64,10 +65,25 @@ pub fn row(resource: &Resource, object: &Value, now: i64, include: Include, vers
         Include::Object => object.clone(),
         Include::Metadata => partial(object, version),
     };
-    Value::from_iter([("cells", cells_of(resource, object, now).into()), ("object", included)])
+    let mut row = without_object(resource, object, now);
+    row["object"] = included;
+    row
 }
 
-pub(crate) fn cells_of(resource: &Resource, object: &Value, now: i64) -> Vec<Value> {
+/// A row's cells and conditions.
+pub(crate) fn without_object(resource: &Resource, object: &Value, now: i64) -> Value {
+    let conditions = ((resource.group, resource.name) == ("", "pods")).then(|| pod::conditions(object)).flatten();
+    let cells = ("cells", cells_of(resource, object, now).into());
+    std::iter::once(cells).chain(conditions.map(|conditions| ("conditions", conditions))).collect()
+}
+
+fn cells_of(resource: &Resource, object: &Value, now: i64) -> Vec<Value> {
+    // The older version of an autoscaler has most of its targets in annotations.
+    if let Some(stored) = storage_form::judged_as(resource).filter(|_| resource.group == "autoscaling") {
+        let mut object = object.clone();
+        storage_form::convert(resource, stored, &mut object);
+        return cells_of(stored, &object, now);
+    }
     match (&resource.custom, columns::columns(resource.kind)) {
         (Some(custom), _) => custom::cells(&custom.columns, object, now),
         (None, []) => vec![meta::name(object).into(), meta::field(object, "creationTimestamp").into()],

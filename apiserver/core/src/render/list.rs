@@ -78,8 +78,9 @@ impl List {
             return None;
         }
         let (object, _) = stored::decode_apart(bytes, revision)?;
-        out.put_slice(b"{\"cells\":");
-        serde_json::to_writer(&mut *out, &table::cells_of(self.resource, &object, self.view.now)).ok()?;
+        serde_json::to_writer(&mut *out, &table::without_object(self.resource, &object, self.view.now)).ok()?;
+        // Its closing brace.
+        out.pop();
         out.put_slice(b",\"object\":");
         stored::write_metadata(bytes, revision, version, out).map(|()| out.push(b'}'))
     }

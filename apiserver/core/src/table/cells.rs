@@ -1,8 +1,11 @@
-//! Cells of every kind but pods and workloads.
+//! What cells are made of, and those of nodes, events and storage.
 
+use std::collections::BTreeSet;
+
+use api::selector::labels;
 use serde_json::Value;
 
-use super::{control, pod, workload};
+use super::{control, network, pod, workload};
 use crate::meta::{self, at, items, string_map, text};
 
 pub(super) const NONE: &str = "<none>";
@@ -31,7 +34,7 @@ pub(super) fn cell(kind: &str, column: &str, object: &Value, now: i64) -> Value 
         | "ControllerRevision"
         | "Scale" => workload::cell(kind, column, object, now),
         "Service" | "Endpoints" | "EndpointSlice" | "Ingress" | "IngressClass" | "NetworkPolicy" | "ServiceCIDR"
-        | "IPAddress" => network(kind, column, object),
+        | "IPAddress" => network::cell(kind, column, object),
         "Node" => node(column, object),
         "Event" => event(column, object, now),
         "PersistentVolume"
@@ -47,12 +50,14 @@ pub(super) fn cell(kind: &str, column: &str, object: &Value, now: i64) -> Value 
 }
 
 fn is_default_class(object: &Value) -> bool {
-    let annotation = match text(object, "/kind") {
-        "StorageClass" => "storageclass.kubernetes.io/is-default-class",
-        "IngressClass" => "ingressclass.kubernetes.io/is-default-class",
-        _ => return false,
+    let annotations: &[&str] = match text(object, "/kind") {
+        "StorageClass" => {
+            &["storageclass.kubernetes.io/is-default-class", "storageclass.beta.kubernetes.io/is-default-class"]
+        }
+        "IngressClass" => &["ingressclass.kubernetes.io/is-default-class"],
+        _ => &[],
     };
-    object["metadata"]["annotations"][annotation] == "true"
+    annotations.iter().any(|annotation| object["metadata"]["annotations"][annotation] == "true")
 }
 
 /// `KIND.GROUP/NAMESPACE/NAME`, without what a reference hasn't; `fields` say where it has them.
@@ -127,118 +132,8 @@ pub(super) fn map_cell(object: &Value, pointer: &str) -> Value {
 
 /// A label selector in its text form, or `<none>`.
 pub(super) fn selector_cell(object: &Value, pointer: &str) -> Value {
-    let mut list: Vec<String> =
-        string_map(object, &format!("{pointer}/matchLabels")).map(|(k, v)| format!("{k}={v}")).collect();
-    for expression in items(object, &format!("{pointer}/matchExpressions")) {
-        let key = text(expression, "/key");
-        let values: Vec<&str> = items(expression, "/values").iter().filter_map(Value::as_str).collect();
-        list.push(match text(expression, "/operator") {
-            "In" => format!("{key} in ({})", values.join(",")),
-            "NotIn" => format!("{key} notin ({})", values.join(",")),
-            "Exists" => key.to_owned(),
-            _ => format!("!{key}"),
-        });
-    }
-    or(&list.join(","), NONE)
-}
-
-fn port_numbers<'a>(ports: &'a [Value]) -> impl Iterator<Item = String> + 'a {
-    ports.iter().map(|p| number(p, "/port").to_string())
-}
-
-fn network(kind: &str, column: &str, object: &Value) -> Value {
-    match (kind, column) {
-        ("Service", "Type") => or(text(object, "/spec/type"), "ClusterIP"),
-        ("Service", "Cluster-IP") => or(text(object, "/spec/clusterIP"), NONE),
-        ("Service", "External-IP") => external_ip(object),
-        ("Service", "Port(s)") => service_ports(object),
-        ("Service", "Selector") => map_cell(object, "/spec/selector"),
-        ("Endpoints", "Endpoints") => endpoints(object),
-        ("EndpointSlice", "AddressType") => text(object, "/addressType").into(),
-        ("EndpointSlice", "Ports") => {
-            let ports: Vec<String> = port_numbers(items(object, "/ports")).collect();
-            limited(&ports, UNSET)
-        }
-        ("EndpointSlice", "Endpoints") => {
-            let all = items(object, "/endpoints").iter().flat_map(|e| items(e, "/addresses"));
-            let addresses: Vec<String> = all.filter_map(Value::as_str).map(str::to_owned).collect();
-            limited(&addresses, UNSET)
-        }
-        ("Ingress", "Class") => or(text(object, "/spec/ingressClassName"), NONE),
-        ("Ingress", "Hosts") => {
-            joined(items(object, "/spec/rules").iter().map(|r| text(r, "/host")).filter(|h| !h.is_empty()), "*")
-        }
-        ("Ingress", "Address") => balancer(object),
-        ("Ingress", "Ports") => if items(object, "/spec/tls").is_empty() { "80" } else { "80, 443" }.into(),
-        ("IngressClass", "Controller") => text(object, "/spec/controller").into(),
-        ("IngressClass", "Parameters") => {
-            reference(&object["spec"]["parameters"], ["kind", "apiGroup", "", "name"], NONE)
-        }
-        ("NetworkPolicy", "Pod-Selector") => selector_cell(object, "/spec/podSelector"),
-        ("ServiceCIDR", "CIDRs") => joined(items(object, "/spec/cidrs").iter().filter_map(Value::as_str), ""),
-        ("IPAddress", "ParentRef") => {
-            reference(&object["spec"]["parentRef"], ["resource", "group", "namespace", "name"], NONE)
-        }
-        _ => UNKNOWN.into(),
-    }
-}
-
-/// At most three, then how many more. Source: printers `formatEndpoints`, `printEndpointSlice`.
-fn limited(values: &[String], empty: &str) -> Value {
-    const SHOWN: usize = 3;
-    if values.is_empty() {
-        return empty.into();
-    }
-    let head = values[..values.len().min(SHOWN)].join(",");
-    match values.len().saturating_sub(SHOWN) {
-        0 => head.into(),
-        more => format!("{head} + {more} more...").into(),
-    }
-}
-
-fn balancer(object: &Value) -> Value {
-    let address = |i: &'_ Value| {
-        let ip = text(i, "/ip");
-        if ip.is_empty() { text(i, "/hostname").to_owned() } else { ip.to_owned() }
-    };
-    let all: Vec<String> = items(object, "/status/loadBalancer/ingress").iter().map(address).collect();
-    all.join(",").into()
-}
-
-fn external_ip(service: &Value) -> Value {
-    let external = || joined(items(service, "/spec/externalIPs").iter().filter_map(Value::as_str), NONE);
-    match text(service, "/spec/type") {
-        "ExternalName" => text(service, "/spec/externalName").into(),
-        "LoadBalancer" => match balancer(service) {
-            Value::String(ip) if !ip.is_empty() => ip.into(),
-            _ => "<pending>".into(),
-        },
-        _ => external(),
-    }
-}
-
-fn service_ports(service: &Value) -> Value {
-    let port = |p: &Value| {
-        let protocol = p.get("protocol").and_then(Value::as_str).unwrap_or("TCP");
-        match number(p, "/nodePort") {
-            0 => format!("{}/{protocol}", number(p, "/port")),
-            node => format!("{}:{node}/{protocol}", number(p, "/port")),
-        }
-    };
-    let all: Vec<String> = items(service, "/spec/ports").iter().map(port).collect();
-    or(&all.join(","), NONE)
-}
-
-fn endpoints(object: &Value) -> Value {
-    let mut all = Vec::new();
-    for subset in items(object, "/subsets") {
-        for address in items(subset, "/addresses") {
-            for port in items(subset, "/ports") {
-                all.push(format!("{}:{}", text(address, "/ip"), number(port, "/port")));
-            }
-        }
-    }
-    limited(&all, NONE)
+    let selector = labels::from_label_selector(at(object, pointer).unwrap_or(&Value::Null));
+    selector.map_or("<error>".into(), |selector| or(&selector.to_string(), NONE))
 }
 
 pub(super) fn condition<'a>(object: &'a Value, ty: &str) -> Option<&'a Value> {
@@ -265,11 +160,11 @@ fn node(column: &str, object: &Value) -> Value {
             let roles = string_map(object, "/metadata/labels").filter_map(|(key, value)| {
                 match key.strip_prefix("node-role.kubernetes.io/") {
                     Some(role) if !role.is_empty() => Some(role),
-                    _ if key == "kubernetes.io/role" => Some(value),
+                    _ if key == "kubernetes.io/role" && !value.is_empty() => Some(value),
                     _ => None,
                 }
             });
-            joined(roles, NONE)
+            joined(roles.collect::<BTreeSet<_>>().into_iter(), NONE)
         }
         "Version" => text(object, "/status/nodeInfo/kubeletVersion").into(),
         "Internal-IP" => address("InternalIP"),
@@ -292,7 +187,12 @@ fn event(column: &str, object: &Value, now: i64) -> Value {
         |pointers: &[&str]| pointers.iter().map(|p| text(object, p)).find(|t| !t.is_empty()).unwrap_or("").to_owned();
     let about = |field: &str| first_of(&[&format!("/involvedObject/{field}"), &format!("/regarding/{field}")]);
     let first = first_of(&["/firstTimestamp", "/deprecatedFirstTimestamp", "/eventTime"]);
-    let last = first_of(&["/series/lastObservedTime", "/lastTimestamp", "/deprecatedLastTimestamp", "/eventTime"]);
+    let last = match at(object, "/series") {
+        Some(series) => text(series, "/lastObservedTime").to_owned(),
+        None => Some(first_of(&["/lastTimestamp", "/deprecatedLastTimestamp"]))
+            .filter(|last| !last.is_empty())
+            .unwrap_or_else(|| first.clone()),
+    };
     let count = ["/series/count", "/count", "/deprecatedCount"]
         .iter()
         .find_map(|p| at(object, p).and_then(Value::as_i64))
@@ -336,14 +236,16 @@ fn access_modes(object: &Value, pointer: &str) -> Value {
     )
 }
 
-pub(super) fn bool_text(object: &Value, pointer: &str) -> bool {
+pub(super) fn flag(object: &Value, pointer: &str) -> bool {
     at(object, pointer).and_then(Value::as_bool).unwrap_or(false)
 }
 
 fn storage(kind: &str, column: &str, object: &Value) -> Value {
     match (kind, column) {
         ("PersistentVolume", "Capacity") => text(object, "/spec/capacity/storage").into(),
-        ("PersistentVolumeClaim", "Capacity") if text(object, "/spec/volumeName").is_empty() => "".into(),
+        ("PersistentVolumeClaim", "Capacity" | "Access Modes") if text(object, "/spec/volumeName").is_empty() => {
+            "".into()
+        }
         ("PersistentVolumeClaim", "Capacity") => or(text(object, "/status/capacity/storage"), "0"),
         ("PersistentVolume", "Access Modes") => access_modes(object, "/spec/accessModes"),
         ("PersistentVolumeClaim", "Access Modes") => access_modes(object, "/status/accessModes"),
@@ -354,7 +256,10 @@ fn storage(kind: &str, column: &str, object: &Value) -> Value {
             "" => "".into(),
             name => format!("{}/{name}", text(object, "/spec/claimRef/namespace")).into(),
         },
-        (_, "StorageClass") => text(object, "/spec/storageClassName").into(),
+        (_, "StorageClass") => {
+            let older = object["metadata"]["annotations"]["volume.beta.kubernetes.io/storage-class"].as_str();
+            older.unwrap_or(text(object, "/spec/storageClassName")).into()
+        }
         (_, "VolumeAttributesClass") => or(text(object, "/spec/volumeAttributesClassName"), UNSET),
         (_, "Reason") => text(object, "/status/reason").into(),
         (_, "VolumeMode") => or(text(object, "/spec/volumeMode"), UNSET),
@@ -362,24 +267,24 @@ fn storage(kind: &str, column: &str, object: &Value) -> Value {
         ("StorageClass", "Provisioner") => text(object, "/provisioner").into(),
         ("StorageClass", "ReclaimPolicy") => or(text(object, "/reclaimPolicy"), "Delete"),
         ("StorageClass", "VolumeBindingMode") => or(text(object, "/volumeBindingMode"), "Immediate"),
-        ("StorageClass", "AllowVolumeExpansion") => bool_text(object, "/allowVolumeExpansion").into(),
+        ("StorageClass", "AllowVolumeExpansion") => flag(object, "/allowVolumeExpansion").into(),
         ("VolumeAttachment", "Attacher") => text(object, "/spec/attacher").into(),
         ("VolumeAttachment", "PV") => text(object, "/spec/source/persistentVolumeName").into(),
         ("VolumeAttachment", "Node") => text(object, "/spec/nodeName").into(),
-        ("VolumeAttachment", "Attached") => bool_text(object, "/status/attached").into(),
+        ("VolumeAttachment", "Attached") => flag(object, "/status/attached").into(),
         ("CSINode", "Drivers") => items(object, "/spec/drivers").len().into(),
         ("CSIDriver", "AttachRequired") => {
             at(object, "/spec/attachRequired").and_then(Value::as_bool).unwrap_or(true).into()
         }
-        ("CSIDriver", "PodInfoOnMount") => bool_text(object, "/spec/podInfoOnMount").into(),
+        ("CSIDriver", "PodInfoOnMount") => flag(object, "/spec/podInfoOnMount").into(),
         ("CSIDriver", "TokenRequests") => {
             joined(items(object, "/spec/tokenRequests").iter().map(|one| text(one, "/audience")), UNSET)
         }
-        ("CSIDriver", "RequiresRepublish") => bool_text(object, "/spec/requiresRepublish").into(),
+        ("CSIDriver", "RequiresRepublish") => flag(object, "/spec/requiresRepublish").into(),
         ("CSIDriver", "Modes") => {
             joined(items(object, "/spec/volumeLifecycleModes").iter().filter_map(Value::as_str), NONE)
         }
-        ("CSIDriver", "StorageCapacity") => bool_text(object, "/spec/storageCapacity").into(),
+        ("CSIDriver", "StorageCapacity") => flag(object, "/spec/storageCapacity").into(),
         ("CSIStorageCapacity", "StorageClassName") => text(object, "/storageClassName").into(),
         ("CSIStorageCapacity", "Capacity") => text(object, "/capacity").into(),
         ("VolumeAttributesClass", "DriverName") => text(object, "/driverName").into(),

@@ -3,8 +3,8 @@
 use api::quantity::Quantity;
 use serde_json::Value;
 
-use super::cells::{NONE, UNKNOWN, UNSET, bool_text, condition, duration, joined, map_cell, number, or, reference};
-use crate::meta::{at, items, string_map, text};
+use super::cells::{NONE, UNKNOWN, UNSET, condition, duration, flag, joined, map_cell, number, or, reference};
+use crate::meta::{self, at, items, string_map, text};
 
 /// Targets of an autoscaler that are shown.
 const TARGETS_SHOWN: usize = 2;
@@ -38,25 +38,19 @@ fn last_condition(object: &Value, none: &str) -> Value {
 /// `cpu: 1/2, pods: 3/10`: what is used of what a quota allows.
 fn quota(object: &Value, is_meant: impl Fn(&str) -> bool) -> Value {
     let hard = at(object, "/status/hard").and_then(Value::as_object).into_iter().flatten();
-    let mut all: Vec<String> = hard
+    let all: Vec<String> = hard
         .filter(|(name, _)| is_meant(name))
         .map(|(name, most)| {
             let used = object["status"]["used"].get(name).and_then(Value::as_str).unwrap_or("0");
             format!("{name}: {used}/{}", most.as_str().unwrap_or(""))
         })
         .collect();
-    all.sort();
     all.join(", ").into()
 }
 
 /// What an autoscaler aims at: `cpu: 20%/80%`. Source: printers `formatHPAMetrics`.
 fn targets(object: &Value) -> String {
     let percent = |value: Option<&Value>| value.map_or(UNKNOWN.to_owned(), |value| format!("{value}%"));
-    if let Some(target) = at(object, "/spec/targetCPUUtilizationPercentage") {
-        // As autoscaling/v1 says it.
-        let now = at(object, "/status/currentCPUUtilizationPercentage");
-        return format!("cpu: {}/{target}%", percent(now));
-    }
     let metrics = items(object, "/spec/metrics");
     let target = |(index, metric): (usize, &Value)| {
         let kind = text(metric, "/type");
@@ -145,7 +139,7 @@ pub(super) fn cell(kind: &str, column: &str, object: &Value) -> Value {
         ("PodDisruptionBudget", "Max Unavailable") => budget(object, "/spec/maxUnavailable"),
         ("PodDisruptionBudget", "Allowed Disruptions") => number(object, "/status/disruptionsAllowed").into(),
         ("PriorityClass", "Value") => number(object, "/value").into(),
-        ("PriorityClass", "Global-Default") => bool_text(object, "/globalDefault").into(),
+        ("PriorityClass", "Global-Default") => flag(object, "/globalDefault").into(),
         ("PriorityClass", "PreemptionPolicy") => or(text(object, "/preemptionPolicy"), "PreemptLowerPriority"),
         ("RuntimeClass", "Handler") => text(object, "/handler").into(),
         ("HorizontalPodAutoscaler", "Reference") => {
@@ -207,11 +201,14 @@ pub(super) fn cell(kind: &str, column: &str, object: &Value) -> Value {
         ("PriorityLevelConfiguration", "QueueLengthLimit") => {
             scalar(object, "/spec/limited/limitResponse/queuing/queueLengthLimit")
         }
-        ("ResourceClaim", "State") => match (at(object, "/status/allocation"), items(object, "/status/reservedFor")) {
-            (None, _) => "pending".into(),
-            (Some(_), []) => "allocated".into(),
-            (Some(_), _) => "allocated,reserved".into(),
-        },
+        ("ResourceClaim", "State") => {
+            let states = [
+                ("deleted", meta::is_deleting(object)),
+                ("allocated", at(object, "/status/allocation").is_some()),
+                ("reserved", !items(object, "/status/reservedFor").is_empty()),
+            ];
+            joined(states.into_iter().filter_map(|(state, holds)| holds.then_some(state)), "pending")
+        }
         ("ResourceSlice", "Node") => text(object, "/spec/nodeName").into(),
         ("ResourceSlice", "Driver") => text(object, "/spec/driver").into(),
         ("ResourceSlice", "Pool") => text(object, "/spec/pool/name").into(),

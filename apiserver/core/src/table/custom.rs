@@ -48,6 +48,9 @@ fn cell(column: &Column, object: &Value, now: i64) -> Value {
     let found = parsed(column.path).and_then(|path| path.query(object).first());
     match (column.ty, found) {
         (_, None | Some(Value::Null)) => Value::Null,
+        ("date", Some(Value::String(time))) if !time.is_empty() && api::time::parse(time).is_err() => {
+            "<invalid>".into()
+        }
         ("date", Some(Value::String(time))) => cells::since(time, now).into(),
         ("string", Some(Value::String(text))) => text.as_str().into(),
         ("string", Some(other)) => other.to_string().into(),
@@ -74,7 +77,7 @@ fn parsed(text: &'static str) -> Parsed {
 fn standard(path: &str) -> String {
     let mut out = "$".to_owned();
     let (mut name, mut in_brackets) = (String::new(), 0);
-    let path = path.trim().replace("[]", "[*]");
+    let path = path.trim().replace("[]", "[*]").replace("?(.", "?(@.");
     let mut chars = path.chars().peekable();
     let flush = |name: &mut String, out: &mut String| match std::mem::take(name).as_str() {
         "" => {}

@@ -1,18 +1,15 @@
 //! Pod rows: readiness, the status word, restarts. Source: printers `printPod`.
 
-use serde_json::Value;
+use serde_json::{Value, json};
 
-use super::cells::{or, since};
+use super::cells::{flag, number, or, since};
 use crate::meta::{self, at, items, text};
 
 pub(super) fn cell(column: &str, pod: &Value, now: i64) -> Value {
     match column {
-        "Ready" => {
-            let (ready, total) = ready(pod);
-            format!("{ready}/{total}").into()
-        }
-        "Status" => status(pod).into(),
-        "Restarts" => restarts(pod, now).into(),
+        "Ready" => Summary::of(pod).ready(pod).into(),
+        "Status" => Summary::of(pod).status(pod).into(),
+        "Restarts" => Summary::of(pod).restarts(now).into(),
         "IP" => or(text(pod, "/status/podIP"), "<none>"),
         "Node" => or(text(pod, "/spec/nodeName"), "<none>"),
         "Nominated Node" => or(text(pod, "/status/nominatedNodeName"), "<none>"),
@@ -21,27 +18,83 @@ pub(super) fn cell(column: &str, pod: &Value, now: i64) -> Value {
     }
 }
 
-fn flag(value: &Value, pointer: &str) -> bool {
-    at(value, pointer).and_then(Value::as_bool).unwrap_or(false)
-}
-
-fn number(value: &Value, pointer: &str) -> i64 {
-    at(value, pointer).and_then(Value::as_i64).unwrap_or(0)
-}
-
 /// Init containers that go on running beside the main ones.
 fn is_sidecar(pod: &Value, name: &str) -> bool {
     items(pod, "/spec/initContainers").iter().any(|c| text(c, "/name") == name && text(c, "/restartPolicy") == "Always")
 }
 
-fn ready(pod: &Value) -> (usize, usize) {
-    let sidecars = || items(pod, "/status/initContainerStatuses").iter().filter(|s| is_sidecar(pod, text(s, "/name")));
-    let running = |s: &&Value| flag(s, "/ready") && at(s, "/state/running").is_some();
-    let ready = items(pod, "/status/containerStatuses").iter().filter(running).count()
-        + sidecars().filter(|s| flag(s, "/started") && flag(s, "/ready")).count();
-    let total = items(pod, "/spec/containers").len()
-        + items(pod, "/spec/initContainers").iter().filter(|c| text(c, "/restartPolicy") == "Always").count();
-    (ready, total)
+/// What `status.initContainerStatuses` and `status.containerStatuses` come to.
+#[derive(Default)]
+struct Summary<'a> {
+    /// The word of the init container that the others wait for.
+    initializing: Option<String>,
+    /// Sidecars before that.
+    sidecars: Vec<&'a Value>,
+    /// All init containers up to it.
+    begun: Vec<&'a Value>,
+    /// The main containers, unless they have never begun.
+    main: Option<&'a [Value]>,
+}
+
+impl<'a> Summary<'a> {
+    fn of(pod: &'a Value) -> Self {
+        let (mut summary, total) = (Self::default(), items(pod, "/spec/initContainers").len());
+        for (index, status) in items(pod, "/status/initContainerStatuses").iter().enumerate() {
+            let is_sidecar = is_sidecar(pod, text(status, "/name"));
+            summary.begun.push(status);
+            summary.sidecars.extend(is_sidecar.then_some(status));
+            summary.initializing =
+                Some(match (at(status, "/state/terminated"), text(status, "/state/waiting/reason")) {
+                    (Some(state), _) if number(state, "/exitCode") == 0 => continue,
+                    _ if is_sidecar && flag(status, "/started") => continue,
+                    (Some(state), _) => format!("Init:{}", ended(state)),
+                    (None, "" | "PodInitializing") => format!("Init:{index}/{total}"),
+                    (None, waiting) => format!("Init:{waiting}"),
+                });
+            break;
+        }
+        // A sidecar that fails later doesn't hide them.
+        let have_begun = summary.initializing.is_none() || meta::has_condition(pod, "Initialized");
+        Self { main: have_begun.then(|| items(pod, "/status/containerStatuses")), ..summary }
+    }
+
+    fn ready(&self, pod: &Value) -> String {
+        let ready = self.sidecars.iter().filter(|status| flag(status, "/started") && flag(status, "/ready")).count()
+            + self.main.into_iter().flatten().filter(|status| runs(status)).count();
+        let sidecars = items(pod, "/spec/initContainers").iter().filter(|one| text(one, "/restartPolicy") == "Always");
+        format!("{ready}/{}", items(pod, "/spec/containers").len() + sidecars.count())
+    }
+
+    /// The word in the STATUS column.
+    fn status(self, pod: &Value) -> String {
+        let (phase, reason) = (text(pod, "/status/phase"), text(pod, "/status/reason"));
+        let is_gated = |one: &Value| text(one, "/type") == "PodScheduled" && text(one, "/reason") == "SchedulingGated";
+        let word = match reason {
+            "NodeLost" if meta::is_deleting(pod) => return "Unknown".to_owned(),
+            _ if meta::is_deleting(pod) && !matches!(phase, "Succeeded" | "Failed") => return "Terminating".to_owned(),
+            _ if items(pod, "/status/conditions").iter().any(is_gated) => "SchedulingGated",
+            "" => phase,
+            reason => reason,
+        };
+        let word = self.initializing.unwrap_or_else(|| word.to_owned());
+        self.main.into_iter().fold(word, |word, main| container_word(pod, main, word))
+    }
+
+    /// Those of the init containers while these are at work; then of all that go on running.
+    fn restarts(&self, now: i64) -> String {
+        let counted = if self.main.is_some() { &self.sidecars } else { &self.begun };
+        let counted = || counted.iter().copied().chain(self.main.into_iter().flatten());
+        let count: i64 = counted().map(|status| number(status, "/restartCount")).sum();
+        // RFC 3339 times in UTC order as text.
+        match counted().map(|status| text(status, "/lastState/terminated/finishedAt")).max() {
+            Some(last) if count != 0 && !last.is_empty() => format!("{count} ({} ago)", since(last, now)),
+            _ => count.to_string(),
+        }
+    }
+}
+
+fn runs(status: &Value) -> bool {
+    flag(status, "/ready") && at(status, "/state/running").is_some()
 }
 
 /// What a terminated container is called.
@@ -56,86 +109,27 @@ fn ended(state: &Value) -> String {
     }
 }
 
-/// The word in the STATUS column.
-fn status(pod: &Value) -> String {
-    let mut word = text(pod, "/status/phase").to_owned();
-    let reason = text(pod, "/status/reason");
-    if !reason.is_empty() {
-        word = reason.to_owned();
+/// The word of the first container that has one. That it has completed says little of a pod with others that run.
+fn container_word(pod: &Value, main: &[Value], otherwise: String) -> String {
+    let word = |status: &Value| match text(status, "/state/waiting/reason") {
+        "" => at(status, "/state/terminated").map(ended),
+        waiting => Some(waiting.to_owned()),
+    };
+    let first = main.iter().find_map(word).unwrap_or(otherwise);
+    if first != "Completed" || !main.iter().any(runs) {
+        return first;
     }
-    if items(pod, "/status/conditions")
-        .iter()
-        .any(|c| text(c, "/type") == "PodScheduled" && text(c, "/reason") == "SchedulingGated")
-    {
-        word = "SchedulingGated".to_owned();
-    }
-    let initializing = init_word(pod);
-    match &initializing {
-        Some(init) => word = init.clone(),
-        None => word = container_word(pod, word),
-    }
-    if meta::is_deleting(pod) {
-        return if reason == "NodeLost" { "Unknown".to_owned() } else { "Terminating".to_owned() };
-    }
-    word
+    if meta::has_condition(pod, "Ready") { "Running" } else { "NotReady" }.to_owned()
 }
 
-fn init_word(pod: &Value) -> Option<String> {
-    let total = items(pod, "/spec/initContainers").len();
-    for (index, status) in items(pod, "/status/initContainerStatuses").iter().enumerate() {
-        let sidecar = is_sidecar(pod, text(status, "/name"));
-        if let Some(state) = at(status, "/state/terminated") {
-            if number(state, "/exitCode") == 0 {
-                continue;
-            }
-            return Some(format!("Init:{}", ended(state)));
-        }
-        if sidecar && flag(status, "/started") {
-            continue;
-        }
-        let waiting = text(status, "/state/waiting/reason");
-        if !waiting.is_empty() && waiting != "PodInitializing" {
-            return Some(format!("Init:{waiting}"));
-        }
-        return Some(format!("Init:{index}/{total}"));
-    }
-    None
-}
-
-fn container_word(pod: &Value, phase: String) -> String {
-    let mut word = phase;
-    let mut running = false;
-    for status in items(pod, "/status/containerStatuses").iter().rev() {
-        let waiting = text(status, "/state/waiting/reason");
-        if !waiting.is_empty() {
-            word = waiting.to_owned();
-        } else if let Some(state) = at(status, "/state/terminated") {
-            word = ended(state);
-        } else if flag(status, "/ready") && at(status, "/state/running").is_some() {
-            running = true;
-        }
-    }
-    if word == "Completed" && running {
-        let ready = items(pod, "/status/conditions")
-            .iter()
-            .any(|c| text(c, "/type") == "Ready" && text(c, "/status") == "True");
-        return if ready { "Running" } else { "NotReady" }.to_owned();
-    }
-    word
-}
-
-fn restarts(pod: &Value, now: i64) -> String {
-    let mut count = 0;
-    let mut last = "";
-    for status in items(pod, "/status/containerStatuses") {
-        count += number(status, "/restartCount");
-        let finished = text(status, "/lastState/terminated/finishedAt");
-        // RFC 3339 times in UTC order as text.
-        if finished > last {
-            last = finished;
-        }
-    }
-    if count == 0 || last.is_empty() { count.to_string() } else { format!("{count} ({} ago)", since(last, now)) }
+/// The conditions of its row, if it has ended.
+pub(super) fn conditions(pod: &Value) -> Option<Value> {
+    let (reason, message) = match text(pod, "/status/phase") {
+        "Succeeded" => ("Succeeded", "The pod has completed successfully."),
+        "Failed" => ("Failed", "The pod failed."),
+        _ => return None,
+    };
+    Some(json!([{"type": "Completed", "status": "True", "reason": reason, "message": message}]))
 }
 
 fn readiness_gates(pod: &Value) -> Value {

@@ -121,7 +121,11 @@ fn revision(column: &str, object: &Value) -> Value {
             let owner = items(object, "/metadata/ownerReferences")
                 .iter()
                 .find(|o| o.get("controller") == Some(&Value::Bool(true)));
-            let named = owner.map(|o| format!("{}/{}", text(o, "/kind").to_lowercase(), text(o, "/name")));
+            let named = owner.map(|owner| {
+                let (group, _) = api::gvk::split_api_version(text(owner, "/apiVersion"));
+                let kind = format!("{}.{group}", text(owner, "/kind").to_lowercase());
+                format!("{}/{}", kind.trim_end_matches('.'), text(owner, "/name"))
+            });
             or(&named.unwrap_or_default(), "<none>")
         }
         "Revision" => number(object, "/revision").into(),

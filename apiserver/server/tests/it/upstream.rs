@@ -167,6 +167,11 @@ fn judges_see_owners_and_addresses_alike() {
 }
 
 #[test]
+fn rows_show_the_same() {
+    converse("rows", 0);
+}
+
+#[test]
 fn objects_live_alike() {
     converse("stories", 0);
 }
