@@ -176,7 +176,8 @@ pub fn check_growth<'a>(old: &Value, new: &Value, class: impl Fn(&str) -> Option
     if meta::text(old, "/status/phase") != "Bound" {
         return refused("Only bound persistent volume claims can be expanded");
     }
-    let class = class(api::usage::class_of_claim(new));
+    let [had, has] = [old, new].map(api::usage::class_of_claim);
+    let class = class(has).filter(|_| had == has);
     if class.is_none_or(|class| class["allowVolumeExpansion"] != true) {
         return refused(
             "only dynamically provisioned pvc can be resized and the storageclass that provisions the pvc must support resize",

@@ -221,8 +221,8 @@ pub(crate) async fn check_grant(
     let Some(access) = app.access.as_ref().filter(|_| !user.is_master()) else {
         return Ok(());
     };
-    // Labels count: a role is aggregated into others by them.
-    if ["/rules", "/aggregationRule", "/roleRef", "/subjects", "/metadata/labels"]
+    // A role is aggregated into others by its labels, and kept from being restored by an annotation.
+    if ["/rules", "/aggregationRule", "/roleRef", "/subjects", "/metadata/labels", "/metadata/annotations"]
         .iter()
         .all(|path| meta::at(old, path) == meta::at(new, path))
     {

@@ -141,6 +141,9 @@ impl<'a> Admission<'a> {
     pub(crate) async fn mutate(&self, old: &Value, new: &mut Value) -> Result<Option<Value>, Status> {
         self.call.warn(lifecycle::drop_repeated_owners(new));
         let complete = async |new: &mut Value| {
+            if self.target.subresource() == "resize" && self.app.admits(Plugin::LimitRanger) {
+                limit_ranger::fill(new, self.app.known.read().all("limitranges", &self.target.namespace));
+            }
             if old.is_null() { complete(self.app, &self.call.user, self.target, new).await } else { Ok(()) }
         };
         complete(new).await?;
@@ -200,6 +203,12 @@ impl<'a> Admission<'a> {
         {
             call.warn(Box::pin(survey(app, new)).await?);
         }
+        if (target.resource.group, target.resource.name) == ("", "pods")
+            && (old.is_null() || target.subresource() == "ephemeralcontainers")
+            && app.admits(Plugin::ServiceAccount)
+        {
+            Box::pin(check_secrets(app, &target.namespace, new)).await?;
+        }
         let allocates = target.resource.name == "resourceclaims" && old["status"]["allocation"].is_null();
         if allocates || !matches!(target.subresource(), "status" | "scale") {
             // Its labels say what is allowed in it, from its first moment.
@@ -239,21 +248,7 @@ impl<'a> Admission<'a> {
             }
         };
         match (resource.group, resource.name) {
-            ("", "pods") => {
-                if old.is_null() || target.subresource() == "resize" {
-                    limit()?;
-                }
-                if app.admits(Plugin::ServiceAccount)
-                    && (old.is_null() || target.subresource() == "ephemeralcontainers")
-                {
-                    service_account::check(
-                        new,
-                        known
-                            .get("serviceaccounts", &target.namespace, service_account::account_of(new))
-                            .unwrap_or(&Value::Null),
-                    )?;
-                }
-            }
+            ("", "pods") if old.is_null() || target.subresource() == "resize" => limit()?,
             ("", "persistentvolumeclaims") if old["spec"]["resources"] != new["spec"]["resources"] => {
                 limit()?;
                 if app.admits(Plugin::PersistentVolumeClaimResize) && !old.is_null() {
@@ -394,6 +389,15 @@ async fn account(app: &App, namespace: &str, pod: &Value) -> Result<Value, Statu
         }
     }
     Err(service_account::without_account(pod, namespace))
+}
+
+/// Holds the Secrets that a pod names against its account. One that is gone allows nothing.
+async fn check_secrets(app: &App, namespace: &str, pod: &Value) -> Result<(), Status> {
+    if let Some(known) = app.known.read().get("serviceaccounts", namespace, service_account::account_of(pod)) {
+        return service_account::check(pod, known);
+    }
+    let account = if service_account::is_mirror(pod) { Value::Null } else { account(app, namespace, pod).await? };
+    service_account::check(pod, &account)
 }
 
 /// An object by its name. The copy of what admission follows may be a moment behind: what isn't in it is looked for in the store.

@@ -101,7 +101,7 @@ fn within(item: &Value, kind: &str, requests: &Amounts, limits: &Amounts, faults
         let fault = breach(sides, |asked| asked > most);
         faults.extend(fault.map(|fault| format!("maximum {name} usage per {kind} is {most}{fault}")));
     }
-    for (name, most) in amounts(item, "/maxLimitRequestRatio") {
+    for (name, most) in amounts(item, "/maxLimitRequestRatio").into_iter().filter(|_| kind != "PersistentVolumeClaim") {
         let why = match [requests, limits].map(|side| side.get(&name).map_or(0, |amount| amount.milli_value())) {
             [0, _] => "no request is specified or request is 0".to_owned(),
             [_, 0] => "no limit is specified or limit is 0".to_owned(),

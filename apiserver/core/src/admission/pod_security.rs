@@ -69,7 +69,11 @@ fn level(text: &str) -> Option<Level> {
 }
 
 fn minor(text: &str) -> Option<u32> {
-    if text == "latest" { Some(LATEST) } else { text.strip_prefix("v1.")?.parse().ok() }
+    if text == "latest" {
+        return Some(LATEST);
+    }
+    // No sign, and no zeros before it.
+    text.strip_prefix("v1.")?.parse().ok().filter(|minor| text == format!("v1.{minor}"))
 }
 
 /// A namespace's labels about this, without their prefix.

@@ -75,7 +75,8 @@ pub fn adjust(
     new: Option<&Value>,
     classes: &[Value],
 ) -> Result<Option<Value>, Status> {
-    let pod = new.filter(|_| old.is_none() && (resource.group, resource.name) == ("", "pods"));
+    let is_resized = |new: &Value| old.is_none_or(|old| asked(old).ne(asked(new)));
+    let pod = new.filter(|new| (resource.group, resource.name) == ("", "pods") && is_resized(new));
     pod.filter(|pod| usage::is_in_scope(quota, ("", "pods"), pod))
         .map_or(Ok(()), |pod| check_said(quota, resource, pod))?;
     let taken = taken(quota, resource, old, new, classes);
@@ -120,6 +121,12 @@ pub fn adjust(
         adjusted["status"]["used"][name] = quantity.to_string().into();
     }
     Ok(Some(adjusted))
+}
+
+/// What a pod's containers ask for.
+fn asked(pod: &Value) -> impl Iterator<Item = &Value> {
+    let containers = ["/spec/initContainers", "/spec/containers"].into_iter().flat_map(|list| meta::items(pod, list));
+    containers.map(|container| &container["resources"])
 }
 
 #[cfg(test)]

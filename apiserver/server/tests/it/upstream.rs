@@ -132,6 +132,11 @@ fn plugins_admit_alike() {
 }
 
 #[test]
+fn plugins_judge_changes_alike() {
+    converse("plugins", 0);
+}
+
+#[test]
 fn webhooks_and_policies_are_asked_alike() {
     converse("judges", 21);
 }

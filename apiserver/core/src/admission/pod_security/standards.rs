@@ -47,6 +47,7 @@ pub(super) fn faults(pod: &Value, demand: Demand) -> Vec<(String, String)> {
     if demand.level >= Level::Baseline {
         tell("forbidden AppArmor profile", app_armor(pod));
         baseline(&pod["spec"], demand, &mut tell);
+        tell("seccompProfile", (demand.minor < 19).then(|| seccomp_annotations(pod)).flatten());
     }
     if demand.level == Level::Restricted {
         restricted(&pod["spec"], demand, &mut tell);
@@ -99,6 +100,20 @@ fn app_armor(pod: &Value) -> Option<String> {
     let who = setters(&pod["spec"], |one| text(one, "/securityContext/appArmorProfile/type") == "Unconfined");
     who.or_else(|| is_annotated.then(|| "annotation".to_owned()))
         .map(|who| format!("{who} must not set AppArmor profile type to \"Unconfined\""))
+}
+
+/// Before 1.19 a profile was named by annotations. The field that came then is held against those versions too, unlike in Kubernetes.
+fn seccomp_annotations(pod: &Value) -> Option<String> {
+    let is_of_seccomp = |key: &str| {
+        let container = key.strip_prefix("container.seccomp.security.alpha.kubernetes.io/");
+        key == "seccomp.security.alpha.kubernetes.io/pod"
+            || containers(&pod["spec"]).any(|one| container == Some(text(one, "/name")))
+    };
+    let open =
+        string_map(pod, "/metadata/annotations").filter(|(key, value)| *value == "unconfined" && is_of_seccomp(key));
+    let open: Vec<String> = open.map(|(key, value)| format!("{key}={value:?}")).collect();
+    (!open.is_empty())
+        .then(|| format!("forbidden annotation{} {}", if open.len() > 1 { "s" } else { "" }, open.join(", ")))
 }
 
 /// Where a container has its node's agent send requests, if not to its own pod.
