@@ -92,11 +92,9 @@ pub fn charge(budget: &Value, pod: &str, now: &str) -> Result<Value, Status> {
     charged["status"]["disruptedPods"][pod] = now.into();
     if allowed == 1 {
         let generation = meta::at(budget, "/metadata/generation").cloned().unwrap_or_default();
-        set_condition(
-            &mut charged,
-            json!({"type": "DisruptionAllowed", "status": "False", "observedGeneration": generation,
-                "lastTransitionTime": now, "reason": "InsufficientPods", "message": ""}),
-        );
+        let spent = json!({"type": "DisruptionAllowed", "status": "False", "observedGeneration": generation,
+            "reason": "InsufficientPods", "message": ""});
+        meta::put_condition(&mut charged, spent, now);
     }
     Ok(charged)
 }
@@ -119,24 +117,17 @@ fn objection(budget: &Value) -> String {
     format!("The disruption budget {} {why}", meta::name(budget))
 }
 
-fn set_condition(object: &mut Value, condition: Value) {
-    let others = meta::items(object, "/status/conditions").iter().filter(|known| known["type"] != condition["type"]);
-    let mut conditions: Vec<Value> = others.cloned().collect();
-    conditions.push(condition);
-    object["status"]["conditions"] = conditions.into();
-}
-
 /// The pod with a condition that says why it ends: a Job's pod failure policy may go by it.
 #[must_use]
 pub fn mark(pod: &Value, now: &str) -> Value {
     let mut marked = pod.clone();
-    if condition(pod, "DisruptionTarget").is_none_or(|known| known["status"] != "True") {
-        set_condition(
-            &mut marked,
-            json!({"type": "DisruptionTarget", "status": "True", "lastProbeTime": null, "lastTransitionTime": now,
-                "reason": "EvictionByEvictionAPI", "message": "Eviction API: evicting"}),
-        );
-    }
+    meta::set_condition(
+        &mut marked,
+        ("DisruptionTarget", true),
+        "EvictionByEvictionAPI",
+        "Eviction API: evicting",
+        now,
+    );
     marked
 }
 

@@ -20,6 +20,8 @@ fn extra(resource: &Resource) -> &[(&'static str, &'static str)] {
     match (resource.group, resource.name) {
         ("", "pods") => &[
             ("spec.nodeName", "/spec/nodeName"),
+            // Its name before 1.0.
+            ("spec.host", "/spec/nodeName"),
             ("spec.restartPolicy", "/spec/restartPolicy"),
             ("spec.schedulerName", "/spec/schedulerName"),
             ("spec.serviceAccountName", "/spec/serviceAccountName"),

@@ -108,15 +108,16 @@ pub fn has_condition(object: &Value, ty: &str) -> bool {
 
 /// Says whether a condition holds. Its time is `now` if that is news.
 pub fn set_condition(object: &mut Value, (ty, holds): (&str, bool), reason: &str, message: &str, now: &str) {
-    let (mut all, status) = (items(object, "/status/conditions").to_vec(), if holds { "True" } else { "False" });
-    let known = all.iter().position(|condition| condition["type"] == ty);
-    let since = known
-        .map(|at| &all[at])
-        .filter(|known| known["status"] == status)
-        .and_then(|known| known["lastTransitionTime"].as_str())
-        .unwrap_or(now);
-    let condition =
-        json!({"type": ty, "status": status, "lastTransitionTime": since, "reason": reason, "message": message});
+    let status = if holds { "True" } else { "False" };
+    put_condition(object, json!({"type": ty, "status": status, "reason": reason, "message": message}), now);
+}
+
+/// The same of a condition with any fields. It takes the place of the one of its type.
+pub fn put_condition(object: &mut Value, mut condition: Value, now: &str) {
+    let mut all = items(object, "/status/conditions").to_vec();
+    let known = all.iter().position(|known| known["type"] == condition["type"]);
+    let same = known.map(|at| &all[at]).filter(|known| known["status"] == condition["status"]);
+    condition["lastTransitionTime"] = same.and_then(|known| known["lastTransitionTime"].as_str()).unwrap_or(now).into();
     match known {
         Some(at) => all[at] = condition,
         None => all.push(condition),

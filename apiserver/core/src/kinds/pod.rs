@@ -265,16 +265,8 @@ pub fn bind(pod: &Value, binding: &Value, now: &str) -> Result<Value, Status> {
         }
     }
     meta::take(&mut bound, "/status/nominatedNodeName");
-    set_scheduled(&mut bound, now);
+    meta::put_condition(&mut bound, json!({"type": "PodScheduled", "status": "True", "lastProbeTime": null}), now);
     Ok(bound)
-}
-
-fn set_scheduled(pod: &mut Value, now: &str) {
-    let condition = json!({"type": "PodScheduled", "status": "True", "lastProbeTime": null, "lastTransitionTime": now});
-    let mut conditions: Vec<Value> =
-        meta::items(pod, "/status/conditions").iter().filter(|c| c["type"] != "PodScheduled").cloned().collect();
-    conditions.push(condition);
-    pod["status"]["conditions"] = conditions.into();
 }
 
 #[cfg(test)]
