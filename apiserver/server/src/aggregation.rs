@@ -21,6 +21,7 @@ use base64::engine::general_purpose::STANDARD;
 use http::{HeaderMap, HeaderName, HeaderValue, Method, Response, StatusCode, header};
 use parking_lot::{Mutex, RwLock};
 use serde_json::Value;
+use tokio_util::task::AbortOnDropHandle;
 use transport::tls::{self, Trust};
 
 use crate::app::{App, moment};
@@ -35,6 +36,8 @@ use crate::{bootstrap, delete, large, proxy, webhooks};
 /// Between looks at what changed, and at everything.
 const SOON: Duration = Duration::from_millis(250);
 const EVERY: Duration = Duration::from_secs(10);
+/// Between looks at one that is unavailable: until the next, its requests are refused.
+const WHILE_AWAY: Duration = Duration::from_secs(2);
 const ANSWER_MAX: Duration = Duration::from_secs(5);
 const ANSWER_BYTES_MAX: usize = 4 << 20;
 /// Between looks at what another server says of its types, and the most that it may say.
@@ -64,6 +67,8 @@ struct Document {
 pub(crate) struct Aggregation {
     known: Arc<RwLock<Services>>,
     listed: Mutex<Listed>,
+    /// Why the last look at an APIService failed, by its name. Its status may be by another server, which is cut off itself.
+    failures: Mutex<BTreeMap<String, &'static str>>,
     documents: Mutex<BTreeMap<String, Document>>,
 }
 
@@ -105,7 +110,7 @@ impl Aggregation {
     pub(crate) async fn follow(follower: Follower) -> Result<Self, StorageError> {
         let kinds = resources::find(GROUP, "v1", "apiservices").into_iter().collect();
         let known = follower.follow(kinds, Services::take).await?;
-        Ok(Self { known, listed: Mutex::default(), documents: Mutex::default() })
+        Ok(Self { known, listed: Mutex::default(), failures: Mutex::default(), documents: Mutex::default() })
     }
 
     /// The APIService of a group version that another server answers.
@@ -119,13 +124,17 @@ impl Aggregation {
         self.listed.lock().values().flatten().copied().collect()
     }
 
-    /// Groups and versions of those that didn't answer last time.
+    /// Groups and versions of those that didn't answer last time, or haven't yet. Left out, they would seem to have no objects.
     pub(crate) fn unavailable(&self) -> Vec<(String, String)> {
-        let says_so = |condition: &Value| condition["type"] == "Available" && condition["status"] == "False";
-        let is_unavailable = |service: &&Arc<Value>| meta::items(service, "/status/conditions").iter().any(says_so);
-        let known = self.known.read();
-        let places = known.remote.values().filter(is_unavailable).filter_map(|service| aggregation::remote(service));
+        let (known, listed) = (self.known.read(), self.listed.lock());
+        let is_listed = |service: &Value| group_version(service).is_some_and(|it| listed.contains_key(&it));
+        let silent = known.remote.values().filter(|service| self.failure(service).is_some() || !is_listed(service));
+        let places = silent.filter_map(|service| aggregation::remote(service));
         places.map(|(group, version)| (group.to_owned(), version.to_owned())).collect()
+    }
+
+    fn failure(&self, service: &Value) -> Option<&'static str> {
+        self.failures.lock().get(meta::name(service)).copied()
     }
 
     /// What all of them say of their types, in OpenAPI v2.
@@ -142,6 +151,9 @@ impl Aggregation {
 /// Passes a request on to the server that answers it.
 pub(crate) async fn pass(app: &App, mut call: Call, service: &Value) -> Result<Response<Body>, Status> {
     let unavailable = |why: String| Status::service_unavailable(format!("{}: {why}", meta::name(service)));
+    if let Some(why) = app.aggregation.failure(service) {
+        return Err(unavailable(why.to_owned()));
+    }
     let to = reach(app, service).await.map_err(unavailable)?;
     let path = proxy::path_and_query(&call.path, &call.raw_query);
     if let Some(proxy) = &app.config.authentication.front_proxy {
@@ -159,22 +171,22 @@ pub(crate) async fn pass(app: &App, mut call: Call, service: &Value) -> Result<R
 
 /// Looks after the other servers until shutdown: whether they answer, and what they have.
 pub(crate) async fn look_after(app: Arc<App>) {
-    let mut seen: BTreeMap<String, (Arc<Value>, Instant)> = BTreeMap::new();
+    // Each has a task: one that hangs keeps no other waiting.
+    let mut watched: BTreeMap<String, (Arc<Value>, AbortOnDropHandle<()>)> = BTreeMap::new();
     loop {
         if let Err(error) = register(&app).await {
             tracing::debug!(%error, "telling what this server answers itself");
         }
         let known = app.aggregation.known.read().remote.clone();
-        seen.retain(|name, _| known.contains_key(name));
+        watched.retain(|name, (seen, _)| known.get(name).is_some_and(|service| is_same(seen, service)));
+        app.aggregation.failures.lock().retain(|name, _| watched.contains_key(name));
         let served: Vec<String> = known.values().filter_map(|service| group_version(service)).collect();
         app.aggregation.listed.lock().retain(|group_version, _| served.contains(group_version));
         app.aggregation.documents.lock().retain(|group_version, _| served.contains(group_version));
         for (name, service) in known {
-            let is_new = |(old, at): &(Arc<Value>, Instant)| old["spec"] != service["spec"] || at.elapsed() >= EVERY;
-            if seen.get(&name).is_none_or(is_new) {
-                look(&app, &service).await;
-                seen.insert(name, (service, Instant::now()));
-            }
+            watched.entry(name).or_insert_with(|| {
+                (service.clone(), AbortOnDropHandle::new(tokio::spawn(keep_looking(app.clone(), service))))
+            });
         }
         tokio::select! {
             () = app.shutdown.cancelled() => return,
@@ -219,24 +231,42 @@ fn group_version(service: &Value) -> Option<String> {
     aggregation::remote(service).map(|(group, version)| format!("{group}/{version}"))
 }
 
-async fn look(app: &Arc<App>, service: &Value) {
-    let Some((group, version)) = aggregation::remote(service) else { return };
-    let judged = match list(app, service, group, version).await {
-        Ok(found) => {
-            app.aggregation.listed.lock().insert(format!("{group}/{version}"), found);
-            if let Err(why) = describe(app, service, group, version).await {
-                tracing::debug!(why, name = meta::name(service), "asking for an API's types");
-            }
-            Ok(())
-        }
-        Err(failed) => Err(failed),
-    };
+/// Whether what was found of the one holds for the other.
+fn is_same(one: &Value, other: &Value) -> bool {
+    meta::uid(one) == meta::uid(other) && one["spec"] == other["spec"]
+}
+
+async fn keep_looking(app: Arc<App>, service: Arc<Value>) {
+    let Some((group, version)) = aggregation::remote(&service) else { return };
+    loop {
+        let judged = look(&app, &service, group, version).await;
+        match &judged {
+            Ok(()) => app.aggregation.failures.lock().remove(meta::name(&service)),
+            Err((reason, _)) => app.aggregation.failures.lock().insert(meta::name(&service).to_owned(), reason),
+        };
+        tell(&app, &service, &judged).await;
+        tokio::time::sleep(if judged.is_ok() { EVERY } else { WHILE_AWAY }).await;
+    }
+}
+
+/// Whether another server answers; what it has is noted.
+async fn look(app: &App, service: &Value, group: &str, version: &str) -> Result<(), (&'static str, String)> {
+    let found = list(app, service, group, version).await?;
+    app.aggregation.listed.lock().insert(format!("{group}/{version}"), found);
+    if let Err(why) = describe(app, service, group, version).await {
+        tracing::debug!(why, name = meta::name(service), "asking for an API's types");
+    }
+    Ok(())
+}
+
+/// Says in an APIService's status what was found, unless it has become another meanwhile.
+async fn tell(app: &Arc<App>, service: &Value, judged: &Result<(), (&'static str, String)>) {
     let Some(resource) = resources::find(GROUP, "v1", "apiservices") else { return };
     let target = Target::of(resource, "", meta::name(service));
     let now = moment().now;
     let change = |old: &Value| {
         let mut new = old.clone();
-        if let Some(status) = aggregation::status(old, judged.clone(), &now) {
+        if let Some(status) = aggregation::status(old, judged.clone(), &now).filter(|_| is_same(old, service)) {
             new["status"] = status;
         }
         Ok(new)

@@ -152,3 +152,37 @@ fn a_server_that_is_not_believed_or_never_answered_is_told_of_as_stale() {
     let told = call(&cluster, Method::GET, shared, &[], b"").1;
     assert_eq!(told["data"]["client-ca-file"].as_str().map(|pem| STANDARD.encode(pem)), Some(bundle));
 }
+
+#[test]
+fn servers_that_hang_are_told_of_at_once_and_keep_nobody_waiting() {
+    let cluster = Cluster::told(&[], |config, path| config.proxy_client = Some((path("node.crt"), path("node.key"))));
+    let services = "/apis/apiregistration.k8s.io/v1/apiservices";
+    let get = |path: &str| call(&cluster, Method::GET, path, &[], b"");
+    let reason = |name: &str| get(&format!("{services}/{name}")).1["status"]["conditions"][0]["reason"].clone();
+    let swamp = json!({"metadata": {"name": "swamp"}, "spec": {"type": "ExternalName", "externalName": "localhost"}});
+    assert_eq!(post(&cluster, "/api/v1/namespaces/default/services", &swamp).0.as_u16(), 201);
+    let place = json!({"name": "swamp", "namespace": "default", "port": outside::serve(cluster.dir.path(), |_, _| Value::Null).port()});
+    let groups = ["a", "b", "c", "d", "e", "f"].map(|letter| format!("{letter}.example"));
+    for group in &groups {
+        let api = json!({"metadata": {"name": format!("v1.{group}")}, "spec": {"group": group, "version": "v1", "service": place,
+            "insecureSkipTLSVerify": true, "groupPriorityMinimum": 1000, "versionPriority": 15}});
+        assert_eq!(post(&cluster, services, &api).0.as_u16(), 201);
+    }
+    until("the last isn't told of", || get("/apis/f.example").0.as_u16() == 200);
+    put_behind(&cluster, outside::serve(cluster.dir.path(), harbour).port());
+    // It moves in here while it is being looked at.
+    let local = br#"{"spec": {"service": null, "insecureSkipTLSVerify": null}}"#;
+    call(
+        &cluster,
+        Method::PATCH,
+        &format!("{services}/v1.a.example"),
+        &[("content-type", "application/merge-patch+json")],
+        local,
+    );
+    until("the harbour isn't found", || reason("v1.sea.example") == "Passed");
+    until("the others aren't given up", || {
+        groups[1..].iter().all(|group| reason(&format!("v1.{group}")) == "FailedDiscoveryCheck")
+    });
+    assert_eq!(reason("v1.a.example"), "Local");
+    assert_eq!(get("/apis/f.example/v1?timeout=5s").0.as_u16(), 503, "it isn't tried");
+}
