@@ -227,6 +227,8 @@ impl Watch {
             self.rejoin();
             let sent = match self.step().await {
                 Step::Change(_) if self.is_superseded() => return None,
+                // Who is always behind comes to his end too.
+                Step::Change(change) if change.revision > self.sent && Instant::now() >= self.deadline => return None,
                 Step::Change(change) => self.change(&change).await,
                 Step::Progress(revision) => {
                     self.sent = self.sent.max(revision);

@@ -121,3 +121,24 @@ fn objects_are_selected_by_fields_of_the_version_that_is_asked_for() {
     call(&cluster, Method::DELETE, &format!("{DEFINITIONS}/boats.sea.example"), &[], b"");
     until("its types go with it", || document()["definitions"].get("example.sea.v2.Boat").is_none());
 }
+
+#[test]
+fn a_watch_that_is_behind_ends_in_time() {
+    const BOATS_MADE: usize = 8;
+    let cluster = Cluster::start();
+    let slow = outside::serve(cluster.dir.path(), |_, review| {
+        std::thread::sleep(std::time::Duration::from_millis(500));
+        convert(review)
+    });
+    let mut definition = definition(&cluster, "v1");
+    definition["spec"]["conversion"]["webhook"]["clientConfig"]["url"] = format!("https://{slow}/convert").into();
+    let from = post(&cluster, DEFINITIONS, &definition).1["metadata"]["resourceVersion"].take();
+    for _ in 0..BOATS_MADE {
+        let boat = json!({"kind": "Boat", "apiVersion": "sea.example/v1", "metadata": {"generateName": "b"}, "spec": {"sails": 2}});
+        assert_eq!(post(&cluster, BOATS[0], &boat).0, StatusCode::CREATED);
+    }
+    let path =
+        format!("{}?watch=true&timeoutSeconds=1&resourceVersion={}", BOATS[1], from.as_str().expect("a version"));
+    let told = call(&cluster, Method::GET, &path, &[], b"").1.to_string().matches("ADDED").count();
+    assert!(told < BOATS_MADE, "all were converted, long after its end");
+}
