@@ -26,8 +26,12 @@ pub fn storage_resource(resource: &'static Resource) -> &'static Resource {
 /// The prefix of a resource's keys; ends in a slash.
 pub fn prefix(resource: &'static Resource) -> String {
     let stored = storage_resource(resource);
-    let group = if stored.group.is_empty() { "core" } else { stored.group };
-    format!("/registry/{group}/{}/", stored.name)
+    prefix_of(if stored.group.is_empty() { "core" } else { stored.group }, stored.name)
+}
+
+/// The same by a group that has a name, and a plural.
+pub fn prefix_of(group: &str, plural: &str) -> String {
+    format!("/registry/{group}/{plural}/")
 }
 
 /// The key of an object. `namespace` is empty for cluster-scoped resources.

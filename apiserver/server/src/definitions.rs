@@ -6,6 +6,8 @@
 //!   D2  Names are accepted by a write of their own: its author may watch for that from the version that he was answered.
 //!   D3  One server gives no name to two definitions, however many are made at once.
 //!   D4  No watch outlives the schema by which it prunes: an informer would keep objects without their new fields, and write them so.
+//!   D5  All objects of a definition of generation 1 were written by it, and are served as they lie. One that finds others, which
+//!       an earlier one of its name has left, begins with generation 2.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -15,7 +17,7 @@ use api::resources::{self, Resource};
 use api::status::Status;
 use apiserver_core::custom::{self, Version};
 use apiserver_core::options::{DeleteOptions, ListOptions, Query};
-use apiserver_core::{kinds, meta};
+use apiserver_core::{kinds, meta, storage_form, stored};
 use parking_lot::RwLock;
 use serde_json::Value;
 use tokio::sync::Notify;
@@ -33,6 +35,7 @@ use crate::{conversion, delete};
 pub(crate) const GROUP: &str = "apiextensions.k8s.io";
 /// Between looks at what is left of a definition's objects, whose own finalizers may take their time.
 const PAUSE: Duration = Duration::from_millis(200);
+const PAUSE_MAX: Duration = Duration::from_secs(3);
 /// Between looks at definitions that lack names.
 const NAMES_PAUSE: Duration = Duration::from_millis(500);
 
@@ -196,8 +199,16 @@ pub(crate) async fn find(app: &App, group: &str, version: &str, plural: &str) ->
 /// Gives a definition those of its names that are free (D2). Its author is answered afterwards, and so can use it at once.
 pub(crate) async fn establish(app: &Arc<App>, own: &str) {
     let Some(target) = definition(own) else { return };
+    let has_leftovers = match has_objects(app, own).await {
+        Ok(has) => has,
+        Err(error) => return tracing::warn!(%error, name = own, "looking for a definition's objects"),
+    };
     let accept = |old: &Value| {
         let mut new = old.clone();
+        // D5.
+        if has_leftovers && old["metadata"]["generation"] == 1 && !meta::has_condition(old, "Established") {
+            meta::set(&mut new, "generation", 2);
+        }
         app.definitions.write().give_names(own, &mut new);
         Ok(new)
     };
@@ -207,6 +218,13 @@ pub(crate) async fn establish(app: &Arc<App>, own: &str) {
             tracing::warn!(%error, name = own, "giving a definition its names");
         }
     }
+}
+
+/// Whether anything is stored where a definition's objects are.
+async fn has_objects(app: &App, name: &str) -> Result<bool, StorageError> {
+    let (plural, group) = name.split_once('.').unwrap_or_default();
+    let prefix = storage_form::prefix_of(group, plural);
+    Ok(app.storage.count(&prefix, &read::prefix_end(&prefix)).await? > 0)
 }
 
 /// All objects of a kind (`apiVersion`, `kind`), built in or not.
@@ -262,6 +280,7 @@ pub(crate) async fn look_after(app: Arc<App>) {
 
 /// Deletes the objects of a definition, then lets it go (D1).
 async fn end(app: Arc<App>, name: String) {
+    let mut pause = PAUSE;
     loop {
         match end_once(&app, &name).await {
             Ok(true) => break,
@@ -270,7 +289,7 @@ async fn end(app: Arc<App>, name: String) {
         }
         tokio::select! {
             () = app.shutdown.cancelled() => return,
-            () = tokio::time::sleep(PAUSE) => {}
+            () = tokio::time::sleep(pause) => pause = PAUSE_MAX.min(pause * 2),
         }
     }
 }
@@ -291,7 +310,7 @@ async fn end_once(app: &Arc<App>, name: &str) -> Result<bool, Status> {
         let all = Target { custom: Some(version.clone()), ..Target::of(version.resource, "", "") };
         let options = ListOptions::parse(&Query::default(), false)?;
         let listed = read::collect(app, &all, &options).await?;
-        for item in &listed {
+        for item in listed.iter().filter(|item| stored::is_deleting(&item.value) != Some(true)) {
             let object = read::decode(version.resource, item)?;
             match delete::remove(app, &all.one(&object), &DeleteOptions::default()).await {
                 Err(status) if status.code() != 404 => return Err(status),

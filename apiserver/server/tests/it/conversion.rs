@@ -142,3 +142,20 @@ fn a_watch_that_is_behind_ends_in_time() {
     let told = call(&cluster, Method::GET, &path, &[], b"").1.to_string().matches("ADDED").count();
     assert!(told < BOATS_MADE, "all were converted, long after its end");
 }
+
+/// The usual remedy for a definition that doesn't go leaves its objects in the store.
+#[test]
+fn what_an_earlier_definition_has_left_is_converted_too() {
+    let cluster = Cluster::start();
+    let (path, merge) =
+        (format!("{DEFINITIONS}/boats.sea.example"), [("content-type", "application/merge-patch+json")]);
+    post(&cluster, DEFINITIONS, &definition(&cluster, "v1"));
+    let stuck = json!({"kind": "Boat", "apiVersion": "sea.example/v1", "metadata": {"name": "stuck", "finalizers": ["a.io/a"]}, "spec": {"sails": 2}});
+    assert_eq!(post(&cluster, BOATS[0], &stuck).0, StatusCode::CREATED);
+    call(&cluster, Method::DELETE, &path, &[], b"");
+    call(&cluster, Method::PATCH, &path, &merge, br#"{"metadata": {"finalizers": null}}"#);
+    let get = || call(&cluster, Method::GET, &format!("{}/stuck", BOATS[1]), &[], b"");
+    until("it is still served", || get().0 == StatusCode::NOT_FOUND);
+    assert_eq!(post(&cluster, DEFINITIONS, &definition(&cluster, "v2")).0, StatusCode::CREATED);
+    assert_eq!(get().1["spec"], json!({"rig": {"sails": 2}}));
+}
