@@ -15,6 +15,7 @@ mod validation;
 pub mod warnings;
 mod workload;
 
+pub use event::is_event;
 pub(crate) use event::show_unset_times;
 pub(crate) use pod::APP_ARMOR;
 pub use pod::bind;
@@ -101,7 +102,7 @@ pub fn written_with_status(resource: &Resource) -> &'static [&'static str] {
 
 /// Whether the garbage collector works on the resource. Events are not its business.
 pub fn is_collected(resource: &Resource) -> bool {
-    resource.name != "events"
+    !is_event(resource)
 }
 
 /// Whether replacing an object that isn't there creates it. Source: `AllowCreateOnUpdate` of each kind's strategy.

@@ -10,12 +10,14 @@ pub(crate) use autoscaler::{forget_carried, keep_carried};
 use api::resources::{self, Resource};
 use serde_json::{Map, Value};
 
+use crate::kinds;
+
 /// The resource in the version it is stored in.
 pub fn storage_resource(resource: &'static Resource) -> &'static Resource {
     if let Some(custom) = &resource.custom {
         return custom.storage.unwrap_or(resource);
     }
-    let group = if resource.name == "events" { "" } else { resource.group };
+    let group = if kinds::is_event(resource) { "" } else { resource.group };
     resources::group_versions()
         .iter()
         .filter(|gv| gv.group == group)
@@ -81,8 +83,8 @@ pub fn convert(from: &Resource, to: &Resource, object: &mut Value) {
     // Ignore mode prunes unknown fields and refuses nothing but wrong types, which were checked before.
     let _ = api::decode::check(ty, object, api::decode::Validation::Ignore);
     api::defaults::apply(ty, object);
-    if to.name == "events" {
-        crate::kinds::show_unset_times(to, object);
+    if kinds::is_event(to) {
+        kinds::show_unset_times(to, object);
     }
 }
 

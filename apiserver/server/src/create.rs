@@ -211,7 +211,7 @@ async fn insert(
                 Ok(Written::Tree(managed::with_owners(object, owned)))
             };
         }
-        let lease = if resource.name == "events" { app.event_lease().await.map_err(storage_status)? } else { 0 };
+        let lease = if kinds::is_event(resource) { app.event_lease().await.map_err(storage_status)? } else { 0 };
         let mut value = encode_managed(resource, &object, owned);
         let change = Change::Put { value: value.clone(), lease };
         let fence = fence::of_write(resource, None, &object, None);

@@ -196,13 +196,15 @@ async fn dispatch(app: &Arc<App>, call: Call, target: Target, verb: &'static str
     if !target.resource.has_verb(verb) || is_everywhere && !matches!(verb, "list" | "watch") {
         return Err(Status::method_not_allowed_generic());
     }
+    // With its group: a definition may have any plural.
+    let named = (target.resource.group, target.resource.name);
     match verb {
-        "get" | "list" if target.resource.name == "componentstatuses" => components::answer(app, &call, &target).await,
+        "get" | "list" if named == ("", "componentstatuses") => components::answer(app, &call, &target).await,
         "get" => read::get(app, &call, &target).await,
         "list" => list::list(app, &call, &target).await,
         "watch" => Box::pin(watch::watch(app, &call, &target)).await,
         "create" if review::is_review(target.resource) => review::answer(app, &call, &target).await,
-        "create" if target.resource.name == "bindings" => binding::bind_named(app, &call, &target).await,
+        "create" if named == ("", "bindings") => binding::bind_named(app, &call, &target).await,
         "create" if target.name.is_none() => create::create(app, &call, &target).await,
         "update" => write::update(app, &call, &target).await,
         "patch" => write::patch(app, &call, &target).await,

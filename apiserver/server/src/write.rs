@@ -311,7 +311,7 @@ async fn commit(
 ) -> Result<Written, StorageError> {
     let (held, kept) = (claims::held(resource, &old), claims::held(resource, &new));
     let finished = lifecycle::is_finished(resource, &new);
-    let lease = if resource.name == "events" && !finished { app.event_lease().await? } else { 0 };
+    let lease = if kinds::is_event(resource) && !finished { app.event_lease().await? } else { 0 };
     let mut value = if finished { Bytes::new() } else { encode_managed(resource, &new, apart) };
     let write = Write {
         key: current.key.clone(),

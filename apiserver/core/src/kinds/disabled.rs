@@ -52,7 +52,9 @@ pub(super) fn drop_fields(resource: &Resource, old: &Value, new: &mut Value) {
         drop_unless_used(&[&["spec"], CONTAINERS, EACH, &["lifecycle"], &["stopSignal"]], old, pod);
     }
     // CrossNamespaceVolumeDataSource: without its namespace the reference would mean another object.
-    if resource.kind == "PersistentVolumeClaim" && !meta::text(new, "/spec/dataSourceRef/namespace").is_empty() {
+    if (resource.group, resource.name) == ("", "persistentvolumeclaims")
+        && !meta::text(new, "/spec/dataSourceRef/namespace").is_empty()
+    {
         drop_unless_used(&[&["spec"], &["dataSourceRef"]], old, new);
     }
 }

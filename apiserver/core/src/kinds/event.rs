@@ -4,6 +4,11 @@ use api::resources::Resource;
 use api::schema::Presence;
 use serde_json::Value;
 
+/// Whether a resource is one of the two. A definition may have the same plural.
+pub fn is_event(resource: &Resource) -> bool {
+    matches!((resource.group, resource.name), ("" | "events.k8s.io", "events"))
+}
+
 /// Makes a null of each time that nobody set, as Go writes it.
 ///
 /// Other kinds leave theirs out. But the two sorts of recorders each set other times, and people sort events by one of them:

@@ -274,3 +274,27 @@ fn after_an_upgrade_each_reader_sees_each_object_by_his_version() {
         assert_eq!(watched(format!("{boats}?resourceVersion={start}&labelSelector=name!%3Da")), listed[1..]);
     }
 }
+
+#[test]
+fn a_definition_may_have_the_plural_of_something_special() {
+    let cluster = Cluster::start();
+    for (plural, kind) in [("bindings", "Binding"), ("componentstatuses", "ComponentStatus"), ("events", "Event")] {
+        let definition = json!({"metadata": {"name": format!("{plural}.sea.example")}, "spec": {"group": "sea.example",
+            "scope": "Namespaced", "names": {"plural": plural, "kind": kind},
+            "versions": [{"name": "v1", "served": true, "storage": true, "schema": {"openAPIV3Schema": {"type": "object"}}}]}});
+        assert_eq!(
+            post(&cluster, "/apis/apiextensions.k8s.io/v1/customresourcedefinitions", &definition).0,
+            StatusCode::CREATED
+        );
+        let path = format!("/apis/sea.example/v1/namespaces/default/{plural}");
+        let (code, made) =
+            post(&cluster, &path, &json!({"apiVersion": "sea.example/v1", "kind": kind, "metadata": {"name": "a"}}));
+        assert_eq!(code, StatusCode::CREATED, "{made}");
+        assert_eq!(call(&cluster, Method::GET, &format!("{path}/a"), &[], b"").1, made);
+        let lease = cluster.runtime.block_on(async {
+            let mut store = etcd_client::Client::connect([&cluster.store], None).await.expect("etcd");
+            store.get(format!("/registry/sea.example/{plural}/default/a"), None).await.expect("stored").kvs()[0].lease()
+        });
+        assert_eq!(lease, 0, "it would go by itself");
+    }
+}
