@@ -132,7 +132,10 @@ fn change(event: &etcd_client::Event, vault: &Vault) -> Result<Option<Change>, S
 
 /// The changes that can be read, and the keys of the others. A key management service that is away stops no other resource.
 async fn readable(events: &[etcd_client::Event], vault: &Vault) -> Result<(Vec<Change>, Vec<String>), StorageError> {
-    if let Err(error) = learn(events, vault).await {
+    // One that hangs would hold all changes up, each time. Who is told that his watch has ended lists, and so asks it again.
+    if !vault.is_failing()
+        && let Err(error) = learn(events, vault).await
+    {
         tracing::warn!(%error, "asking for the keys of changes");
     }
     let (mut changes, mut unread) = (Vec::with_capacity(events.len()), Vec::new());

@@ -3,6 +3,7 @@
 use std::collections::HashMap;
 use std::path::Path;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use apiserver_core::encryption::{Encryption, Sealed, is_sealed};
@@ -23,6 +24,8 @@ struct Keys {
     encryption: Encryption,
     /// Key management services, by name.
     services: HashMap<String, Kms>,
+    /// Whether the last seed that was asked for wasn't given.
+    is_failing: AtomicBool,
 }
 
 /// Seals and opens values, if a configuration asks for it. Clones share the keys.
@@ -40,7 +43,7 @@ impl Vault {
             let service = Kms::new(endpoint, timeout).map_err(|why| refuse(format!("kms {name:?}: {why}")))?;
             services.insert(name.to_owned(), service);
         }
-        let keys = Keys { encryption, services };
+        let keys = Keys { encryption, services, is_failing: AtomicBool::new(false) };
         for (name, service) in &keys.services {
             keys.renew(name, service).await.map_err(|why| refuse(format!("kms {name:?}: {why}")))?;
         }
@@ -56,8 +59,9 @@ impl Vault {
                 () = tokio::time::sleep(KEYS_EVERY) => {}
             }
             for (name, service) in &keys.services {
-                if let Err(why) = keys.renew(name, service).await {
-                    tracing::warn!(name, why, "a key management service doesn't say which key it has");
+                match keys.renew(name, service).await {
+                    Ok(()) => keys.is_failing.store(false, Ordering::Relaxed),
+                    Err(why) => tracing::warn!(name, why, "a key management service doesn't say which key it has"),
                 }
             }
         }
@@ -82,10 +86,16 @@ impl Vault {
                 continue;
             };
             let failed = |why| StorageError::Unavailable(format!("key management service {name:?}: {why}"));
-            let seed = Box::pin(service.open(&sealed)).await.map_err(failed)?;
-            keys.encryption.take(&name, seed, &sealed, false);
+            let seed = Box::pin(service.open(&sealed)).await;
+            keys.is_failing.store(seed.is_err(), Ordering::Relaxed);
+            keys.encryption.take(&name, seed.map_err(failed)?, &sealed, false);
         }
         Ok(())
+    }
+
+    /// Whether [`Vault::learn`] has failed, and no service has answered since.
+    pub(crate) fn is_failing(&self) -> bool {
+        self.0.as_ref().is_some_and(|keys| keys.is_failing.load(Ordering::Relaxed))
     }
 
     /// A value as it is to lie under a key.

@@ -55,10 +55,13 @@ struct Plugin {
     /// The number of its key.
     key: AtomicUsize,
     is_away: AtomicBool,
+    /// Calls that came meanwhile.
+    missed: AtomicUsize,
 }
 
 async fn serve(request: Request<Incoming>, plugin: Arc<Plugin>) -> Result<Response<Body>, hyper::Error> {
     if plugin.is_away.load(Ordering::Relaxed) {
+        plugin.missed.fetch_add(1, Ordering::Relaxed);
         return Ok(Response::builder().status(503).body(Body::default()).expect("an answer"));
     }
     let method = request.uri().path().to_owned();
@@ -131,6 +134,28 @@ fn a_secret_that_cannot_be_read_is_not_left_out_and_stops_nothing_else() {
     assert_eq!(from_before(), "503");
     plugin.is_away.store(false, Ordering::Relaxed);
     assert_eq!(from_before(), "a");
+}
+
+/// Were it to hang, each call would delay all other changes, those of roles too.
+#[test]
+fn a_service_that_has_failed_is_not_waited_for_with_each_change() {
+    let dir = tempfile::tempdir().expect("a folder");
+    let socket = dir.path().join("kms.sock");
+    let (plugin, file) = (plugin(&socket), configuration(&socket));
+    let first = Cluster::told(&[("encryption", &file)], |config, place| config.encryption = Some(place("encryption")));
+    let second = beside(&first, &file);
+    first.trust_alice();
+    let mut maps = Watch::open(&first, &format!("{MAPS}?watch=true"));
+    plugin.is_away.store(true, Ordering::Relaxed);
+    let names = ["a", "b", "c", "d", "e", "f"];
+    for name in names {
+        for path in [SECRETS, MAPS] {
+            assert_eq!(post(&second, path, &json!({"metadata": {"name": name}})).0, StatusCode::CREATED);
+        }
+        assert_eq!(maps.next(), name);
+    }
+    // Each server also asks once a minute whether it has another key.
+    assert!(plugin.missed.load(Ordering::Relaxed) < names.len() - 1);
 }
 
 #[test]
