@@ -36,7 +36,7 @@ pub(crate) struct Provider {
     tls: Arc<ClientConfig>,
     keys: RwLock<Arc<[Jwk]>>,
     /// When they were asked for last; locked meanwhile.
-    asked: Mutex<Option<Instant>>,
+    asked: Arc<Mutex<Option<Instant>>>,
 }
 
 /// Claims are looked at once the signature is found good.
@@ -63,14 +63,14 @@ impl Provider {
         let source = |of: &Issuer| (of.discovery(), of.certificate_authority.clone());
         let same = earlier.filter(|earlier| source(&earlier.authenticator.issuer) == source(issuer));
         let keys = same.map(|same| same.keys.read().clone()).unwrap_or_default();
-        Ok(Self { authenticator, algorithms: algorithms.to_vec(), tls, keys: keys.into(), asked: Mutex::default() })
+        Ok(Self { authenticator, algorithms: algorithms.to_vec(), tls, keys: keys.into(), asked: Arc::default() })
     }
 
     /// Whom a token proves.
     ///
     /// # Errors
     /// Why it proves nobody.
-    pub(crate) async fn user(&self, token: &str) -> Result<User, String> {
+    pub(crate) async fn user(self: &Arc<Self>, token: &str) -> Result<User, String> {
         let header = jsonwebtoken::decode_header(token).map_err(|error| error.to_string())?;
         if !self.algorithms.contains(&header.alg) {
             return Err(format!("it is signed by {:?}", header.alg));
@@ -101,18 +101,21 @@ impl Provider {
         })
     }
 
-    async fn refresh(&self) -> Result<(), String> {
+    async fn refresh(self: &Arc<Self>) -> Result<(), String> {
         // Whoever comes meanwhile waits for the same answer.
-        let mut asked = self.asked.lock().await;
+        let (mut asked, provider) = (self.asked.clone().lock_owned().await, self.clone());
         if asked.is_some_and(|asked| asked.elapsed() < AGAIN) {
             return Ok(());
         }
-        *asked = Some(Instant::now());
-        let fetched = tokio::time::timeout(ANSWER_MAX, self.fetch()).await;
-        // One that has taken long isn't followed by the next at once.
-        *asked = Some(Instant::now());
-        *self.keys.write() = fetched.map_err(|_| format!("no answer within {ANSWER_MAX:?}"))??;
-        Ok(())
+        // In a task: else who hangs up would use up everybody's turn, and he needs no credentials for that.
+        let fetching = tokio::spawn(async move {
+            let fetched = tokio::time::timeout(ANSWER_MAX, provider.fetch()).await;
+            // One that has taken long isn't followed by the next at once.
+            *asked = Some(Instant::now());
+            *provider.keys.write() = fetched.map_err(|_| format!("no answer within {ANSWER_MAX:?}"))??;
+            Ok(())
+        });
+        fetching.await.map_err(|error| error.to_string())?
     }
 
     /// Keys of kinds that aren't known here are left out.

@@ -33,7 +33,7 @@ pub(crate) struct Believed {
 #[derive(Default)]
 struct Reading {
     said: Value,
-    providers: Vec<Provider>,
+    providers: Vec<Arc<Provider>>,
     anonymous: Option<Anonymous>,
 }
 
@@ -62,7 +62,8 @@ impl Believed {
         let (before, mut providers) = (self.now.read().clone(), Vec::new());
         for authenticator in jwt {
             let earlier = before.provider(&authenticator.issuer.url);
-            providers.push(Provider::new(authenticator, algorithms, earlier).map_err(|error| error.to_string())?);
+            let provider = Provider::new(authenticator, algorithms, earlier.map(Arc::as_ref));
+            providers.push(Arc::new(provider.map_err(|error| error.to_string())?));
         }
         *self.now.write() = Arc::new(Reading { said, providers, anonymous });
         Ok(())
@@ -90,7 +91,7 @@ impl Believed {
 }
 
 impl Reading {
-    fn provider(&self, issuer: &str) -> Option<&Provider> {
+    fn provider(&self, issuer: &str) -> Option<&Arc<Provider>> {
         self.providers.iter().find(|provider| provider.authenticator.issuer.url == issuer)
     }
 }

@@ -148,6 +148,23 @@ fn a_providers_new_key_is_fetched_though_it_has_the_old_ones_id() {
 }
 
 #[test]
+fn who_hangs_up_does_not_keep_a_providers_keys_from_being_fetched() {
+    use std::io::Write as _;
+    let believer = Believer::start();
+    let (forged, mut connection) = (believer.token(&fresh_key(), &json!({})), believer.cluster.connect());
+    // The provider can't answer meanwhile.
+    let key = believer.key.lock();
+    write!(connection, "GET /api HTTP/1.1\r\nHost: a\r\nAuthorization: Bearer {forged}\r\n\r\n").expect("sent");
+    // Neither that it is asked shows, nor that the server has seen him go.
+    std::thread::sleep(Duration::from_millis(500));
+    drop(connection);
+    std::thread::sleep(Duration::from_millis(500));
+    let own = key.clone();
+    drop(key);
+    assert_ne!(believer.code(&own, &json!({})), 401);
+}
+
+#[test]
 fn a_file_of_providers_is_followed_while_it_is_of_use() {
     let believer = Believer::by_file();
     let key = believer.key.lock().clone();
