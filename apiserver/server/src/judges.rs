@@ -308,7 +308,13 @@ impl<'a> Judges<'a> {
         let Some(of_kind) = definitions::of_kind(self.app, kind) else { return params::unknown_kind(policy, act) };
         let Some(reference) = binding["spec"].get("paramRef") else { return Ok(vec![Value::Null]) };
         let found = match params::namespace(of_kind.resource, reference, act) {
-            Ok(namespace) => Ok(definitions::objects(self.app, kind, namespace, reference).await?),
+            Ok(namespace) => match definitions::objects(self.app, kind, namespace, reference).await {
+                // Their conversion has failed. Not a 429, which the author could bring about, nor a store that is away.
+                Err(status) if status.code() == 500 && policy["spec"]["failurePolicy"] == "Ignore" => {
+                    Err("they can't be read")
+                }
+                found => Ok(found?),
+            },
             Err(why) => Err(why),
         };
         params::given(policy, binding, act, found)

@@ -83,7 +83,8 @@ async fn ask(app: &Arc<App>, mut names: Vec<String>) -> Result<HashMap<String, P
     let nodes = resources::find("", "v1", "nodes").ok_or_else(unknown_path)?;
     let looks = names.into_iter().map(|name| async move {
         let found = app.storage.get(&Target::of(nodes, "", &name).key()).await.ok()??;
-        let agent = kubelet::agent(&read::decode(nodes, &found).ok()?).ok()?;
+        let node = read::decode(nodes, &found).ok().filter(|node| !is_silent(node))?;
+        let agent = kubelet::agent(&node).ok()?;
         match look(app, &name, &agent).await {
             Ok(pair) => Some((name, pair)),
             Err(error) => {
@@ -93,6 +94,11 @@ async fn ask(app: &Arc<App>, mut names: Vec<String>) -> Result<HashMap<String, P
         }
     });
     Ok(futures::stream::iter(looks).buffer_unordered(AGENTS_AT_ONCE).filter_map(std::future::ready).collect().await)
+}
+
+/// Whether a node hasn't been heard of for long: each request would wait for it in vain.
+fn is_silent(node: &Value) -> bool {
+    meta::items(node, "/status/conditions").iter().any(|one| one["type"] == "Ready" && one["status"] == "Unknown")
 }
 
 async fn look(app: &App, name: &str, agent: &Agent) -> Result<Pair, Status> {

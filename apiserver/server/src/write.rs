@@ -224,15 +224,17 @@ pub(crate) async fn modify_with(
         let is_finished = lifecycle::is_finished(resource, &new);
         let quotas = quotas::adjust(app, resource, Some(&old), (!is_finished).then_some(&new)).await?;
         if terms.dry_run {
+            drop(quotas);
             meta::set(&mut new, "resourceVersion", meta::resource_version(&old));
             return Ok(Turn::Unwritten(shown(Written::Tree(with_owners(new, apart))).await?.object(resource)?));
         }
         let along = (fence.clone(), quotas.writes.clone());
-        match commit(app, written_as, &current, old, (new, apart), along, is_apply).await {
+        let committed = commit(app, written_as, &current, old, (new, apart), along, is_apply).await;
+        // Its namespace's turn at the quotas: the next deletion needs it, and nobody is to wait for a webhook of ours.
+        drop(quotas);
+        match committed {
             Ok(written) => {
                 if is_finished && claims::may_claim(resource) {
-                    // Its namespace's turn at the quotas, which the next deletion needs.
-                    drop(quotas);
                     Box::pin(delete::remove_endpoints(app, target)).await;
                 }
                 Ok(shown(written).await.map_or_else(Turn::Failed, Turn::Written))
