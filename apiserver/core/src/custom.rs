@@ -71,7 +71,7 @@ fn leaked(text: &str) -> &'static str {
 
 /// Every version that a definition serves. One that was never accepted serves none.
 pub fn versions(definition: &Value) -> Vec<Arc<Version>> {
-    if !meta::has_condition(definition, "Established") {
+    if !meta::has_condition(definition, "Established") || approval::is_in_a_built_in_group(definition) {
         return Vec::new();
     }
     let all = meta::items(definition, "/spec/versions");

@@ -17,12 +17,25 @@ fn said(definition: &Value) -> Option<&str> {
     is_protected.then(|| definition["metadata"]["annotations"][KEY].as_str().unwrap_or(""))
 }
 
+/// Such a one is refused, and if it is stored all the same, serves nothing: its objects would lie among the built-in ones, and
+/// those would go with it. kube-apiserver takes it, and answers 404 for it.
+pub(super) fn is_in_a_built_in_group(definition: &Value) -> bool {
+    let group = meta::text(definition, "/spec/group");
+    // Any other is refused for lack of a dot.
+    group.contains('.') && api::resources::group_versions().iter().any(|own| own.group == group)
+}
+
 fn is_admission(said: &str) -> bool {
     said.starts_with("unapproved")
 }
 
 /// What is wrong with what it says.
 pub(super) fn check(definition: &Value) -> Option<Cause> {
+    if is_in_a_built_in_group(definition) {
+        let why =
+            format!("Invalid value: {}: the server has this group itself; choose another", definition["spec"]["group"]);
+        return Some(Cause::worded("spec.group", why));
+    }
     let must = format!("protected groups must have approval annotation {KEY:?}");
     let why = match said(definition)? {
         "" => format!("Required value: {must}"),

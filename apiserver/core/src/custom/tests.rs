@@ -190,3 +190,21 @@ fn a_definition_in_a_group_of_kubernetes_shows_whether_it_was_approved() {
         assert_eq!(conditions(&mut definition)[2..], [format!("KubernetesAPIApprovalPolicyConformant={shown}")]);
     }
 }
+
+/// Its end would be that of all NetworkPolicies.
+#[test]
+fn a_definition_in_a_built_in_group_is_refused_and_serves_nothing() {
+    let mut definition = definition(schema());
+    definition["metadata"] = json!({"name": "networkpolicies.networking.k8s.io", "annotations": {"api-approved.kubernetes.io": "unapproved"}});
+    definition["spec"]["group"] = "networking.k8s.io".into();
+    definition["spec"]["names"]["plural"] = "networkpolicies".into();
+    normalize(&mut definition);
+    finish(&mut definition);
+    accept_names(&mut definition, std::iter::empty(), "2026-01-01T00:00:00Z");
+    let told: Vec<String> = validate(&definition).iter().map(Cause::to_string).collect();
+    assert_eq!(
+        told,
+        [r#"spec.group: Invalid value: "networking.k8s.io": the server has this group itself; choose another"#]
+    );
+    assert!(versions(&definition).is_empty());
+}
