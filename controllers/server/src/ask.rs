@@ -13,6 +13,7 @@ use serde_json::Value;
 
 use crate::execute::{ExecuteError, JSON, Made, Writer, execute, send};
 use crate::informers::owners;
+use crate::names;
 use crate::owner::Worked;
 
 /// A namespace that isn't empty yet is looked at again after this.
@@ -38,10 +39,8 @@ pub(crate) async fn release(writer: Writer, key: Key, claim: Arc<PersistentVolum
 pub(crate) async fn keep_token(writer: &Writer, secret: &Secret, root_ca: &str) -> Result<(), ExecuteError> {
     let Some(name) = account_token::account(secret) else { return Ok(()) };
     let namespace = secret.metadata.namespace.as_deref().unwrap_or("");
-    // Anybody's text, which is to be part of a path.
-    let is_name = api::names::dns1123_subdomain(name).is_empty();
     let accounts = Api::<ServiceAccount>::namespaced(writer.client.clone(), namespace);
-    let account = if is_name { accounts.get_opt(name).await? } else { None };
+    let account = names::find(&accounts, name).await?;
     let seen = account_token::Observed { secret, account: account.as_ref(), root_ca };
     let mut answer = Value::Null;
     if let Some(request) = account_token::request(&seen) {
@@ -110,7 +109,9 @@ pub(crate) async fn check_owners(
             continue;
         }
         let scope = if is_namespaced { namespace } else { "" };
-        let path = format!("{}/{}", writer.kinds.collection(&owner.api_version, &owner.kind, scope)?, owner.name);
+        let collection = writer.kinds.collection(&owner.api_version, &owner.kind, scope)?;
+        // One of an impossible name can't be looked at either.
+        let Ok(path) = names::below(&collection, &owner.name) else { continue };
         match writer.client.request::<Value>(Request::get(path).body(Vec::new())?).await {
             Ok(found) if found.pointer("/metadata/uid").and_then(Value::as_str) == Some(&owner.uid) => {
                 said.is_one_there = true;

@@ -9,12 +9,12 @@ use http::Request;
 use k8s_openapi::api::autoscaling::v2::{HorizontalPodAutoscaler, MetricSpec};
 use k8s_openapi::api::core::v1::Pod;
 use parking_lot::Mutex;
-use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::Value;
 
 use crate::cache::Cache;
 use crate::execute::{ExecuteError, Writer, execute, has_code};
 use crate::kinds::Kinds;
+use crate::names::{self, escaped};
 use crate::owner::Worked;
 
 /// What each autoscaler remembers, by its UID. One is looked at once at a time.
@@ -74,7 +74,7 @@ async fn scale(
     let target = &autoscaler.spec.scale_target_ref;
     let version = target.api_version.as_deref().unwrap_or_default();
     let collection = writer.kinds.collection(version, &target.kind, namespace)?;
-    let request = Request::get(format!("{collection}/{}/scale", target.name)).body(Vec::new())?;
+    let request = Request::get(format!("{}/scale", names::below(&collection, &target.name)?)).body(Vec::new())?;
     let found: Value = writer.client.request(request).await?;
     let text = |place: &str| found.pointer(place).and_then(Value::as_str).unwrap_or("").to_owned();
     let replicas = found.pointer("/spec/replicas").and_then(Value::as_i64).unwrap_or(0);
@@ -89,8 +89,6 @@ async fn scale(
 
 /// Where a metric's values are; `pods` selects the target's.
 fn path(kinds: &Kinds, metric: &MetricSpec, namespace: &str, pods: &str) -> Result<String, String> {
-    const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.');
-    let escaped = |text: &str| utf8_percent_encode(text, ESCAPED).to_string();
     let (custom, pods) = (format!("/apis/custom.metrics.k8s.io/v1beta2/namespaces/{namespace}"), escaped(pods));
     let (place, named, query) = match (&metric.pods, &metric.object, &metric.external) {
         (Some(source), ..) => {

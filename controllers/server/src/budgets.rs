@@ -8,6 +8,7 @@ use serde_json::Value;
 
 use crate::execute::{ExecuteError, Writer, execute};
 use crate::informers::Caches;
+use crate::names;
 use crate::owner::{Worked, after};
 
 /// Nobody tells when a controller gets a scale: it is asked for again after this.
@@ -53,7 +54,8 @@ async fn scale(
         return Ok(None);
     }
     let collection = writer.kinds.collection(&owner.api_version, &owner.kind, namespace)?;
-    let request = Request::get(format!("{collection}/{}/scale", owner.name)).body(Vec::new())?;
+    let Ok(path) = names::below(&collection, &owner.name) else { return Ok(None) };
+    let request = Request::get(format!("{path}/scale")).body(Vec::new())?;
     let scale: Value = match writer.client.request(request).await {
         Ok(scale) => scale,
         Err(kube::Error::Api(status)) if status.code == 404 => return Ok(None),

@@ -10,6 +10,7 @@ use kube::Api;
 
 use crate::execute::{ExecuteError, Made, Writer, execute};
 use crate::informers::Caches;
+use crate::names;
 use crate::owner::Worked;
 
 /// What informers show around a pod's claims.
@@ -33,7 +34,7 @@ async fn users(writer: &Writer, claim: &ResourceClaim, mut pods: Vec<Arc<Pod>>) 
     for (name, uid) in device_claim::users(claim) {
         // The informer may still show the one that had the name before.
         if !pods.iter().any(|pod| pod.metadata.uid.as_deref() == Some(uid)) {
-            pods.extend(api.get_opt(name).await?.map(Arc::new));
+            pods.extend(names::find(&api, name).await?.map(Arc::new));
         }
     }
     Ok(pods)

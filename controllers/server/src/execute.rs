@@ -9,13 +9,15 @@ use serde_json::{Value, json};
 
 use crate::elect::Reign;
 use crate::kinds::Kinds;
-use crate::tell;
+use crate::{names, tell};
 
 /// Why a write wasn't made. The key is looked at again.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum ExecuteError {
     #[error("no resource serves {0}")]
     Kind(String),
+    #[error("no object can be called {0:?}")]
+    Name(String),
     #[error("the server of {0} isn't available")]
     Unavailable(String),
     #[error("{0}")]
@@ -87,13 +89,13 @@ pub(crate) fn text<'a>(object: &'a Value, pointer: &str) -> &'a str {
 }
 
 fn path(kinds: &Kinds, target: &Target) -> Result<String, ExecuteError> {
-    Ok(format!("{}/{}", kinds.collection(&target.api_version, &target.kind, &target.namespace)?, target.name))
+    names::below(&kinds.collection(&target.api_version, &target.kind, &target.namespace)?, &target.name)
 }
 
 fn object_path(kinds: &Kinds, object: &Value) -> Result<String, ExecuteError> {
     let (version, kind) = (text(object, "/apiVersion"), text(object, "/kind"));
     let collection = kinds.collection(version, kind, text(object, "/metadata/namespace"))?;
-    Ok(format!("{collection}/{}", text(object, "/metadata/name")))
+    names::below(&collection, text(object, "/metadata/name"))
 }
 
 /// Returns the answer as it came: few look at it.
@@ -167,7 +169,7 @@ async fn delete_all(client: &Client, collection: &str) -> Result<(), ExecuteErro
     }
     let list: Value = client.request(Request::get(collection).body(Vec::new())?).await?;
     for object in list["items"].as_array().into_iter().flatten() {
-        send(client, Method::DELETE, &format!("{collection}/{}", text(object, "/metadata/name")), JSON, &json!({}))
+        send(client, Method::DELETE, &names::below(collection, text(object, "/metadata/name"))?, JSON, &json!({}))
             .await?;
     }
     Ok(())
@@ -186,7 +188,7 @@ async fn confirm(writer: &Writer, target: &Target, uid: &str, version: Option<&s
 
 /// Asks a node's agent for the folder of a volume. One that can't be asked isn't an object that is gone.
 async fn folder(client: &Client, method: Method, node: &str, volume: &str) -> Result<(), ExecuteError> {
-    let path = format!("/api/v1/nodes/{node}/proxy/volumes/{volume}");
+    let path = names::below(&format!("{}/proxy/volumes", names::below("/api/v1/nodes", node)?), volume)?;
     let request = Request::builder().method(method).uri(path).body(Vec::new())?;
     let answer = client.request_text(request).await;
     answer.map(drop).map_err(|error| ExecuteError::Folder(node.to_owned(), Box::new(error)))

@@ -20,6 +20,7 @@ mod execute;
 mod informers;
 mod kinds;
 mod metadata;
+mod names;
 mod owner;
 mod policies;
 mod quotas;

@@ -8,6 +8,7 @@ use jiff::Timestamp;
 use serde_json::{Value, json};
 
 use crate::execute::{ExecuteError, JSON, MERGE, Made, Writer, has_code, send, text};
+use crate::names;
 
 /// Events of one look at a workload; nobody reads more. Source: client-go's spam filter.
 const TOLD_MAX: usize = 25;
@@ -46,7 +47,7 @@ async fn tell_one(writer: &Writer, event: &Value) -> Result<(), ExecuteError> {
     if !has_code(&error, 409) {
         return Err(error);
     }
-    let path = format!("{collection}/{}", text(event, "/metadata/name"));
+    let path = names::below(&collection, text(event, "/metadata/name"))?;
     let known: Value = writer.client.request(Request::get(&path).body(Vec::new())?).await?;
     let count = known["count"].as_i64().unwrap_or(1).saturating_add(1);
     let patch = json!({"count": count, "lastTimestamp": event["lastTimestamp"]});

@@ -11,6 +11,7 @@ use kube::{Api, Client};
 use crate::cache::Place;
 use crate::execute::{ExecuteError, Made, Writer, execute};
 use crate::informers::{Caches, place};
+use crate::names;
 use crate::owner::Worked;
 
 /// What informers show around a claim.
@@ -70,7 +71,7 @@ pub(crate) fn left_by(caches: &Caches, namespace: &str, name: &str) -> Vec<Key> 
 
 async fn find_node(client: &Client, name: Option<&str>) -> Result<Option<Node>, ExecuteError> {
     match name {
-        Some(name) => Ok(Api::all(client.clone()).get_opt(name).await?),
+        Some(name) => Ok(names::find(&Api::all(client.clone()), name).await?),
         None => Ok(None),
     }
 }
@@ -138,7 +139,9 @@ async fn look(
     if let Some(claim) = shown.filter(is_it) {
         return Ok((Some(claim), None));
     }
-    let found = Api::<PersistentVolumeClaim>::namespaced(client.clone(), namespace).get_opt(name).await?;
+    let found =
+        names::find(&Api::<PersistentVolumeClaim>::namespaced(client.clone(), &names::escaped(namespace)), name)
+            .await?;
     match found.map(Arc::new).filter(is_it) {
         Some(claim) => Ok((Some(claim), None)),
         None => Ok((None, find_node(client, local::node_of(volume)).await?)),

@@ -78,6 +78,22 @@ fn owners_in_a_circle_or_elsewhere_keep_nothing() {
 }
 
 #[test]
+fn names_that_mean_something_in_a_url_are_only_names() {
+    let cluster = with_web();
+    let owned = |version: &str, kind: &str, name: &str, owner: &str| {
+        let owner = json!({"apiVersion": "v1", "kind": "ConfigMap", "name": owner, "uid": "gone"});
+        let metadata = json!({"name": name, "labels": {"odd": "yes"}, "ownerReferences": [owner]});
+        cluster
+            .feed(&["create", "-f-"], &json!({"apiVersion": version, "kind": kind, "metadata": metadata}).to_string());
+    };
+    owned("v1", "ConfigMap", "waits", "?watch=true");
+    for name in ["a b", "a?b", "a#b"] {
+        owned("rbac.authorization.k8s.io/v1", "Role", name, "gone");
+    }
+    cluster.until(&["get", "configmaps,roles", "-lodd"], |left| left.contains("No resources found"));
+}
+
+#[test]
 fn a_secret_has_its_accounts_token_for_as_long_as_that_is_there() {
     let cluster = with_web();
     cluster.ok(&["create", "serviceaccount", "robot"]);
