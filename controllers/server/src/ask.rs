@@ -158,7 +158,11 @@ async fn remaining(writer: &Writer, namespace: &str) -> Result<(Vec<Remaining>, 
     for (api_version, kind, resource) in kinds.chain(customs) {
         let path = writer.kinds.collection(&api_version, &kind, namespace)?;
         let request = Request::get(path).header(http::header::ACCEPT, METADATA).body(Vec::new())?;
-        let list: Value = writer.client.request(request).await?;
+        let list: Value = match writer.client.request(request).await {
+            // Its definition has just gone, or its path is another's, as with the plural `status`.
+            Err(kube::Error::Api(status)) if matches!(status.code, 404 | 405) => continue,
+            list => list?,
+        };
         let items = list["items"].as_array().map_or(&[][..], Vec::as_slice);
         if !items.is_empty() {
             let deleting = items.iter().filter(|i| i.pointer("/metadata/deletionTimestamp").is_some()).count();

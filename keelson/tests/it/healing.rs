@@ -94,6 +94,17 @@ fn names_that_mean_something_in_a_url_are_only_names() {
 }
 
 #[test]
+fn a_kind_that_cannot_be_listed_keeps_no_namespace() {
+    let cluster = with_web();
+    let definition = json!({"apiVersion": "apiextensions.k8s.io/v1", "kind": "CustomResourceDefinition", "metadata": {"name": "finalize.sea.example"},
+        "spec": {"group": "sea.example", "scope": "Namespaced", "names": {"plural": "finalize", "kind": "Final"},
+            "versions": [{"name": "v1", "served": true, "storage": true, "schema": {"openAPIV3Schema": {"type": "object"}}}]}});
+    cluster.feed(&["create", "-f-"], &definition.to_string());
+    cluster.ok(&["create", "namespace", "ending"]);
+    cluster.ok(&["delete", "namespace", "ending", "--timeout=60s"]);
+}
+
+#[test]
 fn a_secret_has_its_accounts_token_for_as_long_as_that_is_there() {
     let cluster = with_web();
     cluster.ok(&["create", "serviceaccount", "robot"]);
