@@ -7,7 +7,7 @@ use crate::storage::StorageError;
 
 /// Asks for a number that only grows, such as the store's revision, once for many.
 ///
-/// Invariant: an answer is given to nobody who came after it was asked for.
+/// Invariants: an answer is given to nobody who came after it was asked for; whoever gives up, whenever, the others are answered.
 #[derive(Debug, Default)]
 pub(crate) struct Shared(Mutex<Waiting>);
 
@@ -27,13 +27,33 @@ enum Told {
     Ask(Vec<oneshot::Sender<Told>>),
 }
 
+/// Whoever waits. He may give up just when he was told to ask.
+struct Waiter<'a> {
+    shared: &'a Shared,
+    told: oneshot::Receiver<Told>,
+}
+
+impl Drop for Waiter<'_> {
+    fn drop(&mut self) {
+        self.told.close();
+        if let Ok(Told::Ask(others)) = self.told.try_recv() {
+            drop(Turn { shared: self.shared, others });
+        }
+    }
+}
+
 /// Whoever asks; the next one does when he is through or has given up.
-struct Turn<'a>(&'a Shared);
+struct Turn<'a> {
+    shared: &'a Shared,
+    /// For whom he asks, until they are answered.
+    others: Vec<oneshot::Sender<Told>>,
+}
 
 impl Drop for Turn<'_> {
     fn drop(&mut self) {
-        let mut waiting = self.0.0.lock();
+        let mut waiting = self.shared.0.lock();
         let mut all = std::mem::take(&mut waiting.next);
+        all.append(&mut self.others);
         while let Some(next) = all.pop() {
             match next.send(Told::Ask(all)) {
                 Ok(()) => return,
@@ -47,7 +67,7 @@ impl Drop for Turn<'_> {
 }
 
 impl Shared {
-    fn come(&self) -> Option<oneshot::Receiver<Told>> {
+    fn come(&self) -> Option<Waiter<'_>> {
         let mut waiting = self.0.lock();
         if !waiting.is_asked {
             waiting.is_asked = true;
@@ -55,7 +75,7 @@ impl Shared {
         }
         let (tell, told) = oneshot::channel();
         waiting.next.push(tell);
-        Some(told)
+        Some(Waiter { shared: self, told })
     }
 
     /// The number, by `question`, which one puts for all that came before; `None` if there is no answer.
@@ -65,17 +85,16 @@ impl Shared {
     {
         let others = match self.come() {
             None => Vec::new(),
-            Some(told) => match told.await {
+            Some(mut waiter) => match (&mut waiter.told).await {
                 Ok(Told::Ask(others)) => others,
                 Ok(Told::Answer(answer)) => return answer,
                 Err(_) => return None,
             },
         };
-        let turn = Turn(self);
+        let mut turn = Turn { shared: self, others };
         let answer = question().await.ok();
         // Who has gone needs no answer.
-        others.into_iter().for_each(|other| drop(other.send(Told::Answer(answer))));
-        drop(turn);
+        turn.others.drain(..).for_each(|other| drop(other.send(Told::Answer(answer))));
         answer
     }
 }
@@ -83,9 +102,32 @@ impl Shared {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use futures::FutureExt as _;
+    use std::future::poll_fn;
     use std::sync::Arc;
-    use std::sync::atomic::{AtomicI64, Ordering};
+    use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
+    use std::task::Poll;
     use std::time::Duration;
+
+    /// The first asks. Each of the others in turn is told to, and gives up before he has heard that, or after.
+    #[test]
+    fn who_is_left_is_answered_whenever_the_others_give_up() {
+        for has_heard in [false, true] {
+            let (shared, is_answered) = (Shared::default(), AtomicBool::new(false));
+            let question =
+                || poll_fn(|_| if is_answered.load(Ordering::Relaxed) { Poll::Ready(Ok(7)) } else { Poll::Pending });
+            let mut all: Vec<_> = (0..4).map(|_| Box::pin(shared.ask(question))).collect();
+            assert!(all.iter_mut().all(|one| one.now_or_never().is_none()));
+            drop(all.remove(0));
+            while all.len() > 1 {
+                let mut next = all.pop().expect("several");
+                assert!(!has_heard || (&mut next).now_or_never().is_none());
+            }
+            is_answered.store(true, Ordering::Relaxed);
+            assert_eq!(all.remove(0).now_or_never(), Some(Some(7)), "{has_heard}");
+            assert_eq!(shared.ask(question).now_or_never(), Some(Some(7)));
+        }
+    }
 
     #[tokio::test]
     async fn many_share_a_question_and_none_gets_an_old_answer() {
