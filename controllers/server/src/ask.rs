@@ -78,7 +78,7 @@ pub(crate) async fn end_orphans(
     if writes.is_empty() {
         return (Made::default(), Ok(()));
     }
-    match Api::<Node>::all(writer.client.clone()).get_opt(node).await {
+    match names::find(&Api::<Node>::all(writer.client.clone()), node).await {
         Ok(None) => execute(writer, &writes).await,
         Ok(Some(_)) => (Made::default(), Ok(())),
         Err(error) => (Made::default(), Err(error.into())),

@@ -18,7 +18,7 @@ pub(crate) fn escaped(text: &str) -> String {
 }
 
 /// `None` if no object can be called so.
-fn segment(name: &str) -> Option<String> {
+pub(crate) fn segment(name: &str) -> Option<String> {
     (!name.is_empty() && api::names::path_segment(name).is_empty()).then(|| escaped(name))
 }
 

@@ -139,9 +139,12 @@ async fn look(
     if let Some(claim) = shown.filter(is_it) {
         return Ok((Some(claim), None));
     }
-    let found =
-        names::find(&Api::<PersistentVolumeClaim>::namespaced(client.clone(), &names::escaped(namespace)), name)
-            .await?;
+    let found = match names::segment(namespace) {
+        Some(namespace) => {
+            names::find(&Api::<PersistentVolumeClaim>::namespaced(client.clone(), &namespace), name).await?
+        }
+        None => None,
+    };
     match found.map(Arc::new).filter(is_it) {
         Some(claim) => Ok((Some(claim), None)),
         None => Ok((None, find_node(client, local::node_of(volume)).await?)),
