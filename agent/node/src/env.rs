@@ -19,6 +19,7 @@ use lru::LruCache;
 use parking_lot::Mutex;
 
 use crate::events::in_brief;
+use crate::named;
 
 /// How long the API may take to say what a container's variables are.
 const ANSWER_WITHIN: Duration = Duration::from_secs(5);
@@ -255,7 +256,7 @@ pub(crate) async fn config_map(
     name: &str,
     optional: Option<bool>,
 ) -> Result<Option<ConfigMap>, EnvError> {
-    let found = Api::<ConfigMap>::namespaced(client.clone(), namespace).get_opt(name).await?;
+    let found = named::find(&Api::<ConfigMap>::namespaced(client.clone(), namespace), name).await?;
     match found {
         None if optional != Some(true) => Err(EnvError::Wrong(format!("configmap {name:?} not found"))),
         found => Ok(found),
@@ -269,7 +270,7 @@ pub(crate) async fn secret(
     name: &str,
     optional: Option<bool>,
 ) -> Result<Option<Secret>, EnvError> {
-    let found = Api::<Secret>::namespaced(client.clone(), namespace).get_opt(name).await?;
+    let found = named::find(&Api::<Secret>::namespaced(client.clone(), namespace), name).await?;
     match found {
         None if optional != Some(true) => Err(EnvError::Wrong(format!("secret {name:?} not found"))),
         found => Ok(found),

@@ -29,6 +29,7 @@ pub mod image;
 mod keyring;
 mod log_folders;
 mod machine;
+mod named;
 pub mod network;
 mod node;
 mod node_shutdown;

@@ -16,6 +16,7 @@ use nix::sys::stat::Mode;
 use super::csi::Mounter;
 use super::sub_paths::{NO_LINK, path_of};
 use super::{VolumeError, check_host_path, nfs, relink, volume_dir};
+use crate::named;
 
 /// Links `link` to where the volume is.
 pub(super) async fn prepare(mounter: &Mounter<'_>, pod: &Pod, volume: &Volume, link: &Path) -> Result<(), VolumeError> {
@@ -52,7 +53,7 @@ async fn claimed(
     let namespace = pod.metadata.namespace.as_deref().unwrap_or_default();
     let name = claims::claim_of(pod, volume).unwrap_or_default();
     let claims = Api::<PersistentVolumeClaim>::namespaced(client.clone(), namespace);
-    let claim = claims.get_opt(&name).await.map_err(ask)?;
+    let claim = named::find(&claims, &name).await.map_err(ask)?;
     let unfit = |what| VolumeError::Claim { volume: volume.name.clone(), claim: format!("{namespace}/{name}"), what };
     let missing = || format!("failed to fetch PVC from API server: persistentvolumeclaims {name:?} not found");
     let claim = claim.ok_or_else(missing).map_err(unfit)?;

@@ -27,6 +27,7 @@ use super::{digest, is_mount_point, names, pod_dir, read_note, volume_dir, write
 use crate::cri::Cri;
 use crate::drivers::{Driver, Drivers};
 use crate::events::in_brief;
+use crate::named;
 use crate::plugin_api::csi::volume_capability::{AccessMode, BlockVolume, MountVolume};
 use crate::plugin_api::csi::{
     CapacityRange, NodeExpandVolumeRequest, NodeGetVolumeStatsRequest, NodeGetVolumeStatsResponse,
@@ -230,7 +231,9 @@ impl Mounter<'_> {
     pub(super) async fn secret(&self, place: Option<&(String, String)>) -> Result<HashMap<String, String>, String> {
         let Some((namespace, name)) = place else { return Ok(HashMap::new()) };
         let api = Api::<Secret>::namespaced(self.client.clone(), namespace);
-        let secret = api.get(name).await.map_err(|error| format!("secret {namespace}/{name}: {}", in_brief(&error)))?;
+        let found = named::find(&api, name).await.map_err(|error| in_brief(&error));
+        let found = found.and_then(|found| found.ok_or_else(|| format!("secrets {name:?} not found")));
+        let secret = found.map_err(|why| format!("secret {namespace}/{name}: {why}"))?;
         let data = secret.data.unwrap_or_default().into_iter();
         Ok(data.map(|(key, value)| (key, String::from_utf8_lossy(&value.0).into_owned())).collect())
     }

@@ -19,6 +19,7 @@ use kube::core::Selector;
 use kube::{Api, Client};
 
 use crate::env::{self, EnvError, Facts};
+use crate::named;
 
 const DEFAULT_MODE: i32 = 0o644;
 /// A token's mode if it is known which user or group is to read it.
@@ -119,7 +120,7 @@ async fn projection(
 async fn trust_bundle(client: &Client, source: &ClusterTrustBundleProjection, mode: i32) -> Result<Files, EnvError> {
     let api = Api::<ClusterTrustBundle>::all(client.clone());
     let found = match (&source.name, &source.signer_name) {
-        (Some(name), _) => api.get_opt(name).await?.into_iter().collect(),
+        (Some(name), _) => named::find(&api, name).await?.into_iter().collect(),
         (None, Some(signer)) => {
             // Without a selector none is meant.
             let Some(labels) = source.label_selector.clone() else { return missing(source, mode) };
