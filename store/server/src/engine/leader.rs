@@ -81,6 +81,10 @@ impl Engine {
         {
             let mut questions = self.questions.lock();
             if questions.len() >= WAITING_MAX {
+                // Those whose clients went before an answer that never came.
+                questions.retain(|_, reply| !reply.is_closed());
+            }
+            if questions.len() >= WAITING_MAX {
                 return None;
             }
             questions.insert(nonce, reply);
