@@ -113,14 +113,20 @@ fn beside(first: &Cluster, file: &str) -> Cluster {
     })
 }
 
-#[test]
-fn a_secret_that_cannot_be_read_is_not_left_out_and_stops_nothing_else() {
-    let dir = tempfile::tempdir().expect("a folder");
-    let socket = dir.path().join("kms.sock");
+/// A service with its socket in a folder, and two servers over one store, of which neither knows the other's seed.
+fn two_servers(dir: &Path) -> (Arc<Plugin>, [Cluster; 2]) {
+    let socket = dir.join("kms.sock");
     let (plugin, file) = (plugin(&socket), configuration(&socket));
     let first = Cluster::told(&[("encryption", &file)], |config, place| config.encryption = Some(place("encryption")));
     let second = beside(&first, &file);
     first.trust_alice();
+    (plugin, [first, second])
+}
+
+#[test]
+fn a_secret_that_cannot_be_read_is_not_left_out_and_stops_nothing_else() {
+    let dir = tempfile::tempdir().expect("a folder");
+    let (plugin, [first, second]) = two_servers(dir.path());
     let [mut secrets, mut maps] = [SECRETS, MAPS].map(|path| Watch::open(&first, &format!("{path}?watch=true")));
 
     plugin.is_away.store(true, Ordering::Relaxed);
@@ -140,11 +146,7 @@ fn a_secret_that_cannot_be_read_is_not_left_out_and_stops_nothing_else() {
 #[test]
 fn a_service_that_has_failed_is_not_waited_for_with_each_change() {
     let dir = tempfile::tempdir().expect("a folder");
-    let socket = dir.path().join("kms.sock");
-    let (plugin, file) = (plugin(&socket), configuration(&socket));
-    let first = Cluster::told(&[("encryption", &file)], |config, place| config.encryption = Some(place("encryption")));
-    let second = beside(&first, &file);
-    first.trust_alice();
+    let (plugin, [first, second]) = two_servers(dir.path());
     let mut maps = Watch::open(&first, &format!("{MAPS}?watch=true"));
     plugin.is_away.store(true, Ordering::Relaxed);
     let names = ["a", "b", "c", "d", "e", "f"];
