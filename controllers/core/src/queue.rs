@@ -8,8 +8,10 @@
 //!   Q3  A key that rests isn't taken, however often it is added: what changes all the time is looked at now and then.
 //!   Q4  However many keys fail, their retries together keep to one rate, or wait the longest pause.
 //!       Source: client-go `DefaultControllerRateLimiter`.
+//!   Q5  Each controller has workers of its own, as upstream: one whose writes hang, such as at a webhook, stops no other.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::mem::{Discriminant, discriminant};
 
 /// A kind of workload that has no key of its own.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
@@ -108,6 +110,42 @@ impl Key {
         use Workload::{DaemonSet, Job, ReplicationController};
         matches!(self, Self::ReplicaSet(..) | Self::Workload(DaemonSet | Job | ReplicationController, ..))
     }
+
+    fn controller(&self) -> Controller {
+        (discriminant(self), if let Self::Workload(kind, ..) = self { Some(*kind) } else { None })
+    }
+}
+
+/// Who looks at a key.
+type Controller = (Discriminant<Key>, Option<Workload>);
+
+/// Which workers are free.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Workers {
+    /// Some that all controllers share.
+    Shared,
+    /// None but those that controllers have of their own (Q5).
+    Own,
+}
+
+impl Workers {
+    /// Those that are free while so many keys are worked on.
+    #[must_use]
+    pub fn beside(working: usize) -> Self {
+        if working < SHARED_WORKERS { Self::Shared } else { Self::Own }
+    }
+}
+
+const SHARED_WORKERS: usize = 16;
+/// Q5: keys of one controller that may always be worked on at once.
+const OWN_WORKERS: usize = 2;
+
+/// The keys of one controller.
+#[derive(Debug, Default)]
+struct Lane {
+    by_time: BTreeSet<(u64, Key)>,
+    /// Taken, and neither done, resting nor parked.
+    busy: BTreeSet<Key>,
 }
 
 const FIRST_PAUSE_MS: u64 = 5;
@@ -120,7 +158,7 @@ const RETRIES_AT_ONCE: u64 = 1000;
 #[derive(Debug, Default)]
 pub struct Queue {
     due: BTreeMap<Key, u64>,
-    by_time: BTreeSet<(u64, Key)>,
+    lanes: HashMap<Controller, Lane>,
     working: HashMap<Key, Option<u64>>,
     failures: HashMap<Key, u32>,
     /// Keys that count as worked on until a time.
@@ -141,39 +179,56 @@ impl Queue {
             return;
         }
         if let Some(due) = earlier {
-            self.by_time.remove(&(due, key.clone()));
+            self.lane(&key).by_time.remove(&(due, key.clone()));
         }
-        self.by_time.insert((at, key.clone()));
+        self.lane(&key).by_time.insert((at, key.clone()));
         self.due.insert(key, at);
     }
 
-    /// Takes a key that is due; it counts as worked on until [`Queue::done`].
-    pub fn take(&mut self, now: u64) -> Option<Key> {
+    fn lane(&mut self, key: &Key) -> &mut Lane {
+        self.lanes.entry(key.controller()).or_default()
+    }
+
+    /// The earliest key that there is a worker for.
+    fn first(&self, free: Workers) -> Option<&(u64, Key)> {
+        let open = self.lanes.values().filter(|lane| free == Workers::Shared || lane.busy.len() < OWN_WORKERS);
+        open.filter_map(|lane| lane.by_time.first()).min()
+    }
+
+    /// Takes a key that is due and has a worker; it counts as worked on until [`Queue::done`].
+    pub fn take(&mut self, now: u64, free: Workers) -> Option<Key> {
         while self.resting.first().is_some_and(|(until, _)| *until <= now) {
             let (_, key) = self.resting.pop_first()?;
             self.done(key, now, false);
         }
-        if self.by_time.first().is_none_or(|(due, _)| *due > now) {
-            return None;
-        }
-        let (_, key) = self.by_time.pop_first()?;
+        let (_, key) = self.first(free).filter(|(due, _)| *due <= now)?.clone();
+        let lane = self.lane(&key);
+        lane.by_time.pop_first();
+        lane.busy.insert(key.clone());
         self.due.remove(&key);
         self.working.insert(key.clone(), None);
         Some(key)
     }
 
-    /// When the next key is due.
-    pub fn next_due(&self) -> Option<u64> {
-        self.by_time.first().into_iter().chain(self.resting.first()).map(|(due, _)| *due).min()
+    /// When the next key is due that there is a worker for.
+    pub fn next_due(&self, free: Workers) -> Option<u64> {
+        self.first(free).into_iter().chain(self.resting.first()).map(|(due, _)| *due).min()
+    }
+
+    /// A key that was taken has to wait for something else, and needs no worker meanwhile (Q5).
+    pub fn park(&mut self, key: &Key) {
+        self.lane(key).busy.remove(key);
     }
 
     /// Work on a key ended well, and there is to be no more before a time (Q3).
     pub fn rest(&mut self, key: Key, until: u64) {
+        self.park(&key);
         self.resting.insert((until, key));
     }
 
     /// Work on a key ended; after a failure it is due again, later each time.
     pub fn done(&mut self, key: Key, now: u64, failed: bool) {
+        self.park(&key);
         let again = self.working.remove(&key).flatten();
         let retry = if failed {
             let failures = self.failures.entry(key.clone()).or_default();
@@ -198,6 +253,7 @@ impl Queue {
 
 #[cfg(test)]
 mod tests {
+    use super::Workers::{Own, Shared};
     use super::*;
 
     fn key(name: &str) -> Key {
@@ -210,14 +266,14 @@ mod tests {
         let mut queue = Queue::default();
         queue.add(key("a"), 0);
         queue.add(key("a"), 5);
-        assert_eq!(queue.take(0), Some(key("a")));
-        assert_eq!(queue.take(10), None);
+        assert_eq!(queue.take(0, Shared), Some(key("a")));
+        assert_eq!(queue.take(10, Shared), None);
         queue.add(key("a"), 3);
-        assert_eq!(queue.take(10), None);
+        assert_eq!(queue.take(10, Shared), None);
         queue.done(key("a"), 10, false);
-        assert_eq!(queue.take(10), Some(key("a")));
+        assert_eq!(queue.take(10, Shared), Some(key("a")));
         queue.done(key("a"), 10, false);
-        assert_eq!(queue.next_due(), None);
+        assert_eq!(queue.next_due(Shared), None);
     }
 
     #[test]
@@ -226,10 +282,10 @@ mod tests {
         queue.add(key("a"), 0);
         let mut pauses = Vec::new();
         for _ in 0..20 {
-            let now = queue.next_due().expect("due");
-            assert_eq!(queue.take(now), Some(key("a")));
+            let now = queue.next_due(Shared).expect("due");
+            assert_eq!(queue.take(now, Shared), Some(key("a")));
             queue.done(key("a"), now, true);
-            pauses.push(queue.next_due().expect("due again") - now);
+            pauses.push(queue.next_due(Shared).expect("due again") - now);
         }
         assert_eq!((pauses[0], pauses[1], pauses[19]), (5, 10, 60_000));
     }
@@ -239,14 +295,29 @@ mod tests {
     fn many_that_fail_at_once_are_tried_again_at_one_rate() {
         let mut queue = Queue::default();
         (0..2000).for_each(|name| queue.done(key(&name.to_string()), 0, true));
-        let taken = [5, 1000, 10_000].map(|now| std::iter::from_fn(|| queue.take(now)).count());
+        let taken = [5, 1000, 10_000].map(|now| std::iter::from_fn(|| queue.take(now, Shared)).count());
         assert_eq!(taken, [1000, 100, 900]);
         (0..2000).for_each(|name| queue.done(key(&name.to_string()), 10_000, true));
         queue.add(Key::ClusterInfo, 0);
-        let changed = queue.take(10_000).expect("it is due");
+        let changed = queue.take(10_000, Shared).expect("it is due");
         queue.add(changed.clone(), 10_000);
         queue.done(changed.clone(), 10_000, true);
-        assert_eq!(queue.take(10_005), Some(changed), "news isn't a retry");
+        assert_eq!(queue.take(10_005, Shared), Some(changed), "news isn't a retry");
+    }
+
+    /// Q5.
+    #[test]
+    fn a_controller_whose_keys_hang_leaves_others_their_own_workers() {
+        let mut queue = Queue::default();
+        let job = |name: &str| Key::Workload(Workload::Job, "a".to_owned(), name.to_owned());
+        let cron = Key::Workload(Workload::CronJob, "a".to_owned(), "z".to_owned());
+        ["a", "b", "c"].into_iter().for_each(|name| queue.add(job(name), 0));
+        queue.add(cron.clone(), 7);
+        assert_eq!([(); 3].map(|()| queue.take(0, Own)), [Some(job("a")), Some(job("b")), None]);
+        assert_eq!([Shared, Own].map(|free| queue.next_due(free)), [Some(0), Some(7)]);
+        assert_eq!(queue.take(7, Own), Some(cron));
+        queue.rest(job("a"), 100);
+        assert_eq!(queue.take(7, Own), Some(job("c")), "who rests needs no worker");
     }
 
     /// Q3.
@@ -254,12 +325,12 @@ mod tests {
     fn what_rests_is_taken_afterwards_if_it_was_added() {
         let mut queue = Queue::default();
         queue.add(Key::ClusterInfo, 0);
-        let key = queue.take(0).expect("it is due");
+        let key = queue.take(0, Shared).expect("it is due");
         queue.rest(key.clone(), 100);
         queue.add(key.clone(), 1);
-        assert_eq!((queue.take(99), queue.next_due()), (None, Some(100)));
-        assert_eq!(queue.take(100), Some(key.clone()));
+        assert_eq!((queue.take(99, Shared), queue.next_due(Shared)), (None, Some(100)));
+        assert_eq!(queue.take(100, Shared), Some(key.clone()));
         queue.rest(key, 200);
-        assert_eq!((queue.take(200), queue.next_due()), (None, None));
+        assert_eq!((queue.take(200, Shared), queue.next_due(Shared)), (None, None));
     }
 }

@@ -3,7 +3,7 @@
 //! Invariants
 //!   O1  Who makes pods isn't shown them as if its own creations and deletions had not
 //!       been made, whether or not the informer shows them yet.
-//!   O2  At most [`WORKING_MAX`] keys are worked on at once.
+//!   O2  No more keys are worked on at once than there are [`Workers`].
 //!   O3  When it has ended, it asks for nothing more.
 //!   O4  Nothing is collected or let go before all kinds were listed: who depends on an object may not have been shown yet.
 //!   O5  A look costs what its own objects do, and the more they are, the less often it is taken.
@@ -21,7 +21,7 @@ use std::time::{Duration, Instant};
 use controllers_core::bursts::Bursts;
 use controllers_core::graph::{Graph, Verdict};
 use controllers_core::node::zones::Zones;
-use controllers_core::queue::{Key, Queue};
+use controllers_core::queue::{Key, Queue, Workers};
 use controllers_core::unseen::Unseen;
 use controllers_core::{attachment, ipam, node, pod_gc};
 use futures::FutureExt as _;
@@ -38,8 +38,6 @@ use crate::informers::{Caches, Told};
 use crate::workloads::Faces;
 use crate::{Config, balancers};
 
-/// Keys worked on at once.
-const WORKING_MAX: usize = 16;
 /// Nodes are looked at this often: silence is no event.
 const NODES_EVERY: Duration = Duration::from_secs(5);
 /// Quotas are counted anew this often, as upstream's are.
@@ -143,12 +141,10 @@ impl Owner {
         packing.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         let mut news = Vec::new();
         loop {
-            while working.len() < WORKING_MAX {
-                let now = self.now_ms();
-                let Some(key) = self.bursts.next_turn().or_else(|| self.queue.take(now)) else { break };
+            while let Some(key) = self.next_key(Workers::beside(working.len())) {
                 self.begin(key, &mut working);
             }
-            let due = if working.len() < WORKING_MAX { self.queue.next_due() } else { None };
+            let due = self.queue.next_due(Workers::beside(working.len()));
             let wait =
                 due.map_or(Duration::from_secs(3600), |due| Duration::from_millis(due.saturating_sub(self.now_ms())));
             tokio::select! {
@@ -170,6 +166,11 @@ impl Owner {
         }
         // O3.
         working.shutdown().await;
+    }
+
+    fn next_key(&mut self, free: Workers) -> Option<Key> {
+        let now = self.now_ms();
+        self.bursts.next_turn().or_else(|| self.queue.take(now, free))
     }
 
     fn hear(&mut self, told: Told) {
@@ -292,7 +293,7 @@ impl Owner {
             Ok(Some(work)) => {
                 working.spawn(AssertUnwindSafe(work).catch_unwind().map(|done| done.unwrap_or_else(|_| panicked(key))));
             }
-            Ok(None) => {}
+            Ok(None) => self.queue.park(&key),
             Err(_) => self.finish(panicked(key)),
         }
         shown

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
 use controllers_core::graph::{Graph, Object as Node, Verdict};
-use controllers_core::queue::{Key, Queue};
+use controllers_core::queue::{Key, Queue, Workers};
 use controllers_core::unseen::Unseen;
 use controllers_core::write::Target;
 use controllers_core::{Write, deployment, node, owner, replica_set};
@@ -25,7 +25,6 @@ use crate::queue::{MS, SECOND, Time};
 use ask::{Owners, check_owners};
 use execute::{Made, execute};
 
-const WORKING_MAX: usize = 16;
 const NODES_EVERY: Time = 5 * SECOND;
 const UNSHOWN_PAUSE_MS: u64 = 5_000;
 
@@ -246,12 +245,10 @@ impl Owner {
                 looked = sim.now();
                 self.look_at_nodes();
             }
-            while self.working < WORKING_MAX {
-                let now = self.now_ms();
-                let Some(key) = self.queue.take(now) else { break };
+            while let Some(key) = self.queue.take(self.now_ms(), Workers::beside(self.working)) {
                 self.work(key);
             }
-            let due = self.queue.next_due().filter(|_| self.working < WORKING_MAX);
+            let due = self.queue.next_due(Workers::beside(self.working));
             let wait = due.map_or(NODES_EVERY, |due| due.saturating_sub(self.now_ms()).max(1) * MS);
             let until_look = looked + NODES_EVERY - sim.now();
             if let Some(told) = sim.within(wait.min(until_look), self.inbox.receive()).await {

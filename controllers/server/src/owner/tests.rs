@@ -114,10 +114,10 @@ async fn a_key_whose_controller_panics_backs_off() {
     .await;
     let (key, mut working) = (Key::Deployment("a".into(), "d".into()), JoinSet::new());
     owner.queue.add(key.clone(), 0);
-    let taken = owner.queue.take(0).expect("it is due");
+    let taken = owner.queue.take(0, Workers::Shared).expect("it is due");
     owner.begin(taken, &mut working);
     assert!(working.is_empty());
-    assert_eq!([0, u64::MAX / 2].map(|now| owner.queue.take(now)), [None, Some(key)]);
+    assert_eq!([0, u64::MAX / 2].map(|now| owner.queue.take(now, Workers::Shared)), [None, Some(key)]);
 }
 
 #[tokio::test]
