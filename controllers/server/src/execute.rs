@@ -1,5 +1,7 @@
 //! Making writes: each kind's path comes from the table of resources.
 
+use std::time::Duration;
+
 use controllers_core::report::{self, Subject};
 use controllers_core::write::{Propagation, Target, Write};
 use futures::future::join_all;
@@ -186,11 +188,21 @@ async fn confirm(writer: &Writer, target: &Target, uid: &str, version: Option<&s
     }
 }
 
+/// The API gives other requests a minute, and those that it passes on to a node as long as that takes.
+const FOLDER_MAX: Duration = Duration::from_secs(60);
+
 /// Asks a node's agent for the folder of a volume. One that can't be asked isn't an object that is gone.
-async fn folder(client: &Client, method: Method, node: &str, volume: &str) -> Result<(), ExecuteError> {
+async fn folder(
+    client: &Client,
+    method: Method,
+    node: &str,
+    volume: &str,
+    within: Duration,
+) -> Result<(), ExecuteError> {
     let path = names::below(&format!("{}/proxy/volumes", names::below("/api/v1/nodes", node)?), volume)?;
     let request = Request::builder().method(method).uri(path).body(Vec::new())?;
-    let answer = client.request_text(request).await;
+    let answer = tokio::time::timeout(within, client.request_text(request)).await;
+    let answer = answer.unwrap_or_else(|late| Err(kube::Error::Service(late.into())));
     answer.map(drop).map_err(|error| ExecuteError::Folder(node.to_owned(), Box::new(error)))
 }
 
@@ -252,8 +264,8 @@ async fn make(writer: &Writer, write: &Write, made: &mut Made) -> Result<bool, E
         Write::DeleteAll(api_version, kind, namespace) => {
             delete_all(client, &kinds.collection(api_version, kind, namespace)?).await?;
         }
-        Write::MakeFolder(node, volume) => folder(client, Method::PUT, node, volume).await?,
-        Write::RemoveFolder(node, volume) => folder(client, Method::DELETE, node, volume).await?,
+        Write::MakeFolder(node, volume) => folder(client, Method::PUT, node, volume, FOLDER_MAX).await?,
+        Write::RemoveFolder(node, volume) => folder(client, Method::DELETE, node, volume, FOLDER_MAX).await?,
     }
     Ok(true)
 }
@@ -357,6 +369,14 @@ mod tests {
         });
         delete_all(&Client::new(service, "default"), "/boats").await.expect("emptied");
         assert_eq!(heard.try_recv().expect("a deletion"), "/boats/dinghy");
+    }
+
+    #[tokio::test]
+    async fn a_node_that_says_nothing_keeps_no_worker() {
+        let silent = tower::service_fn(|_| std::future::pending::<Result<Response<Body>, http::Error>>());
+        let client = Client::new(silent, "default");
+        let asked = folder(&client, Method::PUT, "n", "v", Duration::from_millis(1)).await;
+        assert!(matches!(asked, Err(ExecuteError::Folder(..))), "{asked:?}");
     }
 
     #[tokio::test]
