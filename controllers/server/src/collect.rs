@@ -20,6 +20,8 @@ use crate::metadata::Metadata;
 
 /// A definition that couldn't be read, or whose server couldn't be asked, is tried again after this.
 const UNREAD_PAUSE: Duration = Duration::from_secs(10);
+/// And a kind that the API doesn't serve. Source: the period of the garbage collector's `Sync`.
+const UNSERVED_PAUSE: Duration = Duration::from_secs(30);
 
 /// A change of the graph.
 pub(crate) enum Change {
@@ -131,8 +133,9 @@ impl Added {
 async fn watch(api: Api<Metadata>, description: ApiResource, place: Place) {
     let Place { told, shutdown, .. } = &place;
     // Custom kinds aren't among those that were counted.
-    let mut is_first = api::resources::find(&description.group, &description.version, &description.plural).is_some();
-    let defines = is_first && matches!(description.kind.as_str(), "CustomResourceDefinition" | "APIService");
+    let is_built_in = api::resources::find(&description.group, &description.version, &description.plural).is_some();
+    let mut is_first = is_built_in;
+    let defines = is_built_in && matches!(description.kind.as_str(), "CustomResourceDefinition" | "APIService");
     let (mut added, mut again) = (Added::default(), tokio::time::interval(UNREAD_PAUSE));
     again.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     let mut stream = watcher::watcher(api, watcher::Config::default()).boxed();
@@ -152,6 +155,15 @@ async fn watch(api: Api<Metadata>, description: ApiResource, place: Place) {
         let mut changes = Vec::new();
         match event {
             None => return,
+            // Few APIs serve all of alpha and beta, and an older one lacks what is new. Then there are none of the kind, for now.
+            Some(Err(watcher::Error::InitialListFailed(kube::Error::Api(status))))
+                if is_built_in && status.code == 404 =>
+            {
+                if std::mem::take(&mut is_first) && told.send(Told::Graph(Change::Listed)).await.is_err() {
+                    return;
+                }
+                shutdown.run_until_cancelled(tokio::time::sleep(UNSERVED_PAUSE)).await;
+            }
             Some(Err(error)) => {
                 tracing::debug!(%error, kind = description.kind, "a watch was interrupted");
                 tokio::time::sleep(Duration::from_millis(200)).await;
