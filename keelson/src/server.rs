@@ -14,7 +14,8 @@ use std::time::Duration;
 
 use anyhow::{Context, Result};
 use apiserver_server::{
-    AuditLog, Authorization, Cidr, Config, KubeletClient, MemberCalls, MemberTxn, Plugin, StoreConfig, StoreTls,
+    AuditLog, Authorization, Cidr, Config, KubeletClient, MemberCalls, MemberTxn, Plugin, RuntimeConfig, StoreConfig,
+    StoreTls,
 };
 use authentication::{AuthenticationArgs, webhook};
 use clap::Args;
@@ -66,6 +67,9 @@ pub(crate) struct ServerArgs {
     /// Version of the SubjectAccessReviews that he is asked by
     #[arg(long, value_name = "VERSION", default_value = "v1beta1", value_parser = ["v1", "v1beta1"])]
     authorization_webhook_version: String,
+    /// Alpha and beta versions to switch off, as `api/alpha=false,resource.k8s.io/v1beta1=false`; all are served unless it says so
+    #[arg(long, value_name = "KEY=BOOL,…")]
+    runtime_config: Option<RuntimeConfig>,
     /// Admission plugins to switch off, separated by commas
     #[arg(long, value_delimiter = ',')]
     disable_admission_plugins: Vec<Plugin>,
@@ -208,6 +212,7 @@ fn config(args: &ServerArgs, store: StoreConfig) -> Result<Config> {
             &args.authorization_webhook_version,
         ),
         authorization: args.authorization_mode,
+        runtime_config: args.runtime_config.clone().unwrap_or_default(),
         // A pod that is promised a token that nobody makes would never start.
         plugins_off: args
             .disable_admission_plugins

@@ -186,7 +186,8 @@ mod tests {
         let found = resources("sea.example", "v1", &list);
         assert_eq!((found[0].name, found[0].singular, found[0].short_names.as_slice()), ("boats", "boat", &["bt"][..]));
         assert_eq!((found[1].subresource, found[1].kind_group), (Some("scale"), Some("autoscaling")));
-        let shown = crate::discovery::resource_list("sea.example", "v1", &found).expect("served");
+        let offer = crate::discovery::Offer { config: &Default::default(), customs: &found };
+        let shown = crate::discovery::resource_list("sea.example", "v1", offer).expect("served");
         assert_eq!(shown["resources"][0]["shortNames"], json!(["bt"]));
         assert!(std::ptr::eq(found[0], resources("sea.example", "v1", &list)[0]), "once for all");
     }

@@ -6,6 +6,8 @@
 use api::resources::{self, Resource};
 use serde_json::{Value, json};
 
+use crate::runtime_config::RuntimeConfig;
+
 /// Subresources besides `status` that the apiserver serves.
 const SERVED_SUBRESOURCES: [(&str, &str); 18] = [
     ("certificatesigningrequests", "approval"),
@@ -49,19 +51,33 @@ pub fn is_served(resource: &Resource) -> bool {
     }
 }
 
-/// Custom resources that are served, with their subresources, beside Kubernetes' own.
-pub type Customs<'a> = &'a [&'static Resource];
+/// What one server offers.
+#[derive(Clone, Copy)]
+pub struct Offer<'a> {
+    /// Which versions of Kubernetes' own resources.
+    pub config: &'a RuntimeConfig,
+    /// The others, with their subresources.
+    pub customs: &'a [&'static Resource],
+}
 
-fn served<'a>(group: &'a str, version: &'a str, customs: Customs<'a>) -> impl Iterator<Item = &'static Resource> {
-    let own = resources::of_group_version(group, version).filter(|r| is_served(r));
-    own.chain(customs.iter().copied().filter(move |r| (r.group, r.version) == (group, version)))
+impl<'a> Offer<'a> {
+    /// Kubernetes' own resources alone.
+    pub fn built_in(config: &'a RuntimeConfig) -> Self {
+        Self { config, customs: &[] }
+    }
+}
+
+fn served<'a>(group: &'a str, version: &'a str, offer: Offer<'a>) -> impl Iterator<Item = &'static Resource> {
+    let own = resources::of_group_version(group, version)
+        .filter(move |r| is_served(r) && !offer.config.is_off(group, version));
+    own.chain(offer.customs.iter().copied().filter(move |r| (r.group, r.version) == (group, version)))
 }
 
 /// Group versions that are served, in discovery order: group, then its versions, best first. Custom ones follow by name.
-pub fn groups(customs: Customs<'_>) -> Vec<(&'static str, Vec<&'static str>)> {
+pub fn groups(offer: Offer<'_>) -> Vec<(&'static str, Vec<&'static str>)> {
     let own = resources::group_versions().iter().map(|gv| (gv.group, gv.version));
-    let own = own.filter(|(group, version)| served(group, version, &[]).next().is_some());
-    let mut others: Vec<(&str, &str)> = customs.iter().map(|r| (r.group, r.version)).collect();
+    let own = own.filter(|(group, version)| served(group, version, Offer::built_in(offer.config)).next().is_some());
+    let mut others: Vec<(&str, &str)> = offer.customs.iter().map(|r| (r.group, r.version)).collect();
     others.sort_by_key(|(group, version)| (*group, std::cmp::Reverse(resources::version_rank(version))));
     let mut groups = Vec::new();
     own.chain(others).for_each(|(group, version)| add(&mut groups, group, version));
@@ -94,21 +110,21 @@ fn group_document(name: &str, versions: &[&str]) -> Value {
 }
 
 /// `GET /apis`. `silent` are groups and versions of other servers that don't answer, and may never have said what they serve.
-pub fn group_list(customs: Customs<'_>, silent: &[(String, String)]) -> Value {
-    let groups: Vec<Value> = named(customs, silent).map(|(name, versions)| group_document(name, &versions)).collect();
+pub fn group_list(offer: Offer<'_>, silent: &[(String, String)]) -> Value {
+    let groups: Vec<Value> = named(offer, silent).map(|(name, versions)| group_document(name, &versions)).collect();
     json!({"kind": "APIGroupList", "apiVersion": "v1", "groups": groups})
 }
 
 /// All groups but the core one, with their versions.
-fn named<'a>(customs: Customs<'_>, silent: &'a [(String, String)]) -> impl Iterator<Item = (&'a str, Vec<&'a str>)> {
-    let mut all: Vec<(&str, Vec<&str>)> = groups(customs);
+fn named<'a>(offer: Offer<'_>, silent: &'a [(String, String)]) -> impl Iterator<Item = (&'a str, Vec<&'a str>)> {
+    let mut all: Vec<(&str, Vec<&str>)> = groups(offer);
     silent.iter().for_each(|(group, version)| add(&mut all, group, version));
     all.into_iter().filter(|(name, _)| !name.is_empty())
 }
 
 /// `GET /apis/GROUP`; `None` if the group isn't served.
-pub fn group(name: &str, customs: Customs<'_>, silent: &[(String, String)]) -> Option<Value> {
-    let (name, versions) = named(customs, silent).find(|(known, _)| *known == name)?;
+pub fn group(name: &str, offer: Offer<'_>, silent: &[(String, String)]) -> Option<Value> {
+    let (name, versions) = named(offer, silent).find(|(known, _)| *known == name)?;
     let mut document = group_document(name, &versions);
     document["kind"] = "APIGroup".into();
     document["apiVersion"] = "v1".into();
@@ -116,8 +132,8 @@ pub fn group(name: &str, customs: Customs<'_>, silent: &[(String, String)]) -> O
 }
 
 /// `GET /api/v1` or `/apis/GROUP/VERSION`; `None` if it isn't served.
-pub fn resource_list(group: &str, version: &str, customs: Customs<'_>) -> Option<Value> {
-    let list: Vec<Value> = served(group, version, customs).map(resource_document).collect();
+pub fn resource_list(group: &str, version: &str, offer: Offer<'_>) -> Option<Value> {
+    let list: Vec<Value> = served(group, version, offer).map(resource_document).collect();
     if list.is_empty() {
         return None;
     }
@@ -155,12 +171,12 @@ fn resource_document(resource: &Resource) -> Value {
 }
 
 /// The aggregated document for `/api` (`core`) or `/apis`, in `v2` or `v2beta1`.
-pub fn aggregated(core: bool, version: &str, customs: Customs<'_>) -> Value {
-    let items: Vec<Value> = groups(customs)
+pub fn aggregated(core: bool, version: &str, offer: Offer<'_>) -> Value {
+    let items: Vec<Value> = groups(offer)
         .iter()
         .filter(|(name, _)| name.is_empty() == core)
         .map(|(name, versions)| {
-            let versions: Vec<Value> = versions.iter().map(|v| aggregated_version(name, v, customs)).collect();
+            let versions: Vec<Value> = versions.iter().map(|v| aggregated_version(name, v, offer)).collect();
             let metadata = if core { json!({}) } else { json!({"name": name}) };
             json!({"metadata": metadata, "versions": versions})
         })
@@ -186,14 +202,14 @@ pub fn mark_stale(document: &mut Value, group: &str, version: &str) {
     }
 }
 
-fn aggregated_version(group: &str, version: &str, customs: Customs<'_>) -> Value {
+fn aggregated_version(group: &str, version: &str, offer: Offer<'_>) -> Value {
     let subresources = |parent: &Resource| -> Vec<Value> {
-        served(group, version, customs)
+        served(group, version, offer)
             .filter(|r| r.subresource.is_some() && r.name == parent.name)
             .map(|r| json!({"subresource": r.subresource, "responseKind": response_kind(r), "verbs": r.verbs}))
             .collect()
     };
-    let list: Vec<Value> = served(group, version, customs)
+    let list: Vec<Value> = served(group, version, offer)
         .filter(|r| r.subresource.is_none())
         .map(|resource| {
             let mut document = json!({

@@ -36,6 +36,7 @@ pub mod page;
 pub mod render;
 pub mod request;
 pub mod review;
+pub mod runtime_config;
 pub mod scale;
 pub mod sparse;
 pub mod storage_form;

@@ -25,7 +25,8 @@ use serde_json::{Map, Value, json};
 use self::descriptions::Descriptions;
 use self::operations::{Listing, Served};
 use crate::custom::Version;
-use crate::discovery;
+use crate::discovery::{self, Offer};
+use crate::runtime_config::RuntimeConfig;
 
 pub use merged::part;
 pub(crate) use schemas::Dialect;
@@ -59,10 +60,10 @@ fn path_of(group: &str, version: &str) -> String {
 }
 
 /// `GET /openapi/v3`: where the documents of the group versions are.
-pub fn v3_index(customs: &[Arc<Version>]) -> Value {
+pub fn v3_index(config: &RuntimeConfig, customs: &[Arc<Version>]) -> Value {
     let mut paths = Map::new();
     let custom: Vec<_> = customs.iter().map(|version| version.resource).collect();
-    for (group, versions) in discovery::groups(&custom) {
+    for (group, versions) in discovery::groups(Offer { config, customs: &custom }) {
         for version in versions {
             let path = path_of(group, version);
             let url = format!("/openapi/v3/{path}?hash={}", v3_hash(group, version, customs));
@@ -73,18 +74,19 @@ pub fn v3_index(customs: &[Arc<Version>]) -> Value {
 }
 
 /// `GET /openapi/v3/…`: the document of a group version; `None` if it isn't served.
-pub fn v3(group: &str, version: &str, customs: &[Arc<Version>]) -> Option<Value> {
+pub fn v3(config: &RuntimeConfig, group: &str, version: &str, customs: &[Arc<Version>]) -> Option<Value> {
     let own = custom::of_group_version(group, version, customs);
-    let is_built_in =
-        discovery::groups(&[]).iter().any(|(known, versions)| *known == group && versions.contains(&version));
+    let is_built_in = discovery::groups(Offer::built_in(config))
+        .iter()
+        .any(|(known, versions)| *known == group && versions.contains(&version));
     let (paths, schemas) = parts(is_built_in.then_some((group, version)), Vec::new(), &own, Dialect::V3);
     let components = json!({"schemas": schemas, "securitySchemes": {"BearerToken": bearer()}});
     (!paths.is_empty()).then(|| json!({"openapi": "3.0.0", "info": info(), "paths": paths, "components": components}))
 }
 
 /// `GET /openapi/v2` as JSON, with the [`part`]s of other servers.
-pub fn v2(customs: &[Arc<Version>], others: &[Arc<Value>]) -> Value {
-    let groups = discovery::groups(&[]);
+pub fn v2(config: &RuntimeConfig, customs: &[Arc<Version>], others: &[Arc<Value>]) -> Value {
+    let groups = discovery::groups(Offer::built_in(config));
     let all = groups.iter().flat_map(|(group, versions)| versions.iter().map(move |version| (*group, *version)));
     let listings = groups.iter().map(|(group, _)| Listing::of_versions(group)).chain(Listing::of_server()).collect();
     let (paths, definitions) = parts(all, listings, customs, Dialect::V2);
@@ -96,8 +98,8 @@ pub fn v2(customs: &[Arc<Version>], others: &[Arc<Value>]) -> Value {
 }
 
 /// `GET /openapi/v2` as gnostic protobuf.
-pub fn v2_protobuf(customs: &[Arc<Version>], others: &[Arc<Value>]) -> Vec<u8> {
-    gnostic::document(&v2(customs, others))
+pub fn v2_protobuf(config: &RuntimeConfig, customs: &[Arc<Version>], others: &[Arc<Value>]) -> Vec<u8> {
+    gnostic::document(&v2(config, customs, others))
 }
 
 /// The paths of some group versions of Kubernetes' own, of further listings and of custom resources, and the schemas that they refer to.

@@ -198,7 +198,7 @@ pub(crate) async fn look_after(app: Arc<App>) {
 /// Makes the APIServices of what this server answers itself, and ends those whose definition is gone.
 async fn register(app: &Arc<App>) -> Result<(), Status> {
     let customs = app.definitions.read().resources();
-    let served = discovery::groups(&customs);
+    let served = discovery::groups(discovery::Offer { config: &app.config.runtime_config, customs: &customs });
     let served = served.iter().flat_map(|(group, versions)| versions.iter().map(move |version| (*group, *version)));
     // This server's way to know of them is not told of.
     let wanted: BTreeMap<String, (&str, &str)> = served

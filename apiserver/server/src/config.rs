@@ -9,6 +9,7 @@ pub use api::cidr::Cidr;
 use api::cidr::Family;
 use api::decode::{self, Validation};
 pub use apiserver_core::admission::Plugin;
+pub use apiserver_core::runtime_config::RuntimeConfig;
 use bytes::Bytes;
 use kube::config::Kubeconfig;
 use serde_json::Value;
@@ -33,6 +34,8 @@ pub struct Config {
     pub authorization: Authorization,
     /// Who is asked what a user may do when nobody here allows it.
     pub authorization_webhook: Option<Webhook>,
+    /// Which alpha and beta versions are served.
+    pub runtime_config: RuntimeConfig,
     /// Admission plugins that are off.
     pub plugins_off: BTreeSet<Plugin>,
     /// An `AdmissionConfiguration`, which says what Pod Security demands of namespaces without labels, and what webhooks are shown.

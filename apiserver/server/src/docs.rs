@@ -5,7 +5,7 @@ mod kept;
 use std::sync::Arc;
 
 use api::status::Status;
-use apiserver_core::discovery::Customs;
+use apiserver_core::discovery::Offer;
 use apiserver_core::fairness::census;
 use apiserver_core::negotiate::{self, Discovery};
 use apiserver_core::options::Query;
@@ -124,8 +124,10 @@ pub(crate) async fn answer(app: &Arc<App>, call: &Call) -> Result<Response<Body>
         let customs = own.chain(app.aggregation.resources()).collect::<Vec<_>>();
         (customs, definitions.all())
     };
+    let config = &app.config.runtime_config;
+    let offer = Offer { config, customs: &customs };
     match parts.as_slice() {
-        [""] => Ok(json_reply(&root(&customs))),
+        [""] => Ok(json_reply(&root(offer))),
         ["metrics"] => {
             let content_type = "application/openmetrics-text; version=1.0.0; charset=utf-8";
             Ok(reply(StatusCode::OK, content_type, Box::pin(crate::metrics::render(app)).await))
@@ -143,17 +145,19 @@ pub(crate) async fn answer(app: &Arc<App>, call: &Call) -> Result<Response<Body>
         [root @ ("api" | "apis")] => {
             let (core, silent) = (*root == "api", app.aggregation.unavailable());
             match negotiate::discovery(call.header(header::ACCEPT)) {
-                Discovery::Aggregated(version) => app.documents.discovery(call, core, version, &customs, &silent).await,
+                Discovery::Aggregated(version) => app.documents.discovery(call, core, version, offer, &silent).await,
                 _ if core => Ok(json_reply(&discovery::core_versions(&app.advertised()))),
-                _ => Ok(json_reply(&discovery::group_list(&customs, &silent))),
+                _ => Ok(json_reply(&discovery::group_list(offer, &silent))),
             }
         }
-        ["api", version] => discovery::resource_list("", version, &[]).map(|d| json_reply(&d)).ok_or_else(unknown_path),
-        ["apis", group] => discovery::group(group, &customs, &app.aggregation.unavailable())
+        ["api", version] => discovery::resource_list("", version, Offer::built_in(config))
+            .map(|d| json_reply(&d))
+            .ok_or_else(unknown_path),
+        ["apis", group] => discovery::group(group, offer, &app.aggregation.unavailable())
             .map(|d| json_reply(&d))
             .ok_or_else(unknown_path),
         ["apis", group, version] => {
-            discovery::resource_list(group, version, &customs).map(|d| json_reply(&d)).ok_or_else(unknown_path)
+            discovery::resource_list(group, version, offer).map(|d| json_reply(&d)).ok_or_else(unknown_path)
         }
         [".well-known", "openid-configuration"] => {
             let issuer = app.tokens.issuer.as_ref().ok_or_else(unknown_path)?;
@@ -163,17 +167,17 @@ pub(crate) async fn answer(app: &Arc<App>, call: &Call) -> Result<Response<Body>
             let issuer = app.tokens.issuer.as_ref().ok_or_else(unknown_path)?;
             Ok(reply(StatusCode::OK, "application/jwk-set+json", issuer.key_set().to_string()))
         }
-        ["openapi", "v2"] => app.documents.v2(call, &schemas, &app.aggregation.documents()).await,
+        ["openapi", "v2"] => app.documents.v2(call, config, &schemas, &app.aggregation.documents()).await,
         ["openapi", "v3"] => {
-            let mut index = openapi::v3_index(&schemas);
+            let mut index = openapi::v3_index(config, &schemas);
             for group_version in app.aggregation.group_versions() {
                 let path = format!("apis/{group_version}");
                 index["paths"][&path] = json!({"serverRelativeURL": format!("/openapi/v3/{path}")});
             }
             Ok(json_reply(&index))
         }
-        ["openapi", "v3", "api", version] => app.documents.v3(call, "", version, &schemas).await,
-        ["openapi", "v3", "apis", group, version] => app.documents.v3(call, group, version, &schemas).await,
+        ["openapi", "v3", "api", version] => app.documents.v3(call, config, "", version, &schemas).await,
+        ["openapi", "v3", "apis", group, version] => app.documents.v3(call, config, group, version, &schemas).await,
         _ => Err(unknown_path()),
     }
 }
@@ -186,9 +190,9 @@ fn page(rendered: Rendered) -> Response<Body> {
     reply(StatusCode::OK, &rendered.content_type, rendered.body)
 }
 
-fn root(customs: Customs<'_>) -> Value {
+fn root(offer: Offer<'_>) -> Value {
     let mut paths = vec!["/api".to_owned(), "/api/v1".to_owned(), "/apis".to_owned()];
-    for (group, versions) in discovery::groups(customs).iter().filter(|(g, _)| !g.is_empty()) {
+    for (group, versions) in discovery::groups(offer).iter().filter(|(g, _)| !g.is_empty()) {
         paths.push(format!("/apis/{group}"));
         paths.extend(versions.iter().map(|v| format!("/apis/{group}/{v}")));
     }

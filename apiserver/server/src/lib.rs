@@ -74,7 +74,7 @@ mod written;
 pub use client::{Apiserver, StartError, start};
 pub use config::{
     AccountTokens, AuditLog, Authentication, Authorization, Cidr, Config, ConfigError, FrontProxy, KubeletClient,
-    MemberCalls, MemberTxn, OidcProvider, Plugin, Providers, StoreConfig, StoreTls, Webhook,
+    MemberCalls, MemberTxn, OidcProvider, Plugin, Providers, RuntimeConfig, StoreConfig, StoreTls, Webhook,
 };
 pub use scheduler::{Asked, QUESTIONS_PATH};
 pub use transport::tls::TlsError;

@@ -159,6 +159,9 @@ pub(crate) fn unknown_path() -> Status {
 }
 
 async fn resolve(app: &App, path: ResourcePath) -> Result<Target, Status> {
+    if app.config.runtime_config.is_off(&path.group, &path.version) {
+        return Err(unknown_path());
+    }
     let own = resources::find(&path.group, &path.version, &path.resource).filter(|r| discovery::is_served(r));
     let custom = match own {
         Some(_) => None,

@@ -171,6 +171,20 @@ fn of_several_controllers_one_acts_and_another_when_it_hangs_or_dies() {
     assert_eq!(cluster.ok(&["get", "--raw", &history]).matches(r#""type":"ADDED""#).count(), 80, "pods ever made");
 }
 
+/// As by default in Kubernetes. The collector once waited for ever to have listed the others.
+#[test]
+fn controllers_need_no_more_than_the_stable_kinds() {
+    let cluster = Cluster::new();
+    cluster.up_with("hollow", &["--server-arg=runtime-config=api/alpha=false,api/beta=false"]);
+    assert!(!cluster.ok(&["api-versions"]).contains("resource.k8s.io/v1beta1"));
+    cluster.ok(&["create", "namespace", "a"]);
+    cluster.ok(&["-n=a", "create", "deployment", "web", "--image=web:1", "--replicas=2"]);
+    cluster.ok(&["-n=a", "rollout", "status", "deployment", "web", "--timeout=60s"]);
+    cluster.ok(&["-n=a", "delete", "deployment", "web"]);
+    cluster.until(&["-n=a", "get", "replicasets,pods", "-o=name"], str::is_empty);
+    cluster.ok(&["delete", "namespace", "a", "--timeout=60s"]);
+}
+
 #[test]
 fn what_cannot_work_is_one_clear_line() {
     let cluster = Cluster::new();

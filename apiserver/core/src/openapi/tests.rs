@@ -19,9 +19,9 @@ fn refs(value: &Value, out: &mut BTreeSet<String>) {
 
 #[test]
 fn every_reference_is_defined() {
-    for (group, versions) in discovery::groups(&[]) {
+    for (group, versions) in discovery::groups(Offer::built_in(&RuntimeConfig::default())) {
         for version in versions {
-            let document = v3(group, version, &[]).expect("served");
+            let document = v3(&RuntimeConfig::default(), group, version, &[]).expect("served");
             let mut targets = BTreeSet::new();
             refs(&document, &mut targets);
             let schemas = document["components"]["schemas"].as_object().expect("schemas");
@@ -33,7 +33,7 @@ fn every_reference_is_defined() {
 
 #[test]
 fn patches_declare_field_validation() {
-    let document = v3("apps", "v1", &[]).expect("served");
+    let document = v3(&RuntimeConfig::default(), "apps", "v1", &[]).expect("served");
     let patch = &document["paths"]["/apis/apps/v1/namespaces/{namespace}/deployments/{name}"]["patch"];
     let names: Vec<_> =
         patch["parameters"].as_array().expect("parameters").iter().map(|p| p["name"].as_str()).collect();
@@ -43,7 +43,7 @@ fn patches_declare_field_validation() {
 
 #[test]
 fn merge_keys_are_shown() {
-    let document = v3("", "v1", &[]).expect("served");
+    let document = v3(&RuntimeConfig::default(), "", "v1", &[]).expect("served");
     let containers = &document["components"]["schemas"]["io.k8s.api.core.v1.PodSpec"]["properties"]["containers"];
     assert_eq!(containers["x-kubernetes-patch-merge-key"], "name");
     assert_eq!(containers["x-kubernetes-list-type"], "map");
@@ -52,7 +52,7 @@ fn merge_keys_are_shown() {
 /// The top level of the protobuf form parses as (field, length, bytes) and holds the parts.
 #[test]
 fn the_protobuf_form_is_well_formed() {
-    let bytes = v2_protobuf(&[], &[]);
+    let bytes = v2_protobuf(&RuntimeConfig::default(), &[], &[]);
     let (mut at, mut fields) = (0, Vec::new());
     let varint = |at: &mut usize| {
         let (mut value, mut shift) = (0u64, 0);
@@ -77,9 +77,10 @@ fn the_protobuf_form_is_well_formed() {
 
 #[test]
 fn fields_say_what_they_mean() {
-    for document in
-        [v3("", "v1", &[]).expect("served")["components"]["schemas"].take(), v2(&[], &[])["definitions"].take()]
-    {
+    for document in [
+        v3(&RuntimeConfig::default(), "", "v1", &[]).expect("served")["components"]["schemas"].take(),
+        v2(&RuntimeConfig::default(), &[], &[])["definitions"].take(),
+    ] {
         let spec = &document["io.k8s.api.core.v1.PodSpec"];
         assert_eq!(spec["description"], "PodSpec is a description of a pod.");
         assert!(spec["properties"]["affinity"]["description"].as_str().is_some_and(|text| text.contains("scheduling")));

@@ -10,8 +10,9 @@ use std::sync::Arc;
 
 use api::status::Status;
 use apiserver_core::custom::Version;
-use apiserver_core::discovery::{self, Customs};
+use apiserver_core::discovery::{self, Offer};
 use apiserver_core::openapi;
+use apiserver_core::runtime_config::RuntimeConfig;
 use bytes::Bytes;
 use http::{HeaderValue, Response, StatusCode, header};
 use parking_lot::Mutex;
@@ -78,15 +79,15 @@ impl Kept {
         call: &Call,
         core: bool,
         version: &str,
-        customs: Customs<'_>,
+        offer: Offer<'_>,
         silent: &[(String, String)],
     ) -> Result<Response<Body>, Status> {
         let name = if core { "api" } else { "apis" };
         let content_type = format!("application/json;g=apidiscovery.k8s.io;v={version};as=APIGroupDiscoveryList");
         // A resource never changes, and no other takes its place in memory.
-        let source = hash((Vec::from_iter(customs.iter().map(|resource| std::ptr::from_ref(*resource))), silent));
+        let source = hash((Vec::from_iter(offer.customs.iter().map(|resource| std::ptr::from_ref(*resource))), silent));
         let document = self.get(name, &content_type, &source).unwrap_or_else(|| {
-            let mut document = discovery::aggregated(core, version, customs);
+            let mut document = discovery::aggregated(core, version, offer);
             for (group, version) in silent.iter().filter(|_| !core) {
                 discovery::mark_stale(&mut document, group, version);
             }
@@ -100,11 +101,12 @@ impl Kept {
     pub(super) async fn v2(
         &self,
         call: &Call,
+        config: &RuntimeConfig,
         customs: &[Arc<Version>],
         others: &[Arc<Value>],
     ) -> Result<Response<Body>, Status> {
         let others_text: String = others.iter().map(|part| part.to_string()).collect();
-        let etag = openapi::hash(&["v2", &others_text].concat(), customs);
+        let etag = openapi::hash(&format!("v2{config:?}{others_text}"), customs);
         // kubectl before 1.29 takes nothing but the protobuf form.
         let is_protobuf = call.header(header::ACCEPT).contains("application/com.github.proto-openapi.spec.v2");
         let content_type = if is_protobuf { GNOSTIC } else { JSON };
@@ -115,8 +117,8 @@ impl Kept {
         let making = self.making_v2.lock().await;
         let document = self.get("v2", content_type, &etag).unwrap_or_else(|| {
             let text = match is_protobuf {
-                true => openapi::v2_protobuf(customs, others),
-                false => openapi::v2(customs, others).to_string().into_bytes(),
+                true => openapi::v2_protobuf(config, customs, others),
+                false => openapi::v2(config, customs, others).to_string().into_bytes(),
             };
             self.keep("v2", content_type, Document::new(&etag, &etag, &text))
         });
@@ -128,6 +130,7 @@ impl Kept {
     pub(super) async fn v3(
         &self,
         call: &Call,
+        config: &RuntimeConfig,
         group: &str,
         version: &str,
         customs: &[Arc<Version>],
@@ -140,7 +143,7 @@ impl Kept {
             Some(kept) => kept,
             None => {
                 large::meet(DOCUMENT_BYTES).await?;
-                let text = openapi::v3(group, version, customs).ok_or_else(unknown_path)?.to_string();
+                let text = openapi::v3(config, group, version, customs).ok_or_else(unknown_path)?.to_string();
                 self.keep(&name, JSON, Document::new(&etag, &etag, text.as_bytes()))
             }
         };

@@ -159,6 +159,7 @@ impl Cluster {
             authorization_webhook: None,
             authorization: Authorization::NodeAndRoles,
             // No controller makes the accounts that pods would need, nor looks after nodes.
+            runtime_config: Default::default(),
             plugins_off: [Plugin::ServiceAccount, Plugin::TaintNodesByCondition].into(),
             admission: None,
             kubelet: None,

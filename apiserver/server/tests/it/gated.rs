@@ -117,3 +117,34 @@ fn a_group_is_made_of_a_template_that_is_there() {
     is_refused(&group("u"), r#"PodGroupTemplate "u" not found"#);
     assert_eq!(group("t")["metadata"]["finalizers"], json!(["scheduling.k8s.io/podgroup-protection"]));
 }
+
+#[test]
+fn a_version_that_is_switched_off_is_neither_served_nor_told_of() {
+    let cluster = Cluster::told(&[], |config, _| {
+        config.runtime_config = "api/alpha=false,api/beta=false,resource.k8s.io/v1beta2".parse().expect("valid");
+    });
+    let get = |path: &str, accept| call(&cluster, Method::GET, path, &[("accept", accept)], b"");
+    for (version, code) in [("v1", 200), ("v1beta2", 200), ("v1beta1", 404)] {
+        let own = format!("/apis/resource.k8s.io/{version}");
+        for path in [format!("{own}/deviceclasses"), format!("/openapi/v3{own}"), own] {
+            assert_eq!(get(&path, "*/*").0, code, "{path}");
+        }
+    }
+    assert_eq!(get("/apis/storagemigration.k8s.io", "*/*").0, 404, "it has no other version");
+    let aggregated = "application/json;g=apidiscovery.k8s.io;v=v2;as=APIGroupDiscoveryList";
+    let services = "/apis/apiregistration.k8s.io/v1/apiservices";
+    crate::judges::until("versions are registered", || get(services, "*/*").1.to_string().contains("v1beta2"));
+    for path in ["/", "/apis", "/openapi/v2", "/openapi/v3", services] {
+        let told = get(path, "*/*").1.to_string();
+        let names = |version| {
+            [
+                format!("/apis/resource.k8s.io/{version}"),
+                format!("{version}.resource.k8s.io"),
+                format!("\"resource.k8s.io/{version}\",\"version"),
+            ]
+        };
+        let has = |version| names(version).iter().any(|name| told.contains(name));
+        assert_eq!(["v1beta2", "v1beta1", "v1alpha3"].map(has), [true, false, false], "{path}");
+    }
+    assert!(!get("/apis", aggregated).1.to_string().contains("v1alpha"));
+}
