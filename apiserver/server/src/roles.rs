@@ -48,5 +48,6 @@ async fn bring(app: &Arc<App>, target: Target, wanted: Value) -> Result<(), Stat
         created => return created.map(drop),
     }
     let complete = |old: &Value| Ok(bootstrap::completed(old, &wanted).unwrap_or_else(|| old.clone()));
-    write::modify(app, &target, complete).await.map(drop)
+    // Unchecked, for no client may change a binding's role.
+    write::overwrite(app, &target, write::Terms::default(), complete).await.map(drop)
 }

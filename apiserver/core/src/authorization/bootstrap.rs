@@ -121,31 +121,46 @@ fn rule(words: &[&str]) -> Option<Rule> {
     }
 }
 
-/// What a default role or binding that is there already lacks of `wanted`: the object to write, or nothing.
+/// A default role or binding that is there already with what it lacks of `wanted`, if it lacks anything. A binding to another role
+/// begins anew: else the default subjects, who may be everybody, would get that role. Source: `computeReconciledRoleBinding`,
+/// `computeReconciledRole`.
 pub fn completed(found: &Value, wanted: &Value) -> Option<Value> {
     if meta::string_map(found, "/metadata/annotations").any(|(key, value)| key == AUTO_UPDATE && value == "false") {
         return None;
     }
-    let field = if wanted.get("roleRef").is_some() { "subjects" } else { "rules" };
     let mut complete = found.clone();
-    let mut list = found.get(field).and_then(Value::as_array).cloned().unwrap_or_default();
-    let missing: Vec<Value> = if field == "subjects" {
-        let is_there = |subject: &&Value| {
-            let same = |part: &str, known: &Value| meta::text(known, part) == meta::text(subject, part);
-            list.iter().any(|known| ["/kind", "/name", "/namespace"].iter().all(|part| same(part, known)))
-        };
-        meta::items(wanted, "/subjects").iter().filter(|subject| !is_there(subject)).cloned().collect()
-    } else {
-        let own = Rule::all_of(found);
-        let lacks = |rule: &Rule| rule.breakdown().any(|one| !own.iter().any(|known| known.covers(&one)));
-        Rule::all_of(wanted).iter().filter(|rule| lacks(rule)).map(Rule::to_json).collect()
-    };
-    if missing.is_empty() {
-        return None;
+    if found.get("roleRef") != wanted.get("roleRef") {
+        complete["roleRef"] = wanted["roleRef"].clone();
+        meta::take(&mut complete, "/subjects");
     }
-    list.extend(missing);
-    complete[field] = list.into();
-    Some(complete)
+    for map in ["labels", "annotations"] {
+        for (key, value) in wanted["metadata"][map].as_object().into_iter().flatten() {
+            if found["metadata"][map].get(key).is_none() {
+                complete["metadata"][map][key] = value.clone();
+            }
+        }
+    }
+    let subject = |subject| ["/kind", "/name", "/namespace"].map(|part| meta::text(subject, part));
+    let subjects = Vec::from_iter(meta::items(&complete, "/subjects").iter().map(subject));
+    let missing = meta::items(wanted, "/subjects").iter().filter(|one| !subjects.contains(&subject(one)));
+    let missing = missing.cloned().collect();
+    extend(&mut complete, "/subjects", missing);
+
+    let rules = Rule::all_of(found);
+    let lacks = |rule: &&Rule| rule.breakdown().any(|one| !rules.iter().any(|known| known.covers(&one)));
+    extend(&mut complete, "/rules", Rule::all_of(wanted).iter().filter(lacks).map(Rule::to_json).collect());
+
+    const SELECTORS: &str = "/aggregationRule/clusterRoleSelectors";
+    let missing = meta::items(wanted, SELECTORS).iter().filter(|one| !meta::items(found, SELECTORS).contains(one));
+    extend(&mut complete, SELECTORS, missing.cloned().collect());
+    (complete != *found).then_some(complete)
+}
+
+fn extend(object: &mut Value, list: &str, more: Vec<Value>) {
+    if !more.is_empty() {
+        let all = meta::items(object, list).iter().cloned().chain(more).collect();
+        meta::put(object, list, all);
+    }
 }
 
 #[cfg(test)]
@@ -187,6 +202,16 @@ mod tests {
         assert_eq!(complete["rules"].as_array().map(Vec::len), Some(2));
         found["metadata"]["annotations"][AUTO_UPDATE] = "false".into();
         assert_eq!(completed(&found, &wanted), None);
+    }
+
+    #[test]
+    fn what_aggregates_default_roles_comes_back() {
+        for (name, part) in [("edit", "/aggregationRule"), ("system:aggregate-to-view", "/metadata/labels")] {
+            let wanted = find("ClusterRole", name);
+            let mut found = wanted.clone();
+            meta::take(&mut found, part).expect(part);
+            assert_eq!(completed(&found, &wanted), Some(wanted));
+        }
     }
 
     #[test]
