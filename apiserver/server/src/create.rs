@@ -115,6 +115,7 @@ async fn make(
                     is_apply: owners.is_some(),
                     dry_run,
                     beside: beside.take(),
+                    is_needed: false,
                     admission: later,
                 },
             )
@@ -148,7 +149,14 @@ pub(crate) async fn by_server(app: &App, target: &Target, manager: &str, mut obj
         app,
         resource,
         object,
-        Entry { owned: owned.as_deref(), is_apply: false, dry_run: false, beside: None, admission: None },
+        Entry {
+            owned: owned.as_deref(),
+            is_apply: false,
+            dry_run: false,
+            is_needed: true,
+            beside: None,
+            admission: None,
+        },
     )
     .await
 }
@@ -160,6 +168,8 @@ struct Entry<'a> {
     /// Unless it is, they are left out of what is too large with them.
     is_apply: bool,
     dry_run: bool,
+    /// The server doesn't start without it, so no quota refuses it: there would be no API to raise that by.
+    is_needed: bool,
     /// Its namespace, if that was looked at already.
     beside: Option<SeenAt>,
     /// Who is still to judge it, once it has what it claims.
@@ -183,7 +193,7 @@ async fn insert(
     mut object: Value,
     entry: Entry<'_>,
 ) -> Result<Written, Status> {
-    let Entry { mut owned, is_apply, dry_run, mut beside, admission } = entry;
+    let Entry { mut owned, is_apply, dry_run, is_needed, mut beside, admission } = entry;
     let (name, namespace) = (meta::name(&object).to_owned(), meta::namespace(&object).to_owned());
     let key = storage_form::key(resource, &namespace, &name);
     // Of all that were attempted: any of them may be the one that is there.
@@ -202,7 +212,10 @@ async fn insert(
             Box::pin(admission.validate_new(&object, owned)).await?;
         }
         let claim = claims::held(resource, &object);
-        let quotas = quotas::adjust(app, resource, None, Some(&object)).await?;
+        let quotas = match quotas::adjust(app, resource, None, Some(&object)).await {
+            Err(refusal) if is_needed && refusal.code() == 403 => quotas::Adjusted::default(),
+            adjusted => adjusted?,
+        };
         if dry_run {
             let exists = app.storage.get(&key).await.map_err(storage_status)?.is_some();
             return if exists {

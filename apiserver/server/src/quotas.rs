@@ -59,7 +59,8 @@ pub(crate) async fn adjust<'a>(
         if is_claim { app.known.read().all("deviceclasses", "").cloned().collect() } else { Vec::new() };
     let adjust = |quota: &Value| quota::adjust(quota, resource, old, new, &classes);
     let is_own = |quota: &Value| {
-        (resource.group, resource.name) == ("", "resourcequotas") && Some(meta::name(quota)) == old.map(meta::name)
+        (resource.group, resource.name) == ("", "resourcequotas")
+            && Some(meta::name(quota)) == old.or(new).map(meta::name)
     };
     // A quota isn't asked whether it may be deleted, and most writes take nothing.
     let concerned = |quota: &&Value| !is_own(quota) && !matches!(adjust(quota), Ok(None));

@@ -118,7 +118,8 @@ pub fn adjust(
     usage::add(&mut used, &known);
     let mut adjusted = quota.clone();
     for (name, quantity) in used {
-        adjusted["status"]["used"][name] = quantity.to_string().into();
+        // What goes may not have been counted yet.
+        adjusted["status"]["used"][name] = quantity.max(Quantity::ZERO).to_string().into();
     }
     Ok(Some(adjusted))
 }

@@ -14,12 +14,12 @@ const WRITERS: usize = 8;
 const EACH: usize = 5;
 
 /// A quota that somebody has counted: the test, for the controller.
-fn bound(cluster: &Cluster, hard: &Value, used: &Value) {
+fn bound(cluster: &Cluster, quotas: &str, hard: &Value, used: &Value) {
     let quota = json!({"metadata": {"name": "q"}, "spec": {"hard": hard}});
-    assert_eq!(post(cluster, QUOTAS, &quota).0, StatusCode::CREATED);
+    assert_eq!(post(cluster, quotas, &quota).0, StatusCode::CREATED);
     let status = json!({"status": {"hard": hard, "used": used}}).to_string();
     let headers = [("content-type", "application/merge-patch+json")];
-    let patched = call(cluster, Method::PATCH, &format!("{QUOTAS}/q/status"), &headers, status.as_bytes());
+    let patched = call(cluster, Method::PATCH, &format!("{quotas}/q/status"), &headers, status.as_bytes());
     assert_eq!(patched.0, StatusCode::OK, "{}", patched.1);
 }
 
@@ -45,7 +45,7 @@ fn at_once(act: impl Fn(&str) -> bool + Sync) -> usize {
 #[test]
 fn many_writers_take_exactly_what_there_is_and_give_it_back() {
     let cluster = Cluster::start();
-    bound(&cluster, &json!({"pods": "17", "requests.cpu": "10"}), &json!({"pods": "0", "requests.cpu": "0"}));
+    bound(&cluster, QUOTAS, &json!({"pods": "17", "requests.cpu": "10"}), &json!({"pods": "0", "requests.cpu": "0"}));
     // Whoever writes knows of a quota a moment after it was made.
     let deadline = Instant::now() + Duration::from_secs(10);
     while used(&cluster)["pods"] != "1" {
@@ -66,4 +66,29 @@ fn many_writers_take_exactly_what_there_is_and_give_it_back() {
         at_once(|name| call(&cluster, Method::DELETE, &format!("{PODS}/{name}"), &[], b"").0 == StatusCode::OK);
     assert_eq!(removed, 16);
     assert_eq!(used(&cluster), json!({"pods": "1", "requests.cpu": "100m"}));
+}
+
+#[test]
+fn no_quota_keeps_the_server_from_starting() {
+    const SYSTEM: &str = "/api/v1/namespaces/kube-system";
+    let (mut cluster, full) = (Cluster::start(), json!({"configmaps": "0"}));
+    let tracking = format!("{SYSTEM}/configmaps/kube-apiserver-legacy-service-account-token-tracking");
+    assert_eq!(call(&cluster, Method::DELETE, &tracking, &[], b"").0, StatusCode::OK);
+    bound(&cluster, &format!("{SYSTEM}/resourcequotas"), &full, &full);
+    cluster.restart();
+    assert_eq!(call(&cluster, Method::GET, &tracking, &[], b"").0, StatusCode::OK);
+    assert_eq!(post(&cluster, &format!("{SYSTEM}/configmaps"), &json!({"metadata": {"name": "a"}})).0, 403);
+}
+
+#[test]
+fn a_quota_neither_counts_itself_twice_nor_falls_below_nothing() {
+    let mut cluster = Cluster::start();
+    post(&cluster, PODS, &pod("uncounted"));
+    let counted = json!({"pods": "0", "resourcequotas": "1"});
+    bound(&cluster, QUOTAS, &json!({"pods": "1", "resourcequotas": "5"}), &counted);
+    // It knows all quotas when it starts.
+    cluster.restart();
+    assert_eq!(post(&cluster, QUOTAS, &json!({"metadata": {"name": "q"}})).0, StatusCode::CONFLICT);
+    assert_eq!(call(&cluster, Method::DELETE, &format!("{PODS}/uncounted"), &[], b"").0, StatusCode::OK);
+    assert_eq!(used(&cluster), counted);
 }
