@@ -135,6 +135,10 @@ async fn flow_control(app: &Arc<App>) -> Result<(), Status> {
         let spec = object["spec"].clone();
         // What the exempt level lends and counts as is the administrator's to say, and nothing else of it can be changed.
         let restore = |kept: &mut Value| {
+            if kept["metadata"]["annotations"].get(AUTOUPDATE).is_none() {
+                let is_unchanged = kept["metadata"]["generation"] == 1;
+                kept["metadata"]["annotations"][AUTOUPDATE] = is_unchanged.to_string().into();
+            }
             if kept["metadata"]["annotations"][AUTOUPDATE] == "true" && spec["type"] != "Exempt" {
                 kept["spec"] = spec.clone();
             }

@@ -127,9 +127,8 @@ async fn attempt(app: &Arc<App>, at: At) -> Result<(), Status> {
     let wanted = servers.object(at);
     let Some(kept) = kept else { return create(app, &target, SERVER, wanted).await.map(drop) };
     let mut new = kept.clone();
-    wanted.as_object().into_iter().flatten().filter(|(field, _)| *field != "metadata").for_each(|(field, value)| {
-        new[field] = value.clone();
-    });
+    // With its labels: by them proxies find the slice.
+    api::merge::merge_patch(&mut new, &wanted);
     if new == kept {
         return Ok(());
     }

@@ -124,6 +124,17 @@ fn what_every_cluster_has_comes_back() {
 }
 
 #[test]
+fn so_do_the_labels_and_annotations_that_it_works_by() {
+    let cluster = diligent();
+    let schema = format!("{FLOWS}/flowschemas/probes");
+    for (path, map) in [(SLICE, "labels"), (ENDPOINTS, "labels"), (&schema, "annotations")] {
+        let wanted = get(&cluster, path)["metadata"][map].take();
+        merge(&cluster, path, &json!({"metadata": {map: null}}));
+        until(path, || get(&cluster, path)["metadata"][map] == wanted);
+    }
+}
+
+#[test]
 fn a_change_of_how_requests_are_sorted_is_undone_unless_it_is_said_to_last() {
     let cluster = diligent();
     let [exempt, lasting, passing] =
