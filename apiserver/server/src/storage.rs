@@ -13,6 +13,7 @@
 
 mod error;
 mod leases;
+mod transaction;
 mod watches;
 
 use std::sync::Arc;
@@ -21,15 +22,13 @@ use std::time::Duration;
 use apiserver_core::fence::Fence;
 use bytes::Bytes;
 use etcd_client::proto::{PbTxnRequest, PbTxnResponse};
-use etcd_client::{
-    Client, Compare, CompareOp, DeleteOptions, Error as EtcdError, GetOptions, KvClient, PutOptions, Txn, TxnOp,
-    TxnOpResponse, TxnResponse,
-};
+use etcd_client::{Client, Error as EtcdError, GetOptions, KvClient, Txn, TxnOpResponse, TxnResponse};
 use prost::Message as _;
 use tokio::time::{Instant, sleep};
 use tower::Service as _;
 
 pub(crate) use self::error::StorageError;
+use self::transaction::transaction;
 use crate::config::{MemberTxn, StoreConfig};
 use crate::members::Members;
 use crate::recent::Recent;
@@ -352,7 +351,7 @@ impl Storage {
 
     /// One transaction: `Ok(Ok(revision))` committed, `Ok(Err(refused))` a guard failed.
     async fn attempt(&self, write: &Write) -> Result<Result<i64, Refused>, StorageError> {
-        let txn = transaction(write, &self.vault);
+        let txn = transaction(write, self.survey(&write.claim).await?, &self.vault);
         let commit = |client: &Client| {
             let client = self.txn.clone().map_or_else(|| Err(Box::new(kv(client))), Ok);
             async move {
@@ -430,43 +429,6 @@ async fn ask_member(mut member: MemberTxn, txn: Txn) -> Result<TxnResponse, Etcd
     let answer = member.call(request.into()).await.map_err(EtcdError::GRpcStatus)?;
     let answer = PbTxnResponse::decode(answer);
     answer.map(TxnResponse).map_err(|error| EtcdError::GRpcStatus(tonic::Status::internal(error.to_string())))
-}
-
-fn transaction(write: &Write, vault: &Vault) -> Txn {
-    let mut guards = vec![Compare::mod_revision(write.key.as_str(), CompareOp::Equal, write.expected)];
-    let mut then = Vec::with_capacity(1 + write.claim.len() + write.release.len());
-    match &write.change {
-        Change::Put { value, lease } => {
-            let options = PutOptions::new().with_lease(*lease);
-            then.push(TxnOp::put(write.key.as_str(), vault.seal(&write.key, value), Some(options)));
-        }
-        Change::Delete => then.push(TxnOp::delete(write.key.as_str(), None::<DeleteOptions>)),
-    }
-    for side in &write.claim {
-        guards.push(Compare::mod_revision(side.key.as_str(), CompareOp::Equal, 0));
-        then.push(TxnOp::put(side.key.as_str(), side.owner.as_str(), None));
-    }
-    then.extend(write.release.iter().map(|side| TxnOp::delete(side.key.as_str(), None)));
-    let mut found = vec![TxnOp::get(write.key.as_str(), None)];
-    if let Some(fence) = &write.fence {
-        let key = fence.key();
-        if let Some(known) = fence.known {
-            // What `Fence::admits` says.
-            guards.push(Compare::mod_revision(key.as_str(), CompareOp::Less, known + 1));
-        }
-        found.push(TxnOp::get(key.as_str(), None));
-        then.push(TxnOp::put(key, write.key.as_str(), None));
-    }
-    if let Some(seen) = &write.beside {
-        guards.push(Compare::mod_revision(seen.key.as_str(), CompareOp::Equal, seen.revision));
-        found.push(TxnOp::get(seen.key.as_str(), None));
-    }
-    for other in &write.together {
-        guards.push(Compare::mod_revision(other.key.as_str(), CompareOp::Equal, other.expected));
-        found.push(TxnOp::get(other.key.as_str(), None));
-        then.push(TxnOp::put(other.key.as_str(), vault.seal(&other.key, &other.value), None));
-    }
-    Txn::new().when(guards).and_then(then).or_else(found)
 }
 
 /// Decides what a failed guard means: somebody else's write, or our own earlier attempt.

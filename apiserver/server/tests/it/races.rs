@@ -58,3 +58,26 @@ fn who_loses_the_race_to_make_an_object_by_an_update_updates_it() {
         assert_eq!(codes, [StatusCode::CREATED]);
     }
 }
+
+/// Such as for telephony: more than a transaction of the store has room for.
+#[test]
+fn a_service_may_have_a_thousand_node_ports_and_none_is_held_twice() {
+    const SERVICES: &str = "/api/v1/namespaces/default/services";
+    let cluster = Cluster::start();
+    let create = |name: &str, ports: Vec<usize>| {
+        let port = |port| json!({"name": format!("p{port}"), "port": port, "nodePort": port});
+        let spec = json!({"type": "NodePort", "ports": Vec::from_iter(ports.into_iter().map(port))});
+        post(&cluster, SERVICES, &json!({"metadata": {"name": name}, "spec": spec})).0.as_u16()
+    };
+    // Each has ports of his own, and one that all want.
+    let mut codes =
+        at_once(|n| create(&format!("s{n}"), (0..130).map(|at| 30_001 + 130 * n + at).chain([30_000]).collect()));
+    let winner = codes.iter().position(|code| *code == 201).expect("one is made");
+    codes.remove(winner);
+    assert_eq!(codes, [422; 7]);
+    let delete = |name: &str| call(&cluster, Method::DELETE, &format!("{SERVICES}/{name}"), &[], b"").0;
+    assert_eq!(delete(&format!("s{winner}")), StatusCode::OK);
+    assert_eq!([create("all", (30_000..31_100).collect()), create("late", vec![31_099])], [201, 422]);
+    assert_eq!(delete("all"), StatusCode::OK);
+    assert_eq!(create("late", vec![31_099]), 201);
+}

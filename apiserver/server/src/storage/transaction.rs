@@ -1,0 +1,85 @@
+//! A write as one transaction of etcd, however many keys it claims.
+//!
+//! etcd takes 128 guards or operations (`--max-txn-ops`), and a Service may have thousands of node ports. Operations are nested, for
+//! then only the widest of each level count. Guards can't be, but one can speak of a whole range.
+
+use std::collections::HashSet;
+
+use etcd_client::{Compare, CompareOp, DeleteOptions, PutOptions, Txn, TxnOp};
+
+use super::{Change, SideKey, Storage, StorageError, Write};
+use crate::read::prefix_end;
+use crate::vault::Vault;
+
+/// Three levels of so many hold all ports that fit into an object, and leave room for its quotas.
+const GROUP_MAX: usize = 32;
+
+fn folder(side: &SideKey) -> &str {
+    side.key.rfind('/').map_or("", |at| &side.key[..=at])
+}
+
+fn by_folder(claims: &[SideKey]) -> impl Iterator<Item = &[SideKey]> {
+    claims.chunk_by(|one, next| folder(one) == folder(next))
+}
+
+fn nested(mut operations: Vec<TxnOp>) -> Vec<TxnOp> {
+    while operations.len() > GROUP_MAX {
+        operations = operations.chunks(GROUP_MAX).map(|group| TxnOp::txn(Txn::new().and_then(group))).collect();
+    }
+    operations
+}
+
+impl Storage {
+    /// One guard for each folder in which too many keys are claimed to guard them singly: they were free when it was read, and nothing
+    /// has been put into it since. If one wasn't, the guard fails as its own would.
+    pub(super) async fn survey(&self, claims: &[SideKey]) -> Result<Vec<Compare>, StorageError> {
+        let mut guards = Vec::new();
+        for claims in by_folder(claims) {
+            let Some(folder) = claims.get(GROUP_MAX).map(folder) else { continue };
+            let (end, wanted) = (prefix_end(folder), HashSet::<&str>::from_iter(claims.iter().map(|side| &*side.key)));
+            let found = Box::pin(self.list(folder, &end, 0, 0)).await?;
+            let are_free = found.items.iter().all(|taken| !wanted.contains(&*taken.key));
+            let before = if are_free { found.revision + 1 } else { 0 };
+            guards.push(Compare::mod_revision(folder, CompareOp::Less, before).with_range(end));
+        }
+        Ok(guards)
+    }
+}
+
+/// What `write` is to the store. `crowds` are the guards of its [crowded claims](Storage::survey).
+pub(super) fn transaction(write: &Write, crowds: Vec<Compare>, vault: &Vault) -> Txn {
+    let mut guards = vec![Compare::mod_revision(write.key.as_str(), CompareOp::Equal, write.expected)];
+    let mut then = Vec::new();
+    match &write.change {
+        Change::Put { value, lease } => {
+            let options = PutOptions::new().with_lease(*lease);
+            then.push(TxnOp::put(write.key.as_str(), vault.seal(&write.key, value), Some(options)));
+        }
+        Change::Delete => then.push(TxnOp::delete(write.key.as_str(), None::<DeleteOptions>)),
+    }
+    let few = by_folder(&write.claim).filter(|claims| claims.len() <= GROUP_MAX).flatten();
+    guards.extend(few.map(|side| Compare::mod_revision(side.key.as_str(), CompareOp::Equal, 0)).chain(crowds));
+    let claims = write.claim.iter().map(|side| TxnOp::put(side.key.as_str(), side.owner.as_str(), None));
+    let releases = write.release.iter().map(|side| TxnOp::delete(side.key.as_str(), None));
+    then.extend(nested(claims.chain(releases).collect()));
+    let mut found = vec![TxnOp::get(write.key.as_str(), None)];
+    if let Some(fence) = &write.fence {
+        let key = fence.key();
+        if let Some(known) = fence.known {
+            // What `Fence::admits` says.
+            guards.push(Compare::mod_revision(key.as_str(), CompareOp::Less, known + 1));
+        }
+        found.push(TxnOp::get(key.as_str(), None));
+        then.push(TxnOp::put(key, write.key.as_str(), None));
+    }
+    if let Some(seen) = &write.beside {
+        guards.push(Compare::mod_revision(seen.key.as_str(), CompareOp::Equal, seen.revision));
+        found.push(TxnOp::get(seen.key.as_str(), None));
+    }
+    for other in &write.together {
+        guards.push(Compare::mod_revision(other.key.as_str(), CompareOp::Equal, other.expected));
+        found.push(TxnOp::get(other.key.as_str(), None));
+        then.push(TxnOp::put(other.key.as_str(), vault.seal(&other.key, &other.value), None));
+    }
+    Txn::new().when(guards).and_then(then).or_else(found)
+}
