@@ -7,15 +7,16 @@ use base64::Engine as _;
 use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
 use bytes::Bytes;
 use futures::stream::BoxStream;
-use futures::{StreamExt as _, TryStreamExt as _};
+use futures::{SinkExt as _, StreamExt as _, TryStreamExt as _};
 use http::{HeaderMap, Response, StatusCode, header};
 use http_body_util::BodyExt as _;
 use hyper::upgrade::OnUpgrade;
 use hyper_util::rt::TokioIo;
 use tokio_tungstenite::WebSocketStream;
-use tokio_tungstenite::tungstenite::Message;
 use tokio_tungstenite::tungstenite::handshake::derive_accept_key;
-use tokio_tungstenite::tungstenite::protocol::{Role, WebSocketConfig};
+use tokio_tungstenite::tungstenite::protocol::frame::coding::CloseCode;
+use tokio_tungstenite::tungstenite::protocol::{CloseFrame, Role, WebSocketConfig};
+use tokio_tungstenite::tungstenite::{self, Message};
 
 use crate::http::{Body, Call, Upgraded, full};
 
@@ -97,14 +98,8 @@ fn serve(
             .write_buffer_size(HELD_BYTES / 2)
             .max_frame_size(Some(READ_BYTES_MAX))
             .max_message_size(Some(READ_BYTES_MAX));
-        let (out, heard) =
-            WebSocketStream::from_raw_socket(TokioIo::new(connection), Role::Server, Some(bounds)).await.split();
-        // Reading answers pings, and notices the end.
-        tokio::select! {
-            _ = messages.map(Ok).forward(out) => {}
-            () = ended.cancelled() => {}
-            _ = heard.try_for_each(async |_| Ok(())) => {}
-        }
+        let socket = WebSocketStream::from_raw_socket(TokioIo::new(connection), Role::Server, Some(bounds)).await;
+        ended.run_until_cancelled(relay(socket, messages.boxed())).await;
     });
     let mut response = Response::builder()
         .status(StatusCode::SWITCHING_PROTOCOLS)
@@ -116,4 +111,24 @@ fn serve(
         response = response.header(header::SEC_WEBSOCKET_PROTOCOL, protocol);
     }
     response.body(full(Bytes::new())).map_err(Status::internal)
+}
+
+/// Sends messages until they end, or the client does.
+async fn relay(
+    mut socket: WebSocketStream<TokioIo<hyper::upgrade::Upgraded>>,
+    mut messages: BoxStream<'static, Message>,
+) -> tungstenite::Result<()> {
+    loop {
+        tokio::select! {
+            message = messages.next() => match message {
+                Some(message) => socket.send(message).await?,
+                None => return socket.close(Some(CloseFrame { code: CloseCode::Normal, reason: "".into() })).await,
+            },
+            // Reading notices the end, and answers pings. Nothing more is read until that answer has left: they would pile up.
+            heard = socket.try_next() => match heard? {
+                Some(_) => socket.flush().await?,
+                None => return Ok(()),
+            },
+        }
+    }
 }

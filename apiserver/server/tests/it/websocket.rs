@@ -3,7 +3,7 @@
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use serde_json::{Value, json};
-use tokio_tungstenite::tungstenite::{self, ClientRequestBuilder, WebSocket};
+use tokio_tungstenite::tungstenite::{self, ClientRequestBuilder, Message, WebSocket};
 
 use crate::cluster::{Cluster, Connection};
 use crate::settings::{audited, noted};
@@ -55,4 +55,17 @@ fn the_largest_message_of_each_connection_counts_against_its_user() {
     post(&cluster, MAPS, &json!({"metadata": {"name": "a"}, "data": {"text": "x".repeat(1_000_000)}}));
     let told = sockets.each_mut().map(|socket| socket.read().is_ok_and(|message| message.is_text()));
     assert!(told.contains(&true) && told.contains(&false), "{told:?}");
+}
+
+#[test]
+fn who_pings_and_does_not_read_is_not_listened_to() {
+    /// More than the buffers of both kernels' sockets take.
+    const PINGS: usize = 600_000;
+    let cluster = Cluster::start();
+    cluster.trust_alice();
+    let mut socket = watch(&cluster, "s3cret").expect("a watch");
+    socket.get_ref().sock.set_write_timeout(Some(std::time::Duration::from_secs(2))).expect("a timeout");
+    let ping = Message::Ping(vec![0; 125].into());
+    assert!((0..PINGS).any(|_| socket.write(ping.clone()).is_err()), "the server keeps an answer to each");
+    assert!(socket.read().is_ok_and(|message| message.is_pong()));
 }
