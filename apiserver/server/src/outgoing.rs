@@ -7,11 +7,13 @@
 //! elsewhere, with the client's credentials (CVE-2020-8559).
 
 use std::collections::HashSet;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
 use api::status::Status;
 use bytes::Bytes;
+use futures::future::{self, Either};
 use http::uri::Authority;
 use http::{HeaderMap, HeaderName, HeaderValue, Method, Request, Response, StatusCode, Uri, header};
 use http_body::Body as _;
@@ -21,9 +23,10 @@ use hyper::upgrade::OnUpgrade;
 use hyper_util::rt::TokioIo;
 use rustls::ClientConfig;
 use rustls::pki_types::ServerName;
-use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt as _, BufReader};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
+use tokio_util::task::AbortOnDropHandle;
 use transport::proxy::Proxy;
 
 use crate::app::App;
@@ -32,6 +35,9 @@ use crate::held::Held;
 use crate::http::{Body, BoxError, Call, Unread, Upgraded, full, holding};
 
 const CONNECT_MAX: Duration = Duration::from_secs(5);
+/// How long an upgraded connection goes on after one side has ended. Who has gone for good looks the same until he is written to,
+/// and the other may never write. Kubernetes ends both at once.
+const HALF_CLOSED_MAX: Duration = Duration::from_secs(60);
 /// Copied at a time in each direction of an upgraded connection.
 const COPY_BYTES: usize = 16 * 1024;
 /// What a connection that is passed on counts as: those copies, and the buffers of TLS and HTTP at both ends.
@@ -73,7 +79,17 @@ impl Destination {
     }
 }
 
-pub(crate) type Sender = SendRequest<Body>;
+/// A connection of HTTP/1.1. To drop it closes it, also while it writes to somebody who doesn't read.
+pub(crate) struct Sender {
+    requests: SendRequest<Body>,
+    _carrying: AbortOnDropHandle<hyper::Result<()>>,
+}
+
+impl Sender {
+    pub(crate) fn is_closed(&self) -> bool {
+        self.requests.is_closed()
+    }
+}
 
 /// Opens a connection; or says why there is none.
 pub(crate) async fn connect(to: &Destination) -> Result<Sender, String> {
@@ -102,9 +118,8 @@ async fn dial(to: &Destination) -> std::io::Result<TcpStream> {
 }
 
 async fn begin(stream: impl AsyncRead + AsyncWrite + Send + Unpin + 'static) -> hyper::Result<Sender> {
-    let (sender, connection) = http1::handshake(TokioIo::new(stream)).await?;
-    tokio::spawn(connection.with_upgrades());
-    Ok(sender)
+    let (requests, connection) = http1::handshake(TokioIo::new(stream)).await?;
+    Ok(Sender { requests, _carrying: AbortOnDropHandle::new(tokio::spawn(connection.with_upgrades())) })
 }
 
 /// Sends a request and takes an answer of at most so many bytes.
@@ -142,8 +157,8 @@ pub(crate) async fn ask_over(
     let at = |error: &dyn std::fmt::Display| format!("asking {}: {error}", to.address);
     // Some firewalls refuse who has none.
     request.headers_mut().entry(header::USER_AGENT).or_insert(HeaderValue::from_static("keelson"));
-    sender.ready().await.map_err(|error| at(&error))?;
-    let response = sender.send_request(request).await;
+    sender.requests.ready().await.map_err(|error| at(&error))?;
+    let response = sender.requests.send_request(request).await;
     let (parts, body) = response.map_err(|error| at(&error))?.into_parts();
     let body = Limited::new(body, most).collect().await.map_err(|error| at(&error))?;
     Ok(Response::from_parts(parts, body.to_bytes()))
@@ -221,22 +236,23 @@ pub(crate) async fn forward(
     note_client(&mut headers, call);
     let body = call.extensions.get().and_then(Unread::take).unwrap_or_else(|| full(call.body.clone()));
     let request = request(to, call.method.clone(), path, headers, body).map_err(&unreachable)?;
-    let response = connect(to).await.map_err(&unreachable)?.send_request(request).await;
+    let mut sender = connect(to).await.map_err(&unreachable)?;
+    let response = sender.requests.send_request(request).await;
     let response = response.map_err(|error| unreachable(format!("asking {}: {error}", to.address)))?;
     match client {
         Some(client) if response.status() == StatusCode::SWITCHING_PROTOCOLS => {
-            Ok(switched(app, client, response, held))
+            Ok(switched(app, client, response, (sender, held)))
         }
         Some(_) if response.status().as_u16() < 400 => {
             Err(unreachable(format!("invalid upgrade response: status code {}", response.status().as_u16())))
         }
         Some(_) => Ok(refused(response).await),
-        None => Ok(streamed(response, &call.method, held)),
+        None => Ok(streamed(response, &call.method, (sender, held))),
     }
 }
 
 /// Its length is told to the client alone: what knows of one here, such as compression, takes a body to be in memory.
-fn streamed(response: Response<hyper::body::Incoming>, method: &Method, held: Held) -> Response<Body> {
+fn streamed(response: Response<hyper::body::Incoming>, method: &Method, held: (Sender, Held)) -> Response<Body> {
     let (parts, body) = response.into_parts();
     let has_length = method == Method::HEAD || body.size_hint().exact().is_some_and(|length| length > 0);
     let length = parts.headers.get(header::CONTENT_LENGTH).filter(|_| has_length).cloned();
@@ -253,7 +269,12 @@ fn answer(status: StatusCode, headers: &HeaderMap, body: Body) -> Response<Body>
     answer
 }
 
-fn switched(app: &App, client: OnUpgrade, response: Response<hyper::body::Incoming>, held: Held) -> Response<Body> {
+fn switched(
+    app: &App,
+    client: OnUpgrade,
+    response: Response<hyper::body::Incoming>,
+    held: (Sender, Held),
+) -> Response<Body> {
     let mut answer = Response::new(full(Bytes::new()));
     *answer.status_mut() = StatusCode::SWITCHING_PROTOCOLS;
     *answer.headers_mut() = response.headers().clone();
@@ -274,9 +295,28 @@ fn switched(app: &App, client: OnUpgrade, response: Response<hyper::body::Incomi
 
 async fn join(client: OnUpgrade, other: OnUpgrade) -> Result<(), BoxError> {
     let (client, other) = tokio::try_join!(client, other)?;
-    let (mut client, mut other) = (TokioIo::new(client), TokioIo::new(other));
-    tokio::io::copy_bidirectional_with_sizes(&mut client, &mut other, COPY_BYTES, COPY_BYTES).await?;
-    Ok(())
+    Ok(splice(TokioIo::new(client), TokioIo::new(other), HALF_CLOSED_MAX).await?)
+}
+
+/// Carries bytes both ways, and the end of each. When one way has ended the other has `linger`.
+async fn splice(
+    one: impl AsyncRead + AsyncWrite,
+    other: impl AsyncRead + AsyncWrite,
+    linger: Duration,
+) -> std::io::Result<()> {
+    let ((from_one, to_one), (from_other, to_other)) = (tokio::io::split(one), tokio::io::split(other));
+    let (there, back) = (pin!(carry(from_one, to_other)), pin!(carry(from_other, to_one)));
+    let (first, way) = match future::select(there, back).await {
+        Either::Left((first, way)) => (first, Either::Left(way)),
+        Either::Right((first, way)) => (first, Either::Right(way)),
+    };
+    first?;
+    tokio::time::timeout(linger, way).await?
+}
+
+async fn carry(from: impl AsyncRead + Unpin, mut to: impl AsyncWrite + Unpin) -> std::io::Result<()> {
+    tokio::io::copy_buf(&mut BufReader::with_capacity(COPY_BYTES, from), &mut to).await?;
+    to.shutdown().await
 }
 
 /// Who doesn't upgrade says why: that is the client's answer.
@@ -284,4 +324,29 @@ async fn refused(response: Response<hyper::body::Incoming>) -> Response<Body> {
     let (parts, body) = response.into_parts();
     let bytes = Limited::new(body, REFUSAL_BYTES_MAX).collect().await.map(|b| b.to_bytes()).unwrap_or_default();
     answer(parts.status, &parts.headers, full(bytes))
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::io::{AsyncReadExt as _, duplex};
+
+    use super::*;
+
+    #[tokio::test]
+    async fn who_has_said_all_is_still_answered_but_not_waited_for() {
+        for (linger, answers) in [(HALF_CLOSED_MAX, true), (Duration::from_millis(1), false)] {
+            let ((mut client, near), (mut pod, far)) = (duplex(64), duplex(64));
+            let (splicing, mut heard) = (tokio::spawn(splice(near, far, linger)), String::new());
+            client.write_all(b"ping ").await.expect("sent");
+            client.shutdown().await.expect("ended");
+            pod.read_to_string(&mut heard).await.expect("all of it");
+            if answers {
+                pod.write_all(b"pong").await.expect("sent");
+                pod.shutdown().await.expect("ended");
+            }
+            client.read_to_string(&mut heard).await.expect("all of it");
+            assert_eq!(heard, if answers { "ping pong" } else { "ping " });
+            assert_eq!(splicing.await.expect("no panic").is_ok(), answers);
+        }
+    }
 }
