@@ -241,6 +241,10 @@ where
         Box::pin(note.take_up(remarks)).await;
     }
     let body = if wanted.subresource == "proxy" {
+        // HTTP/2 has it in the URL.
+        if let Some(host) = parts.uri.authority().and_then(|host| host.as_str().parse().ok()) {
+            parts.headers.insert(header::HOST, host);
+        }
         parts.extensions.insert(Unread(Arc::new(Mutex::new(Some(body.map_err(Into::into).boxed_unsync())))));
         None
     } else {

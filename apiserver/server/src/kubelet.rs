@@ -71,7 +71,7 @@ pub(crate) async fn stream(
 ) -> Result<Response<Body>, Status> {
     let unbound = || Status::bad_request(format!("pod {} does not have a host assigned", target.name()));
     let place = place(app, &call, target).await?.ok_or_else(unbound)?;
-    let upgrade = call.header(header::UPGRADE).to_ascii_lowercase();
+    let upgrade = outgoing::upgrade(&call.headers).unwrap_or("").to_ascii_lowercase();
     if !matches!(upgrade.as_str(), "websocket" | "spdy/3.1") {
         let asked = if upgrade.is_empty() { "no upgrade" } else { &upgrade };
         return Err(Status::bad_request(format!(
@@ -95,7 +95,7 @@ pub(crate) async fn log(app: &Arc<App>, mut call: Call, target: &Target) -> Resu
         to.tls = to.tls.as_deref().map(transport::tls::believing);
     }
     // Agents serve logs plainly.
-    let socket = call.extensions.remove().filter(|_| call.header(header::UPGRADE).eq_ignore_ascii_case("websocket"));
+    let socket = call.extensions.remove().filter(|_| websocket::is_asked(&call.headers));
     let unreachable = |why| place.agent.unreachable(&why);
     let answer = outgoing::forward(app, &mut call, (&to, &path), HeaderMap::new(), unreachable).await?;
     if !answer.status().is_success() {

@@ -43,6 +43,8 @@ const COPY_BYTES: usize = 16 * 1024;
 /// What a connection that is passed on counts as: those copies, and the buffers of TLS and HTTP at both ends.
 const CONNECTION_BYTES: usize = 4 * COPY_BYTES;
 const FORWARDED_FOR: HeaderName = HeaderName::from_static("x-forwarded-for");
+/// Of an answer; hyper's own bound is 100.
+const HEADERS_MAX: usize = 500;
 /// Of an answer that refuses an upgrade.
 pub(crate) const REFUSAL_BYTES_MAX: usize = 64 * 1024;
 
@@ -118,7 +120,10 @@ async fn dial(to: &Destination) -> std::io::Result<TcpStream> {
 }
 
 async fn begin(stream: impl AsyncRead + AsyncWrite + Send + Unpin + 'static) -> hyper::Result<Sender> {
-    let (requests, connection) = http1::handshake(TokioIo::new(stream)).await?;
+    // As lenient as Go, by which pods' servers are known to work.
+    let mut http = http1::Builder::new();
+    http.allow_spaces_after_header_name_in_responses(true).allow_obsolete_multiline_headers_in_responses(true);
+    let (requests, connection) = http.max_headers(HEADERS_MAX).handshake(TokioIo::new(stream)).await?;
     Ok(Sender { requests, _carrying: AbortOnDropHandle::new(tokio::spawn(connection.with_upgrades())) })
 }
 
@@ -214,6 +219,24 @@ fn note_client(headers: &mut HeaderMap, call: &Call) {
     }
 }
 
+/// The protocol that a request asks to go on in. Source: RFC 9110 §7.8.
+pub(crate) fn upgrade(headers: &HeaderMap) -> Option<&str> {
+    let protocol = headers.get(header::UPGRADE)?.to_str().ok()?;
+    let options = headers.get_all(header::CONNECTION).iter().filter_map(|options| options.to_str().ok());
+    options.flat_map(|all| all.split(',')).any(|one| one.trim().eq_ignore_ascii_case("upgrade")).then_some(protocol)
+}
+
+/// Says what HTTP/1.1 wants said, whatever the request came by: its cookies in one line (RFC 9113 §8.2.3), and its length.
+fn for_http1(headers: &mut HeaderMap, method: &Method, body: &Body) {
+    let cookies: Vec<_> = headers.get_all(header::COOKIE).iter().map(HeaderValue::as_bytes).collect();
+    if let (2.., Ok(all)) = (cookies.len(), HeaderValue::try_from(cookies.join(&b"; "[..]))) {
+        headers.insert(header::COOKIE, all);
+    }
+    if body.is_end_stream() && matches!(*method, Method::POST | Method::PUT | Method::PATCH) {
+        headers.insert(header::CONTENT_LENGTH, 0.into());
+    }
+}
+
 /// Passes a request on, with these headers, and its answer back; upgraded if both sides want that.
 ///
 /// # Errors
@@ -227,7 +250,7 @@ pub(crate) async fn forward(
 ) -> Result<Response<Body>, Status> {
     let mut held = call.account.hold(0);
     held.grow(CONNECTION_BYTES)?;
-    let client = call.headers.get(header::UPGRADE).and_then(|_| call.extensions.remove::<OnUpgrade>());
+    let client = upgrade(&call.headers).and_then(|_| call.extensions.remove::<OnUpgrade>());
     if client.is_some() {
         for name in [header::CONNECTION, header::UPGRADE] {
             headers.extend(call.headers.get(&name).map(|value| (name, value.clone())));
@@ -235,6 +258,7 @@ pub(crate) async fn forward(
     }
     note_client(&mut headers, call);
     let body = call.extensions.get().and_then(Unread::take).unwrap_or_else(|| full(call.body.clone()));
+    for_http1(&mut headers, &call.method, &body);
     let request = request(to, call.method.clone(), path, headers, body).map_err(&unreachable)?;
     let mut sender = connect(to).await.map_err(&unreachable)?;
     let response = sender.requests.send_request(request).await;

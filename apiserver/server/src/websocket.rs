@@ -30,6 +30,9 @@ const HELD_BYTES: usize = 32 << 10;
 
 /// Makes an `Authorization` header of a token among the protocols, so that it isn't passed on with them.
 pub(crate) fn take_token(headers: &mut HeaderMap) {
+    if !is_asked(headers) {
+        return;
+    }
     let (tokens, others): (Vec<_>, Vec<_>) = offered(headers).partition(|one| one.starts_with(TOKEN));
     let Some(token) = tokens.first().and_then(|token| URL_SAFE_NO_PAD.decode(&token[TOKEN.len()..]).ok()) else {
         return;
@@ -40,9 +43,14 @@ pub(crate) fn take_token(headers: &mut HeaderMap) {
     }
 }
 
-/// The connection, if the request asks for a WebSocket.
+/// Whether a request asks for a WebSocket.
+pub(crate) fn is_asked(headers: &HeaderMap) -> bool {
+    crate::outgoing::upgrade(headers).is_some_and(|protocol| protocol.eq_ignore_ascii_case("websocket"))
+}
+
+/// The connection, if it does.
 pub(crate) fn asked(call: &Call) -> Option<OnUpgrade> {
-    call.extensions.get().filter(|_| call.header(header::UPGRADE).eq_ignore_ascii_case("websocket")).cloned()
+    call.extensions.get().filter(|_| is_asked(&call.headers)).cloned()
 }
 
 /// Sends each frame of a watch as a message: JSON as text, protobuf without its length.

@@ -128,3 +128,11 @@ fn a_proxys_root_is_below_its_slash_for_who_reads() {
     let code = |method| crate::wire::call(&cluster, method, root, &[], b"").0.as_u16();
     assert_eq!([http::Method::GET, http::Method::HEAD, http::Method::POST].map(code), [301, 301, 404]);
 }
+
+#[test]
+fn what_a_browser_says_by_http2_arrives_as_http1_wants_it() {
+    let cluster = before_a_mirror();
+    let said = ["--http2", "-X", "POST", "-H", "Cookie: a=1", "-H", "Cookie: b=2"];
+    let (_, told) = Caller::with_certificate(&cluster, "admin").send(&said, &format!("{BOATS}/b/proxy/x"));
+    assert_eq!(["cookie", "content-length"].map(|name| told["headers"][name].as_str()), [Some("a=1; b=2"), Some("0")]);
+}
