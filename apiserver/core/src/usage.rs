@@ -2,7 +2,10 @@
 //!
 //! Agents tell sums since the start; a rate is the difference of two looks.
 
+use std::collections::BTreeMap;
+
 use api::resources::{self, Resource};
+use serde::Deserialize;
 use serde_json::{Value, json};
 
 use crate::meta;
@@ -34,24 +37,77 @@ pub fn served() -> [&'static Resource; 2] {
     })
 }
 
-fn number(usage: &Value, path: &str) -> i128 {
-    meta::at(usage, path).and_then(Value::as_u64).unwrap_or(0).into()
+/// What is needed of an agent's `/stats/summary`. A node isn't trusted, and a tree of whatever it says may be 200 times its bytes.
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub struct Summary {
+    node: Sample,
+    pods: Option<Vec<Pod>>,
 }
 
-fn nanoseconds(usage: &Value) -> i128 {
-    meta::text(usage, "/cpu/time").parse::<jiff::Timestamp>().map_or(0, jiff::Timestamp::as_nanosecond)
+#[derive(Debug, Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct Pod {
+    pod_ref: PodRef,
+    containers: Option<Vec<Container>>,
+}
+
+#[derive(Debug, Deserialize)]
+struct PodRef {
+    uid: Box<str>,
+}
+
+#[derive(Debug, Deserialize)]
+struct Container {
+    name: Box<str>,
+    cpu: Option<Cpu>,
+    memory: Option<Memory>,
+}
+
+#[derive(Debug, Default, Deserialize)]
+struct Sample {
+    cpu: Option<Cpu>,
+    memory: Option<Memory>,
+}
+
+#[derive(Debug, Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct Cpu {
+    time: Option<Box<str>>,
+    usage_core_nano_seconds: Option<u64>,
+}
+
+#[derive(Debug, Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct Memory {
+    working_set_bytes: Option<u64>,
+}
+
+impl Summary {
+    fn containers(&self, uid: &str) -> impl Iterator<Item = &Container> {
+        let own = self.pods.iter().flatten().find(|pod| *pod.pod_ref.uid == *uid);
+        own.into_iter().flat_map(|pod| &pod.containers).flatten()
+    }
+}
+
+impl Cpu {
+    /// When it was measured, and how much had been spent; nanoseconds.
+    fn read(&self) -> Option<(i128, i128)> {
+        let time = self.time.as_ref()?.parse::<jiff::Timestamp>().ok()?;
+        Some((time.as_nanosecond(), self.usage_core_nano_seconds.unwrap_or(0).into()))
+    }
 }
 
 /// What is used between two looks at the same: cores and memory, and over which time.
-fn usage(before: &Value, after: &Value) -> Option<(Value, i128)> {
-    let time = nanoseconds(after) - nanoseconds(before);
-    let spent = number(after, "/cpu/usageCoreNanoSeconds") - number(before, "/cpu/usageCoreNanoSeconds");
+fn usage([before, after]: [Option<&Cpu>; 2], memory: Option<&Memory>) -> Option<(Value, i128)> {
+    let (before, after) = (before?.read()?, after?.read()?);
+    let (time, spent) = (after.0 - before.0, after.1 - before.1);
     // It was started anew between them, or the clock was set back.
     if time <= 0 || spent < 0 {
         return None;
     }
     let cores = spent * 1_000_000_000 / time;
-    let memory = number(after, "/memory/workingSetBytes") / 1024;
+    let memory = memory.and_then(|memory| memory.working_set_bytes).unwrap_or(0) / 1024;
     Some((json!({"cpu": format!("{cores}n"), "memory": format!("{memory}Ki")}), time))
 }
 
@@ -68,26 +124,22 @@ fn shown(kind: &str, of: &Value, now: &str, window: i128) -> Value {
 }
 
 /// What a node uses, by two summaries of its agent; `None` if they don't say.
-pub fn of_node(node: &Value, [before, after]: [&Value; 2], now: &str) -> Option<Value> {
-    let (usage, window) = usage(&before["node"], &after["node"])?;
+pub fn of_node(node: &Value, [before, after]: [&Summary; 2], now: &str) -> Option<Value> {
+    let (usage, window) = usage([before, after].map(|summary| summary.node.cpu.as_ref()), after.node.memory.as_ref())?;
     let mut metrics = shown("NodeMetrics", node, now, window);
     metrics["usage"] = usage;
     Some(metrics)
 }
 
 /// What a pod uses, by two summaries of its node's agent; `None` if they don't say.
-pub fn of_pod(pod: &Value, [before, after]: [&Value; 2], now: &str) -> Option<Value> {
-    let containers = |summary: &Value| {
-        let own = meta::items(summary, "/pods").iter().find(|one| meta::text(one, "/podRef/uid") == meta::uid(pod));
-        own.map(|own| meta::items(own, "/containers").to_vec()).unwrap_or_default()
-    };
-    let (before, mut window) = (containers(before), 0);
-    let mut all = Vec::new();
-    for container in containers(after) {
-        let earlier = before.iter().find(|earlier| earlier["name"] == container["name"]);
-        if let Some((usage, time)) = earlier.and_then(|earlier| usage(earlier, &container)) {
+pub fn of_pod(pod: &Value, [before, after]: [&Summary; 2], now: &str) -> Option<Value> {
+    let before: BTreeMap<_, _> = before.containers(meta::uid(pod)).map(|one| (&one.name, one)).collect();
+    let (mut all, mut window) = (Vec::new(), 0);
+    for Container { name, cpu, memory } in after.containers(meta::uid(pod)) {
+        let earlier = before.get(name).and_then(|earlier| earlier.cpu.as_ref());
+        if let Some((usage, time)) = usage([earlier, cpu.as_ref()], memory.as_ref()) {
             window = time;
-            all.push(json!({"name": container["name"], "usage": usage}));
+            all.push(json!({"name": name, "usage": usage}));
         }
     }
     let mut metrics = shown("PodMetrics", pod, now, window);
@@ -106,12 +158,13 @@ pub fn list(kind: &str, items: Vec<Value>) -> Value {
 mod tests {
     use super::*;
 
-    fn summary(second: u32, cpu: u64) -> Value {
+    fn summary(second: u32, cpu: u64) -> Summary {
         let usage = json!({"cpu": {"time": format!("2026-01-01T00:00:{second:02}Z"), "usageCoreNanoSeconds": cpu},
             "memory": {"workingSetBytes": 3 << 20}});
         let mut container = usage.clone();
         container["name"] = "c".into();
-        json!({"node": usage, "pods": [{"podRef": {"uid": "u"}, "containers": [container]}]})
+        let pods = json!([{"podRef": {"uid": "u"}, "containers": [container, {"name": "new", "cpu": null}]}]);
+        serde_json::from_value(json!({"node": usage, "pods": pods, "unknown": [{"": 0}]})).expect("a summary")
     }
 
     #[test]

@@ -22,7 +22,8 @@ use crate::websocket;
 
 /// For answers that are read here.
 const ANSWER_MAX: Duration = Duration::from_secs(10);
-const ANSWER_BYTES_MAX: usize = 64 << 20;
+/// A summary has some 600 bytes for each container.
+const ANSWER_BYTES_MAX: usize = 4 << 20;
 
 /// Where a node's agent answers.
 pub(crate) struct Agent {

@@ -8,6 +8,7 @@ use api::resources;
 use api::status::Status;
 use apiserver_core::options::ListOptions;
 use apiserver_core::request::ResourcePath;
+use apiserver_core::usage::Summary;
 use apiserver_core::{meta, usage};
 use futures::StreamExt as _;
 use http::{Method, Response, StatusCode};
@@ -27,10 +28,10 @@ const APART: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs
 
 /// When each node's agent was last asked, and what it said.
 #[derive(Default)]
-pub(crate) struct Looks(Mutex<HashMap<String, (Instant, Arc<Value>)>>);
+pub(crate) struct Looks(Mutex<HashMap<String, (Instant, Arc<Summary>)>>);
 
 /// Two summaries of one node, a while apart.
-type Pair = [Arc<Value>; 2];
+type Pair = [Arc<Summary>; 2];
 
 /// `GET` of metrics, of one or all.
 pub(crate) async fn answer(app: &Arc<App>, call: &Call, place: &ResourcePath) -> Result<Response<Body>, Status> {
@@ -118,7 +119,7 @@ async fn look(app: &App, name: &str, agent: &Agent) -> Result<Pair, Status> {
     Ok([before, after])
 }
 
-async fn summary(app: &App, agent: &Agent) -> Result<Arc<Value>, Status> {
+async fn summary(app: &App, agent: &Agent) -> Result<Arc<Summary>, Status> {
     let bytes = kubelet::get(app, agent, "/stats/summary?only_cpu_and_memory=true").await?;
     serde_json::from_slice(&bytes).map(Arc::new).map_err(|error| Status::internal(format!("a node's summary: {error}")))
 }
