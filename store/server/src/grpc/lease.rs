@@ -20,6 +20,10 @@ use crate::auth::{Caller, guard};
 
 type Reply<T> = Result<Response<T>, Status>;
 
+/// Of one stream. A renewal waits for a majority to confirm its leader, and Go's client renews all its leases over one stream:
+/// one after the other, a thousand of them outlast their time to live where members are 10 ms apart.
+const RENEWALS_AT_ONCE: usize = 64;
+
 impl Service {
     fn check_lease(&self, caller: &Caller, id: i64, access: Access) -> Result<(), RequestError> {
         let (mvcc, auth) = self.engine.state.read_as_user();
@@ -59,7 +63,7 @@ impl Lease for Service {
         let leaderless = self.leaderless(request.metadata());
         let service = self.clone();
         let credentials = guard::caller(&request).credentials;
-        let answers = request.into_inner().then(move |request| {
+        let answers = request.into_inner().map(move |request| {
             let (service, credentials) = (service.clone(), credentials.clone());
             async move {
                 let id = request?.id;
@@ -73,7 +77,7 @@ impl Lease for Service {
             }
         });
         // The stream ends with the client's requests, or when nobody leads.
-        let answers = answers.map(Some).chain(stream::iter([None]));
+        let answers = answers.buffered(RENEWALS_AT_ONCE).map(Some).chain(stream::iter([None]));
         let ended = stream::once(leaderless).map(|error| Some(Err(status(error))));
         let until_end = stream::select(answers, ended).take_while(|answer| future::ready(answer.is_some()));
         Ok(Response::new(Box::pin(until_end.filter_map(future::ready))))

@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 use etcd_client::{LeaseTimeToLiveOptions, PutOptions};
 
 use crate::cluster::{Cluster, eventually};
+use crate::operating::page;
 
 const LEASE: i64 = 7;
 const TTL: i64 = 600;
@@ -75,4 +76,34 @@ async fn a_lease_goes_on_from_its_checkpoint_and_a_renewal_counts() {
     let seconds = left(&cluster, leader).await;
     let least = TTL - i64::try_from(renewed.elapsed().as_secs()).expect("a short test") - 1;
     assert!(seconds >= least, "a renewal isn't forgotten: {seconds} s are left, less than {least}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn renewals_of_one_stream_share_their_questions_to_the_majority() {
+    const RENEWALS: u64 = 5_000;
+    let cluster = Cluster::started(3).await;
+    let leader = cluster.wait_for_leader().await;
+    let mut client = cluster.client(leader).await;
+    let lease = client.lease_grant(TTL, None).await.expect("a lease").id();
+    let (mut keeper, mut answers) = client.lease_keep_alive(lease).await.expect("a stream");
+    let sent = async || -> u64 {
+        let (_, all) = page(&cluster.url(leader), "/metrics").await;
+        let lines = all.lines().filter(|line| line.starts_with("etcd_network_peer_sent_bytes_total"));
+        lines.filter_map(|line| line.rsplit(' ').next()?.parse::<u64>().ok()).sum()
+    };
+    let before = sent().await;
+    let asking = async {
+        for _ in 0..RENEWALS {
+            keeper.keep_alive().await.expect("asked");
+        }
+    };
+    let hearing = async {
+        for _ in 0..RENEWALS {
+            assert_eq!(answers.message().await.expect("an answer").expect("not the end").ttl(), TTL);
+        }
+    };
+    tokio::join!(asking, hearing);
+    // A question of its own is some 50 bytes to each follower.
+    let each = (sent().await - before) / RENEWALS;
+    assert!(before > 0 && each < 40, "{each} bytes");
 }
