@@ -8,13 +8,14 @@
 //! Invariants
 //!   B1  Large answers hold at most the budget, and one of them what it needs beyond.
 //!   B2  As long as clients take what they asked for, somebody who waits goes on.
+//!   B3  Who has long taken nothing of a large answer loses it once another has to wait; until then he may take his time.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use store_core::errors::RequestError;
 use tokio::runtime::Handle;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
 
 /// What an answer may hold without asking.
 const FREE_BYTES: usize = 256 << 10;
@@ -24,12 +25,18 @@ const SHARE_BYTES: usize = 1 << 20;
 const COPIES: usize = 2;
 /// How long an answer waits for its next share.
 const WAIT_MAX: Duration = Duration::from_secs(5);
+/// B3: in such waits.
+const STALL_WAITS: u32 = 6;
+/// Answers that wait. Each keeps one of the runtime's 512 threads that may block, which small lists need too.
+const WAITERS_MAX: usize = 256;
 
 /// What may be held.
 #[derive(Clone)]
 pub(crate) struct Admission {
     budget: Arc<Semaphore>,
     beyond: Arc<Semaphore>,
+    waiters: Arc<Semaphore>,
+    shortage: Arc<Notify>,
     wait_max: Duration,
 }
 
@@ -45,12 +52,24 @@ pub(crate) struct Share {
 /// What an answer holds until it is sent: in the response's extensions, until its body takes it over.
 #[derive(Clone)]
 pub(crate) struct Held {
-    _share: Arc<Share>,
+    share: Arc<Share>,
+}
+
+impl Held {
+    /// Ready when a client who takes nothing from now on is to lose the answer (B3).
+    pub(crate) async fn overdue(&self) {
+        let Share { admission, held, beyond, .. } = &*self.share;
+        if held.is_none() && beyond.is_none() {
+            return std::future::pending().await;
+        }
+        tokio::time::sleep(admission.wait_max * STALL_WAITS).await;
+        admission.shortage.notified().await;
+    }
 }
 
 impl From<Share> for Held {
     fn from(share: Share) -> Self {
-        Self { _share: Arc::new(share) }
+        Self { share: Arc::new(share) }
     }
 }
 
@@ -62,7 +81,8 @@ impl Admission {
 
     fn patient(bytes: usize, wait_max: Duration) -> Self {
         let budget = Arc::new(Semaphore::new(bytes.min(Semaphore::MAX_PERMITS)));
-        Self { budget, beyond: Arc::new(Semaphore::new(1)), wait_max }
+        let [beyond, waiters] = [1, WAITERS_MAX].map(|permits| Arc::new(Semaphore::new(permits)));
+        Self { budget, beyond, waiters, shortage: Arc::default(), wait_max }
     }
 
     /// An answer that is about to grow.
@@ -95,11 +115,13 @@ impl Share {
     }
 
     fn take(&mut self, bytes: usize) -> Result<(), RequestError> {
-        let Admission { budget, beyond, wait_max } = &self.admission;
+        let Admission { budget, beyond, waiters, shortage, wait_max } = &self.admission;
         let number = u32::try_from(bytes).map_err(|_| RequestError::TooLarge)?;
         let permit = match budget.clone().try_acquire_many_owned(number) {
             Ok(permit) => permit,
             Err(_) => {
+                shortage.notify_waiters();
+                let _waiting = waiters.try_acquire().map_err(|_| RequestError::Busy)?;
                 let waited = Handle::current().block_on(async {
                     tokio::select! {
                         permit = budget.clone().acquire_many_owned(number) => Ok((permit.ok(), None)),
@@ -168,6 +190,23 @@ mod tests {
         assert!(grown(&admission, FREE_BYTES).is_ok());
         drop(first);
         assert_eq!((admission.budget.available_permits(), admission.beyond.available_permits()), (2 << 20, 1));
+    }
+
+    /// B3.
+    #[tokio::test]
+    async fn who_takes_nothing_loses_a_large_answer_when_another_needs_its_room() {
+        let admission = Admission::patient(2 << 20, Duration::from_millis(5));
+        let grow = |bytes| {
+            let admission = admission.clone();
+            blocking(move || grown(&admission, bytes).map(Held::from))
+        };
+        let (small, large) = (grow(1024).await.expect("admitted"), grow(10 << 20).await.expect("admitted"));
+        let (mut small, mut large) = (std::pin::pin!(small.overdue()), std::pin::pin!(large.overdue()));
+        let stall = 2 * STALL_WAITS * admission.wait_max;
+        let both = futures::future::select(&mut small, &mut large);
+        assert!(tokio::time::timeout(stall, both).await.is_err(), "nobody needs the room");
+        assert!(grow(10 << 20).await.is_err());
+        assert_eq!([futures::poll!(small).is_ready(), futures::poll!(large).is_ready()], [false, true]);
     }
 
     /// B2: many that hold parts and want more all come to an end.

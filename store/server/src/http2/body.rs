@@ -12,6 +12,8 @@ use h2::{Reason, RecvStream, SendStream};
 use http::{Response, header};
 use http_body::{Body as _, Frame, SizeHint};
 
+use crate::admission::Held;
+
 /// The client has gone, or has given up this call.
 #[derive(Debug)]
 pub(super) struct Gone;
@@ -67,6 +69,7 @@ impl http_body::Body for Incoming {
 /// Sends an answer, as fast as its body is made and the client takes it.
 pub(super) async fn send(respond: &mut SendResponse<Bytes>, response: Response<Body>) -> Result<(), Gone> {
     let (mut head, body) = response.into_parts();
+    let held = head.extensions.remove::<Held>();
     let is_all = body.is_end_stream();
     if let (false, Some(bytes)) = (is_all, body.size_hint().exact()) {
         head.headers.entry(header::CONTENT_LENGTH).or_insert_with(|| bytes.into());
@@ -94,7 +97,7 @@ pub(super) async fn send(respond: &mut SendResponse<Bytes>, response: Response<B
                 return Err(Gone);
             }
             Some(Ok(frame)) => match frame.into_data() {
-                Ok(data) => send_data(&mut stream, data).await?,
+                Ok(data) => send_data(&mut stream, data, held.as_ref()).await?,
                 Err(frame) => {
                     let trailers = frame.into_trailers().unwrap_or_default();
                     return Ok(stream.send_trailers(trailers)?);
@@ -104,17 +107,36 @@ pub(super) async fn send(respond: &mut SendResponse<Bytes>, response: Response<B
     }
 }
 
-/// Sends bytes of an answer that goes on behind them, as fast as the client takes them.
-pub(super) async fn send_data(stream: &mut SendStream<Bytes>, mut data: Bytes) -> Result<(), Gone> {
+/// Sends bytes of an answer that goes on behind them, as fast as the client takes them. `held` is what the answer holds meanwhile.
+pub(super) async fn send_data(
+    stream: &mut SendStream<Bytes>,
+    mut data: Bytes,
+    held: Option<&Held>,
+) -> Result<(), Gone> {
     while !data.is_empty() {
         stream.reserve_capacity(data.len());
         let granted = match stream.capacity() {
-            0 => poll_fn(|cx| poll_granted(stream, cx)).await?,
+            0 => Box::pin(wait_for_window(stream, held)).await?,
             granted => granted,
         };
         stream.send_data(data.split_to(granted.min(data.len())), false)?;
     }
     Ok(())
+}
+
+async fn wait_for_window(stream: &mut SendStream<Bytes>, held: Option<&Held>) -> Result<usize, Gone> {
+    let granted = poll_fn(|cx| poll_granted(stream, cx));
+    let Some(held) = held else { return granted.await };
+    tokio::select! {
+        biased;
+        granted = granted => granted,
+        () = held.overdue() => {
+            tracing::warn!("a client doesn't take a large answer, and others need its room: it is broken off");
+            // For gRPC this is RESOURCE_EXHAUSTED.
+            stream.send_reset(Reason::ENHANCE_YOUR_CALM);
+            Err(Gone)
+        }
+    }
 }
 
 fn poll_granted(stream: &mut SendStream<Bytes>, cx: &mut Context<'_>) -> Poll<Result<usize, Gone>> {

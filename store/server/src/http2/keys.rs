@@ -244,13 +244,13 @@ async fn send(
     watched: Watched,
 ) -> Result<(), Gone> {
     match answered {
-        Ok(Answer::Whole(bytes, _held)) => {
+        Ok(Answer::Whole(bytes, held)) => {
             let mut head = Response::new(());
             head.headers_mut().insert(header::CONTENT_TYPE, GRPC);
             let mut stream = respond.send_response(head, false)?;
             let length = bytes.len();
             if length > SMALL_BYTES {
-                body::send_data(&mut stream, bytes).await?;
+                body::send_data(&mut stream, bytes, held.as_ref()).await?;
             } else {
                 stream.send_data(bytes, false)?;
             }

@@ -179,9 +179,9 @@ impl Watched {
     }
 
     /// It is answered, and ends with the answer's body.
-    pub(crate) fn answered(self, mut response: Response) -> Response {
+    pub(crate) fn answered(self, response: Response) -> Response {
         let Self { metrics, mut end } = self;
-        let held = response.extensions_mut().remove::<Held>();
+        let held = response.extensions().get::<Held>().cloned();
         // An answer without a body carries its code in the headers.
         if let Some(end) = &mut end {
             end.code = code_in(response.headers());
