@@ -1,5 +1,7 @@
 //! Maintenance: status, alarms, who leads.
 
+use std::time::Duration;
+
 use store_core::errors::RequestError;
 use store_core::mvcc::Answer;
 use store_core::wire::command::Request as Command;
@@ -9,6 +11,7 @@ use store_core::wire::{
     MoveLeaderResponse, ResponseHeader, SnapshotRequest, SnapshotResponse, StatusRequest, StatusResponse,
     alarm_request::AlarmAction,
 };
+use tokio::runtime::Handle;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status};
@@ -104,27 +107,30 @@ impl Maintenance for Service {
 
     async fn snapshot(&self, _: Request<SnapshotRequest>) -> Reply<Self::SnapshotStream> {
         let slot = self.engine.backups.clone().try_acquire_owned().map_err(|_| status(RequestError::Busy))?;
-        let copied = self.engine.copy().await.map_err(status)?;
-        let header = self.header(copied.header.revision);
-        let (sender, answers) = mpsc::channel(PIECES_MAX);
         let engine = self.engine.clone();
-        tokio::task::spawn_blocking(move || {
+        // The slot is taken until the copy is made, though its client has gone: else any number could wait for the state's thread.
+        let copying = tokio::spawn(async move { engine.copy().await.map(|copied| (copied, slot)) });
+        let (copied, slot) = copying.await.unwrap_or(Err(RequestError::Stopped)).map_err(status)?;
+        let (sender, answers) = mpsc::channel(PIECES_MAX);
+        let pieces = Pieces { sender: sender.clone(), header: self.header(copied.header.revision), left: 0 };
+        let engine = self.engine.clone();
+        let sending = tokio::task::spawn_blocking(move || {
             let _slot = slot;
-            let read = engine.state.read_values();
+            // Nobody is to find out when he needs it.
+            engine.state.read_values().map_err(|_| status(RequestError::Disk))?;
             // The member may close while the rest is on its way.
             drop(engine);
-            if read.is_err() {
-                // Nobody is to find out when he needs it.
-                let _ = sender.blocking_send(Err(status(RequestError::Disk)));
-                return;
-            }
-            let failed = |error: std::io::Error| Status::internal(format!("reading the copy of the state: {error}"));
             let sent = Plan::of(&copied.path, &copied.header).and_then(|plan| {
-                let pieces = Pieces { sender: sender.clone(), header, left: plan.size() };
+                let pieces = Pieces { left: plan.size(), ..pieces };
                 plan.write(std::io::BufWriter::with_capacity(PIECE_BYTES, pieces))
             });
-            // A client that went needs no answer.
-            let _ = sent.map_err(|error| sender.blocking_send(Err(failed(error))));
+            sent.map_err(|error| Status::internal(format!("sending the copy of the state: {error}")))
+        });
+        tokio::spawn(async move {
+            if let Ok(Err(error)) = sending.await {
+                // A client that went needs no answer.
+                let _ = sender.send(Err(error)).await;
+            }
         });
         Ok(Response::new(ReceiverStream::new(answers)))
     }
@@ -139,6 +145,8 @@ fn text(alarm: &AlarmMember) -> String {
 /// Bytes of a backup in one message, and messages that wait for the client.
 const PIECE_BYTES: usize = 64 << 10;
 const PIECES_MAX: usize = 8;
+/// How long a client may take none: few backups are sent at once.
+const STALL_MAX: Duration = Duration::from_secs(60);
 
 /// Makes messages of what is written.
 struct Pieces {
@@ -156,7 +164,8 @@ impl std::io::Write for Pieces {
             blob: bytes.to_vec().into(),
             version: VERSION.to_owned(),
         };
-        self.sender.blocking_send(Ok(piece)).map_err(|_| std::io::ErrorKind::BrokenPipe)?;
+        let sent = Handle::current().block_on(self.sender.send_timeout(Ok(piece), STALL_MAX));
+        sent.map_err(|_| std::io::Error::other(format!("its client has taken nothing for {STALL_MAX:?}")))?;
         Ok(bytes.len())
     }
 
