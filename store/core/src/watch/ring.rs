@@ -63,6 +63,12 @@ impl Told {
         &self.kv.key
     }
 
+    /// The key as it is after the change.
+    #[must_use]
+    pub fn kv(&self) -> &KeyValue {
+        &self.kv
+    }
+
     /// The event without what was before: most members have no watchers, so it is encoded when it is wanted.
     #[must_use]
     pub fn encoded(&self) -> &Bytes {

@@ -4,7 +4,7 @@
 
 use bytes::Bytes;
 use store_core::wire::request_op::Request as Op;
-use store_core::wire::{DeleteRangeRequest, PutRequest, ResponseHeader, TxnRequest};
+use store_core::wire::{DeleteRangeRequest, KeyValue, PutRequest, ResponseHeader, TxnRequest};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status};
@@ -15,7 +15,8 @@ use super::elections::{
     CampaignRequest, CampaignResponse, LeaderKey, LeaderRequest, LeaderResponse, ProclaimRequest, ProclaimResponse,
     ResignRequest, ResignResponse,
 };
-use super::places::{Caller, created_at, op, prefix};
+use super::places::{Caller, created_at, op, prefix, prefix_end, stopped};
+use crate::engine::{Bell, Engine};
 
 type Reply<T> = Result<Response<T>, Status>;
 
@@ -43,29 +44,54 @@ async fn resign(caller: &Caller, leader: &LeaderKey) -> Result<Option<ResponseHe
     Ok(caller.txn(TxnRequest { compare, success, failure: Vec::new() }).await?.header)
 }
 
-/// Tells each leader and each of its proclamations that is seen, the latest always.
+/// Tells each leader that is seen and each of its proclamations; to who is behind all recent changes, the latest.
 async fn observe(
     service: Service,
     caller: Caller,
     prefix: Bytes,
     out: mpsc::Sender<Result<LeaderResponse, Status>>,
 ) -> Result<(), Status> {
-    let mut revisions = service.engine.revisions();
-    let mut told = 0;
+    let (engine, bell) = (&service.engine, Bell::new(&service.engine));
+    bell.watch(&prefix, &prefix_end(&prefix));
+    let mut told = KeyValue::default();
     loop {
-        revisions.mark_unchanged();
+        // This also asks whether he may still know.
         let (first, header) = caller.first(&prefix).await?;
-        if let Some(kv) = first.filter(|kv| kv.mod_revision != told) {
-            told = kv.mod_revision;
-            if out.send(Ok(LeaderResponse { header, kv: Some(kv) })).await.is_err() {
-                return Ok(());
+        let read_at = header.map_or(0, |header| header.revision);
+        engine.revisions().wait_for(|published| *published >= read_at).await.map_err(|_| stopped())?;
+        let (quiet, published) = bell.ask();
+        let proclaimed = |leader: &KeyValue| proclaimed(engine, leader, quiet.to + 1, published);
+        let (before, after) = (proclaimed(&told), first.as_ref().map(proclaimed).unwrap_or_default());
+        for kv in before.into_iter().chain(first).chain(after) {
+            if !is_same_reign(&kv, &told) || kv.mod_revision > told.mod_revision {
+                told = kv.clone();
+                if out.send(Ok(LeaderResponse { header, kv: Some(kv) })).await.is_err() {
+                    return Ok(());
+                }
             }
         }
-        tokio::select! {
-            () = out.closed() => return Ok(()),
-            changed = revisions.changed() => if changed.is_err() { return Ok(()) },
+        // The bell doesn't ring again for what came between the read and the question to it.
+        if quiet.to == published || published == read_at {
+            tokio::select! {
+                () = out.closed() => return Ok(()),
+                () = bell.rung() => {}
+            }
         }
     }
+}
+
+fn is_same_reign(one: &KeyValue, other: &KeyValue) -> bool {
+    (&one.key, one.create_revision) == (&other.key, other.create_revision)
+}
+
+/// What a leader has said in the revisions `from..=to`, if these are recent.
+fn proclaimed(engine: &Engine, leader: &KeyValue, from: i64, to: i64) -> Vec<KeyValue> {
+    let mut said = Vec::new();
+    engine.each_recent(from, to, |change| {
+        said.extend(Some(change.kv()).filter(|kv| !change.is_deletion && is_same_reign(kv, leader)).cloned());
+        true
+    });
+    said
 }
 
 #[tonic::async_trait]

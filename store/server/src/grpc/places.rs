@@ -20,6 +20,7 @@ use tonic::{Extensions, Request, Status};
 use super::Service;
 use super::services::kv_server::Kv as _;
 use super::services::lease_server::Lease as _;
+use crate::engine::Bell;
 
 /// Seconds of a lease that is made for who brings none, as in etcd.
 const LEASE_SECONDS: i64 = 60;
@@ -64,7 +65,7 @@ fn get(key: &Bytes) -> RangeRequest {
 }
 
 /// The end of the range of all keys that begin with a prefix.
-fn prefix_end(prefix: &[u8]) -> Bytes {
+pub(super) fn prefix_end(prefix: &[u8]) -> Bytes {
     let mut end = prefix.to_vec();
     while let Some(last) = end.pop() {
         if last < 0xff {
@@ -167,16 +168,15 @@ impl Caller {
     /// Waits until a key that was read isn't there any more.
     pub(super) async fn wait_until_gone(&self, kv: &KeyValue) -> Result<(), Status> {
         let engine = &self.service.engine;
-        let (mut revisions, mut ended) = (engine.revisions(), engine.ended.subscribe());
-        loop {
-            if engine.state.read().created(&kv.key) != Some(kv.create_revision) {
-                return Ok(());
-            }
+        let (bell, mut ended) = (Bell::new(engine), engine.ended.subscribe());
+        bell.watch(&kv.key, &Bytes::new());
+        while engine.state.read().created(&kv.key) == Some(kv.create_revision) {
             tokio::select! {
-                changed = revisions.changed() => if changed.is_err() { return Err(stopped()) },
+                () = bell.rung() => bell.ask(),
                 _ = ended.changed() => return Err(stopped()),
-            }
+            };
         }
+        Ok(())
     }
 
     /// Whether a key is still the one that was made at a revision.
@@ -186,7 +186,7 @@ impl Caller {
     }
 }
 
-fn stopped() -> Status {
+pub(super) fn stopped() -> Status {
     super::status(store_core::errors::RequestError::Stopped)
 }
 

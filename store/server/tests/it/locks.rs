@@ -93,3 +93,24 @@ async fn leaders_follow_each_other_and_are_observed() {
     assert!(refused.to_string().contains("election: not leader"), "{refused}");
     assert_eq!(won.leader().expect("a leader").lease(), other);
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_observer_hears_every_proclamation_however_fast_they_come() {
+    let cluster = Cluster::started(1).await;
+    let mut client = cluster.client(0).await;
+    let leader = client.campaign("e", "first", 0).await.expect("elected").leader().expect("a leader").clone();
+    let mut observed = cluster.client(0).await.observe("e").await.expect("a stream");
+    let mut next = async || {
+        let heard = tokio::time::timeout(Duration::from_secs(30), observed.message()).await.expect("all are told");
+        heard.expect("no error").expect("a leader").kv().expect("a key").version()
+    };
+    assert_eq!(next().await, 1);
+    let proclaim = |number: i64| {
+        let (mut client, options) = (client.clone(), ProclaimOptions::new().with_leader(leader.clone()));
+        async move { client.proclaim(number.to_string(), Some(options)).await.expect("proclaimed") }
+    };
+    futures::future::join_all((0..100).map(proclaim)).await;
+    for version in 2..=101 {
+        assert_eq!(next().await, version);
+    }
+}
