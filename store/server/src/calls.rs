@@ -18,7 +18,7 @@ use tonic::Status;
 use tower::Service as _;
 
 use crate::auth::guard;
-use crate::closing::end_stream;
+use crate::closing::{end_stream, end_wait};
 use crate::grpc::{self, Service};
 use crate::metrics::Watched;
 
@@ -39,11 +39,16 @@ impl Calls {
     }
 
     /// Answers a call: counted, let in by the guard, ended once the doors close, refused in Go's words.
-    pub(crate) async fn answer(&self, request: Request) -> Response {
+    pub(crate) async fn answer(&self, mut request: Request) -> Response {
         let Inner { service, closing, .. } = &*self.0;
         let watched = Watched::begin(&service.engine.metrics, request.uri().path());
         let ending = end_stream(request.uri().path(), closing);
-        let response = self.go_on(watched.counted(request)).await.unwrap_or_else(Status::into_http);
+        let waited = end_wait(&mut request, closing);
+        let response = tokio::select! {
+            biased;
+            answered = self.go_on(watched.counted(request)) => answered.unwrap_or_else(Status::into_http),
+            refusal = waited => refusal.into_http(),
+        };
         watched.answered(ending.of(response))
     }
 

@@ -13,12 +13,14 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use axum::body::{Body, Bytes};
+use axum::extract::Request;
 use axum::http::HeaderMap;
 use axum::response::Response;
 use http_body::Frame;
 use store_core::errors::RequestError;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
+use tonic::Status;
 
 use crate::grpc::status;
 
@@ -30,7 +32,10 @@ const ENDLESS: [&str; 4] = [
     "/grpc.health.v1.Health/Watch",
 ];
 
-/// For how long streams go on once the doors close.
+/// Calls that wait for as long as another holds what they want.
+const WAITING: [&str; 2] = ["/v3lockpb.Lock/Lock", "/v3electionpb.Election/Campaign"];
+
+/// For how long these go on once the doors close.
 const ON_ITS_WAY: Duration = Duration::from_millis(200);
 
 /// Where clients come in.
@@ -55,6 +60,25 @@ impl Doors {
         if tokio::time::timeout(patience, self.connections.wait()).await.is_err() {
             tracing::warn!(connections = self.connections.len(), "clients don't come to an end; they are broken off");
         }
+    }
+}
+
+/// Among the extensions of a call that may wait for ever: by it the call knows why it is dropped.
+#[derive(Clone)]
+pub(crate) struct Closing(pub(crate) CancellationToken);
+
+/// Ready with a call's refusal once the doors close, if by its path it may wait for ever.
+pub(crate) fn end_wait(request: &mut Request, closing: &CancellationToken) -> impl Future<Output = Status> + use<> {
+    let ending = WAITING.contains(&request.uri().path()).then(|| {
+        request.extensions_mut().insert(Closing(closing.clone()));
+        ending(closing.clone())
+    });
+    async move {
+        match ending {
+            Some(ending) => ending.await,
+            None => std::future::pending().await,
+        }
+        status(RequestError::Stopped)
     }
 }
 

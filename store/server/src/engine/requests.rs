@@ -126,7 +126,11 @@ impl Engine {
             return Ok(());
         }
         let mut position = self.position.subscribe();
-        let found = tokio::time::timeout_at(deadline, position.wait_for(|p| p.leader != 0)).await;
+        let found = tokio::select! {
+            found = tokio::time::timeout_at(deadline, position.wait_for(|p| p.leader != 0)) => found,
+            // Nobody will tell of one any more.
+            () = self.inputs.closed() => return Err(RequestError::Stopped),
+        };
         match found {
             Ok(Ok(_)) => Ok(()),
             Ok(Err(_)) => Err(RequestError::Stopped),

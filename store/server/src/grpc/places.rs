@@ -20,6 +20,7 @@ use tonic::{Extensions, Request, Status};
 use super::Service;
 use super::services::kv_server::Kv as _;
 use super::services::lease_server::Lease as _;
+use crate::closing::Closing;
 use crate::engine::Bell;
 
 /// Seconds of a lease that is made for who brings none, as in etcd.
@@ -198,7 +199,9 @@ struct GivenUp<'a> {
 
 impl Drop for GivenUp<'_> {
     fn drop(&mut self) {
-        let Some(place) = self.place else { return };
+        // Who is sent to another member asks there for this very place.
+        let is_sent_on = self.caller.extensions.get().is_some_and(|Closing(closing)| closing.is_cancelled());
+        let Some(place) = self.place.filter(|_| !is_sent_on) else { return };
         let (caller, key, created) = (self.caller.clone(), place.key.clone(), place.created);
         tokio::spawn(async move {
             let delete = DeleteRangeRequest { key: key.clone(), ..DeleteRangeRequest::default() };

@@ -96,7 +96,7 @@ async fn streams_end_with_all_that_happened_before() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn who_waits_for_ever_is_broken_off() {
+async fn who_waits_for_a_lock_is_told_to_ask_elsewhere() {
     let mut cluster = Cluster::started(1).await;
     let mut client = cluster.client(0).await;
     client.lock("l", Some(LockOptions::new())).await.expect("the lock");
@@ -108,5 +108,9 @@ async fn who_waits_for_ever_is_broken_off() {
         tokio::task::yield_now().await;
     }
     cluster.stop(0).await;
-    assert!(waits.await.expect("no panic").is_err());
+    let refused = waits.await.expect("no panic").expect_err("another holds it");
+    assert_eq!(code(&refused), (Code::Unavailable, "etcdserver: server stopped"));
+    cluster.start(0);
+    cluster.wait_for_leader().await;
+    assert_eq!(cluster.client(0).await.get("l", Some(prefix)).await.expect("a read").count(), 2, "he keeps his place");
 }
