@@ -36,8 +36,10 @@ use crate::serve::Front;
 use body::Incoming;
 use gathering::{Gathering, gathering};
 
-/// Bytes that a client may send before it is told that they were taken: of one request, and of all.
+/// Bytes that a client may send before it is told that they were taken: of one request, and of all. A stream whose answers he doesn't read
+/// isn't read either, and mustn't stop his others.
 const WINDOW_BYTES: u32 = 1 << 20;
+const CONNECTION_WINDOW_BYTES: u32 = 4 * WINDOW_BYTES;
 /// A request's headers.
 const HEADERS_BYTES_MAX: u32 = 16 << 10;
 /// Bytes of answers that wait for the socket, of each stream.
@@ -122,7 +124,7 @@ pub(crate) async fn serve(
     let mut builder = h2::server::Builder::new();
     builder
         .initial_window_size(WINDOW_BYTES)
-        .initial_connection_window_size(WINDOW_BYTES)
+        .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
         .max_header_list_size(HEADERS_BYTES_MAX)
         .max_send_buffer_size(SEND_BYTES_MAX)
         .max_concurrent_streams(config.max_concurrent_streams);
