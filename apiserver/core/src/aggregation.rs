@@ -78,8 +78,14 @@ pub fn goes_with_definition(service: &Value) -> bool {
     remote(service).is_none() && service["metadata"]["labels"][MANAGED] == "true"
 }
 
+/// Whether one that the server made, and that was pointed elsewhere, is to be its own again. Source: `autoregister_controller.go`.
+pub fn is_taken_back(service: &Value, is_start: bool) -> bool {
+    let managed = &service["metadata"]["labels"][MANAGED];
+    managed == "true" || is_start && managed == "onstart"
+}
+
 /// The status of a new APIService: what this server answers itself is there at once.
-pub(crate) fn first_status(service: &Value) -> Value {
+pub fn first_status(service: &Value) -> Value {
     if remote(service).is_some() {
         return json!({});
     }

@@ -78,7 +78,8 @@ impl Services {
         self.remote.remove(&name);
         self.local.remove(&name);
         let Some(service) = seen.now.and_then(|bytes| serde_json::from_slice::<Value>(bytes).ok()) else { return };
-        if aggregation::remote(&service).is_some() {
+        // APIServices themselves are never another server's: there would be no way to take that back.
+        if aggregation::remote(&service).is_some_and(|(group, _)| group != GROUP) {
             self.remote.insert(name, Arc::new(service));
         } else {
             self.local.insert(name, aggregation::goes_with_definition(&service));
@@ -173,9 +174,11 @@ pub(crate) async fn pass(app: &App, mut call: Call, service: &Value) -> Result<R
 pub(crate) async fn look_after(app: Arc<App>) {
     // Each has a task: one that hangs keeps no other waiting.
     let mut watched: BTreeMap<String, (Arc<Value>, AbortOnDropHandle<()>)> = BTreeMap::new();
+    let mut is_start = true;
     loop {
-        if let Err(error) = register(&app).await {
-            tracing::debug!(%error, "telling what this server answers itself");
+        match register(&app, is_start).await {
+            Ok(()) => is_start = false,
+            Err(error) => tracing::debug!(%error, "telling what this server answers itself"),
         }
         let known = app.aggregation.known.read().remote.clone();
         watched.retain(|name, (seen, _)| known.get(name).is_some_and(|service| is_same(seen, service)));
@@ -196,7 +199,7 @@ pub(crate) async fn look_after(app: Arc<App>) {
 }
 
 /// Makes the APIServices of what this server answers itself, and ends those whose definition is gone.
-async fn register(app: &Arc<App>) -> Result<(), Status> {
+async fn register(app: &Arc<App>, is_start: bool) -> Result<(), Status> {
     let customs = app.definitions.read().resources();
     let served = discovery::groups(discovery::Offer { config: &app.config.runtime_config, customs: &customs });
     let served = served.iter().flat_map(|(group, versions)| versions.iter().map(move |version| (*group, *version)));
@@ -207,17 +210,27 @@ async fn register(app: &Arc<App>) -> Result<(), Status> {
         .collect();
     let (missing, left) = {
         let known = app.aggregation.known.read();
-        let is_there = |name: &String| known.local.contains_key(name) || known.remote.contains_key(name);
+        let is_kept = |service: &Arc<Value>| !aggregation::is_taken_back(service, is_start);
+        let is_there = |name: &String| known.local.contains_key(name) || known.remote.get(name).is_some_and(is_kept);
         let missing: Vec<_> = wanted.iter().filter(|(name, _)| !is_there(name)).map(|(_, place)| *place).collect();
         let left = known.local.iter().filter(|(name, is_custom)| **is_custom && !wanted.contains_key(*name));
         (missing, left.map(|(name, _)| name.clone()).collect::<Vec<_>>())
     };
+    let Some(resource) = resources::find(GROUP, "v1", "apiservices") else { return Ok(()) };
     for (group, version) in missing {
         let is_custom = customs.iter().any(|resource| (resource.group, resource.version) == (group, version));
         let service = aggregation::local(group, version, is_custom);
-        bootstrap::ensure(app, (GROUP, "v1", "apiservices"), bootstrap::SERVER, service).await?;
+        if bootstrap::ensure(app, (GROUP, "v1", "apiservices"), bootstrap::SERVER, service.clone()).await?.is_some() {
+            let own = |old: &Value| {
+                let mut new = old.clone();
+                if aggregation::remote(old).is_some() && aggregation::is_taken_back(old, is_start) {
+                    (new["spec"], new["status"]) = (service["spec"].clone(), aggregation::first_status(&service));
+                }
+                Ok(new)
+            };
+            overwrite(app, &Target::of(resource, "", meta::name(&service)), Terms::default(), own).await?;
+        }
     }
-    let Some(resource) = resources::find(GROUP, "v1", "apiservices") else { return Ok(()) };
     for name in left {
         match delete::remove(app, &Target::of(resource, "", &name), &DeleteOptions::default()).await {
             Err(status) if status.code() != 404 => return Err(status),

@@ -186,3 +186,22 @@ fn servers_that_hang_are_told_of_at_once_and_keep_nobody_waiting() {
     assert_eq!(reason("v1.a.example"), "Local");
     assert_eq!(get("/apis/f.example/v1?timeout=5s").0.as_u16(), 503, "it isn't tried");
 }
+
+#[test]
+fn a_group_of_this_server_that_was_pointed_elsewhere_can_be_had_back() {
+    const SERVICES: &str = "/apis/apiregistration.k8s.io/v1/apiservices";
+    let mut cluster = Cluster::start();
+    let code = |cluster: &Cluster, path: &str| call(cluster, Method::GET, path, &[], b"").0.as_u16();
+    let spec = json!({"service": {"namespace": "default", "name": "none"}, "insecureSkipTLSVerify": true});
+    let mut own = json!({"metadata": {"name": "v1.apiregistration.k8s.io"},
+        "spec": {"group": "apiregistration.k8s.io", "version": "v1", "groupPriorityMinimum": 1, "versionPriority": 1}});
+    api::merge::merge_patch(&mut own["spec"], &spec);
+    let (batch, merge) = (format!("{SERVICES}/v1.batch"), [("content-type", "application/merge-patch+json")]);
+    until("batch is registered", || code(&cluster, &batch) == 200);
+    assert_eq!(post(&cluster, SERVICES, &own).0, 201);
+    assert_eq!(call(&cluster, Method::PATCH, &batch, &merge, json!({"spec": spec}).to_string().as_bytes()).0, 200);
+    until("jobs are another's", || code(&cluster, "/apis/batch/v1/jobs") == 503);
+    assert_eq!(code(&cluster, SERVICES), 200);
+    cluster.restart();
+    until("jobs are back", || code(&cluster, "/apis/batch/v1/jobs") == 200);
+}
