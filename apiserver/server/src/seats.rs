@@ -252,10 +252,11 @@ pub(crate) async fn note_dangling(app: &Arc<App>) -> Result<(), Status> {
         new
     };
     for outdated in all("FlowSchema").await?.iter().filter(|schema| noted(schema) != **schema) {
-        write::overwrite(app, &Target::of(resource, "", meta::name(outdated)), write::Terms::default(), |old| {
-            Ok(noted(old))
-        })
-        .await?;
+        let target = Target::of(resource, "", meta::name(outdated));
+        // One may have gone, or be too large for the condition. That stops neither the others nor the server's start.
+        if let Err(error) = write::overwrite(app, &target, write::Terms::default(), |old| Ok(noted(old))).await {
+            tracing::warn!(%error, name = target.name(), "noting whether a flow schema has its level");
+        }
     }
     Ok(())
 }

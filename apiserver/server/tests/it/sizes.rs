@@ -44,3 +44,21 @@ fn what_is_too_large_with_its_owners_is_stored_without_unless_it_is_applied() {
     assert_eq!(send(Method::PATCH, "/applied", apply, ("applied", 15_000)), (413, false));
     assert_eq!(send(Method::POST, "", plain, ("huge", 35_000)), (413, false));
 }
+
+#[test]
+fn a_flow_schema_without_room_for_its_condition_does_not_stop_the_start() {
+    const SCHEMAS: &str = "/apis/flowcontrol.apiserver.k8s.io/v1/flowschemas";
+    let mut cluster = Cluster::start();
+    let fits = |bytes: &usize| {
+        let rule = json!({"subjects": [{"kind": "User", "user": {"name": "x".repeat(*bytes)}}],
+            "nonResourceRules": [{"verbs": ["get"], "nonResourceURLs": ["/a"]}]});
+        let spec = json!({"priorityLevelConfiguration": {"name": "none"}, "rules": [rule]});
+        call(&cluster, Method::DELETE, &format!("{SCHEMAS}/large"), &[], b"");
+        post(&cluster, SCHEMAS, &json!({"metadata": {"name": "large"}, "spec": spec})).0.is_success()
+    };
+    let sizes = Vec::from_iter((1_571_000..1_573_000).step_by(64));
+    assert!(fits(&sizes[sizes.partition_point(fits) - 1]));
+    cluster.restart();
+    let (code, found) = call(&cluster, Method::GET, &format!("{SCHEMAS}/large"), &[], b"");
+    assert_eq!((code, found.pointer("/status/conditions")), (StatusCode::OK, None));
+}
