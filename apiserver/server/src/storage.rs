@@ -118,7 +118,7 @@ pub(crate) struct Write {
     pub(crate) fence: Option<Fence>,
     /// Must still be as it was seen.
     pub(crate) beside: Option<Seen>,
-    /// Written with it, or it isn't written.
+    /// Written with it, or it isn't written; those that a transaction has no room for, by themselves.
     pub(crate) together: Vec<Together>,
 }
 
@@ -312,6 +312,13 @@ impl Storage {
         {
             return Err(StorageError::Unreadable(why));
         }
+        // They are quotas. What takes of them does so first, and what gives back last, so that a failure leaves no room that isn't there.
+        let mut aside = transaction::set_aside(&mut write.together);
+        if !matches!(write.change, Change::Delete) {
+            for other in aside.drain(..) {
+                Box::pin(self.write_alone(other)).await?;
+            }
+        }
         let committed = self.commit_once(&mut write, again).await;
         match (&committed, &write.change) {
             (Ok(revision), Change::Put { value, .. }) => self.recent.remember(&write.key, value, *revision, *revision),
@@ -325,6 +332,11 @@ impl Storage {
         }
         if let (Err(StorageError::Moved), Some(seen)) = (&committed, &write.beside) {
             self.recent.forget(&seen.key);
+        }
+        for other in aside.into_iter().filter(|_| committed.is_ok()) {
+            if let Err(error) = Box::pin(self.write_alone(other)).await {
+                tracing::debug!(%error, "a quota is left to be counted anew");
+            }
         }
         committed
     }

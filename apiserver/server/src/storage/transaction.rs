@@ -7,12 +7,25 @@ use std::collections::HashSet;
 
 use etcd_client::{Compare, CompareOp, DeleteOptions, PutOptions, Txn, TxnOp};
 
-use super::{Change, SideKey, Storage, StorageError, Write};
+use super::{Change, SideKey, Storage, StorageError, Together, Write};
 use crate::read::prefix_end;
 use crate::vault::Vault;
 
 /// Three levels of so many hold all ports that fit into an object, and leave room for its quotas.
 const GROUP_MAX: usize = 32;
+/// Of what is written together with an object, which needs the rest of a request's 1.5 MiB itself.
+const TOGETHER_BYTES_MAX: usize = 128 << 10;
+
+/// Takes out what is too much or too large to be written together with an object.
+pub(super) fn set_aside(together: &mut Vec<Together>) -> Vec<Together> {
+    together.sort_by_key(|other| other.value.len());
+    let sums = together.iter().scan(0, |sum, other| {
+        *sum += other.value.len();
+        Some(*sum)
+    });
+    let fitting = sums.take(GROUP_MAX).take_while(|sum| *sum <= TOGETHER_BYTES_MAX).count();
+    together.split_off(fitting)
+}
 
 fn folder(side: &SideKey) -> &str {
     side.key.rfind('/').map_or("", |at| &side.key[..=at])
@@ -30,6 +43,22 @@ fn nested(mut operations: Vec<TxnOp>) -> Vec<TxnOp> {
 }
 
 impl Storage {
+    /// Writes what was [set aside](set_aside).
+    ///
+    /// # Errors
+    /// [`StorageError::Moved`] if it isn't as it was seen.
+    pub(super) async fn write_alone(&self, Together { key, expected, value }: Together) -> Result<(), StorageError> {
+        let change = Change::Put { value, lease: 0 };
+        let (claim, release, together) = Default::default();
+        let mut write = Write { key, expected, change, claim, release, fence: None, beside: None, together };
+        let written = self.commit_once(&mut write, |_| {}).await;
+        self.recent.forget(&write.key);
+        match written {
+            Err(StorageError::Conflict(_)) => Err(StorageError::Moved),
+            written => written.map(drop),
+        }
+    }
+
     /// One guard for each folder in which too many keys are claimed to guard them singly: they were free when it was read, and nothing
     /// has been put into it since. If one wasn't, the guard fails as its own would.
     pub(super) async fn survey(&self, claims: &[SideKey]) -> Result<Vec<Compare>, StorageError> {

@@ -92,3 +92,25 @@ fn a_quota_neither_counts_itself_twice_nor_falls_below_nothing() {
     assert_eq!(call(&cluster, Method::DELETE, &format!("{PODS}/uncounted"), &[], b"").0, StatusCode::OK);
     assert_eq!(used(&cluster), counted);
 }
+
+#[test]
+fn more_quotas_than_fit_into_a_transaction_all_count() {
+    let mut cluster = Cluster::start();
+    for number in 0..130 {
+        let note = "x".repeat(if number < 7 { 250_000 } else { 1 });
+        let status = json!({"hard": {"pods": "1"}, "used": {"pods": "0"}});
+        let metadata = json!({"name": format!("q{number}"), "annotations": {"a": note}});
+        post(&cluster, QUOTAS, &json!({"metadata": metadata, "spec": {"hard": status["hard"]}}));
+        let (path, merge) = (format!("{QUOTAS}/q{number}/status"), [("content-type", "application/merge-patch+json")]);
+        call(&cluster, Method::PATCH, &path, &merge, json!({"status": status}).to_string().as_bytes());
+    }
+    cluster.restart();
+    let saying = |used: &str| {
+        let all = call(&cluster, Method::GET, QUOTAS, &[], b"").1;
+        all["items"].as_array().into_iter().flatten().filter(|quota| quota["status"]["used"]["pods"] == used).count()
+    };
+    assert_eq!(["a", "b"].map(|name| post(&cluster, PODS, &pod(name)).0.as_u16()), [201, 403]);
+    assert_eq!(saying("1"), 130);
+    assert_eq!(call(&cluster, Method::DELETE, &format!("{PODS}/a"), &[], b"").0, StatusCode::OK);
+    assert_eq!(saying("0"), 130);
+}
