@@ -26,7 +26,7 @@ mod tests;
 
 pub use encoding::Encoding;
 pub(crate) use encoding::{encode_event, event_len};
-pub use index::Version;
+pub use index::{Changes, Version};
 pub use live::{LEASE_BYTES, version_bytes};
 pub use range::{Search, in_range, key_value};
 pub use reading::Reading;
@@ -276,6 +276,13 @@ impl Mvcc {
     #[must_use]
     pub fn newest_at(&self, key: &[u8], revision: i64) -> Option<Revision> {
         self.index.at(key, revision).map(|version| version.at)
+    }
+
+    /// The first changes of a range (key and end) in the revisions `from..=to`: whole revisions, of `limit` changes at most. `None` if
+    /// the range has changed so much that all history is as quickly read. It knows nothing of what is compacted.
+    #[must_use]
+    pub fn changes(&self, range: [&[u8]; 2], from: i64, to: i64, limit: usize) -> Option<Changes> {
+        self.index.changes(range, from, to, limit)
     }
 
     /// The revision at which a key that is there now was made.

@@ -33,7 +33,7 @@ use store_core::divergence::Votes;
 use store_core::errors::RequestError;
 use store_core::machine::Machine;
 use store_core::membership::Members;
-use store_core::mvcc::{Mvcc, Revision, Values};
+use store_core::mvcc::{Changes, Mvcc, Revision, Values, key_value};
 use store_core::wal::Placed;
 use store_core::wire::{BackupHeader, KeyValue};
 use store_shared::Pins;
@@ -320,6 +320,30 @@ impl State {
             }
         }
         Ok(true)
+    }
+
+    /// The same of the first changes of a range (key and end), and perhaps of others'. Unless `take` had enough, it returns up to which
+    /// revision these were all.
+    pub(crate) fn each_change_of(
+        &self,
+        range: [&[u8]; 2],
+        from: i64,
+        to: i64,
+        mut take: impl FnMut(Revision, KeyValue, &dyn Fn() -> Result<Bytes, RequestError>) -> Result<bool, RequestError>,
+    ) -> Result<Option<i64>, RequestError> {
+        /// About what one answer takes: more would be searched for again with each.
+        const CHANGES_MAX: usize = 128;
+        let known = self.read().changes(range, from, to, CHANGES_MAX);
+        let Some(Changes { versions, reached }) = known else {
+            return Ok(self.each_change(from, to, take)?.then_some(to));
+        };
+        let disk = self.disk();
+        for (key, version) in versions {
+            if !take(version.at, key_value(&key, &version, Bytes::new()), &|| disk.value(version.at))? {
+                return Ok(None);
+            }
+        }
+        Ok(Some(reached))
     }
 
     /// Copies the state as it is now into a folder that isn't there yet; what raft must know of it.

@@ -13,12 +13,14 @@
 //!   K3  No version of a block's keys is newer than the block's `newest`.
 //! Checked by: index/tests.rs against a `BTreeMap`.
 
+mod changes;
 mod firsts;
 mod keys;
 
 use bytes::Bytes;
 
 use super::Revision;
+pub use changes::Changes;
 use firsts::Firsts;
 use keys::Keys;
 

@@ -53,6 +53,7 @@ impl Engine {
     /// The same as [`Engine::recent`] from disk, where all is that compaction left. Reads for one watcher: nobody shares it.
     pub(crate) fn past(
         &self,
+        range: [&[u8]; 2],
         from: i64,
         to: i64,
         bytes_max: usize,
@@ -60,7 +61,7 @@ impl Engine {
     ) -> Result<Slice, RequestError> {
         let kept = self.ring.read().kept().clone();
         let mut slice = Slice::new(from);
-        let end = self.state.each_change(from, to, |at, kv, value| {
+        let reached = self.state.each_change_of(range, from, to, |at, kv, value| {
             if slice.ends_before(at.main, bytes_max) {
                 return Ok(false);
             }
@@ -73,9 +74,7 @@ impl Engine {
             slice.take(at.main, told);
             Ok(true)
         })?;
-        if end {
-            slice.reached = to;
-        }
+        slice.reached = reached.unwrap_or(slice.reached);
         Ok(slice)
     }
 }

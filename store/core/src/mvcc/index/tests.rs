@@ -78,6 +78,16 @@ fn check_range(index: &Index, model: &Model, start: &[u8], end: &[u8], revision:
     let found: Vec<(&[u8], Version)> = index.range(start, end, revision).map(|(k, v)| (k, *v)).collect();
     assert_eq!(found, expected, "{start:?}..{end:?} at {revision}");
     assert_eq!(index.count(start, end, revision), expected.len(), "{start:?}..{end:?} at {revision}");
+    for (from, to, limit) in [(revision, revision, 1), (revision / 2, revision, 7), (revision, i64::MAX, 500)] {
+        let within = model.iter().filter(|(key, _)| in_range(key, start, end));
+        let all = within.flat_map(|(key, versions)| versions.iter().map(|v| (Bytes::from(key.clone()), *v)));
+        let mut versions: Vec<_> = all.filter(|(_, version)| (from..=to).contains(&version.at.main)).collect();
+        versions.sort_by_key(|(_, version)| version.at);
+        let reached = versions.get(limit).map_or(to, |(_, next)| next.at.main - 1);
+        versions.truncate(limit);
+        let found = index.changes([start, end], from, to, limit);
+        assert_eq!(found, Some(Changes { versions, reached }), "{start:?}..{end:?} in {from}..={to}");
+    }
 }
 
 /// What is done to an index, and looked for then.
@@ -293,4 +303,21 @@ fn long_keys_do_not_make_large_blocks() {
     }
     check_structure(&index);
     assert!(index.blocks.iter().all(|block| block.keys.bytes() <= BYTES_MAX * 4 / 3));
+}
+
+#[test]
+fn changes_are_found_in_whole_revisions_or_left_to_the_disk() {
+    let (mut index, keys) = (Index::default(), (2 * changes::SEARCHED_MAX * KEYS_MAX) as u16);
+    // Four keys in each revision.
+    for number in 0..keys {
+        let at = Revision { main: i64::from(number / 4), sub: (number % 4).into() };
+        index.push(index.spot(&key(number)), &key(number), Version { at, ..version(0, false) });
+    }
+    let last = i64::from(keys / 4) - 1;
+    let found = |from, limit| {
+        let changes = index.changes([b"k", b"l"], from, last, limit)?;
+        Some((changes.versions.len(), last - changes.reached))
+    };
+    assert_eq!([12, 11, 4, 3].map(|limit| found(last - 2, limit)), [Some((12, 0)), Some((8, 1)), Some((4, 2)), None]);
+    assert_eq!(found(0, 12), None, "they lie all over a large range");
 }

@@ -211,7 +211,9 @@ impl Serving {
                     let slice = match recent {
                         Some(slice) => slice,
                         None => {
-                            engine.past(from, to, SLICE_BYTES_MAX, |key, deletion| wanted.matches(key, deletion))?
+                            let range = [&*wanted.key, &*wanted.range_end];
+                            engine
+                                .past(range, from, to, SLICE_BYTES_MAX, |key, deletion| wanted.matches(key, deletion))?
                         }
                     };
                     Ok(encoded(&engine, slice, prev_kv_above))
