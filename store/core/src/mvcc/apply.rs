@@ -23,9 +23,9 @@ struct Overlay<'a, V> {
 
 impl<V: Values> Values for Overlay<'_, V> {
     fn value(&self, at: Revision) -> Result<Bytes, RequestError> {
-        match self.writes.changes.iter().find(|change| change.at == at) {
-            Some(change) => Ok(change.kv.value.clone()),
-            None => self.below.value(at),
+        match self.writes.changes.binary_search_by_key(&at, |change| change.at) {
+            Ok(place) => Ok(self.writes.changes[place].kv.value.clone()),
+            Err(_) => self.below.value(at),
         }
     }
 }
