@@ -1,7 +1,7 @@
 //! Passwords: hashed slowly, on threads of their own, a few at once.
 //!
 //! Invariants
-//!   H1  At most [`AT_ONCE`] passwords are hashed at once and [`WAITING_MAX`] wait;
+//!   H1  At most [`at_once`] passwords are hashed at once and [`WAITING_MAX`] wait;
 //!       further ones are refused.
 //!   H2  A name that nobody has costs as much time as a wrong password.
 
@@ -11,11 +11,15 @@ use bytes::Bytes;
 use store_core::errors::RequestError;
 use tokio::sync::Semaphore;
 
-/// Passwords hashed at once: the rest of the processors is for requests.
-const AT_ONCE: usize = 2;
-const WAITING_MAX: usize = 256;
+/// After a restart all clients log in at once. This is a minute's work for two cores at the usual cost.
+const WAITING_MAX: usize = 2048;
 /// What bcrypt takes in.
 const BYTES_MAX: usize = 72;
+
+/// Passwords hashed at once: the rest of the processors is for requests.
+fn at_once() -> usize {
+    std::thread::available_parallelism().map_or(0, |cores| cores.get() / 2).max(2)
+}
 
 pub(crate) struct Passwords {
     cost: u32,
@@ -27,7 +31,7 @@ pub(crate) struct Passwords {
 
 impl Passwords {
     pub(crate) fn new(cost: u32) -> Self {
-        let (working, waiting) = (Arc::new(Semaphore::new(AT_ONCE)), Arc::new(Semaphore::new(WAITING_MAX)));
+        let (working, waiting) = (Arc::new(Semaphore::new(at_once())), Arc::new(Semaphore::new(WAITING_MAX)));
         // Salt and hash are all zeros; the cost is what counts.
         let decoy = format!("$2b${cost:02}${:.<53}", "").into();
         Self { cost, decoy, working, waiting }
