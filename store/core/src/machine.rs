@@ -103,7 +103,7 @@ impl Machine {
     }
 
     fn change_auth(&mut self, index: u64, change: &AuthChange) -> (Writes, Result<Answer, RequestError>) {
-        match Arc::make_mut(&mut self.auth).apply(change, index) {
+        match Auth::apply_shared(&mut self.auth, change, index) {
             Err(error) => (Writes::default(), Err(error)),
             Ok((answer, changed)) => {
                 let writes = Writes { auth: changed.entries, tokens: changed.tokens, ..Writes::default() };

@@ -267,9 +267,8 @@ impl Mvcc {
     }
 
     /// The keys attached to a lease, in order.
-    #[must_use]
-    pub fn lease_keys(&self, id: i64) -> Vec<Bytes> {
-        self.leases.get(&id).map(|lease| lease.keys.iter().cloned().collect()).unwrap_or_default()
+    pub fn lease_keys(&self, id: i64) -> impl DoubleEndedIterator<Item = &Bytes> {
+        self.leases.get(&id).into_iter().flat_map(|lease| &lease.keys)
     }
 
     /// The version of a key that a read at a revision sees.

@@ -2,6 +2,8 @@
 //!
 //! Source: etcd `server/auth/store.go`.
 
+use std::sync::Arc;
+
 use bytes::Bytes;
 
 use super::{Auth, Entry, ROOT, TokenChange, User, tokens};
@@ -43,11 +45,24 @@ impl Auth {
             Change::RoleDelete(request) => self.role_delete(&request.role),
             Change::RoleGrantPermission(request) => self.role_grant_permission(request),
             Change::RoleRevokePermission(request) => self.role_revoke_permission(request),
-            Change::TokenAssign(request) => {
-                return self.token_assign(request, index).map(|changed| (Answer::Token(index), changed));
-            }
+            Change::TokenAssign(request) => return self.token_assign(request, index),
         };
         Ok((Answer::Auth, changed?))
+    }
+
+    /// The same of what readers share. It is copied for a change, but not for a login, which changes nothing of it.
+    ///
+    /// # Errors
+    /// As [`Auth::apply`].
+    pub fn apply_shared(
+        this: &mut Arc<Self>,
+        change: &AuthChange,
+        index: u64,
+    ) -> Result<(Answer, Changed), RequestError> {
+        match &change.change {
+            Some(Change::TokenAssign(request)) => this.token_assign(request, index),
+            _ => Arc::make_mut(this).apply(change, index),
+        }
     }
 
     /// Counts a change (U3) and writes down what is new.
@@ -198,7 +213,7 @@ impl Auth {
     }
 
     /// The password was checked outside; here it is decided whether that still counts.
-    fn token_assign(&self, request: &TokenAssign, index: u64) -> Result<Changed, RequestError> {
+    fn token_assign(&self, request: &TokenAssign, index: u64) -> Result<(Answer, Changed), RequestError> {
         if !self.enabled {
             return Err(RequestError::AuthNotEnabled);
         }
@@ -208,11 +223,9 @@ impl Auth {
         if request.auth_revision != self.revision {
             return Err(RequestError::AuthOldRevision);
         }
-        if request.digest.is_empty() {
-            return Ok(Changed::default());
-        }
-        let key = tokens::Key { index, digest: request.digest.clone() };
-        Ok(Changed { entries: Vec::new(), tokens: Some(TokenChange::Assigned { user: request.name.clone(), key }) })
+        let key = (!request.digest.is_empty()).then(|| tokens::Key { index, digest: request.digest.clone() });
+        let tokens = key.map(|key| TokenChange::Assigned { user: request.name.clone(), key });
+        Ok((Answer::Token(index), Changed { entries: Vec::new(), tokens }))
     }
 }
 

@@ -121,6 +121,13 @@ impl Walk<'_> {
         if self.auth.admin(self.asker).is_ok() {
             return Ok(());
         }
-        self.mvcc.lease_keys(id).iter().try_for_each(|key| self.keys(access, key, b""))
+        let keys = || self.mvcc.lease_keys(id);
+        // They may be thousands, asked for with each put, and mostly one permission covers all.
+        if let Some((first, last)) = keys().next().zip(keys().next_back())
+            && self.keys(access, first, &[last, &b"\0"[..]].concat()).is_ok()
+        {
+            return Ok(());
+        }
+        keys().try_for_each(|key| self.keys(access, key, b""))
     }
 }

@@ -203,7 +203,7 @@ fn revoke(state: &mut Mvcc, id: i64, writes: &mut Writes) {
     if !state.leases.contains_key(&id) {
         return;
     }
-    for key in state.lease_keys(id) {
+    for key in Vec::from_iter(state.lease_keys(id).cloned()) {
         delete(state, &key, writes);
     }
     state.leases.remove(&id);

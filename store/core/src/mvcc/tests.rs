@@ -137,7 +137,7 @@ fn a_lease_takes_its_keys_along() {
     store.run(with_lease("b", 7)).expect("a put");
     store.run(put("b", "free")).expect("a put");
     assert_eq!(store.run(with_lease("c", 8)), Err(RequestError::LeaseNotFound));
-    assert_eq!(store.mvcc.lease_keys(7), [Bytes::from_static(b"a")]);
+    assert_eq!(Vec::from_iter(store.mvcc.lease_keys(7)), ["a"]);
     store.run(Request::LeaseRevoke(LeaseRevokeMany { ids: vec![7] })).expect("revoked");
     assert_eq!(store.range(&everything(0)).expect("a read").kvs[0].key, Bytes::from_static(b"b"));
     assert_eq!(store.run(Request::LeaseRevoke(LeaseRevokeMany { ids: vec![7] })), Err(RequestError::LeaseNotFound));

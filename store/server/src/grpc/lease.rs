@@ -94,7 +94,7 @@ impl Lease for Service {
             if request.keys {
                 auth.lease(&mvcc, &caller.at(&auth), request.id, Access::Read).map_err(status)?;
             }
-            let keys = if request.keys { mvcc.lease_keys(request.id) } else { Vec::new() };
+            let keys = if request.keys { mvcc.lease_keys(request.id).cloned().collect() } else { Vec::new() };
             (mvcc.lease_ttl(request.id).unwrap_or(0), keys)
         };
         Ok(Response::new(LeaseTimeToLiveResponse {
