@@ -106,6 +106,9 @@ fn keys(
         return Ok((Some(EncodingKey::from_secret(secret)), DecodingKey::from_secret(secret)));
     }
     let public = public.ok_or_else(|| wrong("pub-key", "missing key data"))?;
+    if private.is_some_and(|pem| String::from_utf8_lossy(pem).contains("BEGIN EC PRIVATE KEY")) {
+        return Err(wrong("priv-key", "it must be in the form PKCS #8; `openssl pkcs8 -topk8 -nocrypt` converts it"));
+    }
     let pair: Keys = match algorithm {
         Algorithm::ES256 | Algorithm::ES384 => private
             .map(EncodingKey::from_ec_pem)
