@@ -2,6 +2,7 @@
 //!
 //! Source: the label conversion functions in Kubernetes' `pkg/apis/*/v1/conversion.go`.
 
+use std::borrow::Cow;
 use std::collections::HashMap;
 use std::sync::LazyLock;
 
@@ -188,11 +189,48 @@ pub fn evident<'a>(
     all_hold.then_some(true)
 }
 
+/// The node of a pod, by its JSON. Of one that has none it may be what a label called `nodeName` says.
+#[must_use]
+pub fn node_of(json: &[u8]) -> Option<Cow<'_, str>> {
+    const FIELD: &[u8] = br#""nodeName""#;
+    let mut found = memchr::memmem::find_iter(json, FIELD);
+    let rest = &json[found.next()? + FIELD.len()..];
+    let plain = rest.strip_prefix(br#":""#).filter(|_| found.next().is_none()).and_then(|rest| {
+        let end = memchr::memchr2(b'"', b'\\', rest).filter(|end| rest[*end] == b'"')?;
+        str::from_utf8(&rest[..end]).ok()
+    });
+    let decoded = || {
+        let pod = glance(api::resources::find("", "v1", "pods")?, json)?;
+        Some(Cow::Owned(pod["spec"]["nodeName"].as_str()?.to_owned()))
+    };
+    plain.map(Cow::Borrowed).or_else(decoded)
+}
+
+/// The one node whose pods are asked for, if that is so.
+#[must_use]
+pub fn node_asked<'a>(resource: &Resource, options: &'a ListOptions) -> Option<&'a str> {
+    let is_of_pods = (resource.group, resource.name) == ("", "pods");
+    options.fields.required("spec.nodeName").filter(|node| is_of_pods && !node.is_empty())
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::options::Query;
     use serde_json::json;
+
+    #[test]
+    fn a_pods_node_is_found_whatever_else_is_called_so() {
+        for node in ["n1", "a\"b\\"] {
+            for labels in [json!({}), json!({"nodeName": "n2"}), json!({"a": "nodeName"})] {
+                let pod = json!({"metadata": {"labels": labels}, "spec": {"nodeName": node}});
+                for text in [format!("{pod}"), format!("{pod:#}")] {
+                    assert_eq!(node_of(text.as_bytes()).as_deref(), Some(node), "{text}");
+                }
+            }
+        }
+        assert_eq!(node_of(br#"{"spec":{}}"#), None);
+    }
 
     #[test]
     fn what_is_evident_is_what_decoding_finds() {

@@ -6,13 +6,15 @@
 //!          than a place in it. What is older than the tail is in the store itself.
 //!
 //! Invariants
-//!   H1  A subscriber sees each event of its topic after its start exactly once, in revision order.
+//!   H1  A subscriber sees each event of its [`Interest`] after its start exactly once, in revision order.
 //!   H2  A subscriber that falls behind the tail is told ([`Next::Lagged`]), never skipped ahead; so is one of whose topic a
 //!       change can't be decrypted ([`Next::Closed`]). Other topics go on.
 //!   H3  `progress` is never ahead of what topics were given.
-//!   H4  However many subscribers don't read, a topic keeps [`BACKLOG_BYTES_MAX`] at most.
+//!   H4  However many subscribers don't read, a topic keeps [`topic::BACKLOG_BYTES_MAX`] at most.
 
-use std::collections::{HashMap, VecDeque};
+mod topic;
+
+use std::collections::HashMap;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -27,19 +29,16 @@ use serde_json::Value;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
+use self::topic::Topic;
+pub(crate) use self::topic::{Interest, Next, Subscription};
 use crate::storage::{Storage, StorageError};
 use crate::vault::Vault;
 
-/// Events a topic keeps that all subscribers have seen, for those who come; and their bytes.
-const TAIL_EVENTS_MAX: usize = 1024;
-const TAIL_BYTES_MAX: usize = 1 << 20;
-/// Events a topic keeps because somebody hasn't seen them, and their bytes; beyond, the oldest go.
-const BACKLOG_EVENTS_MAX: usize = 16 * 1024;
-const BACKLOG_BYTES_MAX: usize = 16 << 20;
-const _: () = assert!(TAIL_BYTES_MAX < BACKLOG_BYTES_MAX && TAIL_EVENTS_MAX < BACKLOG_EVENTS_MAX);
 const RECONNECT_PAUSE: Duration = Duration::from_millis(200);
 /// Prefix of everything the apiserver stores.
 pub(crate) const ROOT: &str = "/registry/";
+/// The topic of pods.
+pub(crate) const PODS: &str = "/registry/core/pods/";
 
 /// An object's state in an event.
 #[derive(Debug)]
@@ -152,80 +151,6 @@ async fn readable(events: &[etcd_client::Event], vault: &Vault) -> Result<(Vec<C
     Ok((changes, unread))
 }
 
-/// A change in a topic's tail.
-struct Entry {
-    change: Arc<Change>,
-    /// Subscribers who haven't seen it.
-    unseen: AtomicUsize,
-}
-
-/// Recent changes of a topic, numbered in their order.
-struct Tail {
-    entries: VecDeque<Entry>,
-    /// The number of the oldest.
-    first: u64,
-    bytes: usize,
-    /// Events up to and including this revision may be missing.
-    floor: i64,
-    subscribers: usize,
-}
-
-impl Tail {
-    fn end(&self) -> u64 {
-        self.first + self.entries.len() as u64
-    }
-
-    /// The entries from a number on.
-    fn from(&self, number: u64) -> impl Iterator<Item = &Entry> {
-        self.entries.iter().skip(usize::try_from(number.saturating_sub(self.first)).unwrap_or(usize::MAX))
-    }
-
-    fn push(&mut self, change: Arc<Change>) {
-        self.bytes += change.size();
-        self.entries.push_back(Entry { change, unseen: self.subscribers.into() });
-        while let Some(oldest) = self.entries.front() {
-            let is_unseen = oldest.unseen.load(Ordering::Relaxed) > 0;
-            let (events, bytes) =
-                if is_unseen { (BACKLOG_EVENTS_MAX, BACKLOG_BYTES_MAX) } else { (TAIL_EVENTS_MAX, TAIL_BYTES_MAX) };
-            if self.entries.len() <= events && self.bytes <= bytes {
-                break;
-            }
-            self.bytes -= oldest.change.size();
-            self.floor = oldest.change.revision;
-            self.first += 1;
-            self.entries.pop_front();
-        }
-    }
-}
-
-struct Topic {
-    tail: Arc<RwLock<Tail>>,
-    /// The number behind the last change; closed when the topic begins anew.
-    end: watch::Sender<u64>,
-}
-
-impl Topic {
-    fn new(floor: i64) -> Self {
-        let tail = Tail { entries: VecDeque::new(), first: 0, bytes: 0, floor, subscribers: 0 };
-        Self { tail: Arc::new(RwLock::new(tail)), end: watch::Sender::new(0) }
-    }
-
-    /// A place behind a revision; `None` if the tail doesn't reach back to it.
-    fn subscribe(&self, after: i64) -> Option<Subscription> {
-        let mut tail = self.tail.write();
-        if after < tail.floor {
-            return None;
-        }
-        tail.subscribers += 1;
-        let seen = tail.entries.partition_point(|entry| entry.change.revision <= after);
-        let next = tail.first + seen as u64;
-        for entry in tail.from(next) {
-            entry.unseen.fetch_add(1, Ordering::Relaxed);
-        }
-        Some(Subscription { tail: self.tail.clone(), end: self.end.subscribe(), next, is_torn: false, after })
-    }
-}
-
 /// The hub. Shared by all requests.
 pub(crate) struct Hub {
     topics: Mutex<HashMap<String, Topic>>,
@@ -235,87 +160,12 @@ pub(crate) struct Hub {
     pub(crate) cache: RwLock<Cache>,
 }
 
-/// What a subscription yields.
-pub(crate) enum Next {
-    Change(Arc<Change>),
-    /// The subscriber was too slow; it must list and watch anew.
-    Lagged,
-    /// The topic has a gap, and begins anew.
-    Closed,
-}
-
 /// Where a subscriber begins.
 pub(crate) enum Start {
     /// From the hub: the tail's events and what follows.
     Live(Subscription),
     /// Older than the tail: watch the store itself.
     History,
-}
-
-/// A subscriber's place in a topic.
-pub(crate) struct Subscription {
-    tail: Arc<RwLock<Tail>>,
-    end: watch::Receiver<u64>,
-    /// The number of the change that it sees next.
-    next: u64,
-    /// Whether that is of the same revision as the last one.
-    is_torn: bool,
-    after: i64,
-}
-
-impl Subscription {
-    /// The same, without what happened up to a revision.
-    pub(crate) fn after(mut self, revision: i64) -> Self {
-        self.after = self.after.max(revision);
-        self
-    }
-
-    /// Whether nothing waits to be taken.
-    pub(crate) fn is_idle(&self) -> bool {
-        *self.end.borrow() <= self.next
-    }
-
-    /// Whether there were more changes of the last revision than were seen.
-    pub(crate) fn is_torn(&self) -> bool {
-        self.is_torn
-    }
-
-    /// Waits for the next change. Cancel-safe.
-    pub(crate) async fn next(&mut self) -> Next {
-        loop {
-            let end = *self.end.borrow_and_update();
-            while self.next < end {
-                let Some(change) = self.take() else { return Next::Lagged };
-                if change.revision > self.after {
-                    return Next::Change(change);
-                }
-            }
-            if self.end.changed().await.is_err() {
-                return Next::Closed;
-            }
-        }
-    }
-
-    /// The change that is next; `None` if the tail has lost it.
-    fn take(&mut self) -> Option<Arc<Change>> {
-        let tail = self.tail.read();
-        let mut entries = tail.from(self.next).filter(|_| self.next >= tail.first);
-        let entry = entries.next()?;
-        entry.unseen.fetch_sub(1, Ordering::Relaxed);
-        self.is_torn = entries.next().is_some_and(|next| next.change.revision == entry.change.revision);
-        self.next += 1;
-        Some(entry.change.clone())
-    }
-}
-
-impl Drop for Subscription {
-    fn drop(&mut self) {
-        let mut tail = self.tail.write();
-        tail.subscribers -= 1;
-        for entry in tail.from(self.next) {
-            entry.unseen.fetch_sub(1, Ordering::Relaxed);
-        }
-    }
 }
 
 impl Hub {
@@ -338,11 +188,16 @@ impl Hub {
 
     /// Subscribes to the keys under `topic` (a resource's prefix), to changes after revision `after`.
     pub(crate) fn subscribe(&self, topic: &str, after: i64) -> Start {
+        self.subscribe_to(topic, Interest::Keys(topic), after)
+    }
+
+    /// The same for some of them.
+    pub(crate) fn subscribe_to(&self, topic: &str, interest: Interest<'_>, after: i64) -> Start {
         let mut topics = self.topics.lock();
         // A topic begins where the hub stands: what came before was not kept.
         let floor = self.progress();
         let topic = topics.entry(topic.to_owned()).or_insert_with(|| Topic::new(floor));
-        topic.subscribe(after).map_or(Start::History, Start::Live)
+        topic.subscribe(interest, after).map_or(Start::History, Start::Live)
     }
 
     /// Hands on all that happened up to a revision; topics with an `unread` key begin anew behind it.
@@ -353,16 +208,14 @@ impl Hub {
         }
         let mut touched: Vec<&Topic> = Vec::new();
         for change in changes {
-            if let Some(topic) = topic_of(&change.key).and_then(|t| topics.get(t)) {
-                topic.tail.write().push(Arc::new(change));
+            if let Some((name, topic)) = topic_of(&change.key).and_then(|name| topics.get_key_value(name)) {
+                topic.push(name, Arc::new(change));
                 touched.push(topic);
             }
         }
         // Told when all is there: a transaction's changes are seen together.
-        for topic in touched {
-            let end = topic.tail.read().end();
-            topic.end.send_if_modified(|known| std::mem::replace(known, end) != end);
-        }
+        touched.dedup_by(|one, other| std::ptr::eq(*one, *other));
+        touched.into_iter().for_each(Topic::tell);
         self.progress.send_if_modified(|progress| {
             let newer = revision > *progress;
             *progress = revision.max(*progress);

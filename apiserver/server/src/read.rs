@@ -106,6 +106,14 @@ pub(crate) fn collection_prefix(target: &Target) -> String {
     prefix
 }
 
+/// The name of the one object that a list or watch can have. Nodes, and `kubectl wait`, ask for single objects by a selector.
+pub(crate) fn only_name<'a>(target: &'a Target, options: &'a ListOptions) -> Option<&'a str> {
+    let is_in_one_place = !target.resource.namespaced || !target.namespace.is_empty();
+    // With a slash it would be taken for a prefix.
+    let selected = options.fields.required("metadata.name").filter(|name| !name.is_empty() && !name.contains('/'));
+    target.name.as_deref().or(selected).filter(|_| is_in_one_place)
+}
+
 /// The first key behind every key with the prefix, which ends in a slash.
 pub(crate) fn prefix_end(prefix: &str) -> String {
     let mut end = prefix.trim_end_matches('/').to_owned();
@@ -163,9 +171,7 @@ impl Pages {
     /// Each is to take `page_bytes`, and takes [`PAGE_EXCESS_MAX`] times as much at most, or is one object.
     fn of(target: &Target, options: &ListOptions, page_bytes: usize) -> Result<Self, Status> {
         let prefix = collection_prefix(target);
-        // Nodes, and `kubectl wait`, ask for single objects this way: the others aren't read.
-        let is_in_one_place = !target.resource.namespaced || !target.namespace.is_empty();
-        let name = target.name.as_deref().or(options.fields.required("metadata.name")).filter(|_| is_in_one_place);
+        let name = only_name(target, options);
         let token = options.continue_token.as_deref().map(Continue::decode).transpose()?;
         Ok(Self {
             target: target.clone(),

@@ -13,7 +13,6 @@ mod history;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use api::resources::Resource;
 use api::status::Status;
 use apiserver_core::negotiate::{Encoding, Shape};
 use apiserver_core::options::ListOptions;
@@ -36,7 +35,7 @@ use self::history::History;
 use crate::app::App;
 use crate::held::{Account, Held};
 use crate::http::{Body, BoxError, Call};
-use crate::hub::{Change, Edition, Next, Start, State, Subscription};
+use crate::hub::{Change, Edition, Interest, Next, Start, State, Subscription};
 use crate::metrics::Watching;
 use crate::read::{self, collection_prefix};
 use crate::router::{Target, view};
@@ -81,7 +80,7 @@ struct Watch {
     shares_frames: bool,
     /// Revision up to which everything was sent.
     sent: i64,
-    /// When the next is due, if any.
+    /// When `sent` is next brought up to date, and told to who takes bookmarks: a watch that nothing concerns isn't woken otherwise.
     bookmark_at: Option<Instant>,
     /// A custom resource's watch ends when its definition changes or goes.
     redefined: Option<CancellationToken>,
@@ -135,7 +134,7 @@ async fn open(
 ) -> Result<Watch, Status> {
     let redefined = target.custom.as_ref().map(|custom| app.definitions.write().until_changed(custom));
     let mut prefix = collection_prefix(target);
-    if let Some(name) = &target.name {
+    if let Some(name) = read::only_name(target, &options) {
         prefix.push_str(name);
     }
     let from_state = options.initial_events.unwrap_or(matches!(options.resource_version, None | Some(0)));
@@ -147,9 +146,9 @@ async fn open(
     } else {
         app.storage.revision().await.map_err(read::storage_status)?
     };
-    let source = source(&app, &account, target.resource, &prefix, sent);
+    let source = source(&app, &account, subscribe(&app, target, &options, &prefix, sent), &prefix, sent);
     let deadline = Instant::now() + lifetime(options.timeout_seconds, rand::random());
-    let bookmark_at = next_bookmark(deadline).filter(|_| options.bookmarks);
+    let bookmark_at = next_bookmark(deadline);
     let counted = app.metrics.requests.watch(target);
     Ok(Watch {
         app,
@@ -177,8 +176,14 @@ fn next_bookmark(deadline: Instant) -> Option<Instant> {
     deadline.checked_sub(BOOKMARK_BEFORE_END).filter(|last| *last > now).map(|last| last.min(now + BOOKMARK_EVERY))
 }
 
-fn source(app: &App, account: &Account, resource: &'static Resource, prefix: &str, after: i64) -> Source {
-    match app.hub.subscribe(&storage_form::prefix(resource), after) {
+/// Asks the hub for as little as has all that a watch wants behind a revision.
+fn subscribe(app: &App, target: &Target, options: &ListOptions, prefix: &str, after: i64) -> Start {
+    let interest = fieldset::node_asked(target.resource, options).map_or(Interest::Keys(prefix), Interest::Node);
+    app.hub.subscribe_to(&storage_form::prefix(target.resource), interest, after)
+}
+
+fn source(app: &App, account: &Account, start: Start, prefix: &str, after: i64) -> Source {
+    match start {
         Start::Live(subscription) => Source::Live(subscription),
         Start::History => {
             Source::History(Box::new(History::open(app.storage.clone(), account.clone(), prefix.to_owned(), after)))
@@ -237,14 +242,14 @@ impl Watch {
                 Step::Bookmark => {
                     self.bookmark_at = next_bookmark(self.deadline);
                     self.catch_up();
-                    bookmark(self.target.resource, self.view, self.sent, false).ok()
+                    bookmark(self.target.resource, self.view, self.sent, false).ok().filter(|_| self.options.bookmarks)
                 }
                 Step::Expired => {
                     return self.fail(&Status::expired("The resourceVersion for the provided watch is too old."));
                 }
                 // The store has what the hub couldn't keep for so slow a reader.
                 Step::Behind => {
-                    self.source = source(&self.app, &self.account, self.target.resource, &self.prefix, self.sent);
+                    self.source = source(&self.app, &self.account, self.subscribe(), &self.prefix, self.sent);
                     None
                 }
                 Step::Failed(status) => return self.fail(&status),
@@ -263,11 +268,14 @@ impl Watch {
             && self.target.custom.as_ref().is_some_and(|custom| self.app.definitions.read().supersedes(custom))
     }
 
+    fn subscribe(&self) -> Start {
+        subscribe(&self.app, &self.target, &self.options, &self.prefix, self.sent)
+    }
+
     /// Gives up a watch of its own on the store, between two revisions, as soon as the hub has what comes next.
     fn rejoin(&mut self) {
         if matches!(&self.source, Source::History(history) if history.is_between())
-            && let Start::Live(subscription) =
-                self.app.hub.subscribe(&storage_form::prefix(self.target.resource), self.sent)
+            && let Start::Live(subscription) = self.subscribe()
         {
             self.source = Source::Live(subscription);
         }
@@ -291,14 +299,13 @@ impl Watch {
     }
 
     async fn step(&mut self) -> Step {
-        let bookmark = OptionFuture::from(self.bookmark_at.map(tokio::time::sleep_until));
+        let (at, then) = self.bookmark_at.map_or((self.deadline, Step::End), |at| (at, Step::Bookmark));
         // Changes first: a bookmark must not overtake them.
         tokio::select! {
             biased;
             () = self.app.shutdown.cancelled() => Step::End,
             step = from_source(&mut self.source) => step,
-            () = tokio::time::sleep_until(self.deadline) => Step::End,
-            Some(()) = bookmark => Step::Bookmark,
+            () = tokio::time::sleep_until(at) => then,
             Some(()) = OptionFuture::from(self.redefined.as_ref().map(CancellationToken::cancelled)) => Step::End,
         }
     }

@@ -1,3 +1,6 @@
+use futures::FutureExt as _;
+
+use super::topic::{BACKLOG_BYTES_MAX, TAIL_BYTES_MAX, TAIL_EVENTS_MAX};
 use super::*;
 
 fn put(key: &str, revision: i64) -> Change {
@@ -59,18 +62,20 @@ async fn nobody_makes_a_topic_keep_too_much() {
     let topic = "/registry/core/pods/";
     let mut slow: Vec<Subscription> = (0..100).map(|_| live(hub.subscribe(topic, 0))).collect();
     let mut quick = live(hub.subscribe(topic, 0));
+    // With its frame each counts twice.
     let state = Bytes::from(vec![b' '; 100_000]);
+    let kept =
+        |last| (0..last).rev().take_while(|after| matches!(hub.subscribe(topic, *after), Start::Live(_))).count();
     for revision in 1..=1000 {
         let change = Change { now: Some(State::new(state.clone())), ..put("/registry/core/pods/a/x", revision) };
         hub.publish(vec![change], &[], revision);
         assert_eq!(revisions(&mut quick, 1).await, [revision]);
-        let kept = hub.topics.lock()[topic].tail.read().bytes;
-        assert!(kept <= BACKLOG_BYTES_MAX, "{kept}");
+        assert!(kept(revision) * 200_000 <= BACKLOG_BYTES_MAX, "{}", kept(revision));
     }
     assert!(matches!(slow[0].next().await, Next::Lagged));
     drop(slow);
     hub.publish(vec![put("/registry/core/pods/a/x", 1001)], &[], 1001);
-    assert!(hub.topics.lock()[topic].tail.read().bytes <= TAIL_BYTES_MAX, "what all have seen goes sooner");
+    assert!((kept(1001) - 1) * 200_000 <= TAIL_BYTES_MAX, "what all have seen goes sooner");
     assert_eq!(revisions(&mut quick, 1).await, [1001]);
 }
 
@@ -81,4 +86,52 @@ async fn a_topic_that_begins_anew_ends_its_subscriptions() {
     assert!(subscription.is_idle());
     hub.topics.lock().clear();
     assert!(matches!(subscription.next().await, Next::Closed));
+}
+
+fn placed(key: &str, revision: i64, [before, now]: [Option<&str>; 2]) -> Change {
+    let state = |node: &str| State::new(serde_json::json!({"spec": {"nodeName": node}}).to_string().into());
+    Change { before: before.map(state), now: now.map(state), ..put(&format!("{PODS}{key}"), revision) }
+}
+
+/// What a subscription has now.
+fn waiting(subscription: &mut Subscription) -> Vec<i64> {
+    let next = || match subscription.next().now_or_never()? {
+        Next::Change(change) => Some(change.revision),
+        Next::Lagged | Next::Closed => panic!("it has ended"),
+    };
+    std::iter::from_fn(next).collect()
+}
+
+#[test]
+fn each_is_given_what_he_is_interested_in_whether_he_came_before_or_after_it() {
+    let hub = Hub::new(0, 0);
+    let (namespace, key) = (format!("{PODS}a/"), format!("{PODS}a/x"));
+    let interests = [Interest::Keys(PODS), Interest::Keys(&namespace), Interest::Keys(&key), Interest::Node("n")];
+    let subscribe = || interests.map(|interest| live(hub.subscribe_to(PODS, interest, 0)));
+    let early = subscribe();
+    let changes = [
+        ("a/x", [None, Some("")]),
+        ("a/x", [Some(""), Some("n")]),
+        ("a/y", [None, Some("m")]),
+        ("b/x", [Some("n"), None]),
+    ];
+    hub.publish((1..).zip(changes).map(|(revision, (key, nodes))| placed(key, revision, nodes)).collect(), &[], 4);
+    for mut all in [early, subscribe()] {
+        assert_eq!(all.each_mut().map(waiting), [&[1, 2, 3, 4][..], &[1, 2, 3], &[1, 2], &[2, 4]]);
+        assert!(all.iter().all(Subscription::is_idle));
+    }
+}
+
+/// H2.
+#[test]
+fn who_wants_little_falls_behind_by_what_he_wants_alone() {
+    let hub = Hub::new(0, 0);
+    let [mut quiet, mut slow] = ["quiet", "slow"].map(|node| live(hub.subscribe_to(PODS, Interest::Node(node), 0)));
+    let publish = |revision, node| hub.publish(vec![placed("a/x", revision, [None, Some(node)])], &[], revision);
+    publish(1, "slow");
+    (2..20_000).for_each(|revision| publish(revision, "busy"));
+    assert!(quiet.is_idle(), "he isn't even woken");
+    publish(20_000, "quiet");
+    assert_eq!(waiting(&mut quiet), [20_000]);
+    assert!(matches!(slow.next().now_or_never(), Some(Next::Lagged)));
 }
