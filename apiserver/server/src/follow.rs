@@ -57,9 +57,8 @@ fn show<T>(
 }
 
 fn show_change<T>(state: &mut T, take: fn(&mut T, &Seen<'_>), resource: &'static Resource, change: &Change) {
-    let bytes = |state: &Option<crate::hub::State>| state.as_ref().map(|state| state.bytes.clone());
-    let (before, now) = (bytes(&change.before), bytes(&change.now));
-    show(state, take, resource, (&change.key, before.as_deref(), now.as_deref()));
+    let [before, now] = change.states();
+    show(state, take, resource, (&change.key, before, now));
 }
 
 impl Follower {

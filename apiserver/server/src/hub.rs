@@ -22,6 +22,7 @@ use std::time::Duration;
 use api::resources::Resource;
 use apiserver_core::cache::Cache;
 use apiserver_core::fieldset;
+use apiserver_core::placement::Placement;
 use bytes::Bytes;
 use etcd_client::{EventType, WatchResponse};
 use parking_lot::{Mutex, RwLock};
@@ -89,6 +90,11 @@ pub(crate) struct Change {
 }
 
 impl Change {
+    /// The object's bytes before and after.
+    pub(crate) fn states(&self) -> [Option<&[u8]>; 2] {
+        [&self.before, &self.now].map(|state| state.as_ref().map(|state| &*state.bytes))
+    }
+
     /// Bytes that it takes, with its frame.
     pub(crate) fn size(&self) -> usize {
         let bytes = |state: &Option<State>| state.as_ref().map_or(0, |s| s.bytes.len());
@@ -158,6 +164,10 @@ pub(crate) struct Hub {
     progress: watch::Sender<i64>,
     /// Never behind `progress`.
     pub(crate) cache: RwLock<Cache>,
+    /// Nor is this.
+    pub(crate) placement: RwLock<Placement>,
+    /// Held by who fills that.
+    pub(crate) placing: Arc<tokio::sync::Mutex<()>>,
 }
 
 /// Where a subscriber begins.
@@ -171,8 +181,13 @@ pub(crate) enum Start {
 impl Hub {
     /// A hub that knows of nothing up to `revision`.
     pub(crate) fn new(revision: i64, cache_bytes_max: usize) -> Arc<Self> {
-        let cache = RwLock::new(Cache::new(cache_bytes_max, revision));
-        Arc::new(Self { topics: Mutex::new(HashMap::new()), progress: watch::Sender::new(revision), cache })
+        Arc::new(Self {
+            topics: Mutex::default(),
+            progress: watch::Sender::new(revision),
+            cache: RwLock::new(Cache::new(cache_bytes_max, revision)),
+            placement: RwLock::new(Placement::new(revision)),
+            placing: Arc::default(),
+        })
     }
 
     /// Revision up to which every topic has been given its events.
@@ -259,10 +274,11 @@ impl Hub {
             if unread.is_empty() {
                 storage.recent.take(states.clone(), reached);
                 self.cache.write().take(states, reached);
+                let pods = changes.iter().filter(|change| change.key.starts_with(PODS));
+                self.placement.write().take(pods.map(|change| (&*change.key, change.states())), reached);
             } else {
                 // One can't be decrypted: what was there before it must not be served in its place.
-                storage.recent.clear(reached);
-                self.cache.write().clear(reached);
+                self.forget(storage, reached);
             }
             self.publish(changes, &unread, reached);
         }
@@ -285,11 +301,17 @@ impl Hub {
         Err(StorageError::Compacted)
     }
 
+    /// Drops what is known of objects, because changes up to a revision were missed.
+    fn forget(&self, storage: &Storage, revision: i64) {
+        storage.recent.clear(revision);
+        self.cache.write().clear(revision);
+        *self.placement.write() = Placement::new(revision);
+    }
+
     /// The hub's place is gone: every subscriber must start anew (H2).
     async fn restart(&self, storage: &Storage) {
         if let Ok(revision) = storage.revision().await {
-            storage.recent.clear(revision);
-            self.cache.write().clear(revision);
+            self.forget(storage, revision);
             // In this order: who is told comes again at once, and his topic begins where the hub stands.
             let mut topics = self.topics.lock();
             self.progress.send_replace(revision);

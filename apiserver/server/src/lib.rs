@@ -48,6 +48,7 @@ mod members;
 mod metrics;
 mod oidc;
 mod outgoing;
+mod placed;
 mod providers;
 mod proxy;
 mod quotas;

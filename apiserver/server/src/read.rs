@@ -16,7 +16,7 @@ use crate::app::App;
 use crate::http::{Body, Call, reply};
 use crate::router::{Target, view};
 use crate::storage::{Bounds, Page, StorageError, Stored};
-use crate::{cached, conversion, large};
+use crate::{cached, conversion, large, placed};
 
 /// What a page is to take, unless its reader says otherwise.
 pub(crate) const PAGE_BYTES: usize = 4 << 20;
@@ -248,7 +248,16 @@ impl Pages {
         let collection = storage_form::prefix(target.resource);
         let objects = if selects(&self.options) { self.page_objects } else { self.page_objects.min(self.wanted) };
         let bounds = Bounds { objects, bytes: PAGE_EXCESS_MAX * self.page_bytes };
-        let page = cached::page(app, &collection, [&self.start, &self.end], bounds, self.revision).await;
+        let is_newest = self.revision == 0 && self.start == self.prefix;
+        let placed = match fieldset::node_asked(target.resource, &self.options).filter(|_| is_newest) {
+            Some(node) => Box::pin(placed::page(app, node, &self.prefix, bounds)).await.map_err(storage_status)?,
+            None => None,
+        };
+        let is_of_all = placed.is_none() && self.start == self.prefix;
+        let page = match placed {
+            Some(page) => Ok(page),
+            None => cached::page(app, &collection, [&self.start, &self.end], bounds, self.revision).await,
+        };
         let page = match page {
             Err(StorageError::Compacted) => return Err(page::expired(token.as_ref())),
             Err(StorageError::Future) => {
@@ -262,7 +271,7 @@ impl Pages {
         {
             return Err(Status::too_large_version(least, page.revision));
         }
-        if self.start == self.prefix {
+        if is_of_all {
             cached::listed(app, &collection, &page);
             app.seats.note_size(target.resource.group, target.resource.name, &target.namespace, page.count);
         }

@@ -12,6 +12,7 @@
 //!       what the first attempt made; so each attempt makes another object ([`Storage::create`]).
 
 mod error;
+mod keys;
 mod leases;
 mod transaction;
 mod watches;

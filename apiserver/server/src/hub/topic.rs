@@ -45,8 +45,8 @@ impl Interest<'_> {
 /// Whom a change of a topic concerns, each once.
 fn marks(topic: &str, change: &Change) -> Vec<Mark> {
     let folder = change.key.rfind('/').map_or("", |at| &change.key[..=at]);
-    let pods = [&change.before, &change.now].into_iter().flatten().filter(|_| topic == PODS);
-    let nodes = pods.filter_map(|pod| Some(Interest::Node(&fieldset::node_of(&pod.bytes)?).mark()));
+    let pods = change.states().into_iter().flatten().filter(|_| topic == PODS);
+    let nodes = pods.filter_map(|pod| Some(Interest::Node(&fieldset::node_of(pod)?).mark()));
     let mut marks = Vec::with_capacity(5);
     marks.extend([topic, folder, &change.key].map(|keys| Interest::Keys(keys).mark()).into_iter().chain(nodes));
     marks.sort_unstable();

@@ -1,9 +1,10 @@
 //! Where lists and watches begin.
 
 use http::Method;
+use serde_json::{Value, json};
 
 use crate::cluster::Cluster;
-use crate::wire::call;
+use crate::wire::{call, post};
 
 const NAMESPACES: &str = "/api/v1/namespaces";
 
@@ -26,4 +27,39 @@ fn a_version_that_is_still_to_come_is_called_so_however_it_is_meant() {
         let told = call(&cluster, Method::GET, &path, &[], b"").1;
         assert_eq!(told["details"]["causes"][0]["reason"], "ResourceVersionTooLarge", "{told}");
     }
+}
+
+#[test]
+fn a_nodes_list_has_its_pods_as_they_are_now() {
+    let cluster = Cluster::start();
+    let path = |namespace: &str| format!("{NAMESPACES}/{namespace}/pods");
+    let make = |namespace, name: &str, node| {
+        let spec = json!({"nodeName": node, "containers": [{"name": "c", "image": "i"}]});
+        let pod = json!({"metadata": {"name": name, "labels": {"nodeName": "n"}}, "spec": spec});
+        assert_eq!(post(&cluster, &path(namespace), &pod).0, 201);
+    };
+    let list = |path: &str, more: &str| {
+        let all = call(&cluster, Method::GET, &format!("{path}?fieldSelector=spec.nodeName%3Dn{more}"), &[], b"").1;
+        let names = all["items"].as_array().into_iter().flatten().filter_map(|pod| pod["metadata"]["name"].as_str());
+        (Vec::from_iter(names).join(" "), all["metadata"].clone())
+    };
+    [("a", "n"), ("b", "m"), ("c", "")].into_iter().for_each(|(name, node)| make("default", name, node));
+    let (before, then) = list("/api/v1/pods", "");
+    assert_eq!(before, "a");
+    make("kube-public", "d", "n");
+    post(
+        &cluster,
+        &format!("{}/c/binding", path("default")),
+        &json!({"metadata": {"name": "c"}, "target": {"name": "n"}}),
+    );
+    call(&cluster, Method::DELETE, &format!("{}/a?gracePeriodSeconds=0", path("default")), &[], b"");
+    assert_eq!([list("/api/v1/pods", "").0, list(&path("kube-public"), "").0], ["c d", "d"]);
+    let text = |value: &Value| value.as_str().expect("text").to_owned();
+    let exact = format!("&resourceVersionMatch=Exact&resourceVersion={}", text(&then["resourceVersion"]));
+    assert_eq!(list("/api/v1/pods", &exact).0, "a");
+    let (first, rest) = list("/api/v1/pods", "&limit=1");
+    assert_eq!([first, list("/api/v1/pods", &format!("&continue={}", text(&rest["continue"]))).0], ["c", "d"]);
+    // More than one transaction reads.
+    (0..130).for_each(|number| make("kube-system", &format!("p{number}"), "n"));
+    assert_eq!(list("/api/v1/pods", "").0.split(' ').count(), 132);
 }
