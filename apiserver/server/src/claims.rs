@@ -46,8 +46,10 @@ fn shown(service: &Value, ip: &str) -> Option<SideKey> {
 }
 
 /// A number is held for all protocols at once, under the usual one.
+const PORTS: &str = "/registry/claims/nodeports/TCP/";
+
 fn port_key(port: i64) -> String {
-    format!("/registry/claims/nodeports/TCP/{port}")
+    format!("{PORTS}{port}")
 }
 
 /// The keys an object holds.
@@ -104,11 +106,10 @@ pub(crate) async fn fill(
         let ip = free_ip(app, family).await?;
         kinds::set_cluster_ip(object, index, &ip);
     }
-    let mut own: Vec<i64> = kinds::node_ports(object).into_iter().map(|(_, port)| port).collect();
+    let own = kinds::node_ports(object).into_iter().map(|(_, port)| port).collect();
+    let mut ports = Ports { taken: own, are_all: false };
     while let Some(field) = kinds::next_node_port(object) {
-        let port = free_port(app, &own).await?;
-        own.push(port);
-        *field = port.into();
+        *field = ports.take(app).await?.into();
     }
     Ok(())
 }
@@ -194,16 +195,32 @@ async fn taken(app: &App) -> Result<HashSet<IpAddr>, Status> {
     Ok(taken)
 }
 
-/// The lowest ports are left to those who name theirs, for as long as there are others (KEP-3668).
-async fn free_port(app: &App, own: &[i64]) -> Result<i64, Status> {
-    let (first, last) = app.config.node_ports;
-    let drawn = first.saturating_add(((last - first) / 32).clamp(16, 128)).min(last)..=last;
-    for port in (0..TRIES_MAX).map(|_| rand::random_range(drawn.clone())).chain((first..=last).rev()).map(i64::from) {
-        if !own.contains(&port) && is_free(app, &port_key(port)).await? {
-            return Ok(port);
+/// Node ports that are known to be taken.
+struct Ports {
+    taken: HashSet<i64>,
+    /// All were read; that is done once a port that was drawn turns out to be another's.
+    are_all: bool,
+}
+
+impl Ports {
+    /// Chooses a free one. The lowest are left to those who name theirs, for as long as there are others (KEP-3668).
+    async fn take(&mut self, app: &App) -> Result<i64, Status> {
+        let (first, last) = app.config.node_ports;
+        let drawn = first.saturating_add(((last - first) / 32).clamp(16, 128)).min(last)..=last;
+        let draws = (0..TRIES_MAX).map(|_| rand::random_range(drawn.clone()));
+        for port in draws.chain((first..=last).rev()).map(i64::from) {
+            if !self.taken.insert(port) {
+                continue;
+            }
+            if self.are_all || is_free(app, &port_key(port)).await? {
+                return Ok(port);
+            }
+            let all = app.storage.list(PORTS, &prefix_end(PORTS), 0, 0).await.map_err(storage_status)?;
+            self.taken.extend(all.items.iter().filter_map(|claim| claim.key.strip_prefix(PORTS)?.parse::<i64>().ok()));
+            self.are_all = true;
         }
+        Err(Status::internal("failed to allocate a nodePort: range is full"))
     }
-    Err(Status::internal("failed to allocate a nodePort: range is full"))
 }
 
 /// The refusal of a Service that asks for what a key stands for.
