@@ -39,13 +39,17 @@ fn selects(budget: &Value, pod: &Value) -> bool {
     selector.is_some_and(|selector| selector.is_ok_and(|selector| selector.matches(&labels)))
 }
 
+/// Whether budgets have a say: a pod that serves nobody disrupts nobody.
+pub fn may_serve(pod: &Value) -> bool {
+    !matches!(meta::text(pod, "/status/phase"), "Succeeded" | "Failed" | "Pending") && !meta::is_deleting(pod)
+}
+
 /// How a pod may go, by the budgets of its namespace.
 ///
 /// # Errors
 /// 500 if several budgets count it: which is to be charged is not defined.
 pub fn way<'a>(pod: &Value, budgets: &'a [Value]) -> Result<Way<'a>, Status> {
-    // A pod that serves nobody disrupts nobody.
-    if matches!(meta::text(pod, "/status/phase"), "Succeeded" | "Failed" | "Pending") || meta::is_deleting(pod) {
+    if !may_serve(pod) {
         return Ok(Way::Free);
     }
     let mut counting = budgets.iter().filter(|budget| selects(budget, pod));

@@ -55,7 +55,7 @@ async fn evict_once(app: &Arc<App>, call: &Call, target: &Target, options: &Dele
     let pod = read::decode(target.resource, &found)?;
     admission::check_delete(app, &call.user, target, &pod)?;
     apiserver_core::lifecycle::check_preconditions(target.resource, options, &pod)?;
-    let budgets = budgets(app, &target.namespace).await?;
+    let budgets = if eviction::may_serve(&pod) { budgets(app, &target.namespace).await? } else { Vec::new() };
     let now = moment().now;
     let terms = Terms { dry_run: options.dry_run, ..Terms::default() };
     let is_counted = match eviction::way(&pod, &budgets)? {

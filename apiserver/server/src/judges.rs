@@ -37,8 +37,8 @@ pub(crate) const VALIDATING: Policies = ("validatingadmissionpolicies", "validat
 
 /// A policy, with a binding that makes it count.
 struct Bound {
-    policy: Value,
-    binding: Value,
+    policy: Arc<Value>,
+    binding: Arc<Value>,
 }
 
 /// A webhook, and where it stands among all of its sort.
@@ -62,8 +62,8 @@ impl Panel {
         hooks: &'static str,
         is_named: impl Fn(&Value, &str) -> bool,
     ) -> Self {
-        let bound = known.all(bindings, "").filter_map(|binding| {
-            let policy = known.get(policies, "", meta::text(binding, "/spec/policyName"))?;
+        let bound = known.all_shared(bindings, "").filter_map(|binding| {
+            let policy = known.get_shared(policies, "", meta::text(binding, "/spec/policyName"))?;
             let bound = || Bound { policy: policy.clone(), binding: binding.clone() };
             is_named(policy, "/spec/matchConstraints/resourceRules").then(bound)
         });

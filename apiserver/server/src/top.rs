@@ -50,8 +50,8 @@ pub(crate) async fn answer(app: &Arc<App>, call: &Call, place: &ResourcePath) ->
     let resource = resources::find("", "v1", &place.resource).ok_or_else(unknown_path)?;
     let mut options = ListOptions::parse(&call.query, false)?;
     (options.limit, options.continue_token) = (0, None);
-    let listed =
-        read::collect(app, &Target::of(resource, place.namespace.as_deref().unwrap_or(""), ""), &options).await?;
+    let [namespace, name] = [&place.namespace, &place.name].map(|part| part.as_deref().unwrap_or(""));
+    let listed = read::collect(app, &Target::of(resource, namespace, name), &options).await?;
     let mut wanted = Vec::new();
     for found in &listed {
         let object = read::decode(resource, found)?;

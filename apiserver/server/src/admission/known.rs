@@ -20,7 +20,7 @@ const JUDGES: [(&str, &str); 4] = [
 
 /// The objects that admission looks at, by resource and namespace, then by name.
 #[derive(Debug, Default)]
-pub(crate) struct Known(HashMap<(&'static str, String), BTreeMap<String, Value>>);
+pub(crate) struct Known(HashMap<(&'static str, String), BTreeMap<String, Arc<Value>>>);
 
 impl Known {
     fn take(&mut self, seen: &Seen<'_>) {
@@ -32,7 +32,7 @@ impl Known {
         });
         let objects = self.0.entry(place.clone()).or_default();
         match object {
-            Some(object) => objects.insert(seen.name.to_owned(), object),
+            Some(object) => objects.insert(seen.name.to_owned(), Arc::new(object)),
             None => objects.remove(seen.name),
         };
         if objects.is_empty() {
@@ -46,10 +46,23 @@ impl Known {
     }
 
     pub(crate) fn all(&self, resource: &'static str, namespace: &str) -> impl Iterator<Item = &Value> + Clone {
-        self.0.get(&(resource, namespace.to_owned())).into_iter().flat_map(BTreeMap::values)
+        self.all_shared(resource, namespace).map(Arc::as_ref)
     }
 
     pub(crate) fn get(&self, resource: &'static str, namespace: &str, name: &str) -> Option<&Value> {
+        self.get_shared(resource, namespace, name).map(Arc::as_ref)
+    }
+
+    /// For who keeps them beyond the lock.
+    pub(crate) fn all_shared(
+        &self,
+        resource: &'static str,
+        namespace: &str,
+    ) -> impl Iterator<Item = &Arc<Value>> + Clone {
+        self.0.get(&(resource, namespace.to_owned())).into_iter().flat_map(BTreeMap::values)
+    }
+
+    pub(crate) fn get_shared(&self, resource: &'static str, namespace: &str, name: &str) -> Option<&Arc<Value>> {
         self.0.get(&(resource, namespace.to_owned()))?.get(name)
     }
 
