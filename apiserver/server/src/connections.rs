@@ -134,7 +134,8 @@ fn builder() -> auto::Builder<TokioExecutor> {
         .max_header_list_size(HEAD_BYTES_MAX)
         .keep_alive_interval(Some(Duration::from_secs(30)))
         .timer(TokioTimer::new());
-    builder.http1().max_buf_size(HEAD_BYTES_MAX as usize).timer(TokioTimer::new());
+    // hyper counts the time between requests as that of the next one's head, and would close after 30 s what Go's clients keep for 90.
+    builder.http1().max_buf_size(HEAD_BYTES_MAX as usize).timer(TokioTimer::new()).header_read_timeout(2 * IDLE_MAX);
     builder
 }
 
