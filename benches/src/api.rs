@@ -38,6 +38,8 @@ pub enum Workload {
     ListAll,
     /// Lists --objects pods by a label that none has.
     Select,
+    /// Lists the 30 pods of a node, as its agent does, among --objects.
+    OfNode,
     /// Has each client watch, and told of --rate changes a second.
     Watch,
     /// Applies a Deployment by server-side apply, each time with another image.
@@ -171,12 +173,13 @@ async fn run_and_print(args: &Args) -> Result<()> {
 async fn measure(place: &Arc<Place>, args: &Args) -> Result<Outcome> {
     if args.custom {
         ensure!(args.workload != Workload::Apply, "only Deployments are applied: leave out --custom");
+        ensure!(args.workload != Workload::OfNode, "only pods have nodes: leave out --custom");
         custom::define(&mut Connection::open(place).await?).await.context("defining a custom resource")?;
     }
     if args.workload == Workload::Watch {
         return watch::run(place, args).await;
     }
-    let needs_objects = matches!(args.workload, Workload::Get | Workload::List | Workload::ListAll | Workload::Select);
+    let needs_objects = !matches!(args.workload, Workload::Create | Workload::Apply);
     if needs_objects {
         println!("making {} objects", args.objects);
         let ask = |args: &Args, number: u64| objects::create(args, "there", number);

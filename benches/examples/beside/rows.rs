@@ -61,7 +61,7 @@ const fn workload(name: &'static str, load: &'static str, theirs: &'static str, 
     Row { name, load, theirs, wrk: None, members: 3, figures }
 }
 
-pub(crate) const ROWS: [Row; 25] = [
+pub(crate) const ROWS: [Row; 26] = [
     row("create pods, 32 clients", "api create --clients 32 --seconds 10", 1, &[rate(4.0)]),
     row("create pods, our store three members", "api create --clients 32 --seconds 10", 3, &[rate(2.5)]),
     row("read a pod, 32 clients", "api get --clients 32 --seconds 10", 1, &[rate(6.0)]),
@@ -69,6 +69,7 @@ pub(crate) const ROWS: [Row; 25] = [
     row("list 500 pods in protobuf", "api list --clients 8 --seconds 5 --form protobuf", 1, &[rate(1.0)]),
     row("list 500 pods as a table", "api list --clients 8 --seconds 5 --form table", 1, &[rate(1.0)]),
     row("select none of 1,000 pods by a label", "api select --clients 8 --seconds 5", 1, &[rate(1.0)]),
+    row("list a node's 30 of 17,000 pods", "api of-node --objects 17000 --clients 8 --seconds 5", 1, &[rate(1.0)]),
     row("create custom objects, 32 clients", "api create --custom --clients 32 --seconds 5", 1, &[rate(1.0)]),
     row("list 500 custom objects", "api list --custom --clients 8 --seconds 5", 1, &[rate(1.0)]),
     by_wrk("wrk: create pods, 32 connections", "create 32", 1, &[rate(4.0)]),

@@ -61,7 +61,9 @@ pub(super) fn leftovers(args: &Args) -> Vec<String> {
     if args.custom {
         return vec![custom::DEFINITION.to_owned()];
     }
-    [pods(args), deployments(&args.namespace), maps(args)].map(|path| format!("{path}?labelSelector={LABEL}")).into()
+    [pods(args), deployments(&args.namespace), maps(args)]
+        .map(|path| format!("{path}?labelSelector={LABEL}&gracePeriodSeconds=0"))
+        .into()
 }
 
 /// A pod of 5 KB as it is served, but for its name: the client should cost little itself.
@@ -92,7 +94,15 @@ pub(super) fn create(args: &Args, name: &str, number: u64) -> Request {
         let typed = |version: &str, kind: &str| format!(r#"{{"apiVersion":"{version}","kind":"{kind}","#);
         body = body.replacen(&typed("v1", "Pod"), &typed(custom::API_VERSION, custom::KIND), 1);
     }
+    if args.workload == Workload::OfNode {
+        body = body.replacen(r#""spec":{"#, &format!(r#""spec":{{"nodeName":"{}","#, node(args, number)), 1);
+    }
     Request { method: Method::POST, path: pods(args), media: "application/json", body: body.into_bytes() }
+}
+
+/// The node of a pod, or of a request. No agent runs there, so these pods go only when they are given no time.
+fn node(args: &Args, number: u64) -> String {
+    format!("bench-{}", number % args.objects.div_ceil(30))
 }
 
 fn apply(namespace: &str, clients: u16, number: u64) -> Request {
@@ -124,6 +134,9 @@ pub(super) fn request(args: &Args, number: u64) -> Request {
         Workload::List => read(format!("{there}?limit=500")),
         Workload::ListAll => read(there),
         Workload::Select => read(format!("{there}?labelSelector=app%3Dother")),
+        Workload::OfNode => {
+            read(format!("/api/v1/pods?resourceVersion=0&fieldSelector=spec.nodeName%3D{}", node(args, number)))
+        }
         // It asks by itself.
         Workload::Watch => read(maps(args)),
         Workload::Apply => apply(namespace, args.clients, number),
