@@ -34,13 +34,15 @@ struct Believer {
     issuer: String,
     /// What the provider signs with, and shows under the id `k1`.
     key: Arc<Mutex<EncodingKey>>,
+    /// How often it was asked for that.
+    asked: Arc<AtomicUsize>,
 }
 
 fn fresh_key() -> EncodingKey {
     EncodingKey::from_ec_pem(rcgen::KeyPair::generate().expect("a key").serialize_pem().as_bytes()).expect("a key")
 }
 
-fn provide(dir: &Path, key: Arc<Mutex<EncodingKey>>) -> String {
+fn provide(dir: &Path, key: Arc<Mutex<EncodingKey>>, count: Arc<AtomicUsize>) -> String {
     let address = outside::serve(dir, move |asked, _| match asked.uri.path() {
         "/.well-known/openid-configuration" => {
             // As Keycloak does.
@@ -48,6 +50,7 @@ fn provide(dir: &Path, key: Arc<Mutex<EncodingKey>>) -> String {
             json!({"issuer": url, "jwks_uri": format!("{url}/keys")})
         }
         "/keys" => {
+            count.fetch_add(1, Ordering::SeqCst);
             let mut jwk = json!(Jwk::from_encoding_key(&key.lock(), Algorithm::ES256).expect("a key"));
             jwk["kid"] = "k1".into();
             json!({"keys": [{"kty": "EC", "crv": "secp256k1", "x": "AA", "y": "AA"}, jwk]})
@@ -59,9 +62,10 @@ fn provide(dir: &Path, key: Arc<Mutex<EncodingKey>>) -> String {
 
 impl Believer {
     fn start() -> Self {
-        let (key, mut issuer) = (Arc::new(Mutex::new(fresh_key())), String::new());
+        let (key, asked, mut issuer) =
+            (Arc::new(Mutex::new(fresh_key())), Arc::<AtomicUsize>::default(), String::new());
         let cluster = Cluster::told(&[], |config, place| {
-            issuer = provide(place("").as_path(), key.clone());
+            issuer = provide(place("").as_path(), key.clone(), asked.clone());
             let flags = OidcProvider {
                 issuer: issuer.clone(),
                 username: "name".to_owned(),
@@ -75,7 +79,7 @@ impl Believer {
             };
             config.authentication.providers = Some(Providers::One(Box::new(flags)));
         });
-        Self { cluster, issuer, key }
+        Self { cluster, issuer, key, asked }
     }
 
     /// The same, by a file that [`Self::tell`] changes.
@@ -149,16 +153,18 @@ fn a_providers_new_key_is_fetched_though_it_has_the_old_ones_id() {
 
 #[test]
 fn who_hangs_up_does_not_keep_a_providers_keys_from_being_fetched() {
-    use std::io::Write as _;
+    use std::io::{Read as _, Write as _};
     let believer = Believer::start();
     let (forged, mut connection) = (believer.token(&fresh_key(), &json!({})), believer.cluster.connect());
     // The provider can't answer meanwhile.
     let key = believer.key.lock();
     write!(connection, "GET /api HTTP/1.1\r\nHost: a\r\nAuthorization: Bearer {forged}\r\n\r\n").expect("sent");
-    // Neither that it is asked shows, nor that the server has seen him go.
-    std::thread::sleep(Duration::from_millis(500));
-    drop(connection);
-    std::thread::sleep(Duration::from_millis(500));
+    until("the provider is asked", || believer.asked.load(Ordering::SeqCst) > 0);
+    connection.sock.shutdown(std::net::Shutdown::Write).expect("he hangs up");
+    // The server closes its side once it has given the request up.
+    let mut answer = Vec::new();
+    let _ = connection.read_to_end(&mut answer);
+    assert_eq!(String::from_utf8_lossy(&answer), "");
     let own = key.clone();
     drop(key);
     assert_ne!(believer.code(&own, &json!({})), 401);
