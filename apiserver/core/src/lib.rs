@@ -33,7 +33,7 @@ pub mod options;
 pub mod ownership;
 pub mod packing;
 pub mod page;
-pub mod placement;
+pub mod pod_index;
 pub mod render;
 pub mod request;
 pub mod review;

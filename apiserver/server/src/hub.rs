@@ -22,7 +22,7 @@ use std::time::Duration;
 use api::resources::Resource;
 use apiserver_core::cache::Cache;
 use apiserver_core::fieldset;
-use apiserver_core::placement::Placement;
+use apiserver_core::pod_index::PodIndex;
 use bytes::Bytes;
 use etcd_client::{EventType, WatchResponse};
 use parking_lot::{Mutex, RwLock};
@@ -165,9 +165,9 @@ pub(crate) struct Hub {
     /// Never behind `progress`.
     pub(crate) cache: RwLock<Cache>,
     /// Nor is this.
-    pub(crate) placement: RwLock<Placement>,
+    pub(crate) pods: RwLock<PodIndex>,
     /// Held by who fills that.
-    pub(crate) placing: Arc<tokio::sync::Mutex<()>>,
+    pub(crate) indexing: Arc<tokio::sync::Mutex<()>>,
 }
 
 /// Where a subscriber begins.
@@ -185,8 +185,8 @@ impl Hub {
             topics: Mutex::default(),
             progress: watch::Sender::new(revision),
             cache: RwLock::new(Cache::new(cache_bytes_max, revision)),
-            placement: RwLock::new(Placement::new(revision)),
-            placing: Arc::default(),
+            pods: RwLock::new(PodIndex::new(revision)),
+            indexing: Arc::default(),
         })
     }
 
@@ -275,7 +275,7 @@ impl Hub {
                 storage.recent.take(states.clone(), reached);
                 self.cache.write().take(states, reached);
                 let pods = changes.iter().filter(|change| change.key.starts_with(PODS));
-                self.placement.write().take(pods.map(|change| (&*change.key, change.states())), reached);
+                self.pods.write().take(pods.map(|change| (&*change.key, change.states()[1])), reached);
             } else {
                 // One can't be decrypted: what was there before it must not be served in its place.
                 self.forget(storage, reached);
@@ -305,7 +305,7 @@ impl Hub {
     fn forget(&self, storage: &Storage, revision: i64) {
         storage.recent.clear(revision);
         self.cache.write().clear(revision);
-        *self.placement.write() = Placement::new(revision);
+        *self.pods.write() = PodIndex::new(revision);
     }
 
     /// The hub's place is gone: every subscriber must start anew (H2).

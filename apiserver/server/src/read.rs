@@ -16,7 +16,7 @@ use crate::app::App;
 use crate::http::{Body, Call, reply};
 use crate::router::{Target, view};
 use crate::storage::{Bounds, Page, StorageError, Stored};
-use crate::{cached, conversion, large, placed};
+use crate::{cached, conversion, hub, indexed, large};
 
 /// What a page is to take, unless its reader says otherwise.
 pub(crate) const PAGE_BYTES: usize = 4 << 20;
@@ -248,13 +248,13 @@ impl Pages {
         let collection = storage_form::prefix(target.resource);
         let objects = if selects(&self.options) { self.page_objects } else { self.page_objects.min(self.wanted) };
         let bounds = Bounds { objects, bytes: PAGE_EXCESS_MAX * self.page_bytes };
-        let is_newest = self.revision == 0 && self.start == self.prefix;
-        let placed = match fieldset::node_asked(target.resource, &self.options).filter(|_| is_newest) {
-            Some(node) => Box::pin(placed::page(app, node, &self.prefix, bounds)).await.map_err(storage_status)?,
-            None => None,
+        let is_of_pods = collection == hub::PODS;
+        let indexed = match is_of_pods && self.revision == 0 && self.start == self.prefix {
+            true => Box::pin(indexed::page(app, (target.resource, &self.prefix), &self.options, bounds)).await?,
+            false => None,
         };
-        let is_of_all = placed.is_none() && self.start == self.prefix;
-        let page = match placed {
+        let is_of_all = indexed.is_none() && self.start == self.prefix;
+        let page = match indexed {
             Some(page) => Ok(page),
             None => cached::page(app, &collection, [&self.start, &self.end], bounds, self.revision).await,
         };
@@ -270,6 +270,9 @@ impl Pages {
             && least > page.revision
         {
             return Err(Status::too_large_version(least, page.revision));
+        }
+        if is_of_all && is_of_pods {
+            indexed::listed(app, &self.options, &page);
         }
         if is_of_all {
             cached::listed(app, &collection, &page);

@@ -15,7 +15,7 @@ impl Storage {
     /// [`StorageError::Excessive`] if they are more than `bytes_max`; as other reads.
     pub(crate) async fn get_all(
         &self,
-        keys: &[String],
+        keys: &[&str],
         revision: i64,
         bytes_max: usize,
     ) -> Result<Vec<Stored>, StorageError> {
@@ -24,7 +24,7 @@ impl Storage {
             let room = bytes_max.saturating_sub(bytes_of(&all));
             let get = |client: &Client| {
                 let mut kv = client.kv_client().max_decoding_message_size(room);
-                let gets = keys.iter().map(|key| TxnOp::get(&**key, Some(GetOptions::new().with_revision(revision))));
+                let gets = keys.iter().map(|key| TxnOp::get(*key, Some(GetOptions::new().with_revision(revision))));
                 let txn = Txn::new().and_then(Vec::from_iter(gets));
                 async move { kv.txn(txn).await }
             };

@@ -59,6 +59,16 @@ fn a_nodes_list_has_its_pods_as_they_are_now() {
     assert_eq!(list("/api/v1/pods", &exact).0, "a");
     let (first, rest) = list("/api/v1/pods", "&limit=1");
     assert_eq!([first, list("/api/v1/pods", &format!("&continue={}", text(&rest["continue"]))).0], ["c", "d"]);
+    let labelled = || {
+        let all = call(&cluster, Method::GET, "/api/v1/pods?labelSelector=app%3Dweb", &[], b"").1;
+        all["items"].as_array().map(|pods| Vec::from_iter(pods.iter().map(|pod| text(&pod["metadata"]["name"]))))
+    };
+    for (label, names) in [("web", vec!["b".to_owned()]), ("db", Vec::new())] {
+        let (merge, labels) =
+            ([("content-type", "application/merge-patch+json")], json!({"metadata": {"labels": {"app": label}}}));
+        call(&cluster, Method::PATCH, &format!("{}/b", path("default")), &merge, labels.to_string().as_bytes());
+        assert_eq!(labelled(), Some(names), "the same index serves labels");
+    }
     // More than one transaction reads.
     (0..130).for_each(|number| make("kube-system", &format!("p{number}"), "n"));
     assert_eq!(list("/api/v1/pods", "").0.split(' ').count(), 132);
