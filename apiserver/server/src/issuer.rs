@@ -2,45 +2,20 @@
 //!
 //! Source: `pkg/serviceaccount/{jwt,openidmetadata}.go`.
 
-use std::path::{Path, PathBuf};
+mod keys;
 
 use api::status::Status;
 use apiserver_core::legacy_token;
 use apiserver_core::token::{self, Making};
 use apiserver_core::user::User;
-use base64::Engine as _;
-use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use jsonwebtoken::errors::ErrorKind;
-use jsonwebtoken::jwk::Jwk;
-use jsonwebtoken::{Algorithm, DecodingKey, DecodingKeyKind, EncodingKey, Header, Validation};
-use pkcs1::der::Encode as _;
-use pkcs1::{RsaPublicKey, UintRef};
-use rustls::pki_types::alg_id;
-use rustls::sign::public_key_to_spki;
+use jsonwebtoken::{EncodingKey, Header, Validation};
 use serde_json::{Value, json};
-use sha2::{Digest as _, Sha256};
 
+use self::keys::{KeyError, Known};
 use crate::app::unix_now;
 use crate::config::AccountTokens;
 use crate::storage::{Storage, StorageError};
 use crate::tokens::look_up;
-
-/// A key that can't be used.
-#[derive(Debug, thiserror::Error)]
-pub(crate) enum KeyError {
-    #[error("reading {}", .0.display())]
-    Read(PathBuf, #[source] std::io::Error),
-    #[error("{} holds no RSA or P-256 key in PEM", .0.display())]
-    Form(PathBuf, #[source] jsonwebtoken::errors::Error),
-}
-
-/// A key that signatures are checked with.
-struct Known {
-    id: String,
-    algorithm: Algorithm,
-    key: DecodingKey,
-    shown: Value,
-}
 
 /// Makes and checks tokens.
 pub(crate) struct Issuer {
@@ -52,65 +27,12 @@ pub(crate) struct Issuer {
     keys: Vec<Known>,
 }
 
-fn known(path: &Path, jwk: &Jwk, algorithm: Algorithm) -> Result<Known, KeyError> {
-    let wrong = |error| KeyError::Form(path.to_owned(), error);
-    let key = DecodingKey::from_jwk(jwk).map_err(wrong)?;
-    let id = key_id(&key).map_err(|_| wrong(ErrorKind::InvalidKeyFormat.into()))?;
-    let mut shown = serde_json::to_value(jwk).unwrap_or_default();
-    shown["use"] = "sig".into();
-    shown["kid"] = id.as_str().into();
-    shown["alg"] = format!("{algorithm:?}").into();
-    Ok(Known { id, algorithm, key, shown })
-}
-
-/// The digest of its SubjectPublicKeyInfo. Whoever checks tokens looks a key up by this, so it is the one that Kubernetes gives the
-/// same key. Source: `keyIDFromPublicKey`.
-fn key_id(key: &DecodingKey) -> pkcs1::der::Result<String> {
-    let info = match key.kind() {
-        DecodingKeyKind::SecretOrDer(point) => public_key_to_spki(&alg_id::ECDSA_P256, point),
-        DecodingKeyKind::RsaModulusExponent { n, e } => {
-            let numbers = RsaPublicKey { modulus: UintRef::new(n)?, public_exponent: UintRef::new(e)? };
-            public_key_to_spki(&alg_id::RSA_ENCRYPTION, numbers.to_der()?)
-        }
-    };
-    Ok(URL_SAFE_NO_PAD.encode(Sha256::digest(info)))
-}
-
-fn read_pem(path: &Path) -> Result<Vec<u8>, KeyError> {
-    std::fs::read(path).map_err(|error| KeyError::Read(path.to_owned(), error))
-}
-
-fn signing_key(path: &Path) -> Result<(EncodingKey, Known), KeyError> {
-    let pem = read_pem(path)?;
-    let (key, algorithm) = match EncodingKey::from_ec_pem(&pem) {
-        Ok(key) => (key, Algorithm::ES256),
-        Err(_) => {
-            let key = EncodingKey::from_rsa_pem(&pem).map_err(|error| KeyError::Form(path.to_owned(), error))?;
-            (key, Algorithm::RS256)
-        }
-    };
-    let jwk = Jwk::from_encoding_key(&key, algorithm).map_err(|error| KeyError::Form(path.to_owned(), error))?;
-    Ok((key, known(path, &jwk, algorithm)?))
-}
-
-/// The public half of an earlier key, or of another server's; a private key will do as well.
-fn other_key(path: &Path) -> Result<Known, KeyError> {
-    let pem = read_pem(path)?;
-    let (key, algorithm) = match (DecodingKey::from_ec_pem(&pem), DecodingKey::from_rsa_pem(&pem)) {
-        (Ok(key), _) => (key, Algorithm::ES256),
-        (_, Ok(key)) => (key, Algorithm::RS256),
-        (_, Err(_)) => return signing_key(path).map(|(_, known)| known),
-    };
-    let jwk = Jwk::from_decoding_key(&key, Some(algorithm)).map_err(|error| KeyError::Form(path.to_owned(), error))?;
-    known(path, &jwk, algorithm)
-}
-
 impl Issuer {
     pub(crate) fn new(settings: &AccountTokens) -> Result<Self, KeyError> {
-        let (key, own) = signing_key(&settings.signing_key)?;
+        let (key, own) = keys::signing(&settings.signing_key)?;
         let mut keys = vec![own];
         for path in &settings.other_keys {
-            keys.push(other_key(path)?);
+            keys.extend(keys::checking(path)?);
         }
         let audiences = if settings.audiences.is_empty() { &settings.issuers } else { &settings.audiences };
         Ok(Self { settings: settings.clone(), audiences: audiences.clone(), key, keys })
@@ -207,6 +129,8 @@ impl Issuer {
 
 #[cfg(test)]
 mod tests {
+    use std::path::Path;
+
     use super::*;
 
     fn issuer(dir: &Path, name: &str, others: &[&str]) -> Issuer {
@@ -227,22 +151,6 @@ mod tests {
             extends_mounted: true,
         };
         Issuer::new(&settings).expect("an issuer")
-    }
-
-    #[test]
-    fn a_key_is_known_by_the_digest_that_kubernetes_takes() {
-        let dir = tempfile::tempdir().expect("a folder");
-        let openssl = |words: &str| {
-            let mut command = std::process::Command::new("openssl");
-            command.args(words.split(' ')).current_dir(dir.path()).output().expect("openssl").stdout
-        };
-        for sort in ["RSA", "EC -pkeyopt ec_paramgen_curve:P-256"] {
-            openssl(&format!("genpkey -out key -algorithm {sort}"));
-            openssl("pkey -in key -pubout -out public");
-            let id = URL_SAFE_NO_PAD.encode(Sha256::digest(openssl("pkey -in key -pubout -outform DER")));
-            let shown = issuer(dir.path(), "key", &["public"]).key_set();
-            assert_eq!([&shown["keys"][0]["kid"], &shown["keys"][1]["kid"]], [id.as_str(); 2], "{sort}");
-        }
     }
 
     /// Rotation: what the old key signed is good as long as the old key is known.

@@ -15,7 +15,8 @@ pub(crate) struct AuthenticationArgs {
     /// Private key that signs tokens of service accounts, RSA or P-256; without it pods get none
     #[arg(long, value_name = "FILE")]
     service_account_signing_key_file: Option<PathBuf>,
-    /// Further keys whose tokens are good, such as the last one after a change; may be given several times
+    /// Further keys whose tokens are good, such as the last one after a change: public, private or in certificates, any number in a
+    /// file; may be given several times
     #[arg(long, value_name = "FILE", requires = "service_account_signing_key_file")]
     service_account_key_file: Vec<PathBuf>,
     /// Who made the tokens of service accounts, as a URL. If it is given several times, new tokens name the first and all are good

@@ -1,0 +1,166 @@
+//! The files of keys that tokens are signed and checked with, in the forms that kube-apiserver takes. Source: client-go `util/keyutil`.
+
+use std::path::{Path, PathBuf};
+
+use base64::Engine as _;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use jsonwebtoken::jwk::{AlgorithmParameters, EllipticCurve, Jwk};
+use jsonwebtoken::{Algorithm, DecodingKey, DecodingKeyKind, EncodingKey};
+use p256::pkcs8::EncodePrivateKey as _;
+use pem::Pem;
+use pkcs1::der::Encode as _;
+use pkcs1::{RsaPublicKey, UintRef};
+use rustls::pki_types::alg_id;
+use rustls::sign::public_key_to_spki;
+use serde_json::Value;
+use sha2::{Digest as _, Sha256};
+
+/// A file that can't be used.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum KeyError {
+    #[error("reading {}", .0.display())]
+    Read(PathBuf, #[source] std::io::Error),
+    #[error("{} isn't PEM", .0.display())]
+    Form(PathBuf, #[source] pem::PemError),
+    #[error("{} holds no {}", .0.display(), .1)]
+    Lacks(PathBuf, &'static str),
+    #[error("the {} in {} is no key of RSA or P-256, or is damaged", .1, .0.display())]
+    Unfit(PathBuf, String),
+}
+
+/// A key that signatures are checked with.
+pub(super) struct Known {
+    pub(super) id: String,
+    pub(super) algorithm: Algorithm,
+    pub(super) key: DecodingKey,
+    pub(super) shown: Value,
+}
+
+/// The first private key of a file.
+pub(super) fn signing(path: &Path) -> Result<(EncodingKey, Known), KeyError> {
+    let block = blocks(path)?.into_iter().find(is_private);
+    let block = block.ok_or_else(|| KeyError::Lacks(path.to_owned(), "private key"))?;
+    private(&block).ok_or_else(|| KeyError::Unfit(path.to_owned(), block.tag().to_owned()))
+}
+
+/// The public halves of all keys in a file, be they public, private or in certificates. One that is of no use isn't passed over:
+/// its tokens would be refused, and nobody told why.
+pub(super) fn checking(path: &Path) -> Result<Vec<Known>, KeyError> {
+    let one = |block: &Pem| {
+        let known = if is_private(block) { private(block).map(|(_, known)| known) } else { public(block) };
+        known.ok_or_else(|| KeyError::Unfit(path.to_owned(), block.tag().to_owned()))
+    };
+    let all = blocks(path)?.iter().map(one).collect::<Result<Vec<_>, _>>()?;
+    if all.is_empty() { Err(KeyError::Lacks(path.to_owned(), "key in PEM")) } else { Ok(all) }
+}
+
+fn blocks(path: &Path) -> Result<Vec<Pem>, KeyError> {
+    let text = std::fs::read(path).map_err(|error| KeyError::Read(path.to_owned(), error))?;
+    let mut blocks = pem::parse_many(text).map_err(|error| KeyError::Form(path.to_owned(), error))?;
+    // `openssl ecparam -genkey` puts these before its key.
+    blocks.retain(|block| block.tag() != "EC PARAMETERS");
+    Ok(blocks)
+}
+
+fn is_private(block: &Pem) -> bool {
+    block.tag().ends_with("PRIVATE KEY")
+}
+
+fn private(block: &Pem) -> Option<(EncodingKey, Known)> {
+    let text = pem::encode(block);
+    let (key, algorithm) = if block.tag() == "EC PRIVATE KEY" {
+        let pkcs8 = p256::SecretKey::from_sec1_der(block.contents()).ok()?.to_pkcs8_der().ok()?;
+        (EncodingKey::from_ec_der(pkcs8.as_bytes()), Algorithm::ES256)
+    } else if let Ok(key) = EncodingKey::from_ec_pem(text.as_bytes()) {
+        (key, Algorithm::ES256)
+    } else {
+        (EncodingKey::from_rsa_pem(text.as_bytes()).ok()?, Algorithm::RS256)
+    };
+    let known = known(&Jwk::from_encoding_key(&key, algorithm).ok()?, algorithm)?;
+    Some((key, known))
+}
+
+fn public(block: &Pem) -> Option<Known> {
+    let text = if block.tag() == "CERTIFICATE" {
+        let (_, certificate) = x509_parser::parse_x509_certificate(block.contents()).ok()?;
+        pem::encode(&Pem::new("PUBLIC KEY", certificate.public_key().raw))
+    } else {
+        pem::encode(block)
+    };
+    let (key, algorithm) = match DecodingKey::from_ec_pem(text.as_bytes()) {
+        Ok(key) => (key, Algorithm::ES256),
+        Err(_) => (DecodingKey::from_rsa_pem(text.as_bytes()).ok()?, Algorithm::RS256),
+    };
+    known(&Jwk::from_decoding_key(&key, Some(algorithm)).ok()?, algorithm)
+}
+
+fn known(jwk: &Jwk, algorithm: Algorithm) -> Option<Known> {
+    if matches!(&jwk.algorithm, AlgorithmParameters::EllipticCurve(key) if key.curve != EllipticCurve::P256) {
+        return None;
+    }
+    let key = DecodingKey::from_jwk(jwk).ok()?;
+    let (id, mut shown) = (key_id(&key).ok()?, serde_json::to_value(jwk).ok()?);
+    shown["use"] = "sig".into();
+    shown["kid"] = id.as_str().into();
+    shown["alg"] = format!("{algorithm:?}").into();
+    Some(Known { id, algorithm, key, shown })
+}
+
+/// The digest of its SubjectPublicKeyInfo. Whoever checks tokens looks a key up by this, so it is the one that Kubernetes gives the
+/// same key. Source: `keyIDFromPublicKey`.
+fn key_id(key: &DecodingKey) -> pkcs1::der::Result<String> {
+    let info = match key.kind() {
+        DecodingKeyKind::SecretOrDer(point) => public_key_to_spki(&alg_id::ECDSA_P256, point),
+        DecodingKeyKind::RsaModulusExponent { n, e } => {
+            let numbers = RsaPublicKey { modulus: UintRef::new(n)?, public_exponent: UintRef::new(e)? };
+            public_key_to_spki(&alg_id::RSA_ENCRYPTION, numbers.to_der()?)
+        }
+    };
+    Ok(URL_SAFE_NO_PAD.encode(Sha256::digest(info)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn openssl(dir: &Path, words: &str) -> Vec<u8> {
+        let output = std::process::Command::new("openssl").args(words.split(' ')).current_dir(dir).output();
+        let output = output.expect("openssl");
+        assert!(output.status.success(), "{words}: {}", String::from_utf8_lossy(&output.stderr));
+        output.stdout
+    }
+
+    #[test]
+    fn in_whatever_form_a_key_is_known_by_the_digest_that_kubernetes_takes() {
+        let folder = tempfile::tempdir().expect("a folder");
+        let dir = folder.path();
+        for making in [
+            "genpkey -out key -algorithm RSA",
+            "genrsa -out key -traditional",
+            "genpkey -out key -algorithm EC -pkeyopt ec_paramgen_curve:P-256",
+            "ecparam -out key -genkey -name prime256v1",
+        ] {
+            openssl(dir, making);
+            let id = URL_SAFE_NO_PAD.encode(Sha256::digest(openssl(dir, "pkey -in key -pubout -outform DER")));
+            assert_eq!(signing(&dir.join("key")).expect(making).1.id, id);
+            let forms = ["pkey -in key -pubout", "pkey -in key -traditional", "req -x509 -key key -subj /CN=any"];
+            std::fs::write(dir.join("all"), forms.map(|form| openssl(dir, form)).concat()).expect("written");
+            let all = checking(&dir.join("all")).expect(making);
+            assert_eq!(Vec::from_iter(all.iter().map(|known| &known.id)), [&id; 3], "{making}");
+        }
+    }
+
+    #[test]
+    fn a_file_that_is_of_no_use_is_told_why() {
+        let folder = tempfile::tempdir().expect("a folder");
+        let dir = folder.path();
+        openssl(dir, "ecparam -out key -genkey -name secp384r1");
+        openssl(dir, "pkey -in key -pubout -out public");
+        std::fs::write(dir.join("empty"), "").expect("written");
+        let (key, public) = (dir.join("key"), dir.join("public"));
+        assert!(matches!(signing(&key), Err(KeyError::Unfit(_, tag)) if tag == "EC PRIVATE KEY"));
+        assert!(matches!(checking(&public), Err(KeyError::Unfit(_, tag)) if tag == "PUBLIC KEY"));
+        assert!(matches!(signing(&public), Err(KeyError::Lacks(..))));
+        assert!(matches!(checking(&dir.join("empty")), Err(KeyError::Lacks(..))));
+    }
+}
