@@ -80,6 +80,8 @@ struct Watch {
     shares_frames: bool,
     /// Revision up to which everything was sent.
     sent: i64,
+    /// Revision that the client would come again with.
+    told: i64,
     /// When `sent` is next brought up to date, and told to who takes bookmarks: a watch that nothing concerns isn't woken otherwise.
     bookmark_at: Option<Instant>,
     /// A custom resource's watch ends when its definition changes or goes.
@@ -165,6 +167,7 @@ async fn open(
         is_near: false,
         shares_frames: view.form.shape == Shape::Object && read::is_native(target.resource),
         sent,
+        told: sent,
         bookmark_at,
         deadline,
         ended: false,
@@ -241,21 +244,21 @@ impl Watch {
                 }
                 Step::Bookmark => {
                     self.bookmark_at = next_bookmark(self.deadline);
-                    self.catch_up();
-                    bookmark(self.target.resource, self.view, self.sent, false).ok().filter(|_| self.options.bookmarks)
+                    self.bookmark()
                 }
                 Step::Expired => {
                     return self.fail(&Status::expired("The resourceVersion for the provided watch is too old."));
                 }
                 // The store has what the hub couldn't keep for so slow a reader.
                 Step::Behind => {
-                    self.source = source(&self.app, &self.account, self.subscribe(), &self.prefix, self.sent);
+                    self.source = source(&self.app, &self.account, self.subscribe(self.sent), &self.prefix, self.sent);
                     None
                 }
                 Step::Failed(status) => return self.fail(&status),
-                Step::End => return None,
+                Step::End => return self.last_bookmark(),
             };
             if sent.is_some() {
+                self.told = self.sent;
                 return sent;
             }
         }
@@ -268,14 +271,14 @@ impl Watch {
             && self.target.custom.as_ref().is_some_and(|custom| self.app.definitions.read().supersedes(custom))
     }
 
-    fn subscribe(&self) -> Start {
-        subscribe(&self.app, &self.target, &self.options, &self.prefix, self.sent)
+    fn subscribe(&self, after: i64) -> Start {
+        subscribe(&self.app, &self.target, &self.options, &self.prefix, after)
     }
 
     /// Gives up a watch of its own on the store, between two revisions, as soon as the hub has what comes next.
     fn rejoin(&mut self) {
         if matches!(&self.source, Source::History(history) if history.is_between())
-            && let Start::Live(subscription) = self.subscribe()
+            && let Start::Live(subscription) = self.subscribe(self.sent)
         {
             self.source = Source::Live(subscription);
         }
@@ -289,13 +292,22 @@ impl Watch {
 
     /// W2: progress is read before the queue is found empty: whatever the hub
     /// published up to it has then been sent.
-    fn catch_up(&mut self) {
+    fn bookmark(&mut self) -> Option<Bytes> {
         if let Source::Live(subscription) = &self.source {
             let progress = self.app.hub.progress();
             if subscription.is_idle() {
                 self.sent = self.sent.max(progress);
             }
         }
+        self.options.bookmarks.then(|| bookmark(self.target.resource, self.view, self.sent, false).ok())?
+    }
+
+    /// Ends the watch. The hub keeps far less than kube-apiserver's cache, on a busy resource not even the seconds since the last
+    /// bookmark; and each node that came again from before that would have the store send it the changes of all pods.
+    fn last_bookmark(&mut self) -> Option<Bytes> {
+        self.ended = true;
+        let is_between = matches!(&self.source, Source::Live(subscription) if !subscription.is_torn());
+        (is_between && matches!(self.subscribe(self.told), Start::History)).then(|| self.bookmark())?
     }
 
     async fn step(&mut self) -> Step {

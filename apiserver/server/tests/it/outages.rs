@@ -27,10 +27,13 @@ impl Watch {
         lines.find(|line| line.starts_with(begin)).expect("no end before it")
     }
 
+    pub(crate) fn event(&mut self) -> Value {
+        serde_json::from_str(&self.line("{")).expect("an event")
+    }
+
     /// Of the next event: its object's name, or the code of its error.
     pub(crate) fn next(&mut self) -> String {
-        let event: serde_json::Value = serde_json::from_str(&self.line("{")).expect("an event");
-        let object = &event["object"];
+        let object = &self.event()["object"];
         object["metadata"]["name"].as_str().map_or_else(|| object["code"].to_string(), str::to_owned)
     }
 }

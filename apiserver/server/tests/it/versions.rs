@@ -4,7 +4,8 @@ use http::Method;
 use serde_json::{Value, json};
 
 use crate::cluster::Cluster;
-use crate::wire::{call, post};
+use crate::outages::Watch;
+use crate::wire::{MAPS, call, post};
 
 const NAMESPACES: &str = "/api/v1/namespaces";
 
@@ -16,6 +17,27 @@ fn who_takes_bookmarks_is_told_where_the_present_ends() {
         let events = call(&cluster, Method::GET, &path, &[("accept", form)], b"").1.to_string();
         assert_eq!(events.matches("k8s.io/initial-events-end").count(), 1, "{events}");
     }
+}
+
+#[test]
+fn a_watch_that_the_hub_has_left_behind_is_told_at_its_end_how_far_it_is() {
+    let mut cluster = Cluster::start();
+    cluster.trust_alice();
+    let watch = |name: &str| {
+        let query = "watch=1&allowWatchBookmarks=true&sendInitialEvents=false&resourceVersionMatch=NotOlderThan";
+        Watch::open(&cluster, &format!("{MAPS}?{query}&fieldSelector=metadata.name%3D{name}"))
+    };
+    // The hub keeps a resource's changes from when it is first watched.
+    drop(watch("first"));
+    let (mut quiet, mut last) = (watch("quiet"), watch("last"));
+    let large = json!({"metadata": {"generateName": "large-"}, "data": {"a": "x".repeat(600_000)}});
+    assert_eq!([post(&cluster, MAPS, &large).0, post(&cluster, MAPS, &large).0], [201; 2]);
+    let made = post(&cluster, MAPS, &json!({"metadata": {"name": "last"}})).1;
+    assert_eq!(last.next(), "last");
+    cluster.restart();
+    let revision = |object: &Value| object["metadata"]["resourceVersion"].as_str()?.parse::<i64>().ok();
+    let told = quiet.event();
+    assert!(told["type"] == "BOOKMARK" && revision(&told["object"]) >= revision(&made), "{told} {made}");
 }
 
 /// By this cause client-go knows that it must start over, after the store was restored.
