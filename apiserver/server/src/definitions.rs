@@ -248,6 +248,10 @@ pub(crate) async fn objects(app: &App, kind: &Value, namespace: &str, reference:
         target.namespace = namespace.to_owned();
     }
     target.name = reference["name"].as_str().map(str::to_owned);
+    if target.name.is_some() {
+        let found = app.storage.get_followed(&target.key()).await.map_err(storage_status)?;
+        return conversion::decode_all(app, &target, found.as_slice()).await;
+    }
     let mut options = ListOptions::parse(&Query::default(), false)?;
     if let Some(selector) = reference.get("selector") {
         let selector = api::selector::labels::from_label_selector(selector);

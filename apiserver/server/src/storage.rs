@@ -191,6 +191,14 @@ impl Storage {
         Ok(found)
     }
 
+    /// Reads one object as an informer would have it: what others have just written may be missing.
+    pub(crate) async fn get_followed(&self, key: &str) -> Result<Option<Stored>, StorageError> {
+        match self.recent.at(key, 0) {
+            None => self.get_to_guess(key).await,
+            found => Ok(found),
+        }
+    }
+
     /// Reads one object, linearizably, from memory if it is there (R2). Across a network the question how far the store is takes as
     /// long as reading the object: there the store is asked for that.
     pub(crate) async fn get_known(&self, key: &str) -> Result<Option<Stored>, StorageError> {

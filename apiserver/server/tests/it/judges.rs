@@ -128,7 +128,7 @@ fn a_deletion_is_judged_again_if_its_object_changes_meanwhile() {
 
 #[test]
 fn policies_demand_what_their_expressions_say() {
-    let cluster = Cluster::start();
+    let (cluster, relay) = Cluster::behind_a_relay();
     let rules = json!([{"operations": ["CREATE", "UPDATE"], "apiGroups": [""], "apiVersions": ["v1"], "resources": ["configmaps"]}]);
     let validation = json!({"expression": "size(object.data) <= int(params.data.most)", "message": "too many keys"});
     let policy = json!({"metadata": {"name": "few"}, "spec": {"matchConstraints": {"resourceRules": rules},
@@ -157,6 +157,17 @@ fn policies_demand_what_their_expressions_say() {
         post(&cluster, MAPS, &json!({"metadata": {"name": "small"}, "data": {"a": "1"}})).0,
         StatusCode::CREATED
     );
+
+    // Parameters are followed, not read for each write.
+    let raised = json!({"metadata": {"name": "limits"}, "data": {"most": "2"}});
+    let media = [("content-type", "application/json")];
+    let path = "/api/v1/namespaces/kube-public/configmaps/limits";
+    assert_eq!(call(&cluster, Method::PUT, path, &media, raised.to_string().as_bytes()).0, StatusCode::OK);
+    let make = |data| post(&cluster, MAPS, &json!({"metadata": {"generateName": "m"}, "data": data})).0;
+    assert_eq!(make(json!({"a": "1", "b": "2"})), 201);
+    relay.close();
+    assert_eq!(make(json!({"a": "1", "b": "2", "c": "3"})), 422);
+    relay.open();
 }
 
 #[test]
