@@ -9,12 +9,11 @@ use apiserver_core::cache::Ticket;
 
 use crate::app::App;
 use crate::hub::Hub;
-use crate::read::{bytes_of, prefix_end};
+use crate::read::bytes_of;
 use crate::storage::{Bounds, Page, Storage, StorageError, Stored};
 
 /// How long a page waits for the watch to come as far as the store. It never does if the last write wasn't an apiserver's.
 const PATIENCE: Duration = Duration::from_millis(5);
-const FILL_OBJECTS: i64 = 250;
 
 /// As [`Storage::page`], of the collection that has this prefix.
 pub(crate) async fn page(
@@ -54,17 +53,11 @@ pub(crate) fn listed(app: &App, prefix: &str, first: &Page) {
 }
 
 async fn fill(hub: Arc<Hub>, storage: Storage, prefix: String, ticket: Ticket) {
-    let (mut start, end) = (prefix.clone(), prefix_end(&prefix));
-    loop {
-        let page = match storage.list(&start, &end, FILL_OBJECTS, ticket.revision).await {
-            Ok(page) => page,
-            Err(error) => {
-                return tracing::warn!(%error, prefix, "a collection isn't cached; its lists are read from the store");
-            }
-        };
+    let filling = storage.scan(&prefix, ticket.revision, |page| {
         let objects = page.items.iter().map(|item| (item.key.as_str(), item.revision, Some(&item.value)));
-        let wants_more = hub.cache.write().fill(&prefix, ticket, objects, !page.more);
-        let Some(last) = page.items.last().filter(|_| wants_more) else { return };
-        start = format!("{}\0", last.key);
+        hub.cache.write().fill(&prefix, ticket, objects, !page.more)
+    });
+    if let Err(error) = filling.await {
+        tracing::warn!(%error, prefix, "a collection isn't cached; its lists are read from the store");
     }
 }

@@ -13,14 +13,10 @@ use futures::future::{BoxFuture, select_all};
 use parking_lot::RwLock;
 use tokio::sync::SetOnce;
 use tokio_util::sync::CancellationToken;
-use tokio_util::task::AbortOnDropHandle;
 
 use crate::hub::{Change, Hub, Next, Start, Subscription};
-use crate::read::prefix_end;
 use crate::storage::{Storage, StorageError};
 
-/// Objects read at once.
-const PAGE_OBJECTS: i64 = 500;
 const AGAIN: Duration = Duration::from_millis(200);
 
 /// A change of an object, or an object that is there.
@@ -138,7 +134,10 @@ impl Follower {
         let Start::Live(mut subscription) = self.hub.subscribe(&prefix, self.hub.progress()) else { return Ok(None) };
         let mut later = Vec::new();
         let revision = {
-            let listing = self.pages(&prefix, |key, value| show(state, take, resource, (key, None, Some(value))));
+            let listing = self.storage.scan(&prefix, 0, |page| {
+                page.items.iter().for_each(|item| show(state, take, resource, (&item.key, None, Some(&item.value))));
+                true
+            });
             tokio::pin!(listing);
             loop {
                 tokio::select! {
@@ -154,23 +153,6 @@ impl Follower {
             show_change(state, take, resource, change);
         }
         Ok(Some(subscription.after(revision)))
-    }
-
-    /// Shows a page while the next one is read: of 100,000 pods either takes a core's third of a second.
-    async fn pages(&self, prefix: &str, mut show: impl FnMut(&str, &[u8])) -> Result<i64, StorageError> {
-        let end = prefix_end(prefix);
-        let mut page = self.storage.list(prefix, &end, PAGE_OBJECTS, 0).await?;
-        let revision = page.revision;
-        loop {
-            let next = page.items.last().filter(|_| page.more).map(|last| {
-                let (storage, start, end) = (self.storage.clone(), format!("{}\0", last.key), end.clone());
-                let reading = async move { storage.list(&start, &end, PAGE_OBJECTS, revision).await };
-                AbortOnDropHandle::new(tokio::spawn(reading))
-            });
-            page.items.iter().for_each(|item| show(&item.key, &item.value));
-            let Some(next) = next else { return Ok(revision) };
-            page = next.await.map_err(|error| StorageError::Unavailable(error.to_string()))??;
-        }
     }
 
     async fn keep<T: Default + Send + Sync + 'static>(

@@ -12,7 +12,7 @@ use tokio::sync::OwnedMutexGuard;
 use crate::app::App;
 use crate::hub::{Hub, PODS};
 use crate::large;
-use crate::read::{PAGE_BYTES, prefix_end, storage_status};
+use crate::read::storage_status;
 use crate::storage::{Bounds, Page, Storage, StorageError};
 
 /// So many pods that a list by labels had to look through make the index worth its memory.
@@ -20,7 +20,6 @@ const MANY: i64 = 2000;
 /// How long a list waits for the watch to come as far as the store. It never does if the last write wasn't an apiserver's; but not to
 /// wait is to read all pods.
 const PATIENCE: Duration = Duration::from_millis(250);
-const FILL: Bounds = Bounds { objects: 500, bytes: 4 * PAGE_BYTES };
 
 /// All pods below a prefix that a list may mean, as they are now; `None` if they are beyond the bounds, or better searched for.
 pub(crate) async fn page(
@@ -72,17 +71,13 @@ async fn fill(hub: Arc<Hub>, storage: Storage, _turn: OwnedMutexGuard<()>) {
     if hub.pods.read().is_complete() {
         return;
     }
-    let (revision, mut start, end) = (hub.pods.write().begin(), PODS.to_owned(), prefix_end(PODS));
-    loop {
-        let page = match storage.page([&start, &end], FILL, revision).await {
-            Ok(page) => page,
-            Err(error) => {
-                hub.pods.write().give_up();
-                return tracing::warn!(%error, "pods aren't indexed; all are read for a list of some");
-            }
-        };
+    let revision = hub.pods.write().begin();
+    let filling = storage.scan(PODS, revision, |page| {
         hub.pods.write().fill(page.items.iter().map(|pod| (&*pod.key, &*pod.value)), !page.more);
-        let Some(last) = page.items.last().filter(|_| page.more) else { return };
-        start = format!("{}\0", last.key);
+        true
+    });
+    if let Err(error) = filling.await {
+        hub.pods.write().give_up();
+        tracing::warn!(%error, "pods aren't indexed; all are read for a list of some");
     }
 }

@@ -14,6 +14,7 @@
 mod error;
 mod keys;
 mod leases;
+mod scan;
 mod transaction;
 mod watches;
 
