@@ -59,6 +59,10 @@ async fn remove_for(
 /// Those of a Service that is gone; nobody owns the ones that were made by hand. Source: the Service registry's `afterDelete`.
 pub(crate) async fn remove_endpoints(app: &Arc<App>, service: &Target) {
     let Some(endpoints) = resources::find("", "v1", "endpoints") else { return };
+    // The deletion may have been long ago, if its answer was lost: then they are its successor's.
+    if matches!(app.storage.get(&service.key()).await, Ok(Some(_))) {
+        return;
+    }
     let target = Target::of(endpoints, &service.namespace, service.name());
     match remove(app, &target, &DeleteOptions::default()).await {
         Err(error) if error.code() != 404 => {

@@ -2,18 +2,19 @@
 //!
 //! Every write is one transaction guarded by the object's mod revision, so an
 //! attempt whose outcome is unknown (a timeout, a lost connection) may be
-//! repeated: if the object now holds exactly our bytes, the first attempt won.
+//! repeated: if the object holds or held exactly our bytes, the first attempt won.
 //!
 //! Invariants
 //!   A1  A write that returns Ok is committed; its revision is the object's.
 //!   A2  No change of an object is applied twice: each repetition carries the same guard, a revision that never comes
-//!       again.
+//!       again; and a conflict is told only if no attempt was committed.
 //!   A3  No creation makes the same object twice. Its guard, that nothing is there, comes true again when somebody deletes
 //!       what the first attempt made; so each attempt makes another object ([`Storage::create`]).
 
 mod error;
 mod keys;
 mod leases;
+mod outcome;
 mod scan;
 mod transaction;
 mod watches;
@@ -30,6 +31,7 @@ use tokio::time::{Instant, sleep};
 use tower::Service as _;
 
 pub(crate) use self::error::StorageError;
+use self::outcome::Refused;
 use self::transaction::transaction;
 use crate::config::{MemberTxn, StoreConfig};
 use crate::members::Members;
@@ -122,15 +124,6 @@ pub(crate) struct Write {
     pub(crate) beside: Option<Seen>,
     /// Written with it, or it isn't written; those that a transaction has no room for, by themselves.
     pub(crate) together: Vec<Together>,
-}
-
-/// What is stored in place of what a guard wanted.
-struct Refused {
-    found: Option<Stored>,
-    /// The fence's revision, 0 without one.
-    fence: i64,
-    /// Whether what was to be as it was seen is.
-    stands: bool,
 }
 
 /// Client of an etcd v3 store. Clones share connections.
@@ -358,7 +351,11 @@ impl Storage {
         loop {
             let error = match self.attempt(write).await {
                 Ok(Ok(revision)) => return Ok(revision),
-                Ok(Err(refused)) => return settle(write, refused, repeated),
+                Ok(Err(refused)) if repeated => {
+                    let committed = Box::pin(self.committed_before(write, refused.found.clone())).await?;
+                    return committed.ok_or_else(|| refused.reason(write));
+                }
+                Ok(Err(refused)) => return Err(refused.reason(write)),
                 Err(error) => error,
             };
             if !matches!(error, StorageError::Unavailable(_)) || Instant::now() + pause > deadline {
@@ -451,24 +448,4 @@ async fn ask_member(mut member: MemberTxn, txn: Txn) -> Result<TxnResponse, Etcd
     let answer = member.call(request.into()).await.map_err(EtcdError::GRpcStatus)?;
     let answer = PbTxnResponse::decode(answer);
     answer.map(TxnResponse).map_err(|error| EtcdError::GRpcStatus(tonic::Status::internal(error.to_string())))
-}
-
-/// Decides what a failed guard means: somebody else's write, or our own earlier attempt.
-fn settle(write: &Write, Refused { found, fence, stands }: Refused, repeated: bool) -> Result<i64, StorageError> {
-    if repeated {
-        match (&write.change, &found) {
-            (Change::Put { value, .. }, Some(now)) if now.value == *value => return Ok(now.revision),
-            // A deletion's revision is no object's: any value after `expected` serves.
-            (Change::Delete, None) => return Ok(write.expected + 1),
-            _ => {}
-        }
-    }
-    let is_as_expected = found.as_ref().map_or(0, |found| found.revision) == write.expected;
-    if is_as_expected && write.fence.as_ref().is_some_and(|asked| !asked.admits(fence)) {
-        return Err(StorageError::Fenced(fence));
-    }
-    if is_as_expected && !stands {
-        return Err(StorageError::Moved);
-    }
-    Err(StorageError::Conflict(found))
 }

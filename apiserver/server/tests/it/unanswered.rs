@@ -44,6 +44,23 @@ impl Store<'_> {
         }
     }
 
+    /// Writes as another server would.
+    fn put(&self, key: &str, object: &Value) {
+        let text = |field: &str| object[field].as_str().expect("a type");
+        let value = apiserver_core::stored::encode(object, text("apiVersion"), text("kind"), None);
+        self.0.runtime.block_on(async {
+            let mut client = Client::connect([&self.0.store], None).await.expect("etcd");
+            client.put(key, value.to_vec(), None).await.expect("an answer");
+        });
+    }
+
+    /// Puts another object of the same name in one's place.
+    fn make_anew(&self, (key, mut object): (String, Value)) {
+        object["metadata"] =
+            json!({"name": object["metadata"]["name"], "namespace": object["metadata"]["namespace"], "uid": "anew"});
+        self.put(&key, &object);
+    }
+
     fn delete(&self, key: &str) {
         self.0.runtime.block_on(async {
             let mut client = Client::connect([&self.0.store], None).await.expect("etcd");
@@ -54,14 +71,12 @@ impl Store<'_> {
 
 /// Creates a map whose first answer is lost; returns its first UID, and what the client is told after `meanwhile`.
 fn created(cluster: &Cluster, relay: &Relay, name: &str, meanwhile: impl FnOnce(&Store, &str)) -> (String, Value) {
-    relay.lose(name);
-    let (uid, (status, made)) = std::thread::scope(|scope| {
-        let creation = scope.spawn(|| post(cluster, MAPS, &json!({"metadata": {"name": name}})));
-        let store = Store(cluster);
-        let (key, uid) = store.wait_for(name);
+    let (store, mut uid) = (Store(cluster), String::new());
+    let creating = || post(cluster, MAPS, &json!({"metadata": {"name": name}}));
+    let (status, made) = cut_off(relay, name, creating, || {
+        let key;
+        (key, uid) = store.wait_for(name);
         meanwhile(&store, &key);
-        relay.open();
-        (uid, creation.join().expect("an answer"))
     });
     assert_eq!(status, StatusCode::CREATED, "{made}");
     (uid, made)
@@ -77,6 +92,57 @@ fn a_creation_without_an_answer_makes_no_object_twice() {
     assert_ne!(made["metadata"]["uid"], uid.as_str(), "an object that was deleted doesn't come back");
     let (_, now) = Store(&cluster).find("deleted-meanwhile").expect("there");
     assert_eq!(made["metadata"]["uid"], now.as_str());
+}
+
+/// What stands in a transaction that guards an object by its revision, and in no read of it.
+fn guard_of(name: &str) -> String {
+    format!("/{name}\x30")
+}
+
+/// Does something whose answer from the store is lost from these bytes on, and something else before it is tried again.
+fn cut_off<T: Send>(relay: &Relay, bytes: &str, request: impl FnOnce() -> T + Send, meanwhile: impl FnOnce()) -> T {
+    relay.lose(bytes);
+    std::thread::scope(|scope| {
+        let asking = scope.spawn(request);
+        meanwhile();
+        relay.open();
+        asking.join().expect("an answer")
+    })
+}
+
+#[test]
+fn a_change_without_an_answer_is_made_once_though_others_have_followed_it() {
+    let (cluster, relay) = Cluster::behind_a_relay();
+    let (store, finalizers) = (Store(&cluster), ["a.io/mine", "a.io/yours", "a.io/hers"]);
+    post(&cluster, MAPS, &json!({"metadata": {"name": "held", "finalizers": finalizers}}));
+    let (media, patch) =
+        ([("content-type", "application/json-patch+json")], br#"[{"op": "remove", "path": "/metadata/finalizers/0"}]"#);
+    let patching = || call(&cluster, Method::PATCH, &format!("{MAPS}/held"), &media, patch);
+    let now = || store.object("held").expect("there");
+    let (status, told) = cut_off(&relay, &guard_of("held"), patching, || {
+        until("it never came to the store", || now().1["metadata"]["finalizers"][0] == finalizers[1]);
+        for other in ["1", "2"] {
+            let (key, mut map) = now();
+            map["data"] = json!({"by": other});
+            store.put(&key, &map);
+        }
+    });
+    assert_eq!((status, &told["data"]), (StatusCode::OK, &Value::Null), "he is told what he made");
+    assert_eq!(now().1["metadata"]["finalizers"], json!(finalizers[1..]));
+}
+
+#[test]
+fn a_deletion_without_an_answer_spares_the_next_of_that_name() {
+    let (cluster, relay) = Cluster::behind_a_relay();
+    post(&cluster, MAPS, &json!({"metadata": {"name": "twice"}}));
+    let store = Store(&cluster);
+    let first = store.object("twice").expect("there");
+    let deleting = || call(&cluster, Method::DELETE, &format!("{MAPS}/twice"), &[], b"").0;
+    let status = cut_off(&relay, &guard_of("twice"), deleting, || {
+        until("it never came to the store", || store.find("twice").is_none());
+        store.make_anew(first);
+    });
+    assert_eq!((status, store.find("twice").map(|(_, uid)| uid).as_deref()), (StatusCode::OK, Some("anew")));
 }
 
 /// A cluster that notes what alice does, once it is over.
