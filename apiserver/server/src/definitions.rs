@@ -3,6 +3,7 @@
 //! Invariants
 //!   D1  A definition that is being deleted goes only after its last object; until then it takes no new ones.
 //!       Every server that sees it so deletes them: who asked for it may have hung up, and his server may have ended.
+//!       So one may be late, and goes by uids: what was made anew meanwhile, definition or object, isn't touched.
 //!   D2  Names are accepted by a write of their own: its author may watch for that from the version that he was answered.
 //!   D3  One server gives no name to two definitions, however many are made at once.
 //!   D4  No watch outlives the schema by which it prunes: an informer would keep objects without their new fields, and write them so.
@@ -298,14 +299,18 @@ async fn end(app: Arc<App>, name: String) {
     }
 }
 
+/// A definition, if it waits for its objects to go.
+async fn ending(app: &App, target: &Target) -> Result<Option<Value>, Status> {
+    let found = app.storage.get(&target.key()).await.map_err(storage_status)?;
+    let found = found.map(|found| read::decode(target.resource, &found)).transpose()?;
+    Ok(found.filter(|found| meta::is_deleting(found) && meta::finalizers(found).contains(&kinds::CLEANUP)))
+}
+
 /// Whether the definition is gone.
 async fn end_once(app: &Arc<App>, name: &str) -> Result<bool, Status> {
     let Some(target) = definition(name) else { return Ok(true) };
-    let Some(found) = app.storage.get(&target.key()).await.map_err(storage_status)? else { return Ok(true) };
-    let mut found = read::decode(target.resource, &found)?;
-    if !meta::is_deleting(&found) || !meta::finalizers(&found).contains(&kinds::CLEANUP) {
-        return Ok(true);
-    }
+    let Some(mut found) = ending(app, &target).await? else { return Ok(true) };
+    let uid = meta::uid(&found).to_owned();
     // All versions are stored in one place, also if none is served any more.
     if let Some(Value::Array(versions)) = found.pointer_mut("/spec/versions") {
         versions.iter_mut().for_each(|version| version["served"] = version["storage"].clone());
@@ -314,10 +319,14 @@ async fn end_once(app: &Arc<App>, name: &str) -> Result<bool, Status> {
         let all = Target { custom: Some(version.clone()), ..Target::of(version.resource, "", "") };
         let options = ListOptions::parse(&Query::default(), false)?;
         let listed = read::collect(app, &all, &options).await?;
+        if ending(app, &target).await?.is_none_or(|now| meta::uid(&now) != uid) {
+            return Ok(false);
+        }
         for item in listed.iter().filter(|item| stored::is_deleting(&item.value) != Some(true)) {
             let object = read::decode(version.resource, item)?;
-            match delete::remove(app, &all.one(&object), &DeleteOptions::default()).await {
-                Err(status) if status.code() != 404 => return Err(status),
+            let this_one = DeleteOptions { uid: Some(meta::uid(&object).to_owned()), ..DeleteOptions::default() };
+            match delete::remove(app, &all.one(&object), &this_one).await {
+                Err(status) if !matches!(status.code(), 404 | 409) => return Err(status),
                 _ => {}
             }
         }
@@ -326,6 +335,9 @@ async fn end_once(app: &Arc<App>, name: &str) -> Result<bool, Status> {
         }
     }
     let release = |old: &Value| {
+        if meta::uid(old) != uid {
+            return Err(target.not_found());
+        }
         let mut new = old.clone();
         let left: Vec<&str> =
             meta::finalizers(old).into_iter().filter(|finalizer| *finalizer != kinds::CLEANUP).collect();

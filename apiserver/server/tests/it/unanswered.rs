@@ -183,15 +183,38 @@ fn who_hangs_up_is_in_the_audit_log_with_what_he_sent() {
     assert_eq!(json!(told.map(|path| event.pointer(path))), json!(["ResponseComplete", 504, "unseen", "allow"]));
 }
 
-#[test]
-fn a_definition_goes_though_who_deleted_it_has_hung_up() {
-    const DEFINITIONS: &str = "/apis/apiextensions.k8s.io/v1/customresourcedefinitions";
-    let (cluster, relay) = watching_alice();
+const DEFINITIONS: &str = "/apis/apiextensions.k8s.io/v1/customresourcedefinitions";
+
+fn define(cluster: &Cluster) {
     let version =
         json!({"name": "v1", "served": true, "storage": true, "schema": {"openAPIV3Schema": {"type": "object"}}});
     let spec =
         json!({"group": "a.io", "scope": "Cluster", "names": {"plural": "bs", "kind": "B"}, "versions": [version]});
-    assert_eq!(post(&cluster, DEFINITIONS, &json!({"metadata": {"name": "bs.a.io"}, "spec": spec})).0, 201);
+    assert_eq!(post(cluster, DEFINITIONS, &json!({"metadata": {"name": "bs.a.io"}, "spec": spec})).0, 201);
+}
+
+#[test]
+fn a_server_that_is_late_with_a_definitions_end_spares_what_was_made_anew() {
+    let (cluster, relay) = Cluster::behind_a_relay();
+    define(&cluster);
+    for name in ["b1", "b2", "b3"] {
+        let object = json!({"apiVersion": "a.io/v1", "kind": "B", "metadata": {"name": name}});
+        assert_eq!(post(&cluster, "/apis/a.io/v1/bs", &object).0, 201);
+    }
+    let store = Store(&cluster);
+    let deleting = || call(&cluster, Method::DELETE, &format!("{DEFINITIONS}/bs.a.io"), &[], b"");
+    cut_off(&relay, &guard_of("b1"), deleting, || {
+        until("its objects stay", || store.find("b1").is_none());
+        ["bs.a.io", "b2"].into_iter().for_each(|name| store.make_anew(store.object(name).expect("there")));
+    });
+    until("it doesn't go on with what it had listed", || store.find("b3").is_none());
+    assert_eq!(store.find("b2").map(|(_, uid)| uid).as_deref(), Some("anew"));
+}
+
+#[test]
+fn a_definition_goes_though_who_deleted_it_has_hung_up() {
+    let (cluster, relay) = watching_alice();
+    define(&cluster);
     relay.lose("deletionTimestamp");
     let path = format!("{DEFINITIONS}/bs.a.io");
     hang_up(&cluster, &format!("DELETE {path}"), "", |store| {
