@@ -70,6 +70,9 @@ async fn evict_once(app: &Arc<App>, call: &Call, target: &Target, options: &Dele
     };
     // Nobody counts it only as it was seen; one that was counted goes as it is, or would be counted again.
     let mark = |current: &Value| {
+        if is_counted && meta::uid(current) != meta::uid(&pod) {
+            return Err(target.not_found());
+        }
         if !is_counted && meta::resource_version(current) != meta::resource_version(&pod) {
             return Err(Status::conflict("", "pods", target.name(), "the pod has been modified"));
         }
@@ -77,7 +80,10 @@ async fn evict_once(app: &Arc<App>, call: &Call, target: &Target, options: &Dele
         meta::unset(&mut marked, "resourceVersion");
         Ok(marked)
     };
-    let marked = overwrite(app, target, terms, mark).await?;
+    let marked = match overwrite(app, target, terms, mark).await {
+        Err(status) if is_counted && status.code() == 404 => return Ok(()),
+        marked => marked?,
+    };
     let at = (!is_counted && !options.dry_run).then(|| marked.version());
     let uid = Some(meta::uid(&pod).to_owned());
     match remove(app, target, &DeleteOptions { uid, resource_version: at, ..options.clone() }).await {

@@ -8,7 +8,7 @@ use crate::kubectl::Kubectl;
 use crate::programs::kubectls;
 use crate::wire::{call, post};
 
-const BUDGETS: &str = "/apis/policy/v1/namespaces/default/poddisruptionbudgets";
+pub(crate) const BUDGETS: &str = "/apis/policy/v1/namespaces/default/poddisruptionbudgets";
 
 fn patch(cluster: &Cluster, path: &str, patch: &Value) {
     let headers = [("content-type", "application/merge-patch+json")];
@@ -16,7 +16,7 @@ fn patch(cluster: &Cluster, path: &str, patch: &Value) {
     assert_eq!(status, StatusCode::OK, "{body}");
 }
 
-fn run(cluster: &Cluster, name: &str) {
+pub(crate) fn run(cluster: &Cluster, name: &str) {
     let pod = json!({"metadata": {"name": name, "labels": {"app": "web"}},
         "spec": {"nodeName": "n1", "containers": [{"name": "c", "image": "web:1"}]}});
     assert_eq!(post(cluster, "/api/v1/namespaces/default/pods", &pod).0, StatusCode::CREATED);
@@ -25,7 +25,7 @@ fn run(cluster: &Cluster, name: &str) {
 }
 
 /// Who counts for the disruption controller is the test here.
-fn allow(cluster: &Cluster, disruptions: i64) {
+pub(crate) fn allow(cluster: &Cluster, disruptions: i64) {
     let status =
         json!({"observedGeneration": 1, "disruptionsAllowed": disruptions, "currentHealthy": 2, "desiredHealthy": 2});
     patch(cluster, &format!("{BUDGETS}/web/status"), &json!({"status": status}));

@@ -8,6 +8,7 @@ use http::{Method, StatusCode};
 use serde_json::{Value, json};
 
 use crate::cluster::Cluster;
+use crate::eviction;
 use crate::judges::until;
 use crate::relay::Relay;
 use crate::settings::{audit_log, noted};
@@ -143,6 +144,25 @@ fn a_deletion_without_an_answer_spares_the_next_of_that_name() {
         store.make_anew(first);
     });
     assert_eq!((status, store.find("twice").map(|(_, uid)| uid).as_deref()), (StatusCode::OK, Some("anew")));
+}
+
+#[test]
+fn an_eviction_that_is_held_up_leaves_the_pods_successor_alone() {
+    let (cluster, relay) = Cluster::behind_a_relay();
+    eviction::run(&cluster, "web-0");
+    let spec = json!({"minAvailable": 2, "selector": {"matchLabels": {"app": "web"}}});
+    post(&cluster, eviction::BUDGETS, &json!({"metadata": {"name": "web"}, "spec": spec}));
+    eviction::allow(&cluster, 1);
+    let (store, path) = (Store(&cluster), "/api/v1/namespaces/default/pods/web-0/eviction");
+    let asked = json!({"kind": "Eviction", "apiVersion": "policy/v1", "metadata": {"name": "web-0"}});
+    let evicting = || post(&cluster, path, &asked).0;
+    let now = |name| store.object(name).expect("there");
+    let status = cut_off(&relay, &guard_of("web"), evicting, || {
+        until("it isn't counted", || now("web").1["status"]["disruptionsAllowed"] == 0);
+        store.make_anew(now("web-0"));
+    });
+    let successor = now("web-0").1.to_string();
+    assert!(status == 201 && !successor.contains("DisruptionTarget"), "{status} {successor}");
 }
 
 /// A cluster that notes what alice does, once it is over.
