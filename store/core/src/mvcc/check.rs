@@ -2,7 +2,7 @@
 //!
 //! Source: etcd `server/etcdserver/api/v3rpc/key.go`.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 
@@ -94,33 +94,45 @@ fn check_ops(txn: &TxnRequest, ops_max: usize) -> Result<(), RequestError> {
     Ok(())
 }
 
-/// What a list of operations writes; a key may be written once.
+/// What a list of operations writes; a key may be written once. A request has room for tens of thousands of either.
+#[derive(Default)]
 struct Written {
     puts: BTreeSet<Bytes>,
-    deletes: Vec<(Bytes, Bytes)>,
+    /// Ranges that don't overlap: the first key of each, and the first behind it.
+    deletes: BTreeMap<Bytes, Bytes>,
 }
 
 impl Written {
-    /// Whether a put of the key meets a deletion.
-    ///
     /// As etcd sees it, which takes a range's end literally here: a deletion of everything from
     /// a key on (an end of one zero byte) meets no put.
-    fn deletes(&self, key: &[u8]) -> bool {
-        self.deletes.iter().any(
-            |(start, end)| {
-                if end.is_empty() { key == start } else { key >= start.as_ref() && key < end.as_ref() }
-            },
-        )
+    fn add_deletion(&mut self, mut start: Bytes, mut end: Bytes) {
+        if end.is_empty() {
+            end = [&start[..], &[0]].concat().into();
+        }
+        if end <= start {
+            return;
+        }
+        while let Some((from, to)) = self.deletes.range::<Bytes, _>(..&end).next_back().filter(|(_, to)| **to > start) {
+            let from = from.clone();
+            (start, end) = (start.min(from.clone()), end.max(to.clone()));
+            self.deletes.remove(&from);
+        }
+        self.deletes.insert(start, end);
+    }
+
+    /// Whether a put of the key meets a deletion.
+    fn deletes(&self, key: &Bytes) -> bool {
+        self.deletes.range::<Bytes, _>(..=key).next_back().is_some_and(|(_, end)| key < end)
     }
 }
 
 /// What the operations write. etcd's rule isn't symmetric, and is kept as it is: puts are compared with
 /// deletions of their own list and of earlier transactions in it, never with those of later ones.
 fn writes(ops: &[RequestOp]) -> Result<Written, RequestError> {
-    let mut all = Written { puts: BTreeSet::new(), deletes: Vec::new() };
+    let mut all = Written::default();
     for op in ops {
         if let Some(Op::RequestDeleteRange(delete)) = &op.request {
-            all.deletes.push((delete.key.clone(), delete.range_end.clone()));
+            all.add_deletion(delete.key.clone(), delete.range_end.clone());
         }
     }
     for op in ops {
@@ -132,7 +144,7 @@ fn writes(ops: &[RequestOp]) -> Result<Written, RequestError> {
             return Err(RequestError::DuplicateKey);
         }
         all.puts.extend(branches);
-        all.deletes.extend(success.deletes.into_iter().chain(failure.deletes));
+        success.deletes.into_iter().chain(failure.deletes).for_each(|(start, end)| all.add_deletion(start, end));
     }
     for op in ops {
         let Some(Op::RequestPut(put)) = &op.request else { continue };
@@ -141,4 +153,26 @@ fn writes(ops: &[RequestOp]) -> Result<Written, RequestError> {
         }
     }
     Ok(all)
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    proptest! {
+        #[test]
+        fn merged_deletions_meet_what_one_of_them_does(
+            deletions in prop::collection::vec(("[a-f]{1,2}", "[a-f\0]{0,2}"), 0..8),
+            key in "[a-f]{1,2}\0?",
+        ) {
+            let mut written = Written::default();
+            for (start, end) in deletions.clone() {
+                written.add_deletion(start.into(), end.into());
+            }
+            let meets = |(start, end): &(String, String)| if end.is_empty() { key == *start } else { (start..end).contains(&&key) };
+            prop_assert_eq!(written.deletes(&key.clone().into()), deletions.iter().any(meets));
+        }
+    }
 }
