@@ -263,9 +263,10 @@ impl Running {
 
     fn end_leases(&mut self, shared: &Shared) {
         let early = if shared.mutant == Some(Mutant::ExpireEarly) { 1500 } else { 0 };
-        let ids = self.lessor.expired(self.now_ms(shared) + early);
-        if !ids.is_empty() && self.propose(Request::LeaseRevoke(LeaseRevokeMany { ids: ids.clone() })) {
-            self.lessor.ending(&ids);
+        for id in self.lessor.expired(self.now_ms(shared) + early) {
+            if self.propose(Request::LeaseRevoke(LeaseRevokeMany { ids: vec![id] })) {
+                self.lessor.ending(&[id]);
+            }
         }
     }
 

@@ -9,7 +9,7 @@
 //!
 //! Invariants
 //!   X1  A lease is proposed for expiry only at or after its deadline.
-//!   X2  At most [`AT_ONCE_MAX`] leases are in one proposal.
+//!   X2  At most [`AT_ONCE_MAX`] leases are proposed at once.
 //!   X3  A renewal is answered only if a successor would give the lease its whole time: no
 //!       checkpoint that is older than the renewal is in the log, or on its way, without a newer one
 //!       that takes it back.
@@ -20,7 +20,7 @@
 
 use std::collections::BTreeMap;
 
-/// Leases that one command ends or notes at most.
+/// Leases whose end is proposed at once, or that one command notes, at most.
 pub const AT_ONCE_MAX: usize = 1000;
 /// Longest time to live, in seconds, as in etcd.
 pub const TTL_SECONDS_MAX: i64 = 9_000_000_000;

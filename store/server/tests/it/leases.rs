@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use etcd_client::{LeaseTimeToLiveOptions, PutOptions};
+use etcd_client::{LeaseTimeToLiveOptions, PutOptions, WatchOptions};
 
 use crate::cluster::{Cluster, eventually};
 use crate::operating::page;
@@ -106,4 +106,28 @@ async fn renewals_of_one_stream_share_their_questions_to_the_majority() {
     // A question of its own is some 50 bytes to each follower.
     let each = (sent().await - before) / RENEWALS;
     assert!(before > 0 && each < 40, "{each} bytes");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn leases_that_expire_together_end_in_a_revision_each() {
+    let mut cluster = Cluster::started(1).await;
+    let mut client = cluster.client(0).await;
+    let mut written = 0;
+    for key in ["k1", "k2", "k3"] {
+        let lease = client.lease_grant(5, None).await.expect("a lease").id();
+        let put = client.put(key, "v", Some(PutOptions::new().with_lease(lease))).await.expect("a put");
+        written = put.header().expect("a header").revision();
+    }
+    // A new leader gives them all the same deadline.
+    cluster.stop(0).await;
+    cluster.start(0);
+    cluster.wait_for_leader().await;
+    let options = WatchOptions::new().with_prefix().with_start_revision(written + 1);
+    let mut changes = cluster.client(0).await.watch("k", Some(options)).await.expect("a watch");
+    let mut revisions = Vec::new();
+    while revisions.len() < 3 {
+        let told = changes.message().await.expect("an answer").expect("not the end");
+        revisions.extend(told.events().iter().filter_map(|event| Some(event.kv()?.mod_revision() - written)));
+    }
+    assert_eq!(revisions, [1, 2, 3]);
 }

@@ -36,9 +36,11 @@ impl Owner {
             self.lessor.nothing_ends();
             return;
         }
-        let ids = self.lessor.expired(self.now_ms());
-        if !ids.is_empty() && self.propose(Request::LeaseRevoke(LeaseRevokeMany { ids: ids.clone() })) {
-            self.lessor.ending(&ids);
+        // Each has a revision of its own, as in etcd: watchers get a revision in one message, however large.
+        for id in self.lessor.expired(self.now_ms()) {
+            if self.propose(Request::LeaseRevoke(LeaseRevokeMany { ids: vec![id] })) {
+                self.lessor.ending(&[id]);
+            }
         }
     }
 
