@@ -277,8 +277,8 @@ impl Mvcc {
         self.index.at(key, revision).map(|version| version.at)
     }
 
-    /// The first changes of a range (key and end) in the revisions `from..=to`: whole revisions, of `limit` changes at most. `None` if
-    /// the range has changed so much that all history is as quickly read. It knows nothing of what is compacted.
+    /// The first changes of a range (key and end) in the revisions `from..=to`: whole revisions, of `limit` changes at most unless the
+    /// first has more. `None` if the range has changed so much that all history is as quickly read. It knows nothing of what is compacted.
     #[must_use]
     pub fn changes(&self, range: [&[u8]; 2], from: i64, to: i64, limit: usize) -> Option<Changes> {
         self.index.changes(range, from, to, limit)

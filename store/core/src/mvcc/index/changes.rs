@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 
 use super::{Entry, Index, Version};
+use crate::mvcc::Revision;
 
 /// Blocks that are searched; nothing can be applied meanwhile.
 pub(super) const SEARCHED_MAX: usize = 64;
@@ -28,9 +29,13 @@ impl Entry {
     }
 }
 
+fn spans_revisions<T>(found: &BTreeMap<Revision, T>) -> bool {
+    found.first_key_value().map(|(at, _)| at.main) != found.last_key_value().map(|(at, _)| at.main)
+}
+
 impl Index {
-    /// The changes of a range in whole revisions of `from..=to`, `limit` at most. `None` if they lie in more than [`SEARCHED_MAX`]
-    /// blocks, or their first revision has more than that.
+    /// The changes of a range in whole revisions of `from..=to`, `limit` at most unless the first has more. `None` if they
+    /// lie in more than [`SEARCHED_MAX`] blocks.
     pub(in crate::mvcc) fn changes(&self, [key, end]: [&[u8]; 2], from: i64, to: i64, limit: usize) -> Option<Changes> {
         let ((first, start), (last, stop)) = self.bounds(key, end);
         let changed = (first..self.blocks.len().min(last + 1)).filter(|block| self.newest[*block] >= from);
@@ -49,13 +54,13 @@ impl Index {
                     break;
                 }
                 found.insert(version.at, (key, *version));
-                if found.len() > limit {
+                while found.len() > limit && spans_revisions(&found) {
                     reached = reached.min(found.pop_last()?.0.main - 1);
                 }
             }
         }
         let whole = found.into_values().take_while(|(_, version)| version.at.main <= reached);
         let versions: Vec<_> = whole.map(|(key, version)| (Bytes::copy_from_slice(key), version)).collect();
-        (reached == to || !versions.is_empty()).then_some(Changes { versions, reached })
+        Some(Changes { versions, reached })
     }
 }

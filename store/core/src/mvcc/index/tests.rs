@@ -318,6 +318,6 @@ fn changes_are_found_in_whole_revisions_or_left_to_the_disk() {
         let changes = index.changes([b"k", b"l"], from, last, limit)?;
         Some((changes.versions.len(), last - changes.reached))
     };
-    assert_eq!([12, 11, 4, 3].map(|limit| found(last - 2, limit)), [Some((12, 0)), Some((8, 1)), Some((4, 2)), None]);
+    assert_eq!([12, 11, 4, 3].map(|limit| found(last - 2, limit)), [(12, 0), (8, 1), (4, 2), (4, 2)].map(Some));
     assert_eq!(found(0, 12), None, "they lie all over a large range");
 }
