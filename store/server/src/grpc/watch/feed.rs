@@ -6,6 +6,7 @@
 //!          want it, and nobody else is looked at. Whoever stands apart, or wants more than the change, is read for alone.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use bytes::Bytes;
 use store_core::errors::RequestError;
@@ -16,6 +17,9 @@ use super::{Kinds, Serving, Watcher, decided, reason};
 use crate::engine::Engine;
 use crate::grpc::fragment::fragments;
 use crate::grpc::status;
+
+/// Watchers whose client has taken nothing for so long count as slow.
+const SLOW_AFTER: Duration = Duration::from_millis(50);
 
 /// Events, encoded, and up to which revision they are all; `None` if compaction took what was before one (W8).
 type Encoded = Option<(Vec<Bytes>, i64)>;
@@ -184,12 +188,18 @@ impl Serving {
         if let Some(room) = self.out.room_now() {
             return Ok(room);
         }
-        let published = self.published();
-        let behind = self.watchers.keys().filter(|id| self.cursors.of(**id).is_behind(published)).count();
-        let _slow = Counted::new(&self.service.engine.metrics.watching.slow, behind);
+        let counting = async {
+            // A busy stream waits a moment for each answer, and this looks at all its watchers.
+            tokio::time::sleep(SLOW_AFTER).await;
+            let published = self.published();
+            let behind = self.watchers.keys().filter(|id| self.cursors.of(**id).is_behind(published)).count();
+            let _slow = Counted::new(&self.service.engine.metrics.watching.slow, behind);
+            std::future::pending().await
+        };
         let mut ended = self.service.engine.ended.subscribe();
         tokio::select! {
             room = self.out.room() => room,
+            never = counting => never,
             // Nobody reads why.
             _ = ended.wait_for(Option::is_some) => Err(Gone),
         }
