@@ -59,7 +59,7 @@ impl Search {
         mut admit: impl FnMut(usize) -> Result<(), RequestError>,
     ) -> Result<Encoding, RequestError> {
         let with_values = !self.keys_only();
-        let (count, more, found) = self.picked()?;
+        let (count, more, found) = self.picked();
         let head = RangeResponse { header, ..RangeResponse::default() }.encode_to_vec();
         let tail = RangeResponse { more, count, ..RangeResponse::default() }.encode_to_vec();
         let mut bytes = head.len() + tail.len();

@@ -100,6 +100,14 @@ impl Search {
         if is_enough {
             return false;
         }
+        // Who wants the first few in some order needn't hold all; one more tells that there are more.
+        if let Some(limit) = limit(&self.request).filter(|limit| self.found.len() / 2 > *limit)
+            && self.enough == usize::MAX
+            && !self.is_by_value()
+        {
+            self.sort();
+            self.found.truncate(limit + 1);
+        }
         // The next key there can be.
         self.from = keys.next().and(last).map(|last| [last, &[0]].concat().into());
         self.from.is_some()
@@ -140,7 +148,7 @@ impl Search {
             return self.by_value(read);
         }
         let with_values = !self.keys_only();
-        let (count, more, found) = self.picked()?;
+        let (count, more, found) = self.picked();
         let kvs = found.into_iter().map(|entry| read(entry, with_values)).collect::<Result<_, _>>()?;
         Ok(RangeResponse { kvs, more, count, ..RangeResponse::default() })
     }
@@ -169,15 +177,19 @@ impl Search {
 
     /// The count, whether there are more, and the keys that are answered, in the order that is asked for; what is equal
     /// in it stays in the order of keys.
-    pub(super) fn picked(self) -> Result<(i64, bool, Vec<Found>), RequestError> {
-        let target = SortTarget::try_from(self.request.sort_target).map_err(|_| RequestError::InvalidSort)?;
-        let (cut, descend, mut found) = (self.cut(), self.descends(), self.found);
+    pub(super) fn picked(mut self) -> (i64, bool, Vec<Found>) {
+        let cut = self.cut();
+        self.sort();
+        self.found.truncate(cut.unwrap_or(usize::MAX));
+        (self.count, cut.is_some(), self.found)
+    }
+
+    fn sort(&mut self) {
+        let (target, descend) = (self.request.sort_target(), self.descends());
         // Keys come ascending anyway.
         if target != SortTarget::Key || descend {
-            found.sort_by(|a, b| directed(compare(target, a, b), descend));
+            self.found.sort_by(|a, b| directed(compare(target, a, b), descend));
         }
-        found.truncate(cut.unwrap_or(usize::MAX));
-        Ok((self.count, cut.is_some(), found))
     }
 
     /// In the order of values: all are read, and `keys_only` drops them after.

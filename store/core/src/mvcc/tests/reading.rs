@@ -142,3 +142,20 @@ fn what_writes_or_nests_goes_through_the_log() {
     assert!(!Reading::is_serializable(&either(&from_here, &now)));
     assert!(!Reading::is_serializable(&TxnRequest::default()), "conditions alone are about the present");
 }
+
+#[test]
+fn who_wants_the_first_few_in_some_order_holds_few() {
+    let mut store = Store::new();
+    for key in (0..40u8).map(|number| number * 5 % 41).chain([7, 9]) {
+        store.run(put(&format!("k{key:02}"), "v")).expect("a put");
+    }
+    // By version, descending: two have a second, and of the others the first key comes first.
+    let request = RangeRequest { limit: 3, sort_order: 2, sort_target: 1, ..everything(0) };
+    let mut search = Search::new(&store.mvcc, &request).expect("a search");
+    while search.go_on(&store.mvcc, 3) {
+        assert!(search.bytes() <= 8 * "k00v".len());
+    }
+    let answer = search.finish(&store.disk, |_| Ok(())).expect("an answer");
+    assert_eq!(Vec::from_iter(answer.kvs.iter().map(|kv| &kv.key)), ["k07", "k09", "k00"]);
+    assert_eq!((answer.more, answer.count), (true, 40));
+}
