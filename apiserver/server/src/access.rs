@@ -21,6 +21,7 @@ use tokio::sync::SetOnce;
 
 use crate::app::App;
 use crate::follow::{Follower, Seen};
+use crate::large;
 use crate::remote::Remote;
 use crate::router::Target;
 use crate::storage::StorageError;
@@ -105,7 +106,8 @@ impl Access {
 
     /// All rules that a user has in a namespace.
     pub(crate) fn rules_for(&self, user: &User, namespace: &str) -> Vec<Rule> {
-        self.policy.read().rules_for(user, namespace).into_iter().cloned().collect()
+        let rights = self.policy.read().rights(user, namespace);
+        rights.rules().cloned().collect()
     }
 }
 
@@ -243,20 +245,19 @@ pub(crate) async fn check_grant(
     if judge_or_ask(app, user, &wanted).await.is_ok() {
         return Ok(());
     }
-    let policy = access.policy.read();
     let refuse = |why: &str| Err(Status::forbidden(resource.group, resource.name, meta::name(new), why));
     let everything = json!({"rules": [{"verbs": ["*"], "apiGroups": ["*"], "resources": ["*"]}, {"verbs": ["*"], "nonResourceURLs": ["*"]}]});
     if old.get("aggregationRule").or(new.get("aggregationRule")).is_some()
-        && !policy.uncovered(user, "", &Rule::all_of(&everything)).is_empty()
+        && !uncovered(access, user, "", &Rule::all_of(&everything)).await?.is_empty()
     {
         return refuse("must have cluster-admin privileges to use the aggregationRule");
     }
     let given = if is_binding {
-        policy.rules_of(new).ok_or_else(|| Status::not_found(RBAC, resource.name, name))?.to_vec()
+        access.policy.read().rules_of(new).ok_or_else(|| Status::not_found(RBAC, resource.name, name))?
     } else {
-        Rule::all_of(new)
+        Rule::all_of(new).into()
     };
-    let missing = policy.uncovered(user, namespace, &given);
+    let missing = uncovered(access, user, namespace, &given).await?;
     if missing.is_empty() {
         return Ok(());
     }
@@ -269,4 +270,17 @@ pub(crate) async fn check_grant(
         groups.join(" "),
         shown.join("\n")
     ))
+}
+
+/// What rules would give that a user doesn't have. It is found out without the lock: behind a change of roles that waited for that, all
+/// requests would.
+async fn uncovered(access: &Access, user: &User, namespace: &str, given: &[Rule]) -> Result<Vec<Rule>, Status> {
+    /// Some milliseconds' worth.
+    const EFFORT_USUAL: usize = 1 << 20;
+    let rights = || access.policy.read().rights(user, namespace);
+    if rights().effort(given) > EFFORT_USUAL {
+        large::meet(large::BYTES_MIN).await?;
+    }
+    // As they are now: he may have waited long for his turn.
+    Ok(rights().uncovered(given))
 }

@@ -5,16 +5,19 @@
 //!
 //! Invariants
 //!   R1  Nothing is refused: what no rule allows is somebody else's to allow.
-//!   R2  Nobody gives away what he doesn't have ([`Policy::uncovered`]).
+//!   R2  Nobody gives away what he doesn't have ([`Rights::uncovered`]).
 //! Source: `plugin/pkg/auth/authorizer/rbac/rbac.go`, `pkg/registry/rbac/validation/rule.go`.
 
+mod rights;
 mod rule;
 #[cfg(test)]
 mod tests;
 
+pub use rights::Rights;
 pub use rule::Rule;
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::sync::Arc;
 
 use serde_json::Value;
 
@@ -67,19 +70,18 @@ impl Bindings {
 #[derive(Debug, Default)]
 pub struct Policy {
     /// By namespace, empty for ClusterRoles, and name.
-    roles: HashMap<(String, String), Vec<Rule>>,
+    roles: HashMap<(String, String), Arc<[Rule]>>,
     /// By namespace, empty for ClusterRoleBindings.
     bindings: HashMap<String, Bindings>,
 }
 
-/// Rights that are looked at when roles are given away. The next counts as lacking: a role of more takes the right to `escalate`.
-const SINGLE_RULES_MAX: usize = 100_000;
-/// Lacking rights that are told.
-const TOLD_MAX: usize = 1_000;
+/// A role of more words counts once, however often it is given to somebody: else a thousand small bindings would make each of his
+/// requests a thousand times the work.
+const USUAL_WORDS_MAX: usize = 256;
 
-/// A rule that a user has, and from whom.
+/// A role that a user has, and from whom.
 struct Held<'a> {
-    rule: &'a Rule,
+    rules: &'a Arc<[Rule]>,
     binding: &'a str,
     namespace: &'a str,
     role: &'a RoleRef,
@@ -112,7 +114,7 @@ impl Policy {
         if matches!(resource, "roles" | "clusterroles") {
             let place = (namespace.to_owned(), name.to_owned());
             match object {
-                Some(object) => self.roles.insert(place, Rule::all_of(object)),
+                Some(object) => self.roles.insert(place, Rule::all_of(object).into()),
                 None => self.roles.remove(&place),
             };
             return;
@@ -122,13 +124,13 @@ impl Policy {
     }
 
     /// The rules of the role that a binding refers to; `None` if there is no such role.
-    pub fn rules_of(&self, binding: &Value) -> Option<&[Rule]> {
-        self.rules(meta::namespace(binding), &role_ref(binding))
+    pub fn rules_of(&self, binding: &Value) -> Option<Arc<[Rule]>> {
+        self.rules(meta::namespace(binding), &role_ref(binding)).cloned()
     }
 
-    fn rules(&self, namespace: &str, role: &RoleRef) -> Option<&[Rule]> {
+    fn rules(&self, namespace: &str, role: &RoleRef) -> Option<&Arc<[Rule]>> {
         let namespace = if role.is_cluster { "" } else { namespace };
-        self.roles.get(&(namespace.to_owned(), role.name.clone())).map(Vec::as_slice)
+        self.roles.get(&(namespace.to_owned(), role.name.clone()))
     }
 
     /// What a user may do in a namespace, or at the cluster's scope if that is empty. The cluster's bindings come first.
@@ -136,37 +138,32 @@ impl Policy {
         let mut names = vec![Subject::User(user.name.clone())];
         names.extend(user.groups.iter().cloned().map(Subject::Group));
         let scopes = [""].into_iter().chain((!namespace.is_empty()).then_some(namespace));
-        scopes.filter_map(|scope| Some((scope, self.bindings.get(scope)?))).flat_map(move |(scope, bindings)| {
-            let given: Vec<_> = names.iter().filter_map(|subject| bindings.given.get_key_value(subject)).collect();
-            given.into_iter().flat_map(move |(subject, roles)| {
-                roles.iter().flat_map(move |(binding, role)| {
-                    let rules = self.rules(scope, role).unwrap_or_default();
-                    rules.iter().map(move |rule| Held { rule, binding, namespace: scope, role, subject })
+        let all =
+            scopes.filter_map(|scope| Some((scope, self.bindings.get(scope)?))).flat_map(move |(scope, bindings)| {
+                let given: Vec<_> = names.iter().filter_map(|subject| bindings.given.get_key_value(subject)).collect();
+                given.into_iter().flat_map(move |(subject, roles)| {
+                    roles.iter().filter_map(move |(binding, role)| {
+                        Some(Held { rules: self.rules(scope, role)?, binding, namespace: scope, role, subject })
+                    })
                 })
-            })
+            });
+        let mut large = BTreeSet::new();
+        all.filter(move |Held { rules, .. }| {
+            let is_usual =
+                rules.len() <= USUAL_WORDS_MAX && rules.iter().map(Rule::words).sum::<usize>() <= USUAL_WORDS_MAX;
+            is_usual || large.insert(rules.as_ptr().addr())
         })
     }
 
     /// Why a user may do this; `None` if no rule says so (R1).
     pub fn allows(&self, user: &User, wanted: &Attributes<'_>) -> Option<String> {
-        self.held(user, wanted.namespace).find(|held| held.rule.allows(wanted)).map(|held| held.reason())
+        let mut held = self.held(user, wanted.namespace);
+        held.find(|held| held.rules.iter().any(|rule| rule.allows(wanted))).map(|held| held.reason())
     }
 
     /// All that a user may do in a namespace.
-    pub fn rules_for<'a>(&'a self, user: &User, namespace: &'a str) -> Vec<&'a Rule> {
-        self.held(user, namespace).map(|held| held.rule).collect()
-    }
-
-    /// What rules would give that a user doesn't have himself in the namespace (R2); nothing: he may give them away.
-    pub fn uncovered(&self, user: &User, namespace: &str, given: &[Rule]) -> Vec<Rule> {
-        let own = self.rules_for(user, namespace);
-        let lacks = |one: &Rule| !own.iter().any(|rule| rule.covers(one));
-        let mut single = given.iter().filter(|whole| lacks(whole)).flat_map(Rule::breakdown);
-        let mut lacking: Vec<Rule> = single.by_ref().take(SINGLE_RULES_MAX).filter(lacks).take(TOLD_MAX).collect();
-        if lacking.is_empty() {
-            lacking.extend(single.next());
-        }
-        rule::compact(lacking.into_iter())
+    pub fn rights(&self, user: &User, namespace: &str) -> Rights {
+        Rights(self.held(user, namespace).map(|held| held.rules.clone()).collect())
     }
 }
 

@@ -94,6 +94,21 @@ impl Rule {
             && (self.names.is_empty() || has(&self.names, &wanted.name))
     }
 
+    /// Elements of all its lists.
+    pub(super) fn words(&self) -> usize {
+        [&self.verbs, &self.groups, &self.resources, &self.names, &self.urls].iter().map(|list| list.len()).sum()
+    }
+
+    /// How many rules its [breakdown](Self::breakdown) has.
+    pub(super) fn singles(&self) -> usize {
+        let objects = [self.groups.len(), self.resources.len(), self.names.len().max(1)];
+        objects
+            .into_iter()
+            .fold(1, usize::saturating_mul)
+            .saturating_add(self.urls.len())
+            .saturating_mul(self.verbs.len())
+    }
+
     /// The same in rules of one verb, group, resource and name, or of one verb and path each.
     pub fn breakdown(&self) -> impl Iterator<Item = Rule> {
         // One at a time: a rule of a few KiB has billions.

@@ -74,7 +74,7 @@ fn what_is_taken_away_is_gone() {
 fn nobody_gives_away_what_he_has_not() {
     let (policy, dev) = (policy(), User::authenticated("eve", ["dev".to_owned()]));
     let uncovered = |rules: Value| {
-        let missing = policy.uncovered(&dev, "", &Rule::all_of(&json!({"rules": rules})));
+        let missing = policy.rights(&dev, "").uncovered(&Rule::all_of(&json!({"rules": rules})));
         missing.iter().map(ToString::to_string).collect::<Vec<_>>()
     };
     assert_eq!(uncovered(reader()["rules"].clone()), [""; 0]);
@@ -90,6 +90,20 @@ fn nobody_gives_away_what_he_has_not() {
 fn a_rule_of_a_billion_rights_is_refused_without_listing_them() {
     let many: Vec<String> = (0..1000).map(|number| number.to_string()).collect();
     let role = json!({"rules": [{"verbs": many, "apiGroups": many, "resources": many}]});
-    let missing = policy().uncovered(&User::authenticated("eve", ["dev".to_owned()]), "", &Rule::all_of(&role));
-    assert_eq!(missing.len(), TOLD_MAX);
+    let (rights, given) = (policy().rights(&User::authenticated("eve", ["dev".to_owned()]), ""), Rule::all_of(&role));
+    assert_eq!(rights.uncovered(&given).len(), rights::TOLD_MAX);
+    assert!(rights.effort(&given) > 1_000_000_000 && rights.effort(&Rule::all_of(&reader())) < 1000);
+}
+
+#[test]
+fn a_large_role_counts_once_however_often_it_is_bound() {
+    let (mut policy, names) = (Policy::default(), Vec::from_iter((0..1000).map(|number| number.to_string())));
+    let rule = json!({"verbs": ["get"], "apiGroups": [""], "resources": ["pods"], "resourceNames": names});
+    policy.set("roles", "a", "large", Some(&json!({"rules": [rule]})));
+    for name in &names {
+        policy.set("rolebindings", "a", name, Some(&binding("Role", "large", json!({"kind": "User", "name": "bob"}))));
+    }
+    let bob = User::authenticated("bob", []);
+    assert_eq!(policy.rights(&bob, "a").rules().count(), 1);
+    assert!(policy.allows(&bob, &wants("get", "a", "pods", "999")).is_some());
 }
