@@ -142,7 +142,7 @@ impl<'a> Admission<'a> {
         self.call.warn(lifecycle::drop_repeated_owners(new));
         let complete = async |new: &mut Value| {
             if self.target.subresource() == "resize" && self.app.admits(Plugin::LimitRanger) {
-                limit_ranger::fill(new, self.app.known.read().all("limitranges", &self.target.namespace));
+                limit_ranger::fill(new, limit_ranges(self.app, &self.target.namespace).iter().map(Arc::as_ref));
             }
             if old.is_null() { complete(self.app, &self.call.user, self.target, new).await } else { Ok(()) }
         };
@@ -235,14 +235,12 @@ impl<'a> Admission<'a> {
 
     /// The plugins that look at what an object asks for.
     fn check(&self, namespace: Option<&Value>, old: &Value, new: &Value) -> Result<(), Status> {
-        let (Self { app, target, .. }, known) = (self, self.app.known.read());
-        let (resource, namespace) = (
-            target.resource,
-            namespace.or_else(|| known.get("namespaces", "", &target.namespace)).unwrap_or(&Value::Null),
-        );
+        let (Self { app, target, .. }, resource) = (self, self.target.resource);
+        let known = app.known.read().get_shared("namespaces", "", &target.namespace).cloned();
+        let namespace = namespace.or(known.as_deref()).unwrap_or(&Value::Null);
         let limit = || {
             if app.admits(Plugin::LimitRanger) {
-                limit_ranger::check(resource, new, known.all("limitranges", &target.namespace))
+                limit_ranger::check(resource, new, limit_ranges(app, &target.namespace).iter().map(Arc::as_ref))
             } else {
                 Ok(())
             }
@@ -252,6 +250,7 @@ impl<'a> Admission<'a> {
             ("", "persistentvolumeclaims") if old["spec"]["resources"] != new["spec"]["resources"] => {
                 limit()?;
                 if app.admits(Plugin::PersistentVolumeClaimResize) && !old.is_null() {
+                    let known = app.known.read();
                     check_growth(old, new, |class| known.get("storageclasses", "", class))?;
                 }
             }
@@ -261,7 +260,7 @@ impl<'a> Admission<'a> {
                 kinds::certificate::check_subject(new)?
             }
             ("scheduling.k8s.io", "priorityclasses") if app.admits(Plugin::Priority) => {
-                priority::check_class(meta::name(new), new, known.all("priorityclasses", ""))?
+                priority::check_class(meta::name(new), new, app.known.read().all("priorityclasses", ""))?
             }
             ("resource.k8s.io", _) => check_admin_access(resource, old, new, namespace)?,
             _ => {}
@@ -343,9 +342,14 @@ async fn complete(app: &App, user: &User, target: &Target, object: &mut Value) -
     Ok(())
 }
 
+/// Apart from the lock, which all writes need: a tenant's ranges and pods may be of any size.
+fn limit_ranges(app: &App, namespace: &str) -> Vec<Arc<Value>> {
+    app.known.read().all_shared("limitranges", namespace).cloned().collect()
+}
+
 async fn complete_pod(app: &App, namespace: &str, pod: &mut Value) -> Result<(), Status> {
     if app.admits(Plugin::LimitRanger) {
-        limit_ranger::fill(pod, app.known.read().all("limitranges", namespace));
+        limit_ranger::fill(pod, limit_ranges(app, namespace).iter().map(Arc::as_ref));
     }
     if app.admits(Plugin::ServiceAccount) && !service_account::is_mirror(pod) {
         let account = account(app, namespace, pod).await?;

@@ -1,6 +1,7 @@
 //! Quotas: written together with what they count (`apiserver_core::admission::quota`).
 
 use std::hash::{BuildHasher as _, RandomState};
+use std::sync::Arc;
 
 use api::resources::{self, Resource};
 use api::status::Status;
@@ -53,7 +54,7 @@ pub(crate) async fn adjust<'a>(
     let Some(namespace) = old.or(new).map(meta::namespace).filter(|_| resource.namespaced) else {
         return Ok(Adjusted::default());
     };
-    let known: Vec<Value> = app.known.read().all("resourcequotas", namespace).cloned().collect();
+    let known: Vec<Arc<Value>> = app.known.read().all_shared("resourcequotas", namespace).cloned().collect();
     let is_claim = (resource.group, resource.name) == ("resource.k8s.io", "resourceclaims") && !known.is_empty();
     let classes: Vec<Value> =
         if is_claim { app.known.read().all("deviceclasses", "").cloned().collect() } else { Vec::new() };
@@ -64,7 +65,7 @@ pub(crate) async fn adjust<'a>(
     };
     // A quota isn't asked whether it may be deleted, and most writes take nothing.
     let concerned = |quota: &&Value| !is_own(quota) && !matches!(adjust(quota), Ok(None));
-    let concerned: Vec<&Value> = known.iter().filter(concerned).collect();
+    let concerned: Vec<&Value> = known.iter().map(Arc::as_ref).filter(concerned).collect();
     if concerned.is_empty() || !app.admits(Plugin::ResourceQuota) {
         return Ok(Adjusted::default());
     }
