@@ -113,10 +113,10 @@ impl<'a> Judges<'a> {
         } else {
             storage_form::versions(target.resource)
         };
-        let known = app.known.read();
-        let is_named = |of: &Value, rules: &str| {
-            act::may_mean(meta::items(of, rules), operation, target.resource.name, target.subresource())
-        };
+        // Its definition may be too new to be among them.
+        let (known, all) = (app.known.read(), [&versions[..], &[target.resource]].concat());
+        let is_named =
+            |of: &Value, rules: &str| act::may_mean(meta::items(of, rules), operation, &all, target.subresource());
         let mut mutating = Panel::of(&known, MUTATING, "mutatingwebhookconfigurations", is_named);
         let mut validating = Panel::of(&known, VALIDATING, "validatingwebhookconfigurations", is_named);
         if is_judge {

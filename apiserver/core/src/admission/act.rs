@@ -52,13 +52,13 @@ fn is_resource(pattern: &str, resource: &str, subresource: &str) -> bool {
     (of == "*" || of == resource) && (sub == subresource || (sub == "*" && pattern.contains('/')))
 }
 
-/// Whether rules name an operation on a resource at all. Of most writes no more need be asked.
-pub fn may_mean(rules: &[Value], operation: &str, resource: &str, subresource: &str) -> bool {
-    let patterns = rules
-        .iter()
-        .filter(|rule| lists(rule, "operations", operation))
-        .flat_map(|rule| meta::items(rule, "/resources"));
-    patterns.filter_map(Value::as_str).any(|pattern| is_resource(pattern, resource, subresource))
+/// Whether rules name an operation on a resource, or on another of its `versions`, at all. Of most writes no more need be asked.
+pub fn may_mean(rules: &[Value], operation: &str, versions: &[&Resource], subresource: &str) -> bool {
+    let names = |rule: &Value, resource: &Resource| {
+        let mut patterns = meta::items(rule, "/resources").iter().filter_map(Value::as_str);
+        lists(rule, "apiGroups", resource.group) && patterns.any(|one| is_resource(one, resource.name, subresource))
+    };
+    rules.iter().any(|rule| lists(rule, "operations", operation) && versions.iter().any(|one| names(rule, one)))
 }
 
 impl Act<'_> {
@@ -70,9 +70,8 @@ impl Act<'_> {
         };
         let names = meta::items(rule, "/resourceNames");
         scope
-            && lists(rule, "apiGroups", resource.group)
             && lists(rule, "apiVersions", resource.version)
-            && may_mean(std::slice::from_ref(rule), self.operation, resource.name, self.subresource)
+            && may_mean(std::slice::from_ref(rule), self.operation, &[resource], self.subresource)
             && (names.is_empty() || names.iter().any(|name| name == self.name))
     }
 
