@@ -155,8 +155,6 @@ fn ranges(app: &App, family: Family) -> kinds::Ranges {
 
 /// Tries of a random choice before all are looked through.
 const TRIES_MAX: usize = 64;
-/// Claims read at once.
-const PAGE_CLAIMS: i64 = 5_000;
 
 async fn is_free(app: &App, key: &str) -> Result<bool, Status> {
     Ok(app.storage.get(key).await.map_err(storage_status)?.is_none())
@@ -168,29 +166,30 @@ async fn free_ip(app: &App, family: Family) -> Result<String, Status> {
     if ranges.is_empty() {
         return Err(failed(&format!("there is no {family} range")));
     }
-    for _ in 0..TRIES_MAX {
-        let Some(ip) = ranges.draw(rand::random()) else { break };
-        if is_free(app, &ip_key(&ip.to_string())).await? && is_free(app, &format!("{ADDRESSES}{ip}")).await? {
-            return Ok(ip.to_string());
+    // Mostly the first is free. Else many are asked for at once.
+    for draws in [1, TRIES_MAX] {
+        let drawn = Vec::from_iter((0..draws).filter_map(|_| Some(ranges.draw(rand::random())?.to_string())));
+        let keys = Vec::from_iter(drawn.iter().flat_map(|ip| [ip_key(ip), format!("{ADDRESSES}{ip}")]));
+        let keys = Vec::from_iter(keys.iter().map(String::as_str));
+        let found = app.storage.get_all(&keys, 0, usize::MAX).await.map_err(storage_status)?;
+        if let Some(ip) = drawn.into_iter().find(|ip| found.iter().all(|one| one.key.rsplit('/').next() != Some(ip))) {
+            return Ok(ip);
         }
     }
     let taken = taken(app).await?;
-    ranges.free(|ip| taken.contains(ip)).map(|ip| ip.to_string()).ok_or_else(|| failed("range is full"))
+    let free = ranges.free(|ip| taken.contains(ip), rand::random::<u32>() as usize);
+    free.map(|ip| ip.to_string()).ok_or_else(|| failed("range is full"))
 }
 
 /// All addresses that somebody has.
 async fn taken(app: &App) -> Result<HashSet<IpAddr>, Status> {
     let mut taken = HashSet::new();
     for prefix in [ip_key(""), ADDRESSES.to_owned()] {
-        let (mut start, end) = (prefix.clone(), prefix_end(&prefix));
-        loop {
-            let page = app.storage.list(&start, &end, PAGE_CLAIMS, 0).await.map_err(storage_status)?;
+        let reading = app.storage.scan(&prefix, 0, |page| {
             taken.extend(page.items.iter().filter_map(|item| item.key.strip_prefix(&prefix)?.parse::<IpAddr>().ok()));
-            match page.items.last() {
-                Some(last) if page.more => start = format!("{}\0", last.key),
-                _ => break,
-            }
-        }
+            true
+        });
+        reading.await.map_err(storage_status)?;
     }
     Ok(taken)
 }

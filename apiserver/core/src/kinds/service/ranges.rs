@@ -86,12 +86,16 @@ impl Ranges {
         None
     }
 
-    /// The first address that isn't taken, at last of those that are left to who chooses himself; `None` if all are.
-    pub fn free(&self, is_taken: impl Fn(&IpAddr) -> bool) -> Option<IpAddr> {
-        let ends = self.0.iter().map(|range| (range, drawn(*range)));
-        let starts = self.0.iter().map(|range| (range, offsets(*range).start..drawn(*range).start));
-        let mut all = ends.chain(starts).flat_map(|(range, offsets)| offsets.filter_map(|offset| range.nth(offset)));
-        all.find(|ip| !is_taken(ip))
+    /// An address that isn't taken, at last of those that are left to who chooses himself; `None` if all are. It is one of the first
+    /// few by chance, or all who look at one time would want the same.
+    pub fn free(&self, is_taken: impl Fn(&IpAddr) -> bool, random: usize) -> Option<IpAddr> {
+        const FEW: usize = 256;
+        let among = |part: fn(Cidr) -> Range<u128>| {
+            let all = self.0.iter().flat_map(|range| part(*range).filter_map(|offset| range.nth(offset)));
+            let few = Vec::from_iter(all.filter(|ip| !is_taken(ip)).take(FEW));
+            Some(few[random.checked_rem(few.len())?])
+        };
+        among(drawn).or_else(|| among(|range| offsets(range).start..drawn(range).start))
     }
 }
 
@@ -152,7 +156,8 @@ mod tests {
     fn the_last_free_address_is_found() {
         let ranges = Ranges(cidrs(&["10.1.0.0/27", "10.2.0.0/29"]));
         let mut taken = BTreeSet::new();
-        while let Some(ip) = ranges.free(|ip| taken.contains(ip)) {
+        assert_ne!(ranges.free(|_| false, 1), ranges.free(|_| false, 2));
+        while let Some(ip) = ranges.free(|ip| taken.contains(ip), 7) {
             taken.insert(ip);
         }
         assert_eq!(taken.len(), 30 + 6);
