@@ -37,15 +37,15 @@ enum Subject {
 struct RoleRef {
     /// A ClusterRole, else a Role of the binding's namespace.
     is_cluster: bool,
-    name: String,
+    name: Arc<str>,
 }
 
 /// The bindings of one namespace, or of the cluster.
 #[derive(Debug, Default)]
 struct Bindings {
     subjects: HashMap<String, Vec<Subject>>,
-    /// By whom they name, then by their own name.
-    given: HashMap<Subject, BTreeMap<String, RoleRef>>,
+    /// By whom they name, then by their own name. Names are shared: they have no bound, nor has the number of subjects.
+    given: HashMap<Subject, BTreeMap<Arc<str>, RoleRef>>,
 }
 
 impl Bindings {
@@ -59,8 +59,9 @@ impl Bindings {
             }
         }
         let Some((subjects, role)) = binding else { return };
+        let shared = Arc::<str>::from(name);
         for subject in &subjects {
-            self.given.entry(subject.clone()).or_default().insert(name.to_owned(), role.clone());
+            self.given.entry(subject.clone()).or_default().insert(shared.clone(), role.clone());
         }
         self.subjects.insert(name.to_owned(), subjects);
     }
@@ -70,21 +71,34 @@ impl Bindings {
 #[derive(Debug, Default)]
 pub struct Policy {
     /// By namespace, empty for ClusterRoles, and name.
-    roles: HashMap<(String, String), Arc<[Rule]>>,
+    roles: HashMap<(String, String), Role>,
     /// By namespace, empty for ClusterRoleBindings.
     bindings: HashMap<String, Bindings>,
 }
 
-/// A role of more words counts once, however often it is given to somebody: else a thousand small bindings would make each of his
-/// requests a thousand times the work.
-const USUAL_WORDS_MAX: usize = 256;
+#[derive(Debug)]
+struct Role {
+    rules: Arc<[Rule]>,
+    /// Then it counts once, however often it is given to somebody: else a thousand small bindings would make each of his requests a
+    /// thousand times the work.
+    is_large: bool,
+}
+
+impl Role {
+    fn of(object: &Value) -> Self {
+        const USUAL_BYTES_MAX: usize = 32 << 10;
+        let rules = Rule::all_of(object);
+        let bytes: usize = rules.iter().flat_map(Rule::words).map(|word| size_of::<String>() + word.len()).sum();
+        Self { rules: rules.into(), is_large: bytes > USUAL_BYTES_MAX }
+    }
+}
 
 /// A role that a user has, and from whom.
 struct Held<'a> {
-    rules: &'a Arc<[Rule]>,
+    role: &'a Role,
     binding: &'a str,
     namespace: &'a str,
-    role: &'a RoleRef,
+    reference: &'a RoleRef,
     subject: &'a Subject,
 }
 
@@ -95,7 +109,7 @@ impl Held<'_> {
             "" => format!("ClusterRoleBinding {:?}", self.binding),
             namespace => format!("RoleBinding \"{}/{namespace}\"", self.binding),
         };
-        let kind = if self.role.is_cluster { "ClusterRole" } else { "Role" };
+        let kind = if self.reference.is_cluster { "ClusterRole" } else { "Role" };
         let subject = match self.subject {
             Subject::Group(name) => format!("Group {name:?}"),
             Subject::User(name) => match user::service_account(name) {
@@ -103,7 +117,7 @@ impl Held<'_> {
                 None => format!("User {name:?}"),
             },
         };
-        format!("RBAC: allowed by {binding} of {kind} {:?} to {subject}", self.role.name)
+        format!("RBAC: allowed by {binding} of {kind} {:?} to {subject}", self.reference.name)
     }
 }
 
@@ -114,7 +128,7 @@ impl Policy {
         if matches!(resource, "roles" | "clusterroles") {
             let place = (namespace.to_owned(), name.to_owned());
             match object {
-                Some(object) => self.roles.insert(place, Rule::all_of(object).into()),
+                Some(object) => self.roles.insert(place, Role::of(object)),
                 None => self.roles.remove(&place),
             };
             return;
@@ -125,12 +139,12 @@ impl Policy {
 
     /// The rules of the role that a binding refers to; `None` if there is no such role.
     pub fn rules_of(&self, binding: &Value) -> Option<Arc<[Rule]>> {
-        self.rules(meta::namespace(binding), &role_ref(binding)).cloned()
+        self.role(meta::namespace(binding), &role_ref(binding)).map(|role| role.rules.clone())
     }
 
-    fn rules(&self, namespace: &str, role: &RoleRef) -> Option<&Arc<[Rule]>> {
+    fn role(&self, namespace: &str, role: &RoleRef) -> Option<&Role> {
         let namespace = if role.is_cluster { "" } else { namespace };
-        self.roles.get(&(namespace.to_owned(), role.name.clone()))
+        self.roles.get(&(namespace.to_owned(), role.name.to_string()))
     }
 
     /// What a user may do in a namespace, or at the cluster's scope if that is empty. The cluster's bindings come first.
@@ -142,35 +156,31 @@ impl Policy {
             scopes.filter_map(|scope| Some((scope, self.bindings.get(scope)?))).flat_map(move |(scope, bindings)| {
                 let given: Vec<_> = names.iter().filter_map(|subject| bindings.given.get_key_value(subject)).collect();
                 given.into_iter().flat_map(move |(subject, roles)| {
-                    roles.iter().filter_map(move |(binding, role)| {
-                        Some(Held { rules: self.rules(scope, role)?, binding, namespace: scope, role, subject })
+                    roles.iter().filter_map(move |(binding, reference)| {
+                        Some(Held { role: self.role(scope, reference)?, binding, namespace: scope, reference, subject })
                     })
                 })
             });
         let mut large = BTreeSet::new();
-        all.filter(move |Held { rules, .. }| {
-            let is_usual =
-                rules.len() <= USUAL_WORDS_MAX && rules.iter().map(Rule::words).sum::<usize>() <= USUAL_WORDS_MAX;
-            is_usual || large.insert(rules.as_ptr().addr())
-        })
+        all.filter(move |held| !held.role.is_large || large.insert(std::ptr::from_ref(held.role).addr()))
     }
 
     /// Why a user may do this; `None` if no rule says so (R1).
     pub fn allows(&self, user: &User, wanted: &Attributes<'_>) -> Option<String> {
         let mut held = self.held(user, wanted.namespace);
-        held.find(|held| held.rules.iter().any(|rule| rule.allows(wanted))).map(|held| held.reason())
+        held.find(|held| held.role.rules.iter().any(|rule| rule.allows(wanted))).map(|held| held.reason())
     }
 
     /// All that a user may do in a namespace.
     pub fn rights(&self, user: &User, namespace: &str) -> Rights {
-        Rights(self.held(user, namespace).map(|held| held.rules.clone()).collect())
+        Rights(self.held(user, namespace).map(|held| held.role.rules.clone()).collect())
     }
 }
 
 fn role_ref(binding: &Value) -> RoleRef {
     RoleRef {
         is_cluster: meta::text(binding, "/roleRef/kind") == "ClusterRole",
-        name: meta::text(binding, "/roleRef/name").to_owned(),
+        name: meta::text(binding, "/roleRef/name").into(),
     }
 }
 

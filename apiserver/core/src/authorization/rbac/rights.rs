@@ -33,7 +33,7 @@ impl Rights {
 
     /// About how many words [`Rights::uncovered`] compares at the worst.
     pub fn effort(&self, given: &[Rule]) -> usize {
-        let single = given.iter().map(|rule| rule.singles().max(rule.words())).fold(0, usize::saturating_add);
-        single.saturating_mul(self.rules().map(Rule::words).sum())
+        let single = given.iter().map(|rule| rule.singles().max(rule.words().count())).fold(0, usize::saturating_add);
+        single.saturating_mul(self.rules().flat_map(Rule::words).count())
     }
 }

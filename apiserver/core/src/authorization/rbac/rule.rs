@@ -95,8 +95,8 @@ impl Rule {
     }
 
     /// Elements of all its lists.
-    pub(super) fn words(&self) -> usize {
-        [&self.verbs, &self.groups, &self.resources, &self.names, &self.urls].iter().map(|list| list.len()).sum()
+    pub(super) fn words(&self) -> impl Iterator<Item = &String> {
+        [&self.verbs, &self.groups, &self.resources, &self.names, &self.urls].into_iter().flatten()
     }
 
     /// How many rules its [breakdown](Self::breakdown) has.

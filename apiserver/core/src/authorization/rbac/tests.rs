@@ -97,7 +97,7 @@ fn a_rule_of_a_billion_rights_is_refused_without_listing_them() {
 
 #[test]
 fn a_large_role_counts_once_however_often_it_is_bound() {
-    let (mut policy, names) = (Policy::default(), Vec::from_iter((0..1000).map(|number| number.to_string())));
+    let (mut policy, names) = (Policy::default(), Vec::from_iter((0..2000).map(|number| number.to_string())));
     let rule = json!({"verbs": ["get"], "apiGroups": [""], "resources": ["pods"], "resourceNames": names});
     policy.set("roles", "a", "large", Some(&json!({"rules": [rule]})));
     for name in &names {
