@@ -33,7 +33,7 @@ use crate::read::storage_status;
 use crate::router::Target;
 use crate::storage::{Seen, Stored};
 use crate::webhooks::Credentials;
-use crate::{entitled, read};
+use crate::{entitled, large, read};
 
 /// A namespace's default account is made by a controller: so often it is looked for, and with these pauses.
 const ACCOUNT_TRIES: u32 = 20;
@@ -397,8 +397,9 @@ async fn account(app: &App, namespace: &str, pod: &Value) -> Result<Value, Statu
 
 /// Holds the Secrets that a pod names against its account. One that is gone allows nothing.
 async fn check_secrets(app: &App, namespace: &str, pod: &Value) -> Result<(), Status> {
-    if let Some(known) = app.known.read().get("serviceaccounts", namespace, service_account::account_of(pod)) {
-        return service_account::check(pod, known);
+    let known = app.known.read().get_shared("serviceaccounts", namespace, service_account::account_of(pod)).cloned();
+    if let Some(known) = known {
+        return service_account::check(pod, &known);
     }
     let account = if service_account::is_mirror(pod) { Value::Null } else { account(app, namespace, pod).await? };
     service_account::check(pod, &account)
@@ -427,7 +428,9 @@ async fn fetch(app: &App, group: &str, resource: &str, namespace: &str, name: &s
         .find_map(|version| resources::find(group, version, resource))
         .ok_or_else(|| Status::internal(format!("the schema has no {resource}")))?;
     let found = app.storage.get(&storage_form::key(resource, namespace, name)).await.map_err(storage_status)?;
-    found.map(|found| read::decode(resource, &found)).transpose()
+    let Some(found) = found else { return Ok(None) };
+    large::meet(found.value.len()).await?;
+    read::decode(resource, &found).map(Some)
 }
 
 /// Namespaces without which a cluster is none. Source: `plugin/pkg/admission/namespace/lifecycle`.

@@ -2,6 +2,8 @@
 //!
 //! Source: `plugin/pkg/admission/serviceaccount/admission.go`.
 
+use std::collections::HashSet;
+
 use api::status::Status;
 use serde_json::{Value, json};
 
@@ -62,14 +64,18 @@ pub fn check(pod: &Value, account: &Value) -> Result<(), Status> {
     if !is_strict && !is_mirror(pod) {
         return Ok(());
     }
-    let is_listed = |list: &str, name: &str| meta::items(account, list).iter().any(|secret| secret["name"] == name);
+    let names =
+        |list| HashSet::<&str>::from_iter(meta::items(account, list).iter().filter_map(|one| one["name"].as_str()));
+    let (mountable, pulling) = (names("/secrets"), names("/imagePullSecrets"));
+    let is_listed =
+        |what: &str, name: &str| if what == node::PULL_SECRETS { &pulling } else { &mountable }.contains(name);
     let mut why = None;
     node::references(pod, |what, name| match what {
         "secrets" | node::PULL_SECRETS if is_mirror(pod) => {
             why = Some("a mirror pod may not reference secrets".to_owned())
         }
         "serviceaccounts" if is_mirror(pod) => why = Some("a mirror pod may not reference service accounts".to_owned()),
-        "secrets" | node::PULL_SECRETS if !is_listed(&format!("/{what}"), name) => {
+        "secrets" | node::PULL_SECRETS if !is_listed(what, name) => {
             why = Some(format!(
                 "secret {name:?} is not allowed because service account {} does not reference that secret",
                 meta::name(account)

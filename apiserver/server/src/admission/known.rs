@@ -10,6 +10,8 @@ use serde_json::Value;
 use crate::follow::{Follower, Seen};
 use crate::storage::StorageError;
 
+const ACCOUNT_BYTES_MAX: usize = 8 << 10;
+
 /// What gives somebody outside a say: webhooks, and policies that are bound.
 const JUDGES: [(&str, &str); 4] = [
     ("admissionregistration.k8s.io", "mutatingwebhookconfigurations"),
@@ -28,6 +30,8 @@ impl Known {
         let object = seen.now.and_then(|bytes| match seen.resource.name {
             // There are many of them, and they change often: only where they are is kept.
             "nodes" => topology::of_node(bytes),
+            // Any tenant may make them, and as a tree one takes up to fifty times its bytes. Who needs it finds it in the store.
+            "serviceaccounts" if bytes.len() > ACCOUNT_BYTES_MAX => None,
             _ => serde_json::from_slice(bytes).ok(),
         });
         let objects = self.0.entry(place.clone()).or_default();

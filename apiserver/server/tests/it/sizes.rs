@@ -6,6 +6,7 @@ use http::{Method, StatusCode};
 use serde_json::{Value, json};
 
 use crate::cluster::Cluster;
+use crate::judges::until;
 use crate::outages::Watch;
 use crate::wire::{MAPS, call, post};
 
@@ -61,4 +62,22 @@ fn a_flow_schema_without_room_for_its_condition_does_not_stop_the_start() {
     cluster.restart();
     let (code, found) = call(&cluster, Method::GET, &format!("{SCHEMAS}/large"), &[], b"");
     assert_eq!((code, found.pointer("/status/conditions")), (StatusCode::OK, None));
+}
+
+#[test]
+fn an_account_that_grows_too_large_to_be_kept_in_memory_counts_as_it_is_now() {
+    const DEFAULT: &str = "/api/v1/namespaces/default";
+    let cluster = Cluster::told(&[], |config, _| config.plugins_off.clear());
+    let mut account = json!({"metadata": {"name": "robot"}});
+    assert_eq!(post(&cluster, &format!("{DEFAULT}/serviceaccounts"), &account).0, 201);
+    account["metadata"]["annotations"] = json!({"kubernetes.io/enforce-mountable-secrets": "true"});
+    account["imagePullSecrets"] = (0..2000).map(|number| json!({"name": format!("s{number}")})).collect();
+    let (path, media) = (format!("{DEFAULT}/serviceaccounts/robot"), [("content-type", "application/json")]);
+    assert_eq!(call(&cluster, Method::PUT, &path, &media, account.to_string().as_bytes()).0, 200);
+    let pulling_with = |secret: &str| {
+        let spec = json!({"serviceAccountName": "robot", "imagePullSecrets": [{"name": secret}], "containers": [{"name": "c", "image": "i"}]});
+        post(&cluster, &format!("{DEFAULT}/pods?dryRun=All"), &json!({"metadata": {"name": "p"}, "spec": spec})).0
+    };
+    until("it is judged as it was", || pulling_with("other") == 403);
+    assert_eq!(pulling_with("s1999"), 201);
 }
