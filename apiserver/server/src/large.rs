@@ -89,6 +89,17 @@ pub(crate) async fn compute<T>(account: &Account, bytes: usize, work: impl FnOnc
     aside(work)
 }
 
+/// Whether a user's small work is to be done as a [`part`].
+pub(crate) fn is_in_debt(account: &Account) -> bool {
+    account.debt().is_due(Instant::now())
+}
+
+/// Does a small part of an answer that is under way, and holds it against its user if it computes for long.
+pub(crate) async fn small_part<T>(account: &Account, work: impl Future<Output = T>) -> T {
+    let mut work = pin!(work);
+    poll_fn(|context| account.debt().measure(Instant::now(), || work.as_mut().poll(context))).await
+}
+
 async fn run<T>(state: Work, debt: Option<&Debt>, work: impl Future<Output = T>) -> T {
     let mut work = pin!(work);
     let polled = poll_fn(|context| {

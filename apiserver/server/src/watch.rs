@@ -370,10 +370,15 @@ impl Watch {
         }
         let value = if is_lean { stored::without_owners(&state.bytes) } else { state.bytes.clone() };
         let found = Stored { key: change.key.clone(), value, revision: change.revision, is_stale: false };
-        if shared.is_none() && found.value.len() >= large::BYTES_MIN {
+        let is_own = shared.is_none() && edition.is_none();
+        if shared.is_none() && found.value.len() >= large::BYTES_MIN || is_own && large::is_in_debt(&self.account) {
             return Box::pin(self.large_frame(kind, found, is_between)).await;
         }
-        let frame = own_frame(&self.app, &self.target, self.view, kind, &found).await?;
+        let making = own_frame(&self.app, &self.target, self.view, kind, &found);
+        if is_own {
+            return Box::pin(large::small_part(&self.account, making)).await;
+        }
+        let frame = making.await?;
         if let Some(edition) = edition {
             change.shown.get_or_init(|| (edition, frame.clone()));
         }
@@ -385,8 +390,8 @@ impl Watch {
         Some((custom.resource.version, custom.generation))
     }
 
-    /// A large frame that no other watcher shares is made in its user's turn. If he has no room for it the watch ends, but only
-    /// where it can be taken up again: between two revisions.
+    /// A large or costly frame that no other watcher shares is made in its user's turn. If he has no room for it the watch ends,
+    /// but only where it can be taken up again: between two revisions.
     async fn large_frame(&self, kind: &'static str, found: Stored, is_between: bool) -> Result<Bytes, Status> {
         let (app, target, view, account) = (self.app.clone(), self.target.clone(), self.view, self.account.clone());
         to_its_end(async move {
@@ -394,7 +399,7 @@ impl Watch {
                 if is_between {
                     account.check()?;
                 }
-                large::meet(found.value.len()).await?;
+                large::meet(found.value.len().max(large::BYTES_MIN)).await?;
                 let frame = own_frame(&app, &target, view, kind, &found).await?;
                 Ok(account.hold(frame.len()).along_with(frame))
             };
