@@ -16,7 +16,7 @@ use crate::engine::Engine;
 pub(crate) async fn run(engine: Arc<Engine>, retention: Retention, stop: CancellationToken) {
     let begun = Instant::now();
     let now_ms = || u64::try_from(begun.elapsed().as_millis()).unwrap_or(u64::MAX);
-    let revision = || engine.state.read().revision();
+    let revision = || engine.state.revision();
     let mut auto = AutoCompaction::new(retention, now_ms(), revision());
     loop {
         tokio::select! {

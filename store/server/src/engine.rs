@@ -319,7 +319,7 @@ impl Engine {
         }
         let (inputs, receiver) = unbounded_channel();
         let runtime = Quiet::new().map_err(OpenError::Runtime)?;
-        let revision = state.read().revision();
+        let revision = state.revision();
         let closed = CancellationToken::new();
         let engine = Arc::new(Self {
             id,

@@ -87,8 +87,7 @@ impl Service {
 
     /// The header at the newest revision of this member.
     pub(crate) fn header_now(&self) -> Option<ResponseHeader> {
-        let revision = self.engine.state.read().revision();
-        self.header(revision)
+        self.header(self.engine.state.revision())
     }
 }
 

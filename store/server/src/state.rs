@@ -19,8 +19,9 @@ mod reads;
 mod values;
 
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
+use std::time::Duration;
 
 use bytes::Bytes;
 use parking_lot::{MappedRwLockReadGuard, RwLock, RwLockReadGuard};
@@ -37,6 +38,7 @@ use store_core::mvcc::{Changes, Mvcc, Revision, Values, key_value};
 use store_core::wal::Placed;
 use store_core::wire::{BackupHeader, KeyValue};
 use store_shared::Pins;
+use tokio::runtime::{Handle, RuntimeFlavor};
 
 use batch::Batch;
 pub(crate) use batch::{Applied, Done, Seldom};
@@ -49,6 +51,8 @@ use values::Origin;
 
 /// Where a new cluster's log begins: one that joins later is behind it, and gets a snapshot.
 const FIRST: (u64, u64) = (1, 1);
+/// Usual commands are applied within this. One that deletes a million keys takes seconds.
+const USUAL_WAIT: Duration = Duration::from_millis(10);
 
 /// Why the state can't be used. The member must stop.
 #[derive(Debug, thiserror::Error)]
@@ -98,6 +102,8 @@ pub(crate) struct State {
     current: RwLock<Current>,
     /// Of `current`, whose writer changes them: for who must not wait for it.
     auth: RwLock<Arc<Auth>>,
+    alarms: RwLock<Alarms>,
+    revision: AtomicI64,
     live_bytes: AtomicU64,
     damage: Damage,
     pins: Pins,
@@ -128,8 +134,19 @@ impl State {
         }
         let machine = disk.load()?;
         let (auth, live_bytes) = (RwLock::new(machine.auth.clone()), machine.mvcc.live_bytes().into());
+        let (alarms, revision) = (RwLock::new(machine.alarms.clone()), machine.mvcc.revision().into());
         let current = RwLock::new(Current { machine, disk: Arc::new(disk) });
-        Ok(Self { folder, current, auth, live_bytes, damage, pins: Pins::default(), log: OnceLock::new() })
+        Ok(Self {
+            folder,
+            current,
+            auth,
+            alarms,
+            revision,
+            live_bytes,
+            damage,
+            pins: Pins::default(),
+            log: OnceLock::new(),
+        })
     }
 
     /// Has values stay where a member's log puts them, from now on.
@@ -188,9 +205,19 @@ impl State {
         self.found(members)
     }
 
+    /// For who may be on a runtime's thread: behind a long command he leaves it, or a few of his kind would stop all clients.
+    fn current(&self) -> RwLockReadGuard<'_, Current> {
+        self.current.try_read_for(USUAL_WAIT).unwrap_or_else(|| {
+            match Handle::try_current().map(|it| it.runtime_flavor()) {
+                Ok(RuntimeFlavor::MultiThread) => tokio::task::block_in_place(|| self.current.read()),
+                _ => self.current.read(),
+            }
+        })
+    }
+
     /// The state for reading, with users and roles as they are in it; held as short as possible.
     pub(crate) fn read_as_user(&self) -> (MappedRwLockReadGuard<'_, Mvcc>, Arc<Auth>) {
-        let current = self.current.read();
+        let current = self.current();
         let auth = current.machine.auth.clone();
         (RwLockReadGuard::map(current, |current| &current.machine.mvcc), auth)
     }
@@ -205,19 +232,29 @@ impl State {
         self.live_bytes.load(Ordering::Relaxed)
     }
 
-    /// The alarms that are raised.
+    /// The alarms that are raised. Nobody waits for a writer.
     pub(crate) fn alarms(&self) -> Alarms {
-        self.current.read().machine.alarms.clone()
+        self.alarms.read().clone()
+    }
+
+    /// The newest revision. Nobody waits for a writer.
+    pub(crate) fn revision(&self) -> i64 {
+        self.revision.load(Ordering::SeqCst)
+    }
+
+    /// As [`State::read`], unless a long command is being applied: for the owner, whose heartbeats can't wait.
+    pub(crate) fn read_soon(&self) -> Option<MappedRwLockReadGuard<'_, Mvcc>> {
+        Some(RwLockReadGuard::map(self.current.try_read_for(USUAL_WAIT)?, |current| &current.machine.mvcc))
     }
 
     /// The state for reading; held as short as possible.
     pub(crate) fn read(&self) -> MappedRwLockReadGuard<'_, Mvcc> {
-        RwLockReadGuard::map(self.current.read(), |current| &current.machine.mvcc)
+        RwLockReadGuard::map(self.current(), |current| &current.machine.mvcc)
     }
 
     /// The members that the state knows; nobody before the first snapshot of one that joins.
     pub(crate) fn members(&self) -> Members {
-        self.current.read().machine.members.clone()
+        self.current().machine.members.clone()
     }
 
     /// Makes sure that this state is never served again.
@@ -231,7 +268,7 @@ impl State {
 
     /// Bytes on disk.
     pub(crate) fn size(&self) -> i64 {
-        i64::try_from(self.current.read().disk.size()).unwrap_or(i64::MAX)
+        i64::try_from(self.current().disk.size()).unwrap_or(i64::MAX)
     }
 
     /// Applies entries together: all of them are on disk and seen by readers, or none (S1, S2).
@@ -256,6 +293,10 @@ impl State {
         if !Arc::ptr_eq(&self.auth.read(), &machine.auth) {
             *self.auth.write() = machine.auth.clone();
         }
+        if *self.alarms.read() != machine.alarms {
+            *self.alarms.write() = machine.alarms.clone();
+        }
+        self.revision.store(machine.mvcc.revision(), Ordering::SeqCst);
         self.live_bytes.store(machine.mvcc.live_bytes(), Ordering::Relaxed);
     }
 

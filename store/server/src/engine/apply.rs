@@ -114,7 +114,7 @@ fn work(engine: &Arc<Engine>, inbox: &Receiver<ToState>, mut flushes: Flushes) -
             ToState::Install { received, index, done } => {
                 engine.state.install(*received)?;
                 engine.applied.store(index, Ordering::SeqCst);
-                let revision = engine.state.read().revision();
+                let revision = engine.state.revision();
                 engine.restart_ring(revision);
                 // raft took the configuration from the snapshot itself.
                 engine.tell(Input::Members { change: None, members: Box::new(engine.state.members()) });

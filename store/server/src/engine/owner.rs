@@ -287,6 +287,7 @@ impl Owner {
         self.hand_over_if_stalled();
         self.retry_reads();
         self.ask_applied(true);
+        self.take_over_leases();
         if self.ticks.is_multiple_of(LEASE_TICKS) && self.lessor.leads() {
             self.end_leases();
             self.note_remaining();

@@ -26,6 +26,11 @@ const RENEWALS_AT_ONCE: usize = 64;
 
 impl Service {
     fn check_lease(&self, caller: &Caller, id: i64, access: Access) -> Result<(), RequestError> {
+        // Its keys are in the state, behind whatever is being applied; meanwhile it could expire.
+        let auth = self.engine.state.auth();
+        if auth.admin(&caller.at(&auth)).is_ok() {
+            return Ok(());
+        }
         let (mvcc, auth) = self.engine.state.read_as_user();
         auth.lease(&mvcc, &caller.at(&auth), id, access)
     }

@@ -224,7 +224,7 @@ impl State {
 
     /// The same, if its value is in memory.
     pub(crate) fn before_at_once(&self, key: &Bytes, revision: i64) -> Option<KeyValue> {
-        let current = self.current.read();
+        let current = self.current();
         let version = current.machine.mvcc.before(key, revision)?;
         Some(key_value(key, &version, Cached::new(&current.disk).value(version.at).ok()?))
     }

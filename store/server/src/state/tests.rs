@@ -368,3 +368,22 @@ fn a_damaged_value_is_found_when_all_are_read() {
     assert_eq!(state.damage(), None);
     assert!(state.read_values().is_err() && state.damage().is_some());
 }
+
+#[test]
+fn a_long_command_keeps_neither_the_owner_nor_a_runtime_waiting() {
+    let mut member = Member::new();
+    member.run(&Asker::Member, Request::Put(PutRequest { key: "k".into(), ..PutRequest::default() }));
+    let state = Arc::new(member.state);
+    let writer = state.current.write();
+    assert_eq!((state.revision(), state.alarms(), state.read_soon().is_none()), (2, Alarms::default(), true));
+
+    let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).build().expect("a runtime");
+    let ((tell, told), reader) = (std::sync::mpsc::channel(), state.clone());
+    let reading = runtime.spawn(async move {
+        tokio::spawn(async move { tell.send(()) });
+        reader.read().revision()
+    });
+    let other = told.recv_timeout(Duration::from_secs(30));
+    drop(writer);
+    assert_eq!((other, runtime.block_on(reading).ok()), (Ok(()), Some(2)));
+}

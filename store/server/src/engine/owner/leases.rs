@@ -11,7 +11,8 @@ impl Owner {
         if self.lessor.leads() || !self.replica.leads_applied() {
             return;
         }
-        let leases: Vec<_> = self.engine.state.read().lease_times().collect();
+        // Else with the next tick.
+        let Some(leases) = self.engine.state.read_soon().map(|mvcc| Vec::from_iter(mvcc.lease_times())) else { return };
         self.lessor.lead(self.now_ms(), milliseconds(self.grace), leases.into_iter());
     }
 
