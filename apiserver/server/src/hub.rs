@@ -312,10 +312,10 @@ impl Hub {
     async fn restart(&self, storage: &Storage) {
         if let Ok(revision) = storage.revision().await {
             self.forget(storage, revision);
-            // In this order: who is told comes again at once, and his topic begins where the hub stands.
+            // In this order, so that no bookmark leaps the gap; under the lock, as who is told comes again at once.
             let mut topics = self.topics.lock();
-            self.progress.send_replace(revision);
             topics.clear();
+            self.progress.send_replace(revision);
         }
     }
 }

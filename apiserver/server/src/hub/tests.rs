@@ -85,6 +85,7 @@ async fn a_topic_that_begins_anew_ends_its_subscriptions() {
     let mut subscription = live(hub.subscribe("/registry/core/pods/", 0));
     assert!(subscription.is_idle());
     hub.topics.lock().clear();
+    assert!(!subscription.is_idle(), "or a bookmark would leap the gap");
     assert!(matches!(subscription.next().await, Next::Closed));
 }
 

@@ -204,9 +204,9 @@ impl Subscription {
         self
     }
 
-    /// Whether nothing waits to be taken.
+    /// Whether nothing waits to be taken, not even that the topic has a gap.
     pub(crate) fn is_idle(&self) -> bool {
-        *self.end.borrow() <= self.next
+        *self.end.borrow() <= self.next && self.end.has_changed().is_ok()
     }
 
     /// Whether there were more changes of the last revision than were seen.
