@@ -1,5 +1,6 @@
 //! The owner: the one task that touches the replica.
 
+mod backlog;
 mod leases;
 mod proposing;
 
@@ -19,6 +20,7 @@ use tokio::sync::oneshot;
 use tokio::time::MissedTickBehavior;
 use tokio_util::sync::CancellationToken;
 
+use self::backlog::Backlog;
 use super::apply::ToState;
 use super::persist::ToLog;
 use super::{End, Engine, Input, Position};
@@ -52,7 +54,7 @@ pub(super) struct Owner {
     peers: Arc<Peers>,
     replica: Replica,
     to_log: SyncSender<ToLog>,
-    to_state: SyncSender<ToState>,
+    to_state: Backlog,
     tick: Duration,
     ticks: u64,
     begun: Instant,
@@ -97,7 +99,7 @@ impl Owner {
             peers,
             replica,
             to_log,
-            to_state,
+            to_state: Backlog::new(to_state),
             tick,
             ticks: 0,
             begun: Instant::now(),
@@ -216,7 +218,7 @@ impl Owner {
             }
             Input::Copy(reply) => {
                 // A thread that has ended told so by `Failed`, which is on its way.
-                let _ = self.to_state.send(ToState::Copy(reply));
+                self.to_state.send(ToState::Copy(reply));
             }
             Input::Copied(copied) => {
                 self.building = false;
@@ -293,7 +295,7 @@ impl Owner {
             self.note_remaining();
         }
         if let Some(_index) = self.replica.wanted_snapshot().filter(|_| !self.building) {
-            self.building = self.to_state.send(ToState::Build).is_ok();
+            self.building = self.to_state.send(ToState::Build);
         }
         self.withdraw_idle_copy();
         true
@@ -342,6 +344,7 @@ impl Owner {
 
     /// Carries out effects until there are none.
     fn carry_out(&mut self) {
+        self.to_state.offer();
         loop {
             if self.may_propose() {
                 self.propose_gathered();
@@ -406,7 +409,7 @@ impl Owner {
             return;
         }
         if !step.apply.is_empty() {
-            let _ = self.to_state.send(ToState::Apply(step.apply));
+            self.to_state.apply(step.apply);
         }
         self.reads.confirm(&step.reads);
         self.answer_reads();
@@ -442,7 +445,7 @@ impl Owner {
                     self.engine.tell(Input::Failed("a snapshot was taken whose files never came".to_owned()));
                     return false;
                 };
-                if self.to_state.send(ToState::Install { received, index, done }).is_err() || finished.recv().is_err() {
+                if !self.to_state.send(ToState::Install { received, index, done }) || finished.recv().is_err() {
                     return false;
                 }
                 ToLog::Reset { number, index, term, hard_state: self.hard_state.clone(), after }
