@@ -9,7 +9,7 @@ use libfuzzer_sys::fuzz_target;
 use prost::Message as _;
 use store_core::errors::RequestError;
 use store_core::machine::Machine;
-use store_core::mvcc::{Answer, Revision, Values, check};
+use store_core::mvcc::{Answer, AnswerRoom, Revision, Values, check};
 use store_core::wire::Command;
 
 /// As many operations as a transaction may have by default.
@@ -27,7 +27,7 @@ impl Values for Disk {
 fn run(commands: &[Command]) -> (Machine, Vec<Result<Answer, RequestError>>) {
     let (mut machine, mut disk, mut answers) = (Machine::default(), Disk::default(), Vec::new());
     for (command, index) in commands.iter().zip(1..) {
-        let (writes, answer) = machine.apply(index, command, &disk);
+        let (writes, answer) = machine.apply(index, command, &disk, &mut AnswerRoom::unbounded());
         assert!(answer != Err(RequestError::Disk), "a value that is needed isn't there: {command:?}");
         for change in writes.changes.iter().filter(|change| change.kv.version > 0) {
             disk.0.insert(change.at, change.kv.value.clone());

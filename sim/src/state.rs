@@ -12,7 +12,7 @@ use store_core::divergence::{Chain, Hash, Votes};
 use store_core::errors::RequestError;
 use store_core::machine::{Machine, command};
 use store_core::membership::Members;
-use store_core::mvcc::{Answer, Change, Mvcc, Revision, Values};
+use store_core::mvcc::{Answer, AnswerRoom, Change, Mvcc, Revision, Values};
 use store_core::wire::command::Request;
 use store_core::wire::{HashVotes, KeyValue, Membership};
 
@@ -184,7 +184,7 @@ impl State {
         let content = Rc::make_mut(&mut self.content);
         content.applied = (entry.index, entry.term);
         let Some((command, conf_change)) = read else { return Ok(None) };
-        let (writes, answer) = self.machine.apply(entry.index, &command, content);
+        let (writes, answer) = self.machine.apply(entry.index, &command, content, &mut AnswerRoom::unbounded());
         if matches!(answer, Err(RequestError::Disk)) {
             return Err(Fault::Unreadable);
         }

@@ -104,6 +104,9 @@ pub enum RequestError {
     /// The state can't be copied for a backup; the member itself goes on.
     #[error("the state can't be copied; the member's log says why")]
     CopyFailed,
+    /// A write asked for more keys and values than an answer may hold.
+    #[error("the write was made, but what it read is too much for an answer; read that by ranges of their own")]
+    AnswerTooLarge,
     /// The member is ending.
     #[error("etcdserver: server stopped")]
     Stopped,

@@ -15,7 +15,7 @@ use crate::auth::{Asker, Auth};
 use crate::divergence::{Chain, Votes};
 use crate::errors::RequestError;
 use crate::membership::Members;
-use crate::mvcc::{Answer, Mvcc, Values, Writes};
+use crate::mvcc::{Answer, AnswerRoom, Mvcc, Values, Writes};
 use crate::wire::command::Request;
 use crate::wire::{AlarmRequest, AuthChange, Command, HashVote, MemberChange};
 
@@ -65,7 +65,7 @@ pub fn command(entry: &Entry) -> Result<Option<(Command, Option<ConfChange>)>, U
 }
 
 impl Machine {
-    /// Applies a command at its place of the log: what to write, and the answer (Z1, Z2).
+    /// Applies a command at its place of the log: what to write, and as much of the answer as there is room for (Z1, Z2).
     ///
     /// # Errors
     /// [`RequestError`] if it is refused; then nothing changed.
@@ -74,13 +74,20 @@ impl Machine {
         index: u64,
         command: &Command,
         values: &impl Values,
+        room: &mut AnswerRoom,
     ) -> (Writes, Result<Answer, RequestError>) {
-        let (writes, answer) = self.run(index, command, values);
+        let (writes, answer) = self.run(index, command, values, room);
         self.chain.step(index, &writes, answer.as_ref().err().copied());
         (writes, answer)
     }
 
-    fn run(&mut self, index: u64, command: &Command, values: &impl Values) -> (Writes, Result<Answer, RequestError>) {
+    fn run(
+        &mut self,
+        index: u64,
+        command: &Command,
+        values: &impl Values,
+        room: &mut AnswerRoom,
+    ) -> (Writes, Result<Answer, RequestError>) {
         let asker = Asker::of(command);
         let allowed = match (&command.member, &command.request) {
             (Some(_), _) => self.auth.admin(&asker),
@@ -98,7 +105,7 @@ impl Machine {
             (None, Some(Request::Auth(change))) => self.change_auth(index, change),
             (None, Some(Request::Alarm(request))) => self.change_alarms(request),
             (None, Some(Request::Vote(vote))) => self.count(vote),
-            (None, _) => self.mvcc.apply(command, values),
+            (None, _) => self.mvcc.apply_within(command, values, room),
         }
     }
 

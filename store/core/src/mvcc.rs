@@ -10,6 +10,7 @@
 //!   V3  A key's versions ascend, and a tombstone is its first only as what
 //!       compaction left of it, or has come to.
 //!   V4  Reads at or above the compacted revision see all that was there.
+//!   V5  State, writes and refusals are the same whatever room there is for the answer.
 //! Checked by: mvcc/tests.rs against a naive model.
 //! Source: etcd `server/storage/mvcc`, `server/etcdserver/txn`.
 
@@ -21,6 +22,7 @@ mod index;
 mod live;
 mod range;
 mod reading;
+mod room;
 #[cfg(test)]
 mod tests;
 
@@ -30,6 +32,7 @@ pub use index::{Changes, Version};
 pub use live::{LEASE_BYTES, version_bytes};
 pub use range::{Search, in_range, key_value};
 pub use reading::Reading;
+pub use room::AnswerRoom;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -247,7 +250,20 @@ impl Mvcc {
     /// # Errors
     /// [`RequestError`] if it is refused; then nothing changed (V2).
     pub fn apply(&mut self, command: &Command, values: &impl Values) -> (Writes, Result<Answer, RequestError>) {
-        apply::apply(self, command, values)
+        self.apply_within(command, values, &mut AnswerRoom::unbounded())
+    }
+
+    /// The same, but only what fits is read for the answer (V5).
+    ///
+    /// # Errors
+    /// As [`Mvcc::apply`].
+    pub fn apply_within(
+        &mut self,
+        command: &Command,
+        values: &impl Values,
+        room: &mut AnswerRoom,
+    ) -> (Writes, Result<Answer, RequestError>) {
+        apply::apply(self, command, values, room)
     }
 
     /// The numbers of the leases.

@@ -201,6 +201,8 @@ pub(crate) struct Engine {
     /// Each is told its outcome, and how long the state took for it.
     waiting: Waiting<Answering>,
     questions: Mutex<HashMap<u64, oneshot::Sender<Option<peer_answer::Answer>>>>,
+    /// The number of this run's first request, and of its next.
+    first_request: u64,
     next_request: AtomicU64,
     /// How long a request may take.
     patience: Duration,
@@ -321,6 +323,8 @@ impl Engine {
         let runtime = Quiet::new().map_err(OpenError::Runtime)?;
         let revision = state.revision();
         let closed = CancellationToken::new();
+        // Numbers of one member never meet those of another, nor those of its earlier runs.
+        let first_request = id.rotate_left(32) ^ boot;
         let engine = Arc::new(Self {
             id,
             folder: identity.folder,
@@ -330,8 +334,8 @@ impl Engine {
             gathered: Arc::default(),
             questions: Mutex::new(HashMap::new()),
             waiting: Waiting::new(WAITING_MAX),
-            // Numbers of one member never meet those of another, nor those of its earlier runs.
-            next_request: AtomicU64::new(id.rotate_left(32) ^ boot),
+            first_request,
+            next_request: AtomicU64::new(first_request),
             patience: requests::patience(config.election_timeout),
             next_lease: AtomicU64::new(first_lease(id)),
             runtime: Handle::current(),

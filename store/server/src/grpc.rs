@@ -194,7 +194,7 @@ pub(crate) fn status(error: RequestError) -> Status {
         | E::NotLeader
         | E::BadTransferee => Code::FailedPrecondition,
         E::StreamSort | E::StreamFilter | E::NoDowngrade => Code::Unimplemented,
-        E::Busy | E::NoSpace => Code::ResourceExhausted,
+        E::Busy | E::NoSpace | E::AnswerTooLarge => Code::ResourceExhausted,
         E::NoLeader | E::Timeout | E::LeaderFailed | E::Stopped | E::Unhealthy => Code::Unavailable,
         E::CopyFailed => Code::Internal,
         E::Disk | E::Corrupt => Code::DataLoss,

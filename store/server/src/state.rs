@@ -271,15 +271,20 @@ impl State {
         i64::try_from(self.current().disk.size()).unwrap_or(i64::MAX)
     }
 
-    /// Applies entries together: all of them are on disk and seen by readers, or none (S1, S2).
-    pub(crate) fn apply(&self, entries: &[Entry]) -> Result<Vec<Applied>, StateError> {
+    /// Applies entries together: all of them are on disk and seen by readers, or none (S1, S2). Keys and values are read only for the
+    /// answers of those requests that are awaited, by their numbers.
+    pub(crate) fn apply(
+        &self,
+        entries: &[Entry],
+        is_awaited: impl Fn(u64) -> bool,
+    ) -> Result<Vec<Applied>, StateError> {
         let mut current = self.current.write();
         let Current { machine, disk } = &mut *current;
         let mut batch = Batch::new(disk, self.log.get(), entries);
         // A collected `Result` doesn't know how many come, and would move them as it grows.
         let mut applied = Vec::with_capacity(entries.len());
         for entry in entries {
-            applied.push(batch.apply(machine, entry)?);
+            applied.push(batch.apply(machine, entry, &is_awaited)?);
         }
         if let Some(last) = entries.last() {
             batch.write(machine, last)?;

@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::machine::Machine;
-use crate::mvcc::{Revision, Values};
+use crate::mvcc::{AnswerRoom, Revision, Values};
 use crate::wire::command::Request;
 use crate::wire::compare::{CompareResult, CompareTarget, TargetUnion};
 use crate::wire::request_op::Request as Op;
@@ -51,7 +51,7 @@ fn if_one() -> Request {
 fn run(machine: &mut Machine, index: u64, request: Request, disk: &Constant) {
     let command = Command { request: Some(request), by_member: true, ..Command::default() };
     // Refusals count like anything else.
-    let _ = machine.apply(index, &command, disk);
+    let _ = machine.apply(index, &command, disk, &mut AnswerRoom::unbounded());
 }
 
 /// D1: the odd one stays odd, whatever comes after.

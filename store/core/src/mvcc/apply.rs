@@ -4,7 +4,7 @@ use bytes::Bytes;
 
 use super::index::Spot;
 use super::range::key_value;
-use super::{Answer, Change, Mvcc, Revision, Values, Writes};
+use super::{Answer, AnswerRoom, Change, Mvcc, Revision, Search, Values, Writes};
 use crate::errors::RequestError;
 use crate::wire::command::Request;
 use crate::wire::compare::{CompareResult, CompareTarget, TargetUnion};
@@ -12,7 +12,8 @@ use crate::wire::request_op::Request as Op;
 use crate::wire::response_op::Response;
 use crate::wire::{
     Command, Compare, DeleteRangeRequest, DeleteRangeResponse, KeyValue, LeaseCheckpoint, LeaseGrantRequest,
-    PutRequest, PutResponse, RequestOp, ResponseHeader, ResponseOp, TxnRequest, TxnResponse,
+    PutRequest, PutResponse, RangeRequest, RangeResponse, RequestOp, ResponseHeader, ResponseOp, TxnRequest,
+    TxnResponse,
 };
 
 /// Values of this command's own changes, in front of the shell's.
@@ -34,6 +35,7 @@ pub(super) fn apply(
     state: &mut Mvcc,
     command: &Command,
     values: &impl Values,
+    room: &mut AnswerRoom,
 ) -> (Writes, Result<Answer, RequestError>) {
     let mut writes = Writes::default();
     // What a member of another version put into the log and this one can't read is nothing.
@@ -41,7 +43,7 @@ pub(super) fn apply(
     let checked = super::check::request(request, usize::MAX);
     let answer = match checked {
         Err(error) => Err(error),
-        Ok(()) => run(state, request, &mut writes, values),
+        Ok(()) => run(state, request, &mut writes, values, room),
     };
     if !writes.changes.is_empty() {
         state.revision += 1;
@@ -49,20 +51,26 @@ pub(super) fn apply(
     (writes, answer)
 }
 
-fn run(state: &mut Mvcc, request: &Request, writes: &mut Writes, values: &impl Values) -> Result<Answer, RequestError> {
+fn run(
+    state: &mut Mvcc,
+    request: &Request,
+    writes: &mut Writes,
+    values: &impl Values,
+    room: &mut AnswerRoom,
+) -> Result<Answer, RequestError> {
     match request {
         Request::Put(request) => {
             // Outside a transaction etcd looks at the lease first, inside at the key.
             check_lease(state, request)?;
             check_previous(state, request)?;
-            put(state, request, writes, values).map(Answer::Put)
+            put(state, request, writes, values, room).map(Answer::Put)
         }
-        Request::DeleteRange(request) => delete_range(state, request, writes, values).map(Answer::DeleteRange),
+        Request::DeleteRange(request) => delete_range(state, request, writes, values, room).map(Answer::DeleteRange),
         Request::Txn(request) => {
             let path = path(state, request, values)?;
             check_txn(state, request, &path, &mut Vec::new())?;
             let mut at = 0;
-            let mut answer = txn(state, request, &path, &mut at, writes, values)?;
+            let mut answer = txn(state, request, &path, &mut at, writes, values, room)?;
             answer.header = inner_header(state, writes);
             Ok(Answer::Txn(answer))
         }
@@ -137,10 +145,12 @@ fn put(
     request: &PutRequest,
     writes: &mut Writes,
     values: &impl Values,
+    room: &mut AnswerRoom,
 ) -> Result<PutResponse, RequestError> {
     let spot = state.index.spot(&request.key);
     let old_version = state.index.latest_at(spot).filter(|v| !v.is_deletion()).copied();
-    let needs_value = request.prev_kv || request.ignore_value;
+    let tells_old = request.prev_kv && old_version.is_some_and(|old| room.take_version(&request.key, &old));
+    let needs_value = tells_old || request.ignore_value;
     let old = if needs_value { current(state, &request.key, writes, values)? } else { None };
     let main = next(state, writes).main;
     let kv = KeyValue {
@@ -158,7 +168,7 @@ fn put(
         },
     };
     record(state, spot, kv, writes);
-    Ok(PutResponse { header: inner_header(state, writes), prev_kv: if request.prev_kv { old } else { None } })
+    Ok(PutResponse { header: inner_header(state, writes), prev_kv: old.filter(|_| tells_old) })
 }
 
 fn delete_range(
@@ -166,12 +176,14 @@ fn delete_range(
     request: &DeleteRangeRequest,
     writes: &mut Writes,
     values: &impl Values,
+    room: &mut AnswerRoom,
 ) -> Result<DeleteRangeResponse, RequestError> {
     let newest = i64::MAX;
     let keys: Vec<Bytes> =
         state.index.range(&request.key, &request.range_end, newest).map(|(k, _)| Bytes::copy_from_slice(k)).collect();
     let mut prev_kvs = Vec::new();
-    if request.prev_kv {
+    let fits = |key: &Bytes| state.index.latest(key).is_some_and(|version| room.take_version(key, version));
+    if request.prev_kv && keys.iter().all(fits) {
         for key in &keys {
             prev_kvs.extend(current(state, key, writes, values)?);
         }
@@ -337,18 +349,19 @@ fn txn(
     at: &mut usize,
     writes: &mut Writes,
     values: &impl Values,
+    room: &mut AnswerRoom,
 ) -> Result<TxnResponse, RequestError> {
     let succeeded = path[*at];
     *at += 1;
     let mut responses = Vec::new();
     for op in branch(request, succeeded) {
         let response = match &op.request {
-            Some(Op::RequestRange(inner)) => Response::ResponseRange(range_within(state, inner, writes, values)?),
-            Some(Op::RequestPut(inner)) => Response::ResponsePut(put(state, inner, writes, values)?),
+            Some(Op::RequestRange(inner)) => Response::ResponseRange(range_within(state, inner, writes, values, room)?),
+            Some(Op::RequestPut(inner)) => Response::ResponsePut(put(state, inner, writes, values, room)?),
             Some(Op::RequestDeleteRange(inner)) => {
-                Response::ResponseDeleteRange(delete_range(state, inner, writes, values)?)
+                Response::ResponseDeleteRange(delete_range(state, inner, writes, values, room)?)
             }
-            Some(Op::RequestTxn(inner)) => Response::ResponseTxn(txn(state, inner, path, at, writes, values)?),
+            Some(Op::RequestTxn(inner)) => Response::ResponseTxn(txn(state, inner, path, at, writes, values, room)?),
             None => continue,
         };
         responses.push(ResponseOp { response: Some(response) });
@@ -360,15 +373,25 @@ fn txn(
 /// A read inside a transaction sees what the transaction wrote before it.
 fn range_within(
     state: &mut Mvcc,
-    request: &crate::wire::RangeRequest,
+    request: &RangeRequest,
     writes: &Writes,
     values: &impl Values,
-) -> Result<crate::wire::RangeResponse, RequestError> {
+    room: &mut AnswerRoom,
+) -> Result<RangeResponse, RequestError> {
+    if room.left().is_none() {
+        return Ok(RangeResponse::default());
+    }
     let written = !writes.changes.is_empty();
     state.revision += i64::from(written);
-    let answer = state.range(request, &Overlay { writes, below: values });
+    let search = Search::new(state, request);
     state.revision -= i64::from(written);
-    let mut answer = answer?;
-    answer.header = inner_header(state, writes);
-    Ok(answer)
+    let mut search = search?;
+    search.go_on(state, usize::MAX);
+    let admit = |bytes| if room.take(bytes) { Ok(()) } else { Err(RequestError::AnswerTooLarge) };
+    match search.finish(&Overlay { writes, below: values }, admit) {
+        Ok(answer) => Ok(RangeResponse { header: inner_header(state, writes), ..answer }),
+        // V5: the transaction goes on.
+        Err(RequestError::AnswerTooLarge) => Ok(RangeResponse::default()),
+        Err(error) => Err(error),
+    }
 }

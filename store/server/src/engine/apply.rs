@@ -190,7 +190,7 @@ fn apply(engine: &Arc<Engine>, entries: &[Entry]) -> Result<Option<(i64, i64)>, 
     let begun = Instant::now();
     let (mut changes, mut answers) = (Vec::with_capacity(entries.len()), Vec::with_capacity(entries.len()));
     let (mut revision, mut compacted) = (0, None);
-    for applied in engine.state.apply(entries)? {
+    for applied in engine.state.apply(entries, engine.own_requests())? {
         engine.vote(applied.index, applied.hash);
         let Some(mut done) = applied.done else { continue };
         if let Ok(Answer::Voted(wrong)) = &done.answer {

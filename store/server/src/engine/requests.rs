@@ -156,6 +156,13 @@ impl Engine {
         }
     }
 
+    /// Tells by a request's number whether it was made here, in this run, before now.
+    pub(super) fn own_requests(&self) -> impl Fn(u64) -> bool {
+        let first = self.first_request;
+        let made = self.next_request.load(Ordering::Relaxed).wrapping_sub(first);
+        move |request_id| request_id.wrapping_sub(first) < made
+    }
+
     /// Requests that wait for their command to be applied.
     pub(crate) fn pending(&self) -> usize {
         self.waiting.len()

@@ -75,7 +75,12 @@ const ETCDS: [(E, Code, &str); 57] = [
 ];
 
 /// What etcd has no text for, or no code that clients know.
-const OWN: [(E, Code, &str); 3] = [
+const OWN: [(E, Code, &str); 4] = [
+    (
+        E::AnswerTooLarge,
+        Code::ResourceExhausted,
+        "the write was made, but what it read is too much for an answer; read that by ranges of their own",
+    ),
     (E::CopyFailed, Code::Internal, "the state can't be copied; the member's log says why"),
     (
         E::NoDowngrade,

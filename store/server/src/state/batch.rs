@@ -9,14 +9,20 @@ use store_core::divergence::Hash;
 use store_core::errors::RequestError;
 use store_core::machine::{Machine, command};
 use store_core::membership::Members;
-use store_core::mvcc::{Answer, Change, Revision, Values, Writes};
+use store_core::mvcc::{Answer, AnswerRoom, Change, Revision, Values, Writes};
 use store_core::wal::Placed;
+use store_core::wire::Command;
 
 use super::StateError;
 use super::disk::{
     ALARMS, APPLIED, AUTH, COMPACTED, Disk, LEASES, MEMBERS, META, REVISION, VOTES, lease_times, position,
 };
 use super::values::{Origin, Written};
+
+/// Of keys and values in the answers of one batch, which are all in memory until it is written.
+const ANSWERS_BYTES_MAX: usize = 512 << 20;
+/// What an answer may hold whatever those before it took: a usual write doesn't suffer from its neighbours.
+const ANSWER_BYTES_MIN: usize = 4 << 20;
 
 /// What applying an entry did.
 pub(crate) struct Applied {
@@ -30,6 +36,7 @@ pub(crate) struct Applied {
 /// What a command did.
 pub(crate) struct Done {
     pub(crate) request_id: u64,
+    /// Whole only if it is awaited.
     pub(crate) answer: Result<Answer, RequestError>,
     pub(crate) revision: i64,
     pub(crate) changes: Vec<Change>,
@@ -62,6 +69,8 @@ pub(super) struct Batch<'a> {
     /// Where the entries are that are next, as far as it is known.
     places: std::vec::IntoIter<Option<Placed>>,
     log: Option<&'a Origin>,
+    /// What is left of [`ANSWERS_BYTES_MAX`].
+    answer_bytes: usize,
 }
 
 impl Values for Batch<'_> {
@@ -76,18 +85,31 @@ impl<'a> Batch<'a> {
     pub(super) fn new(disk: &'a Disk, log: Option<&'a Origin>, entries: &[Entry]) -> Self {
         let places = log.map(|log| log.take(entries)).unwrap_or_default().into_iter();
         let values = Vec::with_capacity(entries.len());
-        Self { disk, writes: WriteBatch::default(), values, has_changes: false, places, log }
+        Self {
+            disk,
+            writes: WriteBatch::default(),
+            values,
+            has_changes: false,
+            places,
+            log,
+            answer_bytes: ANSWERS_BYTES_MAX,
+        }
     }
 
-    /// Applies an entry to what is in memory.
-    pub(super) fn apply(&mut self, machine: &mut Machine, entry: &Entry) -> Result<Applied, StateError> {
+    /// Applies an entry to what is in memory; `is_awaited` is asked about its request's number.
+    pub(super) fn apply(
+        &mut self,
+        machine: &mut Machine,
+        entry: &Entry,
+        is_awaited: impl Fn(u64) -> bool,
+    ) -> Result<Applied, StateError> {
         let place = self.places.next().flatten();
         let read = command(entry).map_err(|_| StateError::Damaged("a command can't be read"))?;
         let Some((command, conf_change)) = read else {
             return Ok(Applied { index: entry.index, hash: machine.chain.hash(), done: None });
         };
         let compacted = machine.mvcc.compacted();
-        let (writes, answer) = machine.apply(entry.index, &command, self);
+        let (writes, answer) = self.run(machine, entry.index, &command, is_awaited(command.request_id));
         if answer == Err(RequestError::Disk) {
             return Err(StateError::Damaged("a value that the index knows is missing"));
         }
@@ -115,6 +137,22 @@ impl<'a> Batch<'a> {
             seldom: is_seldom.then(|| Box::new(seldom())),
         };
         Ok(Applied { index: entry.index, hash: machine.chain.hash(), done: Some(done) })
+    }
+
+    fn run(
+        &mut self,
+        machine: &mut Machine,
+        index: u64,
+        command: &Command,
+        is_awaited: bool,
+    ) -> (Writes, Result<Answer, RequestError>) {
+        if !is_awaited {
+            return machine.apply(index, command, self, &mut AnswerRoom::none());
+        }
+        let mut room = AnswerRoom::new(self.answer_bytes.max(ANSWER_BYTES_MIN));
+        let (writes, answer) = machine.apply(index, command, self, &mut room);
+        self.answer_bytes = room.left().unwrap_or(0).min(self.answer_bytes);
+        (writes, answer.and_then(|answer| room.left().and(Some(answer)).ok_or(RequestError::AnswerTooLarge)))
     }
 
     fn add(&mut self, machine: &Machine, writes: &Writes, written: Option<&Written<'_>>) {

@@ -2,10 +2,11 @@ use store_core::auth::{Access, Asker};
 use store_core::mvcc::Answer;
 use store_core::wire::auth_change::Change as AuthRequest;
 use store_core::wire::command::Request;
+use store_core::wire::request_op::Request as Op;
 use store_core::wire::{
     AuthChange, AuthEnableRequest, AuthRoleAddRequest, AuthRoleGrantPermissionRequest, AuthUserAddRequest,
     AuthUserDeleteRequest, AuthUserGrantRoleRequest, CompactionRequest, LeaseGrantRequest, Permission, PutRequest,
-    RangeRequest, TokenAssign,
+    RangeRequest, RequestOp, TokenAssign, TxnRequest,
 };
 use tempfile::TempDir;
 
@@ -68,7 +69,7 @@ fn entry(index: u64, asker: &Asker, request: Request) -> Entry {
 }
 
 fn run(state: &State, index: u64, asker: &Asker, request: Request) -> Done {
-    let applied = state.apply(&[entry(index, asker, request)]).expect("applied").pop().expect("of one entry");
+    let applied = state.apply(&[entry(index, asker, request)], |_| true).expect("applied").pop().expect("of one entry");
     applied.done.expect("a command")
 }
 
@@ -102,9 +103,10 @@ fn commands_together_do_the_same_as_one_by_one() {
     let entries: Vec<Entry> =
         (1..).zip(requests).map(|(index, request)| entry(index, &Asker::Member, request)).collect();
     let (alone, together) = (Member::new(), Member::new());
-    let one_by_one = entries.iter().flat_map(|entry| alone.state.apply(std::slice::from_ref(entry)).expect("applied"));
+    let one_by_one =
+        entries.iter().flat_map(|entry| alone.state.apply(std::slice::from_ref(entry), |_| true).expect("applied"));
     let one_by_one: Vec<_> = one_by_one.map(|applied| (applied.hash, applied.done.map(|done| done.answer))).collect();
-    let applied = together.state.apply(&entries).expect("applied").into_iter();
+    let applied = together.state.apply(&entries, |_| true).expect("applied").into_iter();
     let applied: Vec<_> = applied.map(|applied| (applied.hash, applied.done.map(|done| done.answer))).collect();
     assert_eq!(applied, one_by_one);
     let Some(Ok(Answer::Put(third))) = &applied[3].1 else { panic!("{:?}", applied[3]) };
@@ -118,6 +120,32 @@ fn commands_together_do_the_same_as_one_by_one() {
     });
     assert_eq!(kept[0], kept[1]);
     assert_eq!(kept[0].0, (5, 1));
+}
+
+/// A request of two kilobytes asks for a gigabyte.
+#[test]
+fn a_write_that_reads_too_much_is_made_and_costs_only_its_own_answer() {
+    let large = |n: u8| PutRequest { key: vec![b'k', n].into(), value: vec![n; 1 << 20].into(), ..Default::default() };
+    let all = RangeRequest { key: "k".into(), range_end: "l".into(), ..RangeRequest::default() };
+    let mark = PutRequest { key: "made".into(), ..PutRequest::default() };
+    let operations = std::iter::repeat_n(Op::RequestRange(all), 127).chain([Op::RequestPut(mark)]);
+    let success = operations.map(|operation| RequestOp { request: Some(operation) }).collect();
+    let greedy = Request::Txn(TxnRequest { success, ..TxnRequest::default() });
+    let modest = Request::Put(PutRequest { prev_kv: true, ..large(0) });
+    let requests = (0..8).map(|n| Request::Put(large(n))).chain([greedy, modest]);
+    let entries: Vec<Entry> = (1..).zip(requests).map(|(index, it)| entry(index, &Asker::Member, it)).collect();
+    let [(asked, hash), (other, other_hash)] = [true, false].map(|is_awaited| {
+        let member = Member::new();
+        let applied = member.state.apply(&entries, |_| is_awaited).expect("applied");
+        assert_eq!(member.state.read().created(b"made"), Some(10));
+        let hash = applied[9].hash;
+        (Vec::from_iter(applied.into_iter().filter_map(|applied| Some(applied.done?.answer))), hash)
+    });
+    assert_eq!(hash, other_hash);
+    assert_eq!(asked[8].as_ref().err(), Some(&RequestError::AnswerTooLarge));
+    let tells_old = |answer: &Result<Answer, _>| matches!(answer, Ok(Answer::Put(put)) if put.prev_kv.is_some());
+    assert_eq!([&asked[9], &other[9]].map(tells_old), [true, false]);
+    assert!(matches!(&other[8], Ok(Answer::Txn(txn)) if txn.encoded_len() < 1 << 10));
 }
 
 /// What nobody need wait for is answered at once, as it is with waiting.

@@ -7,7 +7,7 @@ use proptest::prelude::*;
 
 use super::*;
 use crate::machine::Machine;
-use crate::mvcc::{Answer, Revision, Values, in_range};
+use crate::mvcc::{Answer, AnswerRoom, Revision, Values, in_range};
 use crate::wire::*;
 use seeded_bugs::assert_noticed;
 
@@ -40,7 +40,7 @@ impl Store {
     fn run(&mut self, asker: &Asker, request: Request) -> Result<Answer, RequestError> {
         let mut command = Command { request: Some(request), ..Command::default() };
         asker.sign(&mut command);
-        let (writes, answer) = self.machine.apply(1, &command, &self.disk);
+        let (writes, answer) = self.machine.apply(1, &command, &self.disk, &mut AnswerRoom::unbounded());
         for change in writes.changes.iter().filter(|c| c.kv.version > 0) {
             self.disk.0.insert(change.at, change.kv.value.clone());
         }
@@ -379,7 +379,7 @@ fn administration_is_for_administrators() {
     let mut by = |asker: &Asker| {
         let mut command = Command { member: member.clone(), ..Command::default() };
         asker.sign(&mut command);
-        store.machine.apply(1, &command, &store.disk).1
+        store.machine.apply(1, &command, &store.disk, &mut AnswerRoom::unbounded()).1
     };
     assert_eq!(by(&ann), Err(RequestError::PermissionDenied));
     assert_eq!(by(&Asker::Nobody), Err(RequestError::UserEmpty));

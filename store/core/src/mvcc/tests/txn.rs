@@ -148,6 +148,18 @@ fn came(answer: &TxnResponse) -> Came {
     Came::Branch(answer.succeeded, answer.responses.iter().map(each).collect())
 }
 
+/// The bytes of the keys and values in an answer.
+fn held(answer: &TxnResponse) -> usize {
+    let bytes = |kvs: &[KeyValue]| kvs.iter().map(|kv| size_of::<KeyValue>() + kv.key.len() + kv.value.len()).sum();
+    let each = |response: &crate::wire::ResponseOp| match response.response.as_ref().expect("an answer") {
+        Response::ResponsePut(put) => bytes(put.prev_kv.as_slice()),
+        Response::ResponseDeleteRange(delete) => bytes(&delete.prev_kvs),
+        Response::ResponseRange(range) => bytes(&range.kvs),
+        Response::ResponseTxn(inner) => held(inner),
+    };
+    answer.responses.iter().map(each).sum()
+}
+
 fn condition() -> impl Strategy<Value = Compare> {
     (0..4u8, 0..4i64, 0..4i32, 0..4u8).prop_map(|(key, number, result, target)| {
         let (target, union) = match target {
@@ -176,8 +188,8 @@ fn operation() -> impl Strategy<Value = Inner> {
             let (key, value) = (name(key).into(), value.to_string().into());
             Inner::RequestPut(PutRequest { key, value, prev_kv, ..PutRequest::default() })
         }),
-        2 => keys().prop_map(|(key, range_end)| {
-            Inner::RequestDeleteRange(DeleteRangeRequest { key, range_end, ..DeleteRangeRequest::default() })
+        2 => (keys(), any::<bool>()).prop_map(|((key, range_end), prev_kv)| {
+            Inner::RequestDeleteRange(DeleteRangeRequest { key, range_end, prev_kv })
         }),
         2 => keys().prop_map(|(key, range_end)| {
             Inner::RequestRange(RangeRequest { key, range_end, ..RangeRequest::default() })
@@ -222,6 +234,30 @@ proptest! {
     #[test]
     fn transactions_are_the_naive_models(txns in prop::collection::vec(txn(), 1..20)) {
         agrees(txns, None)?;
+    }
+
+    /// V5. And an answer is whole if there is room for the keys that it holds, and else said not to be.
+    #[test]
+    fn the_room_for_an_answer_changes_nothing_else(txns in prop::collection::vec((txn(), 0..500usize), 1..20)) {
+        let mut store = Store::new();
+        for (txn, bytes) in txns {
+            let command = Command { request: Some(Request::Txn(txn.clone())), ..Command::default() };
+            let within = |mut room| {
+                let mut mvcc = store.mvcc.clone();
+                let (writes, answer) = mvcc.apply_within(&command, &store.disk, &mut room);
+                ((mvcc, writes, answer.as_ref().err().copied()), answer, room.left())
+            };
+            let [all, some, none] = [AnswerRoom::unbounded(), AnswerRoom::new(bytes), AnswerRoom::none()].map(within);
+            prop_assert_eq!([&some.0, &none.0], [&all.0; 2]);
+            let [whole, part, least] = [&all, &some, &none].map(|came| match &came.1 {
+                Ok(Answer::Txn(answer)) => held(answer),
+                _ => 0,
+            });
+            prop_assert!(part <= bytes && least == 0);
+            prop_assert_eq!(some.2, bytes.checked_sub(whole));
+            prop_assert_eq!(some.1 == all.1, some.2.is_some());
+            let _ = store.run(Request::Txn(txn));
+        }
     }
 }
 

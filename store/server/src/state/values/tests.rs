@@ -37,7 +37,7 @@ impl Member {
         // What the state lost is applied again.
         let again: Vec<Entry> = entries.entries().filter(|entry| entry.index > applied.0).cloned().collect();
         let index = again.last().map_or(applied.0, |entry| entry.index);
-        state.apply(&again).expect("applied");
+        state.apply(&again, |_| false).expect("applied");
         Self { dir, state, wal, index }
     }
 
@@ -58,7 +58,7 @@ impl Member {
         let entry = Entry { index: self.index, term: 1, data, ..Entry::default() };
         self.wal.push(std::slice::from_ref(&entry), None);
         self.state.placed(self.wal.flush(true).expect("written"));
-        let done = self.state.apply(&[entry]).expect("applied").pop().expect("of one entry").done;
+        let done = self.state.apply(&[entry], |_| true).expect("applied").pop().expect("of one entry").done;
         done.expect("a command").answer.expect("made");
     }
 
