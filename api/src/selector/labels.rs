@@ -51,9 +51,9 @@ impl Requirement {
         Ok(Self { key: key.to_owned(), operator, values })
     }
 
-    fn matches(&self, labels: &BTreeMap<String, String>) -> bool {
-        let value = labels.get(&self.key);
-        let listed = || value.is_some_and(|v| self.values.contains(v));
+    /// Whether it holds of an object that has this value at its key, or none.
+    fn admits(&self, value: Option<&str>) -> bool {
+        let listed = || value.is_some_and(|v| self.values.binary_search_by(|listed| listed.as_str().cmp(v)).is_ok());
         let compare = |greater: bool| {
             let bound = self.values.first().and_then(|v| v.parse::<i64>().ok());
             let have = value.and_then(|v| v.parse::<i64>().ok());
@@ -118,7 +118,13 @@ impl Selector {
     /// Whether an object with these labels is meant.
     #[must_use]
     pub fn matches(&self, labels: &BTreeMap<String, String>) -> bool {
-        self.0.iter().all(|requirement| requirement.matches(labels))
+        self.matches_by(|key| labels.get(key).map(String::as_str))
+    }
+
+    /// The same of labels that are looked up where they are: it costs nothing that an object has many.
+    #[must_use]
+    pub fn matches_by<'a>(&self, label: impl Fn(&str) -> Option<&'a str>) -> bool {
+        self.0.iter().all(|requirement| requirement.admits(label(&requirement.key)))
     }
 }
 

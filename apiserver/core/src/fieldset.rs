@@ -3,11 +3,10 @@
 //! Source: the label conversion functions in Kubernetes' `pkg/apis/*/v1/conversion.go`.
 
 use std::borrow::Cow;
-use std::collections::{BTreeMap, HashMap};
+use std::collections::HashMap;
 use std::sync::LazyLock;
 
 use api::resources::Resource;
-use api::selector::labels::Selector;
 use serde_json::Value;
 
 use crate::options::ListOptions;
@@ -136,22 +135,8 @@ fn absent(field: &str) -> &'static str {
 
 /// Whether an object's labels and fields match the selectors of a list.
 pub fn matches(resource: &Resource, options: &ListOptions, object: &Value) -> bool {
-    let labels_match = options.labels.is_everything() || options.labels.matches(&labels_for(&options.labels, object));
-    labels_match && options.fields.matches(|field| value(resource, object, field))
-}
-
-/// An object's labels; of many, only those that a selector asks about: it is held against the object of each of its watchers.
-fn labels_for(selector: &Selector, object: &Value) -> BTreeMap<String, String> {
-    const FEW: usize = 32;
-    let Some(all) = meta::at(object, "/metadata/labels").and_then(Value::as_object) else { return BTreeMap::new() };
-    let copy = |(key, value): (&String, &Value)| Some((key.clone(), value.as_str()?.to_owned()));
-    if all.len() <= FEW {
-        return all.iter().filter_map(copy).collect();
-    }
-    // It names them all in its text, among operators and values.
-    let text = selector.to_string();
-    let words = text.split(|sign: char| !sign.is_ascii_alphanumeric() && !"-_./".contains(sign));
-    words.filter_map(|word| copy(all.get_key_value(word)?)).collect()
+    let label = |key: &str| object["metadata"]["labels"][key].as_str();
+    options.labels.matches_by(label) && options.fields.matches(|field| value(resource, object, field))
 }
 
 /// The labels that one selector was last held against, as JSON, and whether they matched. Neighbours in a collection, such as
@@ -241,16 +226,6 @@ mod tests {
             }
         }
         assert_eq!(node_of(br#"{"spec":{}}"#), None);
-    }
-
-    #[test]
-    fn of_many_labels_those_are_found_that_are_asked_about() {
-        let labels: Value = (0..100).map(|number| (format!("a.io/l_{number}"), number.to_string())).collect();
-        let object = json!({"metadata": {"labels": labels}});
-        let selector = "a.io/l_1=1,a.io/l_2 in (2,3),a.io/l_3>2,a.io/l_4!=5,a.io/l_5,!other";
-        let selector = api::selector::labels::parse(selector).expect("a selector");
-        let found = labels_for(&selector, &object);
-        assert!(found.len() == 5 && selector.matches(&found), "{found:?}");
     }
 
     #[test]
