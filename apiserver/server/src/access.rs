@@ -10,7 +10,7 @@ use api::resources::{self, Resource};
 use api::status::Status;
 use apiserver_core::authorization::impersonation::Mode;
 use apiserver_core::authorization::node::{self, Relations};
-use apiserver_core::authorization::rbac::{Policy, Rule};
+use apiserver_core::authorization::rbac::{Policy, Rights, Rule};
 use apiserver_core::authorization::{Attributes, Denial};
 use apiserver_core::meta;
 use apiserver_core::user::User;
@@ -104,10 +104,9 @@ impl Access {
         self.judge(user, wanted)
     }
 
-    /// All rules that a user has in a namespace.
-    pub(crate) fn rules_for(&self, user: &User, namespace: &str) -> Vec<Rule> {
-        let rights = self.policy.read().rights(user, namespace);
-        rights.rules().cloned().collect()
+    /// All that a user may do in a namespace.
+    pub(crate) fn rights(&self, user: &User, namespace: &str) -> Rights {
+        self.policy.read().rights(user, namespace)
     }
 }
 
@@ -277,7 +276,7 @@ pub(crate) async fn check_grant(
 async fn uncovered(access: &Access, user: &User, namespace: &str, given: &[Rule]) -> Result<Vec<Rule>, Status> {
     /// Some milliseconds' worth.
     const EFFORT_USUAL: usize = 1 << 20;
-    let rights = || access.policy.read().rights(user, namespace);
+    let rights = || access.rights(user, namespace);
     if rights().effort(given) > EFFORT_USUAL {
         large::meet(large::BYTES_MIN).await?;
     }

@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use api::resources::Resource;
 use api::status::{Cause, Status};
+use apiserver_core::authorization::rbac::Rule;
 use apiserver_core::authorization::{Denial, node};
 use apiserver_core::ownership::schema::Schema;
 use apiserver_core::ownership::{Manager, Operation, created};
@@ -21,7 +22,10 @@ use crate::http::{Body, Call};
 use crate::read::{answer_object, storage_status};
 use crate::router::{Target, view};
 use crate::tokens;
-use crate::{access, body, entitled, managed};
+use crate::{access, body, entitled, large, managed};
+
+/// Of the rules that a review lists, as they lie in memory: about twenty thousand.
+const RULES_BYTES_MAX: usize = 4 << 20;
 
 /// Whether objects of the resource are questions.
 pub(crate) fn is_review(resource: &Resource) -> bool {
@@ -45,7 +49,7 @@ pub(crate) async fn answer(app: &Arc<App>, call: &Call, target: &Target) -> Resu
             return Err(Status::bad_request("token is required for TokenReview in authentication"));
         }
         "tokenreviews" => token_status(app, &spec).await?,
-        "selfsubjectrulesreviews" => rules_status(app, &call.user, &spec)?,
+        "selfsubjectrulesreviews" => rules_status(app, &call.user, &spec).await?,
         "selfsubjectaccessreviews" => access_status(app, resource, &call.user, &review).await?,
         _ => access_status(app, resource, &subject(&spec), &review).await?,
     };
@@ -95,7 +99,7 @@ async fn access_status(app: &App, resource: &Resource, user: &User, review: &Val
     Ok(status)
 }
 
-fn rules_status(app: &App, user: &User, spec: &Value) -> Result<Value, Status> {
+async fn rules_status(app: &App, user: &User, spec: &Value) -> Result<Value, Status> {
     let namespace = meta::text(spec, "/namespace");
     if namespace.is_empty() {
         return Err(Status::bad_request("no namespace on request"));
@@ -104,15 +108,21 @@ fn rules_status(app: &App, user: &User, spec: &Value) -> Result<Value, Status> {
         return Ok(json!({"incomplete": false, "nonResourceRules": [{"verbs": ["*"], "nonResourceURLs": ["*"]}],
             "resourceRules": [{"verbs": ["*"], "apiGroups": ["*"], "resources": ["*"]}]}));
     };
-    let (paths, resources): (Vec<_>, Vec<_>) =
-        access.rules_for(user, namespace).into_iter().partition(|rule| rule.is_of_paths());
-    let shown = |rules: Vec<apiserver_core::authorization::rbac::Rule>| -> Value {
-        rules.iter().map(|rule| rule.to_json()).collect()
+    let rights = access.rights(user, namespace);
+    let mut bytes = 0;
+    let fits = |rule: &&Rule| {
+        bytes += rule.bytes();
+        bytes <= RULES_BYTES_MAX
     };
+    let (paths, resources): (Vec<_>, Vec<_>) = rights.rules().take_while(fits).partition(|rule| rule.is_of_paths());
+    large::meet(bytes).await?;
+    let shown = |rules: Vec<&Rule>| -> Value { rules.into_iter().map(Rule::to_json).collect() };
     let silent = [node::name_of(user).map(|_| "node"), access::outside(app).map(|_| "webhook")].into_iter().flatten();
-    let silent: Vec<_> = silent.map(|who| format!("{who} authorizer does not support user rule resolution")).collect();
-    let mut status =
-        json!({"resourceRules": shown(resources), "nonResourceRules": shown(paths), "incomplete": !silent.is_empty()});
+    let silent = silent.map(|who| format!("{who} authorizer does not support user rule resolution"));
+    let too_many = (bytes > RULES_BYTES_MAX).then(|| "the user has more rules than are listed".to_owned());
+    let silent: Vec<_> = silent.chain(too_many).collect();
+    let mut status = json!({"incomplete": !silent.is_empty()});
+    (status["resourceRules"], status["nonResourceRules"]) = (shown(resources), shown(paths));
     match &silent[..] {
         [] => {}
         [one] => status["evaluationError"] = one.as_str().into(),

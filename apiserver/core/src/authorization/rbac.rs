@@ -26,7 +26,7 @@ use crate::meta;
 use crate::user::{self, User};
 
 /// Whom a binding names.
-#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 enum Subject {
     User(String),
     Group(String),
@@ -79,17 +79,30 @@ pub struct Policy {
 #[derive(Debug)]
 struct Role {
     rules: Arc<[Rule]>,
-    /// Then it counts once, however often it is given to somebody: else a thousand small bindings would make each of his requests a
-    /// thousand times the work.
-    is_large: bool,
+    /// What these take.
+    bytes: usize,
 }
 
 impl Role {
     fn of(object: &Value) -> Self {
-        const USUAL_BYTES_MAX: usize = 32 << 10;
         let rules = Rule::all_of(object);
-        let bytes: usize = rules.iter().flat_map(Rule::words).map(|word| size_of::<String>() + word.len()).sum();
-        Self { rules: rules.into(), is_large: bytes > USUAL_BYTES_MAX }
+        Self { bytes: rules.iter().map(Rule::bytes).sum(), rules: rules.into() }
+    }
+}
+
+/// The bindings and roles that were met on the way through a user's. While they are small, each counts as often as it is given, as
+/// in Kubernetes; then once. Else a thousand small bindings would make each of his requests a thousand times the work.
+#[derive(Default)]
+struct Met {
+    bytes: usize,
+    addresses: BTreeSet<usize>,
+}
+
+impl Met {
+    fn counts(&mut self, address: usize, bytes: usize) -> bool {
+        const SMALL_BYTES_MAX: usize = 128 << 10;
+        self.bytes = self.bytes.saturating_add(bytes);
+        self.bytes <= SMALL_BYTES_MAX || self.addresses.insert(address)
     }
 }
 
@@ -152,17 +165,21 @@ impl Policy {
         let mut names = vec![Subject::User(user.name.clone())];
         names.extend(user.groups.iter().cloned().map(Subject::Group));
         let scopes = [""].into_iter().chain((!namespace.is_empty()).then_some(namespace));
-        let all =
-            scopes.filter_map(|scope| Some((scope, self.bindings.get(scope)?))).flat_map(move |(scope, bindings)| {
-                let given: Vec<_> = names.iter().filter_map(|subject| bindings.given.get_key_value(subject)).collect();
-                given.into_iter().flat_map(move |(subject, roles)| {
-                    roles.iter().filter_map(move |(binding, reference)| {
-                        Some(Held { role: self.role(scope, reference)?, binding, namespace: scope, reference, subject })
-                    })
-                })
-            });
-        let mut large = BTreeSet::new();
-        all.filter(move |held| !held.role.is_large || large.insert(std::ptr::from_ref(held.role).addr()))
+        let bindings = scopes.filter_map(|scope| Some((scope, self.bindings.get(scope)?)));
+        let given = bindings.flat_map(move |(scope, bindings)| {
+            // Who asks for a review names groups as he likes, and as often.
+            let mut named = BTreeSet::new();
+            let found = names.iter().filter_map(|subject| bindings.given.get_key_value(subject));
+            let found = Vec::from_iter(found.filter(|(subject, _)| named.insert(*subject)));
+            found.into_iter().flat_map(move |(subject, roles)| roles.iter().map(move |one| (scope, subject, one)))
+        });
+        let mut met = Met::default();
+        given.filter_map(move |(namespace, subject, (binding, reference))| {
+            let is_new = met.counts(binding.as_ptr().addr(), reference.name.len());
+            let role = is_new.then(|| self.role(namespace, reference)).flatten()?;
+            let held = Held { role, binding, namespace, reference, subject };
+            met.counts(std::ptr::from_ref(role).addr(), role.bytes).then_some(held)
+        })
     }
 
     /// Why a user may do this; `None` if no rule says so (R1).

@@ -38,6 +38,15 @@ fn has_resource(list: &[String], wanted: &str) -> bool {
     })
 }
 
+/// The same of one that is wanted. It costs no more than `known` is long: the parts of a review may have megabytes.
+fn is_resource(known: &str, wanted: &Attributes<'_>) -> bool {
+    if known == "*" || wanted.subresource.is_empty() {
+        return known == "*" || known == wanted.resource;
+    }
+    let resource = known.strip_suffix(wanted.subresource).and_then(|rest| rest.strip_suffix('/'));
+    resource.is_some_and(|resource| resource == "*" || resource == wanted.resource)
+}
+
 fn has_url(list: &[String], wanted: &str) -> bool {
     list.iter().any(|known| known == wanted || known.strip_suffix('*').is_some_and(|start| wanted.starts_with(start)))
 }
@@ -90,13 +99,18 @@ impl Rule {
             return verb && has_url(&self.urls, wanted.path);
         }
         verb && (has(&self.groups, "*") || has(&self.groups, wanted.group))
-            && has_resource(&self.resources, &wanted.qualified_resource())
+            && self.resources.iter().any(|known| is_resource(known, wanted))
             && (self.names.is_empty() || has(&self.names, &wanted.name))
     }
 
     /// Elements of all its lists.
     pub(super) fn words(&self) -> impl Iterator<Item = &String> {
         [&self.verbs, &self.groups, &self.resources, &self.names, &self.urls].into_iter().flatten()
+    }
+
+    /// What it takes in memory, about.
+    pub fn bytes(&self) -> usize {
+        size_of::<Self>() + self.words().map(|word| size_of::<String>() + word.len()).sum::<usize>()
     }
 
     /// How many rules its [breakdown](Self::breakdown) has.

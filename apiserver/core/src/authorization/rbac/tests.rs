@@ -96,14 +96,24 @@ fn a_rule_of_a_billion_rights_is_refused_without_listing_them() {
 }
 
 #[test]
-fn a_large_role_counts_once_however_often_it_is_bound() {
-    let (mut policy, names) = (Policy::default(), Vec::from_iter((0..2000).map(|number| number.to_string())));
+fn a_role_counts_a_few_times_however_often_it_is_bound() {
+    let (mut policy, names) = (Policy::default(), Vec::from_iter((0..1000).map(|number| number.to_string())));
     let rule = json!({"verbs": ["get"], "apiGroups": [""], "resources": ["pods"], "resourceNames": names});
     policy.set("roles", "a", "large", Some(&json!({"rules": [rule]})));
     for name in &names {
         policy.set("rolebindings", "a", name, Some(&binding("Role", "large", json!({"kind": "User", "name": "bob"}))));
     }
     let bob = User::authenticated("bob", []);
-    assert_eq!(policy.rights(&bob, "a").rules().count(), 1);
+    assert_eq!(policy.rights(&bob, "a").rules().count(), 5);
     assert!(policy.allows(&bob, &wants("get", "a", "pods", "999")).is_some());
+    // What comes behind all these is still found.
+    policy.set("roles", "a", "reader", Some(&reader()));
+    policy.set("rolebindings", "a", "z", Some(&binding("Role", "reader", json!({"kind": "User", "name": "bob"}))));
+    assert!(policy.allows(&bob, &wants("list", "a", "pods", "")).is_some());
+}
+
+#[test]
+fn a_group_counts_once_however_often_it_is_named() {
+    let eve = User { groups: vec!["dev".to_owned(); 100], ..User::default() };
+    assert_eq!(policy().rights(&eve, "a").rules().count(), 3);
 }
