@@ -43,6 +43,8 @@ pub use set::Set;
 
 /// Updates kept apart; those of further managers are put together.
 const UPDATERS_MAX: usize = 10;
+/// Of the managers' names and the paths that are told of conflicts: each repeats what they have in common.
+const CONFLICTS_BYTES_MAX: usize = 1 << 20;
 const ANCIENT: &str = "ancient-changes";
 /// Who wrote what was there before anybody's fields were known.
 const BEFORE_FIRST_APPLY: &str = "before-first-apply";
@@ -83,7 +85,7 @@ pub fn update(schema: Schema<'_>, old: &Value, new: &Value, managers: &mut Manag
     let taken = difference.modified.union(&difference.added).without_identity();
     if !taken.is_empty() {
         let owned = managers.entry(writer.manager.clone()).or_default();
-        owned.set = owned.set.union(&taken);
+        owned.set.absorb(&taken);
         owned.time = writer.now.to_owned();
     }
     managers.retain(|_, owned| !owned.set.is_empty());
@@ -92,25 +94,25 @@ pub fn update(schema: Schema<'_>, old: &Value, new: &Value, managers: &mut Manag
 
 /// Puts the oldest updates together if there are too many. Source: `managedfields/internal/capmanagers.go`.
 pub fn keep_few(managers: &mut Managers) {
-    loop {
-        let mut updaters: Vec<(&str, &Manager)> = managers
-            .iter()
-            .filter(|(manager, _)| manager.operation == Operation::Update && manager.subresource.is_empty())
-            .map(|(manager, owned)| (owned.time.as_str(), manager))
-            .collect();
-        if updaters.len() <= UPDATERS_MAX {
+    let is_updater = |manager: &Manager| manager.operation == Operation::Update && manager.subresource.is_empty();
+    let mut count = managers.keys().filter(|manager| is_updater(manager)).count();
+    if count <= UPDATERS_MAX {
+        return;
+    }
+    // A bucket isn't put into itself.
+    let others = managers.iter().filter(|(manager, _)| is_updater(manager) && manager.name != ANCIENT);
+    let mut by_age: Vec<_> = others.map(|(manager, owned)| (owned.time.clone(), manager.clone())).collect();
+    by_age.sort();
+    for (_, oldest) in by_age {
+        let owned = managers.remove(&oldest).unwrap_or_default();
+        let bucket = Manager { name: ANCIENT.to_owned(), ..oldest };
+        count -= usize::from(managers.contains_key(&bucket));
+        let bucket = managers.entry(bucket).or_default();
+        bucket.set.absorb(&owned.set);
+        bucket.time = owned.time.max(std::mem::take(&mut bucket.time));
+        if count == UPDATERS_MAX {
             return;
         }
-        updaters.sort();
-        // The bucket itself isn't put into itself.
-        let Some(oldest) = updaters.iter().find(|(_, manager)| manager.name != ANCIENT).map(|(_, m)| (*m).clone())
-        else {
-            return;
-        };
-        let Some(owned) = managers.remove(&oldest) else { return };
-        let bucket = managers.entry(Manager { name: ANCIENT.to_owned(), ..oldest }).or_default();
-        bucket.set = bucket.set.union(&owned.set);
-        bucket.time = owned.time.max(std::mem::take(&mut bucket.time));
     }
 }
 
@@ -131,7 +133,7 @@ impl Conflicts {
 
     /// All fields at issue.
     pub fn fields(&self) -> Set {
-        self.0.values().fold(Set::default(), |all, set| all.union(set))
+        Set::of_all(self.0.values())
     }
 
     /// The same without those of a set; nothing if none is left.
@@ -141,17 +143,22 @@ impl Conflicts {
         (!self.0.is_empty()).then_some(self)
     }
 
-    /// The 409, with a cause for each field. Source: `managedfields/internal/conflict.go`.
+    /// The 409, with a cause for each field, as far as these fit. Source: `managedfields/internal/conflict.go`.
     pub fn to_status(&self) -> Status {
-        let mut causes = Vec::new();
-        let mut texts = Vec::new();
+        let (mut causes, mut texts, mut count, mut bytes) = (Vec::new(), Vec::new(), 0, 0);
         for (manager, set) in &self.0 {
-            let whom = manager.shown();
-            let paths = set.paths();
+            let (whom, mut paths) = (manager.shown(), Vec::new());
+            set.walk(&mut String::new(), &mut |path| {
+                count += 1;
+                if bytes <= CONFLICTS_BYTES_MAX {
+                    bytes += whom.len() + path.len();
+                    paths.push(path.to_owned());
+                }
+            });
             causes.extend(paths.iter().map(|path| (path.clone(), format!("conflict with {whom}"))));
-            texts.push((whom, paths));
+            texts.extend((!paths.is_empty()).then_some((whom, paths)));
         }
-        let message = match (causes.len(), texts.as_slice()) {
+        let message = match (count, texts.as_slice()) {
             (1, [(whom, paths)]) => format!("Apply failed with 1 conflict: conflict with {whom}: {}", paths[0]),
             (count, texts) => {
                 let lines =

@@ -131,21 +131,20 @@ fn place(schema: Schema<'_>, was_there: bool, value: &Value, out: &mut String) -
         }
         Value::Array(list) => {
             let Some((element, keys)) = schema.elements() else { return leaf(begun, out) };
-            // Where the steps stand that were written already.
-            let mut seen: Vec<Range<usize>> = Vec::with_capacity(list.len());
+            // Where the steps stand.
+            let mut steps: Vec<Range<usize>> = Vec::with_capacity(list.len());
             for inner in list {
                 let start = out.len();
                 step(keys, inner, out);
-                let own = start..out.len();
-                if seen.iter().any(|other| out[other.clone()] == out[own.clone()]) {
-                    out.truncate(itself);
-                    with_namesakes(schema, value, out);
-                    break;
-                }
-                seen.push(own);
+                steps.push(start..out.len());
                 out.push(':');
                 place(element, false, inner, out);
                 out.push(',');
+            }
+            steps.sort_unstable_by_key(|step| &out.as_bytes()[step.clone()]);
+            if steps.windows(2).any(|two| out[two[0].clone()] == out[two[1].clone()]) {
+                out.truncate(itself);
+                with_namesakes(schema, value, out);
             }
         }
         Value::Null if schema.has_members() || schema.elements().is_some() => {}

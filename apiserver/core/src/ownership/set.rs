@@ -51,15 +51,27 @@ impl Set {
     /// What is in either.
     pub fn union(&self, other: &Self) -> Self {
         let mut all = self.clone();
-        all.here |= other.here;
+        all.absorb(other);
+        all
+    }
+
+    /// Adds what is in another, at a cost that grows with that one alone.
+    pub(super) fn absorb(&mut self, other: &Self) {
+        self.here |= other.here;
         for (step, theirs) in &other.below {
-            match all.below.get_mut(step) {
-                Some(ours) => *ours = ours.union(theirs),
+            match self.below.get_mut(step) {
+                Some(ours) => ours.absorb(theirs),
                 None => {
-                    all.below.insert(step.clone(), theirs.clone());
+                    self.below.insert(step.clone(), theirs.clone());
                 }
             }
         }
+    }
+
+    /// What is in any.
+    pub(super) fn of_all<'a>(sets: impl Iterator<Item = &'a Self>) -> Self {
+        let mut all = Self::default();
+        sets.for_each(|set| all.absorb(set));
         all
     }
 
@@ -126,16 +138,20 @@ impl Set {
     /// Every place in it, as people read them: `.spec.containers[name="web"].image`.
     pub fn paths(&self) -> Vec<String> {
         let mut out = Vec::new();
-        self.walk("", &mut out);
+        self.walk(&mut String::new(), &mut |path| out.push(path.to_owned()));
         out
     }
 
-    fn walk(&self, path: &str, out: &mut Vec<String>) {
+    /// Shows each of these behind `path`, and makes none: together they may be far larger than the set.
+    pub(super) fn walk(&self, path: &mut String, look: &mut impl FnMut(&str)) {
         if self.here {
-            out.push(path.to_owned());
+            look(path);
         }
+        let own = path.len();
         for (step, below) in &self.below {
-            below.walk(&format!("{path}{}", shown(step)), out);
+            path.push_str(&shown(step));
+            below.walk(path, look);
+            path.truncate(own);
         }
     }
 }

@@ -142,6 +142,20 @@ fn old_updates_are_put_together() {
     assert_eq!(stored.owned("m13"), [".metadata.labels.l13"]);
 }
 
+#[test]
+fn what_is_told_of_conflicts_is_bounded_and_all_are_counted() {
+    let labelled = |value: &str| {
+        let mut object = with(json!({}));
+        object["metadata"]["labels"] = (0..1000).map(|number| (number.to_string(), value)).collect();
+        object
+    };
+    let mut stored = Stored::default();
+    stored.apply(&"long".repeat(25_000), &labelled("a"), false).expect("new");
+    let told = stored.apply("other", &labelled("b"), false).expect_err("conflicts").to_status().to_json();
+    assert!(told["message"].as_str().is_some_and(|text| text.starts_with("Apply failed with 1000 conflicts")));
+    assert!(told.to_string().len() < 2 * CONFLICTS_BYTES_MAX);
+}
+
 /// Random specs: scalars, a map, an atomic list, keyed lists in each other.
 fn spec() -> impl Strategy<Value = Value> {
     let small = || 0..3_i64;

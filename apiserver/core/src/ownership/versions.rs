@@ -18,7 +18,7 @@ pub fn differ(resource: &Resource) -> bool {
 /// All that some of the owners own.
 pub fn owned_by(owners: &Managers, is_meant: impl Fn(&Manager) -> bool) -> Set {
     let theirs = owners.iter().filter(|(manager, _)| is_meant(manager));
-    theirs.fold(Set::default(), |all, (_, owned)| all.union(&owned.set))
+    Set::of_all(theirs.map(|(_, owned)| &owned.set))
 }
 
 /// Every place of an object, also those that only hold others.
