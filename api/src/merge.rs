@@ -6,6 +6,7 @@ mod tests;
 
 pub use strategic::strategic;
 
+use json_patch::jsonptr::Pointer;
 use json_patch::{AddOperation, PatchOperation};
 use serde_json::Value;
 
@@ -17,6 +18,8 @@ const OPERATIONS_MAX: usize = 10_000;
 const NESTING_MAX: usize = 127;
 /// What a JSON patch may copy in all: as much as a request may bring. Copies of copies would grow without a bound.
 const COPIED_BYTES_MAX: usize = 3 << 20;
+/// Values that a JSON patch may move in all, to another place or aside within their list: a second's work.
+const MOVED_MAX: usize = 100_000_000;
 
 /// Why a patch can't be applied.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -66,10 +69,14 @@ pub fn json_patch(object: &mut Value, patch: &[u8]) -> Result<(), PatchError> {
     }
     // On a copy: the library's own undoing panics after some patches that move what they moved already.
     let mut changed = object.clone();
-    let mut copied = 0;
+    let (mut copied, mut moved) = (0, 0);
     for operation in patch.0 {
         let Some(operation) = &as_go_reads(&changed, operation)? else { continue };
         copied += bounded(&changed, operation, copied)?;
+        moved += moves(&changed, operation);
+        if moved > MOVED_MAX {
+            return Err(PatchError::Rejected(format!("a patch may move {MOVED_MAX} values; send it in parts")));
+        }
         let one = std::slice::from_ref(operation);
         json_patch::patch_unsafe(&mut changed, one).map_err(|e| PatchError::Rejected(e.to_string()))?;
     }
@@ -124,6 +131,30 @@ fn bounded(object: &Value, operation: &PatchOperation, copied: usize) -> Result<
         )));
     }
     Ok(bytes)
+}
+
+/// The values that an operation moves, or may push aside.
+fn moves(object: &Value, operation: &PatchOperation) -> usize {
+    let beside = |path: &Pointer| {
+        let parent = path.parent().and_then(|parent| object.pointer(parent.as_str()));
+        let behind = path.last().and_then(|last| last.encoded().parse().ok());
+        parent.and_then(Value::as_array).zip(behind).map_or(0, |(list, at)| list.len().saturating_sub(at))
+    };
+    match operation {
+        PatchOperation::Replace(_) | PatchOperation::Test(_) => 0,
+        PatchOperation::Move(moved) => {
+            beside(&moved.from) + beside(&moved.path) + object.pointer(moved.from.as_str()).map_or(0, values)
+        }
+        other => beside(other.path()),
+    }
+}
+
+fn values(value: &Value) -> usize {
+    1 + match value {
+        Value::Array(list) => list.iter().map(values).sum(),
+        Value::Object(map) => map.values().map(values).sum(),
+        _ => 0,
+    }
 }
 
 fn nesting(value: &Value) -> usize {

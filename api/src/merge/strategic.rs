@@ -8,7 +8,7 @@
 //!   M2  Elements that the patch doesn't name stay, in their order.
 //! Source: apimachinery `pkg/util/strategicpatch/patch.go`.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 
 use serde_json::{Map, Value};
 
@@ -19,6 +19,8 @@ const PATCH: &str = "$patch";
 const RETAIN_KEYS: &str = "$retainKeys";
 const SET_ORDER: &str = "$setElementOrder/";
 const DELETE_FROM: &str = "$deleteFromPrimitiveList/";
+/// How often a list may name again an element with lists or maps in it: each time costs as much as these are long.
+const REPEATS_MAX: usize = 16;
 
 /// Merges `patch` into an object of type `ty`.
 ///
@@ -140,18 +142,20 @@ fn merge_member(
 fn retain_keys(map: &mut Map<String, Value>, patch: &Map<String, Value>) -> Result<(), PatchError> {
     let Some(keys) = patch.get(RETAIN_KEYS) else { return Ok(()) };
     let Some(keys) = keys.as_array() else { return bad("$retainKeys must be a list") };
+    let keys: HashSet<&str> = keys.iter().filter_map(Value::as_str).collect();
     for key in patch.keys().filter(|k| !k.starts_with('$')) {
-        if !patch[key].is_null() && !keys.iter().any(|k| k == key) {
+        if !patch[key].is_null() && !keys.contains(key.as_str()) {
             return bad(format!("{key} is not in $retainKeys but in the patch"));
         }
     }
-    map.retain(|key, _| keys.iter().any(|k| k == key));
+    map.retain(|key, _| keys.contains(key.as_str()));
     Ok(())
 }
 
 fn delete_from(map: &mut Map<String, Value>, list: &str, values: &Value) -> Result<(), PatchError> {
     let Some(values) = values.as_array() else { return bad(format!("{DELETE_FROM}{list} must be a list")) };
     if let Some(Value::Array(items)) = map.get_mut(list) {
+        let values: HashSet<&Value> = values.iter().collect();
         items.retain(|item| !values.contains(item));
     }
     Ok(())
@@ -160,18 +164,23 @@ fn delete_from(map: &mut Map<String, Value>, list: &str, values: &Value) -> Resu
 fn merge_lists(field: &Field, target: &mut Vec<Value>, items: &[Value]) -> Result<(), PatchError> {
     let Some(key) = field.patch_merge_key else {
         // Scalars: a set that grows.
-        for item in items.iter().filter(|item| !item.is_object()) {
-            if !target.contains(item) {
-                target.push(item.clone());
-            }
-        }
+        let mut known: HashSet<&Value> = target.iter().collect();
+        let new: Vec<Value> = items.iter().filter(|item| !item.is_object() && known.insert(item)).cloned().collect();
+        target.extend(new);
         return Ok(());
     };
     if items.iter().any(|item| item.get(PATCH).and_then(Value::as_str) == Some("replace")) {
         *target = items.iter().filter(|item| item.get(PATCH).is_none()).map(cleaned).collect();
         return Ok(());
     }
-    let is_new = target.is_empty();
+    merge_by_key(field, key, target, items)
+}
+
+fn merge_by_key(field: &Field, key: &str, target: &mut Vec<Value>, items: &[Value]) -> Result<(), PatchError> {
+    let (is_new, mut places) = (target.is_empty(), places(Some(key), target));
+    // For each key that is deleted, before which place: one may be added again behind it.
+    let mut deleted: HashMap<&Value, usize> = HashMap::new();
+    let (mut named, mut repeats) = (HashSet::new(), 0);
     for item in items {
         let Value::Object(changes) = item else { return bad(format!("an element of {} is not an object", field.name)) };
         let directive = changes.get(PATCH).and_then(Value::as_str).unwrap_or("merge");
@@ -183,18 +192,34 @@ fn merge_lists(field: &Field, target: &mut Vec<Value>, items: &[Value]) -> Resul
             }
             return bad(format!("map: {item} does not contain declared merge key: {key}"));
         };
-        let at = target.iter().position(|existing| existing.get(key) == Some(id));
-        match (directive, at) {
-            ("delete", _) => target.retain(|existing| existing.get(key) != Some(id)),
+        repeats += usize::from(changes.values().any(|part| part.is_array() || part.is_object()) && !named.insert(id));
+        if repeats > REPEATS_MAX {
+            return bad(format!("{} names its elements again more than {REPEATS_MAX} times", field.name));
+        }
+        // Null is the key of none.
+        match (directive, places.get(id).copied().filter(|_| !id.is_null())) {
+            ("delete", None) => {}
+            ("delete", Some(_)) => {
+                places.remove(id);
+                deleted.insert(id, target.len());
+            }
             ("merge", Some(at)) => {
                 if let Value::Object(existing) = &mut target[at] {
                     merge_maps(inner_type(field.shape), existing, changes)?;
                 }
             }
-            ("merge", None) => target.push(cleaned(item)),
+            ("merge", None) => {
+                places.insert(id.clone(), target.len());
+                target.push(cleaned(item));
+            }
             (other, _) => return bad(format!("Unknown patch type found: {other}")),
         }
     }
+    let mut place = 0;
+    target.retain(|item| {
+        place += 1;
+        deleted.get(&item[key]).is_none_or(|end| place > *end)
+    });
     Ok(())
 }
 

@@ -24,6 +24,28 @@ fn containers_merge_by_name() {
 }
 
 #[test]
+fn an_element_that_is_deleted_may_be_added_again() {
+    check(
+        ("", "Pod"),
+        pod(json!([{"name": "a", "image": "1"}, {"name": "b"}, {"name": "a", "image": "2"}])),
+        pod(json!([{"name": "a", "$patch": "delete"}, {"name": "a", "stdin": true}, {"name": "a", "tty": true}])),
+        pod(json!([{"name": "a", "stdin": true, "tty": true}, {"name": "b"}])),
+    );
+}
+
+#[test]
+fn a_small_patch_cannot_go_through_a_long_list_without_end() {
+    let again = pod(vec![json!({"name": "a", "env": [{"name": "x"}]}); 100].into());
+    let pods = crate::schema::kind_type("", "v1", "Pod").expect("pods");
+    let refusal = strategic(pods, &mut pod(json!([])), &again).expect_err("too often");
+    assert_eq!(refusal.to_string(), "containers names its elements again more than 16 times");
+
+    let steps = vec![json!({"op": "add", "path": "/list/0", "value": 0}); 2000];
+    let refusal = json_patch(&mut json!({"list": vec![0; 100_000]}), json!(steps).to_string().as_bytes());
+    assert!(refusal.is_err_and(|why| why.to_string().ends_with("send it in parts")));
+}
+
+#[test]
 fn directives_delete_replace_and_order() {
     let two = json!([{"name": "a", "image": "1"}, {"name": "b", "image": "1"}]);
     check(
