@@ -108,9 +108,11 @@ pub(crate) async fn fill(
     }
     let own = kinds::node_ports(object).into_iter().map(|(_, port)| port).collect();
     let mut ports = Ports { taken: own, are_all: false };
-    while let Some(field) = kinds::next_node_port(object) {
-        *field = ports.take(app).await?.into();
+    let mut free = Vec::new();
+    for _ in 0..kinds::wanted_node_ports(object) {
+        free.push(ports.take(app).await?);
     }
+    kinds::set_node_ports(object, free);
     Ok(())
 }
 

@@ -72,26 +72,44 @@ fn opens_nodes(service: &Value) -> bool {
     matches!(kind(service), "NodePort" | "LoadBalancer")
 }
 
-/// Where the next node port is to be written, if the service lacks one. A port that differs from another in its protocol alone
-/// is given that one's on the way.
-pub fn next_node_port(service: &mut Value) -> Option<&mut Value> {
-    let is_given = opens_nodes(service)
-        && meta::at(service, "/spec/allocateLoadBalancerNodePorts").is_none_or(|given| given == true);
-    let unset = |service: &Value| {
-        meta::items(service, "/spec/ports").iter().position(|port| is_given && port["nodePort"].is_null())
-    };
-    while let Some(index) = unset(service) {
-        let ports = meta::items(service, "/spec/ports");
-        match ports
-            .iter()
-            .filter(|other| other["port"] == ports[index]["port"])
-            .find_map(|other| other["nodePort"].as_i64())
-        {
-            Some(shared) => service["spec"]["ports"][index]["nodePort"] = shared.into(),
-            None => return Some(&mut service["spec"]["ports"][index]["nodePort"]),
+fn is_given_node_ports(service: &Value) -> bool {
+    opens_nodes(service) && meta::at(service, "/spec/allocateLoadBalancerNodePorts").is_none_or(|given| given == true)
+}
+
+/// The node port of each port's number that has one: ports that differ in their protocol alone share it.
+fn shared_node_ports(service: &Value) -> HashMap<Option<i64>, i64> {
+    let ports = meta::items(service, "/spec/ports").iter().rev();
+    ports.filter_map(|port| Some((port["port"].as_i64(), port["nodePort"].as_i64()?))).collect()
+}
+
+fn lacks_health_port(service: &Value) -> bool {
+    tells_its_health(service) && service["spec"].get(HEALTH).is_none()
+}
+
+/// How many free node ports a service needs.
+pub fn wanted_node_ports(service: &Value) -> usize {
+    let (shared, is_given) = (shared_node_ports(service), is_given_node_ports(service));
+    let numbers = meta::items(service, "/spec/ports").iter().map(|port| port["port"].as_i64());
+    let lacking: HashSet<_> = numbers.filter(|number| is_given && !shared.contains_key(number)).collect();
+    lacking.len() + usize::from(lacks_health_port(service))
+}
+
+/// Gives each of its ports a node port, out of as many free ones as are [wanted](wanted_node_ports).
+pub fn set_node_ports(service: &mut Value, free: Vec<i64>) {
+    let (mut shared, mut free) = (shared_node_ports(service), free.into_iter());
+    if is_given_node_ports(service)
+        && let Some(Value::Array(ports)) = service.pointer_mut("/spec/ports")
+    {
+        for port in ports.iter_mut().filter(|port| port["nodePort"].is_null()) {
+            let number = port["port"].as_i64();
+            let Some(given) = shared.get(&number).copied().or_else(|| free.next()) else { return };
+            shared.insert(number, given);
+            port["nodePort"] = given.into();
         }
     }
-    (tells_its_health(service) && service["spec"].get(HEALTH).is_none()).then(|| &mut service["spec"][HEALTH])
+    if let Some(given) = free.next().filter(|_| lacks_health_port(service)) {
+        service["spec"][HEALTH] = given.into();
+    }
 }
 
 /// What a writer left out keeps its value, so that applying the same manifest again changes nothing.
@@ -188,9 +206,20 @@ mod tests {
         finish(&mut new);
         assert_eq!(cluster_ips(&new), ["10.0.0.9"]);
         assert_eq!(node_ports(&new), [("spec.ports[0].nodePort".to_owned(), 30001)]);
-        *next_node_port(&mut new).expect("one is wanted") = 30002.into();
+        assert_eq!(wanted_node_ports(&new), 1);
+        set_node_ports(&mut new, vec![30002]);
         assert_eq!(new["spec"]["ports"][1]["nodePort"], 30002);
-        assert_eq!(next_node_port(&mut new), None);
+        assert_eq!(wanted_node_ports(&new), 0);
+    }
+
+    #[test]
+    fn ports_of_one_number_share_a_node_port() {
+        let ports = json!([{"port": 53}, {"port": 80}, {"port": 53}, {"port": 80, "nodePort": 30080}]);
+        let mut service = json!({"spec": {"type": "LoadBalancer", "externalTrafficPolicy": "Local", "ports": ports}});
+        assert_eq!(wanted_node_ports(&service), 2);
+        set_node_ports(&mut service, vec![30001, 30002]);
+        let given: Vec<i64> = node_ports(&service).into_iter().map(|(_, port)| port).collect();
+        assert_eq!(given, [30001, 30080, 30001, 30080, 30002]);
     }
 
     #[test]

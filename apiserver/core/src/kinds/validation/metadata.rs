@@ -2,6 +2,8 @@
 //!
 //! Source: apimachinery `pkg/api/validation/objectmeta.go`.
 
+use std::collections::HashSet;
+
 use api::names;
 use api::resources::Resource;
 use serde_json::Value;
@@ -119,7 +121,8 @@ pub(super) fn owners(owners: &[Value], place: &Place<'_>, causes: &mut Causes) {
             continue;
         }
         let own = format!("{}/{}", text(owner, "/kind"), text(owner, "/name"));
-        if let Some(first) = &controller {
+        // Each cause repeats the whole list.
+        if let Some(first) = controller.as_ref().filter(|_| !causes.is_full()) {
             let why = format!(
                 "Only one reference can have Controller set to true. Found \"true\" in references for {first} and {own}"
             );
@@ -134,7 +137,7 @@ pub(super) fn new_finalizers(old: &Value, new: &Value, causes: &mut Causes) {
     if !meta::is_deleting(old) {
         return;
     }
-    let known = meta::finalizers(old);
+    let known: HashSet<&str> = meta::finalizers(old).into_iter().collect();
     let mut added: Vec<&str> = meta::finalizers(new).into_iter().filter(|one| !known.contains(one)).collect();
     if !added.is_empty() {
         added.sort_unstable();
