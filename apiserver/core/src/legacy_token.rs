@@ -32,6 +32,9 @@ pub struct Claims<'a> {
 }
 
 impl<'a> Claims<'a> {
+    /// What is looked at of its Secret.
+    pub const SECRET_FIELDS: [&'static str; 3] = ["/data/token", "/metadata/deletionTimestamp", "/metadata/labels"];
+
     /// Reads those of a token whose signature was checked; `None` if one is missing.
     pub fn read(claims: &'a Value) -> Option<Self> {
         let text = |name: &str| {

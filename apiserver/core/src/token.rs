@@ -176,6 +176,9 @@ pub struct Needed {
 }
 
 impl Needed {
+    /// What [`Needed::is_met`] looks at.
+    pub const FIELDS: [&'static str; 2] = ["/metadata/uid", "/metadata/deletionTimestamp"];
+
     /// Whether what is stored under its name still is it.
     pub fn is_met(&self, found: Option<&Value>, unix: i64) -> bool {
         let Some(found) = found else { return false };

@@ -6,7 +6,7 @@ mod keys;
 
 use api::status::Status;
 use apiserver_core::legacy_token;
-use apiserver_core::token::{self, Making};
+use apiserver_core::token::{self, Making, Needed};
 use apiserver_core::user::User;
 use jsonwebtoken::{EncodingKey, Header, Validation};
 use serde_json::{Value, json};
@@ -15,7 +15,7 @@ use self::keys::{KeyError, Known};
 use crate::app::unix_now;
 use crate::config::AccountTokens;
 use crate::storage::{Storage, StorageError};
-use crate::tokens::look_up;
+use crate::tokens::glance_at;
 
 /// Makes and checks tokens.
 pub(crate) struct Issuer {
@@ -97,7 +97,7 @@ impl Issuer {
         let Some(claims) = self.claims(token, audiences) else { return Ok(None) };
         let Some((user, needed)) = token::user(&claims) else { return Ok(None) };
         for needed in &needed {
-            let found = look_up(storage, needed.resource, &needed.namespace, &needed.name).await?;
+            let found = glance_at(storage, (needed.resource, &needed.namespace, &needed.name), &Needed::FIELDS).await?;
             if !needed.is_met(found.as_ref(), unix_now()) {
                 return Ok(None);
             }

@@ -9,11 +9,13 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use api::resources;
+use apiserver_core::sparse::Fields;
 use apiserver_core::user::User;
 use apiserver_core::{bootstrap_token, storage_form};
 use lru::LruCache;
 use parking_lot::Mutex;
 use serde_json::Value;
+use sha2::{Digest as _, Sha256};
 
 use crate::app::{App, unix_now};
 use crate::authn::StaticTokens;
@@ -37,7 +39,8 @@ pub(crate) struct Tokens {
     pub(crate) takes_bootstrap: bool,
     pub(crate) believed: Believed,
     pub(crate) remote: Option<Remote>,
-    trusted: Mutex<LruCache<String, (User, Instant)>>,
+    /// By their digests: who asks for a token can make it a hundred kilobytes long.
+    trusted: Mutex<LruCache<[u8; 32], (User, Instant)>>,
 }
 
 impl Tokens {
@@ -61,13 +64,14 @@ impl Tokens {
         if let Some(user) = self.fixed.user(token) {
             return Ok(Some(user));
         }
-        if let Some((user, until)) = self.trusted.lock().get(token)
+        let digest: [u8; 32] = Sha256::digest(token).into();
+        if let Some((user, until)) = self.trusted.lock().get(&digest)
             && Instant::now() < *until
         {
             return Ok(Some(user.clone()));
         }
         let Some((user, _)) = self.check(app, token, &[]).await? else { return Ok(None) };
-        self.trusted.lock().put(token.to_owned(), (user.clone(), Instant::now() + TRUSTED));
+        self.trusted.lock().put(digest, (user.clone(), Instant::now() + TRUSTED));
         Ok(Some(user))
     }
 
@@ -118,7 +122,21 @@ async fn bootstrapping(storage: &Storage, id: &str, secret: &str) -> Result<Opti
     Ok(user.inspect_err(|why| tracing::debug!(id, why, "a bootstrap token proves nobody")).ok())
 }
 
-/// An object of the core group that a token rests on.
+/// Some fields of an object of the core group. A token is checked before anybody's turns are known, and names an object that its
+/// bearer may have made as large as he likes.
+pub(crate) async fn glance_at(
+    storage: &Storage,
+    (resource, namespace, name): (&str, &str, &str),
+    paths: &[&'static str],
+) -> Result<Option<Value>, StorageError> {
+    let Some(resource) = resources::find("", "v1", resource) else { return Ok(None) };
+    let key = storage_form::key(resource, namespace, name);
+    let Some(found) = storage.get(&key).await? else { return Ok(None) };
+    let seen = Fields::at(paths).decode(&found.value);
+    seen.map(Some).ok_or_else(|| StorageError::Other(format!("what is stored at {key} is no object")))
+}
+
+/// An object of the core group.
 pub(crate) async fn look_up(
     storage: &Storage,
     resource: &str,
