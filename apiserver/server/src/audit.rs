@@ -34,7 +34,9 @@ use tokio::sync::mpsc::error::TrySendError;
 use tokio::sync::{mpsc, oneshot};
 
 use crate::config::{AuditLog, ConfigError, read_yaml};
+use crate::held::Account;
 use crate::http::{Body, Upgraded, full, holding};
+use crate::large;
 
 const LINES_MAX: usize = 1024;
 /// How earlier files are called between their names' beginning and end.
@@ -51,6 +53,7 @@ pub(crate) struct Audit {
 }
 
 /// A request that is being noted.
+#[derive(Clone)]
 pub(crate) struct Note {
     lines: mpsc::Sender<String>,
     wanted: Wanted,
@@ -64,12 +67,22 @@ pub(crate) struct Note {
     received: String,
     /// What was sent and answered, and the code: empty until they are known.
     sent: Bytes,
-    shown: Value,
+    shown: Shown,
     code: u16,
     /// What authorizers and admission have said so far.
     remarks: Arc<Mutex<Remarks>>,
+    /// Whose turns large bodies take, once it is let in.
+    account: Option<Account>,
     /// It was taken up, and its last line isn't in the queue yet (A1).
     is_owed: bool,
+}
+
+/// What was answered. An object stays bytes until its line is made: as a tree it takes forty times as much.
+#[derive(Clone)]
+enum Shown {
+    Nothing,
+    Status(Value),
+    Object(Bytes, HeaderMap),
 }
 
 fn now() -> String {
@@ -145,9 +158,10 @@ impl Audit {
             }),
             received: now(),
             sent: Bytes::new(),
-            shown: Value::Null,
+            shown: Shown::Nothing,
             code: 0,
             remarks: Arc::default(),
+            account: None,
             is_owed: false,
         })
     }
@@ -162,9 +176,9 @@ impl Note {
         (self.remarks, self.is_owed) = (remarks.clone(), true);
     }
 
-    /// Notes its body.
-    pub(crate) fn sent(&mut self, body: &Bytes) {
-        self.sent = body.clone();
+    /// Notes its body, and whose turns it takes to decode that and the answer's.
+    pub(crate) fn sent(&mut self, body: &Bytes, account: &Account) {
+        (self.sent, self.account) = (body.clone(), Some(account.clone()));
     }
 
     /// Writes how it went, and passes the answer on.
@@ -174,7 +188,7 @@ impl Note {
         answered: Result<Response<Body>, Status>,
     ) -> Result<Response<Body>, Status> {
         let (code, shown, answered) = match answered {
-            Err(status) => (status.code(), status.to_json(), Err(status)),
+            Err(status) => (status.code(), Shown::Status(status.to_json()), Err(status)),
             Ok(response) => {
                 let (response, shown) = self.look(response).await;
                 (response.status().as_u16(), shown, Ok(response))
@@ -207,7 +221,7 @@ impl Note {
 
     /// Writes that nobody is known by its credentials.
     pub(crate) async fn refuse(mut self, status: &Status) {
-        (self.shown, self.code) = (status.to_json(), status.code());
+        (self.shown, self.code) = (Shown::Status(status.to_json()), status.code());
         self.write(Stage::ResponseStarted).await;
     }
 
@@ -217,8 +231,20 @@ impl Note {
     }
 
     async fn write(&self, stage: Stage) {
-        if let Some(line) = self.line(stage) {
+        if let Some(line) = self.compute(self.bytes(), || self.line(stage)).await {
             send(&self.lines, line).await;
+        }
+    }
+
+    /// Of the bodies that a line is made of.
+    fn bytes(&self) -> usize {
+        self.sent.len() + if let Shown::Object(bytes, _) = &self.shown { bytes.len() } else { 0 }
+    }
+
+    async fn compute<T>(&self, bytes: usize, work: impl FnOnce() -> T) -> T {
+        match &self.account {
+            Some(account) => large::compute(account, bytes, work).await,
+            None => work(),
         }
     }
 
@@ -229,6 +255,11 @@ impl Note {
         }
         let [agent, id] = ["user-agent", "audit-id"]
             .map(|name| self.headers.get(name).and_then(|value| value.to_str().ok()).unwrap_or(""));
+        let shown = match &self.shown {
+            Shown::Nothing => Value::Null,
+            Shown::Status(status) => status.clone(),
+            Shown::Object(bytes, headers) => tree(bytes, headers),
+        };
         let entry = Entry {
             wanted: self.wanted,
             id,
@@ -241,7 +272,7 @@ impl Note {
             addresses: &self.addresses,
             agent,
             place: self.place.as_ref(),
-            bodies: [tree(&self.sent, &self.headers), self.shown.clone()],
+            bodies: [tree(&self.sent, &self.headers), shown],
             code: self.code,
             times: [&self.received, &now()],
         };
@@ -249,13 +280,13 @@ impl Note {
     }
 
     /// The object that an answer holds, if it is wanted and all there: streams go as they are.
-    async fn look(&self, response: Response<Body>) -> (Response<Body>, Value) {
+    async fn look(&self, response: Response<Body>) -> (Response<Body>, Shown) {
         if self.wanted.level < Level::RequestResponse || response.body().size_hint().exact().is_none() {
-            return (response, Value::Null);
+            return (response, Shown::Nothing);
         }
         let (parts, body) = response.into_parts();
         let bytes = body.collect().await.map(|body| body.to_bytes()).unwrap_or_default();
-        let shown = tree(&bytes, &parts.headers);
+        let shown = Shown::Object(bytes.clone(), parts.headers.clone());
         (Response::from_parts(parts, full(bytes)), shown)
     }
 }
@@ -269,7 +300,13 @@ impl Drop for Note {
         if self.code == 0 {
             // As kube-apiserver has it.
             let status = Status::timeout("Timeout: request did not complete within the allotted timeout", 0);
-            (self.shown, self.code) = (status.to_json(), status.code());
+            (self.shown, self.code) = (Shown::Status(status.to_json()), status.code());
+        }
+        if let Some(runtime) = Handle::try_current().ok().filter(|_| self.bytes() >= large::BYTES_MIN) {
+            self.is_owed = false;
+            let note = self.clone();
+            runtime.spawn(async move { note.write(Stage::ResponseComplete).await });
+            return;
         }
         let Some(line) = self.line(Stage::ResponseComplete) else { return };
         match (self.lines.try_send(line), Handle::try_current()) {

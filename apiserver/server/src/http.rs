@@ -271,7 +271,7 @@ where
     let answered = match entered {
         Err(status) => Err(status),
         Ok((body, seat)) => {
-            note.iter_mut().for_each(|note| note.sent(&body));
+            note.iter_mut().for_each(|note| note.sent(&body, &account));
             let (method, headers, extensions) = (parts.method, parts.headers, parts.extensions);
             let (account, remarks) = (account.clone(), remarks.clone());
             let call = Call {

@@ -189,10 +189,15 @@ fn hang_up(cluster: &Cluster, request: &str, body: &str, is_done: impl Fn(&Store
 
 #[test]
 fn who_hangs_up_is_in_the_audit_log_with_what_he_sent() {
+    // The line of a large body is made later, in its user's turn.
+    [0, 100_000].into_iter().for_each(hangs_up_and_is_noted);
+}
+
+fn hangs_up_and_is_noted(bytes: usize) {
     let (cluster, relay) = watching_alice();
     relay.lose("unseen");
-    let (request, map) = (format!("POST {MAPS}"), r#"{"metadata": {"name": "unseen"}}"#);
-    let event = hang_up(&cluster, &request, map, |store| store.find("unseen").is_some());
+    let map = json!({"metadata": {"name": "unseen"}, "dropped": "x".repeat(bytes)}).to_string();
+    let event = hang_up(&cluster, &format!("POST {MAPS}"), &map, |store| store.find("unseen").is_some());
     relay.open();
     let told = [
         "/stage",
