@@ -27,9 +27,18 @@ const SLOW: Duration = Duration::from_secs(1);
 /// How long a member may take to say who leads.
 const STATUS_MAX: Duration = Duration::from_secs(1);
 
-/// A client of each member. Shared by all requests.
+/// The clients of one member.
+struct Clients {
+    /// Its requests wait for a leader.
+    patient: Client,
+    /// Its streams end when the member has no leader. One that is cut off from its peers answers pings and tells of no change, while
+    /// writes go on elsewhere. Source: kube-apiserver `etcd3/watcher.go`, `WithRequireLeader`.
+    watching: Client,
+}
+
+/// All members. Shared by all requests.
 pub(crate) struct Members {
-    clients: Vec<Client>,
+    clients: Vec<Clients>,
     /// Which of them is asked.
     asked: AtomicUsize,
     /// The newest term of any answer.
@@ -44,7 +53,9 @@ impl Members {
         let clients = match config {
             StoreConfig::Remote { endpoints, tls } => remote(endpoints, tls.as_ref()).await?,
             StoreConfig::Member { calls, .. } => {
-                vec![Client::from_channel(Channel::Custom(calls.clone()), None).await?]
+                // There is no other to go to.
+                let client = Client::from_channel(Channel::Custom(calls.clone()), None).await?;
+                vec![Clients { patient: client.clone(), watching: client }]
             }
         };
         let (asked, term, is_looking) = (AtomicUsize::new(0), AtomicU64::new(0), AtomicBool::new(false));
@@ -53,6 +64,21 @@ impl Members {
 
     /// Asks once, for [`ATTEMPT`] at the longest.
     pub(crate) async fn ask<T, F>(self: &Arc<Self>, call: impl FnOnce(&Client) -> F) -> Result<T, StorageError>
+    where
+        F: Future<Output = Result<T, EtcdError>>,
+    {
+        self.ask_by(|clients| call(&clients.patient)).await
+    }
+
+    /// The same for a watch.
+    pub(crate) async fn ask_to_watch<T, F>(self: &Arc<Self>, call: impl FnOnce(&Client) -> F) -> Result<T, StorageError>
+    where
+        F: Future<Output = Result<T, EtcdError>>,
+    {
+        self.ask_by(|clients| call(&clients.watching)).await
+    }
+
+    async fn ask_by<T, F>(self: &Arc<Self>, call: impl FnOnce(&Clients) -> F) -> Result<T, StorageError>
     where
         F: Future<Output = Result<T, EtcdError>>,
     {
@@ -92,7 +118,7 @@ impl Members {
 
     /// Asks the leader from now on, if any member says that it leads.
     pub(crate) async fn find_leader(&self) {
-        let leads = join_all(self.clients.iter().map(leads)).await;
+        let leads = join_all(self.clients.iter().map(|clients| leads(&clients.patient))).await;
         if let Some(leader) = leads.into_iter().position(|leads| leads) {
             self.asked.store(leader, Ordering::Relaxed);
         }
@@ -111,8 +137,8 @@ impl Members {
     }
 }
 
-/// A client of each member.
-async fn remote(endpoints: &[String], tls: Option<&StoreTls>) -> Result<Vec<Client>, StorageError> {
+/// The clients of each member.
+async fn remote(endpoints: &[String], tls: Option<&StoreTls>) -> Result<Vec<Clients>, StorageError> {
     let mut options = ConnectOptions::new()
         .with_connect_timeout(Duration::from_secs(1))
         .with_keep_alive(Duration::from_secs(5), Duration::from_secs(3))
@@ -127,7 +153,9 @@ async fn remote(endpoints: &[String], tls: Option<&StoreTls>) -> Result<Vec<Clie
     }
     let mut clients = Vec::with_capacity(endpoints.len());
     for endpoint in endpoints {
-        clients.push(Client::connect([endpoint], Some(options.clone())).await?);
+        let connect =
+            |needs_leader| Client::connect([endpoint], Some(options.clone().with_require_leader(needs_leader)));
+        clients.push(Clients { patient: connect(false).await?, watching: connect(true).await? });
     }
     Ok(clients)
 }

@@ -19,7 +19,7 @@ impl Storage {
                 Ok((watches.watch(prefix, Some(options)).await?, may_be_asked))
             }
         };
-        self.members.ask(watch).await
+        self.members.ask_to_watch(watch).await
     }
 }
 

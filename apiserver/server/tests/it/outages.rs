@@ -2,6 +2,7 @@
 
 use std::io::{BufRead as _, BufReader, Write as _};
 
+use apiserver_server::StoreConfig;
 use serde_json::{Value, json};
 
 use crate::access::{Caller, robot_on};
@@ -66,6 +67,27 @@ fn a_store_that_has_gone_back_is_followed_from_where_it_is() {
     assert_eq!(watch.next(), "410");
     Caller::with_token(&cluster, "s3cret").until("/api/v1/nodes", 403);
     cluster.trust_alice();
+}
+
+/// A store of its own stands for the majority: alice has no role there.
+#[test]
+fn a_member_that_has_no_leader_is_not_watched_for_ever() {
+    let majority = Cluster::start();
+    let cluster = Cluster::told(&[], |config, _| {
+        let StoreConfig::Remote { endpoints, .. } = &mut config.store else { panic!("etcd is remote") };
+        endpoints.push(majority.store.clone());
+    });
+    for _ in 0..50 {
+        post(&cluster, MAPS, &json!({"metadata": {"generateName": "lost-"}}));
+    }
+    cluster.trust_alice();
+    let mut watch = Watch::open(&cluster, "/api/v1/secrets?watch=true");
+    cluster.runtime.block_on(async {
+        let mut store = etcd_client::Client::connect([&cluster.store], None).await.expect("etcd");
+        store.member_add(["http://127.0.0.1:1"], None).await.expect("a second member, which never comes");
+    });
+    assert_eq!(watch.next(), "410");
+    Caller::with_token(&cluster, "s3cret").until("/api/v1/nodes", 403);
 }
 
 #[test]
