@@ -131,7 +131,7 @@ impl Follower {
         take: fn(&mut T, &Seen<'_>),
     ) -> Result<Option<Subscription>, StorageError> {
         let prefix = storage_form::prefix(resource);
-        let Start::Live(mut subscription) = self.hub.subscribe(&prefix, self.hub.progress()) else { return Ok(None) };
+        let Start::Live(mut subscription) = self.hub.subscribe(&prefix) else { return Ok(None) };
         let mut later = Vec::new();
         let revision = {
             let listing = self.storage.scan(&prefix, 0, |page| {

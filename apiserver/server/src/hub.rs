@@ -201,18 +201,22 @@ impl Hub {
         let _ = self.progress.subscribe().wait_for(|progress| *progress >= revision).await;
     }
 
-    /// Subscribes to the keys under `topic` (a resource's prefix), to changes after revision `after`.
-    pub(crate) fn subscribe(&self, topic: &str, after: i64) -> Start {
-        self.subscribe_to(topic, Interest::Keys(topic), after)
+    /// Subscribes to the keys under `topic` (a resource's prefix), to changes after the hub's progress.
+    pub(crate) fn subscribe(&self, topic: &str) -> Start {
+        self.subscribe_after(topic, Interest::Keys(topic), None)
     }
 
-    /// The same for some of them.
+    /// The same for some of them, after a revision.
     pub(crate) fn subscribe_to(&self, topic: &str, interest: Interest<'_>, after: i64) -> Start {
+        self.subscribe_after(topic, interest, Some(after))
+    }
+
+    fn subscribe_after(&self, topic: &str, interest: Interest<'_>, after: Option<i64>) -> Start {
         let mut topics = self.topics.lock();
-        // A topic begins where the hub stands: what came before was not kept.
+        // A topic begins where the hub stands: what came before was not kept. Read under the lock, as it goes back with the store.
         let floor = self.progress();
         let topic = topics.entry(topic.to_owned()).or_insert_with(|| Topic::new(floor));
-        topic.subscribe(interest, after).map_or(Start::History, Start::Live)
+        topic.subscribe(interest, after.unwrap_or(floor)).map_or(Start::History, Start::Live)
     }
 
     /// Hands on all that happened up to a revision; topics with an `unread` key begin anew behind it.

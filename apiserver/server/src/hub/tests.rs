@@ -13,6 +13,10 @@ fn put(key: &str, revision: i64) -> Change {
     }
 }
 
+fn after(hub: &Hub, topic: &str, revision: i64) -> Start {
+    hub.subscribe_to(topic, Interest::Keys(topic), revision)
+}
+
 fn live(start: Start) -> Subscription {
     match start {
         Start::Live(subscription) => subscription,
@@ -34,9 +38,9 @@ async fn revisions(subscription: &mut Subscription, n: usize) -> Vec<i64> {
 #[tokio::test]
 async fn a_late_subscriber_sees_tail_and_stream_once() {
     let hub = Hub::new(10, 0);
-    let mut early = live(hub.subscribe("/registry/core/pods/", 10));
+    let mut early = live(after(&hub, "/registry/core/pods/", 10));
     hub.publish(vec![put("/registry/core/pods/a/x", 11), put("/registry/core/nodes/n", 12)], &[], 12);
-    let mut late = live(hub.subscribe("/registry/core/pods/", 10));
+    let mut late = live(after(&hub, "/registry/core/pods/", 10));
     hub.publish(vec![put("/registry/core/pods/a/y", 13)], &[], 13);
     assert_eq!(revisions(&mut early, 2).await, [11, 13]);
     assert_eq!(revisions(&mut late, 2).await, [11, 13]);
@@ -47,12 +51,12 @@ async fn a_late_subscriber_sees_tail_and_stream_once() {
 async fn what_the_tail_lost_is_history() {
     let hub = Hub::new(0, 0);
     // Nobody waits for what is there.
-    drop(live(hub.subscribe("/registry/core/pods/", 0)));
+    drop(live(after(&hub, "/registry/core/pods/", 0)));
     for revision in 1..=(TAIL_EVENTS_MAX as i64 + 5) {
         hub.publish(vec![put("/registry/core/pods/a/x", revision)], &[], revision);
     }
-    assert!(matches!(hub.subscribe("/registry/core/pods/", 4), Start::History));
-    assert!(matches!(hub.subscribe("/registry/core/pods/", 5), Start::Live(_)));
+    assert!(matches!(after(&hub, "/registry/core/pods/", 4), Start::History));
+    assert!(matches!(after(&hub, "/registry/core/pods/", 5), Start::Live(_)));
 }
 
 /// H2, H4: whoever doesn't read holds no more than the topic may keep, and is told.
@@ -60,12 +64,11 @@ async fn what_the_tail_lost_is_history() {
 async fn nobody_makes_a_topic_keep_too_much() {
     let hub = Hub::new(0, 0);
     let topic = "/registry/core/pods/";
-    let mut slow: Vec<Subscription> = (0..100).map(|_| live(hub.subscribe(topic, 0))).collect();
-    let mut quick = live(hub.subscribe(topic, 0));
+    let mut slow: Vec<Subscription> = (0..100).map(|_| live(after(&hub, topic, 0))).collect();
+    let mut quick = live(after(&hub, topic, 0));
     // With its frame each counts twice.
     let state = Bytes::from(vec![b' '; 100_000]);
-    let kept =
-        |last| (0..last).rev().take_while(|after| matches!(hub.subscribe(topic, *after), Start::Live(_))).count();
+    let kept = |last| (0..last).rev().take_while(|at| matches!(after(&hub, topic, *at), Start::Live(_))).count();
     for revision in 1..=1000 {
         let change = Change { now: Some(State::new(state.clone())), ..put("/registry/core/pods/a/x", revision) };
         hub.publish(vec![change], &[], revision);
@@ -82,7 +85,7 @@ async fn nobody_makes_a_topic_keep_too_much() {
 #[tokio::test]
 async fn a_topic_that_begins_anew_ends_its_subscriptions() {
     let hub = Hub::new(0, 0);
-    let mut subscription = live(hub.subscribe("/registry/core/pods/", 0));
+    let mut subscription = live(after(&hub, "/registry/core/pods/", 0));
     assert!(subscription.is_idle());
     hub.topics.lock().clear();
     assert!(!subscription.is_idle(), "or a bookmark would leap the gap");
