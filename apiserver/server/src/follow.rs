@@ -2,14 +2,16 @@
 //!
 //! Invariants
 //!   F1  A copy is shown only when it holds everything that was there, and follows in the order of revisions.
-//!   F2  If changes were missed, the old copy stays until a new one is complete.
+//!   F2  If changes were missed, the old copy stays until a new one is complete. Its other kinds go on meanwhile: an object that
+//!       can't be read keeps a new one from ever being so.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use api::resources::Resource;
 use apiserver_core::storage_form;
-use futures::future::{BoxFuture, select_all};
+use futures::FutureExt as _;
+use futures::future::select_all;
 use parking_lot::RwLock;
 use tokio::sync::SetOnce;
 use tokio_util::sync::CancellationToken;
@@ -95,9 +97,13 @@ impl Follower {
         take: fn(&mut T, &Seen<'_>),
     ) -> Option<(T, Subscriptions)> {
         let listing = async {
+            let mut is_told = false;
             loop {
                 match self.list(kinds, take).await {
                     Ok(listed) => return listed,
+                    Err(error) if !std::mem::replace(&mut is_told, true) => {
+                        tracing::warn!(%error, "what requests are judged by can't be listed; trying on");
+                    }
                     Err(error) => tracing::debug!(%error, "listing what requests are judged by"),
                 }
                 tokio::time::sleep(AGAIN).await;
@@ -162,23 +168,37 @@ impl Follower {
         mut subscriptions: Subscriptions,
         take: fn(&mut T, &Seen<'_>),
     ) {
-        loop {
-            let waiting = subscriptions.iter_mut().map(|(resource, subscription)| {
-                let next: BoxFuture<'_, (&'static Resource, Next)> =
-                    Box::pin(async move { (*resource, subscription.next().await) });
-                next
-            });
-            let (resource, next) = tokio::select! {
-                () = self.shutdown.cancelled() => return,
-                ((resource, next), _, _) = select_all(waiting) => (resource, next),
+        while self.shutdown.run_until_cancelled(until_a_gap(&copy, &mut subscriptions, take)).await.is_some() {
+            let others = async {
+                loop {
+                    until_a_gap(&copy, &mut subscriptions, take).await;
+                }
             };
-            if let Next::Change(change) = next {
-                show_change(&mut *copy.write(), take, resource, &change);
-                continue;
-            }
-            let Some((state, anew)) = self.list_at_last(&kinds, take).await else { return };
-            *copy.write() = state;
+            let listed = tokio::select! {
+                listed = self.list_at_last(&kinds, take) => listed,
+                never = others => never,
+            };
+            let Some((mut state, anew)) = listed else { return };
             subscriptions = anew;
+            // The old copy may have had these: none is taken back.
+            for (resource, subscription) in &mut subscriptions {
+                while let Some(Next::Change(change)) = subscription.next().now_or_never() {
+                    show_change(&mut state, take, resource, &change);
+                }
+            }
+            *copy.write() = state;
         }
+    }
+}
+
+/// Shows changes until some of one kind are missed; its subscription is taken out.
+async fn until_a_gap<T>(copy: &RwLock<T>, subscriptions: &mut Subscriptions, take: fn(&mut T, &Seen<'_>)) {
+    if subscriptions.is_empty() {
+        return std::future::pending().await;
+    }
+    loop {
+        let (next, at, _) = select_all(subscriptions.iter_mut().map(|(_, changes)| changes.next().boxed())).await;
+        let Next::Change(change) = next else { return drop(subscriptions.remove(at)) };
+        show_change(&mut *copy.write(), take, subscriptions[at].0, &change);
     }
 }

@@ -91,6 +91,21 @@ fn a_member_that_has_no_leader_is_not_watched_for_ever() {
 }
 
 #[test]
+fn a_binding_is_revoked_though_a_role_cannot_be_decrypted() {
+    let cluster = Cluster::start();
+    cluster.trust_alice();
+    let (admin, alice) = (Caller::with_certificate(&cluster, "admin"), Caller::with_token(&cluster, "s3cret"));
+    cluster.runtime.block_on(async {
+        let mut store = etcd_client::Client::connect([&cluster.store], None).await.expect("etcd");
+        let key = "/registry/rbac.authorization.k8s.io/roles/default/sealed";
+        store.put(key, "k8s:enc:aesgcm:v1:unknown:x", None).await.expect("stored");
+    });
+    assert_eq!(admin.get("/apis/rbac.authorization.k8s.io/v1/roles").0, 500);
+    assert_eq!(admin.send(&["-X", "DELETE"], "/apis/rbac.authorization.k8s.io/v1/clusterrolebindings/alice").0, 200);
+    alice.until("/api/v1/nodes", 403);
+}
+
+#[test]
 fn what_is_no_object_is_an_error_and_not_null() {
     let cluster = Cluster::start();
     cluster.trust_alice();
