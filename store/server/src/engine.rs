@@ -311,7 +311,7 @@ impl Engine {
         let conf_state = if applied == 0 { ConfState::default() } else { identity.members.conf_state() };
         let log_folder = config.data_dir.join("log");
         let (wal, log) = wal::open(&log_folder, position, conf_state)?;
-        state.follow_log(log_folder, id);
+        state.follow_log(log_folder, rand::random());
         let ticks = config.election_timeout.as_millis() / config.heartbeat_interval.as_millis().max(1);
         let timing = Timing::spread(usize::try_from(ticks).unwrap_or(10).max(2), 1);
         let mut replica = Replica::new(id, boot, timing, applied, log);

@@ -149,10 +149,10 @@ impl State {
         })
     }
 
-    /// Has values stay where a member's log puts them, from now on.
-    pub(crate) fn follow_log(&self, folder: PathBuf, member: u64) {
+    /// Has values stay where a member's log puts them, from now on; `run` is random.
+    pub(crate) fn follow_log(&self, folder: PathBuf, run: u64) {
         // It is told once.
-        let _ = self.log.set(Origin::new(folder, member));
+        let _ = self.log.set(Origin::new(folder, run));
     }
 
     /// Says where the log has entries that may be applied soon.

@@ -28,7 +28,7 @@ async fn everything(client: &mut Client, revision: i64) -> Vec<String> {
 }
 
 async fn save(cluster: &Cluster) -> PathBuf {
-    let (url, file) = (cluster.url(1), cluster.dir.path().join("backup"));
+    let (url, file) = (cluster.url(cluster.members.len() / 2), cluster.dir.path().join("backup"));
     let saved = file.clone();
     let etcdctl = move || {
         let arguments = ["--endpoints", &url, "snapshot", "save"];
@@ -76,6 +76,27 @@ async fn a_backup_becomes_a_new_cluster() {
     let put = client.put("k01", "after", None).await.expect("a put");
     assert_eq!(put.header().expect("a header").revision(), revision + 1);
     assert_eq!(client.member_list().await.expect("members").members().len(), 3);
+}
+
+/// It has the number of the member whose log's segments are in the backup, and begins a log of its own.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_member_that_is_restored_in_its_place_keeps_what_is_written_then() {
+    let mut cluster = Cluster::started(1).await;
+    fill(&mut cluster.client(0).await).await;
+    let file = save(&cluster).await;
+    cluster.stop(0).await;
+    std::fs::remove_dir_all(&cluster.members[0].config.data_dir).expect("removed");
+    restore_all(&cluster, &file, &RestoreOptions::default());
+    cluster.start(0);
+    cluster.wait_for_leader().await;
+    let mut client = cluster.client(0).await;
+    client.put("new", "after ".repeat(200), None).await.expect("a put");
+    let written = everything(&mut client, 0).await;
+    // Nothing is in memory any more.
+    cluster.stop(0).await;
+    cluster.start(0);
+    cluster.wait_for_leader().await;
+    assert_eq!(everything(&mut cluster.client(0).await, 0).await, written);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -13,8 +13,9 @@ const PLACED_MAX: usize = 1 << 16;
 /// The log, as its state sees it: the thread that writes it tells where entries are, the one that applies them asks.
 pub(crate) struct Origin {
     folder: PathBuf,
-    /// Other members' segments have the same numbers, and come with their snapshots.
-    member: u64,
+    /// Drawn at each start, where the log begins a segment. Other logs' segments have the same numbers, and come with snapshots and
+    /// backups: also those of a member with this one's name and number.
+    run: u64,
     placed: Mutex<VecDeque<Placed>>,
     /// The last segment that could have no second name.
     refused: Mutex<Option<u64>>,
@@ -22,8 +23,8 @@ pub(crate) struct Origin {
 
 impl Origin {
     /// The log of a member in a folder.
-    pub(crate) fn new(folder: PathBuf, member: u64) -> Self {
-        Self { folder, member, placed: Mutex::default(), refused: Mutex::default() }
+    pub(crate) fn new(folder: PathBuf, run: u64) -> Self {
+        Self { folder, run, placed: Mutex::default(), refused: Mutex::default() }
     }
 
     /// A segment's file.
@@ -31,10 +32,10 @@ impl Origin {
         crate::wal::path(&self.folder, segment)
     }
 
-    /// Its number among the segments of all members. Their own numbers are random, and no log has so many segments that
+    /// Its number among the segments of all runs of all members. Their own numbers are random, and no log has so many segments that
     /// it comes to the next one's.
     pub(super) fn number(&self, segment: u64) -> u64 {
-        self.member.wrapping_add(segment).max(1)
+        self.run.wrapping_add(segment).max(1)
     }
 
     pub(super) fn refuse(&self, segment: u64) {
