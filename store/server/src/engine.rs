@@ -381,8 +381,9 @@ impl Engine {
         self.inputs.send(Input::Queued(vec![input])).is_ok()
     }
 
-    /// Tells the owner what one of the engine's threads did.
-    fn tell(&self, input: Input) {
+    /// Tells the owner what must not be lost however many wait, and is bounded by its nature: what one of the engine's threads did,
+    /// or what is said once.
+    pub(crate) fn tell(&self, input: Input) {
         // The owner has ended: there is nobody left to tell.
         let _ = self.inputs.send(input);
     }

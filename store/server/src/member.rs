@@ -125,7 +125,7 @@ impl Member {
             () = shutdown.cancelled() => leave(&engine, &doors, &stop).await,
             () = stop.cancelled() => {}
         }
-        engine.send(engine::Input::Stop);
+        engine.tell(engine::Input::Stop);
         stop.cancel();
         let ended = tokio::task::spawn_blocking(move || running.join()).await;
         ended.unwrap_or_else(|panic| std::panic::resume_unwind(panic.into_panic()));

@@ -73,11 +73,11 @@ impl Line {
                     }
                 }
                 Ok((_, Reception::Removed)) => {
-                    self.engine.send(Input::Removed);
+                    self.engine.tell(Input::Removed);
                     return;
                 }
                 Ok((_, Reception::Wiped)) => {
-                    self.engine.send(Input::Wiped);
+                    self.engine.tell(Input::Wiped);
                     return;
                 }
                 Ok((_, other)) => tracing::warn!(peer, url, ?other, "somebody else is at the peer's URL"),

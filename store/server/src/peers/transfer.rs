@@ -74,7 +74,7 @@ pub(super) fn start(peers: &Peers, message: Message) {
         if let Err(error) = &sent {
             tracing::warn!(peer = format!("{peer:x}"), %error, "sending a snapshot");
         }
-        engine.send(Input::SnapshotSent { peer, delivered: sent.is_ok() });
+        engine.tell(Input::SnapshotSent { peer, delivered: sent.is_ok() });
     });
 }
 
