@@ -216,10 +216,7 @@ impl Owner {
             Input::Reigns { reign, reply } => {
                 let _ = reply.send(self.lessor.reigns(reign));
             }
-            Input::Copy(reply) => {
-                // A thread that has ended told so by `Failed`, which is on its way.
-                self.to_state.send(ToState::Copy(reply));
-            }
+            Input::Copy(reply) => self.to_state.give(ToState::Copy(reply)),
             Input::Copied(copied) => {
                 self.building = false;
                 self.copy_idle_since = self.ticks;
@@ -294,8 +291,9 @@ impl Owner {
             self.end_leases();
             self.note_remaining();
         }
-        if let Some(_index) = self.replica.wanted_snapshot().filter(|_| !self.building) {
-            self.building = self.to_state.send(ToState::Build);
+        if self.replica.wanted_snapshot().is_some() && !self.building {
+            self.building = true;
+            self.to_state.give(ToState::Build);
         }
         self.withdraw_idle_copy();
         true
@@ -409,7 +407,7 @@ impl Owner {
             return;
         }
         if !step.apply.is_empty() {
-            self.to_state.apply(step.apply);
+            self.to_state.give(ToState::Apply(step.apply));
         }
         self.reads.confirm(&step.reads);
         self.answer_reads();
@@ -445,7 +443,9 @@ impl Owner {
                     self.engine.tell(Input::Failed("a snapshot was taken whose files never came".to_owned()));
                     return false;
                 };
-                if !self.to_state.send(ToState::Install { received, index, done }) || finished.recv().is_err() {
+                self.to_state.give(ToState::Install { received, index, done });
+                self.to_state.flush();
+                if finished.recv().is_err() {
                     return false;
                 }
                 ToLog::Reset { number, index, term, hard_state: self.hard_state.clone(), after }

@@ -3,6 +3,7 @@
 //! While one long command is applied, single writes fill that queue within seconds, and an owner who waited for room would send no
 //! heartbeats. So what finds none gathers here; he waits only if that is much, as when the state can't keep up for long.
 
+use std::collections::VecDeque;
 use std::sync::mpsc::{SyncSender, TrySendError};
 
 use raft::eraftpb::Entry;
@@ -13,49 +14,48 @@ const BYTES_MAX: usize = 64 << 20;
 
 pub(super) struct Backlog {
     queue: SyncSender<ToState>,
-    entries: Vec<Entry>,
+    /// Each with its bytes.
+    orders: VecDeque<(ToState, usize)>,
     bytes: usize,
 }
 
 impl Backlog {
     pub(super) fn new(queue: SyncSender<ToState>) -> Self {
-        Self { queue, entries: Vec::new(), bytes: 0 }
+        Self { queue, orders: VecDeque::new(), bytes: 0 }
     }
 
-    /// Has committed entries applied, behind all before them.
-    pub(super) fn apply(&mut self, mut entries: Vec<Entry>) {
-        self.bytes += entries.iter().map(|entry| size_of::<Entry>() + entry.data.len()).sum::<usize>();
-        if self.entries.is_empty() {
-            self.entries = entries;
-        } else {
-            self.entries.append(&mut entries);
+    /// Gives an order, behind all before it. A thread that has ended takes none, and told so by `Failed`, which is on its way.
+    pub(super) fn give(&mut self, order: ToState) {
+        let entries = if let ToState::Apply(entries) = &order { &entries[..] } else { &[] };
+        let of_entries: usize = entries.iter().map(|entry| size_of::<Entry>() + entry.data.len()).sum();
+        let bytes = size_of::<ToState>() + of_entries;
+        self.bytes += bytes;
+        match (self.orders.back_mut(), order) {
+            (Some((ToState::Apply(waiting), waiting_bytes)), ToState::Apply(mut more)) => {
+                waiting.append(&mut more);
+                *waiting_bytes += bytes;
+            }
+            (_, order) => self.orders.push_back((order, bytes)),
         }
         if self.bytes > BYTES_MAX { self.flush() } else { self.offer() }
     }
 
-    /// Hands on what has gathered, if there is room now.
+    /// Hands on as much of what has gathered as there is room for now.
     pub(super) fn offer(&mut self) {
-        if self.entries.is_empty() {
-            return;
-        }
-        match self.queue.try_send(ToState::Apply(std::mem::take(&mut self.entries))) {
-            Err(TrySendError::Full(ToState::Apply(entries))) => self.entries = entries,
-            _ => self.bytes = 0,
+        while let Some((order, bytes)) = self.orders.pop_front() {
+            if let Err(TrySendError::Full(order)) = self.queue.try_send(order) {
+                return self.orders.push_front((order, bytes));
+            }
+            self.bytes -= bytes;
         }
     }
 
-    /// Gives another order, behind all entries; `false` if the state's thread has ended.
-    pub(super) fn send(&mut self, order: ToState) -> bool {
-        self.flush();
-        self.queue.send(order).is_ok()
-    }
-
-    fn flush(&mut self) {
-        if !self.entries.is_empty() {
-            // A thread that has ended told so by `Failed`, which is on its way.
-            let _ = self.queue.send(ToState::Apply(std::mem::take(&mut self.entries)));
-            self.bytes = 0;
+    /// Hands on all of it, however long that takes.
+    pub(super) fn flush(&mut self) {
+        for (order, _) in self.orders.drain(..) {
+            let _ = self.queue.send(order);
         }
+        self.bytes = 0;
     }
 }
 
@@ -74,12 +74,12 @@ mod tests {
             };
             state.try_iter().map(indexes).collect::<Vec<Vec<u64>>>()
         };
-        (1..=4).for_each(|index| backlog.apply(vec![Entry { index, ..Entry::default() }]));
+        let apply = |index| ToState::Apply(vec![Entry { index, ..Entry::default() }]);
+        [apply(1), apply(2), apply(3), apply(4), ToState::Build, apply(5)].into_iter().for_each(|it| backlog.give(it));
         assert_eq!(taken(), [[1], [2]]);
+        backlog.give(apply(6));
+        assert_eq!(taken(), [vec![3, 4], vec![]]);
         backlog.offer();
-        (5..=6).for_each(|index| backlog.apply(vec![Entry { index, ..Entry::default() }]));
-        assert_eq!(taken(), [vec![3, 4], vec![5]]);
-        assert!(backlog.send(ToState::Build));
-        assert_eq!(taken(), [vec![6], vec![]]);
+        assert_eq!((taken(), backlog.bytes), (vec![vec![5, 6]], 0));
     }
 }
