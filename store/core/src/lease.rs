@@ -18,7 +18,11 @@
 //! Checked by: models/src/lease.rs (X1, X3, X4).
 //! Source: etcd `server/lease/lessor.go`, `EtcdServer.ensureLeadership`.
 
+mod reprieve;
+
 use std::collections::BTreeMap;
+
+pub use reprieve::Reprieve;
 
 /// Leases whose end is proposed at once, or that one command notes, at most.
 pub const AT_ONCE_MAX: usize = 1000;

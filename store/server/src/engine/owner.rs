@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 
 use raft::eraftpb::{ConfChange, HardState, Message};
 use store_core::errors::RequestError;
-use store_core::lease::Lessor;
+use store_core::lease::{Lessor, Reprieve};
 use store_core::membership::Members;
 use store_core::replica::{Persist, Proposals, Reads, Replica, Retention, Step, Watchdog};
 use store_core::trace::Event;
@@ -62,6 +62,7 @@ pub(super) struct Owner {
     /// What has come since effects were carried out last; each is told if it is dropped.
     proposals: Proposals<Option<u64>>,
     lessor: Lessor,
+    reprieve: Reprieve,
     disk: Watchdog,
     /// What leases are given when another leads: nobody could renew meanwhile.
     grace: Duration,
@@ -106,6 +107,7 @@ impl Owner {
             reads: Reads::default(),
             proposals: Proposals::default(),
             lessor: Lessor::new(milliseconds(lease_checkpoints)),
+            reprieve: Reprieve::default(),
             disk: Watchdog::default(),
             grace: election_timeout,
             building: false,

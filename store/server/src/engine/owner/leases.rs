@@ -37,8 +37,10 @@ impl Owner {
             self.lessor.nothing_ends();
             return;
         }
+        let (committed, applied) = (self.replica.committed(), self.engine.applied());
+        let time = self.reprieve.time(self.now_ms(), milliseconds(self.grace), committed, applied);
         // Each has a revision of its own, as in etcd: watchers get a revision in one message, however large.
-        for id in self.lessor.expired(self.now_ms()) {
+        for id in self.lessor.expired(time) {
             if self.propose(Request::LeaseRevoke(LeaseRevokeMany { ids: vec![id] })) {
                 self.lessor.ending(&[id]);
             }
