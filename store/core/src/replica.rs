@@ -344,7 +344,9 @@ impl Replica {
         }
         let needed = self.node.raft.prs().iter().filter_map(|(_, progress)| match progress.state {
             ProgressState::Snapshot => Some(progress.pending_snapshot),
-            _ => progress.recent_active.then_some(progress.matched),
+            // Until it is unreachable. `recent_active` is cleared for all at each check of the quorum.
+            ProgressState::Replicate => Some(progress.matched),
+            ProgressState::Probe => progress.recent_active.then_some(progress.matched),
         });
         needed.min()
     }

@@ -161,6 +161,21 @@ fn commands_reach_every_member_in_one_order() {
 }
 
 #[test]
+fn the_log_is_kept_for_a_slow_follower_until_he_is_unreachable() {
+    let mut cluster = Cluster::elected(3);
+    let matched = cluster.replica(1).matched(3);
+    cluster.crash(3);
+    cluster.replica(1).propose(b"a".to_vec()).expect("a leader");
+    for _ in 0..10 {
+        cluster.replica(1).tick();
+        cluster.settle();
+        assert_eq!(cluster.replica(1).needed_from(), matched);
+    }
+    cluster.replica(1).unreachable(3);
+    assert!(cluster.replica(1).needed_from() > matched);
+}
+
+#[test]
 fn what_was_committed_survives_the_leader_and_a_power_cut() {
     let mut cluster = Cluster::elected(3);
     cluster.replica(1).propose(b"a".to_vec()).expect("a leader");
