@@ -40,10 +40,17 @@ impl Engine {
     /// Adds, removes or promotes a member; returns the members after it.
     pub(crate) async fn change_members(&self, peers: &Peers, change: Change) -> Result<Members, RequestError> {
         let question = Question::Member(MemberChange { change: Some(change.clone()) });
-        let after = members(self.ask(peers, question, self.patience).await?)?;
-        // Whoever asks this member next for its members finds the change in them, as in etcd. One that is removed
-        // itself may never hear of it; the change is made all the same.
-        let mut own = self.members();
+        let (asked, mut own) = (self.ask(peers, question, self.patience), self.members());
+        if change == Change::Remove(self.id) {
+            // The leader hangs up on it as it answers, and this member ends soon after: whichever tells first.
+            let applied = async { own.wait_for(|now| now.was_removed(self.id)).await.map(|now| now.clone()) };
+            return tokio::select! {
+                reply = asked => members(reply?),
+                Ok(after) = applied => Ok(after),
+            };
+        }
+        let after = members(asked.await?)?;
+        // Whoever asks this member next for its members finds the change in them, as in etcd.
         let _ = tokio::time::timeout(self.patience, own.wait_for(|members| members.show(&change))).await;
         Ok(after)
     }

@@ -41,6 +41,20 @@ fn writer(cluster: &Cluster, at: &[usize], stop: &Arc<AtomicBool>) -> tokio::tas
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_member_that_is_asked_to_remove_itself_says_that_it_is_done() {
+    for behind_the_leader in [0, 1] {
+        let mut cluster = Cluster::started(3).await;
+        let at = (cluster.wait_for_leader().await + behind_the_leader) % 3;
+        let id = cluster.id(at).await;
+        // Refused until all have been connected for a while; nobody answers a second try once it is made.
+        let left = eventually("removing itself", || async { cluster.client(at).await.member_remove(id).await }).await;
+        assert_eq!(left.members().len(), 2);
+        let ended = cluster.end(at).await;
+        assert!(matches!(ended, Err(ServeError::Removed)), "{ended:?}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_learner_joins_and_votes_and_the_leader_goes() {
     let mut cluster = Cluster::started(3).await;
     let leader = cluster.wait_for_leader().await;
