@@ -40,6 +40,7 @@ const RECONNECT_PAUSE: Duration = Duration::from_millis(200);
 pub(crate) const ROOT: &str = "/registry/";
 /// The topic of pods.
 pub(crate) const PODS: &str = "/registry/core/pods/";
+const DEFINITIONS: &str = "/registry/apiextensions.k8s.io/customresourcedefinitions/";
 
 /// An object's state in an event.
 #[derive(Debug)]
@@ -224,6 +225,11 @@ impl Hub {
         let mut topics = self.topics.lock();
         for topic in unread.iter().filter_map(|key| topic_of(key)) {
             topics.remove(topic);
+        }
+        // Else the topics of definitions would stay for ever. One that is still watched goes with the next; who comes back to one
+        // that went is served by the store.
+        if changes.iter().any(|change| change.now.is_none() && change.key.starts_with(DEFINITIONS)) {
+            topics.retain(|_, topic| topic.is_watched());
         }
         let mut touched: Vec<&Topic> = Vec::new();
         for change in changes {

@@ -47,6 +47,19 @@ async fn a_late_subscriber_sees_tail_and_stream_once() {
     assert_eq!(hub.progress(), 13);
 }
 
+#[test]
+fn topics_that_nobody_watches_go_when_a_definition_does() {
+    let definitions = api::resources::find("apiextensions.k8s.io", "v1", "customresourcedefinitions").expect("served");
+    let key = apiserver_core::storage_form::key(definitions, "", "cats.a.io");
+    let hub = Hub::new(0, 0);
+    let _pods = live(hub.subscribe(PODS));
+    drop(live(hub.subscribe("/registry/a.io/cats/")));
+    hub.publish(vec![put(&key, 1)], &[], 1);
+    assert_eq!(hub.topics.lock().len(), 2);
+    hub.publish(vec![Change { now: None, ..put(&key, 2) }], &[], 2);
+    assert_eq!(Vec::from_iter(hub.topics.lock().keys().cloned()), [PODS]);
+}
+
 #[tokio::test]
 async fn what_the_tail_lost_is_history() {
     let hub = Hub::new(0, 0);

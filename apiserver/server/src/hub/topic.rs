@@ -153,6 +153,11 @@ impl Topic {
         Some(Subscription { tail: self.0.clone(), mark, end: audience.end.subscribe(), next, is_torn: false, after })
     }
 
+    /// Whether it has a subscriber.
+    pub(super) fn is_watched(&self) -> bool {
+        !self.0.read().audiences.is_empty()
+    }
+
     /// Adds a change of this topic, which has that name. Nobody is woken before [`Topic::tell`].
     pub(super) fn push(&self, name: &str, change: Arc<Change>) {
         let marks = marks(name, &change);
