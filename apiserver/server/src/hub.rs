@@ -36,6 +36,10 @@ use crate::storage::{Storage, StorageError};
 use crate::vault::Vault;
 
 const RECONNECT_PAUSE: Duration = Duration::from_millis(200);
+/// How often the hub's progress is held against the store's revision.
+const LOOK_EVERY: Duration = Duration::from_secs(5);
+/// How long it may be behind without moving. Others may write to the store too, outside [`ROOT`]; a server does so more often than this.
+const STILL_MAX: Duration = Duration::from_secs(12);
 /// Prefix of everything the apiserver stores.
 pub(crate) const ROOT: &str = "/registry/";
 /// The topic of pods.
@@ -254,6 +258,7 @@ impl Hub {
             let result = tokio::select! {
                 () = shutdown.cancelled() => return,
                 result = self.feed_once(&storage) => result,
+                error = self.stands_still(&storage) => Err(error),
             };
             if let Err(StorageError::Compacted) = result {
                 self.restart(&storage).await;
@@ -293,6 +298,20 @@ impl Hub {
             self.publish(changes, &unread, reached);
         }
         Ok(())
+    }
+
+    /// Ends when the store has gone on and the hub hasn't: a member whose disk hangs has a leader, answers pings, and tells of nothing.
+    /// To ask the store leads to another member, which is watched next.
+    async fn stands_still(&self, storage: &Storage) -> StorageError {
+        loop {
+            tokio::time::sleep(LOOK_EVERY).await;
+            let Ok(now) = storage.revision().await else { continue };
+            let known = self.progress();
+            if known < now && tokio::time::timeout(STILL_MAX, self.reach(known + 1)).await.is_err() {
+                tracing::warn!(known, now, "the watch on the store stands still; opening another");
+                return StorageError::Unavailable("the watch stands still".to_owned());
+            }
+        }
     }
 
     /// A member knows less than the hub. Either it lags, or the store was restored from a backup: then a watch on it would say

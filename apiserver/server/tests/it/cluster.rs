@@ -239,7 +239,7 @@ impl Cluster {
     pub(crate) fn connect_with(&self, tls: ClientConfig) -> Connection {
         let tls = ClientConnection::new(Arc::new(tls), self.address.ip().into()).expect("TLS");
         let stream = TcpStream::connect(self.address).expect("a connection");
-        stream.set_read_timeout(Some(Duration::from_secs(30))).expect("a timeout");
+        stream.set_read_timeout(Some(Duration::from_secs(60))).expect("a timeout");
         StreamOwned::new(tls, stream)
     }
 

@@ -7,6 +7,7 @@ use serde_json::{Value, json};
 
 use crate::access::{Caller, robot_on};
 use crate::cluster::{Cluster, Connection};
+use crate::relay::Relay;
 use crate::wire::{MAPS, post};
 
 const TEMPLATES: &str = "/api/v1/namespaces/default/podtemplates";
@@ -69,14 +70,21 @@ fn a_store_that_has_gone_back_is_followed_from_where_it_is() {
     cluster.trust_alice();
 }
 
-/// A store of its own stands for the majority: alice has no role there.
+/// Tells a server of a second member: another cluster's store, which stands for the majority. Nobody reaches it yet.
+fn add_member(cluster: &mut Cluster, majority: &Cluster) -> Relay {
+    let relay = Relay::start(&majority.store);
+    relay.close();
+    let StoreConfig::Remote { endpoints, .. } = &mut cluster.config.store else { panic!("etcd is remote") };
+    endpoints.push(relay.url.clone());
+    cluster.restart();
+    relay
+}
+
+/// Alice has no role with the majority.
 #[test]
 fn a_member_that_has_no_leader_is_not_watched_for_ever() {
-    let majority = Cluster::start();
-    let cluster = Cluster::told(&[], |config, _| {
-        let StoreConfig::Remote { endpoints, .. } = &mut config.store else { panic!("etcd is remote") };
-        endpoints.push(majority.store.clone());
-    });
+    let (mut cluster, majority) = (Cluster::start(), Cluster::start());
+    let others = add_member(&mut cluster, &majority);
     for _ in 0..50 {
         post(&cluster, MAPS, &json!({"metadata": {"generateName": "lost-"}}));
     }
@@ -86,8 +94,26 @@ fn a_member_that_has_no_leader_is_not_watched_for_ever() {
         let mut store = etcd_client::Client::connect([&cluster.store], None).await.expect("etcd");
         store.member_add(["http://127.0.0.1:1"], None).await.expect("a second member, which never comes");
     });
+    others.open();
     assert_eq!(watch.next(), "410");
     Caller::with_token(&cluster, "s3cret").until("/api/v1/nodes", 403);
+}
+
+/// The first member is left behind, and its watch stays open.
+#[test]
+fn a_member_that_tells_of_nothing_is_not_watched_for_ever() {
+    let (majority, (mut cluster, relay)) = (Cluster::start(), Cluster::behind_a_relay());
+    let others = add_member(&mut cluster, &majority);
+    cluster.trust_alice();
+    let mut watch = Watch::open(&cluster, &format!("{TEMPLATES}?watch=true"));
+    for _ in 0..100 {
+        post(&majority, MAPS, &json!({"metadata": {"generateName": "further-"}}));
+    }
+    relay.leave_only_watches();
+    others.open();
+    let template = json!({"spec": {"containers": [{"name": "c", "image": "i"}]}});
+    post(&majority, TEMPLATES, &json!({"metadata": {"name": "news"}, "template": template}));
+    assert_eq!(watch.next(), "news");
 }
 
 #[test]

@@ -13,14 +13,18 @@ enum Mood {
     Wait(Vec<u8>),
     /// What the store answers is lost, and nobody else is let in.
     Lose,
+    /// All passes, but nobody else is let in.
+    Full,
 }
 
 #[derive(Debug)]
 struct State {
     mood: Mood,
     store: SocketAddr,
-    /// Who is connected: ends of clients and of the store.
-    connected: Vec<TcpStream>,
+    /// Who is connected: his address with his end, and with the store's.
+    connected: Vec<(SocketAddr, TcpStream)>,
+    /// Who has asked for all that an apiserver stores, as the watch of its hub does.
+    watching: Vec<SocketAddr>,
 }
 
 /// Relays to the store until the process ends. Clones are the same relay.
@@ -35,7 +39,7 @@ impl Relay {
     pub(crate) fn start(store: &str) -> Self {
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).expect("a free port");
         let url = format!("http://{}", listener.local_addr().expect("bound"));
-        let state = State { mood: Mood::Open, store: address(store), connected: Vec::new() };
+        let state = State { mood: Mood::Open, store: address(store), connected: Vec::new(), watching: Vec::new() };
         let relay = Self { url, state: Arc::new(Mutex::new(state)) };
         let accepting = relay.clone();
         std::thread::spawn(move || {
@@ -72,10 +76,20 @@ impl Relay {
         self.open();
     }
 
+    /// Everybody is cut off but who watches, and nobody is let in.
+    pub(crate) fn leave_only_watches(&self) {
+        let spared = self.state().watching.clone();
+        self.cut_all_but(&spared, Mood::Full);
+    }
+
     fn cut(&self, mood: Mood) {
+        self.cut_all_but(&[], mood);
+    }
+
+    fn cut_all_but(&self, spared: &[SocketAddr], mood: Mood) {
         let mut state = self.state();
         state.mood = mood;
-        for stream in state.connected.drain(..) {
+        for (_, stream) in state.connected.extract_if(.., |(client, _)| !spared.contains(client)) {
             // It may have gone by itself.
             let _ = stream.shutdown(Shutdown::Both);
         }
@@ -83,23 +97,26 @@ impl Relay {
 
     fn connect(&self, client: TcpStream) -> std::io::Result<()> {
         let mut state = self.state();
-        if state.mood == Mood::Lose {
+        if matches!(state.mood, Mood::Lose | Mood::Full) {
             return Ok(());
         }
-        let server = TcpStream::connect(state.store)?;
-        state.connected.extend([client.try_clone()?, server.try_clone()?]);
+        let (who, server) = (client.peer_addr()?, TcpStream::connect(state.store)?);
+        state.connected.extend([(who, client.try_clone()?), (who, server.try_clone()?)]);
         let (to_client, from_server) = (client.try_clone()?, server.try_clone()?);
         let (asking, answering) = (self.clone(), self.clone());
-        std::thread::spawn(move || pass_on(client, server, |sent| asking.hears(sent)));
+        std::thread::spawn(move || pass_on(client, server, |sent| asking.hears(who, sent)));
         std::thread::spawn(move || pass_on(from_server, to_client, |_| answering.state().mood != Mood::Lose));
         Ok(())
     }
 
     /// What a client sends always passes.
-    fn hears(&self, sent: &[u8]) -> bool {
-        let mut state = self.state();
-        if matches!(&state.mood, Mood::Wait(wanted) if sent.windows(wanted.len()).any(|part| part == wanted)) {
+    fn hears(&self, who: SocketAddr, sent: &[u8]) -> bool {
+        let (mut state, has) = (self.state(), |wanted: &[u8]| memchr::memmem::find(sent, wanted).is_some());
+        if matches!(&state.mood, Mood::Wait(wanted) if has(wanted)) {
             state.mood = Mood::Lose;
+        }
+        if has(b"/registry0") {
+            state.watching.push(who);
         }
         true
     }
