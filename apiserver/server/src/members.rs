@@ -7,6 +7,7 @@
 //!
 //! Absences: nothing depends on its being the leader; no write is repeated here.
 
+use std::cmp::Reverse;
 use std::future::Future;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
@@ -116,10 +117,11 @@ impl Members {
         let _ = self.asked.compare_exchange(asked, next, Ordering::Relaxed, Ordering::Relaxed);
     }
 
-    /// Asks the leader from now on, if any member says that it leads.
+    /// Asks the leader from now on, if any member says that it leads. One that hangs goes on saying so, in its old term.
     pub(crate) async fn find_leader(&self) {
-        let leads = join_all(self.clients.iter().map(|clients| leads(&clients.patient))).await;
-        if let Some(leader) = leads.into_iter().position(|leads| leads) {
+        let terms = join_all(self.clients.iter().map(|clients| leads_in(&clients.patient))).await;
+        let claims = terms.into_iter().enumerate().filter_map(|(at, term)| Some((Reverse(term?), at)));
+        if let Some((_, leader)) = claims.min() {
             self.asked.store(leader, Ordering::Relaxed);
         }
     }
@@ -160,10 +162,9 @@ async fn remote(endpoints: &[String], tls: Option<&StoreTls>) -> Result<Vec<Clie
     Ok(clients)
 }
 
-/// Whether a member says that it leads.
-async fn leads(client: &Client) -> bool {
+/// The term in which a member says that it leads.
+async fn leads_in(client: &Client) -> Option<u64> {
     let mut maintenance = client.maintenance_client();
-    let status = tokio::time::timeout(STATUS_MAX, maintenance.status()).await;
-    let Ok(Ok(status)) = status else { return false };
-    status.header().is_some_and(|header| header.member_id() == status.leader())
+    let status = tokio::time::timeout(STATUS_MAX, maintenance.status()).await.ok()?.ok()?;
+    (status.header()?.member_id() == status.leader()).then(|| status.raft_term())
 }
