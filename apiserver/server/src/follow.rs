@@ -168,6 +168,8 @@ impl Follower {
         mut subscriptions: Subscriptions,
         take: fn(&mut T, &Seen<'_>),
     ) {
+        // Should `take` panic, the server ends rather than judge by what was.
+        let _vital = self.shutdown.clone().drop_guard();
         while self.shutdown.run_until_cancelled(until_a_gap(&copy, &mut subscriptions, take)).await.is_some() {
             let others = async {
                 loop {

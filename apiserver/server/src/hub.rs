@@ -254,6 +254,8 @@ impl Hub {
 
     /// Feeds the hub from the store until shutdown; reconnects where it stopped.
     pub(crate) async fn feed(self: Arc<Self>, storage: Storage, shutdown: CancellationToken) {
+        // Should it panic, the server ends rather than serve on by what was.
+        let _vital = shutdown.clone().drop_guard();
         loop {
             let result = tokio::select! {
                 () = shutdown.cancelled() => return,
