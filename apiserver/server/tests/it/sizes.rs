@@ -5,6 +5,7 @@ use base64::engine::general_purpose::STANDARD;
 use http::{Method, StatusCode};
 use serde_json::{Value, json};
 
+use crate::access::Caller;
 use crate::cluster::Cluster;
 use crate::judges::until;
 use crate::outages::Watch;
@@ -44,6 +45,42 @@ fn what_is_too_large_with_its_owners_is_stored_without_unless_it_is_applied() {
     assert_eq!(send(Method::PATCH, "/grown", "application/merge-patch+json", ("grown", 15_000)), (200, false));
     assert_eq!(send(Method::PATCH, "/applied", apply, ("applied", 15_000)), (413, false));
     assert_eq!(send(Method::POST, "", plain, ("huge", 35_000)), (413, false));
+}
+
+/// No time is asserted: each of these took minutes, or an hour, when every element was held against all others.
+#[test]
+fn long_lists_are_answered() {
+    const ACCOUNTS: &str = "/api/v1/namespaces/default/serviceaccounts";
+    let cluster = Cluster::start();
+    let owners: Value = (0..40_000).map(|uid| json!({"uid": uid.to_string(), "controller": true})).collect();
+    assert_eq!(post(&cluster, MAPS, &json!({"metadata": {"name": "owned", "ownerReferences": owners}})).0, 422);
+
+    let finalizers: Value = (0..200_000).map(|number| format!("a/{number}")).collect();
+    let held = json!({"metadata": {"name": "held", "finalizers": finalizers}});
+    assert_eq!(post(&cluster, ACCOUNTS, &held).0, 413);
+    post(&cluster, ACCOUNTS, &json!({"metadata": {"name": "held"}}));
+    let strategic = [("content-type", "application/strategic-merge-patch+json")];
+    assert_eq!(
+        call(&cluster, Method::PATCH, &format!("{ACCOUNTS}/held"), &strategic, held.to_string().as_bytes()).0,
+        413
+    );
+}
+
+#[test]
+fn a_review_lists_only_so_many_rules_and_says_so() {
+    const RBAC: &str = "/apis/rbac.authorization.k8s.io/v1/namespaces/default";
+    let cluster = Cluster::start();
+    let rules = vec![json!({"verbs": ["get"], "apiGroups": [""], "resources": ["pods"]}); 12_000];
+    for name in ["a", "b"] {
+        post(&cluster, &format!("{RBAC}/roles"), &json!({"metadata": {"name": name}, "rules": rules}));
+        let binding = json!({"metadata": {"name": name}, "subjects": [{"kind": "User", "name": "alice"}],
+            "roleRef": {"kind": "Role", "name": name}});
+        post(&cluster, &format!("{RBAC}/rolebindings"), &binding);
+    }
+    let (alice, review) = (Caller::with_token(&cluster, "s3cret"), json!({"spec": {"namespace": "default"}}));
+    let status = || alice.post("/apis/authorization.k8s.io/v1/selfsubjectrulesreviews", &review).1["status"].take();
+    until("all rules are listed", || status()["incomplete"] == true);
+    assert!(status()["resourceRules"].as_array().is_some_and(|rules| (12_000..24_000).contains(&rules.len())));
 }
 
 #[test]
