@@ -11,6 +11,7 @@
 //!   C2  Every scalar has its schema's type.
 //! Source: `sigs.k8s.io/json` (strict errors), apimachinery `serializer/json`.
 
+mod scan;
 #[cfg(test)]
 mod tests;
 mod tree;
@@ -21,6 +22,11 @@ use serde_json::{Map, Value};
 use crate::quantity::Quantity;
 use crate::schema::{Element, Shape, TypeId};
 use crate::time;
+
+/// Of a name in a path that is told, which all that is below it repeats: as long as a label's key may be.
+pub const NAME_CHARS_MAX: usize = 317;
+/// Parts of an object that have a type of their own. The store takes fewer; and each, though empty, gets a kilobyte of defaults.
+const PARTS_MAX: usize = 1 << 17;
 
 /// What becomes of unknown and duplicate fields.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -167,7 +173,7 @@ pub fn object(object: &mut Value, ty: Option<TypeId>, validation: Validation) ->
 }
 
 fn walk(ty: TypeId, object: &mut Value) -> Result<Vec<String>, DecodeError> {
-    let mut walker = Walker { findings: Vec::new(), path: Vec::new() };
+    let mut walker = Walker { findings: Vec::new(), path: Vec::new(), parts: 0 };
     let Value::Object(map) = object else {
         return Err(DecodeError::Type { found: kind_of(object), place: ty.name().to_owned(), wanted: ty.go_name() });
     };
@@ -184,6 +190,7 @@ enum Step {
 struct Walker {
     findings: Vec<String>,
     path: Vec<Step>,
+    parts: usize,
 }
 
 fn kind_of(value: &Value) -> &'static str {
@@ -204,7 +211,7 @@ impl Walker {
         for step in &self.path {
             match step {
                 Step::Field(name) => join(&mut out, name),
-                Step::Key(key) => join(&mut out, key),
+                Step::Key(key) => join(&mut out, &format!("{key:.NAME_CHARS_MAX$}")),
                 Step::Index(index) => out.push_str(&format!("[{index}]")),
             }
         }
@@ -226,6 +233,10 @@ impl Walker {
     }
 
     fn members(&mut self, ty: TypeId, map: &mut Map<String, Value>) -> Result<(), DecodeError> {
+        self.parts += 1;
+        if self.parts > PARTS_MAX {
+            return Err(DecodeError::Value(format!("an object may have {PARTS_MAX} objects in it")));
+        }
         let mut dropped: Vec<String> = Vec::new();
         for (name, value) in map.iter_mut() {
             let Some(field) = ty.field(name) else {

@@ -15,6 +15,21 @@ const DEPLOYMENT: (&str, &str, &str) = ("apps", "v1", "Deployment");
 const POD: (&str, &str, &str) = ("", "v1", "Pod");
 
 #[test]
+fn a_small_document_does_not_become_a_large_one() {
+    let aliased = |times| format!("a: &a {}\nb: [{}]", "x".repeat(100_000), "*a,".repeat(times));
+    assert!(yaml(aliased(10).as_bytes(), None, Validation::Strict).is_ok());
+    let refusal = yaml(aliased(100).as_bytes(), None, Validation::Strict).expect_err("ten megabytes");
+    assert!(refusal.to_string().contains("excessive aliasing"), "{refusal}");
+
+    let empty = format!(r#"{{"spec":{{"containers":[{}{{}}]}}}}"#, "{},".repeat(PARTS_MAX));
+    check_json(POD, &empty, Validation::Ignore, expect!["error: an object may have 131072 objects in it"]);
+
+    let repeated = format!(r#"{{"{}":{{"a":1,"a":2}}}}"#, "x".repeat(100_000));
+    let told = json(repeated.as_bytes(), None, Validation::Warn).expect("an object").warnings;
+    assert_eq!(told, [format!("duplicate field \"{}.a\"", "x".repeat(NAME_CHARS_MAX))]);
+}
+
+#[test]
 fn unknown_fields_are_dropped_told_or_refused() {
     let text = r#"{"spec":{"foo":1,"replicas":2,"template":{"spec":{"containers":[{"name":"c","imagee":"x"}]}}}}"#;
     check_json(

@@ -3,17 +3,20 @@
 //! The last of two equal keys wins, as in Go. Both parsers bound the depth at 128.
 
 use std::borrow::Cow;
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::fmt::{self, Display};
 
 use serde::Deserialize;
 use serde::de::{DeserializeSeed, Deserializer, Error as _, MapAccess, SeqAccess, Visitor};
 use serde_json::{Map, Number, Value};
 
+use super::NAME_CHARS_MAX;
 use crate::raw::RESERVED;
 
 /// As many are told of; Kubernetes stops there too.
 const DUPLICATES_MAX: usize = 100;
+/// What YAML may come to when its aliases are followed, in bytes of JSON roughly: more than a request may bring.
+const EXPANDED_BYTES_MAX: usize = 4 << 20;
 
 /// Parses `bytes`; the second result tells of duplicate keys.
 pub(super) fn parse(bytes: &[u8]) -> Result<(Value, Vec<String>), serde_json::Error> {
@@ -26,6 +29,9 @@ pub(super) fn parse(bytes: &[u8]) -> Result<(Value, Vec<String>), serde_json::Er
 
 /// The same for one YAML document.
 pub(super) fn parse_yaml(bytes: &[u8]) -> Result<(Value, Vec<String>), serde_norway::Error> {
+    if let Some(objection) = super::scan::objection(bytes) {
+        return Err(serde_norway::Error::custom(objection));
+    }
     let notes = Notes { yaml: bytes, ..Notes::default() };
     let mut value = Seed(&notes).deserialize(serde_norway::Deserializer::from_slice(bytes))?;
     merge_keys(&mut value);
@@ -39,9 +45,15 @@ fn merge_keys(value: &mut Value) {
         Value::Object(map) => {
             map.values_mut().for_each(merge_keys);
             let Some(named) = map.remove("<<") else { return };
-            let named = named.as_array().map_or(std::slice::from_ref(&named), Vec::as_slice);
-            for (name, inner) in named.iter().filter_map(Value::as_object).flatten() {
-                map.entry(name).or_insert_with(|| inner.clone());
+            let all = if let Value::Array(all) = named { all } else { vec![named] };
+            for mut named in all.into_iter().filter_map(|mut named| named.as_object_mut().map(std::mem::take)) {
+                // The smaller goes into the larger: they may lie a hundred levels within each other.
+                if named.len() > map.len() {
+                    std::mem::swap(map, &mut named);
+                    map.extend(named);
+                } else {
+                    named.into_iter().for_each(|(name, inner)| _ = map.entry(name).or_insert(inner));
+                }
             }
         }
         _ => {}
@@ -57,9 +69,24 @@ struct Notes<'a> {
     lines: RefCell<Vec<String>>,
     /// The document, if it is YAML.
     yaml: &'a [u8],
+    /// What it has come to so far.
+    expanded: Cell<usize>,
 }
 
 impl Notes<'_> {
+    /// The parser bounds how often it follows an alias, and not what it copies then.
+    fn expand<E: serde::de::Error>(&self, bytes: usize) -> Result<(), E> {
+        if self.yaml.is_empty() {
+            return Ok(());
+        }
+        self.expanded.set(self.expanded.get() + bytes);
+        if self.expanded.get() > EXPANDED_BYTES_MAX {
+            Err(E::custom("document contains excessive aliasing"))
+        } else {
+            Ok(())
+        }
+    }
+
     /// The YAML before a text that the parser lends from the document; it tells in no other way where a text stands.
     fn before(&self, lent: &str) -> Option<&[u8]> {
         self.yaml.get(..lent.as_ptr().addr().wrapping_sub(self.yaml.as_ptr().addr()))
@@ -110,7 +137,8 @@ impl<'de> DeserializeSeed<'de> for Seed<'_> {
     type Value = Value;
 
     fn deserialize<D: Deserializer<'de>>(self, deserializer: D) -> Result<Value, D::Error> {
-        deserializer.deserialize_any(self)
+        let value = deserializer.deserialize_any(self)?;
+        self.0.expand(2 + value.as_str().map_or(0, str::len)).map(|()| value)
     }
 }
 
@@ -171,10 +199,11 @@ impl<'de> Visitor<'de> for Seed<'_> {
             if key.starts_with(RESERVED) {
                 return Err(A::Error::custom(format_args!("no key may begin with {RESERVED}")));
             }
+            self.0.expand::<A::Error>(4 + key.len())?;
             if map.contains_key(&*key) {
                 self.0.duplicate(&key);
             }
-            let value = self.0.within(format_args!(".{key}"), || access.next_value_seed(self))?;
+            let value = self.0.within(format_args!(".{key:.NAME_CHARS_MAX$}"), || access.next_value_seed(self))?;
             map.insert(key.into_owned(), value);
         }
         Ok(map.into())
