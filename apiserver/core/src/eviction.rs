@@ -33,10 +33,11 @@ fn number(object: &Value, path: &str) -> i64 {
     meta::at(object, path).and_then(Value::as_i64).unwrap_or(0)
 }
 
-fn selects(budget: &Value, pod: &Value) -> bool {
-    let labels = meta::string_map(pod, "/metadata/labels").map(|(k, v)| (k.to_owned(), v.to_owned())).collect();
+/// Whether a budget counts a pod.
+pub fn selects(budget: &Value, pod: &Value) -> bool {
+    let label = |key: &str| pod["metadata"]["labels"][key].as_str();
     let selector = meta::at(budget, "/spec/selector").map(labels::from_label_selector);
-    selector.is_some_and(|selector| selector.is_ok_and(|selector| selector.matches(&labels)))
+    selector.is_some_and(|selector| selector.is_ok_and(|selector| selector.matches_by(label)))
 }
 
 /// Whether budgets have a say: a pod that serves nobody disrupts nobody.

@@ -43,11 +43,13 @@ pub(crate) async fn evict(app: &Arc<App>, call: &Call, target: &Target) -> Resul
     Ok(reply_outcome(StatusCode::CREATED, &done, call.header(header::ACCEPT)))
 }
 
-async fn budgets(app: &App, namespace: &str) -> Result<Vec<Value>, Status> {
+/// The budgets that count a pod; two are too many already.
+async fn budgets(app: &App, pod: &Value) -> Result<Vec<Value>, Status> {
     let Some(resource) = resources::find("policy", "v1", "poddisruptionbudgets") else { return Ok(Vec::new()) };
     let options = ListOptions::parse(&Query::default(), false)?;
-    let listed = read::collect(app, &Target::of(resource, namespace, ""), &options).await?;
-    listed.iter().map(|found| read::decode(resource, found)).collect()
+    let listed = read::collect(app, &Target::of(resource, meta::namespace(pod), ""), &options).await?;
+    let budgets = listed.iter().map(|found| read::decode(resource, found));
+    budgets.filter(|budget| budget.as_ref().map_or(true, |budget| eviction::selects(budget, pod))).take(2).collect()
 }
 
 async fn evict_once(app: &Arc<App>, call: &Call, target: &Target, options: &DeleteOptions) -> Result<(), Status> {
@@ -55,7 +57,7 @@ async fn evict_once(app: &Arc<App>, call: &Call, target: &Target, options: &Dele
     let pod = read::decode(target.resource, &found)?;
     admission::check_delete(app, &call.user, target, &pod)?;
     apiserver_core::lifecycle::check_preconditions(target.resource, options, &pod)?;
-    let budgets = if eviction::may_serve(&pod) { budgets(app, &target.namespace).await? } else { Vec::new() };
+    let budgets = if eviction::may_serve(&pod) { budgets(app, &pod).await? } else { Vec::new() };
     let now = moment().now;
     let terms = Terms { dry_run: options.dry_run, ..Terms::default() };
     let is_counted = match eviction::way(&pod, &budgets)? {

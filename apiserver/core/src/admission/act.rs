@@ -91,8 +91,8 @@ impl Act<'_> {
     pub fn is_selected(&self, by: &Value) -> bool {
         let selects = |selector: Option<&Value>, object: &Value| {
             let Some(selector) = selector else { return true };
-            let labels = meta::string_map(object, "/metadata/labels").map(|(k, v)| (k.to_owned(), v.to_owned()));
-            labels::from_label_selector(selector).is_ok_and(|selector| selector.matches(&labels.collect()))
+            let label = |key: &str| object["metadata"]["labels"][key].as_str();
+            labels::from_label_selector(selector).is_ok_and(|selector| selector.matches_by(label))
         };
         let is_namespace = (self.resource.group, self.resource.name) == ("", "namespaces");
         let place = match is_namespace {

@@ -88,7 +88,8 @@ pub fn check(pod: &Value, account: &Value) -> Result<(), Status> {
 
 fn mount_token(pod: &mut Value, random: [u8; 5]) {
     let existing = meta::items(pod, "/spec/volumes").iter().map(|v| meta::text(v, "/name"));
-    let existing = existing.into_iter().find(|name| name.starts_with(VOLUME)).map(str::to_owned);
+    // One with a longer name is refused later; each container would have had a copy by then.
+    let existing = existing.into_iter().find(|name| name.starts_with(VOLUME) && name.len() <= 63).map(str::to_owned);
     let volume = existing.clone().unwrap_or_else(|| api::names::generate(VOLUME, random));
     let mut mounted = false;
     for list in ["initContainers", "containers"] {

@@ -4,6 +4,7 @@
 
 use std::collections::HashSet;
 
+use api::decode::NAME_CHARS_MAX;
 use api::status::Cause;
 use expressions::{Scope, Type, Val, check};
 use serde_json::Value;
@@ -126,7 +127,7 @@ impl<'a> Judge<'a> {
 }
 
 fn step(schema: &Value, path: &str, name: &str) -> String {
-    if schema.get("properties").is_some() { below(path, name) } else { format!("{path}[{name}]") }
+    if schema.get("properties").is_some() { below(path, name) } else { format!("{path}[{name:.NAME_CHARS_MAX$}]") }
 }
 
 /// Where a rule's `fieldPath`, such as `.a['b.c']`, leads; `None` if the schema has no such field.

@@ -4,7 +4,7 @@
 
 use std::collections::{BTreeSet, HashMap};
 
-use api::decode::{self, DecodeError, Validation};
+use api::decode::{self, DecodeError, NAME_CHARS_MAX, Validation};
 pub(crate) use expressions::schema::{EITHER, EMBEDDED, member};
 use serde_json::{Number, Value};
 
@@ -86,7 +86,7 @@ fn has_known_format(schema: &Value) -> bool {
 }
 
 pub(super) fn below(path: &str, name: &str) -> String {
-    if path.is_empty() { name.to_owned() } else { format!("{path}.{name}") }
+    if path.is_empty() { format!("{name:.NAME_CHARS_MAX$}") } else { format!("{path}.{name:.NAME_CHARS_MAX$}") }
 }
 
 /// Each element of a list with what it was, if the list is a map and so can tell.

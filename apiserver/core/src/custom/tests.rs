@@ -124,9 +124,9 @@ fn a_definition_that_cannot_be_served_is_refused() {
 fn faults_below_a_long_key_do_not_fill_the_memory() {
     let element = json!({"type": "integer", "minimum": 1, "x-kubernetes-validations": [{"rule": "self > 0"}]});
     let schema = json!({"type": "object", "additionalProperties": {"type": "array", "items": element}});
-    let object = json!({"k".repeat(100_000): vec![0; 1000]});
+    let object = json!({"k".repeat(100_000): vec![0; 10_000]});
     for found in [check::faults(&schema, &object, None, ""), rules::broken(&schema, &object, None)] {
-        assert!((1..20).contains(&found.len()), "{} causes", found.len());
+        assert!((1000..5000).contains(&found.len()), "{} causes", found.len());
     }
 }
 

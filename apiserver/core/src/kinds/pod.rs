@@ -100,7 +100,9 @@ fn select_by_own_labels(pod: &mut Value) {
 
 fn add_expressions(term: &mut Value, labels: &Value, keys: &str, operator: &str) {
     let own = meta::items(term, &["/", keys].concat()).iter().filter_map(Value::as_str);
-    let own = own.filter_map(|key| Some(json!({"key": key, "operator": operator, "values": [labels.get(key)?]})));
+    // One that is far too long is refused later; each key would have had a copy by then.
+    let value = |key: &str| labels[key].as_str().filter(|value| value.len() <= api::decode::NAME_CHARS_MAX);
+    let own = own.filter_map(|key| Some(json!({"key": key, "operator": operator, "values": [value(key)?]})));
     let own: Vec<Value> = own.collect();
     // What selects no pods at all is refused later.
     let Some(selector) = term.get_mut("labelSelector").and_then(Value::as_object_mut).filter(|_| !own.is_empty())

@@ -77,6 +77,12 @@ fn in_order(one: &Value, other: &Value) -> Ordering {
 }
 
 fn take_below(fields: &mut Map<String, Value>, taken: &Set) {
+    // Along the smaller: there may be thousands of managers, and a hundred thousand keys that change.
+    if fields.len() < taken.below.len() {
+        return fields.retain(|step, inner| {
+            taken.below.get(step).zip(inner.as_object_mut()).is_none_or(|(below, inner)| take(inner, below))
+        });
+    }
     for (step, below) in &taken.below {
         let is_gone = fields.get_mut(step).and_then(Value::as_object_mut).is_some_and(|fields| !take(fields, below));
         if is_gone {

@@ -25,12 +25,12 @@ pub(super) fn cell(kind: &str, column: &str, object: &Value) -> Value {
                 (None, name) => name.unwrap_or("*").to_owned(),
             };
             let ports: Vec<String> = items(object, "/ports").iter().map(port).collect();
-            limited(&ports, UNSET)
+            limited(&ports, ports.len(), UNSET)
         }
         ("EndpointSlice", "Endpoints") => {
             let all = items(object, "/endpoints").iter().flat_map(|e| items(e, "/addresses"));
             let addresses: Vec<String> = all.filter_map(Value::as_str).map(str::to_owned).collect();
-            limited(&addresses, UNSET)
+            limited(&addresses, addresses.len(), UNSET)
         }
         ("Ingress", "Class") => or(text(object, "/spec/ingressClassName"), NONE),
         ("Ingress", "Hosts") => hosts(items(object, "/spec/rules")),
@@ -49,13 +49,13 @@ pub(super) fn cell(kind: &str, column: &str, object: &Value) -> Value {
     }
 }
 
-/// At most three, then how many more. Source: printers `formatEndpoints`, `printEndpointSlice`.
-fn limited(values: &[String], empty: &str) -> Value {
+/// At most three, then how many more there are of `count`. Source: printers `formatEndpoints`, `printEndpointSlice`.
+fn limited(values: &[String], count: usize, empty: &str) -> Value {
     if values.is_empty() {
         return empty.into();
     }
     let head = values[..values.len().min(SHOWN)].join(",");
-    match values.len().saturating_sub(SHOWN) {
+    match count.saturating_sub(SHOWN) {
         0 => head.into(),
         more => format!("{head} + {more} more...").into(),
     }
@@ -101,17 +101,20 @@ fn service_ports(service: &Value) -> Value {
 }
 
 fn endpoints(object: &Value) -> Value {
-    let (subsets, mut all) = (items(object, "/subsets"), Vec::new());
+    let (subsets, mut first, mut count) = (items(object, "/subsets"), Vec::new(), 0);
     for subset in subsets {
-        let (ips, ports) = (|| items(subset, "/addresses").iter().map(|one| text(one, "/ip")), items(subset, "/ports"));
+        let (addresses, ports) = (items(subset, "/addresses"), items(subset, "/ports"));
+        // Each address with each port are millions.
+        count += addresses.len() * ports.len().max(1);
+        let ips = || addresses.iter().take(SHOWN).map(|one| text(one, "/ip"));
         if ports.is_empty() {
-            all.extend(ips().map(str::to_owned));
+            first.extend(ips().map(str::to_owned));
         }
-        for port in ports.iter().map(|port| number(port, "/port")) {
-            all.extend(
+        for port in ports.iter().take(SHOWN).map(|port| number(port, "/port")) {
+            first.extend(
                 ips().map(|ip| if ip.contains(':') { format!("[{ip}]:{port}") } else { format!("{ip}:{port}") }),
             );
         }
     }
-    limited(&all, if subsets.is_empty() { NONE } else { "" })
+    limited(&first, count, if subsets.is_empty() { NONE } else { "" })
 }

@@ -66,6 +66,25 @@ fn long_lists_are_answered() {
     );
 }
 
+/// Each of these would have been tens of gigabytes, before anything was validated.
+#[test]
+fn a_long_name_is_not_copied_for_each_element_of_a_list() {
+    const PODS: &str = "/api/v1/namespaces/default/pods";
+    let cluster = Cluster::told(&[], |config, _| config.plugins_off.clear());
+    post(&cluster, "/api/v1/namespaces/default/serviceaccounts", &json!({"metadata": {"name": "default"}}));
+    let (long, one) = ("x".repeat(1 << 20), json!([{"name": "c", "image": "i"}]));
+    let mounted =
+        json!({"volumes": [{"name": format!("kube-api-access-{long}")}], "containers": vec![json!({}); 20_000]});
+    let spread = json!({"labelSelector": {}, "matchLabelKeys": vec!["a"; 200_000]});
+    let spread = json!({"containers": one, "topologySpreadConstraints": [spread]});
+    let source = json!({"configMap": {"name": long, "items": vec![json!({"path": "a"}); 50_000]}});
+    let projected = json!({"containers": one, "volumes": [{"name": "v", "projected": {"sources": [source]}}]});
+    for (label, spec) in [("", mounted), (long.as_str(), spread), ("", projected)] {
+        let pod = json!({"metadata": {"name": "p", "labels": {"a": label}}, "spec": spec});
+        assert_eq!(post(&cluster, PODS, &pod).0, 422);
+    }
+}
+
 #[test]
 fn a_review_lists_only_so_many_rules_and_says_so() {
     const RBAC: &str = "/apis/rbac.authorization.k8s.io/v1/namespaces/default";

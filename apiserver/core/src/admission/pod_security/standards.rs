@@ -104,10 +104,10 @@ fn app_armor(pod: &Value) -> Option<String> {
 
 /// Before 1.19 a profile was named by annotations. The field that came then is held against those versions too, unlike in Kubernetes.
 fn seccomp_annotations(pod: &Value) -> Option<String> {
+    let names: BTreeSet<&str> = containers(&pod["spec"]).map(|one| text(one, "/name")).collect();
     let is_of_seccomp = |key: &str| {
         let container = key.strip_prefix("container.seccomp.security.alpha.kubernetes.io/");
-        key == "seccomp.security.alpha.kubernetes.io/pod"
-            || containers(&pod["spec"]).any(|one| container == Some(text(one, "/name")))
+        key == "seccomp.security.alpha.kubernetes.io/pod" || container.is_some_and(|name| names.contains(name))
     };
     let open =
         string_map(pod, "/metadata/annotations").filter(|(key, value)| *value == "unconfined" && is_of_seccomp(key));

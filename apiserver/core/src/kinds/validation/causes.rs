@@ -109,7 +109,9 @@ impl Causes {
     }
 
     pub(super) fn invalid(&mut self, field: impl Display, value: &Value, detail: &str) {
-        self.add("FieldValueInvalid", field, &format!("Invalid value: {value}"), detail);
+        if !self.is_full() {
+            self.add("FieldValueInvalid", field, &format!("Invalid value: {value}"), detail);
+        }
     }
 
     /// Refuses a part that is too large to be repeated.

@@ -198,7 +198,7 @@ pub(super) fn projected(volume: &Value, place: &Place<'_>, causes: &mut Causes) 
         for kind in ["secret", "configMap", "downwardAPI"] {
             let name = text(source, &format!("/{kind}/name"));
             for path in items(source, &format!("/{kind}/items")).iter().map(|item| text(item, "/path")) {
-                if !path.is_empty() && paths.again(path) {
+                if !path.is_empty() && paths.again(path) && !causes.is_full() {
                     let told = if name.is_empty() { path } else { name };
                     causes.invalid(place, &told.into(), "conflicting duplicate paths");
                 }
