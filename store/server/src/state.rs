@@ -439,8 +439,9 @@ impl State {
     pub(crate) fn install(&self, received: Received) -> Result<(), StateError> {
         let Received(new) = received;
         let mut current = self.current.write();
-        self.folder.switch_to(&new.disk.generation)?;
+        // First: a switch that fails may have been made. The next start removes whichever isn't current.
         new.disk.generation.keep();
+        self.folder.switch_to(&new.disk.generation)?;
         let old = std::mem::replace(&mut *current, new);
         self.show(&current.machine);
         old.disk.generation.replace();

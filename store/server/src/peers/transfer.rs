@@ -175,6 +175,8 @@ async fn receive_files(
             (Arrived::Chunk(chunk), Some(file)) => file.write_all(&chunk).await?,
             (Arrived::FileEnd, Some(file)) => {
                 let begun = tokio::time::Instant::now();
+                // Only this tells of the last write that failed: `sync_all` keeps that to itself.
+                file.flush().await?;
                 file.sync_all().await?;
                 metrics.snapshot_sync.observe(begun.elapsed().as_secs_f64());
                 open = None;

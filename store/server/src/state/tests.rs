@@ -250,6 +250,22 @@ fn sent(member: &Member, other: &Member) -> (Room, SnapshotMetadata) {
     (room, metadata)
 }
 
+/// S3: nobody knows which of the two a switch that failed has left as the current one.
+#[test]
+fn an_install_that_fails_leaves_both_states_to_the_next_start() {
+    let (member, other) = (Member::peopled(), Member::new());
+    let (room, metadata) = sent(&member, &other);
+    let (new, folder) = (room.path().to_owned(), other.dir.path().join("state"));
+    let received = other.state.receive(room, &metadata).expect("received");
+    std::fs::create_dir(folder.join("CURRENT.new")).expect("in the way");
+    assert!(other.state.install(received).is_err());
+    assert!(new.exists());
+    drop(other.state);
+    std::fs::remove_dir(folder.join("CURRENT.new")).expect("out of the way");
+    assert!(!State::open(&folder).expect("the old state").auth().is_enabled());
+    assert!(!new.exists());
+}
+
 #[test]
 fn a_snapshot_brings_users_and_roles_and_takes_others_away() {
     let mut member = Member::peopled();

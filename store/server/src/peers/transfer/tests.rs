@@ -56,6 +56,14 @@ async fn a_copy_arrives_as_it_was() {
     assert_eq!(files(folder.path()), files(&copied.path));
 }
 
+#[tokio::test]
+async fn a_last_chunk_that_cannot_be_written_is_noticed() {
+    let (bytes, folder) = (on_the_wire(&copied()).await, tempfile::tempdir().expect("a folder"));
+    std::os::unix::fs::symlink("/dev/full", folder.path().join("CURRENT")).expect("a link");
+    let result = receive_files(&mut &bytes[..], folder.path(), &metrics(), SHORT).await;
+    assert_eq!(result.map_err(|error| error.kind()), Err(ErrorKind::StorageFull));
+}
+
 /// Where a bit of the large file is: what it is sent as stands once in the whole.
 #[tokio::test]
 async fn a_flipped_bit_is_noticed() {
