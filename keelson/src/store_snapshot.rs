@@ -135,7 +135,9 @@ pub(crate) async fn run(command: SnapshotCommand) -> Result<()> {
 async fn save(file: &Path, access: &Access) -> Result<()> {
     let mut client = access.connect().await?;
     let mut pieces = client.snapshot().await.context("asking for a snapshot")?;
-    let part = file.with_extension("part");
+    // Added, as by etcdctl: `snap.1` and `snap.2` may be saved at once.
+    let mut part = file.to_owned();
+    part.as_mut_os_string().push(".part");
     let using = || format!("writing {}", part.display());
     let mut out = std::fs::File::create(&part).with_context(using)?;
     let (mut bytes, mut shown) = (0u64, 0);
@@ -154,6 +156,10 @@ async fn save(file: &Path, access: &Access) -> Result<()> {
     }
     out.sync_all().with_context(using)?;
     std::fs::rename(&part, file).with_context(|| format!("renaming {}", part.display()))?;
+    let folder = file.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."));
+    std::fs::File::open(folder)
+        .and_then(|it| it.sync_all())
+        .with_context(|| format!("syncing {}", folder.display()))?;
     println!("saved {} bytes to {}", bytes, file.display());
     Ok(())
 }

@@ -54,6 +54,20 @@ pub(crate) fn io(path: &Path) -> impl FnOnce(std::io::Error) -> BackupError + '_
     move |source| BackupError::Io { path: path.display().to_string(), source }
 }
 
+/// A name beside a file or folder that no other's is: the ending is added, and replaces none.
+pub(crate) fn beside(path: &Path, ending: &str) -> PathBuf {
+    let mut name = path.file_name().unwrap_or_default().to_owned();
+    name.push(ending);
+    path.with_file_name(name)
+}
+
+/// Gives a file or folder its name, so that it has it after a power cut too.
+pub(crate) fn rename_durably(from: &Path, to: &Path) -> Result<(), BackupError> {
+    std::fs::rename(from, to).map_err(io(to))?;
+    let folder = to.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."));
+    File::open(folder).and_then(|folder| folder.sync_all()).map_err(io(folder))
+}
+
 /// What a backup will consist of; its size is known before it is written.
 pub(crate) struct Plan {
     outline: Outline,

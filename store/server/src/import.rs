@@ -17,7 +17,7 @@ use std::time::{Duration, Instant};
 
 use store_core::wire::{BackupHeader, ImportProgress, KeyValue};
 
-use crate::backup::{BackupError, Plan, io};
+use crate::backup::{BackupError, Plan, beside, io, rename_durably};
 use crate::state::{ImportState, State};
 
 /// What isn't durable yet is no more than this.
@@ -71,12 +71,6 @@ pub struct Import {
     state: ImportState,
     unflushed: u64,
     flushed: Instant,
-}
-
-fn beside(file: &Path, ending: &str) -> PathBuf {
-    let mut name = file.as_os_str().to_owned();
-    name.push(ending);
-    name.into()
 }
 
 /// Where an import's state lies in its folder.
@@ -239,10 +233,7 @@ fn write_file(file: &Path, copy: &Path, header: &BackupHeader) -> Result<(), Bac
     let out = File::create(&part).map_err(io(&part))?;
     plan.write(std::io::BufWriter::new(&out)).map_err(io(&part))?;
     out.sync_all().map_err(io(&part))?;
-    std::fs::rename(&part, file).map_err(io(file))?;
-    // The rename itself must survive a power cut.
-    let folder = file.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."));
-    File::open(folder).and_then(|folder| folder.sync_all()).map_err(io(folder))
+    rename_durably(&part, file)
 }
 
 fn size(kvs: &[KeyValue]) -> u64 {

@@ -5,7 +5,7 @@ use std::path::Path;
 use store_core::membership::Members;
 use store_core::wire::BackupHeader;
 
-use crate::backup::{BackupError, io, unpack};
+use crate::backup::{BackupError, beside, io, rename_durably, unpack};
 use crate::config::Config;
 use crate::identity::{self, Identity};
 use crate::state::State;
@@ -35,9 +35,10 @@ pub struct RestoreOptions {
 /// # Errors
 /// [`BackupError`].
 pub fn status(path: &Path) -> Result<BackupStatus, BackupError> {
-    let beside = path.with_extension("unpacked");
+    let beside = beside(path, &format!(".{:08x}.unpacked", rand::random::<u32>()));
+    // One that is there isn't ours to remove.
+    std::fs::create_dir(&beside).map_err(io(&beside))?;
     let result = (|| {
-        std::fs::create_dir(&beside).map_err(io(&beside))?;
         let generation = beside.join("1");
         std::fs::create_dir(&generation).map_err(io(&generation))?;
         let BackupHeader { revision, keys, .. } = unpack(path, &generation)?;
@@ -63,11 +64,12 @@ pub fn restore(path: &Path, config: &Config, options: &RestoreOptions) -> Result
     if is_occupied {
         return Err(BackupError::Occupied(target.display().to_string()));
     }
-    let part = target.with_extension("part");
-    let result = fill(path, &part, config, options).and_then(|header| {
-        std::fs::rename(&part, target).map_err(io(target))?;
-        Ok(header)
-    });
+    let part = beside(target, &format!(".{:08x}.part", rand::random::<u32>()));
+    part.parent()
+        .map_or(Ok(()), std::fs::create_dir_all)
+        .and_then(|()| std::fs::create_dir(&part))
+        .map_err(io(&part))?;
+    let result = fill(path, &part, config, options).and_then(|header| rename_durably(&part, target).map(|()| header));
     if result.is_err() {
         let _ = std::fs::remove_dir_all(&part);
     }

@@ -78,6 +78,16 @@ async fn a_backup_becomes_a_new_cluster() {
     assert_eq!(client.member_list().await.expect("members").members().len(), 3);
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn what_lies_beside_a_backup_or_a_folder_is_left_alone() {
+    let cluster = Cluster::new(1);
+    let (file, config) = (cluster.dir.path().join("none.snap"), &cluster.members[0].config);
+    let others = [file.with_extension("unpacked"), config.data_dir.with_extension("part")];
+    others.iter().for_each(|folder| std::fs::create_dir_all(folder).expect("a folder"));
+    assert!(backup_status(&file).is_err() && restore(&file, config, &RestoreOptions::default()).is_err());
+    assert_eq!(others.map(|folder| folder.exists()), [true; 2]);
+}
+
 /// It has the number of the member whose log's segments are in the backup, and begins a log of its own.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_member_that_is_restored_in_its_place_keeps_what_is_written_then() {
