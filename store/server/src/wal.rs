@@ -93,7 +93,8 @@ impl Segments for Folder {
 
     fn read(&mut self, number: u64) -> Result<Vec<u8>, WalError> {
         let path = self.path(number);
-        std::fs::read(&path).map_err(io(&path))
+        // A process that was killed may have left its last frame in the system's cache; from now on that counts as durable.
+        File::open(&path).and_then(|file| file.sync_data()).and_then(|()| std::fs::read(&path)).map_err(io(&path))
     }
 
     fn cut(&mut self, number: u64, bytes: usize) -> Result<(), WalError> {

@@ -33,22 +33,38 @@ enum PersistError {
 
 /// Steps that one sync covers at most.
 const BATCH_STEPS_MAX: usize = 1024;
+/// And about so many bytes of entries. They are one frame, and one of a gigabyte would be taken for damage when it is read.
+const BATCH_BYTES_MAX: usize = 64 << 20;
+
+impl ToLog {
+    fn bytes(&self) -> usize {
+        let Self::Step { persist, .. } = self else { return 0 };
+        persist.entries.iter().map(|entry| entry.data.len()).sum()
+    }
+}
 
 pub(super) fn run(engine: &Arc<Engine>, mut wal: Wal, inbox: &Receiver<ToLog>) {
     while let Ok(first) = inbox.recv() {
-        let mut batch = vec![first];
-        while batch.len() < BATCH_STEPS_MAX {
-            match inbox.try_recv() {
-                Ok(next) => batch.push(next),
-                Err(_) => break,
-            }
-        }
+        let batch = gather(first, inbox);
         if let Err(error) = write(engine, &mut wal, batch) {
             // E3: nothing that this batch would have acknowledged leaves.
             engine.tell(Input::Failed(error.to_string()));
             return;
         }
     }
+}
+
+/// An order, and those that wait behind it.
+fn gather(first: ToLog, inbox: &Receiver<ToLog>) -> Vec<ToLog> {
+    let (mut bytes, mut batch) = (first.bytes(), vec![first]);
+    while batch.len() < BATCH_STEPS_MAX
+        && bytes < BATCH_BYTES_MAX
+        && let Ok(next) = inbox.try_recv()
+    {
+        bytes += next.bytes();
+        batch.push(next);
+    }
+    batch
 }
 
 fn write(engine: &Arc<Engine>, wal: &mut Wal, batch: Vec<ToLog>) -> Result<(), PersistError> {
@@ -90,4 +106,21 @@ fn write(engine: &Arc<Engine>, wal: &mut Wal, batch: Vec<ToLog>) -> Result<(), P
         wal.release(index)?;
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use raft::eraftpb::Entry;
+
+    use super::*;
+
+    #[test]
+    fn what_gathers_behind_a_disk_that_stalls_is_written_in_parts() {
+        let entry = Entry { data: vec![0; BATCH_BYTES_MAX / 4].into(), ..Entry::default() };
+        let persist = Persist { entries: vec![entry], ..Persist::default() };
+        let step = |number| ToLog::Step { number, persist: persist.clone(), after: Vec::new() };
+        let (orders, inbox) = std::sync::mpsc::channel();
+        (1..100).for_each(|number| orders.send(step(number)).expect("open"));
+        assert_eq!(gather(step(0), &inbox).len(), 4);
+    }
 }
