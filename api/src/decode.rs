@@ -14,7 +14,7 @@
 mod scan;
 #[cfg(test)]
 mod tests;
-mod tree;
+pub(crate) mod tree;
 
 use base64::engine::general_purpose::{GeneralPurpose, PAD};
 use serde_json::{Map, Value};

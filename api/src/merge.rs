@@ -54,7 +54,7 @@ impl PatchError {
 /// # Errors
 /// See [`PatchError`]; the object is then unchanged.
 pub fn json_patch(object: &mut Value, patch: &[u8]) -> Result<(), PatchError> {
-    let mut steps: Vec<Value> = serde_json::from_slice(patch).map_err(|e| PatchError::Syntax(e.to_string()))?;
+    let mut steps: Vec<Value> = crate::raw::read(patch).map_err(|e| PatchError::Syntax(e.to_string()))?;
     // Go's `omitempty` leaves a null out, and its library doesn't miss it.
     for step in steps.iter_mut().filter_map(Value::as_object_mut) {
         step.entry("value").or_insert(Value::Null);

@@ -19,7 +19,7 @@ const DUPLICATES_MAX: usize = 100;
 const EXPANDED_BYTES_MAX: usize = 4 << 20;
 
 /// Parses `bytes`; the second result tells of duplicate keys.
-pub(super) fn parse(bytes: &[u8]) -> Result<(Value, Vec<String>), serde_json::Error> {
+pub(crate) fn parse(bytes: &[u8]) -> Result<(Value, Vec<String>), serde_json::Error> {
     let notes = Notes::default();
     let mut deserializer = serde_json::Deserializer::from_slice(bytes);
     let value = Seed(&notes).deserialize(&mut deserializer)?;

@@ -205,7 +205,7 @@ fn element(
             if raw.is_empty() {
                 return Ok(Value::Null);
             }
-            serde_json::from_str(&raw).map_err(|_| ProtobufError::Value(field.name.to_owned()))
+            crate::raw::read(&raw).map_err(|_| ProtobufError::Value(field.name.to_owned()))
         }
         Element::StringList => {
             let mut list = Vec::new();

@@ -30,7 +30,7 @@ impl Continue {
     pub fn decode(token: &str) -> Result<Self, Status> {
         let invalid = |why: &str| Status::bad_request(format!("continue key is not valid: {why}"));
         let bytes = URL_SAFE_NO_PAD.decode(token.trim_end_matches('=')).map_err(|e| invalid(&e.to_string()))?;
-        let plain: Value = serde_json::from_slice(&bytes).map_err(|e| invalid(&e.to_string()))?;
+        let plain: Value = api::raw::read(&bytes).map_err(|e| invalid(&e.to_string()))?;
         if plain["v"] != "meta.k8s.io/v1" {
             return Err(invalid("server does not recognize this encoded version"));
         }

@@ -310,7 +310,7 @@ async fn describe(app: &App, service: &Value, group: &str, version: &str) -> Res
     let mut documents = app.aggregation.documents.lock();
     match answer.status() {
         StatusCode::OK => {
-            let whole: Value = serde_json::from_slice(answer.body()).map_err(|error| error.to_string())?;
+            let whole: Value = api::raw::read(answer.body()).map_err(|error| error.to_string())?;
             let (part, etag) =
                 (openapi::part(&whole, group, version).into(), answer.headers().get(header::ETAG).cloned());
             documents.insert(name, Document { part, etag, seen: Instant::now() });
@@ -349,7 +349,7 @@ async fn list(
     let asked = outgoing::ask(&to, Method::GET, &path, aggregator(), Default::default(), ANSWER_BYTES_MAX);
     let answered = tokio::time::timeout(ANSWER_MAX, asked).await;
     match answered.unwrap_or_else(|_| Err(format!("no answer within {ANSWER_MAX:?}"))) {
-        Ok((StatusCode::OK, body)) => match serde_json::from_slice::<Value>(&body) {
+        Ok((StatusCode::OK, body)) => match api::raw::read::<Value>(&body) {
             Ok(list) => Ok(aggregation::resources(group, version, &list)),
             Err(error) => Err(failed(error.to_string())),
         },

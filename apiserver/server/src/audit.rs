@@ -113,7 +113,7 @@ fn tree(bytes: &Bytes, headers: &HeaderMap) -> Value {
             decode::yaml(bytes, None, Validation::Ignore).map(|read| read.object).unwrap_or_default()
         }
         // Patches are JSON under other names. What the decoder takes mustn't go unseen here for a byte that is no letter.
-        _ => serde_json::from_str(&String::from_utf8_lossy(bytes)).unwrap_or_default(),
+        _ => api::raw::read(&*String::from_utf8_lossy(bytes)).unwrap_or_default(),
     }
 }
 

@@ -122,12 +122,12 @@ impl Provider {
     async fn fetch(&self) -> Result<Arc<[Jwk]>, String> {
         let issuer = &self.authenticator.issuer;
         let about = self.get(&issuer.discovery()).await?;
-        let about: Value = serde_json::from_slice(&about).map_err(|error| error.to_string())?;
+        let about: Value = api::raw::read(&about).map_err(|error| error.to_string())?;
         if about["issuer"] != issuer.url {
             return Err(format!("{} calls itself {}", issuer.url, about["issuer"]));
         }
         let keys = self.get(about["jwks_uri"].as_str().ok_or("it names no jwks_uri")?).await?;
-        let keys: Value = serde_json::from_slice(&keys).map_err(|error| format!("its keys: {error}"))?;
+        let keys: Value = api::raw::read(&keys).map_err(|error| format!("its keys: {error}"))?;
         let keys = keys["keys"].as_array().ok_or("its keys are no list")?;
         Ok(keys.iter().filter_map(|key| serde_json::from_value(key.clone()).ok()).collect())
     }

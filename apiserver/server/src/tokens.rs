@@ -12,6 +12,8 @@ use api::resources;
 use apiserver_core::sparse::Fields;
 use apiserver_core::user::User;
 use apiserver_core::{bootstrap_token, storage_form};
+use base64::Engine as _;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use lru::LruCache;
 use parking_lot::Mutex;
 use serde_json::Value;
@@ -82,6 +84,9 @@ impl Tokens {
         token: &str,
         audiences: &[String],
     ) -> Result<Option<(User, Vec<String>)>, StorageError> {
+        if hides_documents(token) {
+            return Ok(None);
+        }
         let wanted = if audiences.is_empty() { self.own_audiences() } else { audiences };
         if let Some(issuer) = &self.issuer
             && let Some(found) = issuer.check(&app.storage, token, wanted).await?
@@ -113,6 +118,12 @@ impl Tokens {
         }
         Ok(self.believed.user(token).await)
     }
+}
+
+/// Whether a JWT's header or claims are JSON that mustn't be [read](api::raw::read). They would be, before any signature is checked.
+fn hides_documents(token: &str) -> bool {
+    let mut parts = token.split('.').take(2).filter_map(|part| URL_SAFE_NO_PAD.decode(part).ok());
+    parts.any(|part| api::raw::has_reserved_key(&part))
 }
 
 async fn bootstrapping(storage: &Storage, id: &str, secret: &str) -> Result<Option<User>, StorageError> {

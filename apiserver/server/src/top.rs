@@ -121,5 +121,5 @@ async fn look(app: &App, name: &str, agent: &Agent) -> Result<Pair, Status> {
 
 async fn summary(app: &App, agent: &Agent) -> Result<Arc<Summary>, Status> {
     let bytes = kubelet::get(app, agent, "/stats/summary?only_cpu_and_memory=true").await?;
-    serde_json::from_slice(&bytes).map(Arc::new).map_err(|error| Status::internal(format!("a node's summary: {error}")))
+    api::raw::read(&bytes).map(Arc::new).map_err(|error| Status::internal(format!("a node's summary: {error}")))
 }

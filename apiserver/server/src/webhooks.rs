@@ -157,7 +157,7 @@ async fn send(app: &App, sort: Sort, config: &Value, query: &str, review: &Value
     if !code.is_success() {
         return Err(format!("{address} answered {code}: {:.256}", String::from_utf8_lossy(body)));
     }
-    let answer = serde_json::from_slice(body).map_err(|error| format!("decoding the answer of {address}: {error}"))?;
+    let answer = api::raw::read(body).map_err(|error| format!("decoding the answer of {address}: {error}"))?;
     let mut lines = app.lines.lock();
     if lines.len() < KEPT_MAX {
         lines.push(line);

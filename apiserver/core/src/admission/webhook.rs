@@ -155,7 +155,7 @@ pub fn answered(
     if !place.is_mutating || matches!(patch.trim_ascii(), b"" | b"null" | b"[]") {
         return Ok(None);
     }
-    let Ok(steps) = serde_json::from_slice::<Vec<Value>>(&patch) else { return broken("response.patch is no list") };
+    let Ok(steps) = api::raw::read::<Vec<Value>>(&patch) else { return broken("response.patch is no list") };
     let object = patched(name, &request["object"], &patch).map_err(Refusal::Denied)?;
     let told = json!({"configuration": place.configuration, "webhook": name, "patch": steps, "patchType": "JSONPatch"});
     place.note(PATCHES, told.to_string(), remarks);

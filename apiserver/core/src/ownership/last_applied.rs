@@ -36,7 +36,7 @@ pub fn apply_with_annotation(
     let mut merged = match first {
         Ok(merged) => merged,
         Err(conflicts) => {
-            let before: Value = serde_json::from_str(before).unwrap_or_default();
+            let before: Value = api::raw::read(before).unwrap_or_default();
             let since = compare::objects(schema, &before, live);
             let still_his = compare::fields(schema, &before).minus(&since.modified).minus(&since.removed);
             if let Some(left) = conflicts.except(&still_his) {

@@ -144,7 +144,7 @@ fn nameless(keys: Keys<'_>, element: &Value) -> Option<&'static str> {
 /// What tells an element from others, as `[name="a"]`.
 fn named(keys: Keys<'_>, element: &Value) -> String {
     let step = keys.step(element);
-    let named = step.strip_prefix("k:").and_then(|keys| serde_json::from_str::<Value>(keys).ok());
+    let named = step.strip_prefix("k:").and_then(|keys| api::raw::read::<Value>(keys).ok());
     match named {
         Some(Value::Object(keys)) => {
             let keys: Vec<String> = keys.iter().map(|(name, value)| format!("{name}={value}")).collect();

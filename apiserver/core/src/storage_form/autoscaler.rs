@@ -137,7 +137,7 @@ pub(super) fn to_v2(object: &mut Value) {
         let annotations = object.pointer_mut("/metadata/annotations").and_then(Value::as_object_mut);
         let text = annotations.and_then(|all| all.remove(&[ANNOTATION, name].concat()));
         let Some(carried) =
-            text.and_then(|text| serde_json::from_str(text.as_str()?).ok()).filter(|all| !api::schema::is_zero(all))
+            text.and_then(|text| api::raw::read(text.as_str()?).ok()).filter(|all| !api::schema::is_zero(all))
         else {
             continue;
         };

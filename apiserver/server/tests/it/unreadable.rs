@@ -1,5 +1,7 @@
 //! What nobody could read again isn't stored: it would fail everybody's lists, and couldn't be deleted.
 
+use base64::Engine as _;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use http::{Method, StatusCode};
 use serde_json::{Value, json};
 
@@ -32,6 +34,29 @@ fn a_key_that_the_parser_takes_for_its_own_comes_in_by_no_way() {
     let (form, patch) =
         ([("content-type", "application/json-patch+json")], json!([{"op": "add", "path": path, "value": "x"}]));
     assert_eq!(call(&cluster, Method::PATCH, &format!("{TEMPLATES}/t"), &form, patch.to_string().as_bytes()).0, 400);
+}
+
+/// Each is read with a new bound on depth; a stack that overflows ends this process, and all tests with it.
+#[test]
+fn documents_within_documents_are_read_nowhere() {
+    let wrap = |inner: String, _| {
+        let text = inner.replace('\\', r"\u005c").replace('"', r"\u0022");
+        format!(r#"{}{{"{RESERVED}":"{text}"}}{}"#, "[".repeat(120), "]".repeat(120))
+    };
+    let (cluster, deep) = (Cluster::start(), (0..200).fold("0".to_owned(), wrap));
+
+    let token = format!("{}.e30.AA", URL_SAFE_NO_PAD.encode(format!(r#"{{"alg":"RS256","x":{deep}}}"#)));
+    let review = post(&cluster, "/apis/authentication.k8s.io/v1/tokenreviews", &json!({"spec": {"token": token}}));
+    assert_eq!(review.1["status"]["error"], "invalid bearer token");
+
+    assert_eq!(post(&cluster, TEMPLATES, &template(json!({}))).0, 201);
+    let form = [("content-type", "application/json-patch+json")];
+    assert_eq!(call(&cluster, Method::PATCH, &format!("{TEMPLATES}/t"), &form, deep.as_bytes()).0, 400);
+    let bindings = "/api/v1/namespaces/default/bindings";
+    assert_eq!(call(&cluster, Method::POST, bindings, &[("content-type", "application/json")], deep.as_bytes()).0, 400);
+    let pod = json!({"metadata": {"name": "p", "annotations": {"scheduler.alpha.kubernetes.io/tolerations": format!(r#"[{{"a":{deep}}}]"#)}},
+        "spec": {"containers": [{"name": "c", "image": "i"}]}});
+    assert_eq!(post(&cluster, "/api/v1/namespaces/default/pods", &pod).0, 422);
 }
 
 #[test]

@@ -87,6 +87,9 @@ impl Jwt {
     /// Name and revision; `None` unless the signature is right, by the configured method alone, and
     /// its time hasn't passed.
     pub(super) fn check(&self, token: &str) -> Option<(String, u64)> {
+        // The header is read before the signature is checked, and a hundred kilobytes of one can overflow the stack: serde_json reads
+        // the text under a key of its own as another document, with a new bound on depth. Ours have a few dozen bytes.
+        token.find('.').filter(|header_bytes| *header_bytes <= 512)?;
         let claimed = jsonwebtoken::decode::<Claimed>(token, &self.public, &self.validation).ok()?.claims;
         // A revision is never negative; what is no number of ours becomes 0, by which nobody is known.
         Some((claimed.username, claimed.revision as u64))

@@ -30,11 +30,11 @@ pub(super) fn annotations(node: &Value, _: &Place<'_>, causes: &mut Causes) {
     let place = Place::OBJECT.field("metadata.annotations");
     let json =
         |key: &str| node["metadata"]["annotations"][key].as_str().filter(|json| !json.is_empty()).unwrap_or("null");
-    match serde_json::from_str::<Option<Vec<Value>>>(json(TAINTS)) {
+    match api::raw::read::<Option<Vec<Value>>>(json(TAINTS)) {
         Ok(taints) => placement::taints(&taints.unwrap_or_default(), TAINTS, &place, causes),
         Err(why) => causes.invalid(place, &TAINTS.into(), &why.to_string()),
     }
-    match serde_json::from_str(json(AVOIDED)) {
+    match api::raw::read(json(AVOIDED)) {
         Ok(avoided) => {
             for (index, one) in items(&avoided, "/preferAvoidPods").iter().enumerate() {
                 if one["podSignature"]["podController"].is_null() {

@@ -50,7 +50,7 @@ pub(super) fn check(pod: &Value, place: &Place<'_>, causes: &mut Causes) {
 
 fn tolerations(written: &str, place: &Place<'_>, causes: &mut Causes) {
     let Some(ty) = api::schema::type_named("io.k8s.api.core.v1.Toleration") else { return };
-    match serde_json::from_str::<Option<Vec<serde_json::Map<String, Value>>>>(written) {
+    match api::raw::read::<Option<Vec<serde_json::Map<String, Value>>>>(written) {
         Ok(all) => {
             for (index, one) in all.into_iter().flatten().enumerate() {
                 rules::check(ty, &one.into(), &place.item(TOLERATIONS, index), causes);
