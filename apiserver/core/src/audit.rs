@@ -104,7 +104,9 @@ impl Entry<'_> {
 fn bare(mut body: Value, omit_managed_fields: bool) -> Value {
     if omit_managed_fields {
         let items = body.get_mut("items").and_then(Value::as_array_mut).into_iter().flatten();
-        items.for_each(|item| drop(item["metadata"].as_object_mut().map(|metadata| metadata.remove("managedFields"))));
+        // What was sent may be anything.
+        let of_items = items.filter_map(|item| item.get_mut("metadata")?.as_object_mut());
+        of_items.for_each(|metadata| drop(metadata.remove("managedFields")));
         if let Some(metadata) = body.get_mut("metadata").and_then(Value::as_object_mut) {
             metadata.remove("managedFields");
         }
@@ -135,6 +137,12 @@ fn reference(place: &ResourcePath, sent: &Value) -> Value {
 mod tests {
     use super::*;
     use crate::request;
+
+    #[test]
+    fn owners_are_omitted_of_whatever_was_sent() {
+        let sent = json!({"items": [1, "a", [], null, {"metadata": {"managedFields": []}}]});
+        assert_eq!(bare(sent, true), json!({"items": [1, "a", [], null, {"metadata": {}}]}));
+    }
 
     #[test]
     fn an_entry_is_an_event_of_upstreams() {

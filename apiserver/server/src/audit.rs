@@ -302,7 +302,9 @@ impl Drop for Note {
             let status = Status::timeout("Timeout: request did not complete within the allotted timeout", 0);
             (self.shown, self.code) = (Shown::Status(status.to_json()), status.code());
         }
-        if let Some(runtime) = Handle::try_current().ok().filter(|_| self.bytes() >= large::BYTES_MIN) {
+        // It may be the making of its line that panics: to do so again here would end the process.
+        let is_later = self.bytes() >= large::BYTES_MIN || std::thread::panicking();
+        if let Some(runtime) = Handle::try_current().ok().filter(|_| is_later) {
             self.is_owed = false;
             let note = self.clone();
             runtime.spawn(async move { note.write(Stage::ResponseComplete).await });
