@@ -330,8 +330,10 @@ impl DeleteOptions {
             // A negative one means a short one. Source: apiserver `registry/rest/delete.go`.
             grace_period_seconds: grace.map(|grace| if grace < 0 { 1 } else { grace }),
             propagation,
-            uid: body_text("/preconditions/uid").map(str::to_owned),
-            resource_version: body_text("/preconditions/resourceVersion").map(str::to_owned),
+            uid: body_text("/preconditions/uid").or(query.filled("uid")).map(str::to_owned),
+            resource_version: body_text("/preconditions/resourceVersion")
+                .or(query.filled("resourceVersion"))
+                .map(str::to_owned),
             dry_run,
         })
     }

@@ -264,7 +264,13 @@ pub(crate) fn options(call: &Call, operation: &str) -> Value {
     // Judges are shown what is done: beside a deletion's body, only this of the query counts.
     let has_body = !options.is_null();
     let said = |name| call.query.filled(name).filter(|_| !has_body || name == "dryRun");
+    let is_deletion_by_query = operation == "DELETE" && !has_body;
+    let orphans = call.query.get("orphanDependents").filter(|_| is_deletion_by_query);
+    let demanded = ["uid", "resourceVersion"].into_iter().filter_map(|name| Some((name, said(name)?)));
+    let demanded: Value = demanded.filter(|_| is_deletion_by_query).collect();
     let all = [
+        ("orphanDependents", json!(orphans.map(|_| call.query.flag("orphanDependents")))),
+        ("preconditions", if demanded == json!({}) { Value::Null } else { demanded }),
         ("kind", json!(kind)),
         ("apiVersion", json!("meta.k8s.io/v1")),
         ("dryRun", json!(said("dryRun").map(|all| [all]))),

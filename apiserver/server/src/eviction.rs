@@ -28,8 +28,9 @@ pub(crate) async fn evict(app: &Arc<App>, call: &Call, target: &Target) -> Resul
     if meta::name(&eviction) != target.name() {
         return Err(Status::bad_request("name in URL does not match name in Eviction object"));
     }
-    let options = DeleteOptions::parse(&call.query, eviction.get("deleteOptions"))?;
-    Admission::of(app, call, target, "CREATE").sent(eviction).await?;
+    // What was judged is done: of the query only `dryRun` counts.
+    let eviction = Admission::of(app, call, target, "CREATE").sent(eviction).await?;
+    let options = DeleteOptions::parse(&call.query, Some(&eviction["deleteOptions"]))?;
     // What is deleted is the pod itself.
     let pod = Target::of(target.resource, &target.namespace, target.name());
     for tries_left in (0..TRIES_MAX).rev() {

@@ -125,7 +125,7 @@ impl Act<'_> {
         let place = |r: &Resource| json!({"group": r.group, "version": r.version, "resource": r.name});
         let mut request = json!({"kind": kind(self.shown), "resource": place(self.shown), "options": self.options,
             "requestKind": kind(self.resource), "requestResource": place(self.resource), "operation": self.operation,
-            "userInfo": self.user.to_json(), "dryRun": self.options.get("dryRun").is_some()});
+            "userInfo": self.user.to_json(), "dryRun": !meta::items(self.options, "/dryRun").is_empty()});
         let namespace =
             if (self.resource.group, self.resource.name) == ("", "namespaces") { self.name } else { self.namespace };
         for (field, text) in [

@@ -88,7 +88,7 @@ fn keys_are_held_against_certificates_alike() {
 
 #[test]
 fn deletions_are_judged_and_answered_alike() {
-    converse("deletions", 0);
+    converse("deletions", 2);
 }
 
 #[test]
