@@ -10,6 +10,7 @@ use std::sync::Arc;
 use api::decode::{self, Validation};
 use api::resources::{self, Resource};
 use api::status::Status;
+use apiserver_core::authorization::Attributes;
 use apiserver_core::{fence, kinds, meta};
 use futures::future::join_all;
 use http::{Response, StatusCode, header};
@@ -21,7 +22,7 @@ use crate::http::{Body, Call, reply, reply_outcome};
 use crate::managed::Owners;
 use crate::router::{Target, unknown_path};
 use crate::write::{Terms, overwrite};
-use crate::{admission, body};
+use crate::{access, admission, body};
 
 /// Bindings of one request.
 const TOGETHER_MAX: usize = 256;
@@ -47,7 +48,11 @@ pub(crate) async fn bind_named(app: &Arc<App>, call: &Call, target: &Target) -> 
     if bindings.len() > TOGETHER_MAX {
         return Err(Status::request_entity_too_large(format!("{TOGETHER_MAX} bindings are taken at once")));
     }
-    // They stand for what kube-scheduler sends one by one, and that is what webhooks are written for.
+    // They stand for what kube-scheduler sends one by one, and that is what webhooks are written for. So it takes the right to that:
+    // else a list would be a way around those who judge `bindings`.
+    let (namespace, resource, subresource) = (target.namespace.as_str(), "pods", "binding");
+    let singly = Attributes { verb: "create", namespace, resource, subresource, ..Attributes::default() };
+    access::demand(app, &call.user, &singly).await?;
     let sub = resources::find_subresource("", "v1", "pods", "binding");
     let judged_as = Target { sub, ..Target::of(pods()?, &target.namespace, "") };
     let outcomes = bindings.iter_mut().map(async |binding| {

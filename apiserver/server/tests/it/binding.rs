@@ -3,6 +3,7 @@
 use http::{Method, StatusCode};
 use serde_json::{Value, json};
 
+use crate::access::{Caller, grant, rule};
 use crate::cluster::Cluster;
 use crate::judges::until;
 use crate::wire::{call, post};
@@ -52,6 +53,16 @@ fn many_bindings_are_carried_out_together_and_answered_each() {
     assert_eq!(status, StatusCode::PAYLOAD_TOO_LARGE);
     let (status, _) = post(&cluster, "/api/v1/bindings", &binding("three", json!(null)));
     assert_eq!(status, StatusCode::METHOD_NOT_ALLOWED);
+}
+
+#[test]
+fn a_list_takes_the_right_that_it_is_judged_as() {
+    let (cluster, alice) = (Cluster::start(), json!({"kind": "User", "name": "alice"}));
+    let list = json!({"kind": "List", "apiVersion": "v1", "items": []});
+    for (name, resource, code) in [("old", "bindings", 403), ("new", "pods/binding", 200)] {
+        grant(&cluster, name, alice.clone(), &[rule("create", "", resource, &[])]);
+        assert_eq!(Caller::with_token(&cluster, "s3cret").post(BINDINGS, &list).0, code);
+    }
 }
 
 #[test]
