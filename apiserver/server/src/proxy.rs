@@ -97,13 +97,16 @@ pub(crate) async fn pass(app: &Arc<App>, mut call: Call, target: &Target) -> Res
         "services" => service(app, &target.namespace, &named).await?,
         _ => pod(app, target, &named).await?,
     };
+    let below = call.path.strip_suffix(&target.rest).unwrap_or(&call.path).trim_end_matches('/');
+    let below = utf8_percent_encode(below, IN_PATH).to_string();
+    if below.len() > linked::BELOW_BYTES_MAX {
+        return Err(Status::bad_request("the path before what is proxied is too long"));
+    }
     let path = path_and_query(&format!("/{}", target.rest), &call.raw_query);
     let mut headers = passed_on(&call.headers);
     note_origin(&mut headers, &call);
     let unreachable = |why| Status::service_unavailable(format!("error trying to reach service: {why}"));
     let response = outgoing::forward(app, &mut call, (&to, &path), headers, unreachable).await?;
-    let below = call.path.strip_suffix(&target.rest).unwrap_or(&call.path).trim_end_matches('/');
-    let below = utf8_percent_encode(below, IN_PATH).to_string();
     Ok(linked::below(response, Shown { below, server: to.host, asked: call.header(header::HOST).to_owned() }))
 }
 

@@ -19,7 +19,9 @@ use crate::http::{Body, BoxError};
 /// Of a rewritten page, sent at a time.
 const AT_ONCE: usize = 64 * 1024;
 /// Of a compressed page, unpacked at a time: it may become a thousand times as much.
-const PACKED_AT_ONCE: usize = 1024;
+const PACKED_AT_ONCE: usize = 256;
+/// Of the proxy's path, which each of the thousands of links in such a piece gets. The longest names come to less.
+pub(super) const BELOW_BYTES_MAX: usize = 512;
 /// What a page would allow other pages is for this server to say.
 const CORS: [HeaderName; 4] = [
     header::ACCESS_CONTROL_ALLOW_CREDENTIALS,
