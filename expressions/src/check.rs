@@ -47,14 +47,26 @@ impl<'a> Known<'a> {
     }
 }
 
+/// What checking may spend on patterns and other constants: about a second. The expressions of one object share one.
+pub struct Budget(Rc<RefCell<Meter>>);
+
+impl Default for Budget {
+    fn default() -> Self {
+        Self(Rc::new(Meter::allowing(CALL_COST_MAX).into()))
+    }
+}
+
 /// What is known of an expression that may speak of these variables. Sizes are those of the first one's parts.
 ///
 /// # Errors
 /// Why it can't be compiled.
 pub fn expression<'a>(text: &str, variables: &[(&str, Type<'a>)]) -> Result<Known<'a>, String> {
+    within(text, variables, &Budget::default())
+}
+
+fn within<'a>(text: &str, variables: &[(&str, Type<'a>)], budget: &Budget) -> Result<Known<'a>, String> {
     let root = variables.first().map_or(Type::DYN, |(_, ty)| ty.clone());
-    let mut names =
-        Names { root, variables: Vec::new(), may_mix: false, meter: Rc::new(Meter::allowing(CALL_COST_MAX).into()) };
+    let mut names = Names { root, variables: Vec::new(), may_mix: false, meter: budget.0.clone() };
     names.variables = variables.iter().map(|(name, ty)| (*name, names.global(name, ty.clone()))).collect();
     walk(&*parse(text)?, &names).map_err(|why| format!("compilation failed: {why}"))
 }
@@ -63,8 +75,8 @@ pub fn expression<'a>(text: &str, variables: &[(&str, Type<'a>)]) -> Result<Know
 ///
 /// # Errors
 /// Why it can't be compiled, or is no question.
-pub fn selector(text: &str) -> Result<Known<'static>, String> {
-    match expression(text, &[("device", Type::named("Device")), BINDINGS])? {
+pub fn selector(text: &str, budget: &Budget) -> Result<Known<'static>, String> {
+    match within(text, &[("device", Type::named("Device")), BINDINGS], budget)? {
         known if known.ty.may_be(&["bool"]) => Ok(known),
         known => Err(format!("must evaluate to bool or the unknown type, not {}", known.ty)),
     }

@@ -53,6 +53,7 @@ impl Meter {
     /// Kubernetes charges nothing for compiling, and an expression can compute as many patterns as it likes.
     pub(crate) fn compiled(&mut self, pattern: &str) -> Result<Arc<Regex>, String> {
         KNOWN.get(pattern).map(Ok).unwrap_or_else(|| {
+            self.work(folding(pattern))?;
             let compiled = compile(pattern);
             self.work(compiled.as_ref().map_or(BYTES_MAX, |regex| regex.memory_usage()) / 16).and(compiled)
         })
@@ -65,6 +66,18 @@ impl Meter {
         let taken = |found: Match| self.work(1 + (text.len() - found.start()) / 256).map(|()| &text[found.range()]);
         regex.find_iter(text).take(most).map(taken).collect()
     }
+}
+
+/// The work of ignoring case, at the worst: each letter of a class is looked at, and it may have a million.
+fn folding(pattern: &str) -> usize {
+    const A_CLASS: usize = 100_000;
+    let is_flag = |letter: &char| letter.is_ascii_alphabetic() || *letter == '-';
+    // As it is compiled; after `x`, which Go hasn't, blanks may stand anywhere.
+    let may_fold = |group: &str| group.chars().take_while(is_flag).any(|flag| matches!(flag, 'i' | 'x'));
+    let ignores_case = pattern.len() <= TEXT_BYTES_MAX && translated(pattern).split("(?").skip(1).any(may_fold);
+    let classes =
+        || ["[", r"\p", r"\P", r"\D", r"\S", r"\W"].iter().map(|class| pattern.matches(class).count()).sum::<usize>();
+    if ignores_case { A_CLASS * classes() } else { 0 }
 }
 
 /// Whether a whole text is like a pattern.
@@ -171,6 +184,14 @@ fn token(rest: &mut &str, is_letter: bool) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn what_is_costly_to_compile_is_paid_for_before_and_by_all_selectors_of_an_object() {
+        let selector = |flags: &str, name: char| format!("''.matches('{flags}{name}{}')", "[a-z]".repeat(60));
+        let budget = crate::check::Budget::default();
+        let is_taken = |(flags, name)| crate::check::selector(&selector(flags, name), &budget).is_ok();
+        assert_eq!([("", 'a'), ("", 'b'), ("(?i)", 'c'), ("(?i)", 'd')].map(is_taken), [true, true, true, false]);
+    }
 
     #[test]
     fn patterns_mean_what_they_mean_in_go() {

@@ -21,7 +21,9 @@ pub(super) struct Selector<'a>(&'a str);
 
 impl<'a> Selector<'a> {
     pub(super) fn read(text: &'a str) -> Result<Self, String> {
-        check::selector(text).map(|_| Self(text)).map_err(|why| format!("selector {text:?} can't be read: {why}"))
+        check::selector(text, &check::Budget::default())
+            .map(|_| Self(text))
+            .map_err(|why| format!("selector {text:?} can't be read: {why}"))
     }
 
     /// Whether a device is as it says. What that costs is taken from what is `left`.

@@ -86,12 +86,14 @@ pub(super) struct Causes {
     bytes: usize,
     /// Whether it is a pod rather than something that makes pods.
     pub(super) is_pod: bool,
+    /// Of its selectors, from the first on: a tenant may send thousands.
+    pub(super) budget: Option<expressions::check::Budget>,
 }
 
 impl Causes {
     /// Nothing is wrong yet.
     pub(super) fn of(resource: &Resource) -> Self {
-        Self { found: Vec::new(), bytes: 0, is_pod: resource.kind == "Pod" }
+        Self { is_pod: resource.kind == "Pod", ..Self::default() }
     }
 
     fn add(&mut self, reason: &'static str, field: impl Display, what: &str, detail: &str) {

@@ -205,7 +205,7 @@ fn selector(selector: &Value, place: &Place<'_>, causes: &mut Causes) {
     if expression.len() > BYTES_MAX {
         return causes.too_long(place, BYTES_MAX);
     }
-    match check::selector(expression) {
+    match check::selector(expression, causes.budget.get_or_insert_default()) {
         Ok(known) if known.cost > CALL_COST_MAX as f64 => causes.forbidden(place, "too complex, exceeds cost limit"),
         Ok(_) => {}
         Err(why) => causes.invalid_text(place, expression, vec![why]),
