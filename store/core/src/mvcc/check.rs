@@ -28,6 +28,30 @@ pub fn request(request: &Request, txn_ops_max: usize) -> Result<(), RequestError
     }
 }
 
+/// Checks what only a transaction that isn't in the log yet may be refused for: older logs may have such.
+///
+/// # Errors
+/// [`RequestError::TooManyOps`].
+pub fn nesting(txn: &TxnRequest, txn_ops_max: usize) -> Result<(), RequestError> {
+    /// prost reads 100 levels of messages. A transaction takes two, and in the log it lies within a command: a deeper one could be
+    /// received and committed, and then never be read, by any member.
+    const DEPTH_MAX: usize = 48;
+    /// Each transaction within may have as many conditions as are left, as in etcd; and each may read a value on every member.
+    const CONDITIONS_AN_OP: usize = 8;
+    let (depth, conditions) = measure(txn);
+    let is_within = depth <= DEPTH_MAX && conditions <= txn_ops_max.saturating_mul(CONDITIONS_AN_OP);
+    if is_within { Ok(()) } else { Err(RequestError::TooManyOps) }
+}
+
+/// How many levels of transactions are in one, and how many conditions in all.
+fn measure(txn: &TxnRequest) -> (usize, usize) {
+    let inner = txn.success.iter().chain(&txn.failure).filter_map(|op| match &op.request {
+        Some(Op::RequestTxn(inner)) => Some(measure(inner)),
+        _ => None,
+    });
+    inner.fold((0, txn.compare.len()), |(deepest, all), (depth, conditions)| (deepest.max(depth + 1), all + conditions))
+}
+
 /// Checks a read.
 ///
 /// # Errors

@@ -39,7 +39,10 @@ impl Service {
         match &command {
             Command::Put(request) => self.check_size(request)?,
             Command::DeleteRange(request) => self.check_size(request)?,
-            Command::Txn(request) => self.check_size(request)?,
+            Command::Txn(request) => {
+                check::nesting(request, self.config.max_txn_ops).map_err(status)?;
+                self.check_size(request)?;
+            }
             _ => {}
         }
         let asker = caller.at(&self.engine.state.auth());

@@ -19,6 +19,25 @@ async fn every_member_reads_its_writes_through_any_other() {
     }
 }
 
+/// In the log a transaction is one level deeper than it was at the door.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn no_transaction_is_committed_that_is_too_deep_to_be_read_again() {
+    let cluster = Cluster::started(1).await;
+    let mut client = cluster.client(0).await;
+    for innermost in [vec![TxnOp::put("k", "v", None)], vec![TxnOp::txn(Txn::new())]] {
+        let (mut txn, mut taken) = (Txn::new().and_then(innermost), 0);
+        for _ in 0..60 {
+            taken += usize::from(client.txn(txn.clone()).await.is_ok());
+            client.put("alive", "yes", None).await.expect("the member goes on");
+            txn = Txn::new().and_then([TxnOp::txn(txn)]);
+        }
+        assert!((48..50).contains(&taken), "{taken}");
+    }
+    let asking = Txn::new().when(vec![Compare::value("k", CompareOp::Equal, "v"); 64]);
+    let refusal = client.txn(Txn::new().and_then(vec![TxnOp::txn(asking); 17])).await.expect_err("1,088 conditions");
+    assert!(refusal.to_string().contains("too many operations"), "{refusal}");
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn data_survive_a_restart_of_everything() {
     let mut cluster = Cluster::started(1).await;
