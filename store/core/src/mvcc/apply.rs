@@ -16,6 +16,9 @@ use crate::wire::{
     TxnResponse,
 };
 
+/// Of the values that the puts of one transaction keep. Each is read and written again by every member, however small the request.
+pub(super) const KEPT_BYTES_MAX: usize = 16 << 20;
+
 /// Values of this command's own changes, in front of the shell's.
 struct Overlay<'a, V> {
     writes: &'a Writes,
@@ -67,6 +70,9 @@ fn run(
         }
         Request::DeleteRange(request) => delete_range(state, request, writes, values, room).map(Answer::DeleteRange),
         Request::Txn(request) => {
+            if kept_bytes(state, request) > KEPT_BYTES_MAX {
+                return Err(RequestError::TooLarge);
+            }
             let path = path(state, request, values)?;
             check_txn(state, request, &path, &mut Vec::new())?;
             let mut at = 0;
@@ -94,6 +100,18 @@ fn run(
         // Not about keys: `machine` gives them to others.
         Request::Auth(_) | Request::Alarm(_) | Request::Vote(_) => Err(RequestError::InvalidAuthMgmt),
     }
+}
+
+/// The bytes of the values that a transaction's puts keep, in the branches where they are most.
+fn kept_bytes(state: &Mvcc, request: &TxnRequest) -> usize {
+    let of_op = |op: &RequestOp| match &op.request {
+        Some(Op::RequestPut(put)) if put.ignore_value => {
+            state.index.latest(&put.key).map_or(0, |old| old.value_bytes as usize)
+        }
+        Some(Op::RequestTxn(inner)) => kept_bytes(state, inner),
+        _ => 0,
+    };
+    request.success.iter().map(of_op).sum::<usize>().max(request.failure.iter().map(of_op).sum())
 }
 
 /// The next change's place.

@@ -267,3 +267,16 @@ fn a_wrong_transaction_is_noticed() {
     let bugs = [Bug::ComparesLate, Bug::AbsentIsEmpty, Bug::ForgetsVersions];
     assert_noticed(&bugs, &prop::collection::vec(txn(), 1..20), agrees);
 }
+
+#[test]
+fn a_small_transaction_does_not_write_many_large_values_again() {
+    let (mut store, value) = (Store::new(), Bytes::from(vec![0; crate::mvcc::apply::KEPT_BYTES_MAX / 2]));
+    let put = |key| PutRequest { key: name(key).into(), ..PutRequest::default() };
+    for key in 0..3 {
+        store.run(Request::Put(PutRequest { value: value.clone(), ..put(key) })).expect("a put");
+    }
+    let keep = |key| RequestOp { request: Some(Inner::RequestPut(PutRequest { ignore_value: true, ..put(key) })) };
+    let keeping = |keys| Request::Txn(TxnRequest { success: (0..keys).map(keep).collect(), ..TxnRequest::default() });
+    assert_eq!([2, 3].map(|keys| store.run(keeping(keys)).err()), [None, Some(RequestError::TooLarge)]);
+    assert_eq!(store.mvcc.revision(), 5);
+}
