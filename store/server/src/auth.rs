@@ -139,7 +139,7 @@ impl Recognition {
             // The same hash needn't be computed again.
             if hash.is_none() || hash != checked {
                 if !self.passwords.matches(hash.clone(), password).await? {
-                    tracing::warn!(user = name, "a wrong name or password");
+                    tracing::warn!(user = format!("{name:.128}"), "a wrong name or password");
                     return Err(RequestError::AuthFailed);
                 }
                 checked = hash;

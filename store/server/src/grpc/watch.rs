@@ -245,6 +245,9 @@ impl Serving {
             cancel_reason: reason.to_owned(),
             ..Answer::default()
         };
+        // They are kept, and would keep the whole buffer that they were received into.
+        request.key = bytes::Bytes::copy_from_slice(&request.key);
+        request.range_end = bytes::Bytes::copy_from_slice(&request.range_end);
         // As in etcd: an empty key means from the first possible one.
         if request.key.is_empty() {
             request.key = bytes::Bytes::from_static(b"\0");
