@@ -93,7 +93,8 @@ fn resource(definition: &Value, version: &Value, storage: Option<&'static Resour
     };
     let name = leaked(meta::text(version, "/name"));
     let is_status = meta::at(version, "/subresources/status").is_some();
-    let pointer = |path: &str| leaked(&path.replace('.', "/"));
+    // No object is so deep. A tree along a longer one would overflow the stack.
+    let pointer = |path: &str| leaked(&Vec::from_iter(path.split(['.', '/']).take(128)).join("/"));
     let scale = meta::at(version, "/subresources/scale").map(|scale| Scale {
         spec: pointer(meta::text(scale, "/specReplicasPath")),
         status: pointer(meta::text(scale, "/statusReplicasPath")),

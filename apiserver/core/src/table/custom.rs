@@ -65,7 +65,11 @@ fn parsed(text: &'static str) -> Parsed {
     if let Some(known) = PARSED.read().get(text) {
         return known.clone();
     }
-    let (path, mut all) = (JsonPath::parse(&standard(text)).ok().map(Arc::new), PARSED.write());
+    // The parser descends for each bracket, until the stack overflows; unions and descents multiply what is found.
+    let is_modest =
+        text.matches(['(', '[']).count() <= 16 && text.matches(',').count() <= 8 && text.matches("..").count() <= 1;
+    let path = is_modest.then(|| JsonPath::parse(&standard(text)).ok()).flatten().map(Arc::new);
+    let mut all = PARSED.write();
     if all.len() >= PARSED_MAX {
         all.clear();
     }

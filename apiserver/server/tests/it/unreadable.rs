@@ -6,6 +6,7 @@ use http::{Method, StatusCode};
 use serde_json::{Value, json};
 
 use crate::cluster::Cluster;
+use crate::judges::until;
 use crate::wire::{call, post};
 
 const TEMPLATES: &str = "/api/v1/namespaces/default/podtemplates";
@@ -57,6 +58,30 @@ fn documents_within_documents_are_read_nowhere() {
     let pod = json!({"metadata": {"name": "p", "annotations": {"scheduler.alpha.kubernetes.io/tolerations": format!(r#"[{{"a":{deep}}}]"#)}},
         "spec": {"containers": [{"name": "c", "image": "i"}]}});
     assert_eq!(post(&cluster, "/api/v1/namespaces/default/pods", &pod).0, 422);
+}
+
+#[test]
+fn no_path_of_a_definition_is_followed_without_end() {
+    const CATS: &str = "/apis/a.io/v1/cats";
+    let (cluster, steps) = (Cluster::start(), |step: &str| step.repeat(100_000));
+    let spec = json!({"type": "object", "additionalProperties": {"type": "string"}});
+    let version = json!({"name": "v1", "served": true, "storage": true,
+        "schema": {"openAPIV3Schema": {"type": "object", "properties": {"spec": spec}}},
+        "additionalPrinterColumns": [{"name": "A", "type": "string", "jsonPath": format!(".a[?{}", steps("("))}],
+        "selectableFields": [{"jsonPath": format!(".spec.{}a", steps("a/"))}],
+        "subresources": {"scale": {"specReplicasPath": format!(".spec{}", steps(".a")), "statusReplicasPath": ".status.a"}}});
+    let definition = json!({"metadata": {"name": "cats.a.io"},
+        "spec": {"group": "a.io", "scope": "Cluster", "names": {"plural": "cats", "kind": "Cat"}, "versions": [version]}});
+    assert_eq!(post(&cluster, "/apis/apiextensions.k8s.io/v1/customresourcedefinitions", &definition).0, 201);
+    let cat = json!({"apiVersion": "a.io/v1", "kind": "Cat", "metadata": {"name": "tom"}});
+    until("cats aren't served", || post(&cluster, CATS, &cat).0 == 201);
+
+    let table = [("accept", "application/json;as=Table;v=v1;g=meta.k8s.io")];
+    assert_eq!(call(&cluster, Method::GET, &format!("{CATS}?fieldSelector=metadata.name!%3Dx"), &table, b"").0, 200);
+    let scale =
+        json!({"apiVersion": "autoscaling/v1", "kind": "Scale", "metadata": {"name": "tom"}, "spec": {"replicas": 1}});
+    let (form, path) = ([("content-type", "application/json")], format!("{CATS}/tom/scale"));
+    assert!(call(&cluster, Method::PUT, &path, &form, scale.to_string().as_bytes()).0.is_client_error());
 }
 
 #[test]
