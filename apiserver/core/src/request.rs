@@ -21,7 +21,7 @@ pub struct ResourcePath {
     pub name: Option<String>,
     /// Subresource, such as `status`.
     pub subresource: Option<String>,
-    /// What follows `proxy/`: the path to ask there. Empty for all else.
+    /// What follows `proxy/`: the path to ask there. In a named group, what follows any subresource.
     pub rest: String,
     /// Whether it begins with `watch/`, the older way to ask for one.
     pub is_watch: bool,
@@ -75,7 +75,8 @@ pub fn parse(path: &str) -> Option<ResourcePath> {
         parts.drain(..2);
     }
     let mut rest = String::new();
-    if parts.get(2) == Some(&"proxy") {
+    // An aggregated server may have more behind any subresource.
+    if parts.get(2).is_some_and(|sub| *sub == "proxy" || !(group.is_empty() || sub.is_empty())) {
         rest = parts.split_off(3).join("/");
     }
     if parts.last() == Some(&"") {

@@ -160,6 +160,11 @@ pub(crate) async fn pass(app: &App, mut call: Call, service: &Value) -> Result<R
     if let Some(proxy) = &app.config.authentication.front_proxy {
         crate::front_proxy::clear(proxy, &mut call.headers);
     }
+    // He would be somebody else there: what no header can hold is left out, and blanks around a value are trimmed.
+    let is_odd = |value: &str| value.trim_ascii() != value || HeaderValue::from_str(value).is_err();
+    if aggregation::identity(&call.user).iter().any(|(_, value)| is_odd(value)) {
+        return Err(Status::bad_request("this user's name, groups or extras can't be passed on in headers"));
+    }
     let headers = headers(&call.user, passed_on(&call.headers));
     let answer = large::wait_for(outgoing::forward(app, &mut call, (&to, &path), headers, unavailable)).await?;
     // Clients would follow, with their credentials (CVE-2022-3172).

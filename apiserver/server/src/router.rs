@@ -115,6 +115,9 @@ pub(crate) async fn route(app: Arc<App>, mut call: Call) -> Result<Response<Body
     if let Some(service) = app.aggregation.find(&path.group, &path.version) {
         return aggregation::pass(&app, call, &service).await;
     }
+    if !path.rest.is_empty() && path.subresource.as_deref() != Some("proxy") {
+        return docs::answer(&app, &call).await;
+    }
     if path.group == usage::GROUP {
         return top::answer(&app, &call, &path).await;
     }

@@ -72,6 +72,17 @@ fn what_another_server_says_of_its_types_is_told_as_part_of_all() {
     until("and go with it", gone);
 }
 
+/// As KubeVirt's `…/portforward/22`.
+#[test]
+fn what_stands_behind_a_subresource_is_passed_on_but_no_name_that_would_be_trimmed() {
+    const DEEP: &str = "/apis/sea.example/v1/namespaces/default/boats/a/hatches/22";
+    let cluster = beside_the_sea();
+    let code = |path: &str, headers: &[(&str, &str)]| call(&cluster, Method::GET, path, headers, b"").0.as_u16();
+    until("it isn't passed on", || code(DEEP, &[]) == 200);
+    assert_eq!(code("/apis/apiregistration.k8s.io/v1/apiservices/v1.sea.example/status/22", &[]), 404);
+    assert_eq!(code(DEEP, &[("impersonate-user", "root "), ("impersonate-group", "system:masters")]), 400);
+}
+
 #[test]
 fn kubectl_finds_what_another_server_has() {
     let cluster = beside_the_sea();
