@@ -49,6 +49,9 @@ impl Asked {
         }
         let (texts, hosts) = hosts.into_iter().collect::<Option<_>>().ok_or("one of its other names can't be read")?;
         let info = &request.certification_request_info;
+        if !is_read_whole(&info.subject) {
+            return Err("its subject can't be read to its end".to_owned());
+        }
         let key = SubjectPublicKeyInfo::from_der(info.subject_pki.raw).map_err(told)?;
         Ok(Self { subject: subject(&info.subject, texts)?, name: info.subject.as_raw().to_vec(), hosts, key })
     }
@@ -73,6 +76,14 @@ impl Asked {
 
 fn told(error: impl std::fmt::Display) -> String {
     error.to_string()
+}
+
+/// x509-parser stops at what it can't read of a name, and its raw bytes then end before their own length does. In a certificate
+/// that length would reach into the key, which the asker has chosen: the fields behind the subject would be his to write.
+fn is_read_whole(name: &X509Name<'_>) -> bool {
+    let counts =
+        |sets: Vec<&[u8]>| sets.into_iter().map(|set| Ok(fields(set)?.len())).collect::<Result<Vec<_>, String>>();
+    fields(name.as_raw()).and_then(counts).is_ok_and(|all| name.iter().map(|set| set.iter().count()).eq(all))
 }
 
 /// Refuses what another reader may take for somebody else than we do.
@@ -127,4 +138,36 @@ fn element(tag: u8, parts: &[&[u8]]) -> Vec<u8> {
         }
     };
     [vec![tag], length, content].concat()
+}
+
+#[cfg(test)]
+mod tests {
+    use rcgen::PublicKeyData as _;
+
+    use super::*;
+
+    const SET: u8 = 0x31;
+
+    /// One that its key has signed, whatever its subject is made of.
+    fn request(subject: &[&[u8]]) -> String {
+        const ECDSA_WITH_SHA256: &[u8] = &[0x06, 8, 0x2a, 0x86, 0x48, 0xce, 0x3d, 4, 3, 2];
+        let key = KeyPair::generate().expect("a key");
+        let (version, no_attributes) = ([0x02, 1, 0], [0xa0, 0]);
+        let info = [&version[..], &element(SEQUENCE, subject), &key.subject_public_key_info(), &no_attributes];
+        let info = element(SEQUENCE, &info);
+        let signature = element(BIT_STRING, &[&[0], &key.sign(&info).expect("signed")]);
+        let der = element(SEQUENCE, &[&info, &element(SEQUENCE, &[ECDSA_WITH_SHA256]), &signature]);
+        format!("-----BEGIN CERTIFICATE REQUEST-----\n{}\n-----END CERTIFICATE REQUEST-----\n", STANDARD.encode(der))
+    }
+
+    #[test]
+    fn a_subject_that_is_read_only_in_part_is_not_signed() {
+        let jane = element(SEQUENCE, &[&[0x06, 3, 0x55, 4, 3], &element(0x0c, &[b"jane"])]);
+        let read = |subject: &[&[u8]]| Asked::read(request(subject).as_bytes()).map(|asked| asked.subject.name);
+        let set = element(SET, &[&jane]);
+        assert_eq!(read(&[&set]), Ok("jane".to_owned()));
+        for subject in [&[&set[..], &[0; 40]][..], &[&set, &[SET, 0], &set], &[&element(SET, &[&jane, &[0x05, 0]])]] {
+            assert_eq!(read(subject), Err("its subject can't be read to its end".to_owned()));
+        }
+    }
 }
