@@ -12,7 +12,7 @@ use rustls::pki_types::{
     CertificateDer, SignatureVerificationAlgorithm, SubjectPublicKeyInfoDer, TrustAnchor, UnixTime,
 };
 use webpki::{EndEntityCert, Error, KeyUsage, RawPublicKeyEntity, RevocationOptionsBuilder, UnknownStatusPolicy};
-use x509_parser::prelude::{FromDer as _, X509Certificate};
+use x509_parser::prelude::{FromDer as _, X509Certificate, X509Version};
 
 use super::{Pem, Restrictions, TlsError};
 
@@ -34,6 +34,8 @@ struct Authority {
     key: SubjectPublicKeyInfoDer<'static>,
     /// Its first and last second.
     period: (i64, i64),
+    /// Else it is trusted as itself alone.
+    may_sign: bool,
 }
 
 /// As what a certificate is shown.
@@ -109,12 +111,16 @@ impl Authority {
     fn of(der: CertificateDer<'static>) -> Option<Self> {
         let (anchor, parsed) = (webpki::anchor_from_trusted_cert(&der).ok()?.to_owned(), parse(&der)?);
         let (subject, key) = (parsed.subject().as_raw().to_vec(), parsed.public_key().raw.to_vec().into());
-        Some(Self { period: period(&parsed), der, anchor, subject, key })
+        // Source: Go's `CheckSignatureFrom`.
+        let may_sign = (parsed.version() == X509Version::V1 || parsed.is_ca())
+            && parsed.key_usage().is_ok_and(|usage| usage.is_none_or(|usage| usage.value.key_cert_sign()));
+        Some(Self { period: period(&parsed), may_sign, der, anchor, subject, key })
     }
 
     /// With nobody between. Names aren't looked at, so there must be no constraints on them.
     fn has_signed(&self, own: &X509Certificate<'_>) -> bool {
-        self.subject == own.issuer().as_raw()
+        self.may_sign
+            && self.subject == own.issuer().as_raw()
             && self.anchor.name_constraints.is_none()
             && is_signed(&self.key, algorithms().all, own.tbs_certificate.as_ref(), &own.signature_value.data)
     }
@@ -172,7 +178,8 @@ impl Authorities {
             return Err(Distrust::Name);
         }
         let current = || self.all.iter().filter(|one| is_within(one.period, now));
-        let anchors: Vec<TrustAnchor<'_>> = current().map(|one| one.anchor.clone()).collect();
+        let anchors: Vec<TrustAnchor<'_>> =
+            current().filter(|one| one.may_sign).map(|one| one.anchor.clone()).collect();
         match self.find_path(der, others, &anchors, role, now) {
             Ok(()) => {}
             // Only along a path is it known that nothing is revoked.

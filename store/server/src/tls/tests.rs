@@ -271,3 +271,18 @@ async fn a_certificate_of_version_1_is_taken_from_the_ca_and_not_from_its_namesa
         assert!(between(&strict, &ann).await.is_err_and(|refused| refused.starts_with("server: ")));
     }
 }
+
+#[test]
+fn a_trusted_certificate_that_is_no_ca_vouches_for_itself_alone() {
+    use transport::tls::{Authorities, Role};
+    let (key, mut params) = (KeyPair::generate().expect("a key"), CertificateParams::default());
+    params.is_ca = IsCa::ExplicitNoCa;
+    params.distinguished_name.push(DnType::CommonName, "pinned");
+    let (own, file) =
+        (params.self_signed(&key).expect("a certificate"), tempfile::NamedTempFile::new().expect("a file"));
+    std::fs::write(&file, own.pem()).expect("written");
+    let (trusted, issuer) = (Authorities::read(file.path()).expect("read"), Issuer::new(params, key));
+    let other = CertificateParams::default().signed_by(&KeyPair::generate().expect("a key"), &issuer).expect("signed");
+    let is_good = |one: rcgen::Certificate| trusted.verify(one.der(), &[], Role::Client, 1_800_000_000).is_ok();
+    assert_eq!([own, other].map(is_good), [true, false]);
+}
