@@ -158,7 +158,10 @@ fn server(tls: &Tls) -> Result<ServerConfig, TlsError> {
         }
         None => builder.with_no_client_auth(),
     };
-    Ok(builder.with_cert_resolver(identity(cert, key)?))
+    let mut config = builder.with_cert_resolver(identity(cert, key)?);
+    // Who resumes a session isn't judged again, and would outlast his certificate.
+    config.session_storage = Arc::new(rustls::server::NoServerSessionStorage {});
+    Ok(config)
 }
 
 /// Says why somebody's handshake failed; who just went away isn't worth a line.
