@@ -54,12 +54,20 @@ pub(crate) struct PeerTls {
 /// A peer that is dialled.
 struct Peer {
     urls: Vec<String>,
+    /// Where it last said that it is, if that is none of these. It is dialled too.
+    told: Option<String>,
     queue: mpsc::Sender<Frame>,
     /// Since when it is connected.
     connected: Arc<Mutex<Option<Instant>>>,
     /// It told its URL itself; the members don't say so yet.
     is_stranger: bool,
     _stop: tokio_util::sync::DropGuard,
+}
+
+impl Peer {
+    fn all_urls(&self) -> Vec<String> {
+        self.urls.iter().chain(&self.told).cloned().collect()
+    }
 }
 
 /// All peers.
@@ -130,35 +138,41 @@ impl Peers {
         });
         for member in members.iter().filter(|m| m.id != self.engine.id) {
             if peers.get(&member.id).is_none_or(|peer| peer.is_stranger) {
-                peers.insert(member.id, self.dial(member.id, member.peer_ur_ls.clone(), false));
+                peers.insert(member.id, self.dial(member.id, member.peer_ur_ls.clone(), None, false));
             }
         }
     }
 
     /// Somebody greeted whom the members may not name yet: a leader that was added while this member was behind must
-    /// be answered, or this member would never learn of it.
+    /// be answered, or this member would never learn of it. So must one that has moved meanwhile.
     fn meet(&self, id: u64, url: &str) {
         let mut peers = self.peers.lock();
         let strangers = peers.values().filter(|peer| peer.is_stranger).count();
-        if id != self.engine.id && !url.is_empty() && strangers < STRANGERS_MAX && !peers.contains_key(&id) {
-            peers.insert(id, self.dial(id, vec![url.to_owned()], true));
-        }
+        let met = match peers.get(&id) {
+            _ if id == self.engine.id || url.is_empty() => return,
+            None if strangers < STRANGERS_MAX => self.dial(id, vec![url.to_owned()], None, true),
+            Some(peer) if peer.all_urls().iter().all(|known| known != url) => {
+                self.dial(id, peer.urls.clone(), Some(url.to_owned()), peer.is_stranger)
+            }
+            _ => return,
+        };
+        peers.insert(id, met);
     }
 
-    fn dial(&self, id: u64, urls: Vec<String>, is_stranger: bool) -> Peer {
+    fn dial(&self, id: u64, urls: Vec<String>, told: Option<String>, is_stranger: bool) -> Peer {
         let (queue, receiver) = mpsc::channel(QUEUE_MESSAGES_MAX);
         let stop = self.shutdown.child_token();
         let connected = Arc::new(Mutex::new(None));
         let line = dial::Line {
             engine: self.engine.clone(),
             greeting: self.greeting(Purpose::Talk, id),
-            urls: urls.clone(),
+            urls: urls.iter().chain(&told).cloned().collect(),
             tls: self.tls.clone(),
             connected: connected.clone(),
             stop: stop.clone(),
         };
         self.owners.spawn(line.feed(receiver));
-        Peer { urls, queue, connected, is_stranger, _stop: stop.drop_guard() }
+        Peer { urls, told, queue, connected, is_stranger, _stop: stop.drop_guard() }
     }
 
     /// Puts a message into its peer's queue; a full queue drops it and says so. A snapshot goes a way of its own.
@@ -214,7 +228,7 @@ impl Peers {
     /// Whether nobody listens at a peer's URLs, as the system of its machine says. A machine that doesn't answer says
     /// nothing.
     async fn refuses(&self, id: u64) -> bool {
-        let urls = self.peers.lock().get(&id).map(|peer| peer.urls.clone()).unwrap_or_default();
+        let urls = self.peers.lock().get(&id).map(Peer::all_urls).unwrap_or_default();
         for url in &urls {
             if !dial::is_refused(url).await {
                 return false;

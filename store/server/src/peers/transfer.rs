@@ -42,7 +42,7 @@ fn wrong(what: impl Into<Box<dyn std::error::Error + Send + Sync>>) -> std::io::
 /// Sends a snapshot beside everything else, and tells the engine how it went.
 pub(super) fn start(peers: &Peers, message: Message) {
     let peer = message.to;
-    let urls = peers.peers.lock().get(&peer).map(|peer| peer.urls.clone()).unwrap_or_default();
+    let urls = peers.peers.lock().get(&peer).map(super::Peer::all_urls).unwrap_or_default();
     let copied = peers.engine.copied(message.get_snapshot().get_metadata());
     let (engine, sending, tls) = (peers.engine.clone(), peers.sending.clone(), peers.tls.clone());
     let greeting = peers.greeting(Purpose::Snapshot, peer);
@@ -57,7 +57,8 @@ pub(super) fn start(peers: &Peers, message: Message) {
             tracing::info!(peer = format!("{peer:x}"), took = ?begun.elapsed(), "read what a snapshot will hold");
             let mut last = wrong("the peer has no URL");
             for url in &urls {
-                match tokio::time::timeout(GREET_MAX, greet(url, tls.clone(), &greeting)).await? {
+                let met = tokio::time::timeout(GREET_MAX, greet(url, tls.clone(), &greeting)).await;
+                match met.unwrap_or_else(|late| Err(late.into())) {
                     Ok((mut stream, Reception::Welcome)) => {
                         return send(&mut stream, &engine.metrics, message, &copied, PATIENCE).await;
                     }

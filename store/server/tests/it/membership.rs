@@ -55,6 +55,26 @@ async fn a_member_that_is_asked_to_remove_itself_says_that_it_is_done() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_member_that_was_away_answers_a_leader_who_has_moved_meanwhile() {
+    let (mut cluster, url) = (Cluster::new(3), format!("https://127.0.0.1:{}", crate::ports::free_port()));
+    // At both for a while: the two that are left need each other.
+    cluster.members[0].config.listen_peer_urls.push(url.clone());
+    (0..3).for_each(|at| cluster.start(at));
+    cluster.hand_over(0).await;
+    let id = cluster.id(0).await;
+    cluster.stop(2).await;
+    eventually("moving", || async { cluster.client(0).await.member_update(id, [url.clone()]).await }).await;
+    cluster.stop(0).await;
+    cluster.members[0].config.listen_peer_urls = vec![url];
+    cluster.start(0);
+    cluster.hand_over(0).await;
+    cluster.client(0).await.put("k", "moved", None).await.expect("a put");
+    cluster.start(2);
+    let found = eventually("a read", || async { cluster.client(2).await.get("k", None).await }).await;
+    assert_eq!(found.kvs()[0].value(), b"moved");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_learner_joins_and_votes_and_the_leader_goes() {
     let mut cluster = Cluster::started(3).await;
     let leader = cluster.wait_for_leader().await;
