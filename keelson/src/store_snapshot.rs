@@ -80,7 +80,7 @@ pub(crate) struct Founding {
     #[arg(long, value_delimiter = ',', default_value = "http://localhost:2380")]
     initial_advertise_peer_urls: Vec<String>,
     /// Raise the revision by so much, so that clients that saw later ones don't see it go back
-    #[arg(long, default_value_t = 0, value_parser = clap::value_parser!(i64).range(0..), requires = "mark_compacted")]
+    #[arg(long, default_value_t = 0, value_parser = clap::value_parser!(i64).range(0..1 << 60), requires = "mark_compacted")]
     bump_revision: i64,
     /// Nobody may watch from a revision before the raised one; needed with --bump-revision
     #[arg(long, requires = "bump_revision")]

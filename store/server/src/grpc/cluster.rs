@@ -23,7 +23,8 @@ fn list(members: &Members) -> Vec<Member> {
 }
 
 fn check_urls(urls: &[String]) -> Result<(), Status> {
-    if urls.is_empty() || urls.iter().any(|url| url_parts(url).is_err()) {
+    // A member's greeting has room for one of some kilobytes: with a longer one it could start no more.
+    if !(1..=16).contains(&urls.len()) || urls.iter().any(|url| url.len() > 1024 || url_parts(url).is_err()) {
         return Err(status(RequestError::BadMemberUrls));
     }
     Ok(())
