@@ -24,6 +24,8 @@ const MADE_FOR: &str = "resource.kubernetes.io/pod-claim-name";
 const FINALIZER: &str = "resource.kubernetes.io/delete-protection";
 /// Characters of a claim's name before what tells it from others.
 const NAME_MAX: usize = 52;
+/// Claims that one reconcile creates; each wakes the next. A pod may name thousands, of a template of a megabyte.
+const CLAIMS_AT_ONCE: usize = 16;
 
 /// What the controller sees of a pod's claims.
 #[derive(Debug, Clone)]
@@ -68,7 +70,7 @@ pub fn reconcile(observed: &Observed) -> Vec<Write> {
     if is_deleting(&pod.metadata) || has_ended(pod) {
         return Vec::new();
     }
-    let (mut writes, mut statuses, mut is_new) = (Vec::new(), Vec::new(), false);
+    let (mut writes, mut statuses, mut is_new, mut created) = (Vec::new(), Vec::new(), false, 0);
     for claim in named(pod) {
         let Some(wanted) = &claim.resource_claim_template_name else { continue };
         let known = made(pod, claim);
@@ -90,7 +92,10 @@ pub fn reconcile(observed: &Observed) -> Vec<Write> {
                 ));
                 continue;
             };
-            writes.push(Write::Create(from_template(pod, &claim.name, &name, template)));
+            if created < CLAIMS_AT_ONCE {
+                writes.push(Write::Create(from_template(pod, &claim.name, &name, template)));
+                created += 1;
+            }
         }
         is_new |= known.is_none();
         statuses.push(json!({"name": claim.name, "resourceClaimName": name}));
@@ -245,6 +250,19 @@ mod tests {
         seen.pod = pod("Pending", told["status"]["resourceClaimStatuses"].clone());
         assert_eq!(reconcile(&seen), []);
         assert_eq!(claims_of(&seen.pod), BTreeSet::from([name, "mine"]));
+    }
+
+    #[test]
+    fn many_claims_are_all_named_and_made_a_few_at_a_time() {
+        let claims: Value =
+            (0..100).map(|n| json!({"name": format!("c{n}"), "resourceClaimTemplateName": "t"})).collect();
+        let pod = from_value(json!({"metadata": {"name": "p"}, "spec": {"containers": [], "resourceClaims": claims}}));
+        let template = from_value(json!({"metadata": {"name": "t"}, "spec": {"spec": {}}}));
+        let (pod, template) = (Arc::new(pod.expect("a pod")), Arc::new(template.expect("a template")));
+        let writes = reconcile(&Observed { pod, claims: vec![], templates: vec![template], now: String::new() });
+        let [made @ .., Write::PatchStatus(_, told)] = writes.as_slice() else { panic!("{writes:?}") };
+        let named = told["status"]["resourceClaimStatuses"].as_array().map(Vec::len);
+        assert_eq!((made.len(), named), (CLAIMS_AT_ONCE, Some(100)));
     }
 
     #[test]

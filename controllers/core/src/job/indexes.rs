@@ -50,8 +50,14 @@ impl Indexes {
         self.0.iter().map(|(first, last)| last - first + 1).sum()
     }
 
-    pub(super) fn iter(&self) -> impl Iterator<Item = i32> {
-        self.0.iter().flat_map(|(first, last)| *first..=*last)
+    /// How many are in another too; one range may have billions.
+    pub(super) fn common(&self, other: &Self) -> i32 {
+        let of_range = |&(first, last): &(i32, i32)| {
+            let behind = &other.0[other.0.partition_point(|(_, end)| *end < first)..];
+            let met = behind.iter().take_while(|(begin, _)| *begin <= last);
+            met.map(|&(begin, end)| last.min(end) - first.max(begin) + 1).sum::<i32>()
+        };
+        self.0.iter().map(of_range).sum()
     }
 }
 
@@ -96,8 +102,14 @@ mod tests {
             }
             prop_assert!((0..40).all(|index| indexes.contains(index) == set.contains(&index)));
             prop_assert_eq!(indexes.len() as usize, set.len());
-            prop_assert_eq!(indexes.iter().collect::<BTreeSet<_>>(), set);
+            prop_assert_eq!(indexes.common(&Indexes::read("10-19", 40)) as usize, set.range(10..20).count());
             prop_assert_eq!(Indexes::read(&indexes.to_string(), 40), indexes);
         }
+    }
+
+    #[test]
+    fn what_two_have_in_common_is_counted_by_ranges() {
+        let common = |one, other| Indexes::read(one, i32::MAX).common(&Indexes::read(other, i32::MAX));
+        assert_eq!([common("1-5,9,20-30", "0-2,4,9-21"), common("1", "2"), common("0-2147483646", "7-9")], [6, 0, 3]);
     }
 }

@@ -78,8 +78,7 @@ pub(super) fn is_enough(spec: &JobSpec, succeeded: &Indexes) -> Option<String> {
     let fits = |indexes: Option<&str>, count: Option<i32>| match indexes {
         Some(indexes) => {
             let required = Indexes::read(indexes, completions);
-            let met =
-                i32::try_from(required.iter().filter(|index| succeeded.contains(*index)).count()).unwrap_or(i32::MAX);
+            let met = required.common(succeeded);
             required.len() > 0 && met >= count.unwrap_or_else(|| required.len())
         }
         None => count.is_some_and(|count| succeeded.len() >= count),

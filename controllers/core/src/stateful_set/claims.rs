@@ -78,7 +78,8 @@ pub(super) fn missing(observed: &Observed, ordinal: i64) -> Vec<Write> {
         claim.metadata.owner_references = is_deleted(set).0.then(|| vec![controlled_by::<StatefulSet>(&set.metadata)]);
         Some(Write::Create(json(&claim)))
     };
-    templates(set).iter().filter_map(create).collect()
+    // Each has a copy of the selector. The rest is made while the pod is pending.
+    templates(set).iter().filter_map(create).take(crate::pods::burst(&selected)).collect()
 }
 
 /// Has a pod's claims owned as the retention policy wants it. `is_wanted`: the pod isn't one too many.
