@@ -16,6 +16,9 @@ use x509_parser::prelude::{FromDer as _, X509Certificate, X509Version};
 
 use super::{Pem, Restrictions, TlsError};
 
+/// Of the certificates that come with one, the first so many may lie on its path.
+const INTERMEDIATES_MAX: usize = 4;
+
 /// `anyExtendedKeyUsage`, 2.5.29.37.0. Source: RFC 5280 §4.2.1.12.
 const ANY_USAGE: &[u8] = &[0x55, 0x1d, 0x25, 0x00];
 
@@ -207,6 +210,8 @@ impl Authorities {
     ) -> Result<(), Error> {
         let (own, now) =
             (EndEntityCert::try_from(own)?, UnixTime::since_unix_epoch(Duration::from_secs(now.unsigned_abs())));
+        // Nobody is known yet, and every order of them is tried, each time parsing them all: fifty small ones take a minute.
+        let others = &others[..others.len().min(INTERMEDIATES_MAX)];
         let lists: Vec<_> = self.restrictions.revoked.iter().collect();
         // A list is one authority's; of others' certificates it says nothing.
         let revoked = RevocationOptionsBuilder::new(&lists)
