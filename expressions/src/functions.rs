@@ -167,7 +167,9 @@ impl Meter {
                 .collect();
             types::result(name, if is_method { Use::Method } else { Use::Function }, &types)
                 .map_err(|_| NO_OVERLOAD)?;
-            library(name, is_method, copies).map(|made| Val::of_library(&made)).map_err(|error| error.to_string())
+            // Its errors quote their arguments, and one is copied for each further turn of a loop.
+            let made = library(name, is_method, copies).map_err(|error| error.to_string());
+            made.map(|made| Val::of_library(&made)).map_err(|why| format!("{why:.512}"))
         })
     }
 

@@ -231,6 +231,8 @@ fn formatted(format: &str, text: &str) -> Option<Cel> {
     let read = |function, text: &str| functions::library(function, false, vec![text.into()]).ok();
     match format {
         "byte" => STANDARD.decode(text).ok().map(|bytes| Cel::Bytes(bytes.into())),
+        // It is parsed for each read, which costs one; and `0s0s0s…` is a duration.
+        _ if text.len() > 256 => None,
         "duration" => read("duration", &format!("{}ns", crate::duration::parse(text)?.as_nanos())),
         "date-time" => read("timestamp", text),
         "date" => read("timestamp", &format!("{text}T00:00:00Z")),

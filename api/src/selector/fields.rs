@@ -4,6 +4,9 @@
 
 use std::fmt;
 
+/// Each is looked for in each object, which may have a megabyte.
+const TERMS_MAX: usize = 256;
+
 /// One comparison of one field.
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct Term {
@@ -119,6 +122,9 @@ pub fn parse(text: &str) -> Result<Selector, SelectorError> {
             return Err(SelectorError(format!("invalid selector: '{text}'; can't understand '{part}'")));
         };
         terms.push(Term { field: part[..at].to_owned(), value: unescape(&part[at + op.len()..])?, equal });
+    }
+    if terms.len() > TERMS_MAX {
+        return Err(SelectorError(format!("invalid selector: it may have {TERMS_MAX} terms")));
     }
     terms.sort_by(|a, b| a.field.cmp(&b.field));
     Ok(Selector(terms))

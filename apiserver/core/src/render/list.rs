@@ -12,6 +12,9 @@ use crate::negotiate::{Encoding, Shape};
 use crate::stored;
 use crate::table::{self, Include};
 
+/// A deep object is a hundred times as large when it is indented, and a page is counted only once it is made.
+const YAML_BYTES_MAX: usize = 256 << 20;
+
 /// A list that is being written.
 #[derive(Debug)]
 pub struct List {
@@ -88,7 +91,7 @@ impl List {
     /// Adds an object.
     ///
     /// # Errors
-    /// 500 if it isn't of the resource.
+    /// 500 if it isn't of the resource; 406 for too much YAML.
     pub fn push(&mut self, mut object: Value) -> Result<(), Status> {
         let item = match self.view.form.shape {
             Shape::Table(version) => table::row(self.resource, &object, self.view.now, self.view.include, version),
@@ -103,6 +106,9 @@ impl List {
         self.separate();
         match self.view.form.encoding {
             Encoding::Json => serde_json::to_writer(&mut self.items, &item).map_err(Status::internal)?,
+            Encoding::Yaml if self.items.len() > YAML_BYTES_MAX => {
+                return Err(Status::not_acceptable("the list is too large as YAML; ask for JSON, or for pages"));
+            }
             Encoding::Yaml => self.items.put_slice(api::yaml::to_string(&vec![item].into()).as_bytes()),
             Encoding::Protobuf => protobuf::list_item(
                 &protobuf::encode(self.item_type()?, &item).map_err(Status::internal)?,
