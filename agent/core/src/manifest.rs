@@ -115,6 +115,13 @@ pub fn is_own(pod: &Pod) -> bool {
     notes.is_some_and(|notes| notes.get(SOURCE).is_some_and(|source| source == "file") && !notes.contains_key(MIRROR))
 }
 
+/// What comes from the API is no file's, whatever its author says: such a pod needs no network policy, and displaces others.
+pub fn disown(object: &mut Pod) {
+    if let Some(notes) = &mut object.metadata.annotations {
+        notes.remove(SOURCE);
+    }
+}
+
 /// The UID of the pod that an object of the API stands for.
 pub fn mirrored(object: &Pod) -> Option<&str> {
     object.metadata.annotations.as_ref()?.get(MIRROR).map(String::as_str)
@@ -133,6 +140,15 @@ pub fn mirror(pod: &Pod, node: &OwnerReference) -> Pod {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn no_object_of_the_api_passes_for_a_files_pod() {
+        let mut pod = Pod::default();
+        pod.metadata.annotations = Some([(SOURCE.to_owned(), "file".to_owned())].into());
+        assert!(is_own(&pod));
+        disown(&mut pod);
+        assert!(!is_own(&pod));
+    }
 
     #[test]
     fn an_image_without_a_version_is_pulled_each_time() {

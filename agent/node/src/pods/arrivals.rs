@@ -39,6 +39,7 @@ impl Owner {
     pub(super) fn handle_wanted(&mut self, mut pod: Pod, misplaced: Option<Ended>) {
         // Decoded, they take more memory than all the rest.
         pod.metadata.managed_fields = None;
+        manifest::disown(&mut pod);
         // A copy's lists have no room for more: decoding leaves that for four containers and four volumes, 15 KB.
         let pod = pod.clone();
         let Some(uid) = pod.metadata.uid.clone() else { return };

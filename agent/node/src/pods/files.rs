@@ -117,6 +117,8 @@ impl Owner {
         let object = Arc::new(object);
         // A pod whose file is gone is shown until it has ended.
         let entry = self.pods.get_mut(uid).filter(|entry| !entry.removed || entry.mirror.is_some());
+        // Anybody can name its UID, in any namespace.
+        let entry = entry.filter(|entry| are_namesakes(&entry.pod, &object));
         let Some((entry, is_going)) = entry.map(|entry| (entry, object.metadata.deletion_timestamp.is_some())) else {
             return self.delete_object(object);
         };
