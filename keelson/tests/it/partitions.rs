@@ -15,7 +15,6 @@ use std::time::Duration;
 
 use etcd_client::{EventType, WatchOptions};
 use models::history::{Change, History, check};
-use nix::sys::signal::Signal;
 use tokio::time::{Instant, sleep};
 
 use clients::{Clients, Dice, Record, client};
@@ -197,7 +196,7 @@ async fn suffer(members: &mut Members, record: &Arc<Record>, fault: Fault, victi
     let others: Vec<usize> = (0..MEMBERS).filter(|member| *member != victim).collect();
     match fault {
         Fault::Kill | Fault::KillLeader => members.kill(victim),
-        Fault::Pause => members.signal(victim, Signal::SIGSTOP),
+        Fault::Pause => members.pause(victim),
         Fault::CutOff | Fault::CutOffLeader => members.network.isolate(victim),
         Fault::Mute => others.iter().for_each(|other| members.network.cut(victim, *other)),
         Fault::Deaf => others.iter().for_each(|other| members.network.cut(*other, victim)),
@@ -212,7 +211,7 @@ async fn suffer(members: &mut Members, record: &Arc<Record>, fault: Fault, victi
     }
     match fault {
         Fault::Kill | Fault::KillLeader => members.start_one(victim),
-        Fault::Pause => members.signal(victim, Signal::SIGCONT),
+        Fault::Pause => members.resume(victim),
         Fault::CutOff | Fault::CutOffLeader | Fault::Mute | Fault::Deaf => members.network.heal(),
         Fault::DiskFull => {
             members.free(victim);

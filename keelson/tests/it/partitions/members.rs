@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
 
 use nix::sys::signal::{Signal, kill};
+use nix::sys::wait::{WaitPidFlag, WaitStatus, waitpid};
 use nix::unistd::Pid;
 
 use super::network::{MEMBERS, Network, address};
@@ -84,9 +85,21 @@ impl Members {
         std::fs::read_to_string(self.log(member)).unwrap_or_default()
     }
 
-    pub(super) fn signal(&self, member: usize, signal: Signal) {
+    fn signal(&self, member: usize, signal: Signal) -> Pid {
         let child = self.processes[member].as_ref().expect("a running member");
-        kill(Pid::from_raw(i32::try_from(child.id()).expect("a process's number")), signal).expect("a signal");
+        let pid = Pid::from_raw(i32::try_from(child.id()).expect("a process's number"));
+        kill(pid, signal).expect("a signal");
+        pid
+    }
+
+    /// Returns when all its threads stand still. They go on until the one that is given the signal has had a core.
+    pub(super) fn pause(&self, member: usize) {
+        let pid = self.signal(member, Signal::SIGSTOP);
+        assert_eq!(waitpid(pid, Some(WaitPidFlag::WUNTRACED)), Ok(WaitStatus::Stopped(pid, Signal::SIGSTOP)));
+    }
+
+    pub(super) fn resume(&self, member: usize) {
+        self.signal(member, Signal::SIGCONT);
     }
 
     pub(super) fn kill(&mut self, member: usize) {
