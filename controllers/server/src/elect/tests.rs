@@ -10,6 +10,8 @@ use super::*;
 
 /// A tenth of a second where others wait for seconds.
 const TIMING: Timing = Timing { lease_duration_ms: 1000, renew_deadline_ms: 600, retry_period_ms: 100 };
+/// A reign that outlasts a test, however long that is kept from a core.
+const LASTING: Timing = Timing { lease_duration_ms: 600_000, renew_deadline_ms: 300_000, ..TIMING };
 
 /// What the API holds, and whether it answers.
 #[derive(Default)]
@@ -100,6 +102,18 @@ async fn acts(name: &str, acting: &Acts) -> Reign {
     panic!("{name} doesn't act");
 }
 
+/// Waits until a renewal has moved the reign's end.
+async fn is_prolonged(reign: &Reign) {
+    let before = reign.until.load(Ordering::Acquire);
+    for _ in 0..1000 {
+        if reign.until.load(Ordering::Acquire) > before {
+            return;
+        }
+        tokio::time::sleep(Duration::from_millis(10)).await;
+    }
+    panic!("the reign isn't prolonged");
+}
+
 /// Waits until nobody acts.
 async fn none_acts(acting: &Acts) {
     for _ in 0..1000 {
@@ -119,7 +133,7 @@ fn lease(store: &Shared) -> Value {
 #[tokio::test]
 async fn one_acts_and_hands_over_when_it_ends() {
     let (store, acting) = (Shared::default(), Acts::default());
-    let one = start("one", TIMING, &store, &acting);
+    let one = start("one", LASTING, &store, &acting);
     let reign = acts("one", &acting).await;
     assert_eq!(lease(&store)["leaseTransitions"], 0);
     assert!(lease(&store)["renewTime"].as_str().is_some_and(|t| t.ends_with('Z') && t.len() == 27), "microseconds");
@@ -129,8 +143,10 @@ async fn one_acts_and_hands_over_when_it_ends() {
         labelled["metadata"]["labels"] = json!({"a": "b"});
         store.put(labelled);
     }
-    let two = start("two", TIMING, &store, &acting);
-    tokio::time::sleep(Duration::from_millis(1500)).await;
+    let two = start("two", LASTING, &store, &acting);
+    for _ in 0..3 {
+        is_prolonged(&reign).await;
+    }
     acts("one", &acting).await;
     one.shutdown.cancel();
     one.task.await.expect("it ends");
@@ -164,9 +180,7 @@ async fn who_cannot_renew_stops_and_is_a_candidate_again() {
 #[tokio::test]
 async fn who_is_overtaken_stops() {
     let (store, acting) = (Shared::default(), Acts::default());
-    // A reign that would outlast the test.
-    let long = Timing { lease_duration_ms: 600_000, renew_deadline_ms: 300_000, ..TIMING };
-    let one = start("one", long, &store, &acting);
+    let one = start("one", LASTING, &store, &acting);
     let reign = acts("one", &acting).await;
     {
         let mut store = store.lock().expect("a lock");
