@@ -25,9 +25,10 @@ use elsewhere::Setting::{Cgroup2, Containerd2};
 use interop::Member;
 
 const HELP: &str = "cargo xtask up [ARGUMENTS]    install what is missing, build, run `keelson up ARGUMENTS`
-cargo xtask test              everything that CI checks: whole clusters, and beside them the next two
+cargo xtask test              everything that CI checks: whole clusters and the next three
+cargo xtask test --units      the unit tests
 cargo xtask test --parts      the integration tests of each part, and those of etcd and its Rust client
-cargo xtask test --computing  fuzzing, unit tests, lints, instructions, loom, runs by chance
+cargo xtask test --computing  fuzzing, lints, instructions, loom, runs by chance
 cargo xtask test --fuzz-targets  only builds what is fuzzed
 cargo xtask test --jitter FOLDER ROUNDS [ARGUMENTS]  one crate's integration tests, their threads held up at random: finds races
 cargo xtask bench store [ARGUMENTS]  the store beside Debian's etcd, row by row: --rows RE, --repeat N, --quick, --list,
@@ -70,6 +71,7 @@ fn run(arguments: &[String]) -> Result<()> {
         ["test"] => test::all(),
         ["test", "--computing"] => test::computing(),
         ["test", "--fuzz-targets"] => fuzz::build(&root(), &cache_dir()).map(drop),
+        ["test", "--units"] => test::units(),
         ["test", "--parts"] => test::parts(),
         ["test", "--jitter", folder, rounds, rest @ ..] => test::jittered(folder, rounds, rest),
         ["bench", "store", rest @ ..] => bench::store(rest),

@@ -4,7 +4,8 @@
 //!          hours of two slow cores.
 //! Idea.    Only what the integration tests need is built first. Then three lanes run side by side: whole clusters, the parts, and
 //!          at the lowest priority all that computes, with its builds. The first build ends in a chain of large crates, one after
-//!          the other: the core that it leaves idle builds the fuzz targets.
+//!          the other: the core that it leaves idle builds the fuzz targets. Unit tests are only built at that priority, where a
+//!          thread may stand still for seconds: some have timeouts, so they run behind the clusters.
 
 use std::ffi::OsStr;
 use std::fs::File;
@@ -59,7 +60,12 @@ pub(crate) fn all() -> Result<()> {
 fn side_by_side(suites: Vec<Suite>, left_out: &[&str]) -> Result<()> {
     let clusters = suites.into_iter().find(Suite::runs_clusters).context("no tests of clusters were built")?;
     let lanes = [Lane::start("parts", 0)?, Lane::start("computing", 19)?];
-    each([clusters.run(left_out)].into_iter().chain(lanes.into_iter().map(Lane::finish)))
+    each([clusters.run(left_out), units()].into_iter().chain(lanes.into_iter().map(Lane::finish)))
+}
+
+/// The tests that stand beside the code.
+pub(crate) fn units() -> Result<()> {
+    cargo_test("unit tests", &["--lib", "--bins", "--no-fail-fast"], &[])
 }
 
 /// The integration tests of all other crates, and others' tests of the store.
@@ -92,7 +98,7 @@ pub(crate) fn computing() -> Result<()> {
     each([
         // That each target can fail, then that none does.
         fuzzing(true).and_then(|()| fuzzing(false)),
-        cargo_test("unit tests", &["--lib", "--bins", "--no-fail-fast"], &[]),
+        cargo_test("building unit tests", &["--lib", "--bins", "--no-run"], &[]),
         cargo("lints", &["clippy", "--release", "--locked", "--workspace", "--all-targets", "--", "-D", "warnings"]),
         instructions::run(&[]),
         // What threads share, on loom's locks: in every order of their steps.
