@@ -6,6 +6,8 @@
 //!   R2  What a request claims about itself counts only if a token or a certificate
 //!       proves it.
 //!   R3  No password and no token is logged or goes into the log.
+//!   R4  Credentials must hold when a request has come whole: a client can hold its end
+//!       back for as long as he likes.
 
 pub(crate) mod guard;
 mod jwt;

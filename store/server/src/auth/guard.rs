@@ -7,7 +7,9 @@
 //! Checked by: the tests below, over every RPC of the protos.
 //! Source: etcd's main branch, which lists what each of its RPCs needs.
 
+use axum::body::Body;
 use axum::extract::Request;
+use futures::{StreamExt as _, TryStreamExt as _, stream};
 use store_core::auth::Asker;
 use store_core::errors::RequestError;
 use tonic::Status;
@@ -90,11 +92,21 @@ pub(crate) async fn admit(service: &Service, path: &str, credentials: Credential
     service.admit(door(path), credentials).await.map_err(status)
 }
 
-/// Lets a request in, with who asks.
+/// Lets a request in, with who asks. Its body ends with a refusal if he wouldn't be let in any more by then (R4).
 pub(crate) async fn let_in(service: &Service, request: &mut Request) -> Result<(), Status> {
-    let credentials = Credentials::of(request.headers(), request.extensions().get());
-    let caller = admit(service, request.uri().path(), credentials).await?;
+    let (door, credentials) =
+        (door(request.uri().path()), Credentials::of(request.headers(), request.extensions().get()));
+    let caller = service.admit(door, credentials.clone()).await.map_err(status)?;
     request.extensions_mut().insert(caller);
+    if let Some(Door::User | Door::Root) = door {
+        let service = service.clone();
+        let again = stream::once(async move { service.admit(door, credentials).await });
+        let refusal = again.filter_map(async |admitted| admitted.err().map(status).map(Err));
+        // Not `Cancelled`, which tonic takes for the end of a request that is to be carried out.
+        let body = std::mem::take(request.body_mut()).into_data_stream();
+        let body = body.map_err(|_| Status::aborted("the request was broken off"));
+        *request.body_mut() = Body::from_stream(body.chain(refusal));
+    }
     Ok(())
 }
 

@@ -5,10 +5,11 @@
 //! `rpc_util.go` where clients know its words.
 
 use std::future::{poll_fn, ready};
-use std::pin::Pin;
+use std::pin::{Pin, pin};
 
 use axum::body::Body;
 use bytes::{Buf as _, BufMut as _, Bytes, BytesMut};
+use futures::FutureExt as _;
 use h2::RecvStream;
 use h2::server::SendResponse;
 use http::request::Parts;
@@ -138,8 +139,14 @@ async fn carry_out(
     mut body: impl http_body::Body<Data = Bytes> + Unpin,
     watched: &Watched,
 ) -> Result<Answer, Status> {
-    let caller = let_in(service, head.uri.path(), &head.headers, name).await?;
-    let message = message(&mut body, service.config.max_message_bytes()).await?;
+    let let_in = || let_in(service, head.uri.path(), &head.headers, name);
+    let caller = let_in().await?;
+    let mut coming = pin!(message(&mut body, service.config.max_message_bytes()));
+    let (message, caller) = match coming.as_mut().now_or_never() {
+        Some(message) => (message?, caller),
+        // `auth` R4.
+        None => (coming.await?, let_in().await?),
+    };
     watched.received(HEAD_BYTES + message.len());
     match method {
         Method::Range => encoded(service.answer_range(caller, decoded(message)?).await?),

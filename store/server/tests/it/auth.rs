@@ -3,6 +3,7 @@
 mod certificates;
 mod doors;
 mod gateway;
+mod held_back;
 mod matrix;
 mod restart;
 

@@ -8,7 +8,7 @@ use super::doors::peopled;
 use crate::cluster::Cluster;
 use crate::gateway::{ask, told};
 
-async fn token(url: &str, arguments: &[&str], name: &str) -> String {
+pub(super) async fn token(url: &str, arguments: &[&str], name: &str) -> String {
     let body = json!({ "name": name, "password": "secret" }).to_string();
     let (status, answer) = told(url, "/v3/auth/authenticate", arguments, &body).await;
     assert_eq!(status, 200, "{answer}");

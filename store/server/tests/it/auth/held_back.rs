@@ -1,0 +1,88 @@
+//! Calls that are begun while they are allowed, and finished when they aren't any more.
+
+use bytes::Bytes;
+use h2::SendStream;
+use h2::client::{ResponseFuture, SendRequest};
+use prost::Message;
+use store_core::wire::{AuthUserChangePasswordRequest, PutRequest, SnapshotRequest};
+use tonic::{Code, Status};
+
+use super::doors::peopled;
+use super::gateway::token;
+use crate::cluster::Cluster;
+
+/// A connection on which nothing but the test says when a request ends.
+struct Patient {
+    calls: SendRequest<Bytes>,
+    url: String,
+}
+
+/// A call of which all is sent but its end.
+struct Begun(ResponseFuture, SendStream<Bytes>);
+
+impl Patient {
+    async fn connect(url: String) -> Self {
+        let socket = tokio::net::TcpStream::connect(url.trim_start_matches("http://")).await.expect("connected");
+        let (calls, connection) = h2::client::handshake(socket).await.expect("HTTP/2");
+        tokio::spawn(connection);
+        Self { calls, url }
+    }
+
+    async fn begin(&self, method: &str, token: Option<&str>, message: &impl Message) -> Begun {
+        let head = http::Request::post(format!("{}/etcdserverpb.{method}", self.url));
+        let head = token.iter().fold(head, |head, token| head.header("token", *token));
+        let head = head.header("content-type", "application/grpc").body(()).expect("a request");
+        let mut calls = self.calls.clone().ready().await.expect("a connection");
+        let (answer, mut body) = calls.send_request(head, false).expect("begun");
+        let length = u32::try_from(message.encoded_len()).expect("short").to_be_bytes();
+        body.send_data([&[0][..], &length, &message.encode_to_vec()].concat().into(), false).expect("sent");
+        Begun(answer, body)
+    }
+
+    /// Returns when a call that was begun behind all others has gone through the log: by then those were let in.
+    async fn settle(&self, token: Option<&str>) {
+        let put = PutRequest { key: "later".into(), ..PutRequest::default() };
+        assert_eq!(self.begin("KV/Put", token, &put).await.finish().await, Code::Ok);
+    }
+}
+
+impl Begun {
+    /// A refusal stands in an answer's head.
+    async fn finish(mut self) -> Code {
+        // It fails if the member has answered already.
+        let _ = self.1.send_data(Bytes::new(), true);
+        Status::from_header_map(self.0.await.expect("an answer").headers()).map_or(Code::Ok, |status| status.code())
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn no_backup_is_had_by_asking_before_there_were_users() {
+    let cluster = Cluster::started(1).await;
+    let stranger = Patient::connect(cluster.url(0)).await;
+    let backup = stranger.begin("Maintenance/Snapshot", None, &SnapshotRequest::default()).await;
+    stranger.settle(None).await;
+    peopled(&cluster).await;
+    assert_eq!(backup.finish().await, Code::InvalidArgument, "user name is empty");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_stolen_password_is_worth_nothing_once_it_is_changed() {
+    let cluster = Cluster::started(1).await;
+    let mut root = peopled(&cluster).await;
+    root.user_grant_role("bob", "root").await.expect("granted");
+    let stolen = token(&cluster.url(0), &[], "bob").await;
+    let (thief, stolen) = (Patient::connect(cluster.url(0)).await, stolen.strip_prefix("Authorization: "));
+    let put = PutRequest { key: "k".into(), ..PutRequest::default() };
+    let his = AuthUserChangePasswordRequest { name: "root".into(), password: "his".into(), ..Default::default() };
+    let held = [
+        thief.begin("KV/Put", stolen, &put).await,
+        thief.begin("Maintenance/Snapshot", stolen, &SnapshotRequest::default()).await,
+        thief.begin("Auth/UserChangePassword", stolen, &his).await,
+    ];
+    thief.settle(stolen).await;
+    root.user_change_password("bob", "another").await.expect("changed");
+    for call in held {
+        assert_eq!(call.finish().await, Code::Unauthenticated);
+    }
+    assert_eq!(root.get("k", None).await.expect("a read").count(), 0);
+}
