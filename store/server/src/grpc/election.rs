@@ -109,6 +109,10 @@ impl Election for Service {
             return Err(error);
         }
         caller.wait_for_turn(&prefix, &place).await?;
+        // Beyond etcd, which tells him that he leads though his lease has ended while he waited, and the next one too.
+        if !caller.holds(&place).await?.0 {
+            return Err(not_leader());
+        }
         Ok(Response::new(CampaignResponse { header: place.header, leader: Some(leader) }))
     }
 

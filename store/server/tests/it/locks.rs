@@ -114,3 +114,17 @@ async fn an_observer_hears_every_proclamation_however_fast_they_come() {
         assert_eq!(next().await, version);
     }
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_candidate_whose_lease_ends_while_he_waits_is_not_elected() {
+    let cluster = Cluster::started(1).await;
+    let mut client = cluster.client(0).await;
+    let first = client.campaign("l", "first", 0).await.expect("elected").leader().expect("a leader").clone();
+    let (lease, mut second) = (client.lease_grant(100, None).await.expect("a lease").id(), client.clone());
+    let waiting = tokio::spawn(async move { second.campaign("l", "second", lease).await });
+    places(&cluster, 2).await;
+    client.lease_revoke(lease).await.expect("revoked");
+    client.resign(Some(ResignOptions::new().with_leader(first))).await.expect("resigned");
+    let refused = waiting.await.expect("no panic").expect_err("he has no place any more");
+    assert!(refused.to_string().contains("election: not leader"), "{refused}");
+}
