@@ -34,7 +34,7 @@ use store_core::divergence::Votes;
 use store_core::errors::RequestError;
 use store_core::machine::Machine;
 use store_core::membership::Members;
-use store_core::mvcc::{Changes, Mvcc, Revision, Values, key_value};
+use store_core::mvcc::{Changes, Mvcc, Revision, Values, in_range, key_value};
 use store_core::wal::Placed;
 use store_core::wire::{BackupHeader, KeyValue};
 use store_shared::Pins;
@@ -379,7 +379,7 @@ impl State {
     ) -> Result<Option<i64>, RequestError> {
         /// About what one answer takes: more would be searched for again with each.
         const CHANGES_MAX: usize = 128;
-        let known = self.read().changes(range, from, to, CHANGES_MAX);
+        let known = if self.is_busy(range, from) { None } else { self.read().changes(range, from, to, CHANGES_MAX) };
         let Some(Changes { versions, reached }) = known else {
             return Ok(self.each_change(from, to, take)?.then_some(to));
         };
@@ -390,6 +390,18 @@ impl State {
             }
         }
         Ok(Some(reached))
+    }
+
+    /// Whether so many of the changes from a revision on are a range's that to walk past the others costs less than the index, which
+    /// looks at all the range's keys for each answer.
+    fn is_busy(&self, [key, end]: [&[u8]; 2], from: i64) -> bool {
+        const SAMPLE: usize = 32;
+        if end.is_empty() {
+            return false;
+        }
+        let disk = self.disk();
+        let sample = disk.records(Revision { main: from, sub: 0 }).map_while(Result::ok).take(SAMPLE);
+        sample.filter(|(_, kv, _)| in_range(&kv.key, key, end)).count() >= SAMPLE / 8
     }
 
     /// Copies the state as it is now into a folder that isn't there yet; what raft must know of it.
