@@ -117,6 +117,7 @@ fn only_narrowed(old: &Value, new: &Value, causes: &mut Causes) {
         );
     }
     const TERMS: &str = "/spec/affinity/nodeAffinity/requiredDuringSchedulingIgnoredDuringExecution/nodeSelectorTerms";
+    const LISTS: [&str; 2] = ["/matchExpressions", "/matchFields"];
     let (was, now) = (items(old, TERMS), items(new, TERMS));
     let field = TERMS.trim_start_matches('/').replace('/', ".");
     if !was.is_empty() && was.len() != now.len() {
@@ -125,7 +126,9 @@ fn only_narrowed(old: &Value, new: &Value, causes: &mut Causes) {
     }
     for (index, (was, now)) in was.iter().zip(now).enumerate() {
         let keeps = |list: &str| items(now, list).starts_with(items(was, list));
-        if !keeps("/matchExpressions") || !keeps("/matchFields") {
+        // An empty term matches no node, so what is added to it widens it.
+        let is_empty = |term| LISTS.iter().all(|list| items(term, list).is_empty());
+        if !LISTS.into_iter().all(keeps) || (is_empty(was) && !is_empty(now)) {
             let why = "only additions are allowed (no mutations or deletions)";
             causes.invalid(format_args!("{field}[{index}]"), now, why);
         }

@@ -70,6 +70,23 @@ fn a_gated_pod_is_narrowed_down() {
 }
 
 #[test]
+fn a_gated_pod_that_fits_no_node_is_not_made_to_fit_some() {
+    let with = |term: Value| {
+        let required = json!({"requiredDuringSchedulingIgnoredDuringExecution": {"nodeSelectorTerms": [term]}});
+        json!({"spec": {"schedulingGates": [{"name": "g"}], "affinity": {"nodeAffinity": required}}})
+    };
+    check_update(
+        "Pod",
+        pod(with(json!({}))),
+        Part::Main,
+        with(json!({"matchExpressions": [{"key": "a", "operator": "Exists"}]})),
+        expect![[r#"
+            spec.affinity.nodeAffinity.requiredDuringSchedulingIgnoredDuringExecution.nodeSelectorTerms[0]: Invalid value: {"matchExpressions":[{"key":"a","operator":"Exists"}]}: only additions are allowed (no mutations or deletions) (Invalid)
+        "#]],
+    );
+}
+
+#[test]
 fn a_pod_gets_other_amounts_of_what_it_has() {
     let with =
         |resources: Value| json!({"spec": {"containers": [{"name": "c", "image": "i", "resources": resources}]}});
