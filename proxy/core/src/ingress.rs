@@ -15,11 +15,11 @@ use std::net::IpAddr;
 
 use k8s_openapi::api::core::v1::Service;
 use k8s_openapi::api::discovery::v1::EndpointSlice;
-use k8s_openapi::api::networking::v1::{HTTPIngressPath, Ingress, IngressBackend, IngressClass};
+use k8s_openapi::api::networking::v1::{HTTPIngressPath, Ingress, IngressBackend, IngressClass, IngressSpec};
 
 use crate::node::Family;
 use crate::observed::{self, Protocol};
-use crate::ruleset::usable;
+use crate::ruleset::{WAYS_MAX, listed, usable};
 
 #[cfg(test)]
 mod tests;
@@ -67,6 +67,8 @@ pub struct Routes {
     /// Secrets with certificates, by host as above.
     certificates: HashMap<String, Place>,
     backends: usize,
+    /// Ingresses that have no routes, as these would be too large.
+    pub left_out: Vec<Place>,
 }
 
 /// The objects that routes are made of.
@@ -93,6 +95,18 @@ impl<'a> Objects<'a> {
             }
         }
         Self { services, slices: by_service }
+    }
+
+    /// About how many entries are made for an Ingress: endpoints for each host and path, a secret for each host.
+    fn ways(&self, namespace: &str, spec: &IngressSpec) -> usize {
+        let endpoints = |backend: &IngressBackend| {
+            listed(backend.service.as_ref().and_then(|service| self.slices.get(&(namespace, service.name.as_str()))))
+        };
+        let rules = spec.rules.as_deref().unwrap_or_default();
+        let paths = rules.iter().flat_map(|rule| &rule.http).flat_map(|http| &http.paths);
+        let for_all = spec.tls.iter().flatten().filter(|tls| tls.hosts.as_ref().is_none_or(Vec::is_empty)).count();
+        let of_a_host = spec.default_backend.as_ref().map_or(0, endpoints) + for_all;
+        paths.map(|path| endpoints(&path.backend)).sum::<usize>() + rules.len() * of_a_host
     }
 
     /// The endpoints of a backend; one without any is there all the same, and answers that it is unavailable.
@@ -151,10 +165,16 @@ pub fn ours<'a>(
 /// The routes of some Ingresses, the more important first.
 pub fn build(ingresses: &[&Ingress], objects: &Objects<'_>) -> Routes {
     let mut routes = Routes::default();
-    let mut oldest = None;
+    let (mut oldest, mut taken) = (None, HashMap::<&str, usize>::new());
     for ingress in ingresses {
         let Some(spec) = &ingress.spec else { continue };
-        let (namespace, _) = observed::place(&ingress.metadata);
+        let (namespace, name) = observed::place(&ingress.metadata);
+        let (ways, taken) = (objects.ways(namespace, spec), taken.entry(namespace).or_default());
+        if *taken + ways > WAYS_MAX {
+            routes.left_out.push((namespace.to_owned(), name.to_owned()));
+            continue;
+        }
+        *taken += ways;
         let fallback = spec.default_backend.as_ref().and_then(|backend| objects.backend(namespace, backend));
         if spec.rules.iter().flatten().next().is_none() {
             routes.host("").fall_back_on(fallback.as_ref());
@@ -163,10 +183,7 @@ pub fn build(ingresses: &[&Ingress], objects: &Objects<'_>) -> Routes {
             let host = routes.host(rule.host.as_deref().unwrap_or_default());
             host.fall_back_on(fallback.as_ref());
             for path in rule.http.iter().flat_map(|http| &http.paths) {
-                let added = objects.backend(namespace, &path.backend).map(|backend| read(path, backend));
-                let is_new =
-                    |new: &Path| !host.paths.iter().any(|old| (old.exact, &old.path) == (new.exact, &new.path));
-                host.paths.extend(added.filter(is_new));
+                host.paths.extend(objects.backend(namespace, &path.backend).map(|backend| read(path, backend)));
             }
         }
         oldest = oldest.or(fallback);
@@ -261,7 +278,9 @@ impl Routes {
     fn put_in_order(&mut self) {
         let hosts: BTreeMap<_, _> = self.hosts.iter_mut().collect();
         for Host { paths, fallback } in hosts.into_values() {
-            paths.sort_by_key(|path| (Reverse(path.path.len()), !path.exact));
+            // Stable: of equal ones the first stays (I1).
+            paths.sort_by_cached_key(|path| (Reverse(path.path.len()), !path.exact, path.path.clone()));
+            paths.dedup_by(|later, first| (later.exact, &later.path) == (first.exact, &first.path));
             for backend in paths.iter_mut().map(|path| &mut path.backend).chain(fallback) {
                 backend.number = self.backends;
                 self.backends += 1;

@@ -25,6 +25,8 @@ pub(crate) mod tests;
 /// Source ranges of one Service, each counted for every address and port that it is allowed at. The kernel's time for a set of
 /// ranges grows with the square of their number, and all other Services wait for it: 20,000 took 11 s.
 const RANGES_MAX: usize = 2048;
+/// Endpoints of one Service, or of a namespace's Ingresses, each counted for every way that leads to it. Each is an element, on every node.
+pub(crate) const WAYS_MAX: usize = 1 << 20;
 
 /// What the table of one family holds beside its fixed parts.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -130,7 +132,7 @@ pub fn build<'a>(
     let mut ports: Vec<Port> = Vec::new();
     let mut skipped = BTreeSet::new();
     for service in services {
-        match observed::ports(service, node.family()) {
+        match observed::ports(service, node.family()).and_then(|found| bounded(found, &by_service)) {
             Ok(found) => ports.extend(found),
             Err(reason) => {
                 let metadata = &service.metadata;
@@ -163,6 +165,21 @@ pub fn build<'a>(
     }
     let health = health.into_iter().map(|(number, (service, local))| (number, Health { service, local: local.len() }));
     Built { ruleset: builder.ruleset, skipped: builder.skipped, health: health.collect() }
+}
+
+/// How many endpoints slices list.
+pub(crate) fn listed(slices: Option<&Vec<&EndpointSlice>>) -> usize {
+    slices.into_iter().flatten().map(|slice| slice.endpoints.as_ref().map_or(0, Vec::len)).sum()
+}
+
+/// The ports of one Service, unless they would take too many elements.
+fn bounded(ports: Vec<Port>, slices: &BTreeMap<ServiceName, Vec<&EndpointSlice>>) -> Result<Vec<Port>, Reason> {
+    let fronts = |port: &Port| 1 + usize::from(port.node_port.is_some()) + port.external.len() + port.balancers.len();
+    let endpoints = listed(ports.first().and_then(|port| slices.get(&port.service)));
+    if ports.iter().map(fronts).sum::<usize>().saturating_mul(endpoints) > WAYS_MAX {
+        return Err(Reason::Value(format!("its endpoints at its addresses and ports are more than {WAYS_MAX}")));
+    }
+    Ok(ports)
 }
 
 impl Port {

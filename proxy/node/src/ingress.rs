@@ -148,7 +148,13 @@ impl Controller {
         let ours = ours(classes, ingresses);
         let routes = build(&ours, &Objects::new(services, slices));
         self.shared.certificates.set(&routes, secrets);
-        if self.shared.turns.load().routes != routes {
+        let before = self.shared.turns.load_full();
+        for (namespace, name) in routes.left_out.iter().filter(|place| !before.routes.left_out.contains(place)) {
+            tracing::warn!(
+                "Ingress {namespace}/{name} isn't served: its namespace's paths times their endpoints are too many"
+            );
+        }
+        if before.routes != routes {
             self.shared.turns.store(Arc::new(Turns::new(routes)));
         }
         self.routed.notify_one();

@@ -177,3 +177,14 @@ fn dot_segments_are_found_however_they_are_written() {
         assert!(!has_dot_segment(path), "{path}");
     }
 }
+
+#[test]
+fn an_ingress_with_many_hosts_and_many_endpoints_is_left_out_alone() {
+    let hosts: Vec<Value> = (0..5000).map(|n| json!({"host": format!("h{n}")})).collect();
+    let large = ingress("large", 1, &[], json!({"rules": hosts, "defaultBackend": backend("a")}));
+    let small = ingress("small", 2, &["small Prefix / a"], json!({}));
+    let (services, slices) = ([service("a")], Vec::from_iter((1..=250).map(|number| slice("a", number))));
+    let routes = build(&[&large, &small], &Objects::new(&services, &slices));
+    check(&routes, &[("h1", "/", ""), ("small", "/", "a")]);
+    assert_eq!(routes.left_out, [("default".to_owned(), "large".to_owned())]);
+}

@@ -141,6 +141,19 @@ fn ranges_that_are_too_many_stay_outside_the_wall() {
 }
 
 #[test]
+fn a_service_with_many_addresses_and_many_endpoints_is_left_out() {
+    let addresses: Vec<String> = (0..5000).map(|n| format!("192.0.{}.{}", n / 256, n % 256)).collect();
+    let endpoints: String = (1..=250).map(|n| format!("{n}:here ")).collect();
+    check(
+        json!({"externalIPs": addresses}),
+        &endpoints,
+        expect![[r#"
+            skipped default/web: its endpoints at its addresses and ports are more than 1048576
+        "#]],
+    );
+}
+
+#[test]
 fn a_service_without_endpoints_is_refused() {
     check(
         json!({}),
