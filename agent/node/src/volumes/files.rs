@@ -29,6 +29,9 @@ const TOKEN_USED: (i64, i64) = (4, 5);
 const TOKEN_SECONDS_MAX: i64 = 24 * 3600;
 /// Sources of a projected volume that the API is asked for side by side; every pod's own has three.
 const SOURCES_AT_ONCE: usize = 4;
+/// Of one volume, with a block for each part of a path. An object has 1 MiB at most, but a pod may name its keys any number of times.
+const VOLUME_BYTES_MAX: usize = 64 << 20;
+const BLOCK_BYTES: usize = 4 << 10;
 const DATA: &str = "..data";
 const DATA_NEXT: &str = "..data_tmp";
 
@@ -43,6 +46,24 @@ pub(super) struct File {
 
 /// Files by path below the volume.
 pub(super) type Files = BTreeMap<PathBuf, File>;
+
+/// Files that are being gathered, up to [`VOLUME_BYTES_MAX`].
+#[derive(Default)]
+struct Gathered {
+    files: Files,
+    bytes: usize,
+}
+
+impl Gathered {
+    fn add(&mut self, path: PathBuf, file: File) -> Result<(), EnvError> {
+        self.bytes += BLOCK_BYTES * path.components().count() + file.bytes.len();
+        if self.bytes > VOLUME_BYTES_MAX {
+            return Err(EnvError::Wrong(format!("the volume's files take more than {} MiB", VOLUME_BYTES_MAX >> 20)));
+        }
+        self.files.insert(path, file);
+        Ok(())
+    }
+}
 
 /// What the volume is to hold. `dir` is where it is, if it was made before.
 pub(super) async fn wanted(
@@ -67,27 +88,26 @@ pub(super) async fn wanted(
     if let Some(source) = &volume.downward_api {
         return downward(pod, source.items.as_deref(), source.default_mode.unwrap_or(DEFAULT_MODE), facts);
     }
-    let mut files = Files::new();
-    let Some(projected) = &volume.projected else { return Ok(files) };
+    let Some(projected) = &volume.projected else { return Ok(Files::new()) };
     let mode = projected.default_mode.unwrap_or(DEFAULT_MODE);
     let of_source = async |source: &VolumeProjection| match &source.service_account_token {
         Some(source) => token(client, pod, source, mode, dir).await,
         None => projection(client, pod, source, mode, facts).await,
     };
-    let mut lacks = Vec::new();
+    let (mut all, mut lacks) = (Gathered::default(), Vec::new());
     for sources in projected.sources.as_deref().unwrap_or_default().chunks(SOURCES_AT_ONCE) {
         let asked: Vec<_> = sources.iter().map(of_source).collect();
         for found in join_all(asked).await {
             match found {
                 Err(EnvError::Wrong(what)) => lacks.push(what),
-                found => files.extend(found?),
+                found => found?.into_iter().try_for_each(|(path, file)| all.add(path, file))?,
             }
         }
     }
     match lacks.as_slice() {
-        [] => Ok(files),
+        [] => Ok(all.files),
         [one] => Err(EnvError::Wrong(one.clone())),
-        all => Err(EnvError::Wrong(format!("[{}]", all.join(", ")))),
+        several => Err(EnvError::Wrong(format!("[{}]", several.join(", ")))),
     }
 }
 
@@ -178,21 +198,19 @@ fn select(
     mode: i32,
     optional: Option<bool>,
 ) -> Result<Files, EnvError> {
+    let mut all = Gathered::default();
     let Some(items) = items.filter(|i| !i.is_empty()) else {
-        let file = |(key, bytes): (String, Vec<u8>)| Ok((safe(&key)?, File { bytes, mode, owner: None }));
-        return entries.into_iter().map(file).collect();
+        entries.into_iter().try_for_each(|(key, bytes)| all.add(safe(&key)?, File { bytes, mode, owner: None }))?;
+        return Ok(all.files);
     };
-    let mut files = Files::new();
     for item in items {
         match entries.get(&item.key).cloned() {
-            Some(bytes) => {
-                files.insert(safe(&item.path)?, File { bytes, mode: item.mode.unwrap_or(mode), owner: None });
-            }
+            Some(bytes) => all.add(safe(&item.path)?, File { bytes, mode: item.mode.unwrap_or(mode), owner: None })?,
             None if optional == Some(true) => {}
             None => return Err(EnvError::Wrong(format!("{missing}: {}", item.key))),
         }
     }
-    Ok(files)
+    Ok(all.files)
 }
 
 fn downward(
@@ -201,17 +219,16 @@ fn downward(
     mode: i32,
     facts: &Facts<'_>,
 ) -> Result<Files, EnvError> {
-    let mut files = Files::new();
+    let mut all = Gathered::default();
     for item in items.unwrap_or_default() {
         let text = match (&item.field_ref, &item.resource_field_ref) {
             (Some(field), _) => env::pod_field(pod, field, facts)?,
             (None, Some(field)) => env::resource_field(pod, &Container::default(), field, facts.allocatable)?,
             (None, None) => String::new(),
         };
-        files
-            .insert(safe(&item.path)?, File { bytes: text.into_bytes(), mode: item.mode.unwrap_or(mode), owner: None });
+        all.add(safe(&item.path)?, File { bytes: text.into_bytes(), mode: item.mode.unwrap_or(mode), owner: None })?;
     }
-    Ok(files)
+    Ok(all.files)
 }
 
 async fn token(
@@ -310,6 +327,9 @@ pub(super) fn publish(dir: &Path, files: &Files, group: Option<i64>) -> io::Resu
         // The last agent may have been killed just before that.
         return link_names(dir, files);
     }
+    // What earlier attempts left: one that can't succeed is made again for as long as its pod is there.
+    let is_left = |name: &String| name.starts_with("..2") && current.as_deref() != Some(Path::new(name));
+    super::names(dir)?.into_iter().filter(is_left).try_for_each(|name| std::fs::remove_dir_all(dir.join(name)))?;
     // Programs notice a change by where the link leads, so no name comes twice.
     let name = jiff::Timestamp::now().strftime("..%Y_%m_%d_%H_%M_%S.%9f").to_string();
     let next = dir.join(&name);
@@ -415,5 +435,24 @@ mod tests {
         for path in ["", "../x", "/etc/passwd", "a/../../b", "..data"] {
             assert!(safe(path).is_err(), "{path}");
         }
+    }
+
+    #[test]
+    fn a_key_that_is_named_again_and_again_does_not_take_all_memory() {
+        let item = |n| KeyToPath { key: "k".to_owned(), path: format!("p{n}"), mode: None };
+        let is_taken = |times| {
+            let (entries, items) = ([("k".to_owned(), vec![0; 1 << 20])].into(), Vec::from_iter((0..times).map(item)));
+            select(MAP, entries, Some(&items), DEFAULT_MODE, None).is_ok()
+        };
+        assert_eq!([60, 70].map(is_taken), [true, false]);
+    }
+
+    #[test]
+    fn attempts_that_fail_do_not_pile_up() {
+        let dir = tempfile::tempdir().expect("a folder");
+        for _ in 0..3 {
+            publish(dir.path(), &files(&[("z", "1"), ("z/b", "2")]), None).expect_err("a file is no folder");
+        }
+        assert_eq!(std::fs::read_dir(dir.path()).expect("a folder").count(), 1);
     }
 }
