@@ -240,6 +240,7 @@ impl Hands {
         attempt: u32,
     ) -> Result<(), Failure> {
         const CONFIG: &str = "CreateContainerConfigError";
+        spec::check_listed(container).map_err(|message| Failure { reason: CONFIG, message })?;
         let pod_ips = self.pod_ips(pod, observed);
         let equipment = self.equip(pod, container, attempt == 0).await?;
         let facts = self.facts(&pod_ips);

@@ -111,6 +111,8 @@ pub(crate) struct Place {
 /// most, and without that list nothing is seen of any pod.
 const LABELS_BYTES_MAX: usize = 8 << 10;
 const ANNOTATIONS_BYTES_MAX: usize = 32 << 10;
+/// The same of a container's image and resources, which it is annotated with.
+const NOTES_BYTES_MAX: usize = 8 << 10;
 /// What protobuf puts around an entry of a map.
 const ENTRY_BYTES: usize = 8;
 
@@ -231,6 +233,15 @@ pub(crate) struct Made<'a> {
     pub(crate) recursive: &'a BTreeSet<usize>,
     /// The users that are its pod's own.
     pub(crate) users: Option<Range>,
+}
+
+/// Whether a container is small enough for the runtime's list of all.
+pub(crate) fn check_listed(spec: &Container) -> Result<(), String> {
+    let bytes = spec.image.as_ref().map_or(0, String::len) + resources::as_text(spec).len();
+    if bytes > NOTES_BYTES_MAX {
+        return Err(format!("its image's name and its resources have {bytes} bytes, and may have {NOTES_BYTES_MAX}"));
+    }
+    Ok(())
 }
 
 /// A container.

@@ -206,3 +206,13 @@ fn a_sandbox_gets_the_small_ones_of_too_many_labels_and_annotations() {
     assert_eq!(config.annotations.keys().collect::<Vec<_>>(), ["z"]);
     assert!(config.labels.len() < 200 && config.labels[POD_UID] == "u");
 }
+
+#[test]
+fn a_container_is_not_made_that_would_fill_the_runtimes_list() {
+    let is_taken = |names| {
+        let limits: BTreeMap<_, _> = (0..names).map(|n| (format!("kubernetes.io/x{n}"), "0")).collect();
+        let spec = serde_json::from_value(json!({"name": "c", "resources": {"limits": limits}})).expect("a container");
+        check_listed(&spec).is_ok()
+    };
+    assert_eq!([100, 5000].map(is_taken), [true, false]);
+}
