@@ -19,6 +19,8 @@ pub struct Usage {
     pub volumes: BTreeMap<String, i64>,
     /// By container: what it wrote beside its volumes, and its log.
     pub containers: BTreeMap<String, i64>,
+    /// Its hosts file and its termination messages.
+    pub files: i64,
 }
 
 /// Whether a volume is on the disk and goes with its pod.
@@ -53,7 +55,7 @@ pub fn excess(pod: &Pod, used: &Usage) -> Option<String> {
             return Some(format!("Usage of EmptyDir volume {name:?} exceeds the limit {:?}. ", most.0));
         }
     }
-    let all: i64 = used.volumes.values().chain(used.containers.values()).sum();
+    let all: i64 = used.volumes.values().chain(used.containers.values()).chain([&used.files]).sum();
     let most = together(spec, |one| limit(one, DISK).unwrap_or(0));
     if most > 0 && all > most {
         let same = bounded_containers(spec).find(|(_, own)| *own == most).and_then(|(one, _)| written_limit(one));
@@ -106,6 +108,7 @@ mod tests {
         let used = |volume: i64, own: i64| Usage {
             volumes: [("v".to_owned(), volume), ("m".to_owned(), 0)].into(),
             containers: [("c".to_owned(), own)].into(),
+            files: 0,
         };
         assert!(is_bounded(&pod) && !is_bounded(&Pod::default()));
         assert_eq!(excess(&pod, &used(24, 1000)), None);

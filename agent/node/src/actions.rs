@@ -317,7 +317,7 @@ impl Hands {
         let of_node = on_host.then(|| std::fs::read_to_string("/etc/hosts")).transpose()?;
         let ips = self.pod_ips(pod, observed);
         let name = hosts::of_pod(pod, &self.node.cluster_domain);
-        let file = volumes::pod_dir(data, uid(pod)).join("etc-hosts");
+        let file = spec::hosts_file(data, uid(pod));
         std::fs::write(&file, hosts::file(pod, &ips, &name, of_node.as_deref()))?;
         volumes::set_mode(&file, 0o644)?;
         Ok(file)

@@ -79,7 +79,17 @@ pub(crate) fn log_file(container: &str, attempt: u32) -> PathBuf {
 
 /// Where a container's termination message is written, on the node.
 pub(crate) fn message_file(data_dir: &Path, uid: &str, container: &str, attempt: u32) -> PathBuf {
-    crate::volumes::pod_dir(data_dir, uid).join("containers").join(container).join(attempt.to_string())
+    messages_dir(data_dir, uid).join(container).join(attempt.to_string())
+}
+
+/// Where a pod's termination messages are.
+pub(crate) fn messages_dir(data_dir: &Path, uid: &str) -> PathBuf {
+    crate::volumes::pod_dir(data_dir, uid).join("containers")
+}
+
+/// What a pod's containers have as `/etc/hosts`.
+pub(crate) fn hosts_file(data_dir: &Path, uid: &str) -> PathBuf {
+    crate::volumes::pod_dir(data_dir, uid).join("etc-hosts")
 }
 
 fn name_of(pod: &Pod) -> (&str, &str, &str) {

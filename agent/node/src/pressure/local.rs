@@ -1,6 +1,7 @@
 //! Has pods go that have more on the node's disk than they may, whether or not it is short of room.
 
 use std::collections::{BTreeMap, HashMap};
+use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -38,18 +39,26 @@ fn folders(data_dir: &Path, pod: &Pod) -> (Vec<(String, PathBuf)>, PathBuf) {
         .map(|text| text.as_deref().unwrap_or_default());
     let mut paths = volumes::paths(data_dir, pod);
     let all = pod.spec.iter().flat_map(|spec| spec.volumes.iter().flatten());
-    let local = all.filter(|volume| volume.empty_dir.as_ref().is_some_and(is_local));
+    let local = all.filter(|volume| volume.config_map.is_some() || volume.empty_dir.as_ref().is_some_and(is_local));
     (
         local.filter_map(|volume| paths.remove_entry(&volume.name)).collect(),
         spec::log_dir(data_dir, namespace, name, uid),
     )
 }
 
+/// Bytes of the files that are mounted into a pod's containers, which may write them: termination messages and `/etc/hosts`.
+/// Source: CVE-2020-8557.
+fn mounted_files(data_dir: &Path, pod: &Pod) -> i64 {
+    let uid = pod.metadata.uid.as_deref().unwrap_or_default();
+    let hosts = spec::hosts_file(data_dir, uid).metadata().map_or(0, |file| file.blocks().cast_signed() * 512);
+    hosts.saturating_add(size(&spec::messages_dir(data_dir, uid), &[]).0)
+}
+
 /// Bytes and files that a pod has on the node's disk beside its containers' own. What it has elsewhere doesn't count.
 pub(super) fn held(data_dir: &Path, pod: &Pod) -> (i64, i64) {
     let (volumes, logs) = folders(data_dir, pod);
     let sizes = volumes.iter().filter_map(|(_, folder)| volume_size(folder)).chain([size(&logs, &[])]);
-    sizes.fold((0, 0), |all, one| (all.0.saturating_add(one.0), all.1 + one.1))
+    sizes.fold((mounted_files(data_dir, pod), 0), |all, one| (all.0.saturating_add(one.0), all.1 + one.1))
 }
 
 fn usage(data_dir: &Path, pod: &Pod, written: &Written) -> Usage {
@@ -63,7 +72,7 @@ fn usage(data_dir: &Path, pod: &Pod, written: &Written) -> Usage {
     };
     let all = spec.init_containers.into_iter().flatten().chain(spec.containers);
     let containers: BTreeMap<String, i64> = all.map(|one| own(one.name)).collect();
-    Usage { volumes: volumes.collect(), containers }
+    Usage { volumes: volumes.collect(), containers, files: mounted_files(data_dir, pod) }
 }
 
 /// Looks at the pods that are bounded. Returns whether one had to go.
@@ -108,5 +117,21 @@ mod tests {
             (0..files).for_each(|name| std::fs::write(folder.join(name.to_string()), "").expect("written"));
         }
         assert_eq!(held(dir.path(), &pod).1, 3);
+    }
+
+    #[test]
+    fn what_is_written_to_a_termination_message_or_the_hosts_file_counts() {
+        let dir = tempfile::tempdir().expect("a folder");
+        let containers = json!([{"name": "c", "resources": {"limits": {"ephemeral-storage": "3Mi"}}}]);
+        let pod = json!({"metadata": {"uid": "u"}, "spec": {"containers": containers}});
+        let pod = serde_json::from_value(pod).expect("a pod");
+        let files = [spec::message_file(dir.path(), "u", "c", 0), spec::hosts_file(dir.path(), "u")];
+        let is_too_much = files.map(|file| {
+            std::fs::create_dir_all(file.parent().expect("a folder")).expect("made");
+            std::fs::write(file, vec![1; 2 << 20]).expect("written");
+            excess(&pod, &usage(dir.path(), &pod, &Written::new())).is_some()
+        });
+        assert_eq!(is_too_much, [false, true]);
+        assert!(held(dir.path(), &pod).0 >= 4 << 20);
     }
 }
