@@ -139,7 +139,7 @@ async fn save(file: &Path, access: &Access) -> Result<()> {
     let mut part = file.to_owned();
     part.as_mut_os_string().push(".part");
     let using = || format!("writing {}", part.display());
-    let mut out = std::fs::File::create(&part).with_context(using)?;
+    let mut out = store_server::private_file(&part).with_context(using)?;
     let (mut bytes, mut shown) = (0u64, 0);
     while let Some(piece) = pieces.message().await.context("receiving the snapshot")? {
         out.write_all(piece.blob()).with_context(using)?;

@@ -36,6 +36,9 @@ pub enum BackupError {
     /// Something is there already.
     #[error("{0} isn't empty; restore into a new folder")]
     Occupied(String),
+    /// Another restore has begun in the folder.
+    #[error("{0} is of a restore that is under way or was broken off; if none runs, remove it")]
+    Unfinished(String),
     /// The file to be made is there.
     #[error("{0} is there already; name another file")]
     FileExists(String),

@@ -439,7 +439,7 @@ impl Engine {
 /// Opens the state in a member's folder.
 pub(crate) async fn open_state(data_dir: PathBuf) -> Result<State, OpenError> {
     blocking(move || {
-        std::fs::create_dir_all(&data_dir)
+        crate::private::folder(&data_dir)
             .map_err(|source| OpenError::Folder { path: data_dir.display().to_string(), source })?;
         Ok(State::open(&data_dir.join("state"))?)
     })

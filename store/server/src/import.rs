@@ -11,13 +11,13 @@
 //!   I2  What is finished is the source's state at one revision, whole.
 
 use std::collections::BTreeSet;
-use std::fs::File;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use store_core::wire::{BackupHeader, ImportProgress, KeyValue};
 
 use crate::backup::{BackupError, Plan, beside, io, rename_durably};
+use crate::private;
 use crate::state::{ImportState, State};
 
 /// What isn't durable yet is no more than this.
@@ -88,6 +88,7 @@ impl Import {
             return Err(BackupError::FileExists(file.display().to_string()).into());
         }
         let folder = beside(file, ".import");
+        private::folder(&folder).map_err(io(&folder))?;
         let state = ImportState::open(&state_in(&folder))?;
         Ok(Self { file: file.to_owned(), folder, state, unflushed: 0, flushed: Instant::now() })
     }
@@ -230,7 +231,7 @@ impl Import {
 fn write_file(file: &Path, copy: &Path, header: &BackupHeader) -> Result<(), BackupError> {
     let part = beside(file, ".part");
     let plan = Plan::of(copy, header).map_err(io(copy))?;
-    let out = File::create(&part).map_err(io(&part))?;
+    let out = private::file(&part).map_err(io(&part))?;
     plan.write(std::io::BufWriter::new(&out)).map_err(io(&part))?;
     out.sync_all().map_err(io(&part))?;
     rename_durably(&part, file)

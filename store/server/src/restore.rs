@@ -8,7 +8,13 @@ use store_core::wire::BackupHeader;
 use crate::backup::{BackupError, beside, io, rename_durably, unpack};
 use crate::config::Config;
 use crate::identity::{self, Identity};
+use crate::private;
 use crate::state::State;
+
+/// The state's folder in a member's.
+const STATE: &str = "state";
+/// Where in a member's folder all is made before it takes its place.
+const PART: &str = "restoring";
 
 /// What a backup holds, as `etcdctl snapshot status` shows it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -37,7 +43,9 @@ pub struct RestoreOptions {
 pub fn status(path: &Path) -> Result<BackupStatus, BackupError> {
     let beside = beside(path, &format!(".{:08x}.unpacked", rand::random::<u32>()));
     // One that is there isn't ours to remove.
-    std::fs::create_dir(&beside).map_err(io(&beside))?;
+    if !private::folder(&beside).map_err(io(&beside))? {
+        return Err(BackupError::Occupied(beside.display().to_string()));
+    }
     let result = (|| {
         let generation = beside.join("1");
         std::fs::create_dir(&generation).map_err(io(&generation))?;
@@ -56,32 +64,39 @@ pub fn status(path: &Path) -> Result<BackupStatus, BackupError> {
 /// Every member of it is restored from the same file, with settings of its own.
 ///
 /// # Errors
-/// [`BackupError`]; then there is no folder.
+/// [`BackupError`]; then the folder has the whole state or none of it.
 pub fn restore(path: &Path, config: &Config, options: &RestoreOptions) -> Result<BackupHeader, BackupError> {
     config.validate_founding()?;
     let target = &config.data_dir;
-    let is_occupied = std::fs::read_dir(target).is_ok_and(|mut entries| entries.next().is_some());
-    if is_occupied {
+    let is_new = private::folder(target).map_err(io(target))?;
+    // Inside: the folder may be a disk of its own, and keeps its owner and mode.
+    let part = target.join(PART);
+    let is_spared = |entry: std::fs::DirEntry| entry.file_name() == "lost+found" || entry.file_name() == PART;
+    if !std::fs::read_dir(target).map_err(io(target))?.all(|entry| entry.is_ok_and(is_spared)) {
         return Err(BackupError::Occupied(target.display().to_string()));
     }
-    let part = beside(target, &format!(".{:08x}.part", rand::random::<u32>()));
-    part.parent()
-        .map_or(Ok(()), std::fs::create_dir_all)
-        .and_then(|()| std::fs::create_dir(&part))
-        .map_err(io(&part))?;
-    let result = fill(path, &part, config, options).and_then(|header| rename_durably(&part, target).map(|()| header));
-    if result.is_err() {
-        let _ = std::fs::remove_dir_all(&part);
+    if !private::folder(&part).map_err(io(&part))? {
+        return Err(BackupError::Unfinished(part.display().to_string()));
+    }
+    let result = fill(path, &part, config, options).and_then(|header| {
+        // The state first: a member that finds no identity founds the same cluster with it.
+        [STATE, identity::FILE].iter().try_for_each(|name| rename_durably(&part.join(name), &target.join(name)))?;
+        Ok(header)
+    });
+    let _ = std::fs::remove_dir_all(&part);
+    if is_new && result.is_err() {
+        // Only if it is empty: a member may have been started in it meanwhile.
+        let _ = std::fs::remove_dir(target);
     }
     result
 }
 
 fn fill(path: &Path, part: &Path, config: &Config, options: &RestoreOptions) -> Result<BackupHeader, BackupError> {
-    let generation = part.join("state/1");
-    std::fs::create_dir_all(&generation).map_err(io(&generation))?;
+    let (folder, generation) = (part.join(STATE), part.join(STATE).join("1"));
+    private::folder(&folder).and_then(|_| std::fs::create_dir(&generation)).map_err(io(&generation))?;
     let header = unpack(path, &generation)?;
     let members = Members::new(config.cluster_id(), config.founders());
-    let state = State::open(&part.join("state"))?;
+    let state = State::open(&folder)?;
     state.restore(&members, options.bump_revision)?;
     let id = members.iter().find(|member| member.name == config.name).map_or(0, |member| member.id);
     identity::write(&part.join(identity::FILE), &Identity { id, folder: identity::new_folder(), members })?;

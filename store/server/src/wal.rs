@@ -55,7 +55,7 @@ pub(crate) type Wal = wal::Wal<Folder>;
 ///
 /// `applied` (index and term) is what the state has durably applied.
 pub(crate) fn open(dir: &Path, applied: (u64, u64), conf_state: ConfState) -> Result<(Wal, Log), WalError> {
-    std::fs::create_dir_all(dir).map_err(io(dir))?;
+    crate::private::folder(dir).map_err(io(dir))?;
     Wal::open(Folder { dir: dir.to_owned(), open: None }, SEGMENT_BYTES_MAX, applied, conf_state)
 }
 

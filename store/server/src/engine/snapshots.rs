@@ -49,7 +49,7 @@ pub(super) fn prepare(copies: &Path) -> Result<(), StateError> {
     if copies.exists() {
         std::fs::remove_dir_all(copies).map_err(|e| folder_error(copies, e))?;
     }
-    std::fs::create_dir_all(copies).map_err(|e| folder_error(copies, e))
+    crate::private::folder(copies).map(drop).map_err(|e| folder_error(copies, e))
 }
 
 fn folder_error(path: &Path, source: std::io::Error) -> StateError {

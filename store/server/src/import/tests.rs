@@ -65,6 +65,7 @@ fn pages_and_changes_become_one_state() {
     ];
     assert_eq!(held(&file, &dir), (expected, 12, 10, vec![(5, 60), (6, 70)]));
     assert!(!dir.path().join("backup.import").exists());
+    assert_eq!(std::os::unix::fs::MetadataExt::mode(&file.metadata().expect("a file")) & 0o777, 0o600);
 }
 
 /// I1.

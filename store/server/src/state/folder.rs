@@ -46,7 +46,7 @@ fn lock(folder: &Path) -> Result<File, StateError> {
 impl Folder {
     /// Opens the folder, or makes it; what was left behind by a crash goes.
     pub(super) fn open(path: &Path) -> Result<Self, StateError> {
-        std::fs::create_dir_all(path).map_err(failed(path))?;
+        crate::private::folder(path).map_err(failed(path))?;
         let folder = Self { path: path.to_owned(), _lock: lock(path)? };
         let current = folder.current()?;
         for entry in std::fs::read_dir(path).map_err(failed(path))?.flatten() {

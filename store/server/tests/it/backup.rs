@@ -1,5 +1,6 @@
 //! Backups: saved by etcdctl, restored into a new cluster.
 
+use std::os::unix::fs::{MetadataExt as _, symlink};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
@@ -86,6 +87,24 @@ async fn what_lies_beside_a_backup_or_a_folder_is_left_alone() {
     others.iter().for_each(|folder| std::fs::create_dir_all(folder).expect("a folder"));
     assert!(backup_status(&file).is_err() && restore(&file, config, &RestoreOptions::default()).is_err());
     assert_eq!(others.map(|folder| folder.exists()), [true; 2]);
+}
+
+/// As a disk is that was mounted for it, the folder can't be replaced by another.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_member_is_restored_onto_a_disk_of_its_own_and_no_other_user_reads_it() {
+    let cluster = Cluster::started(1).await;
+    fill(&mut cluster.client(0).await).await;
+    let mut restored = Cluster::new(1);
+    let (disk, folder) = (restored.dir.path().join("disk"), restored.members[0].config.data_dir.clone());
+    std::fs::create_dir_all(disk.join("lost+found")).and_then(|()| symlink(&disk, &folder)).expect("a disk");
+    restore_all(&restored, &save(&cluster).await, &RestoreOptions::default());
+    restored.start(0);
+    restored.wait_for_leader().await;
+    assert_eq!(everything(&mut restored.client(0).await, 0).await, everything(&mut cluster.client(0).await, 0).await);
+    let inside = ["state", "log", "copies"].map(|name| disk.join(name));
+    for folder in inside.iter().chain([&cluster.members[0].config.data_dir]) {
+        assert_eq!(folder.metadata().expect("a folder").mode() & 0o777, 0o700, "{}", folder.display());
+    }
 }
 
 /// It has the number of the member whose log's segments are in the backup, and begins a log of its own.
