@@ -194,6 +194,8 @@ impl State {
             let current = self.current.read();
             let mut batch = WriteBatch::default();
             batch.delete_cf(current.disk.family(META), disk::IMPORT);
+            // They name members of another cluster, and would keep this one from writing.
+            batch.delete_cf(current.disk.family(META), disk::ALARMS);
             if bump_revision > 0 {
                 // Revisions in between never were: nobody may watch from there.
                 let revision = current.machine.mvcc.revision().saturating_add(bump_revision).to_be_bytes();

@@ -4,7 +4,7 @@ use std::os::unix::fs::{MetadataExt as _, symlink};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use etcd_client::{Client, GetOptions, PutOptions};
+use etcd_client::{AlarmAction, AlarmOptions, AlarmType, Client, GetOptions, PutOptions};
 use store_server::{BackupError, RestoreOptions, backup_status, restore};
 
 use crate::cluster::{Cluster, eventually};
@@ -126,6 +126,21 @@ async fn a_member_that_is_restored_in_its_place_keeps_what_is_written_then() {
     cluster.start(0);
     cluster.wait_for_leader().await;
     assert_eq!(everything(&mut cluster.client(0).await, 0).await, written);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_restored_cluster_has_not_the_alarms_of_the_old_one() {
+    let cluster = Cluster::started(1).await;
+    let mut client = cluster.client(0).await;
+    let mut raised = AlarmOptions::new();
+    raised.with_member(cluster.id(0).await);
+    client.alarm(AlarmAction::Activate, AlarmType::Nospace, Some(raised)).await.expect("raised");
+    client.put("k", "v", None).await.expect_err("no space");
+    let mut restored = Cluster::new(1);
+    restore_all(&restored, &save(&cluster).await, &RestoreOptions::default());
+    restored.start(0);
+    restored.wait_for_leader().await;
+    restored.client(0).await.put("k", "v", None).await.expect("a put");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
