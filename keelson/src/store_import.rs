@@ -143,9 +143,26 @@ impl Work<'_> {
             eprintln!("reading {} keys at revision {}", now.keys, now.revision);
         } else {
             eprintln!("going on at {} keys of revision {}", progress.keys, progress.pinned);
+            self.check_history().await?;
         }
         self.shown.begin(self.import.progress());
         Ok(())
+    }
+
+    /// Whether the source still has the history that came: by a sample.
+    async fn check_history(&mut self) -> Result<(), Trouble> {
+        let Some((at, held)) = self.import.sample()? else { return Ok(()) };
+        let is_same = at <= self.source.count(0).await?.revision
+            && match self.source.page(&held.key, at, 1).await {
+                // Nobody can tell. Whether what is still needed has gone too shows when it is asked for.
+                Err(Trouble::Compacted) => true,
+                page => page?.kvs == [held],
+            };
+        if is_same {
+            return Ok(());
+        }
+        let folder = self.import.folder().display();
+        Err(anyhow!("the source was made anew or restored since: remove {folder} to begin anew").into())
     }
 
     async fn pages(&mut self) -> Result<(), Trouble> {
@@ -182,6 +199,9 @@ impl Work<'_> {
             Ok(kvs) => self.import.changes(kvs)?,
             Err(Trouble::Failed(error)) => {
                 eprintln!("watching the source ended ({error:#}): asking again");
+                // etcd refuses a token that has run out within the stream, so a watch with it seems to begin.
+                self.source.turn_to_next().await;
+                self.check_history().await?;
                 *changes = self.watch().await?;
             }
             Err(trouble) => return Err(trouble),

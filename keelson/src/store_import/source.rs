@@ -142,15 +142,20 @@ impl Source {
                     Verdict::AskAgain => plain(error),
                 },
             };
-            self.client = None;
-            self.at = (self.at + 1) % self.urls.len();
             tries += 1;
             if tries >= ROUNDS_MAX * self.urls.len() {
                 return Err(Trouble::Failed(why.context(format!("{what}: {url} doesn't answer"))));
             }
-            if self.at == 0 {
-                tokio::time::sleep(ROUND_PAUSE).await;
-            }
+            self.turn_to_next().await;
+        }
+    }
+
+    /// Leaves the member that was asked, and the token that it gave.
+    pub(super) async fn turn_to_next(&mut self) {
+        self.client = None;
+        self.at = (self.at + 1) % self.urls.len();
+        if self.at == 0 {
+            tokio::time::sleep(ROUND_PAUSE).await;
         }
     }
 

@@ -233,6 +233,24 @@ async fn changes_are_followed_until_the_end() {
     assert!(old.to_string().contains("has been compacted"), "{old}");
 }
 
+/// After a rehearsal etcd is set up again, with the same flags.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_import_does_not_go_on_with_another_history() {
+    let dir = tempfile::tempdir().expect("a folder");
+    let mut etcd = Etcd::start(dir.path()).await;
+    client(&etcd.url).await.put("a", "rehearsal", None).await.expect("a put");
+    let file = dir.path().join("moved");
+    let mut child = import(&etcd.url, &file).arg("--follow").spawn().expect("keelson runs");
+    let mut lines = BufReader::new(child.stderr.take().expect("stderr")).lines().map_while(Result::ok);
+    assert!(lines.any(|line| line.contains("then press Ctrl-C")), "it follows");
+    etcd.end();
+    assert!(!child.wait().expect("ended").success());
+    etcd.start_anew(dir.path()).await;
+    client(&etcd.url).await.put("a", "real", None).await.expect("a put");
+    let again = import(&etcd.url, &file).output().expect("keelson runs");
+    assert!(!again.status.success() && said(&again).contains("made anew or restored"), "{}", said(&again));
+}
+
 fn interrupt(pid: i32) {
     let status = Command::new("kill").args(["-INT", &pid.to_string()]).status().expect("kill runs");
     assert!(status.success());

@@ -117,6 +117,15 @@ impl Import {
         Err(ImportError::OtherSource { folder: self.folder.display().to_string(), held, asked: cluster_id })
     }
 
+    /// The newest key that came, and a revision at which the source must have it just so. A cluster that is made anew at the same
+    /// URLs has the same number, but another history.
+    ///
+    /// # Errors
+    /// [`ImportError::Backup`].
+    pub fn sample(&self) -> Result<Option<(i64, KeyValue)>, ImportError> {
+        Ok(self.state.newest_put()?.map(|kv| (kv.mod_revision.max(self.progress().pinned), kv)))
+    }
+
     /// Forgets what is there and begins at a revision of the source.
     ///
     /// # Errors
@@ -200,8 +209,9 @@ impl Import {
         Ok(self.state.put_leases(leases)?)
     }
 
-    /// Makes the file, of everything up to the last change, with these leases and no others. The source has
-    /// `keys` keys at that revision: as many must have come (I2).
+    /// Makes the file, of everything up to the last change, with these leases. Another that a key has was never listed
+    /// and has ended at the source: it gets a second, so that the key goes here too. The source has `keys` keys at that
+    /// revision: as many must have come (I2).
     ///
     /// # Errors
     /// [`ImportError`]; then what came is still there.
@@ -209,6 +219,7 @@ impl Import {
         let Self { file, folder, state, .. } = self;
         let cluster_id = state.progress().cluster_id;
         state.keep_leases(leases)?;
+        state.put_leases(&state.leases_beside(leases)?.into_iter().map(|id| (id, 1)).collect::<Vec<_>>())?;
         state.complete()?;
         let copy = folder.join("copy");
         if copy.exists() {

@@ -55,19 +55,30 @@ async fn wait_for(url: &str) {
 
 /// Debian's etcd.
 pub(super) struct Etcd {
-    _program: Program,
+    program: Option<Program>,
+    flags: Vec<String>,
     pub(super) url: String,
 }
 
 impl Etcd {
     pub(super) async fn start(dir: &Path) -> Self {
         let (flags, url) = alone();
+        let mut etcd = Self { program: None, flags, url };
+        etcd.start_anew(dir).await;
+        etcd
+    }
+
+    /// With an empty folder.
+    pub(super) async fn start_anew(&mut self, dir: &Path) {
         let mut command = Command::new("etcd");
-        command.arg("--data-dir").arg(dir.join("etcd")).args(flags);
+        command.arg("--data-dir").arg(tempfile::tempdir_in(dir).expect("a folder").keep()).args(&self.flags);
         command.args(["--unsafe-no-fsync", "--log-level", "error", "--logger", "zap"]);
-        let program = Program::start(&mut command);
-        wait_for(&url).await;
-        Self { _program: program, url }
+        self.program = Some(Program::start(&mut command));
+        wait_for(&self.url).await;
+    }
+
+    pub(super) fn end(&mut self) {
+        self.program = None;
     }
 }
 

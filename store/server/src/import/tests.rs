@@ -68,6 +68,17 @@ fn pages_and_changes_become_one_state() {
     assert_eq!(std::os::unix::fs::MetadataExt::mode(&file.metadata().expect("a file")) & 0o777, 0o600);
 }
 
+#[test]
+fn a_key_whose_lease_was_never_listed_does_not_stay_for_ever() {
+    let dir = tempfile::tempdir().expect("a folder");
+    let file = dir.path().join("backup");
+    let mut import = begun(&file);
+    import.page(vec![put("a", 3, 9, 1, 4)], false).expect("taken");
+    import.changes(vec![deleted("a", 11), put("lock", 12, 12, 1, 7)]).expect("taken");
+    import.finish(&BTreeSet::new(), 1).expect("a file");
+    assert_eq!(held(&file, &dir).3, [(7, 1)]);
+}
+
 /// I1.
 #[test]
 fn what_was_durable_is_gone_on_with() {

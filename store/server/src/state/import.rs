@@ -3,7 +3,7 @@
 //! Progress is written in the same batch as what came, so that after a crash both are those of
 //! some moment, and the import goes on from there. Memory holds one page, never the index.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 use prost::Message as _;
@@ -93,8 +93,31 @@ impl ImportState {
         self.disk.write(batch)
     }
 
+    /// The newest change that isn't a deletion.
+    pub(crate) fn newest_put(&self) -> Result<Option<KeyValue>, StateError> {
+        let mut newest = None;
+        for record in self.disk.records(Revision { main: 0, sub: 0 }) {
+            newest = Some(record?).filter(|(_, kv, _)| kv.version != 0).or(newest);
+        }
+        let Some((at, kv, _)) = newest else { return Ok(None) };
+        let value = self.disk.stored_value(at).map_err(|_| StateError::Damaged("a value can't be read"))?;
+        Ok(Some(KeyValue { value, ..kv }))
+    }
+
+    /// The leases that keys have in the end, other than these.
+    pub(crate) fn leases_beside(&self, known: &BTreeSet<i64>) -> Result<BTreeSet<i64>, StateError> {
+        let mut by_key = BTreeMap::new();
+        for record in self.disk.records(Revision { main: 0, sub: 0 }) {
+            match record?.1 {
+                KeyValue { key, lease, .. } if lease != 0 && !known.contains(&lease) => by_key.insert(key, lease),
+                KeyValue { key, .. } => by_key.remove(&key),
+            };
+        }
+        Ok(by_key.into_values().collect())
+    }
+
     /// Keeps only these leases.
-    pub(crate) fn keep_leases(&self, kept: &std::collections::BTreeSet<i64>) -> Result<(), StateError> {
+    pub(crate) fn keep_leases(&self, kept: &BTreeSet<i64>) -> Result<(), StateError> {
         let mut batch = WriteBatch::default();
         for item in self.disk.db.iterator_cf(self.disk.family(LEASES), rocksdb::IteratorMode::Start) {
             let (id, _) = item.map_err(|e| self.disk.error(&e))?;
