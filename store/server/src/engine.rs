@@ -225,6 +225,8 @@ pub(crate) struct Engine {
     /// What compaction to here left behind is deleted.
     collected: watch::Sender<i64>,
     tokens: Mutex<Tokens>,
+    /// Term and index of the log's last entry at the start.
+    found_to: (u64, u64),
     begun: Instant,
     pub(crate) metrics: Arc<Metrics>,
     pub(crate) slow: Slow,
@@ -314,6 +316,7 @@ impl Engine {
         state.follow_log(log_folder, rand::random());
         let ticks = config.election_timeout.as_millis() / config.heartbeat_interval.as_millis().max(1);
         let timing = Timing::spread(usize::try_from(ticks).unwrap_or(10).max(2), 1);
+        let found_to = log.entries().last().map_or((0, 0), |entry| (entry.term, entry.index));
         let mut replica = Replica::new(id, boot, timing, applied, log);
         let trace = config.trace_raft.as_ref().map(|path| Trace::open(path, id)).transpose()?;
         if trace.is_some() {
@@ -350,6 +353,7 @@ impl Engine {
             watchers: Arc::new(tokio::sync::Semaphore::new(WATCHERS_MAX)),
             collected: watch::Sender::new(0),
             tokens: Mutex::new(Tokens::new(u64::try_from(config.auth_token_ttl.as_millis()).unwrap_or(u64::MAX))),
+            found_to,
             begun: Instant::now(),
             metrics: Arc::new(Metrics::new(id, crate::grpc::VERSION)),
             slow: Slow::new(config.warning_apply_duration),

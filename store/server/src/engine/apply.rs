@@ -197,7 +197,8 @@ fn apply(engine: &Arc<Engine>, entries: &[Entry]) -> Result<Option<(i64, i64)>, 
             engine.judge(wrong)?;
         }
         count(&engine.metrics, &done);
-        if let Some(seldom) = done.seldom.take() {
+        if let Some(mut seldom) = done.seldom.take() {
+            seldom.tokens.take_if(|change| engine.is_replayed(change, entries));
             compacted = seldom.compacted.or(compacted);
             tell(engine, applied.index, *seldom);
         }

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use raft::eraftpb::Entry;
 use store_core::auth::TokenChange;
 use store_core::auth::tokens::Key;
 
@@ -19,6 +20,12 @@ impl Engine {
     /// Carries out what the log says of tokens.
     pub(super) fn change_tokens(&self, change: TokenChange) {
         self.tokens.lock().apply(self.now_ms(), change);
+    }
+
+    /// Whether a token is assigned by one of these entries, and an earlier run had that already: it may have run out long ago.
+    pub(super) fn is_replayed(&self, change: &TokenChange, entries: &[Entry]) -> bool {
+        let TokenChange::Assigned { key, .. } = change else { return false };
+        entries.iter().any(|entry| entry.index == key.index && (entry.term, entry.index) <= self.found_to)
     }
 
     /// Whose token it is. One that was assigned a moment ago may not have arrived here yet.

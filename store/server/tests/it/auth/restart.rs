@@ -4,7 +4,7 @@ use etcd_client::{Client, ConnectOptions};
 use store_core::wire::{AuthenticateRequest, AuthenticateResponse, RangeRequest, RangeResponse};
 
 use super::doors::peopled;
-use crate::cluster::Cluster;
+use crate::cluster::{Cluster, eventually};
 
 async fn as_user(cluster: &Cluster, at: usize, name: &str, password: &str) -> Result<Client, etcd_client::Error> {
     let options = ConnectOptions::new().with_user(name, password);
@@ -56,6 +56,24 @@ async fn a_token_of_one_member_is_good_at_all() {
         assert_eq!(read(&cluster.url(at), &token).await, tonic::Code::Unauthenticated, "the old token at {at}");
         assert!(as_user(&cluster, at, "ann", "secret").await.is_err());
     }
+}
+
+/// What is applied again would give it all its time again, however old it is.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn no_token_comes_back_after_a_crash() {
+    let mut cluster = Cluster::started(1).await;
+    peopled(&cluster).await;
+    let request = AuthenticateRequest { name: "ann".to_owned(), password: "secret".to_owned() };
+    let answer = raw(&cluster.url(0), "/etcdserverpb.Auth/Authenticate", None, request).await;
+    let AuthenticateResponse { token, .. } = answer.expect("a token");
+    // A copy of a member at rest is what a crash leaves of it.
+    let (folder, crashed) = (&mut cluster.members[0].config.data_dir, cluster.dir.path().join("crashed"));
+    assert!(std::process::Command::new("cp").arg("-a").arg(&folder).arg(&crashed).status().expect("cp").success());
+    *folder = crashed;
+    cluster.stop(0).await;
+    cluster.start(0);
+    eventually("a leader", || as_user(&cluster, 0, "ann", "secret")).await;
+    assert_eq!(read(&cluster.url(0), &token).await, tonic::Code::Unauthenticated);
 }
 
 /// Asks without a client that would ask for tokens by itself.
