@@ -139,6 +139,16 @@ pub fn matches(resource: &Resource, options: &ListOptions, object: &Value) -> bo
     options.labels.matches_by(label) && options.fields.matches(|field| value(resource, object, field))
 }
 
+/// The same of a built-in object as it is stored, for selectors of another version: all of them name their fields alike, but events.
+pub fn matches_stored(stored_as: &Resource, options: &ListOptions, object: &Value) -> bool {
+    let stored = |field: &str| match field.strip_prefix("regarding.") {
+        Some(part) => value(stored_as, object, &format!("involvedObject.{part}")),
+        None if field == "reportingController" => value(stored_as, object, "reportingComponent"),
+        None => value(stored_as, object, field),
+    };
+    options.labels.matches_by(|key| object["metadata"]["labels"][key].as_str()) && options.fields.matches(stored)
+}
+
 /// The labels that one selector was last held against, as JSON, and whether they matched. Neighbours in a collection, such as
 /// the pods of a ReplicaSet, have the same.
 #[derive(Debug, Default)]
@@ -213,6 +223,7 @@ pub fn node_asked<'a>(resource: &Resource, options: &'a ListOptions) -> Option<&
 mod tests {
     use super::*;
     use crate::options::Query;
+    use crate::storage_form;
     use serde_json::json;
 
     #[test]
@@ -258,5 +269,26 @@ mod tests {
             }
         }
         assert!(told.iter().all(|times| *times > 10), "{told:?}");
+    }
+
+    #[test]
+    fn every_field_of_another_version_is_found_in_a_glance_at_what_is_stored() {
+        let mut seen = 0;
+        for resource in api::resources::all().iter().filter(|resource| resource.subresource.is_none()) {
+            let stored_as = storage_form::storage_resource(resource);
+            for (field, pointer) in extra(resource).iter().filter(|_| !std::ptr::eq(stored_as, resource)) {
+                let mut object = json!({});
+                *pointer.split('/').skip(1).fold(&mut object, |part, name| &mut part[name]) = "x".into();
+                storage_form::convert(resource, stored_as, &mut object);
+                let glance = glance(stored_as, object.to_string().as_bytes()).expect("an object");
+                let is_selected = |value: &str| {
+                    let options = ListOptions::parse(&Query::parse(&format!("fieldSelector={field}%3D{value}")), false);
+                    matches_stored(stored_as, &options.expect("a selector"), &glance)
+                };
+                assert_eq!(["x", "y"].map(is_selected), [true, false], "{field} of {}", resource.name);
+                seen += 1;
+            }
+        }
+        assert!(seen >= 10, "{seen}");
     }
 }

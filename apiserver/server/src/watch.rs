@@ -425,9 +425,7 @@ impl Watch {
             let glance = state.glance(stored_as);
             return glance.is_some_and(|object| fieldset::matches(self.target.resource, &self.options, object));
         }
-        let Ok(mut object) = serde_json::from_slice(&state.bytes) else { return false };
-        storage_form::convert(stored_as, self.target.resource, &mut object);
-        fieldset::matches(self.target.resource, &self.options, &object)
+        state.glance(stored_as).is_some_and(|object| fieldset::matches_stored(stored_as, &self.options, object))
     }
 }
 
