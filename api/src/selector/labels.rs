@@ -102,6 +102,12 @@ impl Selector {
         self.0.is_empty()
     }
 
+    /// Whether it has more requirements than any program asks for. There is no bound, as in Kubernetes.
+    #[must_use]
+    pub fn is_long(&self) -> bool {
+        self.0.len() > 64
+    }
+
     /// As the `matchExpressions` of a `LabelSelector`, which has no words for `>` and `<`: without these it means more objects.
     #[must_use]
     pub fn to_expressions(&self) -> Vec<Value> {

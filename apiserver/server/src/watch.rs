@@ -9,6 +9,7 @@
 mod beginning;
 mod frames;
 mod history;
+mod selection;
 
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -66,7 +67,7 @@ struct Watch {
     app: Arc<App>,
     account: Account,
     target: Target,
-    options: ListOptions,
+    options: Arc<ListOptions>,
     _selectors: Held,
     _counted: Watching,
     view: View,
@@ -157,7 +158,7 @@ async fn open(
         account,
         redefined,
         target: target.clone(),
-        options,
+        options: Arc::new(options),
         _selectors: selectors,
         _counted: counted,
         view,
@@ -323,21 +324,17 @@ impl Watch {
     }
 
     /// Encodes a change as this watcher sees it; `None` if it doesn't.
-    async fn change(&mut self, change: &Change) -> Option<Bytes> {
+    async fn change(&mut self, change: &Arc<Change>) -> Option<Bytes> {
         let is_between = change.revision > self.sent;
         self.sent = self.sent.max(change.revision);
         if !self.covers(&change.key) {
             return None;
         }
-        let selects = read::selects(&self.options);
-        let [before, now] = if conversion::is_selected_otherwise(&self.target, &self.options) {
-            match Box::pin(selected_as_shown(&self.app, &self.target, &self.options, change)).await {
-                Ok(states) => states,
-                Err(status) => return self.fail(&status),
-            }
-        } else {
-            [&change.before, &change.now].map(|state| state.as_ref().filter(|state| !selects || self.matches(state)))
+        let [was, is] = match self.picks(change).await {
+            Ok(picked) => picked,
+            Err(status) => return self.fail(&status),
         };
+        let (before, now) = (change.before.as_ref().filter(|_| was), change.now.as_ref().filter(|_| is));
         let (kind, state) = match (before, now) {
             (None, None) => return None,
             (None, Some(now)) => ("ADDED", now),
@@ -362,17 +359,21 @@ impl Watch {
             _ if is_lean => &change.lean,
             _ => &change.frame,
         };
-        let shared = Some(shared).filter(|_| self.shares_frames && is_usual);
-        let edition = self.edition().filter(|_| shared.is_none() && is_usual && !is_lean);
+        // History is read for each watcher by himself, but plain JSON is little more than a copy.
+        let is_live = matches!(self.source, Source::Live(_));
+        let shared = Some(shared).filter(|_| self.shares_frames && is_usual && (is_live || self.view.is_plain()));
+        let edition = self.edition().filter(|_| shared.is_none() && is_usual && !is_lean && is_live);
         let shown = || change.shown.get().filter(|(of, _)| Some(*of) == edition).map(|(_, frame)| frame);
         if let Some(known) = shared.map_or_else(shown, OnceLock::get) {
             return Ok(known.clone());
         }
         let value = if is_lean { stored::without_owners(&state.bytes) } else { state.bytes.clone() };
         let found = Stored { key: change.key.clone(), value, revision: change.revision, is_stale: false };
-        let is_own = shared.is_none() && edition.is_none();
+        // One that is there by now is another edition's.
+        let is_own = shared.is_none() && (edition.is_none() || change.shown.get().is_some());
         if shared.is_none() && found.value.len() >= large::BYTES_MIN || is_own && large::is_in_debt(&self.account) {
-            return Box::pin(self.large_frame(kind, found, is_between)).await;
+            // What is read of history counts against its user too, and is only freed by going on.
+            return Box::pin(self.large_frame(kind, found, is_between && (is_live || !self.shares_frames))).await;
         }
         let making = own_frame(&self.app, &self.target, self.view, kind, &found);
         if is_own {
@@ -412,21 +413,6 @@ impl Watch {
         // A prefix without its slash names one object.
         if self.prefix.ends_with('/') { key.starts_with(&self.prefix) } else { key == self.prefix }
     }
-
-    fn matches(&self, state: &State) -> bool {
-        let stored_as = storage_form::storage_resource(self.target.resource);
-        // Only names and labels are asked for here of a custom object in another version.
-        if std::ptr::eq(stored_as, self.target.resource) || self.target.custom.is_some() {
-            let evident =
-                || fieldset::evident(self.target.resource, &self.options, &state.bytes, &mut Default::default());
-            if let Some(matches) = state.has_had_few_looks().then(evident).flatten() {
-                return matches;
-            }
-            let glance = state.glance(stored_as);
-            return glance.is_some_and(|object| fieldset::matches(self.target.resource, &self.options, object));
-        }
-        state.glance(stored_as).is_some_and(|object| fieldset::matches_stored(stored_as, &self.options, object))
-    }
 }
 
 async fn own_frame(app: &App, target: &Target, view: View, kind: &str, found: &Stored) -> Result<Bytes, Status> {
@@ -434,22 +420,6 @@ async fn own_frame(app: &App, target: &Target, view: View, kind: &str, found: &S
         Some(frame) => Ok(frame),
         None => frame(target.resource, view, kind, conversion::decode(app, target, found).await?),
     }
-}
-
-/// The states before and after a change, if selectors pick them in the version that is watched.
-async fn selected_as_shown<'a>(
-    app: &App,
-    target: &Target,
-    options: &ListOptions,
-    change: &'a Change,
-) -> Result<[Option<&'a State>; 2], Status> {
-    let states = [change.before.as_ref(), change.now.as_ref()];
-    let (key, revision) = (&change.key, change.revision);
-    let stored = |state: &State| Stored { key: key.clone(), value: state.bytes.clone(), revision, is_stale: false };
-    let stored: Vec<Stored> = states.into_iter().flatten().map(stored).collect();
-    let mut shown = conversion::decode_all(app, target, &stored).await?.into_iter();
-    let mut is_next_selected = || shown.next().is_some_and(|one| fieldset::matches(target.resource, options, &one));
-    Ok(states.map(|state| state.filter(|_| is_next_selected())))
 }
 
 /// How a change looks to a watcher without selectors.
