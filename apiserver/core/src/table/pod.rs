@@ -1,5 +1,7 @@
 //! Pod rows: readiness, the status word, restarts. Source: printers `printPod`.
 
+use std::collections::BTreeSet;
+
 use serde_json::{Value, json};
 
 use super::cells::{flag, number, or, since};
@@ -19,8 +21,9 @@ pub(super) fn cell(column: &str, pod: &Value, now: i64) -> Value {
 }
 
 /// Init containers that go on running beside the main ones.
-fn is_sidecar(pod: &Value, name: &str) -> bool {
-    items(pod, "/spec/initContainers").iter().any(|c| text(c, "/name") == name && text(c, "/restartPolicy") == "Always")
+fn sidecars(pod: &Value) -> impl Iterator<Item = &str> {
+    let all = items(pod, "/spec/initContainers").iter();
+    all.filter(|one| text(one, "/restartPolicy") == "Always").map(|one| text(one, "/name"))
 }
 
 /// What `status.initContainerStatuses` and `status.containerStatuses` come to.
@@ -39,8 +42,9 @@ struct Summary<'a> {
 impl<'a> Summary<'a> {
     fn of(pod: &'a Value) -> Self {
         let (mut summary, total) = (Self::default(), items(pod, "/spec/initContainers").len());
+        let sidecars: BTreeSet<&str> = sidecars(pod).collect();
         for (index, status) in items(pod, "/status/initContainerStatuses").iter().enumerate() {
-            let is_sidecar = is_sidecar(pod, text(status, "/name"));
+            let is_sidecar = sidecars.contains(text(status, "/name"));
             summary.begun.push(status);
             summary.sidecars.extend(is_sidecar.then_some(status));
             summary.initializing =
@@ -61,8 +65,7 @@ impl<'a> Summary<'a> {
     fn ready(&self, pod: &Value) -> String {
         let ready = self.sidecars.iter().filter(|status| flag(status, "/started") && flag(status, "/ready")).count()
             + self.main.into_iter().flatten().filter(|status| runs(status)).count();
-        let sidecars = items(pod, "/spec/initContainers").iter().filter(|one| text(one, "/restartPolicy") == "Always");
-        format!("{ready}/{}", items(pod, "/spec/containers").len() + sidecars.count())
+        format!("{ready}/{}", items(pod, "/spec/containers").len() + sidecars(pod).count())
     }
 
     /// The word in the STATUS column.
@@ -137,9 +140,8 @@ fn readiness_gates(pod: &Value) -> Value {
     if gates.is_empty() {
         return "<none>".into();
     }
-    let met = |gate: &&Value| {
-        let ty = text(gate, "/conditionType");
-        items(pod, "/status/conditions").iter().any(|c| text(c, "/type") == ty && text(c, "/status") == "True")
-    };
+    let conditions = items(pod, "/status/conditions").iter().filter(|one| text(one, "/status") == "True");
+    let holding: BTreeSet<&str> = conditions.map(|one| text(one, "/type")).collect();
+    let met = |gate: &&Value| holding.contains(text(gate, "/conditionType"));
     format!("{}/{}", gates.iter().filter(met).count(), gates.len()).into()
 }
