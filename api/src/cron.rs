@@ -150,7 +150,8 @@ impl Clock {
 /// A duration as Go writes it, in seconds; none is shorter than one.
 fn every(text: &str) -> Option<Schedule> {
     let is_plain = !text.is_empty() && text.bytes().all(|byte| b"+-0123456789.hmsnu".contains(&byte));
-    let pause = text.parse::<SignedDuration>().ok().filter(|_| is_plain)?;
+    let pause =
+        text.parse::<SignedDuration>().ok().filter(|pause| is_plain && i64::try_from(pause.as_nanos()).is_ok())?;
     Some(Schedule::Every(pause.as_secs().max(1)))
 }
 
@@ -225,6 +226,7 @@ mod tests {
         assert!(why("x * * * *").contains("failed to parse int from x"));
         assert!(why("*/0 * * * *").contains("positive"));
         assert!(why("CRON_TZ=UTC * * * * *").contains("use timeZone field instead"));
+        assert!(why("@every 200000000h").contains("invalid duration"), "Go's end after 292 years");
         assert!(why("@every soon").contains("invalid duration") && why("@never").contains("unrecognized"));
     }
 
