@@ -197,18 +197,19 @@ fn port_entry(port: &ServicePort, number: Option<i32>) -> Value {
 
 /// The Service's ports as the pod opens them; a name is looked up in the pod's containers.
 pub(crate) fn ports(service: &Service, pod: &Pod) -> Value {
+    let containers = pod.spec.iter().flat_map(|s| s.containers.iter().chain(s.init_containers.iter().flatten()));
+    let mut named = BTreeMap::new();
+    for port in containers.flat_map(|container| container.ports.iter().flatten()) {
+        if let Some(name) = port.name.as_deref() {
+            named.entry((name, port.protocol.as_deref().unwrap_or("TCP"))).or_insert(port.container_port);
+        }
+    }
     let resolve = |port: &ServicePort| match &port.target_port {
         None => Some(port.port),
         Some(IntOrString::Int(0)) => Some(port.port),
         Some(IntOrString::Int(number)) => Some(*number),
         Some(IntOrString::String(name)) => {
-            let protocol = port.protocol.as_deref().unwrap_or("TCP");
-            let containers =
-                pod.spec.iter().flat_map(|s| s.containers.iter().chain(s.init_containers.iter().flatten()));
-            let mut opened = containers.flat_map(|c| c.ports.iter().flatten());
-            opened
-                .find(|p| p.name.as_ref() == Some(name) && p.protocol.as_deref().unwrap_or("TCP") == protocol)
-                .map(|p| p.container_port)
+            named.get(&(name.as_str(), port.protocol.as_deref().unwrap_or("TCP"))).copied()
         }
     };
     let all = service.spec.iter().flat_map(|s| s.ports.iter().flatten());

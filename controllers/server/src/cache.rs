@@ -9,7 +9,7 @@
 #[cfg(test)]
 mod tests;
 
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::sync::{Arc, OnceLock};
 
 use controllers_core::queue::Key;
@@ -143,21 +143,26 @@ struct Places(HashMap<Arc<Place>, BTreeSet<Arc<Name>>>);
 impl Places {
     /// Moves an object from some places to others, and returns these as they are shared.
     fn shift(&mut self, name: &Arc<Name>, old: &[Arc<Place>], new: Vec<Place>) -> Box<[Arc<Place>]> {
-        for left in old.iter().filter(|old| !new.contains(old)) {
-            if self.0.get_mut(left).is_some_and(|names| names.remove(name) && names.is_empty()) {
-                self.0.remove(left);
-            }
+        if old.iter().map(|old| &**old).eq(&new) {
+            return old.into();
         }
+        let mut left: HashSet<Arc<Place>> = old.iter().cloned().collect();
         let enter = |place: Place| {
-            if let Some(kept) = old.iter().find(|old| ***old == place) {
-                return kept.clone();
+            if let Some(kept) = left.take(&place) {
+                return kept;
             }
             let entry = self.0.entry(Arc::new(place));
             let shared = entry.key().clone();
             entry.or_default().insert(name.clone());
             shared
         };
-        new.into_iter().map(enter).collect()
+        let entered = new.into_iter().map(enter).collect();
+        for place in left {
+            if self.0.get_mut(&place).is_some_and(|names| names.remove(name) && names.is_empty()) {
+                self.0.remove(&place);
+            }
+        }
+        entered
     }
 }
 

@@ -3,6 +3,7 @@
 //! Who owns a claim says what becomes of it: the set, if it goes with the set; the pod, if it goes with a pod that is too many;
 //! nobody, if it stays.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use k8s_openapi::Resource;
@@ -116,7 +117,8 @@ pub(super) fn mount(set: &StatefulSet, ordinal: i64, spec: &mut Value) {
     if templates.is_empty() {
         return;
     }
-    let is_claimed = |volume: &Value| templates.iter().any(|t| t.metadata.name.as_deref() == volume["name"].as_str());
+    let names: BTreeSet<_> = templates.iter().map(|template| template.metadata.name.as_deref()).collect();
+    let is_claimed = |volume: &Value| names.contains(&volume["name"].as_str());
     let others = spec["volumes"].as_array().into_iter().flatten().filter(|volume| !is_claimed(volume)).cloned();
     let claimed = templates.iter().map(|template| {
         json!({"name": template.metadata.name, "persistentVolumeClaim": {"claimName": name(set, template, ordinal)}})
