@@ -7,6 +7,9 @@ use hickory_proto::rr::Name;
 use k8s_openapi::api::core::v1::Service;
 use k8s_openapi::api::discovery::v1::EndpointSlice;
 
+/// Pairs of a port and a host that a headless Service publishes. All are made anew when a slice changes, while no name is answered.
+const SERVERS_MAX: usize = 100_000;
+
 /// A port's label and its protocol's: `_http`, `_tcp`; `None` if it has no name.
 type PortLabels = Option<(String, String)>;
 
@@ -114,12 +117,18 @@ impl Published {
                     published.ports.entry(labels.clone()).or_default().insert((*number, None));
                 }
             }
-            Some(ServiceFacts::Headless) => slices.for_each(|slice| published.add(slice)),
+            Some(ServiceFacts::Headless) => {
+                let mut servers = 0;
+                for slice in slices {
+                    servers += slice.ports.len() * slice.endpoints.len();
+                    published.add(slice, if servers <= SERVERS_MAX { &slice.ports } else { &[] });
+                }
+            }
         }
         published
     }
 
-    fn add(&mut self, slice: &SliceFacts) {
+    fn add(&mut self, slice: &SliceFacts, ports: &[(PortLabels, u16)]) {
         for (host, addresses) in &slice.endpoints {
             let of_host = self.hosts.entry(host.clone()).or_default();
             for address in addresses {
@@ -130,7 +139,7 @@ impl Published {
                     }
                 }
             }
-            for (labels, number) in &slice.ports {
+            for (labels, number) in ports {
                 self.ports.entry(labels.clone()).or_default().insert((*number, Some(host.clone())));
             }
         }

@@ -351,3 +351,13 @@ proptest! {
         prop_assert_eq!(&zone.slices, &fresh.slices);
     }
 }
+
+#[test]
+fn many_hosts_with_many_ports_have_addresses_alone() {
+    let (mut zone, hosts) = (zone(), String::from_iter((1..=100).map(|n| format!("{n} "))));
+    let mut wide = slice("db-1", "db", &hosts);
+    wide.ports = from_value((1..=2000).map(|n| json!({"name": format!("p{n}"), "port": n})).collect()).expect("ports");
+    zone.set_slice(&wide);
+    let published = &zone.namespaces["default"]["db"].published;
+    assert_eq!((published.addresses.len(), published.ports.len()), (100, 0));
+}
