@@ -2,6 +2,7 @@
 //!
 //! Source: apimachinery `pkg/fields/selector.go`; `\`, `,` and `=` in values are escaped.
 
+use std::borrow::Cow;
 use std::fmt;
 
 /// Each is looked for in each object, which may have a megabyte.
@@ -48,7 +49,7 @@ impl Selector {
     }
 
     /// Whether an object is meant; `value` gives its fields' values.
-    pub fn matches(&self, value: impl Fn(&str) -> String) -> bool {
+    pub fn matches<'a>(&self, value: impl Fn(&str) -> Cow<'a, str>) -> bool {
         self.0.iter().all(|term| (value(&term.field) == term.value) == term.equal)
     }
 }

@@ -113,14 +113,14 @@ pub fn is_selectable(resource: &Resource, field: &str) -> bool {
 }
 
 /// The field's value as a selector compares it; an absent one is empty, a boolean or number its text.
-pub fn value(resource: &Resource, object: &Value, field: &str) -> String {
+pub fn value<'a>(resource: &Resource, object: &'a Value, field: &str) -> Cow<'a, str> {
     let found = pointer(resource, field).and_then(|p| meta::at(object, p));
     // An event of the newer kind names its source otherwise.
     let found = found.or_else(|| object.get("reportingComponent").filter(|_| field == "source"));
     match found {
-        None | Some(Value::Null) => absent(field).to_owned(),
-        Some(Value::String(text)) => text.clone(),
-        Some(other) => other.to_string(),
+        None | Some(Value::Null) => absent(field).into(),
+        Some(Value::String(text)) => text.into(),
+        Some(other) => other.to_string().into(),
     }
 }
 
