@@ -1,6 +1,7 @@
 //! What an agent writes down for the next one, as JSON.
 
 use std::io::{self, Write as _};
+use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::Path;
 
 use serde::Serialize;
@@ -10,7 +11,7 @@ use serde::de::DeserializeOwned;
 pub(crate) fn write_note(file: &Path, what: &impl Serialize) -> io::Result<()> {
     std::fs::create_dir_all(file.parent().unwrap_or(file))?;
     let next = file.with_extension("next");
-    let mut new = std::fs::File::create(&next)?;
+    let mut new = std::fs::File::options().write(true).create(true).truncate(true).mode(0o600).open(&next)?;
     new.write_all(&serde_json::to_vec(what)?)?;
     new.sync_all()?;
     std::fs::rename(next, file)

@@ -97,10 +97,19 @@ async fn run_nodes(
             Ok(())
         }
         Runtime::Cri { node, socket, serving } => {
+            close_volumes(&config.data_dir)?;
             let Some(cri) = connect(socket, &shutdown).await? else { return Ok(()) };
             run_node(client, &config, (node, serving), cri, isolator, machine, shutdown).await
         }
     }
+}
+
+/// Keeps the machine's other users out of all volumes, which are open to any user of a pod. The mode is kubelet's.
+fn close_volumes(data_dir: &std::path::Path) -> Result<(), RunError> {
+    ["pods", "volumes", "disks", "plugins"].map(|name| data_dir.join(name)).into_iter().try_for_each(|folder| {
+        let closed = std::fs::create_dir_all(&folder).and_then(|()| crate::volumes::set_mode(&folder, 0o750));
+        closed.map_err(|error| RunError::Folder(folder, error))
+    })
 }
 
 /// Waits for the runtime; `None` if `shutdown` came first.

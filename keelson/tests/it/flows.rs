@@ -157,6 +157,14 @@ fn a_machines_own_node_is_where_manifests_look_for_kubelet() {
     let look = |script: &str, wanted: &str| {
         cluster.until(&["exec", "collector", "--", "sh", "-c", script], |said| said.ends_with(wanted));
     };
+    let as_nobody = |what: &str| {
+        let script = format!("cat {}/{what}", cluster.data().display());
+        Command::new("setpriv").args(["--reuid=65534", "--regid=65534", "--clear-groups", "sh", "-c", &script]).output()
+    };
+    assert!(Command::new("chmod").arg("755").arg(cluster.dir.path()).status().expect("chmod").success());
+    look("ls /var/run/secrets/kubernetes.io/serviceaccount", "token");
+    let read = ["state.json", "agent/pods/*/volumes/*/*/token"].map(|what| as_nobody(what).expect("setpriv"));
+    assert_eq!(read.map(|output| output.status.success()), [true, false], "no other user has a pod's token");
     look("cat /var/log/containers/collector_default_main-*.log", "stdout F here");
     if !is_anothers {
         look("ls /var/lib/kubelet/device-plugins/*.sock", "kubelet.sock");

@@ -320,7 +320,9 @@ fn safe(path: &str) -> Result<PathBuf, EnvError> {
 pub(super) fn publish(dir: &Path, files: &Files, group: Option<i64>) -> io::Result<()> {
     std::fs::create_dir_all(dir)?;
 
-    let current = std::fs::read_link(dir.join(DATA)).ok();
+    // It is removed below, and anybody who reaches the volume can put another link there.
+    let is_version = |name: &str| name.starts_with("..2") && !name.contains('/');
+    let current = std::fs::read_link(dir.join(DATA)).ok().filter(|to| to.to_str().is_some_and(is_version));
     if let Some(current) = &current
         && holds(&dir.join(current), files)
     {
@@ -328,7 +330,7 @@ pub(super) fn publish(dir: &Path, files: &Files, group: Option<i64>) -> io::Resu
         return link_names(dir, files);
     }
     // What earlier attempts left: one that can't succeed is made again for as long as its pod is there.
-    let is_left = |name: &String| name.starts_with("..2") && current.as_deref() != Some(Path::new(name));
+    let is_left = |name: &String| is_version(name) && current.as_deref() != Some(Path::new(name));
     super::names(dir)?.into_iter().filter(is_left).try_for_each(|name| std::fs::remove_dir_all(dir.join(name)))?;
     // Programs notice a change by where the link leads, so no name comes twice.
     let name = jiff::Timestamp::now().strftime("..%Y_%m_%d_%H_%M_%S.%9f").to_string();
@@ -454,5 +456,13 @@ mod tests {
             publish(dir.path(), &files(&[("z", "1"), ("z/b", "2")]), None).expect_err("a file is no folder");
         }
         assert_eq!(std::fs::read_dir(dir.path()).expect("a folder").count(), 1);
+    }
+
+    #[test]
+    fn a_link_that_was_put_there_leads_to_no_removal() {
+        let [dir, precious] = [(); 2].map(|()| tempfile::tempdir().expect("a folder"));
+        std::os::unix::fs::symlink(precious.path(), dir.path().join(DATA)).expect("a link");
+        publish(dir.path(), &files(&[("a", "1")]), None).expect("written");
+        assert!(precious.path().exists());
     }
 }
