@@ -33,13 +33,16 @@ const RENEW_PAUSE: Duration = Duration::from_secs(120);
 /// The agent's port for logs and exec, as kubelet's.
 const AGENT_PORT: u16 = 10250;
 
+/// The variable that may hold a token.
+pub(crate) const TOKEN: &str = "KEELSON_TOKEN";
+
 /// Arguments of `keelson join`.
 #[derive(Debug, Clone, Args)]
 pub(crate) struct JoinArgs {
     /// URL of the cluster's API, as `keelson token` shows it; not needed again
     server: Option<String>,
-    /// The token that `keelson token` made
-    #[arg(long)]
+    /// The token that `keelson token` made. Without --detach give it by the variable: all users see a process's arguments
+    #[arg(long, env = TOKEN, hide_env_values = true)]
     token: Option<String>,
     /// Digest of the cluster's CA, as `keelson token` shows it
     #[arg(long)]
@@ -131,12 +134,12 @@ pub(crate) async fn join(args: JoinArgs) -> Result<()> {
     }
     let mut arguments = vec!["join".to_owned()];
     arguments.extend(args.server.clone());
-    let flags = [("--token", &args.token), ("--ca-hash", &args.ca_hash), ("--node-name", &args.node_name)];
+    let flags = [("--ca-hash", &args.ca_hash), ("--node-name", &args.node_name)];
     let given = flags.into_iter().filter_map(|(flag, value)| Some([flag.to_owned(), value.clone()?]));
     arguments.extend(given.flatten());
     arguments.extend(args.networks.again());
     arguments.extend(args.node.again());
-    up::in_background(&layout, &arguments).await
+    up::in_background(&layout, &arguments, args.token.as_deref()).await
 }
 
 /// What was joined before, or is now.

@@ -88,7 +88,7 @@ async fn detach(layout: &Layout, args: &UpArgs) -> Result<()> {
     arguments.extend(args.node.again());
     arguments.extend(args.server_arg.iter().map(|more| format!("--server-arg={more}")));
     arguments.extend(args.nodes.iter().flat_map(|n| ["--nodes".to_owned(), n.to_string()]));
-    in_background(layout, &arguments).await
+    in_background(layout, &arguments, None).await
 }
 
 async fn foreground(layout: &Layout, args: &UpArgs) -> Result<()> {

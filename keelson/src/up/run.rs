@@ -27,7 +27,7 @@ pub(crate) struct Work {
 }
 
 /// Starts this program with `arguments` in the background and waits until it says that it is ready.
-pub(crate) async fn in_background(layout: &Layout, arguments: &[String]) -> Result<()> {
+pub(crate) async fn in_background(layout: &Layout, arguments: &[String], token: Option<&str>) -> Result<()> {
     use std::os::unix::process::CommandExt as _;
     if let Some(running) = state::running(layout)? {
         bail!("already running from {} as process {}; stop it with `keelson down`", layout.root.display(), running.pid);
@@ -36,7 +36,7 @@ pub(crate) async fn in_background(layout: &Layout, arguments: &[String]) -> Resu
     let log = std::fs::File::create(&log_path).with_context(|| format!("writing {}", log_path.display()))?;
     let own = std::env::current_exe().context("finding this program's own file")?;
     let mut command = std::process::Command::new(own);
-    command.args(arguments).arg("--data-dir").arg(&layout.root);
+    command.args(arguments).arg("--data-dir").arg(&layout.root).envs(token.map(|token| (crate::join::TOKEN, token)));
     command.stdin(std::process::Stdio::null()).stdout(log.try_clone()?).stderr(log).process_group(0);
     let mut child = command.spawn().context("starting in the background")?;
     let deadline = Instant::now() + READY_MAX + Duration::from_secs(10);

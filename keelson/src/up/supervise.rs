@@ -99,6 +99,7 @@ fn start(component: &Component) -> Result<Child> {
         .arg("supervised")
         .arg(std::process::id().to_string())
         .args(&component.command)
+        .env_remove(crate::join::TOKEN)
         .stdin(Stdio::null())
         .stdout(log.try_clone().context("sharing the log")?)
         .stderr(log)

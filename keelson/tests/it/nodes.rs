@@ -157,6 +157,10 @@ pub(crate) fn joined_as(cluster: &Cluster, node: &str, host: u8, variables: &[St
     let variables: Vec<&str> = variables.iter().map(String::as_str).collect();
     let said = text(&far.run("env", &[&variables[..], &[env!("CARGO_BIN_EXE_keelson")], &words, &others].concat()));
     assert!(said.contains(&format!("node {node} of https://")) && said.contains("ready in"), "{said}");
+    let token = words.iter().skip_while(|word| **word != "--token").nth(1).expect("a token");
+    let processes = std::fs::read_dir("/proc").expect("processes").flatten();
+    let mut arguments = processes.filter_map(|process| std::fs::read_to_string(process.path().join("cmdline")).ok());
+    assert!(!arguments.any(|line| line.contains(token)), "every user of the machine could join by it");
     far
 }
 
