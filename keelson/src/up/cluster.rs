@@ -2,7 +2,9 @@
 //!
 //! Chosen at the first start and kept: the store's membership holds peer URLs.
 
+use std::fs::DirBuilder;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener, UdpSocket};
+use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
@@ -227,7 +229,7 @@ pub(crate) fn open_folder(root: &Path) -> Result<Layout> {
     std::fs::create_dir_all(root).with_context(advice)?;
     let root = root.canonicalize().with_context(advice)?;
     let layout = Layout { root };
-    std::fs::create_dir_all(layout.logs()).with_context(advice)?;
+    DirBuilder::new().recursive(true).mode(0o700).create(layout.logs()).with_context(advice)?;
     Ok(layout)
 }
 

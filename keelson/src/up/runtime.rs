@@ -1,6 +1,7 @@
 //! What runs the pods: chosen by what was asked for and what the machine has.
 
 use std::fs::File;
+use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 
 use agent_node::containerd;
@@ -116,7 +117,7 @@ fn machine_lock() -> Result<PathBuf> {
 /// Makes sure that one cluster at a time runs containers on this machine. The lock ends with the process.
 pub(crate) fn lock_machine(data_dir: &Path) -> Result<Flock<File>> {
     let path = machine_lock()?;
-    let open = std::fs::OpenOptions::new().create(true).truncate(false).read(true).write(true).open(&path);
+    let open = std::fs::OpenOptions::new().create(true).truncate(false).read(true).write(true).mode(0o600).open(&path);
     let file = open.with_context(|| format!("opening {}", path.display()))?;
     match Flock::lock(file, FlockArg::LockExclusiveNonblock) {
         Ok(mut lock) => {

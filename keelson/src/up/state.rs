@@ -1,6 +1,7 @@
 //! The state file: what runs from a data folder, for `status` and `down`.
 
 use std::fs::File;
+use std::os::unix::fs::OpenOptionsExt as _;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
@@ -119,7 +120,9 @@ pub(crate) fn running(layout: &Layout) -> Result<Option<Running>> {
 /// Makes sure that one `up` at a time works on a folder. The lock ends with the process.
 pub(crate) fn lock(layout: &Layout) -> Result<Flock<File>> {
     let path = layout.lock();
-    let file = File::create(&path).with_context(|| format!("opening {}", path.display()))?;
+    // Who can read it can take it.
+    let open = File::options().create(true).truncate(false).write(true).mode(0o600).open(&path);
+    let file = open.with_context(|| format!("opening {}", path.display()))?;
     match Flock::lock(file, FlockArg::LockExclusiveNonblock) {
         Ok(lock) => Ok(lock),
         Err(_) => bail!("another `keelson up` runs from {}; stop it with `keelson down`", layout.root.display()),
