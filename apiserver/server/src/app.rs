@@ -8,6 +8,7 @@ use apiserver_core::admission::Plugin;
 use apiserver_core::lifecycle::Moment;
 use parking_lot::{Mutex, RwLock};
 use tokio_util::sync::CancellationToken;
+use tokio_util::task::TaskTracker;
 
 use crate::access::Access;
 use crate::admission::{Known, Plugins};
@@ -66,6 +67,8 @@ pub(crate) struct App {
     pub(crate) leaving: CancellationToken,
     /// It ends, after clients were led away.
     pub(crate) shutdown: CancellationToken,
+    /// Requests that are no streams, until their answers begin: the server's end waits for them.
+    pub(crate) awaited: TaskTracker,
     event_lease: Mutex<EventLease>,
 }
 
@@ -128,6 +131,7 @@ impl App {
             lines: Mutex::default(),
             leaving,
             shutdown,
+            awaited: TaskTracker::new(),
             event_lease: Mutex::default(),
         }
     }

@@ -84,9 +84,9 @@ pub fn start(config: Config, shutdown: CancellationToken) -> BoxFuture<'static, 
 
 async fn start_server(config: Config, leaving: CancellationToken) -> Result<Apiserver, StartError> {
     config.validate()?;
-    let shutdown = CancellationToken::new();
-    // What was begun ends too if the start fails, or is given up.
-    let running = shutdown.clone().drop_guard();
+    // What requests are judged by is kept up until the last is answered. It ends too if the start fails, or is given up.
+    let ended = CancellationToken::new();
+    let (running, shutdown) = (ended.clone().drop_guard(), ended.child_token());
     let (files, certificates) = (Contents::read(&config).await, Certificates::read(&config)?);
     let tokens = tokens(&config.authentication).await?;
     let plugins = config.admission.as_deref().map(Plugins::read).transpose()?.unwrap_or_default();
@@ -99,7 +99,7 @@ async fn start_server(config: Config, leaving: CancellationToken) -> Result<Apis
         .map_err(|source| StartError::Listen { address: config.listen, source })?;
     let address = listener.local_addr().map_err(|source| StartError::Listen { address: config.listen, source })?;
     let vault = Vault::read(config.encryption.as_deref()).await?;
-    tokio::spawn(vault.clone().keep(shutdown.clone()));
+    tokio::spawn(vault.clone().keep(ended.clone()));
     let audit = config.audit.as_ref().map(Audit::open).transpose()?;
     let storage = Storage::connect(&config.store, vault).await.map_err(|e| StartError::Store(e.to_string()))?;
     let revision = first_revision(&storage).await?;
@@ -107,9 +107,9 @@ async fn start_server(config: Config, leaving: CancellationToken) -> Result<Apis
     storage.settle().await;
     let hub = Hub::new(revision, config.cache_bytes_max);
     storage.recent.clear(revision);
-    tokio::spawn(hub.clone().feed(storage.clone(), shutdown.clone()));
+    tokio::spawn(hub.clone().feed(storage.clone(), ended.clone()));
     tokio::spawn(compact::run(storage.clone(), hub.clone(), config.compact_every, shutdown.clone()));
-    let follower = Follower { storage: storage.clone(), hub: hub.clone(), shutdown: shutdown.clone() };
+    let follower = Follower { storage: storage.clone(), hub: hub.clone(), shutdown: ended.clone() };
     let unread = |error: StorageError| StartError::Store(error.to_string());
     let access = match config.authorization {
         Authorization::AlwaysAllow => None,
@@ -128,10 +128,13 @@ async fn start_server(config: Config, leaving: CancellationToken) -> Result<Apis
     if let Some(Providers::File(file)) = &app.config.authentication.providers {
         tokio::spawn(providers::look_after(app.clone(), file.clone()));
     }
-    let serving = tokio::spawn(connections::serve(app.clone(), listener));
-    let kept = app.clone();
-    tokio::spawn(async move {
+    let (served, kept) = (app.clone(), app.clone());
+    let serving = tokio::spawn(async move {
         let _running = running;
+        connections::serve(served, listener, &ended).await;
+    });
+    tokio::spawn(async move {
+        let _serves = kept.shutdown.clone().drop_guard();
         upkeep.look_after(&kept).await;
         tokio::time::sleep(kept.config.shutdown_delay).await;
     });

@@ -31,19 +31,19 @@ use crate::audit::Peer;
 use crate::certificates::{Proven, Shown, Unproven};
 use crate::front_proxy::Vouches;
 use crate::held::OPEN_BYTES;
-use crate::http::{Body, BoxError, Upgraded, answer, head_bytes, reply_status};
+use crate::http::{Body, BoxError, REQUEST_MAX, Upgraded, answer, head_bytes, reply_status};
 use crate::seats;
 
 const HANDSHAKE_MAX: Duration = Duration::from_secs(10);
 /// Of a request's path and headers: long selectors, and tokens that name many groups. Anybody can make a connection hold as much.
 const HEAD_BYTES_MAX: u32 = 128 << 10;
-/// How long open requests may go on once the server is told to stop.
+/// How long streams and answers may go on at the end, once the last request is answered.
 const DRAIN_MAX: Duration = Duration::from_secs(3);
 /// A connection that had no request for so long is closed, as in Kubernetes.
 const IDLE_MAX: Duration = Duration::from_secs(90);
 
-/// Accepts connections until shutdown, then lets open requests end for a short while.
-pub(crate) async fn serve(app: Arc<App>, listener: TcpListener) {
+/// Accepts connections until shutdown, then answers the requests that are under way, unless what they need has `ended`.
+pub(crate) async fn serve(app: Arc<App>, listener: TcpListener, ended: &CancellationToken) {
     let (crowd, tracker) = (Crowd::new(app.config.connections_max), tokio_util::task::TaskTracker::new());
     while let Some(accepted) = app.shutdown.run_until_cancelled(listener.accept()).await {
         let (stream, peer) = match accepted {
@@ -68,6 +68,8 @@ pub(crate) async fn serve(app: Arc<App>, listener: TcpListener) {
     // Who comes now is to try another server at once.
     drop(listener);
     tracker.close();
+    app.awaited.close();
+    let _ = tokio::time::timeout(REQUEST_MAX, ended.run_until_cancelled(app.awaited.wait())).await;
     let _ = tokio::time::timeout(DRAIN_MAX, tracker.wait()).await;
 }
 

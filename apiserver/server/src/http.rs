@@ -43,7 +43,7 @@ pub(crate) const GZIP_BYTES_MIN: usize = 128 * 1024;
 const WARNING_BYTES_MAX: usize = 4096;
 const AUDIT_ID: HeaderName = HeaderName::from_static("audit-id");
 /// How long a request may take, unless it is one that goes on, as in Kubernetes.
-const REQUEST_MAX: Duration = Duration::from_secs(60);
+pub(crate) const REQUEST_MAX: Duration = Duration::from_secs(60);
 
 pub(crate) type BoxError = Box<dyn std::error::Error + Send + Sync>;
 /// Any answer's body.
@@ -203,7 +203,7 @@ where
     B: http_body::Body<Data = Bytes> + Send + 'static,
     B::Error: Into<BoxError>,
 {
-    let received = Instant::now();
+    let (received, awaited) = (Instant::now(), app.awaited.token());
     let path = percent_encoding::percent_decode_str(parts.uri.path()).decode_utf8();
     let path = path.map_err(|_| Status::bad_request("the path is not UTF-8"))?.into_owned();
     if crate::docs::is_public(&path) && app.tokens.believed.takes_strangers(&path) != Some(false) {
@@ -230,6 +230,7 @@ where
     let _pending = account.hold(held::OPEN_BYTES + head_bytes(&parts.uri, &parts.headers));
     let is_stream = is_stream(wanted.subresource);
     let deadline = patience(&wanted, &query)?.map(|patience| received + patience);
+    let _awaited = deadline.is_some().then_some(awaited);
     let is_pretty = deadline.is_some() && matches!(query.get("pretty"), Some("true" | "1"));
     if is_pretty {
         parts.headers.remove(header::ACCEPT_ENCODING);

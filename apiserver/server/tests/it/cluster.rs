@@ -202,7 +202,7 @@ impl Cluster {
         self.write_kubeconfig();
     }
 
-    fn end(&mut self) {
+    pub(crate) fn end(&mut self) {
         self.shutdown.cancel();
         if let Some(apiserver) = self.apiserver.take() {
             self.runtime.block_on(apiserver.join());

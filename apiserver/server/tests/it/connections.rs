@@ -125,3 +125,24 @@ fn the_heads_of_requests_that_go_on_count_against_their_user() {
     });
     assert_eq!([&watches[0].1, &watches[4].1], [b"HTTP/1.1 200", b"HTTP/1.1 429"]);
 }
+
+#[test]
+fn the_end_waits_for_a_request_that_is_under_way() {
+    let mut cluster = Cluster::start();
+    cluster.trust_alice();
+    let body = r#"{"metadata":{"name":"late"}}"#;
+    let head = format!("Content-Type: application/json\r\nContent-Length: {}\r\nExpect: 100-continue\r\n", body.len());
+    let mut late = BufReader::new(begin(&cluster, &format!("POST {MAPS}"), &head));
+    let status = |from: &mut BufReader<Connection>| {
+        from.lines().map(|line| line.expect("an answer")).find(|line| line.starts_with("HTTP/")).expect("a status")
+    };
+    assert!(status(&mut late).contains(" 100 "), "its body is waited for");
+    std::thread::scope(|scope| {
+        let ending = scope.spawn(|| cluster.end());
+        // Longer than streams are given.
+        std::thread::sleep(Duration::from_secs(5));
+        assert!(!ending.is_finished());
+        late.get_mut().write_all(body.as_bytes()).expect("sent");
+        assert!(status(&mut late).contains(" 201 "));
+    });
+}
