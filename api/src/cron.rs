@@ -149,10 +149,7 @@ impl Clock {
 
 /// A duration as Go writes it, in seconds; none is shorter than one.
 fn every(text: &str) -> Option<Schedule> {
-    let is_plain = !text.is_empty() && text.bytes().all(|byte| b"+-0123456789.hmsnu".contains(&byte));
-    let pause =
-        text.parse::<SignedDuration>().ok().filter(|pause| is_plain && i64::try_from(pause.as_nanos()).is_ok())?;
-    Some(Schedule::Every(pause.as_secs().max(1)))
+    Some(Schedule::Every((crate::time::duration_nanos(text)? / 1_000_000_000).max(1)))
 }
 
 fn field(text: &str, least: u32, most: u32, names: &[&str]) -> Result<Field, String> {

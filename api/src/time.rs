@@ -52,6 +52,27 @@ pub fn format_micros(seconds: i64, nanos: i32) -> Option<String> {
     Some(at.strftime("%Y-%m-%dT%H:%M:%S.%6fZ").to_string())
 }
 
+/// Nanoseconds of a duration such as `1m30.5s`; `None` if it is none, or longer than Go's 292 years. Source: `time.ParseDuration`.
+#[must_use]
+pub fn duration_nanos(text: &str) -> Option<i64> {
+    const UNITS: [(&str, f64); 8] =
+        [("ns", 1.0), ("us", 1e3), ("µs", 1e3), ("μs", 1e3), ("ms", 1e6), ("s", 1e9), ("m", 60e9), ("h", 3600e9)];
+    let mut rest = text.strip_prefix(['-', '+']).unwrap_or(text);
+    if rest == "0" {
+        return Some(0);
+    }
+    let mut total = 0f64;
+    loop {
+        let (amount, after) = rest.split_at(rest.find(|c: char| !c.is_ascii_digit() && c != '.')?);
+        let (scale, after) = UNITS.iter().find_map(|(unit, scale)| Some((scale, after.strip_prefix(unit)?)))?;
+        total += amount.parse::<f64>().ok()? * scale;
+        rest = after;
+        if rest.is_empty() {
+            return (total <= i64::MAX as f64).then_some(if text.starts_with('-') { -total } else { total } as i64);
+        }
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -64,5 +85,12 @@ mod tests {
         for bad in ["", "2024-01-01", "2024-01-01 00:00:00Z", "2024-01-01T00:00:00", "2024-13-01T00:00:00Z"] {
             assert!(parse(bad).is_err(), "{bad}");
         }
+    }
+
+    #[test]
+    fn durations_are_read_as_by_go() {
+        let seconds = |text| duration_nanos(text).map(|nanos| nanos as f64 / 1e9);
+        assert_eq!([".5s", "1.5h30m", "0", "-1s", "+2000ms"].map(seconds), [0.5, 7200.0, 0.0, -1.0, 2.0].map(Some));
+        assert_eq!(["99999999999h", "5", "-", "", "s", "PT5S", "1 s"].map(seconds), [None; 7]);
     }
 }

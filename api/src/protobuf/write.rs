@@ -125,7 +125,7 @@ pub(super) fn element(
             number(1, seconds, &mut content);
             number(2, i64::from(if kind == Element::Time { 0 } else { nanos }), &mut content);
         }
-        Element::Duration => number(1, duration_nanos(text()?).ok_or_else(|| wrong(field))?, &mut content),
+        Element::Duration => number(1, time::duration_nanos(text()?).ok_or_else(|| wrong(field))?, &mut content),
         Element::IntOrString => match value {
             Value::String(text) => int_or_string(1, 0, text, &mut content),
             _ => int_or_string(0, value.as_i64().ok_or_else(|| wrong(field))?, "", &mut content),
@@ -193,26 +193,4 @@ fn schema_or(
             Ok(())
         }
     }
-}
-
-/// Nanoseconds of a Go duration such as `1m30.5s`.
-fn duration_nanos(text: &str) -> Option<i64> {
-    let (negative, mut rest) = match text.strip_prefix('-') {
-        Some(rest) => (true, rest),
-        None => (false, text),
-    };
-    if rest == "0" {
-        return Some(0);
-    }
-    let mut total = 0f64;
-    while !rest.is_empty() {
-        let digits = rest.find(|c: char| !c.is_ascii_digit() && c != '.')?;
-        let amount: f64 = rest[..digits].parse().ok()?;
-        rest = &rest[digits..];
-        let units = [("ns", 1.0), ("us", 1e3), ("µs", 1e3), ("ms", 1e6), ("s", 1e9), ("m", 60e9), ("h", 3600e9)];
-        let (unit, scale) = units.into_iter().find(|(unit, _)| rest.starts_with(unit))?;
-        total += amount * scale;
-        rest = &rest[unit.len()..];
-    }
-    Some(if negative { -(total as i64) } else { total as i64 })
 }

@@ -360,11 +360,11 @@ fn patience(wanted: &Attributes<'_>, query: &Query) -> Result<Option<Duration>, 
     if wanted.verb == "watch" || is_stream(wanted.subresource) {
         return Ok(None);
     }
-    let Some(text) = query.filled("timeout").filter(|text| *text != "0") else { return Ok(Some(REQUEST_MAX)) };
-    let asked: jiff::SignedDuration = text.parse().map_err(|_| {
+    let Some(text) = query.filled("timeout") else { return Ok(Some(REQUEST_MAX)) };
+    let nanos = api::time::duration_nanos(text).ok_or_else(|| {
         Status::bad_request(format!("invalid timeout specified in the request URL - time: invalid duration {text:?}"))
     })?;
-    Ok(Some(if asked.is_positive() { asked.unsigned_abs().min(REQUEST_MAX) } else { REQUEST_MAX }))
+    Ok(Some(if nanos > 0 { Duration::from_nanos(nanos.unsigned_abs()).min(REQUEST_MAX) } else { REQUEST_MAX }))
 }
 
 /// The answer, by the deadline, if there is one. A fault of ours is this request's alone.
