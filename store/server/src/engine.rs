@@ -17,6 +17,7 @@ mod apply;
 mod bell;
 mod divergence;
 mod flush;
+mod folder;
 mod leader;
 mod owner;
 mod persist;
@@ -264,6 +265,17 @@ pub enum OpenError {
     /// The system gives no means to wait for peers.
     #[error("making the runtime of the thread that owns the replica")]
     Runtime(#[source] std::io::Error),
+    /// A part of a member that has run before isn't there.
+    #[error(
+        "{0} is missing or empty, though this member has run before: put it back, or remove this member and add it anew with an \
+         empty folder; if it is the only one, restore a backup"
+    )]
+    Gone(String),
+    /// The folder is that of a member of etcd.
+    #[error(
+        "{0} is a folder of etcd's, whose files can't be read here: start etcd again, and see `keelson store import`"
+    )]
+    Etcds(String),
     /// The folder.
     #[error("using {path}")]
     Folder {
@@ -311,9 +323,8 @@ impl Engine {
         let (applied, _) = position;
         // Before its first snapshot, one that joins knows nobody who votes: the leader will tell.
         let conf_state = if applied == 0 { ConfState::default() } else { identity.members.conf_state() };
-        let log_folder = config.data_dir.join("log");
-        let (wal, log) = wal::open(&log_folder, position, conf_state)?;
-        state.follow_log(log_folder, rand::random());
+        let (wal, log) = folder::open_log(&config.data_dir, position, conf_state)?;
+        state.follow_log(config.data_dir.join(wal::FOLDER), rand::random());
         let ticks = config.election_timeout.as_millis() / config.heartbeat_interval.as_millis().max(1);
         let timing = Timing::spread(usize::try_from(ticks).unwrap_or(10).max(2), 1);
         let found_to = log.entries().last().map_or((0, 0), |entry| (entry.term, entry.index));
@@ -442,12 +453,7 @@ impl Engine {
 
 /// Opens the state in a member's folder.
 pub(crate) async fn open_state(data_dir: PathBuf) -> Result<State, OpenError> {
-    blocking(move || {
-        crate::private::folder(&data_dir)
-            .map_err(|source| OpenError::Folder { path: data_dir.display().to_string(), source })?;
-        Ok(State::open(&data_dir.join("state"))?)
-    })
-    .await
+    blocking(move || folder::open_state(&data_dir)).await
 }
 
 /// Opens a member's log, to go on from its state.

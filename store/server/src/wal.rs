@@ -11,6 +11,8 @@ use store_core::wal::{self, Damage, Segments};
 
 use segment::{Segment, open_direct};
 
+/// The log's folder in a member's.
+pub(crate) const FOLDER: &str = "log";
 /// Bounds of [`segment_bytes`].
 const SEGMENT_BYTES_MIN: u64 = 4 << 20;
 const SEGMENT_BYTES_MAX: u64 = 32 << 20;
@@ -57,6 +59,11 @@ pub(crate) type Wal = wal::Wal<Folder>;
 pub(crate) fn open(dir: &Path, applied: (u64, u64), conf_state: ConfState) -> Result<(Wal, Log), WalError> {
     crate::private::folder(dir).map_err(io(dir))?;
     Wal::open(Folder { dir: dir.to_owned(), open: None }, SEGMENT_BYTES_MAX, applied, conf_state)
+}
+
+/// Whether a folder holds a log: from its first opening on, one has a segment.
+pub(crate) fn is_there(dir: &Path) -> bool {
+    std::fs::read_dir(dir).into_iter().flatten().flatten().any(|entry| number_of(&entry.path()).is_some())
 }
 
 /// The file of a segment in the log's folder.

@@ -81,6 +81,36 @@ async fn a_flipped_bit_in_the_log_stops_the_start() {
     assert!(ended.contains(&*path.to_string_lossy()) && ended.contains("damaged at byte"), "{ended}");
 }
 
+/// The log's disk isn't mounted, say, or a copy has left something out.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_part_that_is_missing_stops_the_start_and_nothing_is_lost_by_trying() {
+    let mut cluster = Cluster::started(1).await;
+    cluster.client(0).await.put("k", "v", None).await.expect("a put");
+    for name in ["log", "identity"] {
+        cluster.stop(0).await;
+        let (part, aside) = (cluster.members[0].config.data_dir.join(name), cluster.dir.path().join("aside"));
+        std::fs::rename(&part, &aside).expect("taken away");
+        cluster.start(0);
+        let ended = chain(&cluster.end(0).await.expect_err("refused"));
+        assert!(ended.contains(&format!("{} is missing", part.display())), "{ended}");
+        std::fs::rename(&aside, &part).expect("put back");
+        cluster.start(0);
+        cluster.wait_for_leader().await;
+        assert_eq!(cluster.client(0).await.get("k", None).await.expect("a read").kvs()[0].version(), 1);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_folder_of_etcds_is_not_served_as_an_empty_store() {
+    let mut cluster = Cluster::new(1);
+    let folder = cluster.members[0].config.data_dir.clone();
+    std::fs::create_dir_all(folder.join("member/snap")).expect("a folder");
+    std::fs::write(folder.join("member/snap/db"), "").expect("written");
+    cluster.start(0);
+    assert!(chain(&cluster.end(0).await.expect_err("refused")).contains("keelson store import"));
+    assert!(!folder.join("state").exists());
+}
+
 /// A file system of its own, which can be made to hang.
 struct Volume(PathBuf);
 
