@@ -34,8 +34,10 @@ use crate::opening::opened;
 use crate::pings::Policed;
 use crate::tls::{self, ServerTls};
 
-/// Connections served at once.
+/// Connections of a listener that are served at once; others wait in the kernel.
 const CONNECTIONS_MAX: usize = 10_000;
+/// Of the files that may be open, those for log, state and peers: a member that can't open its next segment ends.
+const FILES_KEPT: usize = 1024;
 /// The text form that Prometheus asks for first.
 const OPEN_METRICS: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
 const HEALTHY: (StatusCode, &str) = (StatusCode::OK, r#"{"health":"true","reason":""}"#);
@@ -133,18 +135,25 @@ async fn metrics(State(service): State<Service>) -> ([(header::HeaderName, &'sta
     ([(header::CONTENT_TYPE, OPEN_METRICS)], engine.metrics.render(&now))
 }
 
+/// A listener's share of the files. Each has its own: a flood at one doesn't keep who asks for health out of another.
+fn connections_max(config: &Config) -> usize {
+    let files = rlimit::Resource::NOFILE.get().ok().and_then(|(soft, _)| soft.try_into().ok()).unwrap_or(usize::MAX);
+    let listeners = config.listen_client_urls.len() + config.listen_metrics_urls.len();
+    ((files - FILES_KEPT.min(files / 2)) / listeners.max(1)).min(CONNECTIONS_MAX)
+}
+
 /// Lets clients in until the doors close.
 pub(crate) async fn serve(listener: Listener, tls: Option<ServerTls>, front: Front, config: Arc<Config>, doors: Doors) {
-    let slots = Arc::new(tokio::sync::Semaphore::new(CONNECTIONS_MAX));
+    let slots = Arc::new(tokio::sync::Semaphore::new(connections_max(&config)));
     // Who waits until everybody has gone waits for this one too: it may just be letting the last one in.
     let _open = doors.connections.token();
     loop {
-        let Ok(slot) = slots.clone().acquire_owned().await else { return };
-        let accepted = tokio::select! {
+        let next = async { (slots.clone().acquire_owned().await, listener.accept().await) };
+        let (slot, accepted) = tokio::select! {
             biased;
             () = doors.closing.cancelled() => return,
             () = doors.stop.cancelled() => return,
-            accepted = listener.accept() => accepted,
+            next = next => next,
         };
         let Ok(stream) = accepted else {
             tokio::time::sleep(Duration::from_millis(50)).await;
