@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow, bail};
 use clap::Args;
-use store_server::{Import, KeyValue};
+use store_server::{Import, ImportError, KeyValue};
 use tokio_util::sync::CancellationToken;
 
 use crate::store_snapshot::Credentials;
@@ -85,9 +85,11 @@ fn interrupted(mut import: Import, error: &anyhow::Error) -> anyhow::Error {
     } else {
         import.flush().with_context(|| format!("keeping what came in {}", folder.display()))
     };
+    let is_in_vain =
+        matches!(error.downcast_ref(), Some(ImportError::OtherSource { .. } | ImportError::OtherHistory(_)));
     match kept {
         Err(worse) => anyhow!("{error:#}; {worse:#}"),
-        Ok(()) if folder.exists() => {
+        Ok(()) if folder.exists() && !is_in_vain => {
             anyhow!("{error:#}; what came is kept in {}: the same command goes on with it", folder.display())
         }
         Ok(()) => anyhow!("{error:#}"),
@@ -161,8 +163,7 @@ impl Work<'_> {
         if is_same {
             return Ok(());
         }
-        let folder = self.import.folder().display();
-        Err(anyhow!("the source was made anew or restored since: remove {folder} to begin anew").into())
+        Err(ImportError::OtherHistory(self.import.folder().display().to_string()).into())
     }
 
     async fn pages(&mut self) -> Result<(), Trouble> {

@@ -249,6 +249,7 @@ async fn an_import_does_not_go_on_with_another_history() {
     client(&etcd.url).await.put("a", "real", None).await.expect("a put");
     let again = import(&etcd.url, &file).output().expect("keelson runs");
     assert!(!again.status.success() && said(&again).contains("made anew or restored"), "{}", said(&again));
+    assert!(!said(&again).contains("the same command goes on"), "{}", said(&again));
 }
 
 fn interrupt(pid: i32) {

@@ -43,6 +43,9 @@ pub enum ImportError {
         /// Who was asked for.
         asked: u64,
     },
+    /// What came, into this folder, isn't what the source has at that revision now.
+    #[error("the source was made anew or restored since: remove {0} to begin anew")]
+    OtherHistory(String),
     /// I2 doesn't hold.
     #[error("{found} keys came where the source has {expected}: remove {folder} and begin anew")]
     Miscounted {
