@@ -393,7 +393,8 @@ pub(crate) fn member_id(peer_urls: &[String], token: &str, salt: &[u8]) -> u64 {
     digest([urls.join(",").into_bytes(), token.as_bytes().to_vec(), salt.to_vec()])
 }
 
-fn digest(parts: impl IntoIterator<Item = Vec<u8>>) -> u64 {
+/// A number for a member or a cluster, made of what tells it from others.
+pub(crate) fn digest(parts: impl IntoIterator<Item = Vec<u8>>) -> u64 {
     let mut digest = Sha256::new();
     parts.into_iter().for_each(|part| digest.update(part));
     // Never 0, which means "nobody" in raft. A digest has 32 bytes, so the first eight are there.

@@ -69,7 +69,10 @@ pub(crate) async fn find(config: &Config, state: &State, tls: Option<&ClientTls>
         write(&path, &identity)?;
         return Ok(identity);
     }
-    let members = Members::new(config.cluster_id(), config.founders());
+    let (held, new) = (state.members(), Members::new(config.cluster_id(), config.founders()));
+    // A restore that was cut off before this file has left its own number of the cluster.
+    let is_founded = held.iter().map(|member| member.id).eq(new.iter().map(|member| member.id));
+    let members = if is_founded { held } else { new };
     // Checked: the own name is among the founders.
     let id = members.iter().find(|member| member.name == config.name).map_or(0, |member| member.id);
     let identity = Identity { id, folder: new_folder(), members };

@@ -6,7 +6,7 @@ use store_core::membership::Members;
 use store_core::wire::BackupHeader;
 
 use crate::backup::{BackupError, beside, io, rename_durably, unpack};
-use crate::config::Config;
+use crate::config::{Config, digest};
 use crate::identity::{self, Identity};
 use crate::private;
 use crate::state::State;
@@ -61,7 +61,7 @@ pub fn status(path: &Path) -> Result<BackupStatus, BackupError> {
 
 /// Makes the folder of a member out of a backup: of a new cluster that begins with the backup's keys.
 ///
-/// Every member of it is restored from the same file, with settings of its own.
+/// Every member of it is restored from the same file, with settings of its own. One that begins otherwise is of another cluster.
 ///
 /// # Errors
 /// [`BackupError`]; then the folder has the whole state or none of it.
@@ -95,10 +95,18 @@ fn fill(path: &Path, part: &Path, config: &Config, options: &RestoreOptions) -> 
     let (folder, generation) = (part.join(STATE), part.join(STATE).join("1"));
     private::folder(&folder).and_then(|_| std::fs::create_dir(&generation)).map_err(io(&generation))?;
     let header = unpack(path, &generation)?;
-    let members = Members::new(config.cluster_id(), config.founders());
+    let members = Members::new(cluster_id(config, &header, options), config.founders());
     let state = State::open(&folder)?;
     state.restore(&members, options.bump_revision)?;
     let id = members.iter().find(|member| member.name == config.name).map_or(0, |member| member.id);
     identity::write(&part.join(identity::FILE), &Identity { id, folder: identity::new_folder(), members })?;
     Ok(header)
+}
+
+/// All founders' logs begin with the same index and term, so raft takes their states for the same. Only the number of the cluster
+/// keeps those apart that began with other keys, or with none.
+fn cluster_id(config: &Config, header: &BackupHeader, options: &RestoreOptions) -> u64 {
+    let origin = [header.cluster_id, header.index, header.term];
+    let content = [header.keys, header.revision.cast_unsigned(), options.bump_revision.cast_unsigned()];
+    digest([config.cluster_id()].into_iter().chain(origin).chain(content).map(|word| word.to_be_bytes().to_vec()))
 }

@@ -79,6 +79,31 @@ async fn a_backup_becomes_a_new_cluster() {
     assert_eq!(client.member_list().await.expect("members").members().len(), 3);
 }
 
+/// By their logs they can't be told apart: each would serve its own keys as the cluster's.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn members_that_begin_with_other_keys_are_of_other_clusters() {
+    let (source, mut restored) = (Cluster::started(1).await, Cluster::new(5));
+    for (value, members) in [("older", 0..1), ("newer", 1..4)] {
+        source.client(0).await.put("k", value, None).await.expect("a put");
+        let file = save(&source).await;
+        for member in &restored.members[members] {
+            restore(&file, &member.config, &RestoreOptions::default()).expect("restored");
+        }
+    }
+    // As if this one's restore had been cut off before its last step. The fifth begins empty.
+    std::fs::remove_file(restored.members[3].config.data_dir.join("identity")).expect("removed");
+    (0..5).for_each(|at| restored.start(at));
+    let mut ids = Vec::new();
+    for at in 0..5 {
+        let status = eventually("a status", || async { restored.client(at).await.status().await }).await;
+        ids.push(status.header().expect("a header").cluster_id());
+    }
+    assert_eq!([ids[2], ids[3]], [ids[1]; 2]);
+    assert!(ids[0] != ids[1] && !ids[..4].contains(&ids[4]), "{ids:x?}");
+    let read = eventually("a read", || async { restored.client(3).await.get("k", None).await }).await;
+    assert_eq!(read.kvs()[0].value(), b"newer");
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn what_lies_beside_a_backup_or_a_folder_is_left_alone() {
     let cluster = Cluster::new(1);
