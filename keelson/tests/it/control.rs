@@ -260,7 +260,7 @@ fn a_damaged_store_says_what_is_damaged() {
     let said = String::from_utf8_lossy(&output.stderr).into_owned();
     assert!(!output.status.success() && said.lines().count() == 1, "{said}");
     assert!(said.contains("log/0000000000000001.log is damaged at byte"), "{said}");
-    assert!(said.contains("restore this member's folder from a copy"), "{said}");
+    assert!(said.contains("or restore all from a backup"), "{said}");
 }
 
 /// The API, its controllers and the store in one process, for who needs no more.

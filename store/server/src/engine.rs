@@ -182,7 +182,7 @@ pub(crate) enum End {
     Diverged,
     /// It isn't a member any more.
     Removed,
-    /// Its folder isn't the one that it had.
+    /// Its folder isn't the one that it had, or is an older copy.
     Wiped,
     /// One of its threads panicked.
     Panicked(&'static str),

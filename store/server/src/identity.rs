@@ -50,7 +50,7 @@ pub enum IdentityError {
         source: std::io::Error,
     },
     /// What is read isn't what was written.
-    #[error("{0} is damaged; restore this member's folder from a copy")]
+    #[error("{0} is damaged; remove this member and add it anew with an empty folder, or restore all from a backup")]
     Damaged(String),
 }
 

@@ -78,11 +78,11 @@ pub enum ServeError {
          on disk, the member may be started again"
     )]
     Panicked(&'static str),
-    /// Its folder was lost, and others count on what was in it.
+    /// Its folder was lost or put back to an older copy, and others count on what was in it.
     #[error(
-        "this folder isn't the one that member {0:x} had: votes and entries that it had acknowledged are lost; \
-         to join again, remove member {0:x}, add it as a new member and start it with an empty folder and \
-         --initial-cluster-state=existing"
+        "this folder isn't the one that member {0:x} had, or is an older copy: votes and entries that it had \
+         acknowledged are lost; to join again, remove member {0:x}, add it as a new member and start it with an \
+         empty folder and --initial-cluster-state=existing"
     )]
     Wiped(u64),
     /// A majority came to another state by the same log; the member's folder is of no use any more.

@@ -80,7 +80,9 @@ pub enum StateError {
         path: String,
     },
     /// What is read isn't what was written.
-    #[error("the state is damaged: {0}; restore this member's folder from a copy")]
+    #[error(
+        "the state is damaged: {0}; remove this member and add it anew with an empty folder, or restore all from a backup"
+    )]
     Damaged(&'static str),
     /// A folder that was there isn't any more.
     #[error("the state {0} is gone; remove this member, and add it anew with an empty folder")]

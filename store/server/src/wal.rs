@@ -35,7 +35,9 @@ pub enum WalError {
         source: std::io::Error,
     },
     /// What was written isn't what is read.
-    #[error("{path} is damaged at byte {offset}: {why}; restore this member's folder from a copy")]
+    #[error(
+        "{path} is damaged at byte {offset}: {why}; remove this member and add it anew with an empty folder, or restore all from a backup"
+    )]
     Damaged {
         /// The segment.
         path: String,

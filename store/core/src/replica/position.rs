@@ -1,6 +1,6 @@
 //! What a member knows of itself: who leads, which term it is, how far it is.
 
-use raft::eraftpb::ConfState;
+use raft::eraftpb::{ConfState, Message, MessageType};
 use raft::{StateRole, Storage as _};
 
 use super::{Log, Replica};
@@ -57,6 +57,14 @@ impl Replica {
     /// The current term.
     pub fn term(&self) -> u64 {
         self.node.raft.term
+    }
+
+    /// Whether a leader counts on entries that this member once acknowledged and hasn't any more, as after it was started from an
+    /// older copy of its folder. A heartbeat commits no further than its receiver's log is known to go; raft-rs panics at such a one.
+    pub fn has_forgotten(&self, message: &Message) -> bool {
+        message.msg_type == MessageType::MsgHeartbeat
+            && message.term >= self.term()
+            && message.commit > self.node.raft.raft_log.last_index()
     }
 
     /// The commit index.

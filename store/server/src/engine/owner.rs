@@ -166,6 +166,7 @@ impl Owner {
                 inputs.iter().for_each(|_| self.engine.queued.leave());
                 return self.take_all(&mut inputs);
             }
+            Input::Message(message) if self.replica.has_forgotten(&message) => return self.take(Input::Wiped),
             Input::Message(message) => {
                 let message = self.proposals.take(&self.replica, *message);
                 if let Some(message) = message.and_then(|message| self.reads.take(&self.replica, message)) {

@@ -144,6 +144,30 @@ async fn a_lone_member_grows() {
     assert_eq!(cluster.client(0).await.get("after", None).await.expect("a read").count(), 1);
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_member_out_of_an_older_copy_of_its_folder_is_told_so() {
+    let mut cluster = Cluster::new(3);
+    // Only the leader to whom it acknowledged them knows of the entries: he must stay.
+    cluster.members.iter_mut().for_each(|member| member.config.election_timeout = Duration::from_secs(4));
+    (0..3).for_each(|at| cluster.start(at));
+    let leader = cluster.wait_for_leader().await;
+    let (rewound, other) = ((leader + 1) % 3, (leader + 2) % 3);
+    let (folder, copy) = (cluster.members[rewound].config.data_dir.clone(), cluster.dir.path().join("copy"));
+    cluster.stop(rewound).await;
+    assert!(std::process::Command::new("cp").arg("-a").args([&folder, &copy]).status().expect("cp runs").success());
+    cluster.start(rewound);
+    eventually("a read", || async { cluster.client(rewound).await.get("k", None).await }).await;
+    cluster.stop(other).await;
+    cluster.client(leader).await.put("k", "acknowledged by these two", None).await.expect("a put");
+    cluster.start(other);
+    eventually("a read", || async { cluster.client(other).await.get("k", None).await }).await;
+    cluster.stop(rewound).await;
+    cluster.members[rewound].config.data_dir = copy;
+    cluster.start(rewound);
+    let ended = cluster.end(rewound).await;
+    assert!(matches!(ended, Err(ServeError::Wiped(_))), "{ended:?}");
+}
+
 /// What it had acknowledged is gone: with its old number it could undo what others count on.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_wiped_member_comes_back_only_as_a_new_one() {
