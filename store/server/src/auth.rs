@@ -78,6 +78,11 @@ impl Caller {
             asker => asker.clone(),
         }
     }
+
+    /// Whether he was recognised by a token that is void only once this member has heard so.
+    fn is_by_simple_token(&self) -> bool {
+        matches!(self.asker, Asker::User { .. }) && self.credentials.token.is_some() && !self.bound
+    }
 }
 
 /// Recognises who asks, and hands out tokens.

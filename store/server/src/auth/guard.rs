@@ -66,6 +66,13 @@ impl Service {
         self.recognition.caller(&self.engine, credentials).await
     }
 
+    /// Waits until this member has all that was acknowledged, and returns who asks by that: a follower that lagged has let him in
+    /// by a token that may have been void long since.
+    pub(crate) async fn linearize(&self, caller: Caller) -> Result<Caller, RequestError> {
+        self.engine.linearize().await?;
+        if caller.is_by_simple_token() { self.caller(caller.credentials).await } else { Ok(caller) }
+    }
+
     /// Who asks, for the log, by the users and roles as they are now.
     pub(crate) fn asker<T>(&self, request: &tonic::Request<T>) -> Asker {
         caller(request).at(&self.engine.state.auth())

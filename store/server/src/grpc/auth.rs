@@ -26,9 +26,9 @@ impl Service {
         request: &Request<R>,
         read: impl FnOnce(&store_core::auth::Auth, &Asker) -> Result<T, RequestError>,
     ) -> Result<(T, Option<ResponseHeader>), Status> {
-        self.engine.linearize().await.map_err(status)?;
+        let caller = self.linearize(guard::caller(request)).await.map_err(status)?;
         let auth = self.engine.state.auth();
-        let asker = guard::caller(request).at(&auth);
+        let asker = caller.at(&auth);
         Ok((read(&auth, &asker).map_err(status)?, self.header_now()))
     }
 

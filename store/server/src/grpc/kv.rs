@@ -115,13 +115,13 @@ impl Service {
     }
 
     /// Answers a transaction that only reads: not by the log, and within the bounds of large answers.
-    async fn read_txn(&self, caller: Caller, request: TxnRequest) -> Reply<TxnResponse> {
+    async fn read_txn(&self, mut caller: Caller, request: TxnRequest) -> Reply<TxnResponse> {
         let is_serializable = Reading::is_serializable(&request);
         let command = Command::Txn(request);
         check::request(&command, self.config.max_txn_ops).map_err(status)?;
         let (begun, mut phases) = (Instant::now(), Phases::default());
         if !is_serializable {
-            self.engine.linearize().await.map_err(status)?;
+            caller = self.linearize(caller).await.map_err(status)?;
             phases.consensus = begun.elapsed();
         }
         let service = self.clone();
@@ -174,14 +174,14 @@ fn mismatch() -> Status {
 }
 
 impl Service {
-    pub(crate) async fn answer_range(&self, caller: Caller, request: RangeRequest) -> Reply<RangeResponse> {
+    pub(crate) async fn answer_range(&self, mut caller: Caller, request: RangeRequest) -> Reply<RangeResponse> {
         check::range(&request).map_err(status)?;
         let begun = Instant::now();
         if !request.serializable {
             if self.is_learner() {
                 return Err(status(RequestError::NotForLearner));
             }
-            self.engine.linearize().await.map_err(status)?;
+            caller = self.linearize(caller).await.map_err(status)?;
         }
         let consensus = if request.serializable { Duration::ZERO } else { begun.elapsed() };
         self.engine.metrics.ranges.inc();

@@ -89,9 +89,8 @@ impl Lease for Service {
     }
 
     async fn lease_time_to_live(&self, request: Request<LeaseTimeToLiveRequest>) -> Reply<LeaseTimeToLiveResponse> {
-        let caller = guard::caller(&request);
+        let caller = self.linearize(guard::caller(&request)).await.map_err(status)?;
         let request = request.into_inner();
-        self.engine.linearize().await.map_err(status)?;
         let left = self.engine.keep_alive(&self.peers, request.id, false).await;
         let ttl = left.ok_or_else(|| status(RequestError::NoLeader))?;
         let (granted, keys) = {
@@ -112,10 +111,10 @@ impl Lease for Service {
     }
 
     async fn lease_leases(&self, request: Request<LeaseLeasesRequest>) -> Reply<LeaseLeasesResponse> {
-        self.engine.linearize().await.map_err(status)?;
+        let caller = self.linearize(guard::caller(&request)).await.map_err(status)?;
         let leases = {
             let (mvcc, auth) = self.engine.state.read_as_user();
-            auth.leases(&mvcc, &guard::caller(&request).at(&auth)).map_err(status)?;
+            auth.leases(&mvcc, &caller.at(&auth)).map_err(status)?;
             mvcc.leases().map(|id| LeaseStatus { id }).collect()
         };
         Ok(Response::new(LeaseLeasesResponse { header: self.header_now(), leases }))

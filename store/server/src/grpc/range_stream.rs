@@ -46,10 +46,10 @@ pub(super) fn may_read(auth: &Auth, caller: &Caller, request: &RangeRequest) -> 
 
 impl Service {
     /// Answers a read in pieces.
-    pub(super) async fn pieces(&self, caller: Caller, mut request: RangeRequest) -> Result<Pieces, RequestError> {
+    pub(super) async fn pieces(&self, mut caller: Caller, mut request: RangeRequest) -> Result<Pieces, RequestError> {
         check::range_stream(&request)?;
         if !request.serializable {
-            self.engine.linearize().await?;
+            caller = self.linearize(caller).await?;
         }
         let (service, reader) = (self.clone(), caller.clone());
         let counted = tokio::task::spawn_blocking(move || {

@@ -4,7 +4,7 @@ use bytes::Bytes;
 use h2::SendStream;
 use h2::client::{ResponseFuture, SendRequest};
 use prost::Message;
-use store_core::wire::{AuthUserChangePasswordRequest, PutRequest, SnapshotRequest};
+use store_core::wire::{AuthUserChangePasswordRequest, PutRequest, RangeRequest, SnapshotRequest};
 use tonic::{Code, Status};
 
 use super::doors::peopled;
@@ -85,4 +85,23 @@ async fn a_stolen_password_is_worth_nothing_once_it_is_changed() {
         assert_eq!(call.finish().await, Code::Unauthenticated);
     }
     assert_eq!(root.get("k", None).await.expect("a read").count(), 0);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_follower_that_lags_shows_a_stolen_token_nothing_that_was_written_since() {
+    let (cluster, link) = Cluster::started_with_link(3, 2).await;
+    cluster.hand_over(0).await;
+    let mut root = peopled(&cluster).await;
+    let stolen = token(&cluster.url(2), &[], "ann").await;
+    let (thief, stolen) = (Patient::connect(cluster.url(2)).await, stolen.strip_prefix("Authorization: "));
+    link.close();
+    root.user_change_password("ann", "another").await.expect("changed");
+    root.put("r", "written since", None).await.expect("a put");
+    let read = |serializable| RangeRequest { key: "r".into(), serializable, ..RangeRequest::default() };
+    let Begun(waiting, mut body) = thief.begin("KV/Range", stolen, &read(false)).await;
+    body.send_data(Bytes::new(), true).expect("sent");
+    // It was let in once a call behind it is answered.
+    thief.begin("KV/Range", stolen, &read(true)).await.finish().await;
+    link.reopen();
+    assert_eq!(Begun(waiting, body).finish().await, Code::Unauthenticated);
 }
