@@ -57,6 +57,8 @@ impl Line {
 
     async fn feed_on(&self, queue: &mut mpsc::Receiver<Frame>) {
         let peer = format!("{:x}", self.greeting.to);
+        // Since when it is away, until that is told.
+        let mut untold = Some(Instant::now());
         for url in self.urls.iter().cycle() {
             let met = tokio::time::timeout(GREET_MAX, self.meet(url)).await;
             match met.unwrap_or_else(|_| Err(std::io::ErrorKind::TimedOut.into())) {
@@ -66,6 +68,7 @@ impl Line {
                     self.engine.metrics.peers.connected(self.greeting.to);
                     let ended = self.forward(stream, queue).await;
                     *self.connected.lock() = None;
+                    untold = Some(Instant::now());
                     self.engine.metrics.peers.disconnected(self.greeting.to);
                     match ended {
                         Ok(()) => return,
@@ -81,6 +84,9 @@ impl Line {
                     return;
                 }
                 Ok((_, other)) => tracing::warn!(peer, url, ?other, "somebody else is at the peer's URL"),
+                Err(error) if untold.take_if(|since| since.elapsed() > SILENCE_MAX).is_some() => {
+                    tracing::warn!(peer, url, %error, "a peer is away; if it has moved, run `etcdctl member update`");
+                }
                 Err(error) => tracing::debug!(peer, url, %error, "not connected"),
             }
             self.give_up_waiting(queue);
