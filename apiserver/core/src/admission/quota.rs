@@ -84,8 +84,11 @@ pub fn adjust(
     if taken.is_empty() {
         return Ok(None);
     }
-    let is_told = matches!(resource.name, "pods" | "persistentvolumeclaims")
-        && old.zip(new).is_some_and(|(old, new)| old["spec"] == new["spec"]);
+    // An annotation may name a claim's class.
+    let asks_the_same = |(old, new): (&Value, &Value)| {
+        old["spec"] == new["spec"] && usage::class_of_claim(old) == usage::class_of_claim(new)
+    };
+    let is_told = matches!(resource.name, "pods" | "persistentvolumeclaims") && old.zip(new).is_some_and(asks_the_same);
     let hard = if is_told { Amounts::new() } else { amounts(quota, "/status/hard") };
     let mut used = amounts(quota, "/status/used");
     if let Some((name, _)) =
