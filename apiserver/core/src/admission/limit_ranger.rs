@@ -10,25 +10,32 @@ use serde_json::{Value, json};
 
 use crate::meta;
 
+/// Of all annotations of an object, in bytes.
+const ANNOTATIONS_MAX: usize = 256 << 10;
+/// Faults that are told: they may be as many as containers times bounds.
+const FAULTS_MAX: usize = 100;
+
 /// Gives containers the requests and limits that they don't name. The pod's own defaults were applied before.
 pub fn fill<'a>(pod: &mut Value, ranges: impl Iterator<Item = &'a Value>) {
-    let (items, mut told) = (ranges.flat_map(|range| meta::items(range, "/spec/limits")), Vec::new());
+    let (items, mut told) = (ranges.flat_map(|range| meta::items(range, "/spec/limits")), String::new());
     for item in items.filter(|item| item["type"] == "Container") {
         for (list, what) in [("containers", "container"), ("initContainers", "init container")] {
             for container in pod["spec"].get_mut(list).and_then(Value::as_array_mut).into_iter().flatten() {
+                // Its annotation has made the pod invalid already.
+                if told.len() > ANNOTATIONS_MAX {
+                    break;
+                }
                 for (side, from) in [("request", "/defaultRequest"), ("limit", "/default")] {
                     let given = fill_side(container, &format!("{side}s"), meta::string_map(item, from)).join(", ");
-                    told.extend(
-                        (!given.is_empty())
-                            .then(|| format!("{given} {side} for {what} {}", meta::text(container, "/name"))),
-                    );
+                    if !given.is_empty() {
+                        told += &format!("; {given} {side} for {what} {}", meta::text(container, "/name"));
+                    }
                 }
             }
         }
     }
-    if !told.is_empty() {
-        pod["metadata"]["annotations"]["kubernetes.io/limit-ranger"] =
-            format!("LimitRanger plugin set: {}", told.join("; ")).into();
+    if let Some(told) = told.strip_prefix("; ") {
+        pod["metadata"]["annotations"]["kubernetes.io/limit-ranger"] = format!("LimitRanger plugin set: {told}").into();
     }
 }
 
@@ -52,14 +59,17 @@ fn fill_side<'a>(
 /// Refuses what is beyond a range: containers, the pod as a whole, or a claim's storage.
 ///
 /// # Errors
-/// 403 that names every limit that is not kept.
+/// 403 that names the limits that are not kept, each once.
 pub fn check<'a>(resource: &Resource, object: &Value, ranges: impl Iterator<Item = &'a Value>) -> Result<(), Status> {
     let mut faults = Vec::new();
     for item in ranges.flat_map(|range| meta::items(range, "/spec/limits")) {
         match (meta::text(item, "/type"), resource.name) {
             ("Container", "pods") => {
-                let lists = ["/spec/initContainers", "/spec/containers"].into_iter();
+                let lists = ["/spec/containers", "/spec/initContainers"].into_iter();
                 for container in lists.flat_map(|list| meta::items(object, list)) {
+                    if faults.len() == FAULTS_MAX {
+                        break;
+                    }
                     let (requests, limits) =
                         (amounts(container, "/resources/requests"), amounts(container, "/resources/limits"));
                     within(item, "Container", &requests, &limits, &mut faults);
@@ -89,26 +99,35 @@ pub fn check<'a>(resource: &Resource, object: &Value, ranges: impl Iterator<Item
 }
 
 fn within(item: &Value, kind: &str, requests: &Amounts, limits: &Amounts, faults: &mut Vec<String>) {
+    let mut tell = |fault: String| {
+        if faults.len() < FAULTS_MAX && !faults.contains(&fault) {
+            faults.push(fault);
+        }
+    };
     // Of a pod both count: a container without a limit adds to its request alone.
     let sides = |name: &String| [("request", requests.get(name).copied()), ("limit", limits.get(name).copied())];
     for (name, least) in amounts(item, "/min") {
-        let fault = breach(sides(&name), |asked| asked < least);
-        faults.extend(fault.map(|fault| format!("minimum {name} usage per {kind} is {least}{fault}")));
+        if let Some(fault) = breach(sides(&name), |asked| asked < least) {
+            tell(format!("minimum {name} usage per {kind} is {least}{fault}"));
+        }
     }
     for (name, most) in amounts(item, "/max") {
         let [request, limit] = sides(&name);
         let sides = if kind == "PersistentVolumeClaim" { [request, limit] } else { [limit, request] };
-        let fault = breach(sides, |asked| asked > most);
-        faults.extend(fault.map(|fault| format!("maximum {name} usage per {kind} is {most}{fault}")));
+        if let Some(fault) = breach(sides, |asked| asked > most) {
+            tell(format!("maximum {name} usage per {kind} is {most}{fault}"));
+        }
     }
     for (name, most) in amounts(item, "/maxLimitRequestRatio").into_iter().filter(|_| kind != "PersistentVolumeClaim") {
-        let why = match [requests, limits].map(|side| side.get(&name).map_or(0, |amount| amount.milli_value())) {
+        let both = [requests, limits].map(|side| side.get(&name).copied().unwrap_or(Quantity::ZERO));
+        let fit_in_millis = both.iter().all(|amount| amount.value() <= i64::MAX / 1000);
+        let why = match both.map(|amount| if fit_in_millis { amount.milli_value() } else { amount.value() }) {
             [0, _] => "no request is specified or request is 0".to_owned(),
             [_, 0] => "no limit is specified or limit is 0".to_owned(),
             [request, limit] if limit as f64 * 1000.0 <= request as f64 * most.milli_value() as f64 => continue,
             [request, limit] => format!("provided ratio is {:.6}", limit as f64 / request as f64),
         };
-        faults.push(format!("{name} max limit to request ratio per {kind} is {most}, but {why}"));
+        tell(format!("{name} max limit to request ratio per {kind} is {most}, but {why}"));
     }
 }
 
@@ -164,5 +183,16 @@ mod tests {
         let least = json!({"type": "Pod", "min": {"memory": "1Gi"}});
         let text = r#"pods "p" is forbidden: minimum memory usage per Pod is 1Gi, but request is 1Mi"#;
         assert_eq!(check(json!({"requests": {"memory": "1Mi"}}), least).as_deref(), Some(text));
+    }
+
+    #[test]
+    fn neither_a_refusal_nor_a_pod_grows_as_containers_times_bounds() {
+        let many: serde_json::Map<_, _> = (0..1000).map(|n| (format!("a.io/{n}"), json!("1"))).collect();
+        let ranges = [range(json!({"type": "Container", "default": many, "maxLimitRequestRatio": many}))];
+        let mut pod = json!({"spec": {"containers": vec![json!({"name": "c"}); 600]}});
+        let refusal = check(pods(), &pod, ranges.iter()).expect_err("refused").to_string();
+        assert_eq!(refusal.matches("max limit to request ratio").count(), FAULTS_MAX);
+        fill(&mut pod, ranges.iter());
+        assert!((ANNOTATIONS_MAX..4 * ANNOTATIONS_MAX).contains(&pod.to_string().len()));
     }
 }
