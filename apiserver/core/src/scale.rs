@@ -70,11 +70,16 @@ pub fn patched(
     // There is something to replace, and it shows if nobody does.
     const NONE: i32 = i32::MIN;
     let mut scale = scale_of(resource, object);
-    if meta::at(object, replicas_path(resource)).is_none() {
+    let had_none = meta::at(object, replicas_path(resource)).is_none();
+    if had_none {
         scale["spec"]["replicas"] = NONE.into();
     }
     let scale = patch(&scale)?;
-    if scale["spec"]["replicas"] == NONE { Err(without_number(resource)) } else { with_scale(resource, object, &scale) }
+    if had_none && scale["spec"]["replicas"] == NONE {
+        Err(without_number(resource))
+    } else {
+        with_scale(resource, object, &scale)
+    }
 }
 
 /// Who applies a Scale without the replicas that he owned means none, not the workload's default.

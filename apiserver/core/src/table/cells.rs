@@ -252,9 +252,9 @@ fn storage(kind: &str, column: &str, object: &Value) -> Value {
         ("PersistentVolume", "Reclaim Policy") => text(object, "/spec/persistentVolumeReclaimPolicy").into(),
         (_, "Status") if meta::is_deleting(object) => "Terminating".into(),
         (_, "Status") => text(object, "/status/phase").into(),
-        ("PersistentVolume", "Claim") => match text(object, "/spec/claimRef/name") {
-            "" => "".into(),
-            name => format!("{}/{name}", text(object, "/spec/claimRef/namespace")).into(),
+        ("PersistentVolume", "Claim") => match &object["spec"]["claimRef"] {
+            Value::Null => "".into(),
+            claim => format!("{}/{}", text(claim, "/namespace"), text(claim, "/name")).into(),
         },
         (_, "StorageClass") => {
             let older = object["metadata"]["annotations"]["volume.beta.kubernetes.io/storage-class"].as_str();
@@ -277,9 +277,10 @@ fn storage(kind: &str, column: &str, object: &Value) -> Value {
             at(object, "/spec/attachRequired").and_then(Value::as_bool).unwrap_or(true).into()
         }
         ("CSIDriver", "PodInfoOnMount") => flag(object, "/spec/podInfoOnMount").into(),
-        ("CSIDriver", "TokenRequests") => {
-            joined(items(object, "/spec/tokenRequests").iter().map(|one| text(one, "/audience")), UNSET)
-        }
+        ("CSIDriver", "TokenRequests") => match items(object, "/spec/tokenRequests") {
+            [] => UNSET.into(),
+            all => joined(all.iter().map(|one| text(one, "/audience")), ""),
+        },
         ("CSIDriver", "RequiresRepublish") => flag(object, "/spec/requiresRepublish").into(),
         ("CSIDriver", "Modes") => {
             joined(items(object, "/spec/volumeLifecycleModes").iter().filter_map(Value::as_str), NONE)

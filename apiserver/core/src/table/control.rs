@@ -66,7 +66,7 @@ fn targets(object: &Value) -> String {
             format!("{}/{}", now.unwrap_or(UNKNOWN), text(wanted, &format!("/target/{field}")))
         };
         let has = |field: &str| wanted["target"].get(field).is_some_and(|value| !value.is_null());
-        if has("averageUtilization") {
+        if kind.ends_with("Resource") && has("averageUtilization") {
             format!("{name}{}/{}%", percent(now.get("averageUtilization")), wanted["target"]["averageUtilization"])
         } else if has("averageValue") {
             let mark = if matches!(kind, "External" | "Object") { " (avg)" } else { "" };
@@ -162,7 +162,11 @@ pub(super) fn cell(kind: &str, column: &str, object: &Value) -> Value {
         {
             go_selector(&object["spec"]["paramRef"]["selector"]).into()
         }
-        (_, "ParamRef") => reference(&object["spec"]["paramRef"], ["", "", "namespace", "name"], UNSET),
+        (_, "ParamRef") => match ["/spec/paramRef/namespace", "/spec/paramRef/name"].map(|path| text(object, path)) {
+            [_, ""] => UNSET.into(),
+            ["", name] => format!("*/{name}").into(),
+            [namespace, name] => format!("{namespace}/{name}").into(),
+        },
         ("CertificateSigningRequest" | "ClusterTrustBundle", "SignerName") => {
             or(text(object, "/spec/signerName"), NONE)
         }
