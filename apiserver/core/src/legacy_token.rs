@@ -4,7 +4,7 @@
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use crate::meta;
 use crate::user::{User, service_account_name};
@@ -63,6 +63,17 @@ impl<'a> Claims<'a> {
     }
 }
 
+/// What the token of an account says that is made for a Secret of this name. `id` tells it from those that the Secret held before:
+/// signatures of RSA leave nothing to chance.
+pub fn claims(account: &Value, secret: &str, id: &str) -> Value {
+    let (namespace, name) = (meta::namespace(account), meta::name(account));
+    json!({"iss": ISSUER, "sub": service_account_name(namespace, name), "jti": id,
+        "kubernetes.io/serviceaccount/namespace": namespace,
+        "kubernetes.io/serviceaccount/secret.name": secret,
+        "kubernetes.io/serviceaccount/service-account.name": name,
+        "kubernetes.io/serviceaccount/service-account.uid": meta::uid(account)})
+}
+
 /// The day of a time in seconds since the epoch, as these labels have it: `2026-01-31`.
 pub fn day(unix: i64) -> String {
     api::time::format_seconds(unix).unwrap_or_default().chars().take_while(|c| *c != 'T').collect()
@@ -70,8 +81,6 @@ pub fn day(unix: i64) -> String {
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
-
     use super::*;
 
     #[test]

@@ -12,7 +12,7 @@ use apiserver_core::ownership::schema::Schema;
 use apiserver_core::ownership::{Manager, Operation, created};
 use apiserver_core::token::{self, Wanted};
 use apiserver_core::user::User;
-use apiserver_core::{lifecycle, meta};
+use apiserver_core::{legacy_token, lifecycle, meta};
 use http::{Response, StatusCode};
 use serde_json::{Value, json};
 
@@ -178,9 +178,10 @@ pub(crate) async fn make_token(app: &Arc<App>, call: &Call, target: &Target) -> 
         ));
     }
     let mut wanted = Wanted::of(&request, &issuer.audiences)?;
-    // The controllers fill Secrets this way. Such a token is never renewed, and in Kubernetes it has no end.
-    let is_of_secret = wanted.bound.as_ref().is_some_and(|bound| bound.resource == "secrets");
-    if !is_of_secret || call.user.name != "system:kube-controller-manager" {
+    // The controllers fill Secrets this way. Such a token has no end, and holds only as long as its Secret has it.
+    let is_for_secret = wanted.bound.as_ref().is_some_and(|bound| bound.resource == "secrets")
+        && call.user.name == "system:kube-controller-manager";
+    if !is_for_secret {
         call.warn(wanted.shorten(issuer.seconds_max()));
     }
     // A pod's start waits for this: what can be read together is.
@@ -199,7 +200,10 @@ pub(crate) async fn make_token(app: &Arc<App>, call: &Call, target: &Target) -> 
     }
     let now = unix_now();
     let id = fresh_uid();
-    let claims = token::claims(&account, &wanted, object.as_ref(), runs_on.as_ref(), issuer.making(now, &id))?;
+    let mut claims = token::claims(&account, &wanted, object.as_ref(), runs_on.as_ref(), issuer.making(now, &id))?;
+    if let Some(secret) = object.as_ref().filter(|_| is_for_secret) {
+        claims = legacy_token::claims(&account, meta::name(secret), &id);
+    }
     let owners = meta::take(&mut request, "/metadata/managedFields");
     request["metadata"] =
         json!({"name": target.name(), "namespace": target.namespace, "creationTimestamp": moment().now});

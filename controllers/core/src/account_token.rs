@@ -1,6 +1,6 @@
 //! Tokens that last: a Secret that names a service account is given a token of it, and goes with it.
 //!
-//! The token is bound to the Secret, so deleting that revokes it. No key is needed here: the API signs.
+//! The token holds as long as the Secret has it, so taking it out revokes it, and another is put in. No key is needed here: the API signs.
 //! Source: `pkg/controller/serviceaccount/tokens_controller.go`.
 
 use k8s_openapi::ByteString;

@@ -111,20 +111,18 @@ fn a_secret_has_its_accounts_token_for_as_long_as_that_is_there() {
     let metadata = json!({"name": "robot", "annotations": {"kubernetes.io/service-account.name": "robot"}});
     let secret = json!({"apiVersion": "v1", "kind": "Secret", "type": "kubernetes.io/service-account-token", "metadata": metadata});
     cluster.feed(&["create", "-f", "-"], &secret.to_string());
-    let token = cluster.until(&["get", "secret", "robot", "-o", "go-template={{base64decode .data.token}}"], |said| {
-        said.starts_with("ey")
-    });
+    let read = ["get", "secret", "robot", "-o", "go-template={{base64decode .data.token}}"];
+    let old = cluster.until(&read, |said| said.starts_with("ey"));
+    cluster.ok(&["patch", "secret", "robot", "-p", r#"{"data": {"token": null}}"#]);
+    let new = cluster.until(&read, |said| said.starts_with("ey"));
     let server = format!("--server=https://127.0.0.1:{}", cluster.port);
-    let said = text(&cluster.kubectl(&[
-        "--kubeconfig=/dev/null",
-        &server,
-        "--insecure-skip-tls-verify",
-        "--token",
-        &token,
-        "get",
-        "pods",
-    ]));
-    assert!(said.contains(r#"User "system:serviceaccount:default:robot" cannot list"#), "{said}");
+    for (token, answer) in
+        [(new, r#"User "system:serviceaccount:default:robot" cannot list"#), (old, "must be logged in")]
+    {
+        let words = ["--kubeconfig=/dev/null", &server, "--insecure-skip-tls-verify", "--token", &token, "get", "pods"];
+        let said = text(&cluster.kubectl(&words));
+        assert!(said.contains(answer), "{said}");
+    }
     cluster.ok(&["delete", "serviceaccount", "robot"]);
     cluster.until(&["get", "secret", "robot"], |said| said.contains("NotFound"));
 }
