@@ -146,8 +146,9 @@ pub fn claims(
             )));
         }
         own[resource.trim_end_matches('s')] = reference(object);
-        if let Some(node) = node {
-            own["node"] = reference(node);
+        let runs_on = meta::text(object, "/spec/nodeName");
+        if resource == "pods" && !runs_on.is_empty() {
+            own["node"] = node.map_or_else(|| json!({"name": runs_on}), reference);
         }
     }
     let mut ends = making.unix + wanted.seconds;
@@ -200,7 +201,7 @@ pub fn user(claims: &Value) -> Option<(User, Vec<Needed>)> {
     let mut user = User::of_service_account(&namespace, &name, &uid);
     let mut needed = vec![Needed { resource: "serviceaccounts", namespace: namespace.clone(), name, uid }];
     let mut say = |key: &str, value: String| {
-        user.extra.insert(format!("authentication.kubernetes.io/{key}"), vec![value]);
+        user.extra.extend((!value.is_empty()).then(|| (format!("authentication.kubernetes.io/{key}"), vec![value])));
     };
     for (field, resource) in [("pod", "pods"), ("secret", "secrets"), ("node", "nodes")] {
         let (name, uid) = (text(&format!("/{field}/name")), text(&format!("/{field}/uid")));
@@ -221,6 +222,21 @@ pub fn user(claims: &Value) -> Option<(User, Vec<Needed>)> {
         say("credential-id", format!("JTI={id}"));
     }
     Some((user, needed))
+}
+
+/// Why a token that was signed here proves nobody to one of `audiences` at this second, for whoever has it reviewed.
+pub fn objection(claims: &Value, audiences: &[String], unix: i64) -> String {
+    let meant = strings(meta::items(claims, "/aud"));
+    let go = |list: &[String]| Vec::from_iter(list.iter().map(|one| format!("{one:?}"))).join(" ");
+    if !meant.iter().any(|one| audiences.contains(one)) {
+        format!("token audiences [{}] is invalid for the target audiences [{}]", go(&meant), go(audiences))
+    } else if claims["exp"].as_i64().is_some_and(|ends| ends < unix) {
+        "service account token has expired".to_owned()
+    } else if claims["nbf"].as_i64().is_some_and(|begins| begins > unix) {
+        "service account token is not valid yet".to_owned()
+    } else {
+        "service account token has been invalidated".to_owned()
+    }
 }
 
 #[cfg(test)]

@@ -69,6 +69,15 @@ impl Issuer {
         })
     }
 
+    /// Why a token that [`Issuer::check`] has refused is no good, if it was signed here.
+    pub(crate) fn objection(&self, token: &str, audiences: &[String]) -> Option<String> {
+        let claims = self.signed(token, |validation| {
+            (validation.validate_exp, validation.validate_aud) = (false, false);
+            validation.set_issuer(&self.settings.issuers);
+        })?;
+        Some(token::objection(&claims, if audiences.is_empty() { &self.audiences } else { audiences }, unix_now()))
+    }
+
     /// What a token of a Secret says, if it was signed by a key that is known here.
     pub(crate) fn legacy_claims(&self, token: &str) -> Option<Value> {
         self.signed(token, |validation| {

@@ -137,7 +137,7 @@ async fn token_status(app: &Arc<App>, spec: &Value) -> Result<Value, Status> {
         meta::items(spec, "/audiences").iter().filter_map(Value::as_str).map(str::to_owned).collect();
     Ok(match app.tokens.check(app, token, &audiences).await.map_err(storage_status)? {
         Some((user, audiences)) => json!({"authenticated": true, "user": user.to_json(), "audiences": audiences}),
-        None => json!({"user": {}, "error": "invalid bearer token"}),
+        None => json!({"user": {}, "error": app.tokens.refusal(token, &audiences)}),
     })
 }
 

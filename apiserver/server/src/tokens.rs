@@ -103,6 +103,15 @@ impl Tokens {
         Ok(remote.user(token, wanted, self.own_audiences()).await)
     }
 
+    /// What a review says of a token that proves nobody.
+    pub(crate) fn refusal(&self, token: &str, audiences: &[String]) -> String {
+        let issuer = self.issuer.as_ref().filter(|_| !hides_documents(token));
+        match issuer.and_then(|issuer| issuer.objection(token, audiences)) {
+            Some(why) => format!("[invalid bearer token, {why}]"),
+            None => "invalid bearer token".to_owned(),
+        }
+    }
+
     /// Users of tokens that speak of no audiences of ours.
     async fn own(&self, app: &Arc<App>, token: &str) -> Result<Option<User>, StorageError> {
         if let Some(user) = self.fixed.user(token) {
