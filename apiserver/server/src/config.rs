@@ -174,7 +174,7 @@ pub enum Authorization {
 /// Tokens of service accounts.
 #[derive(Debug, Clone)]
 pub struct AccountTokens {
-    /// Private key that signs them, RSA or P-256, PEM.
+    /// Private key that signs them, RSA, P-256 or P-384, PEM.
     pub signing_key: PathBuf,
     /// Further keys whose tokens are good: earlier ones, and those of other servers. Public or private, PEM.
     pub other_keys: Vec<PathBuf>,

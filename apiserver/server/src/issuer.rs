@@ -4,6 +4,8 @@
 
 mod keys;
 
+use std::collections::BTreeSet;
+
 use api::status::Status;
 use apiserver_core::legacy_token;
 use apiserver_core::token::{self, Making, Needed};
@@ -34,6 +36,9 @@ impl Issuer {
         for path in &settings.other_keys {
             keys.extend(keys::checking(path)?);
         }
+        // kubeadm names the signing key's public half too.
+        let mut ids = BTreeSet::new();
+        keys.retain(|known| ids.insert(known.id.clone()));
         let audiences = if settings.audiences.is_empty() { &settings.issuers } else { &settings.audiences };
         Ok(Self { settings: settings.clone(), audiences: audiences.clone(), key, keys })
     }
@@ -174,7 +179,7 @@ mod tests {
         assert_eq!(old.claims(&token, &["vault".to_owned()]), None);
         assert_eq!(issuer(dir.path(), "new", &[]).claims(&token, &own), None);
         for other in ["old.pub", "old"] {
-            let new = issuer(dir.path(), "new", &[other]);
+            let new = issuer(dir.path(), "new", &[other, "new.pub"]);
             assert_eq!(new.claims(&token, &own), Some(claims.clone()));
             assert_eq!(new.key_set()["keys"].as_array().map(Vec::len), Some(2));
         }

@@ -12,7 +12,7 @@ pub(crate) struct AuthenticationArgs {
     /// Static bearer tokens, a line `token,user,uid[,"group,group"]` each
     #[arg(long, value_name = "FILE")]
     token_auth_file: Option<PathBuf>,
-    /// Private key that signs tokens of service accounts, RSA or P-256; without it pods get none
+    /// Private key that signs tokens of service accounts, RSA, P-256 or P-384; without it pods get none
     #[arg(long, value_name = "FILE")]
     service_account_signing_key_file: Option<PathBuf>,
     /// Further keys whose tokens are good, such as the last one after a change: public, private or in certificates, any number in a

@@ -10,7 +10,7 @@ use p256::pkcs8::EncodePrivateKey as _;
 use pem::Pem;
 use pkcs1::der::Encode as _;
 use pkcs1::{RsaPublicKey, UintRef};
-use rustls::pki_types::alg_id;
+use rustls::pki_types::{AlgorithmIdentifier, alg_id};
 use rustls::sign::public_key_to_spki;
 use serde_json::Value;
 use sha2::{Digest as _, Sha256};
@@ -24,7 +24,7 @@ pub(crate) enum KeyError {
     Form(PathBuf, #[source] pem::PemError),
     #[error("{} holds no {}", .0.display(), .1)]
     Lacks(PathBuf, &'static str),
-    #[error("the {} in {} is no key of RSA or P-256, or is damaged", .1, .0.display())]
+    #[error("the {} in {} is no key of RSA, P-256 or P-384, or is damaged", .1, .0.display())]
     Unfit(PathBuf, String),
 }
 
@@ -67,16 +67,19 @@ fn is_private(block: &Pem) -> bool {
 }
 
 fn private(block: &Pem) -> Option<(EncodingKey, Known)> {
-    let text = pem::encode(block);
-    let (key, algorithm) = if block.tag() == "EC PRIVATE KEY" {
-        let pkcs8 = p256::SecretKey::from_sec1_der(block.contents()).ok()?.to_pkcs8_der().ok()?;
-        (EncodingKey::from_ec_der(pkcs8.as_bytes()), Algorithm::ES256)
-    } else if let Ok(key) = EncodingKey::from_ec_pem(text.as_bytes()) {
-        (key, Algorithm::ES256)
+    let (text, der) = (pem::encode(block), block.contents());
+    let key = if block.tag() == "EC PRIVATE KEY" {
+        let pkcs8 = match p256::SecretKey::from_sec1_der(der) {
+            Ok(key) => key.to_pkcs8_der(),
+            Err(_) => p384::SecretKey::from_sec1_der(der).ok()?.to_pkcs8_der(),
+        };
+        EncodingKey::from_ec_der(pkcs8.ok()?.as_bytes())
     } else {
-        (EncodingKey::from_rsa_pem(text.as_bytes()).ok()?, Algorithm::RS256)
+        EncodingKey::from_ec_pem(text.as_bytes()).or_else(|_| EncodingKey::from_rsa_pem(text.as_bytes())).ok()?
     };
-    let known = known(&Jwk::from_encoding_key(&key, algorithm).ok()?, algorithm)?;
+    // A key of a curve is read as one of the curve that the algorithm names; of RSA the algorithm isn't looked at.
+    let mut algorithms = [Algorithm::ES256, Algorithm::ES384].into_iter();
+    let known = known(&algorithms.find_map(|algorithm| Jwk::from_encoding_key(&key, algorithm).ok())?)?;
     Some((key, known))
 }
 
@@ -87,19 +90,23 @@ fn public(block: &Pem) -> Option<Known> {
     } else {
         pem::encode(block)
     };
-    let (key, algorithm) = match DecodingKey::from_ec_pem(text.as_bytes()) {
-        Ok(key) => (key, Algorithm::ES256),
-        Err(_) => (DecodingKey::from_rsa_pem(text.as_bytes()).ok()?, Algorithm::RS256),
-    };
-    known(&Jwk::from_decoding_key(&key, Some(algorithm)).ok()?, algorithm)
+    let key = DecodingKey::from_ec_pem(text.as_bytes()).or_else(|_| DecodingKey::from_rsa_pem(text.as_bytes())).ok()?;
+    known(&Jwk::from_decoding_key(&key, None).ok()?)
 }
 
-fn known(jwk: &Jwk, algorithm: Algorithm) -> Option<Known> {
-    if matches!(&jwk.algorithm, AlgorithmParameters::EllipticCurve(key) if key.curve != EllipticCurve::P256) {
-        return None;
-    }
+fn known(jwk: &Jwk) -> Option<Known> {
+    let (algorithm, kind) = match &jwk.algorithm {
+        AlgorithmParameters::RSA(_) => (Algorithm::RS256, alg_id::RSA_ENCRYPTION),
+        AlgorithmParameters::EllipticCurve(key) if key.curve == EllipticCurve::P256 => {
+            (Algorithm::ES256, alg_id::ECDSA_P256)
+        }
+        AlgorithmParameters::EllipticCurve(key) if key.curve == EllipticCurve::P384 => {
+            (Algorithm::ES384, alg_id::ECDSA_P384)
+        }
+        _ => return None,
+    };
     let key = DecodingKey::from_jwk(jwk).ok()?;
-    let (id, mut shown) = (key_id(&key).ok()?, serde_json::to_value(jwk).ok()?);
+    let (id, mut shown) = (key_id(&key, &kind).ok()?, serde_json::to_value(jwk).ok()?);
     shown["use"] = "sig".into();
     shown["kid"] = id.as_str().into();
     shown["alg"] = format!("{algorithm:?}").into();
@@ -108,12 +115,12 @@ fn known(jwk: &Jwk, algorithm: Algorithm) -> Option<Known> {
 
 /// The digest of its SubjectPublicKeyInfo. Whoever checks tokens looks a key up by this, so it is the one that Kubernetes gives the
 /// same key. Source: `keyIDFromPublicKey`.
-fn key_id(key: &DecodingKey) -> pkcs1::der::Result<String> {
+fn key_id(key: &DecodingKey, kind: &AlgorithmIdentifier) -> pkcs1::der::Result<String> {
     let info = match key.kind() {
-        DecodingKeyKind::SecretOrDer(point) => public_key_to_spki(&alg_id::ECDSA_P256, point),
+        DecodingKeyKind::SecretOrDer(point) => public_key_to_spki(kind, point),
         DecodingKeyKind::RsaModulusExponent { n, e } => {
             let numbers = RsaPublicKey { modulus: UintRef::new(n)?, public_exponent: UintRef::new(e)? };
-            public_key_to_spki(&alg_id::RSA_ENCRYPTION, numbers.to_der()?)
+            public_key_to_spki(kind, numbers.to_der()?)
         }
     };
     Ok(URL_SAFE_NO_PAD.encode(Sha256::digest(info)))
@@ -139,10 +146,15 @@ mod tests {
             "genrsa -out key -traditional",
             "genpkey -out key -algorithm EC -pkeyopt ec_paramgen_curve:P-256",
             "ecparam -out key -genkey -name prime256v1",
+            "genpkey -out key -algorithm EC -pkeyopt ec_paramgen_curve:P-384",
+            "ecparam -out key -genkey -name secp384r1",
         ] {
             openssl(dir, making);
             let id = URL_SAFE_NO_PAD.encode(Sha256::digest(openssl(dir, "pkey -in key -pubout -outform DER")));
-            assert_eq!(signing(&dir.join("key")).expect(making).1.id, id);
+            let (key, own) = signing(&dir.join("key")).expect(making);
+            let signature = jsonwebtoken::crypto::sign(b"said", &key, own.algorithm).expect(making);
+            assert!(jsonwebtoken::crypto::verify(&signature, b"said", &own.key, own.algorithm).expect(making));
+            assert_eq!(own.id, id);
             let forms = ["pkey -in key -pubout", "pkey -in key -traditional", "req -x509 -key key -subj /CN=any"];
             std::fs::write(dir.join("all"), forms.map(|form| openssl(dir, form)).concat()).expect("written");
             let all = checking(&dir.join("all")).expect(making);
@@ -154,7 +166,7 @@ mod tests {
     fn a_file_that_is_of_no_use_is_told_why() {
         let folder = tempfile::tempdir().expect("a folder");
         let dir = folder.path();
-        openssl(dir, "ecparam -out key -genkey -name secp384r1");
+        openssl(dir, "ecparam -out key -genkey -name secp521r1");
         openssl(dir, "pkey -in key -pubout -out public");
         std::fs::write(dir.join("empty"), "").expect("written");
         let (key, public) = (dir.join("key"), dir.join("public"));
