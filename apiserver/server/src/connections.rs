@@ -37,6 +37,8 @@ use crate::seats;
 const HANDSHAKE_MAX: Duration = Duration::from_secs(10);
 /// Of a request's path and headers: long selectors, and tokens that name many groups. Anybody can make a connection hold as much.
 const HEAD_BYTES_MAX: u32 = 128 << 10;
+/// Requests at once on a connection of HTTP/2.
+const STREAMS_MAX: u32 = 1000;
 /// How long streams and answers may go on at the end, once the last request is answered.
 const DRAIN_MAX: Duration = Duration::from_secs(3);
 /// A connection that had no request for so long is closed, as in Kubernetes.
@@ -130,11 +132,13 @@ fn send_away(place: &Place, is_http2: bool) -> Response<Body> {
 
 fn builder() -> auto::Builder<TokioExecutor> {
     let mut builder = auto::Builder::new(TokioExecutor::new());
+    // No pings: a client that is stopped for a while keeps its watches, and TCP finds out one that is gone.
     builder
         .http2()
-        .max_concurrent_streams(1000)
+        .max_concurrent_streams(STREAMS_MAX)
+        // A client may give up all that it has asked at once; at h2's 20 that would end its watches too.
+        .max_pending_accept_reset_streams(STREAMS_MAX as usize)
         .max_header_list_size(HEAD_BYTES_MAX)
-        .keep_alive_interval(Some(Duration::from_secs(30)))
         .timer(TokioTimer::new());
     // hyper counts the time between requests as that of the next one's head, and would close after 30 s what Go's clients keep for 90.
     builder.http1().max_buf_size(HEAD_BYTES_MAX as usize).timer(TokioTimer::new()).header_read_timeout(2 * IDLE_MAX);

@@ -15,6 +15,7 @@ use crate::websocket::watch;
 use crate::wire::{MAPS, post};
 
 const ROOM: usize = 16;
+const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 
 fn crowded() -> Cluster {
     let tokens = "his,bob,u2,system:masters\nhers,eve,u3,system:masters\n";
@@ -59,13 +60,36 @@ fn after_a_401_a_client_of_http2_is_to_connect_anew() {
     assert_eq!([connections("s3cret"), connections("guessed")], ["10", "11"].map(|text| Ok(text.to_owned())));
 }
 
+/// A frame of HTTP/2 (RFC 9113 §4.1).
+fn frame(kind: u8, flags: u8, stream: u32, payload: &[u8]) -> Vec<u8> {
+    let length = u32::try_from(payload.len()).expect("short").to_be_bytes();
+    [&length[1..], &[kind, flags], &stream.to_be_bytes(), payload].concat()
+}
+
+#[test]
+fn a_client_that_gives_up_many_requests_at_once_keeps_its_connection() {
+    let (headers, reset, goaway, last) = (1, 3, 7, 201);
+    let asking = |stream| frame(headers, 5, stream, b"\x82\x87\x04\x08/version\x01\x01a");
+    let given_up = (1..last).step_by(2).flat_map(|stream| [asking(stream), frame(reset, 0, stream, &[0, 0, 0, 8])]);
+    let all: Vec<u8> = given_up.chain([asking(last)]).flatten().collect();
+    let cluster = Cluster::start();
+    let mut connection = cluster.connect();
+    connection.write_all(&[PREFACE, &frame(4, 0, 0, &[]), &all].concat()).expect("sent");
+    let mut head = [0; 9];
+    while (head[3], &head[5..]) != (headers, &last.to_be_bytes()[..]) {
+        connection.read_exact(&mut head).expect("a frame");
+        assert_ne!(head[3], goaway);
+        connection.read_exact(&mut vec![0; usize::from(u16::from_be_bytes([head[1], head[2]]))]).expect("its payload");
+    }
+}
+
 /// None of them is a request, and no credentials are needed for them.
 #[test]
 fn a_flood_of_frames_starves_nobody() {
     let cluster = Cluster::start();
     let (mut connections, megabytes): (Vec<_>, _) = ((0..32).map(|_| cluster.connect()).collect(), 8);
-    let settings = [&b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"[..], &[0, 0, 0, 4, 0, 0, 0, 0, 0]].concat();
-    let unknown = [0, 0, 0, 99, 0, 0, 0, 0, 0].repeat((1 << 20) / 9);
+    let settings = [PREFACE, &frame(4, 0, 0, &[])].concat();
+    let unknown = frame(99, 0, 0, &[]).repeat((1 << 20) / 9);
     let flood = |connection: &mut Connection| {
         connection.write_all(&settings).expect("sent");
         (0..megabytes).for_each(|_| connection.write_all(&unknown).expect("sent"));
