@@ -3,6 +3,7 @@
 //! Source: apiserver `pkg/util/flowcontrol/{rule,apf_controller}.go`, `pkg/apis/flowcontrol/bootstrap/default.go`.
 
 use std::collections::BTreeMap;
+use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
 
 use serde_json::{Value, json};
 
@@ -89,10 +90,10 @@ impl Schemas {
         let precedence = |schema: &Value| number(schema, "/spec/matchingPrecedence", 1000);
         self.order = self.schemas.iter().map(|(name, schema)| (precedence(schema), name.clone())).collect();
         self.order.sort();
-        self.version += 1;
+        self.version = BuildHasherDefault::<DefaultHasher>::default().hash_one(&self.levels);
     }
 
-    /// Changes with each object that was taken in.
+    /// Changes with the levels. It is made of them, not counted: after a gap in their changes all are taken in anew.
     pub fn version(&self) -> u64 {
         self.version
     }
@@ -346,5 +347,16 @@ mod tests {
         let low = Limits { seats: Some(245), lends: 221, borrows: None, waits_of_flow: 300, waits: 6400 };
         assert_eq!(limits["workload-low"], low);
         assert_eq!((limits["catch-all"].seats, limits["catch-all"].waits), (Some(13), 0));
+    }
+
+    #[test]
+    fn levels_that_were_read_anew_are_told_from_as_many_others() {
+        let version = |shares: i64| {
+            let (mut schemas, level) =
+                (Schemas::default(), json!({"spec": {"limited": {"nominalConcurrencyShares": shares}}}));
+            schemas.set("prioritylevelconfigurations", "a", Some(level));
+            schemas.version()
+        };
+        assert_ne!(version(1), version(2));
     }
 }
