@@ -129,7 +129,7 @@ pub(crate) async fn answer(app: &Arc<App>, call: &Call) -> Result<Response<Body>
     match parts.as_slice() {
         [""] => Ok(json_reply(&root(offer))),
         ["metrics"] => {
-            let content_type = "application/openmetrics-text; version=1.0.0; charset=utf-8";
+            let content_type = "text/plain; version=0.0.4; charset=utf-8; escaping=underscores";
             Ok(reply(StatusCode::OK, content_type, Box::pin(crate::metrics::render(app)).await))
         }
         ["metrics", "slis"] => Ok(Box::pin(indicators(app)).await),

@@ -6,6 +6,7 @@
 
 mod requests;
 
+use std::collections::HashSet;
 use std::time::Duration;
 
 use api::resources::{self, Resource};
@@ -109,6 +110,21 @@ pub(crate) async fn render(app: &App) -> String {
     let _ = tokio::task::spawn_blocking(move || process.look()).await;
     // Writing to a string can't fail.
     let _ = text::encode_registry(&mut out, &counted).and_then(|()| text::encode(&mut out, &app.metrics.registry));
+    as_classic(&out)
+}
+
+/// OpenMetrics in Prometheus' older text form, the one that kube-apiserver speaks: there a counter is declared by its series' name.
+fn as_classic(page: &str) -> String {
+    let counters: HashSet<&str> =
+        page.lines().filter_map(|line| line.strip_prefix("# TYPE ")?.strip_suffix(" counter")).collect();
+    let mut out = String::with_capacity(page.len());
+    for line in page.lines().filter(|line| *line != "# EOF") {
+        match line.strip_prefix("# ").and_then(|comment| comment.split(' ').nth(1)) {
+            Some(name) if counters.contains(name) => out += &line.replacen(name, &format!("{name}_total"), 1),
+            _ => out += line,
+        }
+        out.push('\n');
+    }
     out
 }
 

@@ -50,6 +50,7 @@ fn requests_and_objects_are_counted_as_dashboards_for_kubernetes_ask() {
     until("the watch's end", || watches() == 0.0);
     until("a count", || sum(&cluster, "apiserver_storage_objects", "resource=secrets") == 1.0);
     let page = call(&cluster, Method::GET, "/metrics", &[], b"").1;
+    assert!(page.as_str().expect("text").contains("\n# TYPE apiserver_request_total counter\n"));
     for name in ["process_resident_memory_bytes ", "process_cpu_seconds_total ", "process_start_time_seconds "] {
         let value = page.as_str().expect("text").lines().find_map(|line| line.strip_prefix(name)?.parse().ok());
         assert!(value > Some(0.0), "{name}{value:?}");
