@@ -233,7 +233,7 @@ impl State {
         let (gone, more) = self.machine.mvcc.collect();
         if !gone.is_empty() {
             let content = Rc::make_mut(&mut self.content);
-            for at in gone {
+            for at in gone.iter().map(|version| version.at) {
                 content.records.remove(&at);
                 content.rotten = content.rotten.filter(|rotten| *rotten != at);
             }

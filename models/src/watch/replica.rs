@@ -149,7 +149,7 @@ impl Replica {
         let disk = Arc::make_mut(&mut self.disk);
         loop {
             let (gone, more) = mvcc.collect();
-            gone.iter().for_each(|at| drop(disk.remove(at)));
+            gone.iter().for_each(|version| drop(disk.remove(&version.at)));
             if !more {
                 break;
             }

@@ -320,8 +320,8 @@ impl State {
         let (gone, more) = current.machine.mvcc.collect();
         if !gone.is_empty() {
             let mut batch = WriteBatch::default();
-            for at in &gone {
-                current.disk.delete_change(&mut batch, *at);
+            for version in &gone {
+                current.disk.delete_change(&mut batch, version.at);
             }
             current.disk.write(batch)?;
             current.disk.values.lost(&gone);

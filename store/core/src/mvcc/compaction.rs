@@ -3,7 +3,7 @@
 
 use bytes::Bytes;
 
-use super::{Mvcc, Revision, Writes};
+use super::{Mvcc, Version, Writes};
 use crate::errors::RequestError;
 
 /// Versions that one slice of collection takes at most, and keys that it looks at, about: whoever reads or applies waits
@@ -28,7 +28,7 @@ impl Mvcc {
 
     /// Takes a slice of versions that no allowed read can see; the shell deletes
     /// their values. Empty and `false` once there is nothing left to look at.
-    pub fn collect(&mut self) -> (Vec<Revision>, bool) {
+    pub fn collect(&mut self) -> (Vec<Version>, bool) {
         let Some(from) = self.collecting.take() else { return (Vec::new(), false) };
         let (gone, next) = self.index.collect(&from, self.compacted, SLICE);
         self.collecting = next;

@@ -83,10 +83,10 @@ impl Entry {
 
     /// Takes up to `limit` versions that no read at or after `floor` can see, and no watcher from there on is told of,
     /// the oldest first; `true` if none is left.
-    fn collect(&mut self, floor: i64, limit: usize, gone: &mut Vec<Revision>) -> bool {
+    fn collect(&mut self, floor: i64, limit: usize, gone: &mut Vec<Version>) -> bool {
         let below = |version: &Version| version.at.main < floor;
         if self.newest.is_deletion() && below(&self.newest) && self.older().len() < limit {
-            gone.extend(self.older().iter().chain([&self.newest]).map(|v| v.at));
+            gone.extend(self.older().iter().chain([&self.newest]));
             return true;
         }
         let Some(older) = &mut self.older else { return false };
@@ -99,7 +99,7 @@ impl Entry {
         }
         keep_from = keep_from.min(limit);
         if keep_from > 0 {
-            gone.extend(older.drain(..keep_from).map(|v| v.at));
+            gone.extend(older.drain(..keep_from));
             older.shrink_to_fit();
         }
         if older.is_empty() {
@@ -145,7 +145,7 @@ impl Block {
 
     /// Has entries collected from a place on, until `limit` versions are gone, and drops those of which nothing is left.
     /// Returns the place of the first that isn't done, as places were before.
-    fn collect(&mut self, from: usize, floor: i64, limit: usize, gone: &mut Vec<Revision>) -> usize {
+    fn collect(&mut self, from: usize, floor: i64, limit: usize, gone: &mut Vec<Version>) -> usize {
         let mut is_kept = vec![true; self.entries.len()];
         let mut end = from;
         while end < self.entries.len() && gone.len() < limit {
@@ -366,7 +366,7 @@ impl Index {
     /// Takes versions that no read at or after `floor` can see, and no watcher from there on is told of, beginning with
     /// the key `from`, until `limit` of them are gone or about as many keys were looked at. Returns them, and where to
     /// go on.
-    pub(super) fn collect(&mut self, from: &Bytes, floor: i64, limit: usize) -> (Vec<Revision>, Option<Bytes>) {
+    pub(super) fn collect(&mut self, from: &Bytes, floor: i64, limit: usize) -> (Vec<Version>, Option<Bytes>) {
         let (mut block, mut at) = self.place(from, false);
         let (mut gone, mut looked_at) = (Vec::new(), 0);
         while let Some(found) = self.blocks.get_mut(block) {

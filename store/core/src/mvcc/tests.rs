@@ -44,8 +44,8 @@ impl Store {
     fn collect_all(&mut self) {
         loop {
             let (gone, more) = self.mvcc.collect();
-            for at in gone {
-                self.disk.0.remove(&at);
+            for version in gone {
+                self.disk.0.remove(&version.at);
             }
             if !more {
                 return;

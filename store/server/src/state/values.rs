@@ -3,7 +3,7 @@
 //! Problem. What the log had made durable was written to disk a second time with the state: as many bytes again, and
 //!          syncs of the log that waited behind them.
 //! Idea.    A segment of the log gets a second name in the state's folder, and a record says where in it its value
-//!          stands. Once compaction has left few of a segment's values, those move into the database, and the segment
+//!          stands. Once compaction has left little of a segment, its values move into the database, and the segment
 //!          goes.
 //!
 //! Invariants
@@ -25,7 +25,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
-use store_core::mvcc::Revision;
+use store_core::mvcc::{Revision, Version};
 use store_core::wal::Placed;
 use store_core::wire::{Record, ValuePlace};
 
@@ -46,10 +46,11 @@ const ENDING: &str = "values";
 struct Segment {
     /// The newest revision with a value in it.
     last: i64,
-    /// Values that it had, and that are left.
-    all: u64,
-    left: u64,
+    /// Bytes of the values that it had when it was written or found, and of those that are left.
     bytes: u64,
+    left: u64,
+    /// Bytes of its file, with what else the log put there and what had gone before it was found; 0 until that is looked at.
+    file: u64,
     /// Values before this revision have moved.
     moved: i64,
 }
@@ -57,7 +58,7 @@ struct Segment {
 impl Segment {
     /// Whether what is left of it is worth less than its space.
     fn is_sparse(&self) -> bool {
-        self.left * 2 < self.all
+        self.left * 2 < self.bytes || self.left * 4 < self.file
     }
 }
 
@@ -93,9 +94,8 @@ impl ValueLog {
         let mut segments = self.segments.lock();
         let segment = segments.entry(segment).or_default();
         segment.last = segment.last.max(at.main);
-        segment.all += 1;
-        segment.left += 1;
         segment.bytes += u64::from(bytes);
+        segment.left += u64::from(bytes);
     }
 
     /// Whether no value is here.
@@ -196,23 +196,27 @@ impl ValueLog {
     }
 
     /// Changes were deleted.
-    pub(super) fn lost(&self, gone: &[Revision]) {
+    pub(super) fn lost(&self, gone: &[Version]) {
         let mut segments = self.segments.lock();
         let mut by_last: Vec<(i64, u64)> = segments.iter().map(|(number, segment)| (segment.last, *number)).collect();
         by_last.sort_unstable();
-        for at in gone {
+        for Version { at, value_bytes, .. } in gone.iter().filter(|gone| gone.value_bytes as usize >= STAYS_BYTES_MIN) {
             let place = by_last.partition_point(|(last, _)| *last < at.main);
             if let Some(segment) = by_last.get(place).and_then(|(_, number)| segments.get_mut(number)) {
-                segment.left = segment.left.saturating_sub(1);
+                segment.left = segment.left.saturating_sub(u64::from(*value_bytes));
             }
         }
     }
 
-    /// A segment of which few values are left, with the first and the last revision to look for them at; never the
+    /// A segment of which little is left, with the first and the last revision to look for them at; never the
     /// newest, which grows.
     pub(super) fn sparse(&self) -> Option<(u64, i64, i64)> {
-        let segments = self.segments.lock();
+        let mut segments = self.segments.lock();
         let newest = segments.values().map(|segment| segment.last).max()?;
+        for (number, segment) in segments.iter_mut().filter(|(_, segment)| segment.last < newest && segment.file == 0) {
+            // One that is gone is told of by who reads it.
+            segment.file = std::fs::metadata(self.path(*number)).map_or(0, |file| file.len());
+        }
         let is_ready = |segment: &Segment| segment.last < newest && segment.is_sparse();
         let (number, found) = segments.iter().find(|(_, segment)| is_ready(segment))?;
         let before = segments.values().map(|segment| segment.last).filter(|last| *last < found.last).max();
@@ -256,7 +260,7 @@ impl ValueLog {
 
     /// Of these, about so many are left.
     pub(super) fn bytes_left(&self) -> u64 {
-        self.segments.lock().values().map(|segment| segment.bytes * segment.left / segment.all.max(1)).sum()
+        self.segments.lock().values().map(|segment| segment.left).sum()
     }
 
     /// Gives all of them a name in a copy of the state as well.

@@ -118,7 +118,7 @@ fn collect_all(index: &mut Index, floor: i64) -> Vec<Revision> {
     while let Some(at) = from {
         let (more, next) = index.collect(&at, floor, limit);
         assert!(more.len() <= limit);
-        gone.extend(more);
+        gone.extend(more.iter().map(|version| version.at));
         from = next;
     }
     gone

@@ -109,7 +109,9 @@ fn a_deletion_at_the_compacted_revision_is_kept() {
     store.run(put("a", "")).expect("a put");
     store.run(delete("a", "")).expect("a deletion");
     store.run(compact(3)).expect("compacted");
-    assert_eq!(store.mvcc.collect(), (vec![Revision { main: 2, sub: 0 }], false));
+    assert!(
+        matches!(store.mvcc.collect(), (gone, false) if gone.len() == 1 && gone[0].at == Revision { main: 2, sub: 0 })
+    );
     let mut restarted = Mvcc::new();
     restarted.restore_compacted(3);
     let tombstone = crate::wire::KeyValue { key: "a".into(), mod_revision: 3, ..Default::default() };
@@ -118,7 +120,9 @@ fn a_deletion_at_the_compacted_revision_is_kept() {
     store.mvcc = restarted;
     store.run(put("b", "")).expect("a put");
     store.run(compact(4)).expect("compacted");
-    assert_eq!(store.mvcc.collect(), (vec![Revision { main: 3, sub: 0 }], false));
+    assert!(
+        matches!(store.mvcc.collect(), (gone, false) if gone.len() == 1 && gone[0].at == Revision { main: 3, sub: 0 })
+    );
 }
 
 #[test]

@@ -37,7 +37,7 @@ impl Counted {
 
     fn collect(&mut self) {
         let (gone, _) = self.mvcc.collect();
-        gone.iter().for_each(|at| drop(self.records.remove(at)));
+        gone.iter().for_each(|version| drop(self.records.remove(&version.at)));
     }
 
     /// As a member that starts, from what is on its disk.

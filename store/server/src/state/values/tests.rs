@@ -169,6 +169,39 @@ fn what_compaction_leaves_moves_into_the_database() {
     assert_eq!(member.segments(), before[1..]);
 }
 
+#[test]
+fn many_small_values_keep_no_space_that_a_few_large_ones_had() {
+    let mut member = Member::new();
+    for number in 1..=40 {
+        member.put(0, number, LARGE);
+        [2 * number, 2 * number + 1].into_iter().for_each(|key| member.put(key, key, 300));
+    }
+    let before = member.segments();
+    member.run(Request::Compact(CompactionRequest { revision: 121, physical: false }));
+    member.collect();
+    assert_eq!(member.segments(), before[1..]);
+    member.check(&Vec::from_iter([(0, 40, LARGE)].into_iter().chain((2..82).map(|key| (key, key, 300)))));
+}
+
+/// Each time most of what it was found with is left.
+#[test]
+fn a_segment_goes_though_it_loses_its_values_between_restarts() {
+    let mut member = Member::new();
+    (0..40).for_each(|key| member.put(key, key, LARGE));
+    let (before, mut revision) = (member.segments(), 41);
+    for keys in [0..14, 14..21, 21..25, 25..28] {
+        for key in keys {
+            member.put(key, key, 10);
+            revision += 1;
+        }
+        member.run(Request::Compact(CompactionRequest { revision, physical: false }));
+        member.collect();
+        member = Member::open(member.crashed());
+    }
+    assert_eq!(member.segments(), before[1..]);
+    member.check(&Vec::from_iter((0..40).map(|key| (key, key, if key < 28 { 10 } else { LARGE }))));
+}
+
 /// Each flush is noted by RocksDB in some KiB.
 #[test]
 fn what_the_database_notes_of_itself_is_bounded() {
