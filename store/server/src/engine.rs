@@ -162,6 +162,14 @@ pub(crate) enum Input {
     Stop,
 }
 
+impl Input {
+    /// The disk failed, with what the system said.
+    fn failed(error: &dyn std::error::Error) -> Self {
+        let causes = std::iter::successors(Some(error), |error| error.source());
+        Self::Failed(causes.map(ToString::to_string).collect::<Vec<_>>().join(": "))
+    }
+}
+
 /// An answer, and the revision at which it was given.
 type Outcome = Result<(Answer, i64), RequestError>;
 

@@ -44,7 +44,7 @@ pub(super) fn run(engine: &Arc<Engine>, inbox: &Receiver<ToState>, flushes: Flus
     if let Err(error) = work(engine, inbox, flushes) {
         engine.tell(match error {
             StateError::Diverged => Input::Diverged,
-            error => Input::Failed(error.to_string()),
+            error => Input::failed(&error),
         });
     }
     // A clean end: what was applied needs no replay at the next start.

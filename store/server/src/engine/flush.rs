@@ -73,7 +73,7 @@ pub(super) fn run(engine: &Arc<Engine>, inbox: &Inbox) {
     while let Ok(index) = inbox.asked.recv() {
         let (begun, has_collected) = (Instant::now(), inbox.has_collected.swap(false, Ordering::SeqCst));
         if let Err(error) = engine.state.flush() {
-            engine.tell(Input::Failed(error.to_string()));
+            engine.tell(Input::failed(&error));
             return;
         }
         engine.metrics.state_flush.observe(begun.elapsed().as_secs_f64());

@@ -48,7 +48,7 @@ pub(super) fn run(engine: &Arc<Engine>, mut wal: Wal, inbox: &Receiver<ToLog>) {
         let batch = gather(first, inbox);
         if let Err(error) = write(engine, &mut wal, batch) {
             // E3: nothing that this batch would have acknowledged leaves.
-            engine.tell(Input::Failed(error.to_string()));
+            engine.tell(Input::failed(&error));
             return;
         }
     }

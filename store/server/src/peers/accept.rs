@@ -79,7 +79,8 @@ async fn receive(stream: impl AsyncRead + AsyncWrite + Unpin, peers: &Arc<Peers>
         return stream.flush().await;
     }
     if greeting.purpose == Purpose::Snapshot {
-        return transfer::receive(&mut stream, peers, greeting.from).await;
+        let received = transfer::receive(&mut stream, peers, greeting.from).await;
+        return received.inspect_err(|error| tracing::warn!(%error, "receiving a snapshot"));
     }
     peers.meet(greeting.from, &greeting.url);
     let mut members = peers.engine.members();

@@ -30,6 +30,8 @@ struct Patience {
 }
 
 const PATIENCE: Patience = Patience { step: Duration::from_secs(30), load: Duration::from_secs(600) };
+/// Before a snapshot that failed is sent again: each reads all values, and may fill the peer's disk once more.
+const FAILED_PAUSE: Duration = Duration::from_secs(2);
 
 async fn within<T>(limit: Duration, step: impl Future<Output = std::io::Result<T>>) -> std::io::Result<T> {
     tokio::time::timeout(limit, step).await?
@@ -74,6 +76,7 @@ pub(super) fn start(peers: &Peers, message: Message) {
         };
         if let Err(error) = &sent {
             tracing::warn!(peer = format!("{peer:x}"), %error, "sending a snapshot");
+            shutdown.run_until_cancelled(tokio::time::sleep(FAILED_PAUSE)).await;
         }
         engine.tell(Input::SnapshotSent { peer, delivered: sent.is_ok() });
     });
