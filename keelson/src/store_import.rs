@@ -26,7 +26,7 @@ const PAGE_KEYS: i64 = 500;
 const PAGE_KEYS_MAX: i64 = 10_000;
 /// Pages are made about as large.
 const PAGE_BYTES: u64 = 4 << 20;
-/// How long changes that the source has made may take to come.
+/// How long the next of the changes that the source has made may take to come.
 const CHANGES_MAX: Duration = Duration::from_secs(30);
 /// How long deletions at the pinned revision are waited for where nothing was written since: there may be none.
 const PIN_MAX: Duration = Duration::from_secs(2);
@@ -116,13 +116,18 @@ impl Work<'_> {
                     );
                     self.import.begin(0, 0)?;
                 }
+                // etcd sends a thousand revisions at once to who is behind, and would at every try.
+                Err(Trouble::TooLarge(what)) if self.import.progress().paged => {
+                    eprintln!("{what}: the source sends more at once than is taken: beginning anew ({start})");
+                    self.import.begin(0, 0)?;
+                }
                 Err(Trouble::TooLarge(what)) => bail!("{what}: the source sends more at once than is taken"),
                 Err(Trouble::Failed(error)) => return Err(error),
             }
         }
         bail!(
-            "the source compacts faster than it can be read: let it compact less often meanwhile \
-             (kube-apiserver: --etcd-compaction-interval=0; etcd: --auto-compaction-retention), or read it from nearby"
+            "the source changes faster than it can be read: let it compact less often meanwhile \
+             (kube-apiserver: --etcd-compaction-interval=0; etcd: --auto-compaction-retention), read it from nearby, or stop who writes"
         )
     }
 
@@ -229,9 +234,12 @@ impl Work<'_> {
 
     /// Takes changes up to a revision.
     async fn catch_up(&mut self, changes: &mut Changes, target: i64) -> Result<(), Trouble> {
-        let deadline = tokio::time::Instant::now() + CHANGES_MAX;
+        let (mut deadline, mut watched) = (tokio::time::Instant::now() + CHANGES_MAX, self.import.progress().watched);
         loop {
             let progress = self.import.progress();
+            if progress.watched > watched {
+                (deadline, watched) = (tokio::time::Instant::now() + CHANGES_MAX, progress.watched);
+            }
             let (reached, deadline) = match (progress.watched >= target, progress.pin_watched) {
                 (true, true) => return Ok(()),
                 (true, false) => (true, tokio::time::Instant::now() + PIN_MAX),
@@ -247,7 +255,9 @@ impl Work<'_> {
 
     /// Brings what is still missing, so that all is there at one revision.
     async fn settle(&mut self, changes: &mut Changes) -> Result<(BTreeSet<i64>, u64), Trouble> {
-        let mut leases = self.bring_leases().await?;
+        // All of them: one may have ended and been granted again, under its number and for longer.
+        let mut leases = self.source.leases().await?;
+        self.bring_times(leases.iter().copied().collect()).await?;
         let target = self.source.count(0).await?.revision;
         self.catch_up(changes, target).await?;
         // Those that keys of meanwhile may have, and those that ended when their keys were still there.
@@ -259,12 +269,16 @@ impl Work<'_> {
     /// Brings leases that aren't known yet; returns all.
     async fn bring_leases(&mut self) -> Result<BTreeSet<i64>, Trouble> {
         let ids = self.source.leases().await?;
+        self.bring_times(self.import.unknown_leases(&ids)?).await?;
+        Ok(ids)
+    }
+
+    async fn bring_times(&mut self, leases: Vec<i64>) -> Result<(), Trouble> {
         let mut found = Vec::new();
-        for id in self.import.unknown_leases(&ids)? {
+        for id in leases {
             found.push((id, self.source.granted_ttl(id).await?));
         }
-        self.import.leases(&found)?;
-        Ok(ids)
+        Ok(self.import.leases(&found)?)
     }
 }
 
