@@ -250,7 +250,9 @@ fn extended_names(class: &str, classes: &[Value]) -> impl Iterator<Item = String
 /// By class: the most that a claim's request may get, whichever of its alternatives is taken.
 fn devices(request: &Value) -> Amounts {
     let mut most = Amounts::new();
-    for one in items(request, "/firstAvailable").iter().chain(request.get("exactly")) {
+    // In v1beta1 the request itself says what `exactly` does later.
+    let exactly = if text(request, "/deviceClassName").is_empty() { request.get("exactly") } else { Some(request) };
+    for one in items(request, "/firstAvailable").iter().chain(exactly) {
         let count = if one["allocationMode"] == "All" { DEVICES_MAX } else { one["count"].as_i64().unwrap_or(ONE) };
         let name = text(one, "/deviceClassName").to_owned();
         widen(&mut most, &Amounts::from([(name, Quantity::new(count, Format::DecimalSi))]));
@@ -370,10 +372,10 @@ mod tests {
     fn a_claim_counts_the_most_devices_that_it_may_get() {
         let of = |class: &str, count: i64| json!({"deviceClassName": class, "count": count});
         let requests = json!([{"exactly": of("gpu", 2)}, {"firstAvailable": [of("gpu", 1), of("gpu", 3), of("tpu", 1)]},
-            {"exactly": {"deviceClassName": "tpu", "allocationMode": "All"}}]);
+            {"exactly": {"deviceClassName": "tpu", "allocationMode": "All"}}, of("gpu", 4)]);
         let (gpus, tpus) = (format!("gpu{DEVICES}"), format!("tpu{DEVICES}"));
         let used = of_object(counted_kind(&gpus), &json!({"spec": {"devices": {"requests": requests}}}), &[]);
-        assert_eq!([&used[&gpus], &used[&tpus]].map(ToString::to_string), ["5", "33"]);
+        assert_eq!([&used[&gpus], &used[&tpus]].map(ToString::to_string), ["9", "33"]);
     }
 
     #[test]
