@@ -267,7 +267,12 @@ pub fn is_in_scope(quota: &Value, kind: Kind<'_>, object: &Value) -> bool {
     let expressions = items(quota, "/spec/scopeSelector/matchExpressions").iter().map(|expression| {
         (text(expression, "/scopeName"), text(expression, "/operator"), items(expression, "/values"))
     });
-    scopes.chain(expressions).all(|(scope, operator, values)| match kind {
+    // It looks through all of a pod's terms, and says the same each time.
+    let mut has_crossed = false;
+    let is_new = |(scope, ..): &(&str, &str, &[Value])| {
+        *scope != "CrossNamespacePodAffinity" || !std::mem::replace(&mut has_crossed, true)
+    };
+    scopes.chain(expressions).filter(is_new).all(|(scope, operator, values)| match kind {
         ("", "pods") => matches_scope(object, scope, operator, values),
         ("", "persistentvolumeclaims") if scope == "VolumeAttributesClass" => {
             // While it changes its class, it is of each.

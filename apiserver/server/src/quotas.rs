@@ -55,10 +55,14 @@ pub(crate) async fn adjust<'a>(
         return Ok(Adjusted::default());
     };
     let known: Vec<Arc<Value>> = app.known.read().all_shared("resourcequotas", namespace).cloned().collect();
-    let is_claim = (resource.group, resource.name) == ("resource.k8s.io", "resourceclaims") && !known.is_empty();
+    if known.is_empty() || !app.admits(Plugin::ResourceQuota) {
+        return Ok(Adjusted::default());
+    }
+    let is_claim = (resource.group, resource.name) == ("resource.k8s.io", "resourceclaims");
     let classes: Vec<Value> =
         if is_claim { app.known.read().all("deviceclasses", "").cloned().collect() } else { Vec::new() };
-    let adjust = |quota: &Value| quota::adjust(quota, resource, old, new, &classes);
+    let write = quota::Write::of(resource, old, new, &classes);
+    let adjust = |quota: &Value| write.adjust(quota);
     let is_own = |quota: &Value| {
         (resource.group, resource.name) == ("", "resourcequotas")
             && Some(meta::name(quota)) == old.or(new).map(meta::name)
@@ -66,7 +70,7 @@ pub(crate) async fn adjust<'a>(
     // A quota isn't asked whether it may be deleted, and most writes take nothing.
     let concerned = |quota: &&Value| !is_own(quota) && !matches!(adjust(quota), Ok(None));
     let concerned: Vec<&Value> = known.iter().map(Arc::as_ref).filter(concerned).collect();
-    if concerned.is_empty() || !app.admits(Plugin::ResourceQuota) {
+    if concerned.is_empty() {
         return Ok(Adjusted::default());
     }
     let turn = app.turns.of(namespace).await;

@@ -24,108 +24,126 @@ use crate::meta;
 /// What each container must say if a quota bounds it: else nobody knew what it takes.
 const MUST_SAY: [&str; 6] = ["cpu", "memory", "requests.cpu", "requests.memory", "limits.cpu", "limits.memory"];
 
-/// What a write takes beyond what was taken, by the names of a quota. Less than nothing is given back.
-fn taken(quota: &Value, resource: &Resource, old: Option<&Value>, new: Option<&Value>, classes: &[Value]) -> Amounts {
-    let used = |object: Option<&Value>| {
-        let kind = (resource.group, resource.name);
-        let counted = object.filter(|object| usage::is_in_scope(quota, kind, object));
-        counted.map(|object| usage::of_object(kind, object, classes)).unwrap_or_default()
-    };
-    let mut taken = used(new);
-    usage::subtract(&mut taken, &used(old));
-    let bounded = meta::at(quota, "/spec/hard").and_then(Value::as_object);
-    taken.retain(|name, quantity| !quantity.is_zero() && bounded.is_some_and(|bounded| bounded.contains_key(name)));
-    taken
+/// A write of an object, with what all quotas ask of it: there may be many, and it may be large.
+#[derive(Debug)]
+pub struct Write<'a> {
+    resource: &'a Resource,
+    /// The object before and after, with what it uses.
+    old: Option<(&'a Value, Amounts)>,
+    new: Option<(&'a Value, Amounts)>,
+    /// A pod's containers, by what of [`MUST_SAY`] they don't say.
+    unsaid: BTreeMap<&'static str, Vec<&'a str>>,
+    is_resized: bool,
+    /// It only tells what a pod or volume has (Q2).
+    is_told: bool,
 }
 
-fn list(amounts: &BTreeMap<&String, Quantity>) -> String {
-    amounts.iter().map(|(name, quantity)| format!("{name}={quantity}")).collect::<Vec<_>>().join(",")
-}
-
-/// Refuses a pod whose containers don't say what the quota bounds.
-fn check_said(quota: &Value, resource: &Resource, pod: &Value) -> Result<(), Status> {
-    let bounded = amounts(quota, "/status/hard");
-    let mut missing: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
-    let containers = ["/spec/containers", "/spec/initContainers"].into_iter().flat_map(|list| meta::items(pod, list));
-    for container in containers {
-        let (requests, limits) = (amounts(container, "/resources/requests"), amounts(container, "/resources/limits"));
-        let said = usage::quota_names(&requests, &limits);
-        for name in MUST_SAY.into_iter().filter(|name| bounded.contains_key(*name) && !said.contains_key(*name)) {
-            missing.entry(name).or_default().push(meta::text(container, "/name"));
+impl<'a> Write<'a> {
+    /// Of an object that changes from `old` to `new`. `classes`: as for [`usage::of_object`].
+    pub fn of(resource: &'a Resource, old: Option<&'a Value>, new: Option<&'a Value>, classes: &[Value]) -> Self {
+        let (kind, both) = ((resource.group, resource.name), old.zip(new));
+        let with_usage = |object: &'a Value| (object, usage::of_object(kind, object, classes));
+        // An annotation may name a claim's class.
+        let asks_the_same = |(old, new): (&Value, &Value)| {
+            old["spec"] == new["spec"] && usage::class_of_claim(old) == usage::class_of_claim(new)
+        };
+        Self {
+            resource,
+            old: old.map(with_usage),
+            new: new.map(with_usage),
+            unsaid: new.filter(|_| kind == ("", "pods")).map(unsaid).unwrap_or_default(),
+            is_resized: both.is_none_or(|(old, new)| asked(old).ne(asked(new))),
+            is_told: matches!(resource.name, "pods" | "persistentvolumeclaims") && both.is_some_and(asks_the_same),
         }
     }
-    // What the pod says as a whole is enough.
-    let is_said = |side| meta::string_map(pod, side).next().is_some();
-    if missing.is_empty() || is_said("/spec/resources/requests") || is_said("/spec/resources/limits") {
-        return Ok(());
+
+    /// The quota as it is to be written together with the object; `None` if that is nothing to it.
+    ///
+    /// # Errors
+    /// 403 if the write takes more than is left, or doesn't say what it takes.
+    pub fn adjust(&self, quota: &Value) -> Result<Option<Value>, Status> {
+        let (kind, bounded) = ((self.resource.group, self.resource.name), amounts(quota, "/spec/hard"));
+        let [old, new] = [&self.old, &self.new].map(|side| {
+            let (_, used) = side.as_ref().filter(|(object, _)| usage::is_in_scope(quota, kind, object))?;
+            Some(bounded.keys().filter_map(|name| Some((name.clone(), *used.get(name)?))).collect::<Amounts>())
+        });
+        if new.is_some() && (self.is_resized || old.is_none()) {
+            self.check_said(quota)?;
+        }
+        let mut taken = new.unwrap_or_default();
+        usage::subtract(&mut taken, &old.unwrap_or_default());
+        taken.retain(|_, quantity| !quantity.is_zero());
+        if taken.is_empty() {
+            return Ok(None);
+        }
+        let mut used = amounts(quota, "/status/used");
+        if !self.is_told {
+            self.check_room(quota, &taken, &used)?;
+        }
+        // What wasn't counted yet stays so; the write alone tells whoever counts that it came between.
+        taken.retain(|name, _| used.contains_key(name));
+        usage::add(&mut used, &taken);
+        let mut adjusted = quota.clone();
+        for (name, quantity) in used {
+            // What goes may not have been counted yet.
+            adjusted["status"]["used"][name] = quantity.max(Quantity::ZERO).to_string().into();
+        }
+        Ok(Some(adjusted))
     }
-    let all: Vec<String> = missing.iter().map(|(name, who)| format!("{name} for: {}", who.join(","))).collect();
-    let why = format!("failed quota: {}: must specify {}", meta::name(quota), all.join("; "));
-    Err(Status::forbidden(resource.group, resource.name, meta::name(pod), &why))
+
+    /// Refuses a pod whose containers don't say what the quota bounds.
+    fn check_said(&self, quota: &Value) -> Result<(), Status> {
+        let missing = self.unsaid.iter().filter(|(name, _)| quota["status"]["hard"].get(**name).is_some());
+        let all: Vec<String> = missing.map(|(name, who)| format!("{name} for: {}", who.join(","))).collect();
+        if all.is_empty() {
+            return Ok(());
+        }
+        Err(self.refusal(&format!("failed quota: {}: must specify {}", meta::name(quota), all.join("; "))))
+    }
+
+    /// Refuses what takes more than is left, or than is known to be.
+    fn check_room(&self, quota: &Value, taken: &Amounts, used: &Amounts) -> Result<(), Status> {
+        let hard = amounts(quota, "/status/hard");
+        let mut refused = Vec::new();
+        for (name, more) in taken.iter().filter(|(_, more)| more.sign() > 0) {
+            let Some(hard) = hard.get(name) else { continue };
+            let unknown =
+                || self.refusal(&format!("status unknown for quota: {}, resources: {name}", meta::name(quota)));
+            if used.get(name).ok_or_else(unknown)?.add(*more) > *hard {
+                refused.push(name);
+            }
+        }
+        if refused.is_empty() {
+            return Ok(());
+        }
+        // Each of these names was found in all three.
+        let [taken, used, hard] = [taken, used, &hard]
+            .map(|amounts| Vec::from_iter(refused.iter().map(|name| format!("{name}={}", amounts[*name]))).join(","));
+        let name = meta::name(quota);
+        Err(self.refusal(&format!("exceeded quota: {name}, requested: {taken}, used: {used}, limited: {hard}")))
+    }
+
+    fn refusal(&self, why: &str) -> Status {
+        let name = self.new.as_ref().map_or("", |(new, _)| meta::name(new));
+        Status::forbidden(self.resource.group, self.resource.name, name, why)
+    }
 }
 
-/// The quota as it is to be written together with an object that changes from `old` to `new`; `None` if that is nothing to it.
-/// `classes`: as for [`usage::of_object`].
-///
-/// # Errors
-/// 403 if the write takes more than is left, or doesn't say what it takes.
-pub fn adjust(
-    quota: &Value,
-    resource: &Resource,
-    old: Option<&Value>,
-    new: Option<&Value>,
-    classes: &[Value],
-) -> Result<Option<Value>, Status> {
-    let is_resized = |new: &Value| old.is_none_or(|old| asked(old).ne(asked(new)));
-    let pod = new.filter(|new| (resource.group, resource.name) == ("", "pods") && is_resized(new));
-    pod.filter(|pod| usage::is_in_scope(quota, ("", "pods"), pod))
-        .map_or(Ok(()), |pod| check_said(quota, resource, pod))?;
-    let taken = taken(quota, resource, old, new, classes);
-    if taken.is_empty() {
-        return Ok(None);
+fn unsaid(pod: &Value) -> BTreeMap<&'static str, Vec<&str>> {
+    let mut unsaid: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
+    // What the pod says as a whole is enough.
+    let is_said = |side| meta::string_map(pod, side).next().is_some();
+    if is_said("/spec/resources/requests") || is_said("/spec/resources/limits") {
+        return unsaid;
     }
-    // An annotation may name a claim's class.
-    let asks_the_same = |(old, new): (&Value, &Value)| {
-        old["spec"] == new["spec"] && usage::class_of_claim(old) == usage::class_of_claim(new)
-    };
-    let is_told = matches!(resource.name, "pods" | "persistentvolumeclaims") && old.zip(new).is_some_and(asks_the_same);
-    let hard = if is_told { Amounts::new() } else { amounts(quota, "/status/hard") };
-    let mut used = amounts(quota, "/status/used");
-    if let Some((name, _)) =
-        taken.iter().find(|(name, more)| more.sign() > 0 && hard.contains_key(*name) && !used.contains_key(*name))
-    {
-        let why = format!("status unknown for quota: {}, resources: {name}", meta::name(quota));
-        return Err(Status::forbidden(resource.group, resource.name, new.map_or("", meta::name), &why));
+    for container in ["/spec/containers", "/spec/initContainers"].into_iter().flat_map(|list| meta::items(pod, list)) {
+        let (requests, limits) = (amounts(container, "/resources/requests"), amounts(container, "/resources/limits"));
+        let said = usage::quota_names(&requests, &limits);
+        for name in MUST_SAY.into_iter().filter(|name| !said.contains_key(*name)) {
+            unsaid.entry(name).or_default().push(meta::text(container, "/name"));
+        }
     }
-    let beyond = |name: &String, more: &Quantity| {
-        let used = used.get(name).copied().unwrap_or(Quantity::ZERO);
-        more.sign() > 0 && hard.get(name).is_some_and(|hard| used.add(*more) > *hard)
-    };
-    let refused: BTreeMap<&String, Quantity> =
-        taken.iter().filter(|(name, more)| beyond(name, more)).map(|(name, more)| (name, *more)).collect();
-    if !refused.is_empty() {
-        let of = |amounts: &Amounts| {
-            list(&refused.keys().map(|name| (*name, amounts.get(*name).copied().unwrap_or(Quantity::ZERO))).collect())
-        };
-        let why = format!(
-            "exceeded quota: {}, requested: {}, used: {}, limited: {}",
-            meta::name(quota),
-            list(&refused),
-            of(&used),
-            of(&hard)
-        );
-        let name = new.map_or("", meta::name);
-        return Err(Status::forbidden(resource.group, resource.name, name, &why));
-    }
-    // What wasn't counted yet stays so; the write alone tells whoever counts that it came between.
-    let known: Amounts = taken.into_iter().filter(|(name, _)| used.contains_key(name)).collect();
-    usage::add(&mut used, &known);
-    let mut adjusted = quota.clone();
-    for (name, quantity) in used {
-        // What goes may not have been counted yet.
-        adjusted["status"]["used"][name] = quantity.max(Quantity::ZERO).to_string().into();
-    }
-    Ok(Some(adjusted))
+    unsaid
 }
 
 /// What a pod's containers ask for.
@@ -140,7 +158,7 @@ mod tests {
     use serde_json::json;
 
     fn write_pod(quota: &Value, old: Option<&Value>, new: Option<&Value>) -> Result<Option<Value>, Status> {
-        adjust(quota, api::resources::find("", "v1", "pods").expect("a resource"), old, new, &[])
+        Write::of(api::resources::find("", "v1", "pods").expect("a resource"), old, new, &[]).adjust(quota)
     }
 
     fn pod(resources: Value) -> Value {
