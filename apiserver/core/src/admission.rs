@@ -44,6 +44,25 @@ pub struct Remarks {
     pub with_webhooks: std::time::Duration,
 }
 
+impl Remarks {
+    /// Of all warnings of an answer together, as in Kubernetes.
+    pub const WARNING_BYTES_MAX: usize = 4096;
+
+    /// Adds warnings that aren't there yet, while there is room: a write is judged again at each conflict.
+    pub fn warn(&mut self, warnings: impl IntoIterator<Item = String>) {
+        let mut bytes: usize = self.warnings.iter().map(String::len).sum();
+        for warning in warnings {
+            if bytes >= Self::WARNING_BYTES_MAX {
+                return;
+            }
+            if !warning.is_empty() && !self.warnings.contains(&warning) {
+                bytes += warning.len();
+                self.warnings.push(warning);
+            }
+        }
+    }
+}
+
 /// A plugin that can be switched off.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum Plugin {

@@ -311,8 +311,9 @@ async fn check_resize(app: &App, old: &Value, new: &Value) -> Result<(), Status>
 /// What is to be told of the pods that a namespace would no longer take. Kubernetes looks at as many.
 async fn survey(app: &App, namespace: &Value) -> Result<Vec<String>, Status> {
     let (pods, options) = (crate::binding::pods()?, ListOptions::parse(&Query::parse("limit=3000"), false)?);
-    let listed = read::collect(app, &Target::of(pods, meta::name(namespace), ""), &options).await?;
-    Ok(app.plugins.pod_security.survey(namespace, listed.iter().filter_map(|pod| read::decode(pods, pod).ok())))
+    let survey = app.plugins.pod_security.survey(namespace);
+    let offence = |pod| survey.offence(&read::decode(pods, &pod).ok()?);
+    Ok(survey.warnings(read::pick(app, &Target::of(pods, meta::name(namespace), ""), &options, offence).await?))
 }
 
 /// What the plugins give a new object. A second time they add only what is missing.

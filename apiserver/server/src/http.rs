@@ -2,7 +2,6 @@
 //!
 //! Bounds: body size, time, warnings. Nothing here knows of objects.
 
-use std::collections::HashSet;
 use std::panic::AssertUnwindSafe;
 use std::pin::pin;
 use std::sync::Arc;
@@ -39,8 +38,6 @@ use crate::{access, authn, large};
 pub(crate) const BODY_BYTES_MAX: usize = 3 * 1024 * 1024;
 /// Answers at least this large are compressed for clients that take it, as in Kubernetes.
 pub(crate) const GZIP_BYTES_MIN: usize = 128 * 1024;
-/// Of all warnings of an answer together, as in Kubernetes.
-const WARNING_BYTES_MAX: usize = 4096;
 const AUDIT_ID: HeaderName = HeaderName::from_static("audit-id");
 /// How long a request may take, unless it is one that goes on, as in Kubernetes.
 pub(crate) const REQUEST_MAX: Duration = Duration::from_secs(60);
@@ -85,7 +82,7 @@ pub(crate) struct Call {
 impl Call {
     /// Warns the client, whatever the answer will be.
     pub(crate) fn warn(&self, warnings: impl IntoIterator<Item = String>) {
-        self.remarks.lock().warnings.extend(warnings);
+        self.remarks.lock().warn(warnings);
     }
 
     pub(crate) fn options(&self) -> Result<WriteOptions<'_>, Status> {
@@ -138,10 +135,10 @@ pub(crate) fn reply_status(status: &Status, accept: &str) -> Response<Body> {
     response
 }
 
-/// Adds `Warning` headers, each once. Source: RFC 7234 §5.5, apiserver `pkg/endpoints/filters/warning.go`.
+/// Adds `Warning` headers. Source: RFC 7234 §5.5, apiserver `pkg/endpoints/filters/warning.go`.
 fn warn(headers: &mut HeaderMap, warnings: &[String]) {
-    let (mut seen, mut left) = (HashSet::new(), WARNING_BYTES_MAX);
-    for warning in warnings.iter().filter(|warning| !warning.is_empty() && seen.insert(*warning)) {
+    let mut left = Remarks::WARNING_BYTES_MAX;
+    for warning in warnings {
         let quoted = format!("{warning:.left$}").replace('\\', "\\\\").replace('"', "\\\"");
         if let Ok(value) = HeaderValue::from_str(&format!("299 - \"{quoted}\"")) {
             headers.append(header::WARNING, value);
@@ -218,7 +215,7 @@ where
         None => Attributes::of_path(&of_path, &path),
     };
     let user = authn::authenticate(&app, user, &parts, &wanted, place.as_ref()).await?;
-    remarks.lock().warnings.extend(user.warning.map(str::to_owned));
+    remarks.lock().warn(user.warning.map(str::to_owned));
     let own = app.audit.is_some().then(|| user.clone());
     // Whoever may not act as another is refused below, so that this is noted as well.
     let (user, mode, refused) = match access::impersonated(&app, &user, &wanted, &parts.headers).await {

@@ -246,7 +246,7 @@ impl<'a> Judges<'a> {
         };
         let (verdict, Remarks { warnings, annotations, .. }) = self.questions.settle(judge).await;
         let mut remarks = self.call.remarks.lock();
-        remarks.warnings.extend(warnings);
+        remarks.warn(warnings);
         for (key, value) in annotations {
             remarks.annotations.entry(key).or_insert(value);
         }

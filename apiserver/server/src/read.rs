@@ -141,9 +141,19 @@ pub(crate) fn check_fields(resource: &Resource, options: &ListOptions) -> Result
 
 /// All that is asked for of a collection at once, for the server's own needs.
 pub(crate) async fn collect(app: &App, target: &Target, options: &ListOptions) -> Result<Vec<Stored>, Status> {
+    pick(app, target, options, Some).await
+}
+
+/// What is picked of each; the objects themselves are held a page at a time.
+pub(crate) async fn pick<T>(
+    app: &App,
+    target: &Target,
+    options: &ListOptions,
+    of: impl Fn(Stored) -> Option<T>,
+) -> Result<Vec<T>, Status> {
     let (mut pages, mut all) = (Pages::of(target, options, PAGE_BYTES)?, Vec::new());
     while let Some(page) = pages.next(app).await? {
-        all.extend(page);
+        all.extend(page.into_iter().filter_map(&of));
     }
     Ok(all)
 }

@@ -154,7 +154,7 @@ impl PodSecurity {
         }
         // What was enforced has held.
         if !is_pod || warn != enforce {
-            remarks.warnings.extend(would(warn));
+            remarks.warn(would(warn));
         }
         Ok(())
     }
@@ -168,8 +168,9 @@ impl PodSecurity {
             let why = judge_label(key, value)?.err()?;
             Some(Cause::worded(format!("metadata.labels[{LABELS}{key}]"), format!("Invalid value: {value:?}: {why}")))
         };
+        let known: BTreeMap<&str, &str> = labels(old).collect();
         let causes: Vec<Cause> =
-            labels(new).filter(|label| labels(old).all(|known| known != *label)).filter_map(fault).collect();
+            labels(new).filter(|(key, value)| known.get(key) != Some(value)).filter_map(fault).collect();
         if !causes.is_empty() {
             return Err(Status::invalid("", "Namespace", meta::name(new), causes));
         }
@@ -177,31 +178,14 @@ impl PodSecurity {
         let is_stricter = is.level > Level::Privileged && (was.minor != is.minor || was.level < is.level);
         let is_exempt = self.exempt.namespaces.iter().any(|exempt| exempt == meta::name(new));
         if is_exempt && (old.is_null() || is_stricter) {
-            remarks.warnings.extend(self.in_vain(new));
+            remarks.warn(self.in_vain(new));
         }
         Ok(is_stricter && !is_exempt && !old.is_null())
     }
 
-    /// Warnings about the pods that a namespace has and would no longer take.
-    pub fn survey(&self, namespace: &Value, pods: impl Iterator<Item = Value>) -> Vec<String> {
-        let demand = self.policy(namespace).enforce;
-        let mut alike: BTreeMap<String, (String, usize)> = BTreeMap::new();
-        for pod in pods.filter(|pod| !self.exempt.has_runtime_of(pod)) {
-            let reasons: Vec<String> = standards::faults(&pod, demand).into_iter().map(|(reason, _)| reason).collect();
-            if !reasons.is_empty() {
-                alike.entry(reasons.join(", ")).or_insert_with(|| (meta::name(&pod).to_owned(), 0)).1 += 1;
-            }
-        }
-        let heading = format!(
-            "existing pods in namespace {:?} violate the new PodSecurity enforce level \"{demand}\"",
-            meta::name(namespace)
-        );
-        let lines = alike.iter().map(|(reasons, (first, count))| match count - 1 {
-            0 => format!("{first}: {reasons}"),
-            1 => format!("{first} (and 1 other pod): {reasons}"),
-            others => format!("{first} (and {others} other pods): {reasons}"),
-        });
-        (!alike.is_empty()).then_some(heading).into_iter().chain(lines).collect()
+    /// Begins to look for the pods that a namespace has and would no longer take.
+    pub fn survey<'a>(&'a self, namespace: &'a Value) -> Survey<'a> {
+        Survey { namespace: meta::name(namespace), demand: self.policy(namespace).enforce, exempt: &self.exempt }
     }
 
     /// Source: `api/helpers.go` PolicyToEvaluate.
@@ -226,6 +210,38 @@ impl PodSecurity {
             let (name, told) = (meta::name(namespace), told.join(", "));
             format!("namespace {name:?} is exempt from Pod Security, and the policy ({told}) will be ignored")
         })
+    }
+}
+
+/// What a namespace's pods are held against when it becomes stricter.
+#[derive(Debug)]
+pub struct Survey<'a> {
+    namespace: &'a str,
+    demand: Demand,
+    exempt: &'a Exemptions,
+}
+
+impl Survey<'_> {
+    /// A pod's name and why it would be refused, if it would.
+    pub fn offence(&self, pod: &Value) -> Option<(String, String)> {
+        let reasons: Vec<String> = standards::faults(pod, self.demand).into_iter().map(|(reason, _)| reason).collect();
+        (!reasons.is_empty() && !self.exempt.has_runtime_of(pod))
+            .then(|| (meta::name(pod).to_owned(), reasons.join(", ")))
+    }
+
+    /// What is told of [offences](Self::offence).
+    pub fn warnings(&self, offences: Vec<(String, String)>) -> Vec<String> {
+        let Self { namespace, demand, .. } = self;
+        let mut alike: BTreeMap<String, (String, usize)> = BTreeMap::new();
+        offences.into_iter().for_each(|(name, reasons)| alike.entry(reasons).or_insert((name, 0)).1 += 1);
+        let heading =
+            format!("existing pods in namespace {namespace:?} violate the new PodSecurity enforce level \"{demand}\"");
+        let lines = alike.iter().map(|(reasons, (first, count))| match count - 1 {
+            0 => format!("{first}: {reasons}"),
+            1 => format!("{first} (and 1 other pod): {reasons}"),
+            others => format!("{first} (and {others} other pods): {reasons}"),
+        });
+        (!alike.is_empty()).then_some(heading).into_iter().chain(lines).collect()
     }
 }
 

@@ -142,7 +142,7 @@ pub fn answered(
             (false, false, _) => return broken("validating webhook may not return response.patchType"),
         }
     }
-    remarks.warnings.extend(meta::items(response, "/warnings").iter().filter_map(Value::as_str).map(str::to_owned));
+    remarks.warn(meta::items(response, "/warnings").iter().filter_map(Value::as_str).map(str::to_owned));
     remarks.annotations.extend(
         meta::string_map(response, "/auditAnnotations").map(|(key, value)| (format!("{name}/{key}"), value.to_owned())),
     );

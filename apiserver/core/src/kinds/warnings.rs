@@ -217,7 +217,10 @@ fn placement(spec: &Value) -> Vec<String> {
         let of_nodes = |field| parts(spec, &["affinity", "nodeAffinity", way[0], way[1], "matchExpressions", field]);
         keys.extend(of_nodes("key"));
         for (place, value) in of_nodes("values").iter().filter_map(|(place, value)| Some((place, value.as_str()?))) {
-            out.extend(names::label_value(value).iter().map(|why| format!("{place}: {value} is invalid, {why}")));
+            // An answer has room for a dozen of these.
+            if out.len() < 100 {
+                out.extend(names::label_value(value).iter().map(|why| format!("{place}: {value} is invalid, {why}")));
+            }
         }
     }
     out.extend(outdated_keys(&keys));

@@ -78,7 +78,9 @@ pub(super) fn profiles(pod: &Value, place: &Place<'_>, causes: &mut Causes) {
         }
     };
     compare("seccomp", SECCOMP_OF_POD, spec, place);
-    for (one, place) in containers(spec, place) {
+    // A name that is given twice is refused elsewhere.
+    let mut names = HashSet::new();
+    for (one, place) in containers(spec, place).filter(|(one, _)| names.insert(text(one, "/name"))) {
         compare("seccomp", &[SECCOMP, text(one, "/name")].concat(), one, &place);
         let owner = if at(one, "/securityContext/appArmorProfile").is_some() { one } else { spec };
         compare("appArmor", &[APP_ARMOR, text(one, "/name")].concat(), owner, &place);
