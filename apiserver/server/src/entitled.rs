@@ -106,7 +106,9 @@ async fn signer(app: &App, user: &User, target: &Target, old: &Value, new: &Valu
         "status" if old["status"] != new["status"] => "sign",
         _ if target.resource.name == "clustertrustbundles"
             && !signer.is_empty()
-            && (old["spec"] != new["spec"] || old["metadata"]["labels"] != new["metadata"]["labels"]) =>
+            && ["/spec", "/metadata/labels", "/metadata/annotations"]
+                .iter()
+                .any(|path| meta::at(old, path) != meta::at(new, path)) =>
         {
             "attest"
         }
