@@ -250,7 +250,11 @@ pub(crate) fn delete_options(call: &Call) -> Result<Option<Value>, Status> {
         return Ok(None);
     }
     let decoded = read(call, api::schema::kind_type("", "v1", "DeleteOptions"), Validation::Ignore)?;
-    Ok(Some(decoded.map_err(|error| Status::bad_request(format!("decoding DeleteOptions: {error}")))?.object))
+    let options = decoded.map_err(|error| Status::bad_request(format!("decoding DeleteOptions: {error}")))?.object;
+    match meta::text(&options, "/kind") {
+        "" | "DeleteOptions" => Ok(Some(options)),
+        kind => Err(Status::bad_request(format!("the body of a deletion is DeleteOptions, not {kind:?}"))),
+    }
 }
 
 /// A request's options as admission is shown them.

@@ -122,15 +122,22 @@ pub fn of(resource: &Resource, old: &Value, new: &Value) -> Vec<String> {
 }
 
 fn finalizers(old: &Value, new: &Value, out: &mut Vec<String>) {
-    const ADVICE: &str =
-        "prefer a domain-qualified finalizer name to avoid accidental conflicts with other finalizer writers";
+    let advice = |name: &str| {
+        let path = if name.contains('.') { " including a path (/)" } else { "" };
+        format!(
+            "prefer a domain-qualified finalizer name{path} to avoid accidental conflicts with other finalizer writers"
+        )
+    };
     let mut seen = Seen::new();
-    meta::finalizers(old).into_iter().chain(["orphan", "foregroundDeletion"]).for_each(|known| _ = seen.again(known));
+    meta::finalizers(old)
+        .into_iter()
+        .chain(["kubernetes", "orphan", "foregroundDeletion"])
+        .for_each(|known| _ = seen.again(known));
     out.extend(
         meta::finalizers(new)
             .into_iter()
             .filter(|name| !name.contains('/') && !seen.again(name))
-            .map(|name| format!("metadata.finalizers: {name:?}: {ADVICE}")),
+            .map(|name| format!("metadata.finalizers: {name:?}: {}", advice(name))),
     );
 }
 
