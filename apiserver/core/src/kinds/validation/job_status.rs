@@ -87,7 +87,7 @@ fn times(old: &Value, new: &Value, causes: &mut Causes) {
     }
     let is_resumed = has_condition(old, "Suspended") && !has_condition(new, "Suspended");
     if old_start.is_some() && start != old_start && new["spec"]["suspend"] != true && !is_resumed {
-        causes.required("status.startTime", "startTime cannot be removed for unsuspended job");
+        causes.invalid("status.startTime", &start.into(), "field is immutable for unsuspended job once set");
     }
 }
 

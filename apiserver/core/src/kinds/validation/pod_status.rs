@@ -180,7 +180,7 @@ fn claims(pod: &Value, status: &Value, causes: &mut Causes) {
             causes.duplicate(place.field("name"), one["name"].clone());
         }
         if let Some(name) = one["resourceClaimName"].as_str() {
-            causes.invalid_text(place.field("name"), name, names::dns1123_subdomain(name));
+            causes.invalid_text(place.field("resourceClaimName"), name, names::dns1123_subdomain(name));
         }
     }
 }

@@ -172,7 +172,12 @@ pub(super) fn resize(old: &Value, new: &Value, causes: &mut Causes) {
         causes.forbidden("spec", "Pod running on node without support for resize");
     }
     let place = Place::OBJECT.field("spec");
-    amounts(&old["spec"]["resources"], &new["spec"]["resources"], &place, causes);
+    let (was, now) = (&old["spec"]["resources"], &new["spec"]["resources"]);
+    if was.is_object() && now.is_null() {
+        causes.forbidden("spec.resources", "pod-level resources cannot be removed");
+    } else if !amounts(was, now, &place, "pod-level ", causes) {
+        causes.forbidden("spec", "only cpu and memory resources are mutable at pod-level");
+    }
     for list in ["containers", "initContainers"] {
         let path = ["/spec/", list].concat();
         let (was, now) = (items(old, &path), items(new, &path));
@@ -182,24 +187,24 @@ pub(super) fn resize(old: &Value, new: &Value, causes: &mut Causes) {
         }
         for (index, (was, now)) in was.iter().zip(now).enumerate() {
             let place = place.item(list, index);
-            if was["name"] == now["name"] {
-                amounts(&was["resources"], &now["resources"], &place, causes);
-                if items(was, "/resizePolicy") != items(now, "/resizePolicy") {
-                    causes.forbidden("spec", "only cpu and memory resources are mutable");
-                }
-            } else {
+            if was["name"] != now["name"] {
                 causes.forbidden(place.field("name"), &format!("{list} may not be renamed or reordered on resize"));
+            } else if !amounts(&was["resources"], &now["resources"], &place, "", causes)
+                || items(was, "/resizePolicy") != items(now, "/resizePolicy")
+            {
+                causes.forbidden("spec", "only cpu and memory resources are mutable");
             }
         }
     }
 }
 
-fn amounts(was: &Value, now: &Value, place: &Place<'_>, causes: &mut Causes) {
+/// Refuses amounts that are removed, as `whose`; returns whether all but processor time and memory are as they were.
+fn amounts(was: &Value, now: &Value, place: &Place<'_>, whose: &str, causes: &mut Causes) -> bool {
     let place = place.field("resources");
     for side in ["requests", "limits"] {
         let path = ["/", side].concat();
         if string_map(was, &path).any(|(name, _)| now[side].get(name).is_none()) {
-            causes.forbidden(place.field(side), &format!("resource {side} cannot be removed"));
+            causes.forbidden(place.field(side), &format!("{whose}resource {side} cannot be removed"));
         }
     }
     let fixed = |all: &Value| {
@@ -207,7 +212,5 @@ fn amounts(was: &Value, now: &Value, place: &Place<'_>, causes: &mut Causes) {
             |side| string_map(all, side).filter(|(name, _)| !matches!(*name, "cpu" | "memory")).collect::<Value>();
         json!({"requests": others("/requests"), "limits": others("/limits"), "claims": all["claims"]})
     };
-    if !alike("core.v1.ResourceRequirements", &fixed(was), &fixed(now)) {
-        causes.forbidden("spec", "only cpu and memory resources are mutable");
-    }
+    alike("core.v1.ResourceRequirements", &fixed(was), &fixed(now))
 }

@@ -37,6 +37,7 @@ pub(super) fn check(resource: &Resource, part: Part, old: &Value, new: &Value, c
         ("", "pods") => pod_status::check(old, new, causes),
         ("", "nodes") => {
             node(new, causes);
+            declared_features(new, causes);
             let mut seen = Seen::new();
             for (index, address) in
                 items(new, "/status/addresses").iter().enumerate().filter(|(_, address)| seen.again(*address))
@@ -182,6 +183,32 @@ pub(super) fn conditions(owner: &Value, place: &Place<'_>, causes: &mut Causes) 
             causes.required(place.field("reason"), "");
         } else {
             causes.invalid_text(place.field("reason"), reason, names::c_identifier(&reason.replace([',', ':'], "_")));
+        }
+    }
+}
+
+/// What a node says that it can do: in order, and each once. Source: KEP-5328.
+fn declared_features(node: &Value, causes: &mut Causes) {
+    const FORM: &str = "must start with an UpperCamelCase segment, with subsequent segments separated by '/' \
+                        (e.g., MyFeature or MyFeature/mySubFeature), and contain only alphanumeric characters and slashes";
+    const BYTES_MAX: usize = 253;
+    let is_word = |word: &str| word.starts_with(char::is_alphabetic) && word.bytes().all(|c| c.is_ascii_alphanumeric());
+    let mut before = None;
+    for (index, name) in items(node, "/status/declaredFeatures").iter().filter_map(Value::as_str).enumerate() {
+        let place = Place::OBJECT.item("status.declaredFeatures", index);
+        if name.len() > BYTES_MAX {
+            causes.invalid(
+                place,
+                &name.into(),
+                &format!("invalid feature name {name:?}: must be no more than {BYTES_MAX} characters"),
+            );
+        } else if !name.starts_with(char::is_uppercase) || !name.split('/').all(is_word) {
+            causes.invalid(place, &name.into(), &format!("invalid feature name {name:?}: {FORM}"));
+        }
+        match before.replace(name) {
+            Some(before) if before == name => causes.duplicate(place, name),
+            Some(before) if before > name => causes.invalid(place, &name.into(), "list must be sorted alphabetically"),
+            _ => {}
         }
     }
 }

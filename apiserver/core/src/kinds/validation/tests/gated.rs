@@ -111,3 +111,29 @@ fn faults_below_a_long_key_do_not_fill_the_memory() {
     let told = causes(prepare_create(resource("ResourceSlice"), "", &moment(), &mut slice));
     assert!((100_000..2 << 20).contains(&told.len()), "{} bytes", told.len());
 }
+
+#[test]
+fn a_node_declares_its_features_in_order() {
+    let declared = |features: Value, expected: Expect| {
+        check_update("Node", json!({}), Part::Status, json!({"status": {"declaredFeatures": features}}), expected);
+    };
+    declared(json!(["A", "B/c2"]), expect!["fine"]);
+    declared(
+        json!(["B", "A", "A", "C-"]),
+        expect![[r#"
+            status.declaredFeatures[1]: Invalid value: "A": list must be sorted alphabetically (Invalid)
+            status.declaredFeatures[2]: Duplicate value: "A" (Duplicate)
+            status.declaredFeatures[3]: Invalid value: "C-": invalid feature name "C-": must start with an UpperCamelCase segment, with subsequent segments separated by '/' (e.g., MyFeature or MyFeature/mySubFeature), and contain only alphanumeric characters and slashes (Invalid)
+        "#]],
+    );
+}
+
+#[test]
+fn a_pod_keeps_the_resources_that_it_has_as_a_whole() {
+    let container = json!({"name": "c", "image": "i", "resources": {"requests": {"cpu": "1"}}});
+    let old = json!({"spec": {"containers": [container], "resources": {"requests": {"cpu": "1"}}}});
+    let expected = expect![[r#"
+        spec.resources: Forbidden: pod-level resources cannot be removed (Forbidden)
+    "#]];
+    check_update("Pod", old, Part::Resize, json!({"spec": {"resources": null}}), expected);
+}
