@@ -79,6 +79,8 @@ pub enum Frame {
 const APART_BYTES_MIN: usize = 256;
 /// Memory for what is written is kept up to this.
 const KEPT_BYTES_MAX: usize = 64 << 10;
+/// An entry shares the frame that it came in if it is one part in so many of it, or more.
+const SHARE_MIN: usize = 8;
 /// Bytes before a frame that say how long it is.
 const LENGTH_BYTES: usize = 4;
 /// Numbers of fields. Source: raft-rs `eraftpb.proto`.
@@ -196,9 +198,12 @@ impl Frame {
         let (kind, rest) = bytes.split_first().ok_or(Unreadable::Empty)?;
         let time = || rest.try_into().map(u64::from_be_bytes).map_err(|_| Unreadable::Ping(rest.len()));
         match *kind {
-            // Entries share the frame's memory.
             RAFT => {
-                let message = Message::parse_from_carllerche_bytes(&bytes.slice(1..)).map_err(Unreadable::Raft)?;
+                let mut message = Message::parse_from_carllerche_bytes(&bytes.slice(1..)).map_err(Unreadable::Raft)?;
+                // Entries share the frame's memory, and values theirs: none may keep very much more than itself.
+                for entry in message.entries.iter_mut().filter(|entry| entry.data.len() < bytes.len() / SHARE_MIN) {
+                    entry.data = Bytes::copy_from_slice(&entry.data);
+                }
                 Ok(Self::Raft(Box::new(message)))
             }
             QUESTION => Ok(Self::Question(PeerQuestion::decode(rest).map_err(Unreadable::Question)?)),

@@ -23,6 +23,8 @@ use super::values::{Origin, Written};
 const ANSWERS_BYTES_MAX: usize = 512 << 20;
 /// What an answer may hold whatever those before it took: a usual write doesn't suffer from its neighbours.
 const ANSWER_BYTES_MIN: usize = 4 << 20;
+/// What a usual command has beside its keys and values, at most.
+const COMMAND_BYTES: usize = 256;
 
 /// What applying an entry did.
 pub(crate) struct Applied {
@@ -109,12 +111,13 @@ impl<'a> Batch<'a> {
             return Ok(Applied { index: entry.index, hash: machine.chain.hash(), done: None });
         };
         let compacted = machine.mvcc.compacted();
-        let (writes, answer) = self.run(machine, entry.index, &command, is_awaited(command.request_id));
+        let (mut writes, answer) = self.run(machine, entry.index, &command, is_awaited(command.request_id));
         if answer == Err(RequestError::Disk) {
             return Err(StateError::Damaged("a value that the index knows is missing"));
         }
         let written = self.log.zip(place).map(|(origin, place)| Written { origin, place, data: &entry.data });
         self.add(machine, &writes, written.as_ref());
+        self.hold(&mut writes.changes, entry);
         // A change that was refused is none to raft either.
         let conf_change = conf_change.filter(|_| answer.is_ok());
         let Writes { changes, granted, ended, checkpoints, members, tokens, .. } = writes;
@@ -160,7 +163,6 @@ impl<'a> Batch<'a> {
         let (meta, leases) = (disk.family(META), disk.family(LEASES));
         for change in &writes.changes {
             disk.put_change(batch, change, written);
-            self.values.push((change.at, change.kv.value.clone()));
         }
         self.has_changes |= !writes.changes.is_empty();
         for (id, ttl) in &writes.granted {
@@ -190,6 +192,18 @@ impl<'a> Batch<'a> {
                 Some(value) => batch.put_cf(disk.family(AUTH), key, value),
                 None => batch.delete_cf(disk.family(AUTH), key),
             }
+        }
+    }
+
+    /// Keeps the values of an entry's changes. They stay in memory, here and for watchers, by their own size: so they share the entry
+    /// only if they are much of it.
+    fn hold(&mut self, changes: &mut [Change], entry: &Entry) {
+        let bytes: usize = changes.iter().map(|change| change.kv.key.len() + change.kv.value.len()).sum();
+        for Change { at, kv, .. } in changes {
+            if entry.data.len() > 2 * bytes + COMMAND_BYTES {
+                (kv.key, kv.value) = (Bytes::copy_from_slice(&kv.key), Bytes::copy_from_slice(&kv.value));
+            }
+            self.values.push((*at, kv.value.clone()));
         }
     }
 

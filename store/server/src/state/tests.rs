@@ -431,3 +431,18 @@ fn a_long_command_keeps_neither_the_owner_nor_a_runtime_waiting() {
     drop(writer);
     assert_eq!((other, runtime.block_on(reading).ok()), (Ok(()), Some(2)));
 }
+
+#[test]
+fn a_small_change_keeps_no_large_entry_in_memory() {
+    let put = |bytes: usize| {
+        let put = PutRequest { key: "k".into(), value: vec![7; bytes].into(), ..PutRequest::default() };
+        vec![RequestOp { request: Some(Op::RequestPut(put)) }]
+    };
+    let member = Member::new();
+    for (index, (taken, other), is_shared) in [(1, (1, 1 << 20), false), (2, (1 << 20, 1), true)] {
+        let txn = TxnRequest { compare: Vec::new(), success: put(taken), failure: put(other) };
+        let entries = [entry(index, &Asker::Nobody, Request::Txn(txn))];
+        let _for_watchers = member.state.apply(&entries, |_| false).expect("applied");
+        assert_eq!(!entries[0].data.is_unique(), is_shared);
+    }
+}
