@@ -336,6 +336,11 @@ impl State {
         disk.move_values()
     }
 
+    /// Whether [`State::collect`] has values to move, though nothing was compacted.
+    pub(crate) fn has_sparse_segment(&self) -> bool {
+        self.disk().values.sparse().is_some()
+    }
+
     /// Gives back the space of what was collected and flushed since, if that is most of a small database. Blocks while what is
     /// left of that is written anew.
     pub(crate) fn reclaim(&self) {

@@ -108,7 +108,8 @@ fn work(engine: &Arc<Engine>, inbox: &Receiver<ToState>, mut flushes: Flushes) -
                         engine.tell(Input::Applied { index });
                     }
                     engine.watch_space();
-                    flushes.ask(index);
+                    // Transactions that fail fill segments too, which no quota sees and no compaction may come for.
+                    collecting |= flushes.ask(index) && engine.state.has_sparse_segment();
                 }
             }
             ToState::Install { received, index, done } => {

@@ -46,11 +46,14 @@ impl Flushes {
         self.bytes += bytes;
     }
 
-    /// Asks for a flush if one is due: `index` is applied. If the thread has one to do already, the next call asks.
-    pub(super) fn ask(&mut self, index: u64) {
-        if self.entries >= ENTRIES || self.bytes >= BYTES {
+    /// Asks for a flush if one is due: `index` is applied. If the thread has one to do already, the next call asks. Returns
+    /// whether one was due.
+    pub(super) fn ask(&mut self, index: u64) -> bool {
+        let is_due = self.entries >= ENTRIES || self.bytes >= BYTES;
+        if is_due {
             self.ask_now(index);
         }
+        is_due
     }
 
     /// A collection has ended: its space is to be given back now, as nothing else may be written for long.

@@ -51,7 +51,7 @@ struct Segment {
     left: u64,
     /// Bytes of its file, with what else the log put there and what had gone before it was found; 0 until that is looked at.
     file: u64,
-    /// Values before this revision have moved.
+    /// It has no value before this revision, or those have moved.
     moved: i64,
 }
 
@@ -92,7 +92,7 @@ impl ValueLog {
 
     fn count(&self, at: Revision, segment: u64, bytes: u32) {
         let mut segments = self.segments.lock();
-        let segment = segments.entry(segment).or_default();
+        let segment = segments.entry(segment).or_insert(Segment { moved: at.main, ..Segment::default() });
         segment.last = segment.last.max(at.main);
         segment.bytes += u64::from(bytes);
         segment.left += u64::from(bytes);
@@ -202,7 +202,9 @@ impl ValueLog {
         by_last.sort_unstable();
         for Version { at, value_bytes, .. } in gone.iter().filter(|gone| gone.value_bytes as usize >= STAYS_BYTES_MIN) {
             let place = by_last.partition_point(|(last, _)| *last < at.main);
-            if let Some(segment) = by_last.get(place).and_then(|(_, number)| segments.get_mut(number)) {
+            if let Some(segment) = by_last.get(place).and_then(|(_, number)| segments.get_mut(number))
+                && segment.moved <= at.main
+            {
                 segment.left = segment.left.saturating_sub(u64::from(*value_bytes));
             }
         }
@@ -219,8 +221,7 @@ impl ValueLog {
         }
         let is_ready = |segment: &Segment| segment.last < newest && segment.is_sparse();
         let (number, found) = segments.iter().find(|(_, segment)| is_ready(segment))?;
-        let before = segments.values().map(|segment| segment.last).filter(|last| *last < found.last).max();
-        Some((*number, found.moved.max(before.unwrap_or(0) + 1), found.last))
+        Some((*number, found.moved, found.last))
     }
 
     /// Values before a revision have moved.

@@ -104,7 +104,7 @@ impl Disk {
         Ok(())
     }
 
-    /// Moves some values into the database, out of a segment of which few are left; `false` if there is none. For the
+    /// Moves some values into the database, out of a segment of which little is left; `false` if there is none. For the
     /// thread that applies.
     pub(in crate::state) fn move_values(&self) -> Result<bool, StateError> {
         let Some((segment, from, to)) = self.values.sparse() else { return Ok(false) };
