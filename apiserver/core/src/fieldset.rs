@@ -182,7 +182,8 @@ pub fn evident<'a>(
     let mut all_hold = true;
     for (field, value, must_have) in options.fields.terms() {
         let has = if value == absent(field) {
-            lacks(pointer(resource, field)?.rsplit('/').next()?).then_some(true)
+            // An event has its source in either of two fields.
+            (field != "source" && lacks(pointer(resource, field)?.rsplit('/').next()?)).then_some(true)
         } else {
             lacks(value).then_some(false)
         };

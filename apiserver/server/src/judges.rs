@@ -111,7 +111,8 @@ impl<'a> Judges<'a> {
         let versions = if target.custom.is_some() {
             app.definitions.read().versions(target.resource)
         } else {
-            storage_form::versions(target.resource)
+            let all = storage_form::versions(target.resource).into_iter();
+            all.filter(|one| !app.config.runtime_config.is_off(one.group, one.version)).collect()
         };
         // Its definition may be too new to be among them.
         let (known, all) = (app.known.read(), [&versions[..], &[target.resource]].concat());

@@ -228,6 +228,7 @@ pub(crate) async fn modify_with(
             meta::set(&mut new, "resourceVersion", meta::resource_version(&old));
             return Ok(Turn::Unwritten(shown(Written::Tree(with_owners(new, apart))).await?.object(resource)?));
         }
+        let written_as = keep_spec(target, &current, &mut new)?.unwrap_or(written_as);
         let along = (fence.clone(), quotas.writes.clone());
         let committed = commit(app, written_as, &current, old, (new, apart), along, is_apply).await;
         // Its namespace's turn at the quotas: the next deletion needs it, and nobody is to wait for a webhook of ours.
@@ -288,6 +289,20 @@ fn is_news(target: &Target, current: &Stored, old: &Value, new: &Value) -> Resul
     }
     let version = storage_form::storage_resource(target.resource).api_version();
     Ok(lifecycle::differs(old, new) || stored::api_version(&current.value) != Some(&version))
+}
+
+/// An autoscaler's older version can't say all of its spec, which a write of its status mustn't change. Makes `new` one of the stored
+/// version with the stored spec, and returns that version; `None` for any other write.
+fn keep_spec(target: &Target, current: &Stored, new: &mut Value) -> Result<Option<&'static Resource>, Status> {
+    let resource = target.resource;
+    if resource.group != "autoscaling" || is_native(resource) || part(target) != Part::Status || meta::is_deleting(new)
+    {
+        return Ok(None);
+    }
+    let native = storage_form::storage_resource(resource);
+    storage_form::convert(resource, native, new);
+    new["spec"] = read::as_stored(current)?["spec"].take();
+    Ok(Some(native))
 }
 
 /// What became of one attempt to change an object.

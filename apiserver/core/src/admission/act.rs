@@ -84,7 +84,7 @@ impl Act<'_> {
         if policy == "Exact" {
             return None;
         }
-        self.versions.iter().copied().find(|other| rules.iter().any(|rule| self.is_meant(rule, other)))
+        rules.iter().find_map(|rule| self.versions.iter().copied().find(|other| self.is_meant(rule, other)))
     }
 
     /// Whether the selectors of a webhook or policy pick the object and its namespace.
