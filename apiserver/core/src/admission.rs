@@ -40,6 +40,8 @@ pub struct Remarks {
     pub warnings: Vec<String>,
     /// For the audit log.
     pub annotations: BTreeMap<String, String>,
+    /// For the audit log: the body was read as what its path takes. Any other may be a Secret that went astray.
+    pub is_body_understood: bool,
     /// For metrics: how long admission webhooks were waited for.
     pub with_webhooks: std::time::Duration,
 }

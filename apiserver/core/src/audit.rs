@@ -55,7 +55,7 @@ impl Entry<'_> {
         self.annotations.retain(|key, _| self.wanted.level >= Level::Request || !key.starts_with(webhook::PATCHES));
         let mut event = json!({"kind": "Event", "apiVersion": "audit.k8s.io/v1", "level": format!("{:?}", self.wanted.level),
             "auditID": self.id, "stage": format!("{:?}", self.stage), "requestURI": self.uri, "verb": self.verb,
-            "user": self.user.to_json()});
+            "user": if self.user.name.is_empty() { json!({}) } else { self.user.to_json() }});
         if let Some((user, mode)) = self.impersonated {
             event["impersonatedUser"] = user.to_json();
             if let Some(constraint) = mode.constraint() {
@@ -66,12 +66,14 @@ impl Entry<'_> {
             event["sourceIPs"] = json!(self.addresses);
         }
         event["userAgent"] = self.agent.into();
-        let [sent, answered] = self.bodies.map(|body| bare(body, self.wanted.omit_managed_fields));
+        // A patch is no object: it is shown as it came.
+        let ([sent, answered], is_object, omits) = (self.bodies, self.verb != "patch", self.wanted.omit_managed_fields);
+        let (sent, answered) = (bare(sent, omits && is_object), bare(answered, omits));
         if let Some(place) = self.place {
-            event["objectRef"] = reference(place, &sent);
+            event["objectRef"] = reference(place, if is_object { &sent } else { &Value::Null });
         }
         let status = match &answered {
-            told if told["kind"] == "Status" => {
+            told if told["kind"] == "Status" && told["apiVersion"] == "v1" => {
                 let mut status = told.clone();
                 if let Some(status) = status.as_object_mut() {
                     status.retain(|field, _| !matches!(field.as_str(), "kind" | "apiVersion"));

@@ -24,7 +24,7 @@ use apiserver_core::request::ResourcePath;
 use apiserver_core::user::User;
 use bytes::Bytes;
 use http::request::Parts;
-use http::{HeaderMap, Response, header};
+use http::{HeaderMap, Response};
 use http_body::Body as _;
 use http_body_util::BodyExt as _;
 use parking_lot::Mutex;
@@ -34,7 +34,7 @@ use tokio::sync::mpsc::error::TrySendError;
 use tokio::sync::{mpsc, oneshot};
 
 use crate::config::{AuditLog, ConfigError, read_yaml};
-use crate::held::Account;
+use crate::held::{Account, Held};
 use crate::http::{Body, Upgraded, full, holding};
 use crate::large;
 
@@ -62,7 +62,10 @@ pub(crate) struct Note {
     impersonated: Option<(User, Mode)>,
     uri: String,
     addresses: Vec<IpAddr>,
-    headers: HeaderMap,
+    id: String,
+    agent: String,
+    /// Of what was sent.
+    media: String,
     place: Option<ResourcePath>,
     received: String,
     /// What was sent and answered, and the code: empty until they are known.
@@ -73,6 +76,8 @@ pub(crate) struct Note {
     remarks: Arc<Mutex<Remarks>>,
     /// Whose turns large bodies take, once it is let in.
     account: Option<Account>,
+    /// What the client chose of all this counts against him for as long as a stream lasts.
+    held: Option<Arc<Held>>,
     /// It was taken up, and its last line isn't in the queue yet (A1).
     is_owed: bool,
 }
@@ -82,7 +87,8 @@ pub(crate) struct Note {
 enum Shown {
     Nothing,
     Status(Value),
-    Object(Bytes, HeaderMap),
+    /// With its media type.
+    Object(Bytes, String),
 }
 
 fn now() -> String {
@@ -103,9 +109,18 @@ fn addresses(parts: &Parts) -> Vec<IpAddr> {
     all
 }
 
+/// A header, whatever its bytes; cut as Kubernetes cuts a user agent, or a stranger could fill the log with few requests.
+fn said(headers: &HeaderMap, name: &str) -> String {
+    const BYTES_MAX: usize = 1024;
+    let bytes = headers.get(name).map_or(&[][..], http::HeaderValue::as_bytes);
+    match bytes.split_at_checked(BYTES_MAX) {
+        Some((kept, [_, ..])) => format!("{}...TRUNCATED", String::from_utf8_lossy(kept)),
+        _ => String::from_utf8_lossy(bytes).into_owned(),
+    }
+}
+
 /// The object that bytes are; null if they are none.
-fn tree(bytes: &Bytes, headers: &HeaderMap) -> Value {
-    let media = headers.get(header::CONTENT_TYPE).and_then(|media| media.to_str().ok()).unwrap_or("");
+fn tree(bytes: &Bytes, media: &str) -> Value {
     match negotiate::body_encoding(media) {
         _ if bytes.is_empty() => Value::Null,
         Some(Encoding::Protobuf) => api::protobuf::decode_object(bytes).unwrap_or_default(),
@@ -149,7 +164,9 @@ impl Audit {
             impersonated: acted.map(|(user, mode)| (user.clone(), mode)),
             uri: parts.uri.path_and_query().map(ToString::to_string).unwrap_or_default(),
             addresses: addresses(parts),
-            headers: parts.headers.clone(),
+            id: said(&parts.headers, "audit-id"),
+            agent: said(&parts.headers, "user-agent"),
+            media: said(&parts.headers, "content-type"),
             // As authorizers see it: a selector may name the object, and a namespace is in itself.
             place: place.map(|place| ResourcePath {
                 name: Some(wanted.name.to_string()).filter(|name| !name.is_empty()),
@@ -162,6 +179,7 @@ impl Audit {
             code: 0,
             remarks: Arc::default(),
             account: None,
+            held: None,
             is_owed: false,
         })
     }
@@ -179,6 +197,7 @@ impl Note {
     /// Notes its body, and whose turns it takes to decode that and the answer's.
     pub(crate) fn sent(&mut self, body: &Bytes, account: &Account) {
         (self.sent, self.account) = (body.clone(), Some(account.clone()));
+        self.held = Some(Arc::new(account.hold(self.uri.len() + size_of_val(&self.addresses[..]))));
     }
 
     /// Writes how it went, and passes the answer on.
@@ -253,26 +272,26 @@ impl Note {
         if !self.wanted.has(stage) {
             return None;
         }
-        let [agent, id] = ["user-agent", "audit-id"]
-            .map(|name| self.headers.get(name).and_then(|value| value.to_str().ok()).unwrap_or(""));
+        let Remarks { annotations, is_body_understood, .. } = self.remarks.lock().clone();
+        let sent = if is_body_understood { tree(&self.sent, &self.media) } else { Value::Null };
         let shown = match &self.shown {
             Shown::Nothing => Value::Null,
             Shown::Status(status) => status.clone(),
-            Shown::Object(bytes, headers) => tree(bytes, headers),
+            Shown::Object(bytes, media) => tree(bytes, media),
         };
         let entry = Entry {
             wanted: self.wanted,
-            id,
+            id: &self.id,
             stage,
-            annotations: self.remarks.lock().annotations.clone(),
+            annotations,
             uri: &self.uri,
             verb: &self.verb,
             user: &self.user,
             impersonated: self.impersonated.as_ref(),
             addresses: &self.addresses,
-            agent,
+            agent: &self.agent,
             place: self.place.as_ref(),
-            bodies: [tree(&self.sent, &self.headers), shown],
+            bodies: [sent, shown],
             code: self.code,
             times: [&self.received, &now()],
         };
@@ -281,12 +300,14 @@ impl Note {
 
     /// The object that an answer holds, if it is wanted and all there: streams go as they are.
     async fn look(&self, response: Response<Body>) -> (Response<Body>, Shown) {
-        if self.wanted.level < Level::RequestResponse || response.body().size_hint().exact().is_none() {
+        // A deletion's Status is told at any level: only it has the uid.
+        let is_wanted = self.wanted.level >= Level::RequestResponse || self.verb == "delete";
+        if !is_wanted || response.body().size_hint().exact().is_none() {
             return (response, Shown::Nothing);
         }
         let (parts, body) = response.into_parts();
         let bytes = body.collect().await.map(|body| body.to_bytes()).unwrap_or_default();
-        let shown = Shown::Object(bytes.clone(), parts.headers.clone());
+        let shown = Shown::Object(bytes.clone(), said(&parts.headers, "content-type"));
         (Response::from_parts(parts, full(bytes)), shown)
     }
 }

@@ -45,6 +45,7 @@ pub(crate) async fn bind_named(app: &Arc<App>, call: &Call, target: &Target) -> 
         let made = carry_out(app, call, target, binding, dry_run).await?;
         return Ok(reply_outcome(StatusCode::CREATED, &made, call.header(header::ACCEPT)));
     };
+    call.understood();
     if bindings.len() > TOGETHER_MAX {
         return Err(Status::request_entity_too_large(format!("{TOGETHER_MAX} bindings are taken at once")));
     }

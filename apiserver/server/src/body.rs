@@ -57,6 +57,7 @@ pub(crate) fn object(call: &Call, target: &Target) -> Result<Value, Status> {
         return Err(Status::invalid(resource.group, meta::text(&object, "/kind"), meta::name(&object), vec![cause]));
     }
     check_kind(resource, &mut object)?;
+    call.understood();
     call.warn(warnings.into_iter().chain(prune(target, &mut object, validation).map_err(bad)?));
     Ok(object)
 }
@@ -154,6 +155,7 @@ impl<'a> Patch<'a> {
             (_, Some(_)) => return Err(unsupported(&format!("{PATCH_TYPES}, application/strategic-merge-patch+json"))),
             (_, None) => return Err(unsupported(PATCH_TYPES)),
         };
+        call.understood();
         if call.query.get("force").is_some() {
             return Err(Status::invalid_options(
                 "PatchOptions",
@@ -193,6 +195,7 @@ pub(crate) fn applied(call: &Call, target: &Target) -> Result<Value, Status> {
         return Err(Status::bad_request("invalid object type: what is applied must say its apiVersion and kind"));
     }
     check_kind(resource, &mut object)?;
+    call.understood();
     custom(target).into_iter().for_each(|custom| custom.empty_bare(&mut object));
     let with_nulls = (target.subresource() != "scale" && nulls::exist(&object)).then(|| object.clone());
     let known = decode::object(&mut object, resource.ty, Validation::Strict)
@@ -251,10 +254,12 @@ pub(crate) fn delete_options(call: &Call) -> Result<Option<Value>, Status> {
     }
     let decoded = read(call, api::schema::kind_type("", "v1", "DeleteOptions"), Validation::Ignore)?;
     let options = decoded.map_err(|error| Status::bad_request(format!("decoding DeleteOptions: {error}")))?.object;
-    match meta::text(&options, "/kind") {
-        "" | "DeleteOptions" => Ok(Some(options)),
-        kind => Err(Status::bad_request(format!("the body of a deletion is DeleteOptions, not {kind:?}"))),
+    let kind = meta::text(&options, "/kind");
+    if !matches!(kind, "" | "DeleteOptions") {
+        return Err(Status::bad_request(format!("the body of a deletion is DeleteOptions, not {kind:?}")));
     }
+    call.understood();
+    Ok(Some(options))
 }
 
 /// A request's options as admission is shown them.

@@ -85,6 +85,11 @@ impl Call {
         self.remarks.lock().warn(warnings);
     }
 
+    /// Lets the audit log show the body.
+    pub(crate) fn understood(&self) {
+        self.remarks.lock().is_body_understood = true;
+    }
+
     pub(crate) fn options(&self) -> Result<WriteOptions<'_>, Status> {
         WriteOptions::parse(self.method.as_str(), &self.query)
     }

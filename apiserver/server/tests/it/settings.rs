@@ -189,6 +189,21 @@ fn a_byte_that_is_no_letter_hides_nothing_from_the_audit_log() {
 }
 
 #[test]
+fn a_secret_that_is_sent_to_the_wrong_path_stays_out_of_the_audit_log() {
+    let cluster = audited(POLICY);
+    let secret =
+        json!({"apiVersion": "v1", "kind": "Secret", "metadata": {"name": "s"}, "stringData": {"a": "hidden"}});
+    let agent = "a".repeat(5000);
+    for path in ["configmaps", "secret"].map(|resource| format!("/api/v1/namespaces/default/{resource}")) {
+        call(&cluster, Method::POST, &path, &[("user-agent", &agent)], secret.to_string().as_bytes());
+    }
+    for event in noted(&cluster, 2) {
+        assert!(event["level"] == "RequestResponse" && !event.to_string().contains("hidden"), "{event}");
+        assert_eq!(event["userAgent"], format!("{agent:.1024}...TRUNCATED"));
+    }
+}
+
+#[test]
 fn an_event_goes_with_its_lease() {
     let cluster = Cluster::start();
     let events = "/api/v1/namespaces/default/events";
@@ -217,6 +232,7 @@ fn the_audit_log_tells_of_a_deletion_that_succeeded_and_of_the_token_that_was_is
     let issued = token["annotations"]["authentication.kubernetes.io/issued-credential-id"].as_str();
     assert!(issued.is_some_and(|id| id.starts_with("JTI=")), "{token}");
     assert_eq!((&deletion["verb"], &deletion["responseStatus"]["code"]), (&json!("delete"), &json!(200)));
+    assert!(deletion["responseStatus"]["details"]["uid"].is_string() && deletion.get("responseObject").is_none());
 }
 
 #[test]
