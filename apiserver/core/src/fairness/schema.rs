@@ -64,9 +64,11 @@ fn is_meant(rules: &Value, user: &User, wanted: &Attributes<'_>) -> bool {
             && lists(rule, "resources", &wanted.qualified_resource())
     };
     let of_path = |rule: &Value| {
-        let is_url = |url: &str| match url.strip_suffix('*') {
-            Some(start) => wanted.path.starts_with(start),
-            None => url == wanted.path,
+        // Unlike in a role, one without a star means all below it too.
+        let is_url = |url: &str| {
+            let start = url.strip_suffix('*').unwrap_or(url);
+            let rest = wanted.path.strip_prefix(start);
+            rest.is_some_and(|rest| rest.is_empty() || rest.starts_with('/') || start.ends_with('/'))
         };
         let urls = rule["nonResourceURLs"].as_array().into_iter().flatten().filter_map(Value::as_str);
         lists(rule, "verbs", wanted.verb) && urls.into_iter().any(is_url)
@@ -101,8 +103,11 @@ impl Schemas {
     /// Whose turn a request is.
     pub fn turn(&self, user: &User, wanted: &Attributes<'_>) -> Turn {
         let schemas = self.order.iter().filter_map(|(_, name)| Some((name, self.schemas.get(name)?)));
-        let means =
-            |schema: &Value| meta::items(schema, "/spec/rules").iter().any(|rules| is_meant(rules, user, wanted));
+        // One whose level isn't there would bound nobody.
+        let means = |schema: &Value| {
+            meta::items(schema, "/spec/rules").iter().any(|rules| is_meant(rules, user, wanted))
+                && self.levels.contains_key(meta::text(schema, "/spec/priorityLevelConfiguration/name"))
+        };
         let Some((name, schema)) = schemas.into_iter().find(|(_, schema)| means(schema)) else {
             return Turn { level: REST.to_owned(), flow: String::new() };
         };
@@ -358,5 +363,20 @@ mod tests {
             schemas.version()
         };
         assert_ne!(version(1), version(2));
+    }
+
+    #[test]
+    fn a_schema_means_what_is_below_its_paths_if_its_level_is_there() {
+        let level = |of_schema: &str, path: &str| {
+            let rules = json!([{"subjects": [{"kind": "User", "user": {"name": "eve"}}],
+                "nonResourceRules": [{"verbs": ["*"], "nonResourceURLs": ["/apis"]}]}]);
+            let spec =
+                json!({"matchingPrecedence": 3, "priorityLevelConfiguration": {"name": of_schema}, "rules": rules});
+            let mut schemas = defaults_taken();
+            schemas.set("flowschemas", "eve", Some(json!({"spec": spec})));
+            schemas.turn(&User::authenticated("eve", []), &Attributes::of_path("get", path)).level
+        };
+        assert_eq!(["/apis", "/apis/apps", "/apisx"].map(|path| level(REST, path)), [REST, REST, "global-default"]);
+        assert_eq!(level("typo", "/apis"), "global-default");
     }
 }
