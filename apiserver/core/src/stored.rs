@@ -203,14 +203,13 @@ pub fn write_item(
 
 /// Stored bytes without `managedFields`, of which informers have no use and which cost them as much as a third of an object.
 pub fn without_owners(stored: &Bytes) -> Bytes {
-    // Within strings quotes are escaped, and no label is a list: this is the field.
-    let Some(begin) = metadata_start(stored).and_then(|at| Some(at + memmem::find(&stored[at..], OWNERS)?)) else {
-        return stored.clone();
+    // Not by a search: an object that has none may hold one that has.
+    let cut = || {
+        let owners = sparse::first_member(&stored[metadata_start(stored)? - 1..], "managedFields")??.get();
+        let list = owners.as_ptr().addr() - stored.as_ptr().addr();
+        Some([stored[..=list].strip_suffix(OWNERS)?, &stored[list + owners.len()..]].concat().into())
     };
-    let list = begin + OWNERS.len() - 1;
-    let mut rest = serde_json::Deserializer::from_slice(&stored[list..]).into_iter::<&RawValue>();
-    let Some(Ok(owners)) = rest.next() else { return stored.clone() };
-    [&stored[..begin], &stored[list + owners.get().len()..]].concat().into()
+    cut().unwrap_or_else(|| stored.clone())
 }
 
 /// Appends the object's metadata as `PartialObjectMetadata` of a version, such as `v1`, without decoding it. `None`, and nothing
@@ -278,7 +277,9 @@ mod tests {
 
     #[test]
     fn owners_are_left_out() {
-        let object = |metadata: Value| encode(&json!({"metadata": metadata, "spec": {"a": [1]}}), "v1", "Pod", None);
+        let object = |metadata: Value| {
+            encode(&json!({"metadata": metadata, "spec": {"a": [1], "managedFields": [2]}}), "v1", "Pod", None)
+        };
         let note = r#"{"x":1,"managedFields":[]}"#;
         let owned = json!({"name": "p", "annotations": {"a": note}, "managedFields": [{"f": ["]"]}], "uid": "u"});
         let plain = json!({"name": "p", "annotations": {"a": note}, "uid": "u"});
