@@ -82,6 +82,10 @@ fn extra(resource: &Resource) -> &[(&'static str, &'static str)] {
 fn pointer(resource: &Resource, field: &str) -> Option<&'static str> {
     match field {
         "metadata.name" => Some("/metadata/name"),
+        // Kinds with fields of their own list all that they have.
+        "metadata.namespace" if !resource.namespaced && (resource.custom.is_some() || !extra(resource).is_empty()) => {
+            None
+        }
         "metadata.namespace" => Some("/metadata/namespace"),
         _ => extra(resource).iter().find(|(name, _)| *name == field).map(|(_, pointer)| *pointer),
     }
@@ -116,17 +120,19 @@ pub fn is_selectable(resource: &Resource, field: &str) -> bool {
 pub fn value<'a>(resource: &Resource, object: &'a Value, field: &str) -> Cow<'a, str> {
     let found = pointer(resource, field).and_then(|p| meta::at(object, p));
     // An event of the newer kind names its source otherwise.
-    let found = found.or_else(|| object.get("reportingComponent").filter(|_| field == "source"));
+    let found =
+        found.or_else(|| object.get("reportingComponent").filter(|_| field == "source" && resource.custom.is_none()));
     match found {
-        None | Some(Value::Null) => absent(field).into(),
+        None | Some(Value::Null) => absent(resource, field).into(),
         Some(Value::String(text)) => text.into(),
         Some(other) => other.to_string().into(),
     }
 }
 
-/// What an absent field counts as: Go's zero value of its type.
-fn absent(field: &str) -> &'static str {
+/// What an absent field counts as: Go's zero value of its type, which a custom object's hasn't.
+fn absent(resource: &Resource, field: &str) -> &'static str {
     match field {
+        _ if resource.custom.is_some() => "",
         "spec.unschedulable" | "spec.hostNetwork" => "false",
         "status.replicas" | "status.successful" => "0",
         _ => "",
@@ -181,7 +187,7 @@ pub fn evident<'a>(
     }
     let mut all_hold = true;
     for (field, value, must_have) in options.fields.terms() {
-        let has = if value == absent(field) {
+        let has = if value == absent(resource, field) {
             // An event has its source in either of two fields.
             (field != "source" && lacks(pointer(resource, field)?.rsplit('/').next()?)).then_some(true)
         } else {

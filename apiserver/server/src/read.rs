@@ -126,7 +126,8 @@ pub(crate) fn check_fields(resource: &Resource, options: &ListOptions) -> Result
     for field in options.fields.fields() {
         if !fieldset::is_selectable(resource, field) {
             // Kinds with fields of their own say it otherwise.
-            let has_own = resource.custom.is_some()
+            let has_own = field == "metadata.namespace"
+                || resource.custom.is_some()
                 || fieldset::is_selectable(resource, "status.phase")
                 || fieldset::is_selectable(resource, "type");
             return Err(Status::bad_request(if has_own {
