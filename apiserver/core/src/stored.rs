@@ -152,7 +152,7 @@ pub fn is_deleting(stored: &[u8]) -> Option<bool> {
 }
 
 /// The labels of stored bytes as the JSON that they are; nothing behind them is read. `None` if the bytes are in another form.
-pub(crate) fn labels(stored: &[u8]) -> Option<&str> {
+pub fn labels(stored: &[u8]) -> Option<&str> {
     let found = sparse::first_member(&stored[metadata_start(stored)? - 1..], "labels")?;
     Some(found.map_or("{}", RawValue::get))
 }

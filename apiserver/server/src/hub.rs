@@ -21,8 +21,8 @@ use std::time::Duration;
 
 use api::resources::Resource;
 use apiserver_core::cache::Cache;
-use apiserver_core::fieldset;
 use apiserver_core::pod_index::PodIndex;
+use apiserver_core::{fieldset, stored};
 use bytes::Bytes;
 use etcd_client::{EventType, WatchResponse};
 use parking_lot::{Mutex, RwLock};
@@ -51,12 +51,16 @@ const DEFINITIONS: &str = "/registry/apiextensions.k8s.io/customresourcedefiniti
 pub(crate) struct State {
     pub(crate) bytes: Bytes,
     glance: OnceLock<Option<Value>>,
+    /// Bytes that it takes with its glance.
+    weight: usize,
     looks: AtomicUsize,
 }
 
 impl State {
     fn new(bytes: Bytes) -> Self {
-        Self { bytes, glance: OnceLock::new(), looks: AtomicUsize::new(0) }
+        // A glance is a tree, of the labels mostly.
+        let weight = bytes.len() + 12 * stored::labels(&bytes).map_or(0, str::len);
+        Self { bytes, weight, glance: OnceLock::new(), looks: AtomicUsize::new(0) }
     }
 
     /// Counts a watcher's look. For a few it is cheaper that each searches the bytes, for many that these are decoded once.
@@ -102,8 +106,8 @@ impl Change {
 
     /// Bytes that it takes, with its frame.
     pub(crate) fn size(&self) -> usize {
-        let bytes = |state: &Option<State>| state.as_ref().map_or(0, |s| s.bytes.len());
-        self.key.len() + 2 * bytes(&self.now) + bytes(&self.before)
+        let now = self.now.as_ref().map_or(0, |state| state.weight + state.bytes.len());
+        self.key.len() + now + self.before.as_ref().map_or(0, |state| state.weight)
     }
 }
 

@@ -110,7 +110,8 @@ impl Recent {
         if memory.objects.peek(key).is_some_and(is_better) {
             return;
         }
-        memory.put(key, Known { value: value.clone(), revision, is_followed });
+        // What was encoded just now has room to spare, five times its length if it is small.
+        memory.put(key, Known { value: Bytes::copy_from_slice(value), revision, is_followed });
     }
 
     /// The object is gone, or another than was guessed.
