@@ -1,3 +1,5 @@
+//! Bodies as clients send them, well and badly.
+
 use super::*;
 use expect_test::{Expect, expect};
 

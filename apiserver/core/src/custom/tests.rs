@@ -1,3 +1,5 @@
+//! Definitions, and the objects that they allow.
+
 use serde_json::json;
 
 use super::*;

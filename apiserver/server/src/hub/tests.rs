@@ -1,3 +1,5 @@
+//! What the hub keeps of changes, and whom it wakes.
+
 use futures::FutureExt as _;
 
 use super::topic::{BACKLOG_BYTES_MAX, TAIL_BYTES_MAX, TAIL_EVENTS_MAX};

@@ -1,3 +1,5 @@
+//! Snapshots between two ends of a pipe.
+
 use std::io::ErrorKind;
 
 use raft::eraftpb::SnapshotMetadata;
