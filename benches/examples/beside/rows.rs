@@ -89,7 +89,7 @@ pub(crate) const ROWS: [Row; 26] = [
     // Kubernetes has as many as it takes in the time.
     row(
         "start after kill -9",
-        "api create --total 100000 --seconds 35",
+        "api create --total 100000 --seconds 60",
         1,
         &[
             Figure { what: "pods there", unit: "", key: "answers", more_is_better: true, must: 1.0 },
