@@ -1,3 +1,5 @@
+//! Kinds and rules that came after 1.34, which no recorded answer speaks of.
+
 use super::*;
 
 #[test]
