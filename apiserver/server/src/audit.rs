@@ -6,11 +6,10 @@
 //!   A1  A request that was taken up is noted as complete, also if its client hangs up: what he wrote may be in the store.
 //!   A2  None is taken up while the queue is full, so the lines that wait for it are no more than the requests that were open.
 
-use std::fs::{File, OpenOptions};
-use std::io::{BufWriter, Write as _};
+mod file;
+
 use std::net::{IpAddr, SocketAddr};
-use std::os::unix::fs::OpenOptionsExt as _;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::Arc;
 
 use api::decode::{self, Validation};
@@ -30,17 +29,15 @@ use http_body_util::BodyExt as _;
 use parking_lot::Mutex;
 use serde_json::Value;
 use tokio::runtime::Handle;
-use tokio::sync::mpsc::error::TrySendError;
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 
 use crate::config::{AuditLog, ConfigError, read_yaml};
 use crate::held::{Account, Held};
 use crate::http::{Body, Upgraded, full, holding};
 use crate::large;
 
-const LINES_MAX: usize = 1024;
-/// How earlier files are called between their names' beginning and end.
-const TIME: &str = "%Y-%m-%dT%H-%M-%S%.6f";
+/// Of the lines that wait for the writer. A longer one waits alone.
+const QUEUE_BYTES_MAX: u32 = 8 << 20;
 
 /// Where a client is.
 #[derive(Debug, Clone, Copy)]
@@ -49,13 +46,51 @@ pub(crate) struct Peer(pub(crate) SocketAddr);
 /// An open log.
 pub(crate) struct Audit {
     policy: Policy,
-    lines: mpsc::Sender<String>,
+    queue: Queue,
+}
+
+/// A line, and its room in the queue.
+type Waiting = (String, OwnedSemaphorePermit);
+
+/// The way to the writer, bounded in bytes: a line may have a few hundred, or millions.
+#[derive(Clone)]
+struct Queue {
+    lines: mpsc::UnboundedSender<Waiting>,
+    room: Arc<Semaphore>,
+    bytes_max: u32,
+}
+
+impl Queue {
+    fn new(bytes_max: u32) -> (Self, mpsc::UnboundedReceiver<Waiting>) {
+        let (lines, waiting) = mpsc::unbounded_channel();
+        (Self { lines, room: Arc::new(Semaphore::new(bytes_max as usize)), bytes_max }, waiting)
+    }
+
+    fn cost(&self, line: &String) -> u32 {
+        u32::try_from(line.capacity()).unwrap_or(u32::MAX).min(self.bytes_max)
+    }
+
+    /// Waits for room, in the order of arrival.
+    async fn send(&self, line: String) {
+        let room = self.room.clone().acquire_many_owned(self.cost(&line)).await;
+        if !room.is_ok_and(|room| self.lines.send((line, room)).is_ok()) {
+            tracing::error!("the audit log has ended: a request goes unwritten");
+        }
+    }
+
+    /// Gives the line back if there is no room now.
+    fn try_send(&self, line: String) -> Result<(), String> {
+        match self.room.clone().try_acquire_many_owned(self.cost(&line)) {
+            Ok(room) => self.lines.send((line, room)).map_err(|mpsc::error::SendError((line, _))| line),
+            Err(_) => Err(line),
+        }
+    }
 }
 
 /// A request that is being noted.
 #[derive(Clone)]
 pub(crate) struct Note {
-    lines: mpsc::Sender<String>,
+    queue: Queue,
     wanted: Wanted,
     verb: String,
     user: User,
@@ -140,10 +175,10 @@ impl Audit {
         };
         let policy = Policy::parse(&read_yaml("audit policy", &settings.policy)?)
             .map_err(|why| refuse(&settings.policy, &why))?;
-        let log = Log::open(settings).map_err(|error| refuse(&settings.file, &error))?;
-        let (lines, waiting) = mpsc::channel(LINES_MAX);
+        let log = file::Log::open(settings).map_err(|error| refuse(&settings.file, &error))?;
+        let (queue, waiting) = Queue::new(QUEUE_BYTES_MAX);
         tokio::task::spawn_blocking(move || log.keep(waiting));
-        Ok(Self { policy, lines })
+        Ok(Self { policy, queue })
     }
 
     /// Begins to note a request; `None` if nobody wants to know of it. `own` is who sent it, `acted` as whom he acts, and how.
@@ -157,7 +192,7 @@ impl Audit {
     ) -> Option<Note> {
         let judged = self.policy.judge(own, wanted);
         (judged.level > Level::None).then(|| Note {
-            lines: self.lines.clone(),
+            queue: self.queue.clone(),
             wanted: judged,
             verb: wanted.verb.to_owned(),
             user: own.clone(),
@@ -189,7 +224,7 @@ impl Note {
     /// Takes the request up, once there is room (A2).
     pub(crate) async fn take_up(&mut self, remarks: &Arc<Mutex<Remarks>>) {
         // Only to wait: a place that was kept would be everybody's loss for as long as this client likes.
-        drop(self.lines.reserve().await);
+        drop(self.queue.room.acquire().await);
         self.write(Stage::RequestReceived).await;
         (self.remarks, self.is_owed) = (remarks.clone(), true);
     }
@@ -251,7 +286,7 @@ impl Note {
 
     async fn write(&self, stage: Stage) {
         if let Some(line) = self.compute(self.bytes(), || self.line(stage)).await {
-            send(&self.lines, line).await;
+            self.queue.send(line).await;
         }
     }
 
@@ -332,92 +367,14 @@ impl Drop for Note {
             return;
         }
         let Some(line) = self.line(Stage::ResponseComplete) else { return };
-        match (self.lines.try_send(line), Handle::try_current()) {
+        match (self.queue.try_send(line), Handle::try_current()) {
             (Ok(()), _) => {}
-            (Err(TrySendError::Full(line)), Ok(runtime)) => {
-                let lines = self.lines.clone();
-                runtime.spawn(async move { send(&lines, line).await });
+            (Err(line), Ok(runtime)) => {
+                let queue = self.queue.clone();
+                runtime.spawn(async move { queue.send(line).await });
             }
             _ => tracing::error!(uri = self.uri, "the server ends: a request goes unwritten in the audit log"),
         }
-    }
-}
-
-async fn send(lines: &mpsc::Sender<String>, line: String) {
-    if lines.send(line).await.is_err() {
-        tracing::error!("the audit log has ended: a request goes unwritten");
-    }
-}
-
-/// The file, and when it is put aside for another.
-struct Log {
-    settings: AuditLog,
-    file: BufWriter<File>,
-    bytes: u64,
-}
-
-impl Log {
-    fn open(settings: &AuditLog) -> std::io::Result<Self> {
-        let file = OpenOptions::new().create(true).append(true).mode(0o600).open(&settings.file)?;
-        let bytes = file.metadata()?.len();
-        Ok(Self { settings: settings.clone(), file: BufWriter::new(file), bytes })
-    }
-
-    /// Writes until nobody sends any more.
-    fn keep(mut self, mut lines: mpsc::Receiver<String>) {
-        while let Some(first) = lines.blocking_recv() {
-            let mut written = self.write(&first);
-            while let Ok(line) = lines.try_recv() {
-                written = written.and_then(|()| self.write(&line));
-            }
-            if let Err(error) = written.and_then(|()| self.file.flush()) {
-                tracing::error!(%error, file = %self.settings.file.display(), "the audit log can't be written");
-            }
-        }
-    }
-
-    fn write(&mut self, line: &str) -> std::io::Result<()> {
-        if self.bytes > 0 && self.bytes + line.len() as u64 >= self.settings.bytes_max {
-            self.file.flush()?;
-            // Somebody may have moved or deleted it. That must not cost every line from now on.
-            if let Err(error) = self.put_aside() {
-                tracing::warn!(%error, file = %self.settings.file.display(), "a full audit log can't be put aside");
-            }
-            // If it is still the full one, that is tried again after as much more.
-            *self = Self { bytes: 0, ..Self::open(&self.settings)? };
-        }
-        self.bytes += line.len() as u64 + 1;
-        writeln!(self.file, "{line}")
-    }
-
-    /// Renames the file by the time, and removes the oldest of those that were.
-    fn put_aside(&self) -> std::io::Result<()> {
-        let (folder, start, end) = self.aside();
-        let time = jiff::Timestamp::now().strftime(TIME);
-        std::fs::rename(&self.settings.file, folder.join(format!("{start}{time}{end}")))?;
-        let entries = std::fs::read_dir(&folder)?.flatten().filter_map(|entry| entry.file_name().into_string().ok());
-        // Others may lie here that are called alike.
-        let is_ours = |name: &String| {
-            let time = name.strip_prefix(&start).and_then(|rest| rest.strip_suffix(&end));
-            time.is_some_and(|time| jiff::civil::DateTime::strptime(TIME, time).is_ok())
-        };
-        let mut earlier: Vec<String> = entries.filter(is_ours).collect();
-        earlier.sort();
-        let extra = match self.settings.backups_max {
-            0 => 0,
-            most => earlier.len().saturating_sub(most),
-        };
-        earlier.iter().take(extra).try_for_each(|name| std::fs::remove_file(folder.join(name)))
-    }
-
-    /// The folder of earlier files, and how their names begin and end.
-    fn aside(&self) -> (PathBuf, String, String) {
-        let path = &self.settings.file;
-        let part =
-            |part: Option<&std::ffi::OsStr>| part.map(|part| part.to_string_lossy().into_owned()).unwrap_or_default();
-        let folder = path.parent().filter(|folder| !folder.as_os_str().is_empty()).unwrap_or(Path::new("."));
-        let end = path.extension().map(|end| format!(".{}", end.to_string_lossy())).unwrap_or_default();
-        (folder.to_path_buf(), format!("{}-", part(path.file_stem())), end)
     }
 }
 
@@ -432,8 +389,8 @@ mod tests {
     #[tokio::test]
     async fn who_goes_while_the_queue_is_full_is_noted_unless_nothing_was_done_for_him() {
         let policy = Policy::parse(&json!({"kind": "Policy", "rules": [{"level": "Metadata"}]})).expect("a policy");
-        let (lines, mut queue) = mpsc::channel(1);
-        let (audit, remarks) = (Audit { policy, lines }, Arc::default());
+        let (queue, mut lines) = Queue::new(1);
+        let (audit, remarks) = (Audit { policy, queue }, Arc::default());
         let [mut first, mut second] = ["/first", "/second"].map(|path| {
             let (parts, ()) = http::Request::get(path).body(()).expect("a request").into_parts();
             audit.begin(&User::default(), None, &Attributes::of_path("get", path), &parts, None).expect("wanted")
@@ -442,7 +399,7 @@ mod tests {
         assert_eq!(second.take_up(&remarks).now_or_never(), None);
         drop((first, second, audit));
         let mut noted = Vec::new();
-        while let Some(line) = queue.recv().await {
+        while let Some((line, _room)) = lines.recv().await {
             let event: Value = serde_json::from_str(&line).expect("JSON");
             noted.push(json!([event["requestURI"], event["stage"], event["responseStatus"]["code"]]));
         }
@@ -450,36 +407,11 @@ mod tests {
     }
 
     #[test]
-    fn a_full_log_is_put_aside_and_the_oldest_go() {
-        let dir = tempfile::tempdir().expect("a folder");
-        let file = dir.path().join("audit.log");
-        // Not ours, though it is called alike.
-        std::fs::write(dir.path().join("audit-2025.log"), "notes\n").expect("a file");
-        let settings = AuditLog { policy: PathBuf::new(), file: file.clone(), bytes_max: 10, backups_max: 2 };
-        let mut log = Log::open(&settings).expect("a log");
-        for line in ["first", "second", "third", "fourth", "fifth"] {
-            log.write(line).expect("written");
-        }
-        log.file.flush().expect("written");
-        assert_eq!(std::fs::read_to_string(&file).expect("a log"), "fifth\n");
-        let mode = std::os::unix::fs::PermissionsExt::mode(&file.metadata().expect("a file").permissions());
-        assert_eq!(mode & 0o777, 0o600, "it may hold what was sent");
-        let mut all: Vec<PathBuf> =
-            std::fs::read_dir(dir.path()).expect("a folder").flatten().map(|e| e.path()).collect();
-        all.sort();
-        let texts: Vec<String> = all.iter().map(|path| std::fs::read_to_string(path).expect("a log")).collect();
-        assert_eq!(texts, ["notes\n", "third\n", "fourth\n", "fifth\n"]);
-    }
-
-    #[test]
-    fn a_log_that_was_taken_away_is_begun_anew() {
-        let dir = tempfile::tempdir().expect("a folder");
-        let file = dir.path().join("audit.log");
-        let settings = AuditLog { policy: PathBuf::new(), file: file.clone(), bytes_max: 10, backups_max: 2 };
-        let mut log = Log::open(&settings).expect("a log");
-        log.write("first").expect("written");
-        std::fs::remove_file(&file).expect("deleted");
-        log.write("second").and_then(|()| log.file.flush()).expect("written");
-        assert_eq!(std::fs::read_to_string(&file).expect("a log"), "second\n");
+    fn the_queue_is_full_by_its_bytes_and_takes_any_line_alone() {
+        let (queue, mut lines) = Queue::new(100);
+        let taken = |bytes: usize| queue.try_send("x".repeat(bytes)).is_ok();
+        assert_eq!([60, 60, 40, 1].map(taken), [true, false, true, false]);
+        while lines.try_recv().is_ok() {}
+        assert_eq!([1000, 1].map(taken), [true, false]);
     }
 }
