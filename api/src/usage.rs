@@ -21,6 +21,8 @@ const DEVICES: &str = ".deviceclass.resource.k8s.io/devices";
 const IMPLICIT: &str = "deviceclass.resource.kubernetes.io/";
 /// The annotation of a claim that the scheduler made for the extended resources of a pod.
 pub const OF_EXTENDED_RESOURCES: &str = "resource.kubernetes.io/extended-resource-claim";
+/// The annotation of a quota that doesn't count pods which were [due](due) by this time, in seconds of Unix time.
+pub const WRITTEN_OFF: &str = "keelson.io/pods-written-off-until";
 /// What a request for all devices counts as: the most that a claim can be given.
 const DEVICES_MAX: i64 = 32;
 
@@ -238,6 +240,21 @@ pub fn of_object(kind: Kind<'_>, object: &Value, classes: &[Value]) -> Amounts {
         _ => {}
     }
     all
+}
+
+/// When quotas stop waiting for a pod that is being deleted, in seconds of Unix time: its node may be lost, and its replacement
+/// needs the room. Source: `QuotaV1Pod`, which adds the grace to a time that has it already.
+#[must_use]
+pub fn due(kind: Kind<'_>, object: &Value) -> Option<i64> {
+    let grace = object["metadata"]["deletionGracePeriodSeconds"].as_i64().filter(|_| kind == ("", "pods"))?;
+    let (deleted, _) = crate::time::parse(text(object, "/metadata/deletionTimestamp")).ok()?;
+    Some(deleted.saturating_add(grace))
+}
+
+/// What a pod takes that was written off: it is still an object.
+#[must_use]
+pub fn of_written_off() -> Amounts {
+    Amounts::from([(count_name(("", "pods")), Quantity::new(ONE, Format::DecimalSi))])
 }
 
 /// What quotas call the devices of a class as an extended resource. Source: KEP-5004.

@@ -24,28 +24,48 @@ pub fn needs_classes(quota: &Value) -> bool {
     amounts(quota, "/spec/hard").keys().any(|name| usage::is_extended(name))
 }
 
-/// Adds what objects of a kind take of a quota; `classes` are all DeviceClasses, if it [`needs_classes`].
-pub fn count(quota: &Value, kind: Kind<'_>, objects: &[Value], classes: &[Value], used: &mut Amounts) {
-    for object in objects.iter().filter(|object| usage::is_in_scope(quota, kind, object)) {
-        usage::add(used, &usage::of_object(kind, object, classes));
+/// What was counted so far.
+#[derive(Debug, Default)]
+pub struct Count {
+    used: Amounts,
+    /// When the last of the pods was [due](usage::due) that were left out.
+    written_off: Option<i64>,
+}
+
+impl Count {
+    /// Adds what objects of a kind take of a quota at `unix`, in seconds; `classes` are all DeviceClasses, if it [`needs_classes`].
+    pub fn add(&mut self, quota: &Value, kind: Kind<'_>, objects: &[Value], classes: &[Value], unix: i64) {
+        for object in objects.iter().filter(|object| usage::is_in_scope(quota, kind, object)) {
+            let mut used = usage::of_object(kind, object, classes);
+            // One that has ended takes no more than this anyway, and needs no mention.
+            if let Some(due) = usage::due(kind, object).filter(|due| *due < unix && used.contains_key("pods")) {
+                (used, self.written_off) = (usage::of_written_off(), self.written_off.max(Some(due)));
+            }
+            usage::add(&mut self.used, &used);
+        }
     }
 }
 
 /// Writes what was counted, if it isn't what the quota says.
-pub fn reconcile(quota: &Value, used: &Amounts) -> Option<Write> {
+pub fn reconcile(quota: &Value, Count { used, written_off }: &Count) -> Option<Write> {
     let hard = quota.pointer("/spec/hard").cloned().unwrap_or_else(|| json!({}));
     let names = hard.as_object().into_iter().flatten().map(|(name, _)| name);
     let none = "0".to_owned();
     let shown =
         names.map(|name| (name.clone(), used.get(name).map_or_else(|| none.clone(), ToString::to_string).into()));
     let status = json!({"hard": hard, "used": Value::Object(shown.collect())});
-    if quota.get("status") == Some(&status) {
+    let mut counted = quota.clone();
+    counted["status"] = status;
+    if let Some(until) = written_off {
+        counted["metadata"]["annotations"][usage::WRITTEN_OFF] = until.to_string().into();
+    } else if let Some(Value::Object(annotations)) = counted.pointer_mut("/metadata/annotations") {
+        annotations.remove(usage::WRITTEN_OFF);
+    }
+    if counted == *quota {
         return None;
     }
-    let mut counted = quota.clone();
     counted["kind"] = "ResourceQuota".into();
     counted["apiVersion"] = "v1".into();
-    counted["status"] = status;
     Some(Write::UpdateStatus(counted))
 }
 
@@ -60,12 +80,31 @@ mod tests {
         let quota = json!({"metadata": {"name": "q", "resourceVersion": "7"}, "spec": {"hard": hard}, "status": {}});
         let kinds = [("", "pods"), ("", "secrets")].map(|(group, plural)| (group.to_owned(), plural.to_owned()));
         assert_eq!(counted_kinds(&quota), BTreeSet::from(kinds));
-        let mut used = Amounts::new();
-        count(&quota, ("", "pods"), &[pod("500m"), pod("1")], &[], &mut used);
+        let mut used = Count::default();
+        used.add(&quota, ("", "pods"), &[pod("500m"), pod("1")], &[], 0);
         let Some(Write::UpdateStatus(counted)) = reconcile(&quota, &used) else { panic!("nothing is written") };
         let expected = json!({"pods": "2", "requests.cpu": "1500m", "count/secrets": "0"});
         assert_eq!((&counted["status"]["used"], &counted["status"]["hard"]), (&expected, &hard));
         assert_eq!(counted["metadata"]["resourceVersion"], "7");
         assert_eq!(reconcile(&counted, &used), None);
+    }
+
+    #[test]
+    fn a_pod_whose_deletion_is_overdue_is_written_off_and_the_quota_says_so() {
+        let deleted = json!({"deletionTimestamp": "1970-01-01T00:00:30Z", "deletionGracePeriodSeconds": 30});
+        let counted = |quota: &Value, pods: &[Value], unix| {
+            let mut count = Count::default();
+            count.add(quota, ("", "pods"), pods, &[], unix);
+            let Some(Write::UpdateStatus(counted)) = reconcile(quota, &count) else { panic!("nothing is written") };
+            assert_eq!(reconcile(&counted, &count), None);
+            counted
+        };
+        let told = |quota: &Value| json!([quota["status"]["used"], quota["metadata"]["annotations"]]);
+        let stuck = [json!({"metadata": deleted})];
+        let quota = counted(&json!({"spec": {"hard": {"pods": "1", "count/pods": "2"}}}), &stuck, 60);
+        assert_eq!(told(&quota), json!([{"pods": "1", "count/pods": "1"}, null]));
+        let quota = counted(&quota, &stuck, 61);
+        assert_eq!(told(&quota), json!([{"pods": "0", "count/pods": "1"}, {usage::WRITTEN_OFF: "60"}]));
+        assert_eq!(told(&counted(&quota, &[], 62)), json!([{"pods": "0", "count/pods": "0"}, {}]));
     }
 }

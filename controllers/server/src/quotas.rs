@@ -1,6 +1,6 @@
 //! Quotas: reads all that one counts.
 
-use api::usage::{Amounts, Kind};
+use api::usage::Kind;
 use controllers_core::queue::Key;
 use controllers_core::quota;
 use http::Request;
@@ -14,10 +14,10 @@ const PAGE: u32 = 500;
 /// After a quota was first counted, it is again: an apiserver that didn't know of it yet may have let something by.
 const AGAIN_MS: u64 = 5_000;
 
-/// Counts what a quota bounds, unless it is gone.
-pub(crate) async fn keep(writer: Writer, key: Key, namespace: String, name: String) -> Worked {
+/// Counts what a quota bounds at `unix`, in seconds, unless it is gone.
+pub(crate) async fn keep(writer: Writer, key: Key, namespace: String, name: String, unix: i64) -> Worked {
     let worked = |made, result, again| Worked { key, made, result, again };
-    match recount(&writer, &namespace, &name).await {
+    match recount(&writer, &namespace, &name, unix).await {
         Ok(None) => worked(Made::default(), Ok(()), None),
         Ok(Some(write)) => {
             let (made, result) = execute(&writer, &[write]).await;
@@ -31,6 +31,7 @@ async fn recount(
     writer: &Writer,
     namespace: &str,
     name: &str,
+    unix: i64,
 ) -> Result<Option<controllers_core::Write>, ExecuteError> {
     let path = format!("/api/v1/namespaces/{namespace}/resourcequotas/{name}");
     // First the quota: whatever is written later changes its version.
@@ -39,7 +40,7 @@ async fn recount(
         Err(kube::Error::Api(status)) if status.code == 404 => return Ok(None),
         Err(error) => return Err(error.into()),
     };
-    let (mut used, mut classes) = (Amounts::new(), Vec::new());
+    let (mut count, mut classes) = (quota::Count::default(), Vec::new());
     if quota::needs_classes(&quota) {
         each_page(writer, "/apis/resource.k8s.io/v1/deviceclasses", |items| classes.extend_from_slice(items)).await?;
     }
@@ -47,9 +48,9 @@ async fn recount(
         // Nothing is used of what nobody serves.
         let kind = (group.as_str(), plural.as_str());
         let Some(path) = collection(writer, kind, namespace).await? else { continue };
-        each_page(writer, &path, |items| quota::count(&quota, kind, items, &classes, &mut used)).await?;
+        each_page(writer, &path, |items| count.add(&quota, kind, items, &classes, unix)).await?;
     }
-    Ok(quota::reconcile(&quota, &used))
+    Ok(quota::reconcile(&quota, &count))
 }
 
 async fn each_page(writer: &Writer, path: &str, mut take: impl FnMut(&[Value])) -> Result<(), ExecuteError> {

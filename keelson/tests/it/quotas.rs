@@ -30,6 +30,25 @@ fn a_namespace_uses_what_its_quota_leaves() {
 }
 
 #[test]
+fn a_pod_on_a_lost_node_makes_room_for_another_once() {
+    let user = Unprivileged::with_nodes(1);
+    user.apply("---\n{apiVersion: v1, kind: Node, metadata: {name: lost}}");
+    let pod = |name: &str| {
+        let spec = "nodeName: lost, terminationGracePeriodSeconds: 1, containers: [{name: main, image: 'web:1'}]";
+        user.apply(&format!("---\n{{apiVersion: v1, kind: Pod, metadata: {{name: {name}}}, spec: {{{spec}}}}}"));
+    };
+    let used = ["get", "quota", "one", "-o", "jsonpath={.status.used.pods} {.status.used.count/pods}"];
+    pod("stuck");
+    user.kubectl(&["delete", "pod", "stuck", "--wait=false"]);
+    // It is counted at once, and again 5 s later.
+    user.kubectl(&["create", "quota", "one", "--hard=pods=1,count/pods=9"]);
+    user.until(&used, "0 1");
+    pod("replacement");
+    user.kubectl(&["delete", "pod", "stuck", "--force"]);
+    assert_eq!(user.kubectl(&used), "1 1");
+}
+
+#[test]
 fn claims_and_pods_share_the_quota_of_an_extended_resource() {
     let user = Unprivileged::with_nodes(1);
     let node = user.until_some(&["get", "nodes", "-o", "jsonpath={.items[*].metadata.name}"]);

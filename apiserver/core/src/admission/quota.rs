@@ -8,6 +8,7 @@
 //!   Q1  What `status.used` says is what the objects in the store use, at every revision, from when a controller has counted;
 //!       anew, if a DeviceClass became another extended resource. Beyond 32 quotas or 128 KiB of them for one write, the larger ones
 //!       are written by themselves, as in Kubernetes, and may say too much until they are counted anew.
+//!       No clock is asked here: a count that leaves out pods whose deletion is overdue says so in the quota.
 //!   Q2  No write takes more than a quota has left; one that takes nothing is never refused, nor who tells what a pod or volume has.
 //! Source: apiserver `pkg/admission/plugin/resourcequota/controller.go`, `pkg/quota/v1/evaluator/core/pods.go`.
 
@@ -63,8 +64,11 @@ impl<'a> Write<'a> {
     /// 403 if the write takes more than is left, or doesn't say what it takes.
     pub fn adjust(&self, quota: &Value) -> Result<Option<Value>, Status> {
         let (kind, bounded) = ((self.resource.group, self.resource.name), amounts(quota, "/spec/hard"));
+        let until = quota["metadata"]["annotations"][usage::WRITTEN_OFF].as_str().and_then(|time| time.parse().ok());
         let [old, new] = [&self.old, &self.new].map(|side| {
-            let (_, used) = side.as_ref().filter(|(object, _)| usage::is_in_scope(quota, kind, object))?;
+            let (object, used) = side.as_ref().filter(|(object, _)| usage::is_in_scope(quota, kind, object))?;
+            let is_written_off = until.is_some_and(|until| usage::due(kind, object).is_some_and(|due| due <= until));
+            let used = if is_written_off { &usage::of_written_off() } else { used };
             Some(bounded.keys().filter_map(|name| Some((name.clone(), *used.get(name)?))).collect::<Amounts>())
         });
         if new.is_some() && (self.is_resized || old.is_none()) {
@@ -203,6 +207,19 @@ mod tests {
         assert_eq!(used(limited("2Gi", "2Gi"), limited("1Gi", "2Gi")), None);
         assert_eq!(used(limited("1Gi", "2Gi"), limited("1Gi", "1Gi")), Some("1Gi".into()));
         assert_eq!(used(limited("1Gi", "1Gi"), limited("1Gi", "2Gi")), Some("3Gi".into()), "it had grown in between");
+    }
+
+    /// Q1.
+    #[test]
+    fn a_pod_that_was_written_off_isnt_given_back_twice() {
+        let mut quota = quota(json!({"pods": "2", "count/pods": "9"}), json!({"pods": "2", "count/pods": "3"}));
+        quota["metadata"]["annotations"] = json!({usage::WRITTEN_OFF: "60"});
+        let left_without = |deleted: &str| {
+            let pod = json!({"metadata": {"deletionTimestamp": deleted, "deletionGracePeriodSeconds": 30}});
+            write_pod(&quota, Some(&pod), None).expect("never refused").expect("counted")["status"]["used"].clone()
+        };
+        assert_eq!(left_without("1970-01-01T00:00:30Z"), json!({"pods": "2", "count/pods": "2"}));
+        assert_eq!(left_without("1970-01-01T00:00:31Z"), json!({"pods": "1", "count/pods": "2"}));
     }
 
     #[test]

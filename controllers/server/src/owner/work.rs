@@ -113,7 +113,7 @@ impl Owner {
             }
             Key::Quota(namespace, name) => {
                 let (namespace, name) = (namespace.clone(), name.clone());
-                Some(Box::pin(quotas::keep(writer, key, namespace, name)))
+                Some(Box::pin(quotas::keep(writer, key, namespace, name, self.clock().1)))
             }
             Key::Claim(namespace, name) => {
                 let pods = self.caches.pods.at(&[Place::Claim(namespace.clone(), name.clone())]);
