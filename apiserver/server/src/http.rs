@@ -231,7 +231,11 @@ where
     // What waits for its body, or takes no seat, is bounded by this alone.
     let _pending = account.hold(held::OPEN_BYTES + head_bytes(&parts.uri, &parts.headers));
     let is_stream = is_stream(wanted.subresource);
-    let deadline = patience(&wanted, &query)?.map(|patience| received + patience);
+    let (patience, refused) = match patience(&wanted, &query) {
+        Ok(patience) => (patience, refused),
+        Err(status) => (Some(REQUEST_MAX), Some(status)),
+    };
+    let deadline = patience.map(|patience| received + patience);
     let _awaited = deadline.is_some().then_some(awaited);
     let is_pretty = deadline.is_some() && matches!(query.get("pretty"), Some("true" | "1"));
     if is_pretty {

@@ -236,6 +236,13 @@ fn the_audit_log_tells_of_a_deletion_that_succeeded_and_of_the_token_that_was_is
 }
 
 #[test]
+fn a_request_with_a_timeout_that_is_none_is_audited_too() {
+    let cluster = audited("{kind: Policy, omitStages: [RequestReceived], rules: [{level: Metadata, verbs: [list]}]}");
+    assert_eq!(Caller::with_certificate(&cluster, "admin").send(&[], "/api/v1/secrets?timeout=soon").0, 400);
+    assert_eq!(noted(&cluster, 1)[0]["responseStatus"]["code"], 400);
+}
+
+#[test]
 fn the_audit_log_tells_what_was_meant_by_which_way_and_that_it_is_deprecated() {
     let cluster = audited("{kind: Policy, omitStages: [RequestReceived], rules: [{level: Metadata, verbs: [list]}]}");
     let way = ["-H", "X-Forwarded-For: 192.0.2.1, nobody, 192.0.2.2", "-H", "X-Real-Ip: 192.0.2.1"];
