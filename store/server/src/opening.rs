@@ -8,8 +8,7 @@ use std::task::{Context, Poll};
 
 use bytes::{Buf as _, BytesMut};
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, ReadBuf};
-
-const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
+use transport::frames::PREFACE;
 
 /// A stream of which the first bytes were looked at; they come again.
 pub(crate) struct Opened<S> {

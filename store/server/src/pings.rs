@@ -18,69 +18,17 @@ use std::task::{Context, Poll, ready};
 use std::time::{Duration, Instant};
 
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use transport::frames::{DATA, GOAWAY, HEADERS, PING, RST_STREAM, Scan};
 
 use policy::{Policy, Verdict};
 
-const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
-const HEAD_BYTES: usize = 9;
-
-const DATA: u8 = 0;
-const HEADERS: u8 = 1;
-const RST_STREAM: u8 = 3;
-const PING: u8 = 6;
-const GOAWAY: u8 = 7;
 /// ACK of a PING, END_STREAM of DATA and HEADERS.
 const FLAG_1: u8 = 0x1;
 /// RFC 9113 §7: the peer is generating excessive load.
 const ENHANCE_YOUR_CALM: u8 = 0xb;
 const WHY: &[u8] = b"too_many_pings";
 
-/// The head of a frame.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-struct Head {
-    kind: u8,
-    flags: u8,
-    stream: u32,
-}
-
-/// Finds the heads of frames in bytes that come in pieces.
-#[derive(Default)]
-struct Scan {
-    head: [u8; HEAD_BYTES],
-    known: usize,
-    /// Bytes of the payload that are still to come.
-    left: usize,
-}
-
-impl Scan {
-    fn follow(&mut self, mut bytes: &[u8], mut found: impl FnMut(Head)) {
-        while !bytes.is_empty() {
-            let skipped = self.left.min(bytes.len());
-            self.left -= skipped;
-            bytes = &bytes[skipped..];
-            let taken = (HEAD_BYTES - self.known).min(bytes.len());
-            self.head[self.known..][..taken].copy_from_slice(&bytes[..taken]);
-            self.known += taken;
-            bytes = &bytes[taken..];
-            if self.known == HEAD_BYTES {
-                let [a, b, c, kind, flags, s0, s1, s2, s3] = self.head;
-                self.known = 0;
-                self.left = usize::from(a) << 16 | usize::from(b) << 8 | usize::from(c);
-                found(Head { kind, flags, stream: u32::from_be_bytes([s0 & 0x7f, s1, s2, s3]) });
-            }
-        }
-    }
-
-    fn is_between_frames(&self) -> bool {
-        self.known == 0 && self.left == 0
-    }
-}
-
 enum Stage {
-    /// So much of the preface has come.
-    Opening(usize),
-    /// Not HTTP/2.
-    Passing,
     Following,
     /// So much of the last frame is written.
     Leaving(Vec<u8>, usize),
@@ -98,24 +46,11 @@ pub(crate) struct Policed<S> {
 impl<S> Policed<S> {
     /// Pings may be `every` apart; gRPC's default for zero.
     pub(crate) fn new(inner: S, every: Duration) -> Self {
-        let (read, written) = (Scan::default(), Scan::default());
-        Self { inner, stage: Stage::Opening(0), policy: Policy::new(every), read, written }
+        let (read, written) = (Scan::of_client(), Scan::of_server());
+        Self { inner, stage: Stage::Following, policy: Policy::new(every), read, written }
     }
 
-    fn came(&mut self, mut bytes: &[u8]) {
-        if let Stage::Opening(known) = self.stage {
-            let taken = (PREFACE.len() - known).min(bytes.len());
-            let is_preface = bytes[..taken] == PREFACE[known..known + taken];
-            bytes = &bytes[taken..];
-            self.stage = match known + taken {
-                _ if !is_preface => Stage::Passing,
-                all if all == PREFACE.len() => Stage::Following,
-                part => Stage::Opening(part),
-            };
-        }
-        if !matches!(self.stage, Stage::Following) {
-            return;
-        }
+    fn came(&mut self, bytes: &[u8]) {
         let (policy, mut verdict) = (&mut self.policy, Verdict::Fine);
         self.read.follow(bytes, |head| match head.kind {
             HEADERS => policy.stream_began(head.stream),
@@ -132,7 +67,7 @@ impl<S> Policed<S> {
     }
 
     fn went(&mut self, bytes: &[u8]) {
-        if matches!(self.stage, Stage::Opening(_) | Stage::Following) {
+        if self.read.may_be_http2() {
             let policy = &mut self.policy;
             self.written.follow(bytes, |head| match head.kind {
                 DATA | HEADERS => policy.answered(head.stream, head.flags & FLAG_1 != 0),

@@ -2,25 +2,13 @@
 
 use super::*;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use transport::frames::{HEAD_BYTES, PREFACE};
 
 fn frame(kind: u8, flags: u8, stream: u8, payload: &[u8]) -> Vec<u8> {
     let length = u16::try_from(payload.len()).expect("short").to_be_bytes();
     let mut frame = vec![0, length[0], length[1], kind, flags, 0, 0, 0, stream];
     frame.extend_from_slice(payload);
     frame
-}
-
-#[test]
-fn heads_are_found_in_pieces_of_any_size() {
-    let bytes = [frame(DATA, 1, 1, &[6; 300]), frame(PING, 0, 0, &[0; 8]), frame(HEADERS, 4, 3, &[])].concat();
-    for size in [1, 5, 9, 10, 1000] {
-        let (mut scan, mut found) = (Scan::default(), Vec::new());
-        bytes.chunks(size).for_each(|piece| scan.follow(piece, |head| found.push((head.kind, head.stream))));
-        assert_eq!(found, [(DATA, 1), (PING, 0), (HEADERS, 3)]);
-        assert!(scan.is_between_frames());
-        scan.follow(&bytes[..12], |_| {});
-        assert!(!scan.is_between_frames());
-    }
 }
 
 /// What the server reads of a client that sends this, what the client is sent, and whether it was cut off.
