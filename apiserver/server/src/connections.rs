@@ -1,9 +1,10 @@
 //! Connections: TLS, who is at the other end, and when they are closed.
 //!
-//! Bounds: their number ([`crowd`]), the time of a handshake, the size of a request's head, the time without a request;
+//! Bounds: their number ([`crowd`]), the time of a handshake, the size of a request's head ([`heads`]), the time without a request;
 //! what each user may begin ([`turnstile`]) and send ([`transport::paced`]) before others have their turn.
 
 mod crowd;
+mod heads;
 mod turnstile;
 
 use std::convert::Infallible;
@@ -107,7 +108,8 @@ async fn connection(app: Arc<App>, place: &Arc<Place>, stream: TcpStream, peer: 
         }
     });
     let builder = builder();
-    let connection = builder.serve_connection_with_upgrades(TokioIo::new(stream), service);
+    let connection =
+        builder.serve_connection_with_upgrades(TokioIo::new(heads::bounded(stream, place.clone())), service);
     tokio::pin!(connection);
     // A client would go on using it, with the certificate that has expired. Source: apiserver `filters/authentication.go`.
     let refused = async { if is_http2 { place.refused.cancelled().await } else { std::future::pending().await } };

@@ -311,7 +311,9 @@ where
 
 /// What is kept of a request's head: its query as it came, as text, and parsed.
 pub(crate) fn head_bytes(uri: &http::Uri, headers: &HeaderMap) -> usize {
-    let headers = headers.iter().map(|(name, value)| name.as_str().len() + value.len());
+    // Thousands of headers may have a letter each.
+    let place = size_of::<(HeaderName, HeaderValue)>();
+    let headers = headers.iter().map(|(name, value)| place + name.as_str().len() + value.len());
     3 * uri.path_and_query().map_or(0, |path| path.as_str().len()) + headers.sum::<usize>()
 }
 

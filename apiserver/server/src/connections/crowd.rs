@@ -160,6 +160,11 @@ impl Place {
         });
     }
 
+    /// Whether no request on it has proven anybody.
+    pub(super) fn is_strangers(&self) -> bool {
+        self.user.get().is_none()
+    }
+
     /// Waits until its handshake may be answered. Nobody has a name yet, so origins take turns.
     pub(super) async fn await_handshake(&self) {
         // It is never closed.

@@ -6,6 +6,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use serde_json::json;
+use transport::frames::{HEADERS, PREFACE};
 
 use crate::access::Caller;
 use crate::cluster::{Cluster, Connection};
@@ -15,7 +16,6 @@ use crate::websocket::watch;
 use crate::wire::{MAPS, post};
 
 const ROOM: usize = 16;
-const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 
 fn crowded() -> Cluster {
     let tokens = "his,bob,u2,system:masters\nhers,eve,u3,system:masters\n";
@@ -81,6 +81,20 @@ fn a_client_that_gives_up_many_requests_at_once_keeps_its_connection() {
         assert_ne!(head[3], goaway);
         connection.read_exact(&mut vec![0; usize::from(u16::from_be_bytes([head[1], head[2]]))]).expect("its payload");
     }
+}
+
+/// Each of their bytes would be a header, and stay for as long as the client doesn't read his answer.
+#[test]
+fn long_trailers_end_their_connection() {
+    let cluster = Cluster::start();
+    let mut connection = cluster.connect();
+    let no_window = frame(4, 0, 0, &[0, 4, 0, 0, 0, 0]);
+    let asking = frame(HEADERS, 4, 1, b"\x82\x87\x04\x08/version\x01\x01a");
+    let trailers = frame(HEADERS, 5, 1, &[&b"\x40\x01x\x00"[..], &[0xbe; 3900]].concat());
+    connection.write_all(&[PREFACE, &no_window, &asking, &trailers].concat()).expect("sent");
+    connection.sock.set_read_timeout(Some(Duration::from_secs(30))).expect("a timeout");
+    let ended = connection.read_to_end(&mut Vec::new()).map_err(|error| error.kind());
+    assert_ne!(ended, Err(std::io::ErrorKind::WouldBlock), "it is still open");
 }
 
 /// None of them is a request, and no credentials are needed for them.
