@@ -3,6 +3,8 @@
 //! An APIService says which, and where that server is. Asking it is the shell's work.
 //! Source: `kube-aggregator` `pkg/{apis/apiregistration,controllers/status}`.
 
+use std::collections::hash_map::{Entry, HashMap};
+
 use api::resources::{self, Resource};
 use serde_json::{Value, json};
 
@@ -14,6 +16,8 @@ pub const GROUP: &str = "apiregistration.k8s.io";
 
 /// Of one group version; more are not shown.
 const RESOURCES_MAX: usize = 1000;
+/// Of all that were ever listed for one.
+pub const LISTED_BYTES_MAX: usize = 8 << 20;
 
 /// Group and version that an APIService stands for, if another server answers them.
 pub fn remote(service: &Value) -> Option<(&str, &str)> {
@@ -94,37 +98,55 @@ pub fn first_status(service: &Value) -> Value {
         "message": "Local APIServices are always available"}]})
 }
 
-/// What an APIResourceList of another server says is there.
-pub fn resources(group: &str, version: &str, list: &Value) -> Vec<&'static Resource> {
-    let texts = |one: &Value, field: &str| -> Vec<&'static str> {
-        one[field].as_array().into_iter().flatten().filter_map(Value::as_str).map(resources::intern).collect()
-    };
-    let resource = |one: &Value| {
-        let text = |field: &str| resources::intern(meta::text(one, field));
-        let (name, subresource) = match text("/name").split_once('/') {
-            Some((name, sub)) => (name, Some(sub)),
-            None => (text("/name"), None),
+/// The resources that another server has ever listed for a group version. They stay for as long as the process runs, so one that
+/// lists ever new ones is heard only up to [`LISTED_BYTES_MAX`].
+#[derive(Debug, Default)]
+pub struct Listed {
+    /// By their entries, as JSON.
+    known: HashMap<String, &'static Resource>,
+    bytes: usize,
+}
+
+impl Listed {
+    /// What its APIResourceList says is there now.
+    pub fn resources(&mut self, group: &str, version: &str, list: &Value) -> Vec<&'static Resource> {
+        let found = |one: &Value| match self.known.entry(one.to_string()) {
+            Entry::Occupied(known) => Some(*known.get()),
+            Entry::Vacant(new) => {
+                let bytes = self.bytes + new.key().len() + size_of::<Resource>();
+                self.bytes = Some(bytes).filter(|bytes| *bytes <= LISTED_BYTES_MAX)?;
+                Some(*new.insert(resource(group, version, one)))
+            }
         };
-        let other = |field: &str| Some(text(field)).filter(|text| !text.is_empty());
-        resources::add(Resource {
-            group: resources::intern(group),
-            version: resources::intern(version),
-            name,
-            singular: text("/singularName"),
-            kind: text("/kind"),
-            namespaced: one["namespaced"] == true,
-            verbs: texts(one, "verbs"),
-            short_names: texts(one, "shortNames"),
-            categories: texts(one, "categories"),
-            storage_version_hash: text("/storageVersionHash"),
-            subresource,
-            kind_group: other("/group"),
-            kind_version: other("/version"),
-            ty: None,
-            custom: None,
-        })
+        meta::items(list, "/resources").iter().take(RESOURCES_MAX).filter_map(found).collect()
+    }
+}
+
+fn resource(group: &str, version: &str, one: &Value) -> &'static Resource {
+    let text = |field: &str| resources::intern(meta::text(one, field));
+    let texts = |field: &str| meta::items(one, field).iter().filter_map(Value::as_str).map(resources::intern).collect();
+    let (name, subresource) = match text("/name").split_once('/') {
+        Some((name, sub)) => (name, Some(sub)),
+        None => (text("/name"), None),
     };
-    meta::items(list, "/resources").iter().take(RESOURCES_MAX).map(resource).collect()
+    let other = |field: &str| Some(text(field)).filter(|text| !text.is_empty());
+    resources::add(Resource {
+        group: resources::intern(group),
+        version: resources::intern(version),
+        name,
+        singular: text("/singularName"),
+        kind: text("/kind"),
+        namespaced: one["namespaced"] == true,
+        verbs: texts("/verbs"),
+        short_names: texts("/shortNames"),
+        categories: texts("/categories"),
+        storage_version_hash: text("/storageVersionHash"),
+        subresource,
+        kind_group: other("/group"),
+        kind_version: other("/version"),
+        ty: None,
+        custom: None,
+    })
 }
 
 /// The headers that tell the other server who is asking, as this server's flags name them by default.
@@ -189,13 +211,13 @@ mod tests {
         let list = json!({"resources": [
             {"name": "boats", "singularName": "boat", "namespaced": true, "kind": "Boat", "verbs": ["get", "list"], "shortNames": ["bt"]},
             {"name": "boats/scale", "singularName": "", "namespaced": true, "group": "autoscaling", "version": "v1", "kind": "Scale", "verbs": ["get"]}]});
-        let found = resources("sea.example", "v1", &list);
+        let found = Listed::default().resources("sea.example", "v1", &list);
         assert_eq!((found[0].name, found[0].singular, found[0].short_names.as_slice()), ("boats", "boat", &["bt"][..]));
         assert_eq!((found[1].subresource, found[1].kind_group), (Some("scale"), Some("autoscaling")));
         let offer = crate::discovery::Offer { config: &Default::default(), customs: &found };
         let shown = crate::discovery::resource_list("sea.example", "v1", offer).expect("served");
         assert_eq!(shown["resources"][0]["shortNames"], json!(["bt"]));
-        assert!(std::ptr::eq(found[0], resources("sea.example", "v1", &list)[0]), "once for all");
+        assert!(std::ptr::eq(found[0], Listed::default().resources("sea.example", "v1", &list)[0]), "once for all");
     }
 
     #[test]
@@ -228,5 +250,15 @@ mod tests {
         service["status"] = status(&service, Ok(()), "t3").expect("changed");
         let condition = &service["status"]["conditions"][0];
         assert_eq!((&condition["status"], &condition["lastTransitionTime"]), (&json!("True"), &json!("t3")));
+    }
+
+    #[test]
+    fn a_server_that_lists_ever_new_resources_is_heard_only_so_long() {
+        let (mut listed, long) = (Listed::default(), "x".repeat(LISTED_BYTES_MAX / 3));
+        let mut is_shown = |name: &str| {
+            let list = json!({"resources": [{"name": name, "kind": long}]});
+            !listed.resources("lake.example", "v1", &list).is_empty()
+        };
+        assert_eq!(["a", "a", "b", "c", "a"].map(&mut is_shown), [true, true, true, false, true]);
     }
 }

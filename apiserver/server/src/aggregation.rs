@@ -256,8 +256,16 @@ fn is_same(one: &Value, other: &Value) -> bool {
 
 async fn keep_looking(app: Arc<App>, service: Arc<Value>) {
     let Some((group, version)) = aggregation::remote(&service) else { return };
+    let mut listed = aggregation::Listed::default();
     loop {
-        let judged = look(&app, &service, group, version).await;
+        let found = list(&app, &service, group, version).await.map(|list| listed.resources(group, version, &list));
+        let judged = match found {
+            Ok(found) => {
+                note(&app, &service, group, version, found).await;
+                Ok(())
+            }
+            Err(fault) => Err(fault),
+        };
         match &judged {
             Ok(()) => app.aggregation.failures.lock().remove(meta::name(&service)),
             Err((reason, _)) => app.aggregation.failures.lock().insert(meta::name(&service).to_owned(), reason),
@@ -267,14 +275,12 @@ async fn keep_looking(app: Arc<App>, service: Arc<Value>) {
     }
 }
 
-/// Whether another server answers; what it has is noted.
-async fn look(app: &App, service: &Value, group: &str, version: &str) -> Result<(), (&'static str, String)> {
-    let found = list(app, service, group, version).await?;
+/// Notes what another server has, and its types.
+async fn note(app: &App, service: &Value, group: &str, version: &str, found: Vec<&'static Resource>) {
     app.aggregation.listed.lock().insert(format!("{group}/{version}"), found);
     if let Err(why) = describe(app, service, group, version).await {
         tracing::debug!(why, name = meta::name(service), "asking for an API's types");
     }
-    Ok(())
 }
 
 /// Says in an APIService's status what was found, unless it has become another meanwhile.
@@ -329,12 +335,7 @@ async fn describe(app: &App, service: &Value, group: &str, version: &str) -> Res
 }
 
 /// What another server has, or a reason and what happened.
-async fn list(
-    app: &App,
-    service: &Value,
-    group: &str,
-    version: &str,
-) -> Result<Vec<&'static Resource>, (&'static str, String)> {
+async fn list(app: &App, service: &Value, group: &str, version: &str) -> Result<Value, (&'static str, String)> {
     let reference = &service["spec"]["service"];
     let fault = match proxy::with_slices(app, meta::text(reference, "/namespace"), meta::text(reference, "/name")).await
     {
@@ -354,10 +355,7 @@ async fn list(
     let asked = outgoing::ask(&to, Method::GET, &path, aggregator(), Default::default(), ANSWER_BYTES_MAX);
     let answered = tokio::time::timeout(ANSWER_MAX, asked).await;
     match answered.unwrap_or_else(|_| Err(format!("no answer within {ANSWER_MAX:?}"))) {
-        Ok((StatusCode::OK, body)) => match api::raw::read::<Value>(&body) {
-            Ok(list) => Ok(aggregation::resources(group, version, &list)),
-            Err(error) => Err(failed(error.to_string())),
-        },
+        Ok((StatusCode::OK, body)) => api::raw::read(&body).map_err(|error| failed(error.to_string())),
         Ok((code, _)) => Err(failed(format!("bad status from {path}: {code}"))),
         Err(why) => Err(failed(why)),
     }
