@@ -71,6 +71,9 @@ impl Collection {
             self.bytes -= versions.drain(..gone).map(|(_, value)| size(&key, value.as_ref())).sum::<usize>();
             if versions.is_empty() {
                 self.versions.remove(&key);
+            } else if versions.capacity() > 4 * versions.len() {
+                // A key that was busy once would keep room for all those versions, uncounted.
+                versions.shrink_to(2 * versions.len());
             }
         }
     }

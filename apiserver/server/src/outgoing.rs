@@ -165,8 +165,12 @@ pub(crate) async fn ask_over(
     sender.requests.ready().await.map_err(|error| at(&error))?;
     let response = sender.requests.send_request(request).await;
     let (parts, body) = response.map_err(|error| at(&error))?.into_parts();
-    let body = Limited::new(body, most).collect().await.map_err(|error| at(&error))?;
-    Ok(Response::from_parts(parts, body.to_bytes()))
+    // Copied as they come: pieces may have a byte each, and each keeps the buffer that it was read into.
+    let (mut body, mut whole) = (Limited::new(body, most), Vec::new());
+    while let Some(frame) = body.frame().await {
+        whole.extend_from_slice(frame.map_err(|error| at(&error))?.data_ref().map_or(&[], |data| &data[..]));
+    }
+    Ok(Response::from_parts(parts, whole.into()))
 }
 
 pub(crate) fn request(
