@@ -28,6 +28,8 @@ const PROTOCOL: &str = "v5.channel.k8s.io";
 pub(super) const MESSAGE_BYTES_MAX: usize = 4 << 20;
 /// How long a runtime may keep its streams after it told the result.
 const END_MAX: Duration = Duration::from_secs(2);
+/// How long a client may take to read the rest and answer the goodbye: megabytes may lie in the kernels' buffers.
+const GOODBYE_MAX: Duration = Duration::from_secs(60);
 
 /// `GET /exec/…`, upgraded.
 pub(super) async fn exec(
@@ -119,7 +121,7 @@ async fn run(socket: WebSocket, url: &str, options: &Options) -> Result<(), Spdy
         result = answer(to_client, receiver, &sender, streams) => result,
     };
     // A socket that is closed while the client still speaks is reset, and the goodbye may be lost with it.
-    let _ = tokio::time::timeout(END_MAX, fed).await;
+    let _ = tokio::time::timeout(GOODBYE_MAX, fed).await;
     answered
 }
 
