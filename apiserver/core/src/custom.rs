@@ -33,6 +33,7 @@ use ring::digest::{SHA256, digest};
 use serde_json::Value;
 
 use self::outline::{Outline, Steps};
+use crate::lifecycle::Part;
 use crate::{meta, stored};
 
 const UNCHECKED: &str = "Invalid value: null: some validation rules were not checked because the object was invalid; \
@@ -272,13 +273,13 @@ impl Version {
         broken.iter().map(Cause::to_string).collect()
     }
 
-    /// Fills in the schema's defaults and checks the object; `old` is what it was, if it was there.
+    /// Fills in the schema's defaults and checks the part of the object that is written; `old` is what it was, if it was there.
     ///
     /// # Errors
     /// 422 with a cause for each field at fault.
-    pub fn complete(&self, old: Option<&Value>, object: &mut Value) -> Result<(), Status> {
+    pub fn complete(&self, part: Part, old: Option<&Value>, object: &mut Value) -> Result<(), Status> {
         self.fill(object);
-        let mut causes = check::faults(&self.schema, object, old, "");
+        let mut causes = check::written(&self.schema, part, object, old);
         causes.extend(crate::scale::faults(self.resource, object));
         // Rules count on types and bounds.
         let is_typed = causes.iter().all(|cause| matches!(cause.reason(), "FieldValueInvalid" | "FieldValueDuplicate"));

@@ -181,10 +181,10 @@ impl<'a> Admission<'a> {
         let Self { app, call, target, .. } = *self;
         if target.sub.is_none() {
             call.warn(kinds::warnings::of(target.resource, old, new));
-            call.warn(target.custom.iter().flat_map(|custom| custom.warnings(old, new)));
         } else {
             call.warn(kinds::warnings::of_status(target.resource, new));
         }
+        call.warn(target.custom.iter().flat_map(|custom| custom.warnings(old, new)));
         entitled::check(app, call, target, old, new).await?;
         match restricted(app, &call.user) {
             Some(node) if old.is_null() => {

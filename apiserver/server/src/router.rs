@@ -80,9 +80,9 @@ impl Target {
         object: &mut Value,
     ) -> Result<(), Status> {
         match (prepared, &self.custom) {
-            (Ok(()), Some(custom)) => custom.complete(old, object),
+            (Ok(()), Some(custom)) => custom.complete(crate::write::part(self), old, object),
             (Err(first), Some(custom)) if first.code() == 422 => {
-                Err(custom.complete(old, object).err().iter().fold(first, Status::and))
+                Err(custom.complete(crate::write::part(self), old, object).err().iter().fold(first, Status::and))
             }
             (prepared, _) => prepared,
         }

@@ -11,11 +11,31 @@ use serde_json::Value;
 
 use super::schema::{self, EITHER, EMBEDDED, below, is, member, with_past};
 use crate::kinds;
+use crate::lifecycle::Part;
 use crate::meta::{items, text};
 
 /// What is wrong with a value at a path. What is as it was in `old` may stay so, whatever the schema has become (KEP-4008).
 pub(super) fn faults(schema: &Value, value: &Value, old: Option<&Value>, path: &str) -> Vec<Cause> {
     Checker::of(schema, value, old, path).causes.found
+}
+
+/// What is wrong with an object of which a part is written. Source: `apiextensions-apiserver/pkg/registry/customresource`.
+pub(super) fn written(schema: &Value, part: Part, object: &Value, old: Option<&Value>) -> Vec<Cause> {
+    let mut causes = match object.get("status") {
+        _ if part != Part::Status => faults(schema, object, old, ""),
+        // Who writes that can't mend the rest.
+        Some(status) => {
+            let found = faults(&schema["properties"]["status"], status, old.and_then(|old| old.get("status")), "");
+            found.into_iter().map(|cause| cause.below("status")).collect()
+        }
+        None => Vec::new(),
+    };
+    // Who had an element twice before a list became a set may go on so, in all lists.
+    let is_twice = |cause: &Cause| cause.reason() == "FieldValueDuplicate";
+    if causes.iter().any(is_twice) && old.is_some_and(|old| faults(schema, old, None, "").iter().any(is_twice)) {
+        causes.retain(|cause| !is_twice(cause));
+    }
+    causes
 }
 
 /// Causes and their bytes, up to [`kinds::CAUSES_BYTES_MAX`].

@@ -62,7 +62,7 @@ fn unknown_fields_go_and_defaults_come() {
         version.prune(&mut object).expect("an object"),
         [r#"unknown field "spec.color""#, r#"unknown field "spec.crew[0].x""#]
     );
-    version.complete(None, &mut object).expect("valid");
+    version.complete(Part::Main, None, &mut object).expect("valid");
     let expected = json!({"sails": 2, "masts": 1, "crew": [{"role": "cook", "size": 1}], "notes": {"any": 1}});
     assert_eq!(object["spec"], expected);
 }
@@ -71,7 +71,7 @@ fn unknown_fields_go_and_defaults_come() {
 fn faults_read_as_upstreams() {
     let version = &served()[0];
     let fault = |spec: Value| {
-        let refused = version.complete(None, &mut boat(spec)).expect_err("invalid").to_json();
+        let refused = version.complete(Part::Main, None, &mut boat(spec)).expect_err("invalid").to_json();
         ["field", "message"].map(|part| refused["details"]["causes"][0][part].as_str().expect("a cause")).join(": ")
     };
     assert_eq!(fault(json!({})), "spec.sails: Required value");
@@ -99,11 +99,12 @@ fn faults_read_as_upstreams() {
 #[test]
 fn rules_see_the_object_and_what_it_was() {
     let version = &served()[0];
-    let refused = version.complete(None, &mut boat(json!({"sails": 4}))).expect_err("one mast");
+    let refused = version.complete(Part::Main, None, &mut boat(json!({"sails": 4}))).expect_err("one mast");
     assert!(refused.to_string().ends_with("spec: Invalid value: too many sails"), "{refused}");
     let old = boat(json!({"sails": 4, "masts": 2}));
-    assert!(version.complete(Some(&old), &mut boat(json!({"sails": 4, "masts": 3}))).is_ok());
-    let refused = version.complete(Some(&old), &mut boat(json!({"sails": 1, "masts": 1}))).expect_err("a mast less");
+    assert!(version.complete(Part::Main, Some(&old), &mut boat(json!({"sails": 4, "masts": 3}))).is_ok());
+    let refused =
+        version.complete(Part::Main, Some(&old), &mut boat(json!({"sails": 1, "masts": 1}))).expect_err("a mast less");
     assert!(refused.to_string().contains("masts stay"), "{refused}");
 }
 

@@ -87,7 +87,12 @@ async fn change(
     let terms = Terms { dry_run: call.options()?.dry_run, admission: Some(&admission), ..Terms::default() };
     let prepare = |old: &Value, new: &mut Value, _| {
         let owners = meta::take(new, "/metadata/managedFields");
+        // A default that the stored version doesn't keep would make a change of every apply, and its author apply again.
+        let unchanged = target.custom.as_ref().map(|_| without_owners(old)).filter(|old| old == new);
         complete(target, old, new)?;
+        if let Some(unchanged) = unchanged {
+            *new = unchanged;
+        }
         kinds::stamp(resource, old, new, writer.now);
         if let Some(owners) = owners {
             meta::set(new, "managedFields", owners);
@@ -99,6 +104,12 @@ async fn change(
         Ok(())
     };
     modify_with(app, target, terms, Edit::Applied(Applied { wanted, writer, force }), prepare).await
+}
+
+fn without_owners(object: &Value) -> Value {
+    let mut bare = object.clone();
+    meta::unset(&mut bare, "managedFields");
+    bare
 }
 
 /// What somebody wants of an object.
@@ -113,8 +124,7 @@ pub(crate) struct Applied<'a> {
 impl Applied<'_> {
     /// What is stored with what is wanted, and their owners.
     pub(crate) async fn onto(&self, app: &App, target: &Target, old: &Value) -> Result<Value, Status> {
-        let (Self { wanted, writer, force }, versions, mut live) = (*self, Versions { app, target }, old.clone());
-        meta::unset(&mut live, "managedFields");
+        let (Self { wanted, writer, force }, versions, live) = (*self, Versions { app, target }, without_owners(old));
         let mut owners = managers::read(old);
         if owners.is_empty() {
             owners = ownership::begin(target.schema(), &divide(target, live.clone()).0, writer);

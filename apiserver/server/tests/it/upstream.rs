@@ -122,6 +122,11 @@ fn custom_resources_behave_alike() {
 }
 
 #[test]
+fn custom_objects_may_stay_as_invalid() {
+    converse("ratchets", 0);
+}
+
+#[test]
 fn users_may_do_the_same() {
     converse("access", 5);
 }
