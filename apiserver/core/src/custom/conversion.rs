@@ -5,6 +5,7 @@
 use api::names;
 use serde_json::{Value, json};
 
+use crate::kinds::ANNOTATION_BYTES_MAX;
 use crate::meta;
 
 /// How a definition's objects are converted, if somebody outside does it: its `spec.conversion.webhook`.
@@ -24,14 +25,18 @@ pub fn review(webhook: &Value, objects: &[&Value], api_version: &str, id: &str) 
 /// annotations alone.
 ///
 /// # Errors
-/// What is wrong with the answer.
+/// What is wrong with the answer, to follow the words "conversion webhook for …".
 pub fn answered(objects: &[&Value], api_version: &str, id: &str, answer: &Value) -> Result<Vec<Value>, String> {
     let response = &answer["response"];
     if response["uid"] != id {
-        return Err(format!("expected response.uid={id:?}, got {}", response["uid"]));
+        return Err(format!("failed: expected response.uid={id:?}, got {}", response["uid"]));
     }
     if response["result"]["status"] != "Success" {
-        return Err(meta::text(response, "/result/message").to_owned());
+        let (status, message) = (meta::text(response, "/result/status"), meta::text(response, "/result/message"));
+        return Err(match message {
+            "" => format!("failed: response.result.status was '{status}', not 'Success'"),
+            _ => format!("failed: {message}"),
+        });
     }
     let converted = meta::items(response, "/convertedObjects");
     if converted.len() != objects.len() {
@@ -53,6 +58,7 @@ pub fn answered(objects: &[&Value], api_version: &str, id: &str, answer: &Value)
         for field in ["labels", "annotations"] {
             match &converted["metadata"][field] {
                 Value::Null => meta::unset(&mut kept, field),
+                Value::Object(all) if all.is_empty() => meta::unset(&mut kept, field),
                 same if *same == original["metadata"][field] => {}
                 other if are_valid(field, other) => meta::set(&mut kept, field, other.clone()),
                 _ => return Err(format!("returned invalid metadata.{field}")),
@@ -70,7 +76,10 @@ fn are_valid(field: &str, all: &Value) -> bool {
         ("labels", Some(value)) => names::qualified_name(key).is_empty() && names::label_value(value).is_empty(),
         (_, Some(_)) => names::qualified_name(&key.to_lowercase()).is_empty(),
     };
-    all.as_object().is_some_and(|all| all.iter().all(is_valid))
+    let bytes = |(key, value): (&String, &Value)| key.len() + value.as_str().map_or(0, str::len);
+    all.as_object().is_some_and(|all| {
+        all.iter().all(is_valid) && (field == "labels" || all.iter().map(bytes).sum::<usize>() <= ANNOTATION_BYTES_MAX)
+    })
 }
 
 #[cfg(test)]
@@ -96,6 +105,7 @@ mod tests {
             (json!({"name": "a", "uid": "u", "labels": {"x": 1}}), "metadata.labels"),
             (json!({"name": "a", "uid": "u", "labels": {"x": "y z"}}), "metadata.labels"),
             (json!({"name": "a", "uid": "u", "annotations": {"x y": ""}}), "metadata.annotations"),
+            (json!({"name": "a", "uid": "u", "annotations": {"x": "y".repeat(256 << 10)}}), "metadata.annotations"),
         ] {
             assert!(with(metadata).expect_err(why).contains(why), "{why}");
         }
