@@ -347,6 +347,11 @@ impl State {
         self.disk().reclaim(self.live_bytes());
     }
 
+    /// The same of what came and went between two flushes.
+    pub(crate) fn merge_hollow_files(&self) {
+        self.disk().merge_hollow_files();
+    }
+
     /// Makes everything applied durable.
     pub(crate) fn flush(&self) -> Result<(), StateError> {
         self.disk().flush()

@@ -84,6 +84,7 @@ pub(super) fn run(engine: &Arc<Engine>, inbox: &Inbox) {
         engine.tell(Input::Applied { index });
         // A snapshot may have taken the state's place meanwhile: it is of a later index, and durable.
         engine.tell(Input::Flushed { index });
+        engine.state.merge_hollow_files();
         if has_collected {
             engine.state.reclaim();
         }

@@ -7,8 +7,8 @@ use store_core::wire::command::Request;
 use store_core::wire::request_op::Request as Op;
 use store_core::wire::{
     AuthChange, AuthEnableRequest, AuthRoleAddRequest, AuthRoleGrantPermissionRequest, AuthUserAddRequest,
-    AuthUserDeleteRequest, AuthUserGrantRoleRequest, CompactionRequest, LeaseGrantRequest, Permission, PutRequest,
-    RangeRequest, RequestOp, TokenAssign, TxnRequest,
+    AuthUserDeleteRequest, AuthUserGrantRoleRequest, CompactionRequest, LeaseGrantRequest, LeaseRevokeMany, Permission,
+    PutRequest, RangeRequest, RequestOp, TokenAssign, TxnRequest,
 };
 use tempfile::TempDir;
 
@@ -447,4 +447,20 @@ fn a_small_change_keeps_no_large_entry_in_memory() {
         let _for_watchers = member.state.apply(&entries, |_| false).expect("applied");
         assert_eq!(!entries[0].data.is_unique(), is_shared);
     }
+}
+
+#[test]
+fn leases_that_have_ended_leave_few_files_behind() {
+    let mut member = Member::new();
+    for id in 1..=6400 {
+        member.run(&Asker::Member, Request::LeaseGrant(LeaseGrantRequest { id, ttl: 60 }));
+        member.run(&Asker::Member, Request::LeaseRevoke(LeaseRevokeMany { ids: vec![id] }));
+        if id % 100 == 0 {
+            member.state.flush().expect("flushed");
+            member.state.merge_hollow_files();
+        }
+    }
+    let files = member.state.disk().db.live_files().expect("known");
+    let of_leases = files.iter().filter(|file| file.column_family_name == disk::LEASES);
+    assert!(of_leases.count() < 32, "of 64 flushes: {files:?}");
 }
