@@ -15,6 +15,8 @@ use crate::state::values::Window;
 
 /// Bytes of values that are moved at once: whoever applies waits for so long.
 const MOVED_BYTES: usize = 512 << 10;
+/// Records that are looked at for that, unless they are of one revision.
+const LOOKED_AT_MAX: usize = 4096;
 
 /// Where the value of a record is; `None` if in the database.
 fn place(record: &[u8]) -> Option<ValuePlace> {
@@ -111,14 +113,14 @@ impl Disk {
         let (mut batch, mut bytes, mut window) = (WriteBatch::default(), 0, Window::default());
         let start = change_key(Revision { main: from, sub: 0 });
         let mode = IteratorMode::From(&start, rocksdb::Direction::Forward);
+        // Or the search for the next record would wade through all that was collected behind this segment.
+        let mut options = ReadOptions::default();
+        options.set_iterate_upper_bound(change_key(Revision { main: to + 1, sub: 0 }));
         let mut next = None;
-        for item in self.db.iterator_cf(self.family(RECORDS), mode) {
+        for (looked_at, item) in self.db.iterator_cf_opt(self.family(RECORDS), options, mode).enumerate() {
             let (key, record) = item.map_err(|e| self.unreadable(&e))?;
             let at = revision_of(&key).ok_or(StateError::Damaged("a revision can't be read"))?;
-            if at.main > to {
-                break;
-            }
-            if bytes >= MOVED_BYTES {
+            if bytes >= MOVED_BYTES || (looked_at >= LOOKED_AT_MAX && at.main > from) {
                 next = Some(at.main);
                 break;
             }
