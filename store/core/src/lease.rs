@@ -185,7 +185,13 @@ impl Lessor {
     #[must_use]
     pub fn expired(&self, now_ms: u64) -> Vec<i64> {
         let due = self.leases.iter().filter(|(_, held)| held.deadline <= now_ms && !held.ending);
-        due.map(|(id, _)| *id).take(AT_ONCE_MAX).collect()
+        let mut due: Vec<_> = due.map(|(id, held)| (held.deadline, *id)).collect();
+        // Those that have waited longest, or a lock with a high number would outlast every flood of lower ones.
+        if due.len() > AT_ONCE_MAX {
+            due.select_nth_unstable(AT_ONCE_MAX);
+            due.truncate(AT_ONCE_MAX);
+        }
+        due.into_iter().map(|(_, id)| id).collect()
     }
 
     /// The end of these was proposed.
@@ -340,5 +346,12 @@ mod tests {
         let lessor = leading(MINUTE, &many);
         assert_eq!(lessor.expired(100_000).len(), AT_ONCE_MAX);
         assert_eq!(lessor.checkpoints(MINUTE).len(), AT_ONCE_MAX);
+    }
+
+    #[test]
+    fn of_too_many_those_end_first_that_expired_first() {
+        let last = 2 * AT_ONCE_MAX as i64;
+        let many: Vec<(i64, i64, i64)> = (0..=last).map(|id| (id, if id == last { 10 } else { 100 }, 0)).collect();
+        assert!(leading(MINUTE, &many).expired(100_000).contains(&last));
     }
 }
