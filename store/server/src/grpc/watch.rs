@@ -47,6 +47,8 @@ use answer::{Counted, Gone, Outbox};
 
 /// Watchers of one stream.
 const WATCHERS_MAX: usize = 10_000;
+/// Of the member's room a watcher takes one place more for so many bytes of its keys, which may have megabytes.
+const PLACE_BYTES: usize = 4096;
 
 /// What a watcher wants to be told of.
 #[derive(Clone)]
@@ -262,7 +264,8 @@ impl Serving {
         if let Some(reason) = self.refusal(&request) {
             return self.send(refuse(reason)).await;
         }
-        let Ok(place) = self.service.engine.watchers.clone().try_acquire_owned() else {
+        let places = u32::try_from(1 + (request.key.len() + request.range_end.len()) / PLACE_BYTES).unwrap_or(u32::MAX);
+        let Ok(place) = self.service.engine.watchers.clone().try_acquire_many_owned(places) else {
             return self.send(refuse("etcdserver: too many watchers on the member")).await;
         };
         let counted = Counted::new(&self.service.engine.metrics.watching.watchers, 1);
