@@ -12,6 +12,8 @@ use crate::store_snapshot::Credentials;
 /// How long an answer may take.
 const ANSWER_MAX: Duration = Duration::from_secs(15);
 const CONNECT_MAX: Duration = Duration::from_secs(5);
+/// After so long a member is pinged, and after as long again left.
+const SILENCE_MAX: Duration = Duration::from_secs(10);
 /// Times that a question is asked of every member before the source counts as gone.
 const ROUNDS_MAX: usize = 3;
 const ROUND_PAUSE: Duration = Duration::from_secs(1);
@@ -111,6 +113,8 @@ impl Source {
             anyhow::bail!("--from: {wrong:?} is not a URL of http:// or https://");
         }
         let options = credentials.options(urls)?.with_connect_timeout(CONNECT_MAX);
+        // A watch on a member that has gone silent would never end. etcd takes pings only beside a stream.
+        let options = options.with_keep_alive(SILENCE_MAX, SILENCE_MAX).with_keep_alive_while_idle(false);
         Ok(Self { urls: urls.to_vec(), options, at: 0, client: None })
     }
 
