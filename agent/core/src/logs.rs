@@ -3,8 +3,6 @@
 //! A line is `TIME STREAM TAG TEXT`; tag `P` says that its text is part of a longer one, which the next goes on with.
 //! Source: CRI `api.proto` (log format), kubelet `kuberuntime/logs/logs.go`.
 
-use std::collections::VecDeque;
-
 /// One line of a log file: a line of the container's, or a part of it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Line<'a> {
@@ -14,6 +12,19 @@ pub struct Line<'a> {
     pub text: &'a [u8],
     /// More of it follows in the next.
     pub partial: bool,
+}
+
+impl Line<'_> {
+    /// Its time with nine decimals, as kubelet shows it so that lines sort and cut; runtimes leave out the zeros at the end.
+    #[must_use]
+    pub fn padded_time(&self) -> String {
+        let Some((seconds, rest)) = self.time.split_at_checked("2026-01-01T00:00:00".len()) else {
+            return self.time.to_owned();
+        };
+        let rest = rest.strip_prefix('.').unwrap_or(rest);
+        let (decimals, zone) = rest.split_at(rest.bytes().take_while(u8::is_ascii_digit).count());
+        format!("{seconds}.{decimals:0<9}{zone}")
+    }
 }
 
 /// Reads a line of a log file; `None` if it is none.
@@ -37,50 +48,25 @@ pub fn last_words<'a>(lines: impl Iterator<Item = &'a [u8]>) -> String {
     String::from_utf8_lossy(&words.split_off(words.len().saturating_sub(2048))).into_owned()
 }
 
-/// The last lines that a container wrote, each with all its parts.
-///
-/// `push` takes the log file's lines in order, `into_lines` gives those that are left.
+/// Finds where the last lines that a container wrote begin, each with all its parts.
 #[derive(Debug)]
 pub struct Tail {
     wanted: usize,
-    /// Lines of the file.
-    kept: VecDeque<Vec<u8>>,
-    /// Lines of the container's that they make, the last one perhaps unfinished.
-    whole: usize,
-    /// The last one goes on.
-    is_open: bool,
+    /// Lines of the container's whose ends were met; the last may be unfinished.
+    met: usize,
 }
 
 impl Tail {
     /// Of so many lines.
     #[must_use]
     pub fn new(wanted: usize) -> Self {
-        Self { wanted, kept: VecDeque::new(), whole: 0, is_open: false }
+        Self { wanted, met: 0 }
     }
 
-    /// The file's next line; what is none is passed over.
-    pub fn push(&mut self, line: Vec<u8>) {
-        let Some(partial) = parse(&line).map(|line| line.partial).filter(|_| self.wanted > 0) else { return };
-        self.whole += usize::from(!self.is_open);
-        self.is_open = partial;
-        self.kept.push_back(line);
-        if self.whole > self.wanted {
-            self.drop_oldest();
-        }
-    }
-
-    fn drop_oldest(&mut self) {
-        self.whole -= 1;
-        while let Some(line) = self.kept.pop_front() {
-            if !parse(&line).is_some_and(|line| line.partial) {
-                return;
-            }
-        }
-    }
-
-    /// The file's lines that make the last ones.
-    pub fn into_lines(self) -> impl Iterator<Item = Vec<u8>> {
-        self.kept.into_iter()
+    /// Takes the file's lines from the last one backwards, and says whether the tail reaches so far. What is none is passed over.
+    pub fn has(&mut self, line: &[u8]) -> bool {
+        self.met += usize::from(parse(line).is_some_and(|line| !line.partial || self.met == 0));
+        self.met <= self.wanted
     }
 }
 
@@ -102,8 +88,16 @@ mod tests {
 
     fn last(wanted: usize, lines: &[&str]) -> Vec<String> {
         let mut tail = Tail::new(wanted);
-        lines.iter().for_each(|line| tail.push(line.as_bytes().to_vec()));
-        tail.into_lines().map(|line| String::from_utf8(line).expect("text")).collect()
+        let count = lines.iter().rev().take_while(|line| tail.has(line.as_bytes())).count();
+        lines[lines.len() - count..].iter().map(ToString::to_string).collect()
+    }
+
+    #[test]
+    fn times_are_shown_with_nine_decimals() {
+        let shown =
+            |end: &str| Line { time: &format!("2026-01-01T00:00:00{end}"), text: b"", partial: false }.padded_time();
+        let expected = [".120000000Z", ".000000000+01:00"].map(|end| format!("2026-01-01T00:00:00{end}"));
+        assert_eq!([".12Z", "+01:00"].map(shown), expected);
     }
 
     #[test]
@@ -157,9 +151,10 @@ mod tests {
         }
         let mut all = whole(&lines, bug);
         let mut tail = Tail::new(wanted);
-        lines.into_iter().for_each(|line| tail.push(line));
+        let count = lines.iter().rev().take_while(|line| tail.has(line)).count();
+        let last = lines[lines.len() - count..].iter().filter(|line| parse(line).is_some()).cloned();
         let expected = all.split_off(all.len().saturating_sub(wanted)).concat();
-        prop_assert_eq!(tail.into_lines().collect::<Vec<_>>(), expected);
+        prop_assert_eq!(last.collect::<Vec<_>>(), expected);
         Ok(())
     }
 

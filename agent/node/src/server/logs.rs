@@ -2,6 +2,7 @@
 //!
 //! How the runtime writes it is `agent_core::logs`'s matter.
 
+use std::io::SeekFrom;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -16,7 +17,7 @@ use jiff::{SignedDuration, Timestamp};
 use kube::api::ObjectMeta;
 use serde::Deserialize;
 use tokio::fs::File;
-use tokio::io::{AsyncBufReadExt as _, BufReader};
+use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncSeekExt as _, BufReader, Take};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 
@@ -31,8 +32,9 @@ const PIECES_MAX: usize = 16;
 const PIECE_BYTES: usize = 16 << 10;
 /// How often a followed log is looked at.
 const FOLLOW_EVERY: Duration = Duration::from_millis(100);
-/// Lines a tail may ask to hold in memory.
-const TAIL_MAX: usize = 1_000_000;
+
+/// A file, from where and as far as it is wanted.
+type Log = BufReader<Take<File>>;
 
 /// What is asked. Source: `PodLogOptions`.
 #[derive(Debug, Default, Deserialize)]
@@ -158,7 +160,7 @@ impl<'a> Reader<'a> {
             follow: is_on(options.follow.as_deref()),
             timestamps: is_on(options.timestamps.as_deref()),
             since: options.since_time.or(ago),
-            tail: options.tail_lines.and_then(|n| usize::try_from(n).ok()).map(|n| n.min(TAIL_MAX)),
+            tail: options.tail_lines.and_then(|n| usize::try_from(n).ok()),
             left: options.limit_bytes.unwrap_or(u64::MAX),
             piece: Vec::new(),
             sender,
@@ -167,81 +169,59 @@ impl<'a> Reader<'a> {
     }
 
     async fn run(&mut self) -> std::io::Result<()> {
-        let mut file = self.open().await?;
-        let mut pending = Vec::new();
-        if let Some(tail) = self.tail {
-            self.send_tail(&mut file, &mut pending, tail).await?;
-            // What is written meanwhile would be more than was asked for.
-            if !self.follow {
-                self.flush().await;
-                return Ok(());
-            }
-        }
-        loop {
-            if !self.send_lines(&mut file, &mut pending).await? || !self.flush().await {
-                return Ok(());
-            }
-            if !self.follow {
-                return Ok(());
-            }
-            // Asked before the last look, so that nothing written before the end is missed.
-            let running = self.is_running().await;
-            if !running {
-                self.send_lines(&mut file, &mut pending).await?;
-                self.flush().await;
-                return Ok(());
-            }
-            tokio::select! {
-                () = self.shared.shutdown.cancelled() => return Ok(()),
-                () = self.sender.closed() => return Ok(()),
-                () = tokio::time::sleep(FOLLOW_EVERY) => {}
-            }
+        let (mut file, mut pending, mut has_ended) = (self.open(self.tail).await?, Vec::new(), false);
+        while self.send_lines(&mut file, &mut pending).await? && self.flush().await && self.follow {
             if self.was_rotated(&file).await {
-                self.send_lines(&mut file, &mut pending).await?;
-                file = self.open().await?;
-            }
-        }
-    }
-
-    async fn open(&self) -> std::io::Result<BufReader<File>> {
-        File::open(&self.path).await.map(BufReader::new)
-    }
-
-    async fn is_running(&self) -> bool {
-        let status = self.shared.cri.container_status(&self.id).await;
-        status.is_ok_and(|s| s.state == k8s_cri::v1::ContainerState::ContainerRunning as i32)
-    }
-
-    /// Whether the path leads to another file than the one that is read.
-    async fn was_rotated(&self, file: &BufReader<File>) -> bool {
-        use std::os::unix::fs::MetadataExt as _;
-        let (Ok(ours), Ok(named)) = (file.get_ref().metadata().await, tokio::fs::metadata(&self.path).await) else {
-            return false;
-        };
-        ours.ino() != named.ino()
-    }
-
-    /// Reads all there is and keeps the last lines; the file is then at its end.
-    async fn send_tail(
-        &mut self,
-        file: &mut BufReader<File>,
-        pending: &mut Vec<u8>,
-        tail: usize,
-    ) -> std::io::Result<()> {
-        let mut last = Tail::new(tail);
-        while read_line(file, pending).await? {
-            last.push(std::mem::take(pending));
-        }
-        for line in last.into_lines() {
-            if !self.send_line(&line).await {
+                if !self.send_lines(&mut file, &mut pending).await? {
+                    break;
+                }
+                file = self.open(None).await?;
+            } else if has_ended {
                 break;
+            } else if self.is_running().await {
+                tokio::select! {
+                    () = self.shared.shutdown.cancelled() => break,
+                    () = self.sender.closed() => break,
+                    () = tokio::time::sleep(FOLLOW_EVERY) => {}
+                }
+            } else {
+                // One more look, so that nothing written before the end is missed.
+                has_ended = true;
             }
         }
         Ok(())
     }
 
+    async fn open(&self, tail: Option<usize>) -> std::io::Result<Log> {
+        let (mut file, mut bytes) = (File::open(&self.path).await?, u64::MAX);
+        if let Some(lines) = tail {
+            let length = file.metadata().await?.len();
+            let start = start_of_tail(&mut file, length, lines).await?;
+            file.seek(SeekFrom::Start(start)).await?;
+            // What is written meanwhile would be more than was asked for.
+            bytes = if self.follow { bytes } else { length - start };
+        }
+        Ok(BufReader::new(file.take(bytes)))
+    }
+
+    /// Containers go on while their runtime is started anew.
+    async fn is_running(&self) -> bool {
+        match self.shared.cri.container_status(&self.id).await {
+            Ok(status) => status.state == k8s_cri::v1::ContainerState::ContainerRunning as i32,
+            Err(error) => error.is_unavailable(),
+        }
+    }
+
+    /// Whether the path leads to another file than the one that is read.
+    async fn was_rotated(&self, file: &Log) -> bool {
+        use std::os::unix::fs::MetadataExt as _;
+        let ours = file.get_ref().get_ref().metadata().await;
+        let (Ok(ours), Ok(named)) = (ours, tokio::fs::metadata(&self.path).await) else { return false };
+        ours.ino() != named.ino()
+    }
+
     /// Sends whole lines up to the end of the file; `false` if no more is wanted.
-    async fn send_lines(&mut self, file: &mut BufReader<File>, pending: &mut Vec<u8>) -> std::io::Result<bool> {
+    async fn send_lines(&mut self, file: &mut Log, pending: &mut Vec<u8>) -> std::io::Result<bool> {
         while read_line(file, pending).await? {
             let line = std::mem::take(pending);
             if !self.send_line(&line).await {
@@ -258,7 +238,7 @@ impl<'a> Reader<'a> {
         }
         let mut out = Vec::with_capacity(line.len() + 1);
         if self.timestamps && !self.inside {
-            out.extend_from_slice(parsed.time.as_bytes());
+            out.extend_from_slice(parsed.padded_time().as_bytes());
             out.push(b' ');
         }
         out.extend_from_slice(parsed.text);
@@ -285,8 +265,31 @@ impl<'a> Reader<'a> {
     }
 }
 
+/// Where the last lines of a file begin that has so many bytes. It is read backwards, a block at a time: it may have gigabytes.
+async fn start_of_tail(file: &mut File, length: u64, lines: usize) -> std::io::Result<u64> {
+    let (mut tail, mut end, mut block) = (Tail::new(lines), length, Vec::new());
+    while end > 0 {
+        let start = end.saturating_sub(LINE_BYTES_MAX as u64);
+        block.resize((end - start) as usize, 0);
+        file.seek(SeekFrom::Start(start)).await?;
+        file.read_exact(&mut block).await?;
+        let mut pieces = block.split_inclusive(|byte| *byte == b'\n');
+        // The first may have begun earlier, and is left to the next block, unless it fills this one.
+        if start > 0 && block[..block.len() - 1].contains(&b'\n') {
+            pieces.next();
+        }
+        for piece in pieces.rev() {
+            if piece.strip_suffix(b"\n").is_some_and(|line| !tail.has(line)) {
+                return Ok(end);
+            }
+            end -= piece.len() as u64;
+        }
+    }
+    Ok(0)
+}
+
 /// Reads a line without its end into `line`, which may hold its beginning; `false` if its end isn't there yet.
-async fn read_line(file: &mut BufReader<File>, line: &mut Vec<u8>) -> std::io::Result<bool> {
+async fn read_line(file: &mut Log, line: &mut Vec<u8>) -> std::io::Result<bool> {
     loop {
         let available = file.fill_buf().await?;
         if available.is_empty() {
@@ -301,6 +304,26 @@ async fn read_line(file: &mut BufReader<File>, line: &mut Vec<u8>) -> std::io::R
         file.consume(used);
         if ended {
             return Ok(true);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_tail_is_found_from_the_end_over_many_blocks() {
+        let parts = format!("t stdout P {}\n", "x ".repeat(8000)).repeat(20);
+        let lines =
+            ["t stdout F first\n", &format!("{parts}t stdout F long\n"), "t stdout F last\n", "t stdout F unfini"];
+        let dir = tempfile::tempdir().expect("a folder");
+        std::fs::write(dir.path().join("log"), lines.concat()).expect("written");
+        let (mut file, length) =
+            (File::open(dir.path().join("log")).await.expect("a log"), lines.concat().len() as u64);
+        for (wanted, before) in [(0, 3), (1, 2), (2, 1), (3, 0), (usize::MAX, 0)] {
+            let start = start_of_tail(&mut file, length, wanted).await.expect("readable");
+            assert_eq!(start, lines[..before].concat().len() as u64, "of {wanted} lines");
         }
     }
 }
