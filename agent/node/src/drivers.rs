@@ -11,7 +11,7 @@
 use std::collections::BTreeMap;
 use std::os::unix::fs::{FileTypeExt as _, MetadataExt as _};
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
 use k8s_openapi::api::core::v1::Node;
@@ -36,7 +36,7 @@ use crate::plugin_api::registration::{InfoRequest, RegistrationStatus};
 /// How often the folder of sockets is looked at.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 /// How long a plugin may take to say what it is.
-const ASK_MAX: Duration = Duration::from_secs(10);
+pub(crate) const ASK_MAX: Duration = Duration::from_secs(10);
 /// How long a driver may take over a volume.
 const WORK_MAX: Duration = Duration::from_secs(120);
 /// How long a driver of devices may be away before its devices aren't offered any more, as kubelet has it.
@@ -59,9 +59,23 @@ pub(crate) struct Driver {
     pub(crate) expands: bool,
     /// Whether it knows how full its volumes are.
     pub(crate) measures: bool,
-    /// One volume at a time: who is the last to leave one is clear then.
-    pub(crate) turn: tokio::sync::Mutex<()>,
+    /// By the handles of volumes that somebody is at.
+    turns: Mutex<BTreeMap<String, Weak<tokio::sync::Mutex<()>>>>,
     recount_at: Mutex<Instant>,
+}
+
+impl Driver {
+    /// One pod at a time for each volume: who is the last to leave it is clear then, and one that hangs holds up no other.
+    pub(crate) async fn turn(&self, handle: &str) -> tokio::sync::OwnedMutexGuard<()> {
+        let turn = {
+            let mut turns = self.turns.lock();
+            turns.retain(|_, turn| turn.strong_count() > 0);
+            let turn = turns.get(handle).and_then(Weak::upgrade).unwrap_or_default();
+            turns.insert(handle.to_owned(), Arc::downgrade(&turn));
+            turn
+        };
+        turn.lock_owned().await
+    }
 }
 
 /// Drivers by name.
@@ -214,7 +228,7 @@ async fn ask(endpoint: &Path) -> Result<(Driver, NodeGetInfoResponse), tonic::St
         gives_to_group: can(Type::VolumeMountGroup),
         expands: can(Type::ExpandVolume),
         measures: can(Type::GetVolumeStats),
-        turn: tokio::sync::Mutex::default(),
+        turns: Mutex::default(),
         recount_at: Instant::now().into(),
     };
     Ok((driver, info))

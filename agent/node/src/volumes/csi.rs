@@ -25,7 +25,7 @@ use super::claims::{give, group_of};
 use super::files::request_token;
 use super::{digest, is_mount_point, names, pod_dir, read_note, volume_dir, write_note};
 use crate::cri::Cri;
-use crate::drivers::{Driver, Drivers};
+use crate::drivers::{ASK_MAX, Driver, Drivers};
 use crate::events::in_brief;
 use crate::named;
 use crate::plugin_api::csi::volume_capability::{AccessMode, BlockVolume, MountVolume};
@@ -86,7 +86,8 @@ pub(super) async fn measure(drivers: &Drivers, path: &Path) -> Option<NodeGetVol
     let driver = drivers.find(&data.driver_name).ok().filter(|driver| driver.measures)?;
     let (staging_target_path, volume_path) = (data.staging_path(), path.display().to_string());
     let request = NodeGetVolumeStatsRequest { volume_id: data.volume_handle, volume_path, staging_target_path };
-    let answer = driver.node.clone().node_get_volume_stats(request).await;
+    // Those who ask wait for all volumes of the node.
+    let answer = tokio::time::timeout(ASK_MAX, driver.node.clone().node_get_volume_stats(request)).await.ok()?;
     answer
         .inspect_err(|status| tracing::debug!(%status, "a driver doesn't say how full a volume is"))
         .ok()
@@ -133,7 +134,7 @@ impl Mounter<'_> {
         let by_driver = group.filter(|_| driver.gives_to_group);
         let capability = Some(capability(wanted, &driver, by_driver));
         let (volume_id, path) = (wanted.handle.clone(), |path: &Path| path.display().to_string());
-        let _turn = driver.turn.lock().await;
+        let _turn = driver.turn(&wanted.handle).await;
         write_note(&target.with_file_name(DATA), &data).map_err(file)?;
         if !was_ready && ready.exists() {
             // Of a mount that went with the machine: it would vouch for the next one.
@@ -254,27 +255,34 @@ impl Mounter<'_> {
     /// # Errors
     /// What a driver says, or that it isn't there: what it mounted stays until it is.
     pub(crate) async fn release(&self, uid: &str) -> Result<(), String> {
-        self.release_images(uid).await?;
-        super::nfs::release(self.data_dir, uid).await.map_err(|error| error.to_string())?;
-        super::flex::release(self.data_dir, self.node, uid).await?;
-        super::disks::release(self.data_dir, uid).await?;
+        // One that can't be given back keeps no other from going to another node.
+        let mut all = vec![
+            self.release_images(uid).await,
+            super::nfs::release(self.data_dir, uid).await.map_err(|error| error.to_string()),
+            super::flex::release(self.data_dir, self.node, uid).await,
+            super::disks::release(self.data_dir, uid).await,
+        ];
         for (folder, data) in held(self.data_dir, uid).map_err(|error| error.to_string())? {
-            let driver = self.drivers.find(&data.driver_name)?;
-            let _turn = driver.turn.lock().await;
-            let mut node = driver.node.clone();
-            let (volume_id, target) = (data.volume_handle.clone(), folder.join("mount"));
-            let request = NodeUnpublishVolumeRequest { volume_id, target_path: target.display().to_string() };
-            node.node_unpublish_volume(request).await.map_err(|status| status.to_string())?;
-            let is_last = !is_needed(self.data_dir, uid, &data).map_err(|error| error.to_string())?;
-            if !data.staged.as_os_str().is_empty() && is_last {
-                let staging_target_path = data.staging_path();
-                let request = NodeUnstageVolumeRequest { volume_id: data.volume_handle, staging_target_path };
-                node.node_unstage_volume(request).await.map_err(|status| status.to_string())?;
-                super::remove_tree(&data.staged).map_err(|error| error.to_string())?;
-            }
-            std::fs::remove_file(folder.join(DATA)).map_err(|error| error.to_string())?;
+            all.push(self.unpublish(&folder, data).await);
         }
-        Ok(())
+        all.into_iter().collect()
+    }
+
+    async fn unpublish(&self, folder: &Path, data: Data) -> Result<(), String> {
+        let driver = self.drivers.find(&data.driver_name)?;
+        let _turn = driver.turn(&data.volume_handle).await;
+        let mut node = driver.node.clone();
+        let (volume_id, target) = (data.volume_handle.clone(), folder.join("mount"));
+        let request = NodeUnpublishVolumeRequest { volume_id, target_path: target.display().to_string() };
+        node.node_unpublish_volume(request).await.map_err(|status| status.to_string())?;
+        let is_last = !is_needed(self.data_dir, folder, &data).map_err(|error| error.to_string())?;
+        if !data.staged.as_os_str().is_empty() && is_last {
+            let staging_target_path = data.staging_path();
+            let request = NodeUnstageVolumeRequest { volume_id: data.volume_handle, staging_target_path };
+            node.node_unstage_volume(request).await.map_err(|status| status.to_string())?;
+            super::remove_tree(&data.staged).map_err(|error| error.to_string())?;
+        }
+        std::fs::remove_file(folder.join(DATA)).map_err(|error| error.to_string())
     }
 }
 
@@ -315,11 +323,11 @@ pub(super) fn in_use(data_dir: &Path, uid: &str) -> impl Iterator<Item = String>
     all.map(|data| Attachable { driver: data.driver_name, handle: data.volume_handle }.unique_name())
 }
 
-/// Whether another pod has the same volume.
-fn is_needed(data_dir: &Path, uid: &str, data: &Data) -> io::Result<bool> {
+/// Whether the volume that is in a folder is in another too, of whichever pod.
+fn is_needed(data_dir: &Path, folder: &Path, data: &Data) -> io::Result<bool> {
     let is_same = |held: &Data| held.driver_name == data.driver_name && held.volume_handle == data.volume_handle;
-    for other in names(&data_dir.join("pods"))?.into_iter().filter(|other| other != uid) {
-        if held(data_dir, &other)?.values().any(is_same) {
+    for uid in names(&data_dir.join("pods"))? {
+        if held(data_dir, &uid)?.iter().any(|(other, held)| other != folder && is_same(held)) {
             return Ok(true);
         }
     }
@@ -336,10 +344,12 @@ mod tests {
         let data = Data { driver_name: "d".to_owned(), volume_handle: "h".to_owned(), staged: "/s".into() };
         let folder = |uid| place(dir.path(), uid, "v").parent().expect("a folder").to_owned();
         write_note(&folder("one").join(DATA), &data).expect("written");
-        assert!(!is_needed(dir.path(), "one", &data).expect("read"));
+        assert!(!is_needed(dir.path(), &folder("one"), &data).expect("read"));
         write_note(&folder("two").join(DATA), &data).expect("written");
-        assert!(is_needed(dir.path(), "one", &data).expect("read"));
-        assert_eq!(held(dir.path(), "one").expect("read"), BTreeMap::from([(folder("one"), data)]));
+        assert!(is_needed(dir.path(), &folder("one"), &data).expect("read"));
+        assert_eq!(held(dir.path(), "one").expect("read"), BTreeMap::from([(folder("one"), data.clone())]));
         assert_eq!(in_use(dir.path(), "two").collect::<Vec<_>>(), ["kubernetes.io/csi/d^h"]);
+        std::fs::rename(folder("two"), folder("one").with_file_name("again")).expect("moved");
+        assert!(is_needed(dir.path(), &folder("one"), &data).expect("read"), "a pod may have it twice");
     }
 }
