@@ -46,6 +46,8 @@ pub(crate) struct Hands {
     pub(crate) node: NodeFacts,
     pub(crate) events: Recorder,
     pub(crate) drivers: Arc<Drivers>,
+    /// Has the node's status written out of turn.
+    pub(crate) report: Arc<tokio::sync::Notify>,
     pub(crate) devices: Devices,
     pub(crate) claims: Arc<Claims>,
     /// Whether the runtime finds devices by their names.
@@ -347,6 +349,7 @@ impl Hands {
     fn mounter(&self) -> volumes::Mounter<'_> {
         let (node, data_dir) = (self.node.name.as_str(), self.node.data_dir.as_path());
         volumes::Mounter {
+            report: &self.report,
             client: &self.client,
             node,
             data_dir,

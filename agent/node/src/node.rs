@@ -374,12 +374,13 @@ impl Kept {
     }
 }
 
-/// Keeps the node's lease and status until `shutdown`. `ask` finds out how the node is, out of turn if `changed` says so.
+/// Keeps the node's lease and status until `shutdown`. `ask` finds out how the node is, out of turn if `changed` or `report` says so.
 pub(crate) async fn keep<F>(
     client: Client,
     mut node: Kept,
     ask: impl Fn() -> F,
     mut changed: watch::Receiver<bool>,
+    report: &tokio::sync::Notify,
     shutdown: CancellationToken,
 ) where
     F: Future<Output = Health>,
@@ -393,6 +394,7 @@ pub(crate) async fn keep<F>(
             () = tokio::time::sleep(RENEW_EVERY) => {}
             // Who could say so may be gone, or never come.
             Ok(()) = changed.changed() => {}
+            () = report.notified() => {}
         }
     }
 }

@@ -226,7 +226,9 @@ async fn run_node(
     let claims = Claims::open(place("device-claims"));
     let claims = Arc::new(claims.map_err(|error| RunError::Folder(place("device-claims"), error))?);
     let keyring = Keyring::open(&config.data_dir, config.credential_providers.clone(), &cri).await;
+    let report = Arc::<tokio::sync::Notify>::default();
     let hands = Hands {
+        report: report.clone(),
         claims: claims.clone(),
         knows_cdi: cdi::is_known(&runtime, &version),
         cri: cri.clone(),
@@ -265,7 +267,7 @@ async fn run_node(
             let what = "no address of the cluster's DNS is set: pods with the policy \"ClusterFirst\" get \"Default\"";
             events.node(name, true, "MissingClusterDNS", what);
         }
-        node::keep(client.clone(), kept, ask, is_going.clone(), shutdown.clone()).await;
+        node::keep(client.clone(), kept, ask, is_going.clone(), &report, shutdown.clone()).await;
     };
     let told = drivers::Place { client: &client, node: name, claims: &claims };
     // Pods of files run without the API.

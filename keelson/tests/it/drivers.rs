@@ -243,7 +243,7 @@ fn a_claim_may_be_a_drivers() {
     cluster.ok(&["wait", "--for=condition=Ready", "pod/writer", "--timeout=60s"]);
     assert_eq!(std::fs::read_to_string(root.join("far-1/file")).expect("written").trim(), "kept");
     let used = ["get", "nodes", "-o", "jsonpath={.items[0].status.volumesInUse[0]}"];
-    cluster.until(&used, |used| used == "kubernetes.io/csi/pxd.portworx.com^far-1");
+    assert_eq!(cluster.ok(&used), "kubernetes.io/csi/pxd.portworx.com^far-1", "that is said before it is mounted");
     let size = ["get", "pvc", "data", "-o", "jsonpath={.status.capacity.storage}"];
     cluster.until(&size, |size| size == "2Gi");
     let node = cluster.ok(&["get", "nodes", "-o", "jsonpath={.items[0].metadata.name}"]);

@@ -10,16 +10,18 @@
 use std::collections::{BTreeMap, HashMap};
 use std::io;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use agent_core::csi::{Attachable, NO_ROOM, Wanted, needs_attachment};
 use agent_core::resources::units;
-use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod, Secret};
+use k8s_openapi::api::core::v1::{Node, PersistentVolumeClaim, Pod, Secret};
 use k8s_openapi::api::storage::v1::{CSIDriver, VolumeAttachment};
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use kube::api::{Patch, PatchParams};
 use kube::{Api, Client};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
+use tokio::sync::Notify;
 
 use super::claims::{give, group_of};
 use super::files::request_token;
@@ -41,6 +43,8 @@ const DATA: &str = "vol_data.json";
 const READY: &str = "ready";
 /// Under which a driver finds the tokens that it asks for.
 const TOKENS: &str = "csi.storage.k8s.io/serviceAccount.tokens";
+/// Before each look whether the node has said that it uses a volume.
+const REPORT_PAUSES_MS: [u64; 4] = [20, 100, 400, 1500];
 
 /// Whose a volume is.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -60,6 +64,8 @@ pub(crate) struct Mounter<'a> {
     pub(crate) data_dir: &'a Path,
     pub(crate) drivers: &'a Drivers,
     pub(crate) cri: &'a Cri,
+    /// Has the node's status written out of turn.
+    pub(crate) report: &'a Notify,
     /// Whether the runtime mounts images by itself.
     pub(crate) mounts_images: bool,
 }
@@ -112,10 +118,8 @@ impl Mounter<'_> {
         if was_ready && about.as_ref().is_none_or(|about| about.spec.requires_republish != Some(true)) {
             return Ok(target);
         }
-        let attached = match wanted.is_ephemeral || !needs_attachment(about.as_ref()) {
-            true => HashMap::new(),
-            false => self.attached(wanted, about.as_ref()).await?,
-        };
+        let is_attached = !wanted.is_ephemeral && needs_attachment(about.as_ref());
+        let attached = if is_attached { self.attached(wanted, about.as_ref()).await? } else { HashMap::new() };
         let stage_secrets = self.secret(wanted.secrets[0].as_ref()).await?;
         let mut publish_secrets = self.secret(wanted.secrets[1].as_ref()).await?;
         let mut context: HashMap<_, _> = wanted.context(pod, about.as_ref()).into_iter().collect();
@@ -136,6 +140,9 @@ impl Mounter<'_> {
         let (volume_id, path) = (wanted.handle.clone(), |path: &Path| path.display().to_string());
         let _turn = driver.turn(&wanted.handle).await;
         write_note(&target.with_file_name(DATA), &data).map_err(file)?;
+        if is_attached && !was_ready {
+            self.hold_attachment(wanted).await?;
+        }
         if !was_ready && ready.exists() {
             // Of a mount that went with the machine: it would vouch for the next one.
             std::fs::remove_file(&ready).map_err(file)?;
@@ -208,6 +215,28 @@ impl Mounter<'_> {
         let api = Api::<PersistentVolumeClaim>::namespaced(self.client.clone(), namespace.unwrap_or_default());
         let written = api.patch_status(name.unwrap_or_default(), &PatchParams::default(), &Patch::Merge(patch)).await;
         written.map(drop).map_err(|error| in_brief(&error))
+    }
+
+    /// Sees to it that a volume stays attached: nobody detaches what the node says it uses. Source: kubelet `ReportedInUse`.
+    async fn hold_attachment(&self, wanted: &Wanted) -> Result<(), String> {
+        let volume = Attachable { driver: wanted.driver.clone(), handle: wanted.handle.clone() };
+        let (name, ask) = (volume.unique_name(), |error| in_brief(&error));
+        self.report.notify_one();
+        for pause in REPORT_PAUSES_MS {
+            tokio::time::sleep(Duration::from_millis(pause)).await;
+            let node = Api::<Node>::all(self.client.clone()).get(self.node).await.map_err(ask)?;
+            if !node.status.and_then(|status| status.volumes_in_use).is_some_and(|all| all.contains(&name)) {
+                continue;
+            }
+            // It says that it is attached until its attacher is through.
+            let attachments = Api::<VolumeAttachment>::all(self.client.clone());
+            let found = attachments.get_opt(&volume.attachment_name(self.node)).await.map_err(ask)?;
+            let stays = found.is_some_and(|it| {
+                it.metadata.deletion_timestamp.is_none() && it.status.is_some_and(|status| status.attached)
+            });
+            return if stays { Ok(()) } else { Err("volume attachment is being deleted".to_owned()) };
+        }
+        Err("Volume has not been added to the list of VolumesInUse in the node's volume status".to_owned())
     }
 
     /// What whoever attached the volume to this node says of it.

@@ -111,6 +111,7 @@ impl Mounter<'_> {
     /// K4.
     async fn is_attached(&self, disk: &Disk) -> Result<(), String> {
         let Some(name) = &disk.attached_as else { return Ok(()) };
+        self.report.notify_one();
         let node = Api::<Node>::all(self.client.clone()).get(self.node).await.map_err(|error| error.to_string())?;
         let status = node.status.unwrap_or_default();
         let is_in_use = status.volumes_in_use.iter().flatten().any(|one| one == name);
