@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 
 use k8s_openapi::api::core::v1::{CSIPersistentVolumeSource, PersistentVolume, Pod, SecretReference, Volume};
 use k8s_openapi::api::storage::v1::CSIDriver;
+use sha2::{Digest as _, Sha256};
 pub use volume_plugins::Attachable;
 
 /// What is said of a volume that isn't attached because its node has as many as it can. Source: KEP-4876.
@@ -42,8 +43,8 @@ pub struct Wanted {
     pub attributes: BTreeMap<String, String>,
     /// Whether nobody writes.
     pub read_only: bool,
-    /// The access mode that the object names first.
-    access: String,
+    /// Its access modes; drivers are told the first.
+    access: Vec<String>,
     /// Whether it comes and goes with its pod.
     pub is_ephemeral: bool,
     /// Whether containers get the device itself, without a file system on it.
@@ -82,7 +83,7 @@ impl Wanted {
             mount_flags: spec.mount_options.clone().unwrap_or_default(),
             attributes: volume_attributes.unwrap_or_default(),
             read_only: read_only || never_written == Some(true),
-            access: spec.access_modes.iter().flatten().next().cloned().unwrap_or_default(),
+            access: spec.access_modes.clone().unwrap_or_default(),
             is_ephemeral: false,
             is_block: is_block(volume),
             secrets: [place(node_stage_secret_ref), place(node_publish_secret_ref)],
@@ -94,15 +95,16 @@ impl Wanted {
     pub fn of_pod(pod: &Pod, volume: &Volume) -> Option<Self> {
         let source = volume.csi.clone()?;
         let namespace = pod.metadata.namespace.clone().unwrap_or_default();
+        let uid = pod.metadata.uid.as_deref().unwrap_or_default();
         Some(Self {
             driver: source.driver,
-            // As kubelet names them: nobody else knows of it.
-            handle: format!("csi-{}-{}", pod.metadata.uid.as_deref().unwrap_or_default(), volume.name),
+            // As kubelet names them: some drivers work that out for themselves.
+            handle: format!("csi-{:x}", Sha256::digest(format!("{uid}{}", volume.name))),
             fs_type: source.fs_type.unwrap_or_default(),
             mount_flags: Vec::new(),
             attributes: source.volume_attributes.unwrap_or_default(),
             read_only: source.read_only == Some(true),
-            access: "ReadWriteOnce".to_owned(),
+            access: vec!["ReadWriteOnce".to_owned()],
             is_ephemeral: true,
             is_block: false,
             secrets: [None, source.node_publish_secret_ref.map(|secret| (namespace, secret.name))],
@@ -126,7 +128,7 @@ impl Wanted {
 
     /// How it is used; drivers that can tell pods of one node apart are told more.
     pub fn mode(&self, tells_pods_apart: bool) -> Mode {
-        match (self.access.as_str(), tells_pods_apart) {
+        match (self.access.first().map_or("", String::as_str), tells_pods_apart) {
             ("ReadOnlyMany", _) => Mode::MultiNodeReaderOnly,
             ("ReadWriteMany", _) => Mode::MultiNodeMultiWriter,
             ("ReadWriteOncePod", true) => Mode::SingleNodeSingleWriter,
@@ -161,7 +163,7 @@ impl Wanted {
             Some("None") => false,
             Some("File") => true,
             // Where several nodes write, files have owners already.
-            _ => !self.fs_type.is_empty() && self.access == "ReadWriteOnce",
+            _ => !self.fs_type.is_empty() && self.access.iter().any(|mode| mode.starts_with("ReadWriteOnce")),
         }
     }
 }
@@ -208,7 +210,8 @@ mod tests {
         let pod: Pod = from_value(json!({"metadata": {"name": "p", "namespace": "ns", "uid": "u"}})).expect("a pod");
         let inline = from_value(json!({"name": "v", "csi": {"driver": "d", "readOnly": true}})).expect("a volume");
         let wanted = Wanted::of_pod(&pod, &inline).expect("a driver's");
-        assert!(wanted.read_only && wanted.handle == "csi-u-v" && wanted.context(&pod, None).is_empty());
+        assert!(wanted.read_only && wanted.context(&pod, None).is_empty());
+        assert_eq!(wanted.handle, "csi-e6184ce10e266134fdcfa401e8f1a95005bcd4f18d16b62b757323e2833fe9a9");
         let driver =
             |spec: Value| -> CSIDriver { from_value(json!({"metadata": {}, "spec": spec})).expect("a driver") };
         let curious = driver(json!({"podInfoOnMount": true, "attachRequired": false}));
@@ -226,5 +229,11 @@ mod tests {
         assert!(
             once.is_given_to_group(None) && !once.is_given_to_group(Some(&driver(json!({"fsGroupPolicy": "None"}))))
         );
+    }
+
+    #[test]
+    fn what_one_node_may_write_is_given_to_the_group() {
+        let modes = [json!(["ReadOnlyMany", "ReadWriteOnce"]), json!(["ReadWriteOncePod"]), json!(["ReadWriteMany"])];
+        assert_eq!(modes.map(|modes| volume(modes).is_given_to_group(None)), [true, true, false]);
     }
 }

@@ -49,8 +49,10 @@ impl PodMachine {
         let meta = &view.pod.metadata;
         let shown =
             BuildHasherDefault::<DefaultHasher>::new().hash_one((meta.generation, &meta.labels, &meta.annotations));
-        let may_change =
-            view.spec.volumes.iter().flatten().any(|one| follows_api(one) || one.persistent_volume_claim.is_some());
+        // A driver's may grow, or want to be published again.
+        let may_change = view.spec.volumes.iter().flatten().any(|one| {
+            follows_api(one) || one.persistent_volume_claim.is_some() || one.csi.is_some() || one.ephemeral.is_some()
+        });
         let is_in_flight = self.in_flight.contains_key(&Subject::Volumes);
         let due = self.volumes.waits_until(view.now).or(match self.volumes_ready_at {
             Some(at) if shown == self.volumes_for && !is_in_flight && self.volumes.failures() == 0 => {
