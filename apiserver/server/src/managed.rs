@@ -182,10 +182,6 @@ impl<'a> Owners<'a> {
 
     /// Brings what was left out of `old` up to date for `new`. Returns it if it is still to be put in, as it is.
     pub(crate) fn carry<'t>(self, target: &Target, apart: &'t str, old: &Value, new: &mut Value) -> Option<&'t str> {
-        // They were named after all, in a way that only a decoder sees.
-        if meta::at(new, "/metadata/managedFields").is_some() {
-            return None;
-        }
         let Self::Noted(manager) = self else { return Some(apart) };
         let difference = compare::objects(target.schema(), old, new);
         *new = with_owners(new.take(), Some(apart));

@@ -184,7 +184,7 @@ pub(crate) async fn modify_with(
         let current = current.ok_or_else(|| target.not_found())?;
         large::meet(current.value.len()).await?;
         let parts = if is_whole { None } else { stored::decode_apart(&current.value, current.revision) };
-        let (old, apart) = match parts {
+        let (mut old, mut apart) = match parts {
             Some(parts) => parts,
             None => (conversion::decode(app, target, &current).await?, None),
         };
@@ -192,6 +192,10 @@ pub(crate) async fn modify_with(
             Edit::Made(change) => change(&old)?,
             Edit::Applied(applied) => Box::pin(applied.onto(app, target, &old)).await?,
         };
+        // Protobuf names them by a number. Without its own, what is stored would differ from its very copy.
+        if meta::at(&new, "/metadata/managedFields").is_some() {
+            old = with_owners(old, apart.take());
+        }
         if !is_apply && terms.admission.is_some_and(Admission::has_judges) {
             managed::show_owners(&old, &mut new);
         }

@@ -248,6 +248,26 @@ fn client_go_writes_and_reads_protobuf() {
     assert_eq!(json_of(&get(&cluster, &format!("{MAPS}/p"), "application/json"))["data"]["k"], "v");
 }
 
+/// A controller that updates in any case would wake itself for ever.
+#[test]
+fn to_put_back_in_protobuf_what_was_read_changes_nothing() {
+    let (cluster, kind, path) = (Cluster::start(), "application/vnd.kubernetes.protobuf", format!("{MAPS}/p"));
+    crate::wire::post(&cluster, MAPS, &json!({"metadata": {"name": "p"}, "data": {"k": "v"}}));
+    let read = api::protobuf::decode_object(get(&cluster, &path, kind).body()).expect("a ConfigMap");
+    let put = |patch: Value| {
+        let mut object = read.clone();
+        api::merge::merge_patch(&mut object, &patch);
+        let bytes = api::protobuf::encode_object(&object).expect("protobuf");
+        json_of(&ask(&cluster, Method::PUT, &format!("{path}?fieldManager=go"), &[("content-type", kind)], &bytes))
+    };
+    assert_eq!(put(json!({}))["metadata"], read["metadata"]);
+    let changed = put(json!({"data": {"l": "w"}}));
+    let mut owners = changed["metadata"]["managedFields"].as_array().expect("owners").iter();
+    assert!(owners.any(|one| one["manager"] == "go" && one["fieldsV1"] == json!({"f:data": {"f:l": {}}})), "{changed}");
+    let reset = put(json!({"metadata": {"resourceVersion": null, "managedFields": [{}]}, "data": {"l": "w"}}));
+    assert_eq!((&reset["kind"], &reset["metadata"]["managedFields"]), (&json!("ConfigMap"), &Value::Null));
+}
+
 #[test]
 fn a_cluster_has_what_every_program_expects() {
     let cluster = Cluster::start();
