@@ -299,7 +299,11 @@ impl Walker {
             Element::Bool => value.is_boolean(),
             Element::Int32 => value.as_i64().is_some_and(|n| i32::try_from(n).is_ok()),
             Element::Int64 => value.is_i64(),
-            Element::Double => value.is_number(),
+            Element::Double => {
+                // One spelling, as in Go: protobuf says 1.0 where YAML says 1, and that is no change.
+                whole_numbers(value);
+                value.is_number()
+            }
             Element::Bytes => return self.bytes(owner, value),
             Element::Quantity => return self.quantity(value),
             Element::Time => return self.time(owner, value, false),
