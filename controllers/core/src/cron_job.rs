@@ -4,6 +4,7 @@
 //!   C1  One time makes one Job: its name is the time.
 //!   C2  Of times that were missed only the last is made up for, and none that is later than the deadline allows.
 //!   C3  A CronJob that forbids it never has two Jobs of its schedule at once. Those made by hand don't count.
+//!   C4  A time whose Job couldn't be made stays due.
 //! Source: `pkg/controller/cronjob` (cronjob_controllerv2.go, utils.go).
 
 use std::sync::Arc;
@@ -208,6 +209,8 @@ fn status(
         field_path: None,
     };
     let is_replaced = made.is_some() && cron.spec.concurrency_policy.as_deref() == Some("Replace");
+    // C4.
+    let write = if made.is_some() { Write::ConcludeStatus } else { Write::UpdateStatus };
     let mut active: Vec<ObjectReference> = running.iter().filter(|_| !is_replaced).map(reference).collect();
     active.extend(made.filter(|made| !active.iter().any(|other| other.name == made.name)));
     let ended =
@@ -223,7 +226,7 @@ fn status(
     }
     let mut changed = CronJob::clone(cron);
     changed.status = Some(new);
-    Some(Write::UpdateStatus(json(&changed)))
+    Some(write(json(&changed)))
 }
 
 #[cfg(test)]
@@ -272,7 +275,9 @@ mod tests {
                         told.push(format!("-{}", minute(&target.name)));
                         self.jobs.retain(|job| name(job) != target.name);
                     }
-                    Write::UpdateStatus(cron) => self.cron = from_value(cron).expect("a CronJob"),
+                    Write::UpdateStatus(cron) | Write::ConcludeStatus(cron) => {
+                        self.cron = from_value(cron).expect("a CronJob")
+                    }
                     other => panic!("unexpected {other:?}"),
                 }
             }

@@ -50,6 +50,8 @@ pub enum Write {
     Update(Value),
     /// Replaces an object's status, guarded by its resourceVersion.
     UpdateStatus(Value),
+    /// The same with a status that says that the writes before it are done: unlike others, it isn't written if one of them fails.
+    ConcludeStatus(Value),
     /// Replaces `spec.finalizers` of a namespace.
     Finalize(Value),
     /// Merges into an object (RFC 7396).

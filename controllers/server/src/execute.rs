@@ -228,7 +228,7 @@ async fn make(writer: &Writer, write: &Write, made: &mut Made) -> Result<bool, E
         Write::Update(object) => {
             send(client, Method::PUT, &object_path(kinds, object)?, JSON, object).await?;
         }
-        Write::UpdateStatus(object) => {
+        Write::UpdateStatus(object) | Write::ConcludeStatus(object) => {
             send(client, Method::PUT, &format!("{}/status", object_path(kinds, object)?), JSON, object).await?;
         }
         Write::Finalize(object) => {

@@ -49,6 +49,19 @@ fn a_pod_on_a_lost_node_makes_room_for_another_once() {
 }
 
 #[test]
+fn a_cron_job_that_a_quota_holds_up_runs_later() {
+    let user = Unprivileged::with_nodes(1);
+    user.kubectl(&["create", "quota", "none", "--hard=count/jobs.batch=0"]);
+    user.until(&["get", "quota", "none", "-o", "jsonpath={.status.used.*}"], "0");
+    user.kubectl(&["create", "cronjob", "backup", "--image=web:1", "--schedule=@every 1s"]);
+    user.until_some(&["get", "events", "--field-selector=reason=FailedCreate", "-o", "name"]);
+    let last = ["get", "cronjob", "backup", "-o", "jsonpath={.status.lastScheduleTime}"];
+    assert_eq!(user.kubectl(&last), "");
+    user.kubectl(&["delete", "quota", "none"]);
+    user.until_some(&last);
+}
+
+#[test]
 fn claims_and_pods_share_the_quota_of_an_extended_resource() {
     let user = Unprivileged::with_nodes(1);
     let node = user.until_some(&["get", "nodes", "-o", "jsonpath={.items[*].metadata.name}"]);

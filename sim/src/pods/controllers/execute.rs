@@ -79,7 +79,7 @@ async fn make(client: &Client, write: &Write, made: &mut Made) -> Result<(), Fai
         Write::Update(object) => {
             client.object(Ask::Update(place_of(object), Part::Main, object.clone())).await?;
         }
-        Write::UpdateStatus(object) => {
+        Write::UpdateStatus(object) | Write::ConcludeStatus(object) => {
             client.object(Ask::Update(place_of(object), Part::Status, object.clone())).await?;
         }
         Write::Patch(target, patch) => {
