@@ -91,7 +91,9 @@ fn template_hash(deployment: &Deployment) -> String {
 
 /// What a set that is made for the Deployment's template is called.
 pub fn set_name(deployment: &Deployment) -> String {
-    format!("{}-{}", deployment.metadata.name.as_deref().unwrap_or(""), template_hash(deployment))
+    const NAME_BYTES_MAX: usize = 253;
+    let (name, end) = (deployment.metadata.name.as_deref().unwrap_or(""), format!("-{}", template_hash(deployment)));
+    format!("{}{end}", name.get(..NAME_BYTES_MAX - end.len()).unwrap_or(name).trim_end_matches('.'))
 }
 
 /// Has the template called otherwise from the next look on, if a set that isn't the current one has its name.
@@ -120,8 +122,13 @@ pub fn reconcile(observed: &Observed) -> Vec<Write> {
     let new = own.iter().position(|set| is_current(deployment, set, &hash));
     let newest = own.iter().map(|set| revision(set.metadata.annotations.as_ref())).max().unwrap_or(0);
     let paused = spec.paused == Some(true);
+    // Of a new size and a new template the size comes first, or all pods that are added would be untried ones.
+    let holds = paused
+        || (new.is_none()
+            && !is_recreate(deployment)
+            && was_scaled(wanted(deployment), Vec::from_iter(own.iter().map(step)).iter()));
     let new_set = match new {
-        None if paused => None,
+        None if holds => None,
         None => {
             let recreate_waits = is_recreate(deployment) && old_pods_remain(observed, &own);
             if !recreate_waits {
@@ -146,7 +153,7 @@ pub fn reconcile(observed: &Observed) -> Vec<Write> {
         if !paused {
             writes.extend(clean_up(deployment, new_set, &own));
         }
-    } else if paused {
+    } else if holds {
         writes.extend(hold(observed, &own));
     } else if is_recreate(deployment) {
         writes.extend(shrink_for_recreate(observed, &own));
@@ -283,7 +290,7 @@ fn roll(observed: &Observed, new: &Arc<ReplicaSet>, old: &[Arc<ReplicaSet>], pau
     std::iter::once(&new_step).chain(&old_steps).flat_map(|step| resize(observed, step)).collect()
 }
 
-/// Paused with a template that no set has: those that there are follow `replicas`; if all are empty, the one that was last in use.
+/// With a template that no set has: those that there are follow `replicas`; if all are empty, the one that was last in use.
 fn hold(observed: &Observed, sets: &[Arc<ReplicaSet>]) -> Vec<Write> {
     let mut steps: Vec<Step> = sets.iter().map(step).collect();
     if steps.iter().any(|step| step.replicas > 0) {

@@ -420,3 +420,19 @@ fn an_amount_that_is_written_otherwise_rolls_nothing_out() {
     world.change(&json!({"spec": asking("1G")}));
     assert_eq!(world.look().len(), 2);
 }
+
+#[test]
+fn of_a_new_size_and_a_new_template_the_size_comes_first() {
+    let mut world = World::running(json!({}));
+    world.set_image("broken");
+    assert_eq!(world.scale(10), [10]);
+    world.settle("broken");
+    assert_eq!(world.run("broken").last(), Some(&vec![9, 2]));
+}
+
+#[test]
+fn the_longest_name_leaves_room_for_the_hash() {
+    let mut world = World::new(deployment(json!({})));
+    world.change(&json!({"metadata": {"name": "x".repeat(253)}}));
+    assert_eq!(set_name(&world.deployment).len(), 253);
+}
