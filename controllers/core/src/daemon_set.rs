@@ -114,7 +114,9 @@ type Sorted<'a> = (Vec<&'a Arc<Pod>>, Vec<&'a Arc<Pod>>);
 
 impl<'a> Work<'a> {
     fn new(observed: &'a Observed, spec: &'a DaemonSetSpec, own: &[&'a Arc<Pod>], hash: &'a str) -> Self {
-        let fit = |node: &'a Arc<Node>| Some((node.metadata.name.as_deref()?, nodes::fit(&observed.set, node)));
+        let tolerations = nodes::tolerations(&observed.set);
+        let fit =
+            |node: &'a Arc<Node>| Some((node.metadata.name.as_deref()?, nodes::fit(&observed.set, &tolerations, node)));
         let nodes = observed.nodes.iter().filter_map(fit).collect();
         let mut pods: BTreeMap<&str, Vec<&Arc<Pod>>> = BTreeMap::new();
         for pod in own {
@@ -139,7 +141,7 @@ impl<'a> Work<'a> {
 
     /// Has a pod on each node that wants one, and no more than one.
     fn manage(&self) -> Changes<'a> {
-        let mut changes = Changes::default();
+        let (mut changes, surges) = (Changes::default(), self.bounds().0 > 0);
         for (node, fit) in &self.nodes {
             let pods = self.pods.get(node).map(Vec::as_slice).unwrap_or_default();
             let living = pods.iter().filter(|pod| !is_deleting(&pod.metadata)).copied();
@@ -149,7 +151,6 @@ impl<'a> Work<'a> {
             }
             let (ended, running): Sorted<'_> = living.partition(|pod| has_ended(pod));
             changes.off.extend(ended.iter().filter(|pod| self.observed.now >= pods::ended_at(pod) + ENDED_STAYS));
-            let surges = self.bounds().0 > 0;
             // D1: without a surge, its successor comes when the last one is gone.
             let is_free = if surges { running.is_empty() && ended.is_empty() } else { pods.is_empty() };
             if is_free && *fit == Fit::Wanted {

@@ -11,7 +11,7 @@ use crate::write::{Propagation, Target, Write, json};
 
 /// Pods created or deleted by one reconcile.
 pub const BURST_MAX: usize = 500;
-/// Of the pods that one reconcile creates, as JSON. They are all in memory at once, as trees up to ten times that.
+/// Of the pods that one reconcile creates, as JSON. They are all in memory at once, as trees up to fifty times that.
 const BURST_BYTES_MAX: usize = 4 << 20;
 
 /// How many pods of a template one reconcile creates.

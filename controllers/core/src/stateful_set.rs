@@ -137,7 +137,9 @@ impl<'a> Work<'a> {
 
     /// What is to be done now: first pods that are missing, then those that are too many, then those of old templates.
     fn step(&self) -> Vec<Write> {
-        let (mut writes, burst) = (Vec::new(), LazyCell::new(|| pods::burst(self.spec)));
+        // Those below a partition are made of the older template.
+        let burst = LazyCell::new(|| pods::burst(self.spec).min(pods::burst(&self.current.data)));
+        let mut writes = Vec::new();
         for ordinal in self.wanted.clone() {
             let (needed, is_settled) = self.fill(ordinal);
             writes.extend(needed);

@@ -17,6 +17,9 @@ use crate::kinds::Kinds;
 use crate::names::{self, escaped};
 use crate::owner::Worked;
 
+/// An autoscaler may name thousands.
+const METRICS_AT_ONCE: usize = 8;
+
 /// What each autoscaler remembers, by its UID. One is looked at once at a time.
 #[derive(Clone, Default)]
 pub(crate) struct Memories(Arc<Mutex<HashMap<String, Memory>>>);
@@ -52,11 +55,14 @@ pub(crate) async fn keep(
     let mut pods = if exact.is_empty() { pods.of_namespace(&namespace) } else { pods.selected(&namespace, &exact) };
     let of = |pod: &Pod| pod.metadata.labels.clone().unwrap_or_default();
     pods.retain(|pod| selects.as_ref().is_some_and(|selector| selector.matches(&of(pod))));
-    let asked = autoscaler.spec.metrics.iter().flatten().map(async |metric| {
-        let path = path(&writer.kinds, metric, &namespace, selector)?;
-        items(&writer, &path).await.map_err(|error| error.for_people())
-    });
-    let metrics = futures::future::join_all(asked).await;
+    let (mut metrics, wanted) = (Vec::new(), autoscaler.spec.metrics.as_deref().unwrap_or_default());
+    for some in wanted.chunks(METRICS_AT_ONCE) {
+        let asked = some.iter().map(async |metric| {
+            let path = path(&writer.kinds, metric, &namespace, selector)?;
+            items(&writer, &path).await.map_err(|error| error.for_people())
+        });
+        metrics.extend(futures::future::join_all(asked).await);
+    }
     let now = jiff::Timestamp::now().as_second();
     let uid = autoscaler.metadata.uid.clone().unwrap_or_default();
     let observed = Observed { autoscaler, scale: scale.map(|(scale, _)| scale), pods, metrics, now };

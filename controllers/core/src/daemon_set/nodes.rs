@@ -39,7 +39,9 @@ pub(super) fn tolerations(set: &DaemonSet) -> Vec<Toleration> {
             ..Toleration::default()
         };
         // One for a limited time would have it go after all.
-        all.retain(|own| Toleration { toleration_seconds: None, ..own.clone() } != toleration);
+        all.retain(|own| {
+            own.key != toleration.key || Toleration { toleration_seconds: None, ..own.clone() } != toleration
+        });
         all.push(toleration);
     }
     all
@@ -49,10 +51,9 @@ fn is_tolerated(taint: &Taint, tolerations: &[Toleration]) -> bool {
     tolerations.iter().any(|toleration| {
         let (key, effect) = (toleration.key.as_deref().unwrap_or(""), toleration.effect.as_deref().unwrap_or(""));
         let of_key = key == taint.key || key.is_empty();
-        let value = |text: &Option<String>| text.clone().unwrap_or_default();
         let of_value = match toleration.operator.as_deref() {
             Some("Exists") => true,
-            _ => !key.is_empty() && value(&toleration.value) == value(&taint.value),
+            _ => !key.is_empty() && toleration.value.as_deref().unwrap_or("") == taint.value.as_deref().unwrap_or(""),
         };
         of_key && of_value && (effect.is_empty() || effect == taint.effect)
     })
@@ -69,8 +70,8 @@ fn is_meant(term: &NodeSelectorTerm, node: &Node) -> bool {
         && by_field.all(|one| of(&one.values, name.filter(|_| one.key == NAME), &one.operator))
 }
 
-/// What a node is to the set. Source: NodeShouldRunDaemonPod.
-pub(super) fn fit(set: &DaemonSet, node: &Node) -> Fit {
+/// What a node is to the set, which has these [`tolerations`]. Source: NodeShouldRunDaemonPod.
+pub(super) fn fit(set: &DaemonSet, tolerations: &[Toleration], node: &Node) -> Fit {
     let Some(spec) = template(set) else { return Fit::Unfit };
     let is_named =
         spec.node_name.as_ref().is_none_or(|name| name.is_empty() || Some(name) == node.metadata.name.as_ref());
@@ -86,9 +87,8 @@ pub(super) fn fit(set: &DaemonSet, node: &Node) -> Fit {
     if !(is_named && is_selected && is_near) {
         return Fit::Unfit;
     }
-    let tolerations = tolerations(set);
     let taints = node.spec.iter().flat_map(|spec| spec.taints.iter().flatten());
-    let mut against = taints.filter(|taint| !is_tolerated(taint, &tolerations)).map(|taint| taint.effect.as_str());
+    let mut against = taints.filter(|taint| !is_tolerated(taint, tolerations)).map(|taint| taint.effect.as_str());
     match against.clone().any(|effect| effect == "NoExecute") {
         true => Fit::Unfit,
         false if against.any(|effect| effect == "NoSchedule") => Fit::Tolerated,

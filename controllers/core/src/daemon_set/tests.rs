@@ -148,7 +148,11 @@ fn nodes_are_chosen_by_label_affinity_and_taint() {
         let mut world = World::new(0, &json!({}));
         world.template(&spec);
         let taints = if taint.is_empty() { json!([]) } else { json!([{"key": "gpu", "effect": taint}]) };
-        nodes::fit(&world.set, &node("n", &json!({"metadata": {"labels": {"cores": "8"}}, "spec": {"taints": taints}})))
+        nodes::fit(
+            &world.set,
+            &nodes::tolerations(&world.set),
+            &node("n", &json!({"metadata": {"labels": {"cores": "8"}}, "spec": {"taints": taints}})),
+        )
     };
     let near = |key: &str, operator: &str, value: &str| {
         let term = json!({"matchExpressions": [{"key": key, "operator": operator, "values": [value]}]});
