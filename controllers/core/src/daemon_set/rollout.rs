@@ -75,10 +75,16 @@ impl<'a> Work<'a> {
 
     fn surge(&self, most: usize) -> Changes<'a> {
         let (mut surging, mut changes, mut candidates) = (0, Changes::default(), Vec::new());
+        let (mut serving, mut left) = (0_usize, Vec::new());
+        let is_wanted = |node| self.nodes.get(node) == Some(&Fit::Wanted);
         for (node, place) in self.places() {
+            serving += usize::from(place.new.into_iter().chain(place.old).any(|pod| self.is_up(pod)));
             match (place.new, place.old) {
                 _ if place.is_crowded => surging += 1,
                 (_, None) => {}
+                // No new pod would get onto such a node, and it would keep the surge for ever.
+                (_, Some(old)) if !is_wanted(node) && self.is_up(old) => left.push(old),
+                (_, Some(old)) if !is_wanted(node) => changes.off.push(old),
                 (None, Some(old)) if !self.is_up(old) => changes.on.push(node),
                 (None, Some(_)) => candidates.push(node),
                 (Some(new), Some(_)) if !self.is_up(new) => surging += 1,
@@ -87,6 +93,9 @@ impl<'a> Work<'a> {
         }
         candidates.truncate(most.saturating_sub(surging));
         changes.on.extend(candidates);
+        // They go as far as more serve than are wanted.
+        left.truncate(serving.saturating_sub(self.nodes.values().filter(|fit| **fit == Fit::Wanted).count()));
+        changes.off.extend(left);
         changes
     }
 }

@@ -206,6 +206,16 @@ fn under_a_surge_the_next_comes_before_the_last_goes() {
 }
 
 #[test]
+fn a_node_that_takes_no_new_pod_holds_up_no_surge() {
+    let mut world = World::new(2, &json!({"rollingUpdate": {"maxSurge": 1, "maxUnavailable": 0}}));
+    world.run();
+    world.nodes[0] = node("n0", &json!({"spec": {"taints": [{"key": "x", "effect": "NoSchedule"}]}}));
+    assert!(world.run().is_empty());
+    world.image("2");
+    assert_eq!(world.run(), ["+n1 -n0", "-n1"]);
+}
+
+#[test]
 fn who_updates_by_deletion_deletes() {
     let mut world = World::new(2, &json!({"type": "OnDelete"}));
     world.run();
