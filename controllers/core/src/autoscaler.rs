@@ -120,6 +120,17 @@ pub fn reconcile(observed: &Observed, memory: &mut Memory) -> Vec<Write> {
     writes
 }
 
+/// What to write instead of all that followed, if the first write of [`reconcile`] was to scale and has failed.
+pub fn not_rescaled(observed: &Observed, memory: &mut Memory, why: &str) -> Option<Write> {
+    memory.take_back();
+    let mut report = Report::default();
+    report.metrics =
+        observed.autoscaler.status.as_ref().and_then(|old| old.current_metrics.clone()).unwrap_or_default();
+    let why = format!("the HPA controller was unable to update the target scale: {why}");
+    report.tell("AbleToScale", false, "FailedUpdateScale", &why);
+    report.write(observed, None)
+}
+
 fn said(observed: &Observed, message: &str) -> Write {
     let now = jiff::Timestamp::from_second(observed.now).unwrap_or_default().to_string();
     let said =

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
+use controllers_core::Write;
 use controllers_core::autoscaler::{self, EVERY, Memory, Observed, Scale, selector_text};
 use controllers_core::queue::Key;
 use http::Request;
@@ -66,9 +67,14 @@ pub(crate) async fn keep(
     let now = jiff::Timestamp::now().as_second();
     let uid = autoscaler.metadata.uid.clone().unwrap_or_default();
     let observed = Observed { autoscaler, scale: scale.map(|(scale, _)| scale), pods, metrics, now };
-    let writes = autoscaler::reconcile(&observed, memories.0.lock().entry(uid).or_default());
-    let (made, result) = execute(&writer, &writes).await;
-    Worked { key, made, result, again: u64::try_from(EVERY * 1000).ok() }
+    let writes = autoscaler::reconcile(&observed, memories.0.lock().entry(uid.clone()).or_default());
+    let (scaling, rest) = writes.split_at(usize::from(matches!(writes.first(), Some(Write::PatchScale(..)))));
+    let (_, scaled) = execute(&writer, scaling).await;
+    let instead = scaled.as_ref().err().map(|error| {
+        autoscaler::not_rescaled(&observed, memories.0.lock().entry(uid).or_default(), &error.for_people())
+    });
+    let (made, result) = execute(&writer, instead.as_ref().map_or(rest, Option::as_slice)).await;
+    Worked { key, made, result: scaled.and(result), again: u64::try_from(EVERY * 1000).ok() }
 }
 
 /// The scale of the target, and the selector of its pods.

@@ -43,6 +43,11 @@ impl Memory {
     pub(super) fn note(&mut self, now: i64, change: i32) {
         push(&mut self.changes, now, change);
     }
+
+    /// The last change wasn't made, and policies are not to count it.
+    pub(super) fn take_back(&mut self) {
+        self.changes.pop();
+    }
 }
 
 /// Says nothing about policies: they are as the API's defaults are.

@@ -214,3 +214,15 @@ fn what_adapters_measure_counts_as_well() {
     assert_eq!(replicas("Object", all(), &["15"]), 3);
     assert_eq!(replicas("Pods", each(), &["30", "10"]), 4);
 }
+
+#[test]
+fn a_scaling_that_failed_is_told_so_and_counts_against_no_policy() {
+    let policies = json!([{"type": "Pods", "value": 1, "periodSeconds": 600}]);
+    let mut world = World::new(&json!({"behavior": {"scaleUp": {"policies": policies}}}), &[Some("200m"); 2]);
+    let observed = world.observed();
+    assert!(matches!(reconcile(&observed, &mut world.memory).first(), Some(Write::PatchScale(..))));
+    let Some(Write::UpdateStatus(told)) = not_rescaled(&observed, &mut world.memory, "no") else { panic!("untold") };
+    assert_eq!(told["status"]["conditions"][0]["reason"], "FailedUpdateScale");
+    assert_eq!(told["status"]["lastScaleTime"], Value::Null);
+    assert_eq!(world.see(&observed), 3);
+}
