@@ -11,7 +11,7 @@
 use std::collections::{BTreeSet, VecDeque};
 
 use crate::queue::Key;
-use crate::write::Write;
+use crate::write::{Write, flat};
 
 /// Keys that make many pods at once. Upstream's ReplicaSet controller has five workers for all it does.
 const AT_ONCE: usize = 4;
@@ -28,7 +28,8 @@ pub struct Bursts {
 impl Bursts {
     /// Whether a key's writes may be made now. If not, they are to be dropped: the key comes back by [`Bursts::next_turn`].
     pub fn admit(&mut self, key: &Key, writes: &[Write]) -> bool {
-        let pods = writes.iter().filter(|write| matches!(write, Write::Create(object) if object["kind"] == "Pod"));
+        let pods =
+            flat(writes).into_iter().filter(|write| matches!(write, Write::Create(object) if object["kind"] == "Pod"));
         if pods.count() <= FEW {
             return true;
         }
@@ -81,5 +82,11 @@ mod tests {
         assert_eq!(bursts.next_turn(), Some(set(11)));
         assert!(bursts.admit(&set(11), &pods(500)));
         assert_eq!(bursts.next_turn(), None);
+    }
+
+    #[test]
+    fn pods_count_within_groups_too() {
+        let (mut bursts, grouped) = (Bursts::default(), [Write::Apart(pods(FEW + 1))]);
+        assert_eq!((0..=AT_ONCE).filter(|number| bursts.admit(&set(*number), &grouped)).count(), AT_ONCE);
     }
 }

@@ -14,7 +14,7 @@ use k8s_openapi::api::core::v1::{ConfigMap, Namespace, ServiceAccount};
 use serde_json::json;
 
 use crate::owner::is_deleting;
-use crate::write::{Target, Write, json};
+use crate::write::{Target, Write, apart, json};
 
 /// The ConfigMap by which pods know the cluster's CA.
 pub const ROOT_CA: &str = "kube-root-ca.crt";
@@ -76,13 +76,26 @@ pub fn reconcile(observed: &Observed) -> Vec<Write> {
         }
         Some(_) => {}
     }
-    writes
+    apart(writes.into_iter().map(|write| vec![write]))
 }
 
 /// N3: what is to go now.
 fn first(remaining: &[Remaining]) -> &[Remaining] {
     let pods = remaining.iter().find(|r| r.api_version == "v1" && r.kind == "Pod");
     pods.map_or(remaining, std::slice::from_ref)
+}
+
+/// Says why what [`empty`] decided couldn't be done, if that was to delete something.
+pub fn refused(
+    namespace: &Namespace,
+    remaining: &[Remaining],
+    undiscovered: &[String],
+    why: &str,
+    now: &str,
+) -> Option<Write> {
+    let remaining = first(remaining);
+    remaining.iter().find(|r| r.count > r.deleting)?;
+    status::write(namespace, remaining, undiscovered, Some(why), now)
 }
 
 /// Empties a namespace that is being deleted: one deletion for each kind that is left,
@@ -95,10 +108,10 @@ pub fn empty(namespace: &Namespace, remaining: &[Remaining], undiscovered: &[Str
     let name = namespace.metadata.name.clone().unwrap_or_default();
     let remaining = first(remaining);
     let waiting = remaining.iter().filter(|r| r.count > r.deleting);
-    let mut writes: Vec<Write> =
-        waiting.map(|r| Write::DeleteAll(r.api_version.clone(), r.kind.clone(), name.clone())).collect();
+    let mut writes =
+        apart(waiting.map(|r| vec![Write::DeleteAll(r.api_version.clone(), r.kind.clone(), name.clone())]));
     if writes.is_empty() {
-        writes.extend(status::write(namespace, remaining, undiscovered, now));
+        writes.extend(status::write(namespace, remaining, undiscovered, None, now));
     }
     // After a new status it is looked at again, at the version that finalizing needs.
     if !remaining.is_empty() || !undiscovered.is_empty() || !writes.is_empty() {
@@ -137,7 +150,7 @@ mod tests {
 
     #[test]
     fn a_new_namespace_is_furnished() {
-        let kinds: Vec<_> = reconcile(&observed(false))
+        let kinds: Vec<_> = crate::write::flat(&reconcile(&observed(false)))
             .into_iter()
             .map(|w| if let Write::Create(o) = w { o["kind"].to_string() } else { String::new() })
             .collect();
@@ -211,5 +224,15 @@ mod tests {
         assert_eq!(deletes(&[left("Secret", 0), left("Pod", 0)]), ["Pod"]);
         assert!(deletes(&[left("Secret", 0), left("Pod", 2)]).is_empty());
         assert_eq!(deletes(&[left("Secret", 0)]), ["Secret"]);
+    }
+
+    #[test]
+    fn a_kind_that_is_refused_keeps_no_other_and_is_told_of() {
+        let remaining = [left("ConfigMap", 0), left("Secret", 0)];
+        assert!(matches!(empty(&namespace(true), &remaining, &[], NOW)[..], [Write::Apart(_), Write::DeleteAll(..)]));
+        let Some(Write::PatchStatus(_, patch)) = refused(&namespace(true), &remaining, &[], "no", NOW) else {
+            panic!("untold")
+        };
+        assert_eq!(patch["status"]["conditions"][2]["message"], "Failed to delete all resource types: no");
     }
 }

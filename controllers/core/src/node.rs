@@ -118,7 +118,7 @@ pub fn reconcile(observed: &Observed) -> Vec<Write> {
     }
     let status = if silent { "Unknown" } else { ready.unwrap_or("False") };
     writes.extend(taints(observed, status));
-    writes.extend(observed.pods.iter().flat_map(|pod| of_pod(observed, pod, status == "True")));
+    writes.extend(crate::write::apart(observed.pods.iter().map(|pod| of_pod(observed, pod, status == "True"))));
     writes
 }
 
@@ -256,7 +256,7 @@ pub fn orphans<'a>(node: &str, pods: impl Iterator<Item = &'a Arc<Pod>>, now: &s
     // Jobs needn't count it as a failure.
     let why = json!({"type": "DisruptionTarget", "status": "True", "reason": "DeletionByPodGC",
         "message": "PodGC: node no longer exists", "lastTransitionTime": now});
-    pods.filter(|pod| node_of(pod) == Some(node)).flat_map(|pod| pod_gc::end(pod, Some(&why))).collect()
+    crate::write::apart(pods.filter(|pod| node_of(pod) == Some(node)).map(|pod| pod_gc::end(pod, Some(&why))))
 }
 
 #[cfg(test)]

@@ -79,6 +79,20 @@ pub enum Write {
     MakeFolder(String, String),
     /// Has a node remove the folder of a volume, with all that is in it: the node, the volume.
     RemoveFolder(String, String),
+    /// Writes of which those that follow don't depend: what becomes of these holds none of them up.
+    Apart(Vec<Write>),
+}
+
+/// The writes of groups that don't depend on each other: a webhook or quota that refuses one for ever keeps no other from being made.
+pub fn apart(groups: impl IntoIterator<Item = Vec<Write>>) -> Vec<Write> {
+    let mut groups: Vec<_> = groups.into_iter().filter(|group| !group.is_empty()).collect();
+    let last = groups.pop().unwrap_or_default();
+    groups.into_iter().map(Write::Apart).chain(last).collect()
+}
+
+/// The writes in the order in which they are made if none fails, without their groups.
+pub fn flat(writes: &[Write]) -> Vec<&Write> {
+    writes.iter().flat_map(|write| if let Write::Apart(group) = write { flat(group) } else { vec![write] }).collect()
 }
 
 /// The JSON of a typed object, with kind and apiVersion.

@@ -135,6 +135,11 @@ pub(crate) async fn empty_namespace(writer: Writer, key: Key, namespace: &Namesp
         Err(error) => (Made::default(), Err(error), Some(EMPTYING_PAUSE_MS)),
         Ok((left, undiscovered)) => {
             let (made, result) = execute(&writer, &namespace::empty(namespace, &left, &undiscovered, now)).await;
+            if let Err(error) = &result {
+                let told = namespace::refused(namespace, &left, &undiscovered, &error.for_people(), now);
+                // The first error is the one to tell; both are tried again.
+                let _ = execute(&writer, told.as_slice()).await;
+            }
             let again = (!undiscovered.is_empty()).then_some(DISCOVERY_PAUSE_MS);
             (made, result, if left.is_empty() { again } else { Some(EMPTYING_PAUSE_MS) })
         }

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use controllers_core::report::{self, Subject};
-use controllers_core::write::{Propagation, Target, Write};
-use futures::future::join_all;
+use controllers_core::write::{Propagation, Target, Write, flat};
+use futures::future::{BoxFuture, join_all};
 use http::{Method, Request};
 use kube::Client;
 use serde_json::{Value, json};
@@ -130,6 +130,11 @@ pub(crate) fn has_code(error: &ExecuteError, code: u16) -> bool {
     matches!(error, ExecuteError::Api(error) if matches!(&**error, kube::Error::Api(status) if status.code == code))
 }
 
+/// Not every 409 says so: admission may have met a conflict of its own.
+fn is_there(error: &ExecuteError) -> bool {
+    matches!(error, ExecuteError::Api(error) if matches!(&**error, kube::Error::Api(status) if status.reason == "AlreadyExists"))
+}
+
 pub(crate) const JSON: &str = "application/json";
 pub(crate) const MERGE: &str = "application/merge-patch+json";
 
@@ -221,7 +226,7 @@ async fn make(writer: &Writer, write: &Write, made: &mut Made) -> Result<bool, E
                     made.created.push(name_in(&created)?);
                 }
                 Ok(_) => {}
-                Err(error) if has_code(&error, 409) && !text(object, "/metadata/name").is_empty() => return Ok(false),
+                Err(error) if is_there(&error) && !text(object, "/metadata/name").is_empty() => return Ok(false),
                 Err(error) => return Err(error),
             }
         }
@@ -264,10 +269,20 @@ async fn make(writer: &Writer, write: &Write, made: &mut Made) -> Result<bool, E
         Write::DeleteAll(api_version, kind, namespace) => {
             delete_all(client, &kinds.collection(api_version, kind, namespace)?).await?;
         }
+        Write::Apart(group) => {
+            let (own, result) = apart(writer, group).await;
+            *made = own;
+            result?;
+        }
         Write::MakeFolder(node, volume) => folder(client, Method::PUT, node, volume, FOLDER_MAX).await?,
         Write::RemoveFolder(node, volume) => folder(client, Method::DELETE, node, volume, FOLDER_MAX).await?,
     }
     Ok(true)
+}
+
+/// [`execute`] within itself.
+fn apart<'a>(writer: &'a Writer, group: &'a [Write]) -> BoxFuture<'a, (Made, Result<(), ExecuteError>)> {
+    Box::pin(execute(writer, group))
 }
 
 /// Pods that are made, or ended, at once.
@@ -287,7 +302,7 @@ fn alike(writes: &[Write]) -> usize {
 /// Makes writes in order, behind the first that fails only those of status; what was made is told either way. Of many pods one is
 /// made at first, then twice as many at a time: what fails for one fails for most. Source: `slowStartBatch`.
 pub(crate) async fn execute(writer: &Writer, writes: &[Write]) -> (Made, Result<(), ExecuteError>) {
-    let (mut made, mut result) = (Made::default(), Ok(()));
+    let (mut made, mut result, mut is_held_up) = (Made::default(), Ok(()), false);
     let (mut events, mut rest, mut most) = (Vec::new(), writes, 1);
     while !rest.is_empty() {
         if !writer.reign.may_act() {
@@ -295,10 +310,10 @@ pub(crate) async fn execute(writer: &Writer, writes: &[Write]) -> (Made, Result<
         }
         let (now, later) = rest.split_at(alike(rest).min(most));
         (rest, most) = (later, (most * 2).min(TOGETHER_MAX));
-        if result.is_err() && !matches!(now, [Write::UpdateStatus(_) | Write::PatchStatus(..)]) {
-            continue;
-        }
-        let outcomes = join_all(now.iter().map(async |write| {
+        let is_status = |write: &&Write| matches!(write, Write::UpdateStatus(_) | Write::PatchStatus(..));
+        let now: Vec<&Write> =
+            if is_held_up { flat(now).into_iter().filter(is_status).collect() } else { now.iter().collect() };
+        let outcomes = join_all(now.into_iter().map(async |write| {
             let mut made = Made::default();
             let outcome = make(writer, write, &mut made).await;
             (write, made, outcome)
@@ -320,7 +335,9 @@ pub(crate) async fn execute(writer: &Writer, writes: &[Write]) -> (Made, Result<
             }
             made.created.extend(own.created);
             made.deleted.extend(own.deleted);
+            made.failure = own.failure.or(made.failure);
             if let Err(error) = outcome {
+                is_held_up |= !matches!(write, Write::Apart(_));
                 made.fail(write, &error);
                 result = result.and(Err(error));
             }
@@ -341,15 +358,17 @@ mod tests {
 
     use super::*;
 
-    /// An API that takes no events, and where every pod is there already.
+    /// An API that takes no events, lets nothing go that is called `kept`, and where every pod is there already.
     fn client(asked: &Arc<Mutex<Vec<String>>>) -> Client {
         let asked = asked.clone();
         let service = tower::service_fn(move |request: Request<Body>| {
             let path = request.uri().path().to_owned();
-            let code = if path.ends_with("/events") { StatusCode::FORBIDDEN } else { StatusCode::CONFLICT };
+            let (code, reason) = match path.ends_with("/events") || path.ends_with("/kept") {
+                true => (StatusCode::FORBIDDEN, "Forbidden"),
+                false => (StatusCode::CONFLICT, "AlreadyExists"),
+            };
             asked.lock().expect("a lock").push(path.rsplit('/').next().unwrap_or("").to_owned());
-            let status =
-                json!({"kind": "Status", "status": "Failure", "message": "no", "reason": "", "code": code.as_u16()});
+            let status = json!({"kind": "Status", "status": "Failure", "message": "no", "reason": reason, "code": code.as_u16()});
             let answer = Response::builder().status(code).body(Body::from(status.to_string().into_bytes()));
             async move { Ok::<_, std::convert::Infallible>(answer.expect("an answer")) }
         });
@@ -396,5 +415,24 @@ mod tests {
         let (_, result) = execute(&writer, &[Write::Create(object("Event")), Write::Create(object("Pod")), end]).await;
         assert!(result.is_ok(), "{result:?}");
         assert_eq!(*asked.lock().expect("a lock"), ["events", "pods", "db-1"]);
+    }
+
+    #[tokio::test]
+    async fn a_refusal_holds_up_its_own_group_alone() {
+        let asked = Arc::default();
+        let writer =
+            Writer { client: client(&asked), reign: Reign::without_end(), kinds: Kinds::default(), subject: None };
+        let end = |name: &str| {
+            let target =
+                Target { api_version: "v1".into(), kind: "Secret".into(), namespace: "a".into(), name: name.into() };
+            Write::Delete(target, "uid".into(), Propagation::Background)
+        };
+        let done = Write::ConcludeStatus(
+            json!({"apiVersion": "v1", "kind": "Pod", "metadata": {"name": "p", "namespace": "a"}}),
+        );
+        let groups = [vec![end("kept"), end("behind"), done], vec![end("other")]];
+        let (_, result) = execute(&writer, &controllers_core::write::apart(groups)).await;
+        assert!(result.is_err_and(|error| has_code(&error, 403)));
+        assert_eq!(*asked.lock().expect("a lock"), ["kept", "other"]);
     }
 }

@@ -37,7 +37,7 @@ impl World {
         let observed = Observed { job: self.job.clone(), pods: self.pods.clone(), is_behind: false, now: self.now };
         let (writes, wait) = reconcile(&observed);
         self.wait = wait;
-        writes
+        crate::write::flat(&writes).into_iter().cloned().collect()
     }
 
     fn apply(&mut self, write: Write) {
@@ -141,6 +141,16 @@ fn as_many_pods_run_as_are_still_to_succeed() {
     world.end(None, 0);
     assert_eq!(world.told(), format!("3 0 {COMPLETE}"));
     assert!(world.status()["completionTime"].is_string() && !world.pods.iter().any(|pod| is_tracked(pod)));
+}
+
+/// A namespace that ends takes no new pod, and doesn't end before the last is let go.
+#[test]
+fn a_pod_is_counted_and_let_go_though_the_next_is_refused() {
+    let mut world = World::new(&json!({"completions": 3}));
+    world.rest();
+    let pods = vec![merged(&*world.pods[0], &json!({"status": {"phase": "Succeeded"}}))];
+    let (writes, _) = reconcile(&Observed { job: world.job, pods, is_behind: false, now: world.now });
+    assert!(matches!(writes[..], [Write::Apart(_), Write::UpdateStatus(_), Write::Patch(..)]), "{writes:?}");
 }
 
 #[test]

@@ -13,15 +13,8 @@ use crate::write::{Target, Write, json};
 /// A condition: its type, whether it holds, a reason for programs and one for people.
 type Told = (&'static str, bool, &'static str, String);
 
-/// Failures that there are none of once all was listed and told to go. Clients look for them all the same.
-const FAILURES: [(&str, &str, &str); 2] = [
-    ("NamespaceDeletionGroupVersionParsingFailure", "ParsedGroupVersions", "All legacy kube types successfully parsed"),
-    (
-        "NamespaceDeletionContentFailure",
-        "ContentDeleted",
-        "All content successfully deleted, may be waiting on finalization",
-    ),
-];
+const PARSING: &str = "NamespaceDeletionGroupVersionParsingFailure";
+const DELETION: &str = "NamespaceDeletionContentFailure";
 const DISCOVERY: &str = "NamespaceDeletionDiscoveryFailure";
 const CONTENT: &str = "NamespaceContentRemaining";
 const FINALIZERS: &str = "NamespaceFinalizersRemaining";
@@ -32,6 +25,14 @@ fn discovery(failures: &[String]) -> Told {
     }
     let message = format!("Discovery failed for some groups, {} failing: {}", failures.len(), failures.join(", "));
     (DISCOVERY, true, "DiscoveryFailed", message)
+}
+
+fn deletion(failure: Option<&str>) -> Told {
+    let done = "All content successfully deleted, may be waiting on finalization";
+    match failure {
+        None => (DELETION, false, "ContentDeleted", done.to_owned()),
+        Some(why) => (DELETION, true, "ContentDeletionFailed", format!("Failed to delete all resource types: {why}")),
+    }
 }
 
 fn content(remaining: &[Remaining]) -> Told {
@@ -60,6 +61,7 @@ pub(super) fn write(
     namespace: &Namespace,
     remaining: &[Remaining],
     undiscovered: &[String],
+    failure: Option<&str>,
     now: &str,
 ) -> Option<Write> {
     let old = namespace.status.iter().flat_map(|status| status.conditions.iter().flatten());
@@ -68,8 +70,9 @@ pub(super) fn write(
         return None;
     }
     let mut new = old.clone();
-    let failures = FAILURES.map(|(ty, reason, message)| (ty, false, reason, message.to_owned()));
-    let all = [discovery(undiscovered)].into_iter().chain(failures).chain([content(remaining), finalizers(remaining)]);
+    // This can't fail here. Clients look for it all the same.
+    let parsing = (PARSING, false, "ParsedGroupVersions", "All legacy kube types successfully parsed".to_owned());
+    let all = [discovery(undiscovered), parsing, deletion(failure), content(remaining), finalizers(remaining)];
     for (ty, holds, reason, message) in all {
         let status = if holds { "True" } else { "False" };
         let same = old.iter().find(|one| one["type"] == ty && one["status"] == status);

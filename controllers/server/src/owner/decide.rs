@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use controllers_core::queue::{Key, Workload};
+use controllers_core::write::apart;
 use controllers_core::{
     Write, bootstrap_token, certificate, cluster_info, deployment, device_claim, endpoint_slice, endpoints, namespace,
     node, pod_gc, protection, replica_set, role_aggregation,
@@ -147,10 +148,11 @@ impl Owner {
         let nodes = nodes.into_iter().map(|node| (place(&node.metadata).1, node)).collect();
         let observed =
             endpoint_slice::Observed { service, pods, slices: self.caches.slices.at(&[own]), endpoints, nodes };
-        let mut writes = endpoint_slice::reconcile(&observed);
-        writes.extend(endpoints::reconcile(&observed));
-        writes.extend(balancers::keep(&self.caches, &observed, self.config.balanced_by_nodes.as_deref(), now));
-        writes
+        apart([
+            endpoint_slice::reconcile(&observed),
+            Vec::from_iter(endpoints::reconcile(&observed)),
+            Vec::from_iter(balancers::keep(&self.caches, &observed, self.config.balanced_by_nodes.as_deref(), now)),
+        ])
     }
 
     fn of_node(&mut self, name: &str, now: String, unix: i64) -> Vec<Write> {
@@ -162,11 +164,12 @@ impl Owner {
         let (pods, is_given_up) = (self.caches.pods.at(pods.as_slice()), self.zones.is_given_up(name));
         let jumps = self.jumps.since_taints(name, &node, unix, self.now_ms());
         let observed = node::Observed { node, pods, silent_for, is_given_up, jumps, now, unix };
-        let mut writes = node::reconcile(&observed);
-        let now = (observed.now, self.now_ms());
-        writes.extend(volumes::attachments(&self.caches, &mut self.unwanted, name, now));
-        writes.extend(self.parts.reconcile(&observed.node));
-        writes.extend(node::ttl::reconcile(&observed.node, self.caches.nodes.len()));
-        writes
+        let now = (observed.now.clone(), self.now_ms());
+        apart([
+            node::reconcile(&observed),
+            volumes::attachments(&self.caches, &mut self.unwanted, name, now),
+            Vec::from_iter(self.parts.reconcile(&observed.node)),
+            Vec::from_iter(node::ttl::reconcile(&observed.node, self.caches.nodes.len())),
+        ])
     }
 }

@@ -112,6 +112,12 @@ async fn make(client: &Client, write: &Write, made: &mut Made) -> Result<(), Fai
             let options = DeleteOptions { grace_period_seconds: grace, uid: condition, ..DeleteOptions::default() };
             delete(client, (target, uid), options, made).await?;
         }
+        Write::Apart(group) => {
+            let (own, result) = Box::pin(execute(client, group)).await;
+            made.created.extend(own.created);
+            made.deleted.extend(own.deleted);
+            result?;
+        }
         Write::Finalize(_)
         | Write::DeleteAll(..)
         | Write::Approve(..)
@@ -125,14 +131,15 @@ async fn make(client: &Client, write: &Write, made: &mut Made) -> Result<(), Fai
 
 /// Makes writes in order and stops at the first that fails; what was made is told either way.
 pub(super) async fn execute(client: &Client, writes: &[Write]) -> (Made, Result<(), Failure>) {
-    let mut made = Made::default();
+    let (mut made, mut result) = (Made::default(), Ok(()));
     for write in writes {
         match make(client, write, &mut made).await {
             Ok(()) => {}
             // An object that is gone needs no more writes; its end is on its way to us.
-            Err(failure) if failure.is(404) => return (made, Ok(())),
+            Err(failure) if failure.is(404) => break,
+            Err(failure) if matches!(write, Write::Apart(_)) => result = Err(failure),
             Err(failure) => return (made, Err(failure)),
         }
     }
-    (made, Ok(()))
+    (made, result)
 }
