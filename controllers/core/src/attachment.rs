@@ -24,9 +24,17 @@ const NAME: &str = "attachdetach-controller";
 /// A2. Source: `maxWaitForUnmountDuration`.
 const UNMOUNT_MAX_MS: u64 = 6 * 60 * 1000;
 
-/// Since when no pod wants an attachment that its node holds on to, by node and name. A new leader begins to wait anew.
+/// After so long an attachment that was asked for is shown, or was never made.
+const SHOWN_MAX_MS: u64 = 60_000;
+
+/// What is remembered from look to look. A new leader begins anew.
 #[derive(Debug, Default)]
-pub struct Unwanted(BTreeMap<String, BTreeMap<String, u64>>);
+pub struct Memory {
+    /// Since when no pod wants an attachment that its node holds on to, by node and name.
+    unwanted: BTreeMap<String, BTreeMap<String, u64>>,
+    /// A1: for which node a volume was asked for, and when, while no attachment shows that.
+    asked: BTreeMap<String, (String, u64)>,
+}
 
 /// What the controller sees of a node's volumes.
 #[derive(Debug, Clone)]
@@ -99,7 +107,7 @@ impl Observed {
 /// Decides which attachments are made and which end. `volume` finds one by its name.
 pub fn reconcile(
     observed: &Observed,
-    unwanted: &mut Unwanted,
+    memory: &mut Memory,
     volume: impl Fn(&str) -> Option<Arc<PersistentVolume>>,
 ) -> Vec<Write> {
     let Observed { name: node, attachments, now, .. } = observed;
@@ -111,11 +119,16 @@ pub fn reconcile(
         }
     }
     let named = |name: &str| attachments.iter().any(|one| one.metadata.name.as_deref() == Some(name));
+    memory.asked.retain(|of, (on, at_ms)| {
+        let is_shown = attachments.iter().any(|one| volume_of(one) == of && one.spec.node_name == *on);
+        !is_shown && observed.now_ms.saturating_sub(*at_ms) < SHOWN_MAX_MS
+    });
     let mut writes = Vec::new();
     for (name, (pod, volume, attacher)) in wanted.iter().filter(|(name, _)| !named(name)) {
         let of = volume.metadata.name.as_deref().unwrap_or("");
         // A1.
-        let elsewhere = attachments.iter().any(|one| volume_of(one) == of && one.spec.node_name != *node);
+        let elsewhere = attachments.iter().any(|one| volume_of(one) == of && one.spec.node_name != *node)
+            || memory.asked.get(of).is_some_and(|(on, _)| on != node);
         if elsewhere && !is_shared(volume) {
             let message = format!(
                 "Multi-Attach error for volume {of:?} Volume is already exclusively attached to one node \
@@ -125,13 +138,16 @@ pub fn reconcile(
             writes.push(event::<Pod>(&pod.metadata, said));
             continue;
         }
+        if !of.is_empty() && !is_shared(volume) {
+            memory.asked.insert(of.to_owned(), (node.clone(), observed.now_ms));
+        }
         let source =
             if of.is_empty() { json!({"inlineVolumeSpec": volume.spec}) } else { json!({"persistentVolumeName": of}) };
         writes.push(Write::Create(json!({"apiVersion": "storage.k8s.io/v1", "kind": "VolumeAttachment",
             "metadata": {"name": name},
             "spec": {"attacher": attacher, "nodeName": node, "source": source}})));
     }
-    let (before, mut held) = (unwanted.0.remove(node).unwrap_or_default(), BTreeMap::new());
+    let (before, mut held) = (memory.unwanted.remove(node).unwrap_or_default(), BTreeMap::new());
     for one in attachments.iter().filter(|one| one.spec.node_name == *node && one.metadata.deletion_timestamp.is_none())
     {
         let Some(name) = one.metadata.name.as_ref().filter(|name| !wanted.contains_key(*name)) else { continue };
@@ -148,7 +164,7 @@ pub fn reconcile(
     }
     writes.extend(tell(observed, &volume));
     if !held.is_empty() && observed.node.is_some() {
-        unwanted.0.insert(node.clone(), held);
+        memory.unwanted.insert(node.clone(), held);
     }
     writes
 }
@@ -207,7 +223,7 @@ mod tests {
     }
 
     fn look(observed: &Observed) -> Vec<Write> {
-        reconcile(observed, &mut Unwanted::default(), |_| Some(volume("ReadWriteOnce")))
+        reconcile(observed, &mut Memory::default(), |_| Some(volume("ReadWriteOnce")))
     }
 
     #[test]
@@ -227,7 +243,7 @@ mod tests {
     fn attach(volume: PersistentVolume) -> (Value, Vec<Write>) {
         let (mut seen, volume) = (observed(Some("ReadWriteOnce"), json!([]), &[]), Arc::new(volume));
         seen.pods[0].1 = vec![volume.clone()];
-        let look = |seen: &Observed| reconcile(seen, &mut Unwanted::default(), |_| Some(volume.clone()));
+        let look = |seen: &Observed| reconcile(seen, &mut Memory::default(), |_| Some(volume.clone()));
         let [Write::Create(made)] = &look(&seen)[..] else { panic!("{:?}", look(&seen)) };
         seen.attachments.push(from_value(made.clone()).expect("an attachment"));
         (made["spec"]["source"].clone(), look(&seen))
@@ -255,10 +271,24 @@ mod tests {
         assert!(matches!(&writes[..], [Write::Create(made)] if made["kind"] == "VolumeAttachment"), "{writes:?}");
     }
 
+    /// A1.
+    #[test]
+    fn what_was_asked_for_another_node_is_waited_for_before_it_is_shown() {
+        let (mut seen, mut memory) = (observed(Some("ReadWriteOnce"), json!([]), &[]), Memory::default());
+        let mut made_on = |node: &str, now_ms| {
+            (seen.name, seen.now_ms) = (node.to_owned(), now_ms);
+            let writes = reconcile(&seen, &mut memory, |_| None);
+            let [Write::Create(made)] = &writes[..] else { panic!("{writes:?}") };
+            made["kind"].clone()
+        };
+        let made = [made_on("n", 0), made_on("m", 1), made_on("m", SHOWN_MAX_MS)];
+        assert_eq!(made, ["VolumeAttachment", "Event", "VolumeAttachment"]);
+    }
+
     #[test]
     fn of_a_volume_that_is_gone_only_its_own_attachment_is_ended() {
         let ended =
-            |name: &str| reconcile(&observed(None, json!([]), &[(name, "n")]), &mut Unwanted::default(), |_| None);
+            |name: &str| reconcile(&observed(None, json!([]), &[(name, "n")]), &mut Memory::default(), |_| None);
         assert!(matches!(&ended(&own_name())[..], [Write::Delete(..)]));
         assert_eq!(ended("by-hand"), []);
     }
@@ -277,7 +307,7 @@ mod tests {
     /// A2.
     #[test]
     fn a_node_that_is_not_ready_loses_what_nobody_has_wanted_for_six_minutes() {
-        let (name, mut unwanted) = (own_name(), Unwanted::default());
+        let (name, mut unwanted) = (own_name(), Memory::default());
         let mut is_taken = |minute: u64, mode, ready: &str| {
             let mut seen = Observed { now_ms: minute * 60_000, ..observed(mode, json!([]), &[(&name, "n")]) };
             let status =

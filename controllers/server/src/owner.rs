@@ -79,7 +79,7 @@ pub(crate) struct Owner {
     contact: Contact,
     jumps: node::jumps::Jumps,
     zones: Zones,
-    unwanted: attachment::Unwanted,
+    attaching: attachment::Memory,
     /// O5: for how many milliseconds those that are worked on are to rest then.
     rests: HashMap<Key, u64>,
     faces: Faces,
@@ -106,7 +106,7 @@ impl Owner {
             contact: Contact::new(),
             jumps: node::jumps::Jumps::default(),
             zones: Zones::default(),
-            unwanted: attachment::Unwanted::default(),
+            attaching: attachment::Memory::default(),
             rests: HashMap::new(),
             faces: Faces::default(),
             memories: Memories::default(),

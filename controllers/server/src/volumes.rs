@@ -33,7 +33,7 @@ pub(crate) fn seen(
 /// What is to be attached to a node and what no longer.
 pub(crate) fn attachments(
     caches: &Caches,
-    unwanted: &mut attachment::Unwanted,
+    attaching: &mut attachment::Memory,
     name: &str,
     (now, now_ms): (String, u64),
 ) -> Vec<Write> {
@@ -60,7 +60,7 @@ pub(crate) fn attachments(
         now,
         now_ms,
     };
-    attachment::reconcile(&observed, unwanted, volume)
+    attachment::reconcile(&observed, attaching, volume)
 }
 
 /// The volumes that a claim has left which is gone.

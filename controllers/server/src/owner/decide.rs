@@ -167,7 +167,7 @@ impl Owner {
         let now = (observed.now.clone(), self.now_ms());
         apart([
             node::reconcile(&observed),
-            volumes::attachments(&self.caches, &mut self.unwanted, name, now),
+            volumes::attachments(&self.caches, &mut self.attaching, name, now),
             Vec::from_iter(self.parts.reconcile(&observed.node)),
             Vec::from_iter(node::ttl::reconcile(&observed.node, self.caches.nodes.len())),
         ])

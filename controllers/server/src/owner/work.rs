@@ -180,7 +180,7 @@ impl Owner {
                 self.jumps.forget(name);
                 let pods = self.caches.pods.at(&[Place::Node(name.clone())]);
                 let (name, now, now_ms) = (name.clone(), self.clock().0, self.now_ms());
-                let free = volumes::attachments(&self.caches, &mut self.unwanted, &name, (now.clone(), now_ms));
+                let free = volumes::attachments(&self.caches, &mut self.attaching, &name, (now.clone(), now_ms));
                 Some(Box::pin(async move {
                     let (made, mut result) = end_orphans(&writer, &name, &pods, &now).await;
                     if result.is_ok() {
