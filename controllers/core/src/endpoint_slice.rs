@@ -4,6 +4,7 @@
 //!   E1  Each ready pod that a Service selects is in exactly one slice per port mapping and family of the Service's addresses.
 //!   E2  A slice holds at most [`ENDPOINTS_MAX`] endpoints.
 //!   E3  Endpoints that didn't change stay in their slice, so that a change is one small write.
+//!   E4  A slice that is left over takes the place of a new one, or goes once that is there: a change of ports leaves no gap.
 //! Who keeps a Service's addresses himself writes Endpoints, which are copied into slices.
 //! Source: KEP-752; `staging/src/k8s.io/endpointslice/reconciler.go`, `pkg/controller/endpointslicemirroring`.
 
@@ -76,8 +77,8 @@ pub fn reconcile(observed: &Observed) -> Vec<Write> {
         None => (observed.endpoints.as_deref().map(copied).unwrap_or_default(), MIRROR),
     };
     let (own, others): (Vec<_>, Vec<_>) = existing.into_iter().partition(|slice| manager(slice) == by);
-    let mut writes: Vec<Write> = others.into_iter().map(|slice| delete(slice)).collect();
-    writes.extend(place((service, by), wanted, &own));
+    let mut writes = place((service, by), wanted, &own);
+    writes.extend(others.into_iter().map(|slice| delete(slice)));
     writes
 }
 
@@ -233,7 +234,7 @@ fn delete(slice: &EndpointSlice) -> Write {
 
 /// Puts the wanted endpoints into the existing slices, then into new ones under the manager's name.
 fn place(service: (&Service, &str), mut wanted: Wanted, existing: &[&Arc<EndpointSlice>]) -> Vec<Write> {
-    let mut writes = Vec::new();
+    let (mut writes, mut spare) = (Vec::new(), Vec::new());
     let mut kept: Vec<(&Arc<EndpointSlice>, Group, Vec<Value>)> = Vec::new();
     for slice in existing {
         let tree = json(&***slice);
@@ -241,7 +242,7 @@ fn place(service: (&Service, &str), mut wanted: Wanted, existing: &[&Arc<Endpoin
         let family = Family::ALL.into_iter().find(|family| family.name() == slice.address_type);
         let key = family.map(|family| (family, ports));
         let Some((key, group)) = key.and_then(|key| Some((key.clone(), wanted.get_mut(&key)?))) else {
-            writes.push(delete(slice));
+            spare.push(*slice);
             continue;
         };
         // E3: what is still wanted stays where it is.
@@ -262,7 +263,7 @@ fn place(service: (&Service, &str), mut wanted: Wanted, existing: &[&Arc<Endpoin
             }
             // An empty slice is worth keeping only if its mapping has no other.
             None if endpoints.is_empty() => {
-                writes.push(delete(slice));
+                spare.push(slice);
                 continue;
             }
             None => {}
@@ -276,11 +277,21 @@ fn place(service: (&Service, &str), mut wanted: Wanted, existing: &[&Arc<Endpoin
     }
     for (key, group) in wanted {
         let all: Vec<Value> = group.into_values().collect();
-        if all.is_empty() {
-            writes.push(Write::Create(new_slice(service, &key, &[])));
+        for chunk in all.chunks(ENDPOINTS_MAX).chain(all.is_empty().then_some(&[][..])) {
+            let mut new = new_slice(service, &key, chunk);
+            let Some(at) = spare.iter().position(|slice| slice.address_type == key.0.name()) else {
+                writes.push(Write::Create(new));
+                continue;
+            };
+            let mut said = std::mem::replace(&mut new["metadata"], json(&spare.swap_remove(at).metadata));
+            // It may be of an earlier Service of this name.
+            for field in ["labels", "ownerReferences"] {
+                new["metadata"][field] = said[field].take();
+            }
+            writes.push(Write::Update(new));
         }
-        writes.extend(all.chunks(ENDPOINTS_MAX).map(|chunk| Write::Create(new_slice(service, &key, chunk))));
     }
+    writes.extend(spare.into_iter().map(|slice| delete(slice)));
     writes
 }
 

@@ -45,6 +45,20 @@ fn slices_that_run_empty_go_but_for_one() {
     }
 }
 
+/// E4.
+#[test]
+fn a_change_of_ports_is_one_write_to_the_slice_that_is_there() {
+    let mut seen = Observed { service: service(), pods: vec![pod(0, true)], ..Observed::default() };
+    let writes = reconcile(&seen);
+    apply(&mut seen.slices, writes);
+    seen.service =
+        changed(&*seen.service, &json!({"spec": {"ports": [{"port": 80, "targetPort": 81, "protocol": "TCP"}]}}));
+    let writes = reconcile(&seen);
+    assert!(matches!(&writes[..], [Write::Update(slice)] if slice["ports"][0]["port"] == 81), "{writes:?}");
+    apply(&mut seen.slices, writes);
+    assert_eq!(reconcile(&seen), []);
+}
+
 /// E1, E2, E3, and rest.
 #[test]
 fn many_pods_share_slices() {
