@@ -112,10 +112,17 @@ pub(super) fn delete(seen: &reclaim::Observed, with_folder: bool) -> Vec<Write> 
     let held = metadata.finalizers.as_deref().unwrap_or_default();
     let is_held = held.iter().any(|one| one == FINALIZER);
     let mut writes = Vec::new();
+    let is_deleting = owner::is_deleting(metadata);
+    // One that was made to be kept has no finalizer, whatever its policy has become.
     if with_folder
-        && is_held
+        && (is_held || !is_deleting)
         && let Some(node) = seen.node.as_ref().filter(|node| label(node, HOLLOW).is_none())
     {
+        if !is_deleting {
+            // Somebody may just have saved it, and data can't be brought back.
+            let version = metadata.resource_version.clone().unwrap_or_default();
+            writes.push(Write::ConfirmAt(target.clone(), uid.clone(), version));
+        }
         writes.push(Write::RemoveFolder(name(&node.metadata).to_owned(), name(metadata).to_owned()));
     }
     if is_held {
@@ -123,7 +130,7 @@ pub(super) fn delete(seen: &reclaim::Observed, with_folder: bool) -> Vec<Write> 
         let patch = json!({"metadata": {"resourceVersion": metadata.resource_version, "finalizers": others}});
         writes.push(Write::Patch(target.clone(), patch));
     }
-    if with_folder && !owner::is_deleting(metadata) {
+    if with_folder && !is_deleting {
         writes.push(Write::Delete(target, uid, Propagation::Background));
     }
     writes

@@ -54,6 +54,7 @@ fn shown(writes: &[Write]) -> String {
         Write::Patch(target, body) => format!("{} {}", target.name, patch(body)),
         Write::PatchStatus(target, body) => format!("{} {}", target.name, patch(body)),
         Write::Delete(target, uid, _) => format!("delete {} {uid}", target.name),
+        Write::ConfirmAt(target, uid, version) => format!("confirm {} {uid} at {version}", target.name),
         other => format!("{other:?}"),
     };
     writes.iter().map(line).collect::<Vec<_>>().join("\n")
@@ -249,8 +250,18 @@ fn a_volume_without_its_claim_is_released_and_then_what_its_policy_says() {
         released("Delete", own),
         None,
         expect![[r#"
+            confirm v vu at 7
             RemoveFolder("n", "v")
             v {"metadata":{"finalizers":["other"]}}
+            delete v vu"#]],
+    );
+    // It was made to be kept.
+    check_volume(
+        released("Delete", json!({"metadata": {"annotations": {PROVISIONED_BY: local::PROVISIONER}}})),
+        None,
+        expect![[r#"
+            confirm v vu at 7
+            RemoveFolder("n", "v")
             delete v vu"#]],
     );
 }
