@@ -132,12 +132,20 @@ fn read_field(
         Shape::Map(kind) => {
             expect(wire, 2, u64::from(field.tag))?;
             let mut entry = Reader::new(reader.bytes()?);
-            let (mut key, mut value) = (String::new(), zero(kind));
+            let (mut name, mut key, mut value) = (field.name, String::new(), zero(kind));
             while let Some((tag, wire)) = entry.key()? {
                 match tag {
                     1 => {
                         expect(wire, 2, 1)?;
                         key = text(entry.bytes()?);
+                    }
+                    // It is on its way into a Secret's `data`, and may be a key that U+FFFD would destroy.
+                    2 if field.name == "stringData" && wire == 2 => {
+                        let bytes = entry.bytes()?;
+                        (name, value) = match str::from_utf8(bytes) {
+                            Ok(text) => (field.name, text.into()),
+                            Err(_) => ("data", STANDARD.encode(bytes).into()),
+                        };
                     }
                     2 => value = element(field, kind, wire, &mut entry, depth)?,
                     _ => entry.skip(wire)?,
@@ -146,7 +154,7 @@ fn read_field(
             if key.starts_with(crate::raw::RESERVED) {
                 return Err(ProtobufError::Value(field.name.to_owned()));
             }
-            let slot = out.entry(field.name).or_insert_with(|| Value::Object(Map::new()));
+            let slot = out.entry(name).or_insert_with(|| Value::Object(Map::new()));
             if let Value::Object(map) = slot {
                 map.insert(key, value);
             }

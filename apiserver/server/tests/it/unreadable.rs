@@ -93,6 +93,18 @@ fn no_zone_leads_before_the_year_zero() {
     }
 }
 
+/// Go's strings are any bytes.
+#[test]
+fn a_key_that_comes_as_a_secrets_text_is_kept_as_it_is() {
+    let secret = json!({"apiVersion": "v1", "kind": "Secret", "metadata": {"name": "s"}, "stringData": {"key": "~~", "text": "a"}});
+    let mut body = api::protobuf::encode_object(&secret).expect("a Secret").to_vec();
+    let at = body.windows(2).position(|two| two == b"~~").expect("its key");
+    body[at..at + 2].copy_from_slice(&[0xff, 0xfe]);
+    let kind = [("content-type", "application/vnd.kubernetes.protobuf")];
+    let (_, made) = call(&Cluster::start(), Method::POST, "/api/v1/namespaces/default/secrets", &kind, &body);
+    assert_eq!(made["data"], json!({"key": "//4=", "text": "YQ=="}));
+}
+
 #[test]
 fn protobuf_is_held_to_what_json_is() {
     let cluster = Cluster::start();
