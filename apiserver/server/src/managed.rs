@@ -81,6 +81,10 @@ fn said(old: &Value, new: &Value) -> Option<Managers> {
 
 /// Judges see an object's owners though its author has left them out.
 pub(crate) fn show_owners(old: &Value, new: &mut Value) {
+    // The defaults that follow judges drop an empty list. This says the same, and stays.
+    if meta::at(new, "/metadata/managedFields") == Some(&json!([])) {
+        meta::set(new, "managedFields", json!([{}]));
+    }
     if let [Some(known), None] = [old, new].map(|object| meta::at(object, "/metadata/managedFields").cloned()) {
         meta::set(new, "managedFields", known);
     }

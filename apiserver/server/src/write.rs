@@ -67,14 +67,7 @@ pub(crate) async fn update(app: &Arc<App>, call: &Call, target: &Target) -> Resu
     let (resource, view) = (target.resource, view(call, target, "update")?);
     let mut received = body::object(call, target)?;
     body::check_identity(target, &mut received)?;
-    let is_blind = meta::resource_version(&received).is_empty();
-    let replace = |_: &Value| {
-        if is_blind && !kinds::may_be_replaced_unseen(resource) {
-            let cause = Cause::worded("metadata.resourceVersion", "Invalid value: 0: must be specified for an update");
-            return Err(Status::invalid(resource.group, resource.name, target.name(), vec![cause]));
-        }
-        Ok(received.clone())
-    };
+    let replace = |_: &Value| seen(target, received.clone());
     let may_create = target.sub.is_none() && kinds::is_created_by_update(resource);
     for _ in 0..COMINGS_MAX {
         match modify_for(app, call, target, replace).await {
@@ -89,6 +82,15 @@ pub(crate) async fn update(app: &Arc<App>, call: &Call, target: &Target) -> Resu
     Err(comes_and_goes(target))
 }
 
+/// A new version of an object, unless it doesn't say which one it replaces and its kind asks for that.
+fn seen(target: &Target, new: Value) -> Result<Value, Status> {
+    if meta::resource_version(&new).is_empty() && !kinds::may_be_replaced_unseen(target.resource) {
+        let cause = Cause::worded("metadata.resourceVersion", "Invalid value: 0: must be specified for an update");
+        return Err(Status::invalid(target.resource.group, target.resource.name, target.name(), vec![cause]));
+    }
+    Ok(new)
+}
+
 /// The answer after [`COMINGS_MAX`] tries.
 pub(crate) fn comes_and_goes(target: &Target) -> Status {
     let why = "it comes and goes while it is written; try again";
@@ -99,7 +101,7 @@ pub(crate) fn comes_and_goes(target: &Target) -> Status {
 pub(crate) async fn patch(app: &Arc<App>, call: &Call, target: &Target) -> Result<Response<Body>, Status> {
     let view = view(call, target, "patch")?;
     let (code, written) = match Patch::of(call, target)? {
-        Some(patch) => (StatusCode::OK, modify_for(app, call, target, |old| patch.onto(old)).await?),
+        Some(patch) => (StatusCode::OK, modify_for(app, call, target, |old| seen(target, patch.onto(old)?)).await?),
         None => Box::pin(managed::apply(app, call, target, body::applied(call, target)?)).await?,
     };
     written.answer(target.resource, view, code)
