@@ -1,9 +1,10 @@
-//! Cuts off clients that try their connection more often than they may.
+//! Cuts off clients that try their connection more often than they may, or send trailers.
 //!
 //! Problem. Many clients with a short keepalive cost a server more than their requests. The HTTP/2 library answers
-//!          pings by itself and tells nobody of them.
+//!          pings by itself and tells nobody of them. It also keeps a request's trailers, which gRPC hasn't, as long as
+//!          its stream lasts, and a byte of them may stand for a header of 70.
 //! Idea.    Frames are followed on their way in and out, without changing them: pings are held against gRPC's
-//!          rule, and who breaks it is told `too_many_pings` and cut off.
+//!          rule, and who breaks it is told `too_many_pings` and cut off. So is, with another word, who sends trailers.
 //!
 //! Invariants
 //!   K1  A connection that keeps to the rule is never changed.
@@ -24,9 +25,15 @@ use policy::{Policy, Verdict};
 
 /// ACK of a PING, END_STREAM of DATA and HEADERS.
 const FLAG_1: u8 = 0x1;
-/// RFC 9113 §7: the peer is generating excessive load.
-const ENHANCE_YOUR_CALM: u8 = 0xb;
-const WHY: &[u8] = b"too_many_pings";
+
+/// What a client is cut off for: the code of RFC 9113 §7, and the text that goes with it.
+#[derive(Clone, Copy)]
+struct Offence(u8, &'static str);
+
+/// `ENHANCE_YOUR_CALM`, with the word on which gRPC's clients double their keepalive.
+const TOO_MANY_PINGS: Offence = Offence(0xb, "too_many_pings");
+/// `PROTOCOL_ERROR`.
+const TRAILERS: Offence = Offence(0x1, "a request has no trailers");
 
 enum Stage {
     Following,
@@ -51,18 +58,22 @@ impl<S> Policed<S> {
     }
 
     fn came(&mut self, bytes: &[u8]) {
-        let (policy, mut verdict) = (&mut self.policy, Verdict::Fine);
+        let (policy, mut offence) = (&mut self.policy, None);
         self.read.follow(bytes, |head| match head.kind {
+            _ if offence.is_some() => {}
+            HEADERS if head.stream <= policy.last_stream() => offence = Some(TRAILERS),
             HEADERS => policy.stream_began(head.stream),
             RST_STREAM => policy.stream_ended(head.stream),
-            PING if head.flags & FLAG_1 == 0 && verdict == Verdict::Fine => verdict = policy.ping(Instant::now()),
+            PING if head.flags & FLAG_1 == 0 && policy.ping(Instant::now()) == Verdict::TooMany => {
+                tracing::info!("a client pings more often than --grpc-keepalive-min-time allows; it is cut off");
+                offence = Some(TOO_MANY_PINGS);
+            }
             _ => {}
         });
-        if verdict == Verdict::TooMany {
-            tracing::info!("a client pings more often than --grpc-keepalive-min-time allows; it is cut off");
+        if let Some(offence) = offence {
             // A client that has taken half a frame doesn't read: it isn't told (K2).
-            let last = if self.written.is_between_frames() { goaway(self.policy.last_stream()) } else { Vec::new() };
-            self.stage = Stage::Leaving(last, 0);
+            let last = self.written.is_between_frames().then(|| goaway(self.policy.last_stream(), offence));
+            self.stage = Stage::Leaving(last.unwrap_or_default(), 0);
         }
     }
 
@@ -78,11 +89,11 @@ impl<S> Policed<S> {
     }
 }
 
-fn goaway(last_stream: u32) -> Vec<u8> {
-    let mut frame = vec![0, 0, 8 + WHY.len() as u8, GOAWAY, 0, 0, 0, 0, 0];
+fn goaway(last_stream: u32, Offence(code, why): Offence) -> Vec<u8> {
+    let mut frame = vec![0, 0, 8 + why.len() as u8, GOAWAY, 0, 0, 0, 0, 0];
     frame.extend_from_slice(&last_stream.to_be_bytes());
-    frame.extend_from_slice(&[0, 0, 0, ENHANCE_YOUR_CALM]);
-    frame.extend_from_slice(WHY);
+    frame.extend_from_slice(&[0, 0, 0, code]);
+    frame.extend_from_slice(why.as_bytes());
     frame
 }
 
@@ -100,7 +111,7 @@ impl<S: AsyncWrite + Unpin> Policed<S> {
             // Whether it comes to him is the client's matter.
             let _ = Pin::new(&mut self.inner).poll_flush(cx);
         }
-        io::Error::other("the client pings too often")
+        io::Error::other("the client is cut off")
     }
 }
 

@@ -39,12 +39,10 @@ impl Policy {
         self.last_stream
     }
 
-    /// Headers came; those of a stream that is known already end it.
+    /// A request came, on a stream behind [`Self::last_stream`].
     pub(super) fn stream_began(&mut self, stream: u32) {
-        if stream > self.last_stream {
-            self.last_stream = stream;
-            self.streams.insert(stream);
-        }
+        self.last_stream = stream;
+        self.streams.insert(stream);
     }
 
     pub(super) fn stream_ended(&mut self, stream: u32) {
@@ -99,8 +97,6 @@ mod tests {
         policy.answered(1, true);
         policy.stream_ended(3);
         assert_eq!(pings(&mut policy, &[0, 10_000, 20_000, 30_000]), [true, true, true, false]);
-        // A stream doesn't begin twice.
-        policy.stream_began(3);
         assert_eq!((policy.streams.len(), policy.last_stream()), (0, 3));
     }
 

@@ -51,6 +51,14 @@ async fn who_pings_on_and_on_is_told_and_cut_off() {
     }
 }
 
+#[tokio::test]
+async fn who_sends_trailers_is_told_and_cut_off() {
+    let requests = [PREFACE, &frame(HEADERS, 4, 1, &[1; 20]), &frame(HEADERS, 4, 3, &[1; 20])].concat();
+    assert!(!through(&requests, 7).await.2);
+    let (_, sent, is_cut) = through(&[requests, frame(HEADERS, 5, 1, &[0xbe; 200])].concat(), 7).await;
+    assert_eq!((sent, is_cut), (frame(GOAWAY, 0, 0, b"\0\0\0\x03\0\0\0\x01a request has no trailers"), true));
+}
+
 /// K2.
 #[tokio::test]
 async fn half_a_frame_is_not_cut_through() {
