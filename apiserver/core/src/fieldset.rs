@@ -116,6 +116,20 @@ pub fn is_selectable(resource: &Resource, field: &str) -> bool {
     pointer(resource, field).is_some()
 }
 
+/// Why field selectors on the resource may not name `field`, as the kind's conversion of labels words it.
+#[must_use]
+pub fn refusal(resource: &Resource, field: &str) -> String {
+    let has_own = resource.custom.is_some() || !extra(resource).is_empty();
+    match (resource.group, resource.name) {
+        ("batch", "jobs") => format!("field label {field:?} not supported for Job"),
+        ("resource.k8s.io", "resourceslices") => {
+            format!("field label not supported for {}, Kind=ResourceSlice: {field}", resource.api_version())
+        }
+        (group, _) if has_own && group != "apps" => format!("field label not supported: {field}"),
+        _ => format!("{field:?} is not a known field selector: only \"metadata.name\", \"metadata.namespace\""),
+    }
+}
+
 /// The field's value as a selector compares it; an absent one is empty, a boolean or number its text.
 pub fn value<'a>(resource: &Resource, object: &'a Value, field: &str) -> Cow<'a, str> {
     let found = pointer(resource, field).and_then(|p| meta::at(object, p));

@@ -123,21 +123,8 @@ pub(crate) fn prefix_end(prefix: &str) -> String {
 
 /// Refuses selectors that name a field the kind doesn't offer.
 pub(crate) fn check_fields(resource: &Resource, options: &ListOptions) -> Result<(), Status> {
-    for field in options.fields.fields() {
-        if !fieldset::is_selectable(resource, field) {
-            // Kinds with fields of their own say it otherwise.
-            let has_own = field == "metadata.namespace"
-                || resource.custom.is_some()
-                || fieldset::is_selectable(resource, "status.phase")
-                || fieldset::is_selectable(resource, "type");
-            return Err(Status::bad_request(if has_own {
-                format!("field label not supported: {field}")
-            } else {
-                format!("{field:?} is not a known field selector: only \"metadata.name\", \"metadata.namespace\"")
-            }));
-        }
-    }
-    Ok(())
+    let unknown = options.fields.fields().find(|field| !fieldset::is_selectable(resource, field));
+    unknown.map_or(Ok(()), |field| Err(Status::bad_request(fieldset::refusal(resource, field))))
 }
 
 /// All that is asked for of a collection at once, for the server's own needs.
