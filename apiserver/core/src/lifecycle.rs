@@ -422,12 +422,16 @@ fn add_finalizer(resource: &Resource, options: &DeleteOptions, object: &mut Valu
     true
 }
 
-/// Marks an object as deleted after so many seconds, counted from when that was first asked for (L2).
+/// Marks an object as deleted after so many seconds, counted from when that was first asked for (L2). A grace that is shortened to
+/// less than has passed ends now, with a second to stop in unless none was asked for.
 pub fn set_deletion(object: &mut Value, moment: &Moment, grace: i64) {
-    let marked = api::time::parse(meta::field(object, "deletionTimestamp")).ok();
-    let asked =
-        marked.map_or(moment.unix, |(at, _)| at.saturating_sub(meta::deletion_grace(object).unwrap_or(0)).max(0));
-    let at = jiff::Timestamp::from_second(asked.saturating_add(grace)).unwrap_or(jiff::Timestamp::MAX);
+    let marked = api::time::parse(meta::field(object, "deletionTimestamp")).ok().map(|(at, _)| at);
+    let asked = marked.map_or(moment.unix, |at| at.saturating_sub(meta::deletion_grace(object).unwrap_or(0)).max(0));
+    let (end, grace) = match (asked.saturating_add(grace), marked) {
+        (end, Some(marked)) if end < moment.unix => (marked.min(moment.unix), grace.min(1)),
+        (end, _) => (end, grace),
+    };
+    let at = jiff::Timestamp::from_second(end).unwrap_or(jiff::Timestamp::MAX);
     meta::set(object, "deletionTimestamp", at.strftime("%Y-%m-%dT%H:%M:%SZ").to_string());
     meta::set(object, "deletionGracePeriodSeconds", grace);
     if let Some(generation) = meta::metadata(object).and_then(|m| m.get("generation")).and_then(Value::as_i64)
@@ -443,4 +447,23 @@ pub fn is_finished(resource: &Resource, object: &Value) -> bool {
         && meta::finalizers(object).is_empty()
         && !kinds::holds_itself(resource, object)
         && meta::deletion_grace(object).unwrap_or(0) == 0
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// L2.
+    #[test]
+    fn a_grace_that_is_shortened_ends_no_earlier_than_now_and_no_later_than_it_did() {
+        let shortened = |later, grace| {
+            let at = |unix| Moment { now: String::new(), unix, uid: String::new(), random: [0; 5] };
+            let mut pod = serde_json::json!({"metadata": {}});
+            set_deletion(&mut pod, &at(0), 30);
+            set_deletion(&mut pod, &at(later), grace);
+            format!("{} {:?}", &meta::field(&pod, "deletionTimestamp")[17..], meta::deletion_grace(&pod))
+        };
+        let all = [(3, 5), (9, 5), (9, 0), (40, 0)].map(|(later, grace)| shortened(later, grace));
+        assert_eq!(all, ["05Z Some(5)", "09Z Some(1)", "09Z Some(0)", "30Z Some(0)"]);
+    }
 }
