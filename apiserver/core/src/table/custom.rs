@@ -105,12 +105,28 @@ fn standard(path: &str) -> String {
                 in_brackets -= 1;
                 out.push(char);
             }
+            '@' if in_brackets > 0 && out.ends_with('(') => out.push_str(&filtered(&mut chars)),
             char if in_brackets > 0 => out.push(char),
             char => name.push(char),
         }
     }
     flush(&mut name, &mut out);
     out
+}
+
+/// The field that a filter looks at, from what follows its `@`. What lacks the field isn't even unequal to anything.
+fn filtered(chars: &mut std::iter::Peekable<std::str::Chars<'_>>) -> String {
+    let mut field = "@".to_owned();
+    while chars.next_if_eq(&'.').is_some() {
+        let name = String::from_iter(std::iter::from_fn(|| match chars.next_if_eq(&'\\') {
+            Some(_) => chars.next(),
+            None => chars.next_if(|char| char.is_alphanumeric() || "_-/".contains(*char)),
+        }));
+        // Without a name it is `.*`, or a part of `..`.
+        field += &if name.is_empty() || field.ends_with('.') { format!(".{name}") } else { json!([name]).to_string() };
+    }
+    while chars.next_if_eq(&' ').is_some() {}
+    if chars.peek() == Some(&'!') { format!("{field} && {field}") } else { field }
 }
 
 #[cfg(test)]
@@ -130,6 +146,9 @@ mod tests {
         assert_eq!(shown(r".metadata.annotations.a\.b/c", "string"), "x");
         assert_eq!(shown(r".metadata.annotations['a\.b/c']", "string"), "x");
         assert_eq!(shown(".metadata.annotations.d-e", "string"), "y");
+        for filter in [".status.conditions[?(@.*)].status", ".status.conditions[?(@..type)].status"] {
+            assert_eq!(shown(filter, "string"), "True");
+        }
         assert_eq!(shown(".status..type", "string"), "Ready");
         assert_eq!(shown(".status.conditions[].status", "string"), "True");
         assert_eq!(shown(".metadata.creationTimestamp", "date"), "60s");
