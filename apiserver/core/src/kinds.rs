@@ -20,8 +20,8 @@ pub(crate) use event::show_unset_times;
 pub(crate) use pod::APP_ARMOR;
 pub use pod::bind;
 pub use service::{
-    FIRST_RANGES, Ranges, cluster_ips, node_ports, port_of_health_too, set_cluster_ip, set_node_ports, settle,
-    wanted_cluster_ips, wanted_node_ports,
+    FIRST_RANGES, Ranges, cluster_ips, node_ports, port_of_another_number, port_of_health_too, set_cluster_ip,
+    set_node_ports, settle, wanted_cluster_ips, wanted_node_ports,
 };
 pub(crate) use validation::{ANNOTATION_BYTES_MAX, Seen, changed, created, embedded};
 pub use workload::{inherit_labels_anew, inherits_labels};

@@ -30,13 +30,21 @@ fn read(call: &Call, ty: Option<TypeId>, validation: Validation) -> Result<Resul
         Encoding::Json => decode::json(&call.body, ty, validation),
         Encoding::Yaml => decode::yaml(&call.body, ty, validation),
         // Quantities are any text there, and numbers of any size.
-        Encoding::Protobuf => match api::protobuf::decode_object(&call.body) {
+        Encoding::Protobuf => match unwrapped(&call.body, ty) {
             Ok(mut object) => {
                 decode::object(&mut object, ty, Validation::Ignore).map(|warnings| Decoded { object, warnings })
             }
             Err(error) => Err(DecodeError::Syntax(error.to_string())),
         },
     })
+}
+
+/// What an envelope of protobuf holds: if it names no kind, the type that is expected.
+fn unwrapped(body: &[u8], expected: Option<TypeId>) -> Result<Value, api::protobuf::ProtobufError> {
+    match (api::protobuf::decode_envelope(body)?, expected) {
+        (envelope, Some(ty)) if envelope.kind.is_empty() => api::protobuf::decode(ty, envelope.raw),
+        _ => api::protobuf::decode_object(body),
+    }
 }
 
 /// The body as an object of the target, or of the kind that its subresource takes.

@@ -85,6 +85,10 @@ pub(crate) fn settle(app: &App, resource: &Resource, old: Option<&Value>, object
     {
         return Err(allocated(object, &field, port));
     }
+    // Kubernetes lets an update have it.
+    if let Some((field, port)) = kinds::port_of_another_number(object).filter(|_| old.is_none()) {
+        return Err(allocated(object, &field, port));
+    }
     check_ranges(app, old, object)
 }
 

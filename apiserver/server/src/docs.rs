@@ -74,7 +74,18 @@ async fn indicators(app: &App) -> Response<Body> {
     reply(StatusCode::OK, "text/plain; version=0.0.4; charset=utf-8", text)
 }
 
+/// The check that answers for one of kube-apiserver's. What that one does after its start is done here before anything is served.
+fn own_check(check: &str) -> &str {
+    match check {
+        "etcd-readiness" => "etcd",
+        "log" | "informer-sync" => "ping",
+        _ if check.starts_with("poststarthook/") => "ping",
+        own => own,
+    }
+}
+
 async fn health(app: &App, endpoint: &str, check: &str, query: &Query) -> Response<Body> {
+    let check = own_check(check);
     let is_excluded = |name: &str| query.all("exclude").any(|excluded| excluded == name);
     let asks_store = check == "etcd" || (check.is_empty() && endpoint != "livez" && !is_excluded("etcd"));
     let mut checks = checks(app, endpoint, asks_store).await;
@@ -85,12 +96,16 @@ async fn health(app: &App, endpoint: &str, check: &str, query: &Query) -> Respon
         let code = if *ok { StatusCode::OK } else { StatusCode::INTERNAL_SERVER_ERROR };
         return reply(code, "text/plain; charset=utf-8", if *ok { "ok" } else { "failed" });
     }
-    checks.retain(|(name, _)| !is_excluded(name));
-    let healthy = checks.iter().all(|(_, ok)| *ok);
+    checks.extend((endpoint != "livez" && !asks_store).then_some(("etcd", true)));
+    let healthy = checks.iter().all(|(name, ok)| *ok || is_excluded(name));
     let mut text = String::new();
     if query.get("verbose").is_some() || !healthy {
         for (name, ok) in &checks {
-            text.push_str(&if *ok { format!("[+]{name} ok\n") } else { format!("[-]{name} failed\n") });
+            text.push_str(&match (is_excluded(name), ok) {
+                (true, _) => format!("[+]{name} excluded: ok\n"),
+                (false, true) => format!("[+]{name} ok\n"),
+                (false, false) => format!("[-]{name} failed\n"),
+            });
         }
         text.push_str(&format!("{endpoint} check {}\n", if healthy { "passed" } else { "failed" }));
     } else {

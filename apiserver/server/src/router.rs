@@ -205,6 +205,7 @@ async fn dispatch(app: &Arc<App>, call: Call, target: Target, verb: &'static str
     // With its group: a definition may have any plural.
     let named = (target.resource.group, target.resource.name);
     match verb {
+        "list" | "watch" if call.method == http::Method::HEAD => Err(Status::method_not_allowed_generic()),
         "get" | "list" if named == ("", "componentstatuses") => components::answer(app, &call, &target).await,
         "get" => read::get(app, &call, &target).await,
         "list" => list::list(app, &call, &target).await,

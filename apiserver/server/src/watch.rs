@@ -460,4 +460,13 @@ mod tests {
         assert_eq!(minutes, (30..60).collect());
         assert_eq!([5, u64::MAX].map(|asked| lifetime(Some(asked), 7).as_secs()), [5, 86_400]);
     }
+
+    #[test]
+    fn a_bookmark_comes_each_minute_and_before_the_end() {
+        let before = Instant::now();
+        let next = next_bookmark(before + Duration::from_secs(1800)).expect("one");
+        assert!((before..=Instant::now()).contains(&(next - Duration::from_secs(60))));
+        let end = Instant::now() + Duration::from_secs(50);
+        assert_eq!((next_bookmark(end), next_bookmark(before)), (Some(end - BOOKMARK_BEFORE_END), None));
+    }
 }

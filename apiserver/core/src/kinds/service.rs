@@ -66,6 +66,16 @@ pub fn port_of_health_too(service: &Value) -> Option<(String, i64)> {
     ports.find(|(field, port)| !field.ends_with(HEALTH) && service["spec"][HEALTH] == *port)
 }
 
+/// One of them that an earlier port of another number has: only the protocols of one number share one.
+pub fn port_of_another_number(service: &Value) -> Option<(String, i64)> {
+    let mut numbers = std::collections::BTreeMap::new();
+    meta::items(service, "/spec/ports").iter().enumerate().find_map(|(index, one)| {
+        let port = one["nodePort"].as_i64().filter(|port| *port != 0 && opens_nodes(service))?;
+        let is_anothers = *numbers.entry(port).or_insert(&one["port"]) != &one["port"];
+        is_anothers.then(|| (format!("spec.ports[{index}].nodePort"), port))
+    })
+}
+
 const HEALTH: &str = "healthCheckNodePort";
 
 fn opens_nodes(service: &Value) -> bool {

@@ -110,6 +110,9 @@ impl Kept {
         // kubectl before 1.29 takes nothing but the protobuf form.
         let is_protobuf = call.header(header::ACCEPT).contains("application/com.github.proto-openapi.spec.v2");
         let content_type = if is_protobuf { GNOSTIC } else { JSON };
+        if !is_protobuf && !accepts_json(call) {
+            return Ok(unacceptable());
+        }
         if let Some(answer) = unmodified(call, content_type, &etag) {
             return Ok(answer);
         }
@@ -135,6 +138,9 @@ impl Kept {
         version: &str,
         customs: &[Arc<Version>],
     ) -> Result<Response<Body>, Status> {
+        if !accepts_json(call) {
+            return Ok(unacceptable());
+        }
         let (name, etag) = (format!("{group}/{version}"), openapi::v3_hash(group, version, customs));
         if let Some(answer) = unmodified(call, JSON, &etag) {
             return Ok(answer);
@@ -149,6 +155,18 @@ impl Kept {
         };
         answer(call, JSON, document).await
     }
+}
+
+fn accepts_json(call: &Call) -> bool {
+    let accept = call.header(header::ACCEPT);
+    accept.is_empty() || [JSON, "application/*", "*/*"].iter().any(|media| accept.contains(media))
+}
+
+/// Without a body, as upstream's.
+fn unacceptable() -> Response<Body> {
+    let mut response = reply(StatusCode::NOT_ACCEPTABLE, JSON, Vec::new());
+    response.headers_mut().remove(header::CONTENT_TYPE);
+    response
 }
 
 fn hash(value: impl Hash) -> String {

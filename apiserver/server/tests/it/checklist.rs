@@ -68,6 +68,16 @@ fn discovery_is_as_new_as_its_client() {
     }
     let verbose = get(&cluster, "/readyz?verbose", "*/*");
     assert_eq!(verbose.body(), "[+]ping ok\n[+]shutdown ok\n[+]etcd ok\nreadyz check passed\n");
+    let verbose = get(&cluster, "/readyz?verbose&exclude=etcd", "*/*");
+    assert_eq!(verbose.body(), "[+]ping ok\n[+]shutdown ok\n[+]etcd excluded: ok\nreadyz check passed\n");
+}
+
+#[test]
+fn an_envelope_that_names_no_kind_holds_that_of_its_path() {
+    let (cluster, binary) = (Cluster::start(), [("content-type", "application/vnd.kubernetes.protobuf")]);
+    let named_z = b"k8s\0\x12\x05\x0a\x03\x0a\x01z";
+    let made = call(&cluster, Method::POST, "/api/v1/namespaces/default/configmaps", &binary, named_z).1;
+    assert_eq!([&made["kind"], &made["metadata"]["name"]], ["ConfigMap", "z"]);
 }
 
 #[test]
@@ -344,6 +354,9 @@ fn every_resource_is_discovered_listed_and_shown() {
         let discovered = get(&root, "application/json");
         let own = discovered["resources"].as_array().into_iter().flatten().find(|one| one["name"] == name);
         assert_eq!(own.map(|own| &own["verbs"]), Some(&json!(resource.verbs)), "{root}/{name}");
+        let listed = |field| own.and_then(|own| own.get(field)).cloned().unwrap_or(json!([]));
+        let said = ["shortNames", "categories", "namespaced"].map(listed);
+        assert_eq!(json!(said), json!([resource.short_names, resource.categories, resource.namespaced]), "{name}");
         let namespace = if resource.namespaced { "/namespaces/default" } else { "" };
         let collection = format!("{root}{namespace}/{}", resource.name);
         if resource.has_verb("list") {

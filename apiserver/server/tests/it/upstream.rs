@@ -182,6 +182,11 @@ fn rows_show_the_same() {
 }
 
 #[test]
+fn the_edges_of_the_protocol_are_alike() {
+    converse("edges", 0);
+}
+
+#[test]
 fn objects_live_alike() {
     converse("stories", 0);
 }
