@@ -71,12 +71,16 @@ async fn evict_once(app: &Arc<App>, call: &Call, target: &Target, options: &Dele
             true
         }
     };
-    // Nobody counts it only as it was seen; one that was counted goes as it is, or would be counted again.
+    // One that a budget lets go for what it is now goes only as it was seen. One that was counted goes as it is, or would be counted
+    // again; so does one that no budget is about, however often its status is written.
+    let may_begin = meta::text(&pod, "/status/phase") == "Pending" && !meta::is_deleting(&pod);
+    let is_guarded = !is_counted && (may_begin || !budgets.is_empty() || options.resource_version.is_some());
     let mark = |current: &Value| {
         if is_counted && meta::uid(current) != meta::uid(&pod) {
             return Err(target.not_found());
         }
-        if !is_counted && meta::resource_version(current) != meta::resource_version(&pod) {
+        let has_changed = meta::resource_version(current) != meta::resource_version(&pod);
+        if meta::uid(current) != meta::uid(&pod) || (is_guarded && has_changed) {
             return Err(Status::conflict("", "pods", target.name(), "the pod has been modified"));
         }
         let mut marked = eviction::mark(current, &now);
@@ -87,7 +91,7 @@ async fn evict_once(app: &Arc<App>, call: &Call, target: &Target, options: &Dele
         Err(status) if is_counted && status.code() == 404 => return Ok(()),
         marked => marked?,
     };
-    let at = (!is_counted && !options.dry_run).then(|| marked.version());
+    let at = (is_guarded && !options.dry_run).then(|| marked.version());
     let uid = Some(meta::uid(&pod).to_owned());
     match remove(app, target, &DeleteOptions { uid, resource_version: at, ..options.clone() }).await {
         // The pod that was counted is gone, whoever came in its place.

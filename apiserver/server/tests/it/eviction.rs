@@ -1,5 +1,7 @@
 //! Pods that go because somebody drains their node, and budgets that hold them.
 
+use std::sync::atomic::{AtomicBool, Ordering};
+
 use http::{Method, StatusCode};
 use serde_json::{Value, json};
 
@@ -57,6 +59,31 @@ fn a_node_is_drained_as_far_as_budgets_allow() {
     assert!(said.contains("Cannot evict pod as it would violate the pod's disruption budget."), "{said}");
     let left = kubectl.ok("get pods -o jsonpath={.items[*].metadata.name}");
     assert!(left == "a" || left == "b", "{left:?} is left");
+}
+
+#[test]
+fn a_pod_that_no_budget_is_about_is_evicted_however_often_it_changes() {
+    let (cluster, pods) = (Cluster::start(), "/api/v1/namespaces/default/pods");
+    for name in (0..12).map(|number| format!("p{number}")) {
+        run(&cluster, &name);
+        let is_over = AtomicBool::new(false);
+        let report = |writer: usize| {
+            for turn in (0..10_000).take_while(|_| !is_over.load(Ordering::Relaxed)) {
+                let status = json!({"status": {"message": format!("{writer} {turn}")}});
+                patch(&cluster, &format!("{pods}/{name}/status"), &status);
+            }
+        };
+        let (status, answer) = std::thread::scope(|scope| {
+            for writer in 0..3 {
+                scope.spawn(move || report(writer));
+            }
+            let eviction = json!({"kind": "Eviction", "apiVersion": "policy/v1", "metadata": {"name": name}});
+            let answered = post(&cluster, &format!("{pods}/{name}/eviction"), &eviction);
+            is_over.store(true, Ordering::Relaxed);
+            answered
+        });
+        assert_eq!(status, StatusCode::CREATED, "{answer}");
+    }
 }
 
 #[test]
