@@ -252,6 +252,8 @@ pub(crate) async fn modify_with(
                 || storage_status(StorageError::Fenced(revision)),
                 |fence| fence.refusal(target.name(), revision),
             ))),
+            // Nothing was written, and the fault may be the guess's.
+            Err(early @ (StorageError::TooLarge | StorageError::Unreadable(_))) => Err(storage_status(early)),
             Err(other) => Ok(Turn::Failed(storage_status(other))),
         }
     };
