@@ -158,7 +158,7 @@ pub struct Mvcc {
     compacted: i64,
     leases: BTreeMap<i64, Lease>,
     /// Where collection of compacted versions goes on; `None` if it is done.
-    collecting: Option<Bytes>,
+    collecting: Option<compaction::Pass>,
 }
 
 impl Default for Mvcc {
@@ -202,7 +202,7 @@ impl Mvcc {
     pub fn restore_compacted(&mut self, revision: i64) {
         self.compacted = revision;
         self.revision = self.revision.max(revision);
-        self.collecting = (revision > 0).then(Bytes::new);
+        self.collecting = (revision > 0).then(|| compaction::Pass::new(revision));
     }
 
     /// Rebuilding from disk: changes, in order of revision, with the bytes of the value, which

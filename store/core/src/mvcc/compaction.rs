@@ -10,6 +10,23 @@ use crate::errors::RequestError;
 /// for so long.
 const SLICE: usize = 1000;
 
+/// A walk through all keys. It isn't begun anew for a later compaction, or frequent ones would keep it from the last keys for ever.
+#[derive(Debug, Clone, PartialEq)]
+pub(super) struct Pass {
+    /// The key at which it goes on.
+    from: Bytes,
+    /// The compacted revision when it began.
+    of: i64,
+    /// That of the pass that it follows at once; else 0.
+    after: i64,
+}
+
+impl Pass {
+    pub(super) fn new(of: i64) -> Self {
+        Self { from: Bytes::new(), of, after: 0 }
+    }
+}
+
 impl Mvcc {
     /// Moves the compacted revision. O(1).
     pub(super) fn compact(&mut self, revision: i64, writes: &mut Writes) -> Result<(), RequestError> {
@@ -21,7 +38,10 @@ impl Mvcc {
         }
         self.compacted = revision;
         self.live.compact(revision);
-        self.collecting = Some(Bytes::new());
+        let pass = self.collecting.get_or_insert_with(|| Pass::new(revision));
+        if pass.from.is_empty() {
+            pass.of = revision;
+        }
         writes.compacted = Some(revision);
         Ok(())
     }
@@ -29,9 +49,18 @@ impl Mvcc {
     /// Takes a slice of versions that no allowed read can see; the shell deletes
     /// their values. Empty and `false` once there is nothing left to look at.
     pub fn collect(&mut self) -> (Vec<Version>, bool) {
-        let Some(from) = self.collecting.take() else { return (Vec::new(), false) };
-        let (gone, next) = self.index.collect(&from, self.compacted, SLICE);
-        self.collecting = next;
+        let Some(pass) = self.collecting.take() else { return (Vec::new(), false) };
+        let (gone, next) = self.index.collect(&pass.from, self.compacted, SLICE);
+        self.collecting = match next {
+            Some(from) => Some(Pass { from, ..pass }),
+            None => (pass.of < self.compacted).then(|| Pass { after: pass.of, ..Pass::new(self.compacted) }),
+        };
         (gone, self.collecting.is_some())
+    }
+
+    /// While compactions follow each other faster than they are collected: the last of which nothing is left.
+    #[must_use]
+    pub fn collected_meanwhile(&self) -> Option<i64> {
+        self.collecting.as_ref().map(|pass| pass.after).filter(|after| *after > 0)
     }
 }

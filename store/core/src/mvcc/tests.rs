@@ -128,6 +128,26 @@ fn compaction_hides_history_and_keeps_the_present() {
 }
 
 #[test]
+fn compactions_in_quick_succession_reach_the_last_key_too() {
+    let mut store = Store::new();
+    for key in 0..5000 {
+        store.run(put(&format!("e{key}"), "")).expect("a put");
+    }
+    let mut gone = 0;
+    for _ in 0..20 {
+        store.run(put("z", "")).expect("a put");
+        let compact = crate::wire::CompactionRequest { revision: store.mvcc.revision(), physical: false };
+        store.run(Request::Compact(compact)).expect("a compaction");
+        gone += store.mvcc.collect().0.len();
+    }
+    assert!(gone >= 10, "{gone} of 19 old versions are gone");
+    assert!(store.mvcc.collected_meanwhile().is_some_and(|to| (5002..store.mvcc.compacted()).contains(&to)));
+    while store.mvcc.collect().1 {}
+    assert_eq!(store.mvcc.collected_meanwhile(), None);
+    assert_eq!(store.mvcc.before(b"z", store.mvcc.revision()), None);
+}
+
+#[test]
 fn a_lease_takes_its_keys_along() {
     let mut store = Store::new();
     store.run(Request::LeaseGrant(LeaseGrantRequest { id: 7, ttl: 5 })).expect("granted");

@@ -159,8 +159,8 @@ fn copy(engine: &Arc<Engine>) -> Result<Arc<Copied>, StateError> {
 /// Collects a slice; returns whether there is more, and tells who waits for the end.
 fn collect(engine: &Engine) -> Result<bool, StateError> {
     let more = engine.state.collect()?;
-    if !more {
-        let to = engine.state.read().compacted();
+    let to = if more { engine.state.read().collected_meanwhile() } else { Some(engine.state.read().compacted()) };
+    if let Some(to) = to {
         engine.collected.send_replace(to);
     }
     Ok(more)
