@@ -74,6 +74,17 @@ impl Search {
         self.revision
     }
 
+    /// About how many bytes what it finds will take at most, without the keys' own.
+    #[must_use]
+    pub fn will_hold(&self) -> usize {
+        let wanted = match limit(&self.request) {
+            _ if self.from.is_none() => 0,
+            Some(limit) if !self.is_by_value() => limit.saturating_mul(2),
+            _ => self.enough,
+        };
+        usize::try_from(self.count).unwrap_or(0).min(wanted) * size_of::<Found>()
+    }
+
     /// Looks at up to `keys_max` keys more, in a state where the revision isn't collected; `false` once all is found.
     pub fn go_on(&mut self, mvcc: &Mvcc, keys_max: usize) -> bool {
         let Some(from) = self.from.take() else { return false };

@@ -108,6 +108,19 @@ fn limits_leave_the_count_alone() {
     assert_eq!(&store.range(&descending).expect("a read").kvs[0].key[..], b"c");
 }
 
+#[test]
+fn a_search_says_beforehand_how_many_keys_it_will_hold() {
+    let mut store = Store::new();
+    for key in 0..100 {
+        store.run(put(&format!("k{key}"), "")).expect("a put");
+    }
+    let keys = |limit, count_only| {
+        let search = Search::new(&store.mvcc, &RangeRequest { limit, count_only, ..everything(0) }).expect("a search");
+        search.will_hold() / size_of::<range::Found>()
+    };
+    assert_eq!([keys(0, false), keys(10, false), keys(i64::MAX, false), keys(0, true)], [100, 20, 100, 0]);
+}
+
 /// V4.
 #[test]
 fn compaction_hides_history_and_keeps_the_present() {

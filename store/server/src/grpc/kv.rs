@@ -67,7 +67,8 @@ impl Service {
     fn read_range(&self, asked: Asked, answer: oneshot::Sender<Reply<RangeResponse>>) {
         let Asked { caller, request, .. } = &asked;
         let mut share = self.engine.admission.share();
-        let small = match self.engine.state.find_range(request, |auth: &Auth| may_read(auth, caller, request)) {
+        let allow = |auth: &Auth| may_read(auth, caller, request);
+        let small = match self.engine.state.find_range(request, allow, |bytes| share.grow_encoded(bytes)) {
             Ok(found) if found.suits_pieces() => return self.read_large(asked, found, share, answer),
             Ok(found) => {
                 let newest = found.newest();

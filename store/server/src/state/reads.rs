@@ -82,20 +82,21 @@ impl Found<'_, Encoding> {
 }
 
 impl State {
-    /// Begins a read, if users and roles `allow` it.
+    /// Begins a read, if users and roles `allow` it. `admit` is told what it will hold of keys, before they are looked for.
     ///
     /// # Errors
-    /// [`RequestError`] of `allow`, or for a revision out of reach.
+    /// [`RequestError`] of `allow` or `admit`, or for a revision out of reach.
     pub(crate) fn find_range(
         &self,
         request: &RangeRequest,
         allow: impl Fn(&Auth) -> Result<(), RequestError>,
+        admit: impl FnMut(usize) -> Result<(), RequestError>,
     ) -> Result<Found<'_, Search>, RequestError> {
         let begin = |machine: &Machine, _: &Disk| {
             allow(&machine.auth)?;
             Search::new(&machine.mvcc, request)
         };
-        self.find(begin, std::slice::from_mut)
+        self.find(begin, std::slice::from_mut, admit)
     }
 
     /// Answers a read, and says the revision at which it was answered; else as [`State::find_range`] and
@@ -107,9 +108,9 @@ impl State {
         &self,
         request: &RangeRequest,
         allow: impl Fn(&Auth) -> Result<(), RequestError>,
-        admit: impl FnMut(usize) -> Result<(), RequestError>,
+        mut admit: impl FnMut(usize) -> Result<(), RequestError>,
     ) -> Result<(RangeResponse, i64), RequestError> {
-        let found = self.find_range(request, allow)?;
+        let found = self.find_range(request, allow, &mut admit)?;
         let newest = found.newest;
         Ok((found.finish(admit)?, newest))
     }
@@ -144,13 +145,13 @@ impl State {
         &self,
         request: &TxnRequest,
         allow: impl Fn(&Mvcc, &Auth) -> Result<(), RequestError>,
-        admit: impl FnMut(usize) -> Result<(), RequestError>,
+        mut admit: impl FnMut(usize) -> Result<(), RequestError>,
     ) -> Result<(TxnResponse, i64), RequestError> {
         let begin = |machine: &Machine, disk: &Disk| {
             allow(&machine.mvcc, &machine.auth)?;
             Reading::new(&machine.mvcc, request, disk)
         };
-        let found = self.find(begin, |reading| &mut reading.searches)?;
+        let found = self.find(begin, |reading| &mut reading.searches, &mut admit)?;
         Ok((found.read.finish(&*found.disk, admit)?, found.newest))
     }
 
@@ -159,6 +160,7 @@ impl State {
         &self,
         begin: impl Fn(&Machine, &Disk) -> Result<T, RequestError>,
         searches: impl Fn(&mut T) -> &mut [Search],
+        mut admit: impl FnMut(usize) -> Result<(), RequestError>,
     ) -> Result<Found<'_, T>, RequestError> {
         loop {
             let mut found = {
@@ -168,6 +170,7 @@ impl State {
                 let newest = current.machine.mvcc.revision();
                 Found { read, disk: current.disk.clone(), newest, _pins: pins }
             };
+            admit(searches(&mut found.read).iter().map(Search::will_hold).sum())?;
             let disk = found.disk.clone();
             if searches(&mut found.read).iter_mut().all(|search| self.find_keys(search, &disk)) {
                 return Ok(found);
