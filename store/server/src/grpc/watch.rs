@@ -98,13 +98,6 @@ struct Watcher {
     _place: (OwnedSemaphorePermit, Counted),
 }
 
-impl Watcher {
-    /// Whether it is given the same as others of its range: nothing must be read or cut for it alone.
-    fn is_alike(&self) -> bool {
-        self.prev_kv_above.is_none() && !self.fragment
-    }
-}
-
 /// One client's stream.
 struct Serving {
     service: Service,
@@ -282,7 +275,7 @@ impl Serving {
         self.cursors.pass(self.bell.watch(&request.key, &request.range_end));
         self.audience.add(&request.key, &request.range_end, watch_id);
         self.cursors.add(watch_id, Cursor::new(request.start_revision, published));
-        if !watcher.is_alike() || watcher.wanted.kinds != Kinds::ALL {
+        if watcher.prev_kv_above.is_some() || watcher.fragment || watcher.wanted.kinds != Kinds::ALL {
             self.particular.insert(watch_id);
         }
         self.watchers.insert(watch_id, watcher);

@@ -7,7 +7,7 @@
 //!
 //! Invariant
 //!   O1  Of what a client doesn't read, at most [`BYTES_MAX`] wait in its stream, or one revision where that is more:
-//!       twice, if some watchers of its range take all of it and others only its puts or its deletions.
+//!       twice, if some watchers of its range take all of it and others only its puts or its deletions; and a slice of what was before.
 
 use std::collections::VecDeque;
 use std::pin::Pin;
@@ -112,9 +112,9 @@ impl Parcel {
         Self { header: Answer { header, ..Answer::default() }.encode_to_vec(), ..Self::default() }
     }
 
-    /// Whether it has taken its room (O1).
-    pub(super) fn is_full(&self) -> bool {
-        self.bytes >= SLICE_BYTES_MAX
+    /// Bytes of its room that it hasn't taken (O1).
+    pub(super) fn room(&self) -> usize {
+        SLICE_BYTES_MAX.saturating_sub(self.bytes)
     }
 
     /// Tells each of some watchers of the same events, if there are any.

@@ -3,14 +3,16 @@
 //! Problem. To read for each watcher what there is for it costs as much for those for whom there is nothing, and for many
 //!          who want the same it is done as often.
 //! Idea.    Most watchers of a stream stand at the same place: what came since is read once, each change finds those who
-//!          want it, and nobody else is looked at. Whoever stands apart, or wants more than the change, is read for alone.
+//!          want it, and nobody else is looked at. Whoever stands apart, or needs the disk or fragments, is read for alone.
 
+use std::cell::LazyCell;
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use store_core::errors::RequestError;
-use store_core::watch::{Heard, Slice};
+use store_core::watch::{Heard, Slice, Told};
 
 use super::answer::{Answer, Counted, Gone, Parcel, Room, SLICE_BYTES_MAX};
 use super::{Kinds, Serving, Watcher, decided, reason};
@@ -48,16 +50,23 @@ fn encoded(engine: &Engine, slice: Slice, prev_kv_above: Option<i64>) -> Encoded
     Some((events, slice.reached))
 }
 
-/// Whether what was before a slice's events is little and in memory: then a thread that may block would cost more than all else.
-fn is_at_hand(engine: &Engine, slice: &Slice) -> bool {
+/// Events with what was before them, if that is in memory and they have at most so many bytes.
+fn at_hand<'a>(engine: &Engine, events: impl Iterator<Item = &'a Arc<Told>>, bytes_max: usize) -> Option<Vec<Bytes>> {
     let mut bytes = 0;
-    slice.events.iter().filter(|told| !told.creates).all(|told| {
-        let Some(event) = told.with_before(|| engine.state.before_at_once(told.key(), told.at.main)) else {
-            return false;
+    let each = events.map(|told| {
+        let event = match told.creates {
+            true => told.encoded().clone(),
+            false => told.with_before(|| engine.state.before_at_once(told.key(), told.at.main))?,
         };
         bytes += event.len();
-        bytes <= 3 * SLICE_BYTES_MAX
-    })
+        (bytes <= bytes_max).then_some(event)
+    });
+    each.collect()
+}
+
+/// Whether what was before a slice's events is little and in memory: then a thread that may block would cost more than all else.
+fn is_at_hand(engine: &Engine, slice: &Slice) -> bool {
+    at_hand(engine, slice.events.iter().filter(|told| !told.creates), 3 * SLICE_BYTES_MAX).is_some()
 }
 
 impl Serving {
@@ -105,8 +114,8 @@ impl Serving {
     /// or roles have changed, the ring doesn't hold it, or one revision is too much.
     fn tell_together(&mut self, to: i64) -> Option<Parcel> {
         let together = self.cursors.together();
-        // It ends with a revision beyond this, for which a parcel should have room.
-        let mut heard = Heard::new(together.next(), SLICE_BYTES_MAX / 2);
+        // It ends with a revision beyond this, for which a parcel should have room, and for what was before.
+        let mut heard = Heard::new(together.next(), SLICE_BYTES_MAX / if self.particular.is_empty() { 2 } else { 4 });
         self.service.engine.each_recent(together.next(), to, |told| heard.take(&self.audience, told))?;
         let reached = heard.reached(to);
         // Compacted while it was read: what was read may have holes (W2).
@@ -117,17 +126,28 @@ impl Serving {
         let (mut parcel, mut is_anyone_first) = (Parcel::new(self.service.header(to)), false);
         for (ids, events) in heard.by_range() {
             let (mut plain, mut by_kinds) = (Vec::with_capacity(ids.len()), BTreeMap::<Kinds, Vec<i64>>::new());
+            let (engine, room, mut comparing) = (&self.service.engine, parcel.room(), Vec::new());
+            let with_before = LazyCell::new(|| at_hand(engine, events.clone(), room));
+            let needs_more = |watcher: &Watcher| match watcher.prev_kv_above {
+                _ if watcher.fragment => true,
+                Some(above) => above >= together.next() || watcher.wanted.kinds != Kinds::ALL || with_before.is_none(),
+                None => false,
+            };
             for &id in ids {
                 match self.particular.get(&id).and_then(|id| self.watchers.get(id)) {
                     _ if !self.cursors.goes_along(id) => {}
-                    Some(watcher) if !watcher.is_alike() => {
+                    Some(watcher) if needs_more(watcher) => {
                         self.cursors.set_apart(id);
                         is_anyone_first = true;
                     }
-                    _ if parcel.is_full() => _ = self.cursors.set_apart(id),
+                    _ if room == 0 => _ = self.cursors.set_apart(id),
+                    Some(watcher) if watcher.prev_kv_above.is_some() => comparing.push(id),
                     Some(watcher) => by_kinds.entry(watcher.wanted.kinds).or_default().push(id),
                     None => plain.push(id),
                 }
+            }
+            if !comparing.is_empty() {
+                parcel.add(comparing, with_before.iter().flatten());
             }
             for (kinds, ids) in by_kinds.into_iter().chain([(Kinds::ALL, plain)]) {
                 parcel.add(ids, events.clone().filter(|told| kinds.take(told.is_deletion)).map(|told| told.encoded()));
