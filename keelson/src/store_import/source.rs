@@ -115,6 +115,8 @@ impl Source {
         let options = credentials.options(urls)?.with_connect_timeout(CONNECT_MAX);
         // A watch on a member that has gone silent would never end. etcd takes pings only beside a stream.
         let options = options.with_keep_alive(SILENCE_MAX, SILENCE_MAX).with_keep_alive_while_idle(false);
+        // Nor would one on a member that is cut off from the others.
+        let options = options.with_require_leader(true);
         Ok(Self { urls: urls.to_vec(), options, at: 0, client: None })
     }
 
