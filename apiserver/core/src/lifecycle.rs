@@ -169,8 +169,7 @@ fn drop_empty_lists(object: &mut Value) {
 /// what can't change.
 pub fn prepare_update(resource: &Resource, part: Part, old: &Value, new: &mut Value) -> Result<(), Status> {
     let (group, plural) = (resource.group, resource.name);
-    let seen = meta::resource_version(new);
-    if !seen.is_empty() && seen != "0" && seen != meta::resource_version(old) {
+    if is_outdated(old, new) {
         return Err(Status::conflict(group, plural, meta::name(old), OUTDATED));
     }
     if !meta::uid(new).is_empty() && meta::uid(new) != meta::uid(old) {
@@ -197,11 +196,24 @@ pub fn prepare_update(resource: &Resource, part: Part, old: &Value, new: &mut Va
     kinds::changed(resource, part, old, new)
 }
 
-/// Refuses other values for fields of the metadata that only the server sets.
+fn is_outdated(old: &Value, new: &Value) -> bool {
+    !["", "0", meta::resource_version(old)].contains(&meta::resource_version(new))
+}
+
+/// Refuses a patch that changes the uid. One that is of another version too, or of a Scale, is left to [`prepare_update`]: its writer
+/// knew an earlier object of the name, and is to try again.
 ///
 /// # Errors
 /// 422.
-pub fn check_kept(resource: &Resource, fields: &[&str], old: &Value, new: &Value) -> Result<(), Status> {
+pub fn check_patched_uid(resource: &Resource, old: &Value, new: &Value) -> Result<(), Status> {
+    if resource.subresource == Some("scale") || is_outdated(old, new) {
+        return Ok(());
+    }
+    check_kept(resource, &["uid"], old, new)
+}
+
+/// Refuses other values for fields of the metadata that only the server sets.
+fn check_kept(resource: &Resource, fields: &[&str], old: &Value, new: &Value) -> Result<(), Status> {
     let fault = |field: &&str| {
         let other = new["metadata"]
             .get(field)

@@ -51,11 +51,15 @@ pub fn with_scale(resource: &Resource, object: &Value, scale: &Value) -> Result<
     }
     let mut changed = object.clone();
     meta::put(&mut changed, replicas_path(resource), replicas.into());
-    // What a Scale was read of guards the write.
-    for field in ["resourceVersion", "uid"].into_iter().filter(|field| !meta::field(scale, field).is_empty()) {
-        meta::set(&mut changed, field, meta::field(scale, field));
-    }
+    guard(&mut changed, scale);
     Ok(changed)
+}
+
+/// What a Scale was read of guards the write of its workload.
+pub fn guard(workload: &mut Value, scale: &Value) {
+    for field in ["resourceVersion", "uid"].into_iter().filter(|field| !meta::field(scale, field).is_empty()) {
+        meta::set(workload, field, meta::field(scale, field));
+    }
 }
 
 /// The workload whose Scale a patch has changed.

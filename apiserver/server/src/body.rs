@@ -188,7 +188,7 @@ impl<'a> Patch<'a> {
         call.warn(prune(target, &mut object, validation).map_err(invalid_patch)?);
         check_kind(resource, &mut object).map_err(invalid_patch)?;
         check_identity(target, &mut object)?;
-        lifecycle::check_kept(resource, &["uid"], old, &object).map(|()| object)
+        lifecycle::check_patched_uid(resource, old, &object).map(|()| object)
     }
 }
 

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use api::status::Status;
 use apiserver_core::meta;
-use apiserver_core::scale::{patched, replicas_path, scale_of, with_scale};
+use apiserver_core::scale::{guard, patched, replicas_path, scale_of, with_scale};
 use http::{Response, StatusCode};
 use serde_json::{Value, json};
 
@@ -51,6 +51,7 @@ async fn patch(app: &Arc<App>, call: &Call, target: &Target) -> Result<Value, St
     let Some(patch) = Patch::of(call, target)? else {
         let mut workload = json!({"apiVersion": resource.api_version(), "kind": resource.kind, "metadata": {}});
         let scale = body::applied(call, target)?;
+        guard(&mut workload, &scale);
         if meta::at(&scale, "/spec/replicas").is_some() {
             meta::set(&mut workload, "name", target.name());
             workload = with_scale(resource, &workload, &scale)?;

@@ -151,7 +151,7 @@ impl Applied<'_> {
         if target.subresource() == "scale" {
             scale::settle_applied(target.resource, old, &mut merged)?;
         }
-        lifecycle::check_kept(target.resource, &["uid"], old, &merged)?;
+        lifecycle::check_patched_uid(target.sub.unwrap_or(target.resource), old, &merged)?;
         if has_foreign {
             conflicts.extend(versions.yield_changes([&live, &merged], &mut owners).await?);
             if !force && !conflicts.is_empty() {
