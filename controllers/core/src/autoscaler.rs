@@ -48,6 +48,8 @@ pub struct Observed {
     pub scale: Result<Scale, String>,
     /// The target's pods.
     pub pods: Vec<Arc<Pod>>,
+    /// The names of other autoscalers whose targets have some of those pods.
+    pub rivals: Vec<String>,
     /// For each of the autoscaler's metrics, the items that its API lists, or why it doesn't: `metrics.k8s.io` of resources,
     /// `custom.metrics.k8s.io` of pods and objects, `external.metrics.k8s.io` of the rest.
     pub metrics: Vec<Result<Vec<Value>, String>>,
@@ -156,6 +158,11 @@ fn measured(observed: &Observed, scale: &Scale, report: &mut Report) -> Option<i
     if !scale.has_selector {
         let why = "the HPA target's scale is missing a selector";
         report.tell("ScalingActive", false, "InvalidSelector", why);
+        return None;
+    }
+    if !observed.rivals.is_empty() {
+        let why = format!("the target's pods are controlled by other HPAs too: {}", observed.rivals.join(", "));
+        report.tell("ScalingActive", false, "AmbiguousSelector", &why);
         return None;
     }
     let metrics = observed.autoscaler.spec.metrics.as_deref().unwrap_or_default();

@@ -1,14 +1,16 @@
 //! Autoscalers: what their targets want and what pods use has to be asked for.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::Arc;
 
+use api::selector::labels::Selector;
 use controllers_core::Write;
 use controllers_core::autoscaler::{self, EVERY, Memory, Observed, Scale, selector_text};
 use controllers_core::queue::Key;
 use http::Request;
 use k8s_openapi::api::autoscaling::v2::{HorizontalPodAutoscaler, MetricSpec};
 use k8s_openapi::api::core::v1::Pod;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use parking_lot::Mutex;
 use serde_json::Value;
 
@@ -21,15 +23,42 @@ use crate::owner::Worked;
 /// An autoscaler may name thousands.
 const METRICS_AT_ONCE: usize = 8;
 
-/// What each autoscaler remembers, by its UID. One is looked at once at a time.
+/// What is remembered of autoscalers, by their UIDs. One is looked at once at a time.
 #[derive(Clone, Default)]
-pub(crate) struct Memories(Arc<Mutex<HashMap<String, Memory>>>);
+pub(crate) struct Memories {
+    decisions: Arc<Mutex<HashMap<String, Memory>>>,
+    claims: Arc<Mutex<HashMap<String, Claim>>>,
+}
+
+/// Which pods an autoscaler's target had when it was last looked at.
+struct Claim {
+    namespace: String,
+    name: String,
+    selector: Selector,
+}
 
 impl Memories {
     /// Forgets those that are gone.
     pub(crate) fn keep(&self, autoscalers: &[Arc<HorizontalPodAutoscaler>]) {
-        let is_there = |uid: &String| autoscalers.iter().any(|one| one.metadata.uid.as_ref() == Some(uid));
-        self.0.lock().retain(|uid, _| is_there(uid));
+        let there = HashSet::<&String>::from_iter(autoscalers.iter().filter_map(|one| one.metadata.uid.as_ref()));
+        self.decisions.lock().retain(|uid, _| there.contains(uid));
+        self.claims.lock().retain(|uid, _| there.contains(uid));
+    }
+
+    /// Notes by what an autoscaler selects these pods, and names the others that select any of them.
+    fn claim(&self, by: &ObjectMeta, selector: Option<Selector>, pods: &[Arc<Pod>]) -> Vec<String> {
+        let [uid, namespace, name] = [&by.uid, &by.namespace, &by.name].map(|text| text.clone().unwrap_or_default());
+        let mut claims = self.claims.lock();
+        claims.remove(&uid);
+        let mut labels = Vec::from_iter(pods.iter().filter_map(|pod| pod.metadata.labels.as_ref()));
+        labels.dedup();
+        let is_rival = |other: &&Claim| {
+            other.namespace == namespace && other.name != name && labels.iter().any(|one| other.selector.matches(one))
+        };
+        let mut rivals = Vec::from_iter(claims.values().filter(is_rival).map(|other| other.name.clone()));
+        rivals.sort();
+        claims.extend(selector.map(|selector| (uid, Claim { namespace, name, selector })));
+        rivals
     }
 }
 
@@ -56,6 +85,7 @@ pub(crate) async fn keep(
     let mut pods = if exact.is_empty() { pods.of_namespace(&namespace) } else { pods.selected(&namespace, &exact) };
     let of = |pod: &Pod| pod.metadata.labels.clone().unwrap_or_default();
     pods.retain(|pod| selects.as_ref().is_some_and(|selector| selector.matches(&of(pod))));
+    let rivals = memories.claim(&autoscaler.metadata, selects, &pods);
     let (mut metrics, wanted) = (Vec::new(), autoscaler.spec.metrics.as_deref().unwrap_or_default());
     for some in wanted.chunks(METRICS_AT_ONCE) {
         let asked = some.iter().map(async |metric| {
@@ -66,12 +96,12 @@ pub(crate) async fn keep(
     }
     let now = jiff::Timestamp::now().as_second();
     let uid = autoscaler.metadata.uid.clone().unwrap_or_default();
-    let observed = Observed { autoscaler, scale: scale.map(|(scale, _)| scale), pods, metrics, now };
-    let writes = autoscaler::reconcile(&observed, memories.0.lock().entry(uid.clone()).or_default());
+    let observed = Observed { autoscaler, scale: scale.map(|(scale, _)| scale), pods, rivals, metrics, now };
+    let writes = autoscaler::reconcile(&observed, memories.decisions.lock().entry(uid.clone()).or_default());
     let (scaling, rest) = writes.split_at(usize::from(matches!(writes.first(), Some(Write::PatchScale(..)))));
     let (_, scaled) = execute(&writer, scaling).await;
     let instead = scaled.as_ref().err().map(|error| {
-        autoscaler::not_rescaled(&observed, memories.0.lock().entry(uid).or_default(), &error.for_people())
+        autoscaler::not_rescaled(&observed, memories.decisions.lock().entry(uid).or_default(), &error.for_people())
     });
     let (made, result) = execute(&writer, instead.as_ref().map_or(rest, Option::as_slice)).await;
     Worked { key, made, result: scaled.and(result), again: u64::try_from(EVERY * 1000).ok() }
@@ -165,5 +195,21 @@ mod tests {
             "/apis/external.metrics.k8s.io/v1beta1/namespaces/a/hits?labelSelector=verb%3DGET",
         ];
         assert_eq!(paths, expected);
+    }
+
+    #[test]
+    fn autoscalers_of_the_same_pods_know_of_each_other_while_they_are_there() {
+        let labels = Some([("app".to_owned(), "web".to_owned())].into());
+        let pods = [Arc::new(Pod { metadata: ObjectMeta { labels, ..ObjectMeta::default() }, ..Pod::default() })];
+        let memories = Memories::default();
+        let claim = |namespace: &str, name: &str, selector| {
+            let [uid, namespace, name] = [name, namespace, name].map(|text| Some(text.to_owned()));
+            let by = ObjectMeta { uid, namespace, name, ..ObjectMeta::default() };
+            memories.claim(&by, api::selector::labels::parse(selector).ok(), &pods).join(" ")
+        };
+        assert_eq!([claim("a", "one", "app=web"), claim("b", "far", "app=web")], ["", ""]);
+        assert_eq!([claim("a", "two", "app"), claim("a", "one", "app=web")], ["one", "two"]);
+        memories.keep(&[]);
+        assert_eq!(claim("a", "one", "app=web"), "");
     }
 }

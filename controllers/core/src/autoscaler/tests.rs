@@ -45,6 +45,7 @@ impl World {
             autoscaler: self.autoscaler.clone(),
             scale: Ok(Scale { replicas: self.replicas, version: "7".to_owned(), has_selector: true }),
             pods: (0..self.uses.len()).map(|number| pod(number, 3600)).collect(),
+            rivals: Vec::new(),
             metrics: self
                 .autoscaler
                 .spec
@@ -107,6 +108,14 @@ fn more_use_takes_more_pods() {
         World::new(&json!({"behavior": {"scaleUp": {"tolerance": "50m"}}}), &[Some("54m"), Some("54m")]).look(0),
         3
     );
+}
+
+#[test]
+fn two_autoscalers_do_not_fight_over_the_same_pods() {
+    let mut world = World::new(&json!({}), &[Some("80m"), Some("100m")]);
+    let replicas = world.see(&Observed { rivals: vec!["other".to_owned()], ..world.observed() });
+    assert_eq!((replicas, world.reason("ScalingActive").as_str()), (2, "False AmbiguousSelector"));
+    assert_eq!(world.look(15), 4);
 }
 
 #[test]
