@@ -7,6 +7,7 @@
 //!   D2  Names are accepted by a write of their own: its author may watch for that from the version that he was answered.
 //!   D3  One server gives no name to two definitions, however many are made at once.
 //!   D4  No watch outlives the schema by which it prunes: an informer would keep objects without their new fields, and write them so.
+//!       Nor is one resumed from before it.
 //!   D5  All objects of a definition of generation 1 were written by it, and are served as they lie. One that finds others, which
 //!       an earlier one of its name has left, begins with generation 2.
 
@@ -60,23 +61,25 @@ pub(crate) struct Definitions {
 struct Generation {
     uid: String,
     number: i64,
+    /// The revision at which it was first seen.
+    since: i64,
     /// Cancels when it is dropped.
     over: DropGuard,
 }
 
 impl Generation {
-    fn new(uid: &str, number: i64) -> Self {
-        Self { uid: uid.to_owned(), number, over: CancellationToken::new().drop_guard() }
+    fn new(uid: &str, number: i64, since: i64) -> Self {
+        Self { uid: uid.to_owned(), number, since, over: CancellationToken::new().drop_guard() }
     }
 }
 
 impl Definitions {
     fn take(&mut self, seen: &Seen<'_>) {
         let definition = seen.now.and_then(|bytes| serde_json::from_slice::<Value>(bytes).ok());
-        self.set(seen.name, definition.as_ref());
+        self.set(seen.name, definition.as_ref(), seen.revision);
     }
 
-    fn set(&mut self, name: &str, definition: Option<&Value>) {
+    fn set(&mut self, name: &str, definition: Option<&Value>, revision: i64) {
         self.ending.remove(name);
         if let Some(ending) = definition.filter(|definition| meta::is_deleting(definition)) {
             self.ending.insert(name.to_owned(), meta::finalizers(ending).contains(&kinds::CLEANUP));
@@ -100,7 +103,10 @@ impl Definitions {
         // Watchers of one that is being deleted see its objects go.
         let is_over = |known: &Generation| known.uid != uid || known.number != number && !meta::is_deleting(definition);
         if self.generations.get(name).is_none_or(is_over) {
-            self.generations.insert(name.to_owned(), Generation::new(uid, number));
+            self.generations.insert(name.to_owned(), Generation::new(uid, number, revision));
+        } else if let Some(known) = self.generations.get_mut(name).filter(|known| known.since == 0) {
+            // A watch had told of it before it was seen here.
+            known.since = revision;
         }
     }
 
@@ -126,7 +132,7 @@ impl Definitions {
     pub(crate) fn until_changed(&mut self, version: &Version) -> CancellationToken {
         let known = self.generations.entry(name_of(version.resource));
         let over =
-            known.or_insert_with(|| Generation::new(&version.uid, version.generation)).over.token().child_token();
+            known.or_insert_with(|| Generation::new(&version.uid, version.generation, 0)).over.token().child_token();
         if self.supersedes(version) {
             over.cancel();
         }
@@ -137,6 +143,16 @@ impl Definitions {
     pub(crate) fn supersedes(&self, version: &Version) -> bool {
         let known = self.generations.get(&name_of(version.resource));
         known.is_some_and(|known| known.uid != version.uid || known.number > version.generation)
+    }
+
+    /// The revision since which a custom resource's objects are shown as they are now (D4); 0 of any other.
+    pub(crate) fn since(&self, resource: &Resource) -> i64 {
+        resource.custom.as_ref().and_then(|_| self.generations.get(&name_of(resource))).map_or(0, |known| known.since)
+    }
+
+    /// Whether another definition has taken the name of a version's (D5).
+    pub(crate) fn replaces(&self, version: &Version) -> bool {
+        self.generations.get(&name_of(version.resource)).is_some_and(|known| known.uid != version.uid)
     }
 
     /// The versions that a custom resource is served in.
@@ -369,10 +385,13 @@ mod tests {
     fn a_watch_ends_with_its_schema_whenever_it_asks_for_that() {
         let (mut definitions, first) = (Definitions::default(), custom::versions(&boats(1)).remove(0));
         let early = definitions.until_changed(&first);
-        definitions.set(NAME, Some(&boats(1)));
+        definitions.set(NAME, Some(&boats(1)), 5);
         let in_time = definitions.until_changed(&first);
+        assert_eq!(definitions.since(first.resource), 5);
         assert!(!early.is_cancelled() && !in_time.is_cancelled());
-        definitions.set(NAME, Some(&boats(2)));
+        definitions.set(NAME, Some(&boats(2)), 7);
+        definitions.set(NAME, Some(&boats(2)), 9);
+        assert_eq!(definitions.since(first.resource), 7);
         let late = definitions.until_changed(&first);
         assert_eq!([early, in_time, late].map(|over| over.is_cancelled()), [true; 3]);
         assert!(!definitions.until_changed(&custom::versions(&boats(2))[0]).is_cancelled());
@@ -384,7 +403,7 @@ mod tests {
         let (of_the_gone, mut anew) = (definitions.until_changed(&first), boats(1));
         assert!(!definitions.supersedes(&first), "its last objects are still seen to go");
         meta::set(&mut anew, "uid", "other");
-        definitions.set(NAME, Some(&anew));
+        definitions.set(NAME, Some(&anew), 5);
         assert!(of_the_gone.is_cancelled() && definitions.supersedes(&first));
     }
 }

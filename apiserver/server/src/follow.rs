@@ -29,6 +29,8 @@ pub(crate) struct Seen<'a> {
     pub(crate) name: &'a str,
     pub(crate) before: Option<&'a [u8]>,
     pub(crate) now: Option<&'a [u8]>,
+    /// Of the change, or the object's last.
+    pub(crate) revision: i64,
 }
 
 /// What follows kinds.
@@ -45,18 +47,18 @@ fn show<T>(
     state: &mut T,
     take: fn(&mut T, &Seen<'_>),
     resource: &'static Resource,
-    change: (&str, Option<&[u8]>, Option<&[u8]>),
+    change: (&str, i64, Option<&[u8]>, Option<&[u8]>),
 ) {
-    let (key, before, now) = change;
+    let (key, revision, before, now) = change;
     let place = key.strip_prefix(storage_form::prefix(resource).as_str()).unwrap_or_default();
     let (namespace, name) =
         if resource.namespaced { place.split_once('/').unwrap_or(("", place)) } else { ("", place) };
-    take(state, &Seen { resource, namespace, name, before, now });
+    take(state, &Seen { resource, namespace, name, before, now, revision });
 }
 
 fn show_change<T>(state: &mut T, take: fn(&mut T, &Seen<'_>), resource: &'static Resource, change: &Change) {
     let [before, now] = change.states();
-    show(state, take, resource, (&change.key, before, now));
+    show(state, take, resource, (&change.key, change.revision, before, now));
 }
 
 impl Follower {
@@ -141,7 +143,9 @@ impl Follower {
         let mut later = Vec::new();
         let revision = {
             let listing = self.storage.scan(&prefix, 0, |page| {
-                page.items.iter().for_each(|item| show(state, take, resource, (&item.key, None, Some(&item.value))));
+                for item in &page.items {
+                    show(state, take, resource, (&item.key, item.revision, None, Some(&item.value)));
+                }
                 true
             });
             tokio::pin!(listing);

@@ -99,8 +99,13 @@ pub(crate) async fn list(app: &Arc<App>, call: &Call, target: &Target) -> Result
     let (view, mut options) = (view(call, target, "list")?, ListOptions::parse(&call.query, false)?);
     read::check_fields(target.resource, &options)?;
     let is_streamed = options.limit == 0 && view.form.encoding == Encoding::Json;
-    // Kubernetes' own rule: a page of a given revision without a match is exact.
-    if options.limit > 0 && options.resource_version > Some(0) {
+    // Kubernetes' own rule: a page of a given revision without a match is exact, unless it names one object. Nor is it from
+    // before its definition changed: an informer that lists so could never watch from there.
+    let is_of_revision = |version| version > 0 && version >= app.definitions.read().since(target.resource);
+    if options.limit > 0
+        && options.resource_version.is_some_and(is_of_revision)
+        && read::only_name(target, &options).is_none()
+    {
         options.version_match.get_or_insert(VersionMatch::Exact);
     }
     let pages = Pages::in_turn(target, &options, PAGE_BYTES).await?;

@@ -101,8 +101,8 @@ pub(crate) async fn watch(app: &Arc<App>, call: &Call, target: &Target) -> Resul
     let frames = match open(app.clone(), call.account.clone(), target, (options, selectors), view).await {
         Ok(watch) => frames(watch, call.extensions.get::<Near>().is_some()),
         // A version that is still to come: kube-apiserver finds that out when the watch has begun. Told so by a code with
-        // `Retry-After`, client-go would ask ten times more before it starts over.
-        Err(status) if status.code() == 504 => {
+        // `Retry-After`, client-go would ask ten times more before it starts over. So is one that is too old.
+        Err(status) if matches!(status.code(), 410 | 504) => {
             futures::stream::iter([frame(target.resource, plain_json(view), "ERROR", status.to_json())?]).boxed()
         }
         Err(status) => return Err(status),
@@ -145,6 +145,10 @@ async fn open(
     let sent = if from_state {
         beginning.insert(Beginning::read(&app, &account, target, &options, view).await?).revision()
     } else if let Some(version @ 1..) = options.resource_version {
+        let since = app.definitions.read().since(target.resource);
+        if version < since {
+            return Err(Status::expired(format!("too old resource version: {version} ({since})")));
+        }
         version
     } else {
         app.storage.revision().await.map_err(read::storage_status)?

@@ -270,8 +270,10 @@ fn after_an_upgrade_each_reader_sees_each_object_by_his_version() {
         assert_eq!(["a", "b", "c"].map(|name| get(&format!("{boats}/{name}"))), listed[..]);
         assert_eq!(meta::items(&get(&format!("{boats}?labelSelector=name!%3Da")), "/items"), &listed[1..]);
         assert_eq!(watched(format!("{boats}?resourceVersion=0")), listed);
-        assert_eq!(watched(format!("{boats}?resourceVersion={start}")), listed);
-        assert_eq!(watched(format!("{boats}?resourceVersion={start}&labelSelector=name!%3Da")), listed[1..]);
+        assert_eq!(watched(format!("{boats}?resourceVersion=0&labelSelector=name!%3Da")), listed[1..]);
+        // D4: who knew them without their defaults lists anew, and can watch from there.
+        assert_eq!(watched(format!("{boats}?resourceVersion={start}"))[0]["reason"], "Expired");
+        assert_eq!(meta::items(&get(&format!("{boats}?resourceVersion={start}&limit=500")), "/items"), listed);
     }
 }
 
