@@ -77,10 +77,7 @@ async fn make(
 ) -> Result<Written, Status> {
     let (resource, dry_run, mut now) = (target.resource, call.options()?.dry_run, moment());
     lifecycle::set_namespace(resource, &target.namespace, &mut object)?;
-    if app.definitions.read().is_ending(resource) {
-        let why = "create not allowed while custom resource definition is terminating";
-        return Err(Status::forbidden(resource.group, resource.name, meta::called(&object), why));
-    }
+    check_defined(app, target, &object)?;
     let mut beside = admission::on_create(app, resource, &target.namespace, meta::called(&object)).await?;
     let inherits_labels = kinds::inherits_labels(resource, &object);
     target.default(&mut object);
@@ -104,6 +101,8 @@ async fn make(
         if later.is_none() {
             admission.validate_new(&object, owned.as_deref()).await?;
         }
+        // Webhooks may have taken their time.
+        check_defined(app, target, &object)?;
         let defined = (resource.group == definitions::GROUP && !dry_run).then(|| meta::name(&object).to_owned());
         match (
             store(
@@ -134,6 +133,17 @@ async fn make(
         }
     }
     Err(Status::already_exists(resource.group, resource.name, meta::called(&object)))
+}
+
+/// Refuses a custom object whose definition is going, or has been made anew: that one would serve it unpruned.
+fn check_defined(app: &App, target: &Target, object: &Value) -> Result<(), Status> {
+    let Some(version) = &target.custom else { return Ok(()) };
+    let (definitions, resource) = (app.definitions.read(), target.resource);
+    if definitions.is_ending(resource) || definitions.replaces(version) {
+        let why = "create not allowed while custom resource definition is terminating";
+        return Err(Status::forbidden(resource.group, resource.name, meta::called(object), why));
+    }
+    Ok(())
 }
 
 /// Creates an object that the server needs itself: nobody admits it, and its fields are a `manager`'s.

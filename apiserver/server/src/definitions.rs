@@ -152,7 +152,8 @@ impl Definitions {
 
     /// Whether another definition has taken the name of a version's (D5).
     pub(crate) fn replaces(&self, version: &Version) -> bool {
-        self.generations.get(&name_of(version.resource)).is_some_and(|known| known.uid != version.uid)
+        let name = name_of(version.resource);
+        self.served.contains_key(&name) && self.generations.get(&name).is_some_and(|known| known.uid != version.uid)
     }
 
     /// The versions that a custom resource is served in.
@@ -404,6 +405,6 @@ mod tests {
         assert!(!definitions.supersedes(&first), "its last objects are still seen to go");
         meta::set(&mut anew, "uid", "other");
         definitions.set(NAME, Some(&anew), 5);
-        assert!(of_the_gone.is_cancelled() && definitions.supersedes(&first));
+        assert!(of_the_gone.is_cancelled() && definitions.supersedes(&first) && definitions.replaces(&first));
     }
 }
