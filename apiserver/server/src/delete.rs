@@ -1,6 +1,6 @@
 //! Deletions: of an object, or of all that a selector picks.
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use api::resources;
 use api::status::Status;
@@ -176,17 +176,25 @@ pub(crate) async fn delete_collection(app: &Arc<App>, call: &Call, target: &Targ
     let (mut list, options) = (render::List::new(target.resource, view), &options);
     while let Some(items) = pages.next(app).await? {
         held.grow_alone(read::bytes_of(&items))?;
-        let deleting = futures::stream::iter(items).map(async |item| {
-            let object = conversion::decode(app, target, &item).await?;
-            match remove_for(app, call, &target.one(&object), options).await {
-                // But for the case that somebody else was faster.
-                Err(status) if status.code() != 404 => Err(status),
-                _ => Ok(object),
-            }
-        });
+        // After a failure none begins, and those that have begun end: a Service would leave its Endpoints.
+        let failure = OnceLock::new();
+        let deleting =
+            futures::stream::iter(items.into_iter().take_while(|_| failure.get().is_none())).map(async |item| {
+                let object = conversion::decode(app, target, &item).await?;
+                match remove_for(app, call, &target.one(&object), options).await {
+                    // But for the case that somebody else was faster.
+                    Err(status) if status.code() != 404 => Err(status),
+                    _ => Ok(object),
+                }
+            });
         let mut deleting = deleting.buffered(AT_ONCE);
         while let Some(listed) = deleting.next().await {
-            list.push(listed?)?;
+            if let Err(status) = listed.and_then(|object| list.push(object)) {
+                failure.get_or_init(|| status);
+            }
+        }
+        if let Some(status) = failure.get() {
+            return Err(status.clone());
         }
     }
     crate::list::whole(list, view, pages.metadata())
