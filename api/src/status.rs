@@ -317,7 +317,7 @@ impl Status {
     /// 504: a revision that the store hasn't reached, so perhaps another store's.
     #[must_use]
     pub fn too_large_version(asked: i64, current: i64) -> Self {
-        let status = Self::timeout(format!("Too large resource version: {asked}, current: {current}"), 1);
+        let status = Self::timeout(format!("Timeout: Too large resource version: {asked}, current: {current}"), 1);
         status.because("ResourceVersionTooLarge", "Too large resource version")
     }
 

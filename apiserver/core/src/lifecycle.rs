@@ -172,14 +172,7 @@ pub fn prepare_update(resource: &Resource, part: Part, old: &Value, new: &mut Va
     if is_outdated(old, new) {
         return Err(Status::conflict(group, plural, meta::name(old), OUTDATED));
     }
-    if !meta::uid(new).is_empty() && meta::uid(new) != meta::uid(old) {
-        let why = format!(
-            "Precondition failed: UID in precondition: {}, UID in object meta: {}",
-            meta::uid(new),
-            meta::uid(old)
-        );
-        return Err(Status::conflict(group, plural, meta::name(old), &why));
-    }
+    check_uid(resource, old, new)?;
     if part == Part::Main && !meta::is_deleting(old) {
         check_kept(resource, &["deletionTimestamp", "deletionGracePeriodSeconds"], old, new)?;
     }
@@ -194,6 +187,23 @@ pub fn prepare_update(resource: &Resource, part: Part, old: &Value, new: &mut Va
         bump_generation(resource, old, new);
     }
     kinds::changed(resource, part, old, new)
+}
+
+/// Refuses a new version of an earlier object of the name, in the words that programs look for.
+///
+/// # Errors
+/// 409.
+pub fn check_uid(resource: &Resource, old: &Value, new: &Value) -> Result<(), Status> {
+    let (meant, own, name) = (meta::uid(new), meta::uid(old), meta::name(old));
+    if meant.is_empty() || meant == own {
+        return Ok(());
+    }
+    let key = ["/registry", resource.name, meta::namespace(old), name].join("/").replace("//", "/");
+    let why = format!(
+        "StorageError: invalid object, Code: 4, Key: {key}, ResourceVersion: 0, \
+         AdditionalErrorMsg: Precondition failed: UID in precondition: {meant}, UID in object meta: {own}"
+    );
+    Err(Status::conflict(resource.group, resource.name, name, &why))
 }
 
 fn is_outdated(old: &Value, new: &Value) -> bool {

@@ -38,16 +38,16 @@ fn selector_text(resource: &Resource, object: &Value) -> String {
 /// Puts a Scale's replicas into the workload.
 ///
 /// # Errors
-/// 422 for fewer than none.
+/// 422 for fewer than none, or invalid labels.
 pub fn with_scale(resource: &Resource, object: &Value, scale: &Value) -> Result<Value, Status> {
     let replicas = scale.pointer("/spec/replicas").and_then(Value::as_i64).unwrap_or(0);
+    let mut causes = crate::kinds::label_faults(scale);
     if replicas < 0 {
-        let cause = Cause::new(
-            "FieldValueInvalid",
-            "spec.replicas",
-            format!("Invalid value: {replicas}: must be greater than or equal to 0"),
-        );
-        return Err(Status::invalid("autoscaling", "Scale", meta::name(object), vec![cause]));
+        let why = format!("Invalid value: {replicas}: must be greater than or equal to 0");
+        causes.push(Cause::new("FieldValueInvalid", "spec.replicas", why));
+    }
+    if !causes.is_empty() {
+        return Err(Status::invalid("autoscaling", "Scale", meta::name(object), causes));
     }
     let mut changed = object.clone();
     meta::put(&mut changed, replicas_path(resource), replicas.into());

@@ -67,7 +67,8 @@ pub(crate) async fn update(app: &Arc<App>, call: &Call, target: &Target) -> Resu
     let (resource, view) = (target.resource, view(call, target, "update")?);
     let mut received = body::object(call, target)?;
     body::check_identity(target, &mut received)?;
-    let replace = |_: &Value| seen(target, received.clone());
+    let replace =
+        |old: &Value| lifecycle::check_uid(resource, old, &received).and_then(|()| seen(target, received.clone()));
     let may_create = target.sub.is_none() && kinds::is_created_by_update(resource);
     for _ in 0..COMINGS_MAX {
         match modify_for(app, call, target, replace).await {

@@ -66,6 +66,13 @@ pub(crate) use seen::Seen;
 /// Largest size of all values of a ConfigMap or Secret together. Source: `pkg/apis/core/types.go` MaxSecretSize.
 const CONTENT_BYTES_MAX: usize = 1024 * 1024;
 
+/// What is wrong with the labels of something that isn't stored.
+pub(crate) fn label_faults(object: &Value) -> Vec<api::status::Cause> {
+    let (mut causes, place) = (Causes::default(), Place::OBJECT.field("metadata"));
+    placement::labels(at(object, "/metadata/labels"), &place.field("labels"), &mut causes);
+    causes.into_found()
+}
+
 /// Checks an object that is about to be stored for the first time.
 ///
 /// # Errors

@@ -66,7 +66,7 @@ fn bad_input_is_answered_as_kubernetes_answers_it() {
         get(&cluster, &format!("{MAPS}?resourceVersion=999999")),
         504,
         "Timeout",
-        "Too large resource version: 999999, current: ",
+        "Timeout: Too large resource version: 999999, current: ",
     );
     expect(post(&cluster, MAPS, &json!({"metadata": {}})), 422, "Invalid", "name or generateName is required");
     let strict = format!("{MAPS}?fieldValidation=Strict");
