@@ -168,9 +168,14 @@ impl Storage for Log {
             return Err(Error::Store(StorageError::Unavailable));
         }
         let range = (low - self.first) as usize..(high - self.first) as usize;
-        let mut entries: Vec<Entry> = self.entries.range(range).cloned().collect();
-        raft::util::limit_size(&mut entries, max_size.into());
-        Ok(entries)
+        // Counted before any is copied: who is far behind is sent a small part, again and again. The first goes however large it is.
+        let (bytes_max, mut bytes) = (max_size.into().unwrap_or(u64::MAX), 0);
+        let fits = |entry: &&Entry| {
+            bytes += u64::from(protobuf::Message::compute_size(*entry));
+            bytes <= bytes_max
+        };
+        let count = self.entries.range(range.clone()).take_while(fits).count().max(1);
+        Ok(self.entries.range(range).take(count).cloned().collect())
     }
 
     fn term(&self, index: u64) -> Result<u64> {
@@ -210,4 +215,23 @@ impl Storage for Log {
 fn knows(snapshot: &Snapshot, member: u64) -> bool {
     let members = snapshot.get_metadata().get_conf_state();
     members.voters.contains(&member) || members.learners.contains(&member)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_message_takes_no_room_for_the_rest_of_the_log() {
+        let entry = |index| Entry { index, term: 1, data: vec![7; 1000].into(), ..Entry::default() };
+        let (all, mut log) = (Vec::from_iter((1..=1000).map(entry)), Log::new(0, 0, ConfState::default()));
+        log.append(&all);
+        for bytes_max in [Some(0), Some(4096), None] {
+            let sent = Storage::entries(&log, 1, 1001, bytes_max, GetEntriesContext::empty(true)).expect("entries");
+            let mut expected = all.clone();
+            raft::util::limit_size(&mut expected, bytes_max);
+            assert_eq!(sent, expected);
+            assert!(sent.capacity() <= 4 * sent.len(), "room for {}", sent.capacity());
+        }
+    }
 }
