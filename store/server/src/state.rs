@@ -312,12 +312,14 @@ impl State {
     /// Deletes a slice of what compaction left behind, then moves what is left of the log's segments that hold little
     /// else; `false` once all is done. What open reads began with waits.
     pub(crate) fn collect(&self) -> Result<bool, StateError> {
-        let mut current = self.current.write();
-        // R1. Reads that begin from now on are at or after the compacted revision.
-        if self.pins.any_before(current.machine.mvcc.compacted()) {
+        // Where one pass follows the other, no segment would go otherwise.
+        let is_between_passes = self.current.read().machine.mvcc.is_between_passes();
+        if is_between_passes && self.disk().move_values()? {
             return Ok(true);
         }
-        let (gone, more) = current.machine.mvcc.collect();
+        let mut current = self.current.write();
+        // R1. Reads that begin from now on are at or after the compacted revision.
+        let (gone, more) = current.machine.mvcc.collect_sparing(|floor| self.pins.any_before(floor));
         if !gone.is_empty() {
             let mut batch = WriteBatch::default();
             for version in &gone {

@@ -19,11 +19,12 @@ pub(super) struct Pass {
     of: i64,
     /// That of the pass that it follows at once; else 0.
     after: i64,
+    is_begun: bool,
 }
 
 impl Pass {
     pub(super) fn new(of: i64) -> Self {
-        Self { from: Bytes::new(), of, after: 0 }
+        Self { from: Bytes::new(), of, after: 0, is_begun: false }
     }
 }
 
@@ -39,7 +40,7 @@ impl Mvcc {
         self.compacted = revision;
         self.live.compact(revision);
         let pass = self.collecting.get_or_insert_with(|| Pass::new(revision));
-        if pass.from.is_empty() {
+        if !pass.is_begun {
             pass.of = revision;
         }
         writes.compacted = Some(revision);
@@ -49,13 +50,29 @@ impl Mvcc {
     /// Takes a slice of versions that no allowed read can see; the shell deletes
     /// their values. Empty and `false` once there is nothing left to look at.
     pub fn collect(&mut self) -> (Vec<Version>, bool) {
+        self.collect_sparing(|_| false)
+    }
+
+    /// The same beside open reads, of which the caller knows whether one is at a revision before another. The pass waits for those
+    /// before its own compaction, of which no more can begin; what later ones see is left to the next.
+    pub fn collect_sparing(&mut self, is_read_before: impl Fn(i64) -> bool) -> (Vec<Version>, bool) {
         let Some(pass) = self.collecting.take() else { return (Vec::new(), false) };
-        let (gone, next) = self.index.collect(&pass.from, self.compacted, SLICE);
+        let pass = Pass { is_begun: true, ..pass };
+        let (gone, next) = match [self.compacted, pass.of].into_iter().find(|floor| !is_read_before(*floor)) {
+            Some(floor) => self.index.collect(&pass.from, floor, SLICE),
+            None => (Vec::new(), Some(pass.from.clone())),
+        };
         self.collecting = match next {
             Some(from) => Some(Pass { from, ..pass }),
             None => (pass.of < self.compacted).then(|| Pass { after: pass.of, ..Pass::new(self.compacted) }),
         };
         (gone, self.collecting.is_some())
+    }
+
+    /// Whether a pass has just ended, and the next is due.
+    #[must_use]
+    pub fn is_between_passes(&self) -> bool {
+        self.collecting.as_ref().is_some_and(|pass| pass.after > 0 && !pass.is_begun)
     }
 
     /// While compactions follow each other faster than they are collected: the last of which nothing is left.

@@ -161,6 +161,23 @@ fn compactions_in_quick_succession_reach_the_last_key_too() {
 }
 
 #[test]
+fn reads_that_overlap_hold_up_only_what_they_see() {
+    let mut store = Store::new();
+    store.run(put("z", "")).expect("a put");
+    let mut gone = Vec::new();
+    for _ in 0..10 {
+        // Open until the next has begun.
+        let read = store.mvcc.revision();
+        store.run(put("z", "")).expect("a put");
+        let compact = crate::wire::CompactionRequest { revision: read + 1, physical: false };
+        store.run(Request::Compact(compact)).expect("a compaction");
+        gone.extend(store.mvcc.collect_sparing(|floor| read < floor).0);
+        assert!(gone.iter().all(|version| version.at.main < read));
+    }
+    assert_eq!((gone.len(), store.mvcc.is_between_passes()), (9, true));
+}
+
+#[test]
 fn a_lease_takes_its_keys_along() {
     let mut store = Store::new();
     store.run(Request::LeaseGrant(LeaseGrantRequest { id: 7, ttl: 5 })).expect("granted");
