@@ -82,6 +82,12 @@ impl<'a> Heard<'a> {
         if self.is_full { self.at - 1 } else { to }
     }
 
+    /// Whether an event is in several ranges, so that all of them together have more than what happened.
+    #[must_use]
+    pub fn overlaps(&self) -> bool {
+        self.by_range.len() > self.events.len()
+    }
+
     /// Who is to be told, those of one range together, and of what, in order. Each watcher is in one range.
     pub fn by_range(&mut self) -> impl Iterator<Item = (&'a [i64], impl Iterator<Item = &Arc<Told>> + Clone)> {
         self.by_range.sort_unstable_by_key(|(watchers, place)| (watchers[0], *place));

@@ -3,7 +3,7 @@
 //! Problem. To read for each watcher what there is for it costs as much for those for whom there is nothing, and for many
 //!          who want the same it is done as often.
 //! Idea.    Most watchers of a stream stand at the same place: what came since is read once, each change finds those who
-//!          want it, and nobody else is looked at. Whoever stands apart, or needs the disk or fragments, is read for alone.
+//!          want it, and nobody else is looked at. Whoever stands apart, or needs the disk or has to be cut into fragments, is read for alone.
 
 use std::cell::LazyCell;
 use std::collections::BTreeMap;
@@ -124,12 +124,16 @@ impl Serving {
             return None;
         }
         let (mut parcel, mut is_anyone_first) = (Parcel::new(self.service.header(to)), false);
+        let overlaps = heard.overlaps();
         for (ids, events) in heard.by_range() {
             let (mut plain, mut by_kinds) = (Vec::with_capacity(ids.len()), BTreeMap::<Kinds, Vec<i64>>::new());
             let (engine, room, mut comparing) = (&self.service.engine, parcel.room(), Vec::new());
             let with_before = LazyCell::new(|| at_hand(engine, events.clone(), room));
+            // Less than that is never cut.
+            let is_large =
+                LazyCell::new(|| events.clone().map(|told| told.encoded_len()).sum::<usize>() >= SLICE_BYTES_MAX);
             let needs_more = |watcher: &Watcher| match watcher.prev_kv_above {
-                _ if watcher.fragment => true,
+                _ if watcher.fragment && *is_large => true,
                 Some(above) => above >= together.next() || watcher.wanted.kinds != Kinds::ALL || with_before.is_none(),
                 None => false,
             };
@@ -140,7 +144,8 @@ impl Serving {
                         self.cursors.set_apart(id);
                         is_anyone_first = true;
                     }
-                    _ if room == 0 => _ = self.cursors.set_apart(id),
+                    // Ranges that share no event have one revision together (O1).
+                    _ if room == 0 && overlaps => _ = self.cursors.set_apart(id),
                     Some(watcher) if watcher.prev_kv_above.is_some() => comparing.push(id),
                     Some(watcher) => by_kinds.entry(watcher.wanted.kinds).or_default().push(id),
                     None => plain.push(id),
