@@ -143,6 +143,8 @@ impl Threshold {
             let signal = signal.ok_or_else(|| format!("{name:?} is no signal that this node knows"))?;
             let number = |text: &str| milli(&Quantity(text.to_owned())).and_then(|value| i64::try_from(value).ok());
             let bound_is = match bound.strip_suffix('%') {
+                // As with kubelet, it turns the signal off.
+                Some("100") => Some(Bound::Share(0)),
                 Some(share) => number(share).filter(|share| (0..=100_000).contains(share)).map(Bound::Share),
                 None => number(bound).map(|value| Bound::Amount(value / 1000)),
             };
@@ -314,6 +316,8 @@ mod tests {
     #[test]
     fn thresholds_are_read_as_kubelet_takes_them() {
         assert_eq!(Threshold::parse_all(DEFAULT, None).map(|all| all.len()), Ok(5));
+        let off = Threshold::parse_all("nodefs.available<100%", None).expect("read");
+        assert!(!off[0].is_met(Stock { capacity: 1000, available: 0 }));
         let soft = Threshold::parse_all("memory.available<1.5Gi", Some("memory.available=1m30s")).expect("read");
         assert_eq!(soft[0].grace, Some(SignedDuration::from_secs(90)));
         assert!(soft[0].is_met(Stock { capacity: 1 << 40, available: (3 << 29) - 1 }));
