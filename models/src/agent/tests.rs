@@ -69,10 +69,10 @@ fn it_holds_while_observations_come_late() {
 
 #[test]
 fn it_holds_while_the_machine_starts_anew() {
-    holds(&Bounds { reboots: 1, crashes: 0, ..small() }, 45_887);
-    holds(&Bounds { reboots: 1, crashes: 0, policy: Policy::OnFailure, ..small() }, 40_804);
-    holds(&Bounds { reboots: 1, crashes: 0, policy: Policy::Never, ..small() }, 25_460);
-    holds(&Bounds { reboots: 1, exits: 0, pods: 1, ..small() }, 31_971);
+    holds(&Bounds { reboots: 1, crashes: 0, ..small() }, 47_209);
+    holds(&Bounds { reboots: 1, crashes: 0, policy: Policy::OnFailure, ..small() }, 41_619);
+    holds(&Bounds { reboots: 1, crashes: 0, policy: Policy::Never, ..small() }, 25_729);
+    holds(&Bounds { reboots: 1, exits: 0, pods: 1, ..small() }, 32_145);
 }
 
 /// A creation that nobody waits for takes effect when its attempt's record was removed, so its name is free again.

@@ -195,6 +195,8 @@ impl PodMachine {
         };
         let next = container.attempt.saturating_add(1);
         if !is_present(view, container) {
+            // Its restarts so far may be the machine's: they are no failures in a row.
+            self.crashes.entry(spec.name.clone()).or_default();
             // M1 asks that it has ended, which plan_sandbox and rounds::plan saw to.
             if is_init(view.spec, spec) || restarts(view, spec, container) {
                 self.plan_launch(view, sandbox, spec, next, plan);

@@ -435,6 +435,22 @@ fn a_restart_is_told_when_it_has_started() {
 }
 
 #[test]
+fn starts_of_the_machine_are_no_crashes() {
+    let mut node = Node::new("Always");
+    settle(&mut node, 20);
+    node.observed.containers.iter_mut().for_each(|one| one.attempt = 7);
+    let ids: Vec<String> = node.observed.containers.iter().skip(1).map(|one| one.id.clone()).collect();
+    ids.iter().for_each(|id| node.exit(id, 255));
+    node.observed.sandboxes[0].ready = false;
+    node.crash();
+    settle(&mut node, 30);
+    let id = node.observed.containers.iter().rfind(|one| one.name == "a").expect("a").id.clone();
+    node.exit(&id, 1);
+    settle(&mut node, 9);
+    assert_eq!(node.running().len(), 2);
+}
+
+#[test]
 fn the_grace_is_whole_though_its_end_is_cut_to_the_second() {
     let mut node = Node::new("Always");
     settle(&mut node, 20);
