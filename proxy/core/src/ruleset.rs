@@ -13,7 +13,7 @@ use std::net::IpAddr;
 use k8s_openapi::api::core::v1::Service;
 use k8s_openapi::api::discovery::v1::EndpointSlice;
 
-use crate::affinity::{Period, Tag, tags};
+use crate::affinity::{Period, tags};
 use crate::element::{Front, Key, Place, Scope, Value, Way};
 use crate::node::Node;
 use crate::observed::{self, Endpoint, Endpoints, Port, Protocol, Reason, ServiceName};
@@ -37,6 +37,8 @@ pub struct Ruleset {
     pub periods: BTreeSet<Period>,
     /// The elements of the fixed sets and maps.
     pub elements: BTreeMap<Key, Value>,
+    /// Who answers at each front of UDP, whether or not he gets new clients. It isn't in the table.
+    pub(crate) serving: BTreeSet<(Front, Place)>,
 }
 
 /// Whoever has a front has one of these, or else its address as his cluster IP.
@@ -46,7 +48,7 @@ fn claims(front: Front) -> [Key; 3] {
 
 impl Ruleset {
     pub(crate) fn empty(node: &Node) -> Self {
-        Self { node: node.clone(), periods: BTreeSet::new(), elements: BTreeMap::new() }
+        Self { node: node.clone(), periods: BTreeSet::new(), elements: BTreeMap::new(), serving: BTreeSet::new() }
     }
 
     /// Whether no other Service may have a claim to what one has in `new` and hadn't in `old`. Who of two gets an address is
@@ -73,7 +75,11 @@ impl Ruleset {
         for key in old.elements.keys() {
             self.elements.remove(key);
         }
+        for one in &old.serving {
+            self.serving.remove(one);
+        }
         self.elements.extend(new.elements);
+        self.serving.extend(new.serving);
         self.periods.extend(new.periods);
     }
 
@@ -83,15 +89,10 @@ impl Ruleset {
             || self.elements.contains_key(&Key::Affine(front))
     }
 
-    /// Where a front may lead, from whichever client.
+    /// Who may answer at a front of UDP.
     pub(crate) fn endpoints(&self, front: Front) -> BTreeSet<Place> {
-        let of = |scope| {
-            let numbered = Key::Endpoint(scope, front, 0)..=Key::Endpoint(scope, front, u32::MAX);
-            let tagged = Key::Tagged(scope, front, Tag(0))..=Key::Tagged(scope, front, Tag(u32::MAX));
-            self.elements.range(numbered).chain(self.elements.range(tagged))
-        };
-        let place = |(_, value): (_, &Value)| if let Value::Endpoint(place) = value { Some(*place) } else { None };
-        of(Scope::Cluster).chain(of(Scope::Local)).filter_map(place).collect()
+        let from = self.serving.range((front, (IpAddr::from([0_u8; 4]), 0))..);
+        from.take_while(|(of, _)| *of == front).map(|(_, place)| *place).collect()
     }
 }
 
@@ -239,6 +240,12 @@ impl<'a> Builder<'a> {
             if self.external(port, front, &all, &local) && !port.ranges.is_empty() {
                 self.wall(port, front);
             }
+        }
+        if port.protocol == Protocol::Udp {
+            let addresses = port.external.iter().chain(&port.balancers).copied().chain([port.address]);
+            let own = addresses.map(at).chain(node_port).filter(|front| self.owners.get(front) == Some(&&port.service));
+            let serving = || endpoints.iter().filter(|(_, one)| one.ready || one.draining).map(|(place, _)| *place);
+            self.ruleset.serving.extend(own.flat_map(|front| serving().map(move |place| (front, place))));
         }
     }
 

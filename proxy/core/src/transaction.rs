@@ -17,7 +17,6 @@ use std::fmt;
 use crate::affinity::Period;
 use crate::element::{Key, Place, Value};
 use crate::node::{Family, Node};
-use crate::observed::Protocol;
 use crate::ruleset::Ruleset;
 use crate::table::{bare, header, table};
 
@@ -97,18 +96,10 @@ pub fn between(old: &Ruleset, new: &Ruleset) -> Transaction {
     Transaction { family: new.node.family(), commands: periods.chain(gone).chain(come).collect() }
 }
 
-/// UDP endpoints that `old` sends to and `new` doesn't: for connections to them the kernel asks no rule any more.
+/// UDP endpoints that serve a front in `old` and not in `new`: for connections to them the kernel asks no rule any more. One that
+/// drains keeps its clients, and so does one that a traffic policy passes over. Source: kube-proxy `conntrack/cleanup.go`.
 pub fn left_behind(old: &Ruleset, new: &Ruleset) -> BTreeSet<Place> {
-    let called = |ruleset: &Ruleset| -> BTreeSet<_> {
-        let all = ruleset.elements.iter().filter_map(|element| match element {
-            (Key::Endpoint(scope, front, _) | Key::Tagged(scope, front, _), Value::Endpoint(place)) => {
-                (front.protocol == Protocol::Udp).then_some((*scope, *front, *place))
-            }
-            _ => None,
-        });
-        all.collect()
-    };
-    called(old).difference(&called(new)).map(|(.., place)| *place).collect()
+    old.serving.difference(&new.serving).map(|(_, place)| *place).collect()
 }
 
 impl fmt::Display for Transaction {

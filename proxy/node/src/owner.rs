@@ -370,6 +370,8 @@ impl Owner {
         self.health.set(self.healthy.clone());
         let commands: usize = transactions.iter().map(|transaction| transaction.commands().len()).sum();
         if commands == 0 && !is_first {
+            // One that drained has left the table before.
+            self.gone.extend(gone);
             return None;
         }
         self.health.change(|state| state.overdue_at = state.overdue_at.or(Some(begun + self.check_every * 2)));

@@ -421,3 +421,21 @@ fn the_last_endpoint_goes() {
     "#]]
     .assert_eq(&between(&one(None, &[2]), &one(None, &[])).to_string());
 }
+
+#[test]
+fn an_endpoint_of_udp_keeps_its_clients_while_it_drains() {
+    let with = |ready: bool, serving: bool| {
+        let ports = json!([{"port": 53, "protocol": "UDP"}]);
+        let service =
+            json!({"metadata": {"namespace": "a", "name": "dns"}, "spec": {"clusterIP": "10.96.0.1", "ports": ports}});
+        let conditions = json!({"ready": ready, "serving": serving, "terminating": !ready});
+        let slice = json!({"metadata": {"namespace": "a", "name": "dns", "labels": {"kubernetes.io/service-name": "dns"}},
+            "addressType": "IPv4", "ports": ports,
+            "endpoints": [{"addresses": ["10.244.0.2"], "conditions": conditions}, {"addresses": ["10.244.0.3"]}]});
+        let (service, slice) = (from_value(service).expect("a Service"), from_value(slice).expect("a slice"));
+        build(&crate::ruleset::tests::node(false), [&service], [&slice]).ruleset
+    };
+    let (ready, draining, over) = (with(true, true), with(false, true), with(false, false));
+    assert_eq!(left_behind(&ready, &draining), [].into());
+    assert_eq!(left_behind(&draining, &over), [([10, 244, 0, 2].into(), 53)].into());
+}
