@@ -7,7 +7,7 @@
 //!   D2  Names are accepted by a write of their own: its author may watch for that from the version that he was answered.
 //!   D3  One server gives no name to two definitions, however many are made at once.
 //!   D4  No watch outlives the schema by which it prunes: an informer would keep objects without their new fields, and write them so.
-//!       Nor is one resumed from before it.
+//!       Nor is one resumed from before it. But a list that is made in the moment of the change may be by the old schema.
 //!   D5  All objects of a definition of generation 1 were written by it, and are served as they lie. One that finds others, which
 //!       an earlier one of its name has left, begins with generation 2.
 
@@ -192,7 +192,7 @@ impl Definitions {
 }
 
 /// What a custom resource's definition is called.
-fn name_of(resource: &Resource) -> String {
+pub(crate) fn name_of(resource: &Resource) -> String {
     format!("{}.{}", resource.name, resource.group)
 }
 

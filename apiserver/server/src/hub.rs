@@ -12,6 +12,7 @@
 //!   H3  `progress` is never ahead of what topics were given.
 //!   H4  However many subscribers don't read, a topic keeps [`topic::BACKLOG_BYTES_MAX`] at most.
 
+mod breaks;
 mod topic;
 
 use std::collections::HashMap;
@@ -177,6 +178,7 @@ pub(crate) struct Hub {
     pub(crate) pods: RwLock<PodIndex>,
     /// Held by who fills that.
     pub(crate) indexing: Arc<tokio::sync::Mutex<()>>,
+    pub(crate) breaks: breaks::Breaks,
 }
 
 /// Where a subscriber begins.
@@ -196,6 +198,7 @@ impl Hub {
             cache: RwLock::new(Cache::new(cache_bytes_max, revision)),
             pods: RwLock::new(PodIndex::new(revision)),
             indexing: Arc::default(),
+            breaks: breaks::Breaks::default(),
         })
     }
 
@@ -230,6 +233,7 @@ impl Hub {
 
     /// Hands on all that happened up to a revision; topics with an `unread` key begin anew behind it.
     fn publish(&self, changes: Vec<Change>, unread: &[String], revision: i64) {
+        changes.iter().for_each(|change| self.breaks.note(change));
         let mut topics = self.topics.lock();
         for topic in unread.iter().filter_map(|key| topic_of(key)) {
             topics.remove(topic);
@@ -347,6 +351,7 @@ impl Hub {
     async fn restart(&self, storage: &Storage) {
         if let Ok(revision) = storage.revision().await {
             self.forget(storage, revision);
+            self.breaks.forget_definitions();
             // In this order, so that no bookmark leaps the gap; under the lock, as who is told comes again at once.
             let mut topics = self.topics.lock();
             topics.clear();

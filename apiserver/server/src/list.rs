@@ -94,25 +94,36 @@ pub(crate) fn whole(mut list: List, view: View, metadata: Value) -> Result<Respo
     Ok(reply(http::StatusCode::OK, view.form.encoding.media_type(), [head, items, tail].concat()))
 }
 
+/// Kubernetes' own rule: a page of a given revision without a match is exact, unless it names one object. Nor is it here if nobody
+/// could watch from there: an informer that once was given pages lists so, and would until the next compaction.
+fn is_exact_unasked(app: &App, target: &Target, options: &ListOptions) -> bool {
+    let since = || app.definitions.read().since(target.resource).max(app.hub.breaks.shown_since(target.resource));
+    options.limit > 0
+        && options.version_match.is_none()
+        && options.resource_version.is_some_and(|version| version > 0 && version >= since())
+        && read::only_name(target, options).is_none()
+}
+
 /// `GET` of a collection.
 pub(crate) async fn list(app: &Arc<App>, call: &Call, target: &Target) -> Result<Response<Body>, Status> {
     let (view, mut options) = (view(call, target, "list")?, ListOptions::parse(&call.query, false)?);
     read::check_fields(target.resource, &options)?;
     let is_streamed = options.limit == 0 && view.form.encoding == Encoding::Json;
-    // Kubernetes' own rule: a page of a given revision without a match is exact, unless it names one object. Nor is it from
-    // before its definition changed: an informer that lists so could never watch from there.
-    let is_of_revision = |version| version > 0 && version >= app.definitions.read().since(target.resource);
-    if options.limit > 0
-        && options.resource_version.is_some_and(is_of_revision)
-        && read::only_name(target, &options).is_none()
-    {
-        options.version_match.get_or_insert(VersionMatch::Exact);
+    let is_exact = is_exact_unasked(app, target, &options);
+    if is_exact {
+        options.version_match = Some(VersionMatch::Exact);
     }
+    let is_of_the_past = is_exact || options.continue_token.is_some();
+    let note = |status: &Status| {
+        if is_of_the_past && status.code() == 500 {
+            app.hub.breaks.note_unshown(target.resource, app.hub.progress());
+        }
+    };
     let pages = Pages::in_turn(target, &options, PAGE_BYTES).await?;
     let mut listing = Listing { app: app.clone(), pages, list: List::new(target.resource, view) };
     let (mut pieces, mut bytes, mut held) = (Vec::new(), 0, call.account.hold(0));
     while (bytes < GZIP_BYTES_MIN || !is_streamed)
-        && let Some(page) = listing.next().await?
+        && let Some(page) = listing.next().await.inspect_err(note)?
     {
         held.grow_alone(page.len())?;
         bytes += page.len();

@@ -85,8 +85,8 @@ struct Watch {
     told: i64,
     /// When `sent` is next brought up to date, and told to who takes bookmarks: a watch that nothing concerns isn't woken otherwise.
     bookmark_at: Option<Instant>,
-    /// A custom resource's watch ends when its definition changes or goes.
-    redefined: Option<CancellationToken>,
+    /// A custom resource's watch ends when its definition, which has this name, changes or goes.
+    redefined: Option<(CancellationToken, String)>,
     deadline: Instant,
     ended: bool,
 }
@@ -136,6 +136,7 @@ async fn open(
     view: View,
 ) -> Result<Watch, Status> {
     let redefined = target.custom.as_ref().map(|custom| app.definitions.write().until_changed(custom));
+    let redefined = redefined.map(|over| (over, crate::definitions::name_of(target.resource)));
     let mut prefix = collection_prefix(target);
     if let Some(name) = read::only_name(target, &options) {
         prefix.push_str(name);
@@ -272,8 +273,11 @@ impl Watch {
 
     /// Whether what has just been read may have fields that this watch would prune.
     fn is_superseded(&self) -> bool {
-        self.redefined.as_ref().is_some_and(CancellationToken::is_cancelled)
-            && self.target.custom.as_ref().is_some_and(|custom| self.app.definitions.read().supersedes(custom))
+        let Some(((over, name), custom)) = self.redefined.as_ref().zip(self.target.custom.as_ref()) else {
+            return false;
+        };
+        self.app.hub.breaks.is_beyond(name, custom.generation)
+            || over.is_cancelled() && self.app.definitions.read().supersedes(custom)
     }
 
     fn subscribe(&self, after: i64) -> Start {
@@ -292,6 +296,9 @@ impl Watch {
     /// W3: the last that the client hears.
     fn fail(&mut self, status: &Status) -> Option<Bytes> {
         self.ended = true;
+        if status.code() == 500 {
+            self.app.hub.breaks.note_unshown(self.target.resource, self.app.hub.progress().max(self.sent));
+        }
         frame(self.target.resource, plain_json(self.view), "ERROR", status.to_json()).ok()
     }
 
@@ -304,7 +311,9 @@ impl Watch {
                 self.sent = self.sent.max(progress);
             }
         }
-        self.options.bookmarks.then(|| bookmark(self.target.resource, self.view, self.sent, false).ok())?
+        // It would let him resume behind his definition's change.
+        (self.options.bookmarks && !self.is_superseded())
+            .then(|| bookmark(self.target.resource, self.view, self.sent, false).ok())?
     }
 
     /// Ends the watch. The hub keeps far less than kube-apiserver's cache, on a busy resource not even the seconds since the last
@@ -323,7 +332,7 @@ impl Watch {
             () = self.app.shutdown.cancelled() => Step::End,
             step = from_source(&mut self.source) => step,
             () = tokio::time::sleep_until(at) => then,
-            Some(()) = OptionFuture::from(self.redefined.as_ref().map(CancellationToken::cancelled)) => Step::End,
+            Some(()) = OptionFuture::from(self.redefined.as_ref().map(|(over, _)| over.cancelled())) => Step::End,
         }
     }
 

@@ -122,6 +122,31 @@ fn objects_are_selected_by_fields_of_the_version_that_is_asked_for() {
     until("its types go with it", || document()["definitions"].get("example.sea.v2.Boat").is_none());
 }
 
+/// As an informer does that once was given pages.
+#[test]
+fn who_cannot_watch_past_a_state_that_was_mended_lists_the_present() {
+    let cluster = Cluster::start();
+    let choosy = outside::serve(cluster.dir.path(), |_, review| match review.to_string().contains(r#""sails":13"#) {
+        true => json!({}),
+        false => convert(review),
+    });
+    let mut definition = definition(&cluster, "v1");
+    definition["spec"]["conversion"]["webhook"]["clientConfig"]["url"] = format!("https://{choosy}/convert").into();
+    assert_eq!(post(&cluster, DEFINITIONS, &definition).0, StatusCode::CREATED);
+    let boat = json!({"kind": "Boat", "apiVersion": "sea.example/v1", "metadata": {"name": "b"}, "spec": {"sails": 2}});
+    let from = post(&cluster, BOATS[0], &boat).1["metadata"]["resourceVersion"].take();
+    for sails in [13, 3] {
+        let (patch, merge) = (json!({"spec": {"sails": sails}}), [("content-type", "application/merge-patch+json")]);
+        let patched = call(&cluster, Method::PATCH, &format!("{}/b", BOATS[0]), &merge, patch.to_string().as_bytes());
+        assert_eq!(patched.0, StatusCode::OK, "{}", patched.1);
+    }
+    let path = format!("{}?resourceVersion={}", BOATS[1], from.as_str().expect("a version"));
+    let get = |query: &str| call(&cluster, Method::GET, &format!("{path}&{query}"), &[], b"").1;
+    assert_eq!(get("limit=500")["items"][0]["spec"]["rig"]["sails"], 2);
+    assert_eq!(get("watch=true&timeoutSeconds=30")["object"]["code"], 500);
+    assert_eq!(get("limit=500")["items"][0]["spec"]["rig"]["sails"], 3);
+}
+
 #[test]
 fn a_watch_that_is_behind_ends_in_time() {
     const BOATS_MADE: usize = 8;

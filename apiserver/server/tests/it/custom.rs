@@ -187,6 +187,35 @@ fn a_watch_ends_when_its_definition_changes() {
     crate::judges::until("the watch goes on", || reading.is_finished());
 }
 
+/// D4: he would resume from there, and never list.
+#[test]
+fn a_watch_tells_of_nothing_behind_a_change_of_its_definition() {
+    const DEFINED: &str = "/apis/apiextensions.k8s.io/v1/customresourcedefinitions";
+    let (cluster, patching) = (Cluster::start(), [("content-type", "application/json-patch+json")]);
+    assert_eq!(post(&cluster, DEFINED, &serde_norway::from_str(DEFINITION).expect("YAML")).0, StatusCode::CREATED);
+    let version = |object: &Value| meta::resource_version(object).parse::<i64>().expect("a version");
+    let boat = json!({"apiVersion": "sea.example/v1", "kind": "Boat", "metadata": {"generateName": "b"}, "spec": {"sails": 1}});
+    for round in 0..10 {
+        let from = version(&call(&cluster, Method::GET, BOATS, &[], b"").1);
+        let path = format!("{BOATS}?watch=1&allowWatchBookmarks=true&timeoutSeconds=60&resourceVersion={from}");
+        let request = http::Request::get(path).body(kube::client::Body::empty()).expect("a request");
+        let watch = cluster.runtime.block_on(cluster.client().send(request)).expect("an answer");
+        let reading = cluster.runtime.spawn(watch.into_body().collect_bytes());
+        let changed = std::thread::scope(|scope| {
+            for _ in 0..6 {
+                scope.spawn(|| (0..10).for_each(|_| drop(post(&cluster, BOATS, &boat))));
+            }
+            let patch = json!([{"op": "add", "path": "/spec/versions/0/schema/openAPIV3Schema/title", "value": round.to_string()}]);
+            let path = format!("{DEFINED}/boats.sea.example");
+            version(&call(&cluster, Method::PATCH, &path, &patching, patch.to_string().as_bytes()).1)
+        });
+        let told = cluster.runtime.block_on(reading).expect("no panic").expect("events");
+        for event in serde_json::Deserializer::from_slice(&told).into_iter::<Value>().flatten() {
+            assert!(event["type"] == "ERROR" || version(&event["object"]) < changed, "behind {changed}: {event}");
+        }
+    }
+}
+
 /// D2.
 #[test]
 fn who_watches_his_new_definition_sees_it_established() {
