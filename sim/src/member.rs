@@ -13,7 +13,7 @@ use std::rc::Rc;
 use raft::eraftpb::{ConfChange, ConfState, HardState, Message};
 use store_core::lease::Lessor;
 use store_core::membership::Members;
-use store_core::replica::{Log, Proposals, Reads, Replica, Timing, Watchdog};
+use store_core::replica::{Log, Proposals, Reads, Replica, Surplus, Timing, Watchdog};
 use store_core::wal::Wal;
 use store_core::watch::Ring;
 
@@ -113,6 +113,7 @@ pub(crate) struct Running {
     proposals: Proposals<u64>,
     lessor: Lessor,
     disk: Watchdog,
+    surplus: Surplus,
     building: bool,
     copy_idle_since: u64,
     copied: Option<Rc<Content>>,
@@ -204,6 +205,7 @@ impl Member {
             proposals: Proposals::default(),
             lessor: Lessor::new(shared.limits.checkpoint_ms),
             disk: Watchdog::default(),
+            surplus: Surplus::default(),
             building: false,
             copy_idle_since: 0,
             copied: None,

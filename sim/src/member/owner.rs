@@ -38,6 +38,7 @@ impl Running {
 
     fn take(&mut self, input: Input, shared: &mut Shared) {
         match input {
+            Input::Message(message) if self.surplus.drops(&self.replica, &message) => {}
             Input::Message(message) => {
                 let message = self.proposals.take(&self.replica, *message);
                 if let Some(message) = message.and_then(|message| self.reads.take(&self.replica, message)) {
@@ -120,6 +121,7 @@ impl Running {
         }
         shared.queue.after(TICK * 1_000_000 / self.rate, Event::Tick(self.id, self.boot));
         self.propose_gathered(shared);
+        self.surplus.tick();
         self.replica.tick();
         self.replica.stand_early(self.ticks);
         self.hand_over_if_stalled();

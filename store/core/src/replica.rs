@@ -28,6 +28,7 @@ mod proposals;
 mod reads;
 mod recorder;
 mod standing;
+mod surplus;
 #[cfg(test)]
 mod tests;
 mod watchdog;
@@ -36,6 +37,7 @@ pub use image::{Image, Peer, Read};
 pub use log::Log;
 pub use proposals::{Proposals, ProposeError};
 pub use reads::Reads;
+pub use surplus::Surplus;
 pub use watchdog::Watchdog;
 
 use raft::eraftpb::{ConfChange, Entry, HardState, Message, MessageType, Snapshot};

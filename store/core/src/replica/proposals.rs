@@ -123,6 +123,9 @@ impl Replica {
 
     /// Puts entries into the log, or on their way to the leader's: all or none.
     fn propose_entries(&mut self, entries: Vec<Entry>) -> Result<(), ProposeError> {
+        if self.is_leader() && super::surplus::is_full(self) {
+            return Err(ProposeError::Dropped);
+        }
         let marks = self
             .is_recorded()
             .then(|| entries.iter().map(|entry| Mark::new(0, EntryType::EntryNormal, &entry.data, &[])).collect());

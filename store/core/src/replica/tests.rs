@@ -9,6 +9,7 @@ use std::collections::VecDeque;
 mod proposals;
 mod raft_rs;
 mod reads;
+mod surplus;
 
 struct Member {
     replica: Option<Replica>,

@@ -73,7 +73,9 @@ impl Flushes {
 }
 
 pub(super) fn run(engine: &Arc<Engine>, inbox: &Inbox) {
-    while let Ok(index) = inbox.asked.recv() {
+    while let Ok(asked) = inbox.asked.recv() {
+        // All that is applied by now: a member whose log is full applies no more, and would never ask again.
+        let index = asked.max(engine.applied());
         let (begun, has_collected) = (Instant::now(), inbox.has_collected.swap(false, Ordering::SeqCst));
         if let Err(error) = engine.state.flush() {
             engine.tell(Input::failed(&error));

@@ -13,7 +13,7 @@ use raft::eraftpb::{ConfChange, HardState, Message};
 use store_core::errors::RequestError;
 use store_core::lease::{Lessor, Reprieve};
 use store_core::membership::Members;
-use store_core::replica::{Persist, Proposals, Reads, Replica, Retention, Step, Watchdog};
+use store_core::replica::{Persist, Proposals, Reads, Replica, Retention, Step, Surplus, Watchdog};
 use store_core::trace::Event;
 use tokio::sync::mpsc::UnboundedReceiver;
 use tokio::sync::oneshot;
@@ -64,6 +64,7 @@ pub(super) struct Owner {
     lessor: Lessor,
     reprieve: Reprieve,
     disk: Watchdog,
+    surplus: Surplus,
     /// What leases are given when another leads: nobody could renew meanwhile.
     grace: Duration,
     building: bool,
@@ -109,6 +110,7 @@ impl Owner {
             lessor: Lessor::new(milliseconds(lease_checkpoints)),
             reprieve: Reprieve::default(),
             disk: Watchdog::default(),
+            surplus: Surplus::default(),
             grace: election_timeout,
             building: false,
             copy_idle_since: 0,
@@ -167,6 +169,7 @@ impl Owner {
                 return self.take_all(&mut inputs);
             }
             Input::Message(message) if self.replica.has_forgotten(&message) => return self.take(Input::Wiped),
+            Input::Message(message) if self.surplus.drops(&self.replica, &message) => {}
             Input::Message(message) => {
                 let message = self.proposals.take(&self.replica, *message);
                 if let Some(message) = message.and_then(|message| self.reads.take(&self.replica, message)) {
@@ -284,6 +287,7 @@ impl Owner {
         }
         // Nobody waits for a disk that hangs: the others may commit without it.
         self.propose_gathered();
+        self.surplus.tick();
         self.replica.tick();
         self.replica.stand_early(self.ticks);
         self.hand_over_if_stalled();
