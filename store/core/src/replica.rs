@@ -348,6 +348,10 @@ impl Replica {
             ProgressState::Snapshot => Some(progress.pending_snapshot),
             // Until it is unreachable. `recent_active` is cleared for all at each check of the quorum.
             ProgressState::Replicate => Some(progress.matched),
+            // It has been sent the snapshot, and would need another.
+            ProgressState::Probe if self.log().offered_snapshot() == Some(progress.next_idx - 1) => {
+                Some(progress.next_idx - 1)
+            }
             ProgressState::Probe => progress.recent_active.then_some(progress.matched),
         });
         needed.min()

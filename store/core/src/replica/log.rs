@@ -101,6 +101,9 @@ impl Log {
     /// The index behind which there are at most so many entries and bytes.
     #[must_use]
     pub fn index_before(&self, entries: usize, bytes: u64) -> u64 {
+        if self.entries.len() <= entries && self.bytes <= bytes {
+            return self.first - 1;
+        }
         let mut left = bytes;
         let kept = self.entries.iter().rev().take(entries).take_while(|entry| {
             let fits = entry_bytes(entry) <= left;

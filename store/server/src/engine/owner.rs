@@ -1,6 +1,7 @@
 //! The owner: the one task that touches the replica.
 
 mod backlog;
+mod cutting;
 mod leases;
 mod proposing;
 
@@ -13,7 +14,7 @@ use raft::eraftpb::{ConfChange, HardState, Message};
 use store_core::errors::RequestError;
 use store_core::lease::{Lessor, Reprieve};
 use store_core::membership::Members;
-use store_core::replica::{Persist, Proposals, Reads, Replica, Retention, Step, Surplus, Watchdog};
+use store_core::replica::{Persist, Proposals, Reads, Replica, Step, Surplus, Watchdog};
 use store_core::trace::Event;
 use tokio::sync::mpsc::UnboundedReceiver;
 use tokio::sync::oneshot;
@@ -65,6 +66,8 @@ pub(super) struct Owner {
     reprieve: Reprieve,
     disk: Watchdog,
     surplus: Surplus,
+    /// Up to where the state is known to be durable.
+    flushed: u64,
     /// What leases are given when another leads: nobody could renew meanwhile.
     grace: Duration,
     building: bool,
@@ -111,6 +114,7 @@ impl Owner {
             reprieve: Reprieve::default(),
             disk: Watchdog::default(),
             surplus: Surplus::default(),
+            flushed: 0,
             grace: election_timeout,
             building: false,
             copy_idle_since: 0,
@@ -211,9 +215,8 @@ impl Owner {
                 self.answer_reads();
             }
             Input::Flushed { index } => {
-                let index = self.replica.compactable(index, &retention(self.engine.state.live_bytes()));
-                self.replica.compact_log(index);
-                let _ = self.to_log.send(ToLog::Release(index));
+                self.flushed = index;
+                self.cut_log();
             }
             Input::Leases { granted, ended, checkpoints } => self.note_leases(&granted, &ended, &checkpoints),
             Input::KeepAlive { lease, renew, reply } => {
@@ -303,6 +306,7 @@ impl Owner {
             self.to_state.give(ToState::Build);
         }
         self.withdraw_idle_copy();
+        self.cut_kept_log();
         true
     }
 
@@ -474,11 +478,6 @@ impl Owner {
         self.take_over_leases();
         self.reads.ask_again();
     }
-}
-
-/// What is kept of the log in a store with so many live bytes: not more than a snapshot would cost who is behind.
-fn retention(live_bytes: u64) -> Retention {
-    Retention { entries: 5_000, bytes: (live_bytes / 2).clamp(6 << 20, 32 << 20), bytes_max: 512 << 20 }
 }
 
 fn ticks_of(time: Duration, tick: Duration) -> u64 {
