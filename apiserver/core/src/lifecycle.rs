@@ -173,8 +173,10 @@ pub fn prepare_update(resource: &Resource, part: Part, old: &Value, new: &mut Va
         return Err(Status::conflict(group, plural, meta::name(old), OUTDATED));
     }
     check_uid(resource, old, new)?;
-    if part == Part::Main && !meta::is_deleting(old) {
-        check_kept(resource, &["deletionTimestamp", "deletionGracePeriodSeconds"], old, new)?;
+    if part == Part::Main {
+        // Another time for a deletion that has begun is overlooked; another grace is not.
+        let kept = ["deletionTimestamp", "deletionGracePeriodSeconds"];
+        check_kept(resource, &kept[usize::from(meta::is_deleting(old))..], old, new)?;
     }
     keep_other_parts(resource, part, old, new);
     kinds::on_update(resource, part, old, new);

@@ -31,8 +31,9 @@ pub(crate) async fn delete(app: &Arc<App>, call: &Call, target: &Target) -> Resu
     // An object that lingers is shown; one that is gone is confirmed.
     if !gone || kinds::is_shown_when_gone(resource) {
         // Who asks in the oldest way for dependents to go too is told that this takes a while.
-        let is_pending =
-            !gone && body::delete_options(call)?.is_some_and(|options| options["orphanDependents"] == false);
+        let in_query = call.query.get("orphanDependents").map(|_| call.query.flag("orphanDependents"));
+        let orphans = body::delete_options(call)?.map_or(in_query, |options| options["orphanDependents"].as_bool());
+        let is_pending = !gone && orphans == Some(false);
         return answer_object(resource, view, if is_pending { StatusCode::ACCEPTED } else { StatusCode::OK }, deleted);
     }
     let details =

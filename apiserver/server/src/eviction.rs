@@ -5,8 +5,8 @@ use std::sync::Arc;
 use api::resources;
 use api::status::Status;
 use apiserver_core::eviction::{self, Way};
-use apiserver_core::meta;
 use apiserver_core::options::{DeleteOptions, ListOptions, Query};
+use apiserver_core::{lifecycle, meta};
 use http::{Response, StatusCode, header};
 use serde_json::{Value, json};
 
@@ -24,7 +24,8 @@ const TRIES_MAX: usize = 20;
 
 /// `POST …/pods/NAME/eviction`.
 pub(crate) async fn evict(app: &Arc<App>, call: &Call, target: &Target) -> Result<Response<Body>, Status> {
-    let eviction = body::object(call, target)?;
+    let mut eviction = body::object(call, target)?;
+    lifecycle::set_namespace(target.resource, &target.namespace, &mut eviction)?;
     if meta::name(&eviction) != target.name() {
         return Err(Status::bad_request("name in URL does not match name in Eviction object"));
     }
@@ -57,7 +58,7 @@ async fn evict_once(app: &Arc<App>, call: &Call, target: &Target, options: &Dele
     let found = app.storage.get(&target.key()).await.map_err(storage_status)?.ok_or_else(|| target.not_found())?;
     let pod = read::decode(target.resource, &found)?;
     admission::check_delete(app, &call.user, target, &pod)?;
-    apiserver_core::lifecycle::check_preconditions(target.resource, options, &pod)?;
+    lifecycle::check_preconditions(target.resource, options, &pod)?;
     let budgets = if eviction::may_serve(&pod) { budgets(app, &pod).await? } else { Vec::new() };
     let now = moment().now;
     let terms = Terms { dry_run: options.dry_run, ..Terms::default() };
