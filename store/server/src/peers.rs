@@ -183,8 +183,12 @@ impl Peers {
             return;
         }
         let is_heartbeat = message.get_msg_type() == MessageType::MsgHeartbeat;
-        if !self.put(to, Frame::Raft(Box::new(message))) {
-            let metrics = &self.engine.metrics.peers;
+        let metrics = &self.engine.metrics.peers;
+        // Each round of reads is one. They mustn't crowd out appends: after one that is lost, all on their way are sent again.
+        let is_crowded = |peer: &Peer| peer.queue.capacity() < QUEUE_MESSAGES_MAX * 3 / 4;
+        if is_heartbeat && self.peers.lock().get(&to).is_some_and(is_crowded) {
+            metrics.heartbeat_failures.inc();
+        } else if !self.put(to, Frame::Raft(Box::new(message))) {
             metrics.not_sent(to);
             if is_heartbeat {
                 metrics.heartbeat_failures.inc();
