@@ -68,9 +68,8 @@ pub(crate) struct Now {
     pub(crate) applied: u64,
     pub(crate) pending_proposals: u64,
     pub(crate) revision: i64,
-    pub(crate) compacted: i64,
-    pub(crate) keys: u64,
-    pub(crate) bytes_on_disk: i64,
+    /// The compacted revision, keys and bytes on disk; without them those stay that were seen last.
+    pub(crate) figures: Option<(i64, usize, i64)>,
     pub(crate) bytes_live: u64,
     /// Bytes that may be live; below 0 without a limit.
     pub(crate) quota: i64,
@@ -125,9 +124,11 @@ impl Gauges {
         self.applied.set(now.applied.cast_signed());
         self.pending_proposals.set(now.pending_proposals.cast_signed());
         self.revision.set(now.revision);
-        self.compacted.set(now.compacted);
-        self.keys.set(now.keys.cast_signed());
-        self.bytes_on_disk.set(now.bytes_on_disk);
+        if let Some((compacted, keys, bytes_on_disk)) = now.figures {
+            self.compacted.set(compacted);
+            self.keys.set((keys as u64).cast_signed());
+            self.bytes_on_disk.set(bytes_on_disk);
+        }
         self.bytes_live.set(now.bytes_live.cast_signed());
         self.quota.set(now.quota);
         self.process.look();

@@ -116,22 +116,18 @@ async fn health(State(service): State<Service>, RawQuery(query): RawQuery) -> (S
 async fn metrics(State(service): State<Service>) -> ([(header::HeaderName, &'static str); 1], String) {
     let engine = &service.engine;
     let position = *engine.position().borrow();
-    let mut now = Now {
+    let now = Now {
         has_leader: position.leader != 0,
         is_leader: position.leader == engine.id,
         is_learner: service.is_learner(),
         committed: position.committed,
         applied: engine.applied(),
         pending_proposals: engine.pending() as u64,
-        bytes_on_disk: engine.state.size(),
+        revision: engine.state.revision(),
+        figures: engine.state.figures(),
+        bytes_live: engine.state.live_bytes(),
         quota: service.config.quota().map_or(service.config.quota_backend_bytes, u64::cast_signed),
-        ..Now::default()
     };
-    {
-        let mvcc = engine.state.read();
-        (now.revision, now.compacted, now.keys) = (mvcc.revision(), mvcc.compacted(), mvcc.key_count() as u64);
-        now.bytes_live = mvcc.live_bytes();
-    }
     ([(header::CONTENT_TYPE, OPEN_METRICS)], engine.metrics.render(&now))
 }
 

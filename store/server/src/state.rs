@@ -275,6 +275,13 @@ impl State {
         i64::try_from(self.current().disk.size()).unwrap_or(i64::MAX)
     }
 
+    /// The compacted revision, the number of keys and the bytes on disk; `None` if who writes seems to hang.
+    pub(crate) fn figures(&self) -> Option<(i64, usize, i64)> {
+        let current = self.current.try_read_for(std::time::Duration::from_secs(1))?;
+        let mvcc = &current.machine.mvcc;
+        Some((mvcc.compacted(), mvcc.key_count(), i64::try_from(current.disk.size()).unwrap_or(i64::MAX)))
+    }
+
     /// Applies entries together: all of them are on disk and seen by readers, or none (S1, S2). Keys and values are read only for the
     /// answers of those requests that are awaited, by their numbers.
     pub(crate) fn apply(
