@@ -5,18 +5,10 @@
 /// What a client begins with.
 pub const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 /// Of each frame, before its payload.
-pub const HEAD_BYTES: usize = 9;
+const HEAD_BYTES: usize = 9;
 
-/// The kind of frame that carries a body.
-pub const DATA: u8 = 0;
-/// It begins the headers, or trailers, of a stream.
+/// The kind of frame that begins the headers, or trailers, of a stream.
 pub const HEADERS: u8 = 1;
-/// It gives a stream up.
-pub const RST_STREAM: u8 = 3;
-/// It asks whether the other is there, or answers that.
-pub const PING: u8 = 6;
-/// It ends the connection.
-pub const GOAWAY: u8 = 7;
 /// It goes on with headers that didn't fit.
 pub const CONTINUATION: u8 = 9;
 
@@ -25,7 +17,7 @@ pub const CONTINUATION: u8 = 9;
 pub struct Head {
     /// Bytes of its payload.
     pub length: usize,
-    /// Such as [`DATA`].
+    /// Such as [`HEADERS`].
     pub kind: u8,
     /// Their meaning is the kind's.
     pub flags: u8,
@@ -48,13 +40,7 @@ impl Scan {
     /// Of what a client sends. If that isn't HTTP/2, nothing is ever found.
     #[must_use]
     pub fn of_client() -> Self {
-        Self { preface: Some(PREFACE), ..Self::of_server() }
-    }
-
-    /// Of what a server of HTTP/2 sends.
-    #[must_use]
-    pub fn of_server() -> Self {
-        Self { preface: Some(&[]), head: [0; HEAD_BYTES], known: 0, left: 0 }
+        Self { preface: Some(PREFACE), head: [0; HEAD_BYTES], known: 0, left: 0 }
     }
 
     /// Takes the next bytes.
@@ -63,7 +49,7 @@ impl Scan {
         if !preface.is_empty() {
             let (first, rest) = bytes.split_at(preface.len().min(bytes.len()));
             self.preface = preface.strip_prefix(first);
-            bytes = if self.may_be_http2() { rest } else { &[] };
+            bytes = if self.preface.is_some() { rest } else { &[] };
         }
         while !bytes.is_empty() {
             let skipped = self.left.min(bytes.len());
@@ -81,18 +67,6 @@ impl Scan {
             }
         }
     }
-
-    /// Whether nothing has shown that it is another protocol.
-    #[must_use]
-    pub fn may_be_http2(&self) -> bool {
-        self.preface.is_some()
-    }
-
-    /// Whether the last frame has passed whole.
-    #[must_use]
-    pub fn is_between_frames(&self) -> bool {
-        self.known == 0 && self.left == 0
-    }
 }
 
 #[cfg(test)]
@@ -100,7 +74,7 @@ mod tests {
     use super::*;
 
     fn frames() -> Vec<u8> {
-        [&[0, 1, 44, DATA, 1, 0, 0, 0, 1][..], &[6; 300], &[0, 0, 0, HEADERS, 4, 0x80, 0, 0, 3]].concat()
+        [&[0, 1, 44, CONTINUATION, 1, 0, 0, 0, 1][..], &[6; 300], &[0, 0, 0, HEADERS, 4, 0x80, 0, 0, 3]].concat()
     }
 
     #[test]
@@ -110,10 +84,7 @@ mod tests {
             for piece in [PREFACE, &frames()].concat().chunks(size) {
                 scan.follow(piece, |head| found.push((head.kind, head.stream, head.length)));
             }
-            assert_eq!(found, [(DATA, 1, 300), (HEADERS, 3, 0)]);
-            assert!(scan.is_between_frames());
-            scan.follow(&frames()[..12], |_| {});
-            assert!(!scan.is_between_frames());
+            assert_eq!(found, [(CONTINUATION, 1, 300), (HEADERS, 3, 0)]);
         }
     }
 
@@ -123,6 +94,5 @@ mod tests {
         for piece in [&b"P"[..], b"UT / HTTP/1.1\r\nHost: a\r\n\r\n and a body", PREFACE, &frames()] {
             scan.follow(piece, |head| panic!("{head:?} was found"));
         }
-        assert!(!scan.may_be_http2());
     }
 }

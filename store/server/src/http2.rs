@@ -1,4 +1,4 @@
-//! Clients' connections over HTTP/2.
+//! Clients' connections over HTTP/2: a socket and a task around [`store_http2::Connection`].
 //!
 //! Problem. A general server gives each request a task, and a task that waits for the log is woken by itself: of what a
 //!          small call costs a member, half was spent between the socket and the call.
@@ -8,109 +8,43 @@
 //!
 //! Invariants
 //!   H1  What a client has given up isn't waited for: its call is dropped when its stream or its connection ends.
-//!   H2  Of an answer no more is handed to HTTP/2 than the client takes, but for one small message a call.
+//!   H2  Of an answer no more is made than the client takes, but for one piece a call.
 //! Source: RFC 9113; gRPC over HTTP/2; gRPC proposal A9 (server's keepalive).
 
-mod body;
-mod gathering;
 pub(crate) mod keys;
+mod messages;
+mod socket;
+mod stream;
 
 use std::future::{pending, poll_fn};
-use std::pin::pin;
-use std::task::{Context, Poll, ready};
+use std::io;
+use std::task::{Context, Poll};
 use std::time::Duration;
 
 use axum::body::Body;
-use bytes::Bytes;
 use futures::future::BoxFuture;
 use futures::stream::{FuturesUnordered, StreamExt as _};
-use h2::server::{Connection, SendResponse};
-use h2::{Ping, PingPong, RecvStream};
-use http::Request;
+use store_http2::{Code, Connection, Head, Settings};
 use tokio::io::{AsyncRead, AsyncWrite};
 
 use crate::auth::CommonName;
 use crate::closing::Doors;
 use crate::config::Config;
 use crate::serve::Front;
-use body::Incoming;
-use gathering::{Gathering, gathering};
+use socket::Socket;
+use stream::{Link, Stream};
 
-/// Bytes that a client may send before it is told that they were taken: of one request, and of all. A stream whose answers he doesn't read
-/// isn't read either, and mustn't stop his others.
-const WINDOW_BYTES: u32 = 1 << 20;
-const CONNECTION_WINDOW_BYTES: u32 = 4 * WINDOW_BYTES;
-/// A request's headers.
-const HEADERS_BYTES_MAX: u32 = 16 << 10;
-/// Bytes of answers that wait for the socket, of each stream.
-const SEND_BYTES_MAX: usize = 400 << 10;
+/// For how long a client may take his last frames.
+const GOODBYE_MAX: Duration = Duration::from_secs(1);
 
 /// A connection with its calls.
-struct Served<S> {
-    connection: Connection<Gathering<S>, Bytes>,
-    /// What the connection writes, until it is sent.
-    written: Gathering<S>,
-    front: Front,
-    name: CommonName,
-    /// Calls of keys.
-    calls: FuturesUnordered<BoxFuture<'static, ()>>,
-}
-
-impl<S: AsyncRead + AsyncWrite + Send + Unpin> Served<S> {
-    /// Takes requests, goes on with calls and sends what they made; ready when the connection has ended.
-    fn poll(&mut self, cx: &mut Context<'_>) -> Poll<()> {
-        loop {
-            let turn = self.poll_turn(cx);
-            match ready!(self.written.poll_send(cx)) {
-                Ok(true) if turn.is_pending() => {}
-                Ok(_) => return turn,
-                // A client that breaks off is its own affair.
-                Err(_) => return Poll::Ready(()),
-            }
-        }
-    }
-
-    /// Takes requests and goes on with calls.
-    fn poll_turn(&mut self, cx: &mut Context<'_>) -> Poll<()> {
-        loop {
-            // All that came, before any of it is answered: looking for more also writes what is answered.
-            while let Poll::Ready(accepted) = self.connection.poll_accept(cx) {
-                match accepted {
-                    Some(Ok((request, respond))) => self.begin(request, respond),
-                    // A client that breaks off is its own affair.
-                    Some(Err(_)) | None => return Poll::Ready(()),
-                }
-            }
-            let mut has_answered = false;
-            while let Poll::Ready(Some(())) = self.calls.poll_next_unpin(cx) {
-                has_answered = true;
-            }
-            if !has_answered {
-                return Poll::Pending;
-            }
-        }
-    }
-
-    fn begin(&mut self, mut request: Request<RecvStream>, respond: SendResponse<Bytes>) {
-        if let Some((service, method)) = self.front.keys().zip(keys::method(&request)) {
-            let call = keys::answer(service.clone(), method, self.name.clone(), request, respond);
-            self.calls.push(Box::pin(call));
-            return;
-        }
-        request.extensions_mut().insert(self.name.clone());
-        let request = request.map(|body| Body::new(Incoming::from(body)));
-        let front = self.front.clone();
-        tokio::spawn(async move {
-            let mut respond = respond;
-            let answered = tokio::select! {
-                answered = front.answer(request) => answered,
-                _ = poll_fn(|cx| respond.poll_reset(cx)) => return,
-            };
-            let Ok(response) = answered;
-            // The client may have gone.
-            let _ = body::send(&mut respond, response).await;
-        });
-    }
+struct Served<'a> {
+    link: &'a Link,
+    front: &'a Front,
+    name: &'a CommonName,
+    /// Calls of keys, and [`tend`]. That one is seldom woken, so the set never finds that it has polled all it has, upon which
+    /// it would wake its task once more, and with it another thread.
+    calls: FuturesUnordered<BoxFuture<'a, ()>>,
 }
 
 /// Serves a connection until it ends, or the doors close.
@@ -121,41 +55,95 @@ pub(crate) async fn serve(
     config: &Config,
     doors: &Doors,
 ) {
-    let mut builder = h2::server::Builder::new();
-    builder
-        .initial_window_size(WINDOW_BYTES)
-        .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
-        .max_header_list_size(HEADERS_BYTES_MAX)
-        .max_send_buffer_size(SEND_BYTES_MAX)
-        .max_concurrent_streams(config.max_concurrent_streams);
-    let (socket, written) = gathering(stream);
-    let shaken = tokio::select! {
-        () = doors.closing.cancelled() => return,
-        () = doors.stop.cancelled() => return,
-        shaken = builder.handshake(socket) => shaken,
-    };
-    let Ok(mut connection) = shaken else { return };
-    let mut lost = pin!(lost(connection.ping_pong(), config.client_keepalive));
-    let mut served = Served { connection, written, front, name, calls: FuturesUnordered::new() };
-    tokio::select! {
-        () = poll_fn(|cx| served.poll(cx)) => return,
-        () = &mut lost => return,
-        () = doors.stop.cancelled() => return,
-        () = doors.closing.cancelled() => served.connection.graceful_shutdown(),
+    let settings = Settings { streams_max: config.max_concurrent_streams, ping_every: config.client_keepalive_min };
+    let (link, mut socket) = (Link::new(Connection::new(settings)), Socket::new(stream));
+    let mut served = Served { link: &link, front: &front, name: &name, calls: FuturesUnordered::new() };
+    served.calls.push(Box::pin(tend(&link, config, doors)));
+    // A client that breaks off is its own affair.
+    let _ = poll_fn(|cx| served.poll(&mut socket, cx)).await;
+    drop(served);
+    doors.stop.run_until_cancelled(tokio::time::timeout(GOODBYE_MAX, socket.close(&link))).await;
+}
+
+impl Served<'_> {
+    /// Takes requests, goes on with calls and sends what they made; ready when the connection has ended.
+    fn poll<S>(&mut self, socket: &mut Socket<S>, cx: &mut Context<'_>) -> Poll<io::Result<()>>
+    where
+        S: AsyncRead + AsyncWrite + Unpin,
+    {
+        self.link.attend();
+        // It ends, as the socket is not ready once the task has had its share of the runtime.
+        loop {
+            let is_sent = socket.poll_send(self.link, cx)?.is_ready();
+            let has_received = socket.poll_receive(self.link, cx)?.is_ready();
+            while has_received && let Some((stream, head)) = self.link.accept() {
+                self.begin(stream, &head);
+                // One read may bring thousands: each counts toward that share.
+                _ = tokio::task::coop::poll_proceed(cx).map(|share| share.made_progress());
+            }
+            while let Poll::Ready(Some(())) = self.calls.poll_next_unpin(cx) {}
+            let has_ended = |connection: &Connection| connection.is_closed() || (is_sent && connection.is_drained());
+            let has_work = |connection: &Connection| has_ended(connection) || (is_sent && connection.has_output());
+            if !has_received && self.link.leave_unless(has_work, cx.waker()) {
+                return Poll::Pending;
+            }
+            if self.link.with(|connection| has_ended(connection)) {
+                return Poll::Ready(Ok(()));
+            }
+        }
     }
-    tokio::select! {
-        () = poll_fn(|cx| served.poll(cx)) => {}
-        () = &mut lost => {}
-        () = doors.stop.cancelled() => {}
+
+    fn begin(&mut self, stream: Stream, head: &Head) {
+        if let Some((service, call)) = self.front.keys().zip(keys::Call::of_head(head)) {
+            return self.calls.push(Box::pin(keys::answer(service, call, self.name, stream)));
+        }
+        let Some(mut request) = messages::request(head, Body::new(stream.body())) else {
+            return stream.reset(Code::Protocol);
+        };
+        request.extensions_mut().insert(self.name.clone());
+        let front = self.front.clone();
+        tokio::spawn(async move {
+            let Ok(response) = tokio::select! {
+                biased;
+                _ = stream.gone() => return,
+                answered = front.answer(request) => answered,
+            };
+            // The client may have gone.
+            let _ = messages::send(&stream, response).await;
+        });
     }
 }
 
+impl Drop for Served<'_> {
+    /// H1.
+    fn drop(&mut self) {
+        self.link.with(Connection::close);
+    }
+}
+
+/// Sends a client away when the doors close; ends his connection when the member stops, or he is lost.
+async fn tend(link: &Link, config: &Config, doors: &Doors) {
+    let sending_away = async {
+        doors.closing.cancelled().await;
+        link.with(Connection::go_away);
+        pending().await
+    };
+    tokio::select! {
+        () = sending_away => {}
+        () = lost(link, config.client_keepalive) => {}
+        () = doors.stop.cancelled() => {}
+    }
+    link.with(Connection::close);
+}
+
 /// Ready once a client doesn't answer pings: it has gone without a word.
-async fn lost(pings: Option<PingPong>, keepalive: Option<(Duration, Duration)>) {
-    let Some((mut pings, (every, patience))) = pings.zip(keepalive) else { return pending().await };
+async fn lost(link: &Link, keepalive: Option<(Duration, Duration)>) {
+    let Some((every, patience)) = keepalive else { return pending().await };
     loop {
         tokio::time::sleep(every).await;
-        if !matches!(tokio::time::timeout(patience, pings.ping(Ping::opaque())).await, Ok(Ok(_))) {
+        link.with(Connection::ping);
+        let pong = poll_fn(|cx| link.with(|connection| connection.poll_pong(cx.waker())));
+        if tokio::time::timeout(patience, pong).await.is_err() {
             return;
         }
     }

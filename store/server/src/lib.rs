@@ -8,7 +8,6 @@
 
 mod admission;
 mod auth;
-mod authority;
 mod backup;
 mod calls;
 mod closing;
@@ -27,7 +26,6 @@ mod member;
 mod metrics;
 mod opening;
 mod peers;
-mod pings;
 mod private;
 mod restore;
 mod serve;

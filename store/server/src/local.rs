@@ -38,8 +38,8 @@ impl tower::Service<Request<Body>> for LocalCalls {
     fn call(&mut self, request: Request<Body>) -> Self::Future {
         let Self { service, calls } = self.clone();
         Box::pin(async move {
-            let response = match keys::method(&request) {
-                Some(method) => keys::answer_here(&service, method, request).await,
+            let response = match keys::Call::of_request(&request) {
+                Some(call) => keys::answer_here(&service, call, request.into_body()).await,
                 None => calls.answer(request.map(axum::body::Body::new)).await,
             };
             Ok(response.map(Body::new))

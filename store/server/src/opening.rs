@@ -7,8 +7,8 @@ use std::pin::Pin;
 use std::task::{Context, Poll};
 
 use bytes::{Buf as _, BytesMut};
+use store_http2::PREFACE;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, ReadBuf};
-use transport::frames::PREFACE;
 
 /// A stream of which the first bytes were looked at; they come again.
 pub(crate) struct Opened<S> {

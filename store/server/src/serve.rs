@@ -20,7 +20,6 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tower::Service as _;
 
 use crate::auth::CommonName;
-use crate::authority::Lenient;
 use crate::calls::Calls;
 use crate::closing::Doors;
 use crate::config::Config;
@@ -31,7 +30,6 @@ use crate::http2;
 use crate::listener::Listener;
 use crate::metrics::Now;
 use crate::opening::opened;
-use crate::pings::Policed;
 use crate::tls::{self, ServerTls};
 
 /// Connections of a listener that are served at once; others wait in the kernel.
@@ -189,7 +187,6 @@ async fn connection(
     config: &Config,
     doors: &Doors,
 ) {
-    let stream = Lenient::new(Policed::new(stream, config.client_keepalive_min));
     let opened = tokio::select! {
         () = doors.closing.cancelled() => return,
         () = doors.stop.cancelled() => return,

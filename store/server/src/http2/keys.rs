@@ -10,16 +10,15 @@ use std::pin::{Pin, pin};
 use axum::body::Body;
 use bytes::{Buf as _, BufMut as _, Bytes, BytesMut};
 use futures::FutureExt as _;
-use h2::RecvStream;
-use h2::server::SendResponse;
-use http::request::Parts;
-use http::{HeaderMap, HeaderValue, Method as HttpMethod, Request, Response, header};
+use http::{HeaderMap, HeaderValue, Request, Response, header};
 use http_body_util::{BodyExt as _, Full};
 use prost::Message;
 use store_core::errors::RequestError;
+use store_http2::{Field, Gone, Head};
 use tonic::{Code, Status};
 
-use super::body::{self, Gone, Incoming};
+use super::messages;
+use super::stream::Stream;
 use crate::admission::Held;
 use crate::auth::{Caller, CommonName, Credentials, guard};
 use crate::grpc::{self, Made, Service};
@@ -27,34 +26,64 @@ use crate::metrics::Watched;
 
 const GRPC: HeaderValue = HeaderValue::from_static("application/grpc");
 const OK: HeaderValue = HeaderValue::from_static("0");
-const TXN: &str = "/etcdserverpb.KV/Txn";
+/// Before and behind an answer that went well.
+const HEADERS: [Field<'_>; 2] = [(b":status", b"200"), (b"content-type", b"application/grpc")];
+const TRAILERS: [Field<'_>; 1] = [(b"grpc-status", b"0")];
 /// Before a message: whether it is compressed, and its length.
 const HEAD_BYTES: usize = 5;
-/// An answer as small is sent without asking whether the client takes it.
-const SMALL_BYTES: usize = 4 << 10;
 
 /// What is asked of keys.
 #[derive(Debug, Clone, Copy)]
-pub(crate) enum Method {
+enum Method {
     Range,
     Put,
     DeleteRange,
     Txn,
 }
 
-/// What is asked, if it is asked as clients do: whatever is special goes the general way.
-pub(crate) fn method<B>(request: &Request<B>) -> Option<Method> {
-    let method = match request.uri().path().strip_prefix("/etcdserverpb.KV/")? {
-        "Range" => Method::Range,
-        "Put" => Method::Put,
-        "DeleteRange" => Method::DeleteRange,
-        "Txn" => Method::Txn,
-        _ => return None,
-    };
-    let is_usual = request.method() == HttpMethod::POST
-        && request.headers().get(header::CONTENT_TYPE) == Some(&GRPC)
-        && !request.headers().contains_key("grpc-encoding");
-    is_usual.then_some(method)
+impl Method {
+    const ALL: [Self; 4] = [Self::Range, Self::Put, Self::Txn, Self::DeleteRange];
+
+    fn path(self) -> &'static str {
+        match self {
+            Self::Range => "/etcdserverpb.KV/Range",
+            Self::Put => "/etcdserverpb.KV/Put",
+            Self::DeleteRange => "/etcdserverpb.KV/DeleteRange",
+            Self::Txn => "/etcdserverpb.KV/Txn",
+        }
+    }
+}
+
+/// A call of keys that is made as clients do: whatever is special goes the general way.
+pub(crate) struct Call {
+    method: Method,
+    /// Without those that clients always send and nobody reads: mostly there are none.
+    headers: HeaderMap,
+}
+
+impl Call {
+    pub(super) fn of_head(head: &Head) -> Option<Self> {
+        Self::of(head.method(), head.path(), head.headers())
+    }
+
+    pub(crate) fn of_request<B>(request: &Request<B>) -> Option<Self> {
+        let (verb, path) = (request.method().as_str(), request.uri().path());
+        Self::of(verb.as_bytes(), path.as_bytes(), messages::fields(request.headers()))
+    }
+
+    fn of<'a>(verb: &[u8], path: &[u8], fields: impl Iterator<Item = Field<'a>>) -> Option<Self> {
+        let method = Method::ALL.into_iter().find(|method| method.path().as_bytes() == path)?;
+        let (mut headers, mut is_grpc) = (HeaderMap::new(), false);
+        for (name, value) in fields {
+            match name {
+                b"content-type" => is_grpc = value == GRPC.as_bytes(),
+                b"grpc-encoding" => return None,
+                b"te" | b"user-agent" | b"grpc-timeout" | b"grpc-accept-encoding" | b"client-api-version" => {}
+                _ => messages::append(&mut headers, (name, value))?,
+            }
+        }
+        (is_grpc && verb == b"POST").then_some(Self { method, headers })
+    }
 }
 
 /// An answer.
@@ -66,33 +95,21 @@ enum Answer {
 }
 
 /// Carries a call out and answers it, unless the client gives it up.
-pub(super) async fn answer(
-    service: Service,
-    method: Method,
-    name: CommonName,
-    request: Request<RecvStream>,
-    mut respond: SendResponse<Bytes>,
-) {
-    let watched = Watched::begin(&service.engine.metrics, request.uri().path());
-    let (head, body) = request.into_parts();
+pub(super) async fn answer(service: &Service, call: Call, name: &CommonName, stream: Stream) {
+    let watched = Watched::begin(&service.engine.metrics, call.method.path());
     let answered = tokio::select! {
         biased;
-        answered = carry_out(&service, method, &name, &head, Incoming::from(body), &watched) => answered,
-        _ = poll_fn(|cx| respond.poll_reset(cx)) => return,
+        answered = carry_out(service, &call, name, stream.body(), &watched) => answered,
+        _ = stream.gone() => return,
     };
     // The client may have gone.
-    let _ = send(&mut respond, answered, watched).await;
+    let _ = send(&stream, answered, watched).await;
 }
 
 /// Carries a call of a client in this process out.
-pub(crate) async fn answer_here(
-    service: &Service,
-    method: Method,
-    request: Request<tonic::body::Body>,
-) -> Response<Body> {
-    let watched = Watched::begin(&service.engine.metrics, request.uri().path());
-    let (head, body) = request.into_parts();
-    match carry_out(service, method, &CommonName::default(), &head, body, &watched).await {
+pub(crate) async fn answer_here(service: &Service, call: Call, body: tonic::body::Body) -> Response<Body> {
+    let watched = Watched::begin(&service.engine.metrics, call.method.path());
+    match carry_out(service, &call, &CommonName::default(), body, &watched).await {
         Ok(Answer::Whole(bytes, held)) => {
             watched.ended(Code::Ok, bytes.len());
             let body = Full::new(bytes).with_trailers(ready(Some(Ok(said_well()))));
@@ -111,10 +128,10 @@ pub(crate) async fn answer_here(
 
 /// Carries a transaction of a client in this process out, from the request's bytes to the answer's.
 pub(crate) async fn txn_here(service: &Service, request: Bytes) -> Result<Bytes, Status> {
-    let watched = Watched::begin(&service.engine.metrics, TXN);
+    let watched = Watched::begin(&service.engine.metrics, Method::Txn.path());
     watched.received(request.len());
     let answered = async {
-        let caller = let_in(service, TXN, &HeaderMap::new(), &CommonName::default()).await?;
+        let caller = let_in(service, Method::Txn.path(), &HeaderMap::new(), &CommonName::default()).await?;
         service.commit_txn(&caller, decoded(request)?).await
     };
     let answered = answered.await.map(|answer| Bytes::from(answer.into_inner().encode_to_vec()));
@@ -133,13 +150,12 @@ async fn let_in(service: &Service, path: &str, headers: &HeaderMap, name: &Commo
 
 async fn carry_out(
     service: &Service,
-    method: Method,
+    call: &Call,
     name: &CommonName,
-    head: &Parts,
     mut body: impl http_body::Body<Data = Bytes> + Unpin,
     watched: &Watched,
 ) -> Result<Answer, Status> {
-    let let_in = || let_in(service, head.uri.path(), &head.headers, name);
+    let let_in = || let_in(service, call.method.path(), &call.headers, name);
     let caller = let_in().await?;
     let mut coming = pin!(message(&mut body, service.config.max_message_bytes()));
     let (message, caller) = match coming.as_mut().now_or_never() {
@@ -148,7 +164,7 @@ async fn carry_out(
         None => (coming.await?, let_in().await?),
     };
     watched.received(HEAD_BYTES + message.len());
-    match method {
+    match call.method {
         Method::Range => encoded(service.answer_range(caller, decoded(message)?).await?),
         Method::Put => encoded(service.answer_put(&caller, decoded(message)?).await?),
         Method::DeleteRange => encoded(service.answer_delete(&caller, decoded(message)?).await?),
@@ -245,33 +261,20 @@ fn said_well() -> HeaderMap {
     trailers
 }
 
-async fn send(
-    respond: &mut SendResponse<Bytes>,
-    answered: Result<Answer, Status>,
-    watched: Watched,
-) -> Result<(), Gone> {
-    match answered {
+async fn send(stream: &Stream, answered: Result<Answer, Status>, watched: Watched) -> Result<(), Gone> {
+    let response = match answered {
         Ok(Answer::Whole(bytes, held)) => {
-            let mut head = Response::new(());
-            head.headers_mut().insert(header::CONTENT_TYPE, GRPC);
-            let mut stream = respond.send_response(head, false)?;
             let length = bytes.len();
-            if length > SMALL_BYTES {
-                body::send_data(&mut stream, bytes, held.as_ref()).await?;
-            } else {
-                stream.send_data(bytes, false)?;
-            }
-            stream.send_trailers(said_well())?;
+            stream.send_headers(HEADERS, false);
+            messages::send_data(stream, bytes, held.as_ref()).await?;
+            stream.send_headers(TRAILERS, true);
             watched.ended(Code::Ok, length);
+            return Ok(());
         }
-        Ok(Answer::Pieces(response)) => body::send(respond, watched.answered(response)).await?,
-        Err(status) => {
-            let code = status.code();
-            respond.send_response(status.into_http(), true)?;
-            watched.ended(code, 0);
-        }
-    }
-    Ok(())
+        Ok(Answer::Pieces(response)) => response,
+        Err(status) => status.into_http(),
+    };
+    Box::pin(messages::send(stream, watched.answered(response))).await
 }
 
 #[cfg(test)]

@@ -14,6 +14,7 @@ mod divergence;
 mod etcdctl;
 mod failover;
 mod gateway;
+mod http2;
 mod leases;
 mod locks;
 mod membership;

@@ -1,4 +1,4 @@
-use http::Request;
+use http_body_util::StreamBody;
 
 use super::*;
 
@@ -6,40 +6,8 @@ const LIMIT: usize = 100_000;
 
 /// What the server makes of a request whose body comes in these pieces.
 async fn read(pieces: Vec<Vec<u8>>) -> Result<Vec<u8>, (Code, String)> {
-    let (client, server) = tokio::io::duplex(1 << 20);
-    let serving = async {
-        let mut connection = h2::server::handshake(server).await.expect("HTTP/2");
-        let (request, mut respond) = connection.accept().await.expect("a request").expect("no error");
-        let mut body = Incoming::from(request.into_body());
-        let read = tokio::select! {
-            read = message(&mut body, LIMIT) => read,
-            _ = connection.accept() => panic!("the client goes before it is answered"),
-        };
-        respond.send_response(Response::new(()), true).expect("the client is there");
-        drop((body, respond));
-        while connection.accept().await.is_some() {}
-        read
-    };
-    let asking = async {
-        let (requests, connection) = h2::client::handshake(client).await.expect("HTTP/2");
-        let asked = async {
-            let request = Request::post("http://member/etcdserverpb.KV/Put").body(()).expect("a request");
-            let mut requests = requests.ready().await.expect("the server is there");
-            let (answer, mut body) = requests.send_request(request, false).expect("sent");
-            for piece in pieces {
-                // Who has refused takes no more.
-                let _ = body.send_data(piece.into(), false);
-                tokio::task::yield_now().await;
-            }
-            let _ = body.send_data(Bytes::new(), true);
-            answer.await.expect("an answer");
-        };
-        tokio::select! {
-            _ = connection => panic!("the server went"),
-            () = asked => {}
-        }
-    };
-    let (read, ()) = tokio::join!(serving, asking);
+    let frames = pieces.into_iter().map(|piece| Ok::<_, Gone>(http_body::Frame::data(Bytes::from(piece))));
+    let read = message(&mut StreamBody::new(futures::stream::iter(frames)), LIMIT).await;
     read.map(|bytes| bytes.to_vec()).map_err(|status| (status.code(), status.message().to_owned()))
 }
 
