@@ -1,6 +1,6 @@
 //! The state on disk: RocksDB without a log of its own.
 //!
-//! Commands that are applied together are one WriteBatch that carries the applied index with the data, and
+//! Commands that are applied together are in one WriteBatch that carries the applied index with the data, and
 //! column families are flushed together: after a crash the state is that of some
 //! applied index, from which the raft log goes on.
 //!

@@ -14,9 +14,7 @@ use store_core::wal::Placed;
 use store_core::wire::Command;
 
 use super::StateError;
-use super::disk::{
-    ALARMS, APPLIED, AUTH, COMPACTED, Disk, LEASES, MEMBERS, META, REVISION, VOTES, lease_times, position,
-};
+use super::disk::{ALARMS, AUTH, COMPACTED, Disk, LEASES, MEMBERS, META, Row, VOTES, lease_times, position};
 use super::values::{Origin, Written};
 
 /// Of keys and values in the answers of one batch, which are all in memory until it is written.
@@ -64,10 +62,13 @@ pub(crate) struct Seldom {
 /// What is to be written, and the values in it, which commands behind may ask for.
 pub(super) struct Batch<'a> {
     disk: &'a Disk,
-    writes: WriteBatch,
+    rows: Vec<Row>,
+    /// What isn't about keys, if there is any.
+    other: Option<WriteBatch>,
     /// Revisions ascend.
     values: Vec<(Revision, Bytes)>,
-    has_changes: bool,
+    /// What the rows keep in memory.
+    bytes: usize,
     /// Where the entries are that are next, as far as it is known.
     places: std::vec::IntoIter<Option<Placed>>,
     log: Option<&'a Origin>,
@@ -89,9 +90,10 @@ impl<'a> Batch<'a> {
         let values = Vec::with_capacity(entries.len());
         Self {
             disk,
-            writes: WriteBatch::default(),
+            rows: Vec::with_capacity(entries.len()),
+            other: None,
             values,
-            has_changes: false,
+            bytes: 0,
             places,
             log,
             answer_bytes: ANSWERS_BYTES_MAX,
@@ -159,46 +161,51 @@ impl<'a> Batch<'a> {
     }
 
     fn add(&mut self, machine: &Machine, writes: &Writes, written: Option<&Written<'_>>) {
-        let (disk, batch) = (self.disk, &mut self.writes);
-        let (meta, leases) = (disk.family(META), disk.family(LEASES));
-        for change in &writes.changes {
-            disk.put_change(batch, change, written);
-        }
-        self.has_changes |= !writes.changes.is_empty();
+        let disk = self.disk;
+        self.rows.extend(writes.changes.iter().map(|change| disk.row(change, written)));
         for (id, ttl) in &writes.granted {
-            batch.put_cf(leases, id.to_be_bytes(), lease_times(*ttl, 0));
+            self.put(LEASES, &id.to_be_bytes(), &lease_times(*ttl, 0));
         }
         for (id, remaining) in &writes.checkpoints {
             let ttl = machine.mvcc.lease_ttl(*id).unwrap_or(0);
-            batch.put_cf(leases, id.to_be_bytes(), lease_times(ttl, *remaining));
+            self.put(LEASES, &id.to_be_bytes(), &lease_times(ttl, *remaining));
         }
         for id in &writes.ended {
-            batch.delete_cf(leases, id.to_be_bytes());
+            self.delete(LEASES, &id.to_be_bytes());
         }
         if let Some(compacted) = writes.compacted {
-            batch.put_cf(meta, COMPACTED, compacted.to_be_bytes());
+            self.put(META, COMPACTED, &compacted.to_be_bytes());
         }
         if let Some(members) = &writes.members {
-            batch.put_cf(meta, MEMBERS, members.encode_to_vec());
+            self.put(META, MEMBERS, &members.encode_to_vec());
         }
         if let Some(alarms) = &writes.alarms {
-            batch.put_cf(meta, ALARMS, alarms.encode_to_vec());
+            self.put(META, ALARMS, &alarms.encode_to_vec());
         }
         if let Some(votes) = &writes.votes {
-            batch.put_cf(meta, VOTES, votes.encode_to_vec());
+            self.put(META, VOTES, &votes.encode_to_vec());
         }
         for (key, value) in &writes.auth {
             match value {
-                Some(value) => batch.put_cf(disk.family(AUTH), key, value),
-                None => batch.delete_cf(disk.family(AUTH), key),
+                Some(value) => self.put(AUTH, key, value),
+                None => self.delete(AUTH, key),
             }
         }
+    }
+
+    fn put(&mut self, family: &str, key: &[u8], value: &[u8]) {
+        self.other.get_or_insert_default().put_cf(self.disk.family(family), key, value);
+    }
+
+    fn delete(&mut self, family: &str, key: &[u8]) {
+        self.other.get_or_insert_default().delete_cf(self.disk.family(family), key);
     }
 
     /// Keeps the values of an entry's changes. They stay in memory, here and for watchers, by their own size: so they share the entry
     /// only if they are much of it.
     fn hold(&mut self, changes: &mut [Change], entry: &Entry) {
         let bytes: usize = changes.iter().map(|change| change.kv.key.len() + change.kv.value.len()).sum();
+        self.bytes += bytes.max(entry.data.len());
         for Change { at, kv, .. } in changes {
             if entry.data.len() > 2 * bytes + COMMAND_BYTES {
                 (kv.key, kv.value) = (Bytes::copy_from_slice(&kv.key), Bytes::copy_from_slice(&kv.value));
@@ -208,13 +215,9 @@ impl<'a> Batch<'a> {
     }
 
     /// Writes all of it; `last` is the last entry in it (S1).
-    pub(super) fn write(mut self, machine: &Machine, last: &Entry) -> Result<(), StateError> {
-        let meta = self.disk.family(META);
-        if self.has_changes {
-            self.writes.put_cf(meta, REVISION, machine.mvcc.revision().to_be_bytes());
-        }
-        self.writes.put_cf(meta, APPLIED, position(last.index, last.term, machine.chain.hash()));
-        self.disk.write(self.writes)?;
+    pub(super) fn write(self, machine: &Machine, last: &Entry) -> Result<(), StateError> {
+        let applied = position(last.index, last.term, machine.chain.hash());
+        self.disk.write_applied(self.rows, self.other, self.bytes, applied)?;
         self.disk.recent.add(self.values);
         Ok(())
     }

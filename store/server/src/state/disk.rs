@@ -11,6 +11,7 @@
 //! Records and values lie apart so that the index is rebuilt without reading values. Both are
 //! ordered by revision: writes append, and compaction moves whole files.
 
+mod deferred;
 mod places;
 mod space;
 
@@ -22,10 +23,11 @@ use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
 use nix::fcntl::OFlag;
+use parking_lot::Mutex;
 use prost::Message as _;
 use rocksdb::{
     BlockBasedOptions, Cache, ColumnFamily, ColumnFamilyDescriptor, DB, FlushOptions, IteratorMode, LruCacheOptions,
-    Options, ReadOptions, ReadTier, WriteBatch, WriteOptions,
+    Options, ReadOptions, ReadTier, WriteBatch,
 };
 use store_core::alarms::Alarms;
 use store_core::auth::Auth;
@@ -33,12 +35,14 @@ use store_core::divergence::{Chain, Hash, Votes};
 use store_core::errors::RequestError;
 use store_core::machine::Machine;
 use store_core::membership::Members;
-use store_core::mvcc::{Change, Mvcc, Revision, Values};
+use store_core::mvcc::{Mvcc, Revision, Values};
 use store_core::wire::{AlarmList, HashVotes, KeyValue, Membership, Record};
 
 use super::StateError;
 use super::folder::Generation;
-use super::values::{Recent, ValueLog, Written};
+use super::values::{Recent, ValueLog};
+use deferred::Deferred;
+pub(super) use deferred::Row;
 
 pub(super) const RECORDS: &str = "records";
 pub(super) const VALUES: &str = "values";
@@ -77,6 +81,7 @@ pub(crate) type Damage = Arc<OnceLock<String>>;
 /// An open database.
 pub(super) struct Disk {
     pub(super) db: DB,
+    deferred: Mutex<Deferred>,
     /// Told of what can't be read.
     pub(super) damage: Damage,
     /// Values that stayed in the log.
@@ -136,7 +141,8 @@ impl Disk {
         options.set_use_direct_io_for_flush_and_compaction(is_direct);
         let db = DB::open_cf_descriptors(&options, generation.path(), families)
             .map_err(|e| StateError::Disk { path: generation.path().display().to_string(), why: e.to_string() })?;
-        Ok(Self { db, damage, values: ValueLog::new(generation.path()), recent: Recent::default(), generation })
+        let values = ValueLog::new(generation.path());
+        Ok(Self { db, deferred: Mutex::default(), damage, values, recent: Recent::default(), generation })
     }
 
     pub(super) fn error(&self, error: &rocksdb::Error) -> StateError {
@@ -156,15 +162,10 @@ impl Disk {
         self.db.cf_handle(name).unwrap_or_else(|| panic!("column family {name} was opened"))
     }
 
-    pub(super) fn write(&self, batch: WriteBatch) -> Result<(), StateError> {
-        let mut options = WriteOptions::default();
-        options.disable_wal(true);
-        self.db.write_opt(batch, &options).map_err(|e| self.error(&e))
-    }
-
     /// Makes everything written durable, all families at one point.
     pub(super) fn flush(&self) -> Result<(), StateError> {
         let (families, leaving) = (FAMILIES.map(|name| self.family(name)), self.values.leaving());
+        self.catch_up()?;
         self.db.flush_cfs_opt(&families, &FlushOptions::default()).map_err(|e| self.error(&e))?;
         self.values.delete(&leaving);
         Ok(())
@@ -181,6 +182,7 @@ impl Disk {
 
     /// Reads every value: the index is built without them, and a copy is made of links.
     pub(super) fn read_values(&self) -> Result<(), StateError> {
+        self.catch_up()?;
         let mut options = ReadOptions::default();
         // What is read once doesn't push out what is read often.
         options.fill_cache(false);
@@ -190,31 +192,6 @@ impl Disk {
         self.read_values_in_log()
     }
 
-    /// Adds a change; `entry` is where it came from, if its value may stay there.
-    pub(super) fn put_change(&self, batch: &mut WriteBatch, change: &Change, entry: Option<&Written<'_>>) {
-        let key = change_key(change.at);
-        let kv = &change.kv;
-        let place = entry.and_then(|entry| self.values.keep(change.at, &kv.value, entry));
-        let is_elsewhere = place.is_some();
-        let place = place.unwrap_or_default();
-        let record = Record {
-            key: kv.key.clone(),
-            create_revision: kv.create_revision,
-            mod_revision: kv.mod_revision,
-            version: kv.version,
-            lease: kv.lease,
-            // Requests are far smaller.
-            value_bytes: u32::try_from(kv.value.len()).unwrap_or(u32::MAX),
-            segment: place.segment,
-            offset: place.offset,
-            crc: place.crc,
-        };
-        batch.put_cf(self.family(RECORDS), key, record.encode_to_vec());
-        if change.kv.version != 0 && !is_elsewhere {
-            batch.put_cf(self.family(VALUES), key, &change.kv.value);
-        }
-    }
-
     pub(super) fn delete_change(&self, batch: &mut WriteBatch, at: Revision) {
         batch.delete_cf(self.family(RECORDS), change_key(at));
         batch.delete_cf(self.family(VALUES), change_key(at));
@@ -222,6 +199,7 @@ impl Disk {
 
     /// Whether a change is there.
     pub(super) fn has_change(&self, at: Revision) -> Result<bool, StateError> {
+        self.catch_up()?;
         let found = self.db.get_pinned_cf(self.family(RECORDS), change_key(at)).map_err(|e| self.error(&e))?;
         Ok(found.is_some())
     }
@@ -237,15 +215,18 @@ impl Disk {
     fn stored(&self, from: Revision) -> impl Iterator<Item = Result<(Revision, Record), StateError>> + '_ {
         let start = change_key(from);
         let mode = IteratorMode::From(&start, rocksdb::Direction::Forward);
-        self.db.iterator_cf(self.family(RECORDS), mode).map(|item| {
+        let failure = self.catch_up().err();
+        let records = self.db.iterator_cf(self.family(RECORDS), mode).map(|item| {
             let (key, record) = item.map_err(|e| self.unreadable(&e))?;
             let at = revision_of(&key).ok_or(StateError::Damaged("a revision can't be read"))?;
             let record = Record::decode(&*record).map_err(|_| StateError::Damaged("a record can't be read"))?;
             Ok((at, record))
-        })
+        });
+        failure.map(Err).into_iter().chain(records)
     }
 
     pub(super) fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, StateError> {
+        self.catch_up()?;
         self.db.get_cf(self.family(META), key).map_err(|e| self.error(&e))
     }
 
@@ -337,6 +318,7 @@ impl Values for Disk {
     }
 
     fn each(&self, ats: &[Revision], take: &mut dyn FnMut(usize, &[u8])) -> Result<(), RequestError> {
+        self.catch_up().map_err(|_| RequestError::Disk)?;
         let left = self.each_in_log(ats, take)?;
         let ats: Vec<Revision> = left.iter().map(|place| ats[*place]).collect();
         self.each_in(VALUES, &ats, &mut |place, value| take(left[place], value))
@@ -350,6 +332,7 @@ impl Values for Disk {
 impl Disk {
     /// A value as it was written, though it may be in memory as well.
     pub(super) fn stored_value(&self, at: Revision) -> Result<Bytes, RequestError> {
+        self.catch_up().map_err(|_| RequestError::Disk)?;
         if let Some(value) = self.value_in_log(at)? {
             return Ok(value);
         }

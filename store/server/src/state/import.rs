@@ -61,7 +61,7 @@ impl ImportState {
                 None => self.there_at(main)?,
             };
             places.insert(main, sub);
-            self.disk.put_change(&mut batch, &Change { at: Revision { main, sub }, kv }, None);
+            self.disk.put_rows(&mut batch, &[self.disk.row(&Change { at: Revision { main, sub }, kv }, None)]);
         }
         batch.put_cf(self.disk.family(META), IMPORT, progress.encode_to_vec());
         self.disk.write(batch)?;

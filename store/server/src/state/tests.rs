@@ -1,5 +1,7 @@
 //! A state in a folder, fed with entries.
 
+mod deferred;
+
 use store_core::auth::{Access, Asker};
 use store_core::mvcc::Answer;
 use store_core::wire::auth_change::Change as AuthRequest;

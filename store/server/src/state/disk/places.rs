@@ -110,6 +110,7 @@ impl Disk {
     /// thread that applies.
     pub(in crate::state) fn move_values(&self) -> Result<bool, StateError> {
         let Some((segment, from, to)) = self.values.sparse() else { return Ok(false) };
+        self.catch_up()?;
         let (mut batch, mut bytes, mut window) = (WriteBatch::default(), 0, Window::default());
         let start = change_key(Revision { main: from, sub: 0 });
         let mode = IteratorMode::From(&start, rocksdb::Direction::Forward);
