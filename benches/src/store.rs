@@ -118,7 +118,7 @@ pub struct Args {
     /// Watchers that share one stream.
     #[arg(long, default_value_t = 100, value_parser = clap::value_parser!(u32).range(1..=10_000))]
     pub watchers_per_stream: u32,
-    /// Those of `--watchers` ask for what was before each change, as kube-apiserver does.
+    /// Those of `--watchers` ask for what was before each change, and to be told when nobody leads, as kube-apiserver does.
     #[arg(long)]
     pub prev_kv: bool,
     /// Writes a second that `fan-out` aims at.

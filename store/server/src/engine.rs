@@ -416,6 +416,7 @@ impl Engine {
         self.patience
     }
 
+    /// Tells of each change of leader or term. Not of commits: all of kube-apiserver's watches wait here.
     pub(crate) fn position(&self) -> watch::Receiver<Position> {
         self.position.subscribe()
     }

@@ -40,7 +40,10 @@ impl Caller {
     /// Opens a stream with its first watcher. Members that can't be reached don't shorten the time for the answer.
     pub(in crate::store) async fn watch(&mut self, first: Create) -> Result<Stream, Error> {
         let (at, mut open) = self.ready().await?;
-        let head = self.members[at].heads[Rpc::Watch as usize].clone();
+        let mut head = self.members[at].heads[Rpc::Watch as usize].clone();
+        if first.prev_kv {
+            head.headers_mut().insert("hasleader", http::HeaderValue::from_static("true"));
+        }
         let (response, mut requests) = open.send_request(head, false).map_err(broken)?;
         self.open[at] = Some(open);
         // A store may answer nothing, not even headers, before it is asked for a watcher.

@@ -374,10 +374,9 @@ impl Owner {
         self.ask_applied(leases_wait || self.reads.wait_for_state() || self.undecided.or(self.changed).is_some());
         let position =
             Position { leader: self.replica.leader(), term: self.replica.term(), committed: self.replica.committed() };
-        self.engine.position.send_if_modified(|old| {
-            let changed = *old != position;
-            *old = position;
-            changed
+        self.engine.position.send_if_modified(|shown| {
+            let old = std::mem::replace(shown, position);
+            (old.leader, old.term) != (position.leader, position.term)
         });
     }
 

@@ -201,3 +201,21 @@ async fn a_member_ends_when_a_thread_panics() {
     assert!(alone.put("b".to_owned(), "2").await.is_err());
     alone.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn who_waits_for_another_leader_is_not_woken_by_commits() {
+    let alone = Alone::follower().await;
+    let shown = async |index| {
+        while alone.engine.position_now().committed < index {
+            tokio::task::yield_now().await;
+        }
+        alone.settled(index).await;
+    };
+    shown(alone.elect(2)).await;
+    let position = alone.engine.position();
+    shown(alone.append(2, [(2, Bytes::new())])).await;
+    assert_eq!(position.has_changed().ok(), Some(false));
+    shown(alone.elect(3)).await;
+    assert_eq!(position.has_changed().ok(), Some(true));
+    alone.stop().await;
+}
