@@ -79,8 +79,6 @@ pub enum Frame {
 const APART_BYTES_MIN: usize = 256;
 /// Memory for what is written is kept up to this.
 const KEPT_BYTES_MAX: usize = 64 << 10;
-/// An entry shares the frame that it came in if it is one part in so many of it, or more.
-const SHARE_MIN: usize = 8;
 /// Bytes before a frame that say how long it is.
 const LENGTH_BYTES: usize = 4;
 /// Numbers of fields. Source: raft-rs `eraftpb.proto`.
@@ -200,9 +198,10 @@ impl Frame {
         match *kind {
             RAFT => {
                 let mut message = Message::parse_from_carllerche_bytes(&bytes.slice(1..)).map_err(Unreadable::Raft)?;
-                // Entries share the frame's memory, and values theirs: none may keep very much more than itself.
-                for entry in message.entries.iter_mut().filter(|entry| entry.data.len() < bytes.len() / SHARE_MIN) {
-                    entry.data = Bytes::copy_from_slice(&entry.data);
+                // What is kept mustn't keep the memory that the next frames are received into.
+                let kept = message.entries.iter_mut().map(|entry| &mut entry.data);
+                for part in kept.chain([&mut message.context]).filter(|part| !part.is_empty()) {
+                    *part = Bytes::copy_from_slice(part);
                 }
                 Ok(Self::Raft(Box::new(message)))
             }

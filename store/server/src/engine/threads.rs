@@ -28,10 +28,13 @@ impl Quiet {
         self.handle.clone()
     }
 
-    /// Makes this thread the runtime's, until the future ends.
-    fn run(self, future: impl Future<Output = ()>) {
-        if let Some(runtime) = &self.runtime {
-            runtime.block_on(future);
+    /// Makes this thread the runtime's, until the future ends. It is a task among the others: before each turn of what a runtime is
+    /// blocked on, that asks the system for news.
+    fn run(self, future: impl Future<Output = ()> + Send + 'static) {
+        if let Some(runtime) = &self.runtime
+            && let Err(failure) = runtime.block_on(runtime.spawn(future))
+        {
+            std::panic::resume_unwind(failure.into_panic());
         }
     }
 }
@@ -79,7 +82,7 @@ pub(crate) fn run(opened: Opened, peers: Arc<Peers>, shutdown: CancellationToken
     };
     let owner_thread = {
         let owner = owner::Owner::new(engine.clone(), peers, replica, to_log, to_state, timing);
-        spawn("store-raft", Box::new(move || runtime.run(owner.run(&mut receiver, &shutdown))))?
+        spawn("store-raft", Box::new(move || runtime.run(async move { owner.run(&mut receiver, &shutdown).await })))?
     };
     let log_thread = {
         let engine = engine.clone();

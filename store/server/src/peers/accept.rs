@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::BytesMut;
 use prost::Message as _;
 use store_core::peers::{Frame, Greeting, Purpose, Reception};
 use store_core::replica::is_snapshot;
@@ -13,7 +14,7 @@ use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 
 use super::dial::{GREET_MAX, SILENCE_MAX};
-use super::frame::{read_frame, read_greeting, write_bytes, write_reception};
+use super::frame::{next_frame, read_greeting, write_bytes, write_reception};
 use super::{PeerTls, Peers, transfer};
 use crate::engine::Input;
 use crate::tls::tell_refused;
@@ -65,8 +66,7 @@ async fn accept(stream: TcpStream, tls: Option<PeerTls>, peers: &Arc<Peers>) -> 
     }
 }
 
-async fn receive(stream: impl AsyncRead + AsyncWrite + Unpin, peers: &Arc<Peers>) -> std::io::Result<()> {
-    let mut stream = BufReader::with_capacity(64 * 1024, stream);
+async fn receive(mut stream: impl AsyncRead + AsyncWrite + Unpin, peers: &Arc<Peers>) -> std::io::Result<()> {
     let greeting = tokio::time::timeout(GREET_MAX, read_greeting(&mut stream)).await??;
     let reception = peers.receive(&greeting);
     write_reception(&mut stream, reception).await?;
@@ -79,6 +79,7 @@ async fn receive(stream: impl AsyncRead + AsyncWrite + Unpin, peers: &Arc<Peers>
         return stream.flush().await;
     }
     if greeting.purpose == Purpose::Snapshot {
+        let mut stream = BufReader::with_capacity(64 * 1024, stream);
         let received = transfer::receive(&mut stream, peers, greeting.from).await;
         return received.inspect_err(|error| tracing::warn!(%error, "receiving a snapshot"));
     }
@@ -100,8 +101,9 @@ async fn listen(stream: &mut (impl AsyncRead + Unpin), greeting: &Greeting, peer
     let from = greeting.from;
     let slots = Arc::new(Semaphore::new(QUESTIONS_MAX));
     let received = peers.engine.metrics.peers.received(from);
+    let mut came = BytesMut::new();
     loop {
-        let (frame, bytes) = read_frame(stream).await?;
+        let (frame, bytes) = next_frame(stream, &mut came).await?;
         received.inc_by(bytes);
         match frame {
             Frame::Raft(message) if message.from == from && message.to == greeting.to && !is_snapshot(&message) => {

@@ -3,7 +3,6 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use futures::FutureExt as _;
 use parking_lot::Mutex;
 use prost::Message as _;
 use rustls::pki_types::ServerName;
@@ -121,30 +120,23 @@ impl Line {
         pings.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         let sent = self.engine.metrics.peers.sent(self.greeting.to);
         loop {
-            let frame = if pings.tick().now_or_never().is_some() {
-                Some(Frame::Ping(self.engine.metrics.peers.ping()))
-            } else {
-                match queue.try_recv() {
-                    Ok(frame) => Some(frame),
-                    Err(mpsc::error::TryRecvError::Disconnected) => None,
-                    Err(mpsc::error::TryRecvError::Empty) => {
-                        write_gathered(&mut stream, &mut written).await?;
-                        tokio::select! {
-                            biased;
-                            // The peer says nothing here but that it has gone. To learn that by writing would cost two frames,
-                            // and those that followers have for each other are votes, and writes for a new leader.
-                            heard = stream.read_u8() => return heard.and(Err(wrong("the peer speaks out of turn"))),
-                            frame = queue.recv() => frame,
-                            _ = pings.tick() => Some(Frame::Ping(self.engine.metrics.peers.ping())),
-                        }
-                    }
-                }
+            let first = tokio::select! {
+                biased;
+                // The peer says nothing here but that it has gone. To learn that by writing would cost two frames,
+                // and those that followers have for each other are votes, and writes for a new leader.
+                heard = stream.read_u8() => return heard.and(Err(wrong("the peer speaks out of turn"))),
+                _ = pings.tick() => Some(Frame::Ping(self.engine.metrics.peers.ping())),
+                frame = queue.recv() => frame,
             };
-            let Some(frame) = frame else { return Ok(()) };
-            sent.inc_by(written.add(frame).map_err(wrong)? as u64);
-            if written.len() >= TOGETHER_BYTES {
-                write_gathered(&mut stream, &mut written).await?;
+            let Some(first) = first else { return Ok(()) };
+            let mut bytes = written.add(first).map_err(wrong)?;
+            while bytes < TOGETHER_BYTES
+                && let Ok(next) = queue.try_recv()
+            {
+                bytes += written.add(next).map_err(wrong)?;
             }
+            sent.inc_by(bytes as u64);
+            write_gathered(&mut stream, &mut written).await?;
         }
     }
 }

@@ -2,6 +2,7 @@
 
 use std::io::IoSlice;
 
+use bytes::{Buf as _, BytesMut};
 use store_core::peers::{Frame, Greeting, Reception, Written};
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 
@@ -9,6 +10,8 @@ use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 const FRAME_BYTES_MAX: usize = 64 << 20;
 /// Space that is made for what was announced, before it comes.
 const SPACE_BYTES_MAX: usize = 1 << 20;
+/// Frames are read so much at a time.
+const READ_BYTES: usize = 128 << 10;
 /// A greeting names one URL.
 const GREETING_BYTES_MAX: usize = 4096;
 
@@ -40,10 +43,40 @@ pub(crate) async fn write_frame(stream: &mut (impl AsyncWrite + Unpin), frame: F
     write_gathered(stream, &mut written).await
 }
 
-/// Reads a frame, and its length.
-pub(crate) async fn read_frame(stream: &mut (impl AsyncRead + Unpin)) -> std::io::Result<(Frame, u64)> {
-    let bytes = read_bytes(stream, FRAME_BYTES_MAX).await?.into();
-    Ok((Frame::decode(&bytes).map_err(wrong)?, bytes.len() as u64))
+/// Reads one frame, and nothing behind it.
+pub(crate) async fn read_frame(stream: &mut (impl AsyncRead + Unpin)) -> std::io::Result<Frame> {
+    Frame::decode(&read_bytes(stream, FRAME_BYTES_MAX).await?.into()).map_err(wrong)
+}
+
+/// Reads the next of many frames, and its length. `came` is what was read ahead: the same memory again and again, which so stays in the
+/// processor's cache.
+pub(crate) async fn next_frame(
+    stream: &mut (impl AsyncRead + Unpin),
+    came: &mut BytesMut,
+) -> std::io::Result<(Frame, u64)> {
+    fill(stream, came, size_of::<u32>()).await?;
+    let length = within(came.get_u32(), FRAME_BYTES_MAX)?;
+    fill(stream, came, length).await?;
+    let bytes = came.split_to(length).freeze();
+    if length > SPACE_BYTES_MAX {
+        *came = BytesMut::from(&came[..]);
+    }
+    Ok((Frame::decode(&bytes).map_err(wrong)?, length as u64))
+}
+
+async fn fill(stream: &mut (impl AsyncRead + Unpin), came: &mut BytesMut, wanted: usize) -> std::io::Result<()> {
+    while came.len() < wanted {
+        came.reserve(if came.is_empty() { READ_BYTES } else { SPACE_BYTES_MAX.min(wanted - came.len()) });
+        if stream.read_buf(came).await? == 0 {
+            return Err(std::io::ErrorKind::UnexpectedEof.into());
+        }
+    }
+    Ok(())
+}
+
+fn within(length: u32, limit: usize) -> std::io::Result<usize> {
+    let too_long = || wrong(format!("{length} bytes where at most {limit} are allowed"));
+    Some(length as usize).filter(|length| *length <= limit).ok_or_else(too_long)
 }
 
 /// Says who dials, and what for.
@@ -79,10 +112,7 @@ pub(crate) async fn write_bytes(stream: &mut (impl AsyncWrite + Unpin), bytes: &
 
 /// Bytes behind their length, which is at most `limit`.
 pub(crate) async fn read_bytes(stream: &mut (impl AsyncRead + Unpin), limit: usize) -> std::io::Result<Vec<u8>> {
-    let length = stream.read_u32().await? as usize;
-    if length > limit {
-        return Err(wrong(format!("{length} bytes where at most {limit} are allowed")));
-    }
+    let length = within(stream.read_u32().await?, limit)?;
     read_exactly(stream, length).await
 }
 

@@ -146,7 +146,7 @@ pub(super) async fn receive(
     from: u64,
 ) -> std::io::Result<()> {
     let Ok(_slot) = peers.receiving.try_acquire() else { return Err(wrong("another snapshot is coming already")) };
-    let (Frame::Raft(message), _) = within(PATIENCE.step, read_frame(stream)).await? else {
+    let Frame::Raft(message) = within(PATIENCE.step, read_frame(stream)).await? else {
         return Err(wrong("a snapshot without its message"));
     };
     if !is_snapshot(&message) || message.from != from || message.to != peers.engine.id {
