@@ -134,9 +134,11 @@ impl Slow {
     }
 
     /// A command was applied.
-    pub(crate) fn command(&self, command: &Command, phases: &Phases) {
-        if let Some(held) = self.passes(phases) {
-            self.tell(&described(command), 0, phases, held);
+    pub(crate) fn command(&self, encoded: bytes::Bytes, phases: &Phases) {
+        if let Some(held) = self.passes(phases)
+            && let Ok(command) = Command::decode(encoded)
+        {
+            self.tell(&described(&command), 0, phases, held);
         }
     }
 

@@ -45,35 +45,45 @@ impl Engine {
         self.commit(asker, Command { member: Some(change), ..Command::default() }).await
     }
 
-    pub(super) async fn commit(&self, asker: &Asker, mut command: Command) -> Outcome {
+    /// Only its encoding is kept while it waits.
+    pub(super) fn commit(&self, asker: &Asker, mut command: Command) -> impl Future<Output = Outcome> {
         asker.sign(&mut command);
-        let request_id = self.next_request.fetch_add(1, Ordering::Relaxed);
-        command.request_id = request_id;
-        let encoded = Bytes::from(command.encode_to_vec());
+        command.request_id = self.next_request.fetch_add(1, Ordering::Relaxed);
+        self.commit_encoded(command.request_id, command.encode_to_vec().into())
+    }
+
+    async fn commit_encoded(&self, request_id: u64, encoded: Bytes) -> Outcome {
         let bytes = u32::try_from(encoded.len()).map_err(|_| RequestError::TooLarge)?;
         // Who would have to wait is told at once: proposals wait for disks, and more of them help nobody.
         let _bytes = self.waiting_bytes.try_acquire_many(bytes).map_err(|_| RequestError::Busy)?;
         let input = || Input::Propose { command: encoded.clone(), request_id: Some(request_id) };
         let (outcome, phases) = self.until_applied(request_id, input).await;
-        self.slow.command(&command, &phases);
+        self.slow.command(encoded, &phases);
         outcome
     }
 
     /// Proposes until it isn't dropped, and waits until it is applied; says what was waited for.
     pub(super) async fn until_applied(&self, request_id: u64, input: impl Fn() -> Input) -> (Outcome, Phases) {
         let (begun, mut phases) = (Instant::now(), Phases::default());
-        let outcome = self.until_told(request_id, input, &mut phases).await;
+        let outcome = self.until_told(request_id, input, (begun + self.patience).into(), &mut phases).await;
         phases.consensus = begun.elapsed().saturating_sub(phases.leader + phases.apply);
         (outcome, phases)
     }
 
-    async fn until_told(&self, request_id: u64, input: impl Fn() -> Input, phases: &mut Phases) -> Outcome {
-        let deadline = tokio::time::Instant::now() + self.patience;
+    async fn until_told(
+        &self,
+        request_id: u64,
+        input: impl Fn() -> Input,
+        deadline: tokio::time::Instant,
+        phases: &mut Phases,
+    ) -> Outcome {
         loop {
-            let leaderless = Instant::now();
-            let led = self.wait_for_leader(deadline).await;
-            phases.leader += leaderless.elapsed();
-            led?;
+            if self.position_now().leader == 0 {
+                let leaderless = Instant::now();
+                let led = self.wait_for_leader(deadline).await;
+                phases.leader += leaderless.elapsed();
+                led?;
+            }
             let (told, answer) = oneshot::channel();
             let leaders = self.waiting.begin(request_id, told).map_err(refusal)?;
             let _forget = Forget { engine: self, request_id };
@@ -125,6 +135,11 @@ impl Engine {
         if self.position_now().leader != 0 {
             return Ok(());
         }
+        // Boxed, or each request would carry room for it.
+        Box::pin(self.wait_for_election(deadline)).await
+    }
+
+    async fn wait_for_election(&self, deadline: tokio::time::Instant) -> Result<(), RequestError> {
         let mut position = self.position.subscribe();
         let found = tokio::select! {
             found = tokio::time::timeout_at(deadline, position.wait_for(|p| p.leader != 0)) => found,

@@ -1,7 +1,7 @@
 //! Calls of clients, under the names of Go's gRPC middleware; what their answers hold goes with the last of them.
 
 use std::pin::Pin;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::task::{Context, Poll, ready};
 use std::time::{Duration, Instant};
 
@@ -40,8 +40,25 @@ pub(crate) struct Grpc {
     started: Family<Call, Counter>,
     handled: Family<Handled, Counter>,
     seconds: Family<Call, Histogram, fn() -> Histogram>,
+    /// By service and method, as in [`SERVICES`].
+    usual: [Vec<OnceLock<Arc<Series>>>; SERVICES.len()],
     sent: Counter,
     received: Counter,
+}
+
+/// What a call that goes well counts in. To find each by its labels cost more than to count.
+struct Series {
+    call: Call,
+    started: Counter,
+    succeeded: Counter,
+    seconds: Histogram,
+}
+
+impl Call {
+    fn handled(self, code: Code) -> Handled {
+        let Self { grpc_type, grpc_service, grpc_method } = self;
+        Handled { grpc_type, grpc_service, grpc_method, grpc_code: in_go(code) }
+    }
 }
 
 /// etcd's services and their methods.
@@ -81,19 +98,14 @@ const SERVICES: [(&str, &[&str]); 9] = [
     ("grpc.health.v1.Health", &["Check", "Watch"]),
 ];
 
-/// Service and method of a path; `None` for what isn't one of etcd's: whoever asks for anything else must not make
-/// labels of it.
-fn call(path: &str) -> Option<Call> {
-    let (service, method) = path.strip_prefix('/')?.split_once('/')?;
-    let (grpc_service, methods) = SERVICES.iter().find(|(name, _)| *name == service)?;
-    let grpc_method = methods.iter().find(|name| **name == method)?;
-    let grpc_type = match method {
-        "Watch" if service == "grpc.health.v1.Health" => "server_stream",
+fn call(grpc_service: &'static str, grpc_method: &'static str) -> Call {
+    let grpc_type = match grpc_method {
+        "Watch" if grpc_service == "grpc.health.v1.Health" => "server_stream",
         "Watch" | "LeaseKeepAlive" => "bidi_stream",
         "Snapshot" | "Observe" | "RangeStream" => "server_stream",
         _ => "unary",
     };
-    Some(Call { grpc_type, grpc_service, grpc_method })
+    Call { grpc_type, grpc_service, grpc_method }
 }
 
 /// What a code is called in Go. Source: grpc-go `codes/code_string.go`.
@@ -130,6 +142,7 @@ impl Grpc {
             started: Family::default(),
             handled: Family::default(),
             seconds: Family::new_with_constructor(seconds),
+            usual: SERVICES.map(|(_, methods)| vec![OnceLock::new(); methods.len()]),
             sent: Counter::default(),
             received: Counter::default(),
         };
@@ -142,11 +155,25 @@ impl Grpc {
         new
     }
 
-    fn ended(&self, call: Call, code: Code, took: Duration) {
-        self.seconds.get_or_create(&call).observe(took.as_secs_f64());
-        let Call { grpc_type, grpc_service, grpc_method } = call;
-        let grpc_code = in_go(code);
-        self.handled.get_or_create(&Handled { grpc_type, grpc_service, grpc_method, grpc_code }).inc();
+    /// `None` for a path that isn't one of etcd's: whoever asks for anything else must not make labels of it.
+    fn series(&self, path: &str) -> Option<&Arc<Series>> {
+        let (service, method) = path.strip_prefix('/')?.split_once('/')?;
+        let ((service, methods), usual) = SERVICES.iter().zip(&self.usual).find(|((name, _), _)| *name == service)?;
+        let (method, series) = methods.iter().zip(usual).find(|(name, _)| **name == method)?;
+        Some(series.get_or_init(|| {
+            let call = call(service, method);
+            let started = self.started.get_or_create(&call).clone();
+            let succeeded = self.handled.get_or_create(&call.handled(Code::Ok)).clone();
+            Arc::new(Series { call, started, succeeded, seconds: self.seconds.get_or_create(&call).clone() })
+        }))
+    }
+
+    fn ended(&self, series: &Series, code: Code, took: Duration) {
+        series.seconds.observe(took.as_secs_f64());
+        match code {
+            Code::Ok => series.succeeded.inc(),
+            code => self.handled.get_or_create(&series.call.handled(code)).inc(),
+        };
     }
 }
 
@@ -159,11 +186,10 @@ pub(crate) struct Watched {
 impl Watched {
     /// A call begins.
     pub(crate) fn begin(metrics: &Arc<Metrics>, path: &str) -> Self {
-        let call = call(path);
-        if let Some(call) = &call {
-            metrics.grpc.started.get_or_create(call).inc();
-        }
-        let end = call.map(|call| End { metrics: metrics.clone(), call, begun: Instant::now(), code: None });
+        let end = metrics.grpc.series(path).map(|series| {
+            series.started.inc();
+            End { metrics: metrics.clone(), series: series.clone(), begun: Instant::now(), code: None }
+        });
         Self { metrics: metrics.clone(), end }
     }
 
@@ -205,7 +231,7 @@ fn code_in(headers: &HeaderMap) -> Option<Code> {
 /// A call's end: counted when its answer's body goes, however it goes.
 struct End {
     metrics: Arc<Metrics>,
-    call: Call,
+    series: Arc<Series>,
     begun: Instant,
     code: Option<Code>,
 }
@@ -213,7 +239,7 @@ struct End {
 impl Drop for End {
     fn drop(&mut self) {
         // Without a code, the client broke off.
-        self.metrics.grpc.ended(self.call, self.code.unwrap_or(Code::Cancelled), self.begun.elapsed());
+        self.metrics.grpc.ended(&self.series, self.code.unwrap_or(Code::Cancelled), self.begun.elapsed());
     }
 }
 
