@@ -34,7 +34,11 @@ pub(crate) fn tune(settings: &str) -> Result<()> {
 /// Pages of two MiB would be held for a few KiB in use: a fifth of a member's memory, and no faster. Children inherit this, so it
 /// isn't for those who start the container runtime.
 pub(crate) fn without_huge_pages() {
-    if let Err(error) = nix::sys::prctl::set_thp_disable(true) {
+    // Elsewhere only what asks for them gets them, as the store's log does.
+    let policy = std::fs::read_to_string("/sys/kernel/mm/transparent_hugepage/enabled").unwrap_or_default();
+    if !policy.contains("[madvise]")
+        && let Err(error) = nix::sys::prctl::set_thp_disable(true)
+    {
         tracing::info!(%error, "huge pages can't be turned off for this process; it will take more memory");
     }
 }

@@ -118,7 +118,7 @@ impl Segments for Folder {
         let file = open_direct(OpenOptions::new().write(true).create_new(true), &path).map_err(io(&path))?;
         // The name itself must survive a power cut.
         File::open(&self.dir).and_then(|d| d.sync_all()).map_err(io(&self.dir))?;
-        self.open = Some(Segment::new(path, file));
+        self.open = Some(Segment::new(path, file, self.open.take()).map_err(io(&self.dir))?);
         Ok(())
     }
 
