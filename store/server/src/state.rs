@@ -19,7 +19,7 @@ mod reads;
 mod values;
 
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -102,6 +102,8 @@ struct Current {
 pub(crate) struct State {
     folder: Folder,
     current: RwLock<Current>,
+    /// Who last wanted it at once didn't get it.
+    is_held_long: AtomicBool,
     /// Of `current`, whose writer changes them: for who must not wait for it.
     auth: RwLock<Arc<Auth>>,
     alarms: RwLock<Alarms>,
@@ -141,6 +143,7 @@ impl State {
         Ok(Self {
             folder,
             current,
+            is_held_long: AtomicBool::new(false),
             auth,
             alarms,
             revision,

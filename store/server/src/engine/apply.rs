@@ -11,7 +11,7 @@ use store_core::errors::RequestError;
 use store_core::mvcc::Answer;
 
 use super::flush::Flushes;
-use super::{Copied, Engine, Input, Outcome};
+use super::{Copied, Engine, Input};
 use crate::metrics::Metrics;
 use crate::state::{Done, Kept, Received, Seldom, StateError};
 
@@ -32,8 +32,6 @@ const TOGETHER_ENTRIES: usize = 64;
 const TOGETHER_BYTES: usize = 1 << 20;
 /// A batch that takes longer to apply is counted as slow, as in etcd.
 const SLOW_APPLY: Duration = Duration::from_millis(100);
-/// So many are answered by the state's thread itself.
-const ANSWERS_FEW: usize = 4;
 /// Pause between slices of collection, at least.
 const COLLECT_PAUSE: Duration = Duration::from_millis(5);
 /// While there is much else to do, slices take one part in so many of the time: what is written must not outrun them, and
@@ -210,26 +208,11 @@ fn apply(engine: &Arc<Engine>, entries: &[Entry]) -> Result<Option<(i64, i64)>, 
     if !changes.is_empty() {
         engine.publish(changes, revision);
     }
-    answer(engine, answers, begun.elapsed());
-    Ok(compacted)
-}
-
-/// Tells who waits. Many are told by a thread of theirs: each costs this one more than the thread that goes on with it.
-fn answer(engine: &Engine, answers: Vec<(u64, Outcome)>, applying: Duration) {
     // Taken out by this thread: when the owner hears that a new leader's entry is applied, it gives up who is still there.
-    let waiter = |(request_id, outcome)| Some((engine.waiting.take(request_id)?, outcome));
-    let waiters: Vec<_> = answers.into_iter().filter_map(waiter).collect();
-    let are_few = waiters.len() <= ANSWERS_FEW;
-    let tell = move || {
-        for (told, outcome) in waiters {
-            // The client may have gone.
-            let _ = told.send(Some((outcome, applying)));
-        }
-    };
-    if are_few {
-        return tell();
-    }
-    engine.runtime.spawn(async move { tell() });
+    let applying = begun.elapsed();
+    let waiter = |(request_id, outcome)| Some((engine.waiting.take(request_id)?, Some((outcome, applying))));
+    engine.answer(answers.into_iter().filter_map(waiter).collect());
+    Ok(compacted)
 }
 
 /// Tells the owner, and who gives out tokens, what a command changed for them.

@@ -341,10 +341,8 @@ impl Owner {
     }
 
     fn answer_reads(&mut self) {
-        for reader in self.reads.ready(self.engine.applied()) {
-            // The client may have gone.
-            let _ = reader.send(Ok(()));
-        }
+        let readers = self.reads.ready(self.engine.applied());
+        self.engine.answer(readers.into_iter().map(|reader| (reader, Ok(()))).collect());
     }
 
     fn now_ms(&self) -> u64 {

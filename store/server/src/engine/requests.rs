@@ -171,6 +171,15 @@ impl Engine {
         }
     }
 
+    /// Gives each who waits his answer. Several are told by a thread of theirs: woken for the first, that would take the core, and
+    /// send one answer alone.
+    pub(super) fn answer<T: Send + 'static>(&self, answers: Vec<(oneshot::Sender<T>, T)>) {
+        let are_several = answers.len() > 1;
+        // A client may have gone.
+        let tell = move || answers.into_iter().for_each(|(waiter, answer)| _ = waiter.send(answer));
+        if are_several { _ = self.runtime.spawn(async move { tell() }) } else { tell() }
+    }
+
     /// Tells by a request's number whether it was made here, in this run, before now.
     pub(super) fn own_requests(&self) -> impl Fn(u64) -> bool {
         let first = self.first_request;

@@ -3,8 +3,11 @@
 //! What an open read sees isn't collected (`store_shared::Pins` R1).
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
 
 use bytes::Bytes;
+use parking_lot::RwLockReadGuard;
 use store_core::auth::Auth;
 use store_core::errors::RequestError;
 use store_core::machine::Machine;
@@ -12,14 +15,17 @@ use store_core::mvcc::{Encoding, Mvcc, Reading, Search, Values, key_value};
 use store_core::wire::{KeyValue, RangeRequest, RangeResponse, ResponseHeader, TxnRequest, TxnResponse};
 use store_shared::Pin;
 
-use super::State;
 use super::disk::{Cached, Disk};
+use super::{Current, State};
 
 /// Keys that are looked at before others may have the state.
 const SLICE_KEYS: usize = 2_000;
 
 /// Larger answers are for those who may wait for room, and are made in pieces.
 const AT_ONCE_BYTES: usize = 64 << 10;
+
+/// A usual batch is applied within this. To wait for it costs less than to send each read that comes meanwhile to a thread of its own.
+const BATCH_WAIT: Duration = Duration::from_millis(1);
 
 /// A read whose keys are found; its values are still on disk.
 pub(crate) struct Found<'a, T> {
@@ -115,7 +121,7 @@ impl State {
         Ok((found.finish(admit)?, newest))
     }
 
-    /// Answers a read of one key, if nothing need be waited for, neither who writes nor the disk; else `None`.
+    /// Answers a read of one key, if nothing need be waited for, neither a long command nor the disk; else `None`.
     pub(crate) fn one_at_once(
         &self,
         request: &RangeRequest,
@@ -125,7 +131,7 @@ impl State {
             return None;
         }
         // Held to the end: nothing is collected meanwhile.
-        let current = self.current.try_read()?;
+        let current = self.current_at_once()?;
         let (mvcc, cached) = (&current.machine.mvcc, Cached::new(&current.disk));
         let search = allow(&current.machine.auth).and_then(|()| Search::new(mvcc, request));
         let answer = search.and_then(|mut search| {
@@ -134,6 +140,14 @@ impl State {
         });
         let is_too_large = answer == Err(RequestError::Busy);
         (!cached.missed() && !is_too_large).then(|| answer.map(|answer| (answer, mvcc.revision())))
+    }
+
+    /// Behind a long command only the first waits in vain: all who come would, one after the other, on a thread that others need.
+    fn current_at_once(&self) -> Option<RwLockReadGuard<'_, Current>> {
+        let was_held_long = self.is_held_long.load(Ordering::Relaxed);
+        let current = if was_held_long { self.current.try_read() } else { self.current.try_read_for(BATCH_WAIT) };
+        self.is_held_long.store(current.is_none(), Ordering::Relaxed);
+        current
     }
 
     /// Answers a transaction that only reads, all of it as of one revision, and that revision. The header is the
