@@ -241,7 +241,7 @@ fn member(args: store_args::StoreArgs, words: &[String]) -> Result<ExitCode> {
     config.validate()?;
     memory::without_huge_pages();
     let run = async { store_server::run(config, until_signal()?).await.context("store") };
-    match (many_threads()?.block_on(run), format) {
+    match (members_threads()?.block_on(run), format) {
         (Ok(()), _) => Ok(ExitCode::SUCCESS),
         // Who reads objects gets no other line.
         (Err(error), logging::Format::Json) => {
@@ -274,6 +274,16 @@ fn runtime(command: &Command) -> Result<tokio::runtime::Runtime> {
 /// A thread for each core, or as many as `TOKIO_WORKER_THREADS` says.
 fn many_threads() -> Result<tokio::runtime::Runtime> {
     tokio::runtime::Runtime::new().context("starting the runtime")
+}
+
+/// The same with one fewer: a member has threads of its own for consensus, its log and its state. One for clients on each core took
+/// these their turns, and on two cores a tenth of the writes.
+fn members_threads() -> Result<tokio::runtime::Runtime> {
+    let mut builder = tokio::runtime::Builder::new_multi_thread();
+    if std::env::var_os("TOKIO_WORKER_THREADS").is_none() {
+        builder.worker_threads(std::thread::available_parallelism().map_or(1, |cores| (cores.get() - 1).max(1)));
+    }
+    builder.enable_all().build().context("starting the runtime")
 }
 
 async fn dispatch(command: Command) -> Result<()> {

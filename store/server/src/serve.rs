@@ -112,6 +112,9 @@ async fn health(State(service): State<Service>, RawQuery(query): RawQuery) -> (S
 }
 
 async fn metrics(State(service): State<Service>) -> ([(header::HeaderName, &'static str); 1], String) {
+    // It may wait a second for the state, and this may be the only thread for clients.
+    let engine = service.engine.clone();
+    let figures = tokio::task::spawn_blocking(move || engine.state.figures()).await.ok().flatten();
     let engine = &service.engine;
     let position = *engine.position().borrow();
     let now = Now {
@@ -122,7 +125,7 @@ async fn metrics(State(service): State<Service>) -> ([(header::HeaderName, &'sta
         applied: engine.applied(),
         pending_proposals: engine.pending() as u64,
         revision: engine.state.revision(),
-        figures: engine.state.figures(),
+        figures,
         bytes_live: engine.state.live_bytes(),
         quota: service.config.quota().map_or(service.config.quota_backend_bytes, u64::cast_signed),
     };
