@@ -20,7 +20,7 @@ mod tests;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::task::{Poll, Waker};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 
@@ -84,7 +84,7 @@ pub struct Piece {
 /// Who has the socket gives it what he reads ([`Self::receive`]) unless it [is congested](Self::is_congested), then
 /// [accepts](Self::accept) all requests, and writes what it [transmits](Self::transmit). Who answers a request reads its body
 /// ([`Self::poll_read`]), sends headers, then data, waiting for each piece ([`Self::poll_sent`]), then trailers or the end.
-/// Any of this may leave something to transmit.
+/// Any of this, and its [deadline](Self::deadline), may leave something to transmit.
 pub struct Connection {
     stage: Stage,
     streams: BTreeMap<StreamId, Box<Stream>>,
@@ -208,6 +208,17 @@ impl Connection {
         let Some(pinger) = &mut self.pinger else { return Poll::Ready(()) };
         pinger.clone_from(waker);
         Poll::Pending
+    }
+
+    /// When [`Self::time_out`] is to be called, if at all.
+    #[must_use]
+    pub fn deadline(&self) -> Option<Instant> {
+        self.pings.held_until()
+    }
+
+    /// The deadline has come.
+    pub fn time_out(&mut self) {
+        self.pings.release(&mut self.outbound.out);
     }
 
     /// Tells the client to ask elsewhere. What he asks before he hears of it is still accepted. Source: RFC 9113 §6.8.

@@ -18,6 +18,7 @@ mod stream;
 
 use std::future::{pending, poll_fn};
 use std::io;
+use std::pin::{Pin, pin};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
@@ -26,6 +27,7 @@ use futures::future::BoxFuture;
 use futures::stream::{FuturesUnordered, StreamExt as _};
 use store_http2::{Code, Connection, Head, Settings};
 use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::time::Sleep;
 
 use crate::auth::CommonName;
 use crate::closing::Doors;
@@ -42,6 +44,8 @@ struct Served<'a> {
     link: &'a Link,
     front: &'a Front,
     name: &'a CommonName,
+    /// For the connection's deadline.
+    timer: Pin<&'a mut Sleep>,
     /// Calls of keys, and [`tend`]. That one is seldom woken, so the set never finds that it has polled all it has, upon which
     /// it would wake its task once more, and with it another thread.
     calls: FuturesUnordered<BoxFuture<'a, ()>>,
@@ -57,7 +61,8 @@ pub(crate) async fn serve(
 ) {
     let settings = Settings { streams_max: config.max_concurrent_streams, ping_every: config.client_keepalive_min };
     let (link, mut socket) = (Link::new(Connection::new(settings)), Socket::new(stream));
-    let mut served = Served { link: &link, front: &front, name: &name, calls: FuturesUnordered::new() };
+    let timer = pin!(tokio::time::sleep(Duration::ZERO));
+    let mut served = Served { link: &link, front: &front, name: &name, timer, calls: FuturesUnordered::new() };
     served.calls.push(Box::pin(tend(&link, config, doors)));
     // A client that breaks off is its own affair.
     let _ = poll_fn(|cx| served.poll(&mut socket, cx)).await;
@@ -82,6 +87,7 @@ impl Served<'_> {
                 _ = tokio::task::coop::poll_proceed(cx).map(|share| share.made_progress());
             }
             while let Poll::Ready(Some(())) = self.calls.poll_next_unpin(cx) {}
+            self.keep_time(cx);
             let has_ended = |connection: &Connection| connection.is_closed() || (is_sent && connection.is_drained());
             let has_work = |connection: &Connection| has_ended(connection) || (is_sent && connection.has_output());
             if !has_received && self.link.leave_unless(has_work, cx.waker()) {
@@ -90,6 +96,16 @@ impl Served<'_> {
             if self.link.with(|connection| has_ended(connection)) {
                 return Poll::Ready(Ok(()));
             }
+        }
+    }
+
+    fn keep_time(&mut self, cx: &mut Context<'_>) {
+        let Some(deadline) = self.link.with(|connection| connection.deadline()) else { return };
+        if self.timer.deadline() != deadline.into() {
+            self.timer.as_mut().reset(deadline.into());
+        }
+        if self.timer.as_mut().poll(cx).is_ready() {
+            self.link.with(Connection::time_out);
         }
     }
 

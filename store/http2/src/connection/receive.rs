@@ -210,7 +210,7 @@ impl Connection {
 
     fn take_ping(&mut self, now: Instant, payload: [u8; 8]) -> Result<(), Fault> {
         self.pings.admit(now, self.streams.is_empty())?;
-        self.outbound.out.frame(PING, ACK, CONNECTION, &payload);
+        self.pings.answer(now, payload, &mut self.outbound.out);
         Ok(())
     }
 

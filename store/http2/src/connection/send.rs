@@ -62,17 +62,17 @@ impl Outbound {
         !stream.unsent.is_empty() && self.initial_window + stream.credit > 0
     }
 
-    /// Makes a stream's next frame; `false` if there is none, or no room for it.
-    fn frame(&mut self, id: StreamId, stream: &mut Stream) -> bool {
+    /// Makes a stream's next frame, and says how much is in it; `None` if there is none, or no room for it.
+    fn frame(&mut self, id: StreamId, stream: &mut Stream) -> Option<usize> {
         if !self.has_room() || !self.can_go_on(stream) {
-            return false;
+            return None;
         }
         let window = self.window.min(self.initial_window + stream.credit);
         let length = window.min(stream.unsent.len().min(PAYLOAD_BYTES_MAX) as i64);
         self.window -= length;
         stream.credit -= length;
         self.out.data(id, stream.unsent.split_to(length as usize));
-        true
+        Some(length as usize)
     }
 
     /// Has a stream wait behind all others, if nothing else holds it back.
@@ -106,7 +106,7 @@ impl Connection {
         let mut block = Vec::new();
         self.outbound.encoder.encode(fields, &mut block);
         self.outbound.headers(id, &block, is_end);
-        self.pings.forgive();
+        self.pings.sent(0, &mut self.outbound.out);
         if is_end {
             self.ended(id);
         }
@@ -116,8 +116,10 @@ impl Connection {
     pub fn send_data(&mut self, id: StreamId, data: Bytes) {
         let Some(stream) = sender(&mut self.streams, id) else { return };
         stream.unsent = data;
-        while self.outbound.waiting.is_empty() && self.outbound.frame(id, stream) {
-            self.pings.forgive();
+        while self.outbound.waiting.is_empty()
+            && let Some(bytes) = self.outbound.frame(id, stream)
+        {
+            self.pings.sent(bytes, &mut self.outbound.out);
         }
         self.outbound.line_up(id, stream);
     }
@@ -164,8 +166,8 @@ impl Connection {
             && let Some(stream) = self.streams.get_mut(&id)
         {
             stream.turn = None;
-            if outbound.frame(id, stream) {
-                self.pings.forgive();
+            if let Some(bytes) = outbound.frame(id, stream) {
+                self.pings.sent(bytes, &mut outbound.out);
             }
             outbound.line_up(id, stream);
             if stream.unsent.is_empty() {

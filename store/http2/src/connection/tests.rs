@@ -209,3 +209,23 @@ fn who_causes_frames_and_reads_none_is_not_read() {
     server.transmit();
     assert!(!server.is_congested());
 }
+
+#[test]
+fn a_measuring_ping_waits_until_there_is_something_to_measure() {
+    use crate::pings::MEASURING;
+    let mut server = connected(1);
+    server.told(HEADERS, WHOLE, 1, POST);
+    server.told(SETTINGS, 0, 0, &[0, 4, 1, 0, 0, 0]);
+    server.told(WINDOW_UPDATE, 0, 0, &[1, 0, 0, 0]);
+    let mut pongs = |bytes: usize, ping: Option<[u8; 8]>| {
+        server.send_data(StreamId(1), vec![0; bytes].into());
+        ping.into_iter().for_each(|ping| server.told(PING, 0, 0, &ping));
+        let pongs = server.heard().into_iter().filter(|frame| frame.0 == PING).map(|frame| frame.3[0]);
+        (Vec::from_iter(pongs), server.deadline().is_some())
+    };
+    assert_eq!(pongs(100, Some(MEASURING)), (vec![], true));
+    assert_eq!(pongs(32_700, None), (vec![2], false));
+    assert_eq!(pongs(40_000, Some(MEASURING)), (vec![2], false), "a large answer is measured without delay");
+    assert_eq!(pongs(100, Some(MEASURING)), (vec![], true));
+    assert_eq!(pongs(100, Some([0; 8])), (vec![2, 0], false), "a keepalive doesn't wait, nor overtake");
+}

@@ -129,3 +129,14 @@ async fn who_floods_and_reads_nothing_is_stopped_and_others_are_served() {
     }
     cluster.client(0).await.put("k", "v", None).await.expect("a put");
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn gos_measuring_ping_is_answered_though_nothing_else_is_said() {
+    let cluster = Cluster::started(1).await;
+    let mut socket = by_hand(&cluster).await;
+    let ping = |flags| vec![0, 0, 8, PING, flags, 0, 0, 0, 0, 2, 4, 16, 16, 9, 14, 7, 7];
+    for _ in 0..2 {
+        socket.write_all(&ping(0)).await.expect("written");
+        assert_eq!(next_ping(&mut socket).await, Some(ping(1)));
+    }
+}
