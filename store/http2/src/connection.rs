@@ -24,7 +24,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 
-use crate::frame::{self, CONNECTION, Code, GOAWAY, NUMBER_MAX, PING, RST_STREAM, SETTINGS, StreamId, WINDOW_UPDATE};
+use crate::frame::{self, CONNECTION, Code, GOAWAY, NUMBER_MAX, PING, StreamId};
 use crate::head::{self, Head};
 use crate::pings::Pings;
 use crate::window::Window;
@@ -35,8 +35,6 @@ use send::Outbound;
 /// read isn't read either, and mustn't stop his others.
 const STREAM_WINDOW_BYTES: u32 = 1 << 20;
 const CONNECTION_WINDOW_BYTES: u32 = 4 * STREAM_WINDOW_BYTES;
-/// What every window is until something else is said.
-const FIRST_WINDOW_BYTES: u32 = 65_535;
 /// Of the heads of all requests, in which a byte may stand for thousands, and what each counts for at least.
 const HEADS_SIZE_MAX: usize = 32 << 20;
 const HEAD_SIZE_MIN: usize = 512;
@@ -132,17 +130,13 @@ impl Connection {
     /// One on which nothing was said yet.
     #[must_use]
     pub fn new(settings: Settings) -> Self {
-        let mut said = Vec::new();
-        for (name, value) in [
+        let said = [
             (frame::MAX_CONCURRENT_STREAMS, settings.streams_max),
             (frame::INITIAL_WINDOW_SIZE, STREAM_WINDOW_BYTES),
             (frame::MAX_HEADER_LIST_SIZE, head::SIZE_MAX as u32),
-        ] {
-            said.extend(name.to_be_bytes().into_iter().chain(value.to_be_bytes()));
-        }
+        ];
         let mut outbound = Outbound::new();
-        outbound.out.frame(SETTINGS, 0, CONNECTION, &said);
-        outbound.out.frame(WINDOW_UPDATE, 0, CONNECTION, &(CONNECTION_WINDOW_BYTES - FIRST_WINDOW_BYTES).to_be_bytes());
+        outbound.out.greet(&said, CONNECTION_WINDOW_BYTES);
         Self {
             stage: Stage::Open,
             streams: BTreeMap::new(),
@@ -193,7 +187,7 @@ impl Connection {
     /// Breaks a stream off, unless it is gone.
     pub fn reset(&mut self, id: StreamId, code: Code) {
         if self.forget(id) {
-            self.say_reset(id, code);
+            self.outbound.out.reset(id, code);
         }
     }
 
@@ -263,10 +257,6 @@ impl Connection {
         wake(&mut stream.reader);
         wake(&mut stream.writer);
         true
-    }
-
-    fn say_reset(&mut self, id: StreamId, code: Code) {
-        self.outbound.out.frame(RST_STREAM, 0, id, &(code as u32).to_be_bytes());
     }
 
     fn say_go_away(&mut self, last: StreamId, code: Code, why: &str) {

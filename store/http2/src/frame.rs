@@ -8,6 +8,10 @@ pub const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 pub(crate) const HEAD_BYTES: usize = 9;
 /// Of a payload, both ways: what everybody takes.
 pub(crate) const PAYLOAD_BYTES_MAX: usize = 16 << 10;
+/// Of headers as they are sent. Up to here a head that is too large costs only its own request.
+const BLOCK_BYTES_MAX: usize = 4 * PAYLOAD_BYTES_MAX;
+/// What every window is until something else is said.
+pub(crate) const FIRST_WINDOW_BYTES: u32 = 65_535;
 
 pub(crate) const DATA: u8 = 0;
 pub(crate) const HEADERS: u8 = 1;
@@ -60,18 +64,21 @@ pub enum Code {
     FrameSize = 0x6,
     /// Nothing of the request was carried out: it may be sent again.
     RefusedStream = 0x7,
+    /// The client doesn't want the answer any more.
+    Cancel = 0x8,
     /// Headers can't be decoded.
     Compression = 0x9,
     /// The client costs too much. For gRPC this is `RESOURCE_EXHAUSTED`.
     EnhanceYourCalm = 0xb,
 }
 
-/// What a client is cut off for. He is told both parts.
+/// What the other side is cut off for. A client is told both parts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("{1} ({0:?})")]
 pub struct Fault(pub Code, pub &'static str);
 
-const MISSIZED: Fault = Fault(Code::FrameSize, "a frame's length doesn't fit its kind");
+pub(crate) const OUT_OF_PLACE: Fault = Fault(Code::Protocol, "a frame that has no place here");
+pub(crate) const MISSIZED: Fault = Fault(Code::FrameSize, "a frame's length doesn't fit its kind");
 
 /// A frame, where it was received.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -83,7 +90,7 @@ pub(crate) struct Frame<'a> {
 }
 
 /// How long the frame is that begins so, as far as that can be told.
-pub(crate) fn length(begun: &[u8]) -> usize {
+fn length(begun: &[u8]) -> usize {
     HEAD_BYTES + begun.first_chunk().map_or(0, |&[a, b, c]| u32::from_be_bytes([0, a, b, c]) as usize)
 }
 
@@ -91,6 +98,28 @@ pub(crate) fn length(begun: &[u8]) -> usize {
 pub(crate) fn head(kind: u8, flags: u8, stream: StreamId, payload_bytes: usize) -> [u8; HEAD_BYTES] {
     let ([.., a, b, c], [s, t, u, v]) = (payload_bytes.to_be_bytes(), stream.0.to_be_bytes());
     [a, b, c, kind, flags, s, t, u, v]
+}
+
+/// Hands over the frames in some bytes, the first of which may have `begun` before; returns the beginning of the next.
+pub(crate) fn each(
+    mut begun: Vec<u8>,
+    mut bytes: &[u8],
+    mut take: impl FnMut(Frame<'_>) -> Result<(), Fault>,
+) -> Result<Vec<u8>, Fault> {
+    while !begun.is_empty() && !bytes.is_empty() {
+        let (more, rest) = bytes.split_at(bytes.len().min(length(&begun) - begun.len()));
+        begun.extend_from_slice(more);
+        bytes = rest;
+        if let Some(frame) = Frame::split(&mut &begun[..])? {
+            take(frame)?;
+            begun = Vec::new();
+        }
+    }
+    while let Some(frame) = Frame::split(&mut bytes)? {
+        take(frame)?;
+    }
+    begun.extend_from_slice(bytes);
+    Ok(begun)
 }
 
 impl<'a> Frame<'a> {
@@ -133,6 +162,18 @@ impl<'a> Frame<'a> {
         }
         let length = rest.len().checked_sub(padding.into());
         length.map(|length| &rest[..length]).ok_or(Fault(Code::Protocol, "a frame is shorter than its padding"))
+    }
+
+    /// Adds to a stream's headers, which must go on in this frame.
+    pub(crate) fn continue_block(&self, stream: StreamId, block: &mut Vec<u8>) -> Result<(), Fault> {
+        if (self.kind, self.stream) != (CONTINUATION, stream) {
+            return Err(Fault(Code::Protocol, "headers are interrupted"));
+        }
+        if block.len() + self.payload.len() > BLOCK_BYTES_MAX {
+            return Err(Fault(Code::EnhanceYourCalm, "headers are longer than 64 KiB"));
+        }
+        block.extend_from_slice(self.payload);
+        Ok(())
     }
 
     /// The names and values in SETTINGS.

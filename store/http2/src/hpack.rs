@@ -12,6 +12,10 @@ use std::collections::VecDeque;
 
 use httlib_huffman::DecoderSpeed;
 
+use crate::frame::{Code, Fault};
+
+pub(crate) const DAMAGED: Fault = Fault(Code::Compression, "headers can't be decoded");
+
 /// A header's name and value.
 pub type Field<'a> = (&'a [u8], &'a [u8]);
 
@@ -121,25 +125,29 @@ fn read_text(block: &mut &[u8], out: &mut Vec<u8>) -> Option<()> {
     Some(())
 }
 
-/// What nearly every answer has. Clients are asked to remember these and nothing else, so nothing is ever evicted.
-const USUAL: [Field<'static>; 2] = [(b"content-type", b"application/grpc"), (b"grpc-status", b"0")];
+/// What nearly every answer has. Clients are asked to remember these and nothing else.
+pub(crate) const USUAL: [Field<'static>; 2] = [(b"content-type", b"application/grpc"), (b"grpc-status", b"0")];
+/// The other side is asked to remember so many fields, none larger than its share of his table, so that nothing is ever evicted.
+const REMEMBERED_MAX: usize = 32;
 /// The index of `:status: 200`.
 const STATUS_OK: usize = 8;
 
 /// Writes the blocks of one connection, in their order.
 pub(crate) struct Encoder {
-    /// Those of [`USUAL`] that the client remembers, the newest first; `None` once he has made his table smaller.
-    table: Option<Vec<Field<'static>>>,
+    /// Whether a field is worth remembering.
+    is_usual: fn(Field<'_>) -> bool,
+    /// Names and values that the other side remembers, the newest first; `None` once he has made his table smaller.
+    table: Option<Vec<[Box<[u8]>; 2]>>,
     /// The next block must say that the table is empty (§4.2).
     is_emptied: bool,
 }
 
 impl Encoder {
-    pub(crate) fn new() -> Self {
-        Self { table: Some(Vec::new()), is_emptied: false }
+    pub(crate) fn new(is_usual: fn(Field<'_>) -> bool) -> Self {
+        Self { is_usual, table: Some(Vec::new()), is_emptied: false }
     }
 
-    /// The client remembers so many bytes at most.
+    /// The other side remembers so many bytes at most.
     pub(crate) fn limit(&mut self, bytes: usize) {
         if bytes < TABLE_BYTES_MAX {
             (self.table, self.is_emptied) = (None, true);
@@ -156,12 +164,13 @@ impl Encoder {
         if field == STATIC[STATUS_OK - 1] {
             return out.push(INDEXED | STATUS_OK as u8);
         }
-        if let Some(at) = self.table.iter().flatten().position(|known| *known == field) {
+        if let Some(at) = self.table.iter().flatten().position(|[name, value]| (&**name, &**value) == field) {
             return out.push(INDEXED | (STATIC.len() + 1 + at) as u8);
         }
-        match self.table.as_mut().zip(USUAL.into_iter().find(|usual| *usual == field)) {
-            Some((table, usual)) => {
-                table.insert(0, usual);
+        let is_worth_it = (self.is_usual)(field) && size(field) <= TABLE_BYTES_MAX / REMEMBERED_MAX;
+        match self.table.as_mut().filter(|table| is_worth_it && table.len() < REMEMBERED_MAX) {
+            Some(table) => {
+                table.insert(0, [field.0.into(), field.1.into()]);
                 out.push(REMEMBERED);
             }
             None => out.push(0),

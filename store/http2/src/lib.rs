@@ -1,4 +1,5 @@
-//! The server's side of HTTP/2, as a state machine: bytes in, requests out; answers in, bytes out.
+//! The server's side of HTTP/2, as a state machine: bytes in, requests out; answers in, bytes out. Of the [`Client`]'s side
+//! there is what the store's load needs.
 //!
 //! Problem. A put costs the store about as much as its five frames cost a general library, which builds maps of headers both
 //!          ways and queues each frame by itself. Such a library also decides alone what etcd's clients need decided otherwise:
@@ -9,6 +10,7 @@
 //! `content-length` isn't held against a body: nothing is passed on to a server that would go by it.
 //! Source: RFC 9113; RFC 7541.
 
+mod client;
 mod connection;
 mod frame;
 mod head;
@@ -17,6 +19,7 @@ mod output;
 mod pings;
 mod window;
 
+pub use client::{Client, Event};
 pub use connection::{Connection, Gone, Piece, Settings, Ticket};
 pub use frame::{Code, Fault, PREFACE, StreamId};
 pub use head::Head;

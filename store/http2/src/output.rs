@@ -5,7 +5,10 @@ use std::io::IoSlice;
 
 use bytes::{Buf, Bytes, BytesMut};
 
-use crate::frame::{self, DATA, StreamId};
+use crate::frame::{
+    self, CONNECTION, CONTINUATION, Code, DATA, END_HEADERS, END_STREAM, FIRST_WINDOW_BYTES, HEADERS,
+    PAYLOAD_BYTES_MAX, RST_STREAM, SETTINGS, StreamId, WINDOW_UPDATE,
+};
 
 /// A payload of so many bytes isn't copied.
 const APART_BYTES_MIN: usize = 4 << 10;
@@ -23,6 +26,30 @@ pub struct Output {
 }
 
 impl Output {
+    pub(crate) fn beginning(preface: &[u8]) -> Self {
+        Self { last: preface.into(), ..Self::default() }
+    }
+
+    /// A side's first frames: its settings, and the connection's window.
+    pub(crate) fn greet(&mut self, settings: &[(u16, u32)], window_bytes: u32) {
+        let said = settings.iter().flat_map(|(name, value)| name.to_be_bytes().into_iter().chain(value.to_be_bytes()));
+        self.frame(SETTINGS, 0, CONNECTION, &said.collect::<Vec<_>>());
+        self.frame(WINDOW_UPDATE, 0, CONNECTION, &(window_bytes - FIRST_WINDOW_BYTES).to_be_bytes());
+    }
+
+    pub(crate) fn headers(&mut self, stream: StreamId, block: &[u8], is_end: bool) {
+        let (mut kind, mut flags, mut rest) = (HEADERS, if is_end { END_STREAM } else { 0 }, block);
+        while let Some(part) = rest.split_off(..PAYLOAD_BYTES_MAX) {
+            self.frame(kind, flags, stream, part);
+            (kind, flags) = (CONTINUATION, 0);
+        }
+        self.frame(kind, flags | END_HEADERS, stream, rest);
+    }
+
+    pub(crate) fn reset(&mut self, stream: StreamId, code: Code) {
+        self.frame(RST_STREAM, 0, stream, &(code as u32).to_be_bytes());
+    }
+
     pub(crate) fn frame(&mut self, kind: u8, flags: u8, stream: StreamId, payload: &[u8]) {
         self.head(kind, flags, stream, payload.len());
         self.last.extend_from_slice(payload);

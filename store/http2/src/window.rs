@@ -1,11 +1,11 @@
-//! How much a client may send, on one stream or on all.
+//! How much the other side may send, on one stream or on all.
 //!
 //! Source: RFC 9113 §6.9.
 
 use crate::frame::{Code, Fault, StreamId, WINDOW_UPDATE};
 use crate::output::Output;
 
-/// Its size is what the client may send, what he has sent and nobody has read, and what he is owed.
+/// Its size is what he may send, what he has sent and nobody has read, and what he is owed.
 pub(crate) struct Window {
     open: usize,
     owed: usize,
@@ -22,7 +22,7 @@ impl Window {
         Ok(())
     }
 
-    /// So many were read, perhaps none. The client is told once that is much beside what he has left: seldom while all is read,
+    /// So many were read, perhaps none. He is told once that is much beside what he has left: seldom while all is read,
     /// and before he stands still if most isn't.
     pub(crate) fn release(&mut self, bytes: usize, stream: StreamId, out: &mut Output) {
         self.owed += bytes;

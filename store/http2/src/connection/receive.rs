@@ -13,11 +13,8 @@ use crate::frame::{
     PREFACE, PRIORITY, PUSH_PROMISE, RST_STREAM, SETTINGS, StreamId, WINDOW_UPDATE,
 };
 use crate::head::{self, Head};
-use crate::hpack::Decoder;
+use crate::hpack::{self, Decoder};
 use crate::window::Window;
-
-/// Of headers as they are sent. Up to here a head that is too large costs only its own request.
-const BLOCK_BYTES_MAX: usize = 4 * head::SIZE_MAX;
 
 /// How far the client's side is.
 pub(super) struct Inbound {
@@ -69,23 +66,10 @@ impl Connection {
     }
 
     fn take_bytes(&mut self, now: Instant, bytes: &[u8]) -> Result<(), Fault> {
-        let (first, mut bytes) = bytes.split_at(self.inbound.preface.len().min(bytes.len()));
+        let (first, bytes) = bytes.split_at(self.inbound.preface.len().min(bytes.len()));
         self.inbound.preface = self.inbound.preface.strip_prefix(first).ok_or(Fault(Code::Protocol, "no preface"))?;
-        let mut begun = std::mem::take(&mut self.inbound.begun);
-        while !begun.is_empty() && !bytes.is_empty() {
-            let (more, rest) = bytes.split_at(bytes.len().min(frame::length(&begun) - begun.len()));
-            begun.extend_from_slice(more);
-            bytes = rest;
-            if let Some(frame) = Frame::split(&mut &begun[..])? {
-                self.take(now, frame)?;
-                begun = Vec::new();
-            }
-        }
-        while let Some(frame) = Frame::split(&mut bytes)? {
-            self.take(now, frame)?;
-        }
-        begun.extend_from_slice(bytes);
-        self.inbound.begun = begun;
+        self.inbound.begun =
+            frame::each(std::mem::take(&mut self.inbound.begun), bytes, |frame| self.take(now, frame))?;
         Ok(())
     }
 
@@ -106,7 +90,7 @@ impl Connection {
             PING if frame.has(ACK) => frame.fixed().map(|payload| self.take_pong(payload)),
             PING => self.take_ping(now, frame.fixed()?),
             WINDOW_UPDATE => self.widen(id, u32::from_be_bytes(frame.fixed()?) & NUMBER_MAX),
-            PUSH_PROMISE | CONTINUATION => Err(Fault(Code::Protocol, "a frame that has no place here")),
+            PUSH_PROMISE | CONTINUATION => Err(frame::OUT_OF_PLACE),
             // A client's GOAWAY is about streams of the server's, which has none. Unknown kinds are passed over (§4.1).
             _ => Ok(()),
         }
@@ -128,13 +112,7 @@ impl Connection {
     }
 
     fn take_continuation(&mut self, frame: Frame<'_>, mut block: Vec<u8>, is_whole: bool) -> Result<(), Fault> {
-        if (frame.kind, frame.stream) != (CONTINUATION, self.inbound.last_stream) {
-            return Err(Fault(Code::Protocol, "headers are interrupted"));
-        }
-        if block.len() + frame.payload.len() > BLOCK_BYTES_MAX {
-            return Err(Fault(Code::EnhanceYourCalm, "headers are longer than 64 KiB"));
-        }
-        block.extend_from_slice(frame.payload);
+        frame.continue_block(self.inbound.last_stream, &mut block)?;
         if frame.has(END_HEADERS) {
             return self.open(frame.stream, &block, is_whole);
         }
@@ -146,12 +124,12 @@ impl Connection {
         // Also of a request that is refused: the next may refer to it.
         let mut head = Head::new();
         let decoded = self.inbound.decoder.decode(block, |field| head.push(field));
-        decoded.ok_or(Fault(Code::Compression, "headers can't be decoded"))?;
+        decoded.ok_or(hpack::DAMAGED)?;
         let size = head.size().clamp(HEAD_SIZE_MIN, head::SIZE_MAX);
         let is_full =
             self.streams.len() >= self.inbound.streams_max as usize || self.inbound.heads_size + size > HEADS_SIZE_MAX;
         if is_full || matches!(self.stage, Stage::Draining(_)) {
-            self.say_reset(id, Code::RefusedStream);
+            self.outbound.out.reset(id, Code::RefusedStream);
             return Ok(());
         }
         let stream = Stream {

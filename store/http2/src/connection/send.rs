@@ -5,12 +5,11 @@ use std::task::{Poll, Waker};
 
 use bytes::{Buf as _, Bytes};
 
-use super::{Connection, FIRST_WINDOW_BYTES, Gone, OUTPUT_BYTES_MAX, Stream, wake};
+use super::{Connection, Gone, OUTPUT_BYTES_MAX, Stream, wake};
 use crate::frame::{
-    CONNECTION, CONTINUATION, Code, DATA, END_HEADERS, END_STREAM, Fault, HEADERS, NUMBER_MAX, PAYLOAD_BYTES_MAX,
-    StreamId,
+    CONNECTION, Code, DATA, END_STREAM, FIRST_WINDOW_BYTES, Fault, NUMBER_MAX, PAYLOAD_BYTES_MAX, StreamId,
 };
-use crate::hpack::{Encoder, Field};
+use crate::hpack::{Encoder, Field, USUAL};
 use crate::output::Output;
 
 const TOO_WIDE: Fault = Fault(Code::FlowControl, "a window of 2 GiB or more");
@@ -32,7 +31,7 @@ impl Outbound {
     pub(super) fn new() -> Self {
         Self {
             out: Output::default(),
-            encoder: Encoder::new(),
+            encoder: Encoder::new(|field| USUAL.contains(&field)),
             window: FIRST_WINDOW_BYTES.into(),
             initial_window: FIRST_WINDOW_BYTES.into(),
             is_resized: false,
@@ -83,15 +82,6 @@ impl Outbound {
             stream.turn = Some(turn);
         }
     }
-
-    fn headers(&mut self, id: StreamId, block: &[u8], is_end: bool) {
-        let (mut kind, mut flags, mut rest) = (HEADERS, if is_end { END_STREAM } else { 0 }, block);
-        while let Some(part) = rest.split_off(..PAYLOAD_BYTES_MAX) {
-            self.out.frame(kind, flags, id, part);
-            (kind, flags) = (CONTINUATION, 0);
-        }
-        self.out.frame(kind, flags | END_HEADERS, id, rest);
-    }
 }
 
 impl Connection {
@@ -105,7 +95,7 @@ impl Connection {
         }
         let mut block = Vec::new();
         self.outbound.encoder.encode(fields, &mut block);
-        self.outbound.headers(id, &block, is_end);
+        self.outbound.out.headers(id, &block, is_end);
         self.pings.sent(0, &mut self.outbound.out);
         if is_end {
             self.ended(id);
@@ -201,7 +191,7 @@ impl Connection {
         // He knows.
         stream.writer = None;
         if !stream.is_whole {
-            self.say_reset(id, Code::NoError);
+            self.outbound.out.reset(id, Code::NoError);
         }
         self.forget(id);
     }

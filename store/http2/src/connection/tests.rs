@@ -9,7 +9,7 @@ use bytes::Buf as _;
 use super::*;
 use crate::frame::{
     ACK, CONTINUATION, DATA, END_HEADERS, END_STREAM, Fault, Frame, HAS_PRIORITY, HEADERS, PADDED, PREFACE, PRIORITY,
-    PUSH_PROMISE,
+    PUSH_PROMISE, RST_STREAM, SETTINGS, WINDOW_UPDATE,
 };
 use crate::hpack::{Encoder, Field};
 
@@ -31,7 +31,7 @@ fn reset(stream: u32, code: Code) -> Heard {
 
 fn block(fields: &[(&str, &str)]) -> Vec<u8> {
     let mut block = Vec::new();
-    Encoder::new().encode(fields.iter().map(|(name, value)| (name.as_bytes(), value.as_bytes())), &mut block);
+    Encoder::new(|_| false).encode(fields.iter().map(|(name, value)| (name.as_bytes(), value.as_bytes())), &mut block);
     block
 }
 

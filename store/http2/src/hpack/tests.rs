@@ -77,7 +77,7 @@ proptest! {
 
     #[test]
     fn another_reads_what_is_written_though_he_gives_up_his_table(blocks in blocks(), given_up in 0..16usize) {
-        let (mut ours, mut theirs) = (Encoder::new(), loona_hpack::Decoder::new());
+        let (mut ours, mut theirs) = (Encoder::new(|_| true), loona_hpack::Decoder::new());
         for (at, fields) in blocks.into_iter().filter(|fields| !fields.is_empty()).enumerate() {
             if at == given_up {
                 ours.limit(0);
