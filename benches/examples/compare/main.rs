@@ -189,8 +189,6 @@ fn main() -> Result<ExitCode> {
         cli.chosen().iter().for_each(|row| println!("{}", row.name));
         return Ok(ExitCode::SUCCESS);
     }
-    // Without any, each span of the HTTP/2 library is offered to `log`: a twentieth of the load's CPU that `keelson bench` doesn't take.
-    tracing::subscriber::set_global_default(tracing::subscriber::NoSubscriber::new())?;
     let mut builder = match cli.threads {
         1 => tokio::runtime::Builder::new_current_thread(),
         _ => tokio::runtime::Builder::new_multi_thread(),

@@ -10,8 +10,10 @@
 
 mod connection;
 mod fields;
+mod link;
 pub(super) mod messages;
 pub(super) mod page;
+mod reply;
 mod target;
 #[cfg(test)]
 mod tests;
@@ -21,12 +23,13 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use bytes::{BufMut as _, Bytes, BytesMut};
-use h2::client::SendRequest;
-use http::{HeaderMap, Method, Request, Response, StatusCode, Version, header};
+use bytes::BufMut as _;
 use prost::Message;
+use store_http2::Field;
 use tokio::sync::Mutex;
 
+use link::Link;
+use reply::Body;
 use target::Target;
 pub(super) use target::Trust;
 
@@ -36,26 +39,6 @@ const HEAD: usize = 5;
 const ANSWER_MAX: usize = 1 << 30;
 /// A member that couldn't be reached is tried again after this.
 const RETRY_AFTER: Duration = Duration::from_millis(100);
-/// What gRPC's codes are called, from 0 on.
-const CODES: [&str; 17] = [
-    "Ok",
-    "Cancelled",
-    "Unknown",
-    "InvalidArgument",
-    "DeadlineExceeded",
-    "NotFound",
-    "AlreadyExists",
-    "PermissionDenied",
-    "ResourceExhausted",
-    "FailedPrecondition",
-    "Aborted",
-    "OutOfRange",
-    "Unimplemented",
-    "Internal",
-    "Unavailable",
-    "DataLoss",
-    "Unauthenticated",
-];
 
 /// Why a request didn't succeed; the same reason in the same words.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -80,11 +63,6 @@ impl fmt::Display for Error {
 
 impl std::error::Error for Error {}
 
-/// The request or its answer was lost with the connection, or the connection with it.
-fn broken(error: h2::Error) -> Error {
-    Error::Unavailable(error.to_string())
-}
-
 /// What can be asked.
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Rpc {
@@ -101,11 +79,14 @@ pub(super) enum Rpc {
 }
 
 impl Rpc {
-    const ALL: [Self; 5] = [Self::Put, Self::Range, Self::Txn, Self::DeleteRange, Self::Watch];
-
-    fn path(self) -> String {
-        let service = if matches!(self, Self::Watch) { "Watch" } else { "KV" };
-        format!("/etcdserverpb.{service}/{self:?}")
+    fn path(self) -> &'static [u8] {
+        match self {
+            Self::Put => b"/etcdserverpb.KV/Put",
+            Self::Range => b"/etcdserverpb.KV/Range",
+            Self::Txn => b"/etcdserverpb.KV/Txn",
+            Self::DeleteRange => b"/etcdserverpb.KV/DeleteRange",
+            Self::Watch => b"/etcdserverpb.Watch/Watch",
+        }
     }
 }
 
@@ -125,56 +106,43 @@ impl Answer for Vec<u8> {
     }
 }
 
-/// A connection that may be opened again: how it stands.
-enum Link {
-    Never,
-    Open(SendRequest<Bytes>),
-    Failed(Instant, Error),
-}
-
-/// A member, and what is the same in all that it is asked.
+/// A member, and the last attempt at a connection to it, with its time.
 struct Member {
     target: Target,
-    heads: [Request<()>; 5],
-    link: Mutex<Link>,
+    last: Mutex<Option<(Opened, Instant)>>,
 }
+
+type Opened = Result<Arc<Link>, Error>;
 
 impl Member {
     fn new(target: Target) -> Self {
-        let heads = Rpc::ALL.map(|rpc| head(&target, rpc));
-        Self { target, heads, link: Mutex::new(Link::Never) }
+        Self { target, last: Mutex::default() }
     }
 
     /// The connection; of all who ask at once one opens it.
-    async fn connected(&self) -> Result<SendRequest<Bytes>, Error> {
-        let mut link = self.link.lock().await;
-        match &*link {
-            Link::Open(requests) => {
-                if let Ok(ready) = requests.clone().ready().await {
-                    return Ok(ready);
-                }
-            }
-            Link::Failed(at, why) if at.elapsed() < RETRY_AFTER => return Err(why.clone()),
-            Link::Never | Link::Failed(..) => {}
+    async fn connected(&self) -> Opened {
+        let mut last = self.last.lock().await;
+        match &*last {
+            Some((Ok(link), _)) if link.is_open() => return Ok(Arc::clone(link)),
+            Some((Err(why), at)) if at.elapsed() < RETRY_AFTER => return Err(why.clone()),
+            _ => {}
         }
-        let opened = connection::open(&self.target).await;
-        *link = match &opened {
-            Ok(requests) => Link::Open(requests.clone()),
-            Err(why) => Link::Failed(Instant::now(), why.clone()),
-        };
+        // It is seldom, and its future large.
+        let opened = Box::pin(connection::open(&self.target)).await;
+        *last = Some((opened.clone(), Instant::now()));
         opened
     }
-}
 
-fn head(target: &Target, rpc: Rpc) -> Request<()> {
-    let mut request = Request::new(());
-    *request.method_mut() = Method::POST;
-    *request.version_mut() = Version::HTTP_2;
-    *request.uri_mut() = target.uri(&rpc.path());
-    let headers = request.headers_mut();
-    headers.insert(header::TE, http::HeaderValue::from_static("trailers"));
-    headers.insert(header::CONTENT_TYPE, http::HeaderValue::from_static("application/grpc"));
-    request
+    fn head(&self, rpc: Rpc) -> [Field<'_>; 6] {
+        [
+            (b":method", b"POST"),
+            (b":scheme", if self.target.tls.is_some() { b"https" } else { b"http" }),
+            (b":authority", self.target.authority.as_bytes()),
+            (b":path", rpc.path()),
+            (b"te", b"trailers"),
+            (b"content-type", b"application/grpc"),
+        ]
+    }
 }
 
 /// A connection to a member, or to each of several.
@@ -193,7 +161,13 @@ impl Channel {
 
     /// One who asks, beginning with the member whose turn it is at `turn`.
     pub(super) fn caller(&self, turn: usize) -> Caller {
-        Caller { open: vec![None; self.0.len()], turn, members: Arc::clone(&self.0), whole: Vec::new() }
+        Caller {
+            open: vec![None; self.0.len()],
+            turn,
+            members: Arc::clone(&self.0),
+            whole: Vec::new(),
+            spare: Default::default(),
+        }
     }
 }
 
@@ -201,10 +175,12 @@ impl Channel {
 pub(super) struct Caller {
     members: Arc<[Member]>,
     /// The connections that worked last.
-    open: Vec<Option<SendRequest<Bytes>>>,
+    open: Vec<Option<Arc<Link>>>,
     turn: usize,
     /// The answer before; its memory serves for the next.
     whole: Vec<u8>,
+    /// So does that of its pieces: one is filled while the other is looked through.
+    spare: [Vec<u8>; 2],
 }
 
 impl Caller {
@@ -226,27 +202,39 @@ impl Caller {
         answer: &mut impl Answer,
     ) -> Result<(), Error> {
         let bytes = framed(request)?;
-        let (at, mut requests) = self.ready().await?;
-        let head = self.members[at].heads[rpc as usize].clone();
-        let (response, mut body) = requests.send_request(head, false).map_err(broken)?;
-        body.send_data(bytes, true).map_err(broken)?;
-        self.open[at] = Some(requests);
-        take(response.await.map_err(broken)?, answer).await
+        let (at, link) = self.ready().await?;
+        let [piece, other] = &mut self.spare;
+        let call = link.call(&self.members[at].head(rpc), bytes, Body::Message(std::mem::take(other))).await?;
+        let mut message = Frame::default();
+        loop {
+            piece.clear();
+            let came = call.until(|reply| {
+                let Body::Message(bytes) = &mut reply.body else { unreachable!("it was opened so") };
+                std::mem::swap(bytes, piece);
+                if reply.end.is_some() {
+                    *other = std::mem::take(bytes);
+                }
+                (!piece.is_empty() || reply.end.is_some()).then(|| reply.end.clone())
+            });
+            let end = came.await;
+            message.take(piece, answer)?;
+            if let Some(end) = end {
+                return end.and_then(|()| message.end());
+            }
+        }
     }
 
     /// The connection whose turn it is, or the next that there is.
-    async fn ready(&mut self) -> Result<(usize, SendRequest<Bytes>), Error> {
+    async fn ready(&mut self) -> Result<(usize, Arc<Link>), Error> {
         let mut why = Error::Unavailable("no endpoints".to_owned());
         for _ in 0..self.members.len() {
             let at = self.turn % self.members.len();
             self.turn = at + 1;
-            if let Some(requests) = self.open[at].take()
-                && let Ok(ready) = requests.ready().await
-            {
-                return Ok((at, ready));
+            if let Some(link) = self.open[at].as_ref().filter(|link| link.is_open()) {
+                return Ok((at, Arc::clone(link)));
             }
             match self.members[at].connected().await {
-                Ok(ready) => return Ok((at, ready)),
+                Ok(link) => return Ok((at, Arc::clone(self.open[at].insert(link)))),
                 Err(error) => why = error,
             }
         }
@@ -255,42 +243,22 @@ impl Caller {
 }
 
 /// A request as it is sent.
-fn framed(request: &impl Message) -> Result<Bytes, Error> {
+fn framed(request: &impl Message) -> Result<Vec<u8>, Error> {
     let length = request.encoded_len();
-    let mut bytes = BytesMut::with_capacity(HEAD + length);
+    let mut bytes = Vec::with_capacity(HEAD + length);
     bytes.put_u8(0);
     bytes.put_u32(u32::try_from(length).map_err(|_| Error::Wrong("a request is too large"))?);
     request.encode_raw(&mut bytes);
-    Ok(bytes.freeze())
+    Ok(bytes)
 }
 
-/// An answer's message to who looks through it, and how the request ended.
-async fn take(response: Response<h2::RecvStream>, answer: &mut impl Answer) -> Result<(), Error> {
-    let (head, mut body) = response.into_parts();
-    if head.status != StatusCode::OK {
-        return Err(Error::Unavailable(format!("HTTP {}", head.status)));
+/// How long the message behind a head is.
+fn length([compressed, length @ ..]: [u8; HEAD]) -> Result<usize, Error> {
+    let length = u32::from_be_bytes(length) as usize;
+    if compressed != 0 || length > ANSWER_MAX {
+        return Err(Error::Wrong("an answer is compressed, or too large"));
     }
-    let mut message = Frame::default();
-    while let Some(piece) = body.data().await {
-        // The window is larger than any answer; with the body's end the connection's is given back.
-        message.take(&piece.map_err(broken)?, answer)?;
-    }
-    let trailers = body.trailers().await.map_err(broken)?;
-    // What is refused at once has no trailers: its only headers say so.
-    status(trailers.as_ref().unwrap_or(&head.headers))?;
-    message.end()
-}
-
-/// How a request ended.
-fn status(headers: &HeaderMap) -> Result<(), Error> {
-    let code = headers.get("grpc-status").ok_or(Error::Wrong("an answer without an end"))?;
-    if code == "0" {
-        return Ok(());
-    }
-    let number = code.to_str().ok().and_then(|code| code.parse::<usize>().ok());
-    let name = number.and_then(|number| CODES.get(number)).unwrap_or(&"Unknown");
-    let message = headers.get("grpc-message").map_or(&b""[..], http::HeaderValue::as_bytes);
-    Err(Error::Refused(name, percent_encoding::percent_decode(message).decode_utf8_lossy().into_owned()))
+    Ok(length)
 }
 
 /// Where in an answer's one message its pieces stand.
@@ -313,11 +281,7 @@ impl Frame {
             if self.came < HEAD {
                 return Ok(());
             }
-            let [compressed, length @ ..] = self.head;
-            self.left = u32::from_be_bytes(length) as usize;
-            if compressed != 0 || self.left > ANSWER_MAX {
-                return Err(Error::Wrong("an answer is compressed, or too large"));
-            }
+            self.left = length(self.head)?;
         }
         self.left = self.left.checked_sub(piece.len()).ok_or(Error::Wrong("a second answer"))?;
         answer.piece(piece)

@@ -27,7 +27,9 @@ pub(super) async fn run(load: &Arc<Load>, channel: &Channel, watched: &[Channel]
         let stream = stream.context("a watch isn't established")??;
         tasks.spawn(watcher(Arc::clone(load), stream, written.subscribe()));
     }
-    let (count, mut all) = writer(load, Operator::new(Arc::clone(load), channel, 0)).await;
+    // A task, as every client is: what a runtime is blocked on is woken through the kernel.
+    let mut writing = JoinSet::from_iter([writer(Arc::clone(load), Operator::new(Arc::clone(load), channel, 0))]);
+    let (count, mut all) = writing.join_next().await.context("no writer")??;
     written.send_replace(Some(count));
     while let Some(result) = tasks.join_next().await {
         all.add(&result?);
@@ -36,7 +38,7 @@ pub(super) async fn run(load: &Arc<Load>, channel: &Channel, watched: &[Channel]
 }
 
 /// Writes one after the other.
-async fn writer(load: &Load, mut operator: Operator) -> (u64, Measured) {
+async fn writer(load: Arc<Load>, mut operator: Operator) -> (u64, Measured) {
     let (mut measured, mut count) = (Measured::new(), 0);
     let deadline = Instant::now() + load.time;
     while Instant::now() < deadline && load.take().is_some() {

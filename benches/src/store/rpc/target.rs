@@ -60,7 +60,7 @@ pub(super) struct Target {
     pub(super) port: u16,
     pub(super) tls: Option<(TlsConnector, ServerName<'static>)>,
     /// Host and port as the endpoint had them.
-    authority: String,
+    pub(super) authority: String,
 }
 
 impl Target {
@@ -81,13 +81,5 @@ impl Target {
         };
         let port = authority.port_u16().unwrap_or(if tls.is_some() { 443 } else { 80 });
         Ok(Self { host, port, tls, authority: authority.to_string() })
-    }
-
-    /// What is asked for there.
-    pub(super) fn uri(&self, path: &str) -> Uri {
-        let scheme = if self.tls.is_some() { "https" } else { "http" };
-        let uri = Uri::builder().scheme(scheme).authority(self.authority.as_str()).path_and_query(path).build();
-        // The authority was parsed, and paths are constants.
-        uri.unwrap_or_default()
     }
 }

@@ -1,15 +1,15 @@
-//! A stream of watchers: events are looked through where they lie, and nothing of them is kept.
+//! A stream of watchers: events are looked through where they lie, and nothing is kept but the beginnings of their values.
 
 #[cfg(test)]
 pub(in crate::store) mod tests;
 
-use bytes::Bytes;
-use h2::{RecvStream, SendStream};
-use http::StatusCode;
+use std::collections::VecDeque;
 
-use super::fields::{Unreadable, Value, whole};
+use super::fields::{Field, Next, Unreadable, Value, next, whole};
+use super::link::Call;
 use super::messages::{Create, Watch};
-use super::{ANSWER_MAX, Caller, Error, HEAD, Rpc, broken, framed, status};
+use super::reply::Body;
+use super::{Caller, Error, HEAD, Rpc, framed, length};
 use crate::store::CONNECT_MAX;
 
 const CREATED: u64 = 3;
@@ -18,6 +18,9 @@ const CANCEL_REASON: u64 = 6;
 const EVENTS: u64 = 11;
 const EVENT_KV: u64 = 2;
 const VALUE: u64 = 5;
+
+/// What is kept of a value: the time at which it was sent.
+const KEPT_BYTES: usize = 8;
 
 /// What an answer says of itself.
 #[derive(Debug, Default, PartialEq, Eq)]
@@ -30,135 +33,168 @@ pub(in crate::store) struct Said {
 
 /// A stream on which watchers are.
 pub(in crate::store) struct Stream {
-    /// Open for as long as the stream is.
-    requests: SendStream<Bytes>,
-    answers: RecvStream,
-    messages: Messages,
+    call: Call,
+    /// Taken from the connection, which reads on meanwhile.
+    taken: VecDeque<Told>,
 }
 
 impl Caller {
     /// Opens a stream with its first watcher. Members that can't be reached don't shorten the time for the answer.
     pub(in crate::store) async fn watch(&mut self, first: Create) -> Result<Stream, Error> {
-        let (at, mut open) = self.ready().await?;
-        let mut head = self.members[at].heads[Rpc::Watch as usize].clone();
+        let (at, link) = self.ready().await?;
+        let mut head = self.members[at].head(Rpc::Watch).to_vec();
         if first.prev_kv {
-            head.headers_mut().insert("hasleader", http::HeaderValue::from_static("true"));
+            head.push((b"hasleader", b"true"));
         }
-        let (response, mut requests) = open.send_request(head, false).map_err(broken)?;
-        self.open[at] = Some(open);
-        // A store may answer nothing, not even headers, before it is asked for a watcher.
-        requests.send_data(framed(&Watch { create: Some(first) })?, false).map_err(broken)?;
-        let response = tokio::time::timeout(CONNECT_MAX, response).await;
-        let response =
-            response.map_err(|_| Error::Unavailable(format!("no answer to a watch within {CONNECT_MAX:?}")))?;
-        let (head, answers) = response.map_err(broken)?.into_parts();
-        if head.status != StatusCode::OK {
-            return Err(Error::Unavailable(format!("HTTP {}", head.status)));
-        }
-        if head.headers.contains_key("grpc-status") {
-            status(&head.headers)?;
-            return Err(Error::Wrong("a watch without an answer"));
-        }
-        Ok(Stream { requests, answers, messages: Messages::default() })
+        let opening = async {
+            // A store may answer nothing, not even headers, before it is asked for a watcher.
+            let call = link.call(&head, framed(&Watch { create: Some(first) })?, Body::Watch(Box::default())).await?;
+            let early = |end: Result<(), Error>| end.and(Err(Error::Wrong("a watch without an answer")));
+            call.until(|reply| if reply.has_begun { Some(Ok(())) } else { reply.end.clone().map(early) }).await?;
+            Ok(Stream { call, taken: VecDeque::new() })
+        };
+        let opened = tokio::time::timeout(CONNECT_MAX, opening).await;
+        opened.map_err(|_| Error::Unavailable(format!("no answer to a watch within {CONNECT_MAX:?}")))?
     }
 }
 
 impl Stream {
     /// Asks for one more watcher. Of a stream that has ended, reading says why.
     pub(in crate::store) fn ask(&mut self, create: Create) -> Result<(), Error> {
-        let _ = self.requests.send_data(framed(&Watch { create: Some(create) })?, false);
-        Ok(())
+        framed(&Watch { create: Some(create) }).map(|message| self.call.send(message))
     }
 
-    /// Waits for the next bytes, hands over each event's value, and each answer that says more than events; `false` once
-    /// the stream has ended. Nothing is lost if nobody waits any more.
+    /// Waits for the next events, and hands over the first bytes of each one's value, up to the next answer that says more than
+    /// events, and that; `false` once the stream has ended. Nothing is lost if nobody waits any more.
     pub(in crate::store) async fn read(
         &mut self,
-        event: impl FnMut(&[u8]),
-        said: impl FnMut(Said),
+        mut event: impl FnMut(&[u8]),
+        mut said: impl FnMut(Said),
     ) -> Result<bool, Error> {
-        let Some(piece) = self.answers.data().await else {
-            let trailers = self.answers.trailers().await.map_err(broken)?;
-            status(&trailers.unwrap_or_default())?;
-            return self.messages.end().map(|()| false);
-        };
-        let piece = piece.map_err(broken)?;
-        self.answers.flow_control().release_capacity(piece.len()).map_err(broken)?;
-        self.messages.take(&piece, event, said)?;
+        if self.taken.is_empty() {
+            let goes_on = self.call.until(|reply| {
+                let Body::Watch(heard) = &mut reply.body else { unreachable!("it was opened so") };
+                if heard.untaken.is_empty() {
+                    return reply.end.clone().map(|end| end.and_then(|()| heard.end()).map(|()| false));
+                }
+                std::mem::swap(&mut heard.untaken, &mut self.taken);
+                Some(Ok(true))
+            });
+            if !goes_on.await? {
+                return Ok(false);
+            }
+        }
+        while let Some(told) = self.taken.pop_front() {
+            match told {
+                Told::Event(kept, length) => event(&kept[..length.into()]),
+                Told::Said(fact) => {
+                    said(*fact);
+                    break;
+                }
+            }
+        }
         Ok(true)
     }
 }
 
-/// Cuts bytes into messages.
-#[derive(Default)]
-pub(super) struct Messages {
-    /// The beginning of a message whose end didn't come yet; its memory serves for the next.
-    begun: Vec<u8>,
+/// One thing of a stream.
+#[derive(Debug, PartialEq, Eq)]
+enum Told {
+    /// The beginning of a value, and its length.
+    Event([u8; KEPT_BYTES], u8),
+    Said(Box<Said>),
 }
 
-impl Messages {
-    pub(super) fn take(
-        &mut self,
-        mut piece: &[u8],
-        mut event: impl FnMut(&[u8]),
-        mut said: impl FnMut(Said),
-    ) -> Result<(), Error> {
-        while !self.begun.is_empty() && !piece.is_empty() {
-            let wanted = length(&self.begun)?.map_or(HEAD, |length| HEAD + length);
-            let (more, rest) = piece.split_at(piece.len().min(wanted - self.begun.len()));
-            self.begun.extend_from_slice(more);
+impl Told {
+    fn event(value: &[u8]) -> Self {
+        let short = || std::array::from_fn(|at| value.get(at).copied().unwrap_or_default());
+        Self::Event(value.first_chunk().copied().unwrap_or_else(short), value.len().min(KEPT_BYTES) as u8)
+    }
+}
+
+/// A stream's answers, field by field as their bytes come.
+#[derive(Default)]
+pub(super) struct Heard {
+    /// Of whole messages: no client of gRPC sees an event earlier.
+    untaken: VecDeque<Told>,
+    /// The beginning of a field, or of a message's head, whose end didn't come yet, and how many bytes it lacks at least.
+    begun: Vec<u8>,
+    missing: usize,
+    /// Of the message that is being read: its bytes from that field on, and what it has said.
+    left: usize,
+    events: VecDeque<Told>,
+    said: Said,
+    reason: String,
+}
+
+impl Heard {
+    pub(super) fn take(&mut self, mut piece: &[u8]) -> Result<(), Error> {
+        let mut begun = std::mem::take(&mut self.begun);
+        while !begun.is_empty() && !piece.is_empty() {
+            let (more, rest) = piece.split_at(piece.len().min(self.missing));
+            begun.extend_from_slice(more);
             piece = rest;
-            if length(&self.begun)?.is_some_and(|length| self.begun.len() == HEAD + length) {
-                look(&self.begun[HEAD..], &mut event, &mut said)?;
-                self.begun.clear();
+            if self.look(&begun)?.is_empty() {
+                begun.clear();
             }
         }
-        // What is whole in a piece is looked through where it lies.
-        while let Some(length) = length(piece)?.filter(|length| piece.len() >= HEAD + length) {
-            let (message, rest) = piece.split_at(HEAD + length);
-            look(&message[HEAD..], &mut event, &mut said)?;
-            piece = rest;
-        }
-        self.begun.extend_from_slice(piece);
+        begun.extend_from_slice(self.look(piece)?);
+        self.begun = begun;
         Ok(())
     }
 
     /// Whether nothing is missing.
     fn end(&self) -> Result<(), Error> {
-        if self.begun.is_empty() { Ok(()) } else { Err(Error::Wrong("an answer is cut off")) }
+        if self.begun.is_empty() && self.left == 0 { Ok(()) } else { Err(Error::Wrong("an answer is cut off")) }
     }
-}
 
-/// How long a message is, once its head has come.
-fn length(bytes: &[u8]) -> Result<Option<usize>, Error> {
-    let Some(([compressed, length @ ..], _)) = bytes.split_first_chunk::<HEAD>() else { return Ok(None) };
-    let length = u32::from_be_bytes(*length) as usize;
-    if *compressed != 0 || length > ANSWER_MAX {
-        return Err(Error::Wrong("an answer is compressed, or too large"));
+    /// Looks through all heads and fields that are whole, and returns the rest.
+    fn look<'a>(&mut self, mut bytes: &'a [u8]) -> Result<&'a [u8], Error> {
+        while !bytes.is_empty() {
+            if self.left == 0 {
+                let Some((head, rest)) = bytes.split_first_chunk() else {
+                    self.missing = HEAD - bytes.len();
+                    break;
+                };
+                (self.left, bytes) = (length(*head)?, rest);
+                continue;
+            }
+            let message = &bytes[..bytes.len().min(self.left)];
+            match next(message)? {
+                Next::Missing(missing) if missing > self.left - message.len() => return Err(Unreadable.into()),
+                Next::Missing(missing) => {
+                    self.missing = missing;
+                    break;
+                }
+                Next::Field(field, rest) => {
+                    let taken = message.len() - rest.len();
+                    (self.left, bytes) = (self.left - taken, &bytes[taken..]);
+                    self.note(field)?;
+                }
+            }
+        }
+        Ok(bytes)
     }
-    Ok(Some(length))
-}
 
-fn look(message: &[u8], event: &mut impl FnMut(&[u8]), said: &mut impl FnMut(Said)) -> Result<(), Error> {
-    let (mut all, mut unread, mut reason) = (Said::default(), Ok(()), String::new());
-    whole(message, |field| match (field.tag, field.value) {
-        (CREATED, Value::Number(created)) => all.created = created != 0,
-        (CANCELED, Value::Number(canceled)) => all.canceled = (canceled != 0).then(String::new),
-        (CANCEL_REASON, Value::Bytes(why)) => reason = String::from_utf8_lossy(why).into_owned(),
-        (EVENTS, Value::Bytes(bytes)) => match value(bytes) {
-            Ok(value) => event(value),
-            Err(error) => unread = Err(error),
-        },
-        _ => {}
-    })?;
-    unread?;
-    if let Some(canceled) = &mut all.canceled {
-        *canceled = reason;
+    fn note(&mut self, field: Field<'_>) -> Result<(), Unreadable> {
+        match (field.tag, field.value) {
+            (CREATED, Value::Number(created)) => self.said.created = created != 0,
+            (CANCELED, Value::Number(canceled)) => self.said.canceled = (canceled != 0).then(String::new),
+            (CANCEL_REASON, Value::Bytes(why)) => self.reason = String::from_utf8_lossy(why).into_owned(),
+            (EVENTS, Value::Bytes(event)) => self.events.push_back(Told::event(value(event)?)),
+            _ => {}
+        }
+        if self.left > 0 {
+            return Ok(());
+        }
+        self.untaken.append(&mut self.events);
+        if self.said != Said::default() {
+            let (Said { created, canceled }, reason) =
+                (std::mem::take(&mut self.said), std::mem::take(&mut self.reason));
+            self.untaken.push_back(Told::Said(Box::new(Said { created, canceled: canceled.and(Some(reason)) })));
+        }
+        Ok(())
     }
-    if all != Said::default() {
-        said(all);
-    }
-    Ok(())
 }
 
 /// The value of an event's key; empty of a deletion.

@@ -14,7 +14,7 @@ use store_core::wire::{Event, KeyValue, ResponseHeader, WatchCreateRequest, Watc
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpListener;
 
-use super::{Messages, Said, Stream};
+use super::{Heard, Said, Stream, Told};
 use crate::store::rpc::messages::Create;
 use crate::store::rpc::{Channel, Error, HEAD, Trust};
 
@@ -30,29 +30,34 @@ fn answers() -> Vec<Vec<u8>> {
 fn a_watch_is_the_same_in_whatever_pieces_it_comes() {
     let bytes = answers().concat();
     for size in 1..=bytes.len() {
-        let (mut messages, mut values, mut facts) = (Messages::default(), Vec::new(), Vec::new());
-        for piece in bytes.chunks(size) {
-            messages.take(piece, |value| values.push(value.to_vec()), |said| facts.push(said)).expect("answers");
-        }
-        assert_eq!(values, [&b"one"[..], b"", &[b'x'; 300]], "in pieces of {size}");
-        let canceled = Said { created: false, canceled: Some("compacted".to_owned()) };
-        assert_eq!(facts, [Said { created: true, canceled: None }, canceled], "in pieces of {size}");
-        assert_eq!(messages.end(), Ok(()));
+        let mut heard = Heard::default();
+        bytes.chunks(size).for_each(|piece| heard.take(piece).expect("answers"));
+        let expected = [
+            Told::Said(Box::new(Said { created: true, canceled: None })),
+            Told::Event(*b"one\0\0\0\0\0", 3),
+            Told::Event([0; 8], 0),
+            Told::Said(Box::new(Said { created: false, canceled: Some("compacted".to_owned()) })),
+            Told::Event(*b"xxxxxxxx", 8),
+        ];
+        assert_eq!(heard.untaken, expected, "in pieces of {size}");
+        assert_eq!(heard.end(), Ok(()));
     }
 }
 
 #[test]
-fn whole_messages_are_looked_through_where_they_lie() {
-    let bytes = answers().concat();
-    let mut messages = Messages::default();
-    let inside = |value: &[u8]| assert!(bytes.as_ptr_range().contains(&value.as_ptr()) || value.is_empty());
-    messages.take(&bytes, inside, |_| {}).expect("answers");
-    assert_eq!(messages.begun.capacity(), 0, "nothing was kept");
+fn a_long_answer_counts_once_it_is_whole_though_it_is_not_kept() {
+    let mut heard = Heard::default();
+    for piece in events(&[&[7; 100][..]; 500]).chunks(4000) {
+        assert_eq!(heard.untaken.len(), 0);
+        heard.take(piece).expect("an answer");
+    }
+    assert_eq!(heard.untaken.len(), 500);
+    assert!(heard.begun.capacity() < 300, "{}", heard.begun.capacity());
 }
 
 #[test]
 fn a_watch_that_makes_no_sense_is_wrong() {
-    let take = |bytes: &[u8]| Messages::default().take(bytes, |_| {}, |_| {});
+    let take = |bytes: &[u8]| Heard::default().take(bytes);
     // Compressed; too large; a field without its end; an event that is none; a key that is none.
     for bytes in [&[1, 0, 0, 0, 0][..], &[0, 0xff, 0, 0, 0], &[0, 0, 0, 0, 1, 0x5a], &[0, 0, 0, 0, 3, 0x5a, 1, 0xff]] {
         assert!(take(bytes).is_err(), "{bytes:?}");
@@ -193,8 +198,8 @@ async fn told(stream: &mut Stream, count: usize) -> (Vec<String>, Result<bool, E
         let event = |value: &[u8]| values.push(String::from_utf8_lossy(value).into_owned());
         let reading = stream.read(event, |said| facts.push(format!("{said:?}")));
         let read = tokio::time::timeout(Duration::from_secs(5), reading).await.expect("an answer in time");
-        told.extend(facts);
         told.extend(values);
+        told.extend(facts);
         if read != Ok(true) {
             return (told, read);
         }
