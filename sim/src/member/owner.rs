@@ -176,6 +176,7 @@ impl Running {
 
     /// Carries out effects until there are none.
     fn carry_out(&mut self, shared: &mut Shared) {
+        self.proposals.observe(&self.replica, Duration::from_micros(shared.queue.now()));
         loop {
             if self.may_propose(shared) {
                 self.propose_gathered(shared);

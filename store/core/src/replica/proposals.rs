@@ -6,6 +6,10 @@
 //!
 //! Where many wait, each batch that goes before the last one is committed only makes both smaller: what comes is held
 //! until then. Few don't wait for each other, nor anybody long, as for members that are far away.
+//!
+//! Who were answered together come back one by one, and their first few would have a batch to themselves. So behind many, a leader
+//! also waits for half as many as lately went together: the other half can be answered meanwhile. It waits in proportion to what
+//! the last batch took, so hardly at all where batches are cheap.
 
 use std::time::Duration;
 
@@ -24,6 +28,16 @@ const TOGETHER_BYTES_MAX: usize = 1 << 20;
 const MANY: usize = 8;
 /// For no longer than this.
 const HELD_MAX: Duration = Duration::from_millis(4);
+/// Behind them a crowd is waited for until so many times as long has passed as they took.
+const AWAITED_TIMES: u32 = 5;
+/// And no longer than this; then it is forgotten.
+const AWAITED_MAX: Duration = Duration::from_millis(10);
+/// Fewer are no crowd.
+const CROWD_MIN: usize = 24;
+/// Half of this is a batch whose own cost is small beside that of its commands.
+const CROWD_MAX: usize = 256;
+/// With each batch a crowd counts for one part in so many less.
+const FADING: usize = 64;
 
 /// Why a proposal didn't go into the log. It was certainly not made.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
@@ -42,11 +56,15 @@ pub struct Proposals<T> {
     waiting: Vec<T>,
     /// How many went together last, and when.
     last: (usize, Duration),
+    /// How long they took, once they are decided.
+    took: Option<Duration>,
+    /// The most that went together lately, times [`FADING`].
+    crowd: usize,
 }
 
 impl<T> Default for Proposals<T> {
     fn default() -> Self {
-        Self { entries: Vec::new(), bytes: 0, waiting: Vec::new(), last: (0, Duration::ZERO) }
+        Self { entries: Vec::new(), bytes: 0, waiting: Vec::new(), last: (0, Duration::ZERO), took: None, crowd: 0 }
     }
 }
 
@@ -91,28 +109,59 @@ impl<T> Proposals<T> {
         &self.waiting
     }
 
-    /// Until when what has gathered is held for what the leader proposed before it; `None` if it isn't.
+    /// Notes when what went last is decided; to be called after inputs.
+    pub fn observe(&mut self, replica: &Replica, now: Duration) {
+        if self.took.is_none() && replica.is_all_decided() {
+            self.took = Some(now.saturating_sub(self.last.1));
+        }
+    }
+
+    /// For how long behind the last batch a crowd is waited for.
+    fn patience(&self) -> Duration {
+        self.took.map_or(AWAITED_MAX, |took| AWAITED_MAX.min(took * AWAITED_TIMES))
+    }
+
+    /// Until when what has gathered is held, for what the leader proposed before it or for more; `None` if it isn't.
     #[must_use]
     pub fn held_until(&self, replica: &Replica, now: Duration) -> Option<Duration> {
         let (many, since) = self.last;
-        let log = &replica.node.raft.raft_log;
-        let is_undecided = replica.is_leader() && log.committed < log.last_index();
-        let until = since + HELD_MAX;
-        (!self.is_empty() && many >= MANY && is_undecided && now < until).then_some(until)
+        if self.is_empty() || many < MANY || !replica.is_leader() {
+            return None;
+        }
+        let crowd = self.crowd / FADING;
+        let are_more_due = crowd >= CROWD_MIN && 2 * self.entries.len() < crowd;
+        // A member that is alone pays little for a batch.
+        let patience = if are_more_due && !replica.node.raft.prs().is_singleton() {
+            self.patience()
+        } else if !replica.is_all_decided() {
+            HELD_MAX
+        } else {
+            return None;
+        };
+        Some(since + patience).filter(|until| now < *until)
     }
 
     /// Proposes all that has gathered; returns who is to be told that it was dropped. What peers sent and is dropped is
     /// lost as on its way. `now` is of any clock that goes forward.
     #[must_use]
     pub fn propose(&mut self, replica: &mut Replica, now: Duration) -> Vec<T> {
-        self.last = (self.entries.len(), now);
+        if self.is_empty() {
+            return Vec::new();
+        }
+        let remembered = if now < self.last.1 + AWAITED_MAX { self.crowd - self.crowd / FADING } else { 0 };
+        self.crowd = remembered.max(self.entries.len().min(CROWD_MAX) * FADING);
+        (self.last, self.took) = ((self.entries.len(), now), None);
         let (entries, waiting) = (std::mem::take(&mut self.entries), std::mem::take(&mut self.waiting));
         self.bytes = 0;
-        if entries.is_empty() || replica.propose_entries(entries).is_ok() { Vec::new() } else { waiting }
+        if replica.propose_entries(entries).is_ok() { Vec::new() } else { waiting }
     }
 }
 
 impl Replica {
+    fn is_all_decided(&self) -> bool {
+        self.committed() >= self.node.raft.raft_log.last_index()
+    }
+
     /// Puts a command into the log, or on its way to the leader's.
     ///
     /// # Errors

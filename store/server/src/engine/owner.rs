@@ -142,10 +142,12 @@ impl Owner {
             }
             let held_until = self.held_until();
             let released = tokio::time::Instant::from_std(self.begun + held_until.unwrap_or_default());
+            // The hold may have ended just now, and nothing else need come.
+            let is_held = held_until.is_some() || self.may_propose();
             let goes_on = tokio::select! {
                 biased;
                 _ = ticks.tick() => self.tick(),
-                () = tokio::time::sleep_until(released), if held_until.is_some() => true,
+                () = tokio::time::sleep_until(released), if is_held => true,
                 count = inbox.recv_many(&mut inputs, INPUTS_AT_ONCE) => count > 0 && self.take_all(&mut inputs),
             };
             if !goes_on {
@@ -352,6 +354,7 @@ impl Owner {
     /// Carries out effects until there are none.
     fn carry_out(&mut self) {
         self.to_state.offer();
+        self.proposals.observe(&self.replica, self.begun.elapsed());
         loop {
             if self.may_propose() {
                 self.propose_gathered();

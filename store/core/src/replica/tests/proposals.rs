@@ -107,3 +107,57 @@ fn behind_many_that_are_not_decided_others_are_held_but_not_for_long() {
         cluster.settle();
     }
 }
+
+/// How many must gather at a time before they aren't held; they are proposed and decided.
+fn needed(cluster: &mut Cluster, gathered: &mut Proposals<()>, at_least: usize, now: Duration) -> usize {
+    while gathered.waiting().len() < at_least || gathered.held_until(cluster.replica(1), now).is_some() {
+        gathered.add(Bytes::from_static(b"a"), ());
+    }
+    let count = gathered.waiting().len();
+    assert_eq!(gathered.propose(cluster.replica(1), now), []);
+    cluster.settle();
+    count
+}
+
+#[test]
+fn half_of_a_crowd_is_waited_for_and_waiting_makes_no_crowd() {
+    let (mut cluster, mut gathered) = (Cluster::elected(3), Proposals::default());
+    needed(&mut cluster, &mut gathered, 100, NOW);
+    let batches: Vec<usize> = (0..130).map(|_| needed(&mut cluster, &mut gathered, 1, NOW)).collect();
+    assert_eq!((batches[0], batches[129]), (50, 1));
+    assert!(batches.is_sorted_by(|one, next| one >= next), "{batches:?}");
+    needed(&mut cluster, &mut gathered, 1000, NOW);
+    assert_eq!(needed(&mut cluster, &mut gathered, 1, NOW), 128, "more would save nothing");
+}
+
+#[test]
+fn a_crowd_that_does_not_come_back_is_waited_for_once() {
+    let (mut cluster, mut gathered) = (Cluster::elected(3), Proposals::default());
+    needed(&mut cluster, &mut gathered, 100, NOW);
+    let late = NOW + Duration::from_millis(10);
+    assert_eq!(needed(&mut cluster, &mut gathered, 10, late), 10);
+    assert_eq!(needed(&mut cluster, &mut gathered, 1, late), 1);
+}
+
+#[test]
+fn a_member_that_is_alone_waits_for_no_crowd() {
+    let (mut cluster, mut gathered) = (Cluster::elected(1), Proposals::default());
+    needed(&mut cluster, &mut gathered, 100, NOW);
+    assert_eq!(needed(&mut cluster, &mut gathered, 1, NOW), 1);
+}
+
+#[test]
+fn a_crowd_is_waited_for_in_proportion_to_what_its_batch_took() {
+    let after = |micros| NOW + Duration::from_micros(micros);
+    for (took, until) in [(200, 1000), (1000, 5000), (9000, 10_000)] {
+        let (mut cluster, mut gathered) = (Cluster::elected(3), Proposals::default());
+        (0..24).for_each(|_| gathered.add(Bytes::from_static(b"a"), ()));
+        assert_eq!(gathered.propose(cluster.replica(1), NOW), []);
+        gathered.observe(cluster.replica(1), after(1));
+        cluster.settle();
+        gathered.observe(cluster.replica(1), after(took));
+        gathered.add(Bytes::from_static(b"alone"), ());
+        gathered.observe(cluster.replica(1), after(took + 1));
+        assert_eq!(gathered.held_until(cluster.replica(1), after(took + 1)), Some(after(until)));
+    }
+}
