@@ -103,8 +103,9 @@ pub(super) struct Parcel {
     bundles: VecDeque<(Bytes, VecDeque<i64>)>,
     /// Of memory.
     bytes: usize,
-    /// Each counted for each who is told.
+    /// Each counted for each who is told, and their bytes.
     events: usize,
+    told_bytes: usize,
 }
 
 impl Parcel {
@@ -129,6 +130,7 @@ impl Parcel {
             self.events += watchers.len();
         }
         self.bytes += length + size_of_val(&watchers[..]);
+        self.told_bytes += length * watchers.len();
         self.bundles.push_back((encoded.into(), watchers.into()));
     }
 
@@ -136,10 +138,13 @@ impl Parcel {
     fn unpack(&mut self, out: &mut BytesMut) -> Option<Bytes> {
         while let Some((events, watchers)) = self.bundles.front_mut().filter(|_| out.len() < TOGETHER_BYTES) {
             let is_large = events.len() >= LARGE_BYTES;
-            let each = PREFIX_BYTES + self.header.len() + WATCH_ID_BYTES_MAX + events.len();
-            if !is_large {
-                out.reserve((each * watchers.len()).min(TOGETHER_BYTES + each - out.len()));
-            }
+            let beginning = PREFIX_BYTES + self.header.len() + WATCH_ID_BYTES_MAX;
+            let each = beginning + events.len();
+            out.reserve(if is_large {
+                beginning
+            } else {
+                (each * watchers.len()).min(TOGETHER_BYTES + each - out.len())
+            });
             while out.len() < TOGETHER_BYTES
                 && let Some(watch_id) = watchers.pop_front()
             {
@@ -228,6 +233,7 @@ impl Outbox {
     /// Sends events.
     pub(super) async fn send_events(&self, answer: &Answer, room: Room) -> Result<(), Gone> {
         let bytes = framed(answer);
+        let room = room.shrunk(bytes.len());
         self.send_counted(bytes.len(), answer.events.len(), Load::Framed(bytes), room).await
     }
 
@@ -236,12 +242,20 @@ impl Outbox {
         if parcel.bundles.is_empty() {
             return Ok(());
         }
+        // What takes long to send takes much room, however little memory it has: meanwhile events gather, to go in few answers.
+        let room = room.shrunk(parcel.bytes.max(parcel.told_bytes));
         self.send_counted(parcel.bytes, parcel.events, Load::Parcel(parcel), room).await
     }
 
-    async fn send_counted(&self, bytes: usize, events: usize, load: Load, room: Room) -> Result<(), Gone> {
+    async fn send_counted(
+        &self,
+        bytes: usize,
+        events: usize,
+        load: Load,
+        room: Option<OwnedSemaphorePermit>,
+    ) -> Result<(), Gone> {
         let Watching { pending_events, pending_bytes, .. } = &self.watching;
-        let held = (room.shrunk(bytes), Counted::new(pending_events, events), Counted::new(pending_bytes, bytes));
+        let held = (room, Counted::new(pending_events, events), Counted::new(pending_bytes, bytes));
         self.sender.send(InFlight { load, _held: Some(held) }).await.map_err(|_| Gone)
     }
 
@@ -393,7 +407,7 @@ mod tests {
 
     /// O1.
     #[tokio::test]
-    async fn events_take_room_once_for_all_who_are_told_and_until_all_are() {
+    async fn events_are_held_once_for_all_who_are_told_and_the_next_gather_meanwhile() {
         let (outbox, body) = outbox();
         let (event, mut parcels) = (Bytes::from(vec![0; 10_000]), 0);
         while let Some(room) = outbox.room_now() {
@@ -402,7 +416,8 @@ mod tests {
             assert!(outbox.send_parcel(parcel, room).await.is_ok());
             parcels += 1;
         }
-        assert_eq!(parcels, 4, "of 18 KB each");
+        assert_eq!(parcels, 2, "one that is being sent, and the next");
+        assert!(outbox.watching.pending_bytes.get() < 40_000, "of 18 KB each");
         let frames = taken(&mut body.into_body().expect("nobody has taken it"));
         assert!(frames.iter().map(Bytes::len).sum::<usize>() > parcels * 1000 * event.len());
         assert_eq!(outbox.room.available_permits(), BYTES_MAX);
