@@ -3,11 +3,16 @@
 use std::os::unix::fs::FileTypeExt as _;
 use std::path::{Path, PathBuf};
 
+use socket2::SockRef;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, UnixListener};
 
 use crate::config::{Place, place};
 use crate::{ConfigError, ServeError};
+
+/// What a client's socket takes beyond that which is on its way. By itself it takes megabytes: they leave the processor's cache, and
+/// a short answer would wait behind all of them.
+const UNSENT_BYTES_MAX: u32 = 64 << 10;
 
 /// Bytes both ways.
 pub(crate) trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
@@ -70,9 +75,33 @@ impl Listener {
                 let (stream, _) = listener.accept().await?;
                 // A socket that refuses still works.
                 let _ = transport::tcp::tend(&stream);
+                let _ = SockRef::from(&stream).set_tcp_notsent_lowat(UNSENT_BYTES_MAX);
                 Ok(Box::new(stream))
             }
             Self::Unix(listener, _) => Ok(Box::new(listener.accept().await?.0)),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use tokio::io::AsyncWriteExt as _;
+    use tokio::net::TcpSocket;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn little_waits_in_the_socket_of_a_client_who_does_not_read() {
+        let (_, listener) = listen_tcp("http://127.0.0.1:0").await.expect("a port");
+        let client = TcpSocket::new_v4().expect("a socket");
+        client.set_recv_buffer_size(64 << 10).expect("a small buffer");
+        let _client = client.connect(listener.local_addr().expect("an address")).await.expect("a connection");
+        let (mut stream, mut taken) = (Listener::Tcp(listener).accept().await.expect("a connection"), 0);
+        while let Ok(written) = tokio::time::timeout(Duration::from_millis(200), stream.write(&[0; 4096])).await {
+            taken += written.expect("written");
+        }
+        assert!(taken < 512 << 10, "{taken}");
     }
 }
