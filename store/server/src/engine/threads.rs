@@ -3,6 +3,7 @@
 use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 use std::sync::mpsc::sync_channel;
+use std::time::Duration;
 
 use store_core::errors::RequestError;
 use tokio::runtime::{Builder, Handle, Runtime};
@@ -62,10 +63,18 @@ impl Running {
     }
 }
 
+/// A timer that becomes its runtime's earliest wakes a thread of it. With this one always before them, requests' deadlines never do.
+async fn keep_a_timer(every: Duration) {
+    loop {
+        tokio::time::sleep(every).await;
+    }
+}
+
 /// Starts the engine's threads.
 pub(crate) fn run(opened: Opened, peers: Arc<Peers>, shutdown: CancellationToken) -> std::io::Result<Running> {
     let Opened { engine, mut receiver, replica, wal, timing, runtime, .. } = opened;
     let own = replica.id();
+    engine.runtime.spawn(shutdown.clone().run_until_cancelled_owned(keep_a_timer(engine.patience / 2)));
     let (to_log, log_inbox) = sync_channel(LOG_QUEUE_MAX);
     let (to_state, state_inbox) = sync_channel(1024);
     // Without one of them the member would neither work nor end: it ends, and says why.
