@@ -21,7 +21,7 @@ use super::values::{Origin, Written};
 const ANSWERS_BYTES_MAX: usize = 512 << 20;
 /// What an answer may hold whatever those before it took: a usual write doesn't suffer from its neighbours.
 const ANSWER_BYTES_MIN: usize = 4 << 20;
-/// What a usual command has beside its keys and values, at most.
+/// What a usual command has beside its values, at most.
 const COMMAND_BYTES: usize = 256;
 
 /// What applying an entry did.
@@ -202,12 +202,13 @@ impl<'a> Batch<'a> {
     }
 
     /// Keeps the values of an entry's changes. They stay in memory, here and for watchers, by their own size: so they share the entry
-    /// only if they are much of it.
+    /// only if they are much of it, their keys aside.
     fn hold(&mut self, changes: &mut [Change], entry: &Entry) {
         let bytes: usize = changes.iter().map(|change| change.kv.key.len() + change.kv.value.len()).sum();
         self.bytes += bytes.max(entry.data.len());
+        let of_values: usize = changes.iter().map(|change| change.kv.value.len()).sum();
         for Change { at, kv, .. } in changes {
-            if entry.data.len() > 2 * bytes + COMMAND_BYTES {
+            if entry.data.len() > 2 * of_values + COMMAND_BYTES {
                 (kv.key, kv.value) = (Bytes::copy_from_slice(&kv.key), Bytes::copy_from_slice(&kv.value));
             }
             self.values.push((*at, kv.value.clone()));

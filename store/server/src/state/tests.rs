@@ -452,6 +452,15 @@ fn a_small_change_keeps_no_large_entry_in_memory() {
 }
 
 #[test]
+fn a_small_value_keeps_no_large_key_in_memory() {
+    let member = Member::new();
+    let put = PutRequest { key: vec![7; 1 << 20].into(), value: "v".into(), ..PutRequest::default() };
+    let entries = [entry(1, &Asker::Nobody, Request::Put(put))];
+    member.state.apply(&entries, |_| false).expect("applied");
+    assert!(entries[0].data.is_unique());
+}
+
+#[test]
 fn leases_that_have_ended_leave_few_files_behind() {
     let mut member = Member::new();
     for id in 1..=6400 {
