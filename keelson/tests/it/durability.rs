@@ -11,6 +11,8 @@ use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant, SystemTime};
 
 use etcd_client::{Client, ConnectOptions};
+use nix::mount::{MsFlags, mount};
+use nix::sched::{CloneFlags, unshare};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use tempfile::TempDir;
@@ -208,4 +210,18 @@ async fn writes_that_were_not_synced_are_noticed() {
     let members = members.ended();
     let early = too_early(many.iter().chain(&alone), &members);
     assert_eq!(early.len(), many.len() + alone.len());
+}
+
+#[tokio::test]
+async fn a_file_system_that_only_writes_through_the_page_cache_holds_a_log_too() {
+    // Only this thread sees the mount, and whom it starts.
+    let starting = std::thread::spawn(|| {
+        unshare(CloneFlags::CLONE_NEWNS).expect("mounts of its own");
+        mount(None::<&str>, "/", None::<&str>, MsFlags::MS_REC | MsFlags::MS_PRIVATE, None::<&str>).expect("private");
+        mount(Some("none"), env!("CARGO_TARGET_TMPDIR"), Some("ramfs"), MsFlags::empty(), None::<&str>)
+            .expect("mounted");
+        Members::start(&[])
+    });
+    let members = starting.join().expect("started");
+    members.client(0).await.put("k", "v", None).await.expect("acknowledged");
 }

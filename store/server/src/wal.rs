@@ -9,7 +9,7 @@ use raft::eraftpb::ConfState;
 use store_core::replica::Log;
 use store_core::wal::{self, Damage, Segments};
 
-use segment::{Segment, open_direct};
+use segment::{Segment, create_direct};
 
 /// The log's folder in a member's.
 pub(crate) const FOLDER: &str = "log";
@@ -115,7 +115,7 @@ impl Segments for Folder {
 
     fn create(&mut self, number: u64) -> Result<(), WalError> {
         let path = self.path(number);
-        let file = open_direct(OpenOptions::new().write(true).create_new(true), &path).map_err(io(&path))?;
+        let file = create_direct(&path).map_err(io(&path))?;
         // The name itself must survive a power cut.
         File::open(&self.dir).and_then(|d| d.sync_all()).map_err(io(&self.dir))?;
         self.open = Some(Segment::new(path, file, self.open.take()).map_err(io(&self.dir))?);

@@ -10,11 +10,12 @@
 
 use std::fs::{File, OpenOptions};
 use std::io::{ErrorKind, Result};
-use std::os::unix::fs::{FileExt as _, OpenOptionsExt as _};
+use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
 
 use memmap2::{Advice, MmapMut};
-use nix::fcntl::OFlag;
+use nix::errno::Errno;
+use nix::fcntl::{FcntlArg, OFlag, fcntl};
 
 /// What disks take past the page cache: at least their sectors, which are 512 or 4,096 bytes.
 const BLOCK_BYTES: usize = 4096;
@@ -28,11 +29,13 @@ const AHEAD_BYTES: usize = 256 << 10;
 /// of the puts.
 const SMALL_BYTES: usize = 12 << 10;
 
-/// Opens a file for writing past the page cache, if its file system can; it is made if `options` say so.
-pub(super) fn open_direct(options: &mut OpenOptions, path: &Path) -> Result<File> {
-    match options.custom_flags(OFlag::O_DIRECT.bits()).open(path) {
-        Err(error) if error.kind() == ErrorKind::InvalidInput => options.custom_flags(0).open(path),
-        opened => opened,
+/// Makes a new file, for writing past the page cache if its file system can. That is asked for afterwards: an `open` that refuses it has
+/// made the file all the same.
+pub(super) fn create_direct(path: &Path) -> Result<File> {
+    let file = File::create_new(path)?;
+    match fcntl(&file, FcntlArg::F_SETFL(OFlag::O_DIRECT)) {
+        Ok(_) | Err(Errno::EINVAL) => Ok(file),
+        Err(error) => Err(error.into()),
     }
 }
 
@@ -120,7 +123,7 @@ mod tests {
     fn what_is_appended_stands_in_the_file_in_order_and_zeros_behind_it() {
         let dir = tempfile::tempdir().expect("a folder");
         let path = dir.path().join("segment");
-        let file = open_direct(OpenOptions::new().write(true).create_new(true), &path).expect("made");
+        let file = create_direct(&path).expect("made");
         let mut segment = Segment::new(path.clone(), file, None).expect("memory");
         let mut whole = Vec::new();
         for (number, length) in [1, 4095, 1, 4096, 10_000, 3 << 20, 5, 0, 70_000].into_iter().enumerate() {
@@ -138,7 +141,7 @@ mod tests {
     fn small_frames_seldom_make_the_file_grow_and_large_ones_are_written_once() {
         let dir = tempfile::tempdir().expect("a folder");
         let path = dir.path().join("segment");
-        let file = open_direct(OpenOptions::new().write(true).create_new(true), &path).expect("made");
+        let file = create_direct(&path).expect("made");
         let (mut segment, mut whole) = (Segment::new(path.clone(), file, None).expect("memory"), 0);
         let mut append = |bytes: u64| {
             segment.append([&[], &vec![7; bytes as usize]]).expect("written");
