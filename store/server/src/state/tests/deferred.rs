@@ -41,3 +41,23 @@ fn a_crash_leaves_the_state_of_some_applied_index() {
     assert_eq!((state.applied().expect("read").0, state.revision()), (201, 201));
     assert_eq!((state.read().key_count(), state.read().lease_ttl(7)), (1, Some(60)));
 }
+
+/// W2. One write meets a handle that only reads; the database itself would take the next.
+#[test]
+fn nothing_is_written_behind_a_write_that_failed() {
+    let swap = |member: &mut Member, db| {
+        let disk = Arc::get_mut(&mut member.state.current.get_mut().disk).expect("nobody else has it");
+        std::mem::replace(&mut disk.db, db)
+    };
+    let mut member = Member::new();
+    member.run(&Asker::Nobody, put("lost"));
+    let (options, path) = (rocksdb::Options::default(), member.state.disk().db.path().to_owned());
+    let families = rocksdb::DB::list_cf(&options, &path).expect("listed");
+    let refusing = rocksdb::DB::open_cf_for_read_only(&options, &path, families, false).expect("opened");
+    let healthy = swap(&mut member, refusing);
+    assert!(member.state.applied().is_err() && member.state.damage().is_some());
+    swap(&mut member, healthy);
+    member.run(&Asker::Nobody, put("behind"));
+    assert!(member.state.flush().is_err());
+    assert_eq!(written(&member), 0);
+}
