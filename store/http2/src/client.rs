@@ -18,6 +18,9 @@ use crate::hpack::{self, Decoder, Encoder, Field};
 use crate::output::Output;
 use crate::window::Window;
 
+/// Answers to pings and settings that wait for the socket. A server that asks for more doesn't read them.
+const ACKS_MAX: usize = 1024;
+
 /// What comes on a stream. Nothing follows its end or its reset.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Event<'a> {
@@ -34,6 +37,8 @@ pub enum Event<'a> {
 /// A connection to a server. Who has the socket gives it what he reads, and writes what it [transmits](Self::transmit).
 pub struct Client {
     out: Output,
+    /// Of its frames.
+    acks: usize,
     encoder: Encoder,
     decoder: Decoder,
     streams: BTreeMap<StreamId, Stream>,
@@ -68,6 +73,7 @@ impl Default for Client {
         out.greet(&[(frame::ENABLE_PUSH, 0), (frame::INITIAL_WINDOW_SIZE, NUMBER_MAX)], NUMBER_MAX);
         Self {
             out,
+            acks: 0,
             encoder: Encoder::new(|_| true),
             decoder: Decoder::new(),
             streams: BTreeMap::new(),
@@ -134,6 +140,7 @@ impl Client {
 
     /// What is to be written, once all is that was transmitted before.
     pub fn transmit(&mut self) -> Output {
+        self.acks = 0;
         std::mem::take(&mut self.out)
     }
 
@@ -186,7 +193,7 @@ impl Client {
             HEADERS => self.block = Some((id, frame.content()?.to_vec(), is_end)),
             RST_STREAM => self.reset(id, u32::from_be_bytes(frame.fixed()?), tell),
             SETTINGS if !frame.has(ACK) => self.take_settings(frame)?,
-            PING if !frame.has(ACK) => self.out.frame(PING, ACK, CONNECTION, &frame.fixed::<8>()?),
+            PING if !frame.has(ACK) => self.acknowledge(PING, &frame.fixed::<8>()?)?,
             WINDOW_UPDATE => {
                 let bytes = i64::from(u32::from_be_bytes(frame.fixed()?) & NUMBER_MAX);
                 let credit = self.streams.get_mut(&id).map(|stream| &mut stream.credit);
@@ -248,7 +255,15 @@ impl Client {
                 _ => {}
             }
         }
-        self.out.frame(SETTINGS, ACK, CONNECTION, &[]);
+        self.acknowledge(SETTINGS, &[])
+    }
+
+    fn acknowledge(&mut self, kind: u8, payload: &[u8]) -> Result<(), Fault> {
+        self.acks += 1;
+        if self.acks > ACKS_MAX {
+            return Err(Fault(Code::EnhanceYourCalm, "the server sends pings or settings, and reads no answers"));
+        }
+        self.out.frame(kind, ACK, CONNECTION, payload);
         Ok(())
     }
 

@@ -178,3 +178,16 @@ fn a_head_that_was_sent_before_takes_a_byte_for_each_field() {
     pair.open();
     assert_eq!(pair.client.output_bytes(), frame::HEAD_BYTES + HEAD.len());
 }
+
+#[test]
+fn answers_do_not_pile_up_for_a_server_that_reads_none() {
+    for (kind, payload) in [(PING, &[0; 8][..]), (SETTINGS, &[])] {
+        let frame = [&frame::head(kind, 0, CONNECTION, payload.len())[..], payload].concat();
+        let mut client = Client::default();
+        for _ in 0..2 {
+            client.transmit();
+            client.receive(&frame.repeat(ACKS_MAX), &mut |_, _| {}).expect("those before were taken");
+        }
+        assert!(matches!(client.receive(&frame, &mut |_, _| {}), Err(Fault(Code::EnhanceYourCalm, _))));
+    }
+}
