@@ -1,9 +1,10 @@
-//! Links the program so that an agent has little of it in memory.
+//! Links the program so that what runs together lies together.
 //!
 //! Problem. An agent runs a tenth of the program's code, but that lies all over it, and the kernel maps 64 KiB and more around each
-//!          page that is touched: over two fifths of all code was resident.
-//! Idea.    `agent.ld` names the functions that it runs, and the linker puts them side by side. Names have no hashes there, so it
-//!          ages slowly: what it misses costs some memory and nothing else. `cargo xtask layout` writes it anew.
+//!          page that is touched: over two fifths of all code was resident. A lone write to the store runs some 800 functions on
+//!          570 pages, in threads that have just been woken: to fetch them takes longer than to run them.
+//! Idea.    `layout.ld` names these functions, and the linker puts them side by side. Names have no hashes there, so it ages
+//!          slowly: what it misses costs some memory or time, and nothing else. `cargo xtask layout` writes it anew.
 
 use std::env::var;
 use std::process::Command;
@@ -12,15 +13,15 @@ use std::process::Command;
 const RELR_SINCE: [u32; 2] = [2, 36];
 
 fn main() {
-    println!("cargo::rerun-if-changed=agent.ld");
+    println!("cargo::rerun-if-changed=layout.ld");
     println!("cargo::rerun-if-env-changed=KEELSON_LINK_MAP");
     if !is_linked_by_lld() {
         return;
     }
     let link = |argument: &str| println!("cargo::rustc-link-arg-bins={argument}");
     // Copied, as cargo remembers what is said here for other checkouts that share its build folder.
-    let script = format!("{}/agent.ld", var("OUT_DIR").expect("cargo names a folder"));
-    std::fs::copy("agent.ld", &script).expect("agent.ld is there");
+    let script = format!("{}/layout.ld", var("OUT_DIR").expect("cargo names a folder"));
+    std::fs::copy("layout.ld", &script).expect("layout.ld is there");
     link(&format!("-T{script}"));
     if glibc().is_some_and(|version| version[..] >= RELR_SINCE[..]) {
         link("-Wl,-z,pack-relative-relocs");

@@ -1,32 +1,39 @@
-//! Which functions a node's agent runs, as a script for the linker; `keelson/build.rs` says what for.
+//! Which functions a node's agent runs, and which a member of the store runs for each request, as a script for the linker;
+//! `keelson/build.rs` says what for.
 //!
-//! An agent takes some pods through their lives under callgrind, which tells the address of each instruction that ran. The
-//! linker's map says in which section of which crate each lies; a function has a section of its own.
+//! Both work under callgrind, which tells how often the instruction at each address ran. The linker's map says in which section of
+//! which crate each lies; a function has a section of its own.
+
+mod agent;
+mod store;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
+use std::ops::Range;
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
-use std::time::{Duration, Instant};
+use std::process::Command;
+use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
 
-use crate::{cargo_with, install, must, root, target_dir};
+use crate::{cargo_with, install, root, target_dir};
 
 const READY_MAX: Duration = Duration::from_secs(120);
-/// Long enough for all that an agent does regularly.
-const REST: Duration = Duration::from_secs(15);
-/// Only the agent is followed, and the supervisor that starts it.
-const CALLGRIND: [&str; 8] = [
+const CALLGRIND: [&str; 6] = [
     "--quiet",
     "--tool=callgrind",
     "--dump-instr=yes",
     "--compress-pos=no",
     "--compress-strings=no",
     "--trace-children=yes",
-    "--trace-children-skip-by-arg=store,server,ingress,containerd",
-    "--trace-children-skip=*/nft,*/ip,*/iptables,*/ctr",
 ];
+/// A name stands for all instances of a generic function. If those that don't run have more than a page, they part what they were to
+/// bring together.
+const IDLE_BYTES_MAX: u64 = 4096;
+
+fn program() -> PathBuf {
+    target_dir().join("release/keelson")
+}
 
 fn map() -> PathBuf {
     target_dir().join("keelson.map")
@@ -39,93 +46,90 @@ pub(crate) fn build() -> Result<()> {
     cargo_with("building", &arguments, &[("KEELSON_LINK_MAP", map().as_os_str())])
 }
 
-/// Writes `keelson/agent.ld` by the program that was built last.
+/// Writes `keelson/layout.ld` by the program that was built last.
 pub(crate) fn renew() -> Result<()> {
     install::ensure(install::FOR_CONTAINERS)?;
     install::ensure(install::FOR_COUNTING)?;
     let map = std::fs::read_to_string(map()).context("reading the linker's map; try without --built")?;
     let dir = std::env::temp_dir().join(format!("keelson-layout-{}", std::process::id()));
     std::fs::create_dir_all(&dir)?;
-    let profile = profile(&dir)?;
+    let of_store = addresses(&store::profile(&dir)?, store::REQUESTS / 2);
+    let of_agent = addresses(&agent::profile(&dir)?, 1);
     std::fs::remove_dir_all(&dir)?;
-    let sections = sections(&map, &addresses(&profile));
-    println!("== {} functions of {} crates", sections.values().map(BTreeSet::len).sum::<usize>(), sections.len());
-    std::fs::write(root().join("keelson/agent.ld"), script(&sections)?).context("writing keelson/agent.ld")
+    let script = script(&sections(&map), &of_store, &of_agent)?;
+    println!("== {} functions", script.matches("\n.text").count());
+    std::fs::write(root().join("keelson/layout.ld"), script).context("writing keelson/layout.ld")
 }
 
-/// What callgrind says of an agent's life.
-fn profile(dir: &Path) -> Result<String> {
-    let keelson = || {
-        let mut command = Command::new(target_dir().join("release/keelson"));
-        command.current_dir(dir);
-        command
-    };
-    must(keelson().args(["image", "demo", "demo.tar"]))?;
-    must(keelson().args(["image", "import", "demo.tar", "--data-dir=data"]))?;
-    let mut up = Command::new("valgrind");
-    up.current_dir(dir).args(CALLGRIND).arg(format!("--callgrind-out-file={}/%p.out", dir.display()));
-    let mut up = up.arg(keelson().get_program()).args(["up", "--data-dir=data"]).stdout(Stdio::null()).spawn()?;
-    let lived = live(dir);
-    must(keelson().args(["down", "--data-dir=data", "--purge"]))?;
-    up.wait()?;
-    lived?;
-    let mut profiles = std::fs::read_dir(dir)?.flatten().filter_map(|file| std::fs::read_to_string(file.path()).ok());
-    let is_agents = |profile: &String| profile.lines().any(|line| line.starts_with("cmd:") && line.contains(" agent "));
-    profiles.find(is_agents).context("callgrind has no profile of the agent")
+/// The program, in a folder that gets its profiles.
+fn under_callgrind(dir: &Path, options: &[&str]) -> Command {
+    let mut command = Command::new("valgrind");
+    command.current_dir(dir).args(CALLGRIND).args(options);
+    command.arg(format!("--callgrind-out-file={}/%p.out", dir.display())).arg(program());
+    command
 }
 
-/// Has the README's example and a pod of its own come, run and go, and the node's metrics read.
-fn live(dir: &Path) -> Result<()> {
-    let kubectl = |arguments: &str| {
-        let mut command = Command::new("kubectl");
-        command.current_dir(root()).env("KUBECONFIG", dir.join("data/kubeconfig")).args(arguments.split(' '));
-        command
-    };
-    let begun = Instant::now();
-    while !kubectl("wait --for=condition=Ready nodes --all").output()?.status.success() {
-        ensure!(begun.elapsed() < READY_MAX, "no node is ready; logs are in {}", dir.display());
-        std::thread::sleep(Duration::from_secs(1));
-    }
-    must(&mut kubectl("apply -f examples/web.yaml"))?;
-    // Enough for tables to grow and requests to wait for each other.
-    must(&mut kubectl("-n web scale deployment/web --replicas=36"))?;
-    must(&mut kubectl("-n web wait --for=jsonpath={.status.readyReplicas}=36 deployment/web --timeout=180s"))?;
-    must(&mut kubectl("-n web scale deployment/web --replicas=3"))?;
-    must(&mut kubectl("-n web wait --for=condition=Available deployment/web --timeout=120s"))?;
-    let node = String::from_utf8(kubectl("get nodes -o jsonpath={.items[0].metadata.name}").output()?.stdout)?;
-    // The second connection resumes the first.
-    for _ in 0..2 {
-        kubectl(&format!("get --raw /api/v1/nodes/{node}/proxy/metrics")).output()?;
-    }
-    must(&mut kubectl("run plain --image=keelson.local/demo:1 -- sleep 1000"))?;
-    std::thread::sleep(REST);
-    must(&mut kubectl("delete pod plain --force"))?;
-    must(&mut kubectl("delete -f examples/web.yaml"))
+/// The profiles of one of the program's commands, one behind the other.
+fn profiles_of(dir: &Path, command: &str) -> Result<String> {
+    let files = std::fs::read_dir(dir)?.flatten().filter_map(|file| std::fs::read_to_string(file.path()).ok());
+    let names = |line: &str| line.starts_with("cmd:") && line.split(' ').any(|word| word == command);
+    let profiles: String = files.filter(|profile| profile.lines().any(names)).collect();
+    ensure!(!profiles.is_empty(), "callgrind has no profile of the {command} in {}", dir.display());
+    Ok(profiles)
 }
 
 fn hex(text: &str) -> Option<u64> {
     u64::from_str_radix(text, 16).ok()
 }
 
-/// The instructions of the program itself that ran. Source: valgrind's manual, "Callgrind Format Specification".
-fn addresses(profile: &str) -> BTreeSet<u64> {
+/// The instructions of the program itself that ran so many times or more. Source: valgrind's manual, "Callgrind Format Specification".
+fn addresses(profile: &str, times: u64) -> BTreeSet<u64> {
     let objects = profile.split("\nob=").filter(|of| of.lines().next().is_some_and(|file| file.ends_with("/keelson")));
-    objects.flat_map(str::lines).filter_map(|line| hex(line.strip_prefix("0x")?.split(' ').next()?)).collect()
+    let (mut lines, mut counts) = (objects.flat_map(str::lines), BTreeMap::<u64, u64>::new());
+    while let Some(line) = lines.next() {
+        if line.starts_with("calls=") {
+            // What the callee cost.
+            lines.next();
+        } else if let [address, _, count] = line.split(' ').collect::<Vec<_>>()[..]
+            && let (Some(address), Ok(count)) = (address.strip_prefix("0x").and_then(hex), count.parse::<u64>())
+        {
+            *counts.entry(address).or_default() += count;
+        }
+    }
+    counts.into_iter().filter(|(_, count)| *count >= times).map(|(address, _)| address).collect()
 }
 
-/// Patterns of the sections that hold these addresses, by a pattern of their file.
-fn sections(map: &str, ran: &BTreeSet<u64>) -> BTreeMap<String, BTreeSet<String>> {
-    let hit = |line: &str| {
-        let [start, _, size, _, place] = line.split_whitespace().collect::<Vec<_>>()[..] else { return None };
-        let (file, section) = place.strip_suffix(')')?.rsplit_once(":(").filter(|(_, it)| it.starts_with(".text"))?;
-        ran.range(hex(start)?..hex(start)? + hex(size)?).next()?;
-        Some((any_build_of(file), without_hash(section)))
-    };
-    let mut found = BTreeMap::<_, BTreeSet<_>>::new();
-    for (file, section) in map.lines().filter_map(hit) {
-        found.entry(file).or_default().insert(section);
+/// A function: patterns that find its file and its section in any build, and where it lies in this one.
+struct Section {
+    file: String,
+    name: String,
+    addresses: Range<u64>,
+}
+
+impl Section {
+    fn has_any(&self, addresses: &BTreeSet<u64>) -> bool {
+        addresses.range(self.addresses.clone()).next().is_some()
     }
-    found
+}
+
+fn sections(map: &str) -> Vec<Section> {
+    let section = |line: &str| {
+        let [start, _, size, _, place] = line.split_whitespace().collect::<Vec<_>>()[..] else { return None };
+        let (file, name) = place.strip_suffix(')')?.rsplit_once(":(").filter(|(_, it)| it.starts_with(".text"))?;
+        let addresses = hex(start)?..hex(start)? + hex(size)?;
+        Some(Section { file: any_build_of(file), name: without_hash(name), addresses })
+    };
+    map.lines().filter_map(section).collect()
+}
+
+/// The names of sections that ran, and have little beside them under the same name, whichever crate.
+fn dense<'a>(sections: &'a [Section], ran: &BTreeSet<u64>) -> BTreeSet<&'a str> {
+    let (busy, idle): (Vec<_>, Vec<_>) = sections.iter().partition(|section| section.has_any(ran));
+    let mut idle_bytes: BTreeMap<&str, u64> = busy.iter().map(|section| (&*section.name, 0)).collect();
+    for Section { name, addresses, .. } in idle {
+        idle_bytes.entry(name).and_modify(|bytes| *bytes += addresses.end - addresses.start);
+    }
+    idle_bytes.into_iter().filter(|(_, bytes)| *bytes <= IDLE_BYTES_MAX).map(|(name, _)| name).collect()
 }
 
 /// Of `/…/libh2-HASH.rlib(…)`, `*/libh2-*`.
@@ -135,17 +139,28 @@ fn any_build_of(file: &str) -> String {
     name.split_once('-').map_or_else(|| format!("*/{name}*"), |(name, _)| format!("*/{name}-*"))
 }
 
-/// Rust's names end in `17h` and a hash, which changes with the compiler and each dependency.
+/// Rust's names end in `17h` and a hash, which changes with the compiler and each dependency; LLVM may add one of its own.
 fn without_hash(section: &str) -> String {
-    section.rsplit_once("17h").map_or_else(|| section.to_owned(), |(name, _)| format!("{name}17h*"))
+    let cut = |mark| section.rsplit_once(mark).map(|(name, _)| format!("{name}{mark}*"));
+    ["17h", ".llvm."].into_iter().find_map(cut).unwrap_or_else(|| section.to_owned())
 }
 
-fn script(sections: &BTreeMap<String, BTreeSet<String>>) -> Result<String> {
+/// What only the store runs, what both run, what only the agent runs, all else. The store's are taken from any file: where crates
+/// are optimised as one, they are one file.
+fn script(sections: &[Section], of_store: &BTreeSet<u64>, of_agent: &BTreeSet<u64>) -> Result<String> {
+    let (mut stores, mut shared) = (dense(sections, of_store), BTreeSet::new());
+    let mut agents = BTreeMap::<&str, BTreeSet<&str>>::new();
+    for Section { file, name, .. } in sections.iter().filter(|section| section.has_any(of_agent)) {
+        shared.extend(stores.take(name.as_str()));
+        if !shared.contains(name.as_str()) {
+            agents.entry(file).or_default().insert(name);
+        }
+    }
     let mut script = "/* Written by `cargo xtask layout`; build.rs says what for. */\n".to_owned();
     writeln!(script, "OVERWRITE_SECTIONS {{ .text : {{")?;
-    for (file, sections) in sections {
+    for (file, names) in [("*", stores), ("*", shared)].into_iter().chain(agents) {
         writeln!(script, "{file}(")?;
-        sections.iter().try_for_each(|section| writeln!(script, "{section}"))?;
+        names.iter().try_for_each(|name| writeln!(script, "{name}"))?;
         writeln!(script, ")")?;
     }
     writeln!(script, "*(.text .text.*)\n}} }}")?;
@@ -157,20 +172,27 @@ mod tests {
     use super::*;
 
     #[test]
-    fn functions_that_ran_are_named_as_any_build_has_them() {
+    fn own_instructions_are_counted_over_all_profiles_and_callees_are_not() {
+        let profile = "cmd: keelson\nob=/t/keelson\nfn=a\n0x14 0 5\n0x30 0 1\ncalls=1 0x20 0\n0x30 0 99\n\
+            ob=/lib/libc.so.6\nfn=b\n0x20 0 99\n";
+        assert_eq!(addresses(profile, 1), [0x14, 0x30].into());
+        assert_eq!(addresses(&profile.repeat(2), 10), [0x14].into());
+    }
+
+    #[test]
+    fn functions_are_named_as_any_build_has_them_and_shared_ones_lie_between_store_and_agent() {
         let map = "\
-            10 10 8 16 /t/libh2-0a.rlib(h2-0a.h2.cgu.0.o):(.text.unlikely._ZN2h24send17h01E.llvm.7)
-            10 10 8  1     _ZN2h24send17h01E.llvm.7
-            20 20 8 16 /t/libh2-0a.rlib(h2-0a.h2.cgu.0.o):(.text._ZN2h24idle17h02E)
-            20 20 8  1     _ZN2h24idle17h02E
-            30 30 8 16 /lib/Scrt1.o:(.text)
-            30 30 8  1     _start";
-        let profile = "cmd: keelson\nob=/t/keelson\nfn=a\n0x14 0 1\n0x30 0 1\nob=/lib/libc.so.6\nfn=b\n0x20 0 1";
-        let found = sections(map, &addresses(profile));
-        let script = script(&found).expect("text");
-        assert!(
-            script.contains("{\n*/Scrt1.o*(\n.text\n)\n*/libh2-*(\n.text.unlikely._ZN2h24send17h*\n)\n*("),
-            "{script}"
-        );
+            10 10    8 16 /t/libh2-0a.rlib(h2-0a.h2.cgu.0.o):(.text.unlikely._ZN2h24send17h01E.llvm.7)
+            10 10    8  1     _ZN2h24send17h01E.llvm.7
+            20 20    8 16 /t/libh2-0a.rlib(h2-0a.h2.cgu.0.o):(.text._ZN2h24idle17h02E)
+            30 30    8 16 /lib/Scrt1.o:(.text)
+            40 40    8 16 /t/libmio-0b.rlib(mio.o):(.text._ZN4wake17h03E)
+            50 50    8 16 /t/libraft-0c.rlib(raft.o):(.text._ZN4step17h04E)
+            60 60    8 16 /t/libraft-0c.rlib(raft.o):(.text._ZN7generic17h05E)
+            70 70 2000 16 /t/libh2-0a.rlib(h2.o):(.text._ZN7generic17h06E)";
+        let script = script(&sections(map), &[0x40, 0x50, 0x60].into(), &[0x14, 0x30, 0x40].into()).expect("text");
+        let wanted = "{ *( .text._ZN4step17h* ) *( .text._ZN4wake17h* ) \
+            */Scrt1.o*( .text ) */libh2-*( .text.unlikely._ZN2h24send17h* ) *(";
+        assert!(script.replace('\n', " ").contains(wanted), "{script}");
     }
 }

@@ -47,7 +47,7 @@ cargo xtask interop cgroup2 [NAME…]  the tests of pods' limits, or those named
 cargo xtask interop containerd2 [NAME…]  the tests of what pods ask of a node, or those named, on Debian 14's containerd
 cargo xtask interop systemd   the tests of what only some machines offer, AppArmor and systemd among it, on that containerd and that kernel
 cargo xtask fuzz [--seconds N] [--mutant] [TARGET]  decoders of bytes from outside, a minute each
-cargo xtask layout [--built]  find out which functions a node's agent runs, for the linker to put them side by side
+cargo xtask layout [--built]  find out which functions agent and store run, for the linker to put them side by side
 cargo xtask tidy              what compilers don't check: edges, headers, marks
 cargo xtask facts --data DIR --go DIR  derive the schema table from the facts about Kubernetes, and from the Go source of
                               its types (the folder of k8s.io/api, apimachinery and apiextensions-apiserver)
