@@ -205,7 +205,6 @@ pub async fn measure<T>(args: &Args, look: impl Fn() -> T) -> Result<(Outcome, T
     }
     let mut measured = measured?;
     let mut outcome = Outcome::new(args, &load, begun.elapsed(), outcome::own_cpu() - cpu);
-    let after = look();
     if let Some(watchers) = watchers {
         // At a rate, what isn't there in time isn't waited for.
         let paced = args.workload == Workload::FanOut;
@@ -218,6 +217,8 @@ pub async fn measure<T>(args: &Args, look: impl Fn() -> T) -> Result<(Outcome, T
         }
         measured.add(&delivered);
     }
+    // Only now: it takes its time, and events that came meanwhile would count.
+    let after = look();
     outcome.take(&measured);
     outcome.lost = load::missing(&load, &channels).await.context("reading what was acknowledged")?;
     // Why operations failed says more than that the keys are still there.
