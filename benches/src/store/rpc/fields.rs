@@ -42,16 +42,26 @@ pub(super) fn next(bytes: &[u8]) -> Result<Next<'_>, Unreadable> {
             let (value, rest) = rest.split_at(length);
             (Value::Bytes(value), rest)
         }
-        width @ (1 | 5) => {
-            let length = if width == 1 { 8 } else { 4 };
+        other => {
+            let length = fixed_bytes(other)?;
             if rest.len() < length {
                 return Ok(Next::Missing(length - rest.len()));
             }
             (Value::Fixed, &rest[length..])
         }
-        _ => return Err(Unreadable),
     };
     Ok(Next::Field(Field { tag: key >> 3, value }, rest))
+}
+
+/// etcd's messages have no such fields. Beside the usual kinds these would make a table of jumps, which is slower than two comparisons.
+#[cold]
+#[inline(never)]
+fn fixed_bytes(wire_type: u64) -> Result<usize, Unreadable> {
+    match wire_type {
+        1 => Ok(8),
+        5 => Ok(4),
+        _ => Err(Unreadable),
+    }
 }
 
 /// Bytes are no message.
