@@ -144,7 +144,7 @@ impl Cluster {
         for at in 0..self.members.len() {
             while let Err(error) = self.read(at).await {
                 self.all_run()?;
-                ensure!(begun.elapsed() < START_MAX, "m{at} of {}: {error:#}", self.dir.display());
+                ensure!(begun.elapsed() < START_MAX, "m{at}: {error:#}");
                 tokio::time::sleep(PAUSE).await;
             }
         }
@@ -163,7 +163,7 @@ impl Cluster {
             if let Some(process) = &mut member.process
                 && let Some(status) = process.try_wait()?
             {
-                bail!("{} ended by itself ({status}); its log is in {}", member.name, self.dir.display());
+                bail!("{} ended by itself ({status})", member.name);
             }
         }
         Ok(())
@@ -205,6 +205,13 @@ impl Cluster {
         self.kill(None)?;
         std::fs::remove_dir_all(&self.dir).with_context(|| format!("removing {}", self.dir.display()))
     }
+}
+
+/// Takes the logs out of the folder of members that have failed, which the next ones empty.
+pub(crate) fn move_logs(from: &Path, to: &Path) -> std::io::Result<()> {
+    std::fs::create_dir_all(to)?;
+    let mut logs = std::fs::read_dir(from)?.flatten().filter(|entry| entry.path().is_file());
+    logs.try_for_each(|log| std::fs::rename(log.path(), to.join(log.file_name())))
 }
 
 /// Ports that nobody listened on a moment ago.

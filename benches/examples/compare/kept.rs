@@ -18,6 +18,8 @@ struct Row {
     run: String,
     etcd: Vec<Readings>,
     ours: Vec<Readings>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    failures: Vec<String>,
 }
 
 /// The rows in a file, of those that the table still has; none if there is no file.
@@ -29,9 +31,9 @@ pub(crate) fn read(path: &Path) -> Result<Vec<Compared>> {
     let rows: Result<Vec<Row>, _> = text.lines().map(serde_json::from_str).collect();
     let rows = rows.with_context(|| format!("{} holds no rows; remove it to begin anew", path.display()))?;
     let scenarios = scenarios();
-    let known = |Row { name, run, etcd, ours }| {
+    let known = |Row { name, run, etcd, ours, failures }| {
         let scenario = scenarios.iter().find(|scenario| scenario.name == name)?.clone();
-        Some(Compared { scenario, run, etcd, ours })
+        Some(Compared { scenario, run, etcd, ours, failures })
     };
     Ok(rows.into_iter().filter_map(known).collect())
 }
@@ -47,8 +49,8 @@ pub(crate) fn renew(rows: &mut Vec<Compared>, row: Compared) {
 /// Writes rows as [`read`] takes them.
 pub(crate) fn write(path: &Path, rows: &[Compared]) -> Result<()> {
     let mut text = String::new();
-    for Compared { scenario, run, etcd, ours } in rows.iter().cloned() {
-        text += &serde_json::to_string(&Row { name: scenario.name, run, etcd, ours })?;
+    for Compared { scenario, run, etcd, ours, failures } in rows.iter().cloned() {
+        text += &serde_json::to_string(&Row { name: scenario.name, run, etcd, ours, failures })?;
         text.push('\n');
     }
     std::fs::write(path, text).with_context(|| format!("writing {}", path.display()))

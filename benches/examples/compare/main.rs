@@ -106,7 +106,7 @@ fn progress(scenario: &Scenario, program: &Program, repetition: u16, readings: &
 }
 
 /// All repetitions of a row, the programs by turns.
-async fn compare(cli: &Cli, scenario: Scenario, programs: &[Program; 2], run: String) -> (Compared, Vec<String>) {
+async fn compare(cli: &Cli, scenario: Scenario, programs: &[Program; 2], run: String) -> Compared {
     let (mut readings, mut failures) = ([Vec::new(), Vec::new()], Vec::new());
     let scale = Scale { quick: cli.quick, seconds: cli.seconds };
     let repetitions = if cli.quick { 1 } else { cli.repeat };
@@ -122,12 +122,16 @@ async fn compare(cli: &Cli, scenario: Scenario, programs: &[Program; 2], run: St
                     let failure = format!("{} of {}: {error:#}", scenario.name, program.name());
                     eprintln!("FAILED {failure}");
                     failures.push(failure);
+                    let name = format!("{}-{}-{repetition}", scenario.name.replace('/', "-"), program.name());
+                    if let Err(error) = cluster::move_logs(&dir, &cli.dir.join(name)) {
+                        eprintln!("its members' logs are lost: {error}");
+                    }
                 }
             }
         }
     }
     let [etcd, ours] = readings;
-    (Compared { scenario, run, etcd, ours }, failures)
+    Compared { scenario, run, etcd, ours, failures }
 }
 
 async fn run(cli: &Cli) -> Result<bool> {
@@ -138,12 +142,12 @@ async fn run(cli: &Cli) -> Result<bool> {
     std::fs::create_dir_all(&cli.out).with_context(|| format!("making {}", cli.out.display()))?;
     let (run, file) = (described(cli, &programs)?, cli.out.join("store.jsonl"));
     let rows = if cli.quick { Vec::new() } else { kept::read(&file)? };
-    let (mut report, mut all_reached) = (Report { rows, failures: Vec::new() }, true);
+    let (mut report, mut all_reached, mut failed) = (Report { rows }, true, 0);
     for scenario in scenarios {
-        let (compared, failures) = compare(cli, scenario, &programs, run.clone()).await;
+        let compared = compare(cli, scenario, &programs, run.clone()).await;
         all_reached &= compared.all_reached();
+        failed += compared.failures.len();
         kept::renew(&mut report.rows, compared);
-        report.failures.extend(failures);
         // After each row: what was measured isn't lost with what comes after.
         if !cli.quick {
             kept::write(&file, &report.rows)?;
@@ -152,9 +156,7 @@ async fn run(cli: &Cli) -> Result<bool> {
         }
     }
     println!("{}", report.markdown()?);
-    if !report.failures.is_empty() {
-        bail!("{} runs failed", report.failures.len());
-    }
+    ensure!(failed == 0, "{failed} runs failed");
     Ok(!cli.must || all_reached)
 }
 
@@ -169,6 +171,8 @@ fn described(cli: &Cli, programs: &[Program; 2]) -> Result<String> {
     for program in programs {
         facts.push(program.version()?);
     }
+    let is_in = |profile: &&str| cli.keelson.parent().is_some_and(|folder| folder.ends_with(profile));
+    facts.extend(["dist", "release"].into_iter().find(is_in).map(|profile| format!("built as `{profile}`")));
     facts.extend(observe::machine(&cli.dir)?);
     Ok(facts.join("; "))
 }

@@ -22,6 +22,8 @@ use super::rows::{SECONDS, Scenario, Work};
 const COMPACT_EVERY: Duration = Duration::from_secs(5);
 /// Revisions that a compaction leaves.
 const KEPT: i64 = 1_000;
+/// A key and its value.
+const VERSION_BYTES: f64 = 32.0 + 1024.0;
 /// Disks settle so long after the churn.
 const SETTLE: Duration = Duration::from_secs(10);
 /// Writes that are acknowledged before the leader is killed.
@@ -49,6 +51,7 @@ pub(crate) struct Readings {
     pub(crate) resident: f64,
     pub(crate) anonymous: f64,
     pub(crate) disk: f64,
+    pub(crate) worst_disk: f64,
     pub(crate) live: f64,
     pub(crate) cost: Cost,
     /// µs an operation.
@@ -105,7 +108,11 @@ pub(crate) async fn perform(
 ) -> Result<Readings> {
     let mut cluster = Cluster::start(program, dir, scenario.members).await?;
     let readings = match &scenario.work {
-        Work::Load(words) => load(&cluster, &arguments(words, &cluster, scale)?).await?,
+        work @ (Work::Load(words) | Work::LeaderFirst(words)) => {
+            let mut args = arguments(words, &cluster, scale)?;
+            args.endpoints.rotate_left(cluster.leader().await? + usize::from(matches!(work, Work::Load(_))));
+            load(&cluster, &args).await?
+        }
         Work::Go { what, clients } => {
             let go_load = go_load.context("--go-load names no program")?;
             go::load(go_load, &cluster, what, *clients, scale).await?
@@ -146,13 +153,17 @@ async fn load(cluster: &Cluster, args: &Args) -> Result<Readings> {
 
 async fn restart(cluster: &mut Cluster, keys: u32, scale: Scale) -> Result<Readings> {
     let words = format!("put --prepare --key-space {keys} --clients 64 --total 1000");
-    load(cluster, &arguments(&words, cluster, scale)?).await?;
+    let args = arguments(&words, cluster, scale)?;
+    load(cluster, &args).await?;
     cluster.kill(None)?;
     let begun = Instant::now();
     cluster.run_all()?;
     cluster.answering().await?;
     let took = begun.elapsed().as_secs_f64() * 1000.0;
     let Usage { resident, anonymous, .. } = Usage::of(&cluster.running());
+    let all = GetOptions::new().with_all_keys().with_count_only();
+    let found = cluster.client(0).await?.get("", Some(all)).await?.count();
+    ensure!(found == i64::from(args.key_space), "{found} of {} keys are there", args.key_space);
     Ok(Readings { took, resident, anonymous, disk: disk(cluster), ..Readings::default() })
 }
 
@@ -210,7 +221,10 @@ async fn churn(cluster: &Cluster, puts: u64, scale: Scale) -> Result<Readings> {
         let args = arguments(&words, cluster, scale)?;
         let (outcome, before, after) = measure(cluster, &args).await?;
         done += outcome.done;
-        minutes.push(outcome.latency(0.999));
+        // What is left at the end may be too little for a quantile.
+        if minutes.is_empty() || outcome.seconds >= 30.0 {
+            minutes.push(outcome.latency(0.999));
+        }
         println!(
             "churn: {done} of {puts} puts, {:.0} a second; p99.9 {:.0} ms, data folder {:.0} MiB",
             outcome.rate(),
@@ -221,6 +235,9 @@ async fn churn(cluster: &Cluster, puts: u64, scale: Scale) -> Result<Readings> {
             p50: outcome.latency(0.5),
             p99: outcome.latency(0.99),
             resident: after.resident,
+            worst_disk: last.worst_disk.max(disk(cluster)),
+            // Not what a store says of itself: one counts pages, the other bytes.
+            live: (f64::from(args.key_space) + KEPT as f64) * VERSION_BYTES / f64::from(1 << 20),
             cost: after.cost_since(&before, outcome.done, outcome.written, outcome.seconds),
             client_cpu: outcome.client_cpu.as_secs_f64() * 1e6 / (outcome.done as f64).max(1.0),
             ..Readings::default()
@@ -231,14 +248,12 @@ async fn churn(cluster: &Cluster, puts: u64, scale: Scale) -> Result<Readings> {
     }
     let seconds = begun.elapsed().as_secs_f64();
     tokio::time::sleep(if scale.quick { PAUSE_QUICK } else { SETTLE }).await;
-    let status = cluster.client(0).await?.status().await?;
     minutes.sort_by(f64::total_cmp);
     Ok(Readings {
         per_second: done as f64 / seconds,
         p999: minutes[minutes.len() / 2],
         worst_p999: minutes.last().copied().unwrap_or(0.0),
         disk: disk(cluster),
-        live: status.raft_used_db_size() as f64 / f64::from(1 << 20),
         ..last
     })
 }

@@ -17,12 +17,13 @@ pub(crate) struct Compared {
     pub(crate) run: String,
     pub(crate) etcd: Vec<Readings>,
     pub(crate) ours: Vec<Readings>,
+    /// Of repetitions that have no readings.
+    pub(crate) failures: Vec<String>,
 }
 
 /// Everything that is shown.
 pub(crate) struct Report {
     pub(crate) rows: Vec<Compared>,
-    pub(crate) failures: Vec<String>,
 }
 
 /// Median, lowest, highest.
@@ -38,7 +39,8 @@ impl Compared {
     }
 
     fn reached(&self, figure: &Figure) -> bool {
-        self.ratio(figure).is_some_and(|ratio| ratio >= figure.must)
+        let is_within = |limit| spread(&self.ours, figure.of).is_some_and(|(.., highest)| highest <= limit);
+        self.ratio(figure).unwrap_or(0.0) >= figure.must && figure.limit.is_none_or(is_within)
     }
 
     pub(crate) fn all_reached(&self) -> bool {
@@ -65,8 +67,9 @@ impl Report {
         )?;
         writeln!(
             out,
-            "and memory the other way round. Three members unless the row says so; values of 1 KiB, keys of 32 bytes.\n"
+            "and memory the other way round. Three members unless the row says so; values of 1 KiB, keys of 32 bytes."
         )?;
+        writeln!(out, "The curve `keys` has values of 128 bytes, and `watchers` of 64.\n")?;
         writeln!(out, "| Row | etcd | ours | ratio | must | reached | run |\n|---|---|---|---|---|---|---|")?;
         for row in &self.rows {
             let run = 1 + runs.iter().take_while(|run| **run != row.run).count();
@@ -75,20 +78,22 @@ impl Report {
                 let ratio = row.ratio(figure).map_or("–".to_owned(), |ratio| format!("{ratio:.2}"));
                 writeln!(
                     out,
-                    "| {}: {} | {} | {} | {ratio} | {:.2} | {} | {run} |",
+                    "| {}: {} | {} | {} | {ratio} | {:.2}{} | {} | {run} |",
                     row.scenario.name,
                     figure.what,
                     cell(etcd, figure.unit),
                     cell(ours, figure.unit),
                     figure.must,
+                    figure.limit.map(|limit| format!("; ours ≤ {} {}", number(limit), figure.unit)).unwrap_or_default(),
                     if row.reached(figure) { "yes" } else { "no" },
                 )?;
             }
         }
         self.costs(&mut out)?;
-        if !self.failures.is_empty() {
+        let failures: Vec<&String> = self.rows.iter().flat_map(|row| &row.failures).collect();
+        if !failures.is_empty() {
             writeln!(out, "\nFailed:\n")?;
-            for failure in &self.failures {
+            for failure in failures {
                 writeln!(out, "- {failure}")?;
             }
         }
@@ -101,7 +106,7 @@ impl Report {
             out,
             "\nWhat an operation (or event) cost, etcd / ours, medians. CPU of all members together; writes that one sync"
         )?;
-        writeln!(out, "of a member's log covers.\n")?;
+        writeln!(out, "of a member's log covers. Members' costs of `go-range` include writing the keys.\n")?;
         writeln!(out, "| Row | members, µs | client, µs | members, cores | writes a sync | sync p50, ms |")?;
         writeln!(out, "|---|---|---|---|---|---|")?;
         let columns: [fn(&Readings) -> f64; 5] =

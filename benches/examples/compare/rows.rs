@@ -4,12 +4,16 @@ use super::perform::Readings;
 
 /// Seconds of a load, unless it ends with its operations.
 pub(crate) const SECONDS: u64 = 10;
+/// Memory is looked at behind these.
+const MANY_PUTS: &str = "put --clients 256 --total 400000 --seconds 300";
 
 /// What is done to the members.
 #[derive(Clone)]
 pub(crate) enum Work {
-    /// The load of `keelson bench store`, by its words.
+    /// The load of `keelson bench store`, by its words. The leader is the last endpoint: a lone watcher is at a follower.
     Load(String),
+    /// The same, with the leader as the first.
+    LeaderFirst(String),
     /// The load of etcd's own Go client, and how many requests at a time.
     Go { what: &'static str, clients: u32 },
     /// So many keys are written, all members are killed and started again.
@@ -26,8 +30,10 @@ pub(crate) struct Figure {
     pub(crate) what: &'static str,
     pub(crate) unit: &'static str,
     pub(crate) more_is_better: bool,
-    /// How many times as good as etcd's it must be.
+    /// How many times as good as etcd's it must be; 0 if that doesn't matter.
     pub(crate) must: f64,
+    /// What ours may be at most in any repetition, whatever etcd's is.
+    pub(crate) limit: Option<f64>,
     pub(crate) of: fn(&Readings) -> f64,
 }
 
@@ -43,11 +49,11 @@ pub(crate) struct Scenario {
 }
 
 const fn more(what: &'static str, unit: &'static str, of: fn(&Readings) -> f64) -> Figure {
-    Figure { what, unit, more_is_better: true, must: 1.0, of }
+    Figure { what, unit, more_is_better: true, must: 1.0, limit: None, of }
 }
 
 const fn less(what: &'static str, unit: &'static str, of: fn(&Readings) -> f64) -> Figure {
-    Figure { what, unit, more_is_better: false, must: 1.0, of }
+    Figure { what, unit, more_is_better: false, must: 1.0, limit: None, of }
 }
 
 const RATE: Figure = more("throughput", "/s", |r| r.per_second);
@@ -65,6 +71,10 @@ const fn must(figure: Figure, must: f64) -> Figure {
     Figure { must, ..figure }
 }
 
+const fn at_most(figure: Figure, limit: f64) -> Figure {
+    Figure { limit: Some(limit), ..figure }
+}
+
 const LOAD: &[Figure] = &[RATE, P99];
 const ONE_CLIENT: &[Figure] = &[RATE, must(P50, 1.0 / 0.6), P99];
 const SOME_CLIENTS: &[Figure] = &[must(RATE, 3.0), P99];
@@ -75,17 +85,21 @@ const LIST: &[Figure] = &[P50, must(RATE, 3.0)];
 const MIXED: &[Figure] = &[must(RATE, 4.0), P99, must(EVENT_P99, 1.0 / 0.3)];
 const WATCHED: &[Figure] = &[RATE, EVENT_P99];
 const LATENCY: &[Figure] = &[must(P50, 2.0), P99];
-const EVENTS: &[Figure] = &[DELIVERED, WRITES, P99];
+/// Where both take all that is offered, the last write decides which has more.
+const EVENTS: &[Figure] = &[must(DELIVERED, 0.99), must(WRITES, 0.99), P99];
 const MANY_EVENTS: &[Figure] = &[must(DELIVERED, 5.0), WRITES, P99];
 const MEMORY: &[Figure] = &[must(RSS, 2.5), ANON, DISK];
 const GROWTH: &[Figure] = &[RATE, P99, RSS];
 const RESTART: &[Figure] = &[must(less("kill -9 to serving", "ms", |r| r.took), 1.0 / 0.3), RSS, ANON, DISK];
-const KILL: &[Figure] = &[must(less("kill -9 to the first acknowledged write", "ms", |r| r.took), 2.0)];
+const KILL: &[Figure] =
+    &[at_most(must(less("kill -9 to the first acknowledged write", "ms", |r| r.took), 2.0), 1500.0)];
 const CHURN: &[Figure] = &[
     RATE,
     less("p99.9 of the median minute", "ms", |r| r.p999),
     less("p99.9 of the worst minute", "ms", |r| r.worst_p999),
-    less("disk over live bytes", "×", |r| r.disk / r.live.max(1e-9)),
+    at_most(must(less("the worst over the median", "×", |r| r.worst_p999 / r.p999), 0.0), 3.0),
+    less("data folder at a minute's end, at most", "MiB", |r| r.worst_disk),
+    at_most(must(less("data folder at rest over live bytes", "×", |r| r.disk / r.live), 0.0), 3.0),
     RSS,
 ];
 
@@ -113,7 +127,6 @@ pub(crate) fn scenarios() -> Vec<Scenario> {
         load("put/64", 3, put(64), SOME_CLIENTS),
         load("put/256", 3, put(256), MANY_CLIENTS),
         load("put/1000", 3, put(1000), MANY_CLIENTS),
-        load("put-one-member/256", 1, put(256), LOAD),
         load("create/64", 3, format!("create --clients 64 --seconds {SECONDS} --total 1000000"), SOME_CLIENTS),
         load("update/64", 3, timed("update --clients 64"), SOME_CLIENTS),
         load("update/256", 3, timed("update --clients 256"), SOME_CLIENTS),
@@ -123,16 +136,16 @@ pub(crate) fn scenarios() -> Vec<Scenario> {
         load("list-paged", 3, timed("list --page 500"), LIST),
         load("mixed-watchers/1000", 3, timed("mixed --clients 64 --watchers 1000"), MIXED),
         load("event-latency", 3, timed("watch"), LATENCY),
+        Scenario { work: Work::LeaderFirst(timed("watch")), ..load("event-latency-at-leader", 3, "", LATENCY) },
         load("fan-out/10000", 3, fan_out(10_000, 1024), MANY_EVENTS),
-        load("fan-out-64-bytes/10000", 3, fan_out(10_000, 64), MANY_EVENTS),
         // As three kube-apiservers watch: a stream for each kind.
         load("streams/300", 3, timed("put --clients 1 --watchers 300 --watchers-per-stream 1 --prev-kv"), WATCHED),
         load("ranges/10000", 3, timed("put --clients 64 --watchers 10000 --watchers-per-stream 10000"), WATCHED),
-        load("memory-after-puts/400000", 3, "put --clients 256 --total 400000 --seconds 300", MEMORY),
-        load("memory-of-keys/1000000", 3, "put --prepare --key-space 1000000 --clients 64 --total 1000", MEMORY),
+        load("memory-after-puts/400000", 3, MANY_PUTS, MEMORY),
+        load("memory-of-keys/1000000", 3, format!("{MANY_PUTS} --prepare --key-space 1000000"), MEMORY),
         Scenario {
             name: "restart/1000000".into(),
-            members: 1,
+            members: 3,
             work: Work::Restart { keys: 1_000_000 },
             long: false,
             figures: RESTART,
@@ -146,6 +159,7 @@ pub(crate) fn scenarios() -> Vec<Scenario> {
             figures: CHURN,
         },
     ];
+    all.extend(alone(&all));
     let go = |what: &'static str, clients: u32, figures: &'static [Figure]| Scenario {
         name: format!("go-{what}/{clients}"),
         members: 3,
@@ -161,8 +175,26 @@ pub(crate) fn scenarios() -> Vec<Scenario> {
         Scenario { long: keys > 1_000_000, ..load(format!("keys/{keys}"), 3, timed(&words), GROWTH) }
     }));
     all.extend([1, 10, 100, 1000].map(|n| load(format!("watchers/{n}"), 3, fan_out(n, 64), EVENTS)));
+    all.push(load("watchers/10000", 3, fan_out(10_000, 64), MANY_EVENTS));
     all.extend([1, 3, 5].map(|n| load(format!("members/{n}"), n, put(256), LOAD)));
     all
+}
+
+/// The main rows once more, with one member.
+fn alone(rows: &[Scenario]) -> Vec<Scenario> {
+    let alone = |row: &Scenario| {
+        let figures = match row.name.split('/').next()? {
+            "put" => &[RATE, P50, P99],
+            "create" | "update" | "range" | "range-serializable" | "list" | "list-paged" => LOAD,
+            "restart" => RESTART,
+            "mixed-watchers" => WATCHED,
+            "event-latency" => &[P50, P99],
+            "fan-out" => EVENTS,
+            _ => return None,
+        };
+        Some(Scenario { name: format!("one-member-{}", row.name), members: 1, figures, ..row.clone() })
+    };
+    rows.iter().filter_map(alone).collect()
 }
 
 /// The number at the end of a name such as `put/64`, if it begins so.
