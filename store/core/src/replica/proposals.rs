@@ -25,7 +25,7 @@ const TOGETHER_MAX: usize = 1024;
 const TOGETHER_BYTES_MAX: usize = 1 << 20;
 
 /// Behind so many that went together others are held.
-const MANY: usize = 8;
+const MANY: usize = 4;
 /// For no longer than this.
 const HELD_MAX: Duration = Duration::from_millis(4);
 /// Behind them a crowd is waited for until so many times as long has passed as they took.
@@ -33,7 +33,7 @@ const AWAITED_TIMES: u32 = 5;
 /// And no longer than this; then it is forgotten.
 const AWAITED_MAX: Duration = Duration::from_millis(10);
 /// Fewer are no crowd.
-const CROWD_MIN: usize = 24;
+const CROWD_MIN: usize = 2 * MANY;
 /// Half of this is a batch whose own cost is small beside that of its commands.
 const CROWD_MAX: usize = 256;
 /// With each batch a crowd counts for one part in so many less.

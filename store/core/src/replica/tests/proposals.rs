@@ -91,7 +91,7 @@ fn behind_many_that_are_not_decided_others_are_held_but_not_for_long() {
     let mut cluster = Cluster::elected(3);
     let mut gathered = Proposals::default();
     let later = NOW + Duration::from_millis(3);
-    for (many, is_held) in [(7, false), (8, true)] {
+    for (many, is_held) in [(3, false), (4, true)] {
         (0..many).for_each(|_| gathered.add(Bytes::from_static(b"a"), ()));
         assert_eq!(gathered.held_until(cluster.replica(1), NOW), None, "nothing is before them");
         assert_eq!(gathered.propose(cluster.replica(1), NOW), []);
@@ -123,8 +123,8 @@ fn needed(cluster: &mut Cluster, gathered: &mut Proposals<()>, at_least: usize, 
 fn half_of_a_crowd_is_waited_for_and_waiting_makes_no_crowd() {
     let (mut cluster, mut gathered) = (Cluster::elected(3), Proposals::default());
     needed(&mut cluster, &mut gathered, 100, NOW);
-    let batches: Vec<usize> = (0..130).map(|_| needed(&mut cluster, &mut gathered, 1, NOW)).collect();
-    assert_eq!((batches[0], batches[129]), (50, 1));
+    let batches: Vec<usize> = (0..200).map(|_| needed(&mut cluster, &mut gathered, 1, NOW)).collect();
+    assert_eq!((batches[0], batches[199]), (50, 1));
     assert!(batches.is_sorted_by(|one, next| one >= next), "{batches:?}");
     needed(&mut cluster, &mut gathered, 1000, NOW);
     assert_eq!(needed(&mut cluster, &mut gathered, 1, NOW), 128, "more would save nothing");
@@ -135,7 +135,7 @@ fn a_crowd_that_does_not_come_back_is_waited_for_once() {
     let (mut cluster, mut gathered) = (Cluster::elected(3), Proposals::default());
     needed(&mut cluster, &mut gathered, 100, NOW);
     let late = NOW + Duration::from_millis(10);
-    assert_eq!(needed(&mut cluster, &mut gathered, 10, late), 10);
+    assert_eq!(needed(&mut cluster, &mut gathered, 7, late), 7);
     assert_eq!(needed(&mut cluster, &mut gathered, 1, late), 1);
 }
 
@@ -151,7 +151,7 @@ fn a_crowd_is_waited_for_in_proportion_to_what_its_batch_took() {
     let after = |micros| NOW + Duration::from_micros(micros);
     for (took, until) in [(200, 1000), (1000, 5000), (9000, 10_000)] {
         let (mut cluster, mut gathered) = (Cluster::elected(3), Proposals::default());
-        (0..24).for_each(|_| gathered.add(Bytes::from_static(b"a"), ()));
+        (0..8).for_each(|_| gathered.add(Bytes::from_static(b"a"), ()));
         assert_eq!(gathered.propose(cluster.replica(1), NOW), []);
         gathered.observe(cluster.replica(1), after(1));
         cluster.settle();
