@@ -147,6 +147,10 @@ impl Engine {
         } else {
             self.linearize().await.ok()?;
         }
+        // Another member may have applied its revocation, and told its client, before this one had.
+        if self.ask_lessor(id, false).await? == Renewal::Unknown {
+            return Some(-1);
+        }
         let (reply, answer) = oneshot::channel();
         self.send(Input::Reigns { reign, reply });
         let reigns = tokio::time::timeout(QUICK_MAX, answer).await.ok()?.ok()?;

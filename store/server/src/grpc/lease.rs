@@ -99,13 +99,14 @@ impl Lease for Service {
                 auth.lease(&mvcc, &caller.at(&auth), request.id, Access::Read).map_err(status)?;
             }
             let keys = if request.keys { mvcc.lease_keys(request.id).cloned().collect() } else { Vec::new() };
-            (mvcc.lease_ttl(request.id).unwrap_or(0), keys)
+            (mvcc.lease_ttl(request.id), keys)
         };
         Ok(Response::new(LeaseTimeToLiveResponse {
             header: self.header_now(),
             id: request.id,
-            ttl,
-            granted_ttl: granted,
+            // The leader may not have applied its revocation yet.
+            ttl: granted.map_or(-1, |_| ttl),
+            granted_ttl: granted.unwrap_or(0),
             keys,
         }))
     }
