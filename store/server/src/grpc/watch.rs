@@ -342,12 +342,14 @@ impl Serving {
         self.send(Answer { header, watch_id: id, canceled: true, cancel_reason, ..Answer::default() }).await
     }
 
-    async fn cancel_compacted(&mut self, id: i64, compacted: i64) -> Result<(), Gone> {
-        self.cursors.set_apart(id).end();
-        // As in etcd: the revision is that of the compaction, and the header has none.
-        let header = self.service.header(0);
-        let compact_revision = compacted;
-        self.send(Answer { header, watch_id: id, canceled: true, compact_revision, ..Answer::default() }).await
+    async fn cancel_compacted(&mut self, ids: Vec<i64>, compact_revision: i64) -> Result<(), Gone> {
+        for watch_id in ids {
+            self.cursors.set_apart(watch_id).end();
+            // As in etcd: the revision is that of the compaction, and the header has none.
+            let header = self.service.header(0);
+            self.send(Answer { header, watch_id, canceled: true, compact_revision, ..Answer::default() }).await?;
+        }
+        Ok(())
     }
 
     async fn tell_progress(&mut self) -> Result<(), Gone> {

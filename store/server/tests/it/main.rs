@@ -3,6 +3,7 @@
 mod access;
 mod admission;
 mod alarms;
+mod alike;
 mod auth;
 mod backup;
 mod closing;

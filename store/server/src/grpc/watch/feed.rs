@@ -3,7 +3,8 @@
 //! Problem. To read for each watcher what there is for it costs as much for those for whom there is nothing, and for many
 //!          who want the same it is done as often.
 //! Idea.    Most watchers of a stream stand at the same place: what came since is read once, each change finds those who
-//!          want it, and nobody else is looked at. Whoever stands apart, or needs the disk or has to be cut into fragments, is read for alone.
+//!          want it, and nobody else is looked at. Whoever stands apart, or needs the disk or has to be cut into fragments, is read for by his
+//!          range, with those who want just what he does.
 
 use std::cell::LazyCell;
 use std::collections::BTreeMap;
@@ -22,6 +23,11 @@ use crate::grpc::status;
 
 /// Watchers whose client has taken nothing for so long count as slow.
 const SLOW_AFTER: Duration = Duration::from_millis(50);
+
+/// What is read at once ends with the revision that goes beyond this. So it is less than a slice as a rule, and one packet's worth.
+const READ_BYTES: usize = SLICE_BYTES_MAX / 8 * 7;
+/// Longer ranges aren't compared with each other: they may have megabytes.
+const COMPARED_BYTES_MAX: usize = 512;
 
 /// Events, encoded, and up to which revision they are all; `None` if compaction took what was before one (W8).
 type Encoded = Option<(Vec<Bytes>, i64)>;
@@ -80,8 +86,8 @@ impl Serving {
         self.cursors.gather(|id| self.watchers.get(&id).is_some_and(|watcher| watcher.decided == self.decided));
         loop {
             // Who waits for something to come behind everything else seldom stands apart, so that these come first.
-            for id in self.cursors.behind(to).collect::<Vec<_>>() {
-                self.feed_one(id, to).await?;
+            for alike in self.behind(to) {
+                self.feed_alike(alike, to).await?;
             }
             if self.cursors.apart() == self.watchers.len() || !self.cursors.together().is_behind(to) {
                 self.cursors.given_together(to);
@@ -102,7 +108,7 @@ impl Serving {
         self.decided == decided(&self.service.engine.state.auth())
     }
 
-    /// Each is read for alone, and looked at whether he still may (W4).
+    /// Each stands apart, and is looked at whether he still may (W4).
     fn scatter(&mut self) {
         for id in self.watchers.keys() {
             self.cursors.set_apart(*id);
@@ -114,8 +120,10 @@ impl Serving {
     /// or roles have changed, the ring doesn't hold it, or one revision is too much.
     fn tell_together(&mut self, to: i64) -> Option<Parcel> {
         let together = self.cursors.together();
-        // It ends with a revision beyond this, for which a parcel should have room, and for what was before.
-        let mut heard = Heard::new(together.next(), SLICE_BYTES_MAX / if self.particular.is_empty() { 2 } else { 4 });
+        // A parcel should have room for the watchers' numbers too, and for what was before.
+        let plain_bytes = READ_BYTES.saturating_sub(self.watchers.len() * size_of::<i64>()).max(SLICE_BYTES_MAX / 2);
+        let mut heard =
+            Heard::new(together.next(), if self.particular.is_empty() { plain_bytes } else { SLICE_BYTES_MAX / 4 });
         self.service.engine.each_recent(together.next(), to, |told| heard.take(&self.audience, told))?;
         let reached = heard.reached(to);
         // Compacted while it was read: what was read may have holes (W2).
@@ -165,45 +173,71 @@ impl Serving {
         Some(parcel)
     }
 
-    /// Gives a watcher everything up to a published revision, slice by slice.
-    pub(super) async fn feed_one(&mut self, id: i64, to: i64) -> Result<(), Gone> {
-        loop {
+    /// Those who stand apart and lack something; together, if they want all changes of the same range from the same place on.
+    fn behind(&self, to: i64) -> Vec<Vec<i64>> {
+        let mut groups = BTreeMap::<_, Vec<i64>>::new();
+        for id in self.cursors.behind(to) {
+            let range = self.watchers.get(&id).map(|watcher| (&watcher.wanted.key, &watcher.wanted.range_end));
+            let shared = range
+                .filter(|(key, end)| key.len() + end.len() <= COMPARED_BYTES_MAX && !self.particular.contains(&id));
+            groups.entry((self.cursors.of(id).next(), shared.ok_or(id))).or_default().push(id);
+        }
+        let mut groups = Vec::from_iter(groups.into_values());
+        groups.sort_unstable();
+        groups
+    }
+
+    /// Gives such watchers everything up to a published revision, slice by slice.
+    async fn feed_alike(&mut self, mut ids: Vec<i64>, to: i64) -> Result<(), Gone> {
+        while let Some(cursor) = ids.first().map(|id| self.cursors.of(*id)).filter(|cursor| cursor.is_behind(to)) {
             // Who watches much that nothing happens to never waits below.
             tokio::task::coop::consume_budget().await;
-            let cursor = self.cursors.of(id);
-            if !cursor.is_behind(to) {
-                return Ok(());
-            }
             // First room, then events (W7).
             let room = self.room().await?;
-            if let Err(error) = self.check_again(id) {
-                return self.cancel(id, reason(error)).await;
-            }
-            let Some(watcher) = self.watchers.get(&id) else { return Ok(()) };
+            self.keep_allowed(&mut ids).await?;
+            let Some(watcher) = ids.first().and_then(|id| self.watchers.get(id)) else { break };
             let fragment = watcher.fragment;
+            let is_gone = cursor.is_overtaken(self.compacted());
+            let read = if is_gone { Ok(None) } else { self.slice(watcher, cursor.next(), to).await };
             let compacted = self.compacted();
-            if cursor.is_overtaken(compacted) {
-                return self.cancel_compacted(id, compacted).await;
-            }
-            let read = self.slice(watcher, cursor.next(), to).await;
             // Compacted while it was read: what was read may have holes (W2).
-            let compacted = self.compacted();
             if cursor.is_overtaken(compacted) {
-                continue;
+                drop(read); // W7
+                return self.cancel_compacted(ids, compacted).await;
             }
             let (events, reached) = match read {
                 Ok(Some(read)) => read,
-                Ok(None) => return self.cancel_compacted(id, compacted).await,
+                Ok(None) => return self.cancel_compacted(ids, compacted).await,
                 Err(_) => {
                     let _ = self.out.send(Err(status(RequestError::Disk))).await;
                     return Err(Gone);
                 }
             };
-            self.cursors.set_apart(id).given(reached);
-            if !events.is_empty() {
-                let header = self.service.header(to);
-                let answer = Answer { header, watch_id: id, events, ..Answer::default() };
-                self.send_events(answer, fragment, room).await?;
+            ids.iter().for_each(|id| self.cursors.set_apart(*id).given(reached));
+            let header = self.service.header(to);
+            if fragment && !events.is_empty() {
+                self.send_fragments(Answer { header, watch_id: ids[0], events, ..Answer::default() }, room).await?;
+            } else {
+                let mut parcel = Parcel::new(header);
+                parcel.add(ids.clone(), events.iter());
+                drop(events); // W7
+                self.out.send_parcel(parcel, room).await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Cancels those whose user may no longer read (W4).
+    async fn keep_allowed(&mut self, ids: &mut Vec<i64>) -> Result<(), Gone> {
+        // To cancel may wait for the client, and meanwhile roles may change again.
+        loop {
+            let mut refused = Vec::new();
+            ids.retain(|&id| self.check_again(id).map_err(|error| refused.push((id, error))).is_ok());
+            if refused.is_empty() {
+                return Ok(());
+            }
+            for (id, error) in refused {
+                self.cancel(id, reason(error)).await?;
             }
         }
     }
@@ -233,7 +267,7 @@ impl Serving {
     /// A watcher's next events.
     async fn slice(&self, watcher: &Watcher, from: i64, to: i64) -> Result<Encoded, RequestError> {
         let (engine, wanted) = (&self.service.engine, watcher.wanted.clone());
-        let recent = engine.recent(from, to, SLICE_BYTES_MAX, |key, is_deletion| wanted.matches(key, is_deletion));
+        let recent = engine.recent(from, to, READ_BYTES, |key, is_deletion| wanted.matches(key, is_deletion));
         let prev_kv_above = watcher.prev_kv_above;
         match recent {
             Some(slice) if prev_kv_above.is_none() || is_at_hand(engine, &slice) => {
@@ -247,8 +281,7 @@ impl Serving {
                         Some(slice) => slice,
                         None => {
                             let range = [&*wanted.key, &*wanted.range_end];
-                            engine
-                                .past(range, from, to, SLICE_BYTES_MAX, |key, deletion| wanted.matches(key, deletion))?
+                            engine.past(range, from, to, READ_BYTES, |key, deletion| wanted.matches(key, deletion))?
                         }
                     };
                     Ok(encoded(&engine, slice, prev_kv_above))
@@ -258,11 +291,8 @@ impl Serving {
         }
     }
 
-    /// Sends events, in fragments if the watcher takes them.
-    async fn send_events(&self, answer: Answer, fragment: bool, room: Room) -> Result<(), Gone> {
-        if !fragment {
-            return self.out.send_events(&answer, room).await;
-        }
+    /// Sends events, cut if they are too many for a message.
+    async fn send_fragments(&self, answer: Answer, room: Room) -> Result<(), Gone> {
         let mut room = Some(room);
         for part in fragments(answer, self.service.config.max_message_bytes()) {
             let room = match room.take() {
