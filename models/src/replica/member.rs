@@ -230,6 +230,7 @@ fn encode_image(image: &Image, permutation: &Permutation, bytes: &mut Vec<u8>) {
         renumber(permutation, image.leader),
         role,
         image.committed,
+        image.pledged,
         image.persisted,
         image.applied,
         image.election_elapsed as u64,

@@ -48,7 +48,10 @@ impl Promises {
         }
         if let Some(image) = outcome.member.image() {
             let log = &outcome.member.log;
-            for index in log.base + 1..=image.committed {
+            // What was pledged to a follower is committed once it is on its disk, and till then nothing else is in its place.
+            let known = self.committed.len() as u64;
+            let held = if image.role == StateRole::Leader { image.committed } else { image.persisted.max(known) };
+            for index in log.base + 1..=image.committed.min(held) {
                 // What is committed is in the log or before it.
                 if let Some(slot) = log.get(index) {
                     self.commit(index, slot, outcome.term);

@@ -47,6 +47,10 @@ pub(crate) enum Mutant {
     ChangeOvertaken,
     /// A read is answered before the state has applied what it waits for.
     ReadBehind,
+    /// A leader pledges entries as it sends them, before they are on its disk.
+    PledgeEarly,
+    /// A leader gives a follower's read its commit index, although it has pledged more.
+    ReadUnpledged,
 }
 
 /// How a member is run.
@@ -295,6 +299,7 @@ impl Shell {
                 let _ = self.replica.propose(vec![number]);
             }
         }
+        step.now.iter_mut().for_each(|message| self.tamper(message));
         if !step.now.is_empty() {
             effects.push(Effect::Send(step.now));
         }
@@ -345,6 +350,17 @@ impl Shell {
                 sync: step.persist.sync,
                 after: step.after,
             });
+        }
+    }
+
+    /// What a mutant makes of a message.
+    fn tamper(&self, message: &mut Message) {
+        match (self.mutant, message.msg_type) {
+            (Some(Mutant::PledgeEarly), MessageType::MsgAppend) if self.replica.indexes_reads() => {
+                message.commit = message.index + message.entries.len() as u64;
+            }
+            (Some(Mutant::ReadUnpledged), MessageType::MsgReadIndexResp) => message.index = self.replica.committed(),
+            _ => {}
         }
     }
 

@@ -44,7 +44,7 @@ fn holds(bounds: &Bounds, states: usize) -> Report {
 
 #[test]
 fn it_holds_with_a_power_cut_between_any_two_effects() {
-    let report = holds(&Bounds { audit: true, ..small() }, 805_980);
+    let report = holds(&Bounds { audit: true, ..small() }, 838_294);
     assert_eq!(report.seen, [p::COMMITS, p::ALL_APPLY, p::SUCCESSION, p::REPLACED]);
     assert!(report.audit.0 > 5_000, "{:?}", report.audit);
 }
@@ -52,43 +52,43 @@ fn it_holds_with_a_power_cut_between_any_two_effects() {
 /// Inputs come while steps wait for the disk: the order in which production works under load.
 #[test]
 fn it_holds_while_disks_stall() {
-    let report = holds(&Bounds { crashes: 0, stalls: 2, ..small() }, 408_843);
+    let report = holds(&Bounds { crashes: 0, stalls: 2, ..small() }, 422_603);
     assert_eq!(report.unseen, [""; 0]);
-    holds(&Bounds { terms: 1, timeouts: 1, proposals: 2, stalls: 2, ..small() }, 262_893);
+    holds(&Bounds { terms: 1, timeouts: 1, proposals: 2, stalls: 2, ..small() }, 438_281);
 }
 
 /// Heartbeats pass, a leader looks for its peers and steps down without them.
 #[test]
 fn it_holds_while_a_leader_s_time_passes() {
-    holds(&Bounds { terms: 1, timeouts: 1, beats: 2, ..small() }, 337_148);
+    holds(&Bounds { terms: 1, timeouts: 1, beats: 2, ..small() }, 383_275);
 }
 
 /// Each member is asked for reads, whoever leads, and the power is cut meanwhile.
 #[test]
 fn reads_see_what_was_committed_before_them() {
-    let report = holds(&Bounds { crashes: 0, reads: 1, audit: true, ..small() }, 417_250);
+    let report = holds(&Bounds { crashes: 0, reads: 1, audit: true, ..small() }, 422_454);
     assert_eq!(report.unseen, [""; 0]);
-    holds(&Bounds { terms: 1, timeouts: 1, reads: 1, ..small() }, 64_925);
+    holds(&Bounds { terms: 1, timeouts: 1, reads: 1, ..small() }, 76_854);
 }
 
 #[test]
 fn it_holds_while_messages_come_twice_and_overtake() {
-    holds(&Bounds { crashes: 0, duplicates: 1, overtakings: 1, ..small() }, 1_065_915);
+    holds(&Bounds { crashes: 0, duplicates: 1, overtakings: 1, ..small() }, 1_113_042);
 }
 
 /// Nobody waits in vain for the second leader: the first hands over to it.
 #[test]
 fn a_leader_hands_over() {
-    let report = holds(&Bounds { terms: 3, timeouts: 1, crashes: 0, transfers: 1, ..small() }, 4_235);
+    let report = holds(&Bounds { terms: 3, timeouts: 1, crashes: 0, transfers: 1, ..small() }, 4_377);
     assert!(report.seen.contains(&p::SUCCESSION));
-    holds(&Bounds { crashes: 0, transfers: 1, audit: true, ..small() }, 273_551);
+    holds(&Bounds { crashes: 0, transfers: 1, audit: true, ..small() }, 278_382);
 }
 
 /// A lone member takes a learner in, which needs a snapshot, and makes it a voter; or removes it, or takes in another.
 #[test]
 fn it_holds_while_a_cluster_grows() {
     let growing = Bounds { founders: Some(1), changes: 2, beats: 1, ..small() };
-    let report = holds(&growing, 1_337_928);
+    let report = holds(&growing, 1_347_570);
     assert_eq!(report.unseen, [""; 0]);
 }
 
@@ -138,9 +138,9 @@ fn a_single_voter_with_a_learner_survives_its_hazard() {
 /// A follower sends on what it is asked for, to whoever leads by then.
 #[test]
 fn followers_send_proposals_on() {
-    let report = holds(&Bounds { proposals: 0, forwards: 1, crashes: 0, audit: true, ..small() }, 23_487);
+    let report = holds(&Bounds { proposals: 0, forwards: 1, crashes: 0, audit: true, ..small() }, 23_972);
     assert!(report.seen.contains(&p::FORWARDS));
-    holds(&Bounds { terms: 1, timeouts: 1, forwards: 1, ..small() }, 42_860);
+    holds(&Bounds { terms: 1, timeouts: 1, forwards: 1, ..small() }, 64_803);
 }
 
 #[test]
@@ -161,19 +161,19 @@ fn a_proposal_sent_on_twice_is_found() {
 /// Whoever leads may be removed, with writes behind its removal.
 #[test]
 fn it_holds_while_members_leave() {
-    let report = holds(&Bounds { changes: 1, crashes: 0, audit: true, ..small() }, 496_948);
+    let report = holds(&Bounds { changes: 1, crashes: 0, audit: true, ..small() }, 499_819);
     assert_eq!(report.unseen, [""; 0]);
-    holds(&Bounds { founders: Some(2), changes: 1, beats: 1, crashes: 0, ..small() }, 32_448);
+    holds(&Bounds { founders: Some(2), changes: 1, beats: 1, crashes: 0, ..small() }, 33_318);
 }
 
 /// States apply at their own pace, and reads wait for them.
 #[test]
 fn it_holds_while_states_lag() {
-    let report = holds(&Bounds { lag: true, crashes: 0, audit: true, ..small() }, 244_276);
+    let report = holds(&Bounds { lag: true, crashes: 0, audit: true, ..small() }, 252_122);
     assert_eq!(report.seen, [p::COMMITS, p::ALL_APPLY, p::SUCCESSION, p::REPLACED]);
-    holds(&Bounds { lag: true, terms: 1, timeouts: 1, audit: true, ..small() }, 15_212);
+    holds(&Bounds { lag: true, terms: 1, timeouts: 1, audit: true, ..small() }, 16_871);
     let reads = Bounds { lag: true, terms: 1, timeouts: 1, reads: 1, crashes: 0, ..small() };
-    let report = holds(&reads, 28_548);
+    let report = holds(&reads, 32_650);
     assert!(report.seen.contains(&p::READ_ELSEWHERE));
     finds(
         Mutant::ReadBehind,
@@ -191,7 +191,7 @@ fn it_holds_while_states_lag() {
 fn it_holds_while_a_member_needs_a_snapshot() {
     let bounds =
         Bounds { compactions: 1, drops: 1, terms: 1, timeouts: 1, beats: 1, crashes: 0, audit: true, ..small() };
-    let report = holds(&bounds, 39_765);
+    let report = holds(&bounds, 47_351);
     assert!(report.seen.contains(&p::INSTALLED));
 }
 
@@ -247,6 +247,35 @@ fn an_entry_counted_before_it_is_durable_is_found() {
                    applies -@2
                    the power is cut; its disk holds 1@1 [] term 2 vote 1 commit 1, its state applied 1
         "#]],
+    );
+}
+
+#[test]
+fn a_pledge_before_its_sync_is_found() {
+    finds(
+        Mutant::PledgeEarly,
+        Bounds { terms: 1, timeouts: 1, ..small() },
+        &expect![[r#"
+        what is committed is durable on a majority, 10 steps
+          10.  member 2 receives from 1: Append term 2 after 2@2 [a@2] commit 3
+               writes 3=a@2, term 2 vote 1 commit 3
+               syncs
+               sends to 1: AppendResponse term 2 index 3
+               applies a@2
+    "#]],
+    );
+}
+
+#[test]
+fn a_read_that_overlooks_a_pledge_is_found() {
+    finds(
+        Mutant::ReadUnpledged,
+        Bounds { terms: 1, timeouts: 1, crashes: 0, reads: 1, ..small() },
+        &expect![[r#"
+        a read sees all that was committed before it, 22 steps
+          22.  member 3 receives from 1: ReadIndexResp term 2
+               answers the read from index 2 on
+    "#]],
     );
 }
 
@@ -332,7 +361,7 @@ fn a_log_begun_behind_a_state_that_is_lost_is_found() {
 
 #[test]
 fn it_holds_with_two_power_cuts() {
-    holds(&Bounds { terms: 1, crashes: 2, ..small() }, 1_912_747);
+    holds(&Bounds { terms: 1, crashes: 2, ..small() }, 2_003_999);
 }
 
 /// What was synced stays; the frame behind it does as a whole or not at all.

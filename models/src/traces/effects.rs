@@ -17,6 +17,7 @@ impl Spec {
         written(&member, effects)?;
         for letter in effects.now.iter().chain(&effects.after) {
             self.sent(&mut member, letter)?;
+            self.pledge(&member, letter)?;
         }
         let view = member.view;
         member.last_step = effects.step;
@@ -128,9 +129,28 @@ impl Spec {
                 letter.index, letter.log_term
             ));
         }
-        if letter.commit > member.view.commit {
-            return Err(format!("a leader tells what it has committed: not {}", letter.commit));
+        Ok(())
+    }
+
+    /// A leader tells of more than it has committed only what the receiver's sync commits (`replica::pledge` L1, L2).
+    fn pledge(&mut self, member: &Member, letter: &Letter) -> Result<(), Broken> {
+        let index = match letter.kind.as_str() {
+            "Append" => letter.commit,
+            "ReadIndexResp" => letter.index,
+            _ => return Ok(()),
+        };
+        let Some(reign) = self.reigns.get_mut(&letter.term).filter(|_| index > member.view.commit) else {
+            return Ok(());
+        };
+        let is_own =
+            reign.log.term(member.view.commit + 1) == Some(letter.term) && member.disk.holds(index, letter.term);
+        let are_enough = member.tally(&[(member.id, true), (letter.to, true)].into()) == Some(true);
+        let changes_members = |at| reign.log.get(at).is_some_and(|mark| mark.2.is_some());
+        if !is_own || !are_enough || (member.applied + 1..=index).any(changes_members) {
+            return Err(format!("a leader tells what it has committed, or may pledge: not {index}"));
         }
+        let pledged = reign.pledges.entry(letter.to).or_default();
+        *pledged = index.max(*pledged);
         Ok(())
     }
 

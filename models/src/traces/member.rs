@@ -36,6 +36,8 @@ pub(super) struct Member {
     /// Term, vote and commit as written last.
     pub(super) hard_state: (u64, u64, u64),
     pub(super) applied: u64,
+    /// Up to here its commit was compared with the others'. The rest was pledged, and waits for its disk.
+    pub(super) compared: u64,
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -76,6 +78,7 @@ impl Member {
             permits: Vec::new(),
             hard_state: (view.term, view.vote, view.commit),
             applied,
+            compared: 0,
         }
     }
 

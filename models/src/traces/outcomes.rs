@@ -157,7 +157,7 @@ fn of_this_term(member: &Member, letter: &Letter) -> Vec<Outcome> {
         "RequestVoteResponse" | "RequestPreVoteResponse" => answer(member, letter),
         "AppendResponse" if member.view.role == Role::Leader => commit(member),
         "TimeoutNow" if member.view.role == Role::Follower && member.votes() => vec![candidate(member)],
-        // Its index is what the leader has committed, in its own term.
+        // Its index is what the leader has committed or pledged, in its own term.
         "ReadIndexResp" if member.view.role == Role::Follower => {
             let known = letter.index > member.view.commit && member.log.term(letter.index) == Some(letter.term);
             let commit = if known { letter.index } else { member.view.commit };

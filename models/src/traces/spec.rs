@@ -29,6 +29,8 @@ pub struct Impossible {
 pub(super) struct Reign {
     pub(super) leader: u64,
     pub(super) log: Log,
+    /// To whom it has said that entries are committed once he has synced them, and up to where.
+    pub(super) pledges: BTreeMap<u64, u64>,
 }
 
 /// An entry that is committed, and the term that its committer led in.
@@ -127,9 +129,9 @@ impl Spec {
         } else {
             self.know(&log, view)?;
         }
-        self.agree(&log, 0, view, view.term)?;
+        let mut member = Member::start(id, view, log, disk, members.clone(), applied);
+        self.agree(&mut member)?;
         self.members_at(applied, members)?;
-        let member = Member::start(id, view, log, disk, members.clone(), applied);
         self.members.insert(id, Box::new(member));
         Ok(())
     }
@@ -150,9 +152,11 @@ impl Spec {
         Ok(())
     }
 
-    /// A member's commit index moves: only a leader commits what nobody has, and all commit the same.
-    fn agree(&mut self, log: &Log, from: u64, view: View, term: u64) -> Result<(), Broken> {
-        for index in from.max(log.base().0) + 1..=view.commit {
+    /// A member's commit index moves: all commit the same, and what nobody has only a leader, or who has synced what one pledged.
+    fn agree(&mut self, member: &mut Member) -> Result<(), Broken> {
+        let (log, view) = (&member.log, member.view);
+        let pledged = |reign: &Reign| reign.pledges.get(&member.id).copied();
+        for index in member.compared.max(log.base().0) + 1..=view.commit {
             let Some(mark) = log.get(index) else {
                 return Err(format!("a member commits what it has: entry {index} isn't in its log"));
             };
@@ -165,7 +169,15 @@ impl Spec {
                     ));
                 }
                 None if view.role == Role::Leader => {
-                    self.committed.insert(index, Committed { mark, term });
+                    self.committed.insert(index, Committed { mark, term: view.term });
+                }
+                None if self.reigns.get(&mark.0).and_then(pledged) >= Some(index) => {
+                    if !member.disk.holds(index, mark.0) {
+                        member.compared = index - 1;
+                        return Ok(());
+                    }
+                    self.committed.insert(index, Committed { mark, term: mark.0 });
+                    self.commit_max = self.commit_max.max(index);
                 }
                 None => {
                     return Err(format!("what a member knows to be committed, a leader has committed: not {index}"));
@@ -176,6 +188,7 @@ impl Spec {
             return Err(format!("what a member knows to be committed, a leader has committed: not {}", view.commit));
         }
         self.commit_max = self.commit_max.max(view.commit);
+        member.compared = view.commit;
         Ok(())
     }
 
@@ -338,10 +351,10 @@ impl Spec {
                 self.seen.snapshots += 1;
             }
         }
-        self.agree(&member.log, before.commit, outcome.view, outcome.view.term)?;
+        member.view = outcome.view;
+        self.agree(member)?;
         self.seen.committed = self.commit_max;
         member.permits.extend(outcome.permit);
-        member.view = outcome.view;
         member.window.push(outcome.view);
         Ok(())
     }
@@ -360,7 +373,7 @@ impl Spec {
             }
         }
         member.matched = BTreeMap::from([(member.id, member.told)]);
-        self.reigns.insert(view.term, Reign { leader: member.id, log: member.log.clone() });
+        self.reigns.insert(view.term, Reign { leader: member.id, log: member.log.clone(), pledges: BTreeMap::new() });
         self.seen.leaders += 1;
         Ok(())
     }
@@ -374,6 +387,7 @@ impl Spec {
                 self.leave(&member, letter)?;
             }
         }
+        self.agree(&mut member)?;
         self.members.insert(id, member);
         Ok(())
     }

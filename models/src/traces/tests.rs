@@ -294,6 +294,15 @@ fn lies_are_found() {
     );
 }
 
+#[test]
+fn a_pledge_of_what_is_not_synced_is_found() {
+    let too_early = |effects: &mut Effects| {
+        let append = effects.now.iter_mut().find(|letter| letter.commit > 0 && !letter.entries.is_empty());
+        append.filter(|_| effects.sync).map(|letter| letter.commit += 1).is_some()
+    };
+    assert_eq!(rule(|traces| lie(traces, step(too_early))), "a leader tells what it has committed, or may pledge");
+}
+
 /// What inputs make of members, and what members start from.
 #[test]
 fn lies_about_members_are_found() {

@@ -244,7 +244,7 @@ impl Running {
         self.decide_older(shared);
         self.lessor.resign();
         self.take_over_leases(shared);
-        self.reads.ask_again();
+        self.reads.leader_changed(self.replica.committed());
     }
 
     /// With a new leader's first entry all is decided that was in the logs of leaders before it.

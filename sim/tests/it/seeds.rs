@@ -87,14 +87,14 @@ fn mutants_are_found() {
 /// Rare, so a seed that has it: it takes a snapshot of one whom nobody has asked for the damaged value.
 #[test]
 fn a_damaged_value_that_is_handed_on_is_found() {
-    assert!(!run(Workload::Kv, 863, None, Some(Mutant::SendUnread)).violations.is_empty());
+    assert!(!run(Workload::Kv, 250, None, Some(Mutant::SendUnread)).violations.is_empty());
 }
 
 /// Rare, so seeds that have it: an answer is lost, and what it was about is deleted before the next attempt; what
 /// changes while nobody watches is never changed again.
 #[test]
 fn rare_mutants_of_pods_are_found() {
-    for (mutant, seed) in [(Mutant::SameUid, 156), (Mutant::ForgetVanished, 247), (Mutant::ForgetOrphans, 22)] {
+    for (mutant, seed) in [(Mutant::SameUid, 467), (Mutant::ForgetVanished, 352), (Mutant::ForgetOrphans, 416)] {
         assert!(!run(Workload::Pods, seed, None, Some(mutant)).violations.is_empty(), "{mutant:?}");
     }
 }

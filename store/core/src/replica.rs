@@ -23,6 +23,7 @@
 
 mod image;
 mod log;
+mod pledge;
 mod position;
 mod proposals;
 mod reads;
@@ -114,6 +115,8 @@ pub struct Replica {
     last_number: u64,
     /// The step that installs a snapshot, and the snapshot's index, until it is durable (A5).
     installing: Option<(u64, u64)>,
+    /// Term and index of what it pledged last.
+    pledge: (u64, u64),
     /// A leader that isn't there any more, until it is heard of again.
     gone: Option<standing::Gone>,
     /// What happens, if anybody wants to know.
@@ -195,6 +198,7 @@ impl Replica {
             boot,
             last_number: 0,
             installing: None,
+            pledge: (0, 0),
             gone: None,
             recorder: None,
         }
@@ -226,12 +230,15 @@ impl Replica {
         }
         let is_notice = is_notice(&message);
         let (committed, unsent) = (self.committed(), self.node.raft.msgs.len());
+        let reads = self.node.raft.pending_read_count();
         // Local messages are never sent; a peer that forges one is ignored by raft-rs with an error.
         let _ = self.node.step(message);
+        self.raise_reads(reads);
         // The same without news is a leader's question how far this log is, which it asks at each heartbeat until it knows.
         if is_notice && self.committed() > committed {
             self.node.raft.msgs.truncate(unsent);
         }
+        self.heed_pledge(unsent, self.committed() > committed);
     }
 
     /// The change of members at the index was applied to the state. Comes before [`Replica::applied`] of its index.
@@ -265,7 +272,9 @@ impl Replica {
         let id = self.node.raft.id;
         let context: Vec<u8> = [id, self.boot, self.contexts].iter().flat_map(|n| n.to_be_bytes()).collect();
         self.note(|| Cause::Read(hexadecimal(&context)));
+        let reads = self.node.raft.pending_read_count();
         self.node.read_index(context.clone());
+        self.raise_reads(reads);
         context
     }
 
@@ -278,6 +287,7 @@ impl Replica {
             // raft-rs doesn't count what a snapshot holds as applied by itself.
             self.applied(index);
         }
+        self.pledge_durable();
         self.note(|| Cause::Persisted(number));
     }
 
@@ -445,7 +455,7 @@ impl Replica {
     }
 }
 
-/// Whether a leader only says that all is committed which it has sent: then no answer to it could commit more.
+/// Whether a leader only says that all is committed which it has sent: then it needs no answer of its own.
 fn is_notice(message: &Message) -> bool {
     message.msg_type == MessageType::MsgAppend && message.entries.is_empty() && message.index <= message.commit
 }

@@ -38,7 +38,7 @@ fn seeded_bugs_are_found_on_the_way() {
         (Mutant::ReadAlone, p::READS),
         (Mutant::SameBoot, p::READS),
         (Mutant::OldMembers, p::CONFIGURED),
-        (Mutant::InstallUnsynced, p::NO_PANIC),
+        (Mutant::InstallUnsynced, p::DURABLE),
         (Mutant::ProposeAgain, p::ONCE),
         (Mutant::ReadBehind, p::READS),
         (Mutant::ChangeOvertaken, p::CONFIGURED),

@@ -29,6 +29,8 @@ pub struct Image {
     pub role: StateRole,
     /// Index up to which entries are committed.
     pub committed: u64,
+    /// A leader's: the same of what it has pledged, if that is more.
+    pub pledged: u64,
     /// Index up to which entries are durable here.
     pub persisted: u64,
     /// Index up to which entries were applied.
@@ -64,7 +66,7 @@ pub struct Read {
     pub context: Vec<u8>,
     /// The member that asked; 0 if it is this one.
     pub from: u64,
-    /// What was committed when the leader heard of it.
+    /// What was committed or pledged when the leader heard of it.
     pub index: u64,
     /// Who has acknowledged the leader since.
     pub acks: BTreeSet<u64>,
@@ -111,6 +113,7 @@ impl Replica {
             leader: raft.leader_id,
             role: raft.state,
             committed: raft.raft_log.committed,
+            pledged: self.pledged(),
             persisted: raft.raft_log.persisted,
             applied: raft.raft_log.applied,
             election_elapsed: raft.election_elapsed,

@@ -67,7 +67,7 @@ impl Replica {
             && message.commit > self.node.raft.raft_log.last_index()
     }
 
-    /// The commit index.
+    /// The commit index. What of it isn't on a follower's disk yet may only be pledged.
     pub fn committed(&self) -> u64 {
         self.node.raft.raft_log.committed
     }

@@ -79,8 +79,14 @@ impl<R> Reads<R> {
         (own || !self.from_peers.is_empty()) && !(replica.is_leader() && replica.confirms_reads())
     }
 
-    /// What was asked for may be lost: it is asked for again.
-    pub fn ask_again(&mut self) {
+    /// Another leads, or nobody. What the one before was asked may be lost, and what it pledged may never be committed.
+    pub fn leader_changed(&mut self, committed: u64) {
+        self.ask_again();
+        self.waiting
+            .extend(self.confirmed.extract_if(.., |(index, _)| *index > committed).flat_map(|(_, readers)| readers));
+    }
+
+    fn ask_again(&mut self) {
         if let Some((_, readers, _)) = self.asked.take() {
             self.waiting.extend(readers);
         }
@@ -134,12 +140,12 @@ impl Replica {
             && message.term == self.term()
             && self.is_leader()
             && self.indexes_reads()
-            && self.node.raft.prs().has_quorum(&[self.id(), message.from].into_iter().collect())
+            && self.is_majority_with(message.from)
     }
 
     /// Gives such a request its index.
     pub(super) fn answer_confirmed(&mut self, request: Message) {
-        let (from, to, index) = (self.id(), request.from, self.committed());
+        let (from, to, index) = (self.id(), request.from, self.pledged());
         self.node.raft.msgs.push(Message { msg_type: MessageType::MsgReadIndexResp, from, to, index, ..request });
     }
 }
@@ -168,6 +174,13 @@ mod tests {
         assert_eq!(reads.ready(7), [1, 2]);
         assert!(!reads.wait_for_state());
         assert!(reads.ready(7).is_empty(), "once");
+    }
+
+    #[test]
+    fn nobody_waits_for_an_index_that_a_new_leader_may_never_reach() {
+        let mut reads = Reads { confirmed: vec![(7, vec![1]), (8, vec![2])], ..asked(vec![3]) };
+        reads.leader_changed(7);
+        assert_eq!((reads.ready(9), reads.waiting), (vec![1], vec![3, 2]));
     }
 
     #[test]

@@ -6,6 +6,7 @@ use raft::Storage as _;
 use raft::eraftpb::{ConfChangeType, ConfState, EntryType};
 use std::collections::VecDeque;
 
+mod pledge;
 mod proposals;
 mod raft_rs;
 mod reads;
@@ -452,12 +453,13 @@ fn who_is_left_alone_does_not_stand_before_its_log_is_durable() {
 fn a_follower_answers_no_notice_of_commit_but_a_question_how_far_it_is() {
     let mut cluster = Cluster::elected(3);
     cluster.replica(1).propose(b"a".to_vec()).expect("a leader");
-    cluster.act(1, true);
+    cluster.act(1, false);
     for follower in [2, 3] {
         cluster.deliver(follower);
         cluster.act(follower, true);
     }
-    assert_eq!(cluster.deliver(1), [(MessageType::MsgAppend, 2), (MessageType::MsgAppend, 3)]);
+    cluster.deliver(1);
+    cluster.act(1, true);
     // The third's answer is lost.
     cluster.wire.retain(|message| message.to != 1);
     for follower in [2, 3] {

@@ -476,7 +476,7 @@ impl Owner {
         self.decide_older();
         self.lessor.resign();
         self.take_over_leases();
-        self.reads.ask_again();
+        self.reads.leader_changed(self.replica.committed());
     }
 }
 
