@@ -6,9 +6,9 @@
 //! Invariants
 //!   C1  Of requests a connection holds at most its window in bodies, [`HEADS_SIZE_MAX`] in heads, and one block of headers.
 //!   C2  Data is framed only within the client's windows, and while less than [`OUTPUT_BYTES_MAX`] waits for the socket. Beyond
-//!       that each stream holds one piece.
-//!   C3  Streams that wait for the connection's window or the socket take turns, a frame each. One that waits for its own window
-//!       holds nobody up.
+//!       that each stream holds one piece, and a filed one.
+//!   C3  Streams that wait for the connection's window or the socket take turns, a frame each, and a filed piece behind it. One that
+//!       waits for its own window holds nobody up.
 //!   C4  Every byte of data that came is given back to the connection's window, when it is read or its stream goes.
 //!   C5  No request is accepted behind the one that a GOAWAY has named: the client may send those elsewhere.
 //! Checked by: connection/tests.rs; the fuzz target `http2`; the store's tests, with the clients of Go and of `h2`.
@@ -19,6 +19,7 @@ mod send;
 mod tests;
 
 use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
 use std::task::{Poll, Waker};
 use std::time::{Duration, Instant};
 
@@ -26,6 +27,7 @@ use bytes::Bytes;
 
 use crate::frame::{self, CONNECTION, Code, GOAWAY, NUMBER_MAX, PING, StreamId};
 use crate::head::{self, Head};
+use crate::output::Filed;
 use crate::pings::Pings;
 use crate::window::Window;
 use receive::Inbound;
@@ -112,6 +114,8 @@ struct Stream {
     window: Window,
     reader: Option<Waker>,
     unsent: Bytes,
+    /// Comes behind that, which isn't empty then.
+    filed: Option<Arc<Filed>>,
     /// What the client takes beyond his initial window, which he may change for all streams at once.
     credit: i64,
     /// Its place among those who wait (C3).

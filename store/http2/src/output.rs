@@ -2,6 +2,8 @@
 
 use std::collections::VecDeque;
 use std::io::IoSlice;
+use std::os::fd::{AsFd, BorrowedFd};
+use std::sync::Arc;
 
 use bytes::{Buf, Bytes, BytesMut};
 
@@ -15,11 +17,36 @@ const APART_BYTES_MIN: usize = 4 << 10;
 /// Room that is made at once: the answers to some twenty puts.
 const ROOM_BYTES: usize = 2 << 10;
 
+/// A piece that a stream sends again and again, and whose frames are in a file as well: the system can send that without a copy.
+pub struct Filed {
+    pub(crate) stream: StreamId,
+    pub(crate) data: Bytes,
+    frames: Bytes,
+    file: Box<dyn AsFd + Send + Sync>,
+}
+
+impl Filed {
+    /// Frames a piece, and has a file made of just these bytes. `None` if the piece is empty, or none is made.
+    pub fn new<F>(stream: StreamId, data: Bytes, make: impl FnOnce(&[u8]) -> Option<F>) -> Option<Self>
+    where
+        F: AsFd + Send + Sync + 'static,
+    {
+        let payloads = data.chunks(PAYLOAD_BYTES_MAX);
+        let mut frames = Vec::with_capacity(data.len() + payloads.len() * frame::HEAD_BYTES);
+        for payload in payloads {
+            frames.extend_from_slice(&frame::head(DATA, 0, stream, payload.len()));
+            frames.extend_from_slice(payload);
+        }
+        let file = (!data.is_empty()).then(|| make(&frames))??;
+        Some(Self { stream, data, frames: frames.into(), file: Box::new(file) })
+    }
+}
+
 /// Bytes for the socket, to be written by vectors.
-#[derive(Debug, Default)]
+#[derive(Default)]
 pub struct Output {
-    /// None is empty.
-    pieces: VecDeque<Bytes>,
+    /// None is empty. Of filed frames it is those that are left.
+    pieces: VecDeque<(Bytes, Option<Arc<Filed>>)>,
     /// Behind these.
     last: BytesMut,
     pieces_bytes: usize,
@@ -60,8 +87,27 @@ impl Output {
             return self.frame(DATA, 0, stream, &payload);
         }
         self.head(DATA, 0, stream, payload.len());
-        self.pieces_bytes += self.last.len() + payload.len();
-        self.pieces.extend([self.last.split().freeze(), payload]);
+        self.apart(payload, None);
+    }
+
+    pub(crate) fn filed(&mut self, filed: Arc<Filed>) {
+        self.apart(filed.frames.clone(), Some(filed));
+    }
+
+    fn apart(&mut self, bytes: Bytes, filed: Option<Arc<Filed>>) {
+        self.pieces_bytes += self.last.len() + bytes.len();
+        if !self.last.is_empty() {
+            self.pieces.push_back((self.last.split().freeze(), None));
+        }
+        self.pieces.push_back((bytes, filed));
+    }
+
+    /// Of the first [chunk](Buf::chunk) that is in a file as well: how many come before it, the file, and its offset there.
+    #[must_use]
+    pub fn next_filed(&self) -> Option<(usize, BorrowedFd<'_>, usize)> {
+        self.pieces.iter().enumerate().find_map(|(before, (left, filed))| {
+            filed.as_ref().map(|filed| (before, filed.file.as_fd(), filed.frames.len() - left.len()))
+        })
     }
 
     fn head(&mut self, kind: u8, flags: u8, stream: StreamId, payload_bytes: usize) {
@@ -78,20 +124,20 @@ impl Buf for Output {
     }
 
     fn chunk(&self) -> &[u8] {
-        self.pieces.front().map_or(&self.last[..], |piece| piece)
+        self.pieces.front().map_or(&self.last[..], |(piece, _)| piece)
     }
 
     fn chunks_vectored<'a>(&'a self, slices: &mut [IoSlice<'a>]) -> usize {
         let last = Some(&self.last[..]).filter(|last| !last.is_empty());
         let count = slices.len().min(self.pieces.len() + usize::from(last.is_some()));
-        let chunks = self.pieces.iter().map(|piece| &piece[..]).chain(last);
+        let chunks = self.pieces.iter().map(|(piece, _)| &piece[..]).chain(last);
         slices.iter_mut().zip(chunks).for_each(|(slice, chunk)| *slice = IoSlice::new(chunk));
         count
     }
 
     fn advance(&mut self, mut count: usize) {
         self.pieces_bytes = self.pieces_bytes.saturating_sub(count);
-        while let Some(piece) = self.pieces.front_mut() {
+        while let Some((piece, _)) = self.pieces.front_mut() {
             if count < piece.len() {
                 return piece.advance(count);
             }

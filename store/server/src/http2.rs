@@ -8,11 +8,12 @@
 //!
 //! Invariants
 //!   H1  What a client has given up isn't waited for: its call is dropped when its stream or its connection ends.
-//!   H2  Of an answer no more is made than the client takes, but for one piece a call.
+//!   H2  Of an answer no more is made than the client takes, but for two pieces a call.
 //! Source: RFC 9113; gRPC over HTTP/2; gRPC proposal A9 (server's keepalive).
 
 pub(crate) mod keys;
 mod messages;
+mod repeats;
 mod socket;
 mod stream;
 
@@ -26,13 +27,14 @@ use axum::body::Body;
 use futures::future::BoxFuture;
 use futures::stream::{FuturesUnordered, StreamExt as _};
 use store_http2::{Code, Connection, Head, Settings};
-use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::time::Sleep;
 
 use crate::auth::CommonName;
 use crate::closing::Doors;
 use crate::config::Config;
+use crate::listener;
 use crate::serve::Front;
+use repeats::Repeats;
 use socket::Socket;
 use stream::{Link, Stream};
 
@@ -44,6 +46,8 @@ struct Served<'a> {
     link: &'a Link,
     front: &'a Front,
     name: &'a CommonName,
+    /// Whether files can be sent.
+    is_plain: bool,
     /// For the connection's deadline.
     timer: Pin<&'a mut Sleep>,
     /// Calls of keys, and [`tend`]. That one is seldom woken, so the set never finds that it has polled all it has, upon which
@@ -53,16 +57,18 @@ struct Served<'a> {
 
 /// Serves a connection until it ends, or the doors close.
 pub(crate) async fn serve(
-    stream: impl AsyncRead + AsyncWrite + Send + Unpin,
+    stream: impl listener::Stream,
     name: CommonName,
     front: Front,
     config: &Config,
     doors: &Doors,
 ) {
     let settings = Settings { streams_max: config.max_concurrent_streams, ping_every: config.client_keepalive_min };
+    let is_plain = stream.plain().is_some();
     let (link, mut socket) = (Link::new(Connection::new(settings)), Socket::new(stream));
     let timer = pin!(tokio::time::sleep(Duration::ZERO));
-    let mut served = Served { link: &link, front: &front, name: &name, timer, calls: FuturesUnordered::new() };
+    let mut served =
+        Served { link: &link, front: &front, name: &name, is_plain, timer, calls: FuturesUnordered::new() };
     served.calls.push(Box::pin(tend(&link, config, doors)));
     // A client that breaks off is its own affair.
     let _ = poll_fn(|cx| served.poll(&mut socket, cx)).await;
@@ -72,10 +78,7 @@ pub(crate) async fn serve(
 
 impl Served<'_> {
     /// Takes requests, goes on with calls and sends what they made; ready when the connection has ended.
-    fn poll<S>(&mut self, socket: &mut Socket<S>, cx: &mut Context<'_>) -> Poll<io::Result<()>>
-    where
-        S: AsyncRead + AsyncWrite + Unpin,
-    {
+    fn poll(&mut self, socket: &mut Socket<impl listener::Stream>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         self.link.attend();
         // It ends, as the socket is not ready once the task has had its share of the runtime.
         loop {
@@ -117,7 +120,7 @@ impl Served<'_> {
             return stream.reset(Code::Protocol);
         };
         request.extensions_mut().insert(self.name.clone());
-        let front = self.front.clone();
+        let (front, repeats) = (self.front.clone(), Repeats::new(self.is_plain));
         tokio::spawn(async move {
             let Ok(response) = tokio::select! {
                 biased;
@@ -125,7 +128,7 @@ impl Served<'_> {
                 answered = front.answer(request) => answered,
             };
             // The client may have gone.
-            let _ = messages::send(&stream, response).await;
+            let _ = messages::send(&stream, response, repeats).await;
         });
     }
 }

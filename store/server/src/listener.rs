@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use socket2::SockRef;
 use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::net::{TcpListener, UnixListener};
+use tokio::net::{TcpListener, TcpStream, UnixListener, UnixStream};
 
 use crate::config::{Place, place};
 use crate::{ConfigError, ServeError};
@@ -15,8 +15,28 @@ use crate::{ConfigError, ServeError};
 const UNSENT_BYTES_MAX: u32 = 64 << 10;
 
 /// Bytes both ways.
-pub(crate) trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
-impl<T: AsyncRead + AsyncWrite + Send + Unpin> Stream for T {}
+pub(crate) trait Stream: AsyncRead + AsyncWrite + Send + Unpin {
+    /// The socket, if what is written goes there as it is.
+    fn plain(&self) -> Option<&TcpStream> {
+        None
+    }
+}
+
+impl Stream for TcpStream {
+    fn plain(&self) -> Option<&TcpStream> {
+        Some(self)
+    }
+}
+
+impl Stream for Box<dyn Stream> {
+    fn plain(&self) -> Option<&TcpStream> {
+        (**self).plain()
+    }
+}
+
+impl Stream for UnixStream {}
+impl<S: Stream> Stream for tokio_rustls::client::TlsStream<S> {}
+impl<S: Stream> Stream for tokio_rustls::server::TlsStream<S> {}
 
 /// Something that accepts connections.
 pub(crate) enum Listener {

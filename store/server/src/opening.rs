@@ -9,6 +9,9 @@ use std::task::{Context, Poll};
 use bytes::{Buf as _, BytesMut};
 use store_http2::PREFACE;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, ReadBuf};
+use tokio::net::TcpStream;
+
+use crate::listener::Stream;
 
 /// A stream of which the first bytes were looked at; they come again.
 pub(crate) struct Opened<S> {
@@ -33,6 +36,12 @@ pub(crate) async fn opened<S: AsyncRead + Unpin>(mut inner: S) -> io::Result<Ope
         if inner.read_buf(&mut early).await? == 0 {
             return Ok(Opened { inner, early, is_http2: false });
         }
+    }
+}
+
+impl<S: Stream> Stream for Opened<S> {
+    fn plain(&self) -> Option<&TcpStream> {
+        self.inner.plain()
     }
 }
 

@@ -16,7 +16,6 @@ use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
 use store_core::wire::AlarmType;
-use tokio::io::{AsyncRead, AsyncWrite};
 use tower::Service as _;
 
 use crate::auth::CommonName;
@@ -27,7 +26,7 @@ use crate::gateway;
 use crate::grpc::{Service, VERSION};
 use crate::health;
 use crate::http2;
-use crate::listener::Listener;
+use crate::listener::{Listener, Stream};
 use crate::metrics::Now;
 use crate::opening::opened;
 use crate::tls::{self, ServerTls};
@@ -183,13 +182,7 @@ pub(crate) async fn serve(listener: Listener, tls: Option<ServerTls>, front: Fro
     }
 }
 
-async fn connection(
-    stream: impl AsyncRead + AsyncWrite + Send + Unpin + 'static,
-    name: CommonName,
-    front: Front,
-    config: &Config,
-    doors: &Doors,
-) {
+async fn connection(stream: impl Stream + 'static, name: CommonName, front: Front, config: &Config, doors: &Doors) {
     let opened = tokio::select! {
         () = doors.closing.cancelled() => return,
         () = doors.stop.cancelled() => return,
@@ -203,12 +196,7 @@ async fn connection(
     }
 }
 
-async fn http1(
-    stream: impl AsyncRead + AsyncWrite + Send + Unpin + 'static,
-    name: CommonName,
-    front: Front,
-    doors: &Doors,
-) {
+async fn http1(stream: impl Stream + 'static, name: CommonName, front: Front, doors: &Doors) {
     let answered = service_fn(move |request: hyper::Request<Incoming>| {
         let mut request = request.map(Body::new);
         request.extensions_mut().insert(name.clone());

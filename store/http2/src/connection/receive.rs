@@ -139,6 +139,7 @@ impl Connection {
             reader: None,
             unsent: Bytes::new(),
             credit: 0,
+            filed: None,
             turn: None,
             writer: None,
         };

@@ -1,6 +1,7 @@
 //! How answers become frames, as fast as the client takes them (C2, C3).
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::task::{Poll, Waker};
 
 use bytes::{Buf as _, Bytes};
@@ -10,7 +11,7 @@ use crate::frame::{
     CONNECTION, Code, DATA, END_STREAM, FIRST_WINDOW_BYTES, Fault, NUMBER_MAX, PAYLOAD_BYTES_MAX, StreamId,
 };
 use crate::hpack::{Encoder, Field, USUAL};
-use crate::output::Output;
+use crate::output::{Filed, Output};
 
 const TOO_WIDE: Fault = Fault(Code::FlowControl, "a window of 2 GiB or more");
 
@@ -67,10 +68,19 @@ impl Outbound {
             return None;
         }
         let window = self.window.min(self.initial_window + stream.credit);
-        let length = window.min(stream.unsent.len().min(PAYLOAD_BYTES_MAX) as i64);
+        let mut length = window.min(stream.unsent.len().min(PAYLOAD_BYTES_MAX) as i64);
+        self.out.data(id, stream.unsent.split_to(length as usize));
+        match stream.filed.take_if(|_| stream.unsent.is_empty()) {
+            Some(filed) if length + filed.data.len() as i64 <= window => {
+                length += filed.data.len() as i64;
+                self.out.filed(filed);
+            }
+            // A window may never grow so wide.
+            Some(filed) => stream.unsent = filed.data.clone(),
+            None => {}
+        }
         self.window -= length;
         stream.credit -= length;
-        self.out.data(id, stream.unsent.split_to(length as usize));
         Some(length as usize)
     }
 
@@ -112,6 +122,17 @@ impl Connection {
             self.pings.sent(bytes, &mut self.outbound.out);
         }
         self.outbound.line_up(id, stream);
+    }
+
+    /// The same of a piece and a filed one behind it, on the stream of the latter.
+    pub fn send_filed(&mut self, before: Bytes, filed: Arc<Filed>) {
+        let id = filed.stream;
+        if before.is_empty() {
+            return self.send_data(id, filed.data.clone());
+        }
+        let Some(stream) = sender(&mut self.streams, id) else { return };
+        stream.filed = Some(filed);
+        self.send_data(id, before);
     }
 
     /// Ready once all of that piece is framed.

@@ -18,6 +18,7 @@ use store_http2::{Field, Gone, Head};
 use tonic::{Code, Status};
 
 use super::messages;
+use super::repeats::Repeats;
 use super::stream::Stream;
 use crate::admission::Held;
 use crate::auth::{Caller, CommonName, Credentials, guard};
@@ -274,7 +275,7 @@ async fn send(stream: &Stream, answered: Result<Answer, Status>, watched: Watche
         Ok(Answer::Pieces(response)) => response,
         Err(status) => status.into_http(),
     };
-    Box::pin(messages::send(stream, watched.answered(response))).await
+    Box::pin(messages::send(stream, watched.answered(response), Repeats::default())).await
 }
 
 #[cfg(test)]

@@ -1,14 +1,15 @@
 //! Requests and answers as the `http` crate has them, for whatever goes the general way.
 
+use std::future::poll_fn;
 use std::time::SystemTime;
 
 use axum::body::Body;
 use bytes::Bytes;
 use http::{HeaderMap, HeaderName, HeaderValue, Request, Response, Version, header};
 use http_body::Body as _;
-use http_body_util::BodyExt as _;
 use store_http2::{Code, Field, Gone, Head};
 
+use super::repeats::{Part, Repeats};
 use super::stream::Stream;
 use crate::admission::Held;
 
@@ -35,7 +36,7 @@ pub(super) fn fields(headers: &HeaderMap) -> impl Iterator<Item = Field<'_>> {
 }
 
 /// Sends an answer, as fast as its body is made and the client takes it.
-pub(super) async fn send(stream: &Stream, response: Response<Body>) -> Result<(), Gone> {
+pub(super) async fn send(stream: &Stream, response: Response<Body>, mut repeats: Repeats) -> Result<(), Gone> {
     let (mut head, mut body) = response.into_parts();
     let held = head.extensions.remove::<Held>();
     let is_all = body.is_end_stream();
@@ -54,22 +55,20 @@ pub(super) async fn send(stream: &Stream, response: Response<Body>) -> Result<()
         return Ok(());
     }
     loop {
-        let frame = tokio::select! {
+        let part = tokio::select! {
             biased;
             gone = stream.gone() => return Err(gone),
-            frame = body.frame() => frame,
+            part = poll_fn(|cx| repeats.poll_part(stream.id(), &mut body, cx)) => part,
         };
-        match frame.map(|frame| frame.map(http_body::Frame::into_data)) {
-            Some(Ok(Ok(data))) => {
-                send_data(stream, data, held.as_ref()).await?;
-                continue;
-            }
-            Some(Ok(Err(last))) => stream.send_headers(last.trailers_ref().into_iter().flat_map(fields), true),
-            Some(Err(_)) => stream.reset(Code::Internal),
-            None => stream.send_end(),
+        match part {
+            Part::Data(data) => send_data(stream, data, held.as_ref()).await?,
+            Part::Filed(before, filed) => stream.send_filed(before, filed).await?,
+            Part::Trailers(last) => break stream.send_headers(fields(&last), true),
+            Part::Failure => break stream.reset(Code::Internal),
+            Part::End => break stream.send_end(),
         }
-        return Ok(());
     }
+    Ok(())
 }
 
 /// Sends bytes of an answer that goes on behind them, as fast as the client takes them. `held` is what the answer holds meanwhile.

@@ -1,21 +1,27 @@
 //! Bytes between a connection and its socket. The connection isn't locked while the system is called, and an idle one has no buffer.
 
 use std::future::poll_fn;
-use std::io;
+use std::io::{self, IoSlice};
 use std::mem::MaybeUninit;
+use std::num::NonZero;
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 use std::time::Instant;
 
 use bytes::Buf as _;
+use nix::libc::MSG_MORE;
+use socket2::SockRef;
 use store_http2::{Connection, Output};
-use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt as _, ReadBuf};
+use tokio::io::{AsyncWriteExt as _, Interest, ReadBuf};
 use tokio_util::io::poll_write_buf;
 
 use super::stream::Link;
+use crate::listener::Stream;
 
 /// Read at once, onto the stack.
 const READ_BYTES: usize = 32 << 10;
+/// Written at once, before a file.
+const CHUNKS_MAX: usize = 32;
 
 pub(super) struct Socket<S> {
     stream: S,
@@ -23,7 +29,7 @@ pub(super) struct Socket<S> {
     unsent: Output,
 }
 
-impl<S: AsyncRead + AsyncWrite + Unpin> Socket<S> {
+impl<S: Stream> Socket<S> {
     pub(super) fn new(stream: S) -> Self {
         Self { stream, unsent: Output::default() }
     }
@@ -34,12 +40,35 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Socket<S> {
             self.unsent = link.with(Connection::transmit);
         }
         while self.unsent.has_remaining() {
-            if ready!(poll_write_buf(Pin::new(&mut self.stream), cx, &mut self.unsent))? == 0 {
+            if ready!(self.poll_write(cx))? == 0 {
                 return Poll::Ready(Err(io::ErrorKind::WriteZero.into()));
             }
         }
         self.unsent = Output::default();
         Pin::new(&mut self.stream).poll_flush(cx)
+    }
+
+    /// Writes once; how much.
+    fn poll_write(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<usize>> {
+        let Some((tcp, (before, file, offset))) = self.stream.plain().zip(self.unsent.next_filed()) else {
+            return poll_write_buf(Pin::new(&mut self.stream), cx, &mut self.unsent);
+        };
+        let (socket, mut chunks) = (SockRef::from(tcp), [IoSlice::new(&[]); CHUNKS_MAX]);
+        let count = self.unsent.chunks_vectored(&mut chunks[..before.min(CHUNKS_MAX)]);
+        let write = || match count {
+            0 => socket.sendfile(&file, offset, NonZero::new(self.unsent.chunk().len())),
+            // They wait for the file, to leave in one packet with it.
+            _ => socket.send_vectored_with_flags(&chunks[..count], MSG_MORE),
+        };
+        let written = loop {
+            ready!(tcp.poll_write_ready(cx))?;
+            match tcp.try_io(Interest::WRITABLE, write) {
+                Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
+                written => break written?,
+            }
+        };
+        self.unsent.advance(written);
+        Poll::Ready(Ok(written))
     }
 
     /// Reads once. While the connection is congested it is [`Self::poll_send`] that wakes the task.
