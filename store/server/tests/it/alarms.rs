@@ -86,7 +86,7 @@ async fn a_full_store_takes_puts_again_after_room_was_made_and_the_alarm_ended()
             assert!(works(ctl, &["get", "k000", "--keys-only"]).contains("k000"));
         }
         // Ended while there is still no room: the next put raises it again.
-        works(&other, &["alarm", "disarm"]);
+        works(&first, &["alarm", "disarm"]);
         fails(&first, &["put", "large", &"x".repeat(2 * VALUE_BYTES)]);
         assert!(works(&other, &["alarm", "list"]).contains("NOSPACE"));
         works(&first, &["del", "--prefix", "k"]);

@@ -185,7 +185,8 @@ async fn a_raised_revision_is_never_seen_to_go_back() {
     let cluster = Cluster::started(3).await;
     let mut client = cluster.client(0).await;
     fill(&mut client).await;
-    let now = everything(&mut client, 0).await;
+    // Of the member that is saved, which has applied all by then.
+    let now = everything(&mut cluster.client(1).await, 0).await;
     let file = save(&cluster).await;
     let mut restored = Cluster::new(1);
     restore_all(&restored, &file, &RestoreOptions { bump_revision: 1_000_000 });
