@@ -326,10 +326,15 @@ impl Watch {
 
     async fn step(&mut self) -> Step {
         let (at, then) = self.bookmark_at.map_or((self.deadline, Step::End), |at| (at, Step::Bookmark));
+        // W3: who resumes does so behind the revision that he has last heard of.
+        let is_between = match &self.source {
+            Source::Live(subscription) => !subscription.is_torn(),
+            Source::History(history) => history.is_between(),
+        };
         // Changes first: a bookmark must not overtake them.
         tokio::select! {
             biased;
-            () = self.app.shutdown.cancelled() => Step::End,
+            () = self.app.shutdown.cancelled(), if is_between => Step::End,
             step = from_source(&mut self.source) => step,
             () = tokio::time::sleep_until(at) => then,
             Some(()) = OptionFuture::from(self.redefined.as_ref().map(|(over, _)| over.cancelled())) => Step::End,

@@ -28,7 +28,7 @@ pub(crate) struct Cluster {
     pub(crate) address: SocketAddr,
     /// Where etcd listens.
     pub(crate) store: String,
-    shutdown: CancellationToken,
+    pub(crate) shutdown: CancellationToken,
     /// What the next start is told.
     pub(crate) config: Config,
     apiserver: Option<Apiserver>,

@@ -213,6 +213,29 @@ fn watchers_of_the_past_who_do_not_read_hold_nobody_up_and_miss_nothing() {
     }
 }
 
+/// As when the lease of many events ends.
+#[test]
+fn a_server_that_ends_does_not_end_a_watch_in_the_middle_of_a_revision() {
+    let mut cluster = Cluster::start();
+    cluster.trust_alice();
+    let from = make_large(&cluster, 0..14);
+    let mut watch = Asked::get(&cluster, &format!("{MAPS}?watch=1&resourceVersion={from}"), "");
+    assert!(watch.head().starts_with("http/1.1 200"));
+    cluster.runtime.block_on(async {
+        let mut store = etcd_client::Client::connect([&cluster.store], None).await.expect("etcd");
+        let all = etcd_client::DeleteOptions::new().with_prefix();
+        store.delete("/registry/core/configmaps/default/m", Some(all)).await.expect("deleted");
+    });
+    assert_eq!(next_event(&mut watch)["type"], "DELETED");
+    cluster.shutdown.cancel();
+    let mut rest = Vec::new();
+    // On a machine that is too slow for the server's patience it breaks off.
+    let _ = watch.0.read_to_end(&mut rest);
+    let others = memchr::memmem::find_iter(&rest, "DELETED").count();
+    assert!(others == 13 || !rest.ends_with(b"\r\n0\r\n\r\n"), "it ends in order behind {others}");
+    cluster.end();
+}
+
 #[test]
 fn large_objects_are_read_a_few_at_a_time() {
     let cluster = Cluster::told(&[], |config, _| config.user_bytes_max = 32 << 20);
