@@ -179,6 +179,8 @@ pub(crate) struct Hub {
     /// Held by who fills that.
     pub(crate) indexing: Arc<tokio::sync::Mutex<()>>,
     pub(crate) breaks: breaks::Breaks,
+    /// Told when it leaves a member that stands still.
+    pub(crate) moving: tokio::sync::Notify,
 }
 
 /// Where a subscriber begins.
@@ -199,6 +201,7 @@ impl Hub {
             pods: RwLock::new(PodIndex::new(revision)),
             indexing: Arc::default(),
             breaks: breaks::Breaks::default(),
+            moving: tokio::sync::Notify::new(),
         })
     }
 
@@ -319,6 +322,7 @@ impl Hub {
             let known = self.progress();
             if known < now && tokio::time::timeout(STILL_MAX, self.reach(known + 1)).await.is_err() {
                 tracing::warn!(known, now, "the watch on the store stands still; opening another");
+                self.moving.notify_waiters();
                 return StorageError::Unavailable("the watch stands still".to_owned());
             }
         }

@@ -194,9 +194,7 @@ fn subscribe(app: &App, target: &Target, options: &ListOptions, prefix: &str, af
 fn source(app: &App, account: &Account, start: Start, prefix: &str, after: i64) -> Source {
     match start {
         Start::Live(subscription) => Source::Live(subscription),
-        Start::History => {
-            Source::History(Box::new(History::open(app.storage.clone(), account.clone(), prefix.to_owned(), after)))
-        }
+        Start::History => Source::History(Box::new(History::open(app, account.clone(), prefix.to_owned(), after))),
     }
 }
 

@@ -9,7 +9,7 @@
 //!   Y1  The stream is read or closed, whatever its watcher does.
 //!   Y2  A watcher whose keys are quiet comes as far as the hub all the same: the store is asked how far he is. Else his bookmarks
 //!       would stand still until compaction has passed them. An older etcd says that by itself, every ten minutes.
-//!   Y3  While the store is away he waits, as the hub's watchers do.
+//!   Y3  While the store is away he waits, as the hub's watchers do; and he leaves a member that stands still when the hub does.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -22,6 +22,7 @@ use tokio::time::{Instant, sleep, timeout_at};
 use tokio_util::task::AbortOnDropHandle;
 
 use super::Step;
+use crate::app::App;
 use crate::held::{Account, Held};
 use crate::hub;
 use crate::read::storage_status;
@@ -53,10 +54,15 @@ struct Answer {
 
 impl History {
     /// Watches the keys under `prefix` behind a revision, on a user's account.
-    pub(super) fn open(storage: Storage, account: Account, prefix: String, after: i64) -> Self {
+    pub(super) fn open(app: &App, account: Account, prefix: String, after: i64) -> Self {
         let (sender, answers) = mpsc::unbounded_channel();
+        let (storage, hub) = (app.storage.clone(), app.hub.clone());
         let reader = tokio::spawn(async move {
-            if let Err(status) = read(&storage, &account, &prefix, after, &sender).await {
+            let ended = tokio::select! {
+                ended = read(&storage, &account, &prefix, after, &sender) => ended,
+                () = hub.moving.notified() => Ok(()), // Y3
+            };
+            if let Err(status) = ended {
                 // He may have gone.
                 let _ = sender.send(Answer { steps: [Step::Failed(status)].into(), _counted: (account.hold(0), None) });
             }

@@ -106,6 +106,7 @@ fn a_member_that_tells_of_nothing_is_not_watched_for_ever() {
     let others = add_member(&mut cluster, &majority);
     cluster.trust_alice();
     let mut watch = Watch::open(&cluster, &format!("{TEMPLATES}?watch=true"));
+    let mut of_history = Watch::open(&cluster, &format!("{TEMPLATES}?watch=true&resourceVersion=1"));
     for _ in 0..100 {
         post(&majority, MAPS, &json!({"metadata": {"generateName": "further-"}}));
     }
@@ -113,7 +114,7 @@ fn a_member_that_tells_of_nothing_is_not_watched_for_ever() {
     others.open();
     let template = json!({"spec": {"containers": [{"name": "c", "image": "i"}]}});
     post(&majority, TEMPLATES, &json!({"metadata": {"name": "news"}, "template": template}));
-    assert_eq!(watch.next(), "news");
+    assert_eq!([watch.next(), of_history.next()], ["news"; 2]);
 }
 
 #[test]
