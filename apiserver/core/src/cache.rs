@@ -140,6 +140,11 @@ impl Cache {
         !is_last && self.collections.contains_key(prefix)
     }
 
+    /// A collection can't be filled: it would gather changes for nobody, at the cost of the others.
+    pub fn give_up(&mut self, ticket: Ticket) {
+        self.collections.retain(|_, collection| collection.filler != Some(ticket));
+    }
+
     /// Takes in changes, all there are up to `reached`.
     pub fn take<'a>(&mut self, changes: impl Iterator<Item = Change<'a>>, reached: i64) {
         for change @ (key, revision, _) in changes {
@@ -282,6 +287,15 @@ mod tests {
         fn a_page_is_what_the_store_had(steps in prop::collection::vec(step(), 0..100), bytes_max in 1000..8000_usize) {
             run(steps, bytes_max);
         }
+    }
+
+    #[test]
+    fn a_collection_that_is_given_up_takes_no_room() {
+        let mut cache = Cache::new(usize::MAX, 0);
+        let [failed, _] = PREFIXES.map(|prefix| want(&mut cache, prefix).expect("there is room"));
+        cache.give_up(failed);
+        cache.take([("a/x", 1, None), ("b/x", 2, None)].into_iter(), 2);
+        assert_eq!(cache.bytes(), size("b/x", None));
     }
 
     #[test]

@@ -58,6 +58,7 @@ async fn fill(hub: Arc<Hub>, storage: Storage, prefix: String, ticket: Ticket) {
         hub.cache.write().fill(&prefix, ticket, objects, !page.more)
     });
     if let Err(error) = filling.await {
+        hub.cache.write().give_up(ticket);
         tracing::warn!(%error, prefix, "a collection isn't cached; its lists are read from the store");
     }
 }
