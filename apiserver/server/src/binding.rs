@@ -81,6 +81,7 @@ fn list(call: &Call) -> Option<Vec<Value>> {
 
 /// Whether one of a list is a binding at all.
 fn check(resource: &Resource, binding: &mut Value) -> Result<(), Status> {
+    body::check_kind(resource, binding)?;
     let Some(ty) = resource.ty else { return Ok(()) };
     let checked = decode::check(ty, binding, Validation::Ignore);
     checked.map(drop).map_err(|error| Status::bad_request(format!("a binding can't be read: {error}")))

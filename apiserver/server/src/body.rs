@@ -86,7 +86,7 @@ fn custom(target: &Target) -> Option<&Version> {
 }
 
 /// A body that says what it is must be what the path says; one that doesn't is told.
-fn check_kind(resource: &Resource, object: &mut Value) -> Result<(), Status> {
+pub(crate) fn check_kind(resource: &Resource, object: &mut Value) -> Result<(), Status> {
     let (wanted_version, wanted_kind) = (resource.kind_api_version(), resource.kind);
     let text = |field: &str| object.get(field).and_then(Value::as_str).unwrap_or("").to_owned();
     let (version, kind) = (text("apiVersion"), text("kind"));

@@ -210,6 +210,8 @@ async fn dispatch(app: &Arc<App>, call: Call, target: Target, verb: &'static str
         "get" => read::get(app, &call, &target).await,
         "list" => list::list(app, &call, &target).await,
         "watch" => Box::pin(watch::watch(app, &call, &target)).await,
+        // It would be authorized by that name, and go by its body's.
+        "create" if target.name.is_some() && !target.resource.has_verb("get") => Err(unknown_path()),
         "create" if review::is_review(target.resource) => review::answer(app, &call, &target).await,
         "create" if named == ("", "bindings") => binding::bind_named(app, &call, &target).await,
         "create" if target.name.is_none() => create::create(app, &call, &target).await,

@@ -40,14 +40,16 @@ fn many_bindings_are_carried_out_together_and_answered_each() {
         binding("one", json!(null)),
         elsewhere,
         json!({"metadata": "nonsense"}),
+        json!({"kind": "Harmless", "metadata": {"name": "three"}, "target": {"name": "a"}}),
     ];
     let (status, answer) = post(&cluster, BINDINGS, &json!({"kind": "List", "apiVersion": "v1", "items": items}));
     assert_eq!(status, StatusCode::OK, "{answer}");
     let codes: Vec<&Value> = answer["items"].as_array().expect("a list").iter().map(|item| &item["code"]).collect();
-    assert_eq!(codes, [201, 404, 409, 409, 400, 400], "{answer}");
+    assert_eq!(codes, [201, 404, 409, 409, 400, 400, 400], "{answer}");
     assert_eq!(answer["items"][2]["details"]["causes"][0]["reason"], "NodeLoadChanged");
     assert_eq!((node_of(&cluster, "two"), node_of(&cluster, "three")), (json!("a"), json!(null)));
 
+    assert_eq!(post(&cluster, &format!("{BINDINGS}/another"), &binding("three", json!(null))).0, 404);
     let many = vec![binding("three", json!(null)); 257];
     let (status, _) = post(&cluster, BINDINGS, &json!({"kind": "List", "apiVersion": "v1", "items": many}));
     assert_eq!(status, StatusCode::PAYLOAD_TOO_LARGE);
