@@ -231,6 +231,10 @@ async fn dispatch_sub(
     verb: &'static str,
 ) -> Result<Response<Body>, Status> {
     if let Some(options) = options::connect(sub, &call.query, &target.rest) {
+        // It would be done in earnest. A proxy's query may be its backend's, and is looked at there.
+        if sub.subresource != Some("proxy") && call.query.get("dryRun").is_some() {
+            return Err(Status::bad_request("dryRun is not supported"));
+        }
         let judged = Admission::of(app, &call, &target, "CONNECT").sent(options.clone()).await?;
         match sub.subresource {
             _ if judged == options => {}

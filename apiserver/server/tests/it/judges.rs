@@ -213,6 +213,7 @@ fn bindings_evictions_and_connections_are_judged() {
     }
     let exec = |query: &str| call(&cluster, Method::GET, &format!("{pods}/p/exec?{query}"), &[], b"").0;
     until("the policy doesn't count", || exec("command=rm&command=-r") == 422);
+    assert_eq!(exec("command=rm&command=-r&dryRun=All"), 400, "it doesn't come so far");
     assert_eq!(exec("command=ls"), 400, "it is let through, and asks for no upgrade");
     assert_eq!(post(&cluster, &format!("{pods}/p/eviction"), &json!({"metadata": {"name": "p"}})).0, 422);
     let binding = |node: &str| json!({"metadata": {"name": "p"}, "target": {"kind": "Node", "name": node}});
