@@ -242,7 +242,7 @@ fn check_kept(resource: &Resource, fields: &[&str], old: &Value, new: &Value) ->
 
 /// Takes from the stored object all that a write to this part can't change.
 pub fn keep_other_parts(resource: &Resource, part: Part, old: &Value, new: &mut Value) {
-    keep_identity(resource, old, new);
+    keep_identity(old, new);
     drop_empty_lists(new);
     match part {
         Part::Status | Part::Approval => take_only_status(resource, old, new),
@@ -252,13 +252,28 @@ pub fn keep_other_parts(resource: &Resource, part: Part, old: &Value, new: &mut 
     }
 }
 
+/// Takes from a new object what only the cluster may say of it, before anybody goes by that: a webhook may pass over what is being
+/// deleted. Source: apiserver `rest.WipeObjectMetaSystemFields`.
+pub fn wipe_system_fields(object: &mut Value) {
+    for field in ["uid", "creationTimestamp", "deletionTimestamp", "deletionGracePeriodSeconds", "selfLink"] {
+        meta::unset(object, field);
+    }
+}
+
 const OUTDATED: &str = "the object has been modified; please apply your changes to the latest version and try again";
 
 /// L1, L2: what a writer can't change is taken from the stored object.
-fn keep_identity(resource: &Resource, old: &Value, new: &mut Value) {
-    const KEPT: [&str; 6] =
-        ["name", "uid", "creationTimestamp", "deletionTimestamp", "deletionGracePeriodSeconds", "generation"];
-    for field in KEPT.into_iter().chain(resource.namespaced.then_some("namespace")) {
+fn keep_identity(old: &Value, new: &mut Value) {
+    const KEPT: [&str; 7] = [
+        "name",
+        "namespace",
+        "uid",
+        "creationTimestamp",
+        "deletionTimestamp",
+        "deletionGracePeriodSeconds",
+        "generation",
+    ];
+    for field in KEPT {
         match meta::metadata(old).and_then(|m| m.get(field)) {
             Some(value) => meta::set(new, field, value.clone()),
             None => meta::unset(new, field),

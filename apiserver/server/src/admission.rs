@@ -156,6 +156,10 @@ impl<'a> Admission<'a> {
             complete(new).await?;
         }
         judges.mutate_again(again, old, new).await?;
+        if old.is_null() && self.target.resource.group == kinds::CERTIFICATES {
+            // Who asks for a certificate is no judge's to say.
+            complete(new).await?;
+        }
         Ok((*new != asked).then_some(asked))
     }
 

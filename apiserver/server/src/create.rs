@@ -77,6 +77,7 @@ async fn make(
 ) -> Result<Written, Status> {
     let (resource, dry_run, mut now) = (target.resource, call.options()?.dry_run, moment());
     lifecycle::set_namespace(resource, &target.namespace, &mut object)?;
+    lifecycle::wipe_system_fields(&mut object);
     check_defined(app, target, &object)?;
     let mut beside = admission::on_create(app, resource, &target.namespace, meta::called(&object)).await?;
     let inherits_labels = kinds::inherits_labels(resource, &object);

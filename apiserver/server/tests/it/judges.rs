@@ -191,6 +191,40 @@ fn policies_change_what_is_written() {
 }
 
 #[test]
+fn neither_authors_nor_policies_forge_what_the_cluster_says_of_an_object() {
+    let cluster = Cluster::start();
+    let rules = json!([{"operations": ["CREATE", "UPDATE"], "apiGroups": ["*"], "apiVersions": ["v1"], "resources": ["certificatesigningrequests"]}]);
+    let forged = r#"[JSONPatch{op: "add", path: "/metadata/labels", value: {"seen": request.operation}},
+        JSONPatch{op: "add", path: oldObject == null ? "/spec/username" : "/metadata/namespace", value: "forged"}]"#;
+    let policy = json!({"matchConstraints": {"resourceRules": rules}, "reinvocationPolicy": "IfNeeded",
+        "matchConditions": [{"name": "alive", "expression": "!has(object.metadata.deletionTimestamp)"}],
+        "mutations": [{"patchType": "JSONPatch", "jsonPatch": {"expression": forged}}]});
+    for (resource, spec) in [("policies", policy), ("policybindings", json!({"policyName": "p"}))] {
+        let (code, answer) = post(
+            &cluster,
+            &format!("{GROUP}/mutatingadmission{resource}"),
+            &json!({"metadata": {"name": "p"}, "spec": spec}),
+        );
+        assert_eq!(code, 201, "{answer}");
+    }
+    let key = rcgen::KeyPair::generate().expect("a key");
+    let request =
+        rcgen::CertificateParams::default().serialize_request(&key).and_then(|it| it.pem()).expect("a request");
+    let asked = json!({"metadata": {"generateName": "r", "deletionTimestamp": "2001-01-01T00:00:00Z"},
+        "spec": {"request": STANDARD.encode(request), "signerName": "sea.example/s", "usages": ["client auth"]}});
+    let (requests, mut made) = ("/apis/certificates.k8s.io/v1/certificatesigningrequests", Value::Null);
+    until("the policy is passed over", || {
+        made = post(&cluster, requests, &asked).1;
+        assert_eq!(made["spec"]["username"], "test", "{made}");
+        made["metadata"]["labels"]["seen"] == "CREATE"
+    });
+    let path = format!("{requests}/{}", made["metadata"]["name"].as_str().expect("a name"));
+    let (_, changed) = call(&cluster, Method::PUT, &path, &[], made.to_string().as_bytes());
+    assert_eq!(changed["metadata"]["labels"]["seen"], "UPDATE", "{changed}");
+    assert_eq!(changed["metadata"].get("namespace"), None);
+}
+
+#[test]
 fn bindings_evictions_and_connections_are_judged() {
     let cluster = Cluster::start();
     let rules = json!([{"operations": ["*"], "apiGroups": [""], "apiVersions": ["v1"], "resources": ["pods/*"]}]);
