@@ -166,7 +166,7 @@ impl Member {
 
     /// What it has waited for has come: whether the renewal is answered.
     pub(super) fn stands_by(&self, promise: Promise, mutant: Option<Mutant>) -> bool {
-        mutant == Some(Mutant::ForgetReign) || self.lessor.reigns(promise.reign)
+        mutant == Some(Mutant::ForgetReign) || self.lessor.stands_by(promise).is_some()
     }
 }
 

@@ -43,12 +43,14 @@ pub enum Renewal {
 }
 
 /// A renewal that may be told once this member is known to have led after it, by a read of the log or a command in
-/// it, and [`Lessor::reigns`] still says so (X4).
+/// it, and [`Lessor::stands_by`] it (X4).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub struct Promise {
+    /// The lease's number.
+    pub id: i64,
     /// Seconds to live from now on.
     pub seconds: i64,
-    /// To be given to [`Lessor::reigns`].
+    /// How often this member had taken over.
     pub reign: u64,
     /// The command must be one that takes back the lease's last checkpoint (X3).
     pub take_back: bool,
@@ -95,10 +97,13 @@ impl Lessor {
         self.leads
     }
 
-    /// Whether it has done so without a break since a renewal (X4).
+    /// The seconds that a renewal is answered with, if this member has answered for leases without a break since (X4).
+    ///
+    /// Another member may have told a client of the lease's end, or of a new one of its number, before this one had heard of it.
+    /// So they are -1 if it is gone, and else those of the lease that there is now, whose time began with the renewal or later.
     #[must_use]
-    pub fn reigns(&self, reign: u64) -> bool {
-        self.leads && self.reign == reign
+    pub fn stands_by(&self, Promise { id, reign, .. }: Promise) -> Option<i64> {
+        (self.leads && self.reign == reign).then(|| self.leases.get(&id).map_or(-1, |held| held.ttl))
     }
 
     /// Takes over: numbers, seconds to live, and seconds that the last checkpoint left (0: all).
@@ -178,7 +183,7 @@ impl Lessor {
             return Renewal::Remaining(seconds);
         }
         let take_back = held.checkpointed || held.on_their_way > 0;
-        Renewal::Renewed(Promise { seconds, reign: self.reign, take_back })
+        Renewal::Renewed(Promise { id, seconds, reign: self.reign, take_back })
     }
 
     /// What has expired and isn't about to end (X1, X2).
@@ -243,8 +248,8 @@ mod tests {
     }
 
     /// In the first reign.
-    fn renewed(seconds: i64, take_back: bool) -> Renewal {
-        Renewal::Renewed(Promise { seconds, reign: 1, take_back })
+    fn renewed(id: i64, seconds: i64, take_back: bool) -> Renewal {
+        Renewal::Renewed(Promise { id, seconds, reign: 1, take_back })
     }
 
     /// X1.
@@ -253,7 +258,7 @@ mod tests {
         let mut lessor = leading(MINUTE, &[]);
         lessor.granted(1_000, 7, 5);
         assert_eq!((lessor.expired(5_999), lessor.expired(6_000)), (vec![], vec![7]));
-        assert_eq!(lessor.ask(5_000, 7, true), renewed(5, false));
+        assert_eq!(lessor.ask(5_000, 7, true), renewed(7, 5, false));
         assert!(lessor.expired(6_000).is_empty());
         assert_eq!(lessor.ask(6_500, 7, false), Renewal::Remaining(3));
     }
@@ -304,11 +309,11 @@ mod tests {
         let mut lessor = leading(MINUTE, &[(2, 3_600, 0)]);
         lessor.proposed(60_000, &[(2, 3_540)]);
         assert_eq!(lessor.ask(61_000, 2, false), Renewal::Remaining(3_539));
-        assert_eq!(lessor.ask(62_000, 2, true), renewed(3_600, true));
+        assert_eq!(lessor.ask(62_000, 2, true), renewed(2, 3_600, true));
         lessor.noted(2, 3_540);
-        assert_eq!(lessor.ask(63_000, 2, true), renewed(3_600, true));
+        assert_eq!(lessor.ask(63_000, 2, true), renewed(2, 3_600, true));
         lessor.noted(2, 0);
-        assert_eq!(lessor.ask(64_000, 2, true), renewed(3_600, false));
+        assert_eq!(lessor.ask(64_000, 2, true), renewed(2, 3_600, false));
     }
 
     /// X3: taking back a checkpoint doesn't take back the next one, which is behind it in the log.
@@ -317,26 +322,40 @@ mod tests {
         let mut lessor = leading(MINUTE, &[(2, 3_600, 0)]);
         lessor.proposed(60_000, &[(2, 3_540)]);
         lessor.noted(2, 3_540);
-        assert_eq!(lessor.ask(61_000, 2, true), renewed(3_600, true));
+        assert_eq!(lessor.ask(61_000, 2, true), renewed(2, 3_600, true));
         assert_eq!(lessor.checkpoints(121_000), [(2, 3_540)], "the log takes its time");
         lessor.proposed(121_000, &[(2, 3_540)]);
         lessor.noted(2, 0);
-        assert_eq!(lessor.ask(122_000, 2, true), renewed(3_600, true));
+        assert_eq!(lessor.ask(122_000, 2, true), renewed(2, 3_600, true));
         lessor.noted(2, 3_540);
         lessor.noted(2, 0);
-        assert_eq!(lessor.ask(123_000, 2, true), renewed(3_600, false));
+        assert_eq!(lessor.ask(123_000, 2, true), renewed(2, 3_600, false));
     }
 
     /// X4.
     #[test]
     fn a_renewal_is_of_one_reign() {
         let mut lessor = leading(MINUTE, &[(7, 5, 0)]);
-        assert_eq!(lessor.ask(1_000, 7, true), renewed(5, false));
-        assert!(lessor.reigns(1));
+        assert_eq!(lessor.ask(1_000, 7, true), renewed(7, 5, false));
+        let of = |reign| Promise { id: 1, seconds: 1, reign, take_back: false };
+        assert!(lessor.stands_by(of(1)).is_some());
         lessor.resign();
-        assert!(!lessor.reigns(1));
+        assert_eq!(lessor.stands_by(of(1)), None);
         lessor.lead(2_000, 0, [(7, 5, 0)].into_iter());
-        assert!(!lessor.reigns(1) && lessor.reigns(2), "another may have led in between");
+        assert_eq!(lessor.stands_by(of(1)), None, "another may have led in between");
+        assert!(lessor.stands_by(of(2)).is_some());
+    }
+
+    #[test]
+    fn a_renewal_is_answered_for_the_lease_that_there_is_by_then() {
+        let mut lessor = Lessor::new(300_000);
+        lessor.lead(0, 0, [(7, 600, 0)].into_iter());
+        let Renewal::Renewed(promise) = lessor.ask(10, 7, true) else { panic!("not renewed") };
+        assert_eq!(lessor.stands_by(promise), Some(600));
+        lessor.ended(7);
+        assert_eq!(lessor.stands_by(promise), Some(-1));
+        lessor.granted(20, 7, 5);
+        assert_eq!(lessor.stands_by(promise), Some(5));
     }
 
     /// X2.

@@ -41,7 +41,7 @@ use parking_lot::Mutex;
 use raft::eraftpb::{ConfChange, ConfState, Message};
 use store_core::auth::tokens::Tokens;
 use store_core::errors::RequestError;
-use store_core::lease::Renewal;
+use store_core::lease::{Promise, Renewal};
 use store_core::membership::Members;
 use store_core::mvcc::Answer;
 use store_core::replica::{Replica, Timing};
@@ -125,10 +125,10 @@ pub(crate) enum Input {
         renew: bool,
         reply: oneshot::Sender<Renewal>,
     },
-    /// Whether this member has answered for leases without a break since then.
-    Reigns {
-        reign: u64,
-        reply: oneshot::Sender<bool>,
+    /// What a renewal is answered with, if this member has answered for leases without a break since then.
+    StandsBy {
+        promise: Promise,
+        reply: oneshot::Sender<Option<i64>>,
     },
     /// How far a peer's log is, and the leader's own; `None` unless this member leads and knows the peer.
     Progress {

@@ -126,8 +126,8 @@ impl Engine {
     /// What is left of a lease, -1 if there is no such lease; `None` if this member doesn't lead.
     async fn answer_for_lease(&self, LeaseQuestion { id, renew }: LeaseQuestion) -> Option<i64> {
         let mut renewal = self.ask_lessor(id, renew).await?;
-        if renewal == Renewal::Unknown {
-            // Another member may have applied the grant, and told its client, before this one has.
+        if matches!(renewal, Renewal::Unknown | Renewal::Remaining(_)) {
+            // Another member may have applied a grant or a revocation, and told its client, before this one has.
             self.linearize().await.ok()?;
             renewal = self.ask_lessor(id, renew).await?;
         }
@@ -135,26 +135,21 @@ impl Engine {
             Renewal::NotLeading => None,
             Renewal::Unknown => Some(-1),
             Renewal::Remaining(seconds) => Some(seconds),
-            Renewal::Renewed(promise) => self.stand_by(id, promise).await,
+            Renewal::Renewed(promise) => self.stand_by(promise).await,
         }
     }
 
     /// What was promised to who renews a lease, once it holds even if another leads next; `None` if another may have
     /// led before.
-    async fn stand_by(&self, id: i64, Promise { seconds, reign, take_back }: Promise) -> Option<i64> {
-        if take_back {
-            self.take_back(id).await?;
+    async fn stand_by(&self, promise: Promise) -> Option<i64> {
+        if promise.take_back {
+            self.take_back(promise.id).await?;
         } else {
             self.linearize().await.ok()?;
         }
-        // Another member may have applied its revocation, and told its client, before this one had.
-        if self.ask_lessor(id, false).await? == Renewal::Unknown {
-            return Some(-1);
-        }
         let (reply, answer) = oneshot::channel();
-        self.send(Input::Reigns { reign, reply });
-        let reigns = tokio::time::timeout(QUICK_MAX, answer).await.ok()?.ok()?;
-        reigns.then_some(seconds)
+        self.send(Input::StandsBy { promise, reply });
+        tokio::time::timeout(QUICK_MAX, answer).await.ok()?.ok()?
     }
 
     async fn ask_lessor(&self, lease: i64, renew: bool) -> Option<Renewal> {

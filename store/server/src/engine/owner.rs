@@ -224,8 +224,8 @@ impl Owner {
             Input::KeepAlive { lease, renew, reply } => {
                 let _ = reply.send(self.keep_alive(lease, renew));
             }
-            Input::Reigns { reign, reply } => {
-                let _ = reply.send(self.lessor.reigns(reign));
+            Input::StandsBy { promise, reply } => {
+                let _ = reply.send(self.lessor.stands_by(promise));
             }
             Input::Copy(reply) => self.to_state.give(ToState::Copy(reply)),
             Input::Copied(copied) => {

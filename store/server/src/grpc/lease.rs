@@ -104,7 +104,7 @@ impl Lease for Service {
         Ok(Response::new(LeaseTimeToLiveResponse {
             header: self.header_now(),
             id: request.id,
-            // The leader may not have applied its revocation yet.
+            // It may have ended since the leader answered.
             ttl: granted.map_or(-1, |_| ttl),
             granted_ttl: granted.unwrap_or(0),
             keys,

@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use etcd_client::{LeaseTimeToLiveOptions, PutOptions, Txn, TxnOp, WatchOptions};
+use etcd_client::{LeaseGrantOptions, LeaseTimeToLiveOptions, PutOptions, Txn, TxnOp, WatchOptions};
 
 use crate::cluster::{Cluster, eventually};
 use crate::operating::page;
@@ -134,11 +134,11 @@ async fn leases_that_expire_together_end_in_a_revision_each() {
 
 /// Its keys take each member a while, and which of them is done first is chance.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_lease_that_a_follower_has_said_is_revoked_is_renewed_by_no_leader() {
+async fn a_lease_that_a_follower_has_revoked_or_granted_anew_has_its_old_time_from_no_leader() {
     let cluster = Cluster::started(3).await;
     let leads = cluster.wait_for_leader().await;
     let (mut leader, mut follower) = (cluster.client(leads).await, cluster.client((leads + 1) % 3).await);
-    for _ in 0..20 {
+    for is_granted_anew in [false, true].repeat(20) {
         let lease = leader.lease_grant(TTL, None).await.expect("a lease").id();
         for part in 0..20 {
             let put = |key| TxnOp::put(format!("{part}/{key}"), "", Some(PutOptions::new().with_lease(lease)));
@@ -146,8 +146,13 @@ async fn a_lease_that_a_follower_has_said_is_revoked_is_renewed_by_no_leader() {
         }
         let (mut keeper, mut answers) = leader.lease_keep_alive(lease).await.expect("a stream");
         follower.lease_revoke(lease).await.expect("revoked");
+        if is_granted_anew {
+            follower.lease_grant(TTL / 2, Some(LeaseGrantOptions::new().with_id(lease))).await.expect("anew");
+        }
         keeper.keep_alive().await.expect("asked");
         let (renewed, left) = tokio::join!(answers.message(), follower.lease_time_to_live(lease, None));
-        assert_eq!((renewed.expect("an answer").expect("not the end").ttl(), left.expect("an answer").ttl()), (0, -1));
+        let (whole, may_be_left) = if is_granted_anew { (TTL / 2, 1..=TTL / 2) } else { (0, -1..=-1) };
+        assert_eq!(renewed.expect("an answer").expect("not the end").ttl(), whole);
+        assert!(may_be_left.contains(&left.expect("an answer").ttl()));
     }
 }
