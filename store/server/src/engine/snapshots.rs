@@ -2,6 +2,7 @@
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::time::Duration;
 
 use raft::eraftpb::{Message, Snapshot, SnapshotMetadata};
 use store_core::errors::RequestError;
@@ -10,6 +11,9 @@ use tokio::sync::oneshot;
 
 use super::{Engine, Input};
 use crate::state::{Received, State, StateError};
+
+/// For so long a backup waits for what others have acknowledged.
+const CATCH_UP_MAX: Duration = Duration::from_secs(3);
 
 /// The folder of copies, in the member's.
 pub(super) const FOLDER: &str = "copies";
@@ -62,8 +66,11 @@ impl Engine {
         self.copied.lock().clone().filter(|copied| copied.metadata == *metadata)
     }
 
-    /// A copy of the state as it is now, for a backup.
+    /// A copy of the state for a backup, with all that any member has acknowledged. Who has lost its majority gives what it has.
     pub(crate) async fn copy(&self) -> Result<Arc<Copied>, RequestError> {
+        if !matches!(tokio::time::timeout(CATCH_UP_MAX, self.linearize()).await, Ok(Ok(()))) {
+            tracing::warn!("this member is behind or without a majority; the backup may lack the last writes");
+        }
         let (reply, copied) = oneshot::channel();
         if !self.send(Input::Copy(reply)) {
             return Err(RequestError::Busy);

@@ -185,8 +185,7 @@ async fn a_raised_revision_is_never_seen_to_go_back() {
     let cluster = Cluster::started(3).await;
     let mut client = cluster.client(0).await;
     fill(&mut client).await;
-    // Of the member that is saved, which has applied all by then.
-    let now = everything(&mut cluster.client(1).await, 0).await;
+    let now = everything(&mut client, 0).await;
     let file = save(&cluster).await;
     let mut restored = Cluster::new(1);
     restore_all(&restored, &file, &RestoreOptions { bump_revision: 1_000_000 });
@@ -198,4 +197,17 @@ async fn a_raised_revision_is_never_seen_to_go_back() {
     assert!(put.header().expect("a header").revision() > 1_000_000);
     let old = client.get("k01", Some(GetOptions::new().with_revision(200))).await.expect_err("compacted");
     assert!(old.to_string().contains("has been compacted"), "{old}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_backup_has_what_another_member_has_acknowledged() {
+    let (cluster, link) = Cluster::started_with_link(3, 2).await;
+    cluster.hand_over(0).await;
+    let (mut writer, mut saver) = (cluster.client(0).await, cluster.client(2).await);
+    link.close();
+    writer.put("k", "may still pass", None).await.expect("a put");
+    let written = writer.put("k", "doesn't", None).await.expect("a put").header().expect("a header").revision();
+    link.reopen();
+    let piece = saver.snapshot().await.expect("a backup").message().await.expect("a piece").expect("not the end");
+    assert_eq!(piece.header().expect("a header").revision(), written);
 }
