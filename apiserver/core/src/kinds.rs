@@ -24,7 +24,7 @@ pub use service::{
     set_node_ports, settle, wanted_cluster_ips, wanted_node_ports,
 };
 pub(crate) use validation::{ANNOTATION_BYTES_MAX, Seen, changed, created, embedded, label_faults};
-pub use workload::{inherit_labels_anew, inherits_labels};
+pub use workload::{inherit_labels_anew, inherits_labels, renew_uid};
 
 use api::resources::Resource;
 use serde_json::{Value, json};

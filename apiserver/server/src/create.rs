@@ -246,12 +246,14 @@ async fn insert(
         drop(object);
         let created = app.storage.create(write, |change| {
             let mut another = unwritten(resource, &value, owned);
-            meta::set(&mut another, "uid", fresh_uid());
+            kinds::renew_uid(resource, &mut another, &fresh_uid());
             uids.push(meta::uid(&another).to_owned());
             value = encode_managed(resource, &another, owned);
             *change = Change::Put { value: value.clone(), lease };
         });
-        match created.await {
+        let created = created.await;
+        let sheds_owners = matches!(created, Err(StorageError::TooLarge)) && owned.is_some() && !is_apply;
+        match created {
             Ok(revision) => return Ok(Written::Stored(value, revision)),
             Err(StorageError::Conflict(Some(found))) => {
                 let there = read::decode(resource, &found)?;
@@ -264,21 +266,15 @@ async fn insert(
                 };
             }
             // Not the object but a claimed key is taken: choose another, or say which.
-            Err(StorageError::Conflict(None)) => {
-                object = unclaimed.unwrap_or_else(|| unwritten(resource, &value, owned));
-
-                meta::set(&mut object, "uid", fresh_uid());
-            }
-            // The namespace or a quota was changed meanwhile: whether there is still room is asked again.
-            Err(StorageError::Moved) => {
-                object = unclaimed.unwrap_or_else(|| unwritten(resource, &value, owned));
-            }
-            Err(StorageError::TooLarge) if owned.is_some() && !is_apply => {
-                object = unclaimed.unwrap_or_else(|| unwritten(resource, &value, owned));
-                owned = None;
-            }
+            // Or the namespace or a quota was changed meanwhile: whether there is still room is asked again.
+            Err(StorageError::Conflict(None) | StorageError::Moved) => {}
+            Err(StorageError::TooLarge) if sheds_owners => {}
             Err(other) => return Err(storage_status(other)),
         }
+        object = unclaimed.unwrap_or_else(|| unwritten(resource, &value, owned));
+        owned = owned.filter(|_| !sheds_owners);
+        // A3: an attempt without an answer may have made one of this UID, which is gone again.
+        kinds::renew_uid(resource, &mut object, &fresh_uid());
     }
     let why = "its namespace, or an address or port that it claims, is being changed too often; try again";
     Err(Status::conflict(resource.group, resource.name, &name, why))

@@ -36,6 +36,18 @@ pub(super) fn know_own_pods(job: &mut Value) {
     }
 }
 
+/// Gives an object that is yet to be stored another UID, also where a Job repeats it.
+pub fn renew_uid(resource: &Resource, object: &mut Value, uid: &str) {
+    if (resource.group, resource.name) == ("batch", "jobs") {
+        let before = Value::from(meta::uid(object));
+        for path in ["/metadata/labels", "/spec/template/metadata/labels", "/spec/selector/matchLabels"] {
+            let Some(Value::Object(labels)) = object.pointer_mut(path) else { continue };
+            labels.values_mut().filter(|value| **value == before).for_each(|value| *value = uid.into());
+        }
+    }
+    meta::set(object, "uid", uid);
+}
+
 /// Whether it is a new Job that its defaults will give its template's labels.
 pub fn inherits_labels(resource: &Resource, object: &Value) -> bool {
     (resource.group, resource.name) == ("batch", "jobs")

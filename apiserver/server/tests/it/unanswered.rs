@@ -14,6 +14,8 @@ use crate::relay::Relay;
 use crate::settings::{audit_log, noted};
 use crate::wire::{MAPS, call, post};
 
+const MERGE: [(&str, &str); 1] = [("content-type", "application/merge-patch+json")];
+
 /// The store itself, without the relay.
 struct Store<'a>(&'a Cluster);
 
@@ -247,4 +249,27 @@ fn a_definition_goes_though_who_deleted_it_has_hung_up() {
     });
     relay.open();
     until("it stays", || call(&cluster, Method::GET, &path, &[], b"").0 == 404);
+}
+
+#[test]
+fn what_a_later_attempt_makes_is_another_object_throughout() {
+    let pod = json!({"restartPolicy": "Never", "containers": [{"name": "c", "image": "i"}]});
+    for (path, name, spec) in [
+        ("/apis/batch/v1/namespaces/default/jobs", "late-job", json!({"template": {"spec": pod}})),
+        ("/api/v1/namespaces/default/services", "late-service", json!({"ports": [{"port": 80}]})),
+    ] {
+        let (cluster, relay) = Cluster::behind_a_relay();
+        let (store, mut first) = (Store(&cluster), String::new());
+        let creating = || post(&cluster, path, &json!({"metadata": {"name": name}, "spec": spec}));
+        let (status, made) = cut_off(&relay, name, creating, || {
+            let key;
+            (key, first) = store.wait_for(name);
+            store.delete(&key);
+            let (key, namespace) = store.object("namespaces/default").expect("there");
+            store.put(&key, &namespace);
+        });
+        assert!(status == 201 && !made.to_string().contains(&first), "{made}");
+        let label = br#"{"metadata": {"labels": {"a": "b"}}}"#;
+        assert_eq!(call(&cluster, Method::PATCH, &format!("{path}/{name}"), &MERGE, label).0, 200);
+    }
 }
