@@ -73,9 +73,9 @@ async fn evict_once(app: &Arc<App>, call: &Call, target: &Target, options: &Dele
         }
     };
     // One that a budget lets go for what it is now goes only as it was seen. One that was counted goes as it is, or would be counted
-    // again; so does one that no budget is about, however often its status is written.
+    // again; so does one that no budget is about, however often its status is written. A version that the client names always holds.
     let may_begin = meta::text(&pod, "/status/phase") == "Pending" && !meta::is_deleting(&pod);
-    let is_guarded = !is_counted && (may_begin || !budgets.is_empty() || options.resource_version.is_some());
+    let is_guarded = options.resource_version.is_some() || (!is_counted && (may_begin || !budgets.is_empty()));
     let mark = |current: &Value| {
         if is_counted && meta::uid(current) != meta::uid(&pod) {
             return Err(target.not_found());
@@ -96,7 +96,7 @@ async fn evict_once(app: &Arc<App>, call: &Call, target: &Target, options: &Dele
     let uid = Some(meta::uid(&pod).to_owned());
     match remove(app, target, &DeleteOptions { uid, resource_version: at, ..options.clone() }).await {
         // The pod that was counted is gone, whoever came in its place.
-        Err(status) if is_counted && matches!(status.code(), 404 | 409) => Ok(()),
+        Err(status) if is_counted && !is_guarded && matches!(status.code(), 404 | 409) => Ok(()),
         removed => removed.map(drop),
     }
 }

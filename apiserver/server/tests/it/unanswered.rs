@@ -273,3 +273,24 @@ fn what_a_later_attempt_makes_is_another_object_throughout() {
         assert_eq!(call(&cluster, Method::PATCH, &format!("{path}/{name}"), &MERGE, label).0, 200);
     }
 }
+
+#[test]
+fn an_eviction_of_one_version_spares_the_next() {
+    let (cluster, relay) = Cluster::behind_a_relay();
+    eviction::run(&cluster, "web-0");
+    let spec = json!({"minAvailable": 2, "selector": {"matchLabels": {"app": "web"}}});
+    post(&cluster, eviction::BUDGETS, &json!({"metadata": {"name": "web"}, "spec": spec}));
+    eviction::allow(&cluster, 1);
+    let store = Store(&cluster);
+    let now = |name| store.object(name).expect("there");
+    let (key, pod) = now("web-0");
+    let asked = json!({"kind": "Eviction", "apiVersion": "policy/v1", "metadata": {"name": "web-0"},
+        "deleteOptions": {"preconditions": {"resourceVersion": pod["metadata"]["resourceVersion"]}}});
+    let evicting = || post(&cluster, "/api/v1/namespaces/default/pods/web-0/eviction", &asked).0;
+    let status = cut_off(&relay, &guard_of("web"), evicting, || {
+        until("it isn't counted", || now("web").1["status"]["disruptionsAllowed"] == 0);
+        store.put(&key, &pod);
+    });
+    assert_eq!(status, 409);
+    assert!(now("web-0").1["metadata"]["deletionTimestamp"].is_null());
+}
