@@ -90,9 +90,12 @@ async fn adjust_one(
     let quotas = resources::find("", "v1", "resourcequotas").ok_or_else(|| Status::internal("no resourcequotas"))?;
     let key = storage_form::key(quotas, namespace, name);
     let adjust = |found: &Stored| {
-        let adjusted = adjust(&read::decode(quotas, found)?)?;
-        let written = adjusted.map(|quota| encode(quotas, &quota));
-        Ok(written.map(|value| Together { key: key.clone(), expected: found.revision, value }))
+        let before = read::decode(quotas, found)?;
+        Ok(adjust(&before)?.map(|after| {
+            let [was, is] = [&before, &after].map(|quota| api::usage::amounts(quota, "/status/used"));
+            let is_refund = is != was && is.iter().all(|(name, used)| Some(used) <= was.get(name));
+            Together { key: key.clone(), expected: found.revision, value: encode(quotas, &after), is_refund }
+        }))
     };
     // Nobody is refused by a guess.
     if let Some(Ok(adjusted)) = app.storage.guess(&key).as_ref().map(adjust) {

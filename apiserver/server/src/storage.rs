@@ -98,6 +98,8 @@ pub(crate) struct Together {
     pub(crate) key: String,
     pub(crate) expected: i64,
     pub(crate) value: Bytes,
+    /// It is a quota that only gets something back.
+    pub(crate) is_refund: bool,
 }
 
 /// What a write puts in the object's place.
@@ -318,7 +320,7 @@ impl Storage {
         // They are quotas. What takes of them does so first, and what gives back last, so that a failure leaves no room that isn't there.
         let mut aside = transaction::set_aside(&mut write.together);
         if !matches!(write.change, Change::Delete) {
-            for other in aside.drain(..) {
+            for other in Vec::from_iter(aside.extract_if(.., |other| !other.is_refund)) {
                 Box::pin(self.write_alone(other)).await?;
             }
         }

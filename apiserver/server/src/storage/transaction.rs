@@ -47,7 +47,10 @@ impl Storage {
     ///
     /// # Errors
     /// [`StorageError::Moved`] if it isn't as it was seen.
-    pub(super) async fn write_alone(&self, Together { key, expected, value }: Together) -> Result<(), StorageError> {
+    pub(super) async fn write_alone(
+        &self,
+        Together { key, expected, value, .. }: Together,
+    ) -> Result<(), StorageError> {
         let change = Change::Put { value, lease: 0 };
         let (claim, release, together) = Default::default();
         let mut write = Write { key, expected, change, claim, release, fence: None, beside: None, together };

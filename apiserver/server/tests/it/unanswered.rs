@@ -294,3 +294,25 @@ fn an_eviction_of_one_version_spares_the_next() {
     assert_eq!(status, 409);
     assert!(now("web-0").1["metadata"]["deletionTimestamp"].is_null());
 }
+
+#[test]
+fn a_quota_that_is_written_by_itself_gets_a_pod_back_once() {
+    let (mut cluster, relay) = Cluster::behind_a_relay();
+    eviction::run(&cluster, "web-0");
+    let quotas = "/api/v1/namespaces/default/resourcequotas";
+    for name in (0..32).map(|number| format!("q{number}")).chain(["the-largest".to_owned()]) {
+        post(&cluster, quotas, &json!({"metadata": {"name": name}, "spec": {"hard": {"pods": "2"}}}));
+        let counted = br#"{"status": {"hard": {"pods": "2"}, "used": {"pods": "2"}}}"#;
+        call(&cluster, Method::PATCH, &format!("{quotas}/{name}/status"), &MERGE, counted);
+    }
+    cluster.restart();
+    let (store, path) = (Store(&cluster), "/api/v1/namespaces/default/pods/web-0/status");
+    let used = || store.object("the-largest").expect("there").1["status"]["used"]["pods"].clone();
+    let ending = || call(&cluster, Method::PATCH, path, &MERGE, br#"{"status": {"phase": "Succeeded"}}"#).0;
+    let status = cut_off(&relay, &guard_of("the-largest"), ending, || {
+        until("nothing is given back", || used() == "1");
+        let (key, pod) = store.object("web-0").expect("there");
+        store.put(&key, &pod);
+    });
+    assert_eq!((status.as_u16(), used()), (200, json!("1")));
+}
