@@ -90,8 +90,11 @@ pub(crate) struct Gate {
 struct EventLease {
     id: i64,
     granted: i64,
+    events: usize,
 }
 
+/// Events of one lease, as in Kubernetes: they all go in one revision.
+const LEASE_EVENTS_MAX: usize = 1000;
 /// Seconds for which one lease is given to new events, at most; so much longer than its time may one last.
 const LEASE_SHARED_SECONDS: i64 = 60;
 
@@ -145,13 +148,14 @@ impl App {
     pub(crate) async fn event_lease(&self) -> Result<i64, StorageError> {
         let (now, shared) = (unix_now(), LEASE_SHARED_SECONDS.min(self.config.event_ttl / 20 + 1));
         {
-            let lease = self.event_lease.lock();
-            if lease.id != 0 && now - lease.granted < shared {
+            let mut lease = self.event_lease.lock();
+            if lease.id != 0 && (0..shared).contains(&(now - lease.granted)) && lease.events < LEASE_EVENTS_MAX {
+                lease.events += 1;
                 return Ok(lease.id);
             }
         }
         let id = self.storage.grant_lease(self.config.event_ttl + shared).await?;
-        *self.event_lease.lock() = EventLease { id, granted: now };
+        *self.event_lease.lock() = EventLease { id, granted: now, events: 1 };
         Ok(id)
     }
 

@@ -81,3 +81,20 @@ fn a_service_may_have_a_thousand_node_ports_and_none_is_held_twice() {
     assert_eq!(delete("all"), StatusCode::OK);
     assert_eq!(create("late", vec![31_099]), 201);
 }
+
+#[test]
+fn no_more_than_a_thousand_events_expire_together() {
+    let cluster = Cluster::start();
+    for number in 0..=1000 {
+        let event = json!({"metadata": {"name": format!("e{number}")}, "involvedObject": {"namespace": "default"}});
+        assert_eq!(post(&cluster, "/api/v1/namespaces/default/events", &event).0, 201);
+    }
+    let [first, last] = [0, 1000].map(|number| {
+        cluster.runtime.block_on(async {
+            let mut store = etcd_client::Client::connect([&cluster.store], None).await.expect("etcd");
+            let found = store.get(format!("/registry/core/events/default/e{number}"), None).await.expect("an answer");
+            found.kvs()[0].lease()
+        })
+    });
+    assert!(first != 0 && last != 0 && first != last);
+}
