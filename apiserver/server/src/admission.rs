@@ -213,6 +213,9 @@ impl<'a> Admission<'a> {
         {
             Box::pin(check_secrets(app, &target.namespace, new)).await?;
         }
+        if (target.resource.group, target.resource.name) == ("", "pods") && old.is_null() && self.has_judges() {
+            Box::pin(check_completed(app, new)).await?;
+        }
         let allocates = target.resource.name == "resourceclaims" && old["status"]["allocation"].is_null();
         if allocates || !matches!(target.subresource(), "status" | "scale") {
             // Its labels say what is allowed in it, from its first moment.
@@ -295,6 +298,20 @@ async fn vouch(app: &App, node: &str, target: &Target, new: &Value) -> Result<()
         }
         _ => Ok(()),
     }
+}
+
+/// In their second round judges may have undone what plugins gave a pod.
+async fn check_completed(app: &App, pod: &Value) -> Result<(), Status> {
+    let lacks_account = meta::text(pod, "/spec/serviceAccountName").is_empty() && !service_account::is_mirror(pod);
+    if lacks_account && app.admits(Plugin::ServiceAccount) {
+        let why = format!("no service account specified for pod {}/{}", meta::namespace(pod), meta::name(pod));
+        return Err(Status::forbidden("", "pods", meta::name(pod), &why));
+    }
+    if app.admits(Plugin::RuntimeClass) {
+        let name = meta::text(pod, "/spec/runtimeClassName");
+        runtime_class::check(pod, find(app, "node.k8s.io", "runtimeclasses", "", name).await?.as_ref())?;
+    }
+    Ok(())
 }
 
 async fn check_resize(app: &App, old: &Value, new: &Value) -> Result<(), Status> {

@@ -10,6 +10,14 @@ use serde_json::Value;
 use super::append;
 use crate::meta;
 
+/// Where a pod has its overhead, and a class.
+const OWN: &str = "/spec/overhead";
+const FIXED: &str = "/overhead/podFixed";
+
+fn amounts<'a>(of: &'a Value, path: &str) -> Option<&'a Value> {
+    meta::at(of, path).filter(|amounts| amounts.as_object().is_some_and(|amounts| !amounts.is_empty()))
+}
+
 fn refused(pod: &Value, why: &str) -> Status {
     Status::forbidden("", "pods", meta::called(pod), &format!("pod rejected: {why}"))
 }
@@ -19,22 +27,13 @@ fn refused(pod: &Value, why: &str) -> Status {
 /// # Errors
 /// 403 if there is no such class, or the pod contradicts it.
 pub fn admit(pod: &mut Value, class: Option<&Value>) -> Result<(), Status> {
-    let name = meta::text(pod, "/spec/runtimeClassName").to_owned();
-    let own = pod["spec"].get("overhead").filter(|own| own.as_object().is_some_and(|own| !own.is_empty())).cloned();
-    let Some(class) = class else {
-        return match (name.as_str(), own) {
-            ("", None) => Ok(()),
-            ("", Some(_)) => Err(refused(pod, "Pod Overhead set without corresponding RuntimeClass defined Overhead")),
-            (name, _) => Err(refused(pod, &format!("RuntimeClass {name:?} not found"))),
-        };
-    };
-    let overhead = meta::at(class, "/overhead/podFixed");
-    if own.is_some_and(|own| !alike_as(Shape::Map(Element::Quantity), &own, overhead.unwrap_or(&Value::Null))) {
-        return Err(refused(pod, "Pod's Overhead doesn't match RuntimeClass's defined Overhead"));
+    if let Some(fixed) = class.and_then(|class| amounts(class, FIXED))
+        && amounts(pod, OWN).is_none_or(|own| alike_as(Shape::Map(Element::Quantity), own, fixed))
+    {
+        pod["spec"]["overhead"] = fixed.clone();
     }
-    if let Some(overhead) = overhead {
-        pod["spec"]["overhead"] = overhead.clone();
-    }
+    check(pod, class)?;
+    let Some(class) = class else { return Ok(()) };
     for (key, value) in meta::string_map(class, "/scheduling/nodeSelector") {
         let held = pod["spec"]["nodeSelector"][key].as_str();
         if let Some(held) = held.filter(|held| *held != value) {
@@ -54,6 +53,23 @@ pub fn admit(pod: &mut Value, class: Option<&Value>) -> Result<(), Status> {
         }
     }
     Ok(())
+}
+
+/// Holds a new pod against its class.
+///
+/// # Errors
+/// 403 if there is no such class, or the overhead isn't the class's.
+pub fn check(pod: &Value, class: Option<&Value>) -> Result<(), Status> {
+    let name = meta::text(pod, "/spec/runtimeClassName");
+    if class.is_none() && !name.is_empty() {
+        return Err(refused(pod, &format!("RuntimeClass {name:?} not found")));
+    }
+    match (amounts(pod, OWN), class.and_then(|class| amounts(class, FIXED))) {
+        (None, None) => Ok(()),
+        (Some(own), Some(fixed)) if alike_as(Shape::Map(Element::Quantity), own, fixed) => Ok(()),
+        (_, Some(_)) => Err(refused(pod, "Pod's Overhead doesn't match RuntimeClass's defined Overhead")),
+        (Some(_), None) => Err(refused(pod, "Pod Overhead set without corresponding RuntimeClass defined Overhead")),
+    }
 }
 
 /// Whether one toleration makes another needless. Source: `pkg/util/tolerations` isSuperset.

@@ -366,3 +366,31 @@ fn the_audit_log_tells_what_webhooks_did_and_their_patches_only_beside_the_objec
     assert_eq!((told(brief, "mutation", 1).as_deref(), told(brief, "patch", 1)), (Some(mutated), None));
     assert!(told(whole, "patch", 1).is_some_and(|patch| patch.contains("/metadata/labels")), "{whole}");
 }
+
+#[test]
+fn a_second_round_takes_neither_overhead_nor_account_from_a_pod() {
+    let cluster = Cluster::told(&[], |config, _| config.plugins_off.clear());
+    post(&cluster, "/api/v1/namespaces/default/serviceaccounts", &json!({"metadata": {"name": "default"}}));
+    let class = json!({"metadata": {"name": "vm"}, "handler": "h", "overhead": {"podFixed": {"cpu": "1"}}});
+    assert_eq!(post(&cluster, "/apis/node.k8s.io/v1/runtimeclasses", &class).0, 201);
+    let address = outside::serve(cluster.dir.path(), |_, review| {
+        let fields = review["request"]["object"]["metadata"]["annotations"]["drop"].as_str().unwrap_or("");
+        let patch: Value = fields.split(' ').map(|it| json!({"op": "remove", "path": format!("/spec/{it}")})).collect();
+        let mut answer = judge(review);
+        answer["response"]["patch"] = STANDARD.encode(patch.to_string()).into();
+        answer
+    });
+    configure(&cluster, "mutatingwebhookconfigurations", "drop.sea.example", address, "Fail");
+    let change = br#"[{"op": "add", "path": "/webhooks/0/reinvocationPolicy", "value": "IfNeeded"},
+        {"op": "add", "path": "/webhooks/0/rules/0/resources", "value": ["pods"]}]"#;
+    let path = format!("{GROUP}/mutatingwebhookconfigurations/drop.sea.example");
+    assert_eq!(call(&cluster, Method::PATCH, &path, &[("content-type", "application/json-patch+json")], change).0, 200);
+    let without = |fields: &str| {
+        let pod = json!({"metadata": {"name": "p", "annotations": {"drop": fields}}, "spec": {"runtimeClassName": "vm",
+            "automountServiceAccountToken": false, "containers": [{"name": "c", "image": "i"}]}});
+        post(&cluster, "/api/v1/namespaces/default/pods?dryRun=All", &pod)
+    };
+    until("its overhead is taken", || without("overhead").1.to_string().contains("Overhead doesn't match"));
+    assert!(without("serviceAccountName serviceAccount").1.to_string().contains("no service account specified"));
+    assert_eq!(without("tolerations").0, 201);
+}
