@@ -42,6 +42,8 @@ pub struct Remarks {
     pub annotations: BTreeMap<String, String>,
     /// For the audit log: the body was read as what its path takes. Any other may be a Secret that went astray.
     pub is_body_understood: bool,
+    /// For the audit log: what a body of protobuf is if it names no kind.
+    pub body_type: Option<api::schema::TypeId>,
     /// For metrics: how long admission webhooks were waited for.
     pub with_webhooks: std::time::Duration,
 }

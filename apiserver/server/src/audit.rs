@@ -99,8 +99,6 @@ pub(crate) struct Note {
     addresses: Vec<IpAddr>,
     id: String,
     agent: String,
-    /// Of what was sent.
-    media: String,
     place: Option<ResourcePath>,
     received: String,
     /// What was sent and answered, and the code: empty until they are known.
@@ -167,6 +165,14 @@ fn tree(bytes: &Bytes, media: &str) -> Value {
     }
 }
 
+/// A body that was taken, by its bytes alone: its sender can word a media type so that two readers differ.
+fn understood(bytes: &Bytes, ty: Option<api::schema::TypeId>) -> Value {
+    crate::body::unwrapped(bytes, ty).unwrap_or_else(|_| match tree(bytes, "application/json") {
+        Value::Null => tree(bytes, "application/yaml"),
+        read => read,
+    })
+}
+
 impl Audit {
     /// Reads the policy and opens the log.
     pub(crate) fn open(settings: &AuditLog) -> Result<Self, ConfigError> {
@@ -201,7 +207,6 @@ impl Audit {
             addresses: addresses(parts),
             id: said(&parts.headers, "audit-id"),
             agent: said(&parts.headers, "user-agent"),
-            media: said(&parts.headers, "content-type"),
             // As authorizers see it: a selector may name the object, and a namespace is in itself.
             place: place.map(|place| ResourcePath {
                 name: Some(wanted.name.to_string()).filter(|name| !name.is_empty()),
@@ -307,8 +312,8 @@ impl Note {
         if !self.wanted.has(stage) {
             return None;
         }
-        let Remarks { annotations, is_body_understood, .. } = self.remarks.lock().clone();
-        let sent = if is_body_understood { tree(&self.sent, &self.media) } else { Value::Null };
+        let Remarks { annotations, is_body_understood, body_type, .. } = self.remarks.lock().clone();
+        let sent = if is_body_understood { understood(&self.sent, body_type) } else { Value::Null };
         let shown = match &self.shown {
             Shown::Nothing => Value::Null,
             Shown::Status(status) => status.clone(),

@@ -32,6 +32,9 @@ fn read(call: &Call, ty: Option<TypeId>, validation: Validation) -> Result<Resul
         // Quantities are any text there, and numbers of any size.
         Encoding::Protobuf => match unwrapped(&call.body, ty) {
             Ok(mut object) => {
+                if let Some(ty) = ty {
+                    call.remarks.lock().body_type.get_or_insert(ty);
+                }
                 decode::object(&mut object, ty, Validation::Ignore).map(|warnings| Decoded { object, warnings })
             }
             Err(error) => Err(DecodeError::Syntax(error.to_string())),
@@ -40,7 +43,7 @@ fn read(call: &Call, ty: Option<TypeId>, validation: Validation) -> Result<Resul
 }
 
 /// What an envelope of protobuf holds: if it names no kind, the type that is expected.
-fn unwrapped(body: &[u8], expected: Option<TypeId>) -> Result<Value, api::protobuf::ProtobufError> {
+pub(crate) fn unwrapped(body: &[u8], expected: Option<TypeId>) -> Result<Value, api::protobuf::ProtobufError> {
     match (api::protobuf::decode_envelope(body)?, expected) {
         (envelope, Some(ty)) if envelope.kind.is_empty() => api::protobuf::decode(ty, envelope.raw),
         _ => api::protobuf::decode_object(body),

@@ -251,3 +251,28 @@ fn the_audit_log_tells_what_was_meant_by_which_way_and_that_it_is_deprecated() {
     assert_eq!(event["sourceIPs"], json!(["192.0.2.1", "192.0.2.2", "127.0.0.1"]));
     assert_eq!([&event["objectRef"]["name"], &event["annotations"]["k8s.io/deprecated"]], ["a", "true"]);
 }
+
+#[test]
+fn no_encoding_hides_a_body_from_the_audit_log() {
+    let cluster = audited(&POLICY.replace("[create, delete]", "[create, patch]"));
+    let map = |name: &str| json!({"metadata": {"name": name}});
+    let yaml = |name: &str| format!("apiVersion: v1\nkind: ConfigMap\nmetadata: {{name: {name}}}\n").into_bytes();
+    let ty = api::schema::kind_type("", "v1", "ConfigMap").expect("a type");
+    let kindless = api::protobuf::encode_envelope("", "", &api::protobuf::encode(ty, &map("d")).expect("encoded"));
+    let padded = format!("application/yaml{};a=b", " ".repeat(1100));
+    for (method, rest, media, body) in [
+        (Method::PATCH, "/a?fieldManager=m", "application/apply-patch+yaml", yaml("a")),
+        (Method::POST, "", "application/vnd.kubernetes.protobuf; a=é", map("b").to_string().into_bytes()),
+        (Method::POST, "", padded.as_str(), yaml("c")),
+        (Method::POST, "", "application/vnd.kubernetes.protobuf", kindless),
+    ] {
+        let path = format!("{}{rest}", crate::wire::MAPS);
+        let (code, made) = call(&cluster, method, &path, &[("content-type", media)], &body);
+        assert_eq!(code, 201, "{made}");
+    }
+    let names = |event: &Value| json!([event["objectRef"]["name"], event["requestObject"]["metadata"]["name"]]);
+    assert_eq!(
+        Vec::from_iter(noted(&cluster, 4).iter().map(names)),
+        ["a", "b", "c", "d"].map(|name| json!([name, name]))
+    );
+}
