@@ -108,7 +108,7 @@ pub(crate) struct ServerArgs {
     /// Where requests are noted, a line of JSON each
     #[arg(long, value_name = "FILE", requires = "audit_policy_file")]
     audit_log_path: Option<PathBuf>,
-    /// MiB after which another audit log is begun
+    /// MiB after which another audit log is begun; 0: never
     #[arg(long, default_value_t = 100)]
     audit_log_maxsize: u64,
     /// Earlier audit logs that are kept; 0: all

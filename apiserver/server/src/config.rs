@@ -156,7 +156,7 @@ pub struct AuditLog {
     pub policy: PathBuf,
     /// The file, a line of JSON for each request.
     pub file: PathBuf,
-    /// Bytes after which another file is begun.
+    /// Bytes after which another file is begun; 0: never.
     pub bytes_max: u64,
     /// Earlier files that are kept; 0: all.
     pub backups_max: usize,

@@ -41,7 +41,7 @@ impl Log {
     }
 
     fn write(&mut self, line: &str) -> std::io::Result<()> {
-        if self.bytes > 0 && self.bytes + line.len() as u64 >= self.settings.bytes_max {
+        if self.settings.bytes_max > 0 && self.bytes > 0 && self.bytes + line.len() as u64 >= self.settings.bytes_max {
             self.file.flush()?;
             // Somebody may have moved or deleted it. That must not cost every line from now on.
             if let Err(error) = self.put_aside() {
@@ -121,5 +121,16 @@ mod tests {
         std::fs::remove_file(&file).expect("deleted");
         log.write("second").and_then(|()| log.file.flush()).expect("written");
         assert_eq!(std::fs::read_to_string(&file).expect("a log"), "second\n");
+    }
+
+    #[test]
+    fn a_log_without_a_size_is_never_put_aside() {
+        let dir = tempfile::tempdir().expect("a folder");
+        let file = dir.path().join("audit.log");
+        let settings = AuditLog { policy: PathBuf::new(), file: file.clone(), bytes_max: 0, backups_max: 1 };
+        let mut log = Log::open(&settings).expect("a log");
+        ["a", "b", "c"].into_iter().try_for_each(|line| log.write(line)).expect("written");
+        log.file.flush().expect("written");
+        assert_eq!(std::fs::read_to_string(&file).expect("a log"), "a\nb\nc\n");
     }
 }
