@@ -116,7 +116,7 @@ impl AuthenticationArgs {
         Some(Providers::One(Box::new(OidcProvider {
             issuer,
             username: self.oidc_username_claim.clone(),
-            username_prefix: self.oidc_username_prefix.as_ref().map(without_dash),
+            username_prefix: self.oidc_username_prefix.as_ref().filter(|it| !it.is_empty()).map(without_dash),
             groups: self.oidc_groups_claim.clone(),
             groups_prefix: self.oidc_groups_prefix.clone(),
             required: self.oidc_required_claim.clone(),
@@ -128,13 +128,15 @@ impl AuthenticationArgs {
 
     /// What they say together.
     pub(crate) fn settings(&self) -> Authentication {
+        // To Go an empty value is an empty list.
+        let list = |all: &[String]| if all == [""] { Vec::new() } else { all.to_vec() };
         Authentication {
             token_file: self.token_auth_file.clone(),
             account_tokens: self.service_account_signing_key_file.clone().map(|signing_key| AccountTokens {
                 signing_key,
                 other_keys: self.service_account_key_file.clone(),
                 issuers: self.service_account_issuer.clone(),
-                audiences: self.api_audiences.clone(),
+                audiences: list(&self.api_audiences),
                 keys_url: self.service_account_jwks_uri.clone(),
                 lifetime_max: self.service_account_max_token_expiration,
                 extends_mounted: self.service_account_extend_token_expiration,
@@ -147,11 +149,44 @@ impl AuthenticationArgs {
             ),
             front_proxy: self.requestheader_client_ca_file.clone().map(|ca| FrontProxy {
                 ca,
-                names: self.requestheader_allowed_names.clone(),
-                user_headers: self.requestheader_username_headers.clone(),
-                group_headers: self.requestheader_group_headers.clone(),
-                extra_prefixes: self.requestheader_extra_headers_prefix.clone(),
+                names: list(&self.requestheader_allowed_names),
+                user_headers: list(&self.requestheader_username_headers),
+                group_headers: list(&self.requestheader_group_headers),
+                extra_prefixes: list(&self.requestheader_extra_headers_prefix),
             }),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::FromArgMatches as _;
+
+    use super::*;
+
+    fn told(flags: &[&str]) -> Authentication {
+        let command = AuthenticationArgs::augment_args(clap::Command::new("server").no_binary_name(true));
+        let matches = command.try_get_matches_from(flags).expect("flags");
+        AuthenticationArgs::from_arg_matches(&matches).expect("flags").settings()
+    }
+
+    #[test]
+    fn only_a_dash_takes_the_prefix_away() {
+        for (flag, prefix) in [("--oidc-username-prefix=", None), ("--oidc-username-prefix=-", Some(""))] {
+            let settings = told(&["--oidc-issuer-url=https://id.example", "--oidc-client-id=c", flag]);
+            let Some(Providers::One(one)) = settings.providers else { panic!("no provider") };
+            assert_eq!(one.username_prefix.as_deref(), prefix);
+        }
+    }
+
+    #[test]
+    fn an_empty_value_is_an_empty_list() {
+        let flags = [
+            "--requestheader-client-ca-file=ca",
+            "--requestheader-allowed-names=",
+            "--requestheader-extra-headers-prefix=",
+        ];
+        let proxy = told(&flags).front_proxy.expect("a proxy");
+        assert!(proxy.names.is_empty() && proxy.extra_prefixes.is_empty());
     }
 }
