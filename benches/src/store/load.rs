@@ -8,7 +8,7 @@ use anyhow::{Context as _, Result};
 use tokio::task::JoinSet;
 
 use super::keys::Keys;
-use super::operation::{Operator, after_prefix};
+use super::operation::Operator;
 use super::report::Measured;
 use super::rpc::messages::{Decided, Put, Range, Step, Txn};
 use super::rpc::page::Page;
@@ -26,7 +26,7 @@ const PREPARED_AT_ONCE: usize = 100;
 /// Bytes of values of one; etcd takes 1.5 MiB.
 const PREPARED_BYTES: usize = 512 << 10;
 /// Keys of an answer when all are looked at.
-const LOOKED_AT_ONCE: i64 = 10_000;
+const LOOKED_AT_ONCE: u32 = 10_000;
 
 /// What is to be done, and how far it is.
 pub(super) struct Load {
@@ -133,17 +133,13 @@ async fn write(caller: &mut Caller, txn: &Txn) -> Result<i64> {
 /// How many keys don't hold what was acknowledged last.
 pub(super) async fn missing(load: &Load, channels: &[Channel]) -> Result<u64> {
     let mut caller = channels.first().context("no connection")?.caller(0);
-    let mut read = Range {
-        key: load.keys.prefix().to_vec(),
-        end: after_prefix(load.keys.prefix()),
-        limit: LOOKED_AT_ONCE,
-        keys_only: true,
-        ..Range::default()
-    };
     let (mut next, mut lost) = (0, 0);
     let acknowledged =
         |numbers: std::ops::Range<u32>| numbers.filter(|number| load.keys.acknowledged(*number) > 0).count() as u64;
-    loop {
+    // Not by a limit: for each such page etcd counts all the keys that are left.
+    for first in (0..load.keys.count()).step_by(LOOKED_AT_ONCE as usize) {
+        let end = load.keys.key(first.saturating_add(LOOKED_AT_ONCE));
+        let read = Range { key: load.keys.key(first), end, keys_only: true, ..Range::default() };
         let mut page = Page::new(|found| {
             // Keys are in the order of their numbers.
             let Some(number) = load.keys.number(found.key) else { return };
@@ -154,10 +150,6 @@ pub(super) async fn missing(load: &Load, channels: &[Channel]) -> Result<u64> {
         let looked = tokio::time::timeout(OPERATION_MAX, caller.look(Rpc::Range, &read, &mut page)).await;
         looked.with_context(|| format!("no answer within {OPERATION_MAX:?}"))??;
         page.end()?;
-        if !page.more || page.last.is_empty() {
-            break;
-        }
-        read.key = [page.last.as_slice(), &[0]].concat();
     }
     Ok(lost + acknowledged(next..load.keys.count()))
 }
