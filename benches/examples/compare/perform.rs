@@ -20,6 +20,8 @@ use super::rows::{SECONDS, Scenario, Work};
 
 /// Between two compactions of the churn.
 const COMPACT_EVERY: Duration = Duration::from_secs(5);
+/// etcd is given one part in so many of it. All would take it an hour, and the limits are of ours alone.
+const ETCD_PART: u64 = 10;
 /// Revisions that a compaction leaves.
 const KEPT: i64 = 1_000;
 /// A key and its value.
@@ -119,6 +121,7 @@ pub(crate) async fn perform(
         }
         Work::Restart { keys } => restart(&mut cluster, *keys, scale).await?,
         Work::KillLeader => kill_leader(&mut cluster).await?,
+        Work::Churn { puts } if matches!(program, Program::Etcd(_)) => churn(&cluster, puts / ETCD_PART, scale).await?,
         Work::Churn { puts } => churn(&cluster, *puts, scale).await?,
     };
     cluster.all_run()?;

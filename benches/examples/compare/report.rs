@@ -69,7 +69,10 @@ impl Report {
             out,
             "and memory the other way round. Three members unless the row says so; values of 1 KiB, keys of 32 bytes."
         )?;
-        writeln!(out, "The curve `keys` has values of 128 bytes, and `watchers` of 64.\n")?;
+        writeln!(
+            out,
+            "The curve `keys` has values of 128 bytes, and `watchers` of 64. Of `churn` etcd is given a tenth.\n"
+        )?;
         writeln!(out, "| Row | etcd | ours | ratio | must | reached | run |\n|---|---|---|---|---|---|---|")?;
         for row in &self.rows {
             let run = 1 + runs.iter().take_while(|run| **run != row.run).count();
