@@ -116,8 +116,8 @@ impl Aggregation {
 
     /// The APIService of a group version that another server answers.
     pub(crate) fn find(&self, group: &str, version: &str) -> Option<Arc<Value>> {
-        // Its name is fixed.
-        self.known.read().remote.get(&aggregation::name(group, version)).cloned()
+        // Its name is fixed. A version with a dot would make that of another group.
+        self.known.read().remote.get(&aggregation::name(group, version)).filter(|_| !version.contains('.')).cloned()
     }
 
     /// What all of them have, for discovery.

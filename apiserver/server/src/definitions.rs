@@ -203,6 +203,10 @@ fn definition(name: &str) -> Option<Target> {
 
 /// The custom resource of a path; `None` if no definition serves it.
 pub(crate) async fn find(app: &App, group: &str, version: &str, plural: &str) -> Result<Option<Arc<Version>>, Status> {
+    // `boats.sea` of `example` would be the `boats` of `sea.example`, for whoever has rights in the wrong group.
+    if plural.contains('.') {
+        return Ok(None);
+    }
     if let Some(known) = app.definitions.read().find(group, version, plural) {
         return Ok(Some(known));
     }

@@ -364,3 +364,15 @@ fn a_token_outlives_the_rotation_of_its_key_until_that_is_forgotten() {
     cluster.restart();
     assert_eq!([code(&cluster, &old), code(&cluster, &new)], [401, 200]);
 }
+
+#[test]
+fn all_rights_in_a_group_are_none_in_one_whose_name_ends_with_it() {
+    let cluster = Cluster::start();
+    let definition = json!({"metadata": {"name": "boats.deep.sea.example"}, "spec": {"group": "deep.sea.example", "scope": "Cluster",
+        "names": {"plural": "boats", "kind": "Boat"}, "versions": [{"name": "v1", "served": true, "storage": true,
+            "schema": {"openAPIV3Schema": {"type": "object"}}}]}});
+    assert_eq!(post(&cluster, "/apis/apiextensions.k8s.io/v1/customresourcedefinitions", &definition).0, 201);
+    grant(&cluster, "sea", json!({"kind": "User", "name": "eve"}), &[rule("*", "sea.example", "*", &[])]);
+    let code = |path: &str| call(&cluster, Method::GET, path, &[("impersonate-user", "eve")], b"").0.as_u16();
+    assert_eq!(["/apis/deep.sea.example/v1/boats", "/apis/sea.example/v1/boats.deep"].map(code), [403, 404]);
+}

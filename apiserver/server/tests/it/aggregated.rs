@@ -216,3 +216,11 @@ fn a_group_of_this_server_that_was_pointed_elsewhere_can_be_had_back() {
     cluster.restart();
     until("jobs are back", || code(&cluster, "/apis/batch/v1/jobs") == 200);
 }
+
+#[test]
+fn what_was_authorized_for_another_group_is_not_passed_on() {
+    let cluster = beside_the_sea();
+    let code = |path: &str| call(&cluster, Method::GET, path, &[], b"").0.as_u16();
+    until("it isn't passed on", || code("/apis/sea.example/v1/boats") == 200);
+    assert_eq!(code("/apis/example/v1.sea/boats"), 404);
+}
