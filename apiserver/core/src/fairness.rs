@@ -74,7 +74,7 @@ struct Level {
     limits: Limits,
     running: u32,
     waiting: usize,
-    /// How far the flow was served that had the last seat: who comes anew begins here, and has no claim from idle times.
+    /// How far the foremost flow was served: who begins to wait does so here, and has no claim from the times when he didn't.
     clock: u64,
     flows: BTreeMap<String, Flow>,
 }
@@ -86,10 +86,10 @@ impl Level {
         kept.saturating_sub(self.running)
     }
 
-    /// The flow whose turn it is, and what its request wants.
+    /// The flow whose turn it is, and what its request wants. Of those that were served alike, it has waited longest.
     fn next(&self) -> Option<(&String, u32)> {
-        let waiting = self.flows.iter().filter_map(|(name, flow)| Some((flow.served, name, flow.waiting.front()?.1)));
-        waiting.min().map(|(_, name, seats)| (name, seats))
+        let waiting = self.flows.iter().filter_map(|(name, flow)| Some((flow.served, *flow.waiting.front()?, name)));
+        waiting.min().map(|(_, (_, seats), name)| (name, seats))
     }
 
     /// The part of its share that it uses, in thousandths.
@@ -101,8 +101,9 @@ impl Level {
         self.running += seats;
         if let Some(flow) = self.flows.get_mut(flow) {
             flow.running += 1;
+            // By one seat: who comes next doesn't pay for another's wide request.
+            self.clock = self.clock.max(flow.served + 1);
             flow.served += u64::from(seats);
-            self.clock = self.clock.max(flow.served.saturating_sub(u64::from(seats)));
         }
     }
 }
@@ -119,6 +120,8 @@ impl Seats {
     pub fn set(&mut self, all: u32, limits: BTreeMap<String, Limits>) {
         self.all = all;
         self.levels.retain(|name, level| limits.contains_key(name) || !level.flows.is_empty());
+        // One that is gone stays for its last requests, and lends all: its share is the others' now.
+        self.levels.values_mut().for_each(|level| level.limits.lends = level.limits.seats.unwrap_or(0));
         for (name, limits) in limits {
             self.levels.entry(name).or_default().limits = limits;
         }
@@ -156,8 +159,10 @@ impl Seats {
         });
         // A level that is gone meanwhile holds nothing against anybody.
         let Some(level) = self.levels.get_mut(&turn.level) else { return Verdict::Run };
-        let clock = level.clock;
-        let flow = level.flows.entry(turn.flow.clone()).or_insert_with(|| Flow { served: clock, ..Flow::default() });
+        let flow = level.flows.entry(turn.flow.clone()).or_default();
+        if flow.waiting.is_empty() {
+            flow.served = flow.served.max(level.clock);
+        }
         if has_room {
             level.give(&turn.flow, seats);
             return Verdict::Run;

@@ -163,3 +163,64 @@ fn a_level_borrows_no_more_than_it_may_and_keeps_nobody_from_the_rest() {
     };
     assert_eq!((running("capped", 0), running("free", 10)), (2, 8));
 }
+
+fn one_level(all: u32) -> Seats {
+    let mut seats = Seats::default();
+    seats.set(all, BTreeMap::from([("low".to_owned(), limits(all, 0))]));
+    seats
+}
+
+/// P3.
+#[test]
+fn those_who_ask_one_thing_after_another_take_turns_whatever_their_names() {
+    let (mut seats, mut asked, mut served) = (one_level(1), vec!["z", "z", "a", "b", "c"], String::new());
+    for (ticket, flow) in (0..).zip(&asked) {
+        seats.arrive(&turn("low", flow), 1, ticket);
+    }
+    let mut running = "z";
+    for ticket in 5..17 {
+        let called = seats.leave(&turn("low", running), 1);
+        seats.arrive(&turn("low", running), 1, ticket);
+        asked.push(running);
+        running = asked[usize::try_from(called[0]).expect("small")];
+        served.push_str(running);
+    }
+    assert!("abcz".chars().all(|flow| served.matches(flow).count() >= 2), "{served}");
+}
+
+/// P3.
+#[test]
+fn a_slow_request_saves_up_no_claim() {
+    let (mut seats, eve, bob) = (one_level(2), turn("low", "eve"), turn("low", "bob"));
+    seats.arrive(&eve, 1, 0);
+    seats.arrive(&bob, 1, 1);
+    for ticket in 2..50 {
+        seats.arrive(&bob, 1, ticket);
+        assert_eq!(seats.leave(&bob, 1), [ticket]);
+    }
+    for ticket in 50..60 {
+        seats.arrive(&eve, 1, ticket);
+    }
+    seats.arrive(&bob, 1, 60);
+    assert_eq!([seats.leave(&eve, 1), seats.leave(&eve, 1)], [[50], [60]]);
+}
+
+#[test]
+fn a_level_that_is_deleted_while_in_use_keeps_no_seats() {
+    let mut seats = one_level(10);
+    seats.arrive(&turn("low", "last"), 1, 0);
+    seats.set(10, BTreeMap::from([("high".to_owned(), limits(10, 0))]));
+    seats.leave(&turn("low", "last"), 1);
+    assert_eq!(seats.arrive(&turn("high", "node"), 10, 1), Verdict::Run);
+}
+
+#[test]
+fn nobody_stands_further_back_for_anothers_wide_request() {
+    let (mut seats, [first, lister, flood, modest]) = (one_level(10), ["a", "b", "c", "d"].map(|it| turn("low", it)));
+    seats.arrive(&first, 10, 0);
+    seats.arrive(&lister, 10, 1);
+    (2..12).for_each(|ticket| _ = seats.arrive(&flood, 1, ticket));
+    assert_eq!(seats.leave(&first, 10), [1]);
+    seats.arrive(&modest, 1, 12);
+    assert_eq!(seats.leave(&lister, 10)[..3], [2, 3, 12]);
+}
