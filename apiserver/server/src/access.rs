@@ -143,9 +143,10 @@ pub(crate) async fn authorize(app: &App, user: &User, wanted: &Attributes<'_>) -
     Ok(why)
 }
 
-/// Over a WebSocket these are begun by GET, and do as much as by POST.
+/// Over a WebSocket these are begun by GET, and do as much as by POST. What another server's of these names take is its own matter.
 fn further_verb(wanted: &Attributes<'_>) -> Option<&'static str> {
-    (wanted.verb == "get" && matches!(wanted.subresource, "exec" | "attach" | "portforward")).then_some("create")
+    let gets_pod = (wanted.verb, wanted.group, wanted.resource) == ("get", "", "pods");
+    (gets_pod && matches!(wanted.subresource, "exec" | "attach" | "portforward")).then_some("create")
 }
 
 /// What the audit log says of that.

@@ -4,7 +4,7 @@ use apiserver_server::FrontProxy;
 use http::Method;
 use serde_json::{Value, json};
 
-use crate::access::Caller;
+use crate::access::{Caller, grant, rule};
 use crate::aggregated::put_behind;
 use crate::cluster::Cluster;
 use crate::outside;
@@ -135,4 +135,12 @@ fn what_a_browser_says_by_http2_arrives_as_http1_wants_it() {
     let said = ["--http2", "-X", "POST", "-H", "Cookie: a=1", "-H", "Cookie: b=2"];
     let (_, told) = Caller::with_certificate(&cluster, "admin").send(&said, &format!("{BOATS}/b/proxy/x"));
     assert_eq!(["cookie", "content-length"].map(|name| told["headers"][name].as_str()), [Some("a=1; b=2"), Some("0")]);
+}
+
+/// As by KubeVirt's roles.
+#[test]
+fn another_servers_ports_are_forwarded_for_who_may_get_them() {
+    let (cluster, alice) = (before_a_mirror(), json!({"kind": "User", "name": "alice"}));
+    grant(&cluster, "sailor", alice, &[rule("get", "sea.example", "boats/portforward", &[])]);
+    assert_eq!(Caller::with_token(&cluster, "s3cret").get(&format!("{BOATS}/b/portforward/22")).0, 200);
 }
