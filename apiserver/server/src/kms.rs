@@ -75,7 +75,9 @@ impl Kms {
     /// Takes the service's `unix://` address; it is connected to when it is asked.
     pub(crate) fn new(endpoint: &str, timeout: Duration) -> Result<Self, String> {
         let path = endpoint.strip_prefix("unix://").filter(|path| !path.is_empty());
-        let path = PathBuf::from(path.ok_or_else(|| format!("the endpoint {endpoint:?} is no unix:// address"))?);
+        let path = path.ok_or_else(|| format!("the endpoint {endpoint:?} is no unix:// address"))?;
+        // An abstract socket. Source: kms `pkg/util` ParseEndpoint.
+        let path = PathBuf::from(path.strip_prefix("/@").map_or_else(|| path.to_owned(), |name| format!("\0{name}")));
         let connector = tower::service_fn(move |_: Uri| {
             let path = path.clone();
             async move { UnixStream::connect(path).await.map(TokioIo::new) }

@@ -1,5 +1,7 @@
 //! Secrets whose keys another program looks after.
 
+use std::os::linux::net::SocketAddrExt as _;
+use std::os::unix::net::{SocketAddr, UnixListener};
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -80,7 +82,9 @@ async fn serve(request: Request<Incoming>, plugin: Arc<Plugin>) -> Result<Respon
 
 /// A key management service.
 fn plugin(socket: &Path) -> Arc<Plugin> {
-    let listener = std::os::unix::net::UnixListener::bind(socket).expect("a socket");
+    let name = socket.to_str().and_then(|path| path.strip_prefix("/@"));
+    let address = name.map_or_else(|| SocketAddr::from_pathname(socket), SocketAddr::from_abstract_name);
+    let listener = UnixListener::bind_addr(&address.expect("an address")).expect("a socket");
     listener.set_nonblocking(true).expect("non-blocking");
     let plugin = Arc::<Plugin>::default();
     let own = plugin.clone();
@@ -191,4 +195,11 @@ fn a_service_is_asked_for_a_seed_and_not_for_each_secret() {
         stored(&first, "/registry/core/secrets/default/a").contains("\u{12}\u{2}k7")
     };
     assert!((0..120).any(has_moved));
+}
+
+#[test]
+fn a_service_may_have_an_abstract_socket() {
+    let (_, [first, second]) = two_servers(Path::new(&format!("/@keelson-{}", std::process::id())));
+    assert_eq!(post(&first, SECRETS, &json!({"metadata": {"name": "a"}})).0, StatusCode::CREATED);
+    assert_eq!(call(&second, Method::GET, &format!("{SECRETS}/a"), &[], b"").0, StatusCode::OK);
 }
