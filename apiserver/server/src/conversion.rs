@@ -18,16 +18,15 @@ use api::resources::Resource;
 use api::status::Status;
 use apiserver_core::custom::{Version, conversion};
 use apiserver_core::options::ListOptions;
-use apiserver_core::{meta, storage_form};
+use apiserver_core::{meta, storage_form, stored};
 use bytes::Bytes;
 use serde_json::Value;
 
 use crate::app::{App, fresh_uid};
-use crate::read;
 use crate::router::Target;
 use crate::storage::Stored;
-use crate::webhooks;
 use crate::written::Written;
+use crate::{definitions, read, webhooks};
 
 /// Whether an object may be other than its stored bytes say: a webhook converts it, or it lacks defaults.
 pub(crate) fn is_seen_otherwise(target: &Target) -> bool {
@@ -48,7 +47,19 @@ pub(crate) fn has_webhook(target: &Target) -> bool {
 
 /// Stored bytes as those of the target's version, if that takes no decoding.
 pub(crate) fn as_served(target: &Target, bytes: &Bytes) -> Option<Bytes> {
-    if read::is_native(target.resource) { Some(bytes.clone()) } else { target.custom.as_ref()?.as_served(bytes) }
+    match (read::is_native(target.resource), &target.custom) {
+        (true, Some(custom)) if is_unexpected(custom, bytes) => None,
+        (true, _) => Some(bytes.clone()),
+        (false, custom) => custom.as_ref()?.as_served(bytes),
+    }
+}
+
+/// Whether bytes are of a version that nothing is stored in, as far as this one's definition knows.
+fn is_unexpected(custom: &Version, bytes: &[u8]) -> bool {
+    stored::api_version(bytes).is_some_and(|version| match read::is_native(custom.resource) {
+        true => version.rsplit('/').next() != Some(custom.resource.version),
+        false => custom.schema_of(version).is_none(),
+    })
 }
 
 /// A stored object on its way to a reader.
@@ -83,6 +94,15 @@ pub(crate) async fn decode(app: &App, target: &Target, found: &Stored) -> Result
 
 /// The same of many objects, which are asked for together.
 pub(crate) async fn decode_all(app: &App, target: &Target, found: &[Stored]) -> Result<Vec<Value>, Status> {
+    // Taken for one of this version, what a later definition has stored would lose its fields.
+    if let Some(custom) = &target.custom
+        && found.iter().any(|one| is_unexpected(custom, &one.value))
+    {
+        let newest = Box::pin(definitions::newest(app, custom)).await?;
+        if newest.is_none_or(|newest| newest["metadata"]["generation"] != custom.generation) {
+            return Err(Status::service_unavailable("the definition of this resource has changed").retry_after(1));
+        }
+    }
     let Some(custom) = target.custom.as_ref().filter(|_| is_seen_otherwise(target)) else {
         return found.iter().map(|found| read::decode(target.resource, found)).collect();
     };

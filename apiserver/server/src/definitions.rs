@@ -218,6 +218,14 @@ pub(crate) async fn find(app: &App, group: &str, version: &str, plural: &str) ->
     Ok(custom::versions(&found).into_iter().find(|served| served.resource.version == version))
 }
 
+/// A version's definition as the store has it now; `None` if it is gone, though another may have its name.
+pub(crate) async fn newest(app: &App, version: &Version) -> Result<Option<Value>, Status> {
+    let Some(target) = definition(&name_of(version.resource)) else { return Ok(None) };
+    let found = app.storage.get(&target.key()).await.map_err(storage_status)?;
+    let found = found.map(|found| read::decode(target.resource, &found)).transpose()?;
+    Ok(found.filter(|found| meta::uid(found) == version.uid))
+}
+
 /// Gives a definition those of its names that are free (D2). Its author is answered afterwards, and so can use it at once.
 pub(crate) async fn establish(app: &Arc<App>, own: &str) {
     let Some(target) = definition(own) else { return };

@@ -1,12 +1,16 @@
 //! A custom resource whose versions differ, and a webhook that knows how.
 
+use std::sync::mpsc;
+use std::time::Duration;
+
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use http::{Method, StatusCode};
+use parking_lot::Mutex;
 use serde_json::{Value, json};
 
 use crate::cluster::Cluster;
-use crate::judges::until;
+use crate::judges::{GROUP, until};
 use crate::outside;
 use crate::wire::{call, post};
 
@@ -152,7 +156,7 @@ fn a_watch_that_is_behind_ends_in_time() {
     const BOATS_MADE: usize = 8;
     let cluster = Cluster::start();
     let slow = outside::serve(cluster.dir.path(), |_, review| {
-        std::thread::sleep(std::time::Duration::from_millis(500));
+        std::thread::sleep(Duration::from_millis(500));
         convert(review)
     });
     let mut definition = definition(&cluster, "v1");
@@ -183,4 +187,62 @@ fn what_an_earlier_definition_has_left_is_converted_too() {
     until("it is still served", || get().0 == StatusCode::NOT_FOUND);
     assert_eq!(post(&cluster, DEFINITIONS, &definition(&cluster, "v2")).0, StatusCode::CREATED);
     assert_eq!(get().1["spec"], json!({"rig": {"sails": 2}}));
+}
+
+fn ketch(name: &str) -> Value {
+    json!({"kind": "Boat", "apiVersion": "sea.example/v1", "metadata": {"name": name}, "spec": {"sails": 2}})
+}
+
+fn merge_into(cluster: &Cluster, path: &str, patch: &Value) -> StatusCode {
+    let media = [("content-type", "application/merge-patch+json")];
+    call(cluster, Method::PATCH, path, &media, patch.to_string().as_bytes()).0
+}
+
+/// The answer to a write of version 1 that waits for a webhook while something else happens.
+fn held_up(cluster: &Cluster, write: impl FnOnce() -> StatusCode + Send, meanwhile: impl FnOnce()) -> StatusCode {
+    let ((asked, is_asked), (go_on, may_go_on)) = (mpsc::channel(), mpsc::channel::<()>());
+    let may_go_on = Mutex::new(may_go_on);
+    let address = outside::serve(cluster.dir.path(), move |_, review| {
+        let is_meant = review["request"]["dryRun"] != true;
+        if is_meant {
+            _ = asked.send(());
+            _ = may_go_on.lock().recv();
+        }
+        let response = json!({"uid": review["request"]["uid"], "allowed": is_meant});
+        json!({"kind": "AdmissionReview", "apiVersion": "admission.k8s.io/v1", "response": response})
+    });
+    let bundle = STANDARD.encode(std::fs::read(cluster.dir.path().join("ca.crt")).expect("the CA"));
+    let rule =
+        json!({"operations": ["*"], "apiGroups": ["sea.example"], "apiVersions": ["v1"], "resources": ["boats"]});
+    let hook = json!({"name": "slow.sea.example", "rules": [rule], "matchPolicy": "Exact", "sideEffects": "None",
+        "admissionReviewVersions": ["v1"], "clientConfig": {"url": format!("https://{address}/"), "caBundle": bundle}});
+    let hooks = json!({"metadata": {"name": "slow"}, "webhooks": [hook]});
+    assert_eq!(post(cluster, &format!("{GROUP}/validatingwebhookconfigurations"), &hooks).0, StatusCode::CREATED);
+    until("the webhook isn't asked", || post(cluster, &format!("{}?dryRun=All", BOATS[0]), &ketch("dry")).0 == 400);
+    std::thread::scope(|scope| {
+        let writing = scope.spawn(write);
+        is_asked.recv_timeout(Duration::from_secs(10)).expect("a review");
+        meanwhile();
+        drop(go_on);
+        writing.join().expect("an answer")
+    })
+}
+
+#[test]
+fn a_patch_that_a_migration_overtakes_loses_no_fields() {
+    let cluster = Cluster::start();
+    post(&cluster, DEFINITIONS, &definition(&cluster, "v1"));
+    assert_eq!(post(&cluster, BOATS[0], &ketch("a")).0, StatusCode::CREATED);
+    let ([old, new], get) =
+        (BOATS.map(|boats| format!("{boats}/a")), |path: &str| call(&cluster, Method::GET, path, &[], b"").1);
+    let label = || merge_into(&cluster, &old, &json!({"metadata": {"labels": {"a": "b"}}}));
+    let answered = held_up(&cluster, label, || {
+        let hash = || get("/apis/sea.example/v2")["resources"][0]["storageVersionHash"].clone();
+        let (before, path) = (hash(), format!("{DEFINITIONS}/boats.sea.example"));
+        assert_eq!(merge_into(&cluster, &path, &definition(&cluster, "v2")), StatusCode::OK);
+        until("version 1 is still stored", || hash() != before);
+        assert_eq!(merge_into(&cluster, &new, &json!({})), StatusCode::OK);
+    });
+    assert_eq!(get(&new)["spec"], json!({"rig": {"sails": 2}}));
+    assert_eq!([answered, label()], [StatusCode::SERVICE_UNAVAILABLE, StatusCode::OK]);
 }
