@@ -71,9 +71,11 @@ impl Line {
         let agent = (header::USER_AGENT, HeaderValue::from_static("kube-apiserver-admission"));
         let mut headers = HeaderMap::from_iter([(header::CONTENT_TYPE, json.clone()), (header::ACCEPT, json), agent]);
         headers.extend(self.authorization.clone().map(|shown| (header::AUTHORIZATION, shown)));
+        // A whole page of a list is converted at once, and may grow by that.
+        let most = ANSWER_BYTES_MAX + if self.sort == Sort::Converting { 2 * review.len() } else { 0 };
         let request =
             outgoing::request(&self.to, Method::POST, &format!("{}{query}", self.path), headers, full(review))?;
-        outgoing::ask_over(&mut self.sender, &self.to, request, ANSWER_BYTES_MAX).await
+        outgoing::ask_over(&mut self.sender, &self.to, request, most).await
     }
 }
 

@@ -246,3 +246,16 @@ fn a_patch_that_a_migration_overtakes_loses_no_fields() {
     assert_eq!(get(&new)["spec"], json!({"rig": {"sails": 2}}));
     assert_eq!([answered, label()], [StatusCode::SERVICE_UNAVAILABLE, StatusCode::OK]);
 }
+
+#[test]
+fn a_page_is_converted_though_no_answer_of_a_webhook_could_hold_it() {
+    let cluster = Cluster::start();
+    post(&cluster, DEFINITIONS, &definition(&cluster, "v1"));
+    for number in 0..35 {
+        let mut boat = ketch(&format!("b{number}"));
+        boat["metadata"]["annotations"] = json!({"cargo": "x".repeat(200_000)});
+        assert_eq!(post(&cluster, BOATS[0], &boat).0, StatusCode::CREATED);
+    }
+    let (_, list) = call(&cluster, Method::GET, &format!("{}?limit=500", BOATS[1]), &[], b"");
+    assert_eq!(list["items"].as_array().map(Vec::len), Some(35), "{}", list["message"]);
+}
