@@ -15,7 +15,7 @@ use crate::admission::Admission;
 use crate::app::{App, fresh_uid, moment};
 use crate::http::{Body, Call};
 use crate::read::{self, storage_status};
-use crate::router::{Target, view};
+use crate::router::{Target, unknown_path, view};
 use crate::storage::{Change, Seen as SeenAt, StorageError, Write};
 use crate::write::{CONFLICTS_MAX, encode_managed};
 use crate::written::{self, Written};
@@ -102,8 +102,6 @@ async fn make(
         if later.is_none() {
             admission.validate_new(&object, owned.as_deref()).await?;
         }
-        // Webhooks may have taken their time.
-        check_defined(app, target, &object)?;
         let defined = (resource.group == definitions::GROUP && !dry_run).then(|| meta::name(&object).to_owned());
         match (
             store(
@@ -189,7 +187,16 @@ struct Entry<'a> {
 
 /// Stores a prepared object of the target's version; see [`insert`].
 async fn store(app: &App, target: &Target, object: Value, entry: Entry<'_>) -> Result<Written, Status> {
-    match conversion::to_store(app, target, &object).await? {
+    let converted = conversion::to_store(app, target, &object).await?;
+    // Webhooks may have taken their time. A definition that isn't known here is gone, or very young.
+    check_defined(app, target, &object)?;
+    let unknown = target.custom.as_ref().filter(|_| app.definitions.read().versions(target.resource).is_empty());
+    if let Some(version) = unknown
+        && Box::pin(definitions::newest(app, version)).await?.is_none_or(|newest| meta::is_deleting(&newest))
+    {
+        return Err(unknown_path());
+    }
+    match converted {
         None => insert(app, target.resource, object, entry).await,
         Some((native, stored)) => {
             Box::pin(conversion::back(app, target, insert(app, native, stored, entry).await?)).await

@@ -259,3 +259,18 @@ fn a_page_is_converted_though_no_answer_of_a_webhook_could_hold_it() {
     let (_, list) = call(&cluster, Method::GET, &format!("{}?limit=500", BOATS[1]), &[], b"");
     assert_eq!(list["items"].as_array().map(Vec::len), Some(35), "{}", list["message"]);
 }
+
+/// D1.
+#[test]
+fn no_object_is_made_after_its_definition_has_gone() {
+    let cluster = Cluster::start();
+    post(&cluster, DEFINITIONS, &definition(&cluster, "v1"));
+    let list = || call(&cluster, Method::GET, BOATS[0], &[], b"");
+    let create = || post(&cluster, BOATS[0], &ketch("late")).0;
+    let answered = held_up(&cluster, create, || {
+        call(&cluster, Method::DELETE, &format!("{DEFINITIONS}/boats.sea.example"), &[], b"");
+        until("it is still served", || list().0 == StatusCode::NOT_FOUND);
+    });
+    post(&cluster, DEFINITIONS, &definition(&cluster, "v1"));
+    assert_eq!((answered, &list().1["items"]), (StatusCode::NOT_FOUND, &json!([])));
+}
