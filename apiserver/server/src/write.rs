@@ -85,7 +85,7 @@ pub(crate) async fn update(app: &Arc<App>, call: &Call, target: &Target) -> Resu
 
 /// A new version of an object, unless it doesn't say which one it replaces and its kind asks for that.
 fn seen(target: &Target, new: Value) -> Result<Value, Status> {
-    if meta::resource_version(&new).is_empty() && !kinds::may_be_replaced_unseen(target.resource) {
+    if matches!(meta::resource_version(&new), "" | "0") && !kinds::may_be_replaced_unseen(target.resource) {
         let cause = Cause::worded("metadata.resourceVersion", "Invalid value: 0: must be specified for an update");
         return Err(Status::invalid(target.resource.group, target.resource.name, target.name(), vec![cause]));
     }

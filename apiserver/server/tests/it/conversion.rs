@@ -274,3 +274,13 @@ fn no_object_is_made_after_its_definition_has_gone() {
     post(&cluster, DEFINITIONS, &definition(&cluster, "v1"));
     assert_eq!((answered, &list().1["items"]), (StatusCode::NOT_FOUND, &json!([])));
 }
+
+#[test]
+fn who_replaces_version_0_has_seen_none() {
+    let (cluster, mut boat) = (Cluster::start(), ketch("a"));
+    post(&cluster, DEFINITIONS, &definition(&cluster, "v1"));
+    assert_eq!(post(&cluster, BOATS[0], &boat).0, StatusCode::CREATED);
+    boat["metadata"]["resourceVersion"] = "0".into();
+    let (path, media) = (format!("{}/a", BOATS[0]), [("content-type", "application/json")]);
+    assert_eq!(call(&cluster, Method::PUT, &path, &media, boat.to_string().as_bytes()).0, 422);
+}
