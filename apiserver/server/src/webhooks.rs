@@ -25,6 +25,8 @@ use crate::read;
 
 /// Largest answer: an object and a patch of it.
 const ANSWER_BYTES_MAX: usize = 2 * crate::http::BODY_BYTES_MAX;
+/// What a conversion may take; its definition has no say in that.
+const CONVERSION_SECONDS: u64 = 30;
 /// The port of a service that doesn't name one.
 const PORT: u64 = 443;
 
@@ -88,7 +90,8 @@ fn kept(app: &App, sort: Sort, config: &Value) -> Option<Line> {
 
 /// Sends a review; the answer, or why there is none.
 pub(crate) async fn ask(app: &App, sort: Sort, hook: &Value, review: &Value) -> Result<Value, String> {
-    let (config, seconds) = (&hook["clientConfig"], webhook::seconds(hook));
+    let config = &hook["clientConfig"];
+    let seconds = if sort == Sort::Converting { CONVERSION_SECONDS } else { webhook::seconds(hook) };
     let query = format!("?timeout={seconds}s");
     let sent = Box::pin(send(app, sort, config, &query, review));
     // In Go's words, which Kubernetes' conformance tests look for.

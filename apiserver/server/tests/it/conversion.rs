@@ -284,3 +284,18 @@ fn who_replaces_version_0_has_seen_none() {
     let (path, media) = (format!("{}/a", BOATS[0]), [("content-type", "application/json")]);
     assert_eq!(call(&cluster, Method::PUT, &path, &media, boat.to_string().as_bytes()).0, 422);
 }
+
+#[test]
+fn a_conversion_is_given_half_a_minute() {
+    let (cluster, (asked, heard)) = (Cluster::start(), std::sync::mpsc::channel());
+    let address = outside::serve(cluster.dir.path(), move |request, review| {
+        asked.send(request.uri.to_string()).expect("the test listens");
+        convert(review)
+    });
+    let mut definition = definition(&cluster, "v1");
+    definition["spec"]["conversion"]["webhook"]["clientConfig"]["url"] = format!("https://{address}/convert").into();
+    assert_eq!(post(&cluster, DEFINITIONS, &definition).0, StatusCode::CREATED);
+    let boat = json!({"kind": "Boat", "apiVersion": "sea.example/v2", "metadata": {"name": "b"}, "spec": {"rig": {"sails": 2}}});
+    assert_eq!(post(&cluster, BOATS[1], &boat).0, StatusCode::CREATED);
+    assert_eq!(heard.try_recv().expect("a question"), "/convert?timeout=30s");
+}
