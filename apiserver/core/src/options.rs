@@ -20,6 +20,11 @@ impl Query {
         Self(form_urlencoded::parse(raw.as_bytes()).into_owned().collect())
     }
 
+    /// Spelled so that another server reads the same: Go drops a parameter that has a `;` or a stray `%`.
+    pub fn encode(&self) -> String {
+        form_urlencoded::Serializer::new(String::new()).extend_pairs(&self.0).finish()
+    }
+
     /// The first value of a parameter; `None` if absent.
     pub fn get(&self, name: &str) -> Option<&str> {
         self.0.iter().find(|(n, _)| n == name).map(|(_, v)| v.as_str())
@@ -37,7 +42,7 @@ impl Query {
 
     /// A boolean parameter, read as Go's conversion does: absent, `0` and `false` are false.
     pub fn flag(&self, name: &str) -> bool {
-        !matches!(self.get(name), None | Some("0" | "false" | "False" | "FALSE"))
+        self.get(name).is_some_and(|value| value != "0" && !value.eq_ignore_ascii_case("false"))
     }
 
     fn number(&self, name: &str) -> Result<Option<i64>, Status> {

@@ -30,6 +30,7 @@ fn harbour(asked: &Parts, _: &Value) -> Value {
         "/apis/sea.example/v1/namespaces/default/boats" => {
             json!({"kind": "BoatList", "apiVersion": "sea.example/v1", "metadata": {}, "items": [boat]})
         }
+        "/apis/sea.example/v1/echoes" => json!({"query": asked.uri.query()}),
         "/openapi/v2" => {
             let list = json!({"get": {"responses": {"200": {"schema": {"$ref": "#/definitions/example.Boat"}}}}});
             json!({"swagger": "2.0", "paths": {"/apis/sea.example/v1/boats": list, "/version": {}},
@@ -223,4 +224,20 @@ fn what_was_authorized_for_another_group_is_not_passed_on() {
     let code = |path: &str| call(&cluster, Method::GET, path, &[], b"").0.as_u16();
     until("it isn't passed on", || code("/apis/sea.example/v1/boats") == 200);
     assert_eq!(code("/apis/example/v1.sea/boats"), 404);
+}
+
+/// Go would drop the selector by whose name a list was allowed, and list all.
+#[test]
+fn a_query_is_passed_on_as_it_was_authorized() {
+    let cluster = beside_the_sea();
+    let ask = |query: &str, headers: &[(&str, &str)]| {
+        call(&cluster, Method::GET, &format!("/apis/sea.example/v1/echoes?{query}"), headers, b"")
+    };
+    until("it isn't passed on", || ask("", &[]).0 == 200);
+    let selector = "fieldSelector=metadata.name%3Dmine%2Cmetadata.name%21%3D";
+    for (sent, passed) in [(";", "%3B"), ("%zz", "%25zz")] {
+        assert_eq!(ask(&format!("{selector}{sent}"), &[]).1["query"], format!("{selector}{passed}"));
+    }
+    let refusal = ask("watch=fAlse", &[("impersonate-user", "eve")]).1;
+    assert!(refusal["message"].as_str().is_some_and(|why| why.contains("cannot list")), "{refusal}");
 }
