@@ -174,7 +174,8 @@ impl Pages {
         Ok(Self {
             target: target.clone(),
             options: options.clone(),
-            start: format!("{prefix}{}", token.as_ref().map_or(name.unwrap_or(""), |token| &token.start)),
+            // Anybody can make a token: it mustn't widen what was authorized, and spared a turn, as one object.
+            start: format!("{prefix}{}", token.as_ref().map(|token| token.start.as_str()).max(name).unwrap_or("")),
             end: name.map_or_else(|| prefix_end(&prefix), |name| format!("{prefix}{name}\0")),
             revision: match (&token, options.version_match, options.resource_version) {
                 (Some(token), _, _) => token.revision.max(0),
@@ -348,5 +349,24 @@ impl<'a> Selection<'a> {
             }
         }
         Ok(fieldset::matches(resource, options, &decode(resource, item)?))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use apiserver_core::options::Query;
+
+    use super::*;
+
+    #[test]
+    fn no_token_makes_a_list_of_one_name_read_others() {
+        let target = Target::of(api::resources::find("", "v1", "secrets").expect("built in"), "a", "");
+        for (start, first) in [("0", "mine"), ("mine\0", "mine\0")] {
+            let token = Continue { revision: -1, start: start.to_owned() }.encode();
+            let query = Query::parse(&format!("fieldSelector=metadata.name%3Dmine&continue={token}"));
+            let options = ListOptions::parse(&query, false).expect("valid options");
+            let pages = Pages::of(&target, &options, PAGE_BYTES).expect("a valid token");
+            assert_eq!(pages.start, format!("/registry/core/secrets/a/{first}"));
+        }
     }
 }
