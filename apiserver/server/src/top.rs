@@ -39,7 +39,7 @@ pub(crate) async fn answer(app: &Arc<App>, call: &Call, place: &ResourcePath) ->
         return Err(Status::method_not_allowed_generic());
     }
     // As metrics-server: what is measured when it is asked for can't be watched.
-    if call.query.flag("watch") {
+    if place.is_watch || call.query.flag("watch") {
         return Err(Status::method_not_allowed_generic());
     }
     let kind = match (place.resource.as_str(), &place.subresource) {

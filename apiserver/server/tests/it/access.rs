@@ -376,3 +376,10 @@ fn all_rights_in_a_group_are_none_in_one_whose_name_ends_with_it() {
     let code = |path: &str| call(&cluster, Method::GET, path, &[("impersonate-user", "eve")], b"").0.as_u16();
     assert_eq!(["/apis/deep.sea.example/v1/boats", "/apis/sea.example/v1/boats.deep"].map(code), [403, 404]);
 }
+
+#[test]
+fn what_is_authorized_as_a_watch_of_usage_is_not_answered_as_a_list() {
+    let cluster = Cluster::start();
+    let code = |rest| call(&cluster, Method::GET, &format!("/apis/metrics.k8s.io/v1beta1/{rest}"), &[], b"").0.as_u16();
+    assert_eq!(["pods", "pods?watch=1", "watch/pods"].map(code), [200, 405, 405]);
+}
