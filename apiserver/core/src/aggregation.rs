@@ -53,7 +53,25 @@ const GROUPS: [(&str, i64); 21] = [
 /// Groups that came later.
 const LATER: i64 = 15_800;
 /// Custom resources.
-const CUSTOM: (i64, i64) = (1000, 100);
+pub(crate) const CUSTOM: (i64, i64) = (1000, 100);
+
+/// A group version of another server, and where it stands in discovery.
+#[derive(Debug, Hash)]
+pub struct Ranked {
+    pub(crate) place: (&'static str, &'static str),
+    /// Of its group, and of the version in it.
+    pub(crate) priorities: (i64, i64),
+}
+
+impl Ranked {
+    /// `None` if this server answers the APIService itself.
+    pub fn of(service: &Value) -> Option<Self> {
+        let (group, version) = remote(service)?;
+        let priority = |field: &str| service["spec"][field].as_i64().unwrap_or(0);
+        let priorities = (priority("groupPriorityMinimum"), priority("versionPriority"));
+        Some(Self { place: (resources::intern(group), resources::intern(version)), priorities })
+    }
+}
 
 /// The label of APIServices that this server makes: for as long as it runs, or as long as a definition says so.
 const MANAGED: &str = "kube-aggregator.kubernetes.io/automanaged";
@@ -214,7 +232,7 @@ mod tests {
         let found = Listed::default().resources("sea.example", "v1", &list);
         assert_eq!((found[0].name, found[0].singular, found[0].short_names.as_slice()), ("boats", "boat", &["bt"][..]));
         assert_eq!((found[1].subresource, found[1].kind_group), (Some("scale"), Some("autoscaling")));
-        let offer = crate::discovery::Offer { config: &Default::default(), customs: &found };
+        let offer = crate::discovery::Offer { config: &Default::default(), customs: &found, remote: &[] };
         let shown = crate::discovery::resource_list("sea.example", "v1", offer).expect("served");
         assert_eq!(shown["resources"][0]["shortNames"], json!(["bt"]));
         assert!(std::ptr::eq(found[0], Listed::default().resources("sea.example", "v1", &list)[0]), "once for all");

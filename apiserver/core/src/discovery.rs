@@ -3,9 +3,12 @@
 //! Only what is served is listed, so that no client is led to a 404.
 //! Source: `apidiscovery.k8s.io/v2` and `meta/v1` APIResourceList.
 
+use std::cmp::Reverse;
+
 use api::resources::{self, Resource};
 use serde_json::{Value, json};
 
+use crate::aggregation::{CUSTOM, Ranked};
 use crate::runtime_config::RuntimeConfig;
 
 /// Subresources besides `status` that the apiserver serves.
@@ -58,12 +61,14 @@ pub struct Offer<'a> {
     pub config: &'a RuntimeConfig,
     /// The others, with their subresources.
     pub customs: &'a [&'static Resource],
+    /// The group versions of other servers, which may have no resources, or never have said which.
+    pub remote: &'a [Ranked],
 }
 
 impl<'a> Offer<'a> {
     /// Kubernetes' own resources alone.
     pub fn built_in(config: &'a RuntimeConfig) -> Self {
-        Self { config, customs: &[] }
+        Self { config, customs: &[], remote: &[] }
     }
 }
 
@@ -73,12 +78,18 @@ fn served<'a>(group: &'a str, version: &'a str, offer: Offer<'a>) -> impl Iterat
     own.chain(offer.customs.iter().copied().filter(move |r| (r.group, r.version) == (group, version)))
 }
 
-/// Group versions that are served, in discovery order: group, then its versions, best first. Custom ones follow by name.
+/// Group versions that are served, in discovery order: group, then its versions, best first. Others follow by priority and name.
 pub fn groups(offer: Offer<'_>) -> Vec<(&'static str, Vec<&'static str>)> {
     let own = resources::group_versions().iter().map(|gv| (gv.group, gv.version));
     let own = own.filter(|(group, version)| served(group, version, Offer::built_in(offer.config)).next().is_some());
-    let mut others: Vec<(&str, &str)> = offer.customs.iter().map(|r| (r.group, r.version)).collect();
-    others.sort_by_key(|(group, version)| (*group, std::cmp::Reverse(resources::version_rank(version))));
+    let customs = offer.customs.iter().map(|r| (r.group, r.version));
+    let mut others: Vec<(&str, &str)> = customs.chain(offer.remote.iter().map(|one| one.place)).collect();
+    others.sort_by_cached_key(|&(group, version)| {
+        let mut beside = offer.remote.iter().filter(|one| one.place.0 == group);
+        let of_group = beside.clone().map(|one| one.priorities.0).max().unwrap_or(CUSTOM.0);
+        let of_version = beside.find(|one| one.place.1 == version).map_or(CUSTOM.1, |one| one.priorities.1);
+        (Reverse(of_group), group, Reverse((of_version, resources::version_rank(version))))
+    });
     let mut groups = Vec::new();
     own.chain(others).for_each(|(group, version)| add(&mut groups, group, version));
     groups
@@ -109,22 +120,20 @@ fn group_document(name: &str, versions: &[&str]) -> Value {
     json!({"name": name, "versions": all, "preferredVersion": all.first()})
 }
 
-/// `GET /apis`. `silent` are groups and versions of other servers that don't answer, and may never have said what they serve.
-pub fn group_list(offer: Offer<'_>, silent: &[(String, String)]) -> Value {
-    let groups: Vec<Value> = named(offer, silent).map(|(name, versions)| group_document(name, &versions)).collect();
+/// `GET /apis`.
+pub fn group_list(offer: Offer<'_>) -> Value {
+    let groups: Vec<Value> = named(offer).map(|(name, versions)| group_document(name, &versions)).collect();
     json!({"kind": "APIGroupList", "apiVersion": "v1", "groups": groups})
 }
 
 /// All groups but the core one, with their versions.
-fn named<'a>(offer: Offer<'_>, silent: &'a [(String, String)]) -> impl Iterator<Item = (&'a str, Vec<&'a str>)> {
-    let mut all: Vec<(&str, Vec<&str>)> = groups(offer);
-    silent.iter().for_each(|(group, version)| add(&mut all, group, version));
-    all.into_iter().filter(|(name, _)| !name.is_empty())
+fn named(offer: Offer<'_>) -> impl Iterator<Item = (&'static str, Vec<&'static str>)> {
+    groups(offer).into_iter().filter(|(name, _)| !name.is_empty())
 }
 
 /// `GET /apis/GROUP`; `None` if the group isn't served.
-pub fn group(name: &str, offer: Offer<'_>, silent: &[(String, String)]) -> Option<Value> {
-    let (name, versions) = named(offer, silent).find(|(known, _)| *known == name)?;
+pub fn group(name: &str, offer: Offer<'_>) -> Option<Value> {
+    let (name, versions) = named(offer).find(|(known, _)| *known == name)?;
     let mut document = group_document(name, &versions);
     document["kind"] = "APIGroup".into();
     document["apiVersion"] = "v1".into();
@@ -232,7 +241,11 @@ fn aggregated_version(group: &str, version: &str, offer: Offer<'_>) -> Value {
             document
         })
         .collect();
-    json!({"version": version, "freshness": "Current", "resources": list})
+    let mut document = json!({"version": version, "freshness": "Current"});
+    if !list.is_empty() {
+        document["resources"] = list.into();
+    }
+    document
 }
 
 /// Of a built-in resource group and version are told only if they aren't its own; client-go shows its users the difference.

@@ -63,7 +63,7 @@ fn path_of(group: &str, version: &str) -> String {
 pub fn v3_index(config: &RuntimeConfig, customs: &[Arc<Version>]) -> Value {
     let mut paths = Map::new();
     let custom: Vec<_> = customs.iter().map(|version| version.resource).collect();
-    for (group, versions) in discovery::groups(Offer { config, customs: &custom }) {
+    for (group, versions) in discovery::groups(Offer { config, customs: &custom, remote: &[] }) {
         for version in versions {
             let path = path_of(group, version);
             let url = format!("/openapi/v3/{path}?hash={}", v3_hash(group, version, customs));

@@ -120,6 +120,11 @@ impl Aggregation {
         self.known.read().remote.get(&aggregation::name(group, version)).filter(|_| !version.contains('.')).cloned()
     }
 
+    /// Where all of them stand in discovery.
+    pub(crate) fn ranked(&self) -> Vec<aggregation::Ranked> {
+        self.known.read().remote.values().filter_map(|service| aggregation::Ranked::of(service)).collect()
+    }
+
     /// What all of them have, for discovery.
     pub(crate) fn resources(&self) -> Vec<&'static Resource> {
         self.listed.lock().values().flatten().copied().collect()
@@ -207,7 +212,8 @@ pub(crate) async fn look_after(app: Arc<App>) {
 /// Makes the APIServices of what this server answers itself, and ends those whose definition is gone.
 async fn register(app: &Arc<App>, is_start: bool) -> Result<(), Status> {
     let customs = app.definitions.read().resources();
-    let served = discovery::groups(discovery::Offer { config: &app.config.runtime_config, customs: &customs });
+    let served =
+        discovery::groups(discovery::Offer { config: &app.config.runtime_config, customs: &customs, remote: &[] });
     let served = served.iter().flat_map(|(group, versions)| versions.iter().map(move |version| (*group, *version)));
     // This server's way to know of them is not told of.
     let wanted: BTreeMap<String, (&str, &str)> = served

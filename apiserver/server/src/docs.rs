@@ -140,7 +140,8 @@ pub(crate) async fn answer(app: &Arc<App>, call: &Call) -> Result<Response<Body>
         (customs, definitions.all())
     };
     let config = &app.config.runtime_config;
-    let offer = Offer { config, customs: &customs };
+    let remote = app.aggregation.ranked();
+    let offer = Offer { config, customs: &customs, remote: &remote };
     match parts.as_slice() {
         [""] => Ok(json_reply(&root(offer))),
         ["metrics"] => {
@@ -162,15 +163,13 @@ pub(crate) async fn answer(app: &Arc<App>, call: &Call) -> Result<Response<Body>
             match negotiate::discovery(call.header(header::ACCEPT)) {
                 Discovery::Aggregated(version) => app.documents.discovery(call, core, version, offer, &silent).await,
                 _ if core => Ok(json_reply(&discovery::core_versions(&app.advertised()))),
-                _ => Ok(json_reply(&discovery::group_list(offer, &silent))),
+                _ => Ok(json_reply(&discovery::group_list(offer))),
             }
         }
         ["api", version] => discovery::resource_list("", version, Offer::built_in(config))
             .map(|d| json_reply(&d))
             .ok_or_else(unknown_path),
-        ["apis", group] => discovery::group(group, offer, &app.aggregation.unavailable())
-            .map(|d| json_reply(&d))
-            .ok_or_else(unknown_path),
+        ["apis", group] => discovery::group(group, offer).map(|d| json_reply(&d)).ok_or_else(unknown_path),
         ["apis", group, version] => {
             discovery::resource_list(group, version, offer).map(|d| json_reply(&d)).ok_or_else(unknown_path)
         }

@@ -85,7 +85,8 @@ impl Kept {
         let name = if core { "api" } else { "apis" };
         let content_type = format!("application/json;g=apidiscovery.k8s.io;v={version};as=APIGroupDiscoveryList");
         // A resource never changes, and no other takes its place in memory.
-        let source = hash((Vec::from_iter(offer.customs.iter().map(|resource| std::ptr::from_ref(*resource))), silent));
+        let addresses = offer.customs.iter().map(|resource| std::ptr::from_ref(*resource).addr()).collect::<Vec<_>>();
+        let source = hash((addresses, offer.remote, silent));
         let document = self.get(name, &content_type, &source).unwrap_or_else(|| {
             let mut document = discovery::aggregated(core, version, offer);
             for (group, version) in silent.iter().filter(|_| !core) {

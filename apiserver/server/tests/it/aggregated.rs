@@ -241,3 +241,25 @@ fn a_query_is_passed_on_as_it_was_authorized() {
     let refusal = ask("watch=fAlse", &[("impersonate-user", "eve")]).1;
     assert!(refusal["message"].as_str().is_some_and(|why| why.contains("cannot list")), "{refusal}");
 }
+
+/// Calico has `ippools` in both `projectcalico.org` and `crd.projectcalico.org`, and kubectl takes the first.
+#[test]
+fn other_servers_stand_by_their_priorities_though_they_have_no_resources() {
+    let (cluster, services) = (beside_the_sea(), "/apis/apiregistration.k8s.io/v1/apiservices");
+    let get = |path: &str, accept: &str| call(&cluster, Method::GET, path, &[("accept", accept)], b"").1;
+    let service = |name: &str| get(&format!("{services}/{name}"), "*/*");
+    for (version, priority) in [("v1", 20), ("v2", 10)] {
+        let name = format!("{version}.tide.example");
+        let api = json!({"metadata": {"name": name}, "spec": {"group": "tide.example", "version": version,
+            "service": service("v1.sea.example")["spec"]["service"], "insecureSkipTLSVerify": true,
+            "groupPriorityMinimum": 1500, "versionPriority": priority}});
+        assert_eq!(post(&cluster, services, &api).0, 201);
+        until("it isn't available", || service(&name)["status"]["conditions"][0]["reason"] == "Passed");
+    }
+    assert_eq!(get("/apis/tide.example", "*/*")["preferredVersion"]["version"], "v1");
+    for accept in ["*/*", "application/json;g=apidiscovery.k8s.io;v=v2;as=APIGroupDiscoveryList"] {
+        let all = get("/apis", accept).to_string();
+        let [tide, sea] = ["tide.example", "sea.example"].map(|group| all.find(group).expect("listed"));
+        assert!(tide < sea, "{accept}");
+    }
+}
