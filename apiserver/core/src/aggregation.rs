@@ -224,6 +224,20 @@ pub fn status(service: &Value, judged: Result<(), (&str, String)>, now: &str) ->
 mod tests {
     use super::*;
 
+    /// As all of `custom.metrics.k8s.io` are.
+    #[test]
+    fn subresources_without_their_resource_are_discovered() {
+        use crate::discovery::{self, Offer};
+        let one = |name: &str| json!({"name": name, "namespaced": true, "kind": "MetricValueList", "verbs": ["get"]});
+        let list = json!({"resources": [one("pods/knots"), one("pods/depth")]});
+        let found = Listed::default().resources("sea.example", "v1", &list);
+        let all = discovery::aggregated(false, "v2", Offer { customs: &found, ..Offer::built_in(&Default::default()) });
+        let sea = meta::items(&all, "/items").last().expect("a group");
+        let [pods] = meta::items(&sea["versions"][0], "/resources") else { panic!("{sea}") };
+        assert_eq!(json!([pods["resource"], pods["responseKind"]["kind"]]), json!(["pods", ""]));
+        assert_eq!(meta::items(pods, "/subresources").len(), 2);
+    }
+
     #[test]
     fn another_servers_resources_are_listed_as_it_lists_them() {
         let list = json!({"resources": [

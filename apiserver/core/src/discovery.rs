@@ -218,13 +218,14 @@ fn aggregated_version(group: &str, version: &str, offer: Offer<'_>) -> Value {
             .map(|r| json!({"subresource": r.subresource, "responseKind": response_kind(r), "verbs": r.verbs}))
             .collect()
     };
-    let list: Vec<Value> = served(group, version, offer)
+    let scope = |resource: &Resource| if resource.namespaced { "Namespaced" } else { "Cluster" };
+    let mut list: Vec<Value> = served(group, version, offer)
         .filter(|r| r.subresource.is_none())
         .map(|resource| {
             let mut document = json!({
                 "resource": resource.name,
                 "responseKind": response_kind(resource),
-                "scope": if resource.namespaced { "Namespaced" } else { "Cluster" },
+                "scope": scope(resource),
                 "singularResource": resource.singular,
                 "verbs": resource.verbs,
             });
@@ -241,6 +242,13 @@ fn aggregated_version(group: &str, version: &str, offer: Offer<'_>) -> Value {
             document
         })
         .collect();
+    // Another server may have subresources alone. Clients pass over a parent whose kind is empty.
+    for sub in served(group, version, offer).filter(|r| r.subresource.is_some()) {
+        if !list.iter().any(|parent| parent["resource"] == sub.name) {
+            list.push(json!({"resource": sub.name, "responseKind": {"group": "", "version": "", "kind": ""},
+                "scope": scope(sub), "singularResource": "", "verbs": [], "subresources": subresources(sub)}));
+        }
+    }
     let mut document = json!({"version": version, "freshness": "Current"});
     if !list.is_empty() {
         document["resources"] = list.into();
