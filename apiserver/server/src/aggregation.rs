@@ -38,6 +38,9 @@ const SOON: Duration = Duration::from_millis(250);
 const EVERY: Duration = Duration::from_secs(10);
 /// Between looks at one that is unavailable: until the next, its requests are refused.
 const WHILE_AWAY: Duration = Duration::from_secs(2);
+/// Questions of one look, and the time between them. One answer is enough: each may reach another of a Service's pods.
+const TRIES: u32 = 5;
+const TRY_EVERY: Duration = Duration::from_millis(200);
 const ANSWER_MAX: Duration = Duration::from_secs(5);
 const ANSWER_BYTES_MAX: usize = 4 << 20;
 /// Between looks at what another server says of its types, and the most that it may say.
@@ -359,11 +362,18 @@ async fn list(app: &App, service: &Value, group: &str, version: &str) -> Result<
         let place = format!("https://{}{path}", to.address);
         ("FailedDiscoveryCheck", format!("failing or missing response from {place}: {why}"))
     };
-    let asked = outgoing::ask(&to, Method::GET, &path, aggregator(), Default::default(), ANSWER_BYTES_MAX);
+    let asked = futures::future::select_ok((0..TRIES).map(|nth| Box::pin(ask_after(TRY_EVERY * nth, &to, &path))));
     let answered = tokio::time::timeout(ANSWER_MAX, asked).await;
     match answered.unwrap_or_else(|_| Err(format!("no answer within {ANSWER_MAX:?}"))) {
-        Ok((StatusCode::OK, body)) => api::raw::read(&body).map_err(|error| failed(error.to_string())),
-        Ok((code, _)) => Err(failed(format!("bad status from {path}: {code}"))),
+        Ok((list, _)) => Ok(list),
         Err(why) => Err(failed(why)),
+    }
+}
+
+async fn ask_after(pause: Duration, to: &Destination, path: &str) -> Result<Value, String> {
+    tokio::time::sleep(pause).await;
+    match outgoing::ask(to, Method::GET, path, aggregator(), Default::default(), ANSWER_BYTES_MAX).await? {
+        (StatusCode::OK, body) => api::raw::read(&body).map_err(|error| error.to_string()),
+        (code, _) => Err(format!("bad status from {path}: {code}")),
     }
 }

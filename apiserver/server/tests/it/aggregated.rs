@@ -1,5 +1,6 @@
 //! Another server behind this one, found by kubectl as if it were part of it.
 
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use base64::Engine as _;
@@ -262,4 +263,19 @@ fn other_servers_stand_by_their_priorities_though_they_have_no_resources() {
         let [tide, sea] = ["tide.example", "sea.example"].map(|group| all.find(group).expect("listed"));
         assert!(tide < sea, "{accept}");
     }
+}
+
+/// As if one of its pods were gone, and still among the endpoints.
+#[test]
+fn one_question_without_an_answer_makes_no_server_unavailable() {
+    let (cluster, is_first) = (Cluster::start(), AtomicBool::new(true));
+    let address = outside::serve(cluster.dir.path(), move |_, _| match is_first.swap(false, Ordering::Relaxed) {
+        true => Value::Null,
+        false => json!({"resources": []}),
+    });
+    put_behind(&cluster, address.port());
+    let service = "/apis/apiregistration.k8s.io/v1/apiservices/v1.sea.example";
+    let reason = || call(&cluster, Method::GET, service, &[], b"").1["status"]["conditions"][0]["reason"].clone();
+    until("it isn't looked at", || !reason().is_null());
+    assert_eq!(reason(), "Passed");
 }
