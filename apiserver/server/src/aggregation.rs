@@ -42,10 +42,10 @@ const WHILE_AWAY: Duration = Duration::from_secs(2);
 const TRIES: u32 = 5;
 const TRY_EVERY: Duration = Duration::from_millis(200);
 const ANSWER_MAX: Duration = Duration::from_secs(5);
-const ANSWER_BYTES_MAX: usize = 4 << 20;
-/// Between looks at what another server says of its types, and the most that it may say.
+/// An adapter lists each metric as a resource, once for each kind that has it.
+const ANSWER_BYTES_MAX: usize = 16 << 20;
+/// Between looks at what another server says of its types.
 const DOCUMENT_EVERY: Duration = Duration::from_secs(60);
-const DOCUMENT_BYTES_MAX: usize = 16 << 20;
 
 /// The APIServices, by name.
 #[derive(Debug, Default)]
@@ -325,7 +325,7 @@ async fn describe(app: &App, service: &Value, group: &str, version: &str) -> Res
     headers.insert(header::ACCEPT, HeaderValue::from_static("application/json"));
     headers.extend(etag.map(|etag| (header::IF_NONE_MATCH, etag)));
     let to = reach(app, service).await?;
-    let asked = outgoing::ask_whole(&to, Method::GET, "/openapi/v2", headers, Default::default(), DOCUMENT_BYTES_MAX);
+    let asked = outgoing::ask_whole(&to, Method::GET, "/openapi/v2", headers, Default::default(), ANSWER_BYTES_MAX);
     let answer =
         tokio::time::timeout(ANSWER_MAX, asked).await.map_err(|_| format!("no answer within {ANSWER_MAX:?}"))??;
     let mut documents = app.aggregation.documents.lock();

@@ -279,3 +279,17 @@ fn one_question_without_an_answer_makes_no_server_unavailable() {
     until("it isn't looked at", || !reason().is_null());
     assert_eq!(reason(), "Passed");
 }
+
+/// As prometheus-adapter does, with each of its metrics.
+#[test]
+fn a_server_that_lists_megabytes_of_resources_is_available() {
+    let cluster = Cluster::start();
+    let list = json!({"resources": [{"name": "pods/hits", "kind": "MetricValueList"}], "more": "x".repeat(5 << 20)});
+    let answer = move |asked: &Parts, _: &Value| {
+        if asked.uri.path() == "/apis/sea.example/v1" { list.clone() } else { json!({}) }
+    };
+    put_behind(&cluster, outside::serve(cluster.dir.path(), answer).port());
+    let path = "/apis/apiregistration.k8s.io/v1/apiservices/v1.sea.example";
+    let reason = || call(&cluster, Method::GET, path, &[], b"").1["status"]["conditions"][0]["reason"].clone();
+    until("it isn't available", || reason() == "Passed");
+}
