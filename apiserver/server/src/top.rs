@@ -86,13 +86,22 @@ async fn ask(app: &Arc<App>, mut names: Vec<String>) -> Result<HashMap<String, P
         let found = app.storage.get(&Target::of(nodes, "", &name).key()).await.ok()??;
         let node = read::decode(nodes, &found).ok().filter(|node| !is_silent(node))?;
         let agent = kubelet::agent(&node).ok()?;
-        match look(app, &name, &agent).await {
-            Ok(pair) => Some((name, pair)),
-            Err(error) => {
-                tracing::debug!(%error, name, "a node doesn't say what it uses");
-                None
-            }
-        }
+        let known = app.looks.0.lock().get(&name).cloned();
+        let first = match known.filter(|(at, _)| (APART.0..APART.1).contains(&at.elapsed())) {
+            Some(known) => known,
+            None => look(app, &name, &agent).await?,
+        };
+        Some((name, agent, first))
+    });
+    // All are asked once before any is waited for: else the pauses would add up.
+    let firsts: Vec<_> =
+        futures::stream::iter(looks).buffer_unordered(AGENTS_AT_ONCE).filter_map(std::future::ready).collect().await;
+    app.looks.0.lock().retain(|_, (at, _)| at.elapsed() < APART.1);
+    let looks = firsts.into_iter().map(|(name, agent, (at, before))| async move {
+        tokio::time::sleep(APART.0.saturating_sub(at.elapsed())).await;
+        let (at, after) = look(app, &name, &agent).await?;
+        app.looks.0.lock().insert(name.clone(), (at, after.clone()));
+        Some((name, [before, after]))
     });
     Ok(futures::stream::iter(looks).buffer_unordered(AGENTS_AT_ONCE).filter_map(std::future::ready).collect().await)
 }
@@ -102,21 +111,10 @@ fn is_silent(node: &Value) -> bool {
     meta::items(node, "/status/conditions").iter().any(|one| one["type"] == "Ready" && one["status"] == "Unknown")
 }
 
-async fn look(app: &App, name: &str, agent: &Agent) -> Result<Pair, Status> {
-    let known = app.looks.0.lock().get(name).cloned();
-    let before = match known.filter(|(at, _)| (APART.0..APART.1).contains(&at.elapsed())) {
-        Some((_, before)) => before,
-        None => {
-            let before = summary(app, agent).await?;
-            tokio::time::sleep(APART.0).await;
-            before
-        }
-    };
-    let after = summary(app, agent).await?;
-    let mut looks = app.looks.0.lock();
-    looks.retain(|_, (at, _)| at.elapsed() < APART.1);
-    looks.insert(name.to_owned(), (Instant::now(), after.clone()));
-    Ok([before, after])
+async fn look(app: &App, name: &str, agent: &Agent) -> Option<(Instant, Arc<Summary>)> {
+    let said = summary(app, agent).await;
+    let said = said.inspect_err(|error| tracing::debug!(%error, name, "a node doesn't say what it uses")).ok()?;
+    Some((Instant::now(), said))
 }
 
 async fn summary(app: &App, agent: &Agent) -> Result<Arc<Summary>, Status> {

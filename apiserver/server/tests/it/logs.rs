@@ -1,5 +1,7 @@
 //! A pod's log, from a node that tells what it was asked.
 
+use std::sync::atomic::{AtomicI64, Ordering};
+
 use apiserver_server::KubeletClient;
 use serde_json::json;
 
@@ -54,4 +56,25 @@ fn a_node_that_is_not_believed_gives_its_log_to_who_says_so_and_to_no_other() {
     let cluster = with_a_node("other-ca.crt");
     let ask = |query: &str| Caller::with_certificate(&cluster, "admin").get(&format!("{LOG}?{query}")).0;
     assert_eq!(["", "insecureSkipTLSVerifyBackend=true", ""].map(ask), [500, 200, 500]);
+}
+
+/// Else each few nodes would take a second, and thousands longer than a request may.
+#[test]
+fn all_nodes_are_asked_what_they_use_before_any_is_asked_again() {
+    const NODES: i64 = 40;
+    let (cluster, asked) = (with_a_node("ca.crt"), AtomicI64::new(0));
+    let address = outside::serve(cluster.dir.path(), move |_, _| {
+        let before = asked.fetch_add(1, Ordering::Relaxed);
+        let time = jiff::Timestamp::from_second(before).expect("a time").to_string();
+        let bytes = if before < NODES { 0 } else { 1024 };
+        json!({"node": {"cpu": {"time": time}, "memory": {"workingSetBytes": bytes}}})
+    });
+    let status = json!({"addresses": [{"type": "ExternalIP", "address": "127.0.0.1"}],
+        "daemonEndpoints": {"kubeletEndpoint": {"Port": address.port()}}});
+    for number in 0..NODES {
+        post(&cluster, "/api/v1/nodes", &json!({"metadata": {"name": format!("n{number}")}, "status": status}));
+    }
+    let told = Caller::with_certificate(&cluster, "admin").get("/apis/metrics.k8s.io/v1beta1/nodes").1;
+    let late = told["items"].as_array().expect("a list").iter().filter(|node| node["usage"]["memory"] == "1Ki");
+    assert_eq!(i64::try_from(late.count()), Ok(NODES));
 }
