@@ -38,6 +38,8 @@ use crate::seats;
 const HANDSHAKE_MAX: Duration = Duration::from_secs(10);
 /// Of a request's path and headers: long selectors, and tokens that name many groups. Anybody can make a connection hold as much.
 const HEAD_BYTES_MAX: u32 = 128 << 10;
+/// Of a request of HTTP/1.1, where hyper's own bound is 100: a proxy sends one for each group of its user.
+const HEADERS_MAX: usize = 1000;
 /// Requests at once on a connection of HTTP/2.
 const STREAMS_MAX: u32 = 1000;
 /// How long streams and answers may go on at the end, once the last request is answered.
@@ -142,6 +144,7 @@ fn builder() -> auto::Builder<TokioExecutor> {
         .max_pending_accept_reset_streams(STREAMS_MAX as usize)
         .max_header_list_size(HEAD_BYTES_MAX)
         .timer(TokioTimer::new());
+    builder.http1().max_headers(HEADERS_MAX);
     // hyper counts the time between requests as that of the next one's head, and would close after 30 s what Go's clients keep for 90.
     builder.http1().max_buf_size(HEAD_BYTES_MAX as usize).timer(TokioTimer::new()).header_read_timeout(2 * IDLE_MAX);
     builder

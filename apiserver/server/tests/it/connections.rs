@@ -184,3 +184,14 @@ fn the_end_waits_for_a_request_that_is_under_way() {
         assert!(status(&mut late).contains(" 201 "));
     });
 }
+
+/// As `kubectl exec` through a proxy: streams are always of HTTP/1.1.
+#[test]
+fn a_request_of_http1_may_name_hundreds_of_groups() {
+    let cluster = Cluster::start();
+    cluster.trust_alice();
+    let groups = Vec::from_iter((0..300).map(|number| format!("Impersonate-Group: team-{number}\r\n"))).concat();
+    let (headers, mut line) = (format!("Impersonate-User: bob\r\n{groups}"), [0; 12]);
+    begin(&cluster, "GET /api", &headers).read_exact(&mut line).expect("an answer");
+    assert_eq!(String::from_utf8_lossy(&line), "HTTP/1.1 200");
+}
