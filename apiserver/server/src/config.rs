@@ -292,6 +292,9 @@ impl Config {
         if matches!(&self.store, StoreConfig::Remote { endpoints, .. } if endpoints.is_empty()) {
             return refuse("store endpoints", "at least one URL is needed");
         }
+        if self.advertise.to_canonical().is_unspecified() {
+            return refuse("advertised address", format!("{} leads nowhere: name one that pods reach", self.advertise));
+        }
         for network in &self.service_networks {
             let (smallest, largest) = match network.family() {
                 Family::V4 => (12, 28),

@@ -257,3 +257,13 @@ fn a_default_binding_that_was_given_another_role_does_not_give_that_to_everybody
         assert_eq!(call(&cluster, Method::GET, MAPS, &[("impersonate-user", user)], b"").0, 403, "{user}");
     }
 }
+
+#[test]
+fn no_server_advertises_an_address_that_leads_nowhere() {
+    let cluster = diligent();
+    for address in ["0.0.0.0", "::"] {
+        let config = Config { advertise: address.parse().expect("an address"), ..cluster.config.clone() };
+        let refused = config.validate().expect_err(address).to_string();
+        assert!(refused.contains("leads nowhere"), "{refused}");
+    }
+}
