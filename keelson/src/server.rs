@@ -105,7 +105,7 @@ pub(crate) struct ServerArgs {
     /// Which requests are noted in --audit-log-path, and how much of them: a `Policy` of `audit.k8s.io`
     #[arg(long, value_name = "FILE", requires = "audit_log_path")]
     audit_policy_file: Option<PathBuf>,
-    /// Where requests are noted, a line of JSON each
+    /// Where requests are noted, a line of JSON each; `-`: standard output
     #[arg(long, value_name = "FILE", requires = "audit_policy_file")]
     audit_log_path: Option<PathBuf>,
     /// MiB after which another audit log is begun; 0: never

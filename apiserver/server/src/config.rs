@@ -154,7 +154,7 @@ pub struct FrontProxy {
 pub struct AuditLog {
     /// A `Policy` of `audit.k8s.io`, which says what is noted.
     pub policy: PathBuf,
-    /// The file, a line of JSON for each request.
+    /// The file, a line of JSON for each request; `-`: standard output.
     pub file: PathBuf,
     /// Bytes after which another file is begun; 0: never.
     pub bytes_max: u64,

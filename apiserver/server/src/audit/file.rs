@@ -2,6 +2,7 @@
 
 use std::fs::{File, OpenOptions};
 use std::io::{BufWriter, Write as _};
+use std::os::fd::AsFd as _;
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 
@@ -22,6 +23,10 @@ pub(super) struct Log {
 
 impl Log {
     pub(super) fn open(settings: &AuditLog) -> std::io::Result<Self> {
+        if settings.file == Path::new("-") {
+            let file = BufWriter::new(File::from(std::io::stdout().as_fd().try_clone_to_owned()?));
+            return Ok(Self { settings: AuditLog { bytes_max: 0, ..settings.clone() }, file, bytes: 0 });
+        }
         let file = OpenOptions::new().create(true).append(true).mode(0o600).open(&settings.file)?;
         let bytes = file.metadata()?.len();
         Ok(Self { settings: settings.clone(), file: BufWriter::new(file), bytes })
@@ -121,6 +126,14 @@ mod tests {
         std::fs::remove_file(&file).expect("deleted");
         log.write("second").and_then(|()| log.file.flush()).expect("written");
         assert_eq!(std::fs::read_to_string(&file).expect("a log"), "second\n");
+    }
+
+    #[test]
+    fn a_dash_names_no_file() {
+        let settings = AuditLog { policy: PathBuf::new(), file: "-".into(), bytes_max: 10, backups_max: 1 };
+        let log = Log::open(&settings).expect("a log");
+        assert!(std::fs::remove_file("-").is_err(), "a file of that name was made");
+        assert_eq!(log.settings.bytes_max, 0, "standard output can't be put aside");
     }
 
     #[test]
