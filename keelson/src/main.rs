@@ -147,7 +147,12 @@ fn read(arguments: Vec<String>) -> Result<(Cli, Vec<String>)> {
     }
     let (file, arguments) = store_file::take(arguments)?;
     let (given, words) = store_flags::sort_out(arguments)?;
-    let command = Cli::command();
+    // To etcd an empty variable is none.
+    let unless_empty = |flag: clap::Arg| match flag.get_env().and_then(std::env::var_os) {
+        Some(value) if value.is_empty() => flag.env(clap::builder::Resettable::Reset),
+        _ => flag,
+    };
+    let command = Cli::command().mut_subcommand("store", |store| store.mut_args(unless_empty));
     let cli = Cli::from_arg_matches(&command.clone().get_matches_from(&given))?;
     match file.or_else(store_file::variable) {
         Some(file) if matches!(&cli.command, Command::Store(args) if args.tool.is_none()) => by_file(&file, command),

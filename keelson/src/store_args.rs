@@ -298,6 +298,11 @@ fn tls_version_max(text: &str) -> Result<TlsVersion, String> {
     if text.is_empty() { Ok(TlsVersion::V13) } else { tls_version(text) }
 }
 
+/// An empty value is an empty list, not one of an empty name.
+fn list(all: &[String]) -> Vec<String> {
+    if all == [""] { Vec::new() } else { all.to_vec() }
+}
+
 impl StoreArgs {
     fn client_tls(&self) -> Tls {
         Tls {
@@ -306,10 +311,10 @@ impl StoreArgs {
             trusted_ca_file: self.trusted_ca_file.clone(),
             client_cert_auth: self.client_cert_auth,
             crl_file: self.client_crl_file.clone(),
-            allowed_hostnames: self.client_cert_allowed_hostname.clone(),
+            allowed_hostnames: list(&self.client_cert_allowed_hostname),
             min_version: Some(self.tls_min_version),
             max_version: Some(self.tls_max_version),
-            cipher_suites: self.cipher_suites.clone(),
+            cipher_suites: list(&self.cipher_suites),
             ..Tls::default()
         }
     }
@@ -323,8 +328,8 @@ impl StoreArgs {
             trusted_ca_file: self.peer_trusted_ca_file.clone(),
             client_cert_auth: self.peer_client_cert_auth,
             crl_file: self.peer_crl_file.clone(),
-            allowed_cns: self.peer_cert_allowed_cn.clone(),
-            allowed_hostnames: self.peer_cert_allowed_hostname.clone(),
+            allowed_cns: list(&self.peer_cert_allowed_cn),
+            allowed_hostnames: list(&self.peer_cert_allowed_hostname),
             ..self.client_tls()
         }
     }

@@ -257,7 +257,7 @@ pub(crate) fn look_at(
     known: &BTreeSet<String>,
 ) -> Result<Vec<String>> {
     let mut words = Vec::new();
-    for (variable, value) in variables {
+    for (variable, value) in variables.filter(|(_, value)| !value.is_empty()) {
         let Some(rest) = variable.strip_prefix("ETCD_").filter(|_| !known.contains(&variable)) else { continue };
         match fate(&rest.to_lowercase().replace('_', "-"), &value) {
             Fate::Kept => words.push(format!("unrecognized environment variable {variable}={value}")),

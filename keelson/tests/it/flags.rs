@@ -273,3 +273,13 @@ pub(crate) fn etcdctl(access: &[&str], arguments: &[&str], input: &str) -> (bool
     let output = child.wait_with_output().expect("etcdctl");
     (output.status.success(), text(&output))
 }
+
+#[test]
+fn what_is_left_empty_is_not_said() {
+    // Judged after the names of peers: it ends a member that has come so far.
+    let last = "--listen-peer-urls=https://127.0.0.1:1";
+    let variables = ["ETCD_PEER_CERT_ALLOWED_CN", "ETCD_CERT_FILE", "ETCD_WAL_DIR"].map(|name| (name, ""));
+    for output in [store(&[last, "--peer-cert-allowed-cn="], &[]), store(&[last], &variables)] {
+        assert!(text(&output).contains("needs a certificate and a key"), "{}", text(&output));
+    }
+}
