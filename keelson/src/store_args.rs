@@ -230,7 +230,7 @@ pub(crate) struct StoreArgs {
     /// How often clients' connections are tried, such as 2h; 0: never
     #[arg(long, env = "ETCD_GRPC_KEEPALIVE_INTERVAL", default_value = "2h", value_parser = duration)]
     grpc_keepalive_interval: Duration,
-    /// How long a client may take to answer that, such as 20s
+    /// How long a client may take to answer that, such as 20s; 0: it isn't tried
     #[arg(long, env = "ETCD_GRPC_KEEPALIVE_TIMEOUT", default_value = "20s", value_parser = duration)]
     grpc_keepalive_timeout: Duration,
     /// How often clients may try their connections, such as 5s; who does it more often is cut off
@@ -366,7 +366,7 @@ impl StoreArgs {
             auto_compaction: parse_retention(&self.auto_compaction_mode, &self.auto_compaction_retention)?,
             listen_metrics_urls: self.listen_metrics_urls,
             max_concurrent_streams: self.max_concurrent_streams,
-            client_keepalive: Some(keepalive).filter(|(every, _)| !every.is_zero()),
+            client_keepalive: Some(keepalive).filter(|(every, patience)| !every.is_zero() && !patience.is_zero()),
             client_keepalive_min: self.grpc_keepalive_min_time,
             warning_apply_duration: self.warning_apply_duration,
             watch_progress_notify_interval: self.watch_progress_notify_interval,
@@ -408,7 +408,17 @@ pub(crate) fn go_flags(arguments: Vec<String>) -> Vec<String> {
 
 #[cfg(test)]
 mod tests {
-    use super::go_flags;
+    use clap::FromArgMatches as _;
+
+    use super::*;
+
+    #[test]
+    fn no_client_is_tried_who_would_have_no_time_to_answer() {
+        let command = StoreArgs::augment_args(clap::Command::new("store"));
+        let matches = command.try_get_matches_from(["store", "--grpc-keepalive-timeout=0"]).expect("flags");
+        let config = StoreArgs::from_arg_matches(&matches).expect("flags").into_config().expect("settings");
+        assert_eq!(config.client_keepalive, None);
+    }
 
     #[test]
     fn one_dash_is_as_good_as_two() {
