@@ -10,6 +10,8 @@
 //!   L4  An object with finalizers is not removed.
 //! Source: apiserver `registry/rest` BeforeCreate, BeforeUpdate, BeforeDelete.
 
+mod deletion;
+
 use std::collections::HashSet;
 
 use api::equality;
@@ -17,9 +19,8 @@ use api::resources::Resource;
 use api::status::{Cause, Status};
 use serde_json::{Map, Value};
 
-use crate::meta;
-use crate::options::{DeleteOptions, Propagation};
-use crate::{kinds, storage_form};
+use crate::{kinds, meta, storage_form};
+pub use deletion::{Deletion, check_preconditions, decide_delete, is_finished, set_deletion};
 
 /// What the world outside adds to a request.
 #[derive(Debug, Clone)]
@@ -351,158 +352,4 @@ pub fn differs(old: &Value, new: &Value) -> bool {
     };
     !same(old.as_object(), new.as_object(), "metadata")
         || !same(meta::metadata(old), meta::metadata(new), "resourceVersion")
-}
-
-/// What a deletion does.
-#[derive(Debug, Clone, PartialEq)]
-pub enum Deletion {
-    /// The object goes now.
-    Remove,
-    /// The object is marked and stays until its finalizers or its node let it go.
-    Mark(Box<Value>),
-    /// It is marked already and nothing changes.
-    Nothing,
-}
-
-/// Decides what a deletion does to a stored object.
-///
-/// # Errors
-/// 409 if a precondition doesn't hold.
-pub fn decide_delete(
-    resource: &Resource,
-    options: &DeleteOptions,
-    moment: &Moment,
-    object: &Value,
-) -> Result<Deletion, Status> {
-    check_preconditions(resource, options, object)?;
-    let mut marked = object.clone();
-    let wanted = add_finalizer(resource, options, &mut marked);
-    if let Some(own) = kinds::deletion_finalizer(resource)
-        .filter(|own| !meta::is_deleting(object) && !meta::finalizers(object).contains(own))
-    {
-        let mut all: Vec<String> = meta::finalizers(&marked).into_iter().map(str::to_owned).collect();
-        all.push(own.to_owned());
-        meta::set(&mut marked, "finalizers", all);
-    }
-    let held = !meta::finalizers(&marked).is_empty() || kinds::holds_itself(resource, object);
-    if meta::is_deleting(object) {
-        // L2: a grace period can only be shortened, and only by who names another.
-        let remaining = meta::deletion_grace(object).unwrap_or(0);
-        let grace = options.grace_period_seconds.map_or(remaining, |asked| asked.min(remaining));
-        if grace == 0 && !held {
-            return Ok(Deletion::Remove);
-        }
-        // What is on its way otherwise than by finalizers takes no other policy.
-        let is_on_its_way = remaining > 0 || kinds::holds_itself(resource, object);
-        if grace == remaining && (is_on_its_way || !wanted) {
-            return Ok(Deletion::Nothing);
-        }
-        set_deletion(&mut marked, moment, grace);
-        return Ok(Deletion::Mark(Box::new(marked)));
-    }
-    let grace = kinds::grace(resource, options.grace_period_seconds, object);
-    if grace == 0 && !held {
-        return Ok(Deletion::Remove);
-    }
-    set_deletion(&mut marked, moment, grace);
-    kinds::on_mark(resource, &mut marked);
-    Ok(Deletion::Mark(Box::new(marked)))
-}
-
-/// Whether an object is the one that a deletion means.
-///
-/// # Errors
-/// 409 if a precondition doesn't hold.
-pub fn check_preconditions(resource: &Resource, options: &DeleteOptions, object: &Value) -> Result<(), Status> {
-    let check = |what: &str, wanted: &Option<String>, have: &str, since: &str| match wanted {
-        Some(wanted) if wanted != have => {
-            let why = format!(
-                "the {what} in the precondition ({wanted}) does not match the {what} in record ({have}). The object might have been {since}"
-            );
-            Err(Status::conflict(resource.group, resource.kind, meta::name(object), &why))
-        }
-        _ => Ok(()),
-    };
-    check("UID", &options.uid, meta::uid(object), "deleted and then recreated")?;
-    check("ResourceVersion", &options.resource_version, meta::resource_version(object), "modified")
-}
-
-/// Finalizers that a propagation policy asks for; the garbage collector removes them.
-/// Returns whether the list changed. Source: registry `store.go` deletionFinalizersForGarbageCollection.
-fn add_finalizer(resource: &Resource, options: &DeleteOptions, object: &mut Value) -> bool {
-    let wanted = match options.propagation {
-        Some(Propagation::Foreground) => Some("foregroundDeletion"),
-        Some(Propagation::Orphan) => Some("orphan"),
-        Some(Propagation::Background) => None,
-        None => {
-            let kept = meta::finalizers(object).into_iter().find(|f| matches!(*f, "foregroundDeletion" | "orphan"));
-            match kept {
-                Some("orphan") => Some("orphan"),
-                Some(_) => Some("foregroundDeletion"),
-                None => (kinds::orphans_by_default(resource) && !meta::is_deleting(object)).then_some("orphan"),
-            }
-        }
-    };
-    if !kinds::is_collected(resource) {
-        return false;
-    }
-    let before: Vec<String> = meta::finalizers(object).into_iter().map(str::to_owned).collect();
-    let mut after: Vec<String> =
-        before.iter().filter(|f| !matches!(f.as_str(), "foregroundDeletion" | "orphan")).cloned().collect();
-    after.extend(wanted.map(str::to_owned));
-    if before == after {
-        return false;
-    }
-    if after.is_empty() {
-        meta::unset(object, "finalizers");
-    } else {
-        meta::set(object, "finalizers", after);
-    }
-    true
-}
-
-/// Marks an object as deleted after so many seconds, counted from when that was first asked for (L2). A grace that is shortened to
-/// less than has passed ends now, with a second to stop in unless none was asked for.
-pub fn set_deletion(object: &mut Value, moment: &Moment, grace: i64) {
-    let marked = api::time::parse(meta::field(object, "deletionTimestamp")).ok().map(|(at, _)| at);
-    let asked = marked.map_or(moment.unix, |at| at.saturating_sub(meta::deletion_grace(object).unwrap_or(0)).max(0));
-    let (end, grace) = match (asked.saturating_add(grace), marked) {
-        (end, Some(marked)) if end < moment.unix => (marked.min(moment.unix), grace.min(1)),
-        (end, _) => (end, grace),
-    };
-    let at = jiff::Timestamp::from_second(end).unwrap_or(jiff::Timestamp::MAX);
-    meta::set(object, "deletionTimestamp", at.strftime("%Y-%m-%dT%H:%M:%SZ").to_string());
-    meta::set(object, "deletionGracePeriodSeconds", grace);
-    if let Some(generation) = meta::metadata(object).and_then(|m| m.get("generation")).and_then(Value::as_i64)
-        && marked.is_none()
-    {
-        meta::set(object, "generation", generation.saturating_add(1));
-    }
-}
-
-/// L4: whether an object that was just updated is now to be removed.
-pub fn is_finished(resource: &Resource, object: &Value) -> bool {
-    meta::is_deleting(object)
-        && meta::finalizers(object).is_empty()
-        && !kinds::holds_itself(resource, object)
-        && meta::deletion_grace(object).unwrap_or(0) == 0
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    /// L2.
-    #[test]
-    fn a_grace_that_is_shortened_ends_no_earlier_than_now_and_no_later_than_it_did() {
-        let shortened = |later, grace| {
-            let at = |unix| Moment { now: String::new(), unix, uid: String::new(), random: [0; 5] };
-            let mut pod = serde_json::json!({"metadata": {}});
-            set_deletion(&mut pod, &at(0), 30);
-            set_deletion(&mut pod, &at(later), grace);
-            format!("{} {:?}", &meta::field(&pod, "deletionTimestamp")[17..], meta::deletion_grace(&pod))
-        };
-        let all = [(3, 5), (9, 5), (9, 0), (40, 0)].map(|(later, grace)| shortened(later, grace));
-        assert_eq!(all, ["05Z Some(5)", "09Z Some(1)", "09Z Some(0)", "30Z Some(0)"]);
-    }
 }
