@@ -5,21 +5,21 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::mpsc::{Receiver, SyncSender, TrySendError, sync_channel};
+use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 use std::time::Instant;
 
 use super::{Engine, Input};
 
 /// Entries and bytes after which the state is made durable, so that the log can be cut. RocksDB makes a file of as many
 /// bytes of values by itself: to ask a little earlier costs no file more, and the log stays short in memory.
-const ENTRIES: u64 = 20_000;
+const ENTRIES: usize = 20_000;
 const BYTES: usize = 7 << 20;
 
-/// What was applied since it was last asked for a flush, and where that is asked.
+/// What was applied since a flush was last due, and where that is asked for.
 pub(super) struct Flushes {
     asked: SyncSender<u64>,
     has_collected: Arc<AtomicBool>,
-    entries: u64,
+    entries: usize,
     bytes: usize,
 }
 
@@ -36,13 +36,14 @@ pub(super) struct Inbox {
 pub(super) fn pair(rank: usize, members: usize) -> (Flushes, Inbox) {
     let ((sender, receiver), has_collected) = (sync_channel(1), Arc::<AtomicBool>::default());
     let inbox = Inbox { asked: receiver, has_collected: has_collected.clone() };
-    (Flushes { asked: sender, has_collected, entries: 0, bytes: BYTES * rank / members.max(1) }, inbox)
+    let [entries, bytes] = [ENTRIES, BYTES].map(|due| due * rank / members.max(1));
+    (Flushes { asked: sender, has_collected, entries, bytes }, inbox)
 }
 
 impl Flushes {
     /// Entries were applied.
     pub(super) fn count(&mut self, entries: usize, bytes: usize) {
-        self.entries += entries as u64;
+        self.entries += entries;
         self.bytes += bytes;
     }
 
@@ -50,25 +51,23 @@ impl Flushes {
     /// whether one was due.
     pub(super) fn ask(&mut self, index: u64) -> bool {
         let is_due = self.entries >= ENTRIES || self.bytes >= BYTES;
-        if is_due {
-            self.ask_now(index);
+        if is_due && self.ask_now(index) {
+            (self.entries, self.bytes) = (0, 0);
         }
         is_due
     }
 
     /// A collection has ended: its space is to be given back now, as nothing else may be written for long.
-    pub(super) fn collected(&mut self, index: u64) {
+    pub(super) fn collected(&self, index: u64) {
         self.has_collected.store(true, Ordering::SeqCst);
+        // The count goes on: all members collect at the same time, and would flush together from then on.
         self.ask_now(index);
     }
 
-    /// Asks for a flush. One that the thread has to do already covers what was applied until now.
-    fn ask_now(&mut self, index: u64) {
-        match self.asked.try_send(index) {
-            Ok(()) => (self.entries, self.bytes) = (0, 0),
-            // A thread that has ended told so by `Failed`, which is on its way.
-            Err(TrySendError::Full(_) | TrySendError::Disconnected(_)) => {}
-        }
+    /// Asks for a flush; whether that was taken. One that the thread has to do already covers what was applied until now.
+    fn ask_now(&self, index: u64) -> bool {
+        // A thread that has ended told so by `Failed`, which is on its way.
+        self.asked.try_send(index).is_ok()
     }
 }
 
@@ -89,6 +88,26 @@ pub(super) fn run(engine: &Arc<Engine>, inbox: &Inbox) {
         engine.state.merge_hollow_files();
         if has_collected {
             engine.state.reclaim();
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn members_flush_by_turns_whatever_the_size_of_entries_and_after_a_collection() {
+        for bytes in [100, 1000] {
+            let due_at = [0, 1, 2].map(|rank| {
+                let (mut flushes, _inbox) = pair(rank, 3);
+                flushes.collected(0);
+                (1..=ENTRIES as u64).find(|index| {
+                    flushes.count(1, bytes);
+                    flushes.ask(*index)
+                })
+            });
+            assert!(due_at.is_sorted_by(|later, earlier| later > earlier), "{due_at:?}");
         }
     }
 }
