@@ -13,6 +13,7 @@ pub mod schema;
 pub mod columns;
 pub mod resources;
 
+pub mod cursor;
 pub mod decode;
 pub mod defaults;
 pub mod equality;

@@ -161,11 +161,13 @@ pub(crate) struct Type {
     name: &'static str,
     is_atomic: bool,
     fields: Vec<Field>,
-    /// How each of `fields` begins, and its index; sorted.
-    by_name: Vec<(u64, u16)>,
+    /// How each of `fields` begins.
+    beginnings: Vec<u64>,
     /// Indexes of the fields that always stand in it.
     always: Vec<u16>,
     wire: Vec<Wire>,
+    /// For each of `fields`, which of `wire` writes it.
+    steps: Vec<Option<Wire>>,
     gvks: Vec<[&'static str; 3]>,
 }
 
@@ -213,12 +215,28 @@ pub fn type_count() -> usize {
     table().types.len()
 }
 
-/// A name's first eight bytes, as a number.
-fn beginning(name: &str) -> u64 {
-    let mut bytes = [0; 8];
-    let length = name.len().min(bytes.len());
-    bytes[..length].copy_from_slice(&name.as_bytes()[..length]);
-    u64::from_be_bytes(bytes)
+/// A name's first eight bytes, as a number. Those of a shorter one overlap: to copy them is a call, and reading that back stalls.
+#[inline]
+fn beginning(name: &[u8]) -> u64 {
+    let head = &name[..name.len().min(size_of::<u64>())];
+    let half = |bytes: &[u8; 4]| u64::from(u32::from_le_bytes(*bytes));
+    match head.first_chunk().zip(head.last_chunk()) {
+        Some((first, last)) => half(first) << 32 | half(last),
+        None => head.iter().fold(0, |number, byte| number << 8 | u64::from(*byte)),
+    }
+}
+
+impl Type {
+    /// Which of its fields has a name. Every field of every object is looked up here: numbers are compared faster than texts,
+    /// and so few one after the other faster than by halves.
+    #[inline]
+    fn index_of(&self, name: &[u8]) -> Option<usize> {
+        let beginning = beginning(name);
+        self.beginnings.iter().zip(&self.fields).position(|(begins, field)| {
+            let is_alike = *begins == beginning && field.name.len() == name.len();
+            is_alike && (name.len() <= size_of::<u64>() || field.name.as_bytes() == name)
+        })
+    }
 }
 
 impl TypeId {
@@ -271,12 +289,16 @@ impl TypeId {
     /// The field of a JSON name, case-sensitively.
     #[must_use]
     pub fn field(self, name: &str) -> Option<&'static Field> {
-        let Type { fields, by_name, .. } = self.get();
-        // Every field of every object is looked up here: numbers are compared faster than texts.
-        let beginning = beginning(name);
-        let first = by_name.partition_point(|(other, _)| *other < beginning);
-        let alike = by_name[first..].iter().take_while(|(other, _)| *other == beginning);
-        alike.map(|(_, index)| &fields[usize::from(*index)]).find(|field| field.name == name)
+        let ty = self.get();
+        ty.index_of(name.as_bytes()).map(|index| &ty.fields[index])
+    }
+
+    /// The field of a JSON name and the step that writes it; `None` if protobuf doesn't have it.
+    #[inline]
+    pub(crate) fn wired(self, name: &[u8]) -> Option<(&'static Field, Wire)> {
+        let ty = self.get();
+        let index = ty.index_of(name)?;
+        Some((&ty.fields[index], ty.steps[index]?))
     }
 
     /// The fields that always stand in an object of it.

@@ -20,11 +20,14 @@ fn type_of(bytes: &[u8], number: usize) -> Option<TypeId> {
 fuzz_target!(|bytes: &[u8]| {
     let Some((which, rest)) = choose(bytes) else { return };
     let ty = type_of(rest, which);
+    // J2: a store may hold anything.
+    let _ = ty.map(|ty| protobuf::transcode(ty, rest, &mut Vec::new()));
     let decode = if which == usize::from(b'y') { yaml } else { json };
     let Ok(decoded) = decode(rest, ty, Validation::Warn) else { return };
     let text = serde_json::to_vec(&decoded.object).expect("a tree has a text");
     let again = json(&text, ty, Validation::Strict).expect("what was decoded is an object");
     same(&again.object, &decoded.object, "an object");
+    assert_eq!(api::cursor::Cursor::new(&text).skip(), Some(&text[..]), "J1");
     // With a tree or without, its protobuf says the same.
     let Some((ty, Ok(encoded))) = ty.map(|ty| (ty, protobuf::encode(ty, &decoded.object))) else { return };
     let mut transcoded = Vec::new();

@@ -8,6 +8,7 @@ use super::{DEPTH_MAX, ProtobufError};
 use crate::schema::{Element, Field, Shape, TypeId, Wire};
 use crate::{raw, time};
 
+#[inline]
 pub(super) fn varint(mut value: u64, out: &mut Vec<u8>) {
     while value >= 0x80 {
         out.push(value as u8 | 0x80);
@@ -17,11 +18,13 @@ pub(super) fn varint(mut value: u64, out: &mut Vec<u8>) {
 }
 
 /// What a length-delimited field begins with.
+#[inline]
 pub(super) fn key(tag: u32, out: &mut Vec<u8>) {
     varint(u64::from(tag) << 3 | 2, out);
 }
 
 /// A length-delimited field.
+#[inline]
 pub(super) fn bytes(tag: u32, content: &[u8], out: &mut Vec<u8>) {
     key(tag, out);
     varint(content.len() as u64, out);

@@ -25,8 +25,8 @@ pub(super) fn table(text: &'static str) -> Table {
             let (name, is_atomic) = name.strip_suffix(" @atomic").map_or((name, false), |name| (name, true));
             let package = packages[index.parse::<usize>().expect("a package index")];
             by_name.insert((package, name), id(types.len()));
-            let (fields, by_name, always, wire, gvks) = (vec![], vec![], vec![], vec![], vec![]);
-            types.push(Type { package, name, is_atomic, fields, by_name, always, wire, gvks });
+            let (fields, beginnings, always, wire, steps, gvks) = Default::default();
+            types.push(Type { package, name, is_atomic, fields, beginnings, always, wire, steps, gvks });
         }
     }
     let mut raws: Vec<Vec<Raw>> = Vec::with_capacity(types.len());
@@ -55,8 +55,7 @@ fn finish(mut types: Vec<Type>, raws: &[Vec<Raw>], by_name: HashMap<(&'static st
         let small = |at: usize| u16::try_from(at).expect("few fields");
         let always = ty.fields.iter().enumerate().filter(|(_, field)| field.presence == Presence::Always);
         ty.always = always.map(|(at, _)| small(at)).collect();
-        ty.by_name = ty.fields.iter().enumerate().map(|(at, field)| (beginning(field.name), small(at))).collect();
-        ty.by_name.sort_unstable();
+        ty.beginnings = ty.fields.iter().map(|field| beginning(field.name.as_bytes())).collect();
         let mut wire: Vec<(u32, Wire)> = Vec::new();
         for raw in raws[index].iter().filter(|raw| raw.field.tag != 0) {
             let step = match raw.field.shape {
@@ -70,6 +69,7 @@ fn finish(mut types: Vec<Type>, raws: &[Vec<Raw>], by_name: HashMap<(&'static st
         }
         wire.sort_by_key(|(tag, _)| *tag);
         ty.wire = wire.into_iter().map(|(_, step)| step).collect();
+        ty.steps = steps(ty, raws);
         for gvk in &ty.gvks {
             by_gvk.insert(*gvk, id(index));
         }
@@ -195,4 +195,21 @@ fn element(
             Element::Ref(by_name[&(package, name)])
         }
     }
+}
+
+/// For each field of a type, the first step of its wire list that writes it.
+fn steps(ty: &Type, raws: &[Vec<Raw>]) -> Vec<Option<Wire>> {
+    let mut steps = vec![None; ty.fields.len()];
+    for step in ty.wire.iter().rev() {
+        match *step {
+            Wire::Field(index) => steps[usize::from(index)] = Some(*step),
+            Wire::Embedded(_, inner) => {
+                let members = flatten(usize::from(inner.0), raws);
+                for index in members.iter().filter_map(|field| ty.index_of(field.name.as_bytes())) {
+                    steps[index] = Some(*step);
+                }
+            }
+        }
+    }
+    steps
 }

@@ -44,3 +44,15 @@ fn punctuated_names_have_their_tags() {
     }
     assert!(schema.field("ref").is_none() && schema.field("xKubernetesValidations").is_none());
 }
+
+#[test]
+fn a_field_is_found_by_its_whole_name_alone() {
+    for (ty, field) in TypeId::all().flat_map(|ty| ty.fields().iter().map(move |field| (ty, field.name))) {
+        let found = |name: &str| ty.field(name).map(|found| found.name);
+        assert_eq!(found(field), Some(field));
+        let misspelt = (0..field.len()).map(|at| format!("{}?{}", &field[..at], &field[at + 1..]));
+        for other in misspelt.chain([field.repeat(2), format!("\0{field}"), format!("{field}\0")]) {
+            assert_eq!(found(&other), None, "{other:?}");
+        }
+    }
+}
