@@ -1,10 +1,6 @@
-//! Decoding part of a JSON document: the values at a few paths without building the rest, or all but one.
+//! Decoding part of a stored object: the values at a few paths without building the rest, or all but one.
 
-use std::borrow::Cow;
-use std::fmt;
-
-use serde::de::{DeserializeSeed, Deserializer, IgnoredAny, MapAccess, Visitor};
-use serde_json::value::RawValue;
+use api::cursor::Cursor;
 use serde_json::{Map, Value};
 
 /// The fields that are kept of an object, each with those that are kept of it; none: all of it.
@@ -12,7 +8,7 @@ use serde_json::{Map, Value};
 pub struct Fields(Vec<(&'static str, Fields)>);
 
 impl Fields {
-    /// What is at paths of fields' names, such as `/metadata/labels`.
+    /// What is at paths of fields' names, such as `/metadata/labels`. A path leads through each element of a list.
     #[must_use]
     pub fn at(paths: &[&'static str]) -> Self {
         let mut root = Self::default();
@@ -32,55 +28,31 @@ impl Fields {
         &mut self.0[at].1
     }
 
-    /// A document with nothing but these. `None` if it is no JSON object.
-    ///
-    /// What isn't there, or is behind something else than an object, is left out.
+    /// A document with nothing but these. `None` if it is no JSON object, or a path leads through a scalar other than null.
     #[must_use]
     pub fn decode(&self, json: &[u8]) -> Option<Value> {
-        let mut decoder = serde_json::Deserializer::from_str(str::from_utf8(json).ok()?);
-        let value = self.deserialize(&mut decoder).ok()?;
-        decoder.end().ok()?;
-        value.is_object().then_some(value)
-    }
-}
-
-impl<'de> DeserializeSeed<'de> for &Fields {
-    type Value = Value;
-
-    fn deserialize<D: Deserializer<'de>>(self, deserializer: D) -> Result<Value, D::Error> {
-        if self.0.is_empty() {
-            serde::Deserialize::deserialize(deserializer)
-        } else {
-            deserializer.deserialize_any(self)
-        }
-    }
-}
-
-impl<'de> Visitor<'de> for &Fields {
-    type Value = Value;
-
-    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("an object")
+        let mut json = Cursor::new(json);
+        self.read(&mut json).filter(|value| value.is_object() && json.peek().is_none())
     }
 
-    fn visit_unit<E>(self) -> Result<Value, E> {
-        Ok(Value::Null)
-    }
-
-    fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Value, A::Error> {
-        let mut kept = Map::new();
-        while let Some(Name(name)) = map.next_key()? {
-            match self.0.iter().find(|(field, _)| *field == name) {
-                Some((_, fields)) => {
-                    let value = map.next_value_seed(fields)?;
-                    kept.insert(name.into_owned(), value);
-                }
-                None => {
-                    map.next_value::<IgnoredAny>()?;
-                }
+    fn read(&self, json: &mut Cursor<'_>) -> Option<Value> {
+        match json.peek()? {
+            _ if self.0.is_empty() => json.tree(),
+            b'{' => {
+                let mut kept = Map::new();
+                json.members(|name, json| match self.0.iter().find(|(field, _)| field.as_bytes() == name) {
+                    Some((field, below)) => below.read(json).map(|value| _ = kept.insert((*field).to_owned(), value)),
+                    None => json.skip().map(drop),
+                })?;
+                Some(kept.into())
             }
+            b'[' => {
+                let mut kept = Vec::new();
+                json.elements(|json| self.read(json).map(|element| kept.push(element)))?;
+                Some(kept.into())
+            }
+            _ => json.tree().filter(Value::is_null),
         }
-        Ok(Value::Object(kept))
     }
 }
 
@@ -88,82 +60,24 @@ impl<'de> Visitor<'de> for &Fields {
 /// `None` if the document, or anything on the way, is no JSON object.
 #[must_use]
 pub fn decode_but<'a>(json: &'a [u8], path: &[&str]) -> Option<(Value, Option<&'a str>)> {
-    let mut decoder = serde_json::Deserializer::from_str(str::from_utf8(json).ok()?);
-    let parts = But(path).deserialize(&mut decoder).ok()?;
-    decoder.end().ok().map(|()| parts)
+    let (mut json, mut apart) = (Cursor::new(json), None);
+    let kept = read_but(&mut json, path, &mut apart)?;
+    json.peek().is_none().then_some((kept, apart))
 }
 
-struct But<'a>(&'a [&'a str]);
-
-impl<'de> DeserializeSeed<'de> for But<'_> {
-    type Value = (Value, Option<&'de str>);
-
-    fn deserialize<D: Deserializer<'de>>(self, deserializer: D) -> Result<Self::Value, D::Error> {
-        deserializer.deserialize_map(self)
-    }
-}
-
-impl<'de> Visitor<'de> for But<'_> {
-    type Value = (Value, Option<&'de str>);
-
-    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("an object")
-    }
-
-    fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Self::Value, A::Error> {
-        let (mut kept, mut apart) = (Map::new(), None);
-        while let Some(name) = map.next_key::<String>()? {
-            match self.0 {
-                [last] if *last == name => apart = Some(map.next_value::<&RawValue>()?.get()),
-                [first, rest @ ..] if *first == name => {
-                    let (value, below) = map.next_value_seed(But(rest))?;
-                    kept.insert(name, value);
-                    apart = below;
-                }
-                _ => {
-                    kept.insert(name, map.next_value()?);
-                }
-            }
+fn read_but<'a>(json: &mut Cursor<'a>, path: &[&str], apart: &mut Option<&'a str>) -> Option<Value> {
+    let mut kept = Map::new();
+    json.members(|name, json| {
+        let name = str::from_utf8(name).ok()?;
+        match path.strip_prefix(&[name]) {
+            Some([]) => *apart = Some(str::from_utf8(json.skip()?).ok()?),
+            Some(below) => _ = kept.insert(name.to_owned(), read_but(json, below, apart)?),
+            None => _ = kept.insert(name.to_owned(), json.tree()?),
         }
-        Ok((Value::Object(kept), apart))
-    }
+        Some(())
+    })?;
+    Some(kept.into())
 }
-
-/// A member of the object that some JSON begins with, if it has that; what follows it isn't read. `None` if it is no object.
-pub(crate) fn first_member<'a>(json: &'a [u8], name: &str) -> Option<Option<&'a RawValue>> {
-    let mut found = None;
-    // The decoder complains of what was left unread.
-    let _ = serde_json::Deserializer::from_slice(json).deserialize_map(Until { name, found: &mut found });
-    found
-}
-
-struct Until<'a, 'de> {
-    name: &'a str,
-    found: &'a mut Option<Option<&'de RawValue>>,
-}
-
-impl<'de> Visitor<'de> for Until<'_, 'de> {
-    type Value = ();
-
-    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("an object")
-    }
-
-    fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<(), A::Error> {
-        *self.found = Some(loop {
-            match map.next_key()? {
-                None => break None,
-                Some(Name(name)) if name == self.name => break Some(map.next_value()?),
-                Some(_) => map.next_value::<IgnoredAny>()?,
-            };
-        });
-        Ok(())
-    }
-}
-
-/// A field's name, borrowed where it has no escapes.
-#[derive(serde::Deserialize)]
-pub(crate) struct Name<'a>(#[serde(borrow)] pub(crate) Cow<'a, str>);
 
 #[cfg(test)]
 mod tests {
@@ -187,6 +101,8 @@ mod tests {
         let kept = fields.decode(pod.to_string().as_bytes());
         let expected = json!({"metadata": {"name": "p", "labels": {"a": "b", "c\"d": "e"}}, "spec": {"nodeName": "n"}, "status": null});
         assert_eq!(kept, Some(expected));
+        let through_a_list = Fields::at(&["/a/b"]).decode(br#"{"a":[{"b":1,"c":2},{"c":3}]}"#);
+        assert_eq!(through_a_list, Some(json!({"a": [{"b": 1}, {}]})));
         assert_eq!(Fields::at(&["/a"]).decode(b"[1]"), None);
         assert_eq!(Fields::at(&["/b"]).decode(b"{\"a\":1"), None);
     }

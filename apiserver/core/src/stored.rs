@@ -12,14 +12,12 @@
 use std::ops::Range;
 
 use crate::{meta, sparse};
+use api::cursor::Cursor;
 use api::raw::RESERVED;
 use bytes::{BufMut, Bytes, BytesMut};
 use memchr::memmem;
-use serde::Deserialize;
-use serde::de::IgnoredAny;
 use serde::ser::{Serialize, SerializeMap as _, Serializer};
 use serde_json::Value;
-use serde_json::value::RawValue;
 
 /// Levels of objects and lists in each other. `serde_json` reads 127, and a list, a table or a review lies around an object.
 const NESTING_MAX: usize = 120;
@@ -138,23 +136,17 @@ pub fn decode_apart(stored: &[u8], revision: i64) -> Option<(Value, Option<&str>
 
 /// Whether stored bytes are those of an object that is being deleted. `None` if they are no object's.
 pub fn is_deleting(stored: &[u8]) -> Option<bool> {
-    #[derive(Deserialize)]
-    struct Object {
-        metadata: Metadata,
-    }
-    #[derive(Deserialize)]
-    #[serde(rename_all = "camelCase")]
-    struct Metadata {
-        deletion_timestamp: Option<IgnoredAny>,
-    }
-    let object: Object = serde_json::from_slice(stored).ok()?;
-    Some(object.metadata.deletion_timestamp.is_some())
+    let metadata = Cursor::new(stored).member("metadata")??;
+    Some(Cursor::new(metadata).member("deletionTimestamp")?.is_some_and(|time| time != b"null"))
 }
 
 /// The labels of stored bytes as the JSON that they are; nothing behind them is read. `None` if the bytes are in another form.
 pub fn labels(stored: &[u8]) -> Option<&str> {
-    let found = sparse::first_member(&stored[metadata_start(stored)? - 1..], "labels")?;
-    Some(found.map_or("{}", RawValue::get))
+    str::from_utf8(metadata(stored)?.member("labels")?.unwrap_or(b"{}")).ok()
+}
+
+fn metadata(stored: &[u8]) -> Option<Cursor<'_>> {
+    Some(Cursor::new(&stored[metadata_start(stored)? - 1..]))
 }
 
 /// Where the stored bytes' metadata begins, just behind its brace.
@@ -205,7 +197,7 @@ pub fn write_item(
 pub fn without_owners(stored: &Bytes) -> Bytes {
     // Not by a search: an object that has none may hold one that has.
     let cut = || {
-        let owners = sparse::first_member(&stored[metadata_start(stored)? - 1..], "managedFields")??.get();
+        let owners = metadata(stored)?.member("managedFields")??;
         let list = owners.as_ptr().addr() - stored.as_ptr().addr();
         Some([stored[..=list].strip_suffix(OWNERS)?, &stored[list + owners.len()..]].concat().into())
     };
@@ -215,15 +207,14 @@ pub fn without_owners(stored: &Bytes) -> Bytes {
 /// Appends the object's metadata as `PartialObjectMetadata` of a version, such as `v1`, without decoding it. `None`, and nothing
 /// appended, if the bytes are in another form.
 pub fn write_metadata(stored: &[u8], revision: i64, version: &str, out: &mut impl BufMut) -> Option<()> {
-    let at = metadata_start(stored)?;
-    let metadata = serde_json::Deserializer::from_slice(&stored[at - 1..]).into_iter::<&RawValue>().next()?.ok()?;
+    let metadata = metadata(stored)?.skip()?;
     out.put_slice(b"{\"kind\":\"PartialObjectMetadata\",\"apiVersion\":\"meta.k8s.io/");
     out.put_slice(version.as_bytes());
     out.put_slice(b"\",\"metadata\":{\"resourceVersion\":\"");
     out.put_slice(revision.to_string().as_bytes());
     out.put_slice(b"\",");
     // S1: it has a name at least.
-    out.put_slice(&metadata.get().as_bytes()[1..]);
+    out.put_slice(&metadata[1..]);
     out.put_u8(b'}');
     Some(())
 }

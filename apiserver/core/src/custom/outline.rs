@@ -7,18 +7,16 @@
 //! Invariant: what fits is changed by none of `prune`, `drop_nulls` and `fill` in [`super::schema`]. In doubt it doesn't fit.
 
 use std::collections::BTreeMap;
-use std::fmt;
 
-use serde::de::{DeserializeSeed, Deserializer, Error, IgnoredAny, MapAccess, SeqAccess, Visitor};
+use api::cursor::Cursor;
 use serde_json::Value;
 
 use super::schema::{EMBEDDED, OF_OBJECTS, OPEN, is};
-use crate::sparse::Name;
 
 /// What may stand at a place.
 #[derive(Debug, Default)]
 pub(super) struct Outline {
-    named: BTreeMap<Box<str>, Self>,
+    named: BTreeMap<Box<[u8]>, Self>,
     /// Of the members that aren't named, and of elements.
     others: Option<Box<Self>>,
     items: Option<Box<Self>>,
@@ -48,8 +46,8 @@ impl Outline {
     fn of_part(schema: &Value, is_open: bool) -> Self {
         let is_open = is_open || is(schema, OPEN);
         let properties = schema["properties"].as_object().into_iter().flatten();
-        let named: BTreeMap<Box<str>, Self> =
-            properties.map(|(name, property)| (name.as_str().into(), Self::of(property))).collect();
+        let named: BTreeMap<Box<[u8]>, Self> =
+            properties.map(|(name, property)| (name.as_bytes().into(), Self::of(property))).collect();
         Self {
             defaults: named.values().filter(|member| member.has_default).count(),
             named,
@@ -64,99 +62,41 @@ impl Outline {
 
     /// Whether those steps would leave an object's JSON as it is. Its own metadata was checked when it was written.
     pub(super) fn fits(&self, json: &[u8], steps: Steps) -> bool {
-        let place = Place { outline: self, steps, is_root: true };
-        str::from_utf8(json).is_ok_and(|json| {
-            let mut decoder = serde_json::Deserializer::from_str(json);
-            place.deserialize(&mut decoder).and_then(|()| decoder.end()).is_ok()
-        })
-    }
-}
-
-/// Reads past a value, and fails where that doesn't fit.
-#[derive(Clone, Copy)]
-struct Place<'a> {
-    outline: &'a Outline,
-    steps: Steps,
-    is_root: bool,
-}
-
-fn fits_if<E: Error>(fits: bool) -> Result<(), E> {
-    if fits { Ok(()) } else { Err(E::custom("it doesn't fit")) }
-}
-
-impl<'a> Place<'a> {
-    fn below(self, outline: &'a Outline) -> Self {
-        Self { outline, is_root: false, ..self }
-    }
-}
-
-impl<'de> DeserializeSeed<'de> for Place<'_> {
-    type Value = ();
-
-    fn deserialize<D: Deserializer<'de>>(self, deserializer: D) -> Result<(), D::Error> {
-        deserializer.deserialize_any(self)
-    }
-}
-
-impl<'de> Visitor<'de> for Place<'_> {
-    type Value = ();
-
-    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("JSON")
+        let mut json = Cursor::new(json);
+        self.pass_object(&mut json, steps, true).is_some() && json.peek().is_none()
     }
 
-    fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<(), A::Error> {
-        let (outline, mut defaults) = (self.outline, 0);
-        while let Some(Name(name)) = map.next_key()? {
-            let named = outline.named.get(&*name);
+    /// Moves behind a value, if that fits.
+    fn pass(&self, json: &mut Cursor<'_>, steps: Steps) -> Option<()> {
+        match json.peek()? {
+            b'{' => self.pass_object(json, steps, false),
+            b'[' => json.elements(|json| match &self.items {
+                Some(items) => items.pass(json, steps),
+                None => pass_if(self.is_open, json),
+            }),
+            b'n' => pass_if(self.is_nullable, json),
+            _ => json.skip().map(drop),
+        }
+    }
+
+    fn pass_object(&self, json: &mut Cursor<'_>, steps: Steps, is_root: bool) -> Option<()> {
+        let mut defaults = 0;
+        json.members(|name, json| {
+            let named = self.named.get(name);
             defaults += usize::from(named.is_some_and(|member| member.has_default));
-            let is_common = (self.is_root || outline.is_embedded) && OF_OBJECTS.contains(&&*name);
-            match named.or(outline.others.as_deref()) {
-                Some(member) if !is_common => map.next_value_seed(self.below(member))?,
-                _ => {
-                    fits_if(if is_common { self.is_root } else { outline.is_open })?;
-                    map.next_value::<IgnoredAny>()?;
-                }
+            let is_common = (is_root || self.is_embedded) && OF_OBJECTS.iter().any(|common| common.as_bytes() == name);
+            match named.or(self.others.as_deref()) {
+                _ if is_common => pass_if(is_root, json),
+                Some(member) => member.pass(json, steps),
+                None => pass_if(self.is_open, json),
             }
-        }
-        fits_if(self.steps == Steps::Pruning || defaults == outline.defaults)
+        })?;
+        (steps == Steps::Pruning || defaults == self.defaults).then_some(())
     }
+}
 
-    fn visit_seq<A: SeqAccess<'de>>(self, mut list: A) -> Result<(), A::Error> {
-        match &self.outline.items {
-            Some(items) => while list.next_element_seed(self.below(items))?.is_some() {},
-            None => {
-                while list.next_element::<IgnoredAny>()?.is_some() {
-                    fits_if(self.outline.is_open)?;
-                }
-            }
-        }
-        Ok(())
-    }
-
-    fn visit_unit<E: Error>(self) -> Result<(), E> {
-        fits_if(self.outline.is_nullable)
-    }
-
-    fn visit_str<E>(self, _: &str) -> Result<(), E> {
-        Ok(())
-    }
-
-    fn visit_bool<E>(self, _: bool) -> Result<(), E> {
-        Ok(())
-    }
-
-    fn visit_i64<E>(self, _: i64) -> Result<(), E> {
-        Ok(())
-    }
-
-    fn visit_u64<E>(self, _: u64) -> Result<(), E> {
-        Ok(())
-    }
-
-    fn visit_f64<E>(self, _: f64) -> Result<(), E> {
-        Ok(())
-    }
+fn pass_if(fits: bool, json: &mut Cursor<'_>) -> Option<()> {
+    json.skip().filter(|_| fits).map(drop)
 }
 
 #[cfg(test)]
