@@ -17,7 +17,7 @@ use api::columns::{self, Column};
 use api::resources::Resource;
 use serde_json::{Value, json};
 
-use crate::{meta, storage_form};
+use crate::{meta, storage_form, stored};
 
 /// How much of each object a table row carries.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -70,8 +70,18 @@ pub fn row(resource: &Resource, object: &Value, now: i64, include: Include, vers
     row
 }
 
+/// The cells and conditions of stored bytes, of which no more is decoded than they show; `None` if that takes all.
+pub(crate) fn of_stored(resource: &Resource, bytes: &[u8], revision: i64, now: i64) -> Option<Value> {
+    let shown = match (resource.group, resource.name) {
+        ("", "pods") => pod::SHOWN.decode(bytes)?,
+        _ if shows_owners(resource) => return None,
+        _ => stored::decode_apart(bytes, revision)?.0,
+    };
+    Some(without_object(resource, &shown, now))
+}
+
 /// A row's cells and conditions.
-pub(crate) fn without_object(resource: &Resource, object: &Value, now: i64) -> Value {
+fn without_object(resource: &Resource, object: &Value, now: i64) -> Value {
     let conditions = ((resource.group, resource.name) == ("", "pods")).then(|| pod::conditions(object)).flatten();
     let cells = ("cells", cells_of(resource, object, now).into());
     std::iter::once(cells).chain(conditions.map(|conditions| ("conditions", conditions))).collect()
@@ -92,7 +102,7 @@ fn cells_of(resource: &Resource, object: &Value, now: i64) -> Vec<Value> {
 }
 
 /// Whether a cell may show something of `managedFields`.
-pub(crate) fn shows_owners(resource: &Resource) -> bool {
+fn shows_owners(resource: &Resource) -> bool {
     let mut columns = resource.custom.iter().flat_map(|custom| &custom.columns);
     columns.any(|column| column.path.contains("managedFields") || column.path.contains(".."))
 }

@@ -77,11 +77,10 @@ impl List {
 
     /// The row that kubectl asks for, whose metadata is handed on: who owns what would be most of the tree.
     fn write_row(&self, bytes: &[u8], revision: i64, version: &str, out: &mut Vec<u8>) -> Option<()> {
-        if self.view.include != Include::Metadata || table::shows_owners(self.resource) {
+        if self.view.include != Include::Metadata {
             return None;
         }
-        let (object, _) = stored::decode_apart(bytes, revision)?;
-        serde_json::to_writer(&mut *out, &table::without_object(self.resource, &object, self.view.now)).ok()?;
+        serde_json::to_writer(&mut *out, &table::of_stored(self.resource, bytes, revision, self.view.now)?).ok()?;
         // Its closing brace.
         out.pop();
         out.put_slice(b",\"object\":");

@@ -1,11 +1,28 @@
 //! Pod rows: readiness, the status word, restarts. Source: printers `printPod`.
 
 use std::collections::BTreeSet;
+use std::sync::LazyLock;
 
 use serde_json::{Value, json};
 
 use super::cells::{flag, number, or, since};
 use crate::meta::{self, at, items, text};
+use crate::sparse::Fields;
+
+/// All that a pod's row looks at.
+pub(super) static SHOWN: LazyLock<Fields> = LazyLock::new(|| {
+    Fields::at(&[
+        "/metadata/name",
+        "/metadata/creationTimestamp",
+        "/metadata/deletionTimestamp",
+        "/spec/nodeName",
+        "/spec/readinessGates",
+        "/spec/containers/name",
+        "/spec/initContainers/name",
+        "/spec/initContainers/restartPolicy",
+        "/status",
+    ])
+});
 
 pub(super) fn cell(column: &str, pod: &Value, now: i64) -> Value {
     match column {

@@ -4,6 +4,8 @@ use expect_test::{Expect, expect};
 fn check(plural: &str, group: &str, object: Value, expected: Expect) {
     let resource = api::resources::find(group, "v1", plural).unwrap_or_else(|| panic!("{plural}"));
     let row = row(resource, &object, 1_767_225_600 + 90, Include::None, "v1");
+    let of_stored = of_stored(resource, object.to_string().as_bytes(), 1, 1_767_225_600 + 90).expect("an object");
+    assert_eq!([&of_stored["cells"], &of_stored["conditions"]], [&row["cells"], &row["conditions"]]);
     let cells: Vec<String> = row["cells"]
         .as_array()
         .into_iter()
@@ -25,6 +27,17 @@ fn a_running_pod() {
         "status": {"phase": "Running", "podIP": "10.0.0.1", "containerStatuses": [{"name": "c", "ready": true, "restartCount": 2,
             "state": {"running": {}}, "lastState": {"terminated": {"finishedAt": "2026-01-01T00:01:00Z"}}}]}});
     check("pods", "", pod, expect!["p | 1/1 | Running | 2 (30s ago) | 90s | 10.0.0.1 | n | <none> | <none>"]);
+}
+
+#[test]
+fn a_pod_that_ends_with_a_sidecar_and_a_gate() {
+    let mut pod = json!({"metadata": metadata("p"),
+        "spec": {"containers": [{"name": "c"}], "initContainers": [{"name": "s", "restartPolicy": "Always"}],
+            "readinessGates": [{"conditionType": "g"}]},
+        "status": {"phase": "Running", "nominatedNodeName": "m", "conditions": [{"type": "g", "status": "True"}],
+            "initContainerStatuses": [{"name": "s", "started": true, "ready": true}]}});
+    pod["metadata"]["deletionTimestamp"] = "2026-01-01T00:01:00Z".into();
+    check("pods", "", pod, expect!["p | 1/2 | Terminating | 0 | 90s | <none> | <none> | m | 1/1"]);
 }
 
 #[test]
