@@ -45,13 +45,19 @@ pub(crate) fn has_webhook(target: &Target) -> bool {
     target.custom.as_ref().is_some_and(|custom| custom.conversion.is_some())
 }
 
-/// Stored bytes as those of the target's version, if that takes no decoding.
-pub(crate) fn as_served(target: &Target, bytes: &Bytes) -> Option<Bytes> {
-    match (read::is_native(target.resource), &target.custom) {
+/// What gives stored bytes as those of the target's version, if that takes no decoding.
+pub(crate) fn serving(target: &Target) -> impl Fn(&Bytes) -> Option<Bytes> {
+    let is_native = read::is_native(target.resource);
+    move |bytes| match (is_native, &target.custom) {
         (true, Some(custom)) if is_unexpected(custom, bytes) => None,
         (true, _) => Some(bytes.clone()),
         (false, custom) => custom.as_ref()?.as_served(bytes),
     }
+}
+
+/// The same of one object.
+pub(crate) fn as_served(target: &Target, bytes: &Bytes) -> Option<Bytes> {
+    serving(target)(bytes)
 }
 
 /// Whether bytes are of a version that nothing is stored in, as far as this one's definition knows.

@@ -74,9 +74,8 @@ impl Listing {
         let Some(items) = self.pages.next(&self.app).await? else { return Ok(None) };
         let target = &self.pages.target;
         self.list.reserve(bytes_of(&items) + 64 * items.len());
-        let shown = conversion::straight_or_decoded(&self.app, target, &items, |item| {
-            conversion::as_served(target, &item.value)
-        });
+        let served = conversion::serving(target);
+        let shown = conversion::straight_or_decoded(&self.app, target, &items, |item| served(&item.value));
         for (shown, item) in shown.await?.into_iter().zip(&items) {
             match shown {
                 Shown::Straight(bytes) => self.list.push_stored(&bytes, item.revision)?,
