@@ -2,6 +2,7 @@
 
 pub mod indent;
 mod list;
+mod rope;
 
 use api::resources::Resource;
 use api::schema::{TypeId, kind_type};
@@ -14,6 +15,7 @@ use crate::table::{self, Include};
 use crate::{meta, stored};
 
 pub use list::List;
+pub use rope::Rope;
 
 const PARTIAL: &str = "PartialObjectMetadata";
 

@@ -163,34 +163,32 @@ fn metadata_start(stored: &[u8]) -> Option<usize> {
 /// As [`decode`], for bytes that don't begin as an object does.
 pub fn write_served(stored: &[u8], revision: i64, out: &mut BytesMut) -> Result<(), serde_json::Error> {
     out.reserve(stored.len() + 48);
-    write_item(stored, revision, true, out)
+    write_head(stored, revision, true, out).map(|rest| out.put_slice(rest))
 }
 
-/// The same as an item of a list, where built-in kinds don't say their kind and version.
+/// Appends what that begins with, and returns the stored bytes that are to follow. In a list, built-in kinds aren't typed: they
+/// don't say their kind and version.
 ///
 /// # Errors
 /// As [`write_served`].
-pub fn write_item(
-    stored: &[u8],
+pub(crate) fn write_head<'a>(
+    stored: &'a [u8],
     revision: i64,
     is_typed: bool,
     out: &mut impl BufMut,
-) -> Result<(), serde_json::Error> {
-    match metadata_start(stored) {
-        Some(at) => {
-            // Who wrote it in another order may have put more than kind and version first.
-            let is_canonical =
-                || stored.starts_with(b"{\"kind\":") && memchr::memchr_iter(b',', &stored[..at]).count() == 2;
-            out.put_slice(if is_typed || !is_canonical() { &stored[..at] } else { b"{\"metadata\":{" });
-            out.put_slice(b"\"resourceVersion\":\"");
-            out.put_slice(revision.to_string().as_bytes());
-            out.put_slice(b"\",");
-            out.put_slice(&stored[at..]);
-        }
+) -> Result<&'a [u8], serde_json::Error> {
+    let Some((head, rest)) = metadata_start(stored).map(|at| stored.split_at(at)) else {
         // Not ours by form, yet JSON: take the long way.
-        None => out.put_slice(decode(stored, revision)?.to_string().as_bytes()),
-    }
-    Ok(())
+        out.put_slice(decode(stored, revision)?.to_string().as_bytes());
+        return Ok(&[]);
+    };
+    // Who wrote it in another order may have put more than kind and version first.
+    let is_canonical = || head.starts_with(b"{\"kind\":") && memchr::memchr_iter(b',', head).count() == 2;
+    out.put_slice(if is_typed || !is_canonical() { head } else { b"{\"metadata\":{" });
+    out.put_slice(b"\"resourceVersion\":\"");
+    out.put_slice(revision.to_string().as_bytes());
+    out.put_slice(b"\",");
+    Ok(rest)
 }
 
 /// Stored bytes without `managedFields`, of which informers have no use and which cost them as much as a third of an object.

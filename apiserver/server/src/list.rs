@@ -11,7 +11,7 @@ use std::task::{Poll, ready};
 use api::status::Status;
 use apiserver_core::negotiate::Encoding;
 use apiserver_core::options::{ListOptions, VersionMatch};
-use apiserver_core::render::{List, View};
+use apiserver_core::render::{List, Rope, View};
 use bytes::Bytes;
 use flate2::write::GzEncoder;
 use http::{HeaderValue, Response, header};
@@ -31,7 +31,7 @@ use crate::router::{Target, view};
 use crate::{conversion, large, read};
 
 /// `None` says that the list is complete. If its sender goes without saying so, for whatever reason, the answer breaks off.
-type Piece = Option<Bytes>;
+type Piece = Option<Rope>;
 
 /// Where an answer's bytes go, compressed if its reader takes that.
 struct Reader {
@@ -45,20 +45,21 @@ struct Reader {
 
 impl Reader {
     /// Sends bytes, and waits until the connection has taken them; whether anybody still reads.
-    async fn send(&mut self, bytes: Bytes, is_last: bool) -> bool {
-        let bytes = match &mut self.zipped {
-            None => bytes,
+    async fn send(&mut self, mut rope: Rope, is_last: bool) -> bool {
+        let bytes = rope.bytes();
+        let rope = match &mut self.zipped {
+            None => rope,
             Some(zipped) => {
                 let zip = || {
                     // Writing to memory can't fail.
-                    let _ = zipped.write_all(&bytes);
+                    let _ = rope.try_for_each(|chunk| zipped.write_all(&chunk));
                     let _ = if is_last { zipped.try_finish() } else { Ok(()) };
-                    std::mem::take(zipped.get_mut()).into()
+                    Bytes::from(std::mem::take(zipped.get_mut())).into()
                 };
-                large::compute(&self.account, bytes.len(), zip).await
+                large::compute(&self.account, bytes, zip).await
             }
         };
-        bytes.is_empty() || (self.sender.send(Some(bytes)).await.is_ok() && self.sender.reserve().await.is_ok())
+        rope.bytes() == 0 || (self.sender.send(Some(rope)).await.is_ok() && self.sender.reserve().await.is_ok())
     }
 }
 
@@ -70,7 +71,7 @@ struct Listing {
 }
 
 impl Listing {
-    async fn next(&mut self) -> Result<Option<Bytes>, Status> {
+    async fn next(&mut self) -> Result<Option<Rope>, Status> {
         let Some(items) = self.pages.next(&self.app).await? else { return Ok(None) };
         let target = &self.pages.target;
         self.list.reserve(bytes_of(&items) + 64 * items.len());
@@ -89,8 +90,13 @@ impl Listing {
 /// A short list as an answer.
 pub(crate) fn whole(mut list: List, view: View, metadata: Value) -> Result<Response<Body>, Status> {
     let items = list.take();
-    let [head, tail] = list.frame(metadata, items.len())?;
-    Ok(reply(http::StatusCode::OK, view.form.encoding.media_type(), [head, items, tail].concat()))
+    let [head, tail] = list.frame(metadata, items.bytes())?;
+    Ok(joined(view, vec![head.into(), items, tail.into()]))
+}
+
+fn joined(view: View, pieces: Vec<Rope>) -> Response<Body> {
+    let body = Vec::from_iter(pieces.into_iter().flatten()).concat();
+    reply(http::StatusCode::OK, view.form.encoding.media_type(), body)
 }
 
 /// Kubernetes' own rule: a page of a given revision without a match is exact, unless it names one object. Nor is it here if nobody
@@ -124,15 +130,15 @@ pub(crate) async fn list(app: &Arc<App>, call: &Call, target: &Target) -> Result
     while (bytes < GZIP_BYTES_MIN || !is_streamed)
         && let Some(page) = listing.next().await.inspect_err(note)?
     {
-        held.grow_alone(page.len())?;
-        bytes += page.len();
+        held.grow_alone(page.bytes())?;
+        bytes += page.bytes();
         pieces.push(page);
     }
-    let [head, tail] = listing.list.frame(listing.pages.metadata(), bytes)?;
+    let [head, tail] = listing.list.frame(listing.pages.metadata(), bytes)?.map(Rope::from);
     pieces.insert(0, head);
     if listing.pages.is_done() && bytes < GZIP_BYTES_MIN {
         pieces.push(tail);
-        return Ok(reply(http::StatusCode::OK, view.form.encoding.media_type(), pieces.concat()));
+        return Ok(joined(view, pieces));
     }
     if !listing.pages.is_done() {
         held.grow(PAGE_BYTES.saturating_sub(bytes))?;
@@ -142,7 +148,7 @@ pub(crate) async fn list(app: &Arc<App>, call: &Call, target: &Target) -> Result
     let zipped = is_zipped.then(|| GzEncoder::new(Vec::new(), flate2::Compression::fast()));
     let sending = send(pieces, listing, tail, Reader { sender, zipped, account: call.account.clone(), _held: held });
     let mut response = reply(http::StatusCode::OK, view.form.encoding.media_type(), Bytes::new());
-    *response.body_mut() = in_time(sending, receiver, call.deadline);
+    *response.body_mut() = in_time(sending, receiver, &call.account, call.deadline);
     if is_zipped {
         response.headers_mut().insert(header::CONTENT_ENCODING, HeaderValue::from_static("gzip"));
         response.headers_mut().append(header::VARY, HeaderValue::from_static("Accept-Encoding"));
@@ -154,9 +160,10 @@ pub(crate) async fn list(app: &Arc<App>, call: &Call, target: &Target) -> Result
 fn in_time(
     sending: impl Future<Output = ()> + Send + 'static,
     pieces: mpsc::Receiver<Piece>,
+    account: &Account,
     deadline: Option<Instant>,
 ) -> Body {
-    let pieces = Arc::new(Mutex::new(Some(pieces)));
+    let pieces = Arc::new(Mutex::new(Some((Rope::default(), account.hold(0), pieces))));
     let waiting = Arc::downgrade(&pieces);
     tokio::spawn(async move {
         let Some(deadline) = deadline else { return sending.await };
@@ -167,13 +174,24 @@ fn in_time(
         }
     });
     let pieces = futures::stream::poll_fn(move |context| {
-        let piece = ready!(pieces.lock().as_mut().map_or(Poll::Ready(None), |pieces| pieces.poll_recv(context)));
-        Poll::Ready(piece.map(|piece| piece.map(Frame::data)).ok_or_else(|| "the list broke off".into()).transpose())
+        let mut pieces = pieces.lock();
+        while let Some((begun, held, further)) = &mut *pieces {
+            if let Some(chunk) = begun.next() {
+                held.set(begun.bytes());
+                return Poll::Ready(Some(Ok(Frame::data(chunk))));
+            }
+            match ready!(further.poll_recv(context)) {
+                Some(Some(piece)) => *begun = piece,
+                Some(None) => return Poll::Ready(None),
+                None => break,
+            }
+        }
+        Poll::Ready(Some(Err("the list broke off".into())))
     });
     StreamBody::new(futures::StreamExt::fuse(pieces)).boxed_unsync()
 }
 
-async fn send(pieces: Vec<Bytes>, mut listing: Listing, tail: Bytes, mut reader: Reader) {
+async fn send(pieces: Vec<Rope>, mut listing: Listing, tail: Rope, mut reader: Reader) {
     for piece in pieces {
         if !reader.send(piece, false).await {
             return;
@@ -203,13 +221,28 @@ async fn send(pieces: Vec<Bytes>, mut listing: Listing, tail: Bytes, mut reader:
 mod tests {
     use super::*;
 
+    fn account() -> Account {
+        crate::held::Accounts::new(1 << 20).of("reader").expect("he holds nothing")
+    }
+
     #[tokio::test]
     async fn a_list_whose_sender_panics_does_not_look_complete() {
         let (sender, pieces) = mpsc::channel(1);
         let sending = async move {
-            sender.send(Some("a page".into())).await.expect("read");
+            sender.send(Some(Bytes::from("a page").into())).await.expect("read");
             panic!("a bug");
         };
-        assert!(in_time(sending, pieces, None).collect().await.is_err());
+        assert!(in_time(sending, pieces, &account(), None).collect().await.is_err());
+    }
+
+    #[tokio::test]
+    async fn what_is_left_of_a_page_counts_against_its_reader() {
+        let (account, (sender, pieces), mut page) = (account(), mpsc::channel(1), Rope::default());
+        (0..2048).for_each(|_| page.push(Bytes::from_static(&[0; 1024])));
+        sender.send(Some(page)).await.expect("room");
+        let mut body = in_time(async {}, pieces, &account, None);
+        assert!(body.frame().await.is_some() && account.check().is_err());
+        drop(body);
+        assert!(account.check().is_ok());
     }
 }

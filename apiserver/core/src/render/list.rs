@@ -7,7 +7,7 @@ use api::status::Status;
 use bytes::{BufMut as _, Bytes};
 use serde_json::{Value, json};
 
-use super::{View, list_kind, message_type, table_document};
+use super::{Rope, View, list_kind, message_type, table_document};
 use crate::negotiate::{Encoding, Shape};
 use crate::stored;
 use crate::table::{self, Include};
@@ -22,25 +22,29 @@ pub struct List {
     view: View,
     /// What was written since the last [`List::take`].
     items: Vec<u8>,
+    /// Stored bytes, each with the place in `items` where it belongs.
+    spliced: Vec<(usize, Bytes)>,
     is_empty: bool,
 }
 
 impl List {
     /// One without items.
     pub fn new(resource: &'static Resource, view: View) -> Self {
-        Self { resource, view, items: Vec::new(), is_empty: true }
+        Self { resource, view, items: Vec::new(), spliced: Vec::new(), is_empty: true }
     }
 
-    /// Makes room for so many bytes.
+    /// Makes room for objects of so many bytes, unless they are spliced.
     pub fn reserve(&mut self, bytes: usize) {
-        self.items.reserve(bytes);
+        if !self.view.is_plain() {
+            self.items.reserve(bytes);
+        }
     }
 
     /// Adds an object that is stored as it is served.
     ///
     /// # Errors
     /// 500 if the bytes are no such object.
-    pub fn push_stored(&mut self, bytes: &[u8], revision: i64) -> Result<(), Status> {
+    pub fn push_stored(&mut self, bytes: &Bytes, revision: i64) -> Result<(), Status> {
         let name = self.resource.name;
         let damaged =
             |why| Status::internal(format!("one of the stored {name}, of revision {revision}, is no object: {why}"));
@@ -49,12 +53,16 @@ impl List {
             (Encoding::Json, Shape::Object) => {
                 self.separate();
                 let is_typed = self.resource.custom.is_some();
-                return stored::write_item(bytes, revision, is_typed, &mut self.items).map_err(damaged);
+                let rest = stored::write_head(bytes, revision, is_typed, &mut self.items).map_err(damaged)?;
+                self.spliced.push((self.items.len(), bytes.slice_ref(rest)));
+                return Ok(());
             }
             (Encoding::Yaml, _) => false,
             (_, Shape::Object) => {
                 served.reserve(bytes.len() + 64);
-                stored::write_item(bytes, revision, true, &mut served).map(|()| true).map_err(damaged)?
+                let rest = stored::write_head(bytes, revision, true, &mut served).map_err(damaged)?;
+                served.put_slice(rest);
+                true
             }
             (_, Shape::PartialMetadata(version)) => {
                 stored::write_metadata(bytes, revision, version, &mut served).is_some()
@@ -129,8 +137,15 @@ impl List {
     }
 
     /// The items that were added since the last time.
-    pub fn take(&mut self) -> Bytes {
-        std::mem::take(&mut self.items).into()
+    pub fn take(&mut self) -> Rope {
+        let (written, mut from, mut rope) = (Bytes::from(std::mem::take(&mut self.items)), 0, Rope::default());
+        for (at, stored) in self.spliced.drain(..) {
+            rope.push(written.slice(from..at));
+            rope.push(stored);
+            from = at;
+        }
+        rope.push(written.slice(from..));
+        rope
     }
 
     /// What stands before and behind all items. JSON needn't know how many `bytes` they take, nor wait for them.
@@ -200,7 +215,7 @@ mod tests {
                 decoded.push(stored::decode(&bytes, revision).expect("JSON")).expect("an object");
             }
             let read = |mut list: List| {
-                let items = list.take();
+                let items = Bytes::from_iter(list.take().flatten());
                 let [head, tail] = list.frame(json!({}), items.len()).expect("a frame");
                 let whole = [head, items, tail].concat();
                 match encoding {
