@@ -30,6 +30,9 @@ use crate::read::{PAGE_BYTES, Pages, bytes_of};
 use crate::router::{Target, view};
 use crate::{conversion, large, read};
 
+/// A page of a store in this process, which costs little to ask: less of it leaves the processor's cache on its way.
+const NEAR_PAGE_BYTES: usize = 2 << 20;
+
 /// `None` says that the list is complete. If its sender goes without saying so, for whatever reason, the answer breaks off.
 type Piece = Option<Rope>;
 
@@ -124,7 +127,9 @@ pub(crate) async fn list(app: &Arc<App>, call: &Call, target: &Target) -> Result
             app.hub.breaks.note_unshown(target.resource, app.hub.progress());
         }
     };
-    let pages = Pages::in_turn(target, &options, PAGE_BYTES).await?;
+    let is_copied_through = is_streamed && app.storage.is_near && !read::selects(&options);
+    let page_bytes = if is_copied_through { NEAR_PAGE_BYTES } else { PAGE_BYTES };
+    let pages = Pages::in_turn(target, &options, page_bytes).await?;
     let mut listing = Listing { app: app.clone(), pages, list: List::new(target.resource, view) };
     let (mut pieces, mut bytes, mut held) = (Vec::new(), 0, call.account.hold(0));
     while (bytes < GZIP_BYTES_MIN || !is_streamed)
@@ -141,7 +146,7 @@ pub(crate) async fn list(app: &Arc<App>, call: &Call, target: &Target) -> Result
         return Ok(joined(view, pieces));
     }
     if !listing.pages.is_done() {
-        held.grow(PAGE_BYTES.saturating_sub(bytes))?;
+        held.grow(page_bytes.saturating_sub(bytes))?;
     }
     let (sender, receiver) = mpsc::channel(1);
     let is_zipped = accepts_gzip(&call.headers);

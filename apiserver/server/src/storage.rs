@@ -136,7 +136,7 @@ pub(crate) struct Storage {
     now: Arc<Shared>,
     probes: Arc<Shared>,
     /// Whether the store is a member in this process: to ask it how far it is costs little.
-    is_near: bool,
+    pub(crate) is_near: bool,
     /// What takes transactions without HTTP.
     txn: Option<MemberTxn>,
     pub(crate) vault: Vault,
