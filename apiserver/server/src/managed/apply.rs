@@ -67,7 +67,7 @@ fn divide(target: &Target, object: Value) -> (Value, Map<String, Value>) {
     let Value::Object(members) = object else { return (object, Map::new()) };
     let (own, others) = members.into_iter().partition(|(name, _)| is_own(name));
     let mut own = Value::Object(own);
-    if is_status && target.custom.is_none() {
+    if is_status {
         let written = kinds::written_with_status(target.resource);
         let fields = ["annotations", "finalizers", "labels", "ownerReferences"].into_iter();
         fields.filter(|field| !written.contains(field)).for_each(|field| meta::unset(&mut own, field));

@@ -167,6 +167,29 @@ fn kubectl_changes_over_to_applying_through_the_server() {
     assert!(kubectl.ok_with("diff --server-side -f -", &theirs).is_empty());
 }
 
+/// As since 1.36 (kubernetes#137689), so it isn't among the recorded answers.
+#[test]
+fn who_applies_a_status_owns_none_of_the_labels_beside_it() {
+    let cluster = Cluster::start();
+    let apply = |path: &str, text: &str| {
+        let media = [("content-type", "application/apply-patch+yaml")];
+        let (status, said) = call(&cluster, Method::PATCH, path, &media, text.as_bytes());
+        assert!(status.is_success(), "{said}");
+        said
+    };
+    apply("/apis/apiextensions.k8s.io/v1/customresourcedefinitions/boats.sea.example?fieldManager=test", DEFINITION);
+    judges::until("boats aren't served", || call(&cluster, Method::GET, BOATS, &[], b"").0 == StatusCode::OK);
+    let label = |way: &str, labels: Value| {
+        let boat = json!({"apiVersion": "sea.example/v1", "kind": "Boat", "metadata": {"name": "b", "labels": labels},
+            "status": {"sails": 1}});
+        apply(&format!("{BOATS}/b{way}"), &boat.to_string())["metadata"]["labels"].take()
+    };
+    label("?fieldManager=author", json!({"a": "1", "b": "1"}));
+    label("/status?fieldManager=controller", json!({"a": "1", "b": "1"}));
+    assert_eq!(label("?fieldManager=author", json!({"a": "2"})), json!({"a": "2"}));
+    assert_eq!(label("/status?fieldManager=controller", json!({"a": "1"})), json!({"a": "2"}));
+}
+
 /// It would go on with the old schema's defaults.
 #[test]
 fn a_watch_ends_when_its_definition_changes() {
