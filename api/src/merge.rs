@@ -6,7 +6,7 @@ mod tests;
 
 pub use strategic::strategic;
 
-use json_patch::jsonptr::Pointer;
+use json_patch::jsonptr::{Pointer, PointerBuf, Token};
 use json_patch::{AddOperation, PatchOperation};
 use serde_json::Value;
 
@@ -86,7 +86,19 @@ pub fn json_patch(object: &mut Value, patch: &[u8]) -> Result<(), PatchError> {
 
 /// Go's library is more lenient than the RFC, and clients count on it: a member that is missing equals null and can be
 /// replaced, and lists are also counted from their ends. `None` for a test that holds. Source: `evanphx/json-patch.v4`.
-fn as_go_reads(object: &Value, operation: PatchOperation) -> Result<Option<PatchOperation>, PatchError> {
+fn as_go_reads(object: &Value, mut operation: PatchOperation) -> Result<Option<PatchOperation>, PatchError> {
+    match &mut operation {
+        PatchOperation::Add(add) => count_forward(object, &mut add.path, 1),
+        PatchOperation::Remove(remove) => count_forward(object, &mut remove.path, 0),
+        PatchOperation::Replace(replace) => count_forward(object, &mut replace.path, 0),
+        PatchOperation::Test(test) => count_forward(object, &mut test.path, 0),
+        // Where it goes would have to be counted once it is taken out.
+        PatchOperation::Move(moved) => count_forward(object, &mut moved.from, 0),
+        PatchOperation::Copy(copy) => {
+            count_forward(object, &mut copy.from, 0);
+            count_forward(object, &mut copy.path, 1);
+        }
+    }
     let parent = operation.path().parent().and_then(|parent| object.pointer(parent.as_str()));
     Ok(Some(match (operation, parent) {
         (PatchOperation::Test(test), _) => {
@@ -96,16 +108,27 @@ fn as_go_reads(object: &Value, operation: PatchOperation) -> Result<Option<Patch
         (PatchOperation::Replace(replace), Some(Value::Object(_))) => {
             PatchOperation::Add(AddOperation { path: replace.path, value: replace.value })
         }
-        (PatchOperation::Remove(mut remove), Some(Value::Array(list))) => {
-            let back = remove.path.last().and_then(|last| last.encoded().strip_prefix('-')?.parse().ok());
-            if let Some(index) = back.and_then(|back| list.len().checked_sub(back)) {
-                remove.path.pop_back();
-                remove.path.push_back(index);
-            }
-            PatchOperation::Remove(remove)
-        }
         (other, _) => other,
     }))
+}
+
+/// Replaces a path's negative indices. Its last one counts the elements that are `added` too, so to add at -1 appends.
+fn count_forward(object: &Value, path: &mut PointerBuf, added: usize) {
+    let (mut counted, mut value, steps) = (PointerBuf::new(), object, path.count());
+    for (number, mut step) in path.tokens().enumerate() {
+        value = if let Value::Array(list) = value {
+            let end = list.len() + if number + 1 == steps { added } else { 0 };
+            let back = step.encoded().strip_prefix('-').and_then(|back| back.parse::<usize>().ok());
+            if let Some(back) = back.filter(|back| (1..=end).contains(back)) {
+                step = Token::from(end - back);
+            }
+            step.encoded().parse::<usize>().map_or(&Value::Null, |index| &value[index])
+        } else {
+            &value[&*step.decoded()]
+        };
+        counted.push_back(step);
+    }
+    *path = counted;
 }
 
 /// Refuses what would copy too much in all, or nest too deeply; returns what is copied.

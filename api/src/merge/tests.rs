@@ -108,6 +108,24 @@ fn a_json_patch_is_applied_whole_or_not_at_all() {
     assert_eq!(object, json!({"a": 1}));
 }
 
+#[test]
+fn a_json_patch_counts_lists_from_their_ends_too() {
+    let patched = |op: &str, path: &str| {
+        let mut object = json!({"-1": [1, [2]]});
+        let patch = json!([{"op": op, "path": path, "from": "/-1/-2", "value": 2}]);
+        json_patch(&mut object, patch.to_string().as_bytes()).ok().map(|()| object["-1"].take())
+    };
+    assert_eq!(patched("add", "/-1/-1"), Some(json!([1, [2], 2])));
+    assert_eq!(patched("add", "/-1/-3"), Some(json!([2, 1, [2]])));
+    assert_eq!(patched("add", "/-1/-1/-"), Some(json!([1, [2, 2]])));
+    assert_eq!(patched("replace", "/-1/-1"), Some(json!([1, 2])));
+    assert_eq!(patched("remove", "/-1/-1/-1"), Some(json!([1, []])));
+    assert_eq!(patched("test", "/-1/-1/-1"), Some(json!([1, [2]])));
+    assert_eq!(patched("copy", "/-1/1/-1"), Some(json!([1, [2, 1]])));
+    assert_eq!(patched("move", "/-1/-"), Some(json!([[2], 1])));
+    assert_eq!([patched("add", "/-1/-4"), patched("replace", "/-1/-3")], [None, None]);
+}
+
 /// Found by fuzzing: undoing this one panicked in the library.
 #[test]
 fn a_json_patch_that_moves_the_root_is_refused_and_changes_nothing() {
