@@ -177,10 +177,12 @@ fn merge_lists(field: &Field, target: &mut Vec<Value>, items: &[Value]) -> Resul
 }
 
 fn merge_by_key(field: &Field, key: &str, target: &mut Vec<Value>, items: &[Value]) -> Result<(), PatchError> {
-    let (is_new, mut places) = (target.is_empty(), places(Some(key), target));
-    // For each key that is deleted, before which place: one may be added again behind it.
-    let mut deleted: HashMap<&Value, usize> = HashMap::new();
-    let (mut named, mut repeats) = (HashSet::new(), 0);
+    let is_new = target.is_empty();
+    // Deletions come first, wherever they stand. Source: `mergeSliceWithSpecialElements`.
+    let deletions = items.iter().filter(|item| item[PATCH] == "delete");
+    let deleted: HashSet<&Value> = deletions.map(|item| &item[key]).filter(|id| !id.is_null()).collect();
+    target.retain(|item| !deleted.contains(&item[key]));
+    let (mut places, mut named, mut repeats) = (places(Some(key), target), HashSet::new(), 0);
     for item in items {
         let Value::Object(changes) = item else { return bad(format!("an element of {} is not an object", field.name)) };
         let directive = changes.get(PATCH).and_then(Value::as_str).unwrap_or("merge");
@@ -198,11 +200,7 @@ fn merge_by_key(field: &Field, key: &str, target: &mut Vec<Value>, items: &[Valu
         }
         // Null is the key of none.
         match (directive, places.get(id).copied().filter(|_| !id.is_null())) {
-            ("delete", None) => {}
-            ("delete", Some(_)) => {
-                places.remove(id);
-                deleted.insert(id, target.len());
-            }
+            ("delete", _) => {}
             ("merge", Some(at)) => {
                 if let Value::Object(existing) = &mut target[at] {
                     merge_maps(inner_type(field.shape), existing, changes)?;
@@ -215,11 +213,6 @@ fn merge_by_key(field: &Field, key: &str, target: &mut Vec<Value>, items: &[Valu
             (other, _) => return bad(format!("Unknown patch type found: {other}")),
         }
     }
-    let mut place = 0;
-    target.retain(|item| {
-        place += 1;
-        deleted.get(&item[key]).is_none_or(|end| place > *end)
-    });
     Ok(())
 }
 

@@ -33,6 +33,18 @@ fn an_element_that_is_deleted_may_be_added_again() {
     );
 }
 
+/// Clients put deletions last, also when they drop one of two elements with the same key.
+#[test]
+fn a_deletion_spares_what_its_own_patch_brings() {
+    let env = |env: Value| pod(json!([{"name": "c", "env": env}]));
+    check(
+        ("", "Pod"),
+        env(json!([{"name": "A", "value": "1"}, {"name": "A", "value": "2"}])),
+        env(json!([{"name": "A", "value": "3"}, {"name": "A", "$patch": "delete"}])),
+        env(json!([{"name": "A", "value": "3"}])),
+    );
+}
+
 #[test]
 fn a_small_patch_cannot_go_through_a_long_list_without_end() {
     let again = pod(vec![json!({"name": "a", "env": [{"name": "x"}]}); 100].into());
