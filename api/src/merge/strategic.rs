@@ -233,13 +233,16 @@ fn reorder(key: Option<&str>, items: &mut Vec<Value>, before: &HashMap<Value, us
     let (mut named, others): (Vec<_>, Vec<_>) =
         items.drain(..).partition(|item| wanted.contains_key(identity(key, item)));
     named.sort_by_cached_key(|item| wanted.get(identity(key, item)).copied());
-    let mut others = others.into_iter().peekable();
-    for item in named {
-        let stood = before.get(identity(key, &item));
-        items.extend(std::iter::from_fn(|| others.next_if(|other| before.get(identity(key, other)) < stood)));
+    // Once for each: a key may have a megabyte.
+    let with_place = |item: Value| (before.get(identity(key, &item)).copied(), item);
+    let mut others = others.into_iter().map(with_place).peekable();
+    for (stood, item) in named.into_iter().map(with_place) {
+        while let Some((_, other)) = others.next_if(|(place, _)| *place < stood) {
+            items.push(other);
+        }
         items.push(item);
     }
-    items.extend(others);
+    items.extend(others.map(|(_, other)| other));
 }
 
 /// A new value without directives and nulls (M1).

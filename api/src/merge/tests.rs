@@ -58,6 +58,19 @@ fn a_small_patch_cannot_go_through_a_long_list_without_end() {
 }
 
 #[test]
+fn a_long_name_is_not_read_again_for_each_element_that_goes_before_it() {
+    let finalizers = |all: &[String]| json!({"metadata": {"finalizers": all}});
+    let [short, long] = [1, 1 << 20].map(|bytes| {
+        let all = Vec::from_iter((0..100_000).map(|number: u32| number.to_string()).chain(["x".repeat(bytes)]));
+        let (new, old) = all.split_at(100_000);
+        let began = std::time::Instant::now();
+        check(("", "Pod"), finalizers(old), finalizers(new), finalizers(&all));
+        began.elapsed()
+    });
+    assert!(long < 20 * short, "{long:?} with a long name, {short:?} without");
+}
+
+#[test]
 fn directives_delete_replace_and_order() {
     let two = json!([{"name": "a", "image": "1"}, {"name": "b", "image": "1"}]);
     check(
