@@ -90,7 +90,7 @@ impl<'a> Scope<'a> {
     pub fn run(&mut self, text: &str) -> Made<'a> {
         let parsed = parse(text)?;
         self.meter = self.left.lend(Meter::allowing(CALL_COST_MAX));
-        let made = self.eval(&parsed);
+        let made = self.eval(&parsed).and_then(|made| self.meter.shallow(&made, 0).map(|()| made));
         self.left.take_back(self.meter);
         // This error is none that an operator may do without.
         self.meter.charge(0).and(made)
@@ -125,6 +125,10 @@ impl<'a> Scope<'a> {
 
     /// Evaluates with more variables.
     fn with<const N: usize>(&mut self, more: [(&str, Made<'a>); N], expression: &Expression) -> Made<'a> {
+        // No expression can name what a loop has gathered.
+        for value in more.iter().filter(|(name, _)| !name.starts_with('@')).flat_map(|(_, value)| value) {
+            self.meter.shallow(value, 0)?;
+        }
         self.variables.extend(more.map(|(name, value)| (name.to_owned(), value)));
         let made = self.eval(expression);
         self.variables.truncate(self.variables.len() - N);

@@ -23,7 +23,7 @@ static LIBRARY: LazyLock<Context<'static>> = LazyLock::new(|| Context::default()
 
 /// The libraries' own types.
 const OPAQUE: [&str; 5] = ["net.IP", "net.CIDR", "kubernetes.Format", "kubernetes.Quantity", "kubernetes.Semver"];
-/// Of values that leave an expression, as of JSON that is read.
+/// Of values that get a name or leave an expression, as of JSON that is read.
 const NESTING_MAX: usize = 128;
 
 pub(crate) fn literal<'a>(literal: &Expression) -> Made<'a> {
@@ -226,12 +226,22 @@ impl Meter {
         })
     }
 
+    /// E1: refuses a value that was made too deep. Under a name it could be wrapped again and again, and it is dropped by recursion.
+    pub(crate) fn shallow(&mut self, value: &Val<'_>, nesting: usize) -> Result<(), String> {
+        may_nest(nesting)?;
+        let mut inner = |part: &Val<'_>| self.work(1).and_then(|()| descend(|| self.shallow(part, nesting + 1)));
+        match value {
+            Val::List(parts) => parts.iter().try_for_each(inner),
+            Val::Map(parts) => parts.values().try_for_each(inner),
+            Val::Optional(Some(part)) => inner(part.as_ref()),
+            _ => Ok(()),
+        }
+    }
+
     /// A copy in the libraries' form.
     pub(crate) fn for_library(&mut self, value: &Val<'_>, nesting: usize) -> Result<Cel, String> {
         self.work(1 + value.as_str().map_or(value.len(), |text| text.len() / 2))?;
-        if nesting > NESTING_MAX {
-            return Err(format!("a value may be nested {NESTING_MAX} levels deep"));
-        }
+        may_nest(nesting)?;
         let mut inner = |part: &Val<'_>| descend(|| self.for_library(part, nesting + 1));
         Ok(match (value, value.as_str()) {
             (Val::Plain(plain), _) => plain.clone(),
@@ -245,6 +255,10 @@ impl Meter {
             }
         })
     }
+}
+
+fn may_nest(levels: usize) -> Result<(), String> {
+    if levels > NESTING_MAX { Err(format!("a value may be nested {NESTING_MAX} levels deep")) } else { Ok(()) }
 }
 
 /// `of[key]`, `of[?key]` and `of.?key`. Behind an optional step all are optional.

@@ -84,3 +84,25 @@ fn what_overflows_in_a_library_is_an_error() {
         assert!(Scope::default().run(rule).is_err(), "{rule}");
     }
 }
+
+/// E1: a value is dropped by recursion, and by way of names it can be nested deeper than any expression is.
+#[test]
+fn no_value_exhausts_a_small_stack() {
+    let wrapped = |name: &str| format!("{}{name}{}", "[".repeat(20), "]".repeat(20));
+    let asking = move || {
+        let link = |n: usize| (format!("v{}", n + 1), wrapped(&format!("variables.v{n}")));
+        let chain = Vec::from_iter((0..1000).map(link));
+        let mut scope = Scope::default();
+        scope.define("v0", "1");
+        for (name, text) in &chain {
+            scope.define(name, text);
+        }
+        assert_eq!(scope.holds("size(variables.v5) == 1"), Ok(true));
+        let loops = format!("[1]{}", format!(".map(x, {})", wrapped("x")).repeat(20));
+        for deep in ["variables.v1000", loops.as_str()] {
+            let told = scope.holds(&format!("size({deep}) == 1")).expect_err("too deep");
+            assert!(told.ends_with("a value may be nested 128 levels deep"), "{told}");
+        }
+    };
+    std::thread::Builder::new().stack_size(256 << 10).spawn(asking).expect("a thread").join().expect("no panic");
+}
