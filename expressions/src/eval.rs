@@ -143,7 +143,7 @@ impl<'a> Scope<'a> {
     /// Evaluates what is a part of a path, or a branch of a choice: there a path costs only its steps.
     fn follow(&mut self, expression: &Expression) -> Made<'a> {
         self.meter.work(1)?;
-        descend(|| match &expression.expr {
+        let made = descend(|| match &expression.expr {
             Expr::Ident(name) => self.variable(name.trim_start_matches('.')),
             Expr::Select(select) => self.select(select),
             Expr::Call(call) => self.call(call),
@@ -154,7 +154,8 @@ impl<'a> Scope<'a> {
             Expr::Struct(object) => self.meter.charge(OBJECT).and_then(|()| self.map(&object.entries)),
             Expr::Literal(_) => functions::literal(expression),
             Expr::Unspecified => Err(NO_OVERLOAD.to_owned()),
-        })
+        })?;
+        self.meter.copied(&[&made]).map(|()| made)
     }
 
     /// What is made, and what that has cost.
@@ -317,6 +318,7 @@ impl<'a> Scope<'a> {
     fn fold(&mut self, all: &ComprehensionExpr) -> Made<'a> {
         let (over, mut gathered) = (self.eval(&all.iter_range)?, self.eval(&all.accu_init));
         for (key, value) in over.entries()? {
+            self.meter.copied(&[&key, &value])?;
             if !self.with([(&all.accu_var, gathered.clone())], &all.loop_cond)?.holds()? {
                 break;
             }
@@ -334,6 +336,7 @@ impl<'a> Scope<'a> {
             ("sortBy", list) => {
                 let mut keyed = Vec::new();
                 for (_, element) in list.entries()? {
+                    self.meter.copied(&[&element])?;
                     let key = self.with([(only, Ok(element.clone()))], it.body)?;
                     keyed.push((self.meter.for_library(&key, 0)?, element));
                 }
@@ -360,6 +363,7 @@ impl<'a> Scope<'a> {
     /// A turn of a loop with two variables.
     fn turn(&mut self, it: &Macro<'_>, (key, value): &(Val<'a>, Val<'a>), of: &Expression) -> Made<'a> {
         self.meter.work(ELEMENT)?;
+        self.meter.copied(&[key, value])?;
         self.with([(it.variables[0], Ok(key.clone())), (it.variables[1], Ok(value.clone()))], of)
     }
 
@@ -393,6 +397,7 @@ impl<'a> Scope<'a> {
                 "transformMap" => drop(map.insert(pair.0.key()?, made)),
                 "transformMapEntry" => {
                     for (key, value) in made.entries()? {
+                        self.meter.copied(&[&key, &value])?;
                         if map.insert(key.key()?, value).is_some() {
                             return Err("insert failed: key already exists".to_owned());
                         }

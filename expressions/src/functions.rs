@@ -179,11 +179,13 @@ impl Meter {
             Val::List(own) if Rc::strong_count(&own) == 1 => own,
             shared => {
                 self.work(shared.len() * ELEMENT)?;
-                Rc::new(shared.entries()?.map(|(_, element)| element).collect())
+                let elements = shared.entries()?.map(|(_, element)| self.copied(&[&element]).map(|()| element));
+                Rc::new(elements.collect::<Result<Vec<_>, _>>()?)
             }
         };
         for (_, element) in more.entries()? {
             self.work(ELEMENT)?;
+            self.copied(&[&element])?;
             if !(is_set && self.is_in(&element, &Val::List(all.clone()))?) {
                 Rc::make_mut(&mut all).push(element);
             }
@@ -193,6 +195,7 @@ impl Meter {
 
     fn is_in<'a>(&mut self, element: &Val<'a>, list: &Val<'a>) -> Result<bool, String> {
         for (_, other) in list.entries()? {
+            self.copied(&[&other])?;
             if self.equal(element, &other)? {
                 return Ok(true);
             }
@@ -215,6 +218,7 @@ impl Meter {
             _ if one.type_name() == "string" => one.as_str() == other.as_str(),
             _ => {
                 for (key, value) in one.entries()? {
+                    self.copied(&[&key, &value])?;
                     let is_in_place =
                         other.at(&key).map_or(Ok(false), |beside| descend(|| self.equal(&value, &beside)))?;
                     if !(is_in_place || one.is_unordered() && self.is_in(&value, other)?) {
@@ -250,7 +254,10 @@ impl Meter {
                 Cel::List(value.entries()?.map(|(_, element)| inner(&element)).collect::<Result<Vec<_>, _>>()?.into())
             }
             _ => {
-                let members = value.entries()?.map(|(key, member)| Ok((key.key()?, inner(&member)?)));
+                let members = value.entries()?.map(|(key, member)| {
+                    self.copied(&[&key])?;
+                    Ok((key.key()?, descend(|| self.for_library(&member, nesting + 1))?))
+                });
                 Cel::Map(Map { map: members.collect::<Result<HashMap<_, _>, String>>()?.into() })
             }
         })

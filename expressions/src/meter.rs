@@ -17,6 +17,8 @@ use crate::{Val, descend};
 const STEPS: usize = 10;
 /// The work of putting a value into a list, where it takes memory.
 pub(crate) const ELEMENT: usize = STEPS;
+/// Bytes that are copied in a step.
+const STEP_BYTES: usize = 16;
 /// The costs of making a list, a map and an object, whatever is in them.
 pub(crate) const LIST: usize = 10;
 pub(crate) const MAP: usize = 30;
@@ -89,6 +91,11 @@ impl Meter {
         if self.is_spent { Err("operation cancelled: actual cost limit exceeded".to_owned()) } else { Ok(()) }
     }
 
+    /// Pays for values that were just read: literals, the keys of objects and their decoded bytes are copies.
+    pub(crate) fn copied(&mut self, values: &[&Val<'_>]) -> Result<(), String> {
+        self.work(values.iter().map(|value| value.own_bytes() / STEP_BYTES).sum())
+    }
+
     /// Pays for a call before it is made: some make much more than they are given. The receiver is the first argument.
     pub(crate) fn call(&mut self, name: &str, is_method: bool, args: &[Val<'_>]) -> Result<(), String> {
         // First, as it takes work to find a price.
@@ -108,6 +115,7 @@ impl Meter {
         let Ok(entries) = value.entries() else { return Ok(if is_text(value) { value.len() / 10 } else { 1 }) };
         let mut cost = 0;
         for (key, part) in entries {
+            self.copied(&[&key, &part])?;
             cost += key.len() / 10 + descend(|| self.traversal(&part))?;
         }
         Ok(cost)

@@ -106,3 +106,29 @@ fn no_value_exhausts_a_small_stack() {
     };
     std::thread::Builder::new().stack_size(256 << 10).spawn(asking).expect("a thread").join().expect("no panic");
 }
+
+/// E2: literals, keys and decoded bytes are made anew for each read, which costs one at most.
+#[test]
+fn what_is_copied_to_be_read_counts_as_work() {
+    let long = "a".repeat(90_000);
+    let bytes = serde_json::json!({"type": "string", "format": "byte"});
+    let schema = serde_json::json!({"properties": {"data": bytes, "list": {"items": bytes}}});
+    let object = serde_json::json!({"data": long, "list": [long], "keyed": {long.as_str(): 1}});
+    for read in [
+        format!("'{long}'").as_str(),
+        "self.data",
+        "self.?data",
+        "self.list + []",
+        "self.keyed.map(key, key)",
+        "self.keyed.transformList(key, value, key)",
+        "self.keyed == self.keyed",
+        "[self.keyed].reverse()",
+    ] {
+        for (times, is_spent) in [(100, false), (3000, true)] {
+            let mut scope = Scope::default();
+            scope.set("self", Ok(Val::of(&object, &schema)));
+            let verdict = scope.holds(&format!("lists.range({times}).all(i, size([{read}]) == 1)"));
+            assert_eq!((verdict.is_err(), scope.is_spent()), (is_spent, is_spent), "{times} times {read:.50}");
+        }
+    }
+}

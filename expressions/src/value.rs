@@ -3,6 +3,7 @@
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::rc::Rc;
+use std::sync::Arc;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -156,6 +157,16 @@ impl<'a> Val<'a> {
             Self::Map(map) | Self::Domains(map) => map.len(),
             Self::Plain(Cel::Bytes(bytes)) => bytes.len(),
             other => other.as_str().map_or(0, str::len),
+        }
+    }
+
+    /// The length of a text or of bytes that it shares with no other value.
+    pub(crate) fn own_bytes(&self) -> usize {
+        match self {
+            Self::Plain(Cel::String(text)) if Arc::strong_count(text) == 1 => text.len(),
+            Self::Plain(Cel::Bytes(bytes)) if Arc::strong_count(bytes) == 1 => bytes.len(),
+            Self::Optional(Some(value)) if Rc::strong_count(value) == 1 => value.own_bytes(),
+            _ => 0,
         }
     }
 
