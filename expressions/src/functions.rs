@@ -15,6 +15,7 @@ use kube_cel::cel::{Context, ExecutionError};
 use serde_json::Value;
 
 use crate::meter::{ELEMENT, Meter};
+use crate::schema::listed;
 use crate::types::{self, Type, Use};
 use crate::value::NO_OVERLOAD;
 use crate::{Made, Val, as_go, descend, ident};
@@ -174,7 +175,7 @@ impl Meter {
     }
 
     fn joined<'a>(&mut self, list: Val<'a>, more: &Val<'a>) -> Made<'a> {
-        let is_set = list.is_unordered();
+        let unordered = list.unordered();
         let mut all = match list {
             Val::List(own) if Rc::strong_count(&own) == 1 => own,
             shared => {
@@ -186,11 +187,35 @@ impl Meter {
         for (_, element) in more.entries()? {
             self.work(ELEMENT)?;
             self.copied(&[&element])?;
-            if !(is_set && self.is_in(&element, &Val::List(all.clone()))?) {
-                Rc::make_mut(&mut all).push(element);
+            match unordered.map_or(Ok(None), |schema| self.place(&element, &all, schema))? {
+                Some(at) => Rc::make_mut(&mut all)[at] = element,
+                None => Rc::make_mut(&mut all).push(element),
             }
         }
-        Ok(Val::List(all))
+        Ok(if let Some(schema) = unordered { Val::Merged(all, schema) } else { Val::List(all) })
+    }
+
+    /// Which element of an unordered list a new one replaces. Source: apiserver `pkg/cel/common/values.go`.
+    fn place<'a>(&mut self, new: &Val<'a>, list: &[Val<'a>], schema: &'a Value) -> Result<Option<usize>, String> {
+        let keys = listed(schema, "x-kubernetes-list-map-keys");
+        for (at, other) in list.iter().enumerate() {
+            if self.is_same(new, other, keys)? {
+                return Ok(Some(at));
+            }
+        }
+        Ok(None)
+    }
+
+    /// Whether two elements have the same keys; in a set, which has none, whether they are equal.
+    fn is_same<'a>(&mut self, one: &Val<'a>, other: &Val<'a>, keys: &'a [Value]) -> Result<bool, String> {
+        for key in keys.iter().map(|key| Val::of(key, &Value::Null)) {
+            let [one, other] = [one, other].map(|element| Val::optional(element.at(&key)));
+            self.copied(&[&one, &other])?;
+            if !self.equal(&one, &other)? {
+                return Ok(false);
+            }
+        }
+        Ok(!keys.is_empty() || self.equal(one, other)?)
     }
 
     fn is_in<'a>(&mut self, element: &Val<'a>, list: &Val<'a>) -> Result<bool, String> {
@@ -221,7 +246,7 @@ impl Meter {
                     self.copied(&[&key, &value])?;
                     let is_in_place =
                         other.at(&key).map_or(Ok(false), |beside| descend(|| self.equal(&value, &beside)))?;
-                    if !(is_in_place || one.is_unordered() && self.is_in(&value, other)?) {
+                    if !(is_in_place || one.unordered().is_some() && self.is_in(&value, other)?) {
                         return Ok(false);
                     }
                 }
@@ -235,7 +260,7 @@ impl Meter {
         may_nest(nesting)?;
         let mut inner = |part: &Val<'_>| self.work(1).and_then(|()| descend(|| self.shallow(part, nesting + 1)));
         match value {
-            Val::List(parts) => parts.iter().try_for_each(inner),
+            Val::List(parts) | Val::Merged(parts, _) => parts.iter().try_for_each(inner),
             Val::Map(parts) => parts.values().try_for_each(inner),
             Val::Optional(Some(part)) => inner(part.as_ref()),
             _ => Ok(()),

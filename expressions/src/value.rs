@@ -30,6 +30,8 @@ pub enum Val<'a> {
     Json(&'a Value, &'a Value),
     /// A list that was made.
     List(Rc<Vec<Self>>),
+    /// The sum of a list whose order means nothing and another, with the schema of the first.
+    Merged(Rc<Vec<Self>>, &'a Value),
     /// A map or an object that was made.
     Map(Rc<BTreeMap<Key, Self>>),
     /// A device's attributes or capacities: a map of maps in which any other key leads to an empty one.
@@ -131,7 +133,7 @@ impl<'a> Val<'a> {
 
     pub(crate) fn type_name(&self) -> &'static str {
         match self {
-            Self::Json(Value::Array(_), _) | Self::List(_) => "list",
+            Self::Json(Value::Array(_), _) | Self::List(_) | Self::Merged(..) => "list",
             Self::Json(Value::Object(_), _) | Self::Map(_) | Self::Domains(_) => "map",
             Self::Json(..) | Self::Plain(Cel::String(_)) => "string",
             Self::Optional(_) => "optional_type",
@@ -153,7 +155,7 @@ impl<'a> Val<'a> {
         match self {
             Self::Json(Value::Array(list), _) => list.len(),
             Self::Json(Value::Object(map), _) => map.len(),
-            Self::List(list) => list.len(),
+            Self::List(list) | Self::Merged(list, _) => list.len(),
             Self::Map(map) | Self::Domains(map) => map.len(),
             Self::Plain(Cel::Bytes(bytes)) => bytes.len(),
             other => other.as_str().map_or(0, str::len),
@@ -175,9 +177,10 @@ impl<'a> Val<'a> {
         matches!(self, Self::Json(Value::Array(_) | Value::Object(_), schema) if !schema.is_null())
     }
 
-    /// Whether it is a list whose order means nothing.
-    pub(crate) fn is_unordered(&self) -> bool {
-        matches!(self, Self::Json(_, schema) if matches!(schema["x-kubernetes-list-type"].as_str(), Some("set" | "map")))
+    /// Its schema, if it is a list whose order means nothing.
+    pub(crate) fn unordered(&self) -> Option<&'a Value> {
+        let (Self::Json(_, schema) | Self::Merged(_, schema)) = self else { return None };
+        matches!(schema["x-kubernetes-list-type"].as_str(), Some("set" | "map")).then_some(*schema)
     }
 
     /// A member, if it is there. To an object that has a schema, one that is null isn't.
@@ -213,7 +216,7 @@ impl<'a> Val<'a> {
             (Self::Json(Value::Array(list), schema), Self::Plain(Cel::Int(_))) => {
                 Some(Self::of(list.get(key.index()?)?, &schema["items"]))
             }
-            (Self::List(list), _) => list.get(key.index()?).cloned(),
+            (Self::List(list) | Self::Merged(list, _), _) => list.get(key.index()?).cloned(),
             (Self::Json(value, schema), key) => {
                 let name = key.as_str()?;
                 Some(Self::of(value.get(name)?, member(schema, name).unwrap_or(&Value::Null)))
@@ -229,7 +232,7 @@ impl<'a> Val<'a> {
     /// Indexes or keys, each with its value.
     pub(crate) fn entries(&self) -> Result<impl Iterator<Item = (Self, Self)>, String> {
         let keys: Box<dyn Iterator<Item = Cel>> = match self {
-            Self::Json(Value::Array(_), _) | Self::List(_) => Box::new((0..).map(Cel::Int)),
+            Self::Json(Value::Array(_), _) | Self::List(_) | Self::Merged(..) => Box::new((0..).map(Cel::Int)),
             Self::Json(Value::Object(map), _) => Box::new(map.keys().map(|key| key.as_str().into())),
             Self::Map(map) | Self::Domains(map) => Box::new(map.keys().map(Cel::from)),
             _ => return Err(NO_OVERLOAD.to_owned()),

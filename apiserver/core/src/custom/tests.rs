@@ -211,3 +211,20 @@ fn a_definition_in_a_built_in_group_is_refused_and_serves_nothing() {
     );
     assert!(versions(&definition).is_empty());
 }
+
+/// Source: the reference of `ValidationRule.rule`, on concatenation.
+#[test]
+fn the_sum_of_sets_is_a_set_and_lists_with_keys_are_merged_by_them() {
+    let set = json!({"type": "array", "x-kubernetes-list-type": "set", "items": {"type": "integer"}});
+    let keyed = schema()["properties"]["spec"]["properties"]["crew"].clone();
+    let crews =
+        [json!([{"role": "cook", "size": 1}]), json!([{"role": "mate", "size": 3}, {"role": "cook", "size": 2}])];
+    for (mut list, [old, new], merged) in [
+        (set, [json!([2]), json!([1, 2])], "(oldSelf + self).map(one, one) == [2, 1]"),
+        (keyed, crews, "(oldSelf + self).map(one, one.size) == [2, 3]"),
+    ] {
+        list["x-kubernetes-validations"] = json!([{"rule": merged}, {"rule": "oldSelf + self == self"},
+            {"rule": "size(self + oldSelf + self) == size(self)"}]);
+        assert_eq!(rules::broken(&list, &new, Some(&old)), []);
+    }
+}
