@@ -20,6 +20,8 @@ use crate::{CALL_COST_MAX, COST_MAX, Macro, Made, Val, descend, ident, parse};
 const STEPS: [&str; 3] = ["_[_]", "_[?_]", "_?._"];
 /// Conversions that aren't named as one of [`TYPES`].
 const FOLDED: [&str; 3] = ["duration", "dyn", "timestamp"];
+/// Source: apiserver `pkg/apis/cel/config.go` MaxEvaluatedMessageExpressionSizeBytes.
+const MESSAGE_BYTES_MAX: usize = 5 * 1024;
 /// How the error of a variable begins.
 const OF_VARIABLE: &str = "composited variable";
 
@@ -104,10 +106,11 @@ impl<'a> Scope<'a> {
         self.run(text)?.holds()
     }
 
-    /// The one line of text that an expression makes; `None` if it makes none.
+    /// The one line of text that an expression makes; `None` if it makes none, or too long a one.
     pub fn message(&mut self, text: Option<&str>) -> Option<String> {
         let made = self.run(text?).ok()?;
-        made.as_str().map(str::trim).filter(|line| !line.is_empty() && !line.contains('\n')).map(str::to_owned)
+        let line = made.as_str()?.trim();
+        ((1..=MESSAGE_BYTES_MAX).contains(&line.len()) && !line.contains('\n')).then(|| line.to_owned())
     }
 
     /// The value of an expression as JSON.

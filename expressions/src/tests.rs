@@ -132,3 +132,12 @@ fn what_is_copied_to_be_read_counts_as_work() {
         }
     }
 }
+
+#[test]
+fn a_message_that_is_too_long_is_none() {
+    let mut scope = Scope::default();
+    for (bytes, told) in [(5120, Some(5120)), (5121, None)] {
+        scope.set("text", Ok(Val::plain("a".repeat(bytes) + " ")));
+        assert_eq!(scope.message(Some("text")).map(|line| line.len()), told);
+    }
+}
