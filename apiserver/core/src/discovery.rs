@@ -4,6 +4,7 @@
 //! Source: `apidiscovery.k8s.io/v2` and `meta/v1` APIResourceList.
 
 use std::cmp::Reverse;
+use std::collections::BTreeSet;
 
 use api::resources::{self, Resource};
 use serde_json::{Value, json};
@@ -83,10 +84,13 @@ pub fn groups(offer: Offer<'_>) -> Vec<(&'static str, Vec<&'static str>)> {
     let own = resources::group_versions().iter().map(|gv| (gv.group, gv.version));
     let own = own.filter(|(group, version)| served(group, version, Offer::built_in(offer.config)).next().is_some());
     let customs = offer.customs.iter().map(|r| (r.group, r.version));
+    let local = customs.clone().filter(|place| offer.remote.iter().all(|one| one.place != *place));
+    let local: BTreeSet<&str> = local.map(|(group, _)| group).collect();
     let mut others: Vec<(&str, &str)> = customs.chain(offer.remote.iter().map(|one| one.place)).collect();
     others.sort_by_cached_key(|&(group, version)| {
         let mut beside = offer.remote.iter().filter(|one| one.place.0 == group);
-        let of_group = beside.clone().map(|one| one.priorities.0).max().unwrap_or(CUSTOM.0);
+        let of_local = local.contains(group).then_some(CUSTOM.0);
+        let of_group = beside.clone().map(|one| one.priorities.0).chain(of_local).max();
         let of_version = beside.find(|one| one.place.1 == version).map_or(CUSTOM.1, |one| one.priorities.1);
         (Reverse(of_group), group, Reverse((of_version, resources::version_rank(version))))
     });

@@ -293,3 +293,27 @@ fn a_server_that_lists_megabytes_of_resources_is_available() {
     let reason = || call(&cluster, Method::GET, path, &[], b"").1["status"]["conditions"][0]["reason"].clone();
     until("it isn't available", || reason() == "Passed");
 }
+
+#[test]
+fn another_server_does_not_lower_a_group_that_has_a_definition() {
+    let (cluster, services) = (beside_the_sea(), "/apis/apiregistration.k8s.io/v1/apiservices");
+    let merge = [("content-type", "application/merge-patch+json")];
+    let lower = br#"{"spec": {"groupPriorityMinimum": 500}}"#;
+    assert_eq!(call(&cluster, Method::PATCH, &format!("{services}/v1.sea.example"), &merge, lower).0, 200);
+    let api = json!({"metadata": {"name": "v2.tide.example"}, "spec": {"group": "tide.example", "version": "v2",
+        "service": {"name": "none", "namespace": "default"}, "groupPriorityMinimum": 100, "versionPriority": 10}});
+    assert_eq!(post(&cluster, services, &api).0, 201);
+    let definition = json!({"metadata": {"name": "waves.tide.example"}, "spec": {"group": "tide.example", "scope": "Cluster",
+        "names": {"plural": "waves", "kind": "Wave"}, "versions": [{"name": "v1", "served": true, "storage": true,
+            "schema": {"openAPIV3Schema": {"type": "object"}}}]}});
+    assert_eq!(post(&cluster, "/apis/apiextensions.k8s.io/v1/customresourcedefinitions", &definition).0, 201);
+    let all = |accept: &str| call(&cluster, Method::GET, "/apis", &[("accept", accept)], b"").1.to_string();
+    let aggregated = "application/json;g=apidiscovery.k8s.io;v=v2;as=APIGroupDiscoveryList";
+    for (accept, part) in [("*/*", "tide.example/v2"), (aggregated, "waves"), (aggregated, "boats")] {
+        until(&format!("nothing is told of {part}"), || all(accept).contains(part));
+    }
+    for accept in ["*/*", aggregated] {
+        let [tide, sea] = ["tide.example", "sea.example"].map(|group| all(accept).find(group).expect("listed"));
+        assert!(tide < sea, "{accept}");
+    }
+}
