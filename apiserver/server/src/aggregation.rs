@@ -18,7 +18,9 @@ use apiserver_core::user::{MASTERS, User};
 use apiserver_core::{discovery, meta, openapi};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use bytes::Bytes;
 use http::{HeaderMap, HeaderName, HeaderValue, Method, Response, StatusCode, header};
+use hyper::body::Incoming;
 use parking_lot::{Mutex, RwLock};
 use serde_json::Value;
 use tokio_util::task::AbortOnDropHandle;
@@ -26,8 +28,8 @@ use transport::tls::{self, Trust};
 
 use crate::app::{App, moment};
 use crate::follow::{Follower, Seen};
-use crate::http::{Body, Call, reply};
-use crate::outgoing::{self, Destination, passed_on};
+use crate::http::{Body, Call, full, reply};
+use crate::outgoing::{self, Destination, Sender, passed_on};
 use crate::router::Target;
 use crate::storage::StorageError;
 use crate::write::{Terms, overwrite};
@@ -362,18 +364,26 @@ async fn list(app: &App, service: &Value, group: &str, version: &str) -> Result<
         let place = format!("https://{}{path}", to.address);
         ("FailedDiscoveryCheck", format!("failing or missing response from {place}: {why}"))
     };
-    let asked = futures::future::select_ok((0..TRIES).map(|nth| Box::pin(ask_after(TRY_EVERY * nth, &to, &path))));
-    let answered = tokio::time::timeout(ANSWER_MAX, asked).await;
-    match answered.unwrap_or_else(|_| Err(format!("no answer within {ANSWER_MAX:?}"))) {
-        Ok((list, _)) => Ok(list),
-        Err(why) => Err(failed(why)),
-    }
+    let answered = tokio::time::timeout(ANSWER_MAX, first_answer(&to, &path)).await;
+    answered.unwrap_or_else(|_| Err(format!("no answer within {ANSWER_MAX:?}"))).map_err(failed)
 }
 
-async fn ask_after(pause: Duration, to: &Destination, path: &str) -> Result<Value, String> {
+/// Asks until an answer begins well, and reads that one alone: each may have megabytes.
+async fn first_answer(to: &Destination, path: &str) -> Result<Value, String> {
+    let asked = futures::future::select_ok((0..TRIES).map(|nth| Box::pin(ask_after(TRY_EVERY * nth, to, path))));
+    let ((_open, answer), others) = asked.await?;
+    drop(others);
+    let answer = outgoing::read_body(to, answer, ANSWER_BYTES_MAX).await?;
+    api::raw::read(answer.body()).map_err(|error| error.to_string())
+}
+
+async fn ask_after(pause: Duration, to: &Destination, path: &str) -> Result<(Sender, Response<Incoming>), String> {
     tokio::time::sleep(pause).await;
-    match outgoing::ask(to, Method::GET, path, aggregator(), Default::default(), ANSWER_BYTES_MAX).await? {
-        (StatusCode::OK, body) => api::raw::read(&body).map_err(|error| error.to_string()),
-        (code, _) => Err(format!("bad status from {path}: {code}")),
+    let mut sender = outgoing::connect(to).await?;
+    let request = outgoing::request(to, Method::GET, path, aggregator(), full(Bytes::new()))?;
+    let answer = outgoing::ask_head(&mut sender, to, request).await?;
+    match answer.status() {
+        StatusCode::OK => Ok((sender, answer)),
+        code => Err(format!("bad status from {path}: {code}")),
     }
 }

@@ -18,6 +18,7 @@ use http::uri::Authority;
 use http::{HeaderMap, HeaderName, HeaderValue, Method, Request, Response, StatusCode, Uri, header};
 use http_body::Body as _;
 use http_body_util::{BodyExt, BodyStream, Limited, StreamBody};
+use hyper::body::Incoming;
 use hyper::client::conn::http1::{self, SendRequest};
 use hyper::upgrade::OnUpgrade;
 use hyper_util::rt::TokioIo;
@@ -156,21 +157,41 @@ pub(crate) async fn ask_whole(
 pub(crate) async fn ask_over(
     sender: &mut Sender,
     to: &Destination,
-    mut request: Request<Body>,
+    request: Request<Body>,
     most: usize,
 ) -> Result<Response<Bytes>, String> {
-    let at = |error: &dyn std::fmt::Display| format!("asking {}: {error}", to.address);
+    read_body(to, ask_head(sender, to, request).await?, most).await
+}
+
+/// Sends a request and waits until its answer begins. The rest comes only while `sender` is kept.
+pub(crate) async fn ask_head(
+    sender: &mut Sender,
+    to: &Destination,
+    mut request: Request<Body>,
+) -> Result<Response<Incoming>, String> {
     // Some firewalls refuse who has none.
     request.headers_mut().entry(header::USER_AGENT).or_insert(HeaderValue::from_static("keelson"));
-    sender.requests.ready().await.map_err(|error| at(&error))?;
-    let response = sender.requests.send_request(request).await;
-    let (parts, body) = response.map_err(|error| at(&error))?.into_parts();
+    sender.requests.ready().await.map_err(|error| asking(to, &error))?;
+    sender.requests.send_request(request).await.map_err(|error| asking(to, &error))
+}
+
+/// Takes the rest of an answer, of at most so many bytes.
+pub(crate) async fn read_body(
+    to: &Destination,
+    answer: Response<Incoming>,
+    most: usize,
+) -> Result<Response<Bytes>, String> {
+    let (parts, body) = answer.into_parts();
     // Copied as they come: pieces may have a byte each, and each keeps the buffer that it was read into.
     let (mut body, mut whole) = (Limited::new(body, most), Vec::new());
     while let Some(frame) = body.frame().await {
-        whole.extend_from_slice(frame.map_err(|error| at(&error))?.data_ref().map_or(&[], |data| &data[..]));
+        whole.extend_from_slice(frame.map_err(|error| asking(to, &error))?.data_ref().map_or(&[], |data| &data[..]));
     }
     Ok(Response::from_parts(parts, whole.into()))
+}
+
+fn asking(to: &Destination, error: &dyn std::fmt::Display) -> String {
+    format!("asking {}: {error}", to.address)
 }
 
 pub(crate) fn request(
@@ -266,7 +287,7 @@ pub(crate) async fn forward(
     let request = request(to, call.method.clone(), path, headers, body).map_err(&unreachable)?;
     let mut sender = connect(to).await.map_err(&unreachable)?;
     let response = sender.requests.send_request(request).await;
-    let response = response.map_err(|error| unreachable(format!("asking {}: {error}", to.address)))?;
+    let response = response.map_err(|error| unreachable(asking(to, &error)))?;
     match client {
         Some(client) if response.status() == StatusCode::SWITCHING_PROTOCOLS => {
             Ok(switched(app, client, response, (sender, held)))
@@ -280,7 +301,7 @@ pub(crate) async fn forward(
 }
 
 /// Its length is told to the client alone: what knows of one here, such as compression, takes a body to be in memory.
-fn streamed(response: Response<hyper::body::Incoming>, method: &Method, held: (Sender, Held)) -> Response<Body> {
+fn streamed(response: Response<Incoming>, method: &Method, held: (Sender, Held)) -> Response<Body> {
     let (parts, body) = response.into_parts();
     let has_length = method == Method::HEAD || body.size_hint().exact().is_some_and(|length| length > 0);
     let length = parts.headers.get(header::CONTENT_LENGTH).filter(|_| has_length).cloned();
@@ -297,12 +318,7 @@ fn answer(status: StatusCode, headers: &HeaderMap, body: Body) -> Response<Body>
     answer
 }
 
-fn switched(
-    app: &App,
-    client: OnUpgrade,
-    response: Response<hyper::body::Incoming>,
-    held: (Sender, Held),
-) -> Response<Body> {
+fn switched(app: &App, client: OnUpgrade, response: Response<Incoming>, held: (Sender, Held)) -> Response<Body> {
     let mut answer = Response::new(full(Bytes::new()));
     *answer.status_mut() = StatusCode::SWITCHING_PROTOCOLS;
     *answer.headers_mut() = response.headers().clone();
@@ -348,7 +364,7 @@ async fn carry(from: impl AsyncRead + Unpin, mut to: impl AsyncWrite + Unpin) ->
 }
 
 /// Who doesn't upgrade says why: that is the client's answer.
-async fn refused(response: Response<hyper::body::Incoming>) -> Response<Body> {
+async fn refused(response: Response<Incoming>) -> Response<Body> {
     let (parts, body) = response.into_parts();
     let bytes = Limited::new(body, REFUSAL_BYTES_MAX).collect().await.map(|b| b.to_bytes()).unwrap_or_default();
     answer(parts.status, &parts.headers, full(bytes))

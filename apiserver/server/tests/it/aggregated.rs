@@ -1,6 +1,6 @@
 //! Another server behind this one, found by kubectl as if it were part of it.
 
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 use base64::Engine as _;
@@ -316,4 +316,21 @@ fn another_server_does_not_lower_a_group_that_has_a_definition() {
         let [tide, sea] = ["tide.example", "sea.example"].map(|group| all(accept).find(group).expect("listed"));
         assert!(tide < sea, "{accept}");
     }
+}
+
+#[test]
+fn a_server_that_has_begun_to_answer_is_not_asked_again() {
+    static QUESTIONS: AtomicUsize = AtomicUsize::new(0);
+    let cluster = Cluster::start();
+    let address = outside::serve(cluster.dir.path(), |asked, _| {
+        let is_list = asked.uri.path() == "/apis/sea.example/v1";
+        QUESTIONS.fetch_add(usize::from(is_list), Ordering::Relaxed);
+        json!({"resources": [], "@slow": is_list})
+    });
+    put_behind(&cluster, address.port());
+    let path = "/apis/apiregistration.k8s.io/v1/apiservices/v1.sea.example";
+    let reason = || call(&cluster, Method::GET, path, &[], b"").1["status"]["conditions"][0]["reason"].clone();
+    until("it isn't available", || reason() == "Passed");
+    // One, unless this machine is so busy that the head is late too.
+    assert!(QUESTIONS.load(Ordering::Relaxed) < 5, "every try was made");
 }

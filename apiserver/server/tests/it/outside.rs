@@ -1,21 +1,25 @@
 //! Somebody outside who is asked over HTTPS: a webhook, a provider of identities.
 
+use std::convert::Infallible;
 use std::net::SocketAddr;
 use std::path::Path;
 use std::sync::Arc;
+use std::time::Duration;
 
+use bytes::Bytes;
 use futures::TryFutureExt as _;
 use http::request::Parts;
 use http::{Request, Response};
-use http_body_util::{BodyExt as _, Full};
-use hyper::body::Incoming;
+use http_body_util::combinators::BoxBody;
+use http_body_util::{BodyExt as _, Full, StreamBody};
+use hyper::body::{Frame, Incoming};
 use hyper_util::rt::TokioIo;
 use rustls::server::WebPkiClientVerifier;
 use serde_json::Value;
 use tokio_rustls::TlsAcceptor;
 
 /// Answers a request, which has its sender's address and certificate as extensions, and its body. Null: never.
-/// With a member `@code` that is all, and a `Location`.
+/// With a member `@code` that is all, and a `Location`. With `@slow` the body comes 2 s after the head.
 type Answer = dyn Fn(&Parts, &Value) -> Value + Send + Sync;
 
 fn acceptor(dir: &Path) -> TlsAcceptor {
@@ -38,14 +42,14 @@ fn acceptor(dir: &Path) -> TlsAcceptor {
 async fn reply(
     mut request: Request<Incoming>,
     answer: Arc<Answer>,
-) -> Result<Response<Full<bytes::Bytes>>, hyper::Error> {
+) -> Result<Response<BoxBody<Bytes, Infallible>>, hyper::Error> {
     if request.headers().get("upgrade").is_some_and(|protocol| protocol == "echo") {
         tokio::spawn(hyper::upgrade::on(&mut request).map_ok(TokioIo::new).and_then(async |connection| {
             let (mut from, mut to) = tokio::io::split(connection);
             Ok(tokio::io::copy(&mut from, &mut to).await)
         }));
         let switched = Response::builder().status(101).header("connection", "upgrade").header("upgrade", "echo");
-        return Ok(switched.body(Full::default()).expect("an answer"));
+        return Ok(switched.body(BoxBody::default()).expect("an answer"));
     }
     let (parts, body) = request.into_parts();
     let body = body.collect().await?.to_bytes();
@@ -55,9 +59,16 @@ async fn reply(
         answered if answered["@code"].is_u64() => {
             let code = answered["@code"].to_string();
             let head = Response::builder().status(code.as_str()).header("location", "https://elsewhere.example/");
-            Ok(head.body(Full::default()).expect("an answer"))
+            Ok(head.body(BoxBody::default()).expect("an answer"))
         }
-        answered => Ok(Response::new(Full::new(answered.to_string().into()))),
+        answered if answered["@slow"] == true => {
+            let late = futures::stream::once(async move {
+                tokio::time::sleep(Duration::from_secs(2)).await;
+                Ok::<_, Infallible>(Frame::data(Bytes::from(answered.to_string())))
+            });
+            Ok(Response::new(StreamBody::new(late).boxed()))
+        }
+        answered => Ok(Response::new(Full::new(Bytes::from(answered.to_string())).boxed())),
     }
 }
 
