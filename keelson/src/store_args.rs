@@ -298,8 +298,8 @@ fn tls_version_max(text: &str) -> Result<TlsVersion, String> {
     if text.is_empty() { Ok(TlsVersion::V13) } else { tls_version(text) }
 }
 
-/// An empty value is an empty list, not one of an empty name.
-fn list(all: &[String]) -> Vec<String> {
+/// To Go an empty value is an empty list, not one of an empty name.
+pub(crate) fn list(all: &[String]) -> Vec<String> {
     if all == [""] { Vec::new() } else { all.to_vec() }
 }
 

@@ -6,6 +6,8 @@ use std::time::Duration;
 use apiserver_server::{AccountTokens, Authentication, FrontProxy, OidcProvider, Providers, Webhook};
 use clap::{ArgAction, Args};
 
+use crate::store_args::list;
+
 /// The flags.
 #[derive(Debug, Clone, Args)]
 pub(crate) struct AuthenticationArgs {
@@ -128,8 +130,6 @@ impl AuthenticationArgs {
 
     /// What they say together.
     pub(crate) fn settings(&self) -> Authentication {
-        // To Go an empty value is an empty list.
-        let list = |all: &[String]| if all == [""] { Vec::new() } else { all.to_vec() };
         Authentication {
             token_file: self.token_auth_file.clone(),
             account_tokens: self.service_account_signing_key_file.clone().map(|signing_key| AccountTokens {
