@@ -10,6 +10,9 @@ use serde_json::{Value, json};
 
 use crate::meta;
 
+/// Of a query with more Go reads none, not even a selector by which it was authorized. Source: `net/url` `defaultMaxParams`.
+const PARAMETERS_MAX: usize = 10_000;
+
 /// A request's query, decoded.
 #[derive(Debug, Clone, Default)]
 pub struct Query(Vec<(String, String)>);
@@ -21,8 +24,14 @@ impl Query {
     }
 
     /// Spelled so that another server reads the same: Go drops a parameter that has a `;` or a stray `%`.
-    pub fn encode(&self) -> String {
-        form_urlencoded::Serializer::new(String::new()).extend_pairs(&self.0).finish()
+    ///
+    /// # Errors
+    /// 400 if it has more parameters than Go reads.
+    pub fn encode(&self) -> Result<String, Status> {
+        if self.0.len() > PARAMETERS_MAX {
+            return Err(Status::bad_request(format!("more than {PARAMETERS_MAX} query parameters can't be passed on")));
+        }
+        Ok(form_urlencoded::Serializer::new(String::new()).extend_pairs(&self.0).finish())
     }
 
     /// The first value of a parameter; `None` if absent.

@@ -167,7 +167,7 @@ pub(crate) async fn pass(app: &App, mut call: Call, service: &Value) -> Result<R
     }
     let to = reach(app, service).await.map_err(unavailable)?;
     // As it was authorized.
-    let path = proxy::path_and_query(&call.path, &call.query.encode());
+    let path = proxy::path_and_query(&call.path, &call.query.encode()?);
     if let Some(proxy) = &app.config.authentication.front_proxy {
         crate::front_proxy::clear(proxy, &mut call.headers);
     }

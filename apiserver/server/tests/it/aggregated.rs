@@ -334,3 +334,16 @@ fn a_server_that_has_begun_to_answer_is_not_asked_again() {
     // One, unless this machine is so busy that the head is late too.
     assert!(QUESTIONS.load(Ordering::Relaxed) < 5, "every try was made");
 }
+
+/// Go would read none of them, not even the selector by which the list was allowed.
+#[test]
+fn a_query_of_more_parameters_than_go_reads_is_not_passed_on() {
+    let cluster = beside_the_sea();
+    let code = |parameters: usize| {
+        let others = "&a".repeat(parameters - 1);
+        let path = format!("/apis/sea.example/v1/echoes?fieldSelector=metadata.name%3Dmine{others}");
+        call(&cluster, Method::GET, &path, &[], b"").0.as_u16()
+    };
+    until("it isn't passed on", || code(1) == 200);
+    assert_eq!([code(10_000), code(10_001)], [200, 400]);
+}
