@@ -87,8 +87,13 @@ impl Contents {
 impl Reading {
     fn of(config: &Config) -> Result<Arc<Self>, TlsError> {
         let clients = Authorities::read(&config.client_ca)?;
-        let proxies = config.authentication.front_proxy.as_ref().map(|proxy| Authorities::read(&proxy.ca));
-        let proxies = proxies.transpose()?.unwrap_or_default();
+        let proxy = config.authentication.front_proxy.as_ref();
+        let proxies = proxy.map(|proxy| Authorities::read(&proxy.ca)).transpose()?.unwrap_or_default();
+        // Source: kubernetes#131411.
+        if proxy.is_some_and(|proxy| proxy.names.is_empty()) && proxies.overlap(&clients) {
+            let why = "clients and proxies share a CA: without --requestheader-allowed-names any client can be anybody";
+            return Err(TlsError::Settings(why.to_owned()));
+        }
         let server = tls::server(Clients::unjudged(&[&clients, &proxies]), (&config.tls_cert, &config.tls_key))?;
         let kubelet =
             config.kubelet.as_ref().map(|it| tls::client(Trust::of_file(Some(&it.ca))?, Some((&it.cert, &it.key))));

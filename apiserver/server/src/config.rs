@@ -139,7 +139,7 @@ pub struct Webhook {
 pub struct FrontProxy {
     /// CA of their client certificates, PEM.
     pub ca: PathBuf,
-    /// Common names of theirs that are believed; empty: all that the CA signed.
+    /// Common names of theirs that are believed; empty: all that the CA signed, which then can't be the clients'.
     pub names: Vec<String>,
     /// Headers that hold the user's name; the first that is there counts.
     pub user_headers: Vec<String>,

@@ -82,7 +82,7 @@ pub(crate) struct AuthenticationArgs {
     /// CA of proxies that say in headers who is asking
     #[arg(long, value_name = "FILE")]
     requestheader_client_ca_file: Option<PathBuf>,
-    /// Common names of those proxies, separated by commas; without them all that the CA signed
+    /// Common names of those proxies, separated by commas; without them all that the CA signed, which then can't be the clients'
     #[arg(long, value_name = "NAMES", value_delimiter = ',')]
     requestheader_allowed_names: Vec<String>,
     /// Headers that hold the user's name, separated by commas

@@ -151,6 +151,12 @@ impl Authorities {
         Self { restrictions, ..self }
     }
 
+    /// Whether a certificate is among both.
+    #[must_use]
+    pub fn overlap(&self, others: &Self) -> bool {
+        self.all.iter().any(|one| others.all.iter().any(|other| one.der == other.der))
+    }
+
     pub(super) fn names(&self) -> impl Iterator<Item = DistinguishedName> {
         self.all.iter().map(|one| one.subject.clone().into())
     }

@@ -346,6 +346,31 @@ fn a_policy_asks_who_is_outside_too() {
 }
 
 #[test]
+fn proxies_must_be_named_if_an_authority_of_theirs_is_the_clients_too() {
+    let cluster = Cluster::start();
+    let place = |name: &str| cluster.dir.path().join(name);
+    crate::cluster::authority(cluster.dir.path(), "front");
+    let both = ["front-ca.crt", "ca.crt"].map(|name| std::fs::read_to_string(place(name)).expect("read"));
+    std::fs::write(place("both.crt"), both.concat()).expect("write");
+    let refusal = |ca: &str, names: Vec<String>| {
+        let mut config = cluster.config.clone();
+        config.authentication.front_proxy = Some(FrontProxy {
+            ca: place(ca),
+            names,
+            user_headers: vec!["X-Remote-User".to_owned()],
+            group_headers: Vec::new(),
+            extra_prefixes: Vec::new(),
+        });
+        let started = cluster.runtime.block_on(apiserver_server::start(config, cluster.shutdown.child_token()));
+        started.err().map(|error| error.to_string())
+    };
+    let why = refusal("both.crt", Vec::new()).expect("refused");
+    assert!(why.contains("--requestheader-allowed-names"), "{why}");
+    assert_eq!(refusal("both.crt", vec!["front".to_owned()]), None);
+    assert_eq!(refusal("front-ca.crt", Vec::new()), None);
+}
+
+#[test]
 fn a_proxy_in_front_says_who_is_asking_and_nobody_else_does() {
     let cluster = Cluster::told(&[], |config, place| {
         crate::cluster::authority(place("").as_path(), "front");
