@@ -11,6 +11,9 @@ use super::causes::{Causes, Place};
 use super::{Seen, pod_annotations, rules};
 use crate::meta::{items, string_map, text};
 
+/// Of what a driver says about a device's health.
+const MESSAGE_BYTES_MAX: usize = 1024;
+
 pub(super) fn check(old: &Value, new: &Value, causes: &mut Causes) {
     pod_annotations::update(old, new, causes);
     let status = &new["status"];
@@ -155,6 +158,11 @@ fn container(asked: &Asked<'_>, status: &Value, place: &Place<'_>, causes: &mut 
             let place = place.item("resources", index);
             if !HEALTH.contains(&text(device, "/health")) {
                 causes.unsupported(place.field("health"), text(device, "/health"), HEALTH);
+            }
+            if device["message"] == "" {
+                causes.required(place.field("message"), "must be non-empty if specified");
+            } else if text(device, "/message").len() > MESSAGE_BYTES_MAX {
+                causes.too_long(place.field("message"), MESSAGE_BYTES_MAX);
             }
             if seen.again(&device["resourceID"]) {
                 causes.duplicate(place.field("resourceID"), device["resourceID"].clone());

@@ -139,3 +139,19 @@ fn a_pod_keeps_the_resources_that_it_has_as_a_whole() {
     "#]];
     check_update("Pod", old, Part::Resize, json!({"spec": {"resources": null}}), expected);
 }
+
+#[test]
+fn what_is_said_of_a_device_s_health_is_neither_empty_nor_long() {
+    let container =
+        json!({"name": "c", "image": "i", "resources": {"requests": {"a.io/b": "1"}, "limits": {"a.io/b": "1"}}});
+    let device =
+        |bytes: usize| json!({"resourceID": bytes.to_string(), "health": "Unhealthy", "message": "x".repeat(bytes)});
+    let devices = [0, 1024, 1025].map(device);
+    let status = json!({"name": "c", "allocatedResourcesStatus": [{"name": "a.io/b", "resources": devices}]});
+    let expected = expect![[r#"
+        status.containerStatuses[0].allocatedResourcesStatus[0].resources[0].message: Required value: must be non-empty if specified (Required)
+        status.containerStatuses[0].allocatedResourcesStatus[0].resources[2].message: Too long: may not be more than 1024 bytes (TooLong)
+    "#]];
+    let old = json!({"spec": {"containers": [container]}});
+    check_update("Pod", old, Part::Status, json!({"status": {"containerStatuses": [status]}}), expected);
+}
