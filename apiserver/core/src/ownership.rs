@@ -94,18 +94,19 @@ pub fn update(schema: Schema<'_>, old: &Value, new: &Value, managers: &mut Manag
 
 /// Puts the oldest updates together if there are too many. Source: `managedfields/internal/capmanagers.go`.
 pub fn keep_few(managers: &mut Managers) {
-    let is_updater = |manager: &Manager| manager.operation == Operation::Update && manager.subresource.is_empty();
+    let is_updater = |manager: &Manager| manager.operation == Operation::Update;
     let mut count = managers.keys().filter(|manager| is_updater(manager)).count();
     if count <= UPDATERS_MAX {
         return;
     }
     // A bucket isn't put into itself.
-    let others = managers.iter().filter(|(manager, _)| is_updater(manager) && manager.name != ANCIENT);
+    let is_bucket = |manager: &Manager| manager.name == ANCIENT && manager.subresource.is_empty();
+    let others = managers.iter().filter(|(manager, _)| is_updater(manager) && !is_bucket(manager));
     let mut by_age: Vec<_> = others.map(|(manager, owned)| (owned.time.clone(), manager.clone())).collect();
     by_age.sort();
     for (_, oldest) in by_age {
         let owned = managers.remove(&oldest).unwrap_or_default();
-        let bucket = Manager { name: ANCIENT.to_owned(), ..oldest };
+        let bucket = Manager { name: ANCIENT.to_owned(), subresource: String::new(), ..oldest };
         count -= usize::from(managers.contains_key(&bucket));
         let bucket = managers.entry(bucket).or_default();
         bucket.set.absorb(&owned.set);

@@ -11,7 +11,6 @@ use super::compare::Difference;
 use super::managers::{Manager, Operation};
 use super::set::Set;
 use super::{UPDATERS_MAX, Writer};
-use crate::meta;
 
 const SELF: &str = ".";
 
@@ -40,8 +39,7 @@ pub fn note(list: &mut Vec<Value>, difference: &Difference, writer: Writer<'_>) 
     }
     list.retain(|entry| entry["fieldsV1"].as_object().is_some_and(|fields| !fields.is_empty()));
     list.sort_by(in_order);
-    let is_updater = |entry: &&Value| entry["operation"] == "Update" && meta::text(entry, "/subresource").is_empty();
-    list.iter().filter(is_updater).count() <= UPDATERS_MAX
+    list.iter().filter(|entry| entry["operation"] == "Update").count() <= UPDATERS_MAX
 }
 
 fn operation(manager: &Manager) -> &'static str {

@@ -143,6 +143,23 @@ fn old_updates_are_put_together() {
 }
 
 #[test]
+fn updates_of_subresources_are_put_together_too() {
+    let (mut old, mut all, mut list) = (with(json!({})), Managers::new(), Vec::new());
+    for count in 1..=UPDATERS_MAX + 2 {
+        let (mut new, name) = (old.clone(), format!("m{count:02}"));
+        new["metadata"]["annotations"][&name] = "x".into();
+        let author = Manager { subresource: "status".to_owned(), ..manager(&name, Operation::Update) };
+        let writer = Writer { manager: &author, now: NOW };
+        update(deployments(), &old, &new, &mut all, writer);
+        assert_eq!(all.len(), count.min(UPDATERS_MAX));
+        let is_all = changed::note(&mut list, &compare::objects(deployments(), &old, &new), writer);
+        assert_eq!(is_all, count <= UPDATERS_MAX);
+        old = new;
+    }
+    assert!(all.contains_key(&manager(ANCIENT, Operation::Update)), "it is of no subresource");
+}
+
+#[test]
 fn what_is_told_of_conflicts_is_bounded_and_all_are_counted() {
     let labelled = |value: &str| {
         let mut object = with(json!({}));
