@@ -210,13 +210,43 @@ fn keep_times(old: &Value, new: &mut Value) {
             .map(|map| map.as_object().into_iter().flatten().filter(|(name, _)| !fields.contains(&name.as_str())));
         one.eq(other)
     }
+    /// As they are stored, their order depends on their times.
+    fn by_name(owners: &[Value]) -> impl Iterator<Item = &Value> {
+        const KEY: [&str; 4] = ["manager", "operation", "apiVersion", "subresource"];
+        let mut sorted: Vec<&Value> = owners.iter().collect();
+        sorted.sort_by_cached_key(|&owner| KEY.map(|field| owner[field].as_str()));
+        sorted.into_iter()
+    }
     let [was, is] = [old, new].map(|object| meta::items(object, "/metadata/managedFields"));
     if is_same_but(&old["metadata"], &new["metadata"], &["managedFields", "resourceVersion"])
         && is_same_but(old, new, &["metadata"])
         && was != is
         && was.len() == is.len()
-        && is.iter().all(|owner| was.iter().any(|known| is_same_but(known, owner, &["time"])))
+        && by_name(was).zip(by_name(is)).all(|(known, owner)| is_same_but(known, owner, &["time"]))
     {
         *new = old.clone();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_owner_among_many_is_compared_as_fast_as_among_few() {
+        let [few, many] = [10_u32, 5000].map(|count| {
+            let owner = |number: u32, time: &str| json!({"manager": number.to_string(), "time": time});
+            let object = |owners: Value| json!({"metadata": {"managedFields": owners}});
+            let old = object((0..count).map(|number| owner(number, "then")).collect());
+            let asked = object((0..count).rev().map(|number| owner(number, "now")).collect());
+            let began = std::time::Instant::now();
+            for _ in 0..20_000 / count {
+                let mut new = asked.clone();
+                keep_times(&old, &mut new);
+                assert!(new == old, "nobody has written");
+            }
+            began.elapsed()
+        });
+        assert!(many < 20 * few, "{many:?} among many, {few:?} among few");
     }
 }
