@@ -185,7 +185,7 @@ pub fn class_of_claim(claim: &Value) -> &str {
     older.unwrap_or_else(|| text(claim, "/spec/storageClassName"))
 }
 
-/// What an object takes of its namespace's quotas. `classes` are all DeviceClasses; only claims need them.
+/// What an object takes of its namespace's quotas. `classes` are all DeviceClasses; only [extended](is_extended) resources need them.
 #[must_use]
 pub fn of_object(kind: Kind<'_>, object: &Value, classes: &[Value]) -> Amounts {
     // They go with their leases, which no quota would notice. Kubernetes doesn't count them either.
@@ -200,7 +200,10 @@ pub fn of_object(kind: Kind<'_>, object: &Value, classes: &[Value]) -> Amounts {
     }
     match kind {
         ("", "pods") if !has_ended => {
-            all.extend(quota_names(&held_by_pod(object, "requests"), &held_by_pod(object, "limits")))
+            let asked = quota_names(&held_by_pod(object, "requests"), &held_by_pod(object, "limits"));
+            let otherwise = by_other_names(&asked, classes);
+            all.extend(asked);
+            add(&mut all, &otherwise);
         }
         ("", "services") => {
             let ports = items(object, "/spec/ports");
@@ -262,6 +265,19 @@ fn extended_names(class: &str, classes: &[Value]) -> impl Iterator<Item = String
     let found = classes.iter().find(|other| text(other, "/metadata/name") == class);
     let explicit = found.and_then(|class| class["spec"]["extendedResourceName"].as_str()).map(str::to_owned);
     explicit.into_iter().chain([format!("{IMPLICIT}{class}")]).map(|name| format!("requests.{name}"))
+}
+
+/// The devices among what a pod asks for, by the name that it didn't use: else it would choose one that no quota bounds.
+fn by_other_names(asked: &Amounts, classes: &[Value]) -> Amounts {
+    let mut others = Amounts::new();
+    for class in classes {
+        let names = Vec::from_iter(extended_names(text(class, "/metadata/name"), std::slice::from_ref(class)));
+        let [explicit, implicit] = &names[..] else { continue };
+        for (name, other) in [(explicit, implicit), (implicit, explicit)] {
+            add(&mut others, &Amounts::from_iter(asked.get(name).map(|amount| (other.clone(), *amount))));
+        }
+    }
+    others
 }
 
 /// By class: the most that a claim's request may get, whichever of its alternatives is taken.
@@ -416,6 +432,16 @@ mod tests {
         );
         claim["metadata"]["annotations"][OF_EXTENDED_RESOURCES] = "true".into();
         assert_eq!(extended(&claim), [""; 0]);
+    }
+
+    #[test]
+    fn a_pod_is_charged_for_devices_under_both_their_names() {
+        let classes = [json!({"metadata": {"name": "gpu"}, "spec": {"extendedResourceName": "example.org/gpu"}})];
+        let requests = json!({"example.org/gpu": "1", "deviceclass.resource.kubernetes.io/gpu": "2"});
+        let pod = json!({"spec": {"containers": [{"resources": {"requests": requests}}]}});
+        let mut used = of_object(("", "pods"), &pod, &classes);
+        used.retain(|name, _| is_extended(name));
+        assert_eq!(shown(&used), ["requests.deviceclass.resource.kubernetes.io/gpu=3", "requests.example.org/gpu=3"]);
     }
 
     #[test]

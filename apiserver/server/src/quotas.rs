@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use api::resources::{self, Resource};
 use api::status::Status;
+use api::usage::is_extended;
 use apiserver_core::admission::{Plugin, quota};
 use apiserver_core::{meta, storage_form};
 use serde_json::Value;
@@ -58,9 +59,10 @@ pub(crate) async fn adjust<'a>(
     if known.is_empty() || !app.admits(Plugin::ResourceQuota) {
         return Ok(Adjusted::default());
     }
-    let is_claim = (resource.group, resource.name) == ("resource.k8s.io", "resourceclaims");
+    let has_devices = matches!((resource.group, resource.name), ("resource.k8s.io", "resourceclaims") | ("", "pods"))
+        && known.iter().any(|quota| meta::string_map(quota, "/spec/hard").any(|(name, _)| is_extended(name)));
     let classes: Vec<Value> =
-        if is_claim { app.known.read().all("deviceclasses", "").cloned().collect() } else { Vec::new() };
+        if has_devices { app.known.read().all("deviceclasses", "").cloned().collect() } else { Vec::new() };
     let write = quota::Write::of(resource, old, new, &classes);
     let adjust = |quota: &Value| write.adjust(quota);
     let is_own = |quota: &Value| {
