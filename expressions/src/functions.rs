@@ -244,8 +244,9 @@ impl Meter {
             _ => {
                 for (key, value) in one.entries()? {
                     self.copied(&[&key, &value])?;
-                    let is_in_place =
-                        other.at(&key).map_or(Ok(false), |beside| descend(|| self.equal(&value, &beside)))?;
+                    let is_in_place = other.at(&key).map_or(Ok(false), |beside| {
+                        self.copied(&[&beside]).and_then(|()| descend(|| self.equal(&value, &beside)))
+                    })?;
                     if !(is_in_place || one.unordered().is_some() && self.is_in(&value, other)?) {
                         return Ok(false);
                     }

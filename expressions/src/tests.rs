@@ -119,6 +119,7 @@ fn what_is_copied_to_be_read_counts_as_work() {
         "self.data",
         "self.?data",
         "self.list + []",
+        "[b''] == self.list",
         "self.keyed.map(key, key)",
         "self.keyed.transformList(key, value, key)",
         "self.keyed == self.keyed",
