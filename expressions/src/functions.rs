@@ -133,11 +133,17 @@ impl Meter {
             }),
             ("string", [Val::Plain(Cel::Bool(flag))]) => Val::plain(flag.to_string()),
             ("optional.of", [value]) => Val::optional(Some(value.clone())),
+            ("optional.ofNonZeroValue", [whole]) if matches!(whole.type_name(), "list" | "map") => {
+                Val::optional((whole.len() > 0).then(|| whole.clone()))
+            }
             ("hasValue", [Val::Optional(value)]) => Val::plain(value.is_some()),
             ("value", [Val::Optional(value)]) => value.as_deref().cloned().ok_or("optional.none() dereference")?,
             ("first" | "last", [other]) if other.type_name() != "list" => return Err(NO_OVERLOAD.to_owned()),
             ("first", [list]) => Val::optional(list.at(&Val::plain(0))),
             ("last", [list]) => Val::optional(list.at(&Val::plain(list.len() as i64 - 1))),
+            ("distinct" | "flatten" | "reverse" | "slice", [list, rest @ ..]) if list.type_name() == "list" => {
+                Val::List(self.rearranged(name, list, rest)?.into())
+            }
             ("optional.unwrap" | "unwrapOpt", [list]) => {
                 self.work(list.len())?;
                 let present = |(_, element)| {
@@ -172,6 +178,53 @@ impl Meter {
             let made = library(name, is_method, copies).map_err(|error| error.to_string());
             made.map(|made| Val::of_library(&made)).map_err(|why| format!("{why:.512}"))
         })
+    }
+
+    /// Elements of a list, with the schemas that the libraries' copies would lack. Source: cel-go `ext/lists.go`.
+    fn rearranged<'a>(&mut self, name: &str, list: &Val<'a>, args: &[Val<'a>]) -> Result<Vec<Val<'a>>, String> {
+        let (mut made, length) = (Vec::new(), list.len() as i64);
+        match (name, args) {
+            ("reverse", []) => self.pick(list, (0..length).rev(), 0, &mut made)?,
+            ("slice", &[Val::Plain(Cel::Int(from)), Val::Plain(Cel::Int(to))]) => {
+                if ![0, from, to, length].is_sorted() {
+                    return Err(format!("cannot slice({from}, {to}), list is length {length}"));
+                }
+                self.pick(list, from..to, 0, &mut made)?;
+            }
+            ("flatten", []) => self.pick(list, 0..length, 1, &mut made)?,
+            ("flatten", [Val::Plain(Cel::Int(..0))]) => return Err("level must be non-negative".to_owned()),
+            ("flatten", [Val::Plain(Cel::Int(levels))]) => self.pick(list, 0..length, *levels, &mut made)?,
+            ("distinct", []) => {
+                for (_, element) in list.entries()? {
+                    self.copied(&[&element])?;
+                    if self.place(&element, &made, &Value::Null)?.is_none() {
+                        made.push(element);
+                    }
+                }
+            }
+            _ => return Err(NO_OVERLOAD.to_owned()),
+        }
+        Ok(made)
+    }
+
+    /// Adds the elements at these places to `made`. For so many levels, those that are lists stand for their own.
+    fn pick<'a>(
+        &mut self,
+        list: &Val<'a>,
+        places: impl Iterator<Item = i64>,
+        levels: i64,
+        made: &mut Vec<Val<'a>>,
+    ) -> Result<(), String> {
+        for element in places.filter_map(|at| list.at(&Val::plain(at))) {
+            self.work(ELEMENT)?;
+            self.copied(&[&element])?;
+            if levels > 0 && element.type_name() == "list" {
+                descend(|| self.pick(&element, 0..element.len() as i64, levels - 1, made))?;
+            } else {
+                made.push(element);
+            }
+        }
+        Ok(())
     }
 
     fn joined<'a>(&mut self, list: Val<'a>, more: &Val<'a>) -> Made<'a> {

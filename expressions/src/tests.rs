@@ -123,7 +123,7 @@ fn what_is_copied_to_be_read_counts_as_work() {
         "self.keyed.map(key, key)",
         "self.keyed.transformList(key, value, key)",
         "self.keyed == self.keyed",
-        "[self.keyed].reverse()",
+        "sets.contains([self.keyed], [])",
     ] {
         for (times, is_spent) in [(100, false), (3000, true)] {
             let mut scope = Scope::default();
@@ -140,5 +140,45 @@ fn a_message_that_is_too_long_is_none() {
     for (bytes, told) in [(5120, Some(5120)), (5121, None)] {
         scope.set("text", Ok(Val::plain("a".repeat(bytes) + " ")));
         assert_eq!(scope.message(Some("text")).map(|line| line.len()), told);
+    }
+}
+
+/// Its schema says what an escaped name stands for, that a null is no value, and that the order of a set means nothing.
+#[test]
+fn elements_keep_their_schema_in_another_list() {
+    let element =
+        serde_json::json!({"properties": {"namespace": {}, "gone": {}, "tags": {"x-kubernetes-list-type": "set"}}});
+    let schema = serde_json::json!({"items": element});
+    let list = serde_json::json!([{"namespace": "a", "gone": null, "tags": [1, 2]}]);
+    let mut scope = Scope::default();
+    scope.set("self", Ok(Val::of(&list, &schema)));
+    for made in [
+        "self",
+        "self.slice(0, 1)",
+        "self.reverse()",
+        "self.distinct()",
+        "[self].flatten()",
+        "[[self]].flatten(2)",
+        "optional.ofNonZeroValue(self).value()",
+    ] {
+        let rule = format!("{made}.exists(x, x.__namespace__ == 'a' && !has(x.gone) && x.tags == [2, 1])");
+        assert_eq!(scope.holds(&rule), Ok(true), "{made}");
+    }
+}
+
+/// The kube-apiserver that is compared with has none of these.
+#[test]
+fn lists_are_rearranged() {
+    for rule in [
+        "[1, 2, 3, 4].slice(1, 3) == [2, 3] && [1].slice(1, 1) == []",
+        "[1, 2, 3].reverse() == [3, 2, 1]",
+        "[2, 1, 2, 3, 1].distinct() == [2, 1, 3]",
+        "[1, [2, [3]], []].flatten() == [1, 2, [3]]",
+        "[[1]].flatten(0) == [[1]] && [[[1]], {2: 3}].flatten(9) == [1, {2: 3}]",
+    ] {
+        assert_eq!(Scope::default().holds(rule), Ok(true), "{rule}");
+    }
+    for call in ["slice(-1, 1)", "slice(1, 0)", "slice(0, 2)", "slice(0, 'a')", "flatten(-1)"] {
+        assert!(Scope::default().run(&format!("[1].{call}")).is_err(), "{call}");
     }
 }
