@@ -98,6 +98,12 @@ impl<'v, 'a> Names<'v, 'a> {
         self.variables.iter().rfind(|(known, _)| *known == name).map(|(_, known)| known)
     }
 
+    /// The type of `operand.field`. That may be the name of a variable, as in policies.
+    fn field(&self, operand: &Expression, of: &Type<'a>, field: &str) -> Result<Type<'a>, String> {
+        let whole = ident(operand).and_then(|name| self.find(&format!("{name}.{field}")));
+        whole.map_or_else(|| of.field(field), |known| Ok(known.ty.clone()))
+    }
+
     fn with(&self, more: impl IntoIterator<Item = (&'v str, Known<'a>)>) -> Self {
         Self {
             root: self.root.clone(),
@@ -198,9 +204,7 @@ fn select<'a>(SelectExpr { operand, field, test }: &SelectExpr, names: &Names<'_
         return Ok(names.global(field, Type::named("type")));
     }
     let of = walk(operand, names)?;
-    // A variable's name may have a dot, as those of policies do.
-    let whole = ident(operand).and_then(|name| names.find(&format!("{name}.{field}")));
-    let ty = whole.map_or_else(|| of.ty.field(field), |known| Ok(known.ty.clone()))?;
+    let ty = names.field(operand, &of.ty, field)?;
     if *test {
         return Ok(Known::new(Type::named("bool"), Size::default(), of.cost));
     }
@@ -291,7 +295,7 @@ fn call<'a>(call: &CallExpr, names: &Names<'_, 'a>) -> Result<Known<'a>, String>
     let text = last.as_ref().and_then(Val::as_str);
     let ty = match (&*name, &types[..], text) {
         ("_?._", [of, _], Some(field)) if of.name == "optional" => of.field(field)?,
-        ("_?._", [of, _], Some(field)) => Type::generic("optional", [of.field(field)?]),
+        ("_?._", [of, _], Some(field)) => Type::generic("optional", [names.field(&call.args[0], of, field)?]),
         _ => types::result(&name, if target.is_some() { Use::Method } else { Use::Function }, &types)?,
     };
     // What would fail each time is refused now.

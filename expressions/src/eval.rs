@@ -191,9 +191,13 @@ impl<'a> Scope<'a> {
         }
     }
 
+    /// Whether it stands for those that were defined: a loop's variable may have that name too.
+    fn is_variables(&mut self, operand: &Expression) -> bool {
+        ident(operand) == Some("variables") && self.find("variables").is_none()
+    }
+
     fn select(&mut self, SelectExpr { operand, field, test }: &SelectExpr) -> Made<'a> {
-        if ident(operand) == Some("variables")
-            && self.find("variables").is_none()
+        if self.is_variables(operand)
             && let Some(value) = self.read(field)
         {
             return self.step(if *test { value.and(Ok(Val::plain(true))) } else { value });
@@ -288,6 +292,10 @@ impl<'a> Scope<'a> {
                 Val::Optional(Some(value)) if name == "orValue" => Ok(Rc::unwrap_or_clone(value)),
                 value => Ok(value),
             },
+            ("_?._", None, [of, field]) if self.is_variables(of) => {
+                let found = self.follow(field)?.as_str().and_then(|name| self.read(name));
+                self.step(found.transpose().map(Val::optional))
+            }
             (name, None, [of, key]) if STEPS.contains(&name) => {
                 let args = vec![self.follow(of)?, self.follow(key)?];
                 let made = self.meter.apply(name, false, args);

@@ -182,3 +182,18 @@ fn lists_are_rearranged() {
         assert!(Scope::default().run(&format!("[1].{call}")).is_err(), "{call}");
     }
 }
+
+#[test]
+fn a_variable_may_be_selected_as_an_optional() {
+    let declared = [("variables", Type::named("Variables")), ("variables.most", Type::named("int"))];
+    let checked = |text: &str| check::expression(text, &declared).map(|known| known.ty.to_string());
+    assert_eq!(checked("variables.?most"), Ok("optional(int)".to_owned()));
+    assert!(checked("variables.?other").is_err());
+
+    let mut scope = Scope::default();
+    scope.define("most", "5");
+    scope.define("broken", "1 / 0");
+    assert_eq!(scope.holds("variables.?most.orValue(0) == 5"), Ok(true));
+    assert_eq!(scope.holds("[{'most': 1}].all(variables, variables.?most.orValue(0) == 1)"), Ok(true));
+    assert!(scope.run("variables.?broken.orValue(0)").is_err());
+}
