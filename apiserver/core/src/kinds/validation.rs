@@ -84,6 +84,7 @@ pub(crate) fn created(resource: &Resource, object: &Value) -> Result<(), Status>
 
     let mut causes = Causes::of(resource);
     metadata::check(resource, object, &mut causes);
+    metadata::new_name(meta::name(object), &mut causes);
     content(resource, object, &mut causes);
     match (resource.group, resource.name) {
         ("", "pods") => pod::created(object, &mut causes),

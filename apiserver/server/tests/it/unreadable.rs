@@ -128,3 +128,17 @@ fn however_deep_an_object_is_it_is_refused_or_can_be_listed_and_deleted() {
         assert!(code == StatusCode::OK && deleted["items"].is_array(), "{deleted}");
     }
 }
+
+/// The token for the next page holds the last name of this one, and must fit into a query.
+#[test]
+fn however_long_a_name_is_it_is_refused_or_a_list_goes_on_behind_it() {
+    const BUDGETS: &str = "/apis/policy/v1/namespaces/default/poddisruptionbudgets";
+    let cluster = Cluster::start();
+    let make = |name: &str| post(&cluster, BUDGETS, &json!({"metadata": {"name": name}, "spec": {}})).0.as_u16();
+    // No letter takes more room in JSON.
+    assert_eq!([10_000, 4097, 4096].map(|bytes| make(&"\u{1}".repeat(bytes))), [422, 422, 201]);
+    assert_eq!(make("next"), 201);
+    let page = |token: &str| call(&cluster, Method::GET, &format!("{BUDGETS}?limit=1&continue={token}"), &[], b"").1;
+    let second = page(page("")["metadata"]["continue"].as_str().expect("a token"));
+    assert_eq!(second["items"][0]["metadata"]["name"], "next");
+}

@@ -27,6 +27,8 @@ const ANY_FINALIZERS: [&str; 6] = [
 
 /// Largest size of all annotations together.
 pub(crate) const ANNOTATION_BYTES_MAX: usize = 256 * 1024;
+/// Of a name whose kind sets no bound. A list's continue token takes up to eight times as much, and a query may have 64 KiB.
+const NAME_BYTES_MAX: usize = 4096;
 
 fn name_rule(resource: &Resource) -> fn(&str) -> Vec<String> {
     match (resource.group, resource.name) {
@@ -76,6 +78,13 @@ pub(super) fn check(resource: &Resource, object: &Value, causes: &mut Causes) {
                 causes.invalid(place.item("finalizers", index), &finalizer.into(), why);
             }
         }
+    }
+}
+
+/// Only a new name is bounded: an object that has a longer one can still lose its finalizers.
+pub(super) fn new_name(name: &str, causes: &mut Causes) {
+    if name.len() > NAME_BYTES_MAX {
+        causes.too_long("metadata.name", NAME_BYTES_MAX);
     }
 }
 
