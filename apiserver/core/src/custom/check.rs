@@ -35,7 +35,23 @@ pub(super) fn written(schema: &Value, part: Part, object: &Value, old: Option<&V
     if causes.iter().any(is_twice) && old.is_some_and(|old| faults(schema, old, None, "").iter().any(is_twice)) {
         causes.retain(|cause| !is_twice(cause));
     }
+    causes.extend(["apiVersion", "kind"].into_iter().filter_map(|field| namesake(field, object, old)));
     causes
+}
+
+/// A member that client-go would take for a field, whose name it reads in any case of letters, and that newly says something else.
+/// Source: apimachinery `serializer/json` SimpleMetaFactory.
+fn namesake(field: &str, object: &Value, old: Option<&Value>) -> Option<Cause> {
+    // Go folds Kelvin's sign and the long s too.
+    let fold = |letter: char| match letter {
+        '\u{212a}' => 'k',
+        '\u{17f}' => 's',
+        _ => letter.to_ascii_lowercase(),
+    };
+    let mut alike = object.as_object()?.iter().filter(|(name, _)| name.chars().map(fold).eq(field.chars().map(fold)));
+    let (name, _) =
+        alike.find(|&(name, value)| *value != object[field] && old.and_then(|old| old.get(name)) != Some(value))?;
+    Some(Cause::worded(name.as_str(), format!("Forbidden: clients would take it for {field}")))
 }
 
 /// Causes and their bytes, up to [`kinds::CAUSES_BYTES_MAX`].

@@ -142,3 +142,25 @@ fn however_long_a_name_is_it_is_refused_or_a_list_goes_on_behind_it() {
     let second = page(page("")["metadata"]["continue"].as_str().expect("a token"));
     assert_eq!(second["items"][0]["metadata"]["name"], "next");
 }
+
+/// client-go looks for an object's kind and version in any case of letters, and ends a watch that brings others.
+#[test]
+fn no_field_passes_for_another_kind_or_version() {
+    const CATS: &str = "/apis/a.io/v1/cats";
+    let cluster = Cluster::start();
+    let version = json!({"name": "v1", "served": true, "storage": true,
+        "schema": {"openAPIV3Schema": {"type": "object", "x-kubernetes-preserve-unknown-fields": true}}});
+    let definition = json!({"metadata": {"name": "cats.a.io"},
+        "spec": {"group": "a.io", "scope": "Cluster", "names": {"plural": "cats", "kind": "Cat"}, "versions": [version]}});
+    assert_eq!(post(&cluster, "/apis/apiextensions.k8s.io/v1/customresourcedefinitions", &definition).0, 201);
+    let cat = |name: &str| json!({"apiVersion": "a.io/v1", "kind": "Cat", "metadata": {"name": name}, "Kind": "Cat"});
+    until("cats aren't served", || post(&cluster, CATS, &cat("tom")).0 == 201);
+
+    let (form, tom) = ([("content-type", "application/merge-patch+json")], format!("{CATS}/tom"));
+    for (field, value) in [("Kind", json!(5)), ("\u{212a}ind", json!("Dog")), ("apiver\u{17f}ion", json!("a/b/c"))] {
+        let (mut other, patch) = (cat("other"), json!({field: value}).to_string());
+        other[field] = value;
+        assert_eq!(post(&cluster, CATS, &other).0, 422, "{field}");
+        assert_eq!(call(&cluster, Method::PATCH, &tom, &form, patch.as_bytes()).0, 422, "{field}");
+    }
+}
