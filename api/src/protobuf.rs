@@ -23,7 +23,7 @@ use crate::gvk;
 use crate::schema::{TypeId, kind_type};
 
 /// Nesting that is read or written at most.
-pub const DEPTH_MAX: usize = 100;
+pub const DEPTH_MAX: usize = 128;
 const MAGIC: &[u8] = b"k8s\0";
 
 /// Why bytes are no object, or an object has no bytes.

@@ -21,6 +21,7 @@ use serde_json::Value;
 
 /// Levels of objects and lists in each other. `serde_json` reads 127, and a list, a table or a review lies around an object.
 const NESTING_MAX: usize = 120;
+const _: () = assert!(NESTING_MAX < api::protobuf::DEPTH_MAX, "S3: each level may be a message");
 /// Bytes that a usual object takes at most: room is made for it at once.
 const USUAL_BYTES: usize = 2048;
 /// Who owns what of a new object takes about such a part of it.

@@ -164,3 +164,17 @@ fn no_field_passes_for_another_kind_or_version() {
         assert_eq!(call(&cluster, Method::PATCH, &tom, &form, patch.as_bytes()).0, 422, "{field}");
     }
 }
+
+#[test]
+fn a_deep_definition_is_listed_in_protobuf() {
+    const DEFINITIONS: &str = "/apis/apiextensions.k8s.io/v1/customresourcedefinitions";
+    let cluster = Cluster::start();
+    let deep = (0..105).fold(json!({"type": "string"}), |inner, _| json!({"type": "array", "items": inner}));
+    let version = json!({"name": "v1", "served": true, "storage": true,
+        "schema": {"openAPIV3Schema": {"type": "object", "properties": {"a": deep}}}});
+    let definition = json!({"metadata": {"name": "cats.a.io"},
+        "spec": {"group": "a.io", "scope": "Cluster", "names": {"plural": "cats", "kind": "Cat"}, "versions": [version]}});
+    assert_eq!(post(&cluster, DEFINITIONS, &definition).0, 201);
+    let form = [("accept", "application/vnd.kubernetes.protobuf")];
+    assert_eq!(call(&cluster, Method::GET, DEFINITIONS, &form, b"").0, 200);
+}
