@@ -116,9 +116,12 @@ pub struct Seats {
 }
 
 impl Seats {
-    /// Changes the levels; who runs or waits goes on. `all`: seats there are.
+    /// Changes the levels; who runs or waits goes on. `all`: seats there are. Shares are rounded up, so there are more if a level
+    /// couldn't have its share beside what the others keep (P2).
     pub fn set(&mut self, all: u32, limits: BTreeMap<String, Limits>) {
-        self.all = all;
+        let kept = limits.values().filter_map(|level| Some(level.seats?.saturating_sub(level.lends)));
+        let lent_max = limits.values().map(|level| level.lends).max().unwrap_or(0);
+        self.all = all.max(kept.fold(lent_max, u32::saturating_add));
         self.levels.retain(|name, level| limits.contains_key(name) || !level.flows.is_empty());
         // One that is gone stays for its last requests, and lends all: its share is the others' now.
         self.levels.values_mut().for_each(|level| level.limits.lends = level.limits.seats.unwrap_or(0));

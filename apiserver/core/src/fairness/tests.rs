@@ -224,3 +224,23 @@ fn nobody_stands_further_back_for_anothers_wide_request() {
     seats.arrive(&modest, 1, 12);
     assert_eq!(seats.leave(&lister, 10)[..3], [2, 3, 12]);
 }
+
+/// P2. Shares are rounded up, and a level lends nothing unless it says so.
+#[test]
+fn on_an_idle_server_each_level_has_its_share_however_many_there_are() {
+    let mut schemas = schema::Schemas::default();
+    for (resource, object) in schema::defaults() {
+        schemas.set(resource, crate::meta::name(&object), Some(object.clone()));
+    }
+    for tenants in 1..=60 {
+        let level = serde_json::json!({"spec": {"type": "Limited", "limited": {}}});
+        schemas.set("prioritylevelconfigurations", &format!("tenant-{tenants}"), Some(level));
+        let mut seats = Seats::default();
+        seats.set(600, schemas.limits(600));
+        for level in ["leader-election", "workload-low", "tenant-1"] {
+            let (turn, share) = (turn(level, "only"), seats.width(level, u32::MAX));
+            assert_eq!(seats.arrive(&turn, share, 0), Verdict::Run, "{level} with {tenants} tenants");
+            seats.leave(&turn, share);
+        }
+    }
+}
