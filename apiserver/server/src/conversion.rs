@@ -45,6 +45,12 @@ pub(crate) fn has_webhook(target: &Target) -> bool {
     target.custom.as_ref().is_some_and(|custom| custom.conversion.is_some())
 }
 
+/// Whether it has to be asked for these stored bytes.
+pub(crate) fn needs_webhook(target: &Target, bytes: &[u8]) -> bool {
+    let is_other = |version: &str| version.rsplit('/').next() != Some(target.resource.version);
+    has_webhook(target) && stored::api_version(bytes).is_some_and(is_other)
+}
+
 /// What gives stored bytes as those of the target's version, if that takes no decoding.
 pub(crate) fn serving(target: &Target) -> impl Fn(&Bytes) -> Option<Bytes> {
     let is_native = read::is_native(target.resource);

@@ -20,12 +20,13 @@ use apiserver_core::options::ListOptions;
 use apiserver_core::render::View;
 use apiserver_core::{fieldset, storage_form, stored};
 use bytes::Bytes;
-use futures::StreamExt as _;
 use futures::future::OptionFuture;
 use futures::stream::BoxStream;
+use futures::{FutureExt as _, StreamExt as _};
 use http::{Response, StatusCode, header};
 use http_body::Frame;
 use http_body_util::{BodyExt, StreamBody};
+use tokio::sync::oneshot;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
@@ -391,6 +392,12 @@ impl Watch {
             // What is read of history counts against its user too, and is only freed by going on.
             return Box::pin(self.large_frame(kind, found, is_between && (is_live || !self.shares_frames))).await;
         }
+        if let Some(edition) = edition
+            && conversion::needs_webhook(&self.target, &found.value)
+            && let Some(frame) = self.converted(change, edition, kind, &found).await
+        {
+            return Ok(frame);
+        }
         let making = own_frame(&self.app, &self.target, self.view, kind, &found);
         if is_own {
             return Box::pin(large::small_part(&self.account, making)).await;
@@ -400,6 +407,18 @@ impl Watch {
             change.shown.get_or_init(|| (edition, frame.clone()));
         }
         Ok(shared.map_or(&frame, |shared| shared.get_or_init(|| frame.clone())).clone())
+    }
+
+    /// All are woken long before a webhook answers. It is asked once, by a task that no client holds up; `None` if that has
+    /// failed, or was for another edition.
+    async fn converted(&self, change: &Change, edition: Edition, kind: &'static str, found: &Stored) -> Option<Bytes> {
+        let (of, coming) = change.converted.get_or_init(|| {
+            let (app, target, view, found) = (self.app.clone(), self.target.clone(), self.view, found.clone());
+            let (sender, coming) = oneshot::channel::<Bytes>();
+            tokio::spawn(async move { own_frame(&app, &target, view, kind, &found).await.map(|it| sender.send(it)) });
+            (edition, coming.shared())
+        });
+        if *of == edition { coming.clone().await.ok() } else { None }
     }
 
     fn edition(&self) -> Option<Edition> {

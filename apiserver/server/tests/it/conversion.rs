@@ -1,5 +1,6 @@
 //! A custom resource whose versions differ, and a webhook that knows how.
 
+use std::io::{BufRead as _, BufReader, Write as _};
 use std::sync::mpsc;
 use std::time::Duration;
 
@@ -298,4 +299,35 @@ fn a_conversion_is_given_half_a_minute() {
     let boat = json!({"kind": "Boat", "apiVersion": "sea.example/v2", "metadata": {"name": "b"}, "spec": {"rig": {"sails": 2}}});
     assert_eq!(post(&cluster, BOATS[1], &boat).0, StatusCode::CREATED);
     assert_eq!(heard.try_recv().expect("a question"), "/convert?timeout=30s");
+}
+
+#[test]
+fn a_change_is_not_converted_for_each_of_its_watchers() {
+    const WATCHERS: usize = 16;
+    let (cluster, (asked, heard)) = (Cluster::start(), mpsc::channel());
+    cluster.trust_alice();
+    let address = outside::serve(cluster.dir.path(), move |_, review| {
+        _ = asked.send(());
+        let mut answer = convert(review);
+        answer["@slow"] = true.into();
+        answer
+    });
+    let mut definition = definition(&cluster, "v1");
+    definition["spec"]["conversion"]["webhook"]["clientConfig"]["url"] = format!("https://{address}/convert").into();
+    assert_eq!(post(&cluster, DEFINITIONS, &definition).0, StatusCode::CREATED);
+    let request = format!("GET {}?watch=true HTTP/1.1\r\nHost: a\r\nAuthorization: Bearer s3cret\r\n\r\n", BOATS[1]);
+    let watches = [(); WATCHERS].map(|()| {
+        let mut connection = cluster.connect();
+        connection.write_all(request.as_bytes()).expect("sent");
+        let mut lines = BufReader::new(connection).lines().map_while(Result::ok);
+        assert_eq!(lines.next().as_deref(), Some("HTTP/1.1 200 OK"));
+        lines
+    });
+    assert_eq!(post(&cluster, BOATS[0], &ketch("a")).0, StatusCode::CREATED);
+    for mut lines in watches {
+        assert!(lines.any(|line| line.contains(r#""rig":{"sails":2}"#)));
+    }
+    // The first may be served by the store, and ask for himself.
+    let questions = heard.try_iter().count();
+    assert!(questions <= 2, "{questions}");
 }
