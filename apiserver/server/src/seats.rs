@@ -125,6 +125,13 @@ impl Drop for Waiting<'_> {
     }
 }
 
+/// Whether a list is known to read a single key, as by [`crate::read::only_name`].
+fn is_of_one(wanted: &Attributes<'_>) -> bool {
+    let is_of_cluster =
+        || resources::find(wanted.group, wanted.version, wanted.resource).is_some_and(|found| !found.namespaced);
+    !wanted.name.is_empty() && !wanted.name.contains('/') && (!wanted.namespace.is_empty() || is_of_cluster())
+}
+
 fn take_schema(schemas: &mut Schemas, seen: &Seen<'_>) {
     let object = seen.now.and_then(|bytes| serde_json::from_slice(bytes).ok());
     schemas.set(seen.resource.name, seen.name, object);
@@ -156,7 +163,7 @@ impl Seats {
     }
 
     fn wants(&self, wanted: &Attributes<'_>, limit: i64) -> u32 {
-        if wanted.verb != "list" {
+        if wanted.verb != "list" || is_of_one(wanted) {
             return 1;
         }
         let place = format!("{}/{}/{}", wanted.group, wanted.resource, wanted.namespace);
@@ -345,6 +352,17 @@ mod tests {
         let scheduler = User::authenticated("system:kube-scheduler", []);
         let lease = Attributes { verb: "update", group: "coordination.k8s.io", resource: "leases", ..LIST };
         assert!(take(&seats, &scheduler, &lease).await.is_ok());
+    }
+
+    #[test]
+    fn a_list_of_one_object_takes_one_seat() {
+        let seats = seats(WAIT_MAX);
+        let wants = |resource: &'static str, namespace: &'static str, name: &'static str| {
+            seats.note_size("", resource, namespace, 5000);
+            seats.wants(&Attributes { resource, namespace, name: name.into(), ..LIST }, 0)
+        };
+        assert_eq!([wants("secrets", "n", "a"), wants("nodes", "", "a")], [1, 1]);
+        assert_eq!([wants("secrets", "", "a"), wants("secrets", "n", "a/")], [10, 10], "all are searched");
     }
 
     #[test]
