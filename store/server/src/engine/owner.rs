@@ -133,6 +133,10 @@ impl Owner {
         let mut ticks = tokio::time::interval_at(tokio::time::Instant::now() + self.tick, self.tick);
         // A stall of the machine isn't made up for: elections are about now.
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        // The only voter has nobody to hear from first.
+        if self.replica.conf_state().voters == [self.replica.id()] {
+            self.replica.campaign();
+        }
         let mut inputs = Vec::with_capacity(INPUTS_AT_ONCE);
         loop {
             self.carry_out();

@@ -229,3 +229,16 @@ async fn watchers_of_a_member_that_is_sent_the_state_miss_nothing() {
     assert!(anew.message().await.expect("a response").expect("one").created());
     assert_eq!(watched(&mut anew, newest, 1).await, None);
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_only_member_leads_without_waiting_for_a_tick() {
+    let mut cluster = Cluster::new(1);
+    let config = &mut cluster.members[0].config;
+    (config.heartbeat_interval, config.election_timeout) = (100 * PATIENCE, 500 * PATIENCE);
+    for life in ["first", "second"] {
+        cluster.start(0);
+        let put = eventually("a put", || async { cluster.client(0).await.put(life, "v", None).await });
+        tokio::time::timeout(PATIENCE, put).await.expect(life);
+        cluster.stop(0).await;
+    }
+}
