@@ -13,6 +13,7 @@
 //!   H4  However many subscribers don't read, a topic keeps [`topic::BACKLOG_BYTES_MAX`] at most.
 
 mod breaks;
+mod coming;
 mod topic;
 
 use std::collections::HashMap;
@@ -26,10 +27,9 @@ use apiserver_core::pod_index::PodIndex;
 use apiserver_core::{fieldset, stored};
 use bytes::Bytes;
 use etcd_client::{EventType, WatchResponse};
-use futures::future::Shared;
 use parking_lot::{Mutex, RwLock};
 use serde_json::Value;
-use tokio::sync::{oneshot, watch};
+use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 use self::topic::Topic;
@@ -98,8 +98,8 @@ pub(crate) struct Change {
     pub(crate) protobuf: OnceLock<Bytes>,
     /// The JSON frame of a custom object that isn't served as it is stored, for all who watch it as the first did.
     pub(crate) shown: OnceLock<(Edition, Bytes)>,
-    /// The same of one that a webhook converts, from when that is asked. None comes if it fails.
-    pub(crate) converted: OnceLock<(Edition, Shared<oneshot::Receiver<Bytes>>)>,
+    /// The same of one that a webhook converts, from when that is asked.
+    pub(crate) converted: OnceLock<(Edition, coming::Coming)>,
 }
 
 impl Change {

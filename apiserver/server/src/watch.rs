@@ -20,13 +20,12 @@ use apiserver_core::options::ListOptions;
 use apiserver_core::render::View;
 use apiserver_core::{fieldset, storage_form, stored};
 use bytes::Bytes;
+use futures::StreamExt as _;
 use futures::future::OptionFuture;
 use futures::stream::BoxStream;
-use futures::{FutureExt as _, StreamExt as _};
 use http::{Response, StatusCode, header};
 use http_body::Frame;
 use http_body_util::{BodyExt, StreamBody};
-use tokio::sync::oneshot;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
@@ -409,16 +408,12 @@ impl Watch {
         Ok(shared.map_or(&frame, |shared| shared.get_or_init(|| frame.clone())).clone())
     }
 
-    /// All are woken long before a webhook answers. It is asked once, by a task that no client holds up; `None` if that has
-    /// failed, or was for another edition.
+    /// All are woken long before a webhook answers. It is asked once; `None` if that has failed, or was for another edition.
     async fn converted(&self, change: &Change, edition: Edition, kind: &'static str, found: &Stored) -> Option<Bytes> {
-        let (of, coming) = change.converted.get_or_init(|| {
-            let (app, target, view, found) = (self.app.clone(), self.target.clone(), self.view, found.clone());
-            let (sender, coming) = oneshot::channel::<Bytes>();
-            tokio::spawn(async move { own_frame(&app, &target, view, kind, &found).await.map(|it| sender.send(it)) });
-            (edition, coming.shared())
-        });
-        if *of == edition { coming.clone().await.ok() } else { None }
+        let (of, coming) = change.converted.get_or_init(|| (edition, Default::default()));
+        let (app, target, view, found) = (self.app.clone(), self.target.clone(), self.view, found.clone());
+        let make = Box::pin(async move { own_frame(&app, &target, view, kind, &found).await.ok() });
+        if *of == edition { coming.get(make).await } else { None }
     }
 
     fn edition(&self) -> Option<Edition> {
