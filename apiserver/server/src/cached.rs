@@ -15,14 +15,14 @@ use crate::storage::{Bounds, Page, Storage, StorageError, Stored};
 /// How long a page waits for the watch to come as far as the store. It never does if the last write wasn't an apiserver's.
 const PATIENCE: Duration = Duration::from_millis(5);
 
-/// As [`Storage::page`], of the collection that has this prefix.
+/// As [`Storage::page`], of the collection that has this prefix; `None` if the store must be asked.
 pub(crate) async fn page(
     app: &App,
     prefix: &str,
     [start, end]: [&str; 2],
     bounds: Bounds,
     revision: i64,
-) -> Result<Page, StorageError> {
+) -> Result<Option<Page>, StorageError> {
     if app.hub.cache.read().has(prefix) {
         let revision = app.storage.confirm(revision).await?;
         // If it doesn't come so far the cache says so.
@@ -38,10 +38,10 @@ pub(crate) async fn page(
             }
             let rest = objects.count();
             app.metrics.cached_pages.inc();
-            return Ok(Page { count: (items.len() + rest) as i64, more: rest > 0, items, revision });
+            return Ok(Some(Page { count: (items.len() + rest) as i64, more: rest > 0, items, revision }));
         }
     }
-    app.storage.page([start, end], bounds, revision).await
+    Ok(None)
 }
 
 /// Notes a list by its first page, and has its collection taken in if it is time for that.

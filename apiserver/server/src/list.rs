@@ -127,7 +127,7 @@ pub(crate) async fn list(app: &Arc<App>, call: &Call, target: &Target) -> Result
             app.hub.breaks.note_unshown(target.resource, app.hub.progress());
         }
     };
-    let is_copied_through = is_streamed && app.storage.is_near && !read::selects(&options);
+    let is_copied_through = is_streamed && app.storage.is_near() && !read::selects(&options);
     let page_bytes = if is_copied_through { NEAR_PAGE_BYTES } else { PAGE_BYTES };
     let pages = Pages::in_turn(target, &options, page_bytes).await?;
     let mut listing = Listing { app: app.clone(), pages, list: List::new(target.resource, view) };

@@ -255,7 +255,7 @@ impl Pages {
         let is_of_all = indexed.is_none() && self.start == self.prefix;
         let page = match indexed {
             Some(page) => Ok(page),
-            None => cached::page(app, &collection, [&self.start, &self.end], bounds, self.revision).await,
+            None => self.read_range(app, &collection, bounds).await,
         };
         let page = match page {
             Err(StorageError::Compacted) => return Err(page::expired(token.as_ref())),
@@ -278,6 +278,17 @@ impl Pages {
             app.seats.note_size(target.resource.group, target.resource.name, &target.namespace, page.count);
         }
         Ok(page)
+    }
+
+    async fn read_range(&self, app: &App, collection: &str, bounds: Bounds) -> Result<Page, StorageError> {
+        let range = [self.start.as_str(), &self.end];
+        let may_shrink = selects(&self.options) || conversion::is_seen_otherwise(&self.target);
+        match cached::page(app, collection, range, bounds, self.revision).await? {
+            Some(page) => Ok(page),
+            // The little that is left of it would keep the memory of all, and count as little.
+            None if may_shrink => app.storage.page(range, bounds, self.revision).await,
+            None => app.storage.page_in_place(range, bounds, self.revision).await,
+        }
     }
 
     /// Those that match, up to the limit.

@@ -12,6 +12,7 @@
 //!       what the first attempt made; so each attempt makes another object ([`Storage::create`]).
 
 mod error;
+mod in_place;
 mod keys;
 mod leases;
 mod outcome;
@@ -33,7 +34,7 @@ use tower::Service as _;
 pub(crate) use self::error::StorageError;
 use self::outcome::Refused;
 use self::transaction::transaction;
-use crate::config::{MemberTxn, StoreConfig};
+use crate::config::{MemberCalls, MemberTxn, StoreConfig};
 use crate::members::Members;
 use crate::recent::Recent;
 use crate::shared::Shared;
@@ -135,8 +136,8 @@ pub(crate) struct Storage {
     pub(crate) recent: Arc<Recent>,
     now: Arc<Shared>,
     probes: Arc<Shared>,
-    /// Whether the store is a member in this process: to ask it how far it is costs little.
-    pub(crate) is_near: bool,
+    /// The store, if it is a member in this process.
+    member: Option<MemberCalls>,
     /// What takes transactions without HTTP.
     txn: Option<MemberTxn>,
     pub(crate) vault: Vault,
@@ -145,19 +146,24 @@ pub(crate) struct Storage {
 impl Storage {
     /// Sets up connections; does not wait for the store to answer.
     pub(crate) async fn connect(config: &StoreConfig, vault: Vault) -> Result<Self, StorageError> {
-        let txn = match config {
-            StoreConfig::Member { txn, .. } => txn.clone(),
-            StoreConfig::Remote { .. } => None,
+        let (member, txn) = match config {
+            StoreConfig::Member { calls, txn } => (Some(calls.clone()), txn.clone()),
+            StoreConfig::Remote { .. } => (None, None),
         };
         Ok(Self {
             members: Members::connect(config).await?,
             recent: Arc::new(Recent::new()),
             now: Arc::default(),
             probes: Arc::default(),
-            is_near: matches!(config, StoreConfig::Member { .. }),
+            member,
             txn,
             vault,
         })
+    }
+
+    /// Whether the store is a member in this process: to ask it how far it is costs little.
+    pub(crate) fn is_near(&self) -> bool {
+        self.member.is_some()
     }
 
     /// Waits until it is known who leads, or nobody says so.
@@ -198,7 +204,7 @@ impl Storage {
     /// Reads one object, linearizably, from memory if it is there (R2). Across a network the question how far the store is takes as
     /// long as reading the object: there the store is asked for that.
     pub(crate) async fn get_known(&self, key: &str) -> Result<Option<Stored>, StorageError> {
-        if !self.is_near {
+        if !self.is_near() {
             return self.get(key).await;
         }
         if self.recent.follows(key)
@@ -250,17 +256,9 @@ impl Storage {
         self.list_within([start, end], limit, revision, ANSWER_BYTES_MAX).await
     }
 
-    /// The same within bounds. etcd's API has none of bytes: an answer that announces more is broken off, and less is asked for.
+    /// The same within bounds.
     pub(crate) async fn page(&self, range: [&str; 2], bounds: Bounds, revision: i64) -> Result<Page, StorageError> {
-        const FEWER_BY: i64 = 8;
-        let mut limit = i64::try_from(bounds.objects).unwrap_or(i64::MAX);
-        while limit > 1 {
-            match self.list_within(range, limit, revision, bounds.bytes).await {
-                Err(StorageError::Excessive) => limit /= FEWER_BY,
-                answered => return answered,
-            }
-        }
-        self.list_within(range, 1, revision, ANSWER_BYTES_MAX).await
+        within(bounds, |limit, bytes_max| self.list_within(range, limit, revision, bytes_max)).await
     }
 
     async fn list_within(
@@ -438,6 +436,22 @@ impl Storage {
             pause = (pause * 2).min(RETRY_MOST);
         }
     }
+}
+
+/// Reads so many objects in so many bytes. etcd's API has no bound of bytes: an answer of more is broken off, and less is asked for.
+async fn within<T, F>(bounds: Bounds, read: impl Fn(i64, usize) -> F) -> Result<T, StorageError>
+where
+    F: Future<Output = Result<T, StorageError>>,
+{
+    const FEWER_BY: i64 = 8;
+    let mut limit = i64::try_from(bounds.objects).unwrap_or(i64::MAX);
+    while limit > 1 {
+        match read(limit, bounds.bytes).await {
+            Err(StorageError::Excessive) => limit /= FEWER_BY,
+            answered => return answered,
+        }
+    }
+    read(1, ANSWER_BYTES_MAX).await
 }
 
 fn kv(client: &Client) -> KvClient {

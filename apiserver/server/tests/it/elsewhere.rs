@@ -43,18 +43,44 @@ fn a_patch_is_of_what_is_stored_now() {
     assert_eq!(patch(&cluster, "m", &json!({"data": {"a": "1"}})), json!({"a": "1", "b": "2", "c": "3"}));
 }
 
-/// Who reads after a write was acknowledged sees it, whoever wrote, though reads are answered from memory.
-#[test]
-fn a_read_is_never_older_than_what_was_written_elsewhere() {
+/// A server to which its store is a member in its own process, and what keeps them connected.
+fn with_member() -> (tokio::runtime::Runtime, Cluster) {
     let connected = tokio::runtime::Runtime::new().expect("a runtime");
     let _here = connected.enter();
-    // To the server it is a member in its own process.
     let cluster = Cluster::told(&[], |config, _| {
         let StoreConfig::Remote { endpoints, .. } = &config.store else { panic!("no endpoints") };
         let etcd = tonic::transport::Endpoint::from_shared(endpoints[0].clone()).expect("a URL").connect_lazy();
         config.store =
             StoreConfig::Member { calls: MemberCalls::new(tower::ServiceExt::map_err(etcd, Into::into)), txn: None };
     });
+    (connected, cluster)
+}
+
+/// Lists with a selector are read by etcd's client, the others in place. Together the maps are more than a page may have.
+#[test]
+fn a_members_pages_are_the_same_however_they_are_read() {
+    let (_connected, cluster) = with_member();
+    for number in 0..10 {
+        let map =
+            json!({"metadata": {"name": format!("m{number}")}, "data": {"a": number.to_string().repeat(900_000)}});
+        assert_eq!(post(&cluster, MAPS, &map).0, StatusCode::CREATED);
+    }
+    let list = |query: &str| call(&cluster, Method::GET, &format!("{MAPS}?{query}"), &[], b"");
+    let all = list("labelSelector=!absent").1["items"].take();
+    assert!(all[9].is_object() && list("").1["items"] == all);
+
+    let first = list("limit=1").1["metadata"].take();
+    assert_eq!(first["remainingItemCount"], 9);
+    patch(&cluster, "m1", &json!({"data": {"a": "later"}}));
+    let second = list(&format!("limit=1&continue={}", first["continue"].as_str().expect("a token"))).1;
+    assert!(second["items"] == json!([all[1]]) && second["metadata"]["resourceVersion"] == first["resourceVersion"]);
+    assert_eq!(list("resourceVersion=999999&resourceVersionMatch=Exact").0, StatusCode::GATEWAY_TIMEOUT);
+}
+
+/// Who reads after a write was acknowledged sees it, whoever wrote, though reads are answered from memory.
+#[test]
+fn a_read_is_never_older_than_what_was_written_elsewhere() {
+    let (_connected, cluster) = with_member();
     assert_eq!(post(&cluster, MAPS, &json!({"metadata": {"name": "m"}, "data": {"a": "0"}})).0, StatusCode::CREATED);
     let read = || call(&cluster, Method::GET, &format!("{MAPS}/m"), &[], b"");
     for number in 1..100 {
