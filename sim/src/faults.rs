@@ -290,6 +290,7 @@ impl World {
             let member = self.member(id);
             member.paused_until = member.paused_until.min(now);
             member.stall(now);
+            member.files().full = false;
             self.start(id);
         }
         self.look_at_disks();
