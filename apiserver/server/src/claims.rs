@@ -113,10 +113,10 @@ pub(crate) async fn fill(
     let own = kinds::node_ports(object).into_iter().map(|(_, port)| port).collect();
     let mut ports = Ports { taken: own, are_all: false };
     let mut free = Vec::new();
-    for _ in 0..kinds::wanted_node_ports(object) {
+    for _ in 0..kinds::wanted_node_ports(object, old.is_none()) {
         free.push(ports.take(app).await?);
     }
-    kinds::set_node_ports(object, free);
+    kinds::set_node_ports(object, old.is_none(), free);
     Ok(())
 }
 

@@ -86,10 +86,16 @@ fn is_given_node_ports(service: &Value) -> bool {
     opens_nodes(service) && meta::at(service, "/spec/allocateLoadBalancerNodePorts").is_none_or(|given| given == true)
 }
 
-/// The node port of each port's number that has one: ports that differ in their protocol alone share it.
-fn shared_node_ports(service: &Value) -> HashMap<Option<i64>, i64> {
-    let ports = meta::items(service, "/spec/ports").iter().rev();
-    ports.filter_map(|port| Some((port["port"].as_i64(), port["nodePort"].as_i64()?))).collect()
+/// Ports of one group are given the same node port: in a new service those of one number, later no two.
+/// Source: `pkg/registry/core/service/storage/alloc.go` initNodePorts, updateNodePorts.
+fn group(is_new: bool, index: usize, port: &Value) -> Option<i64> {
+    if is_new { port["port"].as_i64() } else { i64::try_from(index).ok() }
+}
+
+/// The node port of each [`group`] that has one.
+fn shared_node_ports(service: &Value, is_new: bool) -> HashMap<Option<i64>, i64> {
+    let ports = meta::items(service, "/spec/ports").iter().enumerate().rev();
+    ports.filter_map(|(index, port)| Some((group(is_new, index, port), port["nodePort"].as_i64()?))).collect()
 }
 
 fn lacks_health_port(service: &Value) -> bool {
@@ -97,23 +103,24 @@ fn lacks_health_port(service: &Value) -> bool {
 }
 
 /// How many free node ports a service needs.
-pub fn wanted_node_ports(service: &Value) -> usize {
-    let (shared, is_given) = (shared_node_ports(service), is_given_node_ports(service));
-    let numbers = meta::items(service, "/spec/ports").iter().map(|port| port["port"].as_i64());
-    let lacking: HashSet<_> = numbers.filter(|number| is_given && !shared.contains_key(number)).collect();
+pub fn wanted_node_ports(service: &Value, is_new: bool) -> usize {
+    let (shared, is_given) = (shared_node_ports(service, is_new), is_given_node_ports(service));
+    let ports = meta::items(service, "/spec/ports").iter().enumerate();
+    let groups = ports.map(|(index, port)| group(is_new, index, port));
+    let lacking: HashSet<_> = groups.filter(|group| is_given && !shared.contains_key(group)).collect();
     lacking.len() + usize::from(lacks_health_port(service))
 }
 
 /// Gives each of its ports a node port, out of as many free ones as are [wanted](wanted_node_ports).
-pub fn set_node_ports(service: &mut Value, free: Vec<i64>) {
-    let (mut shared, mut free) = (shared_node_ports(service), free.into_iter());
+pub fn set_node_ports(service: &mut Value, is_new: bool, free: Vec<i64>) {
+    let (mut shared, mut free) = (shared_node_ports(service, is_new), free.into_iter());
     if is_given_node_ports(service)
         && let Some(Value::Array(ports)) = service.pointer_mut("/spec/ports")
     {
-        for port in ports.iter_mut().filter(|port| port["nodePort"].is_null()) {
-            let number = port["port"].as_i64();
-            let Some(given) = shared.get(&number).copied().or_else(|| free.next()) else { return };
-            shared.insert(number, given);
+        for (index, port) in ports.iter_mut().enumerate().filter(|(_, port)| port["nodePort"].is_null()) {
+            let group = group(is_new, index, port);
+            let Some(given) = shared.get(&group).copied().or_else(|| free.next()) else { return };
+            shared.insert(group, given);
             port["nodePort"] = given.into();
         }
     }
@@ -216,20 +223,30 @@ mod tests {
         finish(&mut new);
         assert_eq!(cluster_ips(&new), ["10.0.0.9"]);
         assert_eq!(node_ports(&new), [("spec.ports[0].nodePort".to_owned(), 30001)]);
-        assert_eq!(wanted_node_ports(&new), 1);
-        set_node_ports(&mut new, vec![30002]);
+        assert_eq!(wanted_node_ports(&new, false), 1);
+        set_node_ports(&mut new, false, vec![30002]);
         assert_eq!(new["spec"]["ports"][1]["nodePort"], 30002);
-        assert_eq!(wanted_node_ports(&new), 0);
+        assert_eq!(wanted_node_ports(&new, false), 0);
     }
 
     #[test]
     fn ports_of_one_number_share_a_node_port() {
         let ports = json!([{"port": 53}, {"port": 80}, {"port": 53}, {"port": 80, "nodePort": 30080}]);
         let mut service = json!({"spec": {"type": "LoadBalancer", "externalTrafficPolicy": "Local", "ports": ports}});
-        assert_eq!(wanted_node_ports(&service), 2);
-        set_node_ports(&mut service, vec![30001, 30002]);
+        assert_eq!(wanted_node_ports(&service, true), 2);
+        set_node_ports(&mut service, true, vec![30001, 30002]);
         let given: Vec<i64> = node_ports(&service).into_iter().map(|(_, port)| port).collect();
         assert_eq!(given, [30001, 30080, 30001, 30080, 30002]);
+    }
+
+    #[test]
+    fn ports_that_are_added_share_no_node_port() {
+        let ports = json!([{"port": 80, "nodePort": 30080}, {"port": 80}, {"port": 53}, {"port": 53}]);
+        let mut service = json!({"spec": {"type": "NodePort", "ports": ports}});
+        assert_eq!(wanted_node_ports(&service, false), 3);
+        set_node_ports(&mut service, false, vec![30001, 30002, 30003]);
+        let given: Vec<i64> = node_ports(&service).into_iter().map(|(_, port)| port).collect();
+        assert_eq!(given, [30080, 30001, 30002, 30003]);
     }
 
     #[test]
