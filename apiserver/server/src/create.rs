@@ -62,8 +62,15 @@ pub(crate) async fn instead(
         &Attributes { verb: "create", group, resource, namespace, name: name.into(), ..Attributes::default() },
     )
     .await?;
-    meta::unset(&mut object, "resourceVersion");
-    make(app, call, target, object, owners).await
+    let said = meta::take(&mut object, "/metadata/resourceVersion");
+    let mut made = make(app, call, target, object, owners).await?;
+    // What is only tried has no revision to take its place.
+    if let (Some(said), Written::Tree(tried)) = (said, &mut made)
+        && call.options()?.dry_run
+    {
+        meta::set(tried, "resourceVersion", said);
+    }
+    Ok(made)
 }
 
 /// Admits and stores an object. Unless it has `owners` already, its author owns what he wrote and its defaults, and nothing that is
