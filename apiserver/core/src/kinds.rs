@@ -356,6 +356,16 @@ pub fn stamp(resource: &Resource, old: &Value, new: &mut Value, now: &str) {
     }
 }
 
+/// Gives a new object the times that are defaults: its author owns them, and admission sees them.
+/// Source: `SetDefaults_DeviceTaint`.
+pub fn default_times(resource: &Resource, object: &mut Value, now: &str) {
+    if matches!((resource.group, resource.name), ("resource.k8s.io", "resourceslices" | "devicetaintrules"))
+        && let Some(spec) = object.get_mut("spec")
+    {
+        stamp_taints(spec, now);
+    }
+}
+
 /// How long a device's taint is tolerated counts from when it was added.
 fn stamp_taints(within: &mut Value, now: &str) {
     match within {

@@ -89,6 +89,7 @@ async fn make(
     let mut beside = admission::on_create(app, resource, &target.namespace, meta::called(&object)).await?;
     let inherits_labels = kinds::inherits_labels(resource, &object);
     target.default(&mut object);
+    kinds::default_times(resource, &mut object, &now.now);
     let manager = managed::manager(call, target, Operation::Update)?;
     let mut owned = owners.map_or_else(
         || managed::of_created(target, Writer { manager: &manager, now: &now.now }, &mut object),
