@@ -114,6 +114,9 @@ pub(crate) struct ServerArgs {
     /// Earlier audit logs that are kept; 0: all
     #[arg(long, default_value_t = 10)]
     audit_log_maxbackup: usize,
+    /// Days for which earlier audit logs are kept; 0: for ever
+    #[arg(long, default_value_t = 0)]
+    audit_log_maxage: u32,
     /// Client certificate shown to node agents
     #[arg(long, requires = "kubelet_key_file")]
     kubelet_cert_file: Option<PathBuf>,
@@ -242,6 +245,7 @@ fn config(args: &ServerArgs, store: StoreConfig) -> Result<Config> {
             file,
             bytes_max: args.audit_log_maxsize.saturating_mul(1 << 20),
             backups_max: args.audit_log_maxbackup,
+            days_max: args.audit_log_maxage,
         }),
     })
 }

@@ -160,6 +160,8 @@ pub struct AuditLog {
     pub bytes_max: u64,
     /// Earlier files that are kept; 0: all.
     pub backups_max: usize,
+    /// Days for which an earlier file is kept, by the time in its name; 0: for ever.
+    pub days_max: u32,
 }
 
 /// Who decides whether a request may be answered.

@@ -9,10 +9,12 @@ use std::path::{Path, PathBuf};
 use tokio::sync::mpsc;
 
 use super::Waiting;
+use crate::app::unix_now;
 use crate::config::AuditLog;
 
 /// How earlier files are called between their names' beginning and end.
 const TIME: &str = "%Y-%m-%dT%H-%M-%S%.6f";
+const DAY_SECONDS: i64 = 24 * 60 * 60;
 
 /// The file, and when it is put aside for another.
 pub(super) struct Log {
@@ -26,6 +28,9 @@ impl Log {
         if settings.file == Path::new("-") {
             let file = BufWriter::new(File::from(std::io::stdout().as_fd().try_clone_to_owned()?));
             return Ok(Self { settings: AuditLog { bytes_max: 0, ..settings.clone() }, file, bytes: 0 });
+        }
+        if let Err(error) = Self::remove_oldest(settings) {
+            tracing::warn!(%error, file = %settings.file.display(), "earlier audit logs can't be removed");
         }
         let file = OpenOptions::new().create(true).append(true).mode(0o600).open(&settings.file)?;
         let bytes = file.metadata()?.len();
@@ -59,29 +64,37 @@ impl Log {
         writeln!(self.file, "{line}")
     }
 
-    /// Renames the file by the time, and removes the oldest of those that were.
+    /// Renames the file by the time.
     fn put_aside(&self) -> std::io::Result<()> {
-        let (folder, start, end) = self.aside();
+        let (folder, start, end) = Self::aside(&self.settings.file);
         let time = jiff::Timestamp::now().strftime(TIME);
-        std::fs::rename(&self.settings.file, folder.join(format!("{start}{time}{end}")))?;
+        std::fs::rename(&self.settings.file, folder.join(format!("{start}{time}{end}")))
+    }
+
+    /// Removes the earlier files that are too many or too old.
+    fn remove_oldest(settings: &AuditLog) -> std::io::Result<()> {
+        let (folder, start, end) = Self::aside(&settings.file);
         let entries = std::fs::read_dir(&folder)?.flatten().filter_map(|entry| entry.file_name().into_string().ok());
         // Others may lie here that are called alike.
-        let is_ours = |name: &String| {
-            let time = name.strip_prefix(&start).and_then(|rest| rest.strip_suffix(&end));
-            time.is_some_and(|time| jiff::civil::DateTime::strptime(TIME, time).is_ok())
+        let dated = |name: String| {
+            let time = jiff::civil::DateTime::strptime(TIME, name.strip_prefix(&start)?.strip_suffix(&end)?).ok()?;
+            Some((jiff::tz::Offset::UTC.to_timestamp(time).ok()?.as_second(), name))
         };
-        let mut earlier: Vec<String> = entries.filter(is_ours).collect();
+        let mut earlier: Vec<(i64, String)> = entries.filter_map(dated).collect();
         earlier.sort();
-        let extra = match self.settings.backups_max {
+        let extra = match settings.backups_max {
             0 => 0,
             most => earlier.len().saturating_sub(most),
         };
-        earlier.iter().take(extra).try_for_each(|name| std::fs::remove_file(folder.join(name)))
+        let expired = match i64::from(settings.days_max) {
+            0 => 0,
+            days => earlier.partition_point(|(time, _)| unix_now() - time > days * DAY_SECONDS),
+        };
+        earlier.iter().take(extra.max(expired)).try_for_each(|(_, name)| std::fs::remove_file(folder.join(name)))
     }
 
     /// The folder of earlier files, and how their names begin and end.
-    fn aside(&self) -> (PathBuf, String, String) {
-        let path = &self.settings.file;
+    fn aside(path: &Path) -> (PathBuf, String, String) {
         let part =
             |part: Option<&std::ffi::OsStr>| part.map(|part| part.to_string_lossy().into_owned()).unwrap_or_default();
         let folder = path.parent().filter(|folder| !folder.as_os_str().is_empty()).unwrap_or(Path::new("."));
@@ -100,7 +113,8 @@ mod tests {
         let file = dir.path().join("audit.log");
         // Not ours, though it is called alike.
         std::fs::write(dir.path().join("audit-2025.log"), "notes\n").expect("a file");
-        let settings = AuditLog { policy: PathBuf::new(), file: file.clone(), bytes_max: 10, backups_max: 2 };
+        let settings =
+            AuditLog { policy: PathBuf::new(), file: file.clone(), bytes_max: 10, backups_max: 2, days_max: 0 };
         let mut log = Log::open(&settings).expect("a log");
         for line in ["first", "second", "third", "fourth", "fifth"] {
             log.write(line).expect("written");
@@ -120,7 +134,8 @@ mod tests {
     fn a_log_that_was_taken_away_is_begun_anew() {
         let dir = tempfile::tempdir().expect("a folder");
         let file = dir.path().join("audit.log");
-        let settings = AuditLog { policy: PathBuf::new(), file: file.clone(), bytes_max: 10, backups_max: 2 };
+        let settings =
+            AuditLog { policy: PathBuf::new(), file: file.clone(), bytes_max: 10, backups_max: 2, days_max: 0 };
         let mut log = Log::open(&settings).expect("a log");
         log.write("first").expect("written");
         std::fs::remove_file(&file).expect("deleted");
@@ -129,8 +144,26 @@ mod tests {
     }
 
     #[test]
+    fn earlier_logs_go_when_their_days_are_over() {
+        let dir = tempfile::tempdir().expect("a folder");
+        let earlier = [31, 29].map(|days: i64| {
+            let time = jiff::Timestamp::from_second(unix_now() - days * DAY_SECONDS).expect("a time");
+            let path = dir.path().join(format!("audit-{}.log", time.strftime(TIME)));
+            std::fs::write(&path, "").expect("a file");
+            path
+        });
+        for (days_max, left) in [(0, [true, true]), (u32::MAX, [true, true]), (30, [false, true])] {
+            let file = dir.path().join("audit.log");
+            let settings = AuditLog { policy: PathBuf::new(), file, bytes_max: 10, backups_max: 2, days_max };
+            Log::open(&settings).expect("a log");
+            assert_eq!(earlier.each_ref().map(|path| path.exists()), left, "{days_max}");
+        }
+    }
+
+    #[test]
     fn a_dash_names_no_file() {
-        let settings = AuditLog { policy: PathBuf::new(), file: "-".into(), bytes_max: 10, backups_max: 1 };
+        let settings =
+            AuditLog { policy: PathBuf::new(), file: "-".into(), bytes_max: 10, backups_max: 1, days_max: 0 };
         let log = Log::open(&settings).expect("a log");
         assert!(std::fs::remove_file("-").is_err(), "a file of that name was made");
         assert_eq!(log.settings.bytes_max, 0, "standard output can't be put aside");
@@ -140,7 +173,8 @@ mod tests {
     fn a_log_without_a_size_is_never_put_aside() {
         let dir = tempfile::tempdir().expect("a folder");
         let file = dir.path().join("audit.log");
-        let settings = AuditLog { policy: PathBuf::new(), file: file.clone(), bytes_max: 0, backups_max: 1 };
+        let settings =
+            AuditLog { policy: PathBuf::new(), file: file.clone(), bytes_max: 0, backups_max: 1, days_max: 0 };
         let mut log = Log::open(&settings).expect("a log");
         ["a", "b", "c"].into_iter().try_for_each(|line| log.write(line)).expect("written");
         log.file.flush().expect("written");

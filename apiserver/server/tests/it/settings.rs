@@ -98,7 +98,13 @@ rules:
 
 /// By the file `policy` of a cluster's folder.
 pub(crate) fn audit_log(place: &dyn Fn(&str) -> PathBuf) -> Option<AuditLog> {
-    Some(AuditLog { policy: place("policy"), file: place("audit.log"), bytes_max: 1 << 24, backups_max: 1 })
+    Some(AuditLog {
+        policy: place("policy"),
+        file: place("audit.log"),
+        bytes_max: 1 << 24,
+        backups_max: 1,
+        days_max: 0,
+    })
 }
 
 pub(crate) fn audited(policy: &str) -> Cluster {
