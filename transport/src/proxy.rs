@@ -43,7 +43,9 @@ impl Proxy {
     fn chosen(server: &Uri, proxy: &str, exceptions: &str) -> Option<Self> {
         let host = server.host()?.trim_matches(['[', ']']);
         let is_here = host == "localhost" || host.parse().is_ok_and(|address: IpAddr| address.is_loopback());
-        Matcher::builder().https(proxy).no(exceptions).build().intercept(server).filter(|_| !is_here).map(Self)
+        let port = server.port_u16().unwrap_or(443);
+        let exceptions = Vec::from_iter(exceptions.split(',').filter_map(|one| hosts_at(one.trim(), port))).join(",");
+        Matcher::builder().https(proxy).no(exceptions.as_str()).build().intercept(server).filter(|_| !is_here).map(Self)
     }
 
     /// A connection to a server's host and port.
@@ -75,6 +77,18 @@ pub fn connector(tcp: HttpConnector, proxy: Option<Proxy>) -> Connector {
     }
 }
 
+/// The hosts that an entry of `NO_PROXY` means at a port, as [`Matcher`] reads them: it knows no ports, and no `*` before a domain.
+fn hosts_at(exception: &str, port: u16) -> Option<&str> {
+    let hosts = match exception.rsplit_once(':') {
+        // The colons of IPv6 name no port, unless the address is in brackets.
+        Some((hosts, named)) if hosts.ends_with(']') || !hosts.contains(':') => {
+            (named.parse::<u16>() == Ok(port)).then(|| hosts.trim_matches(['[', ']']))?
+        }
+        _ => exception,
+    };
+    Some(hosts.strip_prefix('*').filter(|domain| domain.starts_with('.')).unwrap_or(hosts))
+}
+
 /// A variable of the environment, in capitals or not; empty if it isn't set.
 fn variable(name: &str) -> String {
     let set = |name: &str| std::env::var(name).ok().filter(|value| !value.is_empty());
@@ -102,6 +116,21 @@ mod tests {
             "http://id.example",
         ];
         assert_eq!(direct.map(is_proxied), [false; 6]);
+    }
+
+    #[test]
+    fn an_exception_may_have_a_port_or_a_star() {
+        for (exception, direct, proxied) in [
+            ("a.example, id.example:443", "https://id.example", "https://id.example:8443"),
+            ("192.0.2.1:6443", "https://192.0.2.1:6443", "https://192.0.2.1"),
+            ("[fd00::1]:6443", "https://[fd00::1]:6443", "https://[fd00::1]"),
+            ("fd00::1:443", "https://[fd00::1:443]:6443", "https://[fd00::1]"),
+            ("*.corp.example", "https://id.corp.example", "https://id.example"),
+        ] {
+            let is_proxied =
+                |server| Proxy::chosen(&Uri::from_static(server), "proxy.example:3128", exception).is_some();
+            assert_eq!([direct, proxied].map(is_proxied), [false, true], "{exception}");
+        }
     }
 
     #[tokio::test]
