@@ -190,10 +190,11 @@ pub(crate) async fn bring(
     let answer =
         webhooks::ask(app, webhooks::Sort::Converting, hook, &conversion::review(hook, &asked, version, &id)).await;
     let answer = answer.map_err(|why| format!("failed: {why}"));
-    let converted = answer.and_then(|answer| conversion::answered(&asked, version, &id, &answer)).map_err(|why| {
-        let from = meta::text(asked[0], "/apiVersion");
-        Status::untyped(format!("conversion webhook for {from}, Kind={} {why}", custom.resource.kind))
-    })?;
+    let converted =
+        answer.and_then(|answer| conversion::answered(hook, &asked, version, &id, &answer)).map_err(|why| {
+            let from = meta::text(asked[0], "/apiVersion");
+            Status::untyped(format!("conversion webhook for {from}, Kind={} {why}", custom.resource.kind))
+        })?;
     for (index, converted) in others.into_iter().zip(converted) {
         objects[index] = converted;
     }

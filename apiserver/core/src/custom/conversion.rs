@@ -5,6 +5,7 @@
 use api::names;
 use serde_json::{Value, json};
 
+use crate::admission::webhook::review_version;
 use crate::kinds::ANNOTATION_BYTES_MAX;
 use crate::meta;
 
@@ -16,7 +17,7 @@ pub fn webhook(definition: &Value) -> Option<Value> {
 
 /// The ConversionReview that asks for objects in another version.
 pub fn review(webhook: &Value, objects: &[&Value], api_version: &str, id: &str) -> Value {
-    let version = crate::admission::webhook::review_version(&webhook["conversionReviewVersions"]);
+    let version = review_version(&webhook["conversionReviewVersions"]);
     json!({"kind": "ConversionReview", "apiVersion": format!("apiextensions.k8s.io/{version}"),
         "request": {"uid": id, "desiredAPIVersion": api_version, "objects": objects}})
 }
@@ -26,9 +27,23 @@ pub fn review(webhook: &Value, objects: &[&Value], api_version: &str, id: &str) 
 ///
 /// # Errors
 /// What is wrong with the answer, to follow the words "conversion webhook for …".
-pub fn answered(objects: &[&Value], api_version: &str, id: &str, answer: &Value) -> Result<Vec<Value>, String> {
+pub fn answered(
+    webhook: &Value,
+    objects: &[&Value],
+    api_version: &str,
+    id: &str,
+    answer: &Value,
+) -> Result<Vec<Value>, String> {
     let response = &answer["response"];
-    if response["uid"] != id {
+    // Webhooks of `v1beta1` never had to say what they answer.
+    let is_strict = review_version(&webhook["conversionReviewVersions"]) == "v1";
+    let (version, kind) = (meta::text(answer, "/apiVersion"), meta::text(answer, "/kind"));
+    if is_strict && (version, kind) != ("apiextensions.k8s.io/v1", "ConversionReview") {
+        return Err(format!(
+            "failed: expected a ConversionReview of apiextensions.k8s.io/v1, got {kind:?} of {version:?}"
+        ));
+    }
+    if is_strict && response["uid"] != id {
         return Err(format!("failed: expected response.uid={id:?}, got {}", response["uid"]));
     }
     if response["result"]["status"] != "Success" {
@@ -86,12 +101,16 @@ fn are_valid(field: &str, all: &Value) -> bool {
 mod tests {
     use super::*;
 
+    fn webhook_of(version: &str) -> Value {
+        json!({"conversionReviewVersions": [version]})
+    }
+
     #[test]
     fn a_webhook_changes_no_identity() {
         let boat = json!({"apiVersion": "sea.example/v1", "kind": "Boat", "metadata": {"name": "a", "uid": "u"}, "spec": {"sails": 2}});
         let answer = |converted: Value| {
             let response = json!({"uid": "i", "result": {"status": "Success"}, "convertedObjects": [converted]});
-            answered(&[&boat], "sea.example/v2", "i", &json!({"response": response}))
+            answered(&webhook_of("v1beta1"), &[&boat], "sea.example/v2", "i", &json!({"response": response}))
         };
         let with =
             |metadata: Value| answer(json!({"apiVersion": "sea.example/v2", "kind": "Boat", "metadata": metadata}));
@@ -110,6 +129,20 @@ mod tests {
             assert!(with(metadata).expect_err(why).contains(why), "{why}");
         }
         assert!(answer(boat.clone()).expect_err("the same version").contains("invalid converted object"));
-        assert!(answered(&[&boat], "sea.example/v2", "j", &json!({"response": {"uid": "i"}})).is_err());
+    }
+
+    #[test]
+    fn only_an_answer_of_v1_must_say_what_it_is_and_to_what() {
+        for (version, kind, uid, is_right) in [
+            ("apiextensions.k8s.io/v1", "ConversionReview", "i", true),
+            ("apiextensions.k8s.io/v1", "ConversionReview", "", false),
+            ("apiextensions.k8s.io/v1", "", "i", false),
+            ("apiextensions.k8s.io/v1beta1", "ConversionReview", "i", false),
+        ] {
+            let response = json!({"uid": uid, "result": {"status": "Success"}});
+            let answer = json!({"apiVersion": version, "kind": kind, "response": response});
+            let is_taken = |asked: &str| answered(&webhook_of(asked), &[], "sea.example/v2", "i", &answer).is_ok();
+            assert_eq!(["v1", "v1beta1"].map(is_taken), [is_right, true], "{answer}");
+        }
     }
 }
