@@ -174,6 +174,21 @@ impl Definitions {
             .collect()
     }
 
+    /// A resource as discovery tells of it: while its definition is being deleted, only to be read and deleted. It still takes
+    /// updates, or its objects couldn't lose their finalizers.
+    pub(crate) fn as_discovered(&self, resource: &'static Resource) -> &'static Resource {
+        if !self.is_ending(resource) {
+            return resource;
+        }
+        resources::add(Resource {
+            verbs: vec!["delete", "deletecollection", "get", "list", "watch"],
+            short_names: resource.short_names.clone(),
+            categories: resource.categories.clone(),
+            custom: None,
+            ..*resource
+        })
+    }
+
     fn find(&self, group: &str, version: &str, plural: &str) -> Option<Arc<Version>> {
         let versions = self.served.get(&format!("{plural}.{group}"))?;
         versions.iter().find(|served| served.resource.version == version).cloned()

@@ -134,7 +134,8 @@ pub(crate) async fn answer(app: &Arc<App>, call: &Call) -> Result<Response<Body>
     let parts: Vec<&str> = call.path.trim_matches('/').split('/').collect();
     let (customs, schemas) = {
         let definitions = app.definitions.read();
-        let own = definitions.resources().into_iter().chain(usage::served());
+        let own = definitions.resources().into_iter().map(|resource| definitions.as_discovered(resource));
+        let own = own.chain(usage::served());
         let own = own.filter(|resource| app.aggregation.find(resource.group, resource.version).is_none());
         let customs = own.chain(app.aggregation.resources()).collect::<Vec<_>>();
         (customs, definitions.all())

@@ -270,6 +270,21 @@ fn a_definition_that_changes_anything_but_its_schema_changes_its_document_too() 
     assert!(before.is_string() && address() != before);
 }
 
+#[test]
+fn discovery_offers_no_writes_while_a_definition_is_being_deleted() {
+    let cluster = Cluster::start();
+    let definitions = "/apis/apiextensions.k8s.io/v1/customresourcedefinitions";
+    let mut definition: Value = serde_norway::from_str(DEFINITION).expect("YAML");
+    definition["metadata"]["finalizers"] = json!(["sea.example/held"]);
+    assert_eq!(post(&cluster, definitions, &definition).0, StatusCode::CREATED);
+    let listed = || call(&cluster, Method::GET, "/apis/sea.example/v1", &[], b"").1;
+    judges::until("it isn't told of", || meta::items(&listed()["resources"][0], "/verbs").len() == 8);
+    call(&cluster, Method::DELETE, &format!("{definitions}/boats.sea.example"), &[], b"");
+    let left = json!(["delete", "deletecollection", "get", "list", "watch"]);
+    judges::until("writes are still offered", || listed()["resources"][0]["verbs"] == left);
+    assert_eq!(listed()["resources"][1]["verbs"], json!(["get", "patch", "update"]), "of its status");
+}
+
 /// Some objects can be handed on as they are stored and some can't, and watchers share what they can.
 #[test]
 fn after_an_upgrade_each_reader_sees_each_object_by_his_version() {
