@@ -2,6 +2,7 @@
 
 mod kept;
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use api::status::Status;
@@ -107,12 +108,24 @@ async fn health(app: &App, endpoint: &str, check: &str, query: &Query) -> Respon
                 (false, false) => format!("[-]{name} failed\n"),
             });
         }
+        text.push_str(&unknown_exclusions(query, &checks));
         text.push_str(&format!("{endpoint} check {}\n", if healthy { "passed" } else { "failed" }));
     } else {
         text.push_str("ok");
     }
     let code = if healthy { StatusCode::OK } else { StatusCode::INTERNAL_SERVER_ERROR };
     reply(code, "text/plain; charset=utf-8", text)
+}
+
+/// A line that warns of what is excluded and no check, if anything is. Those of kube-apiserver are no slips.
+fn unknown_exclusions(query: &Query, checks: &[(&str, bool)]) -> String {
+    let is_known = |name: &str| name == "etcd" || checks.iter().any(|(known, _)| *known == name);
+    let unknown: BTreeSet<&str> = query.all("exclude").filter(|name| !is_known(own_check(name))).collect();
+    if unknown.is_empty() {
+        return String::new();
+    }
+    let names: Vec<String> = unknown.iter().map(|name| format!("{name:?}")).collect();
+    format!("warn: some health checks cannot be excluded: no matches for {}\n", names.join(","))
 }
 
 /// The APIService whose server has the document at a path.

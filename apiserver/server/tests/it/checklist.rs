@@ -73,6 +73,17 @@ fn discovery_is_as_new_as_its_client() {
 }
 
 #[test]
+fn who_excludes_an_unknown_check_is_warned() {
+    let cluster = Cluster::start();
+    let path = "/livez?exclude=b&exclude=a&exclude=b&exclude=etcd&exclude=log";
+    assert_eq!(get(&cluster, path, "*/*").body(), "ok");
+    assert_eq!(
+        get(&cluster, &format!("{path}&verbose"), "*/*").body(),
+        "[+]ping ok\nwarn: some health checks cannot be excluded: no matches for \"a\",\"b\"\nlivez check passed\n"
+    );
+}
+
+#[test]
 fn an_envelope_that_names_no_kind_holds_that_of_its_path() {
     let (cluster, binary) = (Cluster::start(), [("content-type", "application/vnd.kubernetes.protobuf")]);
     let named_z = b"k8s\0\x12\x05\x0a\x03\x0a\x01z";
