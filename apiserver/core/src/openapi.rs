@@ -50,6 +50,11 @@ pub fn v3_hash(group: &str, version: &str, customs: &[Arc<Version>]) -> String {
     hash(&format!("{group}/{version}"), &custom::of_group_version(group, version, customs))
 }
 
+/// Where a group version's document is, as long as it doesn't change.
+pub fn v3_url(group: &str, version: &str, customs: &[Arc<Version>]) -> String {
+    format!("/openapi/v3/{}?hash={}", path_of(group, version), v3_hash(group, version, customs))
+}
+
 /// FNV-1a, which is the same in every process: several servers answer one client.
 fn fnv(bytes: impl Iterator<Item = u8>) -> u64 {
     bytes.fold(0xcbf2_9ce4_8422_2325, |hash, byte| (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3))
@@ -65,9 +70,7 @@ pub fn v3_index(config: &RuntimeConfig, customs: &[Arc<Version>]) -> Value {
     let custom: Vec<_> = customs.iter().map(|version| version.resource).collect();
     for (group, versions) in discovery::groups(Offer { config, customs: &custom, remote: &[] }) {
         for version in versions {
-            let path = path_of(group, version);
-            let url = format!("/openapi/v3/{path}?hash={}", v3_hash(group, version, customs));
-            paths.insert(path, json!({"serverRelativeURL": url}));
+            paths.insert(path_of(group, version), json!({"serverRelativeURL": v3_url(group, version, customs)}));
         }
     }
     json!({"paths": paths})

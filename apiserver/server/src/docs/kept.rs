@@ -143,7 +143,8 @@ impl Kept {
             return Ok(unacceptable());
         }
         let (name, etag) = (format!("{group}/{version}"), openapi::v3_hash(group, version, customs));
-        if let Some(answer) = unmodified(call, JSON, &etag) {
+        let is_outdated = call.query.get("hash").is_some_and(|asked| !asked.is_empty() && asked != etag);
+        if let Some(answer) = unmodified(call, JSON, &etag).filter(|_| !is_outdated) {
             return Ok(answer);
         }
         let document = match self.get(&name, JSON, &etag) {
@@ -154,8 +155,20 @@ impl Kept {
                 self.keep(&name, JSON, Document::new(&etag, &etag, text.as_bytes()))
             }
         };
+        if is_outdated {
+            return moved(&openapi::v3_url(group, version, customs));
+        }
         answer(call, JSON, document).await
     }
+}
+
+/// Not to be kept: a hash comes back when a change is undone, and two of these would then lead to each other.
+fn moved(url: &str) -> Result<Response<Body>, Status> {
+    let mut response = reply(StatusCode::MOVED_PERMANENTLY, JSON, Vec::new());
+    let headers = response.headers_mut();
+    headers.insert(header::LOCATION, HeaderValue::from_str(url).map_err(Status::internal)?);
+    headers.insert(header::CACHE_CONTROL, HeaderValue::from_static("no-cache, private"));
+    Ok(response)
 }
 
 fn accepts_json(call: &Call) -> bool {

@@ -98,6 +98,9 @@ fn documents_are_fetched_once() {
     let url = index["paths"]["apis/apps/v1"]["serverRelativeURL"].as_str().expect("a URL");
     let apps = get(&cluster, url, "application/json");
     assert!(told(&apps, "cache-control").contains("immutable") && told(&apps, "etag").starts_with('"'));
+    let outdated = get(&cluster, "/openapi/v3/apis/apps/v1?hash=0", "application/json");
+    assert_eq!((outdated.status().as_u16(), told(&outdated, "location")), (301, url));
+    assert_eq!(get(&cluster, "/openapi/v3/apis/apps/v9?hash=0", "application/json").status(), 404);
     let document = json_of(&apps);
     let patch = &document["paths"]["/apis/apps/v1/namespaces/{namespace}/deployments/{name}"]["patch"];
     let parameters = patch["parameters"].as_array().expect("parameters");
