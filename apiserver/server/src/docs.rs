@@ -8,9 +8,9 @@ use std::sync::Arc;
 use api::status::Status;
 use apiserver_core::discovery::Offer;
 use apiserver_core::fairness::census;
-use apiserver_core::negotiate::{self, Discovery};
+use apiserver_core::negotiate::{self, Discovery, Encoding};
 use apiserver_core::options::Query;
-use apiserver_core::render::Rendered;
+use apiserver_core::render::{self, Rendered};
 use apiserver_core::{discovery, openapi, usage, zpages};
 use http::{Method, Response, StatusCode, header};
 use serde_json::{Value, json};
@@ -176,16 +176,16 @@ pub(crate) async fn answer(app: &Arc<App>, call: &Call) -> Result<Response<Body>
             let (core, silent) = (*root == "api", app.aggregation.unavailable());
             match negotiate::discovery(call.header(header::ACCEPT)) {
                 Discovery::Aggregated(version) => app.documents.discovery(call, core, version, offer, &silent).await,
-                _ if core => Ok(json_reply(&discovery::core_versions(&app.advertised()))),
-                _ => Ok(json_reply(&discovery::group_list(offer))),
+                _ if core => listing(call, &discovery::core_versions(&app.advertised())),
+                _ => listing(call, &discovery::group_list(offer)),
             }
         }
-        ["api", version] => discovery::resource_list("", version, Offer::built_in(config))
-            .map(|d| json_reply(&d))
-            .ok_or_else(unknown_path),
-        ["apis", group] => discovery::group(group, offer).map(|d| json_reply(&d)).ok_or_else(unknown_path),
+        ["api", version] => {
+            listing(call, &discovery::resource_list("", version, Offer::built_in(config)).ok_or_else(unknown_path)?)
+        }
+        ["apis", group] => listing(call, &discovery::group(group, offer).ok_or_else(unknown_path)?),
         ["apis", group, version] => {
-            discovery::resource_list(group, version, offer).map(|d| json_reply(&d)).ok_or_else(unknown_path)
+            listing(call, &discovery::resource_list(group, version, offer).ok_or_else(unknown_path)?)
         }
         [".well-known", "openid-configuration"] => {
             let issuer = app.tokens.issuer.as_ref().ok_or_else(unknown_path)?;
@@ -208,6 +208,12 @@ pub(crate) async fn answer(app: &Arc<App>, call: &Call) -> Result<Response<Body>
         ["openapi", "v3", "apis", group, version] => app.documents.v3(call, config, group, version, &schemas).await,
         _ => Err(unknown_path()),
     }
+}
+
+/// A document of discovery that isn't aggregated: in YAML for who prefers that, else in JSON.
+fn listing(call: &Call, document: &Value) -> Result<Response<Body>, Status> {
+    let is_yaml = negotiate::form(call.header(header::ACCEPT)).is_some_and(|form| form.encoding == Encoding::Yaml);
+    render::encode(if is_yaml { Encoding::Yaml } else { Encoding::Json }, document).map(page)
 }
 
 fn plain(text: String) -> Response<Body> {

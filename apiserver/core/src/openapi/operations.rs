@@ -278,16 +278,17 @@ impl Listing {
         Self { path: path.to_owned(), tag: tag.to_owned(), id: id.to_owned(), answer }
     }
 
-    /// Adds it to a document's paths. It is answered in JSON alone, and says so.
+    /// Adds it to a document's paths. None is answered in protobuf, and the version in JSON alone.
     pub(super) fn add_to(self, paths: &mut Map<String, Value>, dialect: Dialect) {
+        let media = if self.path == "/version/" { MEDIA[..1].to_vec() } else { MEDIA[..2].to_vec() };
         let operation = Operation {
             method: GET.method,
             action: GET.name,
             id: self.id,
             query: Vec::new(),
-            consumes: MEDIA[..1].to_vec(),
+            consumes: media.clone(),
             body: None,
-            produces: MEDIA[..1].to_vec(),
+            produces: media,
             answer: reference(self.answer, dialect),
             codes: &[],
         };
