@@ -117,8 +117,8 @@ pub struct Seats {
 
 impl Seats {
     /// Changes the levels; who runs or waits goes on. `all`: seats there are. Shares are rounded up, so there are more if a level
-    /// couldn't have its share beside what the others keep (P2).
-    pub fn set(&mut self, all: u32, limits: BTreeMap<String, Limits>) {
+    /// couldn't have its share beside what the others keep (P2). Returns the tickets of those that may run now.
+    pub fn set(&mut self, all: u32, limits: BTreeMap<String, Limits>) -> Vec<u64> {
         let kept = limits.values().filter_map(|level| Some(level.seats?.saturating_sub(level.lends)));
         let lent_max = limits.values().map(|level| level.lends).max().unwrap_or(0);
         self.all = all.max(kept.fold(lent_max, u32::saturating_add));
@@ -128,6 +128,7 @@ impl Seats {
         for (name, limits) in limits {
             self.levels.entry(name).or_default().limits = limits;
         }
+        self.admit()
     }
 
     /// How many seats a request has that wants so many: no more than its level's share, or it might wait for ever.

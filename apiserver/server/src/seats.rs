@@ -215,7 +215,8 @@ impl Seats {
         let mut hall = self.hall.lock();
         let version = self.schemas.read().version();
         if hall.version != version {
-            hall.seats.set(self.all, self.schemas.read().limits(self.all));
+            let called = hall.seats.set(self.all, self.schemas.read().limits(self.all));
+            hall.call(called);
             hall.version = version;
         }
         hall

@@ -206,6 +206,15 @@ fn a_slow_request_saves_up_no_claim() {
 }
 
 #[test]
+fn seats_that_a_level_gains_go_to_those_who_wait() {
+    let mut seats = one_level(1);
+    for ticket in 0..4 {
+        seats.arrive(&turn("low", "eve"), 1, ticket);
+    }
+    assert_eq!(seats.set(3, BTreeMap::from([("low".to_owned(), limits(3, 0))])), [1, 2]);
+}
+
+#[test]
 fn a_level_that_is_deleted_while_in_use_keeps_no_seats() {
     let mut seats = one_level(10);
     seats.arrive(&turn("low", "last"), 1, 0);
