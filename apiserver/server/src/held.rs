@@ -30,7 +30,7 @@ use crate::large::Debt;
 pub(crate) const OPEN_BYTES: usize = 8 << 10;
 /// What a connection keeps for a piece of an answer beside its bytes.
 const PIECE_BYTES: usize = 256;
-/// Users remembered though they hold nothing.
+/// Users remembered though they hold nothing, unless more than half as many held something at the last sweep.
 const USERS_KEPT_MAX: usize = 1024;
 /// A user has a turn for [large work](crate::large) for so much that he may hold, and two at least.
 const BYTES_A_TURN: usize = 32 << 20;
@@ -54,8 +54,15 @@ struct Balance {
 
 /// Who holds how much.
 pub(crate) struct Accounts {
-    users: Mutex<HashMap<String, Account>>,
+    users: Mutex<Users>,
     bytes_max: usize,
+}
+
+#[derive(Default)]
+struct Users {
+    accounts: HashMap<String, Account>,
+    /// How many the last sweep left. The next waits for as many new ones, who so pay for two looks each.
+    busy: usize,
 }
 
 /// Bytes that are counted until this is dropped.
@@ -76,11 +83,12 @@ impl Accounts {
     /// 429 if he holds too much.
     pub(crate) fn of(&self, user: &str) -> Result<Account, Status> {
         let mut users = self.users.lock();
-        if let Some(account) = users.get(user) {
+        if let Some(account) = users.accounts.get(user) {
             return account.check().map(|()| account.clone());
         }
-        if users.len() >= USERS_KEPT_MAX {
-            users.retain(|_, account| Arc::strong_count(&account.0) > 1);
+        if users.accounts.len() >= USERS_KEPT_MAX.max(2 * users.busy) {
+            users.accounts.retain(|_, account| Arc::strong_count(&account.0) > 1);
+            users.busy = users.accounts.len();
         }
         let account = Account(Arc::new(Balance {
             bytes: 0.into(),
@@ -89,7 +97,7 @@ impl Accounts {
             expected: Semaphore::new(self.bytes_max.div_ceil(EXPECTED_BYTES)),
             debt: Debt::default(),
         }));
-        users.insert(user.to_owned(), account.clone());
+        users.accounts.insert(user.to_owned(), account.clone());
         Ok(account)
     }
 }
@@ -320,6 +328,17 @@ mod tests {
         for user in 0..3 * USERS_KEPT_MAX {
             accounts.of(&user.to_string()).expect("room");
         }
-        assert!(accounts.users.lock().len() <= USERS_KEPT_MAX);
+        assert!(accounts.users.lock().accounts.len() <= USERS_KEPT_MAX);
+    }
+
+    #[test]
+    fn many_busy_users_are_not_gone_through_for_each_new_one() {
+        let accounts = Accounts::new(1);
+        let come = |user: usize| accounts.of(&user.to_string()).expect("room");
+        let _busy: Vec<_> = (0..USERS_KEPT_MAX).map(come).collect();
+        for idle in 0..3 * USERS_KEPT_MAX {
+            come(USERS_KEPT_MAX + idle);
+            assert_eq!(accounts.users.lock().accounts.len(), USERS_KEPT_MAX + idle % USERS_KEPT_MAX + 1);
+        }
     }
 }
