@@ -104,13 +104,20 @@ pub fn keep_few(managers: &mut Managers) {
     let others = managers.iter().filter(|(manager, _)| is_updater(manager) && !is_bucket(manager));
     let mut by_age: Vec<_> = others.map(|(manager, owned)| (owned.time.clone(), manager.clone())).collect();
     by_age.sort();
+    // The oldest of a version keeps its name until another joins it: alone in a bucket it would save nothing.
+    let mut lone = BTreeMap::<Manager, Manager>::new();
     for (_, oldest) in by_age {
+        let bucket = Manager { name: ANCIENT.to_owned(), subresource: String::new(), ..oldest.clone() };
+        let first = lone.remove(&bucket);
+        let Some(mut joined) = managers.remove(first.as_ref().unwrap_or(&bucket)) else {
+            lone.insert(bucket, oldest);
+            continue;
+        };
         let owned = managers.remove(&oldest).unwrap_or_default();
-        let bucket = Manager { name: ANCIENT.to_owned(), subresource: String::new(), ..oldest };
-        count -= usize::from(managers.contains_key(&bucket));
-        let bucket = managers.entry(bucket).or_default();
-        bucket.set.absorb(&owned.set);
-        bucket.time = owned.time.max(std::mem::take(&mut bucket.time));
+        joined.set.absorb(&owned.set);
+        joined.time = joined.time.max(owned.time);
+        managers.insert(bucket, joined);
+        count -= 1;
         if count == UPDATERS_MAX {
             return;
         }

@@ -143,6 +143,16 @@ fn old_updates_are_put_together() {
 }
 
 #[test]
+fn the_only_updater_of_a_version_keeps_its_name() {
+    let lone = Manager { api_version: "apps/v1beta1".to_owned(), ..manager("first", Operation::Update) };
+    let others = (0..UPDATERS_MAX).map(|number| manager(&format!("m{number}"), Operation::Update));
+    let mut all: Managers = others.chain([lone.clone()]).map(|one| (one, managers::Owned::default())).collect();
+    keep_few(&mut all);
+    assert_eq!(all.len(), UPDATERS_MAX);
+    assert!(all.contains_key(&lone) && all.contains_key(&manager(ANCIENT, Operation::Update)));
+}
+
+#[test]
 fn updates_of_subresources_are_put_together_too() {
     let (mut old, mut all, mut list) = (with(json!({})), Managers::new(), Vec::new());
     for count in 1..=UPDATERS_MAX + 2 {
