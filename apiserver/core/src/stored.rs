@@ -90,7 +90,7 @@ pub fn encode(object: &Value, api_version: &str, kind: &str, managed_fields: Opt
 pub fn objection(json: &[u8]) -> Option<String> {
     let (mut depth, mut rest) = (0_usize, json);
     while let [byte, behind @ ..] = rest {
-        rest = if *byte == b'"' { behind_text(behind) } else { behind };
+        rest = if *byte == b'"' { &rest[Cursor::new(rest).skip()?.len()..] } else { behind };
         match byte {
             b'"' if behind.starts_with(RESERVED.as_bytes()) && rest.starts_with(b":") => {
                 return Some(format!("no key may begin with {RESERVED}"));
@@ -104,17 +104,6 @@ pub fn objection(json: &[u8]) -> Option<String> {
         }
     }
     None
-}
-
-/// What follows the string that has begun.
-fn behind_text(mut json: &[u8]) -> &[u8] {
-    while let Some(at) = memchr::memchr2(b'"', b'\\', json) {
-        if json[at] == b'"' {
-            return &json[at + 1..];
-        }
-        json = json.get(at + 2..).unwrap_or_default();
-    }
-    &[]
 }
 
 /// Decodes stored bytes and puts the resourceVersion in.
