@@ -103,15 +103,19 @@ pub(crate) struct Change {
 }
 
 impl Change {
+    /// Frames that watchers may leave in it, after it was counted: all but one, for a custom object has none in protobuf.
+    const FRAMES_MAX: usize = 4;
+
     /// The object's bytes before and after.
     pub(crate) fn states(&self) -> [Option<&[u8]>; 2] {
         [&self.before, &self.now].map(|state| state.as_ref().map(|state| &*state.bytes))
     }
 
-    /// Bytes that it takes, with its frame.
-    pub(crate) fn size(&self) -> usize {
-        let now = self.now.as_ref().map_or(0, |state| state.weight + state.bytes.len());
-        self.key.len() + now + self.before.as_ref().map_or(0, |state| state.weight)
+    /// Bytes that it takes with so many frames, each as large as the object that it shows.
+    pub(crate) fn size(&self, frames: usize) -> usize {
+        let frame = self.now.as_ref().or(self.before.as_ref()).map_or(0, |state| state.bytes.len());
+        let states: usize = self.now.iter().chain(&self.before).map(|state| state.weight).sum();
+        self.key.len() + states + frames * frame
     }
 }
 

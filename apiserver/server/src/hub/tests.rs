@@ -49,6 +49,13 @@ async fn a_late_subscriber_sees_tail_and_stream_once() {
     assert_eq!(hub.progress(), 13);
 }
 
+/// H4.
+#[test]
+fn a_deletion_has_frames_too() {
+    let deletion = Change { before: Some(State::new(vec![b' '; 100].into())), ..Change::default() };
+    assert_eq!(deletion.size(2), 300);
+}
+
 #[test]
 fn topics_that_nobody_watches_go_when_a_definition_does() {
     let definitions = api::resources::find("apiextensions.k8s.io", "v1", "customresourcedefinitions").expect("served");
@@ -81,19 +88,19 @@ async fn nobody_makes_a_topic_keep_too_much() {
     let topic = "/registry/core/pods/";
     let mut slow: Vec<Subscription> = (0..100).map(|_| live(after(&hub, topic, 0))).collect();
     let mut quick = live(after(&hub, topic, 0));
-    // With its frame each counts twice.
+    // With its frames each counts five times.
     let state = Bytes::from(vec![b' '; 100_000]);
     let kept = |last| (0..last).rev().take_while(|at| matches!(after(&hub, topic, *at), Start::Live(_))).count();
     for revision in 1..=1000 {
         let change = Change { now: Some(State::new(state.clone())), ..put("/registry/core/pods/a/x", revision) };
         hub.publish(vec![change], &[], revision);
         assert_eq!(revisions(&mut quick, 1).await, [revision]);
-        assert!(kept(revision) * 200_000 <= BACKLOG_BYTES_MAX, "{}", kept(revision));
+        assert!(kept(revision) * 500_000 <= BACKLOG_BYTES_MAX, "{}", kept(revision));
     }
     assert!(matches!(slow[0].next().await, Next::Lagged));
     drop(slow);
     hub.publish(vec![put("/registry/core/pods/a/x", 1001)], &[], 1001);
-    assert!((kept(1001) - 1) * 200_000 <= TAIL_BYTES_MAX, "what all have seen goes sooner");
+    assert!((kept(1001) - 1) * 500_000 <= TAIL_BYTES_MAX, "what all have seen goes sooner");
     assert_eq!(revisions(&mut quick, 1).await, [1001]);
 }
 

@@ -17,10 +17,10 @@ use super::{Change, PODS};
 
 /// Events a topic keeps that all subscribers have seen, for those who come; and their bytes.
 pub(super) const TAIL_EVENTS_MAX: usize = 1024;
-pub(super) const TAIL_BYTES_MAX: usize = 1 << 20;
+pub(super) const TAIL_BYTES_MAX: usize = 2 << 20;
 /// Events a topic keeps because somebody hasn't seen them, and their bytes; beyond, the oldest go.
 const BACKLOG_EVENTS_MAX: usize = 16 * 1024;
-pub(super) const BACKLOG_BYTES_MAX: usize = 16 << 20;
+pub(super) const BACKLOG_BYTES_MAX: usize = 32 << 20;
 const _: () = assert!(TAIL_BYTES_MAX < BACKLOG_BYTES_MAX && TAIL_EVENTS_MAX < BACKLOG_EVENTS_MAX);
 
 /// Which changes of a topic somebody wants.
@@ -107,7 +107,7 @@ impl Tail {
             unseen += audience.subscribers;
             self.untold.push(*mark);
         }
-        self.bytes += change.size();
+        self.bytes += change.size(Change::FRAMES_MAX);
         self.entries.push_back(Entry { change, marks, unseen: unseen.into() });
         while let Some(oldest) = self.entries.front() {
             let is_unseen = oldest.unseen.load(Ordering::Relaxed) > 0;
@@ -116,7 +116,7 @@ impl Tail {
             if self.entries.len() <= events && self.bytes <= bytes {
                 break;
             }
-            self.bytes -= oldest.change.size();
+            self.bytes -= oldest.change.size(Change::FRAMES_MAX);
             self.floor = oldest.change.revision;
             self.first += 1;
             for mark in oldest.marks.iter().filter(|_| is_unseen) {

@@ -120,7 +120,7 @@ async fn read(
             Ok(None) | Err(_) => return pause(expected).await,
         };
         expected = None;
-        let size = |step: &Step| if let Step::Change(change) = step { change.size() } else { 0 };
+        let size = |step: &Step| if let Step::Change(change) = step { change.size(1) } else { 0 };
         let bytes = ANSWER_BYTES + steps.iter().map(size).sum::<usize>();
         let place = u32::try_from(bytes).ok().and_then(|bytes| room.clone().try_acquire_many_owned(bytes).ok());
         let held = account.hold(bytes);
