@@ -130,6 +130,12 @@ pub fn is_deleting(stored: &[u8]) -> Option<bool> {
     Some(Cursor::new(metadata).member("deletionTimestamp")?.is_some_and(|time| time != b"null"))
 }
 
+/// Whether stored bytes are those of the object with this uid.
+pub fn has_uid(stored: &[u8], uid: &str) -> bool {
+    let found = || Cursor::new(metadata(stored)?.member("uid")??).text();
+    *found().unwrap_or_default() == *uid.as_bytes()
+}
+
 /// The labels of stored bytes as the JSON that they are; nothing behind them is read. `None` if the bytes are in another form.
 pub fn labels(stored: &[u8]) -> Option<&str> {
     str::from_utf8(metadata(stored)?.member("labels")?.unwrap_or(b"{}")).ok()

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use api::resources::Resource;
 use api::status::Status;
 use apiserver_core::authorization::Attributes;
+use apiserver_core::custom::Version;
 use apiserver_core::ownership::{Manager, Managers, Operation, Writer};
 use apiserver_core::{fence, kinds, lifecycle, meta, storage_form};
 use bytes::Bytes;
@@ -15,7 +16,7 @@ use crate::admission::Admission;
 use crate::app::{App, fresh_uid, moment};
 use crate::http::{Body, Call};
 use crate::read::{self, storage_status};
-use crate::router::{Target, unknown_path, view};
+use crate::router::{Target, view};
 use crate::storage::{Change, Seen as SeenAt, StorageError, Write};
 use crate::write::{CONFLICTS_MAX, encode_managed};
 use crate::written::{self, Written};
@@ -121,6 +122,7 @@ async fn make(
                     is_apply: owners.is_some(),
                     dry_run,
                     beside: beside.take(),
+                    custom: target.custom.as_deref(),
                     is_needed: false,
                     admission: later,
                 },
@@ -147,8 +149,7 @@ fn check_defined(app: &App, target: &Target, object: &Value) -> Result<(), Statu
     let Some(version) = &target.custom else { return Ok(()) };
     let (definitions, resource) = (app.definitions.read(), target.resource);
     if definitions.is_ending(resource) || definitions.replaces(version) {
-        let why = "create not allowed while custom resource definition is terminating";
-        return Err(Status::forbidden(resource.group, resource.name, meta::called(object), why));
+        return Err(definitions::terminating(resource, meta::called(object)));
     }
     Ok(())
 }
@@ -172,6 +173,7 @@ pub(crate) async fn by_server(app: &App, target: &Target, manager: &str, mut obj
             dry_run: false,
             is_needed: true,
             beside: None,
+            custom: None,
             admission: None,
         },
     )
@@ -189,6 +191,8 @@ struct Entry<'a> {
     is_needed: bool,
     /// Its namespace, if that was looked at already.
     beside: Option<SeenAt>,
+    /// What defines it, unless it is built in.
+    custom: Option<&'a Version>,
     /// Who is still to judge it, once it has what it claims.
     admission: Option<&'a Admission<'a>>,
 }
@@ -196,14 +200,6 @@ struct Entry<'a> {
 /// Stores a prepared object of the target's version; see [`insert`].
 async fn store(app: &App, target: &Target, object: Value, entry: Entry<'_>) -> Result<Written, Status> {
     let converted = conversion::to_store(app, target, &object).await?;
-    // Webhooks may have taken their time. A definition that isn't known here is gone, or very young.
-    check_defined(app, target, &object)?;
-    let unknown = target.custom.as_ref().filter(|_| app.definitions.read().versions(target.resource).is_empty());
-    if let Some(version) = unknown
-        && Box::pin(definitions::newest(app, version)).await?.is_none_or(|newest| meta::is_deleting(&newest))
-    {
-        return Err(unknown_path());
-    }
     match converted {
         None => insert(app, target.resource, object, entry).await,
         Some((native, stored)) => {
@@ -219,7 +215,7 @@ async fn insert(
     mut object: Value,
     entry: Entry<'_>,
 ) -> Result<Written, Status> {
-    let Entry { mut owned, is_apply, dry_run, is_needed, mut beside, admission } = entry;
+    let Entry { mut owned, is_apply, dry_run, is_needed, mut beside, custom, admission } = entry;
     let (name, namespace) = (meta::name(&object).to_owned(), meta::namespace(&object).to_owned());
     let key = storage_form::key(resource, &namespace, &name);
     // Of all that were attempted: any of them may be the one that is there.
@@ -230,6 +226,7 @@ async fn insert(
             None => admission::on_create(app, resource, &namespace, &name).await?,
             seen => seen,
         };
+        let beside = [beside, definitions::on_create(app, custom, &name).await?];
         let unclaimed = claims::may_claim(resource).then(|| object.clone());
         if unclaimed.is_some() {
             Box::pin(claims::fill(app, resource, None, &mut object)).await?;
@@ -281,7 +278,7 @@ async fn insert(
                 };
             }
             // Not the object but a claimed key is taken: choose another, or say which.
-            // Or the namespace or a quota was changed meanwhile: whether there is still room is asked again.
+            // Or the namespace, the definition or a quota was changed meanwhile: whether there is still room is asked again.
             Err(StorageError::Conflict(None) | StorageError::Moved) => {}
             Err(StorageError::TooLarge) if sheds_owners => {}
             Err(other) => return Err(storage_status(other)),

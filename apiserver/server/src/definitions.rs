@@ -29,8 +29,8 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 use crate::app::{App, moment};
 use crate::follow::{Follower, Seen};
 use crate::read::{self, storage_status};
-use crate::router::Target;
-use crate::storage::StorageError;
+use crate::router::{Target, unknown_path};
+use crate::storage::{Seen as SeenAt, StorageError, Stored};
 use crate::write;
 use crate::{conversion, delete};
 
@@ -239,6 +239,29 @@ pub(crate) async fn newest(app: &App, version: &Version) -> Result<Option<Value>
     let found = app.storage.get(&target.key()).await.map_err(storage_status)?;
     let found = found.map(|found| read::decode(target.resource, &found)).transpose()?;
     Ok(found.filter(|found| meta::uid(found) == version.uid))
+}
+
+/// Checks that a custom object's definition takes new ones. It must be as returned when the object is written (D1).
+pub(crate) async fn on_create(app: &App, version: Option<&Version>, name: &str) -> Result<Option<SeenAt>, Status> {
+    let Some(version) = version else { return Ok(None) };
+    let key = definition(&name_of(version.resource)).ok_or_else(unknown_path)?.key();
+    let takes = |found: &Stored| {
+        stored::has_uid(&found.value, &version.uid) && stored::is_deleting(&found.value) == Some(false)
+    };
+    if let Some(guess) = app.storage.guess(&key).filter(takes) {
+        return Ok(Some(SeenAt { key, revision: guess.revision }));
+    }
+    let found = app.storage.get_to_guess(&key).await.map_err(storage_status)?.ok_or_else(unknown_path)?;
+    if !takes(&found) {
+        return Err(terminating(version.resource, name));
+    }
+    Ok(Some(SeenAt { key, revision: found.revision }))
+}
+
+/// The refusal of an object that comes too late for its definition.
+pub(crate) fn terminating(resource: &Resource, name: &str) -> Status {
+    let why = "create not allowed while custom resource definition is terminating";
+    Status::forbidden(resource.group, resource.name, name, why)
 }
 
 /// Gives a definition those of its names that are free (D2). Its author is answered afterwards, and so can use it at once.

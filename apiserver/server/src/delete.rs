@@ -147,7 +147,7 @@ async fn remove_by(
             claim: Vec::new(),
             release,
             fence: None,
-            beside: None,
+            beside: [None, None],
             together: quotas.writes.clone(),
         };
         match app.storage.write(write).await {

@@ -123,8 +123,8 @@ pub(crate) struct Write {
     pub(crate) release: Vec<SideKey>,
     /// Written together with the object, if it lets it through.
     pub(crate) fence: Option<Fence>,
-    /// Must still be as it was seen.
-    pub(crate) beside: Option<Seen>,
+    /// Must still be as they were seen: a new object's namespace, and its definition.
+    pub(crate) beside: [Option<Seen>; 2],
     /// Written with it, or it isn't written; those that a transaction has no room for, by themselves.
     pub(crate) together: Vec<Together>,
 }
@@ -333,8 +333,8 @@ impl Storage {
                 Err(_) => self.recent.forget(&other.key),
             }
         }
-        if let (Err(StorageError::Moved), Some(seen)) = (&committed, &write.beside) {
-            self.recent.forget(&seen.key);
+        if matches!(committed, Err(StorageError::Moved)) {
+            write.beside.iter().flatten().for_each(|seen| self.recent.forget(&seen.key));
         }
         for other in aside.into_iter().filter(|_| committed.is_ok()) {
             if let Err(error) = Box::pin(self.write_alone(other)).await {
@@ -403,7 +403,8 @@ impl Storage {
         let object = found.next().transpose()?.flatten();
         let mut revision = || found.next().and_then(Result::ok).flatten().map_or(0, |found| found.revision);
         let fence = write.fence.as_ref().map_or(0, |_| revision());
-        let mut seen = write.beside.iter().map(|seen| seen.revision).chain(write.together.iter().map(|t| t.expected));
+        let mut seen =
+            write.beside.iter().flatten().map(|seen| seen.revision).chain(write.together.iter().map(|t| t.expected));
         let stands = seen.all(|seen| revision() == seen);
         Ok(Err(Refused { found: object, fence, stands }))
     }

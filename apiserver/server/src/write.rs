@@ -346,7 +346,7 @@ async fn commit(
         claim: if finished { Vec::new() } else { claims::without(kept.clone(), &held) },
         release: if finished { held } else { claims::without(held, &kept) },
         fence: fence.filter(|_| !finished),
-        beside: None,
+        beside: [None, None],
         together,
     };
     // What is gone isn't stored any more: it is shown as it was at last.

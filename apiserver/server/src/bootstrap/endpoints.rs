@@ -62,7 +62,7 @@ impl Presence {
             claim: Vec::new(),
             release: Vec::new(),
             fence: None,
-            beside: None,
+            beside: [None, None],
             together: Vec::new(),
         };
         app.storage.write(write).await.map_err(storage_status)?;

@@ -14,7 +14,7 @@ pub(crate) enum StorageError {
     #[error("the node was given another pod at revision {0}")]
     Fenced(i64),
     /// The object is as expected, but not what must be as it was seen ([`super::Write::beside`], [`super::Write::together`]).
-    #[error("the namespace or a quota of it was changed")]
+    #[error("the namespace, the definition or a quota was changed")]
     Moved,
     /// The revision asked for is gone: list anew.
     #[error("the revision asked for has been compacted")]

@@ -53,7 +53,7 @@ impl Storage {
     ) -> Result<(), StorageError> {
         let change = Change::Put { value, lease: 0 };
         let (claim, release, together) = Default::default();
-        let mut write = Write { key, expected, change, claim, release, fence: None, beside: None, together };
+        let mut write = Write { key, expected, change, claim, release, fence: None, beside: [None, None], together };
         let written = self.commit_once(&mut write, |_| {}).await;
         self.recent.forget(&write.key);
         match written {
@@ -104,7 +104,7 @@ pub(super) fn transaction(write: &Write, crowds: Vec<Compare>, vault: &Vault) ->
         found.push(TxnOp::get(key.as_str(), None));
         then.push(TxnOp::put(key, write.key.as_str(), None));
     }
-    if let Some(seen) = &write.beside {
+    for seen in write.beside.iter().flatten() {
         guards.push(Compare::mod_revision(seen.key.as_str(), CompareOp::Equal, seen.revision));
         found.push(TxnOp::get(seen.key.as_str(), None));
     }

@@ -135,6 +135,20 @@ fn a_change_without_an_answer_is_made_once_though_others_have_followed_it() {
 }
 
 #[test]
+fn a_creation_that_reaches_the_store_after_its_definitions_end_makes_nothing() {
+    let (cluster, relay) = Cluster::behind_a_relay();
+    define(&cluster);
+    let (store, name) = (Store(&cluster), "comes-late");
+    let object = json!({"apiVersion": "a.io/v1", "kind": "B", "metadata": {"name": name}});
+    let creating = || post(&cluster, "/apis/a.io/v1/bs", &object).0;
+    let status = cut_off(&relay, name, creating, || {
+        store.delete(&store.wait_for(name).0);
+        store.delete(&store.wait_for("bs.a.io").0);
+    });
+    assert_eq!((status, store.find(name)), (StatusCode::NOT_FOUND, None));
+}
+
+#[test]
 fn a_deletion_without_an_answer_spares_the_next_of_that_name() {
     let (cluster, relay) = Cluster::behind_a_relay();
     post(&cluster, MAPS, &json!({"metadata": {"name": "twice"}}));
