@@ -103,7 +103,7 @@ pub struct Args {
     /// Seconds after which it ends, whatever was done
     #[arg(long, default_value_t = 10, value_parser = clap::value_parser!(u64).range(1..=86_400))]
     pub seconds: u64,
-    /// Leaves the objects where they are
+    /// Leaves the objects where they are, until the next run
     #[arg(long)]
     pub keep: bool,
     /// File that gets what was measured, as one JSON object
@@ -174,6 +174,9 @@ async fn measure(place: &Arc<Place>, args: &Args) -> Result<Outcome> {
     if args.custom {
         ensure!(args.workload != Workload::Apply, "only Deployments are applied: leave out --custom");
         ensure!(args.workload != Workload::OfNode, "only pods have nodes: leave out --custom");
+    }
+    clear(place, args).await.context("removing what an earlier run has left")?;
+    if args.custom {
         custom::define(&mut Connection::open(place).await?).await.context("defining a custom resource")?;
     }
     if args.workload == Workload::Watch {
@@ -235,7 +238,7 @@ async fn clear(place: &Arc<Place>, args: &Args) -> Result<()> {
     for path in objects::leftovers(args) {
         let delete = objects::Request { method: Method::DELETE, path, media: "", body: Vec::new() };
         let answer = connection.ask(&delete).await?;
-        ensure!(answer.status == StatusCode::OK, "{}: {}", delete.path, answer.status);
+        ensure!(matches!(answer.status, StatusCode::OK | StatusCode::NOT_FOUND), "{}: {}", delete.path, answer.status);
     }
     Ok(())
 }

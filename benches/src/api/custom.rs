@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use anyhow::{Result, bail, ensure};
-use http::Method;
+use http::{Method, StatusCode};
 use serde_json::{Map, Value, json};
 
 use super::connection::Connection;
@@ -15,6 +15,8 @@ pub(super) const DEFINITION: &str = "/apis/apiextensions.k8s.io/v1/customresourc
 /// How often, and how many times, a new definition is asked after.
 const PAUSE: Duration = Duration::from_millis(100);
 const LOOKS_MAX: usize = 300;
+/// The same of one that is being deleted: its objects go one by one.
+const LOOKS_AT_OLD_MAX: usize = 6000;
 
 pub(super) fn collection(namespace: &str) -> String {
     format!("/apis/{API_VERSION}/namespaces/{namespace}/samples")
@@ -34,8 +36,22 @@ fn schema_of(value: &Value) -> Value {
     }
 }
 
+/// Waits for the end of an earlier run's definition, which takes no new objects.
+async fn until_gone(connection: &mut Connection) -> Result<()> {
+    for _ in 0..LOOKS_AT_OLD_MAX {
+        let status = connection.ask(&objects::read(DEFINITION.to_owned())).await?.status;
+        if status == StatusCode::NOT_FOUND {
+            return Ok(());
+        }
+        ensure!(status.is_success(), "{DEFINITION}: {status}");
+        tokio::time::sleep(PAUSE).await;
+    }
+    bail!("that of an earlier run is still being deleted")
+}
+
 /// Makes the definition and changes it once, as an upgrade does: a server can't count on its objects' being of its schema then.
 pub(super) async fn define(connection: &mut Connection) -> Result<()> {
+    until_gone(connection).await?;
     let pod: Value = serde_json::from_str(&objects::pod(""))?;
     let mut schema = schema_of(&json!({"spec": pod["spec"], "data": {"when": ""}}));
     for release in ["the first", "the second"] {

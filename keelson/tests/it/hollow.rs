@@ -565,3 +565,15 @@ fn a_load_of_pods_says_how_fast_they_had_nodes_and_leaves_nothing() {
     assert!(!is_done && said.contains(" of 11 pods have no node"), "{said}");
     assert_eq!(user.kubectl(&["get", "nodes,pods", "-o", "name"]), "node/hollow-0\n");
 }
+
+#[test]
+fn load_is_put_on_the_api_whatever_the_last_run_has_left() {
+    let cluster = crate::cluster::Cluster::new();
+    cluster.up("none");
+    let kubeconfig = format!("--kubeconfig={}", cluster.data().join("kubeconfig").display());
+    let load = ["bench", "api", "create", "--clients=2", "--total=20", &kubeconfig];
+    for more in [&["--custom", "--keep"][..], &["--custom"], &["--custom"], &["--keep"], &[]] {
+        let output = cluster.keelson_plain(&[&load[..], more].concat());
+        assert!(output.status.success(), "{more:?}: {}", text(&output));
+    }
+}
