@@ -49,8 +49,8 @@ const DELETE_ALL: Action = Action {
     verb: "deletecollection",
     name: "deletecollection",
     id: "delete",
-    query: "continue dryRun fieldSelector gracePeriodSeconds labelSelector limit orphanDependents propagationPolicy \
-        resourceVersion resourceVersionMatch sendInitialEvents timeoutSeconds",
+    query: "continue dryRun fieldSelector gracePeriodSeconds ignoreStoreReadErrorWithClusterBreakingPotential labelSelector \
+        limit orphanDependents propagationPolicy resourceVersion resourceVersionMatch sendInitialEvents timeoutSeconds",
     codes: &[],
 };
 const GET: Action = Action { method: "get", verb: "get", name: "get", id: "read", query: "", codes: &[] };
@@ -69,7 +69,7 @@ const DELETE: Action = Action {
     verb: "delete",
     name: "delete",
     id: "delete",
-    query: "dryRun gracePeriodSeconds orphanDependents propagationPolicy",
+    query: "dryRun gracePeriodSeconds ignoreStoreReadErrorWithClusterBreakingPotential orphanDependents propagationPolicy",
     codes: &["202"],
 };
 const LOG: Action = Action {
@@ -354,7 +354,12 @@ fn parameter(place: &str, name: &str, dialect: Dialect) -> Value {
         "gracePeriodSeconds" | "limit" | "limitBytes" | "ports" | "sinceSeconds" | "tailLines" | "timeoutSeconds" => {
             "integer"
         }
-        "allowWatchBookmarks" | "force" | "orphanDependents" | "sendInitialEvents" | "watch" => "boolean",
+        "allowWatchBookmarks"
+        | "force"
+        | "ignoreStoreReadErrorWithClusterBreakingPotential"
+        | "orphanDependents"
+        | "sendInitialEvents"
+        | "watch" => "boolean",
         "follow" | "insecureSkipTLSVerifyBackend" | "previous" | "timestamps" => "boolean",
         "stderr" | "stdin" | "stdout" | "tty" => "boolean",
         _ => "string",
