@@ -20,7 +20,7 @@ use api::status::{Cause, Status};
 use serde_json::{Map, Value};
 
 use crate::{kinds, meta, storage_form};
-pub use deletion::{Deletion, check_preconditions, decide_delete, is_finished, set_deletion};
+pub use deletion::{Deletion, check_preconditions, decide_delete, first_grace, is_finished, set_deletion};
 
 /// What the world outside adds to a request.
 #[derive(Debug, Clone)]

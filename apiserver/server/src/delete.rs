@@ -95,7 +95,10 @@ async fn decide(
     let deletion = lifecycle::decide_delete(target.resource, options, &moment(), old)?;
     // To that they have agreed already.
     let is_pending = deletion == Deletion::Nothing && meta::deletion_grace(old).is_some_and(i64::is_positive);
-    if let Some(judges) = call.filter(|_| !is_pending).and_then(|call| Judges::of(app, call, target, "DELETE")) {
+    if let Some(mut judges) = call.filter(|_| !is_pending).and_then(|call| Judges::of(app, call, target, "DELETE")) {
+        if let Some(seconds) = lifecycle::first_grace(target.resource, options, old).or(options.grace_period_seconds) {
+            judges.show_grace(seconds);
+        }
         judges.mutate(old, &mut Value::Null).await?;
         judges.validate(old, &Value::Null).await?;
     }

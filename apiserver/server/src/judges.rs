@@ -148,6 +148,14 @@ impl<'a> Judges<'a> {
         }))
     }
 
+    /// Shows them the grace that a deletion gives, not the one that was asked for; but a collection's options are the same for
+    /// all its objects. Source: `registry/rest` BeforeDelete, registry `store.go` DeleteCollection.
+    pub(crate) fn show_grace(&mut self, seconds: i64) {
+        if apiserver_core::request::parse(&self.call.path).is_some_and(|place| place.name.is_some()) {
+            self.options["gracePeriodSeconds"] = seconds.into();
+        }
+    }
+
     /// Selectors ask for a namespace's labels from its first moment, before the watch has told of it.
     async fn find_namespace(&self) -> Result<(), Status> {
         if self.namespace.get().is_none() {

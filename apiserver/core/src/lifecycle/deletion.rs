@@ -64,6 +64,12 @@ pub fn decide_delete(
     Ok(Deletion::Mark(Box::new(marked)))
 }
 
+/// The seconds that the first deletion of a pod gives it, whatever was asked for; `None` of any other deletion.
+pub fn first_grace(resource: &Resource, options: &DeleteOptions, object: &Value) -> Option<i64> {
+    let is_first = (resource.group, resource.name) == ("", "pods") && !meta::is_deleting(object);
+    is_first.then(|| kinds::grace(resource, options.grace_period_seconds, object))
+}
+
 /// Whether an object is the one that a deletion means.
 ///
 /// # Errors

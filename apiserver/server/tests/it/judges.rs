@@ -127,6 +127,27 @@ fn a_deletion_is_judged_again_if_its_object_changes_meanwhile() {
 }
 
 #[test]
+fn a_pods_deletion_is_judged_by_the_grace_that_it_gets() {
+    let (cluster, pods) = (Cluster::start(), "/api/v1/namespaces/default/pods");
+    let rules = json!([{"operations": ["DELETE"], "apiGroups": [""], "apiVersions": ["v1"], "resources": ["pods"]}]);
+    let expression = "!has(request.options.gracePeriodSeconds) || request.options.gracePeriodSeconds > 0";
+    let policy = json!({"matchConstraints": {"resourceRules": rules}, "validations": [{"expression": expression}]});
+    let binding = json!({"policyName": "a", "validationActions": ["Deny"]});
+    let pod = json!({"nodeName": "n", "terminationGracePeriodSeconds": 0, "containers": [{"name": "c", "image": "i"}]});
+    for (path, spec) in [
+        (pods.to_owned(), pod),
+        (format!("{GROUP}/validatingadmissionpolicies"), policy),
+        (format!("{GROUP}/validatingadmissionpolicybindings"), binding),
+    ] {
+        let (status, made) = post(&cluster, &path, &json!({"metadata": {"name": "a"}, "spec": spec}));
+        assert_eq!(status, StatusCode::CREATED, "{made}");
+    }
+    let delete = |rest: &str| call(&cluster, Method::DELETE, &format!("{pods}{rest}dryRun=All"), &[], b"").0.as_u16();
+    until("the policy doesn't count", || delete("/a?gracePeriodSeconds=0&") == 422);
+    assert_eq!(["/a?", "/a?gracePeriodSeconds=-1&", "?"].map(delete), [422, 200, 200]);
+}
+
+#[test]
 fn policies_demand_what_their_expressions_say() {
     let (cluster, relay) = Cluster::behind_a_relay();
     let rules = json!([{"operations": ["CREATE", "UPDATE"], "apiGroups": [""], "apiVersions": ["v1"], "resources": ["configmaps"]}]);
