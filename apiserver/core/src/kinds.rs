@@ -318,7 +318,7 @@ pub(crate) fn deletion_finalizer(resource: &Resource) -> Option<&'static str> {
 }
 
 /// Changes an object that was just marked for deletion.
-pub(crate) fn on_mark(resource: &Resource, object: &mut Value) {
+pub(crate) fn on_mark(resource: &Resource, old: &Value, object: &mut Value) {
     match (resource.group, resource.name) {
         ("", "namespaces") => {
             object["status"]["phase"] = "Terminating".into();
@@ -328,6 +328,10 @@ pub(crate) fn on_mark(resource: &Resource, object: &mut Value) {
             let now = meta::field(object, "deletionTimestamp").to_owned();
             let why = "CustomResourceDefinition marked for deletion; CustomResource deletion will begin soon";
             meta::set_condition(object, ("Terminating", true), "InstanceDeletionPending", why, &now);
+            meta::unset(object, "deletionGracePeriodSeconds");
+            if let Some(generation) = old["metadata"]["generation"].as_i64() {
+                meta::set(object, "generation", generation);
+            }
         }
         _ => {}
     }

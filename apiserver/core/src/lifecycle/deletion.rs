@@ -31,10 +31,11 @@ pub fn decide_delete(
 ) -> Result<Deletion, Status> {
     check_preconditions(resource, options, object)?;
     let mut marked = object.clone();
-    let wanted = add_finalizer(resource, options, &mut marked);
-    if let Some(own) = kinds::deletion_finalizer(resource)
-        .filter(|own| !meta::is_deleting(object) && !meta::finalizers(object).contains(own))
-    {
+    let own = kinds::deletion_finalizer(resource).filter(|_| !meta::is_deleting(object));
+    // In Kubernetes a definition's first deletion takes no policy. Here who wants its dependents kept doesn't lose them.
+    let takes_policy = own.is_none() || options.propagation == Some(Propagation::Orphan);
+    let wanted = takes_policy && add_finalizer(resource, options, &mut marked);
+    if let Some(own) = own.filter(|own| !meta::finalizers(object).contains(own)) {
         let mut all: Vec<String> = meta::finalizers(&marked).into_iter().map(str::to_owned).collect();
         all.push(own.to_owned());
         meta::set(&mut marked, "finalizers", all);
@@ -60,7 +61,7 @@ pub fn decide_delete(
         return Ok(Deletion::Remove);
     }
     set_deletion(&mut marked, moment, grace);
-    kinds::on_mark(resource, &mut marked);
+    kinds::on_mark(resource, object, &mut marked);
     Ok(Deletion::Mark(Box::new(marked)))
 }
 
@@ -151,14 +152,32 @@ pub fn is_finished(resource: &Resource, object: &Value) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use serde_json::json;
+
     use super::*;
+
+    #[test]
+    fn a_definition_is_marked_with_a_time_and_its_finalizer_alone_unless_it_is_to_orphan() {
+        let resource = api::resources::find("apiextensions.k8s.io", "v1", "customresourcedefinitions").expect("a kind");
+        let moment = Moment { now: String::new(), unix: 0, uid: String::new(), random: [0; 5] };
+        for (policy, finalizers) in
+            [(Propagation::Foreground, vec![kinds::CLEANUP]), (Propagation::Orphan, vec!["orphan", kinds::CLEANUP])]
+        {
+            let options = DeleteOptions { propagation: Some(policy), ..DeleteOptions::default() };
+            let decided = decide_delete(resource, &options, &moment, &json!({"metadata": {"generation": 1}}));
+            let Ok(Deletion::Mark(marked)) = decided else { panic!("not marked by {policy:?}") };
+            let wanted =
+                json!({"generation": 1, "deletionTimestamp": "1970-01-01T00:00:00Z", "finalizers": finalizers});
+            assert_eq!(marked["metadata"], wanted);
+        }
+    }
 
     /// L2.
     #[test]
     fn a_grace_that_is_shortened_ends_no_earlier_than_now_and_no_later_than_it_did() {
         let shortened = |later, grace| {
             let at = |unix| Moment { now: String::new(), unix, uid: String::new(), random: [0; 5] };
-            let mut pod = serde_json::json!({"metadata": {}});
+            let mut pod = json!({"metadata": {}});
             set_deletion(&mut pod, &at(0), 30);
             set_deletion(&mut pod, &at(later), grace);
             format!("{} {:?}", &meta::field(&pod, "deletionTimestamp")[17..], meta::deletion_grace(&pod))
