@@ -305,6 +305,12 @@ impl Member {
         let Some(mut run) = self.run.take() else { return };
         run.drop_calls(shared);
         run.drop_streams(shared);
+        // Who sent a snapshot sees his connection end.
+        for input in &run.inbox {
+            if let Input::Received(message, _) = input {
+                shared.queue.after(MS, Event::SnapshotSent { from: message.from, to: self.id, delivered: false });
+            }
+        }
         self.content = run.state.flushed.clone();
         self.files = run.wal.into_segments();
         self.files.crash(power, &mut shared.chance);
