@@ -78,7 +78,7 @@ fn requests_are_read_alike() {
 
 #[test]
 fn odd_requests_are_read_alike() {
-    converse("corners", 8);
+    converse("corners", 9);
 }
 
 #[test]
