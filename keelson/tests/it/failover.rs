@@ -71,7 +71,10 @@ async fn a_leader_that_is_killed_is_followed_before_the_election_timeout() {
     let folder = tempfile::tempdir().expect("a folder");
     let mut members = Members::start(folder.path());
     let mut clients = members.clients().await;
-    put(&mut clients[0], "before").await;
+    // Two can acknowledge a write before the third listens.
+    for client in &mut clients {
+        put(client, "before").await;
+    }
     let status = clients[0].status().await.expect("a status");
     let mut is_leader = Vec::new();
     for client in &mut clients {
