@@ -64,7 +64,9 @@ fn memory_grows_with_a_restart_and_is_not_taken_from_who_uses_it() {
 
     // Version 2 kills all of a container; in version 1 its first process has to notice.
     let is_unified = Path::new("/sys/fs/cgroup/cgroup.controllers").exists();
-    let greedy = format!("dd if=/dev/zero of=/dev/null bs=200M; {}", if is_unified { REST } else { "exit 137" });
+    // containerd listens for the kernel's notice only once the container has started, and hears of its end by another way.
+    let end = if is_unified { REST } else { "sleep 1; exit 137" };
+    let greedy = format!("sleep 3; dd if=/dev/zero of=/dev/null bs=200M; {end}");
     run(&cluster, "greedy", json!({"restartPolicy": "Never"}), &greedy, json!({"resources": memory("32Mi")}));
     shows(&cluster, "greedy", "{.status.phase} {..terminated.exitCode} {..terminated.reason}", "Failed 137 OOMKilled");
 
