@@ -60,7 +60,11 @@ pub(crate) async fn listen(url: &str) -> Result<(bool, Listener), ServeError> {
     let failed = |source| ServeError::Listen { url: url.to_owned(), source };
     match place(url)? {
         Place::Tcp { secure, address } => {
-            Ok((secure, Listener::Tcp(transport::tcp::listen(address).await.map_err(failed)?)))
+            let listener = transport::tcp::listen(address).await.map_err(failed)?;
+            if let Err(error) = unpace_loopback(&listener) {
+                tracing::debug!(url, %error, "the system's congestion control stays");
+            }
+            Ok((secure, Listener::Tcp(listener)))
         }
         Place::Unix { secure, path } => {
             remove_leftover(&path).map_err(failed)?;
@@ -68,6 +72,15 @@ pub(crate) async fn listen(url: &str) -> Result<(bool, Listener), ServeError> {
             Ok((secure, Listener::Unix(listener, Socket(path))))
         }
     }
+}
+
+/// Inside a machine nothing is congested, but BBR paces packets there too, by a timer for each. Reno doesn't, and every Linux has it.
+/// It must be inherited from the listener: a connection that began with BBR stays paced.
+fn unpace_loopback(listener: &TcpListener) -> std::io::Result<()> {
+    if listener.local_addr()?.ip().is_loopback() {
+        SockRef::from(listener).set_tcp_congestion(b"reno")?;
+    }
+    Ok(())
 }
 
 /// A socket that nobody listens at any more is what a killed member left.
@@ -111,6 +124,17 @@ mod tests {
     use tokio::net::TcpSocket;
 
     use super::*;
+
+    #[tokio::test]
+    async fn only_who_listens_on_loopback_leaves_the_systems_congestion_control() {
+        let systems = SockRef::from(&TcpSocket::new_v4().expect("a socket")).tcp_congestion().expect("a name");
+        let (_, open) = listen_tcp("http://0.0.0.0:0").await.expect("a port");
+        assert_eq!(SockRef::from(&open).tcp_congestion().expect("a name"), systems);
+        let (_, inner) = listen_tcp("http://127.0.0.1:0").await.expect("a port");
+        let _client = TcpStream::connect(inner.local_addr().expect("an address")).await.expect("a connection");
+        let (accepted, _) = inner.accept().await.expect("a connection");
+        assert!(SockRef::from(&accepted).tcp_congestion().expect("a name").starts_with(b"reno"));
+    }
 
     #[tokio::test]
     async fn little_waits_in_the_socket_of_a_client_who_does_not_read() {
