@@ -220,6 +220,10 @@ pub async fn measure<T>(args: &Args, look: impl Fn() -> T) -> Result<(Outcome, T
     // Only now: it takes its time, and events that came meanwhile would count.
     let after = look();
     outcome.take(&measured);
+    if args.workload == Workload::FanOut {
+        // Not all of them are timed.
+        outcome.done = outcome.events;
+    }
     outcome.lost = load::missing(&load, &channels).await.context("reading what was acknowledged")?;
     // Why operations failed says more than that the keys are still there.
     if let Err(error) = if args.keep { Ok(()) } else { clear(&channels, &load).await }

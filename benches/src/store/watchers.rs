@@ -23,6 +23,8 @@ use super::{Args, OPERATION_MAX};
 pub(super) const LAG_MAX: Duration = Duration::from_secs(5);
 /// Between two looks at how far they are.
 const PAUSE: Duration = Duration::from_millis(5);
+/// About so many events of one write are timed, at most. All are counted; to time millions a second would take the store its cores.
+const TIMED_MAX: u32 = 250;
 
 /// Watchers that read until they are told to stop.
 pub(super) struct Watchers {
@@ -43,19 +45,20 @@ impl Watchers {
             let end = if number + 1 == watchers { after_prefix(load.keys.prefix()) } else { bound(number + 1) };
             (bound(number), end)
         };
-        Self::open(channels, args, load.origin, share).await
+        Self::open(channels, args, load.origin, 1, share).await
     }
 
     /// Each watches all keys.
     pub(super) async fn of_all(load: &Load, channels: &[Channel], args: &Args) -> Result<Self> {
         let all = |_| (load.keys.prefix().to_vec(), after_prefix(load.keys.prefix()));
-        Self::open(channels, args, load.origin, all).await
+        Self::open(channels, args, load.origin, args.watchers.div_ceil(TIMED_MAX), all).await
     }
 
     async fn open(
         channels: &[Channel],
         args: &Args,
         origin: Instant,
+        timed_every: u32,
         range: impl Fn(u64) -> (Vec<u8>, Vec<u8>),
     ) -> Result<Self> {
         let (stop, _) = watch::channel(false);
@@ -69,7 +72,8 @@ impl Watchers {
             let ranges = (first..last).map(|number| range(u64::from(number)));
             let stream =
                 tokio::time::timeout(OPERATION_MAX, watch_all(channel, turn, ranges.collect(), args.prev_kv)).await;
-            let stream = stream.context("watches aren't established")??;
+            let mut stream = stream.context("watches aren't established")??;
+            stream.sample(timed_every, turn as u32).await;
             reading.spawn(read(stream, origin, Arc::clone(&seen), stop.subscribe()));
             first = last;
         }

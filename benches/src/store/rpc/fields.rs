@@ -53,6 +53,14 @@ pub(super) fn next(bytes: &[u8]) -> Result<Next<'_>, Unreadable> {
     Ok(Next::Field(Field { tag: key >> 3, value }, rest))
 }
 
+/// How long the first field is in all, if it has this tag, holds bytes, and has said how many.
+#[inline]
+pub(super) fn extent(bytes: &[u8], tag: u64) -> Option<usize> {
+    let (_, rest) = varint(bytes).ok()?.filter(|(key, _)| *key == (tag << 3 | 2))?;
+    let (length, rest) = varint(rest).ok()??;
+    usize::try_from(length).ok()?.checked_add(bytes.len() - rest.len())
+}
+
 /// etcd's messages have no such fields. Beside the usual kinds these would make a table of jumps, which is slower than two comparisons.
 #[cold]
 #[inline(never)]

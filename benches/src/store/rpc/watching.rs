@@ -5,7 +5,7 @@ pub(in crate::store) mod tests;
 
 use std::collections::VecDeque;
 
-use super::fields::{Field, Next, Unreadable, Value, next, whole};
+use super::fields::{Field, Next, Unreadable, Value, extent, next, whole};
 use super::link::Call;
 use super::messages::{Create, Watch};
 use super::reply::Body;
@@ -64,8 +64,19 @@ impl Stream {
         framed(&Watch { create: Some(create) }).map(|message| self.call.send(message))
     }
 
-    /// Waits for the next events, and hands over the first bytes of each one's value, up to the next answer that says more than
-    /// events, and that; `false` once the stream has ended. Nothing is lost if nobody waits any more.
+    /// From now on one event in so many is looked into; the others are only counted. Streams of different turns take different ones.
+    pub(in crate::store) async fn sample(&mut self, every: u32, turn: u32) {
+        let set = self.call.until(|reply| {
+            let Body::Watch(heard) = &mut reply.body else { unreachable!("it was opened so") };
+            (heard.every, heard.to_count) = (every, turn % every.max(1));
+            Some(())
+        });
+        set.await;
+    }
+
+    /// Waits for the next events, and hands over the first bytes of each one's value (none, unless it was [looked into](Self::sample)),
+    /// up to the next answer that says more than events, and that; `false` once the stream has ended. Nothing is lost if nobody waits
+    /// any more.
     pub(in crate::store) async fn read(
         &mut self,
         mut event: impl FnMut(&[u8]),
@@ -87,6 +98,7 @@ impl Stream {
         while let Some(told) = self.taken.pop_front() {
             match told {
                 Told::Event(kept, length) => event(&kept[..length.into()]),
+                Told::Counted(events) => (0..events).for_each(|_| event(&[])),
                 Told::Said(fact) => {
                     said(*fact);
                     break;
@@ -102,6 +114,8 @@ impl Stream {
 enum Told {
     /// The beginning of a value, and its length.
     Event([u8; KEPT_BYTES], u8),
+    /// So many events that weren't looked into.
+    Counted(u32),
     Said(Box<Said>),
 }
 
@@ -123,8 +137,14 @@ pub(super) struct Heard {
     /// Of the message that is being read: its bytes from that field on, and what it has said.
     left: usize,
     events: VecDeque<Told>,
+    counted: u32,
     said: Said,
     reason: String,
+    /// One event in so many is looked into, and so many are only counted before the next.
+    every: u32,
+    to_count: u32,
+    /// Bytes of those that are counted, and not passed yet.
+    to_pass: usize,
 }
 
 impl Heard {
@@ -160,6 +180,13 @@ impl Heard {
                 continue;
             }
             let message = &bytes[..bytes.len().min(self.left)];
+            self.count(message);
+            if self.to_pass > 0 {
+                let passed = self.to_pass.min(message.len());
+                (self.to_pass, self.left, bytes) = (self.to_pass - passed, self.left - passed, &bytes[passed..]);
+                self.tell_if_whole();
+                continue;
+            }
             match next(message)? {
                 Next::Missing(missing) if missing > self.left - message.len() => return Err(Unreadable.into()),
                 Next::Missing(missing) => {
@@ -170,10 +197,21 @@ impl Heard {
                     let taken = message.len() - rest.len();
                     (self.left, bytes) = (self.left - taken, &bytes[taken..]);
                     self.note(field)?;
+                    self.tell_if_whole();
                 }
             }
         }
         Ok(bytes)
+    }
+
+    /// Counts the events that come next and aren't to be looked into; the last one's end may be still to come.
+    fn count(&mut self, message: &[u8]) {
+        while self.to_count > 0
+            && let Some(bytes) = message.get(self.to_pass..).and_then(|rest| extent(rest, EVENTS))
+            && bytes <= self.left - self.to_pass
+        {
+            (self.to_pass, self.to_count, self.counted) = (self.to_pass + bytes, self.to_count - 1, self.counted + 1);
+        }
     }
 
     fn note(&mut self, field: Field<'_>) -> Result<(), Unreadable> {
@@ -181,19 +219,28 @@ impl Heard {
             (CREATED, Value::Number(created)) => self.said.created = created != 0,
             (CANCELED, Value::Number(canceled)) => self.said.canceled = (canceled != 0).then(String::new),
             (CANCEL_REASON, Value::Bytes(why)) => self.reason = String::from_utf8_lossy(why).into_owned(),
-            (EVENTS, Value::Bytes(event)) => self.events.push_back(Told::event(value(event)?)),
+            (EVENTS, Value::Bytes(event)) => {
+                self.to_count = self.every.saturating_sub(1);
+                self.events.push_back(Told::event(value(event)?));
+            }
             _ => {}
         }
+        Ok(())
+    }
+
+    fn tell_if_whole(&mut self) {
         if self.left > 0 {
-            return Ok(());
+            return;
         }
         self.untaken.append(&mut self.events);
+        if self.counted > 0 {
+            self.untaken.push_back(Told::Counted(std::mem::take(&mut self.counted)));
+        }
         if self.said != Said::default() {
             let (Said { created, canceled }, reason) =
                 (std::mem::take(&mut self.said), std::mem::take(&mut self.reason));
             self.untaken.push_back(Told::Said(Box::new(Said { created, canceled: canceled.and(Some(reason)) })));
         }
-        Ok(())
     }
 }
 

@@ -56,6 +56,17 @@ fn a_long_answer_counts_once_it_is_whole_though_it_is_not_kept() {
 }
 
 #[test]
+fn events_that_are_not_looked_into_are_counted_once_their_answer_is_whole() {
+    let bytes = [events(&[b"a", b"b", b"c", b"d"]), events(&[b"e", b"f", b"g"]), events(&[b"h", b"i"])].concat();
+    for size in 1..bytes.len() {
+        let mut heard = Heard { every: 3, ..Heard::default() };
+        bytes[..bytes.len() - 1].chunks(size).for_each(|piece| heard.take(piece).expect("answers"));
+        let expected = [Told::event(b"a"), Told::event(b"d"), Told::Counted(2), Told::event(b"g"), Told::Counted(2)];
+        assert_eq!(heard.untaken, expected, "in pieces of {size}");
+    }
+}
+
+#[test]
 fn a_watch_that_makes_no_sense_is_wrong() {
     let take = |bytes: &[u8]| Heard::default().take(bytes);
     // Compressed; too large; a field without its end; an event that is none; a key that is none.
