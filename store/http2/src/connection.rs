@@ -6,8 +6,8 @@
 //! Invariants
 //!   C1  Of requests a connection holds at most its window in bodies, [`HEADS_SIZE_MAX`] in heads, and one block of headers.
 //!   C2  Data is framed only within the client's windows, and while less than [`OUTPUT_BYTES_MAX`] waits for the socket. Beyond
-//!       that each stream holds one piece, and a filed one.
-//!   C3  Streams that wait for the connection's window or the socket take turns, a frame each, and a filed piece behind it. One that
+//!       that each stream holds one piece, and a sealed one.
+//!   C3  Streams that wait for the connection's window or the socket take turns, a frame each, and a sealed piece behind it. One that
 //!       waits for its own window holds nobody up.
 //!   C4  Every byte of data that came is given back to the connection's window, when it is read or its stream goes.
 //!   C5  No request is accepted behind the one that a GOAWAY has named: the client may send those elsewhere.
@@ -27,7 +27,7 @@ use bytes::Bytes;
 
 use crate::frame::{self, CONNECTION, Code, GOAWAY, NUMBER_MAX, PING, StreamId};
 use crate::head::{self, Head};
-use crate::output::Filed;
+use crate::output::Sealed;
 use crate::pings::Pings;
 use crate::window::Window;
 use receive::Inbound;
@@ -115,7 +115,7 @@ struct Stream {
     reader: Option<Waker>,
     unsent: Bytes,
     /// Comes behind that, which isn't empty then.
-    filed: Option<Arc<Filed>>,
+    sealed: Option<Arc<Sealed>>,
     /// What the client takes beyond his initial window, which he may change for all streams at once.
     credit: i64,
     /// Its place among those who wait (C3).

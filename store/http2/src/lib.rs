@@ -24,4 +24,4 @@ pub use connection::{Connection, Gone, Piece, Settings, Ticket};
 pub use frame::{Code, Fault, PREFACE, StreamId};
 pub use head::Head;
 pub use hpack::Field;
-pub use output::{Filed, Output};
+pub use output::{Output, Sealed};

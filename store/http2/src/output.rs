@@ -2,10 +2,8 @@
 
 use std::collections::VecDeque;
 use std::io::IoSlice;
-use std::os::fd::{AsFd, BorrowedFd};
-use std::sync::Arc;
 
-use bytes::{Buf, Bytes, BytesMut};
+use bytes::{Buf, BufMut as _, Bytes, BytesMut};
 
 use crate::frame::{
     self, CONNECTION, CONTINUATION, Code, DATA, END_HEADERS, END_STREAM, FIRST_WINDOW_BYTES, HEADERS,
@@ -17,36 +15,40 @@ const APART_BYTES_MIN: usize = 4 << 10;
 /// Room that is made at once: the answers to some twenty puts.
 const ROOM_BYTES: usize = 2 << 10;
 
-/// A piece that a stream sends again and again, and whose frames are in a file as well: the system can send that without a copy.
-pub struct Filed {
+/// A piece that a stream sends again and again, framed once, in memory that is never written again: the system can send that
+/// without a copy.
+pub struct Sealed {
     pub(crate) stream: StreamId,
     pub(crate) data: Bytes,
     frames: Bytes,
-    file: Box<dyn AsFd + Send + Sync>,
 }
 
-impl Filed {
-    /// Frames a piece, and has a file made of just these bytes. `None` if the piece is empty, or none is made.
-    pub fn new<F>(stream: StreamId, data: Bytes, make: impl FnOnce(&[u8]) -> Option<F>) -> Option<Self>
+impl Sealed {
+    /// Frames a piece, into memory that is made for it. `None` if the piece is empty, or none is made.
+    ///
+    /// # Panics
+    /// If that hasn't as many bytes as were asked for.
+    pub fn new<M>(stream: StreamId, data: Bytes, make: impl FnOnce(usize) -> Option<M>) -> Option<Self>
     where
-        F: AsFd + Send + Sync + 'static,
+        M: AsRef<[u8]> + AsMut<[u8]> + Send + 'static,
     {
         let payloads = data.chunks(PAYLOAD_BYTES_MAX);
-        let mut frames = Vec::with_capacity(data.len() + payloads.len() * frame::HEAD_BYTES);
+        let length = data.len() + payloads.len() * frame::HEAD_BYTES;
+        let mut memory = (length > 0).then(|| make(length))??;
+        let mut free = memory.as_mut();
         for payload in payloads {
-            frames.extend_from_slice(&frame::head(DATA, 0, stream, payload.len()));
-            frames.extend_from_slice(payload);
+            free.put_slice(&frame::head(DATA, 0, stream, payload.len()));
+            free.put_slice(payload);
         }
-        let file = (!data.is_empty()).then(|| make(&frames))??;
-        Some(Self { stream, data, frames: frames.into(), file: Box::new(file) })
+        Some(Self { stream, data, frames: Bytes::from_owner(memory).slice(..length) })
     }
 }
 
 /// Bytes for the socket, to be written by vectors.
 #[derive(Default)]
 pub struct Output {
-    /// None is empty. Of filed frames it is those that are left.
-    pieces: VecDeque<(Bytes, Option<Arc<Filed>>)>,
+    /// None is empty. Each with whether it is of [`Sealed`] frames.
+    pieces: VecDeque<(Bytes, bool)>,
     /// Behind these.
     last: BytesMut,
     pieces_bytes: usize,
@@ -87,27 +89,25 @@ impl Output {
             return self.frame(DATA, 0, stream, &payload);
         }
         self.head(DATA, 0, stream, payload.len());
-        self.apart(payload, None);
+        self.apart(payload, false);
     }
 
-    pub(crate) fn filed(&mut self, filed: Arc<Filed>) {
-        self.apart(filed.frames.clone(), Some(filed));
+    pub(crate) fn sealed(&mut self, sealed: &Sealed) {
+        self.apart(sealed.frames.clone(), true);
     }
 
-    fn apart(&mut self, bytes: Bytes, filed: Option<Arc<Filed>>) {
+    fn apart(&mut self, bytes: Bytes, is_sealed: bool) {
         self.pieces_bytes += self.last.len() + bytes.len();
         if !self.last.is_empty() {
-            self.pieces.push_back((self.last.split().freeze(), None));
+            self.pieces.push_back((self.last.split().freeze(), false));
         }
-        self.pieces.push_back((bytes, filed));
+        self.pieces.push_back((bytes, is_sealed));
     }
 
-    /// Of the first [chunk](Buf::chunk) that is in a file as well: how many come before it, the file, and its offset there.
-    #[must_use]
-    pub fn next_filed(&self) -> Option<(usize, BorrowedFd<'_>, usize)> {
-        self.pieces.iter().enumerate().find_map(|(before, (left, filed))| {
-            filed.as_ref().map(|filed| (before, filed.file.as_fd(), filed.frames.len() - left.len()))
-        })
+    /// Its [chunks](Buf::chunk), each with whether it lies in the memory of something [`Sealed`].
+    pub fn pieces(&self) -> impl Iterator<Item = (&[u8], bool)> {
+        let last = (!self.last.is_empty()).then_some((&self.last[..], false));
+        self.pieces.iter().map(|(piece, is_sealed)| (&piece[..], *is_sealed)).chain(last)
     }
 
     fn head(&mut self, kind: u8, flags: u8, stream: StreamId, payload_bytes: usize) {
@@ -128,10 +128,8 @@ impl Buf for Output {
     }
 
     fn chunks_vectored<'a>(&'a self, slices: &mut [IoSlice<'a>]) -> usize {
-        let last = Some(&self.last[..]).filter(|last| !last.is_empty());
-        let count = slices.len().min(self.pieces.len() + usize::from(last.is_some()));
-        let chunks = self.pieces.iter().map(|(piece, _)| &piece[..]).chain(last);
-        slices.iter_mut().zip(chunks).for_each(|(slice, chunk)| *slice = IoSlice::new(chunk));
+        let count = slices.len().min(self.pieces.len() + usize::from(!self.last.is_empty()));
+        slices.iter_mut().zip(self.pieces()).for_each(|(slice, (piece, _))| *slice = IoSlice::new(piece));
         count
     }
 

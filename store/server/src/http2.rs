@@ -13,6 +13,7 @@
 
 pub(crate) mod keys;
 mod messages;
+mod pipe;
 mod repeats;
 mod socket;
 mod stream;
@@ -46,7 +47,7 @@ struct Served<'a> {
     link: &'a Link,
     front: &'a Front,
     name: &'a CommonName,
-    /// Whether files can be sent.
+    /// Whether its socket can be lent pages.
     is_plain: bool,
     /// For the connection's deadline.
     timer: Pin<&'a mut Sleep>,

@@ -139,7 +139,7 @@ impl Connection {
             reader: None,
             unsent: Bytes::new(),
             credit: 0,
-            filed: None,
+            sealed: None,
             turn: None,
             writer: None,
         };

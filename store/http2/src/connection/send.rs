@@ -11,7 +11,7 @@ use crate::frame::{
     CONNECTION, Code, DATA, END_STREAM, FIRST_WINDOW_BYTES, Fault, NUMBER_MAX, PAYLOAD_BYTES_MAX, StreamId,
 };
 use crate::hpack::{Encoder, Field, USUAL};
-use crate::output::{Filed, Output};
+use crate::output::{Output, Sealed};
 
 const TOO_WIDE: Fault = Fault(Code::FlowControl, "a window of 2 GiB or more");
 
@@ -70,13 +70,13 @@ impl Outbound {
         let window = self.window.min(self.initial_window + stream.credit);
         let mut length = window.min(stream.unsent.len().min(PAYLOAD_BYTES_MAX) as i64);
         self.out.data(id, stream.unsent.split_to(length as usize));
-        match stream.filed.take_if(|_| stream.unsent.is_empty()) {
-            Some(filed) if length + filed.data.len() as i64 <= window => {
-                length += filed.data.len() as i64;
-                self.out.filed(filed);
+        match stream.sealed.take_if(|_| stream.unsent.is_empty()) {
+            Some(sealed) if length + sealed.data.len() as i64 <= window => {
+                length += sealed.data.len() as i64;
+                self.out.sealed(&sealed);
             }
             // A window may never grow so wide.
-            Some(filed) => stream.unsent = filed.data.clone(),
+            Some(sealed) => stream.unsent = sealed.data.clone(),
             None => {}
         }
         self.window -= length;
@@ -124,14 +124,14 @@ impl Connection {
         self.outbound.line_up(id, stream);
     }
 
-    /// The same of a piece and a filed one behind it, on the stream of the latter.
-    pub fn send_filed(&mut self, before: Bytes, filed: Arc<Filed>) {
-        let id = filed.stream;
+    /// The same of a piece and a sealed one behind it, on the stream of the latter.
+    pub fn send_sealed(&mut self, before: Bytes, sealed: Arc<Sealed>) {
+        let id = sealed.stream;
         if before.is_empty() {
-            return self.send_data(id, filed.data.clone());
+            return self.send_data(id, sealed.data.clone());
         }
         let Some(stream) = sender(&mut self.streams, id) else { return };
-        stream.filed = Some(filed);
+        stream.sealed = Some(sealed);
         self.send_data(id, before);
     }
 

@@ -62,7 +62,7 @@ pub(super) async fn send(stream: &Stream, response: Response<Body>, mut repeats:
         };
         match part {
             Part::Data(data) => send_data(stream, data, held.as_ref()).await?,
-            Part::Filed(before, filed) => stream.send_filed(before, filed).await?,
+            Part::Sealed(before, sealed) => stream.send_sealed(before, sealed).await?,
             Part::Trailers(last) => break stream.send_headers(fields(&last), true),
             Part::Failure => break stream.reset(Code::Internal),
             Part::End => break stream.send_end(),

@@ -2,17 +2,14 @@
 //!
 //! Problem. For each write the system clears new pages and copies into them, and by the time they are sent they have left the
 //!          processor's cache. That is most of what such events cost.
-//! Idea.    The piece's frames are written to a file in memory, once; a socket is lent its pages (`sendfile`). Under TLS the bytes
+//! Idea.    The piece's frames are written once, to pages of their own, which the socket is [lent](super::pipe). Under TLS the bytes
 //!          differ each time, and nothing of this is done.
 //!
 //! Invariants
-//!   F1  A file is never written again: packets hold its pages for as long as they need them, also after it is closed.
-//!   F2  A body that has nothing to send holds no piece and no file.
+//!   F1  These pages are never written again: packets hold them for as long as they need them, also after they are unmapped.
+//!   F2  A body that has nothing to send holds no piece and no pages.
 
-use std::fs::File;
-use std::io::Write as _;
 use std::ops::Range;
-use std::os::fd::{AsFd, BorrowedFd};
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
@@ -21,23 +18,25 @@ use axum::body::Body;
 use bytes::Bytes;
 use http::HeaderMap;
 use http_body::{Body as _, Frame};
-use nix::sys::memfd::{MFdFlags, memfd_create};
-use store_http2::{Filed, StreamId};
+use memmap2::{MmapMut, MmapOptions};
+use store_http2::{Sealed, StreamId};
 use tokio::sync::{Semaphore, SemaphorePermit};
 
 /// Less is copied as fast; more would hold a connection's other streams up.
 const LARGE_BYTES: Range<usize> = 24 << 10..128 << 10;
-/// A file costs about what so many copies do: it is made once they were.
+/// Of the piece before each, which says whom it is for.
+const HEAD_BYTES_MAX: usize = 128;
+/// New pages cost about what so many copies do: they are made once these were, or at once behind a piece that came twice as often.
 const COPIES_MAX: usize = 4;
 
-/// A process's room for such files. Streams that stall may hold all of it; who finds none copies.
-static FILES: Semaphore = Semaphore::const_new(128);
+/// A process's room for such pieces. Streams that stall may hold all of it; who finds none copies.
+static ROOM: Semaphore = Semaphore::const_new(256);
 
 /// What is next of a body.
 pub(super) enum Part {
     Data(Bytes),
-    /// A small piece, and behind it one that came before.
-    Filed(Bytes, Arc<Filed>),
+    /// A small piece, and behind it one that comes often.
+    Sealed(Bytes, Arc<Sealed>),
     Trailers(HeaderMap),
     Failure,
     End,
@@ -46,8 +45,10 @@ pub(super) enum Part {
 /// Reads a body, and notices what it repeats.
 #[derive(Default)]
 pub(super) struct Repeats {
-    may_file: bool,
+    may_seal: bool,
     last: Option<Large>,
+    /// How often the one before that came.
+    times_before: usize,
     /// It was read in the hope of another repeat.
     ahead: Option<Part>,
 }
@@ -56,49 +57,60 @@ pub(super) struct Repeats {
 struct Large {
     data: Bytes,
     times: usize,
-    filed: Option<Arc<Filed>>,
-}
-
-impl Large {
-    fn is(&self, other: &Bytes) -> bool {
-        self.data.as_ptr_range() == other.as_ptr_range()
-    }
+    sealed: Option<Arc<Sealed>>,
 }
 
 impl Repeats {
-    pub(super) fn new(may_file: bool) -> Self {
-        Self { may_file, ..Self::default() }
+    pub(super) fn new(may_seal: bool) -> Self {
+        Self { may_seal, ..Self::default() }
     }
 
     /// The next part of the body that a stream sends.
     pub(super) fn poll_part(&mut self, stream: StreamId, body: &mut Body, cx: &mut Context<'_>) -> Poll<Part> {
         let part = self.ahead.take().map_or_else(|| poll_next(body, cx), Poll::Ready);
         let Poll::Ready(Part::Data(data)) = part else {
-            self.last = None; // F2
+            self.forget(); // F2
             return part;
         };
-        if self.may_file && LARGE_BYTES.contains(&data.len()) {
-            self.count(stream, &data);
-        } else if let Some(last @ Large { filed: Some(filed), .. }) = &self.last
-            && data.len() < LARGE_BYTES.start
-        {
-            match poll_next(body, cx) {
-                Poll::Ready(Part::Data(next)) if last.is(&next) => {
-                    return Poll::Ready(Part::Filed(data, filed.clone()));
-                }
-                Poll::Ready(other) => (self.ahead, self.last) = (Some(other), None),
-                Poll::Pending => self.last = None,
+        if !self.may_seal || data.len() > HEAD_BYTES_MAX {
+            self.forget_unless(&data);
+            return Poll::Ready(Part::Data(data));
+        }
+        match poll_next(body, cx) {
+            Poll::Ready(Part::Data(next)) if LARGE_BYTES.contains(&next.len()) => match self.count(stream, &next) {
+                Some(sealed) => return Poll::Ready(Part::Sealed(data, sealed)),
+                None => self.ahead = Some(Part::Data(next)),
+            },
+            Poll::Ready(other) => {
+                self.ahead = Some(other);
+                self.forget();
             }
+            Poll::Pending => self.forget(),
         }
         Poll::Ready(Part::Data(data))
     }
 
-    fn count(&mut self, stream: StreamId, data: &Bytes) {
-        self.last.take_if(|last| !last.is(data));
-        let last = self.last.get_or_insert_with(|| Large { data: data.clone(), times: 0, filed: None });
+    /// Notes a large piece; its frames, if it comes often.
+    fn count(&mut self, stream: StreamId, data: &Bytes) -> Option<Arc<Sealed>> {
+        self.forget_unless(data);
+        let last = self.last.get_or_insert_with(|| Large { data: data.clone(), times: 0, sealed: None });
         last.times += 1;
-        if last.times == COPIES_MAX {
-            last.filed = Filed::new(stream, data.clone(), InMemory::of).map(Arc::new);
+        let copies = if self.times_before >= 2 * COPIES_MAX { 0 } else { COPIES_MAX };
+        if last.times == copies + 1 {
+            last.sealed = seal(stream, data).map(Arc::new);
+        }
+        last.sealed.clone()
+    }
+
+    fn forget_unless(&mut self, data: &Bytes) {
+        if self.last.as_ref().is_some_and(|last| last.data.as_ptr_range() != data.as_ptr_range()) {
+            self.forget();
+        }
+    }
+
+    fn forget(&mut self) {
+        if let Some(last) = self.last.take() {
+            self.times_before = last.times;
         }
     }
 }
@@ -112,29 +124,35 @@ fn poll_next(body: &mut Body, cx: &mut Context<'_>) -> Poll<Part> {
     })
 }
 
-/// A file, with its room.
-struct InMemory {
-    file: File,
+/// A piece's frames on pages of their own, if there is room.
+pub(super) fn seal(stream: StreamId, data: &Bytes) -> Option<Sealed> {
+    Sealed::new(stream, data.clone(), |length| {
+        let room = ROOM.try_acquire().ok()?;
+        let pages = MmapOptions::new().len(length).populate().map_anon().map(|map| Pages { map, _room: room });
+        pages.inspect_err(|error| tracing::debug!(%error, "no pages for events: they are copied")).ok()
+    })
+}
+
+/// Not the allocator's, which would give them to somebody else (F1).
+struct Pages {
+    map: MmapMut,
     _room: SemaphorePermit<'static>,
 }
 
-impl InMemory {
-    fn of(bytes: &[u8]) -> Option<Self> {
-        let room = FILES.try_acquire().ok()?;
-        let file = memfd_create("events", MFdFlags::MFD_CLOEXEC).map(File::from).map_err(std::io::Error::from);
-        let written = file.and_then(|mut file| file.write_all(bytes).map(|()| Self { file, _room: room }));
-        written.inspect_err(|error| tracing::debug!(%error, "no file in memory for events: they are copied")).ok()
+impl AsRef<[u8]> for Pages {
+    fn as_ref(&self) -> &[u8] {
+        &self.map
     }
 }
 
-impl AsFd for InMemory {
-    fn as_fd(&self) -> BorrowedFd<'_> {
-        self.file.as_fd()
+impl AsMut<[u8]> for Pages {
+    fn as_mut(&mut self) -> &mut [u8] {
+        &mut self.map
     }
 }
 
 #[cfg(test)]
-mod tests {
+pub(super) mod tests {
     use std::task::Waker;
     use std::time::{Duration, Instant};
 
@@ -163,7 +181,7 @@ mod tests {
     }
 
     /// A client who has asked for something.
-    fn asked() -> (Client, Link, Stream) {
+    pub(in crate::http2) fn asked() -> (Client, Link, Stream) {
         let mut client = Client::default();
         let mut server = Connection::new(Settings { streams_max: 1, ping_every: Duration::ZERO });
         client.receive(server.transmit().chunk(), &mut |_, _| {}).expect("settings");
@@ -178,22 +196,22 @@ mod tests {
 
     /// F2.
     #[test]
-    fn what_comes_often_is_filed_until_something_else_comes_or_nothing() {
+    fn what_comes_often_is_sealed_until_something_else_comes_or_nothing() {
         let (id, cx) = (asked().2.id(), &mut Context::from_waker(Waker::noop()));
-        for (may_file, expected) in [(true, 2 * (10 - COPIES_MAX)), (false, 0)] {
-            let (mut repeats, mut body, mut files) = (Repeats::new(may_file), body(pieces(10)), Vec::new());
+        for (may_seal, times, expected) in [(true, 7, 3 + 3), (true, 10, 6 + 10), (false, 10, 0)] {
+            let (mut repeats, mut body, mut all) = (Repeats::new(may_seal), body(pieces(times)), Vec::new());
             while let Poll::Ready(part) = repeats.poll_part(id, &mut body, cx) {
-                if let Part::Filed(_, filed) = part {
-                    files.push(Arc::downgrade(&filed));
+                if let Part::Sealed(_, sealed) = part {
+                    all.push(Arc::downgrade(&sealed));
                 }
             }
-            assert_eq!(files.len(), expected);
-            assert!(files.iter().all(|file| file.upgrade().is_none()));
+            assert_eq!(all.len(), expected);
+            assert!(all.iter().all(|sealed| sealed.upgrade().is_none()));
         }
     }
 
     #[tokio::test]
-    async fn files_arrive_whole_and_in_their_places_though_the_socket_takes_them_in_parts() {
+    async fn sealed_pieces_arrive_whole_and_in_their_places_though_the_socket_takes_them_in_parts() {
         let narrow = TcpSocket::new_v4().expect("a socket");
         narrow.set_send_buffer_size(8 << 10).and(narrow.bind(([127, 0, 0, 1], 0).into())).expect("a port");
         let listener = narrow.listen(1).expect("a listener");

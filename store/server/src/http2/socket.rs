@@ -1,37 +1,35 @@
 //! Bytes between a connection and its socket. The connection isn't locked while the system is called, and an idle one has no buffer.
 
 use std::future::poll_fn;
-use std::io::{self, IoSlice};
+use std::io;
 use std::mem::MaybeUninit;
-use std::num::NonZero;
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 use std::time::Instant;
 
 use bytes::Buf as _;
-use nix::libc::MSG_MORE;
-use socket2::SockRef;
 use store_http2::{Connection, Output};
 use tokio::io::{AsyncWriteExt as _, Interest, ReadBuf};
 use tokio_util::io::poll_write_buf;
 
+use super::pipe::Pipe;
 use super::stream::Link;
 use crate::listener::Stream;
 
 /// Read at once, onto the stack.
 const READ_BYTES: usize = 32 << 10;
-/// Written at once, before a file.
-const CHUNKS_MAX: usize = 32;
 
 pub(super) struct Socket<S> {
     stream: S,
     /// Transmitted, and not written yet.
     unsent: Output,
+    /// With the beginning of that.
+    pipe: Option<Pipe>,
 }
 
 impl<S: Stream> Socket<S> {
     pub(super) fn new(stream: S) -> Self {
-        Self { stream, unsent: Output::default() }
+        Self { stream, unsent: Output::default(), pipe: None }
     }
 
     /// Writes what is left of the last output, or else the next.
@@ -50,24 +48,22 @@ impl<S: Stream> Socket<S> {
 
     /// Writes once; how much.
     fn poll_write(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<usize>> {
-        let Some((tcp, (before, file, offset))) = self.stream.plain().zip(self.unsent.next_filed()) else {
+        let tcp = self.stream.plain();
+        if tcp.is_some() && self.pipe.is_none() {
+            self.pipe = Pipe::with(&self.unsent);
+        }
+        let Some((tcp, pipe)) = tcp.zip(self.pipe.as_mut()) else {
             return poll_write_buf(Pin::new(&mut self.stream), cx, &mut self.unsent);
-        };
-        let (socket, mut chunks) = (SockRef::from(tcp), [IoSlice::new(&[]); CHUNKS_MAX]);
-        let count = self.unsent.chunks_vectored(&mut chunks[..before.min(CHUNKS_MAX)]);
-        let write = || match count {
-            0 => socket.sendfile(&file, offset, NonZero::new(self.unsent.chunk().len())),
-            // They wait for the file, to leave in one packet with it.
-            _ => socket.send_vectored_with_flags(&chunks[..count], MSG_MORE),
         };
         let written = loop {
             ready!(tcp.poll_write_ready(cx))?;
-            match tcp.try_io(Interest::WRITABLE, write) {
+            match tcp.try_io(Interest::WRITABLE, || pipe.pour(tcp)) {
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
                 written => break written?,
             }
         };
         self.unsent.advance(written);
+        self.pipe = self.pipe.take().and_then(Pipe::unless_empty);
         Poll::Ready(Ok(written))
     }
 
@@ -91,7 +87,8 @@ impl<S: Stream> Socket<S> {
     /// Sends the last frames of a connection that is closed, and waits for the client's end: a socket that is closed with
     /// something unread is reset, and what is on its way is lost.
     pub(super) async fn close(mut self, link: &Link) -> io::Result<()> {
-        self.stream.write_all_buf(&mut self.unsent).await?;
+        // What is left of the last output, then the next.
+        poll_fn(|cx| self.poll_send(link, cx)).await?;
         poll_fn(|cx| self.poll_send(link, cx)).await?;
         self.stream.shutdown().await?;
         tokio::io::copy(&mut self.stream, &mut tokio::io::sink()).await.map(drop)

@@ -11,7 +11,7 @@ use std::task::{Context, Poll, Waker, ready};
 use bytes::Bytes;
 use http_body::Frame;
 use parking_lot::Mutex;
-use store_http2::{Code, Connection, Field, Filed, Gone, Head, StreamId, Ticket};
+use store_http2::{Code, Connection, Field, Gone, Head, Sealed, StreamId, Ticket};
 use tonic::Status;
 
 /// A connection that is shared.
@@ -100,9 +100,9 @@ impl Stream {
         })
     }
 
-    /// The same of a piece, and a filed one of this stream behind it.
-    pub(super) fn send_filed(&self, before: Bytes, filed: Arc<Filed>) -> impl Future<Output = Result<(), Gone>> {
-        self.link.with(|connection| connection.send_filed(before, filed));
+    /// The same of a piece, and a sealed one of this stream behind it.
+    pub(super) fn send_sealed(&self, before: Bytes, sealed: Arc<Sealed>) -> impl Future<Output = Result<(), Gone>> {
+        self.link.with(|connection| connection.send_sealed(before, sealed));
         poll_fn(|cx| self.link.with(|connection| connection.poll_sent(self.ticket.id, cx.waker())))
     }
 

@@ -6,7 +6,7 @@ use proptest::prelude::*;
 use super::*;
 
 const STREAMS: usize = 6;
-const FILED_BYTES_MAX: usize = 40_000;
+const SEALED_BYTES_MAX: usize = 40_000;
 
 fn id(at: usize) -> u32 {
     2 * at as u32 + 1
@@ -37,7 +37,7 @@ fn a_small_answer_does_not_wait_for_the_end_of_large_ones() {
 
 #[derive(Debug, Clone)]
 enum Step {
-    /// So many bytes, of which the last so many are filed.
+    /// So many bytes, of which the last so many are sealed.
     Send(usize, usize, usize),
     /// Of the connection if there is no such stream.
     Widen(usize, u32),
@@ -49,7 +49,7 @@ fn steps() -> impl Strategy<Value = Vec<Step>> {
     let bytes = || prop_oneof![1..20u32, 1..40_000u32, 1..600_000u32];
     let step = prop_oneof![
         8 => (0..STREAMS, bytes()).prop_map(|(at, bytes)| Step::Send(at, bytes as usize, 0)),
-        4 => (0..STREAMS, bytes(), 1..FILED_BYTES_MAX).prop_map(|(at, before, filed)| Step::Send(at, before as usize / 2 + filed, filed)),
+        4 => (0..STREAMS, bytes(), 1..SEALED_BYTES_MAX).prop_map(|(at, before, sealed)| Step::Send(at, before as usize / 2 + sealed, sealed)),
         8 => (0..2 * STREAMS, bytes()).prop_map(|(at, bytes)| Step::Widen(at, bytes)),
         2 => bytes().prop_map(|bytes| Step::Resize(bytes - 1)),
         1 => (0..STREAMS).prop_map(Step::Reset),
@@ -66,13 +66,12 @@ proptest! {
         let (mut all, mut initial, mut windows) = (65_535, 65_535, [65_535i64; STREAMS]);
         for step in steps {
             match step {
-                Step::Send(at, bytes, filed) if server.poll_sent(StreamId(id(at)), Waker::noop()) == Poll::Ready(Ok(())) => {
+                Step::Send(at, bytes, sealed) if server.poll_sent(StreamId(id(at)), Waker::noop()) == Poll::Ready(Ok(())) => {
                     prop_assert!(due[at].is_empty());
                     due[at] = stock.slice(at..at + bytes);
                     let (id, mut data) = (StreamId(id(at)), due[at].clone());
-                    // Any file does: nothing here reads it.
-                    match Filed::new(id, data.split_off(bytes - filed), |_| Some(std::io::stdin())) {
-                        Some(filed) => server.send_filed(data, filed.into()),
+                    match Sealed::new(id, data.split_off(bytes - sealed), |length| Some(vec![0u8; length])) {
+                        Some(sealed) => server.send_sealed(data, sealed.into()),
                         None => server.send_data(id, data),
                     }
                 }
@@ -98,7 +97,7 @@ proptest! {
                     (all, windows[at]) = (all - data.len() as i64, windows[at] - data.len() as i64);
                     prop_assert!(all >= 0 && windows[at] >= 0 && due[at].split_to(data.len()) == data);
                 }
-                prop_assert!((before - all) as usize <= OUTPUT_BYTES_MAX + frame::PAYLOAD_BYTES_MAX + FILED_BYTES_MAX);
+                prop_assert!((before - all) as usize <= OUTPUT_BYTES_MAX + frame::PAYLOAD_BYTES_MAX + SEALED_BYTES_MAX);
             }
             prop_assert!(all == 0 || (0..STREAMS).all(|at| due[at].is_empty() || windows[at] <= 0), "held back");
         }
