@@ -13,6 +13,7 @@
 
 pub(crate) mod keys;
 mod messages;
+mod pages;
 mod pipe;
 mod repeats;
 mod socket;

@@ -18,9 +18,9 @@ use axum::body::Body;
 use bytes::Bytes;
 use http::HeaderMap;
 use http_body::{Body as _, Frame};
-use memmap2::{MmapMut, MmapOptions};
 use store_http2::{Sealed, StreamId};
-use tokio::sync::{Semaphore, SemaphorePermit};
+
+use super::pages::Supply;
 
 /// Less is copied as fast; more would hold a connection's other streams up.
 const LARGE_BYTES: Range<usize> = 24 << 10..128 << 10;
@@ -30,7 +30,7 @@ const HEAD_BYTES_MAX: usize = 128;
 const COPIES_MAX: usize = 4;
 
 /// A process's room for such pieces. Streams that stall may hold all of it; who finds none copies.
-static ROOM: Semaphore = Semaphore::const_new(256);
+static PAGES: Supply = Supply::new(32 << 20);
 
 /// What is next of a body.
 pub(super) enum Part {
@@ -126,29 +126,7 @@ fn poll_next(body: &mut Body, cx: &mut Context<'_>) -> Poll<Part> {
 
 /// A piece's frames on pages of their own, if there is room.
 pub(super) fn seal(stream: StreamId, data: &Bytes) -> Option<Sealed> {
-    Sealed::new(stream, data.clone(), |length| {
-        let room = ROOM.try_acquire().ok()?;
-        let pages = MmapOptions::new().len(length).populate().map_anon().map(|map| Pages { map, _room: room });
-        pages.inspect_err(|error| tracing::debug!(%error, "no pages for events: they are copied")).ok()
-    })
-}
-
-/// Not the allocator's, which would give them to somebody else (F1).
-struct Pages {
-    map: MmapMut,
-    _room: SemaphorePermit<'static>,
-}
-
-impl AsRef<[u8]> for Pages {
-    fn as_ref(&self) -> &[u8] {
-        &self.map
-    }
-}
-
-impl AsMut<[u8]> for Pages {
-    fn as_mut(&mut self) -> &mut [u8] {
-        &mut self.map
-    }
+    Sealed::new(stream, data.clone(), |length| PAGES.take(length))
 }
 
 #[cfg(test)]
