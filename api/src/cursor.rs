@@ -67,13 +67,24 @@ impl<'a> Cursor<'a> {
         self.rest.split_off(..length)
     }
 
+    /// Moves behind this very list or object, if that is what follows; else it stays.
+    pub(crate) fn skip_known(&mut self, json: &[u8]) -> bool {
+        self.rest.strip_prefix(json).map(|behind| self.rest = behind).is_some()
+    }
+
+    /// The bytes that `read` moves past.
+    pub(crate) fn passed_by(&mut self, read: impl FnOnce(&mut Self) -> Option<()>) -> Option<&'a [u8]> {
+        let before = self.rest;
+        read(self).map(|()| &before[..before.len() - self.rest.len()])
+    }
+
     /// Any value, decoded.
     pub fn tree(&mut self) -> Option<Value> {
         serde_json::from_str(str::from_utf8(self.skip()?).ok()?).ok()
     }
 
     /// A text, with its escapes resolved.
-    #[inline]
+    #[inline(always)]
     pub fn text(&mut self) -> Option<Cow<'a, [u8]>> {
         self.peek().filter(|first| *first == b'"')?;
         let end = quote_or_backslash(self.rest, 1)?;
@@ -165,7 +176,9 @@ fn nested_length(json: &[u8]) -> Option<usize> {
             &last
         });
         let Marks { quotes, backslashes, opening, closing } = Marks::of(block);
-        let mut brackets = (opening | closing) & !texts.within(quotes, backslashes);
+        // Most are the `{}` of owned fields, which end nothing but themselves. One at the beginning may be all there is.
+        let empty = opening & (closing >> 1) & !1;
+        let mut brackets = (opening | closing) & !(texts.within(quotes, backslashes) | empty | empty << 1);
         while brackets != 0 {
             let at = brackets.trailing_zeros();
             depth += if opening >> at & 1 == 1 { 1 } else { -1 };

@@ -15,7 +15,7 @@ mod read;
 mod transcode;
 mod write;
 
-pub use transcode::transcode;
+pub use transcode::{Transcoder, transcode};
 
 use serde_json::Value;
 
@@ -175,14 +175,12 @@ pub fn encode_object(object: &Value) -> Result<Vec<u8>, ProtobufError> {
 /// object is in its envelope. Source: apimachinery `NewRawSerializer`, `LengthDelimitedFramer`.
 #[must_use]
 pub fn watch_frame(event: &str, object: &[u8]) -> Vec<u8> {
-    let mut extension = Vec::new();
-    write::bytes(1, object, &mut extension);
-    let mut raw = Vec::new();
-    write::bytes(1, event.as_bytes(), &mut raw);
-    write::bytes(2, &extension, &mut raw);
+    let mut out = Vec::with_capacity(object.len() + 32);
+    out.extend_from_slice(&[0; 4]);
+    write::bytes(1, event.as_bytes(), &mut out);
+    transcode::delimited(2, &mut out, |extension| write::bytes(1, object, extension));
     // An event is one object of at most a few MiB.
-    let length = u32::try_from(raw.len()).unwrap_or(u32::MAX);
-    let mut out = length.to_be_bytes().to_vec();
-    out.extend_from_slice(&raw);
+    let length = u32::try_from(out.len() - 4).unwrap_or(u32::MAX);
+    out[..4].copy_from_slice(&length.to_be_bytes());
     out
 }

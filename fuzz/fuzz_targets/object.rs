@@ -33,4 +33,9 @@ fuzz_target!(|bytes: &[u8]| {
     let mut transcoded = Vec::new();
     protobuf::transcode(ty, &text, &mut transcoded).expect("what can be encoded can be transcoded");
     same(&protobuf::decode(ty, &transcoded).ok(), &protobuf::decode(ty, &encoded).ok(), "a message");
+    let mut transcoder = protobuf::Transcoder::default();
+    for before in [rest, &text] {
+        let (_, mut behind) = (transcoder.transcode(ty, before, &mut Vec::new()), Vec::new());
+        assert!(transcoder.transcode(ty, &text, &mut behind).is_ok() && behind == transcoded, "T1");
+    }
 });

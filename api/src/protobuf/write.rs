@@ -31,7 +31,7 @@ pub(super) fn bytes(tag: u32, content: &[u8], out: &mut Vec<u8>) {
     out.extend_from_slice(content);
 }
 
-fn number(tag: u32, value: i64, out: &mut Vec<u8>) {
+pub(super) fn number(tag: u32, value: i64, out: &mut Vec<u8>) {
     varint(u64::from(tag) << 3, out);
     // Negative numbers are ten bytes of two's complement.
     varint(value as u64, out);

@@ -4,6 +4,7 @@ pub mod indent;
 mod list;
 mod rope;
 
+use api::protobuf::Transcoder;
 use api::resources::Resource;
 use api::schema::{TypeId, kind_type};
 use api::status::Status;
@@ -88,7 +89,13 @@ pub fn list_metadata(revision: i64, continue_token: Option<String>, remaining: O
 }
 
 /// An object that is stored as it is served, encoded without a tree; `None` if its form needs one.
-pub fn straight(resource: &Resource, form: Form, bytes: &[u8], revision: i64) -> Option<Bytes> {
+pub fn straight(
+    resource: &Resource,
+    form: Form,
+    bytes: &[u8],
+    revision: i64,
+    transcoder: &mut Transcoder,
+) -> Option<Bytes> {
     let mut served = BytesMut::new();
     match (form.encoding, form.shape) {
         (Encoding::Yaml, _) | (_, Shape::Table(_)) => return None,
@@ -99,7 +106,7 @@ pub fn straight(resource: &Resource, form: Form, bytes: &[u8], revision: i64) ->
         return Some(served.freeze());
     }
     let mut message = Vec::with_capacity(served.len());
-    api::protobuf::transcode(message_type(resource, form.shape)?, &served, &mut message).ok()?;
+    transcoder.transcode(message_type(resource, form.shape)?, &served, &mut message).ok()?;
     let (api_version, kind) = match form.shape {
         Shape::PartialMetadata(version) => (format!("meta.k8s.io/{version}"), PARTIAL),
         _ => (resource.api_version(), resource.kind),

@@ -87,7 +87,7 @@ pub(crate) async fn straight_or_decoded(
     app: &App,
     target: &Target,
     found: &[Stored],
-    straight: impl Fn(&Stored) -> Option<Bytes>,
+    straight: impl FnMut(&Stored) -> Option<Bytes>,
 ) -> Result<Vec<Shown>, Status> {
     let made: Vec<Option<Bytes>> = found.iter().map(straight).collect();
     let others: Vec<Stored> =

@@ -1,6 +1,6 @@
 //! Lists, encoded item by item: there is never a tree of more than one object.
 
-use api::protobuf;
+use api::protobuf::{self, Transcoder};
 use api::resources::Resource;
 use api::schema::TypeId;
 use api::status::Status;
@@ -25,12 +25,20 @@ pub struct List {
     /// Stored bytes, each with the place in `items` where it belongs.
     spliced: Vec<(usize, Bytes)>,
     is_empty: bool,
+    transcoder: Transcoder,
 }
 
 impl List {
     /// One without items.
     pub fn new(resource: &'static Resource, view: View) -> Self {
-        Self { resource, view, items: Vec::new(), spliced: Vec::new(), is_empty: true }
+        Self {
+            resource,
+            view,
+            items: Vec::new(),
+            spliced: Vec::new(),
+            is_empty: true,
+            transcoder: Transcoder::default(),
+        }
     }
 
     /// Makes room for objects of so many bytes, unless they are spliced.
@@ -77,7 +85,7 @@ impl List {
             self.items.put_slice(&served);
         } else {
             let mut message = Vec::with_capacity(served.len());
-            protobuf::transcode(self.item_type()?, &served, &mut message).map_err(Status::internal)?;
+            self.transcoder.transcode(self.item_type()?, &served, &mut message).map_err(Status::internal)?;
             protobuf::list_item(&message, &mut self.items);
         }
         Ok(())

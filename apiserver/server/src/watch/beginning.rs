@@ -3,6 +3,7 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
+use api::protobuf::Transcoder;
 use api::status::Status;
 use apiserver_core::options::ListOptions;
 use apiserver_core::render::View;
@@ -84,7 +85,8 @@ impl Beginning {
     async fn encode_page(&mut self, app: &App) -> Result<(), Status> {
         let items = self.pages.next(app).await?.unwrap_or_default();
         let (target, view) = (&self.pages.target, self.view);
-        let straight = |item: &Stored| straight(target, view, "ADDED", &item.value, item.revision);
+        let mut transcoder = Transcoder::default();
+        let straight = |item: &Stored| straight(target, view, "ADDED", &item.value, item.revision, &mut transcoder);
         for shown in conversion::straight_or_decoded(app, target, &items, straight).await? {
             self.frames.push_back(match shown {
                 Shown::Straight(frame) => frame,

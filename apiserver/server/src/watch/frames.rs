@@ -2,6 +2,7 @@
 
 use std::task::{Poll, ready};
 
+use api::protobuf::Transcoder;
 use api::resources::Resource;
 use api::status::Status;
 use apiserver_core::negotiate::{Encoding, Form, Shape};
@@ -41,7 +42,14 @@ pub(super) fn gathered(frames: BoxStream<'static, Bytes>) -> impl Stream<Item = 
 }
 
 /// The frame of stored bytes without a tree of them; `None` if it needs one.
-pub(super) fn straight(target: &Target, view: View, kind: &str, bytes: &Bytes, revision: i64) -> Option<Bytes> {
+pub(super) fn straight(
+    target: &Target,
+    view: View,
+    kind: &str,
+    bytes: &Bytes,
+    revision: i64,
+    transcoder: &mut Transcoder,
+) -> Option<Bytes> {
     // Only a webhook could change metadata. The garbage collector watches that of everything, in JSON, and is to need none.
     let is_as_stored = matches!(view.form.shape, Shape::PartialMetadata(_))
         && (view.form.encoding == Encoding::Json || !conversion::has_webhook(target));
@@ -51,7 +59,7 @@ pub(super) fn straight(target: &Target, view: View, kind: &str, bytes: &Bytes, r
         stored::write_served(&served, revision, &mut out).ok()?;
         return Some(end_frame(out));
     }
-    let object = render::straight(target.resource, view.form, &served, revision)?;
+    let object = render::straight(target.resource, view.form, &served, revision, transcoder)?;
     if view.form.encoding == Encoding::Protobuf {
         return Some(api::protobuf::watch_frame(kind, &object).into());
     }
