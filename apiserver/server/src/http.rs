@@ -447,10 +447,10 @@ async fn compress(response: Response<Body>, account: &Account) -> Response<Body>
     Response::from_parts(parts, full(zipped))
 }
 
-/// Compresses at the fastest level: the link is local more often than not.
+/// Compresses at the fastest level that has codes of its own: without these a Secret's base64 wouldn't shrink.
 pub(crate) fn gzip(bytes: &[u8]) -> Vec<u8> {
     use std::io::Write as _;
-    let mut encoder = flate2::write::GzEncoder::new(Vec::with_capacity(bytes.len() / 4), flate2::Compression::fast());
+    let mut encoder = flate2::write::GzEncoder::new(Vec::with_capacity(bytes.len() / 4), flate2::Compression::new(2));
     // Writing to memory can't fail.
     let _ = encoder.write_all(bytes);
     encoder.finish().unwrap_or_default()
