@@ -1,5 +1,6 @@
 //! Answers: objects and lists in the form that was negotiated.
 
+mod gzip;
 pub mod indent;
 mod list;
 mod rope;
@@ -15,6 +16,7 @@ use crate::negotiate::{Encoding, Form, Shape};
 use crate::table::{self, Include};
 use crate::{meta, stored};
 
+pub use gzip::Gzip;
 pub use list::List;
 pub use rope::Rope;
 

@@ -1,19 +1,18 @@
 //! Lists, read and encoded page by page. In JSON and without a limit each page is sent while the next one is read; all
-//! others begin with what is known only at their end, and wait as encoded bytes that count against their user.
+//! others begin with what is known only at their end, and wait as the bytes that will be sent, which count against their user.
 //!
 //! Invariant: all pages are of one revision. If one can't be read, or isn't taken in time, the answer breaks off: it doesn't end early.
 //! A slow reader of JSON holds two pages, however long the list is.
 
-use std::io::Write as _;
+use std::cell::LazyCell;
 use std::sync::Arc;
 use std::task::{Poll, ready};
 
 use api::status::Status;
 use apiserver_core::negotiate::Encoding;
 use apiserver_core::options::{ListOptions, VersionMatch};
-use apiserver_core::render::{List, Rope, View};
+use apiserver_core::render::{Gzip, List, Rope, View};
 use bytes::Bytes;
-use flate2::write::GzEncoder;
 use http::{HeaderValue, Response, header};
 use http_body::Frame;
 use http_body_util::{BodyExt as _, StreamBody};
@@ -26,7 +25,7 @@ use crate::app::App;
 use crate::conversion::Shown;
 use crate::held::{Account, Held};
 use crate::http::{Body, Call, GZIP_BYTES_MIN, accepts_gzip, reply};
-use crate::read::{PAGE_BYTES, Pages, bytes_of};
+use crate::read::{PAGE_BYTES, Pages};
 use crate::router::{Target, view};
 use crate::{conversion, large, read};
 
@@ -36,10 +35,9 @@ const NEAR_PAGE_BYTES: usize = 2 << 20;
 /// `None` says that the list is complete. If its sender goes without saying so, for whatever reason, the answer breaks off.
 type Piece = Option<Rope>;
 
-/// Where an answer's bytes go, compressed if its reader takes that.
+/// Where an answer's bytes go.
 struct Reader {
     sender: mpsc::Sender<Piece>,
-    zipped: Option<GzEncoder<Vec<u8>>>,
     account: Account,
     /// The page that the connection hasn't taken yet counts from the beginning: by the time that he stops reading, many
     /// more of his lists could have been let in.
@@ -48,21 +46,8 @@ struct Reader {
 
 impl Reader {
     /// Sends bytes, and waits until the connection has taken them; whether anybody still reads.
-    async fn send(&mut self, mut rope: Rope, is_last: bool) -> bool {
-        let bytes = rope.bytes();
-        let rope = match &mut self.zipped {
-            None => rope,
-            Some(zipped) => {
-                let zip = || {
-                    // Writing to memory can't fail.
-                    let _ = rope.try_for_each(|chunk| zipped.write_all(&chunk));
-                    let _ = if is_last { zipped.try_finish() } else { Ok(()) };
-                    Bytes::from(std::mem::take(zipped.get_mut())).into()
-                };
-                large::compute(&self.account, bytes, zip).await
-            }
-        };
-        rope.bytes() == 0 || (self.sender.send(Some(rope)).await.is_ok() && self.sender.reserve().await.is_ok())
+    async fn send(&self, rope: Rope) -> bool {
+        (rope.bytes() == 0 || self.sender.send(Some(rope)).await.is_ok()) && self.sender.reserve().await.is_ok()
     }
 }
 
@@ -71,35 +56,61 @@ struct Listing {
     app: Arc<App>,
     pages: Pages,
     list: List,
+    /// If its reader takes that. A short list never makes one.
+    gzip: Option<LazyCell<Gzip>>,
+    /// What stands behind the items, once the head is made.
+    tail: Bytes,
 }
 
 impl Listing {
-    async fn next(&mut self) -> Result<Option<Rope>, Status> {
-        let Some(items) = self.pages.next(&self.app).await? else { return Ok(None) };
-        let target = &self.pages.target;
-        self.list.reserve(bytes_of(&items) + 64 * items.len());
-        let served = conversion::serving(target);
-        let shown = conversion::straight_or_decoded(&self.app, target, &items, |item| served(&item.value));
-        for (shown, item) in shown.await?.into_iter().zip(&items) {
+    /// What is to be sent of the next page. Items are zipped while the processor's cache has them; the last few wait for more.
+    async fn next(&mut self) -> Result<Rope, Status> {
+        let items = self.pages.next(&self.app).await?.unwrap_or_default();
+        let shown = {
+            let (target, served) = (&self.pages.target, conversion::serving(&self.pages.target));
+            conversion::straight_or_decoded(&self.app, target, &items, |item| served(&item.value)).await?
+        };
+        let mut page = Rope::default();
+        for (shown, item) in shown.into_iter().zip(&items) {
             match shown {
                 Shown::Straight(bytes) => self.list.push_stored(&bytes, item.revision)?,
                 Shown::Decoded(object) => self.list.push(object)?,
             }
+            if self.list.pending() >= GZIP_BYTES_MIN {
+                page.append(match &mut self.gzip {
+                    Some(gzip) => gzip.more(self.list.take()).into(),
+                    None => self.list.take(),
+                });
+            }
         }
-        Ok(Some(self.list.take()))
+        Ok(page)
+    }
+
+    fn is_short(&self) -> bool {
+        self.list.bytes() < GZIP_BYTES_MIN
+    }
+
+    /// What is to be sent before all pages.
+    fn head(&mut self) -> Result<Rope, Status> {
+        let head;
+        [head, self.tail] = self.list.frame(self.pages.metadata())?;
+        Ok(self.gzip.as_mut().map(|gzip| gzip.head(&head)).unwrap_or(head).into())
+    }
+
+    /// What is to be sent behind them.
+    fn end(mut self) -> Rope {
+        let mut last = self.list.take();
+        last.push(self.tail);
+        let Some(mut gzip) = self.gzip else { return last };
+        Bytes::from([gzip.more(last), gzip.end()].concat()).into()
     }
 }
 
 /// A short list as an answer.
 pub(crate) fn whole(mut list: List, view: View, metadata: Value) -> Result<Response<Body>, Status> {
-    let items = list.take();
-    let [head, tail] = list.frame(metadata, items.bytes())?;
-    Ok(joined(view, vec![head.into(), items, tail.into()]))
-}
-
-fn joined(view: View, pieces: Vec<Rope>) -> Response<Body> {
-    let body = Vec::from_iter(pieces.into_iter().flatten()).concat();
-    reply(http::StatusCode::OK, view.form.encoding.media_type(), body)
+    let [head, tail] = list.frame(metadata)?;
+    let body = Vec::from_iter([head].into_iter().chain(list.take()).chain([tail])).concat();
+    Ok(reply(http::StatusCode::OK, view.form.encoding.media_type(), body))
 }
 
 /// Kubernetes' own rule: a page of a given revision without a match is exact, unless it names one object. Nor is it here if nobody
@@ -127,31 +138,32 @@ pub(crate) async fn list(app: &Arc<App>, call: &Call, target: &Target) -> Result
             app.hub.breaks.note_unshown(target.resource, app.hub.progress());
         }
     };
-    let is_copied_through = is_streamed && app.storage.is_near() && !read::selects(&options);
-    let page_bytes = if is_copied_through { NEAR_PAGE_BYTES } else { PAGE_BYTES };
+    let is_all_near = options.limit == 0 && app.storage.is_near() && !read::selects(&options);
+    let page_bytes = if is_all_near { NEAR_PAGE_BYTES } else { PAGE_BYTES };
     let pages = Pages::in_turn(target, &options, page_bytes).await?;
-    let mut listing = Listing { app: app.clone(), pages, list: List::new(target.resource, view) };
-    let (mut pieces, mut bytes, mut held) = (Vec::new(), 0, call.account.hold(0));
-    while (bytes < GZIP_BYTES_MIN || !is_streamed)
-        && let Some(page) = listing.next().await.inspect_err(note)?
-    {
+    let is_zipped = accepts_gzip(&call.headers);
+    let (list, gzip) = (List::new(target.resource, view), is_zipped.then(LazyCell::default));
+    let mut listing = Listing { app: app.clone(), pages, list, gzip, tail: Bytes::new() };
+    let (mut pieces, mut held) = (Vec::new(), call.account.hold(0));
+    while !listing.pages.is_done() && (listing.is_short() || !is_streamed) {
+        let page = listing.next().await.inspect_err(note)?;
         held.grow_alone(page.bytes())?;
-        bytes += page.bytes();
         pieces.push(page);
     }
-    let [head, tail] = listing.list.frame(listing.pages.metadata(), bytes)?.map(Rope::from);
-    pieces.insert(0, head);
-    if listing.pages.is_done() && bytes < GZIP_BYTES_MIN {
-        pieces.push(tail);
-        return Ok(joined(view, pieces));
+    held.grow_alone(listing.list.pending())?;
+    if listing.is_short() {
+        return whole(listing.list, view, listing.pages.metadata());
     }
-    if !listing.pages.is_done() {
-        held.grow(page_bytes.saturating_sub(bytes))?;
-    }
+    pieces.insert(0, listing.head()?);
+    let rest = if listing.pages.is_done() {
+        pieces.push(listing.end());
+        None
+    } else {
+        held.grow(page_bytes.saturating_sub(pieces.iter().map(Rope::bytes).sum()))?;
+        Some(listing)
+    };
     let (sender, receiver) = mpsc::channel(1);
-    let is_zipped = accepts_gzip(&call.headers);
-    let zipped = is_zipped.then(|| GzEncoder::new(Vec::new(), flate2::Compression::fast()));
-    let sending = send(pieces, listing, tail, Reader { sender, zipped, account: call.account.clone(), _held: held });
+    let sending = send(pieces, rest, Reader { sender, account: call.account.clone(), _held: held });
     let mut response = reply(http::StatusCode::OK, view.form.encoding.media_type(), Bytes::new());
     *response.body_mut() = in_time(sending, receiver, &call.account, call.deadline);
     if is_zipped {
@@ -196,28 +208,25 @@ fn in_time(
     StreamBody::new(futures::StreamExt::fuse(pieces)).boxed_unsync()
 }
 
-async fn send(pieces: Vec<Rope>, mut listing: Listing, tail: Rope, mut reader: Reader) {
+async fn send(pieces: Vec<Rope>, rest: Option<Listing>, reader: Reader) {
     for piece in pieces {
-        if !reader.send(piece, false).await {
+        if !reader.send(piece).await {
             return;
         }
     }
-    while !listing.pages.is_done()
-        && let Some(page) = large::part(&reader.account, listing.next()).await.transpose()
-    {
-        match page {
-            Ok(page) => {
-                if !reader.send(page, false).await {
-                    return;
-                }
-            }
-            Err(error) => {
-                tracing::warn!(%error, resource = listing.pages.target.resource.name, "a list broke off");
+    if let Some(mut listing) = rest {
+        let resource = listing.pages.target.resource.name;
+        while !listing.pages.is_done() {
+            let page = large::part(&reader.account, listing.next()).await;
+            let Ok(page) = page.inspect_err(|error| tracing::warn!(%error, resource, "a list broke off")) else {
+                return;
+            };
+            if !reader.send(page).await {
                 return;
             }
         }
+        reader.send(listing.end()).await;
     }
-    reader.send(tail, true).await;
     // He may have gone.
     let _ = reader.sender.send(None).await;
 }

@@ -24,6 +24,9 @@ pub struct List {
     items: Vec<u8>,
     /// Stored bytes, each with the place in `items` where it belongs.
     spliced: Vec<(usize, Bytes)>,
+    spliced_bytes: usize,
+    /// Bytes of the items that were taken.
+    taken: usize,
     is_empty: bool,
     transcoder: Transcoder,
 }
@@ -36,16 +39,21 @@ impl List {
             view,
             items: Vec::new(),
             spliced: Vec::new(),
+            spliced_bytes: 0,
+            taken: 0,
             is_empty: true,
             transcoder: Transcoder::default(),
         }
     }
 
-    /// Makes room for objects of so many bytes, unless they are spliced.
-    pub fn reserve(&mut self, bytes: usize) {
-        if !self.view.is_plain() {
-            self.items.reserve(bytes);
-        }
+    /// Bytes of the items that weren't taken yet.
+    pub fn pending(&self) -> usize {
+        self.items.len() + self.spliced_bytes
+    }
+
+    /// Bytes of all items.
+    pub fn bytes(&self) -> usize {
+        self.taken + self.pending()
     }
 
     /// Adds an object that is stored as it is served.
@@ -63,6 +71,7 @@ impl List {
                 let is_typed = self.resource.custom.is_some();
                 let rest = stored::write_head(bytes, revision, is_typed, &mut self.items).map_err(damaged)?;
                 self.spliced.push((self.items.len(), bytes.slice_ref(rest)));
+                self.spliced_bytes += rest.len();
                 return Ok(());
             }
             (Encoding::Yaml, _) => false,
@@ -121,7 +130,7 @@ impl List {
         self.separate();
         match self.view.form.encoding {
             Encoding::Json => serde_json::to_writer(&mut self.items, &item).map_err(Status::internal)?,
-            Encoding::Yaml if self.items.len() > YAML_BYTES_MAX => {
+            Encoding::Yaml if self.bytes() > YAML_BYTES_MAX => {
                 return Err(Status::not_acceptable("the list is too large as YAML; ask for JSON, or for pages"));
             }
             Encoding::Yaml => self.items.put_slice(api::yaml::to_string(&vec![item].into()).as_bytes()),
@@ -146,7 +155,10 @@ impl List {
 
     /// The items that were added since the last time.
     pub fn take(&mut self) -> Rope {
-        let (written, mut from, mut rope) = (Bytes::from(std::mem::take(&mut self.items)), 0, Rope::default());
+        (self.taken, self.spliced_bytes) = (self.bytes(), 0);
+        // Without room to spare, which nobody would count.
+        let written = Bytes::from(std::mem::take(&mut self.items).into_boxed_slice());
+        let (mut from, mut rope) = (0, Rope::default());
         for (at, stored) in self.spliced.drain(..) {
             rope.push(written.slice(from..at));
             rope.push(stored);
@@ -156,11 +168,11 @@ impl List {
         rope
     }
 
-    /// What stands before and behind all items. JSON needn't know how many `bytes` they take, nor wait for them.
+    /// What stands before and behind all items. Only in JSON may more be added afterwards.
     ///
     /// # Errors
     /// 406 if the list has no protobuf form.
-    pub fn frame(&self, mut metadata: Value, bytes: usize) -> Result<[Bytes; 2], Status> {
+    pub fn frame(&self, mut metadata: Value) -> Result<[Bytes; 2], Status> {
         if self.resource.custom.is_some() && self.view.form.shape == Shape::Object && metadata.get("continue").is_none()
         {
             metadata["continue"] = "".into();
@@ -189,7 +201,7 @@ impl List {
                 let protobuf::Envelope { api_version, kind, raw } =
                     protobuf::decode_envelope(&without_items).map_err(Status::internal)?;
                 [
-                    [&protobuf::envelope_start(&api_version, &kind, raw.len() + bytes), raw].concat().into(),
+                    [&protobuf::envelope_start(&api_version, &kind, raw.len() + self.bytes()), raw].concat().into(),
                     protobuf::ENVELOPE_END.into(),
                 ]
             }
@@ -224,7 +236,7 @@ mod tests {
             }
             let read = |mut list: List| {
                 let items = Bytes::from_iter(list.take().flatten());
-                let [head, tail] = list.frame(json!({}), items.len()).expect("a frame");
+                let [head, tail] = list.frame(json!({})).expect("a frame");
                 let whole = [head, items, tail].concat();
                 match encoding {
                     Encoding::Json => serde_json::from_slice(&whole).expect("JSON"),

@@ -27,6 +27,12 @@ impl Rope {
         }
     }
 
+    /// Appends all parts of another.
+    pub fn append(&mut self, mut other: Self) {
+        self.bytes += other.bytes;
+        self.parts.append(&mut other.parts);
+    }
+
     /// How many are left.
     pub fn bytes(&self) -> usize {
         self.bytes
