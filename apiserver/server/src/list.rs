@@ -56,6 +56,7 @@ struct Listing {
     app: Arc<App>,
     pages: Pages,
     list: List,
+    is_streamed: bool,
     /// If its reader takes that. A short list never makes one.
     gzip: Option<LazyCell<Gzip>>,
     /// What stands behind the items, once the head is made.
@@ -66,6 +67,10 @@ impl Listing {
     /// What is to be sent of the next page. Items are zipped while the processor's cache has them; the last few wait for more.
     async fn next(&mut self) -> Result<Rope, Status> {
         let items = self.pages.next(&self.app).await?.unwrap_or_default();
+        // Who waits for a webhook gives up his turn, which is what bounds such pages.
+        if !self.is_streamed && !conversion::has_webhook(&self.pages.target) {
+            self.pages.read_ahead(&self.app);
+        }
         let shown = {
             let (target, served) = (&self.pages.target, conversion::serving(&self.pages.target));
             conversion::straight_or_decoded(&self.app, target, &items, |item| served(&item.value)).await?
@@ -143,7 +148,7 @@ pub(crate) async fn list(app: &Arc<App>, call: &Call, target: &Target) -> Result
     let pages = Pages::in_turn(target, &options, page_bytes).await?;
     let is_zipped = accepts_gzip(&call.headers);
     let (list, gzip) = (List::new(target.resource, view), is_zipped.then(LazyCell::default));
-    let mut listing = Listing { app: app.clone(), pages, list, gzip, tail: Bytes::new() };
+    let mut listing = Listing { app: app.clone(), pages, list, is_streamed, gzip, tail: Bytes::new() };
     let (mut pieces, mut held) = (Vec::new(), call.account.hold(0));
     while !listing.pages.is_done() && (listing.is_short() || !is_streamed) {
         let page = listing.next().await.inspect_err(note)?;

@@ -12,6 +12,7 @@ use apiserver_core::render::{self, View};
 use apiserver_core::{fieldset, storage_form, stored};
 use http::{Response, StatusCode};
 use serde_json::Value;
+use tokio_util::task::AbortOnDropHandle;
 
 use crate::app::App;
 use crate::http::{Body, Call, reply};
@@ -165,6 +166,29 @@ pub(crate) struct Pages {
     left: i64,
     page_bytes: usize,
     page_objects: usize,
+    /// The next page, if that is being read already.
+    ahead: Option<AbortOnDropHandle<Result<Page, StorageError>>>,
+}
+
+/// What is asked for to get a page.
+struct Range {
+    collection: String,
+    keys: [String; 2],
+    bounds: Bounds,
+    revision: i64,
+    may_shrink: bool,
+}
+
+impl Range {
+    async fn read(&self, app: &App) -> Result<Page, StorageError> {
+        let (keys, bounds) = (self.keys.each_ref().map(String::as_str), self.bounds);
+        match cached::page(app, &self.collection, keys, bounds, self.revision).await? {
+            Some(page) => Ok(page),
+            // The little that is left of it would keep the memory of all, and count as little.
+            None if self.may_shrink => app.storage.page(keys, bounds, self.revision).await,
+            None => app.storage.page_in_place(keys, bounds, self.revision).await,
+        }
+    }
 }
 
 impl Pages {
@@ -188,6 +212,7 @@ impl Pages {
             left: 0,
             page_bytes,
             page_objects: page_bytes / USUAL_OBJECT_BYTES,
+            ahead: None,
             prefix,
             token,
         })
@@ -244,20 +269,34 @@ impl Pages {
         Ok(Some(taken))
     }
 
-    async fn read(&self, app: &App) -> Result<Page, Status> {
-        let Self { target, token, .. } = self;
-        let collection = storage_form::prefix(target.resource);
-        let objects = if selects(&self.options) { self.page_objects } else { self.page_objects.min(self.wanted) };
-        let bounds = Bounds { objects, bytes: PAGE_EXCESS_MAX * self.page_bytes };
+    /// Has the next page read while the last is worked on. For who will take it without waiting for a client: it isn't counted.
+    pub(crate) fn read_ahead(&mut self, app: &Arc<App>) {
+        if !self.is_done() {
+            let (app, range) = (app.clone(), self.range());
+            self.ahead = Some(AbortOnDropHandle::new(tokio::spawn(async move { range.read(&app).await })));
+        }
+    }
+
+    async fn read(&mut self, app: &App) -> Result<Page, Status> {
+        let (ahead, range) = (self.ahead.take(), self.range());
+        let Self { target, token, .. } = &*self;
+        let (collection, bounds) = (&range.collection, range.bounds);
         let is_of_pods = collection == hub::PODS;
         let indexed = match is_of_pods && self.revision == 0 && self.start == self.prefix {
             true => Box::pin(indexed::page(app, (target.resource, &self.prefix), &self.options, bounds)).await?,
             false => None,
         };
         let is_of_all = indexed.is_none() && self.start == self.prefix;
-        let page = match indexed {
-            Some(page) => Ok(page),
-            None => self.read_range(app, &collection, bounds).await,
+        let page = match (indexed, ahead) {
+            (Some(page), _) => Ok(page),
+            (None, Some(ahead)) => {
+                // Only where a request waits is it noticed that its time is over, or its client gone.
+                if ahead.is_finished() {
+                    tokio::task::yield_now().await;
+                }
+                ahead.await.map_err(Status::internal)?
+            }
+            (None, None) => range.read(app).await,
         };
         let page = match page {
             Err(StorageError::Compacted) => return Err(page::expired(token.as_ref())),
@@ -276,20 +315,20 @@ impl Pages {
             indexed::listed(app, &self.options, &page);
         }
         if is_of_all {
-            cached::listed(app, &collection, &page);
+            cached::listed(app, collection, &page);
             app.seats.note_size(target.resource.group, target.resource.name, &target.namespace, page.count);
         }
         Ok(page)
     }
 
-    async fn read_range(&self, app: &App, collection: &str, bounds: Bounds) -> Result<Page, StorageError> {
-        let range = [self.start.as_str(), &self.end];
-        let may_shrink = selects(&self.options) || conversion::is_seen_otherwise(&self.target);
-        match cached::page(app, collection, range, bounds, self.revision).await? {
-            Some(page) => Ok(page),
-            // The little that is left of it would keep the memory of all, and count as little.
-            None if may_shrink => app.storage.page(range, bounds, self.revision).await,
-            None => app.storage.page_in_place(range, bounds, self.revision).await,
+    fn range(&self) -> Range {
+        let objects = if selects(&self.options) { self.page_objects } else { self.page_objects.min(self.wanted) };
+        Range {
+            collection: storage_form::prefix(self.target.resource),
+            keys: [self.start.clone(), self.end.clone()],
+            bounds: Bounds { objects, bytes: PAGE_EXCESS_MAX * self.page_bytes },
+            revision: self.revision,
+            may_shrink: selects(&self.options) || conversion::is_seen_otherwise(&self.target),
         }
     }
 
