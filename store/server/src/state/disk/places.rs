@@ -72,12 +72,12 @@ impl Disk {
         let mut found = vec![None; ats.len()];
         self.each_in(RECORDS, ats, &mut |at, record| found[at] = place(record))?;
         let (mut window, mut others) = (Window::default(), Vec::new());
-        for (at, found) in found.into_iter().enumerate() {
-            let Some(found) = found else {
+        for (at, place) in found.iter().enumerate() {
+            let Some(place) = place else {
                 others.push(at);
                 continue;
             };
-            match window.read(&self.values, &found) {
+            match window.read_before(&self.values, place, &found[at + 1..]) {
                 Ok(value) => take(at, value),
                 // It has moved meanwhile.
                 Err(error) if error.kind() == ErrorKind::NotFound => others.push(at),

@@ -1,6 +1,6 @@
 //! Values that lie close to each other in a segment, read together.
 
-use std::io::Result;
+use std::io::{ErrorKind, Result};
 use std::os::unix::fs::FileExt as _;
 
 use store_core::wire::ValuePlace;
@@ -17,7 +17,10 @@ const NEAR_BYTES: u64 = 16 << 10;
 pub(in crate::state) struct Window {
     segment: u64,
     from: u64,
+    /// It only grows, as each byte more is zeroed first.
     bytes: Vec<u8>,
+    /// How many of them were read.
+    filled: usize,
     /// Where the last value ended.
     end: u64,
 }
@@ -28,37 +31,82 @@ impl Window {
     /// # Errors
     /// As of [`ValueLog::read`].
     pub(in crate::state) fn read(&mut self, values: &ValueLog, place: &ValuePlace) -> Result<&[u8]> {
-        let (length, end) = (place.value_bytes as usize, place.offset.saturating_add(u64::from(place.value_bytes)));
+        let is_near = place.segment == self.segment && place.offset.wrapping_sub(self.end) < NEAR_BYTES;
+        self.read_on(values, place, || if is_near { BYTES } else { 0 })
+    }
+
+    /// The same for who knows what he will read `later`: nothing is guessed.
+    ///
+    /// # Errors
+    /// As of [`ValueLog::read`].
+    pub(in crate::state) fn read_before(
+        &mut self,
+        values: &ValueLog,
+        place: &ValuePlace,
+        later: &[Option<ValuePlace>],
+    ) -> Result<&[u8]> {
+        self.read_on(values, place, || run_bytes(place, later))
+    }
+
+    /// If the value isn't here yet, `ahead` says how many bytes from its beginning are worth reading.
+    fn read_on(&mut self, values: &ValueLog, place: &ValuePlace, ahead: impl Fn() -> usize) -> Result<&[u8]> {
+        let length = place.value_bytes as usize;
+        self.end = end_of(place);
         let is_there =
-            place.segment == self.segment && place.offset >= self.from && end <= self.from + self.bytes.len() as u64;
+            place.segment == self.segment && place.offset >= self.from && self.end - self.from <= self.filled as u64;
         if !is_there {
-            let is_near = place.segment == self.segment && place.offset.wrapping_sub(self.end) < NEAR_BYTES;
-            self.bytes.resize(if is_near { length.max(BYTES) } else { length }, 0);
-            (self.segment, self.from) = (place.segment, place.offset);
-            let read = self.fill(values, length);
-            if read.is_err() {
-                self.bytes.clear();
-            }
-            read?;
+            (self.segment, self.from, self.filled) = (place.segment, place.offset, 0);
+            self.fill(values, ahead().max(length))?;
         }
-        self.end = end;
         let begin = (place.offset - self.from) as usize;
-        let value = &self.bytes[begin..begin + length];
+        let value = self.bytes[..self.filled].get(begin..begin + length).ok_or(ErrorKind::UnexpectedEof)?;
         check(place, value)?;
         Ok(value)
     }
 
-    /// Reads as much as there is of it, and `wanted` bytes at least.
+    /// Reads so many bytes, or as many as there are.
     fn fill(&mut self, values: &ValueLog, wanted: usize) -> Result<()> {
         let file = values.file(self.segment)?;
-        let mut done = 0;
-        while done < self.bytes.len() {
-            match file.read_at(&mut self.bytes[done..], self.from + done as u64)? {
+        self.bytes.resize(self.bytes.len().max(wanted), 0);
+        while self.filled < wanted {
+            match file.read_at(&mut self.bytes[self.filled..wanted], self.from + self.filled as u64)? {
                 0 => break,
-                read => done += read,
+                read => self.filled += read,
             }
         }
-        self.bytes.truncate(done);
-        if done < wanted { Err(std::io::ErrorKind::UnexpectedEof.into()) } else { Ok(()) }
+        Ok(())
+    }
+}
+
+fn end_of(place: &ValuePlace) -> u64 {
+    place.offset.saturating_add(place.value_bytes.into())
+}
+
+/// From a value's beginning to the end of the last that is to be read with it.
+fn run_bytes(first: &ValuePlace, later: &[Option<ValuePlace>]) -> usize {
+    let mut end = end_of(first);
+    for next in later.iter().flatten() {
+        let is_near = next.segment == first.segment && next.offset.checked_sub(end).is_some_and(|gap| gap < NEAR_BYTES);
+        if !is_near || end_of(next) - first.offset > BYTES as u64 {
+            break;
+        }
+        end = end_of(next);
+    }
+    (end - first.offset) as usize
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_run_ends_before_a_gap_another_segment_or_too_many_bytes() {
+        let at = |segment, offset| Some(ValuePlace { segment, offset, value_bytes: 1000, crc: 0 });
+        let first = at(1, 500).expect("a place");
+        for other in [at(1, 3000 + NEAR_BYTES), at(2, 3000), at(1, 0)] {
+            assert_eq!(run_bytes(&first, &[None, at(1, 2000), other, at(1, 4000)]), 2500);
+        }
+        let dense = Vec::from_iter((1..200).map(|number| at(1, 500 + 1000 * number)));
+        assert_eq!(run_bytes(&first, &dense), BYTES / 1000 * 1000);
     }
 }
