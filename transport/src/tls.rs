@@ -9,7 +9,7 @@ use std::sync::{Arc, LazyLock};
 
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
-use rustls::{ClientConfig, ServerConfig};
+use rustls::{CipherSuite, ClientConfig, ServerConfig};
 
 pub use self::authorities::{Authorities, Distrust, Role};
 pub use self::handshake::{Clients, Trust};
@@ -103,13 +103,26 @@ pub fn pair(cert: &Pem, own: &Pem) -> Result<Arc<SingleCertAndKey>, TlsError> {
 /// # Errors
 /// As [`identity`].
 pub fn server(clients: Clients, (cert, key): (&Path, &Path)) -> Result<Arc<ServerConfig>, TlsError> {
-    let mut server = ServerConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()))
+    let mut provider = rustls::crypto::ring::default_provider();
+    // This order counts only in `suited`.
+    provider.cipher_suites.sort_by_key(|suite| suite.suite() != CipherSuite::TLS13_AES_128_GCM_SHA256);
+    let mut server = ServerConfig::builder_with_provider(Arc::new(provider))
         .with_safe_default_protocol_versions()
         .map_err(settings)?
         .with_client_cert_verifier(Arc::new(clients))
         .with_cert_resolver(identity(cert, key)?);
     server.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
     Ok(Arc::new(server))
+}
+
+/// A [`server`] for a client who offers these suites. Who likes AES-256 best, as OpenSSL and rustls do, gets AES-128 if he has it: ten
+/// rounds instead of fourteen. Who begins with ChaCha has no AES in his processor, and gets that. Source: Go `crypto/tls`, `aesgcmPreferred`.
+#[must_use]
+pub fn suited(mut server: Arc<ServerConfig>, offered: &[CipherSuite]) -> Arc<ServerConfig> {
+    if offered.first() == Some(&CipherSuite::TLS13_AES_256_GCM_SHA384) {
+        Arc::make_mut(&mut server).ignore_client_order = true;
+    }
+    server
 }
 
 /// The client's side, with a certificate of its own if one is given.

@@ -123,7 +123,8 @@ async fn handshake(app: &App, place: &Arc<Place>, stream: TcpStream) -> std::io:
     let greeted = LazyConfigAcceptor::new(Acceptor::default(), pace(stream, move || own.reads())).await?;
     // What costs is the answer to that.
     place.await_handshake().await;
-    greeted.into_stream(app.certificates.server()).await
+    let server = transport::tls::suited(app.certificates.server(), greeted.client_hello().cipher_suites());
+    greeted.into_stream(server).await
 }
 
 /// Refuses a request at once. If its connection stayed, these refusals would be the flood.

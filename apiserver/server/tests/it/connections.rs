@@ -60,6 +60,18 @@ fn after_a_401_a_client_of_http2_is_to_connect_anew() {
     assert_eq!([connections("s3cret"), connections("guessed")], ["10", "11"].map(|text| Ok(text.to_owned())));
 }
 
+#[test]
+fn the_cipher_is_the_one_that_go_would_choose() {
+    let cluster = Cluster::start();
+    let [short, long, chacha] = ["TLS_AES_128_GCM_SHA256", "TLS_AES_256_GCM_SHA384", "TLS_CHACHA20_POLY1305_SHA256"];
+    for (offered, chosen) in [(&[long, chacha, short][..], short), (&[chacha, short], chacha), (&[long], long)] {
+        let url = format!("https://{}/livez", cluster.address);
+        let told = Command::new("curl").args(["-skv", "--tls13-ciphers", &offered.join(":"), &url]).output();
+        let told = String::from_utf8(told.expect("curl").stderr).expect("text");
+        assert!(told.contains(&format!("using TLSv1.3 / {chosen}")), "{told}");
+    }
+}
+
 /// A frame of HTTP/2 (RFC 9113 §4.1).
 fn frame(kind: u8, flags: u8, stream: u32, payload: &[u8]) -> Vec<u8> {
     let length = u32::try_from(payload.len()).expect("short").to_be_bytes();
