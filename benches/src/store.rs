@@ -179,6 +179,10 @@ pub async fn measure<T>(args: &Args, look: impl Fn() -> T) -> Result<(Outcome, T
             println!("writing {} keys of {} bytes", args.key_space, args.value_size);
         }
         load::prepare(&load, &channels).await.context("writing the keys to work on")?;
+        if args.serializable {
+            // A follower may not have applied the last keys yet; behind the linearizable read of a new connection it has.
+            connect(args).await?;
+        }
     }
     let watching = match args.workload {
         // As many connections again.
