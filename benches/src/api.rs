@@ -24,6 +24,8 @@ pub use objects::pod;
 
 /// Times are told in microseconds, up to a minute.
 const TIME_MAX: u64 = 60_000_000;
+/// Clients that make the objects which are then read.
+const MAKERS: u16 = 32;
 
 /// What clients ask for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
@@ -36,6 +38,8 @@ pub enum Workload {
     List,
     /// Reads all of --objects pods at once.
     ListAll,
+    /// Reads all of --objects pods as the first events of a watch, as informers begin since client-go 1.35.
+    Inform,
     /// Lists --objects pods by a label that none has.
     Select,
     /// Lists the 30 pods of a node, as its agent does, among --objects.
@@ -88,9 +92,15 @@ pub struct Args {
     /// In place of pods, and of what is watched, objects of a definition that is made for it and changed once
     #[arg(long)]
     pub custom: bool,
+    /// So many pods that follow each other are alike, as the replicas of one controller; else all are
+    #[arg(long, value_parser = clap::value_parser!(u64).range(1..))]
+    pub replicas: Option<u64>,
     /// What answers are asked for as; watchers get JSON
     #[arg(long, value_enum, default_value_t = Form::Json)]
     pub form: Form,
+    /// Asks as Go's clients do, by HTTP/2 and for gzip, unless it is for `watch`. Answers aren't unzipped
+    #[arg(long)]
+    pub as_go: bool,
     /// Changes a second that watchers are told of
     #[arg(long, default_value_t = 100, value_parser = clap::value_parser!(u64).range(1..=100_000))]
     pub rate: u64,
@@ -171,6 +181,7 @@ async fn run_and_print(args: &Args) -> Result<()> {
 }
 
 async fn measure(place: &Arc<Place>, args: &Args) -> Result<Outcome> {
+    ensure!(args.as_go || args.workload != Workload::Inform, "only in HTTP/2 can a watch be given up: add --as-go");
     if args.custom {
         ensure!(args.workload != Workload::Apply, "only Deployments are applied: leave out --custom");
         ensure!(args.workload != Workload::OfNode, "only pods have nodes: leave out --custom");
@@ -187,7 +198,9 @@ async fn measure(place: &Arc<Place>, args: &Args) -> Result<Outcome> {
         println!("making {} objects", args.objects);
         let ask = |args: &Args, number: u64| objects::create(args, "there", number);
         let limits = (args.objects, Duration::from_secs(3600));
-        load(place, args, limits, ask).await.context("making the objects that are read")?;
+        load(place, &Args { clients: MAKERS, ..args.clone() }, limits, ask)
+            .await
+            .context("making the objects that are read")?;
     }
     load(place, args, (args.total, Duration::from_secs(args.seconds)), objects::request).await
 }
@@ -201,7 +214,8 @@ async fn load(
 ) -> Result<Outcome> {
     let mut connections = Vec::new();
     for _ in 0..args.clients {
-        connections.push(Connection::open(place).await.context("connecting")?.accepting(args.form.media_type()));
+        let connection = if args.as_go { Connection::as_go(place).await } else { Connection::open(place).await };
+        connections.push(connection.context("connecting")?.accepting(args.form.media_type()));
     }
     let (next, begun) = (Arc::new(AtomicU64::new(0)), Instant::now());
     let mut clients = JoinSet::new();

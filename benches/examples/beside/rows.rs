@@ -38,6 +38,10 @@ const fn rate(must: f64) -> Figure {
     Figure { what: "answers", unit: "/s", key: "rate", more_is_better: true, must }
 }
 
+const fn median(must: f64) -> Figure {
+    Figure { what: "median", unit: "ms", key: "p50_ms", more_is_better: false, must }
+}
+
 const fn pods(must: f64) -> Figure {
     Figure { what: "pods", unit: "/s", key: "pods_per_second", more_is_better: true, must }
 }
@@ -61,7 +65,7 @@ const fn workload(name: &'static str, load: &'static str, theirs: &'static str, 
     Row { name, load, theirs, wrk: None, members: 3, figures }
 }
 
-pub(crate) const ROWS: [Row; 26] = [
+pub(crate) const ROWS: [Row; 31] = [
     row("create pods, 32 clients", "api create --clients 32 --seconds 10", 1, &[rate(4.0)]),
     row("create pods, our store three members", "api create --clients 32 --seconds 10", 3, &[rate(2.5)]),
     row("read a pod, 32 clients", "api get --clients 32 --seconds 10", 1, &[rate(6.0)]),
@@ -81,7 +85,32 @@ pub(crate) const ROWS: [Row; 26] = [
         "list 17,000 pods",
         "api list-all --objects 17000 --clients 1 --total 9 --seconds 60",
         1,
-        &[Figure { what: "median", unit: "ms", key: "p50_ms", more_is_better: false, must: 5.0 }, MEMORY],
+        &[median(5.0), MEMORY],
+    ),
+    row("as client-go: read a pod", "api get --as-go --form protobuf --seconds 5", 1, &[rate(1.0)]),
+    row(
+        "as client-go: list 500 pods",
+        "api list --as-go --form protobuf --replicas 10 --clients 8 --seconds 5",
+        1,
+        &[rate(1.0)],
+    ),
+    row(
+        "as client-go: list 17,000 pods",
+        "api list-all --as-go --form protobuf --replicas 10 --objects 17000 --clients 1 --total 9",
+        1,
+        &[median(1.0)],
+    ),
+    row(
+        "as client-go: be informed of 17,000 pods",
+        "api inform --as-go --form protobuf --replicas 10 --objects 17000 --clients 1 --total 9",
+        1,
+        &[median(1.0)],
+    ),
+    row(
+        "as kubectl: list 500 pods",
+        "api list --as-go --form table --replicas 10 --clients 8 --seconds 5",
+        1,
+        &[rate(1.0)],
     ),
     row("apply a Deployment, 32 clients", "api apply --clients 32 --seconds 10", 1, &[rate(1.0)]),
     watchers("1,000 watchers of 1,000/s, theirs of 50/s", "api watch --clients 1000 --seconds 5 --rate 1000"),

@@ -10,6 +10,9 @@ use super::{Args, Workload, custom};
 /// A label of all that is made here.
 const LABEL: &str = "bench=api";
 pub(super) const APPLY: &str = "application/apply-patch+yaml";
+/// The query of a watch that begins with all there is (KEP-3157).
+pub(super) const INITIAL_EVENTS: &str =
+    "watch=true&sendInitialEvents=true&resourceVersionMatch=NotOlderThan&allowWatchBookmarks=true&timeoutSeconds=60";
 
 pub(crate) struct Request {
     pub(crate) method: Method,
@@ -90,6 +93,14 @@ pub fn pod(name: &str) -> String {
 /// Makes a pod, or a custom object like it.
 pub(super) fn create(args: &Args, name: &str, number: u64) -> Request {
     let mut body = pod(&format!("{name}-{number}"));
+    if let Some(replicas) = args.replicas {
+        let set = number / replicas;
+        body = body.replace("SETTING", &format!("S{set}")).replace("web", &format!("w{set}"));
+        body =
+            body.replace(":8080", &format!(":{}", 1024 + set % 9000)).replace("100m", &format!("{}m", 1 + set % 900));
+        // As the volume of a pod's token, it has another name in each.
+        body = body.replace(r#""config""#, &format!(r#""c{number}""#));
+    }
     if args.custom {
         let typed = |version: &str, kind: &str| format!(r#"{{"apiVersion":"{version}","kind":"{kind}","#);
         body = body.replacen(&typed("v1", "Pod"), &typed(custom::API_VERSION, custom::KIND), 1);
@@ -133,6 +144,7 @@ pub(super) fn request(args: &Args, number: u64) -> Request {
         Workload::Get => read(format!("{there}/there-{}", number % args.objects)),
         Workload::List => read(format!("{there}?limit=500")),
         Workload::ListAll => read(there),
+        Workload::Inform => read(format!("{there}?{INITIAL_EVENTS}")),
         Workload::Select => read(format!("{there}?labelSelector=app%3Dother")),
         Workload::OfNode => {
             read(format!("/api/v1/pods?resourceVersion=0&fieldSelector=spec.nodeName%3D{}", node(args, number)))
