@@ -167,6 +167,11 @@ pub fn discovery(accept: &str) -> Discovery {
     Discovery::Plain
 }
 
+/// Picks the encoding of discovery that isn't aggregated, which has no other shape. JSON is for who takes none.
+pub fn listing(accept: &str) -> Encoding {
+    first_form(accept, |_, form| form.shape == Shape::Object).map_or(Encoding::Json, |form| form.encoding)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

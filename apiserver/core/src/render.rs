@@ -134,6 +134,22 @@ pub fn encode(encoding: Encoding, tree: &Value) -> Result<Rendered, Status> {
     Ok(Rendered { content_type: encoding.media_type().to_owned(), body: body.into() })
 }
 
+/// Encodes a document of discovery that isn't aggregated. Those of the core group name no version, nor does their envelope.
+///
+/// # Errors
+/// 500 if it isn't what its kind says.
+///
+/// Source: apiserver `pkg/endpoints/discovery/util.go`.
+pub fn listing(encoding: Encoding, document: &Value) -> Result<Rendered, Status> {
+    let kind = meta::text(document, "/kind");
+    let Some(ty) = kind_type("", "v1", kind).filter(|_| encoding == Encoding::Protobuf) else {
+        return encode(encoding, document);
+    };
+    let message = api::protobuf::encode(ty, document).map_err(Status::internal)?;
+    let body = api::protobuf::encode_envelope(meta::text(document, "/apiVersion"), kind, &message);
+    Ok(Rendered { content_type: encoding.media_type().to_owned(), body: body.into() })
+}
+
 /// Encodes a tree as protobuf in Kubernetes' envelope.
 ///
 /// # Errors

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use api::status::Status;
 use apiserver_core::discovery::Offer;
 use apiserver_core::fairness::census;
-use apiserver_core::negotiate::{self, Discovery, Encoding};
+use apiserver_core::negotiate::{self, Discovery};
 use apiserver_core::options::Query;
 use apiserver_core::render::{self, Rendered};
 use apiserver_core::{discovery, openapi, usage, zpages};
@@ -210,10 +210,9 @@ pub(crate) async fn answer(app: &Arc<App>, call: &Call) -> Result<Response<Body>
     }
 }
 
-/// A document of discovery that isn't aggregated: in YAML for who prefers that, else in JSON.
+/// A document of discovery that isn't aggregated, in the encoding that its reader prefers.
 fn listing(call: &Call, document: &Value) -> Result<Response<Body>, Status> {
-    let is_yaml = negotiate::form(call.header(header::ACCEPT)).is_some_and(|form| form.encoding == Encoding::Yaml);
-    render::encode(if is_yaml { Encoding::Yaml } else { Encoding::Json }, document).map(page)
+    render::listing(negotiate::listing(call.header(header::ACCEPT)), document).map(page)
 }
 
 fn plain(text: String) -> Response<Body> {

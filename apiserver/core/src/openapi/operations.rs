@@ -278,9 +278,9 @@ impl Listing {
         Self { path: path.to_owned(), tag: tag.to_owned(), id: id.to_owned(), answer }
     }
 
-    /// Adds it to a document's paths. None is answered in protobuf, and the version in JSON alone.
+    /// Adds it to a document's paths. The version is answered in JSON alone.
     pub(super) fn add_to(self, paths: &mut Map<String, Value>, dialect: Dialect) {
-        let media = if self.path == "/version/" { MEDIA[..1].to_vec() } else { MEDIA[..2].to_vec() };
+        let media = if self.path == "/version/" { MEDIA[..1].to_vec() } else { MEDIA.to_vec() };
         let operation = Operation {
             method: GET.method,
             action: GET.name,

@@ -73,6 +73,23 @@ fn discovery_is_as_new_as_its_client() {
 }
 
 #[test]
+fn discovery_says_the_same_in_protobuf() {
+    let (cluster, binary) = (Cluster::start(), "application/vnd.kubernetes.protobuf");
+    for path in ["/api", "/api/v1", "/apis", "/apis/apps", "/apis/apps/v1", "/apis/metrics.k8s.io/v1beta1"] {
+        let plain = json_of(&get(&cluster, path, &format!("application/json,{binary}")));
+        let answer = get(&cluster, path, &format!("{binary},application/json"));
+        assert_eq!(told(&answer, "content-type"), binary, "{path}");
+        let envelope = api::protobuf::decode_envelope(answer.body()).expect("an envelope");
+        assert_eq!(envelope.api_version, if path.starts_with("/apis") { "v1" } else { "" }, "{path}");
+        let ty = api::schema::kind_type("", "v1", &envelope.kind).expect("a kind");
+        let read = api::protobuf::decode(ty, envelope.raw).expect("a message");
+        for place in ["/versions", "/groups/0/preferredVersion", "/groupVersion", "/resources/0/verbs"] {
+            assert_eq!(read.pointer(place), plain.pointer(place), "{path} {place}");
+        }
+    }
+}
+
+#[test]
 fn who_excludes_an_unknown_check_is_warned() {
     let cluster = Cluster::start();
     let path = "/livez?exclude=b&exclude=a&exclude=b&exclude=etcd&exclude=log";
