@@ -23,8 +23,8 @@ impl Dialect {
     }
 }
 
-/// Allowed values and defaults by type and field, which the table doesn't have. Source: the documents of kube-apiserver 1.34, which
-/// takes them from markers in Go's comments; a device's taint has had the effect `None` since.
+/// Allowed values and defaults by type and field, and unions by type, which the table doesn't have. Source: the documents of
+/// kube-apiserver 1.34, which takes them from markers in Go's comments; a device's taint has had the effect `None` since.
 const VALUES: &str = include_str!("values.json");
 
 /// Types that all operations or objects refer to.
@@ -165,6 +165,9 @@ fn schema(ty: TypeId, dialect: Dialect, texts: &Descriptions, values: &Value) ->
         .collect();
     if !kinds.is_empty() {
         out.insert("x-kubernetes-group-version-kind".into(), kinds.into());
+    }
+    if let Some(unions) = values[name.as_str()].get("unions") {
+        out.insert("x-kubernetes-unions".into(), unions.clone());
     }
     if ty.is_atomic() {
         out.insert("x-kubernetes-map-type".into(), "atomic".into());
