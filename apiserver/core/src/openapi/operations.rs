@@ -156,7 +156,7 @@ impl Served<'_> {
             action: action.name,
             id: self
                 .id(action.id, &format!("{}{what}", if action.verb == DELETE_ALL.verb { "Collection" } else { "" })),
-            query: action.query.split_whitespace().chain(["pretty"]).collect(),
+            query: query(action),
             // kubectl merges strategically where this says that it can.
             consumes: match action.method {
                 "patch" => known(&PATCH_MEDIA),
@@ -178,8 +178,13 @@ impl Served<'_> {
             }),
             codes: action.codes,
         };
-        if action.verb == "list" && is_built_in {
-            operation.produces.extend(WATCH_MEDIA);
+        // Of a custom resource Kubernetes says other things than it does. Source: apiextensions-apiserver's `openapi/builder`.
+        match (action.verb, is_built_in) {
+            ("list", true) => operation.produces.extend(WATCH_MEDIA),
+            ("get", false) => operation.query.push("resourceVersion"),
+            ("patch", false) => operation.codes = &[],
+            ("deletecollection", false) => (operation.query, operation.body) = (query(&LIST), None),
+            _ => {}
         }
         if self.resource.subresource == Some("log") {
             operation.produces.push("text/plain");
@@ -340,6 +345,10 @@ impl Operation {
         }
         responses
     }
+}
+
+fn query(action: &Action) -> Vec<&'static str> {
+    action.query.split_whitespace().chain(["pretty"]).collect()
 }
 
 fn required(mut part: Value, is_required: bool) -> Value {
