@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde_json::{Map, Value, json};
 
 const PREFIX: &str = "#/definitions/";
+const KINDS: &str = "x-kubernetes-group-version-kind";
 
 /// What a whole document says of one group version: its paths, and the definitions that these need.
 pub fn part(document: &Value, group: &str, version: &str) -> Value {
@@ -24,7 +25,7 @@ pub fn part(document: &Value, group: &str, version: &str) -> Value {
     }
     // Kinds that no path names are there for clients that look for them.
     let is_kind = |definition: &Value| {
-        let kinds = definition["x-kubernetes-group-version-kind"].as_array();
+        let kinds = definition[KINDS].as_array();
         kinds.is_some_and(|kinds| kinds.iter().any(|kind| kind["group"] == group && kind["version"] == version))
     };
     for (name, definition) in entries(document, "definitions").filter(|(_, definition)| is_kind(definition)) {
@@ -58,7 +59,7 @@ fn references(part: &Value, found: &mut BTreeSet<String>) {
 }
 
 /// Adds another server's part. A definition that has another meaning here is called otherwise, with `_v2` behind its name;
-/// a path that there is already stays.
+/// a path that there is already stays, and so does the definition of a kind.
 pub(super) fn add(document: &mut Value, part: &Value) {
     let mut renamed = BTreeMap::new();
     for (name, definition) in entries(part, "definitions") {
@@ -68,12 +69,17 @@ pub(super) fn add(document: &mut Value, part: &Value) {
             renamed.insert(name.clone(), other.unwrap_or_default());
         }
     }
+    let kinds = entries(document, "definitions").filter_map(|(_, definition)| definition[KINDS].as_array());
+    let taken: BTreeSet<String> = kinds.flatten().map(Value::to_string).collect();
     for field in ["definitions", "paths"] {
         let Some(all) = document[field].as_object_mut() else { continue };
         for (name, value) in entries(part, field) {
             let (mut value, name) =
                 (value.clone(), renamed.get(name).filter(|_| field == "definitions").unwrap_or(name));
             rename(&mut value, &renamed);
+            if let Some(kinds) = value.get_mut(KINDS).and_then(Value::as_array_mut) {
+                kinds.retain(|kind| !taken.contains(&kind.to_string()));
+            }
             all.entry(name.clone()).or_insert(value);
         }
     }
@@ -113,6 +119,14 @@ mod tests {
         let names = |field: &str| entries(&part, field).map(|(name, _)| name.clone()).collect::<Vec<_>>();
         assert_eq!(names("paths"), ["/apis/sea.example/v1/boats"]);
         assert_eq!(names("definitions"), ["Boat", "Meta", "Sail"]);
+    }
+
+    #[test]
+    fn no_kind_is_defined_twice() {
+        let [core, own] = ["", "sea.example"].map(|group| json!({"group": group, "version": "v1", "kind": "Options"}));
+        let mut document = json!({"paths": {}, "definitions": {"Options": {KINDS: [core]}}});
+        add(&mut document, &json!({"definitions": {"Options": {KINDS: [core, own]}}}));
+        assert_eq!(document["definitions"], json!({"Options": {KINDS: [core]}, "Options_v2": {KINDS: [own]}}));
     }
 
     #[test]
