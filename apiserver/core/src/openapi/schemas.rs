@@ -132,6 +132,18 @@ pub(super) fn kind(group: &str, version: &str, kind: &str) -> Value {
     json!({"group": group, "version": version, "kind": kind})
 }
 
+/// The kinds that a type is the body of. One that is of any group (DeleteOptions) is named in all that kube-apiserver knows, served
+/// or not: the table's but for discovery's, and two of which the table has no types.
+fn kinds_of(ty: TypeId) -> Vec<Value> {
+    let [["*", _, name]] = ty.gvks() else {
+        return ty.gvks().iter().map(|[group, version, name]| kind(group, version, name)).collect();
+    };
+    let all = TypeId::all().flat_map(TypeId::gvks).map(|[group, version, _]| (*group, *version));
+    let mut all: BTreeSet<_> = all.filter(|(group, _)| !matches!(*group, "*" | "apidiscovery.k8s.io")).collect();
+    all.extend([("apiextensions.k8s.io", "v1beta1"), ("apiregistration.k8s.io", "v1beta1")]);
+    all.into_iter().map(|(group, version)| kind(group, version, name)).collect()
+}
+
 fn referred(element: Element) -> Option<TypeId> {
     match element {
         Element::Ref(ty) | Element::SchemaOrArray(ty) | Element::SchemaOrBool(ty) | Element::SchemaOrStrings(ty) => {
@@ -156,13 +168,7 @@ fn schema(ty: TypeId, dialect: Dialect, texts: &Descriptions, values: &Value) ->
     if !required.is_empty() {
         out.insert("required".into(), required.into());
     }
-    // A type that is the body of any kind (DeleteOptions) isn't one kind's own.
-    let kinds: Vec<Value> = ty
-        .gvks()
-        .iter()
-        .filter(|[group, _, _]| *group != "*")
-        .map(|[group, version, name]| kind(group, version, name))
-        .collect();
+    let kinds = kinds_of(ty);
     if !kinds.is_empty() {
         out.insert("x-kubernetes-group-version-kind".into(), kinds.into());
     }
