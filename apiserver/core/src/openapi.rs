@@ -32,7 +32,7 @@ pub use merged::part;
 pub(crate) use schemas::Dialect;
 
 /// Bumped when the documents change though the table doesn't.
-const REVISION: &str = "11";
+const REVISION: &str = "12";
 
 /// The hash in a document's URL and ETag: it changes when the program's documents may have, and with the custom resources in it.
 pub fn hash(document: &str, customs: &[Arc<Version>]) -> String {
@@ -122,6 +122,7 @@ fn parts<'a>(
         let Some((ty, of)) = resource.ty.zip(of) else { continue };
         Served { resource, of, body: ty.full_name(), list: schemas::list_name(ty) }.add_to(&mut paths, dialect);
         bodies.insert(ty);
+        bodies.extend(type_named(schemas::WATCH_EVENT).filter(|_| resource.has_verb("watch")));
         listed.extend(resource.has_verb("list").then_some(ty));
     }
     bodies.extend(listings.iter().filter_map(|listing| type_named(listing.answer)));

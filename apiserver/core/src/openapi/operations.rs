@@ -1,12 +1,11 @@
 //! Paths and operations of the served resources and of discovery. Generators of clients name their functions by these.
 //!
-//! Absences: the deprecated paths under `/watch`.
 //! Source: apiserver `pkg/endpoints/installer.go` registerResourceHandlers, `pkg/endpoints/openapi/openapi.go`.
 
 use api::resources::Resource;
 use serde_json::{Map, Value, json};
 
-use super::schemas::{DELETE_OPTIONS, Dialect, PATCH, STATUS, reference};
+use super::schemas::{DELETE_OPTIONS, Dialect, PATCH, STATUS, WATCH_EVENT, reference};
 use crate::kinds;
 
 /// A resource or subresource, and the names of its schemas.
@@ -42,6 +41,8 @@ const LIST: Action = Action {
         sendInitialEvents timeoutSeconds watch",
     codes: &[],
 };
+const WATCH: Action = Action { verb: "watch", name: "watch", id: "watch", ..LIST };
+const WATCH_ALL: Action = Action { name: "watchlist", ..WATCH };
 const CREATE: Action =
     Action { method: "post", verb: "create", name: "post", id: "create", query: WRITE_QUERY, codes: &["201", "202"] };
 const DELETE_ALL: Action = Action {
@@ -107,7 +108,8 @@ impl Served<'_> {
     pub(super) fn add_to(&self, paths: &mut Map<String, Value>, dialect: Dialect) {
         let Resource { group, version, name, namespaced, subresource, .. } = *self.resource;
         let root = format!("/{}", super::path_of(group, version));
-        let collection = format!("{root}{}/{name}", if namespaced { "/namespaces/{namespace}" } else { "" });
+        let scope = if namespaced { "/namespaces/{namespace}" } else { "" };
+        let collection = format!("{root}{scope}/{name}");
         let what = format!(
             "{}{}{}",
             if namespaced { "Namespaced" } else { "" },
@@ -116,7 +118,9 @@ impl Served<'_> {
         );
         let of = |actions: &[Action], what: &str| -> Vec<Operation> {
             let served = actions.iter().filter(|action| self.resource.has_verb(action.verb));
-            served.map(|action| self.operation(action, what, dialect)).collect()
+            // The deprecated paths under `/watch` aren't told of a custom resource.
+            let told = served.filter(|action| action.verb != WATCH.verb || self.of.custom.is_none());
+            told.map(|action| self.operation(action, what, dialect)).collect()
         };
         let mut add = |path: String, operations: Vec<Operation>| {
             if !operations.is_empty() {
@@ -129,8 +133,12 @@ impl Served<'_> {
             None => {
                 add(collection, of(&[LIST, CREATE, DELETE_ALL], &what));
                 add(one, of(&[GET, UPDATE, CHANGE, DELETE], &what));
+                add(format!("{root}/watch{scope}/{name}"), of(&[WATCH_ALL], &format!("{what}List")));
+                add(format!("{root}/watch{scope}/{name}/{{name}}"), of(&[WATCH], &what));
                 if namespaced {
-                    add(format!("{root}/{name}"), of(&[LIST], &format!("{}ForAllNamespaces", self.of.kind)));
+                    let kind = self.of.kind;
+                    add(format!("{root}/{name}"), of(&[LIST], &format!("{kind}ForAllNamespaces")));
+                    add(format!("{root}/watch/{name}"), of(&[WATCH_ALL], &format!("{kind}ListForAllNamespaces")));
                 }
             }
             Some("log") => add(format!("{one}/log"), of(&[LOG], &what)),
@@ -172,6 +180,7 @@ impl Served<'_> {
             produces: known(&MEDIA),
             answer: named(match action.verb {
                 "list" => &self.list,
+                "watch" => WATCH_EVENT,
                 "delete" if kinds::is_shown_when_gone(self.resource) => &self.body,
                 "delete" | "deletecollection" => STATUS,
                 _ => &self.body,
@@ -180,7 +189,7 @@ impl Served<'_> {
         };
         // Of a custom resource Kubernetes says other things than it does. Source: apiextensions-apiserver's `openapi/builder`.
         match (action.verb, is_built_in) {
-            ("list", true) => operation.produces.extend(WATCH_MEDIA),
+            ("list" | "watch", true) => operation.produces.extend(WATCH_MEDIA),
             ("get", false) => operation.query.push("resourceVersion"),
             ("patch", false) => operation.codes = &[],
             ("deletecollection", false) => (operation.query, operation.body) = (query(&LIST), None),

@@ -33,6 +33,9 @@ pub(super) const METADATA: &str = "io.k8s.apimachinery.pkg.apis.meta.v1.ObjectMe
 pub(super) const STATUS: &str = "io.k8s.apimachinery.pkg.apis.meta.v1.Status";
 const LIST_METADATA: &str = "io.k8s.apimachinery.pkg.apis.meta.v1.ListMeta";
 
+/// What a watch sends.
+pub(super) const WATCH_EVENT: &str = "io.k8s.apimachinery.pkg.apis.meta.v1.WatchEvent";
+
 /// Types without fields, which clients know by name.
 pub(super) const PATCH: &str = "io.k8s.apimachinery.pkg.apis.meta.v1.Patch";
 const QUANTITY: &str = "io.k8s.apimachinery.pkg.api.resource.Quantity";
@@ -159,7 +162,9 @@ fn schema(ty: TypeId, dialect: Dialect, texts: &Descriptions, values: &Value) ->
         let schema = property(field, dialect, &values[format!("{name} {}", field.name)]);
         (field.name.to_owned(), described(schema, texts.of_field(&name, field.name)))
     };
-    let properties: Map<String, Value> = ty.fields().iter().map(property).collect();
+    // The table gives every kind the fields that name it, but an event of a watch has none.
+    let fields = ty.fields().iter().filter(|field| name != WATCH_EVENT || !matches!(field.name, "apiVersion" | "kind"));
+    let properties: Map<String, Value> = fields.map(property).collect();
     out.insert("type".into(), "object".into());
     if !properties.is_empty() {
         out.insert("properties".into(), properties.into());

@@ -42,6 +42,22 @@ fn patches_declare_field_validation() {
 }
 
 #[test]
+fn the_older_paths_of_watches_are_told() {
+    let document = v3(&RuntimeConfig::default(), "", "v1", &[]).expect("served");
+    for (path, action, id) in [
+        ("pods", "watchlist", "watchCoreV1PodListForAllNamespaces"),
+        ("namespaces/{namespace}/pods", "watchlist", "watchCoreV1NamespacedPodList"),
+        ("namespaces/{namespace}/pods/{name}", "watch", "watchCoreV1NamespacedPod"),
+        ("nodes", "watchlist", "watchCoreV1NodeList"),
+    ] {
+        let get = &document["paths"][format!("/api/v1/watch/{path}")]["get"];
+        assert_eq!([&get["x-kubernetes-action"], &get["operationId"]], [action, id]);
+    }
+    assert!(document["paths"].get("/api/v1/watch/componentstatuses").is_none());
+    assert!(document["components"]["schemas"][schemas::WATCH_EVENT]["properties"].get("kind").is_none());
+}
+
+#[test]
 fn merge_keys_are_shown() {
     let document = v3(&RuntimeConfig::default(), "", "v1", &[]).expect("served");
     let containers = &document["components"]["schemas"]["io.k8s.api.core.v1.PodSpec"]["properties"]["containers"];

@@ -87,7 +87,7 @@ fn note_schemas(dialect: &str, schemas: &Value, answers: &mut Answers) {
 
 fn note_operations(dialect: &str, document: &Value, answers: &mut Answers) {
     let is_group = |path: &str| path.ends_with('/') && path.matches('/').count() <= 3 && !path.starts_with("/.");
-    // Ours has no paths under `/watch`, and none of the keys of service accounts.
+    // The paths under `/watch` aren't recorded, and ours has none of the keys of service accounts.
     let is_wanted =
         |path: &str| is_group(path) || is_stable(path) && path.starts_with("/api") && !path.contains("/watch/");
     for (path, item) in members(&document["paths"]).filter(|(path, _)| is_wanted(path)) {
