@@ -181,6 +181,8 @@ impl Served<'_> {
             answer: named(match action.verb {
                 "list" => &self.list,
                 "watch" => WATCH_EVENT,
+                // Kubernetes says so, though it shows the namespace too.
+                "delete" if is_built_in && self.of.name == "namespaces" => STATUS,
                 "delete" if kinds::is_shown_when_gone(self.resource) => &self.body,
                 "delete" | "deletecollection" => STATUS,
                 _ => &self.body,
