@@ -203,7 +203,7 @@ fn element(
         Element::Bytes => Ok(STANDARD.encode(bytes).into()),
         Element::Quantity => Ok(wrapped_text(bytes, 1)?.unwrap_or_else(|| "0".to_owned()).into()),
         Element::Time | Element::MicroTime => read_time(kind, bytes),
-        Element::Duration => Ok(go_duration(numbers(bytes)?.0).into()),
+        Element::Duration => Ok(time::format_duration(numbers(bytes)?.0).into()),
         Element::IntOrString => {
             let (kind, int) = numbers(bytes)?;
             Ok(if kind == 1 { wrapped_text(bytes, 3)?.unwrap_or_default().into() } else { int.into() })
@@ -312,34 +312,4 @@ fn schema_or(
         Ok(())
     })?;
     Ok(schema.map_or(Value::Array(list), Value::Object))
-}
-
-/// Go's print of a duration: `1m30s`.
-fn go_duration(nanos: i64) -> String {
-    if nanos == 0 {
-        return "0s".to_owned();
-    }
-    let sign = if nanos < 0 { "-" } else { "" };
-    let total = nanos.unsigned_abs();
-    let fraction = |value: u64, unit: u64| {
-        let text = format!("{}.{:0width$}", value / unit, value % unit, width = unit.ilog10() as usize);
-        text.trim_end_matches('0').trim_end_matches('.').to_owned()
-    };
-    if total < 1_000_000_000 {
-        let (unit, name) = if total < 1_000 {
-            (1, "ns")
-        } else if total < 1_000_000 {
-            (1_000, "µs")
-        } else {
-            (1_000_000, "ms")
-        };
-        return format!("{sign}{}{name}", if unit == 1 { total.to_string() } else { fraction(total, unit) });
-    }
-    let (hours, minutes) = (total / 3_600_000_000_000, total / 60_000_000_000 % 60);
-    let seconds = fraction(total % 60_000_000_000, 1_000_000_000);
-    match (hours, minutes) {
-        (0, 0) => format!("{sign}{seconds}s"),
-        (0, m) => format!("{sign}{m}m{seconds}s"),
-        (h, m) => format!("{sign}{h}h{m}m{seconds}s"),
-    }
 }
