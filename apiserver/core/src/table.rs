@@ -40,6 +40,15 @@ impl Include {
             Some(_) => None,
         }
     }
+
+    /// What a row carries of an object.
+    pub(crate) fn of(self, object: &Value, version: &str) -> Value {
+        match self {
+            Include::None => Value::Null,
+            Include::Object => object.clone(),
+            Include::Metadata => partial(object, version),
+        }
+    }
 }
 
 /// The table's columns, as the client reads them.
@@ -60,13 +69,8 @@ pub fn column_definitions(resource: &Resource) -> Value {
 
 /// The row of one object. `now`: seconds since the epoch, for ages.
 pub fn row(resource: &Resource, object: &Value, now: i64, include: Include, version: &str) -> Value {
-    let included = match include {
-        Include::None => Value::Null,
-        Include::Object => object.clone(),
-        Include::Metadata => partial(object, version),
-    };
     let mut row = without_object(resource, object, now);
-    row["object"] = included;
+    row["object"] = include.of(object, version);
     row
 }
 

@@ -4,11 +4,13 @@
 
 use std::collections::BTreeMap;
 
+use api::quantity::Quantity;
 use api::resources::{self, Resource};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
 use crate::meta;
+use crate::table::Include;
 
 /// The API group.
 pub const GROUP: &str = "metrics.k8s.io";
@@ -154,6 +156,30 @@ pub fn list(kind: &str, items: Vec<Value>) -> Value {
     json!({"kind": format!("{kind}List"), "apiVersion": API_VERSION, "metadata": {}, "items": items})
 }
 
+/// The same as a Table of a `version`, which has no columns if it has no rows. Source: metrics-server `pkg/api/table.go`.
+pub fn table(items: &[Value], include: Include, version: &str) -> Value {
+    let columns = [("Name", "name"), ("cpu", "quantity"), ("memory", "quantity"), ("Window", "duration")].map(
+        |(name, format)| json!({"name": name, "type": "string", "format": format, "description": "", "priority": 0}),
+    );
+    let row = |metrics: &Value| {
+        let window = api::time::duration_nanos(meta::text(metrics, "/window")).unwrap_or(0);
+        // It is read as a float, which may be a nanosecond short.
+        let window = api::time::format_duration(window.saturating_add(500) / 1000 * 1000);
+        json!({"cells": [meta::name(metrics), total(metrics, "cpu"), total(metrics, "memory"), window],
+            "object": include.of(metrics, version)})
+    };
+    let rows: Vec<Value> = items.iter().map(row).collect();
+    json!({"kind": "Table", "apiVersion": format!("meta.k8s.io/{version}"), "metadata": {},
+        "columnDefinitions": (!rows.is_empty()).then_some(columns), "rows": rows})
+}
+
+/// What a node uses of a resource, or all containers of a pod.
+fn total(metrics: &Value, resource: &str) -> String {
+    let users = meta::items(metrics, "/containers").iter().chain([metrics]);
+    let amounts = users.filter_map(|user| user["usage"][resource].as_str()?.parse::<Quantity>().ok());
+    amounts.fold(Quantity::ZERO, Quantity::add).to_string()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -165,6 +191,15 @@ mod tests {
         container["name"] = "c".into();
         let pods = json!([{"podRef": {"uid": "u"}, "containers": [container, {"name": "new", "cpu": null}]}]);
         serde_json::from_value(json!({"node": usage, "pods": pods, "unknown": [{"": 0}]})).expect("a summary")
+    }
+
+    #[test]
+    fn a_row_sums_up_containers() {
+        let one = json!({"usage": {"cpu": "250000000n", "memory": "1536Ki"}});
+        let pod = json!({"metadata": {"name": "p"}, "window": "1.001s", "containers": [one, one]});
+        let shown = table(&[pod], Include::Metadata, "v1");
+        assert_eq!(shown["rows"][0]["cells"], json!(["p", "500m", "3Mi", "1.001s"]));
+        assert_eq!(shown["rows"][0]["object"]["kind"], "PartialObjectMetadata");
     }
 
     #[test]

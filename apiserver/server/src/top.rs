@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 
 use api::resources;
 use api::status::Status;
+use apiserver_core::negotiate::Shape;
 use apiserver_core::options::ListOptions;
 use apiserver_core::request::ResourcePath;
 use apiserver_core::usage::Summary;
@@ -19,7 +20,7 @@ use crate::app::{App, moment};
 use crate::http::{Body, Call, reply};
 use crate::kubelet::{self, Agent};
 use crate::read;
-use crate::router::{Target, unknown_path};
+use crate::router::{Target, unknown_path, view};
 
 /// Agents that are asked side by side.
 const AGENTS_AT_ONCE: usize = 32;
@@ -51,7 +52,9 @@ pub(crate) async fn answer(app: &Arc<App>, call: &Call, place: &ResourcePath) ->
     let mut options = ListOptions::parse(&call.query, false)?;
     (options.limit, options.continue_token) = (0, None);
     let [namespace, name] = [&place.namespace, &place.name].map(|part| part.as_deref().unwrap_or(""));
-    let listed = read::collect(app, &Target::of(resource, namespace, name), &options).await?;
+    let target = Target::of(resource, namespace, name);
+    let view = view(call, &target, if name.is_empty() { "list" } else { "get" })?;
+    let listed = read::collect(app, &target, &options).await?;
     let mut wanted = Vec::new();
     for found in &listed {
         let object = read::decode(resource, found)?;
@@ -70,9 +73,11 @@ pub(crate) async fn answer(app: &Arc<App>, call: &Call, place: &ResourcePath) ->
         of(object, [before, after], &now)
     };
     let mut items: Vec<Value> = wanted.iter().filter_map(metrics).collect();
-    let shown = match &place.name {
-        None => usage::list(kind, items),
-        Some(name) => items.pop().ok_or_else(|| Status::not_found(usage::GROUP, &place.resource, name))?,
+    let shown = match (&place.name, view.form.shape) {
+        (Some(name), _) if items.is_empty() => return Err(Status::not_found(usage::GROUP, &place.resource, name)),
+        (_, Shape::Table(version)) => usage::table(&items, view.include, version),
+        (Some(_), _) => items.pop().unwrap_or_default(),
+        (None, _) => usage::list(kind, items),
     };
     Ok(reply(StatusCode::OK, "application/json", shown.to_string()))
 }

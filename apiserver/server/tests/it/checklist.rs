@@ -90,6 +90,13 @@ fn discovery_says_the_same_in_protobuf() {
 }
 
 #[test]
+fn usage_is_a_table_for_who_asks() {
+    let (cluster, pods) = (Cluster::start(), "/apis/metrics.k8s.io/v1beta1/namespaces/default/pods");
+    assert_eq!(json_of(&get(&cluster, pods, TABLE))["kind"], "Table");
+    assert_eq!(get(&cluster, &format!("{pods}/none"), TABLE).status(), 404);
+}
+
+#[test]
 fn who_excludes_an_unknown_check_is_warned() {
     let cluster = Cluster::start();
     let path = "/livez?exclude=b&exclude=a&exclude=b&exclude=etcd&exclude=log";
