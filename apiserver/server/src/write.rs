@@ -349,7 +349,7 @@ async fn commit(
         beside: [None, None],
         together,
     };
-    // What is gone isn't stored any more: it is shown as it was at last.
+    // What is gone isn't stored any more: it is shown as it was at last, and who watches from that version sees it go.
     let last = finished.then(|| with_owners(new, apart));
     drop(old);
     let again = (!needs_owners && value.len() >= large::BYTES_MIN).then(|| Box::new(write.clone()));
@@ -364,7 +364,7 @@ async fn commit(
     Ok(match last {
         None => Written::Stored(value, revision),
         Some(mut last) => {
-            meta::set(&mut last, "resourceVersion", revision.to_string());
+            meta::set(&mut last, "resourceVersion", current.revision.to_string());
             Written::Tree(last)
         }
     })

@@ -341,7 +341,7 @@ impl Apiserver {
             };
             match self.storage.write(write).await {
                 Ok(revision) => {
-                    let mut new = new;
+                    let (mut new, revision) = (new, if finished { current.revision } else { revision });
                     meta::set(&mut new, "resourceVersion", revision.to_string());
                     return Ok(new);
                 }
