@@ -125,6 +125,6 @@ async fn carry_out(
     let terms = Terms { dry_run, known, owners: Owners::Kept, ..Terms::default() };
     let bound = overwrite(app, pod, terms, change).await?;
     // Whoever tells what he knows learns that this is known as well.
-    let metadata = if dry_run { json!({}) } else { json!({"resourceVersion": bound.version()}) };
+    let metadata = if dry_run || known.is_none() { json!({}) } else { json!({"resourceVersion": bound.version()}) };
     Ok(json!({"kind": "Status", "apiVersion": "v1", "metadata": metadata, "status": "Success", "code": 201}))
 }

@@ -461,8 +461,8 @@ fn a_binding_that_knew_less_of_its_node_conflicts() {
     assert_eq!((status, &first), (201, &get(&cluster, &format!("{PODS}/p")).1["metadata"]["resourceVersion"]));
     let (status, _, cause) = bind("q", &seen);
     assert_eq!((status, &cause["reason"], &cause["message"]), (409, &json!("NodeLoadChanged"), &first));
-    let (status, second, _) = bind("q", &json!(null));
-    assert_eq!(status, 201);
+    assert_eq!(bind("q", &json!(null)), (201, json!(null), json!(null)));
+    let second = get(&cluster, &format!("{PODS}/q")).1["metadata"]["resourceVersion"].clone();
     assert_eq!(bind("r", &first).0, 409);
     assert_eq!(bind("r", &second).0, 201);
     // Whoever made the pod has chosen its node himself.
