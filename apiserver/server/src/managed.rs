@@ -90,6 +90,25 @@ pub(crate) fn show_owners(old: &Value, new: &mut Value) {
     }
 }
 
+/// Those who may mutate an update see its author own what he changes, unless he names owners himself. Returns what they are shown.
+pub(crate) fn show_author(target: &Target, manager: &Manager, old: &Value, new: &mut Value) -> Option<Value> {
+    if meta::at(old, "/metadata/managedFields")? != meta::at(new, "/metadata/managedFields")? {
+        return None;
+    }
+    let mut asked = new.clone();
+    target.default(&mut asked);
+    lifecycle::keep_other_parts(target.resource, part(target), old, &mut asked);
+    note(&compare::objects(target.schema(), old, &asked), Writer { manager, now: &moment().now }, new);
+    Some(new["metadata"]["managedFields"].clone())
+}
+
+/// Undoes [`show_author`] unless a judge has changed the owners: [`prepare_update`] would take them for what somebody said.
+pub(crate) fn hide_author(shown: &Value, old: &Value, new: &mut Value) {
+    if new["metadata"]["managedFields"] == *shown {
+        meta::set(new, "managedFields", old["metadata"]["managedFields"].clone());
+    }
+}
+
 /// Makes a new version of an object ready to be stored, and notes whose fields changed. If judges changed it, or the server
 /// does, its author answers only for what he `asked` for.
 pub(crate) fn prepare_update(

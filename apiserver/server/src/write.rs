@@ -10,7 +10,7 @@ use api::resources::Resource;
 use api::status::{Cause, Status};
 use apiserver_core::fence::Fence;
 use apiserver_core::lifecycle::{self, Part};
-use apiserver_core::ownership::Operation;
+use apiserver_core::ownership::{Manager, Operation};
 use apiserver_core::{fence, kinds, meta, storage_form, stored};
 use bytes::Bytes;
 use http::{Response, StatusCode};
@@ -121,6 +121,7 @@ pub(crate) async fn modify_for(
         dry_run: call.options()?.dry_run,
         known: None,
         admission: Some(&admission),
+        author: Some(&manager),
         owners: Owners::of(call, target, &manager),
     };
     let prepare =
@@ -137,7 +138,25 @@ pub(crate) struct Terms<'a> {
     pub(crate) known: Option<i64>,
     /// `None` if it is the server's own.
     pub(crate) admission: Option<&'a Admission<'a>>,
+    /// The client who makes it, unless he applies.
+    pub(crate) author: Option<&'a Manager>,
     pub(crate) owners: Owners<'a>,
+}
+
+impl Terms<'_> {
+    /// Lets admission change a new version. Returns what was asked for, if judges did.
+    async fn mutate(&self, target: &Target, old: &Value, new: &mut Value) -> Result<Option<Value>, Status> {
+        let Some(admission) = self.admission else { return Ok(None) };
+        let shown = self.author.filter(|_| admission.has_judges()).and_then(|author| {
+            managed::show_owners(old, new);
+            managed::show_author(target, author, old, new)
+        });
+        let asked = admission.mutate(old, new).await?;
+        if let Some(shown) = shown {
+            managed::hide_author(&shown, old, new);
+        }
+        Ok(asked)
+    }
 }
 
 /// How a new version comes from the stored one.
@@ -199,13 +218,7 @@ pub(crate) async fn modify_with(
         if meta::at(&new, "/metadata/managedFields").is_some() {
             old = with_owners(old, apart.take());
         }
-        if !is_apply && terms.admission.is_some_and(Admission::has_judges) {
-            managed::show_owners(&old, &mut new);
-        }
-        let asked = match terms.admission {
-            Some(admission) => admission.mutate(&old, &mut new).await?,
-            None => None,
-        };
+        let asked = terms.mutate(target, &old, &mut new).await?;
         prepare(&old, &mut new, asked)?;
         if !is_apply && versions::differ(target) {
             Box::pin(Versions { app, target }.note(&old, &mut new)).await;
