@@ -97,7 +97,12 @@ async fn decide(
     let is_pending = deletion == Deletion::Nothing && meta::deletion_grace(old).is_some_and(i64::is_positive);
     if let Some(mut judges) = call.filter(|_| !is_pending).and_then(|call| Judges::of(app, call, target, "DELETE")) {
         if let Some(seconds) = lifecycle::first_grace(target.resource, options, old).or(options.grace_period_seconds) {
-            judges.show_grace(seconds);
+            judges.show_options(&json!({"gracePeriodSeconds": seconds}));
+        }
+        // Source: `Delete` of these two registries.
+        let kind = (target.resource.group, target.resource.name);
+        if matches!(kind, ("", "namespaces") | ("apiextensions.k8s.io", "customresourcedefinitions")) {
+            judges.show_options(&json!({"preconditions": {"uid": meta::uid(old)}}));
         }
         judges.mutate(old, &mut Value::Null).await?;
         judges.validate(old, &Value::Null).await?;

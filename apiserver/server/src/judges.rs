@@ -148,11 +148,11 @@ impl<'a> Judges<'a> {
         }))
     }
 
-    /// Shows them the grace that a deletion gives, not the one that was asked for; but a collection's options are the same for
+    /// Shows them options that the server gives a deletion, whatever was asked for; but a collection's options are the same for
     /// all its objects. Source: `registry/rest` BeforeDelete, registry `store.go` DeleteCollection.
-    pub(crate) fn show_grace(&mut self, seconds: i64) {
+    pub(crate) fn show_options(&mut self, given: &Value) {
         if apiserver_core::request::parse(&self.call.path).is_some_and(|place| place.name.is_some()) {
-            self.options["gracePeriodSeconds"] = seconds.into();
+            api::merge::merge_patch(&mut self.options, given);
         }
     }
 
