@@ -60,7 +60,7 @@ pub(crate) async fn adjust<'a>(
         return Ok(Adjusted::default());
     }
     let has_devices = matches!((resource.group, resource.name), ("resource.k8s.io", "resourceclaims") | ("", "pods"))
-        && known.iter().any(|quota| meta::string_map(quota, "/spec/hard").any(|(name, _)| is_extended(name)));
+        && known.iter().any(|quota| quota::bounded(quota).any(is_extended));
     let classes: Vec<Value> =
         if has_devices { app.known.read().all("deviceclasses", "").cloned().collect() } else { Vec::new() };
     let write = quota::Write::of(resource, old, new, &classes);

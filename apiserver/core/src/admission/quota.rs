@@ -63,13 +63,13 @@ impl<'a> Write<'a> {
     /// # Errors
     /// 403 if the write takes more than is left, or doesn't say what it takes.
     pub fn adjust(&self, quota: &Value) -> Result<Option<Value>, Status> {
-        let (kind, bounded) = ((self.resource.group, self.resource.name), amounts(quota, "/spec/hard"));
+        let kind = (self.resource.group, self.resource.name);
         let until = quota["metadata"]["annotations"][usage::WRITTEN_OFF].as_str().and_then(|time| time.parse().ok());
         let [old, new] = [&self.old, &self.new].map(|side| {
             let (object, used) = side.as_ref().filter(|(object, _)| usage::is_in_scope(quota, kind, object))?;
             let is_written_off = until.is_some_and(|until| usage::due(kind, object).is_some_and(|due| due <= until));
             let used = if is_written_off { &usage::of_written_off() } else { used };
-            Some(bounded.keys().filter_map(|name| Some((name.clone(), *used.get(name)?))).collect::<Amounts>())
+            Some(bounded(quota).filter_map(|name| Some((name.to_owned(), *used.get(name)?))).collect::<Amounts>())
         });
         if new.is_some() && (self.is_resized || old.is_none()) {
             self.check_said(quota)?;
@@ -131,6 +131,11 @@ impl<'a> Write<'a> {
         let name = self.new.as_ref().map_or("", |(new, _)| meta::name(new));
         Status::forbidden(self.resource.group, self.resource.name, name, why)
     }
+}
+
+/// What a quota counts, some of it twice: its status holds until a controller has seen its spec.
+pub fn bounded(quota: &Value) -> impl Iterator<Item = &str> {
+    meta::string_map(quota, "/spec/hard").chain(meta::string_map(quota, "/status/hard")).map(|(name, _)| name)
 }
 
 fn unsaid(pod: &Value) -> BTreeMap<&'static str, Vec<&str>> {
