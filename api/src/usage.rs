@@ -108,7 +108,7 @@ fn together(pod: &Value, side: &str, of: impl Fn(&Value) -> Amounts) -> Amounts 
     sum.extend(amounts(pod, &format!("/spec/resources/{side}")));
     for (name, more) in amounts(pod, "/spec/overhead") {
         // What isn't limited isn't by overhead.
-        if side == "requests" || sum.contains_key(&name) {
+        if side == "requests" || sum.get(&name).is_some_and(|limit| !limit.is_zero()) {
             add(&mut sum, &Amounts::from([(name, more)]));
         }
     }
@@ -384,6 +384,8 @@ mod tests {
         assert_eq!(shown(&of_pod(&pod, "limits")), [""; 0]);
         pod["spec"]["resources"] = json!({"requests": {"cpu": "3"}});
         assert_eq!(shown(&of_pod(&pod, "requests")), ["cpu=3050m", "memory=1Mi"]);
+        pod["spec"]["resources"] = json!({"limits": {"cpu": "0", "memory": "1Mi"}});
+        assert_eq!(shown(&of_pod(&pod, "limits")), ["memory=2Mi"]);
     }
 
     #[test]
