@@ -222,7 +222,7 @@ pub fn of_object(kind: Kind<'_>, object: &Value, classes: &[Value]) -> Amounts {
             // A volume that has begun to grow keeps its size, whatever is asked for since.
             let mut most = amounts(object, "/spec/resources/requests");
             widen(&mut most, &amounts(object, "/status/allocatedResources"));
-            let asked = most.get("storage").copied();
+            let asked = most.get("storage").map(|size| Quantity::new(size.value(), size.format()));
             let class = class_of_claim(object);
             let of_class = |what: &str| format!("{class}.storageclass.storage.k8s.io/{what}");
             all.extend(asked.map(|asked| ("requests.storage".to_owned(), asked)));
