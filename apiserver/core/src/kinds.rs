@@ -100,6 +100,15 @@ pub fn written_with_status(resource: &Resource) -> &'static [&'static str] {
     }
 }
 
+/// Whether a member of an object is nobody's, though he writes the whole. Source: `GetResetFields` of each kind's strategy.
+pub fn is_unowned(resource: &Resource, member: &str) -> bool {
+    match member {
+        "status" => has_status(resource),
+        "spec" => (resource.group, resource.name) == (CERTIFICATES, "certificatesigningrequests"),
+        _ => false,
+    }
+}
+
 /// Whether the garbage collector works on the resource. Events are not its business.
 pub fn is_collected(resource: &Resource) -> bool {
     !is_event(resource)

@@ -41,7 +41,8 @@ pub(crate) fn manager(call: &Call, target: &Target, operation: Operation) -> Res
 
 /// Whose a new object's fields are: its `managedFields`.
 pub(crate) fn of_created(target: &Target, writer: Writer<'_>, object: &mut Value) -> Option<String> {
-    let status = kinds::has_status(target.resource).then(|| meta::take(object, "/status")).flatten();
+    let unowned = ["spec", "status"]
+        .map(|name| object.as_object_mut().filter(|_| kinds::is_unowned(target.resource, name))?.remove_entry(name));
     // One that is restored brings its owners along.
     let mut owners = brought(object);
     let owned = if owners.is_empty() {
@@ -50,8 +51,8 @@ pub(crate) fn of_created(target: &Target, writer: Writer<'_>, object: &mut Value
         ownership::update(target.schema(), &Value::Null, object, &mut owners, writer);
         as_json(&owners)
     };
-    if let Some(status) = status {
-        object["status"] = status;
+    for (name, member) in unowned.into_iter().flatten() {
+        object[name] = member;
     }
     owned
 }

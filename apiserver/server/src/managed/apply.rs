@@ -60,9 +60,10 @@ pub(crate) async fn apply(
 /// What of an object is written by way of the target, and its other members: status and the rest each have their own way.
 fn divide(target: &Target, object: Value) -> (Value, Map<String, Value>) {
     let is_status = matches!(part(target), Part::Status | Part::Approval);
-    let is_own = |name: &str| {
-        matches!(name, "apiVersion" | "kind" | "metadata")
-            || (name == "status" && kinds::has_status(target.resource)) == is_status
+    let is_own = |name: &str| match name {
+        "apiVersion" | "kind" | "metadata" => true,
+        _ if is_status => name == "status" && kinds::has_status(target.resource),
+        _ => !kinds::is_unowned(target.resource, name),
     };
     let Value::Object(members) = object else { return (object, Map::new()) };
     let (own, others) = members.into_iter().partition(|(name, _)| is_own(name));
