@@ -59,7 +59,7 @@ pub struct Custom {
     pub scale: Option<Scale>,
     /// How tables show it, besides name and age.
     pub columns: Vec<Column>,
-    /// Fields that selectors may name, with their JSON pointers.
+    /// The fields that selectors may name, each with its path, such as `.spec.color`.
     pub selectable: Vec<(&'static str, &'static str)>,
 }
 

@@ -111,7 +111,7 @@ fn resource(definition: &Value, version: &Value, storage: Option<&'static Resour
     };
     let selectable = |field: &Value| {
         let path = meta::text(field, "/jsonPath");
-        (leaked(path.trim_start_matches('.')), pointer(path))
+        (leaked(path.trim_start_matches('.')), leaked(path))
     };
     let stored_as =
         [text("/spec/group"), storage.map_or(name, |storage| storage.version), text("/spec/names/kind")].join("/");

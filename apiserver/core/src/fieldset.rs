@@ -10,8 +10,8 @@ use api::resources::Resource;
 use serde_json::Value;
 
 use crate::options::ListOptions;
-use crate::sparse::Fields;
-use crate::{meta, stored};
+use crate::sparse::{Fields, steps};
+use crate::stored;
 
 /// The selectable fields of a resource besides name and namespace, as (selector, pointer).
 fn extra(resource: &Resource) -> &[(&'static str, &'static str)] {
@@ -132,7 +132,7 @@ pub fn refusal(resource: &Resource, field: &str) -> String {
 
 /// The field's value as a selector compares it; an absent one is empty, a boolean or number its text.
 pub fn value<'a>(resource: &Resource, object: &'a Value, field: &str) -> Cow<'a, str> {
-    let found = pointer(resource, field).and_then(|p| meta::at(object, p));
+    let found = pointer(resource, field).and_then(|path| steps(path).try_fold(object, |value, name| value.get(name)));
     // An event of the newer kind names its source otherwise.
     let found =
         found.or_else(|| object.get("reportingComponent").filter(|_| field == "source" && resource.custom.is_none()));
@@ -203,7 +203,7 @@ pub fn evident<'a>(
     for (field, value, must_have) in options.fields.terms() {
         let has = if value == absent(resource, field) {
             // An event has its source in either of two fields.
-            (field != "source" && lacks(pointer(resource, field)?.rsplit('/').next()?)).then_some(true)
+            (field != "source" && lacks(pointer(resource, field)?.rsplit(['/', '.']).next()?)).then_some(true)
         } else {
             lacks(value).then_some(false)
         };

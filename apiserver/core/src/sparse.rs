@@ -13,7 +13,7 @@ impl Fields {
     pub fn at(paths: &[&'static str]) -> Self {
         let mut root = Self::default();
         for path in paths {
-            path.split('/').skip(1).fold(&mut root, Self::of);
+            steps(path).fold(&mut root, Self::of);
         }
         root
     }
@@ -54,6 +54,12 @@ impl Fields {
             _ => json.tree().filter(Value::is_null),
         }
     }
+}
+
+/// The names in a path, as far as a document can be deep. One that begins with a dot is divided by dots, and they may have slashes.
+pub(crate) fn steps(path: &str) -> impl Iterator<Item = &str> {
+    const STEPS_MAX: usize = 128;
+    path.split([if path.starts_with('.') { '.' } else { '/' }]).skip(1).take(STEPS_MAX)
 }
 
 /// A document without what is behind fields' names, and that as the text that it is, if it is there.
