@@ -7,7 +7,7 @@ mod tests;
 pub use strategic::strategic;
 
 use json_patch::jsonptr::{Pointer, PointerBuf, Token};
-use json_patch::{AddOperation, PatchOperation};
+use json_patch::{AddOperation, MoveOperation, PatchOperation, RemoveOperation};
 use serde_json::Value;
 
 use crate::status::Status;
@@ -77,11 +77,32 @@ pub fn json_patch(object: &mut Value, patch: &[u8]) -> Result<(), PatchError> {
         if moved > MOVED_MAX {
             return Err(PatchError::Rejected(format!("a patch may move {MOVED_MAX} values; send it in parts")));
         }
-        let one = std::slice::from_ref(operation);
-        json_patch::patch_unsafe(&mut changed, one).map_err(|e| PatchError::Rejected(e.to_string()))?;
+        match operation {
+            PatchOperation::Move(step) if step.path.tokens().any(|token| from_end(&token).is_some()) => {
+                // An addition copies its value.
+                moved += changed.pointer(step.from.as_str()).map_or(0, |value| value.to_string().len());
+                let add = take_out(&mut changed, step)?;
+                moved += moves(&changed, &add);
+                carry_out(&mut changed, &add)?;
+            }
+            _ => carry_out(&mut changed, operation)?,
+        }
     }
     *object = changed;
     Ok(())
+}
+
+fn carry_out(object: &mut Value, operation: &PatchOperation) -> Result<(), PatchError> {
+    json_patch::patch_unsafe(object, std::slice::from_ref(operation)).map_err(|e| PatchError::Rejected(e.to_string()))
+}
+
+/// The first half of a move; returns the second, whose path is counted without what is moved.
+fn take_out(object: &mut Value, step: &MoveOperation) -> Result<PatchOperation, PatchError> {
+    let value = object.pointer_mut(step.from.as_str()).map(Value::take).unwrap_or_default();
+    carry_out(object, &PatchOperation::Remove(RemoveOperation { path: step.from.clone() }))?;
+    let mut path = step.path.clone();
+    count_forward(object, &mut path, 1);
+    Ok(PatchOperation::Add(AddOperation { path, value }))
 }
 
 /// Go's library is more lenient than the RFC, and clients count on it: a member that is missing equals null and can be
@@ -92,7 +113,7 @@ fn as_go_reads(object: &Value, mut operation: PatchOperation) -> Result<Option<P
         PatchOperation::Remove(remove) => count_forward(object, &mut remove.path, 0),
         PatchOperation::Replace(replace) => count_forward(object, &mut replace.path, 0),
         PatchOperation::Test(test) => count_forward(object, &mut test.path, 0),
-        // Where it goes would have to be counted once it is taken out.
+        // Where it goes is counted once it is taken out.
         PatchOperation::Move(moved) => count_forward(object, &mut moved.from, 0),
         PatchOperation::Copy(copy) => {
             count_forward(object, &mut copy.from, 0);
@@ -118,8 +139,7 @@ fn count_forward(object: &Value, path: &mut PointerBuf, added: usize) {
     for (number, mut step) in path.tokens().enumerate() {
         value = if let Value::Array(list) = value {
             let end = list.len() + if number + 1 == steps { added } else { 0 };
-            let back = step.encoded().strip_prefix('-').and_then(|back| back.parse::<usize>().ok());
-            if let Some(back) = back.filter(|back| (1..=end).contains(back)) {
+            if let Some(back) = from_end(&step).filter(|back| (1..=end).contains(back)) {
                 step = Token::from(end - back);
             }
             step.encoded().parse::<usize>().map_or(&Value::Null, |index| &value[index])
@@ -129,6 +149,10 @@ fn count_forward(object: &Value, path: &mut PointerBuf, added: usize) {
         counted.push_back(step);
     }
     *path = counted;
+}
+
+fn from_end(step: &Token<'_>) -> Option<usize> {
+    step.encoded().strip_prefix('-')?.parse().ok()
 }
 
 /// Refuses what would copy too much in all, or nest too deeply; returns what is copied.

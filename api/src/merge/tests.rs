@@ -148,6 +148,8 @@ fn a_json_patch_counts_lists_from_their_ends_too() {
     assert_eq!(patched("test", "/-1/-1/-1"), Some(json!([1, [2]])));
     assert_eq!(patched("copy", "/-1/1/-1"), Some(json!([1, [2, 1]])));
     assert_eq!(patched("move", "/-1/-"), Some(json!([[2], 1])));
+    assert_eq!(patched("move", "/-1/-1"), Some(json!([[2], 1])));
+    assert_eq!(patched("move", "/-1/-1/-2"), Some(json!([[1, 2]])));
     assert_eq!([patched("add", "/-1/-4"), patched("replace", "/-1/-3")], [None, None]);
 }
 
