@@ -1,13 +1,13 @@
 //! Who may do what, over TLS: by roles, as a service account, as a node.
 
 use std::process::Command;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use http::{Method, StatusCode};
 use serde_json::{Value, json};
 
 use crate::cluster::Cluster;
-use crate::judges::until;
+use crate::judges::{until, within};
 use crate::wire::{call, post};
 
 /// Somebody with credentials, and curl.
@@ -54,15 +54,10 @@ impl<'a> Caller<'a> {
 
     /// What is asked for is known a moment after it was written.
     pub(crate) fn until(&self, path: &str, code: u16) {
-        let deadline = Instant::now() + Duration::from_secs(20);
-        loop {
-            let (got, body) = self.get(path);
-            if got == code {
-                return;
-            }
-            assert!(Instant::now() < deadline, "{path}: {got} instead of {code}: {body}");
-            std::thread::sleep(Duration::from_millis(50));
-        }
+        within(Duration::from_secs(20), || match self.get(path) {
+            (got, _) if got == code => Ok(()),
+            (got, body) => Err(format!("{path}: {got} instead of {code}: {body}")),
+        });
     }
 }
 
@@ -307,15 +302,14 @@ fn a_pod_has_the_priority_of_its_class_and_the_limits_of_its_namespace() {
             json!({"priorityClassName": "high", "containers": [{"name": "c", "image": "i", "resources": resources}]});
         post(&cluster, "/api/v1/namespaces/default/pods", &json!({"metadata": {"name": name}, "spec": spec}))
     };
-    let deadline = Instant::now() + Duration::from_secs(10);
-    let admitted = loop {
+    let admitted = within(Duration::from_secs(10), || {
         let (status, pod) = pod("p", "1Gi");
         if status == StatusCode::CREATED && pod["spec"]["containers"][0]["resources"]["requests"]["cpu"] == "100m" {
-            break pod;
+            return Ok(pod);
         }
-        assert!(Instant::now() < deadline, "{pod}");
         call(&cluster, Method::DELETE, "/api/v1/namespaces/default/pods/p", &[], b"");
-    };
+        Err(pod)
+    });
     assert_eq!(admitted["spec"]["priority"], 1000);
     assert_eq!(admitted["spec"]["tolerations"].as_array().map(Vec::len), Some(2));
     let (status, refused) = pod("q", "2Gi");

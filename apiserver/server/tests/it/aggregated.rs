@@ -1,7 +1,6 @@
 //! Another server behind this one, found by kubectl as if it were part of it.
 
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
-use std::time::{Duration, Instant};
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -91,10 +90,9 @@ fn kubectl_finds_what_another_server_has() {
     for program in kubectls() {
         let kubectl = Kubectl { program, cluster: &cluster };
         kubectl.ok("wait --for=condition=Available apiservice/v1.sea.example --timeout=10s");
-        let deadline = Instant::now() + Duration::from_secs(10);
-        while !kubectl.ok("api-resources --cached=false").contains("sea.example/v1") {
-            assert!(Instant::now() < deadline, "discovery doesn't tell of boats");
-        }
+        until("discovery doesn't tell of boats", || {
+            kubectl.ok("api-resources --cached=false").contains("sea.example/v1")
+        });
         assert_eq!(kubectl.ok("get bt -o name").trim(), "boat.sea.example/admin");
         assert!(kubectl.ok("get apiservice v1.sea.example").contains("default/harbour"));
     }

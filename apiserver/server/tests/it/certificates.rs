@@ -184,7 +184,7 @@ fn authorities_come_and_go_and_the_servers_certificate_is_renewed_while_it_runs(
         it.subject_alt_names = vec![rcgen::SanType::IpAddress(cluster.address.ip())];
     });
     write(&cluster, "server.crt", &read(&cluster, "renewed.crt"));
-    // Long enough for the server to see a certificate whose key is still to come.
+    // Nothing is to happen, so only time can be waited for: enough for the server to see a certificate without its key.
     std::thread::sleep(Duration::from_secs(3));
     assert_eq!(served(), first);
     write(&cluster, "server.key", &read(&cluster, "renewed.key"));

@@ -189,7 +189,7 @@ fn the_end_waits_for_a_request_that_is_under_way() {
     assert!(status(&mut late).contains(" 100 "), "its body is waited for");
     std::thread::scope(|scope| {
         let ending = scope.spawn(|| cluster.end());
-        // Longer than streams are given.
+        // Time is the subject: the request outlasts what streams are given.
         std::thread::sleep(Duration::from_secs(5));
         assert!(!ending.is_finished());
         late.get_mut().write_all(body.as_bytes()).expect("sent");

@@ -157,6 +157,7 @@ fn a_watch_that_is_behind_ends_in_time() {
     const BOATS_MADE: usize = 8;
     let cluster = Cluster::start();
     let slow = outside::serve(cluster.dir.path(), |_, review| {
+        // Time is the subject: all conversions together take longer than the watch may.
         std::thread::sleep(Duration::from_millis(500));
         convert(review)
     });

@@ -1,6 +1,6 @@
 //! Custom resources, from their definition to their end, and objects that several people apply.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use apiserver_core::meta;
 use http::{Method, StatusCode};
@@ -68,10 +68,10 @@ fn a_definition_makes_a_resource_that_kubectl_works_with() {
 }
 
 fn until(kubectl: &Kubectl<'_>, arguments: &str, wanted: &str) {
-    let deadline = Instant::now() + Duration::from_secs(20);
-    while kubectl.ok(arguments).trim() != wanted {
-        assert!(Instant::now() < deadline, "{arguments} doesn't come to {wanted:?}");
-    }
+    judges::within(Duration::from_secs(20), || {
+        let shown = kubectl.ok(arguments);
+        if shown.trim() == wanted { Ok(()) } else { Err(format!("{arguments}: {shown:?} instead of {wanted:?}")) }
+    });
 }
 
 fn sail(kubectl: &Kubectl<'_>) {

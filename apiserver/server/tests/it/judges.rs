@@ -1,5 +1,6 @@
 //! Webhooks and policies: what a cluster's owner adds to its rules.
 
+use std::fmt::Display;
 use std::net::SocketAddr;
 use std::sync::mpsc;
 use std::time::{Duration, Instant};
@@ -47,9 +48,17 @@ fn configure_for(cluster: &Cluster, operation: &str, resource: &str, name: &str,
 
 /// What was configured counts a moment later.
 pub(crate) fn until(what: &str, mut holds: impl FnMut() -> bool) {
-    let deadline = Instant::now() + Duration::from_secs(10);
-    while !holds() {
-        assert!(Instant::now() < deadline, "{what}");
+    within(Duration::from_secs(10), || holds().then_some(()).ok_or(what));
+}
+
+/// What the first attempt that succeeds gives. If none does in time, the test fails with what the last one said.
+pub(crate) fn within<T, E: Display>(patience: Duration, mut attempt: impl FnMut() -> Result<T, E>) -> T {
+    let deadline = Instant::now() + patience;
+    loop {
+        match attempt() {
+            Ok(found) => return found,
+            Err(why) => assert!(Instant::now() < deadline, "{why}"),
+        }
         std::thread::sleep(Duration::from_millis(20));
     }
 }
@@ -310,6 +319,7 @@ fn set(cluster: &Cluster, name: &str, field: &str, value: Value) {
 fn a_webhook_is_told_how_long_it_has_and_is_not_waited_for_longer() {
     let cluster = Cluster::start();
     let address = outside::serve(cluster.dir.path(), |asked, review| {
+        // Time is the subject: it takes longer than it is told that it has.
         std::thread::sleep(Duration::from_secs(if asked.uri.query() == Some("timeout=1s") { 2 } else { 0 }));
         judge(review)
     });

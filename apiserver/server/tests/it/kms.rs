@@ -17,6 +17,7 @@ use prost::Message as _;
 use serde_json::json;
 
 use crate::cluster::Cluster;
+use crate::judges::within;
 use crate::outages::Watch;
 use crate::settings::stored;
 use crate::wire::{MAPS, call, post};
@@ -187,14 +188,16 @@ fn a_service_is_asked_for_a_seed_and_not_for_each_secret() {
     assert_eq!(opened.load(Ordering::Relaxed), 1);
 
     // The service takes another key, of which a server hears within a minute: what is written as it is moves to that.
-    key.store(7, Ordering::Relaxed);
     let merge = [("content-type", "application/merge-patch+json")];
-    let has_moved = |_| {
-        std::thread::sleep(Duration::from_secs(1));
-        assert_eq!(call(&second, Method::PATCH, &format!("{SECRETS}/a"), &merge, b"{}").0, StatusCode::OK);
-        stored(&first, "/registry/core/secrets/default/a").contains("\u{12}\u{2}k7")
+    let rewritten = || {
+        let (status, mut secret) = call(&second, Method::PATCH, &format!("{SECRETS}/a"), &merge, b"{}");
+        assert_eq!(status, StatusCode::OK);
+        secret["metadata"]["resourceVersion"].take()
     };
-    assert!((0..120).any(has_moved));
+    let before = rewritten();
+    key.store(7, Ordering::Relaxed);
+    within(Duration::from_secs(120), || if rewritten() == before { Err("it isn't written anew") } else { Ok(()) });
+    assert!(stored(&first, "/registry/core/secrets/default/a").contains("\u{12}\u{2}k7"));
 }
 
 #[test]

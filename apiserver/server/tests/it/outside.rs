@@ -63,6 +63,7 @@ async fn reply(
         }
         answered if answered["@slow"] == true => {
             let late = futures::stream::once(async move {
+                // Being late is what was asked for.
                 tokio::time::sleep(Duration::from_secs(2)).await;
                 Ok::<_, Infallible>(Frame::data(Bytes::from(answered.to_string())))
             });

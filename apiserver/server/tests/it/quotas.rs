@@ -1,11 +1,10 @@
 //! Quotas, asked for by many at once.
 
-use std::time::{Duration, Instant};
-
 use http::{Method, StatusCode};
 use serde_json::{Value, json};
 
 use crate::cluster::Cluster;
+use crate::judges::until;
 use crate::wire::{call, post};
 
 const QUOTAS: &str = "/api/v1/namespaces/default/resourcequotas";
@@ -47,12 +46,11 @@ fn many_writers_take_exactly_what_there_is_and_give_it_back() {
     let cluster = Cluster::start();
     bound(&cluster, QUOTAS, &json!({"pods": "17", "requests.cpu": "10"}), &json!({"pods": "0", "requests.cpu": "0"}));
     // Whoever writes knows of a quota a moment after it was made.
-    let deadline = Instant::now() + Duration::from_secs(10);
-    while used(&cluster)["pods"] != "1" {
-        assert!(Instant::now() < deadline, "nobody counts");
+    until("nobody counts", || {
         call(&cluster, Method::DELETE, &format!("{PODS}/first"), &[], b"");
         post(&cluster, PODS, &pod("first"));
-    }
+        used(&cluster)["pods"] == "1"
+    });
     let created = at_once(|name| {
         let (status, body) = post(&cluster, PODS, &pod(name));
         let is_full =

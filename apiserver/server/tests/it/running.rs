@@ -4,6 +4,7 @@ use http::{Method, StatusCode};
 use serde_json::{Value, json};
 
 use crate::cluster::Cluster;
+use crate::judges::until;
 use crate::wire::{call, post};
 
 const PODS: &str = "/api/v1/namespaces/default/pods";
@@ -63,15 +64,10 @@ fn a_running_pod_gets_a_shell_and_more_memory_and_nothing_else() {
     let strict = json!({"metadata": {"labels": {"pod-security.kubernetes.io/enforce": "baseline"}}});
     assert_eq!(patch(&cluster, "/api/v1/namespaces/default", &strict).0, StatusCode::OK);
     let root = json!({"spec": {"ephemeralContainers": [{"name": "root", "image": "busybox", "securityContext": {"privileged": true}}]}});
-    for _ in 0..50 {
+    until("a privileged container is let in", || {
         let (code, answer) = patch(&cluster, &format!("{PODS}/p/ephemeralcontainers?dryRun=All"), &root);
-        if code == StatusCode::FORBIDDEN {
-            assert!(answer["message"].as_str().unwrap_or("").contains("privileged"), "{answer}");
-            return;
-        }
-        std::thread::sleep(std::time::Duration::from_millis(100));
-    }
-    panic!("a privileged container is let in");
+        code == StatusCode::FORBIDDEN && answer["message"].as_str().unwrap_or("").contains("privileged")
+    });
 }
 
 #[test]
@@ -84,11 +80,12 @@ fn what_names_no_class_gets_the_default_one() {
     made(post(&cluster, "/apis/node.k8s.io/v1/runtimeclasses", &runtime));
     let claim = json!({"metadata": {"generateName": "data-"}, "spec": {"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1Gi"}}}});
     let claims = "/api/v1/namespaces/default/persistentvolumeclaims";
-    let given = (0..50).map(|_| made(post(&cluster, claims, &claim))).find(|claim| {
-        std::thread::sleep(std::time::Duration::from_millis(20));
-        claim["spec"]["storageClassName"] == "usual"
+    let mut given = Value::Null;
+    until("no claim gets the class", || {
+        given = made(post(&cluster, claims, &claim));
+        given["spec"]["storageClassName"] == "usual"
     });
-    assert_eq!(given.expect("a class")["metadata"]["finalizers"], json!(["kubernetes.io/pvc-protection"]));
+    assert_eq!(given["metadata"]["finalizers"], json!(["kubernetes.io/pvc-protection"]));
     let pod = |class: &str| json!({"metadata": {"name": class}, "spec": {"runtimeClassName": class, "containers": [{"name": "c", "image": "i"}]}});
     assert_eq!(made(post(&cluster, PODS, &pod("vm")))["spec"]["overhead"]["memory"], "100Mi");
     let (code, refused) = post(&cluster, PODS, &pod("none"));

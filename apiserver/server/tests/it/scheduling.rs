@@ -1,7 +1,7 @@
 //! Schedulers over the API: every pod gets a node, and no node more than it has.
 
 use std::collections::BTreeMap;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use http::{Method, StatusCode};
 use k8s_openapi::api::core::v1::{Node, Pod};
@@ -11,6 +11,7 @@ use serde_json::{Value, json};
 use tokio_util::sync::CancellationToken;
 
 use crate::cluster::Cluster;
+use crate::judges::within;
 use crate::wire::{call, post};
 
 const NODES: [&str; 3] = ["a", "b", "c"];
@@ -29,6 +30,7 @@ fn two_schedulers_fill_nodes_and_overcommit_none() {
         cluster.runtime.spawn(run)
     };
     let schedulers: Vec<_> = (0..2).map(run).collect();
+    let pods: Api<Pod> = Api::namespaced(cluster.client(), "default");
     cluster.runtime.block_on(async {
         let nodes: Api<Node> = Api::all(cluster.client());
         for name in NODES {
@@ -37,28 +39,22 @@ fn two_schedulers_fill_nodes_and_overcommit_none() {
             let node: Node = serde_json::from_value(node).expect("a node");
             nodes.create(&PostParams::default(), &node).await.expect("created");
         }
-        let pods: Api<Pod> = Api::namespaced(cluster.client(), "default");
         for number in 0..NODES.len() * ROOM {
             let container = json!({"name": "c", "image": "i", "resources": {"requests": {"cpu": "1"}}});
             let pod = json!({"metadata": {"name": format!("p{number}")}, "spec": {"containers": [container]}});
             let pod: Pod = serde_json::from_value(pod).expect("a pod");
             pods.create(&PostParams::default(), &pod).await.expect("created");
         }
-        let deadline = Instant::now() + Duration::from_secs(60);
-        loop {
-            let mut loads: BTreeMap<String, usize> = BTreeMap::new();
-            for pod in pods.list(&ListParams::default()).await.expect("a list") {
-                if let Some(node) = pod.spec.and_then(|spec| spec.node_name) {
-                    *loads.entry(node).or_default() += 1;
-                }
+    });
+    within(Duration::from_secs(60), || {
+        let mut loads: BTreeMap<String, usize> = BTreeMap::new();
+        for pod in cluster.runtime.block_on(pods.list(&ListParams::default())).expect("a list") {
+            if let Some(node) = pod.spec.and_then(|spec| spec.node_name) {
+                *loads.entry(node).or_default() += 1;
             }
-            assert!(loads.values().all(|load| *load <= ROOM), "{loads:?}");
-            if loads.values().sum::<usize>() == NODES.len() * ROOM {
-                break;
-            }
-            assert!(Instant::now() < deadline, "{loads:?}");
-            tokio::time::sleep(Duration::from_millis(20)).await;
         }
+        assert!(loads.values().all(|load| *load <= ROOM), "{loads:?}");
+        if loads.values().sum::<usize>() == NODES.len() * ROOM { Ok(()) } else { Err(format!("{loads:?}")) }
     });
     shutdown.cancel();
     for scheduler in schedulers {
@@ -100,15 +96,10 @@ fn a_pod_gets_the_device_that_it_claims() {
     let containers = json!([{"name": "c", "image": "i", "resources": {"claims": [{"name": "g"}]}}]);
     let spec = json!({"containers": containers, "resourceClaims": [{"name": "g", "resourceClaimName": "mine"}]});
     make(pods, json!({"metadata": {"name": "p"}, "spec": spec}));
-    let deadline = Instant::now() + Duration::from_secs(30);
-    let node = loop {
+    let node = within(Duration::from_secs(30), || {
         let (_, pod) = call(&cluster, Method::GET, &format!("{pods}/p"), &[], b"");
-        if let Some(node) = pod["spec"]["nodeName"].as_str() {
-            break node.to_owned();
-        }
-        assert!(Instant::now() < deadline, "{pod}");
-        std::thread::sleep(Duration::from_millis(20));
-    };
+        pod["spec"]["nodeName"].as_str().map(str::to_owned).ok_or(pod)
+    });
     assert_eq!(node, "b");
     let (_, claim) = call(&cluster, Method::GET, &format!("{claims}/mine"), &[], b"");
     let status = &claim["status"];

@@ -1,7 +1,7 @@
 //! Writes whose answer is lost between the store and the apiserver, or whose client doesn't wait for it.
 
 use std::io::Write as _;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use etcd_client::{Client, GetOptions};
 use http::{Method, StatusCode};
@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 
 use crate::cluster::Cluster;
 use crate::eviction;
-use crate::judges::until;
+use crate::judges::{until, within};
 use crate::relay::Relay;
 use crate::settings::{audit_log, noted};
 use crate::wire::{MAPS, call, post};
@@ -37,14 +37,7 @@ impl Store<'_> {
     }
 
     fn wait_for(&self, name: &str) -> (String, String) {
-        let deadline = Instant::now() + Duration::from_secs(10);
-        loop {
-            if let Some(found) = self.find(name) {
-                return found;
-            }
-            assert!(Instant::now() < deadline, "{name} never came to the store");
-            std::thread::sleep(Duration::from_millis(5));
-        }
+        within(Duration::from_secs(10), || self.find(name).ok_or_else(|| format!("{name} never came to the store")))
     }
 
     /// Writes as another server would.

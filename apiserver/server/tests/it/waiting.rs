@@ -264,7 +264,7 @@ fn a_watched_table_has_its_columns_once_and_ages_as_they_are_at_each_event() {
     let table = "Accept: application/json;as=Table;v=v1;g=meta.k8s.io\r\n";
     let mut watch = Asked::get(&cluster, &format!("{MAPS}?watch=1"), table);
     assert!(watch.head().starts_with("http/1.1 200"));
-    // What is made two seconds behind the moment that ages are told of has none.
+    // Time is the subject: what is made two seconds behind the moment that ages are told of has none.
     std::thread::sleep(Duration::from_secs(2));
     let mut told_of = |name: &str| {
         post(&cluster, MAPS, &json!({"metadata": {"name": name}}));
