@@ -1,9 +1,16 @@
 //! Writes of another apiserver over the same store: what this one remembers is no answer.
 
-use apiserver_server::{MemberCalls, StoreConfig};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+use apiserver_server::{Config, MemberCalls, StoreConfig};
+use bytes::Bytes;
 use etcd_client::{Client, PutOptions};
-use http::{Method, StatusCode};
+use http::{Method, Request, StatusCode};
+use http_body::Frame;
+use http_body_util::BodyExt as _;
 use serde_json::{Value, json};
+use tonic::body::Body;
 
 use crate::cluster::Cluster;
 use crate::judges::until;
@@ -44,7 +51,7 @@ fn a_patch_is_of_what_is_stored_now() {
 }
 
 /// A server to which its store is a member in its own process, and what keeps them connected.
-fn with_member() -> (tokio::runtime::Runtime, Cluster) {
+fn with_member(tell: impl FnOnce(&mut Config)) -> (tokio::runtime::Runtime, Cluster) {
     let connected = tokio::runtime::Runtime::new().expect("a runtime");
     let _here = connected.enter();
     let cluster = Cluster::told(&[], |config, _| {
@@ -52,6 +59,7 @@ fn with_member() -> (tokio::runtime::Runtime, Cluster) {
         let etcd = tonic::transport::Endpoint::from_shared(endpoints[0].clone()).expect("a URL").connect_lazy();
         config.store =
             StoreConfig::Member { calls: MemberCalls::new(tower::ServiceExt::map_err(etcd, Into::into)), txn: None };
+        tell(config);
     });
     (connected, cluster)
 }
@@ -59,7 +67,7 @@ fn with_member() -> (tokio::runtime::Runtime, Cluster) {
 /// Lists with a selector are read by etcd's client, the others in place. Together the maps are more than a page may have.
 #[test]
 fn a_members_pages_are_the_same_however_they_are_read() {
-    let (_connected, cluster) = with_member();
+    let (_connected, cluster) = with_member(|_| {});
     for number in 0..10 {
         let map =
             json!({"metadata": {"name": format!("m{number}")}, "data": {"a": number.to_string().repeat(900_000)}});
@@ -77,10 +85,63 @@ fn a_members_pages_are_the_same_however_they_are_read() {
     assert_eq!(list("resourceVersion=999999&resourceVersionMatch=Exact").0, StatusCode::GATEWAY_TIMEOUT);
 }
 
+/// Counts the pages of buoys that are read in place. etcd's client sends the header `te` with all that it asks; they have none.
+fn count_in_place(config: &mut Config, pages: Arc<AtomicUsize>) {
+    let StoreConfig::Member { calls, .. } = &mut config.store else { panic!("no member") };
+    *calls = MemberCalls::new(tower::util::MapRequest::new(calls.clone(), move |request: Request<Body>| {
+        let (pages, is_in_place) = (pages.clone(), !request.headers().contains_key("te"));
+        let count = move |frame: Frame<Bytes>| {
+            let is_of_buoys = frame.data_ref().is_some_and(|asked| String::from_utf8_lossy(asked).contains("/buoys/"));
+            pages.fetch_add(usize::from(is_in_place && is_of_buoys), Ordering::Relaxed);
+            frame
+        };
+        request.map(|body| Body::new(body.map_frame(count)))
+    }));
+}
+
+/// Read in place, the little that is left of a page would keep the memory of all of it.
+#[test]
+fn a_members_list_is_pruned_and_not_read_in_place_once_its_definition_drops_a_field() {
+    const DEFINITIONS: &str = "/apis/apiextensions.k8s.io/v1/customresourcedefinitions";
+    const BUOYS: &str = "/apis/sea.example/v1/buoys";
+    let in_place = Arc::new(AtomicUsize::new(0));
+    let (_connected, cluster) = with_member(|config| {
+        config.cache_bytes_max = 0;
+        count_in_place(config, in_place.clone());
+    });
+    let get = |path: &str| call(&cluster, Method::GET, path, &[], b"").1;
+    let schema = json!({"type": "object", "properties": {"colour": {"type": "string"}, "bell": {"type": "string"}}});
+    let version = json!({"name": "v1", "served": true, "storage": true, "schema": {"openAPIV3Schema": schema}});
+    let spec = json!({"group": "sea.example", "scope": "Cluster", "names": {"plural": "buoys", "kind": "Buoy"}, "versions": [version]});
+    assert_eq!(post(&cluster, DEFINITIONS, &json!({"metadata": {"name": "buoys.sea.example"}, "spec": spec})).0, 201);
+    for name in ["a", "b"] {
+        let buoy = json!({"apiVersion": "sea.example/v1", "kind": "Buoy", "metadata": {"name": name}, "colour": "red", "bell": "loud"});
+        until("buoys aren't served", || post(&cluster, BUOYS, &buoy).0 == StatusCode::CREATED);
+    }
+    let listed = || {
+        let list = get(BUOYS);
+        Value::from_iter(
+            list["items"].as_array().expect("a list").iter().map(|one| json!([one["colour"], one["bell"]])),
+        )
+    };
+    assert_eq!(listed(), json!([["red", "loud"], ["red", "loud"]]));
+    assert!(in_place.swap(0, Ordering::Relaxed) > 0);
+
+    let removal = br#"[{"op": "remove", "path": "/spec/versions/0/schema/openAPIV3Schema/properties/bell"}]"#;
+    let (path, kind) = (format!("{DEFINITIONS}/buoys.sea.example"), [("content-type", "application/json-patch+json")]);
+    assert_eq!(call(&cluster, Method::PATCH, &path, &kind, removal).0, StatusCode::OK);
+    until("the old definition still counts", || {
+        let one = get(&format!("{BUOYS}/a"));
+        one["colour"] == "red" && one["bell"].is_null()
+    });
+    assert_eq!(listed(), json!([["red", null], ["red", null]]));
+    assert_eq!(in_place.load(Ordering::Relaxed), 0);
+}
+
 /// Who reads after a write was acknowledged sees it, whoever wrote, though reads are answered from memory.
 #[test]
 fn a_read_is_never_older_than_what_was_written_elsewhere() {
-    let (_connected, cluster) = with_member();
+    let (_connected, cluster) = with_member(|_| {});
     assert_eq!(post(&cluster, MAPS, &json!({"metadata": {"name": "m"}, "data": {"a": "0"}})).0, StatusCode::CREATED);
     let read = || call(&cluster, Method::GET, &format!("{MAPS}/m"), &[], b"");
     for number in 1..100 {
