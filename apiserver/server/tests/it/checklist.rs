@@ -29,6 +29,12 @@ fn json_of(answer: &Response<Bytes>) -> Value {
     serde_json::from_slice(answer.body()).unwrap_or_else(|error| panic!("{error}: {:?}", answer.body()))
 }
 
+fn unzipped(answer: &Response<Bytes>) -> Vec<u8> {
+    let mut plain = Vec::new();
+    std::io::copy(&mut flate2::read::GzDecoder::new(&answer.body()[..]), &mut plain).expect("gzip");
+    plain
+}
+
 fn told<'a>(answer: &'a Response<Bytes>, name: &str) -> &'a str {
     answer.headers().get(name).and_then(|value| value.to_str().ok()).unwrap_or("")
 }
@@ -122,6 +128,8 @@ fn documents_are_fetched_once() {
     let url = index["paths"]["apis/apps/v1"]["serverRelativeURL"].as_str().expect("a URL");
     let apps = get(&cluster, url, "application/json");
     assert!(told(&apps, "cache-control").contains("immutable") && told(&apps, "etag").starts_with('"'));
+    let zipped = ask(&cluster, Method::GET, url, &[("accept", "application/json"), ("accept-encoding", "gzip")], b"");
+    assert!(told(&zipped, "content-encoding") == "gzip" && unzipped(&zipped) == *apps.body());
     let outdated = get(&cluster, "/openapi/v3/apis/apps/v1?hash=0", "application/json");
     assert_eq!((outdated.status().as_u16(), told(&outdated, "location")), (301, url));
     assert_eq!(get(&cluster, "/openapi/v3/apis/apps/v9?hash=0", "application/json").status(), 404);
@@ -144,9 +152,7 @@ fn documents_are_fetched_once() {
     let zipped =
         [("accept", "application/com.github.proto-openapi.spec.v2@v1.0+protobuf"), ("accept-encoding", "gzip")];
     let zipped = ask(&cluster, Method::GET, "/openapi/v2", &zipped, b"");
-    let mut unzipped = Vec::new();
-    std::io::copy(&mut flate2::read::GzDecoder::new(&zipped.body()[..]), &mut unzipped).expect("gzip");
-    assert!(unzipped == *gnostic.body());
+    assert!(unzipped(&zipped) == *gnostic.body());
 
     let version =
         json!({"name": "v1", "served": true, "storage": true, "schema": {"openAPIV3Schema": {"type": "object"}}});
