@@ -460,6 +460,15 @@ pub(crate) fn gzip(bytes: &[u8]) -> Vec<u8> {
 mod tests {
     use super::*;
 
+    #[test]
+    fn a_request_has_a_minute_unless_it_asks_for_less() {
+        let seconds = |query: &str| {
+            let given = patience(&Attributes::of_path("get", "/version"), &Query::parse(query));
+            given.ok().flatten().map(|time| time.as_secs())
+        };
+        assert_eq!(["", "timeout=0s", "timeout=5m", "timeout=5s"].map(seconds), [60, 60, 60, 5].map(Some));
+    }
+
     #[tokio::test]
     async fn a_panic_and_a_standstill_are_answered() {
         let code = |answered: Result<(), Status>| answered.map_err(|status| status.code());
