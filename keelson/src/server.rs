@@ -306,3 +306,18 @@ async fn serve(args: ServerArgs, store: StoreConfig, shutdown: CancellationToken
     apiserver.join().await;
     Ok(())
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn limits_that_clients_notice_are_those_of_kubernetes() {
+        let line =
+            "server --advertise-address=10.0.0.1 --store=s --tls-cert-file=c --tls-key-file=k --client-ca-file=a";
+        let said = ServerArgs::augment_args(clap::Command::new("server")).try_get_matches_from(line.split(' '));
+        let args: ServerArgs = clap::FromArgMatches::from_arg_matches(&said.expect("flags")).expect("arguments");
+        assert_eq!((args.max_requests_inflight, args.max_mutating_requests_inflight), (400, 200));
+        assert_eq!(args.etcd_compaction_interval, Duration::from_secs(300));
+    }
+}
