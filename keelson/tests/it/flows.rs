@@ -11,6 +11,7 @@ use serde_json::json;
 use crate::cluster::{Cluster, Running, text};
 use crate::containers::{Machine, cluster_with_flags, cluster_with_image, start_with_image};
 use crate::limits::{REST, run, shows};
+use crate::streams;
 use crate::troubles::SmallDisk;
 
 #[test]
@@ -251,13 +252,19 @@ fn probes_give_up_on_who_is_silent_and_may_ask_another_host() {
 }
 
 #[test]
-fn kubectl_attaches_to_a_container_that_runs() {
+fn kubectl_and_each_websocket_protocol_attach_to_a_container_that_runs() {
     let _machine = Machine::take();
     let cluster = cluster_with_image();
     let own = json!({"stdin": true, "stdinOnce": true});
-    run(&cluster, "ear", json!({"restartPolicy": "Never"}), "read line; echo heard: $line", own);
+    run(&cluster, "ear", json!({"restartPolicy": "Never"}), "read line; echo heard: $line", own.clone());
     shows(&cluster, "ear", "{.status.phase}", "Running");
     assert_eq!(cluster.feed(&["attach", "-i", "--quiet", "ear"], "knock\n"), "heard: knock\n");
+    for protocol in ["channel.k8s.io", "base64.channel.k8s.io", "v4.channel.k8s.io", "v5.channel.k8s.io"] {
+        let pod = protocol.replace('.', "-");
+        run(&cluster, &pod, json!({"restartPolicy": "Never"}), "read line; echo $line", own.clone());
+        shows(&cluster, &pod, "{.status.phase}", "Running");
+        streams::attach(&cluster, &pod, protocol);
+    }
 }
 
 #[test]

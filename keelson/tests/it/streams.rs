@@ -1,4 +1,4 @@
-//! Streams to a pod of the namespace `web`: files, terminals, and the protocols of clients other than kubectl.
+//! Streams to a pod, of the namespace `web` unless another is named: files, terminals, and the protocols of clients other than kubectl.
 
 use std::io::{BufRead as _, BufReader};
 use std::process::{Command, Stdio};
@@ -108,4 +108,18 @@ pub(crate) fn without_kubectl(cluster: &Cluster, pod: &str) {
     let heard =
         ask("portforward?ports=8080", "v4.channel.k8s.io", &[Message::binary(&b"\0GET / HTTP/1.0\r\n\r\n"[..])]);
     assert!(channel(&heard, 0).contains(&format!("hello from {pod}")), "{heard:?}");
+}
+
+/// Attaches to a pod of the namespace `default` that repeats one line and ends.
+pub(crate) fn attach(cluster: &Cluster, pod: &str, protocol: &str) {
+    let runtime = tokio::runtime::Runtime::new().expect("a runtime");
+    let client = runtime.block_on(cluster.client(None));
+    let path = format!("/api/v1/namespaces/default/pods/{pod}/attach?stdin=1&stdout=1");
+    let ask = |said: Message| runtime.block_on(exchange(&client, &path, protocol, &[said]));
+    if protocol.starts_with("base64.") {
+        let knock = STANDARD.encode("knock\n");
+        assert_eq!(channel(&ask(Message::text(format!("0{knock}"))), b'1'), knock);
+    } else {
+        assert_eq!(channel(&ask(Message::binary(&b"\0knock\n"[..])), 1), "knock\n", "{protocol}");
+    }
 }
