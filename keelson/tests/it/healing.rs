@@ -215,3 +215,13 @@ fn pods_of_a_node_that_is_not_there_are_collected() {
     cluster.ok(&["run", "lost", "--image=web:1", r#"--overrides={"spec":{"nodeName":"gone"}}"#]);
     cluster.until(&["get", "pod", "lost"], |said| said.contains("NotFound"));
 }
+
+#[test]
+fn a_new_namespace_is_told_the_clusters_authority() {
+    let cluster = Cluster::new();
+    cluster.up("hollow");
+    let ca = std::fs::read_to_string(cluster.data().join("pki/cluster-ca.crt")).expect("the cluster's CA");
+    cluster.ok(&["create", "namespace", "new"]);
+    let told = ["-n", "new", "get", "cm", "kube-root-ca.crt", "-o", r"jsonpath={.data.ca\.crt}"];
+    cluster.until(&told, |said| said == ca.trim());
+}
