@@ -87,9 +87,8 @@ fn note_schemas(dialect: &str, schemas: &Value, answers: &mut Answers) {
 
 fn note_operations(dialect: &str, document: &Value, answers: &mut Answers) {
     let is_group = |path: &str| path.ends_with('/') && path.matches('/').count() <= 3 && !path.starts_with("/.");
-    // The paths under `/watch` aren't recorded, and ours has none of the keys of service accounts.
-    let is_wanted =
-        |path: &str| is_group(path) || is_stable(path) && path.starts_with("/api") && !path.contains("/watch/");
+    // Ours has no paths of the keys of service accounts.
+    let is_wanted = |path: &str| is_group(path) || is_stable(path) && path.starts_with("/api");
     for (path, item) in members(&document["paths"]).filter(|(path, _)| is_wanted(path)) {
         for (method, operation) in members(item).filter(|(method, _)| *method != "parameters") {
             let mut all = facts(operation, &["parameters"]);
