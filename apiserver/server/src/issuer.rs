@@ -10,10 +10,12 @@ use api::status::Status;
 use apiserver_core::legacy_token;
 use apiserver_core::token::{self, Making, Needed};
 use apiserver_core::user::User;
-use jsonwebtoken::{EncodingKey, Header, Validation};
+use base64::Engine as _;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use jsonwebtoken::Validation;
 use serde_json::{Value, json};
 
-use self::keys::{KeyError, Known};
+use self::keys::{KeyError, Known, Private};
 use crate::app::unix_now;
 use crate::config::AccountTokens;
 use crate::storage::{Storage, StorageError};
@@ -24,7 +26,7 @@ pub(crate) struct Issuer {
     settings: AccountTokens,
     /// Who takes the API's own tokens.
     pub(crate) audiences: Vec<String>,
-    key: EncodingKey,
+    key: Private,
     /// The first is the signing key's.
     keys: Vec<Known>,
 }
@@ -57,12 +59,14 @@ impl Issuer {
         Making { issuer: self.url(), own_audiences: &self.audiences, extends: self.settings.extends_mounted, unix, id }
     }
 
-    /// Signs what a token says.
+    /// Signs what a token says. Source: RFC 7515 §7.1.
     pub(crate) fn sign(&self, claims: &Value) -> Result<String, Status> {
         let own = &self.keys[0];
-        let header = Header { kid: Some(own.id.clone()), typ: None, ..Header::new(own.algorithm) };
-        jsonwebtoken::encode(&header, claims, &self.key)
-            .map_err(|error| Status::internal(format!("signing a token: {error}")))
+        let header = json!({"alg": own.algorithm, "kid": own.id});
+        let said = [&header, claims].map(|part| URL_SAFE_NO_PAD.encode(part.to_string())).join(".");
+        let signature =
+            self.key.sign(said.as_bytes()).map_err(|error| Status::internal(format!("signing a token: {error}")))?;
+        Ok(format!("{said}.{signature}"))
     }
 
     /// What a token says, if it was signed here, holds now and is meant for one of `audiences`.

@@ -10,10 +10,13 @@ use p256::pkcs8::EncodePrivateKey as _;
 use pem::Pem;
 use pkcs1::der::Encode as _;
 use pkcs1::{RsaPublicKey, UintRef};
-use rustls::pki_types::{AlgorithmIdentifier, alg_id};
-use rustls::sign::public_key_to_spki;
+use rustls::SignatureScheme;
+use rustls::pki_types::{AlgorithmIdentifier, PrivateKeyDer, alg_id};
+use rustls::sign::{Signer, public_key_to_spki};
 use serde_json::Value;
 use sha2::{Digest as _, Sha256};
+
+use crate::http::BoxError;
 
 /// A file that can't be used.
 #[derive(Debug, thiserror::Error)]
@@ -36,11 +39,39 @@ pub(super) struct Known {
     pub(super) shown: Value,
 }
 
+/// A key that signs.
+pub(super) enum Private {
+    /// RSA by ring, which takes keys of 2,048 to 4,096 bits. jsonwebtoken's own is several times slower, and how long it takes depends on
+    /// the key (RUSTSEC-2023-0071).
+    Ring(Box<dyn Signer>),
+    Other(EncodingKey, Algorithm),
+}
+
+impl Private {
+    /// The signature, as it stands in a token.
+    pub(super) fn sign(&self, said: &[u8]) -> Result<String, BoxError> {
+        Ok(match self {
+            Self::Ring(signer) => URL_SAFE_NO_PAD.encode(signer.sign(said)?),
+            Self::Other(key, algorithm) => jsonwebtoken::crypto::sign(said, key, *algorithm)?,
+        })
+    }
+}
+
 /// The first private key of a file.
-pub(super) fn signing(path: &Path) -> Result<(EncodingKey, Known), KeyError> {
+pub(super) fn signing(path: &Path) -> Result<(Private, Known), KeyError> {
     let block = blocks(path)?.into_iter().find(is_private);
     let block = block.ok_or_else(|| KeyError::Lacks(path.to_owned(), "private key"))?;
-    private(&block).ok_or_else(|| KeyError::Unfit(path.to_owned(), block.tag().to_owned()))
+    let (key, known) = private(&block).ok_or_else(|| KeyError::Unfit(path.to_owned(), block.tag().to_owned()))?;
+    let signer = rsa_signer(&block);
+    if signer.is_none() && known.algorithm == Algorithm::RS256 {
+        tracing::warn!(path = %path.display(), "tokens are signed slowly, and not in constant time: take a key of 2,048, 3,072 or 4,096 bits");
+    }
+    Ok((signer.map_or(Private::Other(key, known.algorithm), Private::Ring), known))
+}
+
+fn rsa_signer(block: &Pem) -> Option<Box<dyn Signer>> {
+    let key = rustls::crypto::ring::sign::any_supported_type(&PrivateKeyDer::try_from(block.contents()).ok()?).ok()?;
+    key.choose_scheme(&[SignatureScheme::RSA_PKCS1_SHA256])
 }
 
 /// The public halves of all keys in a file, be they public, private or in certificates. One that is of no use isn't passed over:
@@ -144,6 +175,7 @@ mod tests {
         for making in [
             "genpkey -out key -algorithm RSA",
             "genrsa -out key -traditional",
+            "genrsa -out key 1024",
             "genpkey -out key -algorithm EC -pkeyopt ec_paramgen_curve:P-256",
             "ecparam -out key -genkey -name prime256v1",
             "genpkey -out key -algorithm EC -pkeyopt ec_paramgen_curve:P-384",
@@ -152,7 +184,8 @@ mod tests {
             openssl(dir, making);
             let id = URL_SAFE_NO_PAD.encode(Sha256::digest(openssl(dir, "pkey -in key -pubout -outform DER")));
             let (key, own) = signing(&dir.join("key")).expect(making);
-            let signature = jsonwebtoken::crypto::sign(b"said", &key, own.algorithm).expect(making);
+            let signature = key.sign(b"said").expect(making);
+            assert_eq!(matches!(key, Private::Ring(_)), own.algorithm == Algorithm::RS256 && !making.ends_with("1024"));
             assert!(jsonwebtoken::crypto::verify(&signature, b"said", &own.key, own.algorithm).expect(making));
             assert_eq!(own.id, id);
             let forms = ["pkey -in key -pubout", "pkey -in key -traditional", "req -x509 -key key -subj /CN=any"];
