@@ -57,6 +57,8 @@ impl Pipe {
 
     fn new(room: SemaphorePermit<'static>) -> io::Result<Self> {
         let (reader, writer) = io::pipe()?;
+        // It moves nothing. Where it is forbidden, that must come out before a connection's bytes are in here.
+        splice(&reader, None, &writer, None, 0, SpliceFFlags::SPLICE_F_NONBLOCK)?;
         // It may be refused; a narrow one works too.
         let _ = fcntl(&writer, FcntlArg::F_SETPIPE_SZ(PIPE_BYTES));
         Ok(Self { reader, writer, held: 0, copies: MmapMut::map_anon(COPIES_BYTES)?, copied: 0, _room: room })
@@ -101,7 +103,7 @@ impl Pipe {
     }
 }
 
-/// Some containers forbid `vmsplice`: there it isn't tried again.
+/// Some containers forbid `vmsplice` or `splice`: there they aren't tried again.
 fn note_failure(error: &io::Error) {
     if matches!(error.raw_os_error().map(Errno::from_raw), Some(Errno::EPERM | Errno::ENOSYS)) {
         tracing::info!(%error, "sockets can't be lent pages here: events are copied for each watcher");
