@@ -269,6 +269,57 @@ fn lists_are_of_the_version_that_is_asked_for() {
     assert_eq!((count(&page), &page["metadata"]["remainingItemCount"]), (Some(1), &json!(1)));
 }
 
+/// What is absent counts as zero, so a selector that asks for that is met whichever field is looked at.
+#[test]
+fn fields_are_selected_by_what_they_hold() {
+    let cluster = Cluster::start();
+    let pod = json!({"containers": [{"name": "c", "image": "i"}]});
+    let once = json!({"restartPolicy": "Never", "containers": pod["containers"]});
+    let set =
+        json!({"selector": {"matchLabels": {"a": "b"}}, "template": {"metadata": {"labels": {"a": "b"}}, "spec": pod}});
+    let make = |path: &str, name: &str, mut object: Value| {
+        object["metadata"] = json!({"name": name});
+        let (code, made) = post(&cluster, path, &object);
+        assert_eq!(code, 201, "{made}");
+    };
+    let finds_b = |path: &str, selector: &str| {
+        let query = selector.replace('=', "%3D");
+        let list = json_of(&get(&cluster, &format!("{path}?fieldSelector={query}"), "application/json"));
+        let names = list["items"].as_array().into_iter().flatten().map(|one| &one["metadata"]["name"]);
+        assert_eq!(json!(names.collect::<Vec<_>>()), json!(["b"]), "{selector}: {list}");
+    };
+    let (jobs, sets) = ("/apis/batch/v1/namespaces/default/jobs", "/apis/apps/v1/namespaces/default/replicasets");
+    for (path, spec, status, selector) in [
+        (jobs, json!({"template": {"spec": once}}), r#"{"status": {"succeeded": 1}}"#, "status.successful=1"),
+        (sets, set, r#"{"status": {"replicas": 2}}"#, "status.replicas=2"),
+    ] {
+        make(path, "a", json!({"spec": spec}));
+        make(path, "b", json!({"spec": spec}));
+        let merge = [("content-type", "application/merge-patch+json")];
+        let (code, told) = call(&cluster, Method::PATCH, &format!("{path}/b/status"), &merge, status.as_bytes());
+        assert_eq!(code, 200, "{told}");
+        finds_b(path, selector);
+    }
+    let pods = "/api/v1/namespaces/default/pods";
+    make(pods, "a", json!({"spec": pod}));
+    make(pods, "b", json!({"spec": {"hostNetwork": true, "containers": pod["containers"]}}));
+    finds_b(pods, "spec.hostNetwork=true");
+
+    // These are stored under the older names.
+    let events = "/apis/events.k8s.io/v1/namespaces/default/events";
+    for (name, kind) in [("a", "Pod"), ("b", "Job")] {
+        let event = json!({"eventTime": "2026-01-01T00:00:00.000000Z", "type": "Normal", "action": "Look", "reason": kind,
+            "reportingController": format!("a.io/{name}"), "reportingInstance": "i",
+            "regarding": {"kind": kind, "namespace": "default", "name": name, "uid": name}});
+        make(events, name, event);
+    }
+    for selector in
+        ["regarding.kind=Job", "regarding.name=b", "regarding.uid=b", "reason=Job", "reportingController=a.io/b"]
+    {
+        finds_b(events, selector);
+    }
+}
+
 #[test]
 fn writes_are_tried_and_checked_as_asked() {
     let cluster = Cluster::start();
@@ -300,6 +351,44 @@ fn client_go_writes_and_reads_protobuf() {
     assert_eq!((made.status().as_u16(), told(&made, "content-type")), (201, kind));
     assert!(made.body().starts_with(b"k8s\0"));
     assert_eq!(json_of(&get(&cluster, &format!("{MAPS}/p"), "application/json"))["data"]["k"], "v");
+}
+
+#[test]
+fn scales_evictions_and_options_of_deletions_come_in_protobuf() {
+    const PODS: &str = "/api/v1/namespaces/default/pods";
+    const SETS: &str = "/apis/apps/v1/namespaces/default/deployments";
+    let (cluster, kind) = (Cluster::start(), "application/vnd.kubernetes.protobuf");
+    let send = |method: Method, path: &str, object: Value| {
+        let bytes = api::protobuf::encode_object(&object).expect("protobuf");
+        let answer = ask(&cluster, method, path, &[("content-type", kind), ("accept", kind)], &bytes);
+        (answer.status().as_u16(), api::protobuf::decode_object(answer.body()).expect("an answer in protobuf"))
+    };
+    let pod = json!({"containers": [{"name": "c", "image": "i"}]});
+    let template = json!({"metadata": {"labels": {"a": "b"}}, "spec": pod});
+    let spec = json!({"selector": {"matchLabels": {"a": "b"}}, "template": template});
+    assert_eq!(post(&cluster, SETS, &json!({"metadata": {"name": "d"}, "spec": spec})).0, 201);
+    let scale =
+        json!({"apiVersion": "autoscaling/v1", "kind": "Scale", "metadata": {"name": "d"}, "spec": {"replicas": 3}});
+    let (code, scaled) = send(Method::PUT, &format!("{SETS}/d/scale"), scale);
+    assert_eq!(json!([code, scaled["kind"], scaled["spec"]["replicas"]]), json!([200, "Scale", 3]));
+
+    // A client names the group of what it deletes.
+    let delete = |uid: &Value| {
+        let options = json!({"apiVersion": "apps/v1", "kind": "DeleteOptions", "preconditions": {"uid": uid},
+            "propagationPolicy": "Foreground"});
+        send(Method::DELETE, &format!("{SETS}/d"), options)
+    };
+    assert_eq!(delete(&json!("other")).0, 409);
+    assert_eq!(delete(&scaled["metadata"]["uid"]).1["metadata"]["finalizers"], json!(["foregroundDeletion"]));
+
+    let made = post(&cluster, PODS, &json!({"metadata": {"name": "p"}, "spec": pod})).1;
+    let evict = |uid: &Value| {
+        let eviction = json!({"apiVersion": "policy/v1", "kind": "Eviction", "metadata": {"name": "p"},
+            "deleteOptions": {"preconditions": {"uid": uid}}});
+        send(Method::POST, &format!("{PODS}/p/eviction"), eviction).0
+    };
+    assert_eq!([evict(&json!("other")), evict(&made["metadata"]["uid"])], [409, 201]);
+    assert_eq!(get(&cluster, &format!("{PODS}/p"), "*/*").status(), 404);
 }
 
 /// A controller that updates in any case would wake itself for ever.
@@ -366,6 +455,34 @@ fn refusals_say_what_programs_act_on() {
         json!({"name": "p", "kind": "Pod", "causes": [{"reason": "FieldValueRequired", "message": "Required value",
             "field": "spec.containers[0].image"}]})
     );
+}
+
+/// A ReplicationController's selector is a plain map, which its template's labels fill.
+#[test]
+fn replica_sets_and_replication_controllers_are_scaled() {
+    let cluster = Cluster::start();
+    let template = json!({"metadata": {"labels": {"a": "b"}}, "spec": {"containers": [{"name": "c", "image": "i"}]}});
+    let of_set = json!({"replicas": 2, "selector": {"matchLabels": {"a": "b"}}, "template": template});
+    for (all, spec) in [
+        ("/apis/apps/v1/namespaces/default/replicasets", of_set),
+        ("/api/v1/namespaces/default/replicationcontrollers", json!({"replicas": 2, "template": template})),
+    ] {
+        assert_eq!(post(&cluster, all, &json!({"metadata": {"name": "w"}, "spec": spec})).0, 201, "{all}");
+        let path = format!("{all}/w/scale");
+        let mut scale = json_of(&get(&cluster, &path, "application/json"));
+        let said = json!([scale["apiVersion"], scale["spec"]["replicas"], scale["status"]["selector"]]);
+        assert_eq!(said, json!(["autoscaling/v1", 2, "a=b"]), "{all}");
+        let write = |method: Method, form: &str, body: &Value| {
+            let code = call(&cluster, method, &path, &[("content-type", form)], body.to_string().as_bytes()).0;
+            let workload = json_of(&get(&cluster, &format!("{all}/w"), "application/json"));
+            json!([code.as_u16(), workload["spec"]["replicas"], workload["metadata"]["generation"]])
+        };
+        scale["spec"]["replicas"] = 0.into();
+        assert_eq!(write(Method::PUT, "application/json", &scale), json!([200, 0, 2]), "{all}");
+        let more = json!({"spec": {"replicas": 3}});
+        assert_eq!(write(Method::PATCH, "application/merge-patch+json", &more), json!([200, 3, 3]), "{all}");
+        assert_eq!(write(Method::PUT, "application/json", &scale), json!([409, 3, 3]), "{all}: it is out of date");
+    }
 }
 
 #[test]

@@ -107,6 +107,12 @@ fn walk_through(kubectl: &Kubectl<'_>, ns: &str) {
     assert!(kubectl.ok("explain pod.spec.nodeName").contains("NodeName"));
     kubectl.ok(&format!("-n {ns} scale deploy web --replicas=5"));
     assert_eq!(kubectl.ok(&format!("-n {ns} get deploy web -o jsonpath={{.spec.replicas}}")), "5");
+    // The newer ones send it in protobuf.
+    kubectl.ok(&format!("-n {ns} autoscale deploy web --min=2 --max=7"));
+    assert_eq!(
+        kubectl.ok(&format!("-n {ns} get hpa web -o jsonpath={{.spec.minReplicas}}{{.spec.maxReplicas}}")),
+        "27"
+    );
     kubectl.ok(&format!("-n {ns} label deploy web tier=front"));
     kubectl.ok(&format!("-n {ns} annotate cm settings note=x"));
     kubectl.ok(&format!("-n {ns} patch cm settings --type=merge -p {{\"data\":{{\"b\":\"2\"}}}}"));

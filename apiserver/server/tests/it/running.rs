@@ -71,6 +71,31 @@ fn a_running_pod_gets_a_shell_and_more_memory_and_nothing_else() {
 }
 
 #[test]
+fn a_pod_is_resized_only_on_a_node_that_can_do_it() {
+    let cluster = Cluster::start();
+    let asks =
+        |name: &str, memory: &str| json!([{"name": name, "image": "i", "resources": {"requests": {"memory": memory}}}]);
+    let spec = json!({"nodeName": "n", "initContainers": asks("first", "32Mi"), "containers": asks("c", "64Mi")});
+    made(post(&cluster, PODS, &json!({"metadata": {"name": "p"}, "spec": spec})));
+    let resize = |spec: &Value| patch(&cluster, &format!("{PODS}/p/resize?dryRun=All"), &json!({"spec": spec})).1;
+    let is_refused = |answer: Value, why: &str| {
+        assert!(answer["code"] == 403 && answer["message"].as_str().unwrap_or("").contains(why), "{answer}");
+    };
+    let (first, usual) = (json!({"initContainers": asks("first", "48Mi")}), json!({"containers": asks("c", "96Mi")}));
+    is_refused(resize(&usual), r#"node "n" not found"#);
+
+    let node = json!({"metadata": {"name": "n"}, "status": {"capacity": {"memory": "1Gi"}}});
+    made(post(&cluster, "/api/v1/nodes", &node));
+    let feature = "InPlacePodVerticalScalingInitContainers";
+    is_refused(resize(&first), feature);
+    patch(&cluster, "/api/v1/nodes/n/status", &json!({"status": {"declaredFeatures": [feature]}}));
+    assert_eq!(resize(&first)["spec"]["initContainers"][0]["resources"]["requests"]["memory"], "48Mi");
+
+    patch(&cluster, "/api/v1/nodes/n", &json!({"metadata": {"labels": {"kubernetes.io/os": "windows"}}}));
+    assert_eq!(resize(&usual)["details"]["causes"][0]["reason"], "UnsupportedPlatform");
+}
+
+#[test]
 fn what_names_no_class_gets_the_default_one() {
     let cluster = Cluster::start();
     let class = |mark: &str| json!({"metadata": {"name": "usual", "annotations": {mark: "true"}}, "provisioner": "p", "spec": {}});
