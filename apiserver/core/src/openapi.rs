@@ -10,7 +10,7 @@
 
 mod custom;
 mod descriptions;
-mod gnostic;
+pub mod gnostic;
 mod merged;
 mod operations;
 mod schemas;
@@ -32,7 +32,7 @@ pub use merged::part;
 pub(crate) use schemas::Dialect;
 
 /// Bumped when the documents change though the table doesn't.
-const REVISION: &str = "13";
+const REVISION: &str = "14";
 
 /// The hash in a document's URL and ETag: it changes when the program's documents may have, and with the custom resources in it.
 pub fn hash(document: &str, customs: &[Arc<Version>]) -> String {
@@ -98,11 +98,6 @@ pub fn v2(config: &RuntimeConfig, customs: &[Arc<Version>], others: &[Arc<Value>
     (document["paths"], document["definitions"]) = (paths.into(), definitions.into());
     others.iter().for_each(|part| merged::add(&mut document, part));
     document
-}
-
-/// `GET /openapi/v2` as gnostic protobuf.
-pub fn v2_protobuf(config: &RuntimeConfig, customs: &[Arc<Version>], others: &[Arc<Value>]) -> Vec<u8> {
-    gnostic::document(&v2(config, customs, others))
 }
 
 /// The paths of some group versions of Kubernetes' own, of further listings and of custom resources, and the schemas that they refer to.

@@ -1,204 +1,125 @@
-//! OpenAPI v2 in gnostic's protobuf form, which kubectl before 1.29 insists on.
+//! OpenAPI in gnostic's protobuf forms. kubectl before 1.29 insists on that of version 2; client-go offers both.
 //!
-//! Field numbers are those of gnostic's `openapiv2/OpenAPIv2.proto`; what its readers
-//! don't look at, such as bounds of values, is left out.
+//! Each of gnostic's messages is a table here: which part of the JSON becomes which field. What no apiserver's document has, such as
+//! callbacks or OAuth's flows, isn't in them.
+//!
+//! Checked by: `apiserver/server/tests/it/upstream/gnostic.rs`, against what kube-apiserver makes of the same JSON.
 
-use serde_json::{Map, Value};
+mod v2;
+mod v3;
 
-/// A protobuf message being written. All messages here are length-delimited.
-#[derive(Default)]
-struct Message(Vec<u8>);
+use serde_json::Value;
 
-impl Message {
-    fn varint(&mut self, mut value: u64) {
+/// The protobuf form of a document of version 2.
+#[must_use]
+pub fn v2(document: &Value) -> Vec<u8> {
+    message(v2::DOCUMENT, document)
+}
+
+/// The same of version 3.
+#[must_use]
+pub fn v3(document: &Value) -> Vec<u8> {
+    message(v3::DOCUMENT, document)
+}
+
+type Message = &'static [Field];
+/// Its number, and what it holds.
+type Field = (u64, Part, Form);
+
+/// What of a value goes into a field.
+#[derive(Clone, Copy)]
+enum Part {
+    /// All of it: gnostic wraps much in a message of one field.
+    Whole,
+    Member(&'static str),
+    /// Each element of a member, or the member if it is no list.
+    Each(&'static str),
+    /// Each member, with its name.
+    Named,
+    /// Each member that begins with `x-`, with its name.
+    Extensions,
+}
+
+/// What that becomes. A value that doesn't suit it is left out, so a `oneof` of different types is just its fields.
+#[derive(Clone, Copy)]
+enum Form {
+    Text,
+    Flag,
+    Integer,
+    Double,
+    /// Any value, as text; JSON is YAML.
+    Yaml,
+    Of(Message),
+    /// A message that depends on the value, or has itself within.
+    By(fn(&Value) -> Message),
+}
+
+const ANY: Form = Form::Of(&[(2, Part::Whole, Form::Yaml)]);
+const EXTERNAL_DOCS: Form =
+    Form::Of(&[(1, Part::Member("description"), Form::Text), (2, Part::Member("url"), Form::Text)]);
+
+/// Wire types. Source: Protocol Buffers, "Encoding".
+const VARINT: u64 = 0;
+const FIXED_64: u64 = 1;
+const DELIMITED: u64 = 2;
+
+fn message(fields: Message, value: &Value) -> Vec<u8> {
+    let mut out = Vec::new();
+    for &(number, part, form) in fields {
+        match part {
+            Part::Whole => put(&mut out, number, form, value),
+            Part::Member(name) => value.get(name).into_iter().for_each(|member| put(&mut out, number, form, member)),
+            Part::Each(name) => {
+                let all = value.get(name).map(|all| all.as_array().map_or(std::slice::from_ref(all), Vec::as_slice));
+                all.into_iter().flatten().for_each(|element| put(&mut out, number, form, element));
+            }
+            Part::Named | Part::Extensions => {
+                let members = value.as_object().into_iter().flatten();
+                for (name, member) in members.filter(|(name, _)| matches!(part, Part::Named) || name.starts_with("x-"))
+                {
+                    let mut named = Vec::new();
+                    put_bytes(&mut named, 1, name.as_bytes());
+                    put(&mut named, 2, form, member);
+                    put_bytes(&mut out, number, &named);
+                }
+            }
+        }
+    }
+    out
+}
+
+fn put(out: &mut Vec<u8>, number: u64, form: Form, value: &Value) {
+    match (form, value) {
+        (Form::Text, Value::String(text)) => put_bytes(out, number, text.as_bytes()),
+        (Form::Flag, Value::Bool(is)) => put_varints(out, [number << 3 | VARINT, u64::from(*is)]),
+        (Form::Integer, _) => {
+            value
+                .as_i64()
+                .into_iter()
+                .for_each(|whole| put_varints(out, [number << 3 | VARINT, whole.cast_unsigned()]));
+        }
+        (Form::Double, _) => value.as_f64().into_iter().for_each(|real| {
+            put_varints(out, [number << 3 | FIXED_64]);
+            out.extend(real.to_le_bytes());
+        }),
+        (Form::Yaml, _) => put_bytes(out, number, value.to_string().as_bytes()),
+        (Form::Of(fields), _) => put_bytes(out, number, &message(fields, value)),
+        (Form::By(fields), _) => put_bytes(out, number, &message(fields(value), value)),
+        (Form::Text | Form::Flag, _) => {}
+    }
+}
+
+fn put_bytes(out: &mut Vec<u8>, number: u64, bytes: &[u8]) {
+    put_varints(out, [number << 3 | DELIMITED, bytes.len() as u64]);
+    out.extend_from_slice(bytes);
+}
+
+fn put_varints(out: &mut Vec<u8>, values: impl IntoIterator<Item = u64>) {
+    for mut value in values {
         while value >= 0x80 {
-            self.0.push((value as u8 & 0x7f) | 0x80);
+            out.push(value as u8 | 0x80);
             value >>= 7;
         }
-        self.0.push(value as u8);
+        out.push(value as u8);
     }
-
-    fn bytes(&mut self, field: u64, bytes: &[u8]) {
-        self.varint(field << 3 | 2);
-        self.varint(bytes.len() as u64);
-        self.0.extend_from_slice(bytes);
-    }
-
-    fn message(&mut self, field: u64, inner: Message) {
-        self.bytes(field, &inner.0);
-    }
-
-    /// A string field of `object`, if it is there.
-    fn text(&mut self, field: u64, object: &Value, name: &str) {
-        if let Some(text) = object.get(name).and_then(Value::as_str) {
-            self.bytes(field, text.as_bytes());
-        }
-    }
-
-    fn texts(&mut self, field: u64, object: &Value, name: &str) {
-        for text in object.get(name).and_then(Value::as_array).into_iter().flatten().filter_map(Value::as_str) {
-            self.bytes(field, text.as_bytes());
-        }
-    }
-
-    fn flag(&mut self, field: u64, object: &Value, name: &str) {
-        if object.get(name).and_then(Value::as_bool) == Some(true) {
-            self.varint(field << 3);
-            self.varint(1);
-        }
-    }
-
-    /// `x-…` members as NamedAny.
-    fn extensions(&mut self, field: u64, object: &Value) {
-        for (name, value) in members(object).filter(|(name, _)| name.starts_with("x-")) {
-            self.message(field, named(name, any(value)));
-        }
-    }
-}
-
-fn members(object: &Value) -> impl Iterator<Item = (&String, &Value)> {
-    object.as_object().into_iter().flat_map(Map::iter)
-}
-
-/// Any value, as YAML; JSON is YAML.
-fn any(value: &Value) -> Message {
-    let mut out = Message::default();
-    out.bytes(2, value.to_string().as_bytes());
-    out
-}
-
-/// `NamedX { name = 1; value = 2 }`.
-fn named(name: &str, value: Message) -> Message {
-    let mut out = Message::default();
-    out.bytes(1, name.as_bytes());
-    out.message(2, value);
-    out
-}
-
-/// Encodes a v2 document.
-pub(super) fn document(v2: &Value) -> Vec<u8> {
-    let mut out = Message::default();
-    out.text(1, v2, "swagger");
-    let mut info = Message::default();
-    info.text(1, &v2["info"], "title");
-    info.text(2, &v2["info"], "version");
-    out.message(2, info);
-    let mut paths = Message::default();
-    for (path, item) in members(&v2["paths"]) {
-        paths.message(2, named(path, path_item(item)));
-    }
-    out.message(8, paths);
-    let mut definitions = Message::default();
-    for (name, schema) in members(&v2["definitions"]) {
-        definitions.message(1, named(name, schema_message(schema)));
-    }
-    out.message(9, definitions);
-    out.0
-}
-
-fn path_item(item: &Value) -> Message {
-    let mut out = Message::default();
-    for (method, field) in
-        [("get", 2), ("put", 3), ("post", 4), ("delete", 5), ("options", 6), ("head", 7), ("patch", 8)]
-    {
-        if let Some(operation) = item.get(method) {
-            out.message(field, operation_message(operation));
-        }
-    }
-    parameters(&mut out, 9, item);
-    out
-}
-
-fn operation_message(operation: &Value) -> Message {
-    let mut out = Message::default();
-    out.texts(1, operation, "tags");
-    out.text(5, operation, "operationId");
-    out.texts(6, operation, "produces");
-    out.texts(7, operation, "consumes");
-    parameters(&mut out, 8, operation);
-    let mut responses = Message::default();
-    for (code, response) in members(&operation["responses"]) {
-        let mut body = Message::default();
-        body.text(1, response, "description");
-        if let Some(schema) = response.get("schema") {
-            let mut item = Message::default();
-            item.message(1, schema_message(schema));
-            body.message(2, item);
-        }
-        let mut value = Message::default();
-        value.message(1, body);
-        responses.message(1, named(code, value));
-    }
-    out.message(9, responses);
-    out.extensions(13, operation);
-    out
-}
-
-fn parameters(out: &mut Message, field: u64, object: &Value) {
-    for parameter in object.get("parameters").and_then(Value::as_array).into_iter().flatten() {
-        let mut inner = Message::default();
-        match parameter["in"].as_str() {
-            Some("body") => inner.message(1, body_parameter(parameter)),
-            Some("path") => inner.message(2, oneof(4, plain_parameter(parameter, 5, 20))),
-            _ => inner.message(2, oneof(3, plain_parameter(parameter, 6, 20))),
-        }
-        out.message(field, oneof(1, inner));
-    }
-}
-
-fn oneof(field: u64, inner: Message) -> Message {
-    let mut out = Message::default();
-    out.message(field, inner);
-    out
-}
-
-fn body_parameter(parameter: &Value) -> Message {
-    let mut out = Message::default();
-    out.text(2, parameter, "name");
-    out.text(3, parameter, "in");
-    out.flag(4, parameter, "required");
-    out.message(5, schema_message(&parameter["schema"]));
-    out
-}
-
-/// A query or path parameter: the two messages differ in the number of `type`.
-fn plain_parameter(parameter: &Value, type_field: u64, unique_field: u64) -> Message {
-    let mut out = Message::default();
-    out.flag(1, parameter, "required");
-    out.text(2, parameter, "in");
-    out.text(4, parameter, "name");
-    out.text(type_field, parameter, "type");
-    out.flag(if type_field == 5 { unique_field - 1 } else { unique_field }, parameter, "uniqueItems");
-    out
-}
-
-fn schema_message(schema: &Value) -> Message {
-    let mut out = Message::default();
-    out.text(1, schema, "$ref");
-    out.text(2, schema, "format");
-    out.text(4, schema, "description");
-    out.texts(19, schema, "required");
-    for value in schema.get("enum").and_then(Value::as_array).into_iter().flatten() {
-        out.message(20, any(value));
-    }
-    if let Some(additional) = schema.get("additionalProperties") {
-        out.message(21, oneof(1, schema_message(additional)));
-    }
-    if schema.get("type").is_some() {
-        let mut ty = Message::default();
-        ty.text(1, schema, "type");
-        out.message(22, ty);
-    }
-    if let Some(items) = schema.get("items") {
-        out.message(23, oneof(1, schema_message(items)));
-    }
-    if let Some(properties) = schema.get("properties") {
-        let mut all = Message::default();
-        for (name, property) in members(properties) {
-            all.message(1, named(name, schema_message(property)));
-        }
-        out.message(25, all);
-    }
-    out.extensions(31, schema);
-    out
 }

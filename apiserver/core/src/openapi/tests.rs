@@ -65,32 +65,6 @@ fn merge_keys_are_shown() {
     assert_eq!(containers["x-kubernetes-list-type"], "map");
 }
 
-/// The top level of the protobuf form parses as (field, length, bytes) and holds the parts.
-#[test]
-fn the_protobuf_form_is_well_formed() {
-    let bytes = v2_protobuf(&RuntimeConfig::default(), &[], &[]);
-    let (mut at, mut fields) = (0, Vec::new());
-    let varint = |at: &mut usize| {
-        let (mut value, mut shift) = (0u64, 0);
-        loop {
-            let byte = bytes[*at];
-            *at += 1;
-            value |= u64::from(byte & 0x7f) << shift;
-            shift += 7;
-            if byte & 0x80 == 0 {
-                return value;
-            }
-        }
-    };
-    while at < bytes.len() {
-        let key = varint(&mut at);
-        assert_eq!(key & 7, 2, "every field of the document is length-delimited");
-        fields.push(key >> 3);
-        at += varint(&mut at) as usize;
-    }
-    assert_eq!(fields, [1, 2, 8, 9]);
-}
-
 #[test]
 fn fields_say_what_they_mean() {
     for document in [

@@ -11,7 +11,7 @@ use std::sync::Arc;
 use api::status::Status;
 use apiserver_core::custom::Version;
 use apiserver_core::discovery::{self, Offer};
-use apiserver_core::openapi;
+use apiserver_core::openapi::{self, gnostic};
 use apiserver_core::runtime_config::RuntimeConfig;
 use bytes::Bytes;
 use http::{HeaderValue, Response, StatusCode, header};
@@ -27,9 +27,32 @@ const DOCUMENT_BYTES: usize = 512 << 10;
 /// All go when they take more than this beside the newest: those of groups that are gone would stay for ever.
 const KEPT_BYTES_MAX: usize = 16 << 20;
 const JSON: &str = "application/json";
-/// Clients ask with an `@` before the version, which Go's own parser of media types
-/// refuses in an answer: upstream answers with a dot.
-const GNOSTIC: &str = "application/com.github.proto-openapi.spec.v2.v1.0+protobuf";
+
+/// A form of OpenAPI.
+#[derive(Clone, Copy)]
+struct Form {
+    content_type: &'static str,
+    encode: fn(&Value) -> Vec<u8>,
+}
+
+const AS_JSON: Form = Form { content_type: JSON, encode: |document| document.to_string().into_bytes() };
+/// kubectl before 1.29 takes nothing else.
+const V2_PROTOBUF: Form =
+    Form { content_type: "application/com.github.proto-openapi.spec.v2.v1.0+protobuf", encode: gnostic::v2 };
+const V3_PROTOBUF: Form =
+    Form { content_type: "application/com.github.proto-openapi.spec.v3.v1.0+protobuf", encode: gnostic::v3 };
+
+impl Form {
+    /// The first that is asked for, of JSON and a version's protobuf.
+    fn accepted(call: &Call, protobuf: Self) -> Option<Self> {
+        // Clients ask with an `@` before the version, which Go's own parser of media types refuses in an answer.
+        let accept = call.header(header::ACCEPT).replace('@', ".");
+        accept.split(',').find_map(|range| match range.split(';').next()?.trim() {
+            "" | JSON | "application/*" | "*/*" => Some(AS_JSON),
+            other => (other == protobuf.content_type).then_some(protobuf),
+        })
+    }
+}
 
 #[derive(Clone)]
 struct Document {
@@ -108,22 +131,14 @@ impl Kept {
     ) -> Result<Response<Body>, Status> {
         let others_text: String = others.iter().map(|part| part.to_string()).collect();
         let etag = openapi::hash(&format!("v2{config:?}{others_text}"), customs);
-        // kubectl before 1.29 takes nothing but the protobuf form.
-        let is_protobuf = call.header(header::ACCEPT).contains("application/com.github.proto-openapi.spec.v2");
-        let content_type = if is_protobuf { GNOSTIC } else { JSON };
-        if !is_protobuf && !accepts_json(call) {
-            return Ok(unacceptable());
-        }
+        let Some(Form { content_type, encode }) = Form::accepted(call, V2_PROTOBUF) else { return Ok(unacceptable()) };
         if let Some(answer) = unmodified(call, content_type, &etag) {
             return Ok(answer);
         }
         large::meet(DOCUMENT_BYTES).await?;
         let making = self.making_v2.lock().await;
         let document = self.get("v2", content_type, &etag).unwrap_or_else(|| {
-            let text = match is_protobuf {
-                true => openapi::v2_protobuf(config, customs, others),
-                false => openapi::v2(config, customs, others).to_string().into_bytes(),
-            };
+            let text = encode(&openapi::v2(config, customs, others));
             self.keep("v2", content_type, Document::new(&etag, &etag, &text))
         });
         drop(making);
@@ -139,26 +154,24 @@ impl Kept {
         version: &str,
         customs: &[Arc<Version>],
     ) -> Result<Response<Body>, Status> {
-        if !accepts_json(call) {
-            return Ok(unacceptable());
-        }
+        let Some(Form { content_type, encode }) = Form::accepted(call, V3_PROTOBUF) else { return Ok(unacceptable()) };
         let (name, etag) = (format!("{group}/{version}"), openapi::v3_hash(group, version, customs));
         let is_outdated = call.query.get("hash").is_some_and(|asked| !asked.is_empty() && asked != etag);
-        if let Some(answer) = unmodified(call, JSON, &etag).filter(|_| !is_outdated) {
+        if let Some(answer) = unmodified(call, content_type, &etag).filter(|_| !is_outdated) {
             return Ok(answer);
         }
-        let document = match self.get(&name, JSON, &etag) {
+        let document = match self.get(&name, content_type, &etag) {
             Some(kept) => kept,
             None => {
                 large::meet(DOCUMENT_BYTES).await?;
-                let text = openapi::v3(config, group, version, customs).ok_or_else(unknown_path)?.to_string();
-                self.keep(&name, JSON, Document::new(&etag, &etag, text.as_bytes()))
+                let text = encode(&openapi::v3(config, group, version, customs).ok_or_else(unknown_path)?);
+                self.keep(&name, content_type, Document::new(&etag, &etag, &text))
             }
         };
         if is_outdated {
             return moved(&openapi::v3_url(group, version, customs));
         }
-        answer(call, JSON, document).await
+        answer(call, content_type, document).await
     }
 }
 
@@ -169,11 +182,6 @@ fn moved(url: &str) -> Result<Response<Body>, Status> {
     headers.insert(header::LOCATION, HeaderValue::from_str(url).map_err(Status::internal)?);
     headers.insert(header::CACHE_CONTROL, HeaderValue::from_static("no-cache, private"));
     Ok(response)
-}
-
-fn accepts_json(call: &Call) -> bool {
-    let accept = call.header(header::ACCEPT);
-    accept.is_empty() || [JSON, "application/*", "*/*"].iter().any(|media| accept.contains(media))
 }
 
 /// Without a body, as upstream's.

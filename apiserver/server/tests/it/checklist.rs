@@ -137,6 +137,9 @@ fn documents_are_fetched_once() {
     let patch = &document["paths"]["/apis/apps/v1/namespaces/{namespace}/deployments/{name}"]["patch"];
     let parameters = patch["parameters"].as_array().expect("parameters");
     assert!(parameters.iter().any(|one| one["name"] == "fieldValidation"), "or kubectl refuses to be strict");
+    let protobuf = get(&cluster, url, "application/com.github.proto-openapi.spec.v3@v1.0+protobuf, application/json");
+    assert_eq!(told(&protobuf, "content-type"), "application/com.github.proto-openapi.spec.v3.v1.0+protobuf");
+    assert!(apiserver_core::openapi::gnostic::v3(&document) == *protobuf.body());
     let v2 = get(&cluster, "/openapi/v2", "application/json");
     assert_eq!(json_of(&v2)["swagger"], "2.0");
     let again = [("accept", "application/json"), ("if-none-match", told(&v2, "etag"))];

@@ -10,6 +10,7 @@
 mod answer;
 mod costs;
 mod expressions;
+mod gnostic;
 mod openapi;
 mod roles;
 mod server;

@@ -50,6 +50,13 @@ impl Server {
         self.ask(request, body.to_string()).await
     }
 
+    pub(super) async fn bytes(&self, path: &str, accept: &str) -> Vec<u8> {
+        let request = Builder::new().uri(path).header("accept", accept).body(Body::empty()).expect("a request");
+        let response = self.client.send(request).await.expect(path);
+        assert_eq!(response.status(), 200, "{path} as {accept}");
+        response.into_body().collect().await.expect(path).to_bytes().into()
+    }
+
     pub(super) async fn ask(&self, request: Builder, body: String) -> Answer {
         let request = request.header("user-agent", "test").body(Body::from(body.into_bytes())).expect("a request");
         // kube-apiserver drops the connection when it panics, which some of these make it do.
