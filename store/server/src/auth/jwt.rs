@@ -6,7 +6,11 @@
 use std::path::Path;
 use std::time::{SystemTime, UNIX_EPOCH};
 
+use base64::Engine as _;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use jsonwebtoken::{Algorithm, DecodingKey, EncodingKey, Header, Validation};
+use ring::rand::SystemRandom;
+use ring::signature::{self, RsaEncoding, RsaKeyPair};
 use serde::{Deserialize, Serialize};
 use store_core::errors::RequestError;
 
@@ -32,9 +36,55 @@ pub(super) struct Jwt {
     algorithm: Algorithm,
     ttl_seconds: u64,
     /// `None` if tokens are made elsewhere.
-    private: Option<EncodingKey>,
+    private: Option<Private>,
     public: DecodingKey,
     validation: Validation,
+}
+
+/// A key that signs.
+enum Private {
+    /// By ring. How long jsonwebtoken's own RSA takes depends on the key (RUSTSEC-2023-0071), and any user can measure it.
+    Rsa(Box<RsaKeyPair>, &'static dyn RsaEncoding),
+    Other(EncodingKey, Algorithm),
+}
+
+impl Private {
+    fn new(key: EncodingKey, algorithm: Algorithm) -> Self {
+        let padding: &dyn RsaEncoding = match algorithm {
+            Algorithm::RS256 => &signature::RSA_PKCS1_SHA256,
+            Algorithm::RS384 => &signature::RSA_PKCS1_SHA384,
+            Algorithm::RS512 => &signature::RSA_PKCS1_SHA512,
+            Algorithm::PS256 => &signature::RSA_PSS_SHA256,
+            Algorithm::PS384 => &signature::RSA_PSS_SHA384,
+            Algorithm::PS512 => &signature::RSA_PSS_SHA512,
+            _ => return Self::Other(key, algorithm),
+        };
+        match RsaKeyPair::from_der(key.as_bytes()) {
+            Ok(pair) => Self::Rsa(Box::new(pair), padding),
+            // etcd takes such a key, so a cluster that moves in may have one.
+            Err(why) => {
+                tracing::warn!(%why, "tokens aren't signed in constant time: take a key of 2,048, 3,072 or 4,096 bits");
+                Self::Other(key, algorithm)
+            }
+        }
+    }
+
+    /// The signature, as it stands in a token.
+    fn sign(&self, said: &[u8]) -> Option<String> {
+        match self {
+            Self::Rsa(pair, padding) => {
+                let mut signature = vec![0; pair.public().modulus_len()];
+                pair.sign(*padding, &SystemRandom::new(), said, &mut signature).ok()?;
+                Some(URL_SAFE_NO_PAD.encode(signature))
+            }
+            Self::Other(key, algorithm) => jsonwebtoken::crypto::sign(said, key, *algorithm).ok(),
+        }
+    }
+}
+
+/// A header or claims, as they stand in a token. Source: RFC 7515 §7.1.
+fn part(value: &impl Serialize) -> Option<String> {
+    serde_json::to_vec(value).ok().map(|json| URL_SAFE_NO_PAD.encode(json))
 }
 
 fn wrong(what: &str, why: impl std::fmt::Display) -> ConfigError {
@@ -51,6 +101,7 @@ impl Jwt {
         let private = settings.private_key.as_deref().map(read).transpose()?;
         let public = settings.public_key.as_deref().map(read).transpose()?;
         let (private, public) = keys(algorithm, private.as_deref(), public.as_deref())?;
+        let private = private.map(|key| Private::new(key, algorithm));
         let mut validation = Validation::new(algorithm);
         validation.leeway = 0;
         validation.validate_nbf = true;
@@ -80,8 +131,12 @@ impl Jwt {
         let key = self.private.as_ref().ok_or(RequestError::VerifyOnly)?;
         let now = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_secs());
         let claims = Claims { username: name, revision, exp: now.saturating_add(self.ttl_seconds) };
+        let signed = || {
+            let said = [part(&Header::new(self.algorithm))?, part(&claims)?].join(".");
+            Some(format!("{said}.{}", key.sign(said.as_bytes())?))
+        };
         // The key was tried at the start.
-        jsonwebtoken::encode(&Header::new(self.algorithm), &claims, key).map_err(|_| RequestError::VerifyOnly)
+        signed().ok_or(RequestError::VerifyOnly)
     }
 
     /// Name and revision; `None` unless the signature is right, by the configured method alone, and

@@ -53,17 +53,32 @@ fn tokens_say_who_and_by_which_revision() {
     }
 }
 
-#[test]
-fn rsa_signs_too() {
+/// The same of RSA.
+fn rsa_pair(dir: &TempDir, bits: usize) -> (PathBuf, PathBuf) {
     use rsa::pkcs8::{EncodePrivateKey as _, EncodePublicKey as _, LineEnding};
-    let dir = tempfile::tempdir().expect("a folder");
-    let key = rsa::RsaPrivateKey::new(&mut rsa::rand_core::OsRng, 2048).expect("a key");
+    let key = rsa::RsaPrivateKey::new(&mut rsa::rand_core::OsRng, bits).expect("a key");
     let (private, public) = (dir.path().join("rsa.key"), dir.path().join("rsa.pub"));
     std::fs::write(&private, key.to_pkcs8_pem(LineEnding::LF).expect("PEM").as_bytes()).expect("write");
-    let text = key.to_public_key().to_public_key_pem(LineEnding::LF).expect("PEM");
-    std::fs::write(&public, &text).expect("write");
-    for method in ["RS256", "RS512", "PS256"] {
+    std::fs::write(&public, key.to_public_key().to_public_key_pem(LineEnding::LF).expect("PEM")).expect("write");
+    (private, public)
+}
+
+#[test]
+fn a_short_rsa_key_still_signs() {
+    let dir = tempfile::tempdir().expect("a folder");
+    let (private, public) = rsa_pair(&dir, 1024);
+    let jwt = Jwt::new(&settings("RS256", Some(&private), Some(&public))).expect("usable keys");
+    assert_eq!(jwt.check(&jwt.make("ann", 3).expect("signed")), Some(("ann".to_owned(), 3)));
+}
+
+#[test]
+fn rsa_signs_in_constant_time() {
+    let dir = tempfile::tempdir().expect("a folder");
+    let (private, public) = rsa_pair(&dir, 2048);
+    let text = std::fs::read_to_string(&public).expect("read");
+    for method in ["RS256", "RS384", "RS512", "PS256", "PS384", "PS512"] {
         let jwt = Jwt::new(&settings(method, Some(&private), Some(&public))).expect("usable keys");
+        assert!(matches!(jwt.private, Some(Private::Rsa(..))), "{method}");
         assert_eq!(jwt.check(&jwt.make("ann", 3).expect("signed")), Some(("ann".to_owned(), 3)), "{method}");
         // The oldest trick: the public key, which everybody has, as the secret of another method.
         let forged = jsonwebtoken::encode(
