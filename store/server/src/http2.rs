@@ -13,7 +13,6 @@
 
 pub(crate) mod keys;
 mod messages;
-mod pages;
 mod pipe;
 mod repeats;
 mod socket;

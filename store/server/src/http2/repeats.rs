@@ -8,6 +8,7 @@
 //! Invariants
 //!   F1  These pages are never written again: packets hold them for as long as they need them, also after they are unmapped.
 //!   F2  A body that has nothing to send holds no piece and no pages.
+//!   F3  No page is shared between pieces, as a huge one would be: one packet that nobody reads would keep all of it, counted by nobody.
 
 use std::ops::Range;
 use std::pin::Pin;
@@ -18,9 +19,9 @@ use axum::body::Body;
 use bytes::Bytes;
 use http::HeaderMap;
 use http_body::{Body as _, Frame};
+use memmap2::{MmapMut, MmapOptions};
 use store_http2::{Sealed, StreamId};
-
-use super::pages::Supply;
+use tokio::sync::{Semaphore, SemaphorePermit};
 
 /// Less is copied as fast; more would hold a connection's other streams up.
 const LARGE_BYTES: Range<usize> = 24 << 10..128 << 10;
@@ -30,7 +31,7 @@ const HEAD_BYTES_MAX: usize = 128;
 const COPIES_MAX: usize = 4;
 
 /// A process's room for such pieces. Streams that stall may hold all of it; who finds none copies.
-static PAGES: Supply = Supply::new(32 << 20);
+static ROOM: Semaphore = Semaphore::const_new(256);
 
 /// What is next of a body.
 pub(super) enum Part {
@@ -126,7 +127,29 @@ fn poll_next(body: &mut Body, cx: &mut Context<'_>) -> Poll<Part> {
 
 /// A piece's frames on pages of their own, if there is room.
 pub(super) fn seal(stream: StreamId, data: &Bytes) -> Option<Sealed> {
-    Sealed::new(stream, data.clone(), |length| PAGES.take(length))
+    Sealed::new(stream, data.clone(), |length| {
+        let room = ROOM.try_acquire().ok()?;
+        let pages = MmapOptions::new().len(length).populate().map_anon().map(|map| Pages { map, _room: room });
+        pages.inspect_err(|error| tracing::debug!(%error, "no pages for events: they are copied")).ok()
+    })
+}
+
+/// Not the allocator's, which would give them to somebody else (F1).
+struct Pages {
+    map: MmapMut,
+    _room: SemaphorePermit<'static>,
+}
+
+impl AsRef<[u8]> for Pages {
+    fn as_ref(&self) -> &[u8] {
+        &self.map
+    }
+}
+
+impl AsMut<[u8]> for Pages {
+    fn as_mut(&mut self) -> &mut [u8] {
+        &mut self.map
+    }
 }
 
 #[cfg(test)]
@@ -170,6 +193,25 @@ pub(super) mod tests {
         let link = Link::new(server);
         let (stream, _) = link.accept().expect("it has come");
         (client, link, stream)
+    }
+
+    /// F3.
+    #[test]
+    fn no_packet_can_keep_a_huge_page() {
+        let (_, link, stream) = asked();
+        let sealed = seal(stream.id(), &vec![7; LARGE_BYTES.start].into()).expect("room");
+        link.with(|connection| connection.send_sealed(Bytes::from_static(b"for whom"), Arc::new(sealed)));
+        let output = link.with(Connection::transmit);
+        let (lent, _) = output.pieces().find(|(_, is_sealed)| *is_sealed).expect("a sealed piece");
+        let has_it = |line: &str| {
+            let (from, to) = line.split_once(' ')?.0.split_once('-')?;
+            let place = usize::from_str_radix(from, 16).ok()?..usize::from_str_radix(to, 16).ok()?;
+            Some(place.contains(&lent.as_ptr().addr()))
+        };
+        let maps = std::fs::read_to_string("/proc/self/smaps").expect("read");
+        let mut its = maps.lines().skip_while(|line| has_it(line) != Some(true));
+        let flags = its.find(|line| line.starts_with("VmFlags:")).expect("it is mapped");
+        assert!(!flags.contains(" hg"), "{flags}");
     }
 
     /// F2.
