@@ -321,6 +321,11 @@ pub(crate) fn holds_itself(resource: &Resource, object: &Value) -> bool {
     (resource.group, resource.name) == ("", "namespaces") && !meta::items(object, "/spec/finalizers").is_empty()
 }
 
+/// Whether the first deletion only marks an object, even one that nothing holds. Source: the namespace registry's `Delete`.
+pub(crate) fn is_marked_first(resource: &Resource) -> bool {
+    (resource.group, resource.name) == ("", "namespaces")
+}
+
 /// The finalizer that an object gets when its deletion begins, if the kind has one.
 pub(crate) fn deletion_finalizer(resource: &Resource) -> Option<&'static str> {
     ((resource.group, resource.name) == (DEFINITIONS, "customresourcedefinitions")).then_some(CLEANUP)

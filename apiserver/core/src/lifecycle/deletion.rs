@@ -57,7 +57,7 @@ pub fn decide_delete(
         return Ok(Deletion::Mark(Box::new(marked)));
     }
     let grace = kinds::grace(resource, options.grace_period_seconds, object);
-    if grace == 0 && !held {
+    if grace == 0 && !held && !kinds::is_marked_first(resource) {
         return Ok(Deletion::Remove);
     }
     set_deletion(&mut marked, moment, grace);
