@@ -176,7 +176,7 @@ fn leave_behind(old: &Value, new: &mut Value) {
     }
 }
 
-/// A port keeps its node port by its name, for as long as the type has any.
+/// A port keeps its node port by its name, for as long as the service is given any.
 fn keep_node_ports(old: &Value, new: &mut Value) {
     let number = |port: &Value| port["nodePort"].as_i64().filter(|number| *number != 0);
     let [held, said] = [old, &*new]
@@ -185,8 +185,7 @@ fn keep_node_ports(old: &Value, new: &mut Value) {
         .iter()
         .filter_map(|port| Some((meta::text(port, "/name"), number(port)?)))
         .collect();
-    let is_kept =
-        opens_nodes(new) && new["spec"].get("allocateLoadBalancerNodePorts").is_none_or(|given| given == true);
+    let is_kept = is_given_node_ports(old) && is_given_node_ports(new);
     let is_closed = opens_nodes(old) && !opens_nodes(new) && said.is_subset(&held);
     for port in new.pointer_mut("/spec/ports").and_then(Value::as_array_mut).into_iter().flatten() {
         match (number(port), by_name.get(meta::text(port, "/name")).copied()) {
