@@ -254,7 +254,10 @@ impl<'a> Admission<'a> {
         };
         match (resource.group, resource.name) {
             ("", "pods") if old.is_null() || target.subresource() == "resize" => limit()?,
-            ("", "persistentvolumeclaims") if old["spec"]["resources"] != new["spec"]["resources"] => {
+            // One that is beyond a range can still lose its finalizers.
+            ("", "persistentvolumeclaims")
+                if !meta::is_deleting(old) || old["spec"]["resources"] != new["spec"]["resources"] =>
+            {
                 limit()?;
                 if app.admits(Plugin::PersistentVolumeClaimResize) && !old.is_null() {
                     let known = app.known.read();
