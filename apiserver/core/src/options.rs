@@ -87,7 +87,7 @@ pub struct ListOptions {
     pub version_match: Option<VersionMatch>,
     /// Whether bookmarks may be sent.
     pub bookmarks: bool,
-    /// Seconds after which a watch ends.
+    /// Seconds after which a watch ends. To ask for 0 is to name none; less than that is over at once.
     pub timeout_seconds: Option<u64>,
     /// Whether a watch begins with the state as ADDED events and a marked bookmark; `None` if that isn't said.
     pub initial_events: Option<bool>,
@@ -128,7 +128,7 @@ impl ListOptions {
             resource_version,
             version_match,
             bookmarks: query.flag("allowWatchBookmarks"),
-            timeout_seconds: query.number("timeoutSeconds")?.and_then(|n| u64::try_from(n).ok()).filter(|n| *n > 0),
+            timeout_seconds: query.number("timeoutSeconds")?.filter(|n| *n != 0).map(|n| u64::try_from(n).unwrap_or(0)),
             initial_events,
         };
         options.check(watch)?;
