@@ -66,7 +66,8 @@ struct Listing {
 impl Listing {
     /// What is to be sent of the next page. Items are zipped while the processor's cache has them; the last few wait for more.
     async fn next(&mut self) -> Result<Rope, Status> {
-        let items = self.pages.next(&self.app).await?.unwrap_or_default();
+        let mut items = self.pages.next(&self.app).await?.unwrap_or_default();
+        self.list.order(&mut items, |item| &item.value[..]);
         // Who waits for a webhook gives up his turn, which is what bounds such pages.
         if !self.is_streamed && !conversion::has_webhook(&self.pages.target) {
             self.pages.read_ahead(&self.app);

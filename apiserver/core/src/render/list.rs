@@ -56,6 +56,15 @@ impl List {
         self.taken + self.pending()
     }
 
+    /// Puts stored objects, which come by name, into the order in which they are shown: flow schemas' rows stand as they are tried.
+    pub fn order<T>(&self, page: &mut [T], bytes: impl Fn(&T) -> &[u8]) {
+        if matches!(self.view.form.shape, Shape::Table(_))
+            && (self.resource.group, self.resource.name) == ("flowcontrol.apiserver.k8s.io", "flowschemas")
+        {
+            page.sort_by_cached_key(|one| stored::decode(bytes(one), 0).ok()?["spec"]["matchingPrecedence"].as_i64());
+        }
+    }
+
     /// Adds an object that is stored as it is served.
     ///
     /// # Errors
