@@ -193,6 +193,11 @@ fn objects_live_alike() {
 }
 
 #[test]
+fn rare_turns_of_a_life_are_taken_alike() {
+    converse("lives", 0);
+}
+
+#[test]
 fn rare_faults_of_pods_and_workloads_are_refused_alike() {
     converse("faults-of-pods", 1);
 }
