@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use apiserver_core::authentication::{Authenticator, Issuer};
 use apiserver_core::user::User;
 use bytes::Bytes;
-use http::{HeaderMap, Method, StatusCode};
+use http::{HeaderMap, Method, header};
 use jsonwebtoken::errors::ErrorKind;
 use jsonwebtoken::jwk::Jwk;
 use jsonwebtoken::{Algorithm, DecodingKey, Header, Validation};
@@ -26,6 +26,8 @@ use crate::outgoing::{self, Destination};
 const AGAIN: Duration = Duration::from_secs(10);
 const ANSWER_MAX: Duration = Duration::from_secs(10);
 const ANSWER_BYTES_MAX: usize = 1 << 20;
+/// For one document, redirections included; as in Go.
+const REQUESTS_MAX: usize = 10;
 /// How far a provider's clock may be ahead. A token's end has no such grace.
 const EARLY_SECONDS_MAX: u64 = 60;
 
@@ -132,11 +134,35 @@ impl Provider {
         Ok(keys.iter().filter_map(|key| serde_json::from_value(key.clone()).ok()).collect())
     }
 
-    async fn get(&self, url: &str) -> Result<Bytes, String> {
-        let (to, path) = Destination::of_url(url, Some(self.tls.clone()))?;
-        match outgoing::ask(&to, Method::GET, &path, HeaderMap::new(), Bytes::new(), ANSWER_BYTES_MAX).await? {
-            (StatusCode::OK, body) => Ok(body),
-            (code, _) => Err(format!("{url} answered {code}")),
+    /// Follows redirections, but none to where anybody on the way could put in keys of his own.
+    async fn get(&self, first: &str) -> Result<Bytes, String> {
+        let mut url = first.to_owned();
+        for _ in 0..REQUESTS_MAX {
+            let (to, path) = Destination::of_url(&url, Some(self.tls.clone()))?;
+            let answer =
+                outgoing::ask_whole(&to, Method::GET, &path, HeaderMap::new(), Bytes::new(), ANSWER_BYTES_MAX).await?;
+            let location = answer.headers().get(header::LOCATION).and_then(|location| location.to_str().ok());
+            url = match (answer.status().as_u16(), location) {
+                (200, _) => return Ok(answer.into_body()),
+                (301..=303 | 307 | 308, Some(location)) => redirected(&to.host, &path, location)
+                    .ok_or_else(|| format!("{url} leads to {location}, which isn't of https"))?,
+                _ => return Err(format!("{url} answered {}", answer.status())),
+            };
         }
+        Err(format!("{first} leads on after {REQUESTS_MAX} requests"))
+    }
+}
+
+/// The URL of `https` that a `Location` names. Source: RFC 3986 §5.2, but `..` is left to the server.
+fn redirected(host: &str, path: &str, location: &str) -> Option<String> {
+    let file = path.split('?').next()?;
+    let scheme = location.split(['/', '?', '#']).next()?.split_once(':').map_or("", |(scheme, _)| scheme);
+    match scheme {
+        "https" => Some(location.to_owned()),
+        "" if location.starts_with("//") => Some(format!("https:{location}")),
+        "" if location.starts_with('/') => Some(format!("https://{host}{location}")),
+        "" if location.starts_with('?') => Some(format!("https://{host}{file}{location}")),
+        "" => Some(format!("https://{host}{}/{location}", file.rsplit_once('/')?.0)),
+        _ => None,
     }
 }

@@ -55,7 +55,8 @@ fn provide(dir: &Path, key: Arc<Mutex<EncodingKey>>, count: Arc<AtomicUsize>) ->
             jwk["kid"] = "k1".into();
             json!({"keys": [{"kty": "EC", "crv": "secp256k1", "x": "AA", "y": "AA"}, jwk]})
         }
-        other => panic!("{other} is asked for"),
+        "/round" => json!({"@code": 307, "@location": "round"}),
+        other => json!({"@code": 302, "@location": other.strip_prefix("/to/").expect(other)}),
     });
     format!("https://{address}")
 }
@@ -149,6 +150,25 @@ fn a_providers_new_key_is_fetched_though_it_has_the_old_ones_id() {
     *believer.key.lock() = new.clone();
     Caller::with_token(&believer.cluster, &believer.token(&new, &json!({}))).until("/api", 200);
     assert_eq!(believer.code(&old, &json!({})), 401);
+}
+
+#[test]
+fn a_provider_is_followed_where_it_has_moved_but_not_out_of_tls() {
+    let mut believer = Believer::start();
+    believer.cluster.config.authentication.providers = Some(Providers::File(believer.cluster.dir.path().join("users")));
+    let (key, issuer) = (believer.key.lock().clone(), believer.issuer.clone());
+    let plain = std::net::TcpListener::bind("127.0.0.1:0").expect("a port");
+    plain.set_nonblocking(true).expect("non-blocking");
+    for (path, code) in [
+        (format!("to//to/{issuer}/.well-known/openid-configuration"), 200),
+        ("round".to_owned(), 401),
+        (format!("to/http://{}/", plain.local_addr().expect("an address")), 401),
+    ] {
+        believer.tell(&json!({"issuer": {"discoveryURL": format!("{issuer}/{path}")}}));
+        believer.cluster.restart();
+        assert_eq!(believer.code(&key, &json!({})), code, "{path}");
+    }
+    assert!(plain.accept().is_err(), "it was asked without TLS");
 }
 
 #[test]

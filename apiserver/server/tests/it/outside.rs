@@ -19,7 +19,7 @@ use serde_json::Value;
 use tokio_rustls::TlsAcceptor;
 
 /// Answers a request, which has its sender's address and certificate as extensions, and its body. Null: never.
-/// With a member `@code` that is all, and a `Location`. With `@slow` the body comes 2 s after the head.
+/// With a member `@code` that is all, and a `Location`, which `@location` may name. With `@slow` the body comes 2 s after the head.
 type Answer = dyn Fn(&Parts, &Value) -> Value + Send + Sync;
 
 fn acceptor(dir: &Path) -> TlsAcceptor {
@@ -58,7 +58,8 @@ async fn reply(
         Value::Null => std::future::pending().await,
         answered if answered["@code"].is_u64() => {
             let code = answered["@code"].to_string();
-            let head = Response::builder().status(code.as_str()).header("location", "https://elsewhere.example/");
+            let location = answered["@location"].as_str().unwrap_or("https://elsewhere.example/");
+            let head = Response::builder().status(code.as_str()).header("location", location);
             Ok(head.body(BoxBody::default()).expect("an answer"))
         }
         answered if answered["@slow"] == true => {
