@@ -124,9 +124,17 @@ fn group_document(name: &str, versions: &[&str]) -> Value {
     json!({"name": name, "versions": all, "preferredVersion": all.first()})
 }
 
-/// `GET /apis`.
+/// `GET /apis`. Here the other groups stand as their APIServices do, by priority and name: `v1.b.io` is before `v2.a.io`.
+/// Source: kube-aggregator `SortedByGroupAndVersion`.
 pub fn group_list(offer: Offer<'_>) -> Value {
-    let groups: Vec<Value> = named(offer).map(|(name, versions)| group_document(name, &versions)).collect();
+    let place = |group: &str, version: &str| {
+        let remote = offer.remote.iter().find(|one| one.place == (group, version));
+        let is_other = served(group, version, Offer::built_in(offer.config)).next().is_none();
+        is_other.then(|| (Reverse(remote.map_or(CUSTOM.0, |one| one.priorities.0)), format!("{version}.{group}")))
+    };
+    let mut groups: Vec<_> = named(offer).collect();
+    groups.sort_by_cached_key(|(group, versions)| versions.iter().map(|version| place(group, version)).min());
+    let groups: Vec<Value> = groups.iter().map(|(name, versions)| group_document(name, versions)).collect();
     json!({"kind": "APIGroupList", "apiVersion": "v1", "groups": groups})
 }
 

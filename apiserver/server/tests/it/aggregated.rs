@@ -316,6 +316,28 @@ fn another_server_does_not_lower_a_group_that_has_a_definition() {
     }
 }
 
+/// As kube-apiserver 1.34 has them.
+#[test]
+fn plain_discovery_has_groups_of_one_priority_by_the_names_of_their_services() {
+    let cluster = Cluster::start();
+    for (group, names) in [("air", &["v1beta1"][..]), ("bay", &["v2", "v1alpha1"]), ("sea", &["v1"])] {
+        let version = |name: &&str| json!({"name": name, "served": true, "storage": *name == names[0], "schema": {"openAPIV3Schema": {"type": "object"}}});
+        let definition = json!({"metadata": {"name": format!("kites.{group}.example")},
+            "spec": {"group": format!("{group}.example"), "scope": "Cluster", "names": {"plural": "kites", "kind": "Kite"},
+                "versions": Vec::from_iter(names.iter().map(version))}});
+        assert_eq!(post(&cluster, "/apis/apiextensions.k8s.io/v1/customresourcedefinitions", &definition).0, 201);
+    }
+    let aggregated = "application/json;g=apidiscovery.k8s.io;v=v2;as=APIGroupDiscoveryList";
+    for (accept, order) in [("*/*", ["sea", "bay", "air"]), (aggregated, ["air", "bay", "sea"])] {
+        let places = || {
+            let all = call(&cluster, Method::GET, "/apis", &[("accept", accept)], b"").1.to_string();
+            order.map(|group| all.find(&format!("{group}.example")))
+        };
+        until("not all are listed", || !places().contains(&None));
+        assert!(places().is_sorted(), "{accept}");
+    }
+}
+
 #[test]
 fn a_server_that_has_begun_to_answer_is_not_asked_again() {
     static QUESTIONS: AtomicUsize = AtomicUsize::new(0);
