@@ -53,11 +53,22 @@ fn cell(column: &Column, object: &Value, now: i64) -> Value {
         }
         ("date", Some(Value::String(time))) => cells::since(time, now).into(),
         ("string", Some(Value::String(text))) => text.as_str().into(),
+        ("string", Some(Value::Number(number))) if !number.is_i64() => number.as_f64().map(number_text).into(),
         ("string", Some(other)) => other.to_string().into(),
         ("integer", Some(value)) => value.as_i64().or_else(|| value.as_f64().map(|n| n as i64)).into(),
         ("number", Some(value)) => value.as_f64().into(),
         ("boolean", Some(value)) => value.as_bool().into(),
         _ => Value::Null,
+    }
+}
+
+/// As Go prints it, which reads a whole number as an integer if it fits one.
+fn number_text(number: f64) -> String {
+    let is_integer = number.fract() == 0.0 && number.abs() < i64::MAX as f64;
+    let scientific = format!("{number:e}");
+    match scientific.split_once('e').and_then(|(digits, power)| Some((digits, power.parse::<i32>().ok()?))) {
+        Some((digits, power @ (..-4 | 6..))) if !is_integer => format!("{digits}e{power:+03}"),
+        _ => number.to_string(),
     }
 }
 
