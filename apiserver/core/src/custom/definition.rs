@@ -275,8 +275,10 @@ fn versions(definition: &Value, causes: &mut Vec<Cause>) {
         if let Some(place) = of("subresources") {
             scale(version, &format!("{place}.subresources.scale"), causes);
         }
-        if let Some(place) = of("selectableFields").or_else(|| of("schema")) {
-            selectable(version, &format!("{place}.selectableFields"), causes);
+        if let Some(place) = of("selectableFields") {
+            // There they are looked for in the schema that stands beside them: the version's own, or that of all.
+            let is_beside = alike.contains(&"selectableFields") == alike.contains(&"schema");
+            selectable(version, is_beside, &format!("{place}.selectableFields"), causes);
         }
         let Some(schema) = meta::at(version, "/schema/openAPIV3Schema") else {
             causes.push(cause("FieldValueRequired", format!("{place}.schema.openAPIV3Schema"), "Required value"));
@@ -295,11 +297,15 @@ fn versions(definition: &Value, causes: &mut Vec<Cause>) {
 }
 
 /// Fields that clients may select by are there, and hold one value each.
-fn selectable(version: &Value, place: &str, causes: &mut Vec<Cause>) {
+fn selectable(version: &Value, is_beside_schema: bool, place: &str, causes: &mut Vec<Cause>) {
     const FIELDS_MAX: usize = 8;
     let fields = meta::items(version, "/selectableFields");
-    if !fields.is_empty() && version.get("schema").is_none() {
-        return invalid(place, "", vec!["may only be set when validations.schema is included".to_owned()], causes);
+    if !fields.is_empty() && (!is_beside_schema || version.get("schema").is_none()) {
+        let when = match place {
+            "spec.selectableFields" => "validations.schema is included",
+            _ => "`version.schema.openAPIV3Schema` is not included",
+        };
+        return invalid(place, "", vec![format!("may only be set when {when}")], causes);
     }
     let mut known = HashSet::new();
     for (index, path) in fields.iter().map(|field| meta::text(field, "/jsonPath")).enumerate() {
