@@ -25,6 +25,10 @@ fn is_empty_map(value: &Value) -> bool {
     value.as_object().is_some_and(serde_json::Map::is_empty)
 }
 
+fn is_hollow(value: &Value) -> bool {
+    value.is_null() || is_empty_map(value) || value.as_array().is_some_and(Vec::is_empty)
+}
+
 /// Whether a member that is always there holds what it would if nobody had written it.
 pub(super) fn is_unsaid(schema: Schema<'_>, value: &Value) -> bool {
     if value.is_object() { is_empty_map(value) && !schema.has_members() } else { is_zero(value) }
@@ -110,9 +114,14 @@ fn members(schema: Schema<'_>, old: Option<&Value>, new: Option<&Value>, differe
         old.into_iter().flatten().map(|(name, _)| name).filter(|name| new.is_none_or(|n| !n.contains_key(*name)));
     for name in names.chain(gone) {
         let Some(member) = schema.member(name) else { continue };
+        let [before, now] = [old, new].map(|map| map?.get(name));
+        if before.zip(now).is_some_and(|(before, now)| is_hollow(before) && is_hollow(now) && before != now) {
+            // Nothing below it would tell of this change.
+            descend(difference, format!("f:{name}"), |below| below.modified.here = true);
+            continue;
+        }
         let nothing = |is_there: bool| (is_there && member.is_always_there).then_some(&NOTHING);
-        let before = old.and_then(|old| old.get(name)).or_else(|| nothing(is_old));
-        let now = new.and_then(|new| new.get(name)).or_else(|| nothing(is_new));
+        let (before, now) = (before.or_else(|| nothing(is_old)), now.or_else(|| nothing(is_new)));
         let is_nothing = |value: Option<&Value>| value.is_some_and(|value| is_unsaid(member.schema, value));
         if before != now && !(member.is_always_there && is_nothing(before) && is_nothing(now)) {
             descend(difference, format!("f:{name}"), |below| places(member.schema, before, now, below));
