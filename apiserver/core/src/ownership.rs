@@ -47,7 +47,7 @@ const UPDATERS_MAX: usize = 10;
 const CONFLICTS_BYTES_MAX: usize = 1 << 20;
 const ANCIENT: &str = "ancient-changes";
 /// Who wrote what was there before anybody's fields were known.
-const BEFORE_FIRST_APPLY: &str = "before-first-apply";
+pub(crate) const BEFORE_FIRST_APPLY: &str = "before-first-apply";
 
 /// A write whose fields are to be known: by whom, when.
 #[derive(Debug, Clone, Copy)]

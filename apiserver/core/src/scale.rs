@@ -6,7 +6,8 @@ use api::status::{Cause, Status};
 use serde_json::{Value, json};
 
 use crate::meta;
-use crate::ownership::{Manager, Operation, managers};
+use crate::ownership::schema::Schema;
+use crate::ownership::{BEFORE_FIRST_APPLY, Manager, Managers, Operation, compare, managers};
 
 /// The Scale of a workload. Source: `autoscaling/v1` ScaleStatus.
 pub fn scale_of(resource: &Resource, object: &Value) -> Value {
@@ -84,6 +85,20 @@ pub fn patched(
     } else {
         with_scale(resource, object, &scale)
     }
+}
+
+/// Gives replicas that nobody owns to whoever wrote before a Scale was applied, so that it takes force to change them.
+///
+/// Only their owners are a Scale's, and one without any is an object whose fields were never noted: [`crate::ownership::begin`].
+pub fn begin(resource: &Resource, schema: Schema<'_>, live: &Value, applier: &Manager, owners: &mut Managers) {
+    let path = replicas_path(resource);
+    // Who scaled another version may know them by another name.
+    let is_owned = owners.iter().any(|(manager, owned)| manager.subresource == "scale" || owned.set.has_field(path));
+    let Some(replicas) = meta::at(live, path).filter(|replicas| !is_owned && **replicas != 0) else { return };
+    let mut written = Value::Null;
+    meta::put(&mut written, path, replicas.clone());
+    let before = Manager { operation: Operation::Update, name: BEFORE_FIRST_APPLY.to_owned(), ..applier.clone() };
+    owners.entry(before).or_default().set = compare::fields(schema, &written);
 }
 
 /// Who applies a Scale without the replicas that he owned means none, not the workload's default.

@@ -127,7 +127,9 @@ impl Applied<'_> {
     pub(crate) async fn onto(&self, app: &App, target: &Target, old: &Value) -> Result<Value, Status> {
         let (Self { wanted, writer, force }, versions, live) = (*self, Versions { app, target }, without_owners(old));
         let mut owners = managers::read(old);
-        if owners.is_empty() {
+        if target.subresource() == "scale" {
+            scale::begin(target.resource, target.schema(), &live, writer.manager, &mut owners);
+        } else if owners.is_empty() {
             owners = ownership::begin(target.schema(), &divide(target, live.clone()).0, writer);
         }
         // Beside foreign owners, one version doesn't tell what nobody wants any more: that is pruned afterwards.
