@@ -17,6 +17,7 @@
 //! in; [`managers`] how it is written down.
 //! Source: `sigs.k8s.io/structured-merge-diff` (merge/update.go, typed, fieldpath), KEP-555.
 
+pub mod amounts;
 pub mod changed;
 pub mod compare;
 pub mod created;

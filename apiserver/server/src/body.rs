@@ -7,7 +7,7 @@ use api::schema::TypeId;
 use api::status::{Cause, Status};
 use apiserver_core::custom::Version;
 use apiserver_core::negotiate::{self, Encoding};
-use apiserver_core::ownership::nulls;
+use apiserver_core::ownership::{amounts, nulls};
 use apiserver_core::{lifecycle, meta};
 use http::header;
 use serde_json::{Value, json};
@@ -209,6 +209,7 @@ pub(crate) fn applied(call: &Call, target: &Target) -> Result<Value, Status> {
     call.understood();
     custom(target).into_iter().for_each(|custom| custom.empty_bare(&mut object));
     let with_nulls = (target.subresource() != "scale" && nulls::exist(&object)).then(|| object.clone());
+    let unusual = amounts::unusual(resource.ty, &object);
     let known = decode::object(&mut object, resource.ty, Validation::Strict)
         .and_then(|_| prune_but_nulls(target, &mut object, Validation::Strict));
     known.map_err(|error| match error {
@@ -231,13 +232,14 @@ pub(crate) fn applied(call: &Call, target: &Target) -> Result<Value, Status> {
         check_identity(target, &mut object)?;
     }
     with_nulls.iter().for_each(|said| nulls::restore(target.schema(), said, &mut object));
+    amounts::restore(unusual, &mut object);
     Ok(object)
 }
 
 /// Takes the nulls that were applied out of the object that came of it; of a custom one, those of its metadata, and
-/// one in place of its whole status.
-pub(crate) fn drop_nulls(target: &Target, object: &mut Value) -> Result<(), Status> {
-    if nulls::exist(object) {
+/// one in place of its whole status. Its amounts get their canonical form.
+pub(crate) fn decode_merged(target: &Target, object: &mut Value) -> Result<(), Status> {
+    if nulls::exist(object) || !amounts::unusual(target.resource.ty, object).is_empty() {
         decode::object(object, target.resource.ty, Validation::Ignore)
             .and_then(|_| prune_but_nulls(target, object, Validation::Ignore))
             .map_err(|error| untyped(target, &error.to_string()))?;

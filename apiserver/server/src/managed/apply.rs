@@ -48,7 +48,7 @@ pub(crate) async fn apply(
         ownership::apply(target.schema(), &Value::Null, &wanted, &mut owners, writer, true)
             .map_err(|conflicts| conflicts.to_status())?;
         others.iter().for_each(|(name, value)| object[name] = value.clone());
-        body::drop_nulls(target, &mut object)?;
+        body::decode_merged(target, &mut object)?;
         match create::instead(app, call, target, object, Some(&owners)).await {
             Err(status) if status.is_already_exists() => {}
             made => return Ok((StatusCode::CREATED, made?)),
@@ -143,7 +143,7 @@ impl Applied<'_> {
             merged => (merged, Conflicts::default()),
         };
         let mut merged = merged.map_err(|conflicts| conflicts.to_status())?;
-        body::drop_nulls(target, &mut merged)?;
+        body::decode_merged(target, &mut merged)?;
         owners.append(&mut foreign);
         if let Some((version, before)) = &last {
             versions.prune(&mut merged, (version, before), &owners).await?;
