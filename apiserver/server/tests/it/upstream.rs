@@ -163,6 +163,11 @@ fn owners_that_clients_name_count_alike() {
 }
 
 #[test]
+fn what_looks_the_same_or_like_nobodys_is_a_conflict_alike() {
+    converse("conflicts", 4);
+}
+
+#[test]
 fn owners_of_different_versions_meet_alike() {
     converse("versions", 0);
 }
