@@ -19,6 +19,7 @@ use rustls::ClientConfig;
 use serde_json::Value;
 use tokio::sync::Mutex;
 use transport::tls::{self, TlsError, Trust};
+use url::Url;
 
 use crate::outgoing::{self, Destination};
 
@@ -144,7 +145,7 @@ impl Provider {
             let location = answer.headers().get(header::LOCATION).and_then(|location| location.to_str().ok());
             url = match (answer.status().as_u16(), location) {
                 (200, _) => return Ok(answer.into_body()),
-                (301..=303 | 307 | 308, Some(location)) => redirected(&to.host, &path, location)
+                (301..=303 | 307 | 308, Some(location)) => redirected(&url, location)
                     .ok_or_else(|| format!("{url} leads to {location}, which isn't of https"))?,
                 _ => return Err(format!("{url} answered {}", answer.status())),
             };
@@ -153,16 +154,8 @@ impl Provider {
     }
 }
 
-/// The URL of `https` that a `Location` names. Source: RFC 3986 §5.2, but `..` is left to the server.
-fn redirected(host: &str, path: &str, location: &str) -> Option<String> {
-    let file = path.split('?').next()?;
-    let scheme = location.split(['/', '?', '#']).next()?.split_once(':').map_or("", |(scheme, _)| scheme);
-    match scheme {
-        "https" => Some(location.to_owned()),
-        "" if location.starts_with("//") => Some(format!("https:{location}")),
-        "" if location.starts_with('/') => Some(format!("https://{host}{location}")),
-        "" if location.starts_with('?') => Some(format!("https://{host}{file}{location}")),
-        "" => Some(format!("https://{host}{}/{location}", file.rsplit_once('/')?.0)),
-        _ => None,
-    }
+/// The URL that a `Location` names, if it is of `https`.
+fn redirected(from: &str, location: &str) -> Option<String> {
+    let to = Url::parse(from).ok()?.join(location).ok()?;
+    (to.scheme() == "https").then(|| to.into())
 }
