@@ -9,6 +9,7 @@ pub mod authorizer;
 pub mod configuration;
 pub mod default_class;
 mod expression;
+pub mod gang;
 pub mod limit_ranger;
 pub mod mutation;
 pub mod node_restriction;
@@ -108,9 +109,11 @@ pub enum Plugin {
     PodGroupProtection,
     /// A group is made from a template that is there.
     PodGroupWorkloadExists,
+    /// A Job whose pods are a gang keeps its parallelism.
+    JobValidation,
 }
 
-const PLUGINS: [(&str, Plugin); 19] = [
+const PLUGINS: [(&str, Plugin); 20] = [
     ("LimitRanger", Plugin::LimitRanger),
     ("ServiceAccount", Plugin::ServiceAccount),
     ("NodeRestriction", Plugin::NodeRestriction),
@@ -130,6 +133,7 @@ const PLUGINS: [(&str, Plugin); 19] = [
     ("PodResizeValidator", Plugin::PodResizeValidator),
     ("PodGroupProtection", Plugin::PodGroupProtection),
     ("PodGroupWorkloadExists", Plugin::PodGroupWorkloadExists),
+    ("JobValidation", Plugin::JobValidation),
 ];
 
 impl FromStr for Plugin {

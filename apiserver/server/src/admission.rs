@@ -2,6 +2,7 @@
 //!
 //! Each plugin decides in `apiserver_core::admission`; here it is given what it looks at, in upstream's order.
 
+mod groups;
 mod known;
 
 use std::path::Path;
@@ -12,8 +13,8 @@ use api::resources::{self, Resource};
 use api::status::Status;
 use apiserver_core::admission::pod_security::PodSecurity;
 use apiserver_core::admission::{
-    Plugin, check_admin_access, check_growth, check_template, configuration, default_class, limit_ranger,
-    node_restriction, priority, protect, resize, runtime_class, service_account, taint, tolerate, topology,
+    Plugin, check_admin_access, check_growth, configuration, default_class, limit_ranger, node_restriction, priority,
+    protect, resize, runtime_class, service_account, taint, tolerate, topology,
 };
 use apiserver_core::authorization::node;
 use apiserver_core::lifecycle;
@@ -227,13 +228,7 @@ impl<'a> Admission<'a> {
         if target.subresource() == "resize" && old["spec"] != new["spec"] {
             Box::pin(check_resize(app, old, new)).await?;
         }
-        if (target.resource.group, target.resource.name) == ("scheduling.k8s.io", "podgroups")
-            && old.is_null()
-            && app.admits(Plugin::PodGroupWorkloadExists)
-        {
-            let name = meta::text(new, "/spec/podGroupTemplateRef/workload/workloadName");
-            check_template(new, find(app, "scheduling.k8s.io", "workloads", &target.namespace, name).await?.as_ref())?;
-        }
+        groups::check(app, target, old, new).await?;
         match &self.judges {
             Some(judges) => judges.validate(old, new).await,
             None => Ok(()),

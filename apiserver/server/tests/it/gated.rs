@@ -119,6 +119,38 @@ fn a_group_is_made_of_a_template_that_is_there() {
 }
 
 #[test]
+fn a_job_whose_pods_are_a_gang_keeps_its_parallelism() {
+    const JOBS: &str = "/apis/batch/v1/namespaces/default/jobs";
+    let cluster = Cluster::start();
+    let job = |name: &str, group: Value| {
+        let pod =
+            json!({"restartPolicy": "Never", "containers": [{"name": "c", "image": "i"}], "schedulingGroup": group});
+        let (code, made) =
+            post(&cluster, JOBS, &json!({"metadata": {"name": name}, "spec": {"template": {"spec": pod}}}));
+        assert_eq!(code, 201, "{made}");
+        json!([{"apiVersion": "batch/v1", "kind": "Job", "name": name, "uid": made["metadata"]["uid"], "controller": true}])
+    };
+    for group in ["gang", "basic", "absent"] {
+        job(group, json!({"podGroupName": group}));
+    }
+    job("plain", Value::Null);
+    let (gang, basic) = (json!({"gang": {"minCount": 1}}), json!({"basic": {}}));
+    let owner = job("owner", Value::Null);
+    for (name, policy, owners) in [("gang", &gang, json!([])), ("basic", &basic, json!([])), ("owned", &gang, owner)] {
+        let group =
+            json!({"metadata": {"name": name, "ownerReferences": owners}, "spec": {"schedulingPolicy": policy}});
+        assert_eq!(post(&cluster, "/apis/scheduling.k8s.io/v1alpha2/namespaces/default/podgroups", &group).0, 201);
+    }
+    let change = |name: &str, spec: Value| {
+        let (merge, patch) = ([("content-type", "application/merge-patch+json")], json!({"spec": spec}).to_string());
+        call(&cluster, Method::PATCH, &format!("{JOBS}/{name}"), &merge, patch.as_bytes()).0.as_u16()
+    };
+    let codes = ["gang", "owner", "basic", "absent", "plain"].map(|name| change(name, json!({"parallelism": 2})));
+    assert_eq!(codes, [403, 403, 200, 200, 200]);
+    assert_eq!(change("gang", json!({"suspend": true})), 200);
+}
+
+#[test]
 fn a_version_that_is_switched_off_is_neither_served_nor_told_of() {
     let cluster = Cluster::told(&[], |config, _| {
         config.runtime_config = "api/alpha=false,api/beta=false,resource.k8s.io/v1beta2".parse().expect("valid");
