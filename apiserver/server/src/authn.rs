@@ -25,7 +25,7 @@ use crate::read::storage_status;
 /// The part of a certificate's subject that is its user's uid, 1.3.6.1.4.1.57683.2. Source: `AllowParsingUserUIDFromCertAuth`.
 const UID: &[u8] = &[0x2b, 6, 1, 4, 1, 0x83, 0xc2, 0x53, 2];
 
-/// Who sends a request: whom a proxy vouches for, whose certificate the connection has, or whose token it has.
+/// Who sends a request that isn't answered to all.
 pub(crate) async fn authenticate(
     app: &Arc<App>,
     certified: Option<User>,
@@ -33,13 +33,7 @@ pub(crate) async fn authenticate(
     wanted: &Attributes<'_>,
     place: Option<&ResourcePath>,
 ) -> Result<User, Status> {
-    let proxy = parts.extensions.get::<Vouches>().and(app.config.authentication.front_proxy.as_ref());
-    let vouched = proxy.and_then(|proxy| front_proxy::user(proxy, &parts.headers));
-    let token = || bearer(parts.headers.get(header::AUTHORIZATION)?.to_str().ok()?);
-    let user = match (vouched.or(certified), token()) {
-        (None, Some(token)) => Box::pin(app.tokens.user(app, token)).await.map_err(storage_status)?,
-        (known, _) => known,
-    };
+    let user = proven(app, certified, parts).await?;
     if let Some(connection) = parts.extensions.get::<Arc<Place>>() {
         connection.note(user.as_ref().map(|user| user.name.as_str()));
     }
@@ -47,7 +41,7 @@ pub(crate) async fn authenticate(
         return Ok(user);
     }
     // Credentials that fail get their 401, upon which clients fetch new ones.
-    let has_tried = token().is_some() || parts.extensions.get::<Unproven>().is_some();
+    let has_tried = token(parts).is_some() || parts.extensions.get::<Unproven>().is_some();
     if !has_tried && app.tokens.believed.takes_strangers(parts.uri.path()) == Some(true) {
         return Ok(User::anonymous());
     }
@@ -56,6 +50,20 @@ pub(crate) async fn authenticate(
         Box::pin(note.refuse(&refusal)).await;
     }
     Err(refusal)
+}
+
+/// Whom a proxy vouches for, whose certificate the connection has, or whose token the request has.
+pub(crate) async fn proven(app: &Arc<App>, certified: Option<User>, parts: &Parts) -> Result<Option<User>, Status> {
+    let proxy = parts.extensions.get::<Vouches>().and(app.config.authentication.front_proxy.as_ref());
+    let vouched = proxy.and_then(|proxy| front_proxy::user(proxy, &parts.headers));
+    match (vouched.or(certified), token(parts)) {
+        (None, Some(token)) => Box::pin(app.tokens.user(app, token)).await.map_err(storage_status),
+        (known, _) => Ok(known),
+    }
+}
+
+fn token(parts: &Parts) -> Option<&str> {
+    bearer(parts.headers.get(header::AUTHORIZATION)?.to_str().ok()?)
 }
 
 /// Tokens that a file gives to users.

@@ -4,24 +4,33 @@ mod kept;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::time::Duration;
 
 use api::status::Status;
+use apiserver_core::admission::Remarks;
+use apiserver_core::authorization::Attributes;
 use apiserver_core::discovery::Offer;
 use apiserver_core::fairness::census;
 use apiserver_core::negotiate::{self, Discovery};
 use apiserver_core::options::Query;
 use apiserver_core::render::{self, Rendered};
+use apiserver_core::user::User;
 use apiserver_core::{discovery, openapi, usage, zpages};
+use http::request::Parts;
 use http::{Method, Response, StatusCode, header};
+use parking_lot::Mutex;
 use serde_json::{Value, json};
 
 pub(crate) use self::kept::Kept;
 use crate::app::{App, unix_now};
 use crate::http::{Body, Call, reply, reply_status};
 use crate::router::unknown_path;
+use crate::{access, authn};
 
 /// The Kubernetes version the API is of.
 pub(crate) const VERSION: (&str, &str, &str) = ("1", "36", "v1.36.0");
+/// How long a public path waits to learn whose a token is: probes have a second, and the store may be away.
+const PROOF_MAX: Duration = Duration::from_millis(500);
 
 /// Paths that are answered without credentials, unless the settings say otherwise.
 pub(crate) fn is_public(path: &str) -> bool {
@@ -29,8 +38,29 @@ pub(crate) fn is_public(path: &str) -> bool {
     matches!(first, "livez" | "readyz" | "healthz" | "version")
 }
 
+/// Answers a public path, whoever asks. Who that is matters to the audit log alone.
+pub(crate) async fn answer_anybody(
+    app: &Arc<App>,
+    certified: Option<User>,
+    parts: &Parts,
+    path: &str,
+    remarks: &Arc<Mutex<Remarks>>,
+) -> Result<Response<Body>, Status> {
+    let answer = public(app, &parts.method, path, parts.uri.query().unwrap_or(""));
+    let Some(audit) = &app.audit else { return Ok(answer.await) };
+    let proven = tokio::time::timeout(PROOF_MAX, authn::proven(app, certified, parts)).await;
+    let user = proven.ok().and_then(Result::ok).flatten().unwrap_or_else(User::anonymous);
+    let verb = parts.method.as_str().to_lowercase();
+    let Some(mut note) = audit.begin(&user, None, &Attributes::of_path(&verb, path), parts, None) else {
+        return Ok(answer.await);
+    };
+    note.take_up(remarks).await;
+    remarks.lock().annotations.extend(access::annotations(&Ok(String::new())));
+    note.end(false, Ok(answer.await)).await
+}
+
 /// Answers a public path.
-pub(crate) async fn public(app: &Arc<App>, method: &Method, path: &str, query: &str) -> Response<Body> {
+async fn public(app: &Arc<App>, method: &Method, path: &str, query: &str) -> Response<Body> {
     if !matches!(*method, Method::GET | Method::HEAD) {
         return reply_status(&Status::method_not_allowed_generic(), "");
     }
@@ -60,7 +90,7 @@ async fn checks(app: &App, endpoint: &str, asks_store: bool) -> Vec<(&'static st
     let mut checks = vec![("ping", true)];
     checks.extend((endpoint == "readyz").then(|| ("shutdown", !app.leaving.is_cancelled())));
     if asks_store {
-        let store = tokio::time::timeout(std::time::Duration::from_secs(2), app.storage.answers()).await;
+        let store = tokio::time::timeout(Duration::from_secs(2), app.storage.answers()).await;
         checks.push(("etcd", store == Ok(true)));
     }
     checks

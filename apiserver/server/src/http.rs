@@ -209,7 +209,7 @@ where
     let path = percent_encoding::percent_decode_str(parts.uri.path()).decode_utf8();
     let path = path.map_err(|_| Status::bad_request("the path is not UTF-8"))?.into_owned();
     if crate::docs::is_public(&path) && app.tokens.believed.takes_strangers(&path) != Some(false) {
-        return Ok(crate::docs::public(&app, &parts.method, &path, parts.uri.query().unwrap_or("")).await);
+        return Box::pin(crate::docs::answer_anybody(&app, user, &parts, &path, remarks)).await;
     }
     crate::websocket::take_token(&mut parts.headers);
     let raw_query = parts.uri.query().unwrap_or("").to_owned();

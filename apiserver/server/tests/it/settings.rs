@@ -186,6 +186,32 @@ fn requests_are_noted_at_each_stage_and_by_who_sent_them() {
     );
 }
 
+/// As kube-apiserver 1.34 does, but that it refuses credentials that prove nobody.
+#[test]
+fn health_and_the_version_are_noted_as_the_policy_says() {
+    let cluster = audited(
+        "{kind: Policy, omitStages: [RequestReceived], rules: [{level: RequestResponse, nonResourceURLs: [/livez*, /version]}]}",
+    );
+    let stranger = Caller::stranger(&cluster);
+    assert_eq!(["/readyz", "/livez/none"].map(|path| stranger.get(path).0), [200, 404]);
+    for caller in [Caller::with_certificate(&cluster, "admin"), Caller::with_token(&cluster, "guessed")] {
+        assert_eq!(caller.get("/livez?verbose").0, 200);
+    }
+    assert_eq!(Caller::with_token(&cluster, "s3cret").get("/version").0, 200);
+    let events = noted(&cluster, 4);
+    let told = |event: &Value| json!([event["user"]["username"], event["requestURI"], event["responseStatus"]["code"]]);
+    assert_eq!(
+        Value::from_iter(events.iter().map(told)),
+        json!([
+            ["system:anonymous", "/livez/none", 404],
+            ["admin", "/livez?verbose", 200],
+            ["system:anonymous", "/livez?verbose", 200],
+            ["alice", "/version", 200]
+        ])
+    );
+    assert_eq!([&events[1]["verb"], &events[1]["annotations"]["authorization.k8s.io/decision"]], ["get", "allow"]);
+}
+
 #[test]
 fn a_byte_that_is_no_letter_hides_nothing_from_the_audit_log() {
     let cluster = audited(POLICY);
