@@ -46,6 +46,8 @@ const CONNECTION_BYTES: usize = 4 * COPY_BYTES;
 const FORWARDED_FOR: HeaderName = HeaderName::from_static("x-forwarded-for");
 /// Of an answer; hyper's own bound is 100.
 const HEADERS_MAX: usize = 500;
+/// For one answer, redirections included; as in Go.
+pub(crate) const REQUESTS_MAX: usize = 10;
 /// Of an answer that refuses an upgrade.
 pub(crate) const REFUSAL_BYTES_MAX: usize = 64 * 1024;
 

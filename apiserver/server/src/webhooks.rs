@@ -14,13 +14,14 @@ use http::{HeaderMap, HeaderValue, Method, Response, header};
 use rustls::ClientConfig;
 use serde_json::Value;
 use transport::tls::{self, Trust};
+use url::{Position, Url};
 
 pub(crate) use self::credentials::Credentials;
 use self::credentials::Shown;
 use crate::app::App;
 use crate::http::full;
 use crate::large;
-use crate::outgoing::{self, Destination, Sender};
+use crate::outgoing::{self, Destination, REQUESTS_MAX, Sender};
 use crate::read;
 
 /// Largest answer: an object and a patch of it.
@@ -68,15 +69,28 @@ impl Line {
         Ok(Self { sort, config: config.clone(), to, path, authorization, sender, opened: Instant::now() })
     }
 
-    async fn ask(&mut self, query: &str, review: Bytes) -> Result<Response<Bytes>, String> {
+    /// What is asked for: a query alone is one of the webhook's own path.
+    fn target(&self, at: &str) -> String {
+        [if at.starts_with('?') { &self.path } else { "" }, at].concat()
+    }
+
+    /// Where an answer says to send the same again. Another host isn't the one that was trusted with reviews and credentials.
+    fn redirected(&self, at: &str, answer: &Response<Bytes>) -> Option<String> {
+        let location =
+            answer.headers().get(header::LOCATION).filter(|_| matches!(answer.status().as_u16(), 307 | 308))?;
+        let from = Url::parse(&format!("https://{}{}", self.to.host, self.target(at))).ok()?;
+        let to = from.join(location.to_str().ok()?).ok()?;
+        (to.origin() == from.origin()).then(|| to[Position::BeforePath..Position::AfterQuery].to_owned())
+    }
+
+    async fn ask(&mut self, at: &str, review: Bytes) -> Result<Response<Bytes>, String> {
         let json = HeaderValue::from_static("application/json");
         let agent = (header::USER_AGENT, HeaderValue::from_static("kube-apiserver-admission"));
         let mut headers = HeaderMap::from_iter([(header::CONTENT_TYPE, json.clone()), (header::ACCEPT, json), agent]);
         headers.extend(self.authorization.clone().map(|shown| (header::AUTHORIZATION, shown)));
         // A whole page of a list is converted at once, and may grow by that.
         let most = ANSWER_BYTES_MAX + if self.sort == Sort::Converting { 2 * review.len() } else { 0 };
-        let request =
-            outgoing::request(&self.to, Method::POST, &format!("{}{query}", self.path), headers, full(review))?;
+        let request = outgoing::request(&self.to, Method::POST, &self.target(at), headers, full(review))?;
         outgoing::ask_over(&mut self.sender, &self.to, request, most).await
     }
 }
@@ -86,6 +100,13 @@ fn kept(app: &App, sort: Sort, config: &Value) -> Option<Line> {
     lines.retain(|line| !line.sender.is_closed() && line.opened.elapsed() < AGE_MAX);
     let at = lines.iter().rposition(|line| line.sort == sort && line.config == *config)?;
     Some(lines.remove(at))
+}
+
+fn keep(app: &App, line: Line) {
+    let mut lines = app.lines.lock();
+    if lines.len() < KEPT_MAX {
+        lines.push(line);
+    }
 }
 
 /// Sends a review; the answer, or why there is none.
@@ -149,23 +170,37 @@ pub(crate) async fn of_service(
 
 async fn send(app: &App, sort: Sort, config: &Value, query: &str, review: &Value) -> Result<Value, String> {
     let review = Bytes::from(review.to_string());
-    // The other side may just have closed one that was kept. Webhooks have no side effects that can't be repeated.
-    let (answer, line) = if let Some(mut line) = kept(app, sort, config)
-        && let Ok(answer) = line.ask(query, review.clone()).await
-    {
-        (answer, line)
-    } else {
-        let mut line = Line::open(app, sort, config).await?;
-        (line.ask(query, review).await?, line)
-    };
+    let (mut answer, mut line) = exchange(app, sort, config, query, &review).await?;
+    let mut at = query.to_owned();
+    for _ in 1..REQUESTS_MAX {
+        let Some(next) = line.redirected(&at, &answer) else { break };
+        at = next;
+        keep(app, line);
+        (answer, line) = exchange(app, sort, config, &at, &review).await?;
+    }
     let (code, body, address) = (answer.status(), answer.body(), &line.to.address);
     if !code.is_success() {
         return Err(format!("{address} answered {code}: {:.256}", String::from_utf8_lossy(body)));
     }
     let answer = api::raw::read(body).map_err(|error| format!("decoding the answer of {address}: {error}"))?;
-    let mut lines = app.lines.lock();
-    if lines.len() < KEPT_MAX {
-        lines.push(line);
-    }
+    keep(app, line);
     Ok(answer)
+}
+
+/// One request, over a connection that was kept or else a new one.
+async fn exchange(
+    app: &App,
+    sort: Sort,
+    config: &Value,
+    at: &str,
+    review: &Bytes,
+) -> Result<(Response<Bytes>, Line), String> {
+    // The other side may just have closed one that was kept. Webhooks have no side effects that can't be repeated.
+    if let Some(mut line) = kept(app, sort, config)
+        && let Ok(answer) = line.ask(at, review.clone()).await
+    {
+        return Ok((answer, line));
+    }
+    let mut line = Line::open(app, sort, config).await?;
+    Ok((line.ask(at, review.clone()).await?, line))
 }

@@ -100,6 +100,20 @@ fn webhooks_change_and_refuse_what_is_written() {
     until("the open one refuses", || call(&cluster, Method::DELETE, &path, &[], b"").0 == StatusCode::OK);
 }
 
+/// kube-apiserver goes anywhere, also without TLS, and shows its credentials there.
+#[test]
+fn a_webhook_is_not_followed_to_another_host() {
+    let cluster = Cluster::start();
+    let other = outside::serve(cluster.dir.path(), |_, review| judge(review));
+    let moved = move |_: &_, _: &_| json!({"@code": 307, "@location": format!("https://{other}/")});
+    let address = outside::serve(cluster.dir.path(), moved);
+    configure(&cluster, "mutatingwebhookconfigurations", "moved.sea.example", address, "Fail");
+    until("it is followed, or not asked", || {
+        let (_, answer) = post(&cluster, &format!("{MAPS}?dryRun=All"), &json!({"metadata": {"name": "m"}}));
+        answer["message"].as_str().is_some_and(|why| why.contains("answered 307"))
+    });
+}
+
 #[test]
 fn a_deletion_is_judged_again_if_its_object_changes_meanwhile() {
     let cluster = Cluster::start();

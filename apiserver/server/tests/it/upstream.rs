@@ -148,6 +148,11 @@ fn webhooks_and_policies_are_asked_alike() {
 }
 
 #[test]
+fn webhooks_that_have_moved_are_followed_alike() {
+    converse("redirections", 2);
+}
+
+#[test]
 fn a_namespace_that_ends_takes_as_little() {
     converse("endings", 0);
 }

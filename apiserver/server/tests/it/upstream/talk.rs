@@ -47,6 +47,9 @@ impl Hooks {
             asked["shown"] = json!([shown.to_str().ok(), has_certificate]);
         }
         self.asked.push(asked);
+        if let Some(moved) = self.responses.get(path).filter(|response| response["@code"].is_u64()) {
+            return moved.clone();
+        }
         let mut response = json!({"uid": request["uid"], "allowed": true, "result": {"status": "Success"}});
         if let Value::Array(mut objects) = request["objects"].clone() {
             for object in &mut objects {
