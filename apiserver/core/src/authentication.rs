@@ -3,6 +3,7 @@
 //! Source: KEP-3331, KEP-4633; apiserver `pkg/apis/apiserver/validation/validation.go`.
 
 mod claims;
+mod distributed;
 #[cfg(test)]
 mod tests;
 
@@ -11,6 +12,7 @@ use serde::Deserialize;
 use serde_json::Value;
 
 use self::claims::{ClaimRule, Mappings, UserRule};
+pub use self::distributed::Source;
 use crate::strict::{self, demand};
 use crate::user::User;
 
@@ -54,7 +56,7 @@ pub struct Authenticator {
 }
 
 /// Who makes tokens, and for whom.
-#[derive(Debug, Default, Deserialize)]
+#[derive(Debug, Clone, Default, Deserialize)]
 #[serde(default, deny_unknown_fields, rename_all = "camelCase")]
 pub struct Issuer {
     /// As its tokens name it.
@@ -99,6 +101,15 @@ impl Anonymous {
 }
 
 impl Authenticator {
+    /// The claim that has a user's groups and who is to be asked for it, if a token only refers to it.
+    ///
+    /// # Errors
+    /// If it refers to nobody.
+    pub fn groups_elsewhere(&self, claims: &Value) -> Result<Option<(&str, Source)>, String> {
+        let claim = self.claim_mappings.groups_claim();
+        Ok(distributed::source(claim, claims)?.map(|source| (claim, source)))
+    }
+
     /// The user that a token is about. Its signature, issuer, times and audience were checked.
     ///
     /// # Errors
@@ -112,6 +123,15 @@ impl Authenticator {
 }
 
 impl Issuer {
+    /// One who speaks for this one about a claim; he is trusted by the same CAs, and must mean the same audiences.
+    ///
+    /// # Errors
+    /// If his URL is none that an issuer may have.
+    pub fn another(&self, url: &str) -> Result<Self, String> {
+        let another = Self { url: url.to_owned(), discovery_url: String::new(), ..self.clone() };
+        another.check().map(|()| another)
+    }
+
     /// Where it says where its keys are. Source: OpenID Connect Discovery 1.0 §4.
     pub fn discovery(&self) -> String {
         match self.discovery_url.as_str() {

@@ -7,28 +7,32 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use apiserver_core::authentication::{Authenticator, Issuer};
+use apiserver_core::authentication::{Authenticator, Issuer, Source};
+use apiserver_core::meta;
 use apiserver_core::user::User;
 use bytes::Bytes;
-use http::{HeaderMap, Method, header};
+use http::{HeaderMap, HeaderValue, Method, header};
 use jsonwebtoken::errors::ErrorKind;
 use jsonwebtoken::jwk::Jwk;
 use jsonwebtoken::{Algorithm, DecodingKey, Header, Validation};
 use parking_lot::RwLock;
 use rustls::ClientConfig;
 use serde_json::Value;
-use tokio::sync::Mutex;
+use tokio::sync::{Mutex, Semaphore};
 use transport::tls::{self, TlsError, Trust};
 use url::Url;
 
-use crate::outgoing::{self, Destination};
+use crate::outgoing::{self, Destination, REQUESTS_MAX};
+use crate::tokens::hides_documents;
 
 /// Keys are fetched again after this at the earliest, whatever keys tokens name.
 const AGAIN: Duration = Duration::from_secs(10);
 const ANSWER_MAX: Duration = Duration::from_secs(10);
 const ANSWER_BYTES_MAX: usize = 1 << 20;
-/// For one document, redirections included; as in Go.
-const REQUESTS_MAX: usize = 10;
+/// Of a token with groups that lie elsewhere: some 5,000 that are named by UUIDs.
+const CLAIMS_BYTES_MAX: usize = 256 << 10;
+/// Such tokens that are fetched at once.
+const SOURCES_MAX: usize = 32;
 /// How far a provider's clock may be ahead. A token's end has no such grace.
 const EARLY_SECONDS_MAX: u64 = 60;
 
@@ -40,6 +44,7 @@ pub(crate) struct Provider {
     keys: RwLock<Arc<[Jwk]>>,
     /// When they were asked for last; locked meanwhile.
     asked: Arc<Mutex<Option<Instant>>>,
+    sources: Semaphore,
 }
 
 /// Claims are looked at once the signature is found good.
@@ -54,6 +59,24 @@ fn is_of_claims(fault: &ErrorKind) -> bool {
     )
 }
 
+/// A token's claims; `None` if none of these keys has signed it.
+fn judge(issuer: &Issuer, keys: &[Jwk], token: &str, header: &Header) -> Option<Result<Value, String>> {
+    let mut validation = Validation::new(header.alg);
+    validation.validate_nbf = true;
+    // The leeway is for both ends; the other setting takes it back from one.
+    (validation.leeway, validation.reject_tokens_expiring_in_less_than) = (EARLY_SECONDS_MAX, EARLY_SECONDS_MAX);
+    validation.set_issuer(&[&issuer.url]);
+    validation.set_audience(&issuer.audiences);
+    validation.set_required_spec_claims(&["exp", "iss", "aud"]);
+    let named = keys.iter().filter(|jwk| header.kid.is_none() || jwk.common.key_id == header.kid);
+    named.filter_map(|jwk| DecodingKey::from_jwk(jwk).ok()).find_map(|key| {
+        match jsonwebtoken::decode::<Value>(token, &key, &validation) {
+            Ok(decoded) => Some(Ok(decoded.claims)),
+            Err(error) => is_of_claims(error.kind()).then(|| Err(error.to_string())),
+        }
+    })
+}
+
 impl Provider {
     /// It begins with the keys of the one that it replaces, if that had them from the same place: it may be away just now.
     pub(crate) fn new(
@@ -66,7 +89,14 @@ impl Provider {
         let source = |of: &Issuer| (of.discovery(), of.certificate_authority.clone());
         let same = earlier.filter(|earlier| source(&earlier.authenticator.issuer) == source(issuer));
         let keys = same.map(|same| same.keys.read().clone()).unwrap_or_default();
-        Ok(Self { authenticator, algorithms: algorithms.to_vec(), tls, keys: keys.into(), asked: Arc::default() })
+        Ok(Self {
+            authenticator,
+            algorithms: algorithms.to_vec(),
+            tls,
+            keys: keys.into(),
+            asked: Arc::default(),
+            sources: Semaphore::new(SOURCES_MAX),
+        })
     }
 
     /// Whom a token proves.
@@ -74,34 +104,56 @@ impl Provider {
     /// # Errors
     /// Why it proves nobody.
     pub(crate) async fn user(self: &Arc<Self>, token: &str) -> Result<User, String> {
+        let mut claims = self.claims(token).await?;
+        if let Some((claim, source)) = self.authenticator.groups_elsewhere(&claims)? {
+            let fetched = tokio::time::timeout(ANSWER_MAX, Box::pin(self.claims_at(&source))).await;
+            let fetched = fetched.unwrap_or_else(|_| Err(format!("no answer within {ANSWER_MAX:?}")));
+            let mut fetched = fetched.map_err(|why| format!("the source of its claim {claim:?}: {why}"))?;
+            let groups = fetched.get_mut(claim).ok_or_else(|| format!("the source of its claim {claim:?} lacks it"))?;
+            claims[claim] = groups.take();
+        }
+        self.authenticator.user(&claims)
+    }
+
+    fn header(&self, token: &str) -> Result<Header, String> {
         let header = jsonwebtoken::decode_header(token).map_err(|error| error.to_string())?;
         if !self.algorithms.contains(&header.alg) {
             return Err(format!("it is signed by {:?}", header.alg));
         }
-        if let Some(judged) = self.judge(token, &header) {
+        Ok(header)
+    }
+
+    /// What a token of this provider's says.
+    async fn claims(self: &Arc<Self>, token: &str) -> Result<Value, String> {
+        let header = self.header(token)?;
+        let judged = || {
+            let keys = self.keys.read().clone();
+            judge(&self.authenticator.issuer, &keys, token, &header)
+        };
+        if let Some(judged) = judged() {
             return judged;
         }
         self.refresh().await?;
-        self.judge(token, &header).unwrap_or_else(|| Err("no key of the provider's has signed it".to_owned()))
+        judged().unwrap_or_else(|| Err("no key of the provider's has signed it".to_owned()))
     }
 
-    /// `None` if none of the keys that are known has signed it.
-    fn judge(&self, token: &str, header: &Header) -> Option<Result<User, String>> {
-        let mut validation = Validation::new(header.alg);
-        validation.validate_nbf = true;
-        // The leeway is for both ends; the other setting takes it back from one.
-        (validation.leeway, validation.reject_tokens_expiring_in_less_than) = (EARLY_SECONDS_MAX, EARLY_SECONDS_MAX);
-        validation.set_issuer(&[&self.authenticator.issuer.url]);
-        validation.set_audience(&self.authenticator.issuer.audiences);
-        validation.set_required_spec_claims(&["exp", "iss", "aud"]);
-        let keys = self.keys.read().clone();
-        let named = keys.iter().filter(|jwk| header.kid.is_none() || jwk.common.key_id == header.kid);
-        named.filter_map(|jwk| DecodingKey::from_jwk(jwk).ok()).find_map(|key| {
-            match jsonwebtoken::decode::<Value>(token, &key, &validation) {
-                Ok(decoded) => Some(self.authenticator.user(&decoded.claims)),
-                Err(error) => is_of_claims(error.kind()).then(|| Err(error.to_string())),
-            }
-        })
+    /// What the token says that a source answers with. The provider has named him, and he may name any issuer.
+    async fn claims_at(self: &Arc<Self>, source: &Source) -> Result<Value, String> {
+        let _turn = self.sources.acquire().await;
+        if !source.endpoint.starts_with("https://") {
+            return Err("it isn't of https".to_owned());
+        }
+        let token = self.get(&source.endpoint, &source.access_token, CLAIMS_BYTES_MAX).await?;
+        let token = str::from_utf8(token.trim_ascii()).ok().filter(|token| !hides_documents(token));
+        let token = token.ok_or("it gave no token")?;
+        let said = jsonwebtoken::dangerous::insecure_decode::<Value>(token).map_err(|error| error.to_string())?.claims;
+        let (own, named) = (&self.authenticator.issuer, meta::text(&said, "/iss"));
+        if named == own.url {
+            return self.claims(token).await;
+        }
+        let (issuer, header) = (own.another(named)?, self.header(token)?);
+        let judged = judge(&issuer, &self.fetch(&issuer).await?, token, &header);
+        judged.unwrap_or_else(|| Err(format!("no key of {named} has signed its token")))
     }
 
     async fn refresh(self: &Arc<Self>) -> Result<(), String> {
@@ -112,7 +164,7 @@ impl Provider {
         }
         // In a task: else who hangs up would use up everybody's turn, and he needs no credentials for that.
         let fetching = tokio::spawn(async move {
-            let fetched = tokio::time::timeout(ANSWER_MAX, provider.fetch()).await;
+            let fetched = tokio::time::timeout(ANSWER_MAX, provider.fetch(&provider.authenticator.issuer)).await;
             // One that has taken long isn't followed by the next at once.
             *asked = Some(Instant::now());
             *provider.keys.write() = fetched.map_err(|_| format!("no answer within {ANSWER_MAX:?}"))??;
@@ -122,26 +174,28 @@ impl Provider {
     }
 
     /// Keys of kinds that aren't known here are left out.
-    async fn fetch(&self) -> Result<Arc<[Jwk]>, String> {
-        let issuer = &self.authenticator.issuer;
-        let about = self.get(&issuer.discovery()).await?;
+    async fn fetch(&self, issuer: &Issuer) -> Result<Arc<[Jwk]>, String> {
+        let about = self.get(&issuer.discovery(), "", ANSWER_BYTES_MAX).await?;
         let about: Value = api::raw::read(&about).map_err(|error| error.to_string())?;
         if about["issuer"] != issuer.url {
             return Err(format!("{} calls itself {}", issuer.url, about["issuer"]));
         }
-        let keys = self.get(about["jwks_uri"].as_str().ok_or("it names no jwks_uri")?).await?;
+        let keys = self.get(about["jwks_uri"].as_str().ok_or("it names no jwks_uri")?, "", ANSWER_BYTES_MAX).await?;
         let keys: Value = api::raw::read(&keys).map_err(|error| format!("its keys: {error}"))?;
         let keys = keys["keys"].as_array().ok_or("its keys are no list")?;
         Ok(keys.iter().filter_map(|key| serde_json::from_value(key.clone()).ok()).collect())
     }
 
-    /// Follows redirections, but none to where anybody on the way could put in keys of his own.
-    async fn get(&self, first: &str) -> Result<Bytes, String> {
-        let mut url = first.to_owned();
+    /// Follows redirections, but none to where anybody on the way could put in keys of his own. Only the first host is shown
+    /// the token, if there is one.
+    async fn get(&self, first: &str, token: &str, most: usize) -> Result<Bytes, String> {
+        let shown = HeaderValue::try_from(format!("Bearer {token}")).map_err(|_| "a token must be one line of text")?;
+        let (mut url, (meant, _)) = (first.to_owned(), Destination::of_url(first, None)?);
         for _ in 0..REQUESTS_MAX {
             let (to, path) = Destination::of_url(&url, Some(self.tls.clone()))?;
-            let answer =
-                outgoing::ask_whole(&to, Method::GET, &path, HeaderMap::new(), Bytes::new(), ANSWER_BYTES_MAX).await?;
+            let is_shown = !token.is_empty() && to.address == meant.address;
+            let headers = HeaderMap::from_iter(is_shown.then(|| (header::AUTHORIZATION, shown.clone())));
+            let answer = outgoing::ask_whole(&to, Method::GET, &path, headers, Bytes::new(), most).await?;
             let location = answer.headers().get(header::LOCATION).and_then(|location| location.to_str().ok());
             url = match (answer.status().as_u16(), location) {
                 (200, _) => return Ok(answer.into_body()),

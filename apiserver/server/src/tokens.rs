@@ -130,7 +130,7 @@ impl Tokens {
 }
 
 /// Whether a JWT's header or claims are JSON that mustn't be [read](api::raw::read). They would be, before any signature is checked.
-fn hides_documents(token: &str) -> bool {
+pub(crate) fn hides_documents(token: &str) -> bool {
     let mut parts = token.split('.').take(2).filter_map(|part| URL_SAFE_NO_PAD.decode(part).ok());
     parts.any(|part| api::raw::has_reserved_key(&part))
 }

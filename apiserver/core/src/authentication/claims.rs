@@ -57,6 +57,11 @@ pub(super) struct UserRule {
 }
 
 impl Mappings {
+    /// Empty if groups come from an expression, or from nowhere.
+    pub(super) fn groups_claim(&self) -> &str {
+        &self.groups.claim
+    }
+
     /// The user, in no groups but those that the claims give him.
     pub(super) fn user(&self, claims: &Value, rules: &[ClaimRule]) -> Result<User, String> {
         let (seen, mut scope) = (as_go_reads(claims), Scope::default());

@@ -55,6 +55,9 @@ fn provide(dir: &Path, key: Arc<Mutex<EncodingKey>>, count: Arc<AtomicUsize>) ->
             jwk["kid"] = "k1".into();
             json!({"keys": [{"kty": "EC", "crv": "secp256k1", "x": "AA", "y": "AA"}, jwk]})
         }
+        "/echo" => {
+            json!({"@text": asked.headers.get("authorization").map_or("", |shown| &shown.to_str().expect("text")[7..])})
+        }
         "/round" => json!({"@code": 307, "@location": "round"}),
         other => json!({"@code": 302, "@location": other.strip_prefix("/to/").expect(other)}),
     });
@@ -167,6 +170,29 @@ fn a_provider_is_followed_where_it_has_moved_but_not_out_of_tls() {
         believer.tell(&json!({"issuer": {"discoveryURL": format!("{issuer}/{path}")}}));
         believer.cluster.restart();
         assert_eq!(believer.code(&key, &json!({})), code, "{path}");
+    }
+    assert!(plain.accept().is_err(), "it was asked without TLS");
+}
+
+#[test]
+fn groups_are_fetched_by_tls_alone_and_their_token_is_shown_to_no_other_host() {
+    let believer = Believer::start();
+    let (key, issuer) = (believer.key.lock().clone(), &believer.issuer);
+    let other = provide(believer.cluster.dir.path(), believer.key.clone(), Arc::default());
+    let plain = std::net::TcpListener::bind("127.0.0.1:0").expect("a port");
+    plain.set_nonblocking(true).expect("non-blocking");
+    let open = format!("http://{}", plain.local_addr().expect("an address"));
+    for (endpoint, change, code) in [
+        (format!("{issuer}/to//echo"), json!({}), 200),
+        (format!("{other}/echo"), json!({}), 200),
+        (format!("{issuer}/to/{other}/echo"), json!({}), 401),
+        (format!("{issuer}/echo"), json!({"exp": 1}), 401),
+        (format!("{issuer}/echo"), json!({"iss": open}), 401),
+        (format!("{open}/echo"), json!({}), 401),
+    ] {
+        let source = json!({"endpoint": endpoint, "access_token": believer.token(&key, &change)});
+        let refers = json!({"teams": null, "_claim_names": {"teams": "s"}, "_claim_sources": {"s": source}});
+        assert_eq!(believer.code(&key, &refers), code, "{endpoint} {change}");
     }
     assert!(plain.accept().is_err(), "it was asked without TLS");
 }

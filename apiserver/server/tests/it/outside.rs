@@ -20,6 +20,7 @@ use tokio_rustls::TlsAcceptor;
 
 /// Answers a request, which has its sender's address and certificate as extensions, and its body. Null: never.
 /// With a member `@code` that is all, and a `Location`, which `@location` may name. With `@slow` the body comes 2 s after the head.
+/// `@text` is a body that is no JSON.
 type Answer = dyn Fn(&Parts, &Value) -> Value + Send + Sync;
 
 fn acceptor(dir: &Path) -> TlsAcceptor {
@@ -61,6 +62,9 @@ async fn reply(
             let location = answered["@location"].as_str().unwrap_or("https://elsewhere.example/");
             let head = Response::builder().status(code.as_str()).header("location", location);
             Ok(head.body(BoxBody::default()).expect("an answer"))
+        }
+        ref answered if let Some(text) = answered["@text"].as_str() => {
+            Ok(Response::new(Full::new(Bytes::from(text.to_owned())).boxed()))
         }
         answered if answered["@slow"] == true => {
             let late = futures::stream::once(async move {

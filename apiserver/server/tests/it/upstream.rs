@@ -1,5 +1,5 @@
 //! The same answers as kube-apiserver's, thousands of times: to [`variations`] of every kind, to [`expressions`] and their [`costs`], of its
-//! [`roles`] and its [`openapi`] documents, and in [`talk`]s, one of them under other [`settings`].
+//! [`roles`] and its [`openapi`] documents, and in [`talk`]s, some of them under other [`settings`].
 //!
 //! All that kube-apiserver 1.34 said, with the features that are on in 1.36, is in `tests/upstream/answers`. What a program
 //! acts on must be the same: codes, reasons, the fields that are blamed, objects, warnings. Where it isn't,
@@ -224,8 +224,18 @@ fn rare_faults_of_extensions_are_refused_alike() {
 
 #[test]
 fn settings_mean_the_same() {
-    let (theirs, ours) = both("settings", &["ServiceAccount"], settings::tell, settings::answers);
-    hold("settings", &theirs, &ours, 0);
+    converse_under_settings("settings");
+}
+
+#[test]
+fn groups_that_lie_elsewhere_are_fetched_alike() {
+    converse_under_settings("distributed");
+}
+
+fn converse_under_settings(name: &str) {
+    let (theirs, ours) =
+        both(name, &["ServiceAccount"], settings::tell, async |server| settings::answers(server, name).await);
+    hold(name, &theirs, &ours, 0);
 }
 
 fn converse(name: &str, reworded_max: usize) {

@@ -41,8 +41,8 @@ pub(super) fn tell(config: &mut Config, dir: &Path) -> &'static str {
     FLAGS
 }
 
-pub(super) async fn answers(server: &Server) -> Answers {
-    let (provider, script) = (read(&server.dir.join("provider")), read(&folder().join("settings.talk")));
+pub(super) async fn answers(server: &Server, name: &str) -> Answers {
+    let (provider, script) = (read(&server.dir.join("provider")), read(&folder().join(name).with_extension("talk")));
     talk::answers(server, &format!("LET provider {provider}\n{script}")).await
 }
 
@@ -54,13 +54,17 @@ fn key(dir: &Path) -> EncodingKey {
     EncodingKey::from_ec_pem(read(&dir.join("server.key")).as_bytes()).expect("a key")
 }
 
-/// The URL below which each path is an issuer. That at `/inner` calls itself otherwise.
+/// The URL below which each path is an issuer. That at `/inner` calls itself otherwise; `/echo` answers with the token that it is shown.
 fn provide(dir: &Path) -> String {
     let keys = json!({"keys": [Jwk::from_encoding_key(&key(dir), Algorithm::ES256).expect("a key")]});
     let address = outside::serve(dir, move |asked, _| {
         let url = format!("https://{}", asked.headers["host"].to_str().expect("text"));
         let issuer = match asked.uri.path().trim_end_matches("/.well-known/openid-configuration") {
             "/keys" => return keys.clone(),
+            "/echo" => {
+                let shown = asked.headers["authorization"].to_str().expect("text");
+                return json!({"@text": shown.strip_prefix("Bearer ")});
+            }
             "/inner" => "https://outer.example".to_owned(),
             path => format!("{url}{path}"),
         };
