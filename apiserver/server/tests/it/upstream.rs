@@ -128,6 +128,11 @@ fn custom_objects_may_stay_as_invalid() {
 }
 
 #[test]
+fn secrets_of_volumes_are_guarded_alike() {
+    converse("secrets", 0);
+}
+
+#[test]
 fn users_may_do_the_same() {
     converse("access", 5);
 }
