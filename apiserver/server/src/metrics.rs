@@ -93,8 +93,19 @@ impl Metrics {
         self.passed_over.get_or_create(&labels(&[("name", name), ("type", kind)])).inc();
     }
 
-    pub(crate) fn asked_for_deprecated(&self, &Resource { group, version, name, .. }: &Resource, subresource: &str) {
-        let pairs = [("group", group), ("resource", name), ("subresource", subresource), ("version", version)];
+    pub(crate) fn asked_for_deprecated(
+        &self,
+        &Resource { group, version, name, .. }: &Resource,
+        subresource: &str,
+        removed_in: &str,
+    ) {
+        let pairs = [
+            ("group", group),
+            ("removed_release", removed_in),
+            ("resource", name),
+            ("subresource", subresource),
+            ("version", version),
+        ];
         self.deprecated.get_or_create(&labels(&pairs)).set(1);
     }
 }

@@ -126,9 +126,7 @@ pub(crate) async fn route(app: Arc<App>, mut call: Call) -> Result<Response<Body
     let measured = app.metrics.requests.begin(&call, &target, verb);
     if let Some(why) = target.custom.as_ref().map_or_else(|| outdated(target.resource), |custom| custom.warning.clone())
     {
-        app.metrics.asked_for_deprecated(target.resource, target.subresource());
-        call.warn([why]);
-        call.remarks.lock().annotations.insert("k8s.io/deprecated".to_owned(), "true".to_owned());
+        note_deprecated(&app, &call, &target, why);
     }
     let is_of_seats = target.resource.group == apiserver_core::fairness::schema::GROUP
         && target.sub.is_none()
@@ -146,8 +144,28 @@ pub(crate) async fn route(app: Arc<App>, mut call: Call) -> Result<Response<Body
     result
 }
 
+/// Tells the client, the metrics and the audit log.
+fn note_deprecated(app: &App, call: &Call, target: &Target, why: String) {
+    let release = removed_in(target.resource);
+    app.metrics.asked_for_deprecated(target.resource, target.subresource(), release.unwrap_or(""));
+    call.warn([why]);
+    let annotations = &mut call.remarks.lock().annotations;
+    annotations.insert("k8s.io/deprecated".to_owned(), "true".to_owned());
+    annotations.extend(release.map(|release| ("k8s.io/removed-release".to_owned(), release.to_owned())));
+}
+
+/// The first release without a version that 1.34 deprecated. Source: `APILifecycleRemoved` of its type.
+fn removed_in(resource: &Resource) -> Option<&'static str> {
+    matches!((resource.group, resource.version), ("networking.k8s.io" | "storage.k8s.io", "v1beta1")).then_some("1.37")
+}
+
 /// What clients of an API are told that something newer has replaced. Source: `APILifecycleDeprecated` of its type.
 fn outdated(resource: &Resource) -> Option<String> {
+    if let Some(release) = removed_in(resource) {
+        let Resource { group, version, kind, .. } = resource;
+        let instead = if *group == "storage.k8s.io" { format!("; use {group}/v1 {kind}") } else { String::new() };
+        return Some(format!("{group}/{version} {kind} is deprecated in v1.34+, unavailable in v{release}+{instead}"));
+    }
     let why = match (resource.group, resource.name) {
         ("", "componentstatuses") => "v1 ComponentStatus is deprecated in v1.19+",
         ("", "endpoints") => "v1 Endpoints is deprecated in v1.33+; use discovery.k8s.io/v1 EndpointSlice",

@@ -30,7 +30,7 @@ fn requests_and_objects_are_counted_as_dashboards_for_kubernetes_ask() {
     for path in [SECRETS, SECRETS, &format!("{SECRETS}?dryRun=All")] {
         post(&cluster, path, &json!({"metadata": {"name": "a"}}));
     }
-    for path in [SECRETS, "/api/v1/endpoints", "/api/v1/made-up"] {
+    for path in [SECRETS, "/api/v1/endpoints", "/api/v1/made-up", "/apis/networking.k8s.io/v1beta1/servicecidrs"] {
         call(&cluster, Method::GET, path, &[], b"");
     }
     let watches = || sum(&cluster, "apiserver_longrunning_requests", "verb=WATCH,resource=secrets,scope=namespace");
@@ -42,7 +42,8 @@ fn requests_and_objects_are_counted_as_dashboards_for_kubernetes_ask() {
         ("request_total", "resource=made-up", 0.0),
         ("request_duration_seconds_count", "verb=POST,resource=secrets,scope=resource", 3.0),
         ("request_sli_duration_seconds_bucket", "verb=LIST,resource=secrets,scope=namespace,le=30.0", 1.0),
-        ("requested_deprecated_apis", "resource=endpoints", 1.0),
+        ("requested_deprecated_apis", "resource=endpoints,removed_release=", 1.0),
+        ("requested_deprecated_apis", "resource=servicecidrs,version=v1beta1,removed_release=1.37", 1.0),
     ] {
         assert_eq!(sum(&cluster, &format!("apiserver_{name}"), labels), wanted, "{name} {labels}");
     }

@@ -93,6 +93,11 @@ fn deletions_are_judged_and_answered_alike() {
 }
 
 #[test]
+fn versions_that_will_go_are_warned_of_alike() {
+    converse("deprecated", 0);
+}
+
+#[test]
 fn kinds_behave_alike() {
     converse("kinds", 6);
 }
