@@ -195,8 +195,15 @@ impl<'a> Patch<'a> {
     }
 }
 
+/// An object that is applied.
+pub(crate) struct Said {
+    pub(crate) object: Value,
+    /// Nulls or spellings of amounts were put back into it, so what comes of it needs [`decode_merged`].
+    pub(crate) is_raw: bool,
+}
+
 /// What is applied. A field that the schema doesn't know is refused, whatever the options say: nobody could own it.
-pub(crate) fn applied(call: &Call, target: &Target) -> Result<Value, Status> {
+pub(crate) fn applied(call: &Call, target: &Target) -> Result<Said, Status> {
     let resource = target.sub.unwrap_or(target.resource);
     let decoded = decode::yaml(&call.body, None, call.options()?.validation);
     let Decoded { mut object, warnings } =
@@ -231,19 +238,18 @@ pub(crate) fn applied(call: &Call, target: &Target) -> Result<Value, Status> {
     } else {
         check_identity(target, &mut object)?;
     }
+    let is_raw = with_nulls.is_some() || !unusual.is_empty();
     with_nulls.iter().for_each(|said| nulls::restore(target.schema(), said, &mut object));
     amounts::restore(unusual, &mut object);
-    Ok(object)
+    Ok(Said { object, is_raw })
 }
 
 /// Takes the nulls that were applied out of the object that came of it; of a custom one, those of its metadata, and
 /// one in place of its whole status. Its amounts get their canonical form.
 pub(crate) fn decode_merged(target: &Target, object: &mut Value) -> Result<(), Status> {
-    if nulls::exist(object) || !amounts::unusual(target.resource.ty, object).is_empty() {
-        decode::object(object, target.resource.ty, Validation::Ignore)
-            .and_then(|_| prune_but_nulls(target, object, Validation::Ignore))
-            .map_err(|error| untyped(target, &error.to_string()))?;
-    }
+    decode::object(object, target.resource.ty, Validation::Ignore)
+        .and_then(|_| prune_but_nulls(target, object, Validation::Ignore))
+        .map_err(|error| untyped(target, &error.to_string()))?;
     if target.subresource() == "status" && object["status"].is_null() {
         meta::take(object, "/status");
     }

@@ -9,7 +9,7 @@ use http::{Response, StatusCode};
 use serde_json::{Value, json};
 
 use crate::app::App;
-use crate::body::{self, Patch};
+use crate::body::{self, Patch, Said};
 use crate::http::{Body, Call};
 use crate::read::{answer_object, storage_status};
 use crate::router::{Target, view};
@@ -50,13 +50,13 @@ async fn patch(app: &Arc<App>, call: &Call, target: &Target) -> Result<Value, St
     let resource = target.resource;
     let Some(patch) = Patch::of(call, target)? else {
         let mut workload = json!({"apiVersion": resource.api_version(), "kind": resource.kind, "metadata": {}});
-        let scale = body::applied(call, target)?;
+        let Said { object: scale, is_raw } = body::applied(call, target)?;
         guard(&mut workload, &scale);
         if meta::at(&scale, "/spec/replicas").is_some() {
             meta::set(&mut workload, "name", target.name());
             workload = with_scale(resource, &workload, &scale)?;
         }
-        return managed::apply(app, call, target, workload).await?.1.object(resource);
+        return managed::apply(app, call, target, Said { object: workload, is_raw }).await?.1.object(resource);
     };
     modify_for(app, call, target, |old| patched(resource, old, |scale| patch.onto(scale))).await?.object(resource)
 }

@@ -12,7 +12,8 @@ pub fn unusual(ty: Option<TypeId>, object: &Value) -> Vec<(String, Value)> {
     ty.map(|ty| within(Shape::One(Element::Ref(ty)), object)).unwrap_or_default()
 }
 
-/// Puts what was [`unusual`] back into an object that was decoded.
+/// Puts what was [`unusual`] back into an object that was decoded. The pointers hold: decoding takes no element out of a list,
+/// but fills one that is null, and refuses one of another type.
 pub fn restore(unusual: Vec<(String, Value)>, decoded: &mut Value) {
     for (pointer, said) in unusual {
         if let Some(amount) = decoded.pointer_mut(&pointer) {

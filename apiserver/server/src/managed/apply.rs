@@ -15,18 +15,19 @@ use super::versions::Versions;
 use super::{complete, keep_times, manager};
 use crate::admission::Admission;
 use crate::app::{App, moment};
+use crate::body::{self, Said};
+use crate::create;
 use crate::http::Call;
 use crate::router::Target;
 use crate::write::{COMINGS_MAX, Edit, Terms, comes_and_goes, modify_with, part};
 use crate::written::Written;
-use crate::{body, create};
 
 /// Server-side apply of an object of the target's kind.
 pub(crate) async fn apply(
     app: &Arc<App>,
     call: &Call,
     target: &Target,
-    applied: Value,
+    Said { object: applied, is_raw }: Said,
 ) -> Result<(StatusCode, Written), Status> {
     let (manager, now) = (manager(call, target, Operation::Apply)?, moment().now);
     let writer = Writer { manager: &manager, now: &now };
@@ -36,9 +37,9 @@ pub(crate) async fn apply(
     if !applied.is_object() {
         return Err(body::untyped(target, "it is no object"));
     }
-    let (wanted, others) = divide(target, applied);
+    let ((wanted, others), force) = (divide(target, applied), call.query.flag("force"));
     for _ in 0..COMINGS_MAX {
-        match change(app, call, target, writer, &wanted).await {
+        match change(app, call, target, Applied { wanted: &wanted, is_raw, writer, force }).await {
             Err(status) if status == target.not_found() && target.sub.is_none() => {}
             changed => return Ok((StatusCode::OK, changed?)),
         }
@@ -48,7 +49,9 @@ pub(crate) async fn apply(
         ownership::apply(target.schema(), &Value::Null, &wanted, &mut owners, writer, true)
             .map_err(|conflicts| conflicts.to_status())?;
         others.iter().for_each(|(name, value)| object[name] = value.clone());
-        body::decode_merged(target, &mut object)?;
+        if is_raw {
+            body::decode_merged(target, &mut object)?;
+        }
         match create::instead(app, call, target, object, Some(&owners)).await {
             Err(status) if status.is_already_exists() => {}
             made => return Ok((StatusCode::CREATED, made?)),
@@ -76,15 +79,8 @@ fn divide(target: &Target, object: Value) -> (Value, Map<String, Value>) {
     (own, others)
 }
 
-async fn change(
-    app: &Arc<App>,
-    call: &Call,
-    target: &Target,
-    writer: Writer<'_>,
-    wanted: &Value,
-) -> Result<Written, Status> {
-    let (resource, force, admission) =
-        (target.resource, call.query.flag("force"), Admission::of(app, call, target, "UPDATE"));
+async fn change(app: &Arc<App>, call: &Call, target: &Target, applied: Applied<'_>) -> Result<Written, Status> {
+    let (resource, writer, admission) = (target.resource, applied.writer, Admission::of(app, call, target, "UPDATE"));
     let terms = Terms { dry_run: call.options()?.dry_run, admission: Some(&admission), ..Terms::default() };
     let prepare = |old: &Value, new: &mut Value, _| {
         let owners = meta::take(new, "/metadata/managedFields");
@@ -104,7 +100,7 @@ async fn change(
         keep_times(old, new);
         Ok(())
     };
-    modify_with(app, target, terms, Edit::Applied(Applied { wanted, writer, force }), prepare).await
+    modify_with(app, target, terms, Edit::Applied(applied), prepare).await
 }
 
 fn without_owners(object: &Value) -> Value {
@@ -117,6 +113,8 @@ fn without_owners(object: &Value) -> Value {
 #[derive(Clone, Copy)]
 pub(crate) struct Applied<'a> {
     wanted: &'a Value,
+    /// As of [`Said`].
+    is_raw: bool,
     writer: Writer<'a>,
     /// He takes what others own.
     force: bool,
@@ -125,7 +123,8 @@ pub(crate) struct Applied<'a> {
 impl Applied<'_> {
     /// What is stored with what is wanted, and their owners.
     pub(crate) async fn onto(&self, app: &App, target: &Target, old: &Value) -> Result<Value, Status> {
-        let (Self { wanted, writer, force }, versions, live) = (*self, Versions { app, target }, without_owners(old));
+        let Self { wanted, is_raw, writer, force } = *self;
+        let (versions, live) = (Versions { app, target }, without_owners(old));
         let mut owners = managers::read(old);
         if target.subresource() == "scale" {
             scale::begin(target.resource, target.schema(), &live, writer.manager, &mut owners);
@@ -143,7 +142,9 @@ impl Applied<'_> {
             merged => (merged, Conflicts::default()),
         };
         let mut merged = merged.map_err(|conflicts| conflicts.to_status())?;
-        body::decode_merged(target, &mut merged)?;
+        if is_raw {
+            body::decode_merged(target, &mut merged)?;
+        }
         owners.append(&mut foreign);
         if let Some((version, before)) = &last {
             versions.prune(&mut merged, (version, before), &owners).await?;
