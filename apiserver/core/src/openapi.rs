@@ -32,7 +32,7 @@ pub use merged::part;
 pub(crate) use schemas::Dialect;
 
 /// Bumped when the documents change though the table doesn't.
-const REVISION: &str = "14";
+const REVISION: &str = "15";
 
 /// The hash in a document's URL and ETag: it changes when the program's documents may have, and with the custom resources in it.
 pub fn hash(document: &str, customs: &[Arc<Version>]) -> String {

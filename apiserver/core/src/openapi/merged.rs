@@ -59,13 +59,15 @@ fn references(part: &Value, found: &mut BTreeSet<String>) {
 }
 
 /// Adds another server's part. A definition that has another meaning here is called otherwise, with `_v2` behind its name;
-/// a path that there is already stays, and so does the definition of a kind.
+/// one that has the same gets its kinds. A path that there is already stays, and so does the definition of a kind.
 pub(super) fn add(document: &mut Value, part: &Value) {
     let mut renamed = BTreeMap::new();
     for (name, definition) in entries(part, "definitions") {
-        let is_free = |name: &str| document["definitions"].get(name).is_none_or(|known| known == definition);
+        let is_free =
+            |name: &str| document["definitions"].get(name).is_none_or(|known| meaning(known) == meaning(definition));
         if !is_free(name) {
-            let other = (2..).map(|number| format!("{name}_v{number}")).find(|other| is_free(other));
+            let mut others = (2..).map(|number| format!("{name}_v{number}"));
+            let other = others.find(|other| part["definitions"].get(other).is_none() && is_free(other));
             renamed.insert(name.clone(), other.unwrap_or_default());
         }
     }
@@ -76,20 +78,47 @@ pub(super) fn add(document: &mut Value, part: &Value) {
         for (name, value) in entries(part, field) {
             let (mut value, name) =
                 (value.clone(), renamed.get(name).filter(|_| field == "definitions").unwrap_or(name));
-            rename(&mut value, &renamed);
+            rename(&mut value, &|name| renamed.get(name).cloned());
             if let Some(kinds) = value.get_mut(KINDS).and_then(Value::as_array_mut) {
                 kinds.retain(|kind| !taken.contains(&kind.to_string()));
             }
-            all.entry(name.clone()).or_insert(value);
+            match all.get_mut(name) {
+                Some(known) if field == "definitions" => add_kinds(known, &value),
+                Some(_) => {}
+                None => drop(all.insert(name.clone(), value)),
+            }
         }
     }
 }
 
-fn rename(part: &mut Value, renamed: &BTreeMap<String, String>) {
+/// What definitions are compared by. Each server names its own groups in `DeleteOptions`, and who refers to one that was called
+/// otherwise would be new for each version of each group.
+fn meaning(definition: &Value) -> Value {
+    let mut bare = definition.clone();
+    if let Some(keywords) = bare.as_object_mut() {
+        keywords.remove(KINDS);
+    }
+    let first_name = |name: &str| {
+        let (first, number) = name.rsplit_once("_v")?;
+        number.parse::<u32>().is_ok().then(|| first.to_owned())
+    };
+    rename(&mut bare, &first_name);
+    bare
+}
+
+fn add_kinds(known: &mut Value, same: &Value) {
+    let kinds = [&*known, same].into_iter().filter_map(|definition| definition[KINDS].as_array());
+    let kinds: Vec<Value> = kinds.flatten().cloned().collect();
+    if let Some(keywords) = known.as_object_mut().filter(|_| !kinds.is_empty()) {
+        keywords.insert(KINDS.to_owned(), kinds.into());
+    }
+}
+
+fn rename(part: &mut Value, renamed: &impl Fn(&str) -> Option<String>) {
     match part {
         Value::Object(map) => {
             for (name, value) in map {
-                let other = value.as_str().and_then(|text| renamed.get(text.strip_prefix(PREFIX)?));
+                let other = value.as_str().and_then(|text| renamed(text.strip_prefix(PREFIX)?));
                 match other.filter(|_| name == "$ref") {
                     Some(other) => *value = format!("{PREFIX}{other}").into(),
                     None => rename(value, renamed),
@@ -125,8 +154,9 @@ mod tests {
     fn no_kind_is_defined_twice() {
         let [core, own] = ["", "sea.example"].map(|group| json!({"group": group, "version": "v1", "kind": "Options"}));
         let mut document = json!({"paths": {}, "definitions": {"Options": {KINDS: [core]}}});
-        add(&mut document, &json!({"definitions": {"Options": {KINDS: [core, own]}}}));
-        assert_eq!(document["definitions"], json!({"Options": {KINDS: [core]}, "Options_v2": {KINDS: [own]}}));
+        add(&mut document, &json!({"definitions": {"Options": {"type": "object", KINDS: [core, own]}}}));
+        let other = json!({"type": "object", KINDS: [own]});
+        assert_eq!(document["definitions"], json!({"Options": {KINDS: [core]}, "Options_v2": other}));
     }
 
     #[test]
@@ -139,6 +169,6 @@ mod tests {
         assert_eq!(definitions["Boat"]["properties"]["metadata"]["$ref"], "#/definitions/Meta_v3");
         let whole = document.clone();
         add(&mut document, &part(&boats(), "sea.example", "v1"));
-        assert_eq!(document["paths"], whole["paths"]);
+        assert_eq!(document, whole);
     }
 }

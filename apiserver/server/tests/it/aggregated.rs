@@ -73,6 +73,28 @@ fn what_another_server_says_of_its_types_is_told_as_part_of_all() {
     until("and go with it", gone);
 }
 
+/// Each server has Kubernetes' common types, of its own release, and names its own groups in some.
+#[test]
+fn types_that_servers_share_are_defined_once_for_each_meaning() {
+    const KINDS: &str = "x-kubernetes-group-version-kind";
+    let [options, status, listed] =
+        ["DeleteOptions", "Status", "ListMeta"].map(|name| format!("io.k8s.apimachinery.pkg.apis.meta.v1.{name}"));
+    let all = |others: &[_]| apiserver_core::openapi::v2(&Default::default(), &[], others)["definitions"].take();
+    let ours = all(&[]);
+    let kind = |group: &str| json!({"group": group, "version": "v1", "kind": "DeleteOptions"});
+    let part = |group: &str| {
+        let mut theirs = json!({&options: ours[&options], &status: ours[&status], &listed: {"type": "object"}});
+        theirs[&options][KINDS] = json!([kind(""), kind(group)]);
+        theirs[&status]["description"] = "Older.".into();
+        json!({"definitions": theirs}).into()
+    };
+    let merged = all(&[part("sea.example"), part("air.example")]);
+    let added = merged.as_object().expect("definitions").keys().filter(|name| ours.get(name).is_none());
+    assert_eq!(Vec::from_iter(added.cloned()), [format!("{listed}_v2"), format!("{status}_v2")]);
+    let kinds = [ours[&options][KINDS].as_array().expect("kinds"), &[kind("sea.example"), kind("air.example")][..]];
+    assert_eq!(merged[&options][KINDS], json!(kinds.concat()));
+}
+
 /// As KubeVirt's `…/portforward/22`.
 #[test]
 fn what_stands_behind_a_subresource_is_passed_on_but_no_name_that_would_be_trimmed() {
