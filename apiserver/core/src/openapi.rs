@@ -9,7 +9,7 @@
 //! Invariant: every `$ref` in a document points into the same document.
 
 mod custom;
-mod descriptions;
+pub(crate) mod descriptions;
 pub mod gnostic;
 mod merged;
 mod operations;

@@ -7,6 +7,7 @@
 mod cells;
 mod control;
 mod custom;
+mod meanings;
 mod network;
 mod pod;
 mod workload;
@@ -58,13 +59,17 @@ pub fn column_definitions(resource: &Resource) -> Value {
     }
     let columns = columns::columns(resource.kind);
     if columns.is_empty() {
-        return json!([
-            {"name": "Name", "type": "string", "format": "name", "description": "", "priority": 0},
-            {"name": "Created At", "type": "date", "format": "", "description": "", "priority": 0},
-        ]);
+        return json!([definition("", &NAME), definition("", &Column { name: "Created At", ..AGE })]);
     }
-    let definition = |c: &Column| json!({"name": c.name, "type": c.ty, "format": c.format, "description": "", "priority": c.priority});
-    columns.iter().map(definition).collect::<Vec<_>>().into()
+    columns.iter().map(|column| definition(resource.kind, column)).collect()
+}
+
+const NAME: Column = Column { name: "Name", ty: "string", format: "name", priority: 0, description: "" };
+const AGE: Column = Column { name: "Age", ty: "date", format: "", ..NAME };
+
+fn definition(kind: &'static str, column: &Column) -> Value {
+    json!({"name": column.name, "type": column.ty, "format": column.format, "description": meanings::of(kind, column.name),
+        "priority": column.priority})
 }
 
 /// The row of one object. `now`: seconds since the epoch, for ages.

@@ -1,6 +1,7 @@
 //! What types and fields mean, in Kubernetes' own words.
 //!
-//! `cargo xtask facts --descriptions` makes the file. It is unpacked for each document: they are asked for once in a while.
+//! `cargo xtask facts --descriptions` makes the file. It is unpacked for each document, as they are asked for once in a while,
+//! and once for the columns of tables.
 
 use std::collections::HashMap;
 use std::io::Read as _;
@@ -10,10 +11,10 @@ use serde_json::Value;
 const ZIPPED: &[u8] = include_bytes!("descriptions-1.36.txt.gz");
 
 /// Texts of types, and of their fields.
-pub(super) struct Descriptions(HashMap<String, Value>);
+pub(crate) struct Descriptions(HashMap<String, Value>);
 
 impl Descriptions {
-    pub(super) fn read() -> Self {
+    pub(crate) fn read() -> Self {
         let mut text = String::new();
         // The file is part of the program, and a test reads it.
         let _ = flate2::read::GzDecoder::new(ZIPPED).read_to_string(&mut text);
@@ -44,7 +45,7 @@ impl Descriptions {
         self.0.get(ty)
     }
 
-    pub(super) fn of_field(&self, ty: &str, field: &str) -> Option<&Value> {
+    pub(crate) fn of_field(&self, ty: &str, field: &str) -> Option<&Value> {
         self.0.get(&format!("{ty} {field}"))
     }
 }

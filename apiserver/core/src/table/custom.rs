@@ -10,7 +10,7 @@ use parking_lot::RwLock;
 use serde_json::{Value, json};
 use serde_json_path::JsonPath;
 
-use super::cells;
+use super::{AGE, NAME, cells, definition};
 use crate::meta;
 
 /// `None` for a text that is no path.
@@ -22,13 +22,16 @@ const PARSED_MAX: usize = 1024;
 
 /// The columns, name first; age if the definition has none of its own.
 pub(super) fn definitions(columns: &[Column]) -> Value {
-    let name = json!({"name": "Name", "type": "string", "format": "name", "description": "", "priority": 0});
-    let mut all = vec![name];
+    let mut all = vec![definition("", &NAME)];
     if columns.is_empty() {
-        all.push(json!({"name": "Age", "type": "date", "format": "", "description": "", "priority": 0}));
+        all.push(definition("", &AGE));
     }
     all.extend(columns.iter().map(|column| {
-        json!({"name": column.name, "type": column.ty, "format": column.format, "description": column.description,
+        let description = match column.description {
+            "" => format!("What an object has at {}", column.path),
+            said => said.to_owned(),
+        };
+        json!({"name": column.name, "type": column.ty, "format": column.format, "description": description,
             "priority": column.priority})
     }));
     all.into()

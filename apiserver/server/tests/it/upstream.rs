@@ -203,6 +203,11 @@ fn rows_show_the_same() {
 }
 
 #[test]
+fn columns_mean_the_same() {
+    converse("columns", 0);
+}
+
+#[test]
 fn the_edges_of_the_protocol_are_alike() {
     converse("edges", 0);
 }
