@@ -57,6 +57,8 @@ pub struct Version {
     pub uid: String,
     /// Its definition's.
     pub generation: i64,
+    /// Its definition is. Until then nobody is told of it, and only who knows it can use it.
+    pub is_established: bool,
     has_rules: bool,
     /// What clients are told if the version is about to go.
     pub warning: Option<String>,
@@ -70,9 +72,15 @@ fn leaked(text: &str) -> &'static str {
     resources::intern(text)
 }
 
+/// Whether a definition has had its names. While it waits for its converter's CA it isn't established, but the operator that
+/// will fill that in may need the objects first. Source: `apiextensions-apiserver/pkg/apiserver/customresource_handler.go`.
+pub fn is_served(definition: &Value) -> bool {
+    ["Established", "NamesAccepted"].iter().any(|condition| meta::has_condition(definition, condition))
+}
+
 /// Every version that a definition serves. One that was never accepted serves none.
 pub fn versions(definition: &Value) -> Vec<Arc<Version>> {
-    if !meta::has_condition(definition, "Established") || approval::is_in_a_built_in_group(definition) {
+    if !is_served(definition) || approval::is_in_a_built_in_group(definition) {
         return Vec::new();
     }
     let all = meta::items(definition, "/spec/versions");
@@ -182,6 +190,7 @@ fn version(definition: &Value, version: &Value, stored: Option<&'static Resource
         schemas: schemas.clone(),
         uid: meta::uid(definition).to_owned(),
         generation: definition["metadata"]["generation"].as_i64().unwrap_or(0),
+        is_established: meta::has_condition(definition, "Established"),
         warning,
         conversion: conversion::webhook(definition),
         digest: OnceLock::new(),

@@ -161,15 +161,18 @@ impl Definitions {
         self.served.get(&name_of(resource)).into_iter().flatten().map(|version| version.resource).collect()
     }
 
-    /// All versions that are served.
-    pub(crate) fn all(&self) -> Vec<Arc<Version>> {
-        self.served.values().flatten().cloned().collect()
+    fn established(&self) -> impl Iterator<Item = &Arc<Version>> {
+        self.served.values().flatten().filter(|version| version.is_established)
     }
 
-    /// All resources and subresources.
+    /// All versions that clients are told of.
+    pub(crate) fn all(&self) -> Vec<Arc<Version>> {
+        self.established().cloned().collect()
+    }
+
+    /// Their resources and subresources.
     pub(crate) fn resources(&self) -> Vec<&'static Resource> {
-        let versions = self.served.values().flatten();
-        versions
+        self.established()
             .flat_map(|version| [version.resource].into_iter().chain(version.subresources.iter().copied()))
             .collect()
     }
@@ -274,7 +277,7 @@ pub(crate) async fn establish(app: &Arc<App>, own: &str) {
     let accept = |old: &Value| {
         let mut new = old.clone();
         // D5.
-        if has_leftovers && old["metadata"]["generation"] == 1 && !meta::has_condition(old, "Established") {
+        if has_leftovers && old["metadata"]["generation"] == 1 && !custom::is_served(old) {
             meta::set(&mut new, "generation", 2);
         }
         app.definitions.write().give_names(own, &mut new);

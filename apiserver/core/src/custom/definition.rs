@@ -57,7 +57,7 @@ pub(crate) fn note_storage_version(definition: &mut Value) {
     definition["status"]["storedVersions"] = stored.into();
 }
 
-/// Accepts those of a definition's names that no other of its group has among its `acceptedNames`. It is served from when
+/// Accepts those of a definition's names that no other of its group has among its `acceptedNames`. It is established from when
 /// all are, and its converter can be trusted.
 pub fn accept_names<'a>(definition: &mut Value, others: impl Iterator<Item = &'a Value> + Clone, now: &str) {
     const RESOURCES: &[&str] = &["plural", "singular", "shortNames"];

@@ -169,7 +169,7 @@ fn conditions(definition: &mut Value) -> Vec<String> {
 }
 
 #[test]
-fn a_definition_is_served_once_its_converter_can_be_trusted_and_from_then_on() {
+fn a_definition_is_established_once_its_converter_can_be_trusted_and_from_then_on() {
     let mut definition = definition(schema());
     for (bundle, established) in [
         ("Cg==", "Established=False InvalidCABundle: The conversion webhook CABundle is invalid"),

@@ -208,6 +208,11 @@ fn columns_mean_the_same() {
 }
 
 #[test]
+fn a_definition_that_waits_for_its_ca_is_served_alike() {
+    converse("placeholders", 1);
+}
+
+#[test]
 fn the_edges_of_the_protocol_are_alike() {
     converse("edges", 0);
 }

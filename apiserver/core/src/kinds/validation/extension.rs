@@ -8,20 +8,20 @@ use serde_json::Value;
 
 use super::causes::{Causes, Place};
 use super::placement;
-use crate::custom::{BUNDLE, has_usable_bundle};
+use crate::custom::{BUNDLE, has_usable_bundle, is_served};
 use crate::meta::{self, at, items, text};
 
-/// A definition keeps its name; once it is served, also what its objects are stored by, and a converter that can be trusted.
+/// A definition keeps its name; once it is served, also what its objects are stored by, and once it is established, a converter
+/// that can be trusted.
 pub(super) fn definition_update(old: &Value, new: &Value, causes: &mut Causes) {
-    let is_served = meta::has_condition(old, "Established");
-    let of_storage = ["/spec/scope", "/spec/names/kind"].into_iter().filter(|_| is_served);
+    let of_storage = ["/spec/scope", "/spec/names/kind"].into_iter().filter(|_| is_served(old));
     for pointer in of_storage.chain(["/spec/group", "/spec/names/plural"]) {
         if at(old, pointer) != at(new, pointer) {
             let field = pointer.trim_start_matches('/').replace('/', ".");
             causes.invalid(field, &text(new, pointer).into(), "field is immutable");
         }
     }
-    if is_served && has_usable_bundle(old) && !has_usable_bundle(new) {
+    if meta::has_condition(old, "Established") && has_usable_bundle(old) && !has_usable_bundle(new) {
         let why = "unable to load root certificates: unable to parse bytes as PEM block";
         causes.invalid("spec.conversion.webhookClientConfig.caBundle", &text(new, BUNDLE).into(), why);
     }
