@@ -121,7 +121,7 @@ impl Checker {
     }
 
     fn value(&mut self, schema: &Value, value: &Value, old: Option<&Value>, path: &str) {
-        if old == Some(value) || self.causes.is_full() {
+        if self.causes.is_full() || schema::is_unchanged(schema, value, old) {
             return;
         }
         self.looks += 1;

@@ -88,7 +88,7 @@ impl<'a> Judge<'a> {
     fn rule(&mut self, rule: &Value, schema: &'a Value, (value, old): (&'a Value, Option<&'a Value>), path: &str) {
         let expression = text(rule, "/rule").trim();
         let is_transition = expressions::mentions(expression, "oldSelf");
-        if expression.is_empty() || self.of_ratcheted != (!is_transition && old == Some(value)) {
+        if expression.is_empty() || self.of_ratcheted != (!is_transition && schema::is_unchanged(schema, value, old)) {
             return;
         }
         match (is_transition, old.map(|old| Val::of(old, schema))) {

@@ -95,11 +95,41 @@ pub(super) fn with_past<'a>(
     list: &'a [Value],
     old: Option<&'a Value>,
 ) -> impl Iterator<Item = (&'a Value, Option<&'a Value>)> {
-    let keys = crate::meta::items(schema, "/x-kubernetes-list-map-keys");
-    let identity = move |element: &'a Value| keys.iter().map(|key| element.get(key.as_str()?)).collect::<Vec<_>>();
+    let keys = crate::meta::items(schema, KEYS);
     let old = old.and_then(Value::as_array).filter(|_| !keys.is_empty());
-    let past: HashMap<_, _> = old.into_iter().flatten().map(|element| (identity(element), element)).collect();
-    list.iter().map(move |element| (element, past.get(&identity(element)).copied()))
+    let past: HashMap<_, _> = old.into_iter().flatten().map(|element| (identity(keys, element), element)).collect();
+    list.iter().map(move |element| (element, past.get(&identity(keys, element)).copied()))
+}
+
+const KEYS: &str = "/x-kubernetes-list-map-keys";
+
+fn identity<'a>(keys: &[Value], element: &'a Value) -> Vec<Option<&'a Value>> {
+    keys.iter().map(|key| element.get(key.as_str()?)).collect()
+}
+
+/// Whether a value is what it was; the order of a list that is a map doesn't count.
+/// Source: apiserver `pkg/cel/common/equality.go`.
+pub(super) fn is_unchanged(schema: &Value, value: &Value, old: Option<&Value>) -> bool {
+    old.is_some_and(|old| old == value || is_reordered(schema, value, old))
+}
+
+fn is_reordered(schema: &Value, value: &Value, old: &Value) -> bool {
+    match (value, old) {
+        (Value::Object(map), Value::Object(old)) if map.len() == old.len() => map.iter().all(|(name, inner)| {
+            old.get(name).is_some_and(|old| is_reordered(member(schema, name).unwrap_or(&Value::Null), inner, old))
+        }),
+        (Value::Array(list), Value::Array(old))
+            if list.len() == old.len() && schema["x-kubernetes-list-type"] == "map" =>
+        {
+            let keys = crate::meta::items(schema, KEYS);
+            let mut past: HashMap<_, _> = old.iter().map(|element| (identity(keys, element), element)).collect();
+            // Each is taken out, or one that is there twice would pass for two others.
+            list.iter().all(|element| {
+                past.remove(&identity(keys, element)).is_some_and(|old| is_reordered(&schema["items"], element, old))
+            })
+        }
+        _ => value == old,
+    }
 }
 
 /// Removes what the schema doesn't know, and notes in `gone` what is to be told of that. The metadata of a resource is
