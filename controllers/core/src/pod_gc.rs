@@ -16,6 +16,9 @@ use crate::write::{Target, Write};
 /// Source: `--terminated-pod-gc-threshold`.
 pub const ENDED_MAX: usize = 12_500;
 
+/// Seconds that a server is given to remove a pod which it has marked for that. Source: `gcCheckPeriod`.
+const REMOVED_WITHIN: i64 = 20;
+
 /// Of all pods that have ended, deletes those beyond `most`: evicted ones first, then the oldest.
 pub fn reconcile(mut ended: Vec<Arc<Pod>>, most: usize) -> Vec<Write> {
     ended.sort_by_cached_key(|pod| {
@@ -30,9 +33,24 @@ fn would_linger(pod: &Pod) -> bool {
     !has_ended(pod) && pod.metadata.finalizers.as_ref().is_some_and(|all| !all.is_empty())
 }
 
-/// Whether a pod was deleted before it had a node, and lingers: no agent will ever say that it has ended.
+/// Whether a pod is between the two writes of its removal: it has no time left, and nothing holds it.
+fn is_half_removed(pod: &Pod) -> bool {
+    pod.metadata.deletion_grace_period_seconds == Some(0) && pod.metadata.finalizers.as_ref().is_none_or(Vec::is_empty)
+}
+
+/// Whether a pod that was deleted may stay for ever. It had no node and lingers, so that no agent will say that it has ended; or
+/// it is half removed, and the server that was at it may be gone.
 pub fn is_stranded(pod: &Pod) -> bool {
-    is_deleting(&pod.metadata) && node_of(pod).is_none() && would_linger(pod)
+    is_deleting(&pod.metadata) && ((node_of(pod).is_none() && would_linger(pod)) || is_half_removed(pod))
+}
+
+/// Ends a pod that is [stranded](is_stranded) at `unix`, or says after how many seconds to look again.
+pub fn free(pod: &Pod, unix: i64) -> (Vec<Write>, Option<i64>) {
+    let marked = pod.metadata.deletion_timestamp.as_ref().filter(|_| is_half_removed(pod));
+    match marked.map(|time| time.0.as_second() + REMOVED_WITHIN - unix) {
+        Some(left) if left > 0 => (Vec::new(), Some(left)),
+        _ => (end(pod, None), None),
+    }
 }
 
 /// Ends a pod without waiting for an agent. One that would linger has failed first, with a condition that says why.
@@ -81,5 +99,14 @@ mod tests {
             matches!(&end(&pods[0], None)[..], [Write::PatchStatus(_, patch), _] if patch["status"]["phase"] == "Failed")
         );
         assert!(matches!(end(&pod("n", "Succeeded"), None)[..], [Write::DeleteAtOnce(..)]));
+    }
+
+    #[test]
+    fn who_is_half_removed_is_left_to_its_server_for_a_while() {
+        let metadata = json!({"deletionTimestamp": "1970-01-01T00:00:00Z", "deletionGracePeriodSeconds": 0});
+        let pod: Pod = from_value(json!({"metadata": metadata})).expect("a Pod");
+        assert!(is_stranded(&pod));
+        assert_eq!(free(&pod, 5), (Vec::new(), Some(15)));
+        assert!(matches!(free(&pod, 20).0[..], [Write::DeleteAtOnce(..)]));
     }
 }

@@ -91,7 +91,7 @@ pub enum Key {
     BootstrapToken(String),
     /// A Secret that holds a service account's token, by namespace and name.
     AccountToken(String, String),
-    /// A pod that was deleted before it had a node, by namespace and name.
+    /// A pod that was deleted and may stay for ever, by namespace and name.
     StrandedPod(String, String),
     /// All pods that have ended.
     EndedPods,

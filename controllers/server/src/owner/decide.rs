@@ -73,7 +73,8 @@ impl Owner {
             Key::EndedPods => (pod_gc::reconcile(self.caches.pods.at(&[Place::Ended]), pod_gc::ENDED_MAX), None),
             Key::StrandedPod(ns, name) => {
                 let pod = self.caches.pods.get(ns, name).filter(|pod| pod_gc::is_stranded(pod));
-                (pod.map(|pod| pod_gc::end(&pod, None)).unwrap_or_default(), None)
+                let (writes, again) = pod.map(|pod| pod_gc::free(&pod, unix)).unwrap_or_default();
+                (writes, after(again))
             }
             Key::BootstrapToken(name) => {
                 let Some(token) = self.caches.tokens.get("kube-system", name) else { return (Vec::new(), None) };
