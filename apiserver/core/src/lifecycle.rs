@@ -5,7 +5,7 @@
 //!
 //! Invariants
 //!   L1  uid, creationTimestamp and name never change after creation.
-//!   L2  deletionTimestamp, once set, is never unset or moved later.
+//!   L2  deletionTimestamp, once set, is never unset, nor moved later but by a pod's [`last_mark`].
 //!   L3  `generation` grows exactly when the desired state changes.
 //!   L4  An object with finalizers is not removed.
 //! Source: apiserver `registry/rest` BeforeCreate, BeforeUpdate, BeforeDelete.
@@ -20,7 +20,7 @@ use api::status::{Cause, Status};
 use serde_json::{Map, Value};
 
 use crate::{kinds, meta, storage_form};
-pub use deletion::{Deletion, check_preconditions, decide_delete, first_grace, is_finished, set_deletion};
+pub use deletion::{Deletion, check_preconditions, decide_delete, first_grace, is_finished, last_mark};
 
 /// What the world outside adds to a request.
 #[derive(Debug, Clone)]

@@ -178,14 +178,21 @@ pub struct Needed {
 
 impl Needed {
     /// What [`Needed::is_met`] looks at.
-    pub const FIELDS: [&'static str; 2] = ["/metadata/uid", "/metadata/deletionTimestamp"];
+    pub const FIELDS: [&'static str; 4] = [
+        "/metadata/uid",
+        "/metadata/deletionTimestamp",
+        "/metadata/deletionGracePeriodSeconds",
+        "/metadata/finalizers",
+    ];
 
     /// Whether what is stored under its name still is it.
     pub fn is_met(&self, found: Option<&Value>, unix: i64) -> bool {
         let Some(found) = found else { return false };
         let deleted = meta::field(found, "deletionTimestamp");
         let gone = api::time::parse(deleted).is_ok_and(|(seconds, _)| seconds + AFTER_DELETION < unix);
-        meta::uid(found) == self.uid && !gone
+        // A pod's last mark has a new time, which is to bring no token back.
+        let is_over = meta::deletion_grace(found) == Some(0) && meta::finalizers(found).is_empty();
+        meta::uid(found) == self.uid && !gone && !is_over
     }
 }
 
@@ -276,6 +283,11 @@ mod tests {
         assert!(!needed[0].is_met(None, NOW));
         let going = json!({"metadata": {"uid": "u2", "deletionTimestamp": "2027-01-15T08:00:00Z"}});
         assert!(needed[1].is_met(Some(&going), NOW) && !needed[1].is_met(Some(&going), NOW + 61));
+        let mut over = going;
+        over["metadata"]["deletionGracePeriodSeconds"] = 0.into();
+        assert!(!needed[1].is_met(Some(&over), NOW));
+        over["metadata"]["finalizers"] = json!(["a.io/a"]);
+        assert!(needed[1].is_met(Some(&over), NOW));
     }
 
     #[test]

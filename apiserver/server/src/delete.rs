@@ -14,7 +14,6 @@ use serde_json::{Value, json};
 use crate::app::{App, moment};
 use crate::http::{Body, Call, reply_outcome};
 use crate::judges::Judges;
-use crate::quotas::Adjusted;
 use crate::read::{self, PAGE_BYTES, Pages, answer_object, storage_status};
 use crate::router::{Target, view};
 use crate::storage::{Change, StorageError, Write};
@@ -128,38 +127,21 @@ async fn remove_by(
         let current = found.take().ok_or_else(|| target.not_found())?;
         large::meet(current.value.len()).await?;
         let old = conversion::decode(app, target, &current).await?;
-        let (change, mut result) = match decide(app, call, target, options, &old).await? {
+        let (marked, gone) = match decide(app, call, target, options, &old).await? {
             Deletion::Nothing => return Ok((old, false)),
-            Deletion::Remove => (Change::Delete, old.clone()),
-            Deletion::Mark(marked) => {
-                let value = match conversion::to_store(app, target, &marked).await? {
-                    None => encode(resource, &marked),
-                    Some((native, stored)) => encode(native, &stored),
-                };
-                (Change::Put { value, lease: 0 }, *marked)
-            }
+            Deletion::Remove => (lifecycle::last_mark(resource, options, &moment(), &old), true),
+            Deletion::Mark(marked) => (Some(*marked), false),
         };
-        let gone = matches!(change, Change::Delete);
-        if gone && (resource.group, resource.name) == ("", "pods") {
-            lifecycle::set_deletion(&mut result, &moment(), 0);
-        }
         if options.dry_run {
-            return Ok((result, gone));
+            return Ok((marked.unwrap_or(old), gone));
         }
-        let release = if gone { claims::held(resource, &old) } else { Vec::new() };
-        let quotas = if gone { quotas::adjust(app, resource, Some(&old), None).await? } else { Adjusted::default() };
-        let write = Write {
-            key: key.clone(),
-            expected: current.revision,
-            change,
-            claim: Vec::new(),
-            release,
-            fence: None,
-            beside: [None, None],
-            together: quotas.writes.clone(),
+        let written = match &marked {
+            Some(marked) if gone => Box::pin(mark_and_remove(app, target, current.revision, &old, marked)).await?,
+            marked => commit(app, target, current.revision, &old, marked.as_ref()).await?,
         };
-        match app.storage.write(write).await {
+        match written {
             Ok(revision) => {
+                let mut result = marked.unwrap_or(old);
                 meta::set(&mut result, "resourceVersion", revision.to_string());
                 return Ok((result, gone));
             }
@@ -168,12 +150,75 @@ async fn remove_by(
             Err(other) => return Err(storage_status(other)),
         }
     }
-    Err(Status::conflict(
-        resource.group,
-        resource.name,
-        target.name(),
-        "the object is being changed too often; try again",
-    ))
+    Err(too_busy(target))
+}
+
+/// The revision of a write, or why the store didn't make it.
+type Outcome = Result<i64, StorageError>;
+
+/// Two writes, as in Kubernetes: watchers act on the one between. If this ends after the first, the pod's agent or its collector does
+/// the second.
+async fn mark_and_remove(
+    app: &App,
+    target: &Target,
+    revision: i64,
+    old: &Value,
+    marked: &Value,
+) -> Result<Outcome, Status> {
+    let marked_at = match commit(app, target, revision, old, Some(marked)).await? {
+        Ok(revision) => revision,
+        // Or nobody could make room.
+        Err(refused) if refused.is_of_content() => return commit(app, target, revision, old, None).await,
+        failed => return Ok(failed),
+    };
+    for _ in 0..CONFLICTS_MAX {
+        match commit(app, target, marked_at, marked, None).await? {
+            Err(StorageError::Moved) => {}
+            // Whoever came between has removed it. What has its name now is another pod.
+            Err(StorageError::Conflict(_)) => return Ok(Ok(marked_at)),
+            removed => return Ok(removed),
+        }
+    }
+    Err(too_busy(target))
+}
+
+/// Puts a marked object in the place of the `old` one of that revision, or nothing.
+async fn commit(
+    app: &App,
+    target: &Target,
+    revision: i64,
+    old: &Value,
+    marked: Option<&Value>,
+) -> Result<Outcome, Status> {
+    let resource = target.resource;
+    let (change, release) = match marked {
+        None => (Change::Delete, claims::held(resource, old)),
+        Some(marked) => {
+            let value = match conversion::to_store(app, target, marked).await? {
+                None => encode(resource, marked),
+                Some((native, stored)) => encode(native, &stored),
+            };
+            (Change::Put { value, lease: 0 }, Vec::new())
+        }
+    };
+    // For a mark too: it says when a pod is overdue, and so whether a quota has written it off.
+    let quotas = quotas::adjust(app, resource, Some(old), marked).await?;
+    let write = Write {
+        key: target.key(),
+        expected: revision,
+        change,
+        claim: Vec::new(),
+        release,
+        fence: None,
+        beside: [None, None],
+        together: quotas.writes.clone(),
+    };
+    Ok(app.storage.write(write).await)
+}
+
+fn too_busy(target: &Target) -> Status {
+    let why = "the object is being changed too often; try again";
+    Status::conflict(target.resource.group, target.resource.name, target.name(), why)
 }
 
 /// `DELETE` of a collection: each object that matches, several side by side. They are shown as they were listed.

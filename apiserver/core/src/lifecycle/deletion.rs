@@ -65,6 +65,21 @@ pub fn decide_delete(
     Ok(Deletion::Mark(Box::new(marked)))
 }
 
+/// What is written of a pod before [`Deletion::Remove`], so that its watchers see it end now and with no grace; `None` if it has none
+/// already, and of any other kind. It [is finished](is_finished): nobody can keep it, and whoever writes to it next removes it.
+/// Source: registry `store.go` updateForGracefulDeletionAndFinalizers.
+pub fn last_mark(resource: &Resource, options: &DeleteOptions, moment: &Moment, object: &Value) -> Option<Value> {
+    let has_no_grace = meta::is_deleting(object) && meta::deletion_grace(object).unwrap_or(0) == 0;
+    if (resource.group, resource.name) != ("", "pods") || has_no_grace {
+        return None;
+    }
+    let mut marked = object.clone();
+    add_finalizer(resource, options, &mut marked);
+    set_deletion(&mut marked, moment, 0);
+    meta::set(&mut marked, "deletionTimestamp", moment.now.as_str());
+    Some(marked)
+}
+
 /// The seconds that the first deletion of a pod gives it, whatever was asked for; `None` of any other deletion.
 pub fn first_grace(resource: &Resource, options: &DeleteOptions, object: &Value) -> Option<i64> {
     let is_first = (resource.group, resource.name) == ("", "pods") && !meta::is_deleting(object);
@@ -124,8 +139,9 @@ fn add_finalizer(resource: &Resource, options: &DeleteOptions, object: &mut Valu
 }
 
 /// Marks an object as deleted after so many seconds, counted from when that was first asked for (L2). A grace that is shortened to
-/// less than has passed ends now, with a second to stop in unless none was asked for.
-pub fn set_deletion(object: &mut Value, moment: &Moment, grace: i64) {
+/// less than has passed ends now, with a second to stop in unless none was asked for. An end that has passed stays: the tokens that
+/// are bound to the object hold until a minute after it, and would hold anew.
+fn set_deletion(object: &mut Value, moment: &Moment, grace: i64) {
     let marked = api::time::parse(meta::field(object, "deletionTimestamp")).ok().map(|(at, _)| at);
     let asked = marked.map_or(moment.unix, |at| at.saturating_sub(meta::deletion_grace(object).unwrap_or(0)).max(0));
     let (end, grace) = match (asked.saturating_add(grace), marked) {

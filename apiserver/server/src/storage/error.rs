@@ -39,6 +39,17 @@ pub(crate) enum StorageError {
     Other(String),
 }
 
+impl StorageError {
+    /// Whether a write was refused for what it puts into the store, so that a deletion wouldn't be.
+    pub(crate) fn is_of_content(&self) -> bool {
+        match self {
+            Self::TooLarge | Self::Unreadable(_) => true,
+            Self::Other(why) => why.contains("database space exceeded"),
+            _ => false,
+        }
+    }
+}
+
 impl From<EtcdError> for StorageError {
     fn from(error: EtcdError) -> Self {
         let EtcdError::GRpcStatus(status) = &error else {

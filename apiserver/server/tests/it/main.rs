@@ -31,6 +31,7 @@ mod programs;
 mod quotas;
 mod races;
 mod relay;
+mod removals;
 mod running;
 mod scheduling;
 mod settings;

@@ -98,6 +98,11 @@ fn versions_that_will_go_are_warned_of_alike() {
 }
 
 #[test]
+fn pods_are_seen_to_go_alike() {
+    converse("removals", 0);
+}
+
+#[test]
 fn kinds_behave_alike() {
     converse("kinds", 6);
 }
