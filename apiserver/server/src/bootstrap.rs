@@ -91,6 +91,7 @@ impl Upkeep {
         if is_for_all {
             tell("the system's namespaces", namespaces(app).await);
             tell("flow schemas and priority levels", flow_control(app).await);
+            tell("the IPAddresses of Services", crate::claims::restore_addresses(app).await);
             tell("the Leases of other servers", identity::sweep(app).await);
         }
     }

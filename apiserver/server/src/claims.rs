@@ -16,7 +16,7 @@ use serde_json::{Value, json};
 
 use crate::app::{App, moment};
 use crate::read::{prefix_end, storage_status};
-use crate::storage::SideKey;
+use crate::storage::{Change, Seen, SideKey, StorageError, Stored, Write};
 use crate::write::encode;
 
 /// Whether objects of the resource may hold claims.
@@ -34,15 +34,54 @@ const ADDRESSES: &str = "/registry/networking.k8s.io/ipaddresses/";
 const MANAGER: &str = "ipallocator.k8s.io";
 
 /// The object that shows who has an address. Source: KEP-1880; `pkg/registry/core/service/ipallocator`.
-fn shown(service: &Value, ip: &str) -> Option<SideKey> {
+fn shown(namespace: &str, service: &str, ip: &str) -> Option<SideKey> {
     let resource = resources::find("networking.k8s.io", "v1", "ipaddresses")?;
     let (family, moment) = (Family::of(ip.parse().ok()?), moment());
     let labels =
         json!({"ipaddress.kubernetes.io/ip-family": family.name(), "ipaddress.kubernetes.io/managed-by": MANAGER});
-    let parent = json!({"resource": "services", "namespace": meta::namespace(service), "name": meta::name(service)});
+    let parent = json!({"resource": "services", "namespace": namespace, "name": service});
     let metadata = json!({"name": ip, "uid": moment.uid, "creationTimestamp": moment.now, "labels": labels});
     let object = encode(resource, &json!({"metadata": metadata, "spec": {"parentRef": parent}}));
     Some(SideKey { key: format!("{ADDRESSES}{ip}"), owner: String::from_utf8(object.into()).ok()? })
+}
+
+/// IPAddresses that are made anew at a time.
+const RESTORED_MAX: usize = 1000;
+
+/// Makes the IPAddresses of Services anew that somebody has deleted. Source: `ipallocator/controller/repairip.go`.
+pub(crate) async fn restore_addresses(app: &App) -> Result<(), Status> {
+    let (claims, mut there, mut lost) = (ip_key(""), HashSet::new(), Vec::new());
+    let ip = |item: &Stored| item.key.rsplit('/').next().unwrap_or("").to_owned();
+    let reading = app.storage.scan(ADDRESSES, 0, |page| {
+        there.extend(page.items.iter().map(ip));
+        true
+    });
+    let revision = reading.await.map_err(storage_status)?;
+    let reading = app.storage.scan(&claims, revision, |page| {
+        lost.extend(page.items.iter().filter(|claim| !there.contains(&ip(claim))).cloned());
+        lost.len() < RESTORED_MAX
+    });
+    reading.await.map_err(storage_status)?;
+    for claim in lost {
+        let owner = str::from_utf8(&claim.value).ok().and_then(|owner| owner.split_once('/'));
+        let Some(address) = owner.and_then(|(namespace, name)| shown(namespace, name, &ip(&claim))) else { continue };
+        let write = Write {
+            key: address.key,
+            expected: 0,
+            change: Change::Put { value: address.owner.into(), lease: 0 },
+            claim: Vec::new(),
+            release: Vec::new(),
+            fence: None,
+            // Or it would outlast a Service that goes meanwhile.
+            beside: [Some(Seen { key: claim.key, revision: claim.revision }), None],
+            together: Vec::new(),
+        };
+        match app.storage.write(write).await {
+            Ok(_) | Err(StorageError::Conflict(_) | StorageError::Moved) => {}
+            Err(other) => return Err(storage_status(other)),
+        }
+    }
+    Ok(())
 }
 
 /// A number is held for all protocols at once, under the usual one.
@@ -63,7 +102,7 @@ pub(crate) fn held(resource: &Resource, object: &Value) -> Vec<SideKey> {
     let ips: Vec<String> = kinds::cluster_ips(object).into_iter().map(text).collect();
     let ports: BTreeSet<String> = kinds::node_ports(object).into_iter().map(|(_, port)| port_key(port)).collect();
     let keys = ips.iter().map(|ip| ip_key(ip)).chain(ports).map(|key| SideKey { key, owner: owner.clone() });
-    keys.chain(ips.iter().filter_map(|ip| shown(object, ip))).collect()
+    keys.chain(ips.iter().filter_map(|ip| shown(meta::namespace(object), meta::name(object), ip))).collect()
 }
 
 /// Those of some keys that aren't among others.

@@ -219,6 +219,20 @@ fn another_range_counts_once_the_first_one_is_deleted() {
     assert_eq!(given(&cluster), [false, true]);
 }
 
+#[test]
+fn the_address_of_a_service_is_shown_again_after_its_deletion() {
+    let cluster = diligent();
+    let service = post(&cluster, SERVICES, &json!({"metadata": {"name": "web"}, "spec": {"ports": [{"port": 80}]}})).1;
+    let ip = service["spec"]["clusterIP"].as_str().expect("an address");
+    let path = format!("/apis/networking.k8s.io/v1/ipaddresses/{ip}");
+    let was = get(&cluster, &path);
+    assert_eq!(call(&cluster, Method::DELETE, &path, &[], b"").0, StatusCode::OK);
+    until("it never comes back", || get(&cluster, &path)["spec"] == was["spec"]);
+    assert_eq!(get(&cluster, &path)["metadata"]["labels"], was["metadata"]["labels"]);
+    call(&cluster, Method::DELETE, &format!("{SERVICES}/web"), &[], b"");
+    assert_eq!(get(&cluster, &path)["code"], 404);
+}
+
 /// Or nobody could make room.
 #[test]
 fn a_server_starts_over_a_store_that_is_full() {
