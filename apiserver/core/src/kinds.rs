@@ -281,6 +281,10 @@ pub(crate) fn finish(resource: &Resource, object: &mut Value) {
     match (resource.group, resource.name) {
         ("", "services") => service::finish(object),
         ("" | "events.k8s.io", "events") => show_unset_times(resource, object),
+        ("rbac.authorization.k8s.io", "roles" | "clusterroles") => null_if_empty(object, &["/rules"]),
+        ("discovery.k8s.io", "endpointslices") => null_if_empty(object, &["/endpoints", "/ports"]),
+        ("storage.k8s.io", "csinodes") => null_if_empty(object, &["/spec/drivers"]),
+        ("", "limitranges") => null_if_empty(object, &["/spec/limits"]),
         ("", "serviceaccounts") => {
             let secrets = object.get_mut("secrets").and_then(Value::as_array_mut).into_iter().flatten();
             secrets.filter_map(Value::as_object_mut).for_each(|secret| secret.retain(|field, _| field == "name"));
@@ -288,6 +292,15 @@ pub(crate) fn finish(resource: &Resource, object: &mut Value) {
         (DEFINITIONS, "customresourcedefinitions") => custom::finish(object),
         ("apps" | "batch" | "", _) => workload::finish(resource, object),
         _ => {}
+    }
+}
+
+/// Lists that Go never leaves out, and writes as null if they have nothing. Patches and `kubectl apply` see the difference.
+fn null_if_empty(object: &mut Value, lists: &[&str]) {
+    for list in lists {
+        if meta::items(object, list).is_empty() {
+            meta::put(object, list, Value::Null);
+        }
     }
 }
 

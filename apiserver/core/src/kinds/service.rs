@@ -199,7 +199,8 @@ fn keep_node_ports(old: &Value, new: &mut Value) {
 /// Fields that follow from the address and the type.
 pub(super) fn finish(service: &mut Value) {
     let ip = meta::text(service, "/spec/clusterIP").to_owned();
-    if is_external(service) {
+    // Any other word is left to be refused.
+    if is_external(service) && matches!(meta::text(service, "/spec/internalTrafficPolicy"), "Cluster" | "Local") {
         meta::take(service, "/spec/internalTrafficPolicy");
     }
     if !ip.is_empty() && meta::items(service, "/spec/clusterIPs").is_empty() {

@@ -233,6 +233,11 @@ fn rare_turns_of_a_life_are_taken_alike() {
 }
 
 #[test]
+fn what_is_void_is_kept_alike() {
+    converse("voids", 1);
+}
+
+#[test]
 fn rare_faults_of_pods_and_workloads_are_refused_alike() {
     converse("faults-of-pods", 1);
 }

@@ -212,11 +212,18 @@ fn inline_volume(spec: &Value, place: &Place<'_>, causes: &mut Causes) {
     }
 }
 
+/// The first that a volume has. Kubernetes objects to each further one, but for a `flexVolume`.
+fn source(spec: &Value, place: &Place<'_>, causes: &mut Causes) -> Option<&'static str> {
+    let first = SOURCES.into_iter().find(|source| !spec[*source].is_null());
+    let counted = SOURCES.into_iter().filter(|source| *source != "flexVolume" || first == Some(*source));
+    one_source(&Vec::from_iter(counted), spec, place, causes)
+}
+
 pub(super) fn volume(spec: &Value, place: &Place<'_>, causes: &mut Causes) {
     access_modes(spec, "", place, causes);
     if place.to_string().ends_with("inlineVolumeSpec") {
         inline_volume(spec, place, causes);
-        one_source(&SOURCES, spec, place, causes);
+        source(spec, place, causes);
         return;
     }
     let sizes: Vec<(&str, &str)> = string_map(spec, "/capacity").collect();
@@ -230,7 +237,7 @@ pub(super) fn volume(spec: &Value, place: &Place<'_>, causes: &mut Causes) {
         size(amount, &place.key("capacity", name), causes);
         not_negative(amount, &place.key("capacity", name), causes);
     }
-    let source = one_source(&SOURCES, spec, place, causes);
+    let source = source(spec, place, causes);
     match spec["volumeAttributesClassName"].as_str() {
         None => {}
         Some("") => causes.required(place.field("volumeAttributesClassName"), "an empty string is disallowed"),
