@@ -198,7 +198,7 @@ fn hash(value: impl Hash) -> String {
 /// The answer for who has a document already.
 fn unmodified(call: &Call, content_type: &str, etag: &str) -> Option<Response<Body>> {
     let has_it = call.header(header::IF_NONE_MATCH) == format!("\"{etag}\"");
-    has_it.then(|| reply(StatusCode::NOT_MODIFIED, content_type, Vec::new()))
+    has_it.then(|| cacheable(call, etag, reply(StatusCode::NOT_MODIFIED, content_type, Vec::new())))
 }
 
 /// A document as its reader takes it.
@@ -207,7 +207,7 @@ async fn answer(call: &Call, content_type: &str, document: Document) -> Result<R
     if let Some(answer) = unmodified(call, content_type, &etag) {
         return Ok(answer);
     }
-    let mut response = if accepts_gzip(&call.headers) {
+    let response = if accepts_gzip(&call.headers) {
         let mut response = reply(StatusCode::OK, content_type, zipped);
         response.headers_mut().insert(header::CONTENT_ENCODING, HeaderValue::from_static("gzip"));
         response
@@ -217,13 +217,18 @@ async fn answer(call: &Call, content_type: &str, document: Document) -> Result<R
         flate2::read::GzDecoder::new(&zipped[..]).read_to_end(&mut text).map_err(Status::internal)?;
         reply(StatusCode::OK, content_type, text)
     };
+    Ok(cacheable(call, &etag, response))
+}
+
+/// With what caches go by. A 304 repeats it, for they take its headers in the place of those they have. Source: RFC 9110, 15.4.5.
+fn cacheable(call: &Call, etag: &str, mut response: Response<Body>) -> Response<Body> {
     let headers = response.headers_mut();
     if let Ok(etag) = HeaderValue::from_str(&format!("\"{etag}\"")) {
         headers.insert(header::ETAG, etag);
     }
     headers.insert(header::VARY, HeaderValue::from_static("Accept, Accept-Encoding"));
-    let is_for_ever = call.query.get("hash") == Some(&etag);
+    let is_for_ever = call.query.get("hash") == Some(etag);
     let cache = if is_for_ever { "public, immutable, max-age=31536000" } else { "no-cache, private" };
     headers.insert(header::CACHE_CONTROL, HeaderValue::from_static(cache));
-    Ok(response)
+    response
 }

@@ -91,7 +91,11 @@ fn documents_are_fetched_once() {
     let v2 = get(&cluster, "/openapi/v2", "application/json");
     assert_eq!(json_of(&v2)["swagger"], "2.0");
     let again = [("accept", "application/json"), ("if-none-match", told(&v2, "etag"))];
-    assert_eq!(ask(&cluster, Method::GET, "/openapi/v2", &again, b"").status(), 304);
+    let same = ask(&cluster, Method::GET, "/openapi/v2", &again, b"");
+    assert_eq!(same.status(), 304);
+    for name in ["etag", "vary", "cache-control"] {
+        assert_eq!(told(&same, name), told(&v2, name));
+    }
     let zipped = [("accept", "application/json"), ("accept-encoding", "gzip")];
     let zipped = ask(&cluster, Method::GET, "/openapi/v2", &zipped, b"");
     assert_eq!(told(&zipped, "content-encoding"), "gzip");
