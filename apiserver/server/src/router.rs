@@ -191,7 +191,11 @@ async fn resolve(app: &App, path: ResourcePath) -> Result<Target, Status> {
     let resource = own.or(custom.as_ref().map(|custom| custom.resource)).ok_or_else(unknown_path)?;
     let sub = match (&path.subresource, &custom) {
         (None, _) => None,
-        (Some(sub), Some(custom)) => Some(custom.subresource(sub).ok_or_else(unknown_path)?),
+        // As if the object weren't there. Source: apiextensions-apiserver `crdHandler.ServeHTTP`.
+        (Some(sub), Some(custom)) => {
+            let lacking = || Status::not_found(resource.group, resource.name, path.name.as_deref().unwrap_or(""));
+            Some(custom.subresource(sub).ok_or_else(lacking)?)
+        }
         (Some(sub), None) => {
             let found = resources::find_subresource(&path.group, &path.version, &path.resource, sub);
             Some(found.filter(|r| discovery::is_served(r)).ok_or_else(unknown_path)?)
@@ -216,8 +220,13 @@ async fn dispatch(app: &Arc<App>, call: Call, target: Target, verb: &'static str
     if let Some(sub) = target.sub {
         return dispatch_sub(app, call, target, sub, verb).await;
     }
-    let is_everywhere = target.resource.namespaced && target.namespace.is_empty();
-    if !target.resource.has_verb(verb) || is_everywhere && !matches!(verb, "list" | "watch") {
+    let lacks_namespace =
+        target.resource.namespaced && target.namespace.is_empty() && !matches!(verb, "list" | "watch");
+    // Programs that clean up pass over a 404, and not over a 405. Source: apiextensions-apiserver `crdHandler.ServeHTTP`.
+    if lacks_namespace && target.custom.is_some() {
+        return Err(unknown_path());
+    }
+    if lacks_namespace || !target.resource.has_verb(verb) {
         return Err(Status::method_not_allowed_generic());
     }
     // With its group: a definition may have any plural.

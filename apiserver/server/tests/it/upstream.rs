@@ -228,6 +228,11 @@ fn objects_live_alike() {
 }
 
 #[test]
+fn steps_of_controllers_are_answered_and_seen_alike() {
+    converse("sequences", 0);
+}
+
+#[test]
 fn rare_turns_of_a_life_are_taken_alike() {
     converse("lives", 0);
 }
