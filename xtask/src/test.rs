@@ -34,9 +34,6 @@ pub(crate) fn all() -> Result<()> {
     for needs in [install::FOR_TESTS, install::FOR_COUNTING, install::FOR_INTEROP] {
         install::ensure(needs)?;
     }
-    if install::is_root() {
-        share_namespaces()?;
-    }
     cargo("formatting", &["fmt", "--all", "--check"])?;
     println!("== tidy");
     tidy::check(&root())?;
@@ -57,13 +54,6 @@ pub(crate) fn all() -> Result<()> {
     let outcome = each([noted, suites.and_then(|suites| side_by_side(suites, left_out)), fuzz_targets.finish()]);
     println!("== all: {:.0} s", begun.elapsed().as_secs_f64());
     each([outcome, builds.note()])
-}
-
-/// A machine's first `ip netns add` mounts `/run/netns` over itself. The namespaces of pods that run by then stay mounted below
-/// that, and containerd can never remove them. So it is done before any test has a pod.
-fn share_namespaces() -> Result<()> {
-    let name = format!("keelson-{}", std::process::id());
-    ["add", "delete"].into_iter().try_for_each(|verb| must(Command::new("ip").args(["netns", verb, &name])))
 }
 
 /// The three lanes; `left_out` are arguments for the tests of clusters.

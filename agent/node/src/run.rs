@@ -149,6 +149,9 @@ async fn run_node(
     if let Err(error) = volumes::mounts::share(&config.data_dir) {
         tracing::warn!(%error, "the agent's folder is no shared mount: pods with mountPropagation in it won't start");
     }
+    if let Err(error) = volumes::mounts::share_networks() {
+        tracing::warn!(%error, "/run/netns is no mount: pods that run at the first `ip netns add` can't be removed");
+    }
     let addresses: Vec<IpAddr> = [config.address].into_iter().chain(config.second_address).collect();
     let (probed, drivers) = (Probed::default(), Arc::new(Drivers::default()));
     let (owner, inbox) = mpsc::channel(pods::INBOX_MAX);

@@ -15,6 +15,7 @@ use nix::unistd::Pid;
 
 use crate::cri::{Cri, CriError};
 use crate::groups::{Driver, Groups, pod_of};
+use crate::volumes::mounts::NETWORKS;
 
 /// Why not everything was stopped.
 #[derive(Debug, thiserror::Error)]
@@ -37,9 +38,6 @@ pub enum StopError {
     #[error("the network of a pod, {0}, can't be removed; end what uses it, then: ip netns delete")]
     Network(PathBuf, #[source] std::io::Error),
 }
-
-/// Where containerd names pods' networks. Source: containerd `pkg/netns`.
-const NETWORKS: &str = "/var/run/netns";
 
 /// Stops and removes every pod of the runtime at `socket`, giving containers `grace` to end.
 ///

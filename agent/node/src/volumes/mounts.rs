@@ -9,6 +9,8 @@ use nix::mount::{MntFlags, MsFlags};
 
 /// The folders of an agent's in which it mounts, or has drivers mount. A disk anywhere else is the administrator's.
 const MOUNTED_IN: [&str; 3] = ["pods", "plugins", "disks"];
+/// Where the runtime names pods' networks, and `ip netns` all others. Source: containerd `pkg/netns`.
+pub(crate) const NETWORKS: &str = "/var/run/netns";
 
 #[derive(Debug)]
 struct Mount {
@@ -52,7 +54,8 @@ impl Mount {
 
 /// In the order in which they were made.
 fn table() -> io::Result<Vec<Mount>> {
-    Ok(String::from_utf8_lossy(&std::fs::read("/proc/self/mountinfo")?).lines().filter_map(Mount::parse).collect())
+    let table = std::fs::read("/proc/thread-self/mountinfo")?;
+    Ok(String::from_utf8_lossy(&table).lines().filter_map(Mount::parse).collect())
 }
 
 /// A folder as the kernel names it, without a look at the folder itself.
@@ -89,11 +92,30 @@ pub(crate) fn share(data_dir: &Path) -> io::Result<()> {
     if on.as_ref().is_some_and(|on| on.is_shared) {
         return Ok(());
     }
-    let mount = |source, flags| nix::mount::mount(source, &dir, None::<&str>, flags | MsFlags::MS_REC, None::<&str>);
     if on.is_none_or(|on| on.point != dir) {
-        mount(Some(&dir), MsFlags::MS_BIND)?;
+        mount_tree(Some(&dir), &dir, MsFlags::MS_BIND)?;
     }
-    Ok(mount(None, MsFlags::MS_SHARED)?)
+    mount_tree(None, &dir, MsFlags::MS_SHARED)
+}
+
+/// Makes [`NETWORKS`] a mount before a pod has a network. Else the machine's first `ip netns add` does, and the networks that are
+/// there by then stay mounted underneath, where the runtime can never remove them. For that reason it isn't done once there are some.
+///
+/// Source: iproute2 `netns_add`, which takes the same lock.
+pub(crate) fn share_networks() -> io::Result<()> {
+    std::fs::create_dir_all(NETWORKS)?;
+    let dir = Path::new(NETWORKS).canonicalize()?;
+    let lock = std::fs::File::open(&dir)?;
+    lock.lock()?;
+    if !below(&dir)?.is_empty() {
+        return Ok(());
+    }
+    mount_tree(Some(&dir), &dir, MsFlags::MS_BIND)?;
+    mount_tree(None, &dir, MsFlags::MS_SHARED)
+}
+
+fn mount_tree(source: Option<&Path>, dir: &Path, flags: MsFlags) -> io::Result<()> {
+    Ok(nix::mount::mount(source, dir, None::<&str>, flags | MsFlags::MS_REC, None::<&str>)?)
 }
 
 /// Unmounts all that the agent of a folder has mounted. A disk that the folder is on stays.
@@ -170,5 +192,31 @@ mod tests {
         assert_eq!((own.point.to_str(), own.kind.as_str()), (Some("/var/my node"), "btrfs"));
         assert!(!parse("31 20 8:1 /@nodes /var/node rw - btrfs /dev/sda1 rw").repeats(&var), "another subvolume");
         assert!(!parse("32 20 8:17 /@var/node /var/node rw - btrfs /dev/sdb1 rw").repeats(&var), "another disk");
+    }
+
+    /// Whether a pod's network can be removed, on a machine that has just started and where something happens before and after it is made.
+    fn is_removable(before: fn(), after: fn()) -> bool {
+        let machine = std::thread::spawn(move || {
+            nix::sched::unshare(nix::sched::CloneFlags::CLONE_NEWNS).expect("a mount namespace, which takes root");
+            mount_tree(None, Path::new("/"), MsFlags::MS_PRIVATE).expect("private mounts");
+            let memory = Some("tmpfs");
+            nix::mount::mount(memory, "/var/run", memory, MsFlags::empty(), None::<&str>).expect("an empty /run");
+            before();
+            let network = Path::new(NETWORKS).join("cni-pod");
+            std::fs::create_dir_all(NETWORKS).and_then(|()| std::fs::write(&network, "")).expect("a name");
+            mount_tree(Some(Path::new("/proc/thread-self/ns/net")), &network, MsFlags::MS_BIND).expect("a network");
+            after();
+            nix::mount::umount2(&network, MntFlags::MNT_DETACH).is_ok() && std::fs::remove_file(&network).is_ok()
+        });
+        machine.join().expect("no panic")
+    }
+
+    #[test]
+    fn a_pods_network_can_be_removed_after_somebody_has_added_another() {
+        let add = || assert!(std::process::Command::new("ip").args(["netns", "add", "his"]).status().expect("ip").success());
+        let agent_starts = || share_networks().expect("a mount");
+        assert!(!is_removable(|| (), add), "what is to be prevented");
+        assert!(is_removable(agent_starts, add));
+        assert!(is_removable(|| (), agent_starts), "an agent that adopts pods does that harm itself");
     }
 }
