@@ -38,6 +38,8 @@ const BYTES_A_TURN: usize = 32 << 20;
 const EXPECTED_BYTES: usize = 2 << 20;
 /// From one part in so many of his bound on, a user's answers go on only as he reads them: watchers who lag shouldn't get him refused.
 const PACED_FROM: usize = 4;
+/// Up to one part in so many, work is done for him before he needs it.
+const SPARE_UP_TO: usize = 8;
 
 /// What one user holds, and may hold. Answers that were being made when that was reached come on top. Clones share it.
 #[derive(Debug, Clone)]
@@ -119,6 +121,11 @@ impl Account {
         }
         let why = "this user has too many unread answers, unfinished requests or open watches; finish or close some";
         Err(Status::too_many_requests(why, 1))
+    }
+
+    /// Whether he holds so little that more may wait for him, just to be quick.
+    pub(crate) fn has_room_to_spare(&self) -> bool {
+        self.bytes() < self.0.bytes_max / SPARE_UP_TO
     }
 
     pub(crate) fn hold(&self, bytes: usize) -> Held {

@@ -26,7 +26,7 @@ pub(crate) const PAGE_BYTES: usize = 4 << 20;
 const USUAL_OBJECT_BYTES: usize = 8 << 10;
 const PAGE_OBJECTS_MAX: usize = 5000;
 /// A page that turns out so many times as large as it was to be isn't taken: fewer objects are asked for.
-const PAGE_EXCESS_MAX: usize = 4;
+pub(crate) const PAGE_EXCESS_MAX: usize = 4;
 
 /// The Status of a store's refusal that has no better meaning in the request at hand.
 pub(crate) fn storage_status(error: StorageError) -> Status {
@@ -269,7 +269,7 @@ impl Pages {
         Ok(Some(taken))
     }
 
-    /// Has the next page read while the last is worked on. For who will take it without waiting for a client: it isn't counted.
+    /// Has the next page read while the last is worked on. It isn't counted: who may wait for a client meanwhile sees to that.
     pub(crate) fn read_ahead(&mut self, app: &Arc<App>) {
         if !self.is_done() {
             let (app, range) = (app.clone(), self.range());

@@ -4,7 +4,7 @@
 //!   W1  Each matching change after the start is sent once, in revision order.
 //!   W2  A bookmark's revision is not ahead of what was sent.
 //!   W3  A watch that can't go on ends with an ERROR event (410), never with a gap.
-//!   W4  Whoever doesn't read holds a page of what was there, and a place among what happens since.
+//!   W4  Whoever doesn't read holds a page of what was there, or three while he holds little, and a place among what happens since.
 
 mod beginning;
 mod frames;
@@ -144,7 +144,7 @@ async fn open(
     let from_state = options.initial_events.unwrap_or(matches!(options.resource_version, None | Some(0)));
     let mut beginning = None;
     let sent = if from_state {
-        beginning.insert(Beginning::read(&app, &account, target, &options, view).await?).revision()
+        beginning.insert(Box::new(Beginning::read(&app, &account, target, &options, view).await?)).revision()
     } else if let Some(version @ 1..) = options.resource_version {
         let since = app.definitions.read().since(target.resource);
         if version < since {
@@ -225,14 +225,11 @@ impl Watch {
             self.beginning = None;
             return self.fail(&Status::expired("the definition of this resource has changed"));
         }
-        while let Some(beginning) = &mut self.beginning {
-            if let Some(bytes) = beginning.next() {
-                return Some(bytes);
-            }
-            let Some(beginning) = self.beginning.take().filter(|beginning| !beginning.is_done()) else { break };
-            match to_its_end(beginning.read_on(self.app.clone(), self.account.clone())).await {
-                Ok(beginning) => self.beginning = Some(beginning),
-                Err(status) => return self.fail(&status),
+        if let Some(beginning) = &mut self.beginning {
+            let next = beginning.next().await;
+            self.beginning.take_if(|_| !matches!(next, Ok(Some(_))));
+            if let Some(next) = next.transpose() {
+                return next.map_or_else(|status| self.fail(&status), Some);
             }
         }
         while !self.ended {

@@ -1,4 +1,6 @@
 //! What was there when a watch began, told as additions, a page at a time (W4).
+//!
+//! While its user has room to spare, one page is sent, the next is encoded and a third is read, all at once.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -8,6 +10,7 @@ use api::status::Status;
 use apiserver_core::options::ListOptions;
 use apiserver_core::render::View;
 use bytes::Bytes;
+use tokio_util::task::AbortOnDropHandle;
 
 use super::frames::{bookmark, frame, straight};
 use crate::app::App;
@@ -23,13 +26,28 @@ const PAGE_BYTES: usize = 1 << 20;
 
 /// The events of one page, and where the next is.
 pub(super) struct Beginning {
-    pages: Pages,
-    view: View,
+    revision: i64,
     frames: VecDeque<Bytes>,
-    /// Whether a bookmark is to stand behind the last one.
-    is_marked: bool,
+    /// Unless this page is the last, or the next is being made.
+    rest: Option<Box<Rest>>,
+    /// In a task of its own, for the reason of [`super::to_its_end`].
+    next: Option<AbortOnDropHandle<Result<Self, Status>>>,
     /// Room for a page is taken from the start: a watch can't be taken up again from the middle of these.
     held: Held,
+}
+
+/// The pages that are yet to be encoded.
+struct Rest {
+    app: Arc<App>,
+    account: Account,
+    pages: Pages,
+    view: View,
+    /// Whether a bookmark is to stand behind the last event.
+    is_marked: bool,
+    /// Whether a page may be read before it is needed: not the larger ones of a selector, nor by who waits for a webhook.
+    may_read_ahead: bool,
+    /// Of such a page.
+    ahead: Held,
 }
 
 impl Beginning {
@@ -38,64 +56,73 @@ impl Beginning {
     /// # Errors
     /// 429 if the user has no room for it.
     pub(super) async fn read(
-        app: &App,
+        app: &Arc<App>,
         account: &Account,
         target: &Target,
         options: &ListOptions,
         view: View,
-    ) -> Result<Box<Self>, Status> {
+    ) -> Result<Self, Status> {
         // Of what selectors are shown little is kept as a rule, and each page costs the store a count of the rest.
         let page_bytes = if selects(options) { read::PAGE_BYTES } else { PAGE_BYTES };
         let options = ListOptions { limit: 0, continue_token: None, ..options.clone() };
-        let pages = Pages::in_turn(target, &options, page_bytes).await?;
-        // Also for who didn't ask for these events in so many words.
-        let is_marked = options.bookmarks;
-        let mut this = Box::new(Self { pages, view, frames: VecDeque::new(), is_marked, held: account.hold(0) });
-        this.encode_page(app).await?;
-        this.held.grow_alone(this.bytes())?;
-        Ok(this)
-    }
-
-    /// Reads the next page.
-    pub(super) async fn read_on(mut self: Box<Self>, app: Arc<App>, account: Account) -> Result<Box<Self>, Status> {
-        large::part(&account, self.encode_page(&app)).await?;
-        self.held.set(self.bytes());
-        Ok(self)
+        let rest = Rest {
+            app: app.clone(),
+            account: account.clone(),
+            pages: Pages::in_turn(target, &options, page_bytes).await?,
+            view,
+            // Also for who didn't ask for these events in so many words.
+            is_marked: options.bookmarks,
+            may_read_ahead: !selects(&options) && !conversion::has_webhook(target),
+            ahead: account.hold(0),
+        };
+        let mut first = Box::new(rest).encode_page().await?;
+        first.held.grow_alone(0)?;
+        Ok(first)
     }
 
     pub(super) fn revision(&self) -> i64 {
-        self.pages.revision()
+        self.revision
     }
 
-    /// The next event of the page.
-    pub(super) fn next(&mut self) -> Option<Bytes> {
-        self.frames.pop_front()
+    /// The next event; `None` behind the last.
+    pub(super) async fn next(&mut self) -> Result<Option<Bytes>, Status> {
+        loop {
+            if let Some(rest) = self.rest.take_if(|rest| self.frames.is_empty() || rest.account.has_room_to_spare()) {
+                let making = async move { large::part(&rest.account.clone(), rest.encode_page()).await };
+                self.next = Some(AbortOnDropHandle::new(tokio::spawn(making)));
+            }
+            if let Some(frame) = self.frames.pop_front() {
+                return Ok(Some(frame));
+            }
+            let Some(next) = self.next.take() else { return Ok(None) };
+            *self = next.await.map_err(Status::internal)??;
+        }
     }
+}
 
-    /// Whether this page is the last.
-    pub(super) fn is_done(&self) -> bool {
-        self.pages.is_done()
-    }
-
-    /// What it counts as.
-    fn bytes(&self) -> usize {
-        self.frames.iter().map(Bytes::len).sum::<usize>().max(if self.is_done() { 0 } else { PAGE_BYTES })
-    }
-
-    async fn encode_page(&mut self, app: &App) -> Result<(), Status> {
-        let items = self.pages.next(app).await?.unwrap_or_default();
+impl Rest {
+    async fn encode_page(mut self: Box<Self>) -> Result<Beginning, Status> {
+        let items = self.pages.next(&self.app).await?.unwrap_or_default();
+        let (revision, is_last) = (self.pages.revision(), self.pages.is_done());
+        self.ahead.set(0);
+        if !is_last && self.may_read_ahead && self.account.has_room_to_spare() {
+            self.ahead.set(read::PAGE_EXCESS_MAX * PAGE_BYTES);
+            self.pages.read_ahead(&self.app);
+        }
         let (target, view) = (&self.pages.target, self.view);
-        let mut transcoder = Transcoder::default();
+        let (mut frames, mut transcoder) = (VecDeque::new(), Transcoder::default());
         let straight = |item: &Stored| straight(target, view, "ADDED", &item.value, item.revision, &mut transcoder);
-        for shown in conversion::straight_or_decoded(app, target, &items, straight).await? {
-            self.frames.push_back(match shown {
+        for shown in conversion::straight_or_decoded(&self.app, target, &items, straight).await? {
+            frames.push_back(match shown {
                 Shown::Straight(frame) => frame,
                 Shown::Decoded(object) => frame(target.resource, view, "ADDED", object)?,
             });
         }
-        if self.is_done() && self.is_marked {
-            self.frames.push_back(bookmark(target.resource, view, self.revision(), true)?);
+        if is_last && self.is_marked {
+            frames.push_back(bookmark(target.resource, view, revision, true)?);
         }
-        Ok(())
+        let bytes: usize = frames.iter().map(Bytes::len).sum();
+        let held = self.account.hold(if is_last { bytes } else { bytes.max(PAGE_BYTES) });
+        Ok(Beginning { revision, frames, rest: (!is_last).then_some(self), next: None, held })
     }
 }
