@@ -90,7 +90,7 @@ pub(crate) struct ServerArgs {
     /// For each 32 of them he has one list or large object worked on at a time
     #[arg(long, default_value_t = 256, value_parser = clap::value_parser!(u16).range(16..))]
     max_mib_per_user: u16,
-    /// MiB for collections that are often listed; those that don't fit are read from the store
+    /// MiB for collections that are often listed; those that don't fit are read from the store. A quarter as much is for lists as they were zipped
     #[arg(long, default_value_t = 64)]
     list_cache_mib: u16,
     /// How often the store's history is compacted; 0 leaves that to the store

@@ -7,7 +7,7 @@
 use api::resources::Resource;
 
 /// How bytes on the wire are encoded.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Encoding {
     /// `application/json`.
     Json,
@@ -29,7 +29,7 @@ impl Encoding {
 }
 
 /// What the object is turned into before it is encoded.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Shape {
     /// The object or list itself.
     Object,
@@ -40,7 +40,7 @@ pub enum Shape {
 }
 
 /// An answer's form.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub struct Form {
     /// Encoding of the bytes.
     pub encoding: Encoding,

@@ -16,7 +16,7 @@ use crate::negotiate::{Encoding, Form, Shape};
 use crate::table::{self, Include};
 use crate::{meta, stored};
 
-pub use gzip::Gzip;
+pub use gzip::{Gzip, Zipped};
 pub use list::List;
 pub use rope::Rope;
 

@@ -10,12 +10,13 @@ use crate::storage::Storage;
 
 const SWEEP_EVERY: Duration = Duration::from_secs(300);
 
-/// Until shutdown: compacts the store, unless `every` is zero, and drops from the cache what is seldom listed.
+/// Until shutdown: compacts the store, unless `every` is zero, and lets go of what is seldom listed.
 pub(crate) async fn run(storage: Storage, hub: Arc<Hub>, every: Duration, shutdown: CancellationToken) {
     let sweep = async {
         loop {
             tokio::time::sleep(SWEEP_EVERY).await;
             hub.cache.write().sweep();
+            hub.stretches.lock().clear();
         }
     };
     shutdown.run_until_cancelled(futures::future::join(sweep, compact(&storage, every))).await;

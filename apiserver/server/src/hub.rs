@@ -35,6 +35,7 @@ use tokio_util::sync::CancellationToken;
 use self::topic::Topic;
 pub(crate) use self::topic::{Interest, Next, Subscription};
 use crate::storage::{Storage, StorageError};
+use crate::stretches::Stretches;
 use crate::vault::Vault;
 
 const RECONNECT_PAUSE: Duration = Duration::from_millis(200);
@@ -181,6 +182,8 @@ pub(crate) struct Hub {
     progress: watch::Sender<i64>,
     /// Never behind `progress`.
     pub(crate) cache: RwLock<Cache>,
+    /// Of lists, zipped.
+    pub(crate) stretches: Mutex<Stretches>,
     /// Nor is this.
     pub(crate) pods: RwLock<PodIndex>,
     /// Held by who fills that.
@@ -205,6 +208,7 @@ impl Hub {
             topics: Mutex::default(),
             progress: watch::Sender::new(revision),
             cache: RwLock::new(Cache::new(cache_bytes_max, revision)),
+            stretches: Mutex::new(Stretches::new(cache_bytes_max / 4)),
             pods: RwLock::new(PodIndex::new(revision)),
             indexing: Arc::default(),
             breaks: breaks::Breaks::default(),

@@ -63,6 +63,7 @@ mod scheduler;
 mod seats;
 mod shared;
 mod storage;
+mod stretches;
 mod tokens;
 mod top;
 mod vault;

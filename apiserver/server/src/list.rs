@@ -4,14 +4,15 @@
 //! Invariant: all pages are of one revision. If one can't be read, or isn't taken in time, the answer breaks off: it doesn't end early.
 //! A slow reader of JSON holds two pages, however long the list is.
 
-use std::cell::LazyCell;
+mod writer;
+
 use std::sync::Arc;
 use std::task::{Poll, ready};
 
 use api::status::Status;
 use apiserver_core::negotiate::Encoding;
 use apiserver_core::options::{ListOptions, VersionMatch};
-use apiserver_core::render::{Gzip, List, Rope, View};
+use apiserver_core::render::{List, Rope, View};
 use bytes::Bytes;
 use http::{HeaderValue, Response, header};
 use http_body::Frame;
@@ -21,10 +22,10 @@ use serde_json::Value;
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 
+use self::writer::Writer;
 use crate::app::App;
-use crate::conversion::Shown;
 use crate::held::{Account, Held};
-use crate::http::{Body, Call, GZIP_BYTES_MIN, accepts_gzip, reply};
+use crate::http::{Body, Call, accepts_gzip, reply};
 use crate::read::{PAGE_BYTES, Pages};
 use crate::router::{Target, view};
 use crate::{conversion, large, read};
@@ -55,60 +56,22 @@ impl Reader {
 struct Listing {
     app: Arc<App>,
     pages: Pages,
-    list: List,
+    writer: Writer,
     is_streamed: bool,
-    /// If its reader takes that. A short list never makes one.
-    gzip: Option<LazyCell<Gzip>>,
-    /// What stands behind the items, once the head is made.
-    tail: Bytes,
 }
 
 impl Listing {
-    /// What is to be sent of the next page. Items are zipped while the processor's cache has them; the last few wait for more.
+    /// What is to be sent of the next page.
     async fn next(&mut self) -> Result<Rope, Status> {
         let mut items = self.pages.next(&self.app).await?.unwrap_or_default();
-        self.list.order(&mut items, |item| &item.value[..]);
+        self.writer.list.order(&mut items, |item| &item.value[..]);
         // Who waits for a webhook gives up his turn, which is what bounds such pages.
         if !self.is_streamed && !conversion::has_webhook(&self.pages.target) {
             self.pages.read_ahead(&self.app);
         }
-        let shown = {
-            let (target, served) = (&self.pages.target, conversion::serving(&self.pages.target));
-            conversion::straight_or_decoded(&self.app, target, &items, |item| served(&item.value)).await?
-        };
-        let mut page = Rope::default();
-        for (shown, item) in shown.into_iter().zip(&items) {
-            match shown {
-                Shown::Straight(bytes) => self.list.push_stored(&bytes, item.revision)?,
-                Shown::Decoded(object) => self.list.push(object)?,
-            }
-            if self.list.pending() >= GZIP_BYTES_MIN {
-                page.append(match &mut self.gzip {
-                    Some(gzip) => gzip.more(self.list.take()).into(),
-                    None => self.list.take(),
-                });
-            }
-        }
-        Ok(page)
-    }
-
-    fn is_short(&self) -> bool {
-        self.list.bytes() < GZIP_BYTES_MIN
-    }
-
-    /// What is to be sent before all pages.
-    fn head(&mut self) -> Result<Rope, Status> {
-        let head;
-        [head, self.tail] = self.list.frame(self.pages.metadata())?;
-        Ok(self.gzip.as_mut().map(|gzip| gzip.head(&head)).unwrap_or(head).into())
-    }
-
-    /// What is to be sent behind them.
-    fn end(mut self) -> Rope {
-        let mut last = self.list.take();
-        last.push(self.tail);
-        let Some(mut gzip) = self.gzip else { return last };
-        Bytes::from([gzip.more(last), gzip.end()].concat()).into()
+        let (target, served) = (&self.pages.target, conversion::serving(&self.pages.target));
+        let shown = conversion::straight_or_decoded(&self.app, target, &items, |item| served(&item.value)).await?;
+        self.writer.page(&items, shown, &self.app.hub.stretches)
     }
 }
 
@@ -148,21 +111,21 @@ pub(crate) async fn list(app: &Arc<App>, call: &Call, target: &Target) -> Result
     let page_bytes = if is_all_near { NEAR_PAGE_BYTES } else { PAGE_BYTES };
     let pages = Pages::in_turn(target, &options, page_bytes).await?;
     let is_zipped = accepts_gzip(&call.headers);
-    let (list, gzip) = (List::new(target.resource, view), is_zipped.then(LazyCell::default));
-    let mut listing = Listing { app: app.clone(), pages, list, is_streamed, gzip, tail: Bytes::new() };
+    let writer = Writer::new(target.resource, view, is_zipped);
+    let mut listing = Listing { app: app.clone(), pages, writer, is_streamed };
     let (mut pieces, mut held) = (Vec::new(), call.account.hold(0));
-    while !listing.pages.is_done() && (listing.is_short() || !is_streamed) {
+    while !listing.pages.is_done() && (listing.writer.is_short() || !is_streamed) {
         let page = listing.next().await.inspect_err(note)?;
         held.grow_alone(page.bytes())?;
         pieces.push(page);
     }
-    held.grow_alone(listing.list.pending())?;
-    if listing.is_short() {
-        return whole(listing.list, view, listing.pages.metadata());
+    held.grow_alone(listing.writer.list.pending())?;
+    if listing.writer.is_short() {
+        return whole(listing.writer.list, view, listing.pages.metadata());
     }
-    pieces.insert(0, listing.head()?);
+    pieces.insert(0, listing.writer.head(listing.pages.metadata())?);
     let rest = if listing.pages.is_done() {
-        pieces.push(listing.end());
+        pieces.push(listing.writer.end());
         None
     } else {
         held.grow(page_bytes.saturating_sub(pieces.iter().map(Rope::bytes).sum()))?;
@@ -231,7 +194,7 @@ async fn send(pieces: Vec<Rope>, rest: Option<Listing>, reader: Reader) {
                 return;
             }
         }
-        reader.send(listing.end()).await;
+        reader.send(listing.writer.end()).await;
     }
     // He may have gone.
     let _ = reader.sender.send(None).await;

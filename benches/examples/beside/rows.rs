@@ -65,7 +65,7 @@ const fn workload(name: &'static str, load: &'static str, theirs: &'static str, 
     Row { name, load, theirs, wrk: None, members: 3, figures }
 }
 
-pub(crate) const ROWS: [Row; 31] = [
+pub(crate) const ROWS: [Row; 32] = [
     row("create pods, 32 clients", "api create --clients 32 --seconds 10", 1, &[rate(4.0)]),
     row("create pods, our store three members", "api create --clients 32 --seconds 10", 3, &[rate(2.5)]),
     row("read a pod, 32 clients", "api get --clients 32 --seconds 10", 1, &[rate(6.0)]),
@@ -97,6 +97,13 @@ pub(crate) const ROWS: [Row; 31] = [
     row(
         "as client-go: list 17,000 pods",
         "api list-all --as-go --form protobuf --replicas 10 --objects 17000 --clients 1 --total 9",
+        1,
+        &[median(1.0)],
+    ),
+    // Nothing is kept of an earlier one.
+    row(
+        "as client-go: list 17,000 pods the first time",
+        "api list-all --as-go --form protobuf --replicas 10 --objects 17000 --clients 1 --total 1",
         1,
         &[median(1.0)],
     ),

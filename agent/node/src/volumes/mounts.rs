@@ -213,7 +213,8 @@ mod tests {
 
     #[test]
     fn a_pods_network_can_be_removed_after_somebody_has_added_another() {
-        let add = || assert!(std::process::Command::new("ip").args(["netns", "add", "his"]).status().expect("ip").success());
+        let add =
+            || assert!(std::process::Command::new("ip").args(["netns", "add", "his"]).status().expect("ip").success());
         let agent_starts = || share_networks().expect("a mount");
         assert!(!is_removable(|| (), add), "what is to be prevented");
         assert!(is_removable(agent_starts, add));

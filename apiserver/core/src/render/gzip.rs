@@ -1,77 +1,121 @@
-//! gzip of an answer whose beginning is known last.
+//! gzip of an answer that is put together from parts, and whose beginning is known last.
 //!
 //! Problem. A list in protobuf begins with its length. Zipped from there, all of it would wait unzipped, twenty times as large, and
-//!          be fetched from memory once more.
-//! Idea.    Blocks of deflate that end at a byte can be put before any others, and the checksums of two texts give that of both. It
-//!          stays one member of gzip: some clients read no second.
+//!          be fetched from memory once more. And what was zipped for one answer would be of no use in another.
+//! Idea.    Blocks of deflate that end at a byte and refer to nothing before them can stand anywhere, and the checksums of two texts
+//!          give that of both. It stays one member of gzip: some clients read no second.
 //!
-//! Source: RFC 1951 §3.2.3; RFC 1952 §2.3; zlib's `crc32_combine`.
-
-use std::io::Write as _;
+//! Source: RFC 1951 §3.2.3; RFC 1952 §2.3; zlib's `Z_FULL_FLUSH` and `crc32_combine`.
 
 use bytes::{BufMut as _, Bytes};
 use crc32fast::Hasher;
-use flate2::Compression;
-use flate2::write::DeflateEncoder;
+use flate2::{Compress, Compression, FlushCompress};
 
 use super::Rope;
 
 /// Deflate, with no name, time or system.
 const HEADER: [u8; 10] = [0x1f, 0x8b, 8, 0, 0, 0, 0, 0, 0, 0xff];
+/// An empty block that says that it is the last.
+const LAST_BLOCK: [u8; 5] = [1, 0, 0, 0xff, 0xff];
+/// What is made of a part at a time, at least.
+const ROOM_BYTES: usize = 32 << 10;
+
+/// A part of an answer that was zipped by itself.
+#[derive(Debug, Clone)]
+pub struct Zipped {
+    blocks: Bytes,
+    checksum: u32,
+    text_bytes: usize,
+}
+
+impl Zipped {
+    /// What it takes.
+    pub fn bytes(&self) -> usize {
+        self.blocks.len()
+    }
+
+    /// What it stands for.
+    pub fn text_bytes(&self) -> usize {
+        self.text_bytes
+    }
+}
 
 /// The answer is what [`Gzip::head`] gives, then what each [`Gzip::more`] did, before or after that, then [`Gzip::end`].
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct Gzip {
-    /// It writes to memory, which can't fail.
-    encoder: DeflateEncoder<Vec<u8>>,
+    /// Made when there is something to zip: it takes a third of a megabyte.
+    deflater: Option<Compress>,
     of_head: Hasher,
     of_rest: Hasher,
     bytes: usize,
 }
 
-impl Default for Gzip {
-    fn default() -> Self {
-        let encoder = DeflateEncoder::new(Vec::new(), Compression::fast());
-        Self { encoder, of_head: Hasher::new(), of_rest: Hasher::new(), bytes: 0 }
-    }
-}
-
 impl Gzip {
-    /// What the answer begins with, given once. It is short, and is stored as it is (RFC 1951 §3.2.4).
+    /// Zips a part for this answer or any other.
+    pub fn zip(&mut self, text: Rope) -> Zipped {
+        let deflater = self.deflater.get_or_insert_with(|| Compress::new(Compression::fast(), false));
+        let (text_bytes, mut checksum, mut blocks) = (text.bytes(), Hasher::new(), Vec::new());
+        for chunk in text {
+            checksum.update(&chunk);
+            deflate(deflater, &chunk, FlushCompress::None, &mut blocks);
+        }
+        deflate(deflater, &[], FlushCompress::Full, &mut blocks);
+        // Without room to spare, which nobody would count.
+        Zipped { blocks: blocks.into_boxed_slice().into(), checksum: checksum.finalize(), text_bytes }
+    }
+
+    /// What the answer begins with, given once.
     pub fn head(&mut self, head: &[u8]) -> Bytes {
         self.of_head.update(head);
         self.bytes += head.len();
-        let mut out = HEADER.to_vec();
-        for block in head.chunks(u16::MAX.into()) {
-            let length = block.len() as u16;
-            out.put_u8(0);
-            out.put_u16_le(length);
-            out.put_u16_le(!length);
-            out.put_slice(block);
-        }
-        out.into()
+        [&HEADER[..], &stored(head)].concat().into()
     }
 
-    /// Takes the next bytes behind the head, and gives what is ready, which may be nothing.
-    pub fn more(&mut self, bytes: Rope) -> Bytes {
-        self.bytes += bytes.bytes();
-        for chunk in bytes {
-            self.of_rest.update(&chunk);
-            let _ = self.encoder.write_all(&chunk);
-        }
-        // Without room to spare, which nobody would count.
-        std::mem::take(self.encoder.get_mut()).into_boxed_slice().into()
+    /// Takes the next part behind the head, and gives its bytes.
+    pub fn more(&mut self, part: Zipped) -> Bytes {
+        self.bytes += part.text_bytes;
+        self.of_rest.combine(&Hasher::new_with_initial_len(part.checksum, part.text_bytes as u64));
+        part.blocks
     }
 
-    /// What is left.
-    pub fn end(&mut self) -> Bytes {
-        let _ = self.encoder.try_finish();
-        let mut out = std::mem::take(self.encoder.get_mut());
+    /// What it ends with.
+    pub fn end(mut self, tail: &[u8]) -> Bytes {
+        self.of_rest.update(tail);
+        self.bytes += tail.len();
+        let mut out = stored(tail);
+        out.put_slice(&LAST_BLOCK);
         self.of_head.combine(&self.of_rest);
-        out.put_u32_le(self.of_head.clone().finalize());
+        out.put_u32_le(self.of_head.finalize());
         // It is meant modulo 2³².
         out.put_u32_le(self.bytes as u32);
         out.into()
+    }
+}
+
+/// Blocks that hold a short text as it is (RFC 1951 §3.2.4).
+fn stored(text: &[u8]) -> Vec<u8> {
+    let mut out = Vec::new();
+    for block in text.chunks(u16::MAX.into()) {
+        let length = block.len() as u16;
+        out.put_u8(0);
+        out.put_u16_le(length);
+        out.put_u16_le(!length);
+        out.put_slice(block);
+    }
+    out
+}
+
+/// A deflater is done when it has left room.
+fn deflate(deflater: &mut Compress, mut text: &[u8], flush: FlushCompress, out: &mut Vec<u8>) {
+    loop {
+        out.reserve(ROOM_BYTES);
+        let before = deflater.total_in();
+        // It fails only behind the last block, which it is never asked for.
+        let _ = deflater.compress_vec(text, out, flush);
+        text = &text[(deflater.total_in() - before) as usize..];
+        if out.len() < out.capacity() {
+            return;
+        }
     }
 }
 
@@ -84,18 +128,20 @@ mod tests {
     use super::*;
 
     fn text() -> impl Strategy<Value = Bytes> {
-        (any::<Vec<u8>>(), 0..1500_usize).prop_map(|(word, times)| word.repeat(times).into())
+        let repeated = (any::<Vec<u8>>(), 0..1500_usize).prop_map(|(word, times)| word.repeat(times));
+        prop_oneof![9 => repeated, 1 => prop::collection::vec(any::<u8>(), 0..3 * ROOM_BYTES)].prop_map(Bytes::from)
     }
 
     proptest! {
         #[test]
-        fn the_head_comes_first_though_it_was_given_later(head in text(), earlier in text(), later in text()) {
-            let mut gzip = Gzip::default();
-            let second = gzip.more(earlier.clone().into());
-            let zipped = [gzip.head(&head), second, gzip.more(later.clone().into()), gzip.end()].concat();
+        fn parts_stand_in_any_order_and_the_head_first(head in text(), one in text(), other in text()) {
+            let (mut elsewhere, mut gzip) = (Gzip::default(), Gzip::default());
+            let [first, second, again] = [&one, &other, &one].map(|text| elsewhere.zip(text.clone().into()));
+            let (earlier, start) = (gzip.more(again), gzip.head(&head));
+            let zipped = [start, earlier, gzip.more(first), gzip.more(second), gzip.end(b"]}")].concat();
             let (mut rest, mut read) = (&zipped[..], Vec::new());
             flate2::bufread::GzDecoder::new(&mut rest).read_to_end(&mut read)?;
-            prop_assert!(read == [head, earlier, later].concat() && rest.is_empty());
+            prop_assert!(read == [head, one.clone(), one, other, "]}".into()].concat() && rest.is_empty());
         }
     }
 }

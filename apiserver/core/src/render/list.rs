@@ -12,7 +12,7 @@ use crate::negotiate::{Encoding, Shape};
 use crate::stored;
 use crate::table::{self, Include};
 
-/// A deep object is a hundred times as large when it is indented, and a page is counted only once it is made.
+/// A deep object is a hundred times as large when it is indented, and what a list takes is held against its user only page by page.
 const YAML_BYTES_MAX: usize = 256 << 20;
 
 /// A list that is being written.
@@ -149,6 +149,11 @@ impl List {
             ),
         }
         Ok(())
+    }
+
+    /// Counts items of so many bytes that are sent from elsewhere, behind those that were taken.
+    pub fn push_taken(&mut self, bytes: usize) {
+        (self.taken, self.is_empty) = (self.taken + bytes, false);
     }
 
     fn separate(&mut self) {
