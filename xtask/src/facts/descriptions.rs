@@ -65,9 +65,8 @@ fn file(text: &str, all: &mut Described) {
         } else if is_schema && depth == 16 && inner.starts_with('"') {
             field = inner[1..].split('"').next().unwrap_or_default().to_owned();
         } else if is_schema && depth == 20 && !field.is_empty() {
-            let said = string(inner, "\"description\": \"").or_else(|| {
-                string(inner, "insert(\"description\".into(), \"").map(|text| text.trim_end_matches('"').to_owned())
-            });
+            let said =
+                string(inner, "\"description\": \"").or_else(|| string(inner, "insert(\"description\".into(), \""));
             if let Some(text) = said {
                 found.1.push((std::mem::take(&mut field), text));
             }
