@@ -75,7 +75,8 @@ fn leaked(text: &str) -> &'static str {
 /// Whether a definition has had its names. While it waits for its converter's CA it isn't established, but the operator that
 /// will fill that in may need the objects first. Source: `apiextensions-apiserver/pkg/apiserver/customresource_handler.go`.
 pub fn is_served(definition: &Value) -> bool {
-    ["Established", "NamesAccepted"].iter().any(|condition| meta::has_condition(definition, condition))
+    let mut conditions = meta::items(definition, "/status/conditions").iter();
+    conditions.any(|it| it["type"] == "Established" && (it["status"] == "True" || it["reason"] == "InvalidCABundle"))
 }
 
 /// Every version that a definition serves. One that was never accepted serves none.

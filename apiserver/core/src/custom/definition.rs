@@ -57,8 +57,8 @@ pub(crate) fn note_storage_version(definition: &mut Value) {
     definition["status"]["storedVersions"] = stored.into();
 }
 
-/// Accepts those of a definition's names that no other of its group has among its `acceptedNames`. It is established from when
-/// all are, and its converter can be trusted.
+/// Accepts those of a definition's names that no other of its group has among its `acceptedNames`. It is served from when all
+/// are, whatever it asks for later, and established from when its converter can be trusted too.
 pub fn accept_names<'a>(definition: &mut Value, others: impl Iterator<Item = &'a Value> + Clone, now: &str) {
     const RESOURCES: &[&str] = &["plural", "singular", "shortNames"];
     const KINDS: &[&str] = &["kind", "listKind"];
@@ -83,11 +83,9 @@ pub fn accept_names<'a>(definition: &mut Value, others: impl Iterator<Item = &'a
     let (reason, message) = conflict.clone().unwrap_or(("NoConflicts", "no conflicts found".to_owned()));
     meta::set_condition(definition, ("NamesAccepted", conflict.is_none()), reason, &message, now);
     let (is_established, reason, message) = match conflict {
-        Some(_) => (false, "NotAccepted", "not all names are accepted"),
-        None if !has_usable_bundle(definition) => {
-            (false, "InvalidCABundle", "The conversion webhook CABundle is invalid")
-        }
-        None => (true, "InitialNamesAccepted", "the initial names have been accepted"),
+        Some(_) if !super::is_served(definition) => (false, "NotAccepted", "not all names are accepted"),
+        _ if !has_usable_bundle(definition) => (false, "InvalidCABundle", "The conversion webhook CABundle is invalid"),
+        _ => (true, "InitialNamesAccepted", "the initial names have been accepted"),
     };
     if is_established || !meta::has_condition(definition, "Established") {
         meta::set_condition(definition, ("Established", is_established), reason, message, now);

@@ -181,6 +181,18 @@ fn a_definition_is_established_once_its_converter_can_be_trusted_and_from_then_o
     }
 }
 
+/// Or its scope could change over its objects, and its end would leave them in the store.
+#[test]
+fn a_definition_that_waits_for_its_ca_stays_served_when_it_asks_for_a_name_that_is_taken() {
+    let (mut definition, other) = (definition(schema()), json!({"shortNames": ["taken"]}));
+    meta::put(&mut definition, BUNDLE, "Cg==".into());
+    for (name, is_accepted, served) in [("taken", false, false), ("free", true, true), ("taken", false, true)] {
+        definition["spec"]["names"]["shortNames"] = json!([name]);
+        accept_names(&mut definition, [&other].into_iter(), "now");
+        assert_eq!((meta::has_condition(&definition, "NamesAccepted"), is_served(&definition)), (is_accepted, served));
+    }
+}
+
 #[test]
 fn a_definition_in_a_group_of_kubernetes_shows_whether_it_was_approved() {
     let mut definition = definition(schema());
