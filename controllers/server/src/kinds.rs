@@ -45,6 +45,12 @@ async fn get(client: &Client, path: &str) -> Result<Option<Value>, ExecuteError>
     }
 }
 
+/// Whether a definition may have objects. One that waits for its converter's CA has, though nobody discovers it.
+fn is_served(definition: &Value) -> bool {
+    let mut conditions = definition["status"]["conditions"].as_array().into_iter().flatten();
+    has_condition(definition, "Established") || conditions.any(|condition| condition["reason"] == "InvalidCABundle")
+}
+
 /// All CustomResourceDefinitions.
 pub(crate) async fn definitions(client: &Client) -> Result<Vec<Value>, ExecuteError> {
     let mut list: Value = client.request(Request::get(DEFINITIONS).body(Vec::new())?).await?;
@@ -55,8 +61,7 @@ impl Kinds {
     /// Takes in a CustomResourceDefinition: all its versions, each as the one that is stored. `None` if it isn't served yet.
     fn learn(&self, definition: &Value) -> Option<Custom> {
         let text = |path: &str| text(definition, path).to_owned();
-        let versions =
-            definition["spec"]["versions"].as_array().filter(|_| has_condition(definition, "Established"))?;
+        let versions = definition["spec"]["versions"].as_array().filter(|_| is_served(definition))?;
         let served = || versions.iter().filter(|version| version["served"] == true);
         let chosen = served().find(|version| version["storage"] == true).or_else(|| served().next())?;
         let (group, kind, version) = (text("/spec/group"), text("/spec/names/kind"), chosen["name"].as_str()?);
@@ -184,6 +189,9 @@ mod tests {
             "versions": [version("v2", false), version("v1", true)]}, "status": {"conditions": []}});
         assert_eq!(kinds.learn(&definition), None, "nobody serves it yet");
         assert!(kinds.collection("sea.example/v1", "Boat", "a").is_err());
+        definition["status"]["conditions"] =
+            json!([{"type": "Established", "status": "False", "reason": "InvalidCABundle"}]);
+        assert!(kinds.learn(&definition).is_some(), "its objects would outlast their namespace");
         definition["status"]["conditions"] = json!([{"type": "Established", "status": "True"}]);
         assert_eq!(kinds.learn(&definition).expect("served").resource.version, "v1");
         let path = kinds.collection("sea.example/v2", "Boat", "a").expect("known");
