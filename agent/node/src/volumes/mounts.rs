@@ -101,14 +101,18 @@ pub(crate) fn share(data_dir: &Path) -> io::Result<()> {
 /// Makes [`NETWORKS`] a mount before a pod has a network. Else the machine's first `ip netns add` does, and the networks that are
 /// there by then stay mounted underneath, where the runtime can never remove them. For that reason it isn't done once there are some.
 ///
-/// Source: iproute2 `netns_add`, which takes the same lock.
+/// Source: iproute2 `netns_add`, which takes the same lock. Any user can, so it isn't waited for.
 pub(crate) fn share_networks() -> io::Result<()> {
     std::fs::create_dir_all(NETWORKS)?;
     let dir = Path::new(NETWORKS).canonicalize()?;
     let lock = std::fs::File::open(&dir)?;
-    lock.lock()?;
-    if !below(&dir)?.is_empty() {
+    let locked = lock.try_lock();
+    if is_mount_point(&dir) {
         return Ok(());
+    }
+    locked?;
+    if !below(&dir)?.is_empty() {
+        return Err(io::Error::other("pods have networks there already; drain the node, then start the agent again"));
     }
     mount_tree(Some(&dir), &dir, MsFlags::MS_BIND)?;
     mount_tree(None, &dir, MsFlags::MS_SHARED)
@@ -215,9 +219,11 @@ mod tests {
     fn a_pods_network_can_be_removed_after_somebody_has_added_another() {
         let add =
             || assert!(std::process::Command::new("ip").args(["netns", "add", "his"]).status().expect("ip").success());
-        let agent_starts = || share_networks().expect("a mount");
         assert!(!is_removable(|| (), add), "what is to be prevented");
-        assert!(is_removable(agent_starts, add));
-        assert!(is_removable(|| (), agent_starts), "an agent that adopts pods does that harm itself");
+        assert!(is_removable(|| share_networks().expect("a mount"), add));
+        assert!(
+            is_removable(|| (), || assert!(share_networks().is_err())),
+            "an agent that adopts pods does that harm itself"
+        );
     }
 }
