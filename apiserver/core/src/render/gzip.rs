@@ -138,10 +138,10 @@ mod tests {
             let (mut elsewhere, mut gzip) = (Gzip::default(), Gzip::default());
             let [first, second, again] = [&one, &other, &one].map(|text| elsewhere.zip(text.clone().into()));
             let (earlier, start) = (gzip.more(again), gzip.head(&head));
-            let zipped = [start, earlier, gzip.more(first), gzip.more(second), gzip.end(b"]}")].concat();
+            let zipped = [start, earlier, gzip.more(first), gzip.more(second), gzip.end(b"tail")].concat();
             let (mut rest, mut read) = (&zipped[..], Vec::new());
             flate2::bufread::GzDecoder::new(&mut rest).read_to_end(&mut read)?;
-            prop_assert!(read == [head, one.clone(), one, other, "]}".into()].concat() && rest.is_empty());
+            prop_assert!(read == [head, one.clone(), one, other, "tail".into()].concat() && rest.is_empty());
         }
     }
 }

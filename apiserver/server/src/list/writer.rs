@@ -2,7 +2,7 @@
 
 use api::resources::Resource;
 use api::status::Status;
-use apiserver_core::negotiate::{Form, Shape};
+use apiserver_core::negotiate::{Encoding, Form, Shape};
 use apiserver_core::render::{Gzip, List, Rope, View};
 use bytes::Bytes;
 use parking_lot::Mutex;
@@ -75,12 +75,12 @@ impl Writer {
         Ok(page)
     }
 
-    /// `None` if the item isn't zipped, or is made of more than its bytes: of the time, a definition or a webhook's answer.
+    /// `None` if the item isn't zipped, or is made of more than its bytes: of the time, a definition or a webhook's answer. YAML is
+    /// bounded as it is made.
     fn mark(&self, item: &Stored, shown: &Shown) -> Option<Mark> {
-        match (shown, &self.gzip, self.form.shape) {
-            (Shown::Decoded(_), _, _) | (_, None, _) | (_, _, Shape::Table(_)) => None,
-            (Shown::Straight(served), Some(_), _) => Some(Mark::new(&item.key, item.revision, served)),
-        }
+        let Shown::Straight(served) = shown else { return None };
+        let is_repeatable = self.form.encoding != Encoding::Yaml && !matches!(self.form.shape, Shape::Table(_));
+        (self.gzip.is_some() && is_repeatable).then(|| Mark::new(&item.key, item.revision, served))
     }
 
     /// The items that `list` holds. No stretch is kept that alone would be a short list.
@@ -112,7 +112,6 @@ impl Writer {
 mod tests {
     use std::io::Read as _;
 
-    use apiserver_core::negotiate::Encoding;
     use apiserver_core::stored;
     use apiserver_core::table::Include;
     use proptest::prelude::*;
