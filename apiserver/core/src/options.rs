@@ -148,6 +148,10 @@ impl ListOptions {
                     "Forbidden: resourceVersionMatch is forbidden for watch unless sendInitialEvents is provided",
                 ));
             }
+            // A watch that names no version is taken to ask for `NotOlderThan`. Source: `SetListOptionsDefaults`.
+            if self.continue_token.is_some() && (self.version_match.is_some() || self.resource_version <= Some(0)) {
+                return Err(match_with_continue());
+            }
             return Ok(());
         }
         if self.continue_token.is_some() && self.version_match.is_none() && self.resource_version > Some(0) {
@@ -155,7 +159,7 @@ impl ListOptions {
         }
         let Some(version_match) = self.version_match else { return Ok(()) };
         if self.continue_token.is_some() {
-            return Err(invalid_match("Forbidden: resourceVersionMatch is forbidden when continue is provided"));
+            return Err(match_with_continue());
         }
         match (version_match, self.resource_version) {
             (_, None) => {
@@ -171,6 +175,10 @@ impl ListOptions {
 
 fn invalid_match(why: &str) -> Status {
     Status::invalid_options("ListOptions", &format!("resourceVersionMatch: {why}"))
+}
+
+fn match_with_continue() -> Status {
+    invalid_match("Forbidden: resourceVersionMatch is forbidden when continue is provided")
 }
 
 /// Reads a resourceVersion.

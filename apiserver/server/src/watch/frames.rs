@@ -105,7 +105,9 @@ pub(super) fn bookmark(resource: &Resource, mut view: View, revision: i64, initi
     if initial_end {
         object["metadata"]["annotations"] = json!({"k8s.io/initial-events-end": "true"});
         // A row of cells alone couldn't say so.
-        view.include = Include::Metadata;
+        if view.include == Include::None {
+            view.include = Include::Metadata;
+        }
     }
     frame(resource, view, "BOOKMARK", object)
 }

@@ -5,7 +5,8 @@
 //! acts on must be the same: codes, reasons, the fields that are blamed, objects, warnings. Where it isn't,
 //! `tests/upstream/differences.txt` says why. Messages that are worded otherwise are counted.
 //!
-//! `KEELSON_RECORD=FOLDER`, a folder with `kube-apiserver` and `etcd`, records the answers anew.
+//! `KEELSON_RECORD=FOLDER`, a folder with `kube-apiserver` and `etcd`, records the answers anew. For the talk `informers` that store
+//! must tell its progress when it is asked: etcd from 3.4.31 or 3.5.13 on, or `keelson` by a link of that name, as when it was recorded.
 
 mod answer;
 mod costs;
@@ -75,6 +76,15 @@ fn the_api_describes_itself_alike() {
 #[test]
 fn requests_are_read_alike() {
     converse("protocol", 29);
+}
+
+#[test]
+fn informers_begin_and_pages_follow_alike() {
+    let script = script("informers");
+    compare("informers", &[], 0, async |server| {
+        server.expect_initial_events().await;
+        talk::answers(server, &script).await
+    });
 }
 
 #[test]
@@ -273,8 +283,12 @@ fn converse_under_settings(name: &str) {
     hold(name, &theirs, &ours, 0);
 }
 
+fn script(name: &str) -> String {
+    std::fs::read_to_string(folder().join(name).with_extension("talk")).expect("a talk")
+}
+
 fn converse(name: &str, reworded_max: usize) {
-    let script = std::fs::read_to_string(folder().join(name).with_extension("talk")).expect("a talk");
+    let script = script(name);
     compare(name, &[], reworded_max, async |server| talk::answers(server, &script).await);
 }
 

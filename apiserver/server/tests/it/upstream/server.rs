@@ -45,6 +45,14 @@ impl Server {
         tokio::time::sleep(self.lag).await;
     }
 
+    /// Over an old etcd kube-apiserver waits in vain for its cache, and lists from the store: that isn't to be recorded.
+    pub(super) async fn expect_initial_events(&self) {
+        let path =
+            "/api/v1/namespaces?watch=1&timeoutSeconds=1&sendInitialEvents=true&resourceVersionMatch=NotOlderThan";
+        let events = self.json("GET", path, &Value::Null).await.body;
+        assert_eq!(events[0]["type"], "ADDED", "this takes an `etcd` that tells its progress: {events}");
+    }
+
     pub(super) async fn json(&self, method: &str, path: &str, body: &Value) -> Answer {
         let request = Builder::new().method(method).uri(path).header("content-type", "application/json");
         self.ask(request, body.to_string()).await
