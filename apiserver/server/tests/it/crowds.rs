@@ -45,6 +45,13 @@ fn a_long_list_is_whole() {
         assert!(names.eq(&made), "{media}, {encoding}");
         assert!(list["metadata"]["resourceVersion"].is_string());
     }
+    // Stretches of it are kept by now.
+    assert_eq!(call(&cluster, Method::DELETE, &format!("{MAPS}/m0000"), &[], b"").0, StatusCode::OK);
+    let merge = [("content-type", "application/merge-patch+json")];
+    assert_eq!(call(&cluster, Method::PATCH, &format!("{MAPS}/m0700"), &merge, br#"{"data":null}"#).0, StatusCode::OK);
+    for media in [JSON, PROTOBUF] {
+        assert!(list(&cluster, media, "gzip")["items"] == list(&cluster, media, "identity")["items"], "{media}");
+    }
 }
 
 #[test]
