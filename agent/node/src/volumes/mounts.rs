@@ -3,6 +3,7 @@
 //! Source: proc_pid_mountinfo(5), mount_namespaces(7).
 
 use std::io;
+use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
 use nix::mount::{MntFlags, MsFlags};
@@ -54,8 +55,7 @@ impl Mount {
 
 /// In the order in which they were made.
 fn table() -> io::Result<Vec<Mount>> {
-    let table = std::fs::read("/proc/thread-self/mountinfo")?;
-    Ok(String::from_utf8_lossy(&table).lines().filter_map(Mount::parse).collect())
+    Ok(String::from_utf8_lossy(&std::fs::read("/proc/self/mountinfo")?).lines().filter_map(Mount::parse).collect())
 }
 
 /// A folder as the kernel names it, without a look at the folder itself.
@@ -103,19 +103,21 @@ pub(crate) fn share(data_dir: &Path) -> io::Result<()> {
 ///
 /// Source: iproute2 `netns_add`, which takes the same lock. Any user can, so it isn't waited for.
 pub(crate) fn share_networks() -> io::Result<()> {
-    std::fs::create_dir_all(NETWORKS)?;
-    let dir = Path::new(NETWORKS).canonicalize()?;
-    let lock = std::fs::File::open(&dir)?;
-    let locked = lock.try_lock();
-    if is_mount_point(&dir) {
+    let dir = Path::new(NETWORKS);
+    std::fs::create_dir_all(dir)?;
+    let folder = std::fs::File::open(dir)?;
+    let locked = folder.try_lock();
+    // Only a mount can be shared. The table wouldn't tell: it has those that others cover, too.
+    if mount_tree(None, dir, MsFlags::MS_SHARED).is_ok() {
         return Ok(());
     }
     locked?;
-    if !below(&dir)?.is_empty() {
+    let device = folder.metadata()?.dev();
+    if std::fs::read_dir(dir)?.flatten().any(|name| name.metadata().is_ok_and(|named| named.dev() != device)) {
         return Err(io::Error::other("pods have networks there already; drain the node, then start the agent again"));
     }
-    mount_tree(Some(&dir), &dir, MsFlags::MS_BIND)?;
-    mount_tree(None, &dir, MsFlags::MS_SHARED)
+    mount_tree(Some(dir), dir, MsFlags::MS_BIND)?;
+    mount_tree(None, dir, MsFlags::MS_SHARED)
 }
 
 fn mount_tree(source: Option<&Path>, dir: &Path, flags: MsFlags) -> io::Result<()> {
