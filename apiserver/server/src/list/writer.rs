@@ -176,6 +176,16 @@ mod tests {
         }
     }
 
+    /// As a list that is continued, or whose first objects have gone.
+    #[test]
+    fn a_list_that_begins_in_the_middle_of_another_has_no_comma_before_its_first_item() {
+        let maps = Vec::from_iter((0..8).map(|at| map(at, at, "a")));
+        let kept = Mutex::new(Stretches::new(usize::MAX));
+        for maps in [&maps[..], &maps[4..], &maps[..]] {
+            assert!(listed(maps, (FORMS[0], 4), Some(&kept)).0 == listed(maps, (FORMS[0], 4), None).0);
+        }
+    }
+
     #[test]
     fn only_the_stretch_that_has_changed_is_made_again() {
         let (mut maps, kept) =
