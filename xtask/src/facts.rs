@@ -1,7 +1,7 @@
 //! Derives the compact schema table of the `api` crate from the facts about Kubernetes.
 //!
 //! Input: JSON files (types, protobuf messages, resources with table columns), and the Go source of the types.
-//! Output: one line-based text file that `api::schema` embeds and parses once.
+//! Output: one line-based text file that `api::schema` embeds and parses once, and one of declared rules for a test.
 //!
 //! Line forms, blank-separated (`-` stands for "none"):
 //! - `P <package>` declares the next package, counted from 0;
@@ -13,7 +13,7 @@
 //! Always holds: the output depends on the input alone, so a second run changes nothing.
 
 pub(crate) mod descriptions;
-mod presence;
+mod go;
 mod resources;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -23,7 +23,8 @@ use std::path::Path;
 use anyhow::{Context as _, bail};
 use serde_json::Value;
 
-use presence::Presence;
+const TABLE: &str = "api/src/table/kubernetes-1.36.txt";
+const RULES: &str = "apiserver/core/src/kinds/validation/tests/declared.txt";
 
 const OBJECT_META: &str = "k8s.io.apimachinery.pkg.apis.meta.v1.ObjectMeta";
 const LIST_META: &str = "k8s.io.apimachinery.pkg.apis.meta.v1.ListMeta";
@@ -96,21 +97,23 @@ struct Facts {
     groups: BTreeMap<String, String>,
     /// Attributes of an embedded message's fields, told by the type around it.
     outer: BTreeMap<String, String>,
-    presence: Presence,
+    go: go::Source,
 }
 
-/// Writes the table derived from the facts in `data_dir`, and from the packages of `k8s.io` below `go_dir`, to `out`.
-pub(crate) fn run(data_dir: &Path, go_dir: &Path, out: &Path) -> anyhow::Result<()> {
+/// Writes what is derived from the facts in `data_dir`, and from the packages of `k8s.io` below `go_dir`, into a checkout.
+pub(crate) fn run(data_dir: &Path, go_dir: &Path, root: &Path) -> anyhow::Result<()> {
     let read = |name: &str| -> anyhow::Result<Value> {
         let path = data_dir.join(format!("kubernetes-1.36-{name}.json"));
         let bytes = std::fs::read(&path).with_context(|| format!("reading {}", path.display()))?;
         serde_json::from_slice(&bytes).with_context(|| format!("parsing {}", path.display()))
     };
-    let facts = Facts::load(&read("types")?, &read("protobuf")?, Presence::load(go_dir)?)?;
+    let facts = Facts::load(&read("types")?, &read("protobuf")?, go::Source::load(go_dir)?)?;
     let mut text = facts.render()?;
     resources::render(&read("resources")?, &mut text)?;
     resources::render_columns(&read("table-columns")?, &mut text)?;
-    std::fs::write(out, text).with_context(|| format!("writing {}", out.display()))
+    let write = |file, text| std::fs::write(root.join(file), text).with_context(|| format!("writing {file}"));
+    write(TABLE, text)?;
+    write(RULES, facts.go.rules(|ty| facts.types.contains_key(ty)))
 }
 
 /// OpenAPI spells a package `io.k8s.a-b.`, protobuf `k8s.io.a_b.`.
@@ -139,7 +142,7 @@ fn object(value: &Value) -> anyhow::Result<&serde_json::Map<String, Value>> {
 }
 
 impl Facts {
-    fn load(types: &Value, protobuf: &Value, presence: Presence) -> anyhow::Result<Self> {
+    fn load(types: &Value, protobuf: &Value, go: go::Source) -> anyhow::Result<Self> {
         let types: BTreeMap<String, Value> =
             object(types)?.iter().map(|(name, body)| (proto_name(name), body.clone())).collect();
         let mut messages = Messages::new();
@@ -163,7 +166,7 @@ impl Facts {
                 groups.insert(segment.to_owned(), gvk[0].as_str().unwrap_or("").to_owned());
             }
         }
-        let mut facts = Self { types, messages, groups, outer: BTreeMap::new(), presence };
+        let mut facts = Self { types, messages, groups, outer: BTreeMap::new(), go };
         for name in facts.types.keys().cloned().collect::<Vec<_>>() {
             facts.note_embedded(&name, &name);
         }
@@ -312,7 +315,7 @@ impl Facts {
             let shape = described.as_ref().map_or(shape.clone(), |(_, facts)| refine(&shape, facts));
             let required = body.is_some_and(|body| is_required(body, &json_name));
             let attributes = described.as_ref().map_or(String::new(), |(_, facts)| attributes(facts));
-            let presence = self.presence.mark(name, &json_name, &shape, required);
+            let presence = self.go.mark(name, &json_name, &shape, required);
             writeln!(out, " {json_name} {shape} {tag}{}{presence}{attributes}", if required { " !" } else { "" })?;
             done.insert(json_name);
         }
@@ -323,7 +326,7 @@ impl Facts {
                 }
                 let shape = self.openapi_shape(facts, packages)?;
                 let required = body.is_some_and(|body| is_required(body, field));
-                let presence = self.presence.mark(name, field, &shape, required);
+                let presence = self.go.mark(name, field, &shape, required);
                 writeln!(out, " {field} {shape} 0{}{presence}{}", if required { " !" } else { "" }, attributes(facts))?;
                 done.insert(field.clone());
             }

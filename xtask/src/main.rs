@@ -49,7 +49,7 @@ cargo xtask interop systemd   the tests of what only some machines offer, AppArm
 cargo xtask fuzz [--seconds N] [--mutant] [TARGET]  decoders of bytes from outside, a minute each
 cargo xtask layout [--built]  find out which functions agent and store run, for the linker to put them side by side
 cargo xtask tidy              what compilers don't check: edges, headers, marks
-cargo xtask facts --data DIR --go DIR  derive the schema table from the facts about Kubernetes, and from the Go source of
+cargo xtask facts --data DIR --go DIR  derive the schema table and declared rules from facts about Kubernetes and the Go source of
                               its types (the folder of k8s.io/api, apimachinery and apiextensions-apiserver)
 cargo xtask facts --descriptions DIR  what types and fields mean, from k8s-openapi's source of a version (src/v1_36)";
 
@@ -99,9 +99,7 @@ fn run(arguments: &[String]) -> Result<()> {
             let out = root().join("apiserver/core/src/openapi/descriptions-1.36.txt.gz");
             facts::descriptions::run(Path::new(source), &out)
         }
-        ["facts", "--data", dir, "--go", go] => {
-            facts::run(Path::new(dir), Path::new(go), &root().join("api/src/table/kubernetes-1.36.txt"))
-        }
+        ["facts", "--data", dir, "--go", go] => facts::run(Path::new(dir), Path::new(go), &root()),
         _ => bail!("what to do?\n{HELP}"),
     }
 }

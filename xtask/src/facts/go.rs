@@ -1,30 +1,45 @@
-//! When Go writes a field, taken from the source of Kubernetes' types: whether it is a pointer, and what its tag says.
+//! What only the Go source of Kubernetes' types tells of a field: when it is written, and the rules that are declared for it.
 //!
-//! Neither OpenAPI nor protobuf tells it, and the form of every object depends on it: `replicas: 0` stands in a status or
-//! doesn't, and `readOnly: false` is kept or forgotten.
+//! The form of every object depends on the first: `replicas: 0` stands in a status or doesn't, and `readOnly: false` is kept or
+//! forgotten. Of the second Kubernetes generates its validation (KEP-5073) and some defaults; ours is tested against them.
 
-use std::collections::HashMap;
+use std::collections::BTreeMap;
 use std::path::Path;
 
 use anyhow::{Context as _, ensure};
+
+/// The rules that a single field can break.
+const RULES: [&str; 10] =
+    ["default", "format", "immutable", "maxBytes", "maxItems", "maxLength", "maximum", "minimum", "required", "unique"];
 
 /// A field as Go declares it.
 struct Declared {
     is_pointer: bool,
     omits_empty: bool,
     omits_zero: bool,
+    /// Such as `maxItems=32`.
+    rules: Vec<String>,
 }
 
 /// The fields of all types, by type as protobuf names it, and by JSON name.
-pub(super) struct Presence(HashMap<(String, String), Declared>);
+pub(super) struct Source(BTreeMap<(String, String), Declared>);
 
-impl Presence {
+impl Source {
     /// Reads the packages below `source`, the folder of `k8s.io/api`, `k8s.io/apimachinery` and their kind.
     pub(super) fn load(source: &Path) -> anyhow::Result<Self> {
-        let mut fields = HashMap::new();
+        let mut fields = BTreeMap::new();
         folder(source, "k8s.io", &mut fields)?;
         ensure!(!fields.is_empty(), "{} holds no types of Kubernetes", source.display());
         Ok(Self(fields))
+    }
+
+    /// A line for each field that has rules: its type, its name and these.
+    pub(super) fn rules(&self, is_served: impl Fn(&str) -> bool) -> String {
+        let ruled = self.0.iter().filter(|((ty, _), declared)| is_served(ty) && !declared.rules.is_empty());
+        let line = |((ty, field), declared): (&(String, String), &Declared)| {
+            Some(format!("{} {field} {}\n", ty.strip_prefix("k8s.io.api.")?, declared.rules.join(" ")))
+        };
+        ruled.filter_map(line).collect()
     }
 
     /// The mark of a field in the table: `+` for one that is always written, `?` for one that is written as null if nobody set
@@ -40,7 +55,7 @@ impl Presence {
                 _ => "",
             };
         };
-        let Declared { is_pointer, omits_empty, omits_zero } = *declared;
+        let Declared { is_pointer, omits_empty, omits_zero, .. } = *declared;
         let is_nil = is_pointer || shape.starts_with(['[', '{']) || matches!(shape, "w" | "y");
         let is_scalar = matches!(shape, "s" | "b" | "i" | "l" | "d");
         // Times and free-form values are structs that write themselves as null.
@@ -54,7 +69,7 @@ impl Presence {
     }
 }
 
-fn folder(dir: &Path, package: &str, fields: &mut HashMap<(String, String), Declared>) -> anyhow::Result<()> {
+fn folder(dir: &Path, package: &str, fields: &mut BTreeMap<(String, String), Declared>) -> anyhow::Result<()> {
     for entry in std::fs::read_dir(dir).with_context(|| format!("reading {}", dir.display()))? {
         let path = entry?.path();
         let name = path.file_name().unwrap_or_default().to_string_lossy().into_owned();
@@ -69,24 +84,37 @@ fn folder(dir: &Path, package: &str, fields: &mut HashMap<(String, String), Decl
 }
 
 /// Takes the structs of a file, as `gofmt` lays them out.
-fn file(text: &str, package: &str, fields: &mut HashMap<(String, String), Declared>) {
-    let mut open = None;
+fn file(text: &str, package: &str, fields: &mut BTreeMap<(String, String), Declared>) {
+    let (mut open, mut above) = (None, Vec::new());
     for line in text.lines() {
+        if let Some(comment) = line.trim().strip_prefix("//") {
+            above.extend(rule(comment.trim()));
+            continue;
+        }
+        let rules = std::mem::take(&mut above);
         if let Some(name) = line.strip_prefix("type ").and_then(|rest| rest.strip_suffix(" struct {")) {
             open = Some(format!("{package}.{name}"));
         } else if line == "}" {
             open = None;
-        } else if let Some((ty, (name, declared))) = open.as_ref().zip(field(line)) {
+        } else if let Some((ty, (name, declared))) = open.as_ref().zip(field(line, rules)) {
             fields.insert((ty.clone(), name.to_owned()), declared);
         }
     }
 }
 
+/// What a comment declares, unless that depends on a feature gate or names a constant. A rule that is called alpha is enforced too,
+/// by code that Kubernetes' tests hold against it.
+fn rule(comment: &str) -> Option<String> {
+    let marker = if comment.starts_with("+k8s:alpha(") { comment.split_once(")=")?.1 } else { comment };
+    let rule = marker.strip_prefix("+k8s:").or(marker.strip_prefix('+').filter(|rule| rule.starts_with("default=")))?;
+    (RULES.contains(&rule.split('=').next()?) && !rule.contains('(')).then(|| rule.replace('"', ""))
+}
+
 /// A field's JSON name, and how it is declared.
-fn field(line: &str) -> Option<(&str, Declared)> {
+fn field(line: &str, rules: Vec<String>) -> Option<(&str, Declared)> {
     let (left, tags) = line.split_once('`')?;
     let mut words = left.split_whitespace();
-    let first = words.next().filter(|word| !word.starts_with("//"))?;
+    let first = words.next()?;
     // An embedded struct that has a name in JSON, such as metadata, is its type alone.
     let ty = words.next().unwrap_or(first);
     let (_, tag) = tags.split_once("json:\"")?;
@@ -96,6 +124,6 @@ fn field(line: &str) -> Option<(&str, Declared)> {
     let has = |option: &str| options.contains(&option);
     Some((
         name,
-        Declared { is_pointer: ty.starts_with('*'), omits_empty: has("omitempty"), omits_zero: has("omitzero") },
+        Declared { is_pointer: ty.starts_with('*'), omits_empty: has("omitempty"), omits_zero: has("omitzero"), rules },
     ))
 }
