@@ -4,7 +4,7 @@
 //! A type that isn't inferred is taken to be right: what slips through meets its error when it runs.
 //! Source: the CEL language definition, "Gradual Type Checking"; cel-go `checker/cost.go`.
 
-use std::cell::RefCell;
+use std::cell::{OnceCell, RefCell};
 use std::rc::Rc;
 
 use cel::common::ast::{CallExpr, ComprehensionExpr, EntryExpr, Expr, SelectExpr};
@@ -16,7 +16,7 @@ use crate::meter::Meter;
 use crate::size::{KEYS, Path, Size, UNBOUNDED, VALUES};
 use crate::types::{self, Type, Use, undeclared};
 use crate::value::{TYPES, Val};
-use crate::{CALL_COST_MAX, Macro, descend, functions, ident, parse, parts};
+use crate::{CALL_COST_MAX, Macro, descend, fault, functions, ident, parse, parts};
 
 /// Among the variables, it allows `cel.bind`.
 const BINDINGS: (&str, Type<'static>) = ("cel", Type::named("Bindings"));
@@ -66,9 +66,13 @@ pub fn expression<'a>(text: &str, variables: &[(&str, Type<'a>)]) -> Result<Know
 
 fn within<'a>(text: &str, variables: &[(&str, Type<'a>)], budget: &Budget) -> Result<Known<'a>, String> {
     let root = variables.first().map_or(Type::DYN, |(_, ty)| ty.clone());
-    let mut names = Names { root, variables: Vec::new(), may_mix: false, meter: budget.0.clone() };
+    let (parsed, blamed) = (parse(text)?, &OnceCell::new());
+    let mut names = Names { root, variables: Vec::new(), may_mix: false, meter: budget.0.clone(), blamed };
     names.variables = variables.iter().map(|(name, ty)| (*name, names.global(name, ty.clone()))).collect();
-    walk(&*parse(text)?, &names).map_err(|why| format!("compilation failed: {why}"))
+    walk(&parsed.root, &names).map_err(|why| {
+        let (start, _) = blamed.get().and_then(|id| parsed.places.offset_for(*id)).unwrap_or_default();
+        format!("compilation failed: {}", fault::behind(text, start as usize, &why))
+    })
 }
 
 /// What is known of an expression that selects devices.
@@ -91,9 +95,15 @@ struct Names<'v, 'a> {
     may_mix: bool,
     /// For what is done beforehand: patterns are compiled, and constants converted.
     meter: Rc<RefCell<Meter>>,
+    /// The id of the innermost part that is at fault. A walk ends with its first fault.
+    blamed: &'v OnceCell<u64>,
 }
 
 impl<'v, 'a> Names<'v, 'a> {
+    fn blame(&self, part: &Expression) {
+        self.blamed.get_or_init(|| part.id);
+    }
+
     fn find(&self, name: &str) -> Option<&Known<'a>> {
         self.variables.iter().rfind(|(known, _)| *known == name).map(|(_, known)| known)
     }
@@ -197,6 +207,7 @@ fn walk<'a>(expression: &Expression, names: &Names<'_, 'a>) -> Result<Known<'a>,
             Ok(Known::new(Type::DYN, Size::default(), OBJECT + costs.sum::<Result<f64, _>>()?))
         }
     })
+    .inspect_err(|_| names.blame(expression))
 }
 
 fn select<'a>(SelectExpr { operand, field, test }: &SelectExpr, names: &Names<'_, 'a>) -> Result<Known<'a>, String> {
@@ -224,8 +235,8 @@ fn alike<'a, 'e>(
         let ty = if is_optional { expect(one.ty, &["optional"])?.inner() } else { one.ty };
         let is_mixed = all.ty.is_any() && !ty.is_dyn() || ty.is_any() && !all.ty.is_dyn();
         let joined = all.ty.join(&ty).filter(|_| !is_mixed).or(names.may_mix.then_some(Type::DYN));
-        let joined = joined.ok_or_else(|| format!("expected type '{}' but found '{ty}'", all.ty))?;
-        all = Known::new(joined, size, all.cost + one.cost);
+        let joined = joined.ok_or_else(|| format!("expected type '{}' but found '{ty}'", all.ty));
+        all = Known::new(joined.inspect_err(|_| names.blame(element))?, size, all.cost + one.cost);
     }
     Ok(all)
 }

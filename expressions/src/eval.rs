@@ -92,7 +92,7 @@ impl<'a> Scope<'a> {
     pub fn run(&mut self, text: &str) -> Made<'a> {
         let parsed = parse(text)?;
         self.meter = self.left.lend(Meter::allowing(CALL_COST_MAX));
-        let made = self.eval(&parsed).and_then(|made| self.meter.shallow(&made, 0).map(|()| made));
+        let made = self.eval(&parsed.root).and_then(|made| self.meter.shallow(&made, 0).map(|()| made));
         self.left.take_back(self.meter);
         // This error is none that an operator may do without.
         self.meter.charge(0).and(made)

@@ -17,6 +17,7 @@ pub mod check;
 mod duration;
 mod estimate;
 mod eval;
+mod fault;
 pub mod format;
 mod formatting;
 mod functions;
@@ -32,8 +33,8 @@ mod value;
 
 use std::sync::{Arc, LazyLock};
 
-use cel::common::ast::{CallExpr, EntryExpr, Expr};
-use cel::parser::{Expression, Parser};
+use cel::common::ast::{CallExpr, EntryExpr, Expr, SourceInfo};
+use cel::parser::{Expression, ParseError, Parser};
 
 use self::cache::Cache;
 pub use self::eval::Scope;
@@ -52,11 +53,17 @@ const DEPTH_MAX: usize = 250;
 const FAULTS_MAX: usize = 3;
 
 /// Expressions that were read.
-static PARSED: LazyLock<Cache<Expression>> = LazyLock::new(|| Cache::new(256 << 20));
+static PARSED: LazyLock<Cache<Parsed>> = LazyLock::new(|| Cache::new(256 << 20));
 /// The memory that a byte of one's text may become.
-const BYTES_EACH: usize = 128;
+const BYTES_EACH: usize = 160;
 
-fn parse(text: &str) -> Result<Arc<Expression>, String> {
+struct Parsed {
+    root: Expression,
+    /// Where each part stands in the text, by its id.
+    places: SourceInfo,
+}
+
+fn parse(text: &str) -> Result<Arc<Parsed>, String> {
     if let Some(parsed) = PARSED.get(text) {
         return Ok(parsed);
     }
@@ -67,15 +74,14 @@ fn parse(text: &str) -> Result<Arc<Expression>, String> {
     let parsed = stacker::grow((64 << 20) + 4096 * text.len(), || {
         let parser = || Parser::default().enable_optional_syntax(true).max_recursion_depth(DEPTH_MAX as u16);
         // The parser panics on some of what it refuses, such as too many brackets.
-        match std::panic::catch_unwind(|| parser().parse(text)) {
-            Ok(Ok(parsed)) if depth(&parsed) <= DEPTH_MAX => Ok(parsed),
+        match std::panic::catch_unwind(|| parser().parse_with_source_info(text)) {
+            Ok(Ok((root, places))) if depth(&root) <= DEPTH_MAX => Ok(Parsed { root, places }),
             Ok(Ok(_)) => Err("compilation failed: max recursion depth exceeded".to_owned()),
-            Ok(Err(mut faults)) => {
-                faults.errors.truncate(FAULTS_MAX);
-                // To point so far into a line, it would ask for a width at which formatting panics.
-                let far = faults.errors.iter_mut().filter(|fault| fault.pos.1 > u16::MAX as isize);
-                far.for_each(|fault| fault.source_info = None);
-                Err(format!("compilation failed: {faults}"))
+            Ok(Err(faults)) => {
+                let told =
+                    |one: &ParseError| fault::at(text, one.pos.0.unsigned_abs(), one.pos.1.unsigned_abs(), &one.msg);
+                let told = Vec::from_iter(faults.errors.iter().take(FAULTS_MAX).map(told));
+                Err(format!("compilation failed: {}", told.join("\n")))
             }
             Err(_) => Err("compilation failed: it is malformed or nested too deeply".to_owned()),
         }
@@ -137,7 +143,7 @@ fn has_part(text: &str, is_meant: &dyn Fn(&Expression) -> bool) -> bool {
     fn within(expression: &Expression, is_meant: &dyn Fn(&Expression) -> bool) -> bool {
         is_meant(expression) || parts(expression).into_iter().any(|part| within(part, is_meant))
     }
-    parse(text).is_ok_and(|parsed| within(&parsed, is_meant))
+    parse(text).is_ok_and(|parsed| within(&parsed.root, is_meant))
 }
 
 /// A macro that the parser takes for a call, such as `over.all(key, value, body)`.

@@ -62,7 +62,8 @@ fn warnings(spec: &ValidatingAdmissionPolicySpec, definitions: &[Value]) -> Vec<
         let message = validation.message_expression.as_ref().map(|text| ("messageExpression", text));
         for (field, text) in [("expression", &validation.expression)].into_iter().chain(message) {
             let faults = scopes.iter().filter_map(|((group, version, kind), scope)| {
-                scope.check(text).err().map(|why| format!("{group}/{version}, Kind={kind}: {why}\n"))
+                let why = scope.check(text).err()?;
+                Some(format!("{group}/{version}, Kind={kind}: {}\n", why.trim_start_matches("compilation failed: ")))
             });
             let warning = faults.collect::<Vec<_>>().join("\n");
             if !warning.is_empty() {

@@ -37,7 +37,10 @@ fn a_provider_that_would_not_work_as_meant_is_refused_with_its_place() {
             mapped(json!({"groups": {"expression": "claims.teams", "prefix": "id:"}})),
             "claimMappings.groups.prefix: is only",
         ),
-        (named_by("claim.sub"), "claimMappings.username.expression: compilation failed: undeclared"),
+        (
+            named_by("claim.sub"),
+            "claimMappings.username.expression: compilation failed: ERROR: <input>:1:1: undeclared",
+        ),
         (named_by("claims.email"), "claimMappings.username.expression: takes claims.email"),
         (extra("tenant"), "claimMappings.extra[0].key: must be"),
         (extra("authentication.kubernetes.io/node-name"), "claimMappings.extra[0].key: k8s.io and"),

@@ -260,7 +260,8 @@ impl Compiler<'_> {
                 return true;
             }
             Ok(_) => format!("{what} must evaluate to a {ty}"),
-            Err(why) => why,
+            Err(why) if field == "rule" => why,
+            Err(why) => format!("{field} {why}"),
         };
         self.causes.extend([Cause::worded(place, format!("Invalid value: {rule}: {why}"))]);
         false

@@ -42,7 +42,7 @@ fn folder() -> PathBuf {
 
 #[test]
 fn objects_are_completed_and_refused_alike() {
-    compare("variations", &["ServiceAccount", "TaintNodesByCondition"], 365, variations::answers);
+    compare("variations", &["ServiceAccount", "TaintNodesByCondition"], 220, variations::answers);
 }
 
 #[test]
@@ -139,7 +139,7 @@ fn a_scale_without_replicas_means_the_same() {
 
 #[test]
 fn custom_resources_behave_alike() {
-    converse("custom", 29);
+    converse("custom", 23);
 }
 
 #[test]
@@ -169,7 +169,7 @@ fn plugins_judge_changes_alike() {
 
 #[test]
 fn webhooks_and_policies_are_asked_alike() {
-    converse("judges", 21);
+    converse("judges", 14);
 }
 
 #[test]
@@ -264,7 +264,7 @@ fn rare_faults_of_the_clusters_own_kinds_are_refused_alike() {
 
 #[test]
 fn rare_faults_of_extensions_are_refused_alike() {
-    converse("faults-of-extensions", 10);
+    converse("faults-of-extensions", 5);
 }
 
 #[test]

@@ -43,15 +43,25 @@ fn each_expression_is_held_against_each_kind() {
         &[],
         expect![[r#"
             spec.validations[0].expression
-            apps/v1, Kind=DaemonSet: compilation failed: undefined field 'replicas'
+            apps/v1, Kind=DaemonSet: ERROR: <input>:1:12: undefined field 'replicas'
+             | object.spec.replicas > 1
+             | ...........^
             spec.validations[0].messageExpression
-            apps/v1, Kind=DaemonSet: compilation failed: undefined field 'replicas'
+            apps/v1, Kind=DaemonSet: ERROR: <input>:1:25: undefined field 'replicas'
+             | 'only ' + oldObject.spec.replicas
+             | ........................^
 
-            apps/v1, Kind=Deployment: compilation failed: found no matching overload for '_+_' applied to '(string, int)'
+            apps/v1, Kind=Deployment: ERROR: <input>:1:9: found no matching overload for '_+_' applied to '(string, int)'
+             | 'only ' + oldObject.spec.replicas
+             | ........^
             spec.validations[2].expression
-            apps/v1, Kind=DaemonSet: compilation failed: undefined field 'imgae'
+            apps/v1, Kind=DaemonSet: ERROR: <input>:1:16: undefined field 'imgae'
+             | variables.first.imgae == namespaceObject.metadata.name
+             | ...............^
 
-            apps/v1, Kind=Deployment: compilation failed: undefined field 'imgae'
+            apps/v1, Kind=Deployment: ERROR: <input>:1:16: undefined field 'imgae'
+             | variables.first.imgae == namespaceObject.metadata.name
+             | ...............^
         "#]],
     );
 }
@@ -91,9 +101,13 @@ fn custom_kinds_have_their_definitions_fields_and_whole_metadata() {
         &[definition],
         expect![[r#"
             spec.validations[1].expression
-            sea.example/v1, Kind=Boat: compilation failed: found no matching overload for '_>_' applied to '(int, string)'
+            sea.example/v1, Kind=Boat: ERROR: <input>:1:19: found no matching overload for '_>_' applied to '(int, string)'
+             | object.spec.masts > '1'
+             | ..................^
             spec.validations[2].expression
-            sea.example/v1, Kind=Boat: compilation failed: undefined field 'sails'
+            sea.example/v1, Kind=Boat: ERROR: <input>:1:12: undefined field 'sails'
+             | params.spec.sails > 1
+             | ...........^
         "#]],
     );
 }

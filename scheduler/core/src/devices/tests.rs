@@ -301,8 +301,8 @@ fn an_expression_that_cannot_be_asked_is_told() {
     let errors = ["device.driver ==", "device.driver", "device.attributes['d'].nothing", costly].map(selector);
     expect![[r#"
         selector "device.driver ==" can't be read: compilation failed: ERROR: <input>:1:17: Syntax error: mismatched input '<EOF>' expecting {'[', '{', '(', '.', '-', '!', 'true', 'false', 'null', NUM_FLOAT, NUM_INT, NUM_UINT, STRING, BYTES, IDENTIFIER}
-        | device.driver ==
-        | ................^
+         | device.driver ==
+         | ................^
         selector "device.driver" can't be read: must evaluate to bool or the unknown type, not string
         selector "device.attributes['d'].nothing" on device x: no such key: nothing
         selector "lists.range(2000).all(a, lists.range(2000).all(b, true))" on device x: operation cancelled: actual cost limit exceeded"#]].assert_eq(&errors.map(|error| error.unwrap_err()).join("\n"));
