@@ -16,6 +16,7 @@ pub mod authorization;
 pub mod bootstrap_token;
 pub mod cache;
 pub mod custom;
+pub mod deprecation;
 pub mod discovery;
 pub mod encryption;
 pub mod eviction;

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use api::resources::{self, Resource};
 use api::status::Status;
 use apiserver_core::custom::Version;
+use apiserver_core::deprecation::{self, Deprecation};
 use apiserver_core::negotiate::Shape;
 use apiserver_core::ownership::schema::Schema;
 use apiserver_core::render::View;
@@ -124,10 +125,7 @@ pub(crate) async fn route(app: Arc<App>, mut call: Call) -> Result<Response<Body
     let verb = path.verb(call.method.as_str(), &call.query);
     let target = resolve(&app, path).await?;
     let measured = app.metrics.requests.begin(&call, &target, verb);
-    if let Some(why) = target.custom.as_ref().map_or_else(|| outdated(target.resource), |custom| custom.warning.clone())
-    {
-        note_deprecated(&app, &call, &target, why);
-    }
+    note_deprecation(&app, &call, &target);
     let is_of_seats = target.resource.group == apiserver_core::fairness::schema::GROUP
         && target.sub.is_none()
         && !call.method.is_safe();
@@ -144,34 +142,18 @@ pub(crate) async fn route(app: Arc<App>, mut call: Call) -> Result<Response<Body
     result
 }
 
-/// Tells the client, the metrics and the audit log.
-fn note_deprecated(app: &App, call: &Call, target: &Target, why: String) {
-    let release = removed_in(target.resource);
-    app.metrics.asked_for_deprecated(target.resource, target.subresource(), release.unwrap_or(""));
-    call.warn([why]);
+/// If the version is deprecated, tells the client, the metrics and the audit log.
+fn note_deprecation(app: &App, call: &Call, target: &Target) {
+    let deprecation = match &target.custom {
+        Some(custom) => custom.warning.clone().map(|warning| Deprecation { warning, removed_in: None }),
+        None => deprecation::of(target.resource),
+    };
+    let Some(Deprecation { warning, removed_in }) = deprecation else { return };
+    app.metrics.asked_for_deprecated(target.resource, target.subresource(), removed_in.as_deref().unwrap_or(""));
+    call.warn([warning]);
     let annotations = &mut call.remarks.lock().annotations;
     annotations.insert("k8s.io/deprecated".to_owned(), "true".to_owned());
-    annotations.extend(release.map(|release| ("k8s.io/removed-release".to_owned(), release.to_owned())));
-}
-
-/// The first release without a version that 1.34 deprecated. Source: `APILifecycleRemoved` of its type.
-fn removed_in(resource: &Resource) -> Option<&'static str> {
-    matches!((resource.group, resource.version), ("networking.k8s.io" | "storage.k8s.io", "v1beta1")).then_some("1.37")
-}
-
-/// What clients of an API are told that something newer has replaced. Source: `APILifecycleDeprecated` of its type.
-fn outdated(resource: &Resource) -> Option<String> {
-    if let Some(release) = removed_in(resource) {
-        let Resource { group, version, kind, .. } = resource;
-        let instead = if *group == "storage.k8s.io" { format!("; use {group}/v1 {kind}") } else { String::new() };
-        return Some(format!("{group}/{version} {kind} is deprecated in v1.34+, unavailable in v{release}+{instead}"));
-    }
-    let why = match (resource.group, resource.name) {
-        ("", "componentstatuses") => "v1 ComponentStatus is deprecated in v1.19+",
-        ("", "endpoints") => "v1 Endpoints is deprecated in v1.33+; use discovery.k8s.io/v1 EndpointSlice",
-        _ => return None,
-    };
-    Some(why.to_owned())
+    annotations.extend(removed_in.map(|release| ("k8s.io/removed-release".to_owned(), release)));
 }
 
 /// The 404 of a path that nothing serves. Kubernetes answers plain text here too.

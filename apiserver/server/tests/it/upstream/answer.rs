@@ -71,6 +71,8 @@ impl Answer {
             let values = self.headers.get_all(name).iter();
             facts.extend(values.map(|value| format!("{name}: {}", String::from_utf8_lossy(value.as_bytes()))));
         }
+        // 1.34 can't know these, and every answer of such a version would differ.
+        facts.retain(|fact| !["v1.35+, unavailable", "v1.36+, unavailable"].iter().any(|later| fact.contains(later)));
         note(&self.body, "", &|place| self.code >= 400 || is_wanted(place), &mut facts);
         let steady = |fact| {
             VOLATILE.iter().fold(fact, |fact: String, (what, instead)| what.replace_all(&fact, *instead).into_owned())
