@@ -105,22 +105,15 @@ impl ListOptions {
         let fields = fields::parse(query.get("fieldSelector").unwrap_or("")).map_err(|e| bad(&e))?;
         let version = query.filled("resourceVersion");
         let resource_version = version.map(parse_version).transpose()?;
-        let version_match = match query.filled("resourceVersionMatch") {
-            None => None,
-            Some("Exact") => Some(VersionMatch::Exact),
-            Some("NotOlderThan") => Some(VersionMatch::NotOlderThan),
-            Some(other) => {
-                return Err(invalid_match(&format!(
-                    "Unsupported value: {other:?}: supported values: \"Exact\", \"NotOlderThan\", \"\""
-                )));
-            }
-        };
-        if !watch && query.get("sendInitialEvents").is_some() {
-            let why = "sendInitialEvents: Forbidden: sendInitialEvents is forbidden for list";
-            return Err(Status::invalid_options("ListOptions", why));
+        check_version_match(query, watch)?;
+        let version_match = query
+            .filled("resourceVersionMatch")
+            .map(|word| if word == "Exact" { VersionMatch::Exact } else { VersionMatch::NotOlderThan });
+        if !watch && query.filled("continue").is_some() && resource_version > Some(0) {
+            return Err(Status::bad_request("specifying resource version is not allowed when using continue"));
         }
         let initial_events = query.get("sendInitialEvents").map(|_| query.flag("sendInitialEvents"));
-        let options = Self {
+        Ok(Self {
             labels,
             fields,
             limit: query.number("limit")?.unwrap_or(0).max(0),
@@ -130,55 +123,52 @@ impl ListOptions {
             bookmarks: query.flag("allowWatchBookmarks"),
             timeout_seconds: query.number("timeoutSeconds")?.filter(|n| *n != 0).map(|n| u64::try_from(n).unwrap_or(0)),
             initial_events,
-        };
-        options.check(watch)?;
-        Ok(options)
-    }
-
-    /// Combinations that Kubernetes refuses. Source: apimachinery `ValidateListOptions`.
-    fn check(&self, watch: bool) -> Result<(), Status> {
-        if watch {
-            if self.initial_events.is_some() && self.version_match != Some(VersionMatch::NotOlderThan) {
-                return Err(invalid_match(
-                    "Forbidden: sendInitialEvents requires setting resourceVersionMatch to NotOlderThan",
-                ));
-            }
-            if self.initial_events.is_none() && self.version_match.is_some() {
-                return Err(invalid_match(
-                    "Forbidden: resourceVersionMatch is forbidden for watch unless sendInitialEvents is provided",
-                ));
-            }
-            // A watch that names no version is taken to ask for `NotOlderThan`. Source: `SetListOptionsDefaults`.
-            if self.continue_token.is_some() && (self.version_match.is_some() || self.resource_version <= Some(0)) {
-                return Err(match_with_continue());
-            }
-            return Ok(());
-        }
-        if self.continue_token.is_some() && self.version_match.is_none() && self.resource_version > Some(0) {
-            return Err(Status::bad_request("specifying resource version is not allowed when using continue"));
-        }
-        let Some(version_match) = self.version_match else { return Ok(()) };
-        if self.continue_token.is_some() {
-            return Err(match_with_continue());
-        }
-        match (version_match, self.resource_version) {
-            (_, None) => {
-                Err(invalid_match("Forbidden: resourceVersionMatch is forbidden unless resourceVersion is provided"))
-            }
-            (VersionMatch::Exact, Some(0)) => {
-                Err(invalid_match("Forbidden: resourceVersionMatch \"exact\" is forbidden for resourceVersion \"0\""))
-            }
-            _ => Ok(()),
-        }
+        })
     }
 }
 
-fn invalid_match(why: &str) -> Status {
-    Status::invalid_options("ListOptions", &format!("resourceVersionMatch: {why}"))
+/// Combinations that Kubernetes refuses. Source: apimachinery `ValidateListOptions`.
+fn check_version_match(query: &Query, watch: bool) -> Result<(), Status> {
+    const FIELD: &str = "resourceVersionMatch";
+    let (word, version) = (query.filled(FIELD), query.filled("resourceVersion"));
+    let (has_word, has_initial) = (word.is_some(), query.get("sendInitialEvents").is_some());
+    let is_any = version.is_none_or(|version| version.parse() == Ok(0_i64));
+    // A watch that names no version is taken to ask for `NotOlderThan`. Source: `SetListOptionsDefaults`.
+    let is_implied = watch && is_any && !has_initial;
+    let mut causes = Vec::new();
+    let mut forbid = |is: bool, why: &str| causes.extend(is.then(|| Cause::worded(FIELD, format!("Forbidden: {why}"))));
+    if watch {
+        forbid(
+            has_initial && word != Some("NotOlderThan"),
+            "sendInitialEvents requires setting resourceVersionMatch to NotOlderThan",
+        );
+        forbid(
+            has_word && !has_initial,
+            "resourceVersionMatch is forbidden for watch unless sendInitialEvents is provided",
+        );
+    } else if version.is_none() {
+        forbid(has_word, "resourceVersionMatch is forbidden unless resourceVersion is provided");
+    } else {
+        forbid(word == Some("Exact") && is_any, r#"resourceVersionMatch "exact" is forbidden for resourceVersion "0""#);
+    }
+    let goes_on = query.filled("continue").is_some();
+    forbid(goes_on && (has_word || is_implied), "resourceVersionMatch is forbidden when continue is provided");
+    let known: &[&str] = if watch { &["NotOlderThan"] } else { &["Exact", "NotOlderThan", ""] };
+    causes.extend(word.filter(|word| !known.contains(word)).map(|word| unsupported(FIELD, word, known)));
+    if has_initial && !watch {
+        causes.push(Cause::worded("sendInitialEvents", "Forbidden: sendInitialEvents is forbidden for list"));
+    }
+    refuse("ListOptions", causes)
 }
 
-fn match_with_continue() -> Status {
-    invalid_match("Forbidden: resourceVersionMatch is forbidden when continue is provided")
+fn unsupported(field: &str, value: impl Into<Value>, known: &[&str]) -> Cause {
+    let (value, known) = (value.into(), known.join(r#"", ""#));
+    Cause::worded(field, format!(r#"Unsupported value: {value}: supported values: "{known}""#))
+}
+
+/// Refuses options of a kind with all their faults, if they have any.
+fn refuse(kind: &str, causes: Vec<Cause>) -> Result<(), Status> {
+    if causes.is_empty() { Ok(()) } else { Err(Status::invalid("meta.k8s.io", kind, "", causes)) }
 }
 
 /// Reads a resourceVersion.
@@ -195,15 +185,25 @@ pub fn parse_version(text: &str) -> Result<i64, Status> {
 }
 
 /// Whether a write is only tried. Kubernetes knows one value, `All`.
-fn dry_run<'a>(kind: &str, values: impl Iterator<Item = &'a str>) -> Result<bool, Status> {
+fn dry_run<'a>(values: impl Iterator<Item = &'a str>, causes: &mut Vec<Cause>) -> bool {
     let values: Vec<&str> = values.collect();
     if values.iter().any(|value| *value != "All") {
-        return Err(Status::invalid_options(
-            kind,
-            &format!("dryRun: Unsupported value: {values:?}: supported values: \"All\""),
-        ));
+        causes.push(unsupported("dryRun", &values[..], &["All"]));
     }
-    Ok(!values.is_empty())
+    !values.is_empty()
+}
+
+/// Go's `unicode.IsPrint`. Rust escapes the same letters, unless they stand first.
+fn is_printable(letter: char) -> bool {
+    matches!(letter, ' '..='~') || format!(" {letter}").escape_debug().count() == 2
+}
+
+fn manager_fault(name: &str) -> Option<String> {
+    if name.len() > MANAGER_BYTES_MAX {
+        return Some(format!("Too long: may not be more than {MANAGER_BYTES_MAX} bytes"));
+    }
+    let (at, letter) = name.char_indices().find(|(_, letter)| !is_printable(*letter))?;
+    Some(format!("Invalid value: {name:?}: invalid character U+{:04X} (at position {at})", u32::from(letter)))
 }
 
 /// Longest name of a field manager, in bytes.
@@ -231,26 +231,19 @@ impl<'a> WriteOptions<'a> {
             "PATCH" => "PatchOptions",
             _ => "CreateOptions",
         };
-        let refuse = |why: String| Err(Status::invalid_options(kind, &why));
+        let manager = query.filled("fieldManager");
+        let mut causes = Vec::from_iter(manager.and_then(manager_fault).map(|why| Cause::worded("fieldManager", why)));
+        let dry_run = dry_run(query.all("dryRun"), &mut causes);
         let validation = match query.filled("fieldValidation") {
             None | Some("Warn") => Validation::Warn,
             Some("Ignore") => Validation::Ignore,
             Some("Strict") => Validation::Strict,
             Some(other) => {
-                return refuse(format!(
-                    r#"fieldValidation: Unsupported value: {other:?}: supported values: "", "Ignore", "Strict", "Warn""#
-                ));
+                causes.push(unsupported("fieldValidation", other, &["", "Ignore", "Strict", "Warn"]));
+                Validation::Warn
             }
         };
-        match query.filled("fieldManager") {
-            Some(name) if name.len() > MANAGER_BYTES_MAX => {
-                refuse(format!("fieldManager: Too long: may not be more than {MANAGER_BYTES_MAX} bytes"))
-            }
-            Some(name) if name.contains(char::is_control) => {
-                refuse(format!("fieldManager: Invalid value: {name:?}: should only contain printable characters"))
-            }
-            manager => Ok(Self { dry_run: dry_run(kind, query.all("dryRun"))?, validation, manager }),
-        }
+        refuse(kind, causes).map(|()| Self { dry_run, validation, manager })
     }
 }
 
@@ -320,17 +313,16 @@ impl DeleteOptions {
     /// 400 or 422 for values that can't be understood.
     pub fn parse(query: &Query, body: Option<&Value>) -> Result<Self, Status> {
         let body_dry = body.into_iter().flat_map(|body| meta::items(body, "/dryRun")).filter_map(Value::as_str);
-        let dry_run = dry_run("DeleteOptions", body_dry.chain(query.all("dryRun")))?;
+        let mut causes = Vec::new();
+        let dry_run = dry_run(body_dry.chain(query.all("dryRun")), &mut causes);
         let query = if body.is_some() { &Query::default() } else { query };
         let body_text = |pointer: &str| body.and_then(|b| meta::at(b, pointer)).and_then(Value::as_str);
         let policy = body_text("/propagationPolicy").or_else(|| query.filled("propagationPolicy"));
         let orphan = body.and_then(|b| b.get("orphanDependents")).and_then(Value::as_bool);
         let orphan = orphan.or_else(|| query.get("orphanDependents").map(|_| query.flag("orphanDependents")));
         if let (Some(policy), Some(_)) = (policy, orphan) {
-            let why = format!(
-                "propagationPolicy: Invalid value: {policy:?}: orphanDependents and deletionPropagation cannot be both set"
-            );
-            return Err(Status::invalid_options("DeleteOptions", &why));
+            let why = format!("Invalid value: {policy:?}: orphanDependents and deletionPropagation cannot be both set");
+            causes.push(Cause::worded("propagationPolicy", why));
         }
         let propagation = match (policy, orphan) {
             (Some("Foreground"), _) => Some(Propagation::Foreground),
@@ -338,12 +330,11 @@ impl DeleteOptions {
             (Some("Orphan"), _) | (None, Some(true)) => Some(Propagation::Orphan),
             (None, None) => None,
             (Some(other), _) => {
-                let why = format!(
-                    "propagationPolicy: Unsupported value: {other:?}: supported values: \"Foreground\", \"Background\", \"Orphan\", \"nil\""
-                );
-                return Err(Status::invalid_options("DeleteOptions", &why));
+                causes.push(unsupported("propagationPolicy", other, &["Foreground", "Background", "Orphan", "nil"]));
+                None
             }
         };
+        refuse("DeleteOptions", causes)?;
         let grace = match body.and_then(|b| b.get("gracePeriodSeconds")).and_then(Value::as_i64) {
             Some(grace) => Some(grace),
             None => query.number("gracePeriodSeconds")?,

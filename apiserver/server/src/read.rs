@@ -79,6 +79,10 @@ pub(crate) fn answer_object(
 /// `GET` of an object.
 pub(crate) async fn get(app: &Arc<App>, call: &Call, target: &Target) -> Result<Response<Body>, Status> {
     let view = view(call, target, "get")?;
+    // Who asks so expects an object without what the cluster has added.
+    if call.query.flag("export") {
+        return Err(Status::bad_request("the export parameter, deprecated since v1.14, is no longer supported"));
+    }
     if let Some(least @ 1..) = call.query.filled("resourceVersion").map(parse_version).transpose()?
         && least > app.hub.progress()
     {

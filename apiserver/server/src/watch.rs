@@ -96,6 +96,11 @@ pub(crate) async fn watch(app: &Arc<App>, call: &Call, target: &Target) -> Resul
     let view = view(call, target, "watch")?;
     let options = ListOptions::parse(&call.query, true)?;
     read::check_fields(target.resource, &options)?;
+    if let Some(name) = target.name.as_deref().filter(|_| !options.fields.is_everything())
+        && options.fields.required("metadata.name") != Some(name)
+    {
+        return Err(Status::bad_request("fieldSelector metadata.name doesn't match requested name"));
+    }
     let mut selectors = call.account.hold(0);
     selectors.grow(SELECTOR_GROWTH * call.raw_query.len().saturating_sub(QUERY_BYTES_USUAL))?;
     let frames = match open(app.clone(), call.account.clone(), target, (options, selectors), view).await {
