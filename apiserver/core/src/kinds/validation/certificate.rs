@@ -97,6 +97,9 @@ pub(super) fn signer(name: &str, causes: &mut Causes) {
 
 /// The name of a signer: a domain and one step of a path.
 pub(super) fn signer_at(name: &str, place: &Place<'_>, causes: &mut Causes) {
+    if name.is_empty() {
+        return causes.required(place, "");
+    }
     let Some((domain, path)) = name.split_once('/').filter(|(_, path)| !path.contains('/')) else {
         let why = "must be a fully qualified domain and path of the form 'example.com/signer-name'";
         return causes.invalid(place, &name.into(), why);

@@ -10,11 +10,13 @@ use x509_parser::pem::parse_x509_pem;
 use x509_parser::prelude::{FromDer as _, SubjectPublicKeyInfo, X509CertificationRequest};
 
 use super::causes::{Causes, Place};
-use super::certificate::{has_certificates, signer};
+use super::certificate::{has_certificates, signer, signer_at};
+use super::metadata::ANNOTATION_BYTES_MAX;
 use super::rules::Line;
-use super::rules::Rule::{Always, Bytes, Whole};
+use super::rules::Rule::{Always, Bytes, One, Text, Whole};
 use super::signature::{self, Kind};
-use crate::meta::{items, text};
+use super::volume::stays_unreserved;
+use crate::meta::{items, string_map, text};
 
 pub(super) const LINES: &[Line] = &[
     ("PodCertificateRequestSpec", "podName", Always(names::dns1123_subdomain)),
@@ -24,6 +26,19 @@ pub(super) const LINES: &[Line] = &[
     ("PodCertificateRequestSpec", "nodeName", Always(names::dns1123_subdomain)),
     ("PodCertificateRequestSpec", "nodeUID", Bytes(128)),
     ("PodCertificateRequestSpec", "", Whole(request)),
+];
+
+/// Of the volume that has a node make such requests.
+pub(super) const OF_VOLUMES: &[Line] = &[
+    (
+        "PodCertificateProjection",
+        "keyType",
+        One(&["RSA3072", "RSA4096", "ECDSAP256", "ECDSAP384", "ECDSAP521", "ED25519"]),
+    ),
+    ("PodCertificateProjection", "credentialBundlePath", Text(stays_unreserved)),
+    ("PodCertificateProjection", "keyPath", Text(stays_unreserved)),
+    ("PodCertificateProjection", "certificateChainPath", Text(stays_unreserved)),
+    ("PodCertificateProjection", "", Whole(projection)),
 ];
 
 const OUTCOMES: [&str; 3] = ["Issued", "Denied", "Failed"];
@@ -41,8 +56,8 @@ fn request(spec: &Value, place: &Place<'_>, causes: &mut Causes) {
     for field in ["podUID", "serviceAccountUID", "nodeUID"].into_iter().filter(|field| spec[field] == "") {
         causes.invalid(place.field(field), &spec[field], "must not be empty");
     }
-    let is_kubernetes = name.starts_with("kubernetes.io/") || name.contains(".kubernetes.io/");
-    let (seconds, most) = (life_max(spec), if is_kubernetes { DAY_SECONDS } else { 91 * DAY_SECONDS });
+    notes(spec, "/unverifiedUserAnnotations", place, causes);
+    let (seconds, most) = (life_max(spec), life_granted(name));
     if !(HOUR_SECONDS..=most).contains(&seconds) {
         causes.invalid(
             place.field("maxExpirationSeconds"),
@@ -53,6 +68,50 @@ fn request(spec: &Value, place: &Place<'_>, causes: &mut Causes) {
     if let Err((field, why)) = proven_key(spec) {
         causes.invalid_part(field, why);
     }
+}
+
+fn projection(source: &Value, place: &Place<'_>, causes: &mut Causes) {
+    let name = text(source, "/signerName");
+    signer_at(name, &place.field("signerName"), causes);
+    notes(source, "/userAnnotations", place, causes);
+    let seconds = life_max(source);
+    let nearest = seconds.clamp(HOUR_SECONDS, life_granted(name));
+    if nearest != seconds {
+        let how = if seconds < nearest { ">=" } else { "<=" };
+        let why = format!("if provided, maxExpirationSeconds must be {how} {nearest}");
+        causes.invalid(place.field("maxExpirationSeconds"), &seconds.into(), &why);
+    }
+    if files(source).next().is_none() {
+        causes.required(place, "specify at least one of credentialBundlePath, keyPath, and certificateChainPath");
+    }
+}
+
+/// The paths that such a source fills.
+pub(super) fn files(source: &Value) -> impl Iterator<Item = &str> {
+    let all = ["/credentialBundlePath", "/keyPath", "/certificateChainPath"].map(|field| text(source, field));
+    all.into_iter().filter(|path| !path.is_empty())
+}
+
+/// What a pod's author tells the signer: annotations, each under a domain.
+fn notes(part: &Value, field: &str, place: &Place<'_>, causes: &mut Causes) {
+    let (place, mut bytes) = (place.field(&field[1..]), 0);
+    for (key, value) in string_map(part, field) {
+        bytes += key.len() + value.len();
+        let mut objections = names::qualified_name(&key.to_lowercase());
+        if objections.is_empty() && !key.contains('/') {
+            objections.push(r#"must be a domain-prefixed key (such as "acme.io/foo")"#.to_owned());
+        }
+        causes.invalid_text(place, key, objections);
+    }
+    if bytes > ANNOTATION_BYTES_MAX {
+        causes.too_long(place, ANNOTATION_BYTES_MAX);
+    }
+}
+
+/// The most seconds that a signer may be asked for.
+fn life_granted(signer: &str) -> i64 {
+    let is_kubernetes = signer.starts_with("kubernetes.io/") || signer.contains(".kubernetes.io/");
+    if is_kubernetes { DAY_SECONDS } else { 91 * DAY_SECONDS }
 }
 
 fn life_max(spec: &Value) -> i64 {

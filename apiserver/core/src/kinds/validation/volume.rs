@@ -191,9 +191,11 @@ pub(super) fn projected(volume: &Value, place: &Place<'_>, causes: &mut Causes) 
                 path => causes.invalid_text(place.field("path"), path, stays_unreserved(path)),
             }
         }
-        let bundle = text(source, "/clusterTrustBundle/path");
-        if !bundle.is_empty() && paths.again(bundle) {
-            causes.invalid(place, &bundle.into(), "conflicting duplicate paths");
+        let bundle = source["clusterTrustBundle"]["path"].as_str().filter(|path| !path.is_empty());
+        for path in bundle.into_iter().chain(super::pod_certificate::files(&source["podCertificate"])) {
+            if paths.again(path) {
+                causes.invalid(place, &path.into(), "conflicting duplicate paths");
+            }
         }
         for kind in ["secret", "configMap", "downwardAPI"] {
             let name = text(source, &format!("/{kind}/name"));

@@ -155,3 +155,11 @@ fn what_is_said_of_a_device_s_health_is_neither_empty_nor_long() {
     let old = json!({"spec": {"containers": [container]}});
     check_update("Pod", old, Part::Status, json!({"status": {"containerStatuses": [status]}}), expected);
 }
+
+#[test]
+fn what_a_pod_tells_its_signer_is_under_a_domain() {
+    let notes = json!({"a.io/B": "", "bare": ""});
+    let source = json!({"signerName": "a.io/b", "keyType": "ED25519", "keyPath": "k", "userAnnotations": notes});
+    let volume = json!({"name": "v", "projected": {"sources": [{"podCertificate": source}]}});
+    check("Pod", json!({"spec": {"containers": [{"name": "c", "image": "i"}], "volumes": [volume]}}), expect![[""]]);
+}
