@@ -372,7 +372,7 @@ impl Walker {
             return Ok(());
         }
         let text = match &*value {
-            Value::String(text) => text.clone(),
+            Value::String(text) => text.trim_matches(' ').to_owned(),
             Value::Number(number) => number.to_string(),
             _ => String::new(),
         };

@@ -237,6 +237,19 @@ pub fn c_identifier(text: &str) -> Vec<String> {
     vec![pattern(IDENTIFIER_ERROR, IDENTIFIER_PATTERN, &["my_name", "MY_NAME", "MyName"])]
 }
 
+/// Objections to the reason of a condition.
+#[must_use]
+pub fn condition_reason(text: &str) -> Vec<String> {
+    let is_word = text.bytes().all(|byte| byte.is_ascii_alphanumeric() || matches!(byte, b'_' | b',' | b':'));
+    if is_word && text.starts_with(char::is_alphabetic) && !text.ends_with([',', ':']) {
+        return Vec::new();
+    }
+    let message = "a condition reason must start with alphabetic character, optionally followed by a string of alphanumeric \
+                   characters or '_,:', and must end with an alphanumeric character or '_'";
+    let examples = ["my_name", "MY_NAME", "MyName", "ReasonA,ReasonB", "ReasonA:ReasonB"];
+    vec![pattern(message, "[A-Za-z]([A-Za-z0-9_,:]*[A-Za-z0-9_])?", &examples)]
+}
+
 /// Objections to the name of an HTTP header.
 #[must_use]
 pub fn http_header(text: &str) -> Vec<String> {

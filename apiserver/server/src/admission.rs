@@ -371,7 +371,9 @@ async fn complete_pod(app: &App, namespace: &str, pod: &mut Value) -> Result<(),
     if app.admits(Plugin::LimitRanger) {
         limit_ranger::fill(pod, limit_ranges(app, namespace).iter().map(Arc::as_ref));
     }
-    if app.admits(Plugin::ServiceAccount) && !service_account::is_mirror(pod) {
+    if app.admits(Plugin::ServiceAccount) && service_account::is_mirror(pod) {
+        service_account::check(pod, &Value::Null)?;
+    } else if app.admits(Plugin::ServiceAccount) {
         let account = account(app, namespace, pod).await?;
         service_account::admit(pod, &account, rand::random());
     }

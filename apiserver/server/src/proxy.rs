@@ -90,7 +90,7 @@ pub(crate) async fn pass(app: &Arc<App>, mut call: Call, target: &Target) -> Res
         // What a page refers to by relative links must lie below it.
         return moved(&path_and_query(&format!("{}/", call.path), &call.raw_query));
     }
-    let invalid = || Status::bad_request(format!("invalid {} request {:?}", target.resource.name, target.name()));
+    let invalid = || Status::bad_request(format!("invalid {} request {:?}", target.resource.singular, target.name()));
     let named = Named::parse(target.name()).ok_or_else(invalid)?;
     let to = match target.resource.name {
         "nodes" => node(app, &named).await?,

@@ -221,17 +221,23 @@ fn labels(node: &str, resource: &Resource, old: &Value, new: &Value) -> Result<(
             && !is_under([".kubelet.kubernetes.io", ".node.kubernetes.io"])
             && !OWN_LABELS.contains(key)
     };
-    changed_labels(old, new)
-        .find(is_restricted)
-        .map_or(Ok(()), |key| refuse(resource, node, &format!("is not allowed to modify labels: {key}")))
+    match changed_labels(old, new).find(is_restricted) {
+        None => Ok(()),
+        Some(key) if old.is_null() => {
+            refuse(resource, node, &format!("node {node:?} is not allowed to set the following labels: {key}"))
+        }
+        Some(key) => refuse(resource, node, &format!("is not allowed to modify labels: {key}")),
+    }
 }
 
 /// A mirror pod is its node's, so that no controller adopts it, and needs nothing of the API.
 fn mirror(node: &str, resource: &Resource, pod: &Value) -> Result<(), Status> {
-    let is_node = |owner: &Value| {
-        owner["apiVersion"] == "v1" && owner["kind"] == "Node" && owner["name"] == node && owner["controller"] == true
-    };
+    let is_node = |owner: &Value| owner["apiVersion"] == "v1" && owner["kind"] == "Node" && owner["name"] == node;
     let mut why = match meta::items(pod, "/metadata/ownerReferences") {
+        [_, _, ..] => Some("can only create pods with a single owner reference set to itself".to_owned()),
+        [owner] if is_node(owner) && owner["controller"] != true => {
+            Some("can only create pods with a controller owner reference set to itself".to_owned())
+        }
         [owner] if is_node(owner) && owner["blockOwnerDeletion"] == true => {
             Some("must not set blockOwnerDeletion on an owner reference".to_owned())
         }
@@ -242,6 +248,10 @@ fn mirror(node: &str, resource: &Resource, pod: &Value) -> Result<(), Status> {
     node::references(pod, |what, _| refer(what));
     for volume in meta::items(pod, "/spec/volumes") {
         let sources = meta::items(volume, "/projected/sources").iter().chain([volume]);
+        if sources.clone().any(|source| source.as_object().is_some_and(serde_json::Map::is_empty)) {
+            let why = "error checking mirror pod for API references: unknown source for projected volume";
+            return refuse(resource, meta::name(pod), &format!("{why} {}", volume["name"]));
+        }
         let is_there = |source: &Value| OF_THE_API.into_iter().find(|(field, _)| source.get(field).is_some());
         sources.filter_map(is_there).for_each(|(_, what)| refer(what));
     }

@@ -69,7 +69,9 @@ pub fn check(pod: &Value, account: &Value) -> Result<(), Status> {
     let (mountable, pulling) = (names("/secrets"), names("/imagePullSecrets"));
     let is_listed =
         |what: &str, name: &str| if what == node::PULL_SECRETS { &pulling } else { &mountable }.contains(name);
-    let mut why = None;
+    let mut sources = meta::items(pod, "/spec/volumes").iter().flat_map(|one| meta::items(one, "/projected/sources"));
+    let mut why = (is_mirror(pod) && sources.any(|source| source.get("serviceAccountToken").is_some()))
+        .then(|| "a mirror pod may not use ServiceAccountToken volume projections".to_owned());
     node::references(pod, |what, name| match what {
         "secrets" | node::PULL_SECRETS if is_mirror(pod) => {
             why = Some("a mirror pod may not reference secrets".to_owned())

@@ -268,6 +268,13 @@ fn rare_faults_of_extensions_are_refused_alike() {
 }
 
 #[test]
+fn what_is_seldom_said_is_said_alike() {
+    let (script, gate) = (script("seldom"), |_: &mut Config, _: &Path| "--feature-gates=PodCertificateRequest=true");
+    let (theirs, ours) = both("seldom", &[], gate, async |server| talk::answers(server, &script).await);
+    hold("seldom", &theirs, &ours, 3);
+}
+
+#[test]
 fn settings_mean_the_same() {
     converse_under_settings("settings");
 }

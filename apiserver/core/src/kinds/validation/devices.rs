@@ -239,6 +239,10 @@ pub(super) fn qualified_name(name: &str, place: &Place<'_>, causes: &mut Causes)
     if identifier.contains('/') {
         return;
     }
+    if domain == Some("") || identifier.is_empty() {
+        let part = if identifier.is_empty() { "name" } else { "domain" };
+        return causes.required(place, &format!("the {part} must not be empty"));
+    }
     if let Some(domain) = domain {
         if domain.len() > DRIVER_BYTES_MAX {
             causes.too_long(place, DRIVER_BYTES_MAX);

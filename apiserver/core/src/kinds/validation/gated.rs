@@ -10,7 +10,7 @@ use serde_json::Value;
 use super::Seen;
 use super::causes::{Causes, Place};
 use super::rules::Line;
-use super::rules::Rule::{Always, Bytes, Must, Of, Text, Whole, Within};
+use super::rules::Rule::{Always, Must, Of, Text, Whole, Within};
 use crate::meta::{items, text};
 
 const TEMPLATES_MAX: usize = 8;
@@ -43,10 +43,6 @@ pub(super) const GANGS: &[Line] = &[
 ];
 
 pub(super) const POOLS: &[Line] = &[
-    ("DeviceTaintSelector", "driver", Text(names::dns1123_subdomain)),
-    ("DeviceTaintSelector", "driver", Bytes(63)),
-    ("DeviceTaintSelector", "", Whole(|selector, place, causes| selection(selector, "pool", place, causes))),
-    ("DeviceTaintSelector", "device", Text(names::dns1123_label)),
     ("ResourcePoolStatusRequestSpec", "driver", Always(names::dns1123_subdomain)),
     ("ResourcePoolStatusRequestSpec", "", Whole(|spec, place, causes| selection(spec, "poolName", place, causes))),
     ("ResourcePoolStatusRequestSpec", "limit", Within(1, 1000)),

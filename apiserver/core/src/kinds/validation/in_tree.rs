@@ -116,13 +116,11 @@ fn portal(volume: &Value, _: &Place<'_>, causes: &mut Causes) {
 
 fn fibre_channel(source: &Value, place: &Place<'_>, causes: &mut Causes) {
     let (names, ids) = (!items(source, "/targetWWNs").is_empty(), !items(source, "/wwids").is_empty());
-    if names == ids {
-        let why = "must specify either targetWWNs or wwids, but not both";
-        if names {
-            causes.invalid(place.field("targetWWNs"), &source["targetWWNs"], why)
-        } else {
-            causes.required(place.field("targetWWNs"), why)
-        }
+    if names && ids {
+        let why = "targetWWNs and wwids can not be specified simultaneously";
+        causes.invalid(place.field("targetWWNs"), &source["targetWWNs"], why);
+    } else if !names && !ids {
+        causes.required(place.field("targetWWNs"), "must specify either targetWWNs or wwids, but not both");
     }
     if names {
         match source["lun"].as_i64() {

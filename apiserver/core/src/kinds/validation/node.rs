@@ -37,8 +37,12 @@ pub(super) fn annotations(node: &Value, _: &Place<'_>, causes: &mut Causes) {
     match api::raw::read(json(AVOIDED)) {
         Ok(avoided) => {
             for (index, one) in items(&avoided, "/preferAvoidPods").iter().enumerate() {
-                if one["podSignature"]["podController"].is_null() {
-                    causes.required(place.item(AVOIDED, index).field("PodSignature"), "");
+                let (owner, place) = (&one["podSignature"]["podController"], place.item(AVOIDED, index));
+                if owner.is_null() {
+                    causes.required(place.field("PodSignature"), "");
+                } else if owner["controller"] != true {
+                    let place = place.field("PodSignature.PodController.Controller");
+                    causes.invalid(place, &false.into(), "must point to a controller");
                 }
             }
         }

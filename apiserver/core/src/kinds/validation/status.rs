@@ -72,10 +72,8 @@ pub(super) fn check(resource: &Resource, part: Part, old: &Value, new: &Value, c
         ("admissionregistration.k8s.io", _) => {
             conditions(status, &Place::OBJECT.field("status"), causes);
             for (index, warning) in items(status, "/typeChecking/expressionWarnings").iter().enumerate() {
-                for field in ["fieldRef", "warning"]
-                    .into_iter()
-                    .filter(|field| warning[field].as_str().is_none_or(str::is_empty))
-                {
+                let said = [("fieldRef", text(warning, "/fieldRef").trim()), ("warning", text(warning, "/warning"))];
+                for (field, _) in said.into_iter().filter(|(_, said)| said.is_empty()) {
                     causes.required(format_args!("status.typeChecking.expressionWarnings[{index}].{field}"), "");
                 }
             }
@@ -172,7 +170,13 @@ pub(super) fn conditions(owner: &Value, place: &Place<'_>, causes: &mut Causes) 
             causes.duplicate(place.field("type"), ty);
         }
         causes.invalid_text(place.field("type"), ty, names::qualified_name(ty));
-        causes.not_negative(place.field("observedGeneration"), condition["observedGeneration"].as_i64());
+        if let Some(generation @ ..0) = condition["observedGeneration"].as_i64() {
+            causes.invalid(
+                place.field("observedGeneration"),
+                &generation.into(),
+                "must be greater than or equal to zero",
+            );
+        }
         if !STATES.contains(&state) {
             causes.unsupported(place.field("status"), state, STATES);
         }
@@ -182,7 +186,12 @@ pub(super) fn conditions(owner: &Value, place: &Place<'_>, causes: &mut Causes) 
         if reason.is_empty() {
             causes.required(place.field("reason"), "");
         } else {
-            causes.invalid_text(place.field("reason"), reason, names::c_identifier(&reason.replace([',', ':'], "_")));
+            causes.invalid_text(place.field("reason"), reason, names::condition_reason(reason));
+        }
+        for (field, most) in [("/reason", 1 << 10), ("/message", 32 << 10)] {
+            if text(condition, field).len() > most {
+                causes.too_long(place.field(&field[1..]), most);
+            }
         }
     }
 }
