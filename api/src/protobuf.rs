@@ -101,14 +101,32 @@ pub fn encode_envelope(api_version: &str, kind: &str, raw: &[u8]) -> Vec<u8> {
     [&envelope_start(api_version, kind, raw.len()), raw, ENVELOPE_END].concat()
 }
 
+/// Appends an envelope around what `message` appends.
+pub fn write_envelope<T>(
+    api_version: &str,
+    kind: &str,
+    out: &mut Vec<u8>,
+    message: impl FnOnce(&mut Vec<u8>) -> T,
+) -> T {
+    write_type(api_version, kind, out);
+    let written = write::delimited_long(2, out, message);
+    out.extend_from_slice(ENVELOPE_END);
+    written
+}
+
+fn write_type(api_version: &str, kind: &str, out: &mut Vec<u8>) {
+    out.extend_from_slice(MAGIC);
+    write::delimited(1, out, |out| {
+        write::bytes(1, api_version.as_bytes(), out);
+        write::bytes(2, kind.as_bytes(), out);
+    });
+}
+
 /// What stands before a message of so many bytes in its envelope.
 #[must_use]
 pub fn envelope_start(api_version: &str, kind: &str, bytes: usize) -> Vec<u8> {
-    let mut meta = Vec::new();
-    write::bytes(1, api_version.as_bytes(), &mut meta);
-    write::bytes(2, kind.as_bytes(), &mut meta);
-    let mut out = MAGIC.to_vec();
-    write::bytes(1, &meta, &mut out);
+    let mut out = Vec::new();
+    write_type(api_version, kind, &mut out);
     write::key(2, &mut out);
     write::varint(bytes as u64, &mut out);
     out
@@ -117,9 +135,9 @@ pub fn envelope_start(api_version: &str, kind: &str, bytes: usize) -> Vec<u8> {
 /// What stands behind it: an empty `contentEncoding` and `contentType`.
 pub const ENVELOPE_END: &[u8] = b"\x1a\0\x22\0";
 
-/// Appends a message as one of a list's `items`.
-pub fn list_item(message: &[u8], out: &mut Vec<u8>) {
-    write::bytes(2, message, out);
+/// Makes one of a list's `items` of what `message` appends.
+pub fn write_item<T>(out: &mut Vec<u8>, message: impl FnOnce(&mut Vec<u8>) -> T) -> T {
+    write::delimited_long(2, out, message)
 }
 
 /// Decodes a message of a type.
@@ -171,16 +189,16 @@ pub fn encode_object(object: &Value) -> Result<Vec<u8>, ProtobufError> {
     Ok(encode_envelope(api_version, kind, &raw))
 }
 
-/// A frame of a protobuf watch: a length of four bytes, then a bare WatchEvent whose
-/// object is in its envelope. Source: apimachinery `NewRawSerializer`, `LengthDelimitedFramer`.
-#[must_use]
-pub fn watch_frame(event: &str, object: &[u8]) -> Vec<u8> {
-    let mut out = Vec::with_capacity(object.len() + 32);
+/// Appends a frame of a watch: a length of four bytes, then a bare WatchEvent around the envelope that `object` appends.
+///
+/// Source: apimachinery `NewRawSerializer`, `LengthDelimitedFramer`.
+pub fn write_event<T>(event: &str, out: &mut Vec<u8>, object: impl FnOnce(&mut Vec<u8>) -> T) -> T {
     out.extend_from_slice(&[0; 4]);
-    write::bytes(1, event.as_bytes(), &mut out);
-    transcode::delimited(2, &mut out, |extension| write::bytes(1, object, extension));
+    let start = out.len();
+    write::bytes(1, event.as_bytes(), out);
+    let written = write::delimited_long(2, out, |extension| write::delimited_long(1, extension, object));
     // An event is one object of at most a few MiB.
-    let length = u32::try_from(out.len() - 4).unwrap_or(u32::MAX);
-    out[..4].copy_from_slice(&length.to_be_bytes());
-    out
+    let length = u32::try_from(out.len() - start).unwrap_or(u32::MAX);
+    out[start - 4..start].copy_from_slice(&length.to_be_bytes());
+    written
 }

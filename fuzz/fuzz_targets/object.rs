@@ -22,6 +22,7 @@ fuzz_target!(|bytes: &[u8]| {
     let ty = type_of(rest, which);
     // J2: a store may hold anything.
     let _ = ty.map(|ty| protobuf::transcode(ty, rest, &mut Vec::new()));
+    let _ = ty.map(|ty| protobuf::Transcoder::default().with_version(ty, rest, "1", &mut Vec::new()));
     let decode = if which == usize::from(b'y') { yaml } else { json };
     let Ok(decoded) = decode(rest, ty, Validation::Warn) else { return };
     let text = serde_json::to_vec(&decoded.object).expect("a tree has a text");

@@ -13,7 +13,8 @@
 use std::ops::RangeInclusive;
 use std::str::FromStr;
 
-use super::{ProtobufError, write};
+use super::ProtobufError;
+use super::write::{self, delimited, delimited_long};
 use crate::cursor::Cursor;
 use crate::schema::{Element, Field, Shape, TypeId, Wire};
 
@@ -23,6 +24,10 @@ const NULL: u8 = b'n';
 const PART_BYTES: RangeInclusive<usize> = 64..=16 << 10;
 /// Bits of a place's hash that say where its part is remembered.
 const SLOT_BITS: u32 = 7;
+/// A part that was another twice in a row is remembered only once in so many times: to copy it costs as much as to pass it on.
+const RETRY_EVERY: u8 = 8;
+/// The tag of `resourceVersion` in `ObjectMeta`.
+const VERSION: u32 = 6;
 
 /// Appends the message of a stored object's JSON. It decodes to what that of [`super::encode`] does.
 ///
@@ -46,6 +51,8 @@ struct Part {
     field: Option<&'static Field>,
     json: Vec<u8>,
     wire: Vec<u8>,
+    /// Since it was last of use.
+    misses: u8,
 }
 
 /// A hash of the tags and indexes that lead to a value. Places that collide only displace each other's parts.
@@ -69,13 +76,50 @@ impl Transcoder {
     /// # Errors
     /// As there.
     pub fn transcode(&mut self, ty: TypeId, json: &[u8], out: &mut Vec<u8>) -> Result<(), ProtobufError> {
+        self.read(ty, json, |this, json| this.message(ty, Place(0), json, out))
+    }
+
+    /// The same of an object that is stored without its resourceVersion. Of a type that is metadata alone no more is read.
+    ///
+    /// # Errors
+    /// Also if it has no metadata. Something may have been appended.
+    pub fn with_version(
+        &mut self,
+        ty: TypeId,
+        json: &[u8],
+        version: &str,
+        out: &mut Vec<u8>,
+    ) -> Result<(), ProtobufError> {
+        let (is_partial, mut has_metadata) = (ty.wire().len() == 1, false);
+        self.read(ty, json, |this, json| {
+            let end = json.members(|name, json| match ty.wired(name) {
+                Some((&Field { name: "metadata", shape: Shape::One(Element::Ref(metadata)), tag, .. }, _)) => {
+                    delimited_long(tag, out, |out| {
+                        let written = this.message(metadata, Place(0).below(tag), json, out);
+                        written.map(|()| write::bytes(VERSION, version.as_bytes(), out))
+                    })?;
+                    has_metadata = true;
+                    (!is_partial).then_some(())
+                }
+                _ => this.member(ty, name, Place(0), json, out),
+            });
+            (has_metadata && (is_partial || end.is_some())).then_some(())
+        })
+    }
+
+    fn read(
+        &mut self,
+        ty: TypeId,
+        json: &[u8],
+        walk: impl FnOnce(&mut Self, &mut Cursor<'_>) -> Option<()>,
+    ) -> Result<(), ProtobufError> {
         // Checked once, and not string by string.
         str::from_utf8(json).map_err(|_| ProtobufError::Utf8)?;
         if std::mem::replace(&mut self.has_begun, true) {
             self.parts.resize_with(1 << SLOT_BITS, Part::default);
         }
         let mut cursor = Cursor::new(json);
-        let written = self.message(ty, Place(0), &mut cursor, out);
+        let written = walk(self, &mut cursor);
         written.ok_or_else(|| ProtobufError::Value(format!("{} (at byte {})", ty.name(), json.len() - cursor.left())))
     }
 
@@ -106,19 +150,23 @@ impl Transcoder {
 
     /// T1: a list or object ends with its own bracket, so what begins with all its bytes is the same.
     fn part(&mut self, field: &'static Field, place: Place, json: &mut Cursor<'_>, out: &mut Vec<u8>) -> Option<()> {
-        if let Some(last) = self.parts.get(place.slot())
+        if let Some(last) = self.parts.get_mut(place.slot())
             && last.field.is_some_and(|last| std::ptr::eq(last, field))
             && json.skip_known(&last.json)
         {
+            last.misses = 0;
             out.extend_from_slice(&last.wire);
             return Some(());
         }
         let start = out.len();
         let read = json.passed_by(|json| self.elements(field, place, json, out))?;
         if let Some(last) = self.parts.get_mut(place.slot()).filter(|_| PART_BYTES.contains(&read.len())) {
-            last.field = Some(field);
-            read.clone_into(&mut last.json);
-            out[start..].clone_into(&mut last.wire);
+            last.misses = last.misses.wrapping_add(1);
+            if last.misses <= 2 || last.misses.is_multiple_of(RETRY_EVERY) {
+                last.field = Some(field);
+                read.clone_into(&mut last.json);
+                out[start..].clone_into(&mut last.wire);
+            }
         }
         Some(())
     }
@@ -145,31 +193,18 @@ impl Transcoder {
     }
 }
 
-/// Writes a field whose length is known only afterwards. Most lengths take one byte.
-pub(super) fn delimited<T>(tag: u32, out: &mut Vec<u8>, content: impl FnOnce(&mut Vec<u8>) -> T) -> T {
-    write::key(tag, out);
-    out.push(0);
-    let start = out.len();
-    let written = content(out);
-    let end = out.len();
-    out[start - 1] = (end - start) as u8;
-    if end - start >= 0x80 {
-        out[start - 1] |= 0x80;
-        write::varint((end - start) as u64 >> 7, out);
-        let more = out.len() - end;
-        out[start..].rotate_right(more);
-    }
-    written
-}
-
 /// What has no fields of its own. Only what most bytes are of is written here; the rest is as from a tree.
 #[inline]
 fn leaf(field: &Field, tag: u32, kind: Element, json: &mut Cursor<'_>, out: &mut Vec<u8>) -> Option<()> {
-    let wrapped = |content: &[u8], out: &mut Vec<u8>| delimited(tag, out, |out| write::bytes(1, content, out));
     match kind {
         Element::String => json.text().map(|text| write::bytes(tag, &text, out)),
-        Element::FieldsV1 => json.skip().map(|owned| wrapped(owned, out)),
-        Element::Quantity if json.peek()? == b'"' => json.text().map(|text| wrapped(&text, out)),
+        Element::FieldsV1 => json.skip().map(|owned| delimited_long(tag, out, |out| write::bytes(1, owned, out))),
+        Element::Quantity if json.peek()? == b'"' => {
+            json.text().map(|text| delimited(tag, out, |out| write::bytes(1, &text, out)))
+        }
+        Element::Time if json.peek()? == b'"' => {
+            delimited(tag, out, |out| write::moment(kind, str::from_utf8(&json.text()?).ok()?, out))
+        }
         Element::Int32 | Element::Int64 => plain(json).map(|number| write::number(tag, number, out)),
         Element::Bool => plain::<bool>(json).map(|is| write::number(tag, is.into(), out)),
         _ => write::element(field, tag, kind, &json.tree()?, 0, out).ok(),

@@ -31,6 +31,44 @@ pub(super) fn bytes(tag: u32, content: &[u8], out: &mut Vec<u8>) {
     out.extend_from_slice(content);
 }
 
+/// Writes a field whose length is known only afterwards. Most lengths take one byte.
+#[inline]
+pub(super) fn delimited<T>(tag: u32, out: &mut Vec<u8>, content: impl FnOnce(&mut Vec<u8>) -> T) -> T {
+    behind_room(tag, &[0], out, content)
+}
+
+/// The same where it is likely to take two, as that of an object does.
+pub(super) fn delimited_long<T>(tag: u32, out: &mut Vec<u8>, content: impl FnOnce(&mut Vec<u8>) -> T) -> T {
+    behind_room(tag, &[0; 2], out, content)
+}
+
+#[inline]
+fn behind_room<T>(tag: u32, room: &[u8], out: &mut Vec<u8>, content: impl FnOnce(&mut Vec<u8>) -> T) -> T {
+    key(tag, out);
+    let at = out.len();
+    out.extend_from_slice(room);
+    let written = content(out);
+    match (out.len() - at - room.len(), room.len()) {
+        (length @ ..0x80, 1) => out[at] = length as u8,
+        (length, _) => put_length(at, length, out),
+    }
+    written
+}
+
+/// Puts at a place how many bytes the content has that `out` ends with, and moves that to just behind.
+fn put_length(at: usize, length: usize, out: &mut Vec<u8>) {
+    let (end, start) = (out.len(), at + length.max(1).ilog2() as usize / 7 + 1);
+    if start + length != end {
+        out.resize(end.max(start + length), 0);
+        out.copy_within(end - length..end, start);
+        out.truncate(start + length);
+    }
+    for (index, byte) in out[at..start].iter_mut().enumerate() {
+        *byte = (length >> (7 * index)) as u8 | 0x80;
+    }
+    out[start - 1] &= 0x7f;
+}
+
 pub(super) fn number(tag: u32, value: i64, out: &mut Vec<u8>) {
     varint(u64::from(tag) << 3, out);
     // Negative numbers are ten bytes of two's complement.
@@ -123,11 +161,7 @@ pub(super) fn element(
         }
         // Go's zero time, null in JSON, is an empty message.
         Element::Time | Element::MicroTime if value.is_null() => {}
-        Element::Time | Element::MicroTime => {
-            let (seconds, nanos) = time::parse(text()?).map_err(|_| wrong(field))?;
-            number(1, seconds, &mut content);
-            number(2, i64::from(if kind == Element::Time { 0 } else { nanos }), &mut content);
-        }
+        Element::Time | Element::MicroTime => moment(kind, text()?, &mut content).ok_or_else(|| wrong(field))?,
         Element::Duration => number(1, time::duration_nanos(text()?).ok_or_else(|| wrong(field))?, &mut content),
         Element::IntOrString => match value {
             Value::String(text) => int_or_string(1, 0, text, &mut content),
@@ -173,6 +207,14 @@ pub(super) fn element(
     Ok(())
 }
 
+/// The fields of a `Time` or a `MicroTime`.
+pub(super) fn moment(kind: Element, text: &str, out: &mut Vec<u8>) -> Option<()> {
+    let (seconds, nanos) = time::parse(text).ok()?;
+    number(1, seconds, out);
+    number(2, i64::from(if kind == Element::Time { 0 } else { nanos }), out);
+    Some(())
+}
+
 fn int_or_string(kind: i64, int: i64, text: &str, out: &mut Vec<u8>) {
     number(1, kind, out);
     number(2, int, out);
@@ -194,6 +236,23 @@ fn schema_or(
             message(ty, value, depth + 1, &mut inner)?;
             bytes(1, &inner, out);
             Ok(())
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_length_is_the_same_whatever_room_was_left_for_it() {
+        for length in [0, 1, 127, 128, 16_383, 16_384, (1 << 21) - 1, 1 << 21] {
+            let content = Vec::from_iter((0..length).map(|at| at as u8));
+            let [mut known, mut short, mut long] = [(); 3].map(|()| b"before".to_vec());
+            bytes(2, &content, &mut known);
+            delimited(2, &mut short, |out| out.extend_from_slice(&content));
+            delimited_long(2, &mut long, |out| out.extend_from_slice(&content));
+            assert!(short == known && long == known, "{length}");
         }
     }
 }

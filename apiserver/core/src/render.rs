@@ -5,11 +5,11 @@ pub mod indent;
 mod list;
 mod rope;
 
-use api::protobuf::Transcoder;
+use api::protobuf::{Transcoder, write_envelope};
 use api::resources::Resource;
 use api::schema::{TypeId, kind_type};
 use api::status::Status;
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 use serde_json::{Map, Value, json};
 
 use crate::negotiate::{Encoding, Form, Shape};
@@ -91,29 +91,36 @@ pub fn list_metadata(revision: i64, continue_token: Option<String>, remaining: O
 }
 
 /// An object that is stored as it is served, encoded without a tree; `None` if its form needs one.
-pub fn straight(
+pub fn straight(resource: &Resource, form: Form, bytes: &[u8], revision: i64) -> Option<Bytes> {
+    let mut out = Vec::with_capacity(room(form, bytes));
+    write_straight(resource, form, (bytes, revision), &mut Transcoder::default(), &mut out).map(|()| out.into())
+}
+
+/// The bytes that are worth having ready for that, and for an event around it.
+pub fn room(form: Form, stored: &[u8]) -> usize {
+    const AROUND_BYTES: usize = 96;
+    AROUND_BYTES + if form.shape == Shape::Object { stored.len() } else { 0 }
+}
+
+/// Appends what [`straight`] gives. If that is `None` something may have been appended.
+pub fn write_straight(
     resource: &Resource,
     form: Form,
-    bytes: &[u8],
-    revision: i64,
+    (bytes, revision): (&[u8], i64),
     transcoder: &mut Transcoder,
-) -> Option<Bytes> {
-    let mut served = BytesMut::new();
-    match (form.encoding, form.shape) {
+    out: &mut Vec<u8>,
+) -> Option<()> {
+    let (api_version, kind) = match (form.encoding, form.shape) {
         (Encoding::Yaml, _) | (_, Shape::Table(_)) => return None,
-        (_, Shape::Object) => stored::write_served(bytes, revision, &mut served).ok()?,
-        (_, Shape::PartialMetadata(version)) => stored::write_metadata(bytes, revision, version, &mut served)?,
-    }
-    if form.encoding == Encoding::Json {
-        return Some(served.freeze());
-    }
-    let mut message = Vec::with_capacity(served.len());
-    transcoder.transcode(message_type(resource, form.shape)?, &served, &mut message).ok()?;
-    let (api_version, kind) = match form.shape {
-        Shape::PartialMetadata(version) => (format!("meta.k8s.io/{version}"), PARTIAL),
-        _ => (resource.api_version(), resource.kind),
+        (Encoding::Json, Shape::Object) => return stored::write_served(bytes, revision, out).ok(),
+        (Encoding::Json, Shape::PartialMetadata(version)) => {
+            return stored::write_metadata(bytes, revision, version, out);
+        }
+        (Encoding::Protobuf, Shape::Object) => (resource.api_version(), resource.kind),
+        (Encoding::Protobuf, Shape::PartialMetadata(version)) => (format!("meta.k8s.io/{version}"), PARTIAL),
     };
-    Some(api::protobuf::encode_envelope(&api_version, kind, &message).into())
+    let ty = message_type(resource, form.shape)?;
+    write_envelope(&api_version, kind, out, |out| transcoder.with_version(ty, bytes, &revision.to_string(), out).ok())
 }
 
 /// What one object is in protobuf.

@@ -14,7 +14,7 @@ use std::ops::Range;
 use crate::{meta, sparse};
 use api::cursor::Cursor;
 use api::raw::RESERVED;
-use bytes::{BufMut, Bytes, BytesMut};
+use bytes::{BufMut, Bytes};
 use memchr::memmem;
 use serde::ser::{Serialize, SerializeMap as _, Serializer};
 use serde_json::Value;
@@ -157,8 +157,7 @@ fn metadata_start(stored: &[u8]) -> Option<usize> {
 ///
 /// # Errors
 /// As [`decode`], for bytes that don't begin as an object does.
-pub fn write_served(stored: &[u8], revision: i64, out: &mut BytesMut) -> Result<(), serde_json::Error> {
-    out.reserve(stored.len() + 48);
+pub fn write_served(stored: &[u8], revision: i64, out: &mut impl BufMut) -> Result<(), serde_json::Error> {
     write_head(stored, revision, true, out).map(|rest| out.put_slice(rest))
 }
 
@@ -278,7 +277,7 @@ mod tests {
             "metadata": {"labels": {"a": "b"}, "name": "p", "resourceVersion": "7"}});
         let stored = encode(&object, "v1", "Pod", None);
         assert!(stored.starts_with(br#"{"kind":"Pod","apiVersion":"v1","metadata":{"name":"p","labels""#));
-        let mut out = BytesMut::new();
+        let mut out = Vec::new();
         write_served(&stored, 42, &mut out).expect("an object");
         let spliced: Value = serde_json::from_slice(&out).expect("valid JSON");
         assert_eq!(spliced, decode(&stored, 42).expect("valid JSON"));

@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 
-use api::protobuf::Transcoder;
 use api::resources::Resource;
 use api::status::Status;
 use apiserver_core::fieldset::LastLabels;
@@ -95,8 +94,7 @@ pub(crate) async fn get(app: &Arc<App>, call: &Call, target: &Target) -> Result<
     let found = found.ok_or_else(|| target.not_found())?;
     large::meet(found.value.len()).await?;
     if let Some(bytes) = conversion::as_served(target, &found.value)
-        && let Some(body) =
-            render::straight(target.resource, view.form, &bytes, found.revision, &mut Transcoder::default())
+        && let Some(body) = render::straight(target.resource, view.form, &bytes, found.revision)
     {
         return Ok(reply(StatusCode::OK, view.form.encoding.media_type(), body));
     }

@@ -103,8 +103,8 @@ pub(crate) async fn watch(app: &Arc<App>, call: &Call, target: &Target) -> Resul
     }
     let mut selectors = call.account.hold(0);
     selectors.grow(SELECTOR_GROWTH * call.raw_query.len().saturating_sub(QUERY_BYTES_USUAL))?;
-    let frames = match open(app.clone(), call.account.clone(), target, (options, selectors), view).await {
-        Ok(watch) => frames(watch, call.extensions.get::<Near>().is_some()),
+    let frames = match open(app.clone(), call, target, (options, selectors), view).await {
+        Ok(watch) => frames(watch),
         // A version that is still to come: kube-apiserver finds that out when the watch has begun. Told so by a code with
         // `Retry-After`, client-go would ask ten times more before it starts over. So is one that is too old.
         Err(status) if matches!(status.code(), 410 | 504) => {
@@ -126,8 +126,7 @@ pub(crate) async fn watch(app: &Arc<App>, call: &Call, target: &Target) -> Resul
     Ok(response)
 }
 
-fn frames(mut watch: Watch, is_near: bool) -> BoxStream<'static, Bytes> {
-    watch.is_near = is_near;
+fn frames(watch: Watch) -> BoxStream<'static, Bytes> {
     let is_table = matches!(watch.view.form.shape, Shape::Table(_));
     let frames = futures::stream::unfold(Box::new(watch), async |mut watch| Some((watch.next().await?, watch)));
     if is_table { columns_once(frames).boxed() } else { frames.boxed() }
@@ -135,7 +134,7 @@ fn frames(mut watch: Watch, is_near: bool) -> BoxStream<'static, Bytes> {
 
 async fn open(
     app: Arc<App>,
-    account: Account,
+    call: &Call,
     target: &Target,
     (options, selectors): (ListOptions, Held),
     view: View,
@@ -149,7 +148,7 @@ async fn open(
     let from_state = options.initial_events.unwrap_or(matches!(options.resource_version, None | Some(0)));
     let mut beginning = None;
     let sent = if from_state {
-        beginning.insert(Box::new(Beginning::read(&app, &account, target, &options, view).await?)).revision()
+        beginning.insert(Box::new(Beginning::read(&app, call, target, &options, view).await?)).revision()
     } else if let Some(version @ 1..) = options.resource_version {
         let since = app.definitions.read().since(target.resource);
         if version < since {
@@ -159,13 +158,13 @@ async fn open(
     } else {
         app.storage.revision().await.map_err(read::storage_status)?
     };
-    let source = source(&app, &account, subscribe(&app, target, &options, &prefix, sent), &prefix, sent);
+    let source = source(&app, &call.account, subscribe(&app, target, &options, &prefix, sent), &prefix, sent);
     let deadline = Instant::now() + lifetime(options.timeout_seconds, rand::random());
     let bookmark_at = next_bookmark(deadline);
     let counted = app.metrics.requests.watch(target);
     Ok(Watch {
         app,
-        account,
+        account: call.account.clone(),
         redefined,
         target: target.clone(),
         options: Arc::new(options),
@@ -175,7 +174,7 @@ async fn open(
         prefix,
         source,
         beginning,
-        is_near: false,
+        is_near: call.extensions.get::<Near>().is_some(),
         shares_frames: view.form.shape == Shape::Object && read::is_native(target.resource),
         sent,
         told: sent,

@@ -3,7 +3,6 @@
 //! Trees aren't held while the store is asked. Another thread would free them, and that costs more than reading the few
 //! again that are asked for in another form than they are stored in.
 
-use api::protobuf::Transcoder;
 use api::resources::Resource;
 use api::status::Status;
 use apiserver_core::meta;
@@ -49,7 +48,7 @@ impl Written {
     ) -> Result<Response<Body>, Status> {
         if let Self::Stored(value, revision) = &self
             && read::is_native(resource)
-            && let Some(body) = render::straight(resource, view.form, value, *revision, &mut Transcoder::default())
+            && let Some(body) = render::straight(resource, view.form, value, *revision)
         {
             return Ok(reply(code, view.form.encoding.media_type(), body));
         }

@@ -73,47 +73,40 @@ impl List {
         let name = self.resource.name;
         let damaged =
             |why| Status::internal(format!("one of the stored {name}, of revision {revision}, is no object: {why}"));
-        let mut served = Vec::new();
-        let is_spliced = match (self.view.form.encoding, self.view.form.shape) {
+        let (before, was_empty) = (self.items.len(), self.is_empty);
+        self.separate();
+        let written = match (self.view.form.encoding, self.view.form.shape) {
             (Encoding::Json, Shape::Object) => {
-                self.separate();
                 let is_typed = self.resource.custom.is_some();
                 let rest = stored::write_head(bytes, revision, is_typed, &mut self.items).map_err(damaged)?;
                 self.spliced.push((self.items.len(), bytes.slice_ref(rest)));
                 self.spliced_bytes += rest.len();
-                return Ok(());
+                Some(())
             }
-            (Encoding::Yaml, _) => false,
-            (_, Shape::Object) => {
-                served.reserve(bytes.len() + 64);
-                let rest = stored::write_head(bytes, revision, true, &mut served).map_err(damaged)?;
-                served.put_slice(rest);
-                true
+            (Encoding::Json, Shape::PartialMetadata(version)) => {
+                stored::write_metadata(bytes, revision, version, &mut self.items)
             }
-            (_, Shape::PartialMetadata(version)) => {
-                stored::write_metadata(bytes, revision, version, &mut served).is_some()
+            (Encoding::Json, Shape::Table(version)) => self.write_row(bytes, revision, version),
+            (Encoding::Protobuf, _) => {
+                let (ty, version) = (self.item_type()?, revision.to_string());
+                protobuf::write_item(&mut self.items, |out| self.transcoder.with_version(ty, bytes, &version, out).ok())
             }
-            (_, Shape::Table(version)) => self.write_row(bytes, revision, version, &mut served).is_some(),
+            (Encoding::Yaml, _) => None,
         };
-        if !is_spliced {
-            return self.push(stored::decode(bytes, revision).map_err(damaged)?);
-        }
-        self.separate();
-        if self.view.form.encoding == Encoding::Json {
-            self.items.put_slice(&served);
-        } else {
-            let mut message = Vec::with_capacity(served.len());
-            self.transcoder.transcode(self.item_type()?, &served, &mut message).map_err(Status::internal)?;
-            protobuf::list_item(&message, &mut self.items);
+        if written.is_none() {
+            self.items.truncate(before);
+            self.is_empty = was_empty;
+            self.push(stored::decode(bytes, revision).map_err(damaged)?)?;
         }
         Ok(())
     }
 
     /// The row that kubectl asks for, whose metadata is handed on: who owns what would be most of the tree.
-    fn write_row(&self, bytes: &[u8], revision: i64, version: &str, out: &mut Vec<u8>) -> Option<()> {
+    fn write_row(&mut self, bytes: &[u8], revision: i64, version: &str) -> Option<()> {
         if self.view.include != Include::Metadata {
             return None;
         }
+        let out = &mut self.items;
         serde_json::to_writer(&mut *out, &table::of_stored(self.resource, bytes, revision, self.view.now)?).ok()?;
         // Its closing brace.
         out.pop();
@@ -143,10 +136,10 @@ impl List {
                 return Err(Status::not_acceptable("the list is too large as YAML; ask for JSON, or for pages"));
             }
             Encoding::Yaml => self.items.put_slice(api::yaml::to_string(&vec![item].into()).as_bytes()),
-            Encoding::Protobuf => protobuf::list_item(
-                &protobuf::encode(self.item_type()?, &item).map_err(Status::internal)?,
-                &mut self.items,
-            ),
+            Encoding::Protobuf => {
+                let message = protobuf::encode(self.item_type()?, &item).map_err(Status::internal)?;
+                protobuf::write_item(&mut self.items, |out| out.put_slice(&message));
+            }
         }
         Ok(())
     }

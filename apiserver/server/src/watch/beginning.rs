@@ -5,21 +5,21 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use api::protobuf::Transcoder;
 use api::status::Status;
 use apiserver_core::options::ListOptions;
 use apiserver_core::render::View;
 use bytes::Bytes;
 use tokio_util::task::AbortOnDropHandle;
 
-use super::frames::{bookmark, frame, straight};
+use super::frames::{bookmark, frame, joined, straight};
 use crate::app::App;
 use crate::conversion::Shown;
 use crate::held::{Account, Held};
+use crate::http::Call;
 use crate::read::{self, Pages, selects};
 use crate::router::Target;
 use crate::storage::Stored;
-use crate::{conversion, large};
+use crate::{conversion, large, websocket};
 
 /// What a page is to take.
 const PAGE_BYTES: usize = 1 << 20;
@@ -44,6 +44,8 @@ struct Rest {
     view: View,
     /// Whether a bookmark is to stand behind the last event.
     is_marked: bool,
+    /// Whether several events may come as one piece: a WebSocket has a message for each.
+    may_join: bool,
     /// Whether a page may be read before it is needed: not the larger ones of a selector, nor by who waits for a webhook.
     may_read_ahead: bool,
     /// Of such a page.
@@ -57,7 +59,7 @@ impl Beginning {
     /// 429 if the user has no room for it.
     pub(super) async fn read(
         app: &Arc<App>,
-        account: &Account,
+        call: &Call,
         target: &Target,
         options: &ListOptions,
         view: View,
@@ -67,13 +69,14 @@ impl Beginning {
         let options = ListOptions { limit: 0, continue_token: None, ..options.clone() };
         let rest = Rest {
             app: app.clone(),
-            account: account.clone(),
+            account: call.account.clone(),
             pages: Pages::in_turn(target, &options, page_bytes).await?,
             view,
             // Also for who didn't ask for these events in so many words.
             is_marked: options.bookmarks,
+            may_join: websocket::asked(call).is_none(),
             may_read_ahead: !selects(&options) && !conversion::has_webhook(target),
-            ahead: account.hold(0),
+            ahead: call.account.hold(0),
         };
         let mut first = Box::new(rest).encode_page().await?;
         first.held.grow_alone(0)?;
@@ -84,7 +87,7 @@ impl Beginning {
         self.revision
     }
 
-    /// The next event; `None` behind the last.
+    /// The next events; `None` behind the last.
     pub(super) async fn next(&mut self) -> Result<Option<Bytes>, Status> {
         loop {
             if let Some(rest) = self.rest.take_if(|rest| self.frames.is_empty() || rest.account.has_room_to_spare()) {
@@ -110,9 +113,10 @@ impl Rest {
             self.pages.read_ahead(&self.app);
         }
         let (target, view) = (&self.pages.target, self.view);
-        let (mut frames, mut transcoder) = (VecDeque::new(), Transcoder::default());
-        let straight = |item: &Stored| straight(target, view, "ADDED", &item.value, item.revision, &mut transcoder);
-        for shown in conversion::straight_or_decoded(&self.app, target, &items, straight).await? {
+        let (mut frames, left) =
+            if self.may_join { joined(target, view, &items) } else { (VecDeque::new(), &items[..]) };
+        let straight = |item: &Stored| straight(target, view, "ADDED", item);
+        for shown in conversion::straight_or_decoded(&self.app, target, left, straight).await? {
             frames.push_back(match shown {
                 Shown::Straight(frame) => frame,
                 Shown::Decoded(object) => frame(target.resource, view, "ADDED", object)?,

@@ -1,15 +1,15 @@
 //! What a watch sends: an event a frame, as a line of JSON or as protobuf behind its length.
 
+use std::collections::VecDeque;
 use std::task::{Poll, ready};
 
-use api::protobuf::Transcoder;
+use api::protobuf::{Transcoder, write_event};
 use api::resources::Resource;
 use api::status::Status;
 use apiserver_core::negotiate::{Encoding, Form, Shape};
 use apiserver_core::render::{self, View};
-use apiserver_core::stored;
 use apiserver_core::table::Include;
-use bytes::{BufMut, Bytes, BytesMut};
+use bytes::{BufMut, Bytes};
 use futures::stream::BoxStream;
 use futures::{Stream, StreamExt as _};
 use serde_json::{Value, json};
@@ -17,9 +17,12 @@ use serde_json::{Value, json};
 use crate::app::unix_now;
 use crate::conversion;
 use crate::router::Target;
+use crate::storage::Stored;
 
 /// No more events are added to a piece of so many bytes: a record of TLS is full then.
 const GATHERED_BYTES: usize = 16 << 10;
+/// What a watch begins with is written into pieces of about so many.
+const JOINED_BYTES: usize = 4 * GATHERED_BYTES;
 
 /// Events that are there together leave together: each piece of a body costs both ends more than copying an event does.
 pub(super) fn gathered(frames: BoxStream<'static, Bytes>) -> impl Stream<Item = Bytes> {
@@ -42,43 +45,69 @@ pub(super) fn gathered(frames: BoxStream<'static, Bytes>) -> impl Stream<Item = 
 }
 
 /// The frame of stored bytes without a tree of them; `None` if it needs one.
-pub(super) fn straight(
-    target: &Target,
-    view: View,
-    kind: &str,
-    bytes: &Bytes,
-    revision: i64,
-    transcoder: &mut Transcoder,
-) -> Option<Bytes> {
+pub(super) fn straight(target: &Target, view: View, kind: &str, found: &Stored) -> Option<Bytes> {
+    let (served, mut out) =
+        (serving(target, view)(&found.value)?, Vec::with_capacity(render::room(view.form, &found.value)));
+    write_straight(target.resource, view, kind, (&served, found.revision), &mut Transcoder::default(), &mut out)?;
+    Some(tight(out))
+}
+
+/// The frames that add objects, many to a piece, as far as they need no tree; and the objects that are left.
+pub(super) fn joined<'a>(target: &Target, view: View, mut items: &'a [Stored]) -> (VecDeque<Bytes>, &'a [Stored]) {
+    let (serving, mut transcoder) = (serving(target, view), Transcoder::default());
+    let (mut pieces, mut piece) = (VecDeque::new(), Vec::new());
+    while let [item, rest @ ..] = items
+        && let Some(served) = serving(&item.value)
+    {
+        if !piece.is_empty() && piece.len() + render::room(view.form, &served) > JOINED_BYTES {
+            pieces.push_back(tight(std::mem::replace(&mut piece, Vec::with_capacity(JOINED_BYTES))));
+        }
+        if write_straight(target.resource, view, "ADDED", (&served, item.revision), &mut transcoder, &mut piece)
+            .is_none()
+        {
+            break;
+        }
+        items = rest;
+    }
+    pieces.extend((!piece.is_empty()).then(|| tight(piece)));
+    (pieces, items)
+}
+
+/// What gives the bytes that a frame can be made of.
+fn serving(target: &Target, view: View) -> impl Fn(&Bytes) -> Option<Bytes> {
     // Only a webhook could change metadata. The garbage collector watches that of everything, in JSON, and is to need none.
     let is_as_stored = matches!(view.form.shape, Shape::PartialMetadata(_))
         && (view.form.encoding == Encoding::Json || !conversion::has_webhook(target));
-    let served = if is_as_stored { bytes.clone() } else { conversion::as_served(target, bytes)? };
-    if view.is_plain() {
-        let mut out = begin_frame(kind, served.len());
-        stored::write_served(&served, revision, &mut out).ok()?;
-        return Some(end_frame(out));
-    }
-    let object = render::straight(target.resource, view.form, &served, revision, transcoder)?;
-    if view.form.encoding == Encoding::Protobuf {
-        return Some(api::protobuf::watch_frame(kind, &object).into());
-    }
-    let mut out = begin_frame(kind, object.len());
-    out.put_slice(&object);
-    Some(end_frame(out))
+    let served = conversion::serving(target);
+    move |bytes| if is_as_stored { Some(bytes.clone()) } else { served(bytes) }
 }
 
-fn begin_frame(kind: &str, size: usize) -> BytesMut {
-    let mut out = BytesMut::with_capacity(size + 96);
-    out.put_slice(b"{\"type\":\"");
-    out.put_slice(kind.as_bytes());
-    out.put_slice(b"\",\"object\":");
-    out
+/// Appends a whole frame or nothing.
+fn write_straight(
+    resource: &Resource,
+    view: View,
+    kind: &str,
+    served: (&[u8], i64),
+    transcoder: &mut Transcoder,
+    out: &mut Vec<u8>,
+) -> Option<()> {
+    let before = out.len();
+    let mut object = |out: &mut Vec<u8>| render::write_straight(resource, view.form, served, transcoder, out);
+    let written = if view.form.encoding == Encoding::Protobuf {
+        write_event(kind, out, object)
+    } else {
+        [r#"{"type":""#, kind, r#"","object":"#].iter().for_each(|part| out.put_slice(part.as_bytes()));
+        object(out).map(|()| out.put_slice(b"}\n"))
+    };
+    if written.is_none() {
+        out.truncate(before);
+    }
+    written
 }
 
-fn end_frame(mut out: BytesMut) -> Bytes {
-    out.put_slice(b"}\n");
-    out.freeze()
+/// Without room to spare, which nobody would count.
+fn tight(frames: Vec<u8>) -> Bytes {
+    frames.into_boxed_slice().into()
 }
 
 /// Errors are a Status, whatever shape objects take.
@@ -95,8 +124,9 @@ pub(super) fn frame(resource: &Resource, view: View, kind: &str, object: Value) 
         out.push('\n');
         return Ok(out.into());
     }
-    let raw = render::protobuf(&object)?;
-    Ok(api::protobuf::watch_frame(kind, &raw).into())
+    let (raw, mut out) = (render::protobuf(&object)?, Vec::new());
+    write_event(kind, &mut out, |out| out.put_slice(&raw));
+    Ok(tight(out))
 }
 
 pub(super) fn bookmark(resource: &Resource, mut view: View, revision: i64, initial_end: bool) -> Result<Bytes, Status> {

@@ -2,7 +2,6 @@
 
 use std::sync::OnceLock;
 
-use api::protobuf::Transcoder;
 use api::status::Status;
 use apiserver_core::negotiate::Encoding;
 use apiserver_core::render::View;
@@ -98,7 +97,7 @@ impl Watch {
 }
 
 async fn own_frame(app: &App, target: &Target, view: View, kind: &str, found: &Stored) -> Result<Bytes, Status> {
-    match straight(target, view, kind, &found.value, found.revision, &mut Transcoder::default()) {
+    match straight(target, view, kind, found) {
         Some(frame) => Ok(frame),
         None => frame(target.resource, view, kind, conversion::decode(app, target, found).await?),
     }
