@@ -1,11 +1,13 @@
 //! Lists, read and encoded page by page. In JSON and without a limit each page is sent while the next one is read; all
 //! others begin with what is known only at their end, and wait as the bytes that will be sent, which count against their user.
+//! Of these a few pages are written side by side, as far as he has turns free.
 //!
 //! Invariant: all pages are of one revision. If one can't be read, or isn't taken in time, the answer breaks off: it doesn't end early.
 //! A slow reader of JSON holds two pages, however long the list is.
 
 mod writer;
 
+use std::collections::VecDeque;
 use std::sync::Arc;
 use std::task::{Poll, ready};
 
@@ -19,7 +21,8 @@ use http_body::Frame;
 use http_body_util::{BodyExt as _, StreamBody};
 use parking_lot::Mutex;
 use serde_json::Value;
-use tokio::sync::mpsc;
+use tokio::sync::{OwnedSemaphorePermit, mpsc};
+use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
 use self::writer::Writer;
@@ -32,6 +35,8 @@ use crate::{conversion, large, read};
 
 /// A page of a store in this process, which costs little to ask: less of it leaves the processor's cache on its way.
 const NEAR_PAGE_BYTES: usize = 2 << 20;
+/// Pages that are written side by side: so many keep up with the one thread that reads them.
+const FORKS_MAX: usize = 3;
 
 /// `None` says that the list is complete. If its sender goes without saying so, for whatever reason, the answer breaks off.
 type Piece = Option<Rope>;
@@ -58,20 +63,59 @@ struct Listing {
     pages: Pages,
     writer: Writer,
     is_streamed: bool,
+    account: Account,
+    /// Pages that are being written, in their order. There are none behind the last.
+    forks: VecDeque<JoinHandle<Result<Forked, Status>>>,
+}
+
+/// A page that another thread has written.
+struct Forked {
+    writer: Writer,
+    page: Rope,
+    /// Bounds such pages until they are counted.
+    _turn: OwnedSemaphorePermit,
 }
 
 impl Listing {
-    /// What is to be sent of the next page.
+    /// Reads a page. Gives what is to be sent of it, or of earlier ones; with the last, all that is left.
     async fn next(&mut self) -> Result<Rope, Status> {
         let mut items = self.pages.next(&self.app).await?.unwrap_or_default();
         self.writer.list.order(&mut items, |item| &item.value[..]);
-        // Who waits for a webhook gives up his turn, which is what bounds such pages.
-        if !self.is_streamed && !conversion::has_webhook(&self.pages.target) {
+        // Turns are what bounds such pages, and nobody may keep one while he waits for his client or a webhook.
+        let may_go_ahead = !self.is_streamed && !conversion::has_webhook(&self.pages.target) && !self.pages.is_done();
+        if may_go_ahead {
             self.pages.read_ahead(&self.app);
         }
-        let (target, served) = (&self.pages.target, conversion::serving(&self.pages.target));
-        let shown = conversion::straight_or_decoded(&self.app, target, &items, |item| served(&item.value)).await?;
-        self.writer.page(&items, shown, &self.app.hub.stretches)
+        let shown = {
+            let (target, served) = (&self.pages.target, conversion::serving(&self.pages.target));
+            conversion::straight_or_decoded(&self.app, target, &items, |item| served(&item.value)).await?
+        };
+        if may_go_ahead
+            && let Some(mut writer) = self.writer.fork()
+            && let Some(turn) = self.account.free_turns(1)
+        {
+            let hub = self.app.hub.clone();
+            let write =
+                move || writer.page(&items, shown, &hub.stretches).map(|page| Forked { writer, page, _turn: turn });
+            self.forks.push_back(tokio::task::spawn_blocking(write));
+            return self.join(FORKS_MAX - 1).await;
+        }
+        let mut pages = self.join(0).await?;
+        pages.append(self.writer.page(&items, shown, &self.app.hub.stretches)?);
+        Ok(pages)
+    }
+
+    /// Waits for the oldest forks, until so many are left.
+    async fn join(&mut self, left: usize) -> Result<Rope, Status> {
+        let mut pages = Rope::default();
+        while self.forks.len() > left
+            && let Some(fork) = self.forks.pop_front()
+        {
+            let forked = fork.await.map_err(Status::internal)??;
+            self.writer.join(&forked.writer);
+            pages.append(forked.page);
+        }
+        Ok(pages)
     }
 }
 
@@ -112,7 +156,8 @@ pub(crate) async fn list(app: &Arc<App>, call: &Call, target: &Target) -> Result
     let pages = Pages::in_turn(target, &options, page_bytes).await?;
     let is_zipped = accepts_gzip(&call.headers);
     let writer = Writer::new(target.resource, view, is_zipped);
-    let mut listing = Listing { app: app.clone(), pages, writer, is_streamed };
+    let mut listing =
+        Listing { app: app.clone(), pages, writer, is_streamed, account: call.account.clone(), forks: VecDeque::new() };
     let (mut pieces, mut held) = (Vec::new(), call.account.hold(0));
     while !listing.pages.is_done() && (listing.writer.is_short() || !is_streamed) {
         let page = listing.next().await.inspect_err(note)?;

@@ -78,6 +78,12 @@ impl Gzip {
         part.blocks
     }
 
+    /// Takes all parts that another took, behind its own.
+    pub fn append(&mut self, other: &Self) {
+        self.bytes += other.bytes;
+        self.of_rest.combine(&other.of_rest);
+    }
+
     /// What it ends with.
     pub fn end(mut self, tail: &[u8]) -> Bytes {
         self.of_rest.update(tail);

@@ -46,6 +46,12 @@ impl List {
         }
     }
 
+    /// One for items that follow some of this one's, and are then given to [`List::push_taken`]. YAML, which is bounded as a whole, has none.
+    pub fn sequel(&self) -> Option<Self> {
+        (!self.is_empty && self.view.form.encoding != Encoding::Yaml)
+            .then(|| Self { is_empty: false, ..Self::new(self.resource, self.view) })
+    }
+
     /// Bytes of the items that weren't taken yet.
     pub fn pending(&self) -> usize {
         self.items.len() + self.spliced_bytes

@@ -26,17 +26,34 @@ pub(super) struct Writer {
     marks: Vec<Option<Mark>>,
     /// What stands behind the items, once the head is made.
     tail: Bytes,
+    /// Whether it writes for another, behind what that has.
+    is_fork: bool,
 }
 
 impl Writer {
     pub(super) fn new(resource: &'static Resource, view: View, is_zipped: bool) -> Self {
         let (list, gzip) = (List::new(resource, view), is_zipped.then(Gzip::default));
-        Self { list, form: view.form, gzip, marks: Vec::new(), tail: Bytes::new() }
+        Self { list, form: view.form, gzip, marks: Vec::new(), tail: Bytes::new(), is_fork: false }
+    }
+
+    /// One that writes a later page meanwhile, if this one holds nothing back.
+    pub(super) fn fork(&self) -> Option<Self> {
+        let (list, gzip) =
+            (self.list.sequel().filter(|_| !self.is_short())?, self.gzip.as_ref().map(|_| Gzip::default()));
+        Some(Self { list, form: self.form, gzip, marks: Vec::new(), tail: Bytes::new(), is_fork: true })
+    }
+
+    /// Takes what a fork wrote for its own next page.
+    pub(super) fn join(&mut self, fork: &Self) {
+        self.list.push_taken(fork.list.bytes());
+        if let Some((own, forked)) = self.gzip.as_mut().zip(fork.gzip.as_ref()) {
+            own.append(forked);
+        }
     }
 
     /// Whether it isn't worth zipping so far. Then `list` has all its items.
     pub(super) fn is_short(&self) -> bool {
-        self.list.bytes() < GZIP_BYTES_MIN
+        !self.is_fork && self.list.bytes() < GZIP_BYTES_MIN
     }
 
     /// What is to be sent of objects, which are shown so.
@@ -52,7 +69,7 @@ impl Writer {
             if at < next {
                 continue;
             }
-            let setting = Setting { form: self.form, is_first: self.list.bytes() == 0 };
+            let setting = Setting { form: self.form, is_first: !self.is_fork && self.list.bytes() == 0 };
             if let Some((zipped, count)) = marks[at].as_ref().and_then(|_| kept.lock().find(setting, &marks[at..])) {
                 page.append(self.take(kept));
                 self.list.push_taken(zipped.text_bytes());
@@ -85,7 +102,7 @@ impl Writer {
 
     /// The items that `list` holds. No stretch is kept that alone would be a short list.
     fn take(&mut self, kept: &Mutex<Stretches>) -> Rope {
-        let setting = Setting { form: self.form, is_first: self.list.bytes() == self.list.pending() };
+        let setting = Setting { form: self.form, is_first: !self.is_fork && self.list.bytes() == self.list.pending() };
         let (text, marks) = (self.list.take(), self.marks.drain(..).collect::<Option<Box<[Mark]>>>());
         let Some(gzip) = self.gzip.as_mut().filter(|_| text.bytes() > 0) else { return text };
         let zipped = gzip.zip(text);
@@ -139,7 +156,12 @@ mod tests {
         let nothing = Mutex::new(Stretches::new(0));
         let pages = maps.chunks(page).flat_map(|items| {
             let shown = items.iter().map(|item| Shown::Straight(item.value.clone())).collect();
-            writer.page(items, shown, kept.unwrap_or(&nothing)).expect("objects")
+            // Some pages of a zipped list are written by forks, and none of what it is held against.
+            let mut fork = writer.fork().filter(|_| kept.is_some() && items[0].revision % 3 != 1);
+            let page =
+                fork.as_mut().unwrap_or(&mut writer).page(items, shown, kept.unwrap_or(&nothing)).expect("objects");
+            fork.iter().for_each(|fork| writer.join(fork));
+            page
         });
         let pieces = Vec::from_iter(pages);
         let head = writer.head(json!({})).expect("a head");
