@@ -134,7 +134,7 @@ fn of_type(ty: TypeId, map: &mut Map<String, Value>) {
         "io.k8s.api.autoscaling.v1" if ty.name() == "HorizontalPodAutoscalerSpec" => set(map, "minReplicas", 1),
         "io.k8s.api.autoscaling.v2" => rare::autoscaling(ty.name(), map),
         "io.k8s.api.flowcontrol.v1" => rare::flowcontrol(ty.name(), map),
-        "io.k8s.api.resource.v1" => rare::devices(ty.name(), map),
+        "io.k8s.api.resource.v1" | "io.k8s.api.resource.v1alpha3" => rare::devices(ty.name(), map),
         _ if ty.name() == "ServiceReference" => set(map, "port", 443),
         _ if package.starts_with("io.k8s.api.admissionregistration.") => admission(ty.name(), map),
         _ => {}

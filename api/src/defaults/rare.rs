@@ -59,6 +59,7 @@ pub(super) fn devices(name: &str, map: &mut Map<String, Value>) {
                 set_number(map, "count", 1);
             }
         }
+        "ResourcePoolStatusRequestSpec" => set(map, "limit", 100),
         "DeviceToleration" => set(map, "operator", "Equal"),
         _ => {}
     }

@@ -42,7 +42,7 @@ fn folder() -> PathBuf {
 
 #[test]
 fn objects_are_completed_and_refused_alike() {
-    compare("variations", &["ServiceAccount", "TaintNodesByCondition"], 220, variations::answers);
+    compare("variations", &["ServiceAccount", "TaintNodesByCondition"], 223, variations::answers);
 }
 
 #[test]

@@ -167,8 +167,12 @@ impl Causes {
     }
 
     pub(super) fn not_negative(&mut self, field: impl Display, number: Option<i64>) {
-        if let Some(number) = number.filter(|number| *number < 0) {
-            self.invalid(field, &number.into(), "must be greater than or equal to 0");
+        self.at_least(field, number, 0);
+    }
+
+    pub(super) fn at_least(&mut self, field: impl Display, number: Option<i64>, least: i64) {
+        if let Some(number) = number.filter(|number| *number < least) {
+            self.invalid(field, &number.into(), &format!("must be greater than or equal to {least}"));
         }
     }
 

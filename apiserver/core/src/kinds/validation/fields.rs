@@ -363,7 +363,8 @@ const BUDGETS: &[Line] = &[
 ];
 
 const RUNTIMES: &[Line] = &[
-    ("RuntimeClass", "handler", Always(names::dns1123_label)),
+    ("RuntimeClass", "handler", Must("")),
+    ("RuntimeClass", "handler", Text(names::dns1123_label)),
     ("Scheduling", "nodeSelector", Labels),
     ("Scheduling", "", Whole(placement::of_runtime)),
     ("Overhead", "", Whole(super::resources::overhead)),

@@ -8,7 +8,7 @@ use serde_json::Value;
 
 use super::causes::{Causes, Place};
 use super::rules::Line;
-use super::rules::Rule::{Must, One, Text, Whole, Within};
+use super::rules::Rule::{Filled, Must, One, Text, Whole, Within};
 use crate::meta::{items, text};
 
 pub(super) const LINES: &[Line] = &[
@@ -34,13 +34,13 @@ pub(super) const LINES: &[Line] = &[
     ("NonResourcePolicyRule", "nonResourceURLs", Must("nonResourceURLs must contain at least one value")),
     ("NonResourcePolicyRule", "", Whole(urls)),
     ("NonResourcePolicyRule", "", Whole(verbs)),
-    ("PriorityLevelConfigurationSpec", "type", One(&["Exempt", "Limited"])),
+    ("PriorityLevelConfigurationSpec", "type", Filled(&["Exempt", "Limited"])),
     ("PriorityLevelConfigurationSpec", "", Whole(level)),
     ("LimitedPriorityLevelConfiguration", "lendablePercent", Within(0, 100)),
     ("LimitedPriorityLevelConfiguration", "", Whole(shares)),
     ("ExemptPriorityLevelConfiguration", "lendablePercent", Within(0, 100)),
     ("ExemptPriorityLevelConfiguration", "", Whole(shares)),
-    ("LimitResponse", "type", One(&["Queue", "Reject"])),
+    ("LimitResponse", "type", Filled(&["Queue", "Reject"])),
     ("LimitResponse", "", Whole(response)),
     ("QueuingConfiguration", "", Whole(queues)),
 ];

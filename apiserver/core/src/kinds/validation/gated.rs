@@ -1,17 +1,17 @@
 //! Kinds that Kubernetes 1.36 serves only behind feature gates.
 //!
-//! Source: what the API's reference says of their fields; for those that 1.34 has, its answers.
+//! Source: what the API's reference says of their fields and what their types declare; for those that 1.34 has, its answers.
 
 use std::collections::HashSet;
 
 use api::names;
 use serde_json::Value;
 
-use super::Seen;
 use super::causes::{Causes, Place};
 use super::rules::Line;
-use super::rules::Rule::{Always, Must, Of, Text, Whole, Within};
-use crate::meta::{items, text};
+use super::rules::Rule::{Always, Bytes, Least, Most, Must, NotNegative, Of, Text, Whole, Within};
+use super::{Seen, volume};
+use crate::meta::{has_condition, items, text};
 
 const TEMPLATES_MAX: usize = 8;
 
@@ -23,49 +23,102 @@ pub(super) const GANGS: &[Line] = &[
     ("TypedLocalObjectReference", "kind", Text(names::path_segment)),
     ("TypedLocalObjectReference", "name", Must("")),
     ("TypedLocalObjectReference", "name", Text(names::path_segment)),
-    ("PodGroupTemplate", "name", Always(names::dns1123_label)),
+    ("PodGroupTemplate", "name", Must("")),
+    ("PodGroupTemplate", "name", Text(names::dns1123_label)),
     ("PodGroupTemplate", "disruptionMode", Of(&["Pod", "PodGroup"])),
     ("PodGroupTemplate", "", Whole(group)),
     ("PodGroupSpec", "disruptionMode", Of(&["Pod", "PodGroup"])),
     ("PodGroupSpec", "", Whole(group)),
     ("GangSchedulingPolicy", "minCount", Must("")),
-    ("GangSchedulingPolicy", "minCount", Within(1, i32::MAX as i64)),
+    ("GangSchedulingPolicy", "minCount", Least(1)),
+    ("PodGroupTemplateReference", "", Whole(|of, place, causes| one_of(of, &["workload"], place, causes))),
     ("PodGroupResourceClaim", "name", Always(names::dns1123_label)),
     (
         "PodGroupResourceClaim",
         "",
-        Whole(|claim, place, causes| one_of(claim, ["resourceClaimName", "resourceClaimTemplateName"], place, causes)),
+        Whole(|claim, place, causes| one_of(claim, &["resourceClaimName", "resourceClaimTemplateName"], place, causes)),
     ),
     ("PodGroupSchedulingConstraints", "", Whole(|all, place, causes| named(all, "topology", 1, place, causes))),
-    ("TopologyConstraint", "key", Always(names::qualified_name)),
-    ("WorkloadPodGroupTemplateReference", "workloadName", Always(names::dns1123_subdomain)),
-    ("WorkloadPodGroupTemplateReference", "podGroupTemplateName", Always(names::dns1123_label)),
+    ("TopologyConstraint", "key", Must("")),
+    ("TopologyConstraint", "key", Text(names::qualified_name)),
+    ("WorkloadPodGroupTemplateReference", "workloadName", Must("")),
+    ("WorkloadPodGroupTemplateReference", "workloadName", Text(names::dns1123_subdomain)),
+    ("WorkloadPodGroupTemplateReference", "podGroupTemplateName", Must("")),
+    ("WorkloadPodGroupTemplateReference", "podGroupTemplateName", Text(names::dns1123_label)),
 ];
 
 pub(super) const POOLS: &[Line] = &[
-    ("ResourcePoolStatusRequestSpec", "driver", Always(names::dns1123_subdomain)),
-    ("ResourcePoolStatusRequestSpec", "", Whole(|spec, place, causes| selection(spec, "poolName", place, causes))),
+    ("ResourcePoolStatusRequestSpec", "", Whole(pool)),
     ("ResourcePoolStatusRequestSpec", "limit", Within(1, 1000)),
+    ("ResourcePoolStatusRequestStatus", "poolCount", NotNegative),
+    ("ResourcePoolStatusRequestStatus", "pools", Most(1000)),
+    ("ResourcePoolStatusRequestStatus", "conditions", Most(10)),
+    ("PoolStatus", "", Whole(pool)),
+    ("PoolStatus", "poolName", Must("")),
+    ("PoolStatus", "generation", Must("")),
+    ("PoolStatus", "generation", NotNegative),
+    ("PoolStatus", "resourceSliceCount", Least(1)),
+    ("PoolStatus", "totalDevices", NotNegative),
+    ("PoolStatus", "allocatedDevices", NotNegative),
+    ("PoolStatus", "availableDevices", NotNegative),
+    ("PoolStatus", "unavailableDevices", NotNegative),
+    ("PoolStatus", "nodeName", Text(names::dns1123_subdomain)),
+    ("PoolStatus", "validationError", Bytes(256)),
 ];
 
-/// A driver and a pool, if they are named at all.
-fn selection(of: &Value, pool: &str, place: &Place<'_>, causes: &mut Causes) {
-    for field in ["driver", pool].into_iter().filter(|field| of[field] == "") {
-        causes.required(place.field(field), "");
+/// A driver, and a pool of its if one is named.
+fn pool(of: &Value, place: &Place<'_>, causes: &mut Causes) {
+    match text(of, "/driver") {
+        "" => causes.required(place.field("driver"), ""),
+        name => causes.invalid_text(place.field("driver"), name, volume::driver(name)),
     }
-    if let Some(name) = of[pool].as_str() {
-        super::slices::pool_name(name, &place.field(pool), causes);
+    match of["poolName"].as_str() {
+        Some("") => causes.invalid(place.field("poolName"), &of["poolName"], "segment 0: must not be empty"),
+        name => super::slices::pool_name(name.unwrap_or(""), &place.field("poolName"), causes),
+    }
+}
+
+/// A question about pools is answered once.
+pub(super) fn answer(old: &Value, status: &Value, causes: &mut Causes) {
+    if !old["status"].is_null() && old["status"] != *status {
+        causes.invalid_part("status", "field is immutable");
+    } else if !status.is_null() && status["poolCount"].is_null() {
+        causes.required("status.poolCount", "");
+    }
+}
+
+/// A migration keeps the version that it began at, and has one end, which stays.
+pub(super) fn migration(old: &Value, new: &Value, causes: &mut Causes) {
+    const VERSION: &str = "status.resourceVersion";
+    let [was, is] = [old, new].map(|migration| text(migration, "/status/resourceVersion"));
+    if !was.is_empty() && was != is {
+        causes.invalid(VERSION, &is.into(), "field is immutable");
+    } else if !is.is_empty() && is.parse::<u64>().is_err() {
+        causes.invalid(VERSION, &is.into(), "must be a resource version");
+    }
+    if ["Running", "Succeeded", "Failed"].into_iter().filter(|state| has_condition(new, state)).count() > 1 {
+        causes.invalid_part("status.conditions", "only one of Running, Succeeded and Failed may be true");
+    }
+    for end in ["Succeeded", "Failed"].into_iter().filter(|end| has_condition(old, end) && !has_condition(new, end)) {
+        causes.invalid_part("status.conditions", &format!("{end} condition cannot be set to false once it is true"));
     }
 }
 
 fn group(spec: &Value, place: &Place<'_>, causes: &mut Causes) {
-    one_of(&spec["schedulingPolicy"], ["basic", "gang"], &place.field("schedulingPolicy"), causes);
+    one_of(&spec["schedulingPolicy"], &["basic", "gang"], &place.field("schedulingPolicy"), causes);
     named(spec, "resourceClaims", usize::MAX, place, causes);
 }
 
-fn one_of(part: &Value, [one, other]: [&str; 2], place: &Place<'_>, causes: &mut Causes) {
-    if part[one].is_null() == part[other].is_null() {
-        causes.invalid_part(place, &format!("must specify exactly one of: `{one}`, `{other}`"));
+fn one_of(part: &Value, members: &[&str], place: &Place<'_>, causes: &mut Causes) {
+    let (set, all) = (Vec::from_iter(members.iter().copied().filter(|one| !part[one].is_null())), members.join("`, `"));
+    match set.len() {
+        0 => causes.invalid(place, &"".into(), &format!("must specify one of: `{all}`")),
+        1 => {}
+        _ => causes.invalid(
+            place,
+            &format!("{{{}}}", set.join(", ")).into(),
+            &format!("must specify exactly one of: `{all}`"),
+        ),
     }
 }
 

@@ -43,8 +43,9 @@ pub(super) fn autoscaler(spec: &Value, place: &Place<'_>, causes: &mut Causes) {
         let why = "must specify at least one Object or External metric to support scaling to zero replicas";
         causes.forbidden(place.field("metrics"), why);
     }
-    if most < 1 {
-        causes.invalid(place.field("maxReplicas"), &most.into(), "must be greater than 0");
+    match most {
+        0 => causes.required(place.field("maxReplicas"), "must be set and greater than 0"),
+        _ => causes.at_least(place.field("maxReplicas"), Some(most), 1),
     }
     if least.is_some_and(|least| least > most) {
         let why = "must be greater than or equal to `minReplicas`";

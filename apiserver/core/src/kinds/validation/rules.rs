@@ -34,6 +34,8 @@ pub(super) enum Rule {
     Always(fn(&str) -> Vec<String>),
     /// A number within both.
     Within(i64, i64),
+    /// A number from this on.
+    Least(i64),
     /// The number of a port, unless 0.
     Port,
     /// The number or the name of a port.
@@ -155,6 +157,7 @@ fn one_value(rule: Rule, value: Option<&Value>, may_be_empty: bool, place: &Plac
         Rule::Text(objections) if is_set => causes.invalid_text(place, text, objections(text)),
         Rule::Always(objections) => causes.invalid_text(place, text, objections(text)),
         Rule::Within(least, most) => within(place, number, least, most, causes),
+        Rule::Least(least) => causes.at_least(place, number, least),
         Rule::Port => within(place, number.filter(|number| *number != 0), 1, 65535, causes),
         Rule::OptionalPort if value.is_none_or(Value::is_null) => {}
         Rule::PortOrName | Rule::OptionalPort => port_or_name(place, value, causes),

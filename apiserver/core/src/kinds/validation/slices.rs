@@ -26,6 +26,7 @@ pub(super) const LINES: &[Line] = &[
     ("DeviceTaintSelector", "driver", Text(volume::driver)),
     ("DeviceTaintSelector", "device", Text(names::dns1123_label)),
     ("DeviceTaintSelector", "", Whole(tainted)),
+    ("DeviceTaintRuleStatus", "conditions", Most(8)),
     ("ResourceSliceSpec", "sharedCounters", Most(8)),
     ("Device", "taints", Most(16)),
     ("Device", "consumesCounters", Most(2)),

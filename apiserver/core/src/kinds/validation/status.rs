@@ -33,6 +33,7 @@ pub(super) fn check(resource: &Resource, part: Part, old: &Value, new: &Value, c
             causes.invalid("status.collisionCount", &now.into(), "cannot be decremented");
         }
     }
+    by_type(resource, status, causes);
     match (resource.group, resource.name) {
         ("", "pods") => pod_status::check(old, new, causes),
         ("", "nodes") => {
@@ -50,7 +51,6 @@ pub(super) fn check(resource: &Resource, part: Part, old: &Value, new: &Value, c
         }
         ("batch", "jobs") => super::job_status::check(old, new, causes),
         ("", "services") | ("networking.k8s.io", "ingresses") => balancer(new, causes),
-        ("policy", _) => conditions(status, &Place::OBJECT.field("status"), causes),
         ("", "resourcequotas") => quota::amounts(status, &Place::OBJECT.field("status"), causes),
         ("", "persistentvolumeclaims") => storage::claim_status(status, causes),
         ("", "namespaces") => {
@@ -65,32 +65,42 @@ pub(super) fn check(resource: &Resource, part: Part, old: &Value, new: &Value, c
         }
         ("storage.k8s.io", "volumeattachments") => drivers::attachment_status(status, causes),
         (crate::kinds::CERTIFICATES, "certificatesigningrequests") => certificate::status(part, old, new, causes),
-        (crate::kinds::CERTIFICATES, "podcertificaterequests") => {
-            conditions(status, &Place::OBJECT.field("status"), causes);
-            pod_certificate::outcome(old, status, causes);
-        }
-        ("admissionregistration.k8s.io", _) => {
-            conditions(status, &Place::OBJECT.field("status"), causes);
-            for (index, warning) in items(status, "/typeChecking/expressionWarnings").iter().enumerate() {
-                let said = [("fieldRef", text(warning, "/fieldRef").trim()), ("warning", text(warning, "/warning"))];
-                for (field, _) in said.into_iter().filter(|(_, said)| said.is_empty()) {
-                    causes.required(format_args!("status.typeChecking.expressionWarnings[{index}].{field}"), "");
-                }
-            }
-        }
+        (crate::kinds::CERTIFICATES, "podcertificaterequests") => pod_certificate::outcome(old, status, causes),
+        ("admissionregistration.k8s.io", _) => type_warnings(status, causes),
         (crate::fairness::schema::GROUP, _) => typed(status, causes),
         ("internal.apiserver.k8s.io", _) => gated::versions(status, causes),
         (crate::aggregation::GROUP, _) => super::aggregation::status(status, causes),
-        ("resource.k8s.io", "devicetaintrules") => conditions(status, &Place::OBJECT.field("status"), causes),
-        ("resource.k8s.io", "resourceclaims") => {
-            if let Some(Element::Ref(ty)) =
-                resource.ty.and_then(|ty| ty.field("status")).map(|field| field.shape.element())
-            {
-                rules::check(ty, status, &Place::OBJECT.field("status"), causes);
-            }
-            devices::status(old, new, causes);
-        }
+        ("resource.k8s.io", "resourceclaims") => devices::status(old, new, causes),
+        ("resource.k8s.io", "resourcepoolstatusrequests") => gated::answer(old, status, causes),
+        ("storagemigration.k8s.io", _) => gated::migration(old, new, causes),
         _ => {}
+    }
+}
+
+/// What the newer kinds have in common: the usual conditions, and of devices the rules of their types.
+fn by_type(resource: &Resource, status: &Value, causes: &mut Causes) {
+    let Some(Element::Ref(ty)) = resource.ty.and_then(|ty| ty.field("status")).map(|field| field.shape.element())
+    else {
+        return;
+    };
+    let place = Place::OBJECT.field("status");
+    let are_usual = matches!(ty.field("conditions").map(|field| field.shape.element()), Some(Element::Ref(one)) if one.name() == "Condition");
+    // Kubernetes takes any of these two.
+    if are_usual && !matches!(resource.kind, "Service" | "ServiceCIDR") {
+        conditions(status, &place, causes);
+    }
+    if resource.group == "resource.k8s.io" {
+        rules::check(ty, status, &place, causes);
+    }
+}
+
+/// What was found in a policy's expressions says what and where.
+fn type_warnings(status: &Value, causes: &mut Causes) {
+    for (index, warning) in items(status, "/typeChecking/expressionWarnings").iter().enumerate() {
+        let said = [("fieldRef", text(warning, "/fieldRef").trim()), ("warning", text(warning, "/warning"))];
+        for (field, _) in said.into_iter().filter(|(_, said)| said.is_empty()) {
+            causes.required(format_args!("status.typeChecking.expressionWarnings[{index}].{field}"), "");
+        }
     }
 }
 

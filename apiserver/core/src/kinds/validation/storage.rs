@@ -331,17 +331,6 @@ pub(super) fn class(class: &Value, _: &Place<'_>, causes: &mut Causes) {
     }
 }
 
-pub(super) fn class_update(old: &Value, new: &Value, causes: &mut Causes) {
-    for field in ["parameters", "provisioner", "reclaimPolicy"] {
-        if old[field] != new[field] {
-            causes.forbidden(field, &format!("updates to {field} are forbidden."));
-        }
-    }
-    if old["volumeBindingMode"] != new["volumeBindingMode"] {
-        causes.invalid("volumeBindingMode", &new["volumeBindingMode"], "field is immutable");
-    }
-}
-
 /// Objections to a class of volumes; none at all may be asked for.
 pub(super) fn class_or_none(name: &str) -> Vec<String> {
     if name.is_empty() { Vec::new() } else { names::dns1123_subdomain(name) }

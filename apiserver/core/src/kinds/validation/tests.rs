@@ -1,5 +1,6 @@
 //! What is refused, as clients are told: each cause's field, reason and message.
 
+mod declared;
 mod gated;
 mod known;
 mod networking;
@@ -287,8 +288,8 @@ fn policies_make_sense() {
         "RuntimeClass",
         json!({"handler": ""}),
         expect![[r#"
-        handler: Invalid value: "": a lowercase RFC 1123 label must consist of lower case alphanumeric characters or '-', and must start and end with an alphanumeric character (e.g. 'my-name',  or '123-abc', regex used for validation is '[a-z0-9]([-a-z0-9]*[a-z0-9])?') (Invalid)
-    "#]],
+            handler: Required value (Required)
+        "#]],
     );
     check(
         "Lease",

@@ -9,8 +9,8 @@ fn a_group_has_one_policy_and_keeps_it() {
         "PodGroup",
         gang(-1),
         expect![[r#"
-        spec.schedulingPolicy.gang.minCount: Invalid value: -1: must be between 1 and 2147483647, inclusive (Invalid)
-    "#]],
+            spec.schedulingPolicy.gang.minCount: Invalid value: -1: must be greater than or equal to 1 (Invalid)
+        "#]],
     );
     check_update(
         "PodGroup",
@@ -26,9 +26,9 @@ fn a_group_has_one_policy_and_keeps_it() {
         "Workload",
         json!({"spec": {"podGroupTemplates": templates}}),
         expect![[r#"
-        spec.podGroupTemplates[1]: Duplicate value: "a" (Duplicate)
-        spec.podGroupTemplates[1].schedulingPolicy: Invalid value: must specify exactly one of: `basic`, `gang` (Invalid)
-    "#]],
+            spec.podGroupTemplates[1]: Duplicate value: "a" (Duplicate)
+            spec.podGroupTemplates[1].schedulingPolicy: Invalid value: "": must specify one of: `basic`, `gang` (Invalid)
+        "#]],
     );
 }
 
@@ -161,5 +161,54 @@ fn what_a_pod_tells_its_signer_is_under_a_domain() {
     let notes = json!({"a.io/B": "", "bare": ""});
     let source = json!({"signerName": "a.io/b", "keyType": "ED25519", "keyPath": "k", "userAnnotations": notes});
     let volume = json!({"name": "v", "projected": {"sources": [{"podCertificate": source}]}});
-    check("Pod", json!({"spec": {"containers": [{"name": "c", "image": "i"}], "volumes": [volume]}}), expect![[""]]);
+    check(
+        "Pod",
+        json!({"spec": {"containers": [{"name": "c", "image": "i"}], "volumes": [volume]}}),
+        expect![[r#"
+        spec.volumes[0].projected.sources[0].podCertificate.userAnnotations: Invalid value: "bare": must be a domain-prefixed key (such as "acme.io/foo") (Invalid)
+    "#]],
+    );
+}
+
+#[test]
+fn a_question_about_pools_is_answered_once() {
+    let answered = |count: i32| json!({"spec": {"driver": "a.io"}, "status": {"poolCount": count}});
+    check_update(
+        "ResourcePoolStatusRequest",
+        json!({"spec": {"driver": "a.io"}}),
+        Part::Status,
+        answered(0),
+        expect!["fine"],
+    );
+    check_update(
+        "ResourcePoolStatusRequest",
+        answered(0),
+        Part::Status,
+        answered(1),
+        expect![[r#"
+        status: Invalid value: field is immutable (Invalid)
+    "#]],
+    );
+}
+
+#[test]
+fn a_migration_ends_once() {
+    let at = |version: &str, states: &[&str]| {
+        let holds =
+            |state| json!({"type": state, "status": "True", "reason": "So", "lastTransitionTime": moment().now});
+        let status = json!({"resourceVersion": version, "conditions": Vec::from_iter(states.iter().map(holds))});
+        json!({"spec": {"resource": {"resource": "pods"}}, "status": status})
+    };
+    let check = |old, new, expected| check_update("StorageVersionMigration", old, Part::Status, new, expected);
+    check(at("7", &["Running"]), at("7", &["Succeeded"]), expect!["fine"]);
+    check(
+        at("7", &["Succeeded"]),
+        at("8", &["Running", "Failed", "Failed"]),
+        expect![[r#"
+        status.conditions[2].type: Duplicate value: "Failed" (Duplicate)
+        status.resourceVersion: Invalid value: "8": field is immutable (Invalid)
+        status.conditions: Invalid value: only one of Running, Succeeded and Failed may be true (Invalid)
+        status.conditions: Invalid value: Succeeded condition cannot be set to false once it is true (Invalid)
+    "#]],
+    );
 }

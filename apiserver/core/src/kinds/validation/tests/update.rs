@@ -268,9 +268,9 @@ fn storage_stays_where_it_is() {
         Part::Main,
         change,
         expect![[r#"
-            parameters: Forbidden: updates to parameters are forbidden. (Forbidden)
-            provisioner: Forbidden: updates to provisioner are forbidden. (Forbidden)
-            reclaimPolicy: Forbidden: updates to reclaimPolicy are forbidden. (Forbidden)
+            parameters: Invalid value: null: field is immutable (Invalid)
+            provisioner: Invalid value: "b": field is immutable (Invalid)
+            reclaimPolicy: Invalid value: "Retain": field is immutable (Invalid)
             volumeBindingMode: Invalid value: "WaitForFirstConsumer": field is immutable (Invalid)
         "#]],
     );
