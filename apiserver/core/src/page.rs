@@ -34,9 +34,11 @@ impl Continue {
         if plain["v"] != "meta.k8s.io/v1" {
             return Err(invalid("server does not recognize this encoded version"));
         }
-        let revision = plain["rv"].as_i64().ok_or_else(|| invalid("incorrect encoded start resourceVersion"))?;
+        let revision = plain["rv"].as_i64().filter(|revision| *revision != 0);
+        let revision = revision.ok_or_else(|| invalid("incorrect encoded start resourceVersion"))?;
         let start = plain["start"].as_str().filter(|s| !s.is_empty());
-        let start = start.ok_or_else(|| invalid("encoded start key empty"))?.to_owned();
+        let start = start.ok_or_else(|| invalid("encoded start key empty"))?;
+        let start = start.strip_prefix('/').unwrap_or(start).to_owned();
         // The start is joined to the list's prefix: it must not climb out of it.
         if start.starts_with('/') || start.split('/').any(|part| part == "..") {
             return Err(invalid(&format!("invalid start key {start:?}")));
@@ -70,8 +72,11 @@ mod tests {
     fn tokens_round_trip_and_foreign_ones_are_refused() {
         let token = Continue { revision: 7, start: "ns/name\0".into() };
         assert_eq!(Continue::decode(&token.encode()).ok(), Some(token));
-        let climbing = Continue { revision: 7, start: "../x".into() };
-        assert!(Continue::decode(&climbing.encode()).is_err());
+        let start = |revision, start: &str| {
+            Some(Continue::decode(&Continue { revision, start: start.into() }.encode()).ok()?.start)
+        };
+        assert_eq!(start(7, "/x").as_deref(), Some("x"));
+        assert_eq!([start(7, "../x"), start(7, "//x"), start(0, "x")], [None, None, None]);
         assert!(Continue::decode("not base64!").is_err());
         assert!(Continue::decode("e30").is_err());
     }
