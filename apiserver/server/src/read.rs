@@ -41,7 +41,7 @@ pub(crate) fn storage_status(error: StorageError) -> Status {
         StorageError::Unavailable(why) => {
             Status::service_unavailable(format!("the store can't be reached: {why}")).retry_after(1)
         }
-        StorageError::Other(why) => Status::internal(why),
+        StorageError::Full(why) | StorageError::Other(why) => Status::internal(why),
     }
 }
 

@@ -25,6 +25,9 @@ pub(crate) enum StorageError {
     /// The store refuses so large a request.
     #[error("the object is too large for the store")]
     TooLarge,
+    /// The store has reached its quota, and takes deletions alone.
+    #[error("store: {0}")]
+    Full(String),
     /// It could not be read again.
     #[error("{0}")]
     Unreadable(String),
@@ -42,11 +45,7 @@ pub(crate) enum StorageError {
 impl StorageError {
     /// Whether a write was refused for what it puts into the store, so that a deletion wouldn't be.
     pub(crate) fn is_of_content(&self) -> bool {
-        match self {
-            Self::TooLarge | Self::Unreadable(_) => true,
-            Self::Other(why) => why.contains("database space exceeded"),
-            _ => false,
-        }
+        matches!(self, Self::TooLarge | Self::Full(_) | Self::Unreadable(_))
     }
 }
 
@@ -62,6 +61,8 @@ impl From<EtcdError> for StorageError {
             StorageError::Future
         } else if message.contains("request is too large") || message.contains("received message larger than max") {
             StorageError::TooLarge
+        } else if message.contains("database space exceeded") {
+            StorageError::Full(message.to_owned())
         } else if message.contains("decoded message length too large") {
             // Said by the client, as soon as it has read the length.
             StorageError::Excessive
