@@ -10,6 +10,7 @@ use kube::api::WatchEvent;
 use serde_json::{Value, json};
 
 use crate::cluster::Cluster;
+use crate::frames::events;
 use crate::wire::{MAPS, call, post};
 
 const JSON: &str = "application/json";
@@ -28,6 +29,49 @@ fn list(cluster: &Cluster, media: &str, encoding: &str) -> Value {
     match media {
         JSON => serde_json::from_slice(&body).expect("JSON"),
         _ => api::protobuf::decode_object(&body).expect("protobuf"),
+    }
+}
+
+/// The objects that an informer begins with.
+fn informed(cluster: &Cluster, media: &str) -> Vec<Value> {
+    let query = "watch=1&sendInitialEvents=true&resourceVersionMatch=NotOlderThan&allowWatchBookmarks=true";
+    let request = Request::get(format!("{MAPS}?{query}&timeoutSeconds=120")).header("accept", media);
+    let request = request.body(kube::client::Body::empty()).expect("a request");
+    let mut body = cluster.runtime.block_on(cluster.client().send(request)).expect("an answer").into_body();
+    let mut told: Vec<Value> = Vec::new();
+    while told.pop_if(|event| event["type"] == "BOOKMARK").is_none() {
+        // Within one process no event is cut in two.
+        let piece = cluster.runtime.block_on(body.frame()).expect("a bookmark before the end").expect("a piece");
+        let piece = piece.into_data().expect("data");
+        match media {
+            JSON => told.extend(
+                serde_json::Deserializer::from_slice(&piece).into_iter::<Value>().map(|event| event.expect("JSON")),
+            ),
+            _ => told.extend(events(&piece)),
+        }
+    }
+    told.iter_mut().map(|event| event["object"].take()).collect()
+}
+
+/// 24 MB: more pages than are written side by side.
+#[test]
+fn many_pages_come_whole_and_in_order() {
+    let cluster = Cluster::start();
+    let gist = |map: &Value| json!([map["metadata"]["name"], map["metadata"]["resourceVersion"], map["data"]]);
+    let made = Vec::from_iter((0..1200).map(|number| {
+        let name = format!("m{number:04}");
+        gist(&post(&cluster, MAPS, &json!({"metadata": {"name": name}, "data": {"a": name.repeat(4000)}})).1)
+    }));
+    for media in [JSON, PROTOBUF] {
+        // The second time that it is zipped, stretches of it are kept.
+        for encoding in ["identity", "gzip", "gzip"] {
+            let list = list(&cluster, media, encoding);
+            assert!(
+                Vec::from_iter(list["items"].as_array().expect("items").iter().map(gist)) == made,
+                "{media}, {encoding}"
+            );
+        }
+        assert!(Vec::from_iter(informed(&cluster, media).iter().map(gist)) == made, "{media}, watched");
     }
 }
 

@@ -15,6 +15,7 @@ mod elsewhere;
 mod eviction;
 mod faults;
 mod forwarded;
+mod frames;
 mod gated;
 mod identity;
 mod impersonation;

@@ -5,9 +5,10 @@ use std::sync::LazyLock;
 
 use http::HeaderMap;
 use http::response::Parts;
-use prost::Message as _;
 use regex::Regex;
-use serde_json::{Value, json};
+use serde_json::Value;
+
+use crate::frames::events;
 
 /// Lines such as `code 201` and `/spec/replicas = 1`.
 pub(super) type Facts = BTreeSet<String>;
@@ -79,27 +80,6 @@ impl Answer {
         };
         facts.into_iter().map(steady).collect()
     }
-}
-
-#[derive(prost::Message)]
-struct WatchEvent {
-    #[prost(string, tag = "1")]
-    kind: String,
-    #[prost(message, tag = "2")]
-    object: Option<Vec<u8>>,
-}
-
-/// The frames of a watch in protobuf, each behind its length.
-fn events(mut bytes: &[u8]) -> Vec<Value> {
-    let mut events = Vec::new();
-    while let Some((length, rest)) = bytes.split_first_chunk() {
-        let frame;
-        (frame, bytes) = rest.split_at(u32::from_be_bytes(*length) as usize);
-        let event = WatchEvent::decode(frame).expect("an event");
-        let object = api::protobuf::decode_object(&event.object.expect("an object")).expect("an envelope");
-        events.push(json!({"type": event.kind, "object": object}));
-    }
-    events
 }
 
 fn note(value: &Value, place: &str, is_wanted: &dyn Fn(&str) -> bool, facts: &mut Vec<String>) {
