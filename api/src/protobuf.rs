@@ -15,7 +15,7 @@ mod read;
 mod transcode;
 mod write;
 
-pub use transcode::{Transcoder, transcode};
+pub use transcode::Transcoder;
 
 use serde_json::Value;
 

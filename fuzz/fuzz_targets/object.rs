@@ -3,7 +3,7 @@
 
 use api::decode::{Validation, json, yaml};
 use api::gvk::GroupVersionKind;
-use api::protobuf;
+use api::protobuf::{self, Transcoder};
 use api::schema::{TypeId, kind_type};
 use fuzz::{choose, same};
 use libfuzzer_sys::fuzz_target;
@@ -21,8 +21,7 @@ fuzz_target!(|bytes: &[u8]| {
     let Some((which, rest)) = choose(bytes) else { return };
     let ty = type_of(rest, which);
     // J2: a store may hold anything.
-    let _ = ty.map(|ty| protobuf::transcode(ty, rest, &mut Vec::new()));
-    let _ = ty.map(|ty| protobuf::Transcoder::default().with_version(ty, rest, "1", &mut Vec::new()));
+    let _ = ty.map(|ty| Transcoder::default().transcode(ty, rest, "1", &mut Vec::new()));
     let decode = if which == usize::from(b'y') { yaml } else { json };
     let Ok(decoded) = decode(rest, ty, Validation::Warn) else { return };
     let text = serde_json::to_vec(&decoded.object).expect("a tree has a text");
@@ -31,12 +30,17 @@ fuzz_target!(|bytes: &[u8]| {
     assert_eq!(api::cursor::Cursor::new(&text).skip(), Some(&text[..]), "J1");
     // With a tree or without, its protobuf says the same.
     let Some((ty, Ok(encoded))) = ty.map(|ty| (ty, protobuf::encode(ty, &decoded.object))) else { return };
-    let mut transcoded = Vec::new();
-    protobuf::transcode(ty, &text, &mut transcoded).expect("what can be encoded can be transcoded");
+    let metadata = &decoded.object["metadata"];
+    if ty.field("metadata").is_some() && !metadata.is_object() {
+        return;
+    }
+    let (version, mut transcoded) = (metadata["resourceVersion"].as_str().unwrap_or(""), Vec::new());
+    let written = Transcoder::default().transcode(ty, &text, version, &mut transcoded);
+    written.expect("what can be encoded can be transcoded");
     same(&protobuf::decode(ty, &transcoded).ok(), &protobuf::decode(ty, &encoded).ok(), "a message");
-    let mut transcoder = protobuf::Transcoder::default();
+    let mut transcoder = Transcoder::default();
     for before in [rest, &text] {
-        let (_, mut behind) = (transcoder.transcode(ty, before, &mut Vec::new()), Vec::new());
-        assert!(transcoder.transcode(ty, &text, &mut behind).is_ok() && behind == transcoded, "T1");
+        let (_, mut behind) = (transcoder.transcode(ty, before, version, &mut Vec::new()), Vec::new());
+        assert!(transcoder.transcode(ty, &text, version, &mut behind).is_ok() && behind == transcoded, "T1");
     }
 });

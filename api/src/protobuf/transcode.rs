@@ -29,14 +29,6 @@ const RETRY_EVERY: u8 = 8;
 /// The tag of `resourceVersion` in `ObjectMeta`.
 const VERSION: u32 = 6;
 
-/// Appends the message of a stored object's JSON. It decodes to what that of [`super::encode`] does.
-///
-/// # Errors
-/// If the text is no object of the type.
-pub fn transcode(ty: TypeId, json: &[u8], out: &mut Vec<u8>) -> Result<(), ProtobufError> {
-    Transcoder::default().transcode(ty, json, out)
-}
-
 /// Transcodes the objects of a list, one after the other. It keeps 128 parts of them at most, of up to 16 KiB in JSON.
 #[derive(Debug, Default)]
 pub struct Transcoder {
@@ -71,47 +63,17 @@ impl Place {
 }
 
 impl Transcoder {
-    /// As [`transcode`].
+    /// Appends the message of a stored object's JSON, with a resourceVersion in its `ObjectMeta`. It decodes to what that of
+    /// [`super::encode`] does. Of a type that is metadata alone no more is read.
     ///
     /// # Errors
-    /// As there.
-    pub fn transcode(&mut self, ty: TypeId, json: &[u8], out: &mut Vec<u8>) -> Result<(), ProtobufError> {
-        self.read(ty, json, |this, json| this.message(ty, Place(0), json, out))
-    }
-
-    /// The same of an object that is stored without its resourceVersion. Of a type that is metadata alone no more is read.
-    ///
-    /// # Errors
-    /// Also if it has no metadata. Something may have been appended.
-    pub fn with_version(
+    /// If the text is no object of the type, or lacks its `ObjectMeta`. Something may have been appended.
+    pub fn transcode(
         &mut self,
         ty: TypeId,
         json: &[u8],
         version: &str,
         out: &mut Vec<u8>,
-    ) -> Result<(), ProtobufError> {
-        let (is_partial, mut has_metadata) = (ty.wire().len() == 1, false);
-        self.read(ty, json, |this, json| {
-            let end = json.members(|name, json| match ty.wired(name) {
-                Some((&Field { name: "metadata", shape: Shape::One(Element::Ref(metadata)), tag, .. }, _)) => {
-                    delimited_long(tag, out, |out| {
-                        let written = this.message(metadata, Place(0).below(tag), json, out);
-                        written.map(|()| write::bytes(VERSION, version.as_bytes(), out))
-                    })?;
-                    has_metadata = true;
-                    (!is_partial).then_some(())
-                }
-                _ => this.member(ty, name, Place(0), json, out),
-            });
-            (has_metadata && (is_partial || end.is_some())).then_some(())
-        })
-    }
-
-    fn read(
-        &mut self,
-        ty: TypeId,
-        json: &[u8],
-        walk: impl FnOnce(&mut Self, &mut Cursor<'_>) -> Option<()>,
     ) -> Result<(), ProtobufError> {
         // Checked once, and not string by string.
         str::from_utf8(json).map_err(|_| ProtobufError::Utf8)?;
@@ -119,8 +81,28 @@ impl Transcoder {
             self.parts.resize_with(1 << SLOT_BITS, Part::default);
         }
         let mut cursor = Cursor::new(json);
-        let written = walk(self, &mut cursor);
+        let written = self.object(ty, version, &mut cursor, out);
         written.ok_or_else(|| ProtobufError::Value(format!("{} (at byte {})", ty.name(), json.len() - cursor.left())))
+    }
+
+    fn object(&mut self, ty: TypeId, version: &str, json: &mut Cursor<'_>, out: &mut Vec<u8>) -> Option<()> {
+        let (tag, metadata) = match ty.wired(b"metadata").map(|(field, _)| (field.tag, field.shape)) {
+            Some((tag, Shape::One(Element::Ref(inner)))) if inner.name() == "ObjectMeta" => (tag, inner),
+            _ => return self.message(ty, Place(0), json, out),
+        };
+        let (is_partial, mut has_metadata) = (ty.wire().len() == 1, false);
+        let end = json.members(|name, json| {
+            if name != b"metadata" {
+                return self.member(ty, name, Place(0), json, out);
+            }
+            delimited_long(tag, out, |out| {
+                let written = self.message(metadata, Place(0).below(tag), json, out);
+                written.map(|()| write::bytes(VERSION, version.as_bytes(), out))
+            })?;
+            has_metadata = true;
+            (!is_partial).then_some(())
+        });
+        (has_metadata && (is_partial || end.is_some())).then_some(())
     }
 
     fn message(&mut self, ty: TypeId, place: Place, json: &mut Cursor<'_>, out: &mut Vec<u8>) -> Option<()> {
@@ -232,7 +214,7 @@ mod tests {
             json!({"command": command, "args": args, "livenessProbe": probe, "startupProbe": probe})
         });
         prop::collection::vec(container, 0..20)
-            .prop_map(|all| json!({"spec": {"containers": all, "initContainers": all}}))
+            .prop_map(|all| json!({"metadata": {}, "spec": {"containers": all, "initContainers": all}}))
     }
 
     proptest! {
@@ -241,10 +223,10 @@ mod tests {
         fn an_object_is_written_alike_whatever_came_before(pods in prop::collection::vec((pod(), 1..3), 1..4)) {
             let (ty, mut transcoder) = (kind_type("", "v1", "Pod").expect("a kind"), Transcoder::default());
             for json in pods.into_iter().flat_map(|(pod, times)| vec![pod.to_string().into_bytes(); times as usize]) {
-                prop_assert!(transcoder.transcode(ty, &json[..json.len() / 2], &mut Vec::new()).is_err());
+                prop_assert!(transcoder.transcode(ty, &json[..json.len() / 2], "1", &mut Vec::new()).is_err());
                 let (mut alone, mut behind) = (Vec::new(), Vec::new());
-                transcode(ty, &json, &mut alone)?;
-                transcoder.transcode(ty, &json, &mut behind)?;
+                Transcoder::default().transcode(ty, &json, "1", &mut alone)?;
+                transcoder.transcode(ty, &json, "1", &mut behind)?;
                 prop_assert!(alone == behind);
             }
         }

@@ -112,7 +112,7 @@ fn check(golden: &Golden) -> Result<(), String> {
     if (envelope.api_version.as_str(), envelope.kind.as_str()) != (api_version.as_str(), kind.as_str()) {
         return Err(format!("the envelope says {} {}", envelope.api_version, envelope.kind));
     }
-    let from_pb = protobuf::decode(ty, envelope.raw).map_err(|e| format!("protobuf: {e}"))?;
+    let mut from_pb = protobuf::decode(ty, envelope.raw).map_err(|e| format!("protobuf: {e}"))?;
     let mut bare = from_json.clone();
     if !kind.is_empty()
         && let Some(map) = bare.as_object_mut()
@@ -124,7 +124,11 @@ fn check(golden: &Golden) -> Result<(), String> {
         return Err(format!("protobuf and json differ: {}", difference("", &bare, &from_pb)));
     }
     let mut transcoded = Vec::new();
-    protobuf::transcode(ty, &golden.json, &mut transcoded).map_err(|e| format!("transcoding: {e}"))?;
+    let written = protobuf::Transcoder::default().transcode(ty, &golden.json, "7", &mut transcoded);
+    written.map_err(|e| format!("transcoding: {e}"))?;
+    if from_pb["metadata"]["uid"].is_string() {
+        from_pb["metadata"]["resourceVersion"] = "7".into();
+    }
     let transcoded = protobuf::decode(ty, &transcoded).map_err(|e| format!("transcoded: {e}"))?;
     if !same(&transcoded, &from_pb) {
         return Err(format!("transcoding differs: {}", difference("", &from_pb, &transcoded)));

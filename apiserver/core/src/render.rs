@@ -120,7 +120,7 @@ pub fn write_straight(
         (Encoding::Protobuf, Shape::PartialMetadata(version)) => (format!("meta.k8s.io/{version}"), PARTIAL),
     };
     let ty = message_type(resource, form.shape)?;
-    write_envelope(&api_version, kind, out, |out| transcoder.with_version(ty, bytes, &revision.to_string(), out).ok())
+    write_envelope(&api_version, kind, out, |out| transcoder.transcode(ty, bytes, &revision.to_string(), out).ok())
 }
 
 /// What one object is in protobuf.

@@ -95,7 +95,7 @@ impl List {
             (Encoding::Json, Shape::Table(version)) => self.write_row(bytes, revision, version),
             (Encoding::Protobuf, _) => {
                 let (ty, version) = (self.item_type()?, revision.to_string());
-                protobuf::write_item(&mut self.items, |out| self.transcoder.with_version(ty, bytes, &version, out).ok())
+                protobuf::write_item(&mut self.items, |out| self.transcoder.transcode(ty, bytes, &version, out).ok())
             }
             (Encoding::Yaml, _) => None,
         };
