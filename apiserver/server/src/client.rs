@@ -62,6 +62,11 @@ pub enum StartError {
     /// The store doesn't answer.
     #[error("{0}")]
     Store(String),
+    /// The store takes writes, and doesn't tell of them.
+    #[error(
+        "the store's watch hasn't told of this server's writes within {STORE_WAIT:?}; see that nothing between them holds streams back"
+    )]
+    Unwatched,
     /// The first objects can't be made.
     #[error("creating the first objects: {0}")]
     Bootstrap(String),
@@ -109,7 +114,7 @@ async fn start_server(config: Config, leaving: CancellationToken) -> Result<Apis
     storage.recent.clear(revision);
     tokio::spawn(hub.clone().feed(storage.clone(), ended.clone()));
     tokio::spawn(compact::run(storage.clone(), hub.clone(), config.compact_every, shutdown.clone()));
-    let follower = Follower { storage: storage.clone(), hub: hub.clone(), shutdown: ended.clone() };
+    let follower = Follower::new(storage.clone(), hub.clone(), ended.clone());
     let unread = |error: StorageError| StartError::Store(error.to_string());
     let access = match config.authorization {
         Authorization::AlwaysAllow => None,
@@ -118,10 +123,11 @@ async fn start_server(config: Config, leaving: CancellationToken) -> Result<Apis
     let definitions = Definitions::follow(follower.clone()).await.map_err(unread)?;
     let aggregation = Aggregation::follow(follower.clone()).await.map_err(unread)?;
     let seats = Seats::follow(config.requests_max, follower.clone()).await.map_err(unread)?;
-    let known = Known::follow(follower).await.map_err(unread)?;
+    let known = Known::follow(follower.clone()).await.map_err(unread)?;
     let gate = Gate { tokens, certificates, access, known, plugins, definitions, aggregation, seats, audit };
     let app = Arc::new(App::new(config, address, storage, hub, gate, [leaving, shutdown]));
     let upkeep = bootstrap::run(&app).await.map_err(|e: Status| StartError::Bootstrap(e.to_string()))?;
+    tokio::time::timeout(STORE_WAIT, follower.catch_up()).await.map_err(|_| StartError::Unwatched)?;
     tokio::spawn(definitions::look_after(app.clone()));
     tokio::spawn(aggregation::look_after(app.clone()));
     tokio::spawn(certificates::look_after(app.clone(), files));

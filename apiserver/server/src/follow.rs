@@ -4,6 +4,7 @@
 //!   F1  A copy is shown only when it holds everything that was there, and follows in the order of revisions.
 //!   F2  If changes were missed, the old copy stays until a new one is complete. Its other kinds go on meanwhile: an object that
 //!       can't be read keeps a new one from ever being so.
+//!   F3  The first request is judged by copies that have what the server wrote at its start, such as the roles that it restored.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,7 +15,9 @@ use futures::FutureExt as _;
 use futures::future::select_all;
 use parking_lot::RwLock;
 use tokio::sync::SetOnce;
+use tokio::task::coop::unconstrained;
 use tokio_util::sync::CancellationToken;
+use tokio_util::task::task_tracker::{TaskTracker, TaskTrackerToken};
 
 use crate::hub::{Change, Hub, Next, Start, Subscription};
 use crate::storage::{Storage, StorageError};
@@ -36,9 +39,13 @@ pub(crate) struct Seen<'a> {
 /// What follows kinds.
 #[derive(Clone)]
 pub(crate) struct Follower {
-    pub(crate) storage: Storage,
-    pub(crate) hub: Arc<Hub>,
-    pub(crate) shutdown: CancellationToken,
+    storage: Storage,
+    hub: Arc<Hub>,
+    shutdown: CancellationToken,
+    /// Cancelled when the hub has handed on what was written at the start.
+    starting: CancellationToken,
+    /// The copies that may not have taken that in yet.
+    behind: TaskTracker,
 }
 
 type Subscriptions = Vec<(&'static Resource, Subscription)>;
@@ -61,7 +68,36 @@ fn show_change<T>(state: &mut T, take: fn(&mut T, &Seen<'_>), resource: &'static
     show(state, take, resource, (&change.key, change.revision, before, now));
 }
 
+/// Shows the changes that the hub has handed on already; `false` if some were missed, which the subscription will say again.
+fn show_waiting<T>(state: &mut T, take: fn(&mut T, &Seen<'_>), subscriptions: &mut Subscriptions) -> bool {
+    let mut is_whole = true;
+    for (resource, subscription) in subscriptions {
+        // A task that has used up its budget wouldn't be told that a topic is closed.
+        while let Some(next) = unconstrained(subscription.next()).now_or_never() {
+            let Next::Change(change) = next else {
+                is_whole = false;
+                break;
+            };
+            show_change(state, take, resource, &change);
+        }
+    }
+    is_whole
+}
+
 impl Follower {
+    pub(crate) fn new(storage: Storage, hub: Arc<Hub>, shutdown: CancellationToken) -> Self {
+        Self { storage, hub, shutdown, starting: CancellationToken::new(), behind: TaskTracker::new() }
+    }
+
+    /// Ends the start (F3): waits until the copies of [`Follower::follow`] have all that this server has written.
+    pub(crate) async fn catch_up(self) {
+        // Not the store's revision: that also grows by keys of which the hub never hears.
+        self.hub.reach(self.storage.last_written()).await;
+        self.starting.cancel();
+        self.behind.close();
+        self.behind.wait().await;
+    }
+
     /// Makes a copy of what `take` keeps of some kinds, complete when this returns, and keeps it until shutdown.
     pub(crate) async fn follow<T: Default + Send + Sync + 'static>(
         self,
@@ -70,7 +106,8 @@ impl Follower {
     ) -> Result<Arc<RwLock<T>>, StorageError> {
         let (state, subscriptions) = self.list(&kinds, take).await?;
         let copy = Arc::new(RwLock::new(state));
-        tokio::spawn(self.keep(copy.clone(), kinds, subscriptions, take));
+        let behind = self.behind.token();
+        tokio::spawn(self.keep(copy.clone(), kinds, subscriptions, take, Some(behind)));
         Ok(copy)
     }
 
@@ -87,7 +124,7 @@ impl Follower {
             let copy = Arc::new(RwLock::new(state));
             // Nobody else sets it.
             let _ = set.set(copy.clone());
-            self.keep(copy, kinds, subscriptions, take).await;
+            self.keep(copy, kinds, subscriptions, take, None).await;
         });
         later
     }
@@ -171,10 +208,21 @@ impl Follower {
         kinds: Vec<&'static Resource>,
         mut subscriptions: Subscriptions,
         take: fn(&mut T, &Seen<'_>),
+        mut behind: Option<TaskTrackerToken>,
     ) {
         // Should `take` panic, the server ends rather than judge by what was.
         let _vital = self.shutdown.clone().drop_guard();
-        while self.shutdown.run_until_cancelled(until_a_gap(&copy, &mut subscriptions, take)).await.is_some() {
+        loop {
+            tokio::select! {
+                () = self.shutdown.cancelled() => return,
+                () = self.starting.cancelled(), if behind.is_some() => {
+                    if show_waiting(&mut *copy.write(), take, &mut subscriptions) {
+                        behind = None;
+                        continue;
+                    }
+                }
+                () = until_a_gap(&copy, &mut subscriptions, take) => {}
+            }
             let others = async {
                 loop {
                     until_a_gap(&copy, &mut subscriptions, take).await;
@@ -187,11 +235,7 @@ impl Follower {
             let Some((mut state, anew)) = listed else { return };
             subscriptions = anew;
             // The old copy may have had these: none is taken back.
-            for (resource, subscription) in &mut subscriptions {
-                while let Some(Next::Change(change)) = subscription.next().now_or_never() {
-                    show_change(&mut state, take, resource, &change);
-                }
-            }
+            show_waiting(&mut state, take, &mut subscriptions);
             *copy.write() = state;
         }
     }

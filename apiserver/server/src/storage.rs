@@ -21,6 +21,7 @@ mod transaction;
 mod watches;
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::Duration;
 
 use apiserver_core::fence::Fence;
@@ -136,6 +137,7 @@ pub(crate) struct Storage {
     pub(crate) recent: Arc<Recent>,
     now: Arc<Shared>,
     probes: Arc<Shared>,
+    last_written: Arc<AtomicI64>,
     /// The store, if it is a member in this process.
     member: Option<MemberCalls>,
     /// What takes transactions without HTTP.
@@ -155,6 +157,7 @@ impl Storage {
             recent: Arc::new(Recent::new()),
             now: Arc::default(),
             probes: Arc::default(),
+            last_written: Arc::default(),
             member,
             txn,
             vault,
@@ -229,6 +232,11 @@ impl Storage {
     /// The store's current revision.
     pub(crate) async fn revision(&self) -> Result<i64, StorageError> {
         self.confirm(0).await
+    }
+
+    /// The highest revision of a write of this server's; 0 before the first.
+    pub(crate) fn last_written(&self) -> i64 {
+        self.last_written.load(Ordering::Relaxed)
     }
 
     /// Whether the store answers. Anybody may ask that, without credentials or a seat: one question serves all who wait.
@@ -323,6 +331,7 @@ impl Storage {
             }
         }
         let committed = self.commit_once(&mut write, again).await;
+        self.last_written.fetch_max(*committed.as_ref().unwrap_or(&0), Ordering::Relaxed);
         match (&committed, &write.change) {
             (Ok(revision), Change::Put { value, .. }) => self.recent.remember(&write.key, value, *revision, *revision),
             _ => self.recent.forget(&write.key),

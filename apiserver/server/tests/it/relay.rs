@@ -1,8 +1,9 @@
-//! A relay between an apiserver and its store that loses an answer, or the store.
+//! A relay between an apiserver and its store that loses an answer or the store, or tells of changes late.
 
 use std::io::{Read as _, Write as _};
 use std::net::{Ipv4Addr, Shutdown, SocketAddr, TcpListener, TcpStream};
 use std::sync::{Arc, Mutex, MutexGuard};
+use std::time::Duration;
 
 /// What the relay does with what passes.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -25,6 +26,8 @@ struct State {
     connected: Vec<(SocketAddr, TcpStream)>,
     /// Who has asked for all that an apiserver stores, as the watch of its hub does.
     watching: Vec<SocketAddr>,
+    /// How long each piece that the store sends these is held back.
+    lag: Duration,
 }
 
 /// Relays to the store until the process ends. Clones are the same relay.
@@ -39,7 +42,8 @@ impl Relay {
     pub(crate) fn start(store: &str) -> Self {
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).expect("a free port");
         let url = format!("http://{}", listener.local_addr().expect("bound"));
-        let state = State { mood: Mood::Open, store: address(store), connected: Vec::new(), watching: Vec::new() };
+        let (connected, watching, lag) = Default::default();
+        let state = State { mood: Mood::Open, store: address(store), connected, watching, lag };
         let relay = Self { url, state: Arc::new(Mutex::new(state)) };
         let accepting = relay.clone();
         std::thread::spawn(move || {
@@ -82,6 +86,11 @@ impl Relay {
         self.cut_all_but(&spared, Mood::Full);
     }
 
+    /// Who watches hears of changes so much later, at least.
+    pub(crate) fn delay_watches(&self, lag: Duration) {
+        self.state().lag = lag;
+    }
+
     fn cut(&self, mood: Mood) {
         self.cut_all_but(&[], mood);
     }
@@ -105,8 +114,15 @@ impl Relay {
         let (to_client, from_server) = (client.try_clone()?, server.try_clone()?);
         let (asking, answering) = (self.clone(), self.clone());
         std::thread::spawn(move || pass_on(client, server, |sent| asking.hears(who, sent)));
-        std::thread::spawn(move || pass_on(from_server, to_client, |_| answering.state().mood != Mood::Lose));
+        std::thread::spawn(move || pass_on(from_server, to_client, |_| answering.answers(who)));
         Ok(())
+    }
+
+    /// Whether what the store sends passes, once it is due.
+    fn answers(&self, whom: SocketAddr) -> bool {
+        let lag = Some(self.state()).filter(|state| state.watching.contains(&whom)).map(|state| state.lag);
+        std::thread::sleep(lag.unwrap_or_default());
+        self.state().mood != Mood::Lose
     }
 
     /// What a client sends always passes.

@@ -254,16 +254,18 @@ fn a_server_starts_over_a_store_that_is_full() {
     until("it never comes among the endpoints", || get(&cluster, SLICE)["ports"][0]["port"] == port);
 }
 
+/// From the first request on, however late the server hears of what it has mended.
 #[test]
 fn a_default_binding_that_was_given_another_role_does_not_give_that_to_everybody() {
     const BINDINGS: &str = "/apis/rbac.authorization.k8s.io/v1/clusterrolebindings";
-    let mut cluster = Cluster::start();
+    let (mut cluster, relay) = Cluster::behind_a_relay();
     let path = format!("{BINDINGS}/system:basic-user");
     let wanted = call(&cluster, Method::GET, &path, &[], b"").1;
     call(&cluster, Method::DELETE, &path, &[], b"");
     let own = json!({"metadata": {"name": "system:basic-user"}, "subjects": [{"kind": "User", "name": "ann"}],
         "roleRef": {"kind": "ClusterRole", "name": "cluster-admin"}});
     assert_eq!(post(&cluster, BINDINGS, &own).0, StatusCode::CREATED);
+    relay.delay_watches(Duration::from_secs(2));
     cluster.restart();
     let found = get(&cluster, &path);
     assert_eq!([&found["roleRef"], &found["subjects"]], [&wanted["roleRef"], &wanted["subjects"]]);
