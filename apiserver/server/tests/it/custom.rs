@@ -109,6 +109,7 @@ fn sail(kubectl: &Kubectl<'_>) {
     assert!(kubectl.fails("create -f -", &boat("late", "{}")).contains("definition is terminating"));
     kubectl.ok("patch boat held --type=merge -p {\"metadata\":{\"finalizers\":null}}");
     until(kubectl, "get crd -o name", "");
+    judges::until("boats are still served", || call(kubectl.cluster, Method::GET, BOATS, &[], b"").0 == 404);
     assert!(kubectl.fails("get boats", "").contains("could not find the requested resource"));
 }
 
