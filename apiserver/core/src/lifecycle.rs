@@ -71,8 +71,9 @@ pub fn default(resource: &Resource, object: &mut Value) {
     }
 }
 
-/// Leaves one of the owners that an object names twice; returns what its author is warned of.
-pub fn drop_repeated_owners(object: &mut Value) -> Option<String> {
+/// Leaves one of the owners that an object names twice; returns what its author is warned of, which says whether admission
+/// `may_have_added` them.
+pub fn drop_repeated_owners(object: &mut Value, may_have_added: bool) -> Option<String> {
     let owners =
         object.get_mut("metadata")?.get_mut("ownerReferences")?.as_array_mut().filter(|owners| owners.len() > 1)?;
     let (mut seen, mut repeated) = (HashSet::new(), Vec::new());
@@ -81,9 +82,12 @@ pub fn drop_repeated_owners(object: &mut Value) -> Option<String> {
         repeated.extend((!is_new).then(|| meta::text(owner, "/uid").to_owned()));
         is_new
     });
-    const TOLD: &str = ".metadata.ownerReferences contains duplicate entries; API server dedups owner references in 1.20+, \
-        and may reject such requests as early as 1.24; please fix your requests; duplicate UID(s) observed";
-    (!repeated.is_empty()).then(|| format!("{TOLD}: {}", repeated.join(", ")))
+    const ADVICE: &str = "API server dedups owner references in 1.20+, and may reject such requests as early as 1.24; \
+        please fix your requests; duplicate UID(s) observed";
+    let when = if may_have_added { " after mutating admission happens" } else { "" };
+    (!repeated.is_empty()).then(|| {
+        format!(".metadata.ownerReferences contains duplicate entries{when}; {ADVICE}: {}", repeated.join(", "))
+    })
 }
 
 /// Makes a received object ready to be stored for the first time.

@@ -140,7 +140,8 @@ impl<'a> Admission<'a> {
 
     /// Adds what the cluster gives an object; `old` is null if it is new. Returns what it was before, if judges changed it.
     pub(crate) async fn mutate(&self, old: &Value, new: &mut Value) -> Result<Option<Value>, Status> {
-        self.call.warn(lifecycle::drop_repeated_owners(new));
+        // Kubernetes looks at what a patch has made only once, after admission.
+        self.call.warn(lifecycle::drop_repeated_owners(new, self.call.method == http::Method::PATCH));
         let complete = async |new: &mut Value| {
             if self.target.subresource() == "resize" && self.app.admits(Plugin::LimitRanger) {
                 limit_ranger::fill(new, limit_ranges(self.app, &self.target.namespace).iter().map(Arc::as_ref));
@@ -157,6 +158,7 @@ impl<'a> Admission<'a> {
             complete(new).await?;
         }
         judges.mutate_again(again, old, new).await?;
+        self.call.warn(lifecycle::drop_repeated_owners(new, true));
         if old.is_null() && self.target.resource.group == kinds::CERTIFICATES {
             // Who asks for a certificate is no judge's to say.
             complete(new).await?;
