@@ -188,7 +188,8 @@ pub(crate) async fn bring(
     let asked: Vec<&Value> = others.iter().map(|index| &objects[*index]).collect();
     let id = fresh_uid();
     let answer =
-        webhooks::ask(app, webhooks::Sort::Converting, hook, &conversion::review(hook, &asked, version, &id)).await;
+        webhooks::ask(app, webhooks::Sort::Converting, hook, &conversion::review(hook, &asked, version, &id), None)
+            .await;
     let answer = answer.map_err(|why| format!("failed: {why}"));
     let converted =
         answer.and_then(|answer| conversion::answered(hook, &asked, version, &id, &answer)).map_err(|why| {

@@ -292,7 +292,8 @@ impl<'a> Judges<'a> {
             (meta::text(hook, "/name"), webhook::review(hook, act, &fresh_uid()), Instant::now());
         // The latter as metrics call it.
         let (sort, kind) = if place.is_mutating { (Sort::Mutating, "admit") } else { (Sort::Validating, "validating") };
-        let answer = webhooks::ask(self.app, sort, hook, &review).await.map_err(Refusal::Broken);
+        let left = self.call.deadline.map(|deadline| deadline.duration_since(begun.into()));
+        let answer = webhooks::ask(self.app, sort, hook, &review, left).await.map_err(Refusal::Broken);
         let mut remarks = self.call.remarks.lock();
         let answered = answer.and_then(|answer| webhook::answered(name, place, &review, &answer, &mut remarks));
         place.note_call(name, matches!(&answered, Ok(Some(patched)) if patched != act.new), &mut remarks);

@@ -109,11 +109,19 @@ fn keep(app: &App, line: Line) {
     }
 }
 
-/// Sends a review; the answer, or why there is none.
-pub(crate) async fn ask(app: &App, sort: Sort, hook: &Value, review: &Value) -> Result<Value, String> {
+/// Sends a review; the answer, or why there is none. The webhook is told how long it has, which is less than it may take if its
+/// request has little time `left`.
+pub(crate) async fn ask(
+    app: &App,
+    sort: Sort,
+    hook: &Value,
+    review: &Value,
+    left: Option<Duration>,
+) -> Result<Value, String> {
     let config = &hook["clientConfig"];
     let seconds = if sort == Sort::Converting { CONVERSION_SECONDS } else { webhook::seconds(hook) };
-    let query = format!("?timeout={seconds}s");
+    // It isn't given up for that: who sets a short timeout mustn't get past a webhook that fails open.
+    let query = format!("?timeout={}s", left.map_or(seconds, |left| seconds.min(left.as_secs() + 1)));
     let sent = Box::pin(send(app, sort, config, &query, review));
     // In Go's words, which Kubernetes' conformance tests look for.
     let late = |_| Err(format!("failed to call webhook: Post \"{}{query}\": context deadline exceeded", url(config)));

@@ -64,6 +64,23 @@ pub(crate) fn within<T, E: Display>(patience: Duration, mut attempt: impl FnMut(
 }
 
 #[test]
+fn a_webhook_is_told_of_no_more_time_than_its_request_has() {
+    let cluster = Cluster::start();
+    let address = outside::serve(cluster.dir.path(), |head, review| {
+        let response =
+            json!({"uid": review["request"]["uid"], "allowed": false, "status": {"message": head.uri.query()}});
+        json!({"kind": "AdmissionReview", "apiVersion": "admission.k8s.io/v1", "response": response})
+    });
+    configure(&cluster, "validatingwebhookconfigurations", "clock.sea.example", address, "Fail");
+    for (asked, told) in [("50s", "timeout=10s"), ("5s", "timeout=5s")] {
+        until(told, || {
+            let path = format!("{MAPS}?dryRun=All&timeout={asked}");
+            post(&cluster, &path, &json!({"metadata": {"name": "m"}})).1["message"].to_string().contains(told)
+        });
+    }
+}
+
+#[test]
 fn webhooks_change_and_refuse_what_is_written() {
     let cluster = Cluster::start();
     let address = outside::serve(cluster.dir.path(), |_, review| judge(review));
