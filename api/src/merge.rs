@@ -30,6 +30,9 @@ pub enum PatchError {
     /// It doesn't fit the object.
     #[error("{0}")]
     Apply(String),
+    /// It has so many operations.
+    #[error("The allowed maximum operations in a JSON patch is {OPERATIONS_MAX}, got {0}")]
+    TooLong(usize),
     /// A `test` operation failed.
     #[error("the server rejected our request due to an error in our request: {0} has another value")]
     Test(String),
@@ -44,6 +47,7 @@ impl PatchError {
     pub fn to_status(&self) -> Status {
         match self {
             PatchError::Syntax(_) | PatchError::Apply(_) => Status::bad_request(self.to_string()),
+            PatchError::TooLong(_) => Status::request_entity_too_large(self),
             PatchError::Test(_) | PatchError::Rejected(_) => Status::unprocessable(self.to_string()),
         }
     }
@@ -55,18 +59,15 @@ impl PatchError {
 /// See [`PatchError`]; the object is then unchanged.
 pub fn json_patch(object: &mut Value, patch: &[u8]) -> Result<(), PatchError> {
     let mut steps: Vec<Value> = crate::raw::read(patch).map_err(|e| PatchError::Syntax(e.to_string()))?;
+    if steps.len() > OPERATIONS_MAX {
+        return Err(PatchError::TooLong(steps.len()));
+    }
     // Go's `omitempty` leaves a null out, and its library doesn't miss it.
     for step in steps.iter_mut().filter_map(Value::as_object_mut) {
         step.entry("value").or_insert(Value::Null);
     }
     let patch: json_patch::Patch =
         serde_json::from_value(steps.into()).map_err(|e| PatchError::Rejected(e.to_string()))?;
-    if patch.0.len() > OPERATIONS_MAX {
-        return Err(PatchError::Apply(format!(
-            "The allowed maximum operations in a JSON patch is {OPERATIONS_MAX}, got {}",
-            patch.0.len()
-        )));
-    }
     // On a copy: the library's own undoing panics after some patches that move what they moved already.
     let mut changed = object.clone();
     let (mut copied, mut moved) = (0, 0);

@@ -290,3 +290,12 @@ proptest! {
 fn a_wrong_merge_is_noticed() {
     assert_noticed(&[Bug::PassesOverNulls, Bug::IsShallow], &(tree(), tree()), is_the_librarys);
 }
+
+#[test]
+fn a_patch_of_too_many_operations_is_too_large() {
+    let code = |count| {
+        let patch = Value::from(vec![json!({"op": "add", "path": "/a", "value": 1}); count]).to_string();
+        json_patch(&mut json!({}), patch.as_bytes()).map_err(|error| error.to_status().code())
+    };
+    assert_eq!([OPERATIONS_MAX, OPERATIONS_MAX + 1].map(code), [Ok(()), Err(413)]);
+}
