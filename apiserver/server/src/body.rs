@@ -93,6 +93,8 @@ pub(crate) fn check_kind(resource: &Resource, object: &mut Value) -> Result<(), 
     let (wanted_version, wanted_kind) = (resource.kind_api_version(), resource.kind);
     let text = |field: &str| object.get(field).and_then(Value::as_str).unwrap_or("").to_owned();
     let (version, kind) = (text("apiVersion"), text("kind"));
+    // What joins a group and a version makes `/v1` of the group without a name.
+    let version = if version == "/v1" { "v1" } else { &version };
     // kubectl before 1.22 evicts by the version before.
     let accepted = version == wanted_version || (wanted_kind == "Eviction" && version == "policy/v1beta1");
     if !version.is_empty() && !accepted {
