@@ -123,12 +123,12 @@ fn clause_form(clause: &Clause<'_>) -> Option<Form> {
         _ => None,
     };
     let shape = match clause.param("as") {
-        None | Some("") => Shape::Object,
-        Some(_) if clause.param("g") != Some("meta.k8s.io") => return None,
+        None | Some("") if clause.param("g").or(clause.param("v")).is_none() => Shape::Object,
+        _ if clause.param("g") != Some("meta.k8s.io") => return None,
         // A Table has no protobuf form in Kubernetes either: its cells have no type.
         Some("Table") if encoding != Encoding::Protobuf => Shape::Table(version?),
         Some("PartialObjectMetadata" | "PartialObjectMetadataList") => Shape::PartialMetadata(version?),
-        Some(_) => return None,
+        _ => return None,
     };
     Some(Form { encoding, shape })
 }
@@ -167,9 +167,13 @@ pub fn discovery(accept: &str) -> Discovery {
     Discovery::Plain
 }
 
-/// Picks the encoding of discovery that isn't aggregated, which has no other shape. JSON is for who takes none.
-pub fn listing(accept: &str) -> Encoding {
-    first_form(accept, |_, form| form.shape == Shape::Object).map_or(Encoding::Json, |form| form.encoding)
+/// Picks the encoding of discovery that isn't aggregated, which has no other shape. `None` if no encoding that there is was asked for;
+/// who asks only for other shapes gets JSON.
+pub fn listing(accept: &str) -> Option<Encoding> {
+    let plain = first_form(accept, |_, form| form.shape == Shape::Object).map(|form| form.encoding);
+    plain.or_else(|| {
+        clauses(accept).iter().any(|clause| body_encoding(clause.media).is_some()).then_some(Encoding::Json)
+    })
 }
 
 #[cfg(test)]

@@ -155,7 +155,7 @@ impl<'a> Patch<'a> {
         };
         let way = match (
             call.header(header::CONTENT_TYPE).split(';').next().unwrap_or("").trim(),
-            target.sub.unwrap_or(target.resource).ty,
+            target.sub.unwrap_or(target.resource).ty.filter(|_| target.custom.is_none()),
         ) {
             ("application/apply-patch+yaml", _) => return Ok(None),
             ("application/json-patch+json", _) => Way::Json,

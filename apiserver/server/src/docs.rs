@@ -23,8 +23,9 @@ use serde_json::{Value, json};
 
 pub(crate) use self::kept::Kept;
 use crate::app::{App, unix_now};
+use crate::body::MEDIA_TYPES;
 use crate::http::{Body, Call, reply, reply_status};
-use crate::router::unknown_path;
+use crate::router::{unacceptable, unknown_path};
 use crate::{access, authn};
 
 /// The Kubernetes version the API is of.
@@ -242,7 +243,8 @@ pub(crate) async fn answer(app: &Arc<App>, call: &Call) -> Result<Response<Body>
 
 /// A document of discovery that isn't aggregated, in the encoding that its reader prefers.
 fn listing(call: &Call, document: &Value) -> Result<Response<Body>, Status> {
-    render::listing(negotiate::listing(call.header(header::ACCEPT)), document).map(page)
+    let encoding = negotiate::listing(call.header(header::ACCEPT)).ok_or_else(|| unacceptable(MEDIA_TYPES))?;
+    render::listing(encoding, document).map(page)
 }
 
 fn plain(text: String) -> Response<Body> {

@@ -208,19 +208,23 @@ async fn dispatch(app: &Arc<App>, call: Call, target: Target, verb: &'static str
     if lacks_namespace && target.custom.is_some() {
         return Err(unknown_path());
     }
+    // What can only be sent has no objects. A request would be authorized by that name, and go by its body's.
+    if target.name.is_some() && !target.resource.has_verb("get") {
+        return Err(unknown_path());
+    }
     if lacks_namespace || !target.resource.has_verb(verb) {
         return Err(Status::method_not_allowed_generic());
     }
     // With its group: a definition may have any plural.
     let named = (target.resource.group, target.resource.name);
+    let is_head = call.method == http::Method::HEAD;
     match verb {
-        "list" | "watch" if call.method == http::Method::HEAD => Err(Status::method_not_allowed_generic()),
+        "list" | "watch" if is_head => Err(Status::method_not_allowed_generic()),
+        "get" if is_head && target.custom.is_none() => Err(Status::method_not_allowed_generic()),
         "get" | "list" if named == ("", "componentstatuses") => components::answer(app, &call, &target).await,
         "get" => read::get(app, &call, &target).await,
         "list" => list::list(app, &call, &target).await,
         "watch" => Box::pin(watch::watch(app, &call, &target)).await,
-        // It would be authorized by that name, and go by its body's.
-        "create" if target.name.is_some() && !target.resource.has_verb("get") => Err(unknown_path()),
         "create" if review::is_review(target.resource) => review::answer(app, &call, &target).await,
         "create" if named == ("", "bindings") => binding::bind_named(app, &call, &target).await,
         "create" if target.name.is_none() => create::create(app, &call, &target).await,
@@ -278,13 +282,20 @@ async fn dispatch_sub(
 
 /// The form of the answer, or the 406 that says what could be had.
 pub(crate) fn view(call: &Call, target: &Target, verb: &str) -> Result<View, Status> {
+    const STREAM_TYPES: &str = "application/json;stream=watch, application/vnd.kubernetes.protobuf;stream=watch";
     let form = negotiate::form_of(call.header(http::header::ACCEPT), target.sub.unwrap_or(target.resource), verb);
-    let form = form
-        .ok_or_else(|| Status::not_acceptable(format!("only the following media types are accepted: {MEDIA_TYPES}")))?;
-    let include = Include::parse(call.query.get("includeObject").filter(|_| matches!(form.shape, Shape::Table(_))));
-    Ok(View {
-        form,
-        include: include.ok_or_else(|| Status::bad_request("unrecognized includeObject value"))?,
-        now: crate::app::unix_now(),
-    })
+    let form = form.ok_or_else(|| unacceptable(if verb == "watch" { STREAM_TYPES } else { MEDIA_TYPES }))?;
+    let asked = call.query.get("includeObject").filter(|_| matches!(form.shape, Shape::Table(_)));
+    let include = Include::parse(asked).ok_or_else(|| {
+        let (asked, known) = (asked.unwrap_or(""), "'Metadata', 'Object', 'None', or empty");
+        Status::bad_request(format!(
+            "Unable to convert to Table as requested: includeObject: Invalid value: {asked:?}: must be {known}"
+        ))
+    })?;
+    Ok(View { form, include, now: crate::app::unix_now() })
+}
+
+/// The 406 for who takes none of the media types that there are.
+pub(crate) fn unacceptable(offered: &str) -> Status {
+    Status::not_acceptable(format!("only the following media types are accepted: {offered}"))
 }
