@@ -160,7 +160,10 @@ fn prune_part(
         && let Some(metadata) = map.get_mut("metadata").filter(|metadata| !metadata.is_null())
         && let Some(ty) = metadata_type()
     {
-        let unknown = decode::check(ty, metadata, Validation::Warn)?;
+        let unknown = decode::check(ty, metadata, Validation::Warn).map_err(|why| match path {
+            "" => why,
+            _ => DecodeError::Value(format!("{path}.metadata: Invalid value: {why}")),
+        })?;
         gone.extend(unknown.iter().map(|told| told.replacen('"', &format!("\"{}.", below(path, "metadata")), 1)));
     }
     let others = schema.get("additionalProperties");
@@ -216,6 +219,13 @@ pub(super) fn fill(schema: &Value, value: &mut Value) {
             }
             for (name, inner) in map {
                 member(schema, name).into_iter().for_each(|known| fill(known, inner));
+                // Only there may a default have unknown fields. What is no metadata at all is refused elsewhere.
+                if name == "metadata"
+                    && is(schema, EMBEDDED)
+                    && let Some(ty) = metadata_type()
+                {
+                    let _ = decode::check(ty, inner, Validation::Ignore);
+                }
             }
         }
         Value::Array(list) => list.iter_mut().for_each(|inner| fill(&schema["items"], inner)),
