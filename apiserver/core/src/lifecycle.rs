@@ -187,9 +187,7 @@ pub fn prepare_update(resource: &Resource, part: Part, old: &Value, new: &mut Va
     kinds::on_update(resource, part, old, new);
     default(resource, new);
     kinds::finish(resource, new);
-    if part == Part::Main {
-        kinds::count(resource, Some(old), new);
-    }
+    kinds::count(resource, Some(old), new);
     if part.is_desired() && kinds::counts_updates(resource) {
         bump_generation(resource, old, new);
     }
