@@ -38,6 +38,10 @@ pub(super) fn check(resource: &Resource, part: Part, old: &Value, new: &Value, c
         ("", "pods") => pod_status::check(old, new, causes),
         ("", "nodes") => {
             node(new, causes);
+            // They are written with it. What was stored before doesn't keep a node from reporting.
+            if old["metadata"]["annotations"] != new["metadata"]["annotations"] {
+                super::node::annotations(new, &Place::OBJECT, causes);
+            }
             declared_features(new, causes);
             let mut seen = Seen::new();
             for (index, address) in
