@@ -2,6 +2,7 @@
 //!
 //! Source: apimachinery `pkg/util/validation/field`.
 
+use std::collections::HashSet;
 use std::fmt::{self, Display};
 
 use api::resources::Resource;
@@ -84,6 +85,8 @@ impl Display for Place<'_> {
 pub(super) struct Causes {
     found: Vec<Cause>,
     bytes: usize,
+    /// Parts that may not be there at all.
+    unwanted: HashSet<String>,
     /// Whether it is a pod rather than something that makes pods.
     pub(super) is_pod: bool,
     /// Of its selectors, from the first on: a tenant may send thousands.
@@ -140,6 +143,17 @@ impl Causes {
 
     pub(super) fn forbidden(&mut self, field: impl Display, why: &str) {
         self.add("FieldValueForbidden", field, "Forbidden", why);
+    }
+
+    /// Leaves a forbidden part unread: its author is to remove it, not to mend it.
+    pub(super) fn pass_over(&mut self, part: Place<'_>) {
+        if !self.is_full() {
+            self.unwanted.insert(part.to_string());
+        }
+    }
+
+    pub(super) fn is_passed_over(&self, part: Place<'_>) -> bool {
+        !self.unwanted.is_empty() && self.unwanted.contains(&part.to_string())
     }
 
     pub(super) fn not_found(&mut self, field: impl Display, name: &str) {

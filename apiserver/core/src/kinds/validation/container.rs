@@ -48,7 +48,8 @@ pub(super) fn source_name(name: &str) -> Vec<String> {
 
 fn probes(one: &Value, place: &Place<'_>, causes: &mut Causes) {
     for name in ["livenessProbe", "startupProbe", "readinessProbe"] {
-        let (Some(probe), place) = (one.get(name), place.field(name)) else { continue };
+        let place = place.field(name);
+        let Some(probe) = one.get(name).filter(|_| !causes.is_passed_over(place)) else { continue };
         let grace = probe["terminationGracePeriodSeconds"].as_i64();
         if let Some(grace) = grace.filter(|grace| *grace <= 0) {
             let why = "must be greater than 0";
@@ -92,6 +93,7 @@ pub(super) fn handler(one: &Value, place: &Place<'_>, causes: &mut Causes) {
     }
     for way in own {
         causes.forbidden(place.field(way), "may not specify more than 1 handler type");
+        causes.pass_over(place.field(way));
     }
 }
 

@@ -294,6 +294,9 @@ fn restart(one: &Value, place: &Place<'_>, causes: &mut Causes) {
     }
 }
 
+/// What only a container has that runs as long as its pod.
+const OF_LASTING: [&str; 4] = ["lifecycle", "livenessProbe", "readinessProbe", "startupProbe"];
+
 /// What runs before the others isn't asked how it is, unless it runs on beside them.
 fn before_others(one: &Value, place: &Place<'_>, causes: &mut Causes) {
     restart(one, place, causes);
@@ -301,10 +304,11 @@ fn before_others(one: &Value, place: &Place<'_>, causes: &mut Causes) {
         return;
     }
     super::container::never_restarted(one, place, causes);
-    for field in ["lifecycle", "livenessProbe", "readinessProbe", "startupProbe"] {
+    for field in OF_LASTING {
         if one.get(field).is_some_and(|value| !value.is_null()) {
             let why = "may not be set for init containers without restartPolicy=Always";
             causes.forbidden(place.field(field), why);
+            causes.pass_over(place.field(field));
         }
     }
 }
@@ -336,6 +340,9 @@ fn for_debugging(one: &Value, targets: &HashSet<&str>, place: &Place<'_>, causes
     };
     for field in NOT_FOR_DEBUGGING.iter().filter(is_set) {
         causes.forbidden(place.field(field), WHY);
+        if OF_LASTING.contains(field) {
+            causes.pass_over(place.field(field));
+        }
     }
     for (index, mount) in items(one, "/volumeMounts").iter().enumerate() {
         for field in ["subPath", "subPathExpr"] {

@@ -98,7 +98,9 @@ pub(super) fn check(ty: TypeId, part: &Value, place: &Place<'_>, causes: &mut Ca
         }
     }
     for (name, value) in map.iter().filter(|(_, value)| value.is_object() || value.is_array()) {
-        if place.is_object() && matches!(name.as_str(), "metadata" | "status") {
+        if place.is_object() && matches!(name.as_str(), "metadata" | "status")
+            || causes.is_passed_over(place.field(name))
+        {
             continue;
         }
         let Some(shape) = ty.field(name).map(|field| field.shape) else { continue };

@@ -78,6 +78,7 @@ pub(super) fn one_source<'s>(
             source => source,
         };
         causes.forbidden(place.field(blamed), "may not specify more than 1 volume type");
+        causes.pass_over(place.field(source));
     }
     first
 }
