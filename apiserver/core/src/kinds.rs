@@ -214,6 +214,7 @@ pub(crate) fn on_create(resource: &Resource, object: &mut Value) {
             }
             object["spec"] = json!({"finalizers": finalizers});
         }
+        ("", "limitranges") if meta::name(object).is_empty() => meta::set(object, "name", meta::uid(object).to_owned()),
         ("", "services") => object["status"] = json!({"loadBalancer": {}}),
         ("", "persistentvolumes") => object["status"] = json!({"phase": "Pending"}),
         ("", "persistentvolumeclaims") => {

@@ -90,9 +90,9 @@ fn role_ref(object: &Value) -> Value {
 }
 
 fn subjects(object: &Value, kind: &str) -> Value {
-    let name = |s: &Value| match text(s, "/namespace") {
-        "" => text(s, "/name").to_owned(),
-        namespace => format!("{namespace}/{}", text(s, "/name")),
+    let name = |s: &Value| match kind {
+        "ServiceAccount" => format!("{}/{}", text(s, "/namespace"), text(s, "/name")),
+        _ => text(s, "/name").to_owned(),
     };
     let all: Vec<String> = items(object, "/subjects").iter().filter(|s| text(s, "/kind") == kind).map(name).collect();
     all.join(", ").into()

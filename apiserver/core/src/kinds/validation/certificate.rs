@@ -74,8 +74,9 @@ pub(super) fn check(spec: &Value, causes: &mut Causes) {
     for (index, usage) in usages.iter().filter_map(Value::as_str).enumerate() {
         let place = format!("spec.usages[{index}]");
         if !USAGES.contains(&usage) {
-            causes.unsupported(place, usage, &USAGES);
-        } else if seen.again(usage) {
+            causes.unsupported(&place, usage, &USAGES);
+        }
+        if seen.again(usage) {
             causes.duplicate(place, usage);
         }
     }

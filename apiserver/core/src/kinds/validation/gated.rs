@@ -133,6 +133,15 @@ fn named(part: &Value, list: &str, most: usize, place: &Place<'_>, causes: &mut 
     }
 }
 
+/// Objections to a StorageVersion's name, which is `GROUP.RESOURCE`.
+pub(super) fn name_of_versions(name: &str) -> Vec<String> {
+    let Some((group, resource)) = name.rsplit_once('.') else {
+        return vec!["name must be in the form of <group>.<resource>".to_owned()];
+    };
+    let of_group = names::dns1123_subdomain(group).into_iter().map(|why| format!("the group segment {why}"));
+    of_group.chain(names::dns1035_label(resource).iter().map(|why| format!("the resource segment {why}"))).collect()
+}
+
 /// Of a StorageVersion: what is said to be common is so.
 pub(super) fn versions(status: &Value, causes: &mut Causes) {
     let (servers, mut seen) = (items(status, "/storageVersions"), Seen::new());

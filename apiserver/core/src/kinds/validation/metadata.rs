@@ -9,7 +9,7 @@ use api::resources::Resource;
 use serde_json::Value;
 
 use super::causes::{Causes, Place};
-use super::{networking, placement};
+use super::{gated, networking, placement};
 use crate::meta::{self, at, items, string_map, text};
 
 /// Finalizers whose names need no domain.
@@ -34,6 +34,7 @@ fn name_rule(resource: &Resource) -> fn(&str) -> Vec<String> {
     match (resource.group, resource.name) {
         ("", "namespaces" | "services") => names::dns1123_label,
         ("networking.k8s.io", "ipaddresses") => networking::canonical_address,
+        ("internal.apiserver.k8s.io", _) => gated::name_of_versions,
         ("coordination.k8s.io", "leasecandidates") => names::config_map_key,
         ("rbac.authorization.k8s.io" | "apiregistration.k8s.io", _)
         | ("certificates.k8s.io", _)

@@ -44,7 +44,8 @@ pub(super) fn spec(spec: &Value, place: &Place<'_>, causes: &mut Causes) {
     }
     placement::spreads(spec, place, causes);
     names_of_containers(spec, place, causes);
-    let volumes = items(spec, "/volumes").iter().rev().map(|volume| (text(volume, "/name"), volume)).collect();
+    let volumes = items(spec, "/volumes").iter().rev().map(|volume| (text(volume, "/name"), volume));
+    let volumes = volumes.filter(|(name, _)| !name.is_empty()).collect();
     let names = |list| items(spec, list).iter().map(|one| text(one, "/name")).filter(|name| !name.is_empty());
     let promised = names("/resourceClaims").collect();
     let targets = LazyCell::new(|| names("/containers").chain(names("/initContainers")).collect::<HashSet<_>>());
@@ -92,7 +93,7 @@ fn names_of_containers(spec: &Value, place: &Place<'_>, causes: &mut Causes) {
     let mut seen = Seen::new();
     for (one, place) in containers(spec, place) {
         let name = text(one, "/name");
-        if !name.is_empty() && seen.again(name) {
+        if seen.again(name) {
             causes.duplicate(place.field("name"), name);
         }
     }

@@ -70,7 +70,7 @@ pub(super) fn of(resource: &Resource, is_new: bool, object: &Value, out: &mut Ve
         ("", "resourcequotas") if is_new => {
             out.extend(["cpu", "memory", "ephemeral-storage"].into_iter().filter_map(|name| inverted(object, name)));
         }
-        ("discovery.k8s.io", _) if object["addressType"] == "FQDN" => {
+        ("discovery.k8s.io", _) if is_new && object["addressType"] == "FQDN" => {
             out.push("spec.addressType: FQDN endpoints are deprecated".to_owned());
         }
         ("node.k8s.io", _) => {
