@@ -299,8 +299,8 @@ impl Config {
         }
         for network in &self.service_networks {
             let (smallest, largest) = match network.family() {
-                Family::V4 => (12, 28),
-                Family::V6 => (64, 124),
+                Family::V4 => (8, 29),
+                Family::V6 => (64, 125),
             };
             if !(smallest..=largest).contains(&network.prefix()) {
                 return refuse("service network", format!("{network} is not between /{smallest} and /{largest}"));
