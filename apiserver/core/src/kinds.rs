@@ -23,6 +23,7 @@ pub use service::{
     FIRST_RANGES, Ranges, cluster_ips, node_ports, port_of_another_number, port_of_health_too, set_cluster_ip,
     set_node_ports, settle, wanted_cluster_ips, wanted_node_ports,
 };
+pub use validation::check_times;
 pub(crate) use validation::{ANNOTATION_BYTES_MAX, Seen, changed, created, embedded, label_faults};
 pub use workload::{inherit_labels_anew, inherits_labels, renew_uid};
 

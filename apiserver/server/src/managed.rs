@@ -14,7 +14,7 @@ use http::header;
 use serde_json::{Value, json};
 
 pub(crate) use self::apply::{Applied, apply};
-use crate::app::moment;
+use crate::app::{moment, unix_now};
 use crate::http::Call;
 use crate::router::Target;
 use crate::write::part;
@@ -168,7 +168,8 @@ fn complete(target: &Target, old: &Value, new: &mut Value) -> Result<(), Status>
     // Before generations are counted: to leave out what has its default is no change.
     target.custom.iter().for_each(|custom| custom.fill(new));
     let prepared = lifecycle::prepare_update(target.resource, part(target), old, new);
-    target.complete(prepared, Some(old), new)
+    target.complete(prepared, Some(old), new)?;
+    kinds::check_times(target.resource, old, new, unix_now())
 }
 
 fn note(difference: &Difference, writer: Writer<'_>, new: &mut Value) {

@@ -133,6 +133,18 @@ pub(crate) fn changed(resource: &Resource, part: Part, old: &Value, new: &Value)
     causes.finish(resource, new)
 }
 
+/// Checks what of a valid new version depends on the clock, which tells seconds since the epoch.
+///
+/// # Errors
+/// 422.
+pub fn check_times(resource: &Resource, old: &Value, new: &Value, now: i64) -> Result<(), Status> {
+    let mut causes = Causes::default();
+    if (resource.group, resource.name) == (super::CERTIFICATES, "podcertificaterequests") {
+        pod_certificate::begins_now(old, new, now, &mut causes);
+    }
+    causes.finish(resource, new)
+}
+
 /// Whether it has lost a finalizer, and is else as it was. What was stored under laxer rules must be able to go.
 fn is_only_let_go(old: &Value, new: &Value) -> bool {
     let content = |object: &Value| {

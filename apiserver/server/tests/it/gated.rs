@@ -1,9 +1,12 @@
 //! Kinds that no packaged kube-apiserver serves as 1.36 does: pods' certificates, and groups of pods.
 
+use std::time::SystemTime;
+
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use http::Method;
-use rcgen::{CertificateParams, KeyPair, PublicKeyData as _, SigningKey as _, date_time_ymd};
+use jiff::{SignedDuration, Timestamp};
+use rcgen::{CertificateParams, KeyPair, PublicKeyData as _, SigningKey as _};
 use serde_json::{Value, json};
 
 use crate::cluster::Cluster;
@@ -84,21 +87,27 @@ fn a_signer_issues_what_was_asked_for_once() {
     let spec = with(&pod(&cluster), json!({"stubPKCS10Request": STANDARD.encode(stub(&key))}));
     let request = post(&cluster, REQUESTS, &json!({"metadata": {"name": "r"}, "spec": spec})).1;
     assert_eq!(request["message"], Value::Null);
-    let issue = |key: &KeyPair, until: u8, renewal: &str| {
+    let now = Timestamp::now();
+    // In minutes from now.
+    let issue = |key: &KeyPair, times: [i64; 3]| {
+        let [from, renewal, until] = times.map(|minutes| now + SignedDuration::from_mins(minutes));
         let mut params = CertificateParams::default();
-        (params.not_before, params.not_after) = (date_time_ymd(2030, 1, 1), date_time_ymd(2030, 1, until));
-        let (from, chain) = ("2030-01-01T00:00:00Z", params.self_signed(key).expect("a certificate").pem());
-        let status = json!({"status": {"certificateChain": chain, "notBefore": from, "notAfter": format!("2030-01-0{until}T00:00:00Z"),
-            "beginRefreshAt": format!("2030-01-01T{renewal}:00Z"),
+        (params.not_before, params.not_after) = (SystemTime::from(from).into(), SystemTime::from(until).into());
+        let chain = params.self_signed(key).expect("a certificate").pem();
+        let [from, renewal, until] = [from, renewal, until].map(|time| format!("{time:.0}"));
+        let status = json!({"status": {"certificateChain": chain, "notBefore": from, "notAfter": until, "beginRefreshAt": renewal,
             "conditions": [{"type": "Issued", "status": "True", "reason": "Fine", "lastTransitionTime": from}]}});
         let merge = [("content-type", "application/merge-patch+json")];
         call(&cluster, Method::PATCH, &format!("{REQUESTS}/r/status"), &merge, status.to_string().as_bytes()).1
     };
-    is_refused(&issue(&other, 2, "12:00"), "not issued to the requested public key");
-    is_refused(&issue(&key, 3, "12:00"), "maxExpirationSeconds");
-    is_refused(&issue(&key, 2, "23:55"), "beginRefreshAt");
-    assert_eq!(issue(&key, 2, "12:00")["message"], Value::Null);
-    is_refused(&issue(&key, 2, "13:00"), "immutable");
+    is_refused(&issue(&other, [0, 60, 120]), "not issued to the requested public key");
+    is_refused(&issue(&key, [0, 60, 25 * 60]), "maxExpirationSeconds");
+    is_refused(&issue(&key, [0, 115, 120]), "beginRefreshAt");
+    for from in [-10, 10] {
+        is_refused(&issue(&key, [from, 60, 120]), "within 5 minutes");
+    }
+    assert_eq!(issue(&key, [0, 60, 120])["message"], Value::Null);
+    is_refused(&issue(&key, [0, 70, 120]), "immutable");
 }
 
 #[test]

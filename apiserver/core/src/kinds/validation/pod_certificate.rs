@@ -46,6 +46,8 @@ const HOUR_SECONDS: i64 = 3600;
 const DAY_SECONDS: i64 = 24 * HOUR_SECONDS;
 /// Between the time to renew a certificate and either end of its life.
 const MARGIN_SECONDS: i64 = 600;
+/// Between the beginning of a new certificate and the time when it is handed in.
+const SKEW_SECONDS_MAX: u64 = 300;
 
 /// A field, and what is wrong with it.
 type Fault = (&'static str, &'static str);
@@ -183,6 +185,14 @@ pub(super) fn outcome(old: &Value, status: &Value, causes: &mut Causes) {
     };
     if let Err((field, why)) = verdict {
         causes.invalid_part(field, why);
+    }
+}
+
+/// A certificate begins when it is issued. `now` is in seconds since the epoch.
+pub(super) fn begins_now(old: &Value, new: &Value, now: i64, causes: &mut Causes) {
+    let [was, is] = [old, new].map(|request| text(request, "/status/notBefore"));
+    if was != is && time::parse(is).is_ok_and(|(from, _)| from.abs_diff(now) > SKEW_SECONDS_MAX) {
+        causes.invalid("status.notBefore", &is.into(), "must be within 5 minutes of the server's time");
     }
 }
 
