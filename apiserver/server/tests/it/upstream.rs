@@ -275,6 +275,11 @@ fn what_is_seldom_said_is_said_alike() {
 }
 
 #[test]
+fn what_kubernetes_own_tests_ask_is_answered_alike() {
+    converse("borrowed", 3);
+}
+
+#[test]
 fn settings_mean_the_same() {
     converse_under_settings("settings");
 }
