@@ -111,9 +111,17 @@ pub enum Plugin {
     PodGroupWorkloadExists,
     /// A Job whose pods are a gang keeps its parallelism.
     JobValidation,
+    /// Policies change what is written.
+    MutatingAdmissionPolicy,
+    /// So do webhooks.
+    MutatingAdmissionWebhook,
+    /// Policies refuse what is written.
+    ValidatingAdmissionPolicy,
+    /// So do webhooks.
+    ValidatingAdmissionWebhook,
 }
 
-const PLUGINS: [(&str, Plugin); 20] = [
+const PLUGINS: [(&str, Plugin); 24] = [
     ("LimitRanger", Plugin::LimitRanger),
     ("ServiceAccount", Plugin::ServiceAccount),
     ("NodeRestriction", Plugin::NodeRestriction),
@@ -134,6 +142,10 @@ const PLUGINS: [(&str, Plugin); 20] = [
     ("PodGroupProtection", Plugin::PodGroupProtection),
     ("PodGroupWorkloadExists", Plugin::PodGroupWorkloadExists),
     ("JobValidation", Plugin::JobValidation),
+    ("MutatingAdmissionPolicy", Plugin::MutatingAdmissionPolicy),
+    ("MutatingAdmissionWebhook", Plugin::MutatingAdmissionWebhook),
+    ("ValidatingAdmissionPolicy", Plugin::ValidatingAdmissionPolicy),
+    ("ValidatingAdmissionWebhook", Plugin::ValidatingAdmissionWebhook),
 ];
 
 impl FromStr for Plugin {

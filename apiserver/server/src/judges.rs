@@ -15,7 +15,7 @@ use api::status::Status;
 use apiserver_core::admission::act::{self, Act};
 use apiserver_core::admission::authorizer::Authorizer;
 use apiserver_core::admission::webhook::{self, Place, Refusal};
-use apiserver_core::admission::{Remarks, params, policy};
+use apiserver_core::admission::{Plugin, Remarks, params, policy};
 use apiserver_core::{meta, scale, storage_form};
 use futures::future::{BoxFuture, join_all};
 use serde_json::Value;
@@ -120,13 +120,12 @@ impl<'a> Judges<'a> {
             |of: &Value, rules: &str| act::may_mean(meta::items(of, rules), operation, &all, target.subresource());
         let mut mutating = Panel::of(&known, MUTATING, "mutatingwebhookconfigurations", is_named);
         let mut validating = Panel::of(&known, VALIDATING, "validatingwebhookconfigurations", is_named);
-        if is_judge {
-            (mutating.hooks, validating.hooks) = (Vec::new(), Vec::new());
-        }
         // Source: `pkg/kubeapiserver/admission/exclusion`.
-        if review::is_review(target.resource) {
-            (mutating.policies, validating.policies) = (Vec::new(), Vec::new());
-        }
+        let is_review = review::is_review(target.resource);
+        mutating.policies.retain(|_| !is_review && app.admits(Plugin::MutatingAdmissionPolicy));
+        validating.policies.retain(|_| !is_review && app.admits(Plugin::ValidatingAdmissionPolicy));
+        mutating.hooks.retain(|_| !is_judge && app.admits(Plugin::MutatingAdmissionWebhook));
+        validating.hooks.retain(|_| !is_judge && app.admits(Plugin::ValidatingAdmissionWebhook));
         if mutating.is_empty() && validating.is_empty() {
             return None;
         }

@@ -81,6 +81,43 @@ fn a_webhook_is_told_of_no_more_time_than_its_request_has() {
 }
 
 #[test]
+fn each_sort_of_judges_can_be_switched_off() {
+    let (mut cluster, nowhere) = (Cluster::start(), SocketAddr::from(([127, 0, 0, 1], 1)));
+    let rules =
+        json!([{"operations": ["CREATE"], "apiGroups": [""], "apiVersions": ["v1"], "resources": ["configmaps"]}]);
+    let impossible =
+        json!({"patchType": "JSONPatch", "jsonPatch": {"expression": "[JSONPatch{op: 'remove', path: '/a'}]"}});
+    for sort in ["mutating", "validating"] {
+        configure(&cluster, &format!("{sort}webhookconfigurations"), &format!("{sort}.sea.example"), nowhere, "Fail");
+        // Each kind drops the fields of the others.
+        let spec = json!({"matchConstraints": {"resourceRules": rules}, "validations": [{"expression": "false"}],
+            "mutations": [impossible], "reinvocationPolicy": "Never", "policyName": sort, "validationActions": ["Deny"]});
+        for kind in ["policies", "policybindings"] {
+            post(
+                &cluster,
+                &format!("{GROUP}/{sort}admission{kind}"),
+                &json!({"metadata": {"name": sort}, "spec": spec}),
+            );
+        }
+    }
+    let write = |cluster: &mut Cluster| {
+        cluster.restart();
+        post(cluster, MAPS, &json!({"metadata": {"name": "m"}}))
+    };
+    for (plugin, judge) in [
+        ("MutatingAdmissionPolicy", "'mutating'"),
+        ("MutatingAdmissionWebhook", "mutating.sea"),
+        ("ValidatingAdmissionPolicy", "'validating'"),
+        ("ValidatingAdmissionWebhook", "validating.sea"),
+    ] {
+        let refusal = write(&mut cluster).1.to_string();
+        assert!(refusal.contains(judge), "{judge}: {refusal}");
+        cluster.config.plugins_off.insert(plugin.parse().expect("a plugin"));
+    }
+    assert_eq!(write(&mut cluster).0, StatusCode::CREATED);
+}
+
+#[test]
 fn webhooks_change_and_refuse_what_is_written() {
     let cluster = Cluster::start();
     let address = outside::serve(cluster.dir.path(), |_, review| judge(review));
