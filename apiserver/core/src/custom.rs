@@ -283,12 +283,15 @@ impl Version {
         broken.iter().map(Cause::to_string).collect()
     }
 
-    /// Fills in the schema's defaults and checks the part of the object that is written; `old` is what it was, if it was there.
+    /// Checks the part of the object that is written; `old` is what it was, if it was there. A new one gets the schema's defaults.
+    /// Any other has had them before its other part was put back, which they mustn't change.
     ///
     /// # Errors
     /// 422 with a cause for each field at fault.
     pub fn complete(&self, part: Part, old: Option<&Value>, object: &mut Value) -> Result<(), Status> {
-        self.fill(object);
+        if old.is_none() {
+            self.fill(object);
+        }
         let mut causes = check::written(&self.schema, part, object, old);
         causes.extend(crate::scale::faults(self.resource, object));
         // Rules count on types and bounds.

@@ -72,7 +72,7 @@ impl Target {
         }
     }
 
-    /// Fills in a custom resource's defaults and checks it; `old` is what it was. Its faults are told together with those that
+    /// Completes and checks a custom object; `old` is what it was. Its faults are told together with those that
     /// were found when it was `prepared`.
     pub(crate) fn complete(
         &self,
