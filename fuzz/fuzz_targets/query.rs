@@ -29,7 +29,7 @@ fuzz_target!(|bytes: &[u8]| {
             let _ = parse_version(text);
         }
         _ => {
-            let _ = (negotiate::form(text), negotiate::body_encoding(text), negotiate::discovery(text));
+            let _ = (negotiate::plain(text), negotiate::body_encoding(text), negotiate::discovery(text));
         }
     }
 });

@@ -80,15 +80,10 @@ pub(crate) fn clauses(accept: &str) -> Vec<Clause<'_>> {
     clauses
 }
 
-/// Picks the form of an answer.
+/// Picks the form of an answer among those that a resource has for a verb; `None` if none was asked for (406). `accept` is the
+/// header, empty if absent.
 ///
-/// `accept` is the header, empty if absent. Returns `None` if nothing it asks
-/// for can be given (406).
-pub fn form(accept: &str) -> Option<Form> {
-    first_form(accept, |_, _| true)
-}
-
-/// As [`form`], among those that a resource has for a verb. Only built-in kinds have protobuf, no stream is YAML, and what can
+/// Only built-in kinds have protobuf, no stream is YAML, and what can
 /// only be sent, such as a review, is no Table.
 pub fn form_of(accept: &str, resource: &Resource, verb: &str) -> Option<Form> {
     let is_list = matches!(verb, "list" | "deletecollection");
@@ -167,11 +162,11 @@ pub fn discovery(accept: &str) -> Discovery {
     Discovery::Plain
 }
 
-/// Picks the encoding of discovery that isn't aggregated, which has no other shape. `None` if no encoding that there is was asked for;
-/// who asks only for other shapes gets JSON.
-pub fn listing(accept: &str) -> Option<Encoding> {
-    let plain = first_form(accept, |_, form| form.shape == Shape::Object).map(|form| form.encoding);
-    plain.or_else(|| {
+/// Picks the encoding of what has no other shape: a Status, or discovery that isn't aggregated. `None` if no encoding that there
+/// is was asked for; who asks only for other shapes gets JSON.
+pub fn plain(accept: &str) -> Option<Encoding> {
+    let asked = first_form(accept, |_, form| form.shape == Shape::Object).map(|form| form.encoding);
+    asked.or_else(|| {
         clauses(accept).iter().any(|clause| body_encoding(clause.media).is_some()).then_some(Encoding::Json)
     })
 }
@@ -179,6 +174,10 @@ pub fn listing(accept: &str) -> Option<Encoding> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    fn form(accept: &str) -> Option<Form> {
+        first_form(accept, |_, _| true)
+    }
 
     #[test]
     fn kubectl_get_takes_a_table() {

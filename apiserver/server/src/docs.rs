@@ -243,7 +243,7 @@ pub(crate) async fn answer(app: &Arc<App>, call: &Call) -> Result<Response<Body>
 
 /// A document of discovery that isn't aggregated, in the encoding that its reader prefers.
 fn listing(call: &Call, document: &Value) -> Result<Response<Body>, Status> {
-    let encoding = negotiate::listing(call.header(header::ACCEPT)).ok_or_else(|| unacceptable(MEDIA_TYPES))?;
+    let encoding = negotiate::plain(call.header(header::ACCEPT)).ok_or_else(|| unacceptable(MEDIA_TYPES))?;
     render::listing(encoding, document).map(page)
 }
 

@@ -126,7 +126,7 @@ pub(crate) fn reply(status: StatusCode, content_type: &str, bytes: impl Into<Byt
 
 /// A Status in the encoding that is accepted, or else in JSON.
 pub(crate) fn reply_outcome(code: StatusCode, status: &Value, accept: &str) -> Response<Body> {
-    match negotiate::form(accept).and_then(|form| render::encode(form.encoding, status).ok()) {
+    match negotiate::plain(accept).and_then(|encoding| render::encode(encoding, status).ok()) {
         Some(rendered) => reply(code, &rendered.content_type, rendered.body),
         None => reply(code, "application/json", status.to_string()),
     }

@@ -283,8 +283,10 @@ async fn dispatch_sub(
 /// The form of the answer, or the 406 that says what could be had.
 pub(crate) fn view(call: &Call, target: &Target, verb: &str) -> Result<View, Status> {
     const STREAM_TYPES: &str = "application/json;stream=watch, application/vnd.kubernetes.protobuf;stream=watch";
-    let form = negotiate::form_of(call.header(http::header::ACCEPT), target.sub.unwrap_or(target.resource), verb);
-    let form = form.ok_or_else(|| unacceptable(if verb == "watch" { STREAM_TYPES } else { MEDIA_TYPES }))?;
+    let form_for =
+        |verb| negotiate::form_of(call.header(http::header::ACCEPT), target.sub.unwrap_or(target.resource), verb);
+    let offered = || if verb == "watch" && form_for("get").is_some() { STREAM_TYPES } else { MEDIA_TYPES };
+    let form = form_for(verb).ok_or_else(|| unacceptable(offered()))?;
     let asked = call.query.get("includeObject").filter(|_| matches!(form.shape, Shape::Table(_)));
     let include = Include::parse(asked).ok_or_else(|| {
         let (asked, known) = (asked.unwrap_or(""), "'Metadata', 'Object', 'None', or empty");
