@@ -152,6 +152,7 @@ fn unsaid(pod: &Value) -> BTreeMap<&'static str, Vec<&str>> {
             unsaid.entry(name).or_default().push(meta::text(container, "/name"));
         }
     }
+    unsaid.values_mut().for_each(|names| names.sort_unstable());
     unsaid
 }
 
