@@ -19,6 +19,7 @@ mod gated;
 mod in_tree;
 mod job_status;
 mod metadata;
+mod mounts;
 mod networking;
 mod node;
 mod pem;

@@ -1,4 +1,4 @@
-//! Containers: what one says of itself. What it says of its pod's volumes and claims is in [`super::pod`].
+//! Containers: what one says of itself. What it says of its pod's volumes is in [`super::mounts`], of its claims in [`super::pod`].
 //!
 //! Source: `pkg/apis/core/validation/validation.go` validateContainerCommon.
 

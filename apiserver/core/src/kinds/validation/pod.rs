@@ -3,14 +3,14 @@
 //! Source: `pkg/apis/core/validation/validation.go` ValidatePodSpec.
 
 use std::cell::LazyCell;
-use std::collections::{BTreeSet, HashMap, HashSet};
+use std::collections::{BTreeSet, HashSet};
 
 use api::names;
 use serde_json::Value;
 
 use super::causes::{Causes, Place};
 use super::seen::Seen;
-use super::{placement, pod_annotations, volume};
+use super::{mounts, placement, pod_annotations, volume};
 use crate::meta::{self, items, text};
 
 const LISTS: [&str; 3] = ["containers", "initContainers", "ephemeralContainers"];
@@ -44,17 +44,14 @@ pub(super) fn spec(spec: &Value, place: &Place<'_>, causes: &mut Causes) {
     }
     placement::spreads(spec, place, causes);
     names_of_containers(spec, place, causes);
-    let volumes = items(spec, "/volumes").iter().rev().map(|volume| (text(volume, "/name"), volume));
-    let volumes = volumes.filter(|(name, _)| !name.is_empty()).collect();
+    let volumes = mounts::volumes(spec);
     let names = |list| items(spec, list).iter().map(|one| text(one, "/name")).filter(|name| !name.is_empty());
     let promised = names("/resourceClaims").collect();
     let targets = LazyCell::new(|| names("/containers").chain(names("/initContainers")).collect::<HashSet<_>>());
     for list in LISTS {
         for (index, one) in items(spec, &["/", list].concat()).iter().enumerate() {
             let place = place.item(list, index);
-            mounts(one, &volumes, &place, causes);
-            devices(one, &volumes, &place, causes);
-            env_files(one, &volumes, &place, causes);
+            mounts::check(one, &volumes, &place, causes);
             claims(one, &promised, &place, causes);
             of_its_pod(one, spec, &place, causes);
             match list {
@@ -95,136 +92,6 @@ fn names_of_containers(spec: &Value, place: &Place<'_>, causes: &mut Causes) {
         let name = text(one, "/name");
         if seen.again(name) {
             causes.duplicate(place.field("name"), name);
-        }
-    }
-}
-
-/// A pod's volumes by their names.
-type Volumes<'a> = HashMap<&'a str, &'a Value>;
-
-fn mounts(one: &Value, volumes: &Volumes<'_>, place: &Place<'_>, causes: &mut Causes) {
-    let (all, of_all) = (items(one, "/volumeMounts"), place.field("volumeMounts"));
-    let is_privileged = one["securityContext"]["privileged"] == true;
-    let of_devices = |field| items(one, "/volumeDevices").iter().map(|one| text(one, field)).collect::<HashSet<_>>();
-    let (devices, device_paths, mut paths) = (of_devices("/name"), of_devices("/devicePath"), Seen::new());
-    for (index, mount) in all.iter().enumerate() {
-        let (name, path, place) = (text(mount, "/name"), text(mount, "/mountPath"), place.item("volumeMounts", index));
-        if name.is_empty() {
-            causes.required(place.field("name"), "");
-        }
-        if !volumes.contains_key(name) {
-            causes.not_found(place.field("name"), name);
-        }
-        if path.is_empty() {
-            causes.required(place.field("mountPath"), "");
-        }
-        if paths.again(path) {
-            causes.invalid(place.field("mountPath"), &path.into(), "must be unique");
-        }
-        if devices.contains(name) {
-            causes.invalid(place.field("name"), &name.into(), "must not already exist in volumeDevices");
-        }
-        if device_paths.contains(path) {
-            let why = "must not already exist as a path in volumeDevices";
-            causes.invalid(place.field("mountPath"), &path.into(), why);
-        }
-        // Kubernetes blames the list for what follows.
-        for field in ["subPath", "subPathExpr"] {
-            let below = text(mount, &["/", field].concat());
-            causes.invalid_text(of_all.field(field), below, volume::descends(below));
-        }
-        if !text(mount, "/subPath").is_empty() && !text(mount, "/subPathExpr").is_empty() {
-            let why = "subPathExpr and subPath are mutually exclusive";
-            causes.invalid(place.field("subPathExpr"), &mount["subPathExpr"], why);
-        }
-        let (spread, at_spread) = (text(mount, "/mountPropagation"), of_all.field("mountPropagation"));
-        match spread {
-            "" if mount.get("mountPropagation").is_none() => {}
-            "None" | "HostToContainer" => {}
-            "Bidirectional" if is_privileged => {}
-            "Bidirectional" => {
-                let why = "Bidirectional mount propagation is available only to privileged containers";
-                causes.forbidden(at_spread, why);
-            }
-            _ => causes.unsupported(at_spread, spread, &["Bidirectional", "HostToContainer", "None"]),
-        }
-        read_only(mount, &of_all.field("recursiveReadOnly"), causes);
-    }
-}
-
-fn read_only(mount: &Value, place: &Place<'_>, causes: &mut Causes) {
-    match text(mount, "/recursiveReadOnly") {
-        "" if mount.get("recursiveReadOnly").is_none() => {}
-        "Disabled" => {}
-        "Enabled" | "IfPossible" => {
-            if mount["readOnly"] != true {
-                causes.forbidden(place, "may only be specified when readOnly is true");
-            }
-            if !matches!(text(mount, "/mountPropagation"), "" | "None") {
-                causes.forbidden(place, "may only be specified when mountPropagation is None or not specified");
-            }
-        }
-        other => causes.unsupported(place, other, &["Disabled", "Enabled", "IfPossible"]),
-    }
-}
-
-fn devices(one: &Value, volumes: &Volumes<'_>, place: &Place<'_>, causes: &mut Causes) {
-    let all = items(one, "/volumeDevices");
-    if all.is_empty() {
-        return;
-    }
-    let of_mounts = |field| items(one, "/volumeMounts").iter().map(|one| text(one, field)).collect::<HashSet<_>>();
-    let (mounts, mount_paths) = (of_mounts("/name"), of_mounts("/mountPath"));
-    let (mut names, mut paths) = (Seen::new(), Seen::new());
-    for (index, device) in all.iter().enumerate() {
-        let (name, path, place) =
-            (text(device, "/name"), text(device, "/devicePath"), place.item("volumeDevices", index));
-        let (at_name, at_path) = (place.field("name"), place.field("devicePath"));
-        if name.is_empty() {
-            causes.required(at_name, "");
-        }
-        if names.again(name) {
-            causes.invalid(at_name, &name.into(), "must be unique");
-        }
-        match volumes.get(name) {
-            None => causes.not_found(at_name, name),
-            Some(volume) if volume.get("persistentVolumeClaim").or(volume.get("ephemeral")).is_none() => {
-                let why = "can only use volume source type of PersistentVolumeClaim or Ephemeral for block mode";
-                causes.invalid(at_name, &name.into(), why);
-            }
-            _ => {}
-        }
-        if path.is_empty() {
-            causes.required(at_path, "");
-        }
-        if paths.again(path) {
-            causes.invalid(at_path, &path.into(), "must be unique");
-        }
-        if !volume::stays(path).is_empty() {
-            causes.invalid(at_path, &path.into(), "can not contain backsteps ('..')");
-        }
-        if mounts.contains(name) {
-            causes.invalid(at_name, &name.into(), "must not already exist in volumeMounts");
-        }
-        if mount_paths.contains(path) {
-            causes.invalid(at_path, &path.into(), "must not already exist as a path in volumeMounts");
-        }
-    }
-}
-
-/// Variables are read from files that the pod's own containers wrote (KEP-3721).
-fn env_files(one: &Value, volumes: &Volumes<'_>, place: &Place<'_>, causes: &mut Causes) {
-    for (index, variable) in items(one, "/env").iter().enumerate() {
-        let Some(name) = meta::at(variable, "/valueFrom/fileKeyRef/volumeName").and_then(Value::as_str) else {
-            continue;
-        };
-        let field = format!("{}.valueFrom.fileKeyRef.volumeName", place.item("env", index));
-        match volumes.get(name) {
-            None => causes.not_found(field, name),
-            Some(volume) if volume.get("emptyDir").is_none() => {
-                causes.invalid(field, &name.into(), "referenced volume must be of type emptyDir")
-            }
-            Some(_) => {}
         }
     }
 }
