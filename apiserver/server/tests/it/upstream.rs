@@ -75,7 +75,7 @@ fn the_api_describes_itself_alike() {
 
 #[test]
 fn requests_are_read_alike() {
-    converse("protocol", 29);
+    converse("protocol", 26);
 }
 
 #[test]
