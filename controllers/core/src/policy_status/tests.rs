@@ -1,3 +1,5 @@
+//! Which expressions of a policy are warned of, and in which words.
+
 use expect_test::{Expect, expect};
 use serde_json::json;
 
