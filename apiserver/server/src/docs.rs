@@ -25,7 +25,7 @@ pub(crate) use self::kept::Kept;
 use crate::app::{App, unix_now};
 use crate::body::MEDIA_TYPES;
 use crate::http::{Body, Call, reply, reply_status};
-use crate::router::{unacceptable, unknown_path};
+use crate::router::{unacceptable, unknown_path, unserved};
 use crate::{access, authn};
 
 /// The Kubernetes version the API is of.
@@ -66,11 +66,11 @@ async fn public(app: &Arc<App>, method: &Method, path: &str, query: &str) -> Res
         return reply_status(&Status::method_not_allowed_generic(), "");
     }
     let path = path.trim_matches('/');
-    if path == "version" {
-        return json_reply(&version());
-    }
-    let (endpoint, check) = path.split_once('/').unwrap_or((path, ""));
-    health(app, endpoint, check, &Query::parse(query)).await
+    let known = match path.split_once('/').unwrap_or((path, "")) {
+        ("version", rest) => rest.is_empty().then(|| json_reply(&version())),
+        (endpoint, check) => health(app, endpoint, check, &Query::parse(query)).await,
+    };
+    known.map_or_else(|| unserved(unknown_path(), path), Ok).unwrap_or_else(|refusal| reply_status(&refusal, ""))
 }
 
 fn version() -> Value {
@@ -116,17 +116,16 @@ fn own_check(check: &str) -> &str {
     }
 }
 
-async fn health(app: &App, endpoint: &str, check: &str, query: &Query) -> Response<Body> {
+/// `None` if there is no such check.
+async fn health(app: &App, endpoint: &str, check: &str, query: &Query) -> Option<Response<Body>> {
     let check = own_check(check);
     let is_excluded = |name: &str| query.all("exclude").any(|excluded| excluded == name);
     let asks_store = check == "etcd" || (check.is_empty() && endpoint != "livez" && !is_excluded("etcd"));
     let mut checks = checks(app, endpoint, asks_store).await;
     if !check.is_empty() {
-        let Some((_, ok)) = checks.iter().find(|(name, _)| *name == check) else {
-            return reply_status(&unknown_path(), "");
-        };
+        let (_, ok) = checks.iter().find(|(name, _)| *name == check)?;
         let code = if *ok { StatusCode::OK } else { StatusCode::INTERNAL_SERVER_ERROR };
-        return reply(code, "text/plain; charset=utf-8", if *ok { "ok" } else { "failed" });
+        return Some(reply(code, "text/plain; charset=utf-8", if *ok { "ok" } else { "failed" }));
     }
     checks.extend((endpoint != "livez" && !asks_store).then_some(("etcd", true)));
     let healthy = checks.iter().all(|(name, ok)| *ok || is_excluded(name));
@@ -145,7 +144,7 @@ async fn health(app: &App, endpoint: &str, check: &str, query: &Query) -> Respon
         text.push_str("ok");
     }
     let code = if healthy { StatusCode::OK } else { StatusCode::INTERNAL_SERVER_ERROR };
-    reply(code, "text/plain; charset=utf-8", text)
+    Some(reply(code, "text/plain; charset=utf-8", text))
 }
 
 /// A line that warns of what is excluded and no check, if anything is. Those of kube-apiserver are no slips.
@@ -169,12 +168,19 @@ pub(crate) fn elsewhere(app: &App, path: &str) -> Option<Arc<Value>> {
 
 /// Answers an authenticated path that names no resource.
 pub(crate) async fn answer(app: &Arc<App>, call: &Call) -> Result<Response<Body>, Status> {
-    if !matches!(call.method, Method::GET | Method::HEAD) {
-        return Err(Status::method_not_allowed_generic());
-    }
     if is_public(&call.path) {
         return Ok(public(app, &call.method, &call.path, &call.raw_query).await);
     }
+    // What isn't there is missing by any method.
+    let found = document(app, call).await?;
+    if matches!(call.method, Method::GET | Method::HEAD) {
+        Ok(found)
+    } else {
+        Err(Status::method_not_allowed_generic())
+    }
+}
+
+async fn document(app: &Arc<App>, call: &Call) -> Result<Response<Body>, Status> {
     let parts: Vec<&str> = call.path.trim_matches('/').split('/').collect();
     let (customs, schemas) = {
         let definitions = app.definitions.read();

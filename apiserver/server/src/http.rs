@@ -32,7 +32,7 @@ use crate::app::{App, fresh_uid};
 use crate::held::{self, Account};
 use crate::seats::{Seat, Sorted};
 use crate::watch::Near;
-use crate::{access, authn, large};
+use crate::{access, authn, large, router};
 
 /// Largest request body, as in Kubernetes.
 pub(crate) const BODY_BYTES_MAX: usize = 3 * 1024 * 1024;
@@ -296,7 +296,7 @@ where
                 deadline,
                 remarks,
             };
-            route(app, call, seat, is_stream).await
+            route(app, call, seat, is_stream).await.or_else(|refusal| router::unserved(refusal, parts.uri.path()))
         }
     };
     let answered = match note {
@@ -321,7 +321,7 @@ pub(crate) fn head_bytes(uri: &http::Uri, headers: &HeaderMap) -> usize {
 async fn route(app: Arc<App>, call: Call, seat: Option<Seat>, is_stream: bool) -> Result<Response<Body>, Status> {
     let (account, deadline, bytes) = (call.account.clone(), call.deadline, call.body.len());
     // Boxed: futures lie within each other, and each that is begun is copied with all the room that it may need.
-    let routed = Box::pin(crate::router::route(app, call));
+    let routed = Box::pin(router::route(app, call));
     if is_stream {
         return guarded(deadline, routed).await;
     }

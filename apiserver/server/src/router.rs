@@ -12,13 +12,13 @@ use apiserver_core::render::View;
 use apiserver_core::request::ResourcePath;
 use apiserver_core::table::Include;
 use apiserver_core::{discovery, lifecycle, meta, negotiate, options, usage};
-use http::Response;
+use http::{Response, StatusCode};
 use serde_json::Value;
 
 use crate::admission::Admission;
 use crate::app::App;
 use crate::body::MEDIA_TYPES;
-use crate::http::{Body, Call};
+use crate::http::{Body, Call, reply};
 use crate::{
     aggregation, binding, components, create, definitions, delete, docs, eviction, kubelet, list, proxy, read, review,
     scale, scheduler, top, watch, write,
@@ -156,9 +156,25 @@ fn note_deprecation(app: &App, call: &Call, target: &Target) {
     annotations.extend(removed_in.map(|release| ("k8s.io/removed-release".to_owned(), release)));
 }
 
-/// The 404 of a path that nothing serves. Kubernetes answers plain text here too.
+/// The 404 of a path that nothing serves. Most of these leave [as text](unserved).
 pub(crate) fn unknown_path() -> Status {
     Status::not_found_generic("the server could not find the requested resource")
+}
+
+/// Outside of Kubernetes' own groups an [`unknown_path`] gets the 404 of Go's web server. By that a client tells a kind that isn't
+/// installed from an object that isn't there (`IsUnexpectedServerError`), and names the kind in its message.
+///
+/// # Errors
+/// Any other refusal, as it is.
+pub(crate) fn unserved(refusal: Status, path: &str) -> Result<Response<Body>, Status> {
+    if refusal.code() != 404 || refusal != unknown_path() {
+        return Err(refusal);
+    }
+    match path.trim_start_matches('/').split('/').take(2).collect::<Vec<_>>()[..] {
+        ["api" | "version", ..] | ["apis", usage::GROUP] => Err(refusal),
+        ["apis", group] if resources::group_versions().iter().any(|own| own.group == group) => Err(refusal),
+        _ => Ok(reply(StatusCode::NOT_FOUND, "text/plain; charset=utf-8", "404 page not found\n")),
+    }
 }
 
 async fn resolve(app: &App, path: ResourcePath) -> Result<Target, Status> {

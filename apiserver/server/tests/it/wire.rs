@@ -92,7 +92,7 @@ fn bad_input_is_answered_as_kubernetes_answers_it() {
     expect(get(&cluster, &format!("{MAPS}?labelSelector=a%20b")), 400, "BadRequest", "unable to parse requirement");
     expect(get(&cluster, &format!("{MAPS}?continue=xyz")), 400, "BadRequest", "continue key is not valid");
     expect(get(&cluster, &format!("{MAPS}?resourceVersion=abc")), 400, "BadRequest", "Invalid value");
-    expect(get(&cluster, "/apis/nothing/v1/things"), 404, "NotFound", "could not find");
+    expect(get(&cluster, "/apis/apps/v1/things"), 404, "NotFound", "could not find");
     expect(call(&cluster, Method::GET, MAPS, &[("accept", "application/cbor")], b""), 406, "NotAcceptable", "accepted");
     expect(call(&cluster, Method::PUT, MAPS, &[], b"{}"), 405, "MethodNotAllowed", "does not allow");
     let patch =
