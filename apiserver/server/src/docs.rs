@@ -67,7 +67,7 @@ async fn public(app: &Arc<App>, method: &Method, path: &str, query: &str) -> Res
     }
     let path = path.trim_matches('/');
     let known = match path.split_once('/').unwrap_or((path, "")) {
-        ("version", rest) => rest.is_empty().then(|| json_reply(&version())),
+        ("version", rest) => rest.is_empty().then(|| for_people(&version())),
         (endpoint, check) => health(app, endpoint, check, &Query::parse(query)).await,
     };
     known.map_or_else(|| unserved(unknown_path(), path), Ok).unwrap_or_else(|refusal| reply_status(&refusal, ""))
@@ -84,6 +84,11 @@ fn version() -> Value {
 
 fn json_reply(document: &Value) -> Response<Body> {
     reply(StatusCode::OK, "application/json", document.to_string())
+}
+
+/// Indented whoever asks, as in Kubernetes.
+fn for_people(document: &Value) -> Response<Body> {
+    reply(StatusCode::OK, "application/json", format!("{document:#}"))
 }
 
 /// An endpoint's checks and whether each passes: `ping` is this process, `etcd` is the store behind it.
@@ -158,14 +163,6 @@ fn unknown_exclusions(query: &Query, checks: &[(&str, bool)]) -> String {
     format!("warn: some health checks cannot be excluded: no matches for {}\n", names.join(","))
 }
 
-/// The APIService whose server has the document at a path.
-pub(crate) fn elsewhere(app: &App, path: &str) -> Option<Arc<Value>> {
-    match path.trim_matches('/').split('/').collect::<Vec<_>>()[..] {
-        ["apis", group, version] | ["openapi", "v3", "apis", group, version] => app.aggregation.find(group, version),
-        _ => None,
-    }
-}
-
 /// Answers an authenticated path that names no resource.
 pub(crate) async fn answer(app: &Arc<App>, call: &Call) -> Result<Response<Body>, Status> {
     if is_public(&call.path) {
@@ -194,7 +191,7 @@ async fn document(app: &Arc<App>, call: &Call) -> Result<Response<Body>, Status>
     let remote = app.aggregation.ranked();
     let offer = Offer { config, customs: &customs, remote: &remote };
     match parts.as_slice() {
-        [""] => Ok(json_reply(&root(offer))),
+        [""] => Ok(for_people(&root(offer))),
         ["metrics"] => {
             let content_type = "text/plain; version=0.0.4; charset=utf-8; escaping=underscores";
             Ok(reply(StatusCode::OK, content_type, Box::pin(crate::metrics::render(app)).await))

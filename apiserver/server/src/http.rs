@@ -2,6 +2,8 @@
 //!
 //! Bounds: body size, time, warnings. Nothing here knows of objects.
 
+mod pretty;
+
 use std::panic::AssertUnwindSafe;
 use std::pin::pin;
 use std::sync::Arc;
@@ -12,17 +14,16 @@ use apiserver_core::admission::Remarks;
 use apiserver_core::authorization::Attributes;
 use apiserver_core::fairness::Turn;
 use apiserver_core::options::{Query, WriteOptions};
-use apiserver_core::render::indent::Indenter;
 use apiserver_core::request::{self, ResourcePath};
 use apiserver_core::user::User;
 use apiserver_core::{negotiate, render};
 use bytes::Bytes;
-use futures::{FutureExt as _, TryStreamExt as _, stream};
+use futures::FutureExt as _;
 use http::request::Parts;
 use http::{HeaderMap, HeaderName, HeaderValue, Method, Request, Response, StatusCode, header};
-use http_body::{Body as _, Frame};
+use http_body::Body as _;
 use http_body_util::combinators::UnsyncBoxBody;
-use http_body_util::{BodyExt, Full, StreamBody};
+use http_body_util::{BodyExt, Full};
 use parking_lot::Mutex;
 use serde_json::Value;
 use tokio::time::Instant;
@@ -165,13 +166,14 @@ where
     let (gzip, accept) = (accepts_gzip(&parts.headers), parts.headers.get(header::ACCEPT).cloned());
     let id = parts.headers.get(AUDIT_ID).cloned().or_else(|| fresh_uid().try_into().ok());
     parts.headers.extend(id.clone().map(|id| (AUDIT_ID, id)));
-    let is_head = parts.method == Method::HEAD;
+    let (is_head, is_pretty) = (parts.method == Method::HEAD, pretty::is_wanted(&parts));
     let is_near = parts.extensions.get::<Near>().is_some();
     let (remarks, mut sorted) = (Arc::<Mutex<Remarks>>::default(), Sorted::default());
     // The router has a guard of its own, within the audit log's view; this one is for all around it.
     let answered = guarded(None, pin!(respond(app, user, (parts, body), &remarks, &mut sorted))).await;
     let mut response = answered.unwrap_or_else(|status| {
-        reply_status(&status, accept.as_ref().and_then(|accept| accept.to_str().ok()).unwrap_or(""))
+        let refusal = reply_status(&status, accept.as_ref().and_then(|accept| accept.to_str().ok()).unwrap_or(""));
+        if is_pretty { pretty::indented(refusal) } else { refusal }
     });
     let headers = response.headers_mut();
     headers.extend(id.map(|id| (AUDIT_ID, id)));
@@ -237,7 +239,9 @@ where
     };
     let deadline = patience.map(|patience| received + patience);
     let _awaited = deadline.is_some().then_some(awaited);
-    let is_pretty = deadline.is_some() && matches!(query.get("pretty"), Some("true" | "1"));
+    // Another server sees to that itself.
+    let is_own_object = || path.starts_with("/api") && router::elsewhere(&app, &path, place.as_ref()).is_none();
+    let is_pretty = deadline.is_some() && pretty::is_wanted(&parts) && is_own_object();
     if is_pretty {
         parts.headers.remove(header::ACCEPT_ENCODING);
     }
@@ -305,7 +309,7 @@ where
     };
     answered.map(|mut response| {
         response.extensions_mut().insert(account);
-        if is_pretty { indented(response) } else { response }
+        if is_pretty { pretty::indented(response) } else { response }
     })
 }
 
@@ -406,23 +410,6 @@ where
         all.extend_from_slice(data);
     }
     Ok(held.along_with(all.into()))
-}
-
-/// `?pretty`: JSON is indented as it leaves, in small pieces, for it may grow a hundred times.
-fn indented(mut response: Response<Body>) -> Response<Body> {
-    const PIECE_BYTES: usize = 4096;
-    if response.headers().get(header::CONTENT_TYPE).is_none_or(|media| media != "application/json") {
-        return response;
-    }
-    response.headers_mut().remove(header::CONTENT_LENGTH);
-    response.map(|body| {
-        let pieces = body.into_data_stream().map_ok(|data| {
-            stream::iter(data.chunks(PIECE_BYTES).map(|piece| Ok(data.slice_ref(piece))).collect::<Vec<_>>())
-        });
-        let mut indenter = Indenter::default();
-        StreamBody::new(pieces.try_flatten().map_ok(move |piece: Bytes| Frame::data(indenter.piece(&piece).into())))
-            .boxed_unsync()
-    })
 }
 
 pub(crate) fn accepts_gzip(headers: &HeaderMap) -> bool {

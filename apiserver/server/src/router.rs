@@ -104,18 +104,29 @@ impl Target {
     }
 }
 
+/// The APIService whose server answers at a path, which may name the `place` of a resource.
+pub(crate) fn elsewhere(app: &App, path: &str, place: Option<&ResourcePath>) -> Option<Arc<Value>> {
+    if let Some(place) = place {
+        return app.aggregation.find(&place.group, &place.version);
+    }
+    match path.trim_matches('/').split('/').collect::<Vec<_>>()[..] {
+        ["apis", group, version] | ["openapi", "v3", "apis", group, version] => app.aggregation.find(group, version),
+        _ => None,
+    }
+}
+
 /// Answers an authenticated request.
 pub(crate) async fn route(app: Arc<App>, mut call: Call) -> Result<Response<Body>, Status> {
-    let Some(path) = call.place.take() else {
-        return match docs::elsewhere(&app, &call.path) {
-            Some(service) => aggregation::pass(&app, call, &service).await,
-            None if call.path == scheduler::QUESTIONS_PATH => scheduler::ask(&app, &call).await,
-            None => docs::answer(&app, &call).await,
-        };
-    };
-    if let Some(service) = app.aggregation.find(&path.group, &path.version) {
+    let place = call.place.take();
+    if let Some(service) = elsewhere(&app, &call.path, place.as_ref()) {
         return aggregation::pass(&app, call, &service).await;
     }
+    let Some(path) = place else {
+        return match call.path.as_str() {
+            scheduler::QUESTIONS_PATH => scheduler::ask(&app, &call).await,
+            _ => docs::answer(&app, &call).await,
+        };
+    };
     if !path.rest.is_empty() && path.subresource.as_deref() != Some("proxy") {
         return docs::answer(&app, &call).await;
     }

@@ -9,8 +9,11 @@ use http_body_util::BodyExt as _;
 use kube::api::WatchEvent;
 use serde_json::{Value, json};
 
+use crate::aggregated::put_behind;
 use crate::cluster::Cluster;
 use crate::frames::events;
+use crate::judges::until;
+use crate::outside;
 use crate::wire::{MAPS, call, post};
 
 const JSON: &str = "application/json";
@@ -144,9 +147,31 @@ fn watchers_of_the_past_leave_the_store_once_they_have_caught_up() {
 }
 
 #[test]
-fn a_list_is_indented_for_who_asks() {
+fn json_is_indented_for_who_asks_and_for_who_reads_it_as_it_comes() {
     let cluster = Cluster::start();
-    let request = Request::get("/api/v1/namespaces?pretty=true").header("accept-encoding", "gzip").body(Vec::new());
-    let text = cluster.runtime.block_on(cluster.client().request_text(request.expect("a request"))).expect("text");
-    assert!(text.contains("\n        \"name\": \"default\"") && text.parse::<Value>().is_ok(), "{text}");
+    put_behind(&cluster, outside::serve(cluster.dir.path(), |_, _| json!({"resources": []})).port());
+    until("its server is unknown", || call(&cluster, Method::GET, "/apis/sea.example/v1", &[], b"").0 == 200);
+    let is_indented = |agent: &str, path: &str| {
+        let request = Request::get(path).header("user-agent", agent).header("accept-encoding", "gzip");
+        let bytes = cluster.runtime.block_on(async {
+            let answer = cluster.client().send(request.body(Vec::new().into()).expect("a request")).await;
+            answer.expect("an answer").into_body().collect().await.expect("a body").to_bytes()
+        });
+        serde_json::from_slice::<Value>(&bytes).expect(path);
+        bytes.starts_with(b"{\n  \"")
+    };
+    for (agent, path, wanted) in [
+        ("kubectl", "/api/v1/namespaces", false),
+        ("kubectl", "/api/v1/namespaces?pretty=True", true),
+        ("kubectl", "/version", true),
+        ("curl/8.0", "/apis/apps/v1", true),
+        ("curl/8.0", "/api/v1/namespaces/none", true),
+        ("curl/8.0", "/api/v1/namespaces?pretty=false", false),
+        ("Wget/1.21", "/api/v1/namespaces/default?pretty=", true),
+        ("Mozilla/5.0 (X11)", "/api/v1/namespaces", true),
+        ("curl/8.0", "/api/v1/namespaces?watch=1&timeoutSeconds=1&fieldSelector=metadata.name%3Ddefault", false),
+        ("curl/8.0", "/apis/sea.example/v1/boats?pretty=true", false),
+    ] {
+        assert_eq!(is_indented(agent, path), wanted, "{agent} {path}");
+    }
 }
