@@ -142,20 +142,19 @@ pub fn body_encoding(content_type: &str) -> Option<Encoding> {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Discovery {
     /// `APIGroupDiscoveryList` of this version (`v2` or `v2beta1`).
-    Aggregated(&'static str),
+    Aggregated(Encoding, &'static str),
     /// `APIVersions` and `APIGroupList`.
     Plain,
 }
 
-/// Picks the discovery format. Aggregated answers are never given unasked.
+/// Picks the discovery format. Aggregated answers are never given unasked, and always if they are asked for.
 pub fn discovery(accept: &str) -> Discovery {
     for clause in clauses(accept) {
         let aggregated =
             clause.param("g") == Some("apidiscovery.k8s.io") && clause.param("as") == Some("APIGroupDiscoveryList");
-        match (clause.media, aggregated, clause.param("v")) {
-            ("application/json", true, Some("v2")) => return Discovery::Aggregated("v2"),
-            ("application/json", true, Some("v2beta1")) => return Discovery::Aggregated("v2beta1"),
-            ("application/json", false, _) if clause.param("as").is_none() => return Discovery::Plain,
+        match (body_encoding(clause.media), aggregated, clause.param("v")) {
+            (Some(encoding), true, Some("v2")) => return Discovery::Aggregated(encoding, "v2"),
+            (Some(encoding), true, Some("v2beta1")) => return Discovery::Aggregated(encoding, "v2beta1"),
             _ => {}
         }
     }
@@ -202,8 +201,8 @@ mod tests {
     fn aggregated_discovery_is_only_given_when_asked() {
         let new = "application/json;g=apidiscovery.k8s.io;v=v2;as=APIGroupDiscoveryList,application/json";
         let old = "application/json;g=apidiscovery.k8s.io;v=v2beta1;as=APIGroupDiscoveryList,application/json";
-        assert_eq!(discovery(new), Discovery::Aggregated("v2"));
-        assert_eq!(discovery(old), Discovery::Aggregated("v2beta1"));
+        assert_eq!(discovery(new), Discovery::Aggregated(Encoding::Json, "v2"));
+        assert_eq!(discovery(old), Discovery::Aggregated(Encoding::Json, "v2beta1"));
         assert_eq!(discovery("application/json"), Discovery::Plain);
         assert_eq!(discovery("*/*"), Discovery::Plain);
     }

@@ -209,7 +209,9 @@ async fn document(app: &Arc<App>, call: &Call) -> Result<Response<Body>, Status>
         [root @ ("api" | "apis")] => {
             let (core, silent) = (*root == "api", app.aggregation.unavailable());
             match negotiate::discovery(call.header(header::ACCEPT)) {
-                Discovery::Aggregated(version) => app.documents.discovery(call, core, version, offer, &silent).await,
+                Discovery::Aggregated(encoding, version) => {
+                    app.documents.discovery(call, core, (encoding, version), offer, &silent).await
+                }
                 _ if core => listing(call, &discovery::core_versions(&app.advertised())),
                 _ => listing(call, &discovery::group_list(offer)),
             }

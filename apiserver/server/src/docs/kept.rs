@@ -11,7 +11,9 @@ use std::sync::Arc;
 use api::status::Status;
 use apiserver_core::custom::Version;
 use apiserver_core::discovery::{self, Offer};
+use apiserver_core::negotiate::Encoding;
 use apiserver_core::openapi::{self, gnostic};
+use apiserver_core::render;
 use apiserver_core::runtime_config::RuntimeConfig;
 use bytes::Bytes;
 use http::{HeaderValue, Response, StatusCode, header};
@@ -101,24 +103,25 @@ impl Kept {
         &self,
         call: &Call,
         core: bool,
-        version: &str,
+        (encoding, version): (Encoding, &str),
         offer: Offer<'_>,
         silent: &[(String, String)],
     ) -> Result<Response<Body>, Status> {
         let name = if core { "api" } else { "apis" };
-        let content_type = format!("application/json;g=apidiscovery.k8s.io;v={version};as=APIGroupDiscoveryList");
+        let content_type =
+            format!("{};g=apidiscovery.k8s.io;v={version};as=APIGroupDiscoveryList", encoding.media_type());
         // A resource never changes, and no other takes its place in memory.
         let addresses = offer.customs.iter().map(|resource| std::ptr::from_ref(*resource).addr()).collect::<Vec<_>>();
         let source = hash((addresses, offer.remote, silent));
-        let document = self.get(name, &content_type, &source).unwrap_or_else(|| {
-            let mut document = discovery::aggregated(core, version, offer);
-            for (group, version) in silent.iter().filter(|_| !core) {
-                discovery::mark_stale(&mut document, group, version);
-            }
-            let text = document.to_string();
-            self.keep(name, &content_type, Document::new(&source, &hash(&text), text.as_bytes()))
-        });
-        answer(call, &content_type, document).await
+        if let Some(kept) = self.get(name, &content_type, &source) {
+            return answer(call, &content_type, kept).await;
+        }
+        let mut document = discovery::aggregated(core, version, offer);
+        for (group, version) in silent.iter().filter(|_| !core) {
+            discovery::mark_stale(&mut document, group, version);
+        }
+        let bytes = render::encode(encoding, &document)?.body;
+        answer(call, &content_type, self.keep(name, &content_type, Document::new(&source, &hash(&bytes), &bytes))).await
     }
 
     /// `GET /openapi/v2`, with the parts of other servers.

@@ -233,6 +233,11 @@ fn the_edges_of_the_protocol_are_alike() {
 }
 
 #[test]
+fn paths_that_lead_nowhere_end_alike() {
+    converse("paths", 0);
+}
+
+#[test]
 fn objects_live_alike() {
     converse("stories", 0);
 }
