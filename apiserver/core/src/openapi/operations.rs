@@ -94,6 +94,7 @@ struct Operation {
     method: &'static str,
     action: &'static str,
     id: String,
+    description: String,
     query: Vec<&'static str>,
     consumes: Vec<&'static str>,
     /// Its schema, and whether it is required.
@@ -155,6 +156,28 @@ impl Served<'_> {
         format!("{verb}{}{}{what}", capital(&group_name(self.resource.group)), capital(self.resource.version))
     }
 
+    /// What generated clients say of their functions.
+    fn description(&self, action: &Action) -> String {
+        const INSTEAD: &str = "deprecated: use the 'watch' parameter with a list operation instead";
+        let (kind, is_built_in) = (self.of.kind, self.of.custom.is_none());
+        let part = self.resource.subresource.map_or_else(String::new, |part| format!("{part} of "));
+        let article = if kind.starts_with(['A', 'E', 'I', 'O', 'U']) { "an" } else { "a" };
+        match action.name {
+            "list" if is_built_in && self.resource.has_verb("watch") => format!("list or watch objects of kind {kind}"),
+            "list" => format!("list objects of kind {kind}"),
+            "watchlist" => format!("watch individual changes to a list of {kind}. {INSTEAD}."),
+            "watch" => format!(
+                "watch changes to an object of kind {kind}. {INSTEAD}, filtered to a single item with the 'fieldSelector' parameter."
+            ),
+            "deletecollection" => format!("delete collection of {kind}"),
+            // Endpoints.
+            "post" | "delete" if kind.ends_with('s') && !kind.ends_with("ss") => format!("{} {part}{kind}", action.id),
+            "post" | "delete" => format!("{} {part}{article} {kind}", action.id),
+            "patch" => format!("partially update {part}the specified {kind}"),
+            _ => format!("{} {part}the specified {kind}", action.id),
+        }
+    }
+
     fn operation(&self, action: &Action, what: &str, dialect: Dialect) -> Operation {
         let is_built_in = self.of.custom.is_none();
         let known = |media: &[&'static str]| media[..media.len() - usize::from(!is_built_in)].to_vec();
@@ -164,6 +187,7 @@ impl Served<'_> {
             action: action.name,
             id: self
                 .id(action.id, &format!("{}{what}", if action.verb == DELETE_ALL.verb { "Collection" } else { "" })),
+            description: self.description(action),
             query: query(action),
             // kubectl merges strategically where this says that it can.
             consumes: match action.method {
@@ -212,10 +236,12 @@ impl Served<'_> {
             Some("portforward") => ("get post", "ports"),
             _ => ("get put post delete options head patch", "path"),
         };
-        let connection = |method| Operation {
+        let (part, kind) = (self.resource.subresource.unwrap_or(""), self.of.kind);
+        let connection = |method: &'static str| Operation {
             method,
             action: "connect",
             id: self.id("connect", &format!("{}{what}", capital(method))),
+            description: format!("connect {} requests to {part} of {kind}", method.to_uppercase()),
             query: query.split(' ').collect(),
             consumes: vec![ANY],
             body: None,
@@ -297,10 +323,17 @@ impl Listing {
     /// Adds it to a document's paths. The version is answered in JSON alone.
     pub(super) fn add_to(self, paths: &mut Map<String, Value>, dialect: Dialect) {
         let media = if self.path == "/version/" { MEDIA[..1].to_vec() } else { MEDIA.to_vec() };
+        let description = match self.answer.rsplit('.').next() {
+            Some("APIResourceList") => "get available resources",
+            Some("APIGroup") => "get information of a group",
+            Some("Info") => "get the version information for this server",
+            _ => "get available API versions",
+        };
         let operation = Operation {
             method: GET.method,
             action: GET.name,
             id: self.id,
+            description: description.to_owned(),
             query: Vec::new(),
             consumes: media.clone(),
             body: None,
@@ -319,6 +352,7 @@ impl Operation {
             Dialect::V3 => self.as_v3(),
         };
         (written["operationId"], written["tags"]) = (self.id.as_str().into(), json!([tag]));
+        written["description"] = self.description.as_str().into();
         written
     }
 

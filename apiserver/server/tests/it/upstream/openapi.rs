@@ -1,4 +1,5 @@
-//! The documents of OpenAPI: each type, field and operation of the stable groups and of a custom resource, but for descriptions.
+//! The documents of OpenAPI: each type, field and operation of the stable groups and of a custom resource, but for the
+//! descriptions of types, fields and parameters.
 
 use apiserver_core::meta;
 use serde_json::{Map, Value};
@@ -92,6 +93,7 @@ fn note_operations(dialect: &str, document: &Value, answers: &mut Answers) {
     for (path, item) in members(&document["paths"]).filter(|(path, _)| is_wanted(path)) {
         for (method, operation) in members(item).filter(|(method, _)| *method != "parameters") {
             let mut all = facts(operation, &["parameters"]);
+            all.insert(format!("does {}", operation["description"]));
             // Whether one stands here, at the path or in the document's own list makes no difference.
             for parameter in meta::items(operation, "/parameters").iter().chain(meta::items(item, "/parameters")) {
                 let shared = parameter["$ref"].as_str().and_then(|at| document.pointer(&at[1..]));
