@@ -144,6 +144,11 @@ impl Aggregation {
         places.map(|(group, version)| (group.to_owned(), version.to_owned())).collect()
     }
 
+    /// The name of each one's APIService, and whether the last look at it failed.
+    pub(crate) fn last_looks(&self) -> Vec<(String, bool)> {
+        self.known.read().remote.iter().map(|(name, service)| (name.clone(), self.failure(service).is_some())).collect()
+    }
+
     fn failure(&self, service: &Value) -> Option<&'static str> {
         self.failures.lock().get(meta::name(service)).copied()
     }
@@ -278,10 +283,14 @@ async fn keep_looking(app: Arc<App>, service: Arc<Value>) {
             }
             Err(fault) => Err(fault),
         };
-        match &judged {
-            Ok(()) => app.aggregation.failures.lock().remove(meta::name(&service)),
-            Err((reason, _)) => app.aggregation.failures.lock().insert(meta::name(&service).to_owned(), reason),
+        let name = meta::name(&service);
+        let before = match &judged {
+            Ok(()) => app.aggregation.failures.lock().remove(name),
+            Err((reason, _)) => app.aggregation.failures.lock().insert(name.to_owned(), reason),
         };
+        if let (None, Err((reason, _))) = (before, &judged) {
+            app.metrics.became_unavailable(name, reason);
+        }
         tell(&app, &service, &judged).await;
         tokio::time::sleep(if judged.is_ok() { EVERY } else { WHILE_AWAY }).await;
     }

@@ -33,7 +33,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 
 use crate::config::{AuditLog, ConfigError, read_yaml};
 use crate::held::{Account, Held};
-use crate::http::{Body, Upgraded, full, holding};
+use crate::http::{Body, Upgraded, full, holding, timed_out};
 use crate::large;
 
 /// Of the lines that wait for the writer. A longer one waits alone.
@@ -360,7 +360,7 @@ impl Drop for Note {
         }
         if self.code == 0 {
             // As kube-apiserver has it.
-            let status = Status::timeout("Timeout: request did not complete within the allotted timeout", 0);
+            let status = timed_out();
             (self.shown, self.code) = (Shown::Status(status.to_json()), status.code());
         }
         // It may be the making of its line that panics: to do so again here would end the process.

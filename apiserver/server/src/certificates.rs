@@ -17,6 +17,7 @@ use parking_lot::{Mutex, RwLock};
 use rustls::pki_types::CertificateDer;
 use rustls::{ClientConfig, ServerConfig};
 use transport::tls::{self, Authorities, Clients, Role, TlsError, Trust};
+use x509_parser::prelude::{FromDer as _, X509Certificate};
 
 use crate::app::{App, unix_now};
 use crate::config::Config;
@@ -68,6 +69,8 @@ struct Verdict {
     by: Arc<Reading>,
     /// The last second for which it holds.
     until: i64,
+    /// That of the client's own certificate, if it proves somebody: else anybody could set off the alert of those that expire.
+    expires: Option<i64>,
 }
 
 impl Contents {
@@ -152,9 +155,22 @@ impl Shown {
     pub(crate) fn proven(&self, app: &App) -> Proven {
         let Some((own, others)) = self.chain.split_first() else { return Proven::default() };
         let (reading, now, mut last) = (app.certificates.now.read().clone(), unix_now(), self.last.lock());
-        if let Some(last) = last.as_ref().filter(|last| now <= last.until && Arc::ptr_eq(&last.by, &reading)) {
-            return last.proven.clone();
+        last.take_if(|last| now > last.until || !Arc::ptr_eq(&last.by, &reading));
+        let Verdict { proven, expires, .. } = last.get_or_insert_with(|| Verdict::of(app, reading, (own, others), now));
+        if let Some(expires) = *expires {
+            app.metrics.certificates_left.observe((expires - now) as f64);
         }
+        proven.clone()
+    }
+}
+
+impl Verdict {
+    fn of(
+        app: &App,
+        reading: Arc<Reading>,
+        (own, others): (&CertificateDer<'static>, &[CertificateDer<'static>]),
+        now: i64,
+    ) -> Self {
         let user = authn::certificate_user(own);
         let as_client = reading.clients.verify(own, others, Role::Client, now);
         let is_named = app.config.authentication.front_proxy.as_ref();
@@ -168,6 +184,7 @@ impl Shown {
         // One that is refused may only be early.
         let until = as_client.iter().chain(&as_proxy).copied().min().unwrap_or(now);
         let proven = Proven { user: user.filter(|_| as_client.is_ok()), vouches: as_proxy.is_some() };
-        last.insert(Verdict { proven, by: reading, until }).proven.clone()
+        let good = (as_client.is_ok() || proven.vouches).then(|| X509Certificate::from_der(own).ok()).flatten();
+        Self { proven, by: reading, until, expires: good.map(|(_, own)| own.validity().not_after.timestamp()) }
     }
 }

@@ -100,7 +100,7 @@ async fn connection(app: Arc<App>, place: &Arc<Place>, stream: TcpStream, peer: 
         async move {
             let bytes = OPEN_BYTES + head_bytes(request.uri(), request.headers());
             if !is_first && place.requests().pass_with(bytes, app.config.user_bytes_max).await.is_err() {
-                return Ok(open.until_end_of(send_away(&place, is_http2)));
+                return Ok(open.until_end_of(send_away(&app, &place, is_http2)));
             }
             let response = answer(app, user, request).await;
             if let Some(Upgraded(ended)) = response.extensions().get() {
@@ -128,9 +128,11 @@ async fn handshake(app: &App, place: &Arc<Place>, stream: TcpStream) -> std::io:
 }
 
 /// Refuses a request at once. If its connection stayed, these refusals would be the flood.
-fn send_away(place: &Place, is_http2: bool) -> Response<Body> {
+fn send_away(app: &App, place: &Place, is_http2: bool) -> Response<Body> {
     place.refused.cancel();
-    let mut response = reply_status(&seats::too_many(), "");
+    let refusal = seats::too_many();
+    app.metrics.refused(&refusal);
+    let mut response = reply_status(&refusal, "");
     response.headers_mut().extend((!is_http2).then(|| (header::CONNECTION, HeaderValue::from_static("close"))));
     response
 }

@@ -104,6 +104,12 @@ impl Accounts {
     }
 }
 
+/// The 429 for who holds too much.
+pub(crate) fn too_much() -> Status {
+    let why = "this user has too many unread answers, unfinished requests or open watches; finish or close some";
+    Status::too_many_requests(why, 1)
+}
+
 fn turns_of(bytes_max: usize) -> usize {
     (bytes_max / BYTES_A_TURN).max(2)
 }
@@ -116,11 +122,7 @@ impl Account {
     /// # Errors
     /// 429 if it holds too much.
     pub(crate) fn check(&self) -> Result<(), Status> {
-        if self.bytes() < self.0.bytes_max {
-            return Ok(());
-        }
-        let why = "this user has too many unread answers, unfinished requests or open watches; finish or close some";
-        Err(Status::too_many_requests(why, 1))
+        if self.bytes() < self.0.bytes_max { Ok(()) } else { Err(too_much()) }
     }
 
     /// Whether he holds so little that more may wait for him, just to be quick.

@@ -170,8 +170,9 @@ where
     let is_near = parts.extensions.get::<Near>().is_some();
     let (remarks, mut sorted) = (Arc::<Mutex<Remarks>>::default(), Sorted::default());
     // The router has a guard of its own, within the audit log's view; this one is for all around it.
-    let answered = guarded(None, pin!(respond(app, user, (parts, body), &remarks, &mut sorted))).await;
+    let answered = guarded(None, pin!(respond(app.clone(), user, (parts, body), &remarks, &mut sorted))).await;
     let mut response = answered.unwrap_or_else(|status| {
+        app.metrics.refused(&status);
         let refusal = reply_status(&status, accept.as_ref().and_then(|accept| accept.to_str().ok()).unwrap_or(""));
         if is_pretty { pretty::indented(refusal) } else { refusal }
     });
@@ -379,14 +380,17 @@ fn patience(wanted: &Attributes<'_>, query: &Query) -> Result<Option<Duration>, 
     Ok(Some(if nanos > 0 { Duration::from_nanos(nanos.unsigned_abs()).min(REQUEST_MAX) } else { REQUEST_MAX }))
 }
 
+/// The 504 of a request whose time is over.
+pub(crate) fn timed_out() -> Status {
+    Status::timeout("Timeout: request did not complete within the allotted timeout", 0)
+}
+
 /// The answer, by the deadline, if there is one. A fault of ours is this request's alone.
 async fn guarded<T>(deadline: Option<Instant>, answer: impl Future<Output = Result<T, Status>>) -> Result<T, Status> {
     let answer = AssertUnwindSafe(answer).catch_unwind();
     let answered = match deadline {
         None => answer.await,
-        Some(deadline) => tokio::time::timeout_at(deadline, answer)
-            .await
-            .map_err(|_| Status::timeout("Timeout: request did not complete within the allotted timeout", 0))?,
+        Some(deadline) => tokio::time::timeout_at(deadline, answer).await.map_err(|_| timed_out())?,
     };
     // The panic itself was reported by its hook.
     answered.unwrap_or_else(|_| {

@@ -10,6 +10,7 @@ use std::collections::HashSet;
 use std::time::Duration;
 
 use api::resources::{self, Resource};
+use api::status::Status;
 use apiserver_core::fairness::census::Census;
 use apiserver_core::{discovery, storage_form};
 use futures::{StreamExt as _, stream};
@@ -25,11 +26,17 @@ use self::requests::Requests;
 pub(crate) use self::requests::Watching;
 use crate::app::App;
 use crate::docs::VERSION;
+use crate::http::timed_out;
 use crate::read::prefix_end;
+use crate::{held, seats};
 
 /// How long a scrape waits for the store: what it tells is needed most when that is away.
 const COUNTING_MAX: Duration = Duration::from_secs(2);
 const COUNTED_AT_ONCE: usize = 16;
+const DAY: f64 = 86_400.0;
+/// kube-apiserver's, from an hour on: alerts look at a day and a week.
+const CERTIFICATE_SECONDS: [f64; 8] =
+    [3600.0, DAY / 4.0, DAY, 2.0 * DAY, 7.0 * DAY, 30.0 * DAY, 90.0 * DAY, 360.0 * DAY];
 const WEBHOOK_SECONDS: [f64; 8] = [0.005, 0.025, 0.1, 0.5, 1.0, 2.5, 10.0, 25.0];
 
 /// Of what is seldom counted.
@@ -44,6 +51,10 @@ pub(crate) struct Metrics {
     registry: Registry,
     pub(crate) requests: Requests,
     pub(crate) cached_pages: Counter,
+    /// Seconds for which a request's certificate will still prove somebody.
+    pub(crate) certificates_left: Histogram,
+    terminations: Family<Labels, Counter>,
+    outages: Family<Labels, Counter>,
     webhooks: Family<Labels, Histogram>,
     /// It only grows; the name of a counter would have to end with `_total`.
     passed_over: Family<Labels, Gauge>,
@@ -63,6 +74,9 @@ impl Metrics {
             requests: Requests::new(&mut registry),
             registry,
             cached_pages: Counter::default(),
+            certificates_left: Histogram::new(CERTIFICATE_SECONDS),
+            terminations: Family::default(),
+            outages: Family::default(),
             webhooks: Family::new_with_constructor(|| Histogram::new(WEBHOOK_SECONDS)),
             passed_over: Family::default(),
             deprecated: Family::default(),
@@ -79,7 +93,31 @@ impl Metrics {
         registry.register(name, "Webhooks that failed, and were passed over", new.passed_over.clone());
         let name = "apiserver_requested_deprecated_apis";
         registry.register(name, "Deprecated resources that were asked for", new.deprecated.clone());
+        let name = "apiserver_client_certificate_expiration_seconds";
+        registry.register(name, "Time that is left to the certificates of requests", new.certificates_left.clone());
+        let name = "apiserver_request_terminations";
+        registry.register(name, "Requests that were ended in self-defence", new.terminations.clone());
+        let name = "aggregator_unavailable_apiservice";
+        registry.register(name, "Times that an APIService became unavailable", new.outages.clone());
         new
+    }
+
+    /// A request was refused. It counts if that was for this server's own sake: a budget, for one, answers 429 too.
+    pub(crate) fn refused(&self, refusal: &Status) {
+        let is_self_defence = match refusal.code() {
+            429 => [seats::too_many(), held::too_much()].contains(refusal),
+            504 => *refusal == timed_out(),
+            _ => false,
+        };
+        if is_self_defence {
+            let code = refusal.code().to_string();
+            self.terminations.get_or_create(&labels(&[("code", &code), ("component", "apiserver")])).inc();
+        }
+    }
+
+    /// An APIService that was available, or new, is unavailable.
+    pub(crate) fn became_unavailable(&self, name: &str, reason: &str) {
+        self.outages.get_or_create(&labels(&[("name", name), ("reason", reason)])).inc();
     }
 
     /// A webhook was called. `kind` is `admit` for one that may change objects, else `validating`.
@@ -112,16 +150,18 @@ impl Metrics {
 
 /// The answer to a scrape.
 pub(crate) async fn render(app: &App) -> String {
-    let (mut counted, mut out) = (Registry::default(), String::new());
+    let (mut counted, mut now, mut kept) = (Registry::default(), String::new(), String::new());
     counted.register("apiserver_storage_objects", "Objects in the store", objects(app).await);
+    counted.register("aggregator_unavailable_apiservice", "Whether an APIService is unavailable", unavailable(app));
     register_seats(&app.seats.census(), &mut counted);
     let process = Process::default();
     process.register(&mut counted);
     // It counts open files, which are as many as connections.
     let _ = tokio::task::spawn_blocking(move || process.look()).await;
     // Writing to a string can't fail.
-    let _ = text::encode_registry(&mut out, &counted).and_then(|()| text::encode(&mut out, &app.metrics.registry));
-    as_classic(&out)
+    let _ = text::encode_registry(&mut now, &counted).and_then(|()| text::encode(&mut kept, &app.metrics.registry));
+    // Each by itself: in OpenMetrics the gauge of unavailable APIServices has the name of their counter.
+    as_classic(&now) + &as_classic(&kept)
 }
 
 /// OpenMetrics in Prometheus' older text form, the one that kube-apiserver speaks: there a counter is declared by its series' name.
@@ -154,6 +194,15 @@ fn register_seats(all: &[Census], registry: &mut Registry) {
     registry.register("nominal_limit_seats", "A priority level's share of the seats", shares);
     registry.register("current_executing_requests", "Requests that have seats", running);
     registry.register("current_inqueue_requests", "Requests that wait for seats", waiting);
+}
+
+/// 1 or 0 for each APIService of another server.
+fn unavailable(app: &App) -> Family<Labels, Gauge> {
+    let all = Family::<Labels, Gauge>::default();
+    for (name, has_failed) in app.aggregation.last_looks() {
+        all.get_or_create(&labels(&[("name", &name)])).set(has_failed.into());
+    }
+    all
 }
 
 /// How many each resource has. What can't be counted in time is left out.

@@ -12,6 +12,7 @@ use serde_json::{Value, json};
 use crate::cluster::Cluster;
 use crate::judges::until;
 use crate::kubectl::Kubectl;
+use crate::metrics::sum;
 use crate::outside;
 use crate::programs::kubectls;
 use crate::wire::{call, post};
@@ -164,6 +165,8 @@ fn a_server_that_is_not_believed_or_never_answered_is_told_of_as_stale() {
         )
     };
     until("it isn't found", || versions() == json!([["v1", "Current", "boats"]]));
+    let told_of = |suffix| sum(&cluster, &format!("aggregator_unavailable_apiservice{suffix}"), "name=v1.sea.example");
+    assert_eq!(["", "_total"].map(told_of), [0.0, 0.0]);
 
     // Its certificate is of this CA, but not for the Service's name.
     let bundle = STANDARD.encode(std::fs::read(cluster.dir.path().join("ca.crt")).expect("the CA"));
@@ -174,6 +177,7 @@ fn a_server_that_is_not_believed_or_never_answered_is_told_of_as_stale() {
         "service": {"name": "none", "namespace": "default"}, "groupPriorityMinimum": 1000, "versionPriority": 10}});
     assert_eq!(post(&cluster, services, &never).0.as_u16(), 201);
     until("they seem well", || versions() == json!([["v1", "Stale", "boats"], ["v2", "Stale", null]]));
+    until("no metric says so", || ["", "_total"].map(told_of) == [1.0, 1.0]);
     // Told when to, client-go would send again what another server may have done already.
     let (code, refusal) = post(&cluster, "/apis/sea.example/v1/boats", &json!({}));
     assert_eq!((code.as_u16(), &refusal["details"]["retryAfterSeconds"]), (503, &Value::Null));

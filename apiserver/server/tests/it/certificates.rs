@@ -19,6 +19,7 @@ use serde_json::{Value, json};
 
 use crate::cluster::{Cluster, Connection, authority};
 use crate::judges::{GROUP, until};
+use crate::metrics::sum;
 use crate::outside;
 use crate::wire::{MAPS, call};
 
@@ -145,6 +146,18 @@ fn who_shows_a_certificate_must_have_its_key() {
         let answer = who(&mut showing(&cluster, ["admin", "node"], version), "");
         assert!(answer.is_err(), "{answer:?}");
     }
+}
+
+#[test]
+fn a_certificate_that_expires_soon_is_told_of_unless_it_proves_nobody() {
+    let (cluster, hour) = (Cluster::start(), Duration::from_secs(3600));
+    issue(&cluster, "soon", |it| it.not_after = (SystemTime::now() + 30 * hour).into());
+    issue(&cluster, "over", |it| it.not_after = (SystemTime::now() - hour).into());
+    let mut soon = connect(&cluster, "soon");
+    assert_eq!([name_of(&mut soon), name_of(&mut soon)], ["soon", "soon"]);
+    assert_eq!(["over", "admin"].map(|name| name_of(&mut connect(&cluster, name))), [REFUSED, "admin"]);
+    let within = |bound| sum(&cluster, "apiserver_client_certificate_expiration_seconds_bucket", bound);
+    assert_eq!(["le=86400.0", "le=172800.0", "le=+Inf"].map(within), [0.0, 2.0, 3.0]);
 }
 
 #[test]

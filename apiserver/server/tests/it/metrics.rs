@@ -11,7 +11,7 @@ use crate::wire::{MAPS, call, post};
 const SECRETS: &str = "/api/v1/namespaces/default/secrets";
 
 /// The sum of those series of a name that have these labels, given as `a=b,c=d`.
-fn sum(cluster: &Cluster, name: &str, labels: &str) -> f64 {
+pub(crate) fn sum(cluster: &Cluster, name: &str, labels: &str) -> f64 {
     let page = call(cluster, Method::GET, "/metrics", &[], b"").1;
     let series = page.as_str().expect("text").lines().filter_map(|line| line.strip_prefix(name)?.strip_prefix('{'));
     let value = |series: &str| {

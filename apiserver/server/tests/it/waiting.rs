@@ -135,6 +135,10 @@ fn a_priority_level_that_is_full_refuses_its_own_and_nobody_else() {
     assert!(Asked::get(&cluster, MAPS, "").head().starts_with("http/1.1 200"));
     assert!(first[0].head().starts_with("http/1.1 504"));
     assert!(Asked::get(&cluster, BOATS, "").head().starts_with("http/1.1 200"));
+    // This 504 is the client's own fault.
+    assert!(Asked::get(&cluster, &format!("{MAPS}?resourceVersion=99999"), "").head().starts_with("http/1.1 504"));
+    let ended = |code| crate::metrics::sum(&cluster, "apiserver_request_terminations_total", code);
+    assert_eq!(["code=429", "code=504"].map(ended), [1.0, 1.0]);
 }
 
 #[test]
