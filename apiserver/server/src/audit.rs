@@ -342,7 +342,8 @@ impl Note {
     async fn look(&self, response: Response<Body>) -> (Response<Body>, Shown) {
         // A deletion's Status is told at any level: only it has the uid.
         let is_wanted = self.wanted.level >= Level::RequestResponse || self.verb == "delete";
-        if !is_wanted || response.body().size_hint().exact().is_none() {
+        // What stands at other paths is no object, and OpenAPI has megabytes.
+        if !is_wanted || !self.uri.starts_with("/api") || response.body().size_hint().exact().is_none() {
             return (response, Shown::Nothing);
         }
         let (parts, body) = response.into_parts();

@@ -285,6 +285,18 @@ fn what_kubernetes_own_tests_ask_is_answered_alike() {
 }
 
 #[test]
+fn requests_are_audited_alike() {
+    let tell = |config: &mut Config, dir: &Path| {
+        std::fs::copy(folder().join("settings/audit.yaml"), dir.join("policy")).expect("a policy");
+        config.audit = crate::settings::audit_log(&|name| dir.join(name));
+        "--audit-policy-file=policy --audit-log-path=theirs.log"
+    };
+    let script = script("audit");
+    let (theirs, ours) = both("audit", &[], tell, async |server| talk::answers(server, &script).await);
+    hold("audit", &theirs, &ours, 1);
+}
+
+#[test]
 fn settings_mean_the_same() {
     converse_under_settings("settings");
 }

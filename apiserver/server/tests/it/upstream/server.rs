@@ -12,6 +12,7 @@ use serde_json::Value;
 
 use super::answer::Answer;
 use crate::cluster::Cluster;
+use crate::judges::until;
 use crate::ports::free_port;
 
 /// What is on in 1.36 and is still alpha in 1.34.
@@ -24,21 +25,23 @@ pub(super) struct Server {
     client: kube::Client,
     /// Where the certificates are.
     pub(super) dir: PathBuf,
+    audit_log: PathBuf,
     /// After this it acts on a role, a webhook or a definition that was written. Neither server tells when it does.
     lag: Duration,
 }
 
 impl Server {
     pub(super) async fn ours(cluster: &Cluster) -> Self {
-        Self::at(cluster, cluster.address.port(), Duration::from_millis(500)).await
+        Self::at(cluster, cluster.address.port(), "audit.log", Duration::from_millis(500)).await
     }
 
-    async fn at(cluster: &Cluster, port: u16, lag: Duration) -> Self {
+    async fn at(cluster: &Cluster, port: u16, audit_log: &str, lag: Duration) -> Self {
         let file = Kubeconfig::read_from(cluster.kubeconfig()).expect("a kubeconfig");
         let mut config = kube::Config::from_custom_kubeconfig(file, &Default::default()).await.expect("settings");
         config.cluster_url = format!("https://127.0.0.1:{port}").parse().expect("a URL");
         config.default_retry = false;
-        Self { client: config.try_into().expect("a client"), dir: cluster.dir.path().to_owned(), lag }
+        let dir = cluster.dir.path().to_owned();
+        Self { client: config.try_into().expect("a client"), audit_log: dir.join(audit_log), dir, lag }
     }
 
     pub(super) async fn settle(&self) {
@@ -51,6 +54,19 @@ impl Server {
             "/api/v1/namespaces?watch=1&timeoutSeconds=1&sendInitialEvents=true&resourceVersionMatch=NotOlderThan";
         let events = self.json("GET", path, &Value::Null).await.body;
         assert_eq!(events[0]["type"], "ADDED", "this takes an `etcd` that tells its progress: {events}");
+    }
+
+    /// The events of a request, once the last is in the log.
+    pub(super) fn noted(&self, answer: &Answer) -> Answer {
+        let id = answer.headers["audit-id"].to_str().expect("text");
+        let mut events = Vec::new();
+        until("a request isn't noted", || {
+            let log = std::fs::read_to_string(&self.audit_log).expect("a log");
+            let lines = log.lines().filter(|line| line.contains(id));
+            events = lines.filter_map(|line| serde_json::from_str::<Value>(line).ok()).collect();
+            events.last().is_some_and(|last| last["stage"] == "ResponseComplete")
+        });
+        Answer { body: events.into(), ..Answer::default() }
     }
 
     pub(super) async fn json(&self, method: &str, path: &str, body: &Value) -> Answer {
@@ -102,7 +118,7 @@ impl Kubernetes {
 
     /// Waits until it is ready.
     pub(super) async fn server(&self, beside: &Cluster) -> Server {
-        let server = Server::at(beside, self.port, Duration::from_millis(2500)).await;
+        let server = Server::at(beside, self.port, "theirs.log", Duration::from_millis(2500)).await;
         for _ in 0..24 {
             let is_ready = server.json("GET", "/readyz", &Value::Null).await.code == 200;
             server.settle().await;

@@ -12,6 +12,7 @@
 //!
 //! Verbs are HTTP's, the patches MERGE, JSON, STRATEGIC and APPLY, and EDIT, which reads, merges and replaces. Options:
 //! `show=A,B` compares only those parts of the answer whose places contain A or B, `keep=name:/pointer` remembers one,
+//! `noted=A,B` compares such parts of what the audit log has of the request instead,
 //! `as=user,group…` impersonates, `has=header` looks for one in the answer; all others are headers of the request.
 //! A line that is indented goes on with the last.
 
@@ -138,15 +139,15 @@ impl<'a> Step<'a> {
             }
             None => self.tree().to_string(),
         };
-        server.ask(request, body).await
+        let answer = server.ask(request, body).await;
+        if self.all("noted").next().is_some() { server.noted(&answer) } else { answer }
     }
 
     fn facts(&self, answer: &Answer) -> Facts {
-        let mut facts = match self.all("show").next() {
+        let parts = || self.all("show").chain(self.all("noted"));
+        let mut facts = match parts().next() {
             None => answer.facts(),
-            Some(_) => {
-                answer.facts_about(|place| self.all("show").any(|part| !part.is_empty() && place.contains(part)))
-            }
+            Some(_) => answer.facts_about(|place| parts().any(|part| !part.is_empty() && place.contains(part))),
         };
         facts.extend(self.all("has").filter(|name| answer.headers.contains_key(*name)).map(str::to_owned));
         facts
