@@ -1,5 +1,6 @@
 //! What all of Keelson's connections have in common, whatever is spoken over them.
 
+pub mod drained;
 pub mod frames;
 pub mod idle;
 pub mod paced;

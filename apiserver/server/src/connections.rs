@@ -22,6 +22,7 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio_rustls::LazyConfigAcceptor;
 use tokio_rustls::server::TlsStream;
 use tokio_util::sync::CancellationToken;
+use transport::drained::drained;
 use transport::idle::Requests;
 use transport::paced::{Paced, pace};
 
@@ -102,7 +103,7 @@ async fn connection(app: Arc<App>, place: &Arc<Place>, stream: TcpStream, peer: 
             if !is_first && place.requests().pass_with(bytes, app.config.user_bytes_max).await.is_err() {
                 return Ok(open.until_end_of(send_away(&app, &place, is_http2)));
             }
-            let response = answer(app, user, request).await;
+            let response = answer(app, user, drained(request)).await;
             if let Some(Upgraded(ended)) = response.extensions().get() {
                 tokio::spawn(keep_for_stream(place, ended.clone()));
             }

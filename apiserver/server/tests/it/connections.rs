@@ -48,6 +48,33 @@ fn a_user_who_takes_all_connections_loses_his_oldest_though_they_are_upgraded() 
     assert!(his.read().is_ok() && hers[2 * ROOM - 1].read().is_ok());
 }
 
+/// The code of the next answer, which is read whole; `None` if the connection has ended.
+fn next_code(connection: &mut BufReader<Connection>) -> Option<u16> {
+    let head: Vec<String> = connection.by_ref().lines().map_while(Result::ok).take_while(|it| !it.is_empty()).collect();
+    let length = head.iter().find_map(|line| line.strip_prefix("content-length: ")?.parse().ok())?;
+    connection.read_exact(&mut vec![0; length]).ok()?;
+    head[0].split(' ').nth(1)?.parse().ok()
+}
+
+/// Python's and Java's clients send a body behind its head, whatever is answered meanwhile, and keep their connections.
+#[test]
+fn who_is_refused_before_his_body_is_read_keeps_his_connection_unless_that_is_too_long() {
+    let cluster = Cluster::start();
+    let refused = |headers: &str, said: usize, sent: usize| {
+        let mut connection = BufReader::new(cluster.connect());
+        let head = format!("POST {MAPS} HTTP/1.1\r\nHost: h\r\n{headers}Content-Length: {said}\r\n\r\n");
+        connection.get_mut().write_all(head.as_bytes()).expect("sent");
+        let first = next_code(&mut connection);
+        let next = [&vec![b'x'; sent][..], b"GET /livez HTTP/1.1\r\nHost: h\r\n\r\n"].concat();
+        [first, connection.get_mut().write_all(&next).ok().and_then(|()| next_code(&mut connection))]
+    };
+    assert_eq!(refused("", 100, 100), [Some(401), Some(200)]);
+    assert_eq!(refused("Authorization: Bearer s3cret\r\n", 3 << 20, 3 << 20), [Some(403), Some(200)]);
+    assert_eq!(refused("", 8 << 20, 8 << 20), [Some(401), None]);
+    // He may send it or not: nothing that follows can be trusted to be a request.
+    assert_eq!(refused("Expect: 100-continue\r\n", 1 << 20, 1 << 20), [Some(401), None]);
+}
+
 #[test]
 fn after_a_401_a_client_of_http2_is_to_connect_anew() {
     let cluster = Cluster::start();
