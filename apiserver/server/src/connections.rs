@@ -18,6 +18,7 @@ use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use hyper_util::server::conn::auto;
 use nix::errno::Errno;
 use rustls::server::Acceptor;
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
 use tokio_rustls::LazyConfigAcceptor;
 use tokio_rustls::server::TlsStream;
@@ -119,13 +120,30 @@ async fn connection(app: Arc<App>, place: &Arc<Place>, stream: TcpStream, peer: 
     requests.serve(connection, IDLE_MAX, app.shutdown.run_until_cancelled(refused)).await
 }
 
-async fn handshake(app: &App, place: &Arc<Place>, stream: TcpStream) -> std::io::Result<TlsStream<Paced>> {
+async fn handshake(app: &App, place: &Arc<Place>, mut stream: TcpStream) -> std::io::Result<TlsStream<Paced>> {
+    refuse_plain_http(&mut stream).await?;
     let own = place.clone();
     let greeted = LazyConfigAcceptor::new(Acceptor::default(), pace(stream, move || own.reads())).await?;
     // What costs is the answer to that.
     place.await_handshake().await;
     let server = transport::tls::suited(app.certificates.server(), greeted.client_hello().cipher_suites());
     greeted.into_stream(server).await
+}
+
+/// Who has forgotten the `s` of `https` would get an alert of TLS, which tells him nothing. Source: Go's `net/http`.
+async fn refuse_plain_http(stream: &mut TcpStream) -> std::io::Result<()> {
+    const ANSWER: &[u8] = b"HTTP/1.0 400 Bad Request\r\n\r\nClient sent an HTTP request to an HTTPS server.\n";
+    let mut first = [0];
+    stream.peek(&mut first).await?;
+    // As a method begins. A record of TLS begins with its type, a small number.
+    if !first[0].is_ascii_uppercase() {
+        return Ok(());
+    }
+    stream.write_all(ANSWER).await?;
+    stream.shutdown().await?;
+    // To close over what is unread would reset the connection, and the answer with it.
+    tokio::io::copy(&mut stream.take(HEAD_BYTES_MAX.into()), &mut tokio::io::sink()).await?;
+    Err(std::io::Error::other("it is HTTP without TLS"))
 }
 
 /// Refuses a request at once. If its connection stayed, these refusals would be the flood.

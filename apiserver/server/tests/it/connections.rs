@@ -76,6 +76,15 @@ fn who_is_refused_before_his_body_is_read_keeps_his_connection_unless_that_is_to
 }
 
 #[test]
+fn who_speaks_without_tls_is_told_so() {
+    let cluster = Cluster::start();
+    let asked =
+        Command::new("curl").args(["-s", "--noproxy", "*", &format!("http://{}/version", cluster.address)]).output();
+    let told = asked.expect("curl");
+    assert!(told.status.success() && told.stdout == b"Client sent an HTTP request to an HTTPS server.\n", "{told:?}");
+}
+
+#[test]
 fn after_a_401_a_client_of_http2_is_to_connect_anew() {
     let cluster = Cluster::start();
     let connections = |token: &str| {
