@@ -128,14 +128,11 @@ fn clause_form(clause: &Clause<'_>) -> Option<Form> {
     Some(Form { encoding, shape })
 }
 
-/// The encoding that a request body claims; an absent type counts as JSON.
+/// The encoding that a request body claims, in whichever case (RFC 9110 §8.3.1); an absent type counts as JSON.
 pub fn body_encoding(content_type: &str) -> Option<Encoding> {
-    match content_type.split(';').next().unwrap_or("").trim() {
-        "" | "application/json" => Some(Encoding::Json),
-        "application/yaml" => Some(Encoding::Yaml),
-        "application/vnd.kubernetes.protobuf" => Some(Encoding::Protobuf),
-        _ => None,
-    }
+    let media = content_type.split(';').next().unwrap_or("").trim();
+    let all = [Encoding::Json, Encoding::Yaml, Encoding::Protobuf];
+    all.into_iter().find(|encoding| media.is_empty() || media.eq_ignore_ascii_case(encoding.media_type()))
 }
 
 /// How a discovery answer is shaped.

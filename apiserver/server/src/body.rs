@@ -270,7 +270,8 @@ pub(crate) fn untyped(target: &Target, why: &str) -> Status {
 
 /// The `DeleteOptions` of the body, if there is one.
 pub(crate) fn delete_options(call: &Call) -> Result<Option<Value>, Status> {
-    if call.body.is_empty() {
+    // Generated clients encode an argument that wasn't given.
+    if call.body.is_empty() || call.body.trim_ascii() == b"null" {
         return Ok(None);
     }
     let decoded = read(call, api::schema::kind_type("", "v1", "DeleteOptions"), Validation::Ignore)?;

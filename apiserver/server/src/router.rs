@@ -226,17 +226,22 @@ async fn resolve(app: &App, path: ResourcePath) -> Result<Target, Status> {
 }
 
 async fn dispatch(app: &Arc<App>, call: Call, target: Target, verb: &'static str) -> Result<Response<Body>, Status> {
+    // Only custom resources and proxies have no routes by method in kube-apiserver.
+    if call.method == http::Method::HEAD && target.custom.is_none() && target.subresource() != "proxy" {
+        return Err(Status::method_not_allowed_generic());
+    }
     if let Some(sub) = target.sub {
         return dispatch_sub(app, call, target, sub, verb).await;
     }
-    let lacks_namespace =
-        target.resource.namespaced && target.namespace.is_empty() && !matches!(verb, "list" | "watch");
+    let is_of_all_namespaces = target.resource.namespaced && target.namespace.is_empty();
+    let lacks_namespace = is_of_all_namespaces && !matches!(verb, "list" | "watch");
     // Programs that clean up pass over a 404, and not over a 405. Source: apiextensions-apiserver `crdHandler.ServeHTTP`.
     if lacks_namespace && target.custom.is_some() {
         return Err(unknown_path());
     }
-    // What can only be sent has no objects. A request would be authorized by that name, and go by its body's.
-    if target.name.is_some() && !target.resource.has_verb("get") {
+    // What can only be sent has no objects: a request would be authorized by that name, and go by its body's. Nor has it a
+    // collection of all namespaces.
+    if !target.resource.has_verb("get") && (target.name.is_some() || is_of_all_namespaces) {
         return Err(unknown_path());
     }
     if lacks_namespace || !target.resource.has_verb(verb) {
@@ -244,10 +249,8 @@ async fn dispatch(app: &Arc<App>, call: Call, target: Target, verb: &'static str
     }
     // With its group: a definition may have any plural.
     let named = (target.resource.group, target.resource.name);
-    let is_head = call.method == http::Method::HEAD;
     match verb {
-        "list" | "watch" if is_head => Err(Status::method_not_allowed_generic()),
-        "get" if is_head && target.custom.is_none() => Err(Status::method_not_allowed_generic()),
+        "watch" if call.method == http::Method::HEAD => Err(Status::method_not_allowed_generic()),
         "get" | "list" if named == ("", "componentstatuses") => components::answer(app, &call, &target).await,
         "get" => read::get(app, &call, &target).await,
         "list" => list::list(app, &call, &target).await,

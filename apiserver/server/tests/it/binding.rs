@@ -54,7 +54,7 @@ fn many_bindings_are_carried_out_together_and_answered_each() {
     let (status, _) = post(&cluster, BINDINGS, &json!({"kind": "List", "apiVersion": "v1", "items": many}));
     assert_eq!(status, StatusCode::PAYLOAD_TOO_LARGE);
     let (status, _) = post(&cluster, "/api/v1/bindings", &binding("three", json!(null)));
-    assert_eq!(status, StatusCode::METHOD_NOT_ALLOWED);
+    assert_eq!(status, StatusCode::NOT_FOUND);
 }
 
 #[test]
