@@ -17,6 +17,7 @@ use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use proxy_core::ingress::{Backend, has_dot_segment};
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::timeout;
+use transport::drained::Drained;
 
 use super::Shared;
 use super::http2::Connections;
@@ -134,7 +135,7 @@ impl Forwarder {
     }
 
     /// Answers a request. Whatever fails behind is an answer too.
-    pub(super) async fn forward(&self, mut request: Request<Incoming>, client: Caller) -> Response<Body> {
+    pub(super) async fn forward(&self, mut request: Request<Drained>, client: Caller) -> Response<Body> {
         let turns = self.shared.turns.load_full();
         // HTTP/2 names the host in the address.
         let authority = request.uri().authority().and_then(|authority| authority.as_str().parse().ok());
@@ -189,7 +190,7 @@ impl Forwarder {
         &self,
         backend: &Backend,
         turn: usize,
-        request: Request<Incoming>,
+        request: Request<Drained>,
     ) -> Result<Response<Incoming>, StatusCode> {
         if backend.endpoints.is_empty() {
             return Err(StatusCode::SERVICE_UNAVAILABLE);

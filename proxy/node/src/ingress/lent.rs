@@ -6,20 +6,21 @@
 use std::pin::Pin;
 use std::task::{Context, Poll};
 
-use hyper::body::{Body, Bytes, Frame, Incoming, SizeHint};
+use hyper::body::{Body, Bytes, Frame, SizeHint};
 use tokio::sync::oneshot;
+use transport::drained::Drained;
 
 /// A body on its way to an endpoint; by default an empty one.
 #[derive(Default)]
 pub(super) struct Lent {
-    body: Option<Incoming>,
+    body: Option<Drained>,
     /// There as long as the body is whole.
-    back: Option<oneshot::Sender<Incoming>>,
+    back: Option<oneshot::Sender<Drained>>,
 }
 
 impl Lent {
     /// The body to send, and where it is found again once that is dropped unread.
-    pub(super) fn new(body: Incoming) -> (Self, oneshot::Receiver<Incoming>) {
+    pub(super) fn new(body: Drained) -> (Self, oneshot::Receiver<Drained>) {
         let (back, returned) = oneshot::channel();
         (Self { body: Some(body), back: Some(back) }, returned)
     }

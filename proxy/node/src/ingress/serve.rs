@@ -15,6 +15,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::{sleep, timeout};
 use tokio_rustls::TlsAcceptor;
 use tokio_util::sync::CancellationToken;
+use transport::drained::drained;
 use transport::idle::Requests;
 use transport::paced::{Paced, Turns, pace};
 
@@ -116,7 +117,7 @@ impl Port {
         let requests = Requests::default();
         let service = service_fn(|request| {
             let (port, client, open) = (Arc::clone(self), client.clone(), requests.begin());
-            async move { Ok::<_, Infallible>(open.until_end_of(port.forwarder.forward(request, client).await)) }
+            async move { Ok::<_, Infallible>(open.until_end_of(port.forwarder.forward(drained(request), client).await)) }
         });
         let connection = pin!(self.http.serve_connection_with_upgrades(TokioIo::new(stream), service));
         if let Err(error) = requests.serve(connection, HEAD_MAX, self.shutdown.cancelled()).await {

@@ -453,6 +453,25 @@ fn a_client_who_says_nothing_loses_his_place() {
 }
 
 #[test]
+fn a_client_whose_body_comes_behind_his_refusal_keeps_his_connection() {
+    let (network, api) = (Network::new(), FakeApi::default());
+    let _running = start(&network, &api);
+    ingress(&api, "none");
+    eventually("an answer", || who(&network, "http://a.example/") == "pod1");
+    let connected = network.inside("outside", || TcpStream::connect((NODE, 80)));
+    let mut stream = connected.join().expect("a thread").expect("a server");
+    stream.set_read_timeout(Some(Duration::from_secs(30))).expect("a timeout");
+    stream.write_all(b"POST /.. HTTP/1.1\r\nhost: a.example\r\ncontent-length: 4\r\n\r\n").expect("sent");
+    let mut code = [0; 12];
+    stream.read_exact(&mut code).expect("an answer");
+    assert_eq!(&code, b"HTTP/1.1 400");
+    stream.write_all(b"bodyGET / HTTP/1.1\r\nhost: a.example\r\nconnection: close\r\n\r\n").expect("sent");
+    let mut rest = String::new();
+    stream.read_to_string(&mut rest).expect("an end");
+    assert!(rest.contains("pod1 heard get /"), "{rest}");
+}
+
+#[test]
 fn a_client_neither_speaks_for_the_proxy_nor_gets_past_it() {
     let (network, api) = (Network::new(), FakeApi::default());
     let _running = start(&network, &api);
