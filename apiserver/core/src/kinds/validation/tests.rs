@@ -198,6 +198,14 @@ fn storage_has_a_size_and_a_way_to_use_it() {
         spec.local: Forbidden: may not specify more than 1 volume type (Forbidden)
         spec.persistentVolumeReclaimPolicy: Unsupported value: "Keep": supported values: "Delete", "Recycle", "Retain" (NotSupported)
         spec.hostPath.path: Invalid value: "/a/../b": must not contain '..' (Invalid)
+    "#]],
+    );
+    let spec = json!({"accessModes": ["ReadWriteOnce"], "capacity": {"storage": "1Gi"}, "local": {"path": ""}});
+    check(
+        "PersistentVolume",
+        json!({"spec": spec}),
+        expect![[r#"
+        spec.nodeAffinity: Required value: Local volume requires node affinity (Required)
         spec.local.path: Required value (Required)
     "#]],
     );

@@ -121,7 +121,8 @@ fn volumes_have_one_source_and_a_name() {
         {"name": "c", "configMap": {"items": [{"key": "", "path": "../x"}, {"key": "k", "path": "..x"}]}},
         {"name": "d", "nfs": {"path": "x"}}, {"name": "e", "persistentVolumeClaim": {}}, {"name": "f", "csi": {}},
         {"name": "g", "downwardAPI": {"items": [{"path": "/a"}, {"path": "b", "fieldRef": {"fieldPath": "status.podIP"}},
-            {"path": "c", "resourceFieldRef": {"resource": "limits.cpu"}}]}}]);
+            {"path": "c", "resourceFieldRef": {"resource": "limits.cpu"}}]}},
+        {"name": "h", "hostPath": {"path": "/a/../b", "type": "Disk"}}]);
     check(
         "Pod",
         pod(json!({ "volumes": volumes })),
@@ -129,8 +130,6 @@ fn volumes_have_one_source_and_a_name() {
             spec.volumes[1].name: Duplicate value: "a" (Duplicate)
             spec.volumes[0].hostPath: Forbidden: may not specify more than 1 volume type (Forbidden)
             spec.volumes[0].emptyDir.sizeLimit: Forbidden: SizeLimit field must be a valid resource quantity (Forbidden)
-            spec.volumes[0].hostPath.path: Invalid value: "/a/../b": must not contain '..' (Invalid)
-            spec.volumes[0].hostPath.type: Unsupported value: "Disk": supported values: "", "BlockDevice", "CharDevice", "Directory", "DirectoryOrCreate", "File", "FileOrCreate", "Socket" (NotSupported)
             spec.volumes[2].name: Invalid value: "B": a lowercase RFC 1123 label must consist of lower case alphanumeric characters or '-', and must start and end with an alphanumeric character (e.g. 'my-name',  or '123-abc', regex used for validation is '[a-z0-9]([-a-z0-9]*[a-z0-9])?') (Invalid)
             spec.volumes[2].secret.secretName: Required value (Required)
             spec.volumes[2].secret.defaultMode: Invalid value: 1000: must be a number between 0 and 0777 (octal), both inclusive (Invalid)
@@ -147,6 +146,8 @@ fn volumes_have_one_source_and_a_name() {
             spec.volumes[7].downwardAPI: Required value: one of fieldRef and resourceFieldRef is required (Required)
             spec.volumes[7].downwardAPI.fieldRef.fieldPath: Unsupported value: "status.podIP": supported values: "metadata.annotations", "metadata.labels", "metadata.name", "metadata.namespace", "metadata.uid" (NotSupported)
             spec.volumes[7].downwardAPI.resourceFieldRef.containerName: Required value (Required)
+            spec.volumes[8].hostPath.path: Invalid value: "/a/../b": must not contain '..' (Invalid)
+            spec.volumes[8].hostPath.type: Unsupported value: "Disk": supported values: "", "BlockDevice", "CharDevice", "Directory", "DirectoryOrCreate", "File", "FileOrCreate", "Socket" (NotSupported)
         "#]],
     );
     let token = json!({"serviceAccountToken": {"path": "t", "expirationSeconds": 1}});
@@ -224,17 +225,17 @@ fn probes_and_hooks_do_one_thing() {
     let lifecycle = json!({"postStart": {}, "preStop": {"sleep": {"seconds": 31}}});
     check(
         "Pod",
-        container(json!({"startupProbe": probe, "lifecycle": lifecycle})),
+        container(json!({"startupProbe": probe, "livenessProbe": {"httpGet": http}, "lifecycle": lifecycle})),
         expect![[r#"
-        spec.containers[0].lifecycle.preStop.sleep: Invalid value: 31: must be non-negative and less than terminationGracePeriodSeconds (30) (Invalid)
-        spec.containers[0].lifecycle.postStart: Required value: must specify a handler type (Required)
-        spec.containers[0].startupProbe.httpGet: Forbidden: may not specify more than 1 handler type (Forbidden)
-        spec.containers[0].startupProbe.tcpSocket: Forbidden: may not specify more than 1 handler type (Forbidden)
-        spec.containers[0].startupProbe.exec.command: Required value (Required)
-        spec.containers[0].startupProbe.httpGet.port: Invalid value: 0: must be between 1 and 65535, inclusive (Invalid)
-        spec.containers[0].startupProbe.httpGet.scheme: Unsupported value: "FTP": supported values: "HTTP", "HTTPS" (NotSupported)
-        spec.containers[0].startupProbe.httpGet.httpHeaders: Invalid value: "a b": a valid HTTP header must consist of alphanumeric characters or '-' (e.g. 'X-Header-Name', regex used for validation is '[-A-Za-z0-9]+') (Invalid)
-    "#]],
+            spec.containers[0].lifecycle.preStop.sleep: Invalid value: 31: must be non-negative and less than terminationGracePeriodSeconds (30) (Invalid)
+            spec.containers[0].lifecycle.postStart: Required value: must specify a handler type (Required)
+            spec.containers[0].livenessProbe.httpGet.port: Invalid value: 0: must be between 1 and 65535, inclusive (Invalid)
+            spec.containers[0].livenessProbe.httpGet.scheme: Unsupported value: "FTP": supported values: "HTTP", "HTTPS" (NotSupported)
+            spec.containers[0].livenessProbe.httpGet.httpHeaders: Invalid value: "a b": a valid HTTP header must consist of alphanumeric characters or '-' (e.g. 'X-Header-Name', regex used for validation is '[-A-Za-z0-9]+') (Invalid)
+            spec.containers[0].startupProbe.httpGet: Forbidden: may not specify more than 1 handler type (Forbidden)
+            spec.containers[0].startupProbe.tcpSocket: Forbidden: may not specify more than 1 handler type (Forbidden)
+            spec.containers[0].startupProbe.exec.command: Required value (Required)
+        "#]],
     );
     let early =
         json!([{"name": "a", "image": "i", "livenessProbe": {"exec": {"command": ["x"]}}, "restartPolicy": "Often"}]);
