@@ -67,9 +67,11 @@ impl<'a> Cursor<'a> {
         self.rest.split_off(..length)
     }
 
-    /// Moves behind this very list or object, if that is what follows; else it stays.
-    pub(crate) fn skip_known(&mut self, json: &[u8]) -> bool {
-        self.rest.strip_prefix(json).map(|behind| self.rest = behind).is_some()
+    /// Moves behind this very member, if that is what follows; else it stays. `"a":1` isn't the beginning of `"a":12`.
+    #[inline]
+    pub(crate) fn skip_known(&mut self, member: &[u8]) -> bool {
+        let is_known = matches!(self.rest.get(member.len()), Some(b',' | b'}')) && self.rest.starts_with(member);
+        is_known && self.rest.split_off(..member.len()).is_some()
     }
 
     /// The bytes that `read` moves past.
@@ -102,11 +104,20 @@ impl<'a> Cursor<'a> {
     /// An object: `each` gets a member's name, and must move behind its value.
     #[inline]
     pub fn members(&mut self, mut each: impl FnMut(&[u8], &mut Self) -> Option<()>) -> Option<()> {
-        self.between(*b"{}", |cursor| {
-            let name = cursor.text()?;
-            cursor.pass(b':')?;
-            each(&name, cursor)
-        })
+        self.unnamed_members(|cursor| each(&cursor.name()?, cursor))
+    }
+
+    /// An object: `each` must move behind a member's [name](Self::name) and its value.
+    #[inline]
+    pub(crate) fn unnamed_members(&mut self, each: impl FnMut(&mut Self) -> Option<()>) -> Option<()> {
+        self.between(*b"{}", each)
+    }
+
+    /// A member's name, with its colon.
+    #[inline(always)]
+    pub(crate) fn name(&mut self) -> Option<Cow<'a, [u8]>> {
+        let name = self.text()?;
+        self.pass(b':').map(|()| name)
     }
 
     /// A list: `each` must move behind an element.
