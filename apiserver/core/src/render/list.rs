@@ -22,6 +22,8 @@ pub struct List {
     view: View,
     /// What was written since the last [`List::take`].
     items: Vec<u8>,
+    /// What that is expected to come to: growing to it would copy all once more.
+    room: usize,
     /// Stored bytes, each with the place in `items` where it belongs.
     spliced: Vec<(usize, Bytes)>,
     spliced_bytes: usize,
@@ -38,6 +40,7 @@ impl List {
             resource,
             view,
             items: Vec::new(),
+            room: 0,
             spliced: Vec::new(),
             spliced_bytes: 0,
             taken: 0,
@@ -156,6 +159,7 @@ impl List {
     }
 
     fn separate(&mut self) {
+        self.items.reserve(std::mem::take(&mut self.room));
         if !std::mem::take(&mut self.is_empty) && self.view.form.encoding == Encoding::Json {
             self.items.push(b',');
         }
@@ -169,6 +173,7 @@ impl List {
     /// The items that were added since the last time.
     pub fn take(&mut self) -> Rope {
         (self.taken, self.spliced_bytes) = (self.bytes(), 0);
+        self.room = self.items.len() + self.items.len() / 8;
         // Without room to spare, which nobody would count.
         let written = Bytes::from(std::mem::take(&mut self.items).into_boxed_slice());
         let (mut from, mut rope) = (0, Rope::default());
