@@ -1,6 +1,6 @@
 //! YAML 1.1, as Kubernetes speaks it, by a library that knows 1.2. Reading is part of [`crate::decode`].
 //!
-//! Source: yaml.org/type/bool.html and int.html.
+//! Source: yaml.org/type/bool.html, int.html, float.html, timestamp.html, merge.html and value.html.
 
 use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
 
@@ -18,6 +18,21 @@ pub(crate) fn older_meaning(word: &str) -> Option<Value> {
     }
 }
 
+/// Whether some reader of 1.1 may take a text without quotes for something else: `22:22` is 1342 to Python, `0X1F` 31 to Go, and a date
+/// is a date to both. It errs towards quotes, but leaves addresses, versions and uids alone.
+fn is_ambiguous(text: &str) -> bool {
+    let has_only = |text: &str, signs: &str| text.chars().all(|it| it.is_ascii_digit() || signs.contains(it));
+    let unsigned = text.trim_start_matches(['-', '+']);
+    if !unsigned.starts_with(|first: char| first.is_ascii_digit() || first == '.') {
+        return matches!(text, "=" | "<<") || older_meaning(text).is_some();
+    }
+    let is_time = text.find('-') == Some("2006".len()) && has_only(text, "-:.+ TtZz");
+    let is_decimal = unsigned != "." && unsigned.matches('.').count() <= 1 && has_only(unsigned, "_:.eE+-");
+    let has_radix =
+        |digits: &str| digits.starts_with(['x', 'X', 'o', 'O', 'b', 'B']) && has_only(&digits[1..], "_abcdefABCDEF");
+    is_time || is_decimal || unsigned.strip_prefix('0').is_some_and(has_radix)
+}
+
 /// The tree as a document that means the same in both versions.
 #[must_use]
 pub fn to_string(tree: &Value) -> String {
@@ -29,7 +44,7 @@ pub fn to_string(tree: &Value) -> String {
 
 /// With a mark before each text that needs quotes in 1.1.
 fn marked(tree: &Value, mark: &str) -> serde_norway::Value {
-    let text = |text: &str| [older_meaning(text).map_or("", |_| mark), text].concat().into();
+    let text = |text: &str| [if is_ambiguous(text) { mark } else { "" }, text].concat().into();
     match tree {
         Value::String(word) => text(word),
         Value::Array(list) => list.iter().map(|one| marked(one, mark)).collect(),
@@ -55,6 +70,28 @@ mod tests {
     fn only_words_without_quotes_have_their_older_meaning() {
         assert_eq!(read("a: [yes, Off, 0644, 1_000, 1Gi]"), json!({"a": [true, false, 420, 1000, "1Gi"]}));
         assert_eq!(read("a: ['yes', \"0644\", !!str on]\nb: |-\n  no"), json!({"a": ["yes", "0644", "on"], "b": "no"}));
+    }
+
+    #[test]
+    fn what_looks_like_a_time_or_a_number_to_anybody_is_quoted() {
+        for text in [
+            "2024-01-01",
+            "2027-01-04T05:06:10Z",
+            "22:22",
+            "-1:2.5",
+            "1_0.5",
+            ".1_0",
+            "0X1F",
+            "0b1_1",
+            "0_8",
+            "=",
+            "<<",
+        ] {
+            assert_eq!(to_string(&json!({text: text})), format!("'{text}': '{text}'\n"));
+        }
+        for text in ["10.0.0.1", "1.2.3", "128Mi", "91a5ffe2-b61f-47a4-8b8d-f8e67b983f44", "0xyz", "-v"] {
+            assert_eq!(to_string(&json!(text)), format!("{text}\n"));
+        }
     }
 
     #[test]
