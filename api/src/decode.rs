@@ -121,11 +121,14 @@ fn finish(
     validation: Validation,
 ) -> Result<Decoded, DecodeError> {
     findings.extend(self::object(&mut object, ty, Validation::Warn)?);
+    findings.truncate(FINDINGS_MAX);
     sort(&mut findings, bytes);
     let warnings = judge(findings, validation)?;
     Ok(Decoded { object, warnings })
 }
 
+/// Unknown and duplicate fields that are told: each is a header, and proxies have small buffers for these. Source: `sigs.k8s.io/json`.
+const FINDINGS_MAX: usize = 100;
 /// Of so many findings nobody asks in which order they come, and looking for each would take long.
 const SORTED_MAX: usize = 16;
 
@@ -156,7 +159,8 @@ pub fn judge(findings: Vec<String>, validation: Validation) -> Result<Vec<String
 /// # Errors
 /// See [`DecodeError`].
 pub fn check(ty: TypeId, object: &mut Value, validation: Validation) -> Result<Vec<String>, DecodeError> {
-    let findings = walk(ty, object)?;
+    let mut findings = walk(ty, object)?;
+    findings.truncate(FINDINGS_MAX);
     judge(findings, validation)
 }
 

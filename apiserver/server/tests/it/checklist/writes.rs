@@ -22,6 +22,16 @@ fn what_cannot_be_told_apart_is_not_applied() {
 }
 
 #[test]
+fn a_hundred_unknown_fields_are_warned_of_and_no_more() {
+    let cluster = Cluster::start();
+    let mut object = Value::from_iter((0..150).map(|number| (format!("u{number}"), 0)));
+    object["metadata"] = json!({"name": "x"});
+    let made =
+        ask(&cluster, Method::POST, MAPS, &[("content-type", "application/json")], object.to_string().as_bytes());
+    assert_eq!((made.status().as_u16(), made.headers().get_all(header::WARNING).iter().count()), (201, 100));
+}
+
+#[test]
 fn writes_are_tried_and_checked_as_asked() {
     let cluster = Cluster::start();
     let json = [("content-type", "application/json")];
