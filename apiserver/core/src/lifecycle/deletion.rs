@@ -30,6 +30,10 @@ pub fn decide_delete(
     object: &Value,
 ) -> Result<Deletion, Status> {
     check_preconditions(resource, options, object)?;
+    // It has its last mark, and its first deleter may have been told that it is gone: no policy holds it back.
+    if is_pod(resource) && is_finished(resource, object) {
+        return Ok(Deletion::Remove);
+    }
     let mut marked = object.clone();
     let own = kinds::deletion_finalizer(resource).filter(|_| !meta::is_deleting(object));
     // In Kubernetes a definition's first deletion takes no policy. Here who wants its dependents kept doesn't lose them.
@@ -70,7 +74,7 @@ pub fn decide_delete(
 /// Source: registry `store.go` updateForGracefulDeletionAndFinalizers.
 pub fn last_mark(resource: &Resource, options: &DeleteOptions, moment: &Moment, object: &Value) -> Option<Value> {
     let has_no_grace = meta::is_deleting(object) && meta::deletion_grace(object).unwrap_or(0) == 0;
-    if (resource.group, resource.name) != ("", "pods") || has_no_grace {
+    if !is_pod(resource) || has_no_grace {
         return None;
     }
     let mut marked = object.clone();
@@ -82,8 +86,12 @@ pub fn last_mark(resource: &Resource, options: &DeleteOptions, moment: &Moment, 
 
 /// The seconds that the first deletion of a pod gives it, whatever was asked for; `None` of any other deletion.
 pub fn first_grace(resource: &Resource, options: &DeleteOptions, object: &Value) -> Option<i64> {
-    let is_first = (resource.group, resource.name) == ("", "pods") && !meta::is_deleting(object);
+    let is_first = is_pod(resource) && !meta::is_deleting(object);
     is_first.then(|| kinds::grace(resource, options.grace_period_seconds, object))
+}
+
+fn is_pod(resource: &Resource) -> bool {
+    (resource.group, resource.name) == ("", "pods")
 }
 
 /// Whether an object is the one that a deletion means.
@@ -185,6 +193,17 @@ mod tests {
             let wanted =
                 json!({"generation": 1, "deletionTimestamp": "1970-01-01T00:00:00Z", "finalizers": finalizers});
             assert_eq!(marked["metadata"], wanted);
+        }
+    }
+
+    #[test]
+    fn a_pod_with_its_last_mark_takes_no_finalizer() {
+        let pods = api::resources::find("", "v1", "pods").expect("a kind");
+        let moment = Moment { now: "1970-01-01T00:00:00Z".to_owned(), unix: 0, uid: String::new(), random: [0; 5] };
+        let marked = last_mark(pods, &DeleteOptions::default(), &moment, &json!({"metadata": {}})).expect("a mark");
+        for policy in [Propagation::Foreground, Propagation::Orphan] {
+            let options = DeleteOptions { propagation: Some(policy), ..DeleteOptions::default() };
+            assert_eq!(decide_delete(pods, &options, &moment, &marked), Ok(Deletion::Remove));
         }
     }
 
