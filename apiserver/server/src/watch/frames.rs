@@ -97,12 +97,30 @@ fn write_straight(
         write_event(kind, out, object)
     } else {
         [r#"{"type":""#, kind, r#"","object":"#].iter().for_each(|part| out.put_slice(part.as_bytes()));
-        object(out).map(|()| out.put_slice(b"}\n"))
+        object(out).map(|()| {
+            out.push(b'}');
+            end_line(out, before);
+        })
     };
     if written.is_none() {
         out.truncate(before);
     }
     written
+}
+
+/// Makes one line of the JSON from `start` on, also for who splits wherever Unicode lets a line end, as the clients of JavaScript and
+/// some of Python do. They would lose the event. Those letters stand only within texts, where an escape means the same.
+fn end_line(out: &mut Vec<u8>, start: usize) {
+    const ENDS: [(&str, &str); 3] = [("\u{85}", r"\u0085"), ("\u{2028}", r"\u2028"), ("\u{2029}", r"\u2029")];
+    let has_end = |json: &[u8]| {
+        memchr::memchr2_iter(0xc2, 0xe2, json)
+            .any(|at| ENDS.iter().any(|(end, _)| json[at..].starts_with(end.as_bytes())))
+    };
+    if has_end(&out[start..]) {
+        let json = String::from_utf8_lossy(&out.split_off(start)).into_owned();
+        out.put_slice(ENDS.iter().fold(json, |json, (end, escape)| json.replace(end, escape)).as_bytes());
+    }
+    out.push(b'\n');
 }
 
 /// Without room to spare, which nobody would count.
@@ -120,8 +138,8 @@ pub(super) fn frame(resource: &Resource, view: View, kind: &str, object: Value) 
     // Ages are of the event's time, not of the request's.
     let object = render::shaped(resource, View { now: unix_now(), ..view }, object);
     if view.form.encoding != Encoding::Protobuf {
-        let mut out = json!({"type": kind, "object": object}).to_string();
-        out.push('\n');
+        let mut out = json!({"type": kind, "object": object}).to_string().into_bytes();
+        end_line(&mut out, 0);
         return Ok(out.into());
     }
     let (raw, mut out) = (render::protobuf(&object)?, Vec::new());
