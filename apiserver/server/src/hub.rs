@@ -15,8 +15,8 @@
 mod breaks;
 mod coming;
 mod topic;
+mod topics;
 
-use std::collections::HashMap;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -32,8 +32,8 @@ use serde_json::Value;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
-use self::topic::Topic;
 pub(crate) use self::topic::{Interest, Next, Subscription};
+use self::topics::Topics;
 use crate::storage::{Storage, StorageError};
 use crate::stretches::Stretches;
 use crate::vault::Vault;
@@ -177,7 +177,7 @@ async fn readable(events: &[etcd_client::Event], vault: &Vault) -> Result<(Vec<C
 
 /// The hub. Shared by all requests.
 pub(crate) struct Hub {
-    topics: Mutex<HashMap<String, Topic>>,
+    topics: Mutex<Topics>,
     /// Revision up to which everything was published.
     progress: watch::Sender<i64>,
     /// Never behind `progress`.
@@ -205,7 +205,7 @@ impl Hub {
     /// A hub that knows of nothing up to `revision`.
     pub(crate) fn new(revision: i64, cache_bytes_max: usize) -> Arc<Self> {
         Arc::new(Self {
-            topics: Mutex::default(),
+            topics: Mutex::new(Topics::new(revision)),
             progress: watch::Sender::new(revision),
             cache: RwLock::new(Cache::new(cache_bytes_max, revision)),
             stretches: Mutex::new(Stretches::new(cache_bytes_max / 4)),
@@ -239,10 +239,9 @@ impl Hub {
 
     fn subscribe_after(&self, topic: &str, interest: Interest<'_>, after: Option<i64>) -> Start {
         let mut topics = self.topics.lock();
-        // A topic begins where the hub stands: what came before was not kept. Read under the lock, as it goes back with the store.
-        let floor = self.progress();
-        let topic = topics.entry(topic.to_owned()).or_insert_with(|| Topic::new(floor));
-        topic.subscribe(interest, after.unwrap_or(floor)).map_or(Start::History, Start::Live)
+        // Read under the lock, as it goes back with the store.
+        let after = after.unwrap_or_else(|| self.progress());
+        topics.open(topic).subscribe(interest, after).map_or(Start::History, Start::Live)
     }
 
     /// Hands on all that happened up to a revision; topics with an `unread` key begin anew behind it.
@@ -250,23 +249,13 @@ impl Hub {
         changes.iter().for_each(|change| self.breaks.note(change));
         let mut topics = self.topics.lock();
         for topic in unread.iter().filter_map(|key| topic_of(key)) {
-            topics.remove(topic);
+            topics.close(topic, revision);
         }
-        // Else the topics of definitions would stay for ever. One that is still watched goes with the next; who comes back to one
-        // that went is served by the store.
+        // Else the topics of definitions would stay for ever. One that is still watched goes with the next.
         if changes.iter().any(|change| change.now.is_none() && change.key.starts_with(DEFINITIONS)) {
-            topics.retain(|_, topic| topic.is_watched());
+            topics.close_unwatched();
         }
-        let mut touched: Vec<&Topic> = Vec::new();
-        for change in changes {
-            if let Some((name, topic)) = topic_of(&change.key).and_then(|name| topics.get_key_value(name)) {
-                topic.push(name, Arc::new(change));
-                touched.push(topic);
-            }
-        }
-        // Told when all is there: a transaction's changes are seen together.
-        touched.dedup_by(|one, other| std::ptr::eq(*one, *other));
-        touched.into_iter().for_each(Topic::tell);
+        topics.push(changes);
         self.progress.send_if_modified(|progress| {
             let newer = revision > *progress;
             *progress = revision.max(*progress);
@@ -369,7 +358,7 @@ impl Hub {
             self.breaks.forget_definitions();
             // In this order, so that no bookmark leaps the gap; under the lock, as who is told comes again at once.
             let mut topics = self.topics.lock();
-            topics.clear();
+            *topics = Topics::new(revision);
             self.progress.send_replace(revision);
         }
     }

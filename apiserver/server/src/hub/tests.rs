@@ -3,6 +3,7 @@
 use futures::FutureExt as _;
 
 use super::topic::{BACKLOG_BYTES_MAX, TAIL_BYTES_MAX, TAIL_EVENTS_MAX};
+use super::topics::UNWATCHED_MAX;
 use super::*;
 
 fn put(key: &str, revision: i64) -> Change {
@@ -64,9 +65,31 @@ fn topics_that_nobody_watches_go_when_a_definition_does() {
     let _pods = live(hub.subscribe(PODS));
     drop(live(hub.subscribe("/registry/a.io/cats/")));
     hub.publish(vec![put(&key, 1)], &[], 1);
-    assert_eq!(hub.topics.lock().len(), 2);
+    assert_eq!(hub.topics.lock().open.len(), 2);
     hub.publish(vec![Change { now: None, ..put(&key, 2) }], &[], 2);
-    assert_eq!(Vec::from_iter(hub.topics.lock().keys().cloned()), [PODS]);
+    assert_eq!(Vec::from_iter(hub.topics.lock().open.keys().cloned()), [PODS]);
+}
+
+/// H1, H2: whether its topic was never there, or has gone.
+#[test]
+fn a_resource_is_watched_from_its_last_change_on_however_long_ago_that_was() {
+    let (hub, cats, dogs) = (Hub::new(10, 0), "/registry/a.io/cats/", "/registry/a.io/dogs/");
+    let is_live = |topic, revision| matches!(after(&hub, topic, revision), Start::Live(_));
+    assert!(is_live(dogs, 10));
+    hub.publish(vec![put(&format!("{cats}a"), 11), put(&format!("{dogs}a"), 12)], &[], 12);
+    hub.publish(vec![Change { now: None, ..put(&format!("{DEFINITIONS}rats.a.io"), 99) }], &[], 99);
+    let asked = [(cats, 10), (cats, 11), (dogs, 11), (dogs, 12), (PODS, 9), (PODS, 10)];
+    assert_eq!(asked.map(|(topic, revision)| is_live(topic, revision)), [false, true, false, true, false, true]);
+}
+
+/// H2.
+#[test]
+fn what_is_forgotten_of_very_many_resources_is_taken_to_have_changed() {
+    let hub = Hub::new(0, 0);
+    let change = |revision| put(&format!("/registry/a.io/r{revision}/a"), revision);
+    (1..=2 * UNWATCHED_MAX as i64).for_each(|revision| hub.publish(vec![change(revision)], &[], revision));
+    assert!(matches!(after(&hub, "/registry/a.io/r1/", 0), Start::History));
+    assert!(matches!(after(&hub, "/registry/a.io/r2/", 2), Start::History), "all are still known");
 }
 
 #[tokio::test]

@@ -153,6 +153,12 @@ impl Topic {
         Some(Subscription { tail: self.0.clone(), mark, end: audience.end.subscribe(), next, is_torn: false, after })
     }
 
+    /// No change of its resource is behind this revision.
+    pub(super) fn last(&self) -> i64 {
+        let tail = self.0.read();
+        tail.entries.back().map_or(tail.floor, |last| last.change.revision.max(tail.floor))
+    }
+
     /// Whether it has a subscriber.
     pub(super) fn is_watched(&self) -> bool {
         !self.0.read().audiences.is_empty()
