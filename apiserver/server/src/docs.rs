@@ -17,7 +17,7 @@ use apiserver_core::render::{self, Rendered};
 use apiserver_core::user::User;
 use apiserver_core::{discovery, openapi, usage, zpages};
 use http::request::Parts;
-use http::{Method, Response, StatusCode, header};
+use http::{HeaderValue, Method, Response, StatusCode, header};
 use parking_lot::Mutex;
 use serde_json::{Value, json};
 
@@ -225,11 +225,11 @@ async fn document(app: &Arc<App>, call: &Call) -> Result<Response<Body>, Status>
         }
         [".well-known", "openid-configuration"] => {
             let issuer = app.tokens.issuer.as_ref().ok_or_else(unknown_path)?;
-            Ok(json_reply(&issuer.discovery(&app.advertised())))
+            Ok(for_an_hour(json_reply(&issuer.discovery(&app.advertised()))))
         }
         ["openid", "v1", "jwks"] => {
             let issuer = app.tokens.issuer.as_ref().ok_or_else(unknown_path)?;
-            Ok(reply(StatusCode::OK, "application/jwk-set+json", issuer.key_set().to_string()))
+            Ok(for_an_hour(reply(StatusCode::OK, "application/jwk-set+json", issuer.key_set().to_string())))
         }
         ["openapi", "v2"] => app.documents.v2(call, config, &schemas, &app.aggregation.documents()).await,
         ["openapi", "v3"] => {
@@ -250,6 +250,12 @@ async fn document(app: &Arc<App>, call: &Call) -> Result<Response<Body>, Status>
 fn listing(call: &Call, document: &Value) -> Result<Response<Body>, Status> {
     let encoding = negotiate::plain(call.header(header::ACCEPT)).ok_or_else(|| unacceptable(MEDIA_TYPES))?;
     render::listing(encoding, document).map(page)
+}
+
+/// Or who checks tokens would fetch the keys for each. Source: kube-apiserver `routes/openidmetadata.go`.
+fn for_an_hour(mut response: Response<Body>) -> Response<Body> {
+    response.headers_mut().insert(header::CACHE_CONTROL, HeaderValue::from_static("public, max-age=3600"));
+    response
 }
 
 fn plain(text: String) -> Response<Body> {

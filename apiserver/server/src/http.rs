@@ -122,6 +122,10 @@ pub(crate) fn reply(status: StatusCode, content_type: &str, bytes: impl Into<Byt
     if let Ok(value) = HeaderValue::from_str(content_type) {
         response.headers_mut().insert(header::CONTENT_TYPE, value);
     }
+    // These repeat what was asked: no browser is to take that for a page.
+    if !status.is_success() || content_type.starts_with("text/") {
+        response.headers_mut().insert(header::X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
+    }
     response
 }
 
@@ -416,8 +420,10 @@ where
     Ok(held.along_with(all.into()))
 }
 
+/// Not with a weight, which may be none. Source: apiserver `responsewriters.negotiateContentEncoding`.
 pub(crate) fn accepts_gzip(headers: &HeaderMap) -> bool {
-    headers.get(header::ACCEPT_ENCODING).and_then(|v| v.to_str().ok()).is_some_and(|v| v.contains("gzip"))
+    let accepted = headers.get(header::ACCEPT_ENCODING).and_then(|v| v.to_str().ok()).unwrap_or("");
+    accepted.split(',').any(|coding| coding.trim() == "gzip")
 }
 
 /// Compresses a large answer whose bytes are all there; streams go as they are.

@@ -70,6 +70,14 @@ fn who_excludes_an_unknown_check_is_warned() {
 }
 
 #[test]
+fn the_keys_of_tokens_may_be_kept_for_an_hour() {
+    let cluster = Cluster::start();
+    for path in ["/openid/v1/jwks", "/.well-known/openid-configuration"] {
+        assert_eq!(told(&get(&cluster, path, "*/*"), "cache-control"), "public, max-age=3600");
+    }
+}
+
+#[test]
 fn documents_are_fetched_once() {
     let cluster = Cluster::start();
     let index = json_of(&get(&cluster, "/openapi/v3", "application/json"));

@@ -3,7 +3,7 @@
 use http::Method;
 use serde_json::{Value, json};
 
-use super::{get, json_of};
+use super::{ask, get, json_of, told};
 use crate::cluster::Cluster;
 use crate::wire::{MAPS, call, post};
 
@@ -17,6 +17,53 @@ fn watched(cluster: &Cluster, path: &str, accept: &str) -> Vec<Value> {
     let answer = get(cluster, path, accept);
     let lines = answer.body().split(|byte| *byte == b'\n').filter(|line| !line.is_empty());
     lines.map(|line| serde_json::from_slice(line).expect("a frame")).collect()
+}
+
+/// As `readline` of Node.js and `splitlines` of Python cut it.
+#[test]
+fn an_event_is_one_line_wherever_unicode_lets_lines_end() {
+    let (cluster, ends) = (Cluster::start(), ['\n', '\u{85}', '\u{2028}', '\u{2029}']);
+    let text = format!("£—\\{}", String::from_iter(ends));
+    let before = json_of(&get(&cluster, MAPS, "*/*"))["metadata"]["resourceVersion"].take();
+    post(&cluster, MAPS, &json!({"metadata": {"name": "x", "annotations": {"a": text}}}));
+    for (version, accept) in [(&before, "*/*"), (&json!("0"), "*/*"), (&before, METADATA), (&before, TABLE)] {
+        let path = format!("{MAPS}?watch=1&timeoutSeconds=1&resourceVersion={}", version.as_str().expect("a version"));
+        let sent = String::from_utf8(get(&cluster, &path, accept).body().to_vec()).expect("text");
+        let [line] = Vec::from_iter(sent.split_terminator(ends))[..] else { panic!("not one line: {sent}") };
+        let object = serde_json::from_str::<Value>(line).expect("an event")["object"].take();
+        assert_eq!(object.pointer("/rows/0/object").unwrap_or(&object)["metadata"]["annotations"]["a"], text);
+    }
+}
+
+/// Python's client takes no bookmarks, and comes again with the version of the last object that it saw.
+#[test]
+fn a_quiet_resource_is_watched_from_a_version_that_the_store_has_forgotten() {
+    let (cluster, budgets) = (Cluster::start(), "/apis/policy/v1/namespaces/default/poddisruptionbudgets");
+    let make = |collection: &str, name: &str| {
+        let made = post(&cluster, collection, &json!({"metadata": {"name": name}})).1;
+        made["metadata"]["resourceVersion"].as_str().and_then(|version| version.parse::<i64>().ok()).expect("a version")
+    };
+    let (seen, _, last) = (make(budgets, "a"), make(MAPS, "a"), make(MAPS, "b"));
+    // The server has heard of all that.
+    assert_eq!(watched(&cluster, &format!("{MAPS}?watch=1&timeoutSeconds=1&resourceVersion={seen}"), "*/*").len(), 2);
+    cluster.runtime.block_on(async {
+        let mut store = etcd_client::Client::connect([&cluster.store], None).await.expect("a store");
+        store.compact(last, None).await.expect("compacted");
+    });
+    let from =
+        |version| watched(&cluster, &format!("{budgets}?watch=1&timeoutSeconds=1&resourceVersion={version}"), "*/*");
+    assert_eq!(from(seen), [Value::Null; 0]);
+    assert_eq!(from(seen - 1)[0]["object"]["code"], 410);
+}
+
+#[test]
+fn who_declines_gzip_by_its_weight_gets_none() {
+    let cluster = Cluster::start();
+    post(&cluster, MAPS, &json!({"metadata": {"name": "x"}, "data": {"k": "v".repeat(200_000)}}));
+    for (accepted, used) in [("deflate, gzip", "gzip"), ("gzip;q=0, identity", "")] {
+        let answer = ask(&cluster, Method::GET, MAPS, &[("accept-encoding", accepted)], b"");
+        assert_eq!(told(&answer, "content-encoding"), used);
+    }
 }
 
 #[test]
