@@ -37,6 +37,12 @@ pub fn drained(request: Request<Incoming>) -> Request<Drained> {
     request.map(|body| Drained { rest: Some(body), is_in_the_way })
 }
 
+/// Whether the connection ends if its body isn't read. The answer had better say so: a pool would send the next request there.
+pub fn is_left_if_unread(request: &Request<Incoming>) -> bool {
+    let is_too_long = request.body().size_hint().lower() > BYTES_MAX as u64;
+    request.version() < Version::HTTP_2 && (is_too_long || request.headers().contains_key(header::EXPECT))
+}
+
 impl Body for Drained {
     type Data = Bytes;
     type Error = hyper::Error;

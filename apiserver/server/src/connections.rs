@@ -23,7 +23,7 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio_rustls::LazyConfigAcceptor;
 use tokio_rustls::server::TlsStream;
 use tokio_util::sync::CancellationToken;
-use transport::drained::drained;
+use transport::drained::{drained, is_left_if_unread};
 use transport::idle::Requests;
 use transport::paced::{Paced, pace};
 
@@ -104,7 +104,11 @@ async fn connection(app: Arc<App>, place: &Arc<Place>, stream: TcpStream, peer: 
             if !is_first && place.requests().pass_with(bytes, app.config.user_bytes_max).await.is_err() {
                 return Ok(open.until_end_of(send_away(&app, &place, is_http2)));
             }
-            let response = answer(app, user, drained(request)).await;
+            let is_left = is_left_if_unread(&request);
+            let mut response = answer(app, user, drained(request)).await;
+            if is_left && matches!(response.status().as_u16(), 401 | 403 | 413 | 429) {
+                response.headers_mut().insert(http::header::CONNECTION, http::HeaderValue::from_static("close"));
+            }
             if let Some(Upgraded(ended)) = response.extensions().get() {
                 tokio::spawn(keep_for_stream(place, ended.clone()));
             }

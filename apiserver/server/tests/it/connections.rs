@@ -1,6 +1,6 @@
 //! Too many connections, and what each may bring along.
 
-use std::io::{BufRead as _, BufReader, Read as _, Write as _};
+use std::io::{BufRead as _, BufReader, ErrorKind, Read as _, Write as _};
 use std::net::{Shutdown, TcpStream};
 use std::process::Command;
 use std::time::Duration;
@@ -73,6 +73,34 @@ fn who_is_refused_before_his_body_is_read_keeps_his_connection_unless_that_is_to
     assert_eq!(refused("", 8 << 20, 8 << 20), [Some(401), None]);
     // He may send it or not: nothing that follows can be trusted to be a request.
     assert_eq!(refused("Expect: 100-continue\r\n", 1 << 20, 1 << 20), [Some(401), None]);
+}
+
+/// Or a pool would send its next request there.
+#[test]
+fn a_refusal_that_ends_a_connection_says_so() {
+    let cluster = Cluster::start();
+    for (headers, ends) in [("", false), ("Expect: 100-continue\r\n", true)] {
+        for (length, is_too_long) in [(100, false), (8 << 20, true)] {
+            let mut connection = BufReader::new(cluster.connect());
+            let head = format!("POST {MAPS} HTTP/1.1\r\nHost: h\r\n{headers}Content-Length: {length}\r\n\r\n");
+            connection.get_mut().write_all(head.as_bytes()).expect("sent");
+            let mut answer = connection.lines().map_while(Result::ok).take_while(|line| !line.is_empty());
+            assert_eq!(answer.any(|line| line == "connection: close"), ends || is_too_long, "{head}");
+        }
+    }
+}
+
+#[test]
+fn a_stranger_who_withholds_his_body_loses_his_connection() {
+    let cluster = Cluster::start();
+    let mut connection = BufReader::new(cluster.connect());
+    // Less than any other bound of a connection.
+    connection.get_ref().sock.set_read_timeout(Some(Duration::from_secs(50))).expect("a timeout");
+    let head = format!("POST {MAPS} HTTP/1.1\r\nHost: h\r\nContent-Length: 100\r\n\r\n");
+    connection.get_mut().write_all(head.as_bytes()).expect("sent");
+    assert_eq!(next_code(&mut connection), Some(401));
+    let end = connection.read(&mut [0]).map_err(|error| error.kind());
+    assert!(matches!(end, Ok(0) | Err(ErrorKind::UnexpectedEof | ErrorKind::ConnectionReset)), "{end:?}");
 }
 
 #[test]
