@@ -51,7 +51,7 @@ pub(crate) fn resize(cluster: &Cluster, pod: &str) {
     script.wait().expect("ended");
 }
 
-/// Says something over a WebSocket; returns all messages that come until it ends.
+/// Says something over a WebSocket; returns all messages that come until it ends. A goodbye must be answered.
 async fn exchange(client: &kube::Client, path: &str, protocol: &str, said: &[Message]) -> Vec<Vec<u8>> {
     let request = Request::get(path)
         .header("connection", "Upgrade")
@@ -67,9 +67,10 @@ async fn exchange(client: &kube::Client, path: &str, protocol: &str, said: &[Mes
     for message in said {
         socket.send(message.clone()).await.expect("sent");
     }
-    let heard = socket
-        .filter_map(async |message| Some(message.ok().filter(|message| !message.is_close())?.into_data().to_vec()));
-    tokio::time::timeout(Duration::from_secs(30), heard.collect()).await.expect("an end")
+    let heard = socket.filter_map(async |message| message.ok()).collect::<Vec<_>>();
+    let heard = tokio::time::timeout(Duration::from_secs(30), heard).await.expect("an end");
+    assert!(!said.iter().any(Message::is_close) || heard.iter().any(Message::is_close), "{path}: no goodbye");
+    heard.into_iter().filter(|message| !message.is_close()).map(|message| message.into_data().to_vec()).collect()
 }
 
 /// What the messages that begin with a channel's number say together.
@@ -95,6 +96,16 @@ pub(crate) fn without_kubectl(cluster: &Cluster, pod: &str) {
     // Only the newest protocol can end an input. kubectl would fall back to SPDY without a word if it were refused.
     let [input, end] = [&b"\0all of it"[..], b"\xff\0"].map(Message::binary);
     assert_eq!(channel(&ask("exec?stdin=1&stdout=1&command=cat", "v5.channel.k8s.io", &[input, end]), 1), "all of it");
+    let whole = [Message::binary(vec![0; 1 + (17 << 20)]), Message::binary(&b"\xff\0"[..])];
+    let heard = ask("exec?stdin=1&stdout=1&command=busybox&command=wc&command=-c", "v5.channel.k8s.io", &whole);
+    assert_eq!((&heard[0][..], channel(&heard, 1).trim().parse::<u32>()), (&[1][..], Ok(17 << 20)));
+    // So Python's client copies a file in: it writes and hangs up. The runtime would end the input of a shell that closes its output.
+    for round in 0..10 {
+        let keep = format!("exec?stdin=1&stdout=1&command=sh&command=-c&command=echo%3Bcat%3E/tmp/kept{round}%3Btrue");
+        ask(&keep, "v5.channel.k8s.io", &[Message::binary(vec![0; 1 + 100_000]), Message::Close(None)]);
+    }
+    let count = ["-n", "web", "exec", pod, "--", "sh", "-c", "cat /tmp/kept* | busybox wc -c"];
+    cluster.until(&count, |bytes| bytes.trim() == "1000000");
     let hello = STANDARD.encode("hello\n");
     assert_eq!(channel(&ask(echo, "base64.channel.k8s.io", &[Message::text(format!("0{hello}"))]), b'1'), hello);
 

@@ -3,7 +3,6 @@
 //!
 //! What either says is `agent_core::streams`' matter.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use agent_core::spdy::Received;
@@ -17,6 +16,7 @@ use futures::stream::{SplitSink, SplitStream};
 use futures::{SinkExt as _, StreamExt as _};
 use k8s_cri::v1 as cri;
 use tokio::sync::Mutex;
+use tokio::time::{Instant, timeout, timeout_at};
 
 use super::spdy::{self, SpdyError};
 use super::{Place, Refusal, Shared, locate, tunnel};
@@ -24,8 +24,10 @@ use crate::cri::CriError;
 
 /// The one in which input can end (KEP-4006); runtimes don't speak it.
 const PROTOCOL: &str = "v5.channel.k8s.io";
-/// Bytes of one message from a client.
-pub(super) const MESSAGE_BYTES_MAX: usize = 4 << 20;
+/// Bytes of one message from a client, as in Go's `x/net/websocket`: libraries send whatever they are given as one.
+const MESSAGE_BYTES_MAX: usize = 32 << 20;
+/// How long a runtime may take to pass on the input of a client that has gone.
+const LINGER_MAX: Duration = Duration::from_secs(10);
 /// How long a runtime may keep its streams after it told the result.
 const END_MAX: Duration = Duration::from_secs(2);
 /// How long a client may take to read the rest and answer the goodbye: megabytes may lie in the kernels' buffers.
@@ -38,7 +40,7 @@ pub(super) async fn exec(
     RawQuery(query): RawQuery,
     request: Request,
 ) -> Result<Response, Refusal> {
-    let options = Options::parse(&query.unwrap_or_default());
+    let options = options(query)?;
     if options.command.is_empty() {
         return Err(Refusal(
             StatusCode::BAD_REQUEST,
@@ -65,7 +67,7 @@ pub(super) async fn attach(
     RawQuery(query): RawQuery,
     request: Request,
 ) -> Result<Response, Refusal> {
-    let options = Options::parse(&query.unwrap_or_default());
+    let options = options(query)?;
     let id = running(&shared, &place).await?;
     let ask = cri::AttachRequest {
         container_id: id,
@@ -76,6 +78,17 @@ pub(super) async fn attach(
     };
     let answer = shared.cri.runtime().attach(ask).await.map_err(CriError::from)?;
     bridge(shared, request, answer.into_inner().url, options).await
+}
+
+fn options(query: Option<String>) -> Result<Options, Refusal> {
+    let options = Options::parse(&query.unwrap_or_default());
+    if !(options.stdin || options.stdout || options.stderr) {
+        return Err(Refusal(
+            StatusCode::BAD_REQUEST,
+            "you must specify at least 1 of stdin, stdout, stderr".to_owned(),
+        ));
+    }
+    Ok(options)
 }
 
 async fn running(shared: &Shared, place: &Place) -> Result<String, Refusal> {
@@ -93,7 +106,7 @@ async fn bridge(shared: Shared, request: Request, url: String, options: Options)
         Ok(upgrade) => upgrade,
         Err(refused) => return Ok(refused.into_response()),
     };
-    let upgrade = upgrade.protocols([PROTOCOL]).max_message_size(MESSAGE_BYTES_MAX);
+    let upgrade = upgrade.protocols([PROTOCOL]).max_message_size(MESSAGE_BYTES_MAX).max_frame_size(MESSAGE_BYTES_MAX);
     Ok(upgrade.on_upgrade(async move |socket| {
         tokio::select! {
             () = shared.shutdown.cancelled() => {}
@@ -107,22 +120,38 @@ async fn bridge(shared: Shared, request: Request, url: String, options: Options)
 async fn run(socket: WebSocket, url: &str, options: &Options) -> Result<(), SpdyError> {
     let (mut to_client, from_client) = socket.split();
     let opened = open(url, options).await;
-    let (sender, receiver, streams) = match opened {
+    let (sender, mut receiver, streams) = match opened {
         Ok(opened) => opened,
         Err(error) => {
             say_failure(&mut to_client, &error.to_string()).await;
             return Err(error);
         }
     };
-    let sender = Arc::new(Mutex::new(sender));
+    // Clients wait for this sign that the streams stand. Source: apiserver `util/proxy/websocket.go`.
+    if let Some(first) = [streams.stdout, streams.stderr, streams.result].into_iter().find_map(|id| streams.channel(id))
+    {
+        // That he has gone is found out by reading.
+        let _ = to_client.send(Message::Binary(message(first, &[]))).await;
+    }
+    let sender = Mutex::new(sender);
     let mut fed = std::pin::pin!(feed(from_client, &sender, streams));
     let answered = tokio::select! {
-        result = &mut fed => return result,
-        result = answer(to_client, receiver, &sender, streams) => result,
+        () = &mut fed => None,
+        result = answer(to_client, &mut receiver, &sender, streams) => Some(result),
     };
-    // A socket that is closed while the client still speaks is reset, and the goodbye may be lost with it.
-    let _ = tokio::time::timeout(GOODBYE_MAX, fed).await;
-    answered
+    // A socket that is closed while the other end still speaks is reset, and what that hasn't read yet is lost: the goodbye for a client,
+    // the input for a runtime.
+    match answered {
+        Some(_) => drop(timeout(GOODBYE_MAX, fed).await),
+        None if options.stdin => drop(timeout(LINGER_MAX, discard(receiver)).await),
+        None => {}
+    }
+    answered.unwrap_or(Ok(()))
+}
+
+/// Reads until the runtime is through.
+async fn discard(mut receiver: spdy::Receiver) {
+    while !matches!(receiver.next().await, Ok(Received::End) | Err(_)) {}
 }
 
 async fn open(url: &str, options: &Options) -> Result<(spdy::Sender, spdy::Receiver, Streams), SpdyError> {
@@ -143,43 +172,45 @@ async fn open(url: &str, options: &Options) -> Result<(spdy::Sender, spdy::Recei
     Ok((sender, receiver, streams))
 }
 
-/// From the client to the runtime, until the client goes.
-async fn feed(
-    mut from_client: SplitStream<WebSocket>,
-    sender: &Mutex<spdy::Sender>,
-    streams: Streams,
-) -> Result<(), SpdyError> {
+/// From the client to the runtime, until the client goes. His input ends then at the latest.
+async fn feed(mut from_client: SplitStream<WebSocket>, sender: &Mutex<spdy::Sender>, streams: Streams) {
     // Who no longer listens may have said something that is still on its way.
-    let mut listens = true;
+    let (mut listens, mut has_input) = (true, streams.stdin != 0);
     while let Some(message) = from_client.next().await {
         let bytes = match message {
             Ok(Message::Binary(bytes)) => bytes,
             Ok(Message::Text(text)) => Bytes::from(text),
             // Pings are answered below this layer.
             Ok(Message::Ping(_) | Message::Pong(_)) => continue,
-            Ok(Message::Close(_)) | Err(_) => return Ok(()),
+            Ok(Message::Close(_)) | Err(_) => break,
         };
         if let Some((stream, bytes, last)) = streams.input(&bytes).filter(|_| listens) {
             listens = sender.lock().await.send(stream, bytes, last).await.is_ok();
+            has_input &= !last;
         }
     }
-    Ok(())
+    if listens && has_input {
+        // If it fails, the runtime is through.
+        let _ = sender.lock().await.send(streams.stdin, &[], true).await;
+    }
+    // His goodbye is answered by the next read.
+    let _ = timeout(END_MAX, from_client.next()).await;
 }
 
 /// From the runtime to the client, until the runtime is through.
 async fn answer(
     mut to_client: SplitSink<WebSocket, Message>,
-    mut receiver: spdy::Receiver,
+    receiver: &mut spdy::Receiver,
     sender: &Mutex<spdy::Sender>,
     streams: Streams,
 ) -> Result<(), SpdyError> {
     let mut open = streams.outputs();
-    let mut deadline: Option<tokio::time::Instant> = None;
+    let mut deadline: Option<Instant> = None;
     while !open.is_empty() {
         let received = match deadline {
             None => receiver.next().await,
             // Outputs that a child of the command holds open may stay so for ever.
-            Some(at) => match tokio::time::timeout_at(at, receiver.next()).await {
+            Some(at) => match timeout_at(at, receiver.next()).await {
                 // A runtime that has told the result may hang up without a word.
                 Ok(Err(_)) | Err(_) => break,
                 Ok(received) => received,
@@ -195,11 +226,12 @@ async fn answer(
         match received {
             Received::Data { stream, bytes, last } => {
                 if let Some(channel) = streams.channel(stream).filter(|_| !bytes.is_empty()) {
+                    // His input may still be on its way, and the command wait with it until its output is taken.
                     if to_client.send(Message::Binary(message(channel, &bytes))).await.is_err() {
-                        return Ok(());
+                        deadline.get_or_insert_with(|| Instant::now() + LINGER_MAX);
                     }
                     if channel == RESULT {
-                        deadline = Some(tokio::time::Instant::now() + END_MAX);
+                        deadline = Some(Instant::now() + END_MAX);
                     }
                 }
                 if last {

@@ -16,7 +16,6 @@ use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use tokio_util::sync::CancellationToken;
 
 use super::spdy::{self, SpdyError};
-use super::streams::MESSAGE_BYTES_MAX;
 use super::{Refusal, Shared};
 use crate::cri::{CriError, POD_NAME, POD_NAMESPACE};
 
@@ -24,6 +23,8 @@ use crate::cri::{CriError, POD_NAME, POD_NAMESPACE};
 const WITHIN: &str = "SPDY/3.1+portforward.k8s.io";
 const FORWARD: &str = "portforward.k8s.io";
 const BYTES: usize = 32 << 10;
+/// Of one message from a client.
+const MESSAGE_BYTES_MAX: usize = 4 << 20;
 
 /// Whether a request offers a protocol over WebSocket.
 pub(super) fn offers(headers: &HeaderMap, protocol: &str) -> bool {
