@@ -100,6 +100,8 @@ pub(crate) struct Note {
     id: String,
     agent: String,
     place: Option<ResourcePath>,
+    /// Whether its answer is an object. What stands at other paths is none, and OpenAPI has megabytes.
+    is_of_api: bool,
     received: String,
     /// What was sent and answered, and the code: empty until they are known.
     sent: Bytes,
@@ -213,6 +215,8 @@ impl Audit {
                 namespace: Some(wanted.namespace.to_owned()),
                 ..place.clone()
             }),
+            // Not by the URI, which its sender can spell in many ways.
+            is_of_api: place.is_some() || wanted.path.trim_start_matches('/').starts_with("api"),
             received: now(),
             sent: Bytes::new(),
             shown: Shown::Nothing,
@@ -342,8 +346,7 @@ impl Note {
     async fn look(&self, response: Response<Body>) -> (Response<Body>, Shown) {
         // A deletion's Status is told at any level: only it has the uid.
         let is_wanted = self.wanted.level >= Level::RequestResponse || self.verb == "delete";
-        // What stands at other paths is no object, and OpenAPI has megabytes.
-        if !is_wanted || !self.uri.starts_with("/api") || response.body().size_hint().exact().is_none() {
+        if !is_wanted || !self.is_of_api || response.body().size_hint().exact().is_none() {
             return (response, Shown::Nothing);
         }
         let (parts, body) = response.into_parts();
