@@ -13,7 +13,7 @@ pub struct ResourcePath {
     pub group: String,
     /// API version, such as `v1`.
     pub version: String,
-    /// Namespace, if the path names one.
+    /// Namespace, if the path has a place for one. That may be empty, which is all of them for who lists or watches.
     pub namespace: Option<String>,
     /// Plural resource name.
     pub resource: String,
@@ -82,7 +82,7 @@ pub fn parse(path: &str) -> Option<ResourcePath> {
     if parts.last() == Some(&"") {
         parts.pop();
     }
-    let is_nameless = version.is_empty() || namespace.as_deref() == Some("") || parts.contains(&"");
+    let is_nameless = version.is_empty() || parts.contains(&"");
     if is_nameless || !(1..=3 - usize::from(is_watch)).contains(&parts.len()) {
         return None;
     }
@@ -119,6 +119,8 @@ mod tests {
             "/api/v1",
             "/apis/apps/v1",
             "/api/v1//pods",
+            "/api/v1/namespaces//pods",
+            "/api/v1/namespaces//status",
             "/api/v1/namespaces/a/pods/p/exec/more",
             "/api/v1/nodes/n/",
             "/apis//v1/things",
@@ -152,6 +154,8 @@ mod tests {
             /api/v1: -
             /apis/apps/v1: -
             /api/v1//pods: -
+            /api/v1/namespaces//pods: /v1 ns= pods
+            /api/v1/namespaces//status: -
             /api/v1/namespaces/a/pods/p/exec/more: -
             /api/v1/nodes/n/: /v1 ns= nodes n
             /apis//v1/things: -

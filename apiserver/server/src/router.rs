@@ -134,7 +134,7 @@ pub(crate) async fn route(app: Arc<App>, mut call: Call) -> Result<Response<Body
         return top::answer(&app, &call, &path).await;
     }
     let verb = path.verb(call.method.as_str(), &call.query);
-    let target = resolve(&app, path).await?;
+    let target = resolve(&app, path, verb).await?;
     let measured = app.metrics.requests.begin(&call, &target, verb);
     note_deprecation(&app, &call, &target);
     let is_of_seats = target.resource.group == apiserver_core::fairness::schema::GROUP
@@ -188,7 +188,7 @@ pub(crate) fn unserved(refusal: Status, path: &str) -> Result<Response<Body>, St
     }
 }
 
-async fn resolve(app: &App, path: ResourcePath) -> Result<Target, Status> {
+async fn resolve(app: &App, path: ResourcePath, verb: &str) -> Result<Target, Status> {
     if app.config.runtime_config.is_off(&path.group, &path.version) {
         return Err(unknown_path());
     }
@@ -213,7 +213,13 @@ async fn resolve(app: &App, path: ResourcePath) -> Result<Target, Status> {
     if !resource.namespaced && path.namespace.is_some() {
         return Err(unknown_path());
     }
-    if resource.namespaced && path.name.is_some() && path.namespace.is_none() {
+    // Generated clients put whatever they are given between the slashes, and no namespace commonly means all.
+    let is_of_one = path.name.is_some();
+    if custom.is_none() && path.namespace.as_deref() == Some("") && (is_of_one || !matches!(verb, "list" | "watch")) {
+        return Err(Status::bad_request("Namespace parameter required."));
+    }
+    let namespace = path.namespace.unwrap_or_default();
+    if resource.namespaced && is_of_one && namespace.is_empty() {
         return Err(unknown_path());
     }
     if let Some(name) = &path.name
@@ -221,7 +227,6 @@ async fn resolve(app: &App, path: ResourcePath) -> Result<Target, Status> {
     {
         return Err(Status::bad_request(format!("Name parameter invalid: {name:?}: {why}")));
     }
-    let namespace = path.namespace.unwrap_or_default();
     Ok(Target { resource, sub, namespace, name: path.name, rest: path.rest, custom })
 }
 
