@@ -93,7 +93,9 @@ pub fn list_metadata(revision: i64, continue_token: Option<String>, remaining: O
 /// An object that is stored as it is served, encoded without a tree; `None` if its form needs one.
 pub fn straight(resource: &Resource, form: Form, bytes: &[u8], revision: i64) -> Option<Bytes> {
     let mut out = Vec::with_capacity(room(form, bytes));
-    write_straight(resource, form, (bytes, revision), &mut Transcoder::default(), &mut out).map(|()| out.into())
+    write_straight(resource, form, (bytes, revision), &mut Transcoder::default(), &mut out)?;
+    out.extend((form.encoding == Encoding::Json).then_some(b'\n'));
+    Some(out.into())
 }
 
 /// The bytes that are worth having ready for that, and for an event around it.
@@ -102,7 +104,7 @@ pub fn room(form: Form, stored: &[u8]) -> usize {
     AROUND_BYTES + if form.shape == Shape::Object { stored.len() } else { 0 }
 }
 
-/// Appends what [`straight`] gives. If that is `None` something may have been appended.
+/// Appends what [`straight`] gives, without its line feed. If that is `None` something may have been appended.
 pub fn write_straight(
     resource: &Resource,
     form: Form,
@@ -128,17 +130,23 @@ fn message_type(resource: &Resource, shape: Shape) -> Option<TypeId> {
     if shape == Shape::Object { resource.ty } else { kind_type("meta.k8s.io", "v1", PARTIAL) }
 }
 
-/// Encodes a tree.
+/// Encodes a tree. JSON is a line, as Go's encoder writes it: scripts count and join them.
 ///
 /// # Errors
 /// 406 if the tree's kind has no protobuf form.
 pub fn encode(encoding: Encoding, tree: &Value) -> Result<Rendered, Status> {
     let body = match encoding {
-        Encoding::Json => serde_json::to_vec(tree).unwrap_or_default(),
+        Encoding::Json => json_line(tree),
         Encoding::Yaml => api::yaml::to_string(tree).into_bytes(),
         Encoding::Protobuf => protobuf(tree)?,
     };
     Ok(Rendered { content_type: encoding.media_type().to_owned(), body: body.into() })
+}
+
+fn json_line(tree: &Value) -> Vec<u8> {
+    let mut line = serde_json::to_vec(tree).unwrap_or_default();
+    line.push(b'\n');
+    line
 }
 
 /// Encodes a document of discovery that isn't aggregated. Those of the core group name no version, nor does their envelope.

@@ -133,7 +133,7 @@ pub(crate) fn reply(status: StatusCode, content_type: &str, bytes: impl Into<Byt
 pub(crate) fn reply_outcome(code: StatusCode, status: &Value, accept: &str) -> Response<Body> {
     match negotiate::plain(accept).and_then(|encoding| render::encode(encoding, status).ok()) {
         Some(rendered) => reply(code, &rendered.content_type, rendered.body),
-        None => reply(code, "application/json", status.to_string()),
+        None => reply(code, "application/json", format!("{status}\n")),
     }
 }
 

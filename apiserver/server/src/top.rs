@@ -79,7 +79,7 @@ pub(crate) async fn answer(app: &Arc<App>, call: &Call, place: &ResourcePath) ->
         (Some(_), _) => items.pop().unwrap_or_default(),
         (None, _) => usage::list(kind, items),
     };
-    Ok(reply(StatusCode::OK, "application/json", shown.to_string()))
+    Ok(reply(StatusCode::OK, "application/json", format!("{shown}\n")))
 }
 
 /// Looks at nodes twice; those whose agents don't answer are left out.

@@ -18,10 +18,10 @@ enum At {
 }
 
 impl Indenter {
-    /// The next piece, with two spaces a level.
+    /// The next piece, with two spaces a level. No line feed ends it, as none does after Go's `MarshalIndent`.
     pub fn piece(&mut self, compact: &[u8]) -> Vec<u8> {
         let mut out = Vec::with_capacity(2 * compact.len());
-        compact.iter().for_each(|byte| self.at = self.write(*byte, &mut out));
+        compact.iter().filter(|byte| **byte != b'\n').for_each(|byte| self.at = self.write(*byte, &mut out));
         out
     }
 
@@ -62,7 +62,7 @@ mod tests {
         let document = serde_json::json!({"a": [1, {}, [[]], {"b:": "\\\"},\\"}], "c": null});
         for size in 1..8 {
             let mut indenter = Indenter::default();
-            let all = document.to_string().as_bytes().chunks(size).flat_map(|piece| indenter.piece(piece)).collect();
+            let all = format!("{document}\n").as_bytes().chunks(size).flat_map(|piece| indenter.piece(piece)).collect();
             assert_eq!(String::from_utf8(all), Ok(format!("{document:#}")));
         }
     }

@@ -208,7 +208,7 @@ impl List {
             Encoding::Json => {
                 let mut open = head.to_string();
                 open.pop();
-                [format!("{open},\"{field}\":[").into(), "]}".into()]
+                [format!("{open},\"{field}\":[").into(), "]}\n".into()]
             }
             Encoding::Yaml => [
                 format!("{}{field}:\n", api::yaml::to_string(&head)).into(),

@@ -42,6 +42,7 @@ pub(super) struct Answer {
     pub(super) headers: HeaderMap,
     /// Of a watch, the list of its events.
     pub(super) body: Value,
+    pub(super) is_line: bool,
 }
 
 impl Answer {
@@ -57,7 +58,7 @@ impl Answer {
             Some("application/vnd.kubernetes.protobuf") => api::protobuf::decode_object(bytes).unwrap_or_default(),
             _ => String::from_utf8_lossy(bytes).into(),
         };
-        Self { code: head.status.as_u16(), headers: head.headers, body }
+        Self { code: head.status.as_u16(), headers: head.headers, body, is_line: bytes.ends_with(b"\n") }
     }
 
     /// All but who owns which field.

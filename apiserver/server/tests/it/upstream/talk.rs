@@ -13,7 +13,8 @@
 //! Verbs are HTTP's, the patches MERGE, JSON, STRATEGIC and APPLY, and EDIT, which reads, merges and replaces. Options:
 //! `show=A,B` compares only those parts of the answer whose places contain A or B, `keep=name:/pointer` remembers one,
 //! `noted=A,B` compares such parts of what the audit log has of the request instead,
-//! `as=user,group…` impersonates, `has=header` looks for one in the answer; all others are headers of the request.
+//! `as=user,group…` impersonates, `has=header` looks for one in the answer, and `has=LF` for a line feed at its end; all others are
+//! headers of the request.
 //! A line that is indented goes on with the last.
 
 use std::collections::BTreeMap;
@@ -149,7 +150,8 @@ impl<'a> Step<'a> {
             None => answer.facts(),
             Some(_) => answer.facts_about(|place| parts().any(|part| !part.is_empty() && place.contains(part))),
         };
-        facts.extend(self.all("has").filter(|name| answer.headers.contains_key(*name)).map(str::to_owned));
+        let has = |name: &&str| if *name == "LF" { answer.is_line } else { answer.headers.contains_key(*name) };
+        facts.extend(self.all("has").filter(has).map(str::to_owned));
         facts
     }
 }
