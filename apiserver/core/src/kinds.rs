@@ -82,6 +82,8 @@ pub fn may_be_replaced_unseen(resource: &Resource) -> bool {
         DEFINITIONS | aggregation::GROUP | "admissionregistration.k8s.io" | "coordination.k8s.io" | "node.k8s.io" => {
             false
         }
+        CERTIFICATES => !is_one_of(&["clustertrustbundles"]),
+        "internal.apiserver.k8s.io" => false,
         "policy" => !is_one_of(&["poddisruptionbudgets"]),
         "storage.k8s.io" => !is_one_of(&["csidrivers", "csinodes", "csistoragecapacities", "volumeattachments"]),
         _ => true,

@@ -129,7 +129,8 @@ pub(crate) fn check_identity(target: &Target, object: &mut Value) -> Result<(), 
 pub(crate) struct Patch<'a> {
     call: &'a Call,
     target: &'a Target,
-    way: Way,
+    /// That it can't be read is told only of an object that is there.
+    way: Result<Way, Status>,
 }
 
 enum Way {
@@ -145,12 +146,15 @@ fn invalid_patch(why: impl std::fmt::Display) -> Status {
 impl<'a> Patch<'a> {
     /// `None` if the body is to be [`applied`].
     pub(crate) fn of(call: &'a Call, target: &'a Target) -> Result<Option<Self>, Status> {
-        let tree = || match decode::json(&call.body, None, call.options()?.validation) {
+        let tree = |validation| match decode::json(&call.body, None, validation) {
             Ok(Decoded { object, warnings }) => {
                 call.warn(warnings);
                 Ok(object)
             }
             Err(error @ DecodeError::Strict(_)) => Err(invalid_patch(error)),
+            Err(_) if call.body.is_empty() => {
+                Err(Status::bad_request("error decoding patch: unexpected end of JSON input"))
+            }
             Err(error) => Err(Status::bad_request(format!("error decoding patch: {error}"))),
         };
         let way = match (
@@ -158,17 +162,20 @@ impl<'a> Patch<'a> {
             target.sub.unwrap_or(target.resource).ty.filter(|_| target.custom.is_none()),
         ) {
             ("application/apply-patch+yaml", _) => return Ok(None),
-            ("application/json-patch+json", _) => Way::Json,
-            ("application/merge-patch+json", _) => Way::Merge(tree()?),
+            ("application/json-patch+json", _) => Ok(Way::Json),
+            ("application/merge-patch+json", _) => tree(call.options()?.validation).map(Way::Merge),
             ("application/strategic-merge-patch+json", Some(ty)) => {
-                let mut patch = tree()?;
-                decode::whole_numbers(&mut patch);
-                Way::Strategic(ty, patch)
+                tree(call.options()?.validation).map(|mut patch| {
+                    decode::whole_numbers(&mut patch);
+                    Way::Strategic(ty, patch)
+                })
             }
             (_, Some(_)) => return Err(unsupported(&format!("{PATCH_TYPES}, application/strategic-merge-patch+json"))),
             (_, None) => return Err(unsupported(PATCH_TYPES)),
         };
-        call.understood();
+        if way.is_ok() {
+            call.understood();
+        }
         if call.query.get("force").is_some() {
             return Err(Status::invalid_options(
                 "PatchOptions",
@@ -181,7 +188,7 @@ impl<'a> Patch<'a> {
     /// What it makes of an object, checked as a body would be.
     pub(crate) fn onto(&self, old: &Value) -> Result<Value, Status> {
         let (Self { call, target, way }, mut object) = (self, old.clone());
-        match way {
+        match way.as_ref().map_err(Status::clone)? {
             Way::Json => merge::json_patch(&mut object, &call.body).map_err(|error| error.to_status())?,
             Way::Merge(patch) => merge::merge_patch(&mut object, patch),
             Way::Strategic(ty, patch) => {

@@ -86,10 +86,6 @@ pub(crate) async fn pass(app: &Arc<App>, mut call: Call, target: &Target) -> Res
     if !matches!(call.method, Method::GET | Method::HEAD) && call.query.get("dryRun").is_some() {
         return Err(Status::bad_request("dryRun is not supported"));
     }
-    if target.rest.is_empty() && matches!(call.method, Method::GET | Method::HEAD) && !call.path.ends_with('/') {
-        // What a page refers to by relative links must lie below it.
-        return moved(&path_and_query(&format!("{}/", call.path), &call.raw_query));
-    }
     let invalid = || Status::bad_request(format!("invalid {} request {:?}", target.resource.singular, target.name()));
     let named = Named::parse(target.name()).ok_or_else(invalid)?;
     let to = match target.resource.name {
@@ -97,6 +93,10 @@ pub(crate) async fn pass(app: &Arc<App>, mut call: Call, target: &Target) -> Res
         "services" => service(app, &target.namespace, &named).await?,
         _ => pod(app, target, &named).await?,
     };
+    if target.rest.is_empty() && matches!(call.method, Method::GET | Method::HEAD) && !call.path.ends_with('/') {
+        // What a page refers to by relative links must lie below it.
+        return moved(&path_and_query(&format!("{}/", call.path), &call.raw_query));
+    }
     let below = call.path.strip_suffix(&target.rest).unwrap_or(&call.path).trim_end_matches('/');
     let below = utf8_percent_encode(below, IN_PATH).to_string();
     if below.len() > linked::BELOW_BYTES_MAX {

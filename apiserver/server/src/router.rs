@@ -12,7 +12,7 @@ use apiserver_core::render::View;
 use apiserver_core::request::ResourcePath;
 use apiserver_core::table::Include;
 use apiserver_core::{discovery, lifecycle, meta, negotiate, options, usage};
-use http::{Response, StatusCode};
+use http::{Method, Response, StatusCode};
 use serde_json::Value;
 
 use crate::admission::Admission;
@@ -136,13 +136,19 @@ pub(crate) async fn route(app: Arc<App>, mut call: Call) -> Result<Response<Body
     let verb = path.verb(call.method.as_str(), &call.query);
     let target = resolve(&app, path, verb).await?;
     let measured = app.metrics.requests.begin(&call, &target, verb);
-    note_deprecation(&app, &call, &target);
+    let routed = check_method(&call.method, &target, verb);
+    if routed.is_ok() || target.custom.is_some() {
+        note_deprecation(&app, &call, &target);
+    }
     let is_of_seats = target.resource.group == apiserver_core::fairness::schema::GROUP
         && target.sub.is_none()
         && !call.method.is_safe();
     let is_redefined = target.resource.group == definitions::GROUP && matches!(verb, "update" | "patch");
     let redefined = is_redefined.then(|| target.name().to_owned());
-    let result = dispatch(&app, call, target, verb).await;
+    let result = match routed {
+        Ok(()) => dispatch(&app, call, target, verb).await,
+        Err(refusal) => Err(refusal),
+    };
     if let Some(name) = redefined {
         Box::pin(definitions::establish(&app, &name)).await;
     }
@@ -230,39 +236,53 @@ async fn resolve(app: &App, path: ResourcePath, verb: &str) -> Result<Target, St
     Ok(Target { resource, sub, namespace, name: path.name, rest: path.rest, custom })
 }
 
-async fn dispatch(app: &Arc<App>, call: Call, target: Target, verb: &'static str) -> Result<Response<Body>, Status> {
-    // Only custom resources and proxies have no routes by method in kube-apiserver.
-    if call.method == http::Method::HEAD && target.custom.is_none() && target.subresource() != "proxy" {
+/// Whether a path has a method. Of a built-in subresource that is found out later.
+fn check_method(method: &Method, target: &Target, verb: &str) -> Result<(), Status> {
+    let resource = target.resource;
+    let is_of_all_namespaces = resource.namespaced && target.namespace.is_empty();
+    let lacks_namespace = is_of_all_namespaces && !matches!(verb, "list" | "watch");
+    // `create` is authorized by the name in the path, and would go by its body's.
+    let is_misnamed = verb == "create" && target.name.is_some() && target.sub.is_none();
+    if target.custom.is_some() {
+        // Source: apiextensions-apiserver `crdHandler.ServeHTTP`.
+        return match verb {
+            // Programs that clean up pass over a 404, and not over a 405.
+            _ if lacks_namespace => Err(unknown_path()),
+            "unknown" if matches!(*method, Method::PUT | Method::PATCH) && target.name.is_none() => {
+                Err(Status::bad_request("name must be provided"))
+            }
+            _ if is_misnamed || !target.sub.unwrap_or(resource).has_verb(verb) => {
+                Err(Status::method_not_allowed(resource.group, resource.name, verb.trim_start_matches("unknown")))
+            }
+            "watch" if method == Method::HEAD => Err(Status::method_not_allowed_generic()),
+            _ => Ok(()),
+        };
+    }
+    let is_head = method == Method::HEAD && target.subresource() != "proxy";
+    // What can only be sent has no objects, and no collection of all namespaces.
+    if !is_head && !resource.has_verb("get") && (target.name.is_some() || is_of_all_namespaces) {
+        return Err(unknown_path());
+    }
+    if is_head || is_misnamed || lacks_namespace || (target.sub.is_none() && !resource.has_verb(verb)) {
         return Err(Status::method_not_allowed_generic());
     }
+    Ok(())
+}
+
+async fn dispatch(app: &Arc<App>, call: Call, target: Target, verb: &'static str) -> Result<Response<Body>, Status> {
     if let Some(sub) = target.sub {
         return dispatch_sub(app, call, target, sub, verb).await;
-    }
-    let is_of_all_namespaces = target.resource.namespaced && target.namespace.is_empty();
-    let lacks_namespace = is_of_all_namespaces && !matches!(verb, "list" | "watch");
-    // Programs that clean up pass over a 404, and not over a 405. Source: apiextensions-apiserver `crdHandler.ServeHTTP`.
-    if lacks_namespace && target.custom.is_some() {
-        return Err(unknown_path());
-    }
-    // What can only be sent has no objects: a request would be authorized by that name, and go by its body's. Nor has it a
-    // collection of all namespaces.
-    if !target.resource.has_verb("get") && (target.name.is_some() || is_of_all_namespaces) {
-        return Err(unknown_path());
-    }
-    if lacks_namespace || !target.resource.has_verb(verb) {
-        return Err(Status::method_not_allowed_generic());
     }
     // With its group: a definition may have any plural.
     let named = (target.resource.group, target.resource.name);
     match verb {
-        "watch" if call.method == http::Method::HEAD => Err(Status::method_not_allowed_generic()),
         "get" | "list" if named == ("", "componentstatuses") => components::answer(app, &call, &target).await,
         "get" => read::get(app, &call, &target).await,
         "list" => list::list(app, &call, &target).await,
         "watch" => Box::pin(watch::watch(app, &call, &target)).await,
         "create" if review::is_review(target.resource) => review::answer(app, &call, &target).await,
         "create" if named == ("", "bindings") => binding::bind_named(app, &call, &target).await,
-        "create" if target.name.is_none() => create::create(app, &call, &target).await,
+        "create" => create::create(app, &call, &target).await,
         "update" => write::update(app, &call, &target).await,
         "patch" => write::patch(app, &call, &target).await,
         "delete" => delete::delete(app, &call, &target).await,

@@ -140,7 +140,7 @@ pub fn misnamed(definition: &Value) -> Option<Cause> {
     let (name, of) = (meta::name(definition), |path: &str| meta::text(definition, path));
     let why = format!("Invalid value: {name:?}: must be spec.names.plural+\".\"+spec.group");
     let is_right = name.strip_prefix(of("/spec/names/plural")).and_then(|rest| rest.strip_prefix('.'));
-    (is_right != Some(of("/spec/group"))).then(|| cause("FieldValueInvalid", "metadata.name", why))
+    (!name.is_empty() && is_right != Some(of("/spec/group"))).then(|| cause("FieldValueInvalid", "metadata.name", why))
 }
 
 /// What is wrong with a definition.

@@ -93,17 +93,20 @@ fn a_client_cannot_tell_the_other_side_who_he_is() {
     assert_eq!(names.map(|name| told["headers"][name].as_str()), [None, None, None, None, Some("root")]);
 }
 
+fn pod_at(cluster: &Cluster, name: &str, address: &str) {
+    let pods = "/api/v1/namespaces/default/pods";
+    post(cluster, pods, &json!({"metadata": {"name": name}, "spec": {"containers": [{"name": "c", "image": "i"}]}}));
+    let (status, merge) = (json!({"status": {"podIP": address}}), [("content-type", "application/merge-patch+json")]);
+    call(cluster, Method::PATCH, &format!("{pods}/{name}/status"), &merge, status.to_string().as_bytes());
+}
+
 /// The address is one that is never dialled: it is refused in other words once it has been chosen.
 #[test]
 fn a_service_leads_the_proxy_to_pods_alone() {
     const ADDRESS: &str = "239.1.1.1";
     let (cluster, ns) = (Cluster::start(), "/api/v1/namespaces/default");
-    for (name, ip) in [("there", ADDRESS), ("elsewhere", "239.1.1.2")] {
-        let pod = json!({"metadata": {"name": name}, "spec": {"containers": [{"name": "c", "image": "i"}]}});
-        post(&cluster, &format!("{ns}/pods"), &pod);
-        let (status, merge) = (json!({"status": {"podIP": ip}}), [("content-type", "application/merge-patch+json")]);
-        call(&cluster, Method::PATCH, &format!("{ns}/pods/{name}/status"), &merge, status.to_string().as_bytes());
-    }
+    pod_at(&cluster, "there", ADDRESS);
+    pod_at(&cluster, "elsewhere", "239.1.1.2");
     let answer = |(name, kind): (&str, &str)| {
         post(
             &cluster,
@@ -124,9 +127,10 @@ fn a_service_leads_the_proxy_to_pods_alone() {
 
 #[test]
 fn a_proxys_root_is_below_its_slash_for_who_reads() {
-    let (cluster, root) = (Cluster::start(), "/api/v1/namespaces/default/pods/none/proxy");
-    let code = |method| crate::wire::call(&cluster, method, root, &[], b"").0.as_u16();
-    assert_eq!([http::Method::GET, http::Method::HEAD, http::Method::POST].map(code), [301, 301, 404]);
+    let cluster = Cluster::start();
+    pod_at(&cluster, "there", "192.0.2.1");
+    let root = "/api/v1/namespaces/default/pods/there/proxy";
+    assert_eq!([Method::GET, Method::HEAD].map(|method| call(&cluster, method, root, &[], b"").0.as_u16()), [301; 2]);
 }
 
 #[test]

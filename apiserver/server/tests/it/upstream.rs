@@ -1,5 +1,5 @@
-//! The same answers as kube-apiserver's, thousands of times: to [`variations`] of every kind, to [`expressions`] and their [`costs`], of its
-//! [`roles`] and its [`openapi`] documents, and in [`talk`]s, some of them under other [`settings`].
+//! The same answers as kube-apiserver's, thousands of times: to [`variations`] of every kind, to all [`methods`], to [`expressions`] and their
+//! [`costs`], of its [`roles`] and its [`openapi`] documents, and in [`talk`]s, some of them under other [`settings`].
 //!
 //! All that kube-apiserver 1.34 said, with the features that are on in 1.36, is in `tests/upstream/answers`. What a program
 //! acts on must be the same: codes, reasons, the fields that are blamed, objects, warnings. Where it isn't,
@@ -12,6 +12,7 @@ mod answer;
 mod costs;
 mod expressions;
 mod gnostic;
+mod methods;
 mod openapi;
 mod roles;
 mod server;
@@ -43,6 +44,11 @@ fn folder() -> PathBuf {
 #[test]
 fn objects_are_completed_and_refused_alike() {
     compare("variations", &["ServiceAccount", "TaintNodesByCondition"], 223, variations::answers);
+}
+
+#[test]
+fn each_method_on_each_path_is_answered_alike() {
+    compare("methods", &["ServiceAccount", "TaintNodesByCondition"], 10, methods::answers);
 }
 
 #[test]

@@ -15,7 +15,7 @@ pub(super) fn check(service: &Value, causes: &mut Causes) {
     let spec = &service["spec"];
     let (group, version) = (text(spec, "/group"), text(spec, "/version"));
     let name = format!("{version}.{group}");
-    if meta::name(service) != name {
+    if ![name.as_str(), ""].contains(&meta::name(service)) {
         let why = format!("must be `spec.version+\".\"+spec.group`: {name:?}");
         causes.invalid("metadata.name", &meta::name(service).into(), &why);
     }

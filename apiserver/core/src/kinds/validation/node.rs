@@ -115,8 +115,9 @@ fn said<'a>(event: &'a Value, field: &str) -> Option<&'a Value> {
 pub(super) fn new_event(event: &Value, causes: &mut Causes) {
     if said(event, "eventTime").is_none() {
         causes.required("eventTime", "");
+    } else {
+        reporter(event, "reportingController", causes);
     }
-    reporter(event, "reportingController", causes);
     let kind = text(event, "/type");
     if !matches!(kind, "Normal" | "Warning") {
         causes.invalid("type", &"".into(), &format!("has invalid value: {kind}"));

@@ -5,6 +5,7 @@
 
 use std::path::PathBuf;
 
+use api::resources::Resource;
 use futures::{StreamExt as _, stream};
 use http::request::Builder;
 use serde::Deserialize as _;
@@ -13,16 +14,17 @@ use serde_json::{Value, json};
 use super::{Answers, Server, folder};
 
 /// Requests that are answered side by side.
-const TOGETHER: usize = 16;
+pub(super) const TOGETHER: usize = 16;
 
 /// An object of the corpus, and where objects of its kind are created.
-struct Subject {
-    name: String,
-    collection: String,
-    object: Value,
+pub(super) struct Subject {
+    pub(super) name: String,
+    pub(super) resource: &'static Resource,
+    pub(super) collection: String,
+    pub(super) object: Value,
 }
 
-fn subjects() -> Vec<Subject> {
+pub(super) fn subjects() -> Vec<Subject> {
     let mut files: Vec<PathBuf> =
         std::fs::read_dir(folder()).expect("the corpus").map(|file| file.expect("a file").path()).collect();
     files.retain(|file| file.extension().is_some_and(|extension| extension == "yaml"));
@@ -46,7 +48,8 @@ fn subject(object: Value) -> Subject {
     let place =
         if resource.namespaced { format!("/namespaces/{}", text("/metadata/namespace")) } else { String::new() };
     let collection = format!("{root}/{version}{place}/{}", resource.name);
-    Subject { name: format!("{kind} {}{}", text("/metadata/name"), text("/metadata/generateName")), collection, object }
+    let name = format!("{kind} {}{}", text("/metadata/name"), text("/metadata/generateName"));
+    Subject { name, resource, collection, object }
 }
 
 /// All that may be done to an object, each with its name.
@@ -119,19 +122,19 @@ pub(super) async fn answers(server: &Server) -> Answers {
         server.json("POST", "/api/v1/namespaces", &json!({"metadata": {"name": namespace}})).await;
     }
     let (subjects, mut answers) = (subjects(), Answers::new());
-    for Subject { name, collection, object } in &subjects {
+    for Subject { name, collection, object, .. } in &subjects {
         let is_read = |how: &str| object["kind"] == "Node" || !how.starts_with("/status");
         answers.extend(vary(server, &format!("create {name}"), ("POST", collection), object, is_read).await);
     }
     let named = subjects.iter().filter(|one| one.object["metadata"]["name"].is_string());
-    for Subject { name, collection, object } in named.clone() {
+    for Subject { name, collection, object, .. } in named.clone() {
         let made = server.json("POST", collection, object).await;
         assert_eq!(made.code, 201, "{name}: {}", made.body);
         answers.insert(format!("own {name}"), made.facts_about(|place| place.contains("/managedFields")));
     }
     // Controllers within kube-apiserver say at once what they think of some.
     server.settle().await;
-    for Subject { name, collection, object } in named {
+    for Subject { name, collection, object, .. } in named {
         let path = format!("{collection}/{}", object["metadata"]["name"].as_str().expect("a name"));
         let mut made = server.json("GET", &path, &Value::Null).await.body;
         for field in ["uid", "creationTimestamp", "managedFields"] {
