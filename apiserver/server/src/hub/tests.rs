@@ -132,7 +132,7 @@ async fn a_topic_that_begins_anew_ends_its_subscriptions() {
     let hub = Hub::new(0, 0);
     let mut subscription = live(after(&hub, "/registry/core/pods/", 0));
     assert!(subscription.is_idle());
-    hub.topics.lock().clear();
+    *hub.topics.lock() = Topics::new(hub.progress());
     assert!(!subscription.is_idle(), "or a bookmark would leap the gap");
     assert!(matches!(subscription.next().await, Next::Closed));
 }
