@@ -7,7 +7,7 @@ use std::time::Duration;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use futures::{SinkExt as _, StreamExt as _};
-use http::{Request, StatusCode};
+use http::{Request, Response, StatusCode};
 use hyper_util::rt::TokioIo;
 use tokio_tungstenite::WebSocketStream;
 use tokio_tungstenite::tungstenite::Message;
@@ -51,15 +51,20 @@ pub(crate) fn resize(cluster: &Cluster, pod: &str) {
     script.wait().expect("ended");
 }
 
-/// Says something over a WebSocket; returns all messages that come until it ends. A goodbye must be answered.
-async fn exchange(client: &kube::Client, path: &str, protocol: &str, said: &[Message]) -> Vec<Vec<u8>> {
+/// Asks for a WebSocket.
+async fn handshake(client: &kube::Client, path: &str, protocol: &str) -> Response<kube::client::Body> {
     let request = Request::get(path)
         .header("connection", "Upgrade")
         .header("upgrade", "websocket")
         .header("sec-websocket-version", "13")
         .header("sec-websocket-key", generate_key())
         .header("sec-websocket-protocol", protocol);
-    let answer = client.send(request.body(kube::client::Body::empty()).expect("a request")).await.expect("an answer");
+    client.send(request.body(kube::client::Body::empty()).expect("a request")).await.expect("an answer")
+}
+
+/// Says something over a WebSocket; returns all messages that come until it ends. A goodbye must be answered.
+async fn exchange(client: &kube::Client, path: &str, protocol: &str, said: &[Message]) -> Vec<Vec<u8>> {
+    let answer = handshake(client, path, protocol).await;
     assert_eq!(answer.status(), StatusCode::SWITCHING_PROTOCOLS, "{path} in {protocol}");
     assert_eq!(answer.headers()["sec-websocket-protocol"], protocol);
     let connection = TokioIo::new(hyper::upgrade::on(answer).await.expect("upgraded"));
@@ -82,10 +87,12 @@ fn channel(messages: &[Vec<u8>], number: u8) -> String {
 pub(crate) fn without_kubectl(cluster: &Cluster, pod: &str) {
     let runtime = tokio::runtime::Runtime::new().expect("a runtime");
     let client = runtime.block_on(cluster.client(None));
-    let ask = |what: &str, protocol, said: &[Message]| {
-        runtime.block_on(exchange(&client, &format!("/api/v1/namespaces/web/pods/{pod}/{what}"), protocol, said))
-    };
+    let path = |what: &str| format!("/api/v1/namespaces/web/pods/{pod}/{what}");
+    let ask = |what: &str, protocol, said: &[Message]| runtime.block_on(exchange(&client, &path(what), protocol, said));
+    let code = |what: &str, protocol| runtime.block_on(handshake(&client, &path(what), protocol)).status();
     let echo = "exec?stdin=1&stdout=1&command=sh&command=-c&command=head+-n1%3Bexit+3";
+    assert_eq!(code(echo, "v9.channel.k8s.io"), StatusCode::FORBIDDEN);
+    assert_eq!(code("exec?command=true", "v5.channel.k8s.io"), StatusCode::BAD_REQUEST, "without any stream");
     for (protocol, result) in
         [("channel.k8s.io", "exit code 3"), ("v4.channel.k8s.io", r#""reason":"NonZeroExitCode""#)]
     {

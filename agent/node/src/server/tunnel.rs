@@ -63,8 +63,12 @@ pub(super) async fn port_forward(
     }
 }
 
+/// The client's fault stays his: by that he knows to offer another protocol.
 fn failed(error: &SpdyError) -> Refusal {
-    Refusal(StatusCode::BAD_GATEWAY, error.to_string())
+    match error {
+        SpdyError::Refused(code) if code.is_client_error() => Refusal(*code, error.to_string()),
+        _ => Refusal(StatusCode::BAD_GATEWAY, error.to_string()),
+    }
 }
 
 /// Joins a client and the runtime's server at `url`.
