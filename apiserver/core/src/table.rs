@@ -14,10 +14,13 @@ mod workload;
 
 pub use cells::duration;
 
+use std::sync::LazyLock;
+
 use api::columns::{self, Column};
 use api::resources::Resource;
 use serde_json::{Value, json};
 
+use crate::sparse::Fields;
 use crate::{meta, storage_form, stored};
 
 /// How much of each object a table row carries.
@@ -67,6 +70,10 @@ pub fn column_definitions(resource: &Resource) -> Value {
 const NAME: Column = Column { name: "Name", ty: "string", format: "name", priority: 0, description: "" };
 const AGE: Column = Column { name: "Age", ty: "date", format: "", ..NAME };
 
+/// All that the row of a kind without columns looks at.
+static NAME_AND_BIRTH: LazyLock<Fields> =
+    LazyLock::new(|| Fields::at(&["/metadata/name", "/metadata/creationTimestamp"]));
+
 fn definition(kind: &'static str, column: &Column) -> Value {
     json!({"name": column.name, "type": column.ty, "format": column.format, "description": meanings::of(kind, column.name),
         "priority": column.priority})
@@ -84,6 +91,8 @@ pub(crate) fn of_stored(resource: &Resource, bytes: &[u8], revision: i64, now: i
     let shown = match (resource.group, resource.name) {
         ("", "pods") => pod::SHOWN.decode(bytes)?,
         _ if shows_owners(resource) => return None,
+        // Such as definitions, of up to a megabyte each.
+        _ if resource.custom.is_none() && columns::columns(resource.kind).is_empty() => NAME_AND_BIRTH.decode(bytes)?,
         _ => stored::decode_apart(bytes, revision)?.0,
     };
     Some(without_object(resource, &shown, now))

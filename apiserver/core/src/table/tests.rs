@@ -22,6 +22,13 @@ fn metadata(name: &str) -> Value {
 }
 
 #[test]
+fn a_kind_without_columns_shows_when_it_was_made() {
+    let definition = json!({"metadata": metadata("boats.sea.example"), "spec": {"names": {"kind": "Boat"}}});
+    let expected = expect!["boats.sea.example | 2026-01-01T00:00:00Z"];
+    check("customresourcedefinitions", "apiextensions.k8s.io", definition, expected);
+}
+
+#[test]
 fn a_running_pod() {
     let pod = json!({"metadata": metadata("p"), "spec": {"nodeName": "n", "containers": [{"name": "c"}]},
         "status": {"phase": "Running", "podIP": "10.0.0.1", "containerStatuses": [{"name": "c", "ready": true, "restartCount": 2,
