@@ -4,6 +4,7 @@
 //! Source: apiserver `pkg/admission/plugin/webhook/{mutating,validating}/dispatcher.go`.
 
 mod mutating;
+mod panel;
 mod questions;
 
 use std::borrow::Cow;
@@ -12,21 +13,22 @@ use std::time::Instant;
 
 use api::resources::Resource;
 use api::status::Status;
-use apiserver_core::admission::act::{self, Act};
+use apiserver_core::admission::act::Act;
 use apiserver_core::admission::authorizer::Authorizer;
 use apiserver_core::admission::webhook::{self, Place, Refusal};
-use apiserver_core::admission::{Plugin, Remarks, params, policy};
+use apiserver_core::admission::{Remarks, params, policy};
 use apiserver_core::{meta, scale, storage_form};
 use futures::future::{BoxFuture, join_all};
 use serde_json::Value;
 
+pub(crate) use self::panel::Remembered;
+use self::panel::{Bound, Hook, Panels};
 use self::questions::Questions;
-use crate::admission::Known;
 use crate::app::{App, fresh_uid};
 use crate::http::Call;
 use crate::router::Target;
 use crate::webhooks::Sort;
-use crate::{admission, body, conversion, definitions, review, webhooks};
+use crate::{admission, body, conversion, definitions, webhooks};
 
 pub(crate) const GROUP: &str = "admissionregistration.k8s.io";
 
@@ -34,50 +36,6 @@ pub(crate) const GROUP: &str = "admissionregistration.k8s.io";
 type Policies = (&'static str, &'static str);
 pub(crate) const MUTATING: Policies = ("mutatingadmissionpolicies", "mutatingadmissionpolicybindings");
 pub(crate) const VALIDATING: Policies = ("validatingadmissionpolicies", "validatingadmissionpolicybindings");
-
-/// A policy, with a binding that makes it count.
-struct Bound {
-    policy: Arc<Value>,
-    binding: Arc<Value>,
-}
-
-/// A webhook, and where it stands among all of its sort.
-struct Hook {
-    settings: Value,
-    configuration: String,
-    index: usize,
-}
-
-/// Those of one sort whose rules name a write.
-struct Panel {
-    policies: Vec<Bound>,
-    hooks: Vec<Hook>,
-}
-
-impl Panel {
-    /// `is_named` is given a policy or a webhook, and where its rules are.
-    fn of(
-        known: &Known,
-        (policies, bindings): Policies,
-        hooks: &'static str,
-        is_named: impl Fn(&Value, &str) -> bool,
-    ) -> Self {
-        let bound = known.all_shared(bindings, "").filter_map(|binding| {
-            let policy = known.get_shared(policies, "", meta::text(binding, "/spec/policyName"))?;
-            let bound = || Bound { policy: policy.clone(), binding: binding.clone() };
-            is_named(policy, "/spec/matchConstraints/resourceRules").then(bound)
-        });
-        let hooks = known.all(hooks, "").flat_map(|of| meta::items(of, "/webhooks").iter().map(move |hook| (of, hook)));
-        let hooks = hooks.enumerate().filter(|(_, (_, hook))| is_named(hook, "/rules")).map(|(index, (of, hook))| {
-            Hook { settings: hook.clone(), configuration: meta::name(of).to_owned(), index }
-        });
-        Self { policies: bound.collect(), hooks: hooks.collect() }
-    }
-
-    fn is_empty(&self) -> bool {
-        self.policies.is_empty() && self.hooks.is_empty()
-    }
-}
 
 /// One write, and who is to judge it.
 pub(crate) struct Judges<'a> {
@@ -91,8 +49,7 @@ pub(crate) struct Judges<'a> {
     namespace: OnceLock<Value>,
     authorizer: Authorizer,
     questions: Arc<Questions>,
-    mutating: Panel,
-    validating: Panel,
+    panels: Arc<Panels>,
 }
 
 impl<'a> Judges<'a> {
@@ -103,32 +60,13 @@ impl<'a> Judges<'a> {
         target: &'a Target,
         operation: &'static str,
     ) -> Option<Box<Self>> {
-        // Nobody could mend a judge who refuses that. So policies are judged by nobody, and webhooks by policies alone.
-        let is_judge = target.resource.group == GROUP;
-        if is_judge && !target.resource.name.ends_with("webhookconfigurations") || !app.known.read().has_judges() {
-            return None;
-        }
+        let panels = Panels::of(app, target, operation)?;
         let versions = if target.custom.is_some() {
             app.definitions.read().versions(target.resource)
         } else {
             let all = storage_form::versions(target.resource).into_iter();
             all.filter(|one| !app.config.runtime_config.is_off(one.group, one.version)).collect()
         };
-        // Its definition may be too new to be among them.
-        let (known, all) = (app.known.read(), [&versions[..], &[target.resource]].concat());
-        let is_named =
-            |of: &Value, rules: &str| act::may_mean(meta::items(of, rules), operation, &all, target.subresource());
-        let mut mutating = Panel::of(&known, MUTATING, "mutatingwebhookconfigurations", is_named);
-        let mut validating = Panel::of(&known, VALIDATING, "validatingwebhookconfigurations", is_named);
-        // Source: `pkg/kubeapiserver/admission/exclusion`.
-        let is_review = review::is_review(target.resource);
-        mutating.policies.retain(|_| !is_review && app.admits(Plugin::MutatingAdmissionPolicy));
-        validating.policies.retain(|_| !is_review && app.admits(Plugin::ValidatingAdmissionPolicy));
-        mutating.hooks.retain(|_| !is_judge && app.admits(Plugin::MutatingAdmissionWebhook));
-        validating.hooks.retain(|_| !is_judge && app.admits(Plugin::ValidatingAdmissionWebhook));
-        if mutating.is_empty() && validating.is_empty() {
-            return None;
-        }
         let questions = Arc::new(Questions::new(app.clone()));
         let asked = questions.clone();
         let authorizer = Authorizer(Arc::new(move |user, wanted| asked.judge(user, wanted)));
@@ -142,8 +80,7 @@ impl<'a> Judges<'a> {
             namespace: OnceLock::new(),
             authorizer,
             questions,
-            mutating,
-            validating,
+            panels,
         }))
     }
 
@@ -229,13 +166,13 @@ impl<'a> Judges<'a> {
             }
             let (new, mut verdict) = (&*new, Ok(()));
             // Later ones still warn, and write into the audit log.
-            for bound in &self.validating.policies {
+            for bound in &self.panels.validating.policies {
                 verdict = verdict.and(self.validate_by(bound, old, new).await);
             }
             verdict?;
-            let hooks = self.validating.hooks.iter();
+            let hooks = self.panels.validating.hooks.iter();
             let meant = hooks
-                .filter_map(|hook| Some((hook, self.meant(old, new, |act| webhook::concerns(&hook.settings, act))?)));
+                .filter_map(|hook| Some((hook, self.meant(old, new, |act| webhook::concerns(hook.settings(), act))?)));
             let asked =
                 meant.enumerate().map(|(index, (hook, shown))| self.ask_to_validate(hook, index, shown, [old, new]));
             self.waiting_for(join_all(asked)).await.into_iter().collect()
@@ -270,9 +207,9 @@ impl<'a> Judges<'a> {
     ) -> Result<(), Status> {
         let [old, new] = self.show(shown, old, new).await?;
         let act = Act { shown, ..self.act(&old, &new) };
-        if self.questions.settle(|| webhook::is_asked(&hook.settings, &act)).await? {
-            let place = Place { configuration: &hook.configuration, is_mutating: false, round: 0, index };
-            self.ask(&hook.settings, place, &act).await?;
+        if self.questions.settle(|| webhook::is_asked(hook.settings(), &act)).await? {
+            let place = Place { configuration: hook.configuration(), is_mutating: false, round: 0, index };
+            self.ask(hook.settings(), place, &act).await?;
         }
         Ok(())
     }

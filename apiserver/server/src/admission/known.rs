@@ -8,6 +8,7 @@ use apiserver_core::admission::topology;
 use serde_json::Value;
 
 use crate::follow::{Follower, Seen};
+use crate::judges;
 use crate::storage::StorageError;
 
 const ACCOUNT_BYTES_MAX: usize = 8 << 10;
@@ -20,12 +21,20 @@ const JUDGES: [(&str, &str); 4] = [
     ("admissionregistration.k8s.io", "validatingadmissionpolicybindings"),
 ];
 
-/// The objects that admission looks at, by resource and namespace, then by name.
+/// The objects that admission looks at.
 #[derive(Debug, Default)]
-pub(crate) struct Known(HashMap<(&'static str, String), BTreeMap<String, Arc<Value>>>);
+pub(crate) struct Known {
+    /// By resource and namespace, then by name.
+    objects: HashMap<(&'static str, String), BTreeMap<String, Arc<Value>>>,
+    /// Of the policies and webhooks among them, as they are now.
+    pub(crate) panels: judges::Remembered,
+}
 
 impl Known {
     fn take(&mut self, seen: &Seen<'_>) {
+        if seen.resource.group == judges::GROUP {
+            self.panels = judges::Remembered::default();
+        }
         let place = (seen.resource.name, seen.namespace.to_owned());
         let object = seen.now.and_then(|bytes| match seen.resource.name {
             // There are many of them, and they change often: only where they are is kept.
@@ -34,19 +43,19 @@ impl Known {
             "serviceaccounts" if bytes.len() > ACCOUNT_BYTES_MAX => None,
             _ => serde_json::from_slice(bytes).ok(),
         });
-        let objects = self.0.entry(place.clone()).or_default();
+        let objects = self.objects.entry(place.clone()).or_default();
         match object {
             Some(object) => objects.insert(seen.name.to_owned(), Arc::new(object)),
             None => objects.remove(seen.name),
         };
         if objects.is_empty() {
-            self.0.remove(&place);
+            self.objects.remove(&place);
         }
     }
 
     /// Whether somebody outside has a say in writes.
     pub(crate) fn has_judges(&self) -> bool {
-        JUDGES.iter().any(|(_, resource)| self.0.contains_key(&(*resource, String::new())))
+        JUDGES.iter().any(|(_, resource)| self.objects.contains_key(&(*resource, String::new())))
     }
 
     pub(crate) fn all(&self, resource: &'static str, namespace: &str) -> impl Iterator<Item = &Value> + Clone {
@@ -63,11 +72,11 @@ impl Known {
         resource: &'static str,
         namespace: &str,
     ) -> impl Iterator<Item = &Arc<Value>> + Clone {
-        self.0.get(&(resource, namespace.to_owned())).into_iter().flat_map(BTreeMap::values)
+        self.objects.get(&(resource, namespace.to_owned())).into_iter().flat_map(BTreeMap::values)
     }
 
     pub(crate) fn get_shared(&self, resource: &'static str, namespace: &str, name: &str) -> Option<&Arc<Value>> {
-        self.0.get(&(resource, namespace.to_owned()))?.get(name)
+        self.objects.get(&(resource, namespace.to_owned()))?.get(name)
     }
 
     /// Reads all there is to know; it is kept up to date from then on.

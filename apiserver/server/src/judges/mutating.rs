@@ -35,11 +35,11 @@ impl Judges<'_> {
     ) -> BoxFuture<'b, Result<Again<'own>, Status>> {
         Box::pin(async move {
             self.find_namespace().await?;
-            let mut policies = self.change_by_all(self.mutating.policies.iter().collect(), old, new).await?;
+            let mut policies = self.change_by_all(self.panels.mutating.policies.iter().collect(), old, new).await?;
             policies.retain(|bound| is_reinvoked(&bound.policy["spec"]));
             let mut hooks = Vec::new();
-            for hook in &self.mutating.hooks {
-                if self.patch_by(hook, 0, old, new).await? && is_reinvoked(&hook.settings) {
+            for hook in &self.panels.mutating.hooks {
+                if self.patch_by(hook, 0, old, new).await? && is_reinvoked(hook.settings()) {
                     hooks.push((hook, new.clone()));
                 }
             }
@@ -114,14 +114,14 @@ impl Judges<'_> {
 
     /// Whether the webhook was asked.
     async fn patch_by(&self, hook: &Hook, round: usize, old: &Value, new: &mut Value) -> Result<bool, Status> {
-        let Hook { settings, configuration, index } = hook;
+        let settings = hook.settings();
         let Some(shown) = self.meant(old, new, |act| webhook::concerns(settings, act)) else { return Ok(false) };
         let [was, is] = self.show(shown, old, new).await?;
         let act = Act { shown, ..self.act(&was, &is) };
         if !self.questions.settle(|| webhook::is_asked(settings, &act)).await? {
             return Ok(false);
         }
-        let place = Place { configuration, is_mutating: true, round, index: *index };
+        let place = Place { configuration: hook.configuration(), is_mutating: true, round, index: hook.index };
         if let Some(changed) = self.waiting_for(self.ask(settings, place, &act)).await?.filter(|_| !is.is_null()) {
             self.take_back(shown, changed, new).await?;
         }

@@ -268,6 +268,31 @@ fn policies_demand_what_their_expressions_say() {
     relay.open();
 }
 
+/// Who judges a kind of write is remembered, and so is that nobody does.
+#[test]
+fn a_policy_whose_rules_change_judges_what_they_name_now() {
+    let (cluster, merge) = (Cluster::start(), [("content-type", "application/merge-patch+json")]);
+    let naming = |resource: &str| {
+        let rules =
+            json!([{"operations": ["CREATE"], "apiGroups": [""], "apiVersions": ["v1"], "resources": [resource]}]);
+        json!({"metadata": {"name": "no"},
+            "spec": {"matchConstraints": {"resourceRules": rules}, "validations": [{"expression": "false"}]}})
+    };
+    let codes = || {
+        let make = |of| {
+            post(&cluster, &format!("/api/v1/namespaces/default/{of}"), &json!({"metadata": {"generateName": "a"}}))
+        };
+        ["secrets", "configmaps"].map(|of| make(of).0.as_u16())
+    };
+    let policies = format!("{GROUP}/validatingadmissionpolicies");
+    post(&cluster, &policies, &naming("secrets"));
+    let binding = json!({"metadata": {"name": "no"}, "spec": {"policyName": "no", "validationActions": ["Deny"]}});
+    post(&cluster, &format!("{GROUP}/validatingadmissionpolicybindings"), &binding);
+    until("secrets to be refused", || codes() == [422, 201]);
+    call(&cluster, Method::PATCH, &format!("{policies}/no"), &merge, naming("configmaps").to_string().as_bytes());
+    until("maps to be refused instead", || codes() == [201, 422]);
+}
+
 #[test]
 fn policies_change_what_is_written() {
     let cluster = Cluster::start();
