@@ -58,7 +58,8 @@ pub(crate) const CUSTOM: (i64, i64) = (1000, 100);
 /// A group version of another server, and where it stands in discovery.
 #[derive(Debug, Hash)]
 pub struct Ranked {
-    pub(crate) place: (&'static str, &'static str),
+    /// Group and version.
+    pub place: (&'static str, &'static str),
     /// Of its group, and of the version in it.
     pub(crate) priorities: (i64, i64),
 }

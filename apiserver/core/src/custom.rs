@@ -8,6 +8,7 @@ mod approval;
 mod check;
 pub mod conversion;
 mod definition;
+mod dormant;
 mod keywords;
 mod outline;
 mod rules;
@@ -32,15 +33,16 @@ use bytes::Bytes;
 use ring::digest::{SHA256, digest};
 use serde_json::Value;
 
-use self::outline::{Outline, Steps};
+use self::dormant::Dormant;
+use self::outline::Steps;
 use crate::lifecycle::Part;
 use crate::{meta, stored};
 
 const UNCHECKED: &str = "Invalid value: null: some validation rules were not checked because the object was invalid; \
     correct the existing errors to complete validation";
 
-/// By `apiVersion`, each with its outline once that was needed.
-type Schemas = BTreeMap<String, (Arc<Value>, OnceLock<Outline>)>;
+/// By `apiVersion`.
+type Schemas = BTreeMap<String, Arc<Dormant>>;
 
 /// One version of a custom resource, as it is served.
 #[derive(Debug)]
@@ -49,8 +51,7 @@ pub struct Version {
     pub resource: &'static Resource,
     /// Those of `status` and `scale`, if it has them.
     pub subresources: Vec<&'static Resource>,
-    /// `openAPIV3Schema`.
-    pub schema: Arc<Value>,
+    schema: Arc<Dormant>,
     /// That of each version of its definition, served or not.
     schemas: Arc<Schemas>,
     /// Its definition's.
@@ -59,7 +60,6 @@ pub struct Version {
     pub generation: i64,
     /// Its definition is. Until then nobody is told of it, and only who knows it can use it.
     pub is_established: bool,
-    has_rules: bool,
     /// What clients are told if the version is about to go.
     pub warning: Option<String>,
     /// Who converts its objects to and from other versions; `None`: all versions have the same fields.
@@ -87,13 +87,21 @@ pub fn versions(definition: &Value) -> Vec<Arc<Version>> {
     let all = meta::items(definition, "/spec/versions");
     let stored =
         all.iter().find(|version| version["storage"] == true).map(|version| resource(definition, version, None));
-    let schema = |version: &Value| {
-        let name = format!("{}/{}", meta::text(definition, "/spec/group"), meta::text(version, "/name"));
-        (name, (Arc::new(version["schema"]["openAPIV3Schema"].clone()), OnceLock::new()))
-    };
-    let schemas = Arc::new(all.iter().map(schema).collect());
-    let served = all.iter().filter(|version| version["served"] == true);
-    served.map(|version| Arc::new(self::version(definition, version, stored, &schemas))).collect()
+    let each = schemas(all);
+    let name = |version| format!("{}/{}", meta::text(definition, "/spec/group"), meta::text(version, "/name"));
+    let schemas = Arc::new(all.iter().map(name).zip(each.clone()).collect());
+    let served = all.iter().zip(each).filter(|(version, _)| version["served"] == true);
+    served.map(|(version, own)| Arc::new(self::version(definition, version, stored, (own, &schemas)))).collect()
+}
+
+/// Those of versions, in their order. Many say the same, and share it.
+fn schemas(versions: &[Value]) -> Vec<Arc<Dormant>> {
+    let mut all: Vec<Arc<Dormant>> = Vec::new();
+    for version in versions {
+        let own = Dormant::new(&version["schema"]["openAPIV3Schema"]);
+        all.push(all.iter().find(|other| other.text() == own.text()).cloned().unwrap_or_else(|| own.into()));
+    }
+    all
 }
 
 fn resource(definition: &Value, version: &Value, storage: Option<&'static Resource>) -> &'static Resource {
@@ -169,12 +177,16 @@ fn subresource(of: &'static Resource, name: &'static str) -> &'static Resource {
     })
 }
 
-fn version(definition: &Value, version: &Value, stored: Option<&'static Resource>, schemas: &Arc<Schemas>) -> Version {
+fn version(
+    definition: &Value,
+    version: &Value,
+    stored: Option<&'static Resource>,
+    (schema, schemas): (Arc<Dormant>, &Arc<Schemas>),
+) -> Version {
     let resource = resource(definition, version, stored);
     let (has_status, has_scale) =
         resource.custom.as_ref().map_or((false, false), |custom| (custom.has_status, custom.scale.is_some()));
     let subresources = [("status", has_status), ("scale", has_scale)];
-    let schema = schemas.get(&resource.api_version()).map(|(schema, _)| schema.clone()).unwrap_or_default();
     let warning = (version["deprecated"] == true).then(|| match meta::text(version, "/deprecationWarning") {
         "" => deprecation(definition, resource),
         text => text.to_owned(),
@@ -186,7 +198,6 @@ fn version(definition: &Value, version: &Value, stored: Option<&'static Resource
             .filter(|(_, has)| *has)
             .map(|(name, _)| subresource(resource, name))
             .collect(),
-        has_rules: rules::exist(&schema),
         schema,
         schemas: schemas.clone(),
         uid: meta::uid(definition).to_owned(),
@@ -217,9 +228,24 @@ impl Version {
         self.subresources.iter().copied().find(|resource| resource.subresource == Some(name))
     }
 
-    /// `openAPIV3Schema` of any `apiVersion` that its definition has.
+    /// Its `openAPIV3Schema`, which from now on is kept as a tree.
+    pub fn schema(&self) -> &Value {
+        self.schema.tree()
+    }
+
+    /// The same of any `apiVersion` that its definition has.
     pub fn schema_of(&self, version: &str) -> Option<&Value> {
-        self.schemas.get(version).map(|(schema, _)| &**schema)
+        self.schemas.get(version).map(|schema| schema.tree())
+    }
+
+    /// Its schema as JSON.
+    pub(crate) fn schema_text(&self) -> &str {
+        self.schema.text()
+    }
+
+    /// Its schema as a tree that isn't kept.
+    pub(crate) fn copy_schema(&self) -> Value {
+        self.schema.decode()
     }
 
     /// Removes what the schema doesn't know; returns what strict decoding says of that.
@@ -228,24 +254,24 @@ impl Version {
     /// If its metadata is none.
     pub fn prune(&self, object: &mut Value) -> Result<Vec<String>, DecodeError> {
         let mut gone = Vec::new();
-        schema::prune(&self.schema, object, "", &mut gone).map(|()| gone)
+        schema::prune(self.schema(), object, "", &mut gone).map(|()| gone)
     }
 
     /// Removes what is applied into a map whose schema says nothing of its members, such as the `metadata` of many a pod template.
     /// Any other field that the schema doesn't know is refused. Source: `kube-openapi/pkg/schemaconv`, where such a map takes all.
     pub fn empty_bare(&self, applied: &mut Value) {
-        schema::empty_bare(&self.schema, true, applied);
+        schema::empty_bare(self.schema(), true, applied);
     }
 
     /// Removes the nulls that the schema has no use for. Those that are applied stay, and are refused: to take one for nothing would
     /// remove all that its author had there.
     pub fn drop_nulls(&self, object: &mut Value) {
-        schema::drop_nulls(&self.schema, object);
+        schema::drop_nulls(self.schema(), object);
     }
 
     /// Fills in the schema's defaults.
     pub fn fill(&self, object: &mut Value) {
-        schema::fill(&self.schema, object);
+        schema::fill(self.schema(), object);
     }
 
     /// Makes an object of any version what the schema of that version has it be today: pruned, and with its defaults. One of a
@@ -254,7 +280,7 @@ impl Version {
     /// # Errors
     /// If its metadata is none.
     pub fn conform(&self, object: &mut Value) -> Result<(), DecodeError> {
-        let own = self.schema_of(meta::text(object, "/apiVersion")).unwrap_or(&self.schema);
+        let own = self.schema_of(meta::text(object, "/apiVersion")).unwrap_or_else(|| self.schema());
         schema::prune(own, object, "", &mut Vec::new())?;
         schema::drop_nulls(own, object);
         schema::fill(own, object);
@@ -264,10 +290,7 @@ impl Version {
     /// Stored bytes of any version as those of this one, if they need nothing but its `apiVersion`: no webhook, no pruning, no defaults.
     pub fn as_served(&self, bytes: &Bytes) -> Option<Bytes> {
         let (stored_as, own) = (stored::api_version(bytes)?, self.resource.api_version());
-        let fits = |version: &str, steps| {
-            let known = self.schemas.get(version);
-            known.is_some_and(|(schema, outline)| outline.get_or_init(|| Outline::of(schema)).fits(bytes, steps))
-        };
+        let fits = |version: &str, steps| self.schemas.get(version).is_some_and(|it| it.outline().fits(bytes, steps));
         if stored_as == own {
             return fits(&own, Steps::PruningAndDefaulting).then(|| bytes.clone());
         }
@@ -278,8 +301,11 @@ impl Version {
 
     /// What the author of a change is warned of: rules that are broken by what he left as it was.
     pub fn warnings(&self, old: &Value, new: &Value) -> Vec<String> {
-        let broken =
-            if self.has_rules && !old.is_null() { rules::ratcheted(&self.schema, new, old) } else { Vec::new() };
+        let broken = if self.schema.has_rules() && !old.is_null() {
+            rules::ratcheted(self.schema(), new, old)
+        } else {
+            Vec::new()
+        };
         broken.iter().map(Cause::to_string).collect()
     }
 
@@ -292,13 +318,13 @@ impl Version {
         if old.is_none() {
             self.fill(object);
         }
-        let mut causes = check::written(&self.schema, part, object, old);
+        let mut causes = check::written(self.schema(), part, object, old);
         causes.extend(crate::scale::faults(self.resource, object));
         // Rules count on types and bounds.
         let is_typed = causes.iter().all(|cause| matches!(cause.reason(), "FieldValueInvalid" | "FieldValueDuplicate"));
-        if self.has_rules && is_typed {
-            causes.extend(rules::broken(&self.schema, object, old));
-        } else if self.has_rules {
+        if self.schema.has_rules() && is_typed {
+            causes.extend(rules::broken(self.schema(), object, old));
+        } else if self.schema.has_rules() {
             causes.push(Cause::worded("<nil>", UNCHECKED));
         }
         if causes.is_empty() {

@@ -4,7 +4,7 @@
 //! Source: `apidiscovery.k8s.io/v2` and `meta/v1` APIResourceList.
 
 use std::cmp::Reverse;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, HashSet};
 
 use api::resources::{self, Resource};
 use serde_json::{Value, json};
@@ -83,10 +83,11 @@ fn served<'a>(group: &'a str, version: &'a str, offer: Offer<'a>) -> impl Iterat
 pub fn groups(offer: Offer<'_>) -> Vec<(&'static str, Vec<&'static str>)> {
     let own = resources::group_versions().iter().map(|gv| (gv.group, gv.version));
     let own = own.filter(|(group, version)| served(group, version, Offer::built_in(offer.config)).next().is_some());
-    let customs = offer.customs.iter().map(|r| (r.group, r.version));
-    let local = customs.clone().filter(|place| offer.remote.iter().all(|one| one.place != *place));
-    let local: BTreeSet<&str> = local.map(|(group, _)| group).collect();
-    let mut others: Vec<(&str, &str)> = customs.chain(offer.remote.iter().map(|one| one.place)).collect();
+    let mut seen = HashSet::new();
+    let mut others: Vec<_> = offer.customs.iter().map(|r| (r.group, r.version)).filter(|it| seen.insert(*it)).collect();
+    let local = others.iter().filter(|place| offer.remote.iter().all(|one| one.place != **place));
+    let local: HashSet<&str> = local.map(|(group, _)| *group).collect();
+    others.extend(offer.remote.iter().map(|one| one.place));
     others.sort_by_cached_key(|&(group, version)| {
         let mut beside = offer.remote.iter().filter(|one| one.place.0 == group);
         let of_local = local.contains(group).then_some(CUSTOM.0);
@@ -193,10 +194,14 @@ fn resource_document(resource: &Resource) -> Value {
 
 /// The aggregated document for `/api` (`core`) or `/apis`, in `v2` or `v2beta1`.
 pub fn aggregated(core: bool, version: &str, offer: Offer<'_>) -> Value {
+    // Or each of thousands of resources would look through all others for its subresources.
+    let mut by_group: BTreeMap<&str, Vec<_>> = BTreeMap::new();
+    offer.customs.iter().for_each(|one| by_group.entry(one.group).or_default().push(*one));
     let items: Vec<Value> = groups(offer)
         .iter()
         .filter(|(name, _)| name.is_empty() == core)
         .map(|(name, versions)| {
+            let offer = Offer { customs: by_group.get(name).map_or(&[], Vec::as_slice), ..offer };
             let versions: Vec<Value> = versions.iter().map(|v| aggregated_version(name, v, offer)).collect();
             let metadata = if core { json!({}) } else { json!({"name": name}) };
             json!({"metadata": metadata, "versions": versions})

@@ -14,8 +14,9 @@ pub mod gnostic;
 mod merged;
 mod operations;
 mod schemas;
+mod whole;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use api::resources;
@@ -30,6 +31,7 @@ use crate::runtime_config::RuntimeConfig;
 
 pub use merged::part;
 pub(crate) use schemas::Dialect;
+pub use whole::Whole;
 
 /// Bumped when the documents change though the table doesn't.
 const REVISION: &str = "15";
@@ -38,7 +40,7 @@ const REVISION: &str = "15";
 pub fn hash(document: &str, customs: &[Arc<Version>]) -> String {
     let digest = |version: &Arc<Version>| {
         // Names, scope and subresources make its paths.
-        let all = || format!("{:?}{:?}{}", version.resource, version.subresources, version.schema);
+        let all = || format!("{:?}{:?}{}", version.resource, version.subresources, version.schema_text());
         version.digest.get_or_init(|| fnv(all().bytes())).to_be_bytes()
     };
     let own = [env!("CARGO_PKG_VERSION"), REVISION, document].join("\0");
@@ -67,8 +69,11 @@ fn path_of(group: &str, version: &str) -> String {
 /// `GET /openapi/v3`: where the documents of the group versions are.
 pub fn v3_index(config: &RuntimeConfig, customs: &[Arc<Version>]) -> Value {
     let mut paths = Map::new();
+    let mut by_group: BTreeMap<&str, Vec<_>> = BTreeMap::new();
+    customs.iter().for_each(|one| by_group.entry(one.resource.group).or_default().push(one.clone()));
     let custom: Vec<_> = customs.iter().map(|version| version.resource).collect();
     for (group, versions) in discovery::groups(Offer { config, customs: &custom, remote: &[] }) {
+        let customs = by_group.get(group).map_or(&[][..], Vec::as_slice);
         for version in versions {
             paths.insert(path_of(group, version), json!({"serverRelativeURL": v3_url(group, version, customs)}));
         }
@@ -87,7 +92,7 @@ pub fn v3(config: &RuntimeConfig, group: &str, version: &str, customs: &[Arc<Ver
     (!paths.is_empty()).then(|| json!({"openapi": "3.0.0", "info": info(), "paths": paths, "components": components}))
 }
 
-/// `GET /openapi/v2` as JSON, with the [`part`]s of other servers.
+/// `GET /openapi/v2` as one tree, with the [`part`]s of other servers. What is sent is a [`Whole`].
 pub fn v2(config: &RuntimeConfig, customs: &[Arc<Version>], others: &[Arc<Value>]) -> Value {
     let groups = discovery::groups(Offer::built_in(config));
     let all = groups.iter().flat_map(|(group, versions)| versions.iter().map(move |version| (*group, *version)));
@@ -125,7 +130,8 @@ fn parts<'a>(
     bodies.extend(customs.iter().flat_map(|version| &version.subresources).filter_map(|sub| sub.ty));
     let texts = Descriptions::read();
     let mut schemas = schemas::closure(bodies, &listed, dialect, &texts);
-    customs.iter().for_each(|version| custom::add(version, dialect, &texts, &mut paths, &mut schemas));
+    paths.extend(customs.iter().flat_map(|version| custom::paths(version, dialect)));
+    schemas.extend(customs.iter().flat_map(|version| custom::schemas(version, dialect, &texts)));
     (paths, schemas)
 }
 

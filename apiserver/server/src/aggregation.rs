@@ -221,7 +221,7 @@ pub(crate) async fn look_after(app: Arc<App>) {
 
 /// Makes the APIServices of what this server answers itself, and ends those whose definition is gone.
 async fn register(app: &Arc<App>, is_start: bool) -> Result<(), Status> {
-    let customs = app.definitions.read().resources();
+    let customs = app.definitions.read().resources(None);
     let served =
         discovery::groups(discovery::Offer { config: &app.config.runtime_config, customs: &customs, remote: &[] });
     let served = served.iter().flat_map(|(group, versions)| versions.iter().map(move |version| (*group, *version)));

@@ -170,9 +170,10 @@ impl Definitions {
         self.established().cloned().collect()
     }
 
-    /// Their resources and subresources.
-    pub(crate) fn resources(&self) -> Vec<&'static Resource> {
+    /// Their resources and subresources: of one group, or of all.
+    pub(crate) fn resources(&self, group: Option<&str>) -> Vec<&'static Resource> {
         self.established()
+            .filter(|version| group.is_none_or(|group| version.resource.group == group))
             .flat_map(|version| [version.resource].into_iter().chain(version.subresources.iter().copied()))
             .collect()
     }
@@ -302,14 +303,14 @@ async fn has_objects(app: &App, name: &str) -> Result<bool, StorageError> {
 pub(crate) fn of_kind(app: &App, kind: &Value) -> Option<Target> {
     let ((group, version), kind) =
         (api::gvk::split_api_version(meta::text(kind, "/apiVersion")), meta::text(kind, "/kind"));
-    let custom = app
-        .definitions
-        .read()
-        .all()
-        .into_iter()
-        .find(|one| (one.resource.group, one.resource.version, one.resource.kind) == (group, version, kind));
-    let resource = resources::by_kind(group, version, kind).or(custom.as_ref().map(|custom| custom.resource))?;
-    Some(Target { custom, ..Target::of(resource, "", "") })
+    if let Some(resource) = resources::by_kind(group, version, kind) {
+        return Some(Target::of(resource, "", ""));
+    }
+    let is_it =
+        |one: &&Arc<Version>| (one.resource.kind, one.resource.group, one.resource.version) == (kind, group, version);
+    let custom = app.definitions.read().established().find(is_it)?.clone();
+    let all = Target::of(custom.resource, "", "");
+    Some(Target { custom: Some(custom), ..all })
 }
 
 /// The objects of a kind (`apiVersion`, `kind`) that a reference names, or selects by labels.

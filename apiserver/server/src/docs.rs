@@ -179,19 +179,9 @@ pub(crate) async fn answer(app: &Arc<App>, call: &Call) -> Result<Response<Body>
 
 async fn document(app: &Arc<App>, call: &Call) -> Result<Response<Body>, Status> {
     let parts: Vec<&str> = call.path.trim_matches('/').split('/').collect();
-    let (customs, schemas) = {
-        let definitions = app.definitions.read();
-        let own = definitions.resources().into_iter().map(|resource| definitions.as_discovered(resource));
-        let own = own.chain(usage::served());
-        let own = own.filter(|resource| app.aggregation.find(resource.group, resource.version).is_none());
-        let customs = own.chain(app.aggregation.resources()).collect::<Vec<_>>();
-        (customs, definitions.all())
-    };
-    let config = &app.config.runtime_config;
-    let remote = app.aggregation.ranked();
-    let offer = Offer { config, customs: &customs, remote: &remote };
     match parts.as_slice() {
-        [""] => Ok(for_people(&root(offer))),
+        [""] | ["api" | "apis", ..] => discover(app, call, &parts).await,
+        ["openapi", below @ ..] => describe(app, call, below).await,
         ["metrics"] => {
             let content_type = "text/plain; version=0.0.4; charset=utf-8; escaping=underscores";
             Ok(reply(StatusCode::OK, content_type, Box::pin(crate::metrics::render(app)).await))
@@ -206,6 +196,33 @@ async fn document(app: &Arc<App>, call: &Call) -> Result<Response<Body>, Status>
         }
         ["debug", "api_priority_and_fairness", "dump_queues"] => Ok(plain(census::queues(&app.seats.census()))),
         ["flagz"] => zpages::flagz(call.header(header::ACCEPT), &app.config.flags).map(page),
+        [".well-known", "openid-configuration"] => {
+            let issuer = app.tokens.issuer.as_ref().ok_or_else(unknown_path)?;
+            Ok(for_an_hour(json_reply(&issuer.discovery(&app.advertised()))))
+        }
+        ["openid", "v1", "jwks"] => {
+            let issuer = app.tokens.issuer.as_ref().ok_or_else(unknown_path)?;
+            Ok(for_an_hour(reply(StatusCode::OK, "application/jwk-set+json", issuer.key_set().to_string())))
+        }
+        _ => Err(unknown_path()),
+    }
+}
+
+/// A document of discovery, by the parts of its path.
+async fn discover(app: &App, call: &Call, parts: &[&str]) -> Result<Response<Body>, Status> {
+    // Older clients ask for each of hundreds of groups.
+    let group = if parts.first() == Some(&"api") { Some("") } else { parts.get(1).copied() };
+    let (config, remote) = (&app.config.runtime_config, app.aggregation.ranked());
+    let customs: Vec<_> = {
+        let definitions = app.definitions.read();
+        let own = definitions.resources(group).into_iter().map(|resource| definitions.as_discovered(resource));
+        let own = own.chain(usage::served());
+        let own = own.filter(|own| remote.iter().all(|other| other.place != (own.group, own.version)));
+        own.chain(app.aggregation.resources()).collect()
+    };
+    let offer = Offer { config, customs: &customs, remote: &remote };
+    match parts {
+        [""] => Ok(for_people(&root(offer))),
         [root @ ("api" | "apis")] => {
             let (core, silent) = (*root == "api", app.aggregation.unavailable());
             match negotiate::discovery(call.header(header::ACCEPT)) {
@@ -223,16 +240,16 @@ async fn document(app: &Arc<App>, call: &Call) -> Result<Response<Body>, Status>
         ["apis", group, version] => {
             listing(call, &discovery::resource_list(group, version, offer).ok_or_else(unknown_path)?)
         }
-        [".well-known", "openid-configuration"] => {
-            let issuer = app.tokens.issuer.as_ref().ok_or_else(unknown_path)?;
-            Ok(for_an_hour(json_reply(&issuer.discovery(&app.advertised()))))
-        }
-        ["openid", "v1", "jwks"] => {
-            let issuer = app.tokens.issuer.as_ref().ok_or_else(unknown_path)?;
-            Ok(for_an_hour(reply(StatusCode::OK, "application/jwk-set+json", issuer.key_set().to_string())))
-        }
-        ["openapi", "v2"] => app.documents.v2(call, config, &schemas, &app.aggregation.documents()).await,
-        ["openapi", "v3"] => {
+        _ => Err(unknown_path()),
+    }
+}
+
+/// A document of OpenAPI, by the parts of its path behind `/openapi`.
+async fn describe(app: &App, call: &Call, parts: &[&str]) -> Result<Response<Body>, Status> {
+    let (config, schemas) = (&app.config.runtime_config, app.definitions.read().all());
+    match parts {
+        ["v2"] => app.documents.v2(call, config, &schemas, &app.aggregation.documents()).await,
+        ["v3"] => {
             let mut index = openapi::v3_index(config, &schemas);
             for group_version in app.aggregation.group_versions() {
                 let path = format!("apis/{group_version}");
@@ -240,8 +257,8 @@ async fn document(app: &Arc<App>, call: &Call) -> Result<Response<Body>, Status>
             }
             Ok(json_reply(&index))
         }
-        ["openapi", "v3", "api", version] => app.documents.v3(call, config, "", version, &schemas).await,
-        ["openapi", "v3", "apis", group, version] => app.documents.v3(call, config, group, version, &schemas).await,
+        ["v3", "api", version] => app.documents.v3(call, config, "", version, &schemas).await,
+        ["v3", "apis", group, version] => app.documents.v3(call, config, group, version, &schemas).await,
         _ => Err(unknown_path()),
     }
 }

@@ -445,9 +445,13 @@ async fn compress(response: Response<Body>, account: &Account) -> Response<Body>
 }
 
 /// Compresses at the fastest level that has codes of its own: without these a Secret's base64 wouldn't shrink.
-pub(crate) fn gzip(bytes: &[u8]) -> Vec<u8> {
+pub(crate) fn zipper() -> flate2::write::GzEncoder<Vec<u8>> {
+    flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::new(2))
+}
+
+fn gzip(bytes: &[u8]) -> Vec<u8> {
     use std::io::Write as _;
-    let mut encoder = flate2::write::GzEncoder::new(Vec::with_capacity(bytes.len() / 4), flate2::Compression::new(2));
+    let mut encoder = zipper();
     // Writing to memory can't fail.
     let _ = encoder.write_all(bytes);
     encoder.finish().unwrap_or_default()

@@ -207,7 +207,7 @@ fn unavailable(app: &App) -> Family<Labels, Gauge> {
 
 /// How many each resource has. What can't be counted in time is left out.
 async fn objects(app: &App) -> Family<Labels, Gauge> {
-    let mut all = app.definitions.read().resources();
+    let mut all = app.definitions.read().resources(None);
     all.extend(resources::all().iter().filter(|resource| discovery::is_served(resource)));
     all.retain(|resource| resource.subresource.is_none() && resource.has_verb("watch"));
     let mut stored: Vec<_> = all.into_iter().map(storage_form::storage_resource).collect();

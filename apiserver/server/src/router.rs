@@ -54,7 +54,7 @@ impl Target {
     /// How the object's fields are owned.
     pub(crate) fn schema(&self) -> Schema<'_> {
         match &self.custom {
-            Some(custom) => Schema::CustomObject(&custom.schema),
+            Some(custom) => Schema::CustomObject(custom.schema()),
             None => Schema::of_type(self.resource.ty),
         }
     }

@@ -28,7 +28,7 @@ impl<'a> Kind<'a> {
     fn schema(self) -> Schema<'a> {
         match self {
             Self::Own(resource) => Schema::of_type(resource.ty),
-            Self::Custom(version) => Schema::CustomObject(&version.schema),
+            Self::Custom(version) => Schema::CustomObject(version.schema()),
         }
     }
 

@@ -4,6 +4,7 @@
 
 use std::sync::Arc;
 
+use api::resources::Resource;
 use api::schema::TypeId;
 use serde_json::{Map, Value, json};
 
@@ -22,24 +23,30 @@ pub(super) fn of_group_version(group: &str, version: &str, customs: &[Arc<Versio
     customs.iter().filter(|c| (c.resource.group, c.resource.version) == (group, version)).cloned().collect()
 }
 
-/// Adds the paths and schemas of a custom resource to a document's.
-pub(super) fn add(
-    version: &Version,
-    dialect: Dialect,
-    texts: &Descriptions,
-    paths: &mut Map<String, Value>,
-    all: &mut Map<String, Value>,
-) {
-    let of = version.resource;
-    let Some(custom) = &of.custom else { return };
-    // `example.sea.v1.Boat` for a Boat of `sea.example/v1`.
-    let name = |kind: &str| of.group.rsplit('.').chain([of.version, kind]).collect::<Vec<_>>().join(".");
+/// `example.sea.v1.Boat` for a Boat of `sea.example/v1`.
+pub(super) fn name(of: &Resource, kind: &str) -> String {
+    of.group.rsplit('.').chain([of.version, kind]).collect::<Vec<_>>().join(".")
+}
+
+fn list_kind(of: &Resource) -> &'static str {
+    of.custom.as_ref().map_or("", |custom| custom.list_kind)
+}
+
+/// A custom resource's paths, with those of its subresources.
+pub(super) fn paths(version: &Version, dialect: Dialect) -> Map<String, Value> {
+    let (of, mut paths) = (version.resource, Map::new());
     for resource in [of].into_iter().chain(version.subresources.iter().copied()) {
-        let body = resource.ty.map_or_else(|| name(of.kind), TypeId::full_name);
-        Served { resource, of, body, list: name(custom.list_kind) }.add_to(paths, dialect);
+        let body = resource.ty.map_or_else(|| name(of, of.kind), TypeId::full_name);
+        Served { resource, of, body, list: name(of, list_kind(of)) }.add_to(&mut paths, dialect);
     }
+    paths
+}
+
+/// Those of its kind and of its list, by their names.
+pub(super) fn schemas(version: &Version, dialect: Dialect, texts: &Descriptions) -> Map<String, Value> {
+    let of = version.resource;
     let kinds = |kind: &str| vec![schemas::kind(of.group, of.version, kind)];
-    let mut object = object(&version.schema, dialect);
+    let mut object = object(version.copy_schema(), dialect);
     // They are the same of every kind.
     for field in OF_OBJECTS {
         let said = texts.of_field("io.k8s.api.core.v1.Pod", field);
@@ -48,21 +55,22 @@ pub(super) fn add(
         }
     }
     object["x-kubernetes-group-version-kind"] = kinds(of.kind).into();
-    let list = schemas::list(&name(of.kind), kinds(custom.list_kind), dialect);
-    for (kind, mut schema) in [(of.kind, object), (custom.list_kind, list)] {
-        if !custom.selectable.is_empty() {
-            let fields = custom.selectable.iter().map(|(field, _)| json!({"fieldPath": field}));
+    let list = schemas::list(&name(of, of.kind), kinds(list_kind(of)), dialect);
+    let selectable = of.custom.as_ref().map(|custom| &custom.selectable).filter(|fields| !fields.is_empty());
+    let named = |(kind, mut schema): (&str, Value)| {
+        if let Some(fields) = selectable {
+            let fields = fields.iter().map(|(field, _)| json!({"fieldPath": field}));
             schema["x-kubernetes-selectable-fields"] = fields.collect();
         }
-        all.insert(name(kind), schema);
-    }
+        (name(of, kind), schema)
+    };
+    [(of.kind, object), (list_kind(of), list)].into_iter().map(named).collect()
 }
 
-fn object(schema: &Value, dialect: Dialect) -> Value {
+fn object(mut schema: Value, dialect: Dialect) -> Value {
     if dialect == Dialect::V2 && schema[PRESERVE] == true {
         return json!({"type": "object"});
     }
-    let mut schema = schema.clone();
     publish(&mut schema, dialect);
     add_own_fields(&mut schema, dialect);
     schema

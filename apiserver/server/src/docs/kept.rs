@@ -5,22 +5,23 @@
 
 use std::collections::HashMap;
 use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher, Hash};
-use std::io::Read as _;
+use std::io::{self, Read as _, Write};
 use std::sync::Arc;
 
 use api::status::Status;
 use apiserver_core::custom::Version;
 use apiserver_core::discovery::{self, Offer};
 use apiserver_core::negotiate::Encoding;
-use apiserver_core::openapi::{self, gnostic};
+use apiserver_core::openapi::{self, Whole, gnostic};
 use apiserver_core::render;
 use apiserver_core::runtime_config::RuntimeConfig;
 use bytes::Bytes;
+use flate2::CrcWriter;
 use http::{HeaderValue, Response, StatusCode, header};
 use parking_lot::Mutex;
 use serde_json::Value;
 
-use crate::http::{Body, Call, accepts_gzip, gzip, reply};
+use crate::http::{Body, Call, accepts_gzip, reply, zipper};
 use crate::large;
 use crate::router::unknown_path;
 
@@ -29,31 +30,18 @@ const DOCUMENT_BYTES: usize = 512 << 10;
 /// All go when they take more than this beside the newest: those of groups that are gone would stay for ever.
 const KEPT_BYTES_MAX: usize = 16 << 20;
 const JSON: &str = "application/json";
-
-/// A form of OpenAPI.
-#[derive(Clone, Copy)]
-struct Form {
-    content_type: &'static str,
-    encode: fn(&Value) -> Vec<u8>,
-}
-
-const AS_JSON: Form = Form { content_type: JSON, encode: |document| document.to_string().into_bytes() };
 /// kubectl before 1.29 takes nothing else.
-const V2_PROTOBUF: Form =
-    Form { content_type: "application/com.github.proto-openapi.spec.v2.v1.0+protobuf", encode: gnostic::v2 };
-const V3_PROTOBUF: Form =
-    Form { content_type: "application/com.github.proto-openapi.spec.v3.v1.0+protobuf", encode: gnostic::v3 };
+const V2_PROTOBUF: &str = "application/com.github.proto-openapi.spec.v2.v1.0+protobuf";
+const V3_PROTOBUF: &str = "application/com.github.proto-openapi.spec.v3.v1.0+protobuf";
 
-impl Form {
-    /// The first that is asked for, of JSON and a version's protobuf.
-    fn accepted(call: &Call, protobuf: Self) -> Option<Self> {
-        // Clients ask with an `@` before the version, which Go's own parser of media types refuses in an answer.
-        let accept = call.header(header::ACCEPT).replace('@', ".");
-        accept.split(',').find_map(|range| match range.split(';').next()?.trim() {
-            "" | JSON | "application/*" | "*/*" => Some(AS_JSON),
-            other => (other == protobuf.content_type).then_some(protobuf),
-        })
-    }
+/// The first media type that is asked for, of JSON and a version's protobuf.
+fn accepted(call: &Call, protobuf: &'static str) -> Option<&'static str> {
+    // Clients ask with an `@` before the version, which Go's own parser of media types refuses in an answer.
+    let accept = call.header(header::ACCEPT).replace('@', ".");
+    accept.split(',').find_map(|range| match range.split(';').next()?.trim() {
+        "" | JSON | "application/*" | "*/*" => Some(JSON),
+        other => (other == protobuf).then_some(protobuf),
+    })
 }
 
 #[derive(Clone)]
@@ -67,10 +55,14 @@ struct Document {
 }
 
 impl Document {
-    fn new(source: &str, etag: &str, text: &[u8]) -> Self {
-        // A copy has no room to spare.
-        let zipped = Bytes::copy_from_slice(&gzip(text));
-        Self { source: source.to_owned(), etag: etag.to_owned(), zipped, bytes: text.len() }
+    /// Of what `write` writes, which is zipped as it comes.
+    fn new(source: &str, etag: &str, write: impl FnOnce(&mut dyn Write) -> io::Result<()>) -> Result<Self, Status> {
+        let mut counted = CrcWriter::new(zipper());
+        write(&mut counted).map_err(Status::internal)?;
+        let bytes = counted.crc().amount() as usize;
+        // Without room to spare, which nobody would count.
+        let zipped = counted.into_inner().finish().map_err(Status::internal)?.into_boxed_slice().into();
+        Ok(Self { source: source.to_owned(), etag: etag.to_owned(), zipped, bytes })
     }
 }
 
@@ -121,7 +113,8 @@ impl Kept {
             discovery::mark_stale(&mut document, group, version);
         }
         let bytes = render::encode(encoding, &document)?.body;
-        answer(call, &content_type, self.keep(name, &content_type, Document::new(&source, &hash(&bytes), &bytes))).await
+        let document = Document::new(&source, &hash(&bytes), |out| out.write_all(&bytes))?;
+        answer(call, &content_type, self.keep(name, &content_type, document)).await
     }
 
     /// `GET /openapi/v2`, with the parts of other servers.
@@ -134,16 +127,20 @@ impl Kept {
     ) -> Result<Response<Body>, Status> {
         let others_text: String = others.iter().map(|part| part.to_string()).collect();
         let etag = openapi::hash(&format!("v2{config:?}{others_text}"), customs);
-        let Some(Form { content_type, encode }) = Form::accepted(call, V2_PROTOBUF) else { return Ok(unacceptable()) };
+        let Some(content_type) = accepted(call, V2_PROTOBUF) else { return Ok(unacceptable()) };
         if let Some(answer) = unmodified(call, content_type, &etag) {
             return Ok(answer);
         }
         large::meet(DOCUMENT_BYTES).await?;
         let making = self.making_v2.lock().await;
-        let document = self.get("v2", content_type, &etag).unwrap_or_else(|| {
-            let text = encode(&openapi::v2(config, customs, others));
-            self.keep("v2", content_type, Document::new(&etag, &etag, &text))
-        });
+        let document = match self.get("v2", content_type, &etag) {
+            Some(kept) => kept,
+            None => {
+                let whole = Whole::new(config, customs, others);
+                let write = if content_type == JSON { Whole::write_json } else { Whole::write_protobuf };
+                self.keep("v2", content_type, Document::new(&etag, &etag, |out| write(&whole, out))?)
+            }
+        };
         drop(making);
         answer(call, content_type, document).await
     }
@@ -157,7 +154,7 @@ impl Kept {
         version: &str,
         customs: &[Arc<Version>],
     ) -> Result<Response<Body>, Status> {
-        let Some(Form { content_type, encode }) = Form::accepted(call, V3_PROTOBUF) else { return Ok(unacceptable()) };
+        let Some(content_type) = accepted(call, V3_PROTOBUF) else { return Ok(unacceptable()) };
         let (name, etag) = (format!("{group}/{version}"), openapi::v3_hash(group, version, customs));
         let is_outdated = call.query.get("hash").is_some_and(|asked| !asked.is_empty() && asked != etag);
         if let Some(answer) = unmodified(call, content_type, &etag).filter(|_| !is_outdated) {
@@ -167,8 +164,9 @@ impl Kept {
             Some(kept) => kept,
             None => {
                 large::meet(DOCUMENT_BYTES).await?;
-                let text = encode(&openapi::v3(config, group, version, customs).ok_or_else(unknown_path)?);
-                self.keep(&name, content_type, Document::new(&etag, &etag, &text))
+                let tree = openapi::v3(config, group, version, customs).ok_or_else(unknown_path)?;
+                let text = if content_type == JSON { tree.to_string().into_bytes() } else { gnostic::v3(&tree) };
+                self.keep(&name, content_type, Document::new(&etag, &etag, |out| out.write_all(&text))?)
             }
         };
         if is_outdated {
