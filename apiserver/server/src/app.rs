@@ -109,7 +109,7 @@ impl App {
     ) -> Self {
         let accounts = Accounts::new(config.user_bytes_max);
         let Gate { tokens, certificates, access, known, plugins, definitions, aggregation, seats, audit } = gate;
-        let metrics = Metrics::new(seats.rejected.clone());
+        let metrics = Metrics::new(&seats.rejected);
         Self {
             config,
             address,

@@ -31,7 +31,7 @@ use crate::storage::{Storage, StorageError};
 use crate::tokens::Tokens;
 use crate::vault::Vault;
 use crate::watch::Near;
-use crate::{bootstrap, compact, connections};
+use crate::{bootstrap, compact, connections, metrics};
 
 /// How long the store may take to answer for the first time.
 const STORE_WAIT: Duration = Duration::from_secs(60);
@@ -130,6 +130,7 @@ async fn start_server(config: Config, leaving: CancellationToken) -> Result<Apis
     tokio::time::timeout(STORE_WAIT, follower.catch_up()).await.map_err(|_| StartError::Unwatched)?;
     tokio::spawn(definitions::look_after(app.clone()));
     tokio::spawn(aggregation::look_after(app.clone()));
+    tokio::spawn(metrics::look_after(app.clone()));
     tokio::spawn(certificates::look_after(app.clone(), files));
     if let Some(Providers::File(file)) = &app.config.authentication.providers {
         tokio::spawn(providers::look_after(app.clone(), file.clone()));

@@ -161,6 +161,11 @@ impl Definitions {
         self.served.get(&name_of(resource)).into_iter().flatten().map(|version| version.resource).collect()
     }
 
+    /// All custom resources that can be used, also those that nobody is told of.
+    pub(crate) fn served(&self) -> Vec<&'static Resource> {
+        self.served.values().flatten().map(|version| version.resource).collect()
+    }
+
     fn established(&self) -> impl Iterator<Item = &Arc<Version>> {
         self.served.values().flatten().filter(|version| version.is_established)
     }

@@ -1,18 +1,20 @@
 //! What the apiserver measures, under the names and labels that dashboards and alerts for kube-apiserver ask for.
 //!
-//! Bounds: labels name only what is served or configured, never what a client says.
+//! Bounds: labels name only what is served or configured, never what a client says; their series [go](forget) with it.
 //!
 //! Source: apiserver `pkg/endpoints/metrics`, `pkg/admission/metrics`, `pkg/util/flowcontrol/metrics`.
 
 mod requests;
+mod transient;
 
 use std::collections::HashSet;
+use std::sync::Arc;
 use std::time::Duration;
 
 use api::resources::{self, Resource};
 use api::status::Status;
 use apiserver_core::fairness::census::Census;
-use apiserver_core::{discovery, storage_form};
+use apiserver_core::{discovery, meta, storage_form};
 use futures::{StreamExt as _, stream};
 use process_metrics::Process;
 use prometheus_client::encoding::text;
@@ -24,6 +26,7 @@ use prometheus_client::registry::Registry;
 
 use self::requests::Requests;
 pub(crate) use self::requests::Watching;
+pub(crate) use self::transient::Transient;
 use crate::app::App;
 use crate::docs::VERSION;
 use crate::http::timed_out;
@@ -33,6 +36,8 @@ use crate::{held, seats};
 /// How long a scrape waits for the store: what it tells is needed most when that is away.
 const COUNTING_MAX: Duration = Duration::from_secs(2);
 const COUNTED_AT_ONCE: usize = 16;
+/// Between looks for series of what is gone, should nobody scrape.
+const FORGET_EVERY: Duration = Duration::from_secs(300);
 const DAY: f64 = 86_400.0;
 /// kube-apiserver's, from an hour on: alerts look at a day and a week.
 const CERTIFICATE_SECONDS: [f64; 8] =
@@ -46,6 +51,10 @@ pub(crate) fn labels(pairs: &[(&'static str, &str)]) -> Labels {
     pairs.iter().map(|(name, value)| (*name, (*value).to_owned())).collect()
 }
 
+fn label<'a>(labels: &'a Labels, name: &str) -> &'a str {
+    labels.iter().find(|(own, _)| *own == name).map_or("", |(_, value)| value)
+}
+
 /// All series.
 pub(crate) struct Metrics {
     registry: Registry,
@@ -54,32 +63,32 @@ pub(crate) struct Metrics {
     /// Seconds for which a request's certificate will still prove somebody.
     pub(crate) certificates_left: Histogram,
     terminations: Family<Labels, Counter>,
-    outages: Family<Labels, Counter>,
-    webhooks: Family<Labels, Histogram>,
+    outages: Transient<Labels, Counter>,
+    webhooks: Transient<Labels, Histogram>,
     /// It only grows; the name of a counter would have to end with `_total`.
-    passed_over: Family<Labels, Gauge>,
-    deprecated: Family<Labels, Gauge>,
+    passed_over: Transient<Labels, Gauge>,
+    deprecated: Transient<Labels, Gauge>,
 }
 
 impl Metrics {
     /// `rejected` are the requests that got no seat.
-    pub(crate) fn new(rejected: Family<Labels, Counter>) -> Self {
+    pub(crate) fn new(rejected: &Transient<Labels, Counter>) -> Self {
         let mut registry = Registry::default();
         let (major, minor, git) = VERSION;
         let build = Family::<Labels, Gauge>::default();
         build.get_or_create(&labels(&[("major", major), ("minor", minor), ("git_version", git)])).set(1);
         registry.register("kubernetes_build_info", "The version of the API that is served", build);
-        registry.register("apiserver_flowcontrol_rejected_requests", "Requests that got no seat", rejected);
+        registry.register("apiserver_flowcontrol_rejected_requests", "Requests that got no seat", rejected.family());
         let mut new = Self {
             requests: Requests::new(&mut registry),
             registry,
             cached_pages: Counter::default(),
             certificates_left: Histogram::new(CERTIFICATE_SECONDS),
             terminations: Family::default(),
-            outages: Family::default(),
-            webhooks: Family::new_with_constructor(|| Histogram::new(WEBHOOK_SECONDS)),
-            passed_over: Family::default(),
-            deprecated: Family::default(),
+            outages: Transient::new(Counter::default),
+            webhooks: Transient::new(|| Histogram::new(WEBHOOK_SECONDS)),
+            passed_over: Transient::new(Gauge::default),
+            deprecated: Transient::new(Gauge::default),
         };
         let registry = &mut new.registry;
         registry.register(
@@ -88,17 +97,17 @@ impl Metrics {
             new.cached_pages.clone(),
         );
         let name = "apiserver_admission_webhook_admission_duration_seconds";
-        registry.register(name, "Calls of admission webhooks", new.webhooks.clone());
+        registry.register(name, "Calls of admission webhooks", new.webhooks.family());
         let name = "apiserver_admission_webhook_fail_open_count";
-        registry.register(name, "Webhooks that failed, and were passed over", new.passed_over.clone());
+        registry.register(name, "Webhooks that failed, and were passed over", new.passed_over.family());
         let name = "apiserver_requested_deprecated_apis";
-        registry.register(name, "Deprecated resources that were asked for", new.deprecated.clone());
+        registry.register(name, "Deprecated resources that were asked for", new.deprecated.family());
         let name = "apiserver_client_certificate_expiration_seconds";
         registry.register(name, "Time that is left to the certificates of requests", new.certificates_left.clone());
         let name = "apiserver_request_terminations";
         registry.register(name, "Requests that were ended in self-defence", new.terminations.clone());
         let name = "aggregator_unavailable_apiservice";
-        registry.register(name, "Times that an APIService became unavailable", new.outages.clone());
+        registry.register(name, "Times that an APIService became unavailable", new.outages.family());
         new
     }
 
@@ -117,18 +126,18 @@ impl Metrics {
 
     /// An APIService that was available, or new, is unavailable.
     pub(crate) fn became_unavailable(&self, name: &str, reason: &str) {
-        self.outages.get_or_create(&labels(&[("name", name), ("reason", reason)])).inc();
+        self.outages.of(&labels(&[("name", name), ("reason", reason)])).inc();
     }
 
     /// A webhook was called. `kind` is `admit` for one that may change objects, else `validating`.
     pub(crate) fn webhook_called(&self, [name, kind, operation]: [&str; 3], is_rejected: bool, took: Duration) {
         let rejected = if is_rejected { "true" } else { "false" };
         let labels = labels(&[("name", name), ("operation", operation), ("rejected", rejected), ("type", kind)]);
-        self.webhooks.get_or_create(&labels).observe(took.as_secs_f64());
+        self.webhooks.of(&labels).observe(took.as_secs_f64());
     }
 
     pub(crate) fn webhook_passed_over(&self, name: &str, kind: &str) {
-        self.passed_over.get_or_create(&labels(&[("name", name), ("type", kind)])).inc();
+        self.passed_over.of(&labels(&[("name", name), ("type", kind)])).inc();
     }
 
     pub(crate) fn asked_for_deprecated(
@@ -144,7 +153,7 @@ impl Metrics {
             ("subresource", subresource),
             ("version", version),
         ];
-        self.deprecated.get_or_create(&labels(&pairs)).set(1);
+        self.deprecated.of(&labels(&pairs)).set(1);
     }
 }
 
@@ -160,8 +169,37 @@ pub(crate) async fn render(app: &App) -> String {
     let _ = tokio::task::spawn_blocking(move || process.look()).await;
     // Writing to a string can't fail.
     let _ = text::encode_registry(&mut now, &counted).and_then(|()| text::encode(&mut kept, &app.metrics.registry));
+    forget(app);
     // Each by itself: in OpenMetrics the gauge of unavailable APIServices has the name of their counter.
     as_classic(&now) + &as_classic(&kept)
+}
+
+/// Until shutdown, lets go of series that nobody comes for.
+pub(crate) async fn look_after(app: Arc<App>) {
+    while app.shutdown.run_until_cancelled(tokio::time::sleep(FORGET_EVERY)).await.is_some() {
+        forget(&app);
+    }
+}
+
+/// Removes the series of definitions, webhooks, APIServices and flow schemas that are gone.
+fn forget(app: &App) {
+    let (all, defined) = (&app.metrics, app.definitions.read().served());
+    let served: HashSet<_> = resources::all().iter().chain(defined).map(|it| [it.group, it.version, it.name]).collect();
+    all.requests.retain(&served);
+    all.deprecated.retain(|of| served.contains(&["group", "version", "resource"].map(|name| label(of, name))));
+
+    let webhooks: HashSet<String> = {
+        let known = app.known.read();
+        let kinds = ["mutatingwebhookconfigurations", "validatingwebhookconfigurations"];
+        let each = kinds.into_iter().flat_map(|kind| known.all(kind, "")).flat_map(|it| meta::items(it, "/webhooks"));
+        each.map(|webhook| meta::text(webhook, "/name").to_owned()).collect()
+    };
+    all.webhooks.retain(|of| webhooks.contains(label(of, "name")));
+    all.passed_over.retain(|of| webhooks.contains(label(of, "name")));
+
+    let services: HashSet<String> = app.aggregation.last_looks().into_iter().map(|(name, _)| name).collect();
+    all.outages.retain(|of| services.contains(label(of, "name")));
+    app.seats.rejected.retain(|of| app.seats.has(label(of, "flow_schema"), label(of, "priority_level")));
 }
 
 /// OpenMetrics in Prometheus' older text form, the one that kube-apiserver speaks: there a counter is declared by its series' name.

@@ -15,13 +15,12 @@ use apiserver_core::user::User;
 use http::{HeaderName, HeaderValue};
 use parking_lot::{Mutex, MutexGuard, RwLock};
 use prometheus_client::metrics::counter::Counter;
-use prometheus_client::metrics::family::Family;
 use serde_json::{Value, json};
 use tokio::sync::oneshot;
 
 use crate::app::{App, moment};
 use crate::follow::{Follower, Seen};
-use crate::metrics::{Labels, labels};
+use crate::metrics::{Labels, Transient, labels};
 use crate::router::{Target, unknown_path};
 use crate::storage::StorageError;
 use crate::{definitions, write};
@@ -67,7 +66,7 @@ pub(crate) struct Seats {
     hall: Arc<Mutex<Hall>>,
     /// Objects of large collections, as lists found them.
     sizes: Arc<RwLock<HashMap<String, i64>>>,
-    pub(crate) rejected: Family<Labels, Counter>,
+    pub(crate) rejected: Transient<Labels, Counter>,
 }
 
 /// A request's seat; it is free again when this is dropped.
@@ -146,7 +145,14 @@ impl Seats {
     }
 
     fn new(all: u32, patience: Duration, schemas: Arc<RwLock<Schemas>>) -> Self {
-        Self { all, patience, schemas, hall: Arc::default(), sizes: Arc::default(), rejected: Family::default() }
+        Self {
+            all,
+            patience,
+            schemas,
+            hall: Arc::default(),
+            sizes: Arc::default(),
+            rejected: Transient::new(Counter::default),
+        }
     }
 
     /// Notes how many objects a collection has.
@@ -201,8 +207,13 @@ impl Seats {
 
     fn reject(&self, turn: &Turn, reason: &str) -> Status {
         let pairs = [("flow_schema", turn.schema()), ("priority_level", &turn.level), ("reason", reason)];
-        self.rejected.get_or_create(&labels(&pairs)).inc();
+        self.rejected.of(&labels(&pairs)).inc();
         too_many()
+    }
+
+    /// Whether there are a flow schema and a priority level of these names.
+    pub(crate) fn has(&self, schema: &str, level: &str) -> bool {
+        self.schemas.read().has(schema, level)
     }
 
     /// Who has seats, and who waits.
@@ -348,7 +359,7 @@ mod tests {
         let refused = take(&seats, &eve, &LIST).await.err().expect("nobody leaves");
         assert_eq!((refused.code(), refused.retry_after_seconds()), (429, Some(1)));
         let whose = [("flow_schema", "global-default"), ("priority_level", "global-default"), ("reason", "time-out")];
-        assert_eq!(seats.rejected.get_or_create(&labels(&whose)).get(), 1);
+        assert_eq!(seats.rejected.of(&labels(&whose)).get(), 1);
         // Those who lead don't notice.
         let scheduler = User::authenticated("system:kube-scheduler", []);
         let lease = Attributes { verb: "update", group: "coordination.k8s.io", resource: "leases", ..LIST };

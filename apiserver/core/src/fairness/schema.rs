@@ -125,6 +125,11 @@ impl Schemas {
         [self.schemas.get(turn.schema()), self.levels.get(&turn.level)].map(|object| object.map_or("", meta::uid))
     }
 
+    /// Whether there are a schema and a level of these names.
+    pub fn has(&self, schema: &str, level: &str) -> bool {
+        self.schemas.contains_key(schema) && self.levels.contains_key(level)
+    }
+
     /// What each level may do if there are so many seats: each has its shares of them.
     pub fn limits(&self, seats: u32) -> BTreeMap<String, Limits> {
         let shares = |level: &Value| number(level, "/spec/limited/nominalConcurrencyShares", 30).max(0);

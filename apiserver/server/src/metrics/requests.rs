@@ -1,5 +1,6 @@
 //! Requests for resources: how many, how long, with what outcome.
 
+use std::collections::HashSet;
 use std::sync::Arc;
 
 use api::resources::Resource;
@@ -14,7 +15,7 @@ use prometheus_client::metrics::histogram::Histogram;
 use prometheus_client::registry::Registry;
 use tokio::time::Instant;
 
-use super::{Labels, labels};
+use super::{Labels, Transient, labels};
 use crate::http::{Call, is_stream};
 use crate::router::Target;
 
@@ -70,10 +71,10 @@ impl Asked {
 
 /// Their series.
 pub(crate) struct Requests {
-    answered: Family<Answered, Counter>,
-    durations: Family<Asked, Histogram>,
-    own_durations: Family<Asked, Histogram>,
-    watches: Family<Asked, Gauge>,
+    answered: Transient<Answered, Counter>,
+    durations: Transient<Asked, Histogram>,
+    own_durations: Transient<Asked, Histogram>,
+    watches: Transient<Asked, Gauge>,
     reading: Gauge,
     mutating: Gauge,
 }
@@ -83,21 +84,21 @@ impl Requests {
         let inflight = Family::<Labels, Gauge>::default();
         let of_kind = |kind| inflight.get_or_create_owned(&labels(&[("request_kind", kind)]));
         let new = Self {
-            answered: Family::default(),
-            durations: Family::new_with_constructor(|| Histogram::new(SECONDS)),
-            own_durations: Family::new_with_constructor(|| Histogram::new(SECONDS)),
-            watches: Family::default(),
+            answered: Transient::new(Counter::default),
+            durations: Transient::new(|| Histogram::new(SECONDS)),
+            own_durations: Transient::new(|| Histogram::new(SECONDS)),
+            watches: Transient::new(Gauge::default),
             reading: of_kind("readOnly"),
             mutating: of_kind("mutating"),
         };
         registry.register("apiserver_current_inflight_requests", "Requests that are being answered", inflight);
         let registry = registry.sub_registry_with_label(("component".into(), "apiserver".into()));
-        registry.register("apiserver_request", "Requests for resources", new.answered.clone());
+        registry.register("apiserver_request", "Requests for resources", new.answered.family());
         let help = "From a request's head to its answer's";
-        registry.register("apiserver_request_duration_seconds", help, new.durations.clone());
+        registry.register("apiserver_request_duration_seconds", help, new.durations.family());
         let help = "The same, from when it has its seat and without admission webhooks";
-        registry.register("apiserver_request_sli_duration_seconds", help, new.own_durations.clone());
-        registry.register("apiserver_longrunning_requests", "Watches being served", new.watches.clone());
+        registry.register("apiserver_request_sli_duration_seconds", help, new.own_durations.family());
+        registry.register("apiserver_longrunning_requests", "Watches being served", new.watches.family());
         new
     }
 
@@ -111,9 +112,18 @@ impl Requests {
     }
 
     pub(crate) fn watch(&self, target: &Target) -> Watching {
-        let gauge = self.watches.get_or_create_owned(&Asked::of(target, "WATCH", ""));
+        let gauge = self.watches.of(&Asked::of(target, "WATCH", "")).clone();
         gauge.inc();
         Watching(gauge)
+    }
+
+    /// Keeps the series of these resources alone, each by group, version and plural.
+    pub(super) fn retain(&self, served: &HashSet<[&str; 3]>) {
+        let stays = |asked: &Asked| served.contains(&[asked.group, asked.version, asked.resource]);
+        self.answered.retain(|answered| stays(&answered.asked));
+        self.durations.retain(stays);
+        self.own_durations.retain(stays);
+        self.watches.retain(stays);
     }
 }
 
@@ -138,14 +148,14 @@ impl Drop for Measured<'_> {
     fn drop(&mut self) {
         self.inflight.dec();
         let code = self.code.unwrap_or_else(|| if std::thread::panicking() { 500 } else { 504 });
-        self.all.answered.get_or_create(&Answered { code, asked: self.asked }).inc();
+        self.all.answered.of(&Answered { code, asked: self.asked }).inc();
         if matches!(self.asked.verb, "WATCH" | "CONNECT") {
             return;
         }
         let now = Instant::now();
         let own = (now - self.seated).saturating_sub(self.remarks.lock().with_webhooks);
-        self.all.durations.get_or_create(&self.asked).observe((now - self.received).as_secs_f64());
-        self.all.own_durations.get_or_create(&self.asked).observe(own.as_secs_f64());
+        self.all.durations.of(&self.asked).observe((now - self.received).as_secs_f64());
+        self.all.own_durations.of(&self.asked).observe(own.as_secs_f64());
     }
 }
 

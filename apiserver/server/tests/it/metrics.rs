@@ -108,4 +108,37 @@ fn a_webhook_that_is_passed_over_is_told_of_and_its_time_is_not_the_servers() {
     let [all, own] = ["duration", "sli_duration"]
         .map(|which| sum(&cluster, &format!("apiserver_request_{which}_seconds_sum"), "verb=POST,resource=configmaps"));
     assert!(its > 0.0 && own + its <= all, "{own} s and the webhook's {its} s are more than {all} s");
+
+    let calls = || {
+        let names = ["fail_open_count", "admission_duration_seconds_count"];
+        names.map(|name| sum(&cluster, &format!("apiserver_admission_webhook_{name}"), "name=silent.a.io"))
+    };
+    assert_eq!(calls(), [1.0; 2]);
+    call(&cluster, Method::DELETE, &format!("{configurations}/a"), &[], b"");
+    until("its series to go", || calls() == [0.0; 2]);
+}
+
+#[test]
+fn the_series_of_a_definition_go_with_it() {
+    const DEFINITIONS: &str = "/apis/apiextensions.k8s.io/v1/customresourcedefinitions";
+    let cluster = Cluster::start();
+    for (plural, kind) in [("boats", "Boat"), ("ports", "Port")] {
+        let version = json!({"name": "v1", "served": true, "storage": true, "deprecated": true,
+            "schema": {"openAPIV3Schema": {"type": "object"}}});
+        let spec = json!({"group": "sea.example", "scope": "Cluster", "names": {"plural": plural, "kind": kind}, "versions": [version]});
+        post(&cluster, DEFINITIONS, &json!({"metadata": {"name": format!("{plural}.sea.example")}, "spec": spec}));
+        until("it to be known", || {
+            call(&cluster, Method::GET, "/apis/sea.example/v1", &[], b"").1.to_string().contains(plural)
+        });
+        assert_eq!(call(&cluster, Method::GET, &format!("/apis/sea.example/v1/{plural}"), &[], b"").0, StatusCode::OK);
+    }
+    let series = |plural: &str| {
+        let page = call(&cluster, Method::GET, "/metrics", &[], b"").1;
+        page.as_str().expect("text").matches(&format!("resource=\"{plural}\"")).count()
+    };
+    let [boats, ports] = ["boats", "ports"].map(series);
+    assert!(boats > 0 && boats == ports, "{boats} and {ports}");
+    call(&cluster, Method::DELETE, &format!("{DEFINITIONS}/boats.sea.example"), &[], b"");
+    until("its series to go", || series("boats") == 0);
+    assert_eq!(series("ports"), ports);
 }
