@@ -38,6 +38,17 @@ pub fn needs_definitions(policy: &ValidatingAdmissionPolicy) -> bool {
     })
 }
 
+/// Whether a policy judges a kind, or takes its parameters from it, in whichever version.
+#[must_use]
+pub fn names(policy: &ValidatingAdmissionPolicy, group: &str, plural: &str, kind: &str) -> bool {
+    policy.spec.iter().any(|spec| {
+        let mut rules = spec.match_constraints.iter().flat_map(|all| all.resource_rules.iter().flatten());
+        let has = |all: &Option<Vec<String>>, name: &str| all.iter().flatten().any(|one| one == name);
+        rules.any(|rule| has(&rule.api_groups, group) && has(&rule.resources, plural))
+            || param_kind(spec).is_some_and(|named| (named.0, named.2) == (group, kind))
+    })
+}
+
 /// Checks a policy against its kinds. Those that neither are built in nor have one of the `definitions` are passed over.
 #[must_use]
 pub fn reconcile(policy: &ValidatingAdmissionPolicy, definitions: &[Value]) -> Option<Write> {

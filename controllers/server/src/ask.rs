@@ -1,7 +1,9 @@
 //! What is asked of the API itself, where informers may be late and a mistake would last.
 
 use std::collections::BTreeSet;
+use std::ops::RangeInclusive;
 use std::sync::Arc;
+use std::time::Duration;
 
 use controllers_core::namespace::{self, Remaining};
 use controllers_core::queue::Key;
@@ -10,16 +12,20 @@ use http::Request;
 use k8s_openapi::api::core::v1::{Namespace, Node, PersistentVolumeClaim, Pod, Secret, ServiceAccount};
 use kube::{Api, Client};
 use serde_json::Value;
+use tokio::time::Instant;
 
 use crate::execute::{ExecuteError, JSON, Made, Writer, execute, send};
 use crate::informers::owners;
-use crate::names;
+use crate::kinds::Custom;
 use crate::owner::Worked;
+use crate::{metadata, names};
 
-/// A namespace that isn't empty yet is looked at again after this.
-const EMPTYING_PAUSE_MS: u64 = 500;
+/// A namespace that isn't empty yet is looked at again after so long. The longest is kube-controller-manager's, where finalizers wait.
+const EMPTYING_PAUSE_MS: RangeInclusive<i64> = 500..=8_000;
 /// And one that waits for another server alone, which may be away for good.
 const DISCOVERY_PAUSE_MS: u64 = 5_000;
+/// How long a list of the definitions serves namespaces that aren't empty anyway.
+const DEFINITIONS_LAST: Duration = Duration::from_secs(30);
 
 /// Lets a claim go that no pod uses, as the API says: one may have been bound that isn't shown yet.
 pub(crate) async fn release(writer: Writer, key: Key, claim: Arc<PersistentVolumeClaim>) -> Worked {
@@ -128,11 +134,21 @@ pub(crate) async fn check_owners(
     Ok(said)
 }
 
-/// Counts what is left in a namespace and has it deleted.
-pub(crate) async fn empty_namespace(writer: Writer, key: Key, namespace: &Namespace, now: &str) -> Worked {
+/// Counts what is left in a namespace and has it deleted. The time is given as text, and in seconds.
+pub(crate) async fn empty_namespace(
+    writer: Writer,
+    key: Key,
+    namespace: &Namespace,
+    (now, unix): (&str, i64),
+) -> Worked {
     let name = namespace.metadata.name.as_deref().unwrap_or("");
-    let (made, result, again) = match remaining(&writer, name).await {
-        Err(error) => (Made::default(), Err(error), Some(EMPTYING_PAUSE_MS)),
+    let since = namespace.metadata.deletion_timestamp.as_ref().map_or(unix, |since| since.0.as_second());
+    let pause = Some(emptying_pause(unix - since));
+    // The first look leaves conditions behind.
+    let is_first = namespace.status.iter().flat_map(|status| status.conditions.iter().flatten()).next().is_none();
+    let slack = if is_first { Duration::ZERO } else { DEFINITIONS_LAST };
+    let (made, result, again) = match remaining(&writer, name, slack).await {
+        Err(error) => (Made::default(), Err(error), pause),
         Ok((left, undiscovered)) => {
             let (made, result) = execute(&writer, &namespace::empty(namespace, &left, &undiscovered, now)).await;
             if let Err(error) = &result {
@@ -141,28 +157,54 @@ pub(crate) async fn empty_namespace(writer: Writer, key: Key, namespace: &Namesp
                 let _ = execute(&writer, told.as_slice()).await;
             }
             let again = (!undiscovered.is_empty()).then_some(DISCOVERY_PAUSE_MS);
-            (made, result, if left.is_empty() { again } else { Some(EMPTYING_PAUSE_MS) })
+            (made, result, if left.is_empty() { again } else { pause })
         }
     };
     Worked { key, made, result, again }
 }
 
-/// What is in a namespace; and of the servers that can't say, why.
-async fn remaining(writer: &Writer, namespace: &str) -> Result<(Vec<Remaining>, Vec<String>), ExecuteError> {
-    const METADATA: &str = "application/json;as=PartialObjectMetadataList;g=meta.k8s.io;v=v1,application/json";
+/// Milliseconds until a namespace is looked at again that has been waiting for so many seconds: a finalizer may keep it for months, and
+/// each look lists every kind.
+fn emptying_pause(waited: i64) -> u64 {
+    waited.saturating_mul(50).clamp(*EMPTYING_PAUSE_MS.start(), *EMPTYING_PAUSE_MS.end()).unsigned_abs()
+}
+
+/// What is in a namespace; and of the servers that can't say, why. The list of definitions may be as old as `slack`, unless
+/// nothing is found by it.
+async fn remaining(
+    writer: &Writer,
+    namespace: &str,
+    slack: Duration,
+) -> Result<(Vec<Remaining>, Vec<String>), ExecuteError> {
+    let (Writer { client, kinds, .. }, begun) = (writer, Instant::now());
     let verbs = ["list", "delete", "deletecollection"];
-    let resources = api::resources::all()
+    let own = api::resources::all()
         .iter()
-        .filter(|r| r.namespaced && r.subresource.is_none() && verbs.iter().all(|v| r.has_verb(v)));
-    let (mut customs, undiscovered) = writer.kinds.discover_all(&writer.client).await?;
-    customs.extend(writer.kinds.read_all(&writer.client).await?);
-    let customs = customs.into_iter().filter(|custom| custom.is_namespaced).map(|custom| custom.resource);
-    let kinds = resources.map(|r| (r.api_version(), r.kind.to_owned(), format!("{}.{}", r.name, r.group)));
-    let customs = customs.map(|r| (r.api_version, r.kind, format!("{}.{}", r.plural, r.group)));
+        .filter(|r| r.namespaced && r.subresource.is_none() && verbs.iter().all(|v| r.has_verb(v)))
+        .map(|r| (r.api_version(), r.kind.to_owned(), format!("{}.{}", r.name, r.group)));
+    let namespaced = |customs: Vec<Custom>| -> BTreeSet<Listable> {
+        let resources = customs.into_iter().filter(|custom| custom.is_namespaced).map(|custom| custom.resource);
+        resources.map(|r| (r.api_version, r.kind, format!("{}.{}", r.plural, r.group))).collect()
+    };
+    let (others, undiscovered) = kinds.discover_all(client).await?;
+    let lately = namespaced(kinds.defined(client, begun, slack).await?);
+    let mut left = count(writer, namespace, own.chain(namespaced(others)).chain(lately.clone()).collect()).await?;
+    if left.is_empty() {
+        let now = namespaced(kinds.defined(client, begun, Duration::ZERO).await?);
+        left = count(writer, namespace, now.difference(&lately).cloned().collect()).await?;
+    }
+    Ok((left, undiscovered))
+}
+
+/// `apiVersion`, kind, and the resource with its group.
+type Listable = (String, String, String);
+
+/// What a namespace has of some kinds.
+async fn count(writer: &Writer, namespace: &str, kinds: Vec<Listable>) -> Result<Vec<Remaining>, ExecuteError> {
     let mut all = Vec::new();
-    for (api_version, kind, resource) in kinds.chain(customs) {
+    for (api_version, kind, resource) in kinds {
         let path = writer.kinds.collection(&api_version, &kind, namespace)?;
-        let request = Request::get(path).header(http::header::ACCEPT, METADATA).body(Vec::new())?;
+        let request = Request::get(path).header(http::header::ACCEPT, metadata::LIST).body(Vec::new())?;
         let list: Value = match writer.client.request(request).await {
             // Its definition has just gone, or its path is another's, as with the plural `status`.
             Err(kube::Error::Api(status)) if matches!(status.code, 404 | 405) => continue,
@@ -176,5 +218,15 @@ async fn remaining(writer: &Writer, namespace: &str) -> Result<(Vec<Remaining>, 
             all.push(Remaining { api_version, kind, resource, count: items.len(), deleting, finalizers });
         }
     }
-    Ok((all, undiscovered))
+    Ok(all)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_namespace_that_waits_long_is_looked_at_seldom() {
+        assert_eq!([-3, 0, 10, 60, 86_400, i64::MAX].map(emptying_pause), [500, 500, 500, 3_000, 8_000, 8_000]);
+    }
 }

@@ -1,19 +1,26 @@
 //! Where each kind is served: Kubernetes' own by the table, custom ones by their definitions, and those of other servers by
 //! what these say.
+//!
+//! Definitions may have a hundred megabytes together. They are listed by their metadata, and read one by one when they have changed.
 
-use std::collections::HashMap;
+use std::collections::btree_map::Entry;
+use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 
 use api::gvk::{api_version, split_api_version};
 use http::Request;
+use http::header::ACCEPT;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::APIResourceList;
 use kube::Client;
-use kube::api::ApiResource;
+use kube::api::{ApiResource, ObjectList};
 use parking_lot::RwLock;
 use serde_json::Value;
+use tokio::time::Instant;
 
 use crate::execute::{ExecuteError, text};
+use crate::metadata::{self, Metadata};
+use crate::names;
 
 /// A custom resource, in the version that it is stored in; or a resource of an aggregated API.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -25,7 +32,21 @@ pub(crate) struct Custom {
 
 /// All kinds that are known. Clones share them.
 #[derive(Clone, Default)]
-pub(crate) struct Kinds(Arc<RwLock<HashMap<(String, String), Custom>>>);
+pub(crate) struct Kinds {
+    /// By `apiVersion` and kind.
+    known: Arc<RwLock<HashMap<(String, String), Custom>>>,
+    /// Held by who lists them: those who wait meanwhile may be content with what he finds.
+    defined: Arc<tokio::sync::Mutex<Defined>>,
+}
+
+/// The definitions, as they were last listed.
+#[derive(Default)]
+struct Defined {
+    /// When that list was asked for.
+    asked: Option<Instant>,
+    /// By name: its resourceVersion, and what it serves.
+    all: BTreeMap<String, (Option<String>, Option<Custom>)>,
+}
 
 const DEFINITIONS: &str = "/apis/apiextensions.k8s.io/v1/customresourcedefinitions";
 const API_SERVICES: &str = "/apis/apiregistration.k8s.io/v1/apiservices";
@@ -51,10 +72,10 @@ fn is_served(definition: &Value) -> bool {
     has_condition(definition, "Established") || conditions.any(|condition| condition["reason"] == "InvalidCABundle")
 }
 
-/// All CustomResourceDefinitions.
-pub(crate) async fn definitions(client: &Client) -> Result<Vec<Value>, ExecuteError> {
-    let mut list: Value = client.request(Request::get(DEFINITIONS).body(Vec::new())?).await?;
-    Ok(list.get_mut("items").and_then(Value::as_array_mut).map(std::mem::take).unwrap_or_default())
+/// The CustomResourceDefinition of a name, which may be anybody's text.
+pub(crate) async fn definition(client: &Client, name: &str) -> Result<Option<Value>, ExecuteError> {
+    let Ok(path) = names::below(DEFINITIONS, name) else { return Ok(None) };
+    get(client, &path).await
 }
 
 impl Kinds {
@@ -76,7 +97,7 @@ impl Kinds {
             is_namespaced: text("/spec/scope") == "Namespaced",
             is_watchable: true,
         };
-        let mut known = self.0.write();
+        let mut known = self.known.write();
         for version in served().filter_map(|version| version["name"].as_str()) {
             known.insert((api_version(&group, version), kind.clone()), custom.clone());
         }
@@ -108,17 +129,26 @@ impl Kinds {
                 all.push(Custom { resource, is_namespaced, is_watchable });
             }
         }
-        self.0.write().extend(all.iter().map(|one| ((api_version.clone(), one.resource.kind.clone()), one.clone())));
+        self.known
+            .write()
+            .extend(all.iter().map(|one| ((api_version.clone(), one.resource.kind.clone()), one.clone())));
         Ok(all)
     }
 
     /// What a CustomResourceDefinition or an APIService adds; nothing if it isn't there, or serves nothing yet.
     pub(crate) async fn read(&self, client: &Client, kind: &str, name: &str) -> Result<Vec<Custom>, ExecuteError> {
-        let is_service = kind == "APIService";
-        match get(client, &format!("{}/{name}", if is_service { API_SERVICES } else { DEFINITIONS })).await? {
-            Some(service) if is_service => self.discover(client, &service).await,
-            found => Ok(found.and_then(|definition| self.learn(&definition)).into_iter().collect()),
+        if kind != "APIService" {
+            return self.read_definition(client, name).await.map(Vec::from_iter);
         }
+        match get(client, &format!("{API_SERVICES}/{name}")).await? {
+            Some(service) => self.discover(client, &service).await,
+            None => Ok(Vec::new()),
+        }
+    }
+
+    /// What the definition of a name serves.
+    pub(crate) async fn read_definition(&self, client: &Client, name: &str) -> Result<Option<Custom>, ExecuteError> {
+        Ok(definition(client, name).await?.and_then(|definition| self.learn(&definition)))
     }
 
     /// What all other servers have; and of those that can't be asked, why.
@@ -134,9 +164,32 @@ impl Kinds {
         Ok((all, failures))
     }
 
-    /// Reads all definitions.
-    pub(crate) async fn read_all(&self, client: &Client) -> Result<Vec<Custom>, ExecuteError> {
-        Ok(definitions(client).await?.iter().filter_map(|definition| self.learn(definition)).collect())
+    /// What all definitions serve, by a list that was asked for no more than `slack` before a moment.
+    pub(crate) async fn defined(
+        &self,
+        client: &Client,
+        at: Instant,
+        slack: Duration,
+    ) -> Result<Vec<Custom>, ExecuteError> {
+        let mut defined = self.defined.lock().await;
+        if defined.asked.is_none_or(|asked| asked + slack < at) {
+            let asked = Instant::now();
+            let request = Request::get(DEFINITIONS).header(ACCEPT, metadata::LIST).body(Vec::new())?;
+            let listed: ObjectList<Metadata> = client.request(request).await?;
+            let versions: HashMap<_, _> =
+                listed.into_iter().filter_map(|Metadata(it)| Some((it.name?, it.resource_version))).collect();
+            // Until all are read it is no answer for anybody.
+            defined.asked = None;
+            defined.all.retain(|name, (version, _)| versions.get(name) == Some(version));
+            for (name, version) in versions {
+                if let Entry::Vacant(unread) = defined.all.entry(name) {
+                    let served = self.read_definition(client, unread.key()).await?;
+                    unread.insert((version, served));
+                }
+            }
+            defined.asked = Some(asked);
+        }
+        Ok(defined.all.values().filter_map(|(_, served)| served.clone()).collect())
     }
 
     /// Whether objects of a kind live in namespaces; `None` if nobody serves it.
@@ -145,7 +198,7 @@ impl Kinds {
         if let Some(resource) = api::resources::by_kind(group, version, kind) {
             return Some(resource.namespaced);
         }
-        self.0.read().get(&(api_version.to_owned(), kind.to_owned())).map(|custom| custom.is_namespaced)
+        self.known.read().get(&(api_version.to_owned(), kind.to_owned())).map(|custom| custom.is_namespaced)
     }
 
     /// The path of a kind's collection.
@@ -168,7 +221,7 @@ impl Kinds {
         Ok(match api::resources::by_kind(group, version, kind) {
             Some(resource) => resource.name.to_owned(),
             None => {
-                let known = self.0.read();
+                let known = self.known.read();
                 let custom = known.get(&(api_version.to_owned(), kind.to_owned()));
                 custom.ok_or_else(|| ExecuteError::Kind(format!("{api_version} {kind}")))?.resource.plural.clone()
             }

@@ -11,6 +11,9 @@ use kube::api::ApiResource;
 use kube::core::DynamicResourceScope;
 use serde::{Deserialize, Deserializer};
 
+/// What is accepted of a list of which no more is wanted.
+pub(crate) const LIST: &str = "application/json;as=PartialObjectMetadataList;g=meta.k8s.io;v=v1,application/json";
+
 /// An object's metadata: name, owners, finalizers, and whether it is being deleted.
 #[derive(Debug, Clone)]
 pub(crate) struct Metadata(pub(crate) ObjectMeta);

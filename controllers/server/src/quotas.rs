@@ -74,11 +74,9 @@ async fn collection(writer: &Writer, kind: Kind<'_>, namespace: &str) -> Result<
     let (api_version, kind) = match api::resources::all().iter().find(is_it) {
         Some(resource) => (resource.api_version(), resource.kind.to_owned()),
         None => {
-            let customs = writer.kinds.read_all(&writer.client).await?;
-            let found = customs
-                .into_iter()
-                .map(|custom| custom.resource)
-                .find(|r| (r.group.as_str(), r.plural.as_str()) == kind);
+            let (group, plural) = kind;
+            let found = writer.kinds.read_definition(&writer.client, &format!("{plural}.{group}")).await?;
+            let found = found.map(|custom| custom.resource).filter(|found| found.group == group);
             let Some(found) = found else { return Ok(None) };
             (found.api_version, found.kind)
         }

@@ -14,15 +14,19 @@ use crate::cluster::{Cluster, Running};
 fn with_boats() -> Cluster {
     let cluster = Cluster::new();
     cluster.up_with("none", &["--store-members=1"]);
+    define(&cluster, "boats", "Boat");
+    cluster.ok(&["create", "namespace", "bay"]);
+    cluster
+}
+
+fn define(cluster: &Cluster, plural: &str, kind: &str) {
     let version =
         json!({"name": "v1", "served": true, "storage": true, "schema": {"openAPIV3Schema": {"type": "object"}}});
     let definition = json!({"apiVersion": "apiextensions.k8s.io/v1", "kind": "CustomResourceDefinition",
-        "metadata": {"name": "boats.sea.example"},
-        "spec": {"group": "sea.example", "scope": "Namespaced", "names": {"plural": "boats", "kind": "Boat"}, "versions": [version]}});
+        "metadata": {"name": format!("{plural}.sea.example")},
+        "spec": {"group": "sea.example", "scope": "Namespaced", "names": {"plural": plural, "kind": kind}, "versions": [version]}});
     cluster.feed(&["create", "-f", "-"], &definition.to_string());
-    cluster.ok(&["wait", "--for=condition=Established", "crd/boats.sea.example"]);
-    cluster.ok(&["create", "namespace", "bay"]);
-    cluster
+    cluster.ok(&["wait", "--for=condition=Established", &format!("crd/{plural}.sea.example")]);
 }
 
 /// In the namespace `bay` of `cluster`; `keeper` has the boats.
@@ -49,6 +53,39 @@ fn boats_own_and_go(cluster: &Cluster, keeper: &Cluster) {
 fn custom_resources_own_and_go() {
     let cluster = with_boats();
     boats_own_and_go(&cluster, &cluster);
+}
+
+/// Definitions may have a hundred megabytes, and a finalizer may keep a namespace for months.
+#[test]
+fn a_namespace_that_waits_reads_no_definitions_and_one_that_ends_misses_none() {
+    let cluster = with_boats();
+    let asked = |resource: &str, verb: &str| -> u64 {
+        let labels = [format!("resource=\"{resource}\""), format!("verb=\"{verb}\"")];
+        let page = cluster.ok(&["get", "--raw", "/metrics"]);
+        let series = page.lines().filter(|line| line.starts_with("apiserver_request_total{"));
+        let own = series.filter(|line| labels.iter().all(|label| line.contains(label)));
+        own.filter_map(|line| line.rsplit(' ').next()?.parse::<u64>().ok()).sum()
+    };
+    let launch = |kind: &str, namespace: &str, finalizers: &[&str]| {
+        let object =
+            json!({"apiVersion": "sea.example/v1", "kind": kind, "metadata": {"name": "a", "finalizers": finalizers}});
+        cluster.feed(&["create", "-n", namespace, "--validate=false", "-f", "-"], &object.to_string());
+    };
+    launch("Boat", "bay", &["sea.example/moored"]);
+    cluster.ok(&["delete", "namespace", "bay", "--wait=false"]);
+    cluster.ok(&["wait", "--for=condition=NamespaceFinalizersRemaining", "namespace/bay"]);
+    let [looks, lists] = ["boats", "customresourcedefinitions"].map(|resource| asked(resource, "LIST"));
+    cluster.until(&["version"], |_| asked("boats", "LIST") >= looks + 5);
+    assert!(asked("customresourcedefinitions", "LIST") <= lists + 1, "one may have grown old meanwhile");
+
+    // That list doesn't have this kind, and the namespace seems to have been looked at before.
+    define(&cluster, "rafts", "Raft");
+    cluster.ok(&["create", "namespace", "cove"]);
+    let looked_at = r#"{"status": {"conditions": [{"type": "NamespaceContentRemaining", "status": "False"}]}}"#;
+    cluster.ok(&["patch", "namespace", "cove", "--subresource=status", "--type=merge", "-p", looked_at]);
+    launch("Raft", "cove", &[]);
+    cluster.ok(&["delete", "namespace", "cove", "--timeout=60s"]);
+    assert_eq!(cluster.ok(&["get", "rafts", "-A", "-o", "name"]), "");
 }
 
 /// Passes what comes by TLS on to a port without.

@@ -96,6 +96,14 @@ fn custom_kinds_have_their_definitions_fields_and_whole_metadata() {
     let spec = json!({"matchConstraints": of("sea.example", &["boats"]), "validations": validations(&texts),
         "paramKind": {"apiVersion": "sea.example/v1", "kind": "Boat"}});
     assert!(needs_definitions(&policy(spec.clone())));
+    let kinds = [
+        ("sea.example", "boats", ""),
+        ("sea.example", "", "Boat"),
+        ("sea.example", "rafts", "Raft"),
+        ("", "boats", "Boat"),
+    ];
+    let named = kinds.map(|(group, plural, kind)| names(&policy(spec.clone()), group, plural, kind));
+    assert_eq!(named, [true, true, false, false]);
     assert!(!needs_definitions(&policy(json!({"matchConstraints": of("", &["pods"])}))));
     check(spec.clone(), &[], expect![""]);
     check(

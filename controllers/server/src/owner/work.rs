@@ -59,8 +59,8 @@ impl Owner {
                     return self.write(key, Vec::new(), None);
                 };
                 if namespace.metadata.deletion_timestamp.is_some() {
-                    let now = self.clock().0;
-                    return Some(Box::pin(async move { empty_namespace(writer, key, &namespace, &now).await }));
+                    let (now, unix) = self.clock();
+                    return Some(Box::pin(async move { empty_namespace(writer, key, &namespace, (&now, unix)).await }));
                 }
                 let writes = self.furnish(&namespace, name);
                 self.write(key, writes, None)
