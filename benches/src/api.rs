@@ -48,6 +48,8 @@ pub enum Workload {
     Watch,
     /// Applies a Deployment by server-side apply, each time with another image.
     Apply,
+    /// Makes CustomResourceDefinitions of 40 KB, ten to a group, as a provider for a cloud does.
+    Define,
 }
 
 /// What answers are asked for as.
@@ -184,6 +186,7 @@ async fn measure(place: &Arc<Place>, args: &Args) -> Result<Outcome> {
     ensure!(args.as_go || args.workload != Workload::Inform, "only in HTTP/2 can a watch be given up: add --as-go");
     if args.custom {
         ensure!(args.workload != Workload::Apply, "only Deployments are applied: leave out --custom");
+        ensure!(args.workload != Workload::Define, "these definitions get no objects: leave out --custom");
         ensure!(args.workload != Workload::OfNode, "only pods have nodes: leave out --custom");
     }
     clear(place, args).await.context("removing what an earlier run has left")?;
@@ -193,7 +196,7 @@ async fn measure(place: &Arc<Place>, args: &Args) -> Result<Outcome> {
     if args.workload == Workload::Watch {
         return watch::run(place, args).await;
     }
-    let needs_objects = !matches!(args.workload, Workload::Create | Workload::Apply);
+    let needs_objects = !matches!(args.workload, Workload::Create | Workload::Apply | Workload::Define);
     if needs_objects {
         println!("making {} objects", args.objects);
         let ask = |args: &Args, number: u64| objects::create(args, "there", number);

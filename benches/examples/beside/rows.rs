@@ -65,7 +65,7 @@ const fn workload(name: &'static str, load: &'static str, theirs: &'static str, 
     Row { name, load, theirs, wrk: None, members: 3, figures }
 }
 
-pub(crate) const ROWS: [Row; 32] = [
+pub(crate) const ROWS: [Row; 33] = [
     row("create pods, 32 clients", "api create --clients 32 --seconds 10", 1, &[rate(4.0)]),
     row("create pods, our store three members", "api create --clients 32 --seconds 10", 3, &[rate(2.5)]),
     row("read a pod, 32 clients", "api get --clients 32 --seconds 10", 1, &[rate(6.0)]),
@@ -76,6 +76,7 @@ pub(crate) const ROWS: [Row; 32] = [
     row("list a node's 30 of 17,000 pods", "api of-node --objects 17000 --clients 8 --seconds 5", 1, &[rate(1.0)]),
     row("create custom objects, 32 clients", "api create --custom --clients 32 --seconds 5", 1, &[rate(1.0)]),
     row("list 500 custom objects", "api list --custom --clients 8 --seconds 5", 1, &[rate(1.0)]),
+    row("define 1,000 kinds", "api define --clients 4 --total 1000 --seconds 300", 1, &[rate(1.0), MEMORY]),
     by_wrk("wrk: create pods, 32 connections", "create 32", 1, &[rate(4.0)]),
     by_wrk("wrk: create, our store three members", "create 32", 3, &[rate(2.5)]),
     by_wrk("wrk: read a pod, 32 connections", "get 32", 1, &[rate(6.0)]),

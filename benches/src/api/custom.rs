@@ -1,4 +1,4 @@
-//! A custom resource whose objects hold what a pod does, so that both can be compared.
+//! A custom resource whose objects hold what a pod does, so that both can be compared; and definitions in great numbers.
 
 use std::time::Duration;
 
@@ -11,6 +11,7 @@ use super::objects::{self, Request};
 
 pub(super) const API_VERSION: &str = "bench.example/v1";
 pub(super) const KIND: &str = "Sample";
+pub(super) const DEFINITIONS: &str = "/apis/apiextensions.k8s.io/v1/customresourcedefinitions";
 pub(super) const DEFINITION: &str = "/apis/apiextensions.k8s.io/v1/customresourcedefinitions/samples.bench.example";
 /// How often, and how many times, a new definition is asked after.
 const PAUSE: Duration = Duration::from_millis(100);
@@ -34,6 +35,29 @@ fn schema_of(value: &Value) -> Value {
         Value::Number(_) => json!({"type": "integer"}),
         Value::String(_) | Value::Null => json!({"type": "string"}),
     }
+}
+
+/// Makes the definition of a number: two versions of a hundred fields each, which differ in what they say of them.
+pub(super) fn one_of_many(number: u64) -> Request {
+    let version = |name: &str| {
+        let field = |at| {
+            let said =
+                format!("Field {at} of kind {number} in {name} says how the thing is to be set up, and is optional. ");
+            (format!("field{at}"), json!({"type": "string", "description": said.repeat(2)}))
+        };
+        let part = json!({"type": "object", "properties": (0..50).map(field).collect::<Map<_, _>>()});
+        let schema = json!({"type": "object", "properties": {"spec": part, "status": part}});
+        json!({"name": name, "served": true, "storage": name == "v1", "subresources": {"status": {}},
+            "schema": {"openAPIV3Schema": schema}})
+    };
+    // Those of an earlier run may still be on their way out.
+    let (group, plural) =
+        (format!("g{}.p{}.bench.example", number / 10, std::process::id()), format!("things{number}"));
+    let definition = json!({"metadata": {"name": format!("{plural}.{group}"), "labels": {"bench": "api"}},
+        "spec": {"group": group, "scope": "Cluster", "names": {"plural": plural, "kind": format!("Thing{number}")},
+            "versions": [version("v1"), version("v1beta1")]}});
+    let body = definition.to_string().into_bytes();
+    Request { method: Method::POST, path: DEFINITIONS.to_owned(), media: "application/json", body }
 }
 
 /// Waits for the end of an earlier run's definition, which takes no new objects.

@@ -64,6 +64,9 @@ pub(super) fn leftovers(args: &Args) -> Vec<String> {
     if args.custom {
         return vec![custom::DEFINITION.to_owned()];
     }
+    if args.workload == Workload::Define {
+        return vec![format!("{}?labelSelector={LABEL}", custom::DEFINITIONS)];
+    }
     [pods(args), deployments(&args.namespace), maps(args)]
         .map(|path| format!("{path}?labelSelector={LABEL}&gracePeriodSeconds=0"))
         .into()
@@ -141,6 +144,7 @@ pub(super) fn request(args: &Args, number: u64) -> Request {
     let (namespace, there) = (&args.namespace, pods(args));
     match args.workload {
         Workload::Create => create(args, "new", number),
+        Workload::Define => custom::one_of_many(number),
         Workload::Get => read(format!("{there}/there-{}", number % args.objects)),
         Workload::List => read(format!("{there}?limit=500")),
         Workload::ListAll => read(there),

@@ -576,4 +576,9 @@ fn load_is_put_on_the_api_whatever_the_last_run_has_left() {
         let output = cluster.keelson_plain(&[&load[..], more].concat());
         assert!(output.status.success(), "{more:?}: {}", text(&output));
     }
+    for (more, left) in [(&["--keep"][..], 20), (&[], 0)] {
+        let output = cluster.keelson_plain(&[&["bench", "api", "define"], &load[3..], more].concat());
+        assert!(output.status.success(), "{more:?}: {}", text(&output));
+        cluster.until(&["get", "crd", "-o", "name"], |all| all.matches("/things").count() == left);
+    }
 }
