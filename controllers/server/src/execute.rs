@@ -135,6 +135,13 @@ fn is_there(error: &ExecuteError) -> bool {
     matches!(error, ExecuteError::Api(error) if matches!(&**error, kube::Error::Api(status) if status.reason == "AlreadyExists"))
 }
 
+/// Whether something wasn't made because its namespace is being deleted.
+fn is_terminating(error: &ExecuteError) -> bool {
+    let ExecuteError::Api(error) = error else { return false };
+    let kube::Error::Api(status) = &**error else { return false };
+    status.details.iter().flat_map(|details| &details.causes).any(|cause| cause.reason == "NamespaceTerminating")
+}
+
 pub(crate) const JSON: &str = "application/json";
 pub(crate) const MERGE: &str = "application/merge-patch+json";
 
@@ -330,7 +337,9 @@ pub(crate) async fn execute(writer: &Writer, writes: &[Write]) -> (Made, Result<
                 rest = &[];
                 continue;
             }
-            if !matches!(outcome, Ok(false)) {
+            // No failure to tell of: the workload is about to go too, and its namespace takes no events.
+            let is_moot = outcome.as_ref().is_err_and(is_terminating);
+            if !is_moot && !matches!(outcome, Ok(false)) {
                 events.extend(tell::event(writer, write, &own, outcome.as_ref().err()));
             }
             made.created.extend(own.created);
@@ -338,7 +347,9 @@ pub(crate) async fn execute(writer: &Writer, writes: &[Write]) -> (Made, Result<
             made.failure = own.failure.or(made.failure);
             if let Err(error) = outcome {
                 is_held_up |= !matches!(write, Write::Apart(_));
-                made.fail(write, &error);
+                if !is_moot {
+                    made.fail(write, &error);
+                }
                 result = result.and(Err(error));
             }
         }
@@ -415,6 +426,29 @@ mod tests {
         let (_, result) = execute(&writer, &[Write::Create(object("Event")), Write::Create(object("Pod")), end]).await;
         assert!(result.is_ok(), "{result:?}");
         assert_eq!(*asked.lock().expect("a lock"), ["events", "pods", "db-1"]);
+    }
+
+    #[tokio::test]
+    async fn a_pod_that_a_terminating_namespace_refuses_is_no_failure_to_tell_of() {
+        for (cause, is_told) in [("NamespaceTerminating", false), ("FieldValueForbidden", true)] {
+            let (asked, heard) = tokio::sync::mpsc::channel(8);
+            let service = tower::service_fn(move |_: Request<Body>| {
+                asked.try_send(()).expect("few requests");
+                let status = json!({"kind": "Status", "code": 403, "details": {"causes": [{"reason": cause}]}});
+                std::future::ready(Response::builder().status(403).body(Body::from(status.to_string().into_bytes())))
+            });
+            let metadata = ObjectMeta { name: Some("db".into()), ..ObjectMeta::default() };
+            let writer = Writer {
+                client: Client::new(service, "default"),
+                reign: Reign::without_end(),
+                kinds: Kinds::default(),
+                subject: Some(Subject::of::<StatefulSet>("statefulset-controller", &metadata)),
+            };
+            let pod = json!({"apiVersion": "v1", "kind": "Pod", "metadata": {"name": "db-0", "namespace": "a"}});
+            let (made, result) = execute(&writer, &[Write::Create(pod)]).await;
+            assert!(result.is_err(), "it is tried again: the namespace may be a new one by then");
+            assert_eq!((heard.len(), made.failure.is_some()), (1 + usize::from(is_told), is_told), "{cause}");
+        }
     }
 
     #[tokio::test]
