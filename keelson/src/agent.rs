@@ -9,6 +9,8 @@ use clap::Args;
 use jiff::SignedDuration;
 use tokio_util::sync::CancellationToken;
 
+use crate::kubeconfig::{self, Program};
+
 const KUBELETS: &str = "/var/lib/kubelet";
 
 /// Pods that wait for the proxy to hear of them; more wait to tell.
@@ -197,7 +199,7 @@ pub(crate) fn purge(data_dir: &Path) -> Result<()> {
 
 /// Runs the node until `shutdown`.
 pub(crate) async fn run(args: AgentArgs, shutdown: CancellationToken) -> Result<()> {
-    let client = crate::kubeconfig::multiplexed(&args.kubeconfig).await?;
+    let client = kubeconfig::multiplexed(&args.kubeconfig, Program::Agent).await?;
     let runtime = runtime(&args)?;
     if let (Runtime::Cri { socket, .. }, Some(images)) = (&runtime, &args.images_dir) {
         crate::image::import_waiting(socket, images, &shutdown).await?;
@@ -250,7 +252,7 @@ pub(crate) async fn run(args: AgentArgs, shutdown: CancellationToken) -> Result<
         ..proxy_node::Config::default()
     };
     let client = match &args.proxy_kubeconfig {
-        Some(path) => crate::kubeconfig::multiplexed(path).await?,
+        Some(path) => kubeconfig::multiplexed(path, Program::Proxy).await?,
         None => client,
     };
     let proxy = proxy_node::run(client, proxy, starts, shutdown.clone());

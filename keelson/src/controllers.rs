@@ -9,6 +9,7 @@ use clap::Args;
 use controllers_server::{Authority, Config, PodNetwork};
 use tokio_util::sync::CancellationToken;
 
+use crate::kubeconfig::{self, Program};
 use crate::server::read;
 
 /// Arguments of `keelson controllers`.
@@ -75,6 +76,6 @@ impl Settings {
 /// Runs them until `shutdown`, whenever this process leads.
 pub(crate) async fn run(args: ControllersArgs, shutdown: CancellationToken) -> Result<()> {
     let config = args.settings.config(read(&args.root_ca_file)?)?;
-    let client = crate::kubeconfig::client(&args.kubeconfig).await?;
+    let client = kubeconfig::client(&args.kubeconfig, Program::Controllers).await?;
     controllers_server::run(client, config, shutdown).await.context("controllers")
 }

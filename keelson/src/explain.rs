@@ -14,6 +14,7 @@ use scheduler_core::state::{State, place};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
+use crate::kubeconfig::{self, Program};
 use crate::questions::{self, Answer};
 
 /// Nodes that are shown of each kind, unless all are asked for.
@@ -67,7 +68,7 @@ impl Question {
 pub(crate) async fn run(command: ExplainCommand) -> Result<()> {
     let ExplainCommand::Pod(args) = command;
     let (namespace, name) = args.pod.split_once('/').unwrap_or(("default", &args.pod));
-    let client = crate::kubeconfig::client(&args.kubeconfig).await?;
+    let client = kubeconfig::client(&args.kubeconfig, Program::Other).await?;
     let request = http::Request::get(format!("/api/v1/namespaces/{namespace}/pods/{name}")).body(Vec::new());
     let pod = match client.request(request.with_context(|| format!("{:?} is no pod's name", args.pod))?).await {
         Err(kube::Error::Api(status)) if status.code == 404 => bail!("there is no pod {namespace}/{name}"),

@@ -7,6 +7,8 @@ use anyhow::Result;
 use clap::Args;
 use tokio_util::sync::CancellationToken;
 
+use crate::kubeconfig::{self, Program};
+
 /// Arguments of `keelson ingress`.
 #[derive(Debug, Clone, Args)]
 pub(crate) struct IngressArgs {
@@ -26,7 +28,7 @@ pub(crate) struct IngressArgs {
 
 /// Serves until `shutdown`.
 pub(crate) async fn run(args: IngressArgs, shutdown: CancellationToken) -> Result<()> {
-    let client = crate::kubeconfig::client(&args.kubeconfig).await?;
+    let client = kubeconfig::client(&args.kubeconfig, Program::Other).await?;
     let config = proxy_node::ingress::Config { http: args.http, https: args.https, addresses: args.address };
     proxy_node::ingress::run(client, config, shutdown).await;
     Ok(())

@@ -18,6 +18,7 @@ use kube::Client;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
+use crate::kubeconfig::{self, Program};
 use crate::up::cluster::{self, Layout};
 use crate::up::networks::{NetworkArgs, Networks};
 use crate::up::node_args::NodeArgs;
@@ -184,7 +185,7 @@ async fn foreground(layout: &Layout, args: &JoinArgs) -> Result<()> {
     identity::ensure(layout, &own, proof).await?;
     // Only now: who fails before has joined nothing.
     std::fs::write(file(layout), serde_json::to_vec_pretty(&joined)?).context("remembering what was joined")?;
-    let client = crate::kubeconfig::client(&layout.pki().join("node.kubeconfig")).await?;
+    let client = kubeconfig::client(&layout.pki().join("node.kubeconfig"), Program::Other).await?;
     let pod_networks = pod_networks(&client, &joined.node).await?;
     println!("node {} of {}, with pods in {}", joined.node, joined.server, pod_networks.join(" and "));
     let node = plan::Node {

@@ -4,6 +4,8 @@ use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
+use http::HeaderValue;
+use http::header::USER_AGENT;
 use hyper_rustls::{FixedServerNameResolver, HttpsConnector, HttpsConnectorBuilder};
 use hyper_util::client::legacy;
 use hyper_util::rt::{TokioExecutor, TokioTimer};
@@ -21,15 +23,45 @@ const PING_WITHIN: Duration = Duration::from_secs(10);
 const STREAM_WINDOW: u32 = 1 << 20;
 const CONNECTION_WINDOW: u32 = 64 * STREAM_WINDOW;
 
+/// Who asks. The API takes a user agent up to its slash for the manager of the fields that he writes, and tools know those of Kubernetes'
+/// programs by name: Argo CD, for one, is told to ignore the replicas that `kube-controller-manager` has set.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum Program {
+    Controllers,
+    Scheduler,
+    Agent,
+    Proxy,
+    /// What has no namesake in Kubernetes.
+    Other,
+}
+
+impl Program {
+    pub(crate) fn user_agent(self) -> HeaderValue {
+        HeaderValue::from_static(match self {
+            Self::Controllers => "kube-controller-manager/keelson",
+            Self::Scheduler => "kube-scheduler/keelson",
+            Self::Agent => "kubelet/keelson",
+            Self::Proxy => "kube-proxy/keelson",
+            Self::Other => "keelson",
+        })
+    }
+
+    /// The same settings, for its requests.
+    pub(crate) fn asking_by(self, mut config: kube::Config) -> kube::Config {
+        config.headers.push((USER_AGENT, self.user_agent()));
+        config
+    }
+}
+
 /// A client for the current context of a file, with a connection for each request that is under way.
-pub(crate) async fn client(path: &Path) -> Result<kube::Client> {
-    over_http1(&read(path).await?).with_context(|| format!("a client by {}", path.display()))
+pub(crate) async fn client(path: &Path, program: Program) -> Result<kube::Client> {
+    over_http1(&program.asking_by(read(path).await?)).with_context(|| format!("a client by {}", path.display()))
 }
 
 /// The same with one connection for all requests, which is given up soon when the other end falls silent. For a node: a hundred pods
 /// that start would leave a hundred connections, and a heartbeat sent to a machine that has lost its power would wait for ever.
-pub(crate) async fn multiplexed(path: &Path) -> Result<kube::Client> {
-    over_http2(&read(path).await?).with_context(|| format!("a client by {}", path.display()))
+pub(crate) async fn multiplexed(path: &Path, program: Program) -> Result<kube::Client> {
+    over_http2(&program.asking_by(read(path).await?)).with_context(|| format!("a client by {}", path.display()))
 }
 
 async fn read(path: &Path) -> Result<kube::Config> {

@@ -9,6 +9,8 @@ use controllers_server::elect::{self, LeaseName, Timing};
 use scheduler_server::{Config, LeaderElection, Metrics, Settings};
 use tokio_util::sync::CancellationToken;
 
+use crate::kubeconfig::{self, Program};
+
 /// kube-scheduler's port.
 const METRICS_ADDRESS: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 10259);
 
@@ -86,10 +88,11 @@ impl SchedulerArgs {
 pub(crate) async fn run(args: SchedulerArgs, shutdown: CancellationToken) -> Result<()> {
     let Settings { config, leader_election: election, kubeconfig } = args.settings()?;
     let client = match args.kubeconfig.or(kubeconfig.map(PathBuf::from)) {
-        Some(path) => crate::kubeconfig::client(&path).await?,
-        None => kube::Config::incluster()
-            .context("outside a pod, give --kubeconfig, or clientConnection.kubeconfig in the file")?
-            .try_into()?,
+        Some(path) => kubeconfig::client(&path, Program::Scheduler).await?,
+        None => {
+            let hint = "outside a pod, give --kubeconfig, or clientConnection.kubeconfig in the file";
+            Program::Scheduler.asking_by(kube::Config::incluster().context(hint)?).try_into()?
+        }
     };
     let metrics = Metrics::default();
     let served = serve(args.metrics_address, metrics.clone(), shutdown.clone());

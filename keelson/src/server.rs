@@ -22,7 +22,9 @@ use clap::Args;
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 
+use crate::kubeconfig::Program;
 use crate::questions;
+
 /// Arguments of `keelson server`.
 #[derive(Debug, Clone, Args)]
 pub(crate) struct ServerArgs {
@@ -291,9 +293,9 @@ async fn serve(args: ServerArgs, store: StoreConfig, shutdown: CancellationToken
     tracing::info!(address = %apiserver.address(), "serving the API");
     if !args.api_only {
         let config = args.controllers.config(root_ca)?;
-        let controllers = apiserver.client("system:kube-controller-manager");
+        let controllers = apiserver.client("system:kube-controller-manager", Program::Controllers.user_agent());
         let controllers = controllers_server::run(controllers, config, shutdown.clone());
-        let scheduler = apiserver.client("system:kube-scheduler");
+        let scheduler = apiserver.client("system:kube-scheduler", Program::Scheduler.user_agent());
         let (config, metrics) = Default::default();
         let (wanted, forks) = mpsc::channel(1);
         tokio::spawn(questions::serve(asked, wanted));

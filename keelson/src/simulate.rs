@@ -15,6 +15,7 @@ use scheduler_server::objects;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
+use crate::kubeconfig::{self, Program};
 use crate::questions::{self, Answer};
 
 /// Pods that one object may stand for.
@@ -175,7 +176,7 @@ pub(crate) async fn run(args: SimulateArgs) -> Result<()> {
     let like = args.like.as_deref().map(one).transpose()?;
     let question = Question { objects: documents(&args.filename)?, like, nodes: args.nodes };
     let client = match &args.kubeconfig {
-        Some(path) => Some(crate::kubeconfig::client(path).await?),
+        Some(path) => Some(kubeconfig::client(path, Program::Other).await?),
         None => None,
     };
     let answer = questions::Question::Simulate(question).ask(client.as_ref(), args.config.as_deref()).await?;

@@ -4,7 +4,8 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use ::http::{Request, Response};
+use ::http::header::USER_AGENT;
+use ::http::{HeaderValue, Request, Response};
 use api::status::Status;
 use apiserver_core::user::{MASTERS, User};
 use futures::future::BoxFuture;
@@ -187,13 +188,14 @@ impl Apiserver {
         self.app.address
     }
 
-    /// A client within the process: no socket, no TLS, the same handlers. Requests act as `user`. Watches don't tell who owns
-    /// which field.
-    pub fn client(&self, user: &str) -> kube::Client {
+    /// A client within the process: no socket, no TLS, the same handlers. Requests act as `user`, and are of the user agent
+    /// `agent` unless they name one: that manages the fields which they write. Watches don't tell who owns which field.
+    pub fn client(&self, user: &str, agent: HeaderValue) -> kube::Client {
         let app = self.app.clone();
         let user = User::authenticated(user, [MASTERS.to_owned()]);
         let service = tower::service_fn(move |mut request: Request<kube::client::Body>| {
             request.extensions_mut().insert(Near);
+            request.headers_mut().entry(USER_AGENT).or_insert_with(|| agent.clone());
             let (app, user) = (app.clone(), user.clone());
             async move { Ok::<Response<http::Body>, BoxError>(http::answer(app, Some(user), request).await) }
         });

@@ -21,6 +21,7 @@ use serde_json::{Value, json};
 use sha2::{Digest as _, Sha256};
 
 use super::{ASK_EVERY, READY_MAX};
+use crate::kubeconfig::{self, Program};
 use crate::pki::{self, Pair};
 use crate::up::cluster::Layout;
 
@@ -195,12 +196,12 @@ pub(super) async fn ensure(layout: &Layout, node: &Node<'_>, proof: Option<(&str
                 (None, Some((token, _))) => by_token(&dir, node.server, &ca, token)?,
                 (None, None) => bail!("--token is needed: `keelson token` shows one"),
             };
-            let client = crate::kubeconfig::client(&by).await?;
+            let client = kubeconfig::client(&by, Program::Agent).await?;
             sign(&client, Wanted { signer, user: name, group, hosts: Vec::new() }, pair).await?;
             pki::write_private(kubeconfig, &pki::kubeconfig(node.server, &ca, name, pair)?)?;
         }
     }
-    let client = crate::kubeconfig::client(&own.1).await?;
+    let client = kubeconfig::client(&own.1, Program::Agent).await?;
     announce(&client, node).await?;
     if is_due(&serving) {
         let hosts = vec![SanType::IpAddress(node.address), SanType::DnsName(node.name.try_into()?)];

@@ -10,6 +10,7 @@ use serde_json::{Value, json};
 use super::READY_MAX;
 use super::cluster::Layout;
 use super::networks::Networks;
+use crate::kubeconfig::{self, Program};
 
 const ASK_EVERY: Duration = Duration::from_millis(20);
 
@@ -56,7 +57,7 @@ pub(crate) fn is_ready(node: &Value) -> bool {
 
 /// A client with the administrator's kubeconfig.
 pub(crate) async fn client(layout: &Layout) -> Result<Client> {
-    crate::kubeconfig::client(&layout.kubeconfig()).await
+    kubeconfig::client(&layout.kubeconfig(), Program::Other).await
 }
 
 /// Makes the class of claims that name none: folders on the disk of the node that their first pod goes to.

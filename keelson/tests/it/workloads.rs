@@ -116,6 +116,17 @@ fn a_daemon_is_on_every_node_that_fits_as_soon_as_it_does() {
     user.until(&places, "hollow-1 hollow-2");
 }
 
+#[test]
+fn fields_are_managed_under_the_names_of_kubernetes_programs() {
+    let user = Unprivileged::with_nodes(1);
+    user.kubectl(&["create", "deployment", "web", "--image=web:1"]);
+    user.kubectl(&["run", "waiting", "--image=web:1", r#"--overrides={"spec": {"nodeSelector": {"disk": "none"}}}"#]);
+    let managers = "-o=jsonpath={.items[*].metadata.managedFields[*].manager}";
+    user.until(&["get", "pods", "-l=app=web", "--show-managed-fields", managers], "kube-controller-manager kubelet");
+    let of_status = r#"-o=jsonpath={.metadata.managedFields[?(@.subresource=="status")].manager}"#;
+    user.until(&["get", "pod", "waiting", "--show-managed-fields", of_status], "kube-scheduler");
+}
+
 /// Pods that end by themselves; `more` are fields of the Job.
 fn job(name: &str, more: &str) -> String {
     format!(

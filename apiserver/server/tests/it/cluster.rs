@@ -255,7 +255,7 @@ impl Cluster {
     pub(crate) fn client(&self) -> kube::Client {
         // kube's client spawns its buffer on the runtime it is made in.
         let _guard = self.runtime.enter();
-        self.apiserver.as_ref().expect("running").client("test")
+        self.apiserver.as_ref().expect("running").client("test", http::HeaderValue::from_static("test"))
     }
 }
 
