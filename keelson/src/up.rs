@@ -48,7 +48,7 @@ pub(crate) struct UpArgs {
     networks: NetworkArgs,
     #[command(flatten)]
     node: NodeArgs,
-    /// Another flag of `keelson server`, as `audit-log-path=FILE`; may be given several times
+    /// Another flag of `keelson server`, as `max-requests-inflight=800`; may be given several times
     #[arg(long, value_name = "FLAG=VALUE")]
     server_arg: Vec<String>,
     /// Return once the cluster is ready and leave it running

@@ -117,7 +117,7 @@ fn open_log(path: &Path) -> Result<std::fs::File> {
     OpenOptions::new().create(true).append(true).open(path).with_context(|| format!("opening {}", path.display()))
 }
 
-/// The last line of a log, where a program that can't go on says why.
+/// Why a program couldn't go on, by the end of its log.
 fn last_words(log: &Path) -> String {
     let read = || -> std::io::Result<Vec<u8>> {
         let mut file = std::fs::File::open(log)?;
@@ -128,8 +128,17 @@ fn last_words(log: &Path) -> String {
         Ok(bytes)
     };
     // Without its log there is still its status.
-    let text = String::from_utf8_lossy(&read().unwrap_or_default()).into_owned();
-    text.lines().rev().find(|line| !line.trim().is_empty()).unwrap_or("it said nothing").trim().to_owned()
+    reason(&String::from_utf8_lossy(&read().unwrap_or_default()))
+}
+
+/// The last line; but what is wrong with a flag stands in a paragraph above the usage.
+fn reason(log: &str) -> String {
+    let last = log.lines().map(str::trim).rfind(|line| !line.is_empty()).unwrap_or("it said nothing");
+    let error = log.rfind("error: ").filter(|_| last == "For more information, try '--help'.");
+    match error.and_then(|at| log[at..].split("\n\n").next()) {
+        Some(paragraph) => Vec::from_iter(paragraph.split_whitespace()).join(" "),
+        None => last.to_owned(),
+    }
 }
 
 /// Asks a child to end, then makes it.
@@ -155,4 +164,18 @@ pub(crate) fn become_supervised(parent: i32, command: &[String]) -> Result<()> {
     let (program, arguments) = command.split_first().context("no program to run")?;
     let error = std::process::Command::new(program).args(arguments).exec();
     Err(error).with_context(|| format!("running {program}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn of_a_flag_that_is_refused_the_fault_is_told_and_not_the_hint() {
+        let flag = clap::Arg::new("policy").long("policy").required(true);
+        let refusal = clap::Command::new("server").arg(flag).try_get_matches_from(["server"]).expect_err("it lacks");
+        let fault = "error: the following required arguments were not provided: --policy <policy>";
+        assert_eq!(reason(&format!("error: of the start before\n{refusal}")), fault);
+        assert_eq!(reason(&format!("{refusal}keelson: the disk is full\n\n")), "keelson: the disk is full");
+    }
 }
