@@ -152,7 +152,7 @@ pub(crate) async fn empty_namespace(
         Ok((left, undiscovered)) => {
             let (made, result) = execute(&writer, &namespace::empty(namespace, &left, &undiscovered, now)).await;
             if let Err(error) = &result {
-                let told = namespace::refused(namespace, &left, &undiscovered, &error.for_people(), now);
+                let told = namespace::refused(namespace, &left, &undiscovered, &error.to_string(), now);
                 // The first error is the one to tell; both are tried again.
                 let _ = execute(&writer, told.as_slice()).await;
             }

@@ -90,7 +90,7 @@ pub(crate) async fn keep(
     for some in wanted.chunks(METRICS_AT_ONCE) {
         let asked = some.iter().map(async |metric| {
             let path = path(&writer.kinds, metric, &namespace, selector)?;
-            items(&writer, &path).await.map_err(|error| error.for_people())
+            items(&writer, &path).await.map_err(|error| error.to_string())
         });
         metrics.extend(futures::future::join_all(asked).await);
     }
@@ -101,7 +101,7 @@ pub(crate) async fn keep(
     let (scaling, rest) = writes.split_at(usize::from(matches!(writes.first(), Some(Write::PatchScale(..)))));
     let (_, scaled) = execute(&writer, scaling).await;
     let instead = scaled.as_ref().err().map(|error| {
-        autoscaler::not_rescaled(&observed, memories.decisions.lock().entry(uid).or_default(), &error.for_people())
+        autoscaler::not_rescaled(&observed, memories.decisions.lock().entry(uid).or_default(), &error.to_string())
     });
     let (made, result) = execute(&writer, instead.as_ref().map_or(rest, Option::as_slice)).await;
     Worked { key, made, result: scaled.and(result), again: u64::try_from(EVERY * 1000).ok() }

@@ -29,7 +29,7 @@ pub(crate) async fn keep(
                 continue;
             }
             Ok(None) => (format!("found no scale of {} {:?}", owner.kind, owner.name), Ok(())),
-            Err(error) => (error.for_people(), Err(error)),
+            Err(error) => (error.to_string(), Err(error)),
         };
         let (made, result) = execute(&writer, disruption::fail(&seen, &why).as_slice()).await;
         return Worked { key, made, result: failure.and(result), again: Some(NO_SCALE_PAUSE_MS) };

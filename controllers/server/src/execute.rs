@@ -24,7 +24,7 @@ pub(crate) enum ExecuteError {
     Unavailable(String),
     #[error("{0}")]
     Request(#[from] http::Error),
-    #[error("{0}")]
+    #[error("{}", in_brief(.0))]
     Api(#[from] Box<kube::Error>),
     #[error("its controller panicked")]
     Panicked,
@@ -32,17 +32,15 @@ pub(crate) enum ExecuteError {
     Deposed,
     #[error("the object isn't there any more as it was shown, or is being deleted")]
     Outdated,
-    #[error("node {0:?} was asked for the volume's folder: {1}")]
+    #[error("node {:?} was asked for the volume's folder: {}", .0, in_brief(.1))]
     Folder(String, #[source] Box<kube::Error>),
 }
 
-impl ExecuteError {
-    /// What the API said, without how it said it.
-    pub(crate) fn for_people(&self) -> String {
-        match self {
-            Self::Api(error) if let kube::Error::Api(status) = &**error => status.message.clone(),
-            other => other.to_string(),
-        }
+/// What the API said, without how it said it: errors end up in conditions and events, and kube's has the whole Status as Rust shows it.
+fn in_brief(error: &kube::Error) -> String {
+    match error {
+        kube::Error::Api(status) => status.message.clone(),
+        other => other.to_string(),
     }
 }
 
@@ -81,7 +79,7 @@ impl Made {
         if let Write::Create(object) = write
             && object["kind"] == "Pod"
         {
-            self.failure = Some(report::why(object, &error.for_people()));
+            self.failure = Some(report::why(object, &error.to_string()));
         }
     }
 }
@@ -466,7 +464,7 @@ mod tests {
         );
         let groups = [vec![end("kept"), end("behind"), done], vec![end("other")]];
         let (_, result) = execute(&writer, &controllers_core::write::apart(groups)).await;
-        assert!(result.is_err_and(|error| has_code(&error, 403)));
+        assert!(result.is_err_and(|error| has_code(&error, 403) && error.to_string() == "no"));
         assert_eq!(*asked.lock().expect("a lock"), ["kept", "other"]);
     }
 }

@@ -158,7 +158,7 @@ impl Kinds {
         for service in list["items"].as_array().into_iter().flatten() {
             match self.discover(client, service).await {
                 Ok(found) => all.extend(found),
-                Err(error) => failures.push(format!("{}: {}", text(service, "/metadata/name"), error.for_people())),
+                Err(error) => failures.push(format!("{}: {error}", text(service, "/metadata/name"))),
             }
         }
         Ok((all, failures))

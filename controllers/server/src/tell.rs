@@ -16,7 +16,7 @@ const TOLD_MAX: usize = 25;
 /// What is to be told of a write that was made, or failed.
 pub(crate) fn event(writer: &Writer, write: &Write, made: &Made, error: Option<&ExecuteError>) -> Option<Value> {
     let subject = writer.subject.as_ref()?;
-    let error = error.map(ExecuteError::for_people);
+    let error = error.map(ExecuteError::to_string);
     let name = match write {
         Write::Create(object) => match text(object, "/metadata/name") {
             "" => made.created.last().map_or("", String::as_str),

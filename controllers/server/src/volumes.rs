@@ -83,8 +83,8 @@ async fn carry_out(
     tell: impl FnOnce(&str) -> Write,
 ) -> (Made, Result<(), ExecuteError>) {
     let (made, result) = execute(writer, writes).await;
-    if let Err(error @ ExecuteError::Folder(_, why)) = &result {
-        let told = execute(writer, &[tell(&format!("{error}: {why}"))]).await;
+    if let Err(error @ ExecuteError::Folder(..)) = &result {
+        let told = execute(writer, &[tell(&error.to_string())]).await;
         if let Err(error) = told.1 {
             tracing::warn!(%error, "an event about a volume was not written");
         }

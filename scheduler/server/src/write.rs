@@ -22,8 +22,13 @@ pub(crate) type Outcome = Result<Option<u64>, BindFailure>;
 pub(crate) enum WriteError {
     #[error("{0}")]
     Request(#[from] http::Error),
-    #[error("{0}")]
+    #[error("{}", in_brief(.0))]
     Api(#[from] Box<kube::Error>),
+}
+
+/// What the API said, without how it said it: pods are told of it.
+fn in_brief(error: &kube::Error) -> String {
+    if let kube::Error::Api(status) = error { status.message.clone() } else { error.to_string() }
 }
 
 impl WriteError {
