@@ -24,6 +24,9 @@ use crate::write::{Write, json};
 
 /// The label that names the revision, of pods and of revisions.
 const HASH: &str = "controller-revision-hash";
+/// Where the API counts a set's templates, and the label that tells a pod which of them it is of.
+const TEMPLATES: &str = "deprecated.daemonset.template.generation";
+const TEMPLATE: &str = "pod-template-generation";
 /// Seconds that a pod which ended stays, so that one that can't run isn't made over and over.
 const ENDED_STAYS: i64 = 10;
 
@@ -185,6 +188,9 @@ impl<'a> Work<'a> {
     fn pod(&self, node: &str) -> Value {
         let mut pod = pods::from_template::<DaemonSet>(&self.observed.set.metadata, Some(&self.spec.template));
         pod["metadata"]["labels"][HASH] = self.hash.into();
+        if let Some(count) = self.observed.set.metadata.annotations.as_ref().and_then(|all| all.get(TEMPLATES)) {
+            pod["metadata"]["labels"][TEMPLATE] = count.as_str().into();
+        }
         let names = json!({"key": "metadata.name", "operator": "In", "values": [node]});
         pod["spec"]["affinity"]["nodeAffinity"]["requiredDuringSchedulingIgnoredDuringExecution"] =
             json!({"nodeSelectorTerms": [{"matchFields": [names]}]});

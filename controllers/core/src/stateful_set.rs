@@ -242,9 +242,7 @@ impl<'a> Work<'a> {
         let template = history::template(revision).unwrap_or_else(|| self.spec.template.clone());
         let mut pod = pods::from_template::<StatefulSet>(&set.metadata, Some(&template));
         let name = format!("{}-{ordinal}", set.metadata.name.as_deref().unwrap_or(""));
-        if let Some(metadata) = pod["metadata"].as_object_mut() {
-            metadata.remove("generateName");
-        }
+        // Its `generateName` stays and makes no name: meshes and monitors find a pod's workload by it.
         pod["metadata"]["name"] = name.as_str().into();
         pod["metadata"]["labels"][POD_NAME] = name.as_str().into();
         pod["metadata"]["labels"][POD_INDEX] = ordinal.to_string().into();

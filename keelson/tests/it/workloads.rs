@@ -109,6 +109,7 @@ fn a_daemon_is_on_every_node_that_fits_as_soon_as_it_does() {
     user.kubectl(&["label", "node", "hollow-0", "hollow-2", "disk=ssd"]);
     user.until(&places, "hollow-0 hollow-2");
     user.kubectl(&["rollout", "status", "daemonset/collector", "--timeout=60s"]);
+    user.until(&["get", "pods", "-o", "jsonpath={.items[*].metadata.labels.pod-template-generation}"], "1 1");
     // One that is cordoned keeps what every node has.
     user.kubectl(&["cordon", "hollow-2"]);
     user.kubectl(&["label", "node", "hollow-0", "disk-"]);

@@ -150,7 +150,7 @@ fn pods_come_in_order_and_go_in_reverse() {
     let pod = tree(&*world.pods[1]);
     let labels = json!({"app": "db", POD_NAME: "db-1", POD_INDEX: "1", REVISION: name(&world.revisions[0].metadata)});
     assert_eq!((&pod["metadata"]["labels"], &pod["spec"]["hostname"]), (&labels, &json!("db-1")));
-    assert_eq!(pod["spec"]["subdomain"], "dbs");
+    assert_eq!([&pod["spec"]["subdomain"], &pod["metadata"]["generateName"]], ["dbs", "db-"]);
     world.change(&json!({"replicas": 1}));
     assert_eq!(world.run(), ["-db-2", "-db-1"]);
     let status = world.set.status.clone().expect("a status");
