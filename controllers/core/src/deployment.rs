@@ -22,11 +22,14 @@ use crate::write::{Propagation, Target, Write, json};
 
 /// Where a ReplicaSet says which revision of its Deployment it is.
 pub const REVISION: &str = "deployment.kubernetes.io/revision";
+/// Which revisions it was before, the oldest first; and the bytes of that.
+const HISTORY: &str = "deployment.kubernetes.io/revision-history";
+const HISTORY_BYTES_MAX: usize = 2000;
 const DESIRED: &str = "deployment.kubernetes.io/desired-replicas";
 const MAX: &str = "deployment.kubernetes.io/max-replicas";
 const HASH: &str = "pod-template-hash";
 /// Annotations that describe the Deployment alone and aren't copied.
-const NOT_COPIED: [&str; 4] = ["kubectl.kubernetes.io/last-applied-configuration", REVISION, DESIRED, MAX];
+const NOT_COPIED: [&str; 5] = ["kubectl.kubernetes.io/last-applied-configuration", REVISION, HISTORY, DESIRED, MAX];
 
 /// What the controller sees of a Deployment.
 #[derive(Debug, Clone)]
@@ -254,6 +257,9 @@ fn keep_current(deployment: &Deployment, set: &ReplicaSet, newest: i64) -> Vec<W
     let now = if own < newest { newest.saturating_add(1) } else { own.max(1) };
     let mut annotations = copied(deployment);
     annotations.insert(REVISION.into(), now.to_string().into());
+    if 0 < own && own < now {
+        annotations.insert(HISTORY.into(), history(has.and_then(|has| has.get(HISTORY)), own).into());
+    }
     annotations.retain(|key, value| has.and_then(|has| has.get(key)).map(String::as_str) != value.as_str());
     let min_ready = deployment.spec.as_ref().and_then(|s| s.min_ready_seconds).unwrap_or(0);
     let mut writes = Vec::new();
@@ -263,6 +269,16 @@ fn keep_current(deployment: &Deployment, set: &ReplicaSet, newest: i64) -> Vec<W
     }
     writes.extend(annotate(deployment, now));
     writes
+}
+
+/// A set's earlier revisions and one more; the oldest make room.
+fn history(earlier: Option<&String>, revision: i64) -> String {
+    let all = earlier.map_or_else(|| revision.to_string(), |earlier| format!("{earlier},{revision}"));
+    let mut kept = all.as_str();
+    while kept.len() > HISTORY_BYTES_MAX {
+        kept = kept.split_once(',').map_or("", |(_, later)| later);
+    }
+    kept.to_owned()
 }
 
 fn step(set: &Arc<ReplicaSet>) -> Step {

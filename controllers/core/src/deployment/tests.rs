@@ -209,6 +209,13 @@ fn an_undo_reuses_the_old_set_under_a_new_revision() {
     let steps = world.run("");
     assert_eq!(steps.last(), Some(&vec![4, 0]), "{steps:?}");
     assert_eq!(revision(world.deployment.metadata.annotations.as_ref()), 3);
+    assert_eq!(json(&*world.sets[0])["metadata"]["annotations"][HISTORY], "1");
+}
+
+#[test]
+fn a_set_forgets_the_oldest_revisions_that_it_was() {
+    let all = (1..=1000).fold(None, |earlier, revision| Some(history(earlier.as_ref(), revision))).expect("some");
+    assert!(all.starts_with("501,502,") && all.ends_with(",999,1000"), "{all}");
 }
 
 #[test]
