@@ -35,7 +35,7 @@ pub(super) fn write(observed: &Observed, sets: &[Arc<ReplicaSet>], new: Option<&
     let mut status =
         json!({"observedGeneration": deployment.metadata.generation, "terminatingReplicas": count(sets, terminating)});
     let updated = new.map_or(0, |set| made(set));
-    let unavailable = (count(sets, replicas) - avail).max(0).max(wanted - avail);
+    let unavailable = (count(sets, replicas) - avail).max(0);
     for (field, value) in [
         ("replicas", total),
         ("updatedReplicas", updated),

@@ -344,6 +344,14 @@ fn recreate_is_available_only_with_all_its_pods() {
 }
 
 #[test]
+fn pods_that_no_set_asks_for_are_not_unavailable() {
+    let mut world = World::new(deployment(json!({"paused": true})));
+    world.look();
+    assert_eq!(existing_reason(&world, "Available"), "MinimumReplicasUnavailable");
+    assert_eq!(json(&*world.deployment)["status"].get("unavailableReplicas"), None);
+}
+
+#[test]
 fn a_paused_deployment_is_scaled_whatever_its_template_says() {
     let mut world = World::running(json!({}));
     world.change(&json!({"spec": {"paused": true}}));
