@@ -117,12 +117,12 @@ pub fn reconcile(observed: &Observed) -> Vec<Write> {
     let (own, mut writes) = claim::<Deployment, ReplicaSet>(&deployment.metadata, observed.sets.iter(), selects);
     let mut own: Vec<Arc<ReplicaSet>> = own.into_iter().cloned().collect();
     own.sort_by_key(|set| (set.metadata.creation_timestamp.as_ref().map(|t| t.0), set.metadata.name.clone()));
-    if is_deleting(&deployment.metadata) {
-        writes.extend(status::write(observed, &own, None));
-        return writes;
-    }
     let hash = template_hash(deployment);
     let new = own.iter().position(|set| is_current(deployment, set, &hash));
+    if is_deleting(&deployment.metadata) {
+        writes.extend(status::write(observed, &own, new.map(|index| &own[index])));
+        return writes;
+    }
     let newest = own.iter().map(|set| revision(set.metadata.annotations.as_ref())).max().unwrap_or(0);
     let paused = spec.paused == Some(true);
     // Of a new size and a new template the size comes first, or all pods that are added would be untried ones.

@@ -344,6 +344,14 @@ fn recreate_is_available_only_with_all_its_pods() {
 }
 
 #[test]
+fn one_that_is_being_deleted_begins_no_rollout() {
+    let mut world = World::running(json!({}));
+    world.change(&json!({"metadata": {"deletionTimestamp": "2026-01-01T00:00:00Z"}}));
+    world.look();
+    assert_eq!(existing_reason(&world, "Progressing"), "NewReplicaSetAvailable");
+}
+
+#[test]
 fn pods_that_no_set_asks_for_are_not_unavailable() {
     let mut world = World::new(deployment(json!({"paused": true})));
     world.look();
