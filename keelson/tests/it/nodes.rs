@@ -231,6 +231,9 @@ fn a_second_machine_joins_serves_and_may_be_lost() {
     while !places("free").contains(&format!("{near}=")) {
         assert!(std::time::Instant::now() < until_moved, "{}", places("free"));
     }
+    let told =
+        |events: &str| events.contains("Node far status is now") && events.contains("deletion Pod default/free-");
+    cluster.until(&["get", "events"], told);
     // It may run on: there is never a second of it.
     let still = places("one");
     assert!(still.starts_with(only.trim()) && still.split_whitespace().count() == 1, "{still} was {only}");
