@@ -17,6 +17,7 @@ use anyhow::{Context as _, Result, ensure};
 use futures::future::BoxFuture;
 use hdrhistogram::Histogram;
 use http::{Method, StatusCode};
+use terminal::tell;
 use tokio::task::JoinSet;
 
 use connection::{Answer, Connection, Place};
@@ -162,7 +163,7 @@ async fn run_and_print(args: &Args) -> Result<()> {
     }
     let outcome = measured?;
     let name = format!("{:?}", args.workload).to_lowercase();
-    println!(
+    tell(format_args!(
         "{name}, {} clients: {} answers in {:.1} s, {:.0}/s, {:.1} MB/s; p50 {:.2} ms, p99 {:.2} ms, longest {:.1} ms",
         args.clients,
         outcome.times.len(),
@@ -172,7 +173,7 @@ async fn run_and_print(args: &Args) -> Result<()> {
         outcome.milliseconds(0.5),
         outcome.milliseconds(0.99),
         outcome.times.max() as f64 / 1000.0
-    );
+    ));
     if let Some(path) = &args.json {
         let told = serde_json::json!({"workload": name, "clients": args.clients, "answers": outcome.times.len(),
             "seconds": outcome.seconds, "rate": outcome.rate(), "bytes": outcome.bytes,
@@ -198,7 +199,7 @@ async fn measure(place: &Arc<Place>, args: &Args) -> Result<Outcome> {
     }
     let needs_objects = !matches!(args.workload, Workload::Create | Workload::Apply | Workload::Define);
     if needs_objects {
-        println!("making {} objects", args.objects);
+        tell(format_args!("making {} objects", args.objects));
         let ask = |args: &Args, number: u64| objects::create(args, "there", number);
         let limits = (args.objects, Duration::from_secs(3600));
         load(place, &Args { clients: MAKERS, ..args.clone() }, limits, ask)

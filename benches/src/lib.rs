@@ -4,6 +4,8 @@
 //! library (`benches/benches`); [`store`] is for whole stores, ours or etcd's own, [`api`] for
 //! Kubernetes APIs, [`schedule`] for whole clusters, and [`node`] for a node's agent.
 
+#![deny(clippy::print_stdout, clippy::print_stderr, reason = "they panic where `terminal` goes on")]
+
 pub mod api;
 pub mod node;
 pub mod rollout;

@@ -17,6 +17,7 @@ use k8s_openapi::api::core::v1::Pod;
 use kube::Client;
 use kube::api::{Api, DeleteParams, ListParams, PostParams, WatchEvent, WatchParams};
 use serde_json::json;
+use terminal::tell;
 
 use runtime::Runtime;
 
@@ -76,7 +77,7 @@ async fn measure(args: &Args) -> Result<()> {
     let client = Client::try_from(crate::config(&args.kubeconfig).await?)?;
     let pods = Api::<Pod>::default_namespaced(client.clone());
     let measured = async {
-        println!("{} times: a sandbox with a container by the runtime alone, then a pod", args.singly);
+        tell(format_args!("{} times: a sandbox with a container by the runtime alone, then a pod", args.singly));
         let (mut alone, mut singly, mut beyond, mut bound) = (Vec::new(), Vec::new(), Vec::new(), Vec::new());
         for number in 0..args.singly {
             alone.push(runtime.start().await?);
@@ -91,11 +92,11 @@ async fn measure(args: &Args) -> Result<()> {
         clear(&pods).await?;
         let mut fewer = Vec::new();
         for count in FEWER.into_iter().filter(|count| *count < args.pods) {
-            println!("{count} pods at once");
+            tell(format_args!("{count} pods at once"));
             fewer.push((count, start(&pods, args, &format!("bench-{count}"), count).await?.running.as_secs_f64()));
             clear(&pods).await?;
         }
-        println!("{0} by the runtime alone, one after the other; then {0} pods at once", args.pods);
+        tell(format_args!("{0} by the runtime alone, one after the other; then {0} pods at once", args.pods));
         let mut plain_loop = Duration::ZERO;
         for _ in 0..args.pods {
             plain_loop += runtime.start().await?;
@@ -115,17 +116,21 @@ async fn measure(args: &Args) -> Result<()> {
     cleared?;
     let [alone, one, beyond, bound] = singly.map(|mut times| median(&mut times));
     let [loop_alone, together] = many.map(|time| time.as_secs_f64());
-    println!(
+    tell(format_args!(
         "one pod: {one:.0} ms, {beyond:.0} ms beyond its calls of the runtime, {bound:.0} ms of these once it was bound; \
          a bare container takes {alone:.0} ms"
-    );
-    println!(
+    ));
+    tell(format_args!(
         "{} pods at once: {together:.1} s, {:.2} of a plain loop's {loop_alone:.1} s",
         args.pods,
         together / loop_alone
-    );
+    ));
     if let Some((memory, cpu)) = idle {
-        println!("{} running pods: the agent has {memory:.0} MB, and {:.2} % of a core", args.pods, cpu * 100.0);
+        tell(format_args!(
+            "{} running pods: the agent has {memory:.0} MB, and {:.2} % of a core",
+            args.pods,
+            cpu * 100.0
+        ));
     }
     if let Some(path) = &args.json {
         let (memory, cpu) = idle.unzip();

@@ -10,6 +10,7 @@ use futures::future::BoxFuture;
 use http::{Method, Request};
 use kube::Client;
 use serde_json::{Value, json};
+use terminal::tell;
 
 /// How many, and where.
 #[derive(Debug, Clone, clap::Args)]
@@ -80,15 +81,15 @@ async fn roll_out(client: &Client, args: &Args, version: &str) -> Result<()> {
         let (done, took) =
             (list["items"].as_array().into_iter().flatten().map(rolled_out).sum::<u64>(), begun.elapsed());
         if done >= pods {
-            println!(
+            tell(format_args!(
                 "{version}: {pods} pods available after {took:.1?}, {:.0} pods/s",
                 pods as f64 / took.as_secs_f64()
-            );
+            ));
             return Ok(());
         }
         ensure!(took.as_secs() < args.seconds, "only {done} of {pods} pods are available");
         if std::mem::replace(&mut told, took.as_secs()) < took.as_secs() {
-            println!("{told:>4} s  {done} of {pods} pods");
+            tell(format_args!("{told:>4} s  {done} of {pods} pods"));
         }
         tokio::time::sleep(LOOK_EVERY).await;
     }

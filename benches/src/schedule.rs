@@ -18,6 +18,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context as _, Result, ensure};
 use clap::builder::PossibleValuesParser;
 use futures::future::BoxFuture;
+use terminal::tell;
 use tokio::task::JoinSet;
 
 use cluster::Cluster;
@@ -90,7 +91,7 @@ async fn run_and_print(args: &Args) -> Result<()> {
         }
     }
     let outcome = measured?;
-    println!("{outcome}");
+    tell(&outcome);
     if let Some(path) = &args.json {
         std::fs::write(path, format!("{}\n", outcome.json())).with_context(|| path.display().to_string())?;
     }
@@ -100,7 +101,7 @@ async fn run_and_print(args: &Args) -> Result<()> {
 
 async fn measure(cluster: &Arc<Cluster>, args: &Args) -> Result<Outcome> {
     let (workload, deadline) = (args.workload()?, Instant::now() + Duration::from_secs(args.seconds));
-    println!("making {} nodes", args.nodes);
+    tell(format_args!("making {} nodes", args.nodes));
     cluster.begin(workload).await?;
     let nodes = args.nodes;
     let zones = workload.zones;
@@ -111,7 +112,7 @@ async fn measure(cluster: &Arc<Cluster>, args: &Args) -> Result<Outcome> {
     .context("making nodes")?;
     for (kind, count) in workload.initial {
         let count = scaled(*count, nodes);
-        println!("beginning with {count} pods: {kind}");
+        tell(format_args!("beginning with {count} pods: {kind}"));
         let pods = Arc::new(cluster.pods(kind, "initial"));
         let bound = cluster.watch(pods.prefix(), count, Instant::now()).await?;
         create(cluster, args, &pods, count, None).await?;
@@ -124,7 +125,7 @@ async fn measure(cluster: &Arc<Cluster>, args: &Args) -> Result<Outcome> {
     let bound = cluster.watch(pods.prefix(), count, begun).await?;
     let creating = create(cluster, args, &pods, count, Some(begun));
     let watching =
-        bound.wait(deadline, |bound| println!("{:>4} s  {bound} of {count} pods", begun.elapsed().as_secs()));
+        bound.wait(deadline, |bound| tell(format_args!("{:>4} s  {bound} of {count} pods", begun.elapsed().as_secs())));
     let (created, bound) = tokio::select! {
         both = futures::future::join(creating, watching) => both,
         Err(error) = churn(cluster, workload) => return Err(error),

@@ -23,6 +23,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, bail};
 use futures::future::BoxFuture;
+use terminal::tell;
 
 use load::Load;
 pub use outcome::{Outcome, cpu};
@@ -176,7 +177,7 @@ pub async fn measure<T>(args: &Args, look: impl Fn() -> T) -> Result<(Outcome, T
     let load = Arc::new(Load::new(args));
     if args.prepare || args.workload.needs_keys() {
         if !args.quiet {
-            println!("writing {} keys of {} bytes", args.key_space, args.value_size);
+            tell(format_args!("writing {} keys of {} bytes", args.key_space, args.value_size));
         }
         load::prepare(&load, &channels).await.context("writing the keys to work on")?;
         if args.serializable {

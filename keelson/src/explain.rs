@@ -1,7 +1,6 @@
 //! `keelson explain`: why a pod is pending, or why it is where it is.
 
 use std::fmt::Write as _;
-use std::io::Write as _;
 use std::path::PathBuf;
 
 use anyhow::{Context, Result, anyhow, bail};
@@ -76,9 +75,7 @@ pub(crate) async fn run(command: ExplainCommand) -> Result<()> {
     };
     let question = questions::Question::Explain(Question { pod, all: args.all });
     let answer = question.ask(Some(&client), args.config.as_deref()).await?;
-    // A reader that has seen enough, such as head, is no fault.
-    let _ = std::io::stdout().write_all(answer.text.as_bytes());
-    Ok(())
+    Ok(terminal::answer(&answer.text)?)
 }
 
 /// The answer in a sentence, then the nodes.

@@ -10,6 +10,7 @@ use agent_node::image::oci::{self, ImageConfig};
 use agent_node::image::{Architecture, folder, pause};
 use anyhow::{Context, Result, bail};
 use clap::Subcommand;
+use terminal::tell;
 use tokio::process::Command;
 use tokio_util::sync::CancellationToken;
 
@@ -63,7 +64,7 @@ pub(crate) async fn run(command: ImageCommand) -> Result<()> {
         ImageCommand::Demo { file, busybox } => {
             let archive = agent_node::image::demo::image(&busybox)?;
             std::fs::write(&file, archive).with_context(|| format!("writing {}", file.display()))?;
-            println!("wrote {} ({})", file.display(), agent_node::image::demo::REFERENCE);
+            tell(format_args!("wrote {} ({})", file.display(), agent_node::image::demo::REFERENCE));
             Ok(())
         }
         ImageCommand::Build { folder, name, output, env, command } => {
@@ -72,7 +73,7 @@ pub(crate) async fn run(command: ImageCommand) -> Result<()> {
             config.env.extend(env);
             let archive = oci::build(&name, &folder::files(&folder)?, &config)?;
             std::fs::write(&output, archive).with_context(|| format!("writing {}", output.display()))?;
-            println!("wrote {} ({name})", output.display());
+            tell(format_args!("wrote {} ({name})", output.display()));
             Ok(())
         }
         ImageCommand::Import { file, data_dir } => import_file(&file, &up::data_dir(data_dir.as_ref())).await,
@@ -91,14 +92,14 @@ async fn import_file(file: &Path, data_dir: &Path) -> Result<()> {
             );
         }
         import(&socket, file).await?;
-        println!("imported {}", names.join(", "));
+        tell(format_args!("imported {}", names.join(", ")));
         return Ok(());
     }
     let waiting = layout.images();
     std::fs::create_dir_all(&waiting).with_context(|| format!("making {}", waiting.display()))?;
     let name = file.file_name().with_context(|| format!("{} has no file name", file.display()))?;
     std::fs::copy(file, waiting.join(name)).with_context(|| format!("copying {}", file.display()))?;
-    println!("{} will be imported at the next start from {}", names.join(", "), layout.root.display());
+    tell(format_args!("{} will be imported at the next start from {}", names.join(", "), layout.root.display()));
     Ok(())
 }
 

@@ -17,6 +17,7 @@ use clap::Args;
 use kube::Client;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
+use terminal::tell;
 
 use crate::kubeconfig::{self, Program};
 use crate::up::cluster::{self, Layout};
@@ -115,8 +116,7 @@ pub(crate) async fn token(args: TokenArgs) -> Result<()> {
     let flags = networks.flags().into_iter().filter(|flag| !usual.contains(flag));
     let flags: String = flags.map(|(flag, value)| format!(" --{flag} {value}")).collect();
     let server = SocketAddr::new(address, running.port);
-    println!("keelson join https://{server} --token {id}.{secret} --ca-hash {digest}{flags}");
-    Ok(())
+    Ok(terminal::answer(&format!("keelson join https://{server} --token {id}.{secret} --ca-hash {digest}{flags}\n"))?)
 }
 
 /// Lower-case letters and digits.
@@ -172,7 +172,7 @@ fn remember(layout: &Layout, args: &JoinArgs) -> Result<Joined> {
 async fn foreground(layout: &Layout, args: &JoinArgs) -> Result<()> {
     let begun = Instant::now();
     let _lock = state::lock(layout)?;
-    println!("keelson {} with data in {}", env!("CARGO_PKG_VERSION"), layout.root.display());
+    tell(format_args!("keelson {} with data in {}", env!("CARGO_PKG_VERSION"), layout.root.display()));
     let joined = remember(layout, args)?;
     let (Chosen::Containerd { cni_bin_dir }, _) = runtime::choose(RuntimeChoice::Containerd, None)? else {
         bail!("a node needs a runtime for containers");
@@ -187,7 +187,7 @@ async fn foreground(layout: &Layout, args: &JoinArgs) -> Result<()> {
     std::fs::write(file(layout), serde_json::to_vec_pretty(&joined)?).context("remembering what was joined")?;
     let client = kubeconfig::client(&layout.pki().join("node.kubeconfig"), Program::Other).await?;
     let pod_networks = pod_networks(&client, &joined.node).await?;
-    println!("node {} of {}, with pods in {}", joined.node, joined.server, pod_networks.join(" and "));
+    tell(format_args!("node {} of {}, with pods in {}", joined.node, joined.server, pod_networks.join(" and ")));
     let node = plan::Node {
         name: &joined.node,
         addresses: &addresses,

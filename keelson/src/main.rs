@@ -2,6 +2,8 @@
 //!
 //! Run under the name `etcd` it is the store, so that it can stand where etcd stood.
 
+#![deny(clippy::print_stdout, clippy::print_stderr, reason = "they panic where `terminal` goes on")]
+
 mod agent;
 mod controllers;
 mod explain;
@@ -24,12 +26,12 @@ mod store_import;
 mod store_snapshot;
 mod up;
 
-use std::io::Write as _;
 use std::path::PathBuf;
 use std::process::ExitCode;
 
 use anyhow::{Context, Result, bail};
 use clap::{CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
+use terminal::{tell, tell_aside};
 use tokio_util::sync::CancellationToken;
 
 #[global_allocator]
@@ -128,7 +130,7 @@ fn main() -> ExitCode {
     match read(store_args::go_flags(arguments)).and_then(|(cli, words)| run(cli, words)) {
         Ok(code) => code,
         Err(error) => {
-            eprintln!("keelson: {error:#}");
+            tell_aside(format_args!("keelson: {error:#}"));
             ExitCode::FAILURE
         }
     }
@@ -299,9 +301,7 @@ async fn dispatch(command: Command) -> Result<()> {
         Command::Down { data_dir, purge } => down(&up::data_dir(data_dir.as_ref()), purge).await,
         Command::Status { data_dir } => {
             let shown = status::describe(&existing(&up::data_dir(data_dir.as_ref()))?).await?;
-            // A reader that has seen enough, such as head, is no fault.
-            let _ = std::io::stdout().write_all(shown.as_bytes());
-            Ok(())
+            Ok(terminal::answer(&shown)?)
         }
         Command::Store(args) => match args.tool {
             Some(store_args::StoreTool::Snapshot { command }) => store_snapshot::run(command).await,
@@ -356,22 +356,22 @@ fn existing(root: &std::path::Path) -> Result<up::cluster::Layout> {
 async fn down(root: &std::path::Path, purge: bool) -> Result<()> {
     let layout = existing(root)?;
     match up::state::stop(&layout).await? {
-        up::state::Ended::InOrder => println!("stopped"),
+        up::state::Ended::InOrder => tell("stopped"),
         // Containers outlive a cluster that was cut off.
         up::state::Ended::CutOff => match up::end_orphans(&layout) {
             0 => {
                 up::runtime::unmount(&layout);
-                println!("nothing was running");
+                tell("nothing was running");
             }
             n => {
                 up::runtime::tear_down(&layout).await;
-                println!("stopped {n} pods that a cluster which was cut off had left running");
+                tell(format_args!("stopped {n} pods that a cluster which was cut off had left running"));
             }
         },
     }
     if purge {
         up::purge(&layout)?;
-        println!("removed {}", layout.root.display());
+        tell(format_args!("removed {}", layout.root.display()));
     }
     Ok(())
 }

@@ -1,7 +1,6 @@
 //! `keelson simulate`: where pods would go, and how full nodes would be. Nothing is written to the cluster.
 
 use std::collections::BTreeMap;
-use std::io::Write as _;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, bail, ensure};
@@ -183,9 +182,7 @@ pub(crate) async fn run(args: SimulateArgs) -> Result<()> {
     if let Some(path) = &args.svg {
         draw(path, &answer.fill).with_context(|| format!("drawing {}", path.display()))?;
     }
-    // A reader that has seen enough, such as head, is no fault.
-    let _ = std::io::stdout().write_all(answer.text.as_bytes());
-    Ok(())
+    Ok(terminal::answer(&answer.text)?)
 }
 
 fn show(outcome: &Outcome, [cpu, memory]: &Fill) -> String {

@@ -13,6 +13,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, anyhow, bail};
 use clap::Args;
 use store_server::{Import, ImportError, KeyValue};
+use terminal::{tell, tell_aside};
 use tokio_util::sync::CancellationToken;
 
 use crate::store_snapshot::Credentials;
@@ -60,19 +61,24 @@ pub(crate) async fn run(args: &ImportArgs, until: CancellationToken) -> Result<(
     let users = source.users().await;
     let (leases, keys) = leases_and_keys;
     let header = import.finish(&leases, keys)?;
-    println!(
+    tell(format_args!(
         "imported {} keys and {} leases at revision {} to {}",
         header.keys,
         leases.len(),
         header.revision,
         args.to.display()
-    );
+    ));
     match users {
         Ok(names) if names.is_empty() => {}
-        Ok(names) => println!("{names} aren't imported: etcd tells nobody its password hashes. Make them anew."),
-        Err(error) => println!("users and roles aren't imported, nor could they be listed: {error:#}"),
+        Ok(names) => {
+            tell(format_args!("{names} aren't imported: etcd tells nobody its password hashes. Make them anew."))
+        }
+        Err(error) => tell(format_args!("users and roles aren't imported, nor could they be listed: {error:#}")),
     }
-    println!("on each machine: keelson store snapshot restore {} --name NAME --initial-cluster ...", args.to.display());
+    tell(format_args!(
+        "on each machine: keelson store snapshot restore {} --name NAME --initial-cluster ...",
+        args.to.display()
+    ));
     Ok(())
 }
 
@@ -111,14 +117,16 @@ impl Work<'_> {
                 Ok(done) => return Ok(done),
                 Err(Trouble::Compacted) => {
                     let pinned = self.import.progress().pinned;
-                    eprintln!(
+                    tell_aside(format_args!(
                         "the source has compacted revision {pinned}, which was being read: beginning anew ({start})"
-                    );
+                    ));
                     self.import.begin(0, 0)?;
                 }
                 // etcd sends a thousand revisions at once to who is behind, and would at every try.
                 Err(Trouble::TooLarge(what)) if self.import.progress().paged => {
-                    eprintln!("{what}: the source sends more at once than is taken: beginning anew ({start})");
+                    tell_aside(format_args!(
+                        "{what}: the source sends more at once than is taken: beginning anew ({start})"
+                    ));
                     self.import.begin(0, 0)?;
                 }
                 Err(Trouble::TooLarge(what)) => bail!("{what}: the source sends more at once than is taken"),
@@ -147,9 +155,9 @@ impl Work<'_> {
         let progress = self.import.progress();
         if progress.pinned == 0 {
             self.import.begin(now.cluster_id, now.revision)?;
-            eprintln!("reading {} keys at revision {}", now.keys, now.revision);
+            tell_aside(format_args!("reading {} keys at revision {}", now.keys, now.revision));
         } else {
-            eprintln!("going on at {} keys of revision {}", progress.keys, progress.pinned);
+            tell_aside(format_args!("going on at {} keys of revision {}", progress.keys, progress.pinned));
             self.check_history().await?;
         }
         self.shown.begin(self.import.progress());
@@ -204,7 +212,7 @@ impl Work<'_> {
         match next {
             Ok(kvs) => self.import.changes(kvs)?,
             Err(Trouble::Failed(error)) => {
-                eprintln!("watching the source ended ({error:#}): asking again");
+                tell_aside(format_args!("watching the source ended ({error:#}): asking again"));
                 // etcd refuses a token that has run out within the stream, so a watch with it seems to begin.
                 self.source.turn_to_next().await;
                 self.check_history().await?;
@@ -220,7 +228,9 @@ impl Work<'_> {
         self.bring_leases().await?;
         let target = self.source.count(0).await?.revision;
         self.catch_up(changes, target).await?;
-        eprintln!("all is there up to revision {target}, and changes follow: stop who writes, then press Ctrl-C");
+        tell_aside(format_args!(
+            "all is there up to revision {target}, and changes follow: stop who writes, then press Ctrl-C"
+        ));
         let until = self.until.clone();
         loop {
             let next = tokio::select! {

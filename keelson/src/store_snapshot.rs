@@ -7,6 +7,7 @@ use anyhow::{Context, Result, bail};
 use clap::{Args, Subcommand};
 use etcd_client::{Certificate, Client, ConnectOptions, Identity, TlsOptions};
 use store_server::{Config, RestoreOptions};
+use terminal::{tell, tell_aside};
 
 use crate::store_args::founding_cluster;
 
@@ -125,7 +126,10 @@ pub(crate) async fn run(command: SnapshotCommand) -> Result<()> {
         SnapshotCommand::Save { file, access } => save(&file, &access).await,
         SnapshotCommand::Status { file } => {
             let status = store_server::backup_status(&file)?;
-            println!("{:08x}, {}, {}, {} bytes", status.hash, status.revision, status.keys, status.size);
+            terminal::answer(&format!(
+                "{:08x}, {}, {}, {} bytes\n",
+                status.hash, status.revision, status.keys, status.size
+            ))?;
             Ok(())
         }
         SnapshotCommand::Restore { file, founding } => restore(&file, founding),
@@ -147,7 +151,7 @@ async fn save(file: &Path, access: &Access) -> Result<()> {
         let percent = bytes * 100 / (bytes + piece.remaining_bytes()).max(1);
         if percent >= shown + 10 {
             shown = percent - percent % 10;
-            eprintln!("{shown} % of {} MiB", (bytes + piece.remaining_bytes()) >> 20);
+            tell_aside(format_args!("{shown} % of {} MiB", (bytes + piece.remaining_bytes()) >> 20));
         }
     }
     // A snapshot is blocks of 512 bytes and a SHA-256 behind them.
@@ -160,7 +164,7 @@ async fn save(file: &Path, access: &Access) -> Result<()> {
     std::fs::File::open(folder)
         .and_then(|it| it.sync_all())
         .with_context(|| format!("syncing {}", folder.display()))?;
-    println!("saved {} bytes to {}", bytes, file.display());
+    tell(format_args!("saved {} bytes to {}", bytes, file.display()));
     Ok(())
 }
 
@@ -175,13 +179,13 @@ fn restore(file: &Path, founding: Founding) -> Result<()> {
     };
     let options = RestoreOptions { bump_revision: founding.bump_revision };
     let header = store_server::restore(file, &config, &options)?;
-    println!(
+    tell(format_args!(
         "restored {} keys at revision {} to {}; start it with --name {} --data-dir {}",
         header.keys,
         header.revision + options.bump_revision,
         config.data_dir.display(),
         config.name,
         config.data_dir.display()
-    );
+    ));
     Ok(())
 }

@@ -20,6 +20,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
 use clap::Args;
+use terminal::tell;
 
 use cluster::Layout;
 use networks::NetworkArgs;
@@ -94,13 +95,13 @@ async fn detach(layout: &Layout, args: &UpArgs) -> Result<()> {
 async fn foreground(layout: &Layout, args: &UpArgs) -> Result<()> {
     let begun = Instant::now();
     let _lock = state::lock(layout)?;
-    println!("keelson {} with data in {}", env!("CARGO_PKG_VERSION"), layout.root.display());
+    tell(format_args!("keelson {} with data in {}", env!("CARGO_PKG_VERSION"), layout.root.display()));
     let cluster = cluster::load_or_create(layout, args.store_members, &args.networks)?;
     // One that ended in order has removed its state file.
     let patience = if layout.state().exists() { KILLED_MAX } else { Duration::ZERO };
     cluster::check_ports(&cluster, args.port, patience).await?;
     let (chosen, why) = runtime::choose(args.runtime, args.nodes)?;
-    println!("runtime: {why}");
+    tell(format_args!("runtime: {why}"));
     let containers = matches!(chosen, Chosen::Containerd { .. });
     let _machine = if containers { Some(runtime::lock_machine(&layout.root)?) } else { None };
     let plan = plan::make(layout, &cluster, args, &chosen)?;

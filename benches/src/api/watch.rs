@@ -7,6 +7,7 @@ use std::time::{Duration, Instant, SystemTime};
 use anyhow::{Context as _, Result, ensure};
 use hdrhistogram::Histogram;
 use http_body_util::BodyExt as _;
+use terminal::tell;
 use tokio::task::JoinSet;
 
 use super::connection::{Connection, Place};
@@ -107,11 +108,11 @@ pub(super) async fn run(place: &Arc<Place>, args: &Args) -> Result<Outcome> {
     }
     outcome.seconds = begun.elapsed().as_secs_f64();
     let delivered = changes * u64::from(args.clients);
-    println!("{delivered} changes delivered, {:.0}/s", delivered as f64 / outcome.seconds);
+    tell(format_args!("{delivered} changes delivered, {:.0}/s", delivered as f64 / outcome.seconds));
     if let (Some(pid), Some(before)) = (args.pid, before) {
         let spent = computed(pid)? - before;
         let each = outcome.computed.insert(spent * 1e6 / delivered as f64);
-        println!("process {pid} computed {spent:.2} s: {each:.2} µs a delivered change");
+        tell(format_args!("process {pid} computed {spent:.2} s: {each:.2} µs a delivered change"));
     }
     Ok(outcome)
 }

@@ -6,6 +6,7 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use hdrhistogram::Histogram;
+use terminal::tell;
 
 use super::load::Load;
 use super::{Args, Outcome, Workload};
@@ -81,37 +82,41 @@ impl Outcome {
             Workload::Watch | Workload::FanOut => "events",
         };
         let (done, seconds) = (self.done, self.seconds);
-        println!("{done} {what} in {seconds:.1} s: {:.0}/s, {} clients", self.rate(), args.clients);
+        tell(format_args!("{done} {what} in {seconds:.1} s: {:.0}/s, {} clients", self.rate(), args.clients));
         if self.written > 0 && self.written != done {
-            println!("{} writes, {:.0}/s", self.written, self.written as f64 / seconds);
+            tell(format_args!("{} writes, {:.0}/s", self.written, self.written as f64 / seconds));
         }
         if self.events > 0 {
-            println!("{} events for {} watchers", self.events, args.watchers);
+            tell(format_args!("{} events for {} watchers", self.events, args.watchers));
         }
         if !self.event_latencies.is_empty() {
-            println!(
+            tell(format_args!(
                 "from a write to its event: p50 {}  p99 {}",
                 ms(self.event_latency(0.5)),
                 ms(self.event_latency(0.99))
-            );
+            ));
         }
         if done > 0 {
             self.print_latencies();
             let each = self.client_cpu.as_secs_f64() / done as f64;
-            println!("this client: {:.1} s of CPU, {:.1} µs for each", self.client_cpu.as_secs_f64(), each * 1e6);
+            tell(format_args!(
+                "this client: {:.1} s of CPU, {:.1} µs for each",
+                self.client_cpu.as_secs_f64(),
+                each * 1e6
+            ));
         }
         for (kind, times) in &self.errors {
-            println!("{times:>10} failed: {kind}");
+            tell(format_args!("{times:>10} failed: {kind}"));
         }
         if self.lost > 0 {
-            println!("{:>10} keys lack what was acknowledged", self.lost);
+            tell(format_args!("{:>10} keys lack what was acknowledged", self.lost));
         }
     }
 
     fn print_latencies(&self) {
         let at = |quantile| ms(self.latency(quantile));
         let (p50, p90, p99, p999) = (at(0.5), at(0.9), at(0.99), at(0.999));
-        println!("p50 {p50}  p90 {p90}  p99 {p99}  p99.9 {p999}  max {}", at(1.0));
+        tell(format_args!("p50 {p50}  p90 {p90}  p99 {p99}  p99.9 {p999}  max {}", at(1.0)));
         let buckets: Vec<(u64, u64)> = self
             .latencies
             .iter_log(100, 2.0)
@@ -123,7 +128,7 @@ impl Outcome {
             // What is there at all is seen.
             let length = (count * BAR_MAX).div_ceil(most);
             let to = ms((to + 1) as f64 / 1000.0);
-            println!("  to {to:>10} {count:>9} {}", "#".repeat(length as usize));
+            tell(format_args!("  to {to:>10} {count:>9} {}", "#".repeat(length as usize)));
         }
     }
 }
@@ -139,7 +144,7 @@ pub(super) async fn progress(load: Arc<Load>, begun: Instant) {
         tokio::time::sleep(Duration::from_secs(1)).await;
         let (done, failed) = (load.done.load(Ordering::Relaxed), load.failed.load(Ordering::Relaxed));
         let failures = if failed > 0 { format!(", {failed} failed") } else { String::new() };
-        println!("{:5.0} s  {done:>10} done  {:>8}/s{failures}", begun.elapsed().as_secs_f64(), done - last);
+        tell(format_args!("{:5.0} s  {done:>10} done  {:>8}/s{failures}", begun.elapsed().as_secs_f64(), done - last));
         last = done;
     }
 }

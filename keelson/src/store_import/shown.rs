@@ -3,6 +3,7 @@
 use std::time::{Duration, Instant};
 
 use store_server::ImportProgress;
+use terminal::tell_aside;
 
 const EVERY: Duration = Duration::from_secs(1);
 
@@ -32,20 +33,20 @@ impl Shown {
         self.last = Instant::now();
         let seconds = self.begun.elapsed().as_secs_f64().max(0.001);
         let (keys, bytes) = (progress.keys - self.keys_before, progress.bytes - self.bytes_before);
-        eprintln!(
+        tell_aside(format_args!(
             "{} of {total} keys ({} %), {:.1} MiB; {:.0} keys/s, {:.1} MiB/s",
             progress.keys,
             progress.keys * 100 / total.max(1),
             mebi(progress.bytes),
             keys as f64 / seconds,
             mebi(bytes) / seconds,
-        );
+        ));
     }
 
     pub(super) fn follow(&mut self, progress: &ImportProgress) {
         if self.last.elapsed() >= EVERY {
             self.last = Instant::now();
-            eprintln!("up to revision {}", progress.watched);
+            tell_aside(format_args!("up to revision {}", progress.watched));
         }
     }
 }

@@ -3,6 +3,7 @@
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, anyhow, bail};
+use terminal::{tell, tell_aside};
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 
@@ -41,16 +42,19 @@ pub(crate) async fn in_background(layout: &Layout, arguments: &[String], token: 
     let mut child = command.spawn().context("starting in the background")?;
     let deadline = Instant::now() + READY_MAX + Duration::from_secs(10);
     let mut shown = 0;
-    while Instant::now() < deadline {
+    let mut show_more = || {
         let text = std::fs::read_to_string(&log_path).unwrap_or_default();
-        print!("{}", &text[shown.min(text.len())..]);
-        shown = text.len();
-        if let Some(status) = child.try_wait().context("watching the background process")? {
+        let whole_lines = text.split_inclusive('\n').filter_map(|line| line.strip_suffix('\n'));
+        shown += whole_lines.skip(shown).map(tell).count();
+    };
+    while Instant::now() < deadline {
+        let ended = child.try_wait().context("watching the background process")?;
+        let is_ready = state::running(layout)?.is_some_and(|s| s.ready);
+        show_more();
+        if let Some(status) = ended {
             bail!("it did not start ({status}); its log is {}", log_path.display());
         }
-        if state::running(layout)?.is_some_and(|s| s.ready) {
-            let text = std::fs::read_to_string(&log_path).unwrap_or_default();
-            print!("{}", &text[shown.min(text.len())..]);
+        if is_ready {
             return Ok(());
         }
         tokio::time::sleep(Duration::from_millis(50)).await;
@@ -88,19 +92,19 @@ pub(crate) async fn watch_over(layout: &Layout, work: Work, ready: impl Future<O
                 waiting = false;
                 match result {
                     Ok(told) => {
-                        println!("{told}");
+                        tell(told);
                         // Last: who waits in the background returns on it, with all that is shown.
                         state.ready()?;
                     }
                     Err(error) => {
-                        eprintln!("not ready: {error:#}");
-                        eprintln!("logs are in {}; still trying, Ctrl-C stops everything", layout.logs().display());
+                        tell_aside(format_args!("not ready: {error:#}"));
+                        tell_aside(format_args!("logs are in {}; still trying, Ctrl-C stops everything", layout.logs().display()));
                     }
                 }
             }
         }
     }
-    println!("stopping");
+    tell("stopping");
     drop(inbox);
     // Reverse order: nothing loses what it depends on while it ends.
     for (name, token, task) in running.into_iter().rev() {
@@ -115,7 +119,7 @@ pub(crate) async fn watch_over(layout: &Layout, work: Work, ready: impl Future<O
     }
     signals.abort();
     state.remove();
-    println!("stopped");
+    tell("stopped");
     outcome
 }
 
@@ -128,14 +132,14 @@ async fn stop_pods(layout: &Layout) {
         Ok(Err(error)) => format!("{:#}", anyhow::Error::new(error)),
         Err(_) => format!("the runtime hasn't stopped all pods within {} s", PODS_MAX.as_secs()),
     };
-    eprintln!("{why}; ending their processes");
+    tell_aside(format_args!("{why}; ending their processes"));
     end_orphans(layout);
 }
 
 /// Ends containers that outlived the cluster that ran them. Returns how many pods had any.
 pub(crate) fn end_orphans(layout: &Layout) -> usize {
     agent_node::end_orphans(&layout.containerd().socket()).unwrap_or_else(|error| {
-        eprintln!("{error}");
+        tell_aside(error);
         0
     })
 }

@@ -8,6 +8,7 @@ use agent_node::containerd;
 use anyhow::{Context, Result, bail};
 use clap::ValueEnum;
 use nix::fcntl::{Flock, FlockArg};
+use terminal::tell_aside;
 
 use super::cluster::Layout;
 
@@ -139,7 +140,7 @@ pub(crate) fn lock_machine(data_dir: &Path) -> Result<Flock<File>> {
 pub(crate) fn unmount(layout: &Layout) {
     let of_runtime = agent_node::unmount_within(&layout.containerd().state());
     if let Err(error) = of_runtime.and(agent_node::unmount_all(&layout.agent())) {
-        eprintln!("not everything below {} could be unmounted: {error}", layout.root.display());
+        tell_aside(format_args!("not everything below {} could be unmounted: {error}", layout.root.display()));
     }
 }
 
@@ -147,15 +148,15 @@ pub(crate) fn unmount(layout: &Layout) {
 pub(crate) async fn tear_down(layout: &Layout) {
     unmount(layout);
     if let Err(error) = proxy_node::cleanup(&proxy_node::Config::default()).await {
-        eprintln!("the rules of services could not be removed: {error}");
+        tell_aside(format_args!("the rules of services could not be removed: {error}"));
     }
     if let Err(error) = agent_node::network::tear_down().await {
-        eprintln!("the rules of the pod network could not be removed: {error}");
+        tell_aside(format_args!("the rules of the pod network could not be removed: {error}"));
     }
     let Some(ip) = find("ip") else { return };
     // It isn't there if no pod ever ran.
     let removed = tokio::process::Command::new(ip).args(["link", "delete", containerd::BRIDGE]).output().await;
     if let Err(error) = removed {
-        eprintln!("the bridge could not be removed: {error}");
+        tell_aside(format_args!("the bridge could not be removed: {error}"));
     }
 }

@@ -10,6 +10,7 @@ use nix::fcntl::{Flock, FlockArg};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use serde::{Deserialize, Serialize};
+use terminal::tell;
 
 use super::cluster::Layout;
 use super::supervise::Health;
@@ -47,14 +48,14 @@ impl State {
     /// Takes in a component's report; prints what a person waiting wants to see.
     pub(crate) fn set(&mut self, health: Health, starting: bool) -> Result<()> {
         match (health.pid, health.restarts) {
-            (Some(pid), 0) if starting => println!("  {:<13} process {pid}", health.name),
-            (Some(pid), n) => println!("  {:<13} process {pid}, restart {n}", health.name),
-            (None, _) => println!(
+            (Some(pid), 0) if starting => tell(format_args!("  {:<13} process {pid}", health.name)),
+            (Some(pid), n) => tell(format_args!("  {:<13} process {pid}, restart {n}", health.name)),
+            (None, _) => tell(format_args!(
                 "  {:<13} ended ({}), see {}",
                 health.name,
                 health.last_end,
                 self.layout.log(&health.name).display()
-            ),
+            )),
         }
         match self.running.components.iter_mut().find(|c| c.name == health.name) {
             Some(slot) => *slot = health,

@@ -52,6 +52,7 @@ mod snapshot;
 mod specs;
 mod steps;
 mod streams;
+mod surroundings;
 mod troubles;
 mod upstream;
 mod volumes;

@@ -1,0 +1,58 @@
+//! What a machine does to a program that runs for long: its output is lost, its disk fills up, its file is replaced.
+
+use std::fs::File;
+use std::process::{Command, Stdio};
+use std::time::{Duration, Instant};
+
+use crate::cluster::{Cluster, Running, kill, text};
+
+const KEELSON: &str = env!("CARGO_BIN_EXE_keelson");
+
+/// Where nothing can be written, as on a disk without room.
+fn full() -> File {
+    File::options().write(true).open("/dev/full").expect("a device")
+}
+
+/// A pipe whose reader has gone.
+fn unread() -> Stdio {
+    std::io::pipe().expect("a pipe").1.into()
+}
+
+fn until(what: &str, holds: impl Fn() -> bool) {
+    let deadline = Instant::now() + Duration::from_secs(60);
+    while !holds() {
+        assert!(Instant::now() < deadline, "not within a minute: {what}");
+        std::thread::sleep(Duration::from_millis(50));
+    }
+}
+
+/// The command that runs a small cluster in the foreground.
+fn up(program: impl AsRef<std::ffi::OsStr>, cluster: &Cluster) -> Command {
+    let mut up = Command::new(program);
+    up.args(["up", "--runtime", "hollow", "--store-members", "1", "--port", &cluster.port.to_string()]);
+    up.arg("--data-dir").arg(cluster.data());
+    up
+}
+
+fn until_it_serves(cluster: &Cluster) {
+    until("the API serves", || cluster.kubectl(&["get", "namespace", "default"]).status.success());
+}
+
+#[test]
+fn a_cluster_is_watched_over_and_removed_though_nobody_reads_of_it() {
+    let cluster = Cluster::new();
+    let _up = Running(up(KEELSON, &cluster).stdout(unread()).stderr(unread()).spawn().expect("keelson"));
+    until_it_serves(&cluster);
+    kill(cluster.pid("control-plane"));
+    until_it_serves(&cluster);
+
+    for command in ["status", "token"] {
+        let cut_short = cluster.keelson_command(command).stdout(unread()).output().expect("keelson");
+        assert!(cut_short.status.success(), "{}", text(&cut_short));
+        let lost = cluster.keelson_command(command).stdout(full()).output().expect("keelson");
+        assert_eq!(lost.status.code(), Some(1), "{}", text(&lost));
+        assert!(text(&lost).contains("writing to standard output: No space left"), "{}", text(&lost));
+    }
+    let down = cluster.keelson_command("down").arg("--purge").stdout(unread()).output().expect("keelson");
+    assert!(down.status.success() && !cluster.data().exists(), "{}", text(&down));
+}
