@@ -10,6 +10,7 @@ use std::sync::Mutex;
 use anyhow::{Context as _, Result, bail};
 use serde::Serializer as _;
 use serde::ser::SerializeMap as _;
+use terminal::tell_aside;
 use tracing::field::{Field, Visit};
 use tracing::{Event, Level, Subscriber};
 use tracing_subscriber::EnvFilter;
@@ -42,18 +43,27 @@ pub(crate) fn begin(level: &str, format: Format, outputs: &[String]) -> Result<(
 }
 
 /// Where lines go: each to all of them.
-struct Outputs(Vec<Box<dyn Write + Send>>);
+struct Outputs(Vec<Output>);
+
+struct Output {
+    name: String,
+    writer: Box<dyn Write + Send>,
+    /// It didn't take the last line, and that was told.
+    is_failing: bool,
+}
 
 impl Outputs {
     fn open(names: &[String]) -> Result<Self> {
         if names.len() > 1 && names.iter().any(|name| name == "default") {
             bail!("--log-outputs: \"default\" can't be one of several; name stderr");
         }
-        names.iter().map(|name| Self::open_one(name)).collect::<Result<_>>().map(Self)
+        names.iter().map(|name| Output::open(name)).collect::<Result<_>>().map(Self)
     }
+}
 
-    fn open_one(name: &str) -> Result<Box<dyn Write + Send>> {
-        Ok(match name {
+impl Output {
+    fn open(name: &str) -> Result<Self> {
+        let writer: Box<dyn Write + Send> = match name {
             "default" | "stderr" => Box::new(io::stderr()),
             "stdout" => Box::new(io::stdout()),
             "systemd/journal" => bail!("--log-outputs: {name}: the journal takes what a service writes to stderr"),
@@ -61,23 +71,29 @@ impl Outputs {
                 let file = std::fs::OpenOptions::new().append(true).create(true).open(path);
                 Box::new(file.with_context(|| format!("--log-outputs: {path}"))?)
             }
-        })
+        };
+        Ok(Self { name: name.to_owned(), writer, is_failing: false })
     }
 
-    /// Does the same with each; one that fails doesn't keep the others from theirs.
-    fn each(&mut self, mut act: impl FnMut(&mut dyn Write) -> io::Result<()>) -> io::Result<()> {
-        let results: Vec<_> = self.0.iter_mut().map(|output| act(output)).collect();
-        results.into_iter().collect()
+    /// Writes a line or drops it: a server serves without its log.
+    fn take(&mut self, line: &[u8]) {
+        let failure = self.writer.write_all(line).and_then(|()| self.writer.flush()).err();
+        let was_failing = std::mem::replace(&mut self.is_failing, failure.is_some());
+        if let Some(error) = failure.filter(|_| !was_failing) {
+            tell_aside(format_args!("keelson: lines of the log are lost: writing {}: {error}", self.name));
+        }
     }
 }
 
+/// It never fails: the logger would tell of that by `eprintln!`, whose panic ends whichever thread had something to say.
 impl Write for Outputs {
     fn write(&mut self, line: &[u8]) -> io::Result<usize> {
-        self.each(|output| output.write_all(line)).map(|()| line.len())
+        self.0.iter_mut().for_each(|output| output.take(line));
+        Ok(line.len())
     }
 
     fn flush(&mut self) -> io::Result<()> {
-        self.each(|output| output.flush())
+        Ok(())
     }
 }
 

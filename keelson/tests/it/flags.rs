@@ -75,7 +75,7 @@ impl Member {
         Self(command.spawn().expect("keelson"))
     }
 
-    fn said(&mut self) -> impl Iterator<Item = String> + Send + use<> {
+    pub(crate) fn said(&mut self) -> impl Iterator<Item = String> + Send + use<> {
         let lines = BufReader::new(self.0.stderr.take().expect("stderr")).lines().map_while(Result::ok);
         lines.inspect(|line| println!("{line}"))
     }

@@ -1,10 +1,13 @@
 //! What a machine does to a program that runs for long: its output is lost, its disk fills up, its file is replaced.
 
 use std::fs::File;
+use std::io::{Read as _, Write as _};
+use std::net::TcpStream;
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
 use crate::cluster::{Cluster, Running, kill, text};
+use crate::flags::{Member, etcdctl};
 
 const KEELSON: &str = env!("CARGO_BIN_EXE_keelson");
 
@@ -55,4 +58,22 @@ fn a_cluster_is_watched_over_and_removed_though_nobody_reads_of_it() {
     }
     let down = cluster.keelson_command("down").arg("--purge").stdout(unread()).output().expect("keelson");
     assert!(down.status.success() && !cluster.data().exists(), "{}", text(&down));
+}
+
+#[test]
+fn a_member_serves_without_its_log() {
+    let dir = tempfile::tempdir().expect("a folder");
+    let (mut member, url) = Member::start(dir.path(), &["--log-outputs", "stderr,/dev/full"]);
+    let lost = "keelson: lines of the log are lost: writing /dev/full: No space left";
+    // Behind this line nobody reads its stderr either.
+    assert!(member.said().any(|line| line.starts_with(lost)));
+    let put = || etcdctl(&["--endpoints", &url], &["put", "key", "value"], "").0;
+    until("the member serves", put);
+    // Who speaks wrongly is noted.
+    let mut client = TcpStream::connect(url.trim_start_matches("http://")).expect("a connection");
+    client.write_all(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\0\0\0\0\0\0").expect("sent");
+    let mut heard = Vec::new();
+    client.read_to_end(&mut heard).expect("an end in order");
+    assert!(heard.windows(6).any(|head| head == [7, 0, 0, 0, 0, 0]), "no GOAWAY in {heard:?}");
+    assert!(put());
 }
