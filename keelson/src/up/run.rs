@@ -64,6 +64,7 @@ pub(crate) async fn in_background(layout: &Layout, arguments: &[String], token: 
 
 /// Runs everything until a signal comes. `ready` ends when it does its work, with what people are told then.
 pub(crate) async fn watch_over(layout: &Layout, work: Work, ready: impl Future<Output = Result<String>>) -> Result<()> {
+    let own = std::env::current_exe().context("finding this program's own file")?;
     let stop = CancellationToken::new();
     let signals = tokio::spawn(stop_on_signal(stop.clone()));
     let (reports, mut inbox) = mpsc::channel(64);
@@ -73,7 +74,8 @@ pub(crate) async fn watch_over(layout: &Layout, work: Work, ready: impl Future<O
     for component in work.plan {
         let token = CancellationToken::new();
         let name = component.name.clone();
-        running.push((name, token.clone(), tokio::spawn(supervise::run(component, token, reports.clone()))));
+        let task = tokio::spawn(supervise::run(own.clone(), component, token.clone(), reports.clone()));
+        running.push((name, token, task));
     }
     tokio::pin!(ready);
     let mut waiting = true;

@@ -50,13 +50,14 @@ pub(crate) struct Health {
     pub(crate) last_end: String,
 }
 
-/// Runs one component until `stop`; reports each change.
-pub(crate) async fn run(component: Component, stop: CancellationToken, reports: mpsc::Sender<Health>) {
+/// Runs one component until `stop`; reports each change. `own` is where this program's file was at its start: once another has taken
+/// its place, the system knows no name for it.
+pub(crate) async fn run(own: PathBuf, component: Component, stop: CancellationToken, reports: mpsc::Sender<Health>) {
     let mut health = Health { name: component.name.clone(), pid: None, restarts: 0, last_end: String::new() };
     let mut pause = RESTART_FIRST;
     while !stop.is_cancelled() {
         let started = Instant::now();
-        match start(&component) {
+        match start(&own, &component) {
             Err(error) => health.last_end = format!("{error:#}"),
             Ok(mut child) => {
                 health.pid = child.id().and_then(|id| i32::try_from(id).ok());
@@ -92,9 +93,8 @@ async fn report(reports: &mpsc::Sender<Health>, health: &Health) {
     let _ = reports.send(health.clone()).await;
 }
 
-fn start(component: &Component) -> Result<Child> {
+fn start(own: &Path, component: &Component) -> Result<Child> {
     let log = open_log(&component.log)?;
-    let own = std::env::current_exe().context("finding this program's own file")?;
     Command::new(own)
         .arg("supervised")
         .arg(std::process::id().to_string())

@@ -77,3 +77,17 @@ fn a_member_serves_without_its_log() {
     assert!(heard.windows(6).any(|head| head == [7, 0, 0, 0, 0, 0]), "no GOAWAY in {heard:?}");
     assert!(put());
 }
+
+#[test]
+fn what_ends_after_an_upgrade_is_started_from_the_new_file() {
+    let cluster = Cluster::new();
+    let installed = cluster.dir.path().join("keelson");
+    // By another process: a file that this one had open for writing can't be run while another test forks.
+    let install = || assert!(Command::new("install").arg(KEELSON).arg(&installed).status().expect("install").success());
+    install();
+    let started = up(&installed, &cluster).arg("--detach").output().expect("keelson");
+    assert!(started.status.success(), "{}", text(&started));
+    install();
+    kill(cluster.pid("control-plane"));
+    until_it_serves(&cluster);
+}
