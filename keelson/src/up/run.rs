@@ -16,6 +16,8 @@ use super::{READY_MAX, runtime};
 const PODS_GRACE: Duration = Duration::from_secs(3);
 /// How long the runtime may take to stop all pods. `keelson down` waits twice as long for the whole cluster.
 const PODS_MAX: Duration = Duration::from_secs(45);
+/// Between two looks at the files that are kept.
+const CHORES_EVERY: Duration = Duration::from_secs(5);
 
 /// What runs from a folder.
 pub(crate) struct Work {
@@ -80,11 +82,13 @@ pub(crate) async fn watch_over(layout: &Layout, work: Work, ready: impl Future<O
     tokio::pin!(ready);
     let mut waiting = true;
     let mut outcome = Ok(());
+    let mut chores = tokio::time::interval(CHORES_EVERY);
     loop {
         tokio::select! {
             () = stop.cancelled() => break,
+            _ = chores.tick() => state.catch_up(),
             Some(health) = inbox.recv() => {
-                state.set(health, waiting)?;
+                state.set(health, waiting);
                 if waiting && let Some(failed) = state.hopeless() {
                     outcome = Err(anyhow!("{} ends as often as it is started: {}", failed.name, failed.last_end));
                     break;

@@ -33,6 +33,8 @@ const ATTEMPTS_MAX: u32 = 5;
 pub(crate) struct State {
     layout: Layout,
     running: Running,
+    /// The file lacks something.
+    is_behind: bool,
 }
 
 impl State {
@@ -40,13 +42,13 @@ impl State {
         let pid = i32::try_from(std::process::id()).context("this process's number")?;
         let started = start_ticks(pid).context("reading this process's start time")?;
         let running = Running { pid, started, port, ready: false, components: Vec::new() };
-        let state = Self { layout: layout.clone(), running };
+        let state = Self { layout: layout.clone(), running, is_behind: false };
         state.write()?;
         Ok(state)
     }
 
     /// Takes in a component's report; prints what a person waiting wants to see.
-    pub(crate) fn set(&mut self, health: Health, starting: bool) -> Result<()> {
+    pub(crate) fn set(&mut self, health: Health, starting: bool) {
         match (health.pid, health.restarts) {
             (Some(pid), 0) if starting => tell(format_args!("  {:<13} process {pid}", health.name)),
             (Some(pid), n) => tell(format_args!("  {:<13} process {pid}, restart {n}", health.name)),
@@ -61,7 +63,18 @@ impl State {
             Some(slot) => *slot = health,
             None => self.running.components.push(health),
         }
-        self.write()
+        self.is_behind = true;
+        self.catch_up();
+    }
+
+    /// Writes what the file lacks, if that can be done now. A full disk is when members end, and nobody must stop starting them again.
+    pub(crate) fn catch_up(&mut self) {
+        if self.is_behind {
+            match self.write() {
+                Ok(()) => self.is_behind = false,
+                Err(error) => tracing::warn!("{error:#}; `keelson status` shows what was before"),
+            }
+        }
     }
 
     /// What keeps ending, if the cluster can't become ready without it.

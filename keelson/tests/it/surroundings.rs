@@ -91,3 +91,17 @@ fn what_ends_after_an_upgrade_is_started_from_the_new_file() {
     kill(cluster.pid("control-plane"));
     until_it_serves(&cluster);
 }
+
+#[test]
+fn a_cluster_outlives_a_state_file_that_cannot_be_written() {
+    let cluster = Cluster::new();
+    cluster.up_with("hollow", &["--store-members", "1"]);
+    let (member, draft) = (cluster.pid("store-1"), cluster.data().join("state.tmp"));
+    std::os::unix::fs::symlink("/dev/full", &draft).expect("a link");
+    kill(member);
+    cluster.ok(&["create", "configmap", "meanwhile"]);
+    assert_eq!(cluster.pid("store-1"), member);
+
+    std::fs::remove_file(draft).expect("removed");
+    until("the file has the new process", || ![0, member].contains(&cluster.pid("store-1")));
+}
