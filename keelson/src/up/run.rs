@@ -36,7 +36,8 @@ pub(crate) async fn in_background(layout: &Layout, arguments: &[String], token: 
         bail!("already running from {} as process {}; stop it with `keelson down`", layout.root.display(), running.pid);
     }
     let log_path = layout.log("up");
-    let log = std::fs::File::create(&log_path).with_context(|| format!("writing {}", log_path.display()))?;
+    let log = supervise::open_log(&log_path)?;
+    log.set_len(0).with_context(|| format!("emptying {}", log_path.display()))?;
     let own = std::env::current_exe().context("finding this program's own file")?;
     let mut command = std::process::Command::new(own);
     command.args(arguments).arg("--data-dir").arg(&layout.root).envs(token.map(|token| (crate::join::TOKEN, token)));
@@ -71,6 +72,7 @@ pub(crate) async fn watch_over(layout: &Layout, work: Work, ready: impl Future<O
     let signals = tokio::spawn(stop_on_signal(stop.clone()));
     let (reports, mut inbox) = mpsc::channel(64);
     let mut state = State::new(layout, work.port)?;
+    let logs: Vec<_> = work.plan.iter().map(|component| component.log.clone()).chain([layout.log("up")]).collect();
     let mut running = Vec::new();
     // Each waits for what it needs by itself: starting together is what makes the start fast.
     for component in work.plan {
@@ -86,7 +88,10 @@ pub(crate) async fn watch_over(layout: &Layout, work: Work, ready: impl Future<O
     loop {
         tokio::select! {
             () = stop.cancelled() => break,
-            _ = chores.tick() => state.catch_up(),
+            _ = chores.tick() => {
+                logs.iter().for_each(|log| supervise::bound_log(log));
+                state.catch_up();
+            }
             Some(health) = inbox.recv() => {
                 state.set(health, waiting);
                 if waiting && let Some(failed) = state.hopeless() {

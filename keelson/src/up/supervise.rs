@@ -26,7 +26,7 @@ const RESTART_MOST: Duration = Duration::from_secs(10);
 const SETTLED: Duration = Duration::from_secs(30);
 /// How long a component may take to end before it is killed.
 const STOP_MAX: Duration = Duration::from_secs(10);
-/// A log larger than this at a start is put aside once, so that logs stay bounded.
+/// A log larger than this is put aside, in place of the last that was.
 const LOG_BYTES_MAX: u64 = 16 * 1024 * 1024;
 /// As much of a log's end is looked at for its last line.
 const WORDS_BYTES_MAX: u64 = 4096;
@@ -109,12 +109,20 @@ fn start(own: &Path, component: &Component) -> Result<Child> {
         .with_context(|| format!("starting {}", component.command.first().map_or("", String::as_str)))
 }
 
-fn open_log(path: &Path) -> Result<std::fs::File> {
-    if std::fs::metadata(path).is_ok_and(|m| m.len() > LOG_BYTES_MAX) {
-        std::fs::rename(path, path.with_extension("log.1"))
-            .with_context(|| format!("putting {} aside", path.display()))?;
-    }
+/// Opens a log for a process. It is appended to, so that it can be emptied below who writes.
+pub(super) fn open_log(path: &Path) -> Result<std::fs::File> {
     OpenOptions::new().create(true).append(true).open(path).with_context(|| format!("opening {}", path.display()))
+}
+
+/// Empties a log that has grown too large, as logrotate's `copytruncate` does: a line that comes meanwhile may be lost. Where there is
+/// no room for the copy it is emptied all the same.
+pub(super) fn bound_log(path: &Path) {
+    if std::fs::metadata(path).is_ok_and(|log| log.len() > LOG_BYTES_MAX) {
+        let copied = std::fs::copy(path, path.with_extension("log.1"));
+        if let Err(error) = std::fs::File::create(path).and(copied) {
+            tracing::warn!(%error, "putting {} aside", path.display());
+        }
+    }
 }
 
 /// Why a program couldn't go on, by the end of its log.

@@ -105,3 +105,13 @@ fn a_cluster_outlives_a_state_file_that_cannot_be_written() {
     std::fs::remove_file(draft).expect("removed");
     until("the file has the new process", || ![0, member].contains(&cluster.pid("store-1")));
 }
+
+#[test]
+fn the_log_of_what_runs_on_is_put_aside_when_it_is_large() {
+    let cluster = Cluster::new();
+    cluster.up_with("hollow", &["--store-members", "1"]);
+    let log = cluster.data().join("logs/store-1.log");
+    File::options().append(true).open(&log).and_then(|mut log| log.write_all(&[b'\n'; 17 << 20])).expect("written");
+    until("it is emptied", || log.metadata().expect("a log").len() < 1 << 20);
+    assert!(log.with_extension("log.1").metadata().expect("the older one").len() > 17 << 20);
+}
