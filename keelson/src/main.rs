@@ -26,10 +26,11 @@ mod store_import;
 mod store_snapshot;
 mod up;
 
+use std::ffi::OsString;
 use std::path::PathBuf;
 use std::process::ExitCode;
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result, anyhow, bail};
 use clap::{CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
 use terminal::{tell, tell_aside};
 use tokio_util::sync::CancellationToken;
@@ -121,19 +122,25 @@ enum Bench {
 }
 
 fn main() -> ExitCode {
-    let mut arguments: Vec<String> = std::env::args().collect();
-    let called = arguments.first().map(PathBuf::from);
-    let called = called.as_deref().and_then(|p| p.file_name()).and_then(|n| n.to_str());
-    if called == Some("etcd") {
-        arguments.insert(1, "store".to_owned());
-    }
-    match read(store_args::go_flags(arguments)).and_then(|(cli, words)| run(cli, words)) {
+    match arguments().and_then(read).and_then(|(cli, words)| run(cli, words)) {
         Ok(code) => code,
         Err(error) => {
             tell_aside(format_args!("keelson: {error:#}"));
             ExitCode::FAILURE
         }
     }
+}
+
+/// The arguments, as clap takes them.
+fn arguments() -> Result<Vec<String>> {
+    let text = |word: OsString| word.into_string().map_err(|word| anyhow!("the argument {word:?} isn't UTF-8"));
+    let mut arguments = std::env::args_os().map(text).collect::<Result<Vec<_>>>()?;
+    let called = arguments.first().map(PathBuf::from);
+    let called = called.as_deref().and_then(|p| p.file_name()).and_then(|n| n.to_str());
+    if called == Some("etcd") {
+        arguments.insert(1, "store".to_owned());
+    }
+    Ok(store_args::go_flags(arguments))
 }
 
 /// Reads the arguments; what to say of those that the store passes over.

@@ -1,8 +1,10 @@
 //! What a machine does to a program that runs for long: its output is lost, its disk fills up, its file is replaced.
 
+use std::ffi::OsStr;
 use std::fs::File;
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
+use std::os::unix::ffi::OsStrExt as _;
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
@@ -30,7 +32,7 @@ fn until(what: &str, holds: impl Fn() -> bool) {
 }
 
 /// The command that runs a small cluster in the foreground.
-fn up(program: impl AsRef<std::ffi::OsStr>, cluster: &Cluster) -> Command {
+fn up(program: impl AsRef<OsStr>, cluster: &Cluster) -> Command {
     let mut up = Command::new(program);
     up.args(["up", "--runtime", "hollow", "--store-members", "1", "--port", &cluster.port.to_string()]);
     up.arg("--data-dir").arg(cluster.data());
@@ -114,4 +116,10 @@ fn the_log_of_what_runs_on_is_put_aside_when_it_is_large() {
     File::options().append(true).open(&log).and_then(|mut log| log.write_all(&[b'\n'; 17 << 20])).expect("written");
     until("it is emptied", || log.metadata().expect("a log").len() < 1 << 20);
     assert!(log.with_extension("log.1").metadata().expect("the older one").len() > 17 << 20);
+}
+
+#[test]
+fn an_argument_that_is_no_text_is_named() {
+    let refused = Command::new(KEELSON).args(["status", "--data-dir"]).arg(OsStr::from_bytes(b"/\xff")).output();
+    assert_eq!(text(&refused.expect("keelson")), "keelson: the argument \"/\\xFF\" isn't UTF-8\n");
 }
