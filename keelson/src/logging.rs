@@ -3,20 +3,22 @@
 //! A member of the store logs as etcd does: lines of JSON under zap's names, or text; to stderr, stdout and files.
 //! Source: etcd 3.6 `client/pkg/logutil/zap.go`, `server/embed/config_logging.go`.
 
-use std::fmt;
-use std::io::{self, Write};
-use std::sync::Mutex;
+mod outputs;
 
-use anyhow::{Context as _, Result, bail};
+use std::fmt;
+use std::sync::Arc;
+
+use anyhow::Result;
 use serde::Serializer as _;
 use serde::ser::SerializeMap as _;
-use terminal::tell_aside;
 use tracing::field::{Field, Visit};
 use tracing::{Event, Level, Subscriber};
 use tracing_subscriber::EnvFilter;
 use tracing_subscriber::fmt::format::Writer;
 use tracing_subscriber::fmt::{FmtContext, FormatEvent, FormatFields};
 use tracing_subscriber::registry::LookupSpan;
+
+use outputs::Outputs;
 
 /// The form of lines.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
@@ -27,74 +29,29 @@ pub(crate) enum Format {
     Console,
 }
 
+/// Dropped, it waits a moment for the lines that aren't written yet.
+#[must_use]
+pub(crate) struct Logging(Arc<Outputs>);
+
+impl Drop for Logging {
+    fn drop(&mut self) {
+        self.0.drain();
+    }
+}
+
 /// Starts logging; `level` holds where `KEELSON_LOG` doesn't say more.
 ///
 /// # Errors
 /// An output that can't be written to, or isn't there.
-pub(crate) fn begin(level: &str, format: Format, outputs: &[String]) -> Result<()> {
+pub(crate) fn begin(level: &str, format: Format, outputs: &[String]) -> Result<Logging> {
     let filter = EnvFilter::try_from_env("KEELSON_LOG").unwrap_or_else(|_| format!("{level},kube_client=off").into());
-    let writer = Mutex::new(Outputs::open(outputs)?);
-    let lines = tracing_subscriber::fmt().with_env_filter(filter).with_ansi(false).with_writer(writer);
+    let outputs = Arc::new(Outputs::open(outputs)?);
+    let lines = tracing_subscriber::fmt().with_env_filter(filter).with_ansi(false).with_writer(outputs.clone());
     match format {
         Format::Json => lines.event_format(Zap).init(),
         Format::Console => lines.init(),
     }
-    Ok(())
-}
-
-/// Where lines go: each to all of them.
-struct Outputs(Vec<Output>);
-
-struct Output {
-    name: String,
-    writer: Box<dyn Write + Send>,
-    /// It didn't take the last line, and that was told.
-    is_failing: bool,
-}
-
-impl Outputs {
-    fn open(names: &[String]) -> Result<Self> {
-        if names.len() > 1 && names.iter().any(|name| name == "default") {
-            bail!("--log-outputs: \"default\" can't be one of several; name stderr");
-        }
-        names.iter().map(|name| Output::open(name)).collect::<Result<_>>().map(Self)
-    }
-}
-
-impl Output {
-    fn open(name: &str) -> Result<Self> {
-        let writer: Box<dyn Write + Send> = match name {
-            "default" | "stderr" => Box::new(io::stderr()),
-            "stdout" => Box::new(io::stdout()),
-            "systemd/journal" => bail!("--log-outputs: {name}: the journal takes what a service writes to stderr"),
-            path => {
-                let file = std::fs::OpenOptions::new().append(true).create(true).open(path);
-                Box::new(file.with_context(|| format!("--log-outputs: {path}"))?)
-            }
-        };
-        Ok(Self { name: name.to_owned(), writer, is_failing: false })
-    }
-
-    /// Writes a line or drops it: a server serves without its log.
-    fn take(&mut self, line: &[u8]) {
-        let failure = self.writer.write_all(line).and_then(|()| self.writer.flush()).err();
-        let was_failing = std::mem::replace(&mut self.is_failing, failure.is_some());
-        if let Some(error) = failure.filter(|_| !was_failing) {
-            tell_aside(format_args!("keelson: lines of the log are lost: writing {}: {error}", self.name));
-        }
-    }
-}
-
-/// It never fails: the logger would tell of that by `eprintln!`, whose panic ends whichever thread had something to say.
-impl Write for Outputs {
-    fn write(&mut self, line: &[u8]) -> io::Result<usize> {
-        self.0.iter_mut().for_each(|output| output.take(line));
-        Ok(line.len())
-    }
-
-    fn flush(&mut self) -> io::Result<()> {
-        Ok(())
-    }
+    Ok(Logging(outputs))
 }
 
 /// One object a line: `level`, `ts`, `caller`, `msg`, and the event's fields.
@@ -202,7 +159,8 @@ impl<M: serde::ser::SerializeMap<Error = serde_json::Error>> Visit for Fields<M>
 
 #[cfg(test)]
 mod tests {
-    use std::sync::{Arc, PoisonError};
+    use std::io::{self, Write};
+    use std::sync::{Mutex, PoisonError};
 
     use super::*;
 
@@ -246,19 +204,5 @@ mod tests {
     fn times_are_written_as_etcd_does() {
         let now = jiff::Timestamp::from_microsecond(1_700_000_000_000_120).expect("a time");
         assert_eq!(format!("{now:.6}"), "2023-11-14T22:13:20.000120Z");
-    }
-
-    #[test]
-    fn outputs_that_cannot_be_are_refused_by_name() {
-        let table = [
-            (vec!["default", "stdout"], "can't be one of several"),
-            (vec!["systemd/journal"], "the journal takes"),
-            (vec!["stderr", "/nowhere/at/all"], "/nowhere/at/all"),
-        ];
-        for (names, why) in table {
-            let names: Vec<String> = names.into_iter().map(str::to_owned).collect();
-            let refused = Outputs::open(&names).err().expect("refused");
-            assert!(format!("{refused:#}").contains(why), "{refused:#}");
-        }
     }
 }

@@ -236,7 +236,7 @@ fn run(cli: Cli, mut words: Vec<String>) -> Result<ExitCode> {
     match cli.command {
         Command::Store(args) if args.tool.is_none() => member(*args, &words),
         command => {
-            logging::begin("info", logging::Format::Console, &["stderr".to_owned()])?;
+            let _logging = logging::begin("info", logging::Format::Console, &["stderr".to_owned()])?;
             words.iter().for_each(|word| tracing::warn!("{word}"));
             if matches!(command, Command::Agent(_) | Command::Controllers(_)) {
                 memory::without_huge_pages();
@@ -250,7 +250,7 @@ fn run(cli: Cli, mut words: Vec<String>) -> Result<ExitCode> {
 fn member(args: store_args::StoreArgs, words: &[String]) -> Result<ExitCode> {
     let (level, format, outputs) = (args.log_level.clone(), args.log_format, args.log_outputs.clone());
     let config = args.into_config()?;
-    logging::begin(&level, format, &outputs)?;
+    let _logging = logging::begin(&level, format, &outputs)?;
     words.iter().for_each(|word| tracing::warn!("{word}"));
     config.validate()?;
     memory::without_huge_pages();

@@ -120,7 +120,8 @@ fn slow_requests_are_told_with_what_they_waited_for() {
 fn logs_are_objects_with_the_names_that_etcd_gives() {
     let dir = tempfile::tempdir().expect("a folder");
     let file = dir.path().join("member.log");
-    let outputs = format!("--log-outputs=stderr,stdout,{}", file.display());
+    // What stands on the last has been written to all.
+    let outputs = format!("--log-outputs={},stdout,stderr", file.display());
     let flags = ["--warning-apply-duration=1ns", "--snapshot-count=10000", "--logger=zap", &outputs];
     let (mut member, client) = Member::start(dir.path(), &flags);
     let parse = |line: &str| serde_json::from_str::<serde_json::Value>(line).expect(line);

@@ -62,22 +62,44 @@ fn a_cluster_is_watched_over_and_removed_though_nobody_reads_of_it() {
     assert!(down.status.success() && !cluster.data().exists(), "{}", text(&down));
 }
 
+/// Behind that line nobody reads its stderr any more.
+fn until_it_says(member: &mut Member, words: &'static str) {
+    let mut lines = member.said();
+    let reader = std::thread::spawn(move || lines.any(|line| line.contains(words)));
+    until(words, || reader.is_finished());
+    assert!(reader.join().expect("read"), "it ended without: {words}");
+}
+
 #[test]
 fn a_member_serves_without_its_log() {
     let dir = tempfile::tempdir().expect("a folder");
     let (mut member, url) = Member::start(dir.path(), &["--log-outputs", "stderr,/dev/full"]);
-    let lost = "keelson: lines of the log are lost: writing /dev/full: No space left";
-    // Behind this line nobody reads its stderr either.
-    assert!(member.said().any(|line| line.starts_with(lost)));
+    until_it_says(&mut member, "keelson: lines of the log are lost: writing /dev/full: No space left");
     let put = || etcdctl(&["--endpoints", &url], &["put", "key", "value"], "").0;
     until("the member serves", put);
-    // Who speaks wrongly is noted.
+    speak_wrongly(&url);
+    assert!(put());
+}
+
+/// Has a member log a line of some 170 bytes, and sees that it goes on behind it.
+fn speak_wrongly(url: &str) {
     let mut client = TcpStream::connect(url.trim_start_matches("http://")).expect("a connection");
+    client.set_read_timeout(Some(Duration::from_secs(60))).expect("a deadline");
     client.write_all(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\0\0\0\0\0\0").expect("sent");
     let mut heard = Vec::new();
     client.read_to_end(&mut heard).expect("an end in order");
     assert!(heard.windows(6).any(|head| head == [7, 0, 0, 0, 0, 0]), "no GOAWAY in {heard:?}");
+}
+
+#[test]
+fn a_member_does_not_wait_for_who_reads_its_log_and_says_what_he_missed() {
+    let dir = tempfile::tempdir().expect("a folder");
+    let (mut member, url) = Member::start(dir.path(), &[]);
+    let put = || etcdctl(&["--endpoints", &url], &["put", "key", "value"], "").0;
+    until("the member serves", put);
+    (0..8000).for_each(|_| speak_wrongly(&url));
     assert!(put());
+    until_it_says(&mut member, "lines of this log were dropped");
 }
 
 #[test]
