@@ -84,6 +84,11 @@ pub enum StateError {
         "the state is damaged: {0}; remove this member and add it anew with an empty folder, or restore all from a backup"
     )]
     Damaged(&'static str),
+    /// A value can't be read, which may pass: the machine may have been short of descriptors, or the disk of room.
+    #[error(
+        "{0}; if that stays so after a restart, and the machine lacks nothing, remove this member and add it anew with an empty folder, or restore all from a backup"
+    )]
+    Unreadable(String),
     /// A folder that was there isn't any more.
     #[error("the state {0} is gone; remove this member, and add it anew with an empty folder")]
     Gone(String),

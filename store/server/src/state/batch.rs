@@ -115,7 +115,7 @@ impl<'a> Batch<'a> {
         let compacted = machine.mvcc.compacted();
         let (mut writes, answer) = self.run(machine, entry.index, &command, is_awaited(command.request_id));
         if answer == Err(RequestError::Disk) {
-            return Err(StateError::Damaged("a value that the index knows is missing"));
+            return Err(self.disk.why_no_value());
         }
         let written = self.log.zip(place).map(|(origin, place)| Written { origin, place, data: &entry.data });
         self.add(machine, &writes, written.as_ref());

@@ -157,6 +157,12 @@ impl Disk {
         error
     }
 
+    /// What stands behind a [`RequestError::Disk`].
+    pub(super) fn why_no_value(&self) -> StateError {
+        let missing = StateError::Damaged("a value that the index knows is missing");
+        self.damage.get().cloned().map_or(missing, StateError::Unreadable)
+    }
+
     pub(super) fn family(&self, name: &str) -> &ColumnFamily {
         // All families are opened with the database.
         self.db.cf_handle(name).unwrap_or_else(|| panic!("column family {name} was opened"))

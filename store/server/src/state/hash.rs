@@ -67,9 +67,7 @@ impl State {
             records += 1;
             let is_kept = at.main == kept.to || mvcc.newest_at(&kv.key, kept.to) == Some(at);
             if is_kept && kv.version != 0 {
-                kv.value = disk
-                    .stored_value(at)
-                    .map_err(|_| StateError::Damaged("a value that the index knows is missing"))?;
+                kv.value = disk.stored_value(at).map_err(|_| disk.why_no_value())?;
             }
             if is_kept {
                 bytes += kv.value.len();

@@ -100,7 +100,7 @@ impl ImportState {
             newest = Some(record?).filter(|(_, kv, _)| kv.version != 0).or(newest);
         }
         let Some((at, kv, _)) = newest else { return Ok(None) };
-        let value = self.disk.stored_value(at).map_err(|_| StateError::Damaged("a value can't be read"))?;
+        let value = self.disk.stored_value(at).map_err(|_| self.disk.why_no_value())?;
         Ok(Some(KeyValue { value, ..kv }))
     }
 

@@ -36,7 +36,7 @@ impl Disk {
     fn lost_value(&self, error: &Error) -> StateError {
         // Only the first counts.
         let _ = self.damage.set(format!("values in {}: {error}", self.generation.path().display()));
-        StateError::Damaged("a value that stayed in the log can't be read")
+        self.why_no_value()
     }
 
     /// A value, if it isn't in the database.

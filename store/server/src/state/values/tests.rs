@@ -241,8 +241,20 @@ fn hashes_are_of_what_is_on_disk() {
     read(&member).expect("as it was written");
     let whole = member.state.hash_kv(0).expect("as it was written");
     member.damage(4);
-    assert!(matches!(read(&member), Err(StateError::Damaged(_))));
+    assert!(matches!(read(&member), Err(StateError::Unreadable(why)) if why.contains("checksum")));
     assert!(member.state.hash_kv(0).is_err(), "{whole:?}");
+}
+
+/// Nobody must be sent to empty a folder that is sound.
+#[test]
+fn what_the_system_refuses_is_told_in_its_words_and_not_as_damage() {
+    let mut member = Member::new();
+    member.put(0, 0, 3000);
+    member.run(Request::Compact(CompactionRequest { revision: 2, physical: false }));
+    let segment = member.segments().remove(0);
+    std::fs::remove_file(&segment).and_then(|()| std::os::unix::fs::symlink(&segment, &segment)).expect("a loop");
+    let told = member.state.read_kept(Kept::of((0, 2))).map(drop).expect_err("it can't be opened").to_string();
+    assert!(told.contains("Too many levels of symbolic links") && !told.contains("damaged"), "{told}");
 }
 
 /// L2, and a segment that somebody deleted.
@@ -257,7 +269,7 @@ fn what_is_damaged_or_gone_is_told() {
     assert!(member.state.disk().value(Revision { main: 5, sub: 0 }).is_ok_and(|found| found == value(3, 3000)));
     assert!(member.state.disk().value(Revision { main: 6, sub: 0 }).is_err_and(|error| error == RequestError::Disk));
     assert!(member.state.damage().is_some_and(|damage| damage.contains("checksum")));
-    assert!(matches!(member.state.read_values(), Err(StateError::Damaged(_))));
+    assert!(matches!(member.state.read_values(), Err(StateError::Unreadable(_))));
     std::fs::remove_file(&segment).expect("removed");
     let dir = member.crashed();
     let error = State::open(&dir.path().join("state")).map(drop).expect_err("it names a segment that is gone");
