@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, bail};
 use clap::{Args, Subcommand};
-use etcd_client::{Certificate, Client, ConnectOptions, Identity, TlsOptions};
+use etcd_client::{Certificate, Client, ConnectOptions, Identity, SnapshotStreaming, TlsOptions};
 use store_server::{Config, RestoreOptions};
 use terminal::{tell, tell_aside};
 
@@ -137,13 +137,30 @@ pub(crate) async fn run(command: SnapshotCommand) -> Result<()> {
 }
 
 async fn save(file: &Path, access: &Access) -> Result<()> {
+    // It is renamed into its place, and would take that of /dev/null or /dev/stdout.
+    if std::fs::symlink_metadata(file).is_ok_and(|there| !there.is_file()) {
+        bail!("{} is a folder, link or device; name a plain file, which is made or replaced", file.display());
+    }
     let mut client = access.connect().await?;
-    let mut pieces = client.snapshot().await.context("asking for a snapshot")?;
+    let pieces = client.snapshot().await.context("asking for a snapshot")?;
     // Added, as by etcdctl: `snap.1` and `snap.2` may be saved at once.
     let mut part = file.to_owned();
     part.as_mut_os_string().push(".part");
+    // What is left of one that failed may be what fills the disk.
+    let bytes = receive(pieces, &part).await.inspect_err(|_| _ = std::fs::remove_file(&part))?;
+    std::fs::rename(&part, file).with_context(|| format!("renaming {}", part.display()))?;
+    let folder = file.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."));
+    std::fs::File::open(folder)
+        .and_then(|it| it.sync_all())
+        .with_context(|| format!("syncing {}", folder.display()))?;
+    tell(format_args!("saved {} bytes to {}", bytes, file.display()));
+    Ok(())
+}
+
+/// Writes a snapshot durably; returns its bytes.
+async fn receive(mut pieces: SnapshotStreaming, part: &Path) -> Result<u64> {
     let using = || format!("writing {}", part.display());
-    let mut out = store_server::private_file(&part).with_context(using)?;
+    let mut out = store_server::private_file(part).with_context(using)?;
     let (mut bytes, mut shown) = (0u64, 0);
     while let Some(piece) = pieces.message().await.context("receiving the snapshot")? {
         out.write_all(piece.blob()).with_context(using)?;
@@ -156,16 +173,10 @@ async fn save(file: &Path, access: &Access) -> Result<()> {
     }
     // A snapshot is blocks of 512 bytes and a SHA-256 behind them.
     if bytes % 512 != 32 {
-        bail!("the snapshot was cut off after {bytes} bytes; {} is kept for a look", part.display());
+        bail!("the snapshot was cut off after {bytes} bytes; save it again");
     }
     out.sync_all().with_context(using)?;
-    std::fs::rename(&part, file).with_context(|| format!("renaming {}", part.display()))?;
-    let folder = file.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."));
-    std::fs::File::open(folder)
-        .and_then(|it| it.sync_all())
-        .with_context(|| format!("syncing {}", folder.display()))?;
-    tell(format_args!("saved {} bytes to {}", bytes, file.display()));
-    Ok(())
+    Ok(bytes)
 }
 
 fn restore(file: &Path, founding: Founding) -> Result<()> {

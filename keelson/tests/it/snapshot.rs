@@ -2,6 +2,7 @@
 
 use std::net::Ipv4Addr;
 use std::path::Path;
+use std::process::Command;
 
 use rcgen::{
     BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair,
@@ -114,6 +115,23 @@ fn users_and_roles_are_saved_and_restored() {
     assert!(is_done && said.contains("\"revision\":1000004"), "{said}");
     let (is_done, said) = ask(&root, &["get", "other", "--rev=3"]);
     assert!(!is_done && said.contains("has been compacted"), "{said}");
+}
+
+#[test]
+fn a_backup_takes_the_place_of_a_plain_file_alone_and_one_that_fails_leaves_nothing() {
+    let dir = tempfile::tempdir().expect("a folder");
+    let (_member, client) = Member::start(dir.path(), &[]);
+    assert!(etcdctl(&["--endpoints", &client], &["put", "k", "v"], "").0);
+    let [link, file] = ["stdout", "saved"].map(|name| dir.path().join(name).display().to_string());
+    std::os::unix::fs::symlink("/proc/self/fd/1", &link).expect("a link");
+    assert!(refused(&["snapshot", "save", "--endpoints", &client, &link]).contains("name a plain file"));
+    assert!(Path::new(&link).is_symlink());
+
+    let without_room = r#"trap '' XFSZ; ulimit -f 1; exec "$0" store snapshot save --endpoints "$1" "$2""#;
+    let failed = Command::new("sh").args(["-c", without_room, env!("CARGO_BIN_EXE_keelson"), &client, &file]).output();
+    let said = text(&failed.expect("sh"));
+    assert!(said.contains("saved.part: File too large"), "{said}");
+    assert!(!Path::new(&file).exists() && !Path::new(&format!("{file}.part")).exists());
 }
 
 /// A folder is one process's: two that write in it would lose what both acknowledged.
