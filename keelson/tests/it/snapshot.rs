@@ -91,6 +91,11 @@ fn users_and_roles_are_saved_and_restored() {
     let status = done(&["snapshot", "status", &file]);
     let parts: Vec<&str> = status.trim().split(", ").collect();
     assert_eq!((parts.len(), parts[1], parts[2]), (4, "3", "2"), "hash, revision, keys, bytes: {status}");
+    let mut unwritable = Command::new(env!("CARGO_BIN_EXE_keelson"));
+    unwritable.args(["store", "snapshot", "status", "/proc/self/fd/0"]);
+    assert_eq!(text(&unwritable.stdin(std::fs::File::open(&file).expect("saved")).output().expect("keelson")), status);
+    assert!(refused(&["snapshot", "status", &path("mistyped/saved")]).contains("No such file"));
+    assert!(!Path::new(&path("mistyped")).exists());
 
     let (peer, restored) = (format!("http://127.0.0.1:{}", crate::ports::free_port()), path("restored"));
     let restore = ["snapshot", "restore", &file, "--data-dir", &restored, "--initial-advertise-peer-urls", &peer];

@@ -1,6 +1,6 @@
 //! Members out of backups: what `snapshot restore` and `snapshot status` do.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use store_core::membership::Members;
 use store_core::wire::BackupHeader;
@@ -41,22 +41,27 @@ pub struct RestoreOptions {
 /// # Errors
 /// [`BackupError`].
 pub fn status(path: &Path) -> Result<BackupStatus, BackupError> {
-    let beside = beside(path, &format!(".{:08x}.unpacked", rand::random::<u32>()));
-    // One that is there isn't ours to remove.
-    if !private::folder(&beside).map_err(io(&beside))? {
-        return Err(BackupError::Occupied(beside.display().to_string()));
-    }
+    let size = std::fs::metadata(path).map_err(io(path))?.len();
+    let ending = format!(".{:08x}.unpacked", rand::random::<u32>());
+    // Temporary files are often in memory, which is no place for gigabytes. But backups may lie where nothing can be written.
+    let folder = new_folder(beside(path, &ending))
+        .or_else(|_| new_folder(std::env::temp_dir().join(format!("keelson{ending}"))))?;
     let result = (|| {
-        let generation = beside.join("1");
+        let generation = folder.join("1");
         std::fs::create_dir(&generation).map_err(io(&generation))?;
         let BackupHeader { revision, keys, .. } = unpack(path, &generation)?;
-        let state = State::open(&beside)?;
+        let state = State::open(&folder)?;
         let hashed = state.hash_kv(0).map_err(|_| crate::StateError::Damaged("its keys can't be hashed"))?;
-        let size = std::fs::metadata(path).map_err(io(path))?.len();
         Ok(BackupStatus { hash: hashed.hash, revision, keys, size })
     })();
-    let _ = std::fs::remove_dir_all(&beside);
+    let _ = std::fs::remove_dir_all(&folder);
     result
+}
+
+/// One that is there isn't ours to remove.
+fn new_folder(path: PathBuf) -> Result<PathBuf, BackupError> {
+    let is_new = private::folder(&path).map_err(io(&path))?;
+    if is_new { Ok(path) } else { Err(BackupError::Occupied(path.display().to_string())) }
 }
 
 /// Makes the folder of a member out of a backup: of a new cluster that begins with the backup's keys.
