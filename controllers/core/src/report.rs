@@ -53,7 +53,7 @@ pub fn event(subject: &Subject, write: &Write, outcome: Result<&str, &str>, now:
     };
     let (reason, message) = match outcome {
         Ok(name) => done(subject, (kind, name), is_new, made)?,
-        Err(error) => failed(subject, kind, is_new, &why(made, error))?,
+        Err(error) => failed(subject, kind, is_new, made, &why(made, error))?,
     };
     Some(say(subject, outcome.is_err(), reason, &message, now))
 }
@@ -67,6 +67,10 @@ fn done(subject: &Subject, of: (&str, &str), is_new: bool, made: &Value) -> Opti
                 (if is_new { "create" } else { "delete" }, subject.metadata.name.as_deref().unwrap_or(""));
             Some((reason, format!("{verb} Pod {name} in StatefulSet {set} successful")))
         }
+        ("StatefulSet", "PersistentVolumeClaim") if is_new => {
+            let (pod, set) = claimed_for(subject, name);
+            Some((reason, format!("create Claim {name} Pod {pod} in StatefulSet {set} success")))
+        }
         ("CronJob", "Job") => Some((reason, format!("{done} job {name}"))),
         ("Deployment", "ReplicaSet") => {
             let replicas = made["spec"]["replicas"].as_i64().filter(|replicas| *replicas > 0)?;
@@ -77,9 +81,14 @@ fn done(subject: &Subject, of: (&str, &str), is_new: bool, made: &Value) -> Opti
     }
 }
 
-fn failed(subject: &Subject, kind: &str, is_new: bool, error: &str) -> Option<(&'static str, String)> {
+fn failed(subject: &Subject, kind: &str, is_new: bool, made: &Value, error: &str) -> Option<(&'static str, String)> {
     let (reason, doing) = if is_new { ("FailedCreate", "creating") } else { ("FailedDelete", "deleting") };
     match (subject.kind, kind) {
+        ("StatefulSet", "PersistentVolumeClaim") => {
+            let name = made["metadata"]["name"].as_str()?;
+            let (pod, set) = claimed_for(subject, name);
+            Some((reason, format!("create Claim {name} for Pod {pod} in StatefulSet {set} failed error: {error}")))
+        }
         ("CronJob", "Job") => Some((reason, format!("Error {doing} job: {error}"))),
         ("Deployment", "ReplicaSet") => {
             is_new.then(|| ("ReplicaSetCreateError", format!("Failed to create new replica set: {error}")))
@@ -87,6 +96,12 @@ fn failed(subject: &Subject, kind: &str, is_new: bool, error: &str) -> Option<(&
         (_, "Pod") => Some((reason, format!("Error {doing}: {error}"))),
         _ => None,
     }
+}
+
+/// The names of the pod and the StatefulSet that a claim is for; its own ends with the pod's ordinal.
+fn claimed_for<'a>(subject: &'a Subject, claim: &str) -> (String, &'a str) {
+    let set = subject.metadata.name.as_deref().unwrap_or("");
+    (format!("{set}-{}", claim.rsplit('-').next().unwrap_or("")), set)
 }
 
 /// How a Job ended: its status isn't written again after that.
@@ -146,6 +161,16 @@ mod tests {
         assert_eq!(told::<Job>(&ended("Complete"), Ok("")), "Normal Completed: Job completed");
         assert_eq!(told::<Job>(&ended("Failed"), Ok("")), "Warning BackoffLimitExceeded: too often");
         assert_eq!(told::<Job>(&ended("FailureTarget"), Ok("")), "");
+    }
+
+    /// No pod is made then, and nothing else says why.
+    #[test]
+    fn people_read_why_a_claim_of_a_set_is_refused() {
+        let claim = Write::Create(json!({"kind": "PersistentVolumeClaim", "metadata": {"name": "data-web-2"}}));
+        let made = "Normal SuccessfulCreate: create Claim data-web-2 Pod web-2 in StatefulSet web success";
+        assert_eq!(told::<StatefulSet>(&claim, Ok("data-web-2")), made);
+        let refused = "Warning FailedCreate: create Claim data-web-2 for Pod web-2 in StatefulSet web failed error: no";
+        assert_eq!(told::<StatefulSet>(&claim, Err("no")), refused);
     }
 
     #[test]
