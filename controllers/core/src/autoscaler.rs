@@ -18,7 +18,6 @@ use k8s_openapi::api::autoscaling::v2::{HorizontalPodAutoscaler, MetricSpec, Met
 use k8s_openapi::api::core::v1::Pod;
 use serde_json::{Value, json};
 
-use crate::event::{Said, happened};
 use crate::write::{Target, Write};
 pub use behavior::Memory;
 pub use custom::selector_text;
@@ -79,8 +78,8 @@ pub fn reconcile(observed: &Observed, memory: &mut Memory) -> Vec<Write> {
         Ok(scale) => scale,
         Err(why) => {
             let why = format!("the HPA controller was unable to get the target's current scale: {why}");
-            report.tell("AbleToScale", false, "FailedGetScale", &why);
-            return report.write(observed, None).into_iter().collect();
+            report.fail("AbleToScale", "FailedGetScale", &why);
+            return report.write(observed, None);
         }
     };
     report.tell(
@@ -113,7 +112,12 @@ pub fn reconcile(observed: &Observed, memory: &mut Memory) -> Vec<Write> {
             _ if desired < current => "All metrics below target".to_owned(),
             _ => format!("{} above target", report.highest),
         };
-        writes.push(said(observed, &format!("New size: {desired}; reason: {why}")));
+        writes.push(status::event(
+            observed,
+            false,
+            "SuccessfulRescale",
+            &format!("New size: {desired}; reason: {why}"),
+        ));
         let done = format!("the HPA controller was able to update the target scale to {desired}");
         report.tell("AbleToScale", true, "SucceededRescale", &done);
         report.is_rescaled = true;
@@ -123,21 +127,14 @@ pub fn reconcile(observed: &Observed, memory: &mut Memory) -> Vec<Write> {
 }
 
 /// What to write instead of all that followed, if the first write of [`reconcile`] was to scale and has failed.
-pub fn not_rescaled(observed: &Observed, memory: &mut Memory, why: &str) -> Option<Write> {
+pub fn not_rescaled(observed: &Observed, memory: &mut Memory, why: &str) -> Vec<Write> {
     memory.take_back();
     let mut report = Report::default();
     report.metrics =
         observed.autoscaler.status.as_ref().and_then(|old| old.current_metrics.clone()).unwrap_or_default();
     let why = format!("the HPA controller was unable to update the target scale: {why}");
-    report.tell("AbleToScale", false, "FailedUpdateScale", &why);
+    report.fail("AbleToScale", "FailedUpdateScale", &why);
     report.write(observed, None)
-}
-
-fn said(observed: &Observed, message: &str) -> Write {
-    let now = jiff::Timestamp::from_second(observed.now).unwrap_or_default().to_string();
-    let said =
-        Said { by: "horizontal-pod-autoscaler", is_warning: false, reason: "SuccessfulRescale", message, now: &now };
-    happened::<HorizontalPodAutoscaler>(&observed.autoscaler.metadata, said)
 }
 
 /// A3.
@@ -157,12 +154,12 @@ fn rescale(observed: &Observed, scale: &Scale, replicas: i32) -> Write {
 fn measured(observed: &Observed, scale: &Scale, report: &mut Report) -> Option<i32> {
     if !scale.has_selector {
         let why = "the HPA target's scale is missing a selector";
-        report.tell("ScalingActive", false, "InvalidSelector", why);
+        report.fail("ScalingActive", "InvalidSelector", why);
         return None;
     }
     if !observed.rivals.is_empty() {
         let why = format!("the target's pods are controlled by other HPAs too: {}", observed.rivals.join(", "));
-        report.tell("ScalingActive", false, "AmbiguousSelector", &why);
+        report.fail("ScalingActive", "AmbiguousSelector", &why);
         return None;
     }
     let metrics = observed.autoscaler.spec.metrics.as_deref().unwrap_or_default();
@@ -191,7 +188,7 @@ fn measured(observed: &Observed, scale: &Scale, report: &mut Report) -> Option<i
         (Some(best), Some(_)) if best.replicas >= scale.replicas => Some(best.replicas),
         (_, Some(Unknown { reason, message })) => {
             let why = format!("the HPA was unable to compute the replica count: {message}");
-            report.tell("ScalingActive", false, &reason, &why);
+            report.fail("ScalingActive", &reason, &why);
             None
         }
         (None, None) => None,

@@ -103,7 +103,7 @@ pub(crate) async fn keep(
     let instead = scaled.as_ref().err().map(|error| {
         autoscaler::not_rescaled(&observed, memories.decisions.lock().entry(uid).or_default(), &error.to_string())
     });
-    let (made, result) = execute(&writer, instead.as_ref().map_or(rest, Option::as_slice)).await;
+    let (made, result) = execute(&writer, instead.as_deref().unwrap_or(rest)).await;
     Worked { key, made, result: scaled.and(result), again: u64::try_from(EVERY * 1000).ok() }
 }
 

@@ -8,12 +8,15 @@ use k8s_openapi::api::autoscaling::v2::{
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 
 use super::Observed;
+use crate::event::{Said, happened};
 use crate::write::{Write, json};
 
 /// What is told of one look.
 #[derive(Default)]
 pub(super) struct Report {
     conditions: Vec<(String, bool, String, String)>,
+    /// Why it can do nothing: the reason and message of an event.
+    failure: Option<(String, String)>,
     pub(super) metrics: Vec<MetricStatus>,
     pub(super) is_rescaled: bool,
     /// The metric that asks for the most pods, in words.
@@ -39,15 +42,33 @@ pub(super) fn of_metric(spec: &MetricSpec, current: MetricValueStatus) -> Metric
     status
 }
 
+/// An event of this look.
+pub(super) fn event(observed: &Observed, is_warning: bool, reason: &str, message: &str) -> Write {
+    let now = jiff::Timestamp::from_second(observed.now).unwrap_or_default().to_string();
+    let said = Said { by: "horizontal-pod-autoscaler", is_warning, reason, message, now: &now };
+    happened::<HorizontalPodAutoscaler>(&observed.autoscaler.metadata, said)
+}
+
 impl Report {
+    /// Tells that a condition fails, and warns of it if that is news.
+    pub(super) fn fail(&mut self, ty: &str, reason: &str, message: &str) {
+        self.tell(ty, false, reason, message);
+        let of_event = match reason {
+            "FailedUpdateScale" => "FailedRescale",
+            "InvalidSelector" => "SelectorRequired",
+            same => same,
+        };
+        self.failure = Some((of_event.to_owned(), message.to_owned()));
+    }
+
     /// Tells a condition; the last word on each counts.
     pub(super) fn tell(&mut self, ty: &str, is_true: bool, reason: &str, message: &str) {
         self.conditions.retain(|(told, ..)| told != ty);
         self.conditions.push((ty.to_owned(), is_true, reason.to_owned(), message.to_owned()));
     }
 
-    /// The status write, if the status changed. `replicas`: how many there are and are to be.
-    pub(super) fn write(self, observed: &Observed, replicas: Option<(i32, i32)>) -> Option<Write> {
+    /// What is to be written, if the status changed. `replicas`: how many there are and are to be.
+    pub(super) fn write(self, observed: &Observed, replicas: Option<(i32, i32)>) -> Vec<Write> {
         let autoscaler = &observed.autoscaler;
         let now = Time(jiff::Timestamp::from_second(observed.now).unwrap_or_default());
         let old = autoscaler.status.clone().unwrap_or_default();
@@ -69,6 +90,7 @@ impl Report {
                 None => conditions.push(new),
             }
         }
+        let failure = self.failure.filter(|_| old.conditions.as_ref() != Some(&conditions));
         let (current, desired) = replicas.unwrap_or((old.current_replicas.unwrap_or(0), old.desired_replicas));
         let new = HorizontalPodAutoscalerStatus {
             conditions: Some(conditions),
@@ -79,10 +101,11 @@ impl Report {
             observed_generation: autoscaler.metadata.generation,
         };
         if new == old {
-            return None;
+            return Vec::new();
         }
         let mut changed = HorizontalPodAutoscaler::clone(autoscaler);
         changed.status = Some(new);
-        Some(Write::UpdateStatus(json(&changed)))
+        let warning = failure.map(|(reason, message)| event(observed, true, &reason, &message));
+        [Write::UpdateStatus(json(&changed))].into_iter().chain(warning).collect()
     }
 }

@@ -11,6 +11,8 @@ struct World {
     uses: Vec<Option<&'static str>>,
     memory: Memory,
     now: i64,
+    /// The reasons of events that warn.
+    warnings: Vec<Value>,
 }
 
 fn pod(number: usize, age: i64) -> Arc<Pod> {
@@ -30,7 +32,7 @@ impl World {
         api::merge::merge_patch(&mut object["spec"], spec);
         let replicas = i32::try_from(uses.len()).unwrap_or(0);
         let autoscaler = from_value(object).expect("an autoscaler");
-        Self { autoscaler, replicas, uses: uses.to_vec(), memory: Memory::default(), now: NOW }
+        Self { autoscaler, replicas, uses: uses.to_vec(), memory: Memory::default(), now: NOW, warnings: Vec::new() }
     }
 
     fn observed(&self) -> Observed {
@@ -69,6 +71,7 @@ impl World {
                     self.replicas = from_value(patch["spec"]["replicas"].clone()).expect("a number");
                 }
                 Write::UpdateStatus(object) => self.autoscaler = from_value(object).expect("an autoscaler"),
+                Write::Create(event) if event["type"] == "Warning" => self.warnings.push(event["reason"].clone()),
                 Write::Create(event) => assert_eq!(event["reason"], "SuccessfulRescale"),
                 other => panic!("unexpected {other:?}"),
             }
@@ -204,6 +207,17 @@ fn without_a_scale_it_says_so() {
     let observed = Observed { scale: Err("not found".to_owned()), ..world.observed() };
     world.see(&observed);
     assert_eq!(world.reason("AbleToScale"), "False FailedGetScale");
+    assert_eq!(world.warnings, ["FailedGetScale"]);
+}
+
+#[test]
+fn a_metric_that_fails_is_warned_of_once_for_each_time() {
+    let mut world = World::new(&json!({}), &[None]);
+    for used in [None, None, Some("50m"), None] {
+        world.uses = vec![used];
+        world.look(EVERY);
+    }
+    assert_eq!(world.warnings, ["FailedGetResourceMetric"; 2]);
 }
 
 #[test]
@@ -230,7 +244,9 @@ fn a_scaling_that_failed_is_told_so_and_counts_against_no_policy() {
     let mut world = World::new(&json!({"behavior": {"scaleUp": {"policies": policies}}}), &[Some("200m"); 2]);
     let observed = world.observed();
     assert!(matches!(reconcile(&observed, &mut world.memory).first(), Some(Write::PatchScale(..))));
-    let Some(Write::UpdateStatus(told)) = not_rescaled(&observed, &mut world.memory, "no") else { panic!("untold") };
+    let instead = not_rescaled(&observed, &mut world.memory, "no");
+    let [Write::UpdateStatus(told), Write::Create(event)] = &instead[..] else { panic!("{instead:?}") };
+    assert_eq!(event["reason"], "FailedRescale");
     assert_eq!(told["status"]["conditions"][0]["reason"], "FailedUpdateScale");
     assert_eq!(told["status"]["lastScaleTime"], Value::Null);
     assert_eq!(world.see(&observed), 3);
