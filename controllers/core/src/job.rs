@@ -142,9 +142,11 @@ pub fn reconcile(observed: &Observed) -> (Vec<Write>, Option<i64>) {
         None if observed.is_behind || is_deleting(&job.metadata) => Step::default(),
         None => work.manage(&tally),
     };
-    let mut counted = Vec::from_iter(status::write(&work, &tally, verdict.as_ref()));
+    let (status, news) = status::write(&work, &tally, verdict.as_ref()).unzip();
+    let mut counted = Vec::from_iter(status);
     // J1: only once the status has them.
     counted.extend(tally.released.iter().map(|pod| untrack(pod)));
+    counted.extend(news.flatten());
     // A pod that is refused may wait for the room of one that has ended, and a namespace that ends takes none at all.
     writes.extend(crate::write::apart([step.writes, counted]));
     (writes, step.wait.into_iter().chain(work.until_deadline()).min())

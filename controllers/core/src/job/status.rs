@@ -5,6 +5,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 
 use super::tally::Tally;
 use super::{Work, is_suspended};
+use crate::event::{Said, happened};
 use crate::pods::ready_since;
 use crate::write::{Write, json};
 
@@ -67,8 +68,8 @@ fn set(conditions: &mut Vec<JobCondition>, ty: &str, is_true: bool, why: (&str, 
     true
 }
 
-/// The status write, if the status changed.
-pub(super) fn write(work: &Work<'_>, tally: &Tally<'_>, verdict: Option<&Verdict>) -> Option<Write> {
+/// The status write, if the status changed; and an event, if it is suspended or resumed by that.
+pub(super) fn write(work: &Work<'_>, tally: &Tally<'_>, verdict: Option<&Verdict>) -> Option<(Write, Option<Write>)> {
     let job = &work.observed.job;
     let now = Time(jiff::Timestamp::from_second(work.observed.now).unwrap_or_default());
     let old = job.status.clone().unwrap_or_default();
@@ -111,5 +112,13 @@ pub(super) fn write(work: &Work<'_>, tally: &Tally<'_>, verdict: Option<&Verdict
     }
     let mut changed = Job::clone(job);
     changed.status = Some(new);
-    Some(Write::UpdateStatus(json(&changed)))
+    let news = (says_suspended(&changed) != says_suspended(job)).then(|| turned(&changed, work.observed.now));
+    Some((Write::UpdateStatus(json(&changed)), news))
+}
+
+/// Tells that a Job has just been suspended or resumed.
+fn turned(job: &Job, now: i64) -> Write {
+    let (reason, message) = if says_suspended(job) { (SUSPENDED, "Job suspended") } else { ("Resumed", "Job resumed") };
+    let now = jiff::Timestamp::from_second(now).unwrap_or_default().to_string();
+    happened::<Job>(&job.metadata, Said { by: "job-controller", is_warning: false, reason, message, now: &now })
 }

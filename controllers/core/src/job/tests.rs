@@ -12,6 +12,8 @@ struct World {
     made: usize,
     now: i64,
     wait: Option<i64>,
+    /// Their reasons.
+    events: Vec<Value>,
 }
 
 fn merged<K: serde::Serialize + serde::de::DeserializeOwned>(object: &K, patch: &Value) -> Arc<K> {
@@ -26,7 +28,14 @@ impl World {
             "spec": {"parallelism": 1, "completions": 1, "backoffLimit": 6, "selector": {"matchLabels": {"uid": "job"}},
             "template": {"metadata": {"labels": {"uid": "job"}}, "spec": {"restartPolicy": "Never", "containers": [{"name": "c"}]}}}});
         let job: Job = from_value(job).expect("a Job");
-        Self { job: merged(&job, &json!({"spec": spec})), pods: Vec::new(), made: 0, now: 1_800_000_000, wait: None }
+        Self {
+            job: merged(&job, &json!({"spec": spec})),
+            pods: Vec::new(),
+            made: 0,
+            now: 1_800_000_000,
+            wait: None,
+            events: Vec::new(),
+        }
     }
 
     fn change(&mut self, spec: &Value) {
@@ -44,6 +53,7 @@ impl World {
         let place =
             |pods: &[Arc<Pod>], name: &str| pods.iter().position(|pod| pod.metadata.name.as_deref() == Some(name));
         match write {
+            Write::Create(event) if event["kind"] == "Event" => self.events.push(event["reason"].clone()),
             Write::Create(mut pod) => {
                 self.made += 1;
                 let name = format!("{}{}", pod["metadata"]["generateName"].as_str().unwrap_or(""), self.made);
@@ -197,6 +207,7 @@ fn a_suspended_job_has_no_pods_and_none_of_them_failed() {
     world.change(&json!({"suspend": true}));
     world.rest();
     assert_eq!((world.pods.len(), world.told().as_str()), (0, "0 0 Suspended/JobSuspended"));
+    assert_eq!(world.events, ["Suspended", "Resumed", "Suspended"]);
 }
 
 #[test]
