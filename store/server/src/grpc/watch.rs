@@ -18,6 +18,7 @@
 //!   W7  A stream that waits for its client holds no events but those counted in its outbox.
 //!   W8  Who wants to know what was before a change is told, or cancelled if compaction took it. Only of changes that
 //!       were at or below the compacted revision when the watcher began, it isn't told, as by etcd.
+//!   W9  The header of events has a revision up to which the watcher now has all: some clients go on from there when they come back.
 //! Source: etcd `server/etcdserver/api/v3rpc/watch.go`, `server/storage/mvcc/watcher.go`.
 
 mod answer;

@@ -61,6 +61,13 @@ impl Watcher {
                 self.next += 1;
             }
             assert_eq!(self.next % OF_A_REVISION, 0, "a revision is never split");
+            // W9: each revision has something for it.
+            let last = answer.events.last().and_then(|event| event.kv.as_ref()).expect("an event");
+            assert_eq!(
+                answer.header.expect("a header").revision,
+                last.mod_revision,
+                "who goes on from there misses some"
+            );
         }
         None
     }

@@ -131,7 +131,7 @@ impl Serving {
         if !is_whole || !self.is_decided() {
             return None;
         }
-        let (mut parcel, mut is_anyone_first) = (Parcel::new(self.service.header(to)), false);
+        let (mut parcel, mut is_anyone_first) = (Parcel::new(self.service.header(reached)), false);
         let overlaps = heard.overlaps();
         for (ids, events) in heard.by_range() {
             let (mut plain, mut by_kinds) = (Vec::with_capacity(ids.len()), BTreeMap::<Kinds, Vec<i64>>::new());
@@ -214,7 +214,7 @@ impl Serving {
                 }
             };
             ids.iter().for_each(|id| self.cursors.set_apart(*id).given(reached));
-            let header = self.service.header(to);
+            let header = self.service.header(reached); // W9
             if fragment && !events.is_empty() {
                 self.send_fragments(Answer { header, watch_id: ids[0], events, ..Answer::default() }, room).await?;
             } else {
