@@ -62,7 +62,7 @@ impl Calls {
     }
 }
 
-/// For routers, and for the gateway, whose bodies are others.
+/// For the gateway, whose bodies are others.
 impl<B> tower::Service<http::Request<B>> for Calls
 where
     B: http_body::Body<Data = Bytes> + Send + 'static,

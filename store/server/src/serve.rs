@@ -9,8 +9,8 @@ use axum::Router;
 use axum::body::Body;
 use axum::extract::{RawQuery, Request, State};
 use axum::http::{StatusCode, header};
-use axum::response::Response;
-use axum::routing::get;
+use axum::response::{IntoResponse as _, Response};
+use axum::routing::{any, get};
 use hyper::body::Incoming;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
@@ -63,7 +63,7 @@ impl Front {
     /// etcd's HTTP paths beside its gRPC services, and these in JSON.
     pub(crate) fn new(service: &Service, doors: &Doors) -> Self {
         let calls = Calls::new(service, doors.closing.clone());
-        let router = http(service).fallback_service(calls.clone());
+        let router = http(service).fallback_service(any(other).with_state(calls.clone()));
         let has_gateway = service.config.grpc_gateway;
         let router = if has_gateway { router.merge(gateway::routes(calls, service)) } else { router };
         Self { keys: Some(service.clone()), router }
@@ -82,6 +82,15 @@ impl Front {
     pub(crate) async fn answer(mut self, request: Request) -> Result<Response, Infallible> {
         self.router.call(request).await
     }
+}
+
+/// gRPC says with 200 that it doesn't know a call. A script or a probe would take that for success.
+async fn other(State(calls): State<Calls>, request: Request) -> Response {
+    let kind = request.headers().get(header::CONTENT_TYPE);
+    if kind.is_some_and(|kind| kind.as_bytes().starts_with(b"application/grpc")) {
+        return calls.answer(request).await;
+    }
+    (StatusCode::NOT_FOUND, "404 page not found\n").into_response()
 }
 
 /// Whether a query such as `exclude=NOSPACE&serializable=true` says this.

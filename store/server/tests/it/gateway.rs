@@ -307,6 +307,6 @@ async fn it_can_be_left_out() {
     cluster.members[0].config.grpc_gateway = false;
     cluster.start(0);
     cluster.wait_for_leader().await;
-    let (_, text) = ask(&format!("{}/v3/maintenance/status", cluster.url(0)), &[], "{}").await;
-    assert_eq!(text, "");
+    let answer = ask(&format!("{}/v3/maintenance/status", cluster.url(0)), &[], "{}").await;
+    assert_eq!(answer, (404, "404 page not found\n".to_owned()));
 }

@@ -45,6 +45,10 @@ async fn health_says_what_works_and_what_does_not() {
     let some = "[+]data_corruption ok\n[+]serializable_read ok\n[+]non_learner ok\nok\n";
     assert_eq!(page(&url, "/readyz?verbose&exclude=linearizable_read&exclude=nonsense").await, ok(some));
 
+    for path in ["/healthz", "/v2/keys/a", "/v3alpha/kv/put", "/etcdserverpb.KV/Range"] {
+        assert_eq!(page(&url, path).await, (404, "404 page not found\n".to_owned()), "{path}");
+    }
+
     // Without a majority a member lives, and isn't ready.
     cluster.stop(1).await;
     cluster.stop(2).await;
