@@ -1,5 +1,6 @@
-//! The process as the kernel sees it, under the names that every Prometheus client uses.
+//! The process as the kernel sees it, under the names that every Prometheus client uses; and the form of pages that all its readers take.
 
+use std::collections::HashSet;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use prometheus_client::metrics::counter::Counter;
@@ -66,5 +67,32 @@ impl Process {
         if let Some(max) = max.and_then(|max| max.parse().ok()) {
             self.max_files.set(max);
         }
+    }
+}
+
+/// OpenMetrics in Prometheus' older text form, the one that etcd and Kubernetes speak: there a counter is declared by its series' name.
+#[must_use]
+pub fn as_classic(page: &str) -> String {
+    let counters: HashSet<&str> =
+        page.lines().filter_map(|line| line.strip_prefix("# TYPE ")?.strip_suffix(" counter")).collect();
+    let mut out = String::with_capacity(page.len());
+    for line in page.lines().filter(|line| *line != "# EOF") {
+        match line.strip_prefix("# ").and_then(|comment| comment.split(' ').nth(1)) {
+            Some(name) if counters.contains(name) => out += &line.replacen(name, &format!("{name}_total"), 1),
+            _ => out += line,
+        }
+        out.push('\n');
+    }
+    out
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn a_counter_is_declared_by_the_name_of_its_series() {
+        let page = "# HELP puts Of puts.\n# TYPE puts counter\nputs_total 1\n# TYPE keys gauge\nkeys 2\n# EOF\n";
+        let classic =
+            "# HELP puts_total Of puts.\n# TYPE puts_total counter\nputs_total 1\n# TYPE keys gauge\nkeys 2\n";
+        assert_eq!(super::as_classic(page), classic);
     }
 }

@@ -16,7 +16,7 @@ use api::status::Status;
 use apiserver_core::fairness::census::Census;
 use apiserver_core::{discovery, meta, storage_form};
 use futures::{StreamExt as _, stream};
-use process_metrics::Process;
+use process_metrics::{Process, as_classic};
 use prometheus_client::encoding::text;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
@@ -200,21 +200,6 @@ fn forget(app: &App) {
     let services: HashSet<String> = app.aggregation.last_looks().into_iter().map(|(name, _)| name).collect();
     all.outages.retain(|of| services.contains(label(of, "name")));
     app.seats.rejected.retain(|of| app.seats.has(label(of, "flow_schema"), label(of, "priority_level")));
-}
-
-/// OpenMetrics in Prometheus' older text form, the one that kube-apiserver speaks: there a counter is declared by its series' name.
-fn as_classic(page: &str) -> String {
-    let counters: HashSet<&str> =
-        page.lines().filter_map(|line| line.strip_prefix("# TYPE ")?.strip_suffix(" counter")).collect();
-    let mut out = String::with_capacity(page.len());
-    for line in page.lines().filter(|line| *line != "# EOF") {
-        match line.strip_prefix("# ").and_then(|comment| comment.split(' ').nth(1)) {
-            Some(name) if counters.contains(name) => out += &line.replacen(name, &format!("{name}_total"), 1),
-            _ => out += line,
-        }
-        out.push('\n');
-    }
-    out
 }
 
 /// What priority levels may use, and use now. A flow schema without requests has no series.

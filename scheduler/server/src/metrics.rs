@@ -141,7 +141,7 @@ impl Metrics {
         let mut out = String::new();
         // Writing to a string can't fail.
         let _ = text::encode(&mut out, &self.registry);
-        out
+        process_metrics::as_classic(&out)
     }
 
     pub(crate) fn decided(&self, took: Duration) {

@@ -35,8 +35,7 @@ use crate::tls::{self, ServerTls};
 const CONNECTIONS_MAX: usize = 10_000;
 /// Of the files that may be open, those for log, state and peers: a member that can't open its next segment ends.
 const FILES_KEPT: usize = 1024;
-/// The text form that Prometheus asks for first.
-const OPEN_METRICS: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
+const PROMETHEUS_TEXT: &str = "text/plain; version=0.0.4; charset=utf-8";
 const HEALTHY: (StatusCode, &str) = (StatusCode::OK, r#"{"health":"true","reason":""}"#);
 const HANDSHAKE_MAX: Duration = Duration::from_secs(10);
 
@@ -137,7 +136,7 @@ async fn metrics(State(service): State<Service>) -> ([(header::HeaderName, &'sta
         bytes_live: engine.state.live_bytes(),
         quota: service.config.quota().map_or(service.config.quota_backend_bytes, u64::cast_signed),
     };
-    ([(header::CONTENT_TYPE, OPEN_METRICS)], engine.metrics.render(&now))
+    ([(header::CONTENT_TYPE, PROMETHEUS_TEXT)], engine.metrics.render(&now))
 }
 
 /// A listener's share of the files. Each has its own: a flood at one doesn't keep who asks for health out of another.

@@ -72,8 +72,7 @@ const ASKED_FOR: &[(&str, &str)] = &[
 
 /// Why a page hasn't got this metric, of this type and with a value.
 fn lacks(page: &str, name: &str, kind: &str) -> Option<String> {
-    let family = if kind == "counter" { name.trim_end_matches("_total") } else { name };
-    let typed = format!("# TYPE {family} {kind}");
+    let typed = format!("# TYPE {name} {kind}");
     let sample = if kind == "histogram" { format!("{name}_bucket") } else { name.to_owned() };
     let is_sample =
         |line: &str| line.strip_prefix(&sample).is_some_and(|rest| rest.starts_with('{') || rest.starts_with(' '));
