@@ -43,7 +43,7 @@ const HANDSHAKE_MAX: Duration = Duration::from_secs(10);
 fn http(service: &Service) -> Router {
     Router::new()
         .route("/health", get(health))
-        .route("/version", get(|| async { format!(r#"{{"etcdserver":"{VERSION}","etcdcluster":"3.6.0"}}"#) }))
+        .route("/version", get(version))
         .route("/metrics", get(metrics))
         .merge(health::routes())
         .with_state(service.clone())
@@ -116,6 +116,11 @@ async fn health(State(service): State<Service>, RawQuery(query): RawQuery) -> (S
         return HEALTHY;
     }
     (StatusCode::SERVICE_UNAVAILABLE, reason)
+}
+
+async fn version() -> ([(header::HeaderName, &'static str); 1], String) {
+    let versions = format!(r#"{{"etcdserver":"{VERSION}","etcdcluster":"3.6.0","storage":"3.6.0"}}"#);
+    ([(header::CONTENT_TYPE, "application/json")], versions)
 }
 
 async fn metrics(State(service): State<Service>) -> ([(header::HeaderName, &'static str); 1], String) {

@@ -114,7 +114,7 @@ async fn etcdctl_works_on_each_member() {
     let [health, ready, version, metrics] = health.await.expect("no panic");
     assert!(health.contains("\"health\":\"true\""), "{health}");
     assert_eq!(ready, "ok\n");
-    assert!(version.contains("3.6.0"));
+    assert_eq!(version, r#"{"etcdserver":"3.6.0","etcdcluster":"3.6.0","storage":"3.6.0"}"#);
     for line in [
         "etcd_server_has_leader 1",
         r#"etcd_server_version{server_version="3.6.0"} 1"#,
