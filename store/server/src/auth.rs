@@ -53,7 +53,8 @@ impl Credentials {
     pub(crate) fn of(headers: &HeaderMap, name: Option<&CommonName>) -> Self {
         let token = headers.get("token").or_else(|| headers.get("authorization"));
         // What isn't text is no token of ours, but it is one.
-        let token = token.map(|value| value.to_str().unwrap_or_default().to_owned());
+        let token = token.map(|value| value.to_str().unwrap_or_default());
+        let token = token.map(|token| token.strip_prefix("Bearer ").unwrap_or(token).to_owned());
         let name = name.and_then(|name| name.0.clone());
         // A gateway shows its own certificate, whoever asks it.
         let common_name = name.filter(|_| !headers.contains_key("grpcgateway-accept"));

@@ -33,6 +33,7 @@ async fn a_token_opens_what_its_user_may_and_no_more() {
     let invalid = (401, refused(16, "etcdserver: invalid auth token"));
     assert_eq!(told(&url, "/v3/kv/put", &wrong, put).await, invalid);
     let ann = token(&url, &[], "ann").await;
+    assert_eq!(told(&url, "/v3/kv/put", &["-H", &ann.replace(": ", ": Bearer ")], put).await.0, 200);
     let ann = ["-H", ann.as_str()];
     assert_eq!(told(&url, "/v3/kv/put", &ann, put).await.0, 200);
     let other = r#"{"request_range":{"key":"b3RoZXI="}}"#;
