@@ -1,10 +1,12 @@
 //! What is in use is not taken away: a claim goes when no pod uses it any more, a volume when no claim holds it, a class of
 //! attributes when neither has them, a group when its pods have ended.
 //!
-//! Source: `pkg/controller/volume/{pvcprotection,pvprotection,vacprotection}`; the finalizers are set when the objects are made.
+//! Source: `pkg/controller/volume/{pvcprotection,pvprotection,vacprotection}`. The finalizers are set when the objects are made,
+//! and again here: who replaces an object by its manifest drops them.
 
 use std::sync::Arc;
 
+use k8s_openapi::Resource;
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim, Pod};
 use k8s_openapi::api::scheduling::v1alpha2::PodGroup;
 use k8s_openapi::api::storage::v1::VolumeAttributesClass;
@@ -42,13 +44,18 @@ fn uses(pod: &Pod, claim: &str) -> bool {
 pub fn claim(claim: &PersistentVolumeClaim, pods: &[Arc<Pod>]) -> Option<Write> {
     let name = claim.metadata.name.as_deref().unwrap_or("");
     let is_used = || pods.iter().any(|pod| uses(pod, name));
-    release(Target::of::<PersistentVolumeClaim>(&claim.metadata), &claim.metadata, CLAIM, is_used)
+    release::<PersistentVolumeClaim>(&claim.metadata, CLAIM, is_used)
 }
 
-/// Lets a volume go that is being deleted and isn't bound.
+/// Protects a claim again.
+pub fn hold_claim(claim: &PersistentVolumeClaim) -> Option<Write> {
+    hold::<PersistentVolumeClaim>(&claim.metadata, CLAIM)
+}
+
+/// Protects a volume, and lets it go when it is being deleted and isn't bound.
 pub fn volume(volume: &PersistentVolume) -> Option<Write> {
     let is_bound = || volume.status.as_ref().and_then(|status| status.phase.as_deref()) == Some("Bound");
-    release(Target::of::<PersistentVolume>(&volume.metadata), &volume.metadata, VOLUME, is_bound)
+    guard::<PersistentVolume>(&volume.metadata, VOLUME, is_bound)
 }
 
 /// The classes of attributes that a claim's volume has, or is to have.
@@ -61,7 +68,7 @@ pub fn classes_of(claim: &PersistentVolumeClaim) -> impl Iterator<Item = &str> {
     [wanted, present, next].into_iter().flatten().filter(|name| !name.is_empty())
 }
 
-/// Lets a class of attributes go that is being deleted and no volume has.
+/// Protects a class of attributes, and lets it go when it is being deleted and no volume has it.
 pub fn attributes(
     class: &VolumeAttributesClass,
     claims: &[Arc<PersistentVolumeClaim>],
@@ -75,7 +82,7 @@ pub fn attributes(
         claims.iter().any(|claim| classes_of(claim).any(|one| Some(one) == name))
             || volumes.iter().any(|volume| has(volume))
     };
-    release(Target::of::<VolumeAttributesClass>(&class.metadata), &class.metadata, ATTRIBUTES, is_used)
+    guard::<VolumeAttributesClass>(&class.metadata, ATTRIBUTES, is_used)
 }
 
 /// The group that a pod is scheduled with.
@@ -83,22 +90,35 @@ pub fn group_of(pod: &Pod) -> Option<&String> {
     pod.spec.as_ref()?.scheduling_group.as_ref()?.pod_group_name.as_ref()
 }
 
-/// Lets a group go that is being deleted and whose pods have all ended. `pods` finds those of its namespace.
+/// Protects a group, and lets it go when it is being deleted and its pods have all ended. `pods` finds those of its namespace.
 pub fn group(group: &PodGroup, pods: impl Fn() -> Vec<Arc<Pod>>) -> Option<Write> {
     let is_used =
         || pods().iter().any(|pod| group_of(pod) == group.metadata.name.as_ref() && !crate::pods::has_ended(pod));
-    release(Target::of::<PodGroup>(&group.metadata), &group.metadata, GROUP, is_used)
+    guard::<PodGroup>(&group.metadata, GROUP, is_used)
 }
 
-fn release(target: Target, metadata: &ObjectMeta, finalizer: &str, is_used: impl Fn() -> bool) -> Option<Write> {
+fn guard<K: Resource>(metadata: &ObjectMeta, finalizer: &str, is_used: impl Fn() -> bool) -> Option<Write> {
+    hold::<K>(metadata, finalizer).or_else(|| release::<K>(metadata, finalizer, is_used))
+}
+
+fn hold<K: Resource>(metadata: &ObjectMeta, finalizer: &str) -> Option<Write> {
+    let held = metadata.finalizers.iter().flatten().map(String::as_str);
+    let lacks_it = metadata.deletion_timestamp.is_none() && held.clone().all(|one| one != finalizer);
+    lacks_it.then(|| set_finalizers::<K>(metadata, held.chain([finalizer]).collect()))
+}
+
+fn release<K: Resource>(metadata: &ObjectMeta, finalizer: &str, is_used: impl Fn() -> bool) -> Option<Write> {
     let held = metadata.finalizers.as_deref().unwrap_or_default();
     if metadata.deletion_timestamp.is_none() || !held.iter().any(|one| one == finalizer) || is_used() {
         return None;
     }
-    let others: Vec<&String> = held.iter().filter(|one| *one != finalizer).collect();
-    // Guarded by the version: whoever adds a finalizer meanwhile keeps it.
-    let patch = json!({"metadata": {"resourceVersion": metadata.resource_version, "finalizers": others}});
-    Some(Write::Patch(target, patch))
+    Some(set_finalizers::<K>(metadata, held.iter().map(String::as_str).filter(|one| *one != finalizer).collect()))
+}
+
+/// Guarded by the version: whoever adds a finalizer meanwhile keeps it.
+fn set_finalizers<K: Resource>(metadata: &ObjectMeta, all: Vec<&str>) -> Write {
+    let patch = json!({"metadata": {"resourceVersion": metadata.resource_version, "finalizers": all}});
+    Write::Patch(Target::of::<K>(metadata), patch)
 }
 
 #[cfg(test)]
@@ -130,6 +150,17 @@ mod tests {
             let Some(Write::Patch(_, patch)) = claim(&going("data", Some(deleted)), &over) else { panic!("it goes") };
             assert_eq!(patch, json!({"metadata": {"resourceVersion": "7", "finalizers": ["other"]}}));
         }
+    }
+
+    #[test]
+    fn a_finalizer_that_was_dropped_is_set_again_until_the_object_is_deleted() {
+        let of = |metadata: Value| hold_claim(&from_value(json!({"metadata": metadata})).expect("a claim"));
+        let Some(Write::Patch(_, patch)) = of(json!({"resourceVersion": "7", "finalizers": ["other"]})) else {
+            panic!("unprotected")
+        };
+        assert_eq!(patch, json!({"metadata": {"resourceVersion": "7", "finalizers": ["other", CLAIM]}}));
+        assert_eq!(of(json!({"finalizers": [CLAIM]})), None);
+        assert_eq!(of(json!({"deletionTimestamp": "2026-01-01T00:00:00Z", "finalizers": ["other"]})), None);
     }
 
     #[test]

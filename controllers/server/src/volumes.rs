@@ -98,7 +98,9 @@ pub(crate) async fn keep_claim(writer: Writer, key: Key, mut seen: volume::Obser
         Ok(node) => {
             seen.node = node;
             let tell = |why: &str| local::not_provisioned(&seen.claim, why, &seen.now);
-            carry_out(&writer, &volume::claim(&seen), tell).await
+            let mut writes = volume::claim(&seen);
+            writes.extend(protection::hold_claim(&seen.claim));
+            carry_out(&writer, &writes, tell).await
         }
         Err(error) => (Made::default(), Err(error)),
     };

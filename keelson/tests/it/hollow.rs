@@ -389,6 +389,13 @@ fn a_pod_goes_where_its_volume_is_once_that_is_bound() {
     assert_eq!(user.kubectl(&["get", "pod", "web", "-o", "jsonpath={.spec.nodeName}"]), "hollow-1");
     let phases = ["get", "pv/disk", "pvc/data", "-o", "jsonpath={.items[*].status.phase}"];
     user.until(&phases, "Bound Bound");
+    // As when they are replaced by their manifests.
+    for (object, finalizer) in
+        [("pv/disk", "kubernetes.io/pv-protection"), ("pvc/data", "kubernetes.io/pvc-protection")]
+    {
+        user.kubectl(&["patch", object, "--type=merge", "-p", r#"{"metadata": {"finalizers": null}}"#]);
+        user.until(&["get", object, "-o", "jsonpath={.metadata.finalizers[*]}"], finalizer);
+    }
     // Nobody's any more, and kept.
     user.kubectl(&["delete", "pod/web", "pvc/data", "--wait=false"]);
     user.until(&["get", "pv/disk", "-o", "jsonpath={.status.phase}"], "Released");
