@@ -7,7 +7,7 @@ use k8s_openapi::api::autoscaling::v2::{
 };
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 
-use super::Observed;
+use super::{EVERY, Observed};
 use crate::event::{Said, happened};
 use crate::write::{Write, json};
 
@@ -72,6 +72,11 @@ impl Report {
         let autoscaler = &observed.autoscaler;
         let now = Time(jiff::Timestamp::from_second(observed.now).unwrap_or_default());
         let old = autoscaler.status.clone().unwrap_or_default();
+        // Its target may come just behind it, and Argo CD fails a sync for that. Kubernetes first looks when this time has passed.
+        let age = autoscaler.metadata.creation_timestamp.as_ref().map(|made| made.0.as_second().abs_diff(observed.now));
+        if self.failure.is_some() && age.is_some_and(|age| age < EVERY.unsigned_abs()) {
+            return Vec::new();
+        }
         let mut conditions = old.conditions.clone().unwrap_or_default();
         for (ty, is_true, reason, message) in self.conditions {
             let status = if is_true { "True" } else { "False" };

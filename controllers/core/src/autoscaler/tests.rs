@@ -211,6 +211,22 @@ fn without_a_scale_it_says_so() {
 }
 
 #[test]
+fn one_that_is_new_works_at_once_but_fails_only_after_a_while() {
+    let made = |uses: &[Option<&'static str>]| {
+        let mut world = World::new(&json!({}), uses);
+        let now = jiff::Timestamp::from_second(NOW).expect("a time").to_string();
+        Arc::make_mut(&mut world.autoscaler).metadata.creation_timestamp = from_value(now.into()).expect("a time");
+        world
+    };
+    assert_eq!(made(&[Some("100m")]).look(0), 2);
+    let mut blind = made(&[None]);
+    blind.look(1);
+    assert_eq!(blind.autoscaler.status, None);
+    blind.look(EVERY);
+    assert_eq!(blind.reason("ScalingActive"), "False FailedGetResourceMetric");
+}
+
+#[test]
 fn a_metric_that_fails_is_warned_of_once_for_each_time() {
     let mut world = World::new(&json!({}), &[None]);
     for used in [None, None, Some("50m"), None] {
