@@ -167,6 +167,11 @@ impl<'a> Patch<'a> {
             ("application/strategic-merge-patch+json", Some(ty)) => {
                 tree(call.options()?.validation).map(|mut patch| {
                     decode::whole_numbers(&mut patch);
+                    // It is of the type that it is merged into, whatever it says: Ansible scales by one that names a Deployment.
+                    if let Some(fields) = patch.as_object_mut() {
+                        fields
+                            .retain(|name, said| !(matches!(name.as_str(), "kind" | "apiVersion") && said.is_string()));
+                    }
                     Way::Strategic(ty, patch)
                 })
             }
