@@ -106,6 +106,15 @@ pub(crate) fn without_kubectl(cluster: &Cluster, pod: &str) {
     let whole = [Message::binary(vec![0; 1 + (17 << 20)]), Message::binary(&b"\xff\0"[..])];
     let heard = ask("exec?stdin=1&stdout=1&command=busybox&command=wc&command=-c", "v5.channel.k8s.io", &whole);
     assert_eq!((&heard[0][..], channel(&heard, 1).trim().parse::<u32>()), (&[1][..], Ok(17 << 20)));
+    let heard = ask("exec?stdin=1&stdout=1&command=cat", "v5.channel.k8s.io", &[Message::binary(vec![0; 33 << 20])]);
+    assert!(channel(&heard, 3).contains("Message too long"), "{}", channel(&heard, 3));
+    // Ansible answers no goodbye, as it sees none before the connection ends.
+    let unanswered = runtime.block_on(async {
+        let switched = handshake(&client, &path("exec?stdout=1&command=echo&command=hi"), "v5.channel.k8s.io").await;
+        let mut connection = TokioIo::new(hyper::upgrade::on(switched).await.expect("upgraded"));
+        tokio::time::timeout(Duration::from_secs(30), tokio::io::copy(&mut connection, &mut tokio::io::sink())).await
+    });
+    unanswered.expect("an end").expect("in order");
     // So Python's client copies a file in: it writes and hangs up. The runtime would end the input of a shell that closes its output.
     for round in 0..10 {
         let keep = format!("exec?stdin=1&stdout=1&command=sh&command=-c&command=echo%3Bcat%3E/tmp/kept{round}%3Btrue");

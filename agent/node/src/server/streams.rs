@@ -7,16 +7,25 @@ use std::time::Duration;
 
 use agent_core::spdy::Received;
 use agent_core::streams::{Options, RESULT, Streams, message};
-use axum::extract::ws::{CloseFrame, Message, WebSocket, WebSocketUpgrade, close_code};
-use axum::extract::{FromRequestParts as _, RawQuery, Request, State};
-use axum::http::StatusCode;
-use axum::response::{IntoResponse as _, Response};
+use axum::body::Body;
+use axum::extract::{RawQuery, Request, State};
+use axum::http::{HeaderValue, StatusCode, header};
+use axum::response::Response;
 use bytes::Bytes;
 use futures::stream::{SplitSink, SplitStream};
 use futures::{SinkExt as _, StreamExt as _};
+use hyper::upgrade::Upgraded;
+use hyper_util::rt::TokioIo;
 use k8s_cri::v1 as cri;
+use tokio::io::AsyncWriteExt as _;
 use tokio::sync::Mutex;
 use tokio::time::{Instant, timeout, timeout_at};
+use tokio_tungstenite::WebSocketStream;
+use tokio_tungstenite::tungstenite::error::CapacityError;
+use tokio_tungstenite::tungstenite::handshake::server::create_response_with_body;
+use tokio_tungstenite::tungstenite::protocol::frame::coding::CloseCode;
+use tokio_tungstenite::tungstenite::protocol::{CloseFrame, Role, WebSocketConfig};
+use tokio_tungstenite::tungstenite::{self, Message};
 
 use super::spdy::{self, SpdyError};
 use super::{Place, Refusal, Shared, locate, tunnel};
@@ -30,8 +39,13 @@ const MESSAGE_BYTES_MAX: usize = 32 << 20;
 const LINGER_MAX: Duration = Duration::from_secs(10);
 /// How long a runtime may keep its streams after it told the result.
 const END_MAX: Duration = Duration::from_secs(2);
-/// How long a client may take to read the rest and answer the goodbye: megabytes may lie in the kernels' buffers.
+/// How long a client may take to read the rest and hang up: megabytes may lie in the kernels' buffers.
 const GOODBYE_MAX: Duration = Duration::from_secs(60);
+
+/// Not axum's, which keeps its connection to itself.
+type WebSocket = WebSocketStream<TokioIo<Upgraded>>;
+type ToClient = SplitSink<WebSocket, Message>;
+type FromClient = SplitStream<WebSocket>;
 
 /// `GET /exec/…`, upgraded.
 pub(super) async fn exec(
@@ -101,29 +115,30 @@ async fn bridge(shared: Shared, request: Request, url: String, options: Options)
     if !tunnel::offers(request.headers(), PROTOCOL) {
         return tunnel::carry(shared, request, &url).await;
     }
-    let (mut parts, _) = request.into_parts();
-    let upgrade = match WebSocketUpgrade::from_request_parts(&mut parts, &()).await {
-        Ok(upgrade) => upgrade,
-        Err(refused) => return Ok(refused.into_response()),
-    };
-    let upgrade = upgrade.protocols([PROTOCOL]).max_message_size(MESSAGE_BYTES_MAX).max_frame_size(MESSAGE_BYTES_MAX);
-    Ok(upgrade.on_upgrade(async move |socket| {
-        tokio::select! {
-            () = shared.shutdown.cancelled() => {}
-            result = run(socket, &url, &options) => if let Err(error) = result {
-                tracing::debug!(error = &error as &dyn std::error::Error, "a stream ended");
-            }
+    let refused = |error| Refusal(StatusCode::BAD_REQUEST, format!("this asks for no WebSocket: {error}"));
+    let mut switched = create_response_with_body(&request, Body::empty).map_err(refused)?;
+    switched.headers_mut().insert(header::SEC_WEBSOCKET_PROTOCOL, HeaderValue::from_static(PROTOCOL));
+    let upgrade = hyper::upgrade::on(request);
+    tokio::spawn(shared.shutdown.run_until_cancelled_owned(async move {
+        // He may have gone before he was answered.
+        let Ok(connection) = upgrade.await else { return };
+        let bytes_max = Some(MESSAGE_BYTES_MAX);
+        let config = WebSocketConfig::default().max_message_size(bytes_max).max_frame_size(bytes_max);
+        let socket = WebSocket::from_raw_socket(TokioIo::new(connection), Role::Server, Some(config)).await;
+        if let Err(error) = run(socket, &url, &options).await {
+            tracing::debug!(error = &error as &dyn std::error::Error, "a stream ended");
         }
-    }))
+    }));
+    Ok(switched)
 }
 
 async fn run(socket: WebSocket, url: &str, options: &Options) -> Result<(), SpdyError> {
-    let (mut to_client, from_client) = socket.split();
-    let opened = open(url, options).await;
-    let (sender, mut receiver, streams) = match opened {
+    let (mut to_client, mut from_client) = socket.split();
+    let (sender, mut receiver, streams) = match open(url, options).await {
         Ok(opened) => opened,
         Err(error) => {
             say_failure(&mut to_client, &error.to_string()).await;
+            part(to_client, from_client).await;
             return Err(error);
         }
     };
@@ -134,23 +149,41 @@ async fn run(socket: WebSocket, url: &str, options: &Options) -> Result<(), Spdy
         let _ = to_client.send(Message::Binary(message(first, &[]))).await;
     }
     let sender = Mutex::new(sender);
-    let mut fed = std::pin::pin!(feed(from_client, &sender, streams));
-    let answered = tokio::select! {
-        () = &mut fed => None,
-        result = answer(to_client, &mut receiver, &sender, streams) => Some(result),
+    let (answered, too_large) = tokio::select! {
+        fed = feed(&mut from_client, &sender, streams) => (None, fed.err()),
+        result = answer(&mut to_client, &mut receiver, &sender, streams) => (Some(result), None),
     };
+    if let Some(too_large) = too_large {
+        // He may not read before he has written all.
+        let _ = timeout(END_MAX, say_failure(&mut to_client, &too_large.to_string())).await;
+    }
     // A socket that is closed while the other end still speaks is reset, and what that hasn't read yet is lost: the goodbye for a client,
     // the input for a runtime.
-    match answered {
-        Some(_) => drop(timeout(GOODBYE_MAX, fed).await),
-        None if options.stdin => drop(timeout(LINGER_MAX, discard(receiver)).await),
-        None => {}
-    }
+    let linger = async {
+        if answered.is_none() && options.stdin {
+            let _ = timeout(LINGER_MAX, discard(&mut receiver)).await;
+        }
+        drop((sender, receiver));
+    };
+    tokio::join!(part(to_client, from_client), linger);
     answered.unwrap_or(Ok(()))
 }
 
+/// Closes this half of the connection, and reads until the client has closed his. One who waits for his socket, not for what TLS has read
+/// ahead, sees no goodbye before that.
+async fn part(to_client: ToClient, from_client: FromClient) {
+    // They are halves of one.
+    let Ok(mut socket) = to_client.reunite(from_client) else { return };
+    let parted = async {
+        socket.get_mut().shutdown().await?;
+        tokio::io::copy(socket.get_mut(), &mut tokio::io::sink()).await
+    };
+    // He may be gone already.
+    let _ = timeout(GOODBYE_MAX, parted).await;
+}
+
 /// Reads until the runtime is through.
-async fn discard(mut receiver: spdy::Receiver) {
+async fn discard(receiver: &mut spdy::Receiver) {
     while !matches!(receiver.next().await, Ok(Received::End) | Err(_)) {}
 }
 
@@ -172,16 +205,25 @@ async fn open(url: &str, options: &Options) -> Result<(spdy::Sender, spdy::Recei
     Ok((sender, receiver, streams))
 }
 
-/// From the client to the runtime, until the client goes. His input ends then at the latest.
-async fn feed(mut from_client: SplitStream<WebSocket>, sender: &Mutex<spdy::Sender>, streams: Streams) {
+/// From the client to the runtime, until the client goes or says too much at once. His input ends then at the latest.
+async fn feed(
+    from_client: &mut FromClient,
+    sender: &Mutex<spdy::Sender>,
+    streams: Streams,
+) -> Result<(), CapacityError> {
     // Who no longer listens may have said something that is still on its way.
     let (mut listens, mut has_input) = (true, streams.stdin != 0);
+    let mut ended = Ok(());
     while let Some(message) = from_client.next().await {
         let bytes = match message {
             Ok(Message::Binary(bytes)) => bytes,
             Ok(Message::Text(text)) => Bytes::from(text),
             // Pings are answered below this layer.
-            Ok(Message::Ping(_) | Message::Pong(_)) => continue,
+            Ok(Message::Ping(_) | Message::Pong(_) | Message::Frame(_)) => continue,
+            Err(tungstenite::Error::Capacity(too_large)) => {
+                ended = Err(too_large);
+                break;
+            }
             Ok(Message::Close(_)) | Err(_) => break,
         };
         if let Some((stream, bytes, last)) = streams.input(&bytes).filter(|_| listens) {
@@ -193,13 +235,16 @@ async fn feed(mut from_client: SplitStream<WebSocket>, sender: &Mutex<spdy::Send
         // If it fails, the runtime is through.
         let _ = sender.lock().await.send(streams.stdin, &[], true).await;
     }
-    // His goodbye is answered by the next read.
-    let _ = timeout(END_MAX, from_client.next()).await;
+    if ended.is_ok() {
+        // His goodbye is answered by the next read.
+        let _ = timeout(END_MAX, from_client.next()).await;
+    }
+    ended
 }
 
 /// From the runtime to the client, until the runtime is through.
 async fn answer(
-    mut to_client: SplitSink<WebSocket, Message>,
+    to_client: &mut ToClient,
     receiver: &mut spdy::Receiver,
     sender: &Mutex<spdy::Sender>,
     streams: Streams,
@@ -219,7 +264,7 @@ async fn answer(
         let received = match received {
             Ok(received) => received,
             Err(error) => {
-                say_failure(&mut to_client, &error.to_string()).await;
+                say_failure(to_client, &error.to_string()).await;
                 return Err(error);
             }
         };
@@ -244,19 +289,19 @@ async fn answer(
             Received::End => break,
         }
     }
-    close(&mut to_client).await;
+    close(to_client).await;
     Ok(())
 }
 
-async fn close(to_client: &mut SplitSink<WebSocket, Message>) {
+async fn close(to_client: &mut ToClient) {
     // A client that is gone needs no goodbye.
-    let goodbye = CloseFrame { code: close_code::NORMAL, reason: "".into() };
+    let goodbye = CloseFrame { code: CloseCode::Normal, reason: "".into() };
     let _ = to_client.send(Message::Close(Some(goodbye))).await;
     let _ = to_client.close().await;
 }
 
 /// Tells the client in the words of a result.
-async fn say_failure(to_client: &mut SplitSink<WebSocket, Message>, reason: &str) {
+async fn say_failure(to_client: &mut ToClient, reason: &str) {
     let status = serde_json::json!({
         "kind": "Status", "apiVersion": "v1", "metadata": {}, "status": "Failure",
         "reason": "InternalError", "message": reason, "code": 500,
