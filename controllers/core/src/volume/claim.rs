@@ -47,13 +47,11 @@ pub fn selected_node(claim: &PersistentVolumeClaim) -> Option<&str> {
 
 /// Whether a claim may get this volume, now that the volume is free.
 pub fn waits_for(claim: &PersistentVolumeClaim, volume: &PersistentVolume) -> bool {
-    let asked = volume_name(claim);
-    annotation(&claim.metadata, BIND_COMPLETED).is_none()
-        && if asked.is_empty() {
-            class_of_claim(claim) == class_of_volume(volume)
-        } else {
-            asked == name(&volume.metadata)
-        }
+    match volume_name(claim) {
+        "" => annotation(&claim.metadata, BIND_COMPLETED).is_none() && class_of_claim(claim) == class_of_volume(volume),
+        // Also one that has lost it: it may have been made again.
+        asked => asked == name(&volume.metadata),
+    }
 }
 
 /// Decides the next writes for a claim.

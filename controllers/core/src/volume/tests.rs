@@ -153,6 +153,12 @@ fn a_bound_claim_whose_volume_is_gone_is_lost_once() {
     check(&observed(claim(&with(named, &json!({"status": {"phase": "Lost"}}))), vec![], &[]), expect![""]);
 }
 
+#[test]
+fn a_volume_that_comes_back_concerns_the_claim_that_lost_it() {
+    let lost = claim(&json!({"metadata": {"annotations": {BIND_COMPLETED: "yes"}}, "spec": {"volumeName": "v"}}));
+    assert_eq!(["v", "other"].map(|name| waits_for(&lost, &volume(name, "5Gi", &json!({})))), [true, false]);
+}
+
 fn node(more: &Value) -> Node {
     let base = json!({"metadata": {"name": "n", "labels": {"kubernetes.io/hostname": "host"},
         "annotations": {local::FOLDER: "/data"}}});
