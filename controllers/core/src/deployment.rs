@@ -147,6 +147,7 @@ pub fn reconcile(observed: &Observed) -> Vec<Write> {
         }
         Some(index) => {
             let set = own.remove(index);
+            writes.extend(restore_template(deployment, &set, &hash));
             writes.extend(keep_current(deployment, &set, newest));
             Some(set)
         }
@@ -187,12 +188,23 @@ fn old_pods_remain(observed: &Observed, old: &[Arc<ReplicaSet>]) -> bool {
     })
 }
 
-/// The set whose template is the Deployment's, the label that names the hash and the spelling of amounts aside.
+/// The set that was made for the Deployment's template, or has it.
 fn is_current(deployment: &Deployment, set: &ReplicaSet, hash: &str) -> bool {
     let labelled = set.metadata.labels.as_ref().and_then(|l| l.get(HASH));
-    if labelled.map(String::as_str) == Some(hash) {
-        return true;
-    }
+    labelled.map(String::as_str) == Some(hash) || has_template(deployment, set)
+}
+
+/// Undoes an edit of the current set's template. Kubernetes makes another set then, and for ever if a webhook edits each.
+fn restore_template(deployment: &Deployment, set: &ReplicaSet, hash: &str) -> Option<Write> {
+    let spec = deployment.spec.as_ref().filter(|_| !has_template(deployment, set))?;
+    let mut restored = json(set);
+    restored["spec"]["template"] = json(&spec.template);
+    restored["spec"]["template"]["metadata"]["labels"][HASH] = hash.into();
+    Some(Write::Apart(vec![Write::Update(restored)]))
+}
+
+/// Whether a set's template is the Deployment's, the label that names the hash and the spelling of amounts aside.
+fn has_template(deployment: &Deployment, set: &ReplicaSet) -> bool {
     let template = |value: Option<&k8s_openapi::api::core::v1::PodTemplateSpec>| {
         let mut tree = json(&value);
         if let Some(labels) = tree.pointer_mut("/metadata/labels").and_then(Value::as_object_mut) {

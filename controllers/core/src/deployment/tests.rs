@@ -432,6 +432,16 @@ fn a_name_that_is_taken_is_given_up_for_another() {
 }
 
 #[test]
+fn a_template_that_somebody_edited_in_the_set_is_put_back() {
+    let world = &mut World::running(json!({}));
+    let sound = json(&*world.sets[0]);
+    let mut edited = sound.clone();
+    edited["spec"]["template"]["spec"]["containers"][0]["image"] = "drifted".into();
+    world.sets = vec![from_value(edited).expect("a ReplicaSet")];
+    assert_eq!(crate::write::flat(&world.writes()), [&Write::Update(sound)]);
+}
+
+#[test]
 fn an_amount_that_is_written_otherwise_rolls_nothing_out() {
     let asking = |memory: &str| {
         let container = json!({"name": "c", "image": "i:2", "resources": {"limits": {"memory": memory}}});
