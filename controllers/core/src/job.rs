@@ -13,7 +13,7 @@ mod policy;
 mod status;
 mod tally;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use k8s_openapi::api::batch::v1::{Job, JobSpec};
@@ -66,6 +66,20 @@ fn index_of(pod: &Pod) -> Option<i32> {
 /// Whether the pod isn't counted yet.
 pub fn is_tracked(pod: &Pod) -> bool {
     pod.metadata.finalizers.iter().flatten().any(|finalizer| finalizer == TRACKED)
+}
+
+/// Has the pods that these writes adopt wait to be counted. One that has ended may have been counted already (J1).
+fn track_adopted(pods: &[&Arc<Pod>], writes: &mut [Write]) {
+    let untracked = pods.iter().filter(|pod| !has_ended(pod) && !is_tracked(pod));
+    let untracked: BTreeMap<_, _> = untracked.map(|pod| (pod.metadata.name.as_deref(), pod)).collect();
+    for write in writes {
+        if let Write::Patch(target, patch) = write
+            && let Some(pod) = untracked.get(&Some(target.name.as_str()))
+        {
+            let held = pod.metadata.finalizers.iter().flatten().map(String::as_str);
+            patch["metadata"]["finalizers"] = held.chain([TRACKED]).collect();
+        }
+    }
 }
 
 /// Lets go of a pod, as it was seen.
@@ -129,6 +143,7 @@ pub fn reconcile(observed: &Observed) -> (Vec<Write>, Option<i64>) {
         writes.extend(end);
         return (writes, left);
     }
+    track_adopted(&pods, &mut writes);
     let active = pods.iter().filter(|pod| is_active(pod)).copied().collect();
     let ending = pods.iter().filter(|pod| is_deleting(&pod.metadata) && !has_ended(pod)).copied().collect();
     let work = Work { observed, spec, pods, active, ending };

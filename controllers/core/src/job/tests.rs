@@ -78,6 +78,7 @@ impl World {
                 pod.metadata.deletion_timestamp = Some(Time(jiff::Timestamp::UNIX_EPOCH));
                 self.pods[at] = Arc::new(pod);
             }
+            Write::Confirm(..) => {}
             Write::ConfirmAt(_, _, version) => assert_eq!(Some(version), self.job.metadata.resource_version, "J2"),
             other => panic!("unexpected {other:?}"),
         }
@@ -208,6 +209,16 @@ fn a_suspended_job_has_no_pods_and_none_of_them_failed() {
     world.rest();
     assert_eq!((world.pods.len(), world.told().as_str()), (0, "0 0 Suspended/JobSuspended"));
     assert_eq!(world.events, ["Suspended", "Resumed", "Suspended"]);
+}
+
+#[test]
+fn a_pod_that_is_adopted_is_counted_and_its_work_not_done_again() {
+    let mut world = World::new(&json!({}));
+    world.rest();
+    world.pods[0] = merged(&*world.pods[0], &json!({"metadata": {"ownerReferences": null, "finalizers": null}}));
+    world.rest();
+    world.end(None, 0);
+    assert!(ended_at(&world.job).is_some() && world.made == 1, "{}", world.status());
 }
 
 #[test]
