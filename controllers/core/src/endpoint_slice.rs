@@ -22,7 +22,7 @@ use serde_json::{Value, json};
 pub use self::hints::weighs_zones;
 use crate::endpoints;
 use crate::families::{address_of, of_service};
-use crate::owner::{controlled_by, is_deleting};
+use crate::owner::{controlled_by, is_controlled_by, is_deleting};
 use crate::write::{Propagation, Target, Write, json};
 
 /// Endpoints in one slice.
@@ -270,7 +270,12 @@ fn place(service: (&Service, &str), mut wanted: Wanted, existing: &[&Arc<Endpoin
         }
         let (mut tree, labels) = (json(&**slice), json(&labels(service)));
         let old = tree.get("endpoints").and_then(Value::as_array).map_or(&[][..], Vec::as_slice);
-        if old != endpoints || tree["metadata"]["labels"] != labels {
+        // Without that it would outlive its Service.
+        let is_owned = is_controlled_by(&slice.metadata, service.0.metadata.uid.as_deref().unwrap_or(""));
+        if old != endpoints || tree["metadata"]["labels"] != labels || !is_owned {
+            if !is_owned {
+                tree["metadata"]["ownerReferences"] = json(&[controlled_by::<Service>(&service.0.metadata)]);
+            }
             (tree["endpoints"], tree["metadata"]["labels"]) = (endpoints.into(), labels);
             writes.push(Write::Update(tree));
         }

@@ -45,6 +45,16 @@ fn slices_that_run_empty_go_but_for_one() {
     }
 }
 
+#[test]
+fn a_slice_that_lost_its_owner_gets_it_back() {
+    let mut seen = Observed { service: service(), pods: vec![pod(0, true)], ..Observed::default() };
+    let writes = reconcile(&seen);
+    apply(&mut seen.slices, writes);
+    let sound = json(&*seen.slices[0]);
+    Arc::make_mut(&mut seen.slices[0]).metadata.owner_references = None;
+    assert_eq!(reconcile(&seen), [Write::Update(sound)]);
+}
+
 /// E4.
 #[test]
 fn a_change_of_ports_is_one_write_to_the_slice_that_is_there() {
