@@ -103,9 +103,8 @@ impl ListOptions {
         let selector = query.get("labelSelector").unwrap_or("");
         let labels = labels::parse(selector).map_err(|e| bad(&format!("unable to parse requirement: {e}")))?;
         let fields = fields::parse(query.get("fieldSelector").unwrap_or("")).map_err(|e| bad(&e))?;
-        let version = query.filled("resourceVersion");
-        let resource_version = version.map(parse_version).transpose()?;
         check_version_match(query, watch)?;
+        let resource_version = query.filled("resourceVersion").map(parse_version).transpose()?;
         let version_match = query
             .filled("resourceVersionMatch")
             .map(|word| if word == "Exact" { VersionMatch::Exact } else { VersionMatch::NotOlderThan });
