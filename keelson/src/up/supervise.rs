@@ -7,8 +7,8 @@
 //!       asks the kernel for it), so a start never meets its own orphans.
 //!   P3  Only children of this process are signalled.
 
-use std::fs::OpenOptions;
-use std::io::{Read as _, Seek as _, SeekFrom};
+use std::fs::{File, OpenOptions};
+use std::io::{Read as _, Seek as _, SeekFrom, Take};
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::time::{Duration, Instant};
@@ -26,7 +26,7 @@ const RESTART_MOST: Duration = Duration::from_secs(10);
 const SETTLED: Duration = Duration::from_secs(30);
 /// How long a component may take to end before it is killed.
 const STOP_MAX: Duration = Duration::from_secs(10);
-/// A log larger than this is put aside, in place of the last that was.
+/// Of a log that is larger, so much is put aside, in place of the last that was.
 const LOG_BYTES_MAX: u64 = 16 * 1024 * 1024;
 /// As much of a log's end is looked at for its last line.
 const WORDS_BYTES_MAX: u64 = 4096;
@@ -110,7 +110,7 @@ fn start(own: &Path, component: &Component) -> Result<Child> {
 }
 
 /// Opens a log for a process. It is appended to, so that it can be emptied below who writes.
-pub(super) fn open_log(path: &Path) -> Result<std::fs::File> {
+pub(super) fn open_log(path: &Path) -> Result<File> {
     OpenOptions::new().create(true).append(true).open(path).with_context(|| format!("opening {}", path.display()))
 }
 
@@ -118,25 +118,27 @@ pub(super) fn open_log(path: &Path) -> Result<std::fs::File> {
 /// no room for the copy it is emptied all the same.
 pub(super) fn bound_log(path: &Path) {
     if std::fs::metadata(path).is_ok_and(|log| log.len() > LOG_BYTES_MAX) {
-        let copied = std::fs::copy(path, path.with_extension("log.1"));
-        if let Err(error) = std::fs::File::create(path).and(copied) {
+        let copy = |mut end| std::io::copy(&mut end, &mut File::create(path.with_extension("log.1"))?);
+        let copied = end_of(path, LOG_BYTES_MAX).and_then(copy);
+        if let Err(error) = File::create(path).and(copied) {
             tracing::warn!(%error, "putting {} aside", path.display());
         }
     }
 }
 
+/// The last so many bytes of a log.
+fn end_of(log: &Path, bytes: u64) -> std::io::Result<Take<File>> {
+    let mut file = File::open(log)?;
+    file.seek(SeekFrom::Start(file.metadata()?.len().saturating_sub(bytes)))?;
+    Ok(file.take(bytes))
+}
+
 /// Why a program couldn't go on, by the end of its log.
 fn last_words(log: &Path) -> String {
-    let read = || -> std::io::Result<Vec<u8>> {
-        let mut file = std::fs::File::open(log)?;
-        let length = file.metadata()?.len();
-        file.seek(SeekFrom::Start(length.saturating_sub(WORDS_BYTES_MAX)))?;
-        let mut bytes = Vec::new();
-        file.take(WORDS_BYTES_MAX).read_to_end(&mut bytes)?;
-        Ok(bytes)
-    };
+    let mut bytes = Vec::new();
     // Without its log there is still its status.
-    reason(&String::from_utf8_lossy(&read().unwrap_or_default()))
+    let _ = end_of(log, WORDS_BYTES_MAX).and_then(|mut end| end.read_to_end(&mut bytes));
+    reason(&String::from_utf8_lossy(&bytes))
 }
 
 /// The last line; but what is wrong with a flag stands in a paragraph above the usage.

@@ -137,7 +137,7 @@ fn the_log_of_what_runs_on_is_put_aside_when_it_is_large() {
     let log = cluster.data().join("logs/store-1.log");
     File::options().append(true).open(&log).and_then(|mut log| log.write_all(&[b'\n'; 17 << 20])).expect("written");
     until("it is emptied", || log.metadata().expect("a log").len() < 1 << 20);
-    assert!(log.with_extension("log.1").metadata().expect("the older one").len() > 17 << 20);
+    assert_eq!(log.with_extension("log.1").metadata().expect("the older one").len(), 16 << 20);
 }
 
 #[test]
