@@ -8,6 +8,8 @@
 //!   P1  What is decoded encodes to what was decoded from, or means the same: nothing is taken for something else.
 //!   P2  No bytes make decoding panic, or take memory beyond a multiple of their length.
 
+mod routes;
+
 use bytes::Bytes;
 use prost::Message as _;
 use prost::encoding::{self, WireType, encode_key, encode_varint};
@@ -15,6 +17,7 @@ use protobuf::Message as _;
 use raft::eraftpb::Message;
 
 use crate::wire::{PeerAnswer, PeerQuestion};
+pub use routes::{Caller, Route, routes};
 
 /// Tells this protocol, and its version, from others.
 const MAGIC: [u8; 5] = *b"KLSN\x01";

@@ -73,8 +73,7 @@ async fn start_member(config: Config) -> Result<Member, ServeError> {
     let (engine, closed) = (opened.engine.clone(), opened.closed.clone());
     let stop = CancellationToken::new();
     let cluster_id = identity.members.cluster_id();
-    let own_url = identity.members.get(engine.id).and_then(|m| m.peer_ur_ls.first().cloned()).unwrap_or_default();
-    let peers = peers::Peers::new(&engine, cluster_id, own_url, peer_tls.as_ref(), opened.runtime(), &stop);
+    let peers = peers::Peers::new(&engine, cluster_id, peer_tls.as_ref(), opened.runtime(), &stop);
     tokio::spawn(peers.clone().follow());
     let running = engine::run(opened, peers.clone(), stop.clone()).map_err(ServeError::Thread)?;
     for (secure, listener) in peer_listeners {

@@ -2,7 +2,7 @@
 //!
 //! Each member dials each other one and sends frames. A queue that is full drops
 //! messages: raft repeats what matters. A lost connection is dialled again after a
-//! pause. Who is dialled follows the cluster's members.
+//! pause. Who is dialled, and where, is what [`routes`] says.
 
 mod accept;
 mod dial;
@@ -15,8 +15,7 @@ use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 use raft::eraftpb::{Message, MessageType};
-use store_core::membership::Members;
-use store_core::peers::{Frame, Greeting, Purpose};
+use store_core::peers::{Caller, Frame, Greeting, Purpose, Route, routes};
 use store_core::replica::is_snapshot;
 use store_core::wire::peer_answer::Answer;
 use store_core::wire::peer_question::Question;
@@ -41,8 +40,6 @@ const LOOKS: [Duration; 5] = [
     Duration::from_millis(250),
     Duration::from_millis(1000),
 ];
-/// Peers that greeted and that this member, being behind, doesn't know yet.
-const STRANGERS_MAX: usize = 16;
 
 /// TLS of both directions; `None` for plain connections.
 #[derive(Clone)]
@@ -53,30 +50,21 @@ pub(crate) struct PeerTls {
 
 /// A peer that is dialled.
 struct Peer {
-    urls: Vec<String>,
-    /// Where it last said that it is, if that is none of these. It is dialled too.
-    told: Option<String>,
+    route: Route,
     queue: mpsc::Sender<Frame>,
     /// Since when it is connected.
     connected: Arc<Mutex<Option<Instant>>>,
-    /// It told its URL itself; the members don't say so yet.
-    is_stranger: bool,
     _stop: tokio_util::sync::DropGuard,
-}
-
-impl Peer {
-    fn all_urls(&self) -> Vec<String> {
-        self.urls.iter().chain(&self.told).cloned().collect()
-    }
 }
 
 /// All peers.
 pub(crate) struct Peers {
     engine: Arc<Engine>,
     cluster_id: u64,
-    own_url: String,
     tls: Option<ClientTls>,
     shutdown: CancellationToken,
+    /// One for each connection on which a peer talks. Locked before `peers`.
+    callers: Mutex<Vec<Caller>>,
     peers: Mutex<HashMap<u64, Peer>>,
     /// One snapshot leaves at a time, and one comes.
     sending: Arc<Semaphore>,
@@ -92,7 +80,6 @@ impl Peers {
     pub(crate) fn new(
         engine: &Arc<Engine>,
         cluster_id: u64,
-        own_url: String,
         tls: Option<&PeerTls>,
         owners: Handle,
         shutdown: &CancellationToken,
@@ -100,9 +87,9 @@ impl Peers {
         Arc::new(Self {
             engine: engine.clone(),
             cluster_id,
-            own_url,
             tls: tls.map(|t| t.client.clone()),
             shutdown: shutdown.clone(),
+            callers: Mutex::new(Vec::new()),
             peers: Mutex::new(HashMap::new()),
             sending: Arc::new(Semaphore::new(1)),
             receiving: Arc::new(Semaphore::new(1)),
@@ -121,8 +108,7 @@ impl Peers {
     pub(crate) async fn follow(self: Arc<Self>) {
         let mut members = self.engine.members();
         loop {
-            let now = members.borrow_and_update().clone();
-            self.keep_to(&now);
+            self.keep_to_routes();
             tokio::select! {
                 () = self.shutdown.cancelled() => return,
                 changed = members.changed() => if changed.is_err() { return },
@@ -130,49 +116,53 @@ impl Peers {
         }
     }
 
-    fn keep_to(&self, members: &Members) {
+    /// Dials who has a new route, and hangs up on who has none.
+    fn keep_to_routes(&self) {
+        // Held throughout, so that routes are taken up in the order in which they were found.
+        let callers = self.callers.lock();
+        let routes = routes(self.engine.id, &self.engine.members().borrow(), &callers);
         let mut peers = self.peers.lock();
-        peers.retain(|id, peer| match members.get(*id) {
-            Some(member) => member.peer_ur_ls == peer.urls,
-            None => peer.is_stranger && !members.was_removed(*id),
-        });
-        for member in members.iter().filter(|m| m.id != self.engine.id) {
-            if peers.get(&member.id).is_none_or(|peer| peer.is_stranger) {
-                peers.insert(member.id, self.dial(member.id, member.peer_ur_ls.clone(), None, false));
-            }
+        peers.retain(|id, peer| routes.get(id) == Some(&peer.route));
+        for (id, route) in routes {
+            peers.entry(id).or_insert_with(|| self.dial(id, route));
         }
     }
 
-    /// Somebody greeted whom the members may not name yet: a leader that was added while this member was behind must
-    /// be answered, or this member would never learn of it. So must one that has moved meanwhile.
-    fn meet(&self, id: u64, url: &str) {
-        let mut peers = self.peers.lock();
-        let strangers = peers.values().filter(|peer| peer.is_stranger).count();
-        let met = match peers.get(&id) {
-            _ if id == self.engine.id || url.is_empty() => return,
-            None if strangers < STRANGERS_MAX => self.dial(id, vec![url.to_owned()], None, true),
-            Some(peer) if peer.all_urls().iter().all(|known| known != url) => {
-                self.dial(id, peer.urls.clone(), Some(url.to_owned()), peer.is_stranger)
-            }
-            _ => return,
-        };
-        peers.insert(id, met);
+    /// A peer has greeted.
+    fn meet(&self, caller: Caller) {
+        self.callers.lock().push(caller);
+        self.keep_to_routes();
     }
 
-    fn dial(&self, id: u64, urls: Vec<String>, told: Option<String>, is_stranger: bool) -> Peer {
+    /// The connection on which a peer greeted has ended; another of the same peer may be open by now.
+    fn part_from(&self, caller: &Caller) {
+        let mut callers = self.callers.lock();
+        if let Some(at) = callers.iter().position(|known| known == caller) {
+            callers.remove(at);
+        }
+        drop(callers);
+        self.keep_to_routes();
+    }
+
+    fn dial(&self, id: u64, route: Route) -> Peer {
         let (queue, receiver) = mpsc::channel(QUEUE_MESSAGES_MAX);
         let stop = self.shutdown.child_token();
         let connected = Arc::new(Mutex::new(None));
         let line = dial::Line {
             engine: self.engine.clone(),
-            greeting: self.greeting(Purpose::Talk, id),
-            urls: urls.iter().chain(&told).cloned().collect(),
+            greeting: Greeting { url: route.own_url.clone(), ..self.greeting(Purpose::Talk, id) },
+            urls: route.urls.clone(),
             tls: self.tls.clone(),
             connected: connected.clone(),
             stop: stop.clone(),
         };
         self.owners.spawn(line.feed(receiver));
-        Peer { urls, told, queue, connected, is_stranger, _stop: stop.drop_guard() }
+        Peer { route, queue, connected, _stop: stop.drop_guard() }
+    }
+
+    /// Where a peer is looked for.
+    fn urls(&self, id: u64) -> Vec<String> {
+        self.peers.lock().get(&id).map(|peer| peer.route.urls.clone()).unwrap_or_default()
     }
 
     /// Puts a message into its peer's queue; a full queue drops it and says so. A snapshot goes a way of its own.
@@ -198,7 +188,7 @@ impl Peers {
     }
 
     fn greeting(&self, purpose: Purpose, to: u64) -> Greeting {
-        let (cluster_id, from, url) = (self.cluster_id, self.engine.id, self.own_url.clone());
+        let (cluster_id, from, url) = (self.cluster_id, self.engine.id, String::new());
         let to_folder = self.engine.members().borrow().folder(to).unwrap_or(0);
         Greeting { purpose, cluster_id, from, to, url, from_folder: self.engine.folder, to_folder }
     }
@@ -232,7 +222,7 @@ impl Peers {
     /// Whether nobody listens at a peer's URLs, as the system of its machine says. A machine that doesn't answer says
     /// nothing.
     async fn refuses(&self, id: u64) -> bool {
-        let urls = self.peers.lock().get(&id).map(Peer::all_urls).unwrap_or_default();
+        let urls = self.urls(id);
         for url in &urls {
             if !dial::is_refused(url).await {
                 return false;

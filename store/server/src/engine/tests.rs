@@ -39,7 +39,7 @@ impl Alone {
         let identity = crate::identity::find(&config, &state, None).await.expect("a founder");
         let opened = open(config, state, identity, 1).await.expect("opened");
         let (engine, stop) = (opened.engine.clone(), CancellationToken::new());
-        let peers = Peers::new(&engine, 1, String::new(), None, opened.runtime(), &stop);
+        let peers = Peers::new(&engine, 1, None, opened.runtime(), &stop);
         let running = run(opened, peers, stop).expect("threads");
         Self { engine, running, _dir: dir }
     }

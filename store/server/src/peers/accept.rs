@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bytes::BytesMut;
 use prost::Message as _;
-use store_core::peers::{Frame, Greeting, Purpose, Reception};
+use store_core::peers::{Caller, Frame, Greeting, Purpose, Reception};
 use store_core::replica::is_snapshot;
 use store_core::wire::{PeerAnswer, PeerQuestion};
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt as _, BufReader};
@@ -83,7 +83,8 @@ async fn receive(mut stream: impl AsyncRead + AsyncWrite + Unpin, peers: &Arc<Pe
         let received = transfer::receive(&mut stream, peers, greeting.from).await;
         return received.inspect_err(|error| tracing::warn!(%error, "receiving a snapshot"));
     }
-    peers.meet(greeting.from, &greeting.url);
+    let caller = Caller { id: greeting.from, url: greeting.url.clone() };
+    peers.meet(caller.clone());
     let mut members = peers.engine.members();
     let was_removed = members.wait_for(|members| members.was_removed(greeting.from));
     let ended = tokio::select! {
@@ -94,6 +95,8 @@ async fn receive(mut stream: impl AsyncRead + AsyncWrite + Unpin, peers: &Arc<Pe
     if ended.is_err() && peers.has_ended(greeting.from).await {
         peers.engine.send(Input::Gone(greeting.from));
     }
+    // Only now: whether it has ended was to be asked where it said that it is.
+    peers.part_from(&caller);
     ended
 }
 

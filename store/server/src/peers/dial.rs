@@ -94,13 +94,9 @@ impl Line {
     }
 
     async fn meet(&self, url: &str) -> std::io::Result<(Connection, Reception)> {
-        // The peer may have told its folder meanwhile, and this member may have moved.
-        let (members, mut greeting) = (self.engine.members().borrow().clone(), self.greeting.clone());
-        greeting.to_folder = members.folder(greeting.to).unwrap_or(0);
-        if let Some(own) = members.get(self.engine.id).and_then(|own| own.peer_ur_ls.first()) {
-            greeting.url.clone_from(own);
-        }
-        greet(url, self.tls.clone(), &greeting).await
+        // The peer may have told its folder meanwhile.
+        let to_folder = self.engine.members().borrow().folder(self.greeting.to).unwrap_or(0);
+        greet(url, self.tls.clone(), &Greeting { to_folder, ..self.greeting.clone() }).await
     }
 
     /// What waited is stale: heartbeats and appends will be made anew.

@@ -44,7 +44,7 @@ fn wrong(what: impl Into<Box<dyn std::error::Error + Send + Sync>>) -> std::io::
 /// Sends a snapshot beside everything else, and tells the engine how it went.
 pub(super) fn start(peers: &Peers, message: Message) {
     let peer = message.to;
-    let urls = peers.peers.lock().get(&peer).map(super::Peer::all_urls).unwrap_or_default();
+    let urls = peers.urls(peer);
     let copied = peers.engine.copied(message.get_snapshot().get_metadata());
     let (engine, sending, tls) = (peers.engine.clone(), peers.sending.clone(), peers.tls.clone());
     let greeting = peers.greeting(Purpose::Snapshot, peer);
