@@ -1,6 +1,6 @@
 //! One tenant's largest numbers are nobody else's concern.
 
-use crate::hollow::Unprivileged;
+use crate::unprivileged::Unprivileged;
 
 const MOST: i32 = i32::MAX;
 

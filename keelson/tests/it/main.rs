@@ -54,6 +54,7 @@ mod steps;
 mod streams;
 mod surroundings;
 mod troubles;
+mod unprivileged;
 mod upstream;
 mod volumes;
 mod workloads;

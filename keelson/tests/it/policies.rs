@@ -1,6 +1,6 @@
 //! Policies of admission, with the controller that checks them.
 
-use crate::hollow::Unprivileged;
+use crate::unprivileged::Unprivileged;
 
 #[test]
 fn a_policy_is_warned_of_a_field_that_its_kind_lacks_until_it_is_mended() {

@@ -1,7 +1,7 @@
 //! Quotas, with the controllers that count and the scheduler that makes claims.
 
 use crate::cluster::text;
-use crate::hollow::Unprivileged;
+use crate::unprivileged::Unprivileged;
 
 #[test]
 fn a_namespace_uses_what_its_quota_leaves() {

@@ -2,7 +2,7 @@
 
 use crate::cluster::{pid, signal};
 use crate::containers::{Machine, cluster_with_image};
-use crate::hollow::Unprivileged;
+use crate::unprivileged::Unprivileged;
 
 const DATABASE: &str = r#"
 apiVersion: apps/v1
