@@ -19,6 +19,8 @@
 //!   A7  The only voter doesn't stand while entries of its log aren't durable: it wins at once, and raft-rs counts on
 //!       them. Among others an answer is waited for, which is asked for once they are (A1).
 //!   A8  Who votes is never taken from an entry that a snapshot overtook: it may have been taken back since.
+//!   A9  A leader of two voters tells of a committed change of members only once that commit is durable: the other may
+//!       leave upon it, and after a crash nobody would be left to commit it again.
 //! Source: Raft thesis §10.2.1 (A1), raft-rs `RawNode` docs.
 
 mod image;
@@ -104,8 +106,8 @@ const APPLY_BYTES_MAX: u64 = 16 << 20;
 pub struct Replica {
     node: RawNode<Log>,
     term_and_vote: (u64, u64),
-    /// The step that changed them last, until it is durable (A1).
-    electing: Option<u64>,
+    /// The last step that no message may overtake, until it is durable (A1, A9).
+    barrier: Option<u64>,
     /// Who leads, since which term, and this member's part, as [`Step::leader`] told last.
     leader: (u64, u64),
     role: StateRole,
@@ -190,7 +192,7 @@ impl Replica {
         let hard_state = node.raft.hard_state();
         Self {
             term_and_vote: (hard_state.term, hard_state.vote),
-            electing: None,
+            barrier: None,
             node,
             leader: (0, 0),
             role: StateRole::Follower,
@@ -281,7 +283,7 @@ impl Replica {
     /// Everything up to the step is durable.
     pub fn persisted(&mut self, number: u64) {
         assert!(number <= self.last_number, "a step that was never handed out can't be durable");
-        self.electing.take_if(|step| *step <= number);
+        self.barrier.take_if(|step| *step <= number);
         self.node.on_persist_ready(number);
         if let Some((_, index)) = self.installing.take_if(|(step, _)| *step <= number) {
             // raft-rs doesn't count what a snapshot holds as applied by itself.
@@ -433,16 +435,23 @@ impl Replica {
     fn hold_messages(&mut self, step: &mut Step) {
         if let Some(hard_state) = &step.persist.hard_state {
             let now = (hard_state.term, hard_state.vote);
-            if now != self.term_and_vote {
+            if now != self.term_and_vote || self.may_be_left_alone(hard_state.commit) {
                 self.term_and_vote = now;
-                self.electing = Some(step.number);
+                self.barrier = Some(step.number);
                 step.persist.sync = true;
             }
         }
-        if self.electing.is_some() {
+        if self.barrier.is_some() {
             let held = std::mem::take(&mut step.now);
             step.after.splice(0..0, held);
         }
+    }
+
+    /// A9: whether it leads one other voter, and a commit covers a change of members that isn't applied.
+    fn may_be_left_alone(&self, commit: u64) -> bool {
+        let raft = &self.node.raft;
+        let is_changing = self.is_leader() && raft.has_pending_conf() && commit >= raft.pending_conf_index;
+        is_changing && self.conf_state().voters.len() == 2
     }
 
     fn note_leader(&mut self, step: &mut Step) {

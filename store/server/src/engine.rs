@@ -12,6 +12,8 @@
 //!   E2  A linearizable read is answered only after the state has applied the index
 //!       that a majority confirmed after the read was asked for.
 //!   E3  A failed disk stops the member: nothing is acknowledged on its word.
+//!   E4  A change of members, users or roles is in the state on disk before anybody is told of it. After a crash they decide
+//!       whom this member looks for and lets in, before any leader can tell it what was committed.
 
 mod apply;
 mod bell;

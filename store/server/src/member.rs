@@ -157,15 +157,18 @@ async fn leave(engine: &Engine, doors: &closing::Doors, stop: &CancellationToken
     }
 }
 
-/// Tells the cluster this member's name and client URLs, until they are known.
+/// Tells the cluster this member's name and client URLs whenever it has others. That may be long after the start: what an
+/// earlier run has told can still be in the log.
 async fn describe(engine: Arc<Engine>, config: Config, stop: CancellationToken) {
     let is_told = |members: &Members| {
         let told =
             |member: &wire::Member| member.name == config.name && member.client_ur_ls == config.advertise_client_urls;
         members.get(engine.id).is_some_and(told) && members.folder(engine.id) == Some(engine.folder)
     };
+    let mut members = engine.members();
     loop {
-        if is_told(&engine.members().borrow()) {
+        let is_untold = async { members.wait_for(|members| !is_told(members)).await.is_ok() };
+        if stop.run_until_cancelled(is_untold).await != Some(true) {
             return;
         }
         let member = wire::Member {
@@ -182,7 +185,8 @@ async fn describe(engine: Arc<Engine>, config: Config, stop: CancellationToken) 
         };
         if let Err(error) = told {
             tracing::debug!(%error, "telling the cluster this member's name and client URLs");
-            tokio::time::sleep(DESCRIBE_PAUSE).await;
         }
+        // Also for the owner to show what was applied.
+        tokio::time::sleep(DESCRIBE_PAUSE).await;
     }
 }

@@ -410,6 +410,20 @@ fn who_installs_a_snapshot_does_not_stand() {
     assert!(asks_for_votes(&mut replica));
 }
 
+/// A9.
+#[test]
+fn the_other_of_two_hears_of_its_removal_only_when_the_leader_cannot_forget_it() {
+    let mut cluster = Cluster::elected(2);
+    let change = ConfChange { node_id: 2, change_type: ConfChangeType::RemoveNode, ..ConfChange::default() };
+    cluster.replica(1).propose_members(&change).expect("a leader");
+    cluster.act(1, true);
+    cluster.deliver(2);
+    cluster.act(2, true);
+    assert_eq!(cluster.deliver(1), [], "nothing leaves at once");
+    let step = cluster.member(1).pending.front().expect("the commit");
+    assert!(step.persist.sync && step.after.iter().any(|message| message.to == 2));
+}
+
 /// A6: what was proposed behind its removal goes on with its successor.
 #[test]
 fn a_leader_that_is_removed_leads_no_more() {

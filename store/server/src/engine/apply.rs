@@ -189,15 +189,26 @@ fn apply(engine: &Arc<Engine>, entries: &[Entry]) -> Result<Option<(i64, i64)>, 
     let begun = Instant::now();
     let (mut changes, mut answers) = (Vec::with_capacity(entries.len()), Vec::with_capacity(entries.len()));
     let (mut revision, mut compacted) = (0, None);
-    for applied in engine.state.apply(entries, engine.own_requests())? {
+    let mut all = engine.state.apply(entries, engine.own_requests())?;
+    let mut must_last = false;
+    for seldom in all.iter_mut().filter_map(|applied| applied.done.as_mut()?.seldom.as_mut()) {
+        // At once: a token that is void would pass for one of the new users and roles.
+        if let Some(change) = seldom.tokens.take().filter(|change| !engine.is_replayed(change, entries)) {
+            engine.change_tokens(change);
+        }
+        must_last |= seldom.members.is_some() || seldom.changes_rights;
+    }
+    if must_last {
+        engine.state.flush()?; // E4
+    }
+    for applied in all {
         engine.vote(applied.index, applied.hash);
         let Some(mut done) = applied.done else { continue };
         if let Ok(Answer::Voted(wrong)) = &done.answer {
             engine.judge(wrong)?;
         }
         count(&engine.metrics, &done);
-        if let Some(mut seldom) = done.seldom.take() {
-            seldom.tokens.take_if(|change| engine.is_replayed(change, entries));
+        if let Some(seldom) = done.seldom.take() {
             compacted = seldom.compacted.or(compacted);
             tell(engine, applied.index, *seldom);
         }
@@ -215,14 +226,11 @@ fn apply(engine: &Arc<Engine>, entries: &[Entry]) -> Result<Option<(i64, i64)>, 
     Ok(compacted)
 }
 
-/// Tells the owner, and who gives out tokens, what a command changed for them.
+/// Tells the owner what a command changed for it.
 fn tell(engine: &Engine, index: u64, done: Seldom) {
-    let Seldom { granted, ended, checkpoints, members, conf_change, tokens, .. } = done;
+    let Seldom { granted, ended, checkpoints, members, conf_change, .. } = done;
     engine.metrics.leases_granted.inc_by(granted.len() as u64);
     engine.metrics.leases_ended.inc_by(ended.len() as u64);
-    if let Some(change) = tokens {
-        engine.change_tokens(change);
-    }
     if !(granted.is_empty() && ended.is_empty() && checkpoints.is_empty()) {
         engine.tell(Input::Leases { granted, ended, checkpoints });
     }

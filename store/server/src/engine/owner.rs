@@ -3,18 +3,19 @@
 mod backlog;
 mod cutting;
 mod leases;
+mod logging;
 mod proposing;
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::sync::mpsc::{SyncSender, sync_channel};
+use std::sync::mpsc::SyncSender;
 use std::time::{Duration, Instant};
 
 use raft::eraftpb::{ConfChange, HardState, Message};
 use store_core::errors::RequestError;
 use store_core::lease::{Lessor, Reprieve};
 use store_core::membership::Members;
-use store_core::replica::{Persist, Proposals, Reads, Replica, Step, Surplus, Watchdog};
+use store_core::replica::{Proposals, Reads, Replica, Step, Surplus, Watchdog};
 use store_core::trace::Event;
 use tokio::sync::mpsc::UnboundedReceiver;
 use tokio::sync::oneshot;
@@ -80,8 +81,8 @@ pub(super) struct Owner {
     /// The state that belongs to the snapshot given to raft just now.
     received: Option<Box<Received>>,
     hard_state: HardState,
-    /// The last one isn't in the log yet: it needs no sync, and goes with what does.
-    is_behind: bool,
+    /// The tick of the last one, while that isn't synced.
+    behind_since: Option<u64>,
     /// The entry of a change of members that the replica doesn't know as applied yet.
     changed: Option<u64>,
     /// Removed: the tick at which the member ends. Until then others take over.
@@ -122,7 +123,7 @@ impl Owner {
             undecided: None,
             received: None,
             hard_state,
-            is_behind: false,
+            behind_since: None,
             changed: None,
             leaving: None,
         }
@@ -299,6 +300,7 @@ impl Owner {
         self.surplus.tick();
         self.replica.tick();
         self.replica.stand_early(self.ticks);
+        self.log_last_commit();
         self.hand_over_if_stalled();
         self.retry_reads();
         self.ask_applied(true);
@@ -429,46 +431,6 @@ impl Owner {
         if let Some((leader, is_self)) = step.leader {
             self.leader_changed(leader, is_self);
         }
-    }
-
-    /// Has a step written, and `after` sent then; `false` if the member ends.
-    fn log(&mut self, number: u64, mut persist: Persist, after: Vec<Message>) -> bool {
-        if !persist.sync && persist.snapshot.is_none() && !self.disk.is_busy() {
-            // All before it is on disk, and it may wait: the log's thread needn't wake for it.
-            if !self.write_trace([Event::Durable { step: number }]) {
-                return false;
-            }
-            self.is_behind |= persist.hard_state.is_some();
-            self.send(after);
-            self.replica.persisted(number);
-            return true;
-        }
-        if std::mem::take(&mut self.is_behind) {
-            persist.hard_state.get_or_insert_with(|| self.hard_state.clone());
-        }
-        self.disk.handed_out(self.ticks, number);
-        let order = match &persist.snapshot {
-            None => ToLog::Step { number, persist, after },
-            Some(snapshot) => {
-                let metadata = snapshot.get_metadata();
-                let (index, term) = (metadata.index, metadata.term);
-                // It is loaded already: the owner waits for little more than a rename.
-                let (done, finished) = sync_channel(1);
-                let Some(received) = self.received.take() else {
-                    self.engine.tell(Input::Failed("a snapshot was taken whose files never came".to_owned()));
-                    return false;
-                };
-                self.to_state.give(ToState::Install { received, index, done });
-                self.to_state.flush();
-                if finished.recv().is_err() {
-                    return false;
-                }
-                ToLog::Reset { number, index, term, hard_state: self.hard_state.clone(), after }
-            }
-        };
-        // A thread that has ended told so by `Failed`, which is on its way.
-        let _ = self.to_log.send(order);
-        true
     }
 
     fn leader_changed(&mut self, leader: u64, is_self: bool) {

@@ -18,6 +18,8 @@ pub(super) enum ToLog {
     Step { number: u64, persist: Persist, after: Vec<Message> },
     /// Begin anew behind an installed snapshot, then go on as with a step.
     Reset { number: u64, index: u64, term: u64, hard_state: HardState, after: Vec<Message> },
+    /// Sync a commit that nobody waits for.
+    Commit(HardState),
     /// Entries up to here are durably applied.
     Release(u64),
 }
@@ -83,10 +85,14 @@ fn write(engine: &Arc<Engine>, wal: &mut Wal, batch: Vec<ToLog>) -> Result<(), P
                 last = Some(number);
                 released.extend(after);
             }
+            ToLog::Commit(hard_state) => {
+                wal.push(&[], Some(&hard_state));
+                sync = true;
+            }
             ToLog::Release(index) => release = Some(index),
         }
     }
-    if last.is_some() {
+    if sync || last.is_some() {
         let begun = Instant::now();
         wal.set_segment_bytes(segment_bytes(engine.state.live_bytes()));
         let placed = wal.flush(sync)?;

@@ -57,6 +57,8 @@ pub(crate) struct Seldom {
     /// What raft must be told of it.
     pub(crate) conf_change: Option<ConfChange>,
     pub(crate) tokens: Option<TokenChange>,
+    /// Whether users or roles changed, or whether they count.
+    pub(crate) changes_rights: bool,
 }
 
 /// What is to be written, and the values in it, which commands behind may ask for.
@@ -122,9 +124,11 @@ impl<'a> Batch<'a> {
         self.hold(&mut writes.changes, entry);
         // A change that was refused is none to raft either.
         let conf_change = conf_change.filter(|_| answer.is_ok());
+        let changes_rights = !writes.auth.is_empty();
         let Writes { changes, granted, ended, checkpoints, members, tokens, .. } = writes;
         let are_leases = !(granted.is_empty() && ended.is_empty() && checkpoints.is_empty());
-        let is_seldom = are_leases || members.is_some() || writes.compacted.is_some() || tokens.is_some();
+        let is_seldom =
+            are_leases || changes_rights || members.is_some() || writes.compacted.is_some() || tokens.is_some();
         let seldom = || Seldom {
             conf_change,
             members: members.map(|_| machine.members.clone()),
@@ -133,6 +137,7 @@ impl<'a> Batch<'a> {
             checkpoints,
             compacted: writes.compacted.map(|to| (compacted, to)),
             tokens,
+            changes_rights,
         };
         let done = Done {
             request_id: command.request_id,
