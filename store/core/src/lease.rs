@@ -201,16 +201,20 @@ impl Lessor {
 
     /// The end of these was proposed.
     pub fn ending(&mut self, ids: &[i64]) {
-        for id in ids {
-            if let Some(held) = self.leases.get_mut(id) {
-                held.ending = true;
-            }
-        }
+        self.set_ending(ids, true);
     }
 
-    /// What was proposed to end was refused: it is to be proposed again.
-    pub fn nothing_ends(&mut self) {
-        self.leases.values_mut().for_each(|held| held.ending = false);
+    /// The end of these was refused: it is to be proposed again.
+    pub fn spared(&mut self, ids: &[i64]) {
+        self.set_ending(ids, false);
+    }
+
+    fn set_ending(&mut self, ids: &[i64], ending: bool) {
+        for id in ids {
+            if let Some(held) = self.leases.get_mut(id) {
+                held.ending = ending;
+            }
+        }
     }
 
     /// Leases whose remaining time is to be noted, and the seconds, rounded up (X2).
@@ -270,7 +274,7 @@ mod tests {
         lessor.ending(&expired);
         assert_eq!((expired, lessor.expired(6_000)), (vec![7], vec![]));
         assert_eq!(lessor.ask(6_000, 7, true), Renewal::Remaining(0));
-        lessor.nothing_ends();
+        lessor.spared(&[7]);
         assert_eq!(lessor.expired(6_000), [7], "its end was refused");
         lessor.ended(7);
         assert_eq!(lessor.ask(6_000, 7, true), Renewal::Unknown);

@@ -122,6 +122,8 @@ pub(crate) enum Input {
         ended: Vec<i64>,
         checkpoints: Vec<(i64, i64)>,
     },
+    /// The end of these leases was refused.
+    Spared(Vec<i64>),
     KeepAlive {
         lease: i64,
         renew: bool,

@@ -228,11 +228,14 @@ fn apply(engine: &Arc<Engine>, entries: &[Entry]) -> Result<Option<(i64, i64)>, 
 
 /// Tells the owner what a command changed for it.
 fn tell(engine: &Engine, index: u64, done: Seldom) {
-    let Seldom { granted, ended, checkpoints, members, conf_change, .. } = done;
+    let Seldom { granted, ended, spared, checkpoints, members, conf_change, .. } = done;
     engine.metrics.leases_granted.inc_by(granted.len() as u64);
     engine.metrics.leases_ended.inc_by(ended.len() as u64);
     if !(granted.is_empty() && ended.is_empty() && checkpoints.is_empty()) {
         engine.tell(Input::Leases { granted, ended, checkpoints });
+    }
+    if !spared.is_empty() {
+        engine.tell(Input::Spared(spared));
     }
     if let Some(members) = members {
         let change = conf_change.map(|change| (index, Box::new(change)));

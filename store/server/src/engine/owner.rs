@@ -226,6 +226,7 @@ impl Owner {
                 self.cut_log();
             }
             Input::Leases { granted, ended, checkpoints } => self.note_leases(&granted, &ended, &checkpoints),
+            Input::Spared(leases) => self.lessor.spared(&leases),
             Input::KeepAlive { lease, renew, reply } => {
                 let _ = reply.send(self.keep_alive(lease, renew));
             }

@@ -12,6 +12,7 @@ use store_core::membership::Members;
 use store_core::mvcc::{Answer, AnswerRoom, Change, Revision, Values, Writes};
 use store_core::wal::Placed;
 use store_core::wire::Command;
+use store_core::wire::command::Request;
 
 use super::StateError;
 use super::disk::{ALARMS, AUTH, COMPACTED, Disk, LEASES, MEMBERS, META, Row, VOTES, lease_times, position};
@@ -49,6 +50,8 @@ pub(crate) struct Done {
 pub(crate) struct Seldom {
     pub(crate) granted: Vec<(i64, i64)>,
     pub(crate) ended: Vec<i64>,
+    /// Leases that had expired, and whose end an alarm forbade.
+    pub(crate) spared: Vec<i64>,
     pub(crate) checkpoints: Vec<(i64, i64)>,
     /// The members, if they changed.
     pub(crate) members: Option<Members>,
@@ -126,7 +129,11 @@ impl<'a> Batch<'a> {
         let conf_change = conf_change.filter(|_| answer.is_ok());
         let changes_rights = !writes.auth.is_empty();
         let Writes { changes, granted, ended, checkpoints, members, tokens, .. } = writes;
-        let are_leases = !(granted.is_empty() && ended.is_empty() && checkpoints.is_empty());
+        let spared = match (&command.request, &answer) {
+            (Some(Request::LeaseRevoke(many)), Err(RequestError::Corrupt)) if command.by_member => many.ids.clone(),
+            _ => Vec::new(),
+        };
+        let are_leases = !(granted.is_empty() && ended.is_empty() && spared.is_empty() && checkpoints.is_empty());
         let is_seldom =
             are_leases || changes_rights || members.is_some() || writes.compacted.is_some() || tokens.is_some();
         let seldom = || Seldom {
@@ -134,6 +141,7 @@ impl<'a> Batch<'a> {
             members: members.map(|_| machine.members.clone()),
             granted,
             ended,
+            spared,
             checkpoints,
             compacted: writes.compacted.map(|to| (compacted, to)),
             tokens,

@@ -4,13 +4,14 @@ mod deferred;
 
 use store_core::auth::{Access, Asker};
 use store_core::mvcc::Answer;
+use store_core::wire::alarm_request::AlarmAction;
 use store_core::wire::auth_change::Change as AuthRequest;
 use store_core::wire::command::Request;
 use store_core::wire::request_op::Request as Op;
 use store_core::wire::{
-    AuthChange, AuthEnableRequest, AuthRoleAddRequest, AuthRoleGrantPermissionRequest, AuthUserAddRequest,
-    AuthUserDeleteRequest, AuthUserGrantRoleRequest, CompactionRequest, LeaseGrantRequest, LeaseRevokeMany, Permission,
-    PutRequest, RangeRequest, RequestOp, TokenAssign, TxnRequest,
+    AlarmRequest, AlarmType, AuthChange, AuthEnableRequest, AuthRoleAddRequest, AuthRoleGrantPermissionRequest,
+    AuthUserAddRequest, AuthUserDeleteRequest, AuthUserGrantRoleRequest, CompactionRequest, LeaseGrantRequest,
+    LeaseRevokeMany, Permission, PutRequest, RangeRequest, RequestOp, TokenAssign, TxnRequest,
 };
 use tempfile::TempDir;
 
@@ -332,6 +333,16 @@ fn a_refused_command_only_moves_the_index() {
     let token =
         member.run(&Asker::Nobody, Request::Auth(AuthChange { change: Some(AuthRequest::TokenAssign(request)) }));
     assert_eq!(token.answer, Ok(Answer::Token(member.index)));
+}
+
+#[test]
+fn the_end_of_a_lease_that_an_alarm_forbids_is_told_if_it_was_the_leaders() {
+    let mut member = Member::new();
+    let (action, alarm) = (AlarmAction::Activate as i32, AlarmType::Corrupt as i32);
+    member.run(&Asker::Member, Request::Alarm(AlarmRequest { action, member_id: 1, alarm }));
+    let spared =
+        |asker| member.run(&asker, Request::LeaseRevoke(LeaseRevokeMany { ids: vec![7] })).seldom.map(|it| it.spared);
+    assert_eq!([Asker::Member, Asker::Nobody].map(spared), [Some(vec![7]), None]);
 }
 
 /// R1: what is compacted while a read is on its way is there until it ends.

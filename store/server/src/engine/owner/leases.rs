@@ -33,8 +33,7 @@ impl Owner {
 
     pub(super) fn end_leases(&mut self) {
         if self.engine.state.alarms().is_raised(AlarmType::Corrupt) {
-            // Refused until the alarm is ended, and proposed anew then.
-            self.lessor.nothing_ends();
+            // It would be refused.
             return;
         }
         let (committed, applied) = (self.replica.committed(), self.engine.applied());
