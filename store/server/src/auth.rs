@@ -8,6 +8,9 @@
 //!   R3  No password and no token is logged or goes into the log.
 //!   R4  Credentials must hold when a request has come whole: a client can hold its end
 //!       back for as long as he likes.
+//!   R5  What is shown, and a change of members, users or roles, is decided by users and roles
+//!       that are no older than it: a member that is behind asks again once it has caught up,
+//!       and one without a state lets nobody in yet. A lease's renewal waits for no such thing.
 
 pub(crate) mod guard;
 mod jwt;

@@ -67,10 +67,27 @@ impl Service {
     }
 
     /// Waits until this member has all that was acknowledged, and returns who asks by that: a follower that lagged has let him in
-    /// by a token that may have been void long since.
+    /// by a token that may have been void long since, or before it knew that anybody needs one (R5).
     pub(crate) async fn linearize(&self, caller: Caller) -> Result<Caller, RequestError> {
         self.engine.linearize().await?;
-        if caller.is_by_simple_token() { self.caller(caller.credentials).await } else { Ok(caller) }
+        let is_unasked = caller.asker == Asker::Nobody && self.engine.state.auth().is_enabled();
+        if is_unasked || caller.is_by_simple_token() {
+            return self.admit(Some(Door::User), caller.credentials).await;
+        }
+        Ok(caller)
+    }
+
+    /// Whether he may do everything, by the state as it is now.
+    pub(crate) async fn check_root(&self, caller: Caller) -> Result<(), RequestError> {
+        self.admit(Some(Door::Root), caller.credentials).await.map(drop)
+    }
+
+    /// R5: one that joins would find that auth is off.
+    async fn wait_for_state(&self) -> Result<(), RequestError> {
+        let mut members = self.engine.members();
+        // The members are told anew with each snapshot.
+        let came = tokio::time::timeout(self.engine.patience(), members.wait_for(|_| self.engine.applied() > 0)).await;
+        came.map_err(|_| RequestError::Timeout)?.map(drop).map_err(|_| RequestError::Stopped)
     }
 
     /// Who asks, for the log, by the users and roles as they are now.
@@ -79,6 +96,9 @@ impl Service {
     }
 
     async fn admit(&self, door: Option<Door>, credentials: Credentials) -> Result<Caller, RequestError> {
+        if self.engine.applied() == 0 && door != Some(Door::Open) {
+            Box::pin(self.wait_for_state()).await?;
+        }
         if let Some(Door::Open | Door::Stream) = door {
             return Ok(Caller { credentials, ..Caller::default() });
         }

@@ -9,14 +9,16 @@ use tonic::{Request, Response, Status};
 
 use super::services::auth_server::Auth;
 use super::{Service, status};
-use crate::auth::guard;
+use crate::auth::{Caller, guard};
 
 type Reply<T> = Result<Response<T>, Status>;
 
 impl Service {
-    async fn change(&self, asker: &Asker, change: Change) -> Result<Option<ResponseHeader>, Status> {
+    /// The log takes this member's word for it that a token holds, and a thief could make himself a user that lasts.
+    async fn change(&self, caller: Caller, change: Change) -> Result<Option<ResponseHeader>, Status> {
+        let asker = self.linearize(caller).await.map_err(status)?.at(&self.engine.state.auth());
         let command = Command::Auth(AuthChange { change: Some(change) });
-        let (_, revision) = self.engine.propose(asker, command).await.map_err(status)?;
+        let (_, revision) = self.engine.propose(&asker, command).await.map_err(status)?;
         Ok(self.header(revision))
     }
 
@@ -40,20 +42,22 @@ impl Service {
 #[tonic::async_trait]
 impl Auth for Service {
     async fn auth_enable(&self, request: Request<AuthEnableRequest>) -> Reply<AuthEnableResponse> {
-        let asker = self.asker(&request);
-        let header = self.change(&asker, Change::Enable(request.into_inner())).await?;
+        let caller = guard::caller(&request);
+        let header = self.change(caller, Change::Enable(request.into_inner())).await?;
         Ok(Response::new(AuthEnableResponse { header }))
     }
 
     async fn auth_disable(&self, request: Request<AuthDisableRequest>) -> Reply<AuthDisableResponse> {
-        let asker = self.asker(&request);
-        let header = self.change(&asker, Change::Disable(request.into_inner())).await?;
+        let caller = guard::caller(&request);
+        let header = self.change(caller, Change::Disable(request.into_inner())).await?;
         Ok(Response::new(AuthDisableResponse { header }))
     }
 
-    async fn auth_status(&self, request: Request<AuthStatusRequest>) -> Reply<AuthStatusResponse> {
-        let state = |auth: &store_core::auth::Auth, _: &Asker| Ok((auth.is_enabled(), auth.revision()));
-        let ((enabled, auth_revision), header) = self.read_auth(&request, state).await?;
+    async fn auth_status(&self, _: Request<AuthStatusRequest>) -> Reply<AuthStatusResponse> {
+        // Whoever asks.
+        self.engine.linearize().await.map_err(status)?;
+        let (auth, header) = (self.engine.state.auth(), self.header_now());
+        let (enabled, auth_revision) = (auth.is_enabled(), auth.revision());
         Ok(Response::new(AuthStatusResponse { header, enabled, auth_revision }))
     }
 
@@ -65,12 +69,12 @@ impl Auth for Service {
     }
 
     async fn user_add(&self, request: Request<AuthUserAddRequest>) -> Reply<AuthUserAddResponse> {
-        let asker = self.asker(&request);
+        let caller = guard::caller(&request);
         let mut request = request.into_inner();
         let password = std::mem::take(&mut request.password);
         let no_password = request.options.as_ref().is_some_and(|options| options.no_password);
         request.hashed_password = if no_password { String::new() } else { self.hash(password).await? };
-        let header = self.change(&asker, Change::UserAdd(request)).await?;
+        let header = self.change(caller, Change::UserAdd(request)).await?;
         Ok(Response::new(AuthUserAddResponse { header }))
     }
 
@@ -90,8 +94,8 @@ impl Auth for Service {
     }
 
     async fn user_delete(&self, request: Request<AuthUserDeleteRequest>) -> Reply<AuthUserDeleteResponse> {
-        let asker = self.asker(&request);
-        let header = self.change(&asker, Change::UserDelete(request.into_inner())).await?;
+        let caller = guard::caller(&request);
+        let header = self.change(caller, Change::UserDelete(request.into_inner())).await?;
         Ok(Response::new(AuthUserDeleteResponse { header }))
     }
 
@@ -99,30 +103,30 @@ impl Auth for Service {
         &self,
         request: Request<AuthUserChangePasswordRequest>,
     ) -> Reply<AuthUserChangePasswordResponse> {
-        let asker = self.asker(&request);
+        let caller = guard::caller(&request);
         let mut request = request.into_inner();
         let password = std::mem::take(&mut request.password);
         // As in etcd: no password at all means that none is right any more.
         request.hashed_password = if password.is_empty() { String::new() } else { self.hash(password).await? };
-        let header = self.change(&asker, Change::UserChangePassword(request)).await?;
+        let header = self.change(caller, Change::UserChangePassword(request)).await?;
         Ok(Response::new(AuthUserChangePasswordResponse { header }))
     }
 
     async fn user_grant_role(&self, request: Request<AuthUserGrantRoleRequest>) -> Reply<AuthUserGrantRoleResponse> {
-        let asker = self.asker(&request);
-        let header = self.change(&asker, Change::UserGrantRole(request.into_inner())).await?;
+        let caller = guard::caller(&request);
+        let header = self.change(caller, Change::UserGrantRole(request.into_inner())).await?;
         Ok(Response::new(AuthUserGrantRoleResponse { header }))
     }
 
     async fn user_revoke_role(&self, request: Request<AuthUserRevokeRoleRequest>) -> Reply<AuthUserRevokeRoleResponse> {
-        let asker = self.asker(&request);
-        let header = self.change(&asker, Change::UserRevokeRole(request.into_inner())).await?;
+        let caller = guard::caller(&request);
+        let header = self.change(caller, Change::UserRevokeRole(request.into_inner())).await?;
         Ok(Response::new(AuthUserRevokeRoleResponse { header }))
     }
 
     async fn role_add(&self, request: Request<AuthRoleAddRequest>) -> Reply<AuthRoleAddResponse> {
-        let asker = self.asker(&request);
-        let header = self.change(&asker, Change::RoleAdd(request.into_inner())).await?;
+        let caller = guard::caller(&request);
+        let header = self.change(caller, Change::RoleAdd(request.into_inner())).await?;
         Ok(Response::new(AuthRoleAddResponse { header }))
     }
 
@@ -142,8 +146,8 @@ impl Auth for Service {
     }
 
     async fn role_delete(&self, request: Request<AuthRoleDeleteRequest>) -> Reply<AuthRoleDeleteResponse> {
-        let asker = self.asker(&request);
-        let header = self.change(&asker, Change::RoleDelete(request.into_inner())).await?;
+        let caller = guard::caller(&request);
+        let header = self.change(caller, Change::RoleDelete(request.into_inner())).await?;
         Ok(Response::new(AuthRoleDeleteResponse { header }))
     }
 
@@ -151,8 +155,8 @@ impl Auth for Service {
         &self,
         request: Request<AuthRoleGrantPermissionRequest>,
     ) -> Reply<AuthRoleGrantPermissionResponse> {
-        let asker = self.asker(&request);
-        let header = self.change(&asker, Change::RoleGrantPermission(request.into_inner())).await?;
+        let caller = guard::caller(&request);
+        let header = self.change(caller, Change::RoleGrantPermission(request.into_inner())).await?;
         Ok(Response::new(AuthRoleGrantPermissionResponse { header }))
     }
 
@@ -160,8 +164,8 @@ impl Auth for Service {
         &self,
         request: Request<AuthRoleRevokePermissionRequest>,
     ) -> Reply<AuthRoleRevokePermissionResponse> {
-        let asker = self.asker(&request);
-        let header = self.change(&asker, Change::RoleRevokePermission(request.into_inner())).await?;
+        let caller = guard::caller(&request);
+        let header = self.change(caller, Change::RoleRevokePermission(request.into_inner())).await?;
         Ok(Response::new(AuthRoleRevokePermissionResponse { header }))
     }
 }

@@ -14,6 +14,7 @@ use tonic::{Request, Response, Status};
 
 use super::services::cluster_server::Cluster;
 use super::{Service, status};
+use crate::auth::{Caller, guard};
 use crate::config::{member_id, url_parts};
 
 type Reply<T> = Result<Response<T>, Status>;
@@ -36,7 +37,10 @@ impl Service {
         self.header(0)
     }
 
-    async fn change_members(&self, change: Change) -> Result<Members, Status> {
+    /// The leader takes this member's word for it that he may, so that must be up to date.
+    async fn change_members(&self, caller: Caller, change: Change) -> Result<Members, Status> {
+        self.engine.linearize().await.map_err(status)?;
+        self.check_root(caller).await.map_err(status)?;
         self.engine.change_members(&self.peers, change).await.map_err(status)
     }
 }
@@ -44,19 +48,20 @@ impl Service {
 #[tonic::async_trait]
 impl Cluster for Service {
     async fn member_add(&self, request: Request<MemberAddRequest>) -> Reply<MemberAddResponse> {
+        let caller = guard::caller(&request);
         let MemberAddRequest { peer_ur_ls, is_learner } = request.into_inner();
         check_urls(&peer_ur_ls)?;
         // The time tells it from an earlier member at the same URLs.
         let now = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |d| d.as_nanos());
         let id = member_id(&peer_ur_ls, &self.config.initial_cluster_token, &now.to_be_bytes());
         let member = Member { id, peer_ur_ls, is_learner, ..Member::default() };
-        let members = self.change_members(Change::Add(member.clone())).await?;
+        let members = self.change_members(caller, Change::Add(member.clone())).await?;
         let header = self.member_header();
         Ok(Response::new(MemberAddResponse { header, member: Some(member), members: list(&members) }))
     }
 
     async fn member_remove(&self, request: Request<MemberRemoveRequest>) -> Reply<MemberRemoveResponse> {
-        let members = self.change_members(Change::Remove(request.into_inner().id)).await?;
+        let members = self.change_members(guard::caller(&request), Change::Remove(request.get_ref().id)).await?;
         Ok(Response::new(MemberRemoveResponse { header: self.member_header(), members: list(&members) }))
     }
 
@@ -71,13 +76,13 @@ impl Cluster for Service {
     }
 
     async fn member_promote(&self, request: Request<MemberPromoteRequest>) -> Reply<MemberPromoteResponse> {
-        let members = self.change_members(Change::Promote(request.into_inner().id)).await?;
+        let members = self.change_members(guard::caller(&request), Change::Promote(request.get_ref().id)).await?;
         Ok(Response::new(MemberPromoteResponse { header: self.member_header(), members: list(&members) }))
     }
 
     async fn member_list(&self, request: Request<MemberListRequest>) -> Reply<MemberListResponse> {
-        if request.into_inner().linearizable {
-            self.engine.linearize().await.map_err(status)?;
+        if request.get_ref().linearizable {
+            self.linearize(guard::caller(&request)).await.map_err(status)?;
         }
         let members = list(&self.engine.state.members());
         Ok(Response::new(MemberListResponse { header: self.member_header(), members }))

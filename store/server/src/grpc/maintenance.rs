@@ -18,6 +18,7 @@ use tonic::{Request, Response, Status};
 
 use super::services::maintenance_server::Maintenance;
 use super::{Service, VERSION, status};
+use crate::auth::guard;
 use crate::backup::Plan;
 use crate::state::Hashed;
 
@@ -51,11 +52,11 @@ impl Maintenance for Service {
     }
 
     async fn alarm(&self, request: Request<AlarmRequest>) -> Reply<AlarmResponse> {
-        let asker = self.asker(&request);
+        let (caller, asker) = (guard::caller(&request), self.asker(&request));
         let request = request.into_inner();
         if let (Ok(AlarmAction::Get), Ok(kind)) = (AlarmAction::try_from(request.action), request.alarm.try_into()) {
             // Whoever looks at health asks for them often: that needn't grow the log, as it does in etcd.
-            self.engine.linearize().await.map_err(status)?;
+            self.linearize(caller).await.map_err(status)?;
             let alarms = self.engine.state.alarms().list(kind);
             return Ok(Response::new(AlarmResponse { header: self.header_now(), alarms }));
         }
@@ -105,12 +106,14 @@ impl Maintenance for Service {
 
     type SnapshotStream = ReceiverStream<Result<SnapshotResponse, Status>>;
 
-    async fn snapshot(&self, _: Request<SnapshotRequest>) -> Reply<Self::SnapshotStream> {
+    async fn snapshot(&self, request: Request<SnapshotRequest>) -> Reply<Self::SnapshotStream> {
         let slot = self.engine.backups.clone().try_acquire_owned().map_err(|_| status(RequestError::Busy))?;
         let engine = self.engine.clone();
         // The slot is taken until the copy is made, though its client has gone: else any number could wait for the state's thread.
         let copying = tokio::spawn(async move { engine.copy().await.map(|copied| (copied, slot)) });
         let (copied, slot) = copying.await.unwrap_or(Err(RequestError::Stopped)).map_err(status)?;
+        // The member may have caught up for it.
+        self.check_root(guard::caller(&request)).await.map_err(status)?;
         let (sender, answers) = mpsc::channel(PIECES_MAX);
         let pieces = Pieces { sender: sender.clone(), header: self.header(copied.header.revision), left: 0 };
         let engine = self.engine.clone();
