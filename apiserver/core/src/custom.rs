@@ -54,6 +54,8 @@ pub struct Version {
     schema: Arc<Dormant>,
     /// That of each version of its definition, served or not.
     schemas: Arc<Schemas>,
+    /// The entry of each version of its definition, served or not: a rule of admission for one of them means all.
+    pub equivalents: Arc<[&'static Resource]>,
     /// Its definition's.
     pub uid: String,
     /// Its definition's.
@@ -90,8 +92,9 @@ pub fn versions(definition: &Value) -> Vec<Arc<Version>> {
     let each = schemas(all);
     let name = |version| format!("{}/{}", meta::text(definition, "/spec/group"), meta::text(version, "/name"));
     let schemas = Arc::new(all.iter().map(name).zip(each.clone()).collect());
-    let served = all.iter().zip(each).filter(|(version, _)| version["served"] == true);
-    served.map(|(version, own)| Arc::new(self::version(definition, version, stored, (own, &schemas)))).collect()
+    let equivalents: Arc<[_]> = all.iter().map(|version| resource(definition, version, stored)).collect();
+    let served = all.iter().zip(equivalents.iter().copied().zip(each)).filter(|(version, _)| version["served"] == true);
+    served.map(|(version, own)| Arc::new(self::version(definition, version, own, (&equivalents, &schemas)))).collect()
 }
 
 /// Those of versions, in their order. Many say the same, and share it.
@@ -180,10 +183,9 @@ fn subresource(of: &'static Resource, name: &'static str) -> &'static Resource {
 fn version(
     definition: &Value,
     version: &Value,
-    stored: Option<&'static Resource>,
-    (schema, schemas): (Arc<Dormant>, &Arc<Schemas>),
+    (resource, schema): (&'static Resource, Arc<Dormant>),
+    (equivalents, schemas): (&Arc<[&'static Resource]>, &Arc<Schemas>),
 ) -> Version {
-    let resource = resource(definition, version, stored);
     let (has_status, has_scale) =
         resource.custom.as_ref().map_or((false, false), |custom| (custom.has_status, custom.scale.is_some()));
     let subresources = [("status", has_status), ("scale", has_scale)];
@@ -200,6 +202,7 @@ fn version(
             .collect(),
         schema,
         schemas: schemas.clone(),
+        equivalents: equivalents.clone(),
         uid: meta::uid(definition).to_owned(),
         generation: definition["metadata"]["generation"].as_i64().unwrap_or(0),
         is_established: meta::has_condition(definition, "Established"),
@@ -236,6 +239,23 @@ impl Version {
     /// The same of any `apiVersion` that its definition has.
     pub fn schema_of(&self, version: &str) -> Option<&Value> {
         self.schemas.get(version).map(|schema| schema.tree())
+    }
+
+    /// One of its [equivalents](Self::equivalents), for whoever is shown objects in that; `None` of another resource.
+    #[must_use]
+    pub fn equivalent(&self, resource: &'static Resource) -> Option<Self> {
+        Some(Self {
+            resource,
+            subresources: Vec::new(),
+            schema: self.schemas.get(&resource.api_version())?.clone(),
+            schemas: self.schemas.clone(),
+            equivalents: self.equivalents.clone(),
+            uid: self.uid.clone(),
+            warning: None,
+            conversion: self.conversion.clone(),
+            digest: OnceLock::new(),
+            ..*self
+        })
     }
 
     /// Its schema as JSON.

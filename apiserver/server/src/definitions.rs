@@ -156,11 +156,6 @@ impl Definitions {
         self.served.contains_key(&name) && self.generations.get(&name).is_some_and(|known| known.uid != version.uid)
     }
 
-    /// The versions that a custom resource is served in.
-    pub(crate) fn versions(&self, resource: &Resource) -> Vec<&'static Resource> {
-        self.served.get(&name_of(resource)).into_iter().flatten().map(|version| version.resource).collect()
-    }
-
     /// All custom resources that can be used, also those that nobody is told of.
     pub(crate) fn served(&self) -> Vec<&'static Resource> {
         self.served.values().flatten().map(|version| version.resource).collect()

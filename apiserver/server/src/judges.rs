@@ -61,8 +61,8 @@ impl<'a> Judges<'a> {
         operation: &'static str,
     ) -> Option<Box<Self>> {
         let panels = Panels::of(app, target, operation)?;
-        let versions = if target.custom.is_some() {
-            app.definitions.read().versions(target.resource)
+        let versions = if let Some(custom) = &target.custom {
+            custom.equivalents.to_vec()
         } else {
             let all = storage_form::versions(target.resource).into_iter();
             all.filter(|one| !app.config.runtime_config.is_off(one.group, one.version)).collect()

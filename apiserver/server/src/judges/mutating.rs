@@ -14,7 +14,7 @@ use futures::future::BoxFuture;
 use serde_json::Value;
 
 use super::{Bound, Hook, Judges};
-use crate::{body, definitions};
+use crate::body;
 
 /// Who had his turn and wants another: a policy in any case, a webhook if the object isn't as it left it.
 pub(crate) struct Again<'a> {
@@ -98,11 +98,8 @@ impl Judges<'_> {
             return Ok(None);
         }
         let ([old, new], sent_as) = (self.show(shown, old, new).await?, self.sent_as(shown));
-        let custom = match sent_as.ty {
-            None => definitions::find(self.app, shown.group, shown.version, shown.name).await?,
-            Some(_) => None,
-        };
-        let kind = custom.as_deref().map_or(Kind::Own(sent_as), Kind::Custom);
+        let custom = self.target.custom.as_ref().filter(|_| sent_as.ty.is_none()).and_then(|own| own.equivalent(shown));
+        let kind = custom.as_ref().map_or(Kind::Own(sent_as), Kind::Custom);
         let (act, mut changed) = (Act { shown, ..self.act(&old, &new) }, None);
         for params in self.params(policy, binding, &act).await? {
             let act = Act { new: changed.as_ref().unwrap_or(&*new), ..act };
