@@ -54,8 +54,8 @@ const DOCUMENT_EVERY: Duration = Duration::from_secs(60);
 pub(crate) struct Services {
     /// Those that other servers answer.
     remote: BTreeMap<String, Arc<Value>>,
-    /// Those that this server answers, and whether they go with a definition.
-    local: BTreeMap<String, bool>,
+    /// Those that this server answers; of those that go with a definition, the revision at which they said so.
+    local: BTreeMap<String, Option<i64>>,
 }
 
 /// Group version, and what is there.
@@ -87,7 +87,7 @@ impl Services {
         if aggregation::remote(&service).is_some_and(|(group, _)| group != GROUP) {
             self.remote.insert(name, Arc::new(service));
         } else {
-            self.local.insert(name, aggregation::goes_with_definition(&service));
+            self.local.insert(name, aggregation::goes_with_definition(&service).then_some(seen.revision));
         }
     }
 }
@@ -235,8 +235,8 @@ async fn register(app: &Arc<App>, is_start: bool) -> Result<(), Status> {
         let is_kept = |service: &Arc<Value>| !aggregation::is_taken_back(service, is_start);
         let is_there = |name: &String| known.local.contains_key(name) || known.remote.get(name).is_some_and(is_kept);
         let missing: Vec<_> = wanted.iter().filter(|(name, _)| !is_there(name)).map(|(_, place)| *place).collect();
-        let left = known.local.iter().filter(|(name, is_custom)| **is_custom && !wanted.contains_key(*name));
-        (missing, left.map(|(name, _)| name.clone()).collect::<Vec<_>>())
+        let left = known.local.iter().filter(|(name, _)| !wanted.contains_key(*name));
+        (missing, left.filter_map(|(name, seen)| Some((name.clone(), (*seen)?))).collect::<Vec<_>>())
     };
     let Some(resource) = resources::find(GROUP, "v1", "apiservices") else { return Ok(()) };
     for (group, version) in missing {
@@ -253,9 +253,11 @@ async fn register(app: &Arc<App>, is_start: bool) -> Result<(), Status> {
             overwrite(app, &Target::of(resource, "", meta::name(&service)), Terms::default(), own).await?;
         }
     }
-    for name in left {
-        match delete::remove(app, &Target::of(resource, "", &name), &DeleteOptions::default()).await {
-            Err(status) if status.code() != 404 => return Err(status),
+    for (name, revision) in left {
+        // As it was seen: it may lead to another server by now.
+        let seen = DeleteOptions { resource_version: Some(revision.to_string()), ..DeleteOptions::default() };
+        match delete::remove(app, &Target::of(resource, "", &name), &seen).await {
+            Err(status) if !matches!(status.code(), 404 | 409) => return Err(status),
             _ => {}
         }
     }

@@ -246,6 +246,28 @@ fn a_server_that_is_late_with_a_definitions_end_spares_what_was_made_anew() {
 }
 
 #[test]
+fn a_server_that_is_late_with_a_definitions_end_spares_who_serves_its_group_now() {
+    const LAG: Duration = Duration::from_secs(2);
+    let (cluster, relay) = Cluster::behind_a_relay();
+    define(&cluster);
+    let (store, (key, _)) = (Store(&cluster), Store(&cluster).wait_for("v1.a.io"));
+    let mut service = store.object("v1.a.io").expect("there").1;
+    relay.delay_watches(LAG);
+    store.delete(&store.wait_for("bs.a.io").0);
+    // The server hears of the two so far apart.
+    std::thread::sleep(LAG / 2);
+    service["metadata"]["labels"] = json!({});
+    service["spec"]["service"] = json!({"namespace": "default", "name": "other", "port": 443});
+    store.put(&key, &service);
+    let path = "/apis/apiregistration.k8s.io/v1/apiservices/v1.a.io";
+    within(10 * LAG, || {
+        let (code, found) = call(&cluster, Method::GET, path, &[], b"");
+        assert_eq!(code, 200, "{found}");
+        (found["status"]["conditions"][0]["status"] == "False").then_some(()).ok_or("nobody has looked for its Service")
+    });
+}
+
+#[test]
 fn a_definition_goes_though_who_deleted_it_has_hung_up() {
     let (cluster, relay) = watching_alice();
     define(&cluster);
