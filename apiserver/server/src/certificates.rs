@@ -124,20 +124,25 @@ impl Certificates {
 /// Follows the files until shutdown. While they are of no use, as between the writing of a certificate and of its key, the last
 /// that were go on.
 pub(crate) async fn look_after(app: Arc<App>, mut known: Contents) {
+    let mut has_failed = false;
     while app.shutdown.run_until_cancelled(tokio::time::sleep(LOOK_EVERY)).await.is_some() {
         let contents = Contents::read(&app.config).await;
-        if contents == known {
+        let is_new = contents != known;
+        // A failure may have been the system's, and not the files'.
+        if !is_new && !has_failed {
             continue;
         }
-        known = contents;
-        match Reading::of(&app.config) {
+        let reading = Reading::of(&app.config);
+        (known, has_failed) = (contents, reading.is_err());
+        match reading {
             Ok(reading) => {
                 *app.certificates.now.write() = reading;
                 tracing::info!("files of certificates have changed, and were read anew");
             }
-            Err(error) => {
+            Err(error) if is_new => {
                 tracing::warn!(error = &error as &dyn std::error::Error, "going on with the earlier certificates");
             }
+            Err(_) => {}
         }
     }
 }
