@@ -7,14 +7,15 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use k8s_openapi::api::core::v1::Pod;
+use k8s_openapi::api::core::v1::{Pod, PodCondition};
 use k8s_openapi::api::policy::v1::{PodDisruptionBudget, PodDisruptionBudgetStatus};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{OwnerReference, Time};
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 use serde_json::{Value, json};
 
 use crate::owner::{self, is_deleting, scaled, selects};
-use crate::write::{Write, json};
+use crate::pods;
+use crate::write::{Target, Write, json};
 
 /// Seconds within which an evicted pod is seen to end, or never was deleted.
 pub const CONFIRMED_WITHIN: i64 = 120;
@@ -142,6 +143,29 @@ fn condition(observed: &Observed, of: &PodDisruptionBudgetStatus, reason: &str, 
         "observedGeneration": generation, "lastTransitionTime": since.unwrap_or_else(|| observed.now.clone().into())}))
 }
 
+/// The condition by which a pod says that it is about to be deleted, while it isn't. An agent's doesn't count: that one ends
+/// the pod itself, however long it takes.
+pub fn announced(pod: &Pod) -> Option<&PodCondition> {
+    let mut conditions = pod.status.as_ref()?.conditions.iter().flatten();
+    let target = conditions.find(|condition| condition.type_ == "DisruptionTarget" && condition.status == "True")?;
+    (pods::is_active(pod) && target.reason.as_deref() != Some("TerminationByKubelet")).then_some(target)
+}
+
+/// Takes back a disruption that was [announced] and didn't follow within [`CONFIRMED_WITHIN`], or says after how many seconds to
+/// look again. A Job would take a later failure of the pod for that disruption. Source: `syncStalePodDisruption`.
+pub fn call_off(pod: &Pod, now: &str, unix: i64) -> (Vec<Write>, Option<i64>) {
+    let Some(target) = announced(pod) else { return (Vec::new(), None) };
+    let left = target.last_transition_time.as_ref().map_or(0, |since| since.0.as_second() + CONFIRMED_WITHIN - unix);
+    if left > 0 {
+        return (Vec::new(), Some(left));
+    }
+    let off = json!({"type": "DisruptionTarget", "status": "False", "lastTransitionTime": now});
+    // As it was seen: it may have been deleted since.
+    let seen = json!({"uid": pod.metadata.uid, "resourceVersion": pod.metadata.resource_version});
+    let patch = json!({"metadata": seen, "status": {"conditions": pods::conditions_with(pod, vec![off])}});
+    (vec![Write::PatchStatus(Target::of::<Pod>(&pod.metadata), patch)], None)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -159,6 +183,27 @@ mod tests {
         let pod = json!({"metadata": {"name": name, "namespace": "n", "labels": {"app": "web"}, "ownerReferences": [owner]},
             "status": {"conditions": [{"type": "Ready", "status": ready}]}});
         Arc::new(from_value(pod).expect("a Pod"))
+    }
+
+    #[test]
+    fn a_disruption_that_does_not_follow_is_called_off_unless_it_is_the_agents() {
+        let marked = |reason: &str, metadata: Value| -> Pod {
+            let mark =
+                json!({"type": "DisruptionTarget", "status": "True", "reason": reason, "lastTransitionTime": at(NOW)});
+            from_value(json!({"metadata": metadata, "status": {"conditions": [mark]}})).expect("a Pod")
+        };
+        let after = |pod: &Pod, seconds: i64| call_off(pod, &at(NOW + seconds), NOW + seconds);
+        let spared = marked("EvictionByEvictionAPI", json!({"resourceVersion": "7"}));
+        assert_eq!(after(&spared, 100), (Vec::new(), Some(20)));
+        let [Write::PatchStatus(_, patch)] = &after(&spared, 120).0[..] else { panic!("one write") };
+        assert_eq!(
+            [&patch["status"]["conditions"][0]["status"], &patch["metadata"]["resourceVersion"]],
+            ["False", "7"]
+        );
+        let deleted = marked("EvictionByEvictionAPI", json!({"deletionTimestamp": at(NOW)}));
+        for pod in [deleted, marked("TerminationByKubelet", json!({}))] {
+            assert_eq!(after(&pod, 120), (Vec::new(), None));
+        }
     }
 
     /// Three healthy pods of five that are wanted, one that isn't.

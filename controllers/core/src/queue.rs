@@ -93,6 +93,8 @@ pub enum Key {
     AccountToken(String, String),
     /// A pod that was deleted and may stay for ever, by namespace and name.
     StrandedPod(String, String),
+    /// A pod that says that it is about to be disrupted, by namespace and name.
+    Disruption(String, String),
     /// All pods that have ended.
     EndedPods,
     /// What machines may know before they trust the cluster.

@@ -10,8 +10,8 @@ use std::sync::Arc;
 use controllers_core::endpoint_slice::{SERVICE_NAME, weighs_zones};
 use controllers_core::queue::{Key, Workload};
 use controllers_core::{
-    account_token, bootstrap_token, cluster_info, deployment, load_balancer, namespace, pod_gc, pods, policy_status,
-    volume,
+    account_token, bootstrap_token, cluster_info, deployment, disruption, load_balancer, namespace, pod_gc, pods,
+    policy_status, volume,
 };
 use k8s_openapi::api::admissionregistration::v1::ValidatingAdmissionPolicy;
 use k8s_openapi::api::apps::v1::{Deployment, ReplicaSet};
@@ -167,13 +167,14 @@ pub(crate) fn start(informers: &Informers) -> Caches {
         keys.extend(others.others(pod));
         keys.extend(services_of(&selected_by, pod));
         let candidates = counted_by.at(&selecting(&pod.metadata)).into_iter();
-        let counting = candidates.filter(|budget| controllers_core::disruption::counts(budget, pod));
+        let counting = candidates.filter(|budget| disruption::counts(budget, pod));
         keys.extend(counting.map(|budget| {
             let (namespace, name) = place(&budget.metadata);
             Key::Budget(namespace, name)
         }));
         let namespace = place(&pod.metadata).0;
         keys.extend(pod_gc::is_stranded(pod).then(|| Key::StrandedPod(namespace.clone(), place(&pod.metadata).1)));
+        keys.extend(disruption::announced(pod).map(|_| Key::Disruption(namespace.clone(), place(&pod.metadata).1)));
         keys.extend(controllers_core::protection::claims_of(pod).map(|claim| Key::Claim(namespace.clone(), claim)));
         keys.extend(controllers_core::protection::group_of(pod).map(|group| Key::PodGroup(namespace, group.clone())));
         keys.extend(device_keys(pod));

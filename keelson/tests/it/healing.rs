@@ -225,3 +225,16 @@ fn a_new_namespace_is_told_the_clusters_authority() {
     let told = ["-n", "new", "get", "cm", "kube-root-ca.crt", "-o", r"jsonpath={.data.ca\.crt}"];
     cluster.until(&told, |said| said == ca.trim());
 }
+
+/// As if its eviction had been broken off long ago.
+#[test]
+fn a_pod_that_was_not_disrupted_after_all_says_so() {
+    let cluster = with_web();
+    let pod = cluster.ok(&["get", "pods", "-o", "jsonpath={.items[0].metadata.name}"]);
+    let mark = json!({"type": "DisruptionTarget", "status": "True", "reason": "EvictionByEvictionAPI",
+        "lastTransitionTime": "2020-01-01T00:00:00Z"});
+    let patch = json!({"status": {"conditions": [mark]}}).to_string();
+    cluster.ok(&["patch", "pod", pod.trim(), "--subresource=status", "-p", &patch]);
+    let said = r#"jsonpath={.status.conditions[?(@.type=="DisruptionTarget")].status} {.status.phase}"#;
+    cluster.until(&["get", "pod", pod.trim(), "-o", said], |said| said == "False Running");
+}

@@ -478,6 +478,7 @@ impl Owner {
             | Key::Volume(_)
             | Key::PodDevices(..)
             | Key::StrandedPod(..)
+            | Key::Disruption(..)
             | Key::DeviceClaim(..)
             | Key::AttributesClass(_)
             | Key::PodGroup(..)

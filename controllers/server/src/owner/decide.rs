@@ -6,8 +6,8 @@ use std::sync::Arc;
 use controllers_core::queue::{Key, Workload};
 use controllers_core::write::apart;
 use controllers_core::{
-    Write, bootstrap_token, certificate, cluster_info, deployment, device_claim, endpoint_slice, endpoints, namespace,
-    node, pod_gc, protection, replica_set, role_aggregation,
+    Write, bootstrap_token, certificate, cluster_info, deployment, device_claim, disruption, endpoint_slice, endpoints,
+    namespace, node, pod_gc, protection, replica_set, role_aggregation,
 };
 use k8s_openapi::api::apps::v1::ReplicaSet;
 use k8s_openapi::api::core::v1::{Namespace, Pod};
@@ -74,6 +74,11 @@ impl Owner {
             Key::StrandedPod(ns, name) => {
                 let pod = self.caches.pods.get(ns, name).filter(|pod| pod_gc::is_stranded(pod));
                 let (writes, again) = pod.map(|pod| pod_gc::free(&pod, unix)).unwrap_or_default();
+                (writes, after(again))
+            }
+            Key::Disruption(ns, name) => {
+                let pod = self.caches.pods.get(ns, name);
+                let (writes, again) = pod.map(|pod| disruption::call_off(&pod, &now, unix)).unwrap_or_default();
                 (writes, after(again))
             }
             Key::BootstrapToken(name) => {
