@@ -80,6 +80,10 @@ impl<'a> Tally<'a> {
         if is_indexed(spec) {
             tally.sort_out(spec, pods, &tracked);
         }
+        if is_deleting(&job.metadata) {
+            // No successor comes to take over their count, and the Job may be waiting for them to go.
+            tally.last_failed.clear();
+        }
         for pod in tracked {
             tally.count(spec, pod);
         }

@@ -282,6 +282,17 @@ fn an_index_fails_for_itself() {
 }
 
 #[test]
+fn a_job_that_is_deleted_holds_no_pod_for_a_successor() {
+    let mut world = World::new(&json!({"completionMode": "Indexed", "backoffLimitPerIndex": 1}));
+    world.rest();
+    // As the collector does it for an owner that waits in the foreground.
+    world.job = merged(&*world.job, &json!({"metadata": {"deletionTimestamp": "2026-01-01T00:00:00Z"}}));
+    world.apply(pods::delete(&world.pods[0]));
+    world.rest();
+    assert_eq!(world.pods, []);
+}
+
+#[test]
 fn a_policy_says_what_a_failure_means() {
     let codes = |action: &str, operator: &str, code: i32| json!({"action": action, "onExitCodes": {"operator": operator, "values": [code]}});
     let policy = json!({"rules": [codes("Ignore", "In", 7), codes("FailJob", "NotIn", 1)]});
