@@ -141,15 +141,15 @@ pub(crate) async fn empty_namespace(
     namespace: &Namespace,
     (now, unix): (&str, i64),
 ) -> Worked {
-    let name = namespace.metadata.name.as_deref().unwrap_or("");
     let since = namespace.metadata.deletion_timestamp.as_ref().map_or(unix, |since| since.0.as_second());
     let pause = Some(emptying_pause(unix - since));
     // The first look leaves conditions behind.
     let is_first = namespace.status.iter().flat_map(|status| status.conditions.iter().flatten()).next().is_none();
     let slack = if is_first { Duration::ZERO } else { DEFINITIONS_LAST };
-    let (made, result, again) = match remaining(&writer, name, slack).await {
+    let (made, result, again) = match remaining_in(&writer, namespace, slack).await {
         Err(error) => (Made::default(), Err(error), pause),
-        Ok((left, undiscovered)) => {
+        Ok(None) => (Made::default(), Ok(()), None),
+        Ok(Some((left, undiscovered))) => {
             let (made, result) = execute(&writer, &namespace::empty(namespace, &left, &undiscovered, now)).await;
             if let Err(error) = &result {
                 let told = namespace::refused(namespace, &left, &undiscovered, &error.to_string(), now);
@@ -167,6 +167,18 @@ pub(crate) async fn empty_namespace(
 /// each look lists every kind.
 fn emptying_pause(waited: i64) -> u64 {
     waited.saturating_mul(50).clamp(*EMPTYING_PAUSE_MS.start(), *EMPTYING_PAUSE_MS.end()).unsigned_abs()
+}
+
+/// [`remaining`]; `None` if the namespace has ended meanwhile. Deletions go by its name, which another may have by now.
+async fn remaining_in(
+    writer: &Writer,
+    namespace: &Namespace,
+    slack: Duration,
+) -> Result<Option<(Vec<Remaining>, Vec<String>)>, ExecuteError> {
+    let name = namespace.metadata.name.as_deref().unwrap_or("");
+    let left = remaining(writer, name, slack).await?;
+    let now: Option<Namespace> = names::find(&Api::all(writer.client.clone()), name).await?;
+    Ok(now.filter(|now| now.metadata.uid == namespace.metadata.uid).map(|_| left))
 }
 
 /// What is in a namespace; and of the servers that can't say, why. The list of definitions may be as old as `slack`, unless
@@ -223,10 +235,32 @@ async fn count(writer: &Writer, namespace: &str, kinds: Vec<Listable>) -> Result
 
 #[cfg(test)]
 mod tests {
+    use serde_json::json;
+
     use super::*;
 
     #[test]
     fn a_namespace_that_waits_long_is_looked_at_seldom() {
         assert_eq!([-3, 0, 10, 60, 86_400, i64::MAX].map(emptying_pause), [500, 500, 500, 3_000, 8_000, 8_000]);
+    }
+
+    /// The informer still shows the one that has ended.
+    #[tokio::test]
+    async fn a_new_namespace_of_the_same_name_is_not_emptied() {
+        let api = tower::service_fn(async |request: Request<kube::client::Body>| {
+            assert_eq!(request.method(), http::Method::GET, "{}", request.uri());
+            let answer = match request.uri().path() {
+                "/api/v1/namespaces/a" => json!({"metadata": {"name": "a", "uid": "new"}}),
+                "/api/v1/namespaces/a/secrets" => json!({"metadata": {}, "items": [{"metadata": {"name": "its"}}]}),
+                _ => json!({"metadata": {}, "items": []}),
+            };
+            http::Response::builder().body(kube::client::Body::from(answer.to_string().into_bytes()))
+        });
+        let (client, reign) = (Client::new(api, "a"), crate::elect::Reign::without_end());
+        let writer = Writer { client, reign, kinds: Default::default(), subject: None };
+        let old = json!({"metadata": {"name": "a", "uid": "old", "deletionTimestamp": "2026-01-01T00:00:00Z"}});
+        let old = serde_json::from_value(old).expect("a Namespace");
+        let worked = empty_namespace(writer, Key::Namespace("a".into()), &old, ("2026-01-01T00:00:00Z", 0)).await;
+        assert!(worked.result.is_ok() && worked.again.is_none(), "{:?}", worked.result);
     }
 }
