@@ -55,6 +55,8 @@ pub(crate) enum Place {
     Unclaimed,
     /// Claims that are called so, but for a number at the end.
     Numbered(String, String),
+    /// Claims and volumes that have a class of attributes.
+    Attributes(String),
     /// Tokens of a service account.
     Account(String, String),
 }

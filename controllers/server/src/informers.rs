@@ -371,14 +371,18 @@ fn service_of(slice: &EndpointSlice) -> Vec<Key> {
 
 fn place_of_claim(claim: &PersistentVolumeClaim) -> Vec<Place> {
     let (namespace, name) = place(&claim.metadata);
-    name.rsplit_once('-').map(|(stem, _)| Place::Numbered(namespace, stem.to_owned())).into_iter().collect()
+    let numbered = name.rsplit_once('-').map(|(stem, _)| Place::Numbered(namespace, stem.to_owned()));
+    let classes: BTreeSet<&str> = controllers_core::protection::classes_of(claim).collect();
+    numbered.into_iter().chain(classes.into_iter().map(|class| Place::Attributes(class.to_owned()))).collect()
 }
 
 fn place_of_volume(volume: &PersistentVolume) -> Vec<Place> {
     let claim = volume.spec.as_ref().and_then(|spec| spec.claim_ref.clone());
-    vec![claim.map_or(Place::Unclaimed, |claim| {
+    let claim = claim.map_or(Place::Unclaimed, |claim| {
         Place::Claim(claim.namespace.unwrap_or_default(), claim.name.unwrap_or_default())
-    })]
+    });
+    let class = volume.spec.as_ref().and_then(|spec| spec.volume_attributes_class_name.clone());
+    [claim].into_iter().chain(class.map(Place::Attributes)).collect()
 }
 
 /// Whether a pod may need something attached to its node.

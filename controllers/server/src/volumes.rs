@@ -63,10 +63,16 @@ pub(crate) fn attachments(
     attachment::reconcile(&observed, attaching, volume)
 }
 
-/// The volumes that a claim has left which is gone.
-pub(crate) fn left_by(caches: &Caches, namespace: &str, name: &str) -> Vec<Key> {
-    let left = caches.volumes.at(&[Place::Claim(namespace.to_owned(), name.to_owned())]).into_iter();
-    left.filter_map(|volume| volume.metadata.name.clone()).map(Key::Volume).collect()
+/// The volumes that are meant for a claim of this name, and that the `claim` which has it now, if any, isn't bound to.
+pub(crate) fn left_by(
+    caches: &Caches,
+    (namespace, name): (&str, &str),
+    claim: Option<&PersistentVolumeClaim>,
+) -> Vec<Key> {
+    let own = claim.and_then(|claim| claim.spec.as_ref()?.volume_name.as_ref());
+    let meant = caches.volumes.at(&[Place::Claim(namespace.to_owned(), name.to_owned())]).into_iter();
+    let names = meant.filter_map(|volume| volume.metadata.name.clone());
+    names.filter(|volume| Some(volume) != own).map(Key::Volume).collect()
 }
 
 async fn find_node(client: &Client, name: Option<&str>) -> Result<Option<Node>, ExecuteError> {

@@ -114,7 +114,8 @@ impl Owner {
             }
             Key::AttributesClass(name) => {
                 let class = self.caches.attributes.get("", name);
-                let (claims, volumes) = (self.caches.claims.all(), self.caches.volumes.all());
+                let having = [Place::Attributes(name.clone())];
+                let (claims, volumes) = (self.caches.claims.at(&having), self.caches.volumes.at(&having));
                 (class.and_then(|class| protection::attributes(&class, &claims, &volumes)).into_iter().collect(), None)
             }
             Key::PodGroup(ns, name) => {

@@ -117,7 +117,10 @@ impl Owner {
             }
             Key::Claim(namespace, name) => {
                 let pods = self.caches.pods.at(&[Place::Claim(namespace.clone(), name.clone())]);
-                let claim = self.caches.claims.get(namespace, name);
+                let (claim, now) = (self.caches.claims.get(namespace, name), self.now_ms());
+                // Nothing else says to a volume that its claim is gone, or has found another.
+                let left = volumes::left_by(&self.caches, (namespace, name), claim.as_deref());
+                left.into_iter().for_each(|volume| self.queue.add(volume, now));
                 match claim {
                     Some(claim) if protection::claim(&claim, &pods).is_some() => {
                         Some(Box::pin(release(writer, key, claim)))
@@ -127,10 +130,6 @@ impl Owner {
                         Some(Box::pin(volumes::keep_claim(writer, key, seen)))
                     }
                     None => {
-                        // Nothing else says to a volume that its claim is gone.
-                        let now = self.now_ms();
-                        let left = volumes::left_by(&self.caches, namespace, name);
-                        left.into_iter().for_each(|volume| self.queue.add(volume, now));
                         let own = volume::ephemeral(name, &pods);
                         self.write(key, own.into_iter().collect(), None)
                     }
