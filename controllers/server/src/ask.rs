@@ -98,6 +98,8 @@ pub(crate) struct Owners {
     pub(crate) gone: BTreeSet<String>,
     /// Whether one is there.
     pub(crate) is_one_there: bool,
+    /// Whether one is of a kind that nobody serves, so far.
+    pub(crate) is_one_unknown: bool,
 }
 
 /// Asks the API which owners are gone.
@@ -109,7 +111,10 @@ pub(crate) async fn check_owners(
     let mut said = Owners::default();
     for owner in owners {
         // An owner of an unknown kind can't be looked at: it counts as there.
-        let Some(is_namespaced) = writer.kinds.is_namespaced(&owner.api_version, &owner.kind) else { continue };
+        let Some(is_namespaced) = writer.kinds.is_namespaced(&owner.api_version, &owner.kind) else {
+            said.is_one_unknown = true;
+            continue;
+        };
         if is_namespaced && namespace.is_empty() {
             // Nobody can say in which namespace it would be.
             continue;

@@ -111,11 +111,11 @@ async fn act(client: Client, config: Config, reign: elect::Reign, stop: Cancella
     let informers = Informers { client: client.clone(), told, shutdown: stop.clone(), unlisted: TaskTracker::new() };
     let caches = informers::start(&informers);
     let writer = execute::Writer { client, reign, kinds: kinds::Kinds::default(), subject: None };
-    let count = collect::start(&writer, &informers.told, &stop);
+    collect::start(&writer, &informers.told, &stop);
     // Deciding before everything was listed would make what is there already. Watches that are stopped give up as well.
     informers.unlisted.close();
     informers.unlisted.wait().await;
     if !stop.is_cancelled() {
-        owner::Owner::new(writer, config, caches, count).run(inbox, stop).await;
+        owner::Owner::new(writer, config, caches).run(inbox, stop).await;
     }
 }

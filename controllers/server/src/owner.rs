@@ -67,8 +67,8 @@ pub(crate) struct Owner {
     config: Config,
     caches: Caches,
     graph: Graph,
-    /// O4: kinds whose objects the graph hasn't been shown yet, and what is to be looked at then.
-    unlisted: usize,
+    /// O4: whether the graph has been shown all kinds, and what is to be looked at then.
+    is_listed: bool,
     held_back: BTreeSet<String>,
     queue: Queue,
     bursts: Bursts,
@@ -89,14 +89,14 @@ pub(crate) struct Owner {
 }
 
 impl Owner {
-    pub(crate) fn new(writer: Writer, config: Config, caches: Caches, kinds: usize) -> Self {
+    pub(crate) fn new(writer: Writer, config: Config, caches: Caches) -> Self {
         Self {
             parts: ipam::Parts::new(&config.pod_networks),
             writer,
             config,
             caches,
             graph: Graph::default(),
-            unlisted: kinds,
+            is_listed: false,
             held_back: BTreeSet::new(),
             queue: Queue::default(),
             bursts: Bursts::default(),
@@ -195,12 +195,12 @@ impl Owner {
                     crate::collect::Change::Seen(object) => self.graph.observe(*object),
                     crate::collect::Change::Gone(uid) => self.graph.forget(&uid),
                     crate::collect::Change::Listed => {
-                        self.unlisted = self.unlisted.saturating_sub(1);
+                        self.is_listed = true;
                         Vec::new()
                     }
                 };
                 self.held_back.extend(look);
-                if self.unlisted == 0 {
+                if self.is_listed {
                     let mut look = std::mem::take(&mut self.held_back);
                     look.retain(|uid| self.graph.look(uid) != Verdict::Keep);
                     look.into_iter().for_each(|uid| self.queue.add(Key::Object(uid), now));

@@ -199,6 +199,14 @@ impl Cluster {
         kill(agent);
     }
 
+    /// Starts controllers beside the cluster, as a process of their own.
+    pub(crate) fn controllers(&self) -> Running {
+        let mut command = Command::new(env!("CARGO_BIN_EXE_keelson"));
+        command.current_dir(self.data());
+        command.args(["controllers", "--kubeconfig=kubeconfig", "--root-ca-file=pki/cluster-ca.crt"]);
+        Running(command.spawn().expect("controllers"))
+    }
+
     /// Starts the cluster anew with other flags; its containers run on, and are adopted.
     pub(crate) fn restart_with(&self, flags: &[&str]) {
         kill(self.state()["pid"].as_i64().expect("a supervisor"));

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use serde_json::json;
 
-use crate::cluster::{Cluster, Running, kill, signal, text};
+use crate::cluster::{Cluster, kill, signal, text};
 use crate::ports::free_port;
 
 /// Applies maps one by one; once a few are acknowledged `disturb` happens. Returns those acknowledged and the longest gap.
@@ -140,12 +140,6 @@ fn who_may_edit_may_do_what_roles_add_to_that() {
 fn of_several_controllers_one_acts_and_another_when_it_hangs_or_dies() {
     let cluster = Cluster::new();
     cluster.up_with("none", &["--server-arg=api-only"]);
-    let start = || {
-        let mut command = Command::new(env!("CARGO_BIN_EXE_keelson"));
-        command.current_dir(cluster.data());
-        command.args(["controllers", "--kubeconfig=kubeconfig", "--root-ca-file=pki/cluster-ca.crt"]);
-        Running(command.spawn().expect("controllers"))
-    };
     let has = |count: usize| {
         cluster.ok(&["scale", "deployment", "web", &format!("--replicas={count}")]);
         cluster.until(&["get", "deployment", "web", "-o", "jsonpath={.status.replicas}"], |n| n == count.to_string());
@@ -154,9 +148,9 @@ fn of_several_controllers_one_acts_and_another_when_it_hangs_or_dies() {
     };
     let create = ["create", "deployment", "web", "--image=web:1", "-o", "jsonpath={.metadata.resourceVersion}"];
     let since = cluster.ok(&create);
-    let first = start();
+    let first = cluster.controllers();
     let leader = has(5);
-    let second = start();
+    let second = cluster.controllers();
     assert_eq!(has(20), leader);
 
     signal("-STOP", first.0.id().into());

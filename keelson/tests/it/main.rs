@@ -20,6 +20,7 @@ mod failover;
 mod failures;
 mod flags;
 mod flows;
+mod garbage;
 mod guestbook;
 mod healing;
 mod hollow;

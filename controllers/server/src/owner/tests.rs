@@ -70,7 +70,7 @@ async fn owner(objects: impl Fn(&str) -> Vec<Value> + Copy + Send + 'static) -> 
     informers.unlisted.close();
     tokio::time::timeout(Duration::from_secs(60), informers.unlisted.wait()).await.expect("all lists can be read");
     let writer = Writer { client, reign: Reign::without_end(), kinds: Default::default(), subject: None };
-    Owner::new(writer, Config { balanced_by_nodes: Some(Vec::new()), ..Config::default() }, caches, 0)
+    Owner::new(writer, Config { balanced_by_nodes: Some(Vec::new()), ..Config::default() }, caches)
 }
 
 /// How many objects each controller is shown for the first of so many applications.

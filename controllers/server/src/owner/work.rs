@@ -15,9 +15,16 @@ use crate::{autoscalers, budgets, device_claims, policies, quotas, service_range
 
 /// An object whose owner is there and wasn't shown yet is looked at again after this.
 const UNSHOWN_PAUSE_MS: u64 = 5_000;
+/// And one whose owner is of an unknown kind.
+const UNKNOWN_PAUSE_MS: u64 = 30_000;
 
 /// What is left to do for a key once the caches have been read.
 type Work = BoxFuture<'static, Worked>;
+
+/// G5: an owner that goes before it was ever shown leaves no trace in the graph, nor does one that never was.
+fn until_next_check(said: &Owners) -> Option<u64> {
+    said.is_one_there.then_some(UNSHOWN_PAUSE_MS).or(said.is_one_unknown.then_some(UNKNOWN_PAUSE_MS))
+}
 
 impl Owner {
     /// `None` if it has to wait for its turn.
@@ -40,13 +47,12 @@ impl Owner {
                             let checked = check_owners(&writer, &owners, &object_namespace).await;
                             let (made, result, again) = match checked {
                                 Err(error) => (Made::default(), Err(error), None),
-                                Ok(Owners { gone, is_one_there }) => match decide.after_check(&uid, &gone) {
+                                Ok(said) => match decide.after_check(&uid, &said.gone) {
                                     Verdict::Act(writes) => {
                                         let (made, result) = execute(&writer, &writes).await;
                                         (made, result, None)
                                     }
-                                    // G5: an owner that goes before it was ever shown leaves no trace in the graph.
-                                    _ => (Made::default(), Ok(()), is_one_there.then_some(UNSHOWN_PAUSE_MS)),
+                                    _ => (Made::default(), Ok(()), until_next_check(&said)),
                                 },
                             };
                             Worked { key, made, result, again }
