@@ -69,3 +69,29 @@ fn nobodys_pod_is_shown_only_to_sets_that_may_select_it() {
     assert_eq!(found, ["web", "any"].map(|name| Key::ReplicaSet("a".into(), name.into())));
     assert_eq!(sets.shown(), 2);
 }
+
+#[tokio::test]
+async fn a_kind_that_is_refused_at_first_is_watched_once_it_is_not() {
+    let mut is_first = true;
+    let api = tower::service_fn(move |request: http::Request<kube::client::Body>| {
+        let (code, answer) = match std::mem::take(&mut is_first) {
+            true => (403, json!({"kind": "Status", "status": "Failure", "code": 403})),
+            false => (200, json!({"metadata": {"resourceVersion": "1"}, "items": [{"metadata": {"name": "late"}}]})),
+        };
+        async move {
+            if request.uri().query().is_some_and(|query| query.contains("watch")) {
+                std::future::pending::<()>().await;
+            }
+            http::Response::builder().status(code).body(kube::client::Body::from(answer.to_string().into_bytes()))
+        }
+    });
+    let (client, (told, mut inbox)) = (kube::Client::new(api, "a"), tokio::sync::mpsc::channel(1));
+    let informers = Informers { client, told, shutdown: Default::default(), unlisted: Default::default() };
+    let optional = Watched { is_optional: true, ..Watched::all() };
+    let cache = informers.watch::<Secret>(optional, |_| vec![Key::ClusterInfo]);
+    informers.unlisted.close();
+    informers.unlisted.wait().await;
+    assert!(cache.all().is_empty(), "controllers begin without it");
+    tokio::time::timeout(2 * crate::collect::UNSERVED_PAUSE, inbox.recv()).await.expect("it is listed again");
+    assert!(cache.get("", "late").is_some());
+}

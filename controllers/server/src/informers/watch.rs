@@ -18,6 +18,7 @@ use tokio_util::task::TaskTracker;
 
 use super::{Told, place};
 use crate::cache::{Cache, Name, Place};
+use crate::collect::UNSERVED_PAUSE;
 
 /// Pause after a watch was interrupted.
 const PAUSE: Duration = Duration::from_millis(200);
@@ -43,7 +44,7 @@ pub(crate) struct Informers {
 pub(crate) struct Watched<K> {
     /// A field selector; empty: all.
     pub(crate) fields: String,
-    /// Whether an API may not serve the kind, or not to controllers: then there are none.
+    /// Whether an API may not serve the kind, or not to controllers: then there are none, until it does.
     pub(crate) is_optional: bool,
     pub(crate) places: fn(&K) -> Vec<Place>,
     pub(crate) trim: fn(&mut K),
@@ -118,7 +119,8 @@ impl Informers {
                     Err(watcher::Error::InitialListFailed(kube::Error::Api(status)))
                         if watched.is_optional && matches!(status.code, 403 | 404) =>
                     {
-                        return;
+                        drop(unlisted.take());
+                        tokio::time::sleep(UNSERVED_PAUSE).await;
                     }
                     Err(error) if is_unreadable(&error) => {
                         tracing::debug!(%error, "objects are read one by one from now on");
