@@ -24,13 +24,14 @@ use axum::extract::{Path, State};
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use axum::routing::{any, get, put};
-use axum::{Extension, Router, middleware};
+use axum::{Router, middleware};
 use hyper::service::{Service as _, service_fn};
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use hyper_util::server::conn::auto;
 use hyper_util::service::TowerToHyperService;
 use k8s_cri::v1 as cri;
 use kube::Client;
+use parking_lot::Mutex;
 use tokio::net::TcpListener;
 use tokio::sync::{Semaphore, mpsc};
 use tokio_rustls::TlsAcceptor;
@@ -115,7 +116,8 @@ pub(crate) async fn start(serving: &Serving, has_v6: bool, shared: Shared) -> Re
     Ok(())
 }
 
-async fn accept(listener: TcpListener, mut tls: tls::Renewed, router: Router, shutdown: CancellationToken) {
+async fn accept(listener: TcpListener, tls: tls::Renewed, router: Router, shutdown: CancellationToken) {
+    let tls = Arc::new(Mutex::new(tls));
     let (permits, turns) = (Arc::new(Semaphore::new(CONNECTIONS_MAX)), Turns::default());
     loop {
         // The semaphore is never closed.
@@ -136,27 +138,30 @@ async fn accept(listener: TcpListener, mut tls: tls::Renewed, router: Router, sh
         // Any pod can reach this port, and probes and heartbeats have the same threads.
         let turns = turns.clone();
         let stream = pace(stream, move || turns.clone());
-        let (acceptor, router, shutdown) = (TlsAcceptor::from(tls.config()), router.clone(), shutdown.clone());
+        let (tls, router, shutdown) = (tls.clone(), router.clone(), shutdown.clone());
         tokio::spawn(async move {
             tokio::select! {
                 () = shutdown.cancelled() => {}
-                () = serve(stream, acceptor, router) => {}
+                () = serve(stream, &tls, router) => {}
             }
             drop(permit);
         });
     }
 }
 
-async fn serve(stream: Paced, acceptor: TlsAcceptor, router: Router) {
+async fn serve(stream: Paced, tls: &Mutex<tls::Renewed>, router: Router) {
+    let acceptor = TlsAcceptor::from(tls.lock().config());
     let stream = match tokio::time::timeout(HANDSHAKE_MAX, acceptor.accept(stream)).await {
         Ok(Ok(stream)) => stream,
         Ok(Err(error)) => return tracing::debug!(%error, "a client was refused"),
         Err(_) => return tracing::debug!("a client took too long to say who it is"),
     };
-    let certificate = stream.get_ref().1.peer_certificates().and_then(<[_]>::first);
-    let service = TowerToHyperService::new(router.layer(Extension(certificate.and_then(tls::certified))));
+    let chain = stream.get_ref().1.peer_certificates().unwrap_or_default().to_vec();
+    let service = TowerToHyperService::new(router);
     let (server, requests) = (auto::Builder::new(TokioExecutor::new()), Requests::default());
-    let counted = service_fn(|request| {
+    let counted = service_fn(|mut request: axum::http::Request<_>| {
+        let clients = tls.lock().clients();
+        request.extensions_mut().insert(tls::certified(&chain, &clients));
         let (open, answer) = (requests.begin(), service.call(request));
         async move { answer.await.map(|response| open.until_end_of(response)) }
     });

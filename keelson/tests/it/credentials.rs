@@ -1,5 +1,6 @@
 //! What a node and its pods show of who they are, and ask of others.
 
+use std::io::Read as _;
 use std::path::Path;
 use std::process::{Command, Stdio};
 use std::time::{Duration, SystemTime};
@@ -51,6 +52,16 @@ fn a_node_knows_clients_by_certificates_and_shows_its_own_as_it_is_renewed() {
     assert_eq!(subject(), old, "half a pair is none");
     std::fs::copy(pki.join("apiserver.crt"), pki.join("agent.crt")).expect("copied");
     assert_ne!(subject(), old);
+
+    // The only way to be rid of a stolen certificate, whose thief keeps his connection.
+    let mut curl = Command::new("curl");
+    curl.current_dir(&pki).args(["-sk", "--max-time", "10", "-o", "/dev/null", "-w", "%{stderr}%{http_code}"]);
+    curl.args(["--cert", "admin.crt", "--key", "admin.key", "--rate", "1/s", &first]);
+    let (mut thief, mut code) = (curl.stderr(Stdio::piped()).spawn().expect("curl"), [0; 3]);
+    thief.stderr.as_mut().expect("piped").read_exact(&mut code).expect("an answer");
+    std::fs::copy(pki.join("store-ca.crt"), pki.join("cluster-ca.crt")).expect("copied");
+    let later = text(&thief.wait_with_output().expect("an end"));
+    assert!(code == *b"200" && later.ends_with("401"), "{later}");
 
     let ended = silent.wait_with_output().expect("an end");
     assert!(text(&ended).contains("depth=0") && ended.status.code() != Some(124), "who asks nothing keeps his place");

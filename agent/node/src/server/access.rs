@@ -185,8 +185,7 @@ pub(super) async fn guard(
     next: Next,
 ) -> Result<Response, Refusal> {
     let certified = request.extensions().get::<Option<Certified>>().cloned().flatten();
-    let certified = certified.filter(|shown| shown.until >= jiff::Timestamp::now().as_second());
-    let certified = certified.map(|Certified { name, groups, .. }| User { name, groups, ..User::default() });
+    let certified = certified.map(|Certified { name, groups }| User { name, groups, ..User::default() });
     let token =
         request.headers().get(header::AUTHORIZATION).and_then(|value| value.to_str().ok()?.strip_prefix("Bearer "));
     let (token, asked) = (token.map(str::to_owned), asked_for(request.method(), request.uri().path()));
