@@ -189,8 +189,15 @@ impl Devices {
         Ok(equipment)
     }
 
-    /// Hears from a plugin until it goes.
-    async fn follow(self, resource: String, mut client: DevicePluginClient<Channel>) {
+    /// Hears from a plugin until it goes. Once another has registered for its resource, it has no say in that any more.
+    async fn follow(self, resource: String, plugin: Arc<Plugin>, mut client: DevicePluginClient<Channel>) {
+        let tell = |news: &dyn Fn(&mut Pool)| {
+            let plugins = self.plugins.lock();
+            if plugins.get(&resource).is_some_and(|newest| Arc::ptr_eq(newest, &plugin)) {
+                news(&mut self.pool.lock());
+                self.health_changed.notify_one();
+            }
+        };
         let listen = async {
             let mut lists = client.list_and_watch(Empty {}).await?.into_inner();
             while let Some(list) = lists.message().await? {
@@ -199,8 +206,7 @@ impl Devices {
                     let near = nodes.filter_map(|node| u32::try_from(node.id).ok()).collect();
                     (device.id, Device { works: device.health == HEALTHY, near })
                 });
-                self.pool.lock().set(&resource, devices.collect());
-                self.health_changed.notify_one();
+                tell(&|pool| pool.set(&resource, devices.clone().collect()));
             }
             Ok::<(), Status>(())
         };
@@ -209,8 +215,7 @@ impl Devices {
             tracing::debug!(%status, resource, "listening to a device plugin");
         }
         tracing::info!(resource, "a device plugin is gone");
-        self.pool.lock().lose(&resource);
-        self.health_changed.notify_one();
+        tell(&|pool| pool.lose(&resource));
     }
 }
 
@@ -306,17 +311,17 @@ impl Registration for Devices {
         }
         let socket = self.folder.join(endpoint);
         let is_told = options.is_some_and(|options| options.pre_start_required);
-        let plugin = Plugin { client: DevicePluginClient::new(channel(&socket, Some(ASK_MAX))), is_told };
+        let plugin = Arc::new(Plugin { client: DevicePluginClient::new(channel(&socket, Some(ASK_MAX))), is_told });
         tracing::info!(resource = resource_name, "a device plugin is here");
         let mut plugins = self.plugins.lock();
-        plugins.insert(resource_name.clone(), Arc::new(plugin));
+        plugins.insert(resource_name.clone(), plugin.clone());
         let offered: BTreeSet<String> = self.amounts().into_keys().chain(plugins.keys().cloned()).collect();
         if let Err(error) = write_note(&self.folder.join(OFFERED), &offered) {
             tracing::warn!(%error, resource = resource_name, "the next agent won't wait for this device plugin");
         }
         // This one answers for as long as there is something to tell.
         let listening = DevicePluginClient::new(channel(&socket, None));
-        tokio::spawn(self.clone().follow(resource_name, listening));
+        tokio::spawn(self.clone().follow(resource_name, plugin, listening));
         Ok(Response::new(Empty {}))
     }
 }

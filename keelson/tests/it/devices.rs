@@ -74,10 +74,10 @@ spec:
 
 /// Registers a plugin, which serves as long as what is returned lives.
 fn offer(cluster: &Cluster, lamps: Lamps) -> tokio::runtime::Runtime {
-    let folder = cluster.data().join("agent/device-plugins");
+    let (folder, endpoint) = (cluster.data().join("agent/device-plugins"), format!("{}.sock", lamps.0));
     let runtime = tokio::runtime::Runtime::new().expect("a runtime");
     runtime.block_on(async {
-        let socket = UnixListener::bind(folder.join("lamps.sock")).expect("a socket");
+        let socket = UnixListener::bind(folder.join(&endpoint)).expect("a socket");
         let served = tonic::transport::Server::builder().add_service(DevicePluginServer::new(lamps));
         tokio::spawn(served.serve_with_incoming(tokio_stream::wrappers::UnixListenerStream::new(socket)));
         let agent = folder.join("kubelet.sock");
@@ -85,10 +85,9 @@ fn offer(cluster: &Cluster, lamps: Lamps) -> tokio::runtime::Runtime {
             let agent = agent.clone();
             async move { UnixStream::connect(agent).await.map(hyper_util::rt::TokioIo::new) }
         });
-        let endpoint = tonic::transport::Endpoint::from_static("http://agent.invalid");
-        let mut agent = RegistrationClient::new(endpoint.connect_with_connector(connector).await.expect("the agent"));
-        let (version, endpoint) = ("v1beta1".to_owned(), "lamps.sock".to_owned());
-        let resource_name = "example.org/lamp".to_owned();
+        let address = tonic::transport::Endpoint::from_static("http://agent.invalid");
+        let mut agent = RegistrationClient::new(address.connect_with_connector(connector).await.expect("the agent"));
+        let (version, resource_name) = ("v1beta1".to_owned(), "example.org/lamp".to_owned());
         agent.register(RegisterRequest { version, endpoint, resource_name, options: None }).await.expect("registered");
     });
     runtime
@@ -113,8 +112,11 @@ fn devices_that_are_far_from_each_other_are_not_given_together() {
 fn who_asks_for_a_device_gets_one_that_works() {
     let _machine = Machine::take();
     let cluster = cluster_with_image();
+    // As when a plugin is rolled out: the old one ends when the new one is there.
+    let old = offer(&cluster, Lamps("Healthy"));
     let _plugin = offer(&cluster, Lamps("Unhealthy"));
     cluster.until(&["get", "nodes", "-o", AMOUNTS], |amounts| amounts == "2 1");
+    drop(old);
     cluster.feed(&["apply", "-f", "-"], &reader("one"));
     let said = cluster.until(&["logs", "one"], |said| said.contains("desk"));
     assert!(said.contains("No space left on device"), "{said}");
