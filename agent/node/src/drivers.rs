@@ -43,6 +43,8 @@ const WORK_MAX: Duration = Duration::from_secs(120);
 const AWAY_MAX: Duration = Duration::from_secs(30);
 /// How often it is looked whether a driver wants to be asked again and again for how many volumes its node has room.
 const RECOUNT_EVERY: Duration = Duration::from_secs(60);
+/// Pause before the API is told again what it hasn't taken.
+const TELL_AGAIN: Duration = Duration::from_secs(5);
 /// The node's annotation with what each driver calls it.
 const NODE_ID: &str = "csi.volume.kubernetes.io/nodeid";
 
@@ -62,6 +64,8 @@ pub(crate) struct Driver {
     /// By the handles of volumes that somebody is at.
     turns: Mutex<BTreeMap<String, Weak<tokio::sync::Mutex<()>>>>,
     recount_at: Mutex<Instant>,
+    /// What it last said of this node.
+    info: Mutex<NodeGetInfoResponse>,
 }
 
 impl Driver {
@@ -78,9 +82,14 @@ impl Driver {
     }
 }
 
-/// Drivers by name.
+/// The node's storage drivers.
 #[derive(Default)]
-pub(crate) struct Drivers(Mutex<BTreeMap<String, Arc<Driver>>>);
+pub(crate) struct Drivers {
+    /// By name.
+    here: Mutex<BTreeMap<String, Arc<Driver>>>,
+    /// Those of which the API may not know whether they are here, and when it is told.
+    untold: Mutex<BTreeMap<String, Instant>>,
+}
 
 /// What a plugin is, with its name.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -101,25 +110,35 @@ pub(crate) struct Place<'a> {
 /// A socket: its path, and what tells it from an earlier one there.
 type Socket = (PathBuf, u64, i64);
 
-/// What a driver said of itself and its node.
-struct Registered {
-    name: String,
-    info: NodeGetInfoResponse,
-}
-
 impl Drivers {
     /// # Errors
     /// That no such driver is here: it may come yet.
     pub(crate) fn find(&self, name: &str) -> Result<Arc<Driver>, String> {
-        let found = self.0.lock().get(name).cloned();
+        let found = self.here.lock().get(name).cloned();
         found.ok_or_else(|| format!("driver name {name} not found in the list of registered CSI drivers"))
+    }
+
+    /// The node's object was gone, and with it goes what the API knew of its drivers.
+    pub(crate) fn tell_anew(&self) {
+        let names = Vec::from_iter(self.here.lock().keys().cloned());
+        self.untold.lock().extend(names.into_iter().map(|name| (name, Instant::now())));
+    }
+
+    async fn tell_untold(&self, place: &Place<'_>) {
+        let due = Vec::from_iter(self.untold.lock().extract_if(.., |_, at| *at <= Instant::now()));
+        for (name, _) in due {
+            let info = self.find(&name).ok().map(|driver| driver.info.lock().clone());
+            if !is_told(tell(place, &name, info.as_ref()).await, &name) {
+                self.untold.lock().insert(name, Instant::now() + TELL_AGAIN);
+            }
+        }
     }
 
     /// Keeps to the sockets in the folder until `shutdown`.
     pub(crate) async fn watch(&self, folder: &Path, place: &Place<'_>, shutdown: &CancellationToken) {
         let mut known: BTreeMap<Socket, Plugin> = BTreeMap::new();
-        // Drivers of devices that may come back, and at first whatever an agent before this one knew.
-        let mut away = BTreeMap::from([(String::new(), Instant::now())]);
+        // Until when drivers of devices may come back, and at first whatever an agent before this one knew.
+        let mut away = BTreeMap::from([(String::new(), Instant::now() + AWAY_MAX)]);
         loop {
             let there = sockets(folder);
             let gone: Vec<Socket> = known.keys().filter(|socket| !there.contains(socket)).cloned().collect();
@@ -131,12 +150,12 @@ impl Drivers {
                 tracing::info!(?plugin, "a driver is gone");
                 match plugin {
                     Plugin::Storage(name) => {
-                        self.0.lock().remove(&name);
-                        say(tell(place.client, place.node, &name, None).await, &name);
+                        self.here.lock().remove(&name);
+                        self.untold.lock().insert(name, Instant::now());
                     }
                     Plugin::Devices(name) => {
                         place.claims.go(&name);
-                        away.insert(name, Instant::now());
+                        away.insert(name, Instant::now() + AWAY_MAX);
                     }
                     Plugin::Other => {}
                 }
@@ -150,15 +169,16 @@ impl Drivers {
                     }
                 }
             }
-            for (name, _) in away.extract_if(.., |_, since| since.elapsed() > AWAY_MAX) {
-                if !place.claims.has(&name) {
-                    say(withdraw(place, &name).await, &name);
+            self.tell_untold(place).await;
+            for (name, _) in Vec::from_iter(away.extract_if(.., |_, until| *until < Instant::now())) {
+                if !place.claims.has(&name) && !is_told(withdraw(place, &name).await, &name) {
+                    away.insert(name, Instant::now() + TELL_AGAIN);
                 }
             }
             let due =
-                self.0.lock().clone().into_iter().filter(|(_, driver)| *driver.recount_at.lock() <= Instant::now());
+                self.here.lock().clone().into_iter().filter(|(_, driver)| *driver.recount_at.lock() <= Instant::now());
             for (name, driver) in due {
-                say(recount(place, &name, &driver).await, &name);
+                is_told(recount(place, &name, &driver).await, &name);
             }
             if shutdown.run_until_cancelled(sleep(LOOK_EVERY)).await.is_none() {
                 return;
@@ -190,10 +210,10 @@ impl Drivers {
 
     /// A storage driver is here.
     async fn add(&self, place: &Place<'_>, name: &str, endpoint: &Path) -> Result<(), String> {
-        let (driver, info) = ask(endpoint).await.map_err(|status| status.to_string())?;
-        self.0.lock().insert(name.to_owned(), Arc::new(driver));
-        let registered = Registered { name: name.to_owned(), info };
-        tell(place.client, place.node, name, Some(&registered)).await.map_err(|error| error.to_string())
+        let driver = ask(endpoint).await.map_err(|status| status.to_string())?;
+        let info = driver.info.lock().clone();
+        self.here.lock().insert(name.to_owned(), Arc::new(driver));
+        tell(place, name, Some(&info)).await.map_err(|error| error.to_string())
     }
 }
 
@@ -205,7 +225,8 @@ async fn recount(place: &Place<'_>, name: &str, driver: &Driver) -> Result<(), k
     *driver.recount_at.lock() = Instant::now() + Duration::from_secs(u32::try_from(seconds).unwrap_or(u32::MAX).into());
     // What it said last holds until it answers.
     let Ok(info) = driver.node.clone().node_get_info(NodeGetInfoRequest {}).await else { return Ok(()) };
-    tell(place.client, place.node, name, Some(&Registered { name: name.to_owned(), info: info.into_inner() })).await
+    driver.info.lock().clone_from(info.get_ref());
+    tell(place, name, Some(info.get_ref())).await
 }
 
 /// Takes what a driver of devices said of this node out of the API; of an empty name, what all did.
@@ -216,12 +237,12 @@ async fn withdraw(place: &Place<'_>, name: &str) -> Result<(), kube::Error> {
     slices.delete_collection(&DeleteParams::default(), &its).await.map(drop)
 }
 
-async fn ask(endpoint: &Path) -> Result<(Driver, NodeGetInfoResponse), tonic::Status> {
+async fn ask(endpoint: &Path) -> Result<Driver, tonic::Status> {
     let mut node = NodeClient::new(cri::channel(endpoint, Some(WORK_MAX)));
     let info = node.node_get_info(NodeGetInfoRequest {}).await?.into_inner();
     let able = node.node_get_capabilities(NodeGetCapabilitiesRequest {}).await?.into_inner().capabilities;
     let can = |what: Type| able.iter().any(|one| one.rpc.is_some_and(|rpc| rpc.r#type() == what));
-    let driver = Driver {
+    Ok(Driver {
         node,
         stages: can(Type::StageUnstageVolume),
         tells_pods_apart: can(Type::SingleNodeMultiWriter),
@@ -230,8 +251,8 @@ async fn ask(endpoint: &Path) -> Result<(Driver, NodeGetInfoResponse), tonic::St
         measures: can(Type::GetVolumeStats),
         turns: Mutex::default(),
         recount_at: Instant::now().into(),
-    };
-    Ok((driver, info))
+        info: info.into(),
+    })
 }
 
 fn sockets(folder: &Path) -> Vec<Socket> {
@@ -243,14 +264,14 @@ fn sockets(folder: &Path) -> Vec<Socket> {
     entries.filter_map(socket).collect()
 }
 
-fn say(told: Result<(), kube::Error>, name: &str) {
-    if let Err(error) = told {
-        tracing::warn!(%error, name, "the API isn't told of a driver");
-    }
+/// Logs it if not.
+fn is_told(told: Result<(), kube::Error>, name: &str) -> bool {
+    told.inspect_err(|error| tracing::warn!(%error, name, "the API isn't told of a driver")).is_ok()
 }
 
 /// Tells the API that a driver is here and what it calls the node, or that it is gone.
-async fn tell(client: &Client, node: &str, name: &str, driver: Option<&Registered>) -> Result<(), kube::Error> {
+async fn tell(place: &Place<'_>, name: &str, driver: Option<&NodeGetInfoResponse>) -> Result<(), kube::Error> {
+    let Place { client, node, .. } = *place;
     let api = Api::<Node>::all(client.clone());
     let object = api.get(node).await?;
     let patch = json!({"metadata": metadata(&object, name, driver)});
@@ -259,23 +280,24 @@ async fn tell(client: &Client, node: &str, name: &str, driver: Option<&Registere
     let found = api.get_opt(node).await?;
     let others = found.iter().flat_map(|found| &found.spec.drivers).filter(|other| other.name != name);
     let mut drivers: Vec<Value> = others.filter_map(|other| serde_json::to_value(other).ok()).collect();
-    drivers.extend(driver.map(entry));
+    drivers.extend(driver.map(|info| entry(name, info)));
     // So that saying the same again changes nothing.
     drivers.sort_by_key(|one| one["name"].to_string());
     let spec = json!({"drivers": drivers});
+    let owner = json!({"apiVersion": "v1", "kind": "Node", "name": node, "uid": object.metadata.uid});
     if let Some(found) = &found {
-        let version = json!({"resourceVersion": found.metadata.resource_version});
-        let patch = Patch::Merge(json!({"metadata": version, "spec": spec}));
+        // It may be that of an earlier object of the node, and about to be collected.
+        let metadata = json!({"resourceVersion": found.metadata.resource_version, "ownerReferences": [owner]});
+        let patch = Patch::Merge(json!({"metadata": metadata, "spec": spec}));
         return api.patch(node, &PatchParams::default(), &patch).await.map(drop);
     }
-    let owner = json!({"apiVersion": "v1", "kind": "Node", "name": node, "uid": object.metadata.uid});
     let object = json!({"metadata": {"name": node, "ownerReferences": [owner]}, "spec": spec});
     let object = serde_json::from_value(object).map_err(kube::Error::SerdeError)?;
     api.create(&PostParams::default(), &object).await.map(drop)
 }
 
 /// The driver as `CSINode` has it.
-fn entry(Registered { name, info }: &Registered) -> Value {
+fn entry(name: &str, info: &NodeGetInfoResponse) -> Value {
     let topology = info.accessible_topology.iter().flat_map(|topology| topology.segments.keys());
     let mut keys: Vec<&String> = topology.collect();
     keys.sort();
@@ -288,7 +310,7 @@ fn entry(Registered { name, info }: &Registered) -> Value {
 }
 
 /// The node's annotation, and labels that say where the driver's volumes can be.
-fn metadata(node: &Node, name: &str, driver: Option<&Registered>) -> Value {
+fn metadata(node: &Node, name: &str, driver: Option<&NodeGetInfoResponse>) -> Value {
     let known = node.metadata.annotations.as_ref().and_then(|annotations| annotations.get(NODE_ID));
     let mut ids: BTreeMap<String, String> = known.and_then(|text| serde_json::from_str(text).ok()).unwrap_or_default();
     let Some(driver) = driver else {
@@ -296,8 +318,8 @@ fn metadata(node: &Node, name: &str, driver: Option<&Registered>) -> Value {
         let left = if ids.is_empty() { Value::Null } else { json!(ids).to_string().into() };
         return json!({"annotations": {NODE_ID: left}});
     };
-    ids.insert(name.to_owned(), driver.info.node_id.clone());
-    let labels = driver.info.accessible_topology.iter().flat_map(|topology| &topology.segments);
+    ids.insert(name.to_owned(), driver.node_id.clone());
+    let labels = driver.accessible_topology.iter().flat_map(|topology| &topology.segments);
     json!({"annotations": {NODE_ID: json!(ids).to_string()}, "labels": labels.collect::<BTreeMap<_, _>>()})
 }
 
@@ -314,12 +336,11 @@ mod tests {
             max_volumes_per_node: 5,
             accessible_topology: Some(Topology { segments }),
         };
-        let driver = Registered { name: "d".to_owned(), info };
         let expected = json!({"name": "d", "nodeID": "n-1", "topologyKeys": ["zone"], "allocatable": {"count": 5}});
-        assert_eq!(entry(&driver), expected);
+        assert_eq!(entry("d", &info), expected);
         let annotations = json!({NODE_ID: r#"{"other":"x"}"#});
         let node: Node = serde_json::from_value(json!({"metadata": {"annotations": annotations}})).expect("a node");
-        let told = metadata(&node, "d", Some(&driver));
+        let told = metadata(&node, "d", Some(&info));
         assert_eq!(told, json!({"annotations": {NODE_ID: r#"{"d":"n-1","other":"x"}"#}, "labels": {"zone": "a"}}));
         assert_eq!(metadata(&node, "other", None), json!({"annotations": {NODE_ID: null}}));
     }

@@ -22,6 +22,7 @@ use serde_json::{Value, json};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
+use crate::drivers::Drivers;
 use crate::machine::Machine;
 
 /// How long a lease holds without renewal, and how often it is renewed.
@@ -348,8 +349,8 @@ impl Kept {
             .is_ok()
     }
 
-    /// Writes what the node object doesn't say as it is; makes the object again if it is gone.
-    pub(crate) async fn report(&mut self, client: &Client, health: Health) {
+    /// Writes what the node object doesn't say as it is; makes the object again if it is gone, and returns whether it was.
+    pub(crate) async fn report(&mut self, client: &Client, health: Health) -> bool {
         let found = Api::<Node>::all(client.clone()).get_opt(&self.node.name).await;
         let others = match &found {
             Ok(Some(shown)) => Others::of(&self.node, &health, shown),
@@ -365,22 +366,25 @@ impl Kept {
             // As kubelet does.
             Shown::Gone => register(client, &self.node, &health).await,
             _ if is_due => report(client, &self.node, &health, &self.conditions, &others).await,
-            _ => return,
+            _ => return false,
         };
         match written {
             Ok(conditions) => (self.conditions, self.said, self.said_at) = (conditions, health, Instant::now()),
             Err(error) => tracing::warn!(%error, node = self.node.name, "the node's status was not written"),
         }
+        shown == Shown::Gone
     }
 }
 
 /// Keeps the node's lease and status until `shutdown`. `ask` finds out how the node is, out of turn if `changed` or `report` says so.
+/// The `drivers` are told of again if the node's object was gone.
 pub(crate) async fn keep<F>(
     client: Client,
     mut node: Kept,
     ask: impl Fn() -> F,
     mut changed: watch::Receiver<bool>,
     report: &tokio::sync::Notify,
+    drivers: &Drivers,
     shutdown: CancellationToken,
 ) where
     F: Future<Output = Health>,
@@ -388,7 +392,9 @@ pub(crate) async fn keep<F>(
     loop {
         // First, as finding out may take its time.
         node.renew(&client).await;
-        node.report(&client, ask().await).await;
+        if node.report(&client, ask().await).await {
+            drivers.tell_anew();
+        }
         tokio::select! {
             () = shutdown.cancelled() => return,
             () = tokio::time::sleep(RENEW_EVERY) => {}

@@ -270,7 +270,7 @@ async fn run_node(
             let what = "no address of the cluster's DNS is set: pods with the policy \"ClusterFirst\" get \"Default\"";
             events.node(name, true, "MissingClusterDNS", what);
         }
-        node::keep(client.clone(), kept, ask, is_going.clone(), &report, shutdown.clone()).await;
+        node::keep(client.clone(), kept, ask, is_going.clone(), &report, &drivers, shutdown.clone()).await;
     };
     let told = drivers::Place { client: &client, node: name, claims: &claims };
     // Pods of files run without the API.

@@ -281,5 +281,11 @@ fn a_claim_may_be_a_drivers() {
     assert_eq!(attach(&cluster)["inlineVolumeSpec"]["csi"]["volumeHandle"], "far-1");
     cluster.until(&["logs", "reader"], |said| said == "kept");
     cluster.until(&ATTACHMENTS, str::is_empty);
+
+    // The agent makes its node's object anew, and the one that tells of its drivers.
+    let owner = ["get", "csinodes", "-o", "jsonpath={..ownerReferences[*].uid} {..drivers[*].name}"];
+    let before = cluster.ok(&owner);
+    cluster.ok(&["delete", "node", "--all"]);
+    cluster.until(&owner, |now| now != before && now.ends_with(NAME));
     drop(driver);
 }
