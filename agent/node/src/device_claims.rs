@@ -223,6 +223,11 @@ impl Claims {
         device_claims::health(pod, container, |name| ready(&noted, pod, name), said)
     }
 
+    /// The UIDs of the pods that claims were made ready for.
+    pub(crate) fn users(&self) -> BTreeSet<String> {
+        self.noted.lock().values().flat_map(|prepared| prepared.pods.iter().cloned()).collect()
+    }
+
     /// A pod ended, and its object stays: whether somebody is to give its devices back now, which he says when he has.
     pub(crate) fn ends(&self, pod: &str) -> bool {
         // One that somebody works on is looked at again when there is news of the pod.

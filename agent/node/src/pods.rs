@@ -36,6 +36,7 @@ use k8s_openapi::api::core::v1::{Pod, PodStatus};
 use tokio::sync::{Semaphore, mpsc, oneshot, watch};
 use tokio_util::sync::CancellationToken;
 
+use self::arrivals::are_namesakes;
 use crate::actions::Hands;
 use crate::config::Evictions;
 use crate::cri::Found;
@@ -322,6 +323,8 @@ impl Owner {
                 }
                 Err(error) => tracing::warn!(%error, "removing what was left of pods that are gone"),
             }
+            let gone = self.hands.claims.users().into_iter().filter(|uid| !self.pods.contains_key(uid));
+            gone.for_each(|uid| drop(tokio::spawn(self.hands.clone().give_back(uid))));
         }
     }
 
@@ -367,16 +370,21 @@ impl Owner {
         }
         if step.gone {
             let (mirror, successor, last) = (entry.mirror.take(), entry.successor.take(), entry.status.take());
+            let had_mirror = mirror.is_some();
+            let is_awaited = self.files.iter().any(|file| are_namesakes(file, &entry.pod));
             self.pods.remove(uid);
             if let Some((_, found)) = &mut self.observed {
                 found.remove(uid);
             }
-            if let Some(mirror) = mirror {
-                mirror.object.into_iter().for_each(|object| self.delete_object(object));
-                // The next of its name may have waited.
+            if let Some(object) = mirror.and_then(|mirror| mirror.object) {
+                self.delete_object(object);
+            }
+            if is_awaited {
                 let mut files = self.files.clone();
                 let same = files.iter_mut().find(|pod| pod.metadata.uid.as_deref() == Some(uid));
-                same.into_iter().zip(last).for_each(|(pod, last)| agent_core::manifest::resume(pod, last));
+                same.into_iter()
+                    .zip(last.filter(|_| had_mirror))
+                    .for_each(|(pod, last)| agent_core::manifest::resume(pod, last));
                 self.handle_files(files);
             }
             if let Some(pod) = successor {

@@ -290,19 +290,22 @@ fn check_host_path(volume: &str, source: &HostPathVolumeSource) -> Result<(), Vo
 }
 
 /// Removes what is left of pods that went while no agent ran: volumes, with secrets in them, and logs. Returns whose it was,
-/// and who still has something of a storage driver, a server or the runtime, which must let go first.
+/// and who still has something of a storage driver, a server or the runtime, which must let go first, or what couldn't be removed.
 pub(crate) fn sweep(data_dir: &Path, is_known: impl Fn(&str) -> bool) -> std::io::Result<(Vec<String>, Vec<String>)> {
     let (mut gone, mut held) = (Vec::new(), Vec::new());
     for uid in names(&data_dir.join("pods"))?.into_iter().filter(|uid| !is_known(uid)) {
         let had = |plugin: &&str| pod_dir(data_dir, &uid).join("volumes").join(plugin).exists();
-        if [csi::PLUGIN, disks::PLUGIN, flex::PLUGIN, images::PLUGIN, nfs::PLUGIN].iter().any(had) {
+        if [csi::PLUGIN, disks::PLUGIN, flex::PLUGIN, images::PLUGIN, nfs::PLUGIN].iter().any(had)
+            || remove_tree(&pod_dir(data_dir, &uid)).is_err()
+        {
             held.push(uid);
         } else {
-            remove_tree(&pod_dir(data_dir, &uid))?;
             gone.push(uid);
         }
     }
-    crate::sweep_logs(data_dir, is_known)?;
+    if let Err(error) = crate::sweep_logs(data_dir, is_known) {
+        tracing::warn!(%error, "removing the logs of pods that are gone");
+    }
     Ok((gone, held))
 }
 

@@ -82,6 +82,14 @@ impl Lamps {
     }
 
     /// Serves on one socket as long as the runtime lives.
+    fn until_asked(&self, times: usize) {
+        let deadline = Instant::now() + Duration::from_secs(30);
+        while self.asked().len() < times {
+            assert!(Instant::now() < deadline, "{:?}", self.asked());
+            std::thread::sleep(Duration::from_millis(50));
+        }
+    }
+
     fn serve(&self) -> tokio::runtime::Runtime {
         let runtime = tokio::runtime::Runtime::new().expect("a runtime");
         let _inside = runtime.enter();
@@ -246,11 +254,16 @@ fn pods_take_turns_at_a_device_that_they_claim() {
     cluster.ok(&["delete", "pod", "--all"]);
     cluster.until(&claim, |names| names.is_empty());
     // Without grace the object goes first.
-    let deadline = Instant::now() + Duration::from_secs(30);
-    while lamps.asked().len() < 4 {
-        assert!(Instant::now() < deadline, "{:?}", lamps.asked());
-        std::thread::sleep(Duration::from_millis(50));
-    }
+    lamps.until_asked(4);
+
+    // It never has a sandbox, by which the next agent could know of it.
+    let waits = "spec:\n  volumes: [{name: v, configMap: {name: none}}]";
+    let mounts = "    volumeMounts: [{name: v, mountPath: /v}]\n    resources:";
+    cluster.feed(&["apply", "-f", "-"], &reader("early").replace("spec:", waits).replace("    resources:", mounts));
+    lamps.until_asked(5);
+    cluster.meanwhile_without_agent(|| drop(cluster.ok(&["delete", "pod", "early", "--force"])));
+    lamps.until_asked(6);
+    assert!(lamps.asked()[5].starts_with("unprepare early-"), "{:?}", lamps.asked());
 
     cluster.feed(&["apply", "-f", "-"], PLAIN);
     cluster.until(&["logs", "plain"], |said| said == "desk");

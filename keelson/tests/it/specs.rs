@@ -213,7 +213,15 @@ fn a_pod_of_a_file_runs_as_long_as_the_file_is_there() {
     assert_eq!(cluster.ok(&since), before);
     write("second");
     cluster.until(&["logs", &name], |said| said == "second");
-    std::fs::remove_file(folder.join("own.yaml")).expect("removed");
+    // The next agent takes it for a leftover, and is still ending that when there is a file again.
+    let remove = || std::fs::remove_file(folder.join("own.yaml")).expect("removed");
+    cluster.meanwhile_without_agent(remove);
+    cluster.until(&["get", "pods"], |said| said.contains("No resources found"));
+    write("third");
+    // Most of the grace that a leftover has.
+    std::thread::sleep(std::time::Duration::from_secs(20));
+    cluster.until(&["logs", &name], |said| said == "third");
+    remove();
     cluster.until(&["get", "pods"], |said| said.contains("No resources found"));
     assert_eq!(cluster.ctr(&["tasks", "list", "--quiet"]), "", "it is shown until it has ended");
 }

@@ -23,6 +23,8 @@ use crate::actions;
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 /// Pause before a mirror that couldn't be made is tried again.
 const AGAIN: Duration = Duration::from_secs(2);
+/// Times that a deletion is tried again: for an hour. After such an outage pods are listed anew.
+const DELETE_TRIES: u32 = 60;
 /// A larger file is no pod: bytes.
 const FILE_BYTES_MAX: u64 = 1 << 20;
 
@@ -198,9 +200,12 @@ impl Owner {
     pub(super) fn delete_object(&self, object: Arc<Pod>) {
         let client = self.hands.client.clone();
         tokio::spawn(async move {
-            if let Err(error) = actions::delete(&client, &object).await {
-                // The next listing, or change, comes here again.
+            // A watch that goes on where it was doesn't show the object again.
+            let mut pauses = (0..DELETE_TRIES).map(|tried| AGAIN * 2_u32.pow(tried.min(5)));
+            while let Err(error) = actions::delete(&client, &object).await {
                 tracing::warn!(%error, pod = object.metadata.name, "a pod's object was not deleted");
+                let Some(pause) = pauses.next() else { return };
+                tokio::time::sleep(pause).await;
             }
         });
     }
