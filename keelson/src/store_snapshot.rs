@@ -1,5 +1,6 @@
 //! `keelson store snapshot`: backups, and members out of them.
 
+use std::fs::{File, TryLockError};
 use std::io::Write as _;
 use std::path::{Path, PathBuf};
 
@@ -146,21 +147,35 @@ async fn save(file: &Path, access: &Access) -> Result<()> {
     // Added, as by etcdctl: `snap.1` and `snap.2` may be saved at once.
     let mut part = file.to_owned();
     part.as_mut_os_string().push(".part");
+    let out = claim(&part)?;
     // What is left of one that failed may be what fills the disk.
-    let bytes = receive(pieces, &part).await.inspect_err(|_| _ = std::fs::remove_file(&part))?;
+    let bytes = receive(pieces, &out, &part).await.inspect_err(|_| _ = std::fs::remove_file(&part))?;
     std::fs::rename(&part, file).with_context(|| format!("renaming {}", part.display()))?;
     let folder = file.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."));
-    std::fs::File::open(folder)
-        .and_then(|it| it.sync_all())
-        .with_context(|| format!("syncing {}", folder.display()))?;
+    File::open(folder).and_then(|it| it.sync_all()).with_context(|| format!("syncing {}", folder.display()))?;
     tell(format_args!("saved {} bytes to {}", bytes, file.display()));
     Ok(())
 }
 
-/// Writes a snapshot durably; returns its bytes.
-async fn receive(mut pieces: SnapshotStreaming, part: &Path) -> Result<u64> {
+/// Makes the file that a snapshot is received into, and keeps it locked: of two saves at once, the one would rename what the other
+/// has half written into the place of the last good backup.
+fn claim(part: &Path) -> Result<File> {
     let using = || format!("writing {}", part.display());
-    let mut out = store_server::private_file(part).with_context(using)?;
+    let is_locked = |file: &File| matches!(file.try_lock(), Err(TryLockError::WouldBlock));
+    // Only a plain file is opened: a pipe would wait for somebody who writes.
+    let earlier = part.is_file().then(|| File::open(part).ok()).flatten();
+    if !earlier.as_ref().is_some_and(is_locked) {
+        let out = store_server::private_file(part).with_context(using)?;
+        if !is_locked(&out) {
+            return Ok(out);
+        }
+    }
+    bail!("another save is writing {}; wait for its end, or name another file", part.display())
+}
+
+/// Writes a snapshot durably; returns its bytes.
+async fn receive(mut pieces: SnapshotStreaming, mut out: &File, part: &Path) -> Result<u64> {
+    let using = || format!("writing {}", part.display());
     let (mut bytes, mut shown) = (0u64, 0);
     while let Some(piece) = pieces.message().await.context("receiving the snapshot")? {
         out.write_all(piece.blob()).with_context(using)?;

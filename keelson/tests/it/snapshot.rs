@@ -137,6 +137,13 @@ fn a_backup_takes_the_place_of_a_plain_file_alone_and_one_that_fails_leaves_noth
     let said = text(&failed.expect("sh"));
     assert!(said.contains("saved.part: File too large"), "{said}");
     assert!(!Path::new(&file).exists() && !Path::new(&format!("{file}.part")).exists());
+
+    // As a save holds it that is still at work.
+    let part = std::fs::File::create(format!("{file}.part")).expect("a file");
+    part.lock().expect("locked");
+    let save = ["snapshot", "save", "--endpoints", &client, &file];
+    assert!(refused(&save).contains("another save is writing"));
+    assert!(!Path::new(&file).exists() && Path::new(&format!("{file}.part")).exists());
 }
 
 /// A folder is one process's: two that write in it would lose what both acknowledged.
