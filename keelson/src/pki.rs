@@ -8,7 +8,7 @@
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, bail};
 use rcgen::{
     BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair,
     KeyUsagePurpose, SanType, date_time_ymd,
@@ -146,15 +146,22 @@ struct Authority {
 impl Authority {
     fn ensure(dir: &Path, name: &str) -> Result<Self> {
         let Pair { cert, key } = Pair::at(dir, name);
-        if !cert.exists() || !key.exists() {
-            let pair = KeyPair::generate()?;
+        if !key.exists() {
+            if cert.exists() {
+                let (key, cert) = (key.display(), cert.display());
+                bail!(
+                    "{key} is missing: put it back, or remove {cert} for a new authority, which no joined node will trust"
+                );
+            }
+            write_private(&key, &KeyPair::generate()?.serialize_pem())?;
+        }
+        let pair = KeyPair::from_pem(&read(&key)?).with_context(|| format!("{} is damaged", key.display()))?;
+        if !cert.exists() {
             let mut params = parameters(name);
             params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
             params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::DigitalSignature];
-            write_private(&key, &pair.serialize_pem())?;
             write(&cert, &params.self_signed(&pair)?.pem())?;
         }
-        let pair = KeyPair::from_pem(&read(&key)?).with_context(|| format!("{} is damaged", key.display()))?;
         let issuer =
             Issuer::from_ca_cert_pem(&read(&cert)?, pair).with_context(|| format!("{} is damaged", cert.display()))?;
         Ok(Self { path: cert, issuer })
@@ -199,20 +206,29 @@ fn read(path: &Path) -> Result<String> {
     std::fs::read_to_string(path).with_context(|| format!("reading {}", path.display()))
 }
 
-fn write(path: &Path, text: &str) -> Result<()> {
-    std::fs::write(path, text).with_context(|| format!("writing {}", path.display()))
+/// Writes a file whole, or leaves it as it was: what is there is believed at the next start.
+pub(crate) fn write(path: &Path, text: &str) -> Result<()> {
+    replace(path, text, 0o666)
 }
 
-/// Writes a file that only its owner may read.
+/// The same of a file that only its owner may read.
 pub(crate) fn write_private(path: &Path, text: &str) -> Result<()> {
+    replace(path, text, 0o600)
+}
+
+fn replace(path: &Path, text: &str, mode: u32) -> Result<()> {
     use std::io::Write as _;
     use std::os::unix::fs::OpenOptionsExt as _;
-    // A file that exists keeps its mode: it goes first.
-    let _ = std::fs::remove_file(path);
-    let mut options = std::fs::OpenOptions::new();
-    options.write(true).create_new(true).mode(0o600);
-    let mut file = options.open(path).with_context(|| format!("writing {}", path.display()))?;
-    file.write_all(text.as_bytes()).with_context(|| format!("writing {}", path.display()))
+    let part = path.with_added_extension("part");
+    // One that is left would keep its mode. If it stays, that is told below.
+    let _ = std::fs::remove_file(&part);
+    let write = || {
+        let mut file = std::fs::File::options().write(true).create_new(true).mode(mode).open(&part)?;
+        file.write_all(text.as_bytes())?;
+        file.sync_all()?;
+        std::fs::rename(&part, path)
+    };
+    write().with_context(|| format!("writing {}", path.display()))
 }
 
 /// A kubeconfig with everything inlined, for one user.
@@ -233,4 +249,30 @@ pub(crate) fn kubeconfig_by(server: &str, ca: &Path, user: &str, proof: &str) ->
         "apiVersion: v1\nkind: Config\ncurrent-context: keelson\nclusters:\n- name: keelson\n  cluster:\n    server: {server}\n    certificate-authority-data: {}\ncontexts:\n- name: keelson\n  context:\n    cluster: keelson\n    user: {user}\nusers:\n- name: {user}\n  user:\n    {proof}\n",
         inline(ca)?
     ))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_authority_whose_key_is_missing_is_not_replaced() {
+        let dir = tempfile::tempdir().expect("a folder");
+        let ensure = || Authority::ensure(dir.path(), "ca").and_then(|it| read(&it.path));
+        let (made, key, aside) = (ensure().expect("made"), dir.path().join("ca.key"), dir.path().join("aside"));
+        std::fs::rename(&key, &aside).expect("moved");
+        assert!(ensure().expect_err("no key").to_string().contains("ca.key is missing"));
+        std::fs::rename(&aside, &key).expect("put back");
+        assert_eq!(ensure().expect("as before"), made);
+    }
+
+    #[test]
+    fn a_file_that_cannot_be_written_stays_as_it_was() {
+        let dir = tempfile::tempdir().expect("a folder");
+        let file = dir.path().join("node.kubeconfig");
+        write_private(&file, "old").expect("written");
+        std::fs::create_dir(dir.path().join("node.kubeconfig.part")).expect("in the way");
+        assert!(write_private(&file, "new").is_err());
+        assert_eq!(read(&file).expect("there"), "old");
+    }
 }

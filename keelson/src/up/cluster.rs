@@ -137,8 +137,7 @@ pub(crate) fn load_or_create(layout: &Layout, store_members: Option<usize>, netw
         .collect::<Result<Vec<_>>>()?;
     let agent_port = next()?;
     let cluster = Cluster { token: token.to_string(), members, node: host_name()?, agent_port, networks };
-    let text = serde_json::to_string_pretty(&cluster)?;
-    std::fs::write(&path, text).with_context(|| format!("writing {}", path.display()))?;
+    crate::pki::write(&path, &serde_json::to_string_pretty(&cluster)?)?;
     Ok(cluster)
 }
 
