@@ -29,6 +29,8 @@ use crate::up::{self, Work, plan, state};
 /// How long the cluster may take to give a new node what it needs, and the node to be ready.
 const READY_MAX: Duration = Duration::from_secs(120);
 const ASK_EVERY: Duration = Duration::from_millis(100);
+/// Between tries to reach a cluster that is away.
+const REACH_EVERY: Duration = Duration::from_secs(2);
 /// How often it is looked whether certificates are old, and the pause after new ones were asked for.
 const RENEW_EVERY: Duration = Duration::from_secs(10);
 const RENEW_PAUSE: Duration = Duration::from_secs(120);
@@ -172,6 +174,8 @@ fn remember(layout: &Layout, args: &JoinArgs) -> Result<Joined> {
 async fn foreground(layout: &Layout, args: &JoinArgs) -> Result<()> {
     let begun = Instant::now();
     let _lock = state::lock(layout)?;
+    // So that `down` finds this process while it waits for the cluster.
+    state::State::new(layout, 0)?;
     tell(format_args!("keelson {} with data in {}", env!("CARGO_PKG_VERSION"), layout.root.display()));
     let joined = remember(layout, args)?;
     let (Chosen::Containerd { cni_bin_dir }, _) = runtime::choose(RuntimeChoice::Containerd, None)? else {
@@ -182,9 +186,12 @@ async fn foreground(layout: &Layout, args: &JoinArgs) -> Result<()> {
     let address = *addresses.first().context("pods have no network")?;
     let proof = args.token.as_deref().zip(args.ca_hash.as_deref());
     let own = identity::Node { server: &joined.server, name: &joined.node, address };
+    if is_joined(layout) {
+        wait_for_api(&joined.server).await;
+    }
     identity::ensure(layout, &own, proof).await?;
     // Only now: who fails before has joined nothing.
-    std::fs::write(file(layout), serde_json::to_vec_pretty(&joined)?).context("remembering what was joined")?;
+    crate::pki::write(&file(layout), &serde_json::to_string_pretty(&joined)?)?;
     let client = kubeconfig::client(&layout.pki().join("node.kubeconfig"), Program::Other).await?;
     let pod_networks = pod_networks(&client, &joined.node).await?;
     tell(format_args!("node {} of {}, with pods in {}", joined.node, joined.server, pod_networks.join(" and ")));
@@ -207,6 +214,17 @@ async fn foreground(layout: &Layout, args: &JoinArgs) -> Result<()> {
     tokio::select! {
         ended = up::watch_over(layout, Work { plan, port: 0, containers: true }, ready) => ended,
         never = renew => never,
+    }
+}
+
+/// After a power cut a node may be up before its control plane, and nobody is there to start it again.
+async fn wait_for_api(server: &str) {
+    let mut is_told = false;
+    while let Err(error) = identity::reach(server).await {
+        if !std::mem::replace(&mut is_told, true) {
+            tell(format_args!("waiting for the cluster: {error:#}"));
+        }
+        tokio::time::sleep(REACH_EVERY).await;
     }
 }
 

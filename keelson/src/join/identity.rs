@@ -3,6 +3,7 @@
 //! Invariants
 //!   I1  Nothing secret is sent before the server has proved itself by a CA of the digest that was given.
 //!   I2  Keys are made here and never leave.
+//!   I3  A certificate's file is written behind all that goes with it: a renewal that was cut off is still due.
 //! Source: KEP "Kubelet TLS bootstrap"; kubeadm's discovery by `--discovery-token-ca-cert-hash`.
 
 use std::net::{IpAddr, SocketAddr, TcpStream, ToSocketAddrs as _};
@@ -81,6 +82,12 @@ fn shown(server: &str) -> Result<Vec<CertificateDer<'static>>> {
     Ok(connection.peer_certificates().unwrap_or_default().to_vec())
 }
 
+/// Whether a server answers, whoever it is.
+pub(super) async fn reach(server: &str) -> Result<()> {
+    let server = server.to_owned();
+    tokio::task::spawn_blocking(move || shown(&server)).await?.map(drop)
+}
+
 /// I1: keeps the CA among what the server shows that has the digest.
 fn discover(layout: &Layout, server: &str, wanted: &str) -> Result<()> {
     let shown = shown(server)?;
@@ -91,18 +98,22 @@ fn discover(layout: &Layout, server: &str, wanted: &str) -> Result<()> {
     let lines: Vec<&str> = (0..text.len()).step_by(64).map(|at| &text[at..text.len().min(at + 64)]).collect();
     let pem = format!("-----BEGIN CERTIFICATE-----\n{}\n-----END CERTIFICATE-----\n", lines.join("\n"));
     std::fs::create_dir_all(layout.pki())?;
-    std::fs::write(authority(layout), pem).context("keeping the cluster's CA")
+    pki::write(&authority(layout), &pem)
 }
 
 /// Whether a certificate must be asked for: there is none, or half of its time here is over, however long the signer made that.
 fn is_due(pair: &Pair) -> bool {
     let middle = || {
         let written = Timestamp::try_from(std::fs::metadata(&pair.cert).ok()?.modified().ok()?).ok()?;
-        let bytes = CertificateDer::from_pem_file(&pair.cert).ok()?;
-        let ends = x509_parser::parse_x509_certificate(&bytes).ok()?.1.validity().not_after.timestamp();
-        Some(written.as_second().midpoint(ends))
+        Some(written.as_second().midpoint(end_of(pair)?))
     };
     middle().is_none_or(|middle| Timestamp::now().as_second() > middle)
+}
+
+/// A certificate's last second; `None` if there is none that can be read.
+fn end_of(pair: &Pair) -> Option<i64> {
+    let bytes = CertificateDer::from_pem_file(&pair.cert).ok()?;
+    Some(x509_parser::parse_x509_certificate(&bytes).ok()?.1.validity().not_after.timestamp())
 }
 
 /// Whether [`ensure`] has something to do.
@@ -118,8 +129,8 @@ struct Wanted<'a> {
     hosts: Vec<SanType>,
 }
 
-/// Has the cluster sign a new key (I2).
-async fn sign(client: &Client, wanted: Wanted<'_>, pair: &Pair) -> Result<()> {
+/// Has the cluster sign a new key (I2); the new pair lies beside the old one.
+async fn sign(client: &Client, wanted: Wanted<'_>, old: &Pair) -> Result<Pair> {
     let key = KeyPair::generate()?;
     let mut params = CertificateParams::default();
     params.distinguished_name = DistinguishedName::new();
@@ -152,8 +163,31 @@ async fn sign(client: &Client, wanted: Wanted<'_>, pair: &Pair) -> Result<()> {
     let waits = || format!("nobody approves the certificate request {name}: `kubectl certificate approve {name}`");
     tokio::time::timeout(READY_MAX, ask).await.with_context(waits)??;
     let certificate = STANDARD.decode(signed.unwrap_or_default()).context("the certificate isn't base64")?;
-    pki::write_private(&pair.key, &key.serialize_pem())?;
-    std::fs::write(&pair.cert, certificate).with_context(|| format!("writing {}", pair.cert.display()))
+    let new = Pair { cert: old.cert.with_added_extension("new"), key: old.key.with_added_extension("new") };
+    pki::write_private(&new.key, &key.serialize_pem())?;
+    pki::write(&new.cert, &String::from_utf8(certificate).context("the certificate isn't PEM")?)?;
+    Ok(new)
+}
+
+/// I3.
+fn replace(old: &Pair, new: &Pair) -> Result<()> {
+    let renamed = std::fs::rename(&new.key, &old.key).and_then(|()| std::fs::rename(&new.cert, &old.cert));
+    renamed.with_context(|| format!("replacing {}", old.cert.display()))
+}
+
+/// I1: makes sure that the CA which is kept is the one of a digest, if one is given.
+fn trust(layout: &Layout, server: &str, wanted: Option<&str>) -> Result<()> {
+    let kept = digest(&authority(layout)).ok();
+    match wanted {
+        None if kept.is_none() => bail!("--token and --ca-hash are needed: `keelson token` shows them"),
+        Some(wanted) if kept.as_deref() != Some(wanted) => {
+            if kept.is_some() && layout.pki().join("node.kubeconfig").exists() {
+                bail!("this node knows another CA than --ca-hash says: choose another --data-dir for another cluster");
+            }
+            discover(layout, server, wanted)
+        }
+        _ => Ok(()),
+    }
 }
 
 /// Makes the node's object say where it is: a certificate for an address is signed only for whose it is.
@@ -175,13 +209,10 @@ async fn announce(client: &Client, node: &Node<'_>) -> Result<()> {
 }
 
 /// Makes sure that the node has all certificates, and none that is old. `proof` is a token and the CA's digest, which
-/// only the first time needs.
+/// only the first time needs, and a node that was off until its certificates had ended.
 pub(super) async fn ensure(layout: &Layout, node: &Node<'_>, proof: Option<(&str, &str)>) -> Result<()> {
     let (ca, dir) = (authority(layout), layout.pki());
-    if !ca.exists() {
-        let (_, digest) = proof.context("--token and --ca-hash are needed: `keelson token` shows them")?;
-        discover(layout, node.server, digest)?;
-    }
+    trust(layout, node.server, proof.map(|(_, digest)| digest))?;
     let [own, proxy] = ["node", "proxy"].map(|name| (Pair::at(&dir, name), dir.join(format!("{name}.kubeconfig"))));
     let (user, serving) = (format!("system:node:{}", node.name), serving(layout));
     for ((pair, kubeconfig), name, group, signer) in [
@@ -190,15 +221,17 @@ pub(super) async fn ensure(layout: &Layout, node: &Node<'_>, proof: Option<(&str
     ] {
         if is_due(pair) {
             // As whom it was known so far, or by the token.
-            let known = kubeconfig.exists().then(|| kubeconfig.clone());
+            let holds = end_of(pair).is_some_and(|end| end > Timestamp::now().as_second());
+            let known = (kubeconfig.exists() && (holds || proof.is_none())).then(|| kubeconfig.clone());
             let by = match (known, proof) {
                 (Some(known), _) => known,
                 (None, Some((token, _))) => by_token(&dir, node.server, &ca, token)?,
                 (None, None) => bail!("--token is needed: `keelson token` shows one"),
             };
             let client = kubeconfig::client(&by, Program::Agent).await?;
-            sign(&client, Wanted { signer, user: name, group, hosts: Vec::new() }, pair).await?;
-            pki::write_private(kubeconfig, &pki::kubeconfig(node.server, &ca, name, pair)?)?;
+            let new = sign(&client, Wanted { signer, user: name, group, hosts: Vec::new() }, pair).await?;
+            pki::write_private(kubeconfig, &pki::kubeconfig(node.server, &ca, name, &new)?)?;
+            replace(pair, &new)?;
         }
     }
     let client = kubeconfig::client(&own.1, Program::Agent).await?;
@@ -206,7 +239,8 @@ pub(super) async fn ensure(layout: &Layout, node: &Node<'_>, proof: Option<(&str
     if is_due(&serving) {
         let hosts = vec![SanType::IpAddress(node.address), SanType::DnsName(node.name.try_into()?)];
         let signer = "kubernetes.io/kubelet-serving";
-        sign(&client, Wanted { signer, user: &user, group: Some("system:nodes"), hosts }, &serving).await?;
+        let new = sign(&client, Wanted { signer, user: &user, group: Some("system:nodes"), hosts }, &serving).await?;
+        replace(&serving, &new)?;
     }
     Ok(())
 }
@@ -253,5 +287,7 @@ mod tests {
         let wanted = digest(&pki.cluster_ca).expect("a digest");
         discover(&layout, &server, &wanted).expect("known");
         assert_eq!(digest(&authority(&layout)).expect("kept"), wanted);
+        assert!(trust(&layout, &server, Some("sha256:00")).is_err(), "what an earlier try has kept proves nothing");
+        trust(&layout, &server, None).expect("as it was kept");
     }
 }

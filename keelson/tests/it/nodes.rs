@@ -1,9 +1,10 @@
 //! Other machines, each a network of its own on this one: joined by the command that `keelson token` shows, then cut off.
 
-use std::process::{Command, Output};
+use std::io::{BufRead as _, BufReader};
+use std::process::{Command, Output, Stdio};
 use std::time::Duration;
 
-use crate::cluster::{Cluster, text};
+use crate::cluster::{Cluster, Running, text};
 use crate::containers::{Machine, cluster_with_image, demo_archive};
 
 /// Another machine as far as networks go. All are on one link, which this machine's node address isn't on.
@@ -274,4 +275,38 @@ fn a_node_replaces_its_old_certificates_without_a_token() {
     cluster.until(&["get", "csr"], |_| are_new(&old) && ![0, before].contains(&agent()));
     cluster.until(&["exec", "there", "--", "hostname"], |said| said == "there");
     assert_eq!(cluster.ok(&["get", "pod", "there", "-o", "jsonpath={..restartCount}"]), "0");
+}
+
+#[test]
+fn a_node_comes_back_before_its_cluster_and_with_a_token_when_its_certificate_is_of_no_use() {
+    let _machine = Machine::take();
+    let cluster = cluster_with_image();
+    let (far, keelson) = (joined(&cluster), env!("CARGO_BIN_EXE_keelson"));
+    let (data, shown) = (far.data(), text(&cluster.keelson("token", &[])));
+    let down = || drop(far.run(keelson, &["down", "--data-dir", &data]));
+    down();
+
+    // It waits, and `down` finds it meanwhile.
+    far.connect(false);
+    let start = || {
+        let mut join = Command::new("nsenter");
+        join.arg(format!("--net=/var/run/netns/{}", far.name)).args([keelson, "join", "--data-dir", &data]);
+        let mut join = Running(join.stdout(Stdio::piped()).spawn().expect("keelson"));
+        let mut said = BufReader::new(join.0.stdout.take().expect("piped")).lines().map_while(Result::ok);
+        assert!(said.any(|line| line.contains("waiting for the cluster")));
+        (join, said)
+    };
+    let (mut join, _said) = start();
+    down();
+    assert!(join.0.try_wait().expect("a child").is_some());
+    let (_join, mut said) = start();
+    far.connect(true);
+    assert!(said.any(|line| line.contains("ready in")));
+    down();
+
+    for file in ["node.crt", "node.kubeconfig"] {
+        std::fs::write(format!("{data}/pki/{file}"), "of no use").expect("written");
+    }
+    let again = Vec::from_iter(shown.split_whitespace().skip(1).chain(["--data-dir", &data, "--detach"]));
+    assert!(text(&far.run(keelson, &again)).contains("ready in"));
 }
