@@ -58,7 +58,8 @@ enum Done {
     Promised {
         pod: Arc<Pod>,
         node: String,
-        result: Result<BTreeMap<String, u64>, String>,
+        written: BTreeMap<String, u64>,
+        result: Result<(), String>,
     },
 }
 
@@ -293,9 +294,10 @@ impl Owner {
             Some(Act::Promise { pod, node, plan }) => {
                 let client = self.client.clone();
                 binds.spawn(async move {
-                    let written = tokio::time::timeout(WRITE_MAX, promise(&client, &node, &plan)).await;
-                    let result = written.unwrap_or_else(|_| Err("the promises were not answered".to_owned()));
-                    Done::Promised { pod, node, result }
+                    let mut written = BTreeMap::new();
+                    let result = tokio::time::timeout(WRITE_MAX, promise(&client, &node, &plan, &mut written)).await;
+                    let result = result.unwrap_or_else(|_| Err("the promises were not answered".to_owned()));
+                    Done::Promised { pod, node, written, result }
                 });
             }
             other => self.tell(other),
@@ -356,7 +358,7 @@ impl Owner {
                 let act = self.state.advised(&pod, advice, now);
                 self.carry_out(act, binds);
             }
-            Done::Promised { pod, node, result } => self.state.promised(&pod, &node, result, now),
+            Done::Promised { pod, node, written, result } => self.state.promised(&pod, &node, written, result, now),
         }
     }
 

@@ -134,12 +134,16 @@ pub(crate) async fn free(client: &Client, claim: &ObjectRef) -> Result<(), Write
     patch(client, &path, &status(claim, claim.version, &nothing)).await.map(drop)
 }
 
-/// Writes a plan for a pod on a node. Returns the versions of what was written, by name or `namespace/name`.
+/// Writes a plan for a pod on a node. Notes the versions of what is `written`, by name or `namespace/name`.
 ///
 /// # Errors
 /// Why it wasn't written, or not all of it.
-pub(crate) async fn promise(client: &Client, node: &str, plan: &Plan) -> Result<BTreeMap<String, u64>, String> {
-    let mut written = BTreeMap::new();
+pub(crate) async fn promise(
+    client: &Client,
+    node: &str,
+    plan: &Plan,
+    written: &mut BTreeMap<String, u64>,
+) -> Result<(), String> {
     for promise in &plan.promises {
         let name = &promise.volume.place;
         let version = patch(client, &format!("/api/v1/persistentvolumes/{name}"), &binding(promise)).await;
@@ -157,7 +161,7 @@ pub(crate) async fn promise(client: &Client, node: &str, plan: &Plan) -> Result<
         let version = version.map_err(|error| format!("add allocation and reservation to claim {place}: {error}"))?;
         written.insert(place.clone(), version);
     }
-    Ok(written)
+    Ok(())
 }
 
 #[cfg(test)]

@@ -30,13 +30,14 @@ fn near(wish: &str) -> Value {
 fn pod(name: &str, options: &[&str]) -> Pod {
     let option = |key: &str| options.iter().filter_map(|o| o.split_once('=')).find(|(k, _)| *k == key).map(|(_, v)| v);
     let gates: Vec<Value> = option("gate").iter().map(|gate| json!({"name": gate})).collect();
+    let claim = |name: &str| json!({"name": name, "resourceClaimName": name});
     serde_json::from_value(json!({
         "metadata": {"name": name, "namespace": "ns", "uid": name, "labels": {"v": option("v").unwrap_or("1")},
             "deletionTimestamp": option("deleted")},
         "spec": {"containers": [{"name": "c", "resources": {"requests": {"cpu": option("cpu").unwrap_or("1")}}}],
             "nodeName": option("node"), "schedulingGates": gates,
             "volumes": option("claim").map(|name| json!([{"name": "v", "persistentVolumeClaim": {"claimName": name}}])),
-            "resourceClaims": option("device").map(|name| json!([{"name": "d", "resourceClaimName": name}])),
+            "resourceClaims": option("device").map(|names| Vec::from_iter(names.split(',').map(claim))),
             "affinity": option("near").map(near),
             "schedulingGroup": option("group").map(|name| json!({"podGroupName": name})),
             "priority": option("priority").unwrap_or("0").parse::<i32>().unwrap(),
@@ -135,8 +136,8 @@ impl Run {
                 let (pod, node) = self.binding.remove(name).unwrap();
                 let written = words[3..].iter().filter_map(|word| word.split_once('='));
                 let written = written.map(|(place, version)| (place.to_owned(), version.parse().unwrap())).collect();
-                let result = if words[1] == "promised" { Ok(written) } else { Err("conflict".to_owned()) };
-                self.state.promised(&pod, &node, result, now);
+                let result = if words[1] == "promised" { Ok(()) } else { Err("conflict".to_owned()) };
+                self.state.promised(&pod, &node, written, result, now);
                 None
             }
             "claim" | "volume" | "class" | "limits" => {

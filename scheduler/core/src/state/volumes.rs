@@ -135,12 +135,22 @@ impl State {
         Act::Promise { pod: pod.clone(), node, plan }
     }
 
-    /// What a plan says was written, with the versions of the objects by their names or `namespace/name`; or it wasn't, and
-    /// why.
-    pub fn promised(&mut self, pod: &Pod, node: &str, result: Result<BTreeMap<String, u64>, String>, now: u64) {
-        if let Some(orphans) = self.volumes.orphans.remove(uid(pod)) {
-            // What was written will show.
+    /// What a plan says was written, or why not all of it was. `written` has the versions of the objects that were, by their
+    /// names or `namespace/name`.
+    pub fn promised(
+        &mut self,
+        pod: &Pod,
+        node: &str,
+        written: BTreeMap<String, u64>,
+        result: Result<(), String>,
+        now: u64,
+    ) {
+        // D1: devices that a claim has got stay promised until it shows them, whatever became of the rest.
+        let may_be_released =
+            |one: &devices::Allocation| one.result.is_none() || !written.contains_key(&one.claim.place);
+        if let Some(mut orphans) = self.volumes.orphans.remove(uid(pod)) {
             if result.is_err() {
+                orphans.retain(may_be_released);
                 self.release(&Plan { devices: orphans, ..Plan::default() }, now);
             }
             return;
@@ -149,11 +159,12 @@ impl State {
             return;
         };
         match result {
-            Ok(written) => {
+            Ok(()) => {
                 expected.written = Some(written);
                 self.look_at_volumes(uid(pod));
             }
             Err(why) => {
+                expected.plan.devices.retain(may_be_released);
                 self.volumes.settled.insert(uid(pod).to_owned(), Err(why));
             }
         }

@@ -86,6 +86,39 @@ fn a_device_is_free_once_nobody_can_get_it_any_more() {
     );
 }
 
+/// D1: the first of a pod's claims was written, the second refused, and the watch has shown neither.
+#[test]
+fn a_device_that_a_claim_has_got_stays_taken_though_its_pod_fails() {
+    check(
+        "0 node a 4
+         0 kind k
+         0 slice s node=a x=m y=m
+         0 devices c k
+         0 devices d k
+         0 devices e k
+         0 pod p device=c,d
+         0 pod q device=e
+         0 decide
+         1 unpromised p ns/c=2
+         1 decide
+         1 decide",
+        expect![[r#"
+            0 node a 4 → -
+            0 kind k → -
+            0 slice s node=a x=m y=m → -
+            0 devices c k → -
+            0 devices d k → -
+            0 devices e k → -
+            0 pod p device=c,d → -
+            0 pod q device=e → -
+            0 decide → promise ns/p on a: ns/c:s/x ns/d:s/y
+            1 unpromised p ns/c=2 → -
+            1 decide → tell ns/p event: SchedulerError: running PreBind plugin "DynamicResources": conflict
+            1 decide → promise ns/q on a: ns/e:s/y
+        "#]],
+    );
+}
+
 /// D3: a driver makes a device ready, or says that it can't: then the claim gets another one.
 #[test]
 fn a_pod_is_bound_once_its_devices_are_ready() {

@@ -99,11 +99,11 @@ impl Whole {
             }
             Some(Act::Promise { pod, node, plan }) => {
                 let is_written = plan.claims().next().is_none() && !self.dice.one_in(4);
-                let result = if is_written { Ok(BTreeMap::new()) } else { Err("conflict".to_owned()) };
+                let result = if is_written { Ok(()) } else { Err("conflict".to_owned()) };
                 if is_written {
                     plan.devices.iter().for_each(|allocation| self.write(allocation));
                 }
-                self.state.promised(&pod, &node, result, self.now);
+                self.state.promised(&pod, &node, BTreeMap::new(), result, self.now);
             }
             Some(Act::Evict(evict)) => {
                 // Whether it is gone before that is said depends.
