@@ -94,7 +94,9 @@ impl Parts {
         let Network { range, part } = *self.networks.get(network)?;
         let first = self.full_below.get_mut(network)?;
         while let Some(part) = range.part(part, *first) {
-            if !self.taken.contains_key(&part) {
+            // Nodes may have parts of another size: from before the size was changed, or from somebody else.
+            let overlaps = |other: &Cidr| other.contains(part.first()) || part.contains(other.first());
+            if !self.taken.contains_key(&part) && !self.taken.keys().any(overlaps) {
                 return Some(part);
             }
             *first += 1;
@@ -160,6 +162,18 @@ mod tests {
         parts.see("b", None);
         assert_eq!(given(&mut parts, "f").as_deref(), Some(r#"["10.244.2.0/24"]"#));
         assert!(parts.reconcile(&node("a", &["10.244.0.0/24"])).is_none(), "it has one");
+    }
+
+    /// I1.
+    #[test]
+    fn parts_of_another_size_are_taken_as_well() {
+        let mut parts = Parts::new(&[network("10.244.0.0/22", 25).expect("a network")]);
+        for (name, part) in [("a", "10.244.0.0/24"), ("b", "10.244.1.64/26")] {
+            parts.see(name, Some(&node(name, &[part])));
+        }
+        assert_eq!(given(&mut parts, "c").as_deref(), Some(r#"["10.244.1.128/25"]"#));
+        parts.see("a", None);
+        assert_eq!(given(&mut parts, "d").as_deref(), Some(r#"["10.244.0.0/25"]"#));
     }
 
     /// I1. Nodes join at once, and the API shows what they got only later.
