@@ -16,7 +16,7 @@ use k8s_openapi::api::coordination::v1::Lease;
 use k8s_openapi::api::core::v1::Node;
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
-use kube::api::{Patch, PatchParams, PostParams};
+use kube::api::{ListParams, Patch, PatchParams, PostParams};
 use kube::{Api, Client};
 use serde_json::{Value, json};
 use tokio::sync::watch;
@@ -219,6 +219,24 @@ async fn register(client: &Client, node: &Described, health: &Health) -> Result<
     report(client, node, health, &old, &others).await
 }
 
+/// Who has been given the pod networks of a node whose object is gone. With two such nodes, pods would have the same addresses.
+async fn heir(client: &Client, node: &Described) -> Result<Option<String>, kube::Error> {
+    // Thousands of those may be deleted at once, and nothing is sent to their pods.
+    if node.hollow {
+        return Ok(None);
+    }
+    let has_them = |other: &Node| {
+        let mut parts = other.spec.iter().flat_map(|spec| spec.pod_cidrs.iter().flatten());
+        parts.any(|part| node.pod_networks.contains(part))
+    };
+    let all = match Api::<Node>::all(client.clone()).list(&ListParams::default()).await {
+        // kube-apiserver shows a node itself alone.
+        Err(kube::Error::Api(status)) if status.code == 403 => return Ok(None),
+        all => all?,
+    };
+    Ok(all.into_iter().filter(has_them).filter_map(|other| other.metadata.name).find(|name| *name != node.name))
+}
+
 /// What others wrote into the node's status.
 #[derive(Default)]
 struct Others {
@@ -364,7 +382,14 @@ impl Kept {
             || !others.allocatable.is_empty();
         let written = match shown {
             // As kubelet does.
-            Shown::Gone => register(client, &self.node, &health).await,
+            Shown::Gone => match heir(client, &self.node).await {
+                Ok(None) => register(client, &self.node, &health).await,
+                Ok(Some(heir)) => {
+                    tracing::error!(heir, "this node was deleted, and another has its pods' addresses now; join anew");
+                    return false;
+                }
+                Err(error) => Err(error),
+            },
             _ if is_due => report(client, &self.node, &health, &self.conditions, &others).await,
             _ => return false,
         };

@@ -4,7 +4,7 @@ use std::io::{BufRead as _, BufReader};
 use std::process::{Command, Output, Stdio};
 use std::time::Duration;
 
-use crate::cluster::{Cluster, Running, text};
+use crate::cluster::{Cluster, Running, signal, text};
 use crate::containers::{Machine, cluster_with_image, demo_archive};
 
 /// Another machine as far as networks go. All are on one link, which this machine's node address isn't on.
@@ -309,4 +309,22 @@ fn a_node_comes_back_before_its_cluster_and_with_a_token_when_its_certificate_is
     }
     let again = Vec::from_iter(shown.split_whitespace().skip(1).chain(["--data-dir", &data, "--detach"]));
     assert!(text(&far.run(keelson, &again)).contains("ready in"));
+}
+
+#[test]
+fn a_node_that_was_deleted_stays_away_while_another_has_its_pods_addresses() {
+    let _machine = Machine::take();
+    let cluster = cluster_with_image();
+    let (node, agent) = (near(&cluster), cluster.pid("agent"));
+    let part = cluster.ok(&["get", "node", &node, "-o", "jsonpath={.spec.podCIDR}"]);
+    signal("-STOP", agent);
+    cluster.ok(&["delete", "node", &node]);
+    let heir = format!("apiVersion: v1\nkind: Node\nmetadata: {{name: heir}}\nspec: {{podCIDR: '{part}'}}");
+    cluster.feed(&["create", "-f", "-"], &heir);
+    signal("-CONT", agent);
+    let log = || std::fs::read_to_string(cluster.data().join("logs/agent.log")).expect("a log");
+    let nodes = ["get", "nodes", "-o", "jsonpath={.items[*].metadata.name}"];
+    cluster.until(&nodes, |nodes| nodes == "heir" && log().contains("another has its pods' addresses"));
+    cluster.ok(&["delete", "node", "heir"]);
+    cluster.until(&nodes, |nodes| nodes == node);
 }
