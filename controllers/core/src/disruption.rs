@@ -154,8 +154,9 @@ pub fn announced(pod: &Pod) -> Option<&PodCondition> {
 /// Takes back a disruption that was [announced] and didn't follow within [`CONFIRMED_WITHIN`], or says after how many seconds to
 /// look again. A Job would take a later failure of the pod for that disruption. Source: `syncStalePodDisruption`.
 pub fn call_off(pod: &Pod, now: &str, unix: i64) -> (Vec<Write>, Option<i64>) {
-    let Some(target) = announced(pod) else { return (Vec::new(), None) };
-    let left = target.last_transition_time.as_ref().map_or(0, |since| since.0.as_second() + CONFIRMED_WITHIN - unix);
+    // One that doesn't say since when may be a moment old.
+    let Some(since) = announced(pod).and_then(|it| it.last_transition_time.as_ref()) else { return (Vec::new(), None) };
+    let left = since.0.as_second() + CONFIRMED_WITHIN - unix;
     if left > 0 {
         return (Vec::new(), Some(left));
     }
