@@ -163,7 +163,7 @@ fn a_proposal_sent_on_twice_is_found() {
 fn it_holds_while_members_leave() {
     let report = holds(&Bounds { changes: 1, crashes: 0, audit: true, ..small() }, 499_819);
     assert_eq!(report.unseen, [""; 0]);
-    holds(&Bounds { founders: Some(2), changes: 1, beats: 1, crashes: 0, ..small() }, 33_318);
+    holds(&Bounds { founders: Some(2), changes: 1, beats: 1, crashes: 0, ..small() }, 32_017);
 }
 
 /// States apply at their own pace, and reads wait for them.

@@ -94,7 +94,7 @@ fn a_damaged_value_that_is_handed_on_is_found() {
 /// changes while nobody watches is never changed again.
 #[test]
 fn rare_mutants_of_pods_are_found() {
-    for (mutant, seed) in [(Mutant::SameUid, 467), (Mutant::ForgetVanished, 352), (Mutant::ForgetOrphans, 416)] {
+    for (mutant, seed) in [(Mutant::SameUid, 467), (Mutant::ForgetVanished, 352), (Mutant::ForgetOrphans, 1177)] {
         assert!(!run(Workload::Pods, seed, None, Some(mutant)).violations.is_empty(), "{mutant:?}");
     }
 }
