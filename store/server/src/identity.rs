@@ -120,9 +120,34 @@ async fn join(config: &Config, tls: Option<&ClientTls>) -> Result<Identity, Iden
     let own = config.own_peer_urls();
     let others = config.initial_cluster.iter().filter(|(name, _)| **name != config.name);
     let urls: Vec<String> = others.flat_map(|(_, urls)| urls.clone()).collect();
-    let members = members_at(&urls, tls).await?;
-    match members.at_peer_urls(&own) {
-        Some(member) => Ok(Identity { id: member.id, folder: new_folder(), members }),
-        None => Err(JoinError::NotExpected(own.join(",")).into()),
+    let told = members_at(&urls, tls).await?;
+    let (id, members) = expected(&told, &own).ok_or_else(|| JoinError::NotExpected(own.join(",")))?;
+    Ok(Identity { id, folder: new_folder(), members: members.clone() })
+}
+
+/// Who is at some peer URLs, and by whose members. One that is behind may know nobody there, or who was there before.
+fn expected<'a>(told: &'a [Members], urls: &[String]) -> Option<(u64, &'a Members)> {
+    let mut named = told.iter().filter_map(|members| Some((members.at_peer_urls(urls)?.id, members)));
+    named.find(|(id, _)| !told.iter().any(|members| members.was_removed(*id)))
+}
+
+#[cfg(test)]
+mod tests {
+    use store_core::wire::Member;
+    use store_core::wire::member_change::Change;
+
+    use super::*;
+
+    #[test]
+    fn who_joins_is_not_misled_by_a_member_that_is_behind() {
+        let at = |id, url: &str| Member { id, peer_ur_ls: vec![url.to_owned()], ..Member::default() };
+        let before = Members::new(9, [at(1, "http://a:1"), at(2, "http://b:1"), at(3, "http://c:1")]);
+        let mut between = before.clone();
+        between.apply(&Change::Remove(3)).expect("removed");
+        let mut now = between.clone();
+        now.apply(&Change::Add(at(4, "http://c:1"))).expect("added");
+        let (told, own) = ([before, between, now], ["http://c:1".to_owned()]);
+        assert_eq!(expected(&told, &own), Some((4, &told[2])));
+        assert_eq!(expected(&told[..2], &own), None);
     }
 }

@@ -187,19 +187,20 @@ pub enum JoinError {
     NotExpected(String),
 }
 
-/// The members, as one of the URLs tells them.
+/// The members, as each of the URLs that answers tells them.
 ///
 /// # Errors
 /// [`JoinError::NobodyAnswers`].
-pub(crate) async fn members_at(urls: &[String], tls: Option<&ClientTls>) -> Result<Members, JoinError> {
+pub(crate) async fn members_at(urls: &[String], tls: Option<&ClientTls>) -> Result<Vec<Members>, JoinError> {
+    let mut told = Vec::new();
     for url in urls {
         let asked = tokio::time::timeout(GREET_MAX, ask_members(url, tls.cloned())).await;
         match asked.unwrap_or_else(|_| Err(std::io::ErrorKind::TimedOut.into())) {
-            Ok(members) => return Ok(members),
+            Ok(members) => told.push(members),
             Err(error) => tracing::warn!(url, %error, "asking for the cluster's members"),
         }
     }
-    Err(JoinError::NobodyAnswers(urls.join(", ")))
+    if told.is_empty() { Err(JoinError::NobodyAnswers(urls.join(", "))) } else { Ok(told) }
 }
 
 async fn ask_members(url: &str, tls: Option<ClientTls>) -> std::io::Result<Members> {
