@@ -20,7 +20,8 @@
 //!
 //! Each family of addresses has its own table. Neighbours on one bridge find each other by ICMPv6, which no policy means.
 //!
-//! A pod is isolated from its first packet, so before the API has heard of its address: see [`Starting`].
+//! A pod is isolated from its first packet, so before the API has heard of its address: see [`Starting`]. And to its last: see
+//! [`Lingering`].
 //!
 //! Source: `networking/v1` NetworkPolicySpec.
 
@@ -35,12 +36,14 @@ use crate::node::Family;
 use crate::observed::place;
 use crate::table::kind;
 use budget::{Budget, Spent};
+pub use lingering::Lingering;
 pub use objects::is_alike;
 use objects::{Choice, Member, Members};
 use rules::{Rules, Sets, Side, Writer};
 pub use starting::Starting;
 
 mod budget;
+mod lingering;
 mod objects;
 mod rules;
 mod starting;

@@ -39,6 +39,8 @@ pub(crate) struct Policies {
     pods: Mirror<Pod>,
     namespaces: Mirror<Namespace>,
     starting: policy::Starting,
+    /// Swept with each check.
+    lingering: policy::Lingering,
     /// I1.
     waiting: Vec<oneshot::Sender<()>>,
     /// The API doesn't let this user see what policies need: then they are somebody else's, and nobody waits for them.
@@ -88,6 +90,7 @@ impl Policies {
             pods: Mirror::new(),
             namespaces: Mirror::new(),
             starting: policy::Starting::default(),
+            lingering: policy::Lingering::default(),
             waiting: Vec::new(),
             is_forbidden: false,
             held: None,
@@ -141,7 +144,7 @@ impl Policies {
                     due = self.reconcile().await;
                     false
                 }
-                _ = checks.tick() => self.check().await,
+                _ = checks.tick() => self.lingering.sweep() | self.check().await,
             };
             if changed && due.is_none() {
                 due = Some(Instant::now() + self.coalesce);
@@ -159,6 +162,11 @@ impl Policies {
 
     fn hear_pod(&mut self, event: Event<Pod>) -> bool {
         let is_listed = matches!(event, Event::InitDone);
+        match &event {
+            Event::Apply(pod) | Event::InitApply(pod) => self.lingering.make_way(pod),
+            Event::Delete(pod) => self.lingering.add(pod, &self.node),
+            Event::Init | Event::InitDone => {}
+        }
         let mut is_alike = false;
         if let Event::Apply(pod) | Event::Delete(pod) = &event {
             self.starting.hear(pod);
@@ -180,6 +188,7 @@ impl Policies {
             return false;
         }
         lighten(&mut pod);
+        self.lingering.make_way(&pod);
         self.starting.add(pod);
         self.waiting.retain(|other| !other.is_closed());
         self.waiting.push(answer);
@@ -199,7 +208,8 @@ impl Policies {
             return self.policies.all().map(|_| Script { text: policy::removal(family), too_costly: BTreeSet::new() });
         }
         let (policies, pods, namespaces) = (self.policies.all()?, self.pods.all()?, self.namespaces.all()?);
-        Some(policy::script(&self.node, family, policies, self.starting.over(pods), namespaces))
+        let pods = self.starting.over(pods).chain(self.lingering.pods());
+        Some(policy::script(&self.node, family, policies, pods, namespaces))
     }
 
     fn tell_of(&mut self, too_costly: BTreeSet<Place>) {

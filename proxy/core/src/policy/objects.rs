@@ -70,7 +70,7 @@ fn labels(metadata: &ObjectMeta) -> &Labels {
 }
 
 /// The address of a pod that has one of its own, and still has it: one that is done may have left it to another.
-fn address(pod: &Pod, family: Family) -> Option<IpAddr> {
+pub(super) fn address(pod: &Pod, family: Family) -> Option<IpAddr> {
     let (spec, status) = (pod.spec.as_ref()?, pod.status.as_ref()?);
     if is_done(pod) || spec.host_network == Some(true) {
         return None;

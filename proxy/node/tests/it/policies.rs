@@ -12,6 +12,10 @@ use crate::{Proxy, WEB, answers, config, eventually, is_up, web};
 
 /// The three pods: `pod1` is a client, the others serve.
 fn start(network: &Network, api: &FakeApi) -> Proxy {
+    start_with(network, api, config())
+}
+
+fn start_with(network: &Network, api: &FakeApi, config: proxy_node::Config) -> Proxy {
     for (index, name) in PODS.iter().enumerate() {
         let app = if index == 0 { "client" } else { "web" };
         api.put(Kind::Pod, json!({"metadata": {"namespace": "default", "name": name, "labels": {"app": app}},
@@ -20,7 +24,7 @@ fn start(network: &Network, api: &FakeApi) -> Proxy {
     }
     api.put(Kind::Namespace, json!({"metadata": {"name": "default", "labels": {"team": "a"}}}));
     web(api, &[1, 2], json!({}));
-    let proxy = Proxy::start(network, api, config(), || {});
+    let proxy = Proxy::start(network, api, config, || {});
     is_up(network);
     proxy
 }
@@ -92,6 +96,28 @@ fn a_pod_reaches_only_what_is_allowed() {
     assert_eq!(network.call("pod1", pod(2)), from(2, pod_address(0)));
     assert_eq!(network.call_udp("pod1", pod(2)), Answer::Lost);
     assert_eq!(network.call("pod2", pod(1)), from(1, pod_address(1)));
+    proxy.stop();
+}
+
+#[test]
+fn a_pod_that_is_deleted_by_force_stays_isolated_until_another_has_its_address() {
+    let (network, api) = (Network::new(), FakeApi::default());
+    let proxy = start_with(&network, &api, proxy_node::Config { check_every: Duration::from_secs(3600), ..config() });
+    policy(&api, "out", json!({"podSelector": {"matchLabels": {"app": "client"}}, "policyTypes": ["Egress"]}));
+    eventually("a denial", || network.call("pod1", pod(1)) == Answer::Lost);
+    let put = |name: &str, index: usize, app: &str| {
+        api.put(
+            Kind::Pod,
+            json!({"metadata": {"namespace": "default", "name": name, "labels": {"app": app}},
+            "spec": {"nodeName": "node", "containers": []}, "status": {"podIPs": [{"ip": pod_address(index)}]}}),
+        );
+    };
+    api.delete(Kind::Pod, "pod1");
+    put("pod3", 2, "client");
+    eventually("what came behind the deletion", || network.call("pod3", pod(1)) == Answer::Lost);
+    assert_eq!(network.call("pod1", pod(1)), Answer::Lost);
+    put("next", 0, "web");
+    eventually("its successor", || network.call("pod1", pod(1)) == from(1, pod_address(0)));
     proxy.stop();
 }
 
