@@ -81,6 +81,8 @@ impl Client {
         }
         let Some((called, request)) = self.asked.take() else { return };
         let outcome = outcome(&request, reply);
+        // Once all is well a client must be answered soon, and one that thinks for seconds would hardly have asked.
+        let pause_max = if shared.calm && !matches!(outcome, Outcome::Ok(_)) { SECOND } else { Time::MAX };
         match &outcome {
             Outcome::Ok(seen) => {
                 self.answered += 1;
@@ -96,7 +98,7 @@ impl Client {
             request,
             outcome,
         });
-        let pause = shared.chance.around(shared.limits.think);
+        let pause = shared.chance.around(shared.limits.think).min(pause_max);
         shared.queue.after(pause, Event::Ask(self.number));
     }
 
