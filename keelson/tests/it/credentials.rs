@@ -96,16 +96,20 @@ fn a_pod_has_a_token_that_ends_with_it_and_the_authorities_of_a_signer() {
     let file = cluster.data().join("agent/pods").join(uid).join("volumes/kubernetes.io~projected/v/token");
     std::fs::write(file, old).expect("written");
     cluster.ok(&["annotate", "pod", "holder", "looked=after"]);
-    let token = cluster.until(&["exec", "holder", "--", "cat", "/v/token"], |token| token.starts_with("eyJ"));
+    cluster.until(&["exec", "holder", "--", "cat", "/v/token"], |token| token.starts_with("eyJ"));
+    // Without what kubectl may have said beside it.
+    let token = cluster.kubectl(&["exec", "holder", "--", "cat", "/v/token"]).stdout;
+    let token = String::from_utf8(token).expect("a token");
 
     let review = json!({"apiVersion": "authentication.k8s.io/v1", "kind": "TokenReview",
         "spec": {"token": token, "audiences": ["vault"]}});
-    let holder = || {
-        let answer = cluster.feed(&["create", "-f", "-", "-o", "json"], &review.to_string());
-        let answer: Value = serde_json::from_str(&answer).expect("a review");
-        answer["status"]["user"]["extra"]["authentication.kubernetes.io/pod-name"][0].clone()
+    let reviewed = || -> Value {
+        serde_json::from_str(&cluster.feed(&["create", "-f", "-", "-o", "json"], &review.to_string()))
+            .expect("a review")
     };
-    assert_eq!(holder(), "holder");
+    let holder = |answer: &Value| answer["status"]["user"]["extra"]["authentication.kubernetes.io/pod-name"][0].clone();
+    let answer = reviewed();
+    assert_eq!(holder(&answer), "holder", "{token}: {answer}");
     cluster.ok(&["delete", "pod", "holder"]);
-    cluster.until(&["get", "pods"], |_| holder().is_null());
+    cluster.until(&["get", "pods"], |_| holder(&reviewed()).is_null());
 }
