@@ -282,7 +282,9 @@ fn a_claim_may_be_a_drivers() {
     cluster.until(&["logs", "reader"], |said| said == "kept");
     cluster.until(&ATTACHMENTS, str::is_empty);
 
-    // The agent makes its node's object anew, and the one that tells of its drivers.
+    // The agent makes its node's object anew, and the one that tells of its drivers: also if no recount would.
+    let never = r#"{"spec": {"nodeAllocatableUpdatePeriodSeconds": null}}"#;
+    cluster.ok(&["patch", "csidriver", NAME, "--type=merge", "-p", never]);
     let owner = ["get", "csinodes", "-o", "jsonpath={..ownerReferences[*].uid} {..drivers[*].name}"];
     let before = cluster.ok(&owner);
     cluster.ok(&["delete", "node", "--all"]);
