@@ -20,7 +20,10 @@ pub(crate) struct Cluster {
 const LINES_TOLD: usize = 30;
 
 pub(crate) fn text(output: &Output) -> String {
-    format!("{}{}", String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr))
+    // kubectl may read the empty message that opens a stream before it has set that up. Source: kubernetes#131189.
+    let aside = String::from_utf8_lossy(&output.stderr);
+    let aside: String = aside.split_inclusive('\n').filter(|line| !line.contains("Unknown stream id")).collect();
+    format!("{}{aside}", String::from_utf8_lossy(&output.stdout))
 }
 
 impl Cluster {
