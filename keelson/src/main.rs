@@ -227,6 +227,8 @@ fn run(cli: Cli, mut words: Vec<String>) -> Result<ExitCode> {
         // It works without them, only not as well.
         words.push(format!("the allocator's settings can't be made: {error:#}"));
     }
+    // The clients of the API and of the store set their TLS up by themselves.
+    transport::tls::provider().install_default().map_err(|_| anyhow!("TLS was used before it was set up"))?;
     // As Go's programs do: the usual 1,024 are there for `select`, and would be all the connections that a server can have.
     let serves =
         matches!(cli.command, Command::Store(_) | Command::Server(_) | Command::Agent(_) | Command::Ingress(_));

@@ -2,6 +2,7 @@
 
 mod authorities;
 mod handshake;
+mod provider;
 mod restrictions;
 
 use std::path::Path;
@@ -13,6 +14,7 @@ use rustls::{CipherSuite, ClientConfig, ServerConfig};
 
 pub use self::authorities::{Authorities, Distrust, Role};
 pub use self::handshake::{Clients, Trust};
+pub use self::provider::{provider, signing_key};
 pub use self::restrictions::{Restrictions, common_name};
 
 /// A certificate or key that can't be used.
@@ -90,7 +92,7 @@ pub fn identity(cert: &Path, own: &Path) -> Result<Arc<SingleCertAndKey>, TlsErr
 /// If one of them isn't there, or the key is another's.
 pub fn pair(cert: &Pem, own: &Pem) -> Result<Arc<SingleCertAndKey>, TlsError> {
     let chain = cert.certificates()?;
-    let signer = rustls::crypto::ring::sign::any_supported_type(&own.key()?).map_err(settings)?;
+    let signer = signing_key(&own.key()?).map_err(settings)?;
     let shown = chain.first().and_then(|der| authorities::parse(der)).map(|it| it.tbs_certificate.subject_pki.raw);
     if shown.is_none() || shown != signer.public_key().as_deref() {
         return Err(settings(format!("{} isn't the key of {}", own.name, cert.name)));
@@ -103,7 +105,7 @@ pub fn pair(cert: &Pem, own: &Pem) -> Result<Arc<SingleCertAndKey>, TlsError> {
 /// # Errors
 /// As [`identity`].
 pub fn server(clients: Clients, (cert, key): (&Path, &Path)) -> Result<Arc<ServerConfig>, TlsError> {
-    let mut provider = rustls::crypto::ring::default_provider();
+    let mut provider = provider();
     // This order counts only in `suited`.
     provider.cipher_suites.sort_by_key(|suite| suite.suite() != CipherSuite::TLS13_AES_128_GCM_SHA256);
     let mut server = ServerConfig::builder_with_provider(Arc::new(provider))
@@ -130,7 +132,7 @@ pub fn suited(mut server: Arc<ServerConfig>, offered: &[CipherSuite]) -> Arc<Ser
 /// # Errors
 /// As [`identity`].
 pub fn client(trust: Trust, own: Option<(&Path, &Path)>) -> Result<Arc<ClientConfig>, TlsError> {
-    let builder = ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()))
+    let builder = ClientConfig::builder_with_provider(Arc::new(provider()))
         .with_safe_default_protocol_versions()
         .map_err(settings)?
         .dangerous()

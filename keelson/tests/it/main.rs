@@ -8,6 +8,7 @@ mod cluster;
 mod containers;
 mod control;
 mod credentials;
+mod curves;
 mod devices;
 mod disks;
 mod drivers;

@@ -130,7 +130,7 @@ fn suite_name(suite: &rustls::SupportedCipherSuite) -> String {
 
 /// What encrypts and signs, with the suites that were chosen.
 fn provider(tls: &Tls) -> Result<Arc<CryptoProvider>, TlsError> {
-    let mut provider = rustls::crypto::ring::default_provider();
+    let mut provider = transport::tls::provider();
     let known: Vec<String> = provider.cipher_suites.iter().map(suite_name).collect();
     // Go's older names of two suites have no hash in them.
     let is_named = |named: &str, name: &str| name == named || name.strip_suffix("_SHA256") == Some(named);

@@ -7,13 +7,13 @@ use std::path::Path;
 use std::time::Duration;
 
 use rustls::DistinguishedName;
-use rustls::crypto::{WebPkiSupportedAlgorithms, ring};
 use rustls::pki_types::{
     CertificateDer, SignatureVerificationAlgorithm, SubjectPublicKeyInfoDer, TrustAnchor, UnixTime,
 };
 use webpki::{EndEntityCert, Error, KeyUsage, RawPublicKeyEntity, RevocationOptionsBuilder, UnknownStatusPolicy};
 use x509_parser::prelude::{FromDer as _, X509Certificate, X509Version};
 
+use super::provider::algorithms;
 use super::{Pem, Restrictions, TlsError};
 
 /// Of the certificates that come with one, the first so many may lie on its path.
@@ -71,10 +71,6 @@ pub enum Distrust {
     /// Something about its chain, or it is revoked.
     #[error("x509: {0}")]
     Other(Error),
-}
-
-pub(super) fn algorithms() -> WebPkiSupportedAlgorithms {
-    ring::default_provider().signature_verification_algorithms
 }
 
 pub(super) fn parse(der: &[u8]) -> Option<X509Certificate<'_>> {

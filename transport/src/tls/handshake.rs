@@ -9,7 +9,8 @@ use rustls::server::ParsedCertificate;
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use rustls::{CertificateError, DigitallySignedStruct, DistinguishedName, Error, OtherError, SignatureScheme};
 
-use super::authorities::{Authorities, Distrust, Role, algorithms, is_signed, parse};
+use super::authorities::{Authorities, Distrust, Role, is_signed, parse};
+use super::provider::algorithms;
 
 /// What a server wants of its clients' certificates.
 #[derive(Debug)]

@@ -7,11 +7,11 @@ use arc_swap::ArcSwap;
 use k8s_openapi::api::core::v1::Secret;
 use proxy_core::ingress::{Place, Routes};
 use rustls::ServerConfig;
-use rustls::crypto::ring::sign::any_supported_type;
 use rustls::pki_types::PrivateKeyDer;
 use rustls::pki_types::pem::PemObject as _;
 use rustls::server::{ClientHello, ResolvesServerCert};
 use rustls::sign::CertifiedKey;
+use transport::tls::{provider, signing_key};
 
 use super::Shared;
 
@@ -31,7 +31,7 @@ fn read(secret: &Secret) -> Result<CertifiedKey, String> {
     let chain: Result<Vec<_>, _> = rustls::pki_types::CertificateDer::pem_slice_iter(part("tls.crt")?).collect();
     let chain = chain.map_err(|error| format!("tls.crt: {error}"))?;
     let key = PrivateKeyDer::from_pem_slice(part("tls.key")?).map_err(|error| format!("tls.key: {error}"))?;
-    let key = any_supported_type(&key).map_err(|error| format!("tls.key: {error}"))?;
+    let key = signing_key(&key).map_err(|error| format!("tls.key: {error}"))?;
     let certified = CertifiedKey::new(chain, key);
     certified.keys_match().map_err(|error| format!("tls.crt and tls.key: {error}"))?;
     Ok(certified)
@@ -82,8 +82,7 @@ impl ResolvesServerCert for ByName {
 
 /// How connections are secured: with HTTP/2 for whoever speaks it.
 pub(super) fn config(shared: Arc<Shared>) -> Result<ServerConfig, rustls::Error> {
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
-    let builder = ServerConfig::builder_with_provider(provider).with_safe_default_protocol_versions()?;
+    let builder = ServerConfig::builder_with_provider(Arc::new(provider())).with_safe_default_protocol_versions()?;
     let mut config = builder.with_no_client_auth().with_cert_resolver(Arc::new(ByName(shared)));
     config.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
     Ok(config)
