@@ -6,8 +6,9 @@
 //! Checked by: the tests below, fuzz/fuzz_targets/gateway.rs.
 
 use bytes::BytesMut;
-use prost_reflect::{DescriptorPool, DeserializeOptions, DynamicMessage, MessageDescriptor, SerializeOptions};
-use serde::{Serialize, Serializer};
+use prost_reflect::{DescriptorPool, DeserializeOptions, DynamicMessage, Kind, MessageDescriptor, SerializeOptions};
+use serde::{Deserialize as _, Serialize, Serializer};
+use serde_json::Value;
 
 /// As etcd's gateway writes: names as in the protos, nothing that is zero or empty.
 const WRITTEN: SerializeOptions = SerializeOptions::new().use_proto_field_name(true);
@@ -37,9 +38,34 @@ pub fn descriptors() -> DescriptorPool {
 /// # Errors
 /// [`JsonFault::Unreadable`].
 pub fn read(kind: &MessageDescriptor, text: &[u8]) -> Result<DynamicMessage, JsonFault> {
-    let mut reader = serde_json::Deserializer::from_slice(text);
-    DynamicMessage::deserialize_with_options(kind.clone(), &mut reader, &READ)
+    let reader = || serde_json::Deserializer::from_slice(text);
+    DynamicMessage::deserialize_with_options(kind.clone(), &mut reader(), &READ)
+        .or_else(|error| {
+            let Ok(mut value) = Value::deserialize(&mut reader()) else { return Err(error) };
+            if join_lines(&Kind::Message(kind.clone()), &mut value) {
+                DynamicMessage::deserialize_with_options(kind.clone(), value, &READ)
+            } else {
+                Err(error)
+            }
+        })
         .map_err(|error| JsonFault::Unreadable(error.to_string()))
+}
+
+/// Takes the line breaks out of all base64; whether there were any. Go passes them over, and Ruby, Perl and `base64` write them.
+fn join_lines(kind: &Kind, value: &mut Value) -> bool {
+    match (kind, value) {
+        (_, Value::Array(all)) => all.iter_mut().fold(false, |had, one| join_lines(kind, one) | had),
+        (Kind::Message(message), Value::Object(fields)) => fields.iter_mut().fold(false, |had, (name, value)| {
+            let field = message.get_field_by_json_name(name).or_else(|| message.get_field_by_name(name));
+            field.is_some_and(|field| join_lines(&field.kind(), value)) | had
+        }),
+        (Kind::Bytes, Value::String(text)) => {
+            let before = text.len();
+            text.retain(|letter| !matches!(letter, '\r' | '\n'));
+            text.len() < before
+        }
+        _ => false,
+    }
 }
 
 /// A message to be written as JSON.
@@ -180,6 +206,14 @@ mod tests {
         for size in [1, 7, 1000] {
             assert_eq!(found(TEXT, size, 40), Err(JsonFault::TooLarge), "in pieces of {size}");
         }
+    }
+
+    #[test]
+    fn base64_may_have_line_breaks() {
+        let broken = br#"{"createRequest":{"key":"Zm\r\n9v\n","range_end":"e30=\n"}}"#;
+        let whole = r#"{"create_request":{"key":"Zm9v","range_end":"e30="}}"#;
+        assert_eq!(found(broken, 100, 100).expect("read"), [whole]);
+        assert!(found(br#"{"create_request":{"key":"Zm 9v\n"}}"#, 100, 100).is_err());
     }
 
     #[test]
