@@ -255,6 +255,8 @@ pub(crate) struct Engine {
     quota: Option<u64>,
     /// Taken by who raises the alarm about it.
     raising: tokio::sync::Semaphore,
+    /// Tells that more than that was applied.
+    overfull: Notify,
     /// Whether changes of members are refused that the cluster can't bear.
     strict: bool,
     pub(crate) ended: watch::Sender<Option<End>>,
@@ -388,6 +390,7 @@ impl Engine {
             backups: Arc::new(tokio::sync::Semaphore::new(BACKUPS_MAX)),
             quota: config.quota(),
             raising: tokio::sync::Semaphore::new(1),
+            overfull: Notify::new(),
             strict: config.strict_reconfig_check,
             ended: watch::Sender::new(None),
             _closed: closed.clone().drop_guard(),

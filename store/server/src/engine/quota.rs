@@ -3,8 +3,10 @@
 //! Every member measures by itself, against a setting of its own; that is no reason to refuse anything
 //! that is in the log already. So a member above its quota raises an alarm, and the alarm, which is
 //! state, refuses. Until it is applied, what is on its way may go beyond the quota: by no more than
-//! raft lets wait for commit.
+//! raft lets wait for commit. A member that is behind may hold what was deleted long ago, so it catches up before it believes its measure.
 //! Source: etcd `server/etcdserver/api/v3rpc/quota.go`, `server/storage/quota.go`.
+
+use std::sync::Arc;
 
 use store_core::alarms::cost;
 use store_core::auth::Asker;
@@ -13,12 +15,16 @@ use store_core::wire::alarm_request::AlarmAction;
 use store_core::wire::command::Request;
 use store_core::wire::{AlarmRequest, AlarmType, Command};
 
-use super::{Engine, Input};
+use super::Engine;
 
 impl Engine {
-    /// Bytes that may be live here, and that are.
-    fn room(&self) -> Option<(u64, u64)> {
-        Some((self.quota?, self.state.live_bytes()))
+    /// Whether so many bytes more would fill this member, as far as it has come.
+    fn lacks_room(&self, bytes: u64) -> bool {
+        self.quota.is_some_and(|quota| self.state.live_bytes().saturating_add(bytes) >= quota)
+    }
+
+    fn has_alarm(&self) -> bool {
+        self.state.alarms().is_raised_for(self.id, AlarmType::Nospace)
     }
 
     fn no_space(&self) -> Command {
@@ -30,29 +36,39 @@ impl Engine {
     /// Refuses a request that this member has no room for, and raises the alarm.
     pub(super) async fn check_space(&self, request: &Request) -> Result<(), RequestError> {
         let cost = cost(request);
-        let Some((quota, live)) = self.room().filter(|(quota, live)| cost > 0 && live.saturating_add(cost) >= *quota)
-        else {
+        if cost > 0 && self.lacks_room(cost) { Box::pin(self.confirm_lack(cost)).await } else { Ok(()) }
+    }
+
+    async fn confirm_lack(&self, bytes: u64) -> Result<(), RequestError> {
+        self.linearize().await?;
+        if !self.lacks_room(bytes) {
             return Ok(());
-        };
+        }
         // Whoever comes while it is being raised needn't raise it as well.
         if let Ok(_alone) = self.raising.try_acquire()
-            && !self.state.alarms().is_raised_for(self.id, AlarmType::Nospace)
+            && !self.has_alarm()
         {
-            tracing::warn!(live, quota, "no room for a request; raising the alarm NOSPACE");
+            tracing::warn!(live = self.state.live_bytes(), quota = self.quota, "no room; raising the alarm NOSPACE");
             if let Err(error) = self.commit(&Asker::Member, self.no_space()).await {
-                tracing::warn!(%error, "the alarm NOSPACE may not be raised; the next request tries again");
+                tracing::warn!(%error, "the alarm NOSPACE may not be raised; the next write tries again");
             }
         }
         Err(RequestError::NoSpace)
     }
 
-    /// Raises the alarm if what others let in went beyond this member's quota.
+    /// Has the alarm raised if what others let in went beyond this member's quota.
     pub(super) fn watch_space(&self) {
-        use prost::Message as _;
-        let is_over = self.room().is_some_and(|(quota, live)| live >= quota);
-        if is_over && !self.state.alarms().is_raised_for(self.id, AlarmType::Nospace) {
-            // Whether it went into the log is seen after the next entries.
-            self.send(Input::Propose { command: self.no_space().encode_to_vec().into(), request_id: None });
+        if self.lacks_room(0) && !self.has_alarm() {
+            self.overfull.notify_one();
+        }
+    }
+
+    /// Does that, for the state's thread can't wait for itself to catch up.
+    pub(super) async fn raise_alarms(self: Arc<Self>) {
+        loop {
+            self.overfull.notified().await;
+            // Whatever comes of it, the next entries tell whether it is still to be done.
+            let _ = self.confirm_lack(0).await;
         }
     }
 }

@@ -75,6 +75,7 @@ pub(crate) fn run(opened: Opened, peers: Arc<Peers>, shutdown: CancellationToken
     let Opened { engine, mut receiver, replica, wal, timing, runtime, .. } = opened;
     let own = replica.id();
     engine.runtime.spawn(shutdown.clone().run_until_cancelled_owned(keep_a_timer(engine.patience / 2)));
+    engine.runtime.spawn(shutdown.clone().run_until_cancelled_owned(engine.clone().raise_alarms()));
     let (to_log, log_inbox) = sync_channel(LOG_QUEUE_MAX);
     let (to_state, state_inbox) = sync_channel(1024);
     // Without one of them the member would neither work nor end: it ends, and says why.

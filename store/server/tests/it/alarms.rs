@@ -136,6 +136,41 @@ async fn a_member_above_its_quota_says_so_whoever_let_it_in() {
     assert_eq!(alarms.alarms().iter().map(etcd_client::AlarmMember::member_id).collect::<Vec<_>>(), [id]);
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_member_that_was_away_while_room_was_made_raises_no_alarm() {
+    let mut cluster = Cluster::new(3);
+    cluster.members.iter_mut().for_each(|member| member.config.quota_backend_bytes = QUOTA_BYTES);
+    (0..3).for_each(|at| cluster.start(at));
+    cluster.hand_over(0).await;
+    let (mut client, value) = (cluster.client(0).await, vec![b'x'; 150 << 10]);
+    client.put("old", value.clone(), None).await.expect("room for one");
+    cluster.client(2).await.get("old", None).await.expect("it has that");
+    cluster.stop(2).await;
+    let deleted = client.delete("old", None).await.expect("deleted");
+    client.compact(deleted.header().expect("a header").revision(), None).await.expect("compacted");
+    for at in 0..2 {
+        cluster.stop(at).await;
+    }
+
+    // It is asked before it can have heard of that.
+    cluster.start(2);
+    eventually("it answers", async || cluster.client(2).await.status().await).await;
+    let mut late = cluster.client(2).await;
+    let put = tokio::spawn(async move { late.put("new", value, None).await.map(drop) });
+    let asked = r#"grpc_server_started_total{grpc_type="unary",grpc_service="etcdserverpb.KV",grpc_method="Put"} 1"#;
+    eventually("it is asked", async || {
+        let metrics = curl(&format!("{}/metrics", cluster.url(2)));
+        if metrics.contains(asked) { Ok(()) } else { Err(metrics) }
+    })
+    .await;
+    (0..2).for_each(|at| cluster.start(at));
+    // An election may take longer than a put waits.
+    if let Err(error) = put.await.expect("no panic") {
+        assert!(!error.to_string().contains(NO_SPACE), "{error}");
+    }
+    eventually("a put", async || cluster.client(2).await.put("small", "x", None).await).await;
+}
+
 /// Code and text, if the answer is negative.
 async fn ask<Q>(server: &Server, path: &'static str, request: Q) -> Result<(), (Code, String)>
 where
