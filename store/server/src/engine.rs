@@ -290,6 +290,9 @@ pub enum OpenError {
         "{0} is a folder of etcd's, whose files can't be read here: start etcd again, and see `keelson store import`"
     )]
     Etcds(String),
+    /// The folder holds the beginning of a restore, and nothing else.
+    #[error("{0} is of a restore that is under way or was broken off; if none runs, remove it and restore again")]
+    Unfinished(String),
     /// The folder.
     #[error("using {path}")]
     Folder {

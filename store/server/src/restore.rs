@@ -12,9 +12,9 @@ use crate::private;
 use crate::state::State;
 
 /// The state's folder in a member's.
-const STATE: &str = "state";
+pub(crate) const STATE: &str = "state";
 /// Where in a member's folder all is made before it takes its place.
-const PART: &str = "restoring";
+pub(crate) const PART: &str = "restoring";
 
 /// What a backup holds, as `etcdctl snapshot status` shows it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -7,6 +7,7 @@ use raft::eraftpb::ConfState;
 use store_core::replica::Log;
 
 use super::OpenError;
+use crate::restore::{PART, STATE};
 use crate::state::State;
 use crate::wal::{self, Wal};
 use crate::{identity, private};
@@ -26,13 +27,17 @@ pub(super) fn open_state(data_dir: &Path) -> Result<State, OpenError> {
         if data_dir.join(ETCDS).exists() {
             return Err(OpenError::Etcds(data_dir.display().to_string()));
         }
+        // Clients would be shown an empty store in the place of their backup.
+        if data_dir.join(PART).exists() && !data_dir.join(STATE).exists() {
+            return Err(OpenError::Unfinished(data_dir.join(PART).display().to_string()));
+        }
         // It would be founded again, and its log applied a second time.
         if data_dir.join(HAS_LOG).exists() || wal::is_there(&data_dir.join(wal::FOLDER)) {
             return Err(OpenError::Gone(data_dir.join(identity::FILE).display().to_string()));
         }
     }
     private::folder(data_dir).map_err(failed(data_dir))?;
-    Ok(State::open(&data_dir.join("state"))?)
+    Ok(State::open(&data_dir.join(STATE))?)
 }
 
 /// Opens the log, or begins one if there never was any: in a new one, votes and acknowledged entries would be forgotten.

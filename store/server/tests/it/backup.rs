@@ -47,6 +47,17 @@ fn restore_all(cluster: &Cluster, file: &Path, options: &RestoreOptions) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_restore_that_was_broken_off_becomes_no_empty_store() {
+    let mut cluster = Cluster::new(1);
+    let folder = cluster.members[0].config.data_dir.clone();
+    std::fs::create_dir_all(folder.join("restoring/state/1")).expect("a folder");
+    cluster.start(0);
+    let said = format!("{:?}", cluster.end(0).await.expect_err("refused"));
+    assert!(said.contains("Unfinished"), "{said}");
+    assert_eq!(std::fs::read_dir(folder).expect("a folder").count(), 1, "nothing stands in the way of the next");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_backup_becomes_a_new_cluster() {
     let cluster = Cluster::started(3).await;
     let mut client = cluster.client(0).await;
