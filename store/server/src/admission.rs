@@ -64,6 +64,7 @@ impl Held {
         }
         tokio::time::sleep(admission.wait_max * STALL_WAITS).await;
         admission.shortage.notified().await;
+        tracing::warn!("a client doesn't take a large answer, and others need its room: it is broken off");
     }
 }
 

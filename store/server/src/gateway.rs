@@ -12,6 +12,7 @@
 //! `google.api.http` options of `rpc.proto`, `v3lock.proto` and `v3election.proto`; grpc-gateway 2 `runtime`.
 
 mod codec;
+mod pieces;
 mod reader;
 
 use std::collections::HashMap;
@@ -45,8 +46,6 @@ use reader::{Reader, pass_over};
 /// A body may be so many times as large as its message: base64 takes a third more, the rest is for names and spaces.
 const GROWTH: usize = 2;
 const JSON: HeaderValue = HeaderValue::from_static("application/json");
-/// HTTP takes a piece whole, however little the client reads.
-const PIECE_BYTES_MAX: usize = 64 << 10;
 /// Where etcd's clients of old look for `/v3/`.
 const OLD_PREFIX: &str = "/v3beta/";
 const NOT_FOR_COMMON_NAMES: &str =
@@ -199,30 +198,24 @@ impl Gateway {
         rpc: &Rpc,
         headers: &HeaderMap,
         requests: impl Stream<Item = DynamicMessage> + Send + 'static,
-    ) -> Result<Streaming<DynamicMessage>, Status> {
+    ) -> Result<tonic::Response<Streaming<DynamicMessage>>, Status> {
         let mut request = tonic::Request::new(requests);
         *request.metadata_mut() = metadata(headers);
         let mut client = Grpc::new(self.services.clone()).max_decoding_message_size(usize::MAX);
         let Ok(()) = client.ready().await;
-        let answers = client.streaming(request, rpc.path.clone(), Codec(rpc.answer.clone())).await?;
-        Ok(answers.into_inner())
+        client.streaming(request, rpc.path.clone(), Codec(rpc.answer.clone())).await
     }
 
     /// One answer.
     async fn one(&self, rpc: &Rpc, headers: &HeaderMap, body: Body) -> Result<Response, Status> {
         let request = self.message(rpc, body).await?;
-        let mut answers = self.call(rpc, headers, stream::iter([request])).await?;
+        let (_, mut answers, mut extensions) = self.call(rpc, headers, stream::iter([request])).await?.into_parts();
         let answer = answers.message().await?.ok_or_else(|| Status::internal("no answer came"))?;
         // To its end, where its code is counted.
         answers.trailers().await?;
         let text = Bytes::from(text(&Shown(&answer))?);
         let headers = [(header::CONTENT_TYPE, JSON), (header::CONTENT_LENGTH, HeaderValue::from(text.len()))];
-        // What the answer holds of the budget is held until it is sent.
-        let pieces = stream::unfold((text, answers), |(mut rest, answers)| async move {
-            let piece = rest.split_to(rest.len().min(PIECE_BYTES_MAX));
-            (!piece.is_empty()).then_some((Ok::<_, Infallible>(piece), (rest, answers)))
-        });
-        Ok((headers, Body::from_stream(pieces)).into_response())
+        Ok((headers, pieces::body(text, extensions.remove())).into_response())
     }
 
     /// Answers line by line; the first is waited for, because HTTP's status says how it went.
@@ -234,7 +227,7 @@ impl Gateway {
             stream::iter([self.message(rpc, body).await?]).boxed()
         };
         let begun = async {
-            let mut lines = Lines::new(self.call(rpc, headers, requests).await?, told);
+            let mut lines = Lines::new(self.call(rpc, headers, requests).await?.into_inner(), told);
             Ok((lines.next().await?, Some(lines)))
         };
         let begun = match begun.await {

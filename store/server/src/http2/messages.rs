@@ -85,7 +85,6 @@ pub(super) async fn send_data(stream: &Stream, mut data: Bytes, held: Option<&He
             biased;
             sent = sending => sent?,
             () = held.overdue() => {
-                tracing::warn!("a client doesn't take a large answer, and others need its room: it is broken off");
                 stream.reset(Code::EnhanceYourCalm);
                 return Err(Gone);
             }
