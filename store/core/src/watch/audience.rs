@@ -92,10 +92,10 @@ mod tests {
     }
 
     proptest! {
-        /// Against a list of all watchers, each of which is asked.
+        /// Against a list of all watchers, each of which is asked. The tree is searched only if it has more than 20 ranges.
         #[test]
         fn whoever_watches_a_key_is_found_and_nobody_else(
-            steps in proptest::collection::vec((range(), any::<bool>(), 0i64..12), 0..60),
+            steps in proptest::collection::vec((range(), prop::bool::weighted(0.8), 0i64..60), 0..200),
             keys in proptest::collection::vec(key(), 1..20),
         ) {
             let (mut audience, mut all) = (Audience::default(), BTreeMap::new());
