@@ -3,6 +3,7 @@
 use std::fs::{File, TryLockError};
 use std::io::Write as _;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
 use clap::{Args, Subcommand};
@@ -11,6 +12,10 @@ use store_server::{Config, RestoreOptions};
 use terminal::{tell, tell_aside};
 
 use crate::store_args::founding_cluster;
+
+const CONNECT_MAX: Duration = Duration::from_secs(5);
+/// After so long a member is pinged, and after as long again left.
+const SILENCE_MAX: Duration = Duration::from_secs(10);
 
 /// Backups of the store
 #[derive(Debug, Clone, Subcommand)]
@@ -93,7 +98,9 @@ impl Credentials {
     /// How to connect to members at these URLs.
     pub(crate) fn options(&self, endpoints: &[String]) -> Result<ConnectOptions> {
         let read = |path: &Path| std::fs::read(path).with_context(|| format!("reading {}", path.display()));
-        let mut options = ConnectOptions::new();
+        // A watch or a snapshot of a member that has gone silent would never end. etcd takes pings only beside a stream.
+        let patient = ConnectOptions::new().with_connect_timeout(CONNECT_MAX).with_keep_alive(SILENCE_MAX, SILENCE_MAX);
+        let mut options = patient.with_keep_alive_while_idle(false);
         let mut tls = TlsOptions::new();
         if let Some(path) = &self.cacert {
             tls = tls.ca_certificate(Certificate::from_pem(read(path)?));

@@ -11,9 +11,6 @@ use crate::store_snapshot::Credentials;
 
 /// How long an answer may take.
 const ANSWER_MAX: Duration = Duration::from_secs(15);
-const CONNECT_MAX: Duration = Duration::from_secs(5);
-/// After so long a member is pinged, and after as long again left.
-const SILENCE_MAX: Duration = Duration::from_secs(10);
 /// Times that a question is asked of every member before the source counts as gone.
 const ROUNDS_MAX: usize = 3;
 const ROUND_PAUSE: Duration = Duration::from_secs(1);
@@ -112,11 +109,8 @@ impl Source {
         if let Some(wrong) = urls.iter().find(|url| !is_url(url)) {
             anyhow::bail!("--from: {wrong:?} is not a URL of http:// or https://");
         }
-        let options = credentials.options(urls)?.with_connect_timeout(CONNECT_MAX);
-        // A watch on a member that has gone silent would never end. etcd takes pings only beside a stream.
-        let options = options.with_keep_alive(SILENCE_MAX, SILENCE_MAX).with_keep_alive_while_idle(false);
-        // Nor would one on a member that is cut off from the others.
-        let options = options.with_require_leader(true);
+        // A watch on a member that is cut off from the others would never end.
+        let options = credentials.options(urls)?.with_require_leader(true);
         Ok(Self { urls: urls.to_vec(), options, at: 0, client: None })
     }
 

@@ -75,6 +75,10 @@ impl Member {
         Self(command.spawn().expect("keelson"))
     }
 
+    pub(crate) fn pid(&self) -> i64 {
+        self.0.id().into()
+    }
+
     pub(crate) fn said(&mut self) -> impl Iterator<Item = String> + Send + use<> {
         let lines = BufReader::new(self.0.stderr.take().expect("stderr")).lines().map_while(Result::ok);
         lines.inspect(|line| println!("{line}"))

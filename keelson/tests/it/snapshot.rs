@@ -9,7 +9,7 @@ use rcgen::{
     SanType,
 };
 
-use crate::cluster::text;
+use crate::cluster::{signal, text};
 use crate::flags::{Member, etcdctl, store};
 
 /// What a command says that works.
@@ -144,6 +144,19 @@ fn a_backup_takes_the_place_of_a_plain_file_alone_and_one_that_fails_leaves_noth
     let save = ["snapshot", "save", "--endpoints", &client, &file];
     assert!(refused(&save).contains("another save is writing"));
     assert!(!Path::new(&file).exists() && Path::new(&format!("{file}.part")).exists());
+}
+
+/// Or a timer that waits for the last run's end would never start another.
+#[test]
+fn a_save_ends_when_its_member_is_silent() {
+    let dir = tempfile::tempdir().expect("a folder");
+    let (member, client) = Member::start(dir.path(), &[]);
+    assert!(etcdctl(&["--endpoints", &client], &["put", "k", "v"], "").0);
+    signal("-STOP", member.pid());
+    let mut save = Command::new("timeout");
+    save.args(["120", env!("CARGO_BIN_EXE_keelson"), "store", "snapshot", "save", "--endpoints", &client]);
+    let ended = save.arg(dir.path().join("saved")).output().expect("keelson");
+    assert!(ended.status.code() == Some(1) && text(&ended).contains("TimedOut"), "{ended:?}");
 }
 
 /// A folder is one process's: two that write in it would lose what both acknowledged.
