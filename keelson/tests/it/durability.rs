@@ -1,16 +1,17 @@
 //! Nothing is acknowledged before a majority's disks hold it, and many writes share a sync: as the kernel sees it.
 //!
-//! Three real members run under strace, which tells when each write to their logs and each `fdatasync` began and ended, and
+//! Real members run under strace, which tells when each write to their logs and each `fdatasync` began and ended, and
 //! what was written: the value that the client sent is looked for in that. So nothing is taken from the members
 //! themselves, neither metrics nor formats.
 
+mod names;
 mod trace;
 
 use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant, SystemTime};
 
-use etcd_client::{Client, ConnectOptions};
+use etcd_client::{Client, Compare, CompareOp, ConnectOptions, Txn, TxnOp};
 use nix::mount::{MsFlags, mount};
 use nix::sched::{CloneFlags, unshare};
 use nix::sys::signal::{Signal, kill};
@@ -59,18 +60,18 @@ impl Drop for Member {
     }
 }
 
-/// Three members under strace with more of its arguments, and their folder.
+/// Members under strace with more of its arguments, and their folder.
 struct Members {
     all: Vec<Member>,
     _folder: TempDir,
 }
 
 impl Members {
-    fn start(more: &[&str]) -> Self {
+    fn start(count: usize, more: &[&str]) -> Self {
         // Beside what is built: folders for temporary files are often in memory, where a sync takes no time.
         let folder = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a folder");
         let url = |_| format!("http://127.0.0.1:{}", crate::ports::free_port());
-        let (clients, peers): (Vec<_>, Vec<_>) = (0..3).map(|at| (url(at), url(at))).unzip();
+        let (clients, peers): (Vec<_>, Vec<_>) = (0..count).map(|at| (url(at), url(at))).unzip();
         let cluster: Vec<String> = peers.iter().enumerate().map(|(at, url)| format!("m{at}={url}")).collect();
         let member = |at: usize| {
             let name = format!("m{at}");
@@ -94,7 +95,7 @@ impl Members {
                 .expect("strace");
             Member { url: clients[at].clone(), trace, tracer }
         };
-        Self { all: (0..3).map(member).collect(), _folder: folder }
+        Self { all: (0..count).map(member).collect(), _folder: folder }
     }
 
     /// A client of one member, once that answers.
@@ -111,11 +112,11 @@ impl Members {
         }
     }
 
-    /// Ends them; what each wrote when.
-    fn ended(mut self) -> Vec<Trace> {
+    /// Ends them; what strace has told of each.
+    fn ended(mut self) -> Vec<String> {
         let look = |member: &mut Member| {
             member.kill();
-            Trace::parse(&std::fs::read_to_string(&member.trace).expect("a trace"))
+            std::fs::read_to_string(&member.trace).expect("a trace")
         };
         self.all.iter_mut().map(look).collect()
     }
@@ -134,15 +135,22 @@ struct Acknowledged {
     answered: u64,
 }
 
+/// By turns a put and kube-apiserver's creation, of a value that the database takes and of one that stays in the log.
 async fn write(client: &mut Client, writer: usize, number: usize) -> Acknowledged {
-    let value = format!("durability-{writer:04}-{number:04}");
-    let sent = now();
-    client.put(format!("{writer}"), value.as_str(), None).await.expect("written");
+    let (key, sent) = (format!("durability-{writer:04}-{number:04}"), now());
+    let value = format!("{key:v>bytes$}", bytes = if number % 4 < 2 { 32 } else { 1024 });
+    if number.is_multiple_of(2) {
+        client.put(key, value.as_str(), None).await.expect("written");
+    } else {
+        let is_new = Compare::mod_revision(key.as_str(), CompareOp::Equal, 0);
+        let creation = Txn::new().when([is_new]).and_then([TxnOp::put(key, value.as_str(), None)]);
+        assert!(client.txn(creation).await.expect("written").succeeded());
+    }
     Acknowledged { value, sent, answered: now() }
 }
 
-/// Many writers at once, then one alone.
-async fn load(members: &Members) -> (Vec<Acknowledged>, Vec<Acknowledged>) {
+/// Many writers at once, then one alone; and what each member wrote when.
+async fn load(members: Members) -> (Vec<Acknowledged>, Vec<Acknowledged>, Vec<Trace>) {
     let mut clients = Vec::new();
     for at in 0..members.all.len() {
         clients.push(members.client(at).await);
@@ -166,14 +174,14 @@ async fn load(members: &Members) -> (Vec<Acknowledged>, Vec<Acknowledged>) {
     for number in 0..ALONE {
         alone.push(write(&mut clients[0], WRITERS, number).await);
     }
-    (many, alone)
+    (many, alone, members.ended().iter().map(|text| Trace::parse(text)).collect())
 }
 
-/// The writes that were acknowledged before two of three had synced them.
+/// The writes that were acknowledged before a majority had synced them.
 fn too_early<'a>(acknowledged: impl IntoIterator<Item = &'a Acknowledged>, members: &[Trace]) -> Vec<&'a str> {
     let is_early = |write: &&Acknowledged| {
         let synced = |trace: &&Trace| trace.durable(&write.value).is_some_and(|at| at <= write.answered);
-        members.iter().filter(synced).count() < 2
+        members.iter().filter(synced).count() <= members.len() / 2
     };
     acknowledged.into_iter().filter(is_early).map(|write| write.value.as_str()).collect()
 }
@@ -187,9 +195,12 @@ fn span(writes: &[Acknowledged]) -> (u64, u64) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn writes_are_acknowledged_after_a_majority_synced_them_and_share_syncs() {
-    let members = Members::start(&[]);
-    let (many, alone) = load(&members).await;
-    let members = members.ended();
+    check_syncs(3).await;
+    check_syncs(1).await;
+}
+
+async fn check_syncs(count: usize) {
+    let (many, alone, members) = load(Members::start(count, &[])).await;
     let early = too_early(many.iter().chain(&alone), &members);
     assert!(early.is_empty(), "{} writes weren't on a majority's disks, {} among them", early.len(), early[0]);
     let syncs = |writes| members.iter().map(|trace| trace.syncs_within(span(writes))).collect::<Vec<_>>();
@@ -198,16 +209,17 @@ async fn writes_are_acknowledged_after_a_majority_synced_them_and_share_syncs() 
     for syncs in under_load {
         assert!(syncs > 0 && 2 * syncs < many.len(), "{syncs} syncs of a member for {} writes", many.len());
     }
-    // Of those nothing can be shared: two members sync each.
-    assert!(one_by_one.iter().sum::<usize>() >= 2 * ALONE, "{one_by_one:?} syncs for {ALONE} writes one by one");
+    // Of those nothing can be shared: a majority syncs each.
+    assert!(
+        one_by_one.iter().sum::<usize>() >= (count / 2 + 1) * ALONE,
+        "{one_by_one:?} syncs for {ALONE} writes one by one"
+    );
 }
 
 /// The same with an `fdatasync` that does nothing: all is noticed.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn writes_that_were_not_synced_are_noticed() {
-    let members = Members::start(&["-e", "inject=fdatasync:retval=0"]);
-    let (many, alone) = load(&members).await;
-    let members = members.ended();
+    let (many, alone, members) = load(Members::start(3, &["-e", "inject=fdatasync:retval=0"])).await;
     let early = too_early(many.iter().chain(&alone), &members);
     assert_eq!(early.len(), many.len() + alone.len());
 }
@@ -220,7 +232,7 @@ async fn a_file_system_that_only_writes_through_the_page_cache_holds_a_log_too()
         mount(None::<&str>, "/", None::<&str>, MsFlags::MS_REC | MsFlags::MS_PRIVATE, None::<&str>).expect("private");
         mount(Some("none"), env!("CARGO_TARGET_TMPDIR"), Some("ramfs"), MsFlags::empty(), None::<&str>)
             .expect("mounted");
-        Members::start(&[])
+        Members::start(3, &[])
     });
     let members = starting.join().expect("started");
     members.client(0).await.put("k", "v", None).await.expect("acknowledged");

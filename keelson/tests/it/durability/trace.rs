@@ -34,27 +34,31 @@ fn micros(seconds: &str) -> Option<u64> {
     Some(whole.parse::<u64>().ok()? * 1_000_000 + part.parse::<u64>().ok()?)
 }
 
+/// The calls in the lines of `strace -f -ttt`, each with when it began, in the order in which they ended.
+pub(super) fn calls(text: &str) -> Vec<(String, u64)> {
+    let mut calls = Vec::new();
+    // Calls that another thread's line interrupted, by thread.
+    let mut begun: HashMap<&str, (u64, String)> = HashMap::new();
+    for line in text.lines() {
+        let mut words = line.splitn(2, ' ');
+        let (Some(thread), Some(rest)) = (words.next(), words.next()) else { continue };
+        let Some((at, call)) = rest.trim_start().split_once(' ') else { continue };
+        let Some(at) = micros(at) else { continue };
+        if let Some(call) = call.strip_suffix("<unfinished ...>") {
+            begun.insert(thread, (at, call.trim_end().to_owned()));
+        } else if let Some((_, end)) = call.strip_prefix("<... ").and_then(|call| call.split_once(" resumed>")) {
+            calls.extend(begun.remove(thread).map(|(since, call)| (format!("{call}{end}"), since)));
+        } else {
+            calls.push((call.to_owned(), at));
+        }
+    }
+    calls
+}
+
 impl Trace {
     /// Reads the lines of `strace -f -y -ttt -T`. What failed, or was made up by strace itself, didn't happen.
     pub(super) fn parse(text: &str) -> Self {
-        let mut steps = Vec::new();
-        // Calls that another thread's line interrupted, by thread.
-        let mut begun: HashMap<&str, (u64, String)> = HashMap::new();
-        for line in text.lines() {
-            let mut words = line.splitn(2, ' ');
-            let (Some(thread), Some(rest)) = (words.next(), words.next()) else { continue };
-            let Some((at, call)) = rest.trim_start().split_once(' ') else { continue };
-            let Some(at) = micros(at) else { continue };
-            if let Some(call) = call.strip_suffix("<unfinished ...>") {
-                begun.insert(thread, (at, call.trim_end().to_owned()));
-            } else if let Some((_, end)) = call.strip_prefix("<... ").and_then(|call| call.split_once(" resumed>")) {
-                if let Some((since, call)) = begun.remove(thread) {
-                    steps.extend(step(&format!("{call}{end}"), since));
-                }
-            } else {
-                steps.extend(step(call, at));
-            }
-        }
+        let mut steps: Vec<Step> = calls(text).iter().filter_map(|(call, begun)| step(call, *begun)).collect();
         steps.sort_by_key(|step| step.ended);
         Self(steps)
     }
