@@ -7,3 +7,4 @@ pub mod paced;
 pub mod proxy;
 pub mod tcp;
 pub mod tls;
+pub mod whole;

@@ -10,12 +10,11 @@ use api::status::Status;
 use apiserver_core::{meta, options, storage_form, stored};
 use bytes::Bytes;
 use http::{HeaderMap, Method, Response, StatusCode, header};
-use http_body_util::{BodyExt as _, Collected, Limited};
 use serde_json::Value;
 
 use crate::app::App;
 use crate::http::{Body, Call, full};
-use crate::outgoing::{self, Destination, REFUSAL_BYTES_MAX};
+use crate::outgoing::{self, Destination};
 use crate::read::{self, storage_status};
 use crate::router::Target;
 use crate::websocket;
@@ -114,9 +113,7 @@ pub(crate) async fn log(app: &Arc<App>, mut call: Call, target: &Target) -> Resu
 /// Why an agent gives no log. It says that plainly, and clients show only a `Status`. Source: `GenericHttpResponseChecker`.
 async fn refusal(answer: Response<Body>, pod: &str) -> Status {
     let code = answer.status();
-    let body = Limited::new(answer.into_body().map_err(std::io::Error::other).boxed_unsync(), REFUSAL_BYTES_MAX);
-    let bytes =
-        tokio::time::timeout(ANSWER_MAX, body.collect()).await.ok().and_then(Result::ok).map(Collected::to_bytes);
+    let bytes = outgoing::reason(answer.into_body()).await;
     let why = bytes.map_or_else(|| code.to_string(), |bytes| String::from_utf8_lossy(&bytes).trim_end().to_owned());
     match code {
         StatusCode::BAD_REQUEST => Status::bad_request(why),

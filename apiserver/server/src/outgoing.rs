@@ -17,7 +17,7 @@ use futures::future::{self, Either};
 use http::uri::Authority;
 use http::{HeaderMap, HeaderName, HeaderValue, Method, Request, Response, StatusCode, Uri, header};
 use http_body::Body as _;
-use http_body_util::{BodyExt, BodyStream, Limited, StreamBody};
+use http_body_util::{BodyExt, BodyStream, StreamBody};
 use hyper::body::Incoming;
 use hyper::client::conn::http1::{self, SendRequest};
 use hyper::upgrade::OnUpgrade;
@@ -29,6 +29,7 @@ use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 use tokio_util::task::AbortOnDropHandle;
 use transport::proxy::Proxy;
+use transport::whole::whole;
 
 use crate::app::App;
 use crate::audit::Peer;
@@ -48,8 +49,10 @@ const FORWARDED_FOR: HeaderName = HeaderName::from_static("x-forwarded-for");
 const HEADERS_MAX: usize = 500;
 /// For one answer, redirections included; as in Go.
 pub(crate) const REQUESTS_MAX: usize = 10;
-/// Of an answer that refuses an upgrade.
-pub(crate) const REFUSAL_BYTES_MAX: usize = 64 * 1024;
+/// Of an answer that refuses an upgrade or a log.
+const REFUSAL_BYTES_MAX: usize = 64 * 1024;
+/// For its body.
+const REFUSAL_MAX: Duration = Duration::from_secs(10);
 
 /// Where a request goes.
 pub(crate) struct Destination {
@@ -184,12 +187,7 @@ pub(crate) async fn read_body(
     most: usize,
 ) -> Result<Response<Bytes>, String> {
     let (parts, body) = answer.into_parts();
-    // Copied as they come: pieces may have a byte each, and each keeps the buffer that it was read into.
-    let (mut body, mut whole) = (Limited::new(body, most), Vec::new());
-    while let Some(frame) = body.frame().await {
-        whole.extend_from_slice(frame.map_err(|error| asking(to, &error))?.data_ref().map_or(&[], |data| &data[..]));
-    }
-    Ok(Response::from_parts(parts, whole.into()))
+    Ok(Response::from_parts(parts, whole(body, most).await.map_err(|error| asking(to, &error))?))
 }
 
 fn asking(to: &Destination, error: &dyn std::fmt::Display) -> String {
@@ -307,6 +305,8 @@ fn streamed(response: Response<Incoming>, method: &Method, held: (Sender, Held))
     let (parts, body) = response.into_parts();
     let has_length = method == Method::HEAD || body.size_hint().exact().is_some_and(|length| length > 0);
     let length = parts.headers.get(header::CONTENT_LENGTH).filter(|_| has_length).cloned();
+    // A piece that waits for the client counts as its bytes, and would keep the whole buffer that it was read into.
+    let body = body.map_frame(|frame| frame.map_data(|piece| Bytes::copy_from_slice(&piece)));
     let body = StreamBody::new(BodyStream::new(body)).map_err(Into::into).boxed_unsync();
     let mut answer = answer(parts.status, &parts.headers, holding(body, held));
     answer.headers_mut().extend(length.map(|length| (header::CONTENT_LENGTH, length)));
@@ -368,8 +368,13 @@ async fn carry(from: impl AsyncRead + Unpin, mut to: impl AsyncWrite + Unpin) ->
 /// Who doesn't upgrade says why: that is the client's answer.
 async fn refused(response: Response<Incoming>) -> Response<Body> {
     let (parts, body) = response.into_parts();
-    let bytes = Limited::new(body, REFUSAL_BYTES_MAX).collect().await.map(|b| b.to_bytes()).unwrap_or_default();
-    answer(parts.status, &parts.headers, full(bytes))
+    let why = reason(body.map_err(Into::into).boxed_unsync()).await;
+    answer(parts.status, &parts.headers, full(why.unwrap_or_default()))
+}
+
+/// The body of a refusal, if it is short and comes soon.
+pub(crate) async fn reason(body: Body) -> Option<Bytes> {
+    tokio::time::timeout(REFUSAL_MAX, whole(body, REFUSAL_BYTES_MAX)).await.ok()?.ok()
 }
 
 #[cfg(test)]

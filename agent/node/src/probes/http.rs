@@ -9,10 +9,11 @@ use std::time::Duration;
 use bytes::Bytes;
 use http::response::Parts;
 use http::{HeaderMap, HeaderName, Request, header};
-use http_body_util::{BodyExt as _, Empty, Limited};
+use http_body_util::Empty;
 use hyper_util::rt::TokioIo;
 use k8s_openapi::api::core::v1::{Container, HTTPGetAction};
 use tokio::io::{AsyncRead, AsyncWrite};
+use transport::whole::whole;
 use url::{Position, Url};
 
 use super::{Miss, connect, place, port};
@@ -114,8 +115,7 @@ async fn ask(
     let answer = async move {
         let (head, body) = sender.send_request(request).await.map_err(|error| broken(&error, ends))?.into_parts();
         // A server may mind that its answer isn't read. One that is too long, or breaks off, counts all the same.
-        let body = Limited::new(body, BODY_BYTES_MAX).collect().await;
-        Ok((head, body.map(|all| all.to_bytes()).unwrap_or_default()))
+        Ok((head, whole(body, BODY_BYTES_MAX).await.unwrap_or_default()))
     };
     // The connection ends with its sender.
     tokio::join!(answer, connection).0
