@@ -151,12 +151,7 @@ pub fn of_pod(pod: &Value, [before, after]: [&Summary; 2], now: &str) -> Option<
     })
 }
 
-/// A list of them.
-pub fn list(kind: &str, items: Vec<Value>) -> Value {
-    json!({"kind": format!("{kind}List"), "apiVersion": API_VERSION, "metadata": {}, "items": items})
-}
-
-/// The same as a Table of a `version`, which has no columns if it has no rows. Source: metrics-server `pkg/api/table.go`.
+/// Metrics as a Table of a `version`, which has no columns if it has no rows. Source: metrics-server `pkg/api/table.go`.
 pub fn table(items: &[Value], include: Include, version: &str) -> Value {
     let columns = [("Name", "name"), ("cpu", "quantity"), ("memory", "quantity"), ("Window", "duration")].map(
         |(name, format)| json!({"name": name, "type": "string", "format": format, "description": "", "priority": 0}),

@@ -10,11 +10,11 @@ use apiserver_core::negotiate::Shape;
 use apiserver_core::options::ListOptions;
 use apiserver_core::request::ResourcePath;
 use apiserver_core::usage::Summary;
-use apiserver_core::{meta, usage};
+use apiserver_core::{meta, render, usage};
 use futures::StreamExt as _;
 use http::{Method, Response, StatusCode};
 use parking_lot::Mutex;
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use crate::app::{App, moment};
 use crate::http::{Body, Call, reply};
@@ -43,17 +43,14 @@ pub(crate) async fn answer(app: &Arc<App>, call: &Call, place: &ResourcePath) ->
     if place.is_watch || call.query.flag("watch") {
         return Err(Status::method_not_allowed_generic());
     }
-    let kind = match (place.resource.as_str(), &place.subresource) {
-        ("nodes", None) => "NodeMetrics",
-        ("pods", None) => "PodMetrics",
-        _ => return Err(unknown_path()),
-    };
+    let measure = usage::served().into_iter().find(|it| it.name == place.resource && place.subresource.is_none());
+    let measure = measure.ok_or_else(unknown_path)?;
     let resource = resources::find("", "v1", &place.resource).ok_or_else(unknown_path)?;
     let mut options = ListOptions::parse(&call.query, false)?;
     (options.limit, options.continue_token) = (0, None);
     let [namespace, name] = [&place.namespace, &place.name].map(|part| part.as_deref().unwrap_or(""));
     let target = Target::of(resource, namespace, name);
-    let view = view(call, &target, if name.is_empty() { "list" } else { "get" })?;
+    let view = view(call, &Target::of(measure, namespace, name), if name.is_empty() { "list" } else { "get" })?;
     let listed = read::collect(app, &target, &options).await?;
     let mut wanted = Vec::new();
     for found in &listed {
@@ -63,23 +60,29 @@ pub(crate) async fn answer(app: &Arc<App>, call: &Call, place: &ResourcePath) ->
         }
     }
     let node = |object: &Value| {
-        if kind == "PodMetrics" { meta::text(object, "/spec/nodeName") } else { meta::name(object) }.to_owned()
+        if measure.namespaced { meta::text(object, "/spec/nodeName") } else { meta::name(object) }.to_owned()
     };
     let pairs = ask(app, wanted.iter().map(node).filter(|node| !node.is_empty()).collect()).await?;
     let now = moment().now;
     let metrics = |object: &Value| {
         let [before, after] = pairs.get(&node(object))?;
-        let of = if kind == "PodMetrics" { usage::of_pod } else { usage::of_node };
+        let of = if measure.namespaced { usage::of_pod } else { usage::of_node };
         of(object, [before, after], &now)
     };
     let mut items: Vec<Value> = wanted.iter().filter_map(metrics).collect();
-    let shown = match (&place.name, view.form.shape) {
-        (Some(name), _) if items.is_empty() => return Err(Status::not_found(usage::GROUP, &place.resource, name)),
-        (_, Shape::Table(version)) => usage::table(&items, view.include, version),
-        (Some(_), _) => items.pop().unwrap_or_default(),
-        (None, _) => usage::list(kind, items),
-    };
-    Ok(reply(StatusCode::OK, "application/json", format!("{shown}\n")))
+    match (&place.name, view.form.shape) {
+        (Some(name), _) if items.is_empty() => Err(Status::not_found(usage::GROUP, &place.resource, name)),
+        (_, Shape::Table(version)) => {
+            let table = render::encode(view.form.encoding, &usage::table(&items, view.include, version))?;
+            Ok(reply(StatusCode::OK, &table.content_type, table.body))
+        }
+        (Some(_), _) => read::answer_object(measure, view, StatusCode::OK, items.pop().unwrap_or_default()),
+        (None, _) => {
+            let mut list = render::List::new(measure, view);
+            items.into_iter().try_for_each(|item| list.push(item))?;
+            crate::list::whole(list, view, json!({}))
+        }
+    }
 }
 
 /// Looks at nodes twice; those whose agents don't answer are left out.

@@ -67,10 +67,20 @@ fn who_declines_gzip_by_its_weight_gets_none() {
 }
 
 #[test]
-fn usage_is_a_table_for_who_asks() {
+fn usage_takes_the_form_that_is_asked_for() {
     let (cluster, pods) = (Cluster::start(), "/apis/metrics.k8s.io/v1beta1/namespaces/default/pods");
     assert_eq!(json_of(&get(&cluster, pods, TABLE))["kind"], "Table");
     assert_eq!(get(&cluster, &format!("{pods}/none"), TABLE).status(), 404);
+    let metadata = "application/json;as=PartialObjectMetadataList;v=v1;g=meta.k8s.io";
+    assert_eq!(json_of(&get(&cluster, pods, metadata))["kind"], "PartialObjectMetadataList");
+    assert_eq!(told(&get(&cluster, pods, "application/yaml"), "content-type"), "application/yaml");
+    assert_eq!(get(&cluster, pods, "application/vnd.kubernetes.protobuf").status(), 406);
+    // As `kubectl top` and the autoscaler ask.
+    let list = json_of(&get(&cluster, pods, "application/vnd.kubernetes.protobuf, */*"));
+    assert_eq!(
+        list,
+        json!({"kind": "PodMetricsList", "apiVersion": "metrics.k8s.io/v1beta1", "metadata": {}, "items": []})
+    );
 }
 
 #[test]
