@@ -29,7 +29,7 @@ use bytes::Bytes;
 use etcd_client::proto::{PbTxnRequest, PbTxnResponse};
 use etcd_client::{Client, Error as EtcdError, GetOptions, KvClient, Txn, TxnOpResponse, TxnResponse};
 use prost::Message as _;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 use tower::Service as _;
 
 pub(crate) use self::error::StorageError;
@@ -45,6 +45,8 @@ use crate::vault::Vault;
 const RETRY_FOR: Duration = Duration::from_secs(15);
 const RETRY_FIRST: Duration = Duration::from_millis(20);
 const RETRY_MOST: Duration = Duration::from_millis(500);
+/// For the question that reads share. Then each asks for itself, and an outage is waited out once, not for each round before his.
+const SHARED_WITHIN: Duration = Duration::from_secs(1);
 /// How long a read waits for the watch to come as far as the store; then the store is asked.
 const KNOWN_WITHIN: Duration = Duration::from_millis(5);
 const KNOWN_PAUSE: Duration = Duration::from_millis(1);
@@ -210,8 +212,12 @@ impl Storage {
         if !self.is_near() {
             return self.get(key).await;
         }
+        let revision = || async {
+            let slow = |_| StorageError::Unavailable("it doesn't say how far it is".to_owned());
+            timeout(SHARED_WITHIN, self.revision()).await.map_err(slow)?
+        };
         if self.recent.follows(key)
-            && let Some(now) = self.now.ask(|| self.revision()).await
+            && let Some(now) = self.now.ask(revision).await
         {
             let deadline = Instant::now() + KNOWN_WITHIN;
             loop {
