@@ -18,10 +18,14 @@ const RESIDENT_MIB_MAX: u64 = 1536;
 const UNREAD_LISTS_MAX: usize = 64;
 
 fn start() -> (Cluster, tokio::runtime::Runtime) {
+    start_with(&[])
+}
+
+fn start_with(flags: &[&str]) -> (Cluster, tokio::runtime::Runtime) {
     let files = rlimit::increase_nofile_limit(u64::MAX).expect("a limit");
     assert!(files > 16_000, "this test needs more open files than {files}: see `ulimit -H -n`");
     let cluster = Cluster::new();
-    cluster.up("none");
+    cluster.up_with("none", flags);
     cluster.ok(&[
         "create",
         "clusterrolebinding",
@@ -46,6 +50,13 @@ async fn post(client: &Client, body: Vec<u8>) -> kube::Result<StatusCode> {
 async fn create(client: &Client, name: &str, bytes: usize) {
     let map = json!({"metadata": {"name": name}, "data": {"text": "x".repeat(bytes)}});
     assert_eq!(post(client, map.to_string().into()).await.expect("an answer"), StatusCode::CREATED);
+}
+
+/// Ten megabytes.
+async fn fill(client: &Client) {
+    for number in 0..1000 {
+        create(client, &format!("large-{number}"), 10_000).await;
+    }
 }
 
 fn is_told_to_come_back(answer: &Response<Body>) -> bool {
@@ -75,34 +86,58 @@ fn ten_thousand_watchers_are_all_told() {
     println!("{} MiB at most", peak_mib(&cluster));
 }
 
+/// Five gigabytes of lists, of which he reads nothing: JSON is sent page by page, protobuf waits whole. Their heads, and how many
+/// reads of hers were answered before the last of these.
+async fn storm(mallory: &Client, alice: &Client) -> (Vec<Response<Body>>, usize) {
+    let list = async |media: &str| {
+        let request = Request::get(MAPS).header("accept", media).body(Body::empty());
+        mallory.send(request.expect("a request")).await.expect("an answer")
+    };
+    let forms = ["application/json", "application/vnd.kubernetes.protobuf"].repeat(250);
+    let (path, mut lists) = (format!("{MAPS}/large-0"), Vec::new());
+    let listing = async { lists = futures::future::join_all(forms.into_iter().map(list)).await };
+    let reads = stream::repeat(()).then(async |()| assert_eq!(get(alice, &path).await.status(), StatusCode::OK));
+    let count = reads.take_until(listing).count().await;
+    (lists, count)
+}
+
+#[test]
+fn what_he_holds_is_what_the_server_is_told() {
+    const MIB: u64 = 32;
+    let (cluster, runtime) = start_with(&[&format!("--server-arg=max-mib-per-user={MIB}")]);
+    runtime.block_on(async {
+        let (mallory, alice) = (cluster.client(Some("mallory")).await, cluster.client(Some("alice")).await);
+        fill(&alice).await;
+        let before = peak_mib(&cluster);
+        let (lists, _) = storm(&mallory, &alice).await;
+        let (unread, grown) =
+            (lists.iter().filter(|list| list.status() == StatusCode::OK).count(), peak_mib(&cluster) - before);
+        println!("{unread} lists wait for him; {grown} MiB more");
+        // Some 130, and by default 500.
+        assert!(unread as u64 <= MIB / 4 && grown < 8 * MIB, "{unread} lists wait for him; {grown} MiB more");
+    });
+}
+
 #[test]
 fn who_takes_all_starves_nobody_and_fills_no_memory() {
     let (cluster, runtime) = start();
     runtime.block_on(async {
         let (mallory, alice) = (cluster.client(Some("mallory")).await, cluster.client(Some("alice")).await);
-        for number in 0..1000 {
-            create(&alice, &format!("large-{number}"), 10_000).await;
-        }
+        fill(&alice).await;
         let refused = post(&mallory, vec![b' '; 100_000_000]).await;
         // The connection may be closed before he has sent it all and looks for an answer.
         assert!(refused.is_err() || refused.is_ok_and(|status| status == StatusCode::PAYLOAD_TOO_LARGE));
         let watches: Vec<_> = stream::iter(0..5000).map(|_| get(&mallory, WATCH)).buffer_unordered(64).collect().await;
         assert!(watches.iter().all(|watch| watch.status() == StatusCode::OK));
 
-        // Five gigabytes of lists, of which he reads nothing: JSON is sent page by page, protobuf waits whole.
-        let list = async |media: &str| {
-            let request = Request::get(MAPS).header("accept", media).body(Body::empty());
-            mallory.send(request.expect("a request")).await.expect("an answer")
-        };
-        let storm = futures::future::join_all(
-            ["application/json", "application/vnd.kubernetes.protobuf"].repeat(250).into_iter().map(list),
-        );
         let work = async {
             for number in 0..100 {
                 create(&alice, &format!("work-{number}"), 10).await;
             }
         };
-        let (lists, ()) = tokio::join!(storm, work);
+        let ((lists, reads), ()) = tokio::join!(storm(&mallory, &alice), work);
+        println!("{reads} reads of hers during the storm");
+        assert!(reads >= 5, "{reads} reads of hers during the storm");
         let (unread, refused): (Vec<_>, Vec<_>) = lists.iter().partition(|list| list.status() == StatusCode::OK);
         let peak = peak_mib(&cluster);
         println!("{} of {} lists were refused; {peak} MiB at most", refused.len(), lists.len());
