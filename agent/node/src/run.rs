@@ -163,6 +163,7 @@ async fn run_node(
         data_dir: config.data_dir.clone(),
         probed: probed.clone(),
         drivers: drivers.clone(),
+        places: Default::default(),
         shutdown: shutdown.clone(),
     };
     server::start(serving, addresses.iter().any(IpAddr::is_ipv6), shared).await?;

@@ -9,6 +9,7 @@ mod access;
 pub(crate) mod folders;
 pub(crate) mod logs;
 mod measures;
+mod socket;
 mod spdy;
 mod streams;
 mod summary;
@@ -47,6 +48,7 @@ use crate::probes::Probed;
 use crate::tls;
 use crate::volumes::usage::{self, Measured};
 use access::Access;
+use socket::Places;
 
 /// Connections at once; more wait to be accepted.
 const CONNECTIONS_MAX: usize = 1000;
@@ -68,6 +70,7 @@ pub(crate) struct Shared {
     pub(crate) owner: mpsc::Sender<Told>,
     pub(crate) probed: Probed,
     pub(crate) drivers: Arc<Drivers>,
+    pub(crate) places: Places,
     pub(crate) shutdown: CancellationToken,
 }
 

@@ -8,7 +8,7 @@ use std::process::{Command, Stdio};
 use nix::mount::{MsFlags, mount};
 use serde_json::json;
 
-use crate::cluster::{Cluster, Running, text};
+use crate::cluster::{Cluster, Running, kill, signal, text};
 use crate::containers::{Machine, cluster_with_flags, cluster_with_image, start_with_image};
 use crate::limits::{REST, run, shows};
 use crate::streams;
@@ -198,8 +198,9 @@ fn a_command_that_ends_while_it_is_still_spoken_to_is_heard_to_the_end() {
     let cluster = cluster_with_image();
     run(&cluster, "host", json!({}), REST, json!({}));
     shows(&cluster, "host", "{.status.phase}", "Running");
-    for _ in 0..10 {
-        let mut command = cluster.kubectl_command(&["exec", "-i", "host", "--", "head", "-c", "1"]);
+    for is_by_websocket in ["true", "false"].repeat(10) {
+        let mut command = cluster.kubectl_command(&["exec", "-i", "host", "--", "sh", "-c", "head -c 1; exit 3"]);
+        command.env("KUBECTL_REMOTE_COMMAND_WEBSOCKETS", is_by_websocket);
         let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().expect("kubectl");
         let mut input = child.stdin.take().expect("piped");
         // A trickle: of a flood that nobody reads, containerd 1.6 may never tell the end.
@@ -209,8 +210,19 @@ fn a_command_that_ends_while_it_is_still_spoken_to_is_heard_to_the_end() {
             }
         });
         let output = child.wait_with_output().expect("kubectl");
-        assert!(output.status.success() && output.stdout == b"y", "{output:?}");
+        assert!(output.status.code() == Some(3) && output.stdout == b"y", "{is_by_websocket}: {output:?}");
     }
+}
+
+#[test]
+fn a_command_whose_runtime_dies_has_not_succeeded() {
+    let _machine = Machine::take();
+    let cluster = cluster_with_image();
+    run(&cluster, "host", json!({}), REST, json!({}));
+    shows(&cluster, "host", "{.status.phase}", "Running");
+    let said = crate::streams::until_cut_off(&cluster, "host", || kill(cluster.pid("containerd")));
+    assert!(said.contains(r#""status":"Failure""#), "{said:?}");
+    cluster.until(&["exec", "host", "--", "echo", "back"], |said| said == "back");
 }
 
 #[test]

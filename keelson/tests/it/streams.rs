@@ -8,6 +8,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use futures::{SinkExt as _, StreamExt as _};
 use http::{Request, Response, StatusCode};
+use hyper::upgrade::Upgraded;
 use hyper_util::rt::TokioIo;
 use tokio_tungstenite::WebSocketStream;
 use tokio_tungstenite::tungstenite::Message;
@@ -62,13 +63,17 @@ async fn handshake(client: &kube::Client, path: &str, protocol: &str) -> Respons
     client.send(request.body(kube::client::Body::empty()).expect("a request")).await.expect("an answer")
 }
 
-/// Says something over a WebSocket; returns all messages that come until it ends. A goodbye must be answered.
-async fn exchange(client: &kube::Client, path: &str, protocol: &str, said: &[Message]) -> Vec<Vec<u8>> {
+async fn open(client: &kube::Client, path: &str, protocol: &str) -> WebSocketStream<TokioIo<Upgraded>> {
     let answer = handshake(client, path, protocol).await;
     assert_eq!(answer.status(), StatusCode::SWITCHING_PROTOCOLS, "{path} in {protocol}");
     assert_eq!(answer.headers()["sec-websocket-protocol"], protocol);
     let connection = TokioIo::new(hyper::upgrade::on(answer).await.expect("upgraded"));
-    let mut socket = WebSocketStream::from_raw_socket(connection, Role::Client, None).await;
+    WebSocketStream::from_raw_socket(connection, Role::Client, None).await
+}
+
+/// Says something over a WebSocket; returns all messages that come until it ends. A goodbye must be answered.
+async fn exchange(client: &kube::Client, path: &str, protocol: &str, said: &[Message]) -> Vec<Vec<u8>> {
+    let mut socket = open(client, path, protocol).await;
     for message in said {
         socket.send(message.clone()).await.expect("sent");
     }
@@ -135,6 +140,19 @@ pub(crate) fn without_kubectl(cluster: &Cluster, pod: &str) {
     let heard =
         ask("portforward?ports=8080", "v4.channel.k8s.io", &[Message::binary(&b"\0GET / HTTP/1.0\r\n\r\n"[..])]);
     assert!(channel(&heard, 0).contains(&format!("hello from {pod}")), "{heard:?}");
+}
+
+/// The result of a command that would go on for long, in a pod of the namespace `default`, if `cut` is done once it runs.
+pub(crate) fn until_cut_off(cluster: &Cluster, pod: &str, cut: impl FnOnce()) -> String {
+    let command = "command=sh&command=-c&command=echo%3Bsleep+60";
+    let path = format!("/api/v1/namespaces/default/pods/{pod}/exec?stdout=1&{command}");
+    tokio::runtime::Runtime::new().expect("a runtime").block_on(async {
+        let mut socket = open(&cluster.client(None).await, &path, "v5.channel.k8s.io").await;
+        while socket.next().await.expect("no end").expect("a message").into_data() != b"\x01\n"[..] {}
+        cut();
+        let heard = socket.filter_map(async |message| Some(message.ok()?.into_data().to_vec()));
+        channel(&heard.collect::<Vec<_>>().await, 3)
+    })
 }
 
 /// Attaches to a pod of the namespace `default` that repeats one line and ends.

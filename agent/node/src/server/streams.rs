@@ -7,45 +7,28 @@ use std::time::Duration;
 
 use agent_core::spdy::Received;
 use agent_core::streams::{Options, RESULT, Streams, message};
-use axum::body::Body;
 use axum::extract::{RawQuery, Request, State};
-use axum::http::{HeaderValue, StatusCode, header};
+use axum::http::StatusCode;
 use axum::response::Response;
-use bytes::Bytes;
-use futures::stream::{SplitSink, SplitStream};
-use futures::{SinkExt as _, StreamExt as _};
-use hyper::upgrade::Upgraded;
-use hyper_util::rt::TokioIo;
+use futures::SinkExt as _;
 use k8s_cri::v1 as cri;
-use tokio::io::AsyncWriteExt as _;
 use tokio::sync::Mutex;
 use tokio::time::{Instant, timeout, timeout_at};
-use tokio_tungstenite::WebSocketStream;
-use tokio_tungstenite::tungstenite::error::CapacityError;
-use tokio_tungstenite::tungstenite::handshake::server::create_response_with_body;
+use tokio_tungstenite::tungstenite::Message;
+use tokio_tungstenite::tungstenite::protocol::CloseFrame;
 use tokio_tungstenite::tungstenite::protocol::frame::coding::CloseCode;
-use tokio_tungstenite::tungstenite::protocol::{CloseFrame, Role, WebSocketConfig};
-use tokio_tungstenite::tungstenite::{self, Message};
 
+use super::socket::{self, FromClient, ToClient, TooLarge, part};
 use super::spdy::{self, SpdyError};
 use super::{Place, Refusal, Shared, locate, tunnel};
 use crate::cri::CriError;
 
 /// The one in which input can end (KEP-4006); runtimes don't speak it.
 const PROTOCOL: &str = "v5.channel.k8s.io";
-/// Bytes of one message from a client, as in Go's `x/net/websocket`: libraries send whatever they are given as one.
-const MESSAGE_BYTES_MAX: usize = 32 << 20;
 /// How long a runtime may take to pass on the input of a client that has gone.
 const LINGER_MAX: Duration = Duration::from_secs(10);
 /// How long a runtime may keep its streams after it told the result.
 const END_MAX: Duration = Duration::from_secs(2);
-/// How long a client may take to read the rest and hang up: megabytes may lie in the kernels' buffers.
-const GOODBYE_MAX: Duration = Duration::from_secs(60);
-
-/// Not axum's, which keeps its connection to itself.
-type WebSocket = WebSocketStream<TokioIo<Upgraded>>;
-type ToClient = SplitSink<WebSocket, Message>;
-type FromClient = SplitStream<WebSocket>;
 
 /// `GET /exec/…`, upgraded.
 pub(super) async fn exec(
@@ -115,25 +98,19 @@ async fn bridge(shared: Shared, request: Request, url: String, options: Options)
     if !tunnel::offers(request.headers(), PROTOCOL) {
         return tunnel::carry(shared, request, &url).await;
     }
-    let refused = |error| Refusal(StatusCode::BAD_REQUEST, format!("this asks for no WebSocket: {error}"));
-    let mut switched = create_response_with_body(&request, Body::empty).map_err(refused)?;
-    switched.headers_mut().insert(header::SEC_WEBSOCKET_PROTOCOL, HeaderValue::from_static(PROTOCOL));
-    let upgrade = hyper::upgrade::on(request);
-    tokio::spawn(shared.shutdown.run_until_cancelled_owned(async move {
-        // He may have gone before he was answered.
-        let Ok(connection) = upgrade.await else { return };
-        let bytes_max = Some(MESSAGE_BYTES_MAX);
-        let config = WebSocketConfig::default().max_message_size(bytes_max).max_frame_size(bytes_max);
-        let socket = WebSocket::from_raw_socket(TokioIo::new(connection), Role::Server, Some(config)).await;
-        if let Err(error) = run(socket, &url, &options).await {
+    socket::accept(shared, request, PROTOCOL, async move |to_client, from_client| {
+        if let Err(error) = run(to_client, from_client, &url, &options).await {
             tracing::debug!(error = &error as &dyn std::error::Error, "a stream ended");
         }
-    }));
-    Ok(switched)
+    })
 }
 
-async fn run(socket: WebSocket, url: &str, options: &Options) -> Result<(), SpdyError> {
-    let (mut to_client, mut from_client) = socket.split();
+async fn run(
+    mut to_client: ToClient,
+    mut from_client: FromClient,
+    url: &str,
+    options: &Options,
+) -> Result<(), SpdyError> {
     let (sender, mut receiver, streams) = match open(url, options).await {
         Ok(opened) => opened,
         Err(error) => {
@@ -169,19 +146,6 @@ async fn run(socket: WebSocket, url: &str, options: &Options) -> Result<(), Spdy
     answered.unwrap_or(Ok(()))
 }
 
-/// Closes this half of the connection, and reads until the client has closed his. One who waits for his socket, not for what TLS has read
-/// ahead, sees no goodbye before that.
-async fn part(to_client: ToClient, from_client: FromClient) {
-    // They are halves of one.
-    let Ok(mut socket) = to_client.reunite(from_client) else { return };
-    let parted = async {
-        socket.get_mut().shutdown().await?;
-        tokio::io::copy(socket.get_mut(), &mut tokio::io::sink()).await
-    };
-    // He may be gone already.
-    let _ = timeout(GOODBYE_MAX, parted).await;
-}
-
 /// Reads until the runtime is through.
 async fn discard(receiver: &mut spdy::Receiver) {
     while !matches!(receiver.next().await, Ok(Received::End) | Err(_)) {}
@@ -206,31 +170,19 @@ async fn open(url: &str, options: &Options) -> Result<(spdy::Sender, spdy::Recei
 }
 
 /// From the client to the runtime, until the client goes or says too much at once. His input ends then at the latest.
-async fn feed(
-    from_client: &mut FromClient,
-    sender: &Mutex<spdy::Sender>,
-    streams: Streams,
-) -> Result<(), CapacityError> {
+async fn feed(from_client: &mut FromClient, sender: &Mutex<spdy::Sender>, streams: Streams) -> Result<(), TooLarge> {
     // Who no longer listens may have said something that is still on its way.
     let (mut listens, mut has_input) = (true, streams.stdin != 0);
-    let mut ended = Ok(());
-    while let Some(message) = from_client.next().await {
-        let bytes = match message {
-            Ok(Message::Binary(bytes)) => bytes,
-            Ok(Message::Text(text)) => Bytes::from(text),
-            // Pings are answered below this layer.
-            Ok(Message::Ping(_) | Message::Pong(_) | Message::Frame(_)) => continue,
-            Err(tungstenite::Error::Capacity(too_large)) => {
-                ended = Err(too_large);
-                break;
-            }
-            Ok(Message::Close(_)) | Err(_) => break,
+    let ended = loop {
+        let bytes = match from_client.next().await {
+            Ok(Some(bytes)) => bytes,
+            ended => break ended.map(drop),
         };
         if let Some((stream, bytes, last)) = streams.input(&bytes).filter(|_| listens) {
             listens = sender.lock().await.send(stream, bytes, last).await.is_ok();
             has_input &= !last;
         }
-    }
+    };
     if listens && has_input {
         // If it fails, the runtime is through.
         let _ = sender.lock().await.send(streams.stdin, &[], true).await;
@@ -250,7 +202,7 @@ async fn answer(
     streams: Streams,
 ) -> Result<(), SpdyError> {
     let mut open = streams.outputs();
-    let mut deadline: Option<Instant> = None;
+    let (mut deadline, mut has_result) = (None::<Instant>, false);
     while !open.is_empty() {
         let received = match deadline {
             None => receiver.next().await,
@@ -276,7 +228,7 @@ async fn answer(
                         deadline.get_or_insert_with(|| Instant::now() + LINGER_MAX);
                     }
                     if channel == RESULT {
-                        deadline = Some(Instant::now() + END_MAX);
+                        (deadline, has_result) = (Some(Instant::now() + END_MAX), true);
                     }
                 }
                 if last {
@@ -289,7 +241,12 @@ async fn answer(
             Received::End => break,
         }
     }
-    close(to_client).await;
+    if has_result {
+        close(to_client).await;
+    } else {
+        // Clients take silence for success.
+        say_failure(to_client, "the container runtime hung up without telling how the command ended").await;
+    }
     Ok(())
 }
 

@@ -3,18 +3,21 @@
 //! Every kubectl forwards ports in SPDY, and those before 1.30 exec in it. So does the runtime's streaming server: there is
 //! nothing to translate. Since 1.31 kubectl forwards ports in SPDY within a WebSocket (KEP-4006), which is taken off here.
 
+use std::pin::pin;
+
 use axum::body::Body;
-use axum::extract::ws::{Message, WebSocket, WebSocketUpgrade};
-use axum::extract::{FromRequestParts as _, Path, Query, Request, State};
+use axum::extract::{Path, Query, Request, State};
 use axum::http::{HeaderMap, StatusCode, header};
-use axum::response::{IntoResponse as _, Response};
-use futures::{SinkExt as _, StreamExt as _};
+use axum::response::Response;
+use futures::SinkExt as _;
+use futures::future::{self, Either};
 use hyper::upgrade::{OnUpgrade, Upgraded};
 use hyper_util::rt::TokioIo;
 use k8s_cri::v1 as cri;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
-use tokio_util::sync::CancellationToken;
+use tokio_tungstenite::tungstenite::Message;
 
+use super::socket::{self, FromClient, GOODBYE_MAX, ToClient};
 use super::spdy::{self, SpdyError};
 use super::{Refusal, Shared};
 use crate::cri::{CriError, POD_NAME, POD_NAMESPACE};
@@ -23,8 +26,6 @@ use crate::cri::{CriError, POD_NAME, POD_NAMESPACE};
 const WITHIN: &str = "SPDY/3.1+portforward.k8s.io";
 const FORWARD: &str = "portforward.k8s.io";
 const BYTES: usize = 32 << 10;
-/// Of one message from a client.
-const MESSAGE_BYTES_MAX: usize = 4 << 20;
 
 /// Whether a request offers a protocol over WebSocket.
 pub(super) fn offers(headers: &HeaderMap, protocol: &str) -> bool {
@@ -77,9 +78,8 @@ pub(super) async fn carry(shared: Shared, mut request: Request, url: &str) -> Re
         return Err(Refusal(StatusCode::BAD_REQUEST, "the connection can't be upgraded: use HTTP/1.1".to_owned()));
     };
     let (headers, runtime) = spdy::upgrade(url, request.headers()).await.map_err(|error| failed(&error))?;
-    tokio::spawn(until(shared.shutdown, async move {
-        join(TokioIo::new(client.await.map_err(std::io::Error::other)?), runtime).await
-    }));
+    let joined = async move { join(TokioIo::new(client.await.map_err(std::io::Error::other)?), runtime).await };
+    tokio::spawn(shared.shutdown.run_until_cancelled_owned(async { tell_end(joined.await) }));
     let mut answer = Response::new(Body::empty());
     *answer.status_mut() = StatusCode::SWITCHING_PROTOCOLS;
     *answer.headers_mut() = headers;
@@ -87,7 +87,8 @@ pub(super) async fn carry(shared: Shared, mut request: Request, url: &str) -> Re
 }
 
 /// Carries bytes both ways until the runtime is through. A runtime that no longer listens may still have said something: what it
-/// said last is carried too.
+/// said last is carried too. The client is listened to until he hangs up, or his connection would be reset, and he would lose what he
+/// hasn't read yet.
 async fn join(client: impl AsyncRead + AsyncWrite, runtime: impl AsyncRead + AsyncWrite) -> std::io::Result<()> {
     let (mut from_client, mut to_client) = tokio::io::split(client);
     let (mut from_runtime, mut to_runtime) = tokio::io::split(runtime);
@@ -97,51 +98,46 @@ async fn join(client: impl AsyncRead + AsyncWrite, runtime: impl AsyncRead + Asy
         }
         // It learns that nobody will say more, and ends if that is its end.
         let _ = to_runtime.shutdown().await;
-        std::future::pending().await
+        // Nor does it matter how he goes.
+        let _ = tokio::io::copy(&mut from_client, &mut tokio::io::sink()).await;
     };
     let back = async {
-        tokio::io::copy(&mut from_runtime, &mut to_client).await?;
-        to_client.shutdown().await
+        let carried = tokio::io::copy(&mut from_runtime, &mut to_client).await;
+        to_client.shutdown().await.and(carried.map(drop))
     };
-    tokio::select! {
-        result = back => result,
-        result = there => result,
+    match future::select(pin!(there), pin!(back)).await {
+        Either::Left(((), back)) => back.await,
+        Either::Right((carried, there)) => tokio::time::timeout(GOODBYE_MAX, there).await.map(|()| carried)?,
     }
 }
 
 async fn unwrap(shared: Shared, request: Request, url: String) -> Result<Response, Refusal> {
-    let (mut parts, _) = request.into_parts();
-    let upgrade = match WebSocketUpgrade::from_request_parts(&mut parts, &()).await {
-        Ok(upgrade) => upgrade.protocols([WITHIN]).max_message_size(MESSAGE_BYTES_MAX),
-        Err(refused) => return Ok(refused.into_response()),
-    };
     // Asked before the client is answered: he learns at once if nobody is there.
     let (_, runtime) = spdy::upgrade(&url, &spdy::asking(FORWARD)).await.map_err(|error| failed(&error))?;
-    Ok(upgrade.on_upgrade(async move |socket| until(shared.shutdown, unwrapped(socket, runtime)).await))
+    socket::accept(shared, request, WITHIN, async move |mut to_client, mut from_client| {
+        tell_end(unwrapped(&mut to_client, &mut from_client, runtime).await);
+        socket::part(to_client, from_client).await;
+    })
 }
 
-async fn until(shutdown: CancellationToken, joined: impl Future<Output = std::io::Result<()>>) {
-    tokio::select! {
-        () = shutdown.cancelled() => {}
-        result = joined => if let Err(error) = result {
-            tracing::debug!(%error, "a tunnel ended");
-        }
+fn tell_end(joined: std::io::Result<()>) {
+    if let Err(error) = joined {
+        tracing::debug!(%error, "a tunnel ended");
     }
 }
 
 /// Carries what is in a WebSocket's messages, until one side is through.
-async fn unwrapped(socket: WebSocket, runtime: TokioIo<Upgraded>) -> std::io::Result<()> {
-    let (mut to_client, mut from_client) = socket.split();
+async fn unwrapped(
+    to_client: &mut ToClient,
+    from_client: &mut FromClient,
+    runtime: TokioIo<Upgraded>,
+) -> std::io::Result<()> {
     let (mut from_runtime, mut to_runtime) = tokio::io::split(runtime);
     let there = async {
         let mut listens = true;
-        while let Some(message) = from_client.next().await {
-            match message.map_err(std::io::Error::other)? {
-                // As in `join`: what it said last still comes.
-                Message::Binary(bytes) if listens => listens = to_runtime.write_all(&bytes).await.is_ok(),
-                Message::Close(_) => break,
-                _ => {}
-            }
+        while let Some(bytes) = from_client.next().await.map_err(std::io::Error::other)? {
+            // As in `join`: what it said last still comes.
+            listens = listens && to_runtime.write_all(&bytes).await.is_ok();
         }
         Ok(())
     };
@@ -167,15 +163,17 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn what_the_runtime_said_last_arrives_though_it_no_longer_listens() {
+    async fn what_the_runtime_said_last_arrives_though_it_no_longer_listens_and_the_client_speaks_on() {
         let (mut client, ours) = tokio::io::duplex(64);
         let (mut runtime, theirs) = tokio::io::duplex(64);
         client.write_all(b"more").await.expect("taken");
         runtime.write_all(b"last words").await.expect("taken");
         drop(runtime);
-        join(ours, theirs).await.expect("carried");
-        let mut heard = String::new();
+        let (joined, mut heard) = (tokio::spawn(join(ours, theirs)), String::new());
         client.read_to_string(&mut heard).await.expect("read");
         assert_eq!(heard, "last words");
+        client.write_all(&[0; 1000]).await.expect("still listened to");
+        drop(client);
+        joined.await.expect("no panic").expect("carried");
     }
 }
