@@ -6,6 +6,7 @@
 //! `/volumes/NAME`. Checkpoints of containers are refused.
 
 mod access;
+mod crowd;
 pub(crate) mod folders;
 pub(crate) mod logs;
 mod measures;
@@ -34,7 +35,7 @@ use k8s_cri::v1 as cri;
 use kube::Client;
 use parking_lot::Mutex;
 use tokio::net::TcpListener;
-use tokio::sync::{Semaphore, mpsc};
+use tokio::sync::mpsc;
 use tokio_rustls::TlsAcceptor;
 use tokio_util::sync::CancellationToken;
 use transport::idle::Requests;
@@ -48,9 +49,10 @@ use crate::probes::Probed;
 use crate::tls;
 use crate::volumes::usage::{self, Measured};
 use access::Access;
+use crowd::{Crowd, Standing};
 use socket::Places;
 
-/// Connections at once; more wait to be accepted.
+/// Connections at once.
 const CONNECTIONS_MAX: usize = 1000;
 /// How long a client may take to prove who it is.
 const HANDSHAKE_MAX: Duration = Duration::from_secs(10);
@@ -121,10 +123,8 @@ pub(crate) async fn start(serving: &Serving, has_v6: bool, shared: Shared) -> Re
 
 async fn accept(listener: TcpListener, tls: tls::Renewed, router: Router, shutdown: CancellationToken) {
     let tls = Arc::new(Mutex::new(tls));
-    let (permits, turns) = (Arc::new(Semaphore::new(CONNECTIONS_MAX)), Turns::default());
+    let (mut crowd, turns) = (Crowd::new(CONNECTIONS_MAX), Turns::default());
     loop {
-        // The semaphore is never closed.
-        let Ok(permit) = permits.clone().acquire_owned().await else { return };
         let stream = tokio::select! {
             () = shutdown.cancelled() => return,
             accepted = listener.accept() => match accepted {
@@ -136,6 +136,7 @@ async fn accept(listener: TcpListener, tls: tls::Renewed, router: Router, shutdo
                 }
             },
         };
+        let room = crowd.admit().await;
         // A socket that refuses still works.
         let _ = transport::tcp::tend(&stream);
         // Any pod can reach this port, and probes and heartbeats have the same threads.
@@ -145,14 +146,15 @@ async fn accept(listener: TcpListener, tls: tls::Renewed, router: Router, shutdo
         tokio::spawn(async move {
             tokio::select! {
                 () = shutdown.cancelled() => {}
-                () = serve(stream, &tls, router) => {}
+                () = room.evicted.cancelled() => {}
+                () = serve(stream, &tls, router, &room.standing) => {}
             }
-            drop(permit);
+            drop(room);
         });
     }
 }
 
-async fn serve(stream: Paced, tls: &Mutex<tls::Renewed>, router: Router) {
+async fn serve(stream: Paced, tls: &Mutex<tls::Renewed>, router: Router, standing: &Standing) {
     let acceptor = TlsAcceptor::from(tls.lock().config());
     let stream = match tokio::time::timeout(HANDSHAKE_MAX, acceptor.accept(stream)).await {
         Ok(Ok(stream)) => stream,
@@ -165,6 +167,7 @@ async fn serve(stream: Paced, tls: &Mutex<tls::Renewed>, router: Router) {
     let counted = service_fn(|mut request: axum::http::Request<_>| {
         let clients = tls.lock().clients();
         request.extensions_mut().insert(tls::certified(&chain, &clients));
+        request.extensions_mut().insert(standing.clone());
         let (open, answer) = (requests.begin(), service.call(request));
         async move { answer.await.map(|response| open.until_end_of(response)) }
     });

@@ -1,5 +1,6 @@
 //! Pods at the bounds of their memory, and with all the rights that there are; and who may ask their node.
 
+use std::net::TcpStream;
 use std::path::Path;
 use std::process::Command;
 
@@ -170,6 +171,12 @@ fn a_node_answers_whom_the_api_allows_and_tells_its_pods_without_it() {
     let logs = "/containerLogs/default/seen/main";
     let codes = [("forged", "/pods"), (nobody, "/pods"), (monitor, logs), (monitor, "/pods")];
     assert_eq!(codes.map(|(token, path)| ask(token, path).0), ["401", "403", "403", "200"]);
+
+    // Strangers who take all of its connections keep nobody out.
+    rlimit::increase_nofile_limit(u64::MAX).expect("a limit");
+    let strangers = [(); 1100].map(|()| TcpStream::connect(format!("127.0.0.1:{port}")).expect("connected"));
+    assert_eq!(cluster.ok(&["logs", "seen"]), "written\n");
+    drop(strangers);
 
     let summary = ask(monitor, "/stats/summary").1;
     let pod = &summary["pods"][0];

@@ -24,13 +24,17 @@ use kube::api::PostParams;
 use kube::{Api, Client};
 use lru::LruCache;
 use parking_lot::Mutex;
+use tokio::sync::{Semaphore, SemaphorePermit};
 
 use super::Refusal;
+use super::crowd::Standing;
 use crate::config::CLIENT_NAME;
 use crate::tls::Certified;
 
 /// Answers that are remembered; the one asked for least lately goes.
 const ANSWERS_MAX: NonZeroUsize = NonZeroUsize::new(4096).expect("not zero");
+/// Reviews that are under way. Any pod can ask for them, and the node's heartbeats take the same connection.
+const REVIEWS_MAX: usize = 32;
 /// How long a token, a yes and a no are believed. Source: kubelet's defaults.
 const TOKEN_LASTS: Duration = Duration::from_secs(120);
 const YES_LASTS: Duration = Duration::from_secs(300);
@@ -73,6 +77,7 @@ pub(super) struct Access {
     node: String,
     users: Remembered<String, User>,
     allowed: Remembered<Question, bool>,
+    reviews: Semaphore,
 }
 
 /// The verb and the part of the node that a request is about.
@@ -98,7 +103,13 @@ fn asked_for(method: &Method, path: &str) -> (&'static str, &'static str) {
 
 impl Access {
     pub(super) fn new(client: Client, node: &str) -> Self {
-        Self { client, node: node.to_owned(), users: Remembered::new(), allowed: Remembered::new() }
+        let reviews = Semaphore::new(REVIEWS_MAX);
+        Self { client, node: node.to_owned(), users: Remembered::new(), allowed: Remembered::new(), reviews }
+    }
+
+    fn begin_review(&self) -> Result<SemaphorePermit<'_>, Refusal> {
+        let why = "too many credentials are being checked; try again";
+        self.reviews.try_acquire().map_err(|_| Refusal(StatusCode::TOO_MANY_REQUESTS, why.to_owned()))
     }
 
     /// Whose token this is.
@@ -106,6 +117,7 @@ impl Access {
         if let Some(user) = self.users.get(&token) {
             return Ok(user);
         }
+        let _reviewing = self.begin_review()?;
         let spec = TokenReviewSpec { token: token.clone(), ..TokenReviewSpec::default() };
         let review = TokenReview { spec, ..TokenReview::default() };
         let answer = Api::<TokenReview>::all(self.client.clone()).create(&PostParams::default(), &review).await;
@@ -127,6 +139,7 @@ impl Access {
         if let Some(answer) = self.allowed.get(&question) {
             return Ok(answer);
         }
+        let _reviewing = self.begin_review()?;
         let attributes = ResourceAttributes {
             verb: Some(verb.to_owned()),
             version: Some("v1".to_owned()),
@@ -190,11 +203,14 @@ pub(super) async fn guard(
         request.headers().get(header::AUTHORIZATION).and_then(|value| value.to_str().ok()?.strip_prefix("Bearer "));
     let (token, asked) = (token.map(str::to_owned), asked_for(request.method(), request.uri().path()));
     access.judge((certified, token), asked).await?;
+    request.extensions().get().into_iter().for_each(Standing::earn);
     Ok(next.run(request).await)
 }
 
 #[cfg(test)]
 mod tests {
+    use futures::FutureExt as _;
+
     use super::*;
 
     #[test]
@@ -204,6 +220,15 @@ mod tests {
         assert_eq!(asked(Method::GET, "/stats/summary"), ("get", "stats"));
         assert_eq!(asked(Method::POST, "/exec/ns/p/c"), ("create", "proxy"));
         assert_eq!(asked(Method::DELETE, "/volumes/v"), ("delete", "proxy"));
+    }
+
+    #[tokio::test]
+    async fn forged_tokens_make_the_api_no_queue() {
+        let silent = tower::service_fn(|_| std::future::pending::<Result<Response, std::io::Error>>());
+        let access = Access::new(Client::new(silent, "default"), "node");
+        let mut asking = Vec::from_iter((0..=REVIEWS_MAX).map(|number| Box::pin(access.user_of(number.to_string()))));
+        let answers = asking.iter_mut().map(|one| one.now_or_never().map(|answer| answer.map_err(|refusal| refusal.0)));
+        assert!(answers.eq(vec![None; REVIEWS_MAX].into_iter().chain([Some(Err(StatusCode::TOO_MANY_REQUESTS))])));
     }
 
     #[test]
