@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use http::uri::PathAndQuery;
 use tokio::time::{Instant, sleep, timeout_at};
+use tokio_util::sync::CancellationToken;
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Code, Status};
 
@@ -28,10 +29,20 @@ struct HealthCheckResponse {
     status: u32,
 }
 
+/// Runs a connection's tasks until its probe is over. By themselves they end once they have said goodbye, which a pod needn't read.
+struct Until(CancellationToken);
+
+impl<Task: Future<Output = ()> + Send + 'static> hyper::rt::Executor<Task> for Until {
+    fn execute(&self, task: Task) {
+        tokio::spawn(self.0.clone().run_until_cancelled_owned(task));
+    }
+}
+
 /// Asks the server at a host and port. Unlike other probes, it tries to connect for all of its time.
 pub(super) async fn check(place: &str, service: &str, most: Duration) -> Result<(), String> {
     let endpoint = Endpoint::from_shared(format!("http://{place}")).map_err(|error| error.to_string())?;
-    let deadline = Instant::now() + most;
+    let (over, deadline) = (CancellationToken::new(), Instant::now() + most);
+    let (endpoint, _over) = (endpoint.executor(Until(over.clone())), over.drop_guard());
     let channel = timeout_at(deadline, connect(&endpoint)).await.map_err(|_| {
         format!("timeout: failed to connect service {place:?} within {most:?}: context deadline exceeded")
     })?;
@@ -64,4 +75,29 @@ async fn ask(channel: Channel, service: &str) -> Result<String, Status> {
     let answer = client.unary(request, PathAndQuery::from_static("/grpc.health.v1.Health/Check"), codec).await?;
     let status = answer.into_inner().status;
     Ok(STATUSES.get(status as usize).map_or_else(|| status.to_string(), |name| (*name).to_owned()))
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::io::AsyncWriteExt as _;
+    use tokio::net::TcpSocket;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_server_that_pings_and_does_not_read_keeps_no_connection() {
+        let socket = TcpSocket::new_v4().expect("a socket");
+        socket.set_recv_buffer_size(1).expect("a small buffer");
+        socket.bind(([127, 0, 0, 1], 0).into()).expect("a port");
+        let listener = socket.listen(1).expect("listening");
+        let place = listener.local_addr().expect("an address").to_string();
+        let flood = tokio::spawn(async move {
+            let (mut stream, _) = listener.accept().await.expect("a probe");
+            let (settings, ping) = ([0, 0, 0, 4, 0, 0, 0, 0, 0], [0, 0, 8, 6, 0, 0, 0, 0, 0, 1, 2, 3, 4, 5, 6, 7, 8]);
+            stream.write_all(&settings).await.expect("sent");
+            while stream.write_all(&ping.repeat(1000)).await.is_ok() {}
+        });
+        check(&place, "", Duration::from_secs(2)).await.expect_err("no answer");
+        tokio::time::timeout(Duration::from_secs(30), flood).await.expect("it was hung up on").expect("no panic");
+    }
 }
