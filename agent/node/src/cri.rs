@@ -74,13 +74,6 @@ impl CriError {
     pub(crate) fn is_not_found(&self) -> bool {
         matches!(self, Self::Refused(status) if status.code() == tonic::Code::NotFound)
     }
-
-    pub(crate) fn is_unavailable(&self) -> bool {
-        match self {
-            Self::Unreachable { .. } => true,
-            Self::Refused(status) => status.code() == tonic::Code::Unavailable,
-        }
-    }
 }
 
 /// A refusal with its code, as kubelet tells some and as people search for them.

@@ -54,6 +54,8 @@ async fn look(cri: &Cri, data_dir: &Path, limits: LogLimits) -> Result<bool, Cri
             let request = cri::ReopenContainerLogRequest { container_id: container.id.clone() };
             if let Err(error) = cri.runtime().reopen_container_log(request).await {
                 tracing::warn!(%error, path = %path.display(), "the runtime didn't open a new log: it is asked again");
+                take_back(&path)
+                    .unwrap_or_else(|error| tracing::warn!(%error, path = %path.display(), "nor is the old one back"));
             }
         }
     }
@@ -98,6 +100,15 @@ fn put_aside(log: &Path, files_max: usize, now: Timestamp) -> io::Result<()> {
     old.iter().take(extra).try_for_each(std::fs::remove_file)
 }
 
+/// Gives the last one its name back, unless there is a new one. Its container may have ended, and then nobody would look again.
+fn take_back(log: &Path) -> io::Result<()> {
+    match files(log)?.pop() {
+        // Unlike a renaming, this replaces none that has come meanwhile.
+        Some(last) if last != log => std::fs::hard_link(&last, log).and_then(|()| std::fs::remove_file(last)),
+        _ => Ok(()),
+    }
+}
+
 /// Removes a log with all that was put aside of it.
 pub(crate) fn remove(log: &Path) -> io::Result<()> {
     files(log)?.iter().try_for_each(std::fs::remove_file)
@@ -118,6 +129,11 @@ mod tests {
         std::fs::write(&log, "abcd").expect("written");
         assert!(put_aside_if_full(&log, limits).expect("put aside"));
         assert!(put_aside_if_full(&log, limits).expect("looked at"), "there is none");
+        for _ in 0..2 {
+            take_back(&log).expect("taken back");
+            assert_eq!(files(&log).expect("a folder"), std::slice::from_ref(&log));
+        }
+        assert!(put_aside_if_full(&log, limits).expect("put aside"), "it is still full");
     }
 
     #[test]

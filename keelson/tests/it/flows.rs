@@ -41,6 +41,36 @@ fn who_follows_a_log_misses_no_line_when_it_is_rotated() {
 }
 
 #[test]
+fn a_log_ends_in_order_only_if_it_is_whole() {
+    let _machine = Machine::take();
+    let cluster = cluster_with_image();
+    run(
+        &cluster,
+        "late",
+        json!({}),
+        &format!("echo ready; until test -e /go; do sleep 0.1; done; echo on; {REST}"),
+        json!({}),
+    );
+    cluster.until(&["logs", "late"], |said| said == "ready");
+    let follower = cluster.kubectl_command(&["logs", "--follow", "late"]).stdout(Stdio::piped()).spawn();
+    let mut follower = Running(follower.expect("kubectl"));
+    let mut lines = BufReader::new(follower.0.stdout.take().expect("piped")).lines().map_while(Result::ok);
+    assert_eq!(lines.next().as_deref(), Some("ready"));
+    // It dies with the agent's question in its socket.
+    signal("-STOP", cluster.pid("containerd"));
+    cluster.kubectl(&["logs", "late", "--request-timeout=1s"]);
+    kill(cluster.pid("containerd"));
+    cluster.until(&["exec", "late", "--", "sh", "-c", "echo back"], |said| said == "back");
+    cluster.ok(&["exec", "late", "--", "touch", "/go"]);
+    assert_eq!(lines.next().as_deref(), Some("on"));
+
+    let of_pod = std::fs::read_dir(cluster.data().join("agent/logs")).expect("logs").flatten().next().expect("one");
+    std::fs::remove_file(of_pod.path().join("main/0.log")).expect("removed");
+    let gone = cluster.kubectl(&["logs", "late"]);
+    assert!(!gone.status.success(), "{gone:?}");
+}
+
+#[test]
 fn a_pod_has_the_bandwidth_that_it_asks_for_and_may_be_probed_by_tls() {
     let _machine = Machine::take();
     let cluster = cluster_with_image();

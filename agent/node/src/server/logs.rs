@@ -3,7 +3,7 @@
 //! How the runtime writes it is `agent_core::logs`'s matter.
 
 use std::io::SeekFrom;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use agent_core::logs::{Tail, parse};
@@ -32,6 +32,8 @@ const PIECES_MAX: usize = 16;
 const PIECE_BYTES: usize = 16 << 10;
 /// How often a followed log is looked at.
 const FOLLOW_EVERY: Duration = Duration::from_millis(100);
+/// So many times as long a log may be missing: its container's runtime is to open a new one.
+const MISSING_LOOKS_MAX: usize = 30;
 
 /// A file, from where and as far as it is wanted.
 type Log = BufReader<Take<File>>;
@@ -82,10 +84,22 @@ pub(super) async fn serve(
         let mut reader = Reader::new(&shared, path, id, &options, sender);
         if let Err(error) = reader.run().await {
             tracing::debug!(%error, "a log could not be read on");
+            // The answer breaks off, or it would pass for the whole log. Its reader may have gone.
+            let _ = reader.sender.send(Err(error)).await;
         }
     });
     let body = Body::from_stream(ReceiverStream::new(receiver));
     Ok(([(header::CONTENT_TYPE, "text/plain")], body).into_response())
+}
+
+async fn open_when_there(log: &Path) -> std::io::Result<File> {
+    for _ in 0..MISSING_LOOKS_MAX {
+        match File::open(log).await {
+            Err(error) if error.kind() == std::io::ErrorKind::NotFound => tokio::time::sleep(FOLLOW_EVERY).await,
+            opened => return opened,
+        }
+    }
+    File::open(log).await
 }
 
 /// The answer for a container that has no log. If it had one, as an evicted pod's, kubelet says so as if that were the log.
@@ -193,7 +207,7 @@ impl<'a> Reader<'a> {
     }
 
     async fn open(&self, tail: Option<usize>) -> std::io::Result<Log> {
-        let (mut file, mut bytes) = (File::open(&self.path).await?, u64::MAX);
+        let (mut file, mut bytes) = (open_when_there(&self.path).await?, u64::MAX);
         if let Some(lines) = tail {
             let length = file.metadata().await?.len();
             let start = start_of_tail(&mut file, length, lines).await?;
@@ -204,11 +218,11 @@ impl<'a> Reader<'a> {
         Ok(BufReader::new(file.take(bytes)))
     }
 
-    /// Containers go on while their runtime is started anew.
+    /// Containers go on while their runtime is started anew, and it refuses in many ways meanwhile.
     async fn is_running(&self) -> bool {
         match self.shared.cri.container_status(&self.id).await {
             Ok(status) => status.state == k8s_cri::v1::ContainerState::ContainerRunning as i32,
-            Err(error) => error.is_unavailable(),
+            Err(error) => !error.is_not_found() && !self.id.is_empty(),
         }
     }
 
