@@ -218,6 +218,8 @@ impl Names {
             };
             let Some(reply) = reply else { return Ok(()) };
             timeout(SILENCE_MAX, transmit(&mut stream, &reply)).await??;
+            // A reply of 64 KiB takes milliseconds, and the next question may be there already.
+            tokio::task::yield_now().await;
         }
     }
 }

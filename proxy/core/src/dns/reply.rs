@@ -11,7 +11,7 @@ pub use hickory_proto::op::{Message, ResponseCode};
 use hickory_proto::rr::{DNSClass, Name, Record, RecordType};
 use hickory_proto::serialize::binary::{BinEncodable as _, BinEncoder};
 
-use super::zone::{Found, Zone};
+use super::zone::{Found, Wanted, Zone};
 
 #[cfg(test)]
 mod tests;
@@ -22,6 +22,8 @@ const UDP_BYTES: u16 = 512;
 const UDP_BYTES_MAX: u16 = 1232;
 /// Bytes of a message's header.
 const HEADER_BYTES: usize = 12;
+/// Of the shortest record of the zone: a pointer to its name, type, class, time and length, and an address of IPv4.
+const RECORD_BYTES_MIN: usize = 16;
 
 /// By what a message came.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -118,7 +120,10 @@ fn encode(message: &Message, bytes_max: u16) -> Option<Vec<u8>> {
 impl Client {
     fn answer(self, zone: &Zone) -> Outcome {
         let (name, kind) = (self.query.name(), self.query.query_type());
-        let found = if self.query.query_class() == DNSClass::IN { zone.find(name, kind) } else { Found::Elsewhere };
+        // More than fit, so that the reply says that it is cut (A2).
+        let wanted = Wanted { most: usize::from(self.bytes_max) / RECORD_BYTES_MIN + 1, from: self.metadata.id.into() };
+        let found =
+            if self.query.query_class() == DNSClass::IN { zone.find(name, kind, wanted) } else { Found::Elsewhere };
         let negative = |code| {
             self.reply(code, |message| {
                 message.metadata.authoritative = true;

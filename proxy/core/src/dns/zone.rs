@@ -9,6 +9,7 @@
 //!   Z3  The same objects give the same zone, in whatever order they come.
 //! Checked by: zone/tests.rs.
 
+use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
@@ -33,6 +34,10 @@ const TTL_SECONDS: u32 = 5;
 const SCHEMA_VERSION: &str = "1.1.0";
 /// Aliases that are followed within the zone: Services that name each other in a circle have no address.
 const ALIASES_MAX: usize = 8;
+/// Addresses that are told of one name of endpoints below a Service with an address of its own.
+const SEARCHED_MAX: usize = 1000;
+/// TCP, UDP and SCTP: so many ports may have one number.
+const PROTOCOLS: usize = 3;
 
 /// What is known of a Service.
 #[derive(Debug, Default)]
@@ -56,6 +61,15 @@ pub struct Zone {
     reverse: HashMap<IpAddr, BTreeSet<(String, String, Option<String>)>>,
 }
 
+/// Which of a name's records are wanted, if it has more than a reply can hold: a Service may have 100,000, and a question costs nothing.
+#[derive(Debug, Clone, Copy)]
+pub struct Wanted {
+    /// So many of the answer's, and as many of those that go with it.
+    pub most: usize,
+    /// Addresses from this one on, and around.
+    pub from: usize,
+}
+
 /// What the zone has for a question.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Found {
@@ -76,12 +90,26 @@ impl Entry {
     ///
     /// Below a Service with an address of its own such names are seldom asked for, so they are searched, not kept.
     /// Source: `findServices` in CoreDNS's `plugin/kubernetes`; the specification has them for headless Services only.
-    fn addresses_of(&self, host: &str) -> Vec<IpAddr> {
+    fn addresses_of(&self, host: &str) -> Cow<'_, [IpAddr]> {
         if !matches!(self.service, Some(ServiceFacts::Addresses(..))) {
-            return self.published.hosts.get(host).cloned().unwrap_or_default();
+            return self.published.hosts.get(host).map(Cow::from).unwrap_or_default();
         }
-        let addresses: BTreeSet<IpAddr> = self.slices.values().flat_map(|slice| slice.addresses_of(host)).collect();
-        addresses.into_iter().collect()
+        let addresses = self.slices.values().flat_map(|slice| slice.addresses_of(host)).take(SEARCHED_MAX);
+        BTreeSet::from_iter(addresses).into_iter().collect()
+    }
+}
+
+impl Wanted {
+    /// Those of a type among sorted addresses.
+    fn among(self, all: &[IpAddr], kind: RecordType) -> impl Iterator<Item = IpAddr> {
+        let (v4, v6) = all.split_at(all.partition_point(IpAddr::is_ipv4));
+        let all = match kind {
+            RecordType::A => v4,
+            RecordType::AAAA => v6,
+            _ => all,
+        };
+        let (before, behind) = all.split_at(if all.len() > self.most { self.from % all.len() } else { 0 });
+        behind.iter().chain(before).take(self.most).copied()
     }
 }
 
@@ -182,11 +210,11 @@ impl Zone {
 
     /// What the zone has for a name and a type. O(records found); for an endpoint of a Service that isn't headless,
     /// O(its endpoints).
-    pub fn find(&self, name: &Name, kind: RecordType) -> Found {
+    pub fn find(&self, name: &Name, kind: RecordType, wanted: Wanted) -> Found {
         let mut aliases = Vec::new();
         let mut name = name.clone();
         for _ in 0..ALIASES_MAX {
-            let found = self.find_once(&name, kind);
+            let found = self.find_once(&name, kind, wanted);
             let Found::Alias(records, target) = found else {
                 return match found {
                     // Only the first name is the client's own.
@@ -205,10 +233,10 @@ impl Zone {
         Found::Records(aliases, Vec::new())
     }
 
-    fn find_once(&self, name: &Name, kind: RecordType) -> Found {
+    fn find_once(&self, name: &Name, kind: RecordType, wanted: Wanted) -> Found {
         let lower = name.to_lowercase();
         if !self.domain.zone_of(&lower) {
-            return if kind == RecordType::PTR { self.names_of(name, &lower) } else { Found::Elsewhere };
+            return if kind == RecordType::PTR { self.names_of(name, &lower, wanted.most) } else { Found::Elsewhere };
         }
         let below = usize::from(lower.num_labels()) - usize::from(self.domain.num_labels());
         let labels: Option<Vec<&str>> = lower.iter().take(below).map(|label| std::str::from_utf8(label).ok()).collect();
@@ -231,7 +259,7 @@ impl Zone {
             [rest @ .., service, namespace, "svc"] => {
                 let entry = self.namespaces.get(*namespace).and_then(|entries| entries.get(*service));
                 let Some(entry) = entry.filter(|entry| entry.published.is_name()) else { return Found::NoName };
-                self.of_service(name, kind, rest, (service, namespace), entry)
+                self.of_service(name, (kind, wanted), rest, (service, namespace), entry)
             }
             _ => Found::NoName,
         }
@@ -241,14 +269,14 @@ impl Zone {
     fn of_service(
         &self,
         name: &Name,
-        kind: RecordType,
+        (kind, wanted): (RecordType, Wanted),
         rest: &[&str],
         (service, namespace): (&str, &str),
         entry: &Entry,
     ) -> Found {
         let published = &entry.published;
-        let addresses = |of: &[IpAddr]| records(name, of.iter().copied().map(data_of).collect(), kind);
-        let servers = |places| self.servers(name, (service, namespace), published, places);
+        let addresses = |of: &[IpAddr]| records(name, wanted.among(of, kind).map(data_of).collect(), kind);
+        let servers = |places| self.servers(name, (service, namespace), published, places, wanted.most);
         match rest {
             [] => match &published.alias {
                 Some(target) => Found::Alias(
@@ -256,7 +284,9 @@ impl Zone {
                     target.clone(),
                 ),
                 // Source: `findServices` in CoreDNS's `plugin/kubernetes`; the specification doesn't have it.
-                None if kind == RecordType::SRV => servers(published.ports.values().flatten().collect()),
+                None if kind == RecordType::SRV => {
+                    servers(published.ports.values().flatten().take(wanted.most.saturating_mul(PROTOCOLS)).collect())
+                }
                 None => addresses(&published.addresses),
             },
             [protocol] if protocol.starts_with('_') => {
@@ -266,14 +296,14 @@ impl Zone {
                     Found::NoName
                 }
             }
-            [host] => match entry.addresses_of(host).as_slice() {
+            [host] => match entry.addresses_of(host).as_ref() {
                 [] => Found::NoName,
                 of => addresses(of),
             },
             [port, protocol] => {
                 let places = published.ports.get(&Some(((*port).to_owned(), (*protocol).to_owned())));
                 let Some(places) = places else { return Found::NoName };
-                if kind == RecordType::SRV { servers(places.iter().collect()) } else { Found::NoData }
+                if kind == RecordType::SRV { servers(places.iter().take(wanted.most).collect()) } else { Found::NoData }
             }
             _ => Found::NoName,
         }
@@ -286,14 +316,15 @@ impl Zone {
         (service, namespace): (&str, &str),
         published: &Published,
         places: BTreeSet<&(u16, Option<String>)>,
+        most: usize,
     ) -> Found {
         let (mut found, mut more, mut told) = (Vec::new(), Vec::new(), BTreeSet::new());
-        for (number, host) in places {
+        for (number, host) in places.into_iter().take(most) {
             let Some(target) = self.name_of(namespace, service, host.as_deref()) else { continue };
             if told.insert(host) {
                 let of = host.as_ref().map_or(Some(&published.addresses), |host| published.hosts.get(host));
                 let record = |address: &IpAddr| Record::from_rdata(target.clone(), TTL_SECONDS, data_of(*address));
-                more.extend(of.into_iter().flatten().map(record));
+                more.extend(of.into_iter().flatten().take(most - more.len()).map(record));
             }
             let data = RData::SRV(SRV::new(0, 100, *number, target));
             found.push(Record::from_rdata(name.clone(), TTL_SECONDS, data));
@@ -302,11 +333,11 @@ impl Zone {
     }
 
     /// Whose address that is; addresses that aren't of this cluster are others' matter.
-    fn names_of(&self, name: &Name, lower: &Name) -> Found {
+    fn names_of(&self, name: &Name, lower: &Name, most: usize) -> Found {
         let Ok(net) = lower.parse_arpa_name() else { return Found::Elsewhere };
         let owners = Some(net).filter(|net| net.prefix_len() == net.max_prefix_len());
         let Some(owners) = owners.and_then(|net| self.reverse.get(&net.addr())) else { return Found::Elsewhere };
-        let names = owners.iter().filter_map(|(n, s, host)| self.name_of(n, s, host.as_deref()));
+        let names = owners.iter().take(most).filter_map(|(n, s, host)| self.name_of(n, s, host.as_deref()));
         records(name, names.map(PTR).map(RData::PTR).collect(), RecordType::PTR)
     }
 

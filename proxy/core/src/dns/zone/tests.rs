@@ -65,12 +65,14 @@ fn shown(found: &Found) -> String {
     text
 }
 
+const ALL: Wanted = Wanted { most: usize::MAX, from: 0 };
+
 fn check(questions: &[&str], expected: Expect) {
     let zone = zone();
     let mut text = String::new();
     for question in questions {
         let (name, kind) = question.split_once(' ').expect("a name and a type");
-        let found = zone.find(&Name::from_ascii(name).expect("a name"), kind.parse().expect("a type"));
+        let found = zone.find(&Name::from_ascii(name).expect("a name"), kind.parse().expect("a type"), ALL);
         write!(text, "{question}\n{}", shown(&found)).expect("a string");
     }
     expected.assert_eq(&text);
@@ -186,7 +188,7 @@ fn endpoints_have_names_below_a_service_with_an_address() {
     zone.set_slice(&slice("web-2", "web", "5:web-0"));
     let ask = |host: &str| {
         let name = Name::from_ascii(format!("{host}web.default.svc.cluster.local.")).expect("a name");
-        shown(&zone.find(&name, RecordType::A))
+        shown(&zone.find(&name, RecordType::A, ALL))
     };
     expect![[r#"
         web.default.svc.cluster.local. 5 IN A 10.96.0.20
@@ -360,4 +362,20 @@ fn many_hosts_with_many_ports_have_addresses_alone() {
     zone.set_slice(&wide);
     let published = &zone.namespaces["default"]["db"].published;
     assert_eq!((published.addresses.len(), published.ports.len()), (100, 0));
+}
+
+#[test]
+fn no_more_records_are_made_than_are_wanted() {
+    let (mut zone, hosts) = (zone(), String::from_iter((1..=100).map(|n| format!("{n} "))));
+    zone.set_service(&service("many", json!({"clusterIP": "None"})));
+    zone.set_slice(&slice("many-1", "many", &hosts));
+    let name = Name::from_ascii("many.default.svc.cluster.local.").expect("a name");
+    let found = |kind, from| match zone.find(&name, kind, Wanted { most: 10, from }) {
+        Found::Records(records, more) => (records, more.len()),
+        other => panic!("{other:?}"),
+    };
+    assert!(matches!(found(RecordType::SRV, 0), (records, 1..=10) if records.len() == 10));
+    let told = (0..10).flat_map(|turn| found(RecordType::A, 5 + 10 * turn).0).map(|record| record.data.to_string());
+    let told = Vec::from_iter(told);
+    assert_eq!((told.len(), BTreeSet::from_iter(&told).len()), (100, 100), "each has its turn");
 }
