@@ -16,18 +16,17 @@ use hyper_util::client::legacy::connect::HttpConnector;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use proxy_core::ingress::{Backend, has_dot_segment};
 use tokio::sync::OwnedSemaphorePermit;
-use tokio::time::timeout;
 use transport::drained::Drained;
 
 use super::Shared;
 use super::http2::Connections;
-use super::lent::Lent;
+use super::lent::{Lent, Progress};
 
 type Body = Either<Incoming, Full<Bytes>>;
 
 /// How long an endpoint may take to accept a connection.
 pub(super) const CONNECT_MAX: Duration = Duration::from_secs(2);
-/// How long it may take to begin its answer.
+/// How long it may take to begin its answer, behind the last piece of the request.
 const ANSWER_MAX: Duration = Duration::from_secs(60);
 /// How long a connection is kept without a request, and how many are for each endpoint.
 pub(super) const IDLE_MAX: Duration = Duration::from_secs(30);
@@ -142,6 +141,10 @@ impl Forwarder {
         let Some(host) = request.headers().get(HOST).cloned().or(authority) else {
             return plain(StatusCode::BAD_REQUEST, "no host is named\n");
         };
+        // `*` would become part of the endpoint's port.
+        if !request.uri().path().starts_with('/') {
+            return plain(StatusCode::BAD_REQUEST, "no path is named\n");
+        }
         if has_dot_segment(request.uri().path()) {
             return plain(StatusCode::BAD_REQUEST, "the path has . or .. for a part\n");
         }
@@ -151,10 +154,12 @@ impl Forwarder {
         let upgrade = upgrade(request.headers());
         let from_client = upgrade.is_some().then(|| hyper::upgrade::on(&mut request));
         self.prepare(request.headers_mut(), &host, client.address, upgrade);
-        let mut response = match timeout(ANSWER_MAX, self.send(backend, turns.next(backend), request)).await {
-            Ok(Ok(response)) => response,
-            Ok(Err(status)) => return plain(status, "the service doesn't answer\n"),
-            Err(_) => return plain(StatusCode::GATEWAY_TIMEOUT, "the service takes too long to answer\n"),
+        let progress = Progress::begin();
+        let sending = self.send(backend, turns.next(backend), request, &progress);
+        let mut response = match progress.unless_still(ANSWER_MAX, sending).await {
+            Some(Ok(response)) => response,
+            Some(Err(status)) => return plain(status, "the service doesn't answer\n"),
+            None => return plain(StatusCode::GATEWAY_TIMEOUT, "the service takes too long to answer\n"),
         };
         if let Some(from_client) = from_client.filter(|_| response.status() == StatusCode::SWITCHING_PROTOCOLS) {
             tokio::spawn(join(from_client, hyper::upgrade::on(&mut response), client.place));
@@ -191,6 +196,7 @@ impl Forwarder {
         backend: &Backend,
         turn: usize,
         request: Request<Drained>,
+        progress: &Progress,
     ) -> Result<Response<Incoming>, StatusCode> {
         if backend.endpoints.is_empty() {
             return Err(StatusCode::SERVICE_UNAVAILABLE);
@@ -205,7 +211,7 @@ impl Forwarder {
         let mut may_repeat = body.is_none() && head.method.is_idempotent();
         for attempt in 0..TRIES {
             let endpoint = SocketAddr::from(backend.endpoints[turn.wrapping_add(attempt) % backend.endpoints.len()]);
-            let (lent, back) = body.take().map(Lent::new).unzip();
+            let (lent, back) = body.take().map(|body| Lent::new(body, progress)).unzip();
             let request = Request::from_parts(head.clone(), lent.unwrap_or_default());
             let answer = if backend.http2 {
                 // Boxed: else every request's future would have room for a handshake.

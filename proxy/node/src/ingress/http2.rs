@@ -19,6 +19,9 @@ use super::lent::Lent;
 
 /// After so long a silence with requests under way, an endpoint is asked whether it is there. gRPC's servers take offence at less.
 const SILENCE_MAX: Duration = Duration::from_secs(300);
+/// Bytes of one answer that may wait for its client, and of all: who doesn't read holds up nobody else, as hyper's 2 and 5 MiB would let him.
+const STREAM_WINDOW: u32 = 512 << 10;
+const CONNECTION_WINDOW: u32 = u32::MAX >> 1;
 
 /// By endpoint, with when each was last asked for. No more are kept than were in use when the last one was made.
 #[derive(Default)]
@@ -39,6 +42,7 @@ impl Connections {
         transport::tcp::tend(&stream)?;
         let mut builder = Builder::new(TokioExecutor::new());
         builder.timer(TokioTimer::new()).keep_alive_interval(SILENCE_MAX);
+        builder.initial_stream_window_size(STREAM_WINDOW).initial_connection_window_size(CONNECTION_WINDOW);
         let (sender, connection) = builder.handshake(TokioIo::new(stream)).await.map_err(io::Error::other)?;
         // Its requests hear of its failure.
         tokio::spawn(connection);

@@ -229,7 +229,8 @@ fn a_backend_that_says_so_is_asked_by_http2() {
         runtime().block_on(async {
             let listener = tokio::net::TcpListener::bind((pod_address(0), PORT + 1)).await.expect("a listener");
             let echo = hyper::service::service_fn(|asked: http::Request<hyper::body::Incoming>| async move {
-                http::Response::builder().body(format!("{:?} {}", asked.version(), asked.uri()))
+                let times = if asked.uri().path() == "/large" { 1 << 20 } else { 1 };
+                http::Response::builder().body(format!("{:?} {}", asked.version(), asked.uri()).repeat(times))
             });
             while let Ok((stream, _)) = listener.accept().await {
                 let server = hyper::server::conn::http2::Builder::new(TokioExecutor::new());
@@ -246,6 +247,41 @@ fn a_backend_that_says_so_is_asked_by_http2() {
     let ask = || curl(&network, &["http://a.example/x"]);
     eventually("an answer", || ask().starts_with("HTTP/2.0 "));
     assert_eq!(ask(), "HTTP/2.0 http://a.example/x");
+
+    // All share one connection to it, and who doesn't read holds up nobody.
+    let _stalled = [(); 4].map(|()| {
+        let mut stream = begin(&network, "GET /large HTTP/1.1\r\nhost: a.example");
+        stream.read_exact(&mut [0]).expect("the answer begins");
+        stream
+    });
+    let whole = curl(&network, &["--max-time", "30", "http://a.example/large"]);
+    assert_eq!(whole.len(), "HTTP/2.0 http://a.example/large".len() << 20);
+}
+
+/// A connection from outside, on which the head of a request has been sent.
+fn begin(network: &Network, head: &str) -> TcpStream {
+    let connecting = network.inside("outside", || TcpStream::connect((NODE, 80)).expect("a server"));
+    let mut stream = connecting.join().expect("a client");
+    stream.set_read_timeout(Some(Duration::from_secs(30))).expect("a timeout");
+    write!(stream, "{head}\r\n\r\n").expect("sent");
+    stream
+}
+
+/// It takes longer than an endpoint may for its answer.
+#[test]
+fn an_upload_may_take_as_long_as_it_comes_further() {
+    let (network, api) = (Network::new(), FakeApi::default());
+    let _running = start(&network, &api);
+    ingress(&api, "none");
+    eventually("an answer", || who(&network, "http://a.example/") == "pod1");
+    let mut stream = begin(&network, "PUT / HTTP/1.1\r\nhost: a.example\r\ncontent-length: 3");
+    for _ in 0..3 {
+        std::thread::sleep(Duration::from_secs(21));
+        stream.write_all(b"x").expect("sent");
+    }
+    let mut status = [0; 12];
+    stream.read_exact(&mut status).expect("an answer");
+    assert_eq!(String::from_utf8_lossy(&status), "HTTP/1.1 200");
 }
 
 #[test]
@@ -357,6 +393,16 @@ fn no_path_climbs_out_of_its_prefix() {
     for url in ["http://a.example/two/../admin", "http://a.example/two/%2e%2E/admin"] {
         assert_eq!(curl(&network, &["--path-as-is", "-o", "/dev/null", "-w", "%{http_code}", url]), "400", "{url}");
     }
+}
+
+#[test]
+fn a_request_without_a_path_reaches_no_other_port() {
+    let (network, api) = (Network::new(), FakeApi::default());
+    let _running = start(&network, &api);
+    let spec = json!({"ingressClassName": "keelson", "defaultBackend": backend("one")});
+    api.put(Kind::Ingress, json!({"metadata": {"namespace": "default", "name": "i"}, "spec": spec}));
+    eventually("an answer", || who(&network, "http://a.example/") == "pod1");
+    assert_eq!(curl(&network, &["--request-target", "*", "http://a.example"]), "no path is named\n");
 }
 
 #[test]
