@@ -19,9 +19,9 @@ use super::lent::Lent;
 
 /// After so long a silence with requests under way, an endpoint is asked whether it is there. gRPC's servers take offence at less.
 const SILENCE_MAX: Duration = Duration::from_secs(300);
-/// Bytes of one answer that may wait for its client, and of all: who doesn't read holds up nobody else, as hyper's 2 and 5 MiB would let him.
+/// Bytes of one answer that may wait for its client, and of all: it takes 64 who don't read to hold up the others; by hyper's own, three.
 const STREAM_WINDOW: u32 = 512 << 10;
-const CONNECTION_WINDOW: u32 = u32::MAX >> 1;
+const CONNECTION_WINDOW: u32 = 64 * STREAM_WINDOW;
 
 /// By endpoint, with when each was last asked for. No more are kept than were in use when the last one was made.
 #[derive(Default)]
