@@ -18,8 +18,8 @@ use axum::extract::Request;
 use axum::http::{HeaderValue, StatusCode, header};
 use axum::response::Response;
 use bytes::Bytes;
-use futures::StreamExt as _;
 use futures::stream::{SplitSink, SplitStream};
+use futures::{SinkExt as _, StreamExt as _};
 use hyper_util::rt::TokioIo;
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt as _, Join, ReadBuf};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
@@ -105,6 +105,12 @@ async fn halves(connection: impl AsyncRead + AsyncWrite + Send + 'static, places
     (to_client, FromClient { messages, unfinished })
 }
 
+/// Sends a message, once the answers to his pings have left it room.
+pub(super) async fn send(to_client: &mut ToClient, message: Message) -> Result<(), Error> {
+    to_client.flush().await?;
+    to_client.send(message).await
+}
+
 /// Closes this half of the connection, and reads until the client has closed his. One who waits for his socket, not for what TLS has read
 /// ahead, sees no goodbye before that.
 pub(super) async fn part(to_client: ToClient, from_client: FromClient) {
@@ -172,7 +178,6 @@ impl AsyncRead for Metered {
 
 #[cfg(test)]
 mod tests {
-    use futures::SinkExt as _;
     use tokio::io::DuplexStream;
     use tokio_tungstenite::tungstenite::protocol::frame::Frame;
     use tokio_tungstenite::tungstenite::protocol::frame::coding::{Data, OpCode};
@@ -236,11 +241,7 @@ mod tests {
         assert_eq!(heard(&mut stream, pings).await.expect("small"), 1);
         let (client, mut to_client, _from_client) = stream;
         let pongs = client.take_while(|heard| std::future::ready(matches!(heard, Ok(Message::Pong(_))))).count();
-        let ending = async {
-            to_client.flush().await?;
-            to_client.send(Message::binary("")).await
-        };
-        let (pongs, ended) = tokio::join!(pongs, ending);
+        let (ended, pongs) = tokio::join!(send(&mut to_client, Message::binary(vec![0; 32 << 10])), pongs);
         ended.expect("sent");
         assert!((1..2 * UNSENT_BYTES_MAX / 125).contains(&pongs), "{pongs}");
     }

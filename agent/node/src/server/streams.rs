@@ -18,7 +18,7 @@ use tokio_tungstenite::tungstenite::Message;
 use tokio_tungstenite::tungstenite::protocol::CloseFrame;
 use tokio_tungstenite::tungstenite::protocol::frame::coding::CloseCode;
 
-use super::socket::{self, FromClient, ToClient, TooLarge, part};
+use super::socket::{self, FromClient, ToClient, TooLarge, part, send};
 use super::spdy::{self, SpdyError};
 use super::{Place, Refusal, Shared, locate, tunnel};
 use crate::cri::CriError;
@@ -123,7 +123,7 @@ async fn run(
     if let Some(first) = [streams.stdout, streams.stderr, streams.result].into_iter().find_map(|id| streams.channel(id))
     {
         // That he has gone is found out by reading.
-        let _ = to_client.send(Message::Binary(message(first, &[]))).await;
+        let _ = send(&mut to_client, Message::Binary(message(first, &[]))).await;
     }
     let sender = Mutex::new(sender);
     let (answered, too_large) = tokio::select! {
@@ -224,7 +224,7 @@ async fn answer(
             Received::Data { stream, bytes, last } => {
                 if let Some(channel) = streams.channel(stream).filter(|_| !bytes.is_empty()) {
                     // His input may still be on its way, and the command wait with it until its output is taken.
-                    if to_client.send(Message::Binary(message(channel, &bytes))).await.is_err() {
+                    if send(to_client, Message::Binary(message(channel, &bytes))).await.is_err() {
                         deadline.get_or_insert_with(|| Instant::now() + LINGER_MAX);
                     }
                     if channel == RESULT {
@@ -253,7 +253,7 @@ async fn answer(
 async fn close(to_client: &mut ToClient) {
     // A client that is gone needs no goodbye.
     let goodbye = CloseFrame { code: CloseCode::Normal, reason: "".into() };
-    let _ = to_client.send(Message::Close(Some(goodbye))).await;
+    let _ = send(to_client, Message::Close(Some(goodbye))).await;
     let _ = to_client.close().await;
 }
 
@@ -263,6 +263,6 @@ async fn say_failure(to_client: &mut ToClient, reason: &str) {
         "kind": "Status", "apiVersion": "v1", "metadata": {}, "status": "Failure",
         "reason": "InternalError", "message": reason, "code": 500,
     });
-    let _ = to_client.send(Message::Binary(message(RESULT, status.to_string().as_bytes()))).await;
+    let _ = send(to_client, Message::Binary(message(RESULT, status.to_string().as_bytes()))).await;
     close(to_client).await;
 }

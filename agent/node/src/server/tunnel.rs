@@ -17,7 +17,7 @@ use k8s_cri::v1 as cri;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use tokio_tungstenite::tungstenite::Message;
 
-use super::socket::{self, FromClient, GOODBYE_MAX, ToClient};
+use super::socket::{self, FromClient, GOODBYE_MAX, ToClient, send};
 use super::spdy::{self, SpdyError};
 use super::{Refusal, Shared};
 use crate::cri::{CriError, POD_NAME, POD_NAMESPACE};
@@ -149,7 +149,7 @@ async fn unwrapped(
                 return to_client.close().await.map_err(std::io::Error::other);
             }
             let bytes = read.get(..count).unwrap_or_default().to_vec();
-            to_client.send(Message::Binary(bytes.into())).await.map_err(std::io::Error::other)?;
+            send(to_client, Message::Binary(bytes.into())).await.map_err(std::io::Error::other)?;
         }
     };
     tokio::select! {
