@@ -17,7 +17,11 @@ pub(crate) fn draw(report: &Report, path: &Path) -> Result<()> {
     for compared in &report.rows {
         for figure in compared.row.figures {
             if let Some(ratio) = compared.ratio(figure) {
-                bars.push((format!("{}: {}", compared.row.name, figure.what), ratio.clamp(0.5, MOST), figure.must));
+                bars.push((
+                    format!("{}: {}", compared.row.name, figure.what),
+                    ratio.clamp(0.5, MOST),
+                    compared.needed(figure).clamp(0.5, MOST),
+                ));
             }
         }
     }

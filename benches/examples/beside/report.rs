@@ -5,9 +5,9 @@ use std::fmt::Write as _;
 
 use anyhow::Result;
 
-use super::figures::{cell, number, spread};
+use super::figures::{amount, cell, number, spread};
 use super::planes::Program;
-use super::rows::{Figure, Row};
+use super::rows::{Figure, Must, Row};
 
 /// Figures of one run by their names.
 pub(crate) type Readings = BTreeMap<String, f64>;
@@ -27,6 +27,16 @@ impl Compared {
     pub(crate) fn ratio(&self, figure: &Figure) -> Option<f64> {
         let [Some((theirs, ..)), Some((ours, ..))] = self.spreads(figure) else { return None };
         Some(if figure.more_is_better { ours / theirs } else { theirs / ours })
+    }
+
+    /// The ratio that it must reach.
+    pub(crate) fn needed(&self, figure: &Figure) -> f64 {
+        let [theirs, _] = self.spreads(figure).map(|spread| spread.map_or(f64::NAN, |(median, ..)| median));
+        match figure.must {
+            Must::Times(times) => times,
+            Must::Reach(own) if figure.more_is_better => own / theirs,
+            Must::Reach(own) => theirs / own,
+        }
     }
 }
 
@@ -61,8 +71,12 @@ impl Report {
             for figure in compared.row.figures {
                 let [theirs, ours] = compared.spreads(figure).map(|spread| cell(spread, figure.unit));
                 let ratio = compared.ratio(figure).unwrap_or(f64::NAN);
-                let (name, what, must) = (compared.row.name, figure.what, figure.must);
-                let reached = if ratio >= must { "yes" } else { "no" };
+                let (name, what) = (compared.row.name, figure.what);
+                let must = match figure.must {
+                    Must::Times(times) => times.to_string(),
+                    Must::Reach(own) => amount(own, figure.unit),
+                };
+                let reached = if ratio >= compared.needed(figure) { "yes" } else { "no" };
                 writeln!(out, "| {name}: {what} | {theirs} | {ours} | {} | {must} | {reached} |", number(ratio))?;
             }
         }

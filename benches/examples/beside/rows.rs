@@ -1,5 +1,6 @@
 //! What is compared, and what must come out.
 
+use self::Must::{Reach, Times};
 use super::figures::number;
 use super::planes::Program;
 use super::report::Readings;
@@ -14,8 +15,16 @@ pub(crate) struct Figure {
     /// Its name in what `keelson bench --json` writes.
     pub(crate) key: &'static str,
     pub(crate) more_is_better: bool,
-    /// How many times as good as Kubernetes' it must be.
-    pub(crate) must: f64,
+    pub(crate) must: Must,
+}
+
+/// How good ours must be.
+#[derive(Clone, Copy)]
+pub(crate) enum Must {
+    /// So many times as good as Kubernetes'.
+    Times(f64),
+    /// As good as this, in the figure's unit.
+    Reach(f64),
 }
 
 /// A load that both get.
@@ -32,18 +41,19 @@ pub(crate) struct Row {
     pub(crate) figures: &'static [Figure],
 }
 
-const MEMORY: Figure = Figure { what: "memory then", unit: "MB", key: "resident", more_is_better: false, must: 5.0 };
+const MEMORY: Figure =
+    Figure { what: "memory then", unit: "MB", key: "resident", more_is_better: false, must: Times(5.0) };
 
-const fn rate(must: f64) -> Figure {
-    Figure { what: "answers", unit: "/s", key: "rate", more_is_better: true, must }
+const fn rate(times: f64) -> Figure {
+    Figure { what: "answers", unit: "/s", key: "rate", more_is_better: true, must: Times(times) }
 }
 
-const fn median(must: f64) -> Figure {
-    Figure { what: "median", unit: "ms", key: "p50_ms", more_is_better: false, must }
+const fn median(times: f64) -> Figure {
+    Figure { what: "median", unit: "ms", key: "p50_ms", more_is_better: false, must: Times(times) }
 }
 
-const fn pods(must: f64) -> Figure {
-    Figure { what: "pods", unit: "/s", key: "pods_per_second", more_is_better: true, must }
+const fn pods(times: f64) -> Figure {
+    Figure { what: "pods", unit: "/s", key: "pods_per_second", more_is_better: true, must: Times(times) }
 }
 
 const fn row(name: &'static str, load: &'static str, members: usize, figures: &'static [Figure]) -> Row {
@@ -56,7 +66,7 @@ const fn by_wrk(name: &'static str, words: &'static str, members: usize, figures
 
 const fn watchers(name: &'static str, load: &'static str) -> Row {
     const CPU: Figure =
-        Figure { what: "CPU an event", unit: "µs", key: "computed_us", more_is_better: false, must: 1.0 };
+        Figure { what: "CPU an event", unit: "µs", key: "computed_us", more_is_better: false, must: Reach(5.0) };
     // At 1,000 changes a second Kubernetes ends the watches that it can't keep up with.
     Row { theirs: "--rate 50", ..row(name, load, 1, &[CPU]) }
 }
@@ -65,7 +75,7 @@ const fn workload(name: &'static str, load: &'static str, theirs: &'static str, 
     Row { name, load, theirs, wrk: None, members: 3, figures }
 }
 
-pub(crate) const ROWS: [Row; 33] = [
+pub(crate) const ROWS: [Row; 34] = [
     row("create pods, 32 clients", "api create --clients 32 --seconds 10", 1, &[rate(4.0)]),
     row("create pods, our store three members", "api create --clients 32 --seconds 10", 3, &[rate(2.5)]),
     row("read a pod, 32 clients", "api get --clients 32 --seconds 10", 1, &[rate(6.0)]),
@@ -88,31 +98,37 @@ pub(crate) const ROWS: [Row; 33] = [
         1,
         &[median(5.0), MEMORY],
     ),
-    row("as client-go: read a pod", "api get --as-go --form protobuf --seconds 5", 1, &[rate(1.0)]),
+    row(
+        "a storm: 16 clients list 17,000 pods",
+        "api list-all --objects 17000 --clients 16 --total 48 --seconds 300",
+        1,
+        &[MEMORY],
+    ),
+    row("as client-go: read a pod", "api get --as-go --form protobuf --seconds 5", 1, &[rate(6.0)]),
     row(
         "as client-go: list 500 pods",
         "api list --as-go --form protobuf --replicas 10 --clients 8 --seconds 5",
         1,
-        &[rate(1.0)],
+        &[rate(5.0)],
     ),
     row(
         "as client-go: list 17,000 pods",
         "api list-all --as-go --form protobuf --replicas 10 --objects 17000 --clients 1 --total 9",
         1,
-        &[median(1.0)],
+        &[median(5.0)],
     ),
     // Nothing is kept of an earlier one.
     row(
         "as client-go: list 17,000 pods the first time",
         "api list-all --as-go --form protobuf --replicas 10 --objects 17000 --clients 1 --total 1",
         1,
-        &[median(1.0)],
+        &[median(5.0)],
     ),
     row(
         "as client-go: be informed of 17,000 pods",
         "api inform --as-go --form protobuf --replicas 10 --objects 17000 --clients 1 --total 9",
         1,
-        &[median(1.0)],
+        &[median(5.0)],
     ),
     row(
         "as kubectl: list 500 pods",
@@ -120,7 +136,12 @@ pub(crate) const ROWS: [Row; 33] = [
         1,
         &[rate(1.0)],
     ),
-    row("apply a Deployment, 32 clients", "api apply --clients 32 --seconds 10", 1, &[rate(1.0)]),
+    row(
+        "apply a Deployment, 32 clients",
+        "api apply --clients 32 --seconds 10",
+        1,
+        &[Figure { must: Reach(2000.0), ..rate(1.0) }],
+    ),
     watchers("1,000 watchers of 1,000/s, theirs of 50/s", "api watch --clients 1000 --seconds 5 --rate 1000"),
     watchers("as many watchers of custom objects", "api watch --custom --clients 1000 --seconds 5 --rate 1000"),
     // Kubernetes has as many as it takes in the time.
@@ -129,8 +150,8 @@ pub(crate) const ROWS: [Row; 33] = [
         "api create --total 100000 --seconds 60",
         1,
         &[
-            Figure { what: "pods there", unit: "", key: "answers", more_is_better: true, must: 1.0 },
-            Figure { what: "ready", unit: "ms", key: RESTART, more_is_better: false, must: 2.4 },
+            Figure { what: "pods there", unit: "", key: "answers", more_is_better: true, must: Reach(100_000.0) },
+            Figure { what: "ready", unit: "ms", key: RESTART, more_is_better: false, must: Reach(1000.0) },
         ],
     ),
     workload("SchedulingBasic", "schedule --workload SchedulingBasic", "--pods 3000", &[pods(10.0)]),

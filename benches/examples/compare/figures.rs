@@ -23,6 +23,11 @@ pub(crate) fn number(value: f64) -> String {
 /// A median with what it lies between.
 pub(crate) fn cell(spread: Option<(f64, f64, f64)>, unit: &str) -> String {
     let Some((median, low, high)) = spread else { return "failed".to_owned() };
-    let unit = if unit.starts_with('/') { unit.to_owned() } else { format!(" {unit}") };
-    format!("{}{unit} ({}–{})", number(median), number(low), number(high))
+    format!("{} ({}–{})", amount(median, unit), number(low), number(high))
+}
+
+/// A number with its unit, if it has one.
+pub(crate) fn amount(value: f64, unit: &str) -> String {
+    let gap = if unit.is_empty() || unit.starts_with('/') { "" } else { " " };
+    format!("{}{gap}{unit}", number(value))
 }
