@@ -5,6 +5,8 @@
 #![deny(clippy::print_stdout, clippy::print_stderr, reason = "they panic where `terminal` goes on")]
 
 mod agent;
+#[cfg(all(target_arch = "x86_64", target_env = "gnu"))]
+mod bcmp;
 mod controllers;
 mod explain;
 mod image;
