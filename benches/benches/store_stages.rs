@@ -17,7 +17,7 @@ use prost::Message as _;
 use raft::eraftpb::{ConfState, Entry};
 use store_core::mvcc::{Change, Revision};
 use store_core::wal::{Damage, Segments, Wal};
-use store_core::watch::{Ring, Told};
+use store_core::watch::{Audience, Heard, Ring, Told};
 use store_core::wire::command::Request;
 use store_core::wire::{Command, KeyValue, PutRequest};
 
@@ -96,17 +96,42 @@ fn codec(criterion: &mut Criterion) {
     let mut group = criterion.benchmark_group("store_codec");
     let command = command(1);
     let encoded = Bytes::from(command.encode_to_vec());
-    let entry = Entry { index: 1, term: 1, data: encoded.clone(), ..Entry::default() };
-    let entry_bytes = protobuf::Message::write_to_bytes(&entry).unwrap_or_default();
     group.throughput(Throughput::Bytes(VALUE_BYTES as u64));
     group.bench_function("command_encode", |bencher| bencher.iter(|| black_box(&command).encode_to_vec()));
     group.bench_function("command_decode", |bencher| bencher.iter(|| Command::decode(black_box(encoded.clone()))));
-    group.bench_function("entry_encode", |bencher| {
+    group.finish();
+}
+
+/// An entry as raft-rs has it with the feature `prost-codec`.
+#[derive(Clone, prost::Message)]
+struct ProstEntry {
+    #[prost(uint64, tag = "2")]
+    term: u64,
+    #[prost(uint64, tag = "3")]
+    index: u64,
+    #[prost(bytes = "vec", tag = "4")]
+    data: Vec<u8>,
+    #[prost(bytes = "vec", tag = "6")]
+    context: Vec<u8>,
+}
+
+/// raft-rs's two codecs. A leader clones an entry for each follower and for its state, and encodes it; a follower decodes it.
+fn entry_codecs(criterion: &mut Criterion) {
+    let mut group = criterion.benchmark_group("store_entry");
+    let entry = Entry { index: 1, term: 1, data: command(1).encode_to_vec().into(), ..Entry::default() };
+    let encoded = Bytes::from(protobuf::Message::write_to_bytes(&entry).expect("an entry is encoded"));
+    let other = ProstEntry::decode(encoded.clone()).expect("the same message");
+    group.throughput(Throughput::Bytes(VALUE_BYTES as u64));
+    group.bench_function("clone/rust-protobuf", |bencher| bencher.iter(|| black_box(&entry).clone()));
+    group.bench_function("clone/prost", |bencher| bencher.iter(|| black_box(&other).clone()));
+    group.bench_function("encode/rust-protobuf", |bencher| {
         bencher.iter(|| protobuf::Message::write_to_bytes(black_box(&entry)));
     });
-    group.bench_function("entry_decode", |bencher| {
-        bencher.iter(|| <Entry as protobuf::Message>::parse_from_bytes(black_box(&entry_bytes)));
+    group.bench_function("encode/prost", |bencher| bencher.iter(|| black_box(&other).encode_to_vec()));
+    group.bench_function("decode/rust-protobuf", |bencher| {
+        bencher.iter(|| <Entry as protobuf::Message>::parse_from_carllerche_bytes(black_box(&encoded)));
     });
+    group.bench_function("decode/prost", |bencher| bencher.iter(|| ProstEntry::decode(black_box(&encoded[..]))));
     group.finish();
 }
 
@@ -160,10 +185,8 @@ fn watch(criterion: &mut Criterion) {
     group.bench_function("encode_event", |bencher| {
         bencher.iter(|| Told::new(black_box(one.clone()), ring.kept()).encoded().clone())
     });
-    for main in 1..=CHANGES {
-        let told = Arc::new(Told::new(change(main), ring.kept()));
-        ring.push(vec![told]);
-    }
+    let changes: Vec<_> = (1..=CHANGES).map(|main| Arc::new(Told::new(change(main), ring.kept()))).collect();
+    changes.iter().for_each(|told| ring.push(vec![told.clone()]));
     // The first is the smoke size. Each watcher looks at every change; it wants all of them, or one in a hundred.
     for watchers in [1, 1_000] {
         group.throughput(Throughput::Elements(watchers * CHANGES as u64));
@@ -182,9 +205,20 @@ fn watch(criterion: &mut Criterion) {
                 }
             });
         });
+        // Those of a stream who are up to date are told together: each has a range of its own, and one the prefix.
+        let mut audience = Audience::default();
+        (1..watchers).for_each(|id| audience.add(&key(id), &key(id + 1), id as i64));
+        audience.add(&"/registry/".into(), &"/registry0".into(), 0);
+        group.bench_function(format!("together/{watchers}"), |bencher| {
+            bencher.iter(|| {
+                let mut heard = Heard::new(1, SLICE_BYTES);
+                assert!(changes.iter().all(|told| heard.take(&audience, told)));
+                heard.by_range().map(|(_, events)| events.count()).sum::<usize>()
+            });
+        });
     }
     group.finish();
 }
 
-criterion_group!(benches, codec, log, watch);
+criterion_group!(benches, codec, entry_codecs, log, watch);
 criterion_main!(benches);

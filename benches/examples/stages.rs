@@ -16,7 +16,7 @@ use store_core::errors::RequestError;
 use store_core::mvcc::{Change, Mvcc, Revision, Values};
 use store_core::peers::{Frame, Written};
 use store_core::wal::{Damage, Segments, Wal};
-use store_core::watch::{Ring, Told};
+use store_core::watch::{Audience, Heard, Ring, Told};
 use store_core::wire::command::Request;
 use store_core::wire::{Command, KeyValue, PutRequest};
 
@@ -44,7 +44,7 @@ type Work = Box<dyn FnMut()>;
 /// A stage: its name, its operations, and what prepares it.
 type Stage = (&'static str, u64, fn() -> Work);
 
-const STAGES: [Stage; 11] = [
+const STAGES: [Stage; 12] = [
     ("command-encode", OPERATIONS, command_encode),
     ("command-decode", OPERATIONS, command_decode),
     ("frame-encode", OPERATIONS, frame_encode),
@@ -56,6 +56,7 @@ const STAGES: [Stage; 11] = [
     ("watch-push", OPERATIONS, watch_push),
     ("watch-wants-all", WATCHERS * CHANGES, watch_wants_all),
     ("watch-wants-one", WATCHERS * CHANGES, watch_wants_one),
+    ("watch-together", CHANGES, watch_together),
 ];
 
 /// What is counted.
@@ -290,4 +291,16 @@ fn watch_wants_all() -> Work {
 fn watch_wants_one() -> Work {
     let only = key(50);
     watch(move |key| key == only)
+}
+
+/// For the watchers of a stream who are up to date, each with a range of its own.
+fn watch_together() -> Work {
+    let changes: Vec<_> = (1..=CHANGES).map(|main| Arc::new(Told::new(change(main), &Arc::default()))).collect();
+    let mut audience = Audience::default();
+    (1..=WATCHERS).for_each(|id| audience.add(&key(id), &key(id + 1), id as i64));
+    Box::new(move || {
+        let mut heard = Heard::new(1, SLICE_BYTES);
+        assert!(changes.iter().all(|told| heard.take(&audience, told)));
+        black_box(heard.by_range().map(|(_, events)| events.count()).sum::<usize>());
+    })
 }
