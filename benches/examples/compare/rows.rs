@@ -89,7 +89,8 @@ const LATENCY: &[Figure] = &[must(P50, 2.0), P99];
 const EVENTS: &[Figure] = &[must(DELIVERED, 0.99), must(WRITES, 0.99), P99];
 const MANY_EVENTS: &[Figure] = &[must(DELIVERED, 5.0), WRITES, P99];
 const MEMORY: &[Figure] = &[must(RSS, 2.5), ANON, DISK];
-const GROWTH: &[Figure] = &[RATE, P99, RSS];
+/// These loads end with their time, so the faster store holds more history.
+const GROWTH: &[Figure] = &[RATE, P99, must(RSS, 0.0)];
 const RESTART: &[Figure] = &[must(less("kill -9 to serving", "ms", |r| r.took), 1.0 / 0.3), RSS, ANON, DISK];
 const KILL: &[Figure] =
     &[at_most(must(less("kill -9 to the first acknowledged write", "ms", |r| r.took), 2.0), 1500.0)];
@@ -176,7 +177,7 @@ pub(crate) fn scenarios() -> Vec<Scenario> {
     }));
     all.extend([1, 10, 100, 1000].map(|n| load(format!("watchers/{n}"), 3, fan_out(n, 64), EVENTS)));
     all.push(load("watchers/10000", 3, fan_out(10_000, 64), MANY_EVENTS));
-    all.extend([1, 3, 5].map(|n| load(format!("members/{n}"), n, put(256), LOAD)));
+    all.extend([1, 2, 3, 4, 5].map(|n| load(format!("members/{n}"), n, put(256), LOAD)));
     all
 }
 
