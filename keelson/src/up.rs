@@ -9,6 +9,7 @@ mod network;
 pub(crate) mod networks;
 pub(crate) mod node_args;
 pub(crate) mod plan;
+mod ports;
 mod ready;
 mod run;
 pub(crate) mod runtime;
@@ -39,6 +40,10 @@ pub(crate) struct UpArgs {
     /// Port of the Kubernetes API
     #[arg(long, default_value_t = 6443)]
     port: u16,
+    /// A new cluster takes the first free ports from this one on, two for each member of the store and one for
+    /// the node, and keeps them [default: by chance, between 12379 and 27378]
+    #[arg(long, value_name = "PORT", value_parser = clap::value_parser!(u16).range(1..))]
+    ports_from: Option<u16>,
     /// What runs the pods
     #[arg(long, value_enum, default_value_t = RuntimeChoice::Auto)]
     runtime: RuntimeChoice,
@@ -83,6 +88,7 @@ pub(crate) async fn up(args: UpArgs) -> Result<()> {
 async fn detach(layout: &Layout, args: &UpArgs) -> Result<()> {
     let mut arguments = vec!["up".to_owned()];
     arguments.extend(args.store_members.iter().flat_map(|n| ["--store-members".to_owned(), n.to_string()]));
+    arguments.extend(args.ports_from.map(|port| format!("--ports-from={port}")));
     let others = [("--port", args.port.to_string()), ("--runtime", args.runtime.as_str().to_owned())];
     arguments.extend(others.into_iter().flat_map(|(flag, value)| [flag.to_owned(), value]));
     arguments.extend(args.networks.again());
@@ -96,10 +102,11 @@ async fn foreground(layout: &Layout, args: &UpArgs) -> Result<()> {
     let begun = Instant::now();
     let _lock = state::lock(layout)?;
     tell(format_args!("keelson {} with data in {}", env!("CARGO_PKG_VERSION"), layout.root.display()));
-    let cluster = cluster::load_or_create(layout, args.store_members, &args.networks)?;
+    let mut choice = ports::Choice::new(args.ports_from);
+    let cluster = cluster::load_or_create(layout, args.store_members, &args.networks, &mut choice)?;
     // One that ended in order has removed its state file.
     let patience = if layout.state().exists() { KILLED_MAX } else { Duration::ZERO };
-    cluster::check_ports(&cluster, args.port, patience).await?;
+    ports::check(&cluster, args.port, patience).await?;
     let (chosen, why) = runtime::choose(args.runtime, args.nodes)?;
     tell(format_args!("runtime: {why}"));
     let containers = matches!(chosen, Chosen::Containerd { .. });

@@ -3,20 +3,16 @@
 //! Chosen at the first start and kept: the store's membership holds peer URLs.
 
 use std::fs::DirBuilder;
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener, UdpSocket};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
-use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
 use serde::{Deserialize, Serialize};
 
 use super::networks::{NetworkArgs, Networks};
+use super::ports::Choice;
 
-/// Where store ports are looked for: above etcd's own, below the node ports of services.
-const STORE_PORTS_FROM: u16 = 12379;
-/// Each cluster begins somewhere in this many ports, so that two that start together seldom meet.
-const STORE_PORTS_SPREAD: u16 = 15_000;
 /// Members of the store of a new cluster that asks for no number.
 const STORE_MEMBERS: usize = 3;
 
@@ -99,7 +95,12 @@ pub(crate) fn load(layout: &Layout) -> Result<Cluster> {
 }
 
 /// Reads what the folder remembers, or chooses and remembers.
-pub(crate) fn load_or_create(layout: &Layout, store_members: Option<usize>, networks: &NetworkArgs) -> Result<Cluster> {
+pub(crate) fn load_or_create(
+    layout: &Layout,
+    store_members: Option<usize>,
+    networks: &NetworkArgs,
+    ports: &mut Choice,
+) -> Result<Cluster> {
     let path = layout.cluster();
     if path.exists() {
         let cluster = load(layout)?;
@@ -127,11 +128,8 @@ pub(crate) fn load_or_create(layout: &Layout, store_members: Option<usize>, netw
         bail!("{} is the folder of a node of another cluster: start it with `keelson join`", layout.root.display());
     }
     let networks = networks.over(&Networks::default())?;
-    let mut taken = Vec::new();
     let token = uuid::Uuid::new_v4();
-    let spread = u16::from_be_bytes([token.as_bytes()[0], token.as_bytes()[1]]) % STORE_PORTS_SPREAD;
-    let from = STORE_PORTS_FROM + spread;
-    let mut next = || free_port(from, &mut taken);
+    let mut next = || ports.free_port();
     let members = (1..=store_members.unwrap_or(STORE_MEMBERS))
         .map(|i| Ok(Member { name: format!("store-{i}"), client_port: next()?, peer_port: next()? }))
         .collect::<Result<Vec<_>>>()?;
@@ -139,38 +137,6 @@ pub(crate) fn load_or_create(layout: &Layout, store_members: Option<usize>, netw
     let cluster = Cluster { token: token.to_string(), members, node: host_name()?, agent_port, networks };
     crate::pki::write(&path, &serde_json::to_string_pretty(&cluster)?)?;
     Ok(cluster)
-}
-
-fn free_port(from: u16, taken: &mut Vec<u16>) -> Result<u16> {
-    let is_free = |port: u16| TcpListener::bind((Ipv4Addr::UNSPECIFIED, port)).is_ok();
-    let found = (from..from.saturating_add(2000)).find(|port| !taken.contains(port) && is_free(*port));
-    let port = found.with_context(|| format!("no free port between {from} and {}", from.saturating_add(2000)))?;
-    taken.push(port);
-    Ok(port)
-}
-
-/// Refuses a port that somebody else listens on and doesn't leave before the deadline.
-async fn check_port(port: u16, what: &str, hint: &str, deadline: Instant) -> Result<()> {
-    loop {
-        match TcpListener::bind((Ipv4Addr::UNSPECIFIED, port)) {
-            Ok(_) => return Ok(()),
-            Err(_) if Instant::now() < deadline => tokio::time::sleep(Duration::from_millis(20)).await,
-            Err(error) => bail!("port {port} ({what}) is not free: {error}; {hint}"),
-        }
-    }
-}
-
-/// Refuses ports that are in use before anything is started. After a cluster that was killed, its components
-/// are still being ended by the kernel and have this long to leave theirs.
-pub(crate) async fn check_ports(cluster: &Cluster, api_port: u16, patience: Duration) -> Result<()> {
-    let deadline = Instant::now() + patience;
-    check_port(api_port, "the Kubernetes API", "stop what uses it or choose another with --port", deadline).await?;
-    let hint = "stop what uses it; the port belongs to this data folder";
-    for member in &cluster.members {
-        check_port(member.client_port, &format!("{}'s clients", member.name), hint, deadline).await?;
-        check_port(member.peer_port, &format!("{}'s peers", member.name), hint, deadline).await?;
-    }
-    check_port(cluster.agent_port, "logs and exec", hint, deadline).await
 }
 
 /// The node's name: the host's, as Kubernetes takes it.
@@ -244,19 +210,5 @@ mod tests {
         assert_eq!(line("00", "eth0"), Some("fd00::2".parse().expect("an address")));
         assert_eq!(line("20", "eth0"), None, "its link's alone");
         assert_eq!(line("00", agent_node::containerd::BRIDGE), None);
-    }
-
-    #[tokio::test]
-    async fn a_port_may_be_left_in_time_but_not_later() {
-        let listener = TcpListener::bind((Ipv4Addr::UNSPECIFIED, 0)).expect("a port");
-        let port = listener.local_addr().expect("bound").port();
-        let taken = check_port(port, "a test", "leave it", Instant::now()).await.expect_err("in use");
-        assert!(taken.to_string().contains("is not free"), "{taken}");
-        let check = check_port(port, "a test", "leave it", Instant::now() + Duration::from_secs(30));
-        let leave = async {
-            tokio::time::sleep(Duration::from_millis(100)).await;
-            drop(listener);
-        };
-        tokio::join!(check, leave).0.expect("left in time");
     }
 }

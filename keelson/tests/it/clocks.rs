@@ -25,8 +25,8 @@ fn clocks_that_jump_cost_neither_nodes_nor_pods() {
     let clock = cluster.dir.path().join("clock");
     let set = |offset: &str| std::fs::write(&clock, offset).expect("written");
     set("+0");
-    let mut up = cluster.keelson_command("up");
-    up.args(["--detach", "--runtime", "hollow", "--nodes", "3", "--port", &cluster.port.to_string()]);
+    let mut up = cluster.up_command();
+    up.args(["--detach", "--runtime", "hollow", "--nodes", "3"]);
     up.envs(variables(&clock));
     let shown = up.output().expect("keelson");
     assert!(shown.status.success(), "{}", text(&shown));

@@ -11,11 +11,14 @@ use tempfile::TempDir;
 /// A cluster in a folder that goes with it; it is stopped at the end.
 pub(crate) struct Cluster {
     pub(crate) dir: TempDir,
+    /// Of the API; those of the store and the node follow.
     pub(crate) port: u16,
     /// Program of `kubectl`.
     kubectl: PathBuf,
 }
 
+/// The API's, the node's, and two for each of five members.
+const PORTS: u16 = 12;
 /// As many lines of each log's end are shown if a test fails.
 const LINES_TOLD: usize = 30;
 
@@ -29,7 +32,7 @@ pub(crate) fn text(output: &Output) -> String {
 impl Cluster {
     pub(crate) fn new() -> Self {
         let dir = tempfile::tempdir().expect("a folder");
-        Self { dir, port: crate::ports::free_port(), kubectl: PathBuf::from("kubectl") }
+        Self { dir, port: crate::ports::free_ports(PORTS).start, kubectl: PathBuf::from("kubectl") }
     }
 
     pub(crate) fn data(&self) -> PathBuf {
@@ -51,14 +54,25 @@ impl Cluster {
         Command::new(env!("CARGO_BIN_EXE_keelson")).args(arguments).output().expect("keelson")
     }
 
+    /// What tells `keelson up` this cluster's ports, which no other takes even while it is stopped.
+    pub(crate) fn port_flags(&self) -> [String; 2] {
+        [format!("--port={}", self.port), format!("--ports-from={}", self.port + 1)]
+    }
+
+    /// `keelson up` with this cluster's folder and ports.
+    pub(crate) fn up_command(&self) -> Command {
+        let mut up = self.keelson_command("up");
+        up.args(self.port_flags());
+        up
+    }
+
     pub(crate) fn up(&self, runtime: &str) -> String {
         self.up_with(runtime, &[])
     }
 
     /// With more flags.
     pub(crate) fn up_with(&self, runtime: &str, more: &[&str]) -> String {
-        let port = self.port.to_string();
-        let output = self.keelson("up", &[&["--port", &port, "--runtime", runtime, "--detach"], more].concat());
+        let output = self.up_command().args(["--runtime", runtime, "--detach"]).args(more).output().expect("keelson");
         assert!(output.status.success(), "{}", text(&output));
         text(&output)
     }

@@ -219,11 +219,23 @@ fn what_cannot_work_is_one_clear_line() {
 }
 
 #[test]
+fn clusters_that_start_together_share_no_port() {
+    let clusters = [Cluster::new(), Cluster::new()];
+    let from = format!("--ports-from={}", crate::ports::free_ports(6).start);
+    let starting = clusters.each_ref().map(|cluster| {
+        let mut up = cluster.keelson_command("up");
+        up.args([&format!("--port={}", cluster.port), &from, "--store-members=1", "--runtime=hollow", "--detach"]);
+        up.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().expect("keelson")
+    });
+    for output in starting.map(|up| up.wait_with_output().expect("an end")) {
+        assert!(output.status.success(), "{}", text(&output));
+    }
+}
+
+#[test]
 fn ctrl_c_stops_everything() {
     let cluster = Cluster::new();
-    let mut command = Command::new(env!("CARGO_BIN_EXE_keelson"));
-    command.arg("up").arg("--data-dir").arg(cluster.data()).args(["--port", &cluster.port.to_string()]);
-    let mut up = command.args(["--runtime", "none"]).stdout(Stdio::piped()).spawn().expect("keelson");
+    let mut up = cluster.up_command().args(["--runtime", "none"]).stdout(Stdio::piped()).spawn().expect("keelson");
     let mut lines = BufReader::new(up.stdout.take().expect("piped")).lines().map_while(Result::ok);
     assert!(lines.any(|line| line.starts_with("ready in ")));
     let components = cluster.state()["components"].as_array().cloned().expect("components");

@@ -81,10 +81,9 @@ fn a_machine_that_goes_down_waits_until_its_pods_have_ended() {
     let archive = demo_archive(&cluster);
     let data = cluster.data().display().to_string();
     assert!(cluster.keelson_plain(&["image", "import", &archive, "--data-dir", &data]).status.success());
-    let port = cluster.port.to_string();
     let grace = ["--agent-arg=shutdown-grace-period=30s", "--agent-arg=shutdown-grace-period-critical-pods=10s"];
-    let mut up = cluster.keelson_command("up");
-    up.args(["--port", &port, "--detach"]).args(grace).env("DBUS_SYSTEM_BUS_ADDRESS", &address);
+    let mut up = cluster.up_command();
+    up.arg("--detach").args(grace).env("DBUS_SYSTEM_BUS_ADDRESS", &address);
     let output = up.output().expect("keelson");
     assert!(output.status.success(), "{}", text(&output));
 

@@ -27,8 +27,8 @@ fn refusing_proxy() -> (SocketAddr, Receiver<String>) {
 #[test]
 fn only_what_lies_outside_is_asked_through_the_proxy() {
     let (cluster, (proxy, asked)) = (Cluster::new(), refusing_proxy());
-    let mut up = cluster.keelson_command("up");
-    up.args(["--port", &cluster.port.to_string(), "--runtime=hollow", "--detach"]);
+    let mut up = cluster.up_command();
+    up.args(["--runtime=hollow", "--detach"]);
     let up = up.env("HTTPS_PROXY", format!("http://ann:secret@{proxy}")).env("NO_PROXY", ".invalid").output();
     let up = up.expect("keelson");
     assert!(up.status.success(), "{}", text(&up));

@@ -34,7 +34,7 @@ fn until(what: &str, holds: impl Fn() -> bool) {
 /// The command that runs a small cluster in the foreground.
 fn up(program: impl AsRef<OsStr>, cluster: &Cluster) -> Command {
     let mut up = Command::new(program);
-    up.args(["up", "--runtime", "hollow", "--store-members", "1", "--port", &cluster.port.to_string()]);
+    up.args(["up", "--runtime", "hollow", "--store-members", "1"]).args(cluster.port_flags());
     up.arg("--data-dir").arg(cluster.data());
     up
 }

@@ -14,12 +14,22 @@ const BLOCK: u16 = 50;
 
 /// A port that nobody has, and that no test which runs now was given.
 pub(crate) fn free_port() -> u16 {
+    free_ports(1).start
+}
+
+/// So many of them in a row; fewer than a [`BLOCK`].
+pub(crate) fn free_ports(count: u16) -> Range<u16> {
     static LEFT: Mutex<Range<u16>> = Mutex::new(0..0);
     let mut left = LEFT.lock().unwrap_or_else(PoisonError::into_inner);
     loop {
-        match left.find(|port| is_free(*port)) {
-            Some(port) => return port,
-            None => *left = PORTS.step_by(BLOCK.into()).find_map(claim).expect("ports that no test has"),
+        let ports = left.start..left.start + count;
+        if ports.end > left.end {
+            *left = PORTS.step_by(BLOCK.into()).find_map(claim).expect("ports that no test has");
+        } else if ports.clone().all(is_free) {
+            left.start = ports.end;
+            return ports;
+        } else {
+            left.start += 1;
         }
     }
 }
