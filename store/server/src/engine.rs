@@ -17,6 +17,7 @@
 
 mod apply;
 mod bell;
+mod collector;
 mod divergence;
 mod flush;
 mod folder;

@@ -6,8 +6,7 @@ use bytes::Bytes;
 use super::{Mvcc, Version, Writes};
 use crate::errors::RequestError;
 
-/// Versions that one slice of collection takes at most, and keys that it looks at, about: whoever reads or applies waits
-/// for so long.
+/// Versions that one slice of collection takes at most: whoever reads or applies waits for so long.
 const SLICE: usize = 1000;
 
 /// A walk through all keys. It isn't begun anew for a later compaction, or frequent ones would keep it from the last keys for ever.

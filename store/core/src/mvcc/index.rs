@@ -34,6 +34,8 @@ const KEYS_MIN: usize = KEYS_MAX / 4;
 const ENTRIES_GROWTH: usize = 16;
 /// And for so many more versions of a key, or a quarter of those that are there.
 const OLDER_GROWTH: usize = 2;
+/// So many keys are looked at in far less time than a version is deleted from disk.
+const LOOKS: usize = 16;
 
 /// One version of a key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -364,8 +366,8 @@ impl Index {
     }
 
     /// Takes versions that no read at or after `floor` can see, and no watcher from there on is told of, beginning with
-    /// the key `from`, until `limit` of them are gone or about as many keys were looked at. Returns them, and where to
-    /// go on.
+    /// the key `from`, until `limit` of them are gone or about [`LOOKS`] times as many keys were looked at. Returns
+    /// them, and where to go on.
     pub(super) fn collect(&mut self, from: &Bytes, floor: i64, limit: usize) -> (Vec<Version>, Option<Bytes>) {
         let (mut block, mut at) = self.place(from, false);
         let (mut gone, mut looked_at) = (Vec::new(), 0);
@@ -380,7 +382,7 @@ impl Index {
                 self.settle(block);
             }
             let Some(next) = next else { break };
-            if gone.len() == limit || looked_at >= limit {
+            if gone.len() == limit || looked_at >= LOOKS * limit {
                 return (gone, Some(next));
             }
             (block, at) = self.place(&next, false);

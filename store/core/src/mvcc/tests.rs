@@ -142,8 +142,10 @@ fn compaction_hides_history_and_keeps_the_present() {
 
 #[test]
 fn compactions_in_quick_succession_reach_the_last_key_too() {
+    /// A pass takes five slices.
+    const KEYS: i64 = 80_000;
     let mut store = Store::new();
-    for key in 0..5000 {
+    for key in 0..KEYS {
         store.run(put(&format!("e{key}"), "")).expect("a put");
     }
     let mut gone = 0;
@@ -154,7 +156,7 @@ fn compactions_in_quick_succession_reach_the_last_key_too() {
         gone += store.mvcc.collect().0.len();
     }
     assert!(gone >= 10, "{gone} of 19 old versions are gone");
-    assert!(store.mvcc.collected_meanwhile().is_some_and(|to| (5002..store.mvcc.compacted()).contains(&to)));
+    assert!(store.mvcc.collected_meanwhile().is_some_and(|to| (KEYS + 2..store.mvcc.compacted()).contains(&to)));
     while store.mvcc.collect().1 {}
     assert_eq!(store.mvcc.collected_meanwhile(), None);
     assert_eq!(store.mvcc.before(b"z", store.mvcc.revision()), None);

@@ -10,10 +10,11 @@ use store_core::auth::TokenChange;
 use store_core::errors::RequestError;
 use store_core::mvcc::Answer;
 
+use super::collector::{self, Collector};
 use super::flush::Flushes;
 use super::{Copied, Engine, Input};
 use crate::metrics::Metrics;
-use crate::state::{Done, Kept, Received, Seldom, StateError};
+use crate::state::{Done, Received, Seldom, StateError};
 
 /// What the state thread is given.
 pub(super) enum ToState {
@@ -32,11 +33,6 @@ const TOGETHER_ENTRIES: usize = 64;
 const TOGETHER_BYTES: usize = 1 << 20;
 /// A batch that takes longer to apply is counted as slow, as in etcd.
 const SLOW_APPLY: Duration = Duration::from_millis(100);
-/// Pause between slices of collection, at least.
-const COLLECT_PAUSE: Duration = Duration::from_millis(5);
-/// While there is much else to do, slices take one part in so many of the time: what is written must not outrun them, and
-/// who compacts may wait for it.
-const COLLECT_SHARE: u32 = 10;
 
 pub(super) fn run(engine: &Arc<Engine>, inbox: &Receiver<ToState>, flushes: Flushes) {
     if let Err(error) = work(engine, inbox, flushes) {
@@ -52,49 +48,29 @@ pub(super) fn run(engine: &Arc<Engine>, inbox: &Receiver<ToState>, flushes: Flus
 }
 
 fn work(engine: &Arc<Engine>, inbox: &Receiver<ToState>, mut flushes: Flushes) -> Result<(), StateError> {
-    // Compaction of an earlier run may not be done.
-    let mut collecting = true;
-    // What the last compaction kept, until it is compared.
-    let mut kept = None;
-    let mut next_slice = Instant::now();
+    let mut collector = Collector::new();
     loop {
-        let next = if collecting || kept.is_some() {
-            let waited = if Instant::now() < next_slice {
-                inbox.recv_timeout(COLLECT_PAUSE)
-            } else {
-                Err(RecvTimeoutError::Timeout)
-            };
-            match waited {
-                Ok(next) => next,
-                Err(RecvTimeoutError::Timeout) => {
-                    let begun = Instant::now();
-                    if collecting {
-                        collecting = collect(engine)?;
-                        if !collecting {
-                            flushes.collected(engine.applied());
-                        }
-                    }
-                    kept = kept.map(|kept| engine.read_kept(kept)).transpose()?.flatten();
-                    next_slice = Instant::now() + COLLECT_PAUSE.max(begun.elapsed() * (COLLECT_SHARE - 1));
-                    continue;
-                }
-                Err(RecvTimeoutError::Disconnected) => return Ok(()),
+        let next = match () {
+            () if collector.is_due() => Err(RecvTimeoutError::Timeout),
+            () if collector.has_work() => inbox.recv_timeout(collector::PAUSE),
+            () => inbox.recv().map_err(RecvTimeoutError::from),
+        };
+        let next = match next {
+            Ok(next) => next,
+            Err(RecvTimeoutError::Timeout) => {
+                collector.take_turn(engine, &flushes)?;
+                continue;
             }
-        } else {
-            match inbox.recv() {
-                Ok(next) => next,
-                Err(_) => return Ok(()),
-            }
+            Err(RecvTimeoutError::Disconnected) => return Ok(()),
         };
         match next {
             ToState::Apply(list) => {
                 let (last, begun) = (list.last().map(|e| e.index), Instant::now());
                 for some in together(&list) {
-                    flushes.count(some.len(), bytes_of(some));
-                    if let Some(compacted) = apply(engine, some)? {
-                        collecting = true;
-                        kept = Some(Kept::of(compacted));
-                    }
+                    let bytes = bytes_of(some);
+                    flushes.count(some.len(), bytes);
+                    let changes = apply(engine, some, &mut collector)?;
+                    collector.keep_up(engine, &flushes, bytes, changes)?;
                 }
                 if begun.elapsed() > SLOW_APPLY {
                     engine.metrics.slow_applies.inc();
@@ -107,7 +83,9 @@ fn work(engine: &Arc<Engine>, inbox: &Receiver<ToState>, mut flushes: Flushes) -
                     }
                     engine.watch_space();
                     // Transactions that fail fill segments too, which no quota sees and no compaction may come for.
-                    collecting |= flushes.ask(index) && engine.state.has_sparse_segment();
+                    if flushes.ask(index) && engine.state.has_sparse_segment() {
+                        collector.resume();
+                    }
                 }
             }
             ToState::Install { received, index, done } => {
@@ -119,8 +97,7 @@ fn work(engine: &Arc<Engine>, inbox: &Receiver<ToState>, mut flushes: Flushes) -
                 engine.tell(Input::Members { change: None, members: Box::new(engine.state.members()) });
                 // Whose password changed in between isn't known, so no token is good any more.
                 engine.change_tokens(TokenChange::AllGone);
-                collecting = true;
-                kept = None;
+                collector = Collector::new();
                 // The owner waits for this; it ends only with the member.
                 let _ = done.send(());
             }
@@ -154,16 +131,6 @@ fn copy(engine: &Arc<Engine>) -> Result<Arc<Copied>, StateError> {
     Ok(Arc::new(Copied::of(&engine.state, &engine.copies, number)?))
 }
 
-/// Collects a slice; returns whether there is more, and tells who waits for the end.
-fn collect(engine: &Engine) -> Result<bool, StateError> {
-    let more = engine.state.collect()?;
-    let to = if more { engine.state.read().collected_meanwhile() } else { Some(engine.state.read().compacted()) };
-    if let Some(to) = to {
-        engine.collected.send_replace(to);
-    }
-    Ok(more)
-}
-
 fn bytes_of(entries: &[Entry]) -> usize {
     entries.iter().map(|entry| entry.data.len()).sum()
 }
@@ -184,11 +151,11 @@ fn together(mut list: &[Entry]) -> impl Iterator<Item = &[Entry]> {
     })
 }
 
-/// Applies entries, tells watchers, then answers; returns from where to where they moved the compacted revision.
-fn apply(engine: &Arc<Engine>, entries: &[Entry]) -> Result<Option<(i64, i64)>, StateError> {
+/// Applies entries, tells watchers, then answers; returns how many changes of keys they made.
+fn apply(engine: &Arc<Engine>, entries: &[Entry], collector: &mut Collector) -> Result<usize, StateError> {
     let begun = Instant::now();
     let (mut changes, mut answers) = (Vec::with_capacity(entries.len()), Vec::with_capacity(entries.len()));
-    let (mut revision, mut compacted) = (0, None);
+    let mut revision = 0;
     let mut all = engine.state.apply(entries, engine.own_requests())?;
     let mut must_last = false;
     for seldom in all.iter_mut().filter_map(|applied| applied.done.as_mut()?.seldom.as_mut()) {
@@ -209,21 +176,24 @@ fn apply(engine: &Arc<Engine>, entries: &[Entry]) -> Result<Option<(i64, i64)>, 
         }
         count(&engine.metrics, &done);
         if let Some(seldom) = done.seldom.take() {
-            compacted = seldom.compacted.or(compacted);
+            if let Some(from_to) = seldom.compacted {
+                collector.compacted(from_to);
+            }
             tell(engine, applied.index, *seldom);
         }
         changes.append(&mut done.changes);
         revision = done.revision;
         answers.push((done.request_id, done.answer.map(|answer| (answer, done.revision))));
     }
-    if !changes.is_empty() {
+    let changed = changes.len();
+    if changed > 0 {
         engine.publish(changes, revision);
     }
     // Taken out by this thread: when the owner hears that a new leader's entry is applied, it gives up who is still there.
     let applying = begun.elapsed();
     let waiter = |(request_id, outcome)| Some((engine.waiting.take(request_id)?, Some((outcome, applying))));
     engine.answer(answers.into_iter().filter_map(waiter).collect());
-    Ok(compacted)
+    Ok(changed)
 }
 
 /// Tells the owner what a command changed for it.

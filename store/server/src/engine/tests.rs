@@ -131,6 +131,19 @@ fn put_command(request_id: u64) -> Bytes {
     Command { request_id, request: Some(Request::Put(put)), ..Command::default() }.encode_to_vec().into()
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn writes_that_leave_no_time_do_not_outrun_collection() {
+    const PUTS: usize = 20_000;
+    let (alone, revision) = (Alone::follower().await, PUTS as i64);
+    let compact = Request::Compact(CompactionRequest { revision, physical: false });
+    let compact = Command { request: Some(compact), ..Command::default() }.encode_to_vec().into();
+    let puts = |count| std::iter::repeat_n(put_command(0), count);
+    let commands = puts(PUTS).chain([compact]).chain(puts(PUTS / 2));
+    alone.settled(alone.append(2, commands.map(|command| (2, command)))).await;
+    assert_eq!(*alone.engine.collected.borrow(), revision, "before half as much was written again");
+    alone.stop().await;
+}
+
 fn put_proposal(request_id: u64) -> Input {
     Input::Propose { command: put_command(request_id), request_id: Some(request_id) }
 }
