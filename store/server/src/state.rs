@@ -335,22 +335,12 @@ impl State {
         let mut current = self.current.write();
         // R1. Reads that begin from now on are at or after the compacted revision.
         let (gone, more) = current.machine.mvcc.collect_sparing(|floor| self.pins.any_before(floor));
-        if !gone.is_empty() {
-            let mut batch = WriteBatch::default();
-            for version in &gone {
-                current.disk.delete_change(&mut batch, version.at);
-            }
-            current.disk.write(batch)?;
-            current.disk.values.lost(&gone);
-        }
         self.show(&current.machine);
-        if more {
-            return Ok(true);
-        }
-        // Readers needn't wait for what is read now: who writes is this thread.
+        // Readers needn't wait for the rest: the index no longer leads them to these, and who writes is this thread.
         let disk = current.disk.clone();
         drop(current);
-        disk.move_values()
+        disk.delete(gone)?;
+        Ok(more || disk.move_values()?)
     }
 
     /// Whether [`State::collect`] has values to move, though nothing was compacted.

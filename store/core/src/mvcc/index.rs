@@ -17,6 +17,8 @@ mod changes;
 mod firsts;
 mod keys;
 
+use std::collections::VecDeque;
+
 use bytes::Bytes;
 
 use super::Revision;
@@ -62,14 +64,16 @@ impl Version {
 #[derive(Debug, Clone, PartialEq)]
 struct Entry {
     newest: Version,
-    /// `None` for a key that was written once: a pointer is a third of an empty list.
+    /// `None` for a key that was written once: a pointer is a quarter of an empty list. A queue, as collection takes
+    /// from its front, a slice at a time, and a counter may have millions.
     #[expect(clippy::box_collection, reason = "there are as many of these as keys")]
-    older: Option<Box<Vec<Version>>>,
+    older: Option<Box<VecDeque<Version>>>,
 }
 
 impl Entry {
-    fn older(&self) -> &[Version] {
-        self.older.as_ref().map_or(&[], |older| older.as_slice())
+    fn older(&self) -> &VecDeque<Version> {
+        static NONE: VecDeque<Version> = VecDeque::new();
+        self.older.as_deref().unwrap_or(&NONE)
     }
 
     /// The version that a read at `revision` sees; `None` if the key isn't there then.
@@ -78,7 +82,7 @@ impl Entry {
             Some(&self.newest)
         } else {
             let count = self.older().partition_point(|v| v.at.main <= revision);
-            self.older()[..count].last()
+            self.older().range(..count).next_back()
         };
         seen.filter(|version| !version.is_deletion())
     }
@@ -99,9 +103,9 @@ impl Entry {
         if sees_older {
             keep_from -= 1;
         }
-        keep_from = keep_from.min(limit);
-        if keep_from > 0 {
-            gone.extend(older.drain(..keep_from));
+        gone.extend(older.drain(..keep_from.min(limit)));
+        // With the last slice alone: it moves all that are left.
+        if (1..=limit).contains(&keep_from) {
             older.shrink_to_fit();
         }
         if older.is_empty() {
@@ -263,7 +267,7 @@ impl Index {
             if older.len() == older.capacity() {
                 older.reserve_exact((older.len() / 4).max(OLDER_GROWTH));
             }
-            older.push(old);
+            older.push_back(old);
             Some(old)
         } else {
             (block, at) = self.make_room(block, at, key);

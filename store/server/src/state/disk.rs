@@ -35,7 +35,7 @@ use store_core::divergence::{Chain, Hash, Votes};
 use store_core::errors::RequestError;
 use store_core::machine::Machine;
 use store_core::membership::Members;
-use store_core::mvcc::{Mvcc, Revision, Values};
+use store_core::mvcc::{Mvcc, Revision, Values, Version};
 use store_core::wire::{AlarmList, HashVotes, KeyValue, Membership, Record};
 
 use super::StateError;
@@ -198,9 +198,20 @@ impl Disk {
         self.read_values_in_log()
     }
 
-    pub(super) fn delete_change(&self, batch: &mut WriteBatch, at: Revision) {
-        batch.delete_cf(self.family(RECORDS), change_key(at));
-        batch.delete_cf(self.family(VALUES), change_key(at));
+    /// Deletes versions that were collected.
+    pub(super) fn delete(&self, mut gone: Vec<Version>) -> Result<(), StateError> {
+        if gone.is_empty() {
+            return Ok(());
+        }
+        // A memtable finds the place of a key sooner if it is near the last.
+        gone.sort_unstable_by_key(|version| version.at);
+        let mut batch = WriteBatch::default();
+        for family in [RECORDS, VALUES].map(|name| self.family(name)) {
+            gone.iter().for_each(|version| batch.delete_cf(family, change_key(version.at)));
+        }
+        self.write(batch)?;
+        self.values.lost(&gone);
+        Ok(())
     }
 
     /// Whether a change is there.

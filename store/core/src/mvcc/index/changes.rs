@@ -24,8 +24,8 @@ pub struct Changes {
 
 impl Entry {
     fn since(&self, from: i64) -> impl Iterator<Item = &Version> {
-        let older = &self.older()[self.older().partition_point(|version| version.at.main < from)..];
-        older.iter().chain(Some(&self.newest).filter(|newest| newest.at.main >= from))
+        let older = self.older().range(self.older().partition_point(|version| version.at.main < from)..);
+        older.chain(Some(&self.newest).filter(|newest| newest.at.main >= from))
     }
 }
 
