@@ -377,11 +377,8 @@ impl State {
         mut take: impl FnMut(Revision, KeyValue, &dyn Fn() -> Result<Bytes, RequestError>) -> Result<bool, RequestError>,
     ) -> Result<bool, RequestError> {
         let disk = self.disk();
-        for record in disk.records(Revision { main: from, sub: 0 }) {
+        for record in disk.records(Revision { main: from, sub: 0 }, to) {
             let (at, kv, _) = record.map_err(|_| RequestError::Disk)?;
-            if at.main > to {
-                break;
-            }
             if !take(at, kv, &|| disk.value(at))? {
                 return Ok(false);
             }
@@ -421,7 +418,7 @@ impl State {
             return false;
         }
         let disk = self.disk();
-        let sample = disk.records(Revision { main: from, sub: 0 }).map_while(Result::ok).take(SAMPLE);
+        let sample = disk.records(Revision { main: from, sub: 0 }, i64::MAX).map_while(Result::ok).take(SAMPLE);
         sample.filter(|(_, kv, _)| in_range(&kv.key, key, end)).count() >= SAMPLE / 8
     }
 

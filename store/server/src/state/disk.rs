@@ -221,19 +221,22 @@ impl Disk {
         Ok(found.is_some())
     }
 
-    /// Records from a revision on: changes without their values, and how long those are.
+    /// Records from a change on, up to and with a revision: changes without their values, and how long those are.
     pub(super) fn records(
         &self,
         from: Revision,
+        to: i64,
     ) -> impl Iterator<Item = Result<(Revision, KeyValue, u32), StateError>> + '_ {
-        self.stored(from).map(|stored| stored.map(|(at, record)| (at, key_value(&record), record.value_bytes)))
+        self.stored(from, to).map(|stored| stored.map(|(at, record)| (at, key_value(&record), record.value_bytes)))
     }
 
-    fn stored(&self, from: Revision) -> impl Iterator<Item = Result<(Revision, Record), StateError>> + '_ {
+    fn stored(&self, from: Revision, to: i64) -> impl Iterator<Item = Result<(Revision, Record), StateError>> + '_ {
         let start = change_key(from);
-        let mode = IteratorMode::From(&start, rocksdb::Direction::Forward);
+        let (mode, mut options) = (IteratorMode::From(&start, rocksdb::Direction::Forward), ReadOptions::default());
+        // Or the search for the next record would wade through all that was collected behind the last.
+        options.set_iterate_upper_bound(change_key(Revision { main: to, sub: i64::MAX }));
         let failure = self.catch_up().err();
-        let records = self.db.iterator_cf(self.family(RECORDS), mode).map(|item| {
+        let records = self.db.iterator_cf_opt(self.family(RECORDS), options, mode).map(|item| {
             let (key, record) = item.map_err(|e| self.unreadable(&e))?;
             let at = revision_of(&key).ok_or(StateError::Damaged("a revision can't be read"))?;
             let record = Record::decode(&*record).map_err(|_| StateError::Damaged("a record can't be read"))?;
@@ -317,7 +320,7 @@ impl Disk {
         if compacted > 0 {
             mvcc.restore_compacted(compacted);
         }
-        for stored in self.stored(Revision { main: 0, sub: 0 }) {
+        for stored in self.stored(Revision { main: 0, sub: 0 }, i64::MAX) {
             let (at, record) = stored?;
             mvcc.restore_change(at, &key_value(&record), record.value_bytes);
             self.values.found(at, &record);

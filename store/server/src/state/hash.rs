@@ -12,6 +12,8 @@ const ATTEMPTS: usize = 3;
 /// Records, and bytes of values, that are read at once for [`Kept`].
 const SLICE_RECORDS: usize = 1000;
 const SLICE_BYTES: usize = 1 << 20;
+/// And revisions: to step past those that are collected takes time as well.
+const SLICE_REVISIONS: i64 = 16_000;
 
 /// A hash of keys with their history.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -55,11 +57,9 @@ impl State {
             return Ok(Slice::Overtaken);
         }
         let (mut records, mut bytes) = (0, 0);
-        for record in disk.records(kept.next) {
+        let last = kept.to.min(kept.next.main.saturating_add(SLICE_REVISIONS));
+        for record in disk.records(kept.next, last) {
             let (at, mut kv, _) = record?;
-            if at.main > kept.to {
-                break;
-            }
             if records == SLICE_RECORDS || bytes >= SLICE_BYTES {
                 kept.next = at;
                 return Ok(Slice::More(kept));
@@ -73,6 +73,9 @@ impl State {
                 bytes += kv.value.len();
                 kept.hash.add(&Change { at, kv });
             }
+        }
+        if last < kept.to {
+            return Ok(Slice::More(Kept { next: Revision { main: last + 1, sub: 0 }, ..kept }));
         }
         Ok(Slice::Done { compacted: kept.to, hash: kept.hash.hash() })
     }
@@ -104,11 +107,8 @@ impl State {
     fn hash_between(&self, compacted: i64, revision: i64) -> Result<u32, RequestError> {
         let disk = self.disk();
         let mut hash = crc32fast::Hasher::new();
-        for record in disk.records(Revision { main: 0, sub: 0 }) {
+        for record in disk.records(Revision { main: 0, sub: 0 }, revision) {
             let (at, kv, _) = record.map_err(|_| RequestError::Disk)?;
-            if at.main > revision {
-                break;
-            }
             // Of what is compacted, the newest version of each key still counts.
             let is_seen = at.main > compacted || self.read().newest_at(&kv.key, compacted) == Some(at);
             if !is_seen {

@@ -96,7 +96,7 @@ impl ImportState {
     /// The newest change that isn't a deletion.
     pub(crate) fn newest_put(&self) -> Result<Option<KeyValue>, StateError> {
         let mut newest = None;
-        for record in self.disk.records(Revision { main: 0, sub: 0 }) {
+        for record in self.disk.records(Revision { main: 0, sub: 0 }, i64::MAX) {
             newest = Some(record?).filter(|(_, kv, _)| kv.version != 0).or(newest);
         }
         let Some((at, kv, _)) = newest else { return Ok(None) };
@@ -107,7 +107,7 @@ impl ImportState {
     /// The leases that keys have in the end, other than these.
     pub(crate) fn leases_beside(&self, known: &BTreeSet<i64>) -> Result<BTreeSet<i64>, StateError> {
         let mut by_key = BTreeMap::new();
-        for record in self.disk.records(Revision { main: 0, sub: 0 }) {
+        for record in self.disk.records(Revision { main: 0, sub: 0 }, i64::MAX) {
             match record?.1 {
                 KeyValue { key, lease, .. } if lease != 0 && !known.contains(&lease) => by_key.insert(key, lease),
                 KeyValue { key, .. } => by_key.remove(&key),

@@ -1,6 +1,7 @@
 //! A state in a folder, fed with entries.
 
 mod deferred;
+mod kept;
 
 use store_core::auth::{Access, Asker};
 use store_core::mvcc::Answer;

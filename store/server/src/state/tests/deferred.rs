@@ -14,7 +14,7 @@ fn whoever_looks_finds_all_that_was_applied() {
     let looks: [fn(&Disk, Revision) -> bool; 7] = [
         |disk, at| disk.stored_value(at).is_ok(),
         |disk, at| disk.each(&[at], &mut |_, _| {}).is_ok(),
-        |disk, at| disk.records(at).count() == 1,
+        |disk, at| disk.records(at, at.main).count() == 1,
         |disk, at| disk.has_change(at).is_ok_and(|has| has),
         |disk, at| disk.applied().is_ok_and(|(index, _)| index.cast_signed() == at.main - 1),
         |disk, _| disk.flush().is_ok(),
