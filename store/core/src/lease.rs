@@ -9,7 +9,7 @@
 //!
 //! Invariants
 //!   X1  A lease is proposed for expiry only at or after its deadline.
-//!   X2  At most [`AT_ONCE_MAX`] leases are proposed at once.
+//!   X2  At most [`AT_ONCE_MAX`] leases are proposed at once, and one more for each that was granted since the last time.
 //!   X3  A renewal is answered only if a successor would give the lease its whole time: no
 //!       checkpoint that is older than the renewal is in the log, or on its way, without a newer one
 //!       that takes it back.
@@ -189,12 +189,19 @@ impl Lessor {
     /// What has expired and isn't about to end (X1, X2).
     #[must_use]
     pub fn expired(&self, now_ms: u64) -> Vec<i64> {
+        self.expired_beside(now_ms, 0)
+    }
+
+    /// The same after so many grants, which mustn't outrun expiry.
+    #[must_use]
+    pub fn expired_beside(&self, now_ms: u64, grants: usize) -> Vec<i64> {
+        let most = AT_ONCE_MAX.saturating_add(grants);
         let due = self.leases.iter().filter(|(_, held)| held.deadline <= now_ms && !held.ending);
         let mut due: Vec<_> = due.map(|(id, held)| (held.deadline, *id)).collect();
         // Those that have waited longest, or a lock with a high number would outlast every flood of lower ones.
-        if due.len() > AT_ONCE_MAX {
-            due.select_nth_unstable(AT_ONCE_MAX);
-            due.truncate(AT_ONCE_MAX);
+        if due.len() > most {
+            due.select_nth_unstable(most);
+            due.truncate(most);
         }
         due.into_iter().map(|(_, id)| id).collect()
     }
@@ -368,6 +375,7 @@ mod tests {
         let many: Vec<(i64, i64, i64)> = (0..2 * AT_ONCE_MAX as i64).map(|id| (id, 100, 0)).collect();
         let lessor = leading(MINUTE, &many);
         assert_eq!(lessor.expired(100_000).len(), AT_ONCE_MAX);
+        assert_eq!(lessor.expired_beside(100_000, 7).len(), AT_ONCE_MAX + 7);
         assert_eq!(lessor.checkpoints(MINUTE).len(), AT_ONCE_MAX);
     }
 

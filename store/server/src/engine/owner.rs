@@ -65,6 +65,8 @@ pub(super) struct Owner {
     proposals: Proposals<Option<u64>>,
     lessor: Lessor,
     reprieve: Reprieve,
+    /// Leases that were granted under this leader since it last looked for expired ones.
+    grants: usize,
     disk: Watchdog,
     surplus: Surplus,
     /// Up to where the state is known to be durable.
@@ -113,6 +115,7 @@ impl Owner {
             proposals: Proposals::default(),
             lessor: Lessor::new(milliseconds(lease_checkpoints)),
             reprieve: Reprieve::default(),
+            grants: 0,
             disk: Watchdog::default(),
             surplus: Surplus::default(),
             flushed: 0,

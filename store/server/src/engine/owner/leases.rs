@@ -18,6 +18,7 @@ impl Owner {
 
     pub(super) fn note_leases(&mut self, granted: &[(i64, i64)], ended: &[i64], checkpoints: &[(i64, i64)]) {
         let now = self.now_ms();
+        self.grants = if self.lessor.leads() { self.grants + granted.len() } else { 0 };
         granted.iter().for_each(|(id, ttl)| self.lessor.granted(now, *id, *ttl));
         ended.iter().for_each(|id| self.lessor.ended(*id));
         checkpoints.iter().for_each(|(id, remaining)| self.lessor.noted(*id, *remaining));
@@ -39,7 +40,7 @@ impl Owner {
         let (committed, applied) = (self.replica.committed(), self.engine.applied());
         let time = self.reprieve.time(self.now_ms(), milliseconds(self.grace), committed, applied);
         // Each has a revision of its own, as in etcd: watchers get a revision in one message, however large.
-        for id in self.lessor.expired(time) {
+        for id in self.lessor.expired_beside(time, std::mem::take(&mut self.grants)) {
             if self.propose(Request::LeaseRevoke(LeaseRevokeMany { ids: vec![id] })) {
                 self.lessor.ending(&[id]);
             }
