@@ -13,6 +13,10 @@ impl Owner {
     /// Lets go of what is durably applied, and no peer needs.
     pub(super) fn cut_log(&mut self) {
         let index = self.replica.compactable(self.flushed, &retention(self.engine.state.live_bytes()));
+        if self.replica.needed_from().is_some_and(|needed| (self.replica.log().base().0..index).contains(&needed)) {
+            let advice = "if this is said again and again, write less until it has caught up";
+            tracing::warn!("a member is further behind than the log reaches, and needs a snapshot; {advice}");
+        }
         self.replica.compact_log(index);
         // A thread that has ended told so by `Failed`.
         let _ = self.to_log.send(ToLog::Release(index));
