@@ -95,7 +95,7 @@ pub(crate) struct ServerArgs {
     /// MiB for collections that are often listed; those that don't fit are read from the store. A quarter as much is for lists as they were zipped
     #[arg(long, default_value_t = 64)]
     list_cache_mib: u16,
-    /// How often the store's history is compacted; 0 leaves that to the store
+    /// How often the store's history is compacted, and oftener if it would fill the store; 0 leaves that to the store
     #[arg(long, default_value = "5m", value_parser = crate::store_args::duration)]
     etcd_compaction_interval: Duration,
     /// How long to serve on after being told to end, while /readyz fails and the `kubernetes` Service leads to the other servers

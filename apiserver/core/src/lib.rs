@@ -23,6 +23,7 @@ pub mod eviction;
 pub mod fairness;
 pub mod fence;
 pub mod fieldset;
+pub mod history;
 pub mod kinds;
 pub mod legacy_token;
 pub mod lifecycle;

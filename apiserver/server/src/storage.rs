@@ -25,6 +25,7 @@ use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::Duration;
 
 use apiserver_core::fence::Fence;
+use apiserver_core::history::Space;
 use bytes::Bytes;
 use etcd_client::proto::{PbTxnRequest, PbTxnResponse};
 use etcd_client::{Client, Error as EtcdError, GetOptions, KvClient, Txn, TxnOpResponse, TxnResponse};
@@ -434,6 +435,16 @@ impl Storage {
             Ok(_) | Err(StorageError::Compacted) => Ok(()),
             Err(error) => Err(error),
         }
+    }
+
+    /// What the member that is asked holds, and may hold.
+    pub(crate) async fn space(&self) -> Result<Space, StorageError> {
+        let status = |client: &Client| {
+            let mut maintenance = client.maintenance_client();
+            async move { maintenance.status().await }
+        };
+        let status = self.members.ask(status).await?;
+        Ok(Space { in_use: status.raft_used_db_size(), quota: status.db_size_quota() })
     }
 
     /// Repeats a read-only or idempotent call while the store can't be reached.

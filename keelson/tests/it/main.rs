@@ -1,6 +1,5 @@
 //! `keelson up` as a person uses it: real processes, real kubectl, real containers, kill -9.
 
-mod bookmarks;
 mod claims;
 mod clocks;
 mod cloud;
@@ -24,6 +23,7 @@ mod flows;
 mod garbage;
 mod guestbook;
 mod healing;
+mod history;
 mod hollow;
 mod hops;
 mod hostile;

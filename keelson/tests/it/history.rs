@@ -1,10 +1,11 @@
-//! Bookmarks over our own store, which tells a watch how far it is when it is asked.
+//! History over our own store, which tells when it is asked how far a watch is, and how much room is left.
 
 use futures::StreamExt as _;
 use k8s_openapi::api::core::v1::ConfigMap;
-use kube::api::{Api, PostParams, WatchEvent, WatchParams};
+use kube::api::{Api, Patch, PatchParams, PostParams, WatchEvent, WatchParams};
+use serde_json::json;
 
-use crate::cluster::Cluster;
+use crate::cluster::{Cluster, text};
 
 /// Returns its revision.
 async fn create(maps: &Api<ConfigMap>, bytes: usize) -> i64 {
@@ -33,4 +34,25 @@ fn a_watcher_to_whom_nothing_happens_gets_further() {
         let marked: i64 = mark.metadata.resource_version.parse().expect("a revision");
         assert!(marked >= later, "the bookmark says {marked}; the watch began at {from}, with the store at {later}");
     });
+}
+
+#[test]
+fn history_makes_way_before_it_fills_the_store() {
+    const QUOTA: usize = 64 << 20;
+    const BYTES: usize = 32 << 10;
+    let cluster = Cluster::new();
+    let mut up = cluster.up_command();
+    up.args(["--runtime", "none", "--store-members", "1", "--detach"]);
+    let output = up.env("ETCD_QUOTA_BACKEND_BYTES", QUOTA.to_string()).output().expect("keelson");
+    assert!(output.status.success(), "{}", text(&output));
+    cluster.ok(&["create", "configmap", "busy", &format!("--from-literal=text={}", "x".repeat(BYTES))]);
+    tokio::runtime::Runtime::new().expect("a runtime").block_on(async {
+        let maps = Api::<ConfigMap>::default_namespaced(cluster.client(None).await);
+        for count in 0..2 * QUOTA / BYTES {
+            let patch = Patch::Merge(json!({"data": {"count": count.to_string()}}));
+            let patched = maps.patch("busy", &PatchParams::default(), &patch).await;
+            patched.unwrap_or_else(|error| panic!("write {count}: {error}"));
+        }
+    });
+    assert_eq!(cluster.etcdctl(&["alarm", "list"]), "");
 }
