@@ -24,7 +24,7 @@ use crate::hub::Hub;
 use crate::metrics::Metrics;
 use crate::quotas::Turns;
 use crate::seats::Seats;
-use crate::storage::{Storage, StorageError};
+use crate::storage::{RETRY_FOR, Storage, StorageError};
 use crate::tokens::Tokens;
 use crate::top::Looks;
 use crate::webhooks::Line;
@@ -69,7 +69,8 @@ pub(crate) struct App {
     pub(crate) shutdown: CancellationToken,
     /// Requests that are no streams, until their answers begin: the server's end waits for them.
     pub(crate) awaited: TaskTracker,
-    event_lease: Mutex<EventLease>,
+    /// Held while one is granted, or all who come meanwhile would each have their own.
+    event_lease: tokio::sync::Mutex<EventLease>,
 }
 
 /// What requests are judged by: who is let in, what with, and what for.
@@ -135,7 +136,7 @@ impl App {
             leaving,
             shutdown,
             awaited: TaskTracker::new(),
-            event_lease: Mutex::default(),
+            event_lease: tokio::sync::Mutex::default(),
         }
     }
 
@@ -146,17 +147,20 @@ impl App {
 
     /// The lease that a new event is stored under.
     pub(crate) async fn event_lease(&self) -> Result<i64, StorageError> {
+        // While the store is away, nobody waits for the attempts of all before him.
+        let away = |_| StorageError::Unavailable("it grants no lease for events".to_owned());
+        tokio::time::timeout(RETRY_FOR, self.share_event_lease()).await.map_err(away)?
+    }
+
+    async fn share_event_lease(&self) -> Result<i64, StorageError> {
+        let mut lease = self.event_lease.lock().await;
         let (now, shared) = (unix_now(), LEASE_SHARED_SECONDS.min(self.config.event_ttl / 20 + 1));
-        {
-            let mut lease = self.event_lease.lock();
-            if lease.id != 0 && (0..shared).contains(&(now - lease.granted)) && lease.events < LEASE_EVENTS_MAX {
-                lease.events += 1;
-                return Ok(lease.id);
-            }
+        if lease.id == 0 || !(0..shared).contains(&(now - lease.granted)) || lease.events == LEASE_EVENTS_MAX {
+            let id = self.storage.grant_lease(self.config.event_ttl + shared).await?;
+            *lease = EventLease { id, granted: now, events: 0 };
         }
-        let id = self.storage.grant_lease(self.config.event_ttl + shared).await?;
-        *self.event_lease.lock() = EventLease { id, granted: now, events: 1 };
-        Ok(id)
+        lease.events += 1;
+        Ok(lease.id)
     }
 
     /// Address and port clients reach the server at.

@@ -43,7 +43,7 @@ use crate::shared::Shared;
 use crate::vault::Vault;
 
 /// How long an operation is retried while the store has no leader or can't be reached.
-const RETRY_FOR: Duration = Duration::from_secs(15);
+pub(crate) const RETRY_FOR: Duration = Duration::from_secs(15);
 const RETRY_FIRST: Duration = Duration::from_millis(20);
 const RETRY_MOST: Duration = Duration::from_millis(500);
 /// For the question that reads share. Then each asks for itself, and an outage is waited out once, not for each round before his.

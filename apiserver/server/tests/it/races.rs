@@ -1,6 +1,10 @@
 //! Many clients want the same at once.
 
+use std::collections::BTreeSet;
+
 use http::{Method, StatusCode};
+use k8s_openapi::api::core::v1::Event;
+use kube::api::{Api, PostParams};
 use serde_json::json;
 
 use crate::cluster::Cluster;
@@ -97,4 +101,24 @@ fn no_more_than_a_thousand_events_expire_together() {
         })
     });
     assert!(first != 0 && last != 0 && first != last);
+}
+
+/// Or there would be a lease for each writer, whenever one is used up.
+#[test]
+fn events_that_come_together_share_a_lease() {
+    let cluster = Cluster::start();
+    let events = Api::<Event>::default_namespaced(cluster.client());
+    let create = async |number: usize| {
+        let event = json!({"metadata": {"name": format!("e{number}")}, "involvedObject": {"namespace": "default"}});
+        let event = serde_json::from_value(event).expect("an event");
+        events.create(&PostParams::default(), &event).await.expect("made");
+    };
+    cluster.runtime.block_on(async {
+        futures::future::join_all((0..64).map(create)).await;
+        let mut store = etcd_client::Client::connect([&cluster.store], None).await.expect("etcd");
+        let all = Some(etcd_client::GetOptions::new().with_prefix());
+        let found = store.get("/registry/core/events/default/", all).await.expect("an answer");
+        let leases = BTreeSet::from_iter(found.kvs().iter().map(etcd_client::KeyValue::lease));
+        assert_eq!((found.count(), leases.len()), (64, 1));
+    });
 }
