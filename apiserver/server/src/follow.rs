@@ -5,7 +5,10 @@
 //!   F2  If changes were missed, the old copy stays until a new one is complete. Its other kinds go on meanwhile: an object that
 //!       can't be read keeps a new one from ever being so.
 //!   F3  The first request is judged by copies that have what the server wrote at its start, such as the roles that it restored.
+//!   F4  While a copy is made, all its subscriptions are read. The hub keeps a tenth of a second of a busy kind's changes: the copy would
+//!       have missed some when it is complete, and so would the next.
 
+use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -23,6 +26,8 @@ use crate::hub::{Change, Hub, Next, Start, Subscription};
 use crate::storage::{Storage, StorageError};
 
 const AGAIN: Duration = Duration::from_millis(200);
+/// Changes that are shown between two looks for new ones (F4).
+const SHOWN_AT_ONCE: usize = 64;
 
 /// A change of an object, or an object that is there.
 pub(crate) struct Seen<'a> {
@@ -68,12 +73,17 @@ fn show_change<T>(state: &mut T, take: fn(&mut T, &Seen<'_>), resource: &'static
     show(state, take, resource, (&change.key, change.revision, before, now));
 }
 
+/// What the hub has handed on already, if anything.
+fn waiting(subscription: &mut Subscription) -> Option<Next> {
+    // A task that has used up its budget wouldn't be told that a topic is closed.
+    unconstrained(subscription.next()).now_or_never()
+}
+
 /// Shows the changes that the hub has handed on already; `false` if some were missed, which the subscription will say again.
 fn show_waiting<T>(state: &mut T, take: fn(&mut T, &Seen<'_>), subscriptions: &mut Subscriptions) -> bool {
     let mut is_whole = true;
     for (resource, subscription) in subscriptions {
-        // A task that has used up its budget wouldn't be told that a topic is closed.
-        while let Some(next) = unconstrained(subscription.next()).now_or_never() {
+        while let Some(next) = waiting(subscription) {
             let Next::Change(change) = next else {
                 is_whole = false;
                 break;
@@ -157,14 +167,18 @@ impl Follower {
         take: fn(&mut T, &Seen<'_>),
     ) -> Result<(T, Subscriptions), StorageError> {
         'anew: loop {
-            let (mut state, mut subscriptions) = (T::default(), Vec::new());
+            let (copy, mut subscriptions) = (RwLock::<T>::default(), Vec::new());
             for resource in kinds {
-                match self.list_kind(resource, &mut state, take).await? {
+                let listed = tokio::select! {
+                    listed = self.list_kind(resource, &copy, take) => listed?,
+                    () = until_a_gap(&copy, &mut subscriptions, take) => None,
+                };
+                match listed {
                     Some(subscription) => subscriptions.push((*resource, subscription)),
                     None => continue 'anew,
                 }
             }
-            return Ok((state, subscriptions));
+            return Ok((copy.into_inner(), subscriptions));
         }
     }
 
@@ -172,16 +186,17 @@ impl Follower {
     async fn list_kind<T>(
         &self,
         resource: &'static Resource,
-        state: &mut T,
+        copy: &RwLock<T>,
         take: fn(&mut T, &Seen<'_>),
     ) -> Result<Option<Subscription>, StorageError> {
         let prefix = storage_form::prefix(resource);
         let Start::Live(mut subscription) = self.hub.subscribe(&prefix) else { return Ok(None) };
-        let mut later = Vec::new();
+        let mut later = VecDeque::new();
         let revision = {
             let listing = self.storage.scan(&prefix, 0, |page| {
+                let mut state = copy.write();
                 for item in &page.items {
-                    show(state, take, resource, (&item.key, item.revision, None, Some(&item.value)));
+                    show(&mut *state, take, resource, (&item.key, item.revision, None, Some(&item.value)));
                 }
                 true
             });
@@ -190,16 +205,24 @@ impl Follower {
                 tokio::select! {
                     revision = &mut listing => break revision?,
                     next = subscription.next() => match next {
-                        Next::Change(change) => later.push(change),
+                        Next::Change(change) => later.push_back(change),
                         Next::Lagged | Next::Closed => return Ok(None),
                     },
                 }
             }
         };
-        for change in later.iter().filter(|change| change.revision > revision) {
-            show_change(state, take, resource, change);
+        later.retain(|change| change.revision > revision);
+        let mut subscription = subscription.after(revision);
+        while !later.is_empty() {
+            for change in later.drain(..SHOWN_AT_ONCE.min(later.len())) {
+                show_change(&mut *copy.write(), take, resource, &change);
+            }
+            while let Some(next) = waiting(&mut subscription) {
+                let Next::Change(change) = next else { return Ok(None) };
+                later.push_back(change);
+            }
         }
-        Ok(Some(subscription.after(revision)))
+        Ok(Some(subscription))
     }
 
     async fn keep<T: Default + Send + Sync + 'static>(
@@ -223,6 +246,7 @@ impl Follower {
                 }
                 () = until_a_gap(&copy, &mut subscriptions, take) => {}
             }
+            tracing::info!(kinds = ?Vec::from_iter(kinds.iter().map(|kind| kind.name)), "changes were missed; listing anew");
             let others = async {
                 loop {
                     until_a_gap(&copy, &mut subscriptions, take).await;
