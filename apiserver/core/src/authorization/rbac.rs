@@ -147,7 +147,11 @@ impl Policy {
             return;
         }
         let binding = object.map(|object| (subjects(object, namespace), role_ref(object)));
-        self.bindings.entry(namespace.to_owned()).or_default().set(name, binding);
+        let bindings = self.bindings.entry(namespace.to_owned()).or_default();
+        bindings.set(name, binding);
+        if bindings.subjects.is_empty() {
+            self.bindings.remove(namespace);
+        }
     }
 
     /// The rules of the role that a binding refers to; `None` if there is no such role.

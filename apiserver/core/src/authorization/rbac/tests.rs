@@ -61,12 +61,12 @@ fn what_is_taken_away_is_gone() {
     let wanted = wants("get", "x", "pods", "p");
     let other = binding("ClusterRole", "reader", json!({"kind": "Group", "name": "ops"}));
     policy.set("clusterrolebindings", "", "devs", Some(&other));
-    assert_eq!(policy.allows(&dev, &wanted), None);
+    assert_eq!((policy.allows(&dev, &wanted), policy.bindings[""].given.len()), (None, 1));
     assert!(policy.allows(&User::authenticated("olaf", ["ops".to_owned()]), &wanted).is_some());
     policy.set("clusterroles", "", "reader", None);
     assert_eq!(policy.allows(&User::authenticated("olaf", ["ops".to_owned()]), &wanted), None);
     policy.set("clusterrolebindings", "", "devs", None);
-    assert!(policy.bindings[""].given.is_empty() && policy.bindings[""].subjects.is_empty());
+    assert_eq!(Vec::from_iter(policy.bindings.keys()), ["b"], "namespaces come and go");
 }
 
 /// R2.
