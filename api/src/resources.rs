@@ -243,7 +243,8 @@ fn parse(line: &'static str) -> Option<Resource> {
 /// resources in a process's life, and a few hundred bytes each.
 #[derive(Default)]
 struct Added {
-    resources: Vec<&'static Resource>,
+    /// By group and name.
+    resources: HashMap<[&'static str; 2], Vec<&'static Resource>>,
     texts: HashSet<&'static str>,
 }
 
@@ -270,11 +271,12 @@ pub fn intern(text: &str) -> &'static str {
 #[must_use]
 pub fn add(resource: Resource) -> &'static Resource {
     let mut added = added();
-    if let Some(known) = added.resources.iter().copied().find(|known| **known == resource) {
+    let namesakes = added.resources.entry([resource.group, resource.name]).or_default();
+    if let Some(known) = namesakes.iter().copied().find(|known| **known == resource) {
         return known;
     }
     let kept: &'static Resource = Box::leak(Box::new(resource));
-    added.resources.push(kept);
+    namesakes.push(kept);
     kept
 }
 
