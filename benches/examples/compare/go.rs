@@ -4,6 +4,7 @@ use std::path::Path;
 use std::process::Stdio;
 
 use anyhow::{Context as _, Result, ensure};
+use etcd_client::ResponseHeader;
 use serde_json::Value;
 use tokio::process::Command;
 
@@ -26,7 +27,7 @@ pub(crate) async fn load(
 ) -> Result<Readings> {
     let seconds = if scale.quick { 1 } else { scale.seconds.unwrap_or(SECONDS) };
     let connections = clients.div_ceil(CLIENTS_PER_CONNECTION).min(CONNECTIONS_MAX);
-    let running = cluster.running();
+    let (running, first) = (cluster.running(), revision(cluster).await?);
     let before = Usage::of(&running);
     let output = Command::new(program)
         .args(["-endpoints", &cluster.endpoints().join(","), "-what", what])
@@ -43,6 +44,9 @@ pub(crate) async fn load(
     let number = |name: &str| outcome[name].as_f64().with_context(|| format!("the load's outcome has no {name}"));
     let (done, seconds) = (number("done")?, number("seconds")?);
     let written = if what == "put" { done } else { 0.0 };
+    // Each put makes a revision, and nobody else writes.
+    let made = revision(cluster).await? - first;
+    ensure!(made as f64 >= written, "acknowledged writes are missing: {written} puts made {made} revisions");
     Ok(Readings {
         per_second: done / seconds,
         writes_per_second: written / seconds,
@@ -56,4 +60,10 @@ pub(crate) async fn load(
         client_cpu: number("cpu_seconds")? * 1e6 / done.max(1.0),
         ..Readings::default()
     })
+}
+
+/// By a linearizable read.
+async fn revision(cluster: &Cluster) -> Result<i64> {
+    let answer = cluster.client(0).await?.get("a", None).await?;
+    answer.header().map(ResponseHeader::revision).context("an answer without a header")
 }
