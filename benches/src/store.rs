@@ -107,6 +107,9 @@ pub struct Args {
     /// Seed of the order in which keys are chosen.
     #[arg(long, default_value_t = 1)]
     pub keys_seed: u64,
+    /// Of loads on the same keys, one after the other: each with another number chooses them in another order.
+    #[arg(skip)]
+    pub round: u32,
     /// Reads may be answered from what the asked member has.
     #[arg(long)]
     pub serializable: bool,

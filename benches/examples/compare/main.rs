@@ -10,6 +10,7 @@
 //! each, two hours.
 
 mod chart;
+mod churn;
 mod cluster;
 mod figures;
 mod go;

@@ -128,8 +128,13 @@ fn files(dir: &Path, found: &mut HashMap<u64, u64>) {
 
 /// MiB on the disk of the first member.
 pub(crate) fn disk(cluster: &Cluster) -> f64 {
+    folder_size(&cluster.data_dir(0))
+}
+
+/// MiB.
+pub(crate) fn folder_size(dir: &Path) -> f64 {
     let mut found = HashMap::new();
-    files(&cluster.data_dir(0), &mut found);
+    files(dir, &mut found);
     found.values().sum::<u64>() as f64 / f64::from(1 << 20)
 }
 

@@ -8,26 +8,18 @@ use std::time::{Duration, Instant};
 use anyhow::{Context as _, Result, ensure};
 use benches::store::{Args, Outcome};
 use clap::Parser;
-use etcd_client::{Client, GetOptions, ResponseHeader};
+use etcd_client::{Client, GetOptions};
 use serde::{Deserialize, Serialize};
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 
 use super::cluster::{Cluster, Program};
-use super::go;
 use super::observe::{Cost, Usage, disk};
 use super::rows::{SECONDS, Scenario, Work};
+use super::{churn, go};
 
-/// Between two compactions of the churn.
-const COMPACT_EVERY: Duration = Duration::from_secs(5);
-/// etcd is given one part in so many of it. All would take it an hour, and the limits are of ours alone.
+/// etcd is given one part in so many of a churn. All would take it an hour, and the limits are of ours alone.
 const ETCD_PART: u64 = 10;
-/// Revisions that a compaction leaves.
-const KEPT: i64 = 1_000;
-/// A key and its value.
-const VERSION_BYTES: f64 = 32.0 + 1024.0;
-/// Disks settle so long after the churn.
-const SETTLE: Duration = Duration::from_secs(10);
 /// Writes that are acknowledged before the leader is killed.
 const BEFORE_KILL: usize = 200;
 /// A new leader takes no longer.
@@ -92,7 +84,8 @@ impl Scale {
     }
 }
 
-fn arguments(words: &str, cluster: &Cluster, scale: Scale) -> Result<Args> {
+/// Of a load on these members, by the words of `keelson bench store`.
+pub(crate) fn arguments(words: &str, cluster: &Cluster, scale: Scale) -> Result<Args> {
     let mut args = Words::try_parse_from(["load"].into_iter().chain(words.split(' ')))?.args;
     args.endpoints = cluster.endpoints();
     (args.keep, args.quiet) = (true, true);
@@ -121,15 +114,18 @@ pub(crate) async fn perform(
         }
         Work::Restart { keys } => restart(&mut cluster, *keys, scale).await?,
         Work::KillLeader => kill_leader(&mut cluster).await?,
-        Work::Churn { puts } if matches!(program, Program::Etcd(_)) => churn(&cluster, puts / ETCD_PART, scale).await?,
-        Work::Churn { puts } => churn(&cluster, *puts, scale).await?,
+        Work::Churn { puts, keys } => {
+            let puts = if matches!(program, Program::Etcd(_)) { puts / ETCD_PART } else { *puts };
+            churn::run(&cluster, puts, *keys, scale).await?
+        }
     };
     cluster.all_run()?;
     cluster.remove()?;
     Ok(readings)
 }
 
-async fn measure(cluster: &Cluster, args: &Args) -> Result<(Outcome, Usage, Usage)> {
+/// A load that must succeed, and what members had used before and after.
+pub(crate) async fn measure(cluster: &Cluster, args: &Args) -> Result<(Outcome, Usage, Usage)> {
     let running = cluster.running();
     let (outcome, before, after) = benches::store::measure(args, || Usage::of(&running)).await?;
     outcome.verdict()?;
@@ -212,67 +208,4 @@ async fn first_write(clients: &[Client], begun: Instant) -> Result<Duration> {
     }
     attempts.shutdown().await;
     first.try_recv().ok().with_context(|| format!("no write was acknowledged within {FAILOVER_MAX:?}"))
-}
-
-/// Loads of a minute each, with compactions beside them.
-async fn churn(cluster: &Cluster, puts: u64, scale: Scale) -> Result<Readings> {
-    let mut compacting = JoinSet::new();
-    compacting.spawn(compact(cluster.client(0).await?));
-    let (begun, mut done, mut minutes, mut last) = (Instant::now(), 0, Vec::new(), Readings::default());
-    while done < puts && (minutes.is_empty() || !scale.quick) {
-        let words = format!("put --clients 256 --seconds 60 --total {}", puts - done);
-        let args = arguments(&words, cluster, scale)?;
-        let (outcome, before, after) = measure(cluster, &args).await?;
-        done += outcome.done;
-        // What is left at the end may be too little for a quantile.
-        if minutes.is_empty() || outcome.seconds >= 30.0 {
-            minutes.push(outcome.latency(0.999));
-        }
-        println!(
-            "churn: {done} of {puts} puts, {:.0} a second; p99.9 {:.0} ms, data folder {:.0} MiB",
-            outcome.rate(),
-            outcome.latency(0.999),
-            disk(cluster)
-        );
-        last = Readings {
-            p50: outcome.latency(0.5),
-            p99: outcome.latency(0.99),
-            resident: after.resident,
-            worst_disk: last.worst_disk.max(disk(cluster)),
-            // Not what a store says of itself: one counts pages, the other bytes.
-            live: (f64::from(args.key_space) + KEPT as f64) * VERSION_BYTES / f64::from(1 << 20),
-            cost: after.cost_since(&before, outcome.done, outcome.written, outcome.seconds),
-            client_cpu: outcome.client_cpu.as_secs_f64() * 1e6 / (outcome.done as f64).max(1.0),
-            ..Readings::default()
-        };
-        if let Some(ended) = compacting.try_join_next() {
-            ended?.context("compacting")?;
-        }
-    }
-    let seconds = begun.elapsed().as_secs_f64();
-    tokio::time::sleep(if scale.quick { PAUSE_QUICK } else { SETTLE }).await;
-    minutes.sort_by(f64::total_cmp);
-    Ok(Readings {
-        per_second: done as f64 / seconds,
-        p999: minutes[minutes.len() / 2],
-        worst_p999: minutes.last().copied().unwrap_or(0.0),
-        disk: disk(cluster),
-        ..last
-    })
-}
-
-/// Nothing settles in a smoke test.
-const PAUSE_QUICK: Duration = Duration::from_millis(100);
-
-/// Forgets all but the newest revisions, again and again.
-async fn compact(mut client: Client) -> Result<()> {
-    let mut compacted = 0;
-    loop {
-        tokio::time::sleep(COMPACT_EVERY).await;
-        let revision = client.status().await?.header().map_or(0, ResponseHeader::revision) - KEPT;
-        if revision > compacted {
-            client.compact(revision, None).await?;
-            compacted = revision;
-        }
-    }
 }

@@ -71,7 +71,7 @@ impl Report {
         )?;
         writeln!(
             out,
-            "The curve `keys` has values of 128 bytes, and `watchers` of 64. Of `churn` etcd is given a tenth.\n"
+            "The curve `keys` has values of 128 bytes, and `watchers` of 64. Of a churn etcd is given a tenth.\n"
         )?;
         writeln!(out, "| Row | etcd | ours | ratio | must | reached | run |\n|---|---|---|---|---|---|---|")?;
         for row in &self.rows {

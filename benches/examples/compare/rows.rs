@@ -20,8 +20,8 @@ pub(crate) enum Work {
     Restart { keys: u32 },
     /// The leader is killed.
     KillLeader,
-    /// So many puts with a compaction every few seconds.
-    Churn { puts: u64 },
+    /// So many puts of so many keys, with a compaction every few seconds.
+    Churn { puts: u64, keys: u32 },
 }
 
 /// One figure of a scenario: a row of the report.
@@ -75,6 +75,11 @@ const fn at_most(figure: Figure, limit: f64) -> Figure {
     Figure { limit: Some(limit), ..figure }
 }
 
+/// A factor that may be three at most, whatever etcd's is.
+const fn thrice(what: &'static str, of: fn(&Readings) -> f64) -> Figure {
+    at_most(must(less(what, "×", of), 0.0), 3.0)
+}
+
 const LOAD: &[Figure] = &[RATE, P99];
 const ONE_CLIENT: &[Figure] = &[RATE, must(P50, 1.0 / 0.6), P99];
 const SOME_CLIENTS: &[Figure] = &[must(RATE, 3.0), P99];
@@ -94,15 +99,15 @@ const GROWTH: &[Figure] = &[RATE, P99, must(RSS, 0.0)];
 const RESTART: &[Figure] = &[must(less("kill -9 to serving", "ms", |r| r.took), 1.0 / 0.3), RSS, ANON, DISK];
 const KILL: &[Figure] =
     &[at_most(must(less("kill -9 to the first acknowledged write", "ms", |r| r.took), 2.0), 1500.0)];
-const CHURN: &[Figure] = &[
-    RATE,
-    less("p99.9 of the median minute", "ms", |r| r.p999),
-    less("p99.9 of the worst minute", "ms", |r| r.worst_p999),
-    at_most(must(less("the worst over the median", "×", |r| r.worst_p999 / r.p999), 0.0), 3.0),
-    less("data folder at a minute's end, at most", "MiB", |r| r.worst_disk),
-    at_most(must(less("data folder at rest over live bytes", "×", |r| r.disk / r.live), 0.0), 3.0),
-    RSS,
-];
+const MEDIAN_MINUTE: Figure = less("p99.9 of the median minute", "ms", |r| r.p999);
+const WORST_MINUTE: Figure = less("p99.9 of the worst minute", "ms", |r| r.worst_p999);
+const STEADY: Figure = thrice("the worst over the median", |r| r.worst_p999 / r.p999);
+const AT_REST: Figure = thrice("data folder at rest over live bytes", |r| r.disk / r.live);
+const UNDER_LOAD: Figure = thrice("data folder under load, at most, over live bytes", |r| r.worst_disk / r.live);
+const CHURN: &[Figure] = &[RATE, MEDIAN_MINUTE, WORST_MINUTE, STEADY, UNDER_LOAD, AT_REST, RSS];
+/// Of few keys, what is written between two compactions is many times all that is live, and must be kept.
+const CHURN_OF_FEW: &[Figure] =
+    &[RATE, MEDIAN_MINUTE, WORST_MINUTE, STEADY, Figure { limit: None, ..UNDER_LOAD }, AT_REST, RSS];
 
 fn load(name: impl Into<String>, members: usize, words: impl Into<String>, figures: &'static [Figure]) -> Scenario {
     Scenario { name: name.into(), members, work: Work::Load(words.into()), long: false, figures }
@@ -118,6 +123,12 @@ fn fan_out(watchers: u32, value_bytes: u32) -> String {
     timed(&format!(
         "fan-out --watchers {watchers} --rate 1000 --clients 32 --value-size {value_bytes} --connections {connections}"
     ))
+}
+
+/// A day's writes in some minutes.
+fn churn(keys: u32, figures: &'static [Figure]) -> Scenario {
+    let work = Work::Churn { puts: 20_000_000, keys };
+    Scenario { name: format!("churn-of-keys/{keys}"), members: 3, work, long: true, figures }
 }
 
 /// All of them, in the order of the report.
@@ -152,13 +163,8 @@ pub(crate) fn scenarios() -> Vec<Scenario> {
             figures: RESTART,
         },
         Scenario { name: "kill-leader".into(), members: 3, work: Work::KillLeader, long: false, figures: KILL },
-        Scenario {
-            name: "churn/20000000".into(),
-            members: 3,
-            work: Work::Churn { puts: 20_000_000 },
-            long: true,
-            figures: CHURN,
-        },
+        churn(10_000, CHURN_OF_FEW),
+        churn(1_000_000, CHURN),
     ];
     all.extend(alone(&all));
     let go = |what: &'static str, clients: u32, figures: &'static [Figure]| Scenario {

@@ -33,7 +33,8 @@ impl Keys {
         let mut stock = vec![0; STOCK + value_size];
         StdRng::seed_from_u64(args.keys_seed).fill(&mut stock[..]);
         let acknowledged = (0..count).map(|_| AtomicI64::new(0)).collect();
-        Self { prefix, seed: args.keys_seed, value_size, stock, acknowledged }
+        let seed = args.keys_seed ^ (u64::from(args.round) << 32);
+        Self { prefix, seed, value_size, stock, acknowledged }
     }
 
     /// What the keys of this load begin with.
