@@ -1,14 +1,15 @@
 //! Copies of small kinds that requests are judged by, such as roles: kept up to date by the hub.
 //!
 //! Invariants
-//!   F1  A copy is shown only when it holds everything that was there, and follows in the order of revisions.
+//!   F1  A copy is shown only when it holds everything that was there, and follows each object's changes once and in order.
 //!   F2  If changes were missed, the old copy stays until a new one is complete. Its other kinds go on meanwhile: an object that
 //!       can't be read keeps a new one from ever being so.
 //!   F3  The first request is judged by copies that have what the server wrote at its start, such as the roles that it restored.
 //!   F4  While a copy is made, all its subscriptions are read. The hub keeps a tenth of a second of a busy kind's changes: the copy would
 //!       have missed some when it is complete, and so would the next.
 
-use std::collections::VecDeque;
+mod watermarks;
+
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -22,12 +23,13 @@ use tokio::task::coop::unconstrained;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::task_tracker::{TaskTracker, TaskTrackerToken};
 
+use self::watermarks::{Verdict, Watermarks};
 use crate::hub::{Change, Hub, Next, Start, Subscription};
 use crate::storage::{Storage, StorageError};
 
 const AGAIN: Duration = Duration::from_millis(200);
-/// Changes that are shown between two looks for new ones (F4).
-const SHOWN_AT_ONCE: usize = 64;
+/// Of changes that wait for a page of their kind. More stay with the hub, for as long as that keeps them.
+const EARLY_BYTES_MAX: usize = 32 << 20;
 
 /// A change of an object, or an object that is there.
 pub(crate) struct Seen<'a> {
@@ -53,7 +55,14 @@ pub(crate) struct Follower {
     behind: TaskTracker,
 }
 
-type Subscriptions = Vec<(&'static Resource, Subscription)>;
+/// A kind's changes, and which of them its list had.
+struct Followed {
+    resource: &'static Resource,
+    subscription: Subscription,
+    watermarks: Watermarks,
+}
+
+type Subscriptions = Vec<Followed>;
 
 fn show<T>(
     state: &mut T,
@@ -68,9 +77,15 @@ fn show<T>(
     take(state, &Seen { resource, namespace, name, before, now, revision });
 }
 
-fn show_change<T>(state: &mut T, take: fn(&mut T, &Seen<'_>), resource: &'static Resource, change: &Change) {
-    let [before, now] = change.states();
-    show(state, take, resource, (&change.key, change.revision, before, now));
+impl Followed {
+    /// Shows a change if it is its turn.
+    fn show<T>(&self, state: &mut T, take: fn(&mut T, &Seen<'_>), change: &Change) -> Verdict {
+        let (verdict, [before, now]) = (self.watermarks.judge(&change.key, change.revision), change.states());
+        if verdict == Verdict::Show {
+            show(state, take, self.resource, (&change.key, change.revision, before, now));
+        }
+        verdict
+    }
 }
 
 /// What the hub has handed on already, if anything.
@@ -82,13 +97,13 @@ fn waiting(subscription: &mut Subscription) -> Option<Next> {
 /// Shows the changes that the hub has handed on already; `false` if some were missed, which the subscription will say again.
 fn show_waiting<T>(state: &mut T, take: fn(&mut T, &Seen<'_>), subscriptions: &mut Subscriptions) -> bool {
     let mut is_whole = true;
-    for (resource, subscription) in subscriptions {
-        while let Some(next) = waiting(subscription) {
+    for kind in subscriptions {
+        while let Some(next) = waiting(&mut kind.subscription) {
             let Next::Change(change) = next else {
                 is_whole = false;
                 break;
             };
-            show_change(state, take, resource, &change);
+            kind.show(state, take, &change);
         }
     }
     is_whole
@@ -174,7 +189,7 @@ impl Follower {
                     () = until_a_gap(&copy, &mut subscriptions, take) => None,
                 };
                 match listed {
-                    Some(subscription) => subscriptions.push((*resource, subscription)),
+                    Some(kind) => subscriptions.push(kind),
                     None => continue 'anew,
                 }
             }
@@ -188,41 +203,36 @@ impl Follower {
         resource: &'static Resource,
         copy: &RwLock<T>,
         take: fn(&mut T, &Seen<'_>),
-    ) -> Result<Option<Subscription>, StorageError> {
+    ) -> Result<Option<Followed>, StorageError> {
         let prefix = storage_form::prefix(resource);
-        let Start::Live(mut subscription) = self.hub.subscribe(&prefix) else { return Ok(None) };
-        let mut later = VecDeque::new();
-        let revision = {
-            let listing = self.storage.scan(&prefix, 0, |page| {
-                let mut state = copy.write();
-                for item in &page.items {
-                    show(&mut *state, take, resource, (&item.key, item.revision, None, Some(&item.value)));
-                }
-                true
-            });
-            tokio::pin!(listing);
-            loop {
+        let Start::Live(subscription) = self.hub.subscribe(&prefix) else { return Ok(None) };
+        let mut kind = Followed { resource, subscription, watermarks: Watermarks::default() };
+        let (mut next, mut early) = (Some(self.storage.read_on(&prefix, None, 0)), Vec::<Arc<Change>>::new());
+        while let Some(mut reading) = next {
+            let mut bytes: usize = early.iter().map(|change| change.size(0)).sum();
+            let page = loop {
                 tokio::select! {
-                    revision = &mut listing => break revision?,
-                    next = subscription.next() => match next {
-                        Next::Change(change) => later.push_back(change),
-                        Next::Lagged | Next::Closed => return Ok(None),
-                    },
+                    // Changes first (F4): pages can wait.
+                    biased;
+                    next = kind.subscription.next(), if bytes < EARLY_BYTES_MAX => {
+                        let Next::Change(change) = next else { return Ok(None) };
+                        if kind.show(&mut *copy.write(), take, &change) == Verdict::Wait {
+                            bytes += change.size(0);
+                            early.push(change);
+                        }
+                    }
+                    page = reading.page() => break page?,
                 }
+            };
+            next = page.goes_on_behind().map(|key| self.storage.read_on(&prefix, Some(key), 0));
+            let mut state = copy.write();
+            for item in &page.items {
+                show(&mut *state, take, resource, (&item.key, item.revision, None, Some(&item.value)));
             }
-        };
-        later.retain(|change| change.revision > revision);
-        let mut subscription = subscription.after(revision);
-        while !later.is_empty() {
-            for change in later.drain(..SHOWN_AT_ONCE.min(later.len())) {
-                show_change(&mut *copy.write(), take, resource, &change);
-            }
-            while let Some(next) = waiting(&mut subscription) {
-                let Next::Change(change) = next else { return Ok(None) };
-                later.push_back(change);
-            }
+            kind.watermarks.shown(page.goes_on_behind(), page.revision);
+            early.retain(|change| kind.show(&mut *state, take, change) == Verdict::Wait);
         }
-        Ok(Some(subscription))
+        Ok(Some(kind))
     }
 
     async fn keep<T: Default + Send + Sync + 'static>(
@@ -271,8 +281,8 @@ async fn until_a_gap<T>(copy: &RwLock<T>, subscriptions: &mut Subscriptions, tak
         return std::future::pending().await;
     }
     loop {
-        let (next, at, _) = select_all(subscriptions.iter_mut().map(|(_, changes)| changes.next().boxed())).await;
+        let (next, at, _) = select_all(subscriptions.iter_mut().map(|kind| kind.subscription.next().boxed())).await;
         let Next::Change(change) = next else { return drop(subscriptions.remove(at)) };
-        show_change(&mut *copy.write(), take, subscriptions[at].0, &change);
+        subscriptions[at].show(&mut *copy.write(), take, &change);
     }
 }

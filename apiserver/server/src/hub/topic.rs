@@ -209,12 +209,6 @@ pub(crate) struct Subscription {
 }
 
 impl Subscription {
-    /// The same, without what happened up to a revision.
-    pub(crate) fn after(mut self, revision: i64) -> Self {
-        self.after = self.after.max(revision);
-        self
-    }
-
     /// Whether nothing waits to be taken, not even that the topic has a gap.
     pub(crate) fn is_idle(&self) -> bool {
         *self.end.borrow() <= self.next && self.end.has_changed().is_ok()

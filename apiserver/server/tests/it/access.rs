@@ -1,8 +1,10 @@
 //! Who may do what, over TLS: by roles, as a service account, as a node.
 
 use std::process::Command;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use etcd_client::{Txn, TxnOp};
 use http::{Method, StatusCode};
 use serde_json::{Value, json};
 
@@ -284,6 +286,52 @@ fn a_node_that_asks_right_after_a_start_waits_and_is_not_refused() {
     let node = Caller::with_certificate(&cluster, "node");
     let (code, answer) = node.get("/api/v1/namespaces/default/secrets/mine");
     assert_eq!(code, 200, "{answer}");
+}
+
+/// Pods are counted by their changes: one that is also in a page of the list, or is missed, would leave a wrong right for good.
+#[test]
+fn a_node_has_its_rights_though_its_pods_came_and_went_during_a_start() {
+    const PODS: usize = 5000;
+    let (mut cluster, relay) = Cluster::behind_a_relay();
+    let store = cluster.runtime.block_on(etcd_client::Client::connect([&cluster.store], None)).expect("etcd");
+    let key = |number: usize| format!("/registry/core/pods/default/p{number:04}");
+    let put = move |number: usize, secrets: &[&str]| {
+        let volumes = Vec::from_iter(secrets.iter().map(|name| json!({"secret": {"secretName": name}})));
+        let metadata = json!({"namespace": "default", "name": format!("p{number:04}")});
+        let pod = json!({"metadata": metadata, "spec": {"nodeName": "n1", "volumes": volumes}});
+        TxnOp::put(key(number), apiserver_core::stored::encode(&pod, "v1", "Pod", None).to_vec(), None)
+    };
+    let write = async move |writes: Vec<TxnOp>| {
+        store.kv_client().txn(Txn::new().and_then(writes)).await.expect("written");
+    };
+    for first in (0..PODS).step_by(100) {
+        cluster.runtime.block_on(write(Vec::from_iter((first + 1..first + 100).map(|number| put(number, &[])))));
+    }
+    cluster.runtime.block_on(write(vec![put(1, &["kept"])]));
+    let (stop, runtime) = (AtomicBool::new(false), cluster.runtime.handle().clone());
+    let secret = |name| format!("/api/v1/namespaces/default/secrets/{name}");
+    for lag in [0, 5].map(Duration::from_millis) {
+        relay.delay_watches(lag);
+        stop.store(false, Ordering::Relaxed);
+        std::thread::scope(|scope| {
+            scope.spawn(|| {
+                let some = (0..PODS).step_by(500);
+                for _ in (0..5000).take_while(|_| !stop.load(Ordering::Relaxed)) {
+                    runtime.block_on(write(some.clone().map(|number| put(number, &["kept", "passing"])).collect()));
+                    runtime.block_on(write(some.clone().map(|number| TxnOp::delete(key(number), None)).collect()));
+                }
+            });
+            cluster.restart();
+            // It may read that, and finds none.
+            Caller::with_certificate(&cluster, "node").until(&secret("kept"), 404);
+            stop.store(true, Ordering::Relaxed);
+        });
+        let node = Caller::with_certificate(&cluster, "node");
+        cluster.runtime.block_on(write(vec![put(PODS, &["last"])]));
+        node.until(&secret("last"), 404);
+        assert_eq!(["kept", "passing"].map(|name| node.get(&secret(name)).0), [404, 403]);
+        cluster.runtime.block_on(write(vec![TxnOp::delete(key(PODS), None)]));
+    }
 }
 
 /// What the cluster adds to a pod.
