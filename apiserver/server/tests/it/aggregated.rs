@@ -101,10 +101,14 @@ fn types_that_servers_share_are_defined_once_for_each_meaning() {
 fn what_stands_behind_a_subresource_is_passed_on_but_no_name_that_would_be_trimmed() {
     const DEEP: &str = "/apis/sea.example/v1/namespaces/default/boats/a/hatches/22";
     let cluster = beside_the_sea();
-    let code = |path: &str, headers: &[(&str, &str)]| call(&cluster, Method::GET, path, headers, b"").0.as_u16();
-    until("it isn't passed on", || code(DEEP, &[]) == 200);
-    assert_eq!(code("/apis/apiregistration.k8s.io/v1/apiservices/v1.sea.example/status/22", &[]), 404);
-    assert_eq!(code(DEEP, &[("impersonate-user", "root "), ("impersonate-group", "system:masters")]), 400);
+    let code = |path: &str| call(&cluster, Method::GET, path, &[], b"").0.as_u16();
+    until("it isn't passed on", || code(DEEP) == 200);
+    assert_eq!(code("/apis/apiregistration.k8s.io/v1/apiservices/v1.sea.example/status/22"), 404);
+    // From within the process: HTTP/1.1 would trim it on its way here already.
+    let root =
+        http::Request::get(DEEP).header("impersonate-user", "root ").header("impersonate-group", "system:masters");
+    let answer = cluster.runtime.block_on(cluster.client().send(root.body(Vec::new().into()).expect("a request")));
+    assert_eq!(answer.expect("an answer").status(), 400);
 }
 
 #[test]

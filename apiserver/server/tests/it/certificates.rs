@@ -157,7 +157,8 @@ fn a_certificate_that_expires_soon_is_told_of_unless_it_proves_nobody() {
     assert_eq!([name_of(&mut soon), name_of(&mut soon)], ["soon", "soon"]);
     assert_eq!(["over", "admin"].map(|name| name_of(&mut connect(&cluster, name))), [REFUSED, "admin"]);
     let within = |bound| sum(&cluster, "apiserver_client_certificate_expiration_seconds_bucket", bound);
-    assert_eq!(["le=86400.0", "le=172800.0", "le=+Inf"].map(within), [0.0, 2.0, 3.0]);
+    // Each of these three looks is a request with the administrator's certificate too.
+    assert_eq!(["le=86400.0", "le=172800.0", "le=+Inf"].map(within), [0.0, 2.0, 6.0]);
 }
 
 #[test]

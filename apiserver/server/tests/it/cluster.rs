@@ -3,10 +3,14 @@
 use std::net::{Ipv4Addr, SocketAddr, TcpStream};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use apiserver_server::{AccountTokens, Apiserver, Authentication, Authorization, Config, Plugin, StoreConfig, start};
+use bytes::Bytes;
+use http::{HeaderValue, Method, Request, Response, header};
+use http_body_util::BodyExt as _;
+use kube::config::Kubeconfig;
 use rcgen::{BasicConstraints, CertificateParams, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair, SanType};
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject as _;
@@ -32,6 +36,8 @@ pub(crate) struct Cluster {
     /// What the next start is told.
     pub(crate) config: Config,
     apiserver: Option<Apiserver>,
+    /// Made when it is first needed, for each start.
+    remote: OnceLock<kube::Client>,
     etcd: Child,
 }
 
@@ -186,7 +192,8 @@ impl Cluster {
         let shutdown = CancellationToken::new();
         let apiserver = runtime.block_on(start(config.clone(), shutdown.clone())).expect("an apiserver");
         let address = apiserver.address();
-        let cluster = Self { dir, runtime, address, store, shutdown, config, apiserver: Some(apiserver), etcd };
+        let (apiserver, remote) = (Some(apiserver), OnceLock::new());
+        let cluster = Self { dir, runtime, address, store, shutdown, config, apiserver, remote, etcd };
         cluster.write_kubeconfig();
         cluster
     }
@@ -203,6 +210,7 @@ impl Cluster {
     }
 
     pub(crate) fn end(&mut self) {
+        self.remote.take();
         self.shutdown.cancel();
         if let Some(apiserver) = self.apiserver.take() {
             self.runtime.block_on(apiserver.join());
@@ -239,7 +247,7 @@ impl Cluster {
     pub(crate) fn connect_with(&self, tls: ClientConfig) -> Connection {
         let tls = ClientConnection::new(Arc::new(tls), self.address.ip().into()).expect("TLS");
         let stream = TcpStream::connect(self.address).expect("a connection");
-        stream.set_read_timeout(Some(Duration::from_secs(60))).expect("a timeout");
+        stream.set_read_timeout(Some(Duration::from_secs(100))).expect("a timeout");
         StreamOwned::new(tls, stream)
     }
 
@@ -251,11 +259,40 @@ impl Cluster {
         Caller::with_token(self, "s3cret").until("/api/v1/nodes", 200);
     }
 
+    /// A client of the administrator's over TLS, for a server on this host that has this cluster's certificates.
+    pub(crate) async fn client_at(&self, port: u16) -> kube::Client {
+        let file = Kubeconfig::read_from(self.kubeconfig()).expect("a kubeconfig");
+        let mut config = kube::Config::from_custom_kubeconfig(file, &Default::default()).await.expect("settings");
+        config.cluster_url = format!("https://127.0.0.1:{port}").parse().expect("a URL");
+        config.default_retry = false;
+        config.try_into().expect("a client")
+    }
+
+    /// The answer to the administrator's request over TLS, with its bytes as they come.
+    pub(crate) fn ask(&self, method: Method, path: &str, headers: &[(&str, &str)], body: &[u8]) -> Response<Bytes> {
+        let head = Request::builder().method(method).uri(path);
+        let head = headers.iter().fold(head, |head, (name, value)| head.header(*name, *value));
+        let mut request = head.body(body.to_vec().into()).expect("a request");
+        request.headers_mut().entry(header::USER_AGENT).or_insert(HeaderValue::from_static("test"));
+        let client = self.remote.get_or_init(|| self.runtime.block_on(self.client_at(self.address.port())));
+        self.runtime.block_on(async {
+            let (head, body) = client.send(request).await.expect("an answer").into_parts();
+            Response::from_parts(head, body.collect().await.expect("a body").to_bytes())
+        })
+    }
+
+    /// A count of etcd's.
+    pub(crate) fn store_metric(&self, name: &str) -> u32 {
+        let page = Command::new("curl").args(["-s", &format!("{}/metrics", self.store)]).output().expect("curl");
+        let count = |line: &str| line.strip_prefix(name)?.trim().parse().ok();
+        String::from_utf8_lossy(&page.stdout).lines().find_map(count).expect("a count")
+    }
+
     /// A client within the process.
     pub(crate) fn client(&self) -> kube::Client {
         // kube's client spawns its buffer on the runtime it is made in.
         let _guard = self.runtime.enter();
-        self.apiserver.as_ref().expect("running").client("test", http::HeaderValue::from_static("test"))
+        self.apiserver.as_ref().expect("running").client("test", HeaderValue::from_static("test"))
     }
 }
 

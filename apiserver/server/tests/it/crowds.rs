@@ -1,7 +1,6 @@
 //! Many objects in one answer, many writers of one object.
 
 use std::io::Read as _;
-use std::process::Command;
 
 use futures::StreamExt as _;
 use http::{Method, Request, StatusCode};
@@ -20,11 +19,9 @@ const JSON: &str = "application/json";
 const PROTOBUF: &str = "application/vnd.kubernetes.protobuf";
 
 fn list(cluster: &Cluster, media: &str, encoding: &str) -> Value {
-    let request = Request::get(MAPS).header("accept", media).header("accept-encoding", encoding);
-    let request = request.body(kube::client::Body::empty()).expect("a request");
-    let response = cluster.runtime.block_on(cluster.client().send(request)).expect("an answer");
+    let response = cluster.ask(Method::GET, MAPS, &[("accept", media), ("accept-encoding", encoding)], b"");
     assert_eq!(response.headers().contains_key("content-encoding"), encoding == "gzip");
-    let mut body = cluster.runtime.block_on(response.into_body().collect()).expect("a body").to_bytes().to_vec();
+    let mut body = response.body().to_vec();
     if encoding == "gzip" {
         let zipped = std::mem::take(&mut body);
         flate2::read::GzDecoder::new(&zipped[..]).read_to_end(&mut body).expect("gzip");
@@ -123,11 +120,7 @@ fn watchers_of_the_past_leave_the_store_once_they_have_caught_up() {
     let cluster = Cluster::start();
     let make = |name: &str| post(&cluster, MAPS, &json!({"metadata": {"name": name}})).1;
     let [first, _, _] = ["a", "b", "c"].map(make);
-    let watchers = || {
-        let metrics = Command::new("curl").args(["-s", &format!("{}/metrics", cluster.store)]).output().expect("curl");
-        let count = |line: &str| line.strip_prefix("etcd_debugging_mvcc_watcher_total ")?.parse::<u32>().ok();
-        String::from_utf8_lossy(&metrics.stdout).lines().find_map(count).expect("a gauge")
-    };
+    let watchers = || cluster.store_metric("etcd_debugging_mvcc_watcher_total");
     let (before, version) = (watchers(), first["metadata"]["resourceVersion"].as_str().expect("a version"));
     let request =
         Request::get(format!("{MAPS}?watch=1&resourceVersion={version}")).body(Vec::new()).expect("a request");

@@ -126,18 +126,18 @@ fn webhooks_change_and_refuse_what_is_written() {
     until("the webhook isn't asked", || {
         count += 1;
         let (_, made) = post(&cluster, MAPS, &json!({"metadata": {"name": format!("m{count}")}}));
-        made["metadata"]["labels"]["by"] == "test"
+        made["metadata"]["labels"]["by"] == "admin"
     });
     let (status, refused) = post(&cluster, MAPS, &json!({"metadata": {"name": "bad"}}));
     let why = r#"admission webhook "label.sea.example" denied the request without explanation"#;
     assert_eq!((status.as_u16(), &refused["message"]), (400, &json!(why)));
     let (_, dry) = post(&cluster, &format!("{MAPS}?dryRun=All"), &json!({"metadata": {"name": "dry"}}));
-    assert_eq!(dry["metadata"]["labels"]["by"], "test");
+    assert_eq!(dry["metadata"]["labels"]["by"], "admin");
     // An update is judged as well.
     let patch = [("content-type", "application/merge-patch+json")];
     let path = format!("{MAPS}/m{count}");
     let (_, patched) = call(&cluster, Method::PATCH, &path, &patch, br#"{"metadata":{"labels":{"x":"y"}}}"#);
-    assert_eq!(patched["metadata"]["labels"], json!({"by": "test"}));
+    assert_eq!(patched["metadata"]["labels"], json!({"by": "admin"}));
 
     // Nobody answers there: by its policy nothing is written, or all.
     let nowhere: SocketAddr = "127.0.0.1:1".parse().expect("an address");
@@ -309,7 +309,7 @@ fn policies_change_what_is_written() {
     until("the policy doesn't count", || {
         count += 1;
         let (_, made) = post(&cluster, MAPS, &json!({"metadata": {"name": format!("m{count}")}, "data": {"a": "1"}}));
-        made["metadata"]["labels"]["by"] == "test" && made["data"]["a"] == "1"
+        made["metadata"]["labels"]["by"] == "admin" && made["data"]["a"] == "1"
     });
 }
 
@@ -338,7 +338,7 @@ fn neither_authors_nor_policies_forge_what_the_cluster_says_of_an_object() {
     let (requests, mut made) = ("/apis/certificates.k8s.io/v1/certificatesigningrequests", Value::Null);
     until("the policy is passed over", || {
         made = post(&cluster, requests, &asked).1;
-        assert_eq!(made["spec"]["username"], "test", "{made}");
+        assert_eq!(made["spec"]["username"], "admin", "{made}");
         made["metadata"]["labels"]["seen"] == "CREATE"
     });
     let path = format!("{requests}/{}", made["metadata"]["name"].as_str().expect("a name"));
@@ -474,7 +474,7 @@ fn the_audit_log_tells_what_webhooks_did_and_their_patches_only_beside_the_objec
     let mut count = 0;
     let mut make = |path: &str| {
         count += 1;
-        post(&cluster, path, &json!({"metadata": {"generateName": "m"}})).1["metadata"]["labels"]["by"] == "test"
+        post(&cluster, path, &json!({"metadata": {"generateName": "m"}})).1["metadata"]["labels"]["by"] == "admin"
     };
     until("the webhook isn't asked", || make(MAPS));
     make("/api/v1/namespaces/kube-public/configmaps");

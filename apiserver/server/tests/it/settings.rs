@@ -146,7 +146,7 @@ fn requests_are_noted_as_the_policy_says() {
     let names = json!({"resource": "secrets", "namespace": "default", "name": "s", "apiVersion": "v1"});
     assert_eq!(
         (&secret["objectRef"], &secret["verb"], &secret["user"]["username"]),
-        (&names, &json!("create"), &json!("test"))
+        (&names, &json!("create"), &json!("admin"))
     );
     assert!(!secret.to_string().contains("hidden"));
     assert_eq!(

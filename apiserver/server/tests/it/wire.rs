@@ -1,13 +1,12 @@
 //! What clients see on the wire: codes, reasons, watches, pages.
 
-use http::{Method, Request, StatusCode};
-use http_body_util::BodyExt as _;
+use http::{Method, StatusCode};
 use serde_json::{Value, json};
 
 use crate::cluster::Cluster;
 use crate::judges::until;
 
-/// A request through the in-process client: the same handlers as over TLS.
+/// The code of an answer to the administrator, and its JSON or its text.
 pub(crate) fn call(
     cluster: &Cluster,
     method: Method,
@@ -15,18 +14,8 @@ pub(crate) fn call(
     headers: &[(&str, &str)],
     body: &[u8],
 ) -> (StatusCode, Value) {
-    let mut request = Request::builder().method(method).uri(path);
-    for (name, value) in headers {
-        request = request.header(*name, *value);
-    }
-    let request = request.body(kube::client::Body::from(body.to_vec())).expect("a request");
-    let client = cluster.client();
-    cluster.runtime.block_on(async {
-        let response = client.send(request).await.expect("an answer");
-        let status = response.status();
-        let bytes = response.into_body().collect().await.expect("a body").to_bytes();
-        (status, serde_json::from_slice(&bytes).unwrap_or_else(|_| String::from_utf8_lossy(&bytes).into_owned().into()))
-    })
+    let (head, bytes) = cluster.ask(method, path, headers, body).into_parts();
+    (head.status, serde_json::from_slice(&bytes).unwrap_or_else(|_| String::from_utf8_lossy(&bytes).into()))
 }
 
 pub(crate) fn post(cluster: &Cluster, path: &str, body: &Value) -> (StatusCode, Value) {

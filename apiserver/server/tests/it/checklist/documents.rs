@@ -4,7 +4,7 @@ use bytes::Bytes;
 use http::{Method, Response};
 use serde_json::json;
 
-use super::{ask, get, json_of, told};
+use super::{get, json_of, told};
 use crate::cluster::Cluster;
 use crate::wire::{call, post};
 
@@ -84,7 +84,7 @@ fn documents_are_fetched_once() {
     let url = index["paths"]["apis/apps/v1"]["serverRelativeURL"].as_str().expect("a URL");
     let apps = get(&cluster, url, "application/json");
     assert!(told(&apps, "cache-control").contains("immutable") && told(&apps, "etag").starts_with('"'));
-    let zipped = ask(&cluster, Method::GET, url, &[("accept", "application/json"), ("accept-encoding", "gzip")], b"");
+    let zipped = cluster.ask(Method::GET, url, &[("accept", "application/json"), ("accept-encoding", "gzip")], b"");
     assert!(told(&zipped, "content-encoding") == "gzip" && unzipped(&zipped) == *apps.body());
     let outdated = get(&cluster, "/openapi/v3/apis/apps/v1?hash=0", "application/json");
     assert_eq!((outdated.status().as_u16(), told(&outdated, "location")), (301, url));
@@ -99,13 +99,13 @@ fn documents_are_fetched_once() {
     let v2 = get(&cluster, "/openapi/v2", "application/json");
     assert_eq!(json_of(&v2)["swagger"], "2.0");
     let again = [("accept", "application/json"), ("if-none-match", told(&v2, "etag"))];
-    let same = ask(&cluster, Method::GET, "/openapi/v2", &again, b"");
+    let same = cluster.ask(Method::GET, "/openapi/v2", &again, b"");
     assert_eq!(same.status(), 304);
     for name in ["etag", "vary", "cache-control"] {
         assert_eq!(told(&same, name), told(&v2, name));
     }
     let zipped = [("accept", "application/json"), ("accept-encoding", "gzip")];
-    let zipped = ask(&cluster, Method::GET, "/openapi/v2", &zipped, b"");
+    let zipped = cluster.ask(Method::GET, "/openapi/v2", &zipped, b"");
     assert_eq!(told(&zipped, "content-encoding"), "gzip");
     assert!(zipped.body().len() * 2 < v2.body().len());
     let gnostic = get(&cluster, "/openapi/v2", "application/com.github.proto-openapi.spec.v2@v1.0+protobuf");
@@ -114,7 +114,7 @@ fn documents_are_fetched_once() {
     assert_eq!(&gnostic.body()[..5], b"\x0a\x032.0");
     let zipped =
         [("accept", "application/com.github.proto-openapi.spec.v2@v1.0+protobuf"), ("accept-encoding", "gzip")];
-    let zipped = ask(&cluster, Method::GET, "/openapi/v2", &zipped, b"");
+    let zipped = cluster.ask(Method::GET, "/openapi/v2", &zipped, b"");
     assert!(unzipped(&zipped) == *gnostic.body());
 
     let version =
@@ -123,7 +123,7 @@ fn documents_are_fetched_once() {
     let definition = json!({"metadata": {"name": "buoys.sea.example"}, "spec": spec});
     post(&cluster, "/apis/apiextensions.k8s.io/v1/customresourcedefinitions", &definition);
     crate::judges::until("who has the document gets the new one", || {
-        let answer = ask(&cluster, Method::GET, "/openapi/v2", &again, b"");
+        let answer = cluster.ask(Method::GET, "/openapi/v2", &again, b"");
         answer.status() == 200 && json_of(&answer)["definitions"].get("example.sea.v1.Buoy").is_some()
     });
 }

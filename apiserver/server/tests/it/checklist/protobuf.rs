@@ -3,7 +3,7 @@
 use http::Method;
 use serde_json::{Value, json};
 
-use super::{ask, get, json_of, told};
+use super::{get, json_of, told};
 use crate::cluster::Cluster;
 use crate::wire::{MAPS, call, post};
 
@@ -21,7 +21,7 @@ fn client_go_writes_and_reads_protobuf() {
     let object = json!({"kind": "ConfigMap", "apiVersion": "v1", "metadata": {"name": "p"}, "data": {"k": "v"}});
     let bytes = api::protobuf::encode_object(&object).expect("protobuf");
     let kind = "application/vnd.kubernetes.protobuf";
-    let made = ask(&cluster, Method::POST, MAPS, &[("content-type", kind), ("accept", kind)], &bytes);
+    let made = cluster.ask(Method::POST, MAPS, &[("content-type", kind), ("accept", kind)], &bytes);
     assert_eq!((made.status().as_u16(), told(&made, "content-type")), (201, kind));
     assert!(made.body().starts_with(b"k8s\0"));
     assert_eq!(json_of(&get(&cluster, &format!("{MAPS}/p"), "application/json"))["data"]["k"], "v");
@@ -34,7 +34,7 @@ fn scales_evictions_and_options_of_deletions_come_in_protobuf() {
     let (cluster, kind) = (Cluster::start(), "application/vnd.kubernetes.protobuf");
     let send = |method: Method, path: &str, object: Value| {
         let bytes = api::protobuf::encode_object(&object).expect("protobuf");
-        let answer = ask(&cluster, method, path, &[("content-type", kind), ("accept", kind)], &bytes);
+        let answer = cluster.ask(method, path, &[("content-type", kind), ("accept", kind)], &bytes);
         (answer.status().as_u16(), api::protobuf::decode_object(answer.body()).expect("an answer in protobuf"))
     };
     let pod = json!({"containers": [{"name": "c", "image": "i"}]});
@@ -75,7 +75,7 @@ fn to_put_back_in_protobuf_what_was_read_changes_nothing() {
         let mut object = read.clone();
         api::merge::merge_patch(&mut object, &patch);
         let bytes = api::protobuf::encode_object(&object).expect("protobuf");
-        json_of(&ask(&cluster, Method::PUT, &format!("{path}?fieldManager=go"), &[("content-type", kind)], &bytes))
+        json_of(&cluster.ask(Method::PUT, &format!("{path}?fieldManager=go"), &[("content-type", kind)], &bytes))
     };
     assert_eq!(put(json!({}))["metadata"], read["metadata"]);
     let changed = put(json!({"data": {"l": "w"}}));

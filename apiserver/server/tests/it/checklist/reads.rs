@@ -3,7 +3,7 @@
 use http::Method;
 use serde_json::{Value, json};
 
-use super::{ask, get, json_of, told};
+use super::{get, json_of, told};
 use crate::cluster::Cluster;
 use crate::wire::{MAPS, call, post};
 
@@ -61,7 +61,7 @@ fn who_declines_gzip_by_its_weight_gets_none() {
     let cluster = Cluster::start();
     post(&cluster, MAPS, &json!({"metadata": {"name": "x"}, "data": {"k": "v".repeat(200_000)}}));
     for (accepted, used) in [("deflate, gzip", "gzip"), ("gzip;q=0, identity", "")] {
-        let answer = ask(&cluster, Method::GET, MAPS, &[("accept-encoding", accepted)], b"");
+        let answer = cluster.ask(Method::GET, MAPS, &[("accept-encoding", accepted)], b"");
         assert_eq!(told(&answer, "content-encoding"), used);
     }
 }

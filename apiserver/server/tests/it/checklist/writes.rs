@@ -3,7 +3,8 @@
 use http::{Method, header};
 use serde_json::{Value, json};
 
-use super::{ask, get, json_of};
+use super::{get, json_of};
+use crate::access::Caller;
 use crate::cluster::Cluster;
 use crate::wire::{MAPS, call, post};
 
@@ -16,7 +17,7 @@ fn what_cannot_be_told_apart_is_not_applied() {
         "spec": {"selector": {"matchLabels": {"a": "b"}}, "template": template}});
     let path = "/apis/apps/v1/namespaces/default/deployments/d?fieldManager=t";
     let headers = [("content-type", "application/apply-patch+yaml")];
-    let answer = json_of(&ask(&cluster, Method::PATCH, path, &headers, object.to_string().as_bytes()));
+    let answer = json_of(&cluster.ask(Method::PATCH, path, &headers, object.to_string().as_bytes()));
     let why = r#"failed to create typed patch object (default/d; apps/v1, Kind=Deployment): .spec.template.spec.containers: duplicate entries for key [name="c"]"#;
     assert_eq!((&answer["code"], &answer["message"]), (&json!(500), &json!(why)));
 }
@@ -26,29 +27,30 @@ fn a_hundred_unknown_fields_are_warned_of_and_no_more() {
     let cluster = Cluster::start();
     let mut object = Value::from_iter((0..150).map(|number| (format!("u{number}"), 0)));
     object["metadata"] = json!({"name": "x"});
-    let made =
-        ask(&cluster, Method::POST, MAPS, &[("content-type", "application/json")], object.to_string().as_bytes());
-    assert_eq!((made.status().as_u16(), made.headers().get_all(header::WARNING).iter().count()), (201, 100));
+    // hyper's client takes no answer with so many headers.
+    let asked = ["-i", "-H", "Content-Type: application/json", "-d", &object.to_string()];
+    let (code, answer) = Caller::with_certificate(&cluster, "admin").send(&asked, MAPS);
+    assert_eq!((code, answer.as_str().map(|text| text.matches("\nwarning: ").count())), (201, Some(100)));
 }
 
 #[test]
 fn writes_are_tried_and_checked_as_asked() {
     let cluster = Cluster::start();
     let json = [("content-type", "application/json")];
-    let tried = ask(&cluster, Method::POST, &format!("{MAPS}?dryRun=All"), &json, br#"{"metadata": {"name": "x"}}"#);
+    let tried = cluster.ask(Method::POST, &format!("{MAPS}?dryRun=All"), &json, br#"{"metadata": {"name": "x"}}"#);
     assert_eq!((tried.status().as_u16(), &json_of(&tried)["metadata"]["name"]), (201, &json!("x")));
     assert_eq!(get(&cluster, &format!("{MAPS}/x"), "*/*").status(), 404);
     let odd = br#"{"metadata": {"name": "x"}, "foo": 1, "data": {"a": "1", "a": "2"}}"#;
-    let warned = ask(&cluster, Method::POST, &format!("{MAPS}?fieldValidation=Warn"), &json, odd);
+    let warned = cluster.ask(Method::POST, &format!("{MAPS}?fieldValidation=Warn"), &json, odd);
     let warnings: Vec<&str> =
         warned.headers().get_all(header::WARNING).iter().filter_map(|one| one.to_str().ok()).collect();
     assert_eq!(warnings, [r#"299 - "duplicate field \"data.a\"""#, r#"299 - "unknown field \"foo\"""#]);
-    let ignored = ask(&cluster, Method::PUT, &format!("{MAPS}/x?fieldValidation=Ignore"), &json, odd);
+    let ignored = cluster.ask(Method::PUT, &format!("{MAPS}/x?fieldValidation=Ignore"), &json, odd);
     assert!(ignored.status() == 200 && ignored.headers().get(header::WARNING).is_none());
     let (status, named) = post(&cluster, MAPS, &json!({"metadata": {"generateName": "web-"}}));
     let name = named["metadata"]["name"].as_str().expect("a name");
     assert!(status == 201 && name.starts_with("web-") && name.len() == 9, "{name}");
-    let yaml = ask(&cluster, Method::POST, MAPS, &[("content-type", "application/yaml")], b"metadata:\n  name: z\n");
+    let yaml = cluster.ask(Method::POST, MAPS, &[("content-type", "application/yaml")], b"metadata:\n  name: z\n");
     assert_eq!(yaml.status(), 201);
 }
 

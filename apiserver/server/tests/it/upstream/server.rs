@@ -7,7 +7,6 @@ use std::time::Duration;
 use http::request::Builder;
 use http_body_util::BodyExt as _;
 use kube::client::Body;
-use kube::config::Kubeconfig;
 use serde_json::Value;
 
 use super::answer::Answer;
@@ -36,12 +35,8 @@ impl Server {
     }
 
     async fn at(cluster: &Cluster, port: u16, audit_log: &str, lag: Duration) -> Self {
-        let file = Kubeconfig::read_from(cluster.kubeconfig()).expect("a kubeconfig");
-        let mut config = kube::Config::from_custom_kubeconfig(file, &Default::default()).await.expect("settings");
-        config.cluster_url = format!("https://127.0.0.1:{port}").parse().expect("a URL");
-        config.default_retry = false;
         let dir = cluster.dir.path().to_owned();
-        Self { client: config.try_into().expect("a client"), audit_log: dir.join(audit_log), dir, lag }
+        Self { client: cluster.client_at(port).await, audit_log: dir.join(audit_log), dir, lag }
     }
 
     pub(super) async fn settle(&self) {
