@@ -9,6 +9,7 @@ mod authentication;
 use std::collections::BTreeMap;
 use std::ffi::OsStr;
 use std::net::{IpAddr, SocketAddr};
+use std::num::NonZeroU32;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -84,6 +85,9 @@ pub(crate) struct ServerArgs {
     /// See --max-requests-inflight
     #[arg(long, default_value_t = 200)]
     max_mutating_requests_inflight: u32,
+    /// A watch that asks for no timeout ends after so many seconds, or up to twice as many
+    #[arg(long, value_name = "SECONDS", default_value = "1800")]
+    min_request_timeout: NonZeroU32,
     /// Connections that are served at once, and no more than three quarters of the files that may be open. For a further one, the
     /// oldest of the user who has most is closed; those without credentials count as one user's
     #[arg(long, default_value_t = 65_536, value_parser = clap::value_parser!(u32).range(16..))]
@@ -233,6 +237,7 @@ fn config(args: &ServerArgs, store: StoreConfig) -> Result<Config> {
         service_networks: args.service_cluster_ip_range.clone(),
         node_ports: args.service_node_port_range,
         event_ttl: u32::try_from(args.event_ttl.as_secs()).context("--event-ttl")?.into(),
+        watch_seconds_min: args.min_request_timeout,
         compact_every: args.etcd_compaction_interval,
         upkeep_every: Duration::from_secs(10),
         shutdown_delay: args.shutdown_delay_duration,
@@ -320,6 +325,7 @@ mod tests {
         let said = ServerArgs::augment_args(clap::Command::new("server")).try_get_matches_from(line.split(' '));
         let args: ServerArgs = clap::FromArgMatches::from_arg_matches(&said.expect("flags")).expect("arguments");
         assert_eq!((args.max_requests_inflight, args.max_mutating_requests_inflight), (400, 200));
+        assert_eq!(args.min_request_timeout.get(), 30 * 60);
         assert_eq!(args.etcd_compaction_interval, Duration::from_secs(300));
     }
 }

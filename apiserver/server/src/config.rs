@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
+use std::num::NonZeroU32;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -54,6 +55,8 @@ pub struct Config {
     pub node_ports: (u16, u16),
     /// Seconds an Event is kept.
     pub event_ttl: i64,
+    /// Seconds that a watch without a timeout of its own lasts, to twice as many.
+    pub watch_seconds_min: NonZeroU32,
     /// How often the store's history is compacted, each time up to the time before; zero: never.
     pub compact_every: Duration,
     /// How often the server says that it lives, and looks for the objects that every cluster has. Kubernetes takes 10 s.

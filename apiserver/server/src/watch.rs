@@ -12,6 +12,7 @@ mod history;
 mod selection;
 mod sharing;
 
+use std::num::NonZeroU32;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -46,8 +47,6 @@ use crate::websocket;
 /// A bookmark a minute, and one shortly before the end, from which the next watch starts. Source: `cacheWatcher.nextBookmarkTime`.
 const BOOKMARK_EVERY: Duration = Duration::from_secs(60);
 const BOOKMARK_BEFORE_END: Duration = Duration::from_secs(2);
-/// Watches without a timeout of their own end after 30 to 60 minutes.
-const WATCH_SECONDS_MIN: u64 = 1800;
 /// A byte of a selector takes up to so many when it is parsed; those of a query of the usual length are within what any answer counts as.
 const SELECTOR_GROWTH: usize = 48;
 const QUERY_BYTES_USUAL: usize = 256;
@@ -159,7 +158,7 @@ async fn open(
         app.storage.revision().await.map_err(read::storage_status)?
     };
     let source = source(&app, &call.account, subscribe(&app, target, &options, &prefix, sent), &prefix, sent);
-    let deadline = Instant::now() + lifetime(options.timeout_seconds, rand::random());
+    let deadline = Instant::now() + lifetime(options.timeout_seconds, app.config.watch_seconds_min, rand::random());
     let bookmark_at = next_bookmark(deadline);
     let counted = app.metrics.requests.watch(target);
     Ok(Watch {
@@ -382,8 +381,9 @@ async fn from_source(source: &mut Source) -> Step {
 }
 
 /// How long a watch lasts. By `chance`, those that began together don't all come again together.
-fn lifetime(asked_seconds: Option<u64>, chance: u64) -> Duration {
-    Duration::from_secs(asked_seconds.unwrap_or(WATCH_SECONDS_MIN + chance % WATCH_SECONDS_MIN).min(24 * 3600))
+fn lifetime(asked_seconds: Option<u64>, seconds_min: NonZeroU32, chance: u32) -> Duration {
+    let usual = u64::from(seconds_min.get()) + u64::from(chance % seconds_min);
+    Duration::from_secs(asked_seconds.unwrap_or(usual).min(24 * 3600))
 }
 
 #[cfg(test)]
@@ -391,11 +391,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_watch_lasts_as_long_as_asked_or_30_to_60_minutes() {
+    fn a_watch_lasts_as_long_as_asked_or_up_to_twice_the_least() {
+        let least = NonZeroU32::new(1800).expect("not zero");
         let minutes: std::collections::BTreeSet<_> =
-            (0..10_000).map(|chance| lifetime(None, chance).as_secs() / 60).collect();
+            (0..10_000).map(|chance| lifetime(None, least, chance).as_secs() / 60).collect();
         assert_eq!(minutes, (30..60).collect());
-        assert_eq!([5, u64::MAX].map(|asked| lifetime(Some(asked), 7).as_secs()), [5, 86_400]);
+        assert_eq!([5, u64::MAX].map(|asked| lifetime(Some(asked), least, 7).as_secs()), [5, 86_400]);
     }
 
     #[test]

@@ -1,11 +1,15 @@
 //! History over our own store, which tells when it is asked how far a watch is, and how much room is left.
 
+use std::time::{Duration, Instant};
+
 use futures::StreamExt as _;
 use k8s_openapi::api::core::v1::ConfigMap;
 use kube::api::{Api, Patch, PatchParams, PostParams, WatchEvent, WatchParams};
 use serde_json::json;
 
 use crate::cluster::{Cluster, text};
+
+const MAPS: &str = "/api/v1/namespaces/default/configmaps";
 
 /// Returns its revision.
 async fn create(maps: &Api<ConfigMap>, bytes: usize) -> i64 {
@@ -55,4 +59,26 @@ fn history_makes_way_before_it_fills_the_store() {
         }
     });
     assert_eq!(cluster.etcdctl(&["alarm", "list"]), "");
+}
+
+#[test]
+fn watches_history_and_events_last_as_long_as_kubernetes_flags_say() {
+    let cluster = Cluster::new();
+    let flags = ["min-request-timeout=2", "etcd-compaction-interval=1s", "event-ttl=1s"];
+    let flags = flags.map(|flag| format!("--server-arg={flag}"));
+    cluster.up_with("none", &flags.each_ref().map(String::as_str));
+    let made = cluster.ok(&["create", "configmap", "early", "-o=jsonpath={.metadata.resourceVersion}"]);
+    let event = json!({"metadata": {"name": "brief"}, "involvedObject": {"namespace": "default"}});
+    cluster.feed(&["create", "--raw=/api/v1/namespaces/default/events", "-f", "-"], &event.to_string());
+
+    let begun = Instant::now();
+    assert!(cluster.ok(&["get", &format!("--raw={MAPS}?watch=true")]).contains("early"));
+    assert!(begun.elapsed() >= Duration::from_secs(2));
+    cluster.until(&["get", "event", "brief"], |said| said.contains("NotFound"));
+    let then = format!("--raw={MAPS}?resourceVersion={made}&resourceVersionMatch=Exact");
+    cluster.until(&["get", &then], |said| said.contains("Expired"));
+
+    // The 400 reads and 200 writes at once that no flag has changed, times this level's 100 shares of 245.
+    let seats = r#"apiserver_flowcontrol_nominal_limit_seats{priority_level="workload-low"} 245"#;
+    assert!(cluster.ok(&["get", "--raw=/metrics"]).lines().any(|line| line == seats));
 }

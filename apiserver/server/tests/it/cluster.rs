@@ -175,6 +175,7 @@ impl Cluster {
             service_networks: vec!["10.96.0.0/16".parse().expect("a range")],
             node_ports: (30000, 32767),
             event_ttl: 3600,
+            watch_seconds_min: 1800.try_into().expect("not zero"),
             compact_every: Duration::from_secs(300),
             // Never, within a test: some count what is asked of the store.
             upkeep_every: Duration::from_secs(3600),

@@ -1,9 +1,10 @@
 //! Requests that wait, for somebody who never answers or for their own client: what they keep from others, and for how long.
 
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};
+use std::net::TcpStream;
 use std::ops::Range;
 use std::sync::mpsc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use apiserver_core::meta;
 use apiserver_server::Config;
@@ -153,6 +154,24 @@ fn a_body_is_waited_for_while_there_is_time_and_room() {
     assert!(slow.iter_mut().rev().any(Asked::is_told_to_come_back), "her bodies aren't counted");
     drop(slow);
     Caller::with_token(&cluster, "s3cret").until(MAPS, 200);
+}
+
+/// It waits for that minute.
+#[test]
+fn a_request_has_a_minute_whatever_it_asks_for_and_a_handshake_less() {
+    let cluster = Cluster::start();
+    cluster.trust_alice();
+    let (begun, mut silent) = (Instant::now(), TcpStream::connect(cluster.address).expect("a connection"));
+    std::thread::scope(|scope| {
+        for mut asked in ["", "?timeout=5m"].map(|query| Asked::unfinished(&cluster, query, 100, 99)) {
+            scope.spawn(move || {
+                assert!(asked.head().starts_with("http/1.1 504"));
+                assert!(begun.elapsed() >= Duration::from_secs(60));
+            });
+        }
+    });
+    silent.set_nonblocking(true).expect("a socket");
+    assert_eq!(silent.read(&mut [0]).expect("it is closed"), 0);
 }
 
 #[test]
