@@ -301,11 +301,11 @@ fn kubectl_and_each_websocket_protocol_attach_to_a_container_that_runs() {
     run(&cluster, "ear", json!({"restartPolicy": "Never"}), "read line; echo heard: $line", own.clone());
     shows(&cluster, "ear", "{.status.phase}", "Running");
     assert_eq!(cluster.feed(&["attach", "-i", "--quiet", "ear"], "knock\n"), "heard: knock\n");
-    for protocol in ["channel.k8s.io", "base64.channel.k8s.io", "v4.channel.k8s.io", "v5.channel.k8s.io"] {
+    for protocol in ["", "base64.", "v4.", "v4.base64.", "v5."].map(|form| format!("{form}channel.k8s.io")) {
         let pod = protocol.replace('.', "-");
         run(&cluster, &pod, json!({"restartPolicy": "Never"}), "read line; echo $line", own.clone());
         shows(&cluster, &pod, "{.status.phase}", "Running");
-        streams::attach(&cluster, &pod, protocol);
+        streams::attach(&cluster, &pod, &protocol);
     }
 }
 

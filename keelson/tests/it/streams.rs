@@ -161,7 +161,7 @@ pub(crate) fn attach(cluster: &Cluster, pod: &str, protocol: &str) {
     let client = runtime.block_on(cluster.client(None));
     let path = format!("/api/v1/namespaces/default/pods/{pod}/attach?stdin=1&stdout=1");
     let ask = |said: Message| runtime.block_on(exchange(&client, &path, protocol, &[said]));
-    if protocol.starts_with("base64.") {
+    if protocol.contains("base64.") {
         let knock = STANDARD.encode("knock\n");
         assert_eq!(channel(&ask(Message::text(format!("0{knock}"))), b'1'), knock);
     } else {

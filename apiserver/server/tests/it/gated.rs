@@ -1,4 +1,4 @@
-//! Kinds that no packaged kube-apiserver serves as 1.36 does: pods' certificates, and groups of pods.
+//! Kinds that no packaged kube-apiserver serves as 1.36 does: pods' certificates, groups of pods, pools' status, migrations.
 
 use std::time::SystemTime;
 
@@ -188,4 +188,28 @@ fn a_version_that_is_switched_off_is_neither_served_nor_told_of() {
         assert_eq!(["v1beta2", "v1beta1", "v1alpha3"].map(has), [true, false, false], "{path}");
     }
     assert!(!get("/apis", aggregated).1.to_string().contains("v1alpha"));
+}
+
+#[test]
+fn a_question_about_pools_is_answered_once_and_a_migration_has_one_end() {
+    const QUESTIONS: &str = "/apis/resource.k8s.io/v1alpha3/resourcepoolstatusrequests";
+    const MIGRATIONS: &str = "/apis/storagemigration.k8s.io/v1beta1/storageversionmigrations";
+    let cluster = Cluster::start();
+    let make = |path, spec| post(&cluster, path, &json!({"metadata": {"name": "a"}, "spec": spec})).1;
+    let say = |path, status: Value| {
+        let (media, patch) = ([("content-type", "application/merge-patch+json")], json!({"status": status}));
+        call(&cluster, Method::PATCH, &format!("{path}/a/status"), &media, patch.to_string().as_bytes()).1
+    };
+    is_refused(&make(QUESTIONS, json!({})), "spec.driver: Required value");
+    make(QUESTIONS, json!({"driver": "gpu.example"}));
+    assert_eq!(say(QUESTIONS, json!({"poolCount": 0}))["status"]["poolCount"], 0);
+    is_refused(&say(QUESTIONS, json!({"poolCount": 1})), "field is immutable");
+
+    make(MIGRATIONS, json!({"resource": {"group": "apps", "resource": "deployments"}}));
+    let end = |end| {
+        json!({"conditions": [{"type": end, "status": "True", "reason": "R", "message": "",
+            "lastTransitionTime": "2026-01-01T00:00:00Z"}]})
+    };
+    assert_eq!(say(MIGRATIONS, end("Succeeded"))["status"]["conditions"][0]["type"], "Succeeded");
+    is_refused(&say(MIGRATIONS, end("Failed")), "Succeeded condition cannot be set to false");
 }

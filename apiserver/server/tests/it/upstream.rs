@@ -18,7 +18,7 @@ mod roles;
 mod server;
 mod settings;
 mod talk;
-mod variations;
+pub(crate) mod variations;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;

@@ -1,10 +1,14 @@
 //! Writes in protobuf, as client-go makes them.
 
+use std::time::Duration;
+
 use http::Method;
 use serde_json::{Value, json};
 
 use super::{get, json_of, told};
 use crate::cluster::Cluster;
+use crate::judges::within;
+use crate::upstream::variations::{Subject, subjects};
 use crate::wire::{MAPS, call, post};
 
 #[test]
@@ -83,4 +87,29 @@ fn to_put_back_in_protobuf_what_was_read_changes_nothing() {
     assert!(owners.any(|one| one["manager"] == "go" && one["fieldsV1"] == json!({"f:data": {"f:l": {}}})), "{changed}");
     let reset = put(json!({"metadata": {"resourceVersion": null, "managedFields": [{}]}, "data": {"l": "w"}}));
     assert_eq!((&reset["kind"], &reset["metadata"]["managedFields"]), (&json!("ConfigMap"), &Value::Null));
+}
+
+#[test]
+fn every_kind_is_made_read_and_put_back_in_protobuf() {
+    let (cluster, kind) = (Cluster::start(), "application/vnd.kubernetes.protobuf");
+    let send = |method, path: &str, body: &[u8]| {
+        let answer = cluster.ask(method, path, &[("content-type", kind), ("accept", kind)], body);
+        (answer.status(), api::protobuf::decode_object(answer.body()).expect("an answer in protobuf"))
+    };
+    post(&cluster, "/api/v1/namespaces", &json!({"metadata": {"name": "team-limits"}}));
+    for Subject { name, collection, object, .. } in subjects() {
+        let (code, made) = send(Method::POST, &collection, &api::protobuf::encode_object(&object).expect("protobuf"));
+        assert_eq!((code.as_u16(), &made["kind"]), (201, &object["kind"]), "{name}: {made}");
+        if object["metadata"]["name"].is_null() {
+            continue;
+        }
+        let path = format!("{collection}/{}", apiserver_core::meta::name(&made));
+        // The server itself may add a status meanwhile.
+        let (read, put) = within(Duration::from_secs(10), || {
+            let read = get(&cluster, &path, kind).into_body();
+            let (code, put) = send(Method::PUT, &path, &read);
+            if code == 200 { Ok((read, put)) } else { Err(format!("{name}: {put}")) }
+        });
+        assert_eq!(api::protobuf::decode_object(&read).expect("protobuf"), put, "{name}");
+    }
 }

@@ -196,12 +196,17 @@ fn fields_are_selected_by_what_they_hold() {
     for (name, kind) in [("a", "Pod"), ("b", "Job")] {
         let event = json!({"eventTime": "2026-01-01T00:00:00.000000Z", "type": "Normal", "action": "Look", "reason": kind,
             "reportingController": format!("a.io/{name}"), "reportingInstance": "i",
-            "regarding": {"kind": kind, "namespace": "default", "name": name, "uid": name}});
+            "regarding": {"kind": kind, "namespace": "default", "name": name, "uid": name, "apiVersion": name,
+                "resourceVersion": name, "fieldPath": name}});
         make(events, name, event);
     }
     for selector in
         ["regarding.kind=Job", "regarding.name=b", "regarding.uid=b", "reason=Job", "reportingController=a.io/b"]
     {
         finds_b(events, selector);
+    }
+    for field in ["apiVersion", "resourceVersion", "fieldPath"] {
+        finds_b(events, &format!("regarding.{field}=b"));
+        finds_b("/api/v1/namespaces/default/events", &format!("involvedObject.{field}=b"));
     }
 }

@@ -17,14 +17,14 @@ use super::{Answers, Server, folder};
 pub(super) const TOGETHER: usize = 16;
 
 /// An object of the corpus, and where objects of its kind are created.
-pub(super) struct Subject {
-    pub(super) name: String,
+pub(crate) struct Subject {
+    pub(crate) name: String,
     pub(super) resource: &'static Resource,
-    pub(super) collection: String,
-    pub(super) object: Value,
+    pub(crate) collection: String,
+    pub(crate) object: Value,
 }
 
-pub(super) fn subjects() -> Vec<Subject> {
+pub(crate) fn subjects() -> Vec<Subject> {
     let mut files: Vec<PathBuf> =
         std::fs::read_dir(folder()).expect("the corpus").map(|file| file.expect("a file").path()).collect();
     files.retain(|file| file.extension().is_some_and(|extension| extension == "yaml"));
