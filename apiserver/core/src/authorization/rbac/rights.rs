@@ -4,10 +4,13 @@ use std::sync::Arc;
 
 use super::rule::{self, Rule};
 
-/// Rights that are looked at when roles are given away. The next counts as lacking: a role of more takes the right to `escalate`.
+/// Rights that are looked at when roles are given away, and their bytes: a long name stands in each. The next counts as lacking: a role of
+/// more takes the right to `escalate`.
 const SINGLE_RULES_MAX: usize = 100_000;
-/// Lacking rights that are told.
+const SINGLE_BYTES_MAX: usize = 64 << 20;
+/// Lacking rights that are told, and their bytes but for the last one's.
 pub(super) const TOLD_MAX: usize = 1_000;
+const TOLD_BYTES_MAX: usize = 1 << 20;
 
 /// The roles that somebody had at some moment. They are apart from the [policy](super::Policy), which every request needs and which
 /// must go on changing: to hold large roles against each other takes seconds.
@@ -23,10 +26,17 @@ impl Rights {
     /// What rules would give beyond these (R2); nothing: he may give them away.
     pub fn uncovered(&self, given: &[Rule]) -> Vec<Rule> {
         let lacks = |one: &Rule| !self.rules().any(|rule| rule.covers(one));
-        let mut single = given.iter().filter(|whole| lacks(whole)).flat_map(Rule::breakdown);
-        let mut lacking: Vec<Rule> = single.by_ref().take(SINGLE_RULES_MAX).filter(lacks).take(TOLD_MAX).collect();
-        if lacking.is_empty() {
-            lacking.extend(single.next());
+        let (mut lacking, mut bytes, mut told_bytes) = (Vec::new(), 0, 0);
+        for (count, one) in given.iter().filter(|whole| lacks(whole)).flat_map(Rule::breakdown).enumerate() {
+            bytes += one.bytes();
+            let is_beyond = count >= SINGLE_RULES_MAX || bytes > SINGLE_BYTES_MAX;
+            if lacks(&one) || is_beyond && lacking.is_empty() {
+                told_bytes += one.bytes();
+                lacking.push(one);
+            }
+            if is_beyond || lacking.len() == TOLD_MAX || told_bytes > TOLD_BYTES_MAX {
+                break;
+            }
         }
         rule::compact(lacking.into_iter())
     }

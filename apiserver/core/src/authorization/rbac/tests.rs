@@ -96,6 +96,23 @@ fn a_rule_of_a_billion_rights_is_refused_without_listing_them() {
 }
 
 #[test]
+fn a_long_name_is_not_copied_for_each_right_that_has_it() {
+    let rule = |verbs: &[&str], resource: &str, names: &[&str]| {
+        let rule =
+            json!({"verbs": verbs, "apiGroups": [""], "resources": vec![resource; 1000], "resourceNames": names});
+        Rule::all_of(&json!({"rules": [rule]}))
+    };
+    let (long, own) =
+        ("a".repeat(2 << 20), ["get", "list"].map(|verb| std::sync::Arc::from(rule(&[verb], "pods", &[]))));
+    let rights = rights::Rights(own.into());
+    assert_eq!(rights.uncovered(&rule(&["get", "list"], "pods", &["short"])), []);
+    for resource in ["pods", "secrets"] {
+        let lacking = rights.uncovered(&rule(&["get", "list"], resource, &[&long]));
+        assert_eq!(Vec::from_iter(lacking.iter().map(|one| one.verbs.len())), [1], "{resource}");
+    }
+}
+
+#[test]
 fn a_role_counts_a_few_times_however_often_it_is_bound() {
     let (mut policy, names) = (Policy::default(), Vec::from_iter((0..1000).map(|number| number.to_string())));
     let rule = json!({"verbs": ["get"], "apiGroups": [""], "resources": ["pods"], "resourceNames": names});
