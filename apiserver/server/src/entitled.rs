@@ -1,6 +1,8 @@
 //! Rights that a write takes besides that to write: to a role, a signer, a policy's parameters, a token's audience, a
 //! claim that quotas spare, a part of a claim's status.
 
+use std::collections::HashSet;
+
 use api::status::{Cause, Status};
 use api::usage::{OF_EXTENDED_RESOURCES, is_of_extended_resources};
 use apiserver_core::admission::node_restriction;
@@ -191,14 +193,19 @@ pub(crate) async fn token(
 
 async fn names_audience(app: &App, pod: &Value, audience: &str) -> Result<bool, Status> {
     let is_it = |token: &Value| meta::text(token, "/audience") == audience;
-    for volume in meta::items(pod, "/spec/volumes") {
-        let mut tokens =
-            meta::items(volume, "/projected/sources").iter().filter_map(|it| it.get("serviceAccountToken"));
-        if tokens.any(is_it) {
-            return Ok(true);
-        }
+    let volumes = meta::items(pod, "/spec/volumes");
+    let sources = volumes.iter().flat_map(|volume| meta::items(volume, "/projected/sources"));
+    if sources.filter_map(|source| source.get("serviceAccountToken")).any(is_it) {
+        return Ok(true);
+    }
+    // The node pays for these reads, and the pod's author may name one large claim thousands of times.
+    let mut seen = HashSet::new();
+    for volume in volumes {
         let own = volume.get("ephemeral").map(|_| format!("{}-{}", meta::name(pod), meta::text(volume, "/name")));
         let claim = own.as_deref().unwrap_or(meta::text(volume, "/persistentVolumeClaim/claimName"));
+        if !seen.insert((claim.to_owned(), meta::text(volume, "/csi/driver"))) {
+            continue;
+        }
         let claim = find(app, "", "persistentvolumeclaims", meta::namespace(pod), claim).await?.unwrap_or_default();
         let bound = find(app, "", "persistentvolumes", "", meta::text(&claim, "/spec/volumeName")).await?;
         let driver = meta::text(bound.as_ref().map_or(volume, |bound| &bound["spec"]), "/csi/driver");

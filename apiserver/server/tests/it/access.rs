@@ -270,6 +270,24 @@ fn a_node_reads_what_its_pods_need_and_writes_its_own() {
     node.until(&format!("{secrets}/mine"), 403);
 }
 
+#[test]
+fn a_node_does_not_pay_for_each_time_that_a_pod_names_a_claim() {
+    let cluster = Cluster::start();
+    let (namespace, node) = ("/api/v1/namespaces/default", Caller::with_certificate(&cluster, "node"));
+    made(post(&cluster, &format!("{namespace}/serviceaccounts"), &json!({"metadata": {"name": "robot"}})));
+    let volume = |number| json!({"name": format!("v{number}"), "persistentVolumeClaim": {"claimName": "c"}});
+    let spec = json!({"nodeName": "n1", "serviceAccountName": "robot", "containers": [{"name": "c", "image": "i"}],
+        "volumes": Vec::from_iter((0..1000).map(volume))});
+    let pod = made(post(&cluster, &format!("{namespace}/pods"), &json!({"metadata": {"name": "p"}, "spec": spec})));
+    node.until(&format!("{namespace}/persistentvolumeclaims/c"), 404);
+    let bound = json!({"kind": "Pod", "apiVersion": "v1", "name": "p", "uid": pod["metadata"]["uid"]});
+    let request = json!({"spec": {"boundObjectRef": bound, "audiences": ["other"]}});
+    let before = cluster.store_metric("etcd_mvcc_range_total");
+    let told = node.post(&format!("{namespace}/serviceaccounts/robot/token"), &request).1;
+    assert!(told.to_string().contains("not found in pod spec volume"), "{told}");
+    assert!(cluster.store_metric("etcd_mvcc_range_total") - before < 500);
+}
+
 /// What nodes' pods need is read from all pods, and nobody waits for that but the nodes.
 #[test]
 fn a_node_that_asks_right_after_a_start_waits_and_is_not_refused() {
