@@ -17,7 +17,7 @@ mod structural;
 #[cfg(test)]
 mod tests;
 
-pub(crate) use definition::{BUNDLE, finish, has_usable_bundle, kind_name, normalize, note_storage_version};
+pub(crate) use definition::{BUNDLE, finish, has_usable_bundle, kind_name, normalize, note_storage_version, too_many};
 pub use definition::{accept_names, left_versions, misnamed, validate};
 pub(crate) use rules::is_of_cost;
 
@@ -65,7 +65,7 @@ pub struct Version {
     /// What clients are told if the version is about to go.
     pub warning: Option<String>,
     /// Who converts its objects to and from other versions; `None`: all versions have the same fields.
-    pub conversion: Option<Value>,
+    pub conversion: Option<Arc<Value>>,
     /// Of all that OpenAPI says of it, once that was asked for.
     pub(crate) digest: OnceLock<u64>,
 }
@@ -94,7 +94,10 @@ pub fn versions(definition: &Value) -> Vec<Arc<Version>> {
     let schemas = Arc::new(all.iter().map(name).zip(each.clone()).collect());
     let equivalents: Arc<[_]> = all.iter().map(|version| resource(definition, version, stored)).collect();
     let served = all.iter().zip(equivalents.iter().copied().zip(each)).filter(|(version, _)| version["served"] == true);
-    served.map(|(version, own)| Arc::new(self::version(definition, version, own, (&equivalents, &schemas)))).collect()
+    let (shared, conversion) = ((&equivalents, &schemas), conversion::webhook(definition).map(Arc::new));
+    served
+        .map(|(version, own)| Arc::new(self::version(definition, version, own, shared, conversion.as_ref())))
+        .collect()
 }
 
 /// Those of versions, in their order. Many say the same, and share it.
@@ -185,6 +188,7 @@ fn version(
     version: &Value,
     (resource, schema): (&'static Resource, Arc<Dormant>),
     (equivalents, schemas): (&Arc<[&'static Resource]>, &Arc<Schemas>),
+    conversion: Option<&Arc<Value>>,
 ) -> Version {
     let (has_status, has_scale) =
         resource.custom.as_ref().map_or((false, false), |custom| (custom.has_status, custom.scale.is_some()));
@@ -207,7 +211,7 @@ fn version(
         generation: definition["metadata"]["generation"].as_i64().unwrap_or(0),
         is_established: meta::has_condition(definition, "Established"),
         warning,
-        conversion: conversion::webhook(definition),
+        conversion: conversion.cloned(),
         digest: OnceLock::new(),
     }
 }
@@ -290,21 +294,23 @@ impl Version {
     }
 
     /// Fills in the schema's defaults.
-    pub fn fill(&self, object: &mut Value) {
-        schema::fill(self.schema(), object);
+    ///
+    /// # Errors
+    /// 413 if they are too many; some are filled in then.
+    pub fn fill(&self, object: &mut Value) -> Result<(), Status> {
+        schema::fill(self.schema(), object).map_err(Status::request_entity_too_large)
     }
 
     /// Makes an object of any version what the schema of that version has it be today: pruned, and with its defaults. One of a
     /// version that is no more is taken for one of this.
     ///
     /// # Errors
-    /// If its metadata is none.
+    /// If its metadata is none, or its defaults are too many.
     pub fn conform(&self, object: &mut Value) -> Result<(), DecodeError> {
         let own = self.schema_of(meta::text(object, "/apiVersion")).unwrap_or_else(|| self.schema());
         schema::prune(own, object, "", &mut Vec::new())?;
         schema::drop_nulls(own, object);
-        schema::fill(own, object);
-        Ok(())
+        schema::fill(own, object).map_err(|error| DecodeError::Value(error.to_string()))
     }
 
     /// Stored bytes of any version as those of this one, if they need nothing but its `apiVersion`: no webhook, no pruning, no defaults.
@@ -333,10 +339,10 @@ impl Version {
     /// Any other has had them before its other part was put back, which they mustn't change.
     ///
     /// # Errors
-    /// 422 with a cause for each field at fault.
+    /// 422 with a cause for each field at fault; 413 for too many defaults.
     pub fn complete(&self, part: Part, old: Option<&Value>, object: &mut Value) -> Result<(), Status> {
         if old.is_none() {
-            self.fill(object);
+            self.fill(object)?;
         }
         let mut causes = check::written(self.schema(), part, object, old);
         causes.extend(crate::scale::faults(self.resource, object));

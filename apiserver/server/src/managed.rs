@@ -166,7 +166,7 @@ pub(crate) fn prepare_update(
 /// Completes and checks a new version.
 fn complete(target: &Target, old: &Value, new: &mut Value) -> Result<(), Status> {
     // Before generations are counted: to leave out what has its default is no change.
-    target.custom.iter().for_each(|custom| custom.fill(new));
+    target.custom.iter().try_for_each(|custom| custom.fill(new))?;
     let prepared = lifecycle::prepare_update(target.resource, part(target), old, new);
     target.complete(prepared, Some(old), new)?;
     kinds::check_times(target.resource, old, new, unix_now())

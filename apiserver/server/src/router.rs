@@ -64,10 +64,10 @@ impl Target {
         self.sub.and_then(|sub| sub.subresource).unwrap_or("")
     }
 
-    /// Gives an object its defaults.
+    /// Gives an object its defaults. If a custom one's are too many, that is told when it is completed.
     pub(crate) fn default(&self, object: &mut Value) {
         match &self.custom {
-            Some(custom) => custom.fill(object),
+            Some(custom) => _ = custom.fill(object),
             None => lifecycle::default(self.resource, object),
         }
     }

@@ -43,12 +43,13 @@ impl<'a> Kind<'a> {
         }
     }
 
-    fn default(self, object: &mut Value) {
+    fn default(self, object: &mut Value) -> Result<(), Status> {
         match self {
             Self::Own(resource) if resource.subresource.is_none() => lifecycle::default(resource, object),
             Self::Own(_) => {}
-            Self::Custom(version) => version.fill(object),
+            Self::Custom(version) => version.fill(object)?,
         }
+        Ok(())
     }
 }
 
@@ -85,7 +86,7 @@ pub fn change(
         if matches!(kind, Kind::Own(_)) {
             kind.check(&mut new).map_err(Status::internal)?;
         }
-        kind.default(&mut new);
+        kind.default(&mut new)?;
     }
     Ok(Some(new))
 }

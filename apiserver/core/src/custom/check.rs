@@ -2,7 +2,6 @@
 //!
 //! Source: `kube-openapi/pkg/validation`, `apiextensions-apiserver/pkg/apiserver/{validation,schema/listtype}`.
 
-use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 use api::status::Cause;
@@ -77,6 +76,7 @@ impl Faults {
     }
 }
 
+#[derive(Default)]
 struct Checker {
     causes: Faults,
     /// How many values were held against a schema.
@@ -105,9 +105,14 @@ fn count(schema: &Value, name: &str) -> Option<usize> {
 
 impl Checker {
     fn of(schema: &Value, value: &Value, old: Option<&Value>, path: &str) -> Self {
-        let mut checker = Self { causes: Faults::default(), looks: 0 };
+        let mut checker = Self::default();
         checker.value(schema, value, old, path);
         checker
+    }
+
+    fn join(&mut self, other: Self) {
+        self.looks += other.looks;
+        self.causes.extend(other.causes.found);
     }
 
     fn tell(&mut self, reason: &'static str, path: &str, message: String) {
@@ -295,10 +300,20 @@ impl Checker {
         for junctor in ["allOf", "anyOf", "oneOf", "not"] {
             let Some(branches) = schema.get(junctor) else { continue };
             let branches = branches.as_array().map_or(std::slice::from_ref(branches), Vec::as_slice);
-            let failed = branches.iter().map(|branch| Self::of(branch, value, None, path));
-            let failed: Vec<Self> = failed.filter(|branch| !branch.causes.found.is_empty()).collect();
-            let kept = branches.len() - failed.len();
-            let why = match (junctor, kept, failed.len()) {
+            // One at a time: each may quote a megabyte.
+            let (mut failed, mut told) = (0, Self::default());
+            let checked = branches.iter().map(|branch| Self::of(branch, value, None, path));
+            for branch in checked.filter(|branch| !branch.causes.found.is_empty()) {
+                failed += 1;
+                if junctor == "allOf" {
+                    told.join(branch);
+                } else if branch.looks > told.looks {
+                    // Of alternatives, the first of those that have most to say of the value is told.
+                    told = branch;
+                }
+            }
+            let kept = branches.len() - failed;
+            let why = match (junctor, kept, failed) {
                 ("allOf", 0, 1..) => "must validate all the schemas (allOf). None validated".to_owned(),
                 ("allOf", _, 1..) => "must validate all the schemas (allOf)".to_owned(),
                 ("anyOf", 0, 1..) => "must validate at least one schema (anyOf)".to_owned(),
@@ -310,15 +325,8 @@ impl Checker {
                 _ => continue,
             };
             self.tell("FieldValueInvalid", "", format!("Invalid value: \"\": {path:?} {why}"));
-            // Of alternatives, the first of those that have most to say of the value is told.
-            let told = match (junctor, kept) {
-                ("allOf", _) => failed,
-                (_, 0) => Vec::from_iter(failed.into_iter().min_by_key(|branch| Reverse(branch.looks))),
-                _ => continue,
-            };
-            for branch in told {
-                self.looks += branch.looks;
-                self.causes.extend(branch.causes.found);
+            if junctor == "allOf" || kept == 0 {
+                self.join(told);
             }
         }
     }

@@ -162,13 +162,32 @@ pub fn validate(definition: &Value) -> Vec<Cause> {
     choice("spec.conversion.strategy", text("/spec/conversion/strategy"), &["None", "Webhook"], &mut causes);
     conversion(&definition["spec"], &mut causes);
     words(&definition["spec"]["names"], &mut causes);
-    if places_bytes(&definition["spec"]["versions"], 0) > PLACES_BYTES_MAX {
+    let too_many = too_many(definition);
+    if !too_many.is_empty() {
+        causes.extend(too_many);
+    } else if places_bytes(&definition["spec"]["versions"], 0) > PLACES_BYTES_MAX {
         let why = "Too long: the schemas have too many parts below names that are too long";
         causes.push(cause("FieldValueTooLong", "spec.versions", why));
     } else {
         versions(definition, &mut causes);
     }
     causes
+}
+
+/// Of its versions, its short names, its categories, and of a version's columns. Kubernetes has no bound; but each version is held
+/// against all others and has all names, in memory that stays, and each column may show all of an object.
+const ELEMENTS_MAX: usize = 128;
+
+/// Those lists of a definition that are beyond [`ELEMENTS_MAX`].
+pub(crate) fn too_many(definition: &Value) -> Vec<Cause> {
+    let own = ["spec.versions", "spec.names.shortNames", "spec.names.categories", "status.acceptedNames.shortNames"];
+    let own = own.map(|place| (place.to_owned(), meta::items(definition, &format!("/{}", place.replace('.', "/")))));
+    let columns = meta::items(definition, "/spec/versions").iter().enumerate().map(|(index, version)| {
+        (format!("spec.versions[{index}].additionalPrinterColumns"), meta::items(version, "/additionalPrinterColumns"))
+    });
+    let long = own.into_iter().chain(columns).filter(|(_, list)| list.len() > ELEMENTS_MAX);
+    let why = |list: &[Value]| format!("Too many: {}: must have at most {ELEMENTS_MAX} items", list.len());
+    long.map(|(place, list)| cause("FieldValueTooMany", place, why(list))).collect()
 }
 
 /// The ways to all parts of a definition, written out. Each fault repeats its way, so many below one long name would fill the memory.

@@ -75,7 +75,7 @@ mod tests {
         assert_eq!(awake(), [false; 3]);
 
         let mut boat = json!({});
-        all[1].fill(&mut boat);
+        all[1].fill(&mut boat).expect("few defaults");
         assert_eq!((boat, awake()), (json!({"masts": 2}), vec![false, true, false]));
     }
 }

@@ -139,7 +139,7 @@ mod tests {
         schema::prune(schema, &mut object, "", &mut Vec::new()).expect("it has no metadata");
         schema::drop_nulls(schema, &mut object);
         if steps == Steps::PruningAndDefaulting {
-            schema::fill(schema, &mut object);
+            schema::fill(schema, &mut object).expect("few defaults");
         }
         object
     }

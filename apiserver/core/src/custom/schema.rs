@@ -8,6 +8,9 @@ use api::decode::{self, DecodeError, NAME_CHARS_MAX, Validation};
 pub(crate) use expressions::schema::{EITHER, EMBEDDED, member};
 use serde_json::{Number, Value};
 
+/// Pruned fields that are told; each repeats its whole path.
+const GONE_MAX: usize = 1000;
+
 /// What every object has, whatever its schema says.
 pub(crate) const OF_OBJECTS: [&str; 3] = ["apiVersion", "kind", "metadata"];
 pub(super) const OPEN: &str = "x-kubernetes-preserve-unknown-fields";
@@ -169,7 +172,7 @@ fn prune_part(
     let others = schema.get("additionalProperties");
     map.retain(|name, _| {
         let stays = is_open || others.is_some() || is_common(name) || member(schema, name).is_some();
-        gone.extend((!stays).then(|| format!("unknown field {:?}", below(path, name))));
+        gone.extend((!stays && gone.len() < GONE_MAX).then(|| format!("unknown field {:?}", below(path, name))));
         stays
     });
     for (name, inner) in
@@ -206,19 +209,49 @@ pub(super) fn empty_bare(schema: &Value, is_root: bool, value: &mut Value) {
 
 /// Gives what is missing its default, and so within defaults. A null counts as missing where it isn't allowed, and stays
 /// if there is no default.
-pub(super) fn fill(schema: &Value, value: &mut Value) {
+///
+/// # Errors
+/// If they come to more than [`DEFAULTS_BYTES_MAX`]; some are filled in then.
+pub(super) fn fill(schema: &Value, value: &mut Value) -> Result<(), TooManyDefaults> {
+    let mut room = DEFAULTS_BYTES_MAX;
+    fill_within(schema, value, &mut room)
+}
+
+/// Of an object's defaults as JSON, as of a request's body. They multiply: by a list's elements, and by those of each default that is a list.
+const DEFAULTS_BYTES_MAX: usize = 3 << 20;
+
+/// An object can't be given its defaults.
+#[derive(Debug, thiserror::Error)]
+#[error("the defaults that its definition gives the object come to more than {DEFAULTS_BYTES_MAX} bytes")]
+pub(super) struct TooManyDefaults;
+
+/// About those of a value's JSON.
+fn bytes(value: &Value) -> usize {
+    match value {
+        Value::Object(map) => 3 + map.iter().map(|(name, inner)| name.len() + 3 + bytes(inner)).sum::<usize>(),
+        Value::Array(list) => 3 + list.iter().map(bytes).sum::<usize>(),
+        Value::String(text) => 3 + text.len(),
+        _ => 2,
+    }
+}
+
+fn fill_within(schema: &Value, value: &mut Value, room: &mut usize) -> Result<(), TooManyDefaults> {
+    let mut copy = |name: &str, default: &Value| {
+        *room = room.checked_sub(name.len() + bytes(default)).ok_or(TooManyDefaults)?;
+        Ok(default.clone())
+    };
     if value.is_null() && !is(schema, "nullable") {
-        *value = schema["default"].clone();
+        *value = copy("", &schema["default"])?;
     }
     match value {
         Value::Object(map) => {
             for (name, property) in schema["properties"].as_object().into_iter().flatten() {
                 if let Some(default) = property.get("default").filter(|_| !map.contains_key(name)) {
-                    map.insert(name.clone(), default.clone());
+                    map.insert(name.clone(), copy(name, default)?);
                 }
             }
             for (name, inner) in map {
-                member(schema, name).into_iter().for_each(|known| fill(known, inner));
+                member(schema, name).into_iter().try_for_each(|known| fill_within(known, inner, room))?;
                 // Only there may a default have unknown fields. What is no metadata at all is refused elsewhere.
                 if name == "metadata"
                     && is(schema, EMBEDDED)
@@ -228,9 +261,10 @@ pub(super) fn fill(schema: &Value, value: &mut Value) {
                 }
             }
         }
-        Value::Array(list) => list.iter_mut().for_each(|inner| fill(&schema["items"], inner)),
+        Value::Array(list) => list.iter_mut().try_for_each(|inner| fill_within(&schema["items"], inner, room))?,
         _ => {}
     }
+    Ok(())
 }
 
 /// Removes the members that are null, may not be, and have no default to take their place.

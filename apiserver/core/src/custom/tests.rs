@@ -240,3 +240,35 @@ fn the_sum_of_sets_is_a_set_and_lists_with_keys_are_merged_by_them() {
         assert_eq!(rules::broken(&list, &new, Some(&old)), []);
     }
 }
+
+/// Twelve kilobytes would make a trillion values.
+#[test]
+fn defaults_within_defaults_end() {
+    let inner = |inner, _| json!({"type": "object", "properties": {"a": {"type": "array", "default": vec![json!({}); 1000], "items": inner}}});
+    let of_depth = |depth| {
+        let mut definition = definition((0..depth).fold(json!({"type": "object"}), inner));
+        accept_names(&mut definition, std::iter::empty(), "2026-01-01T00:00:00Z");
+        versions(&definition).remove(0)
+    };
+    assert!(of_depth(1).fill(&mut json!({})).is_ok());
+    assert_eq!(of_depth(4).complete(Part::Main, None, &mut json!({})).map_err(|refusal| refusal.code()), Err(413));
+    assert!(of_depth(4).conform(&mut json!({})).is_err_and(|error| error.to_string().contains("the defaults")));
+}
+
+#[test]
+fn no_list_of_a_definition_is_long() {
+    for list in ["/spec/versions", "/spec/names/shortNames", "/spec/versions/1/additionalPrinterColumns"] {
+        let mut definition = definition(schema());
+        let long = definition.pointer_mut(list).expect("a list");
+        *long = vec![long[0].clone(); 129].into();
+        let told = Vec::from_iter(validate(&definition).iter().map(Cause::to_string));
+        assert!(told.iter().any(|cause| cause.ends_with("Too many: 129: must have at most 128 items")), "{told:?}");
+    }
+}
+
+#[test]
+fn all_unknown_fields_go_and_a_thousand_are_told() {
+    let mut odd = boat((0..5000).map(|number| (format!("u{number}"), 0)).collect());
+    assert_eq!(served()[0].prune(&mut odd).map(|gone| gone.len()).ok(), Some(1000));
+    assert_eq!(odd["spec"], json!({}));
+}

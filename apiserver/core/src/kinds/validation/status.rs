@@ -76,6 +76,7 @@ pub(super) fn check(resource: &Resource, part: Part, old: &Value, new: &Value, c
         (crate::aggregation::GROUP, _) => super::aggregation::status(status, causes),
         ("resource.k8s.io", "resourceclaims") => devices::status(old, new, causes),
         ("resource.k8s.io", "resourcepoolstatusrequests") => gated::answer(old, status, causes),
+        (crate::kinds::DEFINITIONS, _) => causes.extend(crate::custom::too_many(new)),
         ("storagemigration.k8s.io", _) => gated::migration(old, new, causes),
         _ => {}
     }
