@@ -75,6 +75,9 @@ pub(super) fn normalize(pod: &mut Value) {
 /// Terms that name labels select pods whose labels have the same values as the new pod's, or other values; they are told as
 /// expressions from then on. Source: `pkg/registry/core/pod/strategy.go` applyMatchLabelKeysAndMismatchLabelKeys.
 fn select_by_own_labels(pod: &mut Value) {
+    if names_too_many_labels(pod) {
+        return;
+    }
     let labels = pod["metadata"]["labels"].take();
     for kind in ["podAffinity", "podAntiAffinity"] {
         for list in
@@ -96,6 +99,25 @@ fn select_by_own_labels(pod: &mut Value) {
         Value::Null => meta::unset(pod, "labels"),
         labels => pod["metadata"]["labels"] = labels,
     }
+}
+
+/// Labels that all terms of a pod may name. Each takes three bytes of a request, and a kilobyte as an expression.
+pub(super) const LABEL_KEYS_MAX: usize = 10_000;
+
+/// Such a pod is refused.
+pub(super) fn names_too_many_labels(pod: &Value) -> bool {
+    fn count(part: &Value) -> usize {
+        let of_member = |(name, inner): (&String, &Value)| match (name.as_str(), inner) {
+            ("matchLabelKeys" | "mismatchLabelKeys", Value::Array(keys)) => keys.len(),
+            _ => count(inner),
+        };
+        match part {
+            Value::Object(map) => map.iter().map(of_member).sum(),
+            Value::Array(list) => list.iter().map(count).sum(),
+            _ => 0,
+        }
+    }
+    count(&pod["spec"]["affinity"]) + count(&pod["spec"]["topologySpreadConstraints"]) > LABEL_KEYS_MAX
 }
 
 fn add_expressions(term: &mut Value, labels: &Value, keys: &str, operator: &str) {

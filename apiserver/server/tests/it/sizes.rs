@@ -137,3 +137,35 @@ fn an_account_that_grows_too_large_to_be_kept_in_memory_counts_as_it_is_now() {
     until("it is judged as it was", || pulling_with("other") == 403);
     assert_eq!(pulling_with("s1999"), 201);
 }
+
+/// Each version has all of them, in memory that is never given back.
+#[test]
+fn a_definition_has_not_many_names_for_each_of_many_versions() {
+    const DEFINITIONS: &str = "/apis/apiextensions.k8s.io/v1/customresourcedefinitions";
+    let (cluster, many) = (Cluster::start(), vec!["a"; 1000]);
+    let version = |number| {
+        json!({"name": format!("v{number}"), "served": true, "storage": number == 1,
+            "schema": {"openAPIV3Schema": {"type": "object"}}})
+    };
+    let define = |categories: &[&str]| {
+        let spec = json!({"group": "a.io", "scope": "Cluster", "versions": Vec::from_iter((1..=100).map(version)),
+            "names": {"plural": "bs", "kind": "B", "categories": categories}});
+        post(&cluster, DEFINITIONS, &json!({"metadata": {"name": "bs.a.io"}, "spec": spec})).0
+    };
+    assert_eq!([define(&many), define(&many[..10])], [422, 201]);
+    let patch = json!({"status": {"acceptedNames": {"shortNames": many}}}).to_string();
+    let (path, media) = (format!("{DEFINITIONS}/bs.a.io/status"), [("content-type", "application/merge-patch+json")]);
+    assert_eq!(call(&cluster, Method::PATCH, &path, &media, patch.as_bytes()).0, 422);
+}
+
+/// Each becomes an expression of its term.
+#[test]
+fn a_pod_does_not_name_a_label_many_thousands_of_times() {
+    let cluster = Cluster::start();
+    let spread = json!({"maxSkew": 1, "topologyKey": "z", "whenUnsatisfiable": "DoNotSchedule", "labelSelector": {},
+        "matchLabelKeys": vec!["a"; 10_001]});
+    let spec = json!({"containers": [{"name": "c", "image": "i"}], "topologySpreadConstraints": [spread]});
+    let (code, told) =
+        post(&cluster, "/api/v1/namespaces/default/pods", &json!({"metadata": {"name": "p"}, "spec": spec}));
+    assert!(code == 422 && told.to_string().contains("may have 10000 matchLabelKeys"), "{code}");
+}

@@ -109,7 +109,8 @@ impl Stack {
             }
             return;
         }
-        for (index, address) in self.addresses.iter().enumerate() {
+        // A request has room for a million, and more than two are refused anyway.
+        for (index, address) in self.addresses.iter().enumerate().take(100) {
             let at = format!("{field}[{index}]");
             let expected = self.families.get(index).and_then(|name| family(name));
             match (family_of(address), expected) {
@@ -398,5 +399,11 @@ mod tests {
             spec
         });
         assert_eq!(external.expect("a Service")["spec"], json!({"type": "ExternalName"}));
+    }
+
+    #[test]
+    fn not_each_of_very_many_addresses_is_blamed() {
+        let told = settled(&DUAL, None, json!({"clusterIP": "x", "clusterIPs": vec!["x"; 10_000]})).expect_err("none");
+        assert!(told.contains("may only hold up to 2 values") && !told.contains("clusterIPs[1000]"));
     }
 }

@@ -11,6 +11,7 @@ use serde_json::Value;
 use super::causes::{Causes, Place};
 use super::seen::Seen;
 use super::{mounts, placement, pod_annotations, volume};
+use crate::kinds::pod::{LABEL_KEYS_MAX, names_too_many_labels};
 use crate::meta::{self, items, text};
 
 const LISTS: [&str; 3] = ["containers", "initContainers", "ephemeralContainers"];
@@ -348,6 +349,9 @@ fn not_of_templates(spec: &Value, place: &Place<'_>, causes: &mut Causes) {
 pub(super) fn created(pod: &Value, causes: &mut Causes) {
     if !items(pod, "/spec/ephemeralContainers").is_empty() {
         causes.forbidden("spec.ephemeralContainers", "cannot be set on create");
+    }
+    if names_too_many_labels(pod) {
+        causes.forbidden("spec", &format!("may have {LABEL_KEYS_MAX} matchLabelKeys and mismatchLabelKeys in all"));
     }
     if !text(pod, "/spec/nodeName").is_empty() && !items(pod, "/spec/schedulingGates").is_empty() {
         causes.forbidden("spec.nodeName", "cannot be set until all schedulingGates have been cleared");

@@ -19,6 +19,8 @@ const IDLE: [(&str, &str, &str); 3] = [
 ];
 /// Earlier ports of the same number that a port is held against.
 const RIVALS_MAX: usize = 8;
+/// Behind so many warnings no more ports are looked at; far fewer are sent.
+const WARNINGS_MAX: usize = 1000;
 
 /// Each warning begins with a place within the pod; `above` leads to that, and is empty if it is no template.
 pub(super) fn of(pod: &Value, above: &str) -> Vec<String> {
@@ -117,6 +119,9 @@ fn ports(spec: &Value, above: &str, out: &mut Vec<String>) {
     let all = ["initContainers", "containers"].map(|list| parts(spec, &[list, "ports"]));
     let (mut numbers, mut names) = (HashMap::<_, Vec<(&String, &Value, &str)>>::new(), HashMap::new());
     for (place, port) in all.iter().flatten() {
+        if out.len() > WARNINGS_MAX {
+            return;
+        }
         let [name, protocol, address] = ["/name", "/protocol", "/hostIP"].map(|field| text(port, field));
         let (number, host) = (&port["containerPort"], &port["hostPort"]);
         if !address.is_empty() && host.is_null() {
