@@ -159,9 +159,7 @@ pub fn judge(findings: Vec<String>, validation: Validation) -> Result<Vec<String
 /// # Errors
 /// See [`DecodeError`].
 pub fn check(ty: TypeId, object: &mut Value, validation: Validation) -> Result<Vec<String>, DecodeError> {
-    let mut findings = walk(ty, object)?;
-    findings.truncate(FINDINGS_MAX);
-    judge(findings, validation)
+    judge(walk(ty, object)?, validation)
 }
 
 /// As [`check`]; without a type, only that it is an object.
@@ -244,7 +242,10 @@ impl Walker {
         let mut dropped: Vec<String> = Vec::new();
         for (name, value) in map.iter_mut() {
             let Some(field) = ty.field(name) else {
-                self.findings.push(format!("unknown field {:?}", self.shown(Some(name))));
+                // Each repeats its whole path.
+                if self.findings.len() < FINDINGS_MAX {
+                    self.findings.push(format!("unknown field {:?}", self.shown(Some(name))));
+                }
                 dropped.push(name.clone());
                 continue;
             };
