@@ -1,7 +1,7 @@
 //! `metrics.k8s.io`: what pods and nodes use, asked of the agents when somebody wants to know.
 
 use std::collections::HashMap;
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 use std::time::{Duration, Instant};
 
 use api::resources;
@@ -9,6 +9,7 @@ use api::status::Status;
 use apiserver_core::negotiate::Shape;
 use apiserver_core::options::ListOptions;
 use apiserver_core::request::ResourcePath;
+use apiserver_core::sparse::Fields;
 use apiserver_core::usage::Summary;
 use apiserver_core::{meta, render, usage};
 use futures::StreamExt as _;
@@ -26,6 +27,8 @@ use crate::router::{Target, unknown_path, view};
 const AGENTS_AT_ONCE: usize = 32;
 /// Between two looks there is at least this, and at most that: who asks seldom is told of the last second.
 const APART: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(60));
+
+static PLACE: LazyLock<Fields> = LazyLock::new(|| Fields::at(&["/metadata/name", "/spec/nodeName"]));
 
 /// When each node's agent was last asked, and what it said.
 #[derive(Default)]
@@ -51,25 +54,23 @@ pub(crate) async fn answer(app: &Arc<App>, call: &Call, place: &ResourcePath) ->
     let [namespace, name] = [&place.namespace, &place.name].map(|part| part.as_deref().unwrap_or(""));
     let target = Target::of(resource, namespace, name);
     let view = view(call, &Target::of(measure, namespace, name), if name.is_empty() { "list" } else { "get" })?;
-    let listed = read::collect(app, &target, &options).await?;
+    // Objects are decoded only for the answer, one at a time: a tree may take fifty times their bytes.
     let mut wanted = Vec::new();
-    for found in &listed {
-        let object = read::decode(resource, found)?;
-        if place.name.as_deref().is_none_or(|name| name == meta::name(&object)) {
-            wanted.push(object);
+    for found in read::collect(app, &target, &options).await? {
+        let place = PLACE.decode(&found.value).unwrap_or_default();
+        let node = if measure.namespaced { meta::text(&place, "/spec/nodeName") } else { meta::name(&place) };
+        if !node.is_empty() && (name.is_empty() || name == meta::name(&place)) {
+            wanted.push((node.to_owned(), found));
         }
     }
-    let node = |object: &Value| {
-        if measure.namespaced { meta::text(object, "/spec/nodeName") } else { meta::name(object) }.to_owned()
-    };
-    let pairs = ask(app, wanted.iter().map(node).filter(|node| !node.is_empty()).collect()).await?;
-    let now = moment().now;
-    let metrics = |object: &Value| {
-        let [before, after] = pairs.get(&node(object))?;
-        let of = if measure.namespaced { usage::of_pod } else { usage::of_node };
-        of(object, [before, after], &now)
-    };
-    let mut items: Vec<Value> = wanted.iter().filter_map(metrics).collect();
+    let pairs = ask(app, wanted.iter().map(|(node, _)| node.clone()).collect()).await?;
+    let (now, of) = (moment().now, if measure.namespaced { usage::of_pod } else { usage::of_node });
+    let mut items = Vec::new();
+    for (node, found) in &wanted {
+        if let Some([before, after]) = pairs.get(node) {
+            items.extend(of(&read::decode(resource, found)?, [before, after], &now));
+        }
+    }
     match (&place.name, view.form.shape) {
         (Some(name), _) if items.is_empty() => Err(Status::not_found(usage::GROUP, &place.resource, name)),
         (_, Shape::Table(version)) => {
