@@ -49,7 +49,7 @@ pub(crate) struct Definitions {
     ending: BTreeMap<String, bool>,
     /// Told when there is one more of these.
     one_ends: Arc<Notify>,
-    /// The `acceptedNames` of each, and whether those are all that it wants.
+    /// The `acceptedNames` of each, and whether those are all that it wants and it says so.
     names: BTreeMap<String, (Value, bool)>,
     /// The `acceptedNames` that were given here and aren't yet seen to be stored (D3).
     given: BTreeMap<String, Value>,
@@ -94,7 +94,8 @@ impl Definitions {
         };
         self.served.insert(name.to_owned(), custom::versions(definition));
         let accepted = &definition["status"]["acceptedNames"];
-        let has_all = *accepted == definition["spec"]["names"] && meta::has_condition(definition, "Established");
+        let is_told = ["NamesAccepted", "Established"].into_iter().all(|said| meta::has_condition(definition, said));
+        let has_all = is_told && *accepted == definition["spec"]["names"];
         self.names.insert(name.to_owned(), (accepted.clone(), has_all));
         if self.given.get(name) == Some(accepted) {
             self.given.remove(name);

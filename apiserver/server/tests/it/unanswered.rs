@@ -3,6 +3,7 @@
 use std::io::Write as _;
 use std::time::Duration;
 
+use apiserver_core::meta;
 use etcd_client::{Client, GetOptions};
 use http::{Method, StatusCode};
 use serde_json::{Value, json};
@@ -225,6 +226,18 @@ fn define(cluster: &Cluster) {
     let spec =
         json!({"group": "a.io", "scope": "Cluster", "names": {"plural": "bs", "kind": "B"}, "versions": [version]});
     assert_eq!(post(cluster, DEFINITIONS, &json!({"metadata": {"name": "bs.a.io"}, "spec": spec})).0, 201);
+}
+
+/// Its author has taken back a name that was refused, and hung up between the two writes.
+#[test]
+fn a_definition_is_told_that_it_has_its_names_though_nobody_waited_for_that() {
+    let cluster = Cluster::start();
+    define(&cluster);
+    let store = Store(&cluster);
+    let (key, mut definition) = store.object("bs.a.io").expect("there");
+    meta::set_condition(&mut definition, ("NamesAccepted", false), "ShortNamesConflict", "", "2026-01-01T00:00:00Z");
+    store.put(&key, &definition);
+    until("it stays refused", || meta::has_condition(&store.object("bs.a.io").expect("there").1, "NamesAccepted"));
 }
 
 #[test]
