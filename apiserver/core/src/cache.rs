@@ -159,10 +159,13 @@ impl Cache {
         self.make_room();
     }
 
-    /// C2: history goes first, then the largest collection.
+    /// C2: history goes first, then what is being filled, which may be far more than its lists suggested, then the largest collection.
     fn make_room(&mut self) {
         if self.bytes() > self.bytes_max {
             self.collections.values_mut().for_each(|collection| collection.compact(0));
+        }
+        if self.bytes() > self.bytes_max {
+            self.collections.retain(|_, collection| collection.filler.is_none());
         }
         while self.bytes() > self.bytes_max {
             let most = self.collections.values().map(|collection| collection.bytes).max();
@@ -287,6 +290,16 @@ mod tests {
         fn a_page_is_what_the_store_had(steps in prop::collection::vec(step(), 0..100), bytes_max in 1000..8000_usize) {
             run(steps, bytes_max);
         }
+    }
+
+    #[test]
+    fn a_collection_that_does_not_fit_drives_out_no_other() {
+        let [large, small] = [6000, 5000].map(|bytes| Bytes::from(vec![0; bytes]));
+        let mut cache = Cache::new(10_000, 2);
+        let [first, second] = PREFIXES.map(|prefix| want(&mut cache, prefix).expect("there is room"));
+        cache.fill("a/", first, [("a/x", 1, Some(&large))].into_iter(), true);
+        assert!(!cache.fill("b/", second, [("b/x", 2, Some(&small))].into_iter(), false));
+        assert!(cache.has("a/"));
     }
 
     #[test]
