@@ -247,6 +247,7 @@ impl Hub {
     /// Hands on all that happened up to a revision; topics with an `unread` key begin anew behind it.
     fn publish(&self, changes: Vec<Change>, unread: &[String], revision: i64) {
         changes.iter().for_each(|change| self.breaks.note(change));
+        unread.iter().for_each(|key| self.breaks.forget(key));
         let mut topics = self.topics.lock();
         for topic in unread.iter().filter_map(|key| topic_of(key)) {
             topics.close(topic, revision);

@@ -45,6 +45,11 @@ impl Breaks {
         }
     }
 
+    /// A change of a key can't be read: its definition may be a new one, of the first generation.
+    pub(super) fn forget(&self, key: &str) {
+        key.strip_prefix(DEFINITIONS).into_iter().for_each(|name| _ = self.generations.write().remove(name));
+    }
+
     /// Changes were missed.
     pub(super) fn forget_definitions(&self) {
         self.generations.write().clear();

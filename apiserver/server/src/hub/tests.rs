@@ -50,6 +50,16 @@ async fn a_late_subscriber_sees_tail_and_stream_once() {
     assert_eq!(hub.progress(), 13);
 }
 
+#[test]
+fn a_definition_that_can_not_be_read_may_have_begun_anew() {
+    let (hub, key) = (Hub::new(10, 0), format!("{DEFINITIONS}bs.a.io"));
+    let second = State::new(Bytes::from_static(br#"{"metadata": {"generation": 2}}"#));
+    hub.publish(vec![Change { now: Some(second), ..put(&key, 11) }], &[], 11);
+    assert!(hub.breaks.is_beyond("bs.a.io", 1));
+    hub.publish(Vec::new(), &[key], 12);
+    assert!(!hub.breaks.is_beyond("bs.a.io", 1));
+}
+
 /// H4.
 #[test]
 fn a_deletion_has_frames_too() {
