@@ -30,6 +30,8 @@ pub(crate) const WAIT_MAX: Duration = Duration::from_secs(15);
 /// A list takes a seat for as many objects, and no more than so many seats. Source: `request/width.go`, `list_work_estimator.go`.
 const OBJECTS_A_SEAT: i64 = 100;
 const WIDTH_MAX: i64 = 10;
+/// Collections whose sizes are known; namespaces come and go. All are forgotten for the next, and learned from their next lists.
+const SIZES_MAX: usize = 4096;
 
 /// The headers that tell a client as what his request was taken, whatever the answer is: the uids of its schema and its level.
 pub(crate) type Sorted = [Option<(HeaderName, HeaderValue)>; 2];
@@ -161,7 +163,11 @@ impl Seats {
         let known = self.sizes.read().get(&place).copied().unwrap_or(0);
         if objects > OBJECTS_A_SEAT {
             if objects != known {
-                self.sizes.write().insert(place, objects);
+                let mut sizes = self.sizes.write();
+                if known == 0 && sizes.len() >= SIZES_MAX {
+                    sizes.clear();
+                }
+                sizes.insert(place, objects);
             }
         } else if known > 0 {
             self.sizes.write().remove(&place);
@@ -386,5 +392,7 @@ mod tests {
         assert_eq!(seats.wants(&LIST, 0), 10);
         seats.note_size("", "pods", "n", 3);
         assert!(seats.sizes.read().is_empty());
+        (0..2 * SIZES_MAX).for_each(|namespace| seats.note_size("", "pods", &namespace.to_string(), 730));
+        assert!(seats.sizes.read().len() <= SIZES_MAX);
     }
 }
